@@ -83,7 +83,7 @@ static uint64_t id_of(const struct rp_list *n)
 	return rp_list_entry(n, struct entry, link)->id;
 }
 
-/* Entries mostly arrive in order, either at the end or right after the previous one. */
+/* Entries mostly arrive in order, either at the end or right after the previous entry. */
 static void ready_insert(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
@@ -219,7 +219,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 		e->run = slot->owner;
 		e->deliveries = 1;
 	} else {
-		/* The caller gives the entry its real state, and with that its list. */
+		/* The caller gives the entry the real state, which determines the entry's list. */
 		s->backlog.ready--;
 	}
 	s->backlog.entries[e->state]++;

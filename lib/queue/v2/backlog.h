@@ -4,9 +4,9 @@
 /*
  * The messages of a queue, from their arrival to their outcome.
  *
- * A plain message needs only its log slot, and a cursor finds the oldest one that is ready. A
- * message that is delayed, redelivered or being dead-lettered gets a struct entry, as does every
- * job and every output. The backlog does not know who the consumers are.
+ * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
+ * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job and
+ * every output. The backlog knows nothing about the consumers.
  *
  * Only the shard's thread may call these functions.
  */
@@ -16,7 +16,7 @@
 /** Prepares the backlog of a zeroed state. */
 void backlog_init(struct state *s);
 
-/** Frees every message, and counts each one with `outcome`. No consumer may have a message. */
+/** Frees every message, and counts each message with `outcome`. No consumer may have a message. */
 void backlog_fini(struct state *s, enum rp_queue_outcome outcome);
 
 /** Returns the number of messages that have no outcome yet. */
@@ -43,22 +43,27 @@ void backlog_append(
  */
 const struct rp_job_header *job_read(const struct rp_message *m, struct rp_meta *meta);
 
-/** Returns true if a message's headers are valid for its flags. */
+/** Returns true if a message's headers are valid for the message's flags. */
 bool message_is_valid(const struct rp_message *m);
 
-/** Returns a live message's entry. A message without one gets an entry in its present state. */
+/**
+ * Returns a live message's entry. A message without an entry gets an entry in the message's present
+ * state.
+ */
 struct entry *backlog_entry(struct state *s, const struct log_ref *r);
 
 /** Returns the position of an entry's message. */
 struct log_ref entry_ref(const struct entry *e);
 
-/** Moves an entry to a state, and updates its list and its timer. */
+/** Moves an entry to a state, and updates the entry's list and timer. */
 void entry_set_state(struct entry *e, enum entry_state state);
 
 /** Makes an entry ready at `at_ns`, which may have passed. */
 void entry_ready_at(struct entry *e, uint64_t at_ns);
 
-/** Returns the time at which an entry's TTL or deadline passes in its present state, or RP_NEVER.
+/**
+ * Returns the time at which an entry's TTL or deadline passes in the entry's present state, or
+ * RP_NEVER.
  */
 uint64_t entry_expiry(const struct entry *e);
 
@@ -69,13 +74,19 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
 void backlog_remove_plain(
 	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome);
 
-/** Removes a message that no consumer has, without reporting it to another queue. */
+/** Removes a message that no consumer has, without notifying another queue. */
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
-/** Removes a message that no consumer has, after its reply or dead-letter queue has been told. */
+/**
+ * Removes a message that no consumer has, after the reply queue or dead-letter queue has been
+ * notified.
+ */
 void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
-/** Discards the oldest ready message or job. Returns the memory that it uses, or 0 if none is. */
+/**
+ * Discards the oldest ready message or job. Returns the memory that the message uses, or 0 if no
+ * message is ready.
+ */
 uint64_t backlog_drop_oldest(struct state *s);
 
 /** Discards a bounded number of expired plain messages, and schedules the next expiry. */

@@ -101,7 +101,7 @@ static inline uint8_t *rp_message_write(uint8_t *out, const struct rp_message *m
 	return rp_span_write(rp_span_write(out, m->headers), m->value);
 }
 
-/** What rp_batch_check() learns about a batch. */
+/** The summary of a batch that rp_batch_check() computes. */
 struct rp_batch_summary {
 	uint32_t value_bytes_max; /**< The size of the largest value. */
 	uint8_t flags;		  /**< The union of the messages' flags. */

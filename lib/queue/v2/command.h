@@ -24,9 +24,15 @@ enum rp_queue_command {
 	RP_QUEUE_REJECT = 4,
 	/** Requeues a message for any consumer, after a delay. Body: as for RP_QUEUE_REJECT. */
 	RP_QUEUE_RETRY = 5,
-	/** Cancels the jobs with a key, or one of them. Body: struct rp_queue_job_ref, the key. */
+	/**
+	 * Cancels the jobs with a key, or a single such job. Body: struct rp_queue_job_ref, the
+	 * key.
+	 */
 	RP_QUEUE_CANCEL = 6,
-	/** Moves the queue to the submitting node as soon as possible, and pins it. No body. */
+	/**
+	 * Moves the queue to the submitting node as soon as possible, and pins the queue there. No
+	 * body.
+	 */
 	RP_QUEUE_PIN = 7,
 	/** Opens a job's reply stream. Body: struct rp_queue_job_ref, the key, the job's queue. */
 	RP_QUEUE_JOB_OPEN = 8,
@@ -53,7 +59,10 @@ enum rp_queue_command {
 	RP_QUEUE_MERGE = 17,
 };
 
-/** The batch is a dead letter, or a replay of one. Deduplication and fail_fast do not apply. */
+/**
+ * The batch is a dead letter, or a replay of a dead letter. Deduplication and fail_fast do not
+ * apply.
+ */
 #define RP_QUEUE_PUBLISH_DEAD_LETTER 0x01
 
 struct RP_PACKED rp_queue_publish {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Consumers, their runs, and the choice of who gets which message. See consumer.h. */
+/* Consumers, their runs, and the choice of a consumer for each message. See consumer.h. */
 
 #include <base/util/assert.h>
 #include <queue/v2/backlog.h>
@@ -56,7 +56,7 @@ bool consumer_has_arrived(const struct consumer *c)
 		       rp_list_entry(c->unwritten.next, struct run, replay)->first_id != 0);
 }
 
-/* Gives a consumer a turn, because it has gained credit. */
+/* Gives a consumer a turn, because the consumer has gained credit. */
 static void make_ready(struct consumer *c)
 {
 	if (c->state != CONSUMER_ACTIVE)
@@ -486,7 +486,9 @@ static void review_rejected(struct state *s)
 	}
 }
 
-/* `alone` says that the consumer had no other message, so that a crash counts against this one. */
+/*
+ * `alone` says that the consumer had no other message, so that a crash counts against this message.
+ */
 static void requeue_failed(struct entry *e, enum failure why, bool alone)
 {
 	uint32_t limit = e->owner->policy->deliveries_max;
@@ -594,7 +596,10 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 		uint32_t before = c->unacked;
 
 		next = n->next;
-		/* Outputs and revocations are meant for this consumer, so a resume resends them. */
+		/*
+		 * Outputs and revocations are meant for this consumer, so a resume resends these
+		 * events.
+		 */
 		if (rp_list_empty(&run->replay))
 			run_fail(run, run->first_id + (skip + 1) / 2, FAILURE_UNSEEN, false);
 		STATE_COUNT(c->owner, returns, before - c->unacked);
@@ -659,7 +664,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		c && c->node == node && (c->attach_id ^ attach->attach_id) <= ATTACH_SERIAL_MASK;
 	uint64_t from = RP_MAX(attach->start_revision, (uint64_t)same);
 
-	/* The client of this older subscription has probably moved to the other one. */
+	/* The client of this older subscription has probably moved to the newer subscription. */
 	if (c && !same && (attach->again || age_ns > s->qs->now_ns - c->subscribed_ns)) {
 		send_ended(s, node, attach->attach_id, RP_QUEUE_END_UNAVAILABLE);
 		return RP_Q_OK;
@@ -678,7 +683,10 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		fail_all(c, from == 0 && c->state == CONSUMER_DETACHED ? FAILURE_CRASHED
 								       : FAILURE_LOST);
 		c->next_event = event_after_gap(s->qs, RP_MAX(from, c->next_event));
-		/* Should the client return to its earlier dispatcher, it must resume beyond it. */
+		/*
+		 * A client that returns to its earlier dispatcher must resume beyond that
+		 * dispatcher.
+		 */
 		if (from > 1)
 			run_new(c, RUN_REVOKE, 0, 1, (struct rp_span){0});
 	}
@@ -768,7 +776,10 @@ static bool is_due(const struct state *s, const struct log_slot *slot)
 	return age_ns >= s->policy->delay_ns && (!s->policy->ttl_ns || age_ns < s->policy->ttl_ns);
 }
 
-/* Delivers the message at `r` and up to `limit` - 1 ready messages that follow it directly. */
+/*
+ * Delivers the message at `r` and up to `limit` - 1 ready messages that directly follow that
+ * message.
+ */
 static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t limit)
 {
 	struct state *s = c->owner;
@@ -886,7 +897,7 @@ static uint64_t choose_entry(const struct consumer *c, struct candidate *best, b
 	return same.id ? same.id : UINT64_MAX;
 }
 
-/* Sends a consumer its next run. Returns false if the backlog has nothing that it can take. */
+/* Sends a consumer its next run. Returns false if the backlog has no message for the consumer. */
 static bool serve(struct consumer *c)
 {
 	struct state *s = c->owner;
@@ -906,10 +917,13 @@ static bool serve(struct consumer *c)
 	if (next_plain(c, &r))
 		best = (struct candidate){
 			NULL, log_id(&r), log_slot(&r)->born_ns, s->policy->priority};
-	/* A worker gets one job at a time unless it asks for more. */
+	/* A worker gets one job at a time unless the worker asks for more. */
 	if (s->backlog.entries[ENTRY_READY] > 0)
 		end_id = choose_entry(c, &best, prefetch || c->jobs == 0);
-	/* A consumer takes nothing else while it finishes its messages to take an isolated one. */
+	/*
+	 * A consumer that waits for an isolated message takes no other message while finishing its
+	 * current messages.
+	 */
 	if (best.id == 0 || (best.entry && best.entry->isolate && c->unacked > 0))
 		return false;
 	if (best.entry) {

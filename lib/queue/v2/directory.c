@@ -8,7 +8,7 @@
 #include <base/util/glob.h>
 #include <queue/v2/directory.h>
 
-/* This many idle queues keep their roles, and with them their counters. */
+/* This many idle queues keep their roles, which hold the counters. */
 #define IDLE_MAX 4096
 
 void directory_init(struct rp_queues *qs)

@@ -64,7 +64,7 @@ struct queue {
 	uint8_t name[];
 };
 
-/** The parts of a queue that exist only while it is in use on this node. */
+/** The parts of a queue that exist only while the queue is in use on this node. */
 struct roles {
 	struct queue *queue;
 	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
@@ -185,7 +185,7 @@ void directory_fini(struct rp_queues *qs);
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
 const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q);
 
-/** Returns the node that this node's commands go to, or 0 if it is unknown. */
+/** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)
 {
 	return q->ownership == OWNERSHIP_LOCAL	  ? qs->config.node
@@ -207,7 +207,7 @@ static inline struct queue *directory_by_id(const struct rp_queues *qs, uint64_t
 	return slots[slot]->id == id ? slots[slot] : NULL;
 }
 
-/** Finds or creates a queue, and wakes it. Returns NULL if the shard has too many queues. */
+/** Finds or creates a queue, and wakes the queue. Returns NULL if the shard has too many queues. */
 struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash);
 
 /** Marks a queue whose roles are all empty as idle. The oldest idle queues lose their roles. */
@@ -219,10 +219,10 @@ void directory_park(struct rp_queues *qs, struct queue *q);
 /** Frees a queue that has no roles. */
 void directory_remove(struct rp_queues *qs, struct queue *q);
 
-/** Gives a queue roles if it has none, and moves it to the list of active queues. */
+/** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);
 
-/** Makes sure that a queue has roles, and schedules a step for them. */
+/** Makes sure that a queue has roles, and schedules a step for the roles. */
 static inline void queue_wake(struct rp_queues *qs, struct queue *q)
 {
 	if (!q->roles || q->roles->idle)
@@ -234,7 +234,7 @@ static inline void queue_wake(struct rp_queues *qs, struct queue *q)
 /** Prepares a timer that is not armed. */
 void queue_timer_init(struct timer *t, enum timer_type type);
 
-/** Arms a timer for `at_ns`, or disarms it if `at_ns` is RP_NEVER. */
+/** Arms a timer for `at_ns`, or disarms the timer if `at_ns` is RP_NEVER. */
 void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns);
 
 /** Makes a timer fire no later than `at_ns`. The handler must tolerate an early call. */
@@ -269,7 +269,10 @@ static inline bool queue_isolated(const struct rp_queues *qs, const struct queue
 /** Returns true if frames of a queue can be sent to a node, which may be this node. */
 bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node);
 
-/** Returns true if a queue should not send more to a node. The queue is woken when it may. */
+/**
+ * Returns true if a queue should not send more to a node. The queue is woken when sending is
+ * possible again.
+ */
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node);
 
 /**
@@ -279,7 +282,7 @@ bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node);
  * @param to The value of frame_header.to.
  * @param name The queue's name, or an empty span.
  * @param bytes The size of the fixed and the variable part.
- * @return The address of those parts, which the caller fills before it sends another frame.
+ * @return The address of those parts, which the caller fills before sending another frame.
  */
 void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
 	struct rp_span name, size_t bytes);

@@ -246,7 +246,7 @@ static enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_
 
 /* ---- Acks, rejects and gets ---- */
 
-/* Finds a message that a client may refer to. One that is on its way out does not count. */
+/* Finds a message that a client may refer to. A message that is being removed does not count. */
 static bool find_live(struct state *s, uint64_t id, struct log_ref *r)
 {
 	const struct entry *e;

@@ -20,7 +20,7 @@ bool state_is_empty(const struct state *s);
 /** Looks up the state's policy again. */
 void state_set_policy(struct state *s);
 
-/** Returns the state of a local queue with roles, and creates it if necessary. */
+/** Returns the state of a local queue with roles, and creates the state if necessary. */
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
 
 /**
@@ -39,7 +39,7 @@ void dispatcher_on_written(struct rp_queues *qs, const struct frame *f);
 /** Suspects the consumers on a node, whose events may have been lost. */
 void dispatcher_on_reset(struct state *s, uint64_t node);
 
-/** Ends a consumer whose record has been deleted while it was not connected. */
+/** Ends a consumer whose record has been deleted while the consumer was not connected. */
 void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_BYTES]);
 
 /** Handles the timer of an entry. */

@@ -28,8 +28,9 @@ enum frame_type {
 	FRAME_CLOSE,	   /**< struct frame_close: the publisher has ended its session. */
 
 	/* Between a node without a dispatcher and the queue's arbiter, addressed by name. */
-	FRAME_ELECT,	/**< struct frame_owner: the sender offers to replace this view. */
-	FRAME_LOOKUP,	/**< struct frame_owner: the sender asks for a view newer than this one. */
+	FRAME_ELECT, /**< struct frame_owner: the sender offers to replace this view. */
+	/** struct frame_owner: the sender asks for a view newer than the view in the frame. */
+	FRAME_LOOKUP,
 	FRAME_ELECTED,	/**< struct frame_owner: the answer. Node 0 means that there is no owner. */
 	FRAME_ANNOUNCE, /**< struct frame_owner: a draining node names its successor. */
 
@@ -63,7 +64,7 @@ enum frame_type {
 	FRAME_TYPE_END
 };
 
-/** The command may have been executed before, because a reset may have lost its result. */
+/** The command may have been executed before, because a reset may have lost the result. */
 #define FRAME_COMMAND_DOUBTFUL 0x01
 
 struct RP_PACKED frame_command {
@@ -93,7 +94,7 @@ struct RP_PACKED frame_result {
 
 enum redirect_reason {
 	REDIRECT_MOVED,	     /**< Another node is the dispatcher. */
-	REDIRECT_VACANT,     /**< This node is not the dispatcher and knows no newer one. */
+	REDIRECT_VACANT,     /**< This node is not the dispatcher and knows no newer dispatcher. */
 	REDIRECT_BUSY,	     /**< This node may be about to become the dispatcher. */
 	REDIRECT_STALE_ID,   /**< The queue id is unknown, so the command must carry the name. */
 	REDIRECT_NO_SESSION, /**< The dispatcher did not inherit the session. */
@@ -126,7 +127,8 @@ struct RP_PACKED frame_attach {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t attach_id;
 	uint64_t start_revision;
-	uint8_t again; /**< The subscription was attached before, so it may not replace another. */
+	/** The subscription was attached before, and may not replace another subscription. */
+	uint8_t again;
 };
 
 struct RP_PACKED frame_detach {
@@ -196,7 +198,7 @@ struct RP_PACKED frame_consumer {
 	uint8_t uuid[RP_UUID_BYTES];
 	uint64_t node, attach_id, next_event, lost_event;
 	uint64_t subscription_age_ns;
-	uint64_t left_ns; /**< The time until the consumer expires if it does not attach. */
+	uint64_t left_ns; /**< The time until a consumer that does not attach expires. */
 	uint8_t gone;	  /**< The consumer's client is known to have disconnected. */
 };
 

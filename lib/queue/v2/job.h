@@ -7,8 +7,8 @@
  * A job is a message in one queue, and its reply stream is part of the reply queue. The reply
  * queue's dispatcher alone decides how the job ends: the first terminal event wins. That dispatcher
  * then tells the job's queue to settle the job. In the other direction, the job's queue reports
- * failures, and asks for permission before it gives the job to a second worker. Dead letters use
- * the same calls. A call that fails is repeated.
+ * failures, and asks for permission before giving the job to a second worker. Dead letters use the
+ * same calls. A call that fails is repeated.
  *
  * Only the shard's thread may call these functions.
  */
@@ -45,7 +45,7 @@ void jobs_fini(struct state *s);
 struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
 	struct rp_span queue, uint64_t left_ns);
 
-/** Moves a stream to a state, and arms its timer. */
+/** Moves a stream to a state, and arms the stream's timer. */
 void stream_set_state(struct stream *t, enum stream_state state);
 
 /** Returns RP_Q_OK if a stream accepts this output. An output that is too large ends the job. */
@@ -69,7 +69,7 @@ void streams_expire(struct rp_queues *qs);
 void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);
 
-/** Ends a job or message with `outcome`, and takes it back from its consumer if it has one. */
+/** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);
 
 /** Fails the jobs and reply streams that only a consumer that has just closed could serve. */

@@ -165,7 +165,9 @@ void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint
 	} else if (r->position + 1 < log->count || s->size > MEMORY_SEGMENT_BYTES) {
 		segment_remove(log, m, r->position);
 	} else {
-		/* The last segment is reused, since a queue that keeps up empties it all the time.
+		/*
+		 * The last segment is reused, since a queue that keeps up empties that segment
+		 * constantly.
 		 */
 		s->count = s->data_bytes = 0;
 		s->swept = UINT32_MAX;

@@ -15,14 +15,18 @@
 #include <queue/v2/memory.h>
 
 enum slot_state {
-	SLOT_READY,    /**< A plain message that waits for its first delivery. */
-	SLOT_ASSIGNED, /**< A plain message in its first delivery. `owner` is its struct run. */
-	SLOT_ENTRY,    /**< Any other live message. `owner` is its struct entry. */
-	SLOT_SETTLED,  /**< The message has left the queue. */
+	SLOT_READY, /**< A plain message that waits for its first delivery. */
+	/** A plain message in its first delivery. `owner` is the message's struct run. */
+	SLOT_ASSIGNED,
+	SLOT_ENTRY,   /**< Any other live message. `owner` is the message's struct entry. */
+	SLOT_SETTLED, /**< The message has left the queue. */
 };
 
 struct log_slot {
-	/** The time of the put on this node's clock. It may have wrapped, so only subtract it. */
+	/**
+	 * The time of the put on this node's clock. The value may have wrapped, so use only
+	 * differences.
+	 */
 	uint64_t born_ns;
 	void *owner;
 	uint32_t offset;   /**< The position of the encoded message in segment.data. */
@@ -103,12 +107,12 @@ void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 /** Finds the first slot, settled or not, whose id is at least `id`. Returns false at the end. */
 bool log_seek(struct log *log, uint64_t id, struct log_ref *r);
 
-/** Finds the message `id`. Returns false if the log does not have it or it is settled. */
+/** Finds the message `id`. Returns false if the message is absent or settled. */
 static inline bool log_find(struct log *log, uint64_t id, struct log_ref *r)
 {
 	struct segment *s = log->count > 0 ? log->segments[log->hint] : NULL;
 
-	/* Most lookups are near the previous one, in a segment without gaps. */
+	/* Most lookups are near the previous lookup, in a segment without gaps. */
 	if (s && id - s->first_id < s->count &&
 		segment_slot(s, (uint32_t)(id - s->first_id))->id_delta == id - s->first_id)
 		*r = (struct log_ref){s, log->hint, (uint32_t)(id - s->first_id)};

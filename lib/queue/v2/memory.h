@@ -5,8 +5,8 @@
  * The engine's allocator, which counts every block against the node's message budget.
  *
  * An allocation never fails for lack of budget. The engine instead asks memory_fits() at the few
- * places where it admits new work. Freed blocks of the common sizes are cached, so a steady flow of
- * messages does not reach malloc(). Only the shard's thread may use an allocator.
+ * places where new work is admitted. Freed blocks of the common sizes are cached, so a steady flow
+ * of messages does not reach malloc(). Only the shard's thread may use an allocator.
  */
 
 #include <queue/v2/queue.h>
@@ -21,7 +21,7 @@ struct memory {
 	uint64_t used_bytes;	 /**< The size of this shard's live blocks. */
 	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
 	struct memory_cache {
-		void *head; /**< The first word of a free block points to the next one. */
+		void *head; /**< The first word of a free block points to the next free block. */
 		uint32_t bytes;
 	} cache[MEMORY_CLASSES];
 };

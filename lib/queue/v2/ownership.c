@@ -7,7 +7,7 @@
 /* A claimant asks again after this time. The arbiter answers a repeated question in the same way.
  */
 #define ELECTION_RETRY_NS (200 * RP_NS_PER_MS)
-/* A dispatcher that inherits nothing starts its message ids at a random number below this one. */
+/* A dispatcher that inherits nothing starts its message ids at a random number below this limit. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 
 static void set_state(struct rp_queues *qs, struct queue *q, enum ownership_state state)
@@ -86,7 +86,10 @@ void ownership_on_record(
 {
 	bool own = q->ownership == OWNERSHIP_LOCAL && q->owner == qs->config.node;
 
-	/* Other nodes keep their view of a deleted record, since the dispatcher may restore it. */
+	/*
+	 * Other nodes keep their view of a deleted record, since the dispatcher may restore the
+	 * record.
+	 */
 	q->recorded = record != NULL;
 	if (!record && own && epoch_after(qs, q->epoch))
 		ownership_take(qs, q, epoch_after(qs, q->epoch), q->pinned);
@@ -147,7 +150,7 @@ static void election_start(struct rp_queues *qs, struct queue *q, bool claim)
 		(struct frame_owner){q->owner, q->epoch});
 }
 
-/* A node that is online is waited for even if no path to it exists yet. */
+/* A node that is online is waited for even if no path to that node exists yet. */
 static bool is_usable(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
 	const struct peer *p = peer_find(qs, node);
@@ -175,7 +178,9 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	return ROUTE_WAIT;
 }
 
-/* The arbiter grants a claim unless it knows of a dispatcher that the claimant does not. */
+/*
+ * The arbiter grants a claim unless the arbiter knows of a dispatcher that the claimant does not.
+ */
 static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *seen = f->fixed;
@@ -229,7 +234,7 @@ void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 		on_elected(qs, q, f);
 	if (f->type >= FRAME_ELECTED)
 		return;
-	/* An arbiter that cannot track the queue must not block it. */
+	/* An arbiter that cannot track the queue must not block the claim. */
 	if (q && !queue_isolated(qs, q, f->node))
 		answer = arbitrate(qs, q, f);
 	else if (f->type == FRAME_ELECT)

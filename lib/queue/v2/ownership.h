@@ -4,12 +4,12 @@
 /*
  * Decides which node dispatches a queue.
  *
- * Each node keeps a view: the highest (epoch, node) that it has learned from ownership records and
- * from frames. A node that needs a dispatcher and has no usable one claims the queue at a higher
- * epoch. Records spread too slowly to keep two nodes from claiming at once, so a claimant first
- * asks the queue's arbiter, which rendezvous hashing picks among the reachable nodes. Nodes that
- * agree on who is reachable therefore agree on one dispatcher. Nodes that disagree may produce a
- * split brain, which transfer.c resolves.
+ * Each node keeps a view: the highest (epoch, node) that the node has learned from ownership
+ * records and from frames. A node that needs a dispatcher and knows no usable dispatcher claims the
+ * queue at a higher epoch. Records spread too slowly to keep two nodes from claiming at once, so a
+ * claimant first asks the queue's arbiter, which rendezvous hashing picks among the reachable
+ * nodes. Nodes that agree on which nodes are reachable therefore agree on one dispatcher. Nodes
+ * that disagree may produce a split brain, which transfer.c resolves.
  *
  * Unless stated otherwise, `q` must have roles. Only the shard's thread may call these functions.
  */
@@ -23,10 +23,11 @@ enum claim {
 };
 
 enum route {
-	ROUTE_FOUND,	   /**< The dispatcher is known, although it may be unreachable for now. */
-	ROUTE_WAIT,	   /**< An election or a transfer is in progress. */
-	ROUTE_VACANT,	   /**< The queue has no dispatcher, and this node will not claim it. */
-	ROUTE_UNAVAILABLE, /**< The dispatcher is lost, and this node will not replace it. */
+	ROUTE_FOUND, /**< The dispatcher is known, but may be unreachable for now. */
+	ROUTE_WAIT,  /**< An election or a transfer is in progress. */
+	/** The queue has no dispatcher, and this node will not claim the queue. */
+	ROUTE_VACANT,
+	ROUTE_UNAVAILABLE, /**< The dispatcher is unreachable, and this node will not take over. */
 };
 
 /**
@@ -47,7 +48,10 @@ void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uin
 void ownership_on_record(
 	struct rp_queues *qs, struct queue *q, const struct rp_dispatcher_record *record);
 
-/** Returns the epoch for the dispatcher after the one at `epoch`, or 0 if none is left. */
+/**
+ * Returns the epoch for the dispatcher that succeeds the dispatcher of `epoch`, or 0 if none is
+ * left.
+ */
 uint32_t epoch_after(const struct rp_queues *qs, uint32_t epoch);
 
 /** Makes this node the dispatcher at `epoch`, and writes the record. */

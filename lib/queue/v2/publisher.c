@@ -21,7 +21,7 @@ struct command {
 };
 
 struct publisher {
-	/* The commands in order. The first one has the sequence number `answered`. */
+	/* The commands in order. The first command has the sequence number `answered`. */
 	struct rp_list commands;
 	struct rp_list *unsent; /* The first command that has to be sent, or the list's head. */
 	uint32_t count;
@@ -126,7 +126,7 @@ uint32_t publisher_pending(const struct queue *q)
 static void complete(
 	struct rp_queues *qs, struct queue *q, struct command *c, struct rp_queue_result *result)
 {
-	/* The output that a probe is about has been accepted, whatever became of the probe. */
+	/* The output that a probe is about has been accepted, regardless of the probe's result. */
 	if (c->type == RP_QUEUE_JOB_PROBE)
 		*result = (struct rp_queue_result){.status = RP_Q_OK};
 	if (c->done)
@@ -241,8 +241,7 @@ static void on_redirect(struct rp_queues *qs, struct queue *q, const struct fram
 
 	if (f->node != p->node || p->sent == 0)
 		return;
-	/* A node may execute a later copy of a resent command after it has refused an earlier one.
-	 */
+	/* A node may execute a later copy of a resent command after refusing an earlier copy. */
 	if (p->doubtful > 0)
 		p->doubtful = RP_MAX(p->doubtful, p->sent);
 	else
@@ -326,7 +325,10 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	uint64_t node;
 	enum route route = ownership_route(qs, q, need, &node);
 
-	/* The node that has commands answers or redirects them before any go elsewhere. */
+	/*
+	 * No command goes to another node until the present node has answered or redirected its
+	 * commands.
+	 */
 	if (route == ROUTE_WAIT || (p->sent > 0 && (route != ROUTE_FOUND || node != p->node)))
 		return;
 	if (route != ROUTE_FOUND) {

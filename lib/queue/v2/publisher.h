@@ -4,11 +4,12 @@
 /*
  * The publisher role: gets this node's commands for one queue executed at most once, in order.
  *
- * The publisher numbers its commands within a session, and keeps each one until it has a result.
- * Results and redirects arrive in order, so a redirect proves that no unanswered command was
- * executed. Those commands then start a new session at the new dispatcher. After a reset, an
+ * The publisher numbers its commands within a session, and keeps each command until the result
+ * arrives. Results and redirects arrive in order, so a redirect proves that no unanswered command
+ * was executed. Those commands then start a new session at the new dispatcher. After a reset, an
  * unanswered command is doubtful instead. A doubtful command is resent within its old session, and
- * only a dispatcher that has inherited that session executes it. Otherwise its outcome is unknown.
+ * only a dispatcher that has inherited that session executes the command. Otherwise the outcome is
+ * unknown.
  *
  * `q` must have roles. Only the shard's thread may call these functions.
  */
@@ -34,11 +35,11 @@ uint32_t publisher_pending(const struct queue *q);
 /** Handles FRAME_RESULT and FRAME_REDIRECT. */
 void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f);
 
-/** Makes the commands that were sent to `node` doubtful, so that they are sent again. */
+/** Makes the commands that were sent to `node` doubtful, which causes a resend. */
 void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
 
-/** Sends the waiting commands, fails those that are overdue, and frees an idle publisher. */
+/** Sends the waiting commands, fails the overdue commands, and frees an idle publisher. */
 void publisher_step(struct rp_queues *qs, struct queue *q);
 
-/** Frees a queue's publisher, if it has one, without completing its commands. */
+/** Frees a queue's publisher, if any, without completing the commands. */
 void publisher_free(struct rp_queues *qs, struct queue *q);

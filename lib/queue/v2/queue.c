@@ -2,7 +2,7 @@
 
 /*
  * The public functions of the queue engine. This file decodes frames, runs timers and gives each
- * queue on the work list a step. The modules that it calls do the actual work.
+ * queue on the work list a step. The modules that this file calls do the actual work.
  */
 
 #include <errno.h>
@@ -305,7 +305,7 @@ static void sweep(struct rp_queues *qs)
 		drain_step(qs);
 }
 
-/* A frozen state does not change. Its timers wait until the state is served, merged or freed. */
+/* A frozen state does not change. The timers wait until the state is served, merged or freed. */
 static bool state_timer_runs(struct state *s, struct timer *t)
 {
 	if (s->phase == PHASE_FROZEN)
@@ -492,7 +492,7 @@ bool rp_queues_is_handing_over(const struct rp_queues *qs)
 	       (qs->local_count > 0 && transfer_has_target(qs));
 }
 
-/* Returns the peer with this id. A new peer takes the place of one that has gone. */
+/* Returns the peer with this id. A new peer takes the place of a departed peer. */
 static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
 {
 	struct peer *p = peer_find(qs, node);
@@ -653,7 +653,7 @@ uint8_t *rp_queue_submit(
 		status = RP_Q_STOPPING;
 	else if (request->body_bytes > RP_QUEUE_FRAME_BYTES_MAX / 2)
 		status = RP_Q_TOO_LARGE;
-	/* Acks are accepted for longer than messages, because they free memory. */
+	/* Acks are accepted for longer than messages, because an ack frees memory. */
 	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX))
 		q = directory_open(qs, request->name, request->hash);
 	if (!q) {

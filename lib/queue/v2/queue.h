@@ -9,7 +9,7 @@
  *
  * - The publisher forwards this node's commands to the dispatcher and resends them until they are
  *   answered.
- * - The dispatcher stores the messages and assigns each one to one consumer at a time.
+ * - The dispatcher stores the messages and assigns each message to one consumer at a time.
  * - The subscriber relays deliveries to the consumers that are connected to this node.
  *
  * The roles exchange frames. A frame for this node loops back in memory, so the local and the
@@ -50,7 +50,8 @@ struct rp_queue_policy {
 	uint64_t delay_ns;	 /**< A message is not delivered before this age. */
 	uint64_t dedup_ns;  /**< A message is skipped if its key was enqueued within this time. */
 	uint64_t resume_ns; /**< Overrides rp_queue_limits.resume_ns. */
-	uint64_t ack_timeout_ns; /**< A plain message is requeued if it stays unacked this long. */
+	/** A plain message is requeued after staying unacked this long. */
+	uint64_t ack_timeout_ns;
 };
 
 /** The limits that can change while the node runs. Every field must be set. */
@@ -137,7 +138,7 @@ enum rp_queue_close {
 
 /** The changes that the engine requests for a consumer's record. */
 enum rp_queue_presence {
-	RP_QUEUE_CONSUMER_LEFT, /**< Delete the record if it names this node. */
+	RP_QUEUE_CONSUMER_LEFT, /**< Delete the record if the record names this node. */
 	RP_QUEUE_CONSUMER_HERE, /**< Name this node in the record. */
 	RP_QUEUE_CONSUMER_AWAY, /**< If the record names this node, keep only the settings. */
 };
@@ -174,7 +175,7 @@ struct rp_queue_ops {
 	 */
 	int (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
 	/**
-	 * Tells a client that it no longer has a message. An id of 0 only advances the client's
+	 * Tells a client that a message has been revoked. An id of 0 only advances the client's
 	 * revision, as a progress notification does. Returns as deliver() does.
 	 */
 	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
@@ -194,7 +195,7 @@ struct rp_queue_ops {
 
 	/** Writes the ownership record that names this node as the dispatcher. */
 	void (*claimed)(void *ctx, struct rp_span name, uint32_t epoch, bool pinned);
-	/** Deletes the ownership record if it still names this node and this epoch. */
+	/** Deletes the ownership record if the record still names this node and this epoch. */
 	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
 	/** Updates a consumer's record. */
 	void (*presence)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
@@ -224,7 +225,10 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs);
 
 /* ---- Configuration and cluster state ---- */
 
-/** Sets the wall clock minus the monotonic clock, in nanoseconds. New epochs derive from it. */
+/**
+ * Sets the wall clock minus the monotonic clock, in nanoseconds. New epochs derive from this
+ * offset.
+ */
 void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns);
 
 /** Replaces the limits. Messages above a lowered limit stay, and new ones are refused. */
@@ -234,7 +238,9 @@ void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *li
 void rp_queues_set_policies(
 	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count);
 
-/** Reports that rp_queue_ops.isolated() has changed. If `any` is false, it is not called. */
+/**
+ * Reports that rp_queue_ops.isolated() has changed. If `any` is false, the callback is not called.
+ */
 void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns);
 
 enum rp_queues_mode {
@@ -296,7 +302,7 @@ int64_t rp_queues_receive(
 /**
  * Submits a command. rp_queue_ops.result() is called exactly once for the request's token.
  *
- * @return The address of `body_bytes` bytes, into which the caller copies the body before it calls
+ * @return The address of `body_bytes` bytes, into which the caller copies the body before calling
  *   the engine again. NULL means that the request was refused and has been completed.
  */
 uint8_t *rp_queue_submit(
@@ -360,7 +366,7 @@ struct rp_queue_counters {
 /** The state of one queue on this node. */
 struct rp_queue_info {
 	struct rp_span name; /**< Valid until the next call of the engine. */
-	uint64_t dispatcher; /**< The dispatcher's node, or 0 if it is unknown. */
+	uint64_t dispatcher; /**< The dispatcher's node, or 0 if unknown. */
 	uint32_t epoch;
 	bool local; /**< This node dispatches the queue, and the figures below are set. */
 	uint32_t depth, ready, unacked, delayed, ending;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The frames that copy a queue's state, and how a follower applies them. See replica.h. */
+/* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
 
 #include <queue/v2/backlog.h>
 #include <queue/v2/consumer.h>
@@ -13,7 +13,7 @@
 /* The amount that one step may send. */
 #define STEP_FRAMES 4
 #define STEP_KEYS 2048
-/* No duration in a frame may be longer, so that adding one to the clock cannot overflow. */
+/* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
 #define DURATION_NS_MAX (1ull << 61)
 
 static void *replica_frame(

@@ -6,7 +6,8 @@
  *
  * The large parts of the state, the log and the deduplication window, are streamed while the
  * dispatcher keeps serving, together with the messages that settle in the meantime. The delivery
- * state is small and changes constantly, so it is sent once, after the dispatcher has stopped.
+ * state is small and changes constantly, so that state is sent once, after the dispatcher has
+ * stopped.
  *
  * Only the shard's thread may call these functions.
  */
@@ -26,7 +27,7 @@ void replica_rewind(struct state *s);
  * Sends the changes that the follower does not have yet.
  *
  * @param all If false, the function stops after a bounded amount or at a congested stream, and the
- *   queue is woken when it can go on.
+ *   queue is woken when sending can continue.
  * @return True if the follower has been sent everything.
  */
 bool replica_send_changes(struct state *s, const struct replica *to, bool all);

@@ -5,7 +5,7 @@
  * The dispatcher's record of its publishers, which makes every command execute at most once.
  *
  * A publisher numbers its commands within a session. The dispatcher executes only the next number.
- * It keeps every result other than plain success until the publisher has seen it, so that a
+ * It keeps every result other than plain success until the publisher has seen the result, so that a
  * repeated command gets its original result. Sessions move with the queue's state.
  *
  * Only the shard's thread may call these functions.
@@ -22,7 +22,7 @@ struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_
 /** Frees a session and its results. */
 void session_free(struct state *s, struct session *session);
 
-/** Keeps a copy of a result, unless it is plain success. */
+/** Keeps a copy of a result, unless the result is plain success. */
 void session_keep(struct state *s, struct session *session, const struct frame_result *result,
 	struct rp_span data);
 

@@ -5,7 +5,7 @@
  * The state of a queue at its dispatcher. A transfer moves all of this state together.
  *
  * Each part belongs to the module that its comment names. Other modules may read a part, but only
- * its module changes it.
+ * the owning module changes the part.
  */
 
 #include <base/util/fnv.h>
@@ -100,10 +100,10 @@ struct dedup {
 /* ---- consumer.c ---- */
 
 enum run_kind {
-	RUN_PLAIN,  /**< First deliveries of plain messages with consecutive ids. */
-	RUN_ENTRY,  /**< The delivery of one message that has an entry. */
-	RUN_REVOKE, /**< An event that takes a message back. With id 0, it only advances the client.
-		     */
+	RUN_PLAIN, /**< First deliveries of plain messages with consecutive ids. */
+	RUN_ENTRY, /**< The delivery of one message that has an entry. */
+	/** An event that takes a message back. With id 0, the event only advances the client. */
+	RUN_REVOKE,
 };
 
 /** Consecutive events of one consumer that a resume may have to repeat. */
@@ -113,7 +113,8 @@ struct run {
 	struct rp_list replay;
 	struct consumer *consumer;
 	uint64_t first_event, first_id;
-	uint64_t since_ns; /**< The time of the delivery, or the time at which it was written. */
+	/** The time of the delivery, or the time at which the delivery was written. */
+	uint64_t since_ns;
 	uint32_t count;
 	uint32_t unacked;
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
@@ -148,8 +149,8 @@ struct consumer {
 	uint64_t scan_id; /**< The consumer's filters exclude every ready message below this id. */
 
 	struct rp_list runs; /**< In the order of events. */
-	struct rp_list
-		unwritten;     /**< The outputs and revocations among them that are not written. */
+	/** The outputs and revocations among the runs that are not written. */
+	struct rp_list unwritten;
 	struct run *resend;    /**< The next run to send again after a resume, or NULL. */
 	uint64_t resend_event; /**< Events below this number are not sent again. */
 	uint64_t next_event;
@@ -206,7 +207,7 @@ struct streams {
 
 /* ---- session.c ---- */
 
-/** A result that differs from plain success, kept until the publisher has seen it. */
+/** A result that differs from plain success, kept until the publisher has seen the result. */
 struct kept_result {
 	struct rp_list link;
 	uint32_t data_bytes;
@@ -214,7 +215,7 @@ struct kept_result {
 	uint8_t data[];
 };
 
-/** What the dispatcher knows about one publisher. */
+/** The dispatcher's record of a publisher. */
 struct session {
 	struct rp_list link;
 	uint64_t node, id, next_sequence;

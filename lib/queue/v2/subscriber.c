@@ -205,7 +205,7 @@ static void attach_again(struct rp_queues *qs, struct subscription *sub)
 		sub->node = 0;
 }
 
-/* Stores the part of a consumer's record after the node. Returns true if it has changed. */
+/* Stores the part of a consumer's record after the node. Returns true if that part has changed. */
 static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct rp_span text)
 {
 	while (text.length > 0 && text.data[0] != ';')
@@ -300,7 +300,7 @@ void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 
 /* ---- Events ---- */
 
-/* Passes an event to the owner. Returns false if the owner cannot take it now. */
+/* Passes an event to the owner. Returns false if the owner cannot take the event now. */
 static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, const void *fixed,
 	struct rp_span rest)
 {
@@ -480,7 +480,10 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 	case SUBSCRIPTION_RECALLING:
 		break;
 	case SUBSCRIPTION_BLOCKED:
-		/* Without an attach, a dispatcher that suspects the consumer would end it. */
+		/*
+		 * Without an attach, a dispatcher that suspects the consumer would end the
+		 * subscription.
+		 */
 		if (!is_behind(sub) || !sub->node)
 			attach(qs, sub);
 		else

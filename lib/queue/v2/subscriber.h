@@ -42,7 +42,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer);
 /** Attaches the subscriptions again whose dispatcher is no longer the one in the view. */
 void subscriber_recheck(struct rp_queues *qs, struct queue *q);
 
-/** Offers the owner the events that it has refused. */
+/** Offers the owner the previously refused events again. */
 void subscribers_retry(struct rp_queues *qs);
 
 /** Ends the open subscriptions of a queue with RP_QUEUE_END_DRAINING. */

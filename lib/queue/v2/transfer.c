@@ -19,7 +19,7 @@
 enum transfer_state {
 	TRANSFER_OFFERED,  /* The target has been asked to reserve memory. */
 	TRANSFER_COPYING,  /* The log is being sent. */
-	TRANSFER_SYNCING,  /* The target has been asked to confirm that it has caught up. */
+	TRANSFER_SYNCING,  /* The target has been asked to confirm that its copy is current. */
 	TRANSFER_SYNCED,   /* The source waits for its open calls to other queues. */
 	TRANSFER_GRANTING, /* The source has stopped, and waits for the target's confirmation. */
 	TRANSFER_REGRANT,  /* The grant may have been lost, and has to be offered again. */
@@ -105,7 +105,10 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 
 	if (q->installed == f->to)
 		return FRAME_GRANTED;
-	/* Only the follower that the grant was made for can be sure that it has not served it. */
+	/*
+	 * Only the follower that the grant was made for can be sure that the state has not been
+	 * served.
+	 */
 	if (repeated && (!fo || fo->by_id.key != f->to || offer->incarnation != qs->incarnation))
 		return FRAME_REFUSE;
 	if (!repeated && (qs->mode != RP_QUEUES_SERVING || !qs->online))
@@ -366,7 +369,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	}
 }
 
-/* A dispatcher yields to a higher (epoch, node) only when it can send its messages there. */
+/* A dispatcher yields to a higher (epoch, node) only when the messages can be sent to that node. */
 static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s = q->roles->state;

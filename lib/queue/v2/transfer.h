@@ -4,12 +4,11 @@
 /*
  * Moves a queue's state to another node, and resolves a split brain.
  *
- * The source of a transfer offers the queue, copies it while it keeps serving, then stops and
- * grants the next epoch to the target. The grant is final: the source repeats it until the target
- * confirms, and never serves that state again. A state that cannot be served any more, because its
- * grant has failed or because it has lost a split brain, is merged: its plain messages are
- * published to the present dispatcher, and its jobs fail. test/model/transfer.pml is a model of
- * these rules.
+ * The source of a transfer offers the queue, copies the state while still serving, then stops and
+ * grants the next epoch to the target. The grant is final: the source repeats the grant until the
+ * target confirms, and never serves that state again. A state that cannot be served any more, after
+ * a failed grant or a lost split brain, is merged: its plain messages are published to the present
+ * dispatcher, and its jobs fail. test/model/transfer.pml is a model of these rules.
  *
  * `q` must have roles. Only the shard's thread may call these functions.
  */
@@ -22,7 +21,7 @@ bool transfer_on_frame(struct rp_queues *qs, const struct frame *f);
 /** Restarts the transfers to `node`, some of whose frames may have been lost. */
 void transfer_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
 
-/** Returns true if a local queue is certain to stay on this node, so that it needs no step. */
+/** Returns true if a local queue is certain to stay on this node, and therefore needs no step. */
 static inline bool transfer_is_settled(const struct rp_queues *qs, const struct queue *q)
 {
 	const struct state *s = q->roles->state;
