@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Conversion between etcd's protobuf messages and the structs of the key-value store. */
+/*
+ * Conversion between etcd's protobuf messages and the structs of the key-value store.
+ *
+ * All functions run on the control thread.
+ */
 
 #include <api/rpc/rpc.h>
 

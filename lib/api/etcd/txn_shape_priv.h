@@ -4,6 +4,8 @@
 /*
  * Checks the size of an encoded TxnRequest before the request is unpacked. protobuf-c unpacks
  * recursively and does not limit the nesting depth or the number of items.
+ *
+ * All functions run on the control thread.
  */
 
 #include <stdbool.h>

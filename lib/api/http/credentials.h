@@ -4,6 +4,8 @@
 /*
  * Loads TLS configurations for HTTP servers and gRPC clients from files. The functions block while
  * they read, so call them only at startup and on reload.
+ *
+ * The functions keep no state and run on any thread.
  */
 
 #include <stdbool.h>

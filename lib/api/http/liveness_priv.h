@@ -7,6 +7,8 @@
  * The test is whether the peer's kernel still acknowledges segments. A process that is stopped or
  * busy passes that test, even when it has let its receive window fill up. An HTTP/2 PING would
  * fail for such a process, and TCP_USER_TIMEOUT would close a connection whose window stays full.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <stdint.h>

@@ -4,6 +4,8 @@
 /*
  * Declarations that the files of the Peer service share. service.c has the unary methods, deliver.c
  * has the Deliver stream, and connection.c tracks which connections belong to peers.
+ *
+ * All functions run on the control thread.
  */
 
 #include <api/peer/service.h>

@@ -6,6 +6,8 @@
  * /q/NAME, but the store keeps records only under /q/. Range requests, watches and permissions are
  * therefore translated to /q/, and the keys in a response are translated back. See
  * docs/reference/keys.md.
+ *
+ * All functions run on the control thread.
  */
 
 #include <stdbool.h>

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Shell-style wildcard patterns, with which queue policies select queue names. */
+/*
+ * Shell-style wildcard patterns, with which queue policies select queue names.
+ *
+ * The functions keep no state and run on any thread.
+ */
 
 #include <stdbool.h>
 #include <stddef.h>

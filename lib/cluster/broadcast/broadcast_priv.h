@@ -15,6 +15,8 @@
  *   peer.c       peer states, and the start of a call
  *   wire.c       protobuf encoding and decoding
  *   rules.c      which version of a key wins, and which keys are shared
+ *
+ * All functions run on the thread that owns the store.
  */
 
 #include <base/util/bytes.h>

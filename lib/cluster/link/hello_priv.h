@@ -12,6 +12,8 @@
  *   acceptor -> dialer     verdict    acceptance, or a refusal code
  *
  * Every message has a fixed size. The functions have no state; handshake.c runs the exchange.
+ *
+ * The functions keep no state and run on any thread.
  */
 
 #include <stdbool.h>

@@ -20,6 +20,8 @@
  *   hello.c      the encoding of handshake messages
  *   chain.c      splitting and joining mbuf chains
  *   status.c     status reports and texts
+ *
+ * All functions run on the thread of the shard that owns the links.
  */
 
 #include <base/util/hmap.h>

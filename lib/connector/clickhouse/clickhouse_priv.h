@@ -4,6 +4,8 @@
 /*
  * The state of the ClickHouse sink, and the helpers in protocol.c and batch.c. A sink has queues,
  * a queue has batches, and a batch has rows.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <base/util/list.h>

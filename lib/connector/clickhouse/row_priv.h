@@ -3,6 +3,8 @@
 
 /*
  * The structural check that the ClickHouse sink applies to each value.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <base/util/units.h>

@@ -4,6 +4,8 @@
 /*
  * The connection of an entry of the PostgreSQL sink. postgres.c drives the connection through these
  * functions.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <connector/postgres/postgres_priv.h>

@@ -4,6 +4,8 @@
 /*
  * The state of the PostgreSQL sink, and its helpers that do no I/O. A sink has entries, and an
  * entry has a connection and a backlog of values.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <base/util/list.h>

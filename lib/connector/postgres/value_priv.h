@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The values of the PostgreSQL sink: the backlog of an entry, and the outcome of each value. */
+/*
+ * The values of the PostgreSQL sink: the backlog of an entry, and the outcome of each value.
+ *
+ * All functions run on the thread of the event loop.
+ */
 
 #include <connector/postgres/postgres_priv.h>
 

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The internals of the Redis client. msgbus.c uses these declarations to add further calls. */
+/*
+ * The internals of the Redis client. msgbus.c uses these declarations to add further calls.
+ *
+ * All functions run on the thread of the event loop.
+ */
 
 #include <connector/redis/driver_priv.h>
 

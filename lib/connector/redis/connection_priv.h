@@ -7,6 +7,8 @@
  *
  * A command that is issued during a connection attempt waits for that attempt. The command fails if
  * the attempt fails or if no reply arrives in time. Commands are never resent.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <string.h>

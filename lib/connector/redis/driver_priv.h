@@ -8,6 +8,8 @@
  * A driver offers lists of byte strings, values with an expiry time, and readers that track unacked
  * entries. A driver may call `done` before the operation returns, but delivers entries only from
  * the event loop.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <base/util/list.h>

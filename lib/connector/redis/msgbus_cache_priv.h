@@ -4,6 +4,8 @@
 /*
  * An LRU cache of forwarded messages, keyed by message id. The cache saves a Redis round trip when
  * one message has several destinations.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <connector/redis/message.h>

@@ -10,6 +10,8 @@
  * earlier process.
  *
  * BLMOVE blocks a connection, so each reader has its own. Acks use the driver's main connection.
+ *
+ * All functions run on the thread of the event loop.
  */
 
 #include <base/util/list.h>

@@ -14,6 +14,8 @@
  * Keys and versions are reference-counted. The index references each key, a version references its
  * key, and both the key and the log reference a version. Memory counts against the quota while the
  * store holds the object, but not while only a result does.
+ *
+ * All functions run on the thread that owns the store.
  */
 
 #include <string.h>

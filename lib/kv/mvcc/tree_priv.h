@@ -9,6 +9,8 @@
  *
  * The tree does not compare nodes. The caller searches from `root` and passes the position to
  * kv_tree_insert(). The tree allocates nothing.
+ *
+ * All functions run on the thread that owns the store.
  */
 
 #include <stdbool.h>

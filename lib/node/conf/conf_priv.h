@@ -5,6 +5,8 @@
  * The interfaces between the files of lib/node/conf: options.def as run-time tables (table.c),
  * access to fields (memory.c), values by type (value.c), messages (report.c), and the loader
  * (load.c) with its two readers (yaml.c and flags.c).
+ *
+ * Any thread may call these functions on a configuration of its own.
  */
 
 #include <stdbool.h>
