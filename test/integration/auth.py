@@ -750,7 +750,7 @@ def redaction():
     with single_node(log_level="trace", **urls("SECRET1")) as (n, root):
         passed(root.put("/q/jobs/p/1", '{"id":1}'))
         passed(root.put("/q/ch:t/p/1", '{"id":1}'))
-        wait_log(n, "postgres")
+        wait_log(n, "PostgreSQL sink")
         Client(n).post("auth/authenticate", name="root", password="SECRET2")
         root.ok("auth/user/add", name="bob", password="SECRET3")
         texts = [n.ctl(command) for command in ("config", "status", "bus", "stats")]

@@ -13,7 +13,7 @@ lint_tests = {
 	'docs': [],
 	'format': [],
 	'options': [],
-	'headers': cc.cmd_array() + ['-std=gnu11', '-D_GNU_SOURCE', '-DALLOW_EXPERIMENTAL_API'] + lint_dpdk_flags,
+	'headers': cc.cmd_array() + ['-std=gnu11', '-D_GNU_SOURCE', '-DALLOW_EXPERIMENTAL_API', '-I' + meson.project_build_root() / 'proto'] + lint_dpdk_flags,
 	'layers': [],
 	'link_tests': [],
 	'symbols': lint_libraries,
