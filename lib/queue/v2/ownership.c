@@ -173,7 +173,7 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 	if (!claim && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
 	if (!claim && q->roles->found_vacant)
-		return qs->now_ns < qs->partitioned_until_ns ? ROUTE_UNAVAILABLE : ROUTE_VACANT;
+		return ROUTE_VACANT;
 	election_start(qs, q, claim);
 	return ROUTE_WAIT;
 }

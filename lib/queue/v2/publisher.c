@@ -148,6 +148,11 @@ static void fail(struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_
 		if (result.status == RP_Q_NOT_FOUND && claim_of(c->type) != CLAIM_NEVER)
 			result.status =
 				qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
+		/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
+		if (result.status == RP_Q_NOT_FOUND && qs->peer_count > 0 &&
+			(c->type == RP_QUEUE_ACK || c->type == RP_QUEUE_REJECT ||
+				c->type == RP_QUEUE_RETRY))
+			result.status = RP_Q_NO_DISPATCHER;
 		COUNT(qs, q, commands_unavailable, result.status != RP_Q_NOT_FOUND);
 		complete(qs, q, c, &result);
 	}

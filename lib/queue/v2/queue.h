@@ -181,7 +181,8 @@ struct rp_queue_ops {
 	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
 	/** Asks the owner to drop a client's unwritten events, and to call rp_queue_recalled(). */
 	void (*recall)(void *ctx, uint64_t handle);
-	/** Reports that a subscription has ended and that its handle is invalid. */
+	/** Reports that a subscription has ended. The owner drops its unwritten events and handle.
+	 */
 	void (*ended)(void *ctx, uint64_t handle, enum rp_queue_end reason);
 
 	/**

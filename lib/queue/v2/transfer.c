@@ -132,6 +132,7 @@ static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const
 static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_grant *grant = f->fixed;
+	const struct frame_owner known = {q->owner, q->epoch};
 	struct state *s = q->roles->follower->state;
 
 	if (!may_inherit(q, grant->epoch) || grant->next_id <= s->last_id)
@@ -143,6 +144,8 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 	q->next_id = grant->next_id;
 	q->installed = f->to;
 	ownership_take(qs, q, grant->epoch, grant->pinned);
+	/* A rival may have claimed the same epoch, and still wins if its node id is higher. */
+	ownership_learn(qs, q, known.epoch, known.node);
 	COUNT(qs, q, transfers_in, 1);
 	return true;
 }

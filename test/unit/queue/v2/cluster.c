@@ -404,6 +404,7 @@ static uint64_t drop_events(struct shard *s, uint64_t handle, bool also_end)
 
 static void on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 {
+	drop_events(ctx, handle, false);
 	event_new(ctx, handle, 0)->end = (int)reason;
 }
 
@@ -431,7 +432,7 @@ static uint64_t write_events(struct shard *s)
 	for (struct rp_list *n = s->unwritten.next; n != &s->unwritten;) {
 		struct event *e = rp_list_entry(n, struct event, link);
 
-		if (c->hooks.stalled && c->hooks.stalled(e->handle)) {
+		if (e->end < 0 && c->hooks.stalled && c->hooks.stalled(e->handle)) {
 			n = n->next;
 			continue;
 		}
@@ -838,7 +839,7 @@ static uint64_t shard_next(struct shard *s)
 	rp_list_foreach (n, &s->unwritten) {
 		const struct event *e = rp_list_entry(n, struct event, link);
 
-		if (!c->hooks.stalled || !c->hooks.stalled(e->handle))
+		if (e->end >= 0 || !c->hooks.stalled || !c->hooks.stalled(e->handle))
 			return RP_MIN(at_ns, e->at_ns);
 	}
 	return at_ns;
