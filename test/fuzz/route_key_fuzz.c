@@ -92,7 +92,7 @@ static enum file file_queue_key(const struct segments *s)
 						is(s->at[3], "i") || is(s->at[3], "input"));
 	bool clickhouse, valid;
 
-	if (!is_segment(s->at[2]))
+	if (!is_segment(s->at[2]) || memchr(s->at[2].data, 0, s->at[2].length))
 		return INVALID;
 	clickhouse = is_clickhouse(s->at[2], &valid);
 	if (!valid)

@@ -480,6 +480,10 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 /* Reports the end of input to the owner, once. */
 static void stream_finish_input(struct h2_stream *s)
 {
+	/* The owner may free the stream in its callback. */
+	struct http_io *io = s->io;
+	bool raw = s->raw;
+
 	if (s->in_done || s->in_discard)
 		return;
 	/* The end of a raw stream dispatches its request, so that work needs a time slice. */
@@ -491,9 +495,9 @@ static void stream_finish_input(struct h2_stream *s)
 	if (s->prefix_have > 0 && !s->raw)
 		stream_reject(s, H2_INPUT_TRUNCATED, s->body_length);
 	else
-		s->io->ops->half_closed(s);
-	if (s->raw)
-		http_io_check_time(s->io);
+		io->ops->half_closed(s);
+	if (raw)
+		http_io_check_time(io);
 }
 
 void h2_stream_input_end(struct h2_stream *s)
