@@ -67,9 +67,10 @@ def main():
     need("etcdctl", "bash", "awk", "flock")
     root = tempfile.mkdtemp(prefix="ringpost-quickstart-")
     with socket.socket() as busy:
-        busy.bind(("127.0.0.1", 0))
+        # The script moves on to the port after the busy one, so the test reserves both.
+        taken = free_port(2)
+        busy.bind(("127.0.0.1", taken))
         busy.listen()
-        taken = busy.getsockname()[1]
         one = Quickstart(os.path.join(root, "one"), taken, free_port())
         two = Quickstart(os.path.join(root, "two"), free_port(), free_port())
         try:
