@@ -21,6 +21,8 @@
 #include <string.h>
 
 #include <base/util/units.h>
+#include <model/name_hash.h>
+#include <model/status.h>
 
 struct rte_mbuf;
 
@@ -61,52 +63,6 @@ enum rp_qmsg_type {
 #undef X
 		RP_QMSG_TYPE_COUNT,
 };
-
-/**
- * The outcomes of a queue operation, each with its error text. The values appear on the wire and in
- * the ring messages between the shards and the control thread. The etcd API converts them to gRPC
- * statuses.
- */
-#define RP_QSTATUSES(X)                                                     \
-	X(OK, "ok")                                                         \
-	X(TOO_LARGE, "etcdserver: request is too large")                    \
-	X(QUEUE_DEPTH, "queue is full: limits.queue_depth")                 \
-	X(QUEUE_BYTES, "queue is full: limits.queue_bytes")                 \
-	X(NO_DISPATCHER, "no dispatcher can be reached")                    \
-	X(NO_CONSUMER, "no consumer")                                       \
-	X(NOT_HOLDER, "the message is in flight to another consumer")       \
-	X(NOT_FOUND, "no such message")                                     \
-	X(MOVED, "the dispatcher has moved")                                \
-	X(DUPLICATE, "the message is a duplicate")                          \
-	X(STALL, "the consumer did not read the delivery in time")          \
-	X(REJECT, "rejected by the consumer")                               \
-	X(STOPPING, "the node is stopping or draining")                     \
-	X(LIMIT, "out of streams, queues or buffers")                       \
-	X(UNREACHABLE, "the peer cannot be reached")                        \
-	X(INVALID, "malformed")                                             \
-	X(QUEUE_BUFFERS, "queue is full: dpdk.memory_mib")                  \
-	X(EXISTS, "a running job has the same reply queue and message key") \
-	X(DEADLINE, "the deadline has passed")                              \
-	X(NOT_LIVE, "the job has ended, or its worker is not on this node") \
-	X(BUSY, "the requester is not reading the response")                \
-	X(INCAPABLE, "no worker has the capabilities that the job needs")   \
-	X(APART, "the dispatcher is unreachable from this zone; check peer_zones")
-
-enum rp_qstatus {
-#define X(name, text) RP_Q_##name,
-	RP_QSTATUSES(X)
-#undef X
-		RP_QSTATUS_COUNT,
-};
-
-/** Returns the static name of a status, such as "NOT_FOUND", or "?" for an unknown value. */
-const char *rp_qstatus_name(enum rp_qstatus status);
-
-/**
- * Returns the static error text of a status, such as "no such message", or "?" for an unknown
- * value.
- */
-const char *rp_qstatus_text(enum rp_qstatus status);
 
 /** Returns the static name of a frame type, such as "FORWARD", or "?" for an unknown value. */
 const char *rp_qmsg_type_name(enum rp_qmsg_type type);
@@ -273,47 +229,4 @@ static inline bool rp_uuid_is_zero(const uint8_t uuid[RP_UUID_BYTES])
 
 	memcpy(half, uuid, sizeof(half));
 	return (half[0] | half[1]) == 0;
-}
-
-/** Computes the same value as rp_queue_hash(), without the CRC32 instruction of SSE 4.2. */
-uint32_t rp_queue_hash_portable(const void *name, size_t length);
-
-/**
- * Returns the CRC32C of a queue's name, which has `length` bytes and needs no terminating NUL. The
- * hash is the same on every node, and selects the queue's shard and link through rp_hash_pick().
- */
-static inline uint32_t rp_queue_hash(const void *name, size_t length)
-{
-#ifdef __SSE4_2__
-	const uint8_t *p = name;
-	uint64_t crc = 0xffffffff, eight;
-	uint32_t four;
-	uint16_t two;
-
-	for (; length >= sizeof(eight); length -= sizeof(eight), p += sizeof(eight)) {
-		memcpy(&eight, p, sizeof(eight));
-		crc = __builtin_ia32_crc32di(crc, eight);
-	}
-	if (length & 4) {
-		memcpy(&four, p, sizeof(four));
-		crc = __builtin_ia32_crc32si((uint32_t)crc, four);
-		p += sizeof(four);
-	}
-	if (length & 2) {
-		memcpy(&two, p, sizeof(two));
-		crc = __builtin_ia32_crc32hi((uint32_t)crc, two);
-		p += sizeof(two);
-	}
-	if (length & 1)
-		crc = __builtin_ia32_crc32qi((uint32_t)crc, *p);
-	return ~(uint32_t)crc;
-#else
-	return rp_queue_hash_portable(name, length);
-#endif
-}
-
-/** Maps a hash to an index from 0 to `n` - 1, to select a shard or a link. `n` must not be 0. */
-static inline uint32_t rp_hash_pick(uint32_t hash, uint32_t n)
-{
-	return (uint32_t)(((uint64_t)hash * n) >> 32);
 }

@@ -1,398 +1,548 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Process requests at the dispatcher of their queue, which alone decides how each ends, and sees
- * that its requester is told before it is forgotten here (docs/reference/jobs.md).
+/* Reply streams, the ends of jobs, and calls between queues. See job.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <model/job_output.h>
+#include <queue/backlog.h>
+#include <queue/consumer.h>
+#include <queue/job.h>
+
+#define CALLS_MAX 256
+#define CALL_RETRY_NS (100 * RP_NS_PER_MS)
+/* The reply queue fails a job by itself this long after the deadline, if the job's queue has not.
  */
+#define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)
+/* A worker waits while its job has more unwritten output than this. */
+#define OUTPUT_CREDIT_BYTES (256u << 10)
+#define FINISHED_MAX 65536
 
-#include <string.h>
-
-#include <model/job_meta.h>
-
-#include <base/util/fnv.h>
-
-#include "queue_priv.h"
-
-/* ---- what they are ---- */
-
-struct rp_meta message_meta(const struct message *m)
+void jobs_init(struct state *s)
 {
-	struct rp_span bytes = {
-		rte_pktmbuf_mtod_offset(m->payload, const uint8_t *, m->tail_length),
-		m->process.meta_length};
-	struct rp_meta meta = {0};
-
-	if (m->process.meta_length == 0 || !rp_meta_read(&meta, bytes))
-		meta = (struct rp_meta){0};
-	return meta;
+	rp_list_init(&s->streams.all);
+	rp_list_init(&s->calls);
 }
 
-static struct rp_span tail_of(const struct message *m)
+/* ---- Calls ---- */
+
+static size_t call_bytes(const struct rp_queue_request *request)
 {
-	return (struct rp_span){rte_pktmbuf_mtod(m->payload, const uint8_t *), m->tail_length};
+	return sizeof(struct call) + request->body_bytes + request->name.length;
 }
 
-struct rp_span job_reply_to(const struct message *m)
+static struct call *call_new(struct state *s, struct rp_queue_request request)
 {
-	if (m->process.kind != RP_PROCESS_REQUEST || !(m->process.flags & RP_PROCESS_REPLY))
-		return (struct rp_span){0};
-	return message_meta(m).reply_to;
+	struct call *call = memory_alloc(&s->qs->memory, call_bytes(&request));
+
+	*call = (struct call){.owner = s, .request = request};
+	call->request.token = next_serial(s->qs);
+	rp_list_init(&call->due);
+	rp_list_push_back(&s->calls, &call->link);
+	s->call_count++;
+	rp_hmap_add(&s->qs->calls, &call->by_token, call->request.token);
+	return call;
 }
 
-uint64_t job_ends_ns(const struct message *m)
+static struct call *call_about_job(struct state *s, enum rp_queue_command type,
+	struct rp_span queue, struct rp_span key, uint64_t job_id, enum rp_queue_outcome outcome)
 {
-	return m->process.left_ns + m->process.left_us * RP_NS_PER_US;
+	struct rp_queue_job_ref ref = {
+		.job_id = job_id, .outcome = (uint8_t)outcome, .key_bytes = (uint8_t)key.length};
+	struct call *call =
+		call_new(s, (struct rp_queue_request){.type = type,
+				    .name = queue,
+				    .hash = rp_queue_hash(queue.data, queue.length),
+				    .body_bytes = (uint32_t)(sizeof(ref) + key.length)});
+
+	memcpy(call->body, &ref, sizeof(ref));
+	call->request.name.data = call->body + call->request.body_bytes;
+	rp_span_write(rp_span_write(call->body + sizeof(ref), key), queue);
+	rp_list_push_back(&s->qs->calls_due, &call->due);
+	return call;
 }
 
-bool job_is_over(const struct message *m, uint64_t now_ns)
+static void call_orphan(struct call *call)
 {
-	return m->process.kind == RP_PROCESS_REQUEST &&
-	       rp_process_left_us(m->process.left_us, m->process.left_ns, now_ns) == 0;
+	call->owner->call_count--;
+	call->owner = NULL;
+	rp_list_unlink(&call->link);
 }
 
-struct rp_qmsg_process process_for(const struct message *m, uint64_t now_ns)
+static void call_free(struct rp_queues *qs, struct call *call)
 {
-	struct rp_qmsg_process p = m->process;
-
-	if (likely(p.kind == RP_PROCESS_PLAIN))
-		return (struct rp_qmsg_process){0};
-	p.left_us = rp_process_left_us(p.left_us, p.left_ns, now_ns);
-	p.left_ns = now_ns;
-	return p;
+	if (call->owner)
+		call_orphan(call);
+	rp_list_remove(&call->due);
+	rp_hmap_remove(&qs->calls, &call->by_token);
+	memory_free(&qs->memory, call, call_bytes(&call->request));
 }
 
-bool process_look(
-	const struct rp_qmsg_process *p, const struct rte_mbuf *payload, uint16_t tail_length)
-{
-	struct rp_meta meta;
-	struct rp_span bytes;
+/* ---- Reply streams ---- */
 
-	if (tail_length + p->meta_length > payload->data_len ||
-		p->priority > RP_PROCESS_PRIORITY_MAX || p->left_us > RP_PROCESS_LEFT_US_MAX)
-		return false;
-	if (p->kind == RP_PROCESS_PLAIN)
-		return p->meta_length == 0;
-	bytes = (struct rp_span){
-		rte_pktmbuf_mtod_offset(payload, const uint8_t *, tail_length), p->meta_length};
-	if (p->meta_length > 0 && !rp_meta_read(&meta, bytes))
-		return false;
-	if (p->kind == RP_PROCESS_REQUEST && (p->flags & RP_PROCESS_REPLY))
-		return p->meta_length > 0 && meta.reply_to.length > 0;
-	return p->request != 0;
+static struct rp_span stream_queue(const struct stream *t)
+{
+	return (struct rp_span){t->text + t->key_bytes, t->queue_bytes};
 }
 
-bool job_is_met(const struct message *m, const struct consumer *c)
+static void stream_free(struct stream *t)
 {
-	struct rp_meta meta = message_meta(m);
+	struct state *s = t->owner;
 
-	return rp_meta_is_met(&meta, (struct rp_span){c->cap, c->cap_length});
+	s->qs->finished_count -= t->state == STREAM_FINISHED;
+	rp_list_remove(&t->finished);
+	rp_list_remove(&t->link);
+	if (!t->superseded)
+		rp_hmap_remove(&s->streams.by_key, &t->by_key);
+	if (s->streams.by_key.count == 0)
+		rp_hmap_free(&s->streams.by_key);
+	queue_timer_set(s->qs, &t->timer, RP_NEVER);
+	memory_free(&s->qs->memory, t, sizeof(*t) + t->key_bytes + t->queue_bytes);
 }
 
-static bool is_there(const struct consumer *c)
+struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
+	struct rp_span queue, uint64_t left_ns)
 {
-	return c->host || c->life || c->record_node;
-}
+	struct stream *old = stream_find(s, key);
+	struct stream *t = memory_alloc(&s->qs->memory, sizeof(*t) + key.length + queue.length);
 
-bool job_fails_fast(struct rp_queues *qs, struct queue *q, const struct rp_qmsg_process *p,
-	const struct rte_mbuf *payload, uint16_t tail_length)
-{
-	struct message m = {
-		.process = *p, .payload = (struct rte_mbuf *)payload, .tail_length = tail_length};
-	struct rp_list *n;
-
-	if (p->kind != RP_PROCESS_REQUEST || !(p->flags & RP_PROCESS_FAIL_FAST))
-		return false;
-	rp_list_foreach (n, &q->consumers) {
-		const struct consumer *c = rp_list_entry(n, struct consumer, link);
-
-		if (is_there(c) && job_is_met(&m, c))
-			return false;
+	if (old) {
+		old->superseded = true;
+		rp_hmap_remove(&s->streams.by_key, &old->by_key);
 	}
-	return true;
+	*t = (struct stream){.owner = s,
+		.job_id = job_id,
+		.until_ns = s->qs->now_ns + left_ns,
+		.key_bytes = (uint8_t)key.length,
+		.queue_bytes = (uint8_t)queue.length};
+	rp_span_write(rp_span_write(t->text, key), queue);
+	rp_list_init(&t->finished);
+	queue_timer_init(&t->timer, TIMER_STREAM);
+	rp_list_push_back(&s->streams.all, &t->link);
+	rp_hmap_add(&s->streams.by_key, &t->by_key, state_hash(s, key));
+	stream_set_state(t, STREAM_OPEN);
+	return t;
 }
 
-/* ---- the table, by queue and tail ---- */
-
-static struct job **job_bucket(
-	const struct rp_queues *qs, const struct queue *q, uint32_t tail_hash)
+void stream_set_state(struct stream *t, enum stream_state state)
 {
-	uint64_t h = (tail_hash ^ (uint64_t)q->hash << 32) * 0x9e3779b97f4a7c15ull;
+	struct rp_queues *qs = t->owner->qs;
 
-	return &qs->job_table[(h >> 32) & qs->job_mask];
-}
-
-static uint32_t tail_hash_of(const struct message *m)
-{
-	struct rp_span tail = tail_of(m);
-
-	return rp_queue_hash(tail.data, tail.length);
-}
-
-static void look_later(
-	struct rp_queues *qs, struct queue_more *more, uint64_t in_ns, uint64_t now_ns)
-{
-	rp_wheel_del(&qs->look_wheel, &more->look);
-	rp_wheel_advance(&qs->look_wheel, now_ns);
-	rp_wheel_add(&qs->look_wheel, &more->look, now_ns + in_ns);
-}
-
-/* It needs something that nobody has, as far as is known here. */
-static bool job_is_alone(const struct message *m)
-{
-	struct rp_list *n;
-
-	if (message_meta(m).need_count == 0)
-		return false;
-	rp_list_foreach (n, &m->q->consumers) {
-		const struct consumer *c = rp_list_entry(n, struct consumer, link);
-
-		if (is_there(c) && consumer_wants(c, m))
-			return false;
-	}
-	return true;
-}
-
-void job_begin(struct rp_queues *qs, struct message *m, uint64_t now_ns)
-{
-	struct queue_more *more;
-	struct job **bucket;
-
-	if (m->process.kind != RP_PROCESS_REQUEST)
-		return;
-	more = queue_more(qs, m->q);
-	m->job = slab_get(&qs->jobs); /* as many as messages */
-	RP_ASSERT(m->job != NULL);
-	m->job->m = m;
-	rp_list_init(&m->job->link);
-	rp_list_push_back(&more->jobs, &m->job->link);
-	more->job_count++;
-	bucket = job_bucket(qs, m->q, tail_hash_of(m));
-	m->job->hash_next = *bucket;
-	*bucket = m->job;
-	/* Somebody had what it needs when it was let in. */
-	if (!rp_wheel_armed(&more->look) && job_is_alone(m))
-		look_later(qs, more, qs->config.resume_ns, now_ns);
-}
-
-void job_free(struct rp_queues *qs, struct message *m)
-{
-	struct job *job = m->job, **at;
-
-	if (likely(!job))
-		return;
-	at = job_bucket(qs, m->q, tail_hash_of(m));
-	while (*at != job)
-		at = &(*at)->hash_next;
-	*at = job->hash_next;
-	rp_list_unlink(&job->link);
-	m->q->more->job_count--;
-	rte_pktmbuf_free(job->last);
-	slab_put(&qs->jobs, job);
-	m->job = NULL;
-}
-
-/* ---- how they end ---- */
-
-/* Its host shows a DELETE event, now or when it can be told, and refuses what its worker says. */
-static void job_withdraw(struct rp_queues *qs, struct queue *q, struct consumer *c,
-	const struct rp_qmsg *about, uint64_t now_ns)
-{
-	struct hold *h;
-
-	if (!c->node)
-		return;
-	if (!is_self(qs, c->node)) {
-		notice_send_to(qs, q, c->node, about, now_ns);
-		return;
-	}
-	h = c->host ? hold_find(qs, c->host, about->idx) : NULL;
-	if (!h || h->alloc_node != about->alloc_node)
-		return;
-	hold_withdraw(qs, h, now_ns);
-	hold_done(qs, h, true);
-}
-
-/* An indexed message is taken off whatever list it is on. */
-static void job_take(struct rp_queues *qs, struct message *m, uint64_t now_ns)
-{
-	struct rp_qmsg about = {.idx = m->idx,
-		.alloc_node = m->alloc_node,
-		.attempt = m->attempt,
-		.status = RP_Q_OK};
-	struct consumer *c = m->consumer;
-
-	if (m->state == MESSAGE_WAITING) {
-		waiting_remove(qs, m);
-	} else if (m->state == MESSAGE_BOUND) {
-		memcpy(about.uuid, c->uuid, RP_UUID_BYTES);
-		dispatch_unbind(qs, m);
-		job_withdraw(qs, m->q, c, &about, now_ns);
-		consumer_tidy(qs, c, now_ns);
+	t->state = state;
+	if (state == STREAM_FINISHED) {
+		queue_timer_set(qs, &t->timer, RP_NEVER);
+		t->until_ns = qs->now_ns + JOB_MEMORY_NS;
+		rp_list_push_back(&qs->finished, &t->finished);
+		qs->finished_count++;
+		queue_timer_by(qs, &qs->sweep,
+			qs->now_ns + (qs->finished_count > 2 * FINISHED_MAX ? 0 : RP_NS_PER_S));
 	} else {
-		aside_remove(qs, m);
+		queue_timer_set(qs, &t->timer,
+			state == STREAM_SETTLING ? qs->now_ns : t->until_ns + DEADLINE_GRACE_NS);
 	}
 }
 
-void job_fail(struct rp_queues *qs, struct message *m, enum rp_queue_death death, uint64_t now_ns)
+void streams_expire(struct rp_queues *qs)
 {
-	struct queue *q = m->q;
+	while (!rp_list_empty(&qs->finished)) {
+		struct stream *t = rp_list_entry(qs->finished.next, struct stream, finished);
 
-	job_take(qs, m, now_ns);
-	message_end(qs, m, death, now_ns);
-	queue_work(qs, q);
-}
-
-void job_release(struct rp_queues *qs, struct message *m, bool proven, uint64_t now_ns)
-{
-	struct queue *q = m->q;
-
-	if (m->process.kind != RP_PROCESS_REQUEST ||
-		(proven && !(m->process.flags & RP_PROCESS_BEGUN))) {
-		dispatch_release(qs, m, now_ns);
-		return;
+		if (qs->finished_count <= FINISHED_MAX && t->until_ns > qs->now_ns) {
+			sweep_soon(qs);
+			return;
+		}
+		queue_wake(qs, t->owner->queue);
+		stream_free(t);
 	}
-	m->unseen += !m->accepted && !m->seen;
-	dispatch_unbind(qs, m);
-	message_end(qs, m, RP_QUEUE_DEATH_WORKER_LOST, now_ns);
-	queue_work(qs, q);
 }
 
-/* The hash that picks the bucket, and another one. */
-uint64_t job_digest(struct rp_span tail)
+/* Tells the job's queue to settle the job. */
+static void stream_settle(struct stream *t)
 {
-	uint64_t h = rp_fnv1a(RP_FNV1A_BASIS, tail.data, tail.length);
+	struct state *s = t->owner;
 
-	return (uint64_t)rp_queue_hash(tail.data, tail.length) << 32 | (uint32_t)(h >> 32) | 1;
+	t->state = STREAM_SETTLING;
+	queue_timer_set(s->qs, &t->timer,
+		s->phase == PHASE_SERVING ? RP_NEVER : s->qs->now_ns + CALL_RETRY_NS);
+	if (s->phase == PHASE_SERVING)
+		call_about_job(s, RP_QUEUE_JOB_SETTLE, stream_queue(t), stream_key(t), t->job_id,
+			t->outcome)
+			->stream = t;
 }
 
-static bool is_meant(const struct job *job, const struct queue *q, const struct cancel_what *what)
+static void enqueue_output(struct stream *t, struct rp_span value, bool final)
 {
-	struct rp_span tail = tail_of(job->m);
+	struct state *s = t->owner;
+	struct rp_queues *qs = s->qs;
+	const struct rp_message m = {
+		.key = stream_key(t),
+		.headers = {(const uint8_t *)&t->job_id, sizeof(t->job_id)},
+		.value = value,
+		.flags = RP_MESSAGE_OUTPUT | (final ? RP_MESSAGE_FINAL : 0),
+	};
+	uint64_t id = s->queue->next_id++;
+	size_t bytes = rp_message_size(&m);
+	struct log_ref r;
 
-	if (job->m->q != q || job->m->state == MESSAGE_ENDING ||
-		(what->request && job->m->process.request != what->request))
+	qs->scratch.length = 0;
+	rp_message_write(buffer_append(&qs->memory, &qs->scratch, bytes), &m);
+	backlog_append(s, id, (struct rp_span){qs->scratch.data, bytes}, 1, qs->now_ns);
+	if (log_find(&s->backlog.log, id, &r))
+		entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+	t->unwritten_bytes += bytes;
+}
+
+static enum rp_process_code code_of(enum rp_queue_outcome outcome)
+{
+	static const uint8_t codes[RP_QUEUE_OUTCOME_COUNT] = {
+		[RP_QUEUE_EXPIRED] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
+		[RP_QUEUE_DEADLINE] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
+		[RP_QUEUE_OVERFLOWED] = 1 + RP_PROCESS_OVERLOADED,
+		[RP_QUEUE_EXHAUSTED] = 1 + RP_PROCESS_WORKER_LOST,
+		[RP_QUEUE_WORKER_LOST] = 1 + RP_PROCESS_WORKER_LOST,
+		[RP_QUEUE_REJECTED] = 1 + RP_PROCESS_REJECTED,
+		[RP_QUEUE_CANCELLED] = 1 + RP_PROCESS_CANCELLED,
+		[RP_QUEUE_PURGED] = 1 + RP_PROCESS_CANCELLED,
+		[RP_QUEUE_NO_CONSUMER] = 1 + RP_PROCESS_NO_CONSUMER,
+		[RP_QUEUE_TOO_LARGE] = 1 + RP_PROCESS_TOO_LARGE,
+	};
+
+	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
+}
+
+/* Enqueues the terminal event of a job that has ended without a last output from its worker. */
+static void enqueue_terminal(struct stream *t, enum rp_queue_outcome outcome)
+{
+	size_t length = 0;
+	char *text = outcome == RP_QUEUE_COMPLETED
+			     ? rp_output_write((struct rp_span){0}, true, &length)
+			     : rp_failure_write(code_of(outcome), NULL, &length);
+
+	RP_ASSERT(text != NULL);
+	enqueue_output(t, (struct rp_span){(uint8_t *)text, length}, true);
+	free(text);
+	t->outcome = outcome;
+}
+
+static void stream_fail(struct stream *t, enum rp_queue_outcome outcome)
+{
+	enqueue_terminal(t, outcome);
+	stream_settle(t);
+}
+
+static bool stream_is_live(const struct stream *t)
+{
+	return t && t->state <= STREAM_STREAMING;
+}
+
+enum rp_qstatus stream_check_output(struct stream *t, const struct rp_message *m)
+{
+	enum rp_qstatus status = RP_Q_OK;
+
+	if (!stream_is_live(t)) {
+		status = RP_Q_NOT_LIVE;
+	} else if (m->value.length > t->owner->qs->config.limits.value_bytes_max ||
+		   (t->max_bytes && m->value.length > t->max_bytes)) {
+		stream_fail(t, RP_QUEUE_TOO_LARGE);
+		status = RP_Q_TOO_LARGE;
+	}
+	STATE_COUNT(t->owner, outputs_refused, status != RP_Q_OK);
+	return status;
+}
+
+static bool is_throttled(const struct stream *t)
+{
+	return stream_is_live(t) && t->unwritten_bytes > OUTPUT_CREDIT_BYTES;
+}
+
+bool stream_output(struct stream *t, const struct rp_message *m)
+{
+	/* An earlier message of the same batch may have ended the job. */
+	if (stream_check_output(t, m) != RP_Q_OK)
 		return false;
-	if (what->tail.length == 0)
-		return job_digest(tail) == what->digest;
-	return tail.length == what->tail.length &&
-	       memcmp(tail.data, what->tail.data, tail.length) == 0;
+	enqueue_output(t, m->value, m->flags & RP_MESSAGE_FINAL);
+	t->state = STREAM_STREAMING;
+	if (m->flags & RP_MESSAGE_FINAL) {
+		t->outcome = RP_QUEUE_COMPLETED;
+		stream_settle(t);
+	}
+	STATE_COUNT(t->owner, outputs, 1);
+	STATE_COUNT(t->owner, outputs_throttled, is_throttled(t));
+	return is_throttled(t);
 }
 
-uint32_t job_cancel(
-	struct rp_queues *qs, struct queue *q, const struct cancel_what *what, uint64_t now_ns)
+void stream_on_timer(struct stream *t)
 {
-	struct job **bucket = job_bucket(qs, q, (uint32_t)(what->digest >> 32)), *job, *next;
+	if (stream_is_live(t))
+		stream_fail(t, RP_QUEUE_DEADLINE);
+	else
+		stream_settle(t);
+}
+
+static void on_settle_done(struct stream *t, enum rp_qstatus status)
+{
+	struct rp_queues *qs = t->owner->qs;
+
+	/* After its deadline, the job has left its queue anyway. */
+	if (status == RP_Q_OK || status == RP_Q_NOT_FOUND || qs->now_ns > t->until_ns)
+		stream_set_state(t, STREAM_FINISHED);
+	else
+		queue_timer_set(qs, &t->timer, qs->now_ns + CALL_RETRY_NS);
+}
+
+void streams_free(struct state *s)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &s->calls) {
+		if (rp_list_entry(n, struct call, link)->stream)
+			call_orphan(rp_list_entry(n, struct call, link));
+	}
+	while (!rp_list_empty(&s->streams.all))
+		stream_free(rp_list_entry(s->streams.all.next, struct stream, link));
+}
+
+void jobs_fini(struct state *s)
+{
+	streams_free(s);
+	while (!rp_list_empty(&s->calls))
+		call_orphan(rp_list_entry(s->calls.next, struct call, link));
+}
+
+/* ---- Commands ---- */
+
+static enum rp_qstatus open_stream(struct state *s, const struct rp_queue_job_ref *ref,
+	struct rp_span key, struct rp_span queue, uint64_t age_ns)
+{
+	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX || ref->job_id == 0 ||
+		ref->ttl_us > RP_PROCESS_LEFT_US_MAX)
+		return RP_Q_INVALID;
+	if (stream_is_live(stream_find(s, key)))
+		return RP_Q_EXISTS;
+	if (ref->ttl_us * RP_NS_PER_US <= age_ns)
+		return RP_Q_DEADLINE;
+	if (!memory_fits(&s->qs->memory, sizeof(struct stream), s->streams.by_key.count < 256))
+		return RP_Q_QUEUE_BUFFERS;
+	stream_new(s, ref->job_id, key, queue, ref->ttl_us * RP_NS_PER_US - age_ns)->max_bytes =
+		ref->max_bytes;
+	STATE_COUNT(s, reply_streams, 1);
+	return RP_Q_OK;
+}
+
+void job_fail(struct entry *e, enum rp_queue_outcome outcome)
+{
+	struct log_ref r = entry_ref(e);
+
+	if (e->run)
+		consumer_release(e, true);
+	backlog_discard(e->owner, &r, outcome);
+}
+
+static uint32_t cancel_jobs(struct state *s, struct rp_span key, uint64_t job_id)
+{
 	uint32_t count = 0;
 
-	for (job = *bucket; job; job = next) {
-		next = job->hash_next;
-		if (!is_meant(job, q, what))
-			continue;
-		job_fail(qs, job->m, RP_QUEUE_DEATH_CANCELLED, now_ns);
-		count++;
-		/* Where nobody is to be told it is freed, and the chain with it changed. */
-		next = next ? *bucket : NULL;
-	}
+	for (struct entry *e; (e = backlog_find_job(s, key, job_id)) && e->state != ENTRY_ENDING;
+		count++)
+		job_fail(e, RP_QUEUE_CANCELLED);
 	return count;
 }
 
-void job_arm_bound(struct rp_queues *qs, struct message *m, uint64_t now_ns)
+static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref)
 {
-	if (m->process.kind != RP_PROCESS_REQUEST)
+	struct entry *e = ref->job_id ? backlog_find_job(s, key, ref->job_id) : NULL;
+	struct log_ref r;
+
+	if (!e)
 		return;
-	rp_wheel_advance(&qs->wheel, now_ns);
-	rp_wheel_add(&qs->wheel, &m->due, job_ends_ns(m));
+	if (e->run)
+		consumer_release(e, ref->outcome != RP_QUEUE_COMPLETED);
+	r = entry_ref(e);
+	backlog_remove(s, &r, ref->outcome);
 }
 
-/* ---- nobody is left who could ---- */
-
-void jobs_missed(struct rp_queues *qs, struct queue *q, bool waited, uint64_t now_ns)
+void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result)
 {
-	struct queue_more *more = q->more;
+	const struct rp_queue_job_ref *ref = span_take(&body, sizeof(*ref));
+	struct rp_span key = {ref ? span_take(&body, ref->key_bytes) : NULL, 0};
+	struct stream *t;
 
-	if (!more || (more->job_count == 0 && more->session_count == 0))
+	if (!key.data || ref->key_bytes == 0 || ref->outcome >= RP_QUEUE_OUTCOME_COUNT) {
+		result->status = RP_Q_INVALID;
 		return;
-	more->left_ns = now_ns;
-	if (rp_wheel_armed(&more->look) && !waited)
-		return;
-	look_later(qs, more, waited ? 0 : qs->config.resume_ns, now_ns);
+	}
+	key.length = ref->key_bytes;
+	t = s->streams.by_key.count > 0 ? stream_find(s, key) : NULL;
+	if (!stream_is_live(t) || (ref->job_id && t->job_id != ref->job_id))
+		t = NULL;
+
+	if (type == RP_QUEUE_JOB_OPEN) {
+		result->status = (uint8_t)open_stream(s, ref, key, body, age_ns);
+	} else if (type == RP_QUEUE_CANCEL) {
+		result->count = cancel_jobs(s, key, ref->job_id);
+	} else if (type == RP_QUEUE_JOB_SETTLE) {
+		settle_job(s, key, ref);
+	} else if (type == RP_QUEUE_JOB_REDELIVER) {
+		result->status = t && t->state == STREAM_OPEN ? RP_Q_OK : RP_Q_NOT_LIVE;
+	} else if (type == RP_QUEUE_JOB_PROBE) {
+		result->flags = is_throttled(t) ? FRAME_RESULT_THROTTLED : 0;
+	} else if (type == RP_QUEUE_JOB_ABORT && t) {
+		stream_free(t);
+	} else if (type == RP_QUEUE_JOB_END && t) {
+		enqueue_terminal(t, ref->outcome);
+		stream_set_state(t, STREAM_FINISHED);
+	}
 }
 
-/* One that nobody could have had waits for somebody; one that needs something had somebody. */
-static bool job_is_deserted(struct rp_queues *qs, const struct message *m)
+static bool key_has_consumer(const struct state *s, struct rp_span key)
 {
-	const struct queue_more *more = m->q->more;
-	struct rp_list *n;
+	const struct rp_list *n;
 
-	if (m->state != MESSAGE_WAITING && m->state != MESSAGE_DELAYED)
-		return false;
-	if (message_meta(m).need_count == 0 && m->process.left_ns > more->left_ns)
-		return false;
-	rp_list_foreach (n, &m->q->consumers) {
+	rp_list_foreach (n, &s->consumers.all) {
 		const struct consumer *c = rp_list_entry(n, struct consumer, link);
 
-		if (is_there(c) && consumer_wants(c, m))
-			return false;
+		if (c->state != CONSUMER_CLOSED && consumer_matches_key(c, key))
+			return true;
 	}
-	return true;
+	return false;
 }
 
-/* True: all were looked at. */
-static bool jobs_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
+void jobs_on_consumer_closed(struct consumer *c)
 {
-	struct queue_more *more = q->more;
+	struct state *s = c->owner;
+	struct rp_list *n, *next;
 
-	for (unsigned i = 0; i < POLL_BUDGET && more->look_left > 0; i++) {
-		struct rp_list *n = more->jobs.next;
-		struct message *m;
+	for (unsigned i = 0; i < PRIORITY_LEVELS; i++) {
+		rp_list_foreach_safe (n, next, &s->backlog.jobs[i]) {
+			struct entry *e = rp_list_entry(n, struct entry, link);
 
-		more->look_left--;
-		if (n == &more->jobs)
-			break;
-		rp_list_unlink(n);
-		rp_list_push_back(&more->jobs, n);
-		m = rp_list_entry(n, struct job, link)->m;
-		if (job_is_deserted(qs, m))
-			job_fail(qs, m, RP_QUEUE_DEATH_NO_CONSUMER, now_ns);
-	}
-	return more->look_left == 0 || rp_list_empty(&more->jobs);
-}
-
-bool jobs_poll(struct rp_queues *qs, uint64_t now_ns)
-{
-	rp_wheel_advance(&qs->look_wheel, now_ns);
-	for (unsigned i = 0; i < POLL_BUDGET; i++) {
-		struct rp_wheel_node *n = rp_wheel_pop(&qs->look_wheel);
-		struct queue_more *more;
-
-		if (!n)
-			return false;
-		more = RP_CONTAINER_OF(n, struct queue_more, look);
-		if (more->look_left == 0) {
-			more->look_left = more->job_count;
-			sessions_look(qs, more->q, now_ns);
+			if (consumer_matches(c, e) && !consumers_match(e))
+				job_fail(e, RP_QUEUE_NO_CONSUMER);
 		}
-		if (more->q->own && !jobs_look(qs, more->q, now_ns))
-			rp_wheel_add(&qs->look_wheel, &more->look, now_ns);
-		else
-			more->look_left = 0;
 	}
-	return true;
+	rp_list_foreach (n, &s->streams.all) {
+		struct stream *t = rp_list_entry(n, struct stream, link);
+
+		if (stream_is_live(t) && consumer_matches_key(c, stream_key(t)) &&
+			!key_has_consumer(s, stream_key(t)))
+			stream_fail(t, RP_QUEUE_CANCELLED);
+	}
 }
 
-/* ---- what hosts say ---- */
+/* ---- Calls about messages ---- */
 
-void rp_queue_job_begun(struct rp_queues *qs, struct rp_span name, const uint8_t *uuid,
-	uint64_t idx, uint64_t now_ns)
+static void entry_retry_call(struct entry *e)
 {
-	struct queue *q = queue_find(qs, name);
-	struct consumer *c = q ? consumer_find(qs, q, uuid) : NULL;
-	struct hold *h = c && c->host ? hold_find(qs, c->host, idx) : NULL;
+	e->call = 0;
+	queue_timer_set(e->owner->qs, &e->timer, e->owner->qs->now_ns + CALL_RETRY_NS);
+}
 
-	if (!h || !h->request || h->output || h->begun)
+static void entry_call(struct entry *e)
+{
+	struct state *s = e->owner;
+	struct log_ref r = entry_ref(e);
+	struct rp_queue_dead_letter letter = {
+		.from = queue_name(s->queue),
+		.to = e->outcome == RP_QUEUE_REPLAYED ? NULL : s->policy->dead_letter,
+		.outcome = e->outcome,
+		.reason = (const char *)e->reason.data,
+		.age_ns = s->qs->now_ns - e->born_ns,
+		.deliveries = e->deliveries,
+		.message = log_message(&r),
+	};
+	struct rp_meta meta;
+	struct call *call;
+
+	if (e->has_reply && job_read(&letter.message, &meta)) {
+		call = call_about_job(s,
+			e->state == ENTRY_ASKING ? RP_QUEUE_JOB_REDELIVER : RP_QUEUE_JOB_END,
+			meta.reply_to, letter.message.key, e->job_id, e->outcome);
+	} else if (e->outcome != RP_QUEUE_REPLAYED && (!letter.to || !letter.to[0])) {
+		/* A reload or a transfer has taken the dead-letter queue away. */
+		backlog_remove(s, &r, e->outcome);
 		return;
-	h->begun = true;
-	/* Else it is in the report that is to come. */
-	if (h->accepted && !h->report)
-		hold_report(qs, h, now_ns);
+	} else {
+		call = call_new(s, (struct rp_queue_request){0});
+		if (s->qs->ops->dead_letter(s->qs->ctx, call->request.token, &letter) != 0) {
+			call_free(s->qs, call);
+			entry_retry_call(e);
+			return;
+		}
+	}
+	call->message_id = e->id;
+	e->call = call->request.token;
+}
+
+void calls_start(struct state *s)
+{
+	struct rp_list *n;
+
+	while (s->call_count < CALLS_MAX && (n = rp_list_pop_front(&s->backlog.calls_due)))
+		entry_call(rp_list_entry(n, struct entry, link));
+}
+
+static void on_replay_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
+{
+	struct clearing *clearing = e->owner->clearing;
+
+	if (clearing) {
+		clearing->open--;
+		clearing->result.count += status == RP_Q_OK;
+		clearing->result.kept += status != RP_Q_OK;
+		if (status != RP_Q_OK)
+			clearing->result.refusal = status;
+	}
+	if (status == RP_Q_OK)
+		backlog_remove(e->owner, r, RP_QUEUE_REPLAYED);
+	else
+		entry_set_state(e, ENTRY_READY);
+}
+
+static void on_entry_done(struct entry *e, const struct log_ref *r, enum rp_qstatus status)
+{
+	struct state *s = e->owner;
+
+	if (e->state == ENTRY_ASKING && status == RP_Q_OK) {
+		if (consumers_match(e))
+			consumers_requeue(e);
+		else
+			backlog_discard(s, r, RP_QUEUE_NO_CONSUMER);
+	} else if (e->state == ENTRY_ASKING) {
+		backlog_discard(s, r, e->outcome);
+	} else if (e->has_reply) {
+		/* After the deadline, the reply queue ends the job by itself. */
+		if (status == RP_Q_OK || status == RP_Q_NOT_FOUND ||
+			s->qs->now_ns > e->deadline_ns + DEADLINE_GRACE_NS)
+			backlog_remove(s, r, e->outcome);
+		else
+			entry_retry_call(e);
+	} else if (e->outcome == RP_QUEUE_REPLAYED) {
+		on_replay_done(e, r, status);
+	} else if (status == RP_Q_OK) {
+		STATE_COUNT(s, dead_letters, 1);
+		backlog_remove(s, r, e->outcome);
+	} else {
+		STATE_COUNT(s, dead_letter_retries, 1);
+		entry_retry_call(e);
+	}
+}
+
+void call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->calls, token);
+	struct call *call = n ? RP_CONTAINER_OF(n, struct call, by_token) : NULL;
+	struct state *s = call ? call->owner : NULL;
+	struct log_ref r;
+
+	if (s && call->stream)
+		on_settle_done(call->stream, status);
+	else if (s && log_find(&s->backlog.log, call->message_id, &r) &&
+		 log_slot(&r)->state == SLOT_ENTRY && backlog_entry(s, &r)->call == token)
+		on_entry_done(backlog_entry(s, &r), &r, status);
+	if (s)
+		queue_wake(qs, s->queue);
+	if (call)
+		call_free(qs, call);
 }

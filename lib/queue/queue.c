@@ -1,301 +1,771 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The public functions of the queue engine. This file decodes frames, runs timers and gives each
+ * queue on the work list a step. The modules that this file calls do the actual work.
+ */
+
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
-#include <string.h>
 
-#include "trace_priv.h"
+#include <base/util/log.h>
+#include <queue/backlog.h>
+#include <queue/consumer.h>
+#include <queue/dispatcher.h>
+#include <queue/job.h>
+#include <queue/ownership.h>
+#include <queue/publisher.h>
+#include <queue/subscriber.h>
+#include <queue/transfer.h>
 
-const char *rp_queue_counter_name(enum rp_queue_counter counter)
+/* The amount of work in one call of rp_queues_poll(). */
+#define POLL_ROUNDS 4
+#define POLL_STEPS 1024
+#define POLL_TIMERS 1024
+#define SWEEP_QUEUES 1024
+/* A shard refuses messages while the commands that wait for a result have this size. */
+#define PENDING_BYTES_MAX (64u << 20)
+/* A view without a record is kept this long, since the record may be on its way. */
+#define UNRECORDED_NS (10 * RP_NS_PER_S)
+/* How often the engine repeats an offer that its owner has refused with -EAGAIN. */
+#define OWNER_RETRY_NS (50 * RP_NS_PER_US)
+#define DRAIN_RETRY_NS (100 * RP_NS_PER_MS)
+/* A reusable buffer that has grown beyond this size is freed after use. */
+#define BUFFER_KEEP_BYTES (256u << 10)
+
+static struct queue *queue_of(const struct rp_list *n)
 {
-	static const char *const names[] = {
-#define X(name, text) #name,
-#include <queue/queue_counters.def>
-#undef X
-	};
-
-	return (unsigned)counter < RP_QUEUE_COUNTER_COUNT ? names[counter] : "?";
+	return rp_list_entry(n, struct queue, link);
 }
 
-struct rp_queue_counters queue_counters(const struct queue *q)
+static uint32_t hash_of(struct rp_span name)
 {
-	return (struct rp_queue_counters){
-#define X(name, text) .name = q->counters.name,
-#define Y(name, text) .name = q->more ? q->more->counters.name : 0,
-#include <queue/queue_counters.def>
-#undef X
-	};
+	return rp_queue_hash(name.data, name.length);
 }
 
-const char *rp_queue_counter_text(enum rp_queue_counter counter)
+struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
+	const struct rp_queue_ops *ops, void *ctx, uint64_t now_ns)
 {
-	static const char *const texts[] = {
-#define X(name, text) text,
-#include <queue/queue_counters.def>
-#undef X
-	};
-
-	return (unsigned)counter < RP_QUEUE_COUNTER_COUNT ? texts[counter] : "?";
-}
-
-#define DEFAULT(field, value) config->field = config->field ? config->field : (value)
-
-static int config_defaults(struct rp_queue_config *config)
-{
-	if (config->pool)
-		DEFAULT(reserve, config->pool->size / 16);
-	DEFAULT(message_bytes_max, 1572864);
-	DEFAULT(queue_depth_max, 65536);
-	DEFAULT(queue_bytes_max, 256ull << 20);
-	DEFAULT(queues_max, 1u << 20);
-	DEFAULT(messages_max, 1u << 20);
-	DEFAULT(consumers_max, 1u << 16);
-	DEFAULT(holds_max, 1u << 18);
-	DEFAULT(requests_max, 1u << 14);
-	DEFAULT(producers_max, 1u << 16);
-	DEFAULT(tails_max, 1u << 20);
-	DEFAULT(prefetch_default, 256);
-	DEFAULT(forward_window, 512);
-	DEFAULT(resume_ns, RP_NS_PER_S);
-	DEFAULT(idle_ns, 600 * RP_NS_PER_S);
-	DEFAULT(accept_ns, 5 * RP_NS_PER_S);
-	DEFAULT(dead_after_ns, 3 * RP_NS_PER_S);
-	DEFAULT(retry_ns, RP_NS_PER_MS);
-	DEFAULT(stay_ns, RP_NS_PER_MS);
-	DEFAULT(pin_ns, 30 * RP_NS_PER_S);
-	DEFAULT(output_credit, 256 << 10);
-	DEFAULT(guard_ns, 3 * RP_NS_PER_S);
-	DEFAULT(age_ns, RP_NS_PER_S);
-	if (!config->node || !config->pool || config->forward_window > DEDUPE_WINDOW / 2)
-		return -EINVAL;
-	return 0;
-}
-
-struct rp_queues *rp_queue_create(
-	const struct rp_queue_config *config, const struct rp_queue_ops *ops, void *ctx)
-{
-	struct rp_queue_config full = *config;
 	struct rp_queues *qs;
 
-	if (config_defaults(&full) < 0) {
+	if (!config->node || !config->budget || config->shard >= config->shards ||
+		!config->dead_after_ns) {
 		errno = EINVAL;
 		return NULL;
 	}
 	qs = calloc(1, sizeof(*qs));
 	if (!qs)
 		return NULL;
-	qs->config = full;
-	queue_set_idle(qs, full.idle_ns);
-	qs->ops = *ops;
+	qs->config = *config;
+	qs->ops = ops;
 	qs->ctx = ctx;
-	qs->parted = true;
-	qs->peer_deadline_ns = qs->witness_ns = qs->gate_ns = RP_NEVER;
-	qs->witness_round = 1;
-	rp_wheel_init(&qs->wheel, 0);
-	rp_wheel_init(&qs->tail_wheel, 0);
-	rp_wheel_init(&qs->session_wheel, 0);
-	rp_wheel_init(&qs->look_wheel, 0);
-	admit_init(qs);
-	struct rp_list *lists[] = {&qs->work, &qs->later, &qs->awake, &qs->dormant, &qs->unclaimed,
-		&qs->offers, &qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
-		&qs->suspended, &qs->doubted, &qs->resuming, &qs->again, &qs->moves, &qs->pins,
-		&qs->ended, &qs->copies, &qs->tells, &qs->rooms, &qs->all_dones, &qs->waits,
-		&qs->ledgers, &qs->carrying};
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
-		rp_list_init(lists[i]);
-	qs->traces = traces_new();
-	if (!qs->traces || memory_init(qs) < 0) {
-		rp_queue_destroy(qs);
-		errno = ENOMEM;
-		return NULL;
-	}
-	peer_get(qs, full.node)->state = RP_NODE_DOWN;
+	qs->now_ns = now_ns;
+	directory_init(qs);
 	return qs;
 }
 
-static void payloads_free(struct rp_list *list)
+void rp_queues_destroy(struct rp_queues *qs)
 {
-	struct rp_list *n;
-
-	rp_list_foreach (n, list) {
-		struct message *m = rp_list_entry(n, struct message, link);
-
-		rte_pktmbuf_free(m->payload);
-		m->payload = NULL;
-		if (m->job)
-			rte_pktmbuf_free(m->job->last);
-	}
-}
-
-static void requests_free(struct rp_queues *qs)
-{
-	struct rp_list *n;
-
-	rp_list_foreach (n, &qs->requests)
-		rte_pktmbuf_free(rp_list_entry(n, struct request, timer)->with);
-}
-
-static void queue_payloads_free(struct queue *q)
-{
-	struct rp_list *n;
-
-	for (unsigned k = 0; k < LANE_COUNT; k++) {
-		struct rp_list *lane = lane_at(q, k);
-
-		if (lane)
-			payloads_free(lane);
-	}
-	payloads_free(&q->unsent);
-	payloads_free(&q->sent);
-	if (q->more) {
-		payloads_free(&q->more->delayed);
-		payloads_free(&q->more->ending);
-		payloads_free(&q->more->pending);
-	}
-	rp_list_foreach (n, &q->consumers)
-		payloads_free(&rp_list_entry(n, struct consumer, link)->bound);
-}
-
-void rp_queue_destroy(struct rp_queues *qs)
-{
-	struct rp_list *n;
+	struct rp_hmap_node *n;
 
 	if (!qs)
 		return;
-	rp_list_foreach (n, &qs->awake)
-		queue_payloads_free(rp_list_entry(n, struct queue, awake));
-	rp_list_foreach (n, &qs->waits)
-		rte_pktmbuf_free(rp_list_entry(n, struct gate_wait, link)->delivery.payload);
-	if (qs->requests.next)
-		requests_free(qs);
-	memory_fini(qs);
-	free(qs->traces);
+	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
+		struct queue *q = *(struct queue **)(qs->slots.data + at);
+
+		if (q && q->roles) {
+			subscriber_free_all(qs, q);
+			publisher_free(qs, q);
+			transfer_free_all(qs, q);
+			if (q->roles->state)
+				state_free(q->roles->state, RP_QUEUE_ABANDONED);
+			directory_park(qs, q);
+		}
+		if (q)
+			directory_remove(qs, q);
+	}
+	while ((n = rp_hmap_any(&qs->calls)))
+		call_done(qs, n->key, RP_Q_STOPPING);
+	directory_fini(qs);
 	free(qs);
 }
 
-void rp_queue_set_wall_offset(struct rp_queues *qs, int64_t wall_minus_now_ns)
+/* ---- Frames ---- */
+
+static const uint8_t fixed_bytes[FRAME_TYPE_END] = {
+	[RP_QUEUE_PUBLISH... RP_QUEUE_MERGE] = sizeof(struct frame_command),
+	[FRAME_RESULT] = sizeof(struct frame_result),
+	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
+	[FRAME_CLOSE] = sizeof(struct frame_close),
+	[FRAME_ELECT... FRAME_ANNOUNCE] = sizeof(struct frame_owner),
+	[FRAME_DELIVER] = sizeof(struct frame_deliver),
+	[FRAME_REVOKE] = sizeof(struct frame_revoke),
+	[FRAME_ENDED] = sizeof(struct frame_ended),
+	[FRAME_MOVED] = sizeof(struct frame_owner),
+	[FRAME_WRITTEN] = sizeof(struct frame_written),
+	[FRAME_ACCEPT... FRAME_GRANTED] = sizeof(struct frame_accept),
+	[FRAME_OFFER] = sizeof(struct frame_offer),
+	[FRAME_ABORT... FRAME_SYNC] = sizeof(struct frame_accept),
+	[FRAME_GRANT] = sizeof(struct frame_grant),
+	[FRAME_APPEND... FRAME_SETTLE] = sizeof(struct frame_records),
+	[FRAME_DEDUP] = sizeof(struct frame_dedup),
+	[FRAME_ENTRY] = sizeof(struct frame_entry),
+	[FRAME_CONSUMER] = sizeof(struct frame_consumer),
+	[FRAME_RUN] = sizeof(struct frame_run),
+	[FRAME_STREAM] = sizeof(struct frame_stream),
+	[FRAME_SESSION] = sizeof(struct frame_session),
+	[FRAME_OUTCOME] = sizeof(struct frame_result),
+};
+
+/* Finds and wakes the queue that a frame names or addresses. */
+static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
 {
-	qs->wall_offset_ns = wall_minus_now_ns;
+	struct queue *q = f->name.length > 0 ? directory_find(qs, f->name, hash_of(f->name))
+					     : directory_by_id(qs, f->to);
+
+	if (q)
+		queue_wake(qs, q);
+	return q;
 }
 
-void rp_queue_set_limits(struct rp_queues *qs, const struct rp_queue_limits *limits)
+static bool on_frame(struct rp_queues *qs, const struct frame *f)
 {
-	qs->config.message_bytes_max = limits->message_bytes_max;
-	qs->config.queue_depth_max = limits->queue_depth_max;
-	qs->config.queue_bytes_max = limits->queue_bytes_max;
-	qs->config.resume_ns = limits->resume_ns;
-	queue_set_idle(qs, limits->idle_ns);
+	struct queue *q;
+
+	if (f->type < FRAME_RESULT) {
+		dispatcher_on_command(qs, frame_queue(qs, f), f);
+	} else if (f->type <= FRAME_CLOSE) {
+		q = frame_queue(qs, f);
+		if (q && f->type == FRAME_CLOSE)
+			dispatcher_on_close(q, f);
+		else if (q)
+			publisher_on_frame(qs, q, f);
+	} else if (f->type <= FRAME_ANNOUNCE) {
+		if (f->name.length == 0)
+			return false;
+		q = f->type == FRAME_ELECT ? directory_open(qs, f->name, hash_of(f->name))
+					   : frame_queue(qs, f);
+		ownership_on_frame(qs, q, f);
+	} else if (f->type <= FRAME_MOVED) {
+		return subscriber_on_frame(qs, f);
+	} else if (f->type == FRAME_WRITTEN) {
+		dispatcher_on_written(qs, f);
+	} else {
+		return transfer_on_frame(qs, f);
+	}
+	return true;
 }
 
-/* ---- insight ---- */
+int64_t rp_queues_receive(
+	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
+{
+	size_t length = bytes.length;
 
-static void info_consumers(const struct rp_queues *qs, const struct queue *q,
-	struct rp_queue_info *info, uint64_t now_ns)
+	qs->now_ns = now_ns;
+	while (bytes.length >= sizeof(struct frame_header)) {
+		const struct frame_header *h = (const void *)bytes.data;
+		struct frame f = {.node = node, .type = h->type, .to = h->to};
+
+		if (h->type >= FRAME_TYPE_END || !fixed_bytes[h->type] ||
+			h->bytes > RP_QUEUE_FRAME_BYTES_MAX ||
+			h->bytes < sizeof(*h) + h->name_bytes + fixed_bytes[h->type])
+			return -EPROTO;
+		if (h->bytes > bytes.length)
+			break;
+		f.rest = (struct rp_span){bytes.data + sizeof(*h), h->bytes - sizeof(*h)};
+		f.name = (struct rp_span){span_take(&f.rest, h->name_bytes), h->name_bytes};
+		f.fixed = span_take(&f.rest, fixed_bytes[h->type]);
+		span_take(&bytes, h->bytes);
+		if (!on_frame(qs, &f))
+			return -EPROTO;
+	}
+	return (int64_t)(length - bytes.length);
+}
+
+static void shrink(struct rp_queues *qs, struct buffer *b)
+{
+	b->length = 0;
+	if (b->capacity > BUFFER_KEEP_BYTES)
+		buffer_free(&qs->memory, b);
+}
+
+static void receive_loopback(struct rp_queues *qs)
+{
+	struct buffer frames = qs->loopback;
+
+	qs->loopback = qs->spare;
+	rp_queues_receive(
+		qs, qs->config.node, (struct rp_span){frames.data, frames.length}, qs->now_ns);
+	qs->spare = frames;
+	shrink(qs, &qs->spare);
+	if (frames.length >= LOOPBACK_BYTES_MAX)
+		rp_queues_unblock(qs);
+}
+
+/* ---- Steps and timers ---- */
+
+static bool is_unused(const struct roles *r)
+{
+	return !r->state && !r->publisher && !r->follower && rp_list_empty(&r->subscriptions) &&
+	       rp_list_empty(&r->transfers) && rp_list_empty(&r->work);
+}
+
+static void queue_step(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (r->state)
+		dispatcher_step(r->state);
+	if (r->follower || !rp_list_empty(&r->transfers) ||
+		(q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q)))
+		transfer_step(qs, q);
+	if (q->ownership == OWNERSHIP_ACQUIRING)
+		ownership_step(qs, q);
+	if (r->recheck) {
+		r->recheck = false;
+		subscriber_recheck(qs, q);
+	}
+	if (r->publisher)
+		publisher_step(qs, q);
+	r->found_vacant = false;
+	if (r->state && state_is_empty(r->state) && !transfer_is_copying(q)) {
+		state_free(r->state, RP_QUEUE_ABANDONED);
+		r->state = NULL;
+	}
+	if (is_unused(r) && q->ownership != OWNERSHIP_ACQUIRING)
+		directory_rest(qs, q);
+}
+
+static void forget(struct rp_queues *qs, struct queue *q)
+{
+	if (q->roles)
+		directory_park(qs, q);
+	if (q->ownership == OWNERSHIP_LOCAL)
+		ownership_release(qs, q);
+	if (!q->recorded)
+		directory_remove(qs, q);
+	else
+		rp_list_unlink(&q->link);
+}
+
+/* Forgets the queues at the front of a list that have been idle for `idle_ns`. */
+static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idle_ns)
+{
+	for (unsigned i = 0; !rp_list_empty(list); i++) {
+		uint64_t at_ns = queue_of(list->next)->idle_ns + idle_ns;
+
+		if (at_ns > qs->now_ns || i == SWEEP_QUEUES ||
+			qs->ops->records_congested(qs->ctx)) {
+			queue_timer_by(qs, &qs->sweep, RP_MAX(at_ns, qs->now_ns + RP_NS_PER_MS));
+			return;
+		}
+		forget(qs, queue_of(list->next));
+	}
+}
+
+/* Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. */
+static void drain_step(struct rp_queues *qs)
+{
+	struct rp_list *n, *next;
+	unsigned woken = 0;
+
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
+	if (qs->local_count == 0) {
+		rp_list_foreach (n, &qs->active)
+			subscriber_evict(qs, queue_of(n));
+		return;
+	}
+	if (!transfer_has_target(qs))
+		return;
+	rp_list_foreach (n, &qs->active) {
+		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && ++woken)
+			queue_wake(qs, queue_of(n));
+	}
+	rp_list_foreach_safe (n, next, &qs->idle) {
+		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && woken++ < SWEEP_QUEUES)
+			queue_wake(qs, queue_of(n));
+	}
+	while (woken++ < SWEEP_QUEUES && !rp_list_empty(&qs->parked))
+		queue_wake(qs, queue_of(qs->parked.next));
+	if (woken > SWEEP_QUEUES)
+		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
+}
+
+static void sweep(struct rp_queues *qs)
+{
+	consumers_expire_replay(qs);
+	streams_expire(qs);
+	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
+	expire_list(qs, &qs->idle, qs->config.limits.idle_ns);
+	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
+	shrink(qs, &qs->scratch);
+	shrink(qs, &qs->found);
+	if (qs->mode != RP_QUEUES_SERVING)
+		drain_step(qs);
+}
+
+/* A frozen state does not change. The timers wait until the state is served, merged or freed. */
+static bool state_timer_runs(struct state *s, struct timer *t)
+{
+	if (s->phase == PHASE_FROZEN)
+		queue_timer_set(s->qs, t, s->qs->now_ns + DRAIN_RETRY_NS);
+	else
+		queue_wake(s->qs, s->queue);
+	return s->phase != PHASE_FROZEN;
+}
+
+static void on_timer(struct rp_queues *qs, struct timer *t)
+{
+	struct consumer *c;
+	struct stream *stream;
+	struct entry *e;
+
+	switch (t->type) {
+	case TIMER_QUEUE:
+		queue_wake(qs, RP_CONTAINER_OF(t, struct roles, timer)->queue);
+		break;
+	case TIMER_ENTRY:
+		e = RP_CONTAINER_OF(t, struct entry, timer);
+		if (state_timer_runs(e->owner, t))
+			dispatcher_on_entry_timer(e);
+		break;
+	case TIMER_CONSUMER:
+		c = RP_CONTAINER_OF(t, struct consumer, timer);
+		if (state_timer_runs(c->owner, t))
+			dispatcher_on_consumer_timer(c);
+		break;
+	case TIMER_STREAM:
+		stream = RP_CONTAINER_OF(t, struct stream, timer);
+		if (state_timer_runs(stream->owner, t))
+			stream_on_timer(stream);
+		break;
+	case TIMER_SUBSCRIPTION:
+		subscriber_on_timer(qs, t);
+		break;
+	case TIMER_SWEEP:
+		sweep(qs);
+		break;
+	}
+}
+
+static void on_call_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	call_done(qs, token, result->status);
+}
+
+/* Submits the commands that dispatchers have for other queues. */
+static void submit_calls(struct rp_queues *qs)
+{
+	while (!rp_list_empty(&qs->calls_due)) {
+		struct call *call = rp_list_entry(qs->calls_due.next, struct call, due);
+		const struct rp_queue_request *r = &call->request;
+		bool here = rp_hash_pick(r->hash, qs->config.shards) == qs->config.shard;
+		struct queue *q = here ? directory_open(qs, r->name, r->hash) : NULL;
+
+		if (!here && qs->ops->call(qs->ctx, r, call->body) != 0)
+			return;
+		rp_list_unlink(&call->due);
+		if (q)
+			memcpy(publisher_submit(
+				       qs, q, r->type, r->body_bytes, 0, on_call_result, r->token),
+				call->body, r->body_bytes);
+		else if (here)
+			call_done(qs, r->token, RP_Q_LIMIT);
+	}
+}
+
+bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
+{
+	struct rp_wheel_node *timer;
+
+	qs->now_ns = now_ns;
+	rp_wheel_advance(&qs->wheel, now_ns);
+	for (unsigned i = 0; i < POLL_TIMERS && (timer = rp_wheel_pop(&qs->wheel)); i++)
+		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
+	if (!rp_list_empty(&qs->stalled))
+		subscribers_retry(qs);
+	for (unsigned round = 0; round < POLL_ROUNDS; round++) {
+		struct rp_list due, *n;
+
+		/* A queue that wakes itself waits for the next round. */
+		rp_list_init(&due);
+		rp_list_splice_back(&due, &qs->work);
+		for (unsigned i = 0; i < POLL_STEPS && (n = rp_list_pop_front(&due)); i++)
+			queue_step(qs, rp_list_entry(n, struct roles, work)->queue);
+		if (!rp_list_empty(&due))
+			rp_list_move_front(&qs->work, due.next, due.prev);
+		submit_calls(qs);
+		if (qs->loopback.length > 0)
+			receive_loopback(qs);
+		if (rp_list_empty(&qs->work) && qs->loopback.length == 0)
+			return !rp_list_empty(&qs->wheel.due);
+	}
+	return true;
+}
+
+uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
+{
+	uint64_t at_ns = rp_wheel_next(&qs->wheel);
+
+	if (!rp_list_empty(&qs->work) || qs->loopback.length > 0)
+		return 0;
+	if (!rp_list_empty(&qs->stalled) || !rp_list_empty(&qs->calls_due))
+		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
+	return at_ns;
+}
+
+/* ---- Configuration and cluster state ---- */
+
+static void wake_active(struct rp_queues *qs)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &q->consumers) {
-		const struct consumer *c = rp_list_entry(n, struct consumer, link);
+	rp_list_foreach (n, &qs->active)
+		queue_wake(qs, queue_of(n));
+}
 
-		if (c->host)
-			info->consumers_local++;
-		else if ((c->node || c->record_node) && !consumer_is_apart(qs, c))
-			info->consumers_remote++;
-		if (!rp_list_empty(&c->bound)) {
-			const struct message *m =
-				rp_list_entry(c->bound.next, struct message, link);
+void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns)
+{
+	qs->wall_offset_ns = offset_ns;
+}
 
-			info->in_flight_oldest_ns =
-				RP_MAX(info->in_flight_oldest_ns, age_ns(m->bound_ns, now_ns));
+void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *limits)
+{
+	qs->config.limits = *limits;
+	sweep_soon(qs);
+}
+
+void rp_queues_set_policies(
+	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count)
+{
+	struct rp_list *n;
+
+	qs->policies = policies;
+	qs->policy_count = count;
+	rp_list_foreach (n, &qs->active) {
+		if (queue_of(n)->roles->state)
+			state_set_policy(queue_of(n)->roles->state);
+		transfer_set_policy(queue_of(n));
+	}
+	wake_active(qs);
+}
+
+static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	publisher_on_reset(qs, q, node);
+	subscriber_on_reset(qs, q, node);
+	transfer_on_reset(qs, q, node);
+	if (q->roles->state)
+		dispatcher_on_reset(q->roles->state, node);
+	if (q->roles->arbiter == node)
+		q->roles->election_ns = 0;
+	queue_wake(qs, q);
+}
+
+void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
+{
+	struct rp_list *n;
+
+	qs->now_ns = now_ns;
+	qs->zones = any;
+	rp_list_foreach (n, &qs->active) {
+		for (uint32_t i = 0; i < qs->peer_count; i++) {
+			if (queue_isolated(qs, queue_of(n), qs->peers[i].node))
+				queue_reset(qs, queue_of(n), qs->peers[i].node);
 		}
 	}
+	wake_active(qs);
 }
 
-static void info_fill(const struct rp_queues *qs, const struct queue *q, struct rp_queue_info *info,
-	uint64_t now_ns)
+void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t now_ns)
 {
-	const struct message *oldest;
+	qs->now_ns = now_ns;
+	qs->mode = mode;
+	queue_timer_by(qs, &qs->sweep, now_ns);
+}
 
+bool rp_queues_is_handing_over(const struct rp_queues *qs)
+{
+	return qs->transfers.count > 0 || qs->pending_count > 0 ||
+	       (qs->local_count > 0 && transfer_has_target(qs));
+}
+
+/* Returns the peer with this id. A new peer takes the place of a departed peer. */
+static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
+{
+	struct peer *p = peer_find(qs, node);
+
+	for (uint32_t i = 0; !p && i < RP_PEERS_MAX; i++) {
+		if (qs->peers[i].state == RP_NODE_GONE && !qs->peers[i].reachable) {
+			p = &qs->peers[i];
+			*p = (struct peer){.node = node};
+			qs->peer_count = RP_MAX(qs->peer_count, i + 1);
+		}
+	}
+	return p;
+}
+
+/* Logs the queues whose messages are unavailable, and lost if the node has crashed. */
+static void report_lost_node(const struct rp_queues *qs, uint64_t node)
+{
+	uint32_t count = 0;
+
+	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
+		const struct queue *q = *(struct queue **)(qs->slots.data + at);
+
+		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded;
+	}
+	if (count > 0)
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"node %" PRIx64
+			" is unreachable and was the dispatcher of %u queues of shard "
+			"%u; their messages are lost if that node has crashed",
+			node, count, qs->config.shard);
+}
+
+static void peer_update(
+	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
+{
+	if ((p->reachable || p->state == RP_NODE_ONLINE) && !reachable && state != RP_NODE_ONLINE)
+		report_lost_node(qs, p->node);
+	p->state = state;
+	p->reachable = reachable;
+	if (qs->partitioned_until_ns == RP_NEVER)
+		qs->partitioned_until_ns = qs->now_ns + qs->config.dead_after_ns;
+	for (p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (p->state != RP_NODE_GONE && !p->reachable)
+			qs->partitioned_until_ns = RP_NEVER;
+	}
+	wake_active(qs);
+}
+
+void rp_queues_set_node(
+	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns)
+{
+	struct peer *p = node == qs->config.node ? NULL : peer_open(qs, node);
+
+	qs->now_ns = now_ns;
+	if (node == qs->config.node) {
+		qs->online = state == RP_NODE_ONLINE;
+		wake_active(qs);
+	} else if (p && p->state != state) {
+		peer_update(qs, p, state, p->reachable);
+	}
+}
+
+void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable, uint64_t now_ns)
+{
+	struct peer *p = peer_open(qs, node);
+
+	qs->now_ns = now_ns;
+	if (!p || p->reachable == reachable)
+		return;
+	peer_update(qs, p, p->state, reachable);
+	if (!reachable)
+		rp_queues_peer_reset(qs, node, 0, UINT32_MAX, now_ns);
+}
+
+void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
+	uint32_t last_hash, uint64_t now_ns)
+{
+	struct rp_list *n;
+
+	qs->now_ns = now_ns;
+	rp_list_foreach (n, &qs->active) {
+		if (queue_hash(queue_of(n)) - first_hash <= last_hash - first_hash)
+			queue_reset(qs, queue_of(n), node);
+	}
+}
+
+void rp_queues_unblock(struct rp_queues *qs)
+{
+	rp_list_splice_back(&qs->work, &qs->blocked);
+}
+
+void rp_queue_set_record(
+	struct rp_queues *qs, struct rp_span name, struct rp_span text, uint64_t now_ns)
+{
+	struct rp_dispatcher_record record;
+	bool exists = rp_route_dispatcher_parse(&record, text.data, text.length) == 0 &&
+		      record.epoch <= RP_EPOCH_MAX;
+	struct queue *q = directory_find(qs, name, hash_of(name));
+	bool had_roles = q && q->roles;
+
+	qs->now_ns = now_ns;
+	if (!q && exists)
+		q = directory_open(qs, name, hash_of(name));
+	if (!q)
+		return;
+	/* The echo of this node's own record must not keep an idle queue alive. */
+	if (exists && record.epoch == q->epoch && record.node == q->owner && q->recorded) {
+		ownership_on_record(qs, q, &record);
+		return;
+	}
+	queue_wake(qs, q);
+	ownership_on_record(qs, q, exists ? &record : NULL);
+	if (!had_roles && q->ownership != OWNERSHIP_LOCAL)
+		directory_park(qs, q);
+}
+
+void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], struct rp_span text, uint64_t now_ns)
+{
+	struct queue *q = directory_find(qs, name, hash_of(name));
+
+	qs->now_ns = now_ns;
+	if (!q || !q->roles || q->roles->idle)
+		return;
+	queue_wake(qs, q);
+	subscriber_on_record(qs, q, uuid, text);
+	if (text.length == 0 && q->roles->state)
+		dispatcher_on_consumer_removed(q->roles->state, uuid);
+}
+
+/* ---- Clients ---- */
+
+static void on_client_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	if (result->published > 0) {
+		COUNT(qs, q, puts, result->published);
+		COUNT(qs, q, puts_forwarded,
+			result->node != qs->config.node ? result->published : 0);
+	}
+	qs->ops->result(qs->ctx, token, result);
+}
+
+static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
+{
+	qs->ops->result(qs->ctx, token, &(struct rp_queue_result){.status = status});
+}
+
+uint8_t *rp_queue_submit(
+	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns)
+{
+	bool publish = request->type == RP_QUEUE_PUBLISH;
+	enum rp_qstatus status = RP_Q_LIMIT;
+	struct queue *q = NULL;
+
+	qs->now_ns = now_ns;
+	if (publish && qs->mode == RP_QUEUES_STOPPING)
+		status = RP_Q_STOPPING;
+	else if (request->body_bytes > RP_QUEUE_FRAME_BYTES_MAX / 2)
+		status = RP_Q_TOO_LARGE;
+	/* Acks are accepted for longer than messages, because an ack frees memory. */
+	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX))
+		q = directory_open(qs, request->name, request->hash);
+	if (!q) {
+		refuse(qs, request->token, status);
+		return NULL;
+	}
+	return publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
+		on_client_result, request->token);
+}
+
+void rp_queues_call_done(
+	struct rp_queues *qs, uint64_t token, enum rp_qstatus status, uint64_t now_ns)
+{
+	qs->now_ns = now_ns;
+	call_done(qs, token, status);
+}
+
+void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
+	enum rp_queue_outcome outcome, uint32_t count_max, uint64_t now_ns)
+{
+	struct queue *q = directory_find(qs, name, hash_of(name));
+	struct state *s = q && q->roles ? q->roles->state : NULL;
+
+	qs->now_ns = now_ns;
+	if (!s) {
+		refuse(qs, token,
+			q && q->ownership == OWNERSHIP_REMOTE ? RP_Q_NOT_HOLDER : RP_Q_OK);
+	} else if (s->clearing || transfer_is_copying(q)) {
+		refuse(qs, token, RP_Q_STALL);
+	} else {
+		dispatcher_clear(s, token, outcome, count_max);
+		queue_wake(qs, q);
+	}
+}
+
+void rp_queue_subscribe(
+	struct rp_queues *qs, const struct rp_queue_subscription *request, uint64_t now_ns)
+{
+	struct queue *q;
+
+	qs->now_ns = now_ns;
+	q = directory_open(qs, request->name, hash_of(request->name));
+	if (q)
+		subscriber_open(qs, q, request);
+	else
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
+}
+
+void rp_queue_unsubscribe(
+	struct rp_queues *qs, uint64_t handle, enum rp_queue_close how, uint64_t now_ns)
+{
+	qs->now_ns = now_ns;
+	subscriber_close(qs, handle, how);
+}
+
+void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
+{
+	qs->now_ns = now_ns;
+	subscriber_written(qs, handle, event);
+}
+
+void rp_queue_recalled(
+	struct rp_queues *qs, uint64_t handle, uint64_t first_dropped, uint64_t now_ns)
+{
+	qs->now_ns = now_ns;
+	subscriber_recalled(qs, handle, first_dropped);
+}
+
+/* ---- Inspection ---- */
+
+bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info)
+{
+	const struct queue *q = directory_find(qs, name, hash_of(name));
+	const struct state *s = q && q->roles ? q->roles->state : NULL;
+
+	if (!q)
+		return false;
 	*info = (struct rp_queue_info){
 		.name = queue_name(q),
-		.dispatcher = q->dispatcher,
+		.dispatcher = queue_dispatcher(qs, q),
 		.epoch = q->epoch,
-		.dispatching = q->own,
-		.depth = q->depth,
-		.delayed = q->more ? q->more->delayed_count : 0,
-		.ending = q->more ? q->more->ending_count : 0,
-		.in_flight = q->in_flight,
-		.forwards = q->unsent_count + q->sent_count + q->pending,
-		.bytes = q->bytes,
-		.counters = queue_counters(q),
+		.local = q->ownership == OWNERSHIP_LOCAL,
 	};
-	info->wait_max_ns = q->wait.max_ns;
-	if (q->wait.count > 0) {
-		info->wait_mean_ns = q->wait.sum_ns / q->wait.count;
-		info->accept_mean_ns = q->accept.sum_ns / q->accept.count;
+	if (q->roles) {
+		info->pending = publisher_pending(q);
+		info->counters = q->roles->counters;
 	}
-	info->waiting = q->depth - q->in_flight - info->delayed - info->ending;
-	oldest = lanes_oldest(q);
-	if (oldest)
-		info->waiting_oldest_ns = age_ns(oldest->since_ns, now_ns);
-	info_consumers(qs, q, info, now_ns);
-}
-
-bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info,
-	uint64_t now_ns)
-{
-	struct queue_more more;
-	struct queue room;
-	const struct queue *q = queue_peek(qs, name, &room, &more);
-
-	if (q)
-		info_fill(qs, q, info, now_ns);
-	return q != NULL;
-}
-
-uint32_t rp_queue_slots(const struct rp_queues *qs)
-{
-	return qs->entries.fresh;
-}
-
-bool rp_queue_at(
-	const struct rp_queues *qs, uint32_t slot, struct rp_queue_info *info, uint64_t now_ns)
-{
-	const struct queue_entry *e = slab_at(&qs->entries, slot);
-	struct queue_more more;
-	struct queue room;
-
-	if (e)
-		info_fill(qs, entry_peek(e, &room, &more), info, now_ns);
-	return e != NULL;
-}
-
-bool rp_queue_next(
-	const struct rp_queues *qs, uint32_t *cursor, struct rp_queue_info *info, uint64_t now_ns)
-{
-	while (*cursor < qs->entries.fresh) {
-		if (rp_queue_at(qs, (*cursor)++, info, now_ns))
-			return true;
+	if (s) {
+		info->depth = backlog_depth(s);
+		info->ready = backlog_ready(s);
+		info->unacked = s->backlog.assigned + s->backlog.entries[ENTRY_ASSIGNED];
+		info->delayed =
+			s->backlog.entries[ENTRY_DELAYED] + s->backlog.entries[ENTRY_ASKING];
+		info->ending = s->backlog.entries[ENTRY_ENDING];
+		info->bytes = s->backlog.log.bytes - s->backlog.leaving_bytes;
+		info->consumers_local = s->consumers.local;
+		info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
 	}
-	return false;
+	return true;
 }
 
-void rp_queue_get_totals(const struct rp_queues *qs, struct rp_queue_totals *totals)
+void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *totals)
 {
-	*totals = (struct rp_queue_totals){
-		.queues = qs->entries.used,
-		.messages = qs->messages.used,
-		.consumers = qs->consumers.used,
-		.holds = qs->holds.used,
-		.requests = qs->requests_slab.used,
-		.producers = qs->producers_slab.used,
-		.hosts = qs->hosts.used,
-		.held = (uint32_t)(qs->counters.enqueued - counters_gone(&qs->counters)) +
-			qs->handing + qs->pending,
-		.handing = qs->handing,
-		.dispatched = qs->own_count,
-		.bytes = qs->bytes,
+	*totals = (struct rp_queues_totals){
+		.queues = qs->by_name.count,
+		.local_queues = qs->local_count,
+		.consumers = qs->consumer_count,
+		.subscriptions = qs->handles.count,
+		.pending = qs->pending_count,
+		.transfers = qs->transfers.count,
+		.messages = qs->message_count,
+		.memory_bytes = qs->memory.used_bytes,
 		.counters = qs->counters,
-		.wait = qs->wait,
-		.accept = qs->accept,
 	};
 }

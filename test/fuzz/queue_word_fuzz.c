@@ -13,7 +13,7 @@
 
 #include <base/util/bytes.h>
 #include <base/util/mbuf.h>
-#include <queue/queue.h>
+#include <queue/old/queue.h>
 
 #include "../eal.h"
 

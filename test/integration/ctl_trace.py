@@ -255,7 +255,7 @@ def counters(b):
             for part in path.split("."):
                 value = value[part]
             assert isinstance(value, int) or sum(b["count"] for b in value) == one["counters"]["deliveries_written"] > 0, (what, path)
-    listed = re.findall(r"^[XY]\((\w+), ", (SOURCE / "lib/queue/queue_counters.def").read_text(), re.M)
+    listed = re.findall(r"^[XY]\((\w+), ", (SOURCE / "lib/queue/old/queue_counters.def").read_text(), re.M)
     assert set(one["counters"]) == set(listed) and len(listed) > 30, one["counters"]
     assert one["counters"]["acks"] == one["acks"] == 3 and one["counters"]["rejects"] == 1, one
     rows = ask(b, "queue_show", "queue", "show", "far", "-d", "0.1")["consumers"]

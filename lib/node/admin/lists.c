@@ -98,7 +98,7 @@ static void counters_fill(Ringpost__V1__QueueView *x, const struct rp_engine_vie
 	items[RP_QUEUE_COUNTER_##field].text = (char *)help;                 \
 	items[RP_QUEUE_COUNTER_##field].value = c->field;                    \
 	x->counters[RP_QUEUE_COUNTER_##field] = &items[RP_QUEUE_COUNTER_##field];
-#include <queue/queue_counters.def>
+#include <queue/old/queue_counters.def>
 #undef X
 	x->n_counters = RP_QUEUE_COUNTER_COUNT;
 	if (!v->has_times)

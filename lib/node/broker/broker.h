@@ -35,7 +35,7 @@
 #include <model/request.h>
 #include <node/broker/counters.h>
 #include <node/ring/message.h>
-#include <queue/queue.h>
+#include <queue/old/queue.h>
 
 struct rp_broker;
 struct rp_policy;

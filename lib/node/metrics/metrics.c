@@ -140,7 +140,7 @@ static void add_engine(struct rp_metrics *m, const char *labels, const struct rp
 static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_queue_totals *q)
 {
 #define X(field, text) rp_metrics_add(m, RP_METRIC_queue_##field, labels, q->counters.field);
-#include <queue/queue_counters.def>
+#include <queue/old/queue_counters.def>
 #undef X
 	rp_metrics_add(m, RP_METRIC_queue_queues, labels, q->queues);
 	rp_metrics_add(m, RP_METRIC_queue_messages, labels, q->messages);

@@ -33,7 +33,7 @@
 #include <model/qmsg.h>
 #include <model/record.h>
 #include <net/ip/net.h>
-#include <queue/queue.h>
+#include <queue/old/queue.h>
 
 struct engine_rules;
 struct rp_engine_snapshot;

@@ -32,7 +32,7 @@
 #include <base/util/units.h>
 #include <cluster/stream/deliver.h>
 #include <cluster/link/link.h>
-#include <queue/queue.h>
+#include <queue/old/queue.h>
 #include <net/tcp/tcp.h>
 #include <node/ring/message.h>
 #include <node/shard/snapshot.h>

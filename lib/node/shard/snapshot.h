@@ -19,8 +19,8 @@
 #include <cluster/link/link.h>
 #include <cluster/stream/deliver.h>
 #include <net/tcp/tcp.h>
-#include <queue/queue.h>
-#include <queue/trace.h>
+#include <queue/old/queue.h>
+#include <queue/old/trace.h>
 
 struct rp_engine;
 

@@ -1,794 +1,930 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The simulated surroundings of the queue engine. See cluster.h. */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
+
+#include <base/util/assert.h>
+#include <model/job_meta.h>
 
 #include "cluster.h"
-#include "../../eal.h"
 
-struct rte_mempool *pool_queue, *pool_rx, *pool_tight;
-static unsigned pool_queue_start, pool_rx_start, pool_tight_start;
+#define HEARTBEAT_NS (100 * MS)
+#define CONGESTED_BYTES (256u << 10)
 
-struct frame {
+/* A function that runs at a certain time. A frozen node postpones the tasks that belong to it. */
+struct task {
 	struct rp_list link;
-	struct rp_qmsg m;
-	char name[32];
-	uint64_t due_ns;
-	bool arrived;
-	int status;
-	uint32_t epoch;
-	uint64_t dispatcher;
+	uint64_t at_ns;
+	void (*fn)(void *ctx);
+	void *ctx;
+	struct node *node;
+	uint64_t incarnation;
+	bool owns_ctx;
 };
 
-struct update {
+struct chunk {
 	struct rp_list link;
-	uint64_t due_ns;
-	unsigned queue;
-	bool consumer;
-	bool end;      /**< deletes, if it still names `node` */
-	uint64_t node; /**< who wrote it */
-	uint32_t epoch;
-	uint8_t uuid[RP_UUID_BYTES];
-	char text[64];
+	uint64_t at_ns, generation;
+	size_t length;
+	uint8_t bytes[];
 };
 
-/* A delivery in the server's buffer for a client, or a call that is due. */
-struct item {
+struct request {
 	struct rp_list link;
-	uint64_t due_ns;
-	unsigned client;
-	bool returned;
-	struct event event;
+	cluster_done *done;
+	void *ctx;
+	struct rp_queue_result result;
+	uint8_t data[];
 };
 
-struct rp_span span_of(const char *text)
-{
-	return (struct rp_span){(const uint8_t *)text, strlen(text)};
-}
+/* A delivery, a revocation or the end of a subscription, on its way to a client. */
+struct event {
+	struct rp_list link;
+	uint64_t at_ns, handle, number, id;
+	uint32_t deliveries;
+	int end; /* An enum rp_queue_end, or -1. */
+	uint8_t message[];
+};
 
-void uuid_of(unsigned n, uint8_t uuid[RP_UUID_BYTES])
-{
-	memset(uuid, 0x5a, RP_UUID_BYTES);
-	memcpy(uuid, &n, sizeof(n));
-}
+/* A command or a record on its way to a shard of the same node. */
+struct internal {
+	struct shard *shard;
+	uint64_t token;
+	enum rp_queue_command type;
+	enum rp_qstatus status;
+	char queue[64];
+	size_t length;
+	uint8_t body[];
+};
 
-void *cluster_must(void *p)
+static void *allocate(size_t bytes)
 {
-	if (!p) {
-		fprintf(stderr, "out of memory\n");
-		exit(1);
-	}
+	void *p = calloc(1, bytes);
+
+	RP_ASSERT(p != NULL);
 	return p;
 }
 
-unsigned queue_index(struct cluster *c, const void *name, size_t length)
+static struct task *schedule(struct cluster *c, uint64_t delay_ns, void (*fn)(void *), void *ctx)
 {
-	for (unsigned i = 0; i < c->queue_count; i++) {
-		if (strlen(c->queues[i]) == length && memcmp(c->queues[i], name, length) == 0)
-			return i;
-	}
-	assert_true(c->queue_count < QUEUES_MAX && length < sizeof(c->queues[0]));
-	memcpy(c->queues[c->queue_count], name, length);
-	return c->queue_count++;
+	struct task *t = allocate(sizeof(*t));
+	struct rp_list *after = &c->timers;
+
+	*t = (struct task){.at_ns = c->now_ns + delay_ns, .fn = fn, .ctx = ctx};
+	while (after->next != &c->timers &&
+		rp_list_entry(after->next, struct task, link)->at_ns <= t->at_ns)
+		after = after->next;
+	rp_list_insert_between(&t->link, after, after->next);
+	return t;
 }
 
-uint64_t cluster_delay(struct cluster *c)
+void cluster_after(struct cluster *c, uint64_t delay_ns, void (*fn)(void *ctx), void *ctx)
 {
-	return c->delay_min_ns + rp_rand_below(&c->rand, c->delay_max_ns - c->delay_min_ns + 1);
+	schedule(c, delay_ns, fn, ctx);
 }
 
-/* ---- payloads ---- */
-
-/* `head_length`: of the tail, and of a meta behind it. */
-static uint64_t payload_value(
-	const struct rte_mbuf *m, uint16_t tail_length, uint32_t head_length, char tail[32])
+/* Schedules work inside a node, in order. The task frees `ctx`, and a crash cancels it. */
+static void schedule_at_node(struct node *n, void (*fn)(void *), void *ctx)
 {
-	uint8_t bytes[4096];
-	size_t length = rp_mbuf_copy_out(m, 0, bytes, sizeof(bytes)), filler;
-	uint64_t value;
+	struct task *t = schedule(n->cluster, 20 * RP_NS_PER_US, fn, ctx);
 
-	assert_int_equal(length, m->pkt_len);
-	assert_true(tail_length < 32 && m->data_len >= head_length);
-	memcpy(tail, bytes, tail_length);
-	tail[tail_length] = 0;
-	memcpy(&value, bytes + head_length, sizeof(value));
-	filler = value % 7 == 0 ? value % 3000 : value % 40;
-	assert_int_equal(length, head_length + sizeof(value) + filler);
-	for (size_t i = 0; i < filler; i++)
-		assert_int_equal(bytes[head_length + sizeof(value) + i], (uint8_t)(value + i));
-	return value;
+	t->node = n;
+	t->incarnation = n->incarnation;
+	t->owns_ctx = true;
 }
 
-/* ---- callbacks of an engine ---- */
-
-unsigned node_index(struct cluster *c, uint64_t id)
+static struct shard *shard_of(struct node *n, const char *queue)
 {
-	for (unsigned i = 0; i < c->node_count; i++) {
-		if (c->nodes[i].id == id)
-			return i;
-	}
-	fail_msg("no node %" PRIu64, id);
-	return 0;
+	return &n->shards[rp_hash_pick(rp_queue_hash(queue, strlen(queue)), CLUSTER_SHARDS)];
 }
 
-static int on_send(void *ctx, uint64_t to, const struct rp_qmsg *m, uint64_t now_ns)
+struct rp_queues *cluster_engine(struct cluster *c, unsigned node, const char *queue)
 {
-	struct node *n = ctx;
-	struct cluster *c = n->c;
-	unsigned a = n->index, b = node_index(c, to);
-	struct frame *f;
-
-	assert_int_not_equal(a, b);
-	assert_false(m->type == RP_QMSG_CANCEL && m->payload && c->apart[a][b]);
-	if (!c->up[a][b])
-		return -ENETUNREACH;
-	if (c->full_one_in && rp_rand_below(&c->rand, c->full_one_in) == 0) {
-		c->room_ns[a][b] = c->now_ns + cluster_delay(c);
-		return -ENOBUFS;
-	}
-	f = cluster_must(calloc(1, sizeof(*f)));
-	f->m = *m;
-	assert_true(m->name_length > 0 && m->name_length < sizeof(f->name));
-	memcpy(f->name, m->name, m->name_length);
-	f->m.name = (const uint8_t *)f->name;
-	f->due_ns = c->now_ns + cluster_delay(c);
-	rp_list_push_back(&c->frames[a][b], &f->link);
-	c->qmsg_sent[m->type]++;
-	return 0;
+	return shard_of(&c->nodes[node], queue)->qs;
 }
 
-static bool on_apart(void *ctx, struct rp_span name, uint64_t node)
+static bool refuses(const struct shard *s)
 {
-	const struct node *n = ctx;
-
-	return n->c->apart[n->index][node_index(n->c, node)];
+	return cluster_random(s->node->cluster, 100) < s->node->cluster->refuse_percent;
 }
 
-static void on_answer(void *ctx, uint64_t token, const struct rp_queue_answer *answer)
+static struct internal *internal_new(struct shard *s, struct rp_span queue, size_t length)
 {
-	struct node *n = ctx;
-	struct cluster *c = n->c;
-	struct answer *a;
-	char tail[32];
+	struct internal *m = allocate(sizeof(*m) + length);
 
-	if (token >= LETTER_TOKEN) {
-		letter_answered(c, token - LETTER_TOKEN, answer->status);
+	m->shard = s;
+	m->length = length;
+	snprintf(m->queue, sizeof(m->queue), "%.*s", (int)queue.length,
+		queue.data ? (const char *)queue.data : "");
+	return m;
+}
+
+/* ---- Commands ---- */
+
+static void run_done(void *ctx)
+{
+	struct request *r = ctx;
+
+	if (r->done)
+		r->done(r->ctx, &r->result);
+}
+
+static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+{
+	struct request *r = (struct request *)(uintptr_t)token;
+	struct shard *s = ctx;
+
+	rp_list_remove(&r->link);
+	r = realloc(r, sizeof(*r) + result->data.length);
+	RP_ASSERT(r != NULL);
+	r->result = *result;
+	r->result.data.data = r->data;
+	rp_span_write(r->data, result->data);
+	schedule(s->node->cluster, 0, run_done, r)->owns_ctx = true;
+}
+
+static uint64_t request_new(struct node *n, cluster_done *done, void *ctx)
+{
+	struct request *r = allocate(sizeof(*r));
+
+	*r = (struct request){.done = done, .ctx = ctx};
+	rp_list_push_back(&n->requests, &r->link);
+	return (uintptr_t)r;
+}
+
+void cluster_submit(struct cluster *c, unsigned node, const char *queue, enum rp_queue_command type,
+	struct rp_span fixed, struct rp_span rest, cluster_done *done, void *ctx)
+{
+	struct node *n = &c->nodes[node];
+	struct rp_queue_request request = {
+		.type = type,
+		.token = request_new(n, done, ctx),
+		.name = text(queue),
+		.hash = rp_queue_hash(queue, strlen(queue)),
+		.body_bytes = (uint32_t)(fixed.length + rest.length),
+	};
+	uint8_t *body;
+
+	if (!n->up) {
+		on_result(n->shards, request.token,
+			&(struct rp_queue_result){.status = RP_Q_STOPPING});
 		return;
 	}
-	if (token < 1u << 20) { /* a consumer's */
-		struct client *cl = &c->clients[token - 1];
-
-		cl->opened = answer->status == RP_Q_OK;
-		cl->open_revision = answer->mod_revision;
-		return;
-	}
-	a = &c->answers[token - (1u << 20)];
-	assert_false(a->done);
-	a->done = true;
-	a->status = answer->status;
-	a->deleted = answer->deleted;
-	a->idx = answer->idx;
-	a->revision = answer->mod_revision;
-	a->attempt = answer->attempt;
-	a->message = answer->payload != NULL;
-	a->at_ns = c->now_ns;
-	if (answer->payload)
-		a->value = payload_value(answer->payload, answer->tail_length,
-			(uint32_t)answer->tail_length + answer->meta_length, tail);
-	rte_pktmbuf_free(answer->payload);
+	body = rp_queue_submit(shard_of(n, queue)->qs, &request, c->now_ns);
+	if (body)
+		rp_span_write(rp_span_write(body, fixed), rest);
 }
 
-static int on_deliver(void *ctx, uint64_t consumer, const struct rp_queue_delivery *d)
+void cluster_publish(struct cluster *c, unsigned node, const char *queue,
+	const struct rp_message *m, cluster_done *done, void *ctx)
 {
-	struct node *n = ctx;
-	struct client *cl = &n->c->clients[consumer - 1];
-	struct item *item;
+	struct rp_queue_publish head = {.count = 1};
+	uint8_t *batch = allocate(rp_message_size(m));
 
-	assert_true(cl->open && !cl->ended);
-	if (cl->blocked)
+	rp_message_write(batch, m);
+	cluster_submit(c, node, queue, RP_QUEUE_PUBLISH,
+		(struct rp_span){(uint8_t *)&head, sizeof(head)},
+		(struct rp_span){batch, rp_message_size(m)}, done, ctx);
+	free(batch);
+}
+
+void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint8_t consumer, uint64_t id,
+	uint32_t count, cluster_done *done, void *ctx)
+{
+	struct rp_queue_ack ack = {.consumer = {consumer}};
+	struct rp_queue_range range = {id, count};
+
+	cluster_submit(c, node, queue, RP_QUEUE_ACK, (struct rp_span){(uint8_t *)&ack, sizeof(ack)},
+		(struct rp_span){(uint8_t *)&range, sizeof(range)}, done, ctx);
+}
+
+void cluster_clear(struct cluster *c, unsigned node, const char *queue,
+	enum rp_queue_outcome outcome, cluster_done *done, void *ctx)
+{
+	rp_queue_clear(cluster_engine(c, node, queue), request_new(&c->nodes[node], done, ctx),
+		text(queue), outcome, 0, c->now_ns);
+}
+
+struct job_submission {
+	struct cluster *cluster;
+	unsigned node;
+	const char *queue, *reply;
+	char key[32];
+	struct rp_queue_job_ref ref;
+	cluster_done *done;
+	void *ctx;
+};
+
+static void on_job_published(void *ctx, const struct rp_queue_result *result)
+{
+	struct job_submission *j = ctx;
+
+	if (result->status != RP_Q_OK && result->status != RP_Q_UNREACHABLE &&
+		result->status != RP_Q_EXISTS)
+		cluster_submit(j->cluster, j->node, j->reply, RP_QUEUE_JOB_ABORT,
+			(struct rp_span){(uint8_t *)&j->ref, sizeof(j->ref)}, text(j->key), NULL,
+			NULL);
+	if (j->done)
+		j->done(j->ctx, result);
+	free(j);
+}
+
+static void on_job_opened(void *ctx, const struct rp_queue_result *result)
+{
+	struct job_submission *j = ctx;
+	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
+	struct rp_job_header job = {j->ref.job_id, j->ref.ttl_us, RP_JOB_PRIORITY_DEFAULT};
+
+	if (result->status != RP_Q_OK) {
+		on_job_published(j, result);
+		return;
+	}
+	job.meta_bytes = (uint16_t)rp_meta_write(
+		&(struct rp_meta){.reply_to = text(j->reply)}, headers + sizeof(job));
+	memcpy(headers, &job, sizeof(job));
+	cluster_publish(j->cluster, j->node, j->queue,
+		&(struct rp_message){text(j->key), {headers, sizeof(job) + job.meta_bytes},
+			text("job"), RP_MESSAGE_JOB},
+		on_job_published, j);
+}
+
+void cluster_submit_job(struct cluster *c, unsigned node, const char *queue, const char *reply,
+	uint64_t job_id, const char *key, uint64_t ttl_ns, cluster_done *done, void *ctx)
+{
+	struct job_submission *j = allocate(sizeof(*j));
+	char rest[96];
+
+	*j = (struct job_submission){c, node, queue, reply, .done = done, .ctx = ctx,
+		.ref = {.job_id = job_id,
+			.ttl_us = ttl_ns / RP_NS_PER_US,
+			.key_bytes = (uint8_t)strlen(key)}};
+	snprintf(j->key, sizeof(j->key), "%s", key);
+	snprintf(rest, sizeof(rest), "%s%s", key, queue);
+	cluster_submit(c, node, reply, RP_QUEUE_JOB_OPEN,
+		(struct rp_span){(uint8_t *)&j->ref, sizeof(j->ref)}, text(rest), on_job_opened, j);
+}
+
+/* ---- Calls between shards ---- */
+
+static void run_call_done(void *ctx)
+{
+	struct internal *m = ctx;
+
+	rp_queues_call_done(m->shard->qs, m->token, m->status, m->shard->node->cluster->now_ns);
+}
+
+static void on_call_result(void *ctx, const struct rp_queue_result *result)
+{
+	struct internal *m = ctx;
+
+	m->status = result->status;
+	if (m->shard->node->up && m->length == m->shard->node->incarnation)
+		schedule_at_node(m->shard->node, run_call_done, m);
+	else
+		free(m);
+}
+
+static void run_call(void *ctx)
+{
+	struct internal *m = ctx, *reply = internal_new(m->shard, text(""), 0);
+	struct node *n = m->shard->node;
+
+	reply->token = m->token;
+	reply->length = n->incarnation;
+	cluster_submit(n->cluster, n->index, m->queue, m->type,
+		(struct rp_span){m->body, m->length}, (struct rp_span){0}, on_call_result, reply);
+}
+
+static int on_call(void *ctx, const struct rp_queue_request *request, const uint8_t *body)
+{
+	struct internal *m;
+
+	if (refuses(ctx))
 		return -EAGAIN;
-	item = cluster_must(calloc(1, sizeof(*item)));
-	item->client = (unsigned)consumer - 1;
-	item->due_ns = n->c->now_ns + cluster_delay(n->c) / 4;
-	item->event =
-		(struct event){.idx = d->idx, .revision = d->mod_revision, .attempt = d->attempt};
-	item->event.value = payload_value(d->payload, d->tail_length,
-		(uint32_t)d->tail_length + d->process.meta_length, item->event.tail);
-	item->event.process = d->process;
-	process_held(n, cl, d);
-	rte_pktmbuf_free(d->payload);
-	rp_list_push_back(&cl->buffer, &item->link);
+	m = internal_new(ctx, request->name, request->body_bytes);
+	m->token = request->token;
+	m->type = request->type;
+	memcpy(m->body, body, m->length);
+	schedule_at_node(m->shard->node, run_call, m);
 	return 0;
 }
 
-static void on_recall(void *ctx, uint64_t consumer, uint64_t idx)
+/* A dead letter's key is "QUEUE/OUTCOME/REASON", and a replay goes back to QUEUE. */
+static int on_dead_letter(void *ctx, uint64_t token, const struct rp_queue_dead_letter *letter)
 {
-	struct node *n = ctx;
-	struct client *cl = &n->c->clients[consumer - 1];
-	struct rp_list *l, *next;
+	struct rp_queue_publish head = {1, RP_QUEUE_PUBLISH_DEAD_LETTER};
+	struct rp_message message = {.value = letter->message.value};
+	struct rp_span to = letter->message.key;
+	struct internal *m;
+	char key[128];
 
-	rp_list_foreach_safe (l, next, &cl->buffer) {
-		struct item *item = rp_list_entry(l, struct item, link);
+	if (refuses(ctx))
+		return -EAGAIN;
+	snprintf(key, sizeof(key), "%.*s/%d/%s", (int)letter->from.length, letter->from.data,
+		letter->outcome, letter->reason ? letter->reason : "");
+	message.key = text(key);
+	if (letter->to)
+		to = text(letter->to);
+	else
+		to.length = (size_t)((const uint8_t *)memchr(to.data, '/', to.length) - to.data);
+	m = internal_new(ctx, to, sizeof(head) + rp_message_size(&message));
+	m->token = token;
+	m->type = RP_QUEUE_PUBLISH;
+	memcpy(m->body, &head, sizeof(head));
+	rp_message_write(m->body + sizeof(head), &message);
+	schedule_at_node(m->shard->node, run_call, m);
+	return 0;
+}
 
-		if (item->event.idx != idx)
+/* ---- Subscriptions ---- */
+
+static struct event *event_new(struct shard *s, uint64_t handle, size_t bytes)
+{
+	struct event *e = allocate(sizeof(*e) + bytes);
+	struct cluster *c = s->node->cluster;
+
+	*e = (struct event){
+		.at_ns = c->now_ns + cluster_random(c, c->latency_ns), .handle = handle, .end = -1};
+	rp_list_push_back(&s->unwritten, &e->link);
+	return e;
+}
+
+static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
+{
+	const uint8_t *bytes = d->batch.data;
+
+	if (refuses(ctx))
+		return -EAGAIN;
+	for (uint32_t i = 0; i < d->count; i++, bytes += rp_message_bytes(bytes)) {
+		struct event *e = event_new(ctx, handle, rp_message_bytes(bytes));
+
+		e->number = d->first_event + 2 * i;
+		e->id = d->first_id + i;
+		e->deliveries = d->deliveries;
+		memcpy(e->message, bytes, rp_message_bytes(bytes));
+	}
+	return 0;
+}
+
+static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+{
+	struct rp_message m = {.key = key};
+	struct event *e;
+
+	if (refuses(ctx))
+		return -EAGAIN;
+	e = event_new(ctx, handle, rp_message_size(&m));
+	e->number = event;
+	e->id = id;
+	rp_message_write(e->message, &m);
+	return 0;
+}
+
+/* Drops a client's unwritten events, and returns the number of the first one, or 0. */
+static uint64_t drop_events(struct shard *s, uint64_t handle, bool also_end)
+{
+	struct rp_list *n, *next;
+	uint64_t first = 0;
+
+	rp_list_foreach_safe (n, next, &s->unwritten) {
+		struct event *e = rp_list_entry(n, struct event, link);
+
+		if (e->handle != handle || (e->end >= 0 && !also_end))
 			continue;
-		rp_list_unlink(&item->link);
-		item->returned = true;
-		item->due_ns = n->c->now_ns;
-		rp_list_push_back(&n->c->calls, &item->link);
+		first = first ? first : e->number;
+		rp_list_remove(n);
+		free(e);
+	}
+	return first;
+}
+
+static void on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
+{
+	drop_events(ctx, handle, false);
+	event_new(ctx, handle, 0)->end = (int)reason;
+}
+
+static void run_recall(void *ctx)
+{
+	struct internal *m = ctx;
+
+	rp_queue_recalled(m->shard->qs, m->token, drop_events(m->shard, m->token, false),
+		m->shard->node->cluster->now_ns);
+}
+
+static void on_recall(void *ctx, uint64_t handle)
+{
+	struct internal *m = internal_new(ctx, text(""), 0);
+
+	m->token = handle;
+	schedule_at_node(m->shard->node, run_recall, m);
+}
+
+/* Writes the events that are due. Returns the time of the next one. */
+static uint64_t write_events(struct shard *s)
+{
+	struct cluster *c = s->node->cluster;
+
+	for (struct rp_list *n = s->unwritten.next; n != &s->unwritten;) {
+		struct event *e = rp_list_entry(n, struct event, link);
+
+		if (e->end < 0 && c->hooks.stalled && c->hooks.stalled(e->handle)) {
+			n = n->next;
+			continue;
+		}
+		if (e->at_ns > c->now_ns)
+			return e->at_ns;
+		rp_list_remove(n);
+		if (e->end >= 0) {
+			c->hooks.ended(e->handle, e->end);
+		} else {
+			struct rp_message m = rp_message_read(e->message);
+
+			rp_queue_written(s->qs, e->handle, e->number, c->now_ns);
+			c->hooks.event(e->handle, e->number, e->id, e->deliveries, &m);
+		}
+		free(e);
+		n = s->unwritten.next;
+	}
+	return RP_NEVER;
+}
+
+void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint8_t consumer,
+	uint64_t handle, uint64_t start_revision, const char *settings)
+{
+	rp_queue_subscribe(cluster_engine(c, node, queue),
+		&(struct rp_queue_subscription){
+			handle, text(queue), {consumer}, start_revision, text(settings)},
+		c->now_ns);
+}
+
+void cluster_unsubscribe(struct cluster *c, unsigned node, const char *queue, uint64_t handle,
+	enum rp_queue_close how)
+{
+	struct shard *s = shard_of(&c->nodes[node], queue);
+
+	drop_events(s, handle, true);
+	rp_queue_unsubscribe(s->qs, handle, how, c->now_ns);
+}
+
+/* ---- Ownership records ---- */
+
+static void run_set_record(void *ctx)
+{
+	struct internal *m = ctx;
+
+	rp_queue_set_record(m->shard->qs, text(m->queue), text((const char *)m->body),
+		m->shard->node->cluster->now_ns);
+}
+
+/* Merges a record into a node's store: by (epoch, node) between live records, else by stamp. */
+static void store_record(struct node *n, const struct ownership_record *r)
+{
+	struct ownership_record *old = n->records;
+	struct internal *m;
+	int order;
+
+	while (old->name[0] && strcmp(old->name, r->name) != 0)
+		RP_ASSERT(++old < n->records + CLUSTER_RECORDS_MAX);
+	order = old->deleted || r->deleted
+			? 0
+			: rp_route_dispatcher_compare(r->epoch, r->node, old->epoch, old->node);
+	if (order < 0 || (order == 0 && r->stamp <= old->stamp))
 		return;
-	}
+	*old = *r;
+	m = internal_new(shard_of(n, r->name), text(r->name), 64);
+	if (!r->deleted)
+		snprintf((char *)m->body, 64, "%" PRIu64 "%s;epoch=%u", r->node,
+			r->pinned ? ";pinned" : "", r->epoch);
+	schedule_at_node(n, run_set_record, m);
 }
 
-static void client_show(struct cluster *c, struct client *cl, const struct event *e)
+static void write_record(struct shard *s, struct rp_span name, struct ownership_record r)
 {
-	if (cl->event_count == cl->event_size) {
-		cl->event_size = cl->event_size ? 2 * cl->event_size : 64;
-		cl->events =
-			cluster_must(realloc(cl->events, cl->event_size * sizeof(*cl->events)));
-	}
-	cl->events[cl->event_count] = *e;
-	cl->events[cl->event_count++].at_ns = c->now_ns;
-}
-
-static void on_withdraw(
-	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, uint64_t revision)
-{
-	struct node *n = ctx;
-	struct client *cl = &n->c->clients[consumer - 1];
-	struct event e = {.deleted = true, .idx = idx, .revision = revision};
-	struct rp_list *l, *next;
-
-	assert_true(cl->open && !cl->ended);
-	rp_list_foreach_safe (l, next, &cl->buffer) {
-		struct item *item = rp_list_entry(l, struct item, link);
-
-		if (item->event.idx == idx) {
-			rp_list_unlink(&item->link);
-			free(item);
-			return;
-		}
-	}
-	memcpy(e.tail, tail.data, tail.length);
-	client_show(n->c, cl, &e);
-}
-
-void client_drop_buffer(struct client *cl)
-{
-	struct rp_list *l;
-
-	while ((l = rp_list_pop_front(&cl->buffer)))
-		free(rp_list_entry(l, struct item, link));
-}
-
-static void on_ended(void *ctx, uint64_t consumer, enum rp_queue_end why)
-{
-	struct node *n = ctx;
-	struct client *cl = &n->c->clients[consumer - 1];
-
-	assert_true(cl->open && !cl->ended);
-	cl->ended = true;
-	cl->open = false;
-	cl->end = why;
-	client_drop_buffer(cl);
-}
-
-static void spread(struct cluster *c, const struct update *u)
-{
-	for (unsigned i = 0; i < c->node_count; i++) {
-		struct update *copy;
-
-		if (c->apart[node_index(c, u->node)][i])
-			continue;
-		copy = cluster_must(malloc(sizeof(*copy)));
-		*copy = *u;
-		copy->due_ns = c->now_ns + c->registry_ns;
-		rp_list_push_back(&c->updates[i], &copy->link);
-	}
-}
-
-static void on_consumer_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence)
-{
-	struct node *n = ctx;
-	bool here = presence == RP_QUEUE_CONSUMER_HERE;
-	struct update u = {.consumer = true, .node = n->id, .end = !here};
-
-	u.queue = queue_index(n->c, name.data, name.length);
-	memcpy(u.uuid, uuid, RP_UUID_BYTES);
-	if (here)
-		snprintf(u.text, sizeof(u.text), "%" PRIu64, n->id);
-	for (unsigned i = n->c->client_count; here && i-- > 0;) {
-		const struct client *cl = &n->c->clients[i];
-
-		if (cl->node == n->index && memcmp(cl->uuid, uuid, RP_UUID_BYTES) == 0 &&
-			strcmp(cl->queue, n->c->queues[u.queue]) == 0) {
-			/* The fields that the client put come back in its record. */
-			snprintf(u.text, sizeof(u.text), "%" PRIu64 "%s", n->id, cl->fields);
-			break;
-		}
-	}
-	spread(n->c, &u);
+	snprintf(r.name, sizeof(r.name), "%.*s", (int)name.length, name.data);
+	r.node = node_id(s->node->index);
+	r.stamp = ++s->node->cluster->last_stamp;
+	store_record(s->node, &r);
 }
 
 static void on_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinned)
 {
-	struct node *n = ctx;
-	struct update u = {.node = n->id, .epoch = epoch};
-
-	u.queue = queue_index(n->c, name.data, name.length);
-	snprintf(u.text, sizeof(u.text), "%" PRIu64 "%s;epoch=%u", n->id, pinned ? ";pinned" : "",
-		epoch);
-	n->claims++;
-	spread(n->c, &u);
+	write_record(ctx, name, (struct ownership_record){.epoch = epoch, .pinned = pinned});
 }
 
 static void on_released(void *ctx, struct rp_span name, uint32_t epoch)
 {
-	struct node *n = ctx;
-	struct update u = {.node = n->id, .epoch = epoch, .end = true};
-
-	u.queue = queue_index(n->c, name.data, name.length);
-	n->released++;
-	spread(n->c, &u);
+	write_record(ctx, name, (struct ownership_record){.epoch = epoch, .deleted = true});
 }
 
-static const struct rp_queue_ops node_ops = {
-	.send = on_send,
-	.apart = on_apart,
-	.answer = on_answer,
-	.deliver = on_deliver,
-	.recall = on_recall,
-	.withdraw = on_withdraw,
-	.consumer_ended = on_ended,
-	.consumer_here = on_consumer_here,
-	.claimed = on_claimed,
-	.released = on_released,
-	.dead_letter = on_dead_letter,
-	.process_end = on_process_end,
-	.job_here = on_job_here,
-	.job_over = on_job_over,
-	.cancel = on_cancel,
-	.run_event = on_run_event,
-	.output_room = on_output_room,
-};
-
-/* ---- the network ---- */
-
-static bool is_payload(enum rp_qmsg_type type)
+static void on_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+	enum rp_queue_presence presence)
 {
-	return type == RP_QMSG_FORWARD || type == RP_QMSG_DELIVER;
 }
 
-/* Order holds for one queue and type; control types keep it among themselves. */
-static bool same_flow(const struct frame *a, const struct frame *b)
+static bool on_records_congested(void *ctx)
 {
-	if (strcmp(a->name, b->name) != 0)
-		return false;
-	if (is_payload(a->m.type) || is_payload(b->m.type))
-		return a->m.type == b->m.type;
+	return refuses(ctx);
+}
+
+/* ---- Streams ---- */
+
+static uint8_t *on_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
+{
+	struct shard *s = ctx;
+	struct stream_end *end = &s->ends[node % CLUSTER_NODES_MAX];
+
+	if (node - node_id(0) >= CLUSTER_NODES_MAX || !s->node->reachable[node - node_id(0)])
+		return NULL;
+	if (end->out_bytes + bytes > end->out_capacity) {
+		end->out_capacity = 2 * (end->out_bytes + bytes);
+		end->out = realloc(end->out, end->out_capacity);
+		RP_ASSERT(end->out != NULL);
+	}
+	end->out_bytes += bytes;
+	return end->out + end->out_bytes - bytes;
+}
+
+static bool on_congested(void *ctx, uint64_t node, uint32_t hash)
+{
+	const struct stream_end *end = &((struct shard *)ctx)->ends[node % CLUSTER_NODES_MAX];
+
+	return end->out_bytes + end->in_flight_bytes > CONGESTED_BYTES;
+}
+
+static bool on_isolated(void *ctx, struct rp_span name, uint64_t node)
+{
 	return true;
 }
 
-static bool is_behind(const struct rp_list *list, const struct frame *f)
+static void stream_reset(struct shard *s, unsigned peer, uint64_t generation)
 {
-	for (struct rp_list *l = f->link.prev; l != list; l = l->prev) {
-		const struct frame *e = rp_list_entry(l, struct frame, link);
+	struct stream_end *end = &s->ends[peer];
 
-		if (same_flow(e, f) && e->arrived == f->arrived)
-			return true;
-		if (same_flow(e, f) && f->arrived)
-			return true;
-	}
-	return false;
+	end->generation = generation;
+	end->out_bytes = end->in_flight_bytes = 0;
+	end->announce = true;
+	rp_queues_peer_reset(s->qs, node_id(peer), 0, UINT32_MAX, s->node->cluster->now_ns);
+	rp_queues_unblock(s->qs);
 }
 
-static void frame_free(struct frame *f)
+static void stream_flush(struct shard *s, unsigned peer)
 {
-	rp_list_unlink(&f->link);
-	free(f);
-}
+	struct cluster *c = s->node->cluster;
+	struct stream_end *end = &s->ends[peer];
+	struct chunk *chunk;
 
-static void frame_arrive(struct cluster *c, unsigned a, unsigned b, struct frame *f)
-{
-	struct rp_qmsg m = f->m;
-
-	if (m.payload)
-		m.payload = cluster_must(rte_pktmbuf_copy(f->m.payload, pool_rx, 0, UINT32_MAX));
-	m.cookie = 0;
-	if (m.process.kind) {
-		/* Of the sender's clock: it does not travel. */
-		m.process.left_us =
-			rp_process_left_us(m.process.left_us, m.process.left_ns, c->now_ns);
-		m.process.left_ns = 0;
-		process_walks(c, &m);
-	}
-	f->status = rp_queue_on_msg(
-		c->nodes[b].qs, c->nodes[a].id, &m, &f->epoch, &f->dispatcher, c->now_ns);
-	if (!is_payload(f->m.type)) {
-		rte_pktmbuf_free(f->m.payload);
-		frame_free(f);
+	if ((end->out_bytes == 0 && !end->announce) || !s->node->reachable[peer])
 		return;
-	}
-	if (f->status != RP_Q_OK)
-		rte_pktmbuf_free(m.payload);
-	f->arrived = true;
-	f->due_ns = c->now_ns + cluster_delay(c);
+	chunk = allocate(sizeof(*chunk) + end->out_bytes);
+	*chunk = (struct chunk){.at_ns = c->now_ns + 1 + cluster_random(c, c->latency_ns),
+		.generation = end->generation,
+		.length = end->out_bytes};
+	rp_span_write(chunk->bytes, (struct rp_span){end->out, end->out_bytes});
+	if (c->tamper)
+		c->tamper(chunk->bytes, chunk->length);
+	end->in_flight_bytes += end->out_bytes;
+	end->out_bytes = 0;
+	end->announce = false;
+	rp_list_push_back(
+		&c->nodes[peer].shards[s->index].ends[s->node->index].inbound, &chunk->link);
 }
 
-static void frame_answered(struct cluster *c, unsigned a, unsigned b, struct frame *f)
+/* Receives the chunks that are due from a peer. Returns the time of the next one. */
+static uint64_t stream_receive(struct shard *s, unsigned peer)
 {
-	struct frame copy = *f;
+	struct cluster *c = s->node->cluster;
+	struct shard *far = &c->nodes[peer].shards[s->index];
+	struct stream_end *end = &s->ends[peer], *far_end = &far->ends[s->node->index];
 
-	copy.m.name = (const uint8_t *)copy.name;
-	frame_free(f);
-	if (copy.status == RP_Q_OK) {
-		rte_pktmbuf_free(copy.m.payload);
-		copy.m.payload = NULL;
-		rp_queue_on_took(c->nodes[a].qs, c->nodes[b].id, &copy.m, c->now_ns);
-	} else {
-		rp_queue_on_refused(c->nodes[a].qs, c->nodes[b].id, &copy.m,
-			(enum rp_qstatus)copy.status, copy.epoch, copy.dispatcher, c->now_ns);
-	}
-}
+	while (!rp_list_empty(&end->inbound) && !c->cut[peer][s->node->index] &&
+		s->node->reachable[peer]) {
+		struct chunk *chunk = rp_list_entry(end->inbound.next, struct chunk, link);
 
-static void link_run(struct cluster *c, unsigned a, unsigned b)
-{
-	struct rp_list *list = &c->frames[a][b], *l, *next;
-
-	if (c->room_ns[a][b] && c->room_ns[a][b] <= c->now_ns) {
-		c->room_ns[a][b] = 0;
-		rp_queue_on_room(c->nodes[a].qs, c->nodes[b].id, c->now_ns);
-	}
-	rp_list_foreach_safe (l, next, list) {
-		struct frame *f = rp_list_entry(l, struct frame, link);
-
-		if (f->due_ns > c->now_ns || is_behind(list, f))
-			continue;
-		if (f->arrived)
-			frame_answered(c, a, b, f);
-		else
-			frame_arrive(c, a, b, f);
-	}
-}
-
-/* Everything on its way comes back to its sender, in order. */
-void link_lose(struct cluster *c, unsigned a, unsigned b)
-{
-	struct rp_list lost, *l;
-
-	rp_list_init(&lost);
-	rp_list_splice_back(&lost, &c->frames[a][b]);
-	while ((l = rp_list_pop_front(&lost))) {
-		struct frame *f = rp_list_entry(l, struct frame, link);
-
-		if (f->arrived || rp_rand_below(&c->rand, 2))
-			f->m.flags |= RP_QMSG_REPEAT;
-		if (c->nodes[a].dead)
-			rte_pktmbuf_free(f->m.payload);
-		else
-			rp_queue_on_lost(c->nodes[a].qs, c->nodes[b].id, &f->m, c->now_ns);
-		free(f);
-	}
-	c->room_ns[a][b] = 0;
-}
-
-static void half_cut(struct cluster *c, unsigned a, unsigned b)
-{
-	c->up[a][b] = false;
-	link_lose(c, a, b);
-	if (!c->nodes[a].dead)
-		rp_queue_peer_lost(c->nodes[a].qs, c->nodes[b].id, c->now_ns, c->now_ns, c->now_ns);
-}
-
-void cluster_cut(struct cluster *c, unsigned a, unsigned b)
-{
-	if (!c->up[a][b])
-		return;
-	c->up[a][b] = c->up[b][a] = false;
-	half_cut(c, a, b);
-	half_cut(c, b, a);
-}
-
-void cluster_join(struct cluster *c, unsigned a, unsigned b)
-{
-	if (c->up[a][b] || c->nodes[a].dead || c->nodes[b].dead)
-		return;
-	c->up[a][b] = c->up[b][a] = true;
-	rp_queue_peer_back(c->nodes[a].qs, c->nodes[b].id, c->now_ns);
-	rp_queue_peer_back(c->nodes[b].qs, c->nodes[a].id, c->now_ns);
-}
-
-/* ---- registry and clients ---- */
-
-static void update_apply(struct cluster *c, struct node *n, const struct update *u)
-{
-	struct rp_span name = span_of(c->queues[u->queue]);
-	char old[64];
-
-	if (u->consumer) {
-		/* A deletion counts only while the record still names its writer. */
-		uint64_t *home;
-		unsigned uuid;
-
-		memcpy(&uuid, u->uuid, sizeof(uuid));
-		home = &c->homes[n->index][u->queue][uuid % 256];
-		if (u->end && *home != u->node)
-			return;
-		*home = u->end ? 0 : u->node;
-		rp_queue_set_consumer(n->qs, name, u->uuid, span_of(u->text), c->now_ns);
-		return;
-	}
-	if (u->end) {
-		if (n->records[u->queue].node != u->node || n->records[u->queue].epoch != u->epoch)
-			return;
-		n->records[u->queue].node = 0;
-		rp_queue_set_record(n->qs, name, (struct rp_span){0}, c->now_ns);
-		return;
-	}
-	if (n->records[u->queue].node &&
-		rp_route_dispatcher_compare(u->epoch, u->node, n->records[u->queue].epoch,
-			n->records[u->queue].node) < 0)
-		return;
-	n->records[u->queue].node = u->node;
-	n->records[u->queue].epoch = u->epoch;
-	snprintf(old, sizeof(old), "%s", u->text);
-	rp_queue_set_record(n->qs, name, span_of(old), c->now_ns);
-}
-
-static void registry_run(struct cluster *c, struct node *n)
-{
-	struct rp_list *l, *next;
-
-	rp_list_foreach_safe (l, next, &c->updates[n->index]) {
-		struct update *u = rp_list_entry(l, struct update, link);
-
-		if (u->due_ns > c->now_ns)
-			break;
-		rp_list_unlink(&u->link);
-		if (!n->dead)
-			update_apply(c, n, u);
-		free(u);
-	}
-}
-
-static void client_run(struct cluster *c, struct client *cl)
-{
-	struct rp_list *l, *next;
-
-	if (!cl->open || cl->mute)
-		return;
-	rp_list_foreach_safe (l, next, &cl->buffer) {
-		struct item *item = rp_list_entry(l, struct item, link);
-
-		if (item->due_ns > c->now_ns)
-			break;
-		rp_list_unlink(&item->link);
-		client_show(c, cl, &item->event);
-		rp_queue_consumer_accepted(
-			c->nodes[cl->node].qs, cl->handle, item->event.idx, c->now_ns);
-		free(item);
-	}
-}
-
-static void calls_run(struct cluster *c)
-{
-	struct rp_list *l;
-
-	while ((l = rp_list_pop_front(&c->calls))) {
-		struct item *item = rp_list_entry(l, struct item, link);
-		struct client *cl = &c->clients[item->client];
-
-		if (!c->nodes[cl->node].dead)
-			rp_queue_consumer_returned(
-				c->nodes[cl->node].qs, cl->handle, item->event.idx, c->now_ns);
-		free(item);
-	}
-}
-
-static void cluster_step(struct cluster *c)
-{
-	c->now_ns += c->step_ns;
-	for (unsigned a = 0; a < c->node_count; a++) {
-		for (unsigned b = 0; b < c->node_count; b++) {
-			if (!c->nodes[a].dead && !c->nodes[b].dead)
-				link_run(c, a, b);
+		if (chunk->at_ns > c->now_ns)
+			return chunk->at_ns;
+		rp_list_remove(&chunk->link);
+		if (far->qs && chunk->generation == far_end->generation) {
+			far_end->in_flight_bytes -= RP_MIN(far_end->in_flight_bytes, chunk->length);
+			rp_queues_unblock(far->qs);
 		}
-		registry_run(c, &c->nodes[a]);
+		if (chunk->generation > end->generation)
+			stream_reset(s, peer, chunk->generation);
+		if (chunk->generation < end->generation) {
+			end->announce = true;
+		} else if (rp_queues_receive(s->qs, node_id(peer),
+				   (struct rp_span){chunk->bytes, chunk->length},
+				   c->now_ns) != (int64_t)chunk->length) {
+			RP_ASSERT(c->tamper != NULL);
+			stream_reset(s, peer, ++c->last_stamp);
+		}
+		free(chunk);
 	}
-	for (unsigned i = 0; i < c->client_count; i++)
-		client_run(c, &c->clients[i]);
-	calls_run(c);
-	letters_run(c);
-	asks_run(c);
-	cancels_run(c);
-	for (unsigned a = 0; a < c->node_count; a++) {
-		for (unsigned i = 0; !c->nodes[a].dead && i < 100; i++) {
-			if (!rp_queue_poll(c->nodes[a].qs, c->now_ns))
-				break;
+	return RP_NEVER;
+}
+
+static void free_list(struct rp_list *list)
+{
+	struct rp_list *n;
+
+	/* The link is the first member of every item. */
+	while ((n = rp_list_pop_front(list)))
+		free(n);
+}
+
+void cluster_reset(struct cluster *c, unsigned a, unsigned b)
+{
+	for (unsigned i = 0; c->nodes[a].up && i < CLUSTER_SHARDS; i++) {
+		free_list(&c->nodes[b].shards[i].ends[a].inbound);
+		stream_reset(&c->nodes[a].shards[i], b, ++c->last_stamp);
+	}
+}
+
+/* ---- Nodes ---- */
+
+static void set_reachable(struct node *n, unsigned peer, bool reachable)
+{
+	struct cluster *c = n->cluster;
+
+	if (n->reachable[peer] == reachable)
+		return;
+	n->reachable[peer] = reachable;
+	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
+		rp_queues_set_reachable(s->qs, node_id(peer), reachable, c->now_ns);
+		rp_queues_set_node(
+			s->qs, node_id(peer), reachable ? RP_NODE_ONLINE : RP_NODE_DOWN, c->now_ns);
+	}
+	if (!reachable)
+		cluster_reset(c, n->index, peer);
+}
+
+/* Detects failures and recoveries, and spreads the ownership records. */
+static void heartbeat(void *ctx)
+{
+	struct cluster *c = ctx;
+
+	for (struct node *n = c->nodes; n < c->nodes + c->node_count; n++) {
+		for (struct node *p = c->nodes; n->up && !n->frozen && p < c->nodes + c->node_count;
+			p++) {
+			bool hears = p != n && p->up && !p->frozen && !c->cut[p->index][n->index] &&
+				     !c->cut[n->index][p->index];
+
+			if (c->now_ns - n->heard_ns[p->index] > DEAD_AFTER_NS ||
+				(hears && n->known_incarnation[p->index] != p->incarnation))
+				set_reachable(n, p->index, false);
+			if (!hears)
+				continue;
+			n->heard_ns[p->index] = c->now_ns;
+			n->known_incarnation[p->index] = p->incarnation;
+			set_reachable(n, p->index, true);
+			for (unsigned i = 0; i < CLUSTER_RECORDS_MAX && p->records[i].name[0]; i++)
+				store_record(n, &p->records[i]);
 		}
 	}
+	cluster_after(c, HEARTBEAT_NS, heartbeat, c);
 }
 
-void cluster_run(struct cluster *c, uint64_t ns)
+static void run_online(void *ctx)
 {
-	uint64_t end = c->now_ns + ns;
+	struct node *n = *(struct node **)ctx;
 
-	while (c->now_ns < end)
-		cluster_step(c);
-}
-
-/* ---- making and ending ---- */
-
-int cluster_group_setup(void **state)
-{
-	if (test_eal_init(192) < 0)
-		return -1;
-	pool_queue = rte_pktmbuf_pool_create("queue", 65535, 0, 0, 640, -1);
-	pool_rx = rte_pktmbuf_pool_create("rx", 32767, 0, 0, 640, -1);
-	pool_tight = rte_pktmbuf_pool_create("tight", 500, 0, 0, 640, -1);
-	if (!pool_queue || !pool_rx || !pool_tight)
-		return -1;
-	return 0;
+	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
+		rp_queues_set_node(s->qs, node_id(n->index), RP_NODE_ONLINE, n->cluster->now_ns);
 }
 
 void cluster_start(struct cluster *c, unsigned node)
 {
-	struct node *n = &c->nodes[node];
-	struct rp_queue_config config = c->config;
+	static const struct rp_queue_ops ops = {on_send, on_congested, on_isolated, on_result,
+		on_deliver, on_revoke, on_recall, on_ended, on_call, on_dead_letter, on_claimed,
+		on_released, on_presence, on_records_congested};
+	struct node *n = &c->nodes[node], **ctx = allocate(sizeof(n));
+	struct task *t;
 
-	n->job_count = 0;
-	config.node = n->id;
-	config.boot = n->boot = ++c->boots;
-	if (!config.pool)
-		config.pool = pool_queue;
-	n->qs = rp_queue_create(&config, &node_ops, n);
-	assert_non_null(n->qs);
-	n->dead = false;
-	rp_queue_set_wall_offset(n->qs, (int64_t)(WALL_START_S * RP_NS_PER_S));
-	for (unsigned i = 0; i < c->node_count; i++) {
-		if (c->nodes[i].dead)
-			continue;
-		if (c->nodes[i].qs)
-			rp_queue_set_node(c->nodes[i].qs, n->id, RP_NODE_ONLINE, c->now_ns);
-		rp_queue_set_node(n->qs, c->nodes[i].id, RP_NODE_ONLINE, c->now_ns);
-	}
-	for (unsigned q = 0; q < c->queue_count; q++) {
-		const struct node *other = &c->nodes[node ? 0 : 1];
-		char text[64];
+	n->up = true;
+	n->incarnation++;
+	n->budget = (struct rp_queue_budget){.limit_bytes = c->memory_bytes};
+	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
+		const struct rp_queues_config config = {
+			.node = node_id(node),
+			.seed = rp_rand_u64(&c->rand),
+			.shard = s->index,
+			.shards = CLUSTER_SHARDS,
+			.queues_max = 1000,
+			.consumers_max = 1000,
+			.dead_after_ns = DEAD_AFTER_NS,
+			.accept_ns = 5 * SEC,
+			.pin_ns = 30 * SEC,
+			.limits = {1u << 21, 1u << 21, 1ull << 30, 1u << 24, RESUME_NS, 100 * SEC},
+			.budget = &n->budget,
+		};
 
-		n->records[q].node = 0;
-		if (!other->records[q].node)
-			continue;
-		n->records[q] = other->records[q];
-		snprintf(text, sizeof(text), "%" PRIu64 ";epoch=%u", other->records[q].node,
-			other->records[q].epoch);
-		rp_queue_set_record(n->qs, span_of(c->queues[q]), span_of(text), c->now_ns);
-	}
-	for (unsigned i = 0; i < c->client_count; i++) {
-		const struct client *cl = &c->clients[i];
-		char text[64];
-
-		if (!cl->open)
-			continue;
-		snprintf(text, sizeof(text), "%" PRIu64 "%s", c->nodes[cl->node].id, cl->fields);
-		rp_queue_set_consumer(
-			n->qs, span_of(cl->queue), cl->uuid, span_of(text), c->now_ns);
-	}
-}
-
-struct cluster *cluster_new(unsigned nodes, uint64_t seed, const struct rp_queue_config *config)
-{
-	struct cluster *c = cluster_must(calloc(1, sizeof(*c)));
-
-	/* Of this cluster: one that failed before has not given its own back. */
-	pool_queue_start = rte_mempool_avail_count(pool_queue);
-	pool_rx_start = rte_mempool_avail_count(pool_rx);
-	pool_tight_start = rte_mempool_avail_count(pool_tight);
-	if (config)
-		c->config = *config;
-	if (!c->config.queues_max)
-		c->config.queues_max = 64;
-	if (!c->config.messages_max)
-		c->config.messages_max = 16384;
-	c->config.consumers_max = 256;
-	if (!c->config.holds_max)
-		c->config.holds_max = 16384;
-	c->config.requests_max = 8192;
-	c->config.tails_max = 4096;
-	c->node_count = nodes;
-	c->rand.state = seed;
-	c->now_ns = 1000 * SEC;
-	c->step_ns = MS / 10;
-	c->delay_min_ns = c->delay_max_ns = MS / 2;
-	c->registry_ns = 2 * MS;
-	rp_list_init(&c->calls);
-	rp_list_init(&c->letters);
-	rp_list_init(&c->asks);
-	rp_list_init(&c->cancels);
-	for (unsigned a = 0; a < nodes; a++) {
-		c->nodes[a].id = 101 + a;
-		c->nodes[a].index = a;
-		c->nodes[a].c = c;
-		c->nodes[a].dead = true;
-		rp_list_init(&c->updates[a]);
-		for (unsigned b = 0; b < nodes; b++)
-			rp_list_init(&c->frames[a][b]);
-	}
-	for (unsigned a = 0; a < nodes; a++)
-		cluster_start(c, a);
-	for (unsigned a = 0; a < nodes; a++) {
-		for (unsigned b = 0; b < a; b++)
-			cluster_join(c, a, b);
-	}
-	return c;
-}
-
-void cluster_audit(struct cluster *c)
-{
-	for (unsigned i = 0; i < c->node_count; i++) {
-		const char *fault = c->nodes[i].dead ? NULL : rp_queue_audit(c->nodes[i].qs);
-
-		if (fault)
-			fail_msg("node %u: does not hold: %s", i, fault);
-	}
-}
-
-void cluster_free(struct cluster *c)
-{
-	cluster_audit(c);
-	for (unsigned a = 0; a < c->node_count; a++) {
-		struct rp_list *l;
-
-		c->nodes[a].dead = true;
-		for (unsigned b = 0; b < c->node_count; b++)
-			link_lose(c, a, b);
-		while ((l = rp_list_pop_front(&c->updates[a])))
-			free(rp_list_entry(l, struct update, link));
-		rp_queue_destroy(c->nodes[a].qs);
-	}
-	for (unsigned i = 0; i < c->client_count; i++) {
-		client_drop_buffer(&c->clients[i]);
-		free(c->clients[i].events);
-	}
-	calls_run(c);
-	letters_run(c);
-	asks_free(c);
-	cancels_run(c);
-	free(c);
-	assert_int_equal(rte_mempool_avail_count(pool_queue), pool_queue_start);
-	assert_int_equal(rte_mempool_avail_count(pool_rx), pool_rx_start);
-	assert_int_equal(rte_mempool_avail_count(pool_tight), pool_tight_start);
-}
-
-void cluster_kill(struct cluster *c, unsigned node)
-{
-	struct node *n = &c->nodes[node];
-
-	n->dead = true;
-	for (unsigned b = 0; b < c->node_count; b++) {
-		if (b == node)
-			continue;
-		c->up[node][b] = c->up[b][node] = false;
-		link_lose(c, node, b);
-		half_cut(c, b, node);
-	}
-	for (unsigned i = 0; i < c->client_count; i++) {
-		if (c->clients[i].node == node) {
-			c->clients[i].open = false;
-			client_drop_buffer(&c->clients[i]);
+		s->qs = rp_queues_create(&config, &ops, s, c->now_ns);
+		RP_ASSERT(s->qs != NULL);
+		rp_queues_set_policies(s->qs, c->policies, c->policy_count);
+		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
+			if (i != node && i < c->node_count)
+				rp_queues_set_node(s->qs, node_id(i), RP_NODE_DOWN, c->now_ns);
+			free_list(&s->ends[i].inbound);
+			s->ends[i].generation = ++c->last_stamp;
+			s->ends[i].announce = true;
 		}
 	}
-	rp_queue_destroy(n->qs);
-	n->qs = NULL;
+	/* A node goes online after its first sync. */
+	*ctx = n;
+	t = schedule(c, 2 * HEARTBEAT_NS, run_online, ctx);
+	*t = (struct task){t->link, t->at_ns, t->fn, ctx, n, n->incarnation, true};
 }
 
-void cluster_state(struct cluster *c, unsigned node, enum rp_node_state state)
+void cluster_crash(struct cluster *c, unsigned node)
 {
+	struct node *n = &c->nodes[node];
+
+	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
+		rp_queues_destroy(s->qs);
+		s->qs = NULL;
+		free_list(&s->unwritten);
+		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++)
+			s->ends[i].out_bytes = s->ends[i].in_flight_bytes = 0;
+	}
+	RP_ASSERT(n->budget.used_bytes == 0);
+	n->up = n->frozen = false;
+	memset(n->records, 0, sizeof(n->records));
+	memset(n->reachable, 0, sizeof(n->reachable));
+	while (!rp_list_empty(&n->requests))
+		on_result(n->shards, (uintptr_t)n->requests.next,
+			&(struct rp_queue_result){.status = RP_Q_UNREACHABLE});
+}
+
+void cluster_set_mode(struct cluster *c, unsigned node, enum rp_queues_mode mode)
+{
+	for (unsigned i = 0; c->nodes[node].up && i < CLUSTER_SHARDS; i++)
+		rp_queues_set_mode(c->nodes[node].shards[i].qs, mode, c->now_ns);
+}
+
+struct rp_queues_totals cluster_totals(struct cluster *c, unsigned node)
+{
+	struct rp_queues_totals sum = {0}, t;
+
+	for (unsigned i = 0; c->nodes[node].up && i < CLUSTER_SHARDS; i++) {
+		uint64_t left = 0;
+
+		rp_queues_totals(c->nodes[node].shards[i].qs, &t);
+		for (unsigned k = 0; k < RP_QUEUE_OUTCOME_COUNT; k++)
+			left += t.counters.outcomes[k];
+		RP_ASSERT(t.counters.enqueued == left + t.messages);
+		sum.queues += t.queues;
+		sum.local_queues += t.local_queues;
+		sum.consumers += t.consumers;
+		sum.subscriptions += t.subscriptions;
+		sum.pending += t.pending;
+		sum.transfers += t.transfers;
+		sum.messages += t.messages;
+		sum.memory_bytes += t.memory_bytes;
+		for (size_t k = 0; k < sizeof(t.counters) / sizeof(uint64_t); k++)
+			((uint64_t *)&sum.counters)[k] += ((uint64_t *)&t.counters)[k];
+	}
+	return sum;
+}
+
+/* ---- The main loop ---- */
+
+static void task_run(struct task *t)
+{
+	if (t->node && t->node->frozen) {
+		rp_list_push_back(&t->node->deferred, &t->link);
+		return;
+	}
+	if (!t->node || (t->node->up && t->node->incarnation == t->incarnation))
+		t->fn(t->ctx);
+	if (t->owns_ctx)
+		free(t->ctx);
+	free(t);
+}
+
+static void shard_run(struct shard *s)
+{
+	struct cluster *c = s->node->cluster;
+
+	for (unsigned i = 0; i < c->node_count; i++)
+		stream_receive(s, i);
+	write_events(s);
+	if (rp_queues_next_deadline(s->qs) <= c->now_ns)
+		rp_queues_poll(s->qs, c->now_ns);
+	for (unsigned i = 0; i < c->node_count; i++)
+		stream_flush(s, i);
+}
+
+/* Returns the time at which a shard has something to do. */
+static uint64_t shard_next(struct shard *s)
+{
+	struct cluster *c = s->node->cluster;
+	uint64_t at_ns = rp_queues_next_deadline(s->qs);
+	struct rp_list *n;
+
 	for (unsigned i = 0; i < c->node_count; i++) {
-		if (!c->nodes[i].dead)
-			rp_queue_set_node(c->nodes[i].qs, c->nodes[node].id, state, c->now_ns);
+		const struct stream_end *end = &s->ends[i];
+
+		if (!s->node->reachable[i])
+			continue;
+		if (end->out_bytes > 0 || end->announce)
+			return 0;
+		if (!rp_list_empty(&end->inbound) && !c->cut[i][s->node->index])
+			at_ns = RP_MIN(
+				at_ns, rp_list_entry(end->inbound.next, struct chunk, link)->at_ns);
+	}
+	rp_list_foreach (n, &s->unwritten) {
+		const struct event *e = rp_list_entry(n, struct event, link);
+
+		if (e->end >= 0 || !c->hooks.stalled || !c->hooks.stalled(e->handle))
+			return RP_MIN(at_ns, e->at_ns);
+	}
+	return at_ns;
+}
+
+void cluster_run(struct cluster *c, uint64_t for_ns)
+{
+	for (uint64_t until_ns = c->now_ns + for_ns; c->now_ns < until_ns;) {
+		uint64_t next_ns = until_ns;
+		struct rp_list *n;
+
+		for (struct node *node = c->nodes; node < c->nodes + c->node_count; node++) {
+			while (!node->frozen && (n = rp_list_pop_front(&node->deferred)))
+				task_run(rp_list_entry(n, struct task, link));
+		}
+		while (rp_list_entry(c->timers.next, struct task, link)->at_ns <= c->now_ns)
+			task_run(rp_list_entry(rp_list_pop_front(&c->timers), struct task, link));
+		for (unsigned pass = 0; pass < 2; pass++) {
+			for (unsigned i = 0; i < c->node_count * CLUSTER_SHARDS; i++) {
+				struct node *node = &c->nodes[i / CLUSTER_SHARDS];
+				struct shard *s = &node->shards[i % CLUSTER_SHARDS];
+				uint64_t at_ns =
+					node->up && !node->frozen ? shard_next(s) : RP_NEVER;
+
+				if (pass == 1)
+					next_ns = RP_MIN(next_ns, at_ns);
+				else if (at_ns <= c->now_ns)
+					shard_run(s);
+			}
+		}
+		next_ns = RP_MIN(next_ns, rp_list_entry(c->timers.next, struct task, link)->at_ns);
+		c->now_ns = RP_MAX(next_ns, c->now_ns + RP_NS_PER_US);
+	}
+}
+
+void cluster_init(struct cluster *c, uint64_t seed, unsigned node_count)
+{
+	*c = (struct cluster){.now_ns = SEC,
+		.rand = {seed},
+		.node_count = node_count,
+		.latency_ns = 200 * RP_NS_PER_US,
+		.memory_bytes = 512u << 20};
+	rp_list_init(&c->timers);
+	for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
+		struct node *n = &c->nodes[i];
+
+		n->cluster = c;
+		n->index = i;
+		rp_list_init(&n->requests);
+		rp_list_init(&n->deferred);
+		for (unsigned k = 0; k < CLUSTER_SHARDS; k++) {
+			n->shards[k].node = n;
+			n->shards[k].index = k;
+			rp_list_init(&n->shards[k].unwritten);
+			for (unsigned p = 0; p < CLUSTER_NODES_MAX; p++)
+				rp_list_init(&n->shards[k].ends[p].inbound);
+		}
+	}
+	cluster_after(c, 0, heartbeat, c);
+}
+
+void cluster_fini(struct cluster *c)
+{
+	struct rp_list *n;
+
+	for (struct node *node = c->nodes; node < c->nodes + c->node_count; node++) {
+		if (node->up)
+			cluster_crash(c, node->index);
+		rp_list_splice_back(&c->timers, &node->deferred);
+	}
+	while ((n = rp_list_pop_front(&c->timers))) {
+		struct task *t = rp_list_entry(n, struct task, link);
+
+		/* A result still runs, because its callback may own memory. */
+		if (t->owns_ctx)
+			task_run(t);
+		else
+			free(t);
+	}
+	for (unsigned i = 0; i < CLUSTER_NODES_MAX * CLUSTER_SHARDS * CLUSTER_NODES_MAX; i++) {
+		struct stream_end *end = &c->nodes[i % CLUSTER_NODES_MAX]
+						  .shards[i / CLUSTER_NODES_MAX % CLUSTER_SHARDS]
+						  .ends[i / CLUSTER_NODES_MAX / CLUSTER_SHARDS];
+
+		free_list(&end->inbound);
+		free(end->out);
 	}
 }

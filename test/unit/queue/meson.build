@@ -1,27 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-# A simulation links this dependency to log the events of a queue. See log.c.
-queue_log_wraps = []
-foreach f : ['on_msg', 'on_took', 'on_refused', 'on_lost', 'set_node', 'peer_lost', 'peer_back', 'set_record',
-	'set_consumer', 'consumer_open', 'consumer_close', 'consumer_accepted', 'consumer_ack', 'ack', 'stop']
-	queue_log_wraps += '-Wl,--wrap=rp_queue_' + f
+queue_cluster = declare_dependency(
+	link_with: static_library('queue_cluster', 'cluster.c', dependencies: dep_queue),
+	dependencies: dep_queue)
+foreach t : ['behaviour', 'log']
+	test('unit/queue/' + t,
+		executable('queue_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
+		suite: 'unit', timeout: 120)
 endforeach
-dep_queue_log = declare_dependency(link_args: queue_log_wraps, dependencies: dep_queue,
-	link_whole: static_library('queue_log', 'log.c', include_directories: include_directories('../../../lib/queue'),
-		dependencies: dep_queue))
-lib_queue_cluster = static_library('queue_cluster', 'cluster.c', 'cluster_letters.c', 'cluster_ops.c', 'cluster_process.c',
-	dependencies: [dep_queue, dep_cmocka])
-foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'confirm': [], 'day': [], 'drain': [], 'former': [], 'faults': [], 'idle': [], 'move': [], 'pin': [], 'policy': [],
-	'policy_sim': [], 'process': [], 'process_sim': [], 'rules': [], 'trouble': [], 'trace': [], 'witness': [],
-	'sim': ['sim_clients.c', 'sim_faults.c']}
-	queue_test = executable('queue_' + t + '_test', t + '_test.c', more, link_with: lib_queue_cluster,
-		include_directories: include_directories('../../../lib/queue'),
-		dependencies: [dep_queue_log, dep_cmocka])
-	test('unit/queue/' + t, queue_test, suite: 'unit', protocol: 'exitcode', timeout: 120)
-	# A thousand seeds, and a simulated day under load. They are benchmarks, so that a plain `meson test` skips
-	# them.
-	if t == 'process_sim'
-		benchmark('process/many', queue_test, args: ['1000', '1000'], suite: 'long', timeout: 3600)
-	elif t == 'day'
-		benchmark('process/day', queue_test, args: ['24', '60'], suite: 'long', timeout: 3600)
-	endif
-endforeach
+
+queue_guarantees = executable('queue_guarantees', 'guarantees.c', dependencies: queue_cluster)
+test('unit/queue/guarantees', queue_guarantees, args: ['0', '300'], suite: 'unit', timeout: 300)
+test('unit/queue/corrupt_frames', queue_guarantees, args: ['0', '100', 'corrupt'], suite: 'unit', timeout: 300)
+benchmark('unit/queue/guarantees/many', queue_guarantees, args: ['0', '10000'], suite: 'long', timeout: 3600)
+executable('queue_cost', 'cost.c', dependencies: dep_queue)

@@ -1,0 +1,385 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The ready lists, entries and outcomes of a queue's messages. See backlog.h. */
+
+#include <base/util/assert.h>
+#include <queue/backlog.h>
+
+/* The number of messages that may expire in one step. */
+#define EXPIRE_BUDGET 4096
+
+void backlog_init(struct state *s)
+{
+	struct backlog *b = &s->backlog;
+
+	rp_list_init(&b->redeliveries);
+	rp_list_init(&b->outputs);
+	rp_list_init(&b->entry_list);
+	rp_list_init(&b->calls_due);
+	for (unsigned i = 0; i < PRIORITY_LEVELS; i++)
+		rp_list_init(&b->jobs[i]);
+}
+
+static void count_outcome(struct state *s, enum rp_queue_outcome outcome, uint32_t count)
+{
+	STATE_COUNT(s, outcomes[outcome], count);
+	s->qs->message_count -= count;
+}
+
+void backlog_append(
+	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns)
+{
+	log_append(&s->backlog.log, &s->qs->memory, first_id, batch, born_ns);
+	s->backlog.ready += count;
+	s->backlog.grew = true;
+	s->qs->message_count += count;
+	STATE_COUNT(s, enqueued, count);
+}
+
+const struct rp_job_header *job_read(const struct rp_message *m, struct rp_meta *meta)
+{
+	struct rp_span headers = m->headers;
+	const struct rp_job_header *job = span_take(&headers, sizeof(*job));
+
+	if (!job || job->meta_bytes > headers.length || job->job_id == 0 ||
+		job->ttl_us > RP_PROCESS_LEFT_US_MAX ||
+		(job->priority >= PRIORITY_LEVELS && job->priority != RP_JOB_PRIORITY_DEFAULT) ||
+		!rp_meta_read(meta, (struct rp_span){headers.data, job->meta_bytes}))
+		return NULL;
+	return job;
+}
+
+bool message_is_valid(const struct rp_message *m)
+{
+	struct rp_meta meta;
+
+	if (m->flags & RP_MESSAGE_OUTPUT)
+		return !(m->flags & RP_MESSAGE_JOB) && m->headers.length == sizeof(uint64_t);
+	return !(m->flags & RP_MESSAGE_JOB) || job_read(m, &meta);
+}
+
+/* ---- Entries ---- */
+
+struct log_ref entry_ref(const struct entry *e)
+{
+	struct log_ref r;
+	bool found = log_find(&e->owner->backlog.log, e->id, &r);
+
+	RP_ASSERT(found);
+	return r;
+}
+
+static struct rp_list *ready_list(const struct entry *e)
+{
+	struct backlog *b = &e->owner->backlog;
+
+	if (e->kind == ENTRY_JOB)
+		return &b->jobs[e->priority];
+	return e->kind == ENTRY_OUTPUT ? &b->outputs : &b->redeliveries;
+}
+
+static uint64_t id_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct entry, link)->id;
+}
+
+/* Entries mostly arrive in order, either at the end or right after the previous entry. */
+static void ready_insert(struct entry *e)
+{
+	struct backlog *b = &e->owner->backlog;
+	struct rp_list *list = ready_list(e), *after = list->prev;
+	struct entry *last = b->last_inserted;
+
+	if (after != list && id_of(after) > e->id) {
+		after = last && last->id < e->id && ready_list(last) == list ? &last->link : list;
+		while (id_of(after->next) < e->id)
+			after = after->next;
+	}
+	rp_list_insert_between(&e->link, after, after->next);
+	b->last_inserted = e;
+	b->grew = true;
+}
+
+uint64_t entry_expiry(const struct entry *e)
+{
+	const struct state *s = e->owner;
+	uint64_t at_ns = RP_NEVER;
+
+	if (e->state == ENTRY_ENDING || e->kind == ENTRY_OUTPUT)
+		return RP_NEVER;
+	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
+		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
+	return e->kind == ENTRY_JOB ? RP_MIN(at_ns, e->deadline_ns) : at_ns;
+}
+
+/* Tells an output's reply stream that the output no longer waits for the requester. */
+static void output_leave(const struct entry *e, const struct log_ref *r)
+{
+	struct stream *t = stream_find(e->owner, log_message(r).key);
+
+	if (t && t->job_id == e->job_id)
+		t->unwritten_bytes -= RP_MIN(t->unwritten_bytes, log_bytes(r, 1).length);
+}
+
+static bool is_leaving(enum entry_state state)
+{
+	return state == ENTRY_WRITTEN || state == ENTRY_ENDING;
+}
+
+static void entry_leave_state(struct entry *e)
+{
+	struct backlog *b = &e->owner->backlog;
+
+	rp_list_unlink(&e->link);
+	b->entries[e->state]--;
+	if (b->last_inserted == e)
+		b->last_inserted = NULL;
+	if (is_leaving(e->state)) {
+		struct log_ref r = entry_ref(e);
+
+		b->leaving_bytes -= log_bytes(&r, 1).length;
+	}
+	e->call = 0;
+}
+
+void entry_set_state(struct entry *e, enum entry_state state)
+{
+	struct state *s = e->owner;
+	uint64_t at_ns;
+
+	entry_leave_state(e);
+	e->state = (uint8_t)state;
+	s->backlog.entries[state]++;
+	at_ns = entry_expiry(e);
+	if (is_leaving(state)) {
+		struct log_ref r = entry_ref(e);
+
+		s->backlog.leaving_bytes += log_bytes(&r, 1).length;
+		if (state == ENTRY_WRITTEN) {
+			output_leave(e, &r);
+			count_outcome(s, RP_QUEUE_ACKED, 1);
+		}
+	}
+	if (state == ENTRY_READY)
+		ready_insert(e);
+	if (state == ENTRY_READY && e->kind == ENTRY_OUTPUT)
+		at_ns = s->qs->now_ns + JOB_MEMORY_NS;
+	if (state == ENTRY_DELAYED)
+		at_ns = RP_MIN(at_ns, e->until_ns);
+	if (state == ENTRY_ASKING || state == ENTRY_ENDING)
+		rp_list_push_back(&s->backlog.calls_due, &e->link);
+	queue_timer_set(s->qs, &e->timer, at_ns);
+}
+
+void entry_ready_at(struct entry *e, uint64_t at_ns)
+{
+	e->until_ns = at_ns;
+	entry_set_state(e, at_ns > e->owner->qs->now_ns ? ENTRY_DELAYED : ENTRY_READY);
+}
+
+static void entry_read_headers(struct entry *e, const struct rp_message *m)
+{
+	struct state *s = e->owner;
+	const struct rp_job_header *job;
+	struct rp_meta meta;
+
+	if (m->flags & RP_MESSAGE_OUTPUT) {
+		e->kind = ENTRY_OUTPUT;
+		memcpy(&e->job_id, m->headers.data, sizeof(e->job_id));
+	} else if (m->flags & RP_MESSAGE_JOB) {
+		job = job_read(m, &meta);
+		e->kind = ENTRY_JOB;
+		e->job_id = job->job_id;
+		e->deadline_ns = time_at_age(s->qs, e->born_ns, job->ttl_us * RP_NS_PER_US);
+		e->priority = job->priority < PRIORITY_LEVELS ? job->priority : s->policy->priority;
+		e->has_reply = meta.reply_to.length > 0;
+		e->has_needs = meta.need_count > 0;
+		rp_hmap_add(&s->backlog.jobs_by_key, &e->by_key, state_hash(s, m->key));
+	}
+}
+
+struct entry *backlog_entry(struct state *s, const struct log_ref *r)
+{
+	struct log_slot *slot = log_slot(r);
+	struct rp_message m;
+	struct entry *e;
+
+	if (slot->state == SLOT_ENTRY)
+		return slot->owner;
+	e = memory_alloc(&s->qs->memory, sizeof(*e));
+	*e = (struct entry){.owner = s, .id = log_id(r), .born_ns = slot->born_ns};
+	rp_list_init(&e->link);
+	rp_list_push_back(&s->backlog.entry_list, &e->all);
+	queue_timer_init(&e->timer, TIMER_ENTRY);
+	m = log_message(r);
+	entry_read_headers(e, &m);
+	if (slot->state == SLOT_ASSIGNED) {
+		s->backlog.assigned--;
+		e->state = ENTRY_ASSIGNED;
+		e->run = slot->owner;
+		e->deliveries = 1;
+	} else {
+		/* The caller gives the entry the real state, which determines the entry's list. */
+		s->backlog.ready--;
+	}
+	s->backlog.entries[e->state]++;
+	slot->state = SLOT_ENTRY;
+	slot->owner = e;
+	return e;
+}
+
+static void entry_free(struct entry *e)
+{
+	struct state *s = e->owner;
+
+	entry_leave_state(e);
+	rp_list_remove(&e->all);
+	queue_timer_set(s->qs, &e->timer, RP_NEVER);
+	if (e->kind == ENTRY_JOB)
+		rp_hmap_remove(&s->backlog.jobs_by_key, &e->by_key);
+	buffer_free(&s->qs->memory, &e->rejectors);
+	buffer_free(&s->qs->memory, &e->reason);
+	memory_free(&s->qs->memory, e, sizeof(*e));
+}
+
+struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id)
+{
+	uint64_t hash = state_hash(s, key);
+
+	for (struct rp_hmap_node *n = rp_hmap_find(&s->backlog.jobs_by_key, hash); n; n = n->next) {
+		struct entry *e = RP_CONTAINER_OF(n, struct entry, by_key);
+		struct log_ref r;
+
+		if (n->key != hash || (job_id ? e->job_id != job_id : e->state == ENTRY_ENDING))
+			continue;
+		r = entry_ref(e);
+		if (span_equal(log_message(&r).key, key))
+			return e;
+	}
+	return NULL;
+}
+
+/* ---- Leaving the queue ---- */
+
+static void settle(struct state *s, const struct log_ref *r, uint32_t count)
+{
+	struct backlog *b = &s->backlog;
+	uint64_t id = log_id(r);
+
+	if (id < b->copied_id) {
+		struct rp_queue_range *range =
+			buffer_append(&s->qs->memory, &b->settled, sizeof(*range));
+
+		*range = (struct rp_queue_range){id, count};
+	}
+	log_settle(&b->log, &s->qs->memory, r, count);
+}
+
+void backlog_remove_plain(
+	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome)
+{
+	*(log_slot(r)->state == SLOT_READY ? &s->backlog.ready : &s->backlog.assigned) -= count;
+	count_outcome(s, outcome, count);
+	settle(s, r, count);
+}
+
+void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	struct entry *e = log_slot(r)->owner;
+
+	if (log_slot(r)->state != SLOT_ENTRY) {
+		backlog_remove_plain(s, r, 1, outcome);
+		return;
+	}
+	if (e->state != ENTRY_WRITTEN) {
+		count_outcome(s, outcome, 1);
+		if (e->kind == ENTRY_OUTPUT)
+			output_leave(e, r);
+	}
+	entry_free(e);
+	settle(s, r, 1);
+}
+
+static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcome)
+{
+	return outcome == RP_QUEUE_REPLAYED ||
+	       (s->policy->dead_letter && s->policy->dead_letter[0] && outcome != RP_QUEUE_PURGED &&
+		       outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_CANCELLED);
+}
+
+void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+
+	if ((e && e->kind == ENTRY_OUTPUT) ||
+		(!(e && e->has_reply) && !is_dead_lettered(s, outcome))) {
+		backlog_remove(s, r, outcome);
+		return;
+	}
+	e = backlog_entry(s, r);
+	e->outcome = (uint8_t)outcome;
+	entry_set_state(e, ENTRY_ENDING);
+}
+
+bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
+{
+	struct backlog *b = &s->backlog;
+	bool from_head = id <= b->head_id;
+
+	id = RP_MAX(id, b->head_id);
+	if (b->ready == 0 || (!log_find(&b->log, id, r) && !log_seek(&b->log, id, r)))
+		return false;
+	while (log_slot(r)->state != SLOT_READY) {
+		if (!log_next(&b->log, r))
+			return false;
+	}
+	if (from_head)
+		b->head_id = log_id(r);
+	return true;
+}
+
+uint64_t backlog_drop_oldest(struct state *s)
+{
+	struct backlog *b = &s->backlog;
+	struct log_ref r;
+	uint64_t oldest = backlog_seek_ready(s, 0, &r) ? log_id(&r) : UINT64_MAX, bytes;
+
+	for (unsigned i = 0; i <= PRIORITY_LEVELS; i++) {
+		const struct rp_list *list = i < PRIORITY_LEVELS ? &b->jobs[i] : &b->redeliveries;
+
+		if (!rp_list_empty(list))
+			oldest = RP_MIN(oldest, id_of(list->next));
+	}
+	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
+		return 0;
+	bytes = log_bytes(&r, 1).length + sizeof(struct log_slot);
+	backlog_discard(s, &r, RP_QUEUE_OVERFLOWED);
+	return bytes;
+}
+
+void backlog_expire(struct state *s)
+{
+	struct log_ref r;
+
+	for (unsigned i = 0; s->policy->ttl_ns && backlog_seek_ready(s, 0, &r); i++) {
+		uint64_t at_ns = time_at_age(s->qs, log_slot(&r)->born_ns, s->policy->ttl_ns);
+
+		if (at_ns > s->qs->now_ns || i == EXPIRE_BUDGET) {
+			queue_wake_by(s->qs, s->queue, at_ns);
+			return;
+		}
+		backlog_discard(s, &r, RP_QUEUE_EXPIRED);
+	}
+}
+
+void backlog_fini(struct state *s, enum rp_queue_outcome outcome)
+{
+	struct backlog *b = &s->backlog;
+
+	count_outcome(s, outcome, backlog_depth(s));
+	while (!rp_list_empty(&b->entry_list))
+		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
+	log_free(&b->log, &s->qs->memory);
+	buffer_free(&s->qs->memory, &b->settled);
+	rp_hmap_free(&b->jobs_by_key);
+}

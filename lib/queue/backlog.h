@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The messages of a queue, from their arrival to their outcome.
+ *
+ * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
+ * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job and
+ * every output. The backlog knows nothing about the consumers.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** Prepares the backlog of a zeroed state. */
+void backlog_init(struct state *s);
+
+/** Frees every message, and counts each message with `outcome`. No consumer may have a message. */
+void backlog_fini(struct state *s, enum rp_queue_outcome outcome);
+
+/** Returns the number of messages that have no outcome yet. */
+static inline uint32_t backlog_depth(const struct state *s)
+{
+	return s->backlog.log.live - s->backlog.entries[ENTRY_WRITTEN];
+}
+
+/** Returns the number of messages that a consumer could be given now. */
+static inline uint32_t backlog_ready(const struct state *s)
+{
+	return s->backlog.ready + s->backlog.entries[ENTRY_READY];
+}
+
+/** Appends `count` messages of a checked batch as ready plain messages, from id `first_id`. */
+void backlog_append(
+	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns);
+
+/**
+ * Decodes the headers of a job.
+ *
+ * @param meta Receives the reply queue and the needs. The spans point into the message.
+ * @return The job's header, or NULL if the headers are malformed.
+ */
+const struct rp_job_header *job_read(const struct rp_message *m, struct rp_meta *meta);
+
+/** Returns true if a message's headers are valid for the message's flags. */
+bool message_is_valid(const struct rp_message *m);
+
+/**
+ * Returns a live message's entry. A message without an entry gets an entry in the message's present
+ * state.
+ */
+struct entry *backlog_entry(struct state *s, const struct log_ref *r);
+
+/** Returns the position of an entry's message. */
+struct log_ref entry_ref(const struct entry *e);
+
+/** Moves an entry to a state, and updates the entry's list and timer. */
+void entry_set_state(struct entry *e, enum entry_state state);
+
+/** Makes an entry ready at `at_ns`, which may have passed. */
+void entry_ready_at(struct entry *e, uint64_t at_ns);
+
+/**
+ * Returns the time at which an entry's TTL or deadline passes in the entry's present state, or
+ * RP_NEVER.
+ */
+uint64_t entry_expiry(const struct entry *e);
+
+/** Finds the oldest message in state SLOT_READY whose id is at least `id`. */
+bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
+
+/** Removes `count` messages that have no entries and follow each other in one segment. */
+void backlog_remove_plain(
+	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome);
+
+/** Removes a message that no consumer has, without notifying another queue. */
+void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/**
+ * Removes a message that no consumer has, after the reply queue or dead-letter queue has been
+ * notified.
+ */
+void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/**
+ * Discards the oldest ready message or job. Returns the memory that the message uses, or 0 if no
+ * message is ready.
+ */
+uint64_t backlog_drop_oldest(struct state *s);
+
+/** Discards a bounded number of expired plain messages, and schedules the next expiry. */
+void backlog_expire(struct state *s);
+
+/**
+ * Finds a job by its key.
+ *
+ * @param job_id The job's id, or 0 for any job with that key that has not ended yet.
+ * @return The job's entry, or NULL.
+ */
+struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id);

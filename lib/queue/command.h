@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The commands that a queue's dispatcher executes, and the byte format of their bodies.
+ *
+ * Everything that changes a queue is a command. A node submits a command to its own shard, which
+ * forwards the command to the dispatcher. The dispatcher executes each command at most once, in the
+ * order of submission, and returns a result. Integers are little-endian.
+ */
+
+#include <queue/batch.h>
+
+/** The numbers are frame types on the wire. */
+enum rp_queue_command {
+	/** Enqueues all messages of a batch, or none. Body: struct rp_queue_publish, the batch. */
+	RP_QUEUE_PUBLISH = 1,
+	/** Acks all listed messages, or none. Body: struct rp_queue_ack, struct rp_queue_range[].
+	 */
+	RP_QUEUE_ACK = 2,
+	/** Reads an unacked message. Body: struct rp_queue_message_ref. */
+	RP_QUEUE_GET = 3,
+	/** Requeues a message for other consumers. Body: struct rp_queue_message_ref, a reason. */
+	RP_QUEUE_REJECT = 4,
+	/** Requeues a message for any consumer, after a delay. Body: as for RP_QUEUE_REJECT. */
+	RP_QUEUE_RETRY = 5,
+	/**
+	 * Cancels the jobs with a key, or a single such job. Body: struct rp_queue_job_ref, the
+	 * key.
+	 */
+	RP_QUEUE_CANCEL = 6,
+	/**
+	 * Moves the queue to the submitting node as soon as possible, and pins the queue there. No
+	 * body.
+	 */
+	RP_QUEUE_PIN = 7,
+	/** Opens a job's reply stream. Body: struct rp_queue_job_ref, the key, the job's queue. */
+	RP_QUEUE_JOB_OPEN = 8,
+	/** Removes the reply stream of a job that was refused. Body: as for RP_QUEUE_CANCEL. */
+	RP_QUEUE_JOB_ABORT = 9,
+
+	/* Only the engine submits the commands below. */
+
+	/** Asks a reply queue to end a job. Body: as for RP_QUEUE_CANCEL. */
+	RP_QUEUE_JOB_END = 10,
+	/** Asks a reply queue whether a job may go to another worker. Same body. */
+	RP_QUEUE_JOB_REDELIVER = 11,
+	/** Tells a job's queue that the job has ended. Same body. */
+	RP_QUEUE_JOB_SETTLE = 12,
+	/** Asks a reply queue whether a job's requester is still behind. Same body. */
+	RP_QUEUE_JOB_PROBE = 13,
+	/** Connects a consumer to a subscription. Body: struct frame_attach, the settings. */
+	RP_QUEUE_ATTACH = 14,
+	/** Reports that a consumer's client has disconnected. Body: struct frame_detach. */
+	RP_QUEUE_DETACH = 15,
+	/** Gives back deliveries that could not be written. Body: struct frame_detach. */
+	RP_QUEUE_RETURN = 16,
+	/** Enqueues the messages of a split brain's loser. Body: struct frame_records. */
+	RP_QUEUE_MERGE = 17,
+};
+
+/**
+ * The batch is a dead letter, or a replay of a dead letter. Deduplication and fail_fast do not
+ * apply.
+ */
+#define RP_QUEUE_PUBLISH_DEAD_LETTER 0x01
+
+struct RP_PACKED rp_queue_publish {
+	uint32_t count; /**< The number of messages in the batch, at least 1. */
+	uint8_t flags;	/**< RP_QUEUE_PUBLISH_ flags. */
+};
+
+/** The command applies whichever consumer has the message, so `consumer` is ignored. */
+#define RP_QUEUE_ANY_CONSUMER 0x01
+/** The result of an ack includes the messages. */
+#define RP_QUEUE_WANT_MESSAGE 0x02
+
+/** The largest number of messages in one ack. */
+#define RP_QUEUE_ACK_COUNT_MAX 65536
+
+struct RP_PACKED rp_queue_ack {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint8_t flags;
+};
+
+/** A range of consecutive message ids. */
+struct RP_PACKED rp_queue_range {
+	uint64_t first_id;
+	uint32_t count;
+};
+
+struct RP_PACKED rp_queue_message_ref {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t id;
+	uint32_t delay_ms; /**< For RP_QUEUE_RETRY. */
+	uint8_t flags;
+};
+
+struct RP_PACKED rp_queue_job_ref {
+	uint64_t job_id;    /**< For RP_QUEUE_CANCEL, 0 selects every job with the key. */
+	uint64_t ttl_us;    /**< For RP_QUEUE_JOB_OPEN. */
+	uint32_t max_bytes; /**< For RP_QUEUE_JOB_OPEN: the largest output, or 0 for no limit. */
+	uint8_t outcome;    /**< For RP_QUEUE_JOB_END and _SETTLE: an enum rp_queue_outcome. */
+	uint8_t key_bytes;
+};
+
+/** One item of a result's data. `bytes` bytes of an encoded message follow each item. */
+struct RP_PACKED rp_queue_found {
+	uint64_t id;
+	uint64_t event; /**< The event number of the last delivery, or 0. */
+	uint32_t deliveries;
+	uint32_t bytes;
+};
+
+/** The ways in which a message leaves a queue: X(constant, word in a dead letter). */
+#define RP_QUEUE_OUTCOMES(X)          \
+	X(ACKED, "acked")             \
+	X(EXPIRED, "expired")         \
+	X(OVERFLOWED, "overflow")     \
+	X(EXHAUSTED, "deliveries")    \
+	X(REJECTED, "rejected")       \
+	X(PURGED, "purged")           \
+	X(REPLAYED, "replayed")       \
+	X(COMPLETED, "completed")     \
+	X(DEADLINE, "deadline")       \
+	X(CANCELLED, "cancelled")     \
+	X(NO_CONSUMER, "no consumer") \
+	X(WORKER_LOST, "worker lost") \
+	X(TOO_LARGE, "too large")     \
+	X(TRANSFERRED, "transferred") \
+	X(MERGED, "merged")           \
+	X(ABANDONED, "abandoned")
+
+enum rp_queue_outcome {
+#define X(name, word) RP_QUEUE_##name,
+	RP_QUEUE_OUTCOMES(X)
+#undef X
+		RP_QUEUE_OUTCOME_COUNT
+};

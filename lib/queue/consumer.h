@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The consumers of a queue at the queue's dispatcher: their settings, their credit, their unacked
+ * messages, and the numbering of their events.
+ *
+ * Every delivery and revocation gets the consumer's next even event number. The dispatcher keeps
+ * the events that still matter as a list of runs. A client that resumes from an event number is
+ * sent exactly the runs from that number on, so a reconnect neither loses nor repeats a message.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** The reasons for which a consumer loses a message without an ack. */
+enum failure {
+	FAILURE_UNSEEN,	 /**< The delivery never reached the client. */
+	FAILURE_LEFT,	 /**< The client has left on purpose. */
+	FAILURE_CRASHED, /**< The client has disconnected and has not come back. */
+	FAILURE_LOST,	 /**< The client may still be working on the message. */
+	FAILURE_REJECT,
+	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
+};
+
+/** Prepares the consumer lists of a zeroed state. */
+void consumers_init(struct state *s);
+
+/** Returns the consumer with this uuid, or NULL. */
+struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID_BYTES]);
+
+/** Creates a suspect consumer without messages. Returns NULL if the shard has too many. */
+struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES], uint64_t node);
+
+/** Replaces a consumer's settings with the text of the consumer's record. */
+void consumer_configure(struct consumer *c, struct rp_span settings);
+
+/** Returns true if the consumer's key filter accepts `key`. */
+bool consumer_matches_key(const struct consumer *c, struct rp_span key);
+
+/** Returns true if the consumer's settings permit the delivery of an entry's message. */
+bool consumer_matches(const struct consumer *c, const struct entry *e);
+
+/** Returns true if a consumer is attached, and the client's revision comes from this dispatcher. */
+bool consumer_has_arrived(const struct consumer *c);
+
+/** Returns how long a disconnected consumer of this queue keeps its messages. */
+uint64_t consumer_resume_ns(const struct state *s);
+
+/**
+ * Stops deliveries to a consumer until the consumer attaches again.
+ *
+ * @param state CONSUMER_SUSPECT or CONSUMER_DETACHED.
+ * @param wait_ns The time after which the consumer's timer fires.
+ */
+void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wait_ns);
+
+/**
+ * Detaches a consumer whose subscriber has lost contact, unless the consumer is detached already.
+ */
+void consumer_suspect(struct consumer *c);
+
+/** Executes RP_QUEUE_ATTACH from `node`, sent `age_ns` ago. Returns RP_Q_OK, or RP_Q_LIMIT. */
+enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
+	struct rp_span settings, uint64_t age_ns);
+
+/** Executes RP_QUEUE_RETURN: requeues the deliveries from `first_event` on, and blocks. */
+void consumer_return(struct consumer *c, uint64_t first_event);
+
+/** Notes that the events up to `event` are written, and returns `credit_bytes` of credit. */
+void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes);
+
+/** Sends FRAME_ENDED to a consumer's subscriber, if the consumer has a subscriber. */
+void consumer_send_ended(struct consumer *c, enum rp_queue_end reason);
+
+/** Requeues all messages of a consumer and closes the consumer. consumer_free() must follow. */
+void consumer_close(struct consumer *c, enum failure why);
+
+/**
+ * Frees a consumer. The remaining runs are forgotten, which is right only if the queue's state is
+ * being freed.
+ */
+void consumer_free(struct consumer *c);
+
+/** Returns the run in which a consumer has this message, or NULL if no consumer has the message. */
+static inline struct run *message_run(const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+
+	if (slot->state == SLOT_ENTRY)
+		return ((struct entry *)slot->owner)->run;
+	return slot->state == SLOT_ASSIGNED ? slot->owner : NULL;
+}
+
+/** Removes `count` acked messages in state SLOT_ASSIGNED that follow each other in one run. */
+void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count);
+
+/**
+ * Takes an assigned entry from its consumer. The caller then gives the entry a new state.
+ *
+ * @param revoke Also sends the client an event that revokes the message.
+ */
+void consumer_release(struct entry *e, bool revoke);
+
+/**
+ * Takes an assigned entry from its consumer, and requeues or discards the message.
+ *
+ * @param delay_ns For FAILURE_RETRY, the time for which the message is not delivered.
+ */
+void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns);
+
+/**
+ * Makes a message ready again, unless every consumer with matching settings has rejected the
+ * message.
+ */
+void consumers_requeue(struct entry *e);
+
+/** Requeues the plain messages that a consumer has had for longer than the ack timeout. */
+void consumer_check_ack_timeout(struct consumer *c);
+
+/** Returns true if at least one consumer's settings permit the delivery of an entry's message. */
+bool consumers_match(const struct entry *e);
+
+/** Delivers a bounded number of ready messages, and wakes the queue again if more can go out. */
+void consumers_dispatch(struct state *s);
+
+/** Restores a run that a transfer describes. Returns false if the description is inconsistent. */
+bool consumer_restore_run(struct consumer *c, const struct frame_run *run, struct rp_span key);
+
+/** Forgets the shard's written events that are too old, or that exceed limits.replay_bytes. */
+void consumers_expire_replay(struct rp_queues *qs);

@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The deduplication window of a queue: the keys that were enqueued within the policy's dedup_s.
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/**
+ * Remembers a key for `for_ns` nanoseconds.
+ *
+ * @return False if the key is in the window already, in which case nothing changes.
+ */
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns);
+
+/** Forgets the keys that expire at or before `now_ns`. RP_NEVER forgets all keys. */
+void dedup_expire(struct state *s, uint64_t now_ns);

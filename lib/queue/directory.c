@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The table of queues and the shard's common services. See directory.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <base/util/glob.h>
+#include <queue/directory.h>
+
+/* This many idle queues keep their roles, which hold the counters. */
+#define IDLE_MAX 4096
+
+void directory_init(struct rp_queues *qs)
+{
+	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->parked, &qs->unrecorded, &qs->work,
+		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->stalled};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
+		rp_list_init(lists[i]);
+	rp_wheel_init(&qs->wheel, qs->now_ns);
+	queue_timer_init(&qs->sweep, TIMER_SWEEP);
+	qs->memory.budget = qs->config.budget;
+	qs->rand.state = qs->config.seed;
+	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
+	qs->last_serial = (rp_rand_u64(&qs->rand) >> 1) & ~ATTACH_SERIAL_MASK;
+}
+
+void directory_fini(struct rp_queues *qs)
+{
+	struct rp_hmap *maps[] = {&qs->by_name, &qs->consumers, &qs->subscriptions, &qs->handles,
+		&qs->transfers, &qs->followers, &qs->calls};
+	struct buffer *buffers[] = {
+		&qs->slots, &qs->free_slots, &qs->loopback, &qs->scratch, &qs->spare, &qs->found};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(maps); i++)
+		rp_hmap_free(maps[i]);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
+		buffer_free(&qs->memory, buffers[i]);
+	RP_ASSERT(qs->memory.used_bytes == 0);
+	memory_fini(&qs->memory);
+}
+
+const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q)
+{
+	static const struct rp_queue_policy none;
+
+	for (uint32_t i = 0; i < qs->policy_count; i++) {
+		if (rp_glob_match(qs->policies[i].match, q->name, q->name_bytes))
+			return &qs->policies[i];
+	}
+	return &none;
+}
+
+struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	for (struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, hash); n; n = n->next) {
+		struct queue *q = RP_CONTAINER_OF(n, struct queue, by_name);
+
+		if (n->key == hash && span_equal(queue_name(q), name))
+			return q;
+	}
+	return NULL;
+}
+
+static struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = calloc(1, sizeof(*q) + name.length);
+	uint32_t slot = (uint32_t)(qs->slots.length / sizeof(q));
+
+	RP_ASSERT(q != NULL);
+	if (qs->free_slots.length > 0) {
+		qs->free_slots.length -= sizeof(slot);
+		memcpy(&slot, qs->free_slots.data + qs->free_slots.length, sizeof(slot));
+	} else {
+		buffer_append(&qs->memory, &qs->slots, sizeof(q));
+	}
+	((struct queue **)qs->slots.data)[slot] = q;
+	q->id = (rp_rand_u64(&qs->rand) | 1) << 32 | slot;
+	q->name_bytes = (uint8_t)name.length;
+	memcpy(q->name, name.data, name.length);
+	rp_list_init(&q->link);
+	rp_hmap_add(&qs->by_name, &q->by_name, hash);
+	return q;
+}
+
+struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = directory_find(qs, name, hash);
+
+	if (!q && qs->by_name.count < qs->config.queues_max)
+		q = queue_new(qs, name, hash);
+	if (q)
+		queue_wake(qs, q);
+	return q;
+}
+
+void directory_activate(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (!r) {
+		r = q->roles = memory_alloc(&qs->memory, sizeof(*r));
+		*r = (struct roles){.queue = q};
+		rp_list_init(&r->work);
+		rp_list_init(&r->subscriptions);
+		rp_list_init(&r->transfers);
+		queue_timer_init(&r->timer, TIMER_QUEUE);
+	}
+	qs->idle_count -= r->idle;
+	r->idle = false;
+	rp_list_remove(&q->link);
+	rp_list_push_back(&qs->active, &q->link);
+}
+
+void directory_park(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (r->idle)
+		qs->idle_count--;
+	else
+		q->idle_ns = qs->now_ns;
+	rp_list_remove(&r->work);
+	queue_timer_set(qs, &r->timer, RP_NEVER);
+	memory_free(&qs->memory, r, sizeof(*r));
+	q->roles = NULL;
+	rp_list_unlink(&q->link);
+	if (q->ownership == OWNERSHIP_LOCAL)
+		rp_list_push_back(&qs->parked, &q->link);
+	else if (!q->recorded)
+		rp_list_push_back(&qs->unrecorded, &q->link);
+	sweep_soon(qs);
+}
+
+void directory_rest(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->idle = true;
+	q->idle_ns = qs->now_ns;
+	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
+	rp_list_unlink(&q->roles->work);
+	rp_list_remove(&q->link);
+	rp_list_push_back(&qs->idle, &q->link);
+	if (++qs->idle_count > IDLE_MAX)
+		directory_park(qs, rp_list_entry(qs->idle.next, struct queue, link));
+	sweep_soon(qs);
+}
+
+void directory_remove(struct rp_queues *qs, struct queue *q)
+{
+	uint32_t slot = (uint32_t)q->id;
+
+	((struct queue **)qs->slots.data)[slot] = NULL;
+	memcpy(buffer_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
+	rp_list_remove(&q->link);
+	rp_hmap_remove(&qs->by_name, &q->by_name);
+	free(q);
+}
+
+void queue_timer_init(struct timer *t, enum timer_type type)
+{
+	rp_wheel_node_init(&t->node);
+	t->type = type;
+}
+
+void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+{
+	rp_wheel_del(&qs->wheel, &t->node);
+	if (at_ns != RP_NEVER)
+		rp_wheel_add(&qs->wheel, &t->node, at_ns);
+}
+
+struct peer *peer_find(const struct rp_queues *qs, uint64_t node)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (qs->peers[i].node == node)
+			return (struct peer *)&qs->peers[i];
+	}
+	return NULL;
+}
+
+bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	const struct peer *p;
+
+	if (node == qs->config.node)
+		return true;
+	p = peer_find(qs, node);
+	return p && p->reachable && !queue_isolated(qs, q, node);
+}
+
+bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	if (node == qs->config.node ? qs->loopback.length < LOOPBACK_BYTES_MAX
+				    : !qs->ops->congested(qs->ctx, node, queue_hash(q)))
+		return false;
+	if (rp_list_empty(&q->roles->work))
+		rp_list_push_back(&qs->blocked, &q->roles->work);
+	return true;
+}
+
+void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
+	struct rp_span name, size_t bytes)
+{
+	uint32_t total = (uint32_t)(sizeof(struct frame_header) + name.length + bytes);
+	uint8_t *out = node == qs->config.node ? buffer_append(&qs->memory, &qs->loopback, total)
+					       : qs->ops->send(qs->ctx, node, hash, total);
+
+	if (!out) {
+		qs->scratch.length = 0;
+		out = buffer_append(&qs->memory, &qs->scratch, total);
+	}
+	*(struct frame_header *)out = (struct frame_header){total, type, (uint8_t)name.length, to};
+	return rp_span_write(out + sizeof(struct frame_header), name);
+}

@@ -1,0 +1,771 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The execution of commands at a queue's dispatcher. See dispatcher.h. */
+
+#include <queue/backlog.h>
+#include <queue/consumer.h>
+#include <queue/dedup.h>
+#include <queue/dispatcher.h>
+#include <queue/job.h>
+#include <queue/ownership.h>
+#include <queue/session.h>
+
+/* A queue below this size may use the node's reserve of memory. */
+#define SMALL_QUEUE_BYTES 65536
+/* An overflowing queue refuses messages while this many wait for the dead-letter queue. */
+#define ENDING_MAX 4096
+#define CLEAR_BUDGET 4096
+#define REASON_BYTES_MAX 256
+#define SWEEP_NS RP_NS_PER_S
+
+/* ---- The state's life ---- */
+
+void state_set_policy(struct state *s)
+{
+	s->policy = queue_policy(s->qs, s->queue);
+	s->backlog.grew = true;
+}
+
+struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
+{
+	struct state *s = memory_alloc(&qs->memory, sizeof(*s));
+
+	*s = (struct state){
+		.qs = qs, .queue = q, .phase = phase, .sweep_ns = qs->now_ns + SWEEP_NS};
+	backlog_init(s);
+	consumers_init(s);
+	jobs_init(s);
+	rp_list_init(&s->sessions);
+	state_set_policy(s);
+	return s;
+}
+
+void state_free(struct state *s, enum rp_queue_outcome outcome)
+{
+	while (!rp_list_empty(&s->consumers.all))
+		consumer_free(rp_list_entry(s->consumers.all.next, struct consumer, link));
+	while (!rp_list_empty(&s->sessions))
+		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
+	jobs_fini(s);
+	backlog_fini(s, outcome);
+	dedup_expire(s, RP_NEVER);
+	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
+	memory_free(&s->qs->memory, s, sizeof(*s));
+}
+
+bool state_is_empty(const struct state *s)
+{
+	return s->backlog.log.live == 0 && rp_list_empty(&s->consumers.all) &&
+	       rp_list_empty(&s->sessions) && rp_list_empty(&s->streams.all) && !s->dedup.oldest &&
+	       !s->clearing && !s->pin_node;
+}
+
+struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
+{
+	if (!q->roles->state)
+		q->roles->state = state_new(qs, q, PHASE_SERVING);
+	return q->roles->state;
+}
+
+/* ---- Publishing ---- */
+
+static bool has_waiting_consumer(const struct state *s)
+{
+	return s->consumers.active > 0 && backlog_ready(s) == 0;
+}
+
+/* Checks the queue's limits and the node's memory, and makes room if the policy allows that. */
+static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bool use_reserve)
+{
+	const struct rp_queue_limits *limits = &s->qs->config.limits;
+	uint32_t depth_max = s->policy->depth_max ? s->policy->depth_max : limits->depth_max;
+	uint64_t bytes_max = s->policy->bytes_max ? s->policy->bytes_max : limits->bytes_max;
+	uint64_t needed = bytes + count * sizeof(struct log_slot), dropped = 0;
+	const struct backlog *b = &s->backlog;
+
+	use_reserve |= b->log.bytes + bytes <= SMALL_QUEUE_BYTES || has_waiting_consumer(s);
+	for (;;) {
+		enum rp_qstatus status = RP_Q_OK;
+		uint64_t freed;
+
+		if ((uint64_t)backlog_depth(s) - b->entries[ENTRY_ENDING] + count > depth_max)
+			status = RP_Q_QUEUE_DEPTH;
+		else if (b->log.bytes - b->leaving_bytes + bytes > bytes_max)
+			status = RP_Q_QUEUE_BYTES;
+		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
+			status = RP_Q_QUEUE_BUFFERS;
+		/* Dropped messages give their memory back only when their whole segment is free. */
+		if (status == RP_Q_OK || !s->policy->drop_oldest || count > depth_max ||
+			bytes > bytes_max || b->entries[ENTRY_ENDING] >= ENDING_MAX ||
+			(status == RP_Q_QUEUE_BUFFERS && dropped > needed + MEMORY_SEGMENT_BYTES) ||
+			!(freed = backlog_drop_oldest(s)))
+			return status;
+		dropped += freed;
+	}
+}
+
+static struct stream *stream_of(const struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	if (s->streams.by_key.count == 0 || (m->flags & RP_MESSAGE_JOB) ||
+		(flags & RP_QUEUE_PUBLISH_DEAD_LETTER))
+		return NULL;
+	return stream_find(s, m->key);
+}
+
+/* Checks the jobs and outputs of a batch, and counts the messages that are not outputs. */
+static enum rp_qstatus check_each(
+	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *plain)
+{
+	enum rp_qstatus status = RP_Q_OK;
+
+	*plain = 0;
+	while (batch.length > 0 && status == RP_Q_OK) {
+		struct rp_message m =
+			rp_message_read(span_take(&batch, rp_message_bytes(batch.data)));
+		struct stream *t = stream_of(s, &m, flags);
+		struct rp_meta meta;
+
+		*plain += !t;
+		if ((m.flags & RP_MESSAGE_OUTPUT) || !message_is_valid(&m))
+			status = RP_Q_INVALID;
+		else if (t)
+			status = stream_check_output(t, &m);
+		else if ((m.flags & RP_MESSAGE_JOB) &&
+			 job_read(&m, &meta)->ttl_us * RP_NS_PER_US <= age_ns)
+			status = RP_Q_DEADLINE;
+	}
+	return status;
+}
+
+static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, uint64_t born_ns,
+	struct frame_result *result)
+{
+	uint64_t dedup_ns = flags & RP_QUEUE_PUBLISH_DEAD_LETTER ? 0 : s->policy->dedup_ns;
+
+	while (batch.length > 0) {
+		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
+		struct rp_message m = rp_message_read(span_take(&batch, bytes.length));
+		struct stream *t = stream_of(s, &m, flags);
+		struct rp_meta meta = {0};
+		struct log_ref r;
+
+		if (m.flags & RP_MESSAGE_JOB)
+			job_read(&m, &meta);
+		if (t) {
+			result->flags |= stream_output(t, &m) ? FRAME_RESULT_THROTTLED : 0;
+		} else if (dedup_ns && meta.reply_to.length == 0 &&
+			   !dedup_add(s, m.key, dedup_ns)) {
+			STATE_COUNT(s, deduplicated, 1);
+			result->count++;
+		} else {
+			backlog_append(s, s->queue->next_id++, bytes, 1, born_ns);
+			if ((m.flags & RP_MESSAGE_JOB) &&
+				log_find(&s->backlog.log, s->queue->next_id - 1, &r))
+				entry_ready_at(backlog_entry(s, &r),
+					time_at_age(s->qs, born_ns, s->policy->delay_ns));
+		}
+	}
+}
+
+static void count_refusal(struct state *s, enum rp_qstatus status)
+{
+	STATE_COUNT(s, refused_too_large, status == RP_Q_TOO_LARGE);
+	STATE_COUNT(s, refused_depth, status == RP_Q_QUEUE_DEPTH);
+	STATE_COUNT(s, refused_bytes, status == RP_Q_QUEUE_BYTES);
+	STATE_COUNT(s, refused_memory, status == RP_Q_QUEUE_BUFFERS);
+	STATE_COUNT(s, refused_no_consumer, status == RP_Q_NO_CONSUMER);
+}
+
+static enum rp_qstatus publish(
+	struct state *s, struct rp_span body, uint64_t age_ns, struct frame_result *result)
+{
+	const struct rp_queue_publish *p = span_take(&body, sizeof(*p));
+	enum rp_qstatus status = RP_Q_OK;
+	struct rp_batch_summary summary;
+	bool letter, special;
+	uint32_t plain;
+
+	if (!p || p->count == 0 || !rp_batch_check(body, p->count, &summary))
+		return RP_Q_INVALID;
+	plain = p->count;
+	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
+	special = (summary.flags & ~RP_MESSAGE_FINAL) || s->streams.by_key.count > 0;
+	if (special && (status = check_each(s, body, p->flags, age_ns, &plain)) != RP_Q_OK)
+		return status;
+	if (summary.value_bytes_max > (uint64_t)s->qs->config.limits.value_bytes_max +
+					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0))
+		status = RP_Q_TOO_LARGE;
+	/* The worker's backpressure, and not the queue's limits, bounds the outputs of a job. */
+	else if (plain == 0)
+		status = memory_fits(&s->qs->memory, body.length, true) ? RP_Q_OK
+									: RP_Q_QUEUE_BUFFERS;
+	else if (s->policy->fail_fast && !letter && rp_list_empty(&s->consumers.all))
+		status = RP_Q_NO_CONSUMER;
+	else
+		status = admit(s, plain, body.length, letter);
+	if (status != RP_Q_OK) {
+		count_refusal(s, status);
+		return status;
+	}
+	result->first_id = s->queue->next_id;
+	if (special || s->policy->dedup_ns) {
+		enqueue_each(s, body, p->flags, s->qs->now_ns - age_ns, result);
+	} else {
+		backlog_append(s, s->queue->next_id, body, p->count, s->qs->now_ns - age_ns);
+		s->queue->next_id += p->count;
+	}
+	return RP_Q_OK;
+}
+
+static enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_ns)
+{
+	const struct frame_records *head = span_take(&body, sizeof(*head));
+	const struct frame_record *records =
+		head ? span_take(&body, (uint64_t)head->count * sizeof(*records)) : NULL;
+	struct rp_batch_summary summary;
+	enum rp_qstatus status;
+
+	if (!records || !rp_batch_check(body, head->count, &summary) ||
+		(summary.flags & ~RP_MESSAGE_FINAL))
+		return RP_Q_INVALID;
+	status = admit(s, head->count, body.length, true);
+	for (uint32_t i = 0; status == RP_Q_OK && i < head->count; i++) {
+		struct rp_span bytes = {body.data, rp_message_bytes(body.data)};
+		uint64_t id = s->queue->next_id++;
+		struct log_ref r;
+
+		span_take(&body, bytes.length);
+		backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns - records[i].age_ns);
+		if (records[i].deliveries > 0 && log_find(&s->backlog.log, id, &r)) {
+			backlog_entry(s, &r)->deliveries = records[i].deliveries;
+			entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+		}
+	}
+	return status;
+}
+
+/* ---- Acks, rejects and gets ---- */
+
+/* Finds a message that a client may refer to. A message that is being removed does not count. */
+static bool find_live(struct state *s, uint64_t id, struct log_ref *r)
+{
+	const struct entry *e;
+
+	if (!log_find(&s->backlog.log, id, r))
+		return false;
+	e = log_slot(r)->owner;
+	return log_slot(r)->state != SLOT_ENTRY ||
+	       (e->state != ENTRY_ENDING && e->kind != ENTRY_OUTPUT);
+}
+
+/*
+ * Returns true if a client may have got message `id` on the other side of a split brain. The client
+ * must then repeat its request. If the client were told that the message is gone, and that side
+ * won, the message would stay assigned to the client for good.
+ */
+static bool may_be_elsewhere(const struct state *s, uint64_t id, const uint8_t *uuid, uint64_t node)
+{
+	const struct consumer *c = consumer_find(s, uuid);
+	const struct queue *q = s->queue;
+
+	/* The client's own node sends its requests to the side that its deliveries come from. */
+	if ((id >= q->first_id && id < q->next_id) ||
+		(c && c->node == node && consumer_has_arrived(c)))
+		return false;
+	return s->qs->now_ns < s->qs->partitioned_until_ns ||
+	       rp_route_idx_epoch(id) >= rp_route_idx_epoch(q->first_id);
+}
+
+/* A late ack also counts for a plain message that has been requeued but not yet redelivered. */
+static bool may_ack(const struct log_ref *r, const struct consumer *c)
+{
+	const struct run *run = message_run(r);
+	const struct entry *e = log_slot(r)->owner;
+
+	if (run)
+		return run->consumer == c;
+	return log_slot(r)->state == SLOT_ENTRY && e->kind == ENTRY_PLAIN && e->deliveries > 0;
+}
+
+/* Appends a message to the data of the result. */
+static void report_found(struct state *s, const struct log_ref *r, bool with_message)
+{
+	const struct run *run = message_run(r);
+	const struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	struct rp_span bytes = with_message ? log_bytes(r, 1) : (struct rp_span){0};
+	struct rp_queue_found *found =
+		buffer_append(&s->qs->memory, &s->qs->found, sizeof(*found) + bytes.length);
+
+	*found = (struct rp_queue_found){
+		.id = log_id(r),
+		.event = run ? run->first_event + 2 * (log_id(r) - run->first_id) : 0,
+		.deliveries = e ? e->deliveries : run != NULL,
+		.bytes = (uint32_t)bytes.length,
+	};
+	rp_span_write((uint8_t *)(found + 1), bytes);
+}
+
+/* Returns the number of messages from `r` on, at most `limit`, that are assigned in one run. */
+static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
+{
+	const struct log_slot *first = log_slot(r);
+	uint32_t count = 1;
+
+	if (first->state != SLOT_ASSIGNED)
+		return 1;
+	limit = RP_MIN(limit, r->segment->count - r->index);
+	while (count < limit && (first - count)->state == SLOT_ASSIGNED &&
+		(first - count)->owner == first->owner &&
+		(first - count)->id_delta == first->id_delta + count)
+		count++;
+	return count;
+}
+
+static void ack_one(struct state *s, const struct log_ref *r)
+{
+	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+
+	if (e && e->run)
+		consumer_release(e, false);
+	if (e && e->kind == ENTRY_JOB)
+		backlog_discard(s, r, RP_QUEUE_COMPLETED);
+	else
+		backlog_remove(s, r, RP_QUEUE_ACKED);
+}
+
+/* Acks the messages of a range. Returns the number of ids that were not found. */
+static uint32_t ack_range(struct state *s, struct rp_queue_range range, bool report, uint8_t flags)
+{
+	uint32_t missing = 0;
+
+	for (uint32_t done = 0, count; done < range.count; done += count) {
+		struct log_ref r;
+
+		count = 1;
+		if (!find_live(s, range.first_id + done, &r)) {
+			missing++;
+			continue;
+		}
+		if (report)
+			report_found(s, &r, flags & RP_QUEUE_WANT_MESSAGE);
+		else
+			count = assigned_stretch(&r, range.count - done);
+		if (log_slot(&r)->state == SLOT_ASSIGNED)
+			consumer_ack_plain(s, &r, count);
+		else
+			ack_one(s, &r);
+	}
+	return missing;
+}
+
+static enum rp_qstatus ack(
+	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
+{
+	const struct rp_queue_ack *a = span_take(&body, sizeof(*a));
+	const struct rp_queue_range *ranges = (const void *)body.data;
+	size_t range_count = body.length / sizeof(*ranges);
+	uint64_t total = 0, missing = 0;
+	const struct consumer *c;
+
+	if (!a || body.length % sizeof(*ranges) != 0)
+		return RP_Q_INVALID;
+	c = consumer_find(s, a->consumer);
+	for (size_t i = 0; i < range_count; i++) {
+		if ((total += ranges[i].count) > RP_QUEUE_ACK_COUNT_MAX)
+			return RP_Q_INVALID;
+		for (uint32_t done = 0; done < ranges[i].count;) {
+			struct log_ref r;
+			bool found = find_live(s, ranges[i].first_id + done, &r);
+
+			if (found && !(a->flags & RP_QUEUE_ANY_CONSUMER) && !may_ack(&r, c)) {
+				STATE_COUNT(s, acks_refused, 1);
+				return RP_Q_NOT_HOLDER;
+			}
+			if (!found && !(a->flags & RP_QUEUE_ANY_CONSUMER) &&
+				may_be_elsewhere(s, ranges[i].first_id + done, a->consumer, node))
+				return RP_Q_NO_DISPATCHER;
+			missing += !found;
+			done += found ? assigned_stretch(&r, ranges[i].count - done) : 1;
+		}
+	}
+	for (size_t i = 0; i < range_count; i++)
+		result->count += ack_range(
+			s, ranges[i], missing > 0 || (a->flags & RP_QUEUE_WANT_MESSAGE), a->flags);
+	STATE_COUNT(s, acks_unknown, result->count);
+	return RP_Q_OK;
+}
+
+static enum rp_qstatus get_or_requeue(
+	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
+{
+	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
+	struct memory *memory = &s->qs->memory;
+	struct entry *e;
+	struct log_ref r;
+
+	if (!ref)
+		return RP_Q_INVALID;
+	if (!find_live(s, ref->id, &r) || !message_run(&r))
+		return may_be_elsewhere(s, ref->id, ref->consumer, node) ? RP_Q_NO_DISPATCHER
+									 : RP_Q_NOT_FOUND;
+	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER) &&
+		memcmp(message_run(&r)->consumer->uuid, ref->consumer, RP_UUID_BYTES) != 0) {
+		STATE_COUNT(s, acks_refused, type != RP_QUEUE_GET);
+		return RP_Q_NOT_HOLDER;
+	}
+	if (type == RP_QUEUE_GET) {
+		report_found(s, &r, true);
+		return RP_Q_OK;
+	}
+	e = backlog_entry(s, &r);
+	buffer_free(memory, &e->reason);
+	body.length = RP_MIN(body.length, (size_t)REASON_BYTES_MAX);
+	if (body.length > 0)
+		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
+	STATE_COUNT(s, rejects, type == RP_QUEUE_REJECT);
+	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
+	if (type == RP_QUEUE_REJECT)
+		consumer_fail(e, FAILURE_REJECT, 0);
+	else
+		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS);
+	return RP_Q_OK;
+}
+
+/* ---- Consumers ---- */
+
+static void close_consumer(struct consumer *c, enum failure why)
+{
+	consumer_close(c, why);
+	jobs_on_consumer_closed(c);
+	consumer_free(c);
+}
+
+static enum rp_qstatus attach(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
+{
+	const struct frame_attach *a = span_take(&body, sizeof(*a));
+
+	if (!a || body.length > RP_RECORD_BYTES_MAX || a->start_revision > INT64_MAX / 2)
+		return RP_Q_INVALID;
+	return consumer_attach(s, node, a, body, age_ns);
+}
+
+static enum rp_qstatus detach_or_return(
+	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
+{
+	const struct frame_detach *d = span_take(&body, sizeof(*d));
+	struct consumer *c = d ? consumer_find(s, d->consumer) : NULL;
+
+	if (!d)
+		return RP_Q_INVALID;
+	/* The consumer may have attached through another subscription in the meantime. */
+	if (!c || c->node != node || (c->attach_id ^ d->attach_id) > ATTACH_SERIAL_MASK)
+		return RP_Q_OK;
+	if (type == RP_QUEUE_RETURN) {
+		if (c->state == CONSUMER_ACTIVE && c->attach_id == d->attach_id)
+			consumer_return(c, d->event);
+		return RP_Q_OK;
+	}
+	consumer_written(c, d->event, 0);
+	if (d->how == RP_QUEUE_CLOSE_LEFT)
+		close_consumer(c, FAILURE_LEFT);
+	else if (d->how == RP_QUEUE_CLOSE_LOST)
+		consumer_detach(c, CONSUMER_DETACHED, consumer_resume_ns(s));
+	else
+		consumer_suspect(c);
+	return RP_Q_OK;
+}
+
+void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->consumers, f->to);
+	struct consumer *c = n ? RP_CONTAINER_OF(n, struct consumer, by_attach) : NULL;
+	const struct frame_written *written = f->fixed;
+
+	if (!c || c->node != f->node || !state_is_served(c->owner))
+		return;
+	queue_wake(qs, c->owner->queue);
+	consumer_written(c, written->event, written->credit_bytes);
+	if (qs->replay_bytes > qs->config.limits.replay_bytes)
+		consumers_expire_replay(qs);
+}
+
+void dispatcher_on_reset(struct state *s, uint64_t node)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &s->consumers.all) {
+		if (rp_list_entry(n, struct consumer, link)->node == node)
+			consumer_suspect(rp_list_entry(n, struct consumer, link));
+	}
+}
+
+void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_BYTES])
+{
+	struct consumer *c = consumer_find(s, uuid);
+
+	if (c && c->state == CONSUMER_DETACHED)
+		close_consumer(c, FAILURE_LEFT);
+}
+
+void dispatcher_on_consumer_timer(struct consumer *c)
+{
+	if (c->state == CONSUMER_DETACHED)
+		close_consumer(c, FAILURE_CRASHED);
+	else if (c->state == CONSUMER_SUSPECT)
+		close_consumer(c, FAILURE_LOST);
+	else
+		consumer_check_ack_timeout(c);
+}
+
+void dispatcher_on_entry_timer(struct entry *e)
+{
+	struct state *s = e->owner;
+
+	if (e->state == ENTRY_ENDING) {
+		entry_set_state(e, ENTRY_ENDING);
+	} else if (s->phase == PHASE_MERGING) {
+		return;
+	} else if (entry_expiry(e) <= s->qs->now_ns) {
+		job_fail(e, e->kind == ENTRY_JOB && e->deadline_ns <= s->qs->now_ns
+				    ? RP_QUEUE_DEADLINE
+				    : RP_QUEUE_EXPIRED);
+	} else if (e->kind == ENTRY_OUTPUT && e->state == ENTRY_READY && !consumers_match(e)) {
+		job_fail(e, RP_QUEUE_ABANDONED);
+	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {
+		consumers_requeue(e);
+	} else {
+		queue_timer_set(s->qs, &e->timer, entry_expiry(e));
+	}
+}
+
+/* ---- Commands ---- */
+
+static void execute(struct state *s, const struct frame *f, struct frame_result *result)
+{
+	const struct frame_command *command = f->fixed;
+	enum rp_queue_command type = f->type;
+
+	switch (type) {
+	case RP_QUEUE_PUBLISH:
+		result->status = (uint8_t)publish(s, f->rest, command->age_ns, result);
+		break;
+	case RP_QUEUE_MERGE:
+		result->status = (uint8_t)merge(s, f->rest, command->age_ns);
+		break;
+	case RP_QUEUE_ACK:
+		result->status = (uint8_t)ack(s, f->node, f->rest, result);
+		break;
+	case RP_QUEUE_GET:
+	case RP_QUEUE_REJECT:
+	case RP_QUEUE_RETRY:
+		result->status = (uint8_t)get_or_requeue(s, f->node, type, f->rest);
+		break;
+	case RP_QUEUE_ATTACH:
+		result->status = (uint8_t)attach(s, f->node, f->rest, command->age_ns);
+		break;
+	case RP_QUEUE_DETACH:
+	case RP_QUEUE_RETURN:
+		result->status = (uint8_t)detach_or_return(s, f->node, type, f->rest);
+		break;
+	case RP_QUEUE_PIN:
+		s->pin_node = f->node;
+		break;
+	case RP_QUEUE_CANCEL:
+	case RP_QUEUE_JOB_OPEN:
+	case RP_QUEUE_JOB_ABORT:
+	case RP_QUEUE_JOB_END:
+	case RP_QUEUE_JOB_REDELIVER:
+	case RP_QUEUE_JOB_SETTLE:
+	case RP_QUEUE_JOB_PROBE:
+		job_execute(s, type, f->rest, command->age_ns, result);
+		break;
+	}
+}
+
+static void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
+	enum redirect_reason reason)
+{
+	const struct frame_command *command = f->fixed;
+	struct frame_redirect *out = frame_send_raw(qs, f->node, command->hash, FRAME_REDIRECT,
+		command->from, (struct rp_span){0}, sizeof(*out));
+
+	*out = (struct frame_redirect){
+		.session = command->session,
+		.sequence = command->sequence,
+		.node = reason == REDIRECT_MOVED ? q->owner : 0,
+		.epoch = RP_MAX(command->epoch, q ? q->epoch : 0),
+		.reason = (uint8_t)reason,
+	};
+}
+
+/* Says why a node that is not the dispatcher does not execute a command. */
+static enum redirect_reason redirect_reason(
+	const struct rp_queues *qs, const struct queue *q, const struct frame *f)
+{
+	const struct frame_command *command = f->fixed;
+
+	if (!q)
+		return f->name.length > 0 ? REDIRECT_VACANT : REDIRECT_STALE_ID;
+	if (q->ownership == OWNERSHIP_REMOTE && rp_route_dispatcher_compare(q->epoch, q->owner,
+							command->epoch, qs->config.node) > 0)
+		return REDIRECT_MOVED;
+	if (q->ownership == OWNERSHIP_ACQUIRING || q->roles->follower)
+		return REDIRECT_BUSY;
+	return REDIRECT_VACANT;
+}
+
+/* Returns the session of a command, or NULL if the command may have run at another dispatcher. */
+static struct session *session_of(struct state *s, const struct frame *f)
+{
+	const struct frame_command *command = f->fixed;
+	struct session *session = session_find(s, f->node);
+
+	if (session && session->id == command->session)
+		return session;
+	if (command->sequence != 1)
+		return NULL;
+	/* If the command had arrived before, this very dispatcher would have the session. */
+	if ((command->flags & FRAME_COMMAND_DOUBTFUL) && command->session_epoch != s->queue->epoch)
+		return NULL;
+	return session_new(s, f->node, command->session, 1);
+}
+
+static void send_result(struct state *s, const struct frame *f, const struct frame_result *result,
+	struct rp_span data)
+{
+	const struct frame_command *command = f->fixed;
+	struct frame_result *out = frame_send(
+		s->qs, s->queue, f->node, FRAME_RESULT, command->from, sizeof(*out) + data.length);
+
+	*out = *result;
+	out->from = s->queue->id;
+	rp_span_write((uint8_t *)(out + 1), data);
+}
+
+void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	const struct frame_command *command = f->fixed;
+	struct frame_result result = {.session = command->session, .sequence = command->sequence};
+	const struct kept_result *kept;
+	struct session *session;
+	struct rp_span data;
+	struct state *s;
+
+	if (q && queue_isolated(qs, q, f->node)) {
+		redirect(qs, q, f, REDIRECT_ISOLATED);
+		return;
+	}
+	if (!q || q->ownership != OWNERSHIP_LOCAL) {
+		redirect(qs, q, f, redirect_reason(qs, q, f));
+		return;
+	}
+	s = dispatcher_state(qs, q);
+	session = session_of(s, f);
+	if (!session || command->sequence > session->next_sequence) {
+		redirect(qs, q, f, REDIRECT_NO_SESSION);
+		return;
+	}
+	session->used_ns = qs->now_ns;
+	session_trim(s, session, command->answered);
+	if (command->sequence < session->next_sequence) {
+		STATE_COUNT(s, commands_duplicate, 1);
+		kept = session_kept(session, command->sequence);
+		send_result(s, f, kept ? &kept->result : &result,
+			kept ? (struct rp_span){kept->data, kept->data_bytes}
+			     : (struct rp_span){0});
+		return;
+	}
+	session->next_sequence++;
+	qs->found.length = 0;
+	execute(s, f, &result);
+	data = (struct rp_span){qs->found.data, qs->found.length};
+	session_keep(s, session, &result, data);
+	send_result(s, f, &result, data);
+}
+
+void dispatcher_on_close(struct queue *q, const struct frame *f)
+{
+	const struct frame_close *close = f->fixed;
+	struct state *s = q->roles->state;
+	struct session *session = s ? session_find(s, f->node) : NULL;
+
+	if (session && session->id == close->session)
+		session_free(s, session);
+}
+
+/* ---- Purge and replay ---- */
+
+void dispatcher_clear(
+	struct state *s, uint64_t token, enum rp_queue_outcome outcome, uint32_t count_max)
+{
+	s->clearing = memory_alloc(&s->qs->memory, sizeof(*s->clearing));
+	*s->clearing = (struct clearing){.token = token,
+		.outcome = outcome,
+		.end_id = s->queue->next_id,
+		.left = count_max ? count_max : UINT32_MAX};
+}
+
+void dispatcher_end_clearing(struct state *s, enum rp_qstatus status)
+{
+	s->clearing->result.status = status;
+	s->qs->ops->result(s->qs->ctx, s->clearing->token, &s->clearing->result);
+	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
+	s->clearing = NULL;
+}
+
+static bool may_clear(const struct clearing *c, const struct log_ref *r)
+{
+	const struct entry *e = log_slot(r)->owner;
+
+	if (log_slot(r)->state != SLOT_ENTRY)
+		return log_slot(r)->state == SLOT_READY;
+	return e->state <= ENTRY_DELAYED &&
+	       (c->outcome == RP_QUEUE_PURGED || e->kind == ENTRY_PLAIN);
+}
+
+static void clear_step(struct state *s)
+{
+	struct clearing *c = s->clearing;
+	struct log_ref r;
+
+	for (unsigned i = 0; c->left > 0 && c->open < CLEAR_BUDGET; i++) {
+		if (i == CLEAR_BUDGET) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
+		if (!log_seek(&s->backlog.log, c->next_id, &r) || log_id(&r) >= c->end_id) {
+			c->left = 0;
+			break;
+		}
+		c->next_id = log_id(&r) + 1;
+		if (!may_clear(c, &r))
+			continue;
+		c->left--;
+		*(c->outcome == RP_QUEUE_PURGED ? &c->result.count : &c->open) += 1;
+		backlog_discard(s, &r, c->outcome);
+	}
+	if (c->left == 0 && c->open == 0)
+		dispatcher_end_clearing(s, RP_Q_OK);
+}
+
+void dispatcher_step(struct state *s)
+{
+	struct rp_queues *qs = s->qs;
+	bool more = true;
+
+	if (s->clearing)
+		clear_step(s);
+	backlog_expire(s);
+	consumers_dispatch(s);
+	if (s->phase == PHASE_SERVING && !rp_list_empty(&s->backlog.calls_due))
+		calls_start(s);
+	if (qs->now_ns >= s->sweep_ns) {
+		dedup_expire(s, qs->now_ns);
+		sessions_expire(s);
+		more = log_compact(&s->backlog.log, &qs->memory) || s->dedup.oldest ||
+		       !rp_list_empty(&s->sessions);
+		s->sweep_ns = qs->now_ns + SWEEP_NS;
+	}
+	if (more)
+		queue_wake_by(qs, s->queue, s->sweep_ns);
+}

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The dispatcher role: executes the commands of all publishers against a queue's state.
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** Creates an empty state for a queue with roles. The caller decides where the state belongs. */
+struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase);
+
+/** Frees a state, and counts its remaining messages with `outcome`. */
+void state_free(struct state *s, enum rp_queue_outcome outcome);
+
+/** Returns true if a state has no messages, consumers, streams, keys or sessions. */
+bool state_is_empty(const struct state *s);
+
+/** Looks up the state's policy again. */
+void state_set_policy(struct state *s);
+
+/** Returns the state of a local queue with roles, and creates the state if necessary. */
+struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
+
+/**
+ * Executes a command, or redirects its publisher.
+ *
+ * @param q The queue, which must be awake, or NULL if the frame's id or name is unknown.
+ */
+void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f);
+
+/** Handles FRAME_CLOSE. */
+void dispatcher_on_close(struct queue *q, const struct frame *f);
+
+/** Handles FRAME_WRITTEN. */
+void dispatcher_on_written(struct rp_queues *qs, const struct frame *f);
+
+/** Suspects the consumers on a node, whose events may have been lost. */
+void dispatcher_on_reset(struct state *s, uint64_t node);
+
+/** Ends a consumer whose record has been deleted while the consumer was not connected. */
+void dispatcher_on_consumer_removed(struct state *s, const uint8_t uuid[RP_UUID_BYTES]);
+
+/** Handles the timer of an entry. */
+void dispatcher_on_entry_timer(struct entry *e);
+
+/** Handles the timer of a consumer. */
+void dispatcher_on_consumer_timer(struct consumer *c);
+
+/** Starts a purge or a replay. See rp_queue_clear(). */
+void dispatcher_clear(
+	struct state *s, uint64_t token, enum rp_queue_outcome outcome, uint32_t count_max);
+
+/** Completes a purge or a replay that is in progress, with `status`. */
+void dispatcher_end_clearing(struct state *s, enum rp_qstatus status);
+
+/** Expires and delivers the messages of a served state, and does its periodic maintenance. */
+void dispatcher_step(struct state *s);

@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Jobs, their reply streams, and the calls that one queue's dispatcher makes to another queue.
+ *
+ * A job is a message in one queue, and its reply stream is part of the reply queue. The reply
+ * queue's dispatcher alone decides how the job ends: the first terminal event wins. That dispatcher
+ * then tells the job's queue to settle the job. In the other direction, the job's queue reports
+ * failures, and asks for permission before giving the job to a second worker. Dead letters use the
+ * same calls. A call that fails is repeated.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** A command that a dispatcher sends to another queue, or a dead letter. */
+struct call {
+	struct rp_hmap_node by_token;
+	struct rp_list link;   /**< A place on state.calls. */
+	struct rp_list due;    /**< A place on rp_queues.calls_due. */
+	struct state *owner;   /**< NULL once the state is gone. */
+	struct stream *stream; /**< The stream that is settling, or NULL. */
+	uint64_t message_id;   /**< Otherwise, the message that the call is about. */
+	struct rp_queue_request request;
+	uint8_t body[]; /**< The body of the command, and then the name of the queue. */
+};
+
+/** Prepares the reply streams and calls of a zeroed state. */
+void jobs_init(struct state *s);
+
+/** Frees the reply streams of a state, and makes their open calls end without effect. */
+void streams_free(struct state *s);
+
+/** Frees the reply streams of a state, and makes all its open calls end without effect. */
+void jobs_fini(struct state *s);
+
+/**
+ * Creates a reply stream, which supersedes any stream with the same key.
+ *
+ * @param queue The name of the job's queue.
+ * @param left_ns The time until the job's deadline.
+ */
+struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
+	struct rp_span queue, uint64_t left_ns);
+
+/** Moves a stream to a state, and arms the stream's timer. */
+void stream_set_state(struct stream *t, enum stream_state state);
+
+/** Returns RP_Q_OK if a stream accepts this output. An output that is too large ends the job. */
+enum rp_qstatus stream_check_output(struct stream *t, const struct rp_message *m);
+
+/** Enqueues an output. Returns true if the worker must now wait for the requester. */
+bool stream_output(struct stream *t, const struct rp_message *m);
+
+/** Handles a stream's timer: fails an overdue job, or repeats the call that settles the job. */
+void stream_on_timer(struct stream *t);
+
+/** Frees the shard's finished streams that are too old or too many. */
+void streams_expire(struct rp_queues *qs);
+
+/**
+ * Executes RP_QUEUE_CANCEL or one of the RP_QUEUE_JOB_ commands.
+ *
+ * @param age_ns The age of the command.
+ * @param result Receives the status, the count and the flags.
+ */
+void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result);
+
+/** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
+void job_fail(struct entry *e, enum rp_queue_outcome outcome);
+
+/** Fails the jobs and reply streams that only a consumer that has just closed could serve. */
+void jobs_on_consumer_closed(struct consumer *c);
+
+/** Starts the calls that entries are waiting for, up to a limit on open calls. */
+void calls_start(struct state *s);
+
+/** Completes a call. An unknown token is ignored. */
+void call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);

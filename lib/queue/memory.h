@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The engine's allocator, which counts every block against the node's message budget.
+ *
+ * An allocation never fails for lack of budget. The engine instead asks memory_fits() at the few
+ * places where new work is admitted. Freed blocks of the common sizes are cached, so a steady flow
+ * of messages does not reach malloc(). Only the shard's thread may use an allocator.
+ */
+
+#include <queue/queue.h>
+
+/** The size of a full-grown log segment. */
+#define MEMORY_SEGMENT_BYTES 65536
+/** Blocks of 64 bytes to 4 KiB are rounded up to a power of two. Segments are the last class. */
+#define MEMORY_CLASSES 8
+
+struct memory {
+	struct rp_queue_budget *budget;
+	uint64_t used_bytes;	 /**< The size of this shard's live blocks. */
+	uint64_t reported_bytes; /**< This shard's share of budget->used_bytes. */
+	struct memory_cache {
+		void *head; /**< The first word of a free block points to the next free block. */
+		uint32_t bytes;
+	} cache[MEMORY_CLASSES];
+};
+
+/** Returns an uninitialised block of `bytes` bytes. Aborts if the process is out of memory. */
+void *memory_alloc(struct memory *m, size_t bytes);
+
+/** Frees a block. `bytes` must be the size that was requested, and `block` may be NULL. */
+void memory_free(struct memory *m, void *block, size_t bytes);
+
+/** Adds `delta` bytes to the shard's usage without allocating, to reserve or release memory. */
+void memory_charge(struct memory *m, int64_t delta);
+
+/**
+ * Returns true if the node can store `bytes` more bytes.
+ *
+ * @param use_reserve Allows the last eighth of the budget, which is kept for work that drains the
+ *   node and for small queues.
+ */
+bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve);
+
+/** Frees the cached blocks and returns the shard's share of the budget. */
+void memory_fini(struct memory *m);
+
+/** A byte array that grows on demand. A zeroed struct is an empty buffer. */
+struct buffer {
+	uint8_t *data;
+	size_t length, capacity;
+};
+
+/** Grows the capacity of a buffer to at least `capacity` bytes. */
+void buffer_grow(struct memory *m, struct buffer *b, size_t capacity);
+
+/** Appends `bytes` uninitialised bytes, and returns their address, valid until the next append. */
+static inline void *buffer_append(struct memory *m, struct buffer *b, size_t bytes)
+{
+	if (b->length + bytes > b->capacity)
+		buffer_grow(m, b, b->length + bytes);
+	b->length += bytes;
+	return b->data + b->length - bytes;
+}
+
+/** Frees the contents of a buffer and leaves the buffer empty. */
+void buffer_free(struct memory *m, struct buffer *b);

@@ -1,0 +1,400 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The publisher's sessions, resends and timeouts. See publisher.h. */
+
+#include <queue/ownership.h>
+#include <queue/publisher.h>
+
+#define IDLE_NS RP_NS_PER_S
+#define BACKOFF_NS_MIN (100 * RP_NS_PER_US)
+#define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
+
+struct command {
+	struct rp_list link;
+	publisher_done *done;
+	uint64_t token;
+	uint64_t submitted_ns;
+	uint64_t age_ns; /* The age at the time of submission. */
+	uint32_t body_bytes;
+	uint8_t type;
+	uint8_t body[];
+};
+
+struct publisher {
+	/* The commands in order. The first command has the sequence number `answered`. */
+	struct rp_list commands;
+	struct rp_list *unsent; /* The first command that has to be sent, or the list's head. */
+	uint32_t count;
+	uint32_t sent; /* The number of commands before `unsent`. */
+	uint32_t
+		doubtful; /* The number of commands, from the first, that may have been executed. */
+	uint32_t claims[CLAIM_ALWAYS + 1]; /* The number of commands with each need. */
+	uint64_t session, answered;
+	uint64_t node;	    /* The node that the session is sent to, or 0 without a session. */
+	uint64_t remote_id; /* That node's id for the queue, or 0. */
+	uint32_t session_epoch;
+	uint64_t backoff_ns, send_after_ns;
+	uint64_t used_ns;
+	/* Probes for accepted outputs whose confirmation waits until the requester catches up. */
+	struct rp_list throttled;
+	uint64_t probe_backoff_ns, probe_ns;
+};
+
+static struct command *command_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct command, link);
+}
+
+static enum claim claim_of(uint8_t type)
+{
+	if (type == RP_QUEUE_MERGE)
+		return CLAIM_ALWAYS;
+	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
+			       type == RP_QUEUE_PIN
+		       ? CLAIM_IF_SERVING
+		       : CLAIM_NEVER;
+}
+
+static struct command *command_new(struct rp_queues *qs, enum rp_queue_command type,
+	uint32_t body_bytes, publisher_done *done, uint64_t token)
+{
+	struct command *c = memory_alloc(&qs->memory, sizeof(*c) + body_bytes);
+
+	*c = (struct command){
+		.done = done, .token = token, .body_bytes = body_bytes, .type = (uint8_t)type};
+	qs->pending_count++;
+	qs->pending_bytes += sizeof(*c) + body_bytes;
+	return c;
+}
+
+static void command_free(struct rp_queues *qs, struct command *c)
+{
+	qs->pending_count--;
+	qs->pending_bytes -= sizeof(*c) + c->body_bytes;
+	memory_free(&qs->memory, c, sizeof(*c) + c->body_bytes);
+}
+
+static void push(struct rp_queues *qs, struct publisher *p, struct command *c)
+{
+	c->submitted_ns = qs->now_ns;
+	rp_list_push_back(&p->commands, &c->link);
+	if (p->unsent == &p->commands)
+		p->unsent = &c->link;
+	p->count++;
+	p->claims[claim_of(c->type)]++;
+}
+
+static struct command *pop(struct rp_queues *qs, struct publisher *p)
+{
+	struct command *c = command_of(p->commands.next);
+
+	if (p->unsent == &c->link)
+		p->unsent = c->link.next;
+	rp_list_remove(&c->link);
+	p->count--;
+	p->sent -= p->sent > 0;
+	p->doubtful -= p->doubtful > 0;
+	p->claims[claim_of(c->type)]--;
+	p->answered++;
+	p->used_ns = qs->now_ns;
+	return c;
+}
+
+void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
+	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token)
+{
+	struct command *c = command_new(qs, type, body_bytes, done, token);
+	struct publisher *p = q->roles->publisher;
+
+	if (!p) {
+		p = q->roles->publisher = memory_alloc(&qs->memory, sizeof(*p));
+		*p = (struct publisher){.unsent = &p->commands};
+		rp_list_init(&p->commands);
+		rp_list_init(&p->throttled);
+	}
+	c->age_ns = age_ns;
+	push(qs, p, c);
+	queue_wake(qs, q);
+	return c->body;
+}
+
+uint32_t publisher_pending(const struct queue *q)
+{
+	return q->roles->publisher ? q->roles->publisher->count : 0;
+}
+
+static void complete(
+	struct rp_queues *qs, struct queue *q, struct command *c, struct rp_queue_result *result)
+{
+	/* The output that a probe is about has been accepted, regardless of the probe's result. */
+	if (c->type == RP_QUEUE_JOB_PROBE)
+		*result = (struct rp_queue_result){.status = RP_Q_OK};
+	if (c->done)
+		c->done(qs, q, c->token, result);
+	command_free(qs, c);
+}
+
+/* Fails the first `count` commands, and ends the session. */
+static void fail(struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
+{
+	struct publisher *p = q->roles->publisher;
+	uint32_t unknown = RP_MAX(p->sent, p->doubtful);
+
+	p->node = 0;
+	for (uint32_t i = 0; i < RP_MAX(count, unknown); i++) {
+		struct command *c = pop(qs, p);
+		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
+
+		if (result.status == RP_Q_NOT_FOUND && claim_of(c->type) != CLAIM_NEVER)
+			result.status =
+				qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
+		/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
+		if (result.status == RP_Q_NOT_FOUND && qs->peer_count > 0 &&
+			(c->type == RP_QUEUE_ACK || c->type == RP_QUEUE_REJECT ||
+				c->type == RP_QUEUE_RETRY))
+			result.status = RP_Q_NO_DISPATCHER;
+		COUNT(qs, q, commands_unavailable, result.status != RP_Q_NOT_FOUND);
+		complete(qs, q, c, &result);
+	}
+}
+
+static void rewind_unsent(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+
+	COUNT(qs, q, commands_resent, p->sent);
+	p->unsent = p->commands.next;
+	p->sent = 0;
+	p->remote_id = 0;
+}
+
+void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	struct publisher *p = q->roles->publisher;
+
+	if (!p || p->node != node)
+		return;
+	p->doubtful = RP_MAX(p->doubtful, p->sent);
+	rewind_unsent(qs, q);
+}
+
+/* ---- Results ---- */
+
+/* Replaces an accepted output by a probe that asks whether its requester is still behind. */
+static void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
+{
+	if (c->type == RP_QUEUE_PUBLISH) {
+		struct rp_span key = rp_message_read(c->body + sizeof(struct rp_queue_publish)).key;
+		struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)key.length};
+		struct command *probe = command_new(qs, RP_QUEUE_JOB_PROBE,
+			(uint32_t)(sizeof(ref) + key.length), c->done, c->token);
+
+		memcpy(probe->body, &ref, sizeof(ref));
+		rp_span_write(probe->body + sizeof(ref), key);
+		command_free(qs, c);
+		c = probe;
+		p->probe_backoff_ns = 0;
+	}
+	if (rp_list_empty(&p->throttled) || p->probe_backoff_ns == 0) {
+		p->probe_backoff_ns =
+			RP_MIN(RP_MAX(2 * p->probe_backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+		p->probe_ns = qs->now_ns + p->probe_backoff_ns;
+	}
+	rp_list_push_back(&p->throttled, &c->link);
+}
+
+static bool is_valid_publish(const struct command *c)
+{
+	struct rp_span body = {c->body, c->body_bytes};
+	const struct rp_queue_publish *head = span_take(&body, sizeof(*head));
+	struct rp_batch_summary summary;
+
+	return c->type == RP_QUEUE_PUBLISH && head && head->count > 0 &&
+	       rp_batch_check(body, head->count, &summary);
+}
+
+static void on_result(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	const struct frame_result *in = f->fixed;
+	struct publisher *p = q->roles->publisher;
+	struct rp_queue_result result = {
+		.status = in->status < RP_QSTATUS_COUNT ? in->status : RP_Q_INVALID,
+		.count = in->count,
+		.node = f->node,
+		.first_id = in->first_id,
+		.data = f->rest,
+	};
+	struct command *c = pop(qs, p);
+
+	p->backoff_ns = 0;
+	if (f->node == p->node)
+		p->remote_id = in->from;
+	if (c->type == RP_QUEUE_PUBLISH && result.status == RP_Q_OK &&
+		c->body_bytes >= sizeof(struct rp_queue_publish))
+		result.published = ((struct rp_queue_publish *)c->body)->count;
+	if ((in->flags & FRAME_RESULT_THROTTLED) &&
+		(c->type == RP_QUEUE_JOB_PROBE || is_valid_publish(c)))
+		throttle(qs, p, c);
+	else
+		complete(qs, q, c, &result);
+}
+
+static void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	const struct frame_redirect *in = f->fixed;
+	struct publisher *p = q->roles->publisher;
+
+	if (f->node != p->node || p->sent == 0)
+		return;
+	/* A node may execute a later copy of a resent command after refusing an earlier copy. */
+	if (p->doubtful > 0)
+		p->doubtful = RP_MAX(p->doubtful, p->sent);
+	else
+		p->node = 0;
+	rewind_unsent(qs, q);
+	if (in->reason == REDIRECT_MOVED && in->epoch <= RP_EPOCH_MAX)
+		ownership_learn(qs, q, in->epoch, in->node);
+	else if (in->reason == REDIRECT_VACANT && in->epoch <= RP_EPOCH_MAX)
+		ownership_vacate(qs, q, in->epoch, f->node);
+	else if (in->reason == REDIRECT_NO_SESSION)
+		fail(qs, q, 0, RP_Q_UNREACHABLE);
+	else if (in->reason == REDIRECT_ISOLATED)
+		fail(qs, q, p->count, RP_Q_APART);
+	/* The first redirect is followed at once. */
+	p->send_after_ns = qs->now_ns + p->backoff_ns;
+	p->backoff_ns = RP_MIN(RP_MAX(2 * p->backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+}
+
+void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	/* Both frames start with the session and the sequence number. */
+	const struct frame_redirect *in = f->fixed;
+	struct publisher *p = q->roles->publisher;
+
+	if (!p || !p->node || in->session != p->session || in->sequence != p->answered ||
+		RP_MAX(p->sent, p->doubtful) == 0)
+		return;
+	if (f->type == FRAME_RESULT)
+		on_result(qs, q, f);
+	else
+		on_redirect(qs, q, f);
+}
+
+/* ---- Sending ---- */
+
+static void retarget(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	struct publisher *p = q->roles->publisher;
+
+	p->node = node;
+	p->remote_id = 0;
+	p->session_epoch = p->doubtful > 0 ? 0 : q->epoch;
+	if (p->doubtful == 0) {
+		p->session = next_serial(qs);
+		p->answered = 1;
+	}
+}
+
+static void send_commands(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+	struct rp_span name = p->remote_id ? (struct rp_span){0} : queue_name(q);
+
+	for (; p->unsent != &p->commands && !queue_congested(qs, q, p->node);
+		p->unsent = p->unsent->next, p->sent++) {
+		const struct command *c = command_of(p->unsent);
+		struct frame_command *out = frame_send_raw(qs, p->node, queue_hash(q), c->type,
+			p->remote_id, name, sizeof(*out) + c->body_bytes);
+
+		*out = (struct frame_command){
+			.from = q->id,
+			.session = p->session,
+			.sequence = p->answered + p->sent,
+			.answered = p->answered,
+			.age_ns = c->age_ns + qs->now_ns - c->submitted_ns,
+			.hash = queue_hash(q),
+			.epoch = q->epoch,
+			.session_epoch = p->session_epoch,
+			.flags = p->sent < p->doubtful ? FRAME_COMMAND_DOUBTFUL : 0,
+		};
+		memcpy(out + 1, c->body, c->body_bytes);
+	}
+}
+
+static void route_commands(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+	enum claim need = p->claims[CLAIM_ALWAYS]	? CLAIM_ALWAYS
+			  : p->claims[CLAIM_IF_SERVING] ? CLAIM_IF_SERVING
+							: CLAIM_NEVER;
+	uint64_t node;
+	enum route route = ownership_route(qs, q, need, &node);
+
+	/*
+	 * No command goes to another node until the present node has answered or redirected its
+	 * commands.
+	 */
+	if (route == ROUTE_WAIT || (p->sent > 0 && (route != ROUTE_FOUND || node != p->node)))
+		return;
+	if (route != ROUTE_FOUND) {
+		fail(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : RP_Q_NO_DISPATCHER);
+		return;
+	}
+	if (!queue_reaches(qs, q, node))
+		return;
+	if (node != p->node)
+		retarget(qs, q, node);
+	send_commands(qs, q);
+}
+
+static void close_idle(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+
+	if (p->remote_id && p->node && queue_reaches(qs, q, p->node)) {
+		struct frame_close *out =
+			frame_send(qs, q, p->node, FRAME_CLOSE, p->remote_id, sizeof(*out));
+
+		out->session = p->session;
+	}
+	publisher_free(qs, q);
+}
+
+void publisher_step(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
+	struct rp_list *n;
+
+	if (!rp_list_empty(&p->throttled) && qs->now_ns < p->probe_ns)
+		queue_wake_by(qs, q, p->probe_ns);
+	while (qs->now_ns >= p->probe_ns && (n = rp_list_pop_front(&p->throttled)))
+		push(qs, p, command_of(n));
+	while (p->count > 0 &&
+		qs->now_ns - command_of(p->commands.next)->submitted_ns >= timeout_ns)
+		fail(qs, q, 1, RP_Q_NO_DISPATCHER);
+	if (p->count > p->sent && qs->now_ns < p->send_after_ns)
+		queue_wake_by(qs, q, p->send_after_ns);
+	else if (p->count > p->sent)
+		route_commands(qs, q);
+
+	if (p->count > 0)
+		queue_wake_by(qs, q, command_of(p->commands.next)->submitted_ns + timeout_ns);
+	else if (qs->now_ns - p->used_ns < IDLE_NS)
+		queue_wake_by(qs, q, p->used_ns + IDLE_NS);
+	else if (rp_list_empty(&p->throttled))
+		close_idle(qs, q);
+}
+
+void publisher_free(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+	struct rp_list *n;
+
+	if (!p)
+		return;
+	while ((n = rp_list_pop_front(&p->commands)) || (n = rp_list_pop_front(&p->throttled)))
+		command_free(qs, command_of(n));
+	memory_free(&qs->memory, p, sizeof(*p));
+	q->roles->publisher = NULL;
+}

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The publisher role: gets this node's commands for one queue executed at most once, in order.
+ *
+ * The publisher numbers its commands within a session, and keeps each command until the result
+ * arrives. Results and redirects arrive in order, so a redirect proves that no unanswered command
+ * was executed. Those commands then start a new session at the new dispatcher. After a reset, an
+ * unanswered command is doubtful instead. A doubtful command is resent within its old session, and
+ * only a dispatcher that has inherited that session executes the command. Otherwise the outcome is
+ * unknown.
+ *
+ * `q` must have roles. Only the shard's thread may call these functions.
+ */
+
+#include <queue/directory.h>
+
+/** Receives the result of a command. The function may submit further commands. */
+typedef void publisher_done(struct rp_queues *qs, struct queue *q, uint64_t token,
+	const struct rp_queue_result *result);
+
+/**
+ * Queues a command, which the queue's next step sends.
+ *
+ * @param done Called exactly once with `token`, unless the engine is destroyed. May be NULL.
+ * @return The address of the body, which the caller fills.
+ */
+void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
+	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token);
+
+/** Returns the number of a queue's commands that have no result yet. */
+uint32_t publisher_pending(const struct queue *q);
+
+/** Handles FRAME_RESULT and FRAME_REDIRECT. */
+void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f);
+
+/** Makes the commands that were sent to `node` doubtful, which causes a resend. */
+void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Sends the waiting commands, fails the overdue commands, and frees an idle publisher. */
+void publisher_step(struct rp_queues *qs, struct queue *q);
+
+/** Frees a queue's publisher, if any, without completing the commands. */
+void publisher_free(struct rp_queues *qs, struct queue *q);

@@ -1,0 +1,367 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
+
+#include <queue/backlog.h>
+#include <queue/consumer.h>
+#include <queue/dedup.h>
+#include <queue/job.h>
+#include <queue/replica.h>
+#include <queue/session.h>
+
+#define ENCODE_BYTES 65536
+/* The amount that one step may send. */
+#define STEP_FRAMES 4
+#define STEP_KEYS 2048
+/* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
+#define DURATION_NS_MAX (1ull << 61)
+
+static void *replica_frame(
+	struct state *s, const struct replica *to, enum frame_type type, size_t bytes)
+{
+	return frame_send(s->qs, s->queue, to->node, type, to->id, bytes);
+}
+
+static uint64_t time_left(const struct state *s, uint64_t at_ns)
+{
+	return at_ns > s->qs->now_ns ? at_ns - s->qs->now_ns : 0;
+}
+
+static struct rp_span contents(const struct buffer *b)
+{
+	return (struct rp_span){b->data, b->length};
+}
+
+/* ---- The log and the deduplication window ---- */
+
+uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
+	bool (*select)(const struct log_ref *r), struct buffer *out)
+{
+	struct memory *memory = &s->qs->memory;
+	struct buffer *batch = &s->qs->found;
+	uint32_t count = 0;
+	struct log_ref r;
+
+	out->length = batch->length = 0;
+	buffer_append(memory, out, sizeof(struct frame_records));
+	for (bool more = log_seek(&s->backlog.log, from_id, &r);
+		more && count < count_max && out->length + batch->length < ENCODE_BYTES;
+		more = log_next(&s->backlog.log, &r)) {
+		const struct log_slot *slot = log_slot(&r);
+		struct frame_record *record;
+		struct rp_span bytes;
+
+		from_id = log_id(&r) + 1;
+		if (slot->state == SLOT_SETTLED || (select && !select(&r)))
+			continue;
+		record = buffer_append(memory, out, sizeof(*record));
+		*record = (struct frame_record){from_id - 1, s->qs->now_ns - slot->born_ns,
+			slot->state == SLOT_ENTRY ? ((struct entry *)slot->owner)->deliveries : 0};
+		bytes = log_bytes(&r, 1);
+		rp_span_write(buffer_append(memory, batch, bytes.length), bytes);
+		count++;
+	}
+	((struct frame_records *)out->data)->count = count;
+	rp_span_write(buffer_append(memory, out, batch->length), contents(batch));
+	return from_id;
+}
+
+void replica_rewind(struct state *s)
+{
+	s->backlog.copied_id = 0;
+	buffer_free(&s->qs->memory, &s->backlog.settled);
+	s->dedup.copied = NULL;
+}
+
+static void send_settled(struct state *s, const struct replica *to)
+{
+	struct buffer *settled = &s->backlog.settled;
+	struct frame_records *out;
+
+	if (settled->length == 0)
+		return;
+	out = replica_frame(s, to, FRAME_SETTLE, sizeof(*out) + settled->length);
+	out->count = (uint32_t)(settled->length / sizeof(struct rp_queue_range));
+	rp_span_write((uint8_t *)(out + 1), contents(settled));
+	settled->length = 0;
+}
+
+/* Sends the next part of the log. Returns false if there was nothing to send. */
+static bool send_log(struct state *s, const struct replica *to)
+{
+	struct buffer encoded = {0};
+	bool sent;
+
+	s->backlog.copied_id = replica_encode(s, s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
+	sent = encoded.length > sizeof(struct frame_records);
+	if (sent)
+		rp_span_write(
+			replica_frame(s, to, FRAME_APPEND, encoded.length), contents(&encoded));
+	buffer_free(&s->qs->memory, &encoded);
+	return sent;
+}
+
+/* Sends the next keys of the deduplication window. Returns false if there were none. */
+static bool send_keys(struct state *s, const struct replica *to)
+{
+	struct dedup_key *k = s->dedup.copied ? s->dedup.copied->next : s->dedup.oldest;
+	unsigned count = 0;
+
+	for (; k && count < STEP_KEYS; k = k->next, count++) {
+		struct frame_dedup *out =
+			replica_frame(s, to, FRAME_DEDUP, sizeof(*out) + k->length);
+
+		out->left_ns = time_left(s, k->expires_ns);
+		memcpy(out + 1, k->key, k->length);
+		s->dedup.copied = k;
+	}
+	return count > 0;
+}
+
+bool replica_send_changes(struct state *s, const struct replica *to, bool all)
+{
+	send_settled(s, to);
+	for (unsigned i = 0; all || i < STEP_FRAMES; i++) {
+		if (!all && queue_congested(s->qs, s->queue, to->node))
+			return false;
+		if (!send_log(s, to) && !send_keys(s, to))
+			return true;
+	}
+	queue_wake(s->qs, s->queue);
+	return false;
+}
+
+/* ---- The delivery state ---- */
+
+static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
+{
+	size_t reason_bytes = e->reason.length - (e->reason.length > 0);
+	struct frame_entry *out = replica_frame(
+		s, to, FRAME_ENTRY, sizeof(*out) + e->rejectors.length + reason_bytes);
+
+	*out = (struct frame_entry){
+		.id = e->id,
+		.delay_ns = time_left(s, e->until_ns),
+		.deliveries = e->deliveries,
+		.failures = e->failures,
+		.backoff_ms = e->backoff_ms,
+		.rejector_count = (uint32_t)(e->rejectors.length / RP_UUID_BYTES),
+		.state = e->state,
+		.outcome = e->outcome,
+		.isolate = e->isolate,
+	};
+	rp_span_write(rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors)),
+		(struct rp_span){e->reason.data, reason_bytes});
+}
+
+static void send_consumer(struct state *s, const struct replica *to, const struct consumer *c)
+{
+	struct frame_consumer *out =
+		replica_frame(s, to, FRAME_CONSUMER, sizeof(*out) + c->settings_text.length);
+	const struct rp_list *n;
+
+	*out = (struct frame_consumer){
+		.node = c->node,
+		.attach_id = c->attach_id,
+		.next_event = c->next_event,
+		.lost_event = c->lost_event,
+		.subscription_age_ns = s->qs->now_ns - c->subscribed_ns,
+		.left_ns = time_left(s, c->timer.node.deadline_ns),
+		.gone = c->state == CONSUMER_DETACHED,
+	};
+	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
+	rp_span_write((uint8_t *)(out + 1), contents(&c->settings_text));
+	rp_list_foreach (n, &c->runs) {
+		const struct run *run = rp_list_entry(n, struct run, link);
+		struct frame_run *r = replica_frame(s, to, FRAME_RUN, sizeof(*r) + run->key_bytes);
+
+		*r = (struct frame_run){run->first_event, run->first_id,
+			s->qs->now_ns - run->since_ns, run->count, run->kind,
+			run->replay_bytes > 0};
+		memcpy(r + 1, run->key, run->key_bytes);
+	}
+}
+
+static void send_stream(struct state *s, const struct replica *to, const struct stream *t)
+{
+	size_t text_bytes = (size_t)t->key_bytes + t->queue_bytes;
+	struct frame_stream *out = replica_frame(s, to, FRAME_STREAM, sizeof(*out) + text_bytes);
+
+	*out = (struct frame_stream){t->job_id, time_left(s, t->until_ns), t->unwritten_bytes,
+		t->max_bytes, (uint8_t)t->state, (uint8_t)t->outcome, t->key_bytes};
+	memcpy(out + 1, t->text, text_bytes);
+}
+
+static void send_session(struct state *s, const struct replica *to, const struct session *session)
+{
+	struct frame_session *out = replica_frame(s, to, FRAME_SESSION, sizeof(*out));
+	const struct rp_list *n;
+
+	*out = (struct frame_session){session->node, session->id, session->next_sequence};
+	rp_list_foreach (n, &session->results) {
+		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
+		struct frame_result *result =
+			replica_frame(s, to, FRAME_OUTCOME, sizeof(*result) + kept->data_bytes);
+
+		*result = kept->result;
+		memcpy(result + 1, kept->data, kept->data_bytes);
+	}
+}
+
+void replica_send_delivery_state(struct state *s, const struct replica *to)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &s->backlog.entry_list)
+		send_entry(s, to, rp_list_entry(n, struct entry, all));
+	rp_list_foreach (n, &s->consumers.all)
+		send_consumer(s, to, rp_list_entry(n, struct consumer, link));
+	rp_list_foreach (n, &s->streams.all)
+		send_stream(s, to, rp_list_entry(n, struct stream, link));
+	rp_list_foreach (n, &s->sessions)
+		send_session(s, to, rp_list_entry(n, struct session, link));
+}
+
+/* ---- The follower ---- */
+
+static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
+{
+	const struct frame_record *records =
+		span_take(&rest, (uint64_t)head->count * sizeof(*records));
+	struct rp_batch_summary summary;
+
+	if (!records || !rp_batch_check(rest, head->count, &summary))
+		return false;
+	for (uint32_t i = 0; i < head->count; i++) {
+		struct rp_span bytes = {rest.data, rp_message_bytes(rest.data)};
+		struct rp_message m = rp_message_read(span_take(&rest, bytes.length));
+		struct log_ref r;
+
+		if (records[i].id <= s->last_id || !message_is_valid(&m))
+			return false;
+		s->last_id = records[i].id;
+		backlog_append(s, s->last_id, bytes, 1, s->qs->now_ns - records[i].age_ns);
+		if ((m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_OUTPUT)) &&
+			log_find(&s->backlog.log, s->last_id, &r))
+			entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+	}
+	return true;
+}
+
+static bool apply_settle(struct state *s, const struct frame_records *head, struct rp_span rest)
+{
+	const struct rp_queue_range *ranges =
+		span_take(&rest, (uint64_t)head->count * sizeof(*ranges));
+	struct log_ref r;
+
+	for (uint32_t i = 0; ranges && i < head->count; i++) {
+		for (uint32_t k = 0; k < ranges[i].count; k++) {
+			if (!log_find(&s->backlog.log, ranges[i].first_id + k, &r) ||
+				message_run(&r))
+				return false;
+			backlog_remove(s, &r, RP_QUEUE_TRANSFERRED);
+		}
+	}
+	return ranges != NULL;
+}
+
+static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
+{
+	struct memory *memory = &s->qs->memory;
+	struct rp_span rejectors = {rest.data, (size_t)in->rejector_count * RP_UUID_BYTES};
+	struct entry *e;
+	struct log_ref r;
+
+	if (!span_take(&rest, rejectors.length) || in->state >= ENTRY_STATE_COUNT ||
+		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->delay_ns > DURATION_NS_MAX ||
+		!log_find(&s->backlog.log, in->id, &r) || message_run(&r))
+		return false;
+	e = backlog_entry(s, &r);
+	e->deliveries = in->deliveries;
+	e->failures = in->failures;
+	e->backoff_ms = in->backoff_ms;
+	e->outcome = in->outcome;
+	e->isolate = in->isolate;
+	if (rejectors.length > 0)
+		rp_span_write(buffer_append(memory, &e->rejectors, rejectors.length), rejectors);
+	if (rest.length > 0)
+		*rp_span_write(buffer_append(memory, &e->reason, rest.length + 1), rest) = '\0';
+	/* An assigned entry gets its state from the run that follows. */
+	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
+	if (in->state == ENTRY_ENDING || (in->state == ENTRY_ASKING && e->has_reply))
+		entry_set_state(e, in->state);
+	return true;
+}
+
+static bool apply_consumer(struct state *s, const struct frame_consumer *in, struct rp_span rest)
+{
+	struct consumer *c;
+
+	if (in->left_ns > DURATION_NS_MAX || consumer_find(s, in->uuid) ||
+		!(c = consumer_new(s, in->uuid, in->node)))
+		return false;
+	consumer_configure(c, rest);
+	c->attach_id = in->attach_id;
+	c->next_event = in->next_event;
+	c->lost_event = in->lost_event;
+	c->subscribed_ns = s->qs->now_ns - in->subscription_age_ns;
+	consumer_detach(c, in->gone ? CONSUMER_DETACHED : CONSUMER_SUSPECT, in->left_ns);
+	return true;
+}
+
+static bool apply_stream(struct state *s, const struct frame_stream *in, struct rp_span rest)
+{
+	struct rp_span key = {span_take(&rest, in->key_bytes), in->key_bytes};
+	struct stream *t;
+
+	if (!key.data || key.length == 0 || rest.length == 0 || rest.length > RP_NAME_BYTES_MAX ||
+		in->state >= STREAM_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
+		in->left_ns > DURATION_NS_MAX)
+		return false;
+	t = stream_new(s, in->job_id, key, rest, in->left_ns);
+	t->unwritten_bytes = in->unwritten_bytes;
+	t->max_bytes = in->max_bytes;
+	t->outcome = in->outcome;
+	stream_set_state(t, in->state);
+	return true;
+}
+
+bool replica_apply(struct state *s, const struct frame *f)
+{
+	const struct frame_session *session = f->fixed;
+	const struct frame_dedup *dedup = f->fixed;
+
+	switch (f->type) {
+	case FRAME_APPEND:
+		return apply_append(s, f->fixed, f->rest);
+	case FRAME_SETTLE:
+		return apply_settle(s, f->fixed, f->rest);
+	case FRAME_ENTRY:
+		return apply_entry(s, f->fixed, f->rest);
+	case FRAME_CONSUMER:
+		return apply_consumer(s, f->fixed, f->rest);
+	case FRAME_STREAM:
+		return apply_stream(s, f->fixed, f->rest);
+	case FRAME_RUN:
+		return !rp_list_empty(&s->consumers.all) &&
+		       consumer_restore_run(
+			       rp_list_entry(s->consumers.all.prev, struct consumer, link),
+			       f->fixed, f->rest);
+	case FRAME_DEDUP:
+		if (f->rest.length > RP_MESSAGE_KEY_BYTES_MAX || dedup->left_ns > DURATION_NS_MAX)
+			return false;
+		dedup_add(s, f->rest, dedup->left_ns);
+		return true;
+	case FRAME_SESSION:
+		session_new(s, session->node, session->session, session->next_sequence);
+		return true;
+	case FRAME_OUTCOME:
+		if (rp_list_empty(&s->sessions))
+			return false;
+		session_keep(s, rp_list_entry(s->sessions.prev, struct session, link), f->fixed,
+			f->rest);
+		return true;
+	default:
+		return false;
+	}
+}

@@ -1,0 +1,296 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state of a queue at its dispatcher. A transfer moves all of this state together.
+ *
+ * Each part belongs to the module that its comment names. Other modules may read a part, but only
+ * the owning module changes the part.
+ */
+
+#include <base/util/fnv.h>
+#include <model/job_meta.h>
+#include <queue/directory.h>
+#include <queue/log.h>
+
+#define PRIORITY_LEVELS (RP_PROCESS_PRIORITY_MAX + 1)
+/** How long written outputs stay resendable, and how long an ended job's outputs are refused. */
+#define JOB_MEMORY_NS (60 * RP_NS_PER_S)
+
+/* ---- backlog.c ---- */
+
+enum entry_kind {
+	ENTRY_PLAIN,
+	ENTRY_JOB,
+	ENTRY_OUTPUT,
+};
+
+enum entry_state {
+	ENTRY_READY,
+	ENTRY_DELAYED,	/**< The message becomes ready at `until_ns`. */
+	ENTRY_ASSIGNED, /**< A consumer has the message. */
+	ENTRY_WRITTEN,	/**< An output has reached its client, and is kept only for a resume. */
+	ENTRY_ASKING,	/**< A job waits for its reply queue's permission to be redelivered. */
+	ENTRY_ENDING,	/**< The message waits for its dead-letter queue or its reply queue. */
+	ENTRY_STATE_COUNT
+};
+
+/** The side entry of a message that needs more state than a log slot has. */
+struct entry {
+	struct rp_list link; /**< A place on a ready list or on backlog.calls_due. */
+	struct rp_list all;  /**< A place on backlog.entry_list. */
+	struct timer timer;
+	struct state *owner;
+	uint64_t id, born_ns;
+	uint64_t until_ns;
+	uint64_t call;	 /**< The token of the open call about this message, or 0. */
+	struct run *run; /**< Set in the states ENTRY_ASSIGNED and ENTRY_WRITTEN. */
+	uint32_t deliveries;
+	uint32_t failures; /**< The deliveries that count against deliveries_max. */
+	uint32_t backoff_ms;
+	uint8_t kind;	 /**< An enum entry_kind. */
+	uint8_t state;	 /**< An enum entry_state. */
+	uint8_t outcome; /**< In ENTRY_ENDING, and in ENTRY_ASKING if permission is refused. */
+	uint8_t priority;
+	bool isolate;		 /**< The message must be delivered alone. */
+	bool has_reply;		 /**< The job has a reply queue. */
+	bool has_needs;		 /**< The job requires capabilities. */
+	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
+	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
+	struct rp_hmap_node by_key; /**< For a job: its place in backlog.jobs_by_key. */
+	uint64_t job_id;	    /**< For a job or an output. */
+	uint64_t deadline_ns;	    /**< For a job. */
+};
+
+struct backlog {
+	struct log log;
+	uint64_t head_id;  /**< No message below this id is in state SLOT_READY. */
+	uint32_t ready;	   /**< The number of messages in state SLOT_READY. */
+	uint32_t assigned; /**< The number of messages in state SLOT_ASSIGNED. */
+	uint32_t entries[ENTRY_STATE_COUNT];
+	uint64_t leaving_bytes;	   /**< The size of the entries that are written or ending. */
+	bool grew;		   /**< A message has become ready since the last dispatch. */
+	struct rp_list entry_list; /**< All entries, in the order of their creation. */
+	/* The ready entries, each list in the order of ids. */
+	struct rp_list redeliveries, outputs, jobs[PRIORITY_LEVELS];
+	struct entry *last_inserted; /**< A ready entry from which a sorted insert may start. */
+	struct rp_list calls_due;    /**< The entries that need a call to another queue. */
+	struct rp_hmap jobs_by_key;
+	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
+	struct buffer settled;
+	uint64_t copied_id;
+};
+
+/* ---- dedup.c ---- */
+
+struct dedup_key {
+	struct rp_hmap_node by_key;
+	struct dedup_key *next;
+	uint64_t expires_ns;
+	uint8_t length;
+	uint8_t key[];
+};
+
+struct dedup {
+	struct rp_hmap by_key;
+	struct dedup_key *oldest, *newest;
+	struct dedup_key *copied; /**< The last key sent to a follower, or NULL. */
+};
+
+/* ---- consumer.c ---- */
+
+enum run_kind {
+	RUN_PLAIN, /**< First deliveries of plain messages with consecutive ids. */
+	RUN_ENTRY, /**< The delivery of one message that has an entry. */
+	/** An event that takes a message back. With id 0, the event only advances the client. */
+	RUN_REVOKE,
+};
+
+/** Consecutive events of one consumer that a resume may have to repeat. */
+struct run {
+	struct rp_list link;
+	/** For an output or a revocation: a place on consumer.unwritten or rp_queues.replay. */
+	struct rp_list replay;
+	struct consumer *consumer;
+	uint64_t first_event, first_id;
+	/** The time of the delivery, or the time at which the delivery was written. */
+	uint64_t since_ns;
+	uint32_t count;
+	uint32_t unacked;
+	uint32_t replay_bytes; /**< Not 0 once the run is written. */
+	uint8_t kind;	       /**< An enum run_kind. */
+	uint8_t key_bytes;
+	uint8_t key[]; /**< For RUN_REVOKE. */
+};
+
+enum consumer_state {
+	CONSUMER_ACTIVE,
+	CONSUMER_BLOCKED,  /**< The client does not read, so its subscriber has returned events. */
+	CONSUMER_SUSPECT,  /**< The client is probably alive, but its subscriber must attach again.
+			    */
+	CONSUMER_DETACHED, /**< The client has disconnected. */
+	CONSUMER_CLOSED,
+};
+
+struct consumer {
+	struct rp_list link;
+	struct rp_list turn; /**< A place on consumers.ready or consumers.waiting. */
+	struct rp_hmap_node by_uuid;
+	struct rp_hmap_node by_attach; /**< Linked while the consumer is active or blocked. */
+	struct timer timer;	       /**< The ack timeout, or the end of the wait for a resume. */
+	struct state *owner;
+	enum consumer_state state;
+	uint8_t uuid[RP_UUID_BYTES];
+	uint64_t node, attach_id;
+	uint64_t attached_ns;	/**< The time since which the consumer has been on this node. */
+	uint64_t subscribed_ns; /**< The time at which the present subscription was opened. */
+	struct buffer settings_text;
+	struct rp_consumer_record settings; /**< Points into `settings_text`. */
+	uint64_t scan_id; /**< The consumer's filters exclude every ready message below this id. */
+
+	struct rp_list runs; /**< In the order of events. */
+	/** The outputs and revocations among the runs that are not written. */
+	struct rp_list unwritten;
+	struct run *resend;    /**< The next run to send again after a resume, or NULL. */
+	uint64_t resend_event; /**< Events below this number are not sent again. */
+	uint64_t next_event;
+	uint64_t lost_event; /**< The last output that can no longer be resent, or 0. */
+	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
+	uint32_t jobs;	     /**< The jobs among them. */
+	bool isolating;	     /**< The consumer has a message that must be delivered alone. */
+	uint64_t unwritten_bytes;
+};
+
+struct consumers {
+	struct rp_list all;
+	struct rp_list ready;	/**< Active consumers that may be able to take a message. */
+	struct rp_list waiting; /**< Active consumers for which the backlog had nothing. */
+	struct rp_hmap by_uuid;
+	uint32_t local;	    /**< The number of consumers on this node. */
+	uint32_t active;    /**< The number of consumers in state CONSUMER_ACTIVE. */
+	uint32_t resending; /**< The number of consumers whose `resend` is set. */
+};
+
+/* ---- job.c ---- */
+
+enum stream_state {
+	STREAM_OPEN,	  /**< No output has been accepted. */
+	STREAM_STREAMING, /**< The job has output, and cannot go to another worker. */
+	STREAM_SETTLING,  /**< The job has ended, and its queue is being told. */
+	STREAM_FINISHED,  /**< The stream only refuses late outputs. */
+	STREAM_STATE_COUNT
+};
+
+/** The reply stream of a job, which belongs to the reply queue. */
+struct stream {
+	struct rp_list link;
+	struct rp_list finished;    /**< A place on rp_queues.finished. */
+	struct rp_hmap_node by_key; /**< Linked unless a newer job has reused the key. */
+	struct timer timer;
+	struct state *owner;
+	enum stream_state state;
+	enum rp_queue_outcome outcome;
+	bool superseded;
+	uint64_t job_id;
+	uint64_t until_ns; /**< The job's deadline, or the time at which a finished stream expires.
+			    */
+	uint64_t unwritten_bytes;
+	uint32_t max_bytes;
+	uint8_t key_bytes, queue_bytes;
+	uint8_t text[]; /**< The job's key, and then the name of the job's queue. */
+};
+
+struct streams {
+	struct rp_list all;
+	struct rp_hmap by_key;
+};
+
+/* ---- session.c ---- */
+
+/** A result that differs from plain success, kept until the publisher has seen the result. */
+struct kept_result {
+	struct rp_list link;
+	uint32_t data_bytes;
+	struct frame_result result;
+	uint8_t data[];
+};
+
+/** The dispatcher's record of a publisher. */
+struct session {
+	struct rp_list link;
+	uint64_t node, id, next_sequence;
+	uint64_t used_ns;
+	struct rp_list results;
+};
+
+/* ---- dispatcher.c ---- */
+
+/** A purge or a replay that is in progress. */
+struct clearing {
+	uint64_t token;
+	enum rp_queue_outcome outcome;
+	uint64_t next_id, end_id;
+	uint32_t left; /**< The number of messages that may still be taken. */
+	uint32_t open; /**< The replayed messages that wait for their destination. */
+	struct rp_queue_result result;
+};
+
+enum phase {
+	PHASE_SERVING,
+	PHASE_QUIESCING, /**< The state is served, but no call starts, because a grant is near. */
+	PHASE_FROZEN,	 /**< The state is being received, or has been granted. Nothing changes. */
+	PHASE_MERGING,	 /**< The state has lost a split brain, and its messages are leaving. */
+};
+
+struct state {
+	struct rp_queues *qs;
+	struct queue *queue;
+	const struct rp_queue_policy *policy; /**< Never NULL. */
+	enum phase phase;
+	uint64_t last_id; /**< At a follower, the id of the last message received. */
+	struct backlog backlog;
+	struct dedup dedup;
+	struct consumers consumers;
+	struct streams streams;
+	struct rp_list sessions;
+	struct rp_list calls; /**< The open calls to other queues. */
+	uint32_t call_count;
+	struct clearing *clearing;
+	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */
+	uint64_t sweep_ns; /**< The next time to compact the log and expire sessions and keys. */
+};
+
+/** Adds `n` to a counter of the state's queue. */
+#define STATE_COUNT(s, name, n) COUNT((s)->qs, (s)->queue, name, n)
+
+/** Returns true if the state executes commands and delivers messages. */
+static inline bool state_is_served(const struct state *s)
+{
+	return s->phase <= PHASE_QUIESCING;
+}
+
+/** Returns a hash of a message key or a uuid that clients cannot predict. */
+static inline uint64_t state_hash(const struct state *s, struct rp_span key)
+{
+	return rp_fnv1a(s->qs->incarnation, key.data, key.length);
+}
+
+/** Returns the key of a reply stream's job. */
+static inline struct rp_span stream_key(const struct stream *t)
+{
+	return (struct rp_span){t->text, t->key_bytes};
+}
+
+/** Returns the newest reply stream with this key, or NULL. */
+static inline struct stream *stream_find(const struct state *s, struct rp_span key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&s->streams.by_key, state_hash(s, key));
+
+	for (; n; n = n->next) {
+		struct stream *t = RP_CONTAINER_OF(n, struct stream, by_key);
+
+		if (span_equal(stream_key(t), key))
+			return t;
+	}
+	return NULL;
+}

@@ -1,0 +1,517 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Subscriptions: attaching, relaying events, credit and the accept timeout. See subscriber.h. */
+
+#include <queue/ownership.h>
+#include <queue/publisher.h>
+#include <queue/subscriber.h>
+
+#define ATTACH_RETRY_NS (100 * RP_NS_PER_MS)
+
+enum subscription_state {
+	SUBSCRIPTION_ATTACHING, /* The attach command has no result yet. */
+	SUBSCRIPTION_WAITING,	/* The attach command has failed, and will be repeated. */
+	SUBSCRIPTION_ATTACHED,
+	SUBSCRIPTION_RECALLING, /* The client does not read, and the owner is dropping its events.
+				 */
+	SUBSCRIPTION_BLOCKED, /* The dropped events are returned, and the client is still behind. */
+	SUBSCRIPTION_CLOSED,  /* The client has gone. Only its record is still to be updated. */
+};
+
+/* An event that the owner could not take yet. */
+struct held_event {
+	struct rp_list link;
+	uint32_t rest_bytes;
+	uint8_t type;
+	struct frame_deliver fixed; /* Or a struct frame_revoke, which is smaller. */
+	uint8_t rest[];
+};
+
+struct subscription {
+	struct rp_list link;
+	struct rp_list stalled;
+	struct rp_hmap_node by_id, by_handle;
+	struct timer timer;
+	struct queue *queue;
+	enum subscription_state state;
+	uint8_t uuid[RP_UUID_BYTES];
+	struct buffer settings;
+	bool recorded;	   /* The consumer's record has been seen to name this node. */
+	bool was_attached; /* Some attach has succeeded. */
+	uint64_t opened_ns;
+	uint64_t attach_id;
+	uint64_t node;	   /* The dispatcher of the present attach, or 0 while that is unknown. */
+	uint64_t since_ns; /* The start of the wait for a dispatcher, or for the client to read. */
+	struct rp_list held;
+
+	uint64_t next_event; /* The revision to resume from: the last event passed on, plus one. */
+	uint64_t passed_event, written_event;
+	uint64_t report_event; /* The dispatcher must hear when this event is written. */
+	/* Credit returns in two steps: `mark_bytes` at `mark_event`, then `later_bytes`. */
+	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
+};
+
+static struct subscription *subscription_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct subscription, link);
+}
+
+static struct subscription *find_by_handle(const struct rp_queues *qs, uint64_t handle)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->handles, handle);
+
+	return n ? RP_CONTAINER_OF(n, struct subscription, by_handle) : NULL;
+}
+
+static struct subscription *find_by_attach(const struct rp_queues *qs, uint64_t attach_id)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->subscriptions, attach_id & ~ATTACH_SERIAL_MASK);
+
+	return n ? RP_CONTAINER_OF(n, struct subscription, by_id) : NULL;
+}
+
+static struct subscription *find_by_uuid(const struct queue *q, const uint8_t uuid[RP_UUID_BYTES])
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &q->roles->subscriptions) {
+		if (memcmp(subscription_of(n)->uuid, uuid, RP_UUID_BYTES) == 0)
+			return subscription_of(n);
+	}
+	return NULL;
+}
+
+static void drop_held(struct rp_queues *qs, struct subscription *sub)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&sub->held))) {
+		struct held_event *e = rp_list_entry(n, struct held_event, link);
+
+		memory_free(&qs->memory, e, sizeof(*e) + e->rest_bytes);
+	}
+	rp_list_unlink(&sub->stalled);
+}
+
+static void subscription_free(struct rp_queues *qs, struct subscription *sub)
+{
+	if (sub->state != SUBSCRIPTION_CLOSED)
+		rp_hmap_remove(&qs->handles, &sub->by_handle);
+	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
+	drop_held(qs, sub);
+	rp_list_remove(&sub->link);
+	queue_timer_set(qs, &sub->timer, RP_NEVER);
+	buffer_free(&qs->memory, &sub->settings);
+	queue_wake(qs, sub->queue);
+	memory_free(&qs->memory, sub, sizeof(*sub));
+}
+
+static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_queue_command type,
+	uint64_t event, enum rp_queue_close how)
+{
+	struct frame_detach *out = publisher_submit(qs, sub->queue, type, sizeof(*out), 0, NULL, 0);
+
+	*out = (struct frame_detach){
+		.attach_id = sub->attach_id, .event = event, .how = (uint8_t)how};
+	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
+}
+
+static void subscription_close(
+	struct rp_queues *qs, struct subscription *sub, enum rp_queue_close how)
+{
+	const struct rp_queue_policy *policy = queue_policy(qs, sub->queue);
+
+	send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, how);
+	if (how == RP_QUEUE_CLOSE_LEFT) {
+		qs->ops->presence(
+			qs->ctx, queue_name(sub->queue), sub->uuid, RP_QUEUE_CONSUMER_LEFT);
+		subscription_free(qs, sub);
+		return;
+	}
+	rp_hmap_remove(&qs->handles, &sub->by_handle);
+	drop_held(qs, sub);
+	sub->state = SUBSCRIPTION_CLOSED;
+	queue_timer_set(qs, &sub->timer,
+		qs->now_ns + (policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns));
+}
+
+static void subscription_end(struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
+{
+	qs->ops->ended(qs->ctx, sub->by_handle.key, why);
+	subscription_close(qs, sub,
+		why == RP_QUEUE_END_REMOVED ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_EVICTED);
+}
+
+/* ---- Attaching ---- */
+
+static bool is_behind(const struct subscription *sub)
+{
+	return sub->written_event < sub->passed_event || !rp_list_empty(&sub->held);
+}
+
+static void on_attached(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	struct subscription *sub = find_by_attach(qs, token);
+
+	if (!sub || sub->attach_id != token || sub->state != SUBSCRIPTION_ATTACHING)
+		return;
+	if (result->status == RP_Q_OK) {
+		sub->state = SUBSCRIPTION_ATTACHED;
+		sub->was_attached = true;
+		sub->node = result->node;
+		sub->since_ns = qs->now_ns;
+		queue_timer_set(qs, &sub->timer,
+			is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
+		/* The view may have changed while the command was on its way. */
+		q->roles->recheck |= sub->node != queue_dispatcher(qs, q);
+	} else if (result->status == RP_Q_LIMIT || result->status == RP_Q_INVALID) {
+		subscription_end(qs, sub, RP_QUEUE_END_LIMIT);
+	} else {
+		sub->state = SUBSCRIPTION_WAITING;
+		queue_timer_by(qs, &sub->timer, qs->now_ns + ATTACH_RETRY_NS);
+	}
+}
+
+static void attach(struct rp_queues *qs, struct subscription *sub)
+{
+	struct frame_attach *out;
+
+	if (sub->state != SUBSCRIPTION_ATTACHING && sub->state != SUBSCRIPTION_WAITING)
+		sub->since_ns = qs->now_ns;
+	sub->state = SUBSCRIPTION_ATTACHING;
+	sub->attach_id = sub->by_id.key | ((sub->attach_id + 1) & ATTACH_SERIAL_MASK);
+	sub->node = 0;
+	sub->mark_bytes = sub->later_bytes = sub->credit_bytes = 0;
+	drop_held(qs, sub);
+	queue_timer_set(qs, &sub->timer, sub->since_ns + qs->config.dead_after_ns);
+	out = publisher_submit(qs, sub->queue, RP_QUEUE_ATTACH,
+		(uint32_t)(sizeof(*out) + sub->settings.length), qs->now_ns - sub->opened_ns,
+		on_attached, sub->attach_id);
+	*out = (struct frame_attach){.attach_id = sub->attach_id,
+		.start_revision = sub->next_event,
+		.again = sub->was_attached};
+	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
+	rp_span_write(
+		(uint8_t *)(out + 1), (struct rp_span){sub->settings.data, sub->settings.length});
+}
+
+/* A subscription whose client does not read attaches later, when the client has caught up. */
+static void attach_again(struct rp_queues *qs, struct subscription *sub)
+{
+	if (sub->state == SUBSCRIPTION_ATTACHING || sub->state == SUBSCRIPTION_ATTACHED)
+		attach(qs, sub);
+	else
+		sub->node = 0;
+}
+
+/* Stores the part of a consumer's record after the node. Returns true if that part has changed. */
+static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct rp_span text)
+{
+	while (text.length > 0 && text.data[0] != ';')
+		span_take(&text, 1);
+	if (span_equal(text, (struct rp_span){sub->settings.data, sub->settings.length}))
+		return false;
+	buffer_free(&qs->memory, &sub->settings);
+	if (text.length > 0)
+		rp_span_write(buffer_append(&qs->memory, &sub->settings, text.length), text);
+	return true;
+}
+
+void subscriber_open(
+	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
+{
+	struct subscription *sub = find_by_uuid(q, request->uuid);
+
+	if (qs->handles.count >= qs->config.consumers_max) {
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
+		return;
+	}
+	if (sub && sub->state != SUBSCRIPTION_CLOSED)
+		subscription_end(qs, sub, RP_QUEUE_END_REPLACED);
+	if (sub)
+		subscription_free(qs, sub);
+	sub = memory_alloc(&qs->memory, sizeof(*sub));
+	*sub = (struct subscription){.queue = q,
+		.opened_ns = qs->now_ns,
+		.since_ns = qs->now_ns,
+		.next_event = request->start_revision};
+	memcpy(sub->uuid, request->uuid, RP_UUID_BYTES);
+	rp_list_init(&sub->stalled);
+	rp_list_init(&sub->held);
+	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
+	rp_list_push_back(&q->roles->subscriptions, &sub->link);
+	rp_hmap_add(&qs->subscriptions, &sub->by_id, next_serial(qs));
+	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
+	set_settings(qs, sub, request->settings);
+	qs->ops->presence(qs->ctx, queue_name(q), sub->uuid, RP_QUEUE_CONSUMER_HERE);
+	attach(qs, sub);
+}
+
+void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close how)
+{
+	struct subscription *sub = find_by_handle(qs, handle);
+
+	if (sub)
+		subscription_close(qs, sub, how);
+}
+
+void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
+	struct rp_span text)
+{
+	struct subscription *sub = find_by_uuid(q, uuid);
+	struct rp_consumer_record record;
+
+	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
+		return;
+	/* A deletion before the subscription's own record is the echo of an earlier client. */
+	if (text.length == 0 && sub->recorded)
+		subscription_end(qs, sub, RP_QUEUE_END_REMOVED);
+	if (text.length == 0)
+		return;
+	rp_route_consumer_parse(&record, text.data, text.length);
+	sub->recorded |= record.node == qs->config.node;
+	if (sub->recorded && set_settings(qs, sub, text))
+		attach_again(qs, sub);
+}
+
+void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	struct rp_list *n;
+
+	/* An attach without a result may have been executed before the dispatcher saw the reset. */
+	rp_list_foreach (n, &q->roles->subscriptions) {
+		if (subscription_of(n)->node == node || subscription_of(n)->node == 0)
+			attach_again(qs, subscription_of(n));
+	}
+}
+
+void subscriber_recheck(struct rp_queues *qs, struct queue *q)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &q->roles->subscriptions) {
+		struct subscription *sub = subscription_of(n);
+
+		if (sub->node && sub->node != queue_dispatcher(qs, q))
+			attach_again(qs, sub);
+	}
+}
+
+/* ---- Events ---- */
+
+/* Passes an event to the owner. Returns false if the owner cannot take the event now. */
+static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, const void *fixed,
+	struct rp_span rest)
+{
+	const struct frame_deliver *d = fixed;
+	const struct frame_revoke *revoke = fixed;
+	bool caught_up = sub->written_event >= sub->passed_event;
+
+	if (type == FRAME_REVOKE) {
+		if (qs->ops->revoke(qs->ctx, sub->by_handle.key, revoke->event, revoke->id, rest) !=
+			0)
+			return false;
+		sub->report_event = sub->passed_event = revoke->event;
+	} else {
+		const struct rp_queue_delivery delivery = {
+			d->first_event, d->first_id, d->count, d->deliveries, d->age_ns, rest};
+
+		if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) != 0)
+			return false;
+		sub->passed_event = d->first_event + 2ull * (d->count - 1);
+		sub->later_bytes += rest.length;
+		if (rp_message_read(rest.data).flags & RP_MESSAGE_OUTPUT)
+			sub->report_event = sub->passed_event;
+	}
+	sub->next_event = sub->passed_event + 1;
+	if (caught_up) {
+		sub->since_ns = qs->now_ns;
+		queue_timer_by(qs, &sub->timer, qs->now_ns + qs->config.accept_ns);
+	}
+	return true;
+}
+
+static void hold(struct rp_queues *qs, struct subscription *sub, const struct frame *f)
+{
+	struct held_event *e = memory_alloc(&qs->memory, sizeof(*e) + f->rest.length);
+
+	*e = (struct held_event){.rest_bytes = (uint32_t)f->rest.length, .type = f->type};
+	memcpy(&e->fixed, f->fixed, (size_t)(f->rest.data - (const uint8_t *)f->fixed));
+	rp_span_write(e->rest, f->rest);
+	rp_list_push_back(&sub->held, &e->link);
+	if (rp_list_empty(&sub->stalled) && sub->state == SUBSCRIPTION_ATTACHED)
+		rp_list_push_back(&qs->stalled, &sub->stalled);
+}
+
+void subscribers_retry(struct rp_queues *qs)
+{
+	while (!rp_list_empty(&qs->stalled)) {
+		struct subscription *sub =
+			rp_list_entry(qs->stalled.next, struct subscription, stalled);
+		struct held_event *e = rp_list_entry(sub->held.next, struct held_event, link);
+
+		if (!pass(qs, sub, e->type, &e->fixed, (struct rp_span){e->rest, e->rest_bytes}))
+			return;
+		rp_list_remove(&e->link);
+		memory_free(&qs->memory, e, sizeof(*e) + e->rest_bytes);
+		rp_list_unlink(&sub->stalled);
+		if (!rp_list_empty(&sub->held))
+			rp_list_push_back(&qs->stalled, &sub->stalled);
+	}
+}
+
+static bool is_valid_event(const struct frame *f)
+{
+	const struct frame_deliver *d = f->fixed;
+	struct rp_batch_summary summary;
+
+	if (f->type == FRAME_REVOKE)
+		return f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
+	return d->count > 0 && rp_batch_check(f->rest, d->count, &summary);
+}
+
+bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
+{
+	struct subscription *sub = find_by_attach(qs, f->to);
+	const struct frame_ended *ended = f->fixed;
+	const struct frame_owner *owner = f->fixed;
+
+	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
+		return true;
+	if (f->type == FRAME_ENDED) {
+		if (ended->reason > RP_QUEUE_END_UNAVAILABLE)
+			return false;
+		if (sub->attach_id == f->to)
+			subscription_end(qs, sub, ended->reason);
+	} else if (f->type == FRAME_MOVED) {
+		if (owner->epoch <= RP_EPOCH_MAX)
+			ownership_learn(qs, sub->queue, owner->epoch, owner->node);
+		if (sub->attach_id == f->to)
+			attach_again(qs, sub);
+	} else if (!is_valid_event(f)) {
+		return false;
+	} else if (sub->attach_id == f->to && sub->state == SUBSCRIPTION_ATTACHED) {
+		if (!rp_list_empty(&qs->stalled) || !pass(qs, sub, f->type, f->fixed, f->rest))
+			hold(qs, sub, f);
+	}
+	return true;
+}
+
+/* ---- The client's progress ---- */
+
+static void return_credit(struct rp_queues *qs, struct subscription *sub, bool must_report)
+{
+	struct frame_written *out;
+
+	if (sub->written_event >= sub->mark_event) {
+		sub->credit_bytes += sub->mark_bytes;
+		sub->mark_event = sub->passed_event;
+		sub->mark_bytes = sub->later_bytes;
+		sub->later_bytes = 0;
+	}
+	if (sub->written_event >= sub->passed_event) {
+		sub->credit_bytes += sub->mark_bytes + sub->later_bytes;
+		sub->mark_bytes = sub->later_bytes = 0;
+	}
+	if (!sub->node || (!must_report && sub->credit_bytes < CONSUMER_WINDOW_BYTES / 4))
+		return;
+	out = frame_send(qs, sub->queue, sub->node, FRAME_WRITTEN, sub->attach_id, sizeof(*out));
+	*out = (struct frame_written){sub->written_event, (uint32_t)sub->credit_bytes};
+	sub->credit_bytes = 0;
+}
+
+void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event)
+{
+	struct subscription *sub = find_by_handle(qs, handle);
+	bool must_report;
+
+	if (!sub || event <= sub->written_event)
+		return;
+	must_report = sub->written_event < sub->report_event;
+	sub->written_event = RP_MIN(event, sub->passed_event);
+	if (sub->state == SUBSCRIPTION_ATTACHED)
+		sub->since_ns = qs->now_ns;
+	if (sub->state == SUBSCRIPTION_BLOCKED && !is_behind(sub))
+		attach(qs, sub);
+	else
+		return_credit(qs, sub, must_report);
+}
+
+void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped)
+{
+	struct subscription *sub = find_by_handle(qs, handle);
+
+	if (!sub || sub->state != SUBSCRIPTION_RECALLING)
+		return;
+	if (first_dropped > 1 && first_dropped <= sub->passed_event) {
+		sub->next_event = first_dropped - 1;
+		sub->passed_event = sub->written_event;
+	}
+	send_detach(qs, sub, RP_QUEUE_RETURN, sub->next_event, 0);
+	sub->state = SUBSCRIPTION_BLOCKED;
+	queue_timer_set(qs, &sub->timer, qs->now_ns + qs->config.dead_after_ns / 4);
+}
+
+void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
+{
+	struct subscription *sub = RP_CONTAINER_OF(timer, struct subscription, timer);
+	uint64_t waited_ns = qs->now_ns - sub->since_ns;
+
+	switch (sub->state) {
+	case SUBSCRIPTION_ATTACHING:
+	case SUBSCRIPTION_WAITING:
+		if (waited_ns >= qs->config.dead_after_ns)
+			subscription_end(qs, sub, RP_QUEUE_END_UNAVAILABLE);
+		else
+			attach(qs, sub);
+		break;
+	case SUBSCRIPTION_ATTACHED:
+		if (sub->written_event >= sub->passed_event)
+			break;
+		if (waited_ns < qs->config.accept_ns) {
+			queue_timer_set(qs, timer, sub->since_ns + qs->config.accept_ns);
+			break;
+		}
+		sub->state = SUBSCRIPTION_RECALLING;
+		drop_held(qs, sub);
+		qs->ops->recall(qs->ctx, sub->by_handle.key);
+		break;
+	case SUBSCRIPTION_RECALLING:
+		break;
+	case SUBSCRIPTION_BLOCKED:
+		/*
+		 * Without an attach, a dispatcher that suspects the consumer would end the
+		 * subscription.
+		 */
+		if (!is_behind(sub) || !sub->node)
+			attach(qs, sub);
+		else
+			queue_timer_set(qs, timer, qs->now_ns + qs->config.dead_after_ns / 4);
+		break;
+	case SUBSCRIPTION_CLOSED:
+		qs->ops->presence(
+			qs->ctx, queue_name(sub->queue), sub->uuid, RP_QUEUE_CONSUMER_AWAY);
+		subscription_free(qs, sub);
+		break;
+	}
+}
+
+void subscriber_evict(struct rp_queues *qs, struct queue *q)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &q->roles->subscriptions) {
+		struct subscription *sub = subscription_of(n);
+
+		/* An attach that is on its way could replace the client's next subscription. */
+		if (sub->state != SUBSCRIPTION_CLOSED && sub->state != SUBSCRIPTION_ATTACHING)
+			subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
+	}
+}
+
+void subscriber_free_all(struct rp_queues *qs, struct queue *q)
+{
+	while (!rp_list_empty(&q->roles->subscriptions))
+		subscription_free(qs, subscription_of(q->roles->subscriptions.next));
+}

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The subscriber role: relays a dispatcher's events to the clients that are connected to this node.
+ *
+ * A subscription has no authoritative state. It knows only the next event that its client needs.
+ * Whenever events may have been lost or the dispatcher has changed, the subscription attaches again
+ * from that event, exactly as a reconnecting client would.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/directory.h>
+
+/** Opens a subscription on a queue that is awake. See rp_queue_subscribe(). */
+void subscriber_open(
+	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request);
+
+/** Closes a subscription. See rp_queue_unsubscribe(). */
+void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close how);
+
+/** Notes the progress of a client. See rp_queue_written(). */
+void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event);
+
+/** Returns dropped events to the dispatcher. See rp_queue_recalled(). */
+void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped);
+
+/** Applies a consumer's record, or its deletion, to the consumer's subscription on this node. */
+void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
+	struct rp_span text);
+
+/** Handles the frames from FRAME_DELIVER to FRAME_MOVED. Returns false for a malformed frame. */
+bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f);
+
+/** Attaches the subscriptions again whose events came from `node`. */
+void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Handles a timer of type TIMER_SUBSCRIPTION. */
+void subscriber_on_timer(struct rp_queues *qs, struct timer *timer);
+
+/** Attaches the subscriptions again whose dispatcher is no longer the one in the view. */
+void subscriber_recheck(struct rp_queues *qs, struct queue *q);
+
+/** Offers the owner the previously refused events again. */
+void subscribers_retry(struct rp_queues *qs);
+
+/** Ends the open subscriptions of a queue with RP_QUEUE_END_DRAINING. */
+void subscriber_evict(struct rp_queues *qs, struct queue *q);
+
+/** Frees the subscriptions of a queue without making callbacks. */
+void subscriber_free_all(struct rp_queues *qs, struct queue *q);

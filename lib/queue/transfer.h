@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Moves a queue's state to another node, and resolves a split brain.
+ *
+ * The source of a transfer offers the queue, copies the state while still serving, then stops and
+ * grants the next epoch to the target. The grant is final: the source repeats the grant until the
+ * target confirms, and never serves that state again. A state that cannot be served any more, after
+ * a failed grant or a lost split brain, is merged: its plain messages are published to the present
+ * dispatcher, and its jobs fail. test/model/transfer.pml is a model of these rules.
+ *
+ * `q` must have roles. Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** Handles the frames from FRAME_ACCEPT on. Returns false for a malformed frame. */
+bool transfer_on_frame(struct rp_queues *qs, const struct frame *f);
+
+/** Restarts the transfers to `node`, some of whose frames may have been lost. */
+void transfer_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Returns true if a local queue is certain to stay on this node, and therefore needs no step. */
+static inline bool transfer_is_settled(const struct rp_queues *qs, const struct queue *q)
+{
+	const struct state *s = q->roles->state;
+
+	return qs->mode == RP_QUEUES_SERVING && q->owner == qs->config.node &&
+	       (!s || (!s->pin_node && (s->consumers.local > 0 || s->consumers.active == 0)));
+}
+
+/** Returns true if a transfer of the queue's served state is in progress. */
+bool transfer_is_copying(const struct queue *q);
+
+/** Returns true if some peer could take a queue from this node. */
+bool transfer_has_target(const struct rp_queues *qs);
+
+/** Looks up the policy again for the states that are being transferred or merged. */
+void transfer_set_policy(struct queue *q);
+
+/** Yields, starts and advances transfers and merges, as the queue's situation requires. */
+void transfer_step(struct rp_queues *qs, struct queue *q);
+
+/** Frees the transfers and the follower of a queue. */
+void transfer_free_all(struct rp_queues *qs, struct queue *q);
