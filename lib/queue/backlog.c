@@ -364,11 +364,26 @@ void backlog_expire(struct state *s)
 	for (unsigned i = 0; s->policy->ttl_ns && backlog_seek_ready(s, 0, &r); i++) {
 		uint64_t at_ns = time_at_age(s->qs, log_slot(&r)->born_ns, s->policy->ttl_ns);
 
+		/* The end of a call wakes the queue. */
+		if (s->backlog.entries[ENTRY_ENDING] >= ENDING_MAX)
+			return;
 		if (at_ns > s->qs->now_ns || i == EXPIRE_BUDGET) {
 			queue_wake_by(s->qs, s->queue, at_ns);
 			return;
 		}
 		backlog_discard(s, &r, RP_QUEUE_EXPIRED);
+	}
+}
+
+void backlog_on_policy(struct state *s)
+{
+	struct rp_list *n;
+
+	s->backlog.grew = true;
+	rp_list_foreach (n, &s->backlog.entry_list) {
+		struct entry *e = rp_list_entry(n, struct entry, all);
+
+		queue_timer_by(s->qs, &e->timer, entry_expiry(e));
 	}
 }
 

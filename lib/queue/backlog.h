@@ -13,8 +13,17 @@
 
 #include <queue/state.h>
 
+/**
+ * Expiry and drop-oldest pause while this many messages wait for the dead-letter queue. Each such
+ * message has an entry, and those entries must not use up the memory that the dead letters need.
+ */
+#define ENDING_MAX 4096
+
 /** Prepares the backlog of a zeroed state. */
 void backlog_init(struct state *s);
+
+/** Applies a new policy to the stored messages. */
+void backlog_on_policy(struct state *s);
 
 /** Frees every message, and counts each message with `outcome`. No consumer may have a message. */
 void backlog_fini(struct state *s, enum rp_queue_outcome outcome);

@@ -56,6 +56,19 @@ bool consumer_has_arrived(const struct consumer *c)
 		       rp_list_entry(c->unwritten.next, struct run, replay)->first_id != 0);
 }
 
+void consumers_on_policy(struct state *s)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &s->consumers.all) {
+		struct consumer *c = rp_list_entry(n, struct consumer, link);
+
+		c->scan_id = 0;
+		if (is_attached(c) && s->policy->ack_timeout_ns)
+			queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
+	}
+}
+
 /* Gives a consumer a turn, because the consumer has gained credit. */
 static void make_ready(struct consumer *c)
 {
@@ -769,11 +782,14 @@ static void deliver_entry(struct consumer *c, struct entry *e)
 	count_deliveries(c, 1);
 }
 
+static bool is_expired(const struct state *s, const struct log_slot *slot)
+{
+	return s->policy->ttl_ns && s->qs->now_ns - slot->born_ns >= s->policy->ttl_ns;
+}
+
 static bool is_due(const struct state *s, const struct log_slot *slot)
 {
-	uint64_t age_ns = s->qs->now_ns - slot->born_ns;
-
-	return age_ns >= s->policy->delay_ns && (!s->policy->ttl_ns || age_ns < s->policy->ttl_ns);
+	return s->qs->now_ns - slot->born_ns >= s->policy->delay_ns && !is_expired(s, slot);
 }
 
 /*
@@ -821,11 +837,13 @@ static bool next_plain(struct consumer *c, struct log_ref *r)
 	struct state *s = c->owner;
 	bool more = backlog_seek_ready(s, c->scan_id, r);
 
-	for (; more && has_filters(c); more = log_next(&s->backlog.log, r)) {
+	/* An expired message may wait for the dead-letter queue, and must not block the others. */
+	for (; more && (has_filters(c) || s->policy->ttl_ns); more = log_next(&s->backlog.log, r)) {
 		struct rp_message m = log_message(r);
 
 		c->scan_id = log_id(r);
-		if (log_slot(r)->state == SLOT_READY && passes_filters(c, &m))
+		if (log_slot(r)->state == SLOT_READY && passes_filters(c, &m) &&
+			!is_expired(s, log_slot(r)))
 			break;
 	}
 	if (!more || is_due(s, log_slot(r)))

@@ -27,6 +27,9 @@ enum failure {
 /** Prepares the consumer lists of a zeroed state. */
 void consumers_init(struct state *s);
 
+/** Applies a new policy to the consumers. */
+void consumers_on_policy(struct state *s);
+
 /** Returns the consumer with this uuid, or NULL. */
 struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID_BYTES]);
 

@@ -4,23 +4,32 @@
 
 #include <queue/dedup.h>
 
+bool dedup_has(const struct state *s, struct rp_span key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&s->dedup.by_key, state_hash(s, key));
+
+	for (; n; n = n->next) {
+		const struct dedup_key *k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
+
+		if (k->expires_ns > s->qs->now_ns &&
+			span_equal((struct rp_span){k->key, k->length}, key))
+			return true;
+	}
+	return false;
+}
+
 bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
 {
-	uint64_t hash = state_hash(s, key);
 	struct dedup *d = &s->dedup;
 	struct dedup_key *k;
 
-	for (struct rp_hmap_node *n = rp_hmap_find(&d->by_key, hash); n; n = n->next) {
-		k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
-		if (k->expires_ns > s->qs->now_ns &&
-			span_equal((struct rp_span){k->key, k->length}, key))
-			return false;
-	}
+	if (dedup_has(s, key))
+		return false;
 	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
 	*k = (struct dedup_key){
 		.expires_ns = s->qs->now_ns + for_ns, .length = (uint8_t)key.length};
 	memcpy(k->key, key.data, key.length);
-	rp_hmap_add(&d->by_key, &k->by_key, hash);
+	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
 	*(d->newest ? &d->newest->next : &d->oldest) = k;
 	d->newest = k;
 	return true;

@@ -8,6 +8,9 @@
 
 #include <queue/state.h>
 
+/** Returns true if a key is in the window. */
+bool dedup_has(const struct state *s, struct rp_span key);
+
 /**
  * Remembers a key for `for_ns` nanoseconds.
  *

@@ -189,6 +189,15 @@ bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t n
 	return p && p->reachable && !queue_isolated(qs, q, node);
 }
 
+bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (qs->peers[i].state != RP_NODE_GONE && queue_isolated(qs, q, qs->peers[i].node))
+			return true;
+	}
+	return qs->now_ns < qs->partitioned_until_ns;
+}
+
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	if (node == qs->config.node ? qs->loopback.length < LOOPBACK_BYTES_MAX

@@ -91,6 +91,8 @@ struct peer {
 	enum rp_node_state state;
 	bool reachable;
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
+	uint64_t
+		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
 };
 
 struct rp_queues {
@@ -268,6 +270,9 @@ static inline bool queue_isolated(const struct rp_queues *qs, const struct queue
 
 /** Returns true if frames of a queue can be sent to a node, which may be this node. */
 bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node);
+
+/** Returns true if a partition or the zone policy may be hiding another dispatcher of a queue. */
+bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q);
 
 /**
  * Returns true if a queue should not send more to a node. The queue is woken when sending is

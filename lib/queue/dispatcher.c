@@ -12,8 +12,6 @@
 
 /* A queue below this size may use the node's reserve of memory. */
 #define SMALL_QUEUE_BYTES 65536
-/* An overflowing queue refuses messages while this many wait for the dead-letter queue. */
-#define ENDING_MAX 4096
 #define CLEAR_BUDGET 4096
 #define REASON_BYTES_MAX 256
 #define SWEEP_NS RP_NS_PER_S
@@ -23,7 +21,8 @@
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
-	s->backlog.grew = true;
+	backlog_on_policy(s);
+	consumers_on_policy(s);
 }
 
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
@@ -112,7 +111,16 @@ static struct stream *stream_of(const struct state *s, const struct rp_message *
 	return stream_find(s, m->key);
 }
 
-/* Checks the jobs and outputs of a batch, and counts the messages that are not outputs. */
+/* Returns true if the deduplication window applies to a valid message. */
+static bool is_deduplicated(const struct state *s, const struct rp_message *m, uint8_t flags)
+{
+	struct rp_meta meta;
+
+	return s->policy->dedup_ns && !(flags & RP_QUEUE_PUBLISH_DEAD_LETTER) &&
+	       !((m->flags & RP_MESSAGE_JOB) && job_read(m, &meta) && meta.reply_to.length > 0);
+}
+
+/* Checks the jobs and outputs of a batch, and counts the messages that need room in the queue. */
 static enum rp_qstatus check_each(
 	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *plain)
 {
@@ -125,10 +133,10 @@ static enum rp_qstatus check_each(
 		struct stream *t = stream_of(s, &m, flags);
 		struct rp_meta meta;
 
-		*plain += !t;
 		if ((m.flags & RP_MESSAGE_OUTPUT) || !message_is_valid(&m))
-			status = RP_Q_INVALID;
-		else if (t)
+			return RP_Q_INVALID;
+		*plain += !t && !(is_deduplicated(s, &m, flags) && dedup_has(s, m.key));
+		if (t)
 			status = stream_check_output(t, &m);
 		else if ((m.flags & RP_MESSAGE_JOB) &&
 			 job_read(&m, &meta)->ttl_us * RP_NS_PER_US <= age_ns)
@@ -140,21 +148,16 @@ static enum rp_qstatus check_each(
 static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, uint64_t born_ns,
 	struct frame_result *result)
 {
-	uint64_t dedup_ns = flags & RP_QUEUE_PUBLISH_DEAD_LETTER ? 0 : s->policy->dedup_ns;
-
 	while (batch.length > 0) {
 		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
 		struct rp_message m = rp_message_read(span_take(&batch, bytes.length));
 		struct stream *t = stream_of(s, &m, flags);
-		struct rp_meta meta = {0};
 		struct log_ref r;
 
-		if (m.flags & RP_MESSAGE_JOB)
-			job_read(&m, &meta);
 		if (t) {
 			result->flags |= stream_output(t, &m) ? FRAME_RESULT_THROTTLED : 0;
-		} else if (dedup_ns && meta.reply_to.length == 0 &&
-			   !dedup_add(s, m.key, dedup_ns)) {
+		} else if (is_deduplicated(s, &m, flags) &&
+			   !dedup_add(s, m.key, s->policy->dedup_ns)) {
 			STATE_COUNT(s, deduplicated, 1);
 			result->count++;
 		} else {
@@ -189,7 +192,8 @@ static enum rp_qstatus publish(
 		return RP_Q_INVALID;
 	plain = p->count;
 	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
-	special = (summary.flags & ~RP_MESSAGE_FINAL) || s->streams.by_key.count > 0;
+	special = (summary.flags & ~RP_MESSAGE_FINAL) || s->streams.by_key.count > 0 ||
+		  s->policy->dedup_ns;
 	if (special && (status = check_each(s, body, p->flags, age_ns, &plain)) != RP_Q_OK)
 		return status;
 	if (summary.value_bytes_max > (uint64_t)s->qs->config.limits.value_bytes_max +
@@ -208,7 +212,7 @@ static enum rp_qstatus publish(
 		return status;
 	}
 	result->first_id = s->queue->next_id;
-	if (special || s->policy->dedup_ns) {
+	if (special) {
 		enqueue_each(s, body, p->flags, s->qs->now_ns - age_ns, result);
 	} else {
 		backlog_append(s, s->queue->next_id, body, p->count, s->qs->now_ns - age_ns);
@@ -272,7 +276,7 @@ static bool may_be_elsewhere(const struct state *s, uint64_t id, const uint8_t *
 	if ((id >= q->first_id && id < q->next_id) ||
 		(c && c->node == node && consumer_has_arrived(c)))
 		return false;
-	return s->qs->now_ns < s->qs->partitioned_until_ns ||
+	return queue_may_be_split(s->qs, q) ||
 	       rp_route_idx_epoch(id) >= rp_route_idx_epoch(q->first_id);
 }
 

@@ -264,20 +264,23 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 	}
 }
 
-/* Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. */
+/*
+ * Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. A
+ * queue that cannot leave the node keeps its consumers, since only they can receive its messages.
+ */
 static void drain_step(struct rp_queues *qs)
 {
 	struct rp_list *n, *next;
 	unsigned woken = 0;
 
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
-	if (qs->local_count == 0) {
-		rp_list_foreach (n, &qs->active)
-			subscriber_evict(qs, queue_of(n));
+	if (!transfer_has_movable(qs, false)) {
+		rp_list_foreach (n, &qs->active) {
+			if (queue_of(n)->ownership != OWNERSHIP_LOCAL)
+				subscriber_evict(qs, queue_of(n));
+		}
 		return;
 	}
-	if (!transfer_has_target(qs))
-		return;
 	rp_list_foreach (n, &qs->active) {
 		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && ++woken)
 			queue_wake(qs, queue_of(n));
@@ -469,6 +472,9 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
+	if (qs->zones)
+		qs->partitioned_until_ns =
+			RP_MAX(qs->partitioned_until_ns, now_ns + qs->config.dead_after_ns);
 	qs->zones = any;
 	rp_list_foreach (n, &qs->active) {
 		for (uint32_t i = 0; i < qs->peer_count; i++) {
@@ -482,14 +488,15 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;
+	for (uint32_t i = 0; mode != qs->mode && i < qs->peer_count; i++)
+		qs->peers[i].refusing_ns = 0;
 	qs->mode = mode;
 	queue_timer_by(qs, &qs->sweep, now_ns);
 }
 
 bool rp_queues_is_handing_over(const struct rp_queues *qs)
 {
-	return qs->transfers.count > 0 || qs->pending_count > 0 ||
-	       (qs->local_count > 0 && transfer_has_target(qs));
+	return qs->transfers.count > 0 || qs->pending_count > 0 || transfer_has_movable(qs, true);
 }
 
 /* Returns the peer with this id. A new peer takes the place of a departed peer. */
@@ -507,8 +514,8 @@ static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
 	return p;
 }
 
-/* Logs the queues whose messages are unavailable, and lost if the node has crashed. */
-static void report_lost_node(const struct rp_queues *qs, uint64_t node)
+/* Logs and counts the queues whose messages are unavailable, and lost if the node has crashed. */
+static void report_lost_node(struct rp_queues *qs, uint64_t node)
 {
 	uint32_t count = 0;
 
@@ -517,6 +524,7 @@ static void report_lost_node(const struct rp_queues *qs, uint64_t node)
 
 		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded;
 	}
+	qs->counters.dispatchers_lost += count;
 	if (count > 0)
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"node %" PRIx64

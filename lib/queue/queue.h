@@ -256,7 +256,11 @@ enum rp_queues_mode {
 /** Starts or ends a drain. */
 void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t now_ns);
 
-/** Returns true if a draining shard has unfinished work that another node could still take. */
+/**
+ * Returns true if a draining shard has unfinished work that another node could still take. A queue
+ * that the zone policy keeps on this node does not count, and neither does a queue that the peers
+ * have been refusing for a second. The call may scan the shard's queues.
+ */
 bool rp_queues_is_handing_over(const struct rp_queues *qs);
 
 /** Sets the membership state of a node. This node claims no queue until it is online itself. */

@@ -146,7 +146,7 @@ struct consumer {
 	uint64_t subscribed_ns; /**< The time at which the present subscription was opened. */
 	struct buffer settings_text;
 	struct rp_consumer_record settings; /**< Points into `settings_text`. */
-	uint64_t scan_id; /**< The consumer's filters exclude every ready message below this id. */
+	uint64_t scan_id; /**< Every ready message below this id is filtered out or expired. */
 
 	struct rp_list runs; /**< In the order of events. */
 	/** The outputs and revocations among the runs that are not written. */

@@ -407,10 +407,30 @@ static bool may_receive(const struct rp_queues *qs, const struct queue *q, uint6
 	return is_candidate(qs, peer_find(qs, node)) && !queue_isolated(qs, q, node);
 }
 
-bool transfer_has_target(const struct rp_queues *qs)
+static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list, uint64_t node)
 {
-	for (uint32_t i = 0; i < qs->peer_count; i++) {
-		if (is_candidate(qs, &qs->peers[i]))
+	const struct rp_list *n;
+
+	rp_list_foreach (n, list) {
+		const struct queue *q = rp_list_entry(n, struct queue, link);
+
+		if (q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node))
+			return true;
+	}
+	return false;
+}
+
+bool transfer_has_movable(const struct rp_queues *qs, bool willing)
+{
+	for (uint32_t i = 0; qs->local_count > 0 && i < qs->peer_count; i++) {
+		const struct peer *p = &qs->peers[i];
+
+		if (p->state != RP_NODE_ONLINE || !p->reachable ||
+			(willing && p->refusing_ns && qs->now_ns - p->refusing_ns >= REFUSED_NS))
+			continue;
+		if (has_queue_for(qs, &qs->parked, p->node) ||
+			has_queue_for(qs, &qs->idle, p->node) ||
+			has_queue_for(qs, &qs->active, p->node))
 			return true;
 	}
 	return false;
@@ -498,14 +518,17 @@ static void place(struct rp_queues *qs, struct queue *q)
 static void source_on_frame(struct rp_queues *qs, struct transfer *t, const struct frame *f)
 {
 	const struct frame_accept *in = f->fixed;
+	struct peer *p = peer_find(qs, f->node);
 
 	queue_wake(qs, t->queue);
 	t->progress_ns = qs->now_ns;
+	if (p && (f->type != FRAME_REFUSE || !p->refusing_ns))
+		p->refusing_ns = f->type == FRAME_REFUSE ? qs->now_ns : 0;
 	if (f->type == FRAME_REFUSE && is_granted(t)) {
 		merge_start(qs, t);
 	} else if (f->type == FRAME_REFUSE) {
-		if (peer_find(qs, f->node))
-			peer_find(qs, f->node)->refuses_until_ns = qs->now_ns + RETRY_NS;
+		if (p)
+			p->refuses_until_ns = qs->now_ns + RETRY_NS;
 		transfer_abort(qs, t, RETRY_NS / 2);
 	} else if (f->type == FRAME_GRANTED && is_granted(t)) {
 		if (qs->mode != RP_QUEUES_SERVING)

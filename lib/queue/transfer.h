@@ -33,8 +33,12 @@ static inline bool transfer_is_settled(const struct rp_queues *qs, const struct 
 /** Returns true if a transfer of the queue's served state is in progress. */
 bool transfer_is_copying(const struct queue *q);
 
-/** Returns true if some peer could take a queue from this node. */
-bool transfer_has_target(const struct rp_queues *qs);
+/**
+ * Returns true if the shard dispatches a queue that the zone policy allows on a reachable peer.
+ *
+ * @param willing Ignores the peers that have been refusing every transfer for a second.
+ */
+bool transfer_has_movable(const struct rp_queues *qs, bool willing);
 
 /** Looks up the policy again for the states that are being transferred or merged. */
 void transfer_set_policy(struct queue *q);

@@ -351,17 +351,114 @@ static void test_a_zone_rule_splits_a_queue_and_its_removal_merges_it(void **sta
 {
 	start(2, (struct rp_queue_policy){0}, 0);
 	put("a");
-	for (unsigned i = 0; i < 2; i++)
-		rp_queues_set_zones(cluster_engine(c, i, "q"), true, c->now_ns);
+	cluster_set_zone(c, 1, 1);
 	subscribe(1, "q", 1, "");
 	put_sized(1, "q", "b", 1);
 	put("c");
 	cluster_run(c, 10 * SEC);
 	RECEIVED(1, "b");
-	for (unsigned i = 0; i < 2; i++)
-		rp_queues_set_zones(cluster_engine(c, i, "q"), false, c->now_ns);
+	cluster_set_zone(c, 1, 0);
 	cluster_run(c, SEC);
 	RECEIVED(1, "a c");
+}
+
+static void test_a_drain_does_not_wait_for_a_queue_that_cannot_leave(void **state)
+{
+	static char local[] = "local0";
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	while (cluster_engine(c, 0, local) != cluster_engine(c, 0, "q"))
+		local[5]++;
+	c->local_queue = local;
+	subscribe(0, "q", 1, "");
+	subscribe(0, local, 2, "");
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, SEC);
+	assert_false(rp_queues_is_handing_over(cluster_engine(c, 0, "q")));
+	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_DRAINING);
+	put_sized(0, local, "a", 1);
+	RECEIVED(2, "a");
+}
+
+static void test_a_drain_outlasts_a_brief_refusal_but_not_a_lasting_one(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	cluster_set_mode(c, 1, RP_QUEUES_DRAINING);
+	cluster_set_mode(c, 0, RP_QUEUES_STOPPING);
+	for (unsigned i = 0; i < 50; i++) {
+		cluster_run(c, 10 * MS);
+		assert_true(rp_queues_is_handing_over(cluster_engine(c, 0, "q")));
+	}
+	cluster_run(c, 750 * MS);
+	assert_false(rp_queues_is_handing_over(cluster_engine(c, 0, "q")));
+	cluster_set_mode(c, 1, RP_QUEUES_SERVING);
+	cluster_run(c, SEC);
+	assert_int_equal(info(1, "q").depth, 1);
+}
+
+static void test_a_duplicate_needs_no_room(void **state)
+{
+	start(1, (struct rp_queue_policy){.dedup_ns = 9 * SEC, .depth_max = 2}, 0);
+	put("ab");
+	assert_int_equal(put("a"), RP_Q_OK);
+	policy.drop_oldest = true;
+	assert_int_equal(put("b"), RP_Q_OK);
+	subscribe(0, "q", 1, "");
+	RECEIVED(1, "a b");
+}
+
+static void test_a_full_node_can_dead_letter_its_expired_messages(void **state)
+{
+	char keys[501] = "";
+	uint32_t depth;
+
+	start(1, (struct rp_queue_policy){.ttl_ns = 20 * SEC, .dead_letter = "dead"}, 16u << 20);
+	memset(keys, 'a', 500);
+	while (put_sized(0, "q", keys, 100) == RP_Q_OK)
+		continue;
+	depth = info(0, "q").depth;
+	cluster_run(c, 21 * SEC);
+	assert_true(cluster_totals(c, 0).memory_bytes < 17u << 20);
+	for (unsigned i = 0; i < 100 && info(0, "q").depth > 0; i++) {
+		cluster_clear(c, 0, "dead", RP_QUEUE_PURGED, NULL, NULL);
+		cluster_run(c, 200 * MS);
+	}
+	assert_int_equal(info(0, "q").counters.dead_letters, depth);
+}
+
+static void test_a_refusing_dead_letter_queue_does_not_block_fresh_messages(void **state)
+{
+	static const struct rp_queue_policy policies[] = {
+		{.match = "q", .ttl_ns = SEC, .dead_letter = "dead"},
+		{.match = "dead", .depth_max = 1},
+	};
+	char keys[5001] = "";
+
+	start(1, (struct rp_queue_policy){0}, 0);
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_policies(c->nodes[0].shards[i].qs, policies, 2);
+	memset(keys, 'a', 5000);
+	put(keys);
+	cluster_run(c, 1100 * MS);
+	subscribe(0, "q", 1, "");
+	put("b");
+	RECEIVED(1, "b");
+	assert_int_equal(info(0, "q").depth, 5000);
+}
+
+static void test_a_reload_applies_timeouts_to_stored_messages(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	put("ab");
+	requeue(RP_QUEUE_RETRY, 1, 100000);
+	cluster_run(c, 2 * SEC);
+	policy.ack_timeout_ns = policy.ttl_ns = SEC;
+	rp_queues_set_policies(cluster_engine(c, 0, "q"), &policy, 1);
+	cluster_run(c, 100 * MS);
+	RECEIVED(1, "a b -a");
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXPIRED], 2);
 }
 
 static enum rp_qstatus submit_job(uint64_t id, const char *key, uint64_t ttl_ns)
@@ -461,6 +558,16 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_large_queue_moves_while_it_is_in_use, stop),
 		cmocka_unit_test_teardown(
 			test_a_zone_rule_splits_a_queue_and_its_removal_merges_it, stop),
+		cmocka_unit_test_teardown(
+			test_a_drain_does_not_wait_for_a_queue_that_cannot_leave, stop),
+		cmocka_unit_test_teardown(
+			test_a_drain_outlasts_a_brief_refusal_but_not_a_lasting_one, stop),
+		cmocka_unit_test_teardown(test_a_duplicate_needs_no_room, stop),
+		cmocka_unit_test_teardown(
+			test_a_full_node_can_dead_letter_its_expired_messages, stop),
+		cmocka_unit_test_teardown(
+			test_a_refusing_dead_letter_queue_does_not_block_fresh_messages, stop),
+		cmocka_unit_test_teardown(test_a_reload_applies_timeouts_to_stored_messages, stop),
 		cmocka_unit_test_teardown(test_a_job_ends_once_and_its_key_can_be_reused, stop),
 		cmocka_unit_test_teardown(test_a_job_with_output_is_never_redelivered, stop),
 		cmocka_unit_test_teardown(test_a_slow_requester_makes_the_worker_wait, stop),

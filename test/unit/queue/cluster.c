@@ -9,6 +9,7 @@
 
 #include <base/util/assert.h>
 #include <model/job_meta.h>
+#include <queue/frame.h>
 
 #include "cluster.h"
 
@@ -558,7 +559,25 @@ static bool on_congested(void *ctx, uint64_t node, uint32_t hash)
 
 static bool on_isolated(void *ctx, struct rp_span name, uint64_t node)
 {
-	return true;
+	const struct node *n = ((struct shard *)ctx)->node;
+	const struct cluster *c = n->cluster;
+
+	return n->zone != c->nodes[node % CLUSTER_NODES_MAX].zone ||
+	       (c->local_queue && span_equal(name, text(c->local_queue)));
+}
+
+static unsigned count_frames_with_messages(struct rp_span frames)
+{
+	unsigned count = 0;
+
+	while (frames.length > 0) {
+		const struct frame_header *h = (const void *)frames.data;
+
+		count += h->type == RP_QUEUE_PUBLISH || h->type == RP_QUEUE_MERGE ||
+			 h->type == FRAME_DELIVER || h->type == FRAME_APPEND;
+		span_take(&frames, h->bytes);
+	}
+	return count;
 }
 
 static void stream_reset(struct shard *s, unsigned peer, uint64_t generation)
@@ -585,6 +604,9 @@ static void stream_flush(struct shard *s, unsigned peer)
 		.generation = end->generation,
 		.length = end->out_bytes};
 	rp_span_write(chunk->bytes, (struct rp_span){end->out, end->out_bytes});
+	if (s->node->zone != c->nodes[peer].zone)
+		c->zone_crossings +=
+			count_frames_with_messages((struct rp_span){end->out, end->out_bytes});
 	if (c->tamper)
 		c->tamper(chunk->bytes, chunk->length);
 	end->in_flight_bytes += end->out_bytes;
@@ -681,6 +703,8 @@ static void heartbeat(void *ctx)
 			n->heard_ns[p->index] = c->now_ns;
 			n->known_incarnation[p->index] = p->incarnation;
 			set_reachable(n, p->index, true);
+			if (n->zone != p->zone)
+				continue;
 			for (unsigned i = 0; i < CLUSTER_RECORDS_MAX && p->records[i].name[0]; i++)
 				store_record(n, &p->records[i]);
 		}
@@ -725,6 +749,7 @@ void cluster_start(struct cluster *c, unsigned node)
 		s->qs = rp_queues_create(&config, &ops, s, c->now_ns);
 		RP_ASSERT(s->qs != NULL);
 		rp_queues_set_policies(s->qs, c->policies, c->policy_count);
+		rp_queues_set_zones(s->qs, true, c->now_ns);
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
 			if (i != node && i < c->node_count)
 				rp_queues_set_node(s->qs, node_id(i), RP_NODE_DOWN, c->now_ns);
@@ -757,6 +782,33 @@ void cluster_crash(struct cluster *c, unsigned node)
 	while (!rp_list_empty(&n->requests))
 		on_result(n->shards, (uintptr_t)n->requests.next,
 			&(struct rp_queue_result){.status = RP_Q_UNREACHABLE});
+}
+
+void cluster_remove(struct cluster *c, unsigned node)
+{
+	for (struct node *n = c->nodes; n < c->nodes + c->node_count; n++) {
+		if (!n->up)
+			continue;
+		set_reachable(n, node, false);
+		for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
+			rp_queues_set_node(s->qs, node_id(node), RP_NODE_GONE, c->now_ns);
+	}
+}
+
+void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone)
+{
+	for (unsigned pass = 0; pass < 2; pass++) {
+		for (unsigned i = 0; i < c->node_count * CLUSTER_SHARDS; i++) {
+			struct shard *s = &c->nodes[i / CLUSTER_SHARDS].shards[i % CLUSTER_SHARDS];
+
+			/* The frames from before the change leave under the old policy. */
+			for (unsigned peer = 0; s->qs && pass == 0 && peer < c->node_count; peer++)
+				stream_flush(s, peer);
+			if (s->qs && pass == 1)
+				rp_queues_set_zones(s->qs, true, c->now_ns);
+		}
+		c->nodes[node].zone = zone;
+	}
 }
 
 void cluster_set_mode(struct cluster *c, unsigned node, enum rp_queues_mode mode)

@@ -65,6 +65,7 @@ struct node {
 	struct cluster *cluster;
 	unsigned index;
 	bool up, frozen;
+	unsigned zone; /**< No queue and no record crosses from one zone to another. */
 	uint64_t incarnation;
 	struct rp_queue_budget budget;
 	struct shard shards[CLUSTER_SHARDS];
@@ -86,6 +87,8 @@ struct cluster {
 	uint64_t memory_bytes;	 /**< The message budget of a node that starts. */
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
+	const char *local_queue; /**< A queue that the zone policy keeps on each node, or NULL. */
+	unsigned zone_crossings; /**< The frames with messages that were sent to another zone. */
 	struct cluster_hooks hooks;
 	struct rp_list timers;
 	uint64_t last_stamp;
@@ -122,6 +125,12 @@ void cluster_start(struct cluster *c, unsigned node);
 
 /** Crashes a node. Its open commands fail with RP_Q_UNREACHABLE, and its subscriptions vanish. */
 void cluster_crash(struct cluster *c, unsigned node);
+
+/** Removes a node that is down from the membership of the running nodes, until the node starts. */
+void cluster_remove(struct cluster *c, unsigned node);
+
+/** Moves a node to a zone, and tells all nodes. */
+void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone);
 
 /** Sets the mode of all shards of a node. */
 void cluster_set_mode(struct cluster *c, unsigned node, enum rp_queues_mode mode);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Checks the guarantees G1 to G8 of docs/internals/queue-engine.md on random histories.
+ * Checks the guarantees G1 to G8 of docs/reference/guarantees.md on random histories.
  *
  *	queue_guarantees FIRST_SEED COUNT [corrupt]
  *
@@ -9,8 +9,8 @@
  * chain of overlapping disturbances runs. The seed's remainder by 3 selects the disturbances:
  *
  *	0  no failures: drains, stops, reloads, reconnects, slow readers and stream resets
- *	1  those, and partitions and frozen nodes
- *	2  those, and crashes of nodes
+ *	1  those, and partitions, zone changes and frozen nodes
+ *	2  those, and crashes of nodes, which may be removed or stay down for good
  *
  * With `corrupt`, random bytes of the frames are changed, and the engine only has to survive.
  *
@@ -507,6 +507,12 @@ static void cut(unsigned a, unsigned b, uint64_t for_ns)
 	cluster_after(c, for_ns, heal, &c->cut[a][b]);
 }
 
+static void leave_zone(void *ctx)
+{
+	NOTE("node %u returns to the common zone", ((struct node *)ctx)->index);
+	cluster_set_zone(c, ((struct node *)ctx)->index, 0);
+}
+
 static void disturb_client(struct client *k)
 {
 	if (!k->handle || c->nodes[k->node].frozen)
@@ -549,6 +555,14 @@ static void disturb_node(unsigned node, unsigned kind, uint64_t for_ns)
 		for (struct message *m = run.messages; m < run.messages + run.message_count; m++)
 			m->may_be_lost |= has_messages;
 		kill_node(node);
+		if (chance(30)) {
+			NOTE("node %u is removed", node);
+			cluster_remove(c, node);
+		}
+		if (node == 1 && chance(50)) {
+			NOTE("node %u stays down", node);
+			return;
+		}
 	}
 	cluster_after(c, kind == 1 ? 0 : for_ns, kind == 1 ? await_stop : restore_node, n);
 }
@@ -558,7 +572,7 @@ static void disturb(void *ctx)
 	unsigned a = (unsigned)cluster_random(c, c->node_count);
 	unsigned b = (a + 1 + (unsigned)cluster_random(c, c->node_count - 1)) % c->node_count;
 	uint64_t for_ns = cluster_random(c, chance(50) ? 15 * SEC : SEC);
-	unsigned kind = (unsigned)cluster_random(c, (unsigned[]){8, 11, 12}[run.level]);
+	unsigned kind = (unsigned)cluster_random(c, (unsigned[]){8, 12, 13}[run.level]);
 
 	if (run.calm)
 		return;
@@ -576,8 +590,12 @@ static void disturb(void *ctx)
 	} else if (kind == 9) {
 		for (b = 0; b < c->node_count; b++)
 			cut(a, b, for_ns), cut(b, a, for_ns);
-	} else if (kind >= 10) {
-		disturb_node(a, kind - 8, for_ns);
+	} else if (kind == 10) {
+		NOTE("node %u changes its zone", a);
+		cluster_set_zone(c, a, 1 + (unsigned)cluster_random(c, 2));
+		cluster_after(c, for_ns, leave_zone, &c->nodes[a]);
+	} else if (kind >= 11) {
+		disturb_node(a, kind - 9, for_ns);
 	}
 	/* Disturbances often follow each other within the time that a transfer takes. */
 	cluster_after(
@@ -590,9 +608,12 @@ static void check_progress(void)
 {
 	unsigned first = run.message_count;
 
-	for (unsigned i = 0; i < PLAIN_QUEUES * c->node_count; i++)
-		put(i % PLAIN_QUEUES, i / PLAIN_QUEUES);
+	for (unsigned i = 0; i < PLAIN_QUEUES * c->node_count; i++) {
+		if (c->nodes[i / PLAIN_QUEUES].up)
+			put(i % PLAIN_QUEUES, i / PLAIN_QUEUES);
+	}
 	cluster_run(c, 5 * SEC);
+	CHECK(c->zone_crossings == 0, "%u frames with messages crossed zones", c->zone_crossings);
 	for (unsigned i = 0; i < run.message_count; i++) {
 		const struct message *m = &run.messages[i];
 
@@ -612,8 +633,9 @@ static void check_progress(void)
 		for (unsigned k = 0; k < RP_ARRAY_SIZE(queue_names); k++) {
 			struct rp_queue_info q;
 
-			if (rp_queue_info(cluster_engine(c, i, queue_names[k]),
-				    text(queue_names[k]), &q) &&
+			if (c->nodes[i].up &&
+				rp_queue_info(cluster_engine(c, i, queue_names[k]),
+					text(queue_names[k]), &q) &&
 				q.local)
 				NOTE("node %u dispatches %s: %u ready, %u unacked, %u delayed, %u ending",
 					i, queue_names[k], q.ready, q.unacked, q.delayed, q.ending);
@@ -624,6 +646,25 @@ static void check_progress(void)
 		CHECK(run.level > NO_FAILURES || t.counters.ownership_lost == 0,
 			"G3: node %u has lost a split brain", i);
 	}
+}
+
+/* Crashes the dispatcher of a queue in a calm cluster. Every survivor must count the queue. */
+static void check_loss_is_counted(void)
+{
+	uint64_t before[CLUSTER_NODES_MAX] = {0};
+	struct rp_queue_info q = {0};
+
+	rp_queue_info(cluster_engine(c, 0, WORK), text(WORK), &q);
+	if (c->tamper || !q.dispatcher || !c->nodes[q.dispatcher - node_id(0)].up)
+		return;
+	for (unsigned i = 0; i < c->node_count; i++)
+		before[i] = cluster_totals(c, i).counters.dispatchers_lost;
+	run.level = CRASHES;
+	kill_node((unsigned)(q.dispatcher - node_id(0)));
+	cluster_run(c, DEAD_AFTER_NS + SEC);
+	for (unsigned i = 0; i < c->node_count; i++)
+		CHECK(!c->nodes[i].up || cluster_totals(c, i).counters.dispatchers_lost > before[i],
+			"G5: node %u has not counted the loss of a dispatcher", i);
 }
 
 static void check_teardown(void)
@@ -690,6 +731,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupting)
 	run.calm = true;
 	cluster_run(c, 110 * SEC);
 	check_progress();
+	check_loss_is_counted();
 	check_teardown();
 	cluster_fini(c);
 	return run.faults == 0;

@@ -2,7 +2,7 @@
 queue_cluster = declare_dependency(
 	link_with: static_library('queue_cluster', 'cluster.c', dependencies: dep_queue),
 	dependencies: dep_queue)
-foreach t : ['behaviour', 'log']
+foreach t : ['behaviour', 'log', 'memory', 'state']
 	test('unit/queue/' + t,
 		executable('queue_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
 		suite: 'unit', timeout: 120)
@@ -12,4 +12,5 @@ queue_guarantees = executable('queue_guarantees', 'guarantees.c', dependencies: 
 test('unit/queue/guarantees', queue_guarantees, args: ['0', '300'], suite: 'unit', timeout: 300)
 test('unit/queue/corrupt_frames', queue_guarantees, args: ['0', '100', 'corrupt'], suite: 'unit', timeout: 300)
 benchmark('unit/queue/guarantees/many', queue_guarantees, args: ['0', '10000'], suite: 'long', timeout: 3600)
+test('unit/queue/mutations', find_program('mutations.py'), args: queue_guarantees, suite: 'long', timeout: 3600)
 executable('queue_cost', 'cost.c', dependencies: dep_queue)

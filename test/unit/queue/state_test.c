@@ -1,0 +1,141 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the modules of the queue engine that send no commands: the directory, ownership, the
+ * backlog, the deduplication window and sessions. behaviour_test.c tests the other modules, which
+ * need a cluster.
+ */
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <cmocka.h>
+
+#include <queue/backlog.h>
+#include <queue/dedup.h>
+#include <queue/dispatcher.h>
+#include <queue/ownership.h>
+#include <queue/session.h>
+
+#include "cluster.h"
+
+static struct cluster cluster;
+static struct rp_queues *qs;
+static struct queue *q;
+static struct state *s;
+
+static struct queue *open_queue(const char *name)
+{
+	return directory_open(qs, text(name), rp_queue_hash(name, strlen(name)));
+}
+
+static int set_up(void **state)
+{
+	cluster_init(&cluster, 1, 1);
+	cluster_start(&cluster, 0);
+	qs = cluster_engine(&cluster, 0, "q");
+	q = open_queue("q");
+	s = dispatcher_state(qs, q);
+	return 0;
+}
+
+/* Destroying the engine asserts that no memory has leaked. */
+static int tear_down(void **state)
+{
+	cluster_fini(&cluster);
+	return 0;
+}
+
+static void test_a_queue_id_is_stale_after_its_slot_is_reused(void **state)
+{
+	struct queue *other = open_queue("other");
+	uint64_t id = other->id;
+
+	assert_ptr_equal(open_queue("other"), directory_by_id(qs, id));
+	qs->config.queues_max = 2;
+	assert_null(open_queue("third"));
+	directory_park(qs, other);
+	directory_remove(qs, other);
+	assert_int_equal((uint32_t)open_queue("third")->id, (uint32_t)id);
+	assert_null(directory_by_id(qs, id));
+}
+
+static void test_the_view_keeps_the_highest_epoch_and_node(void **state)
+{
+	ownership_learn(qs, q, 5, 7);
+	ownership_learn(qs, q, 4, 9);
+	ownership_learn(qs, q, 5, 6);
+	assert_int_equal(queue_dispatcher(qs, q), 7);
+	ownership_learn(qs, q, 5, 8);
+	ownership_vacate(qs, q, 4, 8);
+	assert_int_equal(queue_dispatcher(qs, q), 8);
+	ownership_vacate(qs, q, 5, 8);
+	assert_int_equal(queue_dispatcher(qs, q), 0);
+}
+
+static void test_the_oldest_ready_message_is_dropped_first(void **state)
+{
+	uint8_t bytes[16], *end = rp_message_write(bytes, &(struct rp_message){.key = text("k")});
+	struct log_ref r;
+
+	for (uint64_t id = 1; id <= 3; id++)
+		backlog_append(
+			s, id, (struct rp_span){bytes, (size_t)(end - bytes)}, 1, qs->now_ns);
+	assert_true(log_find(&s->backlog.log, 1, &r));
+	entry_ready_at(backlog_entry(s, &r), qs->now_ns + SEC);
+	assert_true(log_find(&s->backlog.log, 2, &r));
+	entry_ready_at(backlog_entry(s, &r), 0);
+	for (uint64_t id = 2; id <= 3; id++) {
+		assert_true(backlog_drop_oldest(s) > 0);
+		assert_false(log_find(&s->backlog.log, id, &r));
+	}
+	assert_int_equal(backlog_drop_oldest(s), 0);
+	assert_int_equal(backlog_depth(s), 1);
+}
+
+static void test_a_duplicate_does_not_extend_the_window(void **state)
+{
+	assert_true(dedup_add(s, text("a"), 2 * SEC));
+	qs->now_ns += SEC;
+	assert_false(dedup_add(s, text("a"), 2 * SEC));
+	assert_true(dedup_add(s, text("ab"), 2 * SEC));
+	qs->now_ns += SEC;
+	assert_false(dedup_has(s, text("a")));
+	dedup_expire(s, qs->now_ns);
+	assert_true(dedup_has(s, text("ab")));
+}
+
+static void test_a_session_keeps_a_refusal_until_it_is_seen(void **state)
+{
+	struct session *session = session_new(s, 7, 1, 1);
+
+	session_keep(s, session, &(struct frame_result){.sequence = 1}, text(""));
+	session_keep(s, session, &(struct frame_result){.sequence = 2, .status = RP_Q_QUEUE_DEPTH},
+		text(""));
+	assert_null(session_kept(session, 1));
+	session_trim(s, session, 2);
+	assert_int_equal(session_kept(session, 2)->result.status, RP_Q_QUEUE_DEPTH);
+	session_trim(s, session, 3);
+	assert_null(session_kept(session, 2));
+	session_new(s, 7, 2, 1);
+	assert_int_equal(session_find(s, 7)->id, 2);
+	qs->now_ns += 100 * DEAD_AFTER_NS;
+	sessions_expire(s);
+	assert_null(session_find(s, 7));
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		TEST(test_a_queue_id_is_stale_after_its_slot_is_reused),
+		TEST(test_the_view_keeps_the_highest_epoch_and_node),
+		TEST(test_the_oldest_ready_message_is_dropped_first),
+		TEST(test_a_duplicate_does_not_extend_the_window),
+		TEST(test_a_session_keeps_a_refusal_until_it_is_seen),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
