@@ -44,16 +44,13 @@ static uint64_t sum_of(
 
 /* The number of messages with each outcome, and the number still stored on the node. */
 struct balance {
-	uint64_t outcomes[RP_OUTCOME_REASON + 1];
+	uint64_t outcomes[RP_OUTCOME_COUNT];
 	uint64_t stored;
 };
 
 static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 {
-	*b = (struct balance){
-		.stored = sum_of(r, "queue", "messages", NULL) -
-			  sum_of(r, "queue", "transferring", NULL),
-	};
+	*b = (struct balance){.stored = sum_of(r, "queue", "messages", NULL)};
 	for (unsigned i = 0; i < rp_message_outcomes_count; i++)
 		b->outcomes[rp_message_outcomes[i].outcome] +=
 			sum_of(r, "queue", rp_message_outcomes[i].counter, NULL);
@@ -77,6 +74,18 @@ static const char *note_of(enum rp_drop_severity severity)
 	return severity == RP_DROP_NORMAL ? "" : rp_drop_severity_name(severity);
 }
 
+/* Prints the counters with this outcome that are not 0. */
+static void print_outcomes(const Ringpost__V1__StatsReply *r, enum rp_outcome outcome)
+{
+	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
+		const struct rp_message_outcome *f = &rp_message_outcomes[i];
+		uint64_t n = sum_of(r, "queue", f->counter, NULL);
+
+		if (f->outcome == outcome && n > 0)
+			print_line(f->counter, n, note_of(f->severity));
+	}
+}
+
 static void print_text(const Ringpost__V1__StatsReply *r, const struct balance *b)
 {
 	printf("messages\n");
@@ -84,14 +93,10 @@ static void print_text(const Ringpost__V1__StatsReply *r, const struct balance *
 	print_line("delivered", b->outcomes[RP_OUTCOME_DELIVERED], "");
 	print_line("passed on", b->outcomes[RP_OUTCOME_PASSED], "");
 	print_line("stored", b->stored, "");
-	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
-		const struct rp_message_outcome *f = &rp_message_outcomes[i];
-		uint64_t n = sum_of(r, "queue", f->counter, NULL);
-
-		if (f->outcome == RP_OUTCOME_REASON && n > 0)
-			print_line(f->counter, n, note_of(f->severity));
-	}
+	print_outcomes(r, RP_OUTCOME_REASON);
 	printf("  %-32s %14" PRId64 "\n", "lost", lost(b));
+	printf("refusals\n");
+	print_outcomes(r, RP_OUTCOME_REFUSED);
 	printf("frames\n");
 	for (unsigned i = 0; i < rp_drop_reasons_count; i++) {
 		const struct rp_drop_reason *d = &rp_drop_reasons[i];
@@ -114,13 +119,13 @@ static json_t *reason_json(
 static int print_json(const Ringpost__V1__StatsReply *r, const struct balance *b)
 {
 	json_t *root = json_head("ringpost.drops", r->node), *messages, *frames = json_array();
-	json_t *reasons = json_array();
+	json_t *reasons = json_array(), *refusals = json_array();
 
 	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
 		const struct rp_message_outcome *f = &rp_message_outcomes[i];
 
-		if (f->outcome == RP_OUTCOME_REASON)
-			json_array_append_new(reasons,
+		if (f->outcome >= RP_OUTCOME_REASON)
+			json_array_append_new(f->outcome == RP_OUTCOME_REASON ? reasons : refusals,
 				reason_json("queue", f->counter,
 					sum_of(r, "queue", f->counter, NULL), f->severity));
 	}
@@ -139,6 +144,7 @@ static int print_json(const Ringpost__V1__StatsReply *r, const struct balance *b
 				frames, reason_json(d->module, d->counter, n, d->severity));
 	}
 	json_object_set_new(root, "messages", messages);
+	json_object_set_new(root, "refusals", refusals);
 	json_object_set_new(root, "frames", frames);
 	return json_print(root);
 }

@@ -73,7 +73,6 @@ static json_t *row_json(const ProtobufCMessage *m)
 
 	json_object_del(o, "counters");
 	json_object_del(o, "wait_times");
-	json_object_del(o, "write_times");
 	return o;
 }
 
@@ -198,23 +197,27 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage 
 	else
 		text_node(cells[2], x->node);
 	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
-	text_count(cells[4], x->unacked);
-	text_count(cells[5], x->local_unacked);
-	text_count(cells[6], x->prefetch);
-	text_name(cells[7], x->match);
+	if (x->dispatched)
+		text_count(cells[4], x->unacked);
+	else
+		text_name(cells[4], "-");
+	text_count(cells[5], x->prefetch);
+	text_name(cells[6], x->client[0] ? x->client : "-");
+	text_name(cells[7], x->user[0] ? x->user : "-");
+	text_name(cells[8], x->match);
 }
 
 int consumers(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"QUEUE", "CONSUMER", "NODE", "STATE", "UNACKED",
-		"LOCAL UNACKED", "PREFETCH", "MATCH", NULL};
+		"PREFETCH", "CLIENT", "USER", "MATCH", NULL};
 	static const struct list l = {
 		.path = "/ringpost.v1.Admin/Consumers",
 		.kind = "ringpost.consumers",
 		.rows = "consumers",
 		.response = &ringpost__v1__consumers_reply__descriptor,
 		.heads = heads,
-		.right = 0x70,
+		.right = 0x30,
 		.row = consumer_row,
 	};
 

@@ -100,9 +100,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("refused", q->refused);
 	line_ns("wait time, mean", q->wait_mean_ns);
 	line_ns("wait time, max", q->wait_max_ns);
-	line_ns("write time, mean", q->write_mean_ns);
 	line_times("wait time", q->wait_times, q->n_wait_times);
-	line_times("write time", q->write_times, q->n_write_times);
 }
 
 /** The state of a queue and its consumers at one moment. */
@@ -180,7 +178,7 @@ static struct rates queue_rates(const struct sample *l, const struct sample *bef
 		.puts = x->here == was->here ? per_second(x->here ? x->enqueued : x->puts,
 						       was->here ? was->enqueued : was->puts, ns)
 					     : 0,
-		.written = per_second(x->written, was->written, ns),
+		.written = per_second(x->deliveries, was->deliveries, ns),
 		.acks = per_second(x->acks, was->acks, ns),
 	};
 }
@@ -225,7 +223,7 @@ static void rates_print(const struct sample *l, const struct sample *before)
 			snprintf(row[3], TABLE_CELL_SIZE, "%.1f", r.written);
 			snprintf(row[4], TABLE_CELL_SIZE, "%.1f", r.acks);
 		}
-		snprintf(row[5], TABLE_CELL_SIZE, "%u", RP_MAX(x->unacked, x->local_unacked));
+		snprintf(row[5], TABLE_CELL_SIZE, "%u", x->unacked);
 		if (x->oldest_ns)
 			text_ns(row[6], x->oldest_ns);
 		else
@@ -349,6 +347,7 @@ static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMe
 	text_bytes(cells[5], m->size);
 	text_value(cells[6], m->value.data, m->value.len, m->value.len == m->size);
 	text_cell(cells[7], m->consumer[0] ? m->consumer : "-");
+	text_cell(cells[8], m->reason);
 }
 
 /*
@@ -418,8 +417,6 @@ static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r
 	struct table *t, json_t *rows)
 {
 	for (size_t i = 0; i<r->n_messages && * left> 0; i++) {
-		if (p->jobs && !r->messages[i]->job)
-			continue;
 		--*left;
 		if (rows)
 			json_array_append_new(rows, message_json(r->messages[i]));
@@ -440,6 +437,7 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 
 	q.queue = o->argv[0];
 	q.exact = true;
+	q.jobs = p->jobs;
 	count = o->count ? o->count : count;
 	rows = o->json ? json_array() : NULL;
 	table_init(&t, p->heads, p->right);
@@ -475,8 +473,8 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 
 int queue_peek(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {
-		"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES", "VALUE", "CONSUMER", NULL};
+	static const char *const heads[] = {"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES",
+		"VALUE", "CONSUMER", "REASON", NULL};
 	static const struct peek p = {.heads = heads, .right = 0x39, .row = peek_row};
 
 	return peek_run(c, &p, PEEK_COUNT, o);

@@ -38,8 +38,11 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 	else
 		printf("  cluster    none (standalone)\n");
 	printf("  queues     %u known, %u dispatched here\n", r->queues, r->dispatched);
-	printf("  messages   %u, %s bytes\n", r->messages, text_bytes(t[1], r->message_bytes));
-	printf("  consumers  %u here, %u unacked messages\n", r->consumers, r->unacked);
+	printf("  messages   %u, %s bytes, %u unacked\n", r->messages,
+		text_bytes(t[1], r->message_bytes), r->unacked);
+	printf("  memory     %s of %s bytes for messages\n", text_bytes(t[2], r->memory_bytes),
+		text_bytes(t[3], r->memory_limit_bytes));
+	printf("  consumers  %u here\n", r->consumers);
 	printf("  streams    %u open\n", r->streams);
 	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
 		r->connections, r->keys, r->revision);

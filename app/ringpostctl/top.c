@@ -137,7 +137,7 @@ static void rates_fill(struct top_sample *l, const struct top_sample *before)
 		if (!was)
 			continue;
 		x->puts = rate(top_puts(x->v), top_puts(was->v), ns);
-		x->written = rate(x->v->written, was->v->written, ns);
+		x->written = rate(x->v->deliveries, was->v->deliveries, ns);
 		x->acks = rate(x->v->acks, was->v->acks, ns);
 		l->sum.puts += x->puts;
 		l->sum.written += x->written;
@@ -192,7 +192,6 @@ static json_t *queue_json(const struct top_queue *x)
 
 	json_object_del(o, "counters");
 	json_object_del(o, "wait_times");
-	json_object_del(o, "write_times");
 	json_object_set_new(o, "puts_per_s", json_real(x->puts));
 	json_object_set_new(o, "deliveries_per_s", json_real(x->written));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));

@@ -167,9 +167,10 @@ static void head_write(const struct page *p, const struct top_sample *l)
 	line(p, "node %s (%" RP_PRI_NODE "): %s, up %s; %u of %u other nodes online, %u links",
 		s->name, s->node, s->state, text_ns(t[0], s->uptime_ns), s->peers_online, s->peers,
 		s->links_up);
-	line(p, "%u queues (%u here), %u messages, %s bytes; %u consumers; %u of %u buffers free",
+	line(p, "%u queues (%u here), %u messages, %s bytes; %u consumers; memory %s of %s",
 		s->queues, s->dispatched, s->messages, text_bytes(t[1], s->message_bytes),
-		s->consumers, s->buffers_free, s->buffers);
+		s->consumers, text_bytes(t[2], s->memory_bytes),
+		text_bytes(t[3], s->memory_limit_bytes));
 	if (l->interval_s > 0)
 		line(p, "puts/s %s, deliveries/s %s, acks/s %s, over %.1f s%s",
 			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.written),
@@ -214,8 +215,8 @@ static void consumers_write(const struct page *p, const struct top_sample *l, si
 			text_node(t[4], x->v->node);
 		line(p, "%-*s %-36s %9s %9s %9u %9u %9s %-13s %s", NAME_WIDTH,
 			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->deliveries),
-			text_rate(t[2], x->acks), RP_MAX(x->v->unacked, x->v->local_unacked),
-			x->v->prefetch, text_age(t[3], x->v->oldest_ns), x->v->state, t[4]);
+			text_rate(t[2], x->acks), x->v->unacked, x->v->prefetch,
+			text_age(t[3], x->v->oldest_ns), x->v->state, t[4]);
 	}
 }
 

@@ -55,8 +55,7 @@ static void trace_print(const Ringpost__V1__Trace *t)
 		text_us(row[0], s->at_ns);
 		if (i > 0)
 			text_us(row[1], s->at_ns - RP_MIN(before_ns, s->at_ns));
-		snprintf(row[2], TABLE_CELL_SIZE, "%s%s%.40s", s->step, s->why[0] ? ": " : "",
-			s->why);
+		snprintf(row[2], TABLE_CELL_SIZE, "%s%s%s", s->step, s->why[0] ? ": " : "", s->why);
 		if (s->attempt)
 			snprintf(row[3], TABLE_CELL_SIZE, "%u", s->attempt);
 		if (s->node)

@@ -4,6 +4,7 @@
 
 #include <base/util/assert.h>
 #include <queue/backlog.h>
+#include <queue/trace.h>
 
 /* The number of messages that may expire in one step. */
 #define EXPIRE_BUDGET 4096
@@ -20,10 +21,12 @@ void backlog_init(struct state *s)
 		rp_list_init(&b->jobs[i]);
 }
 
-static void count_outcome(struct state *s, enum rp_queue_outcome outcome, uint32_t count)
+static void count_outcome(
+	struct state *s, uint64_t first_id, uint32_t count, enum rp_queue_outcome outcome)
 {
 	STATE_COUNT(s, outcomes[outcome], count);
-	s->qs->message_count -= count;
+	if (s->traced)
+		trace_end(s, first_id, count, outcome);
 }
 
 void backlog_append(
@@ -33,6 +36,7 @@ void backlog_append(
 	s->backlog.ready += count;
 	s->backlog.grew = true;
 	s->qs->message_count += count;
+	s->qs->message_bytes += batch.length;
 	STATE_COUNT(s, enqueued, count);
 }
 
@@ -138,6 +142,7 @@ static void entry_leave_state(struct entry *e)
 		struct log_ref r = entry_ref(e);
 
 		b->leaving_bytes -= log_bytes(&r, 1).length;
+		e->owner->qs->message_count += e->state == ENTRY_WRITTEN;
 	}
 	e->call = 0;
 }
@@ -157,7 +162,8 @@ void entry_set_state(struct entry *e, enum entry_state state)
 		s->backlog.leaving_bytes += log_bytes(&r, 1).length;
 		if (state == ENTRY_WRITTEN) {
 			output_leave(e, &r);
-			count_outcome(s, RP_QUEUE_ACKED, 1);
+			s->qs->message_count--;
+			count_outcome(s, e->id, 1, RP_QUEUE_ACKED);
 		}
 	}
 	if (state == ENTRY_READY)
@@ -264,7 +270,7 @@ struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job
 static void settle(struct state *s, const struct log_ref *r, uint32_t count)
 {
 	struct backlog *b = &s->backlog;
-	uint64_t id = log_id(r);
+	uint64_t id = log_id(r), bytes = b->log.bytes;
 
 	if (id < b->copied_id) {
 		struct rp_queue_range *range =
@@ -273,13 +279,15 @@ static void settle(struct state *s, const struct log_ref *r, uint32_t count)
 		*range = (struct rp_queue_range){id, count};
 	}
 	log_settle(&b->log, &s->qs->memory, r, count);
+	s->qs->message_count -= count;
+	s->qs->message_bytes -= bytes - b->log.bytes;
 }
 
 void backlog_remove_plain(
 	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome)
 {
 	*(log_slot(r)->state == SLOT_READY ? &s->backlog.ready : &s->backlog.assigned) -= count;
-	count_outcome(s, outcome, count);
+	count_outcome(s, log_id(r), count, outcome);
 	settle(s, r, count);
 }
 
@@ -292,7 +300,7 @@ void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outc
 		return;
 	}
 	if (e->state != ENTRY_WRITTEN) {
-		count_outcome(s, outcome, 1);
+		count_outcome(s, e->id, 1, outcome);
 		if (e->kind == ENTRY_OUTPUT)
 			output_leave(e, r);
 	}
@@ -318,6 +326,8 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
+	if (!e->has_reply && outcome != RP_QUEUE_REPLAYED)
+		TRACE(s, e->id, 1, .step = "dead-lettering", .why = s->policy->dead_letter);
 	entry_set_state(e, ENTRY_ENDING);
 }
 
@@ -391,9 +401,13 @@ void backlog_fini(struct state *s, enum rp_queue_outcome outcome)
 {
 	struct backlog *b = &s->backlog;
 
-	count_outcome(s, outcome, backlog_depth(s));
+	STATE_COUNT(s, outcomes[outcome], backlog_depth(s));
+	if (s->traced)
+		trace_end(s, 0, UINT64_MAX, outcome);
 	while (!rp_list_empty(&b->entry_list))
 		entry_free(rp_list_entry(b->entry_list.next, struct entry, all));
+	s->qs->message_count -= b->log.live;
+	s->qs->message_bytes -= b->log.bytes;
 	log_free(&b->log, &s->qs->memory);
 	buffer_free(&s->qs->memory, &b->settled);
 	rp_hmap_free(&b->jobs_by_key);

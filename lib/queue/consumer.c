@@ -5,8 +5,8 @@
 #include <base/util/assert.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/trace.h>
 
-#define PREFETCH_DEFAULT 256
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768
 /* The number of turns in one step, and the number of consumers compared for each turn. */
@@ -177,6 +177,12 @@ void consumer_send_ended(struct consumer *c, enum rp_queue_end reason)
 
 /* ---- Runs ---- */
 
+static void add_unacked(struct consumer *c, int64_t delta)
+{
+	c->unacked += (uint32_t)delta;
+	c->owner->qs->unacked_count += (uint64_t)delta;
+}
+
 static struct run *run_new(struct consumer *c, enum run_kind kind, uint64_t first_id,
 	uint32_t count, struct rp_span key)
 {
@@ -242,7 +248,7 @@ static void assign_entry(struct consumer *c, struct entry *e)
 	e->run = run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0});
 	if (e->kind == ENTRY_OUTPUT)
 		rp_list_push_back(&c->unwritten, &e->run->replay);
-	c->unacked += e->kind != ENTRY_OUTPUT;
+	add_unacked(c, e->kind != ENTRY_OUTPUT);
 	c->jobs += e->kind == ENTRY_JOB;
 	c->isolating |= e->isolate;
 	entry_set_state(e, ENTRY_ASSIGNED);
@@ -351,6 +357,7 @@ static void resend_run(struct consumer *c)
 		send_messages(c, run->first_event + 2 * (id - run->first_id), &r, 1,
 			run->kind == RUN_ENTRY ? run_entry(run)->deliveries : 1);
 		STATE_COUNT(c->owner, resends, 1);
+		TRACE(c->owner, id, 1, .step = "resent", .consumer = c);
 	}
 }
 
@@ -362,7 +369,8 @@ void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count
 	struct consumer *c = run->consumer;
 
 	backlog_remove_plain(s, r, count, RP_QUEUE_ACKED);
-	c->unacked -= count;
+	add_unacked(c, -(int64_t)count);
+	c->acks += count;
 	run->unacked -= count;
 	if (run->unacked == 0)
 		run_free(run);
@@ -377,7 +385,7 @@ void consumer_release(struct entry *e, bool revoke)
 	e->run = NULL;
 	if (--run->unacked == 0)
 		run_free(run);
-	c->unacked -= e->kind != ENTRY_OUTPUT;
+	add_unacked(c, -(e->kind != ENTRY_OUTPUT));
 	c->jobs -= e->kind == ENTRY_JOB;
 	c->isolating &= c->unacked > 0;
 	make_ready(c);
@@ -541,6 +549,13 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 /* Requeues the messages of a run from `id` on. The run may be freed. */
 static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 {
+	static const char *const causes[] = {
+		[FAILURE_UNSEEN] = "the client did not read",
+		[FAILURE_LEFT] = "the consumer left",
+		[FAILURE_CRASHED] = "the consumer disconnected",
+		[FAILURE_LOST] = "the consumer was lost",
+		[FAILURE_RETRY] = "ack timeout",
+	};
 	struct state *s = run->consumer->owner;
 	struct log_ref r;
 
@@ -549,6 +564,7 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 
 		id = e->id + 1;
 		more = run->unacked > 1;
+		TRACE(s, e->id, 1, "returned", causes[why], run->consumer, e->deliveries, 0);
 		consumer_release(e, why == FAILURE_RETRY);
 		requeue_failed(e, why, alone);
 	}
@@ -633,6 +649,7 @@ void consumer_free(struct consumer *c)
 	set_state(c, CONSUMER_CLOSED);
 	while (!rp_list_empty(&c->runs))
 		run_free(run_of(c->runs.next));
+	add_unacked(c, -(int64_t)c->unacked);
 	set_node(c, 0);
 	queue_timer_set(s->qs, &c->timer, RP_NEVER);
 	rp_list_remove(&c->link);
@@ -744,7 +761,7 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 			log_slot(&r)->owner = run;
 			run->unacked++;
 		}
-		c->unacked += run->unacked;
+		add_unacked(c, run->unacked);
 		s->backlog.ready -= run->unacked;
 		s->backlog.assigned += run->unacked;
 	}
@@ -759,10 +776,52 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 
 /* ---- Dispatch ---- */
 
-static void count_deliveries(struct consumer *c, uint32_t count)
+/* Returns the bucket of struct rp_queue_times for a duration. */
+static unsigned times_bucket(uint64_t ns)
+{
+	uint64_t below_us = (ns - (ns > 0)) / RP_NS_PER_US;
+
+	return RP_MIN((64u - (unsigned)__builtin_clzll(2 * below_us + 1)) / 2,
+		RP_QUEUE_TIMES_BUCKETS - 1u);
+}
+
+static void times_add(struct rp_queue_times *t, unsigned bucket, uint32_t count, uint64_t mean_ns,
+	uint64_t max_ns)
+{
+	t->buckets[bucket] += count;
+	t->sum_ns += mean_ns * count;
+	t->max_ns = RP_MAX(t->max_ns, max_ns);
+}
+
+/*
+ * Records how long `count` messages from the slot `first` on have waited. Their ages decrease, so a
+ * stretch whose two ends are in one bucket needs no look at the messages between the ends.
+ */
+static void record_waits(struct state *s, const struct log_slot *first, uint32_t count)
+{
+	uint64_t oldest_ns = s->qs->now_ns - first->born_ns;
+	uint64_t newest_ns = s->qs->now_ns - (first - (count - 1))->born_ns;
+	unsigned bucket = times_bucket(oldest_ns);
+
+	if (oldest_ns != newest_ns && bucket != times_bucket(newest_ns)) {
+		record_waits(s, first, count / 2);
+		record_waits(s, first - count / 2, count - count / 2);
+		return;
+	}
+	times_add(&s->qs->wait, bucket, count, (oldest_ns + newest_ns) / 2, oldest_ns);
+	times_add(&s->queue->roles->wait, bucket, count, (oldest_ns + newest_ns) / 2, oldest_ns);
+}
+
+/* Counts the delivery of `count` messages from `r` on. `deliveries` is 1 for a first delivery. */
+static void count_deliveries(
+	struct consumer *c, const struct log_ref *r, uint32_t count, uint32_t deliveries)
 {
 	struct state *s = c->owner;
 
+	c->deliveries += count;
+	if (deliveries == 1)
+		record_waits(s, log_slot(r), count);
+	TRACE(s, log_id(r), count, .step = "delivered", .consumer = c, .deliveries = deliveries);
 	if (c->node == s->qs->config.node)
 		STATE_COUNT(s, deliveries_local, count);
 	else
@@ -779,7 +838,7 @@ static void deliver_entry(struct consumer *c, struct entry *e)
 	e->deliveries++;
 	assign_entry(c, e);
 	send_messages(c, e->run->first_event, &r, 1, e->deliveries);
-	count_deliveries(c, 1);
+	count_deliveries(c, &r, 1, e->deliveries);
 }
 
 static bool is_expired(const struct state *s, const struct log_slot *slot)
@@ -822,13 +881,13 @@ static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t 
 	}
 	run->count = run->unacked = count;
 	c->next_event += 2ull * count;
-	c->unacked += count;
+	add_unacked(c, count);
 	s->backlog.ready -= count;
 	s->backlog.assigned += count;
 	if (s->backlog.head_id == run->first_id)
 		s->backlog.head_id += count;
 	send_messages(c, run->first_event, r, count, 1);
-	count_deliveries(c, count);
+	count_deliveries(c, r, count, 1);
 }
 
 /* Finds the oldest message in state SLOT_READY that the consumer may take now. */

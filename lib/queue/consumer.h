@@ -14,6 +14,9 @@
 
 #include <queue/state.h>
 
+/** The prefetch that applies if neither the consumer nor the policy sets one. */
+#define PREFETCH_DEFAULT 256
+
 /** The reasons for which a consumer loses a message without an ack. */
 enum failure {
 	FAILURE_UNSEEN,	 /**< The delivery never reached the client. */

@@ -37,6 +37,7 @@ void directory_fini(struct rp_queues *qs)
 		rp_hmap_free(maps[i]);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
 		buffer_free(&qs->memory, buffers[i]);
+	free(qs->traces);
 	RP_ASSERT(qs->memory.used_bytes == 0);
 	memory_fini(&qs->memory);
 }

@@ -83,7 +83,10 @@ struct roles {
 	struct rp_list subscriptions;
 	struct rp_list transfers;   /**< Outgoing transfers and merges. */
 	uint64_t transfer_after_ns; /**< No transfer starts before this time. */
+	uint32_t trace_count;	    /**< This many messages are traced if they arrive in time. */
+	uint64_t trace_until_ns;
 	struct rp_queue_counters counters;
+	struct rp_queue_times wait;
 };
 
 struct peer {
@@ -138,8 +141,15 @@ struct rp_queues {
 	struct rp_list finished;      /**< The settled reply streams, oldest first. */
 	struct rp_list stalled;	      /**< The subscriptions whose events the owner has refused. */
 	uint32_t consumer_count, finished_count, pending_count;
-	uint64_t replay_bytes, pending_bytes, message_count;
+	uint64_t replay_bytes, pending_bytes;
+	/** These follow the logs and not the counters, so that the two can be checked for balance.
+	 */
+	uint64_t message_count, message_bytes;
+	uint64_t unacked_count;
 	struct rp_queue_counters counters;
+	struct rp_queue_times wait;
+	struct trace *traces; /**< NULL until the first trace starts. */
+	uint64_t last_trace;  /**< The source of the traces' serial numbers. */
 
 	struct timer sweep;
 	/** A split brain is possible until this time. RP_NEVER while a member is unreachable. */

@@ -9,6 +9,7 @@
 #include <queue/job.h>
 #include <queue/ownership.h>
 #include <queue/session.h>
+#include <queue/trace.h>
 
 /* A queue below this size may use the node's reserve of memory. */
 #define SMALL_QUEUE_BYTES 65536
@@ -179,8 +180,8 @@ static void count_refusal(struct state *s, enum rp_qstatus status)
 	STATE_COUNT(s, refused_no_consumer, status == RP_Q_NO_CONSUMER);
 }
 
-static enum rp_qstatus publish(
-	struct state *s, struct rp_span body, uint64_t age_ns, struct frame_result *result)
+static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns,
+	struct frame_result *result)
 {
 	const struct rp_queue_publish *p = span_take(&body, sizeof(*p));
 	enum rp_qstatus status = RP_Q_OK;
@@ -194,8 +195,10 @@ static enum rp_qstatus publish(
 	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	special = (summary.flags & ~RP_MESSAGE_FINAL) || s->streams.by_key.count > 0 ||
 		  s->policy->dedup_ns;
-	if (special && (status = check_each(s, body, p->flags, age_ns, &plain)) != RP_Q_OK)
+	if (special && (status = check_each(s, body, p->flags, age_ns, &plain)) != RP_Q_OK) {
+		STATE_COUNT(s, refused_deadline, status == RP_Q_DEADLINE);
 		return status;
+	}
 	if (summary.value_bytes_max > (uint64_t)s->qs->config.limits.value_bytes_max +
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0))
 		status = RP_Q_TOO_LARGE;
@@ -218,6 +221,8 @@ static enum rp_qstatus publish(
 		backlog_append(s, s->queue->next_id, body, p->count, s->qs->now_ns - age_ns);
 		s->queue->next_id += p->count;
 	}
+	if (s->queue->roles->trace_count > 0)
+		trace_enqueued(s, result->first_id, node);
 	return RP_Q_OK;
 }
 
@@ -329,8 +334,10 @@ static void ack_one(struct state *s, const struct log_ref *r)
 {
 	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
 
-	if (e && e->run)
+	if (e && e->run) {
+		e->run->consumer->acks++;
 		consumer_release(e, false);
+	}
 	if (e && e->kind == ENTRY_JOB)
 		backlog_discard(s, r, RP_QUEUE_COMPLETED);
 	else
@@ -426,6 +433,8 @@ static enum rp_qstatus get_or_requeue(
 	body.length = RP_MIN(body.length, (size_t)REASON_BYTES_MAX);
 	if (body.length > 0)
 		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
+	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",
+		(const char *)e->reason.data, e->run->consumer, e->deliveries, 0);
 	STATE_COUNT(s, rejects, type == RP_QUEUE_REJECT);
 	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
 	if (type == RP_QUEUE_REJECT)
@@ -551,7 +560,7 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 
 	switch (type) {
 	case RP_QUEUE_PUBLISH:
-		result->status = (uint8_t)publish(s, f->rest, command->age_ns, result);
+		result->status = (uint8_t)publish(s, f->node, f->rest, command->age_ns, result);
 		break;
 	case RP_QUEUE_MERGE:
 		result->status = (uint8_t)merge(s, f->rest, command->age_ns);

@@ -356,8 +356,10 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 
 	if (!e)
 		return;
-	if (e->run)
+	if (e->run) {
+		e->run->consumer->acks += ref->outcome == RP_QUEUE_COMPLETED;
 		consumer_release(e, ref->outcome != RP_QUEUE_COMPLETED);
+	}
 	r = entry_ref(e);
 	backlog_remove(s, &r, ref->outcome);
 }
@@ -380,6 +382,8 @@ void job_execute(struct state *s, enum rp_queue_command type, struct rp_span bod
 
 	if (type == RP_QUEUE_JOB_OPEN) {
 		result->status = (uint8_t)open_stream(s, ref, key, body, age_ns);
+		STATE_COUNT(s, refused_exists, result->status == RP_Q_EXISTS);
+		STATE_COUNT(s, refused_deadline, result->status == RP_Q_DEADLINE);
 	} else if (type == RP_QUEUE_CANCEL) {
 		result->count = cancel_jobs(s, key, ref->job_id);
 	} else if (type == RP_QUEUE_JOB_SETTLE) {

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_queue = static_library('rp_queue',
-	'backlog.c', 'consumer.c', 'dedup.c', 'directory.c', 'dispatcher.c', 'job.c', 'log.c', 'memory.c',
-	'ownership.c', 'publisher.c', 'queue.c', 'replica.c', 'session.c', 'subscriber.c', 'transfer.c',
+	'backlog.c', 'consumer.c', 'dedup.c', 'directory.c', 'dispatcher.c', 'inspect.c', 'job.c', 'log.c',
+	'memory.c', 'ownership.c', 'publisher.c', 'queue.c', 'replica.c', 'session.c', 'subscriber.c', 'trace.c',
+	'transfer.c',
 	dependencies: [dep_util, dep_model],
 )
 dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model])

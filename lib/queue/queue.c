@@ -514,7 +514,7 @@ static struct peer *peer_open(struct rp_queues *qs, uint64_t node)
 	return p;
 }
 
-/* Logs and counts the queues whose messages are unavailable, and lost if the node has crashed. */
+/* Counts and logs the queues whose messages are unavailable, and lost if the node has crashed. */
 static void report_lost_node(struct rp_queues *qs, uint64_t node)
 {
 	uint32_t count = 0;
@@ -665,6 +665,8 @@ uint8_t *rp_queue_submit(
 	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX))
 		q = directory_open(qs, request->name, request->hash);
 	if (!q) {
+		qs->counters.refused_limit += publish && status == RP_Q_LIMIT;
+		qs->counters.refused_stopping += status == RP_Q_STOPPING;
 		refuse(qs, request->token, status);
 		return NULL;
 	}
@@ -728,52 +730,4 @@ void rp_queue_recalled(
 {
 	qs->now_ns = now_ns;
 	subscriber_recalled(qs, handle, first_dropped);
-}
-
-/* ---- Inspection ---- */
-
-bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info)
-{
-	const struct queue *q = directory_find(qs, name, hash_of(name));
-	const struct state *s = q && q->roles ? q->roles->state : NULL;
-
-	if (!q)
-		return false;
-	*info = (struct rp_queue_info){
-		.name = queue_name(q),
-		.dispatcher = queue_dispatcher(qs, q),
-		.epoch = q->epoch,
-		.local = q->ownership == OWNERSHIP_LOCAL,
-	};
-	if (q->roles) {
-		info->pending = publisher_pending(q);
-		info->counters = q->roles->counters;
-	}
-	if (s) {
-		info->depth = backlog_depth(s);
-		info->ready = backlog_ready(s);
-		info->unacked = s->backlog.assigned + s->backlog.entries[ENTRY_ASSIGNED];
-		info->delayed =
-			s->backlog.entries[ENTRY_DELAYED] + s->backlog.entries[ENTRY_ASKING];
-		info->ending = s->backlog.entries[ENTRY_ENDING];
-		info->bytes = s->backlog.log.bytes - s->backlog.leaving_bytes;
-		info->consumers_local = s->consumers.local;
-		info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
-	}
-	return true;
-}
-
-void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *totals)
-{
-	*totals = (struct rp_queues_totals){
-		.queues = qs->by_name.count,
-		.local_queues = qs->local_count,
-		.consumers = qs->consumer_count,
-		.subscriptions = qs->handles.count,
-		.pending = qs->pending_count,
-		.transfers = qs->transfers.count,
-		.messages = qs->message_count,
-		.memory_bytes = qs->memory.used_bytes,
-		.counters = qs->counters,
-	};
 }

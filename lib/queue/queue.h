@@ -360,7 +360,7 @@ void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uin
 void rp_queue_recalled(
 	struct rp_queues *qs, uint64_t handle, uint64_t first_dropped, uint64_t now_ns);
 
-/* ---- Inspection ---- */
+/* ---- Inspection; inspect.h adds listings and traces ---- */
 
 struct rp_queue_counters {
 #define X(name, help) uint64_t name;
@@ -369,17 +369,32 @@ struct rp_queue_counters {
 	uint64_t outcomes[RP_QUEUE_OUTCOME_COUNT];
 };
 
+#define RP_QUEUE_TIMES_BUCKETS 16
+
+/** A histogram of durations. Bucket i ends at 4^i microseconds, and the last has no end. */
+struct rp_queue_times {
+	uint64_t sum_ns, max_ns;
+	uint64_t buckets[RP_QUEUE_TIMES_BUCKETS];
+};
+
 /** The state of one queue on this node. */
 struct rp_queue_info {
 	struct rp_span name; /**< Valid until the next call of the engine. */
 	uint64_t dispatcher; /**< The dispatcher's node, or 0 if unknown. */
 	uint32_t epoch;
-	bool local; /**< This node dispatches the queue, and the figures below are set. */
+	bool local; /**< This node dispatches the queue, and the next figures are set. */
 	uint32_t depth, ready, unacked, delayed, ending;
 	uint64_t bytes;
-	uint32_t consumers_local, consumers_remote;
-	uint32_t pending; /**< The commands of this node that wait for a result. */
+	uint32_t
+		depth_max; /**< The limits that apply, while the queue has messages or consumers. */
+	uint64_t bytes_max;
+	uint64_t ready_oldest_ns;   /**< The age of the oldest ready message, or 0. */
+	uint64_t unacked_oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
+	uint32_t consumers_remote;
+	uint32_t consumers_local; /**< This field and those below are set on every node. */
+	uint32_t pending;	  /**< The commands of this node that wait for a result. */
 	struct rp_queue_counters counters;
+	struct rp_queue_times wait; /**< The times from a put to the message's first delivery. */
 };
 
 /** Fills `info` for the named queue. Returns false if the shard does not know the queue. */
@@ -388,11 +403,15 @@ bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_qu
 /** The state of the whole shard. */
 struct rp_queues_totals {
 	uint32_t queues, local_queues, consumers, subscriptions;
-	uint32_t pending;   /**< The commands that wait for a result. */
-	uint32_t transfers; /**< The transfers and merges in progress from this shard. */
-	uint64_t messages;  /**< The stored messages, including those of transfers and merges. */
-	uint64_t memory_bytes;
+	uint32_t pending;      /**< The commands that wait for a result. */
+	uint32_t transfers;    /**< The transfers and merges in progress from this shard. */
+	uint64_t messages;     /**< The stored messages, including those of transfers and merges. */
+	uint64_t unacked;      /**< The messages among those that a consumer has. */
+	uint64_t bytes;	       /**< The encoded size of the messages in the logs. */
+	uint64_t memory_bytes; /**< This shard's part of the node's message memory. */
+	struct rp_queue_budget budget; /**< The whole node's message memory. */
 	struct rp_queue_counters counters;
+	struct rp_queue_times wait; /**< The sum of rp_queue_info.wait over all past queues. */
 };
 
 /** Fills `totals`. */

@@ -159,6 +159,7 @@ struct consumer {
 	uint32_t jobs;	     /**< The jobs among them. */
 	bool isolating;	     /**< The consumer has a message that must be delivered alone. */
 	uint64_t unwritten_bytes;
+	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 };
 
 struct consumers {
@@ -247,6 +248,7 @@ struct state {
 	struct queue *queue;
 	const struct rp_queue_policy *policy; /**< Never NULL. */
 	enum phase phase;
+	uint32_t traced;  /**< The number of messages that trace.c follows. */
 	uint64_t last_id; /**< At a follower, the id of the last message received. */
 	struct backlog backlog;
 	struct dedup dedup;

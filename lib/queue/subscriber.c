@@ -49,6 +49,7 @@ struct subscription {
 	uint64_t report_event; /* The dispatcher must hear when this event is written. */
 	/* Credit returns in two steps: `mark_bytes` at `mark_event`, then `later_bytes`. */
 	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
+	uint64_t deliveries;
 };
 
 static struct subscription *subscription_of(const struct rp_list *n)
@@ -321,6 +322,7 @@ static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, c
 			return false;
 		sub->passed_event = d->first_event + 2ull * (d->count - 1);
 		sub->later_bytes += rest.length;
+		sub->deliveries += d->count;
 		if (rp_message_read(rest.data).flags & RP_MESSAGE_OUTPUT)
 			sub->report_event = sub->passed_event;
 	}
@@ -508,6 +510,37 @@ void subscriber_evict(struct rp_queues *qs, struct queue *q)
 		if (sub->state != SUBSCRIPTION_CLOSED && sub->state != SUBSCRIPTION_ATTACHING)
 			subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
 	}
+}
+
+const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t attach_id)
+{
+	const struct subscription *sub = find_by_attach(qs, attach_id);
+
+	return sub ? &sub->link : NULL;
+}
+
+bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_info *info)
+{
+	const struct subscription *sub = subscription_of(link);
+
+	*info = (struct rp_queue_consumer_info){
+		.state = sub->state < SUBSCRIPTION_ATTACHED    ? "attaching"
+			 : sub->state == SUBSCRIPTION_ATTACHED ? "open"
+							       : "backpressure",
+		.deliveries = sub->deliveries,
+		.subscribed = true,
+		.handle = sub->by_handle.key,
+		.unwritten_bytes = is_behind(sub) ? sub->mark_bytes + sub->later_bytes : 0,
+	};
+	memcpy(info->uuid, sub->uuid, RP_UUID_BYTES);
+	return sub->state != SUBSCRIPTION_CLOSED;
+}
+
+struct rp_span subscriber_settings(const struct rp_list *link)
+{
+	const struct buffer *text = &subscription_of(link)->settings;
+
+	return (struct rp_span){text->data, text->length};
 }
 
 void subscriber_free_all(struct rp_queues *qs, struct queue *q)

@@ -12,6 +12,7 @@
  */
 
 #include <queue/directory.h>
+#include <queue/inspect.h>
 
 /** Opens a subscription on a queue that is awake. See rp_queue_subscribe(). */
 void subscriber_open(
@@ -47,6 +48,20 @@ void subscribers_retry(struct rp_queues *qs);
 
 /** Ends the open subscriptions of a queue with RP_QUEUE_END_DRAINING. */
 void subscriber_evict(struct rp_queues *qs, struct queue *q);
+
+/** Returns the place on roles.subscriptions of the subscription with an attach id, or NULL. */
+const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t attach_id);
+
+/**
+ * Overwrites `info` with what a subscription knows, apart from the queue, node and settings.
+ *
+ * @param link A place on roles.subscriptions.
+ * @return False if the subscription's client has gone.
+ */
+bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_info *info);
+
+/** Returns the settings of the subscription at `link`, in the syntax of a consumer's record. */
+struct rp_span subscriber_settings(const struct rp_list *link);
 
 /** Frees the subscriptions of a queue without making callbacks. */
 void subscriber_free_all(struct rp_queues *qs, struct queue *q);

@@ -27,7 +27,14 @@ extern const struct rp_drop_reason rp_drop_reasons[];
 extern const unsigned rp_drop_reasons_count;
 
 /** The role of a counter in the balance of messages that message_outcome.def describes. */
-enum rp_outcome { RP_OUTCOME_IN, RP_OUTCOME_DELIVERED, RP_OUTCOME_PASSED, RP_OUTCOME_REASON };
+enum rp_outcome {
+	RP_OUTCOME_IN,
+	RP_OUTCOME_DELIVERED,
+	RP_OUTCOME_PASSED,
+	RP_OUTCOME_REASON,
+	RP_OUTCOME_REFUSED,
+	RP_OUTCOME_COUNT
+};
 
 /** One counter of message outcomes, from message_outcome.def. */
 struct rp_message_outcome {

@@ -11,7 +11,6 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/page.h>
 #include <model/key.h>
@@ -29,98 +28,86 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 	x->shard = query->shard;
 	x->dispatcher = q->dispatcher;
 	x->epoch = q->epoch;
-	x->here = q->dispatching;
+	x->here = q->local;
 	x->messages = q->depth;
-	x->ready = q->waiting;
-	x->in_flight = q->in_flight;
-	x->forwards = q->forwards;
+	x->ready = q->ready;
+	x->in_flight = q->unacked;
+	x->forwards = q->pending;
 	x->bytes = q->bytes;
+	x->depth_max = q->depth_max;
+	x->bytes_max = q->bytes_max;
 	x->consumers_local = q->consumers_local;
 	x->consumers_remote = q->consumers_remote;
-	x->ready_oldest_ns = q->waiting_oldest_ns;
-	x->in_flight_oldest_ns = q->in_flight_oldest_ns;
+	x->ready_oldest_ns = q->ready_oldest_ns;
+	x->in_flight_oldest_ns = q->unacked_oldest_ns;
 	x->enqueued = c->enqueued;
-	x->acks = c->acks;
+	x->acks = c->outcomes[RP_QUEUE_ACKED] + c->outcomes[RP_QUEUE_COMPLETED];
 	x->redeliveries = c->redeliveries;
 	x->refused = c->refused_too_large + c->refused_depth + c->refused_bytes +
-		     c->refused_buffers + c->refused_limit + c->refused_no_consumer +
-		     c->refused_dispatcher + c->refused_stopping;
+		     c->refused_memory + c->refused_no_consumer + c->refused_exists +
+		     c->refused_deadline;
 	x->delayed = q->delayed;
 	x->dead_lettering = q->ending;
-	x->discarded = c->expired + c->overflowed + c->deliveries_exhausted + c->rejected;
+	x->discarded = c->outcomes[RP_QUEUE_EXPIRED] + c->outcomes[RP_QUEUE_OVERFLOWED] +
+		       c->outcomes[RP_QUEUE_EXHAUSTED] + c->outcomes[RP_QUEUE_REJECTED];
 	x->dead_letters = c->dead_letters;
 	x->puts = c->puts;
-	x->written = c->deliveries_written;
-	x->wait_mean_ns = q->wait_mean_ns;
-	x->wait_max_ns = q->wait_max_ns;
-	x->write_mean_ns = q->accept_mean_ns;
+	x->deliveries = c->deliveries_local + c->deliveries_remote;
+	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++)
+		x->wait_count += q->wait.buckets[i];
+	x->wait_mean_ns = x->wait_count ? q->wait.sum_ns / x->wait_count : 0;
+	x->wait_sum_ns = q->wait.sum_ns;
+	x->wait_max_ns = q->wait.max_ns;
 }
 
-/*
- * Converts a latency histogram, whose bucket i ends at 4^i microseconds. Free the result with
- * times_free().
- */
-static Ringpost__V1__TimesBucket **times_fill(const struct rp_queue_times *t)
-{
-	Ringpost__V1__TimesBucket *items = calloc(RP_QUEUE_TIMES_BUCKETS, sizeof(*items));
-	Ringpost__V1__TimesBucket **list = calloc(RP_QUEUE_TIMES_BUCKETS, sizeof(*list));
+#define COUNTER_COUNT (sizeof(struct rp_queue_counters) / sizeof(uint64_t))
 
-	RP_ASSERT(items && list);
-	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++) {
-		ringpost__v1__times_bucket__init(&items[i]);
-		items[i].le_us = i + 1 < RP_QUEUE_TIMES_BUCKETS ? 1ull << 2 * i : 0;
-		items[i].count = t->buckets[i];
-		list[i] = &items[i];
-	}
-	return list;
+/* The parts of a response that only a request for one queue gets. */
+struct queue_details {
+	Ringpost__V1__QueueCounter counters[COUNTER_COUNT], *counter_list[COUNTER_COUNT];
+	Ringpost__V1__TimesBucket buckets[RP_QUEUE_TIMES_BUCKETS],
+		*bucket_list[RP_QUEUE_TIMES_BUCKETS];
+};
+
+static void counter_add(Ringpost__V1__QueueView *x, struct queue_details *d, const char *name,
+	const char *help, uint64_t value)
+{
+	Ringpost__V1__QueueCounter *c = &d->counters[x->n_counters];
+
+	ringpost__v1__queue_counter__init(c);
+	c->name = (char *)name;
+	c->text = (char *)help;
+	c->value = value;
+	x->counters[x->n_counters++] = c;
 }
 
-static void times_free(Ringpost__V1__TimesBucket **list)
+/* Adds all counters and the histogram of a queue. The response then points into `d`. */
+static void details_fill(
+	Ringpost__V1__QueueView *x, struct queue_details *d, const struct rp_queue_info *q)
 {
-	if (list)
-		free(list[0]);
-	free(list);
-}
-
-/*
- * Adds all counters and histograms of the page's only queue. Free the arrays with counters_free().
- */
-static void counters_fill(Ringpost__V1__QueueView *x, const struct rp_engine_view *v)
-{
-	const struct rp_queue_counters *c = &v->rows[0].queue.counters;
-	Ringpost__V1__QueueCounter *items = calloc(RP_QUEUE_COUNTER_COUNT, sizeof(*items));
-
-	x->counters = calloc(RP_QUEUE_COUNTER_COUNT, sizeof(*x->counters));
-	RP_ASSERT(items && x->counters);
-#define X(field, help)                                                       \
-	ringpost__v1__queue_counter__init(&items[RP_QUEUE_COUNTER_##field]); \
-	items[RP_QUEUE_COUNTER_##field].name = (char *)#field;               \
-	items[RP_QUEUE_COUNTER_##field].text = (char *)help;                 \
-	items[RP_QUEUE_COUNTER_##field].value = c->field;                    \
-	x->counters[RP_QUEUE_COUNTER_##field] = &items[RP_QUEUE_COUNTER_##field];
-#include <queue/old/queue_counters.def>
+	x->counters = d->counter_list;
+#define X(field, help) counter_add(x, d, #field, help, q->counters.field);
+#include <queue/counters.def>
 #undef X
-	x->n_counters = RP_QUEUE_COUNTER_COUNT;
-	if (!v->has_times)
-		return;
-	x->wait_times = times_fill(&v->wait);
-	x->write_times = times_fill(&v->accept);
-	x->n_wait_times = x->n_write_times = RP_QUEUE_TIMES_BUCKETS;
-}
-
-static void counters_free(Ringpost__V1__QueueView *x)
-{
-	times_free(x->n_wait_times ? x->wait_times : NULL);
-	times_free(x->n_write_times ? x->write_times : NULL);
-	if (x->n_counters > 0)
-		free(x->counters[0]);
-	free(x->counters);
+#define X(outcome, name, help) \
+	counter_add(x, d, #name, help, q->counters.outcomes[RP_QUEUE_##outcome]);
+#include <queue/outcomes.def>
+#undef X
+	x->wait_times = d->bucket_list;
+	x->n_wait_times = RP_QUEUE_TIMES_BUCKETS;
+	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++) {
+		ringpost__v1__times_bucket__init(&d->buckets[i]);
+		d->buckets[i].le_us = i + 1 < RP_QUEUE_TIMES_BUCKETS ? 1ull << 2 * i : 0;
+		d->buckets[i].count = q->wait.buckets[i];
+		d->bucket_list[i] = &d->buckets[i];
+	}
 }
 
 static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__QueuesReply r = RINGPOST__V1__QUEUES_REPLY__INIT;
 	Ringpost__V1__QueueView items[RP_ENGINE_VIEW_ROWS], *list[RP_ENGINE_VIEW_ROWS];
+	struct queue_details details;
 	Ringpost__V1__Page page;
 
 	if (!admin_reject_missing_page(admin, a->call)) {
@@ -129,7 +116,7 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 			list[i] = &items[i];
 		}
 		if (a->args.query.exact && admin->snapshots->view->row_count > 0)
-			counters_fill(&items[0], admin->snapshots->view);
+			details_fill(&items[0], &details, &admin->snapshots->view->rows[0].queue);
 		r.node = admin->config.self.node;
 		r.at_ns = admin->snapshots->view->now_ns;
 		r.queues = list;
@@ -137,8 +124,6 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 		r.page = &page;
 		admin_page_fill(admin, &page, &a->args.query);
 		admin_reply(a->call, &r.base);
-		if (r.n_queues > 0)
-			counters_free(&items[0]);
 	}
 }
 
@@ -154,10 +139,11 @@ struct consumer_item {
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 };
 
-static void consumer_fill(struct consumer_item *x, struct rp_engine_view_row *row,
-	const struct rp_snapshot_query *query)
+static void consumer_fill(struct rp_admin *admin, struct consumer_item *x,
+	struct rp_engine_view_row *row, const struct rp_snapshot_query *query)
 {
 	const struct rp_queue_consumer_info *c = &row->consumer;
+	uint64_t self = admin->config.self.node;
 
 	ringpost__v1__consumer_view__init(&x->c);
 	rp_uuid_format(c->uuid, x->uuid);
@@ -166,15 +152,15 @@ static void consumer_fill(struct consumer_item *x, struct rp_engine_view_row *ro
 	x->c.uuid = x->uuid;
 	x->c.shard = query->shard;
 	x->c.node = c->node;
-	x->c.here = c->here;
+	x->c.here = c->node == self;
+	x->c.dispatched = c->dispatched;
 	x->c.state = (char *)c->state;
 	x->c.prefetch = c->prefetch;
-	x->c.unacked = c->outstanding;
-	x->c.unwritten = c->unaccepted;
-	x->c.local_unacked = c->holds;
+	x->c.unacked = c->unacked;
+	x->c.unwritten_bytes = c->unwritten_bytes;
 	x->c.max_bytes = c->max_bytes;
 	x->c.match = row->match;
-	x->c.deliveries = c->offers;
+	x->c.deliveries = c->deliveries;
 	x->c.acks = c->acks;
 	x->c.oldest_ns = c->oldest_ns;
 }
@@ -188,7 +174,8 @@ static void consumers_reply(struct rp_admin *admin, struct admin_request *a)
 
 	if (!admin_reject_missing_page(admin, a->call)) {
 		for (uint32_t i = 0; i < admin->snapshots->view->row_count; i++) {
-			consumer_fill(&items[i], &admin->snapshots->view->rows[i], &a->args.query);
+			consumer_fill(
+				admin, &items[i], &admin->snapshots->view->rows[i], &a->args.query);
 			list[i] = &items[i].c;
 		}
 		r.node = admin->config.self.node;

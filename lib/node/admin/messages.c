@@ -22,7 +22,7 @@
 
 struct message_item {
 	Ringpost__V1__QueueMessage m;
-	char key[RP_MESSAGE_KEY_BYTES_MAX + 1], uuid[RP_UUID_TEXT_BYTES + 1];
+	char uuid[RP_UUID_TEXT_BYTES + 1];
 };
 
 static void message_fill(struct message_item *x, struct rp_engine_view_message *v)
@@ -30,30 +30,27 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	const struct rp_queue_message_info *i = &v->info;
 
 	ringpost__v1__queue_message__init(&x->m);
-	memcpy(x->key, v->key, i->tail_length);
-	x->key[i->tail_length] = '\0';
 	x->uuid[0] = '\0';
-	if (!rp_uuid_is_zero(i->uuid)) {
-		rp_uuid_format(i->uuid, x->uuid);
+	if (i->node) {
+		rp_uuid_format(i->consumer, x->uuid);
 		x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	}
-	x->m.id = i->idx;
-	x->m.key = x->key;
+	x->m.id = i->id;
+	x->m.key = v->key;
 	x->m.state = (char *)i->state;
+	x->m.reason = v->reason;
 	x->m.age_ns = i->age_ns;
-	x->m.expires = i->ends_in_ns != RP_NEVER;
-	x->m.expires_in_ns = x->m.expires ? i->ends_in_ns : 0;
-	x->m.attempt = i->attempt;
+	x->m.expires = i->expires_in_ns != RP_NEVER;
+	x->m.expires_in_ns = x->m.expires ? i->expires_in_ns : 0;
+	x->m.attempt = i->deliveries;
 	x->m.consumer_node = i->node;
 	x->m.consumer = x->uuid;
-	x->m.size = v->value_length;
-	if (i->process.kind == RP_PROCESS_REQUEST) {
-		x->m.job = i->process.request;
-		x->m.left_us = i->left_us;
-		x->m.priority = i->process.priority;
-	}
+	x->m.size = i->message.value.length;
+	x->m.job = i->job_id;
+	x->m.left_us = i->left_ns / RP_NS_PER_US;
+	x->m.priority = i->priority;
 	x->m.value.data = v->value;
-	x->m.value.len = RP_MIN(v->value_length, (uint32_t)sizeof(v->value));
+	x->m.value.len = RP_MIN(i->message.value.length, sizeof(v->value));
 }
 
 static void messages_reply(struct rp_admin *admin, struct admin_request *a)
@@ -68,8 +65,7 @@ static void messages_reply(struct rp_admin *admin, struct admin_request *a)
 	if (admin_reject_missing_page(admin, a->call)) {
 		return;
 	}
-	if (v->row_count > 0 && !q->dispatching && q->dispatcher &&
-		q->dispatcher != admin->config.self.node) {
+	if (v->row_count > 0 && !q->local && q->dispatcher) {
 		admin_reject_not_dispatcher(admin, a->call, a->args.query.name, q->dispatcher);
 		return;
 	}
@@ -154,7 +150,7 @@ static void on_result(void *ctx, const struct rp_result *answer)
 			"another node dispatches the queue; send the request to the dispatcher that `ringpostctl queues` shows");
 	} else if (answer->status != RP_Q_OK) {
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
-			"the queue is being purged or replayed for another caller");
+			"the queue is being purged, replayed or transferred; try again");
 	} else {
 		r.node = admin->config.self.node;
 		r.queue = x->queue;

@@ -89,7 +89,7 @@ void admin_place_hop(Ringpost__V1__RoutePlace *place, const char *step, uint64_t
 }
 
 static void place_fill(struct rp_admin *admin, Ringpost__V1__RoutePlace *p,
-	const struct rp_queue_place *place, const Ringpost__V1__RouteReply *r)
+	const struct rp_engine_place *place, const Ringpost__V1__RouteReply *r)
 {
 	uint64_t self = admin->config.self.node, there = place->node;
 
@@ -154,14 +154,48 @@ static void queue_fill(struct rp_admin *admin, Ringpost__V1__RouteReply *r)
 		return;
 	r->dispatcher = q->dispatcher;
 	r->epoch = q->epoch;
-	r->dispatching_here = q->dispatching;
-	r->consumers_local = q->consumers_local;
-	r->consumers_remote = q->consumers_remote;
+	r->dispatching_here = q->local;
 	r->depth = q->depth;
-	r->in_flight = q->in_flight;
+	r->in_flight = q->unacked;
 	if (q->dispatcher != 0)
 		r->state = (char *)rp_repl_state_name(
 			rp_repl_state_of(rp_broker_repl(admin->broker), q->dispatcher));
+}
+
+/* Counts a consumer's record among the places of a view. */
+static void place_add(struct rp_engine_view *v, struct rp_span value)
+{
+	struct rp_consumer_record c;
+	uint32_t i = 0;
+
+	/* A record without a node only keeps the settings of a consumer that is not connected. */
+	if (rp_route_consumer_parse(&c, value.data, value.length) != 0)
+		return;
+	while (i < v->place_count && v->places[i].node != c.node)
+		i++;
+	if (i == RP_PEERS_MAX)
+		return;
+	if (i == v->place_count)
+		v->places[v->place_count++] = (struct rp_engine_place){.node = c.node};
+	v->places[i].consumers++;
+}
+
+/* Only the dispatcher knows a queue's consumers, so every other node reads the records. */
+static void places_from_records(struct rp_admin *admin, const char *queue)
+{
+	uint8_t key[3 + RP_NAME_BYTES_MAX + 4], end[sizeof(key)];
+	size_t length = (size_t)snprintf((char *)key, sizeof(key), "/q/%s/c/", queue);
+	struct rp_kv_range_result found;
+
+	memcpy(end, key, length);
+	end[length - 1]++;
+	if (rp_kv_range(rp_broker_kv(admin->broker),
+		    &(struct rp_kv_range){.key = {key, length}, .end = {end, length}},
+		    &found) != RP_KV_OK)
+		return;
+	for (uint32_t i = 0; i < found.item_count; i++)
+		place_add(admin->snapshots->view, rp_kv_version_value(found.items[i]));
+	rp_kv_range_result_clear(&found);
 }
 
 static void places_fill(
@@ -170,12 +204,16 @@ static void places_fill(
 	uint64_t self = admin->config.self.node;
 	bool first = true;
 
+	if (!r->dispatching_here)
+		places_from_records(admin, r->queue);
 	for (uint32_t i = 0; i < admin->snapshots->view->place_count; i++) {
-		const struct rp_queue_place *place = &admin->snapshots->view->places[i];
+		const struct rp_engine_place *place = &admin->snapshots->view->places[i];
 		Ringpost__V1__RoutePlace *p = admin_place_init(admin, items, i, place->node);
 
 		place_fill(admin, p, place, r);
 		r->places[r->n_places++] = p;
+		*(place->node == self ? &r->consumers_local : &r->consumers_remote) +=
+			place->consumers;
 		if (first || p->cost_put < r->cost_put)
 			r->cost_put = p->cost_put;
 		first = false;

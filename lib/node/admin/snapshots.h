@@ -25,7 +25,7 @@ struct rp_snapshot_query {
 	enum rp_engine_view_kind kind;
 	bool exact; /**< `name` is a whole queue name, not a prefix */
 	uint32_t shard;
-	uint32_t cursor; /**< where the page starts; 0 for the first page */
+	uint64_t cursor; /**< where the page starts; 0 for the first page */
 	struct rp_engine_view_trace trace;
 	char name[RP_NAME_BYTES_MAX + 1];
 };

@@ -39,11 +39,13 @@ static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 
 		r->links_up += snap->has_links ? snap->links_up : 0;
 		r->queues += snap->queue.queues;
-		r->dispatched += snap->queue.dispatched;
-		r->messages += snap->queue.messages;
+		r->dispatched += snap->queue.local_queues;
+		r->messages += (uint32_t)snap->queue.messages;
 		r->message_bytes += snap->queue.bytes;
-		r->consumers += snap->queue.hosts;
-		r->unacked += snap->queue.holds;
+		r->consumers += snap->queue.subscriptions;
+		r->unacked += (uint32_t)snap->queue.unacked;
+		r->memory_bytes += snap->queue.memory_bytes;
+		r->memory_limit_bytes = snap->queue.budget.limit_bytes;
 		r->streams += snap->deliver_info.streams_out + snap->deliver_info.streams_in;
 	}
 }

@@ -2,7 +2,7 @@
 
 /*
  * Admin.Trace: returns the timeline of a message, step by step. The queue's dispatcher records the
- * steps (queue/trace.h), and this file copies the steps into the response.
+ * steps (queue/inspect.h), and this file copies the steps into the response.
  */
 
 #include <stdio.h>
@@ -25,34 +25,31 @@ struct trace_item {
 	Ringpost__V1__Trace t;
 	struct step_item steps[RP_QUEUE_TRACE_STEPS];
 	Ringpost__V1__TraceStep *list[RP_QUEUE_TRACE_STEPS];
-	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
 static void step_fill(struct step_item *x, const struct rp_queue_trace_step *s)
 {
 	ringpost__v1__trace_step__init(&x->s);
 	x->uuid[0] = '\0';
-	if (!rp_uuid_is_zero(s->uuid)) {
-		rp_uuid_format(s->uuid, x->uuid);
+	if (!rp_uuid_is_zero(s->consumer)) {
+		rp_uuid_format(s->consumer, x->uuid);
 		x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	}
-	x->s.step = (char *)rp_queue_step_word(s->step);
+	x->s.step = (char *)s->step;
 	x->s.at_ns = s->at_ns;
 	x->s.node = s->node;
 	x->s.consumer = x->uuid;
-	x->s.attempt = s->attempt;
+	x->s.attempt = s->deliveries;
 	x->s.why = (char *)s->why;
 }
 
 static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
 {
 	ringpost__v1__trace__init(&x->t);
-	memcpy(x->key, t->tail, t->tail_length);
-	x->key[t->tail_length] = '\0';
 	x->t.serial = t->serial;
-	x->t.id = t->idx;
-	x->t.key = x->key;
-	x->t.size = t->bytes;
+	x->t.id = t->id;
+	x->t.key = (char *)t->key;
+	x->t.size = t->value_bytes;
 	x->t.age_ns = t->age_ns;
 	x->t.ended = t->ended;
 	x->t.omitted = t->omitted;
@@ -74,17 +71,13 @@ static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 
 	if (v->trace_count > 0)
 		return false;
-	if (v->row_count > 0 && !q->dispatching && q->dispatcher &&
-		q->dispatcher != admin->config.self.node)
+	if (v->row_count > 0 && !q->local && q->dispatcher)
 		admin_reject_not_dispatcher(admin, a->call, a->args.query.name, q->dispatcher);
 	else if (a->args.query.trace.message_id)
 		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND,
 			"the queue has no such message on this node, and no trace of it was recorded");
 	else if (v->row_count == 0)
 		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND, "no such queue on this node");
-	else if (a->args.query.trace.next && !v->trace.above)
-		rp_grpc_call_finish(a->call, RP_GRPC_RESOURCE_EXHAUSTED,
-			"too many queues are being traced; try again later");
 	else
 		return false;
 	return true;

@@ -42,8 +42,8 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 	rp_api_stats_get(ctl->api, &etcd);
 	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->client.consumers.count);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
-		left.queues += ctl->snapshots.shards[s].queue.dispatched;
-		left.messages += ctl->snapshots.shards[s].queue.held;
+		left.queues += ctl->snapshots.shards[s].queue.local_queues;
+		left.messages += (uint32_t)ctl->snapshots.shards[s].queue.messages;
 	}
 	left.messages += (uint32_t)control_redis_messages_in_memory(ctl);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {

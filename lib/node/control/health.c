@@ -20,6 +20,9 @@
 #include <node/control/link_mismatch.h>
 #include <api/gateway/health.h>
 
+/* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
+#define MEMORY_LOW_PERCENT 80
+
 static const struct rp_api_condition kinds[] = {
 #define X(name, fails, description) {#name, description, fails},
 	CONTROL_CONDITIONS(X)
@@ -59,6 +62,7 @@ struct control_health {
 	bool snapshot_open;
 	uint64_t linked[RP_PEERS_MAX]; /**< nodes whose link was up in the last snapshot */
 	uint32_t linked_count;
+	struct rp_queue_budget memory; /**< the message memory in the last snapshot */
 };
 
 /* ---- detection ---- */
@@ -165,11 +169,10 @@ static void check_disconnected(struct rp_control *ctl, const struct control_peer
 			p->address, p->dial_error[0] ? p->dial_error : "no response");
 }
 
-/* Returns true if a peer is online. */
-static bool check_peers(struct rp_control *ctl)
+static void check_peers(struct rp_control *ctl)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
-	bool connected = false, online = false;
+	bool connected = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct control_peer *p = ctl->peers.slots[i];
@@ -178,7 +181,6 @@ static bool check_peers(struct rp_control *ctl)
 		if (!p || !rp_repl_peer_get(repl, i, &info) || info.self)
 			continue;
 		connected |= info.connected;
-		online |= info.state == RP_REPL_ONLINE;
 		if (!info.connected)
 			check_disconnected(
 				ctl, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
@@ -195,15 +197,29 @@ static bool check_peers(struct rp_control *ctl)
 		report(ctl, CONTROL_CONDITION_isolated, 0,
 			"this node is cut off from all of its peers; it still accepts writes, but "
 			"no peer confirms them; see the conditions of the peers for the cause");
-	return online;
 }
 
-/* Records which peers have a link, from the snapshot that the shard has filled. */
+static void check_memory(struct rp_control *ctl)
+{
+	const struct rp_queue_budget *memory = &ctl->health->memory;
+
+	if (memory->used_bytes > memory->limit_bytes / 100 * MEMORY_LOW_PERCENT)
+		report(ctl, CONTROL_CONDITION_memory_low, 0,
+			"messages use %" PRIu64 " of %" PRIu64
+			" MiB, and large queues refuse puts at "
+			"seven eighths of that limit; find the deep queues with `ringpostctl queues`, "
+			"and add consumers, purge the queues or raise limits.memory_bytes",
+			memory->used_bytes >> 20, memory->limit_bytes >> 20);
+}
+
+/* Records the memory in use and which peers have a link, from the snapshot that the shard has
+ * filled. */
 static void on_link_snapshot(void *ctx)
 {
 	struct control_health *h = ctx;
 
 	h->snapshot_open = false;
+	h->memory = h->snapshot.queue.budget;
 	h->linked_count = 0;
 	for (uint32_t i = 0; i < h->snapshot.link_count; i++)
 		if (h->links[i].linked && h->links[i].info.up)
@@ -269,7 +285,9 @@ void control_health_check(struct rp_control *ctl)
 	if (control_is_stopping(ctl))
 		return;
 	check_ports(ctl);
-	if (check_peers(ctl) && !h->snapshot_open) {
+	check_peers(ctl);
+	check_memory(ctl);
+	if (!h->snapshot_open) {
 		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
 					   &h->snapshot, on_link_snapshot, h) == 0;
 		control_kick(ctl);

@@ -4,11 +4,11 @@
 /*
  * Health conditions: faults that last, and that an operator has to fix.
  *
- * Once a second the control thread checks every port and every peer. A fault that has lasted for
- * health.grace_ms becomes an active condition. The log, `ringpostctl status`, /health, /readyz, the
- * gRPC health service and the metric ringpost_health_condition all report the active conditions.
- * To add a condition, add a row below, detect the fault in health.c, and add an alert to
- * tools/grafana/alerts.yml. All functions run on the control thread.
+ * Once a second the control thread checks the ports, the peers and the memory. A fault that has
+ * lasted for health.grace_ms becomes an active condition. The log, `ringpostctl status`, /health,
+ * /readyz, the gRPC health service and the metric ringpost_health_condition all report the active
+ * conditions. To add a condition, add a row below, detect the fault in health.c, and add an alert
+ * to tools/grafana/alerts.yml. All functions run on the control thread.
  */
 
 #include <stdbool.h>
@@ -32,7 +32,8 @@ struct rp_metrics;
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
 	X(port_down,         false, "the link of a port is down") \
-	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s")
+	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s") \
+	X(memory_low,        false, "the message memory is nearly full")
 /* clang-format on */
 
 enum control_condition_kind {
@@ -42,7 +43,8 @@ enum control_condition_kind {
 		CONTROL_CONDITION_COUNT
 };
 
-/** Checks all ports and peers, and logs what has changed. Call this function once a second. */
+/** Checks the ports, the peers and the memory, and logs what has changed. Call this function once a
+ * second. */
 void control_health_check(struct rp_control *ctl);
 
 /**

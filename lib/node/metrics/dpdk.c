@@ -101,8 +101,8 @@ static uint64_t queue_sum(const struct rp_metrics *m, const char *counter)
 
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 {
-	uint64_t outcomes[RP_OUTCOME_REASON + 1] = {0};
-	uint64_t stored = queue_sum(m, "messages") - queue_sum(m, "transferring");
+	uint64_t outcomes[RP_OUTCOME_COUNT] = {0};
+	uint64_t stored = queue_sum(m, "messages");
 
 	rte_tel_data_start_dict(d);
 	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
@@ -110,7 +110,7 @@ int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 		uint64_t n = queue_sum(m, f->counter);
 
 		outcomes[f->outcome] += n;
-		if (f->outcome == RP_OUTCOME_REASON && n > 0 &&
+		if (f->outcome >= RP_OUTCOME_REASON && n > 0 &&
 			rte_tel_data_add_dict_uint(d, f->counter, n) < 0)
 			return -1;
 	}

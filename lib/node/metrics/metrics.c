@@ -137,21 +137,26 @@ static void add_engine(struct rp_metrics *m, const char *labels, const struct rp
 #undef X
 }
 
-static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_queue_totals *q)
+static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_queues_totals *q)
 {
 #define X(field, text) rp_metrics_add(m, RP_METRIC_queue_##field, labels, q->counters.field);
-#include <queue/old/queue_counters.def>
+#include <queue/counters.def>
+#undef X
+#define X(outcome, name, text) \
+	rp_metrics_add(m, RP_METRIC_queue_##name, labels, q->counters.outcomes[RP_QUEUE_##outcome]);
+#include <queue/outcomes.def>
 #undef X
 	rp_metrics_add(m, RP_METRIC_queue_queues, labels, q->queues);
+	rp_metrics_add(m, RP_METRIC_queue_dispatched, labels, q->local_queues);
 	rp_metrics_add(m, RP_METRIC_queue_messages, labels, q->messages);
-	rp_metrics_add(m, RP_METRIC_queue_transferring, labels, q->handing);
+	rp_metrics_add(m, RP_METRIC_queue_unacked, labels, q->unacked);
 	rp_metrics_add(m, RP_METRIC_queue_bytes, labels, q->bytes);
+	rp_metrics_add(m, RP_METRIC_queue_memory, labels, q->memory_bytes);
 	rp_metrics_add(m, RP_METRIC_queue_consumers, labels, q->consumers);
-	rp_metrics_add(m, RP_METRIC_queue_local_unacked, labels, q->holds);
-	rp_metrics_add(m, RP_METRIC_queue_pending_operations, labels, q->requests);
-	rp_metrics_add(m, RP_METRIC_queue_producers, labels, q->producers);
+	rp_metrics_add(m, RP_METRIC_queue_subscriptions, labels, q->subscriptions);
+	rp_metrics_add(m, RP_METRIC_queue_pending_operations, labels, q->pending);
+	rp_metrics_add(m, RP_METRIC_queue_transfers_active, labels, q->transfers);
 	add_times(m, RP_METRIC_queue_wait, labels, &q->wait);
-	add_times(m, RP_METRIC_queue_write, labels, &q->accept);
 }
 
 /* Adds the gauges that have the label `queue`. */
@@ -164,11 +169,11 @@ static void add_one_queue(
 	rp_metrics_label(name, sizeof(name), v->name);
 	snprintf(labels, sizeof(labels), "queue=\"%s\",shard=\"%u\"", name, shard);
 	rp_metrics_add(m, RP_METRIC_queue_depth, labels, i->depth);
-	rp_metrics_add(m, RP_METRIC_queue_ready, labels, i->waiting);
-	rp_metrics_add(m, RP_METRIC_queue_in_flight, labels, i->in_flight);
-	rp_metrics_add(m, RP_METRIC_queue_dispatching, labels, i->dispatching);
-	rp_metrics_add(m, RP_METRIC_queue_ready_oldest, labels, i->waiting_oldest_ns);
-	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->in_flight_oldest_ns);
+	rp_metrics_add(m, RP_METRIC_queue_ready, labels, i->ready);
+	rp_metrics_add(m, RP_METRIC_queue_in_flight, labels, i->unacked);
+	rp_metrics_add(m, RP_METRIC_queue_dispatching, labels, i->local);
+	rp_metrics_add(m, RP_METRIC_queue_ready_oldest, labels, i->ready_oldest_ns);
+	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->unacked_oldest_ns);
 }
 
 /** The values of the label `reason`, one table for each metric that has the label. */
@@ -311,6 +316,8 @@ void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engi
 	add_loop(m, labels, &s->loop);
 	add_engine(m, labels, s);
 	add_queue(m, labels, &s->queue);
+	if (shard == 0)
+		rp_metrics_add(m, RP_METRIC_queue_memory_limit, "", s->queue.budget.limit_bytes);
 	for (uint32_t i = 0; i < s->queue_count; i++)
 		add_one_queue(m, shard, &s->queues[i]);
 	add_deliver(m, shard, labels, s);

@@ -131,24 +131,25 @@ static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
 	}
 }
 
+static void add_queue(void *ctx, const struct rp_queue_info *info)
+{
+	struct rp_engine_snapshot *s = ctx;
+	struct rp_engine_queue_view *v = &s->queues[s->queue_count++];
+
+	*rp_span_write((uint8_t *)v->name, info->name) = '\0';
+	v->info = *info;
+	v->info.name = (struct rp_span){0};
+}
+
 void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint64_t now_ns)
 {
-	struct rp_queue_info info;
-	uint32_t cursor = 0;
-
 	s->now_ns = now_ns;
 	s->queue_count = s->connection_count = s->neighbour_count = s->address_count = 0;
 	s->connections_omitted = s->neighbours_omitted = 0;
-	while (s->queue_count < s->queues_max && rp_queue_next(e->queues, &cursor, &info, now_ns)) {
-		struct rp_engine_queue_view *v = &s->queues[s->queue_count++];
-
-		memcpy(v->name, info.name.data, info.name.length);
-		v->name[info.name.length] = '\0';
-		v->info = info;
-		v->info.name = (struct rp_span){0};
-	}
+	rp_queues_set_time(e->queues, now_ns);
+	rp_queues_list_recent(e->queues, s->queues_max, add_queue, s);
 	s->engine = e->counters;
-	rp_queue_get_totals(e->queues, &s->queue);
+	rp_queues_totals(e->queues, &s->queue);
 	s->deliver = *rp_deliver_counters(e->deliver);
 	rp_deliver_info(e->deliver, 0, &s->deliver_info);
 	s->has_links = e->links && e->link_shards >> e->shard & 1;

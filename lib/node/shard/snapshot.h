@@ -19,8 +19,7 @@
 #include <cluster/link/link.h>
 #include <cluster/stream/deliver.h>
 #include <net/tcp/tcp.h>
-#include <queue/old/queue.h>
-#include <queue/old/trace.h>
+#include <queue/inspect.h>
 
 struct rp_engine;
 
@@ -102,14 +101,15 @@ enum rp_engine_view_kind {
 	RP_ENGINE_VIEW_QUEUES,
 	RP_ENGINE_VIEW_CONSUMERS,
 	RP_ENGINE_VIEW_STREAMS,
-	/** The messages of one queue. The cursor is the number of messages to skip. */
+	/** The messages of one queue. */
 	RP_ENGINE_VIEW_MESSAGES,
+	RP_ENGINE_VIEW_JOBS,   /**< The jobs among those messages. */
 	RP_ENGINE_VIEW_TRACES, /**< The traces of one queue, selected by rp_engine_view.trace. */
 };
 
 /** The maximum number of rows in a page. */
 #define RP_ENGINE_VIEW_ROWS 512
-/** The maximum number of table slots scanned for a page, which bounds the shard's pause. */
+/** The maximum number of stream slots scanned for a page, which bounds the shard's pause. */
 #define RP_ENGINE_VIEW_SLOTS 8192
 
 /**
@@ -131,9 +131,9 @@ struct rp_engine_view_row {
 
 /** A queued message with its key and the start of its value. */
 struct rp_engine_view_message {
-	struct rp_queue_message_info info; /**< info.payload is NULL. */
-	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX];
-	uint32_t value_length; /**< The full length, which may exceed the size of `value`. */
+	struct rp_queue_message_info info; /**< Only the lengths of the spans are valid. */
+	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	char reason[256 + 1];
 	uint8_t value[RP_ENGINE_VIEW_VALUE_BYTES];
 };
 
@@ -149,6 +149,12 @@ struct rp_engine_view_trace {
 	uint64_t for_ns;
 };
 
+/** A node that has consumers of a queue. */
+struct rp_engine_place {
+	uint64_t node;
+	uint32_t consumers;
+};
+
 /** A request for one page of a table, and the resulting page. */
 struct rp_engine_view {
 	/* Set by the control thread. */
@@ -156,19 +162,16 @@ struct rp_engine_view {
 	/** A prefix of the queue names to list, or the whole name if `exact` is set. */
 	char name[RP_NAME_BYTES_MAX + 1];
 	bool exact;
-	uint32_t cursor; /**< 0 for the first page, then `next` of the previous page. */
+	uint64_t cursor; /**< 0 for the first page, then `next` of the previous page. */
 	struct rp_engine_view_trace trace;
 	/* Set by the shard. */
 	bool filled;
 	uint64_t now_ns;
-	uint32_t next; /**< The cursor of the next page, or 0 after the last page. */
+	uint64_t next; /**< The cursor of the next page, or 0 after the last page. */
 	uint32_t row_count;
-	/** For a single queue: `wait` and `accept` are valid. See rp_queue_times_of(). */
-	bool has_times;
-	struct rp_queue_times wait, accept;
-	/** For a single queue: the number of nodes in `places` that have consumers. */
+	/** For a single queue that this node dispatches: the nodes that have consumers. */
 	uint32_t place_count;
-	struct rp_queue_place places[RP_PEERS_MAX];
+	struct rp_engine_place places[RP_PEERS_MAX];
 	/** In a view of messages or traces, the only row describes the queue. */
 	struct rp_engine_view_row rows[RP_ENGINE_VIEW_ROWS];
 	uint32_t message_count;
@@ -222,7 +225,7 @@ struct rp_engine_snapshot {
 	uint32_t connections_omitted, neighbours_omitted;
 	uint64_t now_ns; /**< When the snapshot was taken, on the shard's clock. */
 	struct rp_engine_counters engine;
-	struct rp_queue_totals queue;
+	struct rp_queues_totals queue;
 	struct rp_deliver_counters deliver;
 	struct rp_deliver_info deliver_info;
 	bool has_links, has_tcp;

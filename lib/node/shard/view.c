@@ -9,167 +9,125 @@
 
 #include <string.h>
 
-#include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
-static bool name_matches(const struct rp_engine_view *v, struct rp_span name)
-{
-	size_t length = strlen(v->name);
+/* Copies as much of a span as fits to the array `out`, and appends a NUL. */
+#define COPY_TEXT(out, span) copy_text(out, sizeof(out), span)
 
-	if (v->exact ? name.length != length : name.length < length)
-		return false;
-	return memcmp(name.data, v->name, length) == 0;
+static void copy_text(char *out, size_t size, struct rp_span text)
+{
+	text.length = RP_MIN(text.length, size - 1);
+	*rp_span_write((uint8_t *)out, text) = '\0';
 }
 
-/* Copies a span to `out` and appends a NUL. */
-static void text_of(char *out, struct rp_span text)
+static void add_queue(void *ctx, const struct rp_queue_info *info)
 {
-	if (text.length > 0)
-		memcpy(out, text.data, text.length);
-	out[text.length] = '\0';
+	struct rp_engine_view *v = ctx;
+	struct rp_engine_view_row *row = &v->rows[v->row_count++];
+
+	COPY_TEXT(row->name, info->name);
+	row->queue = *info;
 }
 
-/* Returns the size of the table that a paged view scans. */
-static uint32_t slots_of(struct rp_engine *e, enum rp_engine_view_kind kind)
+static void add_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 {
-	switch (kind) {
-	case RP_ENGINE_VIEW_QUEUES:
-		return rp_queue_slots(e->queues);
-	case RP_ENGINE_VIEW_CONSUMERS:
-		return rp_queue_consumer_slots(e->queues);
-	case RP_ENGINE_VIEW_STREAMS:
-	case RP_ENGINE_VIEW_MESSAGES:
-	case RP_ENGINE_VIEW_TRACES:
-		break;
-	}
-	return rp_deliver_stream_slots(e->deliver);
+	struct rp_engine_view *v = ctx;
+	struct rp_engine_view_row *row = &v->rows[v->row_count++];
+
+	COPY_TEXT(row->name, info->name);
+	COPY_TEXT(row->match, info->match);
+	row->consumer = *info;
 }
 
-/*
- * Fills a row from a table slot. Returns false if the slot is empty or the queue name does not
- * match.
- */
-static bool row_fill(struct rp_engine *e, const struct rp_engine_view *v, uint32_t slot,
-	struct rp_engine_view_row *row, uint64_t now_ns)
+static void add_place(void *ctx, const struct rp_queue_consumer_info *info)
 {
-	struct rp_span name = {0}, match = {0};
-	bool found = false;
+	struct rp_engine_view *v = ctx;
+	uint32_t i = 0;
 
-	switch (v->kind) {
-	case RP_ENGINE_VIEW_QUEUES:
-		found = rp_queue_at(e->queues, slot, &row->queue, now_ns);
-		name = row->queue.name;
-		break;
-	case RP_ENGINE_VIEW_CONSUMERS:
-		found = rp_queue_consumer_at(e->queues, slot, &row->consumer, now_ns);
-		name = row->consumer.name;
-		match = row->consumer.match;
-		break;
-	case RP_ENGINE_VIEW_STREAMS:
-		found = rp_deliver_stream_at(e->deliver, slot, &row->stream, now_ns);
-		name = row->stream.name;
-		break;
-	case RP_ENGINE_VIEW_MESSAGES:
-	case RP_ENGINE_VIEW_TRACES:
-		break;
-	}
-	if (!found || !name_matches(v, name))
-		return false;
-	text_of(row->name, name);
-	text_of(row->match, match);
-	return true;
-}
-
-/*
- * Fills the first row and the details of the queue that the view names, if this shard has the
- * queue.
- */
-static void queue_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
-{
-	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
-
-	if (!rp_queue_info(e->queues, name, &v->rows[0].queue, now_ns))
+	while (i < v->place_count && v->places[i].node != info->node)
+		i++;
+	if (!info->dispatched || i == RP_PEERS_MAX)
 		return;
-	text_of(v->rows[0].name, name);
-	v->row_count = 1;
-	v->has_times = rp_queue_times_of(e->queues, name, &v->wait, &v->accept);
-	v->place_count = rp_queue_places(e->queues, name, v->places, RP_PEERS_MAX);
+	if (i == v->place_count)
+		v->places[v->place_count++] = (struct rp_engine_place){.node = info->node};
+	v->places[i].consumers++;
 }
 
-/* Copies a page of the queue's messages. Long values are truncated. */
-static void messages_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
+static void add_message(void *ctx, const struct rp_queue_message_info *info)
 {
-	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
-	struct rp_queue_message_info infos[RP_ENGINE_VIEW_MESSAGES_MAX];
+	struct rp_engine_view *v = ctx;
+	struct rp_engine_view_message *m = &v->messages[v->message_count++];
+	struct rp_span value = info->message.value;
 
-	v->message_count = rp_queue_messages(
-		e->queues, name, v->cursor, infos, RP_ENGINE_VIEW_MESSAGES_MAX, now_ns);
-	for (uint32_t i = 0; i < v->message_count; i++) {
-		struct rp_engine_view_message *x = &v->messages[i];
-
-		x->info = infos[i];
-		x->value_length =
-			infos[i].payload->pkt_len - infos[i].tail_length - infos[i].meta_length;
-		rp_mbuf_copy_out(infos[i].payload, 0, x->key, infos[i].tail_length);
-		rp_mbuf_copy_out(infos[i].payload,
-			(size_t)infos[i].tail_length + infos[i].meta_length, x->value,
-			RP_MIN(x->value_length, (uint32_t)sizeof(x->value)));
-		x->info.payload = NULL;
-	}
-	if (v->message_count == RP_ENGINE_VIEW_MESSAGES_MAX &&
-		v->cursor + v->message_count <= RP_QUEUE_MESSAGES_REACH)
-		v->next = v->cursor + v->message_count;
+	m->info = *info;
+	COPY_TEXT(m->key, info->message.key);
+	COPY_TEXT(m->reason, info->reason);
+	rp_span_write(
+		m->value, (struct rp_span){value.data, RP_MIN(value.length, sizeof(m->value))});
 }
 
 /* Returns the trace of one message, starts tracing, or returns the traces recorded so far. */
-static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
+static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, struct rp_span name)
 {
-	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
 	struct rp_engine_view_trace *t = &v->trace;
 
-	if (t->message_id) {
-		v->trace_count =
-			rp_queue_trace(e->queues, name, t->message_id, &v->traces[0], now_ns) ? 1
-											      : 0;
-		return;
-	}
-	if (t->next)
-		t->above = rp_queue_trace_next(e->queues, name, t->next, t->for_ns, now_ns);
-	if (!t->next && t->above)
-		v->trace_count = rp_queue_traces(
-			e->queues, name, t->above, v->traces, RP_QUEUE_TRACES, now_ns);
+	if (t->message_id)
+		v->trace_count = rp_queue_trace(e->queues, name, t->message_id, &v->traces[0]);
+	else if (t->next)
+		t->above = rp_queue_trace_next(e->queues, name, t->next, t->for_ns);
+	else if (t->above)
+		v->trace_count = rp_queue_traces(e->queues, name, t->above, v->traces);
 }
 
-/* Fills a view of a single named queue. Returns false if the view is a page of a table instead. */
-static bool named_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
+static void streams_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
-	if (v->kind != RP_ENGINE_VIEW_MESSAGES && v->kind != RP_ENGINE_VIEW_TRACES &&
-		(v->kind != RP_ENGINE_VIEW_QUEUES || !v->exact))
-		return false;
-	queue_fill(e, v, now_ns);
-	if (v->kind == RP_ENGINE_VIEW_MESSAGES)
-		messages_fill(e, v, now_ns);
-	else if (v->kind == RP_ENGINE_VIEW_TRACES)
-		traces_fill(e, v, now_ns);
-	return true;
+	uint64_t slots = rp_deliver_stream_slots(e->deliver), at = v->cursor;
+	size_t length = strlen(v->name);
+
+	for (uint32_t n = 0;
+		at < slots && n < RP_ENGINE_VIEW_SLOTS && v->row_count < RP_ENGINE_VIEW_ROWS;
+		n++, at++) {
+		struct rp_engine_view_row *row = &v->rows[v->row_count];
+
+		if (!rp_deliver_stream_at(e->deliver, (uint32_t)at, &row->stream, now_ns))
+			continue;
+		COPY_TEXT(row->name, row->stream.name);
+		v->row_count += strncmp(row->name, v->name, length + v->exact) == 0;
+	}
+	v->next = at < slots ? at : 0;
 }
 
 void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
-	uint32_t slots = slots_of(e, v->kind), at = v->cursor;
+	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
+	const struct rp_queue_page one = {.name = name, .exact = true, .rows_max = UINT32_MAX};
+	struct rp_queue_page page = {name, v->exact, v->cursor, RP_ENGINE_VIEW_ROWS};
 
 	v->filled = true;
 	v->now_ns = now_ns;
-	v->has_times = false;
 	v->next = v->row_count = v->place_count = v->message_count = v->trace_count = 0;
-	if (named_fill(e, v, now_ns))
-		return;
-	for (uint32_t n = 0; at < slots && n < RP_ENGINE_VIEW_SLOTS; n++, at++) {
-		if (v->row_count == RP_ENGINE_VIEW_ROWS)
-			break;
-		if (row_fill(e, v, at, &v->rows[v->row_count], now_ns))
-			v->row_count++;
+	switch (v->kind) {
+	case RP_ENGINE_VIEW_QUEUES:
+		v->next = rp_queues_list(e->queues, &page, add_queue, v);
+		if (v->exact)
+			rp_queue_list_consumers(e->queues, &one, add_place, v);
+		break;
+	case RP_ENGINE_VIEW_CONSUMERS:
+		v->next = rp_queue_list_consumers(e->queues, &page, add_consumer, v);
+		break;
+	case RP_ENGINE_VIEW_STREAMS:
+		streams_fill(e, v, now_ns);
+		break;
+	case RP_ENGINE_VIEW_MESSAGES:
+	case RP_ENGINE_VIEW_JOBS:
+		rp_queues_list(e->queues, &one, add_queue, v);
+		page.rows_max = RP_ENGINE_VIEW_MESSAGES_MAX;
+		v->next = rp_queue_list_messages(
+			e->queues, &page, v->kind == RP_ENGINE_VIEW_JOBS, add_message, v);
+		break;
+	case RP_ENGINE_VIEW_TRACES:
+		rp_queues_list(e->queues, &one, add_queue, v);
+		traces_fill(e, v, name);
+		break;
 	}
-	if (at < slots)
-		v->next = at;
 }

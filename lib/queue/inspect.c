@@ -1,0 +1,511 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Reads the state of queues for operators. See inspect.h, and the last part of queue.h. */
+
+#include <queue/backlog.h>
+#include <queue/consumer.h>
+#include <queue/publisher.h>
+#include <queue/subscriber.h>
+#include <queue/trace.h>
+
+/* The number of queues or log slots that one page may examine. */
+#define SCAN_MAX 8192
+/* The number of a consumer's runs that are examined to find the oldest unacked delivery. */
+#define RUNS_SCAN_MAX 64
+#define TRACE_NS_MAX (3600 * RP_NS_PER_S)
+
+void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns)
+{
+	qs->now_ns = now_ns;
+}
+
+static struct queue *find_queue(const struct rp_queues *qs, struct rp_span name)
+{
+	return directory_find(qs, name, rp_queue_hash(name.data, name.length));
+}
+
+/* Returns the state of a queue, or NULL. `q` may be NULL. */
+static struct state *state_of(const struct queue *q)
+{
+	return q && q->roles ? q->roles->state : NULL;
+}
+
+/* ---- Queues ---- */
+
+static uint64_t age_of(const struct state *s, const struct log_slot *slot)
+{
+	return s->qs->now_ns - slot->born_ns;
+}
+
+/* Counts the plain messages that wait for the policy's delay, which are at the end of the log. */
+static uint32_t count_delayed_plain(const struct state *s)
+{
+	const struct log *log = &s->backlog.log;
+	uint32_t count = 0;
+
+	for (uint32_t i = log->count; s->policy->delay_ns && i-- > 0;) {
+		const struct segment *segment = log->segments[i];
+
+		if (segment->count == 0 ||
+			age_of(s, segment_slot(segment, 0)) < s->policy->delay_ns) {
+			count += segment->live;
+			continue;
+		}
+		for (uint32_t k = segment->count - 1;
+			age_of(s, segment_slot(segment, k)) < s->policy->delay_ns; k--)
+			count += segment_slot(segment, k)->state == SLOT_READY;
+		break;
+	}
+	return RP_MIN(count, s->backlog.ready);
+}
+
+static uint64_t oldest_ready_ns(struct state *s)
+{
+	const struct backlog *b = &s->backlog;
+	uint64_t oldest_ns = 0;
+	struct log_ref r;
+
+	if (backlog_seek_ready(s, 0, &r) && age_of(s, log_slot(&r)) >= s->policy->delay_ns)
+		oldest_ns = age_of(s, log_slot(&r));
+	for (unsigned i = 0; i < PRIORITY_LEVELS + 2; i++) {
+		const struct rp_list *list = i < PRIORITY_LEVELS    ? &b->jobs[i]
+					     : i == PRIORITY_LEVELS ? &b->redeliveries
+								    : &b->outputs;
+
+		if (!rp_list_empty(list))
+			oldest_ns = RP_MAX(oldest_ns,
+				s->qs->now_ns -
+					rp_list_entry(list->next, struct entry, link)->born_ns);
+	}
+	return oldest_ns;
+}
+
+static uint64_t oldest_unacked_ns(const struct consumer *c)
+{
+	const struct rp_list *n = c->runs.next;
+
+	for (unsigned i = 0; c->unacked > 0 && n != &c->runs && i < RUNS_SCAN_MAX;
+		i++, n = n->next) {
+		const struct run *run = rp_list_entry(n, struct run, link);
+
+		/* Outputs and revocations, which need no ack, are on a second list. */
+		if (rp_list_empty(&run->replay))
+			return c->owner->qs->now_ns - run->since_ns;
+	}
+	return 0;
+}
+
+static void describe_state(struct state *s, struct rp_queue_info *info)
+{
+	const struct backlog *b = &s->backlog;
+	uint32_t delayed = count_delayed_plain(s);
+	const struct rp_list *n;
+
+	info->depth = backlog_depth(s);
+	info->ready = backlog_ready(s) - delayed;
+	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
+	info->delayed = delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_ASKING];
+	info->ending = b->entries[ENTRY_ENDING];
+	info->bytes = b->log.bytes - b->leaving_bytes;
+	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
+	info->bytes_max = s->policy->bytes_max ?: s->qs->config.limits.bytes_max;
+	info->consumers_local = s->consumers.local;
+	info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
+	info->ready_oldest_ns = oldest_ready_ns(s);
+	rp_list_foreach (n, &s->consumers.all)
+		info->unacked_oldest_ns = RP_MAX(info->unacked_oldest_ns,
+			oldest_unacked_ns(rp_list_entry(n, struct consumer, link)));
+}
+
+static void describe_queue(
+	const struct rp_queues *qs, const struct queue *q, struct rp_queue_info *info)
+{
+	struct rp_queue_consumer_info consumer;
+	const struct rp_list *n;
+
+	*info = (struct rp_queue_info){
+		.name = queue_name(q),
+		.dispatcher = queue_dispatcher(qs, q),
+		.epoch = q->epoch,
+		.local = q->ownership == OWNERSHIP_LOCAL,
+	};
+	if (!q->roles)
+		return;
+	info->pending = publisher_pending(q);
+	info->counters = q->roles->counters;
+	info->wait = q->roles->wait;
+	if (q->roles->state) {
+		describe_state(q->roles->state, info);
+		return;
+	}
+	rp_list_foreach (n, &q->roles->subscriptions)
+		info->consumers_local += subscriber_describe(n, &consumer);
+}
+
+bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info)
+{
+	const struct queue *q = find_queue(qs, name);
+
+	if (q)
+		describe_queue(qs, q, info);
+	return q != NULL;
+}
+
+void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *totals)
+{
+	const struct rp_queue_budget *budget = qs->config.budget;
+
+	*totals = (struct rp_queues_totals){
+		.queues = qs->by_name.count,
+		.local_queues = qs->local_count,
+		.consumers = qs->consumer_count,
+		.subscriptions = qs->handles.count,
+		.pending = qs->pending_count,
+		.transfers = qs->transfers.count,
+		.messages = qs->message_count,
+		.unacked = qs->unacked_count,
+		.bytes = qs->message_bytes,
+		.memory_bytes = qs->memory.used_bytes,
+		.budget = {__atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED),
+			__atomic_load_n(&budget->used_bytes, __ATOMIC_RELAXED)},
+		.counters = qs->counters,
+		.wait = qs->wait,
+	};
+}
+
+/* A walk over the slots of the directory that a page covers. */
+struct scan {
+	const struct rp_queues *qs;
+	const struct rp_queue_page *page;
+	uint32_t slot; /* The next slot to examine. */
+	uint32_t stop; /* The page ends before this slot. */
+	uint32_t end;  /* The listing ends before this slot. */
+};
+
+static struct scan scan_start(
+	const struct rp_queues *qs, const struct rp_queue_page *page, uint32_t slot)
+{
+	uint32_t end = (uint32_t)(qs->slots.length / sizeof(struct queue *));
+
+	if (page->exact) {
+		const struct queue *q = find_queue(qs, page->name);
+
+		slot = q ? (uint32_t)q->id : 0;
+		end = q ? slot + 1 : 0;
+	}
+	slot = RP_MIN(slot, end);
+	return (struct scan){qs, page, slot, RP_MIN(slot + SCAN_MAX, end), end};
+}
+
+/* Returns the next queue whose name matches, or NULL at the end of the page. */
+static const struct queue *scan_next(struct scan *scan)
+{
+	struct rp_span prefix = scan->page->name;
+
+	while (scan->slot < scan->stop) {
+		const struct queue *q = ((struct queue **)scan->qs->slots.data)[scan->slot++];
+
+		if (q && q->name_bytes >= prefix.length &&
+			span_equal((struct rp_span){q->name, prefix.length}, prefix))
+			return q;
+	}
+	return NULL;
+}
+
+static uint64_t scan_cursor(const struct scan *scan)
+{
+	return scan->slot < scan->end ? scan->slot : 0;
+}
+
+uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *page,
+	rp_queue_info_fn *fn, void *ctx)
+{
+	struct scan scan = scan_start(qs, page, (uint32_t)page->cursor);
+	struct rp_queue_info info;
+	const struct queue *q;
+
+	for (uint32_t rows = 0; rows < page->rows_max && (q = scan_next(&scan)); rows++) {
+		describe_queue(qs, q, &info);
+		fn(ctx, &info);
+	}
+	return scan_cursor(&scan);
+}
+
+void rp_queues_list_recent(
+	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx)
+{
+	const struct rp_list *lists[] = {&qs->active, &qs->idle};
+	struct rp_queue_info info;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++) {
+		for (const struct rp_list *n = lists[i]->prev; n != lists[i] && count_max > 0;
+			n = n->prev, count_max--) {
+			describe_queue(qs, rp_list_entry(n, struct queue, link), &info);
+			fn(ctx, &info);
+		}
+	}
+}
+
+/* ---- Consumers ---- */
+
+static const char *consumer_state_word(const struct consumer *c, uint32_t prefetch)
+{
+	const struct state *s = c->owner;
+
+	if (c->state == CONSUMER_SUSPECT && queue_isolated(s->qs, s->queue, c->node))
+		return "zone-isolated";
+	if (c->state == CONSUMER_SUSPECT)
+		return "suspect";
+	if (c->state != CONSUMER_ACTIVE && c->state != CONSUMER_BLOCKED)
+		return "detached";
+	if (c->state == CONSUMER_BLOCKED || c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
+		return "backpressure";
+	return c->unacked >= prefetch || c->isolating ? "full" : "ready";
+}
+
+/* Fills the settings of a consumer, with the prefetch that applies to plain messages. */
+static void describe_settings(const struct rp_queue_policy *policy,
+	const struct rp_consumer_record *settings, struct rp_queue_consumer_info *info)
+{
+	info->prefetch = settings->prefetch ? settings->prefetch
+			 : policy->prefetch ? policy->prefetch
+					    : PREFETCH_DEFAULT;
+	info->max_bytes = settings->max_bytes;
+	info->match = settings->match;
+}
+
+static void describe_consumer(const struct consumer *c, struct rp_queue_consumer_info *info)
+{
+	const struct state *s = c->owner;
+	const struct rp_list *subscription =
+		c->node == s->qs->config.node ? subscriber_by_attach(s->qs, c->attach_id) : NULL;
+
+	if (!subscription || !subscriber_describe(subscription, info))
+		*info = (struct rp_queue_consumer_info){0};
+	memcpy(info->uuid, c->uuid, RP_UUID_BYTES);
+	describe_settings(s->policy, &c->settings, info);
+	info->node = c->node;
+	info->state = consumer_state_word(c, info->prefetch);
+	info->deliveries = c->deliveries;
+	info->dispatched = true;
+	info->unacked = c->unacked;
+	info->acks = c->acks;
+	info->oldest_ns = oldest_unacked_ns(c);
+}
+
+static bool describe_subscription(const struct rp_queues *qs, const struct queue *q,
+	const struct rp_list *n, struct rp_queue_consumer_info *info)
+{
+	struct rp_span text = subscriber_settings(n);
+	struct rp_consumer_record settings;
+
+	if (!subscriber_describe(n, info))
+		return false;
+	rp_route_consumer_parse(&settings, text.data, text.length);
+	describe_settings(queue_policy(qs, q), &settings, info);
+	info->node = qs->config.node;
+	return true;
+}
+
+/* The upper half of the cursor is the number of rows to skip in the first queue. */
+uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_queue_page *page,
+	rp_queue_consumer_fn *fn, void *ctx)
+{
+	struct scan scan = scan_start(qs, page, (uint32_t)page->cursor);
+	uint32_t rows = 0;
+
+	for (const struct queue *q; (q = scan_next(&scan));) {
+		uint64_t skip = (uint32_t)q->id == (uint32_t)page->cursor ? page->cursor >> 32 : 0;
+		const struct state *s = state_of(q);
+		const struct rp_list *list, *n;
+		uint64_t position = 0;
+
+		if (!q->roles)
+			continue;
+		list = s ? &s->consumers.all : &q->roles->subscriptions;
+		for (n = list->next; n != list; n = n->next, position++) {
+			struct rp_queue_consumer_info info;
+
+			if (position < skip)
+				continue;
+			if (rows == page->rows_max)
+				return position << 32 | (uint32_t)q->id;
+			if (s)
+				describe_consumer(rp_list_entry(n, struct consumer, link), &info);
+			else if (!describe_subscription(qs, q, n, &info))
+				continue;
+			info.name = queue_name(q);
+			fn(ctx, &info);
+			rows++;
+		}
+	}
+	return scan_cursor(&scan);
+}
+
+/* ---- Messages ---- */
+
+static const struct entry *entry_at(const struct log_ref *r)
+{
+	return log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+}
+
+/* Returns true for a message that has an outcome, such as an output that is kept for a resume. */
+static bool has_left(const struct log_ref *r)
+{
+	return log_slot(r)->state == SLOT_SETTLED ||
+	       (entry_at(r) && entry_at(r)->state == ENTRY_WRITTEN);
+}
+
+static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
+{
+	return at_ns - RP_MIN(at_ns, qs->now_ns);
+}
+
+static void describe_message(
+	const struct state *s, const struct log_ref *r, struct rp_queue_message_info *info)
+{
+	static const char *const words[ENTRY_STATE_COUNT] = {[ENTRY_READY] = "ready",
+		[ENTRY_DELAYED] = "delayed",
+		[ENTRY_ASSIGNED] = "unacked",
+		[ENTRY_ASKING] = "delayed",
+		[ENTRY_ENDING] = "dead-lettering"};
+	const struct run *run = message_run(r);
+	const struct entry *e = entry_at(r);
+	uint64_t age_ns = age_of(s, log_slot(r)), ttl_ns = s->policy->ttl_ns;
+	enum entry_state state = e				? e->state
+				 : run				? ENTRY_ASSIGNED
+				 : age_ns < s->policy->delay_ns ? ENTRY_DELAYED
+								: ENTRY_READY;
+
+	*info = (struct rp_queue_message_info){
+		.id = log_id(r),
+		.message = log_message(r),
+		.state = words[state],
+		.age_ns = age_ns,
+		.expires_in_ns = ttl_ns ? ttl_ns - RP_MIN(ttl_ns, age_ns) : RP_NEVER,
+		.deliveries = e ? e->deliveries : run != NULL,
+	};
+	if (run) {
+		info->node = run->consumer->node;
+		memcpy(info->consumer, run->consumer->uuid, RP_UUID_BYTES);
+	}
+	if (e && e->reason.length > 0)
+		info->reason = (struct rp_span){e->reason.data, e->reason.length - 1};
+	if (e && e->kind == ENTRY_JOB) {
+		info->job_id = e->job_id;
+		info->left_ns = time_until(s->qs, e->deadline_ns);
+		info->priority = e->priority;
+	}
+}
+
+/* The cursor is a message id, so that no message is skipped when earlier messages leave. */
+uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queue_page *page,
+	bool jobs_only, rp_queue_message_fn *fn, void *ctx)
+{
+	struct state *s = state_of(find_queue(qs, page->name));
+	uint32_t rows = 0, scanned = 0;
+	struct log_ref r;
+
+	if (!s || (jobs_only && s->backlog.jobs_by_key.count == 0))
+		return 0;
+	for (bool more = log_seek(&s->backlog.log, page->cursor, &r); more;
+		more = log_next(&s->backlog.log, &r)) {
+		struct rp_queue_message_info info;
+
+		if (rows == page->rows_max || scanned++ == SCAN_MAX)
+			return log_id(&r);
+		if (has_left(&r) || (jobs_only && !(log_message(&r).flags & RP_MESSAGE_JOB)))
+			continue;
+		describe_message(s, &r, &info);
+		fn(ctx, &info);
+		rows++;
+	}
+	return 0;
+}
+
+/* ---- Traces ---- */
+
+static void copy_trace(
+	const struct rp_queues *qs, const struct trace *t, struct rp_queue_trace *out)
+{
+	*out = t->timeline;
+	if (!out->ended)
+		out->age_ns = qs->now_ns - t->born_ns;
+}
+
+/* Returns the queue's trace with the lowest serial above `above`, or NULL. */
+static struct trace *next_trace(const struct rp_queues *qs, const struct queue *q, uint64_t above)
+{
+	struct trace *next = NULL;
+
+	for (unsigned i = 0; q && qs->traces && i < RP_QUEUE_TRACES; i++) {
+		struct trace *t = &qs->traces[i];
+
+		if (t->queue_id == q->id && t->timeline.serial > above &&
+			(!next || t->timeline.serial < next->timeline.serial))
+			next = t;
+	}
+	return next;
+}
+
+/* Starts the trace of a stored message, with the steps that the message's state reveals. */
+static struct trace *trace_stored(struct state *s, const struct log_ref *r)
+{
+	struct trace *t = trace_start(s, r, 0);
+	const struct run *run = message_run(r);
+	const struct entry *e = entry_at(r);
+
+	if (run)
+		trace_add(t,
+			&(struct trace_event){
+				"delivered", NULL, run->consumer, e ? e->deliveries : 1, 0},
+			run->since_ns);
+	else if (e && e->deliveries > 0)
+		trace_add(t,
+			&(struct trace_event){
+				"waiting", (const char *)e->reason.data, NULL, e->deliveries, 0},
+			s->qs->now_ns);
+	return t;
+}
+
+bool rp_queue_trace(
+	struct rp_queues *qs, struct rp_span name, uint64_t id, struct rp_queue_trace *out)
+{
+	const struct queue *q = find_queue(qs, name);
+	struct state *s = state_of(q);
+	struct trace *found = NULL;
+	struct log_ref r;
+
+	for (struct trace *t = next_trace(qs, q, 0); t; t = next_trace(qs, q, t->timeline.serial))
+		found = t->timeline.id == id ? t : found;
+	if (s && (!found || found->state != s) && log_find(&s->backlog.log, id, &r) &&
+		!has_left(&r))
+		found = trace_stored(s, &r);
+	if (found)
+		copy_trace(qs, found, out);
+	return found != NULL;
+}
+
+uint64_t rp_queue_trace_next(
+	struct rp_queues *qs, struct rp_span name, uint32_t count, uint64_t for_ns)
+{
+	struct queue *q = find_queue(qs, name);
+
+	if (!q)
+		return 0;
+	queue_wake(qs, q);
+	q->roles->trace_count = RP_MIN(count, (uint32_t)RP_QUEUE_TRACES);
+	q->roles->trace_until_ns = qs->now_ns + RP_MIN(for_ns, TRACE_NS_MAX);
+	return ++qs->last_trace;
+}
+
+uint32_t rp_queue_traces(const struct rp_queues *qs, struct rp_span name, uint64_t above,
+	struct rp_queue_trace out[RP_QUEUE_TRACES])
+{
+	const struct queue *q = find_queue(qs, name);
+	uint32_t count = 0;
+
+	for (const struct trace *t; (t = next_trace(qs, q, above)); above = t->timeline.serial)
+		copy_trace(qs, t, &out[count++]);
+	return count;
+}

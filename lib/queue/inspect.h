@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Listings of a shard's queues, consumers and messages, and traces of single messages.
+ *
+ * A shard serves no client while it fills a listing, so each call returns one page of bounded cost.
+ * Ages refer to the engine's present time; see rp_queues_set_time(). Only the engine's thread may
+ * call these functions. A callback must not call the engine, and the spans and strings that a
+ * callback receives are valid only during the call.
+ */
+
+#include <queue/queue.h>
+
+/** Selects a page of a listing. */
+struct rp_queue_page {
+	struct rp_span name; /**< A prefix of queue names, or a whole name if `exact` is set. */
+	bool exact;
+	uint64_t cursor;   /**< 0 for the first page, and otherwise the previous page's result. */
+	uint32_t rows_max; /**< At least 1. A page may have fewer rows, or none, without being last.
+			    */
+};
+
+/** Sets the engine's present time without doing any work. */
+void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns);
+
+typedef void rp_queue_info_fn(void *ctx, const struct rp_queue_info *info);
+
+/** Calls `fn` for a page of queues. Returns the next page's cursor, or 0 after the last page. */
+uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *page,
+	rp_queue_info_fn *fn, void *ctx);
+
+/** Calls `fn` for at most `count_max` queues: first those in use, then those used most recently. */
+void rp_queues_list_recent(
+	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx);
+
+/** A consumer that is connected to this node, or whose queue this node dispatches. */
+struct rp_queue_consumer_info {
+	struct rp_span name; /**< The queue. */
+	uint8_t uuid[RP_UUID_BYTES];
+	uint64_t node;	   /**< The consumer's node. */
+	const char *state; /**< A static word; see ConsumerView in admin.proto. */
+	uint32_t prefetch;
+	uint64_t max_bytes;
+	struct rp_span match;
+	uint64_t deliveries;
+
+	bool subscribed; /**< The client is connected to this node, and the next two are set. */
+	uint64_t handle;
+	uint64_t unwritten_bytes; /**< The deliveries that wait for the client's connection. */
+
+	bool dispatched; /**< This node is the dispatcher, and the remaining fields are set. */
+	uint32_t unacked;
+	uint64_t acks;
+	uint64_t oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
+};
+
+typedef void rp_queue_consumer_fn(void *ctx, const struct rp_queue_consumer_info *info);
+
+/** Calls `fn` for a page of consumers. Returns as rp_queues_list() does. */
+uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_queue_page *page,
+	rp_queue_consumer_fn *fn, void *ctx);
+
+/** A stored message. */
+struct rp_queue_message_info {
+	uint64_t id;
+	struct rp_message message;
+	const char *state;     /**< A static word; see QueueMessage in admin.proto. */
+	struct rp_span reason; /**< The text of the last reject or retry. May be empty. */
+	uint64_t age_ns;
+	uint64_t expires_in_ns; /**< The time until the queue's TTL passes, or RP_NEVER. */
+	uint32_t deliveries;
+	uint64_t node; /**< The node of the consumer that has the message, or 0. */
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t job_id;  /**< 0 unless the message is a job. */
+	uint64_t left_ns; /**< For a job, the time until the deadline. */
+	uint8_t priority; /**< For a job. */
+};
+
+typedef void rp_queue_message_fn(void *ctx, const struct rp_queue_message_info *info);
+
+/**
+ * Calls `fn` for a page of the messages of the queue `page->name`, oldest first. Only the queue's
+ * dispatcher has messages. Returns as rp_queues_list() does.
+ *
+ * @param jobs_only Leaves out the messages that are not jobs.
+ */
+uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queue_page *page,
+	bool jobs_only, rp_queue_message_fn *fn, void *ctx);
+
+/* ---- Traces ---- */
+
+/** The number of traces that a shard keeps. A new trace preferably replaces a finished trace. */
+#define RP_QUEUE_TRACES 64
+/** The number of steps in a trace. A longer trace keeps its first two and its latest steps. */
+#define RP_QUEUE_TRACE_STEPS 24
+
+/** One step in the life of a message, as the dispatcher saw the step. */
+struct rp_queue_trace_step {
+	const char *step; /**< A static word; see TraceStep in admin.proto. */
+	uint64_t at_ns;	  /**< The time since the put. */
+	uint64_t node;	  /**< The node at which the step took effect, or 0. */
+	uint8_t consumer[RP_UUID_BYTES];
+	uint32_t deliveries;
+	char why[68]; /**< The cause of the step, or the start of a consumer's reason. */
+};
+
+/** The timeline of one message. */
+struct rp_queue_trace {
+	uint64_t serial; /**< Increases with each trace that the shard starts. */
+	uint64_t id;
+	uint64_t age_ns; /**< The time from the put until now, or until the last step if `ended`. */
+	bool ended;
+	uint32_t value_bytes;
+	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	uint32_t omitted; /**< The number of steps that did not fit. */
+	uint32_t step_count;
+	struct rp_queue_trace_step steps[RP_QUEUE_TRACE_STEPS];
+};
+
+/**
+ * Copies the trace of a message to `out`. A stored message is traced from now on.
+ *
+ * @return False if the message is not stored on this node and has no trace.
+ */
+bool rp_queue_trace(
+	struct rp_queues *qs, struct rp_span name, uint64_t id, struct rp_queue_trace *out);
+
+/**
+ * Traces the next `count` messages that this node enqueues in a queue within `for_ns`.
+ *
+ * @return The value of `above` for rp_queue_traces(), or 0 if the shard does not know the queue.
+ */
+uint64_t rp_queue_trace_next(
+	struct rp_queues *qs, struct rp_span name, uint32_t count, uint64_t for_ns);
+
+/** Copies a queue's traces whose serial exceeds `above`, oldest first. Returns their number. */
+uint32_t rp_queue_traces(const struct rp_queues *qs, struct rp_span name, uint64_t above,
+	struct rp_queue_trace out[RP_QUEUE_TRACES]);
