@@ -17,11 +17,7 @@
 
 #define TTL "\"ttl_ms\""
 
-/*
- * Filters out most plain messages without parsing them. An envelope starts with '{' and contains
- * "ttl_ms" literally, without JSON escapes.
- */
-static bool may_be_envelope(struct rp_span value)
+bool rp_envelope_is_possible(struct rp_span value)
 {
 	size_t i = 0;
 
@@ -233,7 +229,7 @@ enum rp_envelope_kind rp_envelope_parse(
 
 	*out = (struct rp_envelope){0};
 	*why = NULL;
-	if (!may_be_envelope(value))
+	if (!rp_envelope_is_possible(value))
 		return RP_ENVELOPE_NONE;
 	out->doc = load(value, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, &code);
 	if (!out->doc) {

@@ -56,6 +56,12 @@ struct rp_envelope {
 };
 
 /**
+ * Returns false for most plain messages, without parsing the value. An envelope starts with '{' and
+ * contains "ttl_ms" literally, without JSON escapes.
+ */
+bool rp_envelope_is_possible(struct rp_span value);
+
+/**
  * Determines whether a value is a job envelope, and parses the envelope.
  *
  * @param out Receives the fields. After RP_ENVELOPE_OK, the caller must call rp_envelope_clear().

@@ -23,7 +23,7 @@ struct ranges {
 };
 
 struct rp_policy {
-	unsigned owners;
+	_Atomic unsigned owners;
 	struct ranges local, local_except, local_only, local_only_except, readonly, zone;
 };
 

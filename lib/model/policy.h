@@ -12,8 +12,7 @@
  * A prefix of queue keys covers all spellings of those keys, such as /queue/ for /q/ and `producer`
  * for `p`. The prefix /q/jobs/ also covers the queue's record, /q/jobs.
  *
- * The control thread creates, references and destroys policies. Any thread may query a policy while
- * a reference exists.
+ * The control thread creates policies. Any thread may query a policy and release a reference.
  */
 
 #include <stdbool.h>
@@ -57,7 +56,7 @@ enum rp_policy_verdict {
 struct rp_policy *rp_policy_create(const struct rp_policy_config *config);
 
 /**
- * Adds a reference, which the caller releases with rp_policy_destroy(). The count is not atomic.
+ * Adds a reference, which the caller releases with rp_policy_destroy().
  *
  * @return `p`.
  */

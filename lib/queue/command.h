@@ -74,6 +74,11 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_ANY_CONSUMER 0x01
 /** The result of an ack includes the messages. */
 #define RP_QUEUE_WANT_MESSAGE 0x02
+/**
+ * An ack skips the messages that another consumer has, instead of failing as a whole. The result
+ * counts those messages as not found, and lists nothing.
+ */
+#define RP_QUEUE_ACK_EACH 0x04
 
 /** The largest number of messages in one ack. */
 #define RP_QUEUE_ACK_COUNT_MAX 65536

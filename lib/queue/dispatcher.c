@@ -345,7 +345,8 @@ static void ack_one(struct state *s, const struct log_ref *r)
 }
 
 /* Acks the messages of a range. Returns the number of ids that were not found. */
-static uint32_t ack_range(struct state *s, struct rp_queue_range range, bool report, uint8_t flags)
+static uint32_t ack_range(struct state *s, const struct consumer *c, struct rp_queue_range range,
+	bool report, uint8_t flags)
 {
 	uint32_t missing = 0;
 
@@ -353,7 +354,8 @@ static uint32_t ack_range(struct state *s, struct rp_queue_range range, bool rep
 		struct log_ref r;
 
 		count = 1;
-		if (!find_live(s, range.first_id + done, &r)) {
+		if (!find_live(s, range.first_id + done, &r) ||
+			((flags & RP_QUEUE_ACK_EACH) && !may_ack(&r, c))) {
 			missing++;
 			continue;
 		}
@@ -377,6 +379,7 @@ static enum rp_qstatus ack(
 	size_t range_count = body.length / sizeof(*ranges);
 	uint64_t total = 0, missing = 0;
 	const struct consumer *c;
+	bool report;
 
 	if (!a || body.length % sizeof(*ranges) != 0)
 		return RP_Q_INVALID;
@@ -388,7 +391,8 @@ static enum rp_qstatus ack(
 			struct log_ref r;
 			bool found = find_live(s, ranges[i].first_id + done, &r);
 
-			if (found && !(a->flags & RP_QUEUE_ANY_CONSUMER) && !may_ack(&r, c)) {
+			if (found && !(a->flags & (RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ACK_EACH)) &&
+				!may_ack(&r, c)) {
 				STATE_COUNT(s, acks_refused, 1);
 				return RP_Q_NOT_HOLDER;
 			}
@@ -399,9 +403,10 @@ static enum rp_qstatus ack(
 			done += found ? assigned_stretch(&r, ranges[i].count - done) : 1;
 		}
 	}
+	report = (missing > 0 && !(a->flags & RP_QUEUE_ACK_EACH)) ||
+		 (a->flags & RP_QUEUE_WANT_MESSAGE);
 	for (size_t i = 0; i < range_count; i++)
-		result->count += ack_range(
-			s, ranges[i], missing > 0 || (a->flags & RP_QUEUE_WANT_MESSAGE), a->flags);
+		result->count += ack_range(s, c, ranges[i], report, a->flags);
 	STATE_COUNT(s, acks_unknown, result->count);
 	return RP_Q_OK;
 }
@@ -481,6 +486,8 @@ static enum rp_qstatus detach_or_return(
 	consumer_written(c, d->event, 0);
 	if (d->how == RP_QUEUE_CLOSE_LEFT)
 		close_consumer(c, FAILURE_LEFT);
+	else if (d->how == RP_QUEUE_CLOSE_CRASHED)
+		close_consumer(c, FAILURE_CRASHED);
 	else if (d->how == RP_QUEUE_CLOSE_LOST)
 		consumer_detach(c, CONSUMER_DETACHED, consumer_resume_ns(s));
 	else

@@ -135,6 +135,8 @@ enum rp_queue_close {
 	RP_QUEUE_CLOSE_LEFT,	/**< The client has left for good. */
 	RP_QUEUE_CLOSE_EVICTED, /**< The server ended the stream, so the client is probably alive.
 				 */
+	/** The client has died and cannot resume. Its messages are redelivered at once. */
+	RP_QUEUE_CLOSE_CRASHED,
 };
 
 /** The changes that the engine requests for a consumer's record. */

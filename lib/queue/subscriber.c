@@ -123,7 +123,7 @@ static void subscription_close(
 	const struct rp_queue_policy *policy = queue_policy(qs, sub->queue);
 
 	send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, how);
-	if (how == RP_QUEUE_CLOSE_LEFT) {
+	if (how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED) {
 		qs->ops->presence(
 			qs->ctx, queue_name(sub->queue), sub->uuid, RP_QUEUE_CONSUMER_LEFT);
 		subscription_free(qs, sub);

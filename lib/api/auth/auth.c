@@ -59,6 +59,7 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	auth->recheck = recheck;
 	auth->recheck_ctx = ctx;
 	rp_list_init(&auth->by_use);
+	rp_list_init(&auth->logins);
 	auth->hasher = auth_hasher_new();
 	auth_store_init(auth, auth_tokens_clear);
 	if (rpc->config.token == RP_API_TOKEN_SIMPLE)
@@ -75,6 +76,28 @@ void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy)
 {
 	auth->policy = policy;
 	auth->recheck(auth->recheck_ctx);
+	auth_logins_refresh(auth);
+}
+
+void rp_auth_set_backends(
+	struct rp_auth *auth, const struct rp_auth_backend *backends, uint32_t count)
+{
+	struct rp_arena *a = &auth->backend_arena;
+
+	while (count > 0 && !backends[count - 1].external)
+		count--;
+	rp_arena_free(a);
+	auth->backends = rp_arena_alloc(a, count * sizeof(backends[0]));
+	auth->backend_count = count;
+	for (uint32_t i = 0; i < count; i++)
+		auth->backends[i] = (struct rp_auth_backend){
+			auth_name_copy(a, auth_text(backends[i].match)), backends[i].external};
+	auth_logins_refresh(auth);
+}
+
+void rp_auth_set_mailbox(struct rp_auth *auth, struct rp_mailbox *mailbox)
+{
+	auth->mailbox = mailbox;
 }
 
 uint32_t rp_auth_token_count(const struct rp_auth *auth)
@@ -108,6 +131,7 @@ bool rp_auth_run(struct rp_auth *auth)
 	if (auth->recheck_due) {
 		auth->recheck_due = false;
 		auth->recheck(auth->recheck_ctx);
+		auth_logins_refresh(auth);
 	}
 	return auth_log_run(auth) || busy;
 }
@@ -121,5 +145,6 @@ void rp_auth_destroy(struct rp_auth *auth)
 	rp_hmap_free(&auth->tokens);
 	auth_store_free(auth);
 	auth_jwt_free(auth->jwt);
+	rp_arena_free(&auth->backend_arena);
 	free(auth);
 }

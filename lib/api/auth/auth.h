@@ -24,6 +24,7 @@
 #include <api/rpc/rpc.h>
 
 struct rp_auth;
+struct rp_mailbox;
 
 /**
  * Creates the module and loads the users and roles from the store.
@@ -70,6 +71,22 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
  * @param policy Borrowed until the next call. NULL, the initial value, allows everything.
  */
 void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy);
+
+/** Names the backend of the queues that match a glob pattern. The first match applies. */
+struct rp_auth_backend {
+	const char *match;
+	bool external; /**< Redis keeps the queues, so the protocols on the shards refuse them. */
+};
+
+/** Replaces the backends of the queues, which are copied, and updates the rights of all logins. */
+void rp_auth_set_backends(
+	struct rp_auth *auth, const struct rp_auth_backend *backends, uint32_t count);
+
+/**
+ * Sets the control thread's mailbox, which login.h needs. Call rp_auth_run() after running the
+ * mailbox. Every login must have ended, and all mail must have run, before rp_auth_destroy().
+ */
+void rp_auth_set_mailbox(struct rp_auth *auth, struct rp_mailbox *mailbox);
 
 /** Returns true if the prefix policy can refuse a call. */
 bool rp_auth_policy_is_active(const struct rp_auth *auth);

@@ -16,6 +16,8 @@
  *   jwt.c          signing and verifying JWTs
  *   caller.c       identifying the caller of a gRPC call
  *   access.c       the access checks that the services call
+ *   rights.c       a user's permissions, copied for a shard
+ *   login.c        the logins of the protocols that end on the shards
  *   log.c          the rate-limited log of refusals
  *   interceptor.c  the checks in front of every method
  *   service_priv.h describes the files of the etcd Auth service
@@ -103,6 +105,7 @@ struct auth_token {
 };
 
 struct auth_jwt;
+struct rp_rights;
 struct auth_hasher;
 
 /** The state of the auth module. */
@@ -139,6 +142,14 @@ struct rp_auth {
 	uint64_t token_last;
 	struct auth_jwt *jwt; /**< The JWT keys; NULL if the node issues simple tokens. */
 	struct auth_hasher *hasher;
+	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
+	struct rp_list logins;	    /**< The logins that have succeeded (struct rp_login). */
+	/** The number of logins in the mailbox. Any thread may change this field. */
+	_Atomic uint32_t logins_posted;
+	/** From rp_auth_set_backends(), up to the last external entry. */
+	struct rp_auth_backend *backends;
+	uint32_t backend_count;
+	struct rp_arena backend_arena;
 };
 
 /** Compares two byte strings in key order. Returns a negative number, 0 or a positive number. */
@@ -172,6 +183,29 @@ struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name);
 
 /** Returns true if the user has been granted the role, even if no such role exists. */
 bool auth_user_has_role(const struct auth_user *u, const char *role);
+
+/** Rebuilds a user's cached intervals if a user or a role has changed since the last build. */
+void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u);
+
+/**
+ * Returns true if one of the merged intervals `s` contains an entire range. Any thread may call
+ * this function.
+ *
+ * @param key,end A range in etcd's notation; an empty `end` means the single key.
+ */
+bool auth_intervals_cover(const struct auth_intervals *s, struct rp_span key, struct rp_span end);
+
+/**
+ * Copies the permissions of the user `u`, whose name is `name`, and the present policies.
+ *
+ * @param u NULL while authentication is disabled.
+ * @return The rights, with one reference.
+ */
+struct rp_rights *auth_rights_new(
+	struct rp_auth *auth, struct auth_user *u, const char *name, bool loopback);
+
+/** Sends new rights to every login, and fails the logins that are no longer valid. */
+void auth_logins_refresh(struct rp_auth *auth);
 
 /**
  * Checks whether the user's roles permit access to an entire range. Rebuilds the user's cache if

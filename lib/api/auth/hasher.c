@@ -35,7 +35,11 @@ struct hash_task {
 	/* The pending call; the bcrypt thread never dereferences this pointer. */
 	struct rp_call *call;
 	auth_hashed_fn done;
-	uint32_t cost; /* The bcrypt cost, or 0 to check the password against `hash`. */
+	/* A login has these two fields instead of a call. `login_done` is NULL once detached. */
+	void *login;
+	auth_login_hashed_fn login_done;
+	struct rp_list started; /* A login's place in auth_hasher.logins. */
+	uint32_t cost;		/* The bcrypt cost, or 0 to check the password against `hash`. */
 	bool matches;
 	char hash[CRYPT_OUTPUT_SIZE];
 	char password[];
@@ -45,6 +49,7 @@ struct auth_hasher {
 	pthread_t thread;
 	bool started;
 	uint32_t count; /* The tasks that are queued, running or finished. Control thread only. */
+	struct rp_list logins; /* The tasks of logins, in any state. Control thread only. */
 	pthread_mutex_t mutex;
 	pthread_cond_t wake;
 	struct rp_list todo, done; /* Protected by the mutex. */
@@ -185,6 +190,7 @@ struct auth_hasher *auth_hasher_new(void)
 	RP_ASSERT(h != NULL);
 	pthread_mutex_init(&h->mutex, NULL);
 	pthread_cond_init(&h->wake, NULL);
+	rp_list_init(&h->logins);
 	rp_list_init(&h->todo);
 	rp_list_init(&h->done);
 	return h;
@@ -193,6 +199,7 @@ struct auth_hasher *auth_hasher_new(void)
 /* Erases the password and frees the task. */
 static void task_free(struct hash_task *j)
 {
+	rp_list_remove(&j->started);
 	explicit_bzero(j->password, strlen(j->password));
 	free(j);
 }
@@ -229,9 +236,11 @@ static bool hasher_add(struct auth_hasher *h, struct hash_task *j)
 		return false;
 	}
 	h->started = true;
-	j->caller.owner = c->hold.caller;
-	j->conn.owner = rp_grpc_call_conn(c->call);
-	rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
+	if (c) {
+		j->caller.owner = c->hold.caller;
+		j->conn.owner = rp_grpc_call_conn(c->call);
+		rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
+	}
 	pthread_mutex_lock(&h->mutex);
 	queue_add(h, j);
 	if (h->count < AUTH_HASHER_QUEUE_MAX)
@@ -243,20 +252,23 @@ static bool hasher_add(struct auth_hasher *h, struct hash_task *j)
 	if (!dropped)
 		return true;
 	queued = dropped != j;
-	if (queued)
+	if (queued && dropped->login)
+		dropped->login_done(dropped->login, NULL, false);
+	else if (queued)
 		rp_call_fail(dropped->call, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
 	task_free(dropped);
 	return queued;
 }
 
-bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
+/* Removes the queued task of a call or of a login. Returns false if the queue has no such task. */
+static bool cancel(struct auth_hasher *h, const void *owner)
 {
 	struct hash_task *found = NULL;
 	struct rp_list *n;
 
 	pthread_mutex_lock(&h->mutex);
 	rp_list_foreach (n, &h->todo) {
-		if (task_of(n)->call == c) {
+		if (task_of(n)->call == owner || task_of(n)->login == owner) {
 			found = task_of(n);
 			rp_list_unlink(n);
 			break;
@@ -270,6 +282,22 @@ bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
 	return true;
 }
 
+bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
+{
+	return cancel(h, c);
+}
+
+void auth_hasher_detach_login(struct auth_hasher *h, const void *login)
+{
+	struct rp_list *n;
+
+	if (cancel(h, login))
+		return;
+	rp_list_foreach (n, &h->logins)
+		if (rp_list_entry(n, struct hash_task, started)->login == login)
+			rp_list_entry(n, struct hash_task, started)->login_done = NULL;
+}
+
 static struct hash_task *task_new(const char *password, struct rp_call *c, auth_hashed_fn done)
 {
 	size_t length = strlen(password);
@@ -277,6 +305,7 @@ static struct hash_task *task_new(const char *password, struct rp_call *c, auth_
 
 	RP_ASSERT(j != NULL);
 	rp_list_init(&j->link);
+	rp_list_init(&j->started);
 	j->call = c;
 	j->done = done;
 	memcpy(j->password, password, length + 1);
@@ -302,6 +331,22 @@ bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *
 	return hasher_add(h, j);
 }
 
+void auth_hasher_check_login(struct auth_hasher *h, const char *password, struct rp_span hash,
+	uint64_t source, auth_login_hashed_fn done, void *login)
+{
+	struct hash_task *j = task_new(password, NULL, NULL);
+
+	if (hash.length > 0)
+		memcpy(j->hash, hash.data, RP_MIN(hash.length, sizeof(j->hash) - 1));
+	/* An odd number differs from the address of every caller of the etcd API. */
+	j->caller.owner = (const void *)(uintptr_t)(source << 1 | 1);
+	j->conn.owner = j->login = login;
+	j->login_done = done;
+	rp_list_push_back(&h->logins, &j->started);
+	if (!hasher_add(h, j))
+		done(login, NULL, false);
+}
+
 bool auth_hasher_run(struct auth_hasher *h)
 {
 	struct rp_list done, *n;
@@ -316,7 +361,10 @@ bool auth_hasher_run(struct auth_hasher *h)
 		struct hash_task *j = rp_list_entry(n, struct hash_task, link);
 
 		h->count--;
-		j->done(j->call, j->hash, j->matches);
+		if (j->call)
+			j->done(j->call, j->hash, j->matches);
+		else if (j->login_done)
+			j->login_done(j->login, j->hash, j->matches);
 		task_free(j);
 	}
 	return h->count > 0;

@@ -62,6 +62,21 @@ bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *
  */
 bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c);
 
+/** Receives the result of a login's task like auth_hashed_fn. `hash` is NULL for a dropped task. */
+typedef void (*auth_login_hashed_fn)(void *login, const char *hash, bool matches);
+
+/**
+ * Queues a task that compares a password with `hash` for a login (login.h). If the queue drops this
+ * task at once, `done` runs before the function returns.
+ *
+ * @param source Takes the place of the caller when callers take turns.
+ */
+void auth_hasher_check_login(struct auth_hasher *h, const char *password, struct rp_span hash,
+	uint64_t source, auth_login_hashed_fn done, void *login);
+
+/** Withdraws the task of a login, or discards the result if the task has started. */
+void auth_hasher_detach_login(struct auth_hasher *h, const void *login);
+
 /**
  * Runs the callbacks of the finished tasks.
  *

@@ -119,8 +119,7 @@ static void intervals_add(
 		interval_add(u, access, record, none);
 }
 
-/* Rebuilds the cached intervals of a user if a user or a role has changed since the last build. */
-static void user_build_intervals(struct rp_auth *auth, struct auth_user *u)
+void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 {
 	if (u->built == auth->changes)
 		return;
@@ -143,21 +142,17 @@ static void user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 	intervals_merge(&u->intervals[RP_API_WRITE]);
 }
 
-bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_api_access access,
-	struct rp_span key, struct rp_span end)
+bool auth_intervals_cover(const struct auth_intervals *s, struct rp_span key, struct rp_span end)
 {
-	const struct auth_intervals *s = &u->intervals[access];
 	uint8_t canonical[RP_CANONICAL_BYTES_MAX];
 	struct rp_arena arena = {0};
 	struct auth_interval want;
 	uint32_t low = 0, high;
 	bool permitted = false;
 
-	user_build_intervals(auth, u);
-	if (u->root)
-		return true;
 	rp_route_rule_target(&key, &end, canonical);
-	want = interval_of(&arena, key, end);
+	/* An interval that contains a single key also reaches the end of that key's interval. */
+	want = end.length > 0 ? interval_of(&arena, key, end) : (struct auth_interval){key, key};
 	high = s->count;
 	while (low < high) {
 		uint32_t mid = low + (high - low) / 2;
@@ -171,9 +166,16 @@ bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_api_acces
 	 * `low - 1` is the last interval that starts at or before the range. The start is checked
 	 * separately, because an empty range can end before its own start.
 	 */
-	if (low > 0 && !ends_before(&s->at[low - 1], want.end))
+	if (low > 0 && (end.length == 0 || !ends_before(&s->at[low - 1], want.end)))
 		permitted = s->at[low - 1].end.length == 0 ||
 			    span_compare(want.start, s->at[low - 1].end) < 0;
 	rp_arena_free(&arena);
 	return permitted;
+}
+
+bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_api_access access,
+	struct rp_span key, struct rp_span end)
+{
+	auth_user_build_intervals(auth, u);
+	return u->root || auth_intervals_cover(&u->intervals[access], key, end);
 }

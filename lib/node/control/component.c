@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include <node/control/control_priv.h>
+#include <node/shard/shard.h>
 
 int control_components_init(struct rp_control *ctl, struct control_error *error)
 {
@@ -41,9 +42,22 @@ void control_components_drain(struct rp_control *ctl, bool on)
 			ctl->components[i]->drain(ctl, on);
 }
 
+void control_components_run_mail(struct rp_control *ctl)
+{
+	bool more;
+
+	do {
+		more = rp_mailbox_run(&ctl->mailbox);
+		for (uint32_t i = 0; ctl->config.shards && i < ctl->config.self.shards; i++)
+			more |= rp_mailbox_run(rp_shard_mailbox(ctl->config.shards[i]));
+	} while (more);
+}
+
 void control_components_fini(struct rp_control *ctl)
 {
-	for (size_t i = ctl->component_count; i-- > 0;)
+	for (size_t i = ctl->component_count; i-- > 0;) {
+		control_components_run_mail(ctl);
 		if (ctl->components[i]->fini)
 			ctl->components[i]->fini(ctl);
+	}
 }

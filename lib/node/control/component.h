@@ -54,5 +54,14 @@ void control_components_reload(struct rp_control *ctl, const struct rp_conf *nex
 /** Notifies the components in table order that a drain has started or has been cancelled. */
 void control_components_drain(struct rp_control *ctl, bool on);
 
-/** Calls the fini() callback of each component that has one, in reverse table order. */
+/**
+ * Runs the mailboxes of the control thread and of all shards until the mailboxes are empty. The
+ * shards must have stopped.
+ */
+void control_components_run_mail(struct rp_control *ctl);
+
+/**
+ * Calls the fini() callback of each component that has one, in reverse table order. The mailboxes
+ * are empty at the start of each call.
+ */
 void control_components_fini(struct rp_control *ctl);

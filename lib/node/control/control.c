@@ -66,6 +66,11 @@ static void on_ring(void *ctx, uint32_t events)
 	/* The loop reads the rings in every iteration, so this event only has to wake the loop. */
 }
 
+static void wake_loop(void *ctx)
+{
+	rp_loop_wake(ctx);
+}
+
 static void on_signal(void *ctx, int signo)
 {
 	struct rp_control *ctl = ctx;
@@ -98,6 +103,8 @@ int rp_control_run(struct rp_control *ctl)
 			control_stop_begin(ctl);
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
+		if (rp_mailbox_run(&ctl->mailbox))
+			control_kick(ctl);
 		control_telemetry_poll(ctl);
 		rp_ring_flush(ctl->end);
 		sleeping = !busy && rp_ring_sleep_begin(ctl->end);
@@ -123,6 +130,7 @@ static int create_loop(struct rp_control *ctl)
 	ctl->loop = rp_loop_new();
 	if (!ctl->loop)
 		return -errno;
+	ctl->mailbox = (struct rp_mailbox){.wake = wake_loop, .ctx = ctl->loop};
 	rp_loop_fd_setup(&ctl->ring_watch, on_ring, ctl);
 	rc = rp_loop_fd_add(ctl->loop, &ctl->ring_watch, rp_ring_fd(ctl->end), EPOLLIN);
 	if (rc)

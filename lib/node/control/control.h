@@ -6,9 +6,9 @@
  * runs the broker. The thread exchanges messages with the shards through rings. component.h
  * describes its parts.
  *
- *   1. Create the rings, pools and ports, then call rp_control_create(). The shards may start
- *      before or after that call.
- *   2. Call rp_control_listen(), then rp_control_run(), which returns when the node has stopped.
+ *   1. Create the rings, the pools, the ports and the shards, then call rp_control_create().
+ *   2. Call rp_control_listen(), start the shards, and call rp_control_run(), which returns when
+ *      the node has stopped.
  *   3. Stop the shards, then call rp_control_destroy().
  *
  * All functions run on the control thread unless their comment says otherwise.
@@ -28,6 +28,7 @@
 
 struct rp_control;
 struct rp_loop;
+struct rp_shard;
 struct rp_grpc_server;
 
 #define RP_CONTROL_ERROR_SIZE 512
@@ -75,6 +76,11 @@ struct rp_control_config {
 	const char *placement, *port_placement[RP_ENGINE_PORTS_MAX];
 	bool transport_tcp, transport_ktcp;
 	struct rp_ring_set *rings;
+	/**
+	 * The node's self.shards shards, to which components add protocols. The shards must start
+	 * after rp_control_listen(). NULL in tests without shards.
+	 */
+	struct rp_shard *const *shards;
 	/** the shards' clock, which the control thread keeps up to date */
 	struct rp_clock *clock;
 	struct rte_mempool *pool;	/**< message buffers */

@@ -15,6 +15,7 @@
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/mailbox.h>
 #include <node/admin/admin.h>
 #include <node/control/broker_host.h>
 #include <node/control/control.h>
@@ -54,6 +55,7 @@ struct rp_control {
 	size_t component_count;
 	struct rp_loop_fd ring_watch;
 	struct rp_loop_signals signals;
+	struct rp_mailbox mailbox;  /**< any thread may post to the mailbox */
 	void (*wake_fn)(void *ctx); /**< see rp_control_on_wake() */
 	void *wake_ctx;
 	_Atomic bool

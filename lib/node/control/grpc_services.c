@@ -53,6 +53,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 	ctl->api = rp_api_create(&etcd);
 	if (!ctl->api)
 		return -errno;
+	rp_auth_set_mailbox(rp_api_auth(ctl->api), &ctl->mailbox);
 	ctl->services.health = rp_health_new(ctl->server);
 	ctl->services.reflection = rp_reflection_new(ctl->server);
 	ctl->services.gateway = rp_gateway_new(ctl->server, rp_proto_services);

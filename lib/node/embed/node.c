@@ -603,6 +603,7 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.transport_tcp = n->port_count > 0,
 		.transport_ktcp = n->ktcp != NULL,
 		.rings = n->rings,
+		.shards = n->shard,
 		.clock = &n->clock,
 		.pool = n->queue_pool,
 		.frame_pool = n->frame_pool,

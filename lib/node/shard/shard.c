@@ -45,6 +45,8 @@ struct rp_shard {
 	uint32_t port_count;
 	bool polls; /* The shard has at least one device queue. */
 	struct rp_ktcp *ktcp;
+	struct rp_protocol protocols[RP_SHARD_PROTOCOLS_MAX];
+	uint32_t protocol_count;
 	bool poll; /* The shard busy-polls and never sleeps. */
 	uint64_t idle_spin_ns, idle_since_ns;
 	int64_t wall_offset_ns;
@@ -63,6 +65,7 @@ struct rp_shard {
 	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
 	struct rp_ring_set *rings;
+	struct rp_mailbox mailbox;
 };
 
 /* ---- the engine's callbacks ---- */
@@ -110,6 +113,13 @@ static const struct rp_engine_ops shard_engine_ops = {
 
 /* ---- creation ---- */
 
+static void shard_wake(void *ctx)
+{
+	struct rp_shard *s = ctx;
+
+	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
+}
+
 struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 {
 	struct rp_engine_config engine = config->engine;
@@ -124,6 +134,7 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 		.poll = config->poll,
 		.idle_spin_ns = config->idle_spin_ns,
 		.rings = config->rings,
+		.mailbox = {.wake = shard_wake, .ctx = s},
 	};
 	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
 	rp_clock_reader_init(&s->clock, config->clock);
@@ -159,7 +170,25 @@ uint32_t rp_shard_iterations(const struct rp_shard *s)
 void rp_shard_request_stop(struct rp_shard *s)
 {
 	atomic_store(&s->stop, true);
-	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
+	shard_wake(s);
+}
+
+int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol)
+{
+	if (s->protocol_count == RP_SHARD_PROTOCOLS_MAX)
+		return -ENOSPC;
+	s->protocols[s->protocol_count++] = *protocol;
+	return 0;
+}
+
+struct rp_engine *rp_shard_engine(struct rp_shard *s)
+{
+	return s->engine;
+}
+
+struct rp_mailbox *rp_shard_mailbox(struct rp_shard *s)
+{
+	return &s->mailbox;
 }
 
 /* ---- one iteration ---- */
@@ -328,10 +357,16 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 /* Runs one iteration. Returns true if the iteration did work or left work for the next. */
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
+	const struct rp_protocol *end = s->protocols + s->protocol_count;
 	bool busy = poll_rings(s, now_ns);
 
+	busy |= rp_mailbox_run(&s->mailbox);
 	busy |= poll_receive(s, now_ns);
+	for (const struct rp_protocol *p = s->protocols; p < end; p++)
+		busy |= p->receive(p->ctx, now_ns);
 	busy |= rp_engine_poll(s->engine, now_ns);
+	for (const struct rp_protocol *p = s->protocols; p < end; p++)
+		busy |= p->flush && p->flush(p->ctx, now_ns);
 	busy |= poll_transmit(s, now_ns);
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
@@ -395,19 +430,17 @@ static bool is_full(const struct rp_shard *s)
 }
 
 /*
- * Sleeps until a ring or a kernel socket wakes the shard, or for as long as shard_sleep_ns()
+ * Sleeps until a ring or one of the descriptors wakes the shard, or for as long as shard_sleep_ns()
  * allows.
  */
-static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
+static void sleep_until(
+	struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t at_ns, uint64_t now_ns)
 {
-	uint64_t sleep_ns = shard_sleep_ns(wake_at(s), now_ns, s->polls, is_full(s));
-	struct pollfd fds[2] = {{.fd = rp_ring_fd(s->endpoint), .events = POLLIN}};
+	uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, s->polls, is_full(s));
 	struct timespec ts;
 
 	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
 		return;
-	if (s->ktcp)
-		fds[1] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
 	if (!rp_ring_sleep_begin(s->endpoint))
 		return;
 	ts = (struct timespec){.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
@@ -415,10 +448,33 @@ static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 	s->load.loop.sleeps++;
 	if (s->park)
 		rp_park_rest_begin(s->park);
-	ppoll(fds, s->ktcp ? 2 : 1, &ts, NULL);
+	ppoll(fds, count, &ts, NULL);
 	if (s->park)
 		rp_park_rest_end(s->park);
 	rp_ring_sleep_end(s->endpoint);
+}
+
+/* Lets the protocols prepare, and sleeps on the rings, the kernel sockets and the protocols. */
+static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
+{
+	struct pollfd fds[RP_SHARD_PROTOCOLS_MAX + 2];
+	uint64_t at_ns = RP_NEVER;
+	unsigned count = 0;
+
+	for (; count < s->protocol_count; count++) {
+		const struct rp_protocol *p = &s->protocols[count];
+		uint64_t due_ns = p->sleep_begin ? p->sleep_begin(p->ctx, now_ns) : RP_NEVER;
+
+		at_ns = RP_MIN(at_ns, due_ns);
+		fds[count] = (struct pollfd){.fd = p->fd, .events = POLLIN};
+	}
+	fds[count++] = (struct pollfd){.fd = rp_ring_fd(s->endpoint), .events = POLLIN};
+	if (s->ktcp)
+		fds[count++] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
+	sleep_until(s, fds, count, RP_MIN(at_ns, wake_at(s)), now_ns);
+	for (unsigned i = 0; i < s->protocol_count; i++)
+		if (s->protocols[i].sleep_end)
+			s->protocols[i].sleep_end(s->protocols[i].ctx, fds[i].revents != 0);
 }
 
 /* Returns the total number of messages that clients put here or that other nodes forwarded here. */

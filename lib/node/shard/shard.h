@@ -18,13 +18,17 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/mailbox.h>
 #include <node/shard/engine.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <node/ring/clock.h>
 #include <node/ring/ring.h>
+#include <queue/protocol.h>
 
 struct rp_shard;
+
+#define RP_SHARD_PROTOCOLS_MAX 8
 
 /** The configuration of a shard. Every object that a field points to must outlive the shard. */
 struct rp_shard_config {
@@ -56,6 +60,21 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config);
  * @param s The shard, or NULL.
  */
 void rp_shard_destroy(struct rp_shard *s);
+
+/**
+ * Adds a client protocol to the shard's loop. Call this function before the loop starts.
+ *
+ * @param protocol Copied. The protocol's context must exist until the loop has ended.
+ * @return 0, or -ENOSPC if the shard has RP_SHARD_PROTOCOLS_MAX protocols.
+ */
+int rp_shard_add_protocol(struct rp_shard *s, const struct rp_protocol *protocol);
+
+/** Returns the shard's engine, which another thread may use only while the loop is not running. */
+struct rp_engine *rp_shard_engine(struct rp_shard *s);
+
+/** Returns the mailbox that the loop runs in every iteration. Any thread may post to the mailbox.
+ */
+struct rp_mailbox *rp_shard_mailbox(struct rp_shard *s);
 
 /**
  * Runs the loop on the calling lcore until rp_shard_request_stop() is called.

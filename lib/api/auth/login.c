@@ -1,0 +1,252 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Logins for the protocols that end on the shards; see login.h.
+ *
+ * Mail from one thread arrives in order. The control thread answers the end of a login with the
+ * mail that frees the login, so no earlier mail can find the login freed.
+ */
+
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <api/auth/login.h>
+#include <authpb/auth.pb-c.h>
+#include <base/util/assert.h>
+
+#include "service_priv.h"
+
+/* The number of logins that may wait in the control thread's mailbox. */
+#define POSTED_MAX 4096
+#define TEXT_NO_CREDENTIALS "ringpost: auth is on; connect with a user and a password"
+#define TEXT_REVOKED "ringpost: the user has been deleted or has a new password; log in again"
+
+struct rp_login {
+	struct rp_auth *auth;
+	struct rp_mailbox *home;
+
+	/* Only the home thread uses these fields. `fn` is NULL after rp_login_end(). */
+	rp_login_fn fn;
+	void *ctx;
+	struct rp_rights *rights;
+
+	/* Only the control thread writes these fields. */
+	struct rp_list link; /* In rp_auth.logins from the success until a failure or the end. */
+	struct rp_login_request request; /* The strings are in `texts`. */
+	struct rp_api_login user;
+	enum rp_login_status failure;
+	bool hashing;
+	size_t text_bytes;
+	char texts[];
+};
+
+/* ---- The home thread ---- */
+
+static void on_rights(void *ctx, void *rights)
+{
+	struct rp_login *l = ctx;
+
+	if (l->fn)
+		l->fn(l->ctx, RP_LOGIN_OK, rights, NULL);
+	rp_rights_unref(l->rights);
+	l->rights = rights;
+}
+
+static void on_failure(void *ctx, void *reason)
+{
+	struct rp_login *l = ctx;
+
+	if (l->fn)
+		l->fn(l->ctx, l->failure, NULL, reason);
+}
+
+static void on_released(void *ctx, void *unused)
+{
+	struct rp_login *l = ctx;
+
+	rp_rights_unref(l->rights);
+	explicit_bzero(l->texts, l->text_bytes);
+	free(l);
+}
+
+/* ---- The control thread ---- */
+
+static void fail(struct rp_login *l, enum rp_login_status status, const char *reason)
+{
+	rp_list_unlink(&l->link);
+	l->failure = status;
+	rp_mailbox_post(l->home, on_failure, l, (void *)reason);
+}
+
+/* Sends the present rights of the login's user, or fails a login that is no longer valid. */
+static void send_rights(struct rp_login *l)
+{
+	struct rp_auth *auth = l->auth;
+	struct auth_user *u = auth->enabled ? auth_user_find(auth, l->user.user) : NULL;
+
+	if (auth->enabled && (!u || u->password_id != l->user.password_id))
+		fail(l, RP_LOGIN_DENIED, l->user.user[0] ? TEXT_REVOKED : TEXT_NO_CREDENTIALS);
+	else
+		rp_mailbox_post(l->home, on_rights, l,
+			auth_rights_new(auth, u, l->user.user, l->request.loopback));
+}
+
+void auth_logins_refresh(struct rp_auth *auth)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &auth->logins)
+		send_rights(rp_list_entry(n, struct rp_login, link));
+}
+
+static void refuse(struct rp_login *l, const char *why, const char *reason)
+{
+	char actor[RP_API_USER_BYTES_MAX + 128];
+
+	snprintf(actor, sizeof(actor), "user \"%.*s\" at %.96s", RP_API_USER_BYTES_MAX,
+		l->request.user, l->request.address);
+	l->auth->rpc->stats.auth_failed++;
+	auth_log_refusal(l->auth, "login failed", actor, why);
+	fail(l, RP_LOGIN_DENIED, reason);
+}
+
+/* Completes a login whose credentials prove the user `name`, which is NULL without auth. */
+static void admit(struct rp_login *l, const char *name)
+{
+	if (name && !auth_user_find(l->auth, name)) {
+		refuse(l, "the user does not exist", AUTH_TEXT_FAILED);
+		return;
+	}
+	rp_auth_login_save(l->auth, &(struct rp_api_caller){.user = name}, &l->user);
+	l->auth->rpc->stats.authenticated += name != NULL;
+	explicit_bzero(l->texts, l->text_bytes);
+	rp_list_push_back(&l->auth->logins, &l->link);
+	send_rights(l);
+}
+
+static void on_hashed(void *ctx, const char *hash, bool matches)
+{
+	struct rp_login *l = ctx;
+	const struct auth_user *u = auth_user_find(l->auth, l->request.user);
+
+	l->hashing = false;
+	if (!hash)
+		fail(l, RP_LOGIN_UNAVAILABLE, AUTH_TEXT_TOO_MANY);
+	/* The password may have changed while the bcrypt thread worked. */
+	else if (!matches || !u || u->m->password.len != strlen(hash) ||
+		 memcmp(u->m->password.data, hash, u->m->password.len) != 0)
+		refuse(l, "the password is wrong", AUTH_TEXT_FAILED);
+	else
+		admit(l, l->request.user);
+}
+
+static void check_password(struct rp_login *l)
+{
+	const struct auth_user *u = auth_user_find(l->auth, l->request.user);
+
+	if (!u) {
+		refuse(l, "the user does not exist", AUTH_TEXT_FAILED);
+	} else if (u->m->options && u->m->options->no_password) {
+		refuse(l, "the user has no password", AUTH_TEXT_NO_PASSWORD);
+	} else {
+		l->hashing = true;
+		auth_hasher_check_login(l->auth->hasher, l->request.password,
+			rp_rpc_span(u->m->password), l->request.source, on_hashed, l);
+	}
+}
+
+static void check_token(struct rp_login *l)
+{
+	const struct auth_token *t =
+		auth_token_check(l->auth, l->request.token, strlen(l->request.token));
+
+	if (t && t->revision >= l->auth->revision)
+		admit(l, t->user);
+	else
+		refuse(l, "the token is invalid", t ? AUTH_TEXT_OLD_REVISION : AUTH_TEXT_BAD_TOKEN);
+}
+
+static void on_begin(void *ctx, void *unused)
+{
+	struct rp_login *l = ctx;
+	struct rp_auth *auth = l->auth;
+	const struct rp_api_backend *b = auth->rpc->backend;
+
+	atomic_fetch_sub(&auth->logins_posted, 1);
+	if (b->synced && !b->synced(b->ctx))
+		fail(l, RP_LOGIN_UNAVAILABLE, RP_API_TEXT_NOT_READY);
+	else if (!auth->enabled)
+		admit(l, NULL);
+	else if (l->request.token[0])
+		check_token(l);
+	else if (l->request.user[0])
+		check_password(l);
+	else if (l->request.certificate_cn[0] && auth->rpc->config.client_cert_auth)
+		admit(l, l->request.certificate_cn);
+	else
+		fail(l, RP_LOGIN_DENIED, TEXT_NO_CREDENTIALS);
+}
+
+static void on_end(void *ctx, void *unused)
+{
+	struct rp_login *l = ctx;
+
+	rp_list_unlink(&l->link);
+	if (l->hashing)
+		auth_hasher_detach_login(l->auth->hasher, l);
+	rp_mailbox_post(l->home, on_released, l, NULL);
+}
+
+/* ---- Public functions ---- */
+
+struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
+	struct rp_mailbox *home, rp_login_fn fn, void *ctx)
+{
+	struct rp_login_request r = *request;
+	const char **texts[] = {&r.user, &r.password, &r.token, &r.certificate_cn, &r.address};
+	struct rp_login *l;
+	size_t bytes = 0;
+	char *at;
+
+	if (atomic_fetch_add(&auth->logins_posted, 1) >= POSTED_MAX) {
+		atomic_fetch_sub(&auth->logins_posted, 1);
+		return NULL;
+	}
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(texts); i++) {
+		*texts[i] = *texts[i] ? *texts[i] : "";
+		bytes += strlen(*texts[i]) + 1;
+	}
+	l = malloc(sizeof(*l) + bytes);
+	RP_ASSERT(l != NULL);
+	*l = (struct rp_login){
+		.auth = auth, .home = home, .fn = fn, .ctx = ctx, .text_bytes = bytes};
+	at = l->texts;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(texts); i++) {
+		*texts[i] = strcpy(at, *texts[i]);
+		at += strlen(at) + 1;
+	}
+	l->request = r;
+	rp_list_init(&l->link);
+	rp_mailbox_post(auth->mailbox, on_begin, l, NULL);
+	return l;
+}
+
+void rp_login_end(struct rp_login *l)
+{
+	if (!l)
+		return;
+	l->fn = NULL;
+	rp_mailbox_post(l->auth->mailbox, on_end, l, NULL);
+}
+
+struct rp_rights *rp_login_trusted(struct rp_auth *auth)
+{
+	const struct rp_policy *policy = auth->policy;
+	struct rp_rights *rights;
+
+	auth->policy = NULL;
+	rights = auth_rights_new(auth, NULL, NULL, true);
+	auth->policy = policy;
+	return rights;
+}

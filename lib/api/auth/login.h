@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Authenticates the clients of the protocols that end on the shards.
+ *
+ * The users and roles live on the control thread. A protocol starts a login on any thread, the
+ * login's home. The control thread checks the credentials as the etcd API does, and sends the
+ * client's rights (rights.h) to the home's mailbox. The control thread sends new rights after every
+ * change to the users, the roles or the policies, until the protocol ends the login.
+ */
+
+#include <api/auth/rights.h>
+#include <base/util/mailbox.h>
+
+struct rp_auth;
+struct rp_login;
+
+/** The client's credentials, which are ignored while authentication is disabled. */
+struct rp_login_request {
+	const char *user, *password; /**< NULL or "" if absent, as are the two fields below. */
+	const char *token;	     /**< A token from the etcd method Authenticate. */
+	const char *certificate_cn;  /**< The common name of a verified client certificate. */
+	const char *address;	     /**< Describes the client in the log. */
+	/** Identifies the client's host or account. Sources take turns at the password check. */
+	uint64_t source;
+	bool loopback; /**< The client runs on this host. */
+};
+
+enum rp_login_status {
+	RP_LOGIN_OK,
+	RP_LOGIN_DENIED,      /**< The credentials are missing, wrong or no longer valid. */
+	RP_LOGIN_UNAVAILABLE, /**< The node is not ready or is overloaded. The client may retry. */
+};
+
+/**
+ * Receives the result of a login, and later each change, on the login's home thread. The function
+ * may call rp_login_end(). No call follows a failure.
+ *
+ * @param rights For RP_LOGIN_OK, the client's rights, which stay valid until the next call returns
+ *   or the login ends. The protocol checks its open subscriptions against the new rights.
+ * @param reason For a failure, a static error text. The protocol closes the connection.
+ */
+typedef void (*rp_login_fn)(
+	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason);
+
+/**
+ * Starts a login. `fn` never runs before this function has returned.
+ *
+ * @param request Copied.
+ * @param home The mailbox of the calling thread.
+ * @return The login, or NULL if too many logins are waiting for the control thread.
+ */
+struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_request *request,
+	struct rp_mailbox *home, rp_login_fn fn, void *ctx);
+
+/**
+ * Ends a login, whether or not the login has succeeded. No callback follows. Call this function on
+ * the home thread, or on the control thread after the shards have stopped. `login` may be NULL.
+ */
+void rp_login_end(struct rp_login *login);
+
+/**
+ * Returns unrestricted rights for a program that embeds the node. The caller owns the reference.
+ * Call this function on the control thread.
+ */
+struct rp_rights *rp_login_trusted(struct rp_auth *auth);
