@@ -176,6 +176,18 @@ static void consumer_field(struct rp_consumer_record *r, const struct record_fie
 	} else if (span_is(f->name, "prefetch")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->prefetch = (uint32_t)value;
+	} else if (span_is(f->name, "fixed")) {
+		r->fixed = true;
+	} else if (span_is(f->name, "pull")) {
+		r->pull = true;
+	} else if (span_is(f->name, "filter")) {
+		r->filter = f->value;
+	} else if (span_is(f->name, "ack_timeout_ms")) {
+		if (record_u64(f->value, UINT32_MAX, &value) == 0)
+			r->ack_timeout_ms = (uint32_t)value;
+	} else if (span_is(f->name, "deliveries_max")) {
+		if (record_u64(f->value, UINT32_MAX, &value) == 0)
+			r->deliveries_max = (uint32_t)value;
 	}
 }
 

@@ -62,6 +62,17 @@ struct rp_consumer_record {
 	uint32_t prefetch;    /**< The limit on unacked messages, or 0 for the node's default. */
 	struct rp_span cap;   /**< Comma-separated capabilities. May be empty. */
 	struct rp_span match; /**< The consumer receives only message keys with this prefix. */
+
+	/* Only a subscription can set the fields below. A put on the record cannot. */
+
+	bool fixed; /**< The consumer's record does not replace these settings. */
+	bool pull;  /**< The consumer receives only the messages that RP_QUEUE_PULL asks for. */
+	/** Subject patterns that are separated by spaces. A message key must match one of them. */
+	struct rp_span filter;
+	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */
+	/** If not 0, a message that this consumer fails at this delivery or later is discarded. */
+	uint32_t deliveries_max;
+
 	struct rp_span texts[2];
 };
 

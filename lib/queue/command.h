@@ -57,6 +57,36 @@ enum rp_queue_command {
 	RP_QUEUE_RETURN = 16,
 	/** Enqueues the messages of a split brain's loser. Body: struct frame_records. */
 	RP_QUEUE_MERGE = 17,
+
+	/* Clients submit the commands below. */
+
+	/**
+	 * Sets the credit of a consumer that has the setting `pull`, and delivers the ready
+	 * messages that the credit allows before the result. Body: struct rp_queue_pull. The
+	 * result's `first_id` is the consumer's next event, or 0 if unknown.
+	 */
+	RP_QUEUE_PULL = 24,
+	/**
+	 * Restarts the ack timeout of a message, and of the messages that were delivered in the
+	 * same batch. Body: struct rp_queue_message_ref.
+	 */
+	RP_QUEUE_EXTEND = 25,
+	/** Discards an unacked message as rejected. Body: as for RP_QUEUE_REJECT. */
+	RP_QUEUE_DISCARD = 26,
+	/** Counts messages. Body: a filter, or nothing. The result's data is struct rp_queue_stat.
+	 */
+	RP_QUEUE_STAT = 27,
+	/**
+	 * Removes ready and unacked messages. Body: struct rp_queue_purge, and a filter or nothing.
+	 * If a part of the range remains, the result's data is the struct for the next command.
+	 */
+	RP_QUEUE_PURGE = 28,
+	/**
+	 * Publishes one message unless a message with the same name was published recently. Body:
+	 * struct rp_queue_once, the name, and the body of RP_QUEUE_PUBLISH. For a duplicate, the
+	 * result's `count` is 1 and its `first_id` is that of the original.
+	 */
+	RP_QUEUE_PUBLISH_ONCE = 29,
 };
 
 /**
@@ -74,6 +104,8 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_ANY_CONSUMER 0x01
 /** The result of an ack includes the messages. */
 #define RP_QUEUE_WANT_MESSAGE 0x02
+/** For RP_QUEUE_RETRY: the client never saw the message, so the delivery is not counted. */
+#define RP_QUEUE_UNSEEN 0x08
 /**
  * An ack skips the messages that another consumer has, instead of failing as a whole. The result
  * counts those messages as not found, and lists nothing.
@@ -99,6 +131,46 @@ struct RP_PACKED rp_queue_message_ref {
 	uint64_t id;
 	uint32_t delay_ms; /**< For RP_QUEUE_RETRY. */
 	uint8_t flags;
+};
+
+/**
+ * The credit is an event number, so that the command can be repeated. A dispatcher may forget the
+ * credit when the consumer attaches. After every attach, the consumer therefore gets a revocation
+ * with id 0, and must send the credit again.
+ */
+struct RP_PACKED rp_queue_pull {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t end_event; /**< Only deliveries with a lower event number are allowed. */
+};
+
+/** The longest filter. A filter has the form of rp_consumer_record.filter. */
+#define RP_QUEUE_FILTER_BYTES_MAX 1024
+/** RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. */
+#define RP_QUEUE_STAT_MESSAGES_MAX 16384
+
+struct RP_PACKED rp_queue_stat {
+	uint64_t next_id; /**< The id that the next message will get. */
+	uint64_t bytes;	  /**< The encoded size of all messages. */
+	uint32_t depth;	  /**< The number of all messages. */
+	/* The fields below describe the messages that match the filter. */
+	uint32_t undelivered;
+	uint32_t delivered;   /**< The messages that have been delivered but not acked. */
+	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
+	uint64_t first_id;    /**< The oldest message, or 0. */
+	uint64_t first_age_ns;
+};
+
+struct RP_PACKED rp_queue_purge {
+	uint64_t first_id, end_id; /**< The range of ids, which excludes `end_id`. */
+};
+
+/** The longest name of a message, and the number of names that a queue remembers. */
+#define RP_QUEUE_ONCE_BYTES_MAX 254
+#define RP_QUEUE_ONCE_COUNT_MAX (1u << 20)
+
+struct RP_PACKED rp_queue_once {
+	uint32_t window_ms; /**< How long the name is remembered. */
+	uint8_t name_bytes;
 };
 
 struct RP_PACKED rp_queue_job_ref {

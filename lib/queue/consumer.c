@@ -3,6 +3,7 @@
 /* Consumers, their runs, and the choice of a consumer for each message. See consumer.h. */
 
 #include <base/util/assert.h>
+#include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/trace.h>
@@ -12,6 +13,8 @@
 /* The number of turns in one step, and the number of consumers compared for each turn. */
 #define DISPATCH_BUDGET 256
 #define CHOICE_WIDTH 8
+/* The number of runs that one RP_QUEUE_PULL sends before its result. */
+#define PULL_BUDGET 4096
 /* Waiting this long counts as one level of priority, so that no level starves. */
 #define PRIORITY_AGE_NS RP_NS_PER_S
 #define BACKOFF_MS_MIN 1000u
@@ -42,6 +45,12 @@ uint64_t consumer_resume_ns(const struct state *s)
 	return s->policy->resume_ns ? s->policy->resume_ns : s->qs->config.limits.resume_ns;
 }
 
+static uint64_t ack_timeout_ns(const struct consumer *c)
+{
+	return c->settings.ack_timeout_ms ? c->settings.ack_timeout_ms * RP_NS_PER_MS
+					  : c->owner->policy->ack_timeout_ns;
+}
+
 /* ---- States ---- */
 
 static bool is_attached(const struct consumer *c)
@@ -64,7 +73,7 @@ void consumers_on_policy(struct state *s)
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
 		c->scan_id = 0;
-		if (is_attached(c) && s->policy->ack_timeout_ns)
+		if (is_attached(c) && ack_timeout_ns(c))
 			queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
 	}
 }
@@ -324,8 +333,8 @@ static void send_messages(struct consumer *c, uint64_t event, const struct log_r
 	struct frame_deliver *out = frame_send(
 		s->qs, s->queue, c->node, FRAME_DELIVER, c->attach_id, sizeof(*out) + batch.length);
 
-	*out = (struct frame_deliver){
-		event, log_id(r), s->qs->now_ns - log_slot(r)->born_ns, count, deliveries};
+	*out = (struct frame_deliver){event, log_id(r), s->qs->now_ns - log_slot(r)->born_ns, count,
+		deliveries, backlog_ready(s)};
 	memcpy(out + 1, batch.data, batch.length);
 	c->unwritten_bytes += batch.length;
 }
@@ -409,12 +418,15 @@ bool consumer_matches_key(const struct consumer *c, struct rp_span key)
 
 static bool has_filters(const struct consumer *c)
 {
-	return c->settings.match.length > 0 || c->settings.max_bytes > 0;
+	return c->settings.match.length > 0 || c->settings.max_bytes > 0 ||
+	       c->settings.filter.length > 0;
 }
 
 static bool passes_filters(const struct consumer *c, const struct rp_message *m)
 {
 	return consumer_matches_key(c, m->key) &&
+	       (c->settings.filter.length == 0 ||
+		       rp_subject_matches_any(c->settings.filter, m->key)) &&
 	       (!c->settings.max_bytes || m->value.length <= c->settings.max_bytes ||
 		       (m->flags & RP_MESSAGE_OUTPUT));
 }
@@ -510,7 +522,7 @@ static void review_rejected(struct state *s)
 /*
  * `alone` says that the consumer had no other message, so that a crash counts against this message.
  */
-static void requeue_failed(struct entry *e, enum failure why, bool alone)
+static void requeue_failed(const struct consumer *c, struct entry *e, enum failure why, bool alone)
 {
 	uint32_t limit = e->owner->policy->deliveries_max;
 	bool crash = why == FAILURE_CRASHED || why == FAILURE_LOST;
@@ -526,7 +538,10 @@ static void requeue_failed(struct entry *e, enum failure why, bool alone)
 	e->outcome = refused ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
 	if (e->kind == ENTRY_JOB && why == FAILURE_LOST)
 		discard(e, RP_QUEUE_WORKER_LOST);
-	else if (limit && e->failures >= limit)
+	else if (why == FAILURE_FINAL)
+		discard(e, RP_QUEUE_REJECTED);
+	else if ((limit && e->failures >= limit) ||
+		 (c->settings.deliveries_max && e->deliveries >= c->settings.deliveries_max))
 		discard(e, RP_QUEUE_EXHAUSTED);
 	else if (e->has_reply && !is_rejected_by_all(e))
 		entry_set_state(e, ENTRY_ASKING);
@@ -536,14 +551,15 @@ static void requeue_failed(struct entry *e, enum failure why, bool alone)
 
 void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 {
+	const struct consumer *c = e->run->consumer;
 	struct rp_queues *qs = e->owner->qs;
 
 	if (why == FAILURE_REJECT || (why == FAILURE_RETRY && e->kind == ENTRY_JOB))
-		memcpy(buffer_append(&qs->memory, &e->rejectors, RP_UUID_BYTES),
-			e->run->consumer->uuid, RP_UUID_BYTES);
+		memcpy(buffer_append(&qs->memory, &e->rejectors, RP_UUID_BYTES), c->uuid,
+			RP_UUID_BYTES);
 	e->until_ns = qs->now_ns + delay_ns;
 	consumer_release(e, false);
-	requeue_failed(e, why, true);
+	requeue_failed(c, e, why, true);
 }
 
 /* Requeues the messages of a run from `id` on. The run may be freed. */
@@ -556,7 +572,8 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 		[FAILURE_LOST] = "the consumer was lost",
 		[FAILURE_RETRY] = "ack timeout",
 	};
-	struct state *s = run->consumer->owner;
+	const struct consumer *c = run->consumer;
+	struct state *s = c->owner;
 	struct log_ref r;
 
 	for (bool more = true; more && run_seek(run, id, &r);) {
@@ -566,7 +583,7 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 		more = run->unacked > 1;
 		TRACE(s, e->id, 1, "returned", causes[why], run->consumer, e->deliveries, 0);
 		consumer_release(e, why == FAILURE_RETRY);
-		requeue_failed(e, why, alone);
+		requeue_failed(c, e, why, alone);
 	}
 }
 
@@ -585,9 +602,18 @@ static void fail_all(struct consumer *c, enum failure why)
 	c->lost_event = 0;
 }
 
+void consumer_extend(struct run *run)
+{
+	/* The time of a written output orders the shard's list of such outputs. */
+	if (run->replay_bytes)
+		return;
+	run->since_ns = run->consumer->owner->qs->now_ns;
+	run->extended = true;
+}
+
 void consumer_check_ack_timeout(struct consumer *c)
 {
-	uint64_t timeout_ns = c->owner->policy->ack_timeout_ns;
+	uint64_t timeout_ns = ack_timeout_ns(c);
 	struct rp_queues *qs = c->owner->qs;
 	struct rp_list *n, *next;
 
@@ -598,8 +624,10 @@ void consumer_check_ack_timeout(struct consumer *c)
 			(run->kind == RUN_ENTRY && run_entry(run)->kind != ENTRY_PLAIN))
 			continue;
 		if (qs->now_ns - run->since_ns < timeout_ns) {
-			queue_timer_set(qs, &c->timer, run->since_ns + timeout_ns);
-			return;
+			queue_timer_by(qs, &c->timer, run->since_ns + timeout_ns);
+			if (!run->extended)
+				return;
+			continue;
 		}
 		STATE_COUNT(c->owner, ack_timeouts, run->unacked);
 		run_fail(run, run->first_id, FAILURE_RETRY, true);
@@ -717,9 +745,13 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		 * A client that returns to its earlier dispatcher must resume beyond that
 		 * dispatcher.
 		 */
-		if (from > 1)
+		if (from > 1 && !c->settings.pull)
 			run_new(c, RUN_REVOKE, 0, 1, (struct rp_span){0});
 	}
+	/* A client that pulls learns the event numbers from this event, and then sends its credit.
+	 */
+	if (c->settings.pull)
+		run_new(c, RUN_REVOKE, 0, 1, (struct rp_span){0});
 	set_state(c, CONSUMER_SUSPECT);
 	set_node(c, node);
 	if (!same)
@@ -730,7 +762,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	c->unwritten_bytes = 0;
 	c->resend_event = from;
 	set_resend(c, first_run_from(c, from));
-	queue_timer_set(s->qs, &c->timer, s->policy->ack_timeout_ns ? s->qs->now_ns : RP_NEVER);
+	queue_timer_set(s->qs, &c->timer, ack_timeout_ns(c) ? s->qs->now_ns : RP_NEVER);
 	return RP_Q_OK;
 }
 
@@ -826,8 +858,8 @@ static void count_deliveries(
 		STATE_COUNT(s, deliveries_local, count);
 	else
 		STATE_COUNT(s, deliveries_remote, count);
-	if (s->policy->ack_timeout_ns)
-		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + s->policy->ack_timeout_ns);
+	if (ack_timeout_ns(c))
+		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + ack_timeout_ns(c));
 }
 
 static void deliver_entry(struct consumer *c, struct entry *e)
@@ -974,6 +1006,11 @@ static uint64_t choose_entry(const struct consumer *c, struct candidate *best, b
 	return same.id ? same.id : UINT64_MAX;
 }
 
+static bool is_out_of_credit(const struct consumer *c)
+{
+	return c->settings.pull && c->next_event >= c->end_event;
+}
+
 /* Sends a consumer its next run. Returns false if the backlog has no message for the consumer. */
 static bool serve(struct consumer *c)
 {
@@ -985,6 +1022,8 @@ static bool serve(struct consumer *c)
 	uint64_t end_id = UINT64_MAX;
 	struct log_ref r;
 
+	if (is_out_of_credit(c))
+		return false;
 	if (output) {
 		deliver_entry(c, output);
 		return true;
@@ -1008,8 +1047,22 @@ static bool serve(struct consumer *c)
 		return true;
 	}
 	room = RP_MIN(room - c->unacked, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
+	if (c->settings.pull)
+		room = (uint32_t)RP_MIN(room, (c->end_event - c->next_event + 1) / 2);
 	deliver_plain(c, &r, (uint32_t)RP_MIN(room, end_id - best.id));
 	return true;
+}
+
+void consumer_pull(struct consumer *c, uint64_t end_event)
+{
+	c->end_event = end_event;
+	make_ready(c);
+	/* New messages go to the consumers that were already waiting for them. */
+	consumers_dispatch(c->owner);
+	for (unsigned i = 0; i < PULL_BUDGET && !c->resend; i++) {
+		if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES || !serve(c))
+			break;
+	}
 }
 
 /* Returns the consumer with the fewest unacked messages among the first few that are ready. */
@@ -1046,7 +1099,8 @@ void consumers_dispatch(struct state *s)
 			return;
 		}
 		rp_list_unlink(&c->turn);
-		if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES)
+		if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES ||
+			(is_out_of_credit(c) && !c->resend))
 			continue;
 		if (queue_congested(s->qs, s->queue, c->node)) {
 			s->backlog.grew = true;

@@ -25,6 +25,7 @@ enum failure {
 	FAILURE_LOST,	 /**< The client may still be working on the message. */
 	FAILURE_REJECT,
 	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
+	FAILURE_FINAL, /**< The client asked to discard the message. */
 };
 
 /** Prepares the consumer lists of a zeroed state. */
@@ -70,6 +71,12 @@ void consumer_suspect(struct consumer *c);
 /** Executes RP_QUEUE_ATTACH from `node`, sent `age_ns` ago. Returns RP_Q_OK, or RP_Q_LIMIT. */
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
 	struct rp_span settings, uint64_t age_ns);
+
+/** Executes RP_QUEUE_PULL for an active consumer. */
+void consumer_pull(struct consumer *c, uint64_t end_event);
+
+/** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
+void consumer_extend(struct run *run);
 
 /** Executes RP_QUEUE_RETURN: requeues the deliveries from `first_event` on, and blocks. */
 void consumer_return(struct consumer *c, uint64_t first_event);

@@ -4,7 +4,7 @@
 
 #include <queue/dedup.h>
 
-bool dedup_has(const struct state *s, struct rp_span key)
+const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&s->dedup.by_key, state_hash(s, key));
 
@@ -13,9 +13,9 @@ bool dedup_has(const struct state *s, struct rp_span key)
 
 		if (k->expires_ns > s->qs->now_ns &&
 			span_equal((struct rp_span){k->key, k->length}, key))
-			return true;
+			return k;
 	}
-	return false;
+	return NULL;
 }
 
 bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
@@ -23,7 +23,7 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
 	struct dedup *d = &s->dedup;
 	struct dedup_key *k;
 
-	if (dedup_has(s, key))
+	if (dedup_find(s, key))
 		return false;
 	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
 	*k = (struct dedup_key){
@@ -35,18 +35,33 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
 	return true;
 }
 
+static void drop_oldest(struct state *s)
+{
+	struct dedup *d = &s->dedup;
+	struct dedup_key *k = d->oldest;
+
+	d->oldest = k->next;
+	if (d->copied == k)
+		d->copied = NULL;
+	rp_hmap_remove(&d->by_key, &k->by_key);
+	memory_free(&s->qs->memory, k, sizeof(*k) + k->length);
+}
+
+void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
+{
+	if (!dedup_add(s, key, for_ns))
+		return;
+	s->dedup.newest->id = id;
+	if (id && s->dedup.by_key.count > RP_QUEUE_ONCE_COUNT_MAX)
+		drop_oldest(s);
+}
+
 void dedup_expire(struct state *s, uint64_t now_ns)
 {
 	struct dedup *d = &s->dedup;
-	struct dedup_key *k;
 
-	while ((k = d->oldest) && k->expires_ns <= now_ns) {
-		d->oldest = k->next;
-		if (d->copied == k)
-			d->copied = NULL;
-		rp_hmap_remove(&d->by_key, &k->by_key);
-		memory_free(&s->qs->memory, k, sizeof(*k) + k->length);
-	}
+	while (d->oldest && d->oldest->expires_ns <= now_ns)
+		drop_oldest(s);
 	if (!d->oldest) {
 		d->newest = NULL;
 		rp_hmap_free(&d->by_key);

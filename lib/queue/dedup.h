@@ -8,8 +8,14 @@
 
 #include <queue/state.h>
 
-/** Returns true if a key is in the window. */
-bool dedup_has(const struct state *s, struct rp_span key);
+/** Returns the record of a key, or NULL if the key is not in the window. */
+const struct dedup_key *dedup_find(const struct state *s, struct rp_span key);
+
+/**
+ * Remembers a key as dedup_add() does, together with the id of the key's message. If `id` is not 0,
+ * a window with RP_QUEUE_ONCE_COUNT_MAX keys forgets the oldest key.
+ */
+void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 
 /**
  * Remembers a key for `for_ns` nanoseconds.

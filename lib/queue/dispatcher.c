@@ -8,6 +8,7 @@
 #include <queue/dispatcher.h>
 #include <queue/job.h>
 #include <queue/ownership.h>
+#include <queue/scan.h>
 #include <queue/session.h>
 #include <queue/trace.h>
 
@@ -136,7 +137,7 @@ static enum rp_qstatus check_each(
 
 		if ((m.flags & RP_MESSAGE_OUTPUT) || !message_is_valid(&m))
 			return RP_Q_INVALID;
-		*plain += !t && !(is_deduplicated(s, &m, flags) && dedup_has(s, m.key));
+		*plain += !t && !(is_deduplicated(s, &m, flags) && dedup_find(s, m.key));
 		if (t)
 			status = stream_check_output(t, &m);
 		else if ((m.flags & RP_MESSAGE_JOB) &&
@@ -224,6 +225,33 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 	if (s->queue->roles->trace_count > 0)
 		trace_enqueued(s, result->first_id, node);
 	return RP_Q_OK;
+}
+
+static enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
+	uint64_t age_ns, struct frame_result *result)
+{
+	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
+	const uint8_t *name = once ? span_take(&body, once->name_bytes) : NULL;
+	/* A message key has no slash, so names and keys can share the window. */
+	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = "/";
+	const struct dedup_key *original;
+	enum rp_qstatus status;
+	struct rp_span key;
+
+	if (!name || once->name_bytes > RP_QUEUE_ONCE_BYTES_MAX)
+		return RP_Q_INVALID;
+	memcpy(text + 1, name, once->name_bytes);
+	key = (struct rp_span){text, 1u + once->name_bytes};
+	if ((original = dedup_find(s, key))) {
+		STATE_COUNT(s, deduplicated, 1);
+		result->count = 1;
+		result->first_id = original->id;
+		return RP_Q_OK;
+	}
+	status = publish(s, node, body, age_ns, result);
+	if (status == RP_Q_OK && result->count == 0)
+		dedup_add_name(s, key, once->window_ms * RP_NS_PER_MS, result->first_id);
+	return status;
 }
 
 static enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_ns)
@@ -433,16 +461,27 @@ static enum rp_qstatus get_or_requeue(
 		report_found(s, &r, true);
 		return RP_Q_OK;
 	}
+	if (type == RP_QUEUE_EXTEND) {
+		consumer_extend(message_run(&r));
+		return RP_Q_OK;
+	}
 	e = backlog_entry(s, &r);
+	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN)) {
+		STATE_COUNT(s, returns, 1);
+		consumer_fail(e, FAILURE_UNSEEN, 0);
+		return RP_Q_OK;
+	}
 	buffer_free(memory, &e->reason);
 	body.length = RP_MIN(body.length, (size_t)REASON_BYTES_MAX);
 	if (body.length > 0)
 		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
 	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",
 		(const char *)e->reason.data, e->run->consumer, e->deliveries, 0);
-	STATE_COUNT(s, rejects, type == RP_QUEUE_REJECT);
+	STATE_COUNT(s, rejects, type != RP_QUEUE_RETRY);
 	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
-	if (type == RP_QUEUE_REJECT)
+	if (type == RP_QUEUE_DISCARD)
+		consumer_fail(e, FAILURE_FINAL, 0);
+	else if (type == RP_QUEUE_REJECT)
 		consumer_fail(e, FAILURE_REJECT, 0);
 	else
 		consumer_fail(e, FAILURE_RETRY, ref->delay_ms * RP_NS_PER_MS);
@@ -465,6 +504,19 @@ static enum rp_qstatus attach(struct state *s, uint64_t node, struct rp_span bod
 	if (!a || body.length > RP_RECORD_BYTES_MAX || a->start_revision > INT64_MAX / 2)
 		return RP_Q_INVALID;
 	return consumer_attach(s, node, a, body, age_ns);
+}
+
+static enum rp_qstatus pull(
+	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
+{
+	const struct rp_queue_pull *p = span_take(&body, sizeof(*p));
+	struct consumer *c = p ? consumer_find(s, p->consumer) : NULL;
+
+	if (!c || c->node != node || c->state != CONSUMER_ACTIVE)
+		return p ? RP_Q_NO_CONSUMER : RP_Q_INVALID;
+	consumer_pull(c, p->end_event);
+	result->first_id = c->next_event;
+	return RP_Q_OK;
 }
 
 static enum rp_qstatus detach_or_return(
@@ -569,6 +621,19 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 	case RP_QUEUE_PUBLISH:
 		result->status = (uint8_t)publish(s, f->node, f->rest, command->age_ns, result);
 		break;
+	case RP_QUEUE_PUBLISH_ONCE:
+		result->status =
+			(uint8_t)publish_once(s, f->node, f->rest, command->age_ns, result);
+		break;
+	case RP_QUEUE_PULL:
+		result->status = (uint8_t)pull(s, f->node, f->rest, result);
+		break;
+	case RP_QUEUE_STAT:
+		result->status = (uint8_t)scan_stat(s, f->rest);
+		break;
+	case RP_QUEUE_PURGE:
+		result->status = (uint8_t)scan_purge(s, f->rest, result);
+		break;
 	case RP_QUEUE_MERGE:
 		result->status = (uint8_t)merge(s, f->rest, command->age_ns);
 		break;
@@ -578,6 +643,8 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 	case RP_QUEUE_GET:
 	case RP_QUEUE_REJECT:
 	case RP_QUEUE_RETRY:
+	case RP_QUEUE_EXTEND:
+	case RP_QUEUE_DISCARD:
 		result->status = (uint8_t)get_or_requeue(s, f->node, type, f->rest);
 		break;
 	case RP_QUEUE_ATTACH:

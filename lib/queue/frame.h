@@ -142,6 +142,7 @@ struct RP_PACKED frame_detach {
 struct RP_PACKED frame_deliver {
 	uint64_t first_event, first_id, age_ns;
 	uint32_t count, deliveries;
+	uint32_t remaining;
 };
 
 struct RP_PACKED frame_revoke {
@@ -185,6 +186,7 @@ struct RP_PACKED frame_record {
 
 struct RP_PACKED frame_dedup {
 	uint64_t left_ns;
+	uint64_t id;
 };
 
 struct RP_PACKED frame_entry {

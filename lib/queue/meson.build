@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_queue = static_library('rp_queue',
 	'backlog.c', 'consumer.c', 'dedup.c', 'directory.c', 'dispatcher.c', 'inspect.c', 'job.c', 'log.c',
-	'memory.c', 'ownership.c', 'publisher.c', 'queue.c', 'replica.c', 'session.c', 'subscriber.c', 'trace.c',
+	'memory.c', 'ownership.c', 'publisher.c', 'queue.c', 'replica.c', 'scan.c', 'session.c', 'subscriber.c', 'trace.c',
 	'transfer.c',
 	dependencies: [dep_util, dep_model],
 )

@@ -50,7 +50,7 @@ static enum claim claim_of(uint8_t type)
 	if (type == RP_QUEUE_MERGE)
 		return CLAIM_ALWAYS;
 	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
-			       type == RP_QUEUE_PIN
+			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE
 		       ? CLAIM_IF_SERVING
 		       : CLAIM_NEVER;
 }
@@ -232,6 +232,8 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 	if (c->type == RP_QUEUE_PUBLISH && result.status == RP_Q_OK &&
 		c->body_bytes >= sizeof(struct rp_queue_publish))
 		result.published = ((struct rp_queue_publish *)c->body)->count;
+	if (c->type == RP_QUEUE_PUBLISH_ONCE && result.status == RP_Q_OK)
+		result.published = 1;
 	if ((in->flags & FRAME_RESULT_THROTTLED) &&
 		(c->type == RP_QUEUE_JOB_PROBE || is_valid_publish(c)))
 		throttle(qs, p, c);

@@ -95,6 +95,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 static const uint8_t fixed_bytes[FRAME_TYPE_END] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_MERGE] = sizeof(struct frame_command),
+	[RP_QUEUE_PULL... RP_QUEUE_PUBLISH_ONCE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -652,7 +653,7 @@ static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 uint8_t *rp_queue_submit(
 	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns)
 {
-	bool publish = request->type == RP_QUEUE_PUBLISH;
+	bool publish = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
 	enum rp_qstatus status = RP_Q_LIMIT;
 	struct queue *q = NULL;
 

@@ -116,6 +116,7 @@ struct rp_queue_delivery {
 	uint32_t deliveries; /**< 1 for the first delivery of these messages, and so on. */
 	uint64_t age_ns;     /**< The age of the first message. */
 	struct rp_span batch;
+	uint32_t remaining; /**< The number of ready messages that stayed in the queue. */
 };
 
 /** The reasons for which the engine ends a subscription. */

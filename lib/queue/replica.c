@@ -112,6 +112,7 @@ static bool send_keys(struct state *s, const struct replica *to)
 			replica_frame(s, to, FRAME_DEDUP, sizeof(*out) + k->length);
 
 		out->left_ns = time_left(s, k->expires_ns);
+		out->id = k->id;
 		memcpy(out + 1, k->key, k->length);
 		s->dedup.copied = k;
 	}
@@ -350,7 +351,7 @@ bool replica_apply(struct state *s, const struct frame *f)
 	case FRAME_DEDUP:
 		if (f->rest.length > RP_MESSAGE_KEY_BYTES_MAX || dedup->left_ns > DURATION_NS_MAX)
 			return false;
-		dedup_add(s, f->rest, dedup->left_ns);
+		dedup_add_name(s, f->rest, dedup->left_ns, dedup->id);
 		return true;
 	case FRAME_SESSION:
 		session_new(s, session->node, session->session, session->next_sequence);

@@ -87,6 +87,7 @@ struct dedup_key {
 	struct rp_hmap_node by_key;
 	struct dedup_key *next;
 	uint64_t expires_ns;
+	uint64_t id; /**< The message that brought the key, or 0 if that was not recorded. */
 	uint8_t length;
 	uint8_t key[];
 };
@@ -119,6 +120,7 @@ struct run {
 	uint32_t unacked;
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
 	uint8_t kind;	       /**< An enum run_kind. */
+	bool extended;	       /**< `since_ns` was moved, so later runs may time out earlier. */
 	uint8_t key_bytes;
 	uint8_t key[]; /**< For RUN_REVOKE. */
 };
@@ -154,6 +156,7 @@ struct consumer {
 	struct run *resend;    /**< The next run to send again after a resume, or NULL. */
 	uint64_t resend_event; /**< Events below this number are not sent again. */
 	uint64_t next_event;
+	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */
 	uint64_t lost_event; /**< The last output that can no longer be resent, or 0. */
 	uint32_t unacked;    /**< The plain messages and jobs that the consumer has. */
 	uint32_t jobs;	     /**< The jobs among them. */

@@ -37,6 +37,7 @@ struct subscription {
 	uint8_t uuid[RP_UUID_BYTES];
 	struct buffer settings;
 	bool recorded;	   /* The consumer's record has been seen to name this node. */
+	bool fixed;	   /* The consumer's record does not replace `settings`. */
 	bool was_attached; /* Some attach has succeeded. */
 	uint64_t opened_ns;
 	uint64_t attach_id;
@@ -223,6 +224,7 @@ void subscriber_open(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
 {
 	struct subscription *sub = find_by_uuid(q, request->uuid);
+	struct rp_consumer_record record;
 
 	if (qs->handles.count >= qs->config.consumers_max) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
@@ -245,6 +247,8 @@ void subscriber_open(
 	rp_hmap_add(&qs->subscriptions, &sub->by_id, next_serial(qs));
 	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
 	set_settings(qs, sub, request->settings);
+	rp_route_consumer_parse(&record, request->settings.data, request->settings.length);
+	sub->fixed = record.fixed;
 	qs->ops->presence(qs->ctx, queue_name(q), sub->uuid, RP_QUEUE_CONSUMER_HERE);
 	attach(qs, sub);
 }
@@ -272,7 +276,7 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 		return;
 	rp_route_consumer_parse(&record, text.data, text.length);
 	sub->recorded |= record.node == qs->config.node;
-	if (sub->recorded && set_settings(qs, sub, text))
+	if (sub->recorded && !sub->fixed && set_settings(qs, sub, text))
 		attach_again(qs, sub);
 }
 
@@ -315,8 +319,8 @@ static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, c
 			return false;
 		sub->report_event = sub->passed_event = revoke->event;
 	} else {
-		const struct rp_queue_delivery delivery = {
-			d->first_event, d->first_id, d->count, d->deliveries, d->age_ns, rest};
+		const struct rp_queue_delivery delivery = {d->first_event, d->first_id, d->count,
+			d->deliveries, d->age_ns, rest, d->remaining};
 
 		if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) != 0)
 			return false;

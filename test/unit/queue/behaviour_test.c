@@ -29,6 +29,10 @@ static struct client {
 static struct cluster cluster, *const c = &cluster;
 static struct rp_queue_policy policy;
 static struct rp_queue_result last;
+static union {
+	struct rp_queue_stat stat;
+	uint8_t bytes[sizeof(struct rp_queue_stat)];
+} last_data;
 
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
@@ -59,6 +63,8 @@ static bool is_stalled(uint64_t handle)
 static void keep_result(void *ctx, const struct rp_queue_result *result)
 {
 	last = *result;
+	rp_span_write(last_data.bytes, (struct rp_span){result->data.data,
+					       RP_MIN(result->data.length, sizeof(last_data))});
 }
 
 /* Starts a cluster in which the queue "q" has this policy. */
@@ -539,6 +545,114 @@ static void test_a_requester_that_leaves_cancels_its_jobs(void **state)
 	assert_int_equal(info(0, "q").depth, 0);
 }
 
+static enum rp_qstatus submit(unsigned node, enum rp_queue_command type, const void *fixed,
+	size_t bytes, const char *rest)
+{
+	cluster_submit(
+		c, node, "q", type, (struct rp_span){fixed, bytes}, text(rest), keep_result, NULL);
+	return status();
+}
+
+static enum rp_qstatus pull(unsigned node, uint8_t k, uint64_t count)
+{
+	struct rp_queue_pull p = {{k}, clients[k].last_event + 2 + 2 * count};
+
+	return submit(node, RP_QUEUE_PULL, &p, sizeof(p), "");
+}
+
+static void test_a_pulling_consumer_gets_only_its_credit(void **state)
+{
+	struct rp_queue_message_ref unseen = {{1}, .flags = RP_QUEUE_UNSEEN};
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("abacab");
+	subscribe(1, "q", 1, ";fixed;pull;filter=a b");
+	RECEIVED(1, "");
+	assert_int_equal(pull(1, 1, 2), RP_Q_OK);
+	assert_int_equal(last.first_id, clients[1].last_event + 2);
+	RECEIVED(1, "a b");
+	unseen.id = last_id(1);
+	submit(1, RP_QUEUE_RETRY, &unseen, sizeof(unseen), "");
+	pull(1, 1, 1);
+	RECEIVED(1, "b");
+	assert_int_equal(clients[1].deliveries, 1);
+	/* The queue follows its only consumer, who must then send the credit again. */
+	cluster_run(c, 2 * RESUME_NS);
+	assert_true(info(1, "q").local);
+	pull(1, 1, 9);
+	RECEIVED(1, "a a b");
+	pull(1, 1, 0);
+	put("a");
+	RECEIVED(1, "");
+}
+
+static void test_a_consumer_sets_its_own_timeout_and_delivery_limit(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";ack_timeout_ms=1000;deliveries_max=2");
+	put("a");
+	cluster_run(c, 800 * MS);
+	assert_int_equal(requeue(RP_QUEUE_EXTEND, 1, 0), RP_Q_OK);
+	cluster_run(c, 800 * MS);
+	RECEIVED(1, "a");
+	cluster_run(c, 400 * MS);
+	RECEIVED(1, "-a a");
+	cluster_run(c, SEC);
+	RECEIVED(1, "-a");
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXHAUSTED], 1);
+	put("b");
+	assert_int_equal(requeue(RP_QUEUE_DISCARD, 1, 0), RP_Q_OK);
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_REJECTED], 1);
+}
+
+static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
+{
+	struct rp_queue_purge all = {0, UINT64_MAX};
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";prefetch=1");
+	put("aabab");
+	assert_int_equal(submit(1, RP_QUEUE_STAT, "a", 1, ""), RP_Q_OK);
+	assert_int_equal(last_data.stat.depth, 5);
+	assert_int_equal(last_data.stat.delivered, 1);
+	assert_int_equal(last_data.stat.undelivered, 2);
+	assert_int_equal(submit(1, RP_QUEUE_PURGE, &all, sizeof(all), "a"), RP_Q_OK);
+	assert_int_equal(last.count, 3);
+	assert_int_equal(last.data.length, 0);
+	RECEIVED(1, "a -a b");
+}
+
+static enum rp_qstatus put_once(unsigned node, uint8_t name)
+{
+	struct RP_PACKED {
+		struct rp_queue_once once;
+		uint8_t name;
+		struct rp_queue_publish publish;
+		struct rp_message_header header;
+	} body = {{60000, 1}, name, {1}, {.key_bytes = 1}};
+
+	return submit(node, RP_QUEUE_PUBLISH_ONCE, &body, sizeof(body), "k");
+}
+
+static void test_a_named_message_is_published_once_across_a_transfer(void **state)
+{
+	uint64_t original;
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	assert_int_equal(put_once(0, 'x'), RP_Q_OK);
+	original = last.first_id;
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, SEC);
+	put_once(1, 'y');
+	assert_int_equal(put_once(1, 'x'), RP_Q_OK);
+	assert_int_equal(last.count, 1);
+	assert_int_equal(last.first_id, original);
+	assert_int_equal(info(1, "q").depth, 2);
+	cluster_run(c, 60 * SEC);
+	put_once(1, 'x');
+	assert_int_equal(info(1, "q").depth, 3);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -563,6 +677,12 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_drain_outlasts_a_brief_refusal_but_not_a_lasting_one, stop),
 		cmocka_unit_test_teardown(test_a_duplicate_needs_no_room, stop),
+		cmocka_unit_test_teardown(test_a_pulling_consumer_gets_only_its_credit, stop),
+		cmocka_unit_test_teardown(
+			test_a_consumer_sets_its_own_timeout_and_delivery_limit, stop),
+		cmocka_unit_test_teardown(test_stat_and_purge_reach_a_remote_dispatcher, stop),
+		cmocka_unit_test_teardown(
+			test_a_named_message_is_published_once_across_a_transfer, stop),
 		cmocka_unit_test_teardown(
 			test_a_full_node_can_dead_letter_its_expired_messages, stop),
 		cmocka_unit_test_teardown(
