@@ -71,8 +71,9 @@ def show_status(a, b, c):
     assert one["name"] == "n1" and one["state"] == "ready" and one["node_version"], one
     assert one["peers"] == one["peers_online"] == one["links_up"] == 2, one
     assert one["messages"] == 8 and one["dispatched"] == 1 and one["consumers"] == 1, one
-    assert one["unacked"] == 2 and one["keys"] > 0 and one["uptime_ns"] > 0, one
-    assert 0 < one["buffers_free"] < one["buffers"], one
+    assert one["unacked"] == 5 and one["keys"] > 0 and one["uptime_ns"] > 0, one
+    assert 0 < one["buffers_free"] <= one["buffers"], one
+    assert one["message_bytes"] < one["memory_bytes"] < one["memory_limit_bytes"], one
     assert ask(a, "status")["dispatched"] == ask(c, "status")["dispatched"] == 0
     text = b.ctl("status")
     assert "ready" in text and "1 dispatched here" in text, text
@@ -105,11 +106,13 @@ def show_queues(a, b, c, consumers):
     rows = {x["uuid"]: x for x in ask(b, "consumers")["consumers"]}
     one, other = rows[str(consumers[0])], rows[str(consumers[1])]
     assert one["here"] and one["node"] == node_id(b) and one["state"] == "full", one
-    assert one["unacked"] == one["local_unacked"] == one["prefetch"] == 2, one
+    assert one["dispatched"] and one["unacked"] == one["prefetch"] == 2, one
+    assert one["client"].startswith("127.0.0.1:") and one["user"] == other["client"] == "", rows
     assert not other["here"] and other["node"] == node_id(c) and other["unacked"] == 3, other
     assert other["match"] == "job" and other["state"] == "full", other
-    rows = {x["uuid"]: x for x in ask(c, "consumers", "jobs")["consumers"]}
-    assert rows[str(consumers[1])]["local_unacked"] == 3 and rows[str(consumers[1])]["state"] == "open", rows
+    own, = ask(c, "consumers", "jobs")["consumers"]
+    assert own["uuid"] == str(consumers[1]) and own["here"] and not own["dispatched"], own
+    assert own["deliveries"] == 3 and own["state"] == "open" and own["client"].startswith("127.0.0.1:"), own
     assert "full" in b.ctl("consumers") and "this node" in b.ctl("queues")
 
 

@@ -90,22 +90,20 @@ def held(a, b, putter):
     wait_until("each consumer has a message", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
     rows = ask(b, "queue_peek", "queue", "peek", "far")["messages"]
     row, = [m for m in rows if m["consumer"] == worker]
-    wait_until("the trace shows the write to the client", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["id"])["traces"][0]))
     shown = ask(b, "trace", "trace", "far", row["id"])
     one, = shown["traces"]
     assert shown["queue"] == "far" and one["id"] == row["id"] and not one["ended"], shown
-    assert words_of(one) == ["put", "enqueued", "delivered", "written"], one
-    assert [s["node"] for s in one["steps"]] == [node_id(a), node_id(b), node_id(a), node_id(a)], one
-    assert one["steps"][2]["consumer"] == worker and one["steps"][2]["attempt"] == 1, one
-    # The time until the write is positive and less than the message's age.
-    assert 0 < one["steps"][3]["at_ns"] < one["age_ns"] < 60_000_000_000, one
+    assert words_of(one) == ["put", "delivered"], one
+    step = one["steps"][1]
+    assert (step["node"], step["consumer"], step["attempt"]) == (node_id(a), worker, 1), one
+    assert step["at_ns"] < one["age_ns"] < 60_000_000_000, one
     assert one["size"] == len("walk 0") and one["key"] == row["key"], one
     a.etcdctl("del", f"/q/far/consumer/{worker}/{row['id']}/{row['key']}")
     wait_until("the trace has ended", 10, lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
     one, = ask(b, "trace", "trace", "far", row["id"])["traces"]
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
     text = b.ctl("trace", "far", row["id"])
-    assert re.search(r"written +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
+    assert re.search(r"delivered +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
     refused(a, 1, "send the request there", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
@@ -139,8 +137,12 @@ def next_ones(a, b, putter):
     assert p.returncode == 0, out
     got = valid("trace", out)
     assert [t["key"] for t in got["traces"]] == ["next-0", "next-1"], got
-    # The only consumer rejected the first message, so that message returned to the queue.
-    assert words_of(got["traces"][0])[:6] == ["put", "enqueued", "delivered", "written", "rejected", "returned"], got
+    # The only consumer rejected the first message, so that message is offered again after a backoff.
+    assert words_of(got["traces"][0])[:4] == ["put", "enqueued", "delivered", "rejected"], got
+    steps = got["traces"][0]["steps"]
+    assert [s["node"] for s in steps[:2]] == [node_id(a), node_id(b)] and steps[3]["why"] == "not mine", got
+    kept, = [m for m in ask(b, "queue_peek", "queue", "peek", "far")["messages"] if m["key"] == "next-0"]
+    assert kept["reason"] == "not mine" and "not mine" in b.ctl("queue", "peek", "far"), kept
     assert got["traces"][1]["ended"] and words_of(got["traces"][1])[-1] == "acknowledged", got
 
 
@@ -233,14 +235,13 @@ COUNTERS = {
     "redeliveries": ("queue_redeliveries", "redeliveries counters.redeliveries"),
     "dead letters": ("queue_dead_letters", "dead_letters counters.dead_letters"),
     "refused by limit": ("queue_refused_too_large queue_refused_depth queue_refused_bytes queue_refused_limit "
-                         "queue_refused_buffers", "refused counters.refused_depth counters.refused_bytes"),
+                         "queue_refused_memory", "refused counters.refused_depth counters.refused_bytes"),
     "acknowledges refused": ("queue_acks_refused", "counters.acks_refused"),
     "depth": ("queue_messages queue_depth", "messages"),
     "bytes": ("queue_bytes", "bytes"),
-    "in flight": ("queue_in_flight queue_local_unacked", "in_flight"),
+    "in flight": ("queue_in_flight queue_unacked", "in_flight"),
     "age of the oldest": ("queue_ready_oldest_seconds queue_in_flight_oldest_seconds", "ready_oldest_ns in_flight_oldest_ns"),
     "time in queue": ("queue_wait_seconds_count", "wait_mean_ns wait_max_ns wait_times"),
-    "accept time": ("queue_write_seconds_count", "write_mean_ns write_times"),
 }
 
 
@@ -254,8 +255,9 @@ def counters(b):
             value = one
             for part in path.split("."):
                 value = value[part]
-            assert isinstance(value, int) or sum(b["count"] for b in value) == one["counters"]["deliveries_written"] > 0, (what, path)
-    listed = re.findall(r"^[XY]\((\w+), ", (SOURCE / "lib/queue/old/queue_counters.def").read_text(), re.M)
+            assert isinstance(value, int) or sum(b["count"] for b in value) == one["wait_count"] > 0, (what, path)
+    listed = re.findall(r'^X\((?:\w+, )?(\w+), "', "".join(
+        (SOURCE / "lib/queue" / name).read_text() for name in ("counters.def", "outcomes.def")), re.M)
     assert set(one["counters"]) == set(listed) and len(listed) > 30, one["counters"]
     assert one["counters"]["acks"] == one["acks"] == 3 and one["counters"]["rejects"] == 1, one
     rows = ask(b, "queue_show", "queue", "show", "far", "-d", "0.1")["consumers"]

@@ -18,18 +18,11 @@ groups:
         # in - delivered - passed on - reasons - stored must be 0; see docs/how-to/monitoring.md
         expr: |
           abs(sum by (instance) (
-              ringpost_queue_puts_total
-            + ringpost_queue_forwards_received_total
-            + ringpost_queue_transfers_returned_total
+              ringpost_queue_enqueued_total
             - ringpost_queue_acks_total
             - ringpost_queue_jobs_completed_total
-            - ringpost_queue_reply_stream_messages_total
-            - ringpost_queue_puts_forwarded_total
             - ringpost_queue_transferred_total
-            - ringpost_queue_forwards_redirected_total
-            - ringpost_queue_transfers_aborted_total
-            - ringpost_queue_forwards_duplicate_total
-            - ringpost_queue_deduplicated_total
+            - ringpost_queue_merged_total
             - ringpost_queue_expired_total
             - ringpost_queue_overflowed_total
             - ringpost_queue_deliveries_exhausted_total
@@ -41,19 +34,8 @@ groups:
             - ringpost_queue_jobs_no_consumer_total
             - ringpost_queue_jobs_worker_lost_total
             - ringpost_queue_jobs_response_too_large_total
-            - ringpost_queue_response_chunks_refused_total
-            - ringpost_queue_response_chunks_deferred_total
-            - ringpost_queue_refused_exists_total
-            - ringpost_queue_refused_deadline_total
-            - ringpost_queue_refused_too_large_total
-            - ringpost_queue_refused_depth_total
-            - ringpost_queue_refused_bytes_total
-            - ringpost_queue_refused_buffers_total
-            - ringpost_queue_refused_limit_total
-            - ringpost_queue_refused_no_consumer_total
-            - ringpost_queue_refused_dispatcher_total
-            - ringpost_queue_refused_stopping_total
-            - ringpost_queue_messages + ringpost_queue_transferring)) > 0
+            - ringpost_queue_abandoned_total
+            - ringpost_queue_messages)) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot account for {{ $value }} messages, which is a bug in Ringpost"}
       - alert: RingpostIsolated
@@ -91,6 +73,15 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} and a peer have clocks that differ by more than repl.max_skew_s"}
+      - alert: RingpostMemoryLow
+        expr: ringpost_health_condition{condition="memory_low"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "The message memory of {{ $labels.instance }} is nearly full; ringpostctl queues shows the deep queues"}
+      - alert: RingpostDispatcherLost
+        expr: sum by (instance) (increase(ringpost_queue_dispatchers_lost_total[15m])) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} lost the dispatcher of {{ $value }} queues; their messages are lost if that node crashed"}
       - alert: RingpostWritesUnconfirmed
         expr: rate(ringpost_repl_writes_unconfirmed_total[5m]) > 0
         for: 5m
@@ -109,8 +100,8 @@ groups:
       - alert: RingpostPutsRefused
         expr: |
           sum by (instance) (rate(ringpost_queue_refused_depth_total[5m]) + rate(ringpost_queue_refused_bytes_total[5m])
-            + rate(ringpost_queue_refused_buffers_total[5m]) + rate(ringpost_queue_refused_limit_total[5m])
-            + rate(ringpost_queue_refused_dispatcher_total[5m])) > 0
+            + rate(ringpost_queue_refused_memory_total[5m]) + rate(ringpost_queue_refused_limit_total[5m])
+            + rate(ringpost_queue_commands_unavailable_total[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} refuses puts; ringpostctl show drops lists the reasons"}
@@ -122,7 +113,7 @@ groups:
         expr: ringpost_pool_free{pool="queue"} / ringpost_pool_size{pool="queue"} < 0.125
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has few free buffers; raise dpdk.memory_mib, or check for queues with a backlog"}
+        annotations: {summary: "{{ $labels.instance }} has few free buffers; raise dpdk.memory_mib"}
       - alert: RingpostShardSaturated
         expr: ringpost_shard_busy_ratio > 0.95
         for: 10m

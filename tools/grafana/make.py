@@ -45,16 +45,21 @@ ROWS = [
     ]),
     ('Messages', [
         ('Messages received', 'ops', [(rate('ringpost_queue_puts_total'), '{{instance}} puts'),
-                       (rate('ringpost_queue_forwards_received_total'), '{{instance}} forwards')]),
+                       (rate('ringpost_queue_enqueued_total'), '{{instance}} enqueued')]),
         ('Acknowledged', 'ops', [(rate('ringpost_queue_acks_total'), '{{instance}}')]),
         ('Messages stored', 'short', [(total('ringpost_queue_messages'), '{{instance}}')]),
+        ('Message memory in use', 'percentunit',
+         [(f'{total("ringpost_queue_memory_bytes")} / {total("ringpost_queue_memory_limit_bytes")}', '{{instance}}')]),
         ('Oldest ready message, by queue', 's',
          [(f'topk(10, max by (instance, queue) (ringpost_queue_ready_oldest_seconds{{{I}}}))', '{{instance}} {{queue}}')]),
         ('Time from put to delivery', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
                                        (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
         ('Refused or discarded, by reason', 'ops',
-         [(rate(f'ringpost_queue_{name}_total'), '{{instance}} ' + name) for name in fates('REASON')]),
+         [(rate(f'ringpost_queue_{name}_total'), '{{instance}} ' + name) for name in fates('REASON') + fates('REFUSED')]),
         ('Dead letters', 'ops', [(rate('ringpost_queue_dead_letters_total'), '{{instance}}')]),
+        ('Queues that changed dispatcher', 'short',
+         [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{I}}}{R}))', '{{instance}} ' + name)
+          for name in ('transfers_out', 'failovers', 'dispatchers_lost', 'ownership_lost')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
     ]),
     ('Shards', [
@@ -132,7 +137,7 @@ def balance():
     lines = [f'{" " * 12}{sign} ringpost_queue_{name}_total' for sign, name in words]
     lines[0] = lines[0].replace('+ ', '  ', 1)
     return ('abs(sum by (instance) (\n' + '\n'.join(lines) + '\n'
-            + ' ' * 12 + '- ringpost_queue_messages + ringpost_queue_transferring)) > 0\n')
+            + ' ' * 12 + '- ringpost_queue_messages)) > 0\n')
 
 
 def alerts(text):

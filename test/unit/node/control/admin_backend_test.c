@@ -40,7 +40,7 @@ static void fill_page(unsigned shard, struct rp_engine_snapshot *buffer)
 	v->filled = true;
 	v->row_count = 1;
 	v->next = shard == 0 && v->cursor == 0 ? 7 : 0;
-	snprintf(v->rows[0].name, sizeof(v->rows[0].name), "q%u.%u", shard, v->cursor);
+	snprintf(v->rows[0].name, sizeof(v->rows[0].name), "q%u.%u", shard, (unsigned)v->cursor);
 }
 
 static void with_auth_every_method_refuses_a_caller_without_credentials(void **state)

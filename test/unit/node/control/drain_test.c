@@ -15,7 +15,7 @@ static uint32_t queues_left;
 
 static void fill_queues(unsigned shard, struct rp_engine_snapshot *buffer)
 {
-	buffer->queue.dispatched = shard == 1 ? queues_left : 0;
+	buffer->queue.local_queues = shard == 1 ? queues_left : 0;
 }
 
 static void drain_completes_when_the_shards_are_empty(void **state)

@@ -50,7 +50,7 @@ static void both_formats_group_by_name(void **state)
 		"ringpost_kv_bytes 18446744073709551615\n"
 		"# HELP ringpost_leases Leases that this node knows\n# TYPE ringpost_leases gauge\n"
 		"ringpost_leases 7\n"
-		"# HELP ringpost_queue_puts_total Messages that clients of this node put into queues\n"
+		"# HELP ringpost_queue_puts_total Messages that clients of this node published\n"
 		"# TYPE ringpost_queue_puts_total counter\n"
 		"ringpost_queue_puts_total{x=\"1\"} 0\nringpost_queue_puts_total{x=\"2\"} 5\n");
 	assert_text(RP_METRICS_OPENMETRICS,
@@ -62,7 +62,7 @@ static void both_formats_group_by_name(void **state)
 		"ringpost_kv_bytes 18446744073709551615\n"
 		"# HELP ringpost_leases Leases that this node knows\n# TYPE ringpost_leases gauge\n"
 		"ringpost_leases 7\n"
-		"# HELP ringpost_queue_puts Messages that clients of this node put into queues\n"
+		"# HELP ringpost_queue_puts Messages that clients of this node published\n"
 		"# TYPE ringpost_queue_puts counter\n"
 		"ringpost_queue_puts_total{x=\"1\"} 0\nringpost_queue_puts_total{x=\"2\"} 5\n"
 		"# EOF\n");

@@ -58,9 +58,8 @@ static void view_copies_keys_and_values(void **state)
 	request_view(RP_ENGINE_VIEW_MESSAGES, "q", true);
 	assert_int_equal(view.message_count, 2);
 	assert_int_equal(view.messages[1].key[0], 'k');
-	assert_int_equal(view.messages[1].value_length, 6);
+	assert_int_equal(view.messages[1].info.message.value.length, 6);
 	assert_memory_equal(view.messages[1].value, "second", 6);
-	assert_null(view.messages[1].info.payload);
 }
 
 int main(void)
