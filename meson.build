@@ -85,7 +85,7 @@ lib_folders = [
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
-	'queue', 'queue/old',
+	'queue',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
 	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',

@@ -9,7 +9,6 @@
 #include <jansson.h>
 
 #include <model/key.h>
-#include <model/qmsg.h>
 #include <model/dead_letter.h>
 
 #define HEAD_BEGINS "{\"v\":1,\"dead_letter\":{"

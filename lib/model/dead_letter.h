@@ -14,6 +14,12 @@
 
 #include <base/util/units.h>
 
+/**
+ * The largest size of the head that precedes a dead letter's original value. A dead letter may
+ * exceed limits.message_bytes by this many bytes.
+ */
+#define RP_LETTER_HEAD_BYTES_MAX 8192
+
 /** Returns true if `value` begins like the head of a dead letter. Any thread. */
 bool rp_letter_has_head(struct rp_span value);
 

@@ -2,20 +2,16 @@
 #pragma once
 
 /*
- * The compact binary metadata of a job (docs/internals/queues.md, "Jobs").
+ * The compact binary metadata of a job (docs/internals/queue-engine.md).
  *
  * Shards never parse JSON. The control thread therefore extracts the fields that the queue engine
- * needs from the job's envelope. The metadata travels in the payload, between the message key and
- * the value, in this layout:
+ * needs from the job's envelope. The metadata travels in the message's headers
+ * (queue/batch.h), in this layout:
  *
  *   u32  max_bytes, little-endian
  *   u8   length of reply_to, followed by the bytes
  *   u8   number of required capabilities
  *   u8   length of a capability, followed by the bytes (repeated)
- *
- * Two frame types reuse the layout. In an OPEN frame, reply_to names the queue that receives the
- * job. In an OUTPUT frame, the metadata holds the sequence number of a response chunk; see
- * rp_meta_number_write().
  *
  * The functions have no state. Any thread may call them.
  */
@@ -23,7 +19,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <model/qmsg.h>
 #include <base/util/units.h>
 
 /** The most capabilities that a job may require, and the limit on their total length. */
@@ -35,7 +30,8 @@
 #define RP_META_BYTES_MAX \
 	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX)
 
-_Static_assert(RP_META_BYTES_MAX <= RP_QMSG_META_BYTES_MAX, "the metadata must fit in a frame");
+/** The longest time until a job's deadline. */
+#define RP_PROCESS_LEFT_US_MAX ((1ull << 40) * 1000)
 
 /** Decoded job metadata. The spans are borrowed. */
 struct rp_meta {
@@ -62,24 +58,6 @@ uint32_t rp_meta_write(const struct rp_meta *m, uint8_t out[RP_META_BYTES_MAX]);
  * @return False if the bytes are truncated, malformed or followed by extra bytes.
  */
 bool rp_meta_read(struct rp_meta *out, struct rp_span bytes);
-
-/**
- * Encodes the position of a response chunk, so that the receiver can keep a worker's chunks in
- * order. The number is stored in max_bytes, and the stream in a 4-byte reply_to.
- *
- * @param stream Identifies the worker's sequence of chunks.
- * @param number The chunk's position in that sequence, from 1.
- * @return The number of bytes written to `out`.
- */
-uint32_t rp_meta_number_write(uint32_t stream, uint32_t number, uint8_t out[RP_META_BYTES_MAX]);
-
-/**
- * Decodes the `stream` and `number` that rp_meta_number_write() encoded.
- *
- * @return False if the metadata holds no valid number. Such a chunk is accepted in the order of
- *   arrival.
- */
-bool rp_meta_number_read(struct rp_span bytes, uint32_t *stream, uint32_t *number);
 
 /**
  * Checks whether a consumer has every capability that a job requires.

@@ -17,8 +17,8 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
-#include <model/job_output.h>
-#include <model/qmsg.h>
+#include <model/name_hash.h>
+#include <model/status.h>
 
 /* ---- Requests ---- */
 
@@ -26,22 +26,39 @@
 enum rp_request_type {
 	/** Enqueues a message: key, value. The value may be a job envelope or a response chunk. */
 	RP_REQUEST_PUT,
+	/** Submits a job, whatever the queue's `envelope` policy is: key, and the envelope. */
+	RP_REQUEST_JOB,
+	/** Like RP_REQUEST_PUT, but fails unless the key belongs to a running job's reply stream.
+	 */
+	RP_REQUEST_JOB_OUTPUT,
 	/** Deletes a delivered message: message_id, uuid, flags. */
 	RP_REQUEST_ACK,
-	/** Acks several plain messages: uuid, and a value that is an array of uint64_t ids. */
-	RP_REQUEST_ACK_BATCH,
 	/** Reads a delivered message: message_id, uuid, flags. */
 	RP_REQUEST_GET,
-	/** Returns a delivered message to its queue: message_id, uuid, flags. */
+	/** Requeues a message for other consumers: message_id, uuid, flags, and a reason in value.
+	 */
 	RP_REQUEST_REJECT,
-	/** Cancels the job `job_id`, or everything with the message key if `job_id` is 0. */
+	/** Requeues a message for any consumer: delay_ms, and the fields of a reject. */
+	RP_REQUEST_RETRY,
+	/** Cancels the job `job_id`, or every job with the message key if `job_id` is 0. */
 	RP_REQUEST_CANCEL,
 	/** Deletes ready messages, oldest first: messages_max. */
 	RP_REQUEST_PURGE,
 	/** Returns dead letters to their original queues, oldest first: messages_max. */
 	RP_REQUEST_REPLAY,
-	/** Sends a worker's response chunk: job_id, message_id, uuid, value, final. */
-	RP_REQUEST_JOB_OUTPUT,
+};
+
+/** The request names no consumer, so the request applies whichever consumer has the message. */
+#define RP_REQUEST_ANY_CONSUMER 0x01
+/** The result of an ack includes the values of the messages. */
+#define RP_REQUEST_WANT_MESSAGE 0x02
+
+/** A message that a get has read or that an ack has removed. */
+struct rp_result_message {
+	uint64_t id;
+	struct rp_span value; /**< Empty for an ack without RP_REQUEST_WANT_MESSAGE. */
+	uint64_t revision;    /**< The mod_revision of the delivery, or 0 if there was none yet. */
+	uint32_t attempt;     /**< The number of the delivery attempt, from 1. */
 };
 
 /** The outcome of a request. The struct and all pointers are valid only during the callback. */
@@ -52,12 +69,11 @@ struct rp_result {
 	uint64_t job_id;   /**< PUT of a job envelope: the id of the new job. */
 
 	/**
-	 * The next three fields are set. Only a request with RP_QMSG_WANT_MESSAGE gets the message.
+	 * The messages that were found, in the order of the requests. An ack that found all its
+	 * messages lists the messages only with RP_REQUEST_WANT_MESSAGE.
 	 */
-	bool has_message;
-	struct rp_span value;
-	uint64_t revision; /**< The mod_revision of the delivery, or 0 if there was none yet. */
-	uint32_t attempt;  /**< The number of the delivery attempt, from 1. */
+	const struct rp_result_message *messages;
+	uint32_t message_count;
 
 	uint32_t kept;		 /**< REPLAY: dead letters that remain in their queue. */
 	enum rp_qstatus refusal; /**< REPLAY: why the last of those dead letters was refused. */
@@ -79,10 +95,17 @@ struct rp_request {
 	uint64_t message_id;
 	uint64_t job_id;
 	uint8_t uuid[RP_UUID_BYTES]; /**< The consumer that received the message. */
-	uint8_t flags;		     /**< RP_QMSG_NO_HOLDER and RP_QMSG_WANT_MESSAGE. */
-	bool final;		     /**< The chunk is the last one, and completes the job. */
-	uint32_t messages_max;	     /**< 0 means all messages. */
-	uint64_t user;		     /**< A hash of the caller's user name, or 0 without auth. */
+	uint8_t flags;		     /**< RP_REQUEST_ANY_CONSUMER and RP_REQUEST_WANT_MESSAGE. */
+	uint32_t delay_ms;
+	uint32_t messages_max; /**< 0 means all messages. */
+	uint64_t user;	       /**< A hash of the caller's user name, or 0 without auth. */
+	/**
+	 * The number of requests that directly follow this one in an array, and form a batch with
+	 * this one. A batch consists of puts, or of one consumer's acks, on one queue. All requests
+	 * of a batch succeed or none does, and only the first request's `flags` and `done` are
+	 * used.
+	 */
+	uint32_t followers;
 
 	/** Called exactly once for an accepted request, possibly before the submit returns. */
 	rp_result_fn done;
@@ -94,13 +117,14 @@ struct rp_request {
 /** A message for a consumer. The struct and all pointers are valid only during the callback. */
 struct rp_delivery {
 	uint64_t message_id;
-	struct rp_span key;
-	const struct rp_span *value; /**< The value, as `value_count` consecutive pieces. */
-	uint32_t value_count;
-	int64_t revision; /**< Increases with each event of the consumer, and stays below 2^53. */
+	struct rp_span key, value;
+	int64_t revision; /**< An even number that increases with each event of the consumer. */
 	uint32_t attempt; /**< 1 for the first delivery of the message. */
+	bool is_output;	  /**< The message is a job's response chunk, which needs no ack. */
+	bool is_final;	  /**< The chunk is the job's last. */
 
 	/* The remaining fields are zero unless the message is a job. */
+	struct rp_span reply_to; /**< The reply queue, or empty if the job has none. */
 	uint64_t job_id;
 	uint64_t left_us; /**< Time until the job's deadline. */
 	uint8_t priority;
@@ -110,13 +134,19 @@ struct rp_delivery {
 /** The callbacks through which a backend reaches a consumer. `consumer` is the consumer's id. */
 struct rp_consumer_ops {
 	/**
-	 * Passes a message to the client. The API reports later that the message was written.
+	 * Passes up to `count` messages to the client. The API reports later that the messages were
+	 * written.
 	 *
-	 * @return 0 on success. -EAGAIN applies backpressure: the backend keeps the message until
-	 * the API reports that the consumer is writable. Any other error is permanent.
+	 * @return The number of messages taken, at least 1. -EAGAIN applies backpressure: the
+	 * backend keeps the messages until the API reports that the consumer is writable. Any other
+	 * error is permanent.
 	 */
-	int (*deliver)(void *ctx, uint64_t consumer, const struct rp_delivery *delivery);
-	/** Takes back a delivered message, for example a cancelled job. Errors are ignored. */
+	int (*deliver)(
+		void *ctx, uint64_t consumer, const struct rp_delivery *deliveries, uint32_t count);
+	/**
+	 * Takes back a delivered message, for example a cancelled job. A `message_id` of 0 only
+	 * advances the client's revision. Errors are ignored.
+	 */
 	int (*withdraw)(void *ctx, uint64_t consumer, uint64_t message_id, struct rp_span key,
 		int64_t revision);
 	/**
@@ -135,7 +165,12 @@ struct rp_consumer_params {
 	uint8_t uuid[RP_UUID_BYTES];
 	/** Redeliver the unacked messages from this revision on. 0 starts a new generation. */
 	int64_t start_revision;
-	/** If not 0, other users cannot ack, reject or respond to this consumer's messages. */
+	/**
+	 * If not empty, the consumer has no record and uses these settings, such as ";match=a".
+	 * Such a consumer always uses the shards.
+	 */
+	struct rp_span settings;
+	/** If not 0, other users cannot ack or reject this consumer's messages. */
 	uint64_t user;
 	const struct rp_consumer_ops *ops; /**< Must outlive the consumer. */
 	void *ctx;
@@ -162,29 +197,13 @@ enum rp_consumer_close {
  */
 struct rp_backend_ops {
 	int (*submit)(void *backend, const struct rp_request *request);
-	int (*consumer_open)(void *backend, const struct rp_consumer_params *params,
-		uint64_t consumer, int64_t *revision);
+	int (*consumer_open)(
+		void *backend, const struct rp_consumer_params *params, uint64_t consumer);
 	void (*consumer_close)(void *backend, uint64_t consumer, enum rp_consumer_close reason);
 	/** NULL if the backend does not track writes. */
-	void (*consumer_written)(void *backend, uint64_t consumer, uint64_t message_id);
+	void (*consumer_written)(void *backend, uint64_t consumer, int64_t revision);
 	void (*consumer_writable)(void *backend, uint64_t consumer);
 };
 
 /** The reason that a consumer receives when another one opens with the same uuid. */
 #define RP_CONSUMER_TEXT_REPLACED "queue consumer: replaced by a later watch of the same uuid"
-
-/* ---- Jobs of the job API ---- */
-
-enum rp_run_event_kind {
-	RP_RUN_OUTPUT, /**< A response chunk; more events follow. */
-	RP_RUN_FINAL,  /**< The last response chunk. */
-	RP_RUN_FAILED, /**< The job has ended without a final chunk. */
-};
-
-/** An event of a job that was submitted with Process.Run. Valid only during the callback. */
-struct rp_run_event {
-	enum rp_run_event_kind kind;
-	struct rp_span value;	   /**< OUTPUT and FINAL: the chunk as the worker sent it. */
-	enum rp_process_code code; /**< FAILED: the error code. */
-	const char *reason;	   /**< FAILED: an error text, or NULL to use the code's text. */
-};

@@ -8,29 +8,25 @@
  * the ring messages between the shards and the control thread. The etcd API converts them to gRPC
  * statuses.
  */
-#define RP_QSTATUSES(X)                                                     \
-	X(OK, "ok")                                                         \
-	X(TOO_LARGE, "etcdserver: request is too large")                    \
-	X(QUEUE_DEPTH, "queue is full: limits.queue_depth")                 \
-	X(QUEUE_BYTES, "queue is full: limits.queue_bytes")                 \
-	X(NO_DISPATCHER, "no dispatcher can be reached")                    \
-	X(NO_CONSUMER, "no consumer")                                       \
-	X(NOT_HOLDER, "the message is in flight to another consumer")       \
-	X(NOT_FOUND, "no such message")                                     \
-	X(MOVED, "the dispatcher has moved")                                \
-	X(DUPLICATE, "the message is a duplicate")                          \
-	X(STALL, "the consumer did not read the delivery in time")          \
-	X(REJECT, "rejected by the consumer")                               \
-	X(STOPPING, "the node is stopping or draining")                     \
-	X(LIMIT, "out of streams, queues or buffers")                       \
-	X(UNREACHABLE, "the peer cannot be reached")                        \
-	X(INVALID, "malformed")                                             \
-	X(QUEUE_BUFFERS, "queue is full: dpdk.memory_mib")                  \
-	X(EXISTS, "a running job has the same reply queue and message key") \
-	X(DEADLINE, "the deadline has passed")                              \
-	X(NOT_LIVE, "the job has ended, or its worker is not on this node") \
-	X(BUSY, "the requester is not reading the response")                \
-	X(INCAPABLE, "no worker has the capabilities that the job needs")   \
+#define RP_QSTATUSES(X)                                                                \
+	X(OK, "ok")                                                                    \
+	X(TOO_LARGE, "etcdserver: request is too large")                               \
+	X(QUEUE_DEPTH, "queue is full: limits.queue_depth or the policy's depth_max")  \
+	X(QUEUE_BYTES, "queue is full: limits.queue_bytes or the policy's bytes_max")  \
+	X(NO_DISPATCHER, "no dispatcher can be reached")                               \
+	X(NO_CONSUMER, "no consumer")                                                  \
+	X(NOT_HOLDER, "the message is in flight to another consumer")                  \
+	X(NOT_FOUND, "no such message")                                                \
+	X(STALL, "a purge, a replay or a transfer is in progress; try again")          \
+	X(STOPPING, "the node is stopping or draining")                                \
+	X(LIMIT, "the node has too many queues, consumers or pending requests")        \
+	X(UNREACHABLE, "the dispatcher became unreachable, so the outcome is unknown") \
+	X(INVALID, "malformed")                                                        \
+	X(QUEUE_BUFFERS, "queue is full: limits.queue_memory_bytes")                   \
+	X(EXISTS, "a running job has the same reply queue and message key")            \
+	X(DEADLINE, "the deadline has passed")                                         \
+	X(NOT_LIVE, "the job has ended")                                               \
+	X(INCAPABLE, "no worker has the capabilities that the job needs")              \
 	X(APART, "the dispatcher is unreachable from this zone; check peer_zones")
 
 enum rp_qstatus {

@@ -101,6 +101,29 @@ static inline uint8_t *rp_message_write(uint8_t *out, const struct rp_message *m
 	return rp_span_write(rp_span_write(out, m->headers), m->value);
 }
 
+/**
+ * Splits the headers of a message that has RP_MESSAGE_JOB.
+ *
+ * @param job Receives the job's properties.
+ * @param meta Receives the encoded struct rp_meta.
+ * @param rest Receives the headers that the producer has set.
+ * @return False if the message is not a well-formed job. `rest` is then all of the headers.
+ */
+static inline bool rp_message_job(const struct rp_message *m, struct rp_job_header *job,
+	struct rp_span *meta, struct rp_span *rest)
+{
+	*rest = m->headers;
+	if (!(m->flags & RP_MESSAGE_JOB) || rest->length < sizeof(*job))
+		return false;
+	memcpy(job, rest->data, sizeof(*job));
+	if (job->meta_bytes > rest->length - sizeof(*job))
+		return false;
+	*meta = (struct rp_span){rest->data + sizeof(*job), job->meta_bytes};
+	*rest = (struct rp_span){
+		meta->data + meta->length, rest->length - sizeof(*job) - meta->length};
+	return true;
+}
+
 /** The summary of a batch that rp_batch_check() computes. */
 struct rp_batch_summary {
 	uint32_t value_bytes_max; /**< The size of the largest value. */

@@ -94,6 +94,8 @@ enum rp_queue_command {
  * apply.
  */
 #define RP_QUEUE_PUBLISH_DEAD_LETTER 0x01
+/** The batch is refused with RP_Q_NOT_LIVE unless every message is the output of a job. */
+#define RP_QUEUE_PUBLISH_OUTPUTS 0x02
 
 struct RP_PACKED rp_queue_publish {
 	uint32_t count; /**< The number of messages in the batch, at least 1. */
@@ -125,6 +127,9 @@ struct RP_PACKED rp_queue_range {
 	uint64_t first_id;
 	uint32_t count;
 };
+
+/** The dispatcher keeps this much of the reason for a reject or a retry. */
+#define RP_QUEUE_REASON_BYTES_MAX ((size_t)256)
 
 struct RP_PACKED rp_queue_message_ref {
 	uint8_t consumer[RP_UUID_BYTES];

@@ -2,6 +2,7 @@
 
 /* The execution of commands at a queue's dispatcher. See dispatcher.h. */
 
+#include <model/dead_letter.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
@@ -15,7 +16,6 @@
 /* A queue below this size may use the node's reserve of memory. */
 #define SMALL_QUEUE_BYTES 65536
 #define CLEAR_BUDGET 4096
-#define REASON_BYTES_MAX 256
 #define SWEEP_NS RP_NS_PER_S
 
 /* ---- The state's life ---- */
@@ -200,6 +200,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 		STATE_COUNT(s, refused_deadline, status == RP_Q_DEADLINE);
 		return status;
 	}
+	if (plain > 0 && (p->flags & RP_QUEUE_PUBLISH_OUTPUTS))
+		return RP_Q_NOT_LIVE;
 	if (summary.value_bytes_max > (uint64_t)s->qs->config.limits.value_bytes_max +
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0))
 		status = RP_Q_TOO_LARGE;
@@ -472,7 +474,7 @@ static enum rp_qstatus get_or_requeue(
 		return RP_Q_OK;
 	}
 	buffer_free(memory, &e->reason);
-	body.length = RP_MIN(body.length, (size_t)REASON_BYTES_MAX);
+	body.length = RP_MIN(body.length, RP_QUEUE_REASON_BYTES_MAX);
 	if (body.length > 0)
 		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
 	TRACE(s, e->id, 1, type == RP_QUEUE_REJECT ? "rejected" : "retry",

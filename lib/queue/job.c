@@ -37,7 +37,7 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 	struct call *call = memory_alloc(&s->qs->memory, call_bytes(&request));
 
 	*call = (struct call){.owner = s, .request = request};
-	call->request.token = next_serial(s->qs);
+	call->request.token = next_serial(s->qs) / (ATTACH_SERIAL_MASK + 1);
 	rp_list_init(&call->due);
 	rp_list_push_back(&s->calls, &call->link);
 	s->call_count++;

@@ -36,6 +36,13 @@ struct rp_queue_budget {
 	uint64_t used_bytes;
 };
 
+/** Which values with a job envelope are jobs. The protocols apply this rule, not the engine. */
+enum rp_queue_envelope {
+	RP_QUEUE_ENVELOPE_AUTO, /**< Those with a reply queue, their own or the queue's. */
+	RP_QUEUE_ENVELOPE_ALWAYS,
+	RP_QUEUE_ENVELOPE_NEVER,
+};
+
 /** The policy of the queues whose name matches a pattern. A zero field has no effect. */
 struct rp_queue_policy {
 	const char *match;	 /**< A glob pattern. The first policy that matches applies. */
@@ -53,6 +60,7 @@ struct rp_queue_policy {
 	uint64_t resume_ns; /**< Overrides rp_queue_limits.resume_ns. */
 	/** A plain message is requeued after staying unacked this long. */
 	uint64_t ack_timeout_ns;
+	enum rp_queue_envelope envelope;
 };
 
 /** The limits that can change while the node runs. Every field must be set. */
@@ -192,7 +200,7 @@ struct rp_queue_ops {
 	/**
 	 * Submits a command for a queue on another shard of this node. The owner passes the status
 	 * to rp_queues_call_done() with the request's token. Returns 0, or -EAGAIN to be asked
-	 * again.
+	 * again. The token is below 2^48.
 	 */
 	int (*call)(void *ctx, const struct rp_queue_request *request, const uint8_t *body);
 	/** Publishes a dead letter. Completes and returns as call() does. */
@@ -342,6 +350,7 @@ struct rp_queue_subscription {
 	 */
 	uint64_t start_revision;
 	struct rp_span settings; /**< The text of the consumer's record; may be empty. */
+	bool unrecorded;	 /**< The consumer has no record, so presence() is not called. */
 };
 
 /** Opens a subscription. A refusal is reported through rp_queue_ops.ended(). */

@@ -38,6 +38,7 @@ struct subscription {
 	struct buffer settings;
 	bool recorded;	   /* The consumer's record has been seen to name this node. */
 	bool fixed;	   /* The consumer's record does not replace `settings`. */
+	bool unrecorded;   /* The consumer has no record at all. */
 	bool was_attached; /* Some attach has succeeded. */
 	uint64_t opened_ns;
 	uint64_t attach_id;
@@ -118,6 +119,13 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
 }
 
+static void set_presence(
+	struct rp_queues *qs, const struct subscription *sub, enum rp_queue_presence presence)
+{
+	if (!sub->unrecorded)
+		qs->ops->presence(qs->ctx, queue_name(sub->queue), sub->uuid, presence);
+}
+
 static void subscription_close(
 	struct rp_queues *qs, struct subscription *sub, enum rp_queue_close how)
 {
@@ -125,8 +133,7 @@ static void subscription_close(
 
 	send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, how);
 	if (how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED) {
-		qs->ops->presence(
-			qs->ctx, queue_name(sub->queue), sub->uuid, RP_QUEUE_CONSUMER_LEFT);
+		set_presence(qs, sub, RP_QUEUE_CONSUMER_LEFT);
 		subscription_free(qs, sub);
 		return;
 	}
@@ -236,6 +243,7 @@ void subscriber_open(
 		subscription_free(qs, sub);
 	sub = memory_alloc(&qs->memory, sizeof(*sub));
 	*sub = (struct subscription){.queue = q,
+		.unrecorded = request->unrecorded,
 		.opened_ns = qs->now_ns,
 		.since_ns = qs->now_ns,
 		.next_event = request->start_revision};
@@ -249,7 +257,7 @@ void subscriber_open(
 	set_settings(qs, sub, request->settings);
 	rp_route_consumer_parse(&record, request->settings.data, request->settings.length);
 	sub->fixed = record.fixed;
-	qs->ops->presence(qs->ctx, queue_name(q), sub->uuid, RP_QUEUE_CONSUMER_HERE);
+	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
 	attach(qs, sub);
 }
 
@@ -496,8 +504,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 			queue_timer_set(qs, timer, qs->now_ns + qs->config.dead_after_ns / 4);
 		break;
 	case SUBSCRIPTION_CLOSED:
-		qs->ops->presence(
-			qs->ctx, queue_name(sub->queue), sub->uuid, RP_QUEUE_CONSUMER_AWAY);
+		set_presence(qs, sub, RP_QUEUE_CONSUMER_AWAY);
 		subscription_free(qs, sub);
 		break;
 	}

@@ -18,7 +18,7 @@ fuzz_targets = {
 	'node_record': [dep_broker],
 	'port': [dep_port],
 	'process': [dep_api_fakes],
-	'queue_word': [dep_old],
+	'queue_word': [dep_queue],
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],
 	'route_record': [dep_model],

@@ -4,7 +4,7 @@ dep_sim = declare_dependency(link_with: static_library('sim', 'events.c', 'node.
 	dependencies: sim_needs)
 sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)
 sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'cluster_faults.c', 'cluster_order.c',
-	'cluster_run.c', dependencies: [dep_sim, dep_queue_log])
+	'cluster_run.c', dependencies: [dep_sim, dep_queue])
 sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: dep_sim)
 sim_links = executable('sim_links', 'sim_links.c', dependencies: dep_sim)
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 300)

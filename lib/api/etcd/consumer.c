@@ -13,6 +13,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
+#include <base/util/revision.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
 
@@ -23,6 +24,11 @@
  * can be evicted too.
  */
 #define EVICT_WAIT_NS RP_NS_PER_S
+/* A response takes further deliveries up to these limits, which fit any HTTP/2 window in use. */
+#define RESPONSE_EVENTS_MAX 128
+#define RESPONSE_BYTES_MAX 16384
+/* An upper bound for the encoding of an event, apart from its key and value. */
+#define EVENT_OVERHEAD_BYTES 48
 
 static struct etcd_watch *consumer_find(struct rp_etcd_service *e, uint64_t handle)
 {
@@ -133,7 +139,6 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	};
 	const char *reason = "queue: this node does not support consumers";
 	struct etcd_watch *w;
-	int64_t revision = 0;
 	uint64_t consumer = 0;
 	int rc = -ENOTSUP;
 
@@ -149,7 +154,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	w->progress_notify = r->progress_notify;
 	memcpy(w->uuid, key->uuid, sizeof(w->uuid));
 	if (b->consumer_open)
-		rc = b->consumer_open(b->ctx, &open, &consumer, &revision, &reason);
+		rc = b->consumer_open(b->ctx, &open, &consumer, &reason);
 	if (rc != 0) {
 		e->rpc->stats.watches--;
 		etcd_watch_free(w);
@@ -160,8 +165,8 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		return;
 	}
 	consumer_register(w, consumer);
-	w->last_revision = revision;
-	etcd_watch_created(w, revision);
+	w->last_revision = RP_MAX(r->start_revision - 1, 0);
+	etcd_watch_created(w, etcd_watch_revision(w));
 }
 
 void etcd_consumer_close(struct etcd_watch *w, enum rp_api_consumer_end why)
@@ -194,99 +199,89 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 
 		free(rp_list_entry(n, struct etcd_unwritten, link));
 		if (e->backend->consumer_written && consumer_find(e, a.consumer))
-			e->backend->consumer_written(
-				e->backend->ctx, a.consumer, a.message_id, a.mod_revision);
+			e->backend->consumer_written(e->backend->ctx, a.consumer, a.mod_revision);
 		if (last)
 			return;
 	}
 }
 
-/* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
-static uint8_t *value_join(const struct rp_delivery *d, size_t *length)
-{
-	uint8_t *value;
-	size_t at = 0;
-
-	*length = 0;
-	for (uint32_t i = 0; i < d->value_count; i++)
-		*length += d->value[i].length;
-	value = malloc(*length > 0 ? *length : 1);
-	RP_ASSERT(value != NULL);
-	for (uint32_t i = 0; i < d->value_count; i++) {
-		if (d->value[i].length > 0)
-			memcpy(value + at, d->value[i].data, d->value[i].length);
-		at += d->value[i].length;
-	}
-	return value;
-}
-
-/* The storage for a WatchResponse with one event. */
-struct consumer_event {
-	uint8_t key[RP_DELIVERED_KEY_BYTES_MAX];
-	Mvccpb__KeyValue kv;
-	Mvccpb__Event event, *events[1];
+/* The storage for a WatchResponse with the events of a consumer. */
+struct consumer_response {
+	uint8_t keys[RESPONSE_BYTES_MAX + RP_DELIVERED_KEY_BYTES_MAX];
+	size_t keys_length;
+	Mvccpb__KeyValue kvs[RESPONSE_EVENTS_MAX];
+	Mvccpb__Event events[RESPONSE_EVENTS_MAX], *pointers[RESPONSE_EVENTS_MAX];
 	Etcdserverpb__ResponseHeader header;
 	Etcdserverpb__WatchResponse message;
 };
 
-/*
- * Builds a PUT event without a value for the key of a delivered message. Returns -EINVAL if the key
- * is too long, or if the revision is not higher than the consumer's previous revision.
- */
-static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64_t message_id,
-	struct rp_span message_key, int64_t mod_revision)
+static void response_init(struct consumer_response *r, const struct etcd_watch *w)
 {
-	int length = rp_route_key_delivered(
-		etcd_watch_client_key(w), message_id, message_key, m->key, sizeof(m->key));
-
-	if (length < 0 || mod_revision <= w->last_revision)
-		return -EINVAL;
-	mvccpb__key_value__init(&m->kv);
-	m->kv.key = (ProtobufCBinaryData){.data = m->key, .len = (size_t)length};
-	m->kv.mod_revision = mod_revision;
-	mvccpb__event__init(&m->event);
-	m->event.kv = &m->kv;
-	m->events[0] = &m->event;
-	m->header = rp_rpc_header(w->stream->e->rpc, mod_revision);
-	etcdserverpb__watch_response__init(&m->message);
-	m->message.header = &m->header;
-	m->message.watch_id = etcd_watch_id(w);
-	m->message.events = m->events;
-	m->message.n_events = 1;
-	return 0;
+	r->keys_length = 0;
+	r->header = rp_rpc_header(w->stream->e->rpc, w->last_revision);
+	etcdserverpb__watch_response__init(&r->message);
+	r->message.header = &r->header;
+	r->message.watch_id = etcd_watch_id(w);
+	r->message.events = r->pointers;
 }
 
 /*
- * Sends a message as a PUT event. Returns -EAGAIN if the stream has no space, and -EINVAL if the
- * revision does not increase or the key is too long.
+ * Adds a PUT event without a value for the key of a delivered message. Returns NULL if the key is
+ * too long, or if the revision is not higher than the consumer's previous revision.
  */
-static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+static Mvccpb__Event *response_add(struct consumer_response *r, const struct etcd_watch *w,
+	uint64_t message_id, struct rp_span message_key, int64_t revision)
+{
+	uint8_t *key = r->keys + r->keys_length;
+	int length = rp_route_key_delivered(
+		etcd_watch_client_key(w), message_id, message_key, key, RP_DELIVERED_KEY_BYTES_MAX);
+	size_t i = r->message.n_events;
+
+	if (length < 0 || revision <= r->header.revision)
+		return NULL;
+	r->keys_length += (size_t)length;
+	r->header.revision = revision;
+	mvccpb__key_value__init(&r->kvs[i]);
+	r->kvs[i].key = (ProtobufCBinaryData){.data = key, .len = (size_t)length};
+	r->kvs[i].mod_revision = revision;
+	mvccpb__event__init(&r->events[i]);
+	r->events[i].kv = &r->kvs[i];
+	return r->pointers[r->message.n_events++] = &r->events[i];
+}
+
+/*
+ * Sends messages as the PUT events of one response, and returns their number. Returns -EAGAIN if
+ * the stream has no space, and -EINVAL if a revision does not increase or a key is too long.
+ */
+static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d, uint32_t count)
 {
 	struct rp_etcd_service *e = ctx;
 	struct etcd_watch *w = consumer_find(e, consumer);
-	struct consumer_event m;
+	struct consumer_response r;
 	struct etcd_unwritten *a;
-	uint8_t *value;
-	size_t length;
-	int status;
+	size_t bytes = 0;
 
 	if (!w)
 		return -ENOENT;
-	status = event_of(&m, w, d->message_id, d->key, d->revision);
-	if (status != 0)
-		return status;
-	value = value_join(d, &length);
-	m.kv.value = (ProtobufCBinaryData){.data = value, .len = length};
-	m.kv.create_revision = d->revision;
-	m.kv.version = d->attempt;
+	response_init(&r, w);
+	for (uint32_t i = 0; i < RP_MIN(count, RESPONSE_EVENTS_MAX); i++) {
+		Mvccpb__Event *event;
+
+		bytes += d[i].value.length + EVENT_OVERHEAD_BYTES;
+		if (i > 0 && bytes + r.keys_length > RESPONSE_BYTES_MAX)
+			break;
+		event = response_add(&r, w, d[i].message_id, d[i].key, d[i].revision);
+		if (!event)
+			return -EINVAL;
+		event->kv->value = rp_rpc_bytes(d[i].value);
+		event->kv->create_revision = d[i].revision;
+		event->kv->version = d[i].attempt;
+	}
 	a = malloc(sizeof(*a));
 	RP_ASSERT(a != NULL);
-	*a = (struct etcd_unwritten){
-		.consumer = consumer, .message_id = d->message_id, .mod_revision = d->revision};
+	*a = (struct etcd_unwritten){.consumer = consumer, .mod_revision = r.header.revision};
 	rp_list_push_back(&w->stream->unwritten, &a->link);
-	status = etcd_stream_try_send(w->stream, &m.message, (uint64_t)(uintptr_t)&a->link);
-	free(value);
-	if (status != 0) {
+	if (etcd_stream_try_send(w->stream, &r.message, (uint64_t)(uintptr_t)&a->link) != 0) {
 		rp_list_unlink(&a->link);
 		free(a);
 		e->rpc->stats.deliveries_no_space++;
@@ -294,31 +289,37 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 			rp_list_push_back(&w->stream->starved, &w->link);
 		return -EAGAIN;
 	}
-	w->last_revision = d->revision;
+	w->last_revision = r.header.revision;
 	w->sent = true;
-	e->rpc->stats.deliveries_sent++;
-	return 0;
+	e->rpc->stats.deliveries_sent += r.message.n_events;
+	return (int)r.message.n_events;
 }
 
-/* Sends a DELETE event for a delivered message, even if the stream is short of space. */
+/*
+ * Sends a DELETE event for a delivered message, or a progress notification if `message_id` is 0.
+ * Both are sent even if the stream is short of space.
+ */
 static int on_withdraw(void *ctx, uint64_t consumer, uint64_t message_id,
 	struct rp_span message_key, int64_t mod_revision)
 {
 	struct rp_etcd_service *e = ctx;
 	struct etcd_watch *w = consumer_find(e, consumer);
-	struct consumer_event m;
-	int status;
+	struct consumer_response r;
 
 	if (!w)
 		return -ENOENT;
-	status = event_of(&m, w, message_id, message_key, mod_revision);
-	if (status != 0)
-		return status;
-	m.event.type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
-	etcd_stream_send(w->stream, &m.message);
+	response_init(&r, w);
+	if (message_id == 0) {
+		r.header.revision = rp_revision_of_progress(mod_revision);
+	} else if (response_add(&r, w, message_id, message_key, mod_revision)) {
+		r.events[0].type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
+		e->rpc->stats.withdrawals_sent++;
+	} else {
+		return -EINVAL;
+	}
+	etcd_stream_send(w->stream, &r.message);
 	w->last_revision = mod_revision;
 	w->sent = true;
-	e->rpc->stats.withdrawals_sent++;
 	return 0;
 }
 

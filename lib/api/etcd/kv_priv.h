@@ -42,7 +42,7 @@ struct etcd_call {
 	const struct rp_kv_txn *txn;
 	/** For a Txn with a queue operation: the result of the compares and the reads. */
 	struct rp_kv_result guard;
-	/** The queue operations, in the arena. Exactly one is ever submitted. */
+	/** The queue operations, in the arena. Several operations form one batch. */
 	struct rp_request *ops;
 	uint32_t op_count;
 	bool waits; /**< The call is in rp_etcd_service.waiting. */
@@ -97,8 +97,8 @@ void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn);
 const struct rp_kv_txn *etcd_txn_split_deletes(struct rp_arena *a, const struct rp_kv_txn *t);
 
 /**
- * Handles a Put on a message key, which enqueues a message or rejects a delivered message. The call
- * is completed at once or later.
+ * Handles a Put on a message key, which enqueues a message or requeues a delivered message. The
+ * call is completed at once or later.
  *
  * @param request Ownership passes to this function.
  * @param key The parsed key, which points into `request`.
@@ -122,6 +122,8 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
  */
 int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
 	const struct rp_route_key *key, const struct rp_api_caller *caller, const char **message);
+/** Adds a queue operation to the statistics of the service. */
+void etcd_queue_count(struct rp_etcd_service *e, enum rp_request_type type);
 /**
  * Checks that the caller may write to every queue that the node can later write to because of this
  * put: the reply queue of a job, and the replay destination in the head of a dead letter.
@@ -134,8 +136,8 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 	const struct rp_api_caller *caller, const char **message);
 
 /**
- * Builds a KeyValue, in the arena `a`, for the message in a result. `key` is the key that the
+ * Builds a KeyValue, in the arena `a`, for a message in a result. `key` is the key that the
  * client sent.
  */
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_result *result, struct rp_span key);
+	struct rp_arena *a, const struct rp_result_message *message, struct rp_span key);

@@ -4,13 +4,14 @@
  * (docs/reference/keys.md).
  *
  *   request       on /q/NAME/p/KEY                   on the key of a delivered message
- *   Put           enqueues a message                 rejects the message
- *   DeleteRange   cancels the messages with KEY      acks the message
+ *   Put           enqueues a message                 rejects or retries the message
+ *   DeleteRange   cancels the jobs with KEY          acks the message
  *   Range         finds nothing                      reads the message
  *
  * The file also checks that a put cannot make the node write to a queue that the caller may not
  * write to.
  */
+#include <ctype.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -23,36 +24,52 @@
 
 /** Bounds the work of checking one put. The node itself writes one head, and a sink one more. */
 #define LETTER_HEADS_MAX 8
+/** The delay of a retry that names none. */
+#define RETRY_DEFAULT_MS 1000
 
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_result *result, struct rp_span key)
+	struct rp_arena *a, const struct rp_result_message *message, struct rp_span key)
 {
 	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	mvccpb__key_value__init(kv);
 	kv->key = rp_rpc_bytes(key);
-	kv->value = rp_rpc_bytes(result->value);
-	kv->mod_revision = kv->create_revision = (int64_t)result->revision;
-	kv->version = result->attempt;
+	kv->value = rp_rpc_bytes(message->value);
+	kv->mod_revision = kv->create_revision = (int64_t)message->revision;
+	kv->version = message->attempt;
 	return kv;
 }
 
-/* Parses the value `reject` or `reject:REASON`. Returns false for any other value. */
-static bool reject_reason(struct rp_span value, struct rp_span *reason)
+/*
+ * Removes `word` from the front of `value`, together with the colon after the word. Returns false,
+ * and changes nothing, unless the word is the whole value or is followed by a colon.
+ */
+static bool take_word(struct rp_span *value, const char *word, size_t length)
 {
-	static const char word[] = "reject";
-	size_t n = sizeof(word) - 1;
+	size_t taken = RP_MIN(length + 1, value->length);
 
-	if (value.length < n || memcmp(value.data, word, n) != 0)
+	if (value->length < length || memcmp(value->data, word, length) != 0 ||
+		(taken > length && value->data[length] != ':'))
 		return false;
-	*reason = (struct rp_span){0};
-	if (value.length == n)
-		return true;
-	*reason = (struct rp_span){.data = value.data + n + 1, .length = value.length - n - 1};
-	return value.data[n] == ':';
+	*value = (struct rp_span){value->data + taken, value->length - taken};
+	return true;
 }
 
-/* Completes the operation for a Put: an enqueue on a producer key, and a reject otherwise. */
+/* Parses the optional delay of a retry, which precedes the reason. Returns false if too long. */
+static bool take_delay(struct rp_request *out)
+{
+	uint64_t delay_ms = 0;
+	size_t digits = 0;
+
+	for (; digits < out->value.length && isdigit(out->value.data[digits]); digits++)
+		delay_ms = RP_MIN(delay_ms * 10 + out->value.data[digits] - '0', UINT32_MAX + 1ull);
+	if (digits == 0 || !take_word(&out->value, (const char *)out->value.data, digits))
+		delay_ms = RETRY_DEFAULT_MS;
+	out->delay_ms = (uint32_t)delay_ms;
+	return delay_ms <= UINT32_MAX;
+}
+
+/* Completes the operation for a Put: an enqueue on a producer key, or else a reject or retry. */
 static int put_op_of(struct rp_request *out, const struct rp_kv_put *p,
 	const struct rp_route_key *key, const char **message)
 {
@@ -69,10 +86,16 @@ static int put_op_of(struct rp_request *out, const struct rp_kv_put *p,
 	if (key->kind == RP_KEY_PRODUCE)
 		return RP_GRPC_OK;
 	out->type = RP_REQUEST_REJECT;
-	if (reject_reason(p->value, &out->value))
+	if (take_word(&out->value, "reject", strlen("reject")))
 		return RP_GRPC_OK;
-	*message =
-		"queue key: only `reject` or `reject:<reason>` can be put on a delivered message";
+	out->type = RP_REQUEST_RETRY;
+	if (!take_word(&out->value, "retry", strlen("retry")))
+		*message =
+			"queue key: only `reject[:<reason>]` or `retry[:<ms>][:<reason>]` can be put on a delivered message";
+	else if (!take_delay(out))
+		*message = "queue key: the delay of a retry must be below 2^32 milliseconds";
+	else
+		return RP_GRPC_OK;
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
@@ -88,20 +111,20 @@ int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
 	};
 	memcpy(out->uuid, key->uuid, sizeof(out->uuid));
 	if (key->kind == RP_KEY_DELIVERED_SHORT)
-		out->flags |= RP_QMSG_NO_HOLDER;
+		out->flags |= RP_REQUEST_ANY_CONSUMER;
 	switch (op->type) {
 	case RP_KV_OP_PUT:
 		return put_op_of(out, &op->put, key, message);
 	case RP_KV_OP_DELETE:
 		out->type = key->kind == RP_KEY_PRODUCE ? RP_REQUEST_CANCEL : RP_REQUEST_ACK;
 		if (op->del.prev_kv)
-			out->flags |= RP_QMSG_WANT_MESSAGE;
+			out->flags |= RP_REQUEST_WANT_MESSAGE;
 		return RP_GRPC_OK;
 	case RP_KV_OP_RANGE:
 		if (key->kind == RP_KEY_PRODUCE)
 			break;
 		out->type = RP_REQUEST_GET;
-		out->flags |= RP_QMSG_WANT_MESSAGE;
+		out->flags |= RP_REQUEST_WANT_MESSAGE;
 		return RP_GRPC_OK;
 	case RP_KV_OP_NONE:
 	case RP_KV_OP_TXN:
@@ -201,7 +224,7 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 		(struct rp_span){end, length}, caller, message);
 }
 
-static void count_op(struct rp_etcd_service *e, enum rp_request_type type)
+void etcd_queue_count(struct rp_etcd_service *e, enum rp_request_type type)
 {
 	switch (type) {
 	case RP_REQUEST_PUT:
@@ -214,12 +237,13 @@ static void count_op(struct rp_etcd_service *e, enum rp_request_type type)
 		e->rpc->stats.queue_gets++;
 		break;
 	case RP_REQUEST_REJECT:
+	case RP_REQUEST_RETRY:
 		e->rpc->stats.queue_rejects++;
 		break;
 	case RP_REQUEST_CANCEL:
 		e->rpc->stats.queue_cancels++;
 		break;
-	case RP_REQUEST_ACK_BATCH:
+	case RP_REQUEST_JOB:
 	case RP_REQUEST_PURGE:
 	case RP_REQUEST_REPLAY:
 	case RP_REQUEST_JOB_OUTPUT:
@@ -250,7 +274,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		rp_rpc_refuse(call, code, message);
 		return;
 	}
-	count_op(e, queue_op.type);
+	etcd_queue_count(e, queue_op.type);
 	c = etcd_call_new(e, call, kind, request);
 	if (!c)
 		return;
@@ -295,9 +319,9 @@ static void reply_get(struct etcd_call *c, const struct rp_result *result)
 	Mvccpb__KeyValue *kv;
 
 	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
-	if (result->has_message) {
+	if (result->message_count > 0) {
 		m.count = 1;
-		kv = etcd_queue_kv(&c->base.arena, result, c->key);
+		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
 		if (request->keys_only)
 			kv->value = (ProtobufCBinaryData){0};
 		m.kvs = &kv;
@@ -313,8 +337,8 @@ static void reply_ack(struct etcd_call *c, const struct rp_result *result)
 
 	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	m.deleted = result->deleted;
-	if (result->has_message) {
-		kv = etcd_queue_kv(&c->base.arena, result, c->key);
+	if (result->message_count > 0 && (c->ops->flags & RP_REQUEST_WANT_MESSAGE)) {
+		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
 		m.prev_kvs = &kv;
 		m.n_prev_kvs = 1;
 	}

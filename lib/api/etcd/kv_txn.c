@@ -4,8 +4,8 @@
  * - A txn that only reads stored keys is evaluated at once.
  * - A txn that writes stored keys goes to the backend as a whole.
  * - In a txn with message keys, the compares and the reads are evaluated at once and act as a
- *   guard. The chosen branch may contain one queue operation, which is then submitted. Such a txn
- *   cannot write stored keys.
+ *   guard. The chosen branch may contain one queue operation or one batch of puts or acks, which is
+ *   then submitted. Such a txn cannot write stored keys.
  */
 #include <stdio.h>
 #include <string.h>
@@ -225,9 +225,12 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 	return rp_route_key_is_traffic(k);
 }
 
-/* Builds the entry of a TxnResponse for the queue operation `op`. */
+/*
+ * Builds the entry of a TxnResponse for the queue operation `op`, which became `request`. `rest`
+ * starts as the result of the whole batch, and this function removes the share of the operation.
+ */
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
-	const struct rp_result *result, int64_t revision)
+	const struct rp_request *request, struct rp_result *rest, int64_t revision)
 {
 	Etcdserverpb__ResponseOp *out = rp_arena_alloc(&c->base.arena, sizeof(*out));
 	struct rp_kv_range_result none = {0};
@@ -236,8 +239,17 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	struct rp_span end, key = op_key(op, &end);
 
 	etcdserverpb__response_op__init(out);
-	if (result->has_message)
-		kv = etcd_queue_kv(&c->base.arena, result, key);
+	if (rest->message_count > 0 && rest->messages->id == request->message_id) {
+		if (op->type == RP_KV_OP_RANGE || op->del.prev_kv)
+			kv = etcd_queue_kv(&c->base.arena, rest->messages, key);
+		rest->messages++;
+		rest->message_count--;
+		deleted.del.deleted = 1;
+	} else if (rest->message_count == 0) {
+		deleted.del.deleted =
+			request->type == RP_REQUEST_ACK ? rest->deleted > 0 : rest->deleted;
+	}
+	rest->deleted -= RP_MIN(rest->deleted, (uint32_t)deleted.del.deleted);
 	if (op->type == RP_KV_OP_PUT) {
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
 		out->response_put = etcd_put_response(&c->base.arena, NULL, key);
@@ -245,7 +257,6 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	} else if (op->type == RP_KV_OP_DELETE) {
 		Etcdserverpb__DeleteRangeResponse *m;
 
-		deleted.del.deleted = result->deleted;
 		m = etcd_delete_response(&c->base.arena, &deleted, key);
 		m->header = etcd_nested_header(&c->base.arena, revision);
 		if (kv) {
@@ -287,7 +298,8 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
-	uint32_t op_count, next_read = 0;
+	struct rp_result rest = result ? *result : (struct rp_result){0};
+	uint32_t op_count, next_read = 0, next_request = 0;
 	const struct rp_kv_op *ops = chosen_branch(c, &op_count);
 	char text[512];
 
@@ -310,7 +322,8 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 
 		m->responses[m->n_responses++] =
 			result && is_queue_op(&ops[i], &k)
-				? queue_response(c, &ops[i], result, revision)
+				? queue_response(
+					  c, &ops[i], &c->ops[next_request++], &rest, revision)
 				: plain->responses[next_read++];
 	}
 	rp_call_reply(&c->base, &m->base);
@@ -319,6 +332,22 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 static void on_queue_result(void *ctx, const struct rp_result *result)
 {
 	queue_txn_reply(ctx, result);
+}
+
+/* Joins the operations of a txn into one batch. Returns NULL, or the reason why that fails. */
+static const char *batch_join(struct rp_request *ops, uint32_t count)
+{
+	for (uint32_t i = 1; i < count; i++) {
+		if (ops[i].type != ops->type ||
+			(ops->type != RP_REQUEST_PUT && ops->type != RP_REQUEST_ACK))
+			return "queue key: several queue operations in a txn must all be puts of messages, or all be acks";
+		if (memcmp(ops[i].uuid, ops->uuid, sizeof(ops->uuid)) != 0 ||
+			((ops[i].flags ^ ops->flags) & RP_REQUEST_ANY_CONSUMER))
+			return "queue key: the acks in a txn must all name the same consumer";
+		ops->flags |= ops[i].flags;
+	}
+	ops->followers = count - 1;
+	return NULL;
 }
 
 /* Runs a txn that contains message keys. */
@@ -353,12 +382,12 @@ static void queue_txn(struct etcd_call *c)
 			rp_call_fail(&c->base, code, message);
 			return;
 		}
+		etcd_queue_count(e, c->ops[c->op_count - 1].type);
 	}
 	if (c->op_count == 0)
 		queue_txn_reply(c, NULL);
-	else if (c->op_count > 1)
-		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: a txn with more than one queue operation is not supported");
+	else if ((message = batch_join(c->ops, c->op_count)))
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, message);
 	else
 		etcd_call_queue(c);
 }

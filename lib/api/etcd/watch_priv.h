@@ -27,11 +27,11 @@ struct etcd_backlog_entry {
 	uint8_t data[];
 };
 
-/** A delivery that the connection has taken but not yet written to the socket. */
+/** A response with deliveries that the connection has taken but not yet written to the socket. */
 struct etcd_unwritten {
 	struct rp_list link;
-	uint64_t consumer, message_id;
-	int64_t mod_revision;
+	uint64_t consumer;
+	int64_t mod_revision; /**< The revision of the last delivery in the response. */
 };
 
 /** One Watch stream, which carries any number of watches. */
@@ -74,7 +74,8 @@ struct etcd_watch {
 	bool alias;
 	/** An event has been sent since the last periodic progress notification. */
 	bool sent;
-	int64_t last_revision; /**< Consumers only: the revision in the latest response. */
+	int64_t last_revision; /**< Consumers only: the client has all events up to this revision.
+				*/
 	uint8_t uuid[RP_UUID_BYTES];
 	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< The memory that the stream's call is charged for this watch. */

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/revision.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "watch_priv.h"
@@ -182,7 +183,8 @@ void etcd_watch_free(struct etcd_watch *w)
 
 int64_t etcd_watch_revision(const struct etcd_watch *w)
 {
-	return w->kind == ETCD_WATCH_CONSUMER ? w->last_revision : rp_kv_revision(w->stream->e->kv);
+	return w->kind == ETCD_WATCH_CONSUMER ? rp_revision_of_progress(w->last_revision)
+					      : rp_kv_revision(w->stream->e->kv);
 }
 
 void etcd_watch_created(struct etcd_watch *w, int64_t revision)

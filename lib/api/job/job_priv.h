@@ -28,7 +28,7 @@ struct job_message;
 struct job_stream;
 
 /**
- * The behaviour that differs between Run and Work streams. Every callback except on_written may
+ * The behaviour that differs between Run and Work streams. Every callback may
  * free the stream.
  */
 struct job_stream_ops {
@@ -40,8 +40,6 @@ struct job_stream_ops {
 	void (*on_half_close)(struct job_stream *s);
 	/** Called when the connection has space again, after the backlog has been flushed. */
 	void (*on_space)(struct job_stream *s);
-	/** Called when a message has been written to the client's socket. */
-	void (*on_written)(struct job_stream *s, const struct job_message *m);
 	/** Ends the stream because of an error by the client. */
 	void (*refuse)(struct job_stream *s, int code, const char *message);
 	/** Ends the stream because the node is shutting down. */
@@ -61,14 +59,14 @@ struct rp_job_service {
 	struct rp_list streams; /**< All open streams (struct job_stream). */
 	/** The worker records being written (struct work_registration). */
 	struct rp_list registrations;
-	/** The requesters' jobs in progress (struct job), by handle. */
-	struct rp_hmap jobs;
+	/** The Run streams that consume replies (struct run_stream), by consumer handle. */
+	struct rp_hmap requesters;
+	/** The jobs that have ended while a request to the backend has no result (struct job). */
+	struct rp_list orphaned_jobs;
 	/** The open workers (struct work_stream), by consumer handle. */
 	struct rp_hmap workers;
 	/** The reports that await a result although their worker has gone (struct work_report). */
 	struct rp_list orphaned_reports;
-	/** The newest job handle. */
-	uint64_t job_last;
 };
 
 /**
@@ -87,6 +85,10 @@ struct job_stream {
 	 */
 	struct rp_list unwritten;
 	struct rp_api_login login;
+	/** The handle of the stream's consumer, or 0 while the stream has none. */
+	uint64_t consumer;
+	/** A delivery found no space, so the backend waits for a notification. */
+	bool starved;
 	/** The client has finished sending. */
 	bool half_closed;
 	/**
@@ -99,9 +101,7 @@ struct job_stream {
 /** A message on its way to the client. */
 struct job_message {
 	struct rp_list link;
-	uint64_t id;	  /**< Run: the handle of the job. Work: the message id. */
-	uint32_t bytes;	  /**< Run: the size of the response chunk, to return as credit. */
-	bool is_delivery; /**< Work: the message delivers a job to the worker. */
+	int64_t revision; /**< The last delivery that counts as written with this message, or 0. */
 	/** The encoded message. `data` is NULL once the connection has a copy. */
 	size_t length;
 	uint8_t *data;
@@ -111,17 +111,19 @@ struct job_message {
  * Sends a message, or appends the message to the backlog if the connection has no space.
  *
  * @param m Encoded at once; the caller keeps ownership.
- * @param id,bytes Stored in the struct job_message that on_written receives.
  */
-void job_stream_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes);
+void job_stream_send(struct job_stream *s, const ProtobufCMessage *m);
 
 /**
  * Sends a delivery only if the connection can take the delivery now.
  *
- * @param id The message id, for on_written.
- * @return 0, or -EAGAIN if nothing was sent. In that case on_space is called later.
+ * @param revision The delivery's revision, which is reported to the backend once it is written.
+ * @return 0, or -EAGAIN if nothing was sent. The backend is then notified when space returns.
  */
-int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id);
+int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, int64_t revision);
+
+/** Reports a delivery that needs no message as written, after the deliveries before it. */
+void job_stream_skip(struct job_stream *s, int64_t revision);
 
 /**
  * Sends as much of the stream's backlog as the connection accepts, in order. The remaining messages
@@ -140,14 +142,6 @@ void job_stream_init(struct job_stream *s, struct rp_job_service *p, struct rp_g
  */
 void job_stream_fini(struct job_stream *s);
 
-/**
- * Formats the error text for a queue status, like rp_rpc_queue_status_text().
- *
- * @param message Replaces the default text unless NULL.
- * @param name The name of the queue.
- */
-void job_status_text(
-	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size);
 /**
  * Checks that the caller may use the queue, and records the caller as the user of the stream.
  *
@@ -196,3 +190,6 @@ extern const struct rp_grpc_call_ops job_run_ops, job_work_ops;
  * shutdown.
  */
 void work_free_pending(struct rp_job_service *p);
+
+/** Frees the orphaned jobs. Call this function only at shutdown. */
+void run_free_pending(struct rp_job_service *p);

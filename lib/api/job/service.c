@@ -30,6 +30,7 @@ struct rp_job_service *rp_job_service_create(struct rp_rpc *rpc, struct rp_auth 
 	rp_list_init(&p->streams);
 	rp_list_init(&p->registrations);
 	rp_list_init(&p->orphaned_reports);
+	rp_list_init(&p->orphaned_jobs);
 	return p;
 }
 
@@ -39,7 +40,8 @@ void rp_job_service_destroy(struct rp_job_service *p)
 		return;
 	RP_ASSERT(rp_list_empty(&p->streams));
 	work_free_pending(p);
-	rp_hmap_free(&p->jobs);
+	run_free_pending(p);
+	rp_hmap_free(&p->requesters);
 	rp_hmap_free(&p->workers);
 	free(p);
 }

@@ -5,9 +5,9 @@
  * The job service, ringpost.v1.Process (docs/reference/job-api.md).
  *
  * A job is a message whose producer waits for a streamed response. A requester submits jobs on a
- * Run stream. A worker registers on a Work stream and receives jobs there. To the node a worker is
- * an ordinary consumer, so workers share the consumer callbacks of api/rpc/backend.h. The callbacks
- * that only jobs need are in job.h.
+ * Run stream. A worker registers on a Work stream and receives jobs there. To the node both are
+ * ordinary consumers, which use the callbacks of api/rpc/backend.h. job.h has the little that only
+ * jobs need.
  *
  * The node uses this module through api/services. All functions run on the control thread.
  */
@@ -44,22 +44,3 @@ void rp_job_service_recheck(struct rp_job_service *p);
 
 /** Ends all streams with UNAVAILABLE, because the node is shutting down. */
 void rp_job_service_stop(struct rp_job_service *p);
-
-/**
- * Reports whether a job from job_start() was enqueued. An unknown job is ignored.
- *
- * @param handle The handle that job_start() received.
- * @param status RP_Q_OK if the job was enqueued and events will follow. Any other status ends the
- *   job.
- * @param message The error text for the requester, or NULL for the default text of `status`.
- */
-void rp_job_enqueued(
-	struct rp_job_service *p, uint64_t handle, enum rp_qstatus status, const char *message);
-
-/**
- * Sends a response chunk or the outcome of a job to the requester. An unknown job is ignored.
- *
- * @param handle The handle that job_start() received.
- * @param event Borrowed for the call. A final chunk or a failure ends the job.
- */
-void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_run_event *event);

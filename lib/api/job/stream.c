@@ -37,13 +37,12 @@ uint8_t *job_copy_bytes(const void *data, size_t length)
 
 /* Encodes `m` into a new message that is on no list yet. */
 static struct job_message *message_new(
-	struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes)
+	struct job_stream *s, const ProtobufCMessage *m, int64_t revision)
 {
 	struct job_message *x = calloc(1, sizeof(*x));
 
 	RP_ASSERT(x != NULL);
-	x->id = id;
-	x->bytes = bytes;
+	x->revision = revision;
 	x->length = protobuf_c_message_get_packed_size(m);
 	x->data = malloc(x->length + 1);
 	RP_ASSERT(x->data != NULL);
@@ -89,28 +88,43 @@ void job_stream_flush(struct job_stream *s)
 		;
 }
 
-void job_stream_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes)
+void job_stream_send(struct job_stream *s, const ProtobufCMessage *m)
 {
-	struct job_message *x = message_new(s, m, id, bytes);
+	struct job_message *x = message_new(s, m, 0);
 
 	rp_list_push_back(&s->backlog, &x->link);
 	job_stream_flush(s);
 }
 
-int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id)
+int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, int64_t revision)
 {
-	struct job_message *x;
-	int rc;
+	if (rp_list_empty(&s->backlog)) {
+		struct job_message *x = message_new(s, m, revision);
 
-	if (!rp_list_empty(&s->backlog))
-		return -EAGAIN;
-	x = message_new(s, m, id, 0);
-	x->is_delivery = true;
-	rp_list_init(&x->link);
-	rc = message_send(s, x);
-	if (rc != 0)
+		rp_list_init(&x->link);
+		if (message_send(s, x) == 0)
+			return 0;
 		message_free(s, x);
-	return rc;
+	}
+	s->p->rpc->stats.deliveries_no_space++;
+	s->starved = true;
+	return -EAGAIN;
+}
+
+static void report_written(struct job_stream *s, int64_t revision)
+{
+	const struct rp_api_backend *b = s->p->rpc->backend;
+
+	if (revision != 0 && s->consumer != 0 && b->consumer_written)
+		b->consumer_written(b->ctx, s->consumer, revision);
+}
+
+void job_stream_skip(struct job_stream *s, int64_t revision)
+{
+	if (rp_list_empty(&s->unwritten))
+		report_written(s, revision);
+	else
+		rp_list_entry(s->unwritten.prev, struct job_message, link)->revision = revision;
 }
 
 void job_stream_init(struct job_stream *s, struct rp_job_service *p, struct rp_grpc_call *call,
@@ -136,14 +150,6 @@ void job_stream_fini(struct job_stream *s)
 }
 
 /* ---- validation and access ---- */
-
-void job_status_text(
-	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size)
-{
-	const struct rp_result result = {.status = status, .error = message};
-
-	rp_rpc_queue_status_text(&result, name, out, size);
-}
 
 const char *job_queue_name_error(struct rp_span queue)
 {
@@ -188,6 +194,10 @@ void job_stream_on_space(struct rp_grpc_call *call, void *ctx)
 	if (!s)
 		return;
 	job_stream_flush(s);
+	if (s->consumer != 0 && s->starved && rp_list_empty(&s->backlog)) {
+		s->starved = false;
+		s->p->rpc->backend->consumer_writable(s->p->rpc->backend->ctx, s->consumer);
+	}
 	s->ops->on_space(s);
 }
 
@@ -201,7 +211,7 @@ void job_stream_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx
 		struct job_message *x = rp_list_entry(s->unwritten.next, struct job_message, link);
 
 		last = (uint64_t)(uintptr_t)&x->link == cookie;
-		s->ops->on_written(s, x);
+		report_written(s, x->revision);
 		message_free(s, x);
 	}
 }

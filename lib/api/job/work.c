@@ -20,6 +20,7 @@
 #include <api/rpc/queue_status.h>
 #include <base/util/assert.h>
 #include <model/envelope.h>
+#include <model/job_output.h>
 #include <ringpost/v1/process.pb-c.h>
 
 #include "job_priv.h"
@@ -39,16 +40,16 @@ struct work_registration {
 /* A job or a plain message that has been delivered to the worker and is still unacked. */
 struct assignment {
 	struct rp_hmap_node node; /**< In work_stream.assignments, by message id. */
-	uint64_t request;	  /**< The id of the job, or 0 for a plain message. */
-	/* The revision of the delivery. */
-	int64_t revision;
-	bool settling; /**< An end or a reject awaits its result. */
+	bool is_job;
+	bool settling;			  /**< An end or a reject awaits its result. */
+	uint8_t reply_length, key_length; /**< `reply_length` is 0 unless a requester waits. */
+	uint8_t names[];		  /**< The reply queue and the message key. */
 };
 
 /* One Work stream, which is one worker. */
 struct work_stream {
 	struct job_stream s;
-	struct rp_hmap_node node; /**< In rp_job_service.workers while `consuming` is set. */
+	struct rp_hmap_node node; /**< In rp_job_service.workers while it has a consumer. */
 	/* Not NULL while the consumer record is being written. */
 	struct work_registration *registration;
 	struct rp_hmap assignments;
@@ -63,13 +64,11 @@ struct work_stream {
 	/*
 	 * The state of the worker:
 	 * - registered: the worker has sent Register.
-	 * - consuming: the backend knows the worker as an open consumer.
 	 * - anonymous: the service generated the UUID.
 	 * - resume: the worker wants the unacked jobs of an earlier stream with the same UUID.
-	 * - starved: a delivery found no space, so the backend waits for a notification.
 	 * - paused: the service has stopped reading the stream.
 	 */
-	bool registered, consuming, anonymous, resume, starved, paused;
+	bool registered, anonymous, resume, paused;
 	bool submitting; /**< Reports are being submitted, so a result must not free the stream. */
 	uint8_t uuid[RP_UUID_BYTES];
 	/* The hash and the name of the queue; `queue` points to `name`. */
@@ -81,7 +80,7 @@ struct work_stream {
 enum report_kind {
 	REPORT_OUTPUT,
 	REPORT_END,
-	REPORT_ACK, /**< The end of a plain message. */
+	REPORT_ACK, /**< The end of a message that has no requester. */
 	REPORT_REJECT,
 };
 
@@ -90,11 +89,12 @@ struct work_report {
 	struct rp_list link;
 	struct work_stream *s; /**< NULL if the worker has gone. */
 	enum report_kind kind;
-	/* The message id and the job id, copied from the assignment. */
-	uint64_t message_id, request;
+	uint64_t message_id;
 	/* The JSON of a chunk, or the reason of a reject. Owned by the report. */
 	uint8_t *value;
 	size_t length;
+	uint8_t reply_length, key_length;
+	uint8_t names[]; /**< Copied from the assignment. */
 };
 
 static struct work_stream *stream_of(struct job_stream *s)
@@ -126,17 +126,21 @@ static void assignment_free(struct work_stream *s, struct assignment *j)
 	free(j);
 }
 
-/* Finds or creates the assignment for a message id. A redelivery reuses the existing assignment. */
-static struct assignment *assignment_get(struct work_stream *s, uint64_t message_id)
+/* Records a delivery. A redelivery replaces the earlier assignment. */
+static void assignment_add(struct work_stream *s, const struct rp_delivery *d)
 {
-	struct assignment *j = assignment_find(s, message_id);
+	size_t key_length = d->reply_to.length > 0 ? d->key.length : 0;
+	struct assignment *j = calloc(1, sizeof(*j) + d->reply_to.length + key_length);
 
-	if (j)
-		return j;
-	j = calloc(1, sizeof(*j));
 	RP_ASSERT(j != NULL);
-	rp_hmap_add(&s->assignments, &j->node, message_id);
-	return j;
+	j->is_job = d->job_id != 0;
+	j->reply_length = (uint8_t)d->reply_to.length;
+	j->key_length = (uint8_t)key_length;
+	if (j->reply_length > 0)
+		memcpy(mempcpy(j->names, d->reply_to.data, j->reply_length), d->key.data,
+			key_length);
+	assignment_free(s, assignment_find(s, d->message_id));
+	rp_hmap_add(&s->assignments, &j->node, d->message_id);
 }
 
 /* ---- ending a stream ---- */
@@ -168,9 +172,9 @@ void work_free_pending(struct rp_job_service *p)
 /* Removes the worker from the table of consumers, without notifying the backend. */
 static void work_unregister(struct work_stream *s)
 {
-	if (!s->consuming)
+	if (!s->s.consumer)
 		return;
-	s->consuming = false;
+	s->s.consumer = 0;
 	rp_hmap_remove(&s->s.p->workers, &s->node);
 	s->s.p->rpc->stats.workers--;
 }
@@ -185,11 +189,11 @@ static void work_close(struct work_stream *s, enum rp_api_consumer_end why, bool
 	const struct rp_api_backend *b = s->s.p->rpc->backend;
 	uint64_t handle = s->node.key;
 
-	if (!s->consuming)
+	if (!s->s.consumer)
 		return;
 	work_unregister(s);
 	if (left || (s->anonymous && why != RP_API_CONSUMER_STOPPED))
-		b->process->work_leave(b->process->ctx, handle);
+		b->process->leave(b->process->ctx, handle);
 	else
 		b->consumer_close(b->ctx, handle, why);
 }
@@ -204,7 +208,7 @@ static void stream_free(struct work_stream *s)
 {
 	struct rp_list *n;
 
-	RP_ASSERT(!s->consuming);
+	RP_ASSERT(!s->s.consumer);
 	if (s->registration)
 		s->registration->s = NULL;
 	rp_hmap_each(&s->assignments, assignment_drop, s);
@@ -262,7 +266,7 @@ static void work_finish_if_done(struct work_stream *s)
 	stream_finish(s, RP_GRPC_OK, "");
 }
 
-static void work_stream_half_close(struct job_stream *s)
+static void work_stream_progress(struct job_stream *s)
 {
 	work_finish_if_done(stream_of(s));
 }
@@ -279,45 +283,24 @@ static void send_settled(struct work_stream *s, uint64_t message_id, int code, c
 	m.job = message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_SETTLED;
 	m.settled = &settled;
-	job_stream_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base);
 }
 
-/* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
-static uint8_t *value_join(const struct rp_delivery *d, size_t *length)
-{
-	uint8_t *value;
-	size_t at = 0;
-
-	*length = 0;
-	for (uint32_t i = 0; i < d->value_count; i++)
-		*length += d->value[i].length;
-	value = malloc(*length + 1);
-	RP_ASSERT(value != NULL);
-	for (uint32_t i = 0; i < d->value_count; i++) {
-		if (d->value[i].length > 0)
-			memcpy(value + at, d->value[i].data, d->value[i].length);
-		at += d->value[i].length;
-	}
-	return value;
-}
-
-/* Sends a job or a plain message to a worker. Returns -EAGAIN if the stream has no space. */
-static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d)
+/* Sends one job or plain message to a worker. Returns 1, or -EAGAIN if the stream has no space. */
+static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d, uint32_t count)
 {
 	struct rp_job_service *p = ctx;
 	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Assigned assigned = RINGPOST__V1__ASSIGNED__INIT;
-	uint8_t *value, *data = NULL;
+	uint8_t *data = NULL;
 	size_t length;
-	struct assignment *j;
 	int rc;
 
 	if (!s)
 		return -ENOENT;
-	value = value_join(d, &length);
-	assigned.data = (ProtobufCBinaryData){.data = value, .len = length};
-	if (d->job_id && rp_process_data((struct rp_span){value, length}, &data, &length))
+	assigned.data = rp_rpc_bytes(d->value);
+	if (d->job_id && rp_process_data(d->value, &data, &length))
 		assigned.data = (ProtobufCBinaryData){.data = data, .len = length};
 	assigned.left_us = d->job_id ? RP_MAX(d->left_us, 1u) : 0;
 	assigned.attempt = d->attempt;
@@ -327,31 +310,13 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d)
 	m.job = d->message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED;
 	m.assigned = &assigned;
-	rc = job_stream_try_send(&s->s, &m.base, d->message_id);
-	free(value);
+	rc = job_stream_try_send(&s->s, &m.base, d->revision);
 	free(data);
-	if (rc != 0) {
-		p->rpc->stats.deliveries_no_space++;
-		s->starved = true;
+	if (rc != 0)
 		return rc;
-	}
-	j = assignment_get(s, d->message_id);
-	j->request = d->job_id;
-	j->revision = d->revision;
+	assignment_add(s, d);
 	p->rpc->stats.deliveries_sent++;
-	return 0;
-}
-
-/* Tells the backend that a delivery has been written to the worker's socket. */
-static void work_on_written(struct job_stream *p, const struct job_message *m)
-{
-	struct work_stream *s = stream_of(p);
-	const struct rp_api_backend *b = p->p->rpc->backend;
-	const struct assignment *j =
-		m->is_delivery && s->consuming ? assignment_find(s, m->id) : NULL;
-
-	if (j && b->consumer_written)
-		b->consumer_written(b->ctx, s->node.key, m->id, j->revision);
+	return 1;
 }
 
 /* Asks a worker to stop working on a message. */
@@ -365,11 +330,13 @@ static int on_withdraw(
 
 	if (!s)
 		return -ENOENT;
+	if (message_id == 0)
+		return 0;
 	m.job = message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_STOP;
 	m.stop = &stop;
 	assignment_free(s, assignment_find(s, message_id));
-	job_stream_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base);
 	p->rpc->stats.withdrawals_sent++;
 	return 0;
 }
@@ -385,18 +352,6 @@ static void on_end(void *ctx, uint64_t handle, const char *reason, bool reconnec
 	work_unregister(s);
 	stream_finish(s, replaced ? RP_GRPC_ABORTED : RP_GRPC_UNAVAILABLE,
 		reason ? reason : "queue: the server closed this consumer");
-}
-
-static void work_stream_on_space(struct job_stream *p)
-{
-	struct work_stream *s = stream_of(p);
-	const struct rp_api_backend *b = p->p->rpc->backend;
-
-	if (s->consuming && s->starved && rp_list_empty(&p->backlog)) {
-		s->starved = false;
-		b->consumer_writable(b->ctx, s->node.key);
-	}
-	work_finish_if_done(s);
 }
 
 /* ---- reports from the worker ---- */
@@ -429,22 +384,23 @@ static int report_submit(struct work_stream *s, struct work_report *x)
 	struct rp_job_service *p = s->s.p;
 	struct rp_api_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
 	struct rp_request request = {
-		.type = RP_REQUEST_JOB_OUTPUT,
+		.type = x->kind == REPORT_ACK ? RP_REQUEST_ACK : RP_REQUEST_REJECT,
 		.name = s->queue,
 		.hash = s->hash,
 		.value = {x->value, x->length},
 		.message_id = x->message_id,
-		.job_id = x->request,
-		.final = x->kind == REPORT_END,
 		.user = rp_auth_user_hash(&caller),
 		.done = on_report_result,
 		.ctx = x,
 	};
 
 	memcpy(request.uuid, s->uuid, sizeof(request.uuid));
-	if (x->kind == REPORT_OUTPUT || x->kind == REPORT_END)
-		return p->backend->job_output(p->backend->ctx, &request);
-	request.type = x->kind == REPORT_ACK ? RP_REQUEST_ACK : RP_REQUEST_REJECT;
+	if (x->kind == REPORT_OUTPUT || x->kind == REPORT_END) {
+		request.type = RP_REQUEST_JOB_OUTPUT;
+		request.name = (struct rp_span){x->names, x->reply_length};
+		request.hash = rp_queue_hash(x->names, x->reply_length);
+		request.key = (struct rp_span){x->names + x->reply_length, x->key_length};
+	}
 	return p->rpc->backend->submit(p->rpc->backend->ctx, &request);
 }
 
@@ -455,7 +411,14 @@ static int report_submit(struct work_stream *s, struct work_report *x)
 static bool report_submit_first(struct work_stream *s)
 {
 	struct work_report *x = rp_list_entry(s->unsent.next, struct work_report, link);
+	struct rp_list *n;
 
+	/* A reject goes to another queue than the job's chunks, and must not overtake the chunks.
+	 */
+	rp_list_foreach (n, &s->sent)
+		if (x->kind == REPORT_REJECT &&
+			rp_list_entry(n, struct work_report, link)->message_id == x->message_id)
+			return false;
 	rp_list_unlink(&x->link);
 	rp_list_push_back(&s->sent, &x->link);
 	if (report_submit(s, x) != -EAGAIN)
@@ -487,13 +450,15 @@ static bool work_stream_retry(struct job_stream *p)
 static void report(struct work_stream *s, struct assignment *j, enum report_kind kind,
 	uint8_t *value, size_t length)
 {
-	struct work_report *x = calloc(1, sizeof(*x));
+	struct work_report *x = calloc(1, sizeof(*x) + j->reply_length + j->key_length);
 
 	RP_ASSERT(x != NULL);
 	x->s = s;
 	x->kind = kind;
 	x->message_id = j->node.key;
-	x->request = j->request;
+	x->reply_length = j->reply_length;
+	x->key_length = j->key_length;
+	memcpy(x->names, j->names, (size_t)j->reply_length + j->key_length);
 	x->value = value;
 	x->length = length;
 	j->settling = kind != REPORT_OUTPUT;
@@ -533,7 +498,7 @@ static void on_report_result(void *ctx, const struct rp_result *result)
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
 	if (result->status != RP_Q_OK) {
 		s->s.p->rpc->stats.queue_refused++;
-		job_status_text(result->status, result->error, s->queue, text, sizeof(text));
+		rp_rpc_queue_status_text(result, s->queue, text, sizeof(text));
 	}
 	if (result->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
 		send_settled(s, x->message_id,
@@ -574,12 +539,12 @@ static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 		return;
 	}
 	data = is_end ? m->end->data : m->output->data;
-	if (j->request == 0 && (data.len > 0 || !is_end)) {
+	if (j->reply_length == 0 && (!is_end || (data.len > 0 && !j->is_job))) {
 		send_settled(s, m->job, RP_GRPC_FAILED_PRECONDITION,
-			"job: a plain message has no requester to receive output; send End without data");
+			"job: this message has no requester to receive output; send End without data");
 		return;
 	}
-	if (j->request == 0) {
+	if (j->reply_length == 0) {
 		report(s, j, REPORT_ACK, NULL, 0);
 		return;
 	}
@@ -661,24 +626,23 @@ static void work_open(struct work_stream *s)
 	};
 	const char *reason = "queue: this node does not support consumers";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
-	int64_t revision;
 	uint64_t id;
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
 	open.user = rp_auth_user_hash(&caller);
-	if (!b->consumer_open || b->consumer_open(b->ctx, &open, &id, &revision, &reason)) {
+	if (!b->consumer_open || b->consumer_open(b->ctx, &open, &id, &reason)) {
 		stream_finish(s, RP_GRPC_UNAVAILABLE, reason);
 		return;
 	}
 	rp_hmap_add(&p->workers, &s->node, id);
-	s->consuming = true;
+	s->s.consumer = id;
 	p->rpc->stats.workers++;
 	rp_uuid_format(s->uuid, uuid);
 	uuid[RP_UUID_TEXT_BYTES] = '\0';
 	registered.uuid = uuid;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_REGISTERED;
 	m.registered = &registered;
-	job_stream_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base);
 	work_finish_if_done(s);
 }
 
@@ -812,9 +776,8 @@ static void work_stream_recheck(struct job_stream *s, const struct rp_api_caller
 static const struct job_stream_ops stream_ops = {
 	.request = &ringpost__v1__work_event__descriptor,
 	.on_message = work_stream_message,
-	.on_half_close = work_stream_half_close,
-	.on_space = work_stream_on_space,
-	.on_written = work_on_written,
+	.on_half_close = work_stream_progress,
+	.on_space = work_stream_progress,
 	.refuse = work_stream_refuse,
 	.stop = work_stream_stop,
 	.recheck = work_stream_recheck,

@@ -17,7 +17,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <model/qmsg.h>
 #include <base/util/units.h>
 #include <kv/mvcc/kv.h>
 #include <model/key.h>
@@ -191,21 +190,19 @@ struct rp_api_backend {
 	 * Opens a consumer. Its messages arrive through params->ops after this callback returns.
 	 *
 	 * @param consumer Receives the consumer's id, which the next three callbacks take.
-	 * @param revision Receives a revision that is lower than that of every coming delivery.
 	 * @param reason Receives a static error text for the client.
 	 * @return 0 or a negative errno. -EAGAIN means that the refusal is temporary, so the stream
 	 * ends with UNAVAILABLE and the client tries again.
 	 */
 	int (*consumer_open)(void *ctx, const struct rp_consumer_params *params, uint64_t *consumer,
-		int64_t *revision, const char **reason);
+		const char **reason);
 	/** Closes a consumer. The id is invalid afterwards. */
 	void (*consumer_close)(void *ctx, uint64_t consumer, enum rp_api_consumer_end why);
 	/**
-	 * Reports that the delivery of message `message_id` has been written to the client's
-	 * socket. May be NULL.
+	 * Reports that the deliveries up to `revision` have been written to the client's socket.
+	 * May be NULL.
 	 */
-	void (*consumer_written)(
-		void *ctx, uint64_t consumer, uint64_t message_id, int64_t mod_revision);
+	void (*consumer_written)(void *ctx, uint64_t consumer, int64_t revision);
 	/** Reports that a consumer that refused a delivery with -EAGAIN has space again. */
 	void (*consumer_writable)(void *ctx, uint64_t consumer);
 

@@ -27,14 +27,10 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_INCAPABLE:
 	case RP_Q_NOT_LIVE:
 	case RP_Q_NOT_HOLDER:
-	case RP_Q_REJECT:
 		return RP_GRPC_FAILED_PRECONDITION;
-	case RP_Q_DUPLICATE:
 	case RP_Q_EXISTS:
 		return RP_GRPC_ALREADY_EXISTS;
 	case RP_Q_NO_DISPATCHER:
-	case RP_Q_BUSY:
-	case RP_Q_MOVED:
 	case RP_Q_STALL:
 	case RP_Q_STOPPING:
 	case RP_Q_UNREACHABLE:

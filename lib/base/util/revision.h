@@ -34,13 +34,14 @@ static inline int64_t rp_revision_at(uint64_t wall_us)
 }
 
 /**
- * Returns the revision in the response that creates a consumer's watch. Every event of that watch
- * must have a higher revision.
+ * Returns the revision for a response without events on a consumer's watch.
  *
- * @param start_revision The revision from which the client resumes, or 0 for a new watch.
- * @param wall_us Microseconds since 1970.
+ * A consumer's events have even revisions. Some clients resume from the revision of such a response
+ * and others from the next revision, and an odd revision makes both find the next event.
+ *
+ * @param last_revision The client has all events up to this revision; 0 if it has none.
  */
-static inline int64_t rp_revision_of_watch(int64_t start_revision, uint64_t wall_us)
+static inline int64_t rp_revision_of_progress(int64_t last_revision)
 {
-	return (start_revision > 0 ? start_revision : rp_revision_at(wall_us)) - 1;
+	return (last_revision > 0 ? last_revision : 0) | 1;
 }

@@ -22,7 +22,7 @@
 #include <stdint.h>
 
 #include <base/util/bytes.h>
-#include <model/qmsg.h>
+#include <model/name_hash.h>
 
 #define RP_FRAME_HEADER_BYTES 24
 /** Payload of one frame: larger messages are cut, so that streams interleave. */
@@ -80,7 +80,7 @@ enum rp_frame_routing {
 	RP_FRAME_ROUTE_RESERVED,
 };
 
-/** Flags 0x01..0x0f are those of model/qmsg.h. */
+/** Flags 0x01..0x0f are those of model/name_hash.h. */
 #define RP_FRAME_QMSG_FLAGS 0x0f
 /** CREDIT: the sender of payload gives its unused credit back, or (from the receiver) it is back.
  */

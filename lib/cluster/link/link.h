@@ -34,7 +34,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <model/qmsg.h>
+#include <model/name_hash.h>
 #include <base/util/transport.h>
 #include <base/util/units.h>
 #include <cluster/link/frame.h>

@@ -204,21 +204,19 @@ static void message_requeue(struct message *m)
 static int deliver(struct message *m)
 {
 	struct consumer *c = m->consumer;
-	struct rp_span value = message_value(m);
 	struct rp_delivery delivery = {
 		.message_id = m->by_id.key,
 		.key = {m->bytes, m->key_length},
-		.value = &value,
-		.value_count = 1,
+		.value = message_value(m),
 		.attempt = 1,
 	};
 
 	if (m->revision == 0) {
-		c->revision = RP_MAX(c->revision + 1, rp_revision_at(wall_us()));
+		c->revision = RP_MAX(c->revision + 2, rp_revision_at(wall_us())) & ~1ll;
 		m->revision = c->revision;
 	}
 	delivery.revision = m->revision;
-	return c->ops->deliver(c->ctx, c->by_id.key, &delivery);
+	return c->ops->deliver(c->ctx, c->by_id.key, &delivery, 1);
 }
 
 /* Delivers a consumer's backlog in order, until the client applies backpressure. */
@@ -415,6 +413,10 @@ static void handle_put(struct rp_redis_backend *b, const struct rp_request *r)
 		complete(r, RP_Q_STOPPING, NULL);
 		return;
 	}
+	if (r->followers > 0) {
+		complete(r, RP_Q_INVALID, "Redis backend: a txn can put only one message");
+		return;
+	}
 	json = format_put(r, &length);
 	if (!json) {
 		complete(r, RP_Q_INVALID,
@@ -432,18 +434,12 @@ static void handle_put(struct rp_redis_backend *b, const struct rp_request *r)
 	free(json);
 }
 
-/* Completes an ack or a get successfully, and includes the message if `include` is set. */
-static void complete_with(const struct rp_request *r, const struct message *m, bool include)
+static struct rp_result_message describe(const struct message *m)
 {
-	struct rp_result result = {.status = RP_Q_OK, .deleted = 1};
-
-	if (include) {
-		result.has_message = true;
-		result.value = message_value(m);
-		result.revision = (uint64_t)m->revision;
-		result.attempt = 1;
-	}
-	r->done(r->ctx, &result);
+	return (struct rp_result_message){.id = m->by_id.key,
+		.value = message_value(m),
+		.revision = (uint64_t)m->revision,
+		.attempt = 1};
 }
 
 /*
@@ -463,56 +459,69 @@ static void reject(struct message *m)
 		rp_loop_timer_at(loop, &q->reject_timer, m->requeue_ns);
 }
 
-/* Handles an ack, a get or a reject. Only the node that delivered a message knows the id. */
-static void handle_message_request(struct rp_redis_backend *b, const struct rp_request *r)
+/* Finds a delivered message of the request's queue. Only the node that delivered it knows the id.
+ */
+static struct message *delivered_find(
+	struct rp_redis_backend *b, const struct rp_request *r, uint64_t id)
 {
-	struct message *m = message_find(b, r->message_id);
-	struct queue *q;
+	struct message *m = message_find(b, id);
 
-	if (!m || !m->consumer || !queue_is(m->queue, r->name)) {
-		/* A repeated ack succeeds, as the delete of a missing key does. */
-		complete(r, r->type == RP_REQUEST_ACK ? RP_Q_OK : RP_Q_NOT_FOUND, NULL);
-		return;
-	}
-	if (r->type == RP_REQUEST_GET) {
-		complete_with(r, m, true);
-		return;
-	}
-	if (!(r->flags & RP_QMSG_NO_HOLDER) &&
-		memcmp(m->consumer->uuid, r->uuid, RP_UUID_BYTES) != 0) {
-		complete(r, RP_Q_NOT_HOLDER, NULL);
-		return;
-	}
-	q = m->queue;
-	if (r->type == RP_REQUEST_REJECT) {
-		complete(r, RP_Q_OK, NULL);
-		reject(m);
-	} else {
-		complete_with(r, m, r->flags & RP_QMSG_WANT_MESSAGE);
-		message_ack(m);
-	}
-	queue_update_reader(q);
+	return m && m->consumer && queue_is(m->queue, r->name) ? m : NULL;
 }
 
-/* Acks those messages of a batch that belong to the request's consumer, and skips the others. */
-static void handle_ack_batch(struct rp_redis_backend *b, const struct rp_request *r)
+static bool may_settle(const struct rp_request *r, const struct message *m)
 {
-	struct rp_result result = {.status = RP_Q_OK};
-	struct queue *q = NULL;
+	return (r->flags & RP_REQUEST_ANY_CONSUMER) ||
+	       memcmp(m->consumer->uuid, r->uuid, RP_UUID_BYTES) == 0;
+}
 
-	for (size_t at = 0; at < r->value.length; at += sizeof(uint64_t)) {
-		struct message *m;
-		uint64_t id;
+/* Handles a get, a reject or a retry. A retry has the fixed delay of a reject. */
+static void handle_message_request(struct rp_redis_backend *b, const struct rp_request *r)
+{
+	struct message *m = delivered_find(b, r, r->message_id);
 
-		memcpy(&id, r->value.data + at, sizeof(id));
-		m = message_find(b, id);
-		if (!m || !m->consumer || memcmp(m->consumer->uuid, r->uuid, RP_UUID_BYTES) != 0)
-			continue;
-		q = m->queue;
-		result.deleted++;
-		message_ack(m);
+	if (!m) {
+		complete(r, RP_Q_NOT_FOUND, NULL);
+	} else if (r->type == RP_REQUEST_GET) {
+		struct rp_result_message found = describe(m);
+
+		r->done(r->ctx, &(struct rp_result){.messages = &found, .message_count = 1});
+	} else if (!may_settle(r, m)) {
+		complete(r, RP_Q_NOT_HOLDER, NULL);
+	} else {
+		complete(r, RP_Q_OK, NULL);
+		reject(m);
+		queue_update_reader(m->queue);
 	}
+}
+
+/* Acks a batch of messages. A repeated ack succeeds, as the delete of a missing key does. */
+static void handle_ack(struct rp_redis_backend *b, const struct rp_request *r)
+{
+	struct rp_result_message *found = redis_alloc((r->followers + 1) * sizeof(*found));
+	struct rp_result result = {.messages = found};
+	struct queue *q = NULL;
+	struct message *m;
+
+	for (uint32_t i = 0; i <= r->followers; i++) {
+		m = delivered_find(b, r, r[i].message_id);
+		if (m && !may_settle(r, m)) {
+			result = (struct rp_result){.status = RP_Q_NOT_HOLDER};
+			break;
+		}
+		if (m)
+			found[result.message_count++] = describe(m);
+	}
+	result.deleted = result.message_count;
 	r->done(r->ctx, &result);
+	for (uint32_t i = 0; i < result.message_count; i++) {
+		m = message_find(b, found[i].id);
+		if (m && m->consumer) {
+			q = m->queue;
+			message_ack(m);
+		}
+	}
+	free(found);
 	if (q)
 		queue_update_reader(q);
 }
@@ -529,13 +538,14 @@ static int submit(void *backend, const struct rp_request *r)
 		handle_put(backend, r);
 		break;
 	case RP_REQUEST_ACK:
+		handle_ack(backend, r);
+		break;
 	case RP_REQUEST_GET:
 	case RP_REQUEST_REJECT:
+	case RP_REQUEST_RETRY:
 		handle_message_request(backend, r);
 		break;
-	case RP_REQUEST_ACK_BATCH:
-		handle_ack_batch(backend, r);
-		break;
+	case RP_REQUEST_JOB:
 	case RP_REQUEST_CANCEL:
 	case RP_REQUEST_PURGE:
 	case RP_REQUEST_REPLAY:
@@ -665,8 +675,7 @@ static void on_start_task(void *ctx)
 	}
 }
 
-static int consumer_open(
-	void *backend, const struct rp_consumer_params *params, uint64_t id, int64_t *revision)
+static int consumer_open(void *backend, const struct rp_consumer_params *params, uint64_t id)
 {
 	struct rp_redis_backend *b = backend;
 	struct consumer *c;
@@ -688,8 +697,7 @@ static int consumer_open(
 		c->prefetch = PREFETCH_DEFAULT;
 	rp_hmap_add(&b->consumers, &c->by_id, id);
 	b->host->presence(b->ctx, params->name, params->uuid, RP_REDIS_CONSUMER_CONNECTED);
-	*revision = rp_revision_of_watch(params->start_revision, wall_us());
-	c->revision = RP_MAX(c->revision, *revision);
+	c->revision = RP_MAX(c->revision, params->start_revision);
 	/* The client must learn that the watch exists before receiving a message. */
 	rp_loop_task_post(b->loop, &b->start_task);
 	return 0;

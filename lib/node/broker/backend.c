@@ -40,9 +40,10 @@ void rp_broker_set_external_backend(
 int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, struct rp_repl_now now)
 {
 	/* Jobs exist only on the shards. */
-	struct broker_backend backend = request->type == RP_REQUEST_JOB_OUTPUT
-						? shard_backend(b)
-						: backend_of_queue(b, request->name);
+	struct broker_backend backend =
+		request->type == RP_REQUEST_JOB || request->type == RP_REQUEST_JOB_OUTPUT
+			? shard_backend(b)
+			: backend_of_queue(b, request->name);
 
 	RP_ASSERT(request->name.length <= RP_NAME_BYTES_MAX);
 	b->now = now;
@@ -50,15 +51,16 @@ int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, stru
 }
 
 int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params *params,
-	uint64_t *consumer, int64_t *revision, struct rp_repl_now now)
+	uint64_t *consumer, struct rp_repl_now now)
 {
-	struct broker_backend backend = backend_of_queue(b, params->name);
+	struct broker_backend backend =
+		params->settings.length > 0 ? shard_backend(b) : backend_of_queue(b, params->name);
 
 	if (params->start_revision > RP_REVISION_START_MAX)
 		return -ERANGE;
 	b->now = now;
 	*consumer = broker_token_new(b);
-	return backend.ops->consumer_open(backend.ctx, params, *consumer, revision);
+	return backend.ops->consumer_open(backend.ctx, params, *consumer);
 }
 
 void rp_broker_consumer_close(struct rp_broker *b, uint64_t consumer, enum rp_consumer_close reason)
@@ -68,12 +70,12 @@ void rp_broker_consumer_close(struct rp_broker *b, uint64_t consumer, enum rp_co
 	backend.ops->consumer_close(backend.ctx, consumer, reason);
 }
 
-void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, uint64_t message_id)
+void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, int64_t revision)
 {
 	struct broker_backend backend = backend_of_consumer(b, consumer);
 
 	if (backend.ops->consumer_written)
-		backend.ops->consumer_written(backend.ctx, consumer, message_id);
+		backend.ops->consumer_written(backend.ctx, consumer, revision);
 }
 
 void rp_broker_consumer_writable(struct rp_broker *b, uint64_t consumer)

@@ -58,9 +58,7 @@ static void init_lists(struct rp_broker *b)
 	rp_list_init(&b->peers.changes);
 	rp_list_init(&b->relays.pending);
 	rp_list_init(&b->submissions.all);
-	rp_list_init(&b->submissions.closing);
-	rp_list_init(&b->jobs.waiting);
-	rp_list_init(&b->replay.copies);
+	rp_list_init(&b->consumers.due);
 }
 
 struct rp_broker *rp_broker_create(
@@ -83,12 +81,10 @@ struct rp_broker *rp_broker_create(
 	b->pool = config->pool;
 	b->message_bytes = config->message_bytes ? config->message_bytes : 1572864;
 	b->consumers.max = config->consumers_max ? config->consumers_max : 65536;
-	b->replay.bytes_max = config->replay_bytes ? config->replay_bytes : 32u << 20;
 	b->store.auto_compaction_ns = config->auto_compaction_ns;
-	/* Peers may remember the job ids and sequences of this node's previous incarnation, so both
-	 * start from a value that is derived from the boot id. */
-	b->jobs.sequence_last = (uint32_t)(config->self.boot * 0x9e3779b97f4a7c15ull >> 32);
-	b->submissions.job_last = b->jobs.sequence_last;
+	/* A start that depends on the node and its incarnation keeps job ids apart. */
+	b->submissions.job_last =
+		(config->self.node ^ config->self.boot) * 0x9e3779b97f4a7c15ull >> 1;
 	init_lists(b);
 	rc = create_store(b, config);
 	if (rc == 0)
@@ -103,9 +99,6 @@ void rp_broker_destroy(struct rp_broker *b)
 	if (!b)
 		return;
 	broker_consumers_free(b);
-	broker_replay_free(b);
-	broker_jobs_free(b);
-	broker_runs_free(b);
 	broker_submissions_free(b);
 	broker_relays_free(b);
 	broker_fallback_free(b);
@@ -158,9 +151,6 @@ uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now)
 	next_ns = RP_MIN(broker_compaction_run(b), broker_settings_run(b));
 	next_ns = RP_MIN(next_ns, broker_registry_compaction_run(b));
 	next_ns = RP_MIN(next_ns, broker_leases_run(b));
-	next_ns = RP_MIN(next_ns, broker_jobs_run(b));
-	next_ns = RP_MIN(next_ns, broker_submissions_run(b));
-	next_ns = RP_MIN(next_ns, broker_replay_run(b));
 	more = rp_kv_step(b->kv, STEP_BUDGET);
 	broker_peers_flush(b);
 	broker_writes_complete(b);
@@ -178,21 +168,18 @@ void rp_broker_on_message(
 {
 	b->now = now;
 	switch ((enum rp_ring_msg_type)m->type) {
-	case RP_RING_MSG_RESPONSE:
-		b->ack_batches[shard] -= m->response.ack_batch;
-		broker_on_response(b, m);
+	case RP_RING_MSG_RESULT:
+		broker_on_result(b, m);
 		return;
 	case RP_RING_MSG_DELIVERY:
-		broker_on_delivery(b, m);
+	case RP_RING_MSG_REVOKE:
+		broker_on_event(b, m);
 		return;
 	case RP_RING_MSG_RECALL:
 		broker_on_recall(b, m);
 		return;
-	case RP_RING_MSG_WITHDRAW:
-		broker_on_withdraw(b, m);
-		return;
-	case RP_RING_MSG_CONSUMER_ENDED:
-		broker_on_consumer_ended(b, m);
+	case RP_RING_MSG_ENDED:
+		broker_on_ended(b, m);
 		return;
 	case RP_RING_MSG_CLAIMED:
 	case RP_RING_MSG_RELEASED:
@@ -222,41 +209,17 @@ void rp_broker_on_message(
 	case RP_RING_MSG_POLICIES_APPLIED:
 		broker_on_policies_applied(b, m);
 		return;
-	case RP_RING_MSG_JOB_END:
-		broker_on_job_end(b, shard, m);
-		return;
-	case RP_RING_MSG_JOB_ABANDONED:
-		broker_on_job_abandoned(b, m);
-		return;
-	case RP_RING_MSG_JOB_RELEASED:
-		broker_on_job_released(b, m);
-		return;
-	case RP_RING_MSG_REPLY_CREDIT:
-		broker_on_reply_credit(b, m);
-		return;
-	case RP_RING_MSG_REPLY_CHUNK:
-		broker_on_reply_chunk(b, m);
-		return;
-	case RP_RING_MSG_PUT:
-	case RP_RING_MSG_ACK:
-	case RP_RING_MSG_ACK_BATCH:
-	case RP_RING_MSG_GET:
-	case RP_RING_MSG_REJECT:
-	case RP_RING_MSG_PURGE:
-	case RP_RING_MSG_JOB_CANCEL:
-	case RP_RING_MSG_JOB_FAIL:
-	case RP_RING_MSG_JOB_BEGUN:
-	case RP_RING_MSG_REPLY_READ:
+	case RP_RING_MSG_PUBLISH:
+	case RP_RING_MSG_COMMAND:
+	case RP_RING_MSG_CLEAR:
+	case RP_RING_MSG_SUBSCRIBE:
+	case RP_RING_MSG_UNSUBSCRIBE:
+	case RP_RING_MSG_WRITTEN:
+	case RP_RING_MSG_RECALLED:
 	case RP_RING_MSG_DEAD_LETTER_DONE:
 	case RP_RING_MSG_SET_POLICIES:
-	case RP_RING_MSG_CONSUMER_OPEN:
-	case RP_RING_MSG_CONSUMER_CLOSE:
-	case RP_RING_MSG_WRITTEN:
-	case RP_RING_MSG_CONSUMER_ACK:
-	case RP_RING_MSG_RETURNED:
 	case RP_RING_MSG_SET_DISPATCHER:
 	case RP_RING_MSG_SET_CONSUMER:
-	case RP_RING_MSG_PIN:
 	case RP_RING_MSG_SET_NODE:
 	case RP_RING_MSG_SET_PEER:
 	case RP_RING_MSG_SET_FALLBACK:

@@ -8,8 +8,8 @@
  *
  * - The broker passes each client request to the backend of the queue, and deliveries back to
  *   consumers. The backend is the shards, or an external one (Redis) if a policy says so.
- * - The broker coordinates work that spans two queues, which may be on different shards: jobs with
- *   their reply streams, and dead letters.
+ * - The broker does the work that needs JSON: it turns job envelopes into jobs with their reply
+ *   streams, and discarded messages into dead letters.
  * - The broker owns the key-value store and the replication state, and keeps the shards' view of
  *   the queue records, consumer records and peers up to date.
  * - The broker relays configuration changes and administrative commands to the shards.
@@ -35,7 +35,7 @@
 #include <model/request.h>
 #include <node/broker/counters.h>
 #include <node/ring/message.h>
-#include <queue/old/queue.h>
+#include <queue/queue.h>
 
 struct rp_broker;
 struct rp_policy;
@@ -55,7 +55,8 @@ struct rp_broker_ops {
 
 	/** Returns how many messages of this type post() would accept for the shard now. */
 	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
-	/** Sends a message. Returns 0 and takes the mbuf, or -EAGAIN if the ring is full. */
+	/** Sends a message. Returns 0 and takes the message's data, or -EAGAIN if the ring is full.
+	 */
 	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
 	/** Reports that a shard has finished a phase of rp_broker_stop(). */
 	void (*stopped)(void *ctx, unsigned shard, uint32_t phase);
@@ -89,10 +90,6 @@ struct rp_broker_ops {
 
 	/* Events. */
 
-	/** Reports whether rp_broker_run_start() has enqueued the job. `error` may be NULL. */
-	void (*run_started)(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
-	/** Passes on the events of a started job in order. FINAL or FAILED is the last one. */
-	void (*run_event)(void *ctx, uint64_t run, const struct rp_run_event *event);
 	/** Completes rp_broker_propose() or rp_broker_record_write(). `result` is borrowed. */
 	void (*write_done)(void *ctx, uint64_t token, const struct rp_kv_result *result);
 	/** Reports the end of the first sync. `alone` is true if no peer was reachable. */
@@ -111,7 +108,6 @@ struct rp_broker_config {
 	struct rp_kv_config kv;	     /**< The broker sets the node and the history options. */
 	struct rp_repl_config repl;  /**< The broker sets the node, the cluster and the ops. */
 	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
-	uint64_t replay_bytes;	     /**< limits.replay_bytes; 0 means 32 MiB. */
 	uint32_t consumers_max;	     /**< Consumers on the shards; 0 means 65536. */
 	uint32_t message_bytes;	     /**< limits.message_bytes; 0 means 1572864. */
 };
@@ -144,13 +140,13 @@ void rp_broker_start(struct rp_broker *b, struct rp_repl_now now);
  */
 uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now);
 
-/** Handles a message from a shard. The broker takes ownership of the message's mbuf. */
+/** Handles a message from a shard. The broker takes ownership of the message's data. */
 void rp_broker_on_message(
 	struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now);
 
 /**
  * Marks the start or the end of a batch of rp_broker_on_message() calls. Within a batch, the broker
- * merges the reports of consecutive written deliveries into one ring message.
+ * collects each consumer's deliveries, and passes them on together at the end.
  */
 void rp_broker_burst(struct rp_broker *b, bool begins);
 
@@ -178,7 +174,7 @@ void rp_broker_set_external_backend(
  * Passes a request to the backend of the queue.
  *
  * @return 0 if the request was accepted, in which case request->done() runs exactly once, possibly
- *   before this function returns. -EAGAIN if the shard's ring or the mbuf pool is full, in which
+ *   before this function returns. -EAGAIN if the shard applies backpressure, in which
  *   case nothing has happened and the caller should retry.
  */
 int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, struct rp_repl_now now);
@@ -187,57 +183,26 @@ int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, stru
  * Attaches a consumer to a queue. No message is delivered before this function returns.
  *
  * @param consumer Receives the consumer's id, which is not 0 and is never reused.
- * @param revision Receives a revision that is lower than that of every coming delivery.
  * @return 0, or one of these errors:
- * - -EAGAIN: the mbuf pool is empty.
  * - -ENOSPC: the node has reached the limit of consumers.
  * - -EINVAL: the external backend reserves the queue's name.
  * - -ERANGE: start_revision is above RP_REVISION_START_MAX.
- * - -ESTALE: response chunks since start_revision have been dropped. A retry succeeds.
  */
 int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params *params,
-	uint64_t *consumer, int64_t *revision, struct rp_repl_now now);
+	uint64_t *consumer, struct rp_repl_now now);
 
 /** Detaches a consumer, whose callbacks are not called again. An unknown id is ignored. */
 void rp_broker_consumer_close(
 	struct rp_broker *b, uint64_t consumer, enum rp_consumer_close reason);
 
-/** Reports that a delivery has been written to the client's socket. An unknown id is ignored. */
-void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, uint64_t message_id);
+/**
+ * Reports that a consumer's deliveries up to `revision` have been written to the client's socket.
+ * An unknown id is ignored.
+ */
+void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, int64_t revision);
 
 /** Resumes the deliveries to a consumer whose deliver() callback has returned -EAGAIN. */
 void rp_broker_consumer_writable(struct rp_broker *b, uint64_t consumer);
-
-/* ---- Jobs of the job API (job_run.c); see docs/reference/job-api.md ---- */
-
-/** Formats the name of the reply queue that all jobs of rp_broker_run_start() share. */
-void rp_broker_run_queue(const struct rp_broker *b, char name[32]);
-
-/**
- * Submits a job whose response goes to ops->run_event() instead of a consumer. ops->run_started()
- * reports the result, possibly before this function returns.
- *
- * @param queue The name of the workers' queue, which is copied.
- * @param envelope The job envelope (model/envelope.h), which is copied.
- * @param run The caller's handle for the job. The handle must not be 0 or belong to another active
- *   job.
- */
-void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_span envelope,
-	uint64_t run, struct rp_repl_now now);
-
-/**
- * Returns credit to a job's reply stream. The worker is throttled while too many bytes are unread.
- * This function and the next two ignore an unknown `run`.
- *
- * @param bytes The length of an event's value that has been written to the client.
- */
-void rp_broker_run_read(struct rp_broker *b, uint64_t run, uint32_t bytes);
-
-/** Cancels a started job. A FAILED event follows, unless the job finishes first. */
-void rp_broker_run_cancel(struct rp_broker *b, uint64_t run);
-
-/** Cancels a job whose client has gone. No further callback mentions `run`. */
-void rp_broker_run_drop(struct rp_broker *b, uint64_t run);
 
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
@@ -271,10 +236,10 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
 
 /**
- * Makes `reply` the default reply queue of the queue `request`, and pins `reply` to this node. See
- * rp_queue_pin() for the case that another node dispatches `reply`.
+ * Makes `reply` the default reply queue of the queue `request`, and pins `reply` to this node. If
+ * another node dispatches `reply`, that node transfers the queue.
  *
- * @return 0, or -EAGAIN before the first sync or if the mbuf pool is empty.
+ * @return 0, or -EAGAIN before the first sync.
  */
 int rp_broker_queue_link(
 	struct rp_broker *b, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
@@ -358,11 +323,12 @@ int rp_broker_fallback_receive(
 struct rp_broker_limits {
 	uint32_t message_bytes, queue_depth;
 	uint64_t queue_bytes;
-	uint64_t resume_ns;	     /**< How long a disconnected consumer keeps its messages. */
-	uint64_t idle_ns;	     /**< How long an unused queue continues to exist. */
-	uint64_t spin_ns;	     /**< How long an idle shard polls before it sleeps. */
-	bool unary_fallback;	     /**< Frames may use the gRPC fallback. */
-	bool draining;		     /**< See rp_queue_drain(). */
+	uint64_t replay_bytes; /**< The size of the resendable outputs, on all shards together. */
+	uint64_t resume_ns;    /**< How long a disconnected consumer keeps its messages. */
+	uint64_t idle_ns;      /**< How long an unused queue continues to exist. */
+	uint64_t spin_ns;      /**< How long an idle shard polls before it sleeps. */
+	bool unary_fallback;   /**< Frames may use the gRPC fallback. */
+	bool draining;	       /**< See RP_QUEUES_DRAINING. */
 	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
 };
 

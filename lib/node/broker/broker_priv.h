@@ -7,7 +7,7 @@
  *
  * A function named *_run() is a timer that rp_broker_run() calls. A timer returns the monotonic
  * time at which work is due again, or RP_NEVER. A function named broker_on_*() handles one type of
- * ring message and frees the message's mbuf.
+ * ring message and frees the message's data.
  */
 
 #include <stdlib.h>
@@ -44,59 +44,58 @@ static inline struct rp_span span_of(const char *text)
 struct broker_outbox {
 	/** Messages that wait for space in the ring to each shard, oldest first. */
 	struct rp_list backlog[RP_SHARDS_MAX];
-	struct rp_ring_written written; /**< The WRITTEN report being merged; none if count is 0. */
-	unsigned written_shard;
-	bool in_burst; /**< See rp_broker_burst(). */
 };
 
 /**
  * Sends a message, or appends the message to the backlog if the ring is full. Takes the message's
- * mbuf.
+ * data.
  */
 void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Returns true if a message of this type would enter the ring now, behind all earlier ones. */
 bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type);
 
-/** Reports a written delivery to the shard, merged with earlier reports during a burst. */
-void broker_send_written(struct rp_broker *b, unsigned shard, uint64_t consumer, uint64_t id);
-/** Sends the pending WRITTEN report, which no later message may overtake. */
-void broker_flush_written(struct rp_broker *b);
 /**
- * Copies `count` spans into a new mbuf chain. Names and keys are short enough that the parts before
- * a value always fit into the first segment.
+ * Copies `count` spans into a new mbuf chain.
  *
  * @return The chain, or NULL if the pool is empty.
  */
 struct rte_mbuf *broker_chain(struct rp_broker *b, const struct rp_span *parts, unsigned count);
 /** Moves backlogged messages into the rings. Returns true if some still wait. */
 bool broker_outbox_flush(struct rp_broker *b);
-/** Frees the backlogged messages and their mbufs. */
+/** Frees the backlogged messages and their data. */
 void broker_outbox_free(struct rp_broker *b);
 
 /* ---- completion.c: matching responses with callbacks ---- */
 
+/** The queues are divided into this many groups by their hash, for backpressure. */
+#define BROKER_QUEUE_GROUPS 256
+
 struct broker_completions {
 	struct rp_hmap by_token;
 	uint64_t token_last;
+	/** The size of the commands that wait for a result, for each group of queues. */
+	uint64_t pending_bytes[BROKER_QUEUE_GROUPS];
 };
 
 /** Returns a number, never 0, for use as a token or a consumer id. No callback is attached. */
 uint64_t broker_token_new(struct rp_broker *b);
-/** Returns a new token for a ring message whose RESPONSE must go to `done`. */
-uint64_t broker_expect_response(struct rp_broker *b, rp_result_fn done, void *ctx);
 /**
- * Directs the RESPONSE with `token` to the callback `done`, which receives `ctx`. The token must
- * come from broker_token_new().
+ * Sends a command to the shard of its queue, through the backlog if necessary.
+ *
+ * @param m A message from rp_ring_msg_command(). This function sets the token, and takes the bytes.
+ * @param done Receives the result with `ctx`, never before this function returns. May be NULL.
  */
-void broker_expect_response_to(struct rp_broker *b, uint64_t token, rp_result_fn done, void *ctx);
+void broker_command(struct rp_broker *b, struct rp_ring_msg *m, rp_result_fn done, void *ctx);
+/** Returns a new token for a CLEAR, whose RESULT must go to `done`. */
+uint64_t broker_expect_clear(struct rp_broker *b, rp_result_fn done, void *ctx);
 /** Returns a new token for a ring message whose COMMAND_DONE must go to `done`. */
 uint64_t broker_expect_command(struct rp_broker *b, rp_broker_command_fn done, void *ctx);
 
 /** Forgets a token without calling the callback. An unknown token, including 0, is ignored. */
 void broker_completion_cancel(struct rp_broker *b, uint64_t token);
 
-/** Converts a RESPONSE to a struct rp_result and calls the callback of the token. */
-void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Converts a RESULT to a struct rp_result and calls the callback of the token. */
+void broker_on_result(struct rp_broker *b, const struct rp_ring_msg *m);
 /**
  * Handles COMMAND_DONE by forgetting the token and calling the token's callback, if there is a
  * callback.
@@ -172,8 +171,7 @@ struct rp_span broker_consumer_fields(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 
 /**
- * Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned. Frees `m->mbuf`, which
- * holds the queue's name.
+ * Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned.
  */
 void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
 
@@ -213,6 +211,8 @@ void broker_publish_free(struct rp_broker *b);
 
 /** Sends the current policies again, with zone rules that reflect the current peers. */
 void broker_policies_resend(struct rp_broker *b);
+/** Returns the `envelope` policy of a queue. */
+enum rp_queue_envelope broker_envelope_policy(const struct rp_broker *b, struct rp_span name);
 /** Handles POLICIES_APPLIED, and frees the policy sets that no shard uses any more. */
 void broker_on_policies_applied(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Frees all policy sets. The shards must have stopped. */
@@ -251,248 +251,62 @@ void broker_fallback_free(struct rp_broker *b);
 
 /* ---- dead_letter.c: puts on behalf of a shard ---- */
 
-struct broker_relay;
-
 struct broker_relays {
 	struct rp_list pending;
 	uint64_t warned_ns; /**< When a refused dead letter was last logged. */
 };
 
-/** Records that a shard waits, under `token`, for the result of a put into another queue. */
-struct broker_relay *broker_relay_new(struct rp_broker *b, unsigned shard, uint64_t token);
-/** Sends the result to the waiting shard and frees the relay `ctx`. This is an rp_result_fn. */
-void broker_relay_done(void *ctx, const struct rp_result *result);
-
-/**
- * Handles DEAD_LETTER from `shard` by putting the message into the target queue. Frees `m->mbuf`.
- */
+/** Handles DEAD_LETTER from `shard` by publishing the message to the target queue. */
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Frees the pending relays without responding to the shards. */
 void broker_relays_free(struct rp_broker *b);
 
-/* ---- job_submit.c: the requester's side of a job ---- */
+/* ---- job_submit.c: turning envelopes into jobs ---- */
 
 struct broker_submissions {
 	struct rp_list all;
-	struct rp_list closing; /**< Submissions that wait to retry a CLOSE, earliest first. */
-	uint64_t job_last;	/**< The sequence number in the last job id. */
+	uint64_t job_last; /**< The id of the last job. */
 };
 
-/**
- * Puts a message that belongs to a job. If the pool is empty, `done` receives RP_Q_QUEUE_BUFFERS
- * before this function returns.
- *
- * @param parts The queue name, the message key, the job metadata and the value.
- * @param hash rp_queue_hash() of the queue name.
- * @param token If not NULL, receives the token once the message is certain to be sent.
- */
-void broker_put_job_message(struct rp_broker *b, const struct rp_span parts[4], uint32_t hash,
-	const struct rp_qmsg_process *job, rp_result_fn done, void *ctx, uint64_t *token);
-/** Accepts a put whose value is a job envelope. Returns false, and does nothing, otherwise. */
-bool broker_job_try_submit(struct rp_broker *b, const struct rp_request *put);
-/** Submits a job whose response chunks go from the queue `reply_to` to the control thread. */
-void broker_job_submit_run(
-	struct rp_broker *b, const struct rp_request *put, struct rp_span reply_to);
-/** Cancels a job without waiting for the result. If the pool is empty, the job just times out. */
-void broker_job_cancel(
-	struct rp_broker *b, struct rp_span name, uint32_t hash, struct rp_span key, uint64_t job);
-
-/**
- * Handles JOB_END from `shard` by putting the job's outcome into the reply queue. Frees `m->mbuf`.
- */
-void broker_on_job_end(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
-/**
- * Handles JOB_ABANDONED by cancelling the job. Frees `m->mbuf`, which holds the queue's name and
- * the message key.
- */
-void broker_on_job_abandoned(struct rp_broker *b, const struct rp_ring_msg *m);
-/**
- * Retries the closing of reply streams whose jobs were refused.
- *
- * @return The time of the next retry in nanoseconds, or RP_NEVER.
- */
-uint64_t broker_submissions_run(struct rp_broker *b);
+/** Returns true if the queue's policy makes the value of a put a job, or a malformed job. */
+bool broker_is_job(struct rp_broker *b, const struct rp_request *put);
+/** Submits the job in the envelope of `request`, and completes the request now or later. */
+void broker_job_submit(struct rp_broker *b, const struct rp_request *request);
 /** Frees the pending submissions without completing their requests. */
 void broker_submissions_free(struct rp_broker *b);
 
-/* ---- job_run.c: jobs of the job API ---- */
-
-struct broker_runs {
-	struct rp_hmap by_handle;
-	struct rp_hmap by_job; /**< Only the runs that have started. */
-	uint64_t key_last;     /**< The last message key, as a number. */
-	bool queue_pinned;     /**< The shared reply queue is pinned to this node. */
-};
-
-/**
- * Handles REPLY_CHUNK by passing the chunk to ops->run_event(), and frees `m->mbuf`. A chunk for an
- * unknown job is dropped.
- */
-void broker_on_reply_chunk(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Frees all runs without reporting an event. */
-void broker_runs_free(struct rp_broker *b);
-
-/* ---- A consumer on the shards, as the next three files share it ---- */
-
-struct broker_consumer {
-	struct rp_hmap_node by_id;
-	struct rp_hmap_node by_uuid; /**< In broker_consumers.by_uuid if `user` is not 0. */
-	struct rp_broker *broker;
-	const struct rp_consumer_ops *ops;
-	void *ctx;
-	uint64_t user;
-	unsigned shard;
-	struct rp_list backlog;		/**< struct broker_backlogged, oldest first. */
-	struct broker_history *history; /**< NULL until a response chunk is delivered. */
-	uint8_t uuid[RP_UUID_BYTES];
-	uint8_t name_length;
-	uint8_t name[]; /**< The name of the queue. */
-};
-
-/**
- * A delivery that waits until its consumer is writable. The bytes are copied out of the mbuf, so
- * that a client that stops reading cannot exhaust the pool.
- */
-struct broker_backlogged {
-	struct rp_list node;
-	struct rp_ring_delivery delivery;
-	size_t length;
-	uint8_t bytes[]; /**< The key, the job metadata and the value. */
-};
-
-/** Appends a delivery to a consumer's backlog. Returns `length` bytes for the caller to fill. */
-static inline uint8_t *broker_backlog_append(
-	struct broker_consumer *consumer, const struct rp_ring_delivery *delivery, size_t length)
-{
-	struct broker_backlogged *entry = broker_alloc(sizeof(*entry) + length);
-
-	entry->delivery = *delivery;
-	entry->length = length;
-	rp_list_push_back(&consumer->backlog, &entry->node);
-	return entry->bytes;
-}
-
-/* ---- job_output.c: the worker's side of a job ---- */
-
-struct broker_jobs {
-	struct rp_hmap by_id;
-	struct rp_hmap by_reply; /**< The same jobs, by reply queue and message key. */
-	struct rp_list waiting;	 /**< Jobs that wait for credit or for an mbuf. */
-	uint32_t sequence_last;	 /**< The id of the last sequence of chunks. */
-};
-
-/** Records that the job in the DELIVERY `m` now belongs to this consumer. Does not free `m`. */
-void broker_job_track(
-	struct rp_broker *b, const struct broker_consumer *consumer, const struct rp_ring_msg *m);
-/** Accepts a put that is a response chunk of a tracked job. Returns false otherwise. */
-bool broker_job_try_output(struct rp_broker *b, const struct rp_request *put);
-/**
- * Accepts an RP_REQUEST_JOB_OUTPUT. The result is RP_Q_NOT_LIVE if the job has ended or belongs to
- * another consumer. The result RP_Q_TOO_LARGE also fails the job.
- */
-void broker_job_output(struct rp_broker *b, const struct rp_request *request);
-/**
- * Handles JOB_RELEASED by refusing the job's remaining chunks. The notification is ignored unless
- * both the job id and the message id match a tracked job.
- */
-void broker_on_job_released(struct rp_broker *b, const struct rp_ring_msg *m);
-/**
- * Handles REPLY_CREDIT by ending the job's backoff and sending the job's chunks. The notification
- * is ignored unless the job is waiting.
- */
-void broker_on_reply_credit(struct rp_broker *b, const struct rp_ring_msg *m);
-/**
- * Retries the jobs whose backoff has ended.
- *
- * @return The earliest retry time, in nanoseconds, of the jobs that were not yet due, or RP_NEVER.
- */
-uint64_t broker_jobs_run(struct rp_broker *b);
-/** Frees the tracked jobs without completing their chunks. */
-void broker_jobs_free(struct rp_broker *b);
-
-/* ---- output_replay.c: recent response chunks, for requesters that reconnect ---- */
-
-struct broker_replay {
-	struct rp_hmap histories;
-	struct rp_list copies; /**< The chunks of all histories, oldest first. */
-	uint64_t bytes, bytes_max;
-};
-
-/**
- * Copies a response chunk that is about to be delivered.
- *
- * @param head The message key and the job metadata.
- * @param value The value, in `value_count` pieces.
- */
-void broker_replay_keep(struct rp_broker *b, struct broker_consumer *consumer,
-	const struct rp_ring_delivery *delivery, struct rp_span head, const struct rp_span *value,
-	unsigned value_count);
-/** Records that the chunk with this message id has been written to the client's socket. */
-void broker_replay_written(struct broker_history *history, uint64_t id);
-/** Drops the copy that broker_replay_keep() has just made, because the delivery failed. */
-void broker_replay_discard(struct rp_broker *b, struct broker_history *history, uint64_t id);
-/**
- * Attaches a new consumer to its history, and backlogs the chunks from `start_revision` on.
- *
- * @return 0, or -ESTALE if some of those chunks have been dropped. The error is reported once.
- */
-int broker_replay_attach(
-	struct rp_broker *b, struct broker_consumer *consumer, uint64_t start_revision);
-/** Detaches a history from its closed consumer, and keeps the history for a reconnect. */
-void broker_replay_detach(struct rp_broker *b, struct broker_history *history);
-/** Drops the chunks that are too old or that exceed the memory limit. */
-uint64_t broker_replay_run(struct rp_broker *b);
-/** Frees all histories. Every consumer must have been freed before. */
-void broker_replay_free(struct rp_broker *b);
-
 /* ---- shard_consumer.c: consumers of the shard backend ---- */
+
+struct broker_consumer;
 
 struct broker_consumers {
 	struct rp_hmap by_id;
 	struct rp_hmap by_uuid; /**< Only the consumers that have a user. */
+	struct rp_list due;	/**< The consumers that have received events in this burst. */
+	bool in_burst;		/**< See rp_broker_burst(). */
 	uint32_t max;
 };
 
 /** Returns the consumer with this id, or NULL if the shard backend has no match. */
 struct broker_consumer *broker_consumer_find(struct rp_broker *b, uint64_t id);
-/** Returns true if the request acks or rejects for a local consumer of a different user. */
+/** Returns true if the request settles a message for a local consumer of a different user. */
 bool broker_consumer_is_foreign(struct rp_broker *b, const struct rp_request *request);
-/**
- * Implements rp_backend_ops.consumer_open for the shards. `backend` is the broker.
- *
- * @param id The consumer's id, which the broker has assigned.
- * @param revision Receives a revision that is lower than that of every coming delivery.
- * @return 0, -ENOSPC if the node has too many consumers, -EAGAIN if no mbuf is available, or
- *   -ESTALE if broker_replay_attach() refuses the start revision.
+
+/*
+ * The next four functions implement the rp_backend_ops of the same names for the shards. `backend`
+ * is the broker, and an unknown `id` is ignored.
  */
-int broker_consumer_open(
-	void *backend, const struct rp_consumer_params *params, uint64_t id, int64_t *revision);
-/**
- * Implements rp_backend_ops.consumer_close. Returns the backlog to the shard and frees the
- * consumer. An unknown `id` is ignored.
- */
+int broker_consumer_open(void *backend, const struct rp_consumer_params *params, uint64_t id);
 void broker_consumer_close(void *backend, uint64_t id, enum rp_consumer_close reason);
-/**
- * Implements rp_backend_ops.consumer_written by telling the shard that the message has been written
- * to the client's socket. An unknown `id` is ignored.
- */
-void broker_consumer_written(void *backend, uint64_t id, uint64_t message_id);
-/**
- * Implements rp_backend_ops.consumer_writable by delivering the backlog in order, until the
- * consumer refuses a message. An unknown `id` is ignored.
- */
+void broker_consumer_written(void *backend, uint64_t id, int64_t revision);
 void broker_consumer_writable(void *backend, uint64_t id);
 
-/** Handles DELIVERY by passing the message to the consumer or to the consumer's backlog. */
-void broker_on_delivery(struct rp_broker *b, const struct rp_ring_msg *m);
-
-/** Handles RECALL by returning the message to the shard, if the message is still in the backlog. */
+/** Handles a DELIVERY or REVOKE by adding the event to the consumer's backlog. */
+void broker_on_event(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles RECALL by dropping the consumer's backlog and responding to the shard. */
 void broker_on_recall(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Handles WITHDRAW by dropping the message from the backlog or by notifying the consumer. */
-void broker_on_withdraw(struct rp_broker *b, const struct rp_ring_msg *m);
-
-/** Handles CONSUMER_ENDED by freeing the consumer and calling the end() callback. */
-void broker_on_consumer_ended(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles ENDED by freeing the consumer and calling the end() callback. */
+void broker_on_ended(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Frees all consumers without notifying them or their shards. */
 void broker_consumers_free(struct rp_broker *b);
 
@@ -536,12 +350,8 @@ struct rp_broker {
 	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */
 	struct broker_relays relays;
 	struct broker_submissions submissions;
-	struct broker_runs runs;
-	struct broker_jobs jobs;
-	struct broker_replay replay;
 	struct broker_consumers consumers;
-	uint32_t ack_batches[RP_SHARDS_MAX]; /**< shard_backend.c: batches without a response. */
-	struct broker_backend external;	     /**< backend.c: `ops` is NULL if there is none. */
+	struct broker_backend external; /**< backend.c: `ops` is NULL if there is none. */
 };
 
 /** Returns true if a policy assigns the queue to the external backend instead of the shards. */

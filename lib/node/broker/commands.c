@@ -13,9 +13,10 @@ void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *li
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SET_LIMITS,
-		.set_limits = {.queue = {.message_bytes_max = limits->message_bytes,
-				       .queue_depth_max = limits->queue_depth,
-				       .queue_bytes_max = limits->queue_bytes,
+		.set_limits = {.queue = {.value_bytes_max = limits->message_bytes,
+				       .depth_max = limits->queue_depth,
+				       .bytes_max = limits->queue_bytes,
+				       .replay_bytes = limits->replay_bytes / b->shards,
 				       .resume_ns = limits->resume_ns,
 				       .idle_ns = limits->idle_ns},
 			.idle_spin_ns = limits->spin_ns,

@@ -9,9 +9,6 @@
  * response is then discarded.
  */
 
-#include <rte_mbuf.h>
-
-#include <base/util/mbuf.h>
 #include <node/broker/broker_priv.h>
 
 /** A callback that waits for a shard's response. Exactly one of the two functions is set. */
@@ -20,6 +17,9 @@ struct completion {
 	rp_result_fn on_result;
 	rp_broker_command_fn on_command;
 	void *ctx;
+	enum rp_queue_command type; /**< The command that was sent, or 0. */
+	uint32_t ack_count;	    /**< The number of ids in an ack. */
+	uint32_t group, bytes;	    /**< The command's share of `pending_bytes`. */
 };
 
 uint64_t broker_token_new(struct rp_broker *b)
@@ -46,20 +46,43 @@ static struct completion completion_take(struct rp_broker *b, uint64_t token)
 		return value;
 	c = RP_CONTAINER_OF(n, struct completion, by_token);
 	rp_hmap_remove(&b->completions.by_token, n);
+	b->completions.pending_bytes[c->group] -= c->bytes;
 	value = *c;
 	free(c);
 	return value;
 }
 
-uint64_t broker_expect_response(struct rp_broker *b, rp_result_fn done, void *ctx)
+static uint32_t ack_count_of(struct rp_span body)
+{
+	uint32_t count = 0;
+
+	for (size_t at = sizeof(struct rp_queue_ack); at < body.length;
+		at += sizeof(struct rp_queue_range))
+		count += ((const struct rp_queue_range *)(body.data + at))->count;
+	return count;
+}
+
+void broker_command(struct rp_broker *b, struct rp_ring_msg *m, rp_result_fn done, void *ctx)
+{
+	struct completion c = {
+		.on_result = done,
+		.ctx = ctx,
+		.type = m->command.type,
+		.ack_count =
+			m->command.type == RP_QUEUE_ACK ? ack_count_of(rp_ring_msg_body(m)) : 0,
+		.group = m->hash % BROKER_QUEUE_GROUPS,
+		.bytes = (uint32_t)m->bytes->length,
+	};
+
+	b->completions.pending_bytes[c.group] += c.bytes;
+	m->command.token = completion_add(b, broker_token_new(b), c);
+	broker_send(b, rp_hash_pick(m->hash, b->shards), m);
+}
+
+uint64_t broker_expect_clear(struct rp_broker *b, rp_result_fn done, void *ctx)
 {
 	return completion_add(
 		b, broker_token_new(b), (struct completion){.on_result = done, .ctx = ctx});
-}
-
-void broker_expect_response_to(struct rp_broker *b, uint64_t token, rp_result_fn done, void *ctx)
-{
-	completion_add(b, token, (struct completion){.on_result = done, .ctx = ctx});
 }
 
 uint64_t broker_expect_command(struct rp_broker *b, rp_broker_command_fn done, void *ctx)
@@ -73,34 +96,54 @@ void broker_completion_cancel(struct rp_broker *b, uint64_t token)
 	completion_take(b, token);
 }
 
-void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m)
+/* Decodes a result's data, which may come from another node. Returns the number of messages. */
+static uint32_t messages_read(struct rp_span data, struct rp_result_message *out)
 {
-	const struct rp_ring_response *response = &m->response;
-	struct completion c = completion_take(b, response->token);
-	struct rp_result result = {
-		.status = response->status,
-		.deleted = response->deleted,
-		.has_message = m->mbuf != NULL,
-		.revision = response->revision,
-		.attempt = response->attempt,
-		.kept = response->kept,
-		.refusal = response->refusal,
-	};
-	void *value = NULL;
+	uint32_t count = 0;
 
-	/* The value can span several segments, and the result offers the value as one span. */
-	if (c.on_result && m->mbuf) {
-		size_t head = (size_t)response->key_length + response->meta_length;
-		size_t length = m->mbuf->pkt_len - head;
+	while (data.length >= sizeof(struct rp_queue_found)) {
+		const struct rp_queue_found *found = (const void *)data.data;
+		struct rp_span encoded = {data.data + sizeof(*found), found->bytes};
+		struct rp_batch_summary summary;
 
-		value = broker_alloc(length + 1);
-		rp_mbuf_copy_out(m->mbuf, head, value, length);
-		result.value = (struct rp_span){value, length};
+		if (encoded.length > data.length - sizeof(*found) ||
+			!rp_batch_check(encoded, encoded.length > 0, &summary))
+			break;
+		out[count++] = (struct rp_result_message){
+			.id = found->id,
+			.value = encoded.length > 0 ? rp_message_read(encoded.data).value : encoded,
+			.revision = found->event,
+			.attempt = found->deliveries,
+		};
+		data = (struct rp_span){encoded.data + encoded.length,
+			data.length - sizeof(*found) - encoded.length};
 	}
-	rte_pktmbuf_free(m->mbuf);
+	return count;
+}
+
+void broker_on_result(struct rp_broker *b, const struct rp_ring_msg *m)
+{
+	const struct rp_queue_result *in = &m->result.result;
+	struct completion c = completion_take(b, m->result.token);
+	struct rp_result result = {.status = in->status, .kept = in->kept, .refusal = in->refusal};
+	struct rp_span data = rp_ring_msg_body(m);
+	struct rp_result_message *messages = NULL;
+
+	/* The count of an ack is the number of ids that were not found. */
+	if (c.type == RP_QUEUE_ACK && in->status == RP_Q_OK)
+		result.deleted = c.ack_count - RP_MIN(in->count, c.ack_count);
+	else if (c.type != RP_QUEUE_ACK && c.type != RP_QUEUE_PUBLISH)
+		result.deleted = in->count;
+	if (data.length >= sizeof(struct rp_queue_found)) {
+		messages = broker_alloc(
+			data.length / sizeof(struct rp_queue_found) * sizeof(*messages));
+		result.messages = messages;
+		result.message_count = messages_read(data, messages);
+	}
 	if (c.on_result)
 		c.on_result(c.ctx, &result);
-	free(value);
+	free(messages);
+	free(m->bytes);
 }
 
 void broker_on_command_done(struct rp_broker *b, const struct rp_ring_msg *m)

@@ -9,20 +9,11 @@
 	X(queue_puts, "Puts that the control thread passed to a shard")                              \
 	X(queue_acks, "Acks that the control thread passed to a shard")                              \
 	X(queue_gets, "Reads of a queue message that the control thread passed to a shard")          \
-	X(queue_rejects, "Rejects that the control thread passed to a shard")                        \
+	X(queue_rejects, "Rejects and retries that the control thread passed to a shard")            \
 	X(queue_cancels, "Job cancellations that the control thread passed to a shard")              \
 	X(jobs, "Jobs accepted from clients of this node")                                           \
 	X(jobs_refused, "Jobs from clients of this node that were refused")                          \
-	X(job_outcomes, "Job outcomes put into their reply queue")                                   \
-	X(response_chunks, "Response chunks accepted from workers on this node")                     \
-	X(response_chunks_refused, "Response chunks from workers on this node that were refused")    \
-	X(response_chunks_deferred,                                                                  \
-		"Times a response chunk was delayed by backpressure from the requester")             \
-	X(response_chunks_replayed,                                                                  \
-		"Response chunks delivered again to a requester that reconnected")                   \
-	X(replays_refused,                                                                           \
-		"Requesters that reconnected for response chunks that are no longer retained")       \
-	X(queue_waits, "Queue operations delayed because no ring token or buffer was free")          \
+	X(queue_waits, "Queue operations delayed by backpressure from a shard")                      \
 	X(deliveries, "Deliveries that the control thread passed to a consumer")                     \
 	X(deliveries_deferred,                                                                       \
 		"Deliveries delayed by backpressure from the consumer's connection")                 \

@@ -23,7 +23,6 @@ void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *
 {
 	struct broker_post *p;
 
-	broker_flush_written(b);
 	if (rp_list_empty(&b->outbox.backlog[shard]) && b->ops->post(b->ctx, shard, m) == 0)
 		return;
 	p = broker_alloc(sizeof(*p));
@@ -33,40 +32,7 @@ void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *
 
 bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type)
 {
-	broker_flush_written(b);
 	return rp_list_empty(&b->outbox.backlog[shard]) && b->ops->tokens(b->ctx, shard, type) > 0;
-}
-
-void broker_flush_written(struct rp_broker *b)
-{
-	struct rp_ring_msg m;
-
-	if (b->outbox.written.count == 0)
-		return;
-	m = (struct rp_ring_msg){.type = RP_RING_MSG_WRITTEN, .written = b->outbox.written};
-	b->outbox.written.count = 0;
-	broker_send(b, b->outbox.written_shard, &m);
-}
-
-void broker_send_written(struct rp_broker *b, unsigned shard, uint64_t consumer, uint64_t id)
-{
-	struct rp_ring_written *w = &b->outbox.written;
-
-	if (w->count > 0 && w->consumer == consumer && w->first_id + w->count == id) {
-		w->count++;
-		return;
-	}
-	broker_flush_written(b);
-	*w = (struct rp_ring_written){.consumer = consumer, .first_id = id, .count = 1};
-	b->outbox.written_shard = shard;
-	if (!b->outbox.in_burst)
-		broker_flush_written(b);
-}
-
-void rp_broker_burst(struct rp_broker *b, bool begins)
-{
-	b->outbox.in_burst = begins;
-	broker_flush_written(b);
 }
 
 struct rte_mbuf *broker_chain(struct rp_broker *b, const struct rp_span *parts, unsigned count)
@@ -131,7 +97,7 @@ void broker_outbox_free(struct rp_broker *b)
 		while ((n = rp_list_pop_front(&b->outbox.backlog[s]))) {
 			struct broker_post *p = rp_list_entry(n, struct broker_post, node);
 
-			rte_pktmbuf_free(p->m.mbuf);
+			rp_ring_msg_free(&p->m);
 			free(p);
 		}
 }

@@ -8,6 +8,7 @@
  * the older sets are freed.
  */
 
+#include <base/util/glob.h>
 #include <model/zone_rules.h>
 #include <node/broker/broker_priv.h>
 
@@ -93,14 +94,28 @@ void rp_broker_set_policies(
 		broker_send(b, s, &m);
 }
 
+static const struct policy_set *current_set(const struct rp_broker *b)
+{
+	return rp_list_empty(&b->policy_sets)
+		       ? NULL
+		       : rp_list_entry(b->policy_sets.prev, struct policy_set, node);
+}
+
 void broker_policies_resend(struct rp_broker *b)
 {
-	const struct policy_set *last =
-		rp_list_empty(&b->policy_sets)
-			? NULL
-			: rp_list_entry(b->policy_sets.prev, struct policy_set, node);
+	const struct policy_set *last = current_set(b);
 
 	rp_broker_set_policies(b, last ? last->items : NULL, last ? last->count : 0);
+}
+
+enum rp_queue_envelope broker_envelope_policy(const struct rp_broker *b, struct rp_span name)
+{
+	const struct policy_set *set = current_set(b);
+
+	for (uint32_t i = 0; set && i < set->count; i++)
+		if (rp_glob_match(set->items[i].match, name.data, name.length))
+			return set->items[i].envelope;
+	return RP_QUEUE_ENVELOPE_AUTO;
 }
 
 void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy)

@@ -93,9 +93,7 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
 	if (k->kind == RP_KEY_CONSUMER)
 		memcpy(m.set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
-	m.mbuf = broker_chain(b, parts, 2);
-	if (!m.mbuf)
-		return -EAGAIN;
+	m.bytes = rp_ring_bytes_join(parts, 2);
 	broker_send(b, shard, &m);
 	b->counters.records_published++;
 	return 0;

@@ -17,8 +17,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include <rte_mbuf.h>
-
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <model/key.h>
@@ -221,7 +219,7 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 
 void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 {
-	struct rp_span name = {rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
+	struct rp_span name = rp_ring_msg_name(m);
 
 	if (m->type == RP_RING_MSG_CLAIMED)
 		record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
@@ -230,7 +228,7 @@ void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 	else
 		record_presence(
 			b, name, m->consumer_presence.consumer_uuid, m->consumer_presence.presence);
-	rte_pktmbuf_free(m->mbuf);
+	free(m->bytes);
 }
 
 /* ---- Writes by clients ---- */
@@ -361,8 +359,10 @@ static void record_put(
 int rp_broker_queue_link(
 	struct rp_broker *b, struct rp_span request, struct rp_span reply, struct rp_repl_now now)
 {
-	uint32_t hash = rp_queue_hash(reply.data, reply.length);
-	struct rp_ring_msg m = {.type = RP_RING_MSG_PIN, .name_length = (uint16_t)reply.length};
+	const struct rp_queue_request pin = {.type = RP_QUEUE_PIN,
+		.name = reply,
+		.hash = rp_queue_hash(reply.data, reply.length)};
+	struct rp_ring_msg m;
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_dispatcher_record r;
 	struct rp_span key;
@@ -370,10 +370,8 @@ int rp_broker_queue_link(
 	b->now = now;
 	if (!rp_repl_ready(b->repl))
 		return -EAGAIN;
-	m.mbuf = broker_chain(b, &reply, 1);
-	if (!m.mbuf)
-		return -EAGAIN;
-	broker_send(b, rp_hash_pick(hash, b->shards), &m);
+	rp_ring_msg_command(&m, &pin);
+	broker_command(b, &m, NULL, NULL);
 	r = record_of(b, request, &key, bytes);
 	r.reply_to = reply;
 	record_put(b, key, &r);

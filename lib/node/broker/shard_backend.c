@@ -1,167 +1,203 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The default queue backend, which turns each request into one ring message for the queue's shard.
+ * The default queue backend, which turns each request into one command for the queue's shard.
  *
- * The hash of the queue name selects the shard. A request's bytes are copied once, into an mbuf
- * that the shard then owns. The shard's response reaches the request's callback through
+ * The hash of the queue name selects the shard. A request's bytes are copied into a ring message in
+ * the format of queue/command.h. The shard's result reaches the request's callback through
  * completion.c. shard_consumer.c implements the consumer operations of this backend.
  */
 
 #include <errno.h>
 
-#include <rte_mbuf.h>
-
+#include <model/job_output.h>
 #include <node/broker/broker_priv.h>
 
-/** Puts are refused while less than this fraction (1/N) of the mbuf pool is free. */
-#define POOL_RESERVE_SHARE 32
+/**
+ * A put waits while this many bytes for its group of queues have no result. One slow queue
+ * therefore does not use up the shard's space for pending commands.
+ */
+#define GROUP_PENDING_BYTES_MAX (16u << 20)
 
-/** The ring message for each type of request. job_output.c handles RP_REQUEST_JOB_OUTPUT. */
-static const enum rp_ring_msg_type message_types[] = {
-	[RP_REQUEST_PUT] = RP_RING_MSG_PUT,
-	[RP_REQUEST_ACK] = RP_RING_MSG_ACK,
-	[RP_REQUEST_ACK_BATCH] = RP_RING_MSG_ACK_BATCH,
-	[RP_REQUEST_GET] = RP_RING_MSG_GET,
-	[RP_REQUEST_REJECT] = RP_RING_MSG_REJECT,
-	[RP_REQUEST_CANCEL] = RP_RING_MSG_JOB_CANCEL,
-	[RP_REQUEST_PURGE] = RP_RING_MSG_PURGE,
-	[RP_REQUEST_REPLAY] = RP_RING_MSG_PURGE,
-};
-
-static uint32_t batch_size(const struct rp_request *r)
+/* Starts the ring message for a request, and returns the address of the command's body. */
+static void *command_of(struct rp_ring_msg *m, const struct rp_request *r,
+	enum rp_queue_command type, size_t body_bytes)
 {
-	return (uint32_t)(r->value.length / sizeof(uint64_t));
+	return rp_ring_msg_command(m, &(struct rp_queue_request){.type = type,
+					      .name = r->name,
+					      .hash = r->hash,
+					      .body_bytes = (uint32_t)body_bytes});
 }
 
-/* Returns true if the shard and the pool have space for the request. */
-static bool has_space(struct rp_broker *b, unsigned shard, const struct rp_request *r)
+static void encode_publish(struct rp_ring_msg *m, const struct rp_request *r)
 {
-	if (!broker_can_post(b, shard, message_types[r->type]))
-		return false;
-	if (r->type == RP_REQUEST_ACK_BATCH)
-		return b->ack_batches[shard] < RP_RING_ACK_BATCHES_PENDING_MAX;
-	/* Acks need mbufs too, and without acks a full pool would never drain. */
-	if (r->type == RP_REQUEST_PUT)
-		return rte_mempool_avail_count(b->pool) >= b->pool->size / POOL_RESERVE_SHARE;
-	return true;
+	size_t bytes = sizeof(struct rp_queue_publish);
+	struct rp_queue_publish *head;
+	uint8_t *at;
+
+	for (uint32_t i = 0; i <= r->followers; i++)
+		bytes += sizeof(struct rp_message_header) + r[i].key.length + r[i].value.length;
+	head = command_of(m, r, RP_QUEUE_PUBLISH, bytes);
+	*head = (struct rp_queue_publish){.count = r->followers + 1,
+		.flags = r->type == RP_REQUEST_JOB_OUTPUT ? RP_QUEUE_PUBLISH_OUTPUTS : 0};
+	at = (uint8_t *)(head + 1);
+	for (uint32_t i = 0; i <= r->followers; i++) {
+		struct rp_output output;
+
+		/* Only the dispatcher knows whether a message is the output of a job. */
+		rp_output_read(&output, r[i].value);
+		at = rp_message_write(at, &(struct rp_message){.key = r[i].key,
+						  .value = r[i].value,
+						  .flags = output.final ? RP_MESSAGE_FINAL : 0});
+	}
 }
 
-static struct rp_ring_message_op message_op_of(const struct rp_request *r, uint64_t token)
+static uint8_t flags_of(const struct rp_request *r)
 {
-	struct rp_ring_message_op op = {
-		.token = token, .message_id = r->message_id, .flags = r->flags};
-
-	memcpy(op.consumer_uuid, r->uuid, RP_UUID_BYTES);
-	return op;
+	return (r->flags & RP_REQUEST_ANY_CONSUMER ? RP_QUEUE_ANY_CONSUMER : 0) |
+	       (r->flags & RP_REQUEST_WANT_MESSAGE ? RP_QUEUE_WANT_MESSAGE : 0);
 }
 
-/* Builds the ring message for a request. The mbuf is NULL if the pool is empty. */
-static struct rp_ring_msg message_of(
-	struct rp_broker *b, const struct rp_request *r, uint64_t token)
+static bool starts_range(const struct rp_request *r, uint32_t i)
 {
-	struct rp_ring_msg m = {
-		.type = (uint8_t)message_types[r->type],
+	return i == 0 || r[i].message_id != r[i - 1].message_id + 1;
+}
+
+static void encode_ack(struct rp_ring_msg *m, const struct rp_request *r)
+{
+	struct rp_queue_range *ranges;
+	struct rp_queue_ack *head;
+	size_t count = 0;
+
+	for (uint32_t i = 0; i <= r->followers; i++)
+		count += starts_range(r, i);
+	head = command_of(m, r, RP_QUEUE_ACK, sizeof(*head) + count * sizeof(*ranges));
+	memcpy(head->consumer, r->uuid, RP_UUID_BYTES);
+	head->flags = flags_of(r);
+	ranges = (struct rp_queue_range *)(head + 1);
+	count = 0;
+	for (uint32_t i = 0; i <= r->followers; i++) {
+		if (starts_range(r, i))
+			ranges[count++] = (struct rp_queue_range){.first_id = r[i].message_id};
+		ranges[count - 1].count++;
+	}
+}
+
+static void encode_message_ref(
+	struct rp_ring_msg *m, const struct rp_request *r, enum rp_queue_command type)
+{
+	struct rp_span reason = {r->value.data, RP_MIN(r->value.length, RP_QUEUE_REASON_BYTES_MAX)};
+	struct rp_queue_message_ref *ref = command_of(m, r, type, sizeof(*ref) + reason.length);
+
+	*ref = (struct rp_queue_message_ref){
+		.id = r->message_id, .delay_ms = r->delay_ms, .flags = flags_of(r)};
+	memcpy(ref->consumer, r->uuid, RP_UUID_BYTES);
+	rp_span_write((uint8_t *)(ref + 1), reason);
+}
+
+static void encode_cancel(struct rp_ring_msg *m, const struct rp_request *r)
+{
+	struct rp_queue_job_ref *ref =
+		command_of(m, r, RP_QUEUE_CANCEL, sizeof(*ref) + r->key.length);
+
+	*ref = (struct rp_queue_job_ref){.job_id = r->job_id, .key_bytes = (uint8_t)r->key.length};
+	rp_span_write((uint8_t *)(ref + 1), r->key);
+}
+
+static void send_clear(struct rp_broker *b, const struct rp_request *r)
+{
+	const struct rp_ring_msg m = {
+		.type = RP_RING_MSG_CLEAR,
 		.name_length = (uint16_t)r->name.length,
-		.hash = r->hash,
+		.bytes = rp_ring_bytes_join(&r->name, 1),
+		.clear = {.token = broker_expect_clear(b, r->done, r->ctx),
+			.outcome =
+				r->type == RP_REQUEST_REPLAY ? RP_QUEUE_REPLAYED : RP_QUEUE_PURGED,
+			.messages_max = r->messages_max},
 	};
-	struct rp_span parts[3] = {r->name};
 
-	switch (r->type) {
-	case RP_REQUEST_PUT:
-		m.put = (struct rp_ring_put){.token = token, .key_length = (uint16_t)r->key.length};
-		parts[1] = r->key;
-		parts[2] = r->value;
-		break;
-	case RP_REQUEST_ACK:
-		m.ack = message_op_of(r, token);
-		break;
-	case RP_REQUEST_ACK_BATCH:
-		m.ack_batch = (struct rp_ring_ack_batch){.token = token, .count = batch_size(r)};
-		memcpy(m.ack_batch.consumer_uuid, r->uuid, RP_UUID_BYTES);
-		RP_ASSERT(m.ack_batch.count > 0 && m.ack_batch.count <= RP_RING_ACK_BATCH_MAX);
-		parts[1] = r->value;
-		break;
-	case RP_REQUEST_GET:
-		m.get = message_op_of(r, token);
-		break;
-	case RP_REQUEST_REJECT:
-		m.reject = message_op_of(r, token);
-		break;
-	case RP_REQUEST_CANCEL:
-		m.job_cancel = (struct rp_ring_job_cancel){.token = token, .job_id = r->job_id};
-		parts[1] = r->key;
-		break;
-	case RP_REQUEST_PURGE:
-	case RP_REQUEST_REPLAY:
-		m.purge = (struct rp_ring_purge){
-			.token = token,
-			.action = r->type == RP_REQUEST_REPLAY ? RP_QUEUE_REPLAY : RP_QUEUE_PURGE,
-			.messages_max = r->messages_max,
-		};
-		break;
-	case RP_REQUEST_JOB_OUTPUT:
-		RP_ASSERT(!"a response chunk has no ring message of its own");
-	}
-	m.mbuf = broker_chain(b, parts, RP_ARRAY_SIZE(parts));
-	return m;
+	broker_send(b, rp_hash_pick(r->hash, b->shards), &m);
 }
 
-static void count_request(struct rp_broker *b, const struct rp_request *r)
+/* Completes a put that contains a job, now or later. Returns false for plain messages. */
+static bool submit_job(struct rp_broker *b, const struct rp_request *r)
 {
-	if (r->type == RP_REQUEST_PUT)
-		b->counters.queue_puts++;
-	else if (r->type == RP_REQUEST_ACK)
-		b->counters.queue_acks++;
-	else if (r->type == RP_REQUEST_ACK_BATCH)
-		b->counters.queue_acks += batch_size(r);
-	else if (r->type == RP_REQUEST_GET)
-		b->counters.queue_gets++;
-	else if (r->type == RP_REQUEST_REJECT)
-		b->counters.queue_rejects++;
-	else if (r->type == RP_REQUEST_CANCEL)
-		b->counters.queue_cancels++;
+	for (uint32_t i = 0; i <= r->followers; i++) {
+		if (!broker_is_job(b, &r[i]))
+			continue;
+		if (r->followers == 0)
+			broker_job_submit(b, r);
+		else
+			r->done(r->ctx,
+				&(struct rp_result){.status = RP_Q_INVALID,
+					.error =
+						"job: a job cannot be part of a txn with several puts; put each job separately"});
+		return true;
+	}
+	return false;
 }
 
-/* Posts a request to its shard. Returns false if the pool or the ring is full. */
-static bool post_request(struct rp_broker *b, unsigned shard, const struct rp_request *r)
+static bool has_space(struct rp_broker *b, const struct rp_request *r)
 {
-	uint64_t token = broker_expect_response(b, r->done, r->ctx);
-	struct rp_ring_msg m = message_of(b, r, token);
+	unsigned shard = rp_hash_pick(r->hash, b->shards);
 
-	if (!m.mbuf || b->ops->post(b->ctx, shard, &m) != 0) {
-		rte_pktmbuf_free(m.mbuf);
-		broker_completion_cancel(b, token);
-		return false;
-	}
-	b->ack_batches[shard] += r->type == RP_REQUEST_ACK_BATCH;
-	count_request(b, r);
-	return true;
+	if (r->type != RP_REQUEST_PUT && r->type != RP_REQUEST_JOB &&
+		r->type != RP_REQUEST_JOB_OUTPUT)
+		return broker_can_post(b, shard, RP_RING_MSG_COMMAND);
+	return b->completions.pending_bytes[r->hash % BROKER_QUEUE_GROUPS] <
+		       GROUP_PENDING_BYTES_MAX &&
+	       broker_can_post(b, shard, RP_RING_MSG_PUBLISH);
 }
 
 static int shard_submit(void *backend, const struct rp_request *r)
 {
 	struct rp_broker *b = backend;
-	unsigned shard = rp_hash_pick(r->hash, b->shards);
+	struct rp_ring_msg m;
 
-	if (r->type == RP_REQUEST_JOB_OUTPUT) {
-		broker_job_output(b, r);
-		return 0;
-	}
 	if (broker_consumer_is_foreign(b, r)) {
 		r->done(r->ctx, &(struct rp_result){.status = RP_Q_NOT_HOLDER});
 		return 0;
 	}
-	if (has_space(b, shard, r)) {
-		/* A put can also be a worker's response chunk or a new job. */
-		if (r->type == RP_REQUEST_PUT &&
-			(broker_job_try_output(b, r) || broker_job_try_submit(b, r)))
-			return 0;
-		if (post_request(b, shard, r))
-			return 0;
+	if (!has_space(b, r)) {
+		b->counters.queue_waits++;
+		return -EAGAIN;
 	}
-	b->counters.queue_waits++;
-	return -EAGAIN;
+	switch (r->type) {
+	case RP_REQUEST_JOB:
+		broker_job_submit(b, r);
+		return 0;
+	case RP_REQUEST_PURGE:
+	case RP_REQUEST_REPLAY:
+		send_clear(b, r);
+		return 0;
+	case RP_REQUEST_PUT:
+	case RP_REQUEST_JOB_OUTPUT:
+		if (r->type == RP_REQUEST_PUT && submit_job(b, r))
+			return 0;
+		b->counters.queue_puts += r->followers + 1;
+		encode_publish(&m, r);
+		break;
+	case RP_REQUEST_ACK:
+		b->counters.queue_acks += r->followers + 1;
+		encode_ack(&m, r);
+		break;
+	case RP_REQUEST_GET:
+		b->counters.queue_gets++;
+		encode_message_ref(&m, r, RP_QUEUE_GET);
+		break;
+	case RP_REQUEST_REJECT:
+	case RP_REQUEST_RETRY:
+		b->counters.queue_rejects++;
+		encode_message_ref(
+			&m, r, r->type == RP_REQUEST_RETRY ? RP_QUEUE_RETRY : RP_QUEUE_REJECT);
+		break;
+	case RP_REQUEST_CANCEL:
+		b->counters.queue_cancels++;
+		encode_cancel(&m, r);
+		break;
+	}
+	broker_command(b, &m, r->done, r->ctx);
+	return 0;
 }
 
 const struct rp_backend_ops broker_shard_backend = {

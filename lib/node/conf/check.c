@@ -362,6 +362,10 @@ static void check_backend(const struct checker *c, unsigned policy)
 		{"dedup_s", p->dedup_s != 0},
 		{"priority", p->priority != 0},
 		{"fail_fast", p->fail_fast},
+		{"prefetch", p->prefetch != 0},
+		{"resume_ms", p->resume_ms != 0},
+		{"ack_timeout_ms", p->ack_timeout_ms != 0},
+		{"envelope", p->envelope != RP_CONF_ENVELOPE_AUTO},
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(fields); i++)
@@ -586,6 +590,11 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 			"%llu bytes, expected at least the size of one message, %llu bytes",
 			(unsigned long long)conf->limits.queue_bytes,
 			(unsigned long long)rp_conf_message_bytes(conf));
+	if (rp_conf_message_bytes(conf) > conf->limits.queue_memory_bytes / 2)
+		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_memory_bytes"),
+			"%llu bytes, expected at least the size of two messages, %llu bytes",
+			(unsigned long long)conf->limits.queue_memory_bytes,
+			2 * (unsigned long long)rp_conf_message_bytes(conf));
 	if (conf->keepalive.timeout_s != 0 &&
 		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
 		report_option(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),

@@ -72,6 +72,8 @@ enum rp_exit {
 	X(COOKIES_AUTO, "auto") X(COOKIES_OFF, "off") X(COOKIES_ALWAYS, "always")
 #define RP_CONF_OVERFLOW_NAMES(X) \
 	X(OVERFLOW_REJECT, "reject") X(OVERFLOW_DROP_OLDEST, "drop-oldest")
+#define RP_CONF_ENVELOPE_NAMES(X) \
+	X(ENVELOPE_AUTO, "auto") X(ENVELOPE_ALWAYS, "always") X(ENVELOPE_NEVER, "never")
 #define RP_CONF_DURABILITY_NAMES(X) X(DURABILITY_MEMORY, "memory") X(DURABILITY_DISK, "disk")
 #define RP_CONF_BACKEND_NAMES(X) X(BACKEND_MEMORY, "memory") X(BACKEND_STORE, "store")
 #define RP_CONF_TOKEN_NAMES(X) \

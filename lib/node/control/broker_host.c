@@ -9,9 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_mbuf.h>
-
-#include <base/util/prefetch.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/revision.h>
@@ -23,7 +20,6 @@
 #include <node/control/queue_api.h>
 
 #define RING_BUDGET 256
-#define RING_AHEAD 4
 
 /* ---- the broker's callbacks ---- */
 
@@ -84,8 +80,6 @@ static const struct rp_broker_ops broker_ops = {
 	.is_external = control_redis_serves,
 	.fallback_call = control_peer_fallback_call,
 	.fallback_respond = control_peer_service_respond,
-	.run_started = control_run_started,
-	.run_event = control_run_event,
 	.write_done = control_write_done,
 	.ready = on_ready,
 	.node_state = on_node_state,
@@ -121,11 +115,6 @@ void control_broker_host_after_events(struct rp_control *ctl)
 	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, etcd_ns);
 }
 
-static void payload_fetch(const struct rte_mbuf *m)
-{
-	rp_prefetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
-}
-
 bool control_broker_host_receive(struct rp_control *ctl)
 {
 	struct rp_ring_msg m[RING_BUDGET];
@@ -137,17 +126,8 @@ bool control_broker_host_receive(struct rp_control *ctl)
 		return false;
 	now = control_now(ctl);
 	rp_broker_burst(ctl->broker, true);
-	for (unsigned i = 0; i < n; i++) {
-		/*
-		 * A message that has waited in a queue is no longer cached. Prefetch its mbuf
-		 * first, and its payload a few messages later.
-		 */
-		if (i + 2 * RING_AHEAD < n)
-			rp_prefetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
-		if (i + RING_AHEAD < n && m[i + RING_AHEAD].mbuf)
-			payload_fetch(m[i + RING_AHEAD].mbuf);
+	for (unsigned i = 0; i < n; i++)
 		rp_broker_on_message(ctl->broker, from[i], &m[i], now);
-	}
 	rp_broker_burst(ctl->broker, false);
 	control_kick(ctl);
 	return true;
@@ -165,7 +145,6 @@ static int broker_init(struct rp_control *ctl, struct control_error *error)
 		.shards = ctl->config.self.shards,
 		.pool = ctl->config.pool,
 		.message_bytes = rp_conf_message_bytes(c),
-		.replay_bytes = c->limits.replay_bytes,
 		.kv = {.initial_revision = (int64_t)c->kv.initial_revision,
 			.quota_bytes = c->quota_backend_bytes,
 			.txn_ops_max = c->max_txn_ops},
@@ -214,7 +193,7 @@ static void broker_fini(struct rp_control *ctl)
 
 	/* Messages that remain in the rings still own buffers. */
 	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
-		rte_pktmbuf_free(m.mbuf);
+		rp_ring_msg_free(&m);
 	rp_broker_destroy(ctl->broker);
 	control_writes_free(ctl);
 	free(ctl->etcd_backend.writes.chains);

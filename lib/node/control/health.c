@@ -208,7 +208,7 @@ static void check_memory(struct rp_control *ctl)
 			"messages use %" PRIu64 " of %" PRIu64
 			" MiB, and large queues refuse puts at "
 			"seven eighths of that limit; find the deep queues with `ringpostctl queues`, "
-			"and add consumers, purge the queues or raise limits.memory_bytes",
+			"and add consumers, purge the queues or raise limits.queue_memory_bytes",
 			memory->used_bytes >> 20, memory->limit_bytes >> 20);
 }
 

@@ -40,9 +40,9 @@ struct client_call {
 	int status;
 	int64_t result;
 	char message[200];
-	struct rp_request op;
 	struct rp_kv_op kv_op;
 	struct rp_kv_txn txn;
+	struct rp_request op, *batch; /**< `batch` points to `op`, or to an array in `bytes`. */
 	uint8_t bytes[];
 };
 
@@ -121,6 +121,7 @@ static struct client_call *call_new(
 	struct client_call *x = alloc(sizeof(*x) + bytes);
 
 	x->ctl = ctl;
+	x->batch = &x->op;
 	x->done = done;
 	x->ctx = ctx;
 	rp_list_init(&x->waiting);
@@ -370,9 +371,9 @@ static void op_start(struct client_call *x)
 		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
 		return;
 	}
-	x->op.done = on_result;
-	x->op.ctx = x;
-	if (control_queue_submit(ctl, &x->op) == 0)
+	x->batch->done = on_result;
+	x->batch->ctx = x;
+	if (control_queue_submit(ctl, x->batch) == 0)
 		return;
 	rp_list_push_back(&e->waiting, &x->waiting);
 	if (!rp_loop_timer_armed(&e->retry))
@@ -438,44 +439,22 @@ static void consumer_free(struct rp_control_consumer *k)
 	free(k);
 }
 
-static void *value_join(const struct rp_delivery *d, size_t *length)
+static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d, uint32_t count)
 {
-	uint8_t *value, *at;
-
-	*length = 0;
-	for (uint32_t i = 0; i < d->value_count; i++)
-		*length += d->value[i].length;
-	value = at = alloc(*length + 1);
-	for (uint32_t i = 0; i < d->value_count; i++)
-		copy(&at, d->value[i]);
-	return value;
-}
-
-static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
-{
-	struct rp_control_consumer *k = consumer_find(ctx, id);
-	struct rp_control_message m = {.message_id = d->message_id,
-		.key = d->key,
-		.attempt = d->attempt,
-		.revision = d->revision};
-	void *joined = NULL;
+	struct rp_control *ctl = ctx;
+	struct rp_control_consumer *k = consumer_find(ctl, id);
 
 	if (!k)
 		return -ENOENT;
-	/*
-	 * Report the message as written first, because the program may ack the message in its
-	 * callback.
-	 */
-	rp_broker_consumer_written(k->ctl->broker, id, d->message_id);
-	if (d->value_count == 1) {
-		m.value = d->value[0];
-	} else if (d->value_count > 1) {
-		joined = value_join(d, &m.value.length);
-		m.value.data = joined;
-	}
-	k->ops.message(k->ctx, &m);
-	free(joined);
-	return 0;
+	rp_broker_consumer_written(ctl->broker, id, d[count - 1].revision);
+	/* The callback may close the consumer. */
+	for (uint32_t i = 0; i < count && (k = consumer_find(ctl, id)); i++)
+		k->ops.message(k->ctx, &(struct rp_control_message){.message_id = d[i].message_id,
+					       .key = d[i].key,
+					       .value = d[i].value,
+					       .attempt = d[i].attempt,
+					       .revision = d[i].revision});
+	return (int)count;
 }
 
 static int on_withdraw(
@@ -483,7 +462,7 @@ static int on_withdraw(
 {
 	struct rp_control_consumer *k = consumer_find(ctx, id);
 
-	if (k && k->ops.withdrawn)
+	if (k && message_id != 0 && k->ops.withdrawn)
 		k->ops.withdrawn(k->ctx, message_id);
 	return 0;
 }
@@ -516,12 +495,11 @@ static int consumer_open(struct rp_control_consumer *k, int64_t start_revision)
 		.ops = &ops,
 		.ctx = ctl,
 	};
-	int64_t revision;
 	uint64_t id;
 	int rc;
 
 	memcpy(params.uuid, k->uuid, sizeof(params.uuid));
-	rc = rp_broker_consumer_open(ctl->broker, &params, &id, &revision, control_now(ctl));
+	rc = rp_broker_consumer_open(ctl->broker, &params, &id, control_now(ctl));
 	if (rc != 0)
 		return rc;
 	rp_hmap_insert(&ctl->client.consumers, &k->by_handle, id);
@@ -632,18 +610,21 @@ void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t message_id,
 void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *message_ids,
 	unsigned count, rp_control_done_fn done, void *ctx)
 {
-	const struct rp_span numbers = {(const uint8_t *)message_ids, count * sizeof(*message_ids)};
-	struct client_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
-	uint8_t *at = x->bytes;
+	struct client_call *x =
+		call_new(k->ctl, count * sizeof(*x->batch) + k->name_length, done, ctx);
+	uint8_t *at = x->bytes + count * sizeof(*x->batch);
 
-	RP_ASSERT(count > 0 && count <= RP_RING_ACK_BATCH_MAX);
-	x->op = (struct rp_request){
-		.type = RP_REQUEST_ACK_BATCH,
+	x->batch = (void *)x->bytes;
+	/* A message that another consumer has by now must not fail the acks of the others. */
+	*x->batch = (struct rp_request){
+		.type = RP_REQUEST_ACK,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
-		.value = copy(&at, numbers),
+		.flags = RP_REQUEST_ANY_CONSUMER,
+		.followers = count - 1,
 	};
-	memcpy(x->op.uuid, k->uuid, sizeof(k->uuid));
+	for (unsigned i = 0; i < count; i++)
+		x->batch[i].message_id = message_ids[i];
 	op_start(x);
 }
 

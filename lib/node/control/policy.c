@@ -63,6 +63,11 @@ static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
  */
 static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 {
+	static const enum rp_queue_envelope envelopes[] = {
+		[RP_CONF_ENVELOPE_AUTO] = RP_QUEUE_ENVELOPE_AUTO,
+		[RP_CONF_ENVELOPE_ALWAYS] = RP_QUEUE_ENVELOPE_ALWAYS,
+		[RP_CONF_ENVELOPE_NEVER] = RP_QUEUE_ENVELOPE_NEVER,
+	};
 	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
 
 	for (unsigned i = 0; i < c->queues.policies_count; i++) {
@@ -73,14 +78,16 @@ static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 			.dead_letter = p->dead_letter,
 			.depth_max = p->depth_max,
 			.bytes_max = p->bytes_max,
-			.overflow = p->overflow == RP_CONF_OVERFLOW_DROP_OLDEST
-					    ? RP_QUEUE_OVERFLOW_DROP_OLDEST
-					    : RP_QUEUE_OVERFLOW_REJECT,
+			.drop_oldest = p->overflow == RP_CONF_OVERFLOW_DROP_OLDEST,
 			.deliveries_max = p->deliveries_max,
 			.ttl_ns = p->ttl_ms * RP_NS_PER_MS,
 			.delay_ns = p->delay_ms * RP_NS_PER_MS,
 			.dedup_ns = p->dedup_s * RP_NS_PER_S,
-			.priority = p->priority,
+			.priority = (uint8_t)p->priority,
+			.prefetch = p->prefetch,
+			.resume_ns = p->resume_ms * RP_NS_PER_MS,
+			.ack_timeout_ns = p->ack_timeout_ms * RP_NS_PER_MS,
+			.envelope = envelopes[p->envelope],
 			.fail_fast = p->fail_fast,
 		};
 	}

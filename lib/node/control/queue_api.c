@@ -3,19 +3,22 @@
 /* Connects the queue and job operations of the gRPC services to the broker; see queue_api.h. */
 
 #include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
 
 #include <node/control/control_priv.h>
 #include <node/control/queue_api.h>
 
-/* Checks that the node can accept a value of this size. The status is RP_Q_OK if so. */
-static struct rp_result admit(struct rp_control *ctl, struct rp_span value)
+/* Checks that the node can accept a request. The status is RP_Q_OK if so. */
+static struct rp_result admit(struct rp_control *ctl, const struct rp_request *request)
 {
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker)))
 		return (struct rp_result){
 			.status = RP_Q_NO_DISPATCHER, .error = RP_API_TEXT_NOT_READY};
-	/* max_request_bytes may admit a value that would not even fit in the message buffers. */
-	if (value.length > ctl->conf->limits.message_bytes)
-		return (struct rp_result){.status = RP_Q_TOO_LARGE};
+	/* The reply queue must see an oversized response chunk, in order to fail its job. */
+	for (uint32_t i = 0; request->type != RP_REQUEST_JOB_OUTPUT && i <= request->followers; i++)
+		if (request[i].value.length > ctl->conf->limits.message_bytes)
+			return (struct rp_result){.status = RP_Q_TOO_LARGE};
 	return (struct rp_result){.status = RP_Q_OK};
 }
 
@@ -24,7 +27,7 @@ static struct rp_result admit(struct rp_control *ctl, struct rp_span value)
 int control_queue_submit(void *ctx, const struct rp_request *request)
 {
 	struct rp_control *ctl = ctx;
-	struct rp_result refusal = admit(ctl, request->value);
+	struct rp_result refusal = admit(ctl, request);
 
 	if (refusal.status != RP_Q_OK) {
 		request->done(request->ctx, &refusal);
@@ -39,20 +42,15 @@ int control_queue_submit(void *ctx, const struct rp_request *request)
 /* Returns the text for an error of rp_broker_consumer_open(). */
 static const char *open_error_text(int rc)
 {
-	if (rc == -ENOSPC)
-		return "queue consumer: too many consumers on this node";
 	if (rc == -EINVAL)
 		return "queue consumer: the Redis backend reserves this queue name";
 	if (rc == -ERANGE)
 		return "queue consumer: the start revision is too high; use 0, or the last event's mod_revision plus one";
-	if (rc == -ESTALE)
-		return "queue consumer: response chunks since that revision have been dropped "
-		       "(limits.replay_bytes); watch again for the rest";
-	return "queue consumer: out of buffers, try again";
+	return "queue consumer: too many consumers on this node";
 }
 
-static int consumer_open(void *ctx, const struct rp_consumer_params *params, uint64_t *consumer,
-	int64_t *revision, const char **reason)
+static int consumer_open(
+	void *ctx, const struct rp_consumer_params *params, uint64_t *consumer, const char **reason)
 {
 	struct rp_control *ctl = ctx;
 	int rc;
@@ -66,7 +64,7 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *params, uin
 		*reason = RP_API_TEXT_NOT_READY;
 		return -EAGAIN;
 	}
-	rc = rp_broker_consumer_open(ctl->broker, params, consumer, revision, control_now(ctl));
+	rc = rp_broker_consumer_open(ctl->broker, params, consumer, control_now(ctl));
 	control_kick(ctl);
 	if (rc != 0)
 		*reason = open_error_text(rc);
@@ -83,11 +81,11 @@ static void consumer_close(void *ctx, uint64_t consumer, enum rp_api_consumer_en
 	control_kick(ctl);
 }
 
-static void consumer_written(void *ctx, uint64_t consumer, uint64_t message_id, int64_t revision)
+static void consumer_written(void *ctx, uint64_t consumer, int64_t revision)
 {
 	struct rp_control *ctl = ctx;
 
-	rp_broker_consumer_written(ctl->broker, consumer, message_id);
+	rp_broker_consumer_written(ctl->broker, consumer, revision);
 	control_kick(ctl);
 }
 
@@ -110,53 +108,7 @@ void control_queue_backend(struct rp_api_backend *backend)
 
 /* ---- The job service ---- */
 
-static void job_start(void *ctx, struct rp_span queue, struct rp_span envelope, uint64_t run)
-{
-	struct rp_control *ctl = ctx;
-	struct rp_result refusal = admit(ctl, envelope);
-
-	if (refusal.status != RP_Q_OK) {
-		control_run_started(ctl, run, refusal.status, refusal.error);
-		return;
-	}
-	rp_broker_run_start(ctl->broker, queue, envelope, run, control_now(ctl));
-	control_kick(ctl);
-}
-
-static void job_read(void *ctx, uint64_t run, uint32_t bytes)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_broker_run_read(ctl->broker, run, bytes);
-	control_kick(ctl);
-}
-
-static void job_cancel(void *ctx, uint64_t run)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_broker_run_cancel(ctl->broker, run);
-	control_kick(ctl);
-}
-
-static void job_drop(void *ctx, uint64_t run)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_broker_run_drop(ctl->broker, run);
-	control_kick(ctl);
-}
-
-/* A chunk bypasses admit(), because the broker must see an oversized chunk to fail its job. */
-static int job_output(void *ctx, const struct rp_request *request)
-{
-	struct rp_control *ctl = ctx;
-
-	control_kick(ctl);
-	return rp_broker_submit(ctl->broker, request, control_now(ctl));
-}
-
-static void work_leave(void *ctx, uint64_t consumer)
+static void leave(void *ctx, uint64_t consumer)
 {
 	struct rp_control *ctl = ctx;
 
@@ -166,28 +118,7 @@ static void work_leave(void *ctx, uint64_t consumer)
 
 void control_job_backend(struct rp_control *ctl, struct rp_job_backend *backend)
 {
-	*backend = (struct rp_job_backend){
-		.ctx = ctl,
-		.job_start = job_start,
-		.job_read = job_read,
-		.job_cancel = job_cancel,
-		.job_drop = job_drop,
-		.job_output = job_output,
-		.work_leave = work_leave,
-	};
-	rp_broker_run_queue(ctl->broker, backend->reply_to);
-}
-
-void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_job_enqueued(rp_api_jobs(ctl->api), run, status, error);
-}
-
-void control_run_event(void *ctx, uint64_t run, const struct rp_run_event *event)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_job_notify(rp_api_jobs(ctl->api), run, event);
+	*backend = (struct rp_job_backend){.ctx = ctl, .leave = leave};
+	snprintf(backend->reply_to, sizeof(backend->reply_to), "run:%016" PRIx64,
+		ctl->config.self.node);
 }

@@ -27,13 +27,5 @@ int control_queue_submit(void *ctx, const struct rp_request *request);
 /** Sets the request and consumer callbacks in the backend of the gRPC services. */
 void control_queue_backend(struct rp_api_backend *backend);
 
-/** Fills in the backend of the job service. The broker must exist. */
+/** Fills in the backend of the job service. */
 void control_job_backend(struct rp_control *ctl, struct rp_job_backend *backend);
-
-/**
- * Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_control.
- */
-void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
-
-/** Passes the broker's run_event() on to the job service. `ctx` is the struct rp_control. */
-void control_run_event(void *ctx, uint64_t run, const struct rp_run_event *event);

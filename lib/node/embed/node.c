@@ -48,6 +48,13 @@
  */
 #define PARTIAL_BYTES (QUEUE_ROOM * 3 / 4)
 
+/** The number of consumers that one shard serves. */
+#define CONSUMERS_MAX 65536
+/** A delivery that cannot be written to its client for this long returns to the queue. */
+#define ACCEPT_NS (5 * RP_NS_PER_S)
+/** A pinned queue moves to the node of its only consumer after this time. */
+#define PIN_NS (30 * RP_NS_PER_S)
+
 /*
  * Everything that a node owns. The creation steps fill the struct in order, and rp_node_destroy()
  * accepts a partly filled one.
@@ -73,6 +80,7 @@ struct rp_node {
 	struct rp_place *place[RP_ENGINE_PORTS_MAX];
 	uint32_t port_count, shards, link_shard;
 	struct rp_clock clock;
+	struct rp_queue_budget budget;
 	struct rp_ring_set *rings;
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
@@ -437,17 +445,20 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.unary_fallback = c->deliver.unary_fallback,
 			.pool = n->frame_pool},
 		.queue = {.node = n->id,
-			.boot = n->boot,
-			.pool = n->queue_pool,
-			.reserve = n->queue_pool->size / CONTROL_PART + partial,
-			.message_bytes_max = (uint32_t)rp_conf_message_bytes(c),
-			.queue_depth_max = c->limits.queue_depth,
-			.queue_bytes_max = c->limits.queue_bytes,
 			.queues_max = c->limits.queues / n->shards + 1,
-			.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,
-			.idle_ns = c->queues.idle_s * RP_NS_PER_S,
+			.consumers_max = CONSUMERS_MAX,
+			.accept_ns = ACCEPT_NS,
+			.pin_ns = PIN_NS,
+			.budget = &n->budget,
+			.limits = {.value_bytes_max = (uint32_t)rp_conf_message_bytes(c),
+				.depth_max = c->limits.queue_depth,
+				.bytes_max = c->limits.queue_bytes,
+				.replay_bytes = c->limits.replay_bytes / n->shards,
+				.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,
+				.idle_ns = c->queues.idle_s * RP_NS_PER_S},
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
+	random_bytes(&e->queue.seed, sizeof(e->queue.seed));
 	memcpy(e->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
 	/*
 	 * Frames from other shards wait in the link's send queue. Together, the other shards may
@@ -670,6 +681,7 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
 	*exit_code = RP_EXIT_START;
 	n->conf = conf;
 	n->plan = *plan;
+	n->budget.limit_bytes = conf->limits.queue_memory_bytes;
 	if (process)
 		n->process = *process;
 	n->shards = plan->shards_count;

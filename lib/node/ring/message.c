@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Properties of the ring message types, generated from RP_RING_MSG_TYPES in message.h. */
+/* The properties of the ring message types, and the data that messages own. See message.h. */
+
+#include <stdlib.h>
 
 #include <rte_mbuf.h>
 
@@ -30,8 +32,62 @@ unsigned rp_ring_msg_send_flags(enum rp_ring_msg_type type)
 	return send_flags[type];
 }
 
+struct rp_ring_bytes *rp_ring_bytes_new(size_t length)
+{
+	struct rp_ring_bytes *bytes = malloc(sizeof(*bytes) + length);
+
+	RP_ASSERT(bytes != NULL);
+	bytes->length = length;
+	return bytes;
+}
+
+struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count)
+{
+	struct rp_ring_bytes *bytes;
+	size_t length = 0;
+	uint8_t *at;
+
+	for (unsigned i = 0; i < count; i++)
+		length += parts[i].length;
+	bytes = rp_ring_bytes_new(length);
+	at = bytes->data;
+	for (unsigned i = 0; i < count; i++)
+		at = rp_span_write(at, parts[i]);
+	return bytes;
+}
+
+uint8_t *rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *request)
+{
+	*m = (struct rp_ring_msg){
+		.type = request->type == RP_QUEUE_PUBLISH ? RP_RING_MSG_PUBLISH
+							  : RP_RING_MSG_COMMAND,
+		.name_length = (uint16_t)request->name.length,
+		.hash = request->hash,
+		.bytes = rp_ring_bytes_new(request->name.length + request->body_bytes),
+		.command = {.token = request->token,
+			.age_ns = request->age_ns,
+			.type = request->type},
+	};
+	return rp_span_write(m->bytes->data, request->name);
+}
+
+void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request)
+{
+	*m = (struct rp_ring_msg){
+		.type = RP_RING_MSG_SUBSCRIBE,
+		.name_length = (uint16_t)request->name.length,
+		.bytes =
+			rp_ring_bytes_join((struct rp_span[]){request->name, request->settings}, 2),
+		.subscribe = {.handle = request->handle,
+			.start_revision = request->start_revision,
+			.unrecorded = request->unrecorded},
+	};
+	memcpy(m->subscribe.uuid, request->uuid, sizeof(request->uuid));
+}
+
 void rp_ring_msg_free(const struct rp_ring_msg *m)
 {
+	free(m->bytes);
 	if (m->type != RP_RING_MSG_PACKETS_IN && m->type != RP_RING_MSG_PACKETS_OUT) {
 		if (m->mbuf)
 			rte_pktmbuf_free(m->mbuf);

@@ -8,17 +8,16 @@
  * between them. struct rp_ring_msg is a tagged union. RP_RING_MSG_TYPES lists each type with its
  * union member and with its response, if it has one.
  *
- * A ring copies the message. Data of variable length travels in the mbuf chain `mbuf`, and the
- * receiver of the message becomes the owner of that chain. "mbuf: name, key, value" below means
- * that the chain holds the queue name (`name_length` bytes), the message key (`key_length` bytes)
- * and then the value. Everything before the value is in the first segment.
+ * A ring copies the message. Packets and frames travel in the mbuf chain `mbuf`, and other data of
+ * variable length travels in the heap block `bytes`. The receiver of the message becomes the owner
+ * of both. "bytes: name, body" below means that the block holds the queue name (`name_length`
+ * bytes) and then the body.
  *
- * Several fields recur with the same meaning:
+ * The control thread and the shards are all clients of the shard that has a queue. Two fields recur
+ * in their messages, and both are below RP_QUEUE_CLIENT_ID_LIMIT unless a shard sends them:
  *
  * - token: a number that the sender of a request chooses and that the response repeats.
- * - consumer: the control thread's handle for a consumer that is connected to this node.
- * - message_id: the id that the queue's dispatcher gave to a queued message.
- * - job_id: the id that the requester's node gave to a job.
+ * - handle: the number by which the client knows one of its subscriptions.
  *
  * Any thread may call the functions of this file. docs/internals/life-of-a-message.md follows a
  * put through these messages.
@@ -30,10 +29,9 @@
 
 #include <base/util/units.h>
 #include <cluster/link/link.h>
-#include <model/qmsg.h>
 #include <model/record.h>
 #include <net/ip/net.h>
-#include <queue/old/queue.h>
+#include <queue/service.h>
 
 struct engine_rules;
 struct rp_engine_snapshot;
@@ -42,118 +40,96 @@ struct rp_tap_config;
 struct rp_tls_config;
 struct rte_mbuf;
 
-/** Maximum number of message ids in one ACK_BATCH. */
-#define RP_RING_ACK_BATCH_MAX 128
-/** Maximum number of ACK_BATCH requests to one shard that may await their response. */
-#define RP_RING_ACK_BATCHES_PENDING_MAX 64
 /** Maximum number of packets in one PACKETS_IN or PACKETS_OUT. */
 #define RP_RING_PACKETS_MAX 12
 /** Maximum length of a link secret. */
 #define RP_RING_SECRET_BYTES_MAX 256
 
-/* ---- Control thread to shard: operations on messages and jobs ---- */
-
-/** PUT enqueues a message. mbuf: name, key, job metadata (if any), value. */
-struct rp_ring_put {
-	uint64_t token;
-	uint16_t key_length;
-	/** The message comes from another queue: it is a dead letter or a replayed dead letter. */
-	bool dead_letter;
-	/** The job that the message belongs to. All zero for a plain message. */
-	struct rp_qmsg_process job;
+/** Data of variable length, in one heap block. */
+struct rp_ring_bytes {
+	size_t length;
+	uint8_t data[];
 };
+
+/* ---- A client to the shard of a queue ---- */
 
 /**
- * An operation on one unacked message. mbuf: name.
- *
- * - ACK deletes the message. For a job, the final response chunk may follow the name.
- * - GET reads the message.
- * - REJECT returns the message to its queue, for another consumer.
- * - JOB_FAIL ends a job because one of its response chunks was too large.
- * - JOB_BEGUN reports that the worker has begun to respond, so the job must not be redelivered.
+ * PUBLISH and COMMAND submit a command (queue/command.h), and RESULT responds. A COMMAND does not
+ * add messages, so it may use the ring's reserve. bytes: name, body.
  */
-struct rp_ring_message_op {
-	uint64_t token; /**< Unused by JOB_BEGUN, which has no response. */
-	uint64_t message_id;
-	uint8_t consumer_uuid[RP_UUID_BYTES]; /**< The consumer that received the message. */
-	uint8_t flags;			      /**< RP_QMSG_NO_HOLDER and RP_QMSG_WANT_MESSAGE. */
+struct rp_ring_command {
+	uint64_t token;
+	uint64_t age_ns;
+	enum rp_queue_command type;
 };
 
-/** ACK_BATCH acks several plain messages of one consumer. mbuf: name, `count` 8-byte ids. */
-struct rp_ring_ack_batch {
+/** CLEAR purges or replays the messages of a queue, and RESULT responds. bytes: name. */
+struct rp_ring_clear {
 	uint64_t token;
-	uint8_t consumer_uuid[RP_UUID_BYTES];
-	uint32_t count; /**< 1 to RP_RING_ACK_BATCH_MAX. */
-};
-
-/** PURGE deletes or replays the ready messages of a queue, oldest first. mbuf: name. */
-struct rp_ring_purge {
-	uint64_t token;
-	enum rp_queue_clearing action;
+	enum rp_queue_outcome outcome;
 	uint32_t messages_max; /**< 0 means all messages. */
 };
 
-/** JOB_CANCEL cancels jobs by their message key. mbuf: name, key. */
-struct rp_ring_job_cancel {
-	uint64_t token;
-	uint64_t job_id; /**< 0 cancels every job with that key. */
-};
-
-/** REPLY_READ returns credit to a reply stream after its requester has read. mbuf: name, key. */
-struct rp_ring_reply_read {
-	uint32_t bytes;
-};
-
-/** DEAD_LETTER_DONE reports the result of the put that a DEAD_LETTER or JOB_END asked for. */
+/** DEAD_LETTER_DONE reports the result of the publish that a DEAD_LETTER asked for. */
 struct rp_ring_dead_letter_done {
 	uint64_t token;
 	enum rp_qstatus status;
 };
 
-/* ---- Control thread to shard: consumers ---- */
-
-/** CONSUMER_OPEN attaches a consumer. mbuf: name, the ";field=" text of the consumer's record. */
-struct rp_ring_consumer_open {
-	uint64_t consumer; /**< Also serves as the token of the response. */
-	uint8_t consumer_uuid[RP_UUID_BYTES];
-	uint64_t start_revision;   /**< The revision to resume from. 0 starts a new generation. */
-	uint64_t created_revision; /**< The revision that the client was given for its watch. */
+/** SUBSCRIBE opens a subscription; see struct rp_queue_subscription. bytes: name, settings. */
+struct rp_ring_subscribe {
+	uint64_t handle;
+	uint64_t start_revision;
+	uint8_t uuid[RP_UUID_BYTES];
+	bool unrecorded;
 };
 
-/** CONSUMER_CLOSE detaches a consumer. */
-struct rp_ring_consumer_close {
-	uint64_t consumer;
-	enum rp_queue_close reason;
+/** UNSUBSCRIBE closes a subscription. */
+struct rp_ring_unsubscribe {
+	uint64_t handle;
+	enum rp_queue_close how;
 };
 
-/** CONSUMER_ACK combines WRITTEN and ACK for a consumer that is known by its handle. */
-struct rp_ring_consumer_ack {
+/** WRITTEN and RECALLED carry the arguments of rp_queue_written() and rp_queue_recalled(). */
+struct rp_ring_progress {
+	uint64_t handle;
+	uint64_t event;
+};
+
+/* ---- The shard of a queue to a client ---- */
+
+/** RESULT completes a request. bytes: the result's data, or NULL. */
+struct rp_ring_result {
 	uint64_t token;
-	uint64_t consumer;
-	uint64_t message_id;
+	struct rp_queue_result result; /**< The receiver points `data` to the bytes. */
 };
 
-/** WRITTEN reports that deliveries with consecutive ids were written to the client's socket. */
-struct rp_ring_written {
-	uint64_t consumer;
-	uint64_t first_id;
-	uint32_t count; /**< At least 1. */
+/** DELIVERY passes messages to a subscription. bytes: the batch. */
+struct rp_ring_delivery {
+	uint64_t handle;
+	struct rp_queue_delivery delivery; /**< The receiver points `batch` to the bytes. */
 };
 
-/**
- * Identifies one delivery.
- *
- * - RECALL asks the control thread to drop the delivery unless it has been written.
- * - RETURNED reports that the control thread dropped the delivery without writing it.
- */
-struct rp_ring_delivery_ref {
-	uint64_t consumer;
-	uint64_t message_id;
+/** REVOKE takes back a delivered message; see rp_queue_ops.revoke(). bytes: the message key. */
+struct rp_ring_revoke {
+	uint64_t handle;
+	uint64_t event, id;
+};
+
+/** RECALL asks the client to drop a subscription's unwritten events. RECALLED responds. */
+struct rp_ring_recall {
+	uint64_t handle;
+};
+
+/** ENDED reports that the shard has closed a subscription. The handle is now invalid. */
+struct rp_ring_ended {
+	uint64_t handle;
+	enum rp_queue_end reason;
 };
 
 /* ---- Control thread to shard: cluster state and configuration ---- */
 
-/** SET_CONSUMER publishes a consumer's record. mbuf: name, record text (empty if deleted). */
+/** SET_CONSUMER publishes a consumer's record. bytes: name, record text (empty if deleted). */
 struct rp_ring_set_consumer {
 	uint8_t consumer_uuid[RP_UUID_BYTES];
 };
@@ -276,121 +252,34 @@ struct rp_ring_fallback_result {
 
 /* ---- Shard to control thread ---- */
 
-/**
- * RESPONSE completes an operation on a queue. mbuf: key, job metadata and value if the request
- * asked for the message, and otherwise NULL.
- */
-struct rp_ring_response {
-	uint64_t token;
-	uint64_t revision; /**< The mod_revision of the returned message. */
-	enum rp_qstatus status;
-	uint32_t deleted;	 /**< Messages that the operation removed. */
-	uint32_t attempt;	 /**< The delivery attempt of the returned message. */
-	uint32_t kept;		 /**< Replay: dead letters that remain in their queue. */
-	enum rp_qstatus refusal; /**< Replay: why the last of those dead letters was refused. */
-	uint16_t key_length, meta_length;
-	/** The request was an ACK_BATCH. The status is RP_Q_OK only if no ack of the batch failed.
-	 */
-	bool ack_batch;
-};
-
-/** DELIVERY passes a message to a consumer of this node. mbuf: key, job metadata, value. */
-struct rp_ring_delivery {
-	uint64_t consumer;
-	uint64_t message_id;
-	uint64_t revision; /**< The mod_revision of the watch event. */
-	uint32_t attempt;  /**< 1 for the first delivery of the message. */
-	uint16_t key_length;
-	/**
-	 * The client received this job through another node before it reconnected. The control
-	 * thread only records the job, and the mbuf has no value.
-	 */
-	bool already_written;
-	/** The job that the message belongs to. All zero for a plain message. */
-	struct rp_qmsg_process job;
-};
-
-/** WITHDRAW takes back a delivered message. The client sees a DELETE event. mbuf: key. */
-struct rp_ring_withdraw {
-	uint64_t consumer;
-	uint64_t message_id;
-	uint64_t revision; /**< The mod_revision of the DELETE event. */
-	uint16_t key_length;
-};
-
-/** CONSUMER_ENDED reports that the shard has detached a consumer. The handle is now invalid. */
-struct rp_ring_consumer_ended {
-	uint64_t consumer;
-	enum rp_queue_end reason;
-};
-
-/** CONSUMER_PRESENCE asks the control thread to update a consumer's record. mbuf: name. */
+/** CONSUMER_PRESENCE asks the control thread to update a consumer's record. bytes: name. */
 struct rp_ring_consumer_presence {
 	uint8_t consumer_uuid[RP_UUID_BYTES];
 	enum rp_queue_presence presence;
 };
 
-/** CLAIMED asks the control thread to record this node as a queue's dispatcher. mbuf: name. */
+/** CLAIMED asks the control thread to record this node as a queue's dispatcher. bytes: name. */
 struct rp_ring_claimed {
 	uint32_t epoch;
 	bool pinned;
 };
 
-/** RELEASED asks the control thread to delete the record of a queue that has ended. mbuf: name. */
+/** RELEASED asks the control thread to delete the record of a queue that has ended. bytes: name. */
 struct rp_ring_released {
 	uint32_t epoch; /**< The record is deleted only if it still has this epoch. */
 };
 
 /**
- * DEAD_LETTER asks the control thread to put a discarded message into another queue, which may be
- * on another shard. mbuf: name, target queue name, key, job metadata, value. Only the two names are
- * in the first segment.
+ * DEAD_LETTER asks the control thread to publish a discarded message to another queue. bytes: name,
+ * the target queue's name, the reason, and the encoded message.
  */
 struct rp_ring_dead_letter {
 	uint64_t token;
-	uint64_t age_us; /**< Time since the message was put. */
-	enum rp_queue_death reason;
-	uint32_t deliveries;	/**< Deliveries that reached a client. */
+	uint64_t age_ns; /**< The time since the message was put. */
+	enum rp_queue_outcome outcome;
+	uint32_t deliveries;
 	uint16_t target_length; /**< 0 for a replay, where the dead letter names its target. */
-	uint16_t key_length, meta_length;
-};
-
-/**
- * JOB_END asks the control thread to put the outcome of a job into the job's reply queue. mbuf:
- * name, reply queue name, key, final response chunk (if any).
- */
-struct rp_ring_job_end {
-	uint64_t token; /**< 0 if no queued message waits for the response. */
-	uint64_t job_id;
-	enum rp_queue_death outcome;
-	uint16_t reply_to_length, key_length;
-};
-
-/** JOB_RELEASED reports that no consumer of this node works on a job any more. */
-struct rp_ring_job_released {
-	uint64_t job_id;
-	uint64_t message_id;
-};
-
-/** JOB_ABANDONED asks the control thread to cancel a job that has no requester. mbuf: name, key. */
-struct rp_ring_job_abandoned {
-	uint64_t job_id;
-	uint16_t key_length;
-};
-
-/** REPLY_CREDIT reports that a job's reply stream accepts response chunks again. */
-struct rp_ring_reply_credit {
-	uint64_t job_id;
-};
-
-/**
- * REPLY_CHUNK passes a response chunk to a requester that uses the job API. mbuf: key, job
- * metadata, value. The mbuf is NULL if the stream ends without a chunk.
- */
-struct rp_ring_reply_chunk {
-	uint64_t job_id;
-	uint16_t key_length, meta_length;
-	bool last;
+	uint16_t reason_length;
 };
 
 /** POLICIES_APPLIED reports that the shard no longer uses any policies older than `policies`. */
@@ -470,28 +359,25 @@ enum rp_ring_send_flags {
 /* clang-format off */
 /* X(type, send flags). The comment gives the union member and the type of the response. */
 #define RP_RING_MSG_TYPES(X)                                                                       \
+	/* A client to the shard of a queue. */                                                    \
+	X(PUBLISH,           RP_RING_NORMAL)            /* command -> RESULT */                    \
+	X(COMMAND,           RP_RING_RESERVE)           /* command -> RESULT */                    \
+	X(SUBSCRIBE,         RP_RING_NORMAL)            /* subscribe */                            \
+	X(UNSUBSCRIBE,       RP_RING_RESERVE)           /* unsubscribe */                          \
+	X(WRITTEN,           RP_RING_RESERVE)           /* progress */                             \
+	X(RECALLED,          RP_RING_RESERVE)           /* progress */                             \
+	/* The shard of a queue to a client. */                                                    \
+	X(RESULT,            RP_RING_RESERVE)           /* result */                               \
+	X(DELIVERY,          RP_RING_NORMAL)            /* delivery */                             \
+	X(REVOKE,            RP_RING_NORMAL)            /* revoke */                               \
+	X(RECALL,            RP_RING_RESERVE)           /* recall -> RECALLED */                   \
+	X(ENDED,             RP_RING_RESERVE)           /* ended */                                \
 	/* Control thread to shard. */                                                             \
-	X(PUT,               RP_RING_NORMAL | RP_RING_REQUEST)  /* put -> RESPONSE */              \
-	X(ACK,               RP_RING_RESERVE | RP_RING_REQUEST) /* ack -> RESPONSE */              \
-	X(ACK_BATCH,         RP_RING_RESERVE | RP_RING_REQUEST) /* ack_batch -> RESPONSE */        \
-	X(GET,               RP_RING_NORMAL | RP_RING_REQUEST)  /* get -> RESPONSE */              \
-	X(REJECT,            RP_RING_RESERVE | RP_RING_REQUEST) /* reject -> RESPONSE */           \
-	X(PURGE,             RP_RING_NORMAL | RP_RING_REQUEST)  /* purge -> RESPONSE */            \
-	X(JOB_CANCEL,        RP_RING_RESERVE | RP_RING_REQUEST) /* job_cancel -> RESPONSE */       \
-	X(JOB_FAIL,          RP_RING_RESERVE | RP_RING_REQUEST) /* job_fail -> RESPONSE */         \
-	X(JOB_BEGUN,         RP_RING_RESERVE)                   /* job_begun */                    \
-	X(REPLY_READ,        RP_RING_RESERVE)                   /* reply_read */                   \
-	X(DEAD_LETTER_DONE,  RP_RING_RESPONSE)                  /* dead_letter_done */             \
-	X(CONSUMER_OPEN,     RP_RING_NORMAL | RP_RING_REQUEST)  /* consumer_open -> RESPONSE */    \
-	X(CONSUMER_CLOSE,    RP_RING_RESERVE)                   /* consumer_close */               \
-	X(CONSUMER_ACK,      RP_RING_RESERVE | RP_RING_REQUEST) /* consumer_ack -> RESPONSE */     \
-	X(WRITTEN,           RP_RING_RESERVE)                   /* written */                      \
-	X(RETURNED,          RP_RING_RESERVE)                   /* returned */                     \
-	/* Publishes a queue's dispatcher record. mbuf: name, record text (empty if deleted). */   \
+	X(CLEAR,             RP_RING_NORMAL)            /* clear -> RESULT */                      \
+	X(DEAD_LETTER_DONE,  RP_RING_RESERVE)           /* dead_letter_done */                     \
+	/* Publishes a queue's dispatcher record. bytes: name, record text (empty if deleted). */   \
 	X(SET_DISPATCHER,    RP_RING_NORMAL)                                                       \
 	X(SET_CONSUMER,      RP_RING_NORMAL)                    /* set_consumer */                 \
-	/* Makes this node the pinned dispatcher of a queue. mbuf: name. */                        \
-	X(PIN,               RP_RING_NORMAL)                                                       \
 	X(SET_NODE,          RP_RING_NORMAL)                    /* set_node */                     \
 	X(SET_PEER,          RP_RING_NORMAL)                    /* set_peer */                     \
 	X(SET_FALLBACK,      RP_RING_NORMAL)                    /* set_fallback */                 \
@@ -509,21 +395,10 @@ enum rp_ring_send_flags {
 	X(TAP,               RP_RING_RESERVE | RP_RING_REQUEST) /* tap -> COMMAND_DONE */          \
 	X(STOP,              RP_RING_RESERVE | RP_RING_REQUEST) /* stop -> STOPPED */              \
 	/* Shard to control thread. */                                                             \
-	X(RESPONSE,          RP_RING_RESPONSE)                  /* response */                     \
-	X(DELIVERY,          RP_RING_NORMAL)                    /* delivery */                     \
-	X(RECALL,            RP_RING_RESERVE)                   /* recall */                       \
-	X(WITHDRAW,          RP_RING_RESERVE)                   /* withdraw */                     \
-	X(CONSUMER_ENDED,    RP_RING_RESERVE)                   /* consumer_ended */               \
 	X(CONSUMER_PRESENCE, RP_RING_RESERVE)                   /* consumer_presence */            \
 	X(CLAIMED,           RP_RING_RESERVE)                   /* claimed */                      \
 	X(RELEASED,          RP_RING_RESERVE)                   /* released */                     \
-	X(DEAD_LETTER,       RP_RING_NORMAL | RP_RING_REQUEST)  /* dead_letter ->                  \
-	                                                           DEAD_LETTER_DONE */             \
-	X(JOB_END,           RP_RING_NORMAL | RP_RING_REQUEST)  /* job_end -> DEAD_LETTER_DONE */  \
-	X(JOB_RELEASED,      RP_RING_RESERVE)                   /* job_released */                 \
-	X(JOB_ABANDONED,     RP_RING_RESERVE)                   /* job_abandoned */                \
-	X(REPLY_CREDIT,      RP_RING_RESERVE)                   /* reply_credit */                 \
-	X(REPLY_CHUNK,       RP_RING_NORMAL)                    /* reply_chunk */                  \
+	X(DEAD_LETTER,       RP_RING_NORMAL)            /* dead_letter -> DEAD_LETTER_DONE */      \
 	X(POLICIES_APPLIED,  RP_RING_RESPONSE)                  /* policies_applied */             \
 	X(FALLBACK_OUT,      RP_RING_NORMAL | RP_RING_REQUEST)  /* fallback_out ->                 \
 	                                                           FALLBACK_OUT_DONE */            \
@@ -552,26 +427,26 @@ enum rp_ring_msg_type {
 
 /** One slot of a ring. `type` selects the member of the union. */
 struct rp_ring_msg {
-	uint8_t type;	      /**< enum rp_ring_msg_type. */
-	uint16_t name_length; /**< Length of the queue name at the start of `mbuf`, or 0. */
-	/** rp_queue_hash() of the queue name. Shards read it from PUT, ACK and FRAME_OUT. */
-	uint32_t hash;
-	struct rte_mbuf *mbuf; /**< Variable-length data, or NULL. The receiver frees it. */
+	uint8_t type;	       /**< enum rp_ring_msg_type. */
+	uint16_t name_length;  /**< Length of the queue name at the start of `bytes`, or 0. */
+	uint32_t hash;	       /**< rp_queue_hash() of the queue name, for PUBLISH and COMMAND. */
+	struct rte_mbuf *mbuf; /**< Packet or frame data, or NULL. The receiver frees the chain. */
+	struct rp_ring_bytes *bytes; /**< Other data, or NULL. The receiver frees the block. */
 	union {
-		uint8_t padding[112]; /**< Makes the message exactly two cache lines long. */
+		uint8_t padding[104]; /**< Makes the message exactly two cache lines long. */
 
-		struct rp_ring_put put;
-		struct rp_ring_message_op ack, get, reject, job_fail, job_begun;
-		struct rp_ring_ack_batch ack_batch;
-		struct rp_ring_purge purge;
-		struct rp_ring_job_cancel job_cancel;
-		struct rp_ring_reply_read reply_read;
+		struct rp_ring_command command;
+		struct rp_ring_subscribe subscribe;
+		struct rp_ring_unsubscribe unsubscribe;
+		struct rp_ring_progress progress;
+		struct rp_ring_result result;
+		struct rp_ring_delivery delivery;
+		struct rp_ring_revoke revoke;
+		struct rp_ring_recall recall;
+		struct rp_ring_ended ended;
+
+		struct rp_ring_clear clear;
 		struct rp_ring_dead_letter_done dead_letter_done;
-		struct rp_ring_consumer_open consumer_open;
-		struct rp_ring_consumer_close consumer_close;
-		struct rp_ring_consumer_ack consumer_ack;
-		struct rp_ring_written written;
-		struct rp_ring_delivery_ref recall, returned;
 		struct rp_ring_set_consumer set_consumer;
 		struct rp_ring_set_node set_node;
 		struct rp_ring_set_peer set_peer;
@@ -587,19 +462,10 @@ struct rp_ring_msg {
 		struct rp_ring_fallback_frame fallback_in, fallback_out;
 		struct rp_ring_fallback_result fallback_in_done, fallback_out_done;
 
-		struct rp_ring_response response;
-		struct rp_ring_delivery delivery;
-		struct rp_ring_withdraw withdraw;
-		struct rp_ring_consumer_ended consumer_ended;
 		struct rp_ring_consumer_presence consumer_presence;
 		struct rp_ring_claimed claimed;
 		struct rp_ring_released released;
 		struct rp_ring_dead_letter dead_letter;
-		struct rp_ring_job_end job_end;
-		struct rp_ring_job_released job_released;
-		struct rp_ring_job_abandoned job_abandoned;
-		struct rp_ring_reply_credit reply_credit;
-		struct rp_ring_reply_chunk reply_chunk;
 		struct rp_ring_policies_applied policies_applied;
 		struct rp_ring_link_state link_state;
 		struct rp_ring_command_done command_done;
@@ -614,15 +480,38 @@ struct rp_ring_msg {
 _Static_assert(sizeof(struct rp_ring_msg) == 128, "a ring slot is two cache lines");
 
 /**
- * Computes the deadline of the job in a delivery.
- *
- * @param d A delivery whose job has the kind RP_PROCESS_REQUEST.
- * @return The deadline in nanoseconds, on the monotonic clock of this node.
+ * Allocates a block of `length` bytes for the caller to fill. The process aborts if no memory is
+ * left. A block holds a whole batch, so the cost of the allocation is shared by its messages.
  */
-static inline uint64_t rp_ring_delivery_deadline_ns(const struct rp_ring_delivery *d)
+struct rp_ring_bytes *rp_ring_bytes_new(size_t length);
+
+/** Allocates a block that holds copies of `count` spans, as rp_ring_bytes_new() does. */
+struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned count);
+
+/** Returns the queue name at the start of a message's bytes. */
+static inline struct rp_span rp_ring_msg_name(const struct rp_ring_msg *m)
 {
-	return d->job.left_ns + d->job.left_us * RP_NS_PER_US;
+	return (struct rp_span){m->bytes->data, m->name_length};
 }
+
+/** Returns a message's bytes after the queue name. The span is empty if there are no bytes. */
+static inline struct rp_span rp_ring_msg_body(const struct rp_ring_msg *m)
+{
+	if (!m->bytes)
+		return (struct rp_span){0};
+	return (struct rp_span){m->bytes->data + m->name_length, m->bytes->length - m->name_length};
+}
+
+/**
+ * Builds the PUBLISH or COMMAND for a request.
+ *
+ * @param m Receives the message, which owns new bytes.
+ * @return The address of request->body_bytes bytes, into which the caller writes the body.
+ */
+uint8_t *rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *request);
+
+/** Builds the SUBSCRIBE for a subscription in `m`, which then owns new bytes. */
+void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request);
 
 /**
  * Looks up the name of a message type, for use in log lines.
@@ -651,7 +540,7 @@ static inline bool rp_ring_msg_is_new_work(enum rp_ring_msg_type type)
 }
 
 /**
- * Frees the mbufs of a message that will not be processed.
+ * Frees the mbufs and the bytes of a message.
  *
  * @param m The message. The struct itself is neither freed nor changed.
  */

@@ -7,12 +7,12 @@
  *
  *   inbox.c       handles the messages from the rings
  *   outbox.c      sends messages to the control thread and to other shards
+ *   clients.c     connects the queues to their clients on any thread
  *   queue_ops.c   turns the callbacks of the queues into ring messages
  *   stream_ops.c  passes the callbacks of the streams to the queues
  *   links.c       moves frames between links and streams, across shards if necessary
  *   ports.c       owns the TCP stacks, and moves packets between shards
  *   peers.c       tracks which nodes are reachable
- *   ack_batch.c   combines the results of batched acks
  *   snapshot.c    copies statistics for metrics and the Admin service
  *   view.c        lists queues, consumers, streams and messages in pages
  */
@@ -66,6 +66,7 @@ static int create_links(struct rp_engine *e, const struct rp_engine_config *c)
 struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 	const struct rp_engine_ops *ops, void *ctx, uint64_t now_ns)
 {
+	struct rp_queues_config queue = config->queue;
 	struct rp_engine *e;
 	int rc = 0;
 
@@ -85,14 +86,13 @@ struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 	e->ops = ops;
 	e->ctx = ctx;
 	e->now_ns = now_ns;
-	e->pool = config->queue.pool;
 	e->peers = (struct rp_hmap){.chains = e->peer_chains, .bits = ENGINE_PEER_BITS};
 	e->deliver = rp_deliver_create(&config->deliver, &engine_stream_ops, e);
-	e->queues = e->deliver ? rp_queue_create(&config->queue, &engine_queue_ops, e) : NULL;
+	queue.shard = e->shard;
+	queue.shards = e->shards;
+	e->queues = e->deliver ? rp_queues_create(&queue, &engine_queue_ops, e, now_ns) : NULL;
 	if (!e->queues)
 		rc = -errno;
-	else
-		rp_queue_set_parted(e->queues, false);
 	if (rc == 0)
 		rc = engine_ports_create(e, config, now_ns);
 	if (rc == 0)
@@ -110,7 +110,8 @@ void rp_engine_destroy(struct rp_engine *e)
 		return;
 	rp_links_destroy(e->links);
 	rp_deliver_destroy(e->deliver);
-	rp_queue_destroy(e->queues);
+	rp_queues_destroy(e->queues);
+	engine_outbox_free(e);
 	engine_ports_destroy(e);
 	free(e->peer_places);
 	free(e);
@@ -118,7 +119,7 @@ void rp_engine_destroy(struct rp_engine *e)
 
 void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns)
 {
-	rp_queue_set_wall_offset(e->queues, wall_minus_now_ns);
+	rp_queues_set_wall_offset(e->queues, wall_minus_now_ns);
 }
 
 void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
@@ -142,11 +143,11 @@ static void stop_check(struct rp_engine *e)
 		return;
 	rp_deliver_info(e->deliver, 0, &info);
 	if (e->stop_phase == RP_RING_STOP_QUEUES &&
-		(info.messages > 0 || rp_queue_is_moving(e->queues)))
+		(info.messages > 0 || rp_queues_is_handing_over(e->queues)))
 		return;
 	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
 		return;
-	engine_send_control(e,
+	engine_send(e, ENGINE_THREAD_CONTROL,
 		&(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED, .stopped.phase = e->stop_phase});
 	e->stop_phase = RP_RING_STOP_NONE;
 }
@@ -171,9 +172,9 @@ bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
 		unblock(e, now_ns);
 	if (e->links)
 		rp_links_poll(e->links, now_ns);
-	if (e->outbox_head != e->outbox_tail)
+	if (e->outbox_threads != 0)
 		engine_outbox_flush(e);
-	return busy | rp_queue_poll(e->queues, now_ns);
+	return busy | rp_queues_poll(e->queues, now_ns);
 }
 
 bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
@@ -201,11 +202,11 @@ bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns)
 uint64_t rp_engine_next_deadline(const struct rp_engine *e)
 {
 	uint64_t at =
-		RP_MIN(rp_queue_next_deadline(e->queues), rp_deliver_next_deadline(e->deliver));
+		RP_MIN(rp_queues_next_deadline(e->queues), rp_deliver_next_deadline(e->deliver));
 
 	if (engine_ports_waiting(e))
 		return 0;
-	if (e->outbox_head != e->outbox_tail)
+	if (e->outbox_threads != 0)
 		return 0;
 	if (e->links)
 		at = RP_MIN(at, rp_links_next_deadline(e->links));

@@ -32,7 +32,7 @@
 #include <base/util/units.h>
 #include <cluster/stream/deliver.h>
 #include <cluster/link/link.h>
-#include <queue/old/queue.h>
+#include <queue/service.h>
 #include <net/tcp/tcp.h>
 #include <node/ring/message.h>
 #include <node/shard/snapshot.h>
@@ -93,7 +93,7 @@ struct rp_engine_config {
 	/** The engine fills in shard, shards, lead and owner_shards. */
 	struct rp_links_config links;
 	struct rp_deliver_config deliver;
-	struct rp_queue_config queue;
+	struct rp_queues_config queue; /**< The engine fills in `shard` and `shards`. */
 };
 
 /**
@@ -115,7 +115,7 @@ struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 void rp_engine_destroy(struct rp_engine *e);
 
 /**
- * Sets the offset of the wall clock, from which queues derive revisions and epochs. Call this
+ * Sets the offset of the wall clock, from which queues derive epochs. Call this
  * function at startup and whenever the offset changes.
  *
  * @param wall_minus_now_ns Wall-clock time minus monotonic time.
@@ -132,12 +132,23 @@ void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns);
 void rp_engine_on_message(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/** The number of protocols that can use rp_engine_service_open() on one shard. */
+#define RP_ENGINE_SERVICES_MAX 3
+
 /**
- * Prefetches the state of queues into the CPU cache. The call is only a performance hint.
+ * Connects a client protocol to the node's queues. Call this function before the shard runs, or on
+ * the shard's thread.
  *
- * @param hashes The name hashes of the `n` queues that the next messages refer to.
+ * @param ops, ctx The protocol's callbacks and their first argument, which must stay valid while
+ *   the engine is polled.
+ * @return The service, which the engine owns. More than RP_ENGINE_SERVICES_MAX calls fail an
+ *   assertion.
  */
-void rp_engine_prefetch(struct rp_engine *e, const uint32_t *hashes, unsigned n);
+struct rp_queue_service *rp_engine_service_open(
+	struct rp_engine *e, const struct rp_queue_client_ops *ops, void *ctx);
+
+/** Sets the time for the calls of the services, which have no time argument. */
+void rp_engine_set_now(struct rp_engine *e, uint64_t now_ns);
 
 /**
  * Passes received Ethernet frames to the TCP stack of a port.

@@ -7,6 +7,7 @@
  */
 
 #include <base/util/hmap.h>
+#include <base/util/list.h>
 #include <node/shard/engine.h>
 
 #include <model/zone_rules.h>
@@ -29,20 +30,16 @@ struct engine_peer {
 	uint64_t ping_sent_ns, ping_answered_ns;
 };
 
-/** The capacity of the outbox, in messages. */
-#define ENGINE_OUTBOX 1024
-/** A LINK message that waits for space in the ring to shard `to`. */
-struct engine_outbox {
-	uint8_t to;
-	struct rp_ring_msg m;
-};
+/** The number by which the engine's tables know the control thread. Shards use their index. */
+#define ENGINE_THREAD_CONTROL RP_SHARDS_MAX
 
-/** An ACK_BATCH whose individual acks have not all completed. */
-struct engine_ack_batch {
-	uint64_t token;
-	uint32_t open; /**< Acks still pending. 0 marks a free slot. */
-	uint32_t deleted;
-	enum rp_qstatus status; /**< The status of the last failed ack, or RP_Q_OK. */
+/** A client protocol on this shard. */
+struct engine_service {
+	struct rp_queue_service calls;
+	struct rp_engine *engine;
+	const struct rp_queue_client_ops *ops;
+	void *ctx;
+	uint64_t tag; /**< The high bits of this protocol's tokens and handles; see clients.c. */
 };
 
 /** The capacity of engine_port.forward. The value must be a power of two. */
@@ -71,7 +68,6 @@ struct rp_engine {
 	uint32_t shard, shards, link_shard, link_shards, port_count;
 	const struct rp_engine_ops *ops;
 	void *ctx;
-	struct rte_mempool *pool; /**< Supplies the mbufs of messages to the control thread. */
 	struct rp_tcp_stack *tcp[RP_ENGINE_PORTS_MAX];
 	struct engine_port port[RP_ENGINE_PORTS_MAX];
 	uint64_t stack_shards;
@@ -95,42 +91,38 @@ struct rp_engine {
 	bool out_blocked;
 	enum rp_ring_stop_phase stop_phase; /**< The phase of the STOP that awaits its response. */
 	struct rp_engine_counters counters;
-	struct engine_ack_batch acks[RP_RING_ACK_BATCHES_PENDING_MAX];
-	/*
-	 * A circular buffer, oldest message first. `outbox_pending` counts the messages for each
-	 * shard.
-	 */
-	struct engine_outbox outbox[ENGINE_OUTBOX];
-	uint32_t outbox_head, outbox_tail, outbox_pending[RP_SHARDS_MAX];
+	bool draining, stopping; /**< The two causes of the queues' mode. */
+	struct engine_service services[RP_ENGINE_SERVICES_MAX];
+	uint32_t service_count;
+	/** The messages that wait for space in the ring to each thread, oldest first. */
+	struct rp_list outbox[ENGINE_THREAD_CONTROL + 1];
+	uint64_t outbox_threads; /**< Bit mask of the threads whose outbox is not empty. */
 	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
 };
 
 /* ---- outbox.c ---- */
 
 /**
- * Sends a message that cannot be retried to the control thread. If the ring and its backlog are
- * both full, the message is dropped, counted and logged.
+ * Sends a message, unless the ring is full or the message would overtake the outbox.
  *
- * @param m A message of the class RESERVE or RESPONSE. The function always takes the mbuf.
+ * @param to A shard, or ENGINE_THREAD_CONTROL.
+ * @return 0 if the message and its data were taken, or a negative errno if the caller keeps both.
  */
-void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m);
+int engine_try_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
 
 /**
- * Sends a message to another shard, unless the message would overtake the outbox.
+ * Sends a message, or keeps the message in the outbox until the ring has space. The function always
+ * takes the message's data.
  *
- * @return 0 if the message and its mbuf were taken, or -ENOBUFS if the caller keeps both.
+ * @param to A shard, or ENGINE_THREAD_CONTROL.
  */
-int engine_send_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
+void engine_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
 
-/**
- * Sends a message to another shard, or keeps the message in the outbox if the ring is full.
- *
- * @param m A message without mbufs. Only an overflow of the outbox drops the message.
- */
-void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
-
-/** Retries the messages in the outbox, preserving their order for each target shard. */
+/** Retries the messages in the outbox, preserving their order for each thread. */
 void engine_outbox_flush(struct rp_engine *e);
+
+/** Frees the messages in the outbox. */
+void engine_outbox_free(struct rp_engine *e);
 
 /* ---- peers.c ---- */
 
@@ -219,23 +211,24 @@ void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 /** Implements rp_deliver_ops.violation. Logs the violation and closes the bundle to the node. */
 void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why);
 
-/* ---- ack_batch.c ---- */
+/* ---- clients.c ---- */
 
 /**
- * Starts the acks of an ACK_BATCH, and takes the mbuf.
+ * Handles a message between a client and the shard of a queue, in either direction, and frees the
+ * message's bytes.
  *
- * @param name The queue name, copied out of the mbuf.
+ * @param from The sending shard, or ENGINE_THREAD_CONTROL.
  */
-void engine_on_ack_batch(
-	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns);
+void engine_on_client_message(struct rp_engine *e, unsigned from, const struct rp_ring_msg *m);
 
-/**
- * Counts the result of an ack towards its batch, and responds if the batch is complete.
- *
- * @return False, without any effect, if `token` does not belong to a batch.
- */
-bool engine_ack_batch_complete(
-	struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a);
+/* These functions implement the rp_queue_ops of the same names. `ctx` is the engine. */
+void engine_client_result(void *ctx, uint64_t token, const struct rp_queue_result *result);
+int engine_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
+int engine_client_revoke(
+	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+void engine_client_recall(void *ctx, uint64_t handle);
+void engine_client_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);
+int engine_client_call(void *ctx, const struct rp_queue_request *request, const uint8_t *body);
 
 /* ---- stream_ops.c ---- */
 
@@ -246,12 +239,6 @@ extern const struct rp_deliver_ops engine_stream_ops;
 
 /** The callbacks of the queues. The context is the engine. */
 extern const struct rp_queue_ops engine_queue_ops;
-
-/**
- * Returns true if the zone rules forbid sending the messages of queue `name` to `node`. `ctx` is
- * the engine.
- */
-bool engine_is_zone_isolated(void *ctx, struct rp_span name, uint64_t node);
 
 /* ---- view.c ---- */
 

@@ -28,7 +28,7 @@ static void links_post(void *ctx, unsigned shard, const struct rp_link_msg *l)
 {
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_LINK, .link = *l};
 
-	engine_send_shard_reliably(ctx, shard, &m);
+	engine_send(ctx, shard, &m);
 }
 
 void engine_on_link(
@@ -58,7 +58,7 @@ static void send_link_state(struct rp_engine *e, uint64_t node, bool up)
 		.type = RP_RING_MSG_LINK_STATE, .link_state = {.node = node, .up = up}};
 
 	if (e->shard == e->link_shard)
-		engine_send_control(e, &m);
+		engine_send(e, ENGINE_THREAD_CONTROL, &m);
 }
 
 static void links_on_up(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t now_ns)
@@ -100,7 +100,7 @@ static bool frame_reroute(
 			.frame_in = {.node = node, .bundle = p->bundle},
 		};
 
-		if (engine_send_shard(e, (unsigned)shard, &m) == 0) {
+		if (engine_try_send(e, (unsigned)shard, &m) == 0) {
 			e->counters.frames_rerouted++;
 			return true;
 		}
@@ -192,7 +192,7 @@ static int frame_post(struct rp_engine *e, unsigned owner, uint64_t node, uint32
 		.frame_out = {.node = node, .bundle = bundle},
 	};
 
-	if (engine_send_shard(e, owner, &m) == 0) {
+	if (engine_try_send(e, owner, &m) == 0) {
 		e->counters.frames_rerouted++;
 		return 0;
 	}

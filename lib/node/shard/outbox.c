@@ -3,68 +3,79 @@
 /*
  * Sends ring messages to the control thread and to other shards, and handles full rings.
  *
- * A frame can be refused: the stream either retries, or restarts its bundle. A LINK message, which
- * coordinates a bundle between shards, must not be lost, and frames must not overtake it. A LINK
- * message that finds the ring full therefore waits in the outbox, and the ring counts as full until
- * the outbox has no message for that shard.
+ * A sender that can retry, such as a delivery or a frame, learns that the ring is full. Any other
+ * message waits in the outbox, and the ring counts as full until that outbox is empty. The outbox
+ * needs no limit of its own: each such message concerns a request, a subscription, a queue or a
+ * bundle, whose numbers are limited, and the queues postpone their record writes while it is in
+ * use.
  */
 
 #include <errno.h>
+#include <stdlib.h>
 
-#include <rte_mbuf.h>
-
-#include <base/util/log.h>
+#include <base/util/assert.h>
 #include <node/shard/engine_priv.h>
 
-void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m)
+/** A message that waits for space in a ring. */
+struct waiting {
+	struct rp_list link;
+	struct rp_ring_msg m;
+};
+
+static int post(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
-	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
-		return;
-	e->counters.control_messages_lost++;
-	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
-		"shard %u: ring to the control thread is full; dropped %s", e->shard,
-		rp_ring_msg_type_name(m->type));
-	rte_pktmbuf_free(m->mbuf);
+	return e->ops->post(e->ctx, to == ENGINE_THREAD_CONTROL ? RP_ENGINE_CONTROL : to, m);
 }
 
-int engine_send_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
+int engine_try_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
-	if (e->outbox_pending[to] > 0)
-		return -ENOBUFS;
-	return e->ops->post(e->ctx, to, m);
+	return e->outbox_threads >> to & 1 ? -ENOBUFS : post(e, to, m);
 }
 
-void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
+void engine_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
-	struct engine_outbox *o;
+	struct waiting *w;
 
-	if (engine_send_shard(e, to, m) == 0)
+	if (engine_try_send(e, to, m) == 0)
 		return;
-	if (e->outbox_tail - e->outbox_head == ENGINE_OUTBOX) {
-		e->counters.control_messages_lost++;
-		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT,
-			"shard %u: ring to shard %u and its outbox are full; dropped %s", e->shard,
-			to, rp_ring_msg_type_name(m->type));
-		return;
+	w = malloc(sizeof(*w));
+	RP_ASSERT(w != NULL);
+	w->m = *m;
+	if (!(e->outbox_threads >> to & 1))
+		rp_list_init(&e->outbox[to]);
+	rp_list_push_back(&e->outbox[to], &w->link);
+	e->outbox_threads |= 1ull << to;
+}
+
+/* Posts or discards the messages for each thread, up to the first message that finds no space. */
+static void drain(struct rp_engine *e, bool discard)
+{
+	for (uint64_t left = e->outbox_threads; left; left &= left - 1) {
+		unsigned to = (unsigned)__builtin_ctzll(left);
+		struct rp_list *n;
+
+		while ((n = rp_list_pop_front(&e->outbox[to]))) {
+			struct waiting *w = rp_list_entry(n, struct waiting, link);
+
+			if (discard) {
+				rp_ring_msg_free(&w->m);
+			} else if (post(e, to, &w->m) != 0) {
+				rp_list_push_front(&e->outbox[to], n);
+				break;
+			}
+			free(w);
+		}
+		if (!n)
+			e->outbox_threads &= ~(1ull << to);
 	}
-	o = &e->outbox[e->outbox_tail++ % ENGINE_OUTBOX];
-	*o = (struct engine_outbox){.to = (uint8_t)to, .m = *m};
-	e->outbox_pending[to]++;
 }
 
 void engine_outbox_flush(struct rp_engine *e)
 {
-	uint32_t full = 0;
+	drain(e, false);
+}
 
-	for (uint32_t n = e->outbox_tail - e->outbox_head; n > 0; n--) {
-		struct engine_outbox o = e->outbox[e->outbox_head++ % ENGINE_OUTBOX];
-
-		if (!(full >> o.to & 1) && e->ops->post(e->ctx, o.to, &o.m) == 0) {
-			e->outbox_pending[o.to]--;
-			continue;
-		}
-		/* Keep all later messages for this shard too, so that their order is preserved. */
-		full |= 1u << o.to;
-		e->outbox[e->outbox_tail++ % ENGINE_OUTBOX] = o;
-	}
+void engine_outbox_free(struct rp_engine *e)
+{
+	drain(e, true);
 }

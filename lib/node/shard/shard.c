@@ -242,19 +242,6 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
 }
 
-/* Prefetches the queues of a batch of puts and acks, so that their cache misses overlap. */
-static void prefetch_queues(struct rp_shard *s, const struct rp_ring_msg *m, unsigned n)
-{
-	uint32_t hashes[RING_BUDGET];
-	unsigned count = 0;
-
-	for (unsigned i = 0; i < n; i++)
-		if (m[i].type == RP_RING_MSG_PUT || m[i].type == RP_RING_MSG_ACK)
-			hashes[count++] = m[i].hash;
-	if (count > 1)
-		rp_engine_prefetch(s->engine, hashes, count);
-}
-
 /*
  * Processes a batch of ring messages, and returns true if there were any. The loop handles the
  * messages that concern devices or the loop itself, and the engine handles the rest.
@@ -267,7 +254,6 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 
 	if (n > 0)
 		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
-	prefetch_queues(s, m, n);
 	for (unsigned i = 0; i < n; i++) {
 		if (m[i].type == RP_RING_MSG_IMPAIR) {
 			on_impair(s, &m[i]);
@@ -358,8 +344,10 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
 	const struct rp_protocol *end = s->protocols + s->protocol_count;
-	bool busy = poll_rings(s, now_ns);
+	bool busy;
 
+	rp_engine_set_now(s->engine, now_ns);
+	busy = poll_rings(s, now_ns);
 	busy |= rp_mailbox_run(&s->mailbox);
 	busy |= poll_receive(s, now_ns);
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)
@@ -477,13 +465,14 @@ static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 			s->protocols[i].sleep_end(s->protocols[i].ctx, fds[i].revents != 0);
 }
 
-/* Returns the total number of messages that clients put here or that other nodes forwarded here. */
+/* Returns the total number of messages that this shard has stored or has forwarded to another node.
+ */
 static uint64_t messages_of(const struct rp_shard *s)
 {
-	struct rp_queue_totals t;
+	struct rp_queues_totals t;
 
-	rp_queue_get_totals(rp_engine_queues(s->engine), &t);
-	return t.counters.puts + t.counters.forwards_received;
+	rp_queues_totals(rp_engine_queues(s->engine), &t);
+	return t.counters.puts_forwarded + t.counters.enqueued;
 }
 
 int rp_shard_main(void *arg)
@@ -526,8 +515,8 @@ int rp_shard_main(void *arg)
 
 uint64_t rp_shard_message_count(struct rp_shard *s)
 {
-	struct rp_queue_totals totals;
+	struct rp_queues_totals totals;
 
-	rp_queue_get_totals(rp_engine_queues(s->engine), &totals);
-	return totals.held;
+	rp_queues_totals(rp_engine_queues(s->engine), &totals);
+	return totals.messages;
 }
