@@ -42,10 +42,12 @@ static void bundle_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkVie
 	text_ns(row[3], l->up_ns);
 	text_ns(row[4], l->rtt_ns);
 	snprintf(row[5], TABLE_CELL_SIZE, "%u", l->queued_frames);
-	snprintf(row[6], TABLE_CELL_SIZE, "%u+%u", l->streams_out, l->streams_in);
-	snprintf(row[7], TABLE_CELL_SIZE, "%u", l->messages);
-	snprintf(row[8], TABLE_CELL_SIZE, "%s, %u queues", l->grpc_up ? "up" : "down",
-		l->fallback_queues);
+	snprintf(row[6], TABLE_CELL_SIZE, "%u", l->streams);
+	text_bytes(row[7], l->queued_bytes);
+	snprintf(row[8], TABLE_CELL_SIZE, "%s",
+		l->fallback_streams ? "in use"
+		: l->grpc_up	    ? "up"
+				    : "down");
 	text_shards(row[9], l);
 	snprintf(row[10], TABLE_CELL_SIZE, "%u", l->downs);
 	snprintf(row[11], TABLE_CELL_SIZE, "%.63s", down_reason(l));
@@ -85,7 +87,7 @@ static void bundle_link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__Li
 	else
 		snprintf(row[9], TABLE_CELL_SIZE, "-");
 	snprintf(row[10], TABLE_CELL_SIZE, "%u", b->queued_frames);
-	snprintf(row[11], TABLE_CELL_SIZE, "%u+%u", b->streams_out, b->streams_in);
+	snprintf(row[11], TABLE_CELL_SIZE, "%u", b->streams);
 	snprintf(row[12], TABLE_CELL_SIZE, "%.20s+%.20s", text_bytes(sent, b->bytes_sent),
 		text_bytes(received, b->bytes_received));
 }
@@ -93,7 +95,7 @@ static void bundle_link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__Li
 static void links_print(const Ringpost__V1__LinksReply *r)
 {
 	static const char *const heads[] = {"NODE", "ID", "STATE", "UPTIME", "RTT", "QUEUED",
-		"STREAMS", "MESSAGES", "GRPC FALLBACK", "LINKS", "DOWNS", "DOWN REASON", NULL};
+		"STREAMS", "BACKLOG", "GRPC FALLBACK", "LINKS", "DOWNS", "DOWN REASON", NULL};
 	static const char *const line_heads[] = {"NODE", "LINK", "STATE", "SHARD", "PLACEMENT",
 		"PORT", "LOCAL", "PEER", "DIALER", "RTT", "QUEUED", "STREAMS", "BYTES", NULL};
 	struct table t, lines;

@@ -228,22 +228,25 @@ static void stream_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m
 {
 	const Ringpost__V1__StreamView *x = (const Ringpost__V1__StreamView *)m;
 
-	text_name(cells[0], x->queue);
-	snprintf(cells[1], TABLE_CELL_SIZE, "%s %s", x->direction, x->kind);
-	text_node(cells[2], x->node);
-	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
-	text_count(cells[4], x->messages);
-	text_count(cells[5], x->answered);
-	text_count(cells[6], x->credit_messages);
-	text_bytes(cells[7], x->credit_bytes);
-	text_age(cells[8], x->quiet_ns);
+	text_node(cells[0], x->node);
+	snprintf(cells[1], TABLE_CELL_SIZE, "%08x-%08x", x->first_hash, x->last_hash);
+	snprintf(cells[2], TABLE_CELL_SIZE, "%s", x->state);
+	if (strcmp(x->path, "link") == 0)
+		snprintf(cells[3], TABLE_CELL_SIZE, "link %u", x->link);
+	else
+		snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->path);
+	text_bytes(cells[4], x->queued_bytes);
+	text_bytes(cells[5], x->credit_bytes);
+	text_bytes(cells[6], x->sent_bytes);
+	text_bytes(cells[7], x->received_bytes);
+	text_count(cells[8], x->resets);
 	text_count(cells[9], x->shard);
 }
 
 int streams(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"QUEUE", "STREAM", "NODE", "STATE", "MESSAGES",
-		"HOP ACKS", "CREDIT", "CREDIT BYTES", "IDLE", "SHARD", NULL};
+	static const char *const heads[] = {"NODE", "HASHES", "STATE", "PATH", "BACKLOG", "CREDIT",
+		"SENT", "RECEIVED", "RESETS", "SHARD", NULL};
 	static const struct list l = {
 		.path = "/ringpost.v1.Admin/Streams",
 		.kind = "ringpost.streams",

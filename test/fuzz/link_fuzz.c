@@ -140,7 +140,7 @@ static void on_frames(void *ctx, uint64_t node, struct rte_mbuf **frames, unsign
 
 	RP_ASSERT(n > 0 && n <= RP_LINK_BURST);
 	for (unsigned i = 0; i < n; i++) {
-		RP_ASSERT(frames[i]->data_len >= 24 && frames[i]->pkt_len >= 24);
+		RP_ASSERT(frames[i]->data_len >= RP_FRAME_HEADER_BYTES);
 		/* Let the input make the upper layer report a protocol violation. */
 		if (*rte_pktmbuf_mtod_offset(frames[i], uint8_t *, 5) == 0xee)
 			rp_links_violation(*l, node, now);

@@ -7,7 +7,6 @@ fuzz_targets = {
 	'bolt': [dep_snapshot],
 	'bus': [dep_redis, dep_postgres],
 	'conf': [dep_conf],
-	'deliver': [dep_stream],
 	'envelope': [dep_model],
 	'gateway_json': [dep_gateway],
 	'grpc_frame': [dep_grpc],
@@ -18,10 +17,11 @@ fuzz_targets = {
 	'node_record': [dep_broker],
 	'port': [dep_port],
 	'process': [dep_api_fakes],
-	'queue_word': [dep_queue],
+	'queue_frame': [dep_queue],
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],
 	'route_record': [dep_model],
+	'stream': [dep_stream],
 	'tcp': [dep_tcp],
 }
 

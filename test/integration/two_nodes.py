@@ -22,6 +22,12 @@ def check(what, got, expected):
     assert got == expected, f"{what}: {got}, expected {expected}"
 
 
+def check_path(*pairs):
+    """Checks that the link carried the traffic between each pair of statistics, given as (after, before)."""
+    check("both nodes sent on the link", all(differ(*p, "stream_link_sent_bytes") > 0 for p in pairs), True)
+    check("bytes on the gRPC fallback", sum(differ(*p, "stream_fallback_sent_bytes") for p in pairs), 0)
+
+
 def forwarding(a, b):
     print("forwarding: B has the consumer and dispatches the queue; A forwards a put to B")
     consumer = uuid.uuid4()
@@ -36,10 +42,9 @@ def forwarding(a, b):
     assert b.etcdctl("del", key).stdout.strip() == "1"
     assert b.etcdctl("del", key).stdout.strip() == "0", "a repeated ack must succeed and delete nothing"
     na, nb = a.stats(), b.stats()
-    check("forwards streamed", differ(na, sa, "stream_forwards_streamed"), 1)
+    check("puts forwarded", differ(na, sa, "queue_puts_forwarded"), 1)
     check("deliveries local", differ(nb, sb, "queue_deliveries_local"), 1)
-    check("gRPC fallback calls", differ(na, sa, "stream_forwards_grpc")
-          + differ(nb, sb, "stream_deliveries_grpc"), 0)
+    check_path((na, sa), (nb, sb))
     check("messages left", nb["queue_messages"] + na["queue_messages"], 0)
     w.stop()
 
@@ -62,9 +67,9 @@ def remote_delivery(a, b):
     second = wb.wait("second")
     assert b.etcdctl("del", second).stdout.strip() == "1"
     na, nb = a.stats(), b.stats()
-    check("deliveries streamed", differ(na, sa, "stream_deliveries_streamed"), 1)
+    check("remote deliveries", differ(na, sa, "queue_deliveries_remote"), 1)
     check("acks at A", differ(na, sa, "queue_acks"), 1)
-    check("gRPC fallback calls", differ(na, sa, "stream_deliveries_grpc"), 0)
+    check_path((na, sa), (nb, sb))
     assert a.etcdctl("del", first).stdout.strip() == "1"
     wait_until("all messages are acked", 5, lambda: a.stats()["queue_messages"]
                + b.stats()["queue_messages"] + b.stats()["queue_local_unacked"] == 0)

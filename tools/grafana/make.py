@@ -83,7 +83,7 @@ ROWS = [
         ('Link failures, by reason', 'short',
          [(f'sum by (instance, reason) (increase(ringpost_link_downs_total{{{I}}}{R})) > 0', '{{instance}} {{reason}}')]),
         ('Switches to the gRPC fallback', 'ops',
-         [(rate('ringpost_stream_fallbacks_total', 'instance, reason') + ' > 0', '{{instance}} {{reason}}')]),
+         [(rate('ringpost_stream_fallbacks_total', 'instance') + ' > 0', '{{instance}}')]),
     ]),
     ('Clients', [
         ('gRPC calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{I}}}{R}))',

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 peer_deps = [dep_rpc]
 lib_peer = static_library('rp_peer',
-	'codec.c', 'connection.c', 'deliver.c', 'service.c',
+	'codec.c', 'connection.c', 'service.c',
 	include_directories: inc_lib, dependencies: peer_deps)
 dep_peer = declare_dependency(link_with: lib_peer, include_directories: inc_lib, dependencies: peer_deps)

@@ -25,7 +25,6 @@ struct rp_api_lease_time;
 #define RP_PEER_PATH_APPLY "/ringpost.v1.Peer/Apply"
 #define RP_PEER_PATH_SYNC "/ringpost.v1.Peer/Sync"
 #define RP_PEER_PATH_DELIVER_ONE "/ringpost.v1.Peer/DeliverOne"
-#define RP_PEER_PATH_DELIVER "/ringpost.v1.Peer/Deliver"
 #define RP_PEER_PATH_LEASE "/ringpost.v1.Peer/Lease"
 
 /** One step of the Prove handshake, in which the caller shows that it knows the cluster secret. */
@@ -68,10 +67,7 @@ struct rp_peer_backend {
 	void (*apply)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
 	/** Handles an encoded Sync request, by which a peer catches up. */
 	void (*sync)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
-	/**
-	 * Handles a frame that arrived by the gRPC fallback, through DeliverOne or Deliver. The
-	 * response is a frame too.
-	 */
+	/** Handles a stream frame that arrived by the gRPC fallback. The response is empty. */
 	void (*deliver_one)(void *ctx, uint64_t token, uint64_t node, struct rp_span frame);
 };
 

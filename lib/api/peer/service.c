@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The unary methods of ringpost.v1.Peer, and the life cycle of the service. See service.h. */
+/* The methods of ringpost.v1.Peer, and the life cycle of the service. See service.h. */
 #include <errno.h>
 #include <stdlib.h>
 
@@ -13,8 +13,6 @@
 /* A unary call that waits for the backend. */
 struct peer_call {
 	struct rp_call base;
-	/* DeliverOne: the result is a bare frame, which must be wrapped in a Frame message. */
-	bool wrap_frame;
 };
 
 static const struct rp_call_type call_type = {.bytes = sizeof(struct peer_call)};
@@ -92,7 +90,6 @@ static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_
 	c = peer_call_new(service, call, &node);
 	if (!c)
 		return;
-	c->wrap_frame = true;
 	p->deliver_one(p->ctx, c->base.node.key, node, frame);
 }
 
@@ -167,32 +164,17 @@ static void reply_bytes(struct peer_call *c, const void *data, size_t length)
 
 void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span response)
 {
-	struct peer_call *c;
-	size_t length;
-	void *message;
+	struct peer_call *c = rp_call_find(service->rpc, token, &call_type);
 
-	if (peer_deliver_complete(service, token, response, 0, ""))
-		return;
-	c = rp_call_find(service->rpc, token, &call_type);
-	if (!c)
-		return;
-	if (!c->wrap_frame) {
+	if (c)
 		reply_bytes(c, response.data, response.length);
-		return;
-	}
-	message = rp_peer_encode_frame(response, &length);
-	reply_bytes(c, message, length);
-	free(message);
 }
 
 void rp_peer_fail(
 	struct rp_peer_service *service, uint64_t token, int grpc_status, const char *text)
 {
-	struct peer_call *c;
+	struct peer_call *c = rp_call_find(service->rpc, token, &call_type);
 
-	if (peer_deliver_complete(service, token, (struct rp_span){0}, grpc_status, text))
-		return;
-	c = rp_call_find(service->rpc, token, &call_type);
 	if (c)
 		rp_call_fail(&c->base, grpc_status, text);
 }
@@ -223,7 +205,6 @@ static const struct rp_rpc_method methods[] = {
 	{RP_PEER_PATH_APPLY, RP_GRPC_UNARY, &apply_ops, false},
 	{RP_PEER_PATH_SYNC, RP_GRPC_UNARY, &sync_ops, false},
 	{RP_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &deliver_one_ops, false},
-	{RP_PEER_PATH_DELIVER, RP_GRPC_BIDI, &peer_deliver_ops, false},
 	{RP_PEER_PATH_LEASE, RP_GRPC_UNARY, &lease_ops, true},
 };
 
@@ -248,6 +229,5 @@ void rp_peer_service_destroy(struct rp_peer_service *service)
 {
 	if (!service)
 		return;
-	rp_hmap_free(&service->delivers);
 	free(service);
 }

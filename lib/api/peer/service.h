@@ -35,9 +35,9 @@ void rp_peer_service_destroy(struct rp_peer_service *service);
 struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service);
 
 /**
- * Completes Apply, Sync, DeliverOne or one frame of Deliver successfully.
+ * Completes Apply, Sync or DeliverOne successfully.
  *
- * @param response The encoded response for Apply and Sync, and a frame for the other two. Copied.
+ * @param response The encoded response, which is empty for DeliverOne. Copied.
  */
 void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span response);
 

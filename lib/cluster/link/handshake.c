@@ -115,6 +115,11 @@ static void step_preamble(struct link_conn *c, const uint8_t *bytes, uint64_t no
 	if (!link_preamble_read(&preamble, bytes)) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_MALFORMED, now_ns);
 	} else if (preamble.version != LINK_VERSION) {
+		if (rp_log_limit_allow(
+			    &c->links->refusal_log, RP_LOG_LINK, "refused links", now_ns))
+			RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+				"refused a link from node %s: that node uses version %u of the link protocol, and this node uses version %u; upgrade the older node",
+				RP_NODE_TEXT(preamble.node), preamble.version, LINK_VERSION);
 		link_handshake_fail(c, RP_LINK_REFUSAL_VERSION, now_ns);
 	} else if (preamble.mode != mode_of(c->links)) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_MODE, now_ns);

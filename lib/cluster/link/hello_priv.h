@@ -22,7 +22,8 @@
 
 #include <base/util/units.h>
 
-#define LINK_VERSION 1
+/** The version of the handshake and the frame header. Streams negotiate the queue protocol. */
+#define LINK_VERSION 2
 #define LINK_MODE_PLAIN 0
 #define LINK_MODE_TLS 1
 #define LINK_NONCE_BYTES 32

@@ -139,9 +139,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 	struct rp_link_msg m = {.type = LINK_MSG_DOWN,
 		.node = p->node,
 		.bundle = lead->bundle,
-		.why = (uint8_t)why,
-		.sent_ns = p->ping_sent_ns,
-		.answered_ns = p->ping_answered_ns};
+		.why = (uint8_t)why};
 
 	if (lead->state == LINK_LEAD_IDLE)
 		return;

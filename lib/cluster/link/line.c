@@ -17,14 +17,13 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/mbuf.h>
+#include <model/name_hash.h>
 
 #include <cluster/link/chain.h>
 #include "link_priv.h"
 
 #define PING_BODY_BYTES 8
 #define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + PING_BODY_BYTES)
-/* The largest frame that rp_links_append() accepts. */
-#define LINE_APPEND_BYTES_MAX 512
 
 void link_line_attach(struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns)
 {
@@ -63,39 +62,17 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 
 static bool header_ok(const struct rp_frame_header *h)
 {
-	switch (rp_frame_routing(h->type)) {
-	case RP_FRAME_ROUTE_LINK:
-		return h->length == PING_BODY_BYTES;
-	case RP_FRAME_ROUTE_HASH:
-	case RP_FRAME_ROUTE_STREAM:
+	if (rp_frame_is_stream(h->type))
 		return h->length <= RP_FRAME_LENGTH_MAX;
-	case RP_FRAME_ROUTE_NONE:
-	case RP_FRAME_ROUTE_RESERVED:
-		break;
-	}
-	return false;
-}
-
-/* Sends the peer's latest heartbeat times to the lead, which combines the times of all links. */
-static void report_heartbeats(struct link_line *line, uint64_t now_ns)
-{
-	struct link_peer *p = line->peer;
-	struct rp_links *l = p->links;
-	struct rp_link_msg m = {.type = LINK_MSG_PING,
-		.node = p->node,
-		.sent_ns = p->ping_sent_ns,
-		.answered_ns = p->ping_answered_ns};
-
-	if (!link_is_lead(l))
-		link_post(l, l->config.lead, &m, now_ns);
+	return (h->type == RP_FRAME_PING || h->type == RP_FRAME_PONG) &&
+	       h->length == PING_BODY_BYTES;
 }
 
 /* Processes a PING or PONG. Returns false for a PONG whose PING cannot have been sent. */
 static bool heartbeat_frame(
 	struct link_line *line, const struct rp_frame_header *h, uint64_t value, uint64_t now_ns)
 {
-	struct link_peer *p = line->peer;
-	struct rp_links *l = p->links;
+	struct rp_links *l = line->peer->links;
 
 	if (h->type == RP_FRAME_PING) {
 		/* Answer only the newest PING at the next flush, so a flood cannot grow a queue. */
@@ -112,12 +89,6 @@ static bool heartbeat_frame(
 		return true;
 	line->answered_ns = value;
 	line->rtt_ns = now_ns > value ? now_ns - value : 0;
-	if (value > p->ping_sent_ns) {
-		p->ping_sent_ns = value;
-		report_heartbeats(line, now_ns);
-		if (l->ops.on_answered)
-			l->ops.on_answered(l->ctx, p->node, value, now_ns);
-	}
 	return true;
 }
 
@@ -153,9 +124,7 @@ enum line_stop {
 	LINE_BAD,	/* the next header is invalid */
 };
 
-/*
- * Frames that are delivered together, so that the receiver can prefetch the state for all of them.
- */
+/* Frames that are delivered together. */
 struct line_burst {
 	struct rte_mbuf *frames[RP_LINK_BURST];
 	unsigned count;
@@ -193,7 +162,7 @@ static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
 		n = RP_FRAME_HEADER_BYTES + h.length;
 		if (c->rx->pkt_len < n)
 			break;
-		if (rp_frame_routing(h.type) == RP_FRAME_ROUTE_LINK)
+		if (!rp_frame_is_stream(h.type))
 			return LINE_HEARTBEAT;
 		if (b->count == RP_LINK_BURST)
 			return LINE_FULL;
@@ -292,46 +261,10 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 		line->space_wanted = true;
 		return -EAGAIN;
 	}
-	frame->LINK_FRAMES = 1;
-	line->open = NULL;
 	line->waiting++;
 	line->ring[line->tail++ & line->ring_mask] = frame;
 	link_line_mark(line);
 	return 0;
-}
-
-/* Queues an empty mbuf for rp_links_append() to fill. Returns false if no mbuf is available. */
-static bool line_open(struct link_line *line)
-{
-	struct rte_mbuf *m = rte_pktmbuf_alloc(line->peer->links->config.pool);
-
-	if (!m)
-		return false;
-	m->LINK_FRAMES = 0;
-	line->open = m;
-	line->ring[line->tail++ & line->ring_mask] = m;
-	link_line_mark(line);
-	return true;
-}
-
-uint8_t *rp_links_append(
-	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes)
-{
-	struct link_line *line = line_for(l, node, bundle, hash);
-	struct rte_mbuf *m;
-	uint8_t *at;
-
-	if (!line || bytes > LINE_APPEND_BYTES_MAX || line->waiting >= l->config.peer_queue_frames)
-		return NULL;
-	if (unlikely((!line->open || rte_pktmbuf_tailroom(line->open) < bytes) && !line_open(line)))
-		return NULL;
-	m = line->open;
-	at = rte_pktmbuf_mtod_offset(m, uint8_t *, m->data_len);
-	m->data_len = (uint16_t)(m->data_len + bytes);
-	m->pkt_len = m->data_len;
-	m->LINK_FRAMES++;
-	line->waiting++;
-	return at;
 }
 
 int rp_links_send(
@@ -386,8 +319,7 @@ static bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch
 /* Heartbeats overtake the queued frames, so that a long queue does not look like a dead peer. */
 static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
 {
-	struct link_peer *p = line->peer;
-	struct rp_links *l = p->links;
+	struct rp_links *l = line->peer->links;
 
 	if (line->ping_due && batch_heartbeat(line, batch, RP_FRAME_PING, now_ns)) {
 		line->ping_due = false;
@@ -395,15 +327,8 @@ static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batc
 		line->last_ping_ns = now_ns;
 		l->counters.pings_sent++;
 	}
-	if (line->pong_due && batch_heartbeat(line, batch, RP_FRAME_PONG, line->pong_value)) {
+	if (line->pong_due && batch_heartbeat(line, batch, RP_FRAME_PONG, line->pong_value))
 		line->pong_due = false;
-		if (now_ns > p->ping_answered_ns) {
-			p->ping_answered_ns = now_ns;
-			report_heartbeats(line, now_ns);
-			if (l->ops.on_ping)
-				l->ops.on_ping(l->ctx, p->node, now_ns);
-		}
-	}
 }
 
 /*
@@ -418,8 +343,6 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 	uint32_t bytes_max = RP_MIN(space, LINK_BATCH_BYTES_MAX);
 
 	batch_heartbeats(line, &batch, now_ns);
-	/* The open mbuf may join this batch, so later appends need a new mbuf. */
-	line->open = NULL;
 	while (line->head != line->tail) {
 		struct rte_mbuf *frame = line->ring[line->head & line->ring_mask];
 
@@ -428,9 +351,9 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 				batch.first->nb_segs + frame->nb_segs > LINK_BATCH_SEGMENTS_MAX))
 			break;
 		line->head++;
-		line->waiting -= frame->LINK_FRAMES;
-		line->peer->links->counters.frames_sent += frame->LINK_FRAMES;
-		line->frames_sent += frame->LINK_FRAMES;
+		line->waiting--;
+		line->peer->links->counters.frames_sent++;
+		line->frames_sent++;
 		rp_chain_join(&batch, frame);
 	}
 	return batch.first;
@@ -472,7 +395,8 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 	}
 	if (line->space_wanted && line->waiting <= l->config.peer_queue_frames / 2) {
 		line->space_wanted = false;
-		l->ops.on_space(l->ctx, line->peer->node, now_ns);
+		if (l->ops.on_space)
+			l->ops.on_space(l->ctx, line->peer->node, now_ns);
 	}
 }
 

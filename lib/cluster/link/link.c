@@ -19,6 +19,7 @@
 static bool config_ok(const struct rp_links_config *c)
 {
 	uint32_t shards = c->shards ? c->shards : 1;
+	uint32_t queue_frames = c->peer_queue_frames ? c->peer_queue_frames : LINK_QUEUE_FRAMES;
 
 	if (c->node == 0 || c->boot == 0 || c->per_peer == 0 || c->per_peer > RP_SHARDS_MAX ||
 		!c->pool)
@@ -36,11 +37,10 @@ static bool config_ok(const struct rp_links_config *c)
 	if (!c->tls_client != !c->tls_server)
 		return false;
 	return c->heartbeat_ns > 0 && c->dead_after_ns > c->heartbeat_ns &&
-	       c->handshake_grace_ns > 0 && c->peer_queue_frames > 0 &&
-	       c->peer_queue_frames <= 1u << 24 && c->posted_frames <= 1u << 26 &&
-	       (c->posted_frames == 0 || c->posted_frames >= c->peer_queue_frames) &&
-	       c->peers_max > 0 && c->peers_max <= RP_PEERS_MAX && c->handshakes_max > 0 &&
-	       c->handshakes_max <= 65536;
+	       c->handshake_grace_ns > 0 && c->peer_queue_frames <= 1u << 24 &&
+	       c->posted_frames <= 1u << 26 &&
+	       (c->posted_frames == 0 || c->posted_frames >= queue_frames) && c->peers_max > 0 &&
+	       c->peers_max <= RP_PEERS_MAX && c->handshakes_max > 0 && c->handshakes_max <= 65536;
 }
 
 static bool tables_create(struct rp_links *l)
@@ -141,6 +141,8 @@ struct rp_links *rp_links_create(
 		config->secret_previous ? config->secret_previous_length : 0);
 	if (!l->config.data_pool)
 		l->config.data_pool = l->config.pool;
+	if (l->config.peer_queue_frames == 0)
+		l->config.peer_queue_frames = LINK_QUEUE_FRAMES;
 	if (l->config.posted_frames == 0)
 		l->config.posted_frames = 4 * l->config.peer_queue_frames;
 	if (l->config.redial_ns_min == 0)

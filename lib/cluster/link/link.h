@@ -97,30 +97,29 @@ enum rp_link_refusal {
 };
 
 /** The counters of a shard's links. struct rp_link_counters adds the counters by reason. */
-#define RP_LINK_COUNTERS(X)                                                                                 \
-	X(dials, "Link connections that this node dialed")                                                  \
-	X(dials_failed, "Link dials that did not establish a connection")                                   \
-	X(redials, "Bundles dialed again after a bundle failed to come up or went down")                    \
-	X(accepts, "Connections accepted on links.listen")                                                  \
-	X(handshakes_done, "Link handshakes completed, inbound and outbound")                               \
-	X(ups, "Times a bundle came up")                                                                    \
-	X(secret_previous,                                                                                  \
-		"Handshakes in which the peer authenticated with links.previous_secret_file")               \
-	X(frames_sent, "Frames written to link connections")                                                \
-	X(frames_received, "Complete frames read from link connections")                                    \
-	X(sent_bytes, "Bytes written to link connections")                                                  \
-	X(received_bytes, "Bytes read from link connections")                                               \
-	X(sends_batched,                                                                                    \
-		"Writes to link connections; each write carries the frames of one loop iteration")          \
-	X(queue_full,                                                                                       \
-		"Frames deferred because links.peer_queue_frames frames were already waiting for the link") \
-	X(stale_frames,                                                                                     \
-		"Frames refused because they belong to an earlier bundle or no bundle is up")               \
-	X(frames_dropped, "Queued frames dropped because their bundle went down")                           \
-	X(pings_sent, "Heartbeats sent on links")                                                           \
-	X(pongs_received, "Responses to heartbeats received on links")                                      \
-	X(pings_received, "Heartbeats received on links")                                                   \
-	X(no_buffers, "Times a link could not allocate a buffer")                                           \
+#define RP_LINK_COUNTERS(X)                                                                        \
+	X(dials, "Link connections that this node dialed")                                         \
+	X(dials_failed, "Link dials that did not establish a connection")                          \
+	X(redials, "Bundles dialed again after a bundle failed to come up or went down")           \
+	X(accepts, "Connections accepted on links.listen")                                         \
+	X(handshakes_done, "Link handshakes completed, inbound and outbound")                      \
+	X(ups, "Times a bundle came up")                                                           \
+	X(secret_previous,                                                                         \
+		"Handshakes in which the peer authenticated with links.previous_secret_file")      \
+	X(frames_sent, "Frames written to link connections")                                       \
+	X(frames_received, "Complete frames read from link connections")                           \
+	X(sent_bytes, "Bytes written to link connections")                                         \
+	X(received_bytes, "Bytes read from link connections")                                      \
+	X(sends_batched,                                                                           \
+		"Writes to link connections; each write carries the frames of one loop iteration") \
+	X(queue_full, "Frames deferred because the link's send queue was full")                    \
+	X(stale_frames,                                                                            \
+		"Frames refused because they belong to an earlier bundle or no bundle is up")      \
+	X(frames_dropped, "Queued frames dropped because their bundle went down")                  \
+	X(pings_sent, "Heartbeats sent on links")                                                  \
+	X(pongs_received, "Responses to heartbeats received on links")                             \
+	X(pings_received, "Heartbeats received on links")                                          \
+	X(no_buffers, "Times a link could not allocate a buffer")                                  \
 	X(incomplete, "Bundles abandoned before all of their links were up")
 
 struct rp_link_counters {
@@ -141,11 +140,6 @@ struct rp_link_msg {
 	uint8_t type, link, why, flags;
 	uint32_t bundle, token;
 	uint64_t node, epoch, boot;
-	/**
-	 * The send time of the latest PING that the peer answered, and the time at which this node
-	 * last answered a PING.
-	 */
-	uint64_t sent_ns, answered_ns;
 	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link */
 };
 
@@ -174,15 +168,9 @@ struct rp_links_ops {
 		void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
 	/**
 	 * Reports that a link's queue has drained to half its limit after a send returned -EAGAIN.
+	 * May be NULL.
 	 */
 	void (*on_space)(void *ctx, uint64_t node, uint64_t now_ns);
-	/**
-	 * Reports that the peer answered the PING sent at `sent_ns`, which proves that the peer
-	 * heard from this node at or after that time. May be NULL.
-	 */
-	void (*on_answered)(void *ctx, uint64_t node, uint64_t sent_ns, uint64_t now_ns);
-	/** Reports that this node answered a PING of the peer at `now_ns`. May be NULL. */
-	void (*on_ping)(void *ctx, uint64_t node, uint64_t now_ns);
 };
 
 /** The parameters of rp_links_create(). Most fields come from the `links` options. */
@@ -206,7 +194,7 @@ struct rp_links_config {
 	struct rp_conn_options conn;
 	uint64_t handshake_grace_ns;
 	uint64_t redial_ns_min, redial_ns_max; /**< exponential backoff; 0 selects 50 ms and 2 s */
-	uint32_t peer_queue_frames;	       /**< most frames queued on a link */
+	uint32_t peer_queue_frames;	       /**< most frames queued on a link; 0 selects 4096 */
 	/** The higher limit for rp_links_send_posted(). 0 selects 4 * peer_queue_frames. */
 	uint32_t posted_frames;
 	uint32_t peers_max;
@@ -315,17 +303,6 @@ void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns);
 int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
 
-/**
- * Queues a small frame without an mbuf of its own. The caller must write the whole frame to the
- * returned address before any other call on the object.
- *
- * @param bytes The size of the frame, including the header.
- * @return The address, or NULL if the frame is too large or cannot be queued. The caller then falls
- *   back to rp_links_send(), which reports the reason.
- */
-uint8_t *rp_links_append(
-	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
-
 /** Returns the shard that owns the link for a queue's hash, or -ENOTCONN if the bundle is down. */
 int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash);
 
@@ -344,7 +321,7 @@ int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shar
 /**
  * Queues a frame that another shard has forwarded, with the parameters and results of
  * rp_links_send(). The originating shard cannot retry, so the higher limit posted_frames applies.
- * The stream layer bounds such frames with peer_frames_max.
+ * The credit of the streams bounds such frames.
  */
 int rp_links_send_posted(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);

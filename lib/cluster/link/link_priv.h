@@ -34,6 +34,7 @@
 
 /* Connection slots for each link: the active connection, plus some that are still closing. */
 #define LINK_CONNS_PER_LINK 4
+#define LINK_QUEUE_FRAMES 4096
 #define LINK_BATCH_BYTES_MAX 65536
 #define LINK_BATCH_SEGMENTS_MAX 256
 #define LINK_REDIAL_NS_MIN (50 * RP_NS_PER_MS)
@@ -49,11 +50,6 @@
 #define LINK_DIAL_NS_ECN (750 * RP_NS_PER_MS)
 /* The delay before a receive is retried after an mbuf shortage. */
 #define LINK_RETRY_NS (1 * RP_NS_PER_MS)
-
-/*
- * The mbuf field that holds the number of frames in a queued mbuf. The field is unused on transmit.
- */
-#define LINK_FRAMES hash.usr
 
 /*
  * The types of struct rp_link_msg. Every message sets `node`, and the other fields are listed. The
@@ -78,10 +74,8 @@ enum link_msg {
 	LINK_MSG_UP,
 	/* Any shard to lead: the bundle must close. Fields: bundle, why (enum rp_link_down). */
 	LINK_MSG_LOST,
-	/* Lead to all: the bundle is down. Fields: bundle, why, sent_ns, answered_ns. */
+	/* Lead to all: the bundle is down. Fields: bundle, why. */
 	LINK_MSG_DOWN,
-	/* Owner to lead: the latest heartbeat times. Fields: sent_ns, answered_ns. */
-	LINK_MSG_PING,
 };
 
 /** A flag of LINK_MSG_OPEN: request ECN, but allow the connection without ECN. */
@@ -132,8 +126,7 @@ struct link_line {
 
 	struct rte_mbuf **ring; /* the send queue, with at least posted_frames slots */
 	uint32_t ring_mask, head, tail;
-	uint32_t waiting;	  /* frames in the queue; an mbuf can hold several */
-	struct rte_mbuf *open;	  /* the last mbuf, if rp_links_append() may extend it */
+	uint32_t waiting;	  /* frames in the queue */
 	struct rte_mbuf *pending; /* a batch that the transport has not yet accepted */
 	/** The transport refused a batch; a sender received -EAGAIN and needs on_space(). */
 	bool blocked, space_wanted;
@@ -189,7 +182,6 @@ struct link_peer {
 	uint32_t floor;	 /* UP messages for bundles up to this number are stale */
 	uint64_t boot, up_since_ns;
 	uint8_t owners[RP_SHARDS_MAX];
-	uint64_t ping_sent_ns, ping_answered_ns; /* the latest heartbeat times on any link */
 	/* by link index; NULL if never owned by this shard */
 	struct link_line *lines[RP_SHARDS_MAX];
 	struct link_lead lead;
@@ -294,7 +286,7 @@ void link_post(struct rp_links *l, unsigned to, const struct rp_link_msg *m, uin
 /** Sends a message to every other shard. The lead is included only with `lead_too`. */
 void link_post_all(struct rp_links *l, const struct rp_link_msg *m, bool lead_too, uint64_t now_ns);
 
-/** Processes an OPEN, VERDICT, UP, DOWN or PING message on this shard. */
+/** Processes an OPEN, VERDICT, UP or DOWN message on this shard. */
 void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns);
 
 /** Closes the connection of a proven or established link, and reports the loss to the lead. */

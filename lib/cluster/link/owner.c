@@ -247,17 +247,13 @@ static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	link_conn_leave(c);
 }
 
-/* Marks a bundle as down on this shard, and reports the final heartbeat times before on_down(). */
+/* Marks a bundle as down on this shard. */
 static void peer_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 {
 	struct rp_links *l = p->links;
 
 	p->up = false;
 	l->up_count--;
-	if (l->ops.on_answered && p->ping_sent_ns != 0)
-		l->ops.on_answered(l->ctx, p->node, p->ping_sent_ns, now_ns);
-	if (l->ops.on_ping && p->ping_answered_ns != 0)
-		l->ops.on_ping(l->ctx, p->node, p->ping_answered_ns);
 	l->ops.on_down(l->ctx, p->node, why, now_ns);
 }
 
@@ -275,7 +271,6 @@ static void on_up(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_
 	p->up = true;
 	p->boot = m->boot;
 	p->up_since_ns = now_ns;
-	p->ping_sent_ns = p->ping_answered_ns = 0;
 	memcpy(p->owners, m->owners, sizeof(p->owners));
 	l->up_count++;
 	for (unsigned j = 0; j < l->config.per_peer; j++) {
@@ -314,8 +309,6 @@ static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 
 	if (!p)
 		return;
-	p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->sent_ns);
-	p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->answered_ns);
 	if ((int32_t)(m->bundle - p->floor) > 0)
 		p->floor = m->bundle;
 	for (unsigned j = 0; j < l->config.per_peer; j++) {
@@ -342,20 +335,6 @@ static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 		peer_down(p, why, now_ns);
 }
 
-static void on_ping(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
-{
-	struct link_peer *p = link_peer_of(l, m->node);
-
-	if (!p)
-		return;
-	if (m->sent_ns > p->ping_sent_ns && l->ops.on_answered)
-		l->ops.on_answered(l->ctx, m->node, m->sent_ns, now_ns);
-	if (m->answered_ns > p->ping_answered_ns && l->ops.on_ping)
-		l->ops.on_ping(l->ctx, m->node, m->answered_ns);
-	p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->sent_ns);
-	p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->answered_ns);
-}
-
 void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	switch ((enum link_msg)m->type) {
@@ -370,9 +349,6 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 		return;
 	case LINK_MSG_DOWN:
 		on_down(l, m, now_ns);
-		return;
-	case LINK_MSG_PING:
-		on_ping(l, m, now_ns);
 		return;
 	case LINK_MSG_PROVEN:
 	case LINK_MSG_FAILED:
@@ -397,7 +373,6 @@ void rp_links_on_msg(
 	case LINK_MSG_VERDICT:
 	case LINK_MSG_UP:
 	case LINK_MSG_DOWN:
-	case LINK_MSG_PING:
 		link_owner_on_msg(l, m, now_ns);
 		return;
 	}

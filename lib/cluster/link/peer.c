@@ -47,7 +47,6 @@ void link_line_drop(struct link_line *line)
 {
 	line->peer->links->counters.frames_dropped += line->waiting;
 	line->waiting = 0;
-	line->open = NULL;
 	while (line->head != line->tail)
 		rte_pktmbuf_free(line->ring[line->head++ & line->ring_mask]);
 	rte_pktmbuf_free(line->pending);

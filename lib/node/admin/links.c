@@ -45,10 +45,9 @@ static void link_sum(struct rp_admin *admin, struct link_item *x, uint64_t *answ
 			x->l.rtt_ns = RP_MAX(x->l.rtt_ns, v->info.rtt_ns);
 			*answered_ns = RP_MAX(*answered_ns, v->info.answered_ns);
 			x->l.queued_frames += v->info.queued_frames;
-			x->l.streams_out += v->deliver.streams_out;
-			x->l.streams_in += v->deliver.streams_in;
-			x->l.messages += v->deliver.messages;
-			x->l.fallback_queues += v->deliver.flows_unary;
+			x->l.streams += v->streams.open;
+			x->l.fallback_streams += v->streams.fallback;
+			x->l.queued_bytes += v->streams.queued_bytes;
 		}
 	}
 }
@@ -60,10 +59,8 @@ static void line_streams(struct rp_admin *admin, uint64_t node, Ringpost__V1__Bu
 			const struct rp_engine_peer_view *v =
 				&admin->snapshots->shards[s].links_known[i];
 
-			if (v->node != node)
-				continue;
-			b->streams_out += v->streams_out[b->link];
-			b->streams_in += v->streams_in[b->link];
+			if (v->node == node)
+				b->streams += v->streams.on_link[b->link];
 		}
 	}
 }

@@ -198,20 +198,22 @@ static void on_consumers(struct rp_grpc_call *call, const uint8_t *data, size_t 
 static void stream_fill(Ringpost__V1__StreamView *x, struct rp_engine_view_row *row,
 	const struct rp_snapshot_query *query)
 {
-	const struct rp_deliver_stream_info *t = &row->stream;
+	const struct rp_stream_info *t = &row->stream;
 
 	ringpost__v1__stream_view__init(x);
-	x->queue = row->name;
 	x->node = t->node;
 	x->shard = query->shard;
-	x->direction = (char *)(t->out ? "out" : "in");
-	x->kind = (char *)(t->type == RP_QMSG_FORWARD ? "forward" : "deliver");
-	x->state = (char *)t->state;
-	x->messages = t->messages;
-	x->answered = t->done;
-	x->credit_messages = t->credit_messages;
+	x->state = (char *)(t->open ? "open" : "opening");
+	x->first_hash = t->first_hash;
+	x->last_hash = t->last_hash;
+	x->path = (char *)(t->path == RP_STREAM_PATH_LINK ? "link" : "grpc");
+	x->link = t->link;
+	x->protocol_version = t->version;
+	x->queued_bytes = t->queued_bytes;
 	x->credit_bytes = t->credit_bytes;
-	x->quiet_ns = t->quiet_ns;
+	x->sent_bytes = t->sent_bytes;
+	x->received_bytes = t->received_bytes;
+	x->resets = t->resets;
 }
 
 static void streams_reply(struct rp_admin *admin, struct admin_request *a)

@@ -46,7 +46,7 @@ static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 		r->unacked += (uint32_t)snap->queue.unacked;
 		r->memory_bytes += snap->queue.memory_bytes;
 		r->memory_limit_bytes = snap->queue.budget.limit_bytes;
-		r->streams += snap->deliver_info.streams_out + snap->deliver_info.streams_in;
+		r->streams += snap->streams_info.open;
 	}
 }
 

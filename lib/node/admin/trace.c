@@ -31,7 +31,7 @@ static void step_fill(struct step_item *x, const struct rp_queue_trace_step *s)
 {
 	ringpost__v1__trace_step__init(&x->s);
 	x->uuid[0] = '\0';
-	if (!rp_uuid_is_zero(s->consumer)) {
+	if (memcmp(s->consumer, (const uint8_t[RP_UUID_BYTES]){0}, RP_UUID_BYTES) != 0) {
 		rp_uuid_format(s->consumer, x->uuid);
 		x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	}

@@ -74,8 +74,9 @@ struct rp_broker_ops {
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
 	/** Sends a frame over the gRPC fallback. After 0, rp_broker_fallback_result() follows. */
 	int (*fallback_call)(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
-	/** Completes rp_broker_fallback_receive(). `response` is empty for a malformed frame. */
-	void (*fallback_respond)(void *ctx, uint64_t token, struct rp_span response);
+	/** Completes rp_broker_fallback_receive(). `failed` means that the shard refused the frame.
+	 */
+	void (*fallback_respond)(void *ctx, uint64_t token, bool failed);
 
 	/* Policy. Each of these callbacks may be NULL. */
 
@@ -294,20 +295,15 @@ void rp_broker_peer_result(struct rp_broker *b, uint64_t token, bool failed, str
 int rp_broker_on_request(struct rp_broker *b, uint64_t from, enum rp_repl_kind kind,
 	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now);
 
-/**
- * Completes the ops->fallback_call() with this token. An unknown token is ignored.
- *
- * @param response The bytes that the peer's ops->fallback_respond() produced.
- */
-void rp_broker_fallback_result(
-	struct rp_broker *b, uint64_t token, bool failed, struct rp_span response);
+/** Completes the ops->fallback_call() with this token. An unknown token is ignored. */
+void rp_broker_fallback_result(struct rp_broker *b, uint64_t token, bool failed);
 
 /**
- * Passes a frame that `node` sent over the gRPC fallback to the shard of the frame's queue.
+ * Passes a frame that `node` sent over the gRPC fallback to the shard of the frame's stream.
  *
  * @param frame Copied.
  * @param token Passed to ops->fallback_respond().
- * @return 0; -EINVAL if the frame is malformed; -EAGAIN if the ring or the mbuf pool is full.
+ * @return 0; -EINVAL if the frame is malformed; -EAGAIN if too many frames are waiting.
  */
 int rp_broker_fallback_receive(
 	struct rp_broker *b, uint64_t node, struct rp_span frame, uint64_t token);

@@ -241,10 +241,7 @@ void broker_peers_free(struct rp_broker *b);
  * call cannot start, the failure is reported to `shard`.
  */
 void broker_on_fallback_out(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
-/**
- * Handles FALLBACK_IN_DONE by responding to the peer's gRPC call with the status, the epoch and the
- * dispatcher. The response is empty if the shard reports a failure.
- */
+/** Handles FALLBACK_IN_DONE by completing the peer's gRPC call. */
 void broker_on_fallback_in_done(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Forgets the gRPC calls that are still in flight. */
 void broker_fallback_free(struct rp_broker *b);
@@ -348,6 +345,7 @@ struct rp_broker {
 	struct rp_list policy_sets; /**< policies.c: the sets still in use, newest last. */
 	struct broker_peers peers;
 	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */
+	uint32_t fallback_frames;      /**< fallback.c: incoming frames that await their shard. */
 	struct broker_relays relays;
 	struct broker_submissions submissions;
 	struct broker_consumers consumers;

@@ -102,7 +102,7 @@ static void set_fallback(struct rp_broker *b, uint64_t node, bool up)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_SET_FALLBACK,
-		.set_fallback = {.node = node, .up = up, .last_contact_ns = b->now.ns},
+		.set_fallback = {.node = node, .up = up},
 	};
 
 	for (uint32_t s = 0; s < b->shards; s++)

@@ -2,7 +2,7 @@
 
 /*
  * Handles the calls that peers make to this node: Apply and Sync replicate keys, and DeliverOne
- * carries a queue frame over the gRPC fallback.
+ * carries a stream frame over the gRPC fallback.
  */
 
 #include <errno.h>
@@ -47,18 +47,19 @@ static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_s
 			"ringpost: the request is not a valid frame");
 	else if (rc != 0)
 		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_UNAVAILABLE,
-			"ringpost: the ring to the shard is full");
+			"ringpost: the node has no buffer for the frame");
 }
 
-void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
+void control_peer_service_respond(void *ctx, uint64_t token, bool failed)
 {
 	struct rp_control *ctl = ctx;
 
-	if (answer.length == 0)
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: the request is not a valid frame");
+	if (failed)
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_ABORTED,
+			"ringpost: the frame is malformed, or its stream has been reset");
 	else
-		rp_peer_reply(rp_api_peer(ctl->api), token, answer);
+		rp_peer_reply(
+			rp_api_peer(ctl->api), token, (struct rp_span){(const uint8_t *)"", 0});
 }
 
 struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl)

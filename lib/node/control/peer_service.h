@@ -19,6 +19,6 @@ struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl);
  * Completes a peer's DeliverOne call; a callback of the broker.
  *
  * @param ctx The struct rp_control.
- * @param answer The shard's response frame, or an empty span if the request was malformed.
+ * @param failed The shard has refused the frame.
  */
-void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer);
+void control_peer_service_respond(void *ctx, uint64_t token, bool failed);

@@ -28,7 +28,6 @@
 #include <node/control/control_priv.h>
 #include <node/control/auth.h>
 #include <node/control/zone.h>
-#include <node/control/fallback_stream.h>
 
 /** The timeout of calls to a peer. Replication applies its own, shorter timeout. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
@@ -415,7 +414,6 @@ static void on_peer_task(void *ctx)
 			p->want_hangup = false;
 			p->state = CONTROL_PEER_IDLE;
 			p->channel = NULL;
-			control_fallback_stream_close(p);
 			rp_loop_timer_cancel(&p->announce_timer);
 			rp_grpc_channel_destroy(channel);
 		}
@@ -436,7 +434,6 @@ void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 		RP_ASSERT(p != NULL);
 		p->ctl = ctl;
 		p->id = peer;
-		rp_list_init(&p->deliver_open);
 		ctl->peers.slots[peer] = p;
 	}
 	/* The slot may have belonged to another peer. */
@@ -478,14 +475,10 @@ static void on_call_done(
 	bool failed = code != RP_GRPC_OK;
 
 	call->peer->calls_open--;
-	if (!call->deliver) {
+	if (call->deliver)
+		rp_broker_fallback_result(ctl->broker, call->token, failed);
+	else
 		rp_broker_peer_result(ctl->broker, call->token, failed, answer, control_now(ctl));
-	} else {
-		struct rp_span frame = {0};
-
-		failed = failed || rp_peer_decode_frame(answer, &frame) != 0;
-		rp_broker_fallback_result(ctl->broker, call->token, failed, frame);
-	}
 	free(call);
 	control_kick(ctl);
 }
@@ -575,8 +568,6 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 
 	if (!p)
 		return -ENOTCONN;
-	if (control_peer_offers_no_links(p) && control_fallback_stream_send(p, frame, token) == 0)
-		return 0;
 	message = rp_peer_encode_frame(frame, &length);
 	rc = start_call(
 		p, RP_PEER_PATH_DELIVER_ONE, (struct rp_span){message, length}, token, true);
@@ -609,7 +600,6 @@ static void peers_fini(struct rp_control *ctl)
 		if (!p)
 			continue;
 		p->state = CONTROL_PEER_IDLE;
-		control_fallback_stream_close(p);
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
 		free(p);

@@ -51,11 +51,7 @@ struct control_peer {
 	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
 	uint32_t calls_open;
 	struct rp_loop_timer announce_timer;
-	/** The open fallback stream (see fallback_stream.h), or NULL. */
-	struct rp_grpc_client_call *deliver;
-	struct rp_list deliver_open; /**< frames on that stream that await a response */
-	bool no_deliver;	     /**< the peer supports only DeliverOne, not the stream */
-	const char *dial_refusal;    /**< why the node does not dial the peer, as last logged */
+	const char *dial_refusal; /**< why the node does not dial the peer, as last logged */
 	/** the last logged disagreement between peer_zones and the peer's record */
 	char zones[480];
 };
@@ -81,7 +77,7 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 	uint64_t token);
 
 /**
- * Sends a queue frame to a node over the gRPC fallback; a callback of the broker.
+ * Sends a stream frame to a node over the gRPC fallback; a callback of the broker.
  *
  * @return 0 if rp_broker_fallback_result() will follow with `token`, or -ENOTCONN.
  */

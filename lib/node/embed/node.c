@@ -36,18 +36,6 @@
 
 #include "node_priv.h"
 
-/**
- * Parts of the message pool that queues may not fill: 1/CONTROL_PART is reserved for operations and
- * registry records, and 1/PARTIAL_PART for messages that are still arriving over links.
- */
-#define CONTROL_PART 16
-#define PARTIAL_PART 8
-/**
- * The average payload of one buffer of an arriving message. The last buffer of a frame is rarely
- * full.
- */
-#define PARTIAL_BYTES (QUEUE_ROOM * 3 / 4)
-
 /** The number of consumers that one shard serves. */
 #define CONSUMERS_MAX 65536
 /** A delivery that cannot be written to its client for this long returns to the queue. */
@@ -399,7 +387,6 @@ static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t
 static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_config *e)
 {
 	const struct rp_conf *c = n->conf;
-	uint32_t partial = n->queue_pool->size / PARTIAL_PART;
 
 	*e = (struct rp_engine_config){
 		.shard = shard,
@@ -420,30 +407,16 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.heartbeat_ns = c->links.heartbeat_ms * RP_NS_PER_MS,
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS,
 			.handshake_grace_ns = c->links.handshake_grace_ms * RP_NS_PER_MS,
-			.peer_queue_frames = c->links.peer_queue_frames,
 			.peers_max = c->limits.peers,
 			.handshakes_max = c->limits.handshakes,
 			.tls_client = n->tls.client[shard],
 			.tls_server = n->tls.server[shard],
 			.data_pool = n->queue_pool,
 			.pool = n->frame_pool},
-		.deliver = {.node = n->id,
-			.shard = shard,
-			.shards = n->shards,
-			.links = c->links.per_peer,
-			.message_bytes_max =
-				(uint32_t)rp_conf_message_bytes(c) + RP_LETTER_HEAD_BYTES_MAX,
-			.window_bytes = c->deliver.window_kib << 10,
-			.peer_budget_bytes = 64u << 20,
-			.budget_bytes = partial / n->shards * PARTIAL_BYTES,
-			.payload_pool = n->queue_pool,
-			.streams_max = c->limits.streams / n->shards,
-			.peers_max = c->limits.peers,
-			.peer_messages_max = 65536,
-			.messages_max = 131072,
-			.idle_ns = c->deliver.idle_s * RP_NS_PER_S,
-			.unary_fallback = c->deliver.unary_fallback,
-			.pool = n->frame_pool},
+		.streams = {.window_bytes = c->deliver.window_kib << 10,
+			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS,
+			.pool = n->queue_pool},
+		.fallback_disabled = !c->deliver.unary_fallback,
 		.queue = {.node = n->id,
 			.queues_max = c->limits.queues / n->shards + 1,
 			.consumers_max = CONSUMERS_MAX,
@@ -460,15 +433,6 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 	};
 	random_bytes(&e->queue.seed, sizeof(e->queue.seed));
 	memcpy(e->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
-	/*
-	 * Frames from other shards wait in the link's send queue. Together, the other shards may
-	 * fill three quarters of that queue, which leaves space for the shard that owns the link.
-	 */
-	if (e->link_shards != 1u << shard && n->shards > 1) {
-		e->deliver.peer_frames_max =
-			RP_MAX(c->links.peer_queue_frames * 3 / 4 / (n->shards - 1), 64u);
-		e->deliver.peer_budget_bytes = 16u << 20;
-	}
 }
 
 /*

@@ -177,30 +177,6 @@ static void add_one_queue(
 }
 
 /** The values of the label `reason`, one table for each metric that has the label. */
-static const char *const fallback_reasons[] = {
-	[RP_DELIVER_FALLBACK_LINK_DOWN] = "link_down",
-	[RP_DELIVER_FALLBACK_STALL] = "backpressure",
-	[RP_DELIVER_FALLBACK_OPEN_REFUSED] = "refused",
-	[RP_DELIVER_FALLBACK_NO_STREAM] = "stream_limit",
-};
-_Static_assert(
-	RP_ARRAY_SIZE(fallback_reasons) == RP_DELIVER_FALLBACK_COUNT, "each reason needs a label");
-
-static const char *const violation_reasons[] = {
-	[RP_DELIVER_VIOLATION_HEADER] = "bad_header",
-	[RP_DELIVER_VIOLATION_TYPE] = "bad_frame_type",
-	[RP_DELIVER_VIOLATION_FIELDS] = "malformed_fields",
-	[RP_DELIVER_VIOLATION_HANDLE] = "unknown_stream",
-	[RP_DELIVER_VIOLATION_ROUTE] = "wrong_shard",
-	[RP_DELIVER_VIOLATION_CREDIT] = "credit_exceeded",
-	[RP_DELIVER_VIOLATION_LENGTH] = "bad_length",
-	[RP_DELIVER_VIOLATION_SEQUENCE] = "bad_sequence",
-	[RP_DELIVER_VIOLATION_ORDER] = "bad_continuation",
-	[RP_DELIVER_VIOLATION_NO_BUFFERS] = "no_buffers",
-};
-_Static_assert(RP_ARRAY_SIZE(violation_reasons) == RP_DELIVER_VIOLATION_COUNT,
-	"each reason needs a label");
-
 static const char *const down_reasons[] = {
 	[RP_LINK_DOWN_CLOSED] = "closed_by_peer",
 	[RP_LINK_DOWN_RESET] = "reset",
@@ -247,23 +223,16 @@ static void add_reason(struct rp_metrics *m, enum rp_metric_id id, unsigned shar
 	rp_metrics_add(m, id, labels, value);
 }
 
-static void add_deliver(struct rp_metrics *m, unsigned shard, const char *labels,
-	const struct rp_engine_snapshot *s)
+static void add_streams(
+	struct rp_metrics *m, const char *labels, const struct rp_engine_snapshot *s)
 {
-	const struct rp_deliver_counters *d = &s->deliver;
-
-#define X(field, text) rp_metrics_add(m, RP_METRIC_deliver_##field, labels, d->field);
-	RP_DELIVER_COUNTERS(X)
+#define X(field, text) rp_metrics_add(m, RP_METRIC_stream_##field, labels, s->streams.field);
+	RP_STREAM_COUNTERS(X)
 #undef X
-	rp_metrics_add(m, RP_METRIC_deliver_streams_out, labels, s->deliver_info.streams_out);
-	rp_metrics_add(m, RP_METRIC_deliver_streams_in, labels, s->deliver_info.streams_in);
-	rp_metrics_add(m, RP_METRIC_deliver_messages, labels, s->deliver_info.messages);
-	for (unsigned i = 0; i < RP_DELIVER_FALLBACK_COUNT; i++)
-		add_reason(m, RP_METRIC_deliver_fallbacks, shard, fallback_reasons[i],
-			d->fallbacks[i]);
-	for (unsigned i = 0; i < RP_DELIVER_VIOLATION_COUNT; i++)
-		add_reason(m, RP_METRIC_deliver_violations, shard, violation_reasons[i],
-			d->violations[i]);
+	rp_metrics_add(m, RP_METRIC_stream_open, labels, s->streams_info.open);
+	rp_metrics_add(m, RP_METRIC_stream_on_fallback, labels, s->streams_info.fallback);
+	rp_metrics_add(m, RP_METRIC_stream_queued_bytes, labels, s->streams_info.queued_bytes);
+	rp_metrics_add(m, RP_METRIC_stream_buffer_bytes, labels, s->streams_info.buffer_bytes);
 }
 
 static void add_links(struct rp_metrics *m, unsigned shard, const char *labels,
@@ -320,7 +289,7 @@ void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engi
 		rp_metrics_add(m, RP_METRIC_queue_memory_limit, "", s->queue.budget.limit_bytes);
 	for (uint32_t i = 0; i < s->queue_count; i++)
 		add_one_queue(m, shard, &s->queues[i]);
-	add_deliver(m, shard, labels, s);
+	add_streams(m, labels, s);
 	if (s->has_links)
 		add_links(m, shard, labels, s);
 	if (s->has_ktcp)

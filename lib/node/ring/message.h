@@ -157,8 +157,6 @@ struct rp_ring_set_peer {
 struct rp_ring_set_fallback {
 	uint64_t node;
 	bool up;
-	/** If not `up`: the last time at which the peer may have been in contact over gRPC. */
-	uint64_t last_contact_ns;
 };
 
 /**
@@ -229,25 +227,23 @@ struct rp_ring_stop {
 /* ---- The gRPC fallback, in both directions ---- */
 
 /**
- * A frame that travels in a DeliverOne call instead of a link. mbuf: the frame.
- *
- * - FALLBACK_OUT asks the control thread to send the frame to `node`.
- * - FALLBACK_IN passes the shard a frame that `node` sent.
+ * FALLBACK_OUT asks the control thread to send a stream frame in a DeliverOne call. mbuf: the
+ * frame. FALLBACK_OUT_DONE repeats the fields when the call has ended.
  */
-struct rp_ring_fallback_frame {
-	uint64_t token;
+struct rp_ring_fallback_out {
 	uint64_t node;
+	uint32_t hash, call; /**< See rp_streams_ops.fallback_send(). */
+	bool failed;	     /**< In the response: the frame may be lost. */
 };
 
-/** FALLBACK_OUT_DONE and FALLBACK_IN_DONE carry the result of a DeliverOne call. */
-struct rp_ring_fallback_result {
+/**
+ * FALLBACK_IN passes a shard the stream frame of a DeliverOne call from `node`. mbuf: the frame.
+ * FALLBACK_IN_DONE repeats the fields when the shard has processed the frame.
+ */
+struct rp_ring_fallback_in {
 	uint64_t token;
-	/** The call failed or the frame was malformed. The remaining fields are then unused. */
-	bool failed;
-	enum rp_qstatus status;
-	/* If the status is RP_Q_MOVED: the queue's current epoch and dispatcher. */
-	uint32_t epoch;
-	uint64_t dispatcher;
+	uint64_t node;
+	bool failed; /**< In the response: the shard refused the frame. */
 };
 
 /* ---- Shard to control thread ---- */
@@ -308,7 +304,7 @@ struct rp_ring_command_done {
  */
 struct rp_ring_frame {
 	uint64_t node;	 /**< The peer. */
-	uint32_t bundle; /**< The receiver drops the frame if this bundle has closed meanwhile. */
+	uint32_t bundle; /**< FRAME_OUT is dropped if this bundle has closed meanwhile. */
 };
 
 /**
@@ -459,8 +455,8 @@ struct rp_ring_msg {
 		struct rp_ring_tap tap;
 		struct rp_ring_stop stop, stopped;
 
-		struct rp_ring_fallback_frame fallback_in, fallback_out;
-		struct rp_ring_fallback_result fallback_in_done, fallback_out_done;
+		struct rp_ring_fallback_in fallback_in, fallback_in_done;
+		struct rp_ring_fallback_out fallback_out, fallback_out_done;
 
 		struct rp_ring_consumer_presence consumer_presence;
 		struct rp_ring_claimed claimed;

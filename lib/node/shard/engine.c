@@ -12,7 +12,7 @@
  *   stream_ops.c  passes the callbacks of the streams to the queues
  *   links.c       moves frames between links and streams, across shards if necessary
  *   ports.c       owns the TCP stacks, and moves packets between shards
- *   peers.c       tracks which nodes are reachable
+ *   peers.c       chooses the path to each node
  *   snapshot.c    copies statistics for metrics and the Admin service
  *   view.c        lists queues, consumers, streams and messages in pages
  */
@@ -87,12 +87,13 @@ struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 	e->ctx = ctx;
 	e->now_ns = now_ns;
 	e->peers = (struct rp_hmap){.chains = e->peer_chains, .bits = ENGINE_PEER_BITS};
-	e->deliver = rp_deliver_create(&config->deliver, &engine_stream_ops, e);
 	queue.shard = e->shard;
 	queue.shards = e->shards;
-	e->queues = e->deliver ? rp_queues_create(&queue, &engine_queue_ops, e, now_ns) : NULL;
+	e->queues = rp_queues_create(&queue, &engine_queue_ops, e, now_ns);
 	if (!e->queues)
 		rc = -errno;
+	if (rc == 0)
+		rc = engine_streams_create(e, config);
 	if (rc == 0)
 		rc = engine_ports_create(e, config, now_ns);
 	if (rc == 0)
@@ -109,7 +110,7 @@ void rp_engine_destroy(struct rp_engine *e)
 	if (!e)
 		return;
 	rp_links_destroy(e->links);
-	rp_deliver_destroy(e->deliver);
+	rp_streams_destroy(e->streams);
 	rp_queues_destroy(e->queues);
 	engine_outbox_free(e);
 	engine_ports_destroy(e);
@@ -137,28 +138,16 @@ void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
  */
 static void stop_check(struct rp_engine *e)
 {
-	struct rp_deliver_info info;
-
 	if (e->stop_phase == RP_RING_STOP_NONE)
 		return;
-	rp_deliver_info(e->deliver, 0, &info);
 	if (e->stop_phase == RP_RING_STOP_QUEUES &&
-		(info.messages > 0 || rp_queues_is_handing_over(e->queues)))
+		(!rp_streams_idle(e->streams) || rp_queues_is_handing_over(e->queues)))
 		return;
 	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
 		return;
 	engine_send(e, ENGINE_THREAD_CONTROL,
 		&(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED, .stopped.phase = e->stop_phase});
 	e->stop_phase = RP_RING_STOP_NONE;
-}
-
-/* Lets the streams retry after a full ring to a link's shard refused a frame. */
-static void unblock(struct rp_engine *e, uint64_t now_ns)
-{
-	e->out_blocked = false;
-	for (uint32_t i = 0; i < e->peer_count; i++)
-		if (e->peer_slots[i].bundle != 0)
-			rp_deliver_on_link_space(e->deliver, e->peer_slots[i].by_node.key, now_ns);
 }
 
 bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
@@ -168,8 +157,6 @@ bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
 	e->now_ns = now_ns;
 	for (uint32_t i = 0; i < e->port_count; i++)
 		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
-	if (e->out_blocked)
-		unblock(e, now_ns);
 	if (e->links)
 		rp_links_poll(e->links, now_ns);
 	if (e->outbox_threads != 0)
@@ -182,7 +169,7 @@ bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
 	bool busy;
 
 	e->now_ns = now_ns;
-	busy = rp_deliver_poll(e->deliver, now_ns);
+	busy = rp_streams_poll(e->streams, now_ns);
 	if (e->links)
 		rp_links_flush(e->links, now_ns);
 	for (uint32_t i = 0; i < e->port_count; i++)
@@ -202,7 +189,7 @@ bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns)
 uint64_t rp_engine_next_deadline(const struct rp_engine *e)
 {
 	uint64_t at =
-		RP_MIN(rp_queues_next_deadline(e->queues), rp_deliver_next_deadline(e->deliver));
+		RP_MIN(rp_queues_next_deadline(e->queues), rp_streams_next_deadline(e->streams));
 
 	if (engine_ports_waiting(e))
 		return 0;
@@ -225,9 +212,9 @@ struct rp_links *rp_engine_links(struct rp_engine *e)
 	return e->links;
 }
 
-struct rp_deliver *rp_engine_deliver(struct rp_engine *e)
+struct rp_streams *rp_engine_streams(struct rp_engine *e)
 {
-	return e->deliver;
+	return e->streams;
 }
 
 struct rp_tcp_stack *rp_engine_tcp(struct rp_engine *e, uint32_t port)

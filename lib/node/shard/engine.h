@@ -30,7 +30,7 @@
 
 #include <base/util/transport.h>
 #include <base/util/units.h>
-#include <cluster/stream/deliver.h>
+#include <cluster/stream/stream.h>
 #include <cluster/link/link.h>
 #include <queue/service.h>
 #include <net/tcp/tcp.h>
@@ -92,7 +92,9 @@ struct rp_engine_config {
 	uint16_t listen_port;	   /**< The TCP port of links.listen, used on every transport. */
 	/** The engine fills in shard, shards, lead and owner_shards. */
 	struct rp_links_config links;
-	struct rp_deliver_config deliver;
+	/** The engine fills in every field except window_bytes, dead_after_ns and pool. */
+	struct rp_streams_config streams;
+	bool fallback_disabled; /**< Streams avoid the gRPC fallback. SET_LIMITS changes this. */
 	struct rp_queues_config queue; /**< The engine fills in `shard` and `shards`. */
 };
 
@@ -212,7 +214,7 @@ struct rp_queues *rp_engine_queues(struct rp_engine *e);
 struct rp_links *rp_engine_links(struct rp_engine *e);
 
 /** Returns the shard's stream layer, for inspection. The engine owns the object. */
-struct rp_deliver *rp_engine_deliver(struct rp_engine *e);
+struct rp_streams *rp_engine_streams(struct rp_engine *e);
 
 /** Returns the TCP stack of a port, or NULL if this shard has none. The engine owns the stack. */
 struct rp_tcp_stack *rp_engine_tcp(struct rp_engine *e, uint32_t port);

@@ -19,15 +19,7 @@
 struct engine_peer {
 	struct rp_hmap_node by_node;
 	uint32_t bundle; /**< The id of the bundle that is up, or 0. */
-	/** A bundle that violated the protocol. Its remaining frames are dropped. */
-	uint32_t broken;
-	bool unary;	  /**< The gRPC fallback is available. */
-	bool unreachable; /**< No path is available, and the queues know of the loss. */
-	/**
-	 * When this node sent the last PING that the peer answered, and when this node last
-	 * answered a PING from the peer. rp_queue_peer_lost() starts its timeouts from these times.
-	 */
-	uint64_t ping_sent_ns, ping_answered_ns;
+	bool unary;	 /**< A gRPC connection to the node is up. */
 };
 
 /** The number by which the engine's tables know the control thread. Shards use their index. */
@@ -75,7 +67,7 @@ struct rp_engine {
 	struct rp_ring_msg packets_in[RP_SHARDS_MAX];
 	struct rp_transport *ktcp;
 	struct rp_links *links; /**< NULL if the node has no links. */
-	struct rp_deliver *deliver;
+	struct rp_streams *streams;
 	struct rp_queues *queues;
 	/** The zone rules, borrowed from the control thread. May be NULL. */
 	const struct engine_rules *rules;
@@ -87,8 +79,7 @@ struct rp_engine {
 	 */
 	struct rp_place *peer_places;
 	uint32_t peer_count;
-	/** A FRAME_OUT was refused, so the streams wait for a retry. */
-	bool out_blocked;
+	bool fallback_disabled;		    /**< The option deliver.unary_fallback is off. */
 	enum rp_ring_stop_phase stop_phase; /**< The phase of the STOP that awaits its response. */
 	struct rp_engine_counters counters;
 	bool draining, stopping; /**< The two causes of the queues' mode. */
@@ -96,6 +87,7 @@ struct rp_engine {
 	uint32_t service_count;
 	/** The messages that wait for space in the ring to each thread, oldest first. */
 	struct rp_list outbox[ENGINE_THREAD_CONTROL + 1];
+	uint32_t outbox_count[ENGINE_THREAD_CONTROL + 1];
 	uint64_t outbox_threads; /**< Bit mask of the threads whose outbox is not empty. */
 	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
 };
@@ -129,21 +121,27 @@ void engine_outbox_free(struct rp_engine *e);
 /**
  * Finds the entry for a node, and creates the entry if necessary.
  *
- * @return The entry, or NULL if all RP_PEERS_MAX entries belong to reachable peers.
+ * @return The entry, or NULL if all RP_PEERS_MAX entries belong to peers that have a path.
  */
 struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node);
 
 /**
- * Records that the bundle to a node came up or went down, and notifies the streams and queues.
+ * Records that the bundle to a node came up or went down, and updates the path of the streams.
  *
  * @param bundle The id of the new bundle, or 0 if no bundle is up.
  */
 void engine_peer_set_bundle(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns);
 
+/** Handles SET_FALLBACK, which reports whether a gRPC connection to a node is up. */
+void engine_on_set_fallback(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
+
 /**
- * Records whether the gRPC fallback to a node is available, and notifies the streams and queues.
+ * Applies the options of SET_LIMITS that concern the streams.
+ *
+ * @param value_bytes_max The size of the largest value, from which the buffer limit is derived.
  */
-void engine_peer_set_fallback(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns);
+void engine_streams_set_limits(
+	struct rp_engine *e, bool fallback_enabled, uint32_t value_bytes_max, uint64_t now_ns);
 
 /* ---- ports.c ---- */
 
@@ -186,30 +184,19 @@ void engine_on_link(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 
 /**
- * Implements rp_deliver_ops.frame_out. Sends a frame on the link that `hash` selects, through the
+ * Implements rp_streams_ops.link_send. Sends a frame on the link that `hash` selects, through the
  * link's shard if necessary.
  *
- * @return 0 if the frame was taken, -EAGAIN for backpressure, or -ENOTCONN if the bundle is down.
+ * @return 0 if the frame was taken, -EAGAIN or -ENOBUFS for backpressure, or -ENOTCONN if the
+ *   bundle is down.
  */
-int engine_frame_out(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
-
-/**
- * Implements rp_deliver_ops.frame_append. Reserves space for a small frame in the link's output.
- *
- * @return The space, or NULL if the link is on another shard or has no space.
- */
-uint8_t *engine_frame_append(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
+int engine_link_send(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame);
 
 /** Sends the frame of a FRAME_OUT on a link of this shard, and takes the mbuf. */
 void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
 
 /** Passes the frame of a FRAME_IN to this shard's streams, and takes the mbuf. */
 void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
-
-/** Implements rp_deliver_ops.violation. Logs the violation and closes the bundle to the node. */
-void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why);
 
 /* ---- clients.c ---- */
 
@@ -232,8 +219,30 @@ int engine_client_call(void *ctx, const struct rp_queue_request *request, const 
 
 /* ---- stream_ops.c ---- */
 
-/** The callbacks of cluster/stream. The context is the engine. */
-extern const struct rp_deliver_ops engine_stream_ops;
+/**
+ * Returns the limit for the stream buffers of one peer. A transaction can return 128 values in one
+ * frame, and a buffer has up to a quarter of spare capacity.
+ */
+static inline uint64_t engine_peer_buffer_bytes(uint32_t value_bytes_max)
+{
+	return RP_MIN(
+		RP_MAX(value_bytes_max * 170ull, 256ull << 20), 3ull * RP_QUEUE_FRAME_BYTES_MAX);
+}
+
+/** Creates e->streams. Returns 0, -EINVAL or -ENOMEM. */
+int engine_streams_create(struct rp_engine *e, const struct rp_engine_config *c);
+
+/** Implements rp_queue_ops.send with rp_stream_send(). `ctx` is the engine. */
+uint8_t *engine_stream_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes);
+
+/** Implements rp_queue_ops.congested with rp_stream_congested(). `ctx` is the engine. */
+bool engine_stream_congested(void *ctx, uint64_t node, uint32_t hash);
+
+/** Passes the frame of a FALLBACK_IN to the streams, takes the mbuf, and responds. */
+void engine_on_fallback_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
+
+/** Passes the result of a gRPC call, from FALLBACK_OUT_DONE, to the streams. */
+void engine_on_fallback_out_done(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
 
 /* ---- queue_ops.c ---- */
 

@@ -113,46 +113,6 @@ static void on_set_node(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 		return;
 	if (e->links)
 		rp_links_remove_peer(e->links, m->set_node.node, now_ns);
-	rp_deliver_peer_remove(e->deliver, m->set_node.node, now_ns);
-}
-
-static void on_set_fallback(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(e, m->set_fallback.node);
-
-	if (p && !m->set_fallback.up) {
-		p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->set_fallback.last_contact_ns);
-		p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->set_fallback.last_contact_ns);
-	}
-	engine_peer_set_fallback(e, m->set_fallback.node, m->set_fallback.up, now_ns);
-}
-
-static void on_fallback_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
-{
-	struct rp_deliver_response answer = {0};
-	int rc = rp_deliver_on_fallback_frame(
-		e->deliver, m->fallback_in.node, m->mbuf, &answer, now_ns);
-	const struct rp_ring_msg done = {
-		.type = RP_RING_MSG_FALLBACK_IN_DONE,
-		.fallback_in_done = {.token = m->fallback_in.token,
-			.failed = rc != 0,
-			.status = answer.status,
-			.epoch = answer.epoch,
-			.dispatcher = answer.dispatcher},
-	};
-
-	e->counters.grpc_responses++;
-	engine_send(e, ENGINE_THREAD_CONTROL, &done);
-}
-
-static void on_fallback_out_done(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
-{
-	struct rp_deliver_response answer = {.status = m->fallback_out_done.status,
-		.epoch = m->fallback_out_done.epoch,
-		.dispatcher = m->fallback_out_done.dispatcher};
-
-	rp_deliver_fallback_result(e->deliver, m->fallback_out_done.token,
-		m->fallback_out_done.failed ? -EIO : 0, &answer, now_ns);
 }
 
 static void on_set_limits(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -160,9 +120,8 @@ static void on_set_limits(struct rp_engine *e, const struct rp_ring_msg *m, uint
 	const struct rp_ring_set_limits *limits = &m->set_limits;
 
 	rp_queues_set_limits(e->queues, &limits->queue);
-	rp_deliver_raise_message_bytes(
-		e->deliver, limits->queue.message_bytes_max + RP_LETTER_HEAD_BYTES_MAX);
-	rp_deliver_enable_fallback(e->deliver, limits->fallback_enabled, now_ns);
+	engine_streams_set_limits(
+		e, limits->fallback_enabled, limits->queue.value_bytes_max, now_ns);
 	e->draining = limits->draining;
 	update_mode(e, now_ns);
 }
@@ -264,13 +223,13 @@ void rp_engine_on_message(
 		on_set_peer(e, m, now_ns);
 		return;
 	case RP_RING_MSG_SET_FALLBACK:
-		on_set_fallback(e, m, now_ns);
+		engine_on_set_fallback(e, m, now_ns);
 		return;
 	case RP_RING_MSG_FALLBACK_IN:
-		on_fallback_in(e, m, now_ns);
+		engine_on_fallback_in(e, m, now_ns);
 		return;
 	case RP_RING_MSG_FALLBACK_OUT_DONE:
-		on_fallback_out_done(e, m, now_ns);
+		engine_on_fallback_out_done(e, m, now_ns);
 		return;
 	case RP_RING_MSG_SNAPSHOT:
 		on_snapshot(e, m, now_ns);

@@ -7,22 +7,19 @@
  * file passes such frames over the rings in both directions. The file also carries the LINK
  * messages with which the shards coordinate a bundle.
  *
- * Streams rely on frames arriving in order and without gaps. If a frame has to be dropped, the
- * shard closes the bundle. The nodes then reconnect, and the sender repeats every message that
- * lacks a hop ack.
+ * The credit of the streams bounds the frames that wait between shards. If a frame has to be
+ * dropped nevertheless, the shard closes the bundle, which resets the streams at both ends.
  */
 
 #include <errno.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include <rte_mbuf.h>
 
-#include <base/util/assert.h>
-#include <base/util/log.h>
-#include <base/util/node_name.h>
-#include <base/util/mbuf.h>
+#include <model/name_hash.h>
 #include <node/shard/engine_priv.h>
+
+/* The limit for received frames that wait for the ring to one shard. */
+#define OUTBOX_FRAMES_MAX (16 * RP_STREAM_WINDOW_FRAMES)
 
 static void links_post(void *ctx, unsigned shard, const struct rp_link_msg *l)
 {
@@ -34,7 +31,6 @@ static void links_post(void *ctx, unsigned shard, const struct rp_link_msg *l)
 void engine_on_link(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-
 	if (e->links)
 		rp_links_on_msg(e->links, from, &m->link, now_ns);
 }
@@ -73,96 +69,40 @@ static void links_on_down(void *ctx, uint64_t node, enum rp_link_down why, uint6
 	send_link_state(ctx, node, false);
 }
 
-/*
- * Returns the shard that a received frame belongs to, or a negative value if the header is invalid.
- */
-static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
+/* Passes a received frame to the shard of its stream. Returns false if the frame found no space. */
+static bool frame_route(struct rp_engine *e, uint64_t node, struct rte_mbuf *frame, uint64_t now_ns)
 {
 	struct rp_frame_header h;
+	unsigned shard;
 
 	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
-	return rp_frame_shard(&h, e->shards);
-}
-
-/*
- * Passes a received frame to another shard. If the shard is invalid or its ring is full, drops the
- * frame, closes the bundle and returns false.
- */
-static bool frame_reroute(
-	struct rp_engine *e, uint64_t node, int shard, struct rte_mbuf *frame, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(e, node);
-
-	if (shard >= 0 && p) {
-		struct rp_ring_msg m = {
-			.type = RP_RING_MSG_FRAME_IN,
-			.mbuf = frame,
-			.frame_in = {.node = node, .bundle = p->bundle},
-		};
-
-		if (engine_try_send(e, (unsigned)shard, &m) == 0) {
-			e->counters.frames_rerouted++;
-			return true;
-		}
-		e->counters.frames_overrun++;
-	} else {
-		e->counters.frames_misrouted++;
+	shard = rp_hash_pick(h.hash, e->shards);
+	if (shard == e->shard) {
+		rp_streams_on_frame(e->streams, node, RP_STREAM_PATH_LINK, frame, now_ns);
+		return true;
 	}
-	/* The stream now has a gap, so the bundle must restart. */
-	rte_pktmbuf_free(frame);
-	rp_links_violation(e->links, node, now_ns);
-	return false;
+	if (e->outbox_count[shard] >= OUTBOX_FRAMES_MAX)
+		return false;
+	e->counters.frames_rerouted++;
+	engine_send(e, shard,
+		&(struct rp_ring_msg){
+			.type = RP_RING_MSG_FRAME_IN, .mbuf = frame, .frame_in.node = node});
+	return true;
 }
 
-/*
- * Distributes received frames to their shards. Consecutive frames for this shard form one batch.
- * After an error, the remaining frames are dropped.
- */
 static void links_on_frames(
 	void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	struct rp_engine *e = ctx;
-	bool intact = true;
 	unsigned i = 0;
 
-	while (i < n && intact) {
-		int shard = frame_shard(e, frames[i]);
-		unsigned end = i + 1;
-
-		if (shard != (int)e->shard) {
-			intact = frame_reroute(e, node, shard, frames[i++], now_ns);
-			continue;
-		}
-		while (end < n && frame_shard(e, frames[end]) == shard)
-			end++;
-		intact = rp_deliver_on_frames(e->deliver, node, frames + i, end - i, now_ns);
-		i = end;
-	}
-	e->counters.frames_broken += n - i;
+	while (i < n && frame_route(e, node, frames[i], now_ns))
+		i++;
+	if (i == n)
+		return;
+	e->counters.frames_overrun += n - i;
 	rte_pktmbuf_free_bulk(frames + i, n - i);
-}
-
-static void links_on_space(void *ctx, uint64_t node, uint64_t now_ns)
-{
-	struct rp_engine *e = ctx;
-
-	rp_deliver_on_link_space(e->deliver, node, now_ns);
-}
-
-static void links_on_answered(void *ctx, uint64_t node, uint64_t sent_ns, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(ctx, node);
-
-	if (p)
-		p->ping_sent_ns = RP_MAX(p->ping_sent_ns, sent_ns);
-}
-
-static void links_on_ping(void *ctx, uint64_t node, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(ctx, node);
-
-	if (p)
-		p->ping_answered_ns = RP_MAX(p->ping_answered_ns, now_ns);
+	rp_links_violation(e->links, node, now_ns);
 }
 
 const struct rp_links_ops engine_links_ops = {
@@ -171,54 +111,27 @@ const struct rp_links_ops engine_links_ops = {
 	.on_up = links_on_up,
 	.on_down = links_on_down,
 	.on_frames = links_on_frames,
-	.on_space = links_on_space,
-	.on_answered = links_on_answered,
-	.on_ping = links_on_ping,
 };
 
 /* ---- frames from the streams and from other shards ---- */
 
-/*
- * Passes an outgoing frame to the shard that owns the link. Returns 0, or -EAGAIN if the ring is
- * full.
- */
-static int frame_post(struct rp_engine *e, unsigned owner, uint64_t node, uint32_t bundle,
-	uint32_t hash, struct rte_mbuf *frame)
-{
-	const struct rp_ring_msg m = {
-		.type = RP_RING_MSG_FRAME_OUT,
-		.hash = hash,
-		.mbuf = frame,
-		.frame_out = {.node = node, .bundle = bundle},
-	};
-
-	if (engine_try_send(e, owner, &m) == 0) {
-		e->counters.frames_rerouted++;
-		return 0;
-	}
-	e->out_blocked = true;
-	return -EAGAIN;
-}
-
-int engine_frame_out(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame)
+int engine_link_send(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame)
 {
 	struct rp_engine *e = ctx;
-	int owner = e->links ? rp_links_owner(e->links, node, hash) : -ENOTCONN;
+	uint32_t bundle = engine_peer_get(e, node)->bundle;
+	int owner = rp_links_owner(e->links, node, hash), rc;
 
 	if (owner < 0)
 		return -ENOTCONN;
 	if ((uint32_t)owner == e->shard)
 		return rp_links_send(e->links, node, bundle, hash, frame);
-	return frame_post(e, (unsigned)owner, node, bundle, hash, frame);
-}
-
-uint8_t *engine_frame_append(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes)
-{
-	struct rp_engine *e = ctx;
-
-	return e->links ? rp_links_append(e->links, node, bundle, hash, bytes) : NULL;
+	rc = engine_try_send(e, (unsigned)owner,
+		&(struct rp_ring_msg){.type = RP_RING_MSG_FRAME_OUT,
+			.hash = hash,
+			.mbuf = frame,
+			.frame_out = {.node = node, .bundle = bundle}});
+	e->counters.frames_rerouted += rc == 0;
+	return rc;
 }
 
 void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
@@ -242,27 +155,5 @@ void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 
 void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct engine_peer *p = engine_peer_get(e, m->frame_in.node);
-
-	if (p && p->bundle == m->frame_in.bundle && p->broken != m->frame_in.bundle) {
-		rp_deliver_on_frame(e->deliver, m->frame_in.node, m->mbuf, now_ns);
-		return;
-	}
-	e->counters.frames_broken++;
-	rte_pktmbuf_free(m->mbuf);
-}
-
-void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
-{
-	struct rp_engine *e = ctx;
-	struct engine_peer *p = engine_peer_get(e, node);
-
-	RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
-		"node %s violated the link protocol: %s; closing the bundle", RP_NODE_TEXT(node),
-		rp_deliver_violation_text(why));
-	/* Drop the frames of this bundle that are still in the rings from other shards. */
-	if (p)
-		p->broken = p->bundle;
-	if (e->links)
-		rp_links_violation(e->links, node, e->now_ns);
+	rp_streams_on_frame(e->streams, m->frame_in.node, RP_STREAM_PATH_LINK, m->mbuf, now_ns);
 }

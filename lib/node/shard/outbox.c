@@ -3,11 +3,11 @@
 /*
  * Sends ring messages to the control thread and to other shards, and handles full rings.
  *
- * A sender that can retry, such as a delivery or a frame, learns that the ring is full. Any other
- * message waits in the outbox, and the ring counts as full until that outbox is empty. The outbox
- * needs no limit of its own: each such message concerns a request, a subscription, a queue or a
- * bundle, whose numbers are limited, and the queues postpone their record writes while it is in
- * use.
+ * A sender that can retry, such as a delivery or an outgoing frame, learns that the ring is full.
+ * Any other message waits in the outbox, and the ring counts as full until that outbox is empty.
+ * The outbox needs no limit of its own: each such message concerns a request, a subscription, a
+ * queue or a bundle, whose numbers are limited, and the queues postpone their record writes while
+ * it is in use. links.c limits the received frames.
  */
 
 #include <errno.h>
@@ -44,6 +44,7 @@ void engine_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 	if (!(e->outbox_threads >> to & 1))
 		rp_list_init(&e->outbox[to]);
 	rp_list_push_back(&e->outbox[to], &w->link);
+	e->outbox_count[to]++;
 	e->outbox_threads |= 1ull << to;
 }
 
@@ -63,6 +64,7 @@ static void drain(struct rp_engine *e, bool discard)
 				rp_list_push_front(&e->outbox[to], n);
 				break;
 			}
+			e->outbox_count[to]--;
 			free(w);
 		}
 		if (!n)

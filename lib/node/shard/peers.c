@@ -3,23 +3,22 @@
 /*
  * The shard's table of peers.
  *
- * A peer is reachable while its bundle is up or its gRPC fallback is available. The streams need to
- * know about each of the two paths. The queues only need to know when the last path disappears and
- * when a path returns.
+ * The streams to a peer use the bundle while the bundle is up. Otherwise the streams use the gRPC
+ * fallback, if a connection is up and the configuration allows the fallback.
  */
 
 #include <node/shard/engine_priv.h>
 
 /*
- * Takes over the slot of an unreachable peer, or returns NULL. Node ids accumulate through reloads
- * and through restarts of nodes without a fixed id, so the table would otherwise fill up.
+ * Takes over the slot of a peer without a path, or returns NULL. Node ids accumulate through
+ * reloads and through restarts of nodes without a fixed id, so the table would otherwise fill up.
  */
 static struct engine_peer *reuse_unreachable_slot(struct rp_engine *e)
 {
 	for (uint32_t i = 0; i < e->peer_count; i++) {
 		struct engine_peer *p = &e->peer_slots[i];
 
-		if (!p->unreachable)
+		if (p->bundle != 0 || p->unary)
 			continue;
 		rp_hmap_remove(&e->peers, &p->by_node);
 		return p;
@@ -40,48 +39,47 @@ struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node)
 		p = reuse_unreachable_slot(e);
 	if (!p)
 		return NULL;
-	*p = (struct engine_peer){.unreachable = true};
+	*p = (struct engine_peer){0};
 	rp_hmap_insert(&e->peers, &p->by_node, node);
 	return p;
 }
 
-/* Notifies the queues if the peer has lost its last path or gained its first path. */
-static void update_reachability(struct rp_engine *e, struct engine_peer *p, uint64_t now_ns)
+static void update_path(struct rp_engine *e, const struct engine_peer *p, uint64_t now_ns)
 {
-	bool unreachable = p->bundle == 0 && !p->unary;
+	enum rp_stream_path path = RP_STREAM_PATH_NONE;
 
-	if (unreachable == p->unreachable)
-		return;
-	p->unreachable = unreachable;
-	if (unreachable)
-		rp_queue_peer_lost(
-			e->queues, p->by_node.key, p->ping_sent_ns, p->ping_answered_ns, now_ns);
-	else
-		rp_queue_peer_back(e->queues, p->by_node.key, now_ns);
+	if (p->bundle != 0)
+		path = RP_STREAM_PATH_LINK;
+	else if (p->unary && !e->fallback_disabled)
+		path = RP_STREAM_PATH_FALLBACK;
+	rp_streams_set_path(e->streams, p->by_node.key, path, now_ns);
 }
 
 void engine_peer_set_bundle(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns)
 {
 	struct engine_peer *p = engine_peer_get(e, node);
 
-	if (!p || p->bundle == bundle)
+	if (!p)
 		return;
-	if (p->bundle != 0)
-		rp_deliver_peer_down(e->deliver, node, now_ns);
 	p->bundle = bundle;
-	p->broken = 0;
-	if (bundle != 0 && rp_deliver_peer_up(e->deliver, node, bundle, now_ns) != 0)
-		p->bundle = 0;
-	update_reachability(e, p, now_ns);
+	update_path(e, p, now_ns);
 }
 
-void engine_peer_set_fallback(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns)
+void engine_on_set_fallback(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct engine_peer *p = engine_peer_get(e, node);
+	struct engine_peer *p = engine_peer_get(e, m->set_fallback.node);
 
-	if (!p || p->unary == available)
+	if (!p)
 		return;
-	p->unary =
-		rp_deliver_peer_set_fallback(e->deliver, node, available, now_ns) == 0 && available;
-	update_reachability(e, p, now_ns);
+	p->unary = m->set_fallback.up;
+	update_path(e, p, now_ns);
+}
+
+void engine_streams_set_limits(
+	struct rp_engine *e, bool fallback_enabled, uint32_t value_bytes_max, uint64_t now_ns)
+{
+	rp_streams_raise_limit(e->streams, engine_peer_buffer_bytes(value_bytes_max));
+	e->fallback_disabled = !fallback_enabled;
+	for (uint32_t i = 0; i < e->peer_count; i++)
+		update_path(e, &e->peer_slots[i], now_ns);
 }

@@ -98,16 +98,6 @@ static void add_line(void *ctx, const struct rp_link_line_info *info)
 			v->port = i;
 }
 
-/* Counts this shard's streams on each link of the bundle, including links that other shards own. */
-static void link_streams(struct rp_engine *e, struct rp_engine_peer_view *v)
-{
-	memset(v->streams_out, 0, sizeof(v->streams_out));
-	memset(v->streams_in, 0, sizeof(v->streams_in));
-	for (uint32_t j = 0; j < v->info.per_peer; j++)
-		rp_deliver_link_streams(
-			e->deliver, v->node, j, &v->streams_out[j], &v->streams_in[j]);
-}
-
 /* Lists the peers, and the links to each peer that this shard owns. */
 static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
 {
@@ -123,8 +113,7 @@ static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
 		v->linked = e->links && rp_links_info(e->links, v->node, &v->info) == 0 &&
 			    e->shard == e->link_shard;
 		v->unary = p->unary;
-		rp_deliver_info(e->deliver, v->node, &v->deliver);
-		link_streams(e, v);
+		rp_streams_info(e->streams, v->node, &v->streams);
 		if (e->links && s->lines)
 			rp_links_lines(e->links, v->node, add_line, &f);
 		s->link_count++;
@@ -150,8 +139,8 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	rp_queues_list_recent(e->queues, s->queues_max, add_queue, s);
 	s->engine = e->counters;
 	rp_queues_totals(e->queues, &s->queue);
-	s->deliver = *rp_deliver_counters(e->deliver);
-	rp_deliver_info(e->deliver, 0, &s->deliver_info);
+	s->streams = *rp_streams_counters(e->streams);
+	rp_streams_info(e->streams, 0, &s->streams_info);
 	s->has_links = e->links && e->link_shards >> e->shard & 1;
 	if (e->links) {
 		s->links = *rp_links_counters(e->links);

@@ -17,7 +17,7 @@
 
 #include <base/util/units.h>
 #include <cluster/link/link.h>
-#include <cluster/stream/deliver.h>
+#include <cluster/stream/stream.h>
 #include <net/tcp/tcp.h>
 #include <queue/inspect.h>
 
@@ -28,12 +28,8 @@ struct rp_engine;
 
 #define RP_ENGINE_COUNTERS(X)                                                                       \
 	X(frames_rerouted, "Link frames passed to another shard")                                   \
-	X(frames_misrouted,                                                                         \
-		"Link frames addressed to a shard that does not exist; their bundle was closed")    \
 	X(frames_overrun,                                                                           \
 		"Link frames lost because a ring between shards was full; their bundle was closed") \
-	X(frames_broken,                                                                            \
-		"Link frames dropped because their bundle was closed before they were processed")   \
 	X(packets_redirected,                                                                       \
 		"TCP segments and ICMP errors redirected to the shard that owns their connection")  \
 	X(packets_dropped,                                                                          \
@@ -44,8 +40,7 @@ struct rp_engine;
 	X(neighbour_updates_lost,                                                                   \
 		"Neighbour table updates not passed to another shard because the ring was full")    \
 	X(control_messages_lost,                                                                    \
-		"Messages to the control thread lost because the ring and its backlog were full")   \
-	X(grpc_responses, "Frames received over the gRPC fallback to which the shard responded")
+		"Messages to the control thread lost because the ring and its backlog were full")
 
 struct rp_engine_counters {
 #define X(name, help) uint64_t name;
@@ -83,9 +78,7 @@ struct rp_engine_peer_view {
 	bool linked; /**< This shard is the lead and knows the peer, so `info` is authoritative. */
 	struct rp_link_info info;
 	bool unary; /**< The gRPC fallback is available. */
-	struct rp_deliver_info deliver;
-	/** The number of this shard's streams on each link of the bundle. */
-	uint32_t streams_out[RP_SHARDS_MAX], streams_in[RP_SHARDS_MAX];
+	struct rp_streams_info streams;
 };
 
 #define RP_ENGINE_NO_PORT UINT32_MAX
@@ -121,7 +114,7 @@ struct rp_engine_view_row {
 	union {
 		struct rp_queue_info queue;
 		struct rp_queue_consumer_info consumer;
-		struct rp_deliver_stream_info stream;
+		struct rp_stream_info stream;
 	};
 };
 
@@ -226,8 +219,8 @@ struct rp_engine_snapshot {
 	uint64_t now_ns; /**< When the snapshot was taken, on the shard's clock. */
 	struct rp_engine_counters engine;
 	struct rp_queues_totals queue;
-	struct rp_deliver_counters deliver;
-	struct rp_deliver_info deliver_info;
+	struct rp_stream_counters streams;
+	struct rp_streams_info streams_info;
 	bool has_links, has_tcp;
 	struct rp_link_counters links;
 	/** Bundles that are up. Only the lead shard reports this number. */

@@ -79,21 +79,13 @@ static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, struct rp
 		v->trace_count = rp_queue_traces(e->queues, name, t->above, v->traces);
 }
 
-static void streams_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
+static void streams_fill(struct rp_engine *e, struct rp_engine_view *v)
 {
-	uint64_t slots = rp_deliver_stream_slots(e->deliver), at = v->cursor;
-	size_t length = strlen(v->name);
+	uint64_t slots = rp_streams_slots(e->streams), at = v->cursor;
 
-	for (uint32_t n = 0;
-		at < slots && n < RP_ENGINE_VIEW_SLOTS && v->row_count < RP_ENGINE_VIEW_ROWS;
-		n++, at++) {
-		struct rp_engine_view_row *row = &v->rows[v->row_count];
-
-		if (!rp_deliver_stream_at(e->deliver, (uint32_t)at, &row->stream, now_ns))
-			continue;
-		COPY_TEXT(row->name, row->stream.name);
-		v->row_count += strncmp(row->name, v->name, length + v->exact) == 0;
-	}
+	for (; at < slots && v->row_count < RP_ENGINE_VIEW_ROWS; at++)
+		v->row_count +=
+			rp_streams_at(e->streams, (uint32_t)at, &v->rows[v->row_count].stream);
 	v->next = at < slots ? at : 0;
 }
 
@@ -116,7 +108,7 @@ void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t no
 		v->next = rp_queue_list_consumers(e->queues, &page, add_consumer, v);
 		break;
 	case RP_ENGINE_VIEW_STREAMS:
-		streams_fill(e, v, now_ns);
+		streams_fill(e, v);
 		break;
 	case RP_ENGINE_VIEW_MESSAGES:
 	case RP_ENGINE_VIEW_JOBS:

@@ -48,7 +48,7 @@ static void test_peer(void **state)
 {
 	struct rig *r = *state;
 	struct rp_http_conn *conn = fake_conn_new(true);
-	struct rp_span frame = {.data = (const uint8_t *)"frame", .length = 5}, got;
+	struct rp_span frame = {.data = (const uint8_t *)"frame", .length = 5};
 	struct rp_api_stats stats;
 	struct rp_grpc_call *c;
 	const struct fake_answer *a;
@@ -67,14 +67,11 @@ static void test_peer(void **state)
 	assert_true(prove(r, conn, "secret"));
 	c = peer_send(r, conn, RP_PEER_PATH_DELIVER_ONE, m, length);
 	a = fake_call_next(c);
-	assert_int_equal(
-		rp_peer_decode_frame((struct rp_span){.data = a->data, .length = a->length}, &got),
-		0);
-	assert_int_equal(got.length, 5);
+	assert_int_equal(a->length, frame.length); /* The fake node echoes the bare frame. */
 	fake_call_free(c);
 	c = peer_send(r, conn, RP_PEER_PATH_APPLY, "bytes", 5);
 	a = fake_call_next(c);
-	assert_int_equal(a->length, 5); /* The response is not wrapped. */
+	assert_int_equal(a->length, 5);
 	fake_call_free(c);
 	c = peer_send(r, conn, RP_PEER_PATH_SYNC, "", 0);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);

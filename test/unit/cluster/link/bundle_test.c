@@ -9,6 +9,8 @@
 #include <base/util/list.h>
 #include <base/util/log.h>
 
+#include <model/name_hash.h>
+
 #include "nodes.h"
 
 #define SHARDS 4
@@ -36,7 +38,6 @@ struct shard {
 	struct rp_links *links;
 	uint32_t bundle, bundle_last, ups, downs;
 	enum rp_link_down why;
-	uint32_t answered;
 };
 
 /* A node with several shards. */
@@ -115,22 +116,24 @@ static void take_frame(struct shard *s, uint32_t b, struct rte_mbuf *frame)
 	struct many *n = s->node;
 	struct rp_frame_header h;
 	unsigned stream;
+	uint32_t number;
 
 	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
+	rp_mbuf_copy_out(frame, RP_FRAME_HEADER_BYTES, &number, sizeof(number));
 	rte_pktmbuf_free(frame);
-	stream = (unsigned)(((uint64_t)(h.handle - 12345) * STREAMS + STREAMS) >> 32);
-	assert_true(stream < STREAMS && hash_of(stream) == h.handle);
-	assert_int_equal(rp_hash_pick(h.handle, n->count), s->index);
+	stream = (unsigned)(((uint64_t)(h.hash - 12345) * STREAMS + STREAMS) >> 32);
+	assert_true(stream < STREAMS && hash_of(stream) == h.hash);
+	assert_int_equal(rp_hash_pick(h.hash, n->count), s->index);
 	if (b != s->bundle) {
 		/* DOWN can overtake a frame, but a frame never arrives before its bundle's UP. */
 		assert_true((int32_t)(b - s->bundle_last) <= 0);
 		n->stale++;
 		return;
 	}
-	if (n->seen_bundle[stream] == b && h.epoch != n->seen[stream] + 1)
+	if (n->seen_bundle[stream] == b && number != n->seen[stream] + 1)
 		n->gaps++;
 	n->seen_bundle[stream] = b;
-	n->seen[stream] = h.epoch;
+	n->seen[stream] = number;
 	n->received++;
 }
 
@@ -140,7 +143,7 @@ static void shard_frame(struct shard *s, struct rte_mbuf *frame)
 	unsigned to;
 
 	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
-	to = rp_hash_pick(h.handle, s->node->count);
+	to = rp_hash_pick(h.hash, s->node->count);
 	assert_true(s->bundle != 0);
 	if (to == s->index)
 		take_frame(s, s->bundle, frame);
@@ -159,11 +162,6 @@ static void shard_space(void *ctx, uint64_t peer, uint64_t t)
 {
 }
 
-static void shard_answered(void *ctx, uint64_t peer, uint64_t sent, uint64_t t)
-{
-	((struct shard *)ctx)->answered++;
-}
-
 static const struct rp_links_ops shard_ops = {
 	.post = shard_post,
 	.random = shard_random,
@@ -171,7 +169,6 @@ static const struct rp_links_ops shard_ops = {
 	.on_down = shard_down,
 	.on_frames = shard_frames,
 	.on_space = shard_space,
-	.on_answered = shard_answered,
 };
 
 static void many_start(int i, unsigned shards, unsigned per_peer, uint32_t owners)
@@ -278,8 +275,8 @@ static void send_one(int i, unsigned stream)
 	struct many *n = &many[i];
 	uint32_t hash = hash_of(stream);
 	struct shard *s = &n->shards[rp_hash_pick(hash, n->count)];
-	struct rp_frame_header h = {.type = RP_FRAME_QACK, .handle = hash};
-	uint8_t bytes[RP_FRAME_HEADER_BYTES];
+	struct rp_frame_header h = {.type = RP_FRAME_DATA, .hash = hash, .length = 4};
+	uint8_t bytes[RP_FRAME_HEADER_BYTES + 4];
 	int owner = rp_links_owner(s->links, n->peer, hash);
 	struct rte_mbuf *m;
 
@@ -288,7 +285,8 @@ static void send_one(int i, unsigned stream)
 		return;
 	}
 	assert_true(owner >= 0);
-	h.epoch = ++n->next[stream];
+	n->next[stream]++;
+	memcpy(bytes + RP_FRAME_HEADER_BYTES, &n->next[stream], 4);
 	rp_frame_header_write(&h, bytes);
 	m = rp_mbuf_from(pool, bytes, sizeof(bytes));
 	assert_non_null(m);
@@ -540,7 +538,7 @@ static void dead_links_are_detected_in_time(void **state)
 	many_run(2 * RP_NS_PER_S, 3);
 	assert_true(all_up());
 	for (int i = 0; i < 2; i++)
-		assert_true(many[i].shards[1].answered >= 3);
+		assert_true(rp_links_counters(many[i].shards[1].links)->pongs_received >= 3);
 	net.hole = true;
 	cut = now;
 	while (all_up() && now < cut + 10 * RP_NS_PER_S)

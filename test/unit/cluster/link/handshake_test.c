@@ -394,7 +394,7 @@ static void garbage_closes_only_its_own_connection(void **state)
 		for (size_t j = 0; j < n; j++)
 			bytes[j] = (uint8_t)rp_rand_u64(&rand);
 		if (i % 3 == 1)
-			memcpy(bytes, "RPLK\1\0\0\1", 8);
+			memcpy(bytes, "RPLK\2\0\0\1", 8);
 		raw_dial(&r);
 		raw_send(&r, bytes, n);
 		if (!r.closed) {
@@ -405,12 +405,12 @@ static void garbage_closes_only_its_own_connection(void **state)
 		turn();
 	}
 	assert_true(COUNTERS(1)->refused[RP_LINK_REFUSAL_MALFORMED] > 100);
-	memcpy(bytes, "RPLK\2\0\0\1", 8);
+	memcpy(bytes, "RPLK\1\0\0\1", 8);
 	struct raw r;
 	raw_dial(&r);
 	raw_send(&r, bytes, LINK_PREAMBLE_BYTES);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_VERSION], 1);
-	memcpy(bytes, "RPLK\1\1\0\1", 8);
+	memcpy(bytes, "RPLK\2\1\0\1", 8);
 	raw_dial(&r);
 	raw_send(&r, bytes, LINK_PREAMBLE_BYTES);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MODE], 1);

@@ -341,18 +341,20 @@ static void wrong_cluster_is_reported(void **state)
 static void dead_peer_is_detected_in_time(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
+	struct rp_link_info info;
 	uint64_t cut;
 
 	world_start(&a, &b);
 	run_for(2 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
-	assert_true(nodes[0].answered >= 3);
+	assert_true(COUNTERS(0)->pongs_received >= 3);
+	assert_int_equal(rp_links_info(nodes[0].links, NODE_B, &info), 0);
 	net.hole = true;
 	cut = now;
 	while (nodes[0].bundle && now < cut + 10 * RP_NS_PER_S)
 		run_for(10 * RP_NS_PER_MS);
 	assert_int_equal(nodes[0].why, RP_LINK_DOWN_DEAD);
-	assert_in_range(now - nodes[0].answered_ns, 3000 * RP_NS_PER_MS, 3020 * RP_NS_PER_MS);
+	assert_in_range(now - info.answered_ns, 3000 * RP_NS_PER_MS, 3020 * RP_NS_PER_MS);
 	assert_true(now - cut <= 3020 * RP_NS_PER_MS);
 	run_for(RP_NS_PER_S);
 	assert_int_equal(nodes[1].bundle, 0);
@@ -505,16 +507,16 @@ static void bad_frames_close_the_bundle(void **state)
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	const struct rp_frame_header bad[] = {
 		{.type = 0, .length = 1},
-		{.type = RP_FRAME_BATCH, .length = 1},
+		{.type = RP_FRAME_DATA + 1, .length = 1},
 		{.type = 200, .length = 1},
 		{.type = RP_FRAME_PING, .length = 9},
-		{.type = RP_FRAME_QACK, .length = RP_FRAME_LENGTH_MAX + 1},
+		{.type = RP_FRAME_DATA, .length = RP_FRAME_LENGTH_MAX + 1},
 		{.type = RP_FRAME_PONG, .length = 8},
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
 		/* The body makes the PONG echo a time in the future. */
-		uint8_t bytes[RP_FRAME_HEADER_BYTES + 8] = {[31] = 0x7f};
+		uint8_t bytes[RP_FRAME_HEADER_BYTES + 8] = {[RP_FRAME_HEADER_BYTES + 7] = 0x7f};
 
 		world_start(&a, &b);
 		run_for(50 * RP_NS_PER_MS);
@@ -555,7 +557,7 @@ static void restarted_peer_supersedes(void **state)
 static void tiny_segments_do_not_exhaust_the_pool(void **state)
 {
 	static uint8_t bytes[RP_FRAME_HEADER_BYTES + RP_FRAME_LENGTH_MAX];
-	const struct rp_frame_header h = {.type = RP_FRAME_QACK, .length = RP_FRAME_LENGTH_MAX};
+	const struct rp_frame_header h = {.type = RP_FRAME_DATA, .length = RP_FRAME_LENGTH_MAX};
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 
 	world_start(&a, &b);

@@ -30,8 +30,7 @@ struct node {
 	struct rp_rand rand;
 	uint64_t peer;
 	uint32_t bundle; /* 0 while the bundle is down */
-	uint32_t ups, downs, space_events, answered;
-	uint64_t answered_ns;
+	uint32_t ups, downs, space_events;
 	enum rp_link_down why;
 	uint32_t frames, frame_bad;
 	uint32_t violate_at; /* report a violation when this many frames have arrived */
@@ -85,7 +84,7 @@ static inline struct rte_mbuf *frame_make(uint32_t i)
 {
 	static uint8_t bytes[RP_FRAME_HEADER_BYTES + RP_FRAME_LENGTH_MAX];
 	const struct rp_frame_header h = {
-		.type = RP_FRAME_QACK, .handle = i, .length = frame_length(i)};
+		.type = RP_FRAME_DATA, .hash = i, .length = frame_length(i)};
 
 	rp_frame_header_write(&h, bytes);
 	memset(bytes + RP_FRAME_HEADER_BYTES, (int)(i * 7 + 1), h.length);
@@ -99,7 +98,7 @@ static void node_frame(struct node *n, struct rte_mbuf *frame)
 	size_t length = rp_mbuf_copy_out(frame, 0, bytes, sizeof(bytes));
 
 	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
-	if (frame->data_len < RP_FRAME_HEADER_BYTES || h.handle != n->frames ||
+	if (frame->data_len < RP_FRAME_HEADER_BYTES || h.hash != n->frames ||
 		h.length != frame_length(n->frames) || length != RP_FRAME_HEADER_BYTES + h.length)
 		n->frame_bad++;
 	for (size_t i = RP_FRAME_HEADER_BYTES; i < length; i++)
@@ -131,21 +130,12 @@ static void node_space(void *ctx, uint64_t peer, uint64_t t)
 	((struct node *)ctx)->space_events++;
 }
 
-static void node_answered(void *ctx, uint64_t peer, uint64_t sent, uint64_t t)
-{
-	struct node *n = ctx;
-
-	n->answered++;
-	n->answered_ns = sent;
-}
-
 static const struct rp_links_ops node_ops = {
 	.random = node_random,
 	.on_up = node_up,
 	.on_down = node_down,
 	.on_frames = node_frames,
 	.on_space = node_space,
-	.on_answered = node_answered,
 };
 
 static struct rp_links_config node_config(int i)

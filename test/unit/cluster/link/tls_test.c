@@ -94,7 +94,7 @@ static void heartbeats_and_cuts(void **state)
 
 	world_start(&a, &b);
 	run_for(2 * RP_NS_PER_S);
-	assert_true(nodes[0].answered >= 3);
+	assert_true(rp_links_counters(nodes[0].links)->pongs_received >= 3);
 	net.hole = true;
 	run_for(3500 * RP_NS_PER_MS);
 	assert_int_equal(nodes[0].why, RP_LINK_DOWN_DEAD);

@@ -457,7 +457,8 @@ static void node_frame(void *ctx, struct rte_mbuf *frame)
 	struct rp_frame_header h;
 
 	rp_frame_header_read(&h, rte_pktmbuf_mtod(frame, const void *));
-	if (h.handle == ((struct node *)ctx)->frames && frame->pkt_len == 24 + h.length)
+	if (h.hash == ((struct node *)ctx)->frames &&
+		frame->pkt_len == RP_FRAME_HEADER_BYTES + h.length)
 		((struct node *)ctx)->frames++;
 	rte_pktmbuf_free(frame);
 }
@@ -521,7 +522,7 @@ static void send_frames(struct node *n, uint64_t peer, uint32_t *sent, uint32_t 
 	for (; *sent < total; ++*sent) {
 		uint8_t bytes[RP_FRAME_HEADER_BYTES + 5000] = {0};
 		const struct rp_frame_header h = {
-			.type = RP_FRAME_QACK, .handle = *sent, .length = *sent * 13 % 5001};
+			.type = RP_FRAME_DATA, .hash = *sent, .length = *sent * 13 % 5001};
 		struct rte_mbuf *m;
 
 		rp_frame_header_write(&h, bytes);

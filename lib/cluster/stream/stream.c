@@ -1,0 +1,1001 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Byte streams between shards. See stream.h.
+ *
+ * Each end of a stream has a random id, which changes with every reset. Every frame carries the ids
+ * of both ends, so a frame from before a reset is recognized on either path. An end repeats OPEN
+ * until it receives a handshake frame that names its id. An open end answers OPEN with OPENED, and
+ * resets itself if the peer's id has changed.
+ *
+ * A shard first assumes that a peer has this node's numbers of shards and links. The handshake
+ * frames carry the true numbers, and the shard then divides its hashes again if necessary.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <base/util/log_limit.h>
+#include <base/util/mbuf.h>
+#include <base/util/node_name.h>
+#include <base/util/rand.h>
+#include <cluster/stream/stream.h>
+#include <model/name_hash.h>
+
+/* The size of the fields that follow the header. Every stream frame has this many. */
+#define FIELDS_BYTES 20
+#define HEAD_BYTES (RP_FRAME_HEADER_BYTES + FIELDS_BYTES)
+/* A receiver without data of its own returns credit after this many bytes or frames. */
+#define CREDIT_BYTES (RP_STREAM_WINDOW_BYTES_MIN / 2)
+#define CREDIT_FRAMES (RP_STREAM_WINDOW_FRAMES / 4)
+/* A stream with this many unsent bytes is congested, until half of the bytes have been sent. */
+#define BACKLOG_BYTES (256u << 10)
+/* An empty buffer above this size is freed, at most once in each interval. */
+#define BUFFER_KEEP_BYTES (64u << 10)
+#define TRIM_NS RP_NS_PER_S
+#define OPEN_RETRY_NS (200 * RP_NS_PER_MS)
+/* The delay after a path has refused a frame, or after a shortage of mbufs. */
+#define SEND_RETRY_NS (100 * RP_NS_PER_US)
+/* The peer's shards and the links of both nodes each add at most RP_SHARDS_MAX - 1 boundaries. */
+#define PEER_STREAMS_MAX (3 * RP_SHARDS_MAX)
+
+/* The bytes from `head` up to `tail` are in use. */
+struct byte_queue {
+	uint8_t *data;
+	size_t head, tail, capacity;
+};
+
+/* Counts of frames with payload and of their payload bytes. Both counts wrap around. */
+struct position {
+	uint32_t frames, bytes;
+};
+
+enum stream_state {
+	STREAM_OPENING, /* The handshake is in progress, and outgoing bytes wait. */
+	STREAM_OPEN,
+	STREAM_BROKEN, /* Bytes were dropped inside a callback. The next poll resets the stream. */
+};
+
+struct stream {
+	struct stream_peer *peer;
+	uint32_t first_hash, last_hash;
+	enum stream_state state;
+	struct byte_queue out, in;
+	struct rp_list due; /* The entry in rp_streams.due. */
+	uint32_t id, remote_id;
+	uint32_t window_bytes;
+	struct position sent, acked;	    /* `acked` is what the peer has processed. */
+	struct position received, reported; /* `reported` is what the peer was told. */
+	uint32_t call;			    /* The id that sent the unfinished gRPC call, or 0. */
+	bool handshake_due;		    /* OPEN or OPENED must be sent. */
+	bool blocked;			    /* The user waits for unblock(). */
+	uint8_t version;
+	uint64_t opening_ns; /* When the handshake began. */
+	uint64_t retry_ns;
+	uint64_t sent_bytes, received_bytes;
+	uint32_t resets;
+};
+
+/* A node to which a path exists. No stream of an unreachable peer is open or has bytes. */
+struct stream_peer {
+	struct rp_hmap_node by_node;
+	struct rp_streams *ss;
+	enum rp_stream_path path;
+	bool reachable;
+	bool warned; /* The log already has the reason why the peer is unreachable. */
+	uint8_t shards, links;
+	uint32_t stream_count;
+	struct stream *streams; /* Sorted by hash. */
+	uint64_t buffer_bytes;
+};
+
+struct rp_streams {
+	struct rp_streams_config config;
+	const struct rp_streams_ops *ops;
+	void *ctx;
+	struct rp_hmap by_node;
+	struct stream_peer *peers[RP_PEERS_MAX];
+	uint32_t peer_count;
+	struct rp_list due; /* The streams that may have something to send. */
+	uint64_t now_ns;
+	uint64_t timer_ns; /* No timer is due before this time. */
+	uint64_t trim_ns;
+	struct rp_rand rand;
+	struct rp_log_limit violation_log;
+	struct rp_stream_counters counters;
+};
+
+/* The fields of OPEN and OPENED. */
+struct handshake {
+	uint32_t from, to;
+	uint8_t version_min, version_max, shards, links;
+	uint32_t last_hash, window_bytes;
+};
+
+/* ---- Buffers ---- */
+
+static size_t used(const struct byte_queue *b)
+{
+	return b->tail - b->head;
+}
+
+static void byte_queue_free(struct stream_peer *p, struct byte_queue *b)
+{
+	p->buffer_bytes -= b->capacity;
+	free(b->data);
+	*b = (struct byte_queue){0};
+}
+
+/* Makes space for `bytes` more bytes. Returns false if the peer's buffers have reached the limit.
+ */
+static RP_NOINLINE bool byte_queue_grow(struct stream_peer *p, struct byte_queue *b, size_t bytes)
+{
+	struct rp_streams *ss = p->ss;
+	size_t wanted = used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
+	uint8_t *data;
+
+	if (b->head > 0) {
+		memmove(b->data, b->data + b->head, used(b));
+		b->tail -= b->head;
+		b->head = 0;
+	}
+	/* The spare eighth keeps a nearly full buffer from being moved for every append. */
+	if (wanted + wanted / 8 <= b->capacity)
+		return true;
+	if (p->buffer_bytes - b->capacity + capacity > ss->config.peer_bytes_max)
+		return false;
+	data = realloc(b->data, capacity);
+	if (!data)
+		return false;
+	p->buffer_bytes += capacity - b->capacity;
+	b->data = data;
+	b->capacity = capacity;
+	if (capacity > BUFFER_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
+		ss->trim_ns = ss->now_ns + TRIM_NS;
+		ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
+	}
+	return true;
+}
+
+static inline uint8_t *byte_queue_push(struct stream_peer *p, struct byte_queue *b, size_t bytes)
+{
+	if (unlikely(b->capacity - b->tail < bytes) && !byte_queue_grow(p, b, bytes))
+		return NULL;
+	b->tail += bytes;
+	return b->data + b->tail - bytes;
+}
+
+static void byte_queue_pop(struct byte_queue *b, size_t bytes)
+{
+	b->head += bytes;
+	if (b->head == b->tail)
+		b->head = b->tail = 0;
+}
+
+/* ---- Streams and peers ---- */
+
+static uint64_t node_of(const struct stream *s)
+{
+	return s->peer->by_node.key;
+}
+
+static inline struct stream_peer *peer_find(const struct rp_streams *ss, uint64_t node)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&ss->by_node, node);
+
+	return n ? RP_CONTAINER_OF(n, struct stream_peer, by_node) : NULL;
+}
+
+/* Returns the stream that carries a hash, or NULL if `p` is NULL or another shard has the hash. */
+static inline struct stream *stream_find(const struct stream_peer *p, uint32_t hash)
+{
+	for (uint32_t i = 0; p && i < p->stream_count; i++) {
+		if (hash <= p->streams[i].last_hash)
+			return hash >= p->streams[i].first_hash ? &p->streams[i] : NULL;
+	}
+	return NULL;
+}
+
+static inline void stream_wake(struct stream *s)
+{
+	if (rp_list_empty(&s->due))
+		rp_list_push_back(&s->peer->ss->due, &s->due);
+}
+
+static void stream_retry_in(struct stream *s, uint64_t delay_ns)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	s->retry_ns = ss->now_ns + delay_ns;
+	ss->timer_ns = RP_MIN(ss->timer_ns, s->retry_ns);
+}
+
+static void stream_unblock(struct stream *s)
+{
+	if (!s->blocked || used(&s->out) > BACKLOG_BYTES / 2)
+		return;
+	s->blocked = false;
+	s->peer->ss->ops->unblock(s->peer->ss->ctx);
+}
+
+/* Discards a stream's bytes, and returns the stream to the state in which a handshake begins. */
+static void stream_clear(struct stream *s)
+{
+	byte_queue_free(s->peer, &s->out);
+	byte_queue_free(s->peer, &s->in);
+	s->state = STREAM_OPENING;
+	s->opening_ns = s->peer->ss->now_ns;
+	s->sent = s->acked = s->received = s->reported = (struct position){0};
+	stream_unblock(s);
+}
+
+/*
+ * Begins a handshake under a new id. A stream that was already opening has lost nothing, and keeps
+ * its bytes. After a failure, `at_once` is false, so that a permanent fault cannot cause a busy
+ * loop.
+ */
+static void stream_reset(struct stream *s, bool at_once)
+{
+	struct rp_streams *ss = s->peer->ss;
+	bool lost = s->state != STREAM_OPENING;
+
+	if (lost)
+		stream_clear(s);
+	s->id = (uint32_t)rp_rand_u64(&ss->rand) | 1;
+	s->remote_id = 0;
+	if (s->peer->path == RP_STREAM_PATH_LINK)
+		s->call = 0;
+	s->handshake_due = at_once;
+	stream_retry_in(s, OPEN_RETRY_NS);
+	stream_wake(s);
+	if (!lost)
+		return;
+	s->resets++;
+	ss->counters.resets++;
+	ss->ops->reset(ss->ctx, node_of(s), s->first_hash, s->last_hash, ss->now_ns);
+}
+
+static void stream_overflow(struct stream *s)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	ss->counters.overflows++;
+	s->state = STREAM_BROKEN;
+	stream_wake(s);
+	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"reset a stream to node %s: the stream buffers for that node would exceed %" PRIu64
+			" MiB; check that both nodes have the same limits.message_bytes",
+			RP_NODE_TEXT(node_of(s)), ss->config.peer_bytes_max >> 20);
+}
+
+/* Counts and logs a violation of the protocol, and resets the stream `s` unless `s` is NULL. */
+static void violation(struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
+{
+	ss->counters.violations++;
+	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "node %s violated the peer protocol: %s",
+			RP_NODE_TEXT(node), what);
+	if (s)
+		stream_reset(s, false);
+}
+
+/* Returns the lowest hash that rp_hash_pick() maps to `index`, or 2^32 if `index` equals `n`. */
+static uint64_t boundary(uint32_t index, uint32_t n)
+{
+	return (((uint64_t)index << 32) + n - 1) / n;
+}
+
+/* Returns the last hash of the interval that starts at `first`. */
+static uint32_t interval_last(
+	const struct rp_streams *ss, uint32_t first, uint32_t shards, uint32_t links)
+{
+	const uint32_t parts[] = {ss->config.shards, ss->config.links, shards, links};
+	uint64_t end = UINT64_MAX;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(parts); i++)
+		end = RP_MIN(end, boundary(rp_hash_pick(first, parts[i]) + 1, parts[i]));
+	return (uint32_t)(end - 1);
+}
+
+/* Frees a peer's streams. Returns true if a stream was open or had bytes. */
+static bool peer_free_streams(struct stream_peer *p)
+{
+	bool lost = false;
+
+	for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		lost |= s->state != STREAM_OPENING || used(&s->out) > 0;
+		rp_list_unlink(&s->due);
+		byte_queue_free(p, &s->out);
+		byte_queue_free(p, &s->in);
+	}
+	free(p->streams);
+	p->streams = NULL;
+	p->stream_count = 0;
+	return lost;
+}
+
+/* Replaces a peer's streams to match its numbers of shards and links. Fails without memory. */
+static bool peer_divide(struct stream_peer *p, uint32_t shards, uint32_t links)
+{
+	struct rp_streams *ss = p->ss;
+	uint64_t begin = boundary(ss->config.shard, ss->config.shards);
+	uint64_t end = boundary(ss->config.shard + 1, ss->config.shards);
+	struct stream *streams;
+	uint32_t count = 0;
+	bool lost;
+
+	for (uint64_t at = begin; at < end; count++)
+		at = interval_last(ss, (uint32_t)at, shards, links) + 1ull;
+	streams = calloc(count, sizeof(*streams));
+	if (!streams)
+		return false;
+	lost = peer_free_streams(p);
+	p->streams = streams;
+	p->shards = (uint8_t)shards;
+	p->links = (uint8_t)links;
+	for (uint64_t at = begin; at < end; p->stream_count++) {
+		struct stream *s = &streams[p->stream_count];
+
+		*s = (struct stream){
+			.peer = p, .first_hash = (uint32_t)at, .opening_ns = ss->now_ns};
+		s->last_hash = interval_last(ss, s->first_hash, shards, links);
+		at = s->last_hash + 1ull;
+		rp_list_init(&s->due);
+		stream_reset(s, true);
+	}
+	if (lost) {
+		ss->counters.resets++;
+		ss->ops->unblock(ss->ctx);
+		ss->ops->reset(
+			ss->ctx, p->by_node.key, (uint32_t)begin, (uint32_t)(end - 1), ss->now_ns);
+	}
+	return true;
+}
+
+/* Declares a peer unreachable although a path exists. The handshakes continue. */
+static void peer_give_up(struct stream_peer *p)
+{
+	if (!p->reachable)
+		return;
+	p->reachable = false;
+	for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		stream_clear(s);
+		stream_reset(s, true);
+	}
+	p->ss->ops->reachable(p->ss->ctx, p->by_node.key, false, p->ss->now_ns);
+}
+
+static void peer_add(struct rp_streams *ss, uint64_t node, enum rp_stream_path path)
+{
+	struct stream_peer *p = ss->peer_count < RP_PEERS_MAX ? calloc(1, sizeof(*p)) : NULL;
+
+	if (p)
+		*p = (struct stream_peer){.ss = ss, .path = path, .reachable = true};
+	if (!p || !peer_divide(p, ss->config.shards, ss->config.links)) {
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"cannot open streams to node %s: too many peers, or out of memory",
+			RP_NODE_TEXT(node));
+		free(p);
+		return;
+	}
+	ss->peers[ss->peer_count++] = p;
+	rp_hmap_add(&ss->by_node, &p->by_node, node);
+	ss->ops->reachable(ss->ctx, node, true, ss->now_ns);
+}
+
+static void peer_free(struct stream_peer *p)
+{
+	struct rp_streams *ss = p->ss;
+	uint32_t i = 0;
+
+	while (ss->peers[i] != p)
+		i++;
+	ss->peers[i] = ss->peers[--ss->peer_count];
+	rp_hmap_remove(&ss->by_node, &p->by_node);
+	peer_free_streams(p);
+	free(p);
+}
+
+struct rp_streams *rp_streams_create(
+	const struct rp_streams_config *config, const struct rp_streams_ops *ops, void *ctx)
+{
+	struct rp_streams *ss;
+
+	if (config->shard >= config->shards || config->shards > RP_SHARDS_MAX ||
+		config->links > RP_SHARDS_MAX ||
+		config->window_bytes < RP_STREAM_WINDOW_BYTES_MIN || !config->peer_bytes_max ||
+		!config->dead_after_ns || !config->pool) {
+		errno = EINVAL;
+		return NULL;
+	}
+	ss = calloc(1, sizeof(*ss));
+	if (!ss)
+		return NULL;
+	ss->config = *config;
+	ss->config.links = RP_MAX(config->links, 1u);
+	ss->ops = ops;
+	ss->ctx = ctx;
+	ss->timer_ns = ss->trim_ns = RP_NEVER;
+	ss->rand.state = config->seed;
+	rp_list_init(&ss->due);
+	return ss;
+}
+
+void rp_streams_destroy(struct rp_streams *ss)
+{
+	if (!ss)
+		return;
+	while (ss->peer_count > 0)
+		peer_free(ss->peers[0]);
+	rp_hmap_free(&ss->by_node);
+	free(ss);
+}
+
+void rp_streams_raise_limit(struct rp_streams *ss, uint64_t peer_bytes_max)
+{
+	ss->config.peer_bytes_max = RP_MAX(ss->config.peer_bytes_max, peer_bytes_max);
+}
+
+void rp_streams_set_path(
+	struct rp_streams *ss, uint64_t node, enum rp_stream_path path, uint64_t now_ns)
+{
+	struct stream_peer *p = peer_find(ss, node);
+
+	ss->now_ns = now_ns;
+	if (path == (p ? p->path : RP_STREAM_PATH_NONE))
+		return;
+	if (!p) {
+		peer_add(ss, node, path);
+	} else if (path == RP_STREAM_PATH_NONE) {
+		peer_free(p);
+		ss->ops->unblock(ss->ctx);
+		ss->ops->reachable(ss->ctx, node, false, now_ns);
+	} else {
+		p->path = path;
+		ss->counters.fallbacks += path == RP_STREAM_PATH_FALLBACK;
+		/* An open stream that leaves the fallback only has to wait for its last call. */
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (path == RP_STREAM_PATH_FALLBACK || s->state != STREAM_OPEN)
+				stream_reset(s, true);
+		}
+	}
+}
+
+/* ---- Sending ---- */
+
+uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t bytes)
+{
+	struct stream_peer *p = peer_find(ss, node);
+	struct stream *s = stream_find(p, hash);
+	uint8_t *at;
+
+	if (unlikely(!s || !p->reachable || s->state == STREAM_BROKEN))
+		return NULL;
+	at = byte_queue_push(p, &s->out, bytes);
+	if (unlikely(!at))
+		stream_overflow(s);
+	stream_wake(s);
+	return at;
+}
+
+bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = stream_find(peer_find(ss, node), hash);
+
+	if (likely(!s || used(&s->out) < BACKLOG_BYTES))
+		return false;
+	ss->counters.backpressure_events += !s->blocked;
+	s->blocked = true;
+	return true;
+}
+
+/* Builds a frame from `head` and the first `bytes` unsent bytes. Returns NULL without mbufs. */
+static struct rte_mbuf *frame_build(
+	struct stream *s, const uint8_t head[HEAD_BYTES], uint32_t bytes)
+{
+	struct rte_mempool *pool = s->peer->ss->config.pool;
+	struct rte_mbuf *frame = rp_mbuf_from(pool, head, HEAD_BYTES), *rest;
+	uint32_t first;
+
+	if (!frame || bytes == 0)
+		return frame;
+	first = RP_MIN(bytes, (uint32_t)rte_pktmbuf_tailroom(frame));
+	memcpy(rte_pktmbuf_mtod_offset(frame, uint8_t *, HEAD_BYTES), s->out.data + s->out.head,
+		first);
+	frame->data_len = (uint16_t)(HEAD_BYTES + first);
+	frame->pkt_len = frame->data_len;
+	if (first == bytes)
+		return frame;
+	rest = rp_mbuf_from(pool, s->out.data + s->out.head + first, bytes - first);
+	if (!rest) {
+		rte_pktmbuf_free(frame);
+		return NULL;
+	}
+	rp_mbuf_append(&frame, rest);
+	return frame;
+}
+
+/* Passes a frame to the peer's path. `head` lacks the header. A failure schedules a retry. */
+static bool frame_send(
+	struct stream *s, enum rp_frame_type type, uint8_t head[HEAD_BYTES], uint32_t bytes)
+{
+	const struct rp_frame_header h = {(uint8_t)type, s->first_hash, FIELDS_BYTES + bytes};
+	struct rp_streams *ss = s->peer->ss;
+	bool link = s->peer->path == RP_STREAM_PATH_LINK;
+	struct rte_mbuf *frame;
+	int rc = -ENOBUFS;
+
+	rp_frame_header_write(&h, head);
+	frame = frame_build(s, head, bytes);
+	if (!frame)
+		ss->counters.no_buffers++;
+	else if (link)
+		rc = ss->ops->link_send(ss->ctx, node_of(s), h.hash, frame);
+	else
+		rc = ss->ops->fallback_send(ss->ctx, node_of(s), h.hash, s->id, frame);
+	if (rc != 0) {
+		rte_pktmbuf_free(frame);
+		stream_retry_in(s, SEND_RETRY_NS);
+		return false;
+	}
+	ss->counters.frames_sent++;
+	*(link ? &ss->counters.link_sent_bytes : &ss->counters.fallback_sent_bytes) += bytes;
+	s->call = link ? 0 : s->id;
+	return true;
+}
+
+static bool send_handshake(struct stream *s)
+{
+	const struct rp_streams_config *config = &s->peer->ss->config;
+	uint8_t head[HEAD_BYTES];
+	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+
+	rp_write_le32(&w, s->id);
+	rp_write_le32(&w, s->remote_id);
+	rp_write_u8(&w, RP_STREAM_VERSION_MIN);
+	rp_write_u8(&w, RP_STREAM_VERSION_MAX);
+	rp_write_u8(&w, (uint8_t)config->shards);
+	rp_write_u8(&w, (uint8_t)config->links);
+	rp_write_le32(&w, s->last_hash);
+	rp_write_le32(&w, config->window_bytes);
+	if (!frame_send(s, s->state == STREAM_OPEN ? RP_FRAME_OPENED : RP_FRAME_OPEN, head, 0))
+		return false;
+	s->handshake_due = false;
+	return true;
+}
+
+static uint32_t credit_bytes(const struct stream *s)
+{
+	if (s->state != STREAM_OPEN || s->sent.frames - s->acked.frames >= RP_STREAM_WINDOW_FRAMES)
+		return 0;
+	return s->window_bytes - (s->sent.bytes - s->acked.bytes);
+}
+
+static bool credit_is_due(const struct stream *s)
+{
+	return s->received.bytes - s->reported.bytes >= CREDIT_BYTES ||
+	       s->received.frames - s->reported.frames >= CREDIT_FRAMES;
+}
+
+/* Returns the size of the next frame's payload. */
+static uint32_t payload_bytes(struct stream *s)
+{
+	struct rp_streams *ss = s->peer->ss;
+	const struct rte_mempool *pool = ss->config.pool;
+	uint32_t credit = credit_bytes(s);
+	uint32_t chunk = s->peer->path == RP_STREAM_PATH_LINK
+				 ? RP_FRAME_CHUNK_BYTES
+				 : RP_STREAM_FALLBACK_BYTES_MAX - HEAD_BYTES;
+
+	if (used(&s->out) == 0)
+		return 0;
+	ss->counters.credit_waits += credit == 0;
+	/*
+	 * Frames for a silent peer keep their mbufs, so streams leave a quarter of the pool to
+	 * others. A stream waits only if it has sent enough for the receiver to return credit.
+	 */
+	if (credit > 0 &&
+		(s->sent.bytes - s->acked.bytes >= CREDIT_BYTES ||
+			s->sent.frames - s->acked.frames >= CREDIT_FRAMES) &&
+		rte_mempool_avail_count(pool) < pool->size / 4) {
+		ss->counters.no_buffers++;
+		return 0;
+	}
+	return (uint32_t)RP_MIN(used(&s->out), (size_t)RP_MIN(credit, chunk));
+}
+
+/* Sends payload, credit or both. Returns false if nothing was sent. */
+static bool send_data(struct stream *s)
+{
+	uint32_t bytes = payload_bytes(s);
+	uint8_t head[HEAD_BYTES];
+	struct rp_writer w = rp_writer_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+
+	if (bytes == 0 && !credit_is_due(s))
+		return false;
+	rp_write_le32(&w, s->id);
+	rp_write_le32(&w, s->remote_id);
+	rp_write_le32(&w, s->sent.frames);
+	rp_write_le32(&w, s->received.frames);
+	rp_write_le32(&w, s->received.bytes);
+	if (!frame_send(s, RP_FRAME_DATA, head, bytes))
+		return false;
+	s->reported = s->received;
+	s->sent.frames += bytes > 0;
+	s->sent.bytes += bytes;
+	s->sent_bytes += bytes;
+	byte_queue_pop(&s->out, bytes);
+	return true;
+}
+
+/* Sends what a stream can send. A single gRPC call at a time keeps the fallback in order. */
+static void stream_flush(struct stream *s)
+{
+	if (unlikely(s->state == STREAM_BROKEN))
+		stream_reset(s, false);
+	if (unlikely(s->handshake_due) && (s->call || !send_handshake(s)))
+		return;
+	while (s->state == STREAM_OPEN && !s->call && send_data(s) && used(&s->out) > 0)
+		continue;
+	stream_unblock(s);
+}
+
+void rp_streams_fallback_done(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t call,
+	bool failed, uint64_t now_ns)
+{
+	struct stream *s = stream_find(peer_find(ss, node), hash);
+
+	ss->now_ns = now_ns;
+	if (!s || s->call != call)
+		return;
+	s->call = 0;
+	stream_wake(s);
+	if (failed && s->id == call)
+		stream_reset(s, false);
+}
+
+/* ---- Receiving ---- */
+
+/* Checks the versions in a handshake, and gives up on a peer that has no version in common. */
+static bool versions_agree(struct stream_peer *p, const struct handshake *k)
+{
+	if (k->version_min <= RP_STREAM_VERSION_MAX && k->version_max >= RP_STREAM_VERSION_MIN)
+		return true;
+	p->ss->counters.version_mismatches++;
+	if (!p->warned)
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"cannot exchange messages with node %s: that node supports versions %u to %u of the peer protocol, and this node supports %u to %u; upgrade the older node",
+			RP_NODE_TEXT(p->by_node.key), k->version_min, k->version_max,
+			RP_STREAM_VERSION_MIN, RP_STREAM_VERSION_MAX);
+	p->warned = true;
+	peer_give_up(p);
+	return false;
+}
+
+static void stream_open(struct stream *s, const struct handshake *k)
+{
+	struct stream_peer *p = s->peer;
+	struct rp_streams *ss = p->ss;
+
+	s->state = STREAM_OPEN;
+	s->version = RP_MIN(k->version_max, (uint8_t)RP_STREAM_VERSION_MAX);
+	s->window_bytes = RP_MIN(k->window_bytes, ss->config.window_bytes);
+	ss->counters.opens++;
+	if (p->reachable)
+		return;
+	p->reachable = true;
+	p->warned = false;
+	for (uint32_t i = 0; i < p->stream_count; i++)
+		p->streams[i].opening_ns = ss->now_ns;
+	ss->ops->reachable(ss->ctx, p->by_node.key, true, ss->now_ns);
+}
+
+static void on_handshake(struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
+{
+	struct stream_peer *p = s->peer;
+	struct handshake k;
+
+	k.from = rp_read_le32(r);
+	k.to = rp_read_le32(r);
+	k.version_min = rp_read_u8(r);
+	k.version_max = rp_read_u8(r);
+	k.shards = rp_read_u8(r);
+	k.links = rp_read_u8(r);
+	k.last_hash = rp_read_le32(r);
+	k.window_bytes = rp_read_le32(r);
+	if (!versions_agree(p, &k))
+		return;
+	if (k.from == 0 || k.shards == 0 || k.shards > RP_SHARDS_MAX || k.links == 0 ||
+		k.links > RP_SHARDS_MAX || k.window_bytes < RP_STREAM_WINDOW_BYTES_MIN) {
+		violation(p->ss, p->by_node.key, NULL, "a stream handshake has an invalid field");
+		return;
+	}
+	if (h->type == RP_FRAME_OPENED && k.to != s->id) {
+		p->ss->counters.frames_stale++;
+		return;
+	}
+	if ((k.shards != p->shards || k.links != p->links) && !peer_divide(p, k.shards, k.links))
+		return;
+	s = stream_find(p, h->hash);
+	if (s->state == STREAM_OPEN && k.from != s->remote_id)
+		stream_reset(s, true);
+	s->handshake_due |= h->type == RP_FRAME_OPEN;
+	stream_wake(s);
+	/* The peer has assumed other intervals, and learns the right ones from the answer. */
+	if (h->hash != s->first_hash || k.last_hash != s->last_hash)
+		return;
+	s->remote_id = k.from;
+	if (s->state == STREAM_OPENING && k.to == s->id)
+		stream_open(s, &k);
+}
+
+/* Passes a frame's payload to the user. Only bytes that cannot be used in place are buffered. */
+static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t bytes)
+{
+	struct rp_streams *ss = s->peer->ss;
+	bool in_place = used(&s->in) == 0 && !frame->next;
+	uint32_t offset = HEAD_BYTES;
+	int64_t taken = 0;
+	uint8_t *at;
+
+	if (in_place) {
+		taken = ss->ops->receive(ss->ctx, node_of(s),
+			(struct rp_span){rte_pktmbuf_mtod_offset(frame, uint8_t *, offset), bytes},
+			ss->now_ns);
+		offset += (uint32_t)RP_MAX(taken, (int64_t)0);
+	}
+	if (taken >= 0 && offset < frame->pkt_len) {
+		at = byte_queue_push(s->peer, &s->in, frame->pkt_len - offset);
+		if (!at) {
+			stream_overflow(s);
+			return;
+		}
+		rp_mbuf_copy_out(frame, offset, at, frame->pkt_len - offset);
+	}
+	if (!in_place) {
+		taken = ss->ops->receive(ss->ctx, node_of(s),
+			(struct rp_span){s->in.data + s->in.head, used(&s->in)}, ss->now_ns);
+		byte_queue_pop(&s->in, (size_t)RP_MAX(taken, (int64_t)0));
+	}
+	if (taken < 0)
+		violation(ss, node_of(s), s, "a queue frame is malformed; resetting the stream");
+}
+
+static void on_data(struct stream *s, enum rp_stream_path path, const struct rte_mbuf *frame,
+	struct rp_reader *r)
+{
+	struct rp_streams *ss = s->peer->ss;
+	uint32_t from = rp_read_le32(r), to = rp_read_le32(r), sequence = rp_read_le32(r);
+	uint32_t bytes = frame->pkt_len - HEAD_BYTES;
+	struct position acked;
+
+	acked.frames = rp_read_le32(r);
+	acked.bytes = rp_read_le32(r);
+	if (unlikely(s->state != STREAM_OPEN || to != s->id)) {
+		ss->counters.frames_stale++;
+		return;
+	}
+	/* A frame was lost, or a delayed handshake frame has given this end an old id. */
+	if (unlikely(from != s->remote_id || sequence != s->received.frames)) {
+		stream_reset(s, true);
+		return;
+	}
+	if (unlikely(acked.frames - s->acked.frames > s->sent.frames - s->acked.frames ||
+		     acked.bytes - s->acked.bytes > s->sent.bytes - s->acked.bytes)) {
+		violation(ss, node_of(s), s, "credit for unsent data; resetting the stream");
+		return;
+	}
+	s->acked = acked;
+	s->received.frames += bytes > 0;
+	s->received.bytes += bytes;
+	s->received_bytes += bytes;
+	*(path == RP_STREAM_PATH_LINK ? &ss->counters.link_received_bytes
+				      : &ss->counters.fallback_received_bytes) += bytes;
+	if (used(&s->out) > 0 || credit_is_due(s))
+		stream_wake(s);
+	if (bytes > 0)
+		deliver(s, frame, bytes);
+}
+
+bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
+	struct rte_mbuf *frame, uint64_t now_ns)
+{
+	struct stream_peer *p = peer_find(ss, node);
+	struct rp_frame_header h = {0};
+	uint8_t copy[HEAD_BYTES];
+	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
+	struct rp_reader r;
+	struct stream *s;
+	uint64_t refused = ss->counters.frames_stale + ss->counters.violations;
+
+	ss->now_ns = now_ns;
+	ss->counters.frames_received++;
+	if (unlikely(frame->data_len < HEAD_BYTES)) {
+		rp_mbuf_copy_out(frame, 0, copy, HEAD_BYTES);
+		head = copy;
+	}
+	if (likely(frame->pkt_len >= HEAD_BYTES))
+		rp_frame_header_read(&h, head);
+	r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, FIELDS_BYTES);
+	s = stream_find(p, h.hash);
+	if (unlikely(s && s->state == STREAM_BROKEN))
+		stream_reset(s, false);
+	/* An early OPEN does no harm, because this end sends its own when it has a path. */
+	if (unlikely(!p))
+		ss->counters.frames_stale += h.type != RP_FRAME_OPEN;
+	else if (unlikely(!s || !rp_frame_is_stream(h.type) ||
+			  h.length != frame->pkt_len - RP_FRAME_HEADER_BYTES))
+		violation(ss, node, NULL, "a stream frame is malformed");
+	else if (likely(h.type == RP_FRAME_DATA))
+		on_data(s, path, frame, &r);
+	else
+		on_handshake(s, &h, &r);
+	rp_mbuf_free(frame);
+	return refused == ss->counters.frames_stale + ss->counters.violations;
+}
+
+/* ---- Timers ---- */
+
+static void handshake_timed_out(struct stream_peer *p)
+{
+	p->ss->counters.timeouts++;
+	if (!p->warned)
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+			"node %s does not answer the stream handshake %s; check that the node is running, can reach this node, and has a compatible release",
+			RP_NODE_TEXT(p->by_node.key),
+			p->path == RP_STREAM_PATH_LINK ? "on its link" : "over the gRPC fallback");
+	p->warned = true;
+	peer_give_up(p);
+}
+
+static void stream_timer(struct stream *s)
+{
+	struct rp_streams *ss = s->peer->ss;
+
+	s->retry_ns = RP_NEVER;
+	stream_wake(s);
+	if (s->state == STREAM_OPEN && s->peer->path == RP_STREAM_PATH_FALLBACK) {
+		/* A repeated OPENED fails if the peer has reset and cannot call this node. */
+		s->handshake_due = true;
+		stream_retry_in(s, ss->config.dead_after_ns / 3);
+	}
+	if (s->state != STREAM_OPENING)
+		return;
+	s->handshake_due = true;
+	stream_retry_in(s, OPEN_RETRY_NS);
+	if (s->peer->reachable && ss->now_ns - s->opening_ns >= ss->config.dead_after_ns)
+		handshake_timed_out(s->peer);
+}
+
+/* Frees a large buffer that is empty, or schedules another attempt. */
+static void trim(struct stream_peer *p, struct byte_queue *b)
+{
+	if (b->capacity > BUFFER_KEEP_BYTES && used(b) == 0)
+		byte_queue_free(p, b);
+	else if (b->capacity > BUFFER_KEEP_BYTES)
+		p->ss->trim_ns = p->ss->now_ns + TRIM_NS;
+}
+
+static RP_NOINLINE void run_timers(struct rp_streams *ss)
+{
+	bool trimming = ss->now_ns >= ss->trim_ns;
+
+	ss->timer_ns = RP_NEVER;
+	if (trimming)
+		ss->trim_ns = RP_NEVER;
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		struct stream_peer *p = ss->peers[i];
+
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (s->retry_ns <= ss->now_ns)
+				stream_timer(s);
+			ss->timer_ns = RP_MIN(ss->timer_ns, s->retry_ns);
+			if (trimming) {
+				trim(p, &s->out);
+				trim(p, &s->in);
+			}
+		}
+	}
+	ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
+}
+
+bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
+{
+	uint64_t frames = ss->counters.frames_sent;
+	struct rp_list due, *n;
+
+	ss->now_ns = now_ns;
+	if (unlikely(now_ns >= ss->timer_ns))
+		run_timers(ss);
+	if (rp_list_empty(&ss->due))
+		return false;
+	rp_list_init(&due);
+	rp_list_splice_back(&due, &ss->due);
+	while ((n = rp_list_pop_front(&due)))
+		stream_flush(rp_list_entry(n, struct stream, due));
+	return ss->counters.frames_sent != frames;
+}
+
+uint64_t rp_streams_next_deadline(const struct rp_streams *ss)
+{
+	return rp_list_empty(&ss->due) ? ss->timer_ns : 0;
+}
+
+/* ---- Inspection ---- */
+
+bool rp_streams_idle(const struct rp_streams *ss)
+{
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		const struct stream_peer *p = ss->peers[i];
+
+		for (const struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (used(&s->out) > 0 || (s->call && s->state == STREAM_OPEN))
+				return false;
+		}
+	}
+	return true;
+}
+
+static void add_peer_info(const struct stream_peer *p, struct rp_streams_info *info)
+{
+	info->buffer_bytes += p->buffer_bytes;
+	for (const struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+		info->queued_bytes += used(&s->out);
+		if (s->state != STREAM_OPEN)
+			continue;
+		info->open++;
+		if (p->path == RP_STREAM_PATH_LINK)
+			info->on_link[rp_hash_pick(s->first_hash, p->ss->config.links)]++;
+		else
+			info->fallback++;
+	}
+}
+
+void rp_streams_info(const struct rp_streams *ss, uint64_t node, struct rp_streams_info *info)
+{
+	const struct stream_peer *p = peer_find(ss, node);
+
+	*info = (struct rp_streams_info){0};
+	if (p)
+		add_peer_info(p, info);
+	for (uint32_t i = 0; node == 0 && i < ss->peer_count; i++)
+		add_peer_info(ss->peers[i], info);
+}
+
+uint32_t rp_streams_slots(const struct rp_streams *ss)
+{
+	return ss->peer_count * PEER_STREAMS_MAX;
+}
+
+bool rp_streams_at(const struct rp_streams *ss, uint32_t slot, struct rp_stream_info *info)
+{
+	const struct stream_peer *p = ss->peers[slot / PEER_STREAMS_MAX];
+	const struct stream *s;
+
+	if (slot % PEER_STREAMS_MAX >= p->stream_count)
+		return false;
+	s = &p->streams[slot % PEER_STREAMS_MAX];
+	*info = (struct rp_stream_info){
+		.node = node_of(s),
+		.first_hash = s->first_hash,
+		.last_hash = s->last_hash,
+		.path = p->path,
+		.link = rp_hash_pick(s->first_hash, ss->config.links),
+		.open = s->state == STREAM_OPEN,
+		.version = s->state == STREAM_OPEN ? s->version : 0,
+		.queued_bytes = used(&s->out),
+		.credit_bytes = credit_bytes(s),
+		.sent_bytes = s->sent_bytes,
+		.received_bytes = s->received_bytes,
+		.resets = s->resets,
+	};
+	return true;
+}
+
+const struct rp_stream_counters *rp_streams_counters(const struct rp_streams *ss)
+{
+	return &ss->counters;
+}

@@ -1,0 +1,220 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Streams: reliable, ordered byte streams between the shards of two nodes. The queue engine sends
+ * its frames on streams. docs/reference/wire-protocol.md specifies the protocol.
+ *
+ * A queue's hash selects a shard on each node and a link of the bundle. Two nodes therefore divide
+ * the hashes into intervals within which all of these choices are the same. Each interval has one
+ * bidirectional stream, which connects one shard of each node.
+ *
+ * A stream cuts its bytes into frames, and sends the frames on a link or through the gRPC fallback.
+ * Credit limits the frames in flight, so the queues and rings on the way stay bounded.
+ *
+ * The layer never retransmits. If a frame may have been lost, the stream is reset: both ends
+ * discard their buffers, notify their users and open the stream again. An end receives no byte that
+ * was sent after a loss before that end has notified its user.
+ *
+ * The layer is sans-I/O, and one thread owns an object. Every `now_ns` is a monotonic time.
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <base/util/units.h>
+#include <cluster/link/frame.h>
+
+struct rte_mbuf;
+struct rte_mempool;
+struct rp_streams;
+
+/** The range of versions of the queue protocol that this build implements. */
+#define RP_STREAM_VERSION_MIN 2
+#define RP_STREAM_VERSION_MAX 2
+
+/** The smallest window. A receiver returns credit long before a sender has used this much. */
+#define RP_STREAM_WINDOW_BYTES_MIN (64u << 10)
+/** The largest number of frames with payload that a stream has in flight. */
+#define RP_STREAM_WINDOW_FRAMES 256
+/** The largest frame on the gRPC fallback, including the header. */
+#define RP_STREAM_FALLBACK_BYTES_MAX (128u << 10)
+
+/** The path on which a node sends its frames to a peer. */
+enum rp_stream_path {
+	RP_STREAM_PATH_NONE,
+	RP_STREAM_PATH_FALLBACK,
+	RP_STREAM_PATH_LINK,
+};
+
+/* clang-format off */
+#define RP_STREAM_COUNTERS(X)                                                                      \
+	X(link_sent_bytes, "Bytes of queue traffic sent on links")                                 \
+	X(link_received_bytes, "Bytes of queue traffic received on links")                         \
+	X(fallback_sent_bytes, "Bytes of queue traffic sent over the gRPC fallback")               \
+	X(fallback_received_bytes, "Bytes of queue traffic received over the gRPC fallback")       \
+	X(frames_sent, "Stream frames sent on either path")                                        \
+	X(frames_received, "Stream frames received on either path")                                \
+	X(frames_stale, "Received stream frames dropped because their stream had been reset")      \
+	X(opens, "Times a stream completed its handshake")                                         \
+	X(resets, "Times a stream was reset because frames may have been lost")                    \
+	X(fallbacks, "Times the streams to a peer switched from its links to the gRPC fallback")   \
+	X(timeouts, "Times a peer did not answer a stream handshake within links.dead_after_ms")   \
+	X(version_mismatches, "Stream handshakes refused because no protocol version is common")   \
+	X(violations, "Received frames that violated the stream protocol or the queue protocol")   \
+	X(overflows, "Streams reset because the buffers for their peer reached the limit")         \
+	X(backpressure_events, "Times a stream's backlog made the queues stop sending")            \
+	X(credit_waits, "Times a stream had data to send but no credit")                           \
+	X(no_buffers, "Times a stream postponed a frame because packet buffers were scarce")
+/* clang-format on */
+
+struct rp_stream_counters {
+#define X(name, help) uint64_t name;
+	RP_STREAM_COUNTERS(X)
+#undef X
+};
+
+/**
+ * The callbacks of the stream layer. A callback may call rp_stream_send() and
+ * rp_stream_congested(), but no other function of the layer.
+ */
+struct rp_streams_ops {
+	/**
+	 * Sends a frame on the link that `hash` selects. Returns 0 and takes the frame, or returns
+	 * a negative errno to be asked again. If a frame that was taken is lost, the path must
+	 * change.
+	 */
+	int (*link_send)(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame);
+	/**
+	 * Sends a frame in a gRPC call, and returns as link_send() does. After a success, the owner
+	 * passes `node`, `hash` and `call` to rp_streams_fallback_done().
+	 */
+	int (*fallback_send)(
+		void *ctx, uint64_t node, uint32_t hash, uint32_t call, struct rte_mbuf *frame);
+
+	/**
+	 * Passes on received bytes, which are valid during the call. Returns the number of bytes
+	 * consumed; the others are offered again when more have arrived. A negative result reports
+	 * malformed data and resets the stream.
+	 */
+	int64_t (*receive)(void *ctx, uint64_t node, struct rp_span bytes, uint64_t now_ns);
+	/** Reports that bytes to or from `node` may be lost for an inclusive range of hashes. */
+	void (*reset)(
+		void *ctx, uint64_t node, uint32_t first_hash, uint32_t last_hash, uint64_t now_ns);
+	/** Reports a change of a node's reachability. `false` implies a reset of all hashes. */
+	void (*reachable)(void *ctx, uint64_t node, bool reachable, uint64_t now_ns);
+	/** Reports that a stream for which rp_stream_congested() returned true has space again. */
+	void (*unblock)(void *ctx);
+};
+
+/** The configuration of one shard's streams. */
+struct rp_streams_config {
+	uint64_t seed;		 /**< A random number that differs for each shard and each start. */
+	uint32_t shard, shards;	 /**< This shard's index, and the number of shards on the node. */
+	uint32_t links;		 /**< The number of links in a bundle. 0 means 1. */
+	uint32_t window_bytes;	 /**< A stream's credit, at least RP_STREAM_WINDOW_BYTES_MIN. */
+	uint64_t peer_bytes_max; /**< The limit for the buffers of all streams to one peer. */
+	uint64_t dead_after_ns;	 /**< A peer is unreachable if a handshake takes this long. */
+	struct rte_mempool *pool; /**< Supplies outgoing frames. */
+};
+
+/**
+ * Creates the streams of a shard.
+ *
+ * @param config Copied. The pool must outlive the object.
+ * @param ops Every callback must be set. `ops` and `ctx` must outlive the object.
+ * @return The object, or NULL with errno set to EINVAL or ENOMEM.
+ */
+struct rp_streams *rp_streams_create(
+	const struct rp_streams_config *config, const struct rp_streams_ops *ops, void *ctx);
+
+/** Frees the object and its buffers without making callbacks. `ss` may be NULL. */
+void rp_streams_destroy(struct rp_streams *ss);
+
+/** Raises rp_streams_config.peer_bytes_max. A lower value is ignored. */
+void rp_streams_raise_limit(struct rp_streams *ss, uint64_t peer_bytes_max);
+
+/**
+ * Sets the path to a node. A first path makes the node reachable, and RP_STREAM_PATH_NONE makes the
+ * layer forget the node. Leaving the links resets the node's streams, and returning to the links
+ * does not.
+ */
+void rp_streams_set_path(
+	struct rp_streams *ss, uint64_t node, enum rp_stream_path path, uint64_t now_ns);
+
+/**
+ * Appends bytes to the stream that carries `hash` to `node`. rp_streams_poll() sends the bytes.
+ *
+ * @return The address of `bytes` bytes, which the caller fills before its next call of the layer.
+ *   NULL means that the node is unreachable, that a reset of the stream follows, or that the hash
+ *   belongs to another shard.
+ */
+uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t bytes);
+
+/** Returns true if that stream has a backlog. rp_streams_ops.unblock() then follows. */
+bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash);
+
+/**
+ * Processes a frame from a node. A malformed frame is counted and logged.
+ *
+ * @param path The path on which the frame arrived.
+ * @param frame Any bytes. The layer takes the mbuf.
+ * @return False if the frame was malformed or belongs to a stream that has been reset. A gRPC call
+ *   must then fail, because the sender may have no other way to learn of the reset.
+ */
+bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
+	struct rte_mbuf *frame, uint64_t now_ns);
+
+/**
+ * Completes rp_streams_ops.fallback_send().
+ *
+ * @param failed False if the peer's shard has processed the frame.
+ */
+void rp_streams_fallback_done(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t call,
+	bool failed, uint64_t now_ns);
+
+/** Runs the timers, and sends as much as the credit allows. Returns true if a frame was sent. */
+bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns);
+
+/** Returns the time by which rp_streams_poll() must be called again, or RP_NEVER. */
+uint64_t rp_streams_next_deadline(const struct rp_streams *ss);
+
+/** Returns true if no stream has unsent bytes, or an unfinished gRPC call with payload. */
+bool rp_streams_idle(const struct rp_streams *ss);
+
+/* ---- Inspection ---- */
+
+/** A summary of this shard's streams to one peer or to all peers. */
+struct rp_streams_info {
+	uint32_t open;			/**< The streams that are open. */
+	uint32_t fallback;		/**< The open streams that use the gRPC fallback. */
+	uint64_t queued_bytes;		/**< The bytes that wait to be sent. */
+	uint64_t buffer_bytes;		/**< The memory of the send and receive buffers. */
+	uint8_t on_link[RP_SHARDS_MAX]; /**< For one peer, the open streams on each link. */
+};
+
+/** Fills `info` for one peer, or for all peers if `node` is 0. An unknown peer gives zeros. */
+void rp_streams_info(const struct rp_streams *ss, uint64_t node, struct rp_streams_info *info);
+
+/** The state of one stream. */
+struct rp_stream_info {
+	uint64_t node;
+	uint32_t first_hash, last_hash;
+	enum rp_stream_path path;
+	uint32_t link; /**< The link that carries the stream while the bundle is up. */
+	bool open;
+	uint8_t version;       /**< The negotiated version of the queue protocol, if open. */
+	uint64_t queued_bytes; /**< The bytes that wait to be sent. */
+	uint32_t credit_bytes; /**< The bytes that the stream may send now. */
+	uint64_t sent_bytes, received_bytes; /**< Totals since the peer has had a path. */
+	uint32_t resets;
+};
+
+/** Returns the number of slots for iterating with rp_streams_at(). */
+uint32_t rp_streams_slots(const struct rp_streams *ss);
+
+/** Fills `info` from a slot below rp_streams_slots(). Returns false if the slot is empty. */
+bool rp_streams_at(const struct rp_streams *ss, uint32_t slot, struct rp_stream_info *info);
+
+/** Returns the layer's counters. The pointer is valid until the object is destroyed. */
+const struct rp_stream_counters *rp_streams_counters(const struct rp_streams *ss);

@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Fuzzes the stream layer with the frames of a hostile peer.
+ *
+ * The input is a sequence of steps. Each step has an options byte, a 16-bit length and a frame. The
+ * options can repair the frame's length and ids, so that mutations reach an open stream. The
+ * layer's buffers must stay within their limit, and no mbuf may leak.
+ */
+
+#include <errno.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <base/util/mbuf.h>
+#include <cluster/stream/stream.h>
+
+#include "../eal.h"
+
+#define PEER 2
+#define BUFFERS 2047
+#define PEER_BYTES_MAX (1u << 20)
+
+enum option {
+	REPAIR = 1,
+	SEND = 2,
+	WAIT = 4,
+	SWITCH_PATH = 8,
+	CALL_DONE = 16,
+	CALL_FAILED = 32,
+	REFUSE = 64,
+};
+
+struct node {
+	uint32_t id; /* The id in the last frame that the stream at hash 0 sent. */
+	bool refuse;
+};
+
+static int link_send(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame)
+{
+	struct node *n = ctx;
+
+	if (n->refuse)
+		return -EAGAIN;
+	if (hash == 0)
+		rp_mbuf_copy_out(frame, RP_FRAME_HEADER_BYTES, &n->id, sizeof(n->id));
+	rte_pktmbuf_free(frame);
+	return 0;
+}
+
+static int fallback_send(void *ctx, uint64_t node, uint32_t hash, uint32_t call, struct rte_mbuf *m)
+{
+	return link_send(ctx, node, hash, m);
+}
+
+/* The first byte says how much is consumed, and 255 is malformed. */
+static int64_t on_receive(void *ctx, uint64_t node, struct rp_span bytes, uint64_t now_ns)
+{
+	return bytes.data[0] == 255 ? -EPROTO
+				    : (int64_t)RP_MIN((size_t)bytes.data[0], bytes.length);
+}
+
+static void on_reset(void *ctx, uint64_t node, uint32_t first, uint32_t last, uint64_t now_ns)
+{
+	RP_ASSERT(first <= last && last <= UINT32_MAX / 2);
+}
+
+static void on_reachable(void *ctx, uint64_t node, bool reachable, uint64_t now_ns)
+{
+}
+
+static void on_unblock(void *ctx)
+{
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+	static const struct rp_streams_ops ops = {
+		link_send, fallback_send, on_receive, on_reset, on_reachable, on_unblock};
+	static struct rte_mempool *pool;
+	static uint8_t frame[UINT16_MAX];
+	enum rp_stream_path path = RP_STREAM_PATH_LINK;
+	struct rp_reader r = rp_reader_of(data, size);
+	struct rp_streams_info info;
+	struct rp_streams *ss;
+	struct node n = {0};
+	uint64_t now_ns = 0;
+
+	if (!pool) {
+		rp_log_set_level(RP_LOG_CRIT);
+		RP_ASSERT(test_eal_init(64) >= 0);
+		pool = rte_pktmbuf_pool_create("fuzz", BUFFERS, 0, 0, 640, SOCKET_ID_ANY);
+	}
+	ss = rp_streams_create(&(struct rp_streams_config){.shards = 2,
+				       .window_bytes = RP_STREAM_WINDOW_BYTES_MIN,
+				       .peer_bytes_max = PEER_BYTES_MAX,
+				       .dead_after_ns = RP_NS_PER_S,
+				       .pool = pool},
+		&ops, &n);
+	rp_streams_set_path(ss, PEER, path, now_ns);
+	rp_streams_poll(ss, now_ns);
+	while (rp_reader_left(&r) >= 3) {
+		uint8_t options = rp_read_u8(&r), *at;
+		uint32_t length = rp_read_le16(&r);
+
+		length = (uint32_t)RP_MIN((size_t)length, rp_reader_left(&r));
+		memcpy(frame, rp_read_bytes(&r, length), length);
+		if (options & REPAIR) {
+			memcpy(frame + 8, &(uint32_t){length - RP_FRAME_HEADER_BYTES}, 4);
+			memcpy(frame + RP_FRAME_HEADER_BYTES + 4, &n.id, sizeof(n.id));
+		}
+		rp_streams_on_frame(ss, PEER, path, rp_mbuf_from(pool, frame, length), now_ns);
+		if ((options & SEND) && (at = rp_stream_send(ss, PEER, 0, length * 1000 + 1)))
+			memset(at, 0, length * 1000 + 1);
+		now_ns += options & WAIT ? 400 * RP_NS_PER_MS : RP_NS_PER_MS;
+		if (options & SWITCH_PATH) {
+			path = path == RP_STREAM_PATH_LINK ? RP_STREAM_PATH_FALLBACK
+							   : RP_STREAM_PATH_LINK;
+			rp_streams_set_path(ss, PEER, path, now_ns);
+		}
+		if (options & CALL_DONE)
+			rp_streams_fallback_done(ss, PEER, 0, n.id, options & CALL_FAILED, now_ns);
+		n.refuse = options & REFUSE;
+		rp_streams_poll(ss, now_ns);
+		rp_streams_info(ss, PEER, &info);
+		RP_ASSERT(info.buffer_bytes <= PEER_BYTES_MAX);
+	}
+	rp_streams_destroy(ss);
+	RP_ASSERT(rte_mempool_avail_count(pool) == BUFFERS);
+	return 0;
+}
