@@ -5,6 +5,7 @@
  * of the input has an action byte, a 16-bit length or argument, and the bytes of a message if any.
  */
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -16,8 +17,7 @@
 #include "fake_node.h"
 
 #define STEPS_MAX 128
-#define RUNS 256
-#define SAYS 256
+#define PENDING_MAX 256
 
 enum act {
 	RUN_MESSAGE,
@@ -44,8 +44,9 @@ struct rig {
 	struct rp_grpc_server *server;
 	struct rp_grpc_call *streams[2];
 	uint64_t now_ns, idx_last;
-	uint64_t runs[RUNS];	      /* Open jobs; 0 marks a free slot. */
-	struct rp_request says[SAYS]; /* `done` is NULL in a free slot */
+	struct rp_request pending[PENDING_MAX]; /* `done` is NULL in a free slot. */
+	char keys[8][64];			/* The keys of the latest jobs. */
+	unsigned jobs;
 	bool full;
 };
 
@@ -53,57 +54,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* ---- the node ---- */
 
-static uint64_t *run_slot(struct rig *r, uint64_t run)
+static int submit(void *ctx, const struct rp_request *o)
 {
-	for (unsigned i = 0; i < RUNS; i++)
-		if (r->runs[i] == run)
-			return &r->runs[i];
-	return NULL;
-}
+	struct rig *r = RP_CONTAINER_OF(ctx, struct rig, node);
 
-static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uint64_t run)
-{
-	struct rig *r = ctx;
-	uint64_t *slot = run_slot(r, 0);
-
-	RP_ASSERT(run > 0 && run < 1ull << 56 && queue.length > 0 && value.length > 0);
-	RP_ASSERT(!run_slot(r, run));
-	if (slot)
-		*slot = run;
-	else
-		rp_job_enqueued(rp_api_jobs(r->node.api), run, RP_Q_LIMIT, NULL);
-}
-
-static void run_read(void *ctx, uint64_t run, uint32_t bytes)
-{
-	RP_ASSERT(run_slot(ctx, run) && bytes > 0);
-}
-
-static void run_cancel(void *ctx, uint64_t run)
-{
-	RP_ASSERT(run_slot(ctx, run));
-}
-
-static void run_drop(void *ctx, uint64_t run)
-{
-	uint64_t *slot = run_slot(ctx, run);
-
-	RP_ASSERT(slot);
-	*slot = 0;
-}
-
-static int job_output(void *ctx, const struct rp_request *o)
-{
-	struct rig *r = ctx;
-
-	RP_ASSERT(o->job_id != 0 && o->value.length > 0 && o->done);
-	if (r->full)
-		return -EAGAIN;
-	for (unsigned i = 0; i < SAYS; i++) {
-		if (!r->says[i].done) {
-			r->says[i] = *o;
-			return 0;
-		}
+	RP_ASSERT(o->name.length > 0 && o->done);
+	RP_ASSERT(o->type != RP_REQUEST_JOB_OUTPUT || (o->key.length > 0 && o->value.length > 0));
+	for (unsigned i = 0; i < PENDING_MAX && !r->full; i++) {
+		if (r->pending[i].done)
+			continue;
+		r->pending[i] = *o;
+		if (o->type == RP_REQUEST_JOB)
+			snprintf(r->keys[r->jobs++ % 8], sizeof(r->keys[0]), "%.*s",
+				(int)o->key.length, o->key.data);
+		return 0;
 	}
 	return -EAGAIN;
 }
@@ -115,11 +79,13 @@ static void work_leave(void *ctx, uint64_t consumer)
 	r->node.backend.consumer_close(&r->node, consumer, RP_API_CONSUMER_CANCELLED);
 }
 
-static struct fake_consumer *worker(struct rig *r)
+/* Returns the oldest or the newest consumer, which can belong to either stream. */
+static struct fake_consumer *consumer(struct rig *r, bool newest)
 {
 	return rp_list_empty(&r->node.consumers)
 		       ? NULL
-		       : rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
+		       : rp_list_entry(newest ? r->node.consumers.prev : r->node.consumers.next,
+				 struct fake_consumer, link);
 }
 
 /* ---- steps ---- */
@@ -139,25 +105,24 @@ static void message(struct rig *r, unsigned which, const uint8_t *data, size_t l
 
 static void run_event(struct rig *r, uint16_t argument)
 {
-	uint64_t *slot = &r->runs[argument % 8];
-	struct rp_run_event e = {
-		.kind = (enum rp_run_event_kind)(argument / 8 % 3),
+	const struct fake_consumer *c = consumer(r, argument & 256);
+	const char *key = r->keys[argument % 8];
+	const struct rp_delivery d = {
+		.key = {(const uint8_t *)key, strlen(key)},
 		.value = {(const uint8_t *)"{\"v\":1,\"data\":\"x\"}", argument & 1 ? 18 : 5},
-		.code = RP_PROCESS_WORKER_LOST,
+		.revision = 2 + argument,
+		.is_output = true,
+		.is_final = argument / 8 % 3 != 0,
 	};
-	uint64_t run = *slot;
 
-	if (!run)
-		return;
-	if (e.kind != RP_RUN_OUTPUT)
-		*slot = 0;
-	rp_job_notify(rp_api_jobs(r->node.api), run, &e);
+	if (c)
+		c->ops->deliver(c->ctx, c->handle, &d, 1);
 }
 
 static void say_answer(struct rig *r, uint16_t argument)
 {
 	const struct rp_result a = {.status = (enum rp_qstatus)(argument / 8 % RP_QSTATUS_COUNT)};
-	struct rp_request *slot = &r->says[argument % 8], request = *slot;
+	struct rp_request *slot = &r->pending[argument % 8], request = *slot;
 
 	slot->done = NULL;
 	if (request.done)
@@ -167,20 +132,21 @@ static void say_answer(struct rig *r, uint16_t argument)
 static void assign(struct rig *r, uint16_t argument)
 {
 	static const uint8_t text[] = "{\"v\":1,\"ttl_ms\":5,\"data\":\"do it\"}";
+	const struct fake_consumer *c = consumer(r, argument & 256);
 	const struct rp_span value = {text, argument & 1 ? sizeof(text) - 1 : 7};
 	const struct rp_delivery d = {
 		.message_id = argument & 2 ? r->idx_last : ++r->idx_last,
 		.key = {text, 3},
-		.value = &value,
-		.value_count = 1,
+		.value = value,
+		.reply_to = {text, argument & 4},
 		.revision = 1000 + (int64_t)r->idx_last,
 		.attempt = 1,
 		.job_id = argument & 4 ? r->idx_last : 0,
 		.left_us = argument,
 	};
 
-	if (worker(r))
-		worker(r)->ops->deliver(worker(r)->ctx, worker(r)->handle, &d);
+	if (c)
+		c->ops->deliver(c->ctx, c->handle, &d, 1);
 }
 
 static void turn(struct rig *r)
@@ -195,12 +161,11 @@ static void turn(struct rig *r)
 static void step(struct rig *r, enum act act, uint16_t argument)
 {
 	struct rp_grpc_call *c = r->streams[argument & 1];
+	const struct fake_consumer *k = consumer(r, argument & 256);
 
 	switch (act) {
 	case RUN_ANSWER:
-		if (r->runs[argument % 8])
-			rp_job_enqueued(
-				rp_api_jobs(r->node.api), r->runs[argument % 8], RP_Q_OK, NULL);
+		say_answer(r, argument % 8);
 		break;
 	case RUN_EVENT:
 		run_event(r, argument);
@@ -212,13 +177,13 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 		assign(r, argument);
 		break;
 	case WITHDRAW:
-		if (worker(r))
-			worker(r)->ops->withdraw(worker(r)->ctx, worker(r)->handle,
-				argument % 8 + 1, (struct rp_span){0}, 5000 + argument);
+		if (k)
+			k->ops->withdraw(k->ctx, k->handle, argument % 8 + 1, (struct rp_span){0},
+				5000 + argument);
 		break;
 	case END_WORK:
-		if (worker(r)) {
-			const struct fake_consumer closed = *worker(r);
+		if (k) {
+			const struct fake_consumer closed = *k;
 
 			r->node.backend.consumer_close(
 				&r->node, closed.handle, RP_API_CONSUMER_CANCELLED);
@@ -258,13 +223,8 @@ static void rig_new(struct rig *r)
 		.cluster_id = 1, .member_id = 200, .raft_term = 2, .request_bytes_max = 4096};
 
 	fake_node_init(&r->node, 1);
-	r->process = (struct rp_job_backend){.ctx = r,
-		.job_start = run_start,
-		.job_read = run_read,
-		.job_cancel = run_cancel,
-		.job_drop = run_drop,
-		.job_output = job_output,
-		.work_leave = work_leave};
+	r->process = (struct rp_job_backend){.ctx = r, .reply_to = "runs", .leave = work_leave};
+	r->node.backend.submit = submit;
 	r->node.backend.process = &r->process;
 	r->server = fake_server_new();
 	config.kv = r->node.kv;
@@ -282,9 +242,6 @@ static void rig_free(struct rig *r)
 {
 	for (unsigned i = 0; i < 2; i++)
 		fake_call_free(r->streams[i]);
-	/* Every job has ended or was dropped. */
-	for (unsigned i = 0; i < RUNS; i++)
-		RP_ASSERT(r->runs[i] == 0);
 	rp_api_destroy(r->node.api);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);

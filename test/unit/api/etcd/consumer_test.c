@@ -65,7 +65,7 @@ static void test_delivery(void **state)
 	kv = m->events[0]->kv;
 	assert_true(b_is(kv->key, CONSUMER "/1/job-1"));
 	assert_true(b_is(kv->value, "hello"));
-	assert_true(kv->mod_revision > created);
+	assert_int_equal(created, 1);
 	assert_int_equal(kv->mod_revision, kv->create_revision);
 	assert_int_equal(kv->mod_revision, m->header->revision);
 	assert_int_equal(kv->version, 1);
@@ -74,7 +74,7 @@ static void test_delivery(void **state)
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_written(c);
 	assert_int_equal(r->node.accepted, 1);
-	assert_int_equal(r->node.last_accepted_idx, 1);
+	assert_int_equal(r->node.last_written, kv->mod_revision);
 	fake_call_free(c);
 	assert_int_equal(r->node.last_close, RP_API_CONSUMER_LOST);
 }
@@ -182,7 +182,7 @@ static void test_resume(void **state)
 	revision = next(r, c)->header->revision;
 	fake_call_free(c);
 	c = consumer(r, CONSUMER, revision, &created);
-	assert_true(created < revision);
+	assert_int_equal(created, revision - 1);
 	m = next(r, c);
 	assert_int_equal(m->header->revision, revision); /* The same delivery is sent again. */
 	assert_int_equal(m->events[0]->kv->version, 1);
@@ -215,7 +215,7 @@ static void test_progress(void **state)
 	for (int i = 0; i < 2; i++) {
 		m = next(r, c);
 		assert_int_equal(m->n_events, 0);
-		assert_int_equal(m->header->revision, m->watch_id == 0 ? sent : 1);
+		assert_int_equal(m->header->revision, m->watch_id == 0 ? sent + 1 : 1);
 	}
 	assert_null(next(r, c));
 	fake_call_free(c);
@@ -229,20 +229,52 @@ static void test_bad_calls(void **state)
 	struct rp_delivery d = {
 		.key = {.data = (const uint8_t *)"t", .length = 1}, .revision = 5000000};
 
-	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), 0);
-	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), -EINVAL);
-	assert_int_equal(f->ops->deliver(f->ctx, 4711, &d), -ENOENT);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d, 1), 1);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d, 1), -EINVAL);
+	assert_int_equal(f->ops->deliver(f->ctx, 4711, &d, 1), -ENOENT);
 	assert_int_equal(f->ops->withdraw(f->ctx, 4711, 1, d.key, 1), -ENOENT);
 	assert_int_equal(f->ops->withdraw(f->ctx, f->handle, 1, d.key, 1), -EINVAL);
 	f->ops->end(f->ctx, f->handle, "queue: moved away", false);
 	next(r, c);
 	assert_string_equal(next(r, c)->cancel_reason, "queue: moved away");
-	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), -ENOENT);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d, 1), -ENOENT);
 	f->ops->end(f->ctx, 4711, NULL, false);
 	fake_call_written(c); /* The consumer has ended, so the write is not reported. */
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_free(c);
 	assert_int_equal(r->node.closes, 0);
+}
+
+/* One response carries many small deliveries, but a large delivery travels alone. */
+static void test_batches(void **state)
+{
+	static const uint8_t large[20000];
+	struct rig *r = *state;
+	struct rp_grpc_call *c = consumer(r, CONSUMER, 0, NULL);
+	struct fake_consumer *f = rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
+	Etcdserverpb__WatchResponse *m;
+	struct rp_delivery d[4];
+
+	for (unsigned i = 0; i < 4; i++)
+		d[i] = (struct rp_delivery){.message_id = 1 + i,
+			.key = {(const uint8_t *)"t", 1},
+			.value = {large, i == 2 ? sizeof(large) : 8},
+			.revision = 10 + 2 * i};
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, d, 4), 2);
+	m = next(r, c);
+	assert_int_equal(m->n_events, 2);
+	assert_true(b_is(m->events[1]->kv->key, CONSUMER "/2/t"));
+	assert_int_equal(m->header->revision, 12);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, d + 2, 2), 1);
+	fake_call_written(c);
+	assert_int_equal(r->node.last_written, 14);
+	next(r, c);
+	/* A withdrawal without a message is a progress notification. */
+	assert_int_equal(f->ops->withdraw(f->ctx, f->handle, 0, (struct rp_span){0}, 100), 0);
+	m = next(r, c);
+	assert_int_equal(m->n_events, 0);
+	assert_int_equal(m->header->revision, 101);
+	fake_call_free(c);
 }
 
 static void test_many(void **state)
@@ -261,8 +293,8 @@ static void test_many(void **state)
 		events++;
 	assert_int_equal(events, 16);
 	rig_put(r, "/q/jobs/p/t", "x");
-	assert_refused(
-		r, RP_GRPC_RESOURCE_EXHAUSTED, "queue \"jobs\": queue is full: limits.queue_depth");
+	assert_refused(r, RP_GRPC_RESOURCE_EXHAUSTED,
+		"queue \"jobs\": queue is full: limits.queue_depth or the policy's depth_max");
 	fake_call_written(c);
 	fake_call_written(d);
 	assert_int_equal(r->node.accepted, 16);
@@ -284,6 +316,7 @@ int main(void)
 		T(test_resume),
 		T(test_progress),
 		T(test_bad_calls),
+		T(test_batches),
 		T(test_many),
 	};
 

@@ -38,19 +38,18 @@ struct status_row {
 static const struct status_row status_rows[] = {
 	{RP_Q_TOO_LARGE, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large"},
 	{RP_Q_QUEUE_DEPTH, RP_GRPC_RESOURCE_EXHAUSTED,
-		"queue \"jobs\": queue is full: limits.queue_depth"},
+		"queue \"jobs\": queue is full: limits.queue_depth or the policy's depth_max"},
 	{RP_Q_QUEUE_BYTES, RP_GRPC_RESOURCE_EXHAUSTED,
-		"queue \"jobs\": queue is full: limits.queue_bytes"},
+		"queue \"jobs\": queue is full: limits.queue_bytes or the policy's bytes_max"},
 	{RP_Q_QUEUE_BUFFERS, RP_GRPC_RESOURCE_EXHAUSTED,
-		"queue \"jobs\": queue is full: dpdk.memory_mib"},
+		"queue \"jobs\": queue is full: limits.queue_memory_bytes"},
 	{RP_Q_NO_DISPATCHER, RP_GRPC_UNAVAILABLE, "queue \"jobs\": no dispatcher can be reached"},
-	{RP_Q_UNREACHABLE, RP_GRPC_UNAVAILABLE, "queue \"jobs\": the peer cannot be reached"},
+	{RP_Q_UNREACHABLE, RP_GRPC_UNAVAILABLE,
+		"queue \"jobs\": the dispatcher became unreachable, so the outcome is unknown"},
 	{RP_Q_STOPPING, RP_GRPC_UNAVAILABLE, "queue \"jobs\": the node is stopping or draining"},
-	{RP_Q_MOVED, RP_GRPC_UNAVAILABLE, "queue \"jobs\": the dispatcher has moved"},
 	{RP_Q_NO_CONSUMER, RP_GRPC_FAILED_PRECONDITION, "queue \"jobs\": no consumer"},
-	{RP_Q_DUPLICATE, RP_GRPC_ALREADY_EXISTS, "queue \"jobs\": the message is a duplicate"},
 	{RP_Q_LIMIT, RP_GRPC_RESOURCE_EXHAUSTED,
-		"queue \"jobs\": out of streams, queues or buffers"},
+		"queue \"jobs\": the node has too many queues, consumers or pending requests"},
 	{RP_Q_INVALID, RP_GRPC_INVALID_ARGUMENT, "queue \"jobs\": malformed"},
 };
 
@@ -100,7 +99,8 @@ static void test_invalid_keys(void **state)
 	assert_int_equal(rp_kv_revision(r->kv), 1);
 }
 
-static int deliver_to_nobody(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+static int deliver_to_nobody(
+	void *ctx, uint64_t consumer, const struct rp_delivery *d, uint32_t count)
 {
 	return -ENOENT;
 }
@@ -119,11 +119,10 @@ static void bind_one(struct rig *r)
 	struct rp_consumer_params open = {
 		.ops = &ops, .name = {.data = (const uint8_t *)"jobs", .length = 4}};
 	const char *reason;
-	int64_t revision;
 	uint64_t id;
 
 	assert_int_equal(rp_uuid_parse(UUID, strlen(UUID), open.uuid), 0);
-	r->node.backend.consumer_open(&r->node, &open, &id, &revision, &reason);
+	r->node.backend.consumer_open(&r->node, &open, &id, &reason);
 	rig_put(r, "/q/jobs/p/t1", "hello");
 	fake_node_dispatch(&r->node);
 }
@@ -162,7 +161,7 @@ static void test_short_form(void **state)
 	bind_one(r);
 	assert_int_equal(rig_get(r, "/q/jobs/1/t1", "")->count, 1);
 	assert_int_equal(rig_delete(r, "/q/jobs/1/t1", "")->deleted, 1);
-	assert_int_equal(r->node.last_op.flags & RP_QMSG_NO_HOLDER, RP_QMSG_NO_HOLDER);
+	assert_int_equal(r->node.last_op.flags & RP_REQUEST_ANY_CONSUMER, RP_REQUEST_ANY_CONSUMER);
 }
 
 static void test_reject(void **state)
@@ -172,7 +171,7 @@ static void test_reject(void **state)
 	bind_one(r);
 	rig_put(r, CONSUMER "/1/t1", "no");
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
-		"queue key: only `reject` or `reject:<reason>` can be put on a delivered message");
+		"queue key: only `reject[:<reason>]` or `retry[:<ms>][:<reason>]` can be put on a delivered message");
 	rig_put(r, CONSUMER "/1/t1", "rejected");
 	assert_int_equal(r->code, RP_GRPC_INVALID_ARGUMENT);
 	rig_put(r, CONSUMER "/1/t1", "reject:busy");
@@ -180,6 +179,31 @@ static void test_reject(void **state)
 	assert_int_equal(r->node.last_op.type, RP_REQUEST_REJECT);
 	rig_put(r, CONSUMER "/7/t1", "reject");
 	assert_int_equal(r->code, RP_GRPC_NOT_FOUND);
+}
+
+static void test_retry(void **state)
+{
+	static const struct {
+		const char *value;
+		uint32_t delay_ms;
+		size_t reason_length;
+	} rows[] = {{"retry", 1000, 0}, {"retry:0", 0, 0}, {"retry:250:busy", 250, 4},
+		{"retry:busy", 1000, 4}, {"retry:503 from db", 1000, 11},
+		{"retry:4294967295", UINT32_MAX, 0}};
+	struct rig *r = *state;
+
+	bind_one(r);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(rows); i++) {
+		rig_put(r, CONSUMER "/1/t1", rows[i].value);
+		assert_int_equal(r->code, RP_GRPC_OK);
+		assert_int_equal(r->node.last_op.type, RP_REQUEST_RETRY);
+		assert_int_equal(r->node.last_op.delay_ms, rows[i].delay_ms);
+		assert_int_equal(r->node.last_op.value.length, rows[i].reason_length);
+	}
+	rig_put(r, CONSUMER "/1/t1", "retry:99999999999999999999999");
+	assert_int_equal(r->code, RP_GRPC_INVALID_ARGUMENT);
+	rig_put(r, CONSUMER "/1/t1", "retrying");
+	assert_int_equal(r->code, RP_GRPC_INVALID_ARGUMENT);
 }
 
 static void test_cancel(void **state)
@@ -284,6 +308,7 @@ int main(void)
 		T(test_acknowledge),
 		T(test_short_form),
 		T(test_reject),
+		T(test_retry),
 		T(test_cancel),
 		T(test_records),
 		T(test_waiting),

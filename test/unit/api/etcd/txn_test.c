@@ -303,6 +303,32 @@ static void test_queue_get_and_ack(void **state)
 	free(a);
 }
 
+/* Several puts or acks are one request, and each ack gets its own result. */
+static void test_queue_batches(void **state)
+{
+	struct rig *r = *state;
+	struct ops *puts = calloc(2, sizeof(*puts)), *acks = puts + 1;
+	Etcdserverpb__TxnResponse *m;
+
+	add_put(puts, "/q/jobs/p/a", "first");
+	add_put(puts, "/q/jobs/p/b", "second");
+	assert_int_equal(run(r, puts, NULL, NULL)->n_responses, 2);
+	assert_int_equal(r->node.ops, 1);
+	add_del(acks, "/q/jobs/1/a", B(""));
+	add_del(acks, "/q/jobs/7/unknown", B(""));
+	add_del(acks, "/q/jobs/2/b", B(""));
+	add_del(acks, "/q/jobs/8/unknown", B(""));
+	m = run(r, acks, NULL, NULL);
+	for (unsigned i = 0; i < 4; i++)
+		assert_int_equal(m->responses[i]->response_delete_range->deleted, i % 2 == 0);
+	assert_true(b_is(m->responses[2]->response_delete_range->prev_kvs[0]->value, "second"));
+	add_del(acks, "/q/jobs/c/" UUID "/3/c", B(""));
+	run(r, acks, NULL, NULL);
+	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
+		"queue key: the acks in a txn must all name the same consumer");
+	free(puts);
+}
+
 static void test_ranged_delete_inside(void **state)
 {
 	struct rig *r = *state;
@@ -347,10 +373,10 @@ static void test_queue_refused(void **state)
 	run(r, &a[4], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
 		"queue key: a txn cannot write a queue or consumer record; use a put or a delete");
-	add_put(&a[2], "/q/jobs/p/t2", "");
+	add_del(&a[2], "/q/jobs/1/t2", B(""));
 	run(r, &a[2], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
-		"queue key: a txn with more than one queue operation is not supported");
+		"queue key: several queue operations in a txn must all be puts of messages, or all be acks");
 	assert_int_equal(r->node.ops, 0);
 	r->node.refuse = RP_Q_NO_DISPATCHER;
 	a[2].count = 1;
@@ -371,6 +397,7 @@ int main(void)
 		T(test_queue_guarded),
 		T(test_read_only),
 		T(test_queue_get_and_ack),
+		T(test_queue_batches),
 		T(test_ranged_delete_inside),
 		T(test_queue_refused),
 	};

@@ -2,12 +2,14 @@
 #pragma once
 
 /*
- * A fake job backend for the tests of Run and Work. The backend records every callback in `asked`.
+ * A fake job backend for the tests of Run and Work. The backend records the requests about jobs
+ * in `asked`, and leaves the other requests to the fake node.
  */
 
 #include <errno.h>
 
 #include <model/envelope.h>
+#include <model/job_output.h>
 #include <ringpost/v1/process.pb-c.h>
 
 #include "rig.h"
@@ -19,19 +21,18 @@
 /* The callbacks received so far, and the settings that a test may change. */
 
 static struct {
-	uint32_t starts, cancels, drops, outputs, leaves;
-	uint64_t run, last_cancel, last_drop, last_leave; /* The arguments of the latest calls. */
-	uint64_t runs[ASKED_MAX];
-	uint64_t read_of;
-	uint32_t read_bytes, reads;
-	char queue[256], value[4096];
-	/* The status that job_start() reports at once, unless `hold` is set. */
+	uint32_t starts, cancels, outputs, leaves;
+	struct rp_request job;			/* The latest submission. */
+	char queue[256], key[256], value[4096]; /* The bytes of that submission. */
+	char cancelled[256];			/* The key in the latest cancellation. */
+	/* The status that a submission gets at once, unless `hold` is set. */
 	enum rp_qstatus answer;
 	bool hold, full;
-	struct rp_request requests[ASKED_MAX];
+	struct rp_request requests[ASKED_MAX]; /* The response chunks. */
 	struct rp_request output;
 	char said[4096];
 	struct rig *rig;
+	int (*node_submit)(void *ctx, const struct rp_request *request);
 } asked;
 
 /** Copies a span into a terminated string. */
@@ -42,39 +43,26 @@ static inline void keep(char *to, size_t size, struct rp_span s)
 	to[s.length] = '\0';
 }
 
-static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uint64_t run)
-{
-	assert_true(run > 0 && run < 1ull << 56);
-	asked.runs[asked.starts++ % ASKED_MAX] = asked.run = run;
-	keep(asked.queue, sizeof(asked.queue), queue);
-	keep(asked.value, sizeof(asked.value), value);
-	if (!asked.hold)
-		rp_job_enqueued(rp_api_jobs(asked.rig->e), run, asked.answer, NULL);
-}
-
-static void run_read(void *ctx, uint64_t run, uint32_t bytes)
-{
-	asked.reads++;
-	asked.read_of = run;
-	asked.read_bytes += bytes;
-}
-
-static void run_cancel(void *ctx, uint64_t run)
-{
-	asked.cancels++;
-	asked.last_cancel = run;
-}
-
-static void run_drop(void *ctx, uint64_t run)
-{
-	asked.drops++;
-	asked.last_drop = run;
-}
-
-static int job_output(void *ctx, const struct rp_request *o)
+static int submit(void *ctx, const struct rp_request *o)
 {
 	if (asked.full)
 		return -EAGAIN;
+	if (o->type == RP_REQUEST_JOB) {
+		asked.starts++;
+		asked.job = *o;
+		keep(asked.queue, sizeof(asked.queue), o->name);
+		keep(asked.key, sizeof(asked.key), o->key);
+		keep(asked.value, sizeof(asked.value), o->value);
+		if (!asked.hold)
+			o->done(o->ctx, &(struct rp_result){.status = asked.answer});
+		return 0;
+	}
+	if (o->type == RP_REQUEST_CANCEL) {
+		asked.cancels++;
+		keep(asked.cancelled, sizeof(asked.cancelled), o->key);
+	}
+	if (o->type != RP_REQUEST_JOB_OUTPUT)
+		return asked.node_submit(ctx, o);
 	asked.requests[asked.outputs++ % ASKED_MAX] = *o;
 	asked.output = *o;
 	if (o->value.length < sizeof(asked.said))
@@ -82,22 +70,23 @@ static int job_output(void *ctx, const struct rp_request *o)
 	return 0;
 }
 
-static void work_leave(void *ctx, uint64_t consumer)
+/** Returns the oldest open consumer. */
+static inline struct fake_consumer *consumer_of(struct rig *r)
+{
+	assert_false(rp_list_empty(&r->node.consumers));
+	return rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
+}
+
+static void leave(void *ctx, uint64_t consumer)
 {
 	asked.leaves++;
-	asked.last_leave = consumer;
 	asked.rig->node.backend.consumer_close(
 		&asked.rig->node, consumer, RP_API_CONSUMER_CANCELLED);
 }
 
 static const struct rp_job_backend backend = {
 	.reply_to = "runs",
-	.job_start = run_start,
-	.job_read = run_read,
-	.job_cancel = run_cancel,
-	.job_drop = run_drop,
-	.job_output = job_output,
-	.work_leave = work_leave,
+	.leave = leave,
 };
 
 static int setup(void **state)
@@ -108,5 +97,7 @@ static int setup(void **state)
 	rig_process = &backend;
 	rc = rig_setup(state);
 	asked.rig = *state;
+	asked.node_submit = asked.rig->node.backend.submit;
+	asked.rig->node.backend.submit = submit;
 	return rc;
 }

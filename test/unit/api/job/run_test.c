@@ -64,20 +64,35 @@ static void expect_failed(
 		assert_non_null(strstr(m->failed->reason, reason));
 }
 
-/* Reports an event for a job, as the node would. Returns the size of the encoded chunk. */
-static size_t notify(struct rig *r, uint64_t run, enum rp_run_event_kind kind, const char *data)
-{
-	struct rp_run_event e = {.kind = kind, .code = RP_PROCESS_CANCELLED};
-	char *json = kind == RP_RUN_FAILED ? NULL
-					   : rp_output_write((struct rp_span){(const uint8_t *)data,
-								     data ? strlen(data) : 0},
-						     kind == RP_RUN_FINAL, &e.value.length);
-	size_t length = e.value.length;
+enum chunk_kind { OUTPUT, FINAL, FAILED };
 
-	e.value.data = (const uint8_t *)json;
-	rp_job_notify(rp_api_jobs(r->e), run, &e);
+static int64_t revision;
+
+/* Delivers a chunk for the job with `key`, as the node would. Returns the result of the delivery.
+ */
+static int deliver(struct rig *r, const char *key, struct rp_span value, bool final)
+{
+	const struct rp_delivery d = {.key = {(const uint8_t *)key, strlen(key)},
+		.value = value,
+		.revision = revision += 2,
+		.is_output = true,
+		.is_final = final};
+
+	return consumer_of(r)->ops->deliver(consumer_of(r)->ctx, consumer_of(r)->handle, &d, 1);
+}
+
+/* Encodes and delivers a chunk. */
+static int notify(struct rig *r, const char *key, enum chunk_kind kind, const char *data)
+{
+	size_t length;
+	char *json = kind == FAILED ? rp_failure_write(RP_PROCESS_CANCELLED, NULL, &length)
+				    : rp_output_write((struct rp_span){(const uint8_t *)data,
+							      data ? strlen(data) : 0},
+					      kind == FINAL, &length);
+	int rc = deliver(r, key, (struct rp_span){(const uint8_t *)json, length}, kind != OUTPUT);
+
 	free(json);
-	return length;
+	return rc;
 }
 
 static void test_run(void **state)
@@ -124,24 +139,23 @@ static void test_run(void **state)
 	assert_memory_equal(data, "do it", 5);
 	free(data);
 	expect_taken(r, c, 0);
-	length = notify(r, asked.run, RP_RUN_OUTPUT, "one");
+	notify(r, asked.key, OUTPUT, "one");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_OUTPUT);
 	assert_true(b_is(m->output->data, "one"));
-	assert_int_equal(asked.reads, 0);
+	assert_int_equal(r->node.accepted, 0);
 	fake_call_written(c);
-	assert_int_equal(asked.reads, 1);
-	assert_int_equal(asked.read_of, asked.run);
-	assert_int_equal(asked.read_bytes, length);
+	assert_int_equal(r->node.last_written, revision);
 	fake_call_half_close(c);
 	assert_false(c->over);
-	notify(r, asked.run, RP_RUN_FINAL, "two");
+	notify(r, asked.key, FINAL, "two");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_true(b_is(m->end->data, "two"));
+	rig_run(r);
 	assert_true(c->over);
 	assert_int_equal(c->code, RP_GRPC_OK);
-	assert_int_equal(asked.drops, 0);
+	assert_int_equal(asked.cancels, 0);
 	fake_call_free(c);
 }
 
@@ -153,16 +167,15 @@ static void test_values(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
-	struct rp_run_event raw = {.kind = RP_RUN_OUTPUT, .value = {(const uint8_t *)"raw\0x", 5}};
 	const Ringpost__V1__RunEvent *m;
 
 	run_job(c, 9, "x");
 	expect_taken(r, c, 9);
-	rp_job_notify(rp_api_jobs(r->e), asked.run, &raw);
+	deliver(r, asked.key, (struct rp_span){(const uint8_t *)"raw\0x", 5}, false);
 	m = event_next(r, c);
 	assert_int_equal(m->output->data.len, 5);
 	assert_memory_equal(m->output->data.data, "raw\0x", 5);
-	notify(r, asked.run, RP_RUN_FINAL, NULL);
+	notify(r, asked.key, FINAL, NULL);
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_int_equal(m->end->data.len, 0);
@@ -171,7 +184,7 @@ static void test_values(void **state)
 	expect_taken(r, c, 9);
 	assert_int_equal(asked.starts, 2);
 	fake_call_free(c);
-	assert_int_equal(asked.drops, 1);
+	assert_int_equal(asked.leaves, 1);
 }
 
 static void test_run_refused(void **state)
@@ -234,7 +247,7 @@ static void test_run_refused(void **state)
 	run_job(c, 5, "x");
 	assert_true(c->over);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
-	assert_int_equal(asked.drops, 128);
+	assert_int_equal(asked.leaves, 1);
 	fake_call_free(c);
 	fake_conn_free(remote);
 	c = fake_call_new(r->server, RUN, NULL);
@@ -247,38 +260,74 @@ static void test_run_refused(void **state)
 	fake_call_free(c);
 }
 
-/* A requester that does not read returns no credit, and later receives all events in order. */
+/* A requester that does not read leaves the chunks with the backend, which keeps their order. */
 static void test_backpressure(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
-	char text[8];
+
+	asked.full = true;
+	run_job(c, 1, "x");
+	assert_null(event_next(r, c));
+	asked.full = false;
+	rig_run(r);
+	expect_taken(r, c, 1);
+	fake_call_window(c, 0);
+	assert_int_equal(notify(r, asked.key, FINAL, "end"), -EAGAIN);
+	assert_int_equal(r->node.rooms, 0);
+	fake_call_window(c, 100000);
+	assert_int_equal(r->node.rooms, 1);
+	assert_int_equal(notify(r, asked.key, FINAL, "end"), 1);
+	assert_true(b_is(event_next(r, c)->end->data, "end"));
+	fake_call_free(c);
+}
+
+/* The confirmation of a job can come after its chunks, its cancellation or the end of its stream.
+ */
+static void test_late_confirmation(void **state)
+{
+	const struct rp_result ok = {.status = RP_Q_OK};
+	struct rig *r = *state;
+	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
+
+	asked.hold = true;
+	run_job(c, 1, "x");
+	notify(r, asked.key, FINAL, "end");
+	expect_taken(r, c, 1);
+	assert_true(b_is(event_next(r, c)->end->data, "end"));
+	asked.job.done(asked.job.ctx, &ok);
+	assert_null(event_next(r, c));
+
+	run_job(c, 2, "x");
+	run_send(c, 2, NULL);
+	assert_int_equal(asked.cancels, 0);
+	asked.job.done(asked.job.ctx, &ok);
+	rig_run(r);
+	assert_int_equal(asked.cancels, 1);
+
+	run_job(c, 3, "x");
+	fake_call_free(c);
+	asked.job.done(asked.job.ctx, &ok);
+	assert_string_equal(asked.cancelled, asked.key);
+}
+
+/* A node that drains fails the running jobs, and the stream can submit again afterwards. */
+static void test_eviction(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
+	struct fake_consumer evicted;
 
 	run_job(c, 1, "x");
 	expect_taken(r, c, 1);
-	fake_call_written(c);
-	fake_call_window(c, 0);
-	for (unsigned i = 0; i < 5; i++) {
-		snprintf(text, sizeof(text), "o%u", i);
-		notify(r, asked.run, RP_RUN_OUTPUT, text);
-	}
-	fake_call_half_close(c);
-	notify(r, asked.run, RP_RUN_FINAL, "end");
-	assert_null(event_next(r, c));
-	fake_call_written(c);
-	assert_int_equal(asked.reads, 0);
-	assert_false(c->over);
-	c->refuse_sends = true;
-	fake_call_window(c, 100000);
-	assert_null(event_next(r, c));
-	c->refuse_sends = false;
-	rig_run(r);
-	for (unsigned i = 0; i < 5; i++) {
-		snprintf(text, sizeof(text), "o%u", i);
-		assert_true(b_is(event_next(r, c)->output->data, text));
-	}
-	assert_true(b_is(event_next(r, c)->end->data, "end"));
-	assert_true(c->over);
+	evicted = *consumer_of(r);
+	r->node.backend.consumer_close(&r->node, evicted.handle, RP_API_CONSUMER_STOPPED);
+	evicted.ops->end(evicted.ctx, evicted.handle, "draining", true);
+	expect_failed(r, c, 1, "INTERNAL", "draining");
+	assert_int_equal(asked.cancels, 1);
+	run_job(c, 1, "x");
+	expect_taken(r, c, 1);
+	assert_int_not_equal(consumer_of(r)->handle, evicted.handle);
 	fake_call_free(c);
 }
 
@@ -286,35 +335,33 @@ static void test_cancel(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
-	uint64_t one, two;
+	char one[sizeof(asked.key)];
 
 	run_job(c, 1, "x");
-	one = asked.run;
+	memcpy(one, asked.key, sizeof(one));
 	run_job(c, 2, "x");
-	two = asked.run;
 	expect_taken(r, c, 1);
 	expect_taken(r, c, 2);
 	run_send(c, 3, NULL);
 	assert_int_equal(asked.cancels, 0);
 	run_send(c, 1, NULL);
-	assert_int_equal(asked.last_cancel, one);
-	notify(r, one, RP_RUN_FAILED, NULL);
+	assert_string_equal(asked.cancelled, one);
+	notify(r, one, FAILED, NULL);
 	expect_failed(r, c, 1, "CANCELLED", NULL);
 	/* Events after the end of a job are ignored. */
-	notify(r, one, RP_RUN_OUTPUT, "late");
-	rp_job_enqueued(rp_api_jobs(r->e), one, RP_Q_OK, NULL);
+	notify(r, one, OUTPUT, "late");
 	assert_null(event_next(r, c));
+	fake_call_written(c);
+	assert_int_equal(r->node.last_written, revision);
 	fake_call_cancel(c, RP_GRPC_CANCEL_RESET);
-	assert_int_equal(asked.drops, 1);
-	assert_int_equal(asked.last_drop, two);
-	notify(r, two, RP_RUN_OUTPUT, "late");
+	assert_int_equal(asked.leaves, 1);
 	fake_call_free(c);
 	/* Stopping the node ends the stream and drops its jobs. */
 	c = fake_call_new(r->server, RUN, NULL);
 	run_job(c, 1, "x");
 	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
-	assert_int_equal(asked.drops, 2);
+	assert_int_equal(asked.leaves, 2);
 	fake_call_free(c);
 	c = fake_call_new(r->server, RUN, NULL);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
@@ -328,6 +375,8 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_values, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_run_refused, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_backpressure, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_late_confirmation, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_eviction, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_cancel, setup, rig_teardown),
 	};
 

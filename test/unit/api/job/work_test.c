@@ -92,12 +92,6 @@ static void expect_settled(
 		assert_string_equal(m->settled->message, "");
 }
 
-static struct fake_consumer *consumer_of(struct rig *r)
-{
-	assert_false(rp_list_empty(&r->node.consumers));
-	return rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
-}
-
 /* Delivers a job to the worker. Returns the result of the delivery. */
 static int assign(struct rig *r, uint64_t idx, const char *data)
 {
@@ -107,8 +101,8 @@ static int assign(struct rig *r, uint64_t idx, const char *data)
 		&e, (struct rp_span){(const uint8_t *)data, strlen(data)}, &value.length);
 	struct rp_delivery d = {.message_id = idx,
 		.key = {(const uint8_t *)"tail", 4},
-		.value = &value,
-		.value_count = 1,
+		.value = {(const uint8_t *)json, value.length},
+		.reply_to = {(const uint8_t *)"replies", 7},
 		.revision = 100,
 		.attempt = 2,
 		.job_id = 1000 + idx,
@@ -117,8 +111,7 @@ static int assign(struct rig *r, uint64_t idx, const char *data)
 		.max_bytes = 4096};
 	int rc;
 
-	value.data = (const uint8_t *)json;
-	rc = consumer_of(r)->ops->deliver(consumer_of(r)->ctx, consumer_of(r)->handle, &d);
+	rc = consumer_of(r)->ops->deliver(consumer_of(r)->ctx, consumer_of(r)->handle, &d, 1);
 	free(json);
 	return rc;
 }
@@ -128,7 +121,7 @@ static void take(struct rig *r, struct rp_grpc_call *c, uint64_t idx, const char
 {
 	const Ringpost__V1__WorkItem *m;
 
-	assert_int_equal(assign(r, idx, data), 0);
+	assert_int_equal(assign(r, idx, data), 1);
 	m = item_next(r, c);
 	assert_non_null(m);
 	assert_int_equal(m->item_case, RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED);
@@ -151,7 +144,7 @@ static void test_work(void **state)
 	const Ringpost__V1__WorkItem *m;
 	const Ringpost__V1__Assigned *a;
 
-	assert_int_equal(assign(r, 7, "do it"), 0);
+	assert_int_equal(assign(r, 7, "do it"), 1);
 	m = item_next(r, c);
 	a = m->assigned;
 	assert_int_equal(m->job, 7);
@@ -163,18 +156,16 @@ static void test_work(void **state)
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_written(c);
 	assert_int_equal(r->node.accepted, 1);
-	assert_int_equal(r->node.last_accepted_idx, 7);
+	assert_int_equal(r->node.last_written, 100);
 	send_chunk(c, 7, false, "part");
 	assert_int_equal(asked.outputs, 1);
-	assert_int_equal(asked.output.message_id, 7);
-	assert_int_equal(asked.output.job_id, 1007);
-	assert_false(asked.output.final);
-	assert_int_equal(asked.output.uuid[1], 0x11);
+	assert_memory_equal(asked.output.name.data, "replies", 7);
+	assert_int_equal(asked.output.hash, rp_queue_hash("replies", 7));
+	assert_memory_equal(asked.output.key.data, "tail", 4);
 	assert_string_equal(asked.said, "{\"v\":1,\"data\":\"part\"}");
 	answer(r, 0, RP_Q_OK);
 	assert_null(item_next(r, c));
 	send_chunk(c, 7, true, "");
-	assert_true(asked.output.final);
 	assert_string_equal(asked.said, "{\"v\":1,\"final\":true}");
 	/* A report after End is refused, both before and after the End is settled. */
 	send_chunk(c, 7, false, "more");
@@ -185,7 +176,12 @@ static void test_work(void **state)
 	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
 	/* The worker can take further jobs. */
 	take(r, c, 8, "again");
+	send_chunk(c, 8, false, "part");
 	send_reject(c, 8, "no time");
+	/* The reject waits until the reply queue has the chunk. */
+	assert_int_equal(r->node.ops, 0);
+	answer(r, 2, RP_Q_OK);
+	rig_run(r);
 	assert_int_equal(r->node.last_op.type, RP_REQUEST_REJECT);
 	expect_settled(r, c, 8, RP_GRPC_NOT_FOUND, "");
 	fake_call_free(c);

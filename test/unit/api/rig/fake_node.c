@@ -146,20 +146,15 @@ static struct fake_consumer *consumer_choose(struct fake_node *n, const char *na
 
 static void message_send(struct fake_node *n, struct fake_message *m, struct fake_consumer *c)
 {
-	struct rp_span value[2] = {
-		{.data = m->value, .length = m->length / 2},
-		{.data = m->value + m->length / 2, .length = m->length - m->length / 2},
-	};
 	struct rp_delivery d = {
 		.message_id = m->idx,
 		.key = {.data = m->tail, .length = m->tail_length},
-		.value = value,
-		.value_count = 2,
+		.value = {m->value, m->length},
 		.revision = m->mod_revision,
 		.attempt = m->attempt,
 	};
 
-	m->sent = c->ops->deliver(c->ctx, c->handle, &d) == 0;
+	m->sent = c->ops->deliver(c->ctx, c->handle, &d, 1) == 1;
 }
 
 void fake_node_dispatch(struct fake_node *n)
@@ -176,7 +171,7 @@ void fake_node_dispatch(struct fake_node *n)
 				continue;
 			m->bound = true;
 			m->attempt++;
-			m->mod_revision = ++n->clock_us;
+			m->mod_revision = n->clock_us += 2;
 			memcpy(m->uuid, c->uuid, sizeof(m->uuid));
 			c->held++;
 		}
@@ -222,29 +217,29 @@ static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_request *o
 	return RP_Q_OK;
 }
 
-/* Performs an ack, get or reject, except for the removal of an acked message. */
-static enum rp_qstatus queue_take(
-	struct fake_node *n, const struct rp_request *op, struct rp_result *a)
+/* Performs an ack, get, reject or retry, except for the removal of an acked message. */
+static enum rp_qstatus queue_take(struct fake_node *n, const struct rp_request *op,
+	struct rp_result *a, struct rp_result_message *found)
 {
 	struct fake_message *m = message_find(n, op->name, op->message_id);
 
 	if (!m)
 		return op->type == RP_REQUEST_ACK ? RP_Q_OK : RP_Q_NOT_FOUND;
-	if (!(op->flags & RP_QMSG_NO_HOLDER) &&
+	if (!(op->flags & RP_REQUEST_ANY_CONSUMER) &&
 		(!m->bound || memcmp(m->uuid, op->uuid, sizeof(m->uuid)) != 0))
 		return RP_Q_NOT_HOLDER;
-	a->has_message = op->flags & RP_QMSG_WANT_MESSAGE;
-	a->value = (struct rp_span){.data = m->value, .length = m->length};
-	a->revision = (uint64_t)m->mod_revision;
-	a->attempt = m->attempt;
-	if (op->type == RP_REQUEST_REJECT) {
+	found[a->message_count++] = (struct rp_result_message){.id = m->idx,
+		.value = {m->value, m->length},
+		.revision = (uint64_t)m->mod_revision,
+		.attempt = m->attempt};
+	if (op->type == RP_REQUEST_REJECT || op->type == RP_REQUEST_RETRY) {
 		struct fake_consumer *c = consumer_find(n, m->name, m->uuid);
 
 		if (c)
 			c->held--;
 		m->bound = m->sent = false;
 	}
-	a->deleted = op->type == RP_REQUEST_ACK;
+	a->deleted += op->type == RP_REQUEST_ACK;
 	return RP_Q_OK;
 }
 
@@ -262,18 +257,16 @@ static uint32_t queue_cancel(struct fake_node *n, const struct rp_request *op)
 			continue;
 		c = m->sent ? consumer_find(n, m->name, m->uuid) : NULL;
 		if (c)
-			c->ops->withdraw(c->ctx, c->handle, m->idx, op->key, ++n->clock_us);
+			c->ops->withdraw(c->ctx, c->handle, m->idx, op->key, n->clock_us += 2);
 		message_remove(n, m);
 		count++;
 	}
 	return count;
 }
 
-static void queue_run(struct fake_node *n, const struct rp_request *op, struct rp_result *a)
+static void queue_run(struct fake_node *n, const struct rp_request *op, struct rp_result *a,
+	struct rp_result_message *found)
 {
-	*a = (struct rp_result){.status = n->refuse, .error = n->refuse_message};
-	if (n->refuse != RP_Q_OK)
-		return;
 	switch (op->type) {
 	case RP_REQUEST_PUT:
 		a->status = queue_put(n, op);
@@ -284,9 +277,10 @@ static void queue_run(struct fake_node *n, const struct rp_request *op, struct r
 	case RP_REQUEST_ACK:
 	case RP_REQUEST_GET:
 	case RP_REQUEST_REJECT:
-		a->status = queue_take(n, op, a);
+	case RP_REQUEST_RETRY:
+		a->status = queue_take(n, op, a, found);
 		break;
-	case RP_REQUEST_ACK_BATCH:
+	case RP_REQUEST_JOB:
 	case RP_REQUEST_PURGE:
 	case RP_REQUEST_REPLAY:
 	case RP_REQUEST_JOB_OUTPUT:
@@ -294,24 +288,13 @@ static void queue_run(struct fake_node *n, const struct rp_request *op, struct r
 	}
 }
 
-/*
- * Removes an acked message. Runs after the result has been reported, because the result points into
- * the message.
- */
-static void queue_finish(struct fake_node *n, const struct rp_request *op, uint32_t deleted)
-{
-	struct fake_message *m = message_find(n, op->name, op->message_id);
-
-	if (op->type == RP_REQUEST_ACK && deleted && m)
-		message_remove(n, m);
-}
-
 static int queue_op(void *ctx, const struct rp_request *op)
 {
 	struct fake_node *n = ctx;
-	struct rp_request kept = *op;
-	struct rp_result a;
-	char name[256], tail[256];
+	struct rp_result_message found[FAKE_LOG];
+	struct rp_result a = {.status = n->refuse, .error = n->refuse_message, .messages = found};
+	bool is_ack = op->type == RP_REQUEST_ACK;
+	char name[256];
 
 	if (n->no_tokens)
 		return -EAGAIN;
@@ -321,21 +304,27 @@ static int queue_op(void *ctx, const struct rp_request *op)
 		n->held[n->held_count++ % FAKE_LOG] = *op;
 		return 0;
 	}
-	queue_run(n, op, &a);
-	/* Reporting the result frees the call, and with the call the bytes of the request. */
+	if (op->followers >= FAKE_LOG)
+		a.status = RP_Q_LIMIT;
+	for (uint32_t i = 0; i <= op->followers && a.status == RP_Q_OK; i++)
+		queue_run(n, &op[i], &a, found);
+	/* Reporting the result frees the request, and the result points into the acked messages. */
 	name_copy(name, op->name);
-	name_copy(tail, op->key);
-	kept.name.data = (const uint8_t *)name;
-	kept.key.data = (const uint8_t *)tail;
-	kept.done(kept.ctx, &a);
-	queue_finish(n, &kept, a.deleted);
+	op->done(op->ctx, &a);
+	for (uint32_t i = 0; is_ack && a.status == RP_Q_OK && i < a.message_count; i++) {
+		struct fake_message *m = message_find(
+			n, (struct rp_span){(uint8_t *)name, strlen(name)}, found[i].id);
+
+		if (m)
+			message_remove(n, m);
+	}
 	fake_node_dispatch(n);
 	return 0;
 }
 
 /* Opens a consumer. The queue "closed" refuses all consumers. */
-static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint64_t *handle,
-	int64_t *revision, const char **reason)
+static int consumer_open(
+	void *ctx, const struct rp_consumer_params *open, uint64_t *handle, const char **reason)
 {
 	struct fake_node *n = ctx;
 	struct fake_consumer *c;
@@ -352,7 +341,6 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint6
 	name_copy(c->name, open->name);
 	memcpy(c->uuid, open->uuid, sizeof(c->uuid));
 	rp_list_push_back(&n->consumers, &c->link);
-	*revision = open->start_revision > 0 ? open->start_revision - 1 : ++n->clock_us;
 	rp_list_foreach (l, &n->messages) {
 		struct fake_message *m = rp_list_entry(l, struct fake_message, link);
 
@@ -385,12 +373,12 @@ static void consumer_close(void *ctx, uint64_t handle, enum rp_api_consumer_end 
 	}
 }
 
-static void consumer_written(void *ctx, uint64_t handle, uint64_t idx, int64_t mod_revision)
+static void consumer_written(void *ctx, uint64_t handle, int64_t mod_revision)
 {
 	struct fake_node *n = ctx;
 
 	n->accepted++;
-	n->last_accepted_idx = idx;
+	n->last_written = mod_revision;
 }
 
 static void consumer_writable(void *ctx, uint64_t handle)

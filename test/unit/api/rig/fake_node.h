@@ -95,7 +95,7 @@ struct fake_node {
 	struct rp_api_caller last_caller; /* the caller in the latest access check */
 	uint32_t ops, closes, accepted, rooms, records;
 	enum rp_api_consumer_end last_close;
-	uint64_t last_accepted_idx;
+	int64_t last_written; /* The revision in the latest consumer_written(). */
 };
 
 /**

@@ -122,16 +122,17 @@ static enum rp_qstatus ack(const struct client *c, uint64_t message_id)
 	return submit(r);
 }
 
-static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d, uint32_t count)
 {
 	struct client *c = ctx;
 	size_t n = strlen(c->values);
 
 	assert_int_equal(consumer, c->id);
-	c->values[n] = (char)d->value[0].data[0];
+	c->values[n] = (char)d->value.data[0];
 	c->message_ids[n] = d->message_id;
 	c->revisions[n] = d->revision;
-	return 0;
+	assert_int_equal(d->revision % 2, 0);
+	return 1;
 }
 
 static void on_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
@@ -147,12 +148,10 @@ static void open_consumer(struct client *c, int64_t start_revision)
 	static const struct rp_consumer_ops ops = {.deliver = on_deliver, .end = on_end};
 	struct rp_consumer_params params = {
 		.name = span(QUEUE), .start_revision = start_revision, .ops = &ops, .ctx = c};
-	int64_t revision;
 
 	memcpy(params.uuid, c->uuid, sizeof(params.uuid));
 	c->id = ++f.consumer_last;
-	assert_int_equal(
-		rp_redis_backend_ops.consumer_open(f.backend, &params, c->id, &revision), 0);
+	assert_int_equal(rp_redis_backend_ops.consumer_open(f.backend, &params, c->id), 0);
 	rig_pass(&f.rig, 0);
 }
 

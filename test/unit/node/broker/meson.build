@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['job', 'request']
+foreach t : ['request']
 	test('unit/node/broker/' + t,
 		executable('broker_' + t + '_test', t + '_test.c',
-			dependencies: [dep_broker, dep_shard, cc.find_library('rte_mempool_ring', required: false), dep_cmocka]),
+			dependencies: [dep_broker, dep_cmocka]),
 		suite: 'unit', protocol: 'exitcode')
 endforeach

@@ -14,27 +14,23 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <rte_mbuf.h>
-
-#include <base/util/mbuf.h>
 #include <node/broker/broker.h>
-
-#include "../../../eal.h"
 
 #define SHARDS 4
 #define POSTED_MAX 128
 
-/* A ring message from the broker. `bytes` replaces its mbuf. */
+/* A ring message from the broker. `bytes` has the start of the message's bytes. */
 struct posted {
 	unsigned shard;
 	struct rp_ring_msg m;
-	char bytes[64];
+	char bytes[512];
 };
 
 /* What a request's completion callback has received. */
 struct outcome {
 	unsigned calls;
 	struct rp_result result;
+	struct rp_result_message message;
 	char value[16];
 };
 
@@ -44,11 +40,11 @@ struct client {
 	bool backpressure;
 	int error;	 /* the permanent error of every delivery, or 0 */
 	char values[16]; /* the first byte of each delivered value */
+	unsigned calls;	 /* the number of calls of deliver() */
 	unsigned ends;
 	bool reconnect;
 };
 
-static struct rte_mempool *pool;
 static const struct rp_repl_now now = {.ns = RP_NS_PER_S, .wall_us = 1000000000};
 
 static struct fixture {
@@ -83,9 +79,9 @@ static int ring_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 		return -EAGAIN;
 	assert_true(f.posted_count++ < POSTED_MAX);
 	*p = (struct posted){.shard = shard, .m = *m};
-	if (m->mbuf)
-		rp_mbuf_copy_out(m->mbuf, 0, p->bytes, sizeof(p->bytes) - 1);
-	rte_pktmbuf_free(m->mbuf);
+	if (m->bytes)
+		memcpy(p->bytes, m->bytes->data, RP_MIN(m->bytes->length, sizeof(p->bytes) - 1));
+	rp_ring_msg_free(m);
 	return 0;
 }
 
@@ -100,22 +96,43 @@ static void receive(unsigned shard, struct rp_ring_msg m)
 	rp_broker_on_message(f.broker, shard, &m, now);
 }
 
-static void respond(uint64_t token, enum rp_qstatus status)
+static void respond(const struct posted *p, enum rp_qstatus status)
 {
-	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_RESPONSE,
-			   .response = {.token = token, .status = status}});
+	receive(p->shard, (struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
+				  .result = {p->m.command.token, {.status = status}}});
 }
 
-/* Delivers a message whose id and one-byte value are both `letter`. */
+static const void *body_of(const struct posted *p, enum rp_queue_command type)
+{
+	assert_int_equal(p->m.command.type, type);
+	return p->bytes + p->m.name_length;
+}
+
+/* Returns the first message of a publish. */
+static struct rp_message published(const struct posted *p)
+{
+	return rp_message_read(
+		(const uint8_t *)body_of(p, RP_QUEUE_PUBLISH) + sizeof(struct rp_queue_publish));
+}
+
+/* Returns ring bytes that hold `head` and an encoded message with the key "k". */
+static struct rp_ring_bytes *encode(struct rp_span head, struct rp_span value)
+{
+	const struct rp_message m = {.key = span("k"), .value = value};
+	struct rp_ring_bytes *bytes = rp_ring_bytes_new(head.length + rp_message_size(&m));
+
+	rp_message_write(rp_span_write(bytes->data, head), &m);
+	return bytes;
+}
+
+/* Delivers a message whose one-byte value is `letter`, and whose event number is twice that. */
 static void deliver(const struct client *c, char letter)
 {
-	const char bytes[2] = {'k', letter};
-
 	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_DELIVERY,
-			   .delivery = {.consumer = c->id,
-				   .message_id = (uint64_t)letter,
-				   .key_length = 1},
-			   .mbuf = rp_mbuf_from(pool, bytes, sizeof(bytes))});
+			   .delivery = {c->id, {.first_event = 2ull * letter,
+						       .first_id = (uint64_t)letter,
+						       .count = 1}},
+			   .bytes = encode(span(""), (struct rp_span){(uint8_t *)&letter, 1})});
 }
 
 /* ---- The fake external backend ---- */
@@ -132,8 +149,7 @@ static int external_submit(void *backend, const struct rp_request *request)
 	return 0;
 }
 
-static int external_open(void *backend, const struct rp_consumer_params *params, uint64_t consumer,
-	int64_t *revision)
+static int external_open(void *backend, const struct rp_consumer_params *params, uint64_t consumer)
 {
 	f.external_opened = consumer;
 	return 0;
@@ -158,9 +174,11 @@ static void on_result(void *ctx, const struct rp_result *result)
 
 	o->calls++;
 	o->result = *result;
-	if (result->has_message)
-		snprintf(o->value, sizeof(o->value), "%.*s", (int)result->value.length,
-			(const char *)result->value.data);
+	if (result->message_count == 0)
+		return;
+	o->message = result->messages[0];
+	snprintf(o->value, sizeof(o->value), "%.*s", (int)o->message.value.length,
+		(const char *)o->message.value.data);
 }
 
 static struct rp_request request_of(enum rp_request_type type, const char *queue, struct outcome *o)
@@ -186,7 +204,7 @@ static const struct posted *submit(struct rp_request request)
 	return last_posted();
 }
 
-static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d, uint32_t count)
 {
 	struct client *c = ctx;
 
@@ -195,7 +213,18 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 		return -EAGAIN;
 	if (c->error)
 		return c->error;
-	c->values[strlen(c->values)] = (char)d->value[0].data[0];
+	c->calls++;
+	for (uint32_t i = 0; i < count; i++)
+		c->values[strlen(c->values)] = (char)d[i].value.data[0];
+	return (int)count;
+}
+
+static int on_withdraw(
+	void *ctx, uint64_t consumer, uint64_t id, struct rp_span key, int64_t revision)
+{
+	struct client *c = ctx;
+
+	c->values[strlen(c->values)] = '-';
 	return 0;
 }
 
@@ -209,16 +238,16 @@ static void on_end(void *ctx, uint64_t consumer, const char *reason, bool reconn
 
 static void open_consumer(struct client *c, const char *queue)
 {
-	static const struct rp_consumer_ops ops = {.deliver = on_deliver, .end = on_end};
+	static const struct rp_consumer_ops ops = {
+		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
 	const struct rp_consumer_params params = {
 		.name = span(queue),
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.ops = &ops,
 		.ctx = c,
 	};
-	int64_t revision;
 
-	assert_int_equal(rp_broker_consumer_open(f.broker, &params, &c->id, &revision, now), 0);
+	assert_int_equal(rp_broker_consumer_open(f.broker, &params, &c->id, now), 0);
 }
 
 static int setup(void **state)
@@ -236,7 +265,6 @@ static int setup(void **state)
 		.cluster_uuid = "a cluster's uuid",
 		.shards = SHARDS,
 		.kv = {.initial_revision = 1},
-		.pool = pool,
 	};
 
 	f = (struct fixture){.external_policy = true};
@@ -249,7 +277,6 @@ static int setup(void **state)
 static int teardown(void **state)
 {
 	rp_broker_destroy(f.broker);
-	assert_int_equal(rte_mempool_avail_count(pool), pool->size);
 	return 0;
 }
 
@@ -261,40 +288,58 @@ static void test_put_reaches_the_shard_of_its_queue(void **state)
 	const struct posted *p = submit(request_of(RP_REQUEST_PUT, "orders", &o));
 
 	assert_int_equal(p->shard, rp_hash_pick(rp_queue_hash("orders", 6), SHARDS));
-	assert_int_equal(p->m.type, RP_RING_MSG_PUT);
-	assert_string_equal(p->bytes, "orderskeyvalue");
-	assert_int_equal(p->m.name_length, 6);
-	assert_int_equal(p->m.put.key_length, 3);
+	assert_int_equal(p->m.type, RP_RING_MSG_PUBLISH);
+	assert_memory_equal(p->bytes, "orders", p->m.name_length);
+	assert_memory_equal(published(p).key.data, "keyvalue", 8);
 	assert_int_equal(o.calls, 0);
+}
+
+static void test_acks_become_ranges(void **state)
+{
+	static const uint64_t ids[] = {7, 8, 9, 20};
+	struct rp_request batch[RP_ARRAY_SIZE(ids)];
+	const struct rp_queue_range *ranges;
+	const struct posted *p;
+	struct outcome o = {0};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(ids); i++) {
+		batch[i] = request_of(RP_REQUEST_ACK, "q", &o);
+		batch[i].message_id = ids[i];
+	}
+	batch->followers = RP_ARRAY_SIZE(ids) - 1;
+	assert_int_equal(rp_broker_submit(f.broker, batch, now), 0);
+	p = last_posted();
+	ranges = (const void *)((const struct rp_queue_ack *)body_of(p, RP_QUEUE_ACK) + 1);
+	assert_true(ranges[0].first_id == 7 && ranges[0].count == 3);
+	assert_true(ranges[1].first_id == 20 && ranges[1].count == 1);
+	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
+			   .result = {p->m.command.token, {.count = 1}}});
+	assert_int_equal(o.result.deleted, 3);
 }
 
 static void test_request_fields_reach_the_ring(void **state)
 {
 	struct outcome o = {0};
-	struct rp_request r = request_of(RP_REQUEST_ACK, "q", &o);
-	const struct posted *p;
+	struct rp_request r = request_of(RP_REQUEST_RETRY, "q", &o);
+	const struct rp_queue_message_ref *ref;
+	const struct rp_queue_job_ref *job;
 
 	r.message_id = 7;
 	r.job_id = 8;
 	r.messages_max = 9;
-	r.flags = RP_QMSG_WANT_MESSAGE;
-	p = submit(r);
-	assert_int_equal(p->m.type, RP_RING_MSG_ACK);
-	assert_int_equal(p->m.ack.message_id, 7);
-	assert_int_equal(p->m.ack.flags, RP_QMSG_WANT_MESSAGE);
-	assert_string_equal(p->bytes, "q");
+	r.delay_ms = 10;
+	ref = body_of(submit(r), RP_QUEUE_RETRY);
+	assert_true(ref->id == 7 && ref->delay_ms == 10);
+	assert_string_equal((const char *)(ref + 1), "value");
 	r.type = RP_REQUEST_CANCEL;
-	p = submit(r);
-	assert_int_equal(p->m.type, RP_RING_MSG_JOB_CANCEL);
-	assert_int_equal(p->m.job_cancel.job_id, 8);
-	assert_string_equal(p->bytes, "qkey");
+	job = body_of(submit(r), RP_QUEUE_CANCEL);
+	assert_int_equal(job->job_id, 8);
+	assert_string_equal((const char *)(job + 1), "key");
 	r.type = RP_REQUEST_REPLAY;
-	p = submit(r);
-	assert_int_equal(p->m.type, RP_RING_MSG_PURGE);
-	assert_int_equal(p->m.purge.action, RP_QUEUE_REPLAY);
-	assert_int_equal(p->m.purge.messages_max, 9);
+	assert_int_equal(submit(r)->m.clear.outcome, RP_QUEUE_REPLAYED);
+	assert_int_equal(last_posted()->m.clear.messages_max, 9);
 	r.type = RP_REQUEST_PURGE;
-	assert_int_equal(submit(r)->m.purge.action, RP_QUEUE_PURGE);
+	assert_int_equal(submit(r)->m.clear.outcome, RP_QUEUE_PURGED);
 }
 
 static void test_full_ring_refuses_a_request(void **state)
@@ -306,39 +351,87 @@ static void test_full_ring_refuses_a_request(void **state)
 	assert_int_equal(rp_broker_submit(f.broker, &r, now), -EAGAIN);
 	f.ring_full = false;
 	assert_int_equal(o.calls, 0);
-	respond(submit(r)->m.put.token, RP_Q_OK);
+	respond(submit(r), RP_Q_OK);
 	assert_int_equal(o.calls, 1);
 }
 
-/* The last mbufs of the pool are reserved for the requests that free messages. */
-static void test_low_pool_refuses_puts_but_not_acks(void **state)
+/* The puts to a queue that does not answer delay neither acks nor the puts to another queue. */
+static void test_pending_puts_are_limited(void **state)
 {
-	static struct rte_mbuf *taken[1024];
-	unsigned count = pool->size - 2;
+	static const uint8_t value[1 << 20];
 	struct outcome o = {0};
 	struct rp_request put = request_of(RP_REQUEST_PUT, "q", &o);
 
-	assert_int_equal(rte_pktmbuf_alloc_bulk(pool, taken, count), 0);
+	put.value = (struct rp_span){value, sizeof(value)};
+	for (unsigned i = 0; i < 16; i++)
+		submit(put);
 	assert_int_equal(rp_broker_submit(f.broker, &put, now), -EAGAIN);
 	submit(request_of(RP_REQUEST_ACK, "q", &o));
-	rte_pktmbuf_free_bulk(taken, count);
+	submit(request_of(RP_REQUEST_PUT, "other", &o));
+	respond(&f.posted[0], RP_Q_OK);
+	submit(put);
 }
 
-static void test_ack_batches_are_limited(void **state)
-{
-	const uint64_t ids[2] = {1, 2};
-	struct outcome o = {0};
-	struct rp_request r = request_of(RP_REQUEST_ACK_BATCH, "q", &o);
-	const struct posted *p = NULL;
+/* ---- Jobs ---- */
 
-	r.value = (struct rp_span){(const uint8_t *)ids, sizeof(ids)};
-	for (unsigned i = 0; i < RP_RING_ACK_BATCHES_PENDING_MAX; i++)
-		p = submit(r);
-	assert_int_equal(p->m.ack_batch.count, 2);
-	assert_int_equal(rp_broker_submit(f.broker, &r, now), -EAGAIN);
-	receive(p->shard, (struct rp_ring_msg){.type = RP_RING_MSG_RESPONSE,
-				  .response = {.token = p->m.ack_batch.token, .ack_batch = true}});
-	submit(r);
+static struct rp_request put_of(const char *queue, const char *value, struct outcome *o)
+{
+	struct rp_request r = request_of(RP_REQUEST_PUT, queue, o);
+
+	r.value = span(value);
+	return r;
+}
+
+#define JOB "{\"v\":1,\"ttl_ms\":50,\"reply_to\":\"r\"}"
+#define JOB_WITHOUT_REPLY "{\"v\":1,\"ttl_ms\":50}"
+
+static void test_job_opens_its_reply_stream_first(void **state)
+{
+	struct outcome o = {0};
+	const struct rp_queue_job_ref *ref =
+		body_of(submit(put_of("q", JOB, &o)), RP_QUEUE_JOB_OPEN);
+
+	assert_int_equal(ref->ttl_us, 50000);
+	assert_string_equal((const char *)(ref + 1), "keyq");
+	respond(last_posted(), RP_Q_OK);
+	assert_int_equal(published(last_posted()).flags, RP_MESSAGE_JOB);
+	assert_int_equal(o.calls, 0);
+	respond(last_posted(), RP_Q_OK);
+	assert_int_equal(o.result.job_id, ref->job_id);
+}
+
+/* Only a job that is certainly refused loses its reply stream. */
+static void test_refused_job_closes_its_reply_stream(void **state)
+{
+	struct outcome o = {0};
+
+	respond(submit(put_of("q", JOB, &o)), RP_Q_OK);
+	respond(last_posted(), RP_Q_QUEUE_DEPTH);
+	assert_int_equal(o.result.status, RP_Q_QUEUE_DEPTH);
+	body_of(last_posted(), RP_QUEUE_JOB_ABORT);
+	respond(submit(put_of("q", JOB, &o)), RP_Q_OK);
+	respond(last_posted(), RP_Q_UNREACHABLE);
+	body_of(last_posted(), RP_QUEUE_PUBLISH);
+}
+
+static void test_envelope_policy(void **state)
+{
+	const struct rp_queue_policy policies[] = {
+		{.match = "always", .envelope = RP_QUEUE_ENVELOPE_ALWAYS},
+		{.match = "never", .envelope = RP_QUEUE_ENVELOPE_NEVER}};
+	struct outcome o = {0};
+	struct rp_request bad = put_of("q", "{\"v\":1,\"ttl_ms\":0,\"reply_to\":\"r\"}", &o);
+
+	rp_broker_set_policies(f.broker, policies, 2);
+	assert_int_equal(published(submit(put_of("q", JOB_WITHOUT_REPLY, &o))).flags, 0);
+	assert_int_equal(published(submit(put_of("q", "{\"v\":1,\"ttl_ms\":0}", &o))).flags, 0);
+	assert_int_equal(
+		published(submit(put_of("always", JOB_WITHOUT_REPLY, &o))).flags, RP_MESSAGE_JOB);
+	assert_int_equal(published(submit(put_of("never", JOB, &o))).flags, 0);
+	assert_int_equal(
+		published(submit(put_of("r", "{\"final\":true}", &o))).flags, RP_MESSAGE_FINAL);
+	assert_int_equal(rp_broker_submit(f.broker, &bad, now), 0);
+	assert_int_equal(o.result.status, RP_Q_INVALID);
 }
 
 /* ---- Completions ---- */
@@ -346,33 +439,42 @@ static void test_ack_batches_are_limited(void **state)
 static void test_each_response_reaches_its_own_callback(void **state)
 {
 	struct outcome first = {0}, second = {0};
-	uint64_t first_token = submit(request_of(RP_REQUEST_PUT, "a", &first))->m.put.token;
-	uint64_t second_token = submit(request_of(RP_REQUEST_PUT, "b", &second))->m.put.token;
+	const struct posted *first_put = submit(request_of(RP_REQUEST_PUT, "a", &first));
+	const struct posted *second_put = submit(request_of(RP_REQUEST_PUT, "b", &second));
 
-	respond(second_token, RP_Q_QUEUE_DEPTH);
+	respond(second_put, RP_Q_QUEUE_DEPTH);
 	assert_int_equal(first.calls, 0);
 	assert_int_equal(second.result.status, RP_Q_QUEUE_DEPTH);
-	respond(first_token, RP_Q_OK);
+	respond(first_put, RP_Q_OK);
 	assert_int_equal(first.result.status, RP_Q_OK);
 	/* A repeated response and a response with an unknown token are discarded. */
-	respond(first_token, RP_Q_OK);
-	respond(12345, RP_Q_OK);
+	respond(first_put, RP_Q_OK);
+	respond(&(struct posted){.m.command.token = 12345}, RP_Q_OK);
 	assert_int_equal(first.calls, 1);
 	assert_int_equal(second.calls, 1);
 }
 
 static void test_result_carries_the_message(void **state)
 {
+	struct rp_queue_found found = {.id = 4,
+		.event = 6,
+		.deliveries = 2,
+		.bytes = sizeof(struct rp_message_header) + 6};
 	struct outcome o = {0};
-	uint64_t token = submit(request_of(RP_REQUEST_GET, "q", &o))->m.get.token;
 
-	receive(0,
-		(struct rp_ring_msg){.type = RP_RING_MSG_RESPONSE,
-			.response = {.token = token, .revision = 5, .attempt = 2, .key_length = 3},
-			.mbuf = rp_mbuf_from(pool, "keyhello", 8)});
+	/* The second result claims more bytes than it has. */
+	for (unsigned i = 0; i < 2; i++, found.bytes++) {
+		receive(0,
+			(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
+				.result.token = submit(request_of(RP_REQUEST_GET, "q", &o))
+							->m.command.token,
+				.bytes = encode((struct rp_span){(uint8_t *)&found, sizeof(found)},
+					span("hello"))});
+		assert_int_equal(o.result.message_count, 1 - i);
+	}
 	assert_string_equal(o.value, "hello");
-	assert_int_equal(o.result.revision, 5);
-	assert_int_equal(o.result.attempt, 2);
+	assert_int_equal(o.message.revision, 6);
+	assert_int_equal(o.message.attempt, 2);
 }
 
 static void count_call(void *ctx)
@@ -401,13 +503,14 @@ static void test_dead_letter_is_relayed(void **state)
 	receive(2, (struct rp_ring_msg){.type = RP_RING_MSG_DEAD_LETTER,
 			   .name_length = 1,
 			   .dead_letter = {.token = 77,
-				   .reason = RP_QUEUE_DEATH_REJECTED,
+				   .outcome = RP_QUEUE_REJECTED,
 				   .target_length = 4,
-				   .key_length = 1},
-			   .mbuf = rp_mbuf_from(pool, "qdeadkv", 7)});
-	assert_true(last_posted()->m.put.dead_letter);
-	assert_memory_equal(last_posted()->bytes, "deadk{", 6);
-	respond(last_posted()->m.put.token, RP_Q_OK);
+				   .reason_length = 4},
+			   .bytes = encode(span("qdeadbusy"), span("v"))});
+	assert_memory_equal(last_posted()->bytes, "dead", 4);
+	assert_non_null(strstr(
+		(const char *)published(last_posted()).value.data, "\"detail\":\"busy\"}}\nv"));
+	respond(last_posted(), RP_Q_OK);
 	assert_int_equal(last_posted()->shard, 2);
 	assert_int_equal(last_posted()->m.type, RP_RING_MSG_DEAD_LETTER_DONE);
 	assert_int_equal(last_posted()->m.dead_letter_done.token, 77);
@@ -432,20 +535,47 @@ static void test_backlog_keeps_the_order(void **state)
 	assert_string_equal(other.values, "x");
 }
 
-static void test_close_returns_the_backlog(void **state)
+static void test_burst_delivers_in_one_call(void **state)
+{
+	struct client c = {0};
+
+	open_consumer(&c, "q");
+	rp_broker_burst(f.broker, true);
+	deliver(&c, 'a');
+	deliver(&c, 'b');
+	rp_broker_burst(f.broker, false);
+	assert_string_equal(c.values, "ab");
+	assert_int_equal(c.calls, 1);
+}
+
+static void test_revocation_is_written_with_the_delivery_before_it(void **state)
+{
+	struct client c = {0};
+
+	open_consumer(&c, "q");
+	deliver(&c, 'a');
+	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_REVOKE, .revoke = {c.id, 1000, 'a'}});
+	assert_string_equal(c.values, "a-");
+	assert_int_equal(last_posted()->m.type, RP_RING_MSG_SUBSCRIBE);
+	rp_broker_consumer_written(f.broker, c.id, 2 * 'a');
+	assert_int_equal(last_posted()->m.progress.event, 1000);
+}
+
+static void test_recall_and_close_drop_the_backlog(void **state)
 {
 	struct client c = {.backpressure = true};
 
 	open_consumer(&c, "q");
 	deliver(&c, 'a');
-	rp_broker_consumer_close(f.broker, c.id, RP_CONSUMER_CLOSE_LEFT);
-	assert_int_equal(f.posted[1].m.type, RP_RING_MSG_RETURNED);
-	assert_int_equal(f.posted[1].m.returned.message_id, 'a');
-	assert_int_equal(f.posted[2].m.consumer_close.reason, RP_QUEUE_CLOSE_LEFT);
-	/* Neither a late delivery nor the response to the open reaches the closed consumer. */
-	c.backpressure = false;
 	deliver(&c, 'b');
-	respond(c.id, RP_Q_LIMIT);
+	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_RECALL, .recall = {c.id}});
+	assert_int_equal(last_posted()->m.type, RP_RING_MSG_RECALLED);
+	assert_int_equal(last_posted()->m.progress.event, 2 * 'a');
+	deliver(&c, 'c');
+	rp_broker_consumer_close(f.broker, c.id, RP_CONSUMER_CLOSE_LEFT);
+	assert_int_equal(last_posted()->m.unsubscribe.how, RP_QUEUE_CLOSE_LEFT);
+	c.backpressure = false;
+	deliver(&c, 'd');
 	assert_string_equal(c.values, "");
 	assert_int_equal(c.ends, 0);
 }
@@ -456,8 +586,7 @@ static void test_permanent_error_ends_the_consumer(void **state)
 
 	open_consumer(&c, "orders");
 	deliver(&c, 'a');
-	assert_int_equal(f.posted[f.posted_count - 2].m.type, RP_RING_MSG_RETURNED);
-	assert_int_equal(last_posted()->m.type, RP_RING_MSG_CONSUMER_CLOSE);
+	assert_int_equal(last_posted()->m.type, RP_RING_MSG_UNSUBSCRIBE);
 	deliver(&c, 'a');
 	assert_int_equal(c.ends, 1);
 }
@@ -469,11 +598,9 @@ static void test_huge_start_revision_is_refused(void **state)
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(queues); i++) {
 		const struct rp_consumer_params params = {
 			.name = span(queues[i]), .start_revision = INT64_MAX};
-		int64_t revision;
 		uint64_t id;
 
-		assert_int_equal(
-			rp_broker_consumer_open(f.broker, &params, &id, &revision, now), -ERANGE);
+		assert_int_equal(rp_broker_consumer_open(f.broker, &params, &id, now), -ERANGE);
 	}
 }
 
@@ -483,12 +610,12 @@ static void test_shard_ends_consumers(void **state)
 
 	open_consumer(&refused, "q");
 	open_consumer(&evicted, "q");
-	respond(refused.id, RP_Q_LIMIT);
+	receive(0, (struct rp_ring_msg){
+			   .type = RP_RING_MSG_ENDED, .ended = {refused.id, RP_QUEUE_END_LIMIT}});
 	assert_int_equal(refused.ends, 1);
 	assert_false(refused.reconnect);
-	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_CONSUMER_ENDED,
-			   .consumer_ended = {
-				   .consumer = evicted.id, .reason = RP_QUEUE_END_DRAINING}});
+	receive(0, (struct rp_ring_msg){.type = RP_RING_MSG_ENDED,
+			   .ended = {evicted.id, RP_QUEUE_END_DRAINING}});
 	assert_int_equal(evicted.ends, 1);
 	assert_true(evicted.reconnect);
 }
@@ -538,7 +665,7 @@ static void test_consumer_keeps_its_backend_after_a_reload(void **state)
 	f.external_policy = true;
 	rp_broker_consumer_close(f.broker, sharded.id, RP_CONSUMER_CLOSE_LEFT);
 	assert_int_equal(f.external_closed, external.id);
-	assert_int_equal(last_posted()->m.consumer_close.consumer, sharded.id);
+	assert_int_equal(last_posted()->m.unsubscribe.handle, sharded.id);
 }
 
 int main(void)
@@ -546,16 +673,21 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		TEST(test_put_reaches_the_shard_of_its_queue),
+		TEST(test_acks_become_ranges),
 		TEST(test_request_fields_reach_the_ring),
 		TEST(test_full_ring_refuses_a_request),
-		TEST(test_low_pool_refuses_puts_but_not_acks),
-		TEST(test_ack_batches_are_limited),
+		TEST(test_pending_puts_are_limited),
+		TEST(test_job_opens_its_reply_stream_first),
+		TEST(test_refused_job_closes_its_reply_stream),
+		TEST(test_envelope_policy),
 		TEST(test_each_response_reaches_its_own_callback),
 		TEST(test_result_carries_the_message),
 		TEST(test_commands_complete_separately),
 		TEST(test_dead_letter_is_relayed),
 		TEST(test_backlog_keeps_the_order),
-		TEST(test_close_returns_the_backlog),
+		TEST(test_burst_delivers_in_one_call),
+		TEST(test_revocation_is_written_with_the_delivery_before_it),
+		TEST(test_recall_and_close_drop_the_backlog),
 		TEST(test_permanent_error_ends_the_consumer),
 		TEST(test_huge_start_revision_is_refused),
 		TEST(test_shard_ends_consumers),
@@ -564,9 +696,5 @@ int main(void)
 		TEST(test_consumer_keeps_its_backend_after_a_reload),
 	};
 
-	if (test_eal_init(64) < 0)
-		return 1;
-	pool = rte_pktmbuf_pool_create_by_ops(
-		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + 2048, SOCKET_ID_ANY, "ring_mp_mc");
-	return pool ? cmocka_run_group_tests(tests, NULL, NULL) : 1;
+	return cmocka_run_group_tests(tests, NULL, NULL);
 }

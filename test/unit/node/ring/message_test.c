@@ -17,7 +17,7 @@
 
 static void types_have_names(void **state)
 {
-	assert_string_equal(rp_ring_msg_type_name(RP_RING_MSG_ACK_BATCH), "ACK_BATCH");
+	assert_string_equal(rp_ring_msg_type_name(RP_RING_MSG_DEAD_LETTER), "DEAD_LETTER");
 	assert_string_equal(rp_ring_msg_type_name(RP_RING_MSG_TYPE_COUNT), "?");
 }
 
@@ -31,8 +31,8 @@ static void free_releases_every_mbuf(void **state)
 	assert_non_null(pool);
 	assert_int_equal(rte_pktmbuf_alloc_bulk(pool, batch.packets.mbufs, RP_RING_PACKETS_MAX), 0);
 	rp_ring_msg_free(&batch);
-	rp_ring_msg_free(
-		&(struct rp_ring_msg){.type = RP_RING_MSG_PUT, .mbuf = rte_pktmbuf_alloc(pool)});
+	rp_ring_msg_free(&(struct rp_ring_msg){
+		.type = RP_RING_MSG_CAPTURE, .mbuf = rte_pktmbuf_alloc(pool)});
 	rp_ring_msg_free(&(struct rp_ring_msg){.type = RP_RING_MSG_STOP});
 	assert_int_equal(rte_mempool_in_use_count(pool), 0);
 	rte_mempool_free(pool);

@@ -84,7 +84,7 @@ static void party_receive(struct party *p, unsigned other, const struct rp_ring_
 static bool party_send(struct party *p, struct rp_ring_endpoint *e, unsigned other, unsigned kind,
 	uint64_t token, unsigned flags)
 {
-	struct rp_ring_msg m = {.type = (uint8_t)kind, .put.token = token};
+	struct rp_ring_msg m = {.type = (uint8_t)kind, .command.token = token};
 
 	return rp_ring_send(e, party_id[other], &m, flags) == 0;
 }

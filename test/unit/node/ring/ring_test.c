@@ -33,7 +33,7 @@ static const struct rp_ring_config small = {
 static struct rp_ring_msg message(uint64_t token)
 {
 	return (struct rp_ring_msg){
-		.type = RP_RING_MSG_ACK, .ack = {.token = token, .message_id = ~token}};
+		.type = RP_RING_MSG_COMMAND, .command = {.token = token, .age_ns = ~token}};
 }
 
 static int setup(void **state)
@@ -61,8 +61,8 @@ static void expect(struct rp_ring_endpoint *e, unsigned from, uint64_t token)
 	struct rp_ring_msg m;
 
 	assert_int_equal(rp_ring_recv(e, from, &m, 1), 1);
-	assert_int_equal(m.ack.token, token);
-	assert_int_equal(m.ack.message_id, ~token);
+	assert_int_equal(m.command.token, token);
+	assert_int_equal(m.command.age_ns, ~token);
 }
 
 static void each_class_is_limited_to_its_slots(void **state)
@@ -142,7 +142,7 @@ static void responses_always_fit(void **state)
 					send_token(e[k], other[k], 100, RP_RING_RESPONSE), 0);
 		for (unsigned k = 0; k < 2; k++) {
 			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 20);
-			assert_int_equal(got[19].ack.token, 100);
+			assert_int_equal(got[19].command.token, 100);
 		}
 		for (unsigned k = 0; k < 2; k++)
 			assert_int_equal(rp_ring_flush(e[k]), 0);
@@ -213,10 +213,10 @@ static void senders_are_served_round_robin(void **state)
 	/* Shard 1 has a message left, but the control thread is served next. */
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 1), 1);
 	assert_int_equal(from[0], RP_RING_CONTROL);
-	assert_int_equal(m[0].ack.token, 10);
+	assert_int_equal(m[0].command.token, 10);
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 4), 4);
 	assert_int_equal(from[0], 1);
-	assert_int_equal(m[0].ack.token, 3);
+	assert_int_equal(m[0].command.token, 3);
 	assert_int_equal(from[3], RP_RING_CONTROL);
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 4), 0);
 }

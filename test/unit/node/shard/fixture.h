@@ -9,29 +9,29 @@
 static inline struct rp_engine_config small_engine_config(
 	struct rte_mempool *pool, uint32_t messages_max)
 {
+	static struct rp_queue_budget budget = {.limit_bytes = 64 << 20};
+
 	return (struct rp_engine_config){
 		.shards = 1,
-		.deliver = {.node = 1,
+		.streams = {.seed = 1,
 			.shards = 1,
-			.message_bytes_max = 4096,
-			.window_bytes = 4096,
-			.peer_budget_bytes = 8192,
-			.streams_max = 16,
-			.peers_max = 4,
-			.peer_messages_max = 16,
-			.messages_max = 16,
-			.idle_ns = RP_NS_PER_S,
-			.unary_fallback = true,
+			.window_bytes = RP_STREAM_WINDOW_BYTES_MIN,
+			.peer_bytes_max = 64 << 20,
+			.dead_after_ns = 3 * RP_NS_PER_S,
 			.pool = pool},
 		.queue = {.node = 1,
-			.boot = 1,
-			.pool = pool,
-			.message_bytes_max = 4096,
+			.seed = 1,
 			.queues_max = 16,
-			.messages_max = messages_max,
 			.consumers_max = 16,
-			.holds_max = messages_max,
-			.producers_max = 16,
-			.tails_max = 16},
+			.dead_after_ns = 3 * RP_NS_PER_S,
+			.accept_ns = 5 * RP_NS_PER_S,
+			.pin_ns = 30 * RP_NS_PER_S,
+			.limits = {.value_bytes_max = 4096,
+				.depth_max = messages_max,
+				.bytes_max = 1 << 20,
+				.replay_bytes = 1 << 20,
+				.resume_ns = RP_NS_PER_S,
+				.idle_ns = 600 * RP_NS_PER_S},
+			.budget = &budget},
 	};
 }

@@ -27,7 +27,7 @@
 static struct {
 	struct rte_mempool *pool;
 	struct rp_engine *engine;
-	/** The messages sent so far, without their mbufs, and the receiver of each message. */
+	/** The messages sent so far, without their data, and the receiver of each message. */
 	struct rp_ring_msg sent[SENT_MAX];
 	unsigned to[SENT_MAX];
 	unsigned count;
@@ -44,27 +44,37 @@ static inline int harness_post(void *ctx, unsigned to, const struct rp_ring_msg 
 	rp_ring_msg_free(m);
 	h.to[h.count] = to;
 	h.sent[h.count] = *m;
+	h.sent[h.count].bytes = NULL;
 	h.sent[h.count++].mbuf = NULL;
 	return 0;
+}
+
+/** Polls until the engine is idle. */
+static inline void harness_poll(void)
+{
+	for (unsigned i = 0; i < 100 && rp_engine_poll(h.engine, NOW_NS); i++)
+		;
 }
 
 /** Passes the engine a message from the control thread, and polls until the engine is idle. */
 static inline void harness_send(struct rp_ring_msg m)
 {
 	rp_engine_on_message(h.engine, RP_ENGINE_CONTROL, &m, NOW_NS);
-	for (unsigned i = 0; i < 100 && rp_engine_poll(h.engine, NOW_NS); i++)
-		;
+	harness_poll();
 }
 
-/** Sends a message whose mbuf contains a queue name followed by `rest`. */
+/** Returns the span of a C string. */
+static inline struct rp_span harness_span(const char *text)
+{
+	return (struct rp_span){(const uint8_t *)text, strlen(text)};
+}
+
+/** Sends a message whose bytes are a queue name followed by `rest`. */
 static inline void harness_send_named(struct rp_ring_msg m, const char *name, const char *rest)
 {
 	m.name_length = (uint16_t)strlen(name);
 	m.hash = rp_queue_hash(name, m.name_length);
-	m.mbuf = rte_pktmbuf_alloc(h.pool);
-	assert_non_null(m.mbuf);
-	memcpy(rte_pktmbuf_append(m.mbuf, m.name_length), name, m.name_length);
-	memcpy(rte_pktmbuf_append(m.mbuf, (uint16_t)strlen(rest)), rest, strlen(rest));
+	m.bytes = rp_ring_bytes_join((struct rp_span[]){harness_span(name), harness_span(rest)}, 2);
 	harness_send(m);
 }
 
@@ -78,18 +88,33 @@ static inline const struct rp_ring_msg *harness_last(enum rp_ring_msg_type type)
 	return NULL;
 }
 
+/** Encodes the body of a publish of one message with the key "k". Returns the request. */
+static inline struct rp_queue_request harness_publish(
+	const char *queue, const char *value, uint8_t body[64])
+{
+	static uint64_t token = 1000;
+	uint8_t *end = rp_message_write(body + sizeof(struct rp_queue_publish),
+		&(struct rp_message){.key = harness_span("k"), .value = harness_span(value)});
+
+	*(struct rp_queue_publish *)body = (struct rp_queue_publish){.count = 1};
+	return (struct rp_queue_request){.type = RP_QUEUE_PUBLISH,
+		.token = ++token,
+		.name = harness_span(queue),
+		.hash = rp_queue_hash(queue, strlen(queue)),
+		.body_bytes = (uint32_t)(end - body)};
+}
+
 /** Puts a message with the key "k" and the given value, and returns the status of the put. */
 static inline enum rp_qstatus harness_put(const char *queue, const char *value)
 {
-	static uint64_t token = 1000;
-	char rest[64];
+	uint8_t body[64];
+	const struct rp_queue_request request = harness_publish(queue, value, body);
+	struct rp_ring_msg m;
 
-	snprintf(rest, sizeof(rest), "k%s", value);
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_PUT,
-				   .put = {.token = ++token, .key_length = 1}},
-		queue, rest);
-	assert_int_equal(harness_last(RP_RING_MSG_RESPONSE)->response.token, token);
-	return harness_last(RP_RING_MSG_RESPONSE)->response.status;
+	memcpy(rp_ring_msg_command(&m, &request), body, request.body_bytes);
+	harness_send(m);
+	assert_int_equal(harness_last(RP_RING_MSG_RESULT)->result.token, request.token);
+	return harness_last(RP_RING_MSG_RESULT)->result.result.status;
 }
 
 /** Creates the engine and marks its node as online. */

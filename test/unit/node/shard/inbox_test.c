@@ -6,45 +6,70 @@
 
 #define CONSUMER 7
 
-static void message_is_delivered_read_and_acked(void **state)
+static void message_is_delivered(void **state)
 {
-	struct rp_ring_message_op op = {.token = 50, .consumer_uuid = {3}};
 	const struct rp_ring_delivery *d;
-	const struct rp_ring_response *r;
 
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_CONSUMER_OPEN,
-				   .consumer_open = {.consumer = CONSUMER, .consumer_uuid = {3}}},
+	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_SUBSCRIBE,
+				   .subscribe = {.handle = CONSUMER, .uuid = {3}}},
 		"q", "");
-	assert_int_equal(harness_last(RP_RING_MSG_RESPONSE)->response.token, CONSUMER);
 	assert_int_equal(harness_last(RP_RING_MSG_CLAIMED)->name_length, 1);
+	assert_int_equal(
+		harness_last(RP_RING_MSG_CONSUMER_PRESENCE)->consumer_presence.consumer_uuid[0], 3);
 	assert_int_equal(harness_put("q", "value"), RP_Q_OK);
 	d = &harness_last(RP_RING_MSG_DELIVERY)->delivery;
-	assert_int_equal(d->consumer, CONSUMER);
-	assert_int_equal(d->attempt, 1);
-	assert_int_equal(d->key_length, 1);
-	op.message_id = d->message_id;
-	harness_send((struct rp_ring_msg){.type = RP_RING_MSG_WRITTEN,
-		.written = {.consumer = CONSUMER, .first_id = d->message_id, .count = 1}});
+	assert_int_equal(d->handle, CONSUMER);
+	assert_int_equal(d->delivery.deliveries, 1);
+	assert_int_equal(
+		d->delivery.first_id, harness_last(RP_RING_MSG_RESULT)->result.result.first_id);
+}
 
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_GET, .get = op}, "q", "");
-	r = &harness_last(RP_RING_MSG_RESPONSE)->response;
-	assert_int_equal(r->token, 50);
-	assert_int_equal(r->status, RP_Q_OK);
-	assert_int_equal(r->revision, d->revision);
+static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+{
+	*(uint64_t *)ctx = token;
+}
 
-	op.token = 51;
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_ACK, .ack = op}, "q", "");
-	r = &harness_last(RP_RING_MSG_RESPONSE)->response;
-	assert_int_equal(r->token, 51);
-	assert_int_equal(r->deleted, 1);
-	assert_false(r->ack_batch);
+/* A protocol gets its own token back, whether its queue is on this shard or on another. */
+static void service_reaches_every_shard(void **state)
+{
+	static const struct rp_queue_client_ops ops = {.result = on_result};
+	uint64_t answered = 0, shards = 0;
+	struct rp_queue_service *service = rp_engine_service_open(h.engine, &ops, &answered);
+	uint8_t body[64];
+
+	for (char name[2] = "a"; name[0] <= 'p'; name[0]++) {
+		const struct rp_queue_request request = harness_publish(name, "v", body);
+		unsigned shard = rp_hash_pick(request.hash, 3);
+
+		shards |= 1u << shard;
+		assert_int_equal(service->submit(service, &request, (struct rp_span){body, 3},
+					 (struct rp_span){body + 3, request.body_bytes - 3}),
+			0);
+		harness_poll();
+		if (shard != 0) {
+			assert_int_equal(h.to[h.count - 1], shard);
+			rp_engine_on_message(h.engine, shard,
+				&(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
+					.result.token =
+						harness_last(RP_RING_MSG_PUBLISH)->command.token},
+				NOW_NS);
+			h.full_shards = 1u << shard;
+			assert_int_equal(service->submit(service, &request,
+						 (struct rp_span){body, request.body_bytes},
+						 (struct rp_span){0}),
+				-EAGAIN);
+			h.full_shards = 0;
+		}
+		assert_int_equal(answered, request.token);
+	}
+	assert_int_equal(shards, 7);
 }
 
 static void limits_and_purge_apply(void **state)
 {
-	const struct rp_queue_limits limits = {.message_bytes_max = 4,
-		.queue_depth_max = 2,
-		.queue_bytes_max = 1 << 20,
+	const struct rp_queue_limits limits = {.value_bytes_max = 4,
+		.depth_max = 2,
+		.bytes_max = 1 << 20,
 		.resume_ns = RP_NS_PER_S,
 		.idle_ns = 600 * RP_NS_PER_S};
 
@@ -55,31 +80,11 @@ static void limits_and_purge_apply(void **state)
 	assert_int_equal(harness_put("q", "2"), RP_Q_OK);
 	assert_int_equal(harness_put("q", "3"), RP_Q_QUEUE_DEPTH);
 	harness_send_named(
-		(struct rp_ring_msg){.type = RP_RING_MSG_PURGE,
-			.purge = {.token = 9, .action = RP_QUEUE_PURGE, .messages_max = 1}},
+		(struct rp_ring_msg){.type = RP_RING_MSG_CLEAR,
+			.clear = {.token = 9, .outcome = RP_QUEUE_PURGED, .messages_max = 1}},
 		"q", "");
-	assert_int_equal(harness_last(RP_RING_MSG_RESPONSE)->response.deleted, 1);
+	assert_int_equal(harness_last(RP_RING_MSG_RESULT)->result.result.count, 1);
 	assert_int_equal(harness_put("q", "3"), RP_Q_OK);
-}
-
-static void malformed_fallback_frame_fails(void **state)
-{
-	const struct rp_ring_fallback_result *r;
-
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_FALLBACK_IN,
-				   .fallback_in = {.token = 5, .node = 2}},
-		"x", "");
-	r = &harness_last(RP_RING_MSG_FALLBACK_IN_DONE)->fallback_in_done;
-	assert_int_equal(r->token, 5);
-	assert_true(r->failed);
-}
-
-static void frame_of_a_closed_bundle_is_dropped(void **state)
-{
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_FRAME_IN,
-				   .frame_in = {.node = 2, .bundle = 4}},
-		"x", "");
-	assert_int_equal(h.engine->counters.frames_broken, 1);
 }
 
 static void each_stop_phase_gets_a_response(void **state)
@@ -96,10 +101,9 @@ static void each_stop_phase_gets_a_response(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		HARNESS_TEST(message_is_delivered_read_and_acked),
+		HARNESS_TEST(message_is_delivered),
+		HARNESS_TEST(service_reaches_every_shard),
 		HARNESS_TEST(limits_and_purge_apply),
-		HARNESS_TEST(malformed_fallback_frame_fails),
-		HARNESS_TEST(frame_of_a_closed_bundle_is_dropped),
 		HARNESS_TEST(each_stop_phase_gets_a_response),
 	};
 

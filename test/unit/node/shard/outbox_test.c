@@ -6,7 +6,7 @@
 
 static void send_link(unsigned to, uint32_t number)
 {
-	engine_send_shard_reliably(h.engine, to,
+	engine_send(h.engine, to,
 		&(struct rp_ring_msg){.type = RP_RING_MSG_LINK, .link.token = number});
 }
 
@@ -29,41 +29,37 @@ static void link_messages_wait_in_order(void **state)
 
 	/* Neither a frame nor a newer message overtakes the outbox. */
 	h.full_shards = 0;
-	assert_int_equal(engine_send_shard(h.engine, 1, &frame), -ENOBUFS);
+	assert_int_equal(engine_try_send(h.engine, 1, &frame), -ENOBUFS);
 	send_link(1, 12);
 	rp_engine_poll(h.engine, NOW_NS);
 	assert_int_equal(h.count, 4);
 	for (unsigned i = 0; i < 3; i++)
 		assert_int_equal(h.sent[1 + i].link.token, 10 + i);
-	assert_int_equal(engine_send_shard(h.engine, 1, &frame), 0);
+	assert_int_equal(engine_try_send(h.engine, 1, &frame), 0);
 }
 
-static void outbox_overflow_is_counted(void **state)
-{
-	h.full_shards = 1 << 1;
-	for (uint32_t i = 0; i <= ENGINE_OUTBOX; i++)
-		send_link(1, i);
-	assert_int_equal(h.engine->counters.control_messages_lost, 1);
-	h.full_shards = 0;
-	engine_outbox_flush(h.engine);
-	assert_int_equal(h.count, ENGINE_OUTBOX);
-}
-
-/* The fixture's teardown checks that the mbuf was freed. */
-static void refused_control_message_is_counted_and_freed(void **state)
+/* The control thread loses no message, and the engine frees the messages that still wait. */
+static void control_messages_wait(void **state)
 {
 	h.control_full = true;
-	engine_send_control(h.engine, &(struct rp_ring_msg){.type = RP_RING_MSG_CLAIMED,
-					      .mbuf = rte_pktmbuf_alloc(h.pool)});
-	assert_int_equal(h.engine->counters.control_messages_lost, 1);
+	for (unsigned i = 0; i < SENT_MAX; i++)
+		engine_send(h.engine, ENGINE_THREAD_CONTROL,
+			&(struct rp_ring_msg){.type = RP_RING_MSG_CLAIMED, .claimed.epoch = i});
+	assert_true(engine_queue_ops.records_congested(h.engine));
+	h.control_full = false;
+	engine_outbox_flush(h.engine);
+	assert_int_equal(h.sent[SENT_MAX - 1].claimed.epoch, SENT_MAX - 1);
+	h.control_full = true;
+	engine_send(h.engine, ENGINE_THREAD_CONTROL,
+		&(struct rp_ring_msg){
+			.type = RP_RING_MSG_FALLBACK_OUT, .mbuf = rte_pktmbuf_alloc(h.pool)});
 }
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		HARNESS_TEST(link_messages_wait_in_order),
-		HARNESS_TEST(outbox_overflow_is_counted),
-		HARNESS_TEST(refused_control_message_is_counted_and_freed),
+		HARNESS_TEST(control_messages_wait),
 	};
 
 	if (test_eal_init(64) < 0)
