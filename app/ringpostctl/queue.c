@@ -394,6 +394,7 @@ static void dead_letter_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__
 	text_ns(cells[6], m->age_ns);
 	text_bytes(cells[7], m->size - head);
 	text_value(cells[8], m->value.data + head, m->value.len - head, m->value.len == m->size);
+	text_cell(cells[9], string_of(dead_letter, "detail"));
 	json_decref(dead_letter);
 }
 
@@ -483,7 +484,7 @@ int queue_peek(struct client *c, const struct options *o)
 int dead_letters_list(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"ID", "FROM", "KEY", "REASON", "ORIGINAL AGE",
-		"DELIVERIES", "AGE", "BYTES", "VALUE", NULL};
+		"DELIVERIES", "AGE", "BYTES", "VALUE", "DETAIL", NULL};
 	static const struct peek p = {.heads = heads, .right = 0xf1, .row = dead_letter_row};
 
 	return peek_run(c, &p, LIST_COUNT, o);

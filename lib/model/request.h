@@ -17,6 +17,7 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
+#include <model/client.h>
 #include <model/name_hash.h>
 #include <model/status.h>
 
@@ -172,6 +173,7 @@ struct rp_consumer_params {
 	struct rp_span settings;
 	/** If not 0, other users cannot ack or reject this consumer's messages. */
 	uint64_t user;
+	struct rp_client_info client;
 	const struct rp_consumer_ops *ops; /**< Must outlive the consumer. */
 	void *ctx;
 };

@@ -46,7 +46,7 @@ struct rp_queue_consumer_info {
 	uint64_t deliveries;
 
 	bool subscribed; /**< The client is connected to this node, and the next two are set. */
-	uint64_t handle;
+	struct rp_client_info client;
 	uint64_t unwritten_bytes; /**< The deliveries that wait for the client's connection. */
 
 	bool dispatched; /**< This node is the dispatcher, and the remaining fields are set. */

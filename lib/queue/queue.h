@@ -23,6 +23,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <model/client.h>
 #include <model/name_hash.h>
 #include <model/record.h>
 #include <model/status.h>
@@ -351,6 +352,7 @@ struct rp_queue_subscription {
 	uint64_t start_revision;
 	struct rp_span settings; /**< The text of the consumer's record; may be empty. */
 	bool unrecorded;	 /**< The consumer has no record, so presence() is not called. */
+	struct rp_client_info client; /**< Shown in listings of consumers. May be left zero. */
 };
 
 /** Opens a subscription. A refusal is reported through rp_queue_ops.ended(). */

@@ -52,6 +52,7 @@ struct subscription {
 	/* Credit returns in two steps: `mark_bytes` at `mark_event`, then `later_bytes`. */
 	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
 	uint64_t deliveries;
+	struct rp_client_info client;
 };
 
 static struct subscription *subscription_of(const struct rp_list *n)
@@ -244,6 +245,7 @@ void subscriber_open(
 	sub = memory_alloc(&qs->memory, sizeof(*sub));
 	*sub = (struct subscription){.queue = q,
 		.unrecorded = request->unrecorded,
+		.client = request->client,
 		.opened_ns = qs->now_ns,
 		.since_ns = qs->now_ns,
 		.next_event = request->start_revision};
@@ -540,7 +542,7 @@ bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_in
 							       : "backpressure",
 		.deliveries = sub->deliveries,
 		.subscribed = true,
-		.handle = sub->by_handle.key,
+		.client = sub->client,
 		.unwritten_bytes = is_behind(sub) ? sub->mark_bytes + sub->later_bytes : 0,
 	};
 	memcpy(info->uuid, sub->uuid, RP_UUID_BYTES);

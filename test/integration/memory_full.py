@@ -26,16 +26,16 @@ def fill(node, queue):
     for i in range(1000):
         error = put(node, queue, f"t{i}", BIG)
         if error:
-            assert f'desc = queue "{queue}": queue is full: dpdk.memory_mib' in error, error
+            assert f'desc = queue "{queue}": queue is full: limits.queue_memory_bytes' in error, error
             assert "code = ResourceExhausted" in error, error
             return i
     raise AssertionError(f"{queue} takes more than 1000 MiB")
 
 
 def free(node):
-    """Returns the fraction of the message buffers that is free."""
-    lines = dict(line.rsplit(" ", 1) for line in node.ctl("stats", "ringpost_pool").splitlines())
-    return int(lines['ringpost_pool_free{pool="queue"}']) / int(lines['ringpost_pool_size{pool="queue"}'])
+    """Returns the fraction of the message memory that is free."""
+    stats = node.stats("ringpost_queue_memory")
+    return 1 - stats["queue_memory_bytes"] / stats["queue_memory_limit_bytes"]
 
 
 def goes_on(at, to, queue, count):
@@ -74,17 +74,20 @@ def drain(node, queue, count):
 
 def main():
     need("etcdctl")
-    config = {"dpdk": "{hugepages: off, memory_mib: 256}", "limits": "{queue_bytes: 1 GiB}"}
+    config = {"health": "{grace_ms: 0}", "limits": "{queue_bytes: 1 GiB, queue_memory_bytes: 32 MiB}"}
     with Cluster(sys.argv[1], nodes=2, port="vhost", config=config) as c:
         c.join()
         a, b = c.nodes
-        hogs = {"hog0": fill(a, "hog0"), "hog1": fill(a, "hog1"), "hog2": fill(a, "hog2")}
+        hogs = {"hog0": fill(a, "hog0")}
         print("full:", hogs, f"free at the dispatcher: {free(a):.0%}")
-        assert hogs["hog0"] > 3 * hogs["hog1"] > 0, hogs
-        assert free(a) > 1 / 32, free(a)
+        assert hogs["hog0"] >= 24 and fill(a, "hog1") == 0, hogs
+        assert free(a) > 1 / 16, free(a)
+        wait_until("the node reports its full memory", 10, lambda: "memory_low" in a.ctl("status"))
+        assert "health: memory_low" in a.log_text() and "memory_low" not in b.ctl("status")
+        assert 'ringpost_health_condition{condition="memory_low"} 1' in a.ctl("stats", "ringpost_health")
         # The dispatcher's refusal reaches the requester at the other node.
         error = put(b, "hog0", "t", BIG)
-        assert error and 'queue "hog0": queue is full: dpdk.memory_mib' in error, error
+        assert error and 'queue "hog0": queue is full: limits.queue_memory_bytes' in error, error
         for at, to in ((a, a), (a, b), (b, a), (b, b)):
             goes_on(at, to, f"busy{at.index}{to.index}", 10)
         b.stop()
@@ -93,11 +96,12 @@ def main():
         b.ready()
         wait_until("the link is up again", 30, lambda: a.stats("ringpost_link")["link_bundles_up"] == 1)
         goes_on(a, b, "again", 5)
-        assert a.stats("ringpost_queue")["queue_refused_buffers"] >= 4
+        assert a.stats("ringpost_queue")["queue_refused_memory"] >= 3
         for queue, count in hogs.items():
             drain(b, queue, count)
-        wait_until("the buffers are free again", 10, lambda: free(a) > 0.95)
-        assert fill(a, "hog3") == hogs["hog0"]
+        wait_until("the memory is free again", 10, lambda: free(a) > 0.95)
+        wait_until("the health condition ends", 10, lambda: "memory_low" not in a.ctl("status"))
+        assert fill(a, "hog3") >= hogs["hog0"] - 1
         print("passed")
 
 

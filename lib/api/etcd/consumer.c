@@ -148,6 +148,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	}
 	memcpy(open.uuid, key->uuid, sizeof(open.uuid));
 	open.user = rp_auth_user_hash(&caller);
+	open.client = rp_client_info_of(rp_http_conn_peer(rp_grpc_call_conn(s->call)), caller.user);
 	replace_previous(e, key);
 	w = etcd_watch_new(s, id, key->name, key->consumer);
 	w->kind = ETCD_WATCH_CONSUMER;

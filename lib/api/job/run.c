@@ -410,7 +410,8 @@ static const char *consumer_open(struct run_stream *s)
 		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
 	struct rp_job_service *p = s->s.p;
 	const struct rp_api_backend *b = p->rpc->backend;
-	struct rp_consumer_params params = {.name = reply_queue(p), .ops = &ops, .ctx = p};
+	struct rp_consumer_params params = {
+		.name = reply_queue(p), .client = {.address = "internal"}, .ops = &ops, .ctx = p};
 	const char *reason = NULL;
 	char settings[KEY_BYTES_MAX];
 	uint64_t handle;

@@ -630,6 +630,8 @@ static void work_open(struct work_stream *s)
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
 	open.user = rp_auth_user_hash(&caller);
+	open.client =
+		rp_client_info_of(rp_http_conn_peer(rp_grpc_call_conn(s->s.call)), caller.user);
 	if (!b->consumer_open || b->consumer_open(b->ctx, &open, &id, &reason)) {
 		stream_finish(s, RP_GRPC_UNAVAILABLE, reason);
 		return;

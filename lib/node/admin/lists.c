@@ -162,6 +162,8 @@ static void consumer_fill(struct rp_admin *admin, struct consumer_item *x,
 	x->c.match = row->match;
 	x->c.deliveries = c->deliveries;
 	x->c.acks = c->acks;
+	x->c.client = row->consumer.client.address;
+	x->c.user = row->consumer.client.user;
 	x->c.oldest_ns = c->oldest_ns;
 }
 

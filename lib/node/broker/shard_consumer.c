@@ -121,6 +121,7 @@ int broker_consumer_open(void *backend, const struct rp_consumer_params *params,
 		.start_revision = (uint64_t)RP_MAX(params->start_revision, 0),
 		.settings = params->settings,
 		.unrecorded = params->settings.length > 0,
+		.client = params->client,
 	};
 	struct broker_consumer *k;
 	struct rp_ring_msg m;

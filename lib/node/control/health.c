@@ -21,7 +21,7 @@
 #include <api/gateway/health.h>
 
 /* The message memory counts as nearly full above this level. Refusals begin at 87.5 %. */
-#define MEMORY_LOW_PERCENT 80
+#define MEMORY_LOW_PERCENT 75
 
 static const struct rp_api_condition kinds[] = {
 #define X(name, fails, description) {#name, description, fails},

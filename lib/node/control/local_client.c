@@ -492,6 +492,7 @@ static int consumer_open(struct rp_control_consumer *k, int64_t start_revision)
 		.name = {k->name, k->name_length},
 		.hash = k->hash,
 		.start_revision = start_revision,
+		.client = {.address = "internal"},
 		.ops = &ops,
 		.ctx = ctl,
 	};

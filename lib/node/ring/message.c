@@ -73,11 +73,13 @@ uint8_t *rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_reques
 
 void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request)
 {
+	const struct rp_span parts[] = {request->name, request->settings,
+		{(const uint8_t *)&request->client, sizeof(request->client)}};
+
 	*m = (struct rp_ring_msg){
 		.type = RP_RING_MSG_SUBSCRIBE,
 		.name_length = (uint16_t)request->name.length,
-		.bytes =
-			rp_ring_bytes_join((struct rp_span[]){request->name, request->settings}, 2),
+		.bytes = rp_ring_bytes_join(parts, RP_ARRAY_SIZE(parts)),
 		.subscribe = {.handle = request->handle,
 			.start_revision = request->start_revision,
 			.unrecorded = request->unrecorded},

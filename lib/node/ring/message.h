@@ -76,7 +76,8 @@ struct rp_ring_dead_letter_done {
 	enum rp_qstatus status;
 };
 
-/** SUBSCRIBE opens a subscription; see struct rp_queue_subscription. bytes: name, settings. */
+/** SUBSCRIBE opens a subscription; see struct rp_queue_subscription. bytes: name, settings, client.
+ */
 struct rp_ring_subscribe {
 	uint64_t handle;
 	uint64_t start_revision;

@@ -278,6 +278,9 @@ static void on_subscribe(struct rp_engine *e, uint64_t sender, const struct rp_r
 		.unrecorded = m->subscribe.unrecorded,
 	};
 
+	request.settings.length -= sizeof(request.client);
+	memcpy(&request.client, request.settings.data + request.settings.length,
+		sizeof(request.client));
 	memcpy(request.uuid, m->subscribe.uuid, sizeof(request.uuid));
 	rp_queue_subscribe(e->queues, &request, e->now_ns);
 }

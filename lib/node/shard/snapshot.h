@@ -126,7 +126,7 @@ struct rp_engine_view_row {
 struct rp_engine_view_message {
 	struct rp_queue_message_info info; /**< Only the lengths of the spans are valid. */
 	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
-	char reason[256 + 1];
+	char reason[RP_QUEUE_REASON_BYTES_MAX + 1];
 	uint8_t value[RP_ENGINE_VIEW_VALUE_BYTES];
 };
 

@@ -62,10 +62,10 @@ static void nearly_full_memory_degrades_the_node(void **state)
 {
 	node_start("health: {grace_ms: 0}\n");
 	fixture.fill_snapshot = fill_memory;
-	memory_used_bytes = 81u << 20;
+	memory_used_bytes = 76u << 20;
 	run_until(is_active("memory_low"));
 	assert_string_equal(control_health_state(ctl), "degraded");
-	memory_used_bytes = 79u << 20;
+	memory_used_bytes = 74u << 20;
 	run_until(!is_active("memory_low"));
 }
 
