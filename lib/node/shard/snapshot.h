@@ -39,8 +39,6 @@ struct rp_engine;
 		"Ethernet frames from another shard dropped because the transmit queue was full")   \
 	X(neighbour_updates_lost,                                                                   \
 		"Neighbour table updates not passed to another shard because the ring was full")    \
-	X(control_messages_lost,                                                                    \
-		"Messages to the control thread lost because the ring and its backlog were full")
 
 struct rp_engine_counters {
 #define X(name, help) uint64_t name;

@@ -64,16 +64,16 @@ static void party_receive(struct party *p, unsigned other, const struct rp_ring_
 	switch (m->type) {
 	case KIND_NORMAL:
 	case KIND_RESERVE:
-		RP_ASSERT(m->put.token == l->got[m->type]);
+		RP_ASSERT(m->command.token == l->got[m->type]);
 		l->got[m->type]++;
 		break;
 	case KIND_REQUEST:
 		l->requests_received++;
 		RP_ASSERT(l->owed_count < RP_ARRAY_SIZE(l->responses_owed));
-		l->responses_owed[l->owed_count++] = m->put.token;
+		l->responses_owed[l->owed_count++] = m->command.token;
 		break;
 	case KIND_RESPONSE:
-		RP_ASSERT(m->put.token < l->requests_pending);
+		RP_ASSERT(m->command.token < l->requests_pending);
 		l->responses_received++;
 		break;
 	default:

@@ -305,8 +305,8 @@ static void every_type_has_consistent_flags(void **state)
 		requests += (flags & RP_RING_REQUEST) != 0;
 		responses += class == RP_RING_RESPONSE;
 	}
-	assert_int_equal(requests, 19);
-	assert_int_equal(responses, 7);
+	assert_int_equal(requests, 7);
+	assert_int_equal(responses, 5);
 }
 
 static void bad_configurations_are_refused(void **state)

@@ -49,6 +49,12 @@ static inline int harness_post(void *ctx, unsigned to, const struct rp_ring_msg 
 	return 0;
 }
 
+/** Implements rp_engine_ops.random. */
+static inline void harness_random(void *ctx, void *out, size_t length)
+{
+	memset(out, 1, length);
+}
+
 /** Polls until the engine is idle. */
 static inline void harness_poll(void)
 {
@@ -120,7 +126,7 @@ static inline enum rp_qstatus harness_put(const char *queue, const char *value)
 /** Creates the engine and marks its node as online. */
 static inline int harness_setup(void **state)
 {
-	static const struct rp_engine_ops ops = {.post = harness_post};
+	static const struct rp_engine_ops ops = {.post = harness_post, .random = harness_random};
 	struct rp_engine_config c;
 
 	memset(&h, 0, sizeof(h));
