@@ -14,7 +14,7 @@
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
  *
  * The second half of this file covers epochs, the election of a dispatcher and the cost of a route
- * (docs/internals/queues.md, "Ownership").
+ * (docs/internals/queue-engine.md, "Ownership").
  *
  * The functions have no state and do not allocate. Any thread may call them.
  */

@@ -291,6 +291,17 @@ static void on_settle_done(struct stream *t, enum rp_qstatus status)
 		queue_timer_set(qs, &t->timer, qs->now_ns + CALL_RETRY_NS);
 }
 
+bool streams_are_running(const struct state *s)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &s->streams.all) {
+		if (rp_list_entry(n, struct stream, link)->state != STREAM_FINISHED)
+			return true;
+	}
+	return false;
+}
+
 void streams_free(struct state *s)
 {
 	struct rp_list *n, *next;

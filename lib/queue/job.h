@@ -30,6 +30,9 @@ struct call {
 /** Prepares the reply streams and calls of a zeroed state. */
 void jobs_init(struct state *s);
 
+/** Returns true if a state has a reply stream whose job has not been settled. */
+bool streams_are_running(const struct state *s);
+
 /** Frees the reply streams of a state, and makes their open calls end without effect. */
 void streams_free(struct state *s);
 

@@ -265,10 +265,43 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 	}
 }
 
+static bool has_no_work(const struct queue *q)
+{
+	const struct state *s = q->roles->state;
+
+	return rp_list_empty(&q->roles->transfers) &&
+	       (!s || (backlog_depth(s) == 0 && !s->clearing && !streams_are_running(s)));
+}
+
 /*
- * Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. A
- * queue that cannot leave the node keeps its consumers, since only they can receive its messages.
+ * Evicts the consumers of a draining node whose queues have left. A queue that the zone policy
+ * keeps on the node serves its consumers until the queue is empty, and then ends. A node without
+ * peers keeps serving.
  */
+static void drain_finish(struct rp_queues *qs)
+{
+	bool has_peer = transfer_has_peer(qs);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &qs->active) {
+		struct queue *q = queue_of(n);
+
+		if (q->ownership == OWNERSHIP_LOCAL && has_peer && has_no_work(q)) {
+			if (q->roles->state)
+				state_free(q->roles->state, RP_QUEUE_ABANDONED);
+			q->roles->state = NULL;
+			ownership_release(qs, q);
+		}
+		if (q->ownership != OWNERSHIP_LOCAL)
+			subscriber_evict(qs, q);
+	}
+	if (has_peer && qs->local_count > 0) {
+		expire_list(qs, &qs->parked, 0);
+		expire_list(qs, &qs->idle, 0);
+	}
+}
+
+/* Wakes the local queues of a draining node, a few at a time, and finally evicts its consumers. */
 static void drain_step(struct rp_queues *qs)
 {
 	struct rp_list *n, *next;
@@ -276,10 +309,7 @@ static void drain_step(struct rp_queues *qs)
 
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
 	if (!transfer_has_movable(qs, false)) {
-		rp_list_foreach (n, &qs->active) {
-			if (queue_of(n)->ownership != OWNERSHIP_LOCAL)
-				subscriber_evict(qs, queue_of(n));
-		}
+		drain_finish(qs);
 		return;
 	}
 	rp_list_foreach (n, &qs->active) {

@@ -420,6 +420,15 @@ static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list
 	return false;
 }
 
+bool transfer_has_peer(const struct rp_queues *qs)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (qs->peers[i].state == RP_NODE_ONLINE && qs->peers[i].reachable)
+			return true;
+	}
+	return false;
+}
+
 bool transfer_has_movable(const struct rp_queues *qs, bool willing)
 {
 	for (uint32_t i = 0; qs->local_count > 0 && i < qs->peer_count; i++) {

@@ -40,6 +40,9 @@ bool transfer_is_copying(const struct queue *q);
  */
 bool transfer_has_movable(const struct rp_queues *qs, bool willing);
 
+/** Returns true if some peer is online and reachable. */
+bool transfer_has_peer(const struct rp_queues *qs);
+
 /** Looks up the policy again for the states that are being transferred or merged. */
 void transfer_set_policy(struct queue *q);
 

@@ -39,6 +39,18 @@ endforeach
 test('integration/queue_policies', find_program('queue_policies.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
+# Debian's own interpreter has python3-etcd3.
+foreach scenario : ['delivery', 'fairness', 'capacity', 'million']
+	test('integration/queue_behaviour/' + scenario, find_program('/usr/bin/python3', 'python3'),
+		args: [files('queue_behaviour.py'), meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: ['integration', scenario == 'million' ? 'long' : 'core'], timeout: 300)
+endforeach
+foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '30', 'random'],
+	'faults_long': ['faults', '30', 'random'], 'drains_long': ['drains', '50', 'random']}
+	test('integration/queue_history/' + name, find_program('/usr/bin/python3', 'python3'),
+		args: [files('queue_history.py'), meson.project_build_root() / 'app', args], depends: [ringpostd, ringpostctl],
+		suite: name.endswith('long') ? ['integration', 'long'] : 'integration', timeout: name.endswith('long') ? 3600 : 400)
+endforeach
 test('integration/job_keys', find_program('job_keys.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)

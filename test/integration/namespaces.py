@@ -3,6 +3,7 @@
 
     with NamespaceCluster(binary_dir, nodes=3) as c: ...
 """
+import ctypes
 import os
 import subprocess
 
@@ -52,6 +53,19 @@ class NamespaceCluster(Cluster):
     def cut(self, index, down=True):
         """Disconnects a node from the bridge, or reconnects it with down=False."""
         ip("link", "set", f"n{index}", "down" if down else "up", ns=self.hub)
+
+    def isolate(self, index, on=True):
+        """Silently drops the packets between a node and its peers, or stops that. The hub still reaches the node."""
+        for other in set(range(len(self.spaces))) - {index}:
+            for sender, receiver in ((index, other), (other, index)):
+                ip("neigh", "replace", f"10.98.0.{receiver + 1}", "lladdr", mac(200 if on else receiver), "dev", "eth",
+                   ns=self.spaces[sender])
+
+    def enter_hub(self):
+        """Moves the calling thread, and the threads that it starts later, to the bridge's network."""
+        ip("addr", "add", "10.98.0.100/24", "dev", "hub", ns=self.hub)
+        with open(f"/run/netns/{self.hub}", "rb") as space:
+            assert ctypes.CDLL(None).setns(space.fileno(), 0) == 0, "cannot enter the hub's namespace"
 
     def __exit__(self, kind, value, trace):
         try:

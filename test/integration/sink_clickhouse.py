@@ -32,7 +32,7 @@ def refused(ch, node, producer):
     ch.query("CREATE TABLE kept (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
     good = [(f"g{i}", json.dumps({"id": i, "text": "good"})) for i in range(60)]
     bad = [("no-json", "nothing"), ("cut", '{"id": 1, "text": "no end}'), ("word", '{"id": "many", "text": ""}'),
-           ("field", '{"id": 5, "what": 1}')]
+           ("list", '{"id": [5]}')]
     mixed = good[:20] + bad[:2] + good[20:33] + bad[2:] + good[33:]
     for queue in ("ch:strict", "ch:kept"):
         producer.put(queue, mixed + [("blank", " \n")])
@@ -68,6 +68,15 @@ def no_table_yet(ch, node, producer):
     wait_until("the reason is logged", 10, lambda: "ch:later: request failed: Code: 60" in node.log_text())
     ch.query("CREATE TABLE later (id UInt32) ENGINE = MergeTree ORDER BY id")
     wait_until("the row is in the table", 20, lambda: ch.query("SELECT count() FROM later") == "1")
+
+
+def no_column_yet(ch, node, producer):
+    """The rows before a row with an unknown field are written, and the rows behind that row wait."""
+    producer.put("ch:later", [("b", '{"id": 2}'), ("c", '{"id": 3, "more": 1}'), ("d", '{"id": 4}')])
+    wait_until("the reason is logged", 10, lambda: "ch:later: request failed: Code: 117" in node.log_text())
+    assert ch.query("SELECT max(id) FROM later") == "2"
+    ch.query("ALTER TABLE later ADD COLUMN more UInt32")
+    wait_until("all rows are in the table", 30, lambda: ch.query("SELECT count(), sum(more) FROM later").split() == ["4", "1"])
 
 
 def lost_answer(ch, node, producer, proxy):
@@ -127,7 +136,7 @@ def sinks_record(node, writer):
         return [pair for pair in zip(lines[::2], lines[1::2]) if pair[1].split(";")[0] == me]
     wait_until("the sink's record has replicated", 5, lambda: len(records()) == 1)
     key, value = records()[0]
-    assert value.split(";")[1] == "prefetch=80000", value
+    assert value.split(";")[1] == "prefetch=30000", value
     assert writer.etcdctl("get", key).stdout.splitlines()[1] == value
     for n in (node, writer):
         for command in (("put", key, ";prefetch=1"), ("del", key), ("watch", key)):
@@ -151,7 +160,7 @@ def in_doubt(ch, binaries, program):
         proxy.lose = 1 << 30
         for table in ("doubt", "doubt_plain"):
             Producer(writer, program).flood(f"ch:{table}", 0, 1000)
-        wait_until("four responses are lost", 20, lambda: proxy.lost >= 4)
+        wait_until("four responses are lost", 30, lambda: proxy.lost >= 4)
         writer.stop()
         proxy.lose = 0
         for table in ("doubt", "doubt_plain"):
@@ -185,6 +194,7 @@ def main():
             refused(ch, node, producer)
             names(ch, node, producer)
             no_table_yet(ch, node, producer)
+            no_column_yet(ch, node, producer)
             lost_answer(ch, node, producer, proxy)
             ch.query("CREATE TABLE away (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
             total = away(node, producer, ch, "ch:away", rows_of(ch, "away"), *((60, 5000) if long else (2, 3000)))

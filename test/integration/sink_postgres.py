@@ -11,6 +11,7 @@ queue.
 import json
 import subprocess
 import sys
+import time
 
 from cluster import Cluster, wait_until
 from servers import Postgres
@@ -57,7 +58,7 @@ def rows(pg, node, producer):
 
 def never(pg, node, producer, dead):
     bad = [("json", "{"), ("number", '{"id": "x"}'), ("text", "5"), ("inner", '[{"id": 1}, 5]'),
-           ("check", '{"id": 8, "n": 1000}'), ("null", '{"text": "no key"}'), ("column", '{"id": 8, "what": 1}'),
+           ("check", '{"id": 8, "n": 1000}'), ("null", '{"text": "no key"}'),
            ("twice", '[{"id": 9, "n": 1}, {"id": 9, "n": 2}]'), ("empty", "{}")]
     before = int(pg.query("select count(*) from items"))
     producer.put("items", bad[:5] + [("good-1", '{"id": 100}')] + bad[5:] + [("good-2", '{"id": 101}')])
@@ -65,6 +66,10 @@ def never(pg, node, producer, dead):
     if not dead:
         wait_until("the refused messages remain in the queue", 10, lambda: depth(node, "items") == len(bad))
         assert node.stats("ringpost_postgres_")["postgres_kept"] == len(bad)
+        # A refused message that came back after the backoff of a reject could overwrite a newer row.
+        pg.query("alter table items drop constraint items_n_check")
+        time.sleep(1.5)
+        assert depth(node, "items") == len(bad)
         return
     wait_until("the refused messages are dead letters", 10, lambda: depth(node, "pg-dead") == len(bad) and depth(node, "items") == 0)
     text = node.ctl("dead-letters", "list", "pg-dead", "-j")
@@ -76,16 +81,18 @@ def never(pg, node, producer, dead):
 
 
 def grows(pg, node, producer):
-    """The sink notices columns and tables that are created while the node runs."""
+    """The sink waits at a row whose table or column is missing, so that the row cannot overwrite a newer one."""
     pg.query("alter table items add column more text")
     producer.put("items", [("m", '{"id": 1, "more": "x"}')])
     wait_until("the new column is written", 10, lambda: pg.query("select more from items where id = 1") == "x")
-    producer.put("later", [("a", '{"id": 1}')])
-    wait_until("the message is a dead letter", 10, lambda: depth(node, "pg-dead") == 1)
-    node.ctl("dead-letters", "drop", "pg-dead")
-    pg.query("create table later (id int primary key)")
-    producer.put("later", [("b", '{"id": 2}')])
-    wait_until("the new table is written", 10, lambda: pg.query("select id from later") == "2")
+    producer.put("later", [("a", '{"id": 1, "v": 1}'), ("b", '{"id": 1, "v": 2, "w": 2}'), ("c", '{"id": 1, "v": 3}')])
+    wait_until("the missing table is logged", 10, lambda: '"later" does not exist; retrying' in node.log_text())
+    pg.query("create table later (id int primary key, v int)")
+    wait_until("the missing column is logged", 30, lambda: "has no column w; retrying" in node.log_text())
+    assert pg.query("select v from later") == "1"
+    pg.query("alter table later add column w int")
+    wait_until("the rows are written in order", 30, lambda: pg.query("select v, w from later") == "3|2")
+    assert depth(node, "pg-dead") == 0
     # The recreated table has other columns and types.
     pg.query("drop table later; create table later (id text primary key, x int)")
     producer.put("later", [("c", '{"id": "three", "x": 1}')])
@@ -93,10 +100,11 @@ def grows(pg, node, producer):
 
 
 def passes(pg, node, producer):
+    before = node.stats("ringpost_postgres_")["postgres_retries"]
     producer.put("flaky", [("a", '{"id": 1, "text": "flaky"}'), ("b", '{"id": 2, "text": "after"}')])
     wait_until("both rows are written", 20, lambda: pg.query("select count(*) from flaky") == "2")
     assert pg.query("select string_agg(id::text, ',' order by step) from flaky") == "1,2", "out of order"
-    assert node.stats("ringpost_postgres_")["postgres_retries"] == 2
+    assert node.stats("ringpost_postgres_")["postgres_retries"] == before + 2
 
 
 def prefix(pg, node, producer):
@@ -138,7 +146,7 @@ def together(pg, node, producer):
     pg.query("delete from flaky; alter sequence tries restart with 2; alter sequence steps restart")
     before = node.stats("ringpost_postgres_")
     good = [(f"g{i}", json.dumps({"id": i, "text": f"text {i}"})) for i in range(1, 41)]
-    never_in = [("n1", '{"id": "x"}'), ("n2", '{"id": null, "text": "no key"}'), ("n3", '{"id": 50, "what": 1}'),
+    never_in = [("n1", '{"id": "x"}'), ("n2", '{"id": null, "text": "no key"}'), ("n3", '[{"id": 50, "text": ""}, {"id": 50, "text": ""}]'),
                 ("n4", "{")]
     flaky = [("f", '{"id": 41, "text": "flaky"}')]
     items = good[:10] + never_in[:1] + good[10:20] + flaky + never_in[1:3] + good[20:30] + never_in[3:] + good[30:]
@@ -192,6 +200,22 @@ def node_ends(pg, binaries, program):
         wait_until("all messages are acked", 30, lambda: depth(other, "load") == 0)
 
 
+def in_order(pg, binaries):
+    """Updates of one row are applied once and in order, while drains move the queue and its sink between nodes."""
+    config = {"postgres": json.dumps({"url": pg.url, "upsert": "conf=public.conf:name"})}
+    pg.query("truncate conf, trail")
+    with Cluster(binaries, nodes=2, config=config) as c:
+        c.join()
+        for turn in range(4):
+            node = c.nodes[turn % 2]
+            Producer(node).put("conf", [("k", json.dumps({"name": "k", "value": str(300 * turn + i)})) for i in range(300)])
+            node.ctl("drain")
+            node.ctl("undrain")
+        wait_until("the last value is written", 60, lambda: pg.query("select value from conf") == "1199")
+        assert pg.query("select string_agg(value, ',' order by step) from trail") == ",".join(map(str, range(1200)))
+        assert all(n.stats("ringpost_postgres_values")["postgres_values"] > 0 for n in c.nodes)
+
+
 def main():
     binaries, program, long = sys.argv[1], sys.argv[2], "long" in sys.argv[3:]
     with Postgres() as pg:
@@ -228,6 +252,7 @@ def main():
             pg.query("delete from items where id >= 100")
             never(pg, node, Producer(node), False)
         node_ends(pg, binaries, program)
+        in_order(pg, binaries)
     print("ok")
 
 

@@ -170,7 +170,7 @@ static void refuse(struct ch_queue *q, uint64_t message_id, const char *why)
 	snprintf(q->error, sizeof(q->error), "%s", why);
 	q->refused++;
 	c->counters.rows_refused++;
-	c->host->reject(q->consumer, message_id, NULL, NULL);
+	c->host->reject(q->consumer, message_id, why);
 }
 
 /* Returns the batch that collects new rows, and creates one if necessary. */
@@ -289,7 +289,7 @@ static void queue_failed(struct ch_queue *q, const char *why, const char *body)
 {
 	uint64_t wait_ns;
 
-	/* Concurrent inserts that fail during one backoff count as one failure. */
+	/* A probe that fails during a backoff does not extend the backoff. */
 	if (q->next_ns > now_ns(q->c))
 		return;
 	q->failures++;
@@ -353,7 +353,7 @@ static void on_inserted(void *ctx, const struct ch_http_response *a)
 	b->request = NULL;
 	b->state = CH_BATCH_READY;
 	c->sending--;
-	q->sending--;
+	q->sending = false;
 	/*
 	 * The queue redelivers the rows of a consumer that has ended. A retry here would duplicate
 	 * those rows.
@@ -364,7 +364,13 @@ static void on_inserted(void *ctx, const struct ch_http_response *a)
 		batch_done(b);
 	} else if (outcome == CH_OUTCOME_INVALID_ROW) {
 		batch_refused(b, a->body);
+	} else if (outcome == CH_OUTCOME_NO_COLUMN && b->count > 1) {
+		/* The rows before the offending row need not wait. */
+		c->counters.batches_halved++;
+		ch_batch_halve(b);
 	} else {
+		/* The server stored nothing in this case, so the retry may omit a withdrawn row. */
+		b->sent = outcome != CH_OUTCOME_NO_COLUMN;
 		c->counters.inserts_failed++;
 		queue_failed(q, a->error, a->body);
 		if (a->status == 0)
@@ -392,7 +398,7 @@ static void batch_send(struct ch_batch *b)
 	free(url);
 	RP_ASSERT(b->request != NULL);
 	c->sending++;
-	b->q->sending++;
+	b->q->sending = true;
 }
 
 /*
@@ -407,8 +413,6 @@ static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
 		uint64_t due_ns = b->first_ns + q->c->limits.batch_ms * RP_NS_PER_MS;
 
-		if (b->state == CH_BATCH_SENDING)
-			continue;
 		if (!b->sent) {
 			ch_batch_remove_withdrawn(b);
 			if (b->count == 0) {
@@ -475,14 +479,12 @@ static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
 /* ---- Queues ---- */
 
 /*
- * Returns a prefetch of twice the rows that can be in flight. Concurrent inserts tend to finish
- * together, so the same number of batches must be ready to follow.
+ * Returns a prefetch of three batches: one that is being acked, one that is being inserted, and one
+ * that is being collected.
  */
 static uint32_t prefetch_of(const struct rp_clickhouse *c)
 {
-	uint64_t rows = (uint64_t)c->limits.batch_rows * 2 * c->limits.in_flight;
-
-	return (uint32_t)RP_MIN(rows, PREFETCH_MAX);
+	return (uint32_t)RP_MIN(3ull * c->limits.batch_rows, PREFETCH_MAX);
 }
 
 static void queue_open(struct ch_queue *q)
@@ -510,7 +512,7 @@ static void queue_close(struct ch_queue *q)
 
 static bool queue_busy(const struct ch_queue *q)
 {
-	return q->sending > 0 || !rp_list_empty(&q->acks) || !rp_list_empty(&q->ack_retries);
+	return q->sending || !rp_list_empty(&q->acks) || !rp_list_empty(&q->ack_retries);
 }
 
 static void queue_free(struct ch_queue *q)
@@ -552,13 +554,11 @@ static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 		if (!q->consumer)
 			*next_ns = RP_MIN(*next_ns, q->next_ns);
 	}
-	if (!may_send || rp_list_empty(&q->batches) || !probe(c, next_ns))
+	/* Concurrent inserts of one queue could be stored in either order. */
+	if (!may_send || q->sending || rp_list_empty(&q->batches) || !probe(c, next_ns))
 		return false;
 	b = next_batch(q, next_ns);
 	if (!b)
-		return false;
-	/* After a failure, send one insert at a time until an insert succeeds. */
-	if (q->failures > 0 && q->sending > 0)
 		return false;
 	batch_send(b);
 	return true;
@@ -569,7 +569,7 @@ static void on_run(void *ctx)
 {
 	struct rp_clickhouse *c = ctx;
 	uint64_t next_ns = RP_NEVER;
-	struct rp_list *n, *t, round;
+	struct rp_list *n, *t, served;
 
 	rp_list_foreach_safe (n, t, &c->queues) {
 		struct ch_queue *q = rp_list_entry(n, struct ch_queue, node);
@@ -578,17 +578,16 @@ static void on_run(void *ctx)
 		if (!q->on && !q->consumer && !queue_busy(q))
 			queue_free(q);
 	}
-	/* Serve the queues round-robin, one insert each, until no queue can start another. */
-	for (bool more = true; more;) {
-		more = false;
-		rp_list_init(&round);
-		rp_list_splice_back(&round, &c->queues);
-		while ((n = rp_list_pop_front(&round))) {
-			rp_list_push_back(&c->queues, n);
-			more |= queue_run(rp_list_entry(n, struct ch_queue, node),
-				c->sending < c->limits.in_flight, &next_ns);
+	/* A queue that starts an insert goes to the end, so that the queues take turns. */
+	rp_list_init(&served);
+	rp_list_foreach_safe (n, t, &c->queues) {
+		if (queue_run(rp_list_entry(n, struct ch_queue, node),
+			    c->sending < c->limits.in_flight, &next_ns)) {
+			rp_list_remove(n);
+			rp_list_push_back(&served, n);
 		}
 	}
+	rp_list_splice_back(&c->queues, &served);
 	rp_loop_timer_at(c->loop, &c->timer, next_ns);
 }
 
@@ -615,7 +614,7 @@ void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on)
 		q->name_length = name.length;
 		memcpy(q->name, name.data, name.length);
 		q->table = ch_table_of(name, c->database);
-		rp_list_push_back(&c->queues, &q->node);
+		rp_list_push_front(&c->queues, &q->node);
 		if (!q->table)
 			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 				"ClickHouse sink: queue %.*s names no table, so its messages stay queued; "

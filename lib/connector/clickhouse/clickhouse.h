@@ -7,7 +7,8 @@
  *
  * The sink collects rows until a batch is full or its first row has waited batch_ms, and acks the
  * messages when the server confirms the insert. A failed batch is resent byte for byte, which lets
- * ClickHouse deduplicate the block. Rows are written at least once; see docs/how-to/sinks.md.
+ * ClickHouse deduplicate the block. Each queue has one insert in progress at a time, so rows are
+ * written in order and at least once; see docs/how-to/sinks.md.
  *
  * The owner creates the sink and then calls rp_clickhouse_queue() whenever this node starts or
  * stops being responsible for a queue. All functions run on the thread of the event loop.
@@ -45,7 +46,7 @@ struct rp_clickhouse_limits {
 	uint32_t batch_rows;  /**< Maximum messages in one insert. */
 	uint64_t batch_bytes; /**< Maximum size of one insert, unless a single message is larger. */
 	uint32_t batch_ms;    /**< Maximum time that a row waits for its batch to fill. */
-	uint32_t in_flight;   /**< Maximum concurrent inserts, over all queues. */
+	uint32_t in_flight;   /**< Maximum number of queues that insert at once. */
 };
 
 /** Parameters of rp_clickhouse_create(). The strings are copied. */

@@ -61,7 +61,7 @@ struct ch_queue {
 	struct rp_list ack_retries; /**< struct ch_ack that failed, ordered by retry time. */
 	size_t last_length; /**< Size of the last batch sent, used to preallocate the next batch. */
 	uint32_t last_count;
-	uint32_t sending;
+	bool sending; /**< The oldest batch is being inserted. */
 	uint64_t pending, pending_bytes, refused;
 	uint32_t failures;
 	uint64_t next_ns; /**< End of the backoff. */
@@ -99,6 +99,7 @@ struct rp_clickhouse {
 enum ch_outcome {
 	CH_OUTCOME_DONE,
 	CH_OUTCOME_INVALID_ROW, /**< A row is invalid. */
+	CH_OUTCOME_NO_COLUMN,	/**< A row has a field that the table does not have yet. */
 	CH_OUTCOME_RETRY,	/**< A temporary failure; retry after a backoff. */
 	CH_OUTCOME_TOO_LARGE,	/**< The batch is too large; halve the batch and retry after a
 				   backoff. */

@@ -161,13 +161,13 @@ char *ch_probe_url(const struct rp_clickhouse *c)
 }
 
 /*
- * Returns true for the codes in ClickHouse's ErrorCodes.cpp that blame a row: a parse error, a
- * value that does not fit its column, or an unknown field.
+ * Returns true for the codes in ClickHouse's ErrorCodes.cpp that blame a row: a parse error, or
+ * a value that does not fit its column.
  */
 static bool is_row_code(unsigned long code)
 {
-	static const uint16_t codes[] = {6, 16, 20, 25, 26, 27, 32, 33, 34, 38, 41, 53, 69, 70, 72,
-		117, 130, 131, 190, 321, 349, 376, 377, 407, 441, 467, 469, 675, 676, 691};
+	static const uint16_t codes[] = {6, 20, 25, 26, 27, 32, 33, 34, 38, 41, 53, 69, 70, 72, 117,
+		130, 131, 190, 321, 349, 376, 377, 407, 441, 467, 469, 675, 676, 691};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(codes); i++)
 		if (codes[i] == code)
@@ -188,5 +188,8 @@ enum ch_outcome ch_outcome_of(const struct ch_http_response *a)
 	 */
 	if (number == 241 || number == 307 || number == 396 || a->status == 413)
 		return CH_OUTCOME_TOO_LARGE;
+	/* Code 16 is a missing column. Code 117 also has other causes, so the text decides. */
+	if (number == 16 || (number == 117 && strstr(code, "DB::Exception: Unknown field found")))
+		return CH_OUTCOME_NO_COLUMN;
 	return is_row_code(number) ? CH_OUTCOME_INVALID_ROW : CH_OUTCOME_RETRY;
 }

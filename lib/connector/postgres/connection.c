@@ -179,9 +179,18 @@ struct outgoing {
 	char *sql, *json;
 };
 
+/* Starts a backoff, after which the entry tries the same value again. `v` may be NULL. */
+static void value_wait(struct pg_entry *e, struct pg_value *v, const char *why)
+{
+	if (v)
+		v->catalog_reloaded = false;
+	e->p->counters.retries++;
+	pg_entry_failed(e, why);
+}
+
 /*
  * Finds the next value that can be sent, and finishes empty or invalid values on the way. Returns
- * false if no value is left or the catalog must be read again.
+ * false if no value is left, the catalog must be read again, or the value has to wait.
  */
 static bool value_take(struct pg_entry *e, struct outgoing *o)
 {
@@ -201,15 +210,12 @@ static bool value_take(struct pg_entry *e, struct outgoing *o)
 			pg_value_refuse(v, why);
 			break;
 		case PG_SHAPE_UNKNOWN:
-			/*
-			 * The table may have changed. Reload the catalog, at most once for each
-			 * value.
-			 */
-			if (v->catalog_reloaded)
-				pg_value_refuse(v, why);
-			else
+			/* The values before this one go first. The table may have changed. */
+			if (rp_list_empty(&e->group) && v->catalog_reloaded)
+				value_wait(e, v, why);
+			else if (rp_list_empty(&e->group))
 				v->catalog_reloaded = e->stale = true;
-			break;
+			return false;
 		}
 	}
 	return false;
@@ -385,12 +391,11 @@ static void value_failed(struct pg_entry *e, struct pg_value *v)
 	char why[PG_ERROR_SIZE];
 
 	snprintf(why, sizeof(why), "%s", e->failure);
-	if (!v || !pg_error_is_permanent(e->sqlstate)) {
-		e->p->counters.retries++;
-		pg_entry_failed(e, why);
-	} else if (!v->catalog_reloaded && strncmp(e->sqlstate, "42", 2) == 0) {
+	if (v && !v->catalog_reloaded && strncmp(e->sqlstate, "42", 2) == 0) {
 		/* The cached columns may be out of date. */
 		v->catalog_reloaded = e->stale = true;
+	} else if (!v || !pg_error_is_permanent(e->sqlstate)) {
+		value_wait(e, v, why);
 	} else {
 		pg_value_refuse(v, why);
 	}

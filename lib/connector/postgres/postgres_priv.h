@@ -64,7 +64,7 @@ struct pg_value {
 	uint64_t generation, message_id, retry_ns;
 	bool in_progress; /**< A callback from the host is outstanding. */
 	bool withdrawn;
-	bool catalog_reloaded; /**< The catalog was already reloaded because of this value. */
+	bool catalog_reloaded; /**< The catalog was reloaded for the present attempt. */
 	uint64_t rows;	       /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];

@@ -208,13 +208,14 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 
 /*
  * The permanent errors are data exceptions (class 22), constraint violations (23), the same row
- * twice in one value (21), an exceeded limit (54), a missing column, table or schema, a generated
- * column, and a type mismatch. See "PostgreSQL Error Codes" in the PostgreSQL manual.
+ * twice in one value (21), an exceeded limit (54), a generated column, and a type mismatch. A
+ * missing column, table or schema is temporary, because a migration may be about to add it. See
+ * "PostgreSQL Error Codes" in the PostgreSQL manual.
  */
 bool pg_error_is_permanent(const char *sqlstate)
 {
 	static const char *const classes[] = {"22", "23", "21", "54"};
-	static const char *const codes[] = {"42703", "42P01", "3F000", "428C9", "42804"};
+	static const char *const codes[] = {"428C9", "42804"};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(classes); i++)
 		if (strncmp(sqlstate, classes[i], 2) == 0)

@@ -154,7 +154,7 @@ void pg_value_refuse(struct pg_value *v, const char *why)
 	 * in the store.
 	 */
 	if (!e->spec.is_prefix && is_ours(v))
-		p->host->reject(e->consumer, v->message_id, NULL, NULL);
+		p->host->reject(e->consumer, v->message_id, why);
 	pg_value_free(v);
 	notify_space(e);
 }

@@ -9,6 +9,9 @@
  * rp_sink_host, which lib/node/control/sinks.c implements. docs/how-to/sinks.md describes the
  * guarantees.
  *
+ * A sink writes the messages of a queue in order. The sink waits at a message that may succeed
+ * later, so that a retry never overwrites a newer row.
+ *
  * Every call and callback runs on the control thread and must not block.
  */
 
@@ -80,10 +83,12 @@ struct rp_sink_host {
 	void (*acks)(void *consumer, const uint64_t *message_id, unsigned count,
 		rp_sink_done_fn done, void *done_ctx);
 	/**
-	 * Rejects a message. The message moves to the dead-letter queue of its queue, or stays in
-	 * place if there is none.
+	 * Gives up a message that the database has refused. The message moves to the dead-letter
+	 * queue of its queue. Without a dead-letter queue, the message is set aside in its queue.
+	 *
+	 * @param reason The database's error, which the node copies.
 	 */
-	void (*reject)(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx);
+	void (*reject)(void *consumer, uint64_t message_id, const char *reason);
 	/** Puts a message on a queue. The node copies the spans. */
 	void (*send)(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
 		rp_sink_done_fn done, void *done_ctx);

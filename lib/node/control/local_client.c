@@ -608,6 +608,25 @@ void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t message_id,
 	op_start(x);
 }
 
+void rp_control_consumer_requeue(
+	struct rp_control_consumer *k, uint64_t message_id, uint32_t delay_ms, const char *reason)
+{
+	struct rp_span text = {(const uint8_t *)reason, strlen(reason)};
+	struct client_call *x = call_new(k->ctl, k->name_length + text.length, NULL, NULL);
+	uint8_t *at = x->bytes;
+
+	x->op = (struct rp_request){
+		.type = delay_ms ? RP_REQUEST_RETRY : RP_REQUEST_REJECT,
+		.hash = k->hash,
+		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
+		.message_id = message_id,
+		.delay_ms = delay_ms,
+	};
+	x->op.value = copy(&at, text);
+	memcpy(x->op.uuid, k->uuid, sizeof(k->uuid));
+	op_start(x);
+}
+
 void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *message_ids,
 	unsigned count, rp_control_done_fn done, void *ctx)
 {

@@ -133,6 +133,15 @@ void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t message_id,
 	rp_control_done_fn done, void *ctx);
 
 /**
+ * Gives up an unacked message, without reporting the result.
+ *
+ * @param delay_ms 0 rejects the message. Otherwise the message is retried after this time.
+ * @param reason A text that is copied, and kept with the message.
+ */
+void rp_control_consumer_requeue(
+	struct rp_control_consumer *k, uint64_t message_id, uint32_t delay_ms, const char *reason);
+
+/**
  * Acks 1 to RP_RING_ACK_BATCH_MAX messages that are not jobs. The result is the number of messages
  * removed.
  */

@@ -4,12 +4,11 @@
  * Connects the sinks (lib/connector) to this node. A sink consumes queues through the local
  * client. This file decides which queues the sinks of this node consume:
  *
- * - ClickHouse: every node with a clickhouse_url consumes every ClickHouse queue that it knows. A
- *   dispatcher delivers such a queue only to its own sink, and a dispatcher without a sink
- *   transfers the queue.
- * - PostgreSQL queues: the dispatcher consumes the queue. If no other online node has a consumer,
- *   this node consumes the queue as well, in order to become the dispatcher. One consumer keeps
- *   the rows in order.
+ * - Queues: one sink in the cluster consumes a queue, which keeps the rows in order. The sinks of
+ *   all nodes use the same consumer UUID, so the dispatcher never serves two of them, and the
+ *   consumer's record names the node that writes. If the record names no online node, the
+ *   dispatcher's sink takes over at once, and any other sink at its next periodic scan. The queue
+ *   then follows its consumer.
  * - PostgreSQL prefixes: a put below a configured prefix is written by the node that received the
  *   put from its client.
  */
@@ -20,6 +19,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/glob.h>
 #include <base/util/log.h>
 #include <node/admin/route.h>
 #include <node/control/control_priv.h>
@@ -33,12 +33,18 @@
 #define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
 
+/** The consumer UUID of every sink. */
+static const uint8_t sink_uuid[RP_UUID_BYTES] = {[RP_UUID_BYTES - 1] = 1};
+
 /** A consumer that a sink has opened. */
 struct sink_consumer {
 	struct rp_list node; /**< in control_sinks.consumers */
 	struct rp_control_consumer *k;
 	struct rp_sink_consumer_ops ops;
 	void *ctx;
+	struct rp_control *ctl;
+	size_t name_length;
+	uint8_t name[]; /**< the name of the queue */
 };
 
 /** A key prefix whose puts are written to PostgreSQL. */
@@ -103,14 +109,17 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	static const struct rp_control_consumer_ops mine = {
 		.message = on_message, .withdrawn = on_withdrawn, .end = on_end};
 	struct control_sinks *sinks = ctx;
-	struct sink_consumer *s = calloc(1, sizeof(*s));
+	struct sink_consumer *s = calloc(1, sizeof(*s) + queue.length);
 	char fields[32];
 
 	RP_ASSERT(s != NULL);
 	s->ops = *ops;
 	s->ctx = ops_ctx;
+	s->ctl = sinks->ctl;
+	s->name_length = queue.length;
+	memcpy(s->name, queue.data, queue.length);
 	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
-	s->k = control_consume_any(sinks->ctl, queue, NULL, fields, 0, &mine, s);
+	s->k = control_consume_any(sinks->ctl, queue, sink_uuid, fields, 0, &mine, s);
 	if (!s->k) {
 		free(s);
 		return NULL;
@@ -140,10 +149,26 @@ static void host_acks(void *consumer, const uint64_t *message_ids, unsigned coun
 		((struct sink_consumer *)consumer)->k, message_ids, count, done, done_ctx);
 }
 
-static void host_reject(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
+static bool has_dead_letter_queue(const struct sink_consumer *s)
 {
-	rp_control_consumer_ack(
-		((struct sink_consumer *)consumer)->k, message_id, true, done, done_ctx);
+	const struct rp_conf *c = s->ctl->conf;
+
+	for (unsigned i = 0; i < c->queues.policies_count; i++)
+		if (rp_glob_match(c->queues.policies[i].match, s->name, s->name_length))
+			return c->queues.policies[i].dead_letter[0] != '\0';
+	return false;
+}
+
+/*
+ * Without a dead-letter queue, a rejected message would soon come back, and might then overwrite a
+ * newer row. The longest possible delay sets the message aside instead.
+ */
+static void host_reject(void *consumer, uint64_t message_id, const char *reason)
+{
+	struct sink_consumer *s = consumer;
+
+	rp_control_consumer_requeue(
+		s->k, message_id, has_dead_letter_queue(s) ? 0 : UINT32_MAX, reason);
 }
 
 static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
@@ -168,9 +193,7 @@ static bool is_online(struct rp_control *ctl, uint64_t node)
 
 /* The result of a scan of the registry. */
 struct names {
-	struct rp_control *ctl;
 	uint32_t count;
-	bool others; /**< another online node has a consumer of the queue */
 	struct {
 		size_t length;
 		uint8_t bytes[RP_NAME_BYTES_MAX];
@@ -191,18 +214,42 @@ static bool collect_name(void *ctx, const struct rp_kv_version *v)
 	return names->count < QUEUES_MAX;
 }
 
-static bool find_remote_consumer(void *ctx, const struct rp_kv_version *v)
-{
-	struct names *names = ctx;
-	struct rp_span key = rp_kv_version_key(v), value = rp_kv_version_value(v);
-	struct rp_consumer_record r;
-	struct rp_route_key k;
+/** What this node's sink should do with a queue. */
+enum duty {
+	DUTY_NONE,
+	DUTY_CONSUME,
+	DUTY_UNCHANGED, /**< No sink has the queue, and the dispatcher's sink gets the first chance.
+			 */
+};
 
-	rp_route_key_parse(&k, key.data, key.length);
-	names->others = k.kind == RP_KEY_CONSUMER &&
-			rp_route_consumer_parse(&r, value.data, value.length) == 0 &&
-			r.node != names->ctl->config.self.node && is_online(names->ctl, r.node);
-	return !names->others;
+static bool read_sink_node(void *ctx, const struct rp_kv_version *v)
+{
+	struct rp_span value = rp_kv_version_value(v);
+	struct rp_consumer_record r;
+
+	if (rp_route_consumer_parse(&r, value.data, value.length) == 0)
+		*(uint64_t *)ctx = r.node;
+	return false;
+}
+
+static enum duty duty_for(struct control_sinks *s, struct rp_span name, bool periodic)
+{
+	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
+	uint64_t self = s->ctl->config.self.node, sink_node = 0;
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_consumer(name, sink_uuid, key, sizeof(key));
+	struct rp_dispatcher_record r;
+
+	if (length < 0 || record.length == 0 ||
+		rp_route_dispatcher_parse(&r, record.data, record.length) != 0)
+		return DUTY_NONE;
+	rp_control_range(s->ctl, (struct rp_span){key, (size_t)length}, (struct rp_span){0}, 1,
+		read_sink_node, &sink_node);
+	if (sink_node == self)
+		return DUTY_CONSUME;
+	if (sink_node && is_online(s->ctl, sink_node))
+		return DUTY_NONE;
+	return periodic || r.node == self ? DUTY_CONSUME : DUTY_UNCHANGED;
 }
 
 static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
@@ -214,7 +261,7 @@ static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }
 
-static void scan_clickhouse(struct control_sinks *s)
+static void scan_clickhouse(struct control_sinks *s, bool periodic)
 {
 	static const char *const roots[][2] = {
 		{"/q/ch:", "/q/ch;"}, {"/q/clickhouse:", "/q/clickhouse;"}};
@@ -228,60 +275,48 @@ static void scan_clickhouse(struct control_sinks *s)
 				(struct rp_span){(const uint8_t *)roots[i][1], strlen(roots[i][1])},
 				0, collect_name, names);
 	rp_clickhouse_each(s->clickhouse, clickhouse_queue, s);
-	for (uint32_t i = 0; i < names->count; i++)
-		rp_clickhouse_queue(s->clickhouse,
-			(struct rp_span){names->items[i].bytes, names->items[i].length}, true);
+	for (uint32_t i = 0; i < names->count; i++) {
+		struct rp_span name = {names->items[i].bytes, names->items[i].length};
+		enum duty duty = duty_for(s, name, periodic);
+
+		if (duty != DUTY_UNCHANGED)
+			rp_clickhouse_queue(s->clickhouse, name, duty == DUTY_CONSUME);
+	}
 	free(names);
 }
 
-/*
- * Returns true if this node dispatches a PostgreSQL queue, or if no other online node has a
- * consumer of the queue.
- */
-static bool should_consume(struct control_sinks *s, struct rp_span name)
-{
-	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
-	uint8_t key[3 + RP_NAME_BYTES_MAX + 3], end[sizeof(key)];
-	struct rp_dispatcher_record r;
-	struct names names = {.ctl = s->ctl};
-	int n;
-
-	if (record.length == 0 || rp_route_dispatcher_parse(&r, record.data, record.length) != 0)
-		return false;
-	if (r.node == s->ctl->config.self.node)
-		return true;
-	n = snprintf(
-		(char *)key, sizeof(key), "/q/%.*s/c/", (int)name.length, (const char *)name.data);
-	memcpy(end, key, (size_t)n);
-	end[n - 1]++;
-	rp_control_range(s->ctl, (struct rp_span){key, (size_t)n}, (struct rp_span){end, (size_t)n},
-		0, find_remote_consumer, &names);
-	return !names.others;
-}
-
-static void scan_postgres(struct control_sinks *s)
+static void scan_postgres(struct control_sinks *s, bool periodic)
 {
 	for (unsigned i = 0; i < rp_postgres_entry_count(s->postgres); i++) {
 		bool is_prefix;
 		struct rp_span event = rp_postgres_event(s->postgres, i, &is_prefix);
+		enum duty duty = is_prefix ? DUTY_UNCHANGED : duty_for(s, event, periodic);
 
-		if (!is_prefix)
-			rp_postgres_queue(s->postgres, i, should_consume(s, event));
+		if (duty != DUTY_UNCHANGED)
+			rp_postgres_queue(s->postgres, i, duty == DUTY_CONSUME);
 	}
 }
 
-/*
- * Updates the set of consumed queues. Runs once a second, and whenever a relevant record changes.
- */
-static void on_scan(void *ctx)
+/* Updates the set of consumed queues. */
+static void scan(struct control_sinks *s, bool periodic)
+{
+	if (s->clickhouse)
+		scan_clickhouse(s, periodic);
+	if (s->postgres)
+		scan_postgres(s, periodic);
+}
+
+static void on_timer(void *ctx)
 {
 	struct control_sinks *s = ctx;
 
-	if (s->clickhouse)
-		scan_clickhouse(s);
-	if (s->postgres)
-		scan_postgres(s);
+	scan(s, true);
 	rp_loop_timer_in(s->ctl->loop, &s->timer, SCAN_NS);
+}
+
+static void on_records_changed(void *ctx)
+{
+	scan(ctx, false);
 }
 
 static void on_record(void *ctx, const struct rp_kv_version *v)
@@ -390,7 +425,7 @@ void control_sinks_ready(struct rp_control *ctl)
 		snprintf(to, sizeof(to), "%s0", from);
 		watch_records(s, from, to);
 	}
-	on_scan(s);
+	on_timer(s);
 }
 
 /* ---- creation ---- */
@@ -469,8 +504,8 @@ static int sinks_init(struct rp_control *ctl, struct control_error *error)
 		.send = host_send,
 	};
 	rp_list_init(&s->consumers);
-	rp_loop_timer_setup(&s->timer, on_scan, s);
-	rp_loop_task_setup(&s->task, on_scan, s);
+	rp_loop_timer_setup(&s->timer, on_timer, s);
+	rp_loop_task_setup(&s->task, on_records_changed, s);
 	ctl->sinks = s;
 	if (c->clickhouse_url[0])
 		rc = create_clickhouse(s, error->text, error->size);

@@ -378,12 +378,17 @@ static void test_a_drain_does_not_wait_for_a_queue_that_cannot_leave(void **stat
 	c->local_queue = local;
 	subscribe(0, "q", 1, "");
 	subscribe(0, local, 2, "");
+	put_sized(0, local, "a", 1);
 	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
 	cluster_run(c, SEC);
 	assert_false(rp_queues_is_handing_over(cluster_engine(c, 0, "q")));
 	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_DRAINING);
-	put_sized(0, local, "a", 1);
-	RECEIVED(2, "a");
+	put_sized(0, local, "b", 1);
+	RECEIVED(2, "a b");
+	cluster_ack(c, 0, local, 2, last_id(2) - 1, 2, NULL, NULL);
+	cluster_run(c, SEC);
+	assert_int_equal(clients[2].end, 1 + RP_QUEUE_END_DRAINING);
+	assert_int_equal(cluster_totals(c, 0).local_queues, 0);
 }
 
 static void test_a_drain_outlasts_a_brief_refusal_but_not_a_lasting_one(void **state)

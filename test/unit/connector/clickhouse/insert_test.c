@@ -29,7 +29,8 @@
 
 enum reply {
 	REPLY_DONE,
-	REPLY_BAD_ROW, /**< Refuse a body that contains "bad", and accept any other. */
+	REPLY_BAD_ROW,	 /**< Refuse a body that contains "bad", and accept any other. */
+	REPLY_NO_COLUMN, /**< Report an unknown field if the body contains "new". */
 	REPLY_NEVER,
 };
 
@@ -113,6 +114,8 @@ static void on_insert(struct conn *k, const char *url, size_t url_length, const 
 		k->waits = true;
 	} else if (r->reply == REPLY_BAD_ROW && strstr(body, "bad")) {
 		conn_answer(k, 500, "Code: 27, e.displayText() = DB::Exception: Cannot parse");
+	} else if (r->reply == REPLY_NO_COLUMN && strstr(body, "new")) {
+		conn_answer(k, 500, "Code: 117. DB::Exception: Unknown field found: new");
 	} else {
 		conn_answer(k, 200, "");
 	}
@@ -235,7 +238,7 @@ static void host_ack(void *consumer, uint64_t message_id, rp_sink_done_fn done, 
 	host_acks(consumer, &message_id, 1, done, done_ctx);
 }
 
-static void host_reject(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
+static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 {
 	struct rig *r = consumer;
 
@@ -356,7 +359,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 
 	hasty.batch_ms = 100;
 	begin(&r, patient, 0);
-	assert_int_equal(r.prefetch, 24);
+	assert_int_equal(r.prefetch, 9);
 	for (uint64_t i = 1; i <= 4; i++)
 		message(&r, i, "{\"a\":1}");
 	wait_inserts(&r, 1, 500);
@@ -383,6 +386,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 
 static void concurrent_inserts_are_limited(void **state)
 {
+	static const char *const others[] = {"ch:u", "ch:v"};
 	struct rig r = {.reply = REPLY_NEVER};
 
 	begin(&r,
@@ -391,6 +395,14 @@ static void concurrent_inserts_are_limited(void **state)
 		0);
 	for (uint64_t i = 1; i <= 5; i++)
 		message(&r, i, "{}");
+	wait_inserts(&r, 1, 500);
+	pass(&r, 50);
+	assert_int_equal(r.inserts, 1);
+	for (unsigned i = 0; i < 2; i++) {
+		rp_clickhouse_queue(r.c, (struct rp_span){(const uint8_t *)others[i], 4}, true);
+		wait_count(&r, &r.consumers, 2 + i, 500);
+		message(&r, 1, "{}");
+	}
 	wait_inserts(&r, 2, 500);
 	pass(&r, 50);
 	assert_int_equal(r.inserts, 2);
@@ -402,6 +414,8 @@ static void concurrent_inserts_are_limited(void **state)
 			break;
 		}
 	wait_inserts(&r, 3, 500);
+	/* The queue that has waited goes before the next batch of the first queue. */
+	assert_non_null(strstr(r.urls[2], "%60v%60"));
 	wait_acked(&r, 1);
 	assert_int_equal(rp_clickhouse_in_flight(r.c), 2);
 	end(&r);
@@ -517,6 +531,25 @@ static void invalid_row_is_isolated_and_others_are_written(void **state)
 	end(&r);
 }
 
+static void rows_wait_behind_a_missing_column(void **state)
+{
+	struct rig r = {.reply = REPLY_NO_COLUMN};
+
+	begin(&r,
+		(struct rp_clickhouse_limits){
+			.batch_rows = 4, .batch_bytes = 1000, .batch_ms = 10, .in_flight = 4},
+		0);
+	for (uint64_t i = 1; i <= 8; i++)
+		message(&r, i, i == 3 ? "{\"new\":1}" : "{}");
+	wait_acked(&r, 2);
+	r.reply = REPLY_DONE;
+	wait_count(&r, &r.acked, 8, 10000);
+	for (unsigned i = 0; i < 8; i++)
+		assert_int_equal(r.acks[i], i + 1);
+	assert_int_equal(r.rejected, 0);
+	end(&r);
+}
+
 static void failed_acks_are_retried(void **state)
 {
 	struct rig r = {.refuse_acks = 1};
@@ -594,6 +627,7 @@ int main(void)
 		cmocka_unit_test(lost_response_resends_the_identical_block),
 		cmocka_unit_test(old_server_gets_no_token_and_timeout_is_a_failure),
 		cmocka_unit_test(invalid_row_is_isolated_and_others_are_written),
+		cmocka_unit_test(rows_wait_behind_a_missing_column),
 		cmocka_unit_test(failed_acks_are_retried),
 		cmocka_unit_test(withdrawn_message_is_not_written),
 		cmocka_unit_test(closed_consumer_reopens_without_duplicates),

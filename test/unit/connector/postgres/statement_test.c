@@ -129,9 +129,9 @@ static void statements_follow_the_fields(void **state)
 
 static void errors(void **state)
 {
-	static const char *const final[] = {"22P02", "23505", "21000", "42703", "42P01", "3F000"};
-	static const char *const later[] = {
-		"", "40001", "40P01", "08006", "57P01", "53300", "42501", "55P03", "25006"};
+	static const char *const final[] = {"22P02", "23505", "21000", "42804"};
+	static const char *const later[] = {"", "40001", "40P01", "08006", "57P01", "53300",
+		"42501", "55P03", "25006", "42703", "42P01", "3F000"};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(final); i++)
 		assert_true(pg_error_is_permanent(final[i]));
