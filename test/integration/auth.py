@@ -729,6 +729,7 @@ def output():
             series = re.findall(r'^ringpost_queue_depth\{queue="t(?!x)(?:[^"\\]|\\["\\n])*",shard="\d+"\}',
                                 check("/metrics", Client(n).http("GET", "/metrics")[1]), re.M)
             assert len(set(series)) == len(names) and any("t\u00e4" in s for s in series), series
+            assert re.search(r" 127\.0\.0\.1:\d+ +alice", n.ctl("consumers")), n.ctl("consumers")
             commands = [["queues"], ["consumers"], ["streams"], ["stats"], ["top", "-n", "1", "-d", "0.1"],
                         ["dead-letters", "list", "dead"], ["queue", "show", "-d", "0", names[2]],
                         ["queue", "peek", names[2]], ["route", "explain", names[2]]]

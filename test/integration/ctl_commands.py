@@ -117,13 +117,12 @@ def show_queues(a, b, c, consumers):
 
 
 def show_streams(a, b, c):
-    out, = ask(a, "streams")["streams"]
-    assert (out["direction"], out["kind"], out["queue"]) == ("out", "forward", "jobs"), out
-    assert out["node"] == node_id(b) and out["answered"] == 8 and out["state"] == "open", out
-    rows = {(x["direction"], x["kind"], x["node"]) for x in ask(b, "streams", "jobs")["streams"]}
-    assert rows == {("in", "forward", node_id(a)), ("out", "deliver", node_id(c))}, rows
+    rows = ask(b, "streams")["streams"]
+    assert all(x["state"] == "open" and x["path"] == "link" for x in rows), rows
+    assert sum(x["received_bytes"] for x in rows if x["node"] == node_id(a)) > 8 * len("hello 0"), rows
+    assert sum(x["sent_bytes"] for x in rows if x["node"] == node_id(c)) > 3 * len("hello 0"), rows
     link, = [x for x in ask(b, "links")["links"] if x["node"] == node_id(c)]
-    assert (link["streams_out"], link["streams_in"], link["fallback_queues"]) == (1, 0, 0), link
+    assert link["streams"] == sum(x["node"] == node_id(c) for x in rows) and link["fallback_streams"] == 0, link
     print("  " + b.ctl("streams").replace("\n", "\n  "))
 
 

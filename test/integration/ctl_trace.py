@@ -224,11 +224,9 @@ def screen(node):
 
 # The figures that an operator needs, as (node metrics, fields of `queue show`).
 COUNTERS = {
-    "streams open": ("stream_streams_out stream_streams_in", ""),
-    "deliveries streamed": ("stream_deliveries_streamed queue_deliveries_remote", "counters.deliveries_remote"),
-    "deliveries by unary": ("stream_deliveries_grpc", ""),
-    "fallbacks to unary": ("stream_fallbacks", ""),
-    "idle closes": ("stream_idle_closes", ""),
+    "streams open": ("stream_open", ""),
+    "remote deliveries": ("stream_link_sent_bytes queue_deliveries_remote", "counters.deliveries_remote"),
+    "gRPC fallback": ("stream_fallbacks stream_fallback_sent_bytes", ""),
     "rejects": ("queue_rejects queue_rejected_by_all", "counters.rejects"),
     "deadline expiries": ("queue_jobs_timed_out queue_expired", "counters.jobs_timed_out counters.expired"),
     "cancels": ("queue_jobs_cancelled", "counters.jobs_cancelled"),

@@ -136,5 +136,40 @@ def duplicate_id(binaries):
             expect(n, "ready")
 
 
+def memory_low(binaries):
+    """A queue without consumers fills the message memory, until an operator purges the queue."""
+    with Cluster(binaries, nodes=1, config={**CONFIG, "limits": "{queue_memory_bytes: 8 MiB}"}) as c:
+        c.join()
+        node, = c.nodes
+        for i in range(100):
+            if node.etcdctl("put", f"/q/hog/producer/{i}", data=b"x" * (1 << 18), check=False).returncode != 0:
+                break
+        assert "limits.queue_memory_bytes" in expect(node, "degraded", "memory_low")
+        assert re.search(r"refusals\n  refused_memory +1 ", node.ctl("show", "drops")), node.ctl("show", "drops")
+        node.ctl("queue", "purge", "hog")
+        expect(node, "ready")
+
+
+def dispatcher_lost(binaries):
+    """A survivor counts the queues of a node that crashes, but not those of a node that stops in order."""
+    def lost():
+        return a.stats("ringpost_queue_dispatchers_lost")["queue_dispatchers_lost"]
+
+    with Cluster(binaries, config=CONFIG) as c:
+        a, b = c.nodes
+        for sig, queues, expected in (signal.SIGTERM, ["kept"], 0), (signal.SIGKILL, ["one", "two"], 2):
+            c.join()
+            for queue in queues:
+                b.etcdctl("put", f"/q/{queue}/producer/key", "value")
+                a.wait_dispatcher(queue)
+            b.stop(sig)
+            expect(a, "unhealthy", "isolated", "peer_unreachable")
+            wait_until(f"{expected} queues count as lost", DEADLINE_S, lambda n=expected: lost() == n)
+            b.start()
+        c.join()
+        assert lost() == 2 and "was the dispatcher of 2 queues" in a.log_text()
+
+
 need("etcdctl")
-{f.__name__: f for f in (no_link, cut_off, wrong_secret, duplicate_id)}[sys.argv[2]](sys.argv[1])
+SCENARIOS = (no_link, cut_off, wrong_secret, duplicate_id, memory_low, dispatcher_lost)
+{f.__name__: f for f in SCENARIOS}[sys.argv[2]](sys.argv[1])

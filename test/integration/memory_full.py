@@ -74,7 +74,7 @@ def drain(node, queue, count):
 
 def main():
     need("etcdctl")
-    config = {"health": "{grace_ms: 0}", "limits": "{queue_bytes: 1 GiB, queue_memory_bytes: 32 MiB}"}
+    config = {"limits": "{queue_bytes: 1 GiB, queue_memory_bytes: 32 MiB}"}
     with Cluster(sys.argv[1], nodes=2, port="vhost", config=config) as c:
         c.join()
         a, b = c.nodes
@@ -82,12 +82,10 @@ def main():
         print("full:", hogs, f"free at the dispatcher: {free(a):.0%}")
         assert hogs["hog0"] >= 24 and fill(a, "hog1") == 0, hogs
         assert free(a) > 1 / 16, free(a)
-        wait_until("the node reports its full memory", 10, lambda: "memory_low" in a.ctl("status"))
-        assert "health: memory_low" in a.log_text() and "memory_low" not in b.ctl("status")
-        assert 'ringpost_health_condition{condition="memory_low"} 1' in a.ctl("stats", "ringpost_health")
         # The dispatcher's refusal reaches the requester at the other node.
-        error = put(b, "hog0", "t", BIG)
-        assert error and 'queue "hog0": queue is full: limits.queue_memory_bytes' in error, error
+        first = hogs["hog0"]
+        hogs["hog0"] += fill(b, "hog0")
+        assert hogs["hog0"] <= 28, hogs
         for at, to in ((a, a), (a, b), (b, a), (b, b)):
             goes_on(at, to, f"busy{at.index}{to.index}", 10)
         b.stop()
@@ -100,8 +98,7 @@ def main():
         for queue, count in hogs.items():
             drain(b, queue, count)
         wait_until("the memory is free again", 10, lambda: free(a) > 0.95)
-        wait_until("the health condition ends", 10, lambda: "memory_low" not in a.ctl("status"))
-        assert fill(a, "hog3") >= hogs["hog0"] - 1
+        assert fill(a, "hog3") >= first - 1
         print("passed")
 
 

@@ -101,7 +101,7 @@ foreach gap : ['forwarded_ack_on_dispatcher', 'consumer_dead_before_ack', 'regis
 endforeach
 test('integration/announce', find_program('announce.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-foreach scenario : ['no_link', 'cut_off', 'wrong_secret', 'duplicate_id']
+foreach scenario : ['no_link', 'cut_off', 'wrong_secret', 'duplicate_id', 'memory_low', 'dispatcher_lost']
 	test('integration/health/' + scenario, find_program('health.py'), args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach

@@ -51,29 +51,10 @@ static void node_without_reachable_peers_is_unhealthy_until_they_are_removed(voi
 	assert_string_equal(control_health_state(ctl), "ready");
 }
 
-static uint64_t memory_used_bytes;
-
-static void fill_memory(unsigned shard, struct rp_engine_snapshot *buffer)
-{
-	buffer->queue.budget = (struct rp_queue_budget){100u << 20, memory_used_bytes};
-}
-
-static void nearly_full_memory_degrades_the_node(void **state)
-{
-	node_start("health: {grace_ms: 0}\n");
-	fixture.fill_snapshot = fill_memory;
-	memory_used_bytes = 76u << 20;
-	run_until(is_active("memory_low"));
-	assert_string_equal(control_health_state(ctl), "degraded");
-	memory_used_bytes = 74u << 20;
-	run_until(!is_active("memory_low"));
-}
-
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(standalone_node_has_no_conditions, node_stop),
-		cmocka_unit_test_teardown(nearly_full_memory_degrades_the_node, node_stop),
 		cmocka_unit_test_teardown(fault_is_hidden_during_the_grace_period, node_stop),
 		cmocka_unit_test_teardown(
 			node_without_reachable_peers_is_unhealthy_until_they_are_removed,
