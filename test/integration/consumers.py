@@ -344,7 +344,7 @@ def replay():
 
 
 def txn():
-    """A txn carries one guarded queue operation, and a txn with two enqueues nothing."""
+    """A txn carries guarded queue operations, and a txn that mixes kinds of operation changes nothing."""
     with Cluster(BINARIES, nodes=1) as c:
         c.join()
         node = c.nodes[0]
@@ -356,10 +356,11 @@ def txn():
         node.etcdctl("put", "k", "go")
         assert b"FAILURE" in run("stop", "put /q/jobs/p/1 a").stdout and depth(node, "jobs") == 0
         assert b"SUCCESS" in run("go", "get k", "put /q/jobs/p/1 a").stdout and depth(node, "jobs") == 1
-        assert b"more than one queue operation" in run("go", "put /q/jobs/p/2 a", "put /q/jobs/p/3 a").stderr
+        assert b"must all be puts" in run("go", "put /q/jobs/p/2 a", "del /q/jobs/1/1").stderr
         assert b"cannot mix" in run("go", "put /q/jobs/p/2 a", "put k v").stderr
         assert b"a txn cannot write a queue or consumer record" in run("go", f"put {new_key('jobs')} ;prefetch=1").stderr
         assert depth(node, "jobs") == 1
+        assert b"SUCCESS" in run("go", "put /q/jobs/p/2 a", "put /q/jobs/p/3 a").stdout and depth(node, "jobs") == 3
 
 
 need("etcdctl")

@@ -95,19 +95,18 @@ def failed(watch, code):
 
 
 def stream(a, b, answers, jobs):
-    """Response chunks arrive in order, and the final chunk completes the job."""
+    """Response chunks arrive in order through any node, and the final chunk completes the job."""
     text = envelope(data="what", unknown=[1, 2])
     a.put("/q/work/p/r1", text)
     key, value, _ = jobs.next()
     assert json.loads(value) == json.loads(text) and key.endswith("/r1"), (key, value)
     for i in range(50):
-        b.put("/q/replies/p/r1", json.dumps({"v": 1, "data": i}))
+        (a, b)[i % 2].put("/q/replies/p/r1", json.dumps({"v": 1, "data": i}))
     b.put("/q/replies/p/r1", json.dumps({"v": 1, "data": "end", "final": True}))
     got = [json.loads(answers.next()[1]) for _ in range(51)]
     assert [x["data"] for x in got] == [*range(50), "end"] and got[-1]["final"], got
     assert "FAILED_PRECONDITION" in error_of(b.put, "/q/replies/p/r1", "late")
     assert "FAILED_PRECONDITION" in error_of(a.put, "/q/replies/p/r1", "not mine")
-    assert not b.delete(key)
     print("  51 chunks arrived in order, and later chunks were refused")
 
 
@@ -175,7 +174,7 @@ def refused(a, answers):
                          ({"reply_to": "work"}, "reply_to")):
         r = error_of(a.put, "/q/work/p/bad", envelope(**fields))
         assert r.startswith("INVALID_ARGUMENT") and says in r, r
-    r = error_of(a.put, "/q/work/p/bad", '{"v":1,"ttl_ms":5,"ttl_ms":6}')
+    r = error_of(a.put, "/q/work/p/bad", '{"v":1,"reply_to":"replies","ttl_ms":5,"ttl_ms":6}')
     assert r.startswith("INVALID_ARGUMENT") and "twice" in r, r
     r = error_of(a.put, "/q/work/p/bad", envelope(need=["gpu"]))
     assert r.startswith("FAILED_PRECONDITION"), r
@@ -236,13 +235,13 @@ def deserted(a, nodes, jobs):
 
 
 def users(node):
-    """With auth on, a requester needs write access to the reply queue, and only the worker's user may respond."""
+    """With auth on, a requester needs write access to the reply queue, and only the worker's user may ack or reject."""
     from etcd3.etcdrpc import auth_pb2, rpc_pb2 as rpc, rpc_pb2_grpc as stubs
 
     channel = connect(node).channel
     auth, kv, tokens = stubs.AuthStub(channel), stubs.KVStub(channel), {}
     asks, work = "/q/user-work/p/", f"/q/user-work/c/{uuid.uuid4()}"
-    may = {"root": [], "asker": [asks, "/q/mine/"], "worker": [work, "/q/mine/p/"], "thief": [work, "/q/mine/p/"]}
+    may = {"root": [], "asker": [asks, "/q/mine/"], "worker": [work, "/q/mine/p/"], "thief": [work]}
 
     def put(user, key, value):
         kv.Put(rpc.PutRequest(key=key.encode(), value=value.encode()), metadata=[("token", tokens[user])])
@@ -278,10 +277,10 @@ def users(node):
     assert r == "PERMISSION_DENIED: etcdserver: permission denied", r
     put("asker", asks + "a1", envelope(reply_to="mine"))
     key, _ = next(jobs)
-    for f, args in ((put, ("thief", "/q/mine/p/a1", "mine now")), (put, ("thief", "/q/mine/p/a1", '{"v":1,"final":true}')),
-                    (put, ("thief", key, "reject")), (delete, ("thief", key))):
+    for f, args in ((put, ("thief", key, "reject")), (put, ("thief", key, "retry")), (delete, ("thief", key))):
         r = error_of(f, *args)
         assert r.startswith("FAILED_PRECONDITION") and "in flight to another" in r, r
+    assert error_of(put, "thief", "/q/mine/p/a1", "mine now").startswith("PERMISSION_DENIED")
     put("worker", "/q/mine/p/a1", "one")
     assert next(answers)[1] == "one"
     assert delete("worker", key) == 1

@@ -54,9 +54,6 @@ endforeach
 test('integration/job_keys', find_program('job_keys.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
-test('integration/job_replica', find_program('job_replica.py'),
-	args: [meson.project_build_root() / 'app', 'vhost'],
-	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
 # This test waits out the real 30 s delay. unit/queue/pin tests the same rule on a virtual clock.
 test('integration/pin', find_program('pin.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 240)

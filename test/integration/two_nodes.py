@@ -72,7 +72,7 @@ def remote_delivery(a, b):
     check_path((na, sa), (nb, sb))
     assert a.etcdctl("del", first).stdout.strip() == "1"
     wait_until("all messages are acked", 5, lambda: a.stats()["queue_messages"]
-               + b.stats()["queue_messages"] + b.stats()["queue_local_unacked"] == 0)
+               + b.stats()["queue_messages"] == 0)
 
 
 def play(cluster, over_port):

@@ -38,7 +38,7 @@ struct rp_engine;
 	X(packets_out_dropped,                                                                      \
 		"Ethernet frames from another shard dropped because the transmit queue was full")   \
 	X(neighbour_updates_lost,                                                                   \
-		"Neighbour table updates not passed to another shard because the ring was full")    \
+		"Neighbour table updates not passed to another shard because the ring was full")
 
 struct rp_engine_counters {
 #define X(name, help) uint64_t name;
