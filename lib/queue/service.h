@@ -25,7 +25,8 @@ struct rp_queue_client_ops {
 	void (*result)(void *ctx, uint64_t token, const struct rp_queue_result *result);
 	/**
 	 * Passes messages to a subscription. The protocol must take the messages, and later reports
-	 * them to written(). A subscription has at most 1 MiB of unwritten events, plus one message.
+	 * them to written(). A subscription has at most 1 MiB of unwritten events, plus one
+	 * message.
 	 */
 	void (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
 	/** See rp_queue_ops.revoke(). A revocation is an event, which written() also reports. */

@@ -14,7 +14,6 @@ LARGEST = {
     "base/tls": 2,
     "net/tcp": 4,
     "cluster/link": 4,
-    "queue": 35,
     "api/http": 3,
     "api/grpc": 2,
     "node/conf": 3,
