@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Chooses a queue's dispatcher and epoch, and counts the network hops of a route. record.h declares
- * and documents the functions.
+ * Orders the claims to a queue, chooses epochs, and counts the network hops of a route. record.h
+ * declares and documents the functions.
  */
 
 #include <base/util/assert.h>
@@ -30,34 +30,6 @@ uint32_t rp_route_epoch_next(uint32_t epoch_seen, uint64_t wall_us)
 	if (minutes <= RP_EPOCH_MAX)
 		next = RP_MAX(next, minutes);
 	return next <= RP_EPOCH_MAX ? (uint32_t)next : 0;
-}
-
-enum rp_election_verdict rp_route_elect(const struct rp_election *e, enum rp_claim claim)
-{
-	bool self_online = e->self_state == RP_NODE_ONLINE;
-	bool usable = e->node && e->node_state == RP_NODE_ONLINE;
-
-	RP_ASSERT(e->self != 0);
-	if (e->node == e->self) {
-		if (!self_online)
-			return RP_ELECT_UNAVAILABLE;
-		if (e->own_claim)
-			return RP_ELECT_LOCAL;
-		/*
-		 * A previous incarnation of this node wrote the record. A new claim with a new
-		 * epoch prevents the reuse of message ids.
-		 */
-		return claim == RP_CLAIM_NONE ? RP_ELECT_UNAVAILABLE : RP_ELECT_CLAIM;
-	}
-	if (usable) {
-		if (claim == RP_CLAIM_CONSUMER && self_online && !e->node_hosts_consumer &&
-			!e->pinned)
-			return RP_ELECT_TAKE_OVER;
-		return RP_ELECT_REMOTE;
-	}
-	if (claim == RP_CLAIM_NONE || !self_online)
-		return RP_ELECT_UNAVAILABLE;
-	return RP_ELECT_CLAIM;
 }
 
 /* Returns the number of network hops between two nodes: 0 for the same node, otherwise 1. */

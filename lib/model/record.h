@@ -13,7 +13,7 @@
  * To apply a client's put, parse the stored value, merge the put into the result, and format the
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
  *
- * The second half of this file covers epochs, the election of a dispatcher and the cost of a route
+ * The second half of this file covers epochs and the cost of a route
  * (docs/internals/queue-engine.md, "Ownership").
  *
  * The functions have no state and do not allocate. Any thread may call them.
@@ -195,7 +195,7 @@ static inline uint64_t rp_route_idx_sequence(uint64_t idx)
 	return idx & RP_SEQUENCE_MAX;
 }
 
-/* ---- election ---- */
+/* ---- membership ---- */
 
 /** The membership state of a node. Only an online node can be a dispatcher. */
 enum rp_node_state {
@@ -204,78 +204,6 @@ enum rp_node_state {
 	RP_NODE_SYNCING, /**< The node is syncing and already receives writes. */
 	RP_NODE_ONLINE,
 };
-
-/**
- * The reason why a node looks up a queue's dispatcher, which decides whether the node may claim the
- * queue.
- */
-enum rp_claim {
-	RP_CLAIM_NONE,	   /**< An ack or a read. The node never claims the queue. */
-	RP_CLAIM_PRODUCER, /**< The node has a message to enqueue. */
-	RP_CLAIM_CONSUMER, /**< The node has a consumer of the queue. */
-};
-
-/** The location of a queue's dispatcher: this node, a peer, or none that is usable. */
-enum rp_dispatch {
-	RP_DISPATCH_LOCAL,
-	RP_DISPATCH_REMOTE,
-	RP_DISPATCH_UNKNOWN,
-};
-
-/** The input of an election: this node's view of itself and of the queue's dispatcher record. */
-struct rp_election {
-	uint64_t self;
-	enum rp_node_state self_state;
-	uint64_t node; /**< The node in the record, or 0 if the queue is unclaimed. */
-	enum rp_node_state node_state;
-	bool own_claim; /**< The current incarnation of this node wrote the record. */
-	/** The registry lists a consumer on `node`. Used only for RP_CLAIM_CONSUMER. */
-	bool node_hosts_consumer;
-	bool pinned; /**< The record forbids a takeover from a live dispatcher. */
-};
-
-enum rp_election_verdict {
-	RP_ELECT_LOCAL,	 /**< This node is the dispatcher. */
-	RP_ELECT_REMOTE, /**< The node in the record is the dispatcher. */
-	RP_ELECT_CLAIM,	 /**< This node must write itself into the record with a new epoch. */
-	/**
-	 * This node must ask the dispatcher to transfer the queue, and route as for REMOTE
-	 * meanwhile.
-	 */
-	RP_ELECT_TAKE_OVER,
-	/** The queue has no usable dispatcher, and this node may not claim the queue. */
-	RP_ELECT_UNAVAILABLE,
-};
-
-/**
- * Decides which node should dispatch a queue. There is no vote: each node decides from its own
- * view, and rp_route_dispatcher_compare() resolves conflicting claims.
- *
- * An online dispatcher keeps the queue, unless the dispatcher has no consumers, the queue is not
- * pinned and this node has a consumer. Without an online dispatcher, an online node with a producer
- * or a consumer claims the queue.
- *
- * @param e This node's view. `self` must not be 0.
- * @param claim The reason for the lookup.
- * @return The action that the caller must take.
- */
-enum rp_election_verdict rp_route_elect(const struct rp_election *e, enum rp_claim claim);
-
-/** Returns where this node sends a queue's messages after an election with verdict `v`. */
-static inline enum rp_dispatch rp_route_dispatch_of(enum rp_election_verdict v)
-{
-	switch (v) {
-	case RP_ELECT_LOCAL:
-	case RP_ELECT_CLAIM:
-		return RP_DISPATCH_LOCAL;
-	case RP_ELECT_REMOTE:
-	case RP_ELECT_TAKE_OVER:
-		return RP_DISPATCH_REMOTE;
-	case RP_ELECT_UNAVAILABLE:
-		break;
-	}
-	return RP_DISPATCH_UNKNOWN;
-}
 
 /* ---- cost model ---- */
 

@@ -162,14 +162,17 @@ static void queue_fill(struct rp_admin *admin, Ringpost__V1__RouteReply *r)
 			rp_repl_state_of(rp_broker_repl(admin->broker), q->dispatcher));
 }
 
-/* Counts a consumer's record among the places of a view. */
-static void place_add(struct rp_engine_view *v, struct rp_span value)
+/* Counts a consumer's record among the places of the current view. */
+static void place_add(struct rp_admin *admin, const struct rp_kv_version *record)
 {
+	struct rp_engine_view *v = admin->snapshots->view;
+	struct rp_span value = rp_kv_version_value(record);
 	struct rp_consumer_record c;
 	uint32_t i = 0;
 
 	/* A record without a node only keeps the settings of a consumer that is not connected. */
-	if (rp_route_consumer_parse(&c, value.data, value.length) != 0)
+	if (rp_route_consumer_parse(&c, value.data, value.length) != 0 ||
+		!rp_broker_record_is_current(admin->broker, rp_kv_version_key(record), c.node))
 		return;
 	while (i < v->place_count && v->places[i].node != c.node)
 		i++;
@@ -194,7 +197,7 @@ static void places_from_records(struct rp_admin *admin, const char *queue)
 		    &found) != RP_KV_OK)
 		return;
 	for (uint32_t i = 0; i < found.item_count; i++)
-		place_add(admin->snapshots->view, rp_kv_version_value(found.items[i]));
+		place_add(admin, found.items[i]);
 	rp_kv_range_result_clear(&found);
 }
 

@@ -245,6 +245,12 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 int rp_broker_queue_link(
 	struct rp_broker *b, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
 
+/**
+ * Returns false if the zone policy keeps a record from the node that the record names. Such a
+ * record dates from before the policy, and is no longer updated.
+ */
+bool rp_broker_record_is_current(struct rp_broker *b, struct rp_span key, uint64_t node);
+
 /** Reads a node's record from the store into `out`. Returns false if there is no valid record. */
 bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_record *out);
 

@@ -70,8 +70,10 @@ static bool has_capable_consumer(
 		for (uint32_t i = 0; i < n; i++) {
 			struct rp_consumer_record r;
 
-			if (page[i].deleted || rp_route_consumer_parse(&r, page[i].value.data,
-						       page[i].value.length) != 0)
+			if (page[i].deleted ||
+				rp_route_consumer_parse(
+					&r, page[i].value.data, page[i].value.length) != 0 ||
+				!rp_broker_record_is_current(b, page[i].key, r.node))
 				continue;
 			*anyone = true;
 			if (rp_meta_is_met(meta, r.cap))

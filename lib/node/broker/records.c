@@ -33,6 +33,11 @@ struct rp_span broker_key_value(struct rp_broker *b, struct rp_span key)
 	return r.value;
 }
 
+bool rp_broker_record_is_current(struct rp_broker *b, struct rp_span key, uint64_t node)
+{
+	return node == b->self.node || !b->ops->eligible || b->ops->eligible(b->ctx, node, key);
+}
+
 bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_record *out)
 {
 	char key[64];

@@ -17,13 +17,10 @@
 /* The most shards that `cpus: auto` starts, unless links.per_peer asks for more. */
 #define AUTO_SHARDS_MAX 4u
 /*
- * `memory_mib: auto` gives message buffers at least this much for the control thread and for each
- * shard. A node without a port gets no more, because it often shares a laptop with others and
- * initializing the pools takes most of its start time.
+ * `memory_mib: auto` gives message buffers this much for the control thread and for each
+ * shard. The buffers hold only the bytes that are on their way between nodes.
  */
 #define MESSAGES_MIB_PER_THREAD 32u
-/* A node with ports gets buffers for one full queue, up to this size, plus a quarter. */
-#define AUTO_QUEUE_MIB_MAX 512u
 #define AUTO_STEP_MIB 16u
 /*
  * The memory for the driver's structures and for fragmentation on each further NUMA node with a
@@ -305,10 +302,7 @@ static uint32_t mib_rounded_up(uint64_t bytes)
 
 static uint64_t auto_message_bytes(const struct resolver *r)
 {
-	uint64_t least = MESSAGES_MIB_PER_THREAD * MIB * (r->plan->shards_count + 1);
-	uint64_t queue = RP_MIN(r->conf->limits.queue_bytes, AUTO_QUEUE_MIB_MAX * MIB);
-
-	return r->conf->ports_count > 0 ? RP_MAX(least, queue * 5 / 4) : least;
+	return MESSAGES_MIB_PER_THREAD * MIB * (r->plan->shards_count + 1);
 }
 
 /* Puts each port's memory on the NUMA node of its first NIC, and the rest on the home node. */
@@ -413,8 +407,8 @@ static void resolve_hugepages(struct resolver *r)
 			physical->name);
 	else if (host->memory_free_bytes / MIB < d->memory_mib)
 		report(r, RP_CONF_ERROR, "dpdk.memory_mib",
-			"%u MiB wanted, %llu MiB available; lower dpdk.memory_mib or limits.queue_bytes",
-			d->memory_mib, (unsigned long long)(host->memory_free_bytes / MIB));
+			"%u MiB wanted, %llu MiB available; lower dpdk.memory_mib", d->memory_mib,
+			(unsigned long long)(host->memory_free_bytes / MIB));
 }
 
 /* ---- ports ---- */

@@ -221,62 +221,6 @@ static void test_epoch(void **state)
 	assert_true(rp_route_idx_pack(3, RP_SEQUENCE_MAX) < rp_route_idx_pack(4, 1));
 }
 
-static void test_election(void **state)
-{
-	static const struct {
-		struct rp_election e;
-		enum rp_election_verdict none, producer, consumer;
-	} rows[] = {
-		/* The queue is unclaimed. */
-		{{1, RP_NODE_ONLINE, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		/* The queue is unclaimed, and this node is not online. */
-		{{1, RP_NODE_SYNCING, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* The dispatcher is an online peer with a consumer. */
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, true}, RP_ELECT_REMOTE,
-			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		/* The dispatcher has no consumer, so an online node with a consumer takes over. */
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
-			RP_ELECT_REMOTE, RP_ELECT_TAKE_OVER},
-		{{1, RP_NODE_DOWN, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
-			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		/* A pinned queue stays with its dispatcher while the dispatcher is online. */
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false, true}, RP_ELECT_REMOTE,
-			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_DOWN, false, false, true}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		/* The dispatcher is not online, so the queue can be claimed. */
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_SYNCING, false, true}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_DOWN, false, true}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		{{1, RP_NODE_DOWN, 2, RP_NODE_DOWN, false, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* This node has claimed the queue. */
-		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, true, false}, RP_ELECT_LOCAL,
-			RP_ELECT_LOCAL, RP_ELECT_LOCAL},
-		{{1, RP_NODE_DOWN, 1, RP_NODE_DOWN, true, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* A previous incarnation of this node claimed the queue. */
-		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, false, false}, RP_ELECT_UNAVAILABLE,
-			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-	};
-
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++) {
-		assert_int_equal(rp_route_elect(&rows[i].e, RP_CLAIM_NONE), rows[i].none);
-		assert_int_equal(rp_route_elect(&rows[i].e, RP_CLAIM_PRODUCER), rows[i].producer);
-		assert_int_equal(rp_route_elect(&rows[i].e, RP_CLAIM_CONSUMER), rows[i].consumer);
-	}
-	assert_int_equal(rp_route_dispatch_of(RP_ELECT_CLAIM), RP_DISPATCH_LOCAL);
-	assert_int_equal(rp_route_dispatch_of(RP_ELECT_LOCAL), RP_DISPATCH_LOCAL);
-	assert_int_equal(rp_route_dispatch_of(RP_ELECT_REMOTE), RP_DISPATCH_REMOTE);
-	assert_int_equal(rp_route_dispatch_of(RP_ELECT_TAKE_OVER), RP_DISPATCH_REMOTE);
-	assert_int_equal(rp_route_dispatch_of(RP_ELECT_UNAVAILABLE), RP_DISPATCH_UNKNOWN);
-}
-
 /* Counts the hops of a round trip between nodes 1 and 2 for each placement of the two queues. */
 static void test_route_costs(void **state)
 {
@@ -302,7 +246,6 @@ int main(void)
 		cmocka_unit_test(test_consumer),
 		cmocka_unit_test(test_cap),
 		cmocka_unit_test(test_epoch),
-		cmocka_unit_test(test_election),
 		cmocka_unit_test(test_route_costs),
 	};
 

@@ -297,7 +297,7 @@ static void each_nic_has_memory_on_its_node(void **state)
 	assert_true(
 		(uint64_t)plan.numa_mib[0] << 20 > node_port_bytes(&conf, 1, plan.shards_count));
 	assert_int_equal(plan.numa_mib[0] + plan.numa_mib[1], plan.memory_mib);
-	assert_true(node_sizes(&conf, &plan).queue_mbufs > 100000);
+	assert_true(node_sizes(&conf, &plan).queue_mbufs > 20000);
 	out = open_memstream(&text, &size);
 	rp_node_plan_print(&conf, &plan, out);
 	fclose(out);
@@ -332,8 +332,6 @@ static void messages_always_get_buffers(void **state)
 			assert_true(node_sizes(&conf, &plan).queue_mbufs > 100000);
 		}
 	}
-	assert_int_equal(resolve("limits: {queue_bytes: 2 MiB}"), 0);
-	assert_true(node_sizes(&conf, &plan).queue_mbufs > 20000);
 	assert_int_equal(resolve("links: {per_peer: 32}"), 0);
 	assert_true(node_sizes(&conf, &plan).queue_mbufs > 20000);
 	assert_true(resolve(PORT_A "dpdk: {memory_mib: 100}") < 0);
