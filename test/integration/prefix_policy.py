@@ -221,7 +221,7 @@ def labels(a, b):
 
 
 def parted(a, b):
-    print("isolating a queue by zone leaves an unacked message with its consumer and closes the streams")
+    print("isolating a queue by zone acts as a partition that no message crosses")
     idle = uuid.uuid4()
     b.etcdctl("put", f"/q/zoned/consumer/{idle}", ";match=nothing")
     keep = b.watch(f"/q/zoned/consumer/{idle}")
@@ -230,32 +230,26 @@ def parted(a, b):
     wait_until("b knows a's consumer", 10,
                lambda: "consumers: 1 here, 1 on other nodes" in b.ctl("route", "explain", "zoned"))
     b.etcdctl("put", "/q/zoned/producer/1", "held")
-    key = at_a.wait("held")
-    assert "zoned" in b.ctl("streams")
+    at_a.wait("held")
     at_b = b.watch(f"/q/zoned/consumer/{uuid.uuid4()}")
     for n in (b, a):
         reload(n, zone="east", zone_prefix="/q/zoned/", peer_zones="127.0.0.1=west")
-    wait_until("b has only local consumers", 10,
-               lambda: "consumers: 2 here, 0 on other nodes" in b.ctl("route", "explain", "zoned"))
-    wait_until("no stream is left", 10, lambda: "zoned" not in b.ctl("streams"))
-    # Wait longer than resume_ms, after which a disconnected consumer's messages would be redelivered.
-    time.sleep(2.5)
-    assert at_b.key_of("held") is None
+    # The dispatcher loses the consumer in the other zone, and gives its message to a local consumer.
+    at_b.wait("held", 60)
+    assert "consumers: 2 here, 0 on other nodes" in b.ctl("route", "explain", "zoned")
     b.etcdctl("put", "/q/zoned/producer/2", "of-b")
-    at_b.wait("of-b")
     a.etcdctl("put", "/q/zoned/producer/3", "of-a")
-    at_a.wait("of-a")
+    unacked = [(b, at_b.wait("held")), (b, at_b.wait("of-b")), (a, at_a.wait("of-a"))]
     assert at_a.key_of("of-b") is None and at_b.key_of("of-a") is None
-    assert a.etcdctl("del", key).stdout.strip() == "1"
-    wait_until("b has only the message of its own consumer", 10,
-               lambda: "messages here: 1" in b.ctl("route", "explain", "zoned"))
+    for n, key in unacked:
+        assert n.etcdctl("del", key).stdout.strip() == "1"
     for n in (a, b):
         reload(n, zone=None, zone_prefix=None, peer_zones=None)
     wait_until("one dispatcher is left", 20,
                lambda: value(a, "/q/zoned") == value(b, "/q/zoned") != "")
     a.etcdctl("put", "/q/zoned/producer/4", "again")
     wait_until("a consumer receives the message", 10, lambda: at_a.key_of("again") or at_b.key_of("again"))
-    assert at_a.key_of("of-b") is None and at_b.key_of("of-a") is None and at_b.key_of("held") is None
+    assert at_a.key_of("of-b") is None and at_b.key_of("of-a") is None
     assert keep.process.poll() is None
 
 
