@@ -496,6 +496,8 @@ static void close_consumer(struct consumer *c, enum failure why)
 {
 	consumer_close(c, why);
 	jobs_on_consumer_closed(c);
+	if (why == FAILURE_LEFT)
+		outputs_abandon(c);
 	consumer_free(c);
 }
 

@@ -446,6 +446,18 @@ void jobs_on_consumer_closed(struct consumer *c)
 	}
 }
 
+void outputs_abandon(struct consumer *c)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &c->owner->backlog.outputs) {
+		struct entry *e = rp_list_entry(n, struct entry, link);
+
+		if (consumer_matches(c, e) && !consumers_match(e))
+			job_fail(e, RP_QUEUE_ABANDONED);
+	}
+}
+
 /* ---- Calls about messages ---- */
 
 static void entry_retry_call(struct entry *e)

@@ -78,6 +78,9 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome);
 /** Fails the jobs and reply streams that only a consumer that has just closed could serve. */
 void jobs_on_consumer_closed(struct consumer *c);
 
+/** Discards the outputs that only a consumer that has left for good could receive. */
+void outputs_abandon(struct consumer *c);
+
 /** Starts the calls that entries are waiting for, up to a limit on open calls. */
 void calls_start(struct state *s);
 
