@@ -468,7 +468,7 @@ static struct trace *trace_stored(struct state *s, const struct log_ref *r)
 	return t;
 }
 
-bool rp_queue_trace(
+bool rp_queue_trace_message(
 	struct rp_queues *qs, struct rp_span name, uint64_t id, struct rp_queue_trace *out)
 {
 	const struct queue *q = find_queue(qs, name);

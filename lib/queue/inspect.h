@@ -123,7 +123,7 @@ struct rp_queue_trace {
  *
  * @return False if the message is not stored on this node and has no trace.
  */
-bool rp_queue_trace(
+bool rp_queue_trace_message(
 	struct rp_queues *qs, struct rp_span name, uint64_t id, struct rp_queue_trace *out);
 
 /**

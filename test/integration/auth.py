@@ -722,7 +722,8 @@ def output():
                 passed(alice.put(b"/q/" + name + b"/p/" + names[2]))
             passed(alice.put(b"/q/tx\x1b[2J\xff/p/" + names[2]))
             passed(alice.put(b"/q/" + names[2], b";reply_to=" + names[3]))
-            Watch(alice, b"/q/" + names[0] + b"/c/" + raw(str(uuid.uuid4()))).value()
+            watch = Watch(alice, b"/q/" + names[0] + b"/c/" + raw(str(uuid.uuid4())))
+            watch.value()
             Client(n).post("auth/authenticate", name=names[2].decode(), password="x")
             wait_until("the dead letter arrives", DEADLINE_S, lambda: depth(n, "dead") == 1)
 

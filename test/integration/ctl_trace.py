@@ -266,9 +266,29 @@ def counters(b):
     print("  " + text.replace("\n", "\n  "))
 
 
+def long_peek(a, putter):
+    """A listing of several pages has each message once, oldest first."""
+    for i in range(150):
+        putter.put("deep", f"m-{i}")
+    rows = ask(a, "queue_peek", "queue", "peek", "deep", "-n", "1000")["messages"]
+    assert [m["key"] for m in rows] == [f"m-{i}" for i in range(150)], rows
+    assert ask(a, "jobs", "job", "list", "deep")["jobs"] == []
+
+
+def dead_letter(a, putter):
+    """A dead letter shows the reason that the consumer gave."""
+    w = a.watch(f"/q/picky/consumer/{uuid.uuid4()}")
+    putter.put("picky", "odd", "odd one")
+    w.wait("odd one")
+    a.etcdctl("put", w.key_of("odd one"), "reject:unknown currency")
+    wait_until("the dead letter arrives", 10, lambda: "unknown currency" in a.ctl("dead-letters", "list", "dead"))
+    row, = ask(a, "queue_peek", "dead-letters", "list", "dead")["messages"]
+    assert (row["dead_letter"]["reason"], row["dead_letter"]["detail"]) == ("rejected", "unknown currency"), row
+
+
 def main():
     need("etcdctl")
-    with Cluster(sys.argv[1], nodes=2) as cluster:
+    with Cluster(sys.argv[1], nodes=2, config={"queues": "{resume_ms: 1000, policies: [{match: picky, dead_letter: dead}]}"}) as cluster:
         cluster.join()
         a, b = cluster.nodes
         putter = Putter(a)
@@ -276,6 +296,8 @@ def main():
         next_ones(a, b, putter)
         counters(b)
         tops(a, b, Putter(a))
+        long_peek(a, Putter(a))
+        dead_letter(a, Putter(a))
     print("trace, top and queue show passed")
 
 

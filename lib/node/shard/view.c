@@ -72,7 +72,8 @@ static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, struct rp
 	struct rp_engine_view_trace *t = &v->trace;
 
 	if (t->message_id)
-		v->trace_count = rp_queue_trace(e->queues, name, t->message_id, &v->traces[0]);
+		v->trace_count =
+			rp_queue_trace_message(e->queues, name, t->message_id, &v->traces[0]);
 	else if (t->next)
 		t->above = rp_queue_trace_next(e->queues, name, t->next, t->for_ns);
 	else if (t->above)

@@ -304,16 +304,16 @@ static void test_trace_of_a_stored_message_keeps_the_latest_steps(void **state)
 	start(1, (struct rp_queue_policy){0});
 	subscribe(0, 1, "");
 	put(0, "q", "a");
-	assert_false(rp_queue_trace(engine(0), text("q"), last_id + 1, traces));
-	assert_true(rp_queue_trace(engine(0), text("q"), last_id, traces));
+	assert_false(rp_queue_trace_message(engine(0), text("q"), last_id + 1, traces));
+	assert_true(rp_queue_trace_message(engine(0), text("q"), last_id, traces));
 	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LEFT);
 	subscribe(0, 2, "");
-	assert_true(rp_queue_trace(engine(0), text("q"), last_id, traces));
+	assert_true(rp_queue_trace_message(engine(0), text("q"), last_id, traces));
 	assert_string_equal(steps(traces), "put delivered returned:the consumer left delivered");
 	for (unsigned i = 0; i < 20; i++)
 		requeue(RP_QUEUE_RETRY, 2, 0);
 	ack(2, last_id);
-	assert_true(rp_queue_trace(engine(0), text("q"), last_id, traces));
+	assert_true(rp_queue_trace_message(engine(0), text("q"), last_id, traces));
 	assert_int_equal(traces[0].omitted, 45 - RP_QUEUE_TRACE_STEPS);
 	assert_string_equal(traces[0].steps[0].step, "put");
 	assert_string_equal(traces[0].steps[RP_QUEUE_TRACE_STEPS - 1].step, "acknowledged");
@@ -325,7 +325,7 @@ static void test_new_traces_replace_the_oldest(void **state)
 	subscribe(0, 1, "");
 	for (unsigned i = 0; i < RP_QUEUE_TRACES + 6; i++) {
 		put(0, "q", "a");
-		assert_true(rp_queue_trace(engine(0), text("q"), last_id, traces));
+		assert_true(rp_queue_trace_message(engine(0), text("q"), last_id, traces));
 	}
 	ack(1, last_id - RP_QUEUE_TRACES);
 	ack(1, last_id);
