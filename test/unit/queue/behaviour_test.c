@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
+#include <model/job_meta.h>
 
 #include "cluster.h"
 
@@ -658,6 +659,173 @@ static void test_a_named_message_is_published_once_across_a_transfer(void **stat
 	assert_int_equal(info(1, "q").depth, 3);
 }
 
+/* Publishes a job that has no reply queue. */
+static void put_job(const char *key, uint8_t priority, const char *need)
+{
+	static uint64_t last_job_id;
+	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
+	struct rp_job_header job = {++last_job_id, 100 * SEC / RP_NS_PER_US, priority};
+
+	job.meta_bytes = (uint16_t)rp_meta_write(
+		&(struct rp_meta){.need_count = *need != 0, .need = {text(need)}},
+		headers + sizeof(job));
+	memcpy(headers, &job, sizeof(job));
+	cluster_publish(c, 0, "q",
+		&(struct rp_message){text(key), {headers, sizeof(job) + job.meta_bytes},
+			text("job"), RP_MESSAGE_JOB},
+		keep_result, NULL);
+	assert_int_equal(status(), RP_Q_OK);
+}
+
+static void test_the_least_busy_consumer_is_chosen(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	subscribe(1, "q", 2, "");
+	for (char key[] = "a"; key[0] <= 'd'; key[0]++)
+		put(key);
+	RECEIVED(1, "a c");
+	RECEIVED(2, "b d");
+	ack(2, last_id(2), 1);
+	put("e");
+	RECEIVED(2, "e");
+}
+
+static void test_priorities_rise_with_waiting(void **state)
+{
+	start(1, (struct rp_queue_policy){.priority = 3}, 0);
+	put_job("old", 0, "");
+	cluster_run(c, 5 * SEC);
+	put_job("low", 1, "");
+	put("p");
+	put_job("high", 9, "");
+	subscribe(0, "q", 1, ";prefetch=9");
+	RECEIVED(1, "high old p low");
+}
+
+static void test_a_job_needs_a_capable_worker(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";cap=cpu");
+	subscribe(0, "q", 2, ";cap=cpu,gpu");
+	put_job("a", 0, "gpu");
+	put_job("b", 0, "gpu");
+	RECEIVED(1, "");
+	RECEIVED(2, "a");
+	cluster_unsubscribe(c, 0, "q", 2, RP_QUEUE_CLOSE_LOST);
+	cluster_run(c, RESUME_NS + SEC);
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_NO_CONSUMER], 2);
+}
+
+static void test_a_resume_repeats_only_the_events_that_the_client_lacks(void **state)
+{
+	uint64_t event;
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	put("abc");
+	RECEIVED(1, "a b c");
+	event = clients[1].last_event;
+	cluster_subscribe(c, 1, "q", 1, 1 + CLIENTS, event - 1, "");
+	status();
+	RECEIVED(1, "c");
+	assert_true(clients[1].last_event == event && clients[1].deliveries == 1);
+	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_REPLACED);
+	cluster_subscribe(c, 1, "q", 1, 1 + 2 * CLIENTS, 0, "");
+	status();
+	RECEIVED(1, "a b c");
+	assert_true(clients[1].last_event > event && clients[1].deliveries == 2);
+}
+
+static void test_an_unreachable_consumer_loses_messages_and_fails_jobs(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";match=none");
+	subscribe(1, "q", 2, "");
+	put("a");
+	put_job("j", 0, "");
+	subscribe(0, "q", 3, "");
+	cluster_run(c, 60 * SEC);
+	RECEIVED(2, "a j");
+	cluster_crash(c, 1);
+	cluster_run(c, 2 * DEAD_AFTER_NS + RESUME_NS - 500 * MS);
+	RECEIVED(3, "");
+	cluster_run(c, SEC);
+	RECEIVED(3, "a");
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_WORKER_LOST], 1);
+}
+
+static void test_deleting_records_drops_no_message(void **state)
+{
+	const uint8_t uuid[RP_UUID_BYTES] = {1};
+	struct rp_queues *qs;
+	uint32_t epoch;
+
+	start(1, (struct rp_queue_policy){0}, 0);
+	qs = cluster_engine(c, 0, "q");
+	subscribe(0, "q", 1, "");
+	put("a");
+	subscribe(0, "q", 2, "");
+	epoch = info(0, "q").epoch;
+	rp_queue_set_record(qs, text("q"), text(""), c->now_ns);
+	rp_queue_set_consumer(qs, text("q"), uuid, text("100"), c->now_ns);
+	rp_queue_set_consumer(qs, text("q"), uuid, text(""), c->now_ns);
+	status();
+	assert_true(info(0, "q").local && info(0, "q").epoch > epoch);
+	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_REMOVED);
+	RECEIVED(2, "a");
+}
+
+static void test_ages_and_limits_apply_after_a_transfer(void **state)
+{
+	start(2, (struct rp_queue_policy){.ttl_ns = 3 * SEC, .bytes_max = 1000}, 0);
+	put_sized(0, "q", "a", 600);
+	cluster_run(c, 2 * SEC);
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, 500 * MS);
+	assert_int_equal(put_sized(0, "q", "b", 600), RP_Q_QUEUE_BYTES);
+	assert_int_equal(info(1, "q").depth, 1);
+	cluster_run(c, 600 * MS);
+	assert_int_equal(info(1, "q").counters.outcomes[RP_QUEUE_EXPIRED], 1);
+}
+
+static void test_cancel_and_overflow_end_jobs(void **state)
+{
+	struct rp_queue_job_ref ref = {.key_bytes = 1};
+
+	start_jobs();
+	policy.depth_max = 2;
+	policy.drop_oldest = true;
+	submit_job(2, "k", 20 * SEC);
+	submit_job(3, "l", 20 * SEC);
+	RECEIVED(2, "k");
+	assert_non_null(strstr(clients[2].last_value, "OVERLOADED"));
+	cluster_submit(c, 1, "q", RP_QUEUE_CANCEL, (struct rp_span){(uint8_t *)&ref, sizeof(ref)},
+		text("j"), keep_result, NULL);
+	assert_int_equal(status(), RP_Q_OK);
+	assert_int_equal(last.count, 1);
+	RECEIVED(1, "-j l");
+	assert_non_null(strstr(clients[2].last_value, "CANCELLED"));
+}
+
+static void test_a_requester_resumes_within_the_kept_outputs(void **state)
+{
+	uint64_t event;
+
+	start_jobs();
+	output(1, 0);
+	event = clients[2].last_event;
+	cluster_subscribe(c, 0, "reply", 2, 2 + CLIENTS, event, "");
+	status();
+	RECEIVED(2, "j j");
+	output(1, RP_MESSAGE_FINAL);
+	RECEIVED(2, "j");
+	cluster_run(c, 70 * SEC);
+	cluster_subscribe(c, 0, "reply", 2, 2 + 2 * CLIENTS, event, "");
+	status();
+	assert_int_equal(clients[2].end, 1 + RP_QUEUE_END_OUTPUTS_LOST);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -697,6 +865,17 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_job_with_output_is_never_redelivered, stop),
 		cmocka_unit_test_teardown(test_a_slow_requester_makes_the_worker_wait, stop),
 		cmocka_unit_test_teardown(test_a_requester_that_leaves_cancels_its_jobs, stop),
+		cmocka_unit_test_teardown(test_the_least_busy_consumer_is_chosen, stop),
+		cmocka_unit_test_teardown(test_priorities_rise_with_waiting, stop),
+		cmocka_unit_test_teardown(test_a_job_needs_a_capable_worker, stop),
+		cmocka_unit_test_teardown(
+			test_a_resume_repeats_only_the_events_that_the_client_lacks, stop),
+		cmocka_unit_test_teardown(
+			test_an_unreachable_consumer_loses_messages_and_fails_jobs, stop),
+		cmocka_unit_test_teardown(test_deleting_records_drops_no_message, stop),
+		cmocka_unit_test_teardown(test_ages_and_limits_apply_after_a_transfer, stop),
+		cmocka_unit_test_teardown(test_cancel_and_overflow_end_jobs, stop),
+		cmocka_unit_test_teardown(test_a_requester_resumes_within_the_kept_outputs, stop),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);

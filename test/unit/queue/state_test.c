@@ -101,9 +101,9 @@ static void test_a_duplicate_does_not_extend_the_window(void **state)
 	assert_false(dedup_add(s, text("a"), 2 * SEC));
 	assert_true(dedup_add(s, text("ab"), 2 * SEC));
 	qs->now_ns += SEC;
-	assert_false(dedup_has(s, text("a")));
+	assert_null(dedup_find(s, text("a")));
 	dedup_expire(s, qs->now_ns);
-	assert_true(dedup_has(s, text("ab")));
+	assert_non_null(dedup_find(s, text("ab")));
 }
 
 static void test_a_session_keeps_a_refusal_until_it_is_seen(void **state)
