@@ -29,7 +29,7 @@ def cases_of(test):
     found = set()
     for path in paths or sorted(here.glob("*_test.c")):
         lists = re.findall(r"struct CMUnitTest \w+\[\] = \{(.*?)\n\t\};", path.read_text(), re.S)
-        found |= set(re.findall(r"\b\w+\((\w+)", "".join(lists)))
+        found |= set(re.findall(r"\b\w+\(\s*(\w+)", "".join(lists)))
     return found or None
 
 
