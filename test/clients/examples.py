@@ -144,6 +144,29 @@ def wait_for_progress(traffic):
         t.wait_for("a new message is processed and a job completes", lambda: message in t.processed() and t.jobs > jobs)
 
 
+def check_batches(cluster, program):
+    """Sends a backlog through the batch programs, which only Go has."""
+    lines = [f"batched {i}" for i in range(1000)]
+    subprocess.run([*program("batch_producer"), cluster.nodes[0].client, "batches"], input="\n".join(lines), text=True,
+                   check=True, timeout=WAIT_S)
+    output = pathlib.Path(cluster.dir, "batches.out")
+    with output.open("w") as out:
+        worker = subprocess.Popen([*program("batch_worker"), cluster.nodes[1].client, "batches"], stdout=out)
+    try:
+        wait_until("the batches are processed in order", WAIT_S, lambda: output.read_text().splitlines() == lines)
+        wait_for_acks(cluster)
+    finally:
+        worker.kill()
+        worker.wait()
+
+
+def wait_for_acks(cluster):
+    def total(name):
+        return sum(n.stats(f"ringpost_{name}").get(name, 0) for n in cluster.nodes)
+
+    wait_until("every message is acknowledged", WAIT_S, lambda: total("queue_messages") == 0)
+
+
 def restart_each_node(cluster, traffic):
     """Restarts all nodes in turn, so that each program loses its node whichever endpoint it has chosen."""
     for n in cluster.nodes:
@@ -188,8 +211,9 @@ def main():
                 t.stopping.set()
             for t in traffic:
                 t.finish()
-            wait_until("every message is acknowledged", WAIT_S, lambda: all(
-                n.stats("ringpost_queue_messages").get("queue_messages", 0) == 0 for n in cluster.nodes))
+            wait_for_acks(cluster)
+            if "go" in programs:
+                check_batches(cluster, programs["go"])
         finally:
             for t in traffic:
                 t.kill()

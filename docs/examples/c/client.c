@@ -158,11 +158,26 @@ static bool open_watch(void)
 	return read_watch(); /* the first response confirms the watch */
 }
 
+/* Moves to the next endpoint. The next call resumes the watch there. */
+static void fail_over(void)
+{
+	if (consumer.watch) {
+		curl_multi_remove_handle(consumer.multi, consumer.watch);
+		curl_easy_cleanup(consumer.watch);
+		consumer.watch = NULL;
+		consumer.input.length = 0;
+	}
+	usleep(RETRY_DELAY_US);
+	const char *comma = strchr(endpoint, ',');
+	endpoint = comma ? comma + 1 : endpoints;
+	fprintf(stderr, "failing over to %.*s\n", (int)strcspn(endpoint, ","), endpoint);
+}
+
 /* Ensures that a consumer has a watch, and fails over until a node accepts one. */
 static void resume(void)
 {
 	while (consumer.key[0] && !consumer.watch && !open_watch())
-		client_fail_over();
+		fail_over();
 }
 
 static int write_key_with_retries(const char *key, const char *value)
@@ -171,7 +186,7 @@ static int write_key_with_retries(const char *key, const char *value)
 		resume();
 		int status = write_key(key, value);
 		if (status == STATUS_UNAVAILABLE || status == STATUS_DEADLINE_EXCEEDED)
-			client_fail_over();
+			fail_over();
 		else if (status == STATUS_RESOURCE_EXHAUSTED) /* backpressure: the queue is full */
 			usleep(RETRY_DELAY_US);
 		else
@@ -222,24 +237,10 @@ void client_receive(char **key, char **value)
 	while (json_array_size(consumer.events) == 0) {
 		resume();
 		if (!read_watch())
-			client_fail_over();
+			fail_over();
 	}
 	json_t *kv = json_object_get(json_array_get(consumer.events, 0), "kv");
 	*key = decode(json_object_get(kv, "key"));
 	*value = decode(json_object_get(kv, "value"));
 	json_array_remove(consumer.events, 0);
-}
-
-void client_fail_over(void)
-{
-	if (consumer.watch) {
-		curl_multi_remove_handle(consumer.multi, consumer.watch);
-		curl_easy_cleanup(consumer.watch);
-		consumer.watch = NULL;
-		consumer.input.length = 0;
-	}
-	usleep(RETRY_DELAY_US);
-	const char *comma = strchr(endpoint, ',');
-	endpoint = comma ? comma + 1 : endpoints;
-	fprintf(stderr, "failing over to %.*s\n", (int)strcspn(endpoint, ","), endpoint);
 }

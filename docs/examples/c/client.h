@@ -44,6 +44,3 @@ void client_subscribe(const char *queue, const char *settings);
  * Waits for the next message, and returns its delivered key and its value. The caller frees both.
  */
 void client_receive(char **key, char **value);
-
-/* Moves to the next endpoint. The next call resumes the watch there. */
-void client_fail_over(void);

@@ -19,19 +19,6 @@ static bool send_chunk(const char *key, json_t *chunk)
 {
 	char *value = json_dumps(chunk, JSON_COMPACT);
 	int status = client_put(key, value);
-	/*
-	 * A node also refuses chunks after it has ended the worker's watch in a drain, and just
-	 * after the watch has resumed. Retry for five seconds, and move to another node once a
-	 * second.
-	 */
-	for (int attempt = 0; status == STATUS_FAILED_PRECONDITION && attempt < 50; attempt++) {
-		warnx("the node refused a chunk");
-		if (attempt % 10 == 0)
-			client_fail_over();
-		else
-			usleep(100000);
-		status = client_put(key, value);
-	}
 	if (status != STATUS_OK && status != STATUS_FAILED_PRECONDITION)
 		errx(1, "the put failed with gRPC status %d", status);
 	free(value);

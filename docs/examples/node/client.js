@@ -40,4 +40,4 @@ async function retry(call) {
   }
 }
 
-module.exports = { RETRY_DELAY_MS, connect, retry, retryable };
+module.exports = { connect, retry };

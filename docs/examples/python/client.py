@@ -48,7 +48,7 @@ class Client:
                 if event.type == kv_pb2.Event.PUT:  # a DELETE event withdraws a delivery
                     yield event.kv.key, event.kv.value
 
-    def fail_over(self):
+    def _fail_over(self):
         """Moves to the next endpoint. The next call resumes the watch there."""
         self.channel.close()
         time.sleep(RETRY_DELAY_S)
@@ -84,10 +84,10 @@ class Client:
                     self._watch()
                 return call()
             except ConnectionError:
-                self.fail_over()
+                self._fail_over()
             except grpc.RpcError as error:
                 if error.code() in NODE_FAILED:
-                    self.fail_over()
+                    self._fail_over()
                 elif error.code() == StatusCode.RESOURCE_EXHAUSTED:  # backpressure: the queue is full
                     time.sleep(RETRY_DELAY_S)
                 else:

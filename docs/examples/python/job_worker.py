@@ -11,21 +11,13 @@ from client import Client
 
 def send(key, chunk):
     """Puts a response chunk. Returns False if the job has ended, for example by cancellation."""
-    for attempt in range(50):
-        try:
-            client.put(key, json.dumps(chunk).encode())
-            return True
-        except grpc.RpcError as error:
-            if error.code() != grpc.StatusCode.FAILED_PRECONDITION:
-                raise
-        # A node also refuses chunks after it has ended the worker's watch in a drain, and just after
-        # the watch has resumed. Retry for five seconds, and move to another node once a second.
-        print("the node refused a chunk", file=sys.stderr)
-        if attempt % 10 == 0:
-            client.fail_over()
-        else:
-            time.sleep(0.1)
-    return False
+    try:
+        client.put(key, json.dumps(chunk).encode())
+        return True
+    except grpc.RpcError as error:
+        if error.code() != grpc.StatusCode.FAILED_PRECONDITION:
+            raise
+        return False
 
 
 endpoints, queue = sys.argv[1:]

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	Timeout    = 5 * time.Second
-	RetryDelay = 100 * time.Millisecond
+	timeout    = 5 * time.Second
+	retryDelay = 100 * time.Millisecond
 )
 
 // Connect returns a client for a comma-separated list of host:port.
@@ -30,7 +30,7 @@ func Connect(endpoints string) *clientv3.Client {
 		Endpoints: strings.Split(endpoints, ","),
 		// Keepalive pings detect a host that has vanished without closing the connection.
 		DialKeepAliveTime:    10 * time.Second,
-		DialKeepAliveTimeout: Timeout,
+		DialKeepAliveTimeout: timeout,
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -61,8 +61,16 @@ func Delete(etcd *clientv3.Client, key string) error {
 	})
 }
 
-// Retryable reports whether err means that a node has failed or that a queue is full.
-func Retryable(err error) bool {
+// Batch repeats a txn in the same way. The operations take effect entirely or not at all.
+func Batch(etcd *clientv3.Client, ops []clientv3.Op) error {
+	return retry(func(ctx context.Context) error {
+		_, err := etcd.Txn(ctx).Then(ops...).Commit()
+		return err
+	})
+}
+
+// retryable reports whether err means that a node has failed or that a queue is full.
+func retryable(err error) bool {
 	code := status.Code(err)
 	var etcdError rpctypes.EtcdError // the client converts the errors that have etcd's own texts
 	if errors.As(err, &etcdError) {
@@ -77,12 +85,12 @@ func Retryable(err error) bool {
 
 func retry(call func(context.Context) error) error {
 	for {
-		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		err := call(ctx)
 		cancel()
-		if !Retryable(err) {
+		if !retryable(err) {
 			return err
 		}
-		time.Sleep(RetryDelay)
+		time.Sleep(retryDelay)
 	}
 }

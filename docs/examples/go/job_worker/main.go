@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,32 +19,17 @@ import (
 	"ringpost/examples/client"
 )
 
-// A sender puts the response chunks of one job. Only the node where the worker watches accepts
-// them, and the etcd client does not reveal that node. The sender therefore tries each in turn.
-type sender struct {
-	nodes   []pb.KVClient
-	current int
-}
-
-// send puts one chunk. It gives up when ctx ends, which means that the job has ended.
-func (s *sender) send(ctx context.Context, key string, chunk map[string]any) {
+// send puts one response chunk. It returns false if the job has ended, for example by cancellation.
+func send(etcd *clientv3.Client, key string, chunk map[string]any) bool {
 	value, _ := json.Marshal(chunk)
-	for ctx.Err() == nil {
-		attempt, cancel := context.WithTimeout(ctx, client.Timeout)
-		_, err := s.nodes[s.current].Put(attempt, &pb.PutRequest{Key: []byte(key), Value: value})
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		if !client.Retryable(err) && status.Code(err) != codes.FailedPrecondition {
-			log.Fatal(err)
-		}
-		s.current = (s.current + 1) % len(s.nodes)
-		time.Sleep(client.RetryDelay)
+	err := client.Put(etcd, key, string(value))
+	if err != nil && status.Code(err) != codes.FailedPrecondition {
+		log.Fatal(err)
 	}
+	return err == nil
 }
 
-func run(ctx context.Context, out sender, deliveredKey string, envelope []byte) {
+func run(etcd *clientv3.Client, deliveredKey string, envelope []byte) {
 	var job struct {
 		ReplyTo string `json:"reply_to"`
 		Data    string
@@ -57,13 +41,12 @@ func run(ctx context.Context, out sender, deliveredKey string, envelope []byte) 
 	key := "/q/" + job.ReplyTo + "/producer/" + path.Base(deliveredKey)
 	words := strings.Fields(job.Data)
 	for seq, word := range words {
-		if ctx.Err() != nil {
+		time.Sleep(100 * time.Millisecond) // the work
+		if !send(etcd, key, map[string]any{"v": 1, "seq": seq, "data": strings.ToUpper(word)}) {
 			return
 		}
-		time.Sleep(100 * time.Millisecond) // the work
-		out.send(ctx, key, map[string]any{"v": 1, "seq": seq, "data": strings.ToUpper(word)})
 	}
-	out.send(ctx, key, map[string]any{"v": 1, "seq": len(words), "final": true}) // also acknowledges the job
+	send(etcd, key, map[string]any{"v": 1, "seq": len(words), "final": true}) // also acknowledges the job
 }
 
 func main() {
@@ -71,26 +54,14 @@ func main() {
 		log.Fatal("usage: job_worker ENDPOINTS QUEUE")
 	}
 	etcd := client.Connect(os.Args[1])
-	var nodes []pb.KVClient
-	for _, endpoint := range etcd.Endpoints() {
-		nodes = append(nodes, pb.NewKVClient(client.Connect(endpoint).ActiveConnection()))
-	}
-
-	stop := func() {}
 	for response := range etcd.Watch(context.Background(), "/q/"+os.Args[2]+"/consumer/"+client.UUID()) {
 		if err := response.Err(); err != nil {
 			log.Fatal(err)
 		}
 		for _, event := range response.Events {
-			// A worker gets one job at a time, so any event means that the previous job has
-			// ended. A DELETE event reports a cancellation or a missed deadline.
-			stop()
-			if event.Type == clientv3.EventTypePut {
-				ctx, cancel := context.WithCancel(context.Background())
-				stop = cancel
-				go run(ctx, sender{nodes: nodes}, string(event.Kv.Key), event.Kv.Value)
+			if event.Type == clientv3.EventTypePut { // a DELETE event withdraws a job
+				run(etcd, string(event.Kv.Key), event.Kv.Value)
 			}
 		}
 	}
-	stop()
 }
