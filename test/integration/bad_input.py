@@ -147,7 +147,7 @@ def bytes_on_ports(cluster, seed):
 
 def main():
     need("etcdctl")
-    seed = int(sys.argv[2]) if len(sys.argv) > 2 else int.from_bytes(os.urandom(4), "big")
+    seed = int(sys.argv[2]) if len(sys.argv) > 2 else int(os.environ.get("RP_SEED", 1))
     with Cluster(sys.argv[1], nodes=2, config={"limits": "{queue_depth: 2, message_bytes: 65536}"}) as c:
         c.join(90)
         requests(c.nodes[0], 65536)

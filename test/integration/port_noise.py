@@ -14,7 +14,6 @@ import shutil
 import subprocess
 import sys
 import threading
-import time
 
 from bad_input import Client, closes, noise
 from cluster import Cluster, need, skip, wait_until
@@ -81,7 +80,7 @@ def main():
     if INSIDE not in os.environ:
         enter()
     veth()
-    seed = int(sys.argv[2]) if len(sys.argv) > 2 else int.from_bytes(os.urandom(4), "big")
+    seed = int(sys.argv[2]) if len(sys.argv) > 2 else int(os.environ.get("RP_SEED", 1))
     rng = random.Random(seed)
     print(f"random bytes over our own TCP, seed {seed}")
     with cluster(sys.argv[1]) as c:

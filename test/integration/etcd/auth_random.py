@@ -218,7 +218,7 @@ def start_ours(binaries):
 def main():
     p = argparse.ArgumentParser()
     p.add_argument("binaries")
-    p.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(3), "big"))
+    p.add_argument("--seed", type=int, default=int(os.environ.get("RP_SEED", 1)))
     p.add_argument("--operations", type=int, default=3000)
     args = p.parse_args()
     print(f"seed {args.seed}", flush=True)

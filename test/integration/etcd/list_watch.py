@@ -194,7 +194,7 @@ def compacted(kv):
 
 def main():
     count = int(sys.argv[2]) if len(sys.argv) > 2 else 100000
-    seed = int(sys.argv[3]) if len(sys.argv) > 3 else int.from_bytes(os.urandom(4), "big")
+    seed = int(sys.argv[3]) if len(sys.argv) > 3 else int(os.environ.get("RP_SEED", 1))
     print(f"seed {seed}")
     server = ringpost(os.path.abspath(sys.argv[1]))
     try:

@@ -17,7 +17,7 @@ from gateway_server import Server, free_port, ringpost
 
 BINARIES = os.path.abspath(sys.argv[1])
 CTL = os.path.join(BINARIES, "ringpostctl", "ringpostctl")
-SEED = int(os.environ.get("RP_SEED", random.randrange(1 << 32)))
+SEED = int(os.environ.get("RP_SEED", 1))
 
 
 def b64(data):

@@ -210,7 +210,7 @@ def run(args, ns, folder):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument('--echo')
-    parser.add_argument('--seed', type=int, default=int.from_bytes(os.urandom(4), 'big'))
+    parser.add_argument('--seed', type=int, default=int(os.environ.get('RP_SEED', 1)))
     parser.add_argument('--inside', action='store_true')
     args = parser.parse_args()
     if args.inside:

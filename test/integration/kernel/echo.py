@@ -325,7 +325,7 @@ def main():
                         help='the kernel asks for ECN, and each hundredth frame is marked')
     parser.add_argument('--stop-seconds', type=int, default=0)
     parser.add_argument('--limit', type=int, default=100, help='seconds a transfer may take')
-    parser.add_argument('--seed', type=int, default=int.from_bytes(os.urandom(4), 'big'))
+    parser.add_argument('--seed', type=int, default=int(os.environ.get('RP_SEED', 1)))
     parser.add_argument('--client', nargs=2, help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.client:

@@ -9,6 +9,7 @@ With the fallback, messages use gRPC during the cut and then return to the link.
 been delivered once, all buffers must be free, and the packet and message counters must balance.
 """
 import argparse
+import os
 import time
 
 from load import Load
@@ -208,7 +209,7 @@ def main():
     p.add_argument("--memory", type=int, default=448)
     p.add_argument("--timeout", type=float, default=100)
     p.add_argument("--fallback", choices=["on", "off", "both"], default="both")
-    p.add_argument("--seed", type=int, default=int(time.time()))
+    p.add_argument("--seed", type=int, default=int(os.environ.get("RP_SEED", 1)))
     o = p.parse_args()
     need("etcdctl")
     for fallback in (False, True):

@@ -125,7 +125,7 @@ def main():
     p.add_argument("--dead-after", type=int, default=4000)
     p.add_argument("--memory", type=int, default=320)
     p.add_argument("--hugepages", choices=["on", "off"], default="off")
-    p.add_argument("--seed", type=int, default=int(time.time()))
+    p.add_argument("--seed", type=int, default=int(os.environ.get("RP_SEED", 1)))
     o = p.parse_args()
     need("etcdctl")
     print(f"seed {o.seed}")

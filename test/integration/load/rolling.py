@@ -8,6 +8,7 @@ No message may be lost or duplicated.
 """
 import argparse
 import json
+import os
 import time
 
 from load import Load
@@ -135,6 +136,6 @@ p.add_argument("--queues", type=int, default=30)
 p.add_argument("--in-flight", type=int, default=100)
 # A node that gets no CPU for this long counts as dead, and its unacked messages are delivered twice.
 p.add_argument("--dead-after", type=int, default=8000)
-p.add_argument("--seed", type=int, default=int(time.time()))
+p.add_argument("--seed", type=int, default=int(os.environ.get("RP_SEED", 1)))
 o = p.parse_args()
 main()

@@ -57,7 +57,7 @@ static void on_timed(void *ctx)
 static void test_timers(void **state)
 {
 	const char *text = getenv("RP_SEED");
-	struct rp_rand rand = {text ? strtoull(text, NULL, 0) : (uint64_t)time(NULL)};
+	struct rp_rand rand = {text ? strtoull(text, NULL, 0) : 1};
 	struct timed *timers = calloc(TIMERS, sizeof(*timers));
 	uint64_t base = rp_loop_now_ns(loop);
 	unsigned armed = 0, runs = 0;

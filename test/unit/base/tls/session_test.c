@@ -316,7 +316,7 @@ static void test_bad_parameters(void **state)
 static void test_bytes(void **state)
 {
 	const char *text = getenv("RP_SEED");
-	struct rp_rand rand = {text ? strtoull(text, NULL, 0) : (uint64_t)time(NULL)};
+	struct rp_rand rand = {text ? strtoull(text, NULL, 0) : 1};
 	uint64_t sent[2] = {0}, received[2] = {0};
 	static uint8_t buf[70000];
 	struct pair p;

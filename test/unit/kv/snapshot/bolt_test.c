@@ -149,7 +149,7 @@ static void sizes(void **state)
 static void random_files(void **state)
 {
 	const char *given = getenv("RP_SEED");
-	uint64_t seed = given ? strtoull(given, NULL, 0) : (uint64_t)time(NULL);
+	uint64_t seed = given ? strtoull(given, NULL, 0) : 1;
 	struct rp_rand r;
 
 	printf("RP_SEED=%llu\n", (unsigned long long)seed);
