@@ -24,7 +24,7 @@
 enum option {
 	REPAIR = 1,
 	SEND = 2,
-	WAIT = 4,
+	LATER = 4,
 	SWITCH_PATH = 8,
 	CALL_DONE = 16,
 	CALL_FAILED = 32,
@@ -114,7 +114,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		rp_streams_on_frame(ss, PEER, path, rp_mbuf_from(pool, frame, length), now_ns);
 		if ((options & SEND) && (at = rp_stream_send(ss, PEER, 0, length * 1000 + 1)))
 			memset(at, 0, length * 1000 + 1);
-		now_ns += options & WAIT ? 400 * RP_NS_PER_MS : RP_NS_PER_MS;
+		now_ns += options & LATER ? 400 * RP_NS_PER_MS : RP_NS_PER_MS;
 		if (options & SWITCH_PATH) {
 			path = path == RP_STREAM_PATH_LINK ? RP_STREAM_PATH_FALLBACK
 							   : RP_STREAM_PATH_LINK;

@@ -2,115 +2,128 @@
 
 /* Fault injection for sim_cluster: crashes, network faults, and operator actions such as drains. */
 
-#include <rte_mbuf.h>
+#include <stdlib.h>
+
+#include <queue/inspect.h>
 
 #include "sim_cluster.h"
 
-/* The kinds of faults. Bit i of the option --kinds enables kind i. */
+/* Each fault begins in the middle of a 6 ms burst of puts on one queue. */
+#define BURST_MESSAGES 300
+#define BURST_STEP_NS (20 * RP_NS_PER_US)
+/* After the nodes have joined again, every timeout that a failure started ends within this time. */
+#define RECOVERY_NS (8 * RP_NS_PER_S)
+#define WATCH_NS (100 * RP_NS_PER_MS)
+
+/* The kinds of faults: X(constant, text). Bit i of the option --kinds enables kind i. */
+#define KINDS(X)                                                                             \
+	/* The guarantees do not count these kinds as failures. */                           \
+	X(DRAIN, "drain")                                                                    \
+	X(STOP, "stop")			/* SIGTERM, and a restart. */                        \
+	X(LIMITS, "limits")		/* A reload sets random limits and timeouts. */      \
+	X(RECONNECT, "reconnect")	/* A consumer disconnects and resumes. */            \
+	X(CLIENT_CRASH, "client crash") /* A consumer disconnects and starts afresh. */      \
+	X(SLOW, "slow")                                                                      \
+	/* These kinds are failures. */                                                      \
+	X(CRASH, "crash")                                                                    \
+	X(FREEZE, "freeze")                                                                  \
+	X(PARTITION, "partition") /* Cuts one node off from all others. */                   \
+	X(CUT, "cut")		  /* Cuts a pair of nodes in both directions. */             \
+	X(ONE_WAY, "one way")                                                                \
+	X(HALF_OPEN, "half open") /* Drops a pair's frames, but not its gRPC calls. */       \
+	X(ONE_WAY_FRAMES, "one-way frames")                                                  \
+	X(LINK_RESET, "link reset")                                                          \
+	X(SKEW, "skew")                                                                      \
+	X(ZONE, "zone")		  /* A reload puts a node into a zone of its own. */         \
+	X(ZONE_PAIR, "zone pair") /* Zone rules separate two nodes that all others reach. */ \
+	X(MEMBER, "member")	  /* A reload removes a node from the cluster. */
+
 enum kind {
-	FAULT_CRASH,
-	FAULT_PARTITION, /* Cuts one node off from all others. */
-	FAULT_CUT,	 /* Cuts a pair of nodes in both directions. */
-	FAULT_ONE_WAY,
-	FAULT_HALF_OPEN, /* Drops a pair's frames, but not its gRPC calls. */
-	FAULT_SKEW,
-	FAULT_SLOW,
-	FAULT_LEAVE,	      /* A consumer closes its watch. */
-	FAULT_LIMITS,	      /* A reload sets random limits, timeouts and fallback. */
-	FAULT_DRAIN,	      /* Drains a node, and later cancels the drain. */
-	FAULT_ZONE,	      /* A reload puts a node into a zone of its own. */
-	FAULT_MEMBER,	      /* A reload removes a node from the cluster. */
-	FAULT_RECONNECT,      /* A consumer disconnects and resumes at once. */
-	FAULT_ZONE_PAIR,      /* Zone rules separate two nodes that all others can reach. */
-	FAULT_ONE_WAY_FRAMES, /* Drops frames in one direction, so that hop acks are lost. */
-	FAULT_KINDS,
+#define X(name, text) FAULT_##name,
+	KINDS(X)
+#undef X
+		FAULT_KINDS
 };
 
-static const char *const kind_names[] = {"crash", "partition", "cut", "one way", "half open",
-	"skew", "slow", "leave", "limits", "drain", "zone", "member", "reconnect", "zone pair",
-	"one-way frames"};
+static const char *const kind_names[] = {
+#define X(name, text) text,
+	KINDS(X)
+#undef X
+};
 
-/* Parses the number in a queue name or message key, such as "q3" or "m17". */
-static unsigned number_of(const uint8_t *text, size_t length)
+/* ---- Crashes and stops ---- */
+
+struct listing {
+	struct run *run;
+	uint64_t count;
+};
+
+static void excuse_message(void *ctx, const struct rp_queue_message_info *info)
 {
-	unsigned n = 0;
+	struct listing *l = ctx;
+	char key[16] = "";
 
-	for (size_t i = 1; i < length; i++)
-		n = n * 10 + (unsigned)(text[i] - '0');
-	return n;
+	memcpy(key, info->message.key.data, RP_MIN(info->message.key.length, sizeof(key) - 1));
+	l->run->messages[strtoul(key + 1, NULL, 10)].may_be_gone = true;
+	l->count++;
 }
 
-static void excuse_queue(struct run *r, unsigned queue)
+/* Notes the messages that are lost with a shard (G5). */
+static void excuse_shard(struct run *r, unsigned node, unsigned shard)
 {
-	for (unsigned i = 0; i < r->count; i++)
-		if (r->messages[i].queue == queue && !r->messages[i].acked)
-			r->messages[i].excused = true;
-}
+	struct rp_queues *qs = rp_engine_queues(sim_engine(r->sim, node, shard));
+	struct listing l = {.run = r};
+	struct rp_queues_totals totals;
+	char name[16];
 
-/* Excuses the messages that a queue currently stores on this shard. */
-static void excuse_enqueued(struct run *r, struct rp_queues *qs, struct rp_span name)
-{
-	struct rp_queue_message_info infos[32];
-	uint32_t n, skip = 0;
+	for (unsigned q = 0; q < QUEUES; q++) {
+		struct rp_queue_page page = {.exact = true, .rows_max = 256};
 
-	do {
-		n = rp_queue_messages(qs, name, skip, infos, RP_ARRAY_SIZE(infos), sim_now(r->sim));
-		for (uint32_t k = 0; k < n; k++) {
-			const uint8_t *tail = rte_pktmbuf_mtod(infos[k].payload, const uint8_t *);
-			unsigned i = number_of(tail, infos[k].tail_length);
-
-			if (tail[0] == 'm' && i < r->count)
-				r->messages[i].excused = true;
-		}
-		skip += n;
-	} while (n == RP_ARRAY_SIZE(infos));
-}
-
-/*
- * Excuses the messages that a crash of the node may destroy: the messages that the node stores. If
- * the node is forwarding messages of a queue, all unacked messages of that queue are excused.
- */
-static void excuse(struct run *r, unsigned node)
-{
-	for (unsigned s = 0; s < r->shards; s++) {
-		struct rp_queues *qs = rp_engine_queues(sim_engine(r->sim, node, s));
-		struct rp_queue_info info;
-		uint32_t cursor = 0;
-
-		while (rp_queue_next(qs, &cursor, &info, sim_now(r->sim))) {
-			if (info.name.length < 2)
-				continue;
-			if (info.forwards > 0)
-				excuse_queue(r, number_of(info.name.data, info.name.length));
-			else if (info.depth > 0)
-				excuse_enqueued(r, qs, info.name);
-		}
+		run_queue_name(q, name);
+		page.name = (struct rp_span){(const uint8_t *)name, strlen(name)};
+		do
+			page.cursor = rp_queue_list_messages(qs, &page, false, excuse_message, &l);
+		while (page.cursor != 0);
 	}
+	/* The messages of a transfer or a merge have no listing, so any message may be among them.
+	 */
+	rp_queues_totals(qs, &totals);
+	for (unsigned i = 0; totals.messages > l.count && i < r->message_count; i++)
+		r->messages[i].may_be_gone = true;
 }
 
-static void crash(struct run *r, unsigned node)
+void faults_kill(struct run *r, unsigned node)
 {
-	if (sim_is_down(r->sim, node))
-		return;
-	excuse(r, node);
-	r->incarnations[node]++;
+	for (unsigned s = 0; !run_is_calm_since(r, sim_now(r->sim)) && s < sim_shards(r->sim, node);
+		s++)
+		excuse_shard(r, node, s);
 	sim_crash(r->sim, node);
-	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
-		if (r->consumers[k].node == node)
-			consumer_release(r, k);
-	/* The node's pending puts never complete, and so do not count as accepted. */
+	clients_leave_node(r, node);
 }
 
-static void set_path(struct run *r, unsigned a, unsigned b, bool frames, bool calls)
+void faults_on_stopped(void *ctx, unsigned node)
 {
-	sim_cut(r->sim, a, b, frames, calls);
-	r->cut[a] = (r->cut[a] & ~(1u << b)) | (unsigned)(frames && calls) << b;
+	struct run *r = ctx;
+
+	run_log(r, "node %u exits", node);
+	faults_kill(r, node);
+	run_schedule(r, run_random(r, 2 * RP_NS_PER_S), ACTION_RESTART, node);
 }
+
+/* Returns true if a node may drain or stop. Without a failure, an operator leaves a node serving.
+ */
+static bool may_leave(struct run *r, unsigned node)
+{
+	return sim_is_serving(r->sim, node) &&
+	       (r->failures > 0 || clients_pick_node(r, node + 1) != (int)node);
+}
+
+/* ---- Paths and options ---- */
 
 static void cut(struct run *r, unsigned a, unsigned b, bool on)
 {
-	set_path(r, a, b, on, on);
-	set_path(r, b, a, on, on);
+	sim_cut(r->sim, a, b, on, on);
+	sim_cut(r->sim, b, a, on, on);
 }
 
 /* Gives a single node random limits, or restores the defaults. */
@@ -119,12 +132,12 @@ static void reconfigure(struct run *r, unsigned node, bool on)
 	struct rp_broker_limits l = sim_limits(r->sim);
 
 	if (on) {
-		l.unary_fallback = rp_rand_below(&r->rand, 2);
-		l.message_bytes = 1u << rp_rand_below(&r->rand, 17);
-		l.queue_depth = 1u << rp_rand_below(&r->rand, 17);
-		l.queue_bytes = 1ull << rp_rand_below(&r->rand, 29);
-		l.resume_ns = (1 + rp_rand_below(&r->rand, 30)) * 100 * RP_NS_PER_MS;
-		l.idle_ns = (1 + rp_rand_below(&r->rand, 60)) * RP_NS_PER_S;
+		l.unary_fallback = run_random(r, 2);
+		l.message_bytes = 1u << run_random(r, 17);
+		l.queue_depth = 1u << run_random(r, 17);
+		l.queue_bytes = 1ull << run_random(r, 29);
+		l.resume_ns = (10 + run_random(r, 30)) * 100 * RP_NS_PER_MS;
+		l.idle_ns = (1 + run_random(r, 60)) * RP_NS_PER_S;
 	}
 	sim_set_limits(r->sim, node, &l);
 }
@@ -132,7 +145,6 @@ static void reconfigure(struct run *r, unsigned node, bool on)
 /* Sets the zone rule on both nodes. */
 static void set_isolated(struct run *r, unsigned a, unsigned b, bool isolated)
 {
-	r->isolated[a][b] = r->isolated[b][a] = isolated;
 	sim_set_zone_isolated(r->sim, a, b, isolated);
 	sim_set_zone_isolated(r->sim, b, a, isolated);
 }
@@ -141,14 +153,24 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 {
 	switch ((enum kind)f->kind) {
 	case FAULT_CRASH:
-		if (on) {
-			crash(r, f->a);
-		} else if (sim_is_down(r->sim, f->a)) {
-			sim_restart(r->sim, f->a);
-			for (unsigned k = 0; k < CONSUMERS_MAX; k++)
-				if (r->consumers[k].node == f->a)
-					run_schedule(r, 2 * RP_NS_PER_S, ACTION_OPEN, k);
-		}
+		if (on && !sim_is_down(r->sim, f->a))
+			faults_kill(r, f->a);
+		else if (!on)
+			run_schedule(r, 0, ACTION_RESTART, f->a);
+		return;
+	case FAULT_STOP:
+		if (on && may_leave(r, f->a))
+			sim_stop(r->sim, f->a);
+		return;
+	case FAULT_FREEZE:
+		if (!on || sim_is_down(r->sim, f->a))
+			return;
+		sim_freeze(r->sim, f->a, sim_now(r->sim) + f->lasts_ns);
+		clients_leave_node(r, f->a);
+		return;
+	case FAULT_LINK_RESET:
+		if (on && sim_is_serving(r->sim, f->a))
+			sim_reset_links(r->sim, f->a, f->b);
 		return;
 	case FAULT_PARTITION:
 		for (unsigned i = 0; i < r->nodes; i++)
@@ -159,14 +181,14 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 		cut(r, f->a, f->b, on);
 		return;
 	case FAULT_ONE_WAY:
-		set_path(r, f->a, f->b, on, on);
+		sim_cut(r->sim, f->a, f->b, on, on);
 		return;
 	case FAULT_HALF_OPEN:
-		set_path(r, f->a, f->b, on, false);
-		set_path(r, f->b, f->a, on, false);
+		sim_cut(r->sim, f->a, f->b, on, false);
+		sim_cut(r->sim, f->b, f->a, on, false);
 		return;
 	case FAULT_ONE_WAY_FRAMES:
-		set_path(r, f->a, f->b, on, false);
+		sim_cut(r->sim, f->a, f->b, on, false);
 		return;
 	case FAULT_SKEW:
 		sim_set_skew(r->sim, f->a, on ? (int64_t)(f->b % 2 ? 1 : -1) * 300000000 : 0);
@@ -174,36 +196,17 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 	case FAULT_SLOW:
 		sim_set_slow(r->sim, f->a, on ? 5 * RP_NS_PER_MS : 0);
 		return;
-	case FAULT_LEAVE:
-		if (on && r->consumers[f->a * 3 + f->b].handle != 0) {
-			unsigned k = f->a * 3 + f->b;
-			uint64_t handle = r->consumers[k].handle;
-
-			consumer_release(r, k);
-			sim_consumer_close(r->sim, r->consumers[k].node, handle);
-			run_schedule(r, 3 * RP_NS_PER_S, ACTION_OPEN, k);
-		}
-		return;
 	case FAULT_RECONNECT:
-		if (on && r->consumers[f->a * 3 + f->b].handle != 0 &&
-			r->consumers[f->a * 3 + f->b].revision > 0) {
-			struct consumer *c = &r->consumers[f->a * 3 + f->b];
-			uint64_t handle = c->handle;
-
-			c->handle = 0;
-			c->returns = true;
-			sim_consumer_close(r->sim, c->node, handle);
-			/*
-			 * The delay is below the smallest queues.resume_ms that reconfigure() sets.
-			 */
-			run_schedule(r, 20 * RP_NS_PER_MS, ACTION_OPEN, f->a * 3 + f->b);
-		}
+	case FAULT_CLIENT_CRASH:
+		if (on)
+			clients_disconnect(r, f->a * 3 + f->b, f->kind == FAULT_CLIENT_CRASH);
 		return;
 	case FAULT_LIMITS:
 		reconfigure(r, f->a, on);
 		return;
 	case FAULT_DRAIN:
-		sim_drain(r->sim, f->a, on);
+		if (!on || may_leave(r, f->a))
+			sim_drain(r->sim, f->a, on);
 		return;
 	case FAULT_ZONE:
 		for (unsigned i = 0; i < r->nodes; i++)
@@ -226,9 +229,16 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 	}
 }
 
-unsigned faults_valid_kinds(unsigned kinds)
+unsigned faults_valid_kinds(unsigned kinds, bool failures)
 {
-	return kinds & ((1u << FAULT_KINDS) - 1);
+	return kinds & ((1u << (failures ? FAULT_KINDS : FAULT_CRASH)) - 1);
+}
+
+void faults_watch_cluster(struct run *r)
+{
+	if (r->calm_since_ns == RP_NEVER && r->failures == 0 && sim_is_joined(r->sim))
+		r->calm_since_ns = sim_now(r->sim) + RECOVERY_NS;
+	run_schedule(r, WATCH_NS, ACTION_WATCH_CLUSTER, 0);
 }
 
 void faults_set(struct run *r, unsigned i, bool on)
@@ -236,6 +246,10 @@ void faults_set(struct run *r, unsigned i, bool on)
 	const struct fault *f = &r->faults[i];
 
 	run_log(r, "%s %s: %u %u", on ? "begins" : "ends", kind_names[f->kind], f->a, f->b);
+	if (f->kind >= FAULT_CRASH) {
+		r->failures = on ? r->failures + 1 : r->failures - 1;
+		r->calm_since_ns = RP_NEVER;
+	}
 	set_fault(r, f, on);
 }
 
@@ -243,11 +257,9 @@ void faults_clear(struct run *r)
 {
 	for (unsigned a = 0; a < r->nodes; a++) {
 		for (unsigned b = 0; b < r->nodes; b++)
-			set_path(r, a, b, false, false);
+			sim_cut(r->sim, a, b, false, false);
 		sim_set_slow(r->sim, a, 0);
 		sim_set_skew(r->sim, a, 0);
-		if (sim_is_down(r->sim, a))
-			sim_restart(r->sim, a);
 		reconfigure(r, a, false);
 		sim_drain(r->sim, a, false);
 	}
@@ -267,37 +279,38 @@ void faults_clear(struct run *r)
  */
 static uint64_t soon_after(struct run *r, uint64_t at)
 {
-	return at + rp_rand_below(&r->rand, 100 * RP_NS_PER_US << rp_rand_below(&r->rand, 15));
+	return at + run_random(r, 100 * RP_NS_PER_US << run_random(r, 15));
 }
 
 void faults_schedule(struct run *r, unsigned kinds)
 {
 	uint64_t began = 0, ended = 0;
 
-	r->fault_count = 2 + (unsigned)rp_rand_below(&r->rand, 8);
-	for (unsigned i = 0; i < r->fault_count; i++) {
+	for (unsigned i = 0, count = 2 + (unsigned)run_random(r, 8); i < count; i++) {
 		struct fault *f = &r->faults[i];
-		uint64_t at = rp_rand_below(&r->rand, FAULT_PERIOD_NS);
-		uint64_t lasts = RP_NS_PER_S / 2 + rp_rand_below(&r->rand, 12 * RP_NS_PER_S);
-		unsigned queue = (unsigned)rp_rand_below(&r->rand, QUEUES);
+		uint64_t at = run_random(r, FAULT_PERIOD_NS);
+		uint64_t lasts = RP_NS_PER_S / 2 + run_random(r, 12 * RP_NS_PER_S);
+		unsigned queue = (unsigned)run_random(r, REPLY_QUEUE);
 
 		if (r->chained && i % 3 > 0)
 			at = soon_after(r,
-				ended < FAULT_PERIOD_NS && rp_rand_below(&r->rand, 3) == 0 ? ended
-											   : began);
+				ended < FAULT_PERIOD_NS && run_random(r, 3) == 0 ? ended : began);
+		f->lasts_ns = lasts;
 		began = at;
 		ended = at + lasts;
 		do
-			f->kind = (unsigned)rp_rand_below(&r->rand, FAULT_KINDS);
+			f->kind = (unsigned)run_random(r, FAULT_KINDS);
 		while (!(kinds >> f->kind & 1));
-		f->a = (unsigned)rp_rand_below(&r->rand, r->nodes);
-		f->b = (f->a + 1 + (unsigned)rp_rand_below(&r->rand, r->nodes - 1)) % r->nodes;
-		if (f->kind == FAULT_LEAVE || f->kind == FAULT_RECONNECT) {
-			f->a = queue;
-			f->b = (unsigned)rp_rand_below(&r->rand, 3);
+		f->a = (unsigned)run_random(r, r->nodes);
+		f->b = (f->a + 1 + (unsigned)run_random(r, r->nodes - 1)) % r->nodes;
+		if (f->kind == FAULT_CLIENT_CRASH || f->kind == FAULT_RECONNECT) {
+			f->a = queue == JOB_QUEUE && run_random(r, 2) ? REPLY_QUEUE : queue;
+			f->b = queue < SINGLE_QUEUES || f->a == REPLY_QUEUE
+				       ? 0
+				       : (unsigned)run_random(r, 3);
 		}
-		for (unsigned k = 0; k < BURST_MESSAGES; k++)
-			run_schedule(r, at + k * BURST_STEP_NS, ACTION_BURST, queue);
+		for (unsigned k = 0; k < BURST_MESSAGES; k += queue == JOB_QUEUE ? 20 : 1)
+			run_schedule(r, at + k * BURST_STEP_NS, ACTION_PUT, queue);
 		at += BURST_MESSAGES / 2 * BURST_STEP_NS;
 		run_schedule(r, at, ACTION_FAULT_BEGIN, i);
 		run_schedule(r, at + lasts, ACTION_FAULT_END, i);

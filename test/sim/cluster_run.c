@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Helpers for all parts of sim_cluster: failing the run, logging, timers and releasing a consumer.
+ * Helpers for all parts of sim_cluster: failing the run, logging and timers.
  */
 
 #include <stdarg.h>
@@ -18,6 +18,7 @@ void fail(struct run *r, const char *format, ...)
 	va_start(ap, format);
 	vsnprintf(r->fault, sizeof(r->fault), format, ap);
 	va_end(ap);
+	run_log(r, "FAILED: %s", r->fault);
 }
 
 void run_log(struct run *r, const char *format, ...)
@@ -27,7 +28,7 @@ void run_log(struct run *r, const char *format, ...)
 	if (!r->verbose)
 		return;
 	va_start(ap, format);
-	printf("%8" PRIu64 " ms: ", sim_now(r->sim) / 1000000);
+	printf("%11.3f ms: ", (double)sim_now(r->sim) / RP_NS_PER_MS);
 	vprintf(format, ap);
 	printf("\n");
 	va_end(ap);
@@ -43,11 +44,17 @@ void run_schedule(struct run *r, uint64_t ns, enum action action, unsigned i)
 	sim_at(r->sim, sim_now(r->sim) + ns, token_of(action, i));
 }
 
-void consumer_release(struct run *r, unsigned k)
+uint64_t run_random(struct run *r, uint64_t n)
 {
-	r->consumers[k].handle = 0;
-	r->consumers[k].resumes = r->consumers[k].returns = false;
-	for (unsigned i = 0; i < r->count; i++)
-		if (r->messages[i].deliveries > 0 && r->messages[i].consumer == k)
-			r->messages[i].released = true;
+	return rp_rand_below(&r->rand, n);
+}
+
+bool run_is_calm_since(const struct run *r, uint64_t since_ns)
+{
+	return r->calm_since_ns <= since_ns;
+}
+
+void run_queue_name(unsigned queue, char out[16])
+{
+	snprintf(out, 16, "q%u", queue);
 }

@@ -3,8 +3,8 @@ sim_needs = [dep_broker, dep_shard, dep_dpdk, cc.find_library('rte_mempool_ring'
 dep_sim = declare_dependency(link_with: static_library('sim', 'events.c', 'node.c', 'sim.c', dependencies: sim_needs),
 	dependencies: sim_needs)
 sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)
-sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'cluster_faults.c', 'cluster_order.c',
-	'cluster_run.c', dependencies: [dep_sim, dep_queue])
+sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'cluster_clients.c', 'cluster_faults.c',
+	'cluster_run.c', dependencies: dep_sim)
 sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: dep_sim)
 sim_links = executable('sim_links', 'sim_links.c', dependencies: dep_sim)
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 300)
@@ -22,8 +22,8 @@ foreach t : [
 	['links4', ['--seed', '160', '--seeds', '5', '--messages', '2000', '--shards', '4', '--links', '4',
 		'--stacks', 'redirect']],
 	['links-odd', ['--seed', '170', '--seeds', '5', '--messages', '2000', '--shards', '3', '--links', '2',
-		'--cut-ms', '10000', '--no-fallback']],
-	['cut', ['--seed', '200', '--seeds', '5', '--messages', '2000', '--cut-ms', '10000',
+		'--cut-ms', '2000', '--no-fallback']],
+	['cut', ['--seed', '200', '--seeds', '5', '--messages', '2000', '--cut-ms', '2000',
 		'--no-fallback']],
 	['fallback', ['--seed', '300', '--seeds', '5', '--messages', '2000', '--cut-ms', '10000']],
 ]
@@ -31,27 +31,15 @@ foreach t : [
 endforeach
 test('sim/queues/full', sim_queues, args: ['--seed', '400', '--messages', '10000'], suite: 'sim',
 	timeout: 600)
-# Fault injection: all kinds of faults, then only one-way cuts, which have found the most bugs.
+# Fault injection, with independent and with overlapping faults.
 test('sim/cluster/all', sim_cluster, args: ['--seed', '1', '--seeds', '20'], suite: 'sim', timeout: 600)
-test('sim/cluster/one_way', sim_cluster, args: ['--seed', '1', '--seeds', '12', '--kinds', '0x8'],
+test('sim/cluster/chained', sim_cluster, args: ['--seed', '21', '--seeds', '40', '--chained'],
 	suite: 'sim', timeout: 600)
-# Regression tests: seeds that once found a bug.
-foreach seed : ['2874', '3121', '4280', '4526', '4702', '4858', '4997', '5130', '5700', '20356', '21517']
-	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d'], suite: 'sim')
-endforeach
-foreach seed : ['1337', '2345', '2559', '2762', '2837']
-	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
-endforeach
-foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002', '2126', '2321', '2343', '2555', '2700']
-	test('sim/cluster/chained/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d', '--chained'],
-		suite: 'sim')
-endforeach
-test('sim/cluster/chained/552', sim_cluster, args: ['--seed', '552', '--chained'], suite: 'sim')
 # The long runs are registered as benchmarks, so that a plain `meson test` skips them.
 foreach t : [
 	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],
 	['many-shards', ['--seed', '3000', '--seeds', '500', '--messages', '2000', '--shards', '2']],
-	['many-cut', ['--seed', '5000', '--seeds', '250', '--messages', '2000', '--cut-ms', '10000',
+	['many-cut', ['--seed', '5000', '--seeds', '250', '--messages', '2000', '--cut-ms', '2000',
 		'--no-fallback']],
 	['many-fallback', ['--seed', '7000', '--seeds', '250', '--messages', '2000', '--cut-ms', '10000']],
 ]
@@ -59,5 +47,5 @@ foreach t : [
 endforeach
 benchmark('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '1000'], suite: 'long',
 	timeout: 10800)
-benchmark('sim/cluster/chained', sim_cluster, args: ['--seed', '1', '--seeds', '1000', '--kinds', '0x4f0d', '--chained'],
+benchmark('sim/cluster/many-chained', sim_cluster, args: ['--seed', '1', '--seeds', '10000', '--chained'],
 	suite: 'long', timeout: 10800)

@@ -22,10 +22,7 @@
 
 #include "sim_priv.h"
 
-/*
- * The capacity of an emulated control ring, and the part that new work may not use. Rings between
- * shards never fill up.
- */
+/* The capacity of an emulated control ring, and the part that new work may not use. */
 #define RING_SLOTS 1024
 #define RING_RESERVE 512
 
@@ -40,7 +37,8 @@ struct rp_broker_limits sim_limits(const struct sim *s)
 		.message_bytes = s->options.message_bytes_max,
 		.queue_depth = 65536,
 		.queue_bytes = 256 << 20,
-		.resume_ns = RP_NS_PER_S,
+		.replay_bytes = 16 << 20,
+		.resume_ns = 2 * RP_NS_PER_S,
 		.idle_ns = 600 * RP_NS_PER_S,
 		.unary_fallback = s->options.unary_fallback,
 	};
@@ -70,6 +68,11 @@ static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 		if (!reserve && n->to_control[c->shard] >= RING_SLOTS - RING_RESERVE)
 			return -EAGAIN;
 		n->to_control[c->shard]++;
+	} else {
+		if (n->options.shard_ring_slots &&
+			n->between_shards[c->shard][to] >= n->options.shard_ring_slots)
+			return -ENOBUFS;
+		n->between_shards[c->shard][to]++;
 	}
 	sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + RING_NS,
 				     .type = EVENT_RING,
@@ -248,7 +251,7 @@ static int control_unary_call(void *ctx, uint64_t node, struct rp_span frame, ui
 	return 0;
 }
 
-static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answer)
+static void control_unary_answer(void *ctx, uint64_t token, bool failed)
 {
 	struct sim_node *n = ctx;
 	struct rp_list *l;
@@ -258,7 +261,7 @@ static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answe
 
 		if (w->id != token)
 			continue;
-		sim_response(n, w->caller, -1, answer, w->token, answer.length == 0);
+		sim_response(n, w->caller, -1, (struct rp_span){0}, w->token, failed);
 		rp_list_unlink(&w->node);
 		free(w);
 		return;
@@ -268,9 +271,10 @@ static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answe
 
 /* ---- clients ---- */
 
-struct sim_client *sim_client_new(struct sim_node *n, struct rp_list *list, uint64_t handle)
+struct sim_client *sim_client_new(
+	struct sim_node *n, struct rp_list *list, uint64_t handle, size_t bytes)
 {
-	struct sim_client *client = calloc(1, sizeof(*client));
+	struct sim_client *client = calloc(1, sizeof(*client) + bytes);
 
 	RP_ASSERT(client != NULL);
 	client->node = n;
@@ -289,31 +293,21 @@ void sim_request_done(void *ctx, const struct rp_result *result)
 {
 	struct sim_client *client = ctx;
 	struct sim_node *n = client->node;
-	uint64_t token = client->handle;
 
-	sim_client_free(client);
 	if (n->sim->hooks.answered)
-		n->sim->hooks.answered(n->sim->hooks.ctx, n->index, token, result);
+		n->sim->hooks.answered(n->sim->hooks.ctx, n->index, client->handle, result);
+	sim_client_free(client);
 }
 
-static int control_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+static int control_deliver(
+	void *ctx, uint64_t consumer, const struct rp_delivery *d, uint32_t count)
 {
 	const struct sim_client *client = ctx;
 	struct sim_node *n = client->node;
-	size_t length = 0, at = 0;
-	uint8_t *value;
 
-	for (uint32_t i = 0; i < d->value_count; i++)
-		length += d->value[i].length;
-	value = malloc(length + 1);
-	RP_ASSERT(value != NULL);
-	for (uint32_t i = 0; i < d->value_count; at += d->value[i++].length)
-		memcpy(value + at, d->value[i].data, d->value[i].length);
 	if (n->sim->hooks.delivered)
-		n->sim->hooks.delivered(
-			n->sim->hooks.ctx, n->index, client->handle, d, value, length);
-	free(value);
-	return 0;
+		n->sim->hooks.delivered(n->sim->hooks.ctx, n->index, client->handle, d);
+	return 1;
 }
 
 static int control_withdraw(
@@ -323,7 +317,7 @@ static int control_withdraw(
 	struct sim_node *n = client->node;
 
 	if (n->sim->hooks.withdrawn)
-		n->sim->hooks.withdrawn(n->sim->hooks.ctx, n->index, client->handle, idx);
+		n->sim->hooks.withdrawn(n->sim->hooks.ctx, n->index, client->handle, idx, revision);
 	return 0;
 }
 
@@ -359,6 +353,13 @@ static void control_ready(void *ctx, bool alone)
 
 static void control_stopped(void *ctx, unsigned shard, uint32_t phase)
 {
+	struct sim_node *n = ctx;
+
+	if (phase == n->stop_phase && ++n->shards_stopped == n->options.shards)
+		sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns,
+					     .type = EVENT_STOP,
+					     .node = n->index,
+					     .token = phase});
 }
 
 static const struct rp_broker_ops control_ops = {
@@ -427,7 +428,7 @@ unsigned sim_link_shard(const struct sim_options *o)
 static void shard_new(struct sim_node *n, unsigned shard)
 {
 	static const uint8_t secret[32] = "thirty-two bytes of a secret...";
-	const struct sim_options *o = &n->sim->options;
+	const struct sim_options *o = &n->options;
 	uint64_t boot = 77 + n->index + 100 * n->incarnation;
 	struct rp_engine_config c = {
 		.shard = shard,
@@ -446,37 +447,28 @@ static void shard_new(struct sim_node *n, unsigned shard)
 			.heartbeat_ns = 500 * RP_NS_PER_MS,
 			.dead_after_ns = 3 * RP_NS_PER_S,
 			.handshake_grace_ns = 10 * RP_NS_PER_S,
-			.peer_queue_frames = 4096,
 			.peers_max = SIM_NODES_MAX,
 			.handshakes_max = 64,
 			.pool = n->frame_pool},
-		.deliver = {.node = n->id,
-			.shard = shard,
-			.shards = o->shards,
-			.links = o->links,
-			.message_bytes_max = o->message_bytes_max,
-			.window_bytes = 64 << 10,
-			.peer_budget_bytes = 16 << 20,
-			/* A small budget makes the peers compete for credit. */
-			.budget_bytes = 256 << 10,
-			.streams_max = 1024,
-			.peers_max = SIM_NODES_MAX,
-			.peer_messages_max = 8192,
-			.messages_max = 16384,
-			.idle_ns = 30 * RP_NS_PER_S,
-			.unary_fallback = o->unary_fallback,
-			.pool = n->frame_pool,
-			.payload_pool = n->queue_pool},
+		/* A small window makes the streams wait for credit. */
+		.streams = {.window_bytes = RP_STREAM_WINDOW_BYTES_MIN,
+			.dead_after_ns = 3 * RP_NS_PER_S,
+			.pool = n->queue_pool},
+		.fallback_disabled = !o->unary_fallback,
 		.queue = {.node = n->id,
-			.boot = boot,
-			.pool = n->queue_pool,
-			.message_bytes_max = o->message_bytes_max,
+			.seed = rp_rand_u64(&n->sim->rand),
 			.queues_max = 4096,
-			.messages_max = 65536,
 			.consumers_max = 1024,
-			.holds_max = 16384,
-			.producers_max = 4096,
-			.tails_max = 4096},
+			.dead_after_ns = 3 * RP_NS_PER_S,
+			.accept_ns = 5 * RP_NS_PER_S,
+			.pin_ns = 30 * RP_NS_PER_S,
+			.limits = {.value_bytes_max = n->limits.message_bytes,
+				.depth_max = n->limits.queue_depth,
+				.bytes_max = n->limits.queue_bytes,
+				.replay_bytes = n->limits.replay_bytes / o->shards,
+				.resume_ns = n->limits.resume_ns,
+				.idle_ns = n->limits.idle_ns},
+			.budget = &n->budget},
 	};
 
 	if (c.link_shards >> shard & 1) {
@@ -486,9 +478,6 @@ static void shard_new(struct sim_node *n, unsigned shard)
 			c.queue_shard[0] = (uint8_t)c.link_shard;
 		}
 		tcp_config(n, &c.tcp[0]);
-	}
-	if (c.link_shards != 1u << shard && o->shards > 1) {
-		c.deliver.peer_frames_max = 4096 * 3 / 4 / (o->shards - 1);
 	}
 	n->sim->shard_ctx[n->index][shard] = (struct shard_ctx){n, shard};
 	n->shards[shard].wake_ns = RP_NEVER;
@@ -505,12 +494,18 @@ void sim_node_new(struct sim *s, unsigned index)
 	unsigned buffers = s->options.buffers ? s->options.buffers : 16383;
 	struct rp_broker_config c = {
 		.transport_tcp = true,
-		.shards = s->options.shards,
 		.kv = {.initial_revision = 1},
 		.cluster_uuid = "a cluster's uuid",
 	};
 
 	n->sim = s;
+	n->options = s->options;
+	if (s->options.mixed_shards)
+		n->options.shards = (s->options.shards - 1 + index) % SIM_SHARDS_MAX + 1;
+	c.shards = n->options.shards;
+	n->stop_phase = RP_RING_STOP_NONE;
+	n->frozen_until_ns = 0;
+	n->budget = (struct rp_queue_budget){.limit_bytes = 512u << 20};
 	n->index = index;
 	n->id = sim_node_id(index);
 	n->control_wake_ns = RP_NEVER;
@@ -526,18 +521,18 @@ void sim_node_new(struct sim *s, unsigned index)
 	c.self = (struct rp_node_record){.node = n->id,
 		.boot = 77 + index + 100 * n->incarnation,
 		.per_peer = s->options.links ? s->options.links : 1,
-		.shards = s->options.shards,
+		.shards = n->options.shards,
 		.tcp = {.family = 4, .port = 7400, .addr = {10, 0, 0, (uint8_t)(index + 1)}}};
 	memcpy(c.self.rss_key, rp_place_key_default, sizeof(c.self.rss_key));
 	c.self.rss_table_size = 64;
-	c.self.rss_shards = stack_shards(&s->options);
+	c.self.rss_shards = stack_shards(&n->options);
 	RP_ASSERT(rp_place_init_spread(
-			  &n->place, rp_place_key_default, 64, stack_shards(&s->options)) == 0);
+			  &n->place, rp_place_key_default, 64, stack_shards(&n->options)) == 0);
 	c.pool = n->queue_pool;
 	c.repl.seed = rp_rand_u64(&s->rand);
 	n->control = rp_broker_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
-	for (unsigned i = 0; i < s->options.shards; i++)
+	for (unsigned i = 0; i < n->options.shards; i++)
 		shard_new(n, i);
 }
 
@@ -575,8 +570,10 @@ void sim_node_free(struct sim_node *n)
 	rp_broker_destroy(n->control);
 	while ((l = rp_list_pop_front(&n->requests)) || (l = rp_list_pop_front(&n->consumers)))
 		free(rp_list_entry(l, struct sim_client, link));
-	for (unsigned k = 0; k < n->sim->options.shards; k++)
+	for (unsigned k = 0; k < n->options.shards; k++)
 		rp_engine_destroy(n->shards[k].engine);
+	RP_ASSERT(n->budget.used_bytes == 0);
+	memset(n->between_shards, 0, sizeof(n->between_shards));
 	memset(n->to_shard, 0, sizeof(n->to_shard));
 	memset(n->to_control, 0, sizeof(n->to_control));
 }

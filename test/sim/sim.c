@@ -111,7 +111,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 	add_cycles(&n->shards[shard].cycles, begin);
 
 	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
-					   shard == sim_link_shard(&n->sim->options))) {
+					   shard == sim_link_shard(&n->options))) {
 		do {
 			begin = rte_rdtsc();
 			got = rp_engine_tx(e, 0, out, BURST);
@@ -146,6 +146,8 @@ static void on_ring(struct sim_node *n, const struct event *e)
 	}
 	if (e->from == RP_ENGINE_CONTROL)
 		n->to_shard[e->shard]--;
+	else
+		n->between_shards[e->from][e->shard]--;
 	rp_engine_on_message(n->shards[e->shard].engine, e->from, &e->m, n->sim->now_ns);
 	add_cycles(&n->shards[e->shard].cycles, begin);
 	sim_wake_shard(n, e->shard, n->sim->now_ns);
@@ -188,15 +190,15 @@ static void on_response(struct sim_node *n, const struct event *e)
 	if (e->kind >= 0)
 		rp_broker_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
 	else
-		rp_broker_fallback_result(n->control, e->token, e->failed, answer);
+		rp_broker_fallback_result(n->control, e->token, e->failed);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
 /* Returns true if two nodes cannot connect. A connection needs both directions. */
 static bool is_disconnected(const struct sim *s, unsigned a, unsigned b)
 {
-	return s->nodes[a].down || s->nodes[b].down || s->calls_cut_from[a][b] ||
-	       s->calls_cut_from[b][a];
+	return s->nodes[a].down || s->nodes[b].down || s->nodes[b].frozen_until_ns > s->now_ns ||
+	       s->calls_cut_from[a][b] || s->calls_cut_from[b][a];
 }
 
 static void on_dialed(struct sim_node *n, const struct event *e)
@@ -233,7 +235,7 @@ static unsigned queue_of(const struct sim_node *n, const struct rte_mbuf *frame)
 	struct rp_place_flow flow = {.src = &src, .dst = &dst};
 
 	if (n->sim->options.stacks != SIM_STACKS_RSS || p[12] != 8 || p[13] != 0 || ip[9] != 6)
-		return sim_link_shard(&n->sim->options);
+		return sim_link_shard(&n->options);
 	src = rp_ip_from4(ip + 12);
 	dst = rp_ip_from4(ip + 16);
 	flow.src_port = (uint16_t)(ports[0] << 8 | ports[1]);
@@ -259,11 +261,46 @@ static bool drop_if_node_crashed(struct sim *s, struct event *e)
 	return true;
 }
 
+/* Postpones an event of a frozen node until the node resumes. Returns true if the node is frozen.
+ */
+static bool postpone_if_frozen(struct sim *s, struct event *e)
+{
+	struct sim_node *n = &s->nodes[e->node];
+
+	if (e->type == EVENT_TIMER || n->frozen_until_ns <= s->now_ns)
+		return false;
+	if (e->type == EVENT_FRAME) {
+		rte_pktmbuf_free(e->frame);
+		return true;
+	}
+	if (e->type == EVENT_WAKE_SHARD && n->shards[e->shard].wake_ns == e->at_ns)
+		n->shards[e->shard].wake_ns = n->frozen_until_ns;
+	if (e->type == EVENT_WAKE_CONTROL && n->control_wake_ns == e->at_ns)
+		n->control_wake_ns = n->frozen_until_ns;
+	e->at_ns = n->frozen_until_ns;
+	sim_schedule(s, *e);
+	return true;
+}
+
+/* Begins a phase of a graceful stop, with the daemon's default timeout. */
+static void stop_phase_begin(struct sim_node *n, enum rp_ring_stop_phase phase)
+{
+	uint64_t timeout_ms = phase == RP_RING_STOP_QUEUES ? 5000 : 500;
+
+	n->stop_phase = phase;
+	n->shards_stopped = 0;
+	rp_broker_stop(n->control, phase);
+	sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + timeout_ms * RP_NS_PER_MS,
+				     .type = EVENT_STOP,
+				     .node = n->index,
+				     .token = phase});
+}
+
 static void dispatch(struct sim *s, struct event *e)
 {
 	struct sim_node *n = &s->nodes[e->node];
 
-	if (drop_if_node_crashed(s, e))
+	if (drop_if_node_crashed(s, e) || postpone_if_frozen(s, e))
 		return;
 
 	switch (e->type) {
@@ -300,6 +337,12 @@ static void dispatch(struct sim *s, struct event *e)
 		break;
 	case EVENT_RESPONSE:
 		on_response(n, e);
+		break;
+	case EVENT_STOP:
+		if (e->token == RP_RING_STOP_LINKS)
+			s->hooks.stopped(s->hooks.ctx, n->index);
+		else if (n->stop_phase == RP_RING_STOP_QUEUES)
+			stop_phase_begin(n, RP_RING_STOP_LINKS);
 		break;
 	case EVENT_TIMER:
 		s->hooks.timer(s->hooks.ctx, e->token);
@@ -369,6 +412,36 @@ void sim_crash(struct sim *s, unsigned node)
 	}
 }
 
+void sim_stop(struct sim *s, unsigned node)
+{
+	struct sim_node *n = &s->nodes[node];
+
+	RP_ASSERT(!n->down && n->stop_phase == RP_RING_STOP_NONE);
+	while (!rp_list_empty(&n->consumers)) {
+		struct sim_client *client =
+			rp_list_entry(n->consumers.next, struct sim_client, link);
+
+		rp_broker_consumer_close(n->control, client->consumer, RP_CONSUMER_CLOSE_SHUTDOWN);
+		sim_consumer_ops.end(client, client->consumer, RP_BROKER_TEXT_DRAINING, true);
+	}
+	stop_phase_begin(n, RP_RING_STOP_QUEUES);
+}
+
+void sim_freeze(struct sim *s, unsigned node, uint64_t until_ns)
+{
+	if (s->nodes[node].frozen_until_ns <= s->now_ns)
+		s->nodes[node].frozen_until_ns = until_ns;
+}
+
+bool sim_is_serving(const struct sim *s, unsigned node)
+{
+	const struct sim_node *n = &s->nodes[node];
+
+	return !n->down && n->frozen_until_ns <= s->now_ns && !n->limits.draining &&
+	       n->stop_phase == RP_RING_STOP_NONE &&
+	       rp_repl_state_of(rp_broker_repl(n->control), n->id) == RP_REPL_ONLINE;
+}
+
 void sim_restart(struct sim *s, unsigned node)
 {
 	struct sim_node *n = &s->nodes[node];
@@ -390,12 +463,21 @@ void sim_cut(struct sim *s, unsigned from, unsigned to, bool frames, bool calls)
 	s->calls_cut_from[from][to] = calls;
 }
 
+void sim_reset_links(struct sim *s, unsigned node, unsigned other)
+{
+	struct sim_node *n = &s->nodes[node];
+	unsigned lead = sim_link_shard(&n->options);
+
+	rp_links_violation(rp_engine_links(n->shards[lead].engine), sim_node_id(other), s->now_ns);
+	sim_wake_shard(n, lead, s->now_ns);
+}
+
 void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us)
 {
 	struct sim_node *n = &s->nodes[node];
 
 	n->skew_us = skew_us;
-	for (unsigned k = 0; !n->down && k < s->options.shards; k++)
+	for (unsigned k = 0; !n->down && k < n->options.shards; k++)
 		rp_engine_set_wall_offset(n->shards[k].engine, ((int64_t)WALL_US + skew_us) * 1000);
 }
 
@@ -508,18 +590,36 @@ static struct rp_span text(const char *t)
 	return (struct rp_span){(const uint8_t *)t, strlen(t)};
 }
 
-static int queue_op(struct sim *s, unsigned node, struct rp_request *op, uint64_t token)
+/* Copies a span to `*at`, advances `*at`, and returns the copy. */
+static struct rp_span keep(uint8_t **at, struct rp_span span)
+{
+	*at = rp_span_write(*at, span);
+	return (struct rp_span){*at - span.length, span.length};
+}
+
+int sim_submit(struct sim *s, unsigned node, const char *queue, const struct rp_request *request,
+	uint64_t token)
 {
 	struct sim_node *n = &s->nodes[node];
-	int rc = -ENOTCONN;
+	struct rp_request op = *request;
+	struct sim_client *client;
+	uint8_t *at;
+	int rc;
 
-	if (!n->down) {
-		op->done = sim_request_done;
-		op->ctx = sim_client_new(n, &n->requests, token);
-		rc = rp_broker_submit(n->control, op, sim_now_of(n));
-		if (rc != 0)
-			sim_client_free(op->ctx);
-	}
+	if (n->down || n->stop_phase != RP_RING_STOP_NONE)
+		return -ENOTCONN;
+	client = sim_client_new(
+		n, &n->requests, token, strlen(queue) + op.key.length + op.value.length);
+	at = client->bytes;
+	op.name = keep(&at, text(queue));
+	op.hash = rp_queue_hash(op.name.data, op.name.length);
+	op.key = keep(&at, op.key);
+	op.value = keep(&at, op.value);
+	op.done = sim_request_done;
+	op.ctx = client;
+	rc = rp_broker_submit(n->control, &op, sim_now_of(n));
+	if (rc != 0)
+		sim_client_free(client);
 	sim_wake_control(n, s->now_ns);
 	return rc;
 }
@@ -529,13 +629,11 @@ int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, c
 {
 	struct rp_request op = {
 		.type = RP_REQUEST_PUT,
-		.hash = rp_queue_hash(queue, strlen(queue)),
-		.name = text(queue),
 		.key = text(tail),
 		.value = {value, length},
 	};
 
-	return queue_op(s, node, &op, token);
+	return sim_submit(s, node, queue, &op, token);
 }
 
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
@@ -543,13 +641,11 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
 {
 	struct rp_request op = {
 		.type = RP_REQUEST_ACK,
-		.hash = rp_queue_hash(queue, strlen(queue)),
-		.name = text(queue),
 		.message_id = idx,
 	};
 
 	memcpy(op.uuid, uuid, sizeof(op.uuid));
-	return queue_op(s, node, &op, token);
+	return sim_submit(s, node, queue, &op, token);
 }
 
 int sim_consumer_open(struct sim *s, unsigned node, const char *queue,
@@ -569,15 +665,13 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 		.ops = &sim_consumer_ops,
 	};
 	struct sim_client *client;
-	int64_t revision;
 	int rc;
 
-	if (n->down || n->limits.draining)
+	if (n->down || n->limits.draining || n->stop_phase != RP_RING_STOP_NONE)
 		return n->down ? -ENOTCONN : -EBUSY;
 	memcpy(params.uuid, uuid, RP_UUID_BYTES);
-	params.ctx = client = sim_client_new(n, &n->consumers, consumer);
-	rc = rp_broker_consumer_open(
-		n->control, &params, &client->consumer, &revision, sim_now_of(n));
+	params.ctx = client = sim_client_new(n, &n->consumers, consumer, 0);
+	rc = rp_broker_consumer_open(n->control, &params, &client->consumer, sim_now_of(n));
 	if (rc != 0)
 		sim_client_free(client);
 	sim_wake_control(n, s->now_ns);
@@ -611,7 +705,7 @@ void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer)
 	sim_wake_control(n, s->now_ns);
 }
 
-void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx)
+void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, int64_t revision)
 {
 	struct sim_node *n = &s->nodes[node];
 	struct sim_client *client;
@@ -620,7 +714,7 @@ void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint6
 		return;
 	client = consumer_find(n, consumer);
 	if (client)
-		rp_broker_consumer_written(n->control, client->consumer, idx);
+		rp_broker_consumer_written(n->control, client->consumer, revision);
 	sim_wake_control(n, s->now_ns);
 }
 
@@ -640,6 +734,11 @@ struct rp_broker *sim_broker(struct sim *s, unsigned node)
 	return s->nodes[node].control;
 }
 
+unsigned sim_shards(const struct sim *s, unsigned node)
+{
+	return s->nodes[node].options.shards;
+}
+
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard)
 {
 	return s->nodes[node].shards[shard].engine;
@@ -647,13 +746,12 @@ struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard)
 
 bool sim_is_joined(struct sim *s)
 {
-	unsigned link_shard = s->options.shards > 1 ? 1 : 0;
-
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		struct sim_node *n = &s->nodes[i];
 
-		if (rp_links_up_count(rp_engine_links(n->shards[link_shard].engine)) !=
-			s->options.nodes - 1)
+		if (n->down || rp_links_up_count(rp_engine_links(
+				       n->shards[sim_link_shard(&n->options)].engine)) !=
+				       s->options.nodes - 1)
 			return false;
 		for (unsigned p = 0; p < s->options.nodes; p++)
 			if (rp_repl_state_of(rp_broker_repl(n->control), sim_node_id(p)) !=

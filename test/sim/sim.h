@@ -41,12 +41,14 @@ enum sim_stacks {
 /** The shape of the cluster and the behaviour of its network. */
 struct sim_options {
 	unsigned nodes, shards;
-	unsigned links; /**< Links in each bundle. 0 means 1. */
+	bool mixed_shards; /**< Each node after the first has one shard more, modulo the maximum. */
+	unsigned links;	   /**< Links in each bundle. 0 means 1. */
 	enum sim_stacks stacks;
 	uint64_t seed;
 	struct rp_impair_spec network; /**< Loss, delay and reordering of Ethernet frames. */
 	uint64_t call_delay_ns;	       /**< The one-way delay of a gRPC call between nodes. */
 	bool unary_fallback;
+	unsigned shard_ring_slots; /**< The capacity of a ring between shards. 0 means no limit. */
 	uint32_t message_bytes_max;
 	/**
 	 * Message buffers of each node, which also gets twice as many frame buffers. 0 means 16383.
@@ -59,11 +61,14 @@ struct sim_options {
 struct sim_hooks {
 	void *ctx;
 	void (*answered)(void *ctx, unsigned node, uint64_t token, const struct rp_result *a);
-	/** A message was delivered to `consumer`. The value is valid during the call. */
-	void (*delivered)(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
-		const uint8_t *value, size_t value_length);
-	void (*withdrawn)(void *ctx, unsigned node, uint64_t consumer, uint64_t idx);
+	/** A message was delivered to `consumer`. The spans are valid during the call. */
+	void (*delivered)(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d);
+	/** A delivery was revoked. A `message_id` of 0 only advances the revision. */
+	void (*withdrawn)(
+		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, const char *reason);
+	/** A node has finished sim_stop(). The scenario must now call sim_crash(). */
+	void (*stopped)(void *ctx, unsigned node);
 	/** A timer of sim_at() has expired. */
 	void (*timer)(void *ctx, uint64_t id);
 };
@@ -109,6 +114,15 @@ bool sim_run_until(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), vo
 void sim_at(struct sim *s, uint64_t at_ns, uint64_t id);
 
 /**
+ * Submits a request on a queue through a node. The result is passed to the hooks with `token`.
+ *
+ * @param request Copied, with its key and value. The function sets the name and the callback.
+ * @return 0 if the request has started, or a negative errno if the caller should retry later.
+ */
+int sim_submit(struct sim *s, unsigned node, const char *queue, const struct rp_request *request,
+	uint64_t token);
+
+/**
  * Puts a message through a node. The result is passed to the hooks with `token`.
  *
  * @param tail The message key.
@@ -148,8 +162,8 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 /** Disconnects a consumer, which may still resume. The call does nothing if the node is down. */
 void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer);
 
-/** Reports that the delivery of message `idx` has been written to the consumer's socket. */
-void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx);
+/** Reports that the deliveries up to `revision` have been written to the consumer's socket. */
+void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, int64_t revision);
 
 /** Replaces the impairments of the network between all ports. */
 void sim_network(struct sim *s, const struct rp_impair_spec *spec);
@@ -162,6 +176,16 @@ void sim_calls_cut(struct sim *s, bool cut);
  * reset.
  */
 void sim_crash(struct sim *s, unsigned node);
+
+/** Stops a running node as SIGTERM does. The node ends its consumers and transfers its queues. */
+void sim_stop(struct sim *s, unsigned node);
+
+/** Suspends a node until `until_ns`, as SIGSTOP does. Frames for the node are lost meanwhile. */
+void sim_freeze(struct sim *s, unsigned node, uint64_t until_ns);
+
+/** Returns true if a node runs and accepts consumers: it is not down, frozen, draining or stopping.
+ */
+bool sim_is_serving(const struct sim *s, unsigned node);
 
 /** Restarts a crashed node as a new incarnation without any state. */
 void sim_restart(struct sim *s, unsigned node);
@@ -176,6 +200,9 @@ bool sim_is_down(const struct sim *s, unsigned node);
  * @param calls Drop the gRPC requests and responses on this path.
  */
 void sim_cut(struct sim *s, unsigned from, unsigned to, bool frames, bool calls);
+
+/** Closes the bundle between a running node and another node. The nodes then connect again. */
+void sim_reset_links(struct sim *s, unsigned node, unsigned other);
 
 /** Sets the error of a node's wall clock, in microseconds. */
 void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us);
@@ -218,6 +245,9 @@ uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
 /** Returns the broker of a running node. A crash invalidates the pointer. */
 struct rp_broker *sim_broker(struct sim *s, unsigned node);
 
+/** Returns the number of shards of a node. */
+unsigned sim_shards(const struct sim *s, unsigned node);
+
 /** Returns the engine of a shard of a running node. A crash invalidates the pointer. */
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
 
@@ -225,6 +255,6 @@ struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
 uint64_t sim_node_id(unsigned node);
 
 /**
- * Returns true if all nodes consider each other online and all bundles are up. No node may be down.
+ * Returns true if all nodes consider each other online and all bundles are up.
  */
 bool sim_is_joined(struct sim *s);

@@ -5,19 +5,14 @@
  *
  *   sim_cluster [--seed N] [--seeds COUNT] [--kinds MASK] [--chained] [--trace MSG] [--verbose]
  *
- * The seed determines the cluster's shape, the faults and the traffic. Each run checks that:
+ * The seed determines the cluster's shape, the faults and the traffic. A quarter of the seeds have
+ * only the faults that the guarantees do not count as failures, such as drains and reloads.
  *
- * - no accepted message is lost, unless a node that stored the message crashed;
- * - no message is redelivered while its previous consumer may still ack the message;
- * - first deliveries are in the order of the puts at each node (cluster_order.c);
- * - after the faults have ended, the nodes' stores are equal, all streams close, every queue works,
- *   and no buffer has leaked;
- * - no node floods another node with control messages.
+ * Each run checks the guarantees G1 to G8 of docs/reference/guarantees.md. G2 to G4 and G7 are
+ * checked for every message whose life has overlapped no failure. The run also checks that the
+ * nodes' stores become equal, that the cluster becomes quiet, and that no memory has leaked.
  */
 
-#include <errno.h>
-#include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,223 +22,17 @@
 
 #include "sim_cluster.h"
 
-/* The most control messages that a shard may send in a run. A few thousand are normal. */
-#define CONTROLS_MAX 200000
+#define SEC RP_NS_PER_S
 
-static void queue_name(unsigned queue, char out[16])
+/* The messages of all seeds, and those among them to which all guarantees applied. */
+static uint64_t total_count, total_strict;
+
+static void put_somewhere(struct run *r, unsigned queue)
 {
-	snprintf(out, 16, "q%u", queue);
-}
+	int node = clients_pick_node(r, (unsigned)run_random(r, r->nodes));
 
-/* ---- clients ---- */
-
-static void put(struct run *r, unsigned q)
-{
-	unsigned i = r->count;
-	struct message *m = &r->messages[i];
-	char queue[16], tail[16];
-	uint32_t value = i;
-
-	if (r->faults_ended || r->count == MESSAGES_MAX - QUEUES)
-		return;
-	m->put_ns = sim_now(r->sim);
-	m->queue = q;
-	m->node = (unsigned)rp_rand_below(&r->rand, r->nodes);
-	queue_name(m->queue, queue);
-	snprintf(tail, sizeof(tail), "m%u", i);
-	m->put = sim_put(r->sim, m->node, queue, tail, &value, sizeof(value),
-			 token_of(ACTION_PUT, i)) == 0;
-	if (!m->put)
-		return;
-	order_put(r, i);
-	r->count++;
-}
-
-static void acknowledge(struct run *r, unsigned i)
-{
-	struct message *m = &r->messages[i];
-	struct consumer *c = &r->consumers[m->consumer];
-	char queue[16];
-
-	if (m->acked || m->released)
-		return;
-	if (c->handle == 0) {
-		/* The consumer is about to resume, so try again later. */
-		if (c->resumes || c->returns)
-			run_schedule(r, 200 * RP_NS_PER_MS, ACTION_ACK, i);
-		return;
-	}
-	queue_name(m->queue, queue);
-	m->maybe_acked = true;
-	if (sim_ack(r->sim, c->node, queue, m->idx, c->uuid, token_of(ACTION_ACK, i)) != 0)
-		run_schedule(r, 200 * RP_NS_PER_MS, ACTION_ACK, i);
-}
-
-static void open_consumer(struct run *r, unsigned k)
-{
-	struct consumer *c = &r->consumers[k];
-	char queue[16];
-
-	if (c->handle != 0 || (c->queue < SINGLE_QUEUES && k % 3 > 0))
-		return;
-	if (c->resumes)
-		c->node = (c->node + 1) % r->nodes;
-	if (sim_is_down(r->sim, c->node)) {
-		if (c->resumes)
-			run_schedule(r, 100 * RP_NS_PER_MS, ACTION_OPEN, k);
-		return;
-	}
-	queue_name(c->queue, queue);
-	c->handle = ++r->handles << 16 | k;
-	if (sim_consumer_resume(r->sim, c->node, queue, c->uuid, c->handle,
-		    c->resumes || c->returns ? c->revision + 1 : 0) == 0) {
-		c->generation += !c->resumes && !c->returns;
-		c->resumes = c->returns = false;
-		return;
-	}
-	/* The consumer missed its chance to resume. */
-	if (c->returns)
-		consumer_release(r, k);
-	c->handle = 0;
-	run_schedule(r, (c->resumes ? 100 : 500) * RP_NS_PER_MS, ACTION_OPEN, k);
-}
-
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_result *a)
-{
-	struct run *r = ctx;
-	unsigned i = (unsigned)token;
-	struct message *m = &r->messages[i];
-
-	if (token >> 32 == ACTION_PUT) {
-		if (i == r->trace)
-			run_log(r, "message %u: put at node %u: %s", i, node,
-				rp_qstatus_name(a->status));
-		m->answered = true;
-		m->accepted = a->status == RP_Q_OK;
-		order_put_completed(r, i);
-		return;
-	}
-	if (i == r->trace)
-		run_log(r, "message %u: ack at node %u: %s, deleted %u", i, node,
-			rp_qstatus_name(a->status), a->deleted);
-	if (m->released)
-		return;
-	if (a->status == RP_Q_OK) {
-		/* If nothing was deleted, the message no longer belongs to this consumer. */
-		m->acked = a->deleted > 0;
-		m->released = !m->acked;
-		return;
-	}
-	/* Retry after a temporary error. Other refusals are final. */
-	if (a->status == RP_Q_UNREACHABLE || a->status == RP_Q_NO_DISPATCHER ||
-		a->status == RP_Q_STOPPING)
-		run_schedule(r, 300 * RP_NS_PER_MS, ACTION_ACK, i);
-	else
-		run_log(r, "ack of message %u at node %u: %s", i, node, rp_qstatus_name(a->status));
-}
-
-/*
- * Fails the run if a message is redelivered while its previous consumer may still ack the message.
- */
-static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt)
-{
-	struct message *m = &r->messages[i];
-
-	if (m->deliveries == 0 || m->released)
-		return;
-	/*
-	 * A consumer that failed over during a network fault may receive a duplicate, because its
-	 * previous node could not report the delivery.
-	 */
-	if (k == m->consumer && m->delivered_at != r->consumers[k].node &&
-		(r->consumers[k].evicted_ns <= r->connected_since_ns ||
-			r->consumers[k].evicted_while_cut))
-		return;
-	fail(r,
-		"message %u of q%u was delivered to consumer %u at node %u, then (attempt %u) to %u "
-		"at node %u, while the first consumer could still ack it%s",
-		i, m->queue, m->consumer, r->consumers[m->consumer].node, attempt, k,
-		r->consumers[k].node, m->acked ? " (and had acked it)" : "");
-}
-
-static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct rp_delivery *d,
-	const uint8_t *value, size_t length)
-{
-	struct run *r = ctx;
-	unsigned k = (unsigned)(handle & 0xffff);
-	struct consumer *c = &r->consumers[k];
-	struct message *m;
-	uint32_t i;
-
-	if (c->handle != handle)
-		return; /* The watch closed while the delivery was under way. */
-	if (length != sizeof(i) || (memcpy(&i, value, sizeof(i)), i >= r->count)) {
-		fail(r, "a consumer received a message that was never put");
-		return;
-	}
-	m = &r->messages[i];
-	if (i == r->trace)
-		run_log(r,
-			"message %u: delivered at node %u to consumer %u, idx %" PRIx64
-			", attempt %u",
-			i, node, k, d->message_id, d->attempt);
-	if (m->queue != c->queue)
-		fail(r, "message %u of q%u was delivered to a consumer of q%u", i, m->queue,
-			c->queue);
-	check_second(r, i, k, d->attempt);
-	if (m->deliveries == 0)
-		order_delivered(r, i, k, d->attempt);
-	m->deliveries++;
-	c->revision = d->revision;
-	m->consumer = k;
-	m->delivered_at = node;
-	m->idx = d->message_id;
-	m->released = false;
-	sim_consumer_written(r->sim, node, handle, d->message_id);
-	/* Some acks are slow, so that faults hit unacked messages. */
-	run_schedule(r,
-		rp_rand_below(&r->rand,
-			rp_rand_below(&r->rand, 8) == 0 ? 8 * RP_NS_PER_S : 20 * RP_NS_PER_MS),
-		ACTION_ACK, i);
-}
-
-static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t idx)
-{
-	struct run *r = ctx;
-	unsigned k = (unsigned)(handle & 0xffff);
-
-	for (unsigned i = 0; i < r->count; i++) {
-		struct message *m = &r->messages[i];
-
-		if (m->deliveries == 0 || m->consumer != k || m->idx != idx)
-			continue;
-		m->released = true;
-		if (i == r->trace)
-			run_log(r, "message %u: withdrawn from consumer %u", i, k);
-	}
-}
-
-static void on_ended(void *ctx, unsigned node, uint64_t handle, const char *reason)
-{
-	struct run *r = ctx;
-	unsigned k = (unsigned)(handle & 0xffff);
-
-	if (r->consumers[k].handle != handle)
-		return;
-	run_log(r, "consumer %u at node %u was disconnected: %s", k, node, reason);
-	if (strcmp(reason, RP_BROKER_TEXT_DRAINING) == 0 && r->consumers[k].revision > 0) {
-		/*
-		 * An evicted consumer keeps its unacked messages when it resumes at another node.
-		 */
-		r->consumers[k].handle = 0;
-		r->consumers[k].resumes = true;
-		r->consumers[k].evicted_ns = sim_now(r->sim);
-		r->consumers[k].evicted_while_cut = r->cut[node] != 0;
-		run_schedule(r, 50 * RP_NS_PER_MS, ACTION_OPEN, k);
-		return;
-	}
-	consumer_release(r, k);
-	run_schedule(r, RP_NS_PER_S, ACTION_OPEN, k);
+	if (node >= 0 && !r->faults_ended)
+		clients_put(r, queue, (unsigned)node);
 }
 
 static void on_timer(void *ctx, uint64_t id)
@@ -252,152 +41,189 @@ static void on_timer(void *ctx, uint64_t id)
 	unsigned i = (unsigned)id;
 
 	switch ((enum action)(id >> 32)) {
-	case ACTION_PUT:
-		put(r, (unsigned)rp_rand_below(&r->rand, QUEUES));
+	case ACTION_PRODUCE:
+		put_somewhere(r, (unsigned)run_random(r, REPLY_QUEUE));
 		if (!r->faults_ended)
-			run_schedule(r, rp_rand_below(&r->rand, 100 * RP_NS_PER_MS), ACTION_PUT, 0);
+			run_schedule(r, run_random(r, SEC / 10), ACTION_PRODUCE, 0);
 		return;
-	case ACTION_BURST:
-		put(r, i);
+	case ACTION_PUT:
+		put_somewhere(r, i);
 		return;
-	case ACTION_ACK:
-		acknowledge(r, i);
+	case ACTION_WORK:
+		clients_work(r, i);
 		return;
 	case ACTION_OPEN:
-		open_consumer(r, i);
+		clients_open(r, i);
 		return;
 	case ACTION_FAULT_BEGIN:
 	case ACTION_FAULT_END:
 		faults_set(r, i, id >> 32 == ACTION_FAULT_BEGIN);
 		return;
-	case ACTION_CHECK_MEMBERSHIP:
-		order_check_membership(r);
+	case ACTION_RESTART:
+		if (sim_is_down(r->sim, i))
+			sim_restart(r->sim, i);
+		return;
+	case ACTION_WATCH_CLUSTER:
+		faults_watch_cluster(r);
 		return;
 	}
 }
-
-/* ---- running a seed ---- */
 
 static bool joined(void *ctx)
 {
 	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
-/* Returns true if the cluster still owes the delivery or the ack of a message. */
-static bool is_outstanding(const struct message *m)
+static void run_for(struct run *r, uint64_t ns)
 {
-	return m->accepted && !m->excused && !m->acked && !(m->released && m->maybe_acked);
+	sim_run_until(r->sim, sim_now(r->sim) + ns, NULL, NULL);
 }
 
-static bool settled(const struct run *r)
+static struct rp_queues_totals totals_of(struct run *r, unsigned node, unsigned shard)
 {
-	for (unsigned i = 0; i < r->count; i++)
-		if (is_outstanding(&r->messages[i]))
-			return r->fault[0] != '\0';
-	return true;
+	struct rp_queues_totals totals;
+
+	rp_queues_totals(rp_engine_queues(sim_engine(r->sim, node, shard)), &totals);
+	return totals;
 }
 
-/* Checks the state of the cluster after all traffic has ended and idle streams have closed. */
+/* Returns the number of messages, requests and transfers that the cluster still has. */
+static uint64_t work_left(struct run *r)
+{
+	uint64_t sum = 0;
+
+	for (unsigned n = 0; n < r->nodes; n++)
+		for (unsigned s = 0; s < sim_shards(r->sim, n); s++) {
+			struct rp_queues_totals t = totals_of(r, n, s);
+
+			sum += t.messages + t.pending + t.transfers;
+		}
+	return sum;
+}
+
+/* Waits until the cluster has no work left. A rejected message can be delayed for a minute. */
+static void await_quiet(struct run *r)
+{
+	for (unsigned s = 0; s < 120 && work_left(r) > 0; s++)
+		run_for(r, SEC);
+}
+
+static void check_message(struct run *r, unsigned i, bool must_succeed)
+{
+	const struct message *m = &r->messages[i];
+
+	if (m->put == PUT_PENDING)
+		fail(r, "G8: the put of message %u at node %u has no answer", i, m->node);
+	if (must_succeed && !(m->queue == JOB_QUEUE ? m->outputs_confirmed > 1 : m->acked))
+		fail(r, "G8: message %u, put on q%u at node %u, makes no progress", i, m->queue,
+			m->node);
+	if (m->put != PUT_CONFIRMED)
+		return;
+	if (m->queue != JOB_QUEUE && !m->acked && !m->may_be_gone)
+		fail(r, "G1: message %u of q%u was confirmed at node %u, and %s", i, m->queue,
+			m->node, m->attempt == 0 ? "never delivered" : "never acked");
+	if (m->queue == JOB_QUEUE && run_is_calm_since(r, m->put_ns) && m->terminals != 1)
+		fail(r, "G7: job %u has %u terminal events", i, m->terminals);
+}
+
+/* Returns the number of bytes of queue traffic that the nodes have sent to each other. */
+static uint64_t sent_bytes(struct run *r)
+{
+	uint64_t sum = 0;
+
+	for (unsigned n = 0; n < r->nodes; n++)
+		for (unsigned s = 0; s < sim_shards(r->sim, n); s++) {
+			const struct rp_stream_counters *c =
+				rp_streams_counters(rp_engine_streams(sim_engine(r->sim, n, s)));
+
+			sum += c->link_sent_bytes + c->fallback_sent_bytes;
+			if (c->violations + c->overflows > 0)
+				fail(r, "node %u shard %u has reset a faulty stream", n, s);
+		}
+	return sum;
+}
+
 static void check_end(struct run *r)
 {
+	unsigned first = r->message_count;
+	uint64_t bytes;
 	char why[400];
 
-	for (unsigned i = 0; i < r->count; i++) {
-		const struct message *m = &r->messages[i];
-
-		if (is_outstanding(m))
-			fail(r, "message %u of q%u, accepted at node %u, %s", i, m->queue, m->node,
-				m->deliveries == 0 ? "was never delivered"
-				: m->released ? "was released by its consumer and never redelivered"
-					      : "could not be acked");
+	for (unsigned i = 0; i < REPLY_QUEUE * r->nodes; i++) {
+		if (!clients_put(r, i / r->nodes, i % r->nodes))
+			fail(r, "G8: node %u accepts no put after the faults", i % r->nodes);
 	}
-	order_check(r);
+	run_for(r, 12 * SEC);
+	for (unsigned i = 0; i < r->message_count; i++)
+		check_message(r, i, i >= first);
+	if (work_left(r) > 0)
+		fail(r, "G8: the cluster keeps %" PRIu64 " messages, requests or transfers",
+			work_left(r));
 	for (unsigned n = 1; n < r->nodes; n++)
 		if (!sim_stores_equal(r->sim, 0, n, why, sizeof(why)))
 			fail(r, "stores differ: %s", why);
-	for (unsigned n = 0; n < r->nodes; n++)
-		for (unsigned s = 0; s < r->shards; s++) {
-			struct rp_engine *e = sim_engine(r->sim, n, s);
-			const char *audit = rp_queue_audit(rp_engine_queues(e));
-			struct rp_deliver_info info;
-			struct rp_queue_totals t;
-
-			rp_deliver_info(rp_engine_deliver(e), 0, &info);
-			rp_queue_get_totals(rp_engine_queues(e), &t);
-			if (info.streams_out > 0 || info.streams_in > 0 || info.messages > 0)
-				fail(r, "node %u shard %u has %u+%u streams, %u messages on them",
-					n, s, info.streams_out, info.streams_in, info.messages);
-			if (t.requests > 0)
-				fail(r, "node %u shard %u: %u requests have no response", n, s,
-					t.requests);
-			if (rp_deliver_counters(rp_engine_deliver(e))->controls_framed >
-				CONTROLS_MAX)
-				fail(r, "node %u shard %u sent too many control messages", n, s);
-			if (audit)
-				fail(r, "node %u shard %u: %s", n, s, audit);
-		}
+	bytes = sent_bytes(r);
+	run_for(r, 4 * SEC);
+	if (sent_bytes(r) != bytes)
+		fail(r, "the nodes of an idle cluster exchange queue frames");
 }
 
-/* Checks that every queue still accepts and delivers a message after the faults have ended. */
-static void check_alive(struct run *r)
+/* Returns the sum of the counter dispatchers_lost over all nodes except the node with id `except`. */
+static uint64_t dispatchers_lost(struct run *r, uint64_t except)
 {
-	unsigned first = r->count;
+	uint64_t sum = 0;
 
-	for (unsigned q = 0; q < QUEUES; q++) {
-		struct message *m = &r->messages[r->count];
-		uint32_t value = r->count;
-		char queue[16];
+	for (unsigned n = 0; n < r->nodes; n++)
+		for (unsigned s = 0; sim_node_id(n) != except && s < sim_shards(r->sim, n); s++)
+			sum += totals_of(r, n, s).counters.dispatchers_lost;
+	return sum;
+}
 
-		*m = (struct message){.queue = q, .node = q % r->nodes, .put_ns = sim_now(r->sim)};
-		queue_name(q, queue);
-		if (sim_put(r->sim, m->node, queue, "last", &value, sizeof(value),
-			    token_of(ACTION_PUT, r->count)) != 0)
-			fail(r, "a put at node %u could not start after the faults had ended",
-				m->node);
-		order_put(r, r->count);
-		r->count++;
+/* Crashes the dispatcher of q0. The survivors must count the loss (G5). */
+static void check_loss_is_counted(struct run *r)
+{
+	const struct rp_span name = {(const uint8_t *)"q0", 2};
+	unsigned shard = rp_hash_pick(rp_queue_hash(name.data, name.length), sim_shards(r->sim, 0));
+	uint64_t before;
+	struct rp_queue_info info = {0};
+
+	rp_queue_info(rp_engine_queues(sim_engine(r->sim, 0, shard)), name, &info);
+	if (info.dispatcher == 0) {
+		fail(r, "G8: node 0 knows no dispatcher of q0");
+		return;
 	}
-	sim_run_until(r->sim, sim_now(r->sim) + 20 * RP_NS_PER_S, NULL, NULL);
-	for (unsigned i = first; i < r->count; i++)
-		if (!r->messages[i].accepted || !r->messages[i].acked)
-			fail(r, "q%u is stuck: a put at node %u was %s", r->messages[i].queue,
-				r->messages[i].node,
-				!r->messages[i].answered   ? "never completed"
-				: !r->messages[i].accepted ? "refused"
-							   : "not delivered");
+	before = dispatchers_lost(r, info.dispatcher);
+	r->calm_since_ns = RP_NEVER;
+	faults_kill(r, (unsigned)(info.dispatcher - sim_node_id(0)));
+	run_for(r, 5 * SEC);
+	if (dispatchers_lost(r, info.dispatcher) == before)
+		fail(r, "G5: no node has counted the loss of a dispatcher");
 }
 
 /* Runs the phases of a seed: joining, traffic with faults, recovery, and the final checks. */
 static void drive(struct run *r, unsigned kinds)
 {
-	if (!sim_run_until(r->sim, sim_now(r->sim) + 30 * RP_NS_PER_S, joined, r)) {
+	if (!sim_run_until(r->sim, sim_now(r->sim) + 30 * SEC, joined, r)) {
 		fail(r, "the nodes did not join within 30 s");
 		return;
 	}
-	order_check_membership(r);
-	for (unsigned k = 0; k < CONSUMERS_MAX; k++) {
-		struct consumer *c = &r->consumers[k];
-
-		c->queue = k / 3;
-		c->node = (unsigned)rp_rand_below(&r->rand, r->nodes);
-		for (unsigned b = 0; b < RP_UUID_BYTES; b++)
-			c->uuid[b] = (uint8_t)rp_rand_u64(&r->rand);
-		open_consumer(r, k);
-	}
+	run_for(r, SEC / 10);
+	faults_watch_cluster(r);
+	clients_start(r);
 	faults_schedule(r, kinds);
-	run_schedule(r, 0, ACTION_PUT, 0);
-	sim_run_until(r->sim, sim_now(r->sim) + FAULT_PERIOD_NS + 14 * RP_NS_PER_S, NULL, NULL);
+	run_schedule(r, 0, ACTION_PRODUCE, 0);
+	/* The last stop or fault has ended after this time. */
+	run_for(r, FAULT_PERIOD_NS + 17 * SEC);
 	r->faults_ended = true;
 	faults_clear(r);
-	if (!sim_run_until(r->sim, sim_now(r->sim) + 120 * RP_NS_PER_S, joined, r))
-		fail(r, "the nodes did not join again within 120 s");
-	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
-		open_consumer(r, k);
-	for (unsigned s = 0; s < 120 && !settled(r); s++)
-		sim_run_until(r->sim, sim_now(r->sim) + RP_NS_PER_S, NULL, NULL);
-	check_alive(r);
-	sim_run_until(r->sim, sim_now(r->sim) + 70 * RP_NS_PER_S, NULL, NULL);
+	if (!sim_run_until(r->sim, sim_now(r->sim) + 120 * SEC, joined, r)) {
+		fail(r, "G8: the nodes did not join again within 120 s");
+		return;
+	}
+	run_for(r, 9 * SEC);
+	await_quiet(r);
 	check_end(r);
+	check_loss_is_counted(r);
 }
 
 static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained, bool verbose)
@@ -405,7 +231,10 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 	struct run *r = calloc(1, sizeof(*r));
 	struct sim_options options = {
 		.nodes = 3 + seed % 2,
-		.shards = seed % 3 == 0 ? 4 : 1 + seed % 2,
+		.shards = seed % 3 == 0 ? 4 : 1 + seed / 2 % 2,
+		.mixed_shards = seed % 7 < 2,
+		.shard_ring_slots = seed % 11 < 4 ? 4 : 0,
+		.buffers = 4095,
 		.seed = seed,
 		.network = {.drop = 0.002,
 			.reorder = 0.002,
@@ -416,12 +245,8 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 		.message_bytes_max = 1 << 16,
 		.verbose = verbose,
 	};
-	struct sim_hooks hooks = {.ctx = r,
-		.answered = on_answered,
-		.delivered = on_delivered,
-		.withdrawn = on_withdrawn,
-		.ended = on_ended,
-		.timer = on_timer};
+	struct sim_hooks hooks = clients_hooks(r);
+	unsigned harmless = faults_valid_kinds(kinds, false);
 	const char *leak;
 	bool ok;
 
@@ -430,14 +255,14 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 	options.stacks = options.shards == 4 ? SIM_STACKS_RSS : SIM_STACKS_ONE;
 	r->rand = (struct rp_rand){seed * 3 + 1};
 	r->nodes = options.nodes;
-	r->shards = options.shards;
-	r->links = options.links;
-	r->connected_since_ns = RP_NEVER;
+	hooks.timer = on_timer;
+	hooks.stopped = faults_on_stopped;
 	r->verbose = verbose;
 	r->chained = chained;
 	r->trace = trace;
 	r->sim = sim_create(&options, &hooks);
-	drive(r, kinds);
+	drive(r, seed / 2 % 4 == 0 && harmless ? harmless : kinds);
+	r->verbose = false;
 	leak = sim_destroy(r->sim);
 	if (leak)
 		fail(r, "%s", leak);
@@ -446,8 +271,8 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 		printf("FAILED seed %" PRIu64 ": %s\nreplay: sim_cluster --seed %" PRIu64
 		       " --kinds 0x%x%s --verbose\n",
 			seed, r->fault, seed, kinds, chained ? " --chained" : "");
-	else if (verbose)
-		printf("seed %" PRIu64 ": %u messages\n", seed, r->count);
+	total_count += r->message_count;
+	total_strict += r->strict_count;
 	fflush(stdout);
 	free(r);
 	return ok;
@@ -456,7 +281,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 int main(int argc, char **argv)
 {
 	uint64_t seed = 1, seeds = 1, failed = 0;
-	unsigned kinds = faults_valid_kinds(UINT32_MAX);
+	unsigned kinds = faults_valid_kinds(UINT32_MAX, true);
 	unsigned trace = UINT32_MAX;
 	bool chained = false, verbose = false;
 
@@ -479,7 +304,7 @@ int main(int argc, char **argv)
 		else if (!strcmp(argv[i - 1], "--trace"))
 			trace = (unsigned)strtoul(v, NULL, 10);
 		else if (!strcmp(argv[i - 1], "--kinds"))
-			kinds = faults_valid_kinds((unsigned)strtoul(v, NULL, 0));
+			kinds = faults_valid_kinds((unsigned)strtoul(v, NULL, 0), true);
 		else
 			return fprintf(stderr, "unknown argument %s\n", argv[i - 1]), 2;
 	}
@@ -489,6 +314,8 @@ int main(int argc, char **argv)
 	sim_eal_start();
 	for (uint64_t s = seed; s < seed + seeds; s++)
 		failed += !run_seed(s, kinds, trace, chained, verbose);
-	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", seeds - failed, failed);
+	printf("%" PRIu64 " passed, %" PRIu64 " failed; %" PRIu64 " of %" PRIu64
+	       " messages began without a failure\n",
+		seeds - failed, failed, total_strict, total_count);
 	return failed ? 1 : 0;
 }

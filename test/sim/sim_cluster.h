@@ -4,12 +4,12 @@
 /*
  * The state of one run of sim_cluster, which these files share:
  *
- *   sim_cluster.c     the clients, the main checks and the command line
- *   cluster_faults.c  fault injection
- *   cluster_order.c   the check of message order
- *   cluster_run.c     logging, timers and other helpers
+ *   sim_cluster.c      the phases of a run, the final checks and the command line
+ *   cluster_clients.c  the clients, and the checks of each event that a client sees
+ *   cluster_faults.c   fault injection
+ *   cluster_run.c      logging, timers and other helpers
  *
- * Messages and consumers are identified by their index in struct run.
+ * Messages, deliveries and consumers are identified by their index in struct run.
  */
 
 #include <inttypes.h>
@@ -17,107 +17,95 @@
 #include "sim.h"
 
 #define QUEUES 12
-#define CONSUMERS_MAX (QUEUES * 3)
-/* The first SINGLE_QUEUES queues have one consumer each, and the other queues have three. */
+/* The first SINGLE_QUEUES queues and the reply queue have one consumer, and the others three. */
 #define SINGLE_QUEUES 4
+#define JOB_QUEUE (QUEUES - 2)
+#define REPLY_QUEUE (QUEUES - 1)
+#define CONSUMERS_MAX (QUEUES * 3)
 #define MESSAGES_MAX 4096
-/* Each fault begins in the middle of a 6 ms burst of puts on one queue. */
-#define BURST_MESSAGES 300
-#define BURST_STEP_NS (20 * RP_NS_PER_US)
+#define TASKS_MAX (4 * MESSAGES_MAX)
 #define FAULTS_MAX 64
 /** The period in which faults begin. */
 #define FAULT_PERIOD_NS (40 * RP_NS_PER_S)
+#define JOB_TTL_MS 40000
 
-/*
- * The purpose of a timer or request. A token has the action in its upper half and an index below.
- */
+/** The purpose of a timer or request. A token has the action above an index of 32 bits. */
 enum action {
-	ACTION_PUT = 1,
-	ACTION_BURST, /* A put of a burst. The index is the queue. */
-	ACTION_ACK,
+	ACTION_PRODUCE = 1, /* Puts a message on a random queue, and schedules itself. */
+	ACTION_PUT,	    /* As a timer, puts on a queue. As a request, the put of a message. */
+	ACTION_WORK,	    /* The next step of a task. */
 	ACTION_OPEN,
 	ACTION_FAULT_BEGIN,
 	ACTION_FAULT_END,
-	ACTION_CHECK_MEMBERSHIP, /* Checks whether all nodes are connected. */
+	ACTION_RESTART,
+	ACTION_WATCH_CLUSTER,
 };
 
-/* A queue's dispatcher and epoch, as the producer's node knew them at some moment. */
-struct owner {
-	uint64_t dispatcher;
-	uint32_t epoch;
-};
-
-/**
- * The history of a message. `accepted` means that its put succeeded, and `excused` means that a
- * crash may have destroyed the message.
- */
+/** The history of a plain message or a job. */
 struct message {
-	unsigned delivered_at; /* The node of the last delivery. */
 	unsigned queue, node;
-	bool put, accepted, answered, acked, excused;
-	bool maybe_acked; /* An ack was sent, and may have succeeded. */
+	uint32_t length;
 	uint64_t put_ns;
-	unsigned incarnation; /* The incarnation of the producer's node. */
-	struct owner owner_at_put, owner_at_response;
-	bool connected; /* All nodes were connected from before the put until its response. */
-	unsigned deliveries;
-	/* The last delivery. */
+	enum { PUT_PENDING, PUT_CONFIRMED, PUT_REFUSED, PUT_UNKNOWN } put;
+	bool acked;
+	/* A crash has destroyed a copy, or an ack has had an unknown outcome. */
+	bool may_be_gone;
+	bool released; /* The last consumer has given the message up, or has disappeared. */
 	unsigned consumer;
-	uint32_t generation;
-	uint64_t idx;
-	bool released; /* The consumer can no longer ack the message. */
-	/* The first delivery. */
-	unsigned first_consumer;
-	uint32_t first_generation, first_attempt;
+	uint32_t attempt; /* The delivery count of the last delivery, or 0. */
+	unsigned outputs_confirmed, outputs_seen, terminals;
 };
 
-/** A client that consumes from one queue. */
+/** A delivery that a client is working on. */
+struct task {
+	unsigned consumer, message;
+	uint32_t generation;
+	uint64_t id;
+	unsigned outputs;
+	int node;      /* The node at which a request is pending, or -1. */
+	bool repeated; /* An earlier request may have succeeded. */
+	bool giving_up, done;
+};
+
+/** A client that consumes from one queue. The client resumes whenever its watch ends. */
 struct consumer {
 	unsigned queue, node;
 	uint8_t uuid[RP_UUID_BYTES];
-	uint64_t handle;	/* 0 while the consumer is disconnected. */
-	uint32_t generation;	/* Grows with each watch that does not resume. */
-	int64_t revision;	/* The revision of the last delivery. */
-	bool resumes;		/* The consumer is about to resume at another node. */
-	bool returns;		/* The consumer is about to resume at the same node. */
-	uint64_t evicted_ns;	/* When a draining node evicted the consumer, or 0. */
-	bool evicted_while_cut; /* A path from the evicting node was cut at that time. */
-};
-
-/* Two messages from the same node that a consumer received in the wrong order. */
-struct swapped {
-	unsigned earlier, run_schedule, consumer;
+	uint64_t handle;     /* 0 while the client is disconnected. */
+	uint32_t generation; /* Increases when the client crashes and forgets its tasks. */
+	int64_t revision;    /* The revision to resume from, or 0 to start afresh. */
+	int last_first[SIM_NODES_MAX]; /* The latest first delivery from each producer's node. */
 };
 
 /** A fault and its targets: two nodes, or a queue and one of its consumers. */
 struct fault {
 	unsigned kind, a, b;
+	uint64_t lasts_ns;
 };
 
 struct run {
 	struct sim *sim;
 	struct rp_rand rand;
-	unsigned nodes, shards, links, count, done;
+	unsigned nodes;
 	/* Two of three faults begin shortly after the previous fault began or ended. */
 	bool chained;
 	bool faults_ended; /* The run makes no more faults and no more random puts. */
 	struct message messages[MESSAGES_MAX];
+	struct task tasks[TASKS_MAX];
+	unsigned message_count, task_count;
 	struct consumer consumers[CONSUMERS_MAX];
 	uint64_t handles;
 	struct fault faults[FAULTS_MAX];
-	unsigned fault_count;
-	unsigned incarnations[SIM_NODES_MAX];
-	/* For each node, a bit mask of the nodes that it cannot reach. */
-	unsigned cut[SIM_NODES_MAX];
-	bool isolated[SIM_NODES_MAX][SIM_NODES_MAX]; /* Pairs that zone rules separate. */
-	uint64_t
-		connected_since_ns; /* The time since which all nodes are connected, or RP_NEVER. */
-	struct swapped swapped[MESSAGES_MAX];
-	unsigned swapped_count;
+	unsigned failures; /* The faults in progress that the guarantees count as failures. */
+	/* When the cluster had recovered from its last failure. The time may lie in the future. */
+	uint64_t calm_since_ns;
+	unsigned strict_count; /* The messages to which all guarantees applied. */
 	bool verbose;
 	unsigned trace; /* The message whose steps are logged. */
 	char fault[512];
 };
+
+/* ---- cluster_run.c ---- */
 
 /** Marks the run as failed, with a printf-style reason. Only the first reason is kept. */
 __attribute__((format(printf, 2, 3))) void fail(struct run *r, const char *format, ...);
@@ -131,14 +119,45 @@ uint64_t token_of(enum action action, unsigned i);
 /** Schedules an action with index `i`, to run `ns` nanoseconds from now. */
 void run_schedule(struct run *r, uint64_t ns, enum action action, unsigned i);
 
-/**
- * Records that consumer `k` has disconnected for good, so that its unacked messages may be
- * redelivered.
- */
-void consumer_release(struct run *r, unsigned k);
+/** Returns a random number below `n`. */
+uint64_t run_random(struct run *r, uint64_t n);
 
-/** Returns the bit mask `kinds` without the bits that name no kind of fault. */
-unsigned faults_valid_kinds(unsigned kinds);
+/** Returns true if no failure, and no recovery from a failure, has happened since `since_ns`. */
+bool run_is_calm_since(const struct run *r, uint64_t since_ns);
+
+/** Writes the name of a queue to `out`. */
+void run_queue_name(unsigned queue, char out[16]);
+
+/* ---- cluster_clients.c ---- */
+
+/** Returns the hooks of the clients. The caller adds `timer` and `stopped`. */
+struct sim_hooks clients_hooks(struct run *r);
+
+/** Creates the consumers and connects each to a random node. */
+void clients_start(struct run *r);
+
+/** Puts a message or a job through a node. Returns false if the put could not start. */
+bool clients_put(struct run *r, unsigned queue, unsigned node);
+
+/** Returns `preferred` if that node serves clients, otherwise another such node, or -1. */
+int clients_pick_node(struct run *r, unsigned preferred);
+
+/** Connects consumer `k` unless it is connected, and keeps trying after a refusal. */
+void clients_open(struct run *r, unsigned k);
+
+/** Makes the next request of task `i`. */
+void clients_work(struct run *r, unsigned i);
+
+/** Closes the watch of consumer `k`, which soon reconnects. After a `crash`, it starts afresh. */
+void clients_disconnect(struct run *r, unsigned k, bool crash);
+
+/** Breaks the connections of all clients to a node that has exited or does not respond. */
+void clients_leave_node(struct run *r, unsigned node);
+
+/* ---- cluster_faults.c ---- */
+
+/** Returns the bit mask `kinds` without unknown bits, and without failures unless `failures`. */
+unsigned faults_valid_kinds(unsigned kinds, bool failures);
 
 /** Draws two to nine random faults of the given kinds, and schedules their beginnings and ends. */
 void faults_schedule(struct run *r, unsigned kinds);
@@ -146,26 +165,14 @@ void faults_schedule(struct run *r, unsigned kinds);
 /** Begins or ends the fault with index `i`. */
 void faults_set(struct run *r, unsigned i, bool on);
 
+/** Ends the process of a node that has stopped, and schedules its restart. `ctx` is the run. */
+void faults_on_stopped(void *ctx, unsigned node);
+
+/** Ends the process of a running node at once. */
+void faults_kill(struct run *r, unsigned node);
+
+/** Updates run.calm_since_ns, and schedules itself again. */
+void faults_watch_cluster(struct run *r);
+
 /** Restores all nodes, paths and options, regardless of how the faults overlapped. */
 void faults_clear(struct run *r);
-
-/* Records the dispatcher and the node's incarnation at the time that message `i` is put. */
-void order_put(struct run *r, unsigned i);
-
-/** Records the dispatcher and the cluster's connectivity when the put of message `i` completes. */
-void order_put_completed(struct run *r, unsigned i);
-
-/** Updates run.connected_since_ns, and schedules itself again. */
-void order_check_membership(struct run *r);
-
-/**
- * Records the first delivery of message `i` to consumer `k`, and notes a possible reordering. Call
- * this function before counting the delivery.
- */
-void order_delivered(struct run *r, unsigned i, unsigned k, uint32_t attempt);
-
-/**
- * Fails the run if a noted reordering violates the guarantee. Call this function at the end of the
- * run.
- */
-void order_check(struct run *r);

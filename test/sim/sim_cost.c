@@ -21,6 +21,9 @@
 
 #define NODES 9
 #define TRIPS 20
+/* The value is so much larger than the framing that the traffic shows how often the value crosses.
+ */
+#define VALUE_BYTES 8000
 #define SEC RP_NS_PER_S
 
 /* A placement: the nodes of the two clients and the two dispatchers, and the expected costs. */
@@ -54,14 +57,13 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	r->deleted += a->deleted;
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
-	const uint8_t *value, size_t value_length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d)
 {
 	struct run *r = ctx;
 
 	r->delivered++;
 	r->idx = d->message_id;
-	sim_consumer_written(r->sim, node, consumer, d->message_id);
+	sim_consumer_written(r->sim, node, consumer, d->revision);
 }
 
 static bool is_joined(void *ctx)
@@ -76,36 +78,27 @@ static bool never(void *ctx)
 
 static void settle(struct run *r)
 {
-	sim_run_until(r->sim, sim_now(r->sim) + SEC / 2, never, r);
+	sim_run_until(r->sim, sim_now(r->sim) + SEC / 10, never, r);
 }
 
-/* Returns the number of messages with a payload that a node has sent. */
-static uint64_t payloads(struct run *r, unsigned node)
+static const struct rp_stream_counters *streams_of(struct run *r, unsigned node)
 {
-	const struct rp_deliver_counters *c =
-		rp_deliver_counters(rp_engine_deliver(sim_engine(r->sim, node, 0)));
-
-	return c->forwards_streamed + c->deliveries_streamed + c->forwards_grpc +
-	       c->deliveries_grpc;
+	return rp_streams_counters(rp_engine_streams(sim_engine(r->sim, node, 0)));
 }
 
-/* Returns the number of control messages that all nodes have sent. */
-static uint64_t controls(struct run *r)
+/* Returns the number of bytes that all nodes have sent to each other. */
+static uint64_t sent_bytes(struct run *r)
 {
 	uint64_t sum = 0;
 
-	for (unsigned i = 0; i < NODES; i++) {
-		const struct rp_deliver_counters *c =
-			rp_deliver_counters(rp_engine_deliver(sim_engine(r->sim, i, 0)));
-
-		sum += c->controls_framed + c->controls_grpc;
-	}
+	for (unsigned i = 0; i < NODES; i++)
+		sum += streams_of(r, i)->link_sent_bytes + streams_of(r, i)->fallback_sent_bytes;
 	return sum;
 }
 
 static uint64_t received(struct run *r, unsigned node)
 {
-	return rp_deliver_counters(rp_engine_deliver(sim_engine(r->sim, node, 0)))->received;
+	return streams_of(r, node)->link_received_bytes;
 }
 
 static void uuid_of(uint8_t uuid[RP_UUID_BYTES], uint64_t number)
@@ -150,13 +143,27 @@ static uint64_t place(struct run *r, const char *queue, unsigned dispatcher, uns
 	return consumer(r, at, queue, "");
 }
 
-static void one_way(struct run *r, unsigned from, const char *queue)
+/* Sends a message, and returns how often its value has crossed between two nodes. */
+static uint64_t one_way(struct run *r, unsigned from, const char *queue)
 {
+	static const uint8_t value[VALUE_BYTES];
+	uint64_t before = sent_bytes(r);
 	unsigned was = r->delivered;
 
-	RP_ASSERT(sim_put(r->sim, from, queue, "t", "x", 1, 7) == 0);
+	RP_ASSERT(sim_put(r->sim, from, queue, "t", value, sizeof(value), 7) == 0);
 	settle(r);
 	RP_ASSERT(r->delivered == was + 1);
+	return (sent_bytes(r) - before) / VALUE_BYTES;
+}
+
+/* Returns the number of frames that all nodes have sent on their streams. */
+static uint64_t controls(struct run *r)
+{
+	uint64_t sum = 0;
+
+	for (unsigned i = 0; i < NODES; i++)
+		sum += streams_of(r, i)->frames_sent;
+	return sum;
 }
 
 /*
@@ -179,28 +186,27 @@ static uint64_t acknowledge(struct run *r, unsigned node, const char *queue, uin
 static bool run_scenario(struct run *r, const struct row *w, unsigned number)
 {
 	char ask[16], tell[16];
-	uint64_t before[NODES], received_before[NODES], trip = 0, acks = 0, worker, requester;
+	uint64_t received_before[NODES], trip = 0, acks = 0, worker, requester;
 	bool good = true;
 
 	snprintf(ask, sizeof(ask), "ask%u", number);
 	snprintf(tell, sizeof(tell), "tell%u", number);
 	worker = place(r, ask, w->request_at, w->worker);
 	requester = place(r, tell, w->reply_at, w->requester);
-	for (unsigned i = 0; i < NODES; i++) {
-		before[i] = payloads(r, i);
+	/* Let the sessions of the previous placement end. */
+	sim_run_until(r->sim, sim_now(r->sim) + 2 * SEC, NULL, NULL);
+	for (unsigned i = 0; i < NODES; i++)
 		received_before[i] = received(r, i);
-	}
 	for (unsigned i = 0; i < TRIPS; i++) {
-		one_way(r, w->requester, ask);
+		trip += one_way(r, w->requester, ask);
 		acks += acknowledge(r, w->worker, ask, worker);
-		one_way(r, w->worker, tell);
+		trip += one_way(r, w->worker, tell);
 		acks += acknowledge(r, w->requester, tell, requester);
 	}
 	for (unsigned i = 0; i < NODES; i++) {
 		bool named = i == w->requester || i == w->worker || i == w->request_at ||
 			     i == w->reply_at;
 
-		trip += payloads(r, i) - before[i];
 		good = good && (named || received(r, i) == received_before[i]);
 	}
 	good = good && trip == (uint64_t)w->trip * TRIPS && acks == (uint64_t)w->acks * TRIPS;

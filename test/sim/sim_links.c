@@ -89,21 +89,20 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	feed(r);
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
-	const uint8_t *value, size_t length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d)
 {
 	struct run *r = ctx;
 	uint32_t number;
 	unsigned q = (unsigned)consumer - 1;
 
-	if (length != r->size) {
+	if (d->value.length != r->size) {
 		r->fault = "a message arrived with the wrong length";
 		return;
 	}
-	memcpy(&number, value, sizeof(number));
+	memcpy(&number, d->value.data, sizeof(number));
 	if (number != r->expected[q]++)
 		r->fault = "a message arrived twice or out of order";
-	sim_consumer_written(r->sim, node, consumer, d->message_id);
+	sim_consumer_written(r->sim, node, consumer, d->revision);
 	r->acks[r->ack_last % ACKS].idx = d->message_id;
 	r->acks[r->ack_last % ACKS].queue = q;
 	sim_at(r->sim, sim_now(r->sim), r->ack_last++);
@@ -133,7 +132,7 @@ static bool finished(void *ctx)
 {
 	struct run *r = ctx;
 
-	return r->done == r->count || r->fault;
+	return (r->done == r->count && r->ack_last == r->count) || r->fault;
 }
 
 /*

@@ -42,14 +42,13 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	r->answered++;
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
-	const uint8_t *value, size_t value_length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d)
 {
 	struct run *r = ctx;
 
 	r->delivered++;
 	r->idx = d->message_id;
-	sim_consumer_written(r->sim, node, consumer, d->message_id);
+	sim_consumer_written(r->sim, node, consumer, d->revision);
 }
 
 static bool is_joined(void *ctx)

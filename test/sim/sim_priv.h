@@ -29,6 +29,7 @@ enum event_type {
 	EVENT_DIALED,
 	EVENT_REQUEST,	/* A gRPC request arrives at the called node. */
 	EVENT_RESPONSE, /* A gRPC response or failure arrives at the caller. */
+	EVENT_STOP,	/* The stop phase in `token` has finished or timed out. */
 	EVENT_TIMER,
 };
 
@@ -78,6 +79,7 @@ struct sim_client {
 	struct sim_node *node;
 	uint64_t handle;   /* The scenario's token or consumer handle. */
 	uint64_t consumer; /* The broker's id of a consumer. */
+	uint8_t bytes[];   /* The name, key and value of a request. */
 };
 
 /** A simulated node. The pools and the injected faults survive a crash. */
@@ -85,7 +87,12 @@ struct sim_node {
 	struct sim *sim;
 	unsigned index;
 	uint64_t id;
+	struct sim_options options; /* The cluster's options, with this node's number of shards. */
 	bool down;
+	uint64_t frozen_until_ns;
+	enum rp_ring_stop_phase stop_phase;
+	unsigned shards_stopped;
+	struct rp_queue_budget budget;
 	uint32_t incarnation; /* The number of crashes so far. */
 	int64_t skew_us;      /* The error of the wall clock. */
 	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */
@@ -97,6 +104,7 @@ struct sim_node {
 	struct rp_place place;
 	/* The number of messages in the rings from and to the control thread, for each shard. */
 	uint32_t to_shard[SIM_SHARDS_MAX], to_control[SIM_SHARDS_MAX];
+	uint32_t between_shards[SIM_SHARDS_MAX][SIM_SHARDS_MAX]; /* By sender and receiver. */
 	rp_repl_peer_id peers[SIM_NODES_MAX];
 	bool peer_open[SIM_NODES_MAX];
 	bool isolated[SIM_NODES_MAX]; /* The nodes that the zone rules exclude. */
@@ -145,7 +153,7 @@ void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns);
 /** Schedules a run of the node's broker, unless a run is already due by `at_ns`. */
 void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 
-/* Returns the index of the shard that leads the bundles on every node. */
+/* Returns the index of the shard that leads a node's bundles. */
 unsigned sim_link_shard(const struct sim_options *o);
 
 /** Creates the broker and the shard engines of a node, for the first start or after a crash. */
@@ -168,7 +176,8 @@ void sim_response(struct sim_node *n, unsigned caller, int kind, struct rp_span 
 	uint64_t token, bool failed);
 
 /* Adds a client to one of a node's lists. sim_node_free() frees the clients that remain. */
-struct sim_client *sim_client_new(struct sim_node *n, struct rp_list *list, uint64_t handle);
+struct sim_client *sim_client_new(
+	struct sim_node *n, struct rp_list *list, uint64_t handle, size_t bytes);
 /* Removes a client from its list and frees it. */
 void sim_client_free(struct sim_client *client);
 /* Passes the result of a request to the scenario, and frees the struct sim_client `ctx`. */

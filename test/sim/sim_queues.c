@@ -158,8 +158,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	feed(r);
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
-	const uint8_t *value, size_t length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d)
 {
 	struct run *r = ctx;
 	struct consumer *k = &r->consumer[consumer - 1];
@@ -176,8 +175,8 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 	}
 	m = &r->messages[i];
 	value_fill(i, m->length, expected);
-	if (length != m->length || memcmp(value, expected, length) != 0)
-		fail(r, "message %u arrived corrupted: %zu bytes, expected %u", i, length,
+	if (d->value.length != m->length || memcmp(d->value.data, expected, m->length) != 0)
+		fail(r, "message %u arrived corrupted: %zu bytes, expected %u", i, d->value.length,
 			m->length);
 	if (++m->delivered > 1)
 		fail(r, "message %u was delivered %u times (attempt %u)", i, m->delivered,
@@ -195,17 +194,19 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 	m->ack_node = rp_rand_below(sim_rand(r->sim), 8) == 0
 			      ? (unsigned)rp_rand_below(sim_rand(r->sim), r->nodes)
 			      : k->node;
-	sim_consumer_written(r->sim, node, consumer, d->message_id);
+	sim_consumer_written(r->sim, node, consumer, d->revision);
 	sim_at(r->sim, sim_now(r->sim) + rp_rand_below(sim_rand(r->sim), 3 * RP_NS_PER_MS),
 		TIMER_ACK | i);
 }
 
-static void on_withdrawn(void *ctx, unsigned node, uint64_t consumer, uint64_t idx)
+static void on_withdrawn(
+	void *ctx, unsigned node, uint64_t consumer, uint64_t idx, int64_t revision)
 {
 	struct run *r = ctx;
 
-	fail(r, "a delivery (message id %" PRIu64 ") was withdrawn from consumer %" PRIu64, idx,
-		consumer);
+	if (idx != 0)
+		fail(r, "a delivery (message id %" PRIu64 ") was withdrawn from consumer %" PRIu64,
+			idx, consumer);
 }
 
 static void on_ended(void *ctx, unsigned node, uint64_t consumer, const char *reason)
@@ -287,18 +288,16 @@ static void check_idle(struct run *r, const struct parameters *p)
 {
 	for (unsigned n = 0; n < p->nodes; n++)
 		for (unsigned s = 0; s < p->shards; s++) {
-			struct rp_queues *q = rp_engine_queues(sim_engine(r->sim, n, s));
-			struct rp_queue_totals t;
-			const char *audit = rp_queue_audit(q);
+			struct rp_engine *e = sim_engine(r->sim, n, s);
+			struct rp_queues_totals t;
 
-			rp_queue_get_totals(q, &t);
-			if (t.messages > 0 || t.holds > 0 || t.requests > 0)
+			rp_queues_totals(rp_engine_queues(e), &t);
+			if (t.messages > 0 || t.pending > 0 ||
+				!rp_streams_idle(rp_engine_streams(e)))
 				fail(r,
-					"node %u shard %u still has %u messages, %u deliveries, %u requests at "
-					"the end",
-					n, s, t.messages, t.holds, t.requests);
-			if (audit)
-				fail(r, "node %u shard %u: %s", n, s, audit);
+					"node %u shard %u still has %" PRIu64
+					" messages and %u requests at the end",
+					n, s, t.messages, t.pending);
 		}
 }
 
@@ -345,6 +344,7 @@ static bool run_seed(uint64_t seed, const struct parameters *p)
 			.jitter_ns = 2000},
 		.call_delay_ns = 200000,
 		.unary_fallback = p->fallback,
+		.shard_ring_slots = seed % 2 ? 4 : 0,
 		.message_bytes_max = 1 << 16,
 		.verbose = p->verbose,
 	};
