@@ -517,7 +517,7 @@ static void place(struct rp_queues *qs, struct queue *q)
 	}
 	t = transfer_new(qs, q);
 	t->to.node = node;
-	t->grant.pinned = !draining && (q->pinned || t->state->pin_node == node);
+	t->grant.pinned = !draining && t->state->pin_node == node;
 	COUNT(qs, q, pins, !draining && q->pinned);
 	send_offer(qs, t);
 }

@@ -93,11 +93,8 @@ def streams_by_link(c, k):
     for n in c.nodes:
         (row,) = links_of(n)
         lines = row["bundle_links"]
-        assert sum(x["streams_out"] for x in lines) == row["streams_out"] > 0, row
-        assert sum(x["streams_in"] for x in lines) == row["streams_in"], row
-        for x in lines:
-            assert (x["streams_out"] + x["streams_in"] > 0) <= (x["frames_sent"] + x["frames_received"] > 0), x
-        assert k == 1 or sum(x["frames_sent"] > 0 for x in lines) > 1, lines
+        assert [x["streams"] for x in lines] == [SHARDS // k] * k and row["streams"] == SHARDS, row
+        assert all(x["frames_sent"] > 0 and x["frames_received"] > 0 for x in lines), lines
 
 
 def bundle(binaries, port, k, kind=Cluster):
@@ -120,11 +117,9 @@ def bundle(binaries, port, k, kind=Cluster):
         before = [n.stats() for n in c.nodes]
         order_is_kept(a, b)
         after = [n.stats() for n in c.nodes]
-        streamed = sum(y["stream_forwards_streamed"] - x["stream_forwards_streamed"]
-                       for x, y in zip(before, after))
-        unary = sum(y["stream_forwards_grpc"] - x["stream_forwards_grpc"]
-                    for x, y in zip(before, after))
-        assert streamed == QUEUES * MESSAGES and unary == 0, (streamed, unary)
+        streamed, linked, fallback = (sum(y[name] - x[name] for x, y in zip(before, after)) for name in (
+            "queue_puts_forwarded", "stream_link_sent_bytes", "stream_fallback_sent_bytes"))
+        assert streamed == QUEUES * MESSAGES and linked > 0 and fallback == 0, (streamed, linked, fallback)
         streams_by_link(c, k)
         print(f"  {streamed} messages of {QUEUES} queues arrived in order over streams; links on shards",
               [link["shards"] for n in c.nodes for link in links_of(n)], links_of(a)[0]["placement"])
@@ -155,7 +150,35 @@ def another_k(binaries, port):
             "get", "--print-value-only", "/q/k").stdout.strip())
         c.nodes[0].etcdctl("put", "/q/k/producer/one", "one")
         w.wait("one", 20)
+        assert all(n.stats()["stream_fallback_sent_bytes"] > 0 for n in c.nodes)
         print("  refused:", [link["last_refusal"] for n in c.nodes for link in links_of(n)])
+
+
+def other_shards(binaries, port):
+    print("nodes with 4 and 3 shards exchange small and large messages, on links and on the gRPC fallback")
+    with Cluster(binaries, port=None if port == "none" else port, config=config(2)) as c:
+        a, b = c.nodes
+        b.extra["shards"] = '{idle: adaptive, cpus: "0,1,0"}'
+        for k, path in ((2, "link"), (1, "fallback")):
+            b.extra["links"] = {"per_peer": k}
+            b.stop()
+            b.start()
+            wait_until("the node is ready", 60, b.ready)
+            # The boundaries are at the quarters and the thirds of the hashes.
+            wait_until("six streams are open", 30, lambda path=path: all(
+                (s["stream_open"], s["stream_on_fallback"]) == (6, 6 * (path == "fallback"))
+                for s in (a.stats(), b.stats())))
+            before = a.stats()[f"stream_{path}_sent_bytes"]
+            w = b.watch(f"/q/large-{path}/consumer/{uuid.uuid4()}")
+            wait_until("the dispatcher is known", 20, lambda path=path: a.etcdctl(
+                "get", "--print-value-only", f"/q/large-{path}").stdout.strip())
+            value = os.urandom(700_000).hex()
+            subprocess.run(["etcdctl", "--endpoints", a.client, "--command-timeout=30s", "put",
+                            f"/q/large-{path}/producer/m"], input=value, text=True, check=True, capture_output=True)
+            assert b.etcdctl("del", w.wait(value, 30)).stdout.strip() == "1"
+            assert a.stats()[f"stream_{path}_sent_bytes"] - before > len(value)
+            w.stop()
+        order_is_kept(a, b)
 
 
 def other_rings(binaries):
@@ -225,6 +248,7 @@ def main():
         other_rings(binaries)
     else:
         another_k(binaries, port)
+        other_shards(binaries, port)
     stranger(binaries, port)
     if shutil.which("openssl"):
         bundle(binaries, port, 2, SecureCluster)

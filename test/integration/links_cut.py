@@ -31,11 +31,11 @@ GRACE_MS = 4000
 STRANGERS = 300
 STRANGER = {"ctl": "10.99.0.99/24", "data": "10.77.0.99/24"}
 # A valid preamble, and invalid ones by the reason for their refusal.
-PREAMBLE = b"RPLK\x01\x00\x00\x02" + b"\x01" * 8
+PREAMBLE = b"RPLK\x02\x00\x00\x02" + b"\x01" * 8
 WRONG = {
     "malformed": b"GET / HTTP/1.1\r\n\r\n",
-    "unknown_version": b"RPLK\x02" + PREAMBLE[5:],
-    "tls_mismatch": b"RPLK\x01\x01" + PREAMBLE[6:],
+    "unknown_version": b"RPLK\x01" + PREAMBLE[5:],
+    "tls_mismatch": b"RPLK\x02\x01" + PREAMBLE[6:],
     "closed_early": PREAMBLE[:9],
 }
 CHALLENGE_BYTES = 84
@@ -207,16 +207,16 @@ def wrong_secret(c):
 
 def secret(host, port, cluster, low, high):
     nodes = [int(n, 16).to_bytes(8, "little") for n in (low, high)]
-    hello = (b"\x01\x01\x58\x00" + uuid.UUID(cluster).bytes + nodes[0] + nodes[1] + b"\x07" * 8
+    hello = (b"\x01\x02\x58\x00" + uuid.UUID(cluster).bytes + nodes[0] + nodes[1] + b"\x07" * 8
              + b"\xff" * 7 + b"\x00" + os.urandom(32) + b"\x02\x00\x00\x00")
     got = 0
     with socket.create_connection((host, port), timeout=5) as s:
-        s.sendall(b"RPLK\x01\x00\x00\x02" + nodes[0] + hello)
+        s.sendall(b"RPLK\x02\x00\x00\x02" + nodes[0] + hello)
         while got < CHALLENGE_BYTES:
             part = s.recv(CHALLENGE_BYTES - got)
             assert part, f"closed after {got} bytes"
             got += len(part)
-        s.sendall(b"\x03\x01\x24\x00" + os.urandom(32))
+        s.sendall(b"\x03\x02\x24\x00" + os.urandom(32))
         try:
             got += len(s.recv(100))
         except ConnectionResetError:

@@ -10,16 +10,15 @@ figures.
 """
 import json
 import sys
-import time
 import uuid
 
 from cluster import need, wait_until
 from namespaces import NamespaceCluster
 
 TRIPS = 8
-MESSAGES = ("stream_forwards_streamed", "stream_forwards_grpc", "stream_deliveries_streamed",
-            "stream_deliveries_grpc")
-CONTROLS = ("stream_controls_framed", "stream_controls_grpc")
+# A value is so much larger than the framing that the traffic shows how often the value crosses.
+PADDING = "x" * 20000
+BYTES = ("stream_link_sent_bytes",)
 
 
 def node_id(node):
@@ -29,17 +28,6 @@ def node_id(node):
 
 def total(nodes, names):
     return sum(n.stats("ringpost_stream").get(name, 0) for n in nodes for name in names)
-
-
-def still(nodes, names):
-    """Returns the sum of the counters after it has stopped growing."""
-    last = total(nodes, names)
-    while True:
-        time.sleep(0.2)
-        now = total(nodes, names)
-        if now == last:
-            return now
-        last = now
 
 
 def place(nodes, queue, dispatcher, consumer):
@@ -75,19 +63,21 @@ def row(nodes, what, requester, worker, request_at, reply_at, trip, ack):
     name = what.replace(" ", "-")
     work = place(nodes, f"ask-{name}", request_at, worker)
     answers = place(nodes, f"tell-{name}", reply_at, requester)
-    before = still(nodes, MESSAGES)
+    before = total(nodes, BYTES)
     keys = []
     for i in range(TRIPS):
-        requester.etcdctl("put", f"/q/ask-{name}/producer/r{i}", f"ask {i}")
-        keys.append((worker, work.wait(f"ask {i}")))
-        worker.etcdctl("put", f"/q/tell-{name}/producer/r{i}", f"tell {i}")
-        keys.append((requester, answers.wait(f"tell {i}")))
-    cost = (still(nodes, MESSAGES) - before) / TRIPS
-    controls = still(nodes, CONTROLS)
+        requester.etcdctl("put", f"/q/ask-{name}/producer/r{i}", f"ask {i}{PADDING}")
+        keys.append((worker, work.wait(f"ask {i}{PADDING}")))
+        worker.etcdctl("put", f"/q/tell-{name}/producer/r{i}", f"tell {i}{PADDING}")
+        keys.append((requester, answers.wait(f"tell {i}{PADDING}")))
+    cost = (total(nodes, BYTES) - before) // (TRIPS * len(PADDING))
+    remote = 0
     for node, key in keys:
+        # The dispatcher counts the ack, so an ack that another node counts has taken a hop.
+        acks = node.stats("ringpost_queue")["queue_acks"]
         assert node.etcdctl("del", key).stdout.strip() == "1"
-    # A remote ack is a request frame and a response frame, and involves no third node.
-    acks = (still(nodes, CONTROLS) - controls) / 2 / len(keys)
+        remote += node.stats("ringpost_queue")["queue_acks"] == acks
+    acks = remote / len(keys)
     print(f"  {what}: {cost:g} hops per round trip, {acks:g} per ack")
     assert cost == trip, f"{cost}, expected {trip}"
     assert acks == ack, f"{acks}, expected {ack}"
@@ -107,7 +97,7 @@ def main():
         row(c.nodes, "both dispatchers at the requester", a, b, a, a, 2, 0.5)
         row(c.nodes, "all on one node", a, a, a, a, 0, 0)
         for n in c.nodes:
-            assert n.stats()["control_grpc_fallback_sent"] == 0, "the link was not used"
+            assert n.stats()["stream_fallback_sent_bytes"] == 0, "the link was not used"
     print("all placements have the expected cost")
 
 

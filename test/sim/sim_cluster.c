@@ -310,6 +310,7 @@ int main(int argc, char **argv)
 	}
 	if (kinds == 0)
 		return fprintf(stderr, "--kinds selects no valid kind of fault\n"), 2;
+	setvbuf(stdout, NULL, _IOLBF, 0);
 	rp_log_set_level(verbose ? RP_LOG_WARNING : RP_LOG_CRIT);
 	sim_eal_start();
 	for (uint64_t s = seed; s < seed + seeds; s++)

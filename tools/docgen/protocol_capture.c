@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Prints docs/reference/wire-protocol-example.md. The program runs the links and streams of two
- * nodes over a fake transport, and decodes every byte that the nodes send. Time and nonces are
+ * Prints docs/reference/wire-protocol-example.md. The program runs the links, streams and queues of
+ * two nodes over a fake transport, and decodes every byte that the nodes send. Time and nonces are
  * fixed, so the output is reproducible.
  */
 
@@ -10,26 +10,32 @@
 
 #include <base/util/bytes.h>
 #include <base/util/log.h>
-#include <cluster/stream/deliver.h>
 #include <cluster/link/link.h>
+#include <cluster/stream/stream.h>
+#include <queue/frame.h>
+#include <queue/queue.h>
 
 #include "fake_transport.h"
 #include "../../test/eal.h"
+
+#define SPAN(text) ((struct rp_span){(const uint8_t *)(text), sizeof(text) - 1})
 
 struct node {
 	uint64_t id, peer;
 	const char *name;
 	struct rp_links *links;
-	struct rp_deliver *deliver;
+	struct rp_streams *streams;
+	struct rp_queues *queues;
+	uint32_t bundle;
 	uint8_t nonce;
-	bool hears;	  /* the verdict has gone by: what follows is frames */
-	uint32_t opening; /* messages of the handshake that were shown */
+	bool hears;	  /* The link handshake has ended, so the node sends frames. */
+	uint32_t opening; /* The number of handshake messages shown so far. */
 };
 
 static struct rte_mempool *pool;
 static struct fake_net net;
 static struct node nodes[2];
-static uint64_t now;
+static uint64_t now, delivered_id;
 
 /* Prints the next `n` bytes with their description. */
 static void line(struct rp_reader *r, size_t n, const char *what)
@@ -115,8 +121,8 @@ static void show_handshake(struct node *from, struct rp_reader *r)
 static const char *type_name(uint8_t type)
 {
 	switch (type) {
-#define X(name, number, routing) \
-	case number:             \
+#define X(name, number) \
+	case number:    \
 		return #name;
 		RP_FRAME_TYPES(X)
 #undef X
@@ -125,105 +131,77 @@ static const char *type_name(uint8_t type)
 	}
 }
 
-static void show_fields(struct rp_reader *r, uint16_t f)
+/* Prints the fields of a layout such as "8 session,4 epoch". */
+static void fields(struct rp_reader *r, const char *layout)
 {
-	static const struct {
-		uint8_t bytes;
-		const char *name;
-	} fields[] = {
-		{8, "idx"},
-		{8, "alloc_node"},
-		{16, "uuid"},
-		{24, "producer node, boot id, sequence"},
-		{8, "token"},
-		{8, "mod_revision"},
-		{4, "attempt"},
-		{4, "count"},
-		{1, "status"},
-		{1, "tail length"},
-		{4, "payload, all frames"},
-	};
+	char name[64];
+	int bytes, length;
 
-	for (unsigned bit = 0; bit < RP_ARRAY_SIZE(fields); bit++) {
-		if (!(f & 1 << bit))
-			continue;
-		if (fields[bit].bytes > 8)
-			line(r, fields[bit].bytes, fields[bit].name);
+	for (; sscanf(layout, " %d %63[^,]%n", &bytes, name, &length) == 2;
+		layout += length + (layout[length] == ',')) {
+		if (bytes > 8)
+			line(r, (size_t)bytes, name);
 		else
-			field(r, fields[bit].bytes, fields[bit].name);
-	}
-	if (f & 1 << 11) {
-		field(r, 1, "sender's shard");
-		field(r, 4, "sequence of its control messages");
-	}
-	if (f & 1 << 12) {
-		uint8_t n = *r->pos;
-
-		field(r, 1, "length of the queue's name");
-		line(r, n, "queue's name");
+			field(r, (size_t)bytes, name);
 	}
 }
 
-static void show_body(struct rp_reader *r, const struct rp_frame_header *h)
-{
-	struct rp_reader body = rp_reader_of(r->pos, h->length);
+#define COMMAND                                                                              \
+	"8 publisher's queue id,8 session,8 sequence,8 answered,8 age in ns,4 hash,4 epoch," \
+	"4 epoch of the session,1 flags,"
+#define MESSAGE "4 value length,2 headers length,1 key length,1 flags,10 key and value"
 
-	rp_read_bytes(r, h->length);
-	switch (h->type) {
-	case RP_FRAME_OPEN:
-		field(&body, 1, "type of the stream's messages");
-		field(&body, 1, "length of the queue's name");
-		line(&body, 2, "reserved");
-		field(&body, 4, "opener's handle");
-		line(&body, rp_reader_left(&body), "queue's name");
-		break;
-	case RP_FRAME_OPENED:
-		line(&body, 4, "acceptor's handle");
-		field(&body, 4, "credit, messages");
-		field(&body, 8, "credit, bytes");
-		field(&body, 1, "status (0: open)");
-		line(&body, 3, "reserved");
-		break;
-	case RP_FRAME_CREDIT:
-		field(&body, 4, "messages");
-		line(&body, 4, "reserved");
-		field(&body, 8, "bytes");
-		break;
-	case RP_FRAME_TOOK:
-		field(&body, 4, "sequence: this and all before");
-		if (rp_reader_left(&body) > 0) {
-			field(&body, 1, "shards of the taker");
-			field(&body, 1, "its shard");
-			field(&body, 1, "k");
-			field(&body, 1, "link");
-		}
-		break;
-	case RP_FRAME_PING:
-	case RP_FRAME_PONG:
-		field(&body, 8, "the pinger's clock");
-		break;
-	default:
-		show_fields(&body, h->fields);
-		if (rp_reader_left(&body) > 0)
-			line(&body, rp_reader_left(&body), "payload: tail, value");
-	}
-	RP_ASSERT(rp_reader_left(&body) == 0);
+/* Prints a frame of the queue engine. The table has the frames that occur in the example. */
+static void show_queue_frame(struct rp_reader *stream)
+{
+	static const struct {
+		const char *name, *layout;
+	} types[FRAME_TYPE_END] = {
+		[RP_QUEUE_PUBLISH] = {"PUBLISH", COMMAND "4 messages,1 flags," MESSAGE},
+		[RP_QUEUE_ACK] = {"ACK",
+			COMMAND "16 consumer,1 flags,8 first message id,4 messages"},
+		[RP_QUEUE_ATTACH] = {"ATTACH",
+			COMMAND "16 consumer,8 attach id,8 start revision,1 attached before"},
+		[FRAME_RESULT] = {"RESULT",
+			"8 session,8 sequence,8 dispatcher's queue id,8 first message id,4 count,"
+			"1 status,1 flags"},
+		[FRAME_DELIVER] = {"DELIVER",
+			"8 first event,8 first message id,8 age in ns,4 messages,4 delivery count,"
+			"4 ready messages left," MESSAGE},
+		[FRAME_REVOKE] = {"REVOKE", "8 event,8 message id"},
+	};
+	const struct frame_header *h = (const void *)stream->pos;
+	struct rp_reader r = rp_reader_of(rp_read_bytes(stream, h->bytes), h->bytes);
+
+	RP_ASSERT(types[h->type].name);
+	printf("\nqueue frame %s\n", types[h->type].name);
+	fields(&r, "4 size,1 type,1 name length,8 receiver's object");
+	if (h->name_bytes > 0)
+		line(&r, h->name_bytes, "queue name");
+	fields(&r, types[h->type].layout);
+	RP_ASSERT(rp_reader_left(&r) == 0);
 }
 
 static void show_frame(struct rp_reader *r)
 {
 	struct rp_frame_header h;
+	struct rp_reader body;
 
 	rp_frame_header_read(&h, r->pos);
 	printf("\n%s\n", type_name(h.type));
-	field(r, 1, "type");
-	line(r, 1, "flags");
-	line(r, 2, "fields");
-	line(r, 4, "handle");
-	field(r, 4, "length");
-	field(r, 4, "epoch");
-	field(r, 8, "dispatcher");
-	show_body(r, &h);
+	fields(r, "1 type,3 reserved,4 hash,4 length");
+	body = rp_reader_of(rp_read_bytes(r, h.length), h.length);
+	if (!rp_frame_is_stream(h.type))
+		fields(&body, "8 clock of the node that sent the PING");
+	else if (h.type != RP_FRAME_DATA)
+		fields(&body,
+			"4 sender's id,4 receiver's id,1 lowest version,1 highest version,1 shards,"
+			"1 links,4 last hash,4 window");
+	else
+		fields(&body, "4 sender's id,4 receiver's id,4 sequence,4 frames processed,"
+			      "4 bytes processed");
+	while (rp_reader_left(&body) > 0)
+		show_queue_frame(&body);
 }
 
 /* Prints each write before passing it to the fake transport. */
@@ -250,83 +228,83 @@ static void on_random(void *ctx, void *out, size_t length)
 	memset(out, ((struct node *)ctx)->nonce, length);
 }
 
+/* ---- The callbacks that connect the layers ---- */
+
 static void on_up(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t t)
 {
-	RP_ASSERT(rp_deliver_peer_up(((struct node *)ctx)->deliver, node, bundle, t) == 0);
-}
+	struct node *n = ctx;
 
-static void on_down(void *ctx, uint64_t node, enum rp_link_down why, uint64_t t)
-{
-	rp_deliver_peer_down(((struct node *)ctx)->deliver, node, t);
+	n->bundle = bundle;
+	rp_streams_set_path(n->streams, node, RP_STREAM_PATH_LINK, t);
 }
 
 static void on_frames(void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t t)
 {
-	rp_deliver_on_frames(((struct node *)ctx)->deliver, node, frames, n, t);
+	for (unsigned i = 0; i < n; i++)
+		rp_streams_on_frame(
+			((struct node *)ctx)->streams, node, RP_STREAM_PATH_LINK, frames[i], t);
 }
 
-static void on_space(void *ctx, uint64_t node, uint64_t t)
+static int link_send(void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame)
+{
+	struct node *n = ctx;
+
+	return rp_links_send(n->links, node, n->bundle, hash, frame);
+}
+
+static int64_t on_receive(void *ctx, uint64_t node, struct rp_span bytes, uint64_t t)
+{
+	return rp_queues_receive(((struct node *)ctx)->queues, node, bytes, t);
+}
+
+static void on_reachable(void *ctx, uint64_t node, bool reachable, uint64_t t)
+{
+	rp_queues_set_reachable(((struct node *)ctx)->queues, node, reachable, t);
+}
+
+static uint8_t *queue_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
+{
+	return rp_stream_send(((struct node *)ctx)->streams, node, hash, bytes);
+}
+
+static bool queue_congested(void *ctx, uint64_t node, uint32_t hash)
+{
+	return false;
+}
+
+static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+{
+	RP_ASSERT(result->status == RP_Q_OK);
+}
+
+static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery)
+{
+	delivered_id = delivery->first_id;
+	return 0;
+}
+
+static void on_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinned)
 {
 }
 
-static int frame_out(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame)
+static bool on_records_congested(void *ctx)
 {
-	return rp_links_send(((struct node *)ctx)->links, node, bundle, hash, frame);
-}
-
-static int fallback_send(
-	void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token)
-{
-	return -ENOTCONN;
-}
-
-static void violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
-{
-	RP_ASSERT(!"a violation");
-}
-
-/* Stands in for the queue engine of both nodes. */
-static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *epoch,
-	uint64_t *dispatcher, uint64_t t)
-{
-	rte_pktmbuf_free(m->payload);
-	return RP_Q_OK;
-}
-
-static void on_hop_ack(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t)
-{
-}
-
-static void on_refused(void *ctx, uint64_t node, const struct rp_qmsg *m, enum rp_qstatus status,
-	uint32_t epoch, uint64_t dispatcher, uint64_t t)
-{
-	rte_pktmbuf_free(m->payload);
-}
-
-static void on_lost(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t)
-{
-	rte_pktmbuf_free(m->payload);
+	/* The congestion postpones the transfer of the queue to the consumer's node. */
+	return true;
 }
 
 static const struct rp_links_ops links_ops = {
-	.random = on_random,
-	.on_up = on_up,
-	.on_down = on_down,
-	.on_frames = on_frames,
-	.on_space = on_space,
-};
+	.random = on_random, .on_up = on_up, .on_frames = on_frames};
+static const struct rp_streams_ops streams_ops = {
+	.link_send = link_send, .receive = on_receive, .reachable = on_reachable};
+static const struct rp_queue_ops queue_ops = {.send = queue_send,
+	.congested = queue_congested,
+	.result = on_result,
+	.deliver = on_deliver,
+	.claimed = on_claimed,
+	.records_congested = on_records_congested};
 
-static const struct rp_deliver_ops deliver_ops = {
-	.frame_out = frame_out,
-	.fallback_send = fallback_send,
-	.violation = violation,
-	.on_msg = on_msg,
-	.on_hop_ack = on_hop_ack,
-	.on_refused = on_refused,
-	.on_lost = on_lost,
-	.on_space = on_space,
-};
+/* ---- The example ---- */
 
 static void node_start(struct node *n, int side)
 {
@@ -342,28 +320,32 @@ static void node_start(struct node *n, int side)
 		.heartbeat_ns = 500 * RP_NS_PER_MS,
 		.dead_after_ns = 3000 * RP_NS_PER_MS,
 		.handshake_grace_ns = 10 * RP_NS_PER_S,
-		.peer_queue_frames = 64,
 		.peers_max = 1,
 		.handshakes_max = 4,
 		.pool = pool,
 	};
-	const struct rp_deliver_config deliver = {
-		.node = n->id,
+	const struct rp_streams_config streams = {.seed = n->id,
 		.shards = 1,
-		.message_bytes_max = 1572864,
-		.window_bytes = 65536,
-		.peer_budget_bytes = 1 << 20,
-		.streams_max = 4,
-		.peers_max = 1,
-		.peer_messages_max = 64,
-		.messages_max = 1024,
-		.idle_ns = 30 * RP_NS_PER_S,
-		.pool = pool,
-	};
+		.window_bytes = 1 << 20,
+		.peer_bytes_max = 1 << 20,
+		.dead_after_ns = links.dead_after_ns,
+		.pool = pool};
+	static struct rp_queue_budget budget = {.limit_bytes = 64 << 20};
+	const struct rp_queues_config queues = {.node = n->id,
+		.seed = n->id + 1,
+		.shards = 1,
+		.queues_max = 1,
+		.consumers_max = 1,
+		.dead_after_ns = links.dead_after_ns,
+		.accept_ns = 5 * RP_NS_PER_S,
+		.limits = {1024, 1024, 1 << 20, 1 << 20, RP_NS_PER_S, RP_NS_PER_S},
+		.budget = &budget};
 
 	n->links = rp_links_create(&links, &links_ops, n);
-	n->deliver = rp_deliver_create(&deliver, &deliver_ops, n);
-	RP_ASSERT(n->links && n->deliver);
+	n->streams = rp_streams_create(&streams, &streams_ops, n);
+	n->queues = rp_queues_create(&queues, &queue_ops, n, now);
+	RP_ASSERT(n->links && n->streams && n->queues);
+	rp_queues_set_node(n->queues, n->id, RP_NODE_ONLINE, now);
 	RP_ASSERT(rp_links_listen(n->links, &net.side[side].transport, 7400) == 0);
 	RP_ASSERT(rp_links_add_peer(n->links, n->peer, &net.side[side].transport, &at, now) == 0);
 }
@@ -373,41 +355,56 @@ static void turns(int count)
 	for (int i = 0; i < count; i++, now += RP_NS_PER_MS) {
 		for (int k = 0; k < 2; k++) {
 			rp_links_poll(nodes[k].links, now);
-			rp_deliver_poll(nodes[k].deliver, now);
+			rp_queues_poll(nodes[k].queues, now);
+			rp_streams_poll(nodes[k].streams, now);
 			rp_links_flush(nodes[k].links, now);
 		}
 		fake_step(&net, now);
 	}
 }
 
-static void send_one(struct node *n, struct rp_qmsg *m)
+static void submit(struct node *n, enum rp_queue_command type, const void *body, size_t bytes)
 {
-	m->name = (const uint8_t *)"jobs";
-	m->name_length = 4;
-	m->hash = rp_queue_hash("jobs", 4);
-	m->epoch = 483840;
-	m->dispatcher = 20;
-	RP_ASSERT(rp_deliver_send(n->deliver, n->peer, m, now) == 0);
+	const struct rp_queue_request request = {.type = type,
+		.name = SPAN("jobs"),
+		.hash = rp_queue_hash("jobs", 4),
+		.body_bytes = (uint32_t)bytes};
+
+	memcpy(rp_queue_submit(n->queues, &request, now), body, bytes);
+	turns(4);
+}
+
+/* Makes B the dispatcher. A then consumes, publishes and acks. */
+static void use_queue(void)
+{
+	struct RP_PACKED {
+		struct rp_queue_publish head;
+		uint8_t batch[sizeof(struct rp_message_header) + 10];
+	} publish = {.head.count = 1};
+	struct RP_PACKED {
+		struct rp_queue_ack head;
+		struct rp_queue_range range;
+	} ack = {.head.consumer = {0xc0, 0xc1}};
+
+	submit(&nodes[1], RP_QUEUE_PIN, "", 0);
+	rp_queue_set_record(nodes[0].queues, SPAN("jobs"), SPAN("20;epoch=1"), now);
+	rp_queue_subscribe(nodes[0].queues,
+		&(struct rp_queue_subscription){.handle = 1,
+			.name = SPAN("jobs"),
+			.uuid = {0xc0, 0xc1},
+			.unrecorded = true},
+		now);
+	turns(4);
+	rp_message_write(
+		publish.batch, &(struct rp_message){.key = SPAN("job-1"), .value = SPAN("hello")});
+	submit(&nodes[0], RP_QUEUE_PUBLISH, &publish, sizeof(publish));
+	ack.range = (struct rp_queue_range){delivered_id, 1};
+	submit(&nodes[0], RP_QUEUE_ACK, &ack, sizeof(ack));
 }
 
 int main(void)
 {
 	struct rp_transport_ops ops;
-	struct rp_qmsg forward = {
-		.type = RP_QMSG_FORWARD,
-		.producer_node = 10,
-		.producer_boot = 1010,
-		.producer_seq = 1,
-		.tail_length = 5,
-	};
-	struct rp_qmsg accepted = {
-		.type = RP_QMSG_ACCEPTED,
-		.idx = (uint64_t)483840 << 40 | 1,
-		.alloc_node = 20,
-		.uuid = {0xa0, 0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0xa7, 0xa8, 0xa9, 0xaa, 0xab,
-			0xac, 0xad, 0xae, 0xaf},
-		.mod_revision = 1000,
-	};
 
 	rp_log_set_level(RP_LOG_CRIT);
 	RP_ASSERT(test_eal_init(64) >= 0);
@@ -415,9 +412,9 @@ int main(void)
 		"pool", 1023, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);
 	RP_ASSERT(pool);
 	printf("# A capture of the peer protocol\n\n"
-	       "Made by `tools/docgen/protocol_capture.c`; [wire-protocol.md](wire-protocol.md) explains the bytes. "
-	       "Node A (id 10) dials node B (20),\nforwards one message to the queue `jobs` that B "
-	       "dispatches, and later tells B that a consumer has one.\n\n");
+	       "`tools/docgen/protocol_capture.c` generates this page, and [Wire protocol](wire-protocol.md) explains the bytes.\n"
+	       "Node A (id 10) dials node B (id 20), and the nodes open a stream. B is the dispatcher of the queue `jobs`.\n"
+	       "A attaches a consumer, publishes a message, receives the message and acks it.\n\n");
 	fake_init(&net, pool);
 	ops = fake_ops;
 	ops.send = capture_send;
@@ -427,14 +424,11 @@ int main(void)
 	node_start(&nodes[0], 0);
 	node_start(&nodes[1], 1);
 	turns(8);
-	forward.payload = rp_mbuf_from(pool, "job-1hello", 10);
-	send_one(&nodes[0], &forward);
-	turns(8);
-	send_one(&nodes[0], &accepted);
-	turns(4);
+	use_queue();
 	for (int k = 0; k < 2; k++) {
 		rp_links_destroy(nodes[k].links);
-		rp_deliver_destroy(nodes[k].deliver);
+		rp_streams_destroy(nodes[k].streams);
+		rp_queues_destroy(nodes[k].queues);
 	}
 	fake_step(&net, now);
 	fake_fini(&net);

@@ -2,7 +2,7 @@
 """An independent implementation of a cluster node, which tests that the wire protocol is fully documented.
 
 The node follows only docs/reference/wire-protocol.md and proto/ringpost/v1. It has no links, and exchanges frames
-through the gRPC fallback: the methods Deliver and DeliverOne of ringpost.v1.Peer.
+through the gRPC fallback, the method DeliverOne of ringpost.v1.Peer.
 
     peer = Peer(protos, cluster_uuid, secret)      # protos: the modules rpc_pb2, peer_pb2 and repl_pb2
     peer.serve(); peer.dial("127.0.0.1:2379")
@@ -10,7 +10,7 @@ through the gRPC fallback: the methods Deliver and DeliverOne of ringpost.v1.Pee
 import hashlib
 import hmac
 import os
-import queue
+import random
 import struct
 import threading
 import time
@@ -19,14 +19,14 @@ from concurrent import futures
 
 import grpc
 
-TYPES = {"FORWARD": 9, "DELIVER": 10, "ACCEPTED": 11, "REJECTED": 12, "QACK": 13, "GET": 14, "REPLY": 15, "MOVED": 16,
-         "WITHDRAW": 17, "RESUME": 18, "CLAIM": 24, "HANDOVER": 25, "CONFIRM": 26}
-NAMES = {v: k for k, v in TYPES.items()}
-OK, NOT_FOUND = 0, 7
-# The optional fields of a queue message, in the order of their presence bits: (name, struct format).
-FIELDS = [("idx", "Q"), ("alloc_node", "Q"), ("uuid", "16s"), ("producer", "QQQ"), ("token", "Q"), ("mod_revision", "Q"),
-          ("attempt", "I"), ("count", "I"), ("status", "B"), ("tail_length", "B"), ("total", "I"), ("control", "BI"),
-          ("name", None), ("holder", "QQ"), ("age", "QI")]
+VERSION, WINDOW = 2, 1 << 20
+OPEN, OPENED, DATA = 3, 4, 5
+# The types of the queue frames.
+PUBLISH, ACK, ATTACH, DETACH = 1, 2, 14, 15
+RESULT, ELECT, LOOKUP, ELECTED, DELIVER, REFUSE, OFFER = 32, 35, 36, 37, 39, 45, 48
+# The layouts of a command's common fields, of a result and of a delivery.
+COMMAND, RESULT_FIELDS, DELIVER_FIELDS = struct.Struct("<5Q3IB"), struct.Struct("<4QIBB"), struct.Struct("<3Q3I")
+OK = 0
 
 
 def crc32c(data):
@@ -42,52 +42,100 @@ def node_id(u):
     return u.int >> 64 ^ u.int & (1 << 64) - 1
 
 
-class Message:
-    """A queue message, encoded as a single frame. See "The gRPC fallback" in docs/reference/wire-protocol.md."""
+def batch_encode(messages):
+    """Encodes (key, value) pairs as a batch."""
+    return b"".join(struct.pack("<IHBB", len(value), 0, len(key), 0) + key + value for key, value in messages)
 
-    def __init__(self, kind, name, epoch=0, dispatcher=0, flags=0, tail=b"", value=b"", **fields):
-        self.kind, self.name, self.epoch, self.dispatcher, self.flags = kind, name, epoch, dispatcher, flags
-        self.tail, self.value, self.fields = tail, value, fields
 
-    def __getattr__(self, name):
-        return self.fields.get(name, b"\0" * 16 if name == "uuid" else (0, 0, 0) if name == "producer" else 0)
+def batch_decode(batch):
+    """Returns the (key, value) pairs of a batch."""
+    messages = []
+    while batch:
+        value, headers, key, _ = struct.unpack_from("<IHBB", batch)
+        start = 8 + key + headers
+        messages.append((batch[8:8 + key], batch[start:start + value]))
+        batch = batch[start + value:]
+    return messages
 
-    def encode(self):
-        body, bits, payload = b"", 0, self.tail + self.value
-        values = dict(self.fields, name=self.name)
-        if payload:
-            values.update(tail_length=len(self.tail), total=len(payload))
-        for bit, (name, form) in enumerate(FIELDS):
-            v = values.get(name)
-            if not v:
-                continue
-            bits |= 1 << bit
-            if form is None:
-                body += bytes([len(v)]) + v
-            else:
-                body += struct.pack("<" + form, *(v if isinstance(v, tuple) else (v,)))
-        return struct.pack("<BBHIIIQ", TYPES[self.kind], self.flags, bits, crc32c(self.name), len(body) + len(payload),
-                           self.epoch, self.dispatcher) + body + payload
 
-    @staticmethod
-    def decode(frame):
-        kind, flags, bits, handle, length, epoch, dispatcher = struct.unpack_from("<BBHIIIQ", frame)
-        at, values = 24, {}
-        assert len(frame) == 24 + length
-        for bit, (name, form) in enumerate(FIELDS):
-            if not bits >> bit & 1:
-                continue
-            if form is None:
-                values[name] = frame[at + 1:at + 1 + frame[at]]
-                at += 1 + frame[at]
-            else:
-                v = struct.unpack_from("<" + form, frame, at)
-                values[name] = v if len(v) > 1 else v[0]
-                at += struct.calcsize("<" + form)
-        payload = frame[at:]
-        n = values.pop("tail_length", 0)
-        assert len(payload) == values.pop("total", 0) and crc32c(values["name"]) == handle
-        return Message(NAMES[kind], values.pop("name"), epoch, dispatcher, flags, payload[:n], payload[n:], **values)
+class Stream:
+    """One end of a stream. The peer's lock protects the fields, and a thread makes the calls one at a time."""
+
+    def __init__(self, other, first, last):
+        self.other, self.first, self.last = other, first, last
+        self.changed, self.stopped = threading.Condition(other.peer.lock), False
+        self.reset()
+        threading.Thread(target=self.run, daemon=True).start()
+
+    def reset(self):
+        self.id, self.remote, self.open, self.handshake_due = random.getrandbits(32) | 1, 0, False, True
+        self.out, self.buffered, self.window = b"", b"", 0
+        self.sent, self.acked, self.received, self.reported = [0, 0], [0, 0], [0, 0], [0, 0]  # frames and bytes
+
+    def next_frame(self):
+        """Returns the type and the body of the next frame, or None."""
+        if self.handshake_due:
+            self.handshake_due = False
+            return (OPENED if self.open else OPEN,
+                    struct.pack("<IIBBBBII", self.id, self.remote, VERSION, VERSION, 1, 1, self.last, WINDOW))
+        credit = self.window - (self.sent[1] - self.acked[1]) if self.sent[0] - self.acked[0] < 256 else 0
+        payload = self.out[:min(credit, 65536)]
+        if not payload and self.received[0] - self.reported[0] < 64 and self.received[1] - self.reported[1] < 32768:
+            return None
+        body = struct.pack("<5I", self.id, self.remote, self.sent[0], *self.received) + payload
+        self.out, self.reported = self.out[len(payload):], self.received
+        self.sent = [self.sent[0] + bool(payload), self.sent[1] + len(payload)]
+        return DATA, body
+
+    def run(self):
+        while not self.stopped:
+            with self.changed:
+                frame, caller = self.next_frame(), self.id
+                if not frame:
+                    if not self.changed.wait(0.2) and not self.open:
+                        self.handshake_due = True
+                    continue
+            try:
+                self.other.call("/ringpost.v1.Peer/DeliverOne", self.other.peer.pb.Frame(
+                    frame=struct.pack("<III", frame[0], self.first, len(frame[1])) + frame[1]).SerializeToString())
+            except (grpc.RpcError, ValueError):
+                with self.changed:
+                    if self.id == caller:
+                        self.reset()
+                time.sleep(0.2)
+
+    def on_handshake(self, kind, first, sender, receiver, last, window):
+        if kind == OPENED and receiver != self.id:
+            return False
+        if self.open and sender != self.remote:
+            self.reset()
+        self.handshake_due |= kind == OPEN
+        if (first, last) == (self.first, self.last):
+            self.remote = sender
+            if not self.open and receiver == self.id:
+                self.open, self.window = True, min(window, WINDOW)
+        return True
+
+    def on_data(self, body):
+        sender, receiver, sequence, *acked = struct.unpack_from("<5I", body)
+        if not self.open or (sender, receiver) != (self.remote, self.id):
+            return False
+        assert sequence == self.received[0]
+        self.acked, self.buffered = acked, self.buffered + body[20:]
+        self.received = [self.received[0] + (len(body) > 20), self.received[1] + len(body) - 20]
+        while len(self.buffered) >= 14:
+            size, kind, name_length, to = struct.unpack_from("<IBBQ", self.buffered)
+            if size > len(self.buffered):
+                break
+            frame, self.buffered = self.buffered[14:size], self.buffered[size:]
+            self.other.peer.on_queue_frame(self, kind, to, frame[:name_length], frame[name_length:])
+        return True
+
+    def send(self, kind, to, name, body):
+        """Sends a queue frame."""
+        with self.changed:
+            self.out += struct.pack("<IBBQ", 14 + len(name) + len(body), kind, len(name), to) + name + body
+            self.changed.notify()
 
 
 def connect(address):
@@ -96,7 +144,7 @@ def connect(address):
 
 
 class Other:
-    """The connection to another node, which carries unary calls and one Deliver stream."""
+    """The connection to another node, and the streams to its shards."""
 
     def __init__(self, peer, address):
         self.peer, self.address = peer, address
@@ -106,11 +154,7 @@ class Other:
         self.node = status.header.member_id
         assert status.header.cluster_id == node_id(peer.cluster), "the node belongs to another cluster"
         self.prove()
-        self.out, self.waiting, self.last = queue.Queue(), {}, 0
-        self.lock = threading.Lock()
-        answers = self.channel.stream_stream("/ringpost.v1.Peer/Deliver")(iter(self.out.get, None))
-        self.reader = threading.Thread(target=self.read, args=(answers,), daemon=True)
-        self.reader.start()
+        self.streams = []
 
     def call(self, path, data):
         return self.channel.unary_unary(path)(data, timeout=10, metadata=(("x-peer", str(self.peer.node)),))
@@ -124,30 +168,13 @@ class Other:
         reply = pb.ProveReply.FromString(self.call("/ringpost.v1.Peer/Prove", ask.SerializeToString()))
         assert reply.proved and reply.frame == self.peer.mac(2, self.peer.node, self.node, nonce, theirs)
 
-    def read(self, answers):
-        try:
-            for data in answers:
-                m = self.peer.pb.Frame.FromString(data)
-                with self.lock:
-                    box = self.waiting.pop(m.id)
-                box.put(m)
-        except grpc.RpcError as e:
-            with self.lock:
-                for box in self.waiting.values():
-                    box.put(e)
+    def divide(self, shards, links):
+        """Creates a stream for each interval of hashes. The Python node has one shard and one link."""
+        starts = sorted({-(-(i << 32) // n) for n in (shards, links) for i in range(n + 1)})
+        self.streams = [Stream(self, first, end - 1) for first, end in zip(starts, starts[1:])]
 
-    def send(self, message):
-        """Sends a message on the Deliver stream, and returns the response as (status, epoch, dispatcher)."""
-        box = queue.Queue()
-        with self.lock:
-            self.last += 1
-            self.waiting[self.last] = box
-            self.out.put(self.peer.pb.Frame(frame=message.encode(), id=self.last).SerializeToString())
-        m = box.get(timeout=20)
-        if isinstance(m, Exception):
-            raise m
-        assert m.status == 0, m
-        return struct.unpack("<IIQ", m.frame)
+    def stream(self, hash_value):
+        return next(s for s in self.streams if s.first <= hash_value <= s.last)
 
     def apply(self, records):
         pb = self.peer.repl
@@ -156,22 +183,21 @@ class Other:
         assert reply.skewed == 0 and reply.taken == len(records), reply
 
     def close(self):
-        self.out.put(None)
+        for s in self.streams:
+            s.stopped = True
         self.channel.close()
 
 
 class Peer:
-    def __init__(self, protos, cluster, secret, with_deliver=True):
+    def __init__(self, protos, cluster, secret):
         self.rpc, self.pb, self.repl = protos
         self.uuid = uuids.uuid4()
         self.node, self.cluster, self.secret = node_id(self.uuid), cluster, secret
         self.boot = int(time.time() * 1e6)
         self.store, self.lock = {}, threading.RLock()  # key: ReplRecord
-        self.others, self.proofs = {}, {}
-        self.handlers = {}  # message type: function
-        self.counts = {"stream": 0, "unary": 0}
-        self.with_deliver = with_deliver
-        self.work = futures.ThreadPoolExecutor(8)
+        self.others, self.proofs, self.callers = {}, {}, {}
+        self.handlers = {}  # type of a queue frame: function(stream, object, name, body)
+        self.calls = 0
 
     # ---- authentication ----
 
@@ -192,6 +218,7 @@ class Peer:
         theirs, ours = self.proofs.pop(who)
         if ask.frame != self.mac(1, ask.node, self.node, theirs, ours):
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "the secret is wrong")
+        self.callers[who] = ask.node
         reply.proved, reply.frame = True, self.mac(2, ask.node, self.node, theirs, ours)
         return reply.SerializeToString()
 
@@ -264,25 +291,47 @@ class Peer:
 
     # ---- messages ----
 
-    def take(self, frame):
-        m = Message.decode(frame)
-        fn = self.handlers.get(m.kind)
-        status = fn(m) if fn else OK
-        return struct.pack("<IIQ", status or OK, m.epoch, m.dispatcher)
+    def on_queue_frame(self, stream, kind, to, name, body):
+        if kind in (ELECT, LOOKUP):
+            stream.send(ELECTED, 0, name, struct.pack("<QI", *self.arbitrate(stream.other.node, kind, name, body)))
+        elif kind == OFFER:
+            stream.send(REFUSE, to, b"", struct.pack("<Q", self.boot))
+        elif kind in self.handlers:
+            self.handlers[kind](stream, to, name, body)
+
+    def arbitrate(self, sender, kind, name, body):
+        """Returns the dispatcher and the epoch with which an arbiter answers ELECT or LOOKUP."""
+        seen = struct.unpack("<QI", body)[1]
+        node, epoch = self.dispatcher(name)
+        if node and epoch > seen:
+            return node, epoch
+        return (sender, max(epoch, seen) + 1) if kind == ELECT else (0, 0)
+
+    def dispatcher(self, name):
+        """Returns the node and the epoch in a queue's record, or zeros."""
+        fields = (self.value(b"/q/" + name) or b"0").split(b";")
+        return int(fields[0]), next((int(f[6:]) for f in fields if f.startswith(b"epoch=")), 0)
 
     def on_deliver_one(self, data, context):
-        self.counts["unary"] += 1
-        return self.pb.Frame(frame=self.take(self.pb.Frame.FromString(data).frame)).SerializeToString()
-
-    def on_deliver(self, requests, context):
-        for data in requests:
-            m = self.pb.Frame.FromString(data)
-            self.counts["stream"] += 1
-            yield self.pb.Frame(id=m.id, frame=self.take(m.frame)).SerializeToString()
-
-    def later(self, fn, *args):
-        """Runs fn on a thread pool, so that a handler can respond without waiting for its own calls."""
-        self.work.submit(fn, *args)
+        frame = self.pb.Frame.FromString(data).frame
+        kind, first, length = struct.unpack_from("<III", frame)
+        assert length == len(frame) - 12
+        with self.lock:
+            self.calls += 1
+            other, taken = self.others.get(self.callers.get(context.peer())), False
+            if other and kind != DATA:
+                sender, receiver, lowest, highest, shards, links, last, window = struct.unpack("<IIBBBBII", frame[12:])
+                assert lowest <= VERSION <= highest
+                if not other.streams:
+                    other.divide(shards, links)
+                taken = other.stream(first).on_handshake(kind, first, sender, receiver, last, window)
+            elif other and other.streams:
+                taken = other.stream(first).on_data(frame[12:])
+            if taken:
+                other.stream(first).changed.notify()
+        if not taken:
+            context.abort(grpc.StatusCode.ABORTED, "the stream has been reset")
+        return b""
 
     # ---- startup and shutdown ----
 
@@ -297,8 +346,6 @@ class Peer:
 
         methods = {"Prove": unary(self.on_prove), "Apply": unary(self.on_apply), "Sync": unary(self.on_sync),
                    "DeliverOne": unary(self.on_deliver_one)}
-        if self.with_deliver:
-            methods["Deliver"] = grpc.stream_stream_rpc_method_handler(self.on_deliver)
         self.server = grpc.server(futures.ThreadPoolExecutor(16))
         self.server.add_generic_rpc_handlers((
             grpc.method_handlers_generic_handler("ringpost.v1.Peer", methods),
@@ -317,7 +364,6 @@ class Peer:
         other.apply(mine)
 
     def stop(self):
-        self.work.shutdown(wait=False)
         for other in self.others.values():
             other.close()
         self.server.stop(0)

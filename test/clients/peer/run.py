@@ -8,6 +8,7 @@ The Python node joins through MemberAdd, replicates keys in both directions, con
 and acts as the dispatcher of a queue.
 """
 import os
+import struct
 import subprocess
 import sys
 import tempfile
@@ -24,7 +25,8 @@ try:
     import google.protobuf  # noqa: F401
 except ImportError:
     skip("python3-grpcio or python3-protobuf is not installed")
-from peer import Message, OK, Other, Peer, connect  # noqa: E402
+import peer as wire  # noqa: E402
+from peer import OK, Other, Peer, connect  # noqa: E402
 
 
 def protos(source, folder):
@@ -48,6 +50,8 @@ def join(peer, nodes):
         wait_until(f"node {n.index} sees the peer online", 30, lambda n=n: any(
             "python" in line and "online" in line for line in n.ctl("nodes").splitlines()))
         wait_until("the member list has the peer's name", 10, lambda n=n: "python" in n.etcdctl("member", "list").stdout)
+    wait_until("the streams are open", 30, lambda: all(
+        o.streams and all(s.open for s in o.streams) for o in peer.others.values()))
 
 
 def keys(peer, a, b):
@@ -63,34 +67,33 @@ def keys(peer, a, b):
 
 
 class Consumer:
-    """A consumer whose node is the Python peer. `dispatcher` is the id of the node that owns the queue."""
+    """A consumer whose node is the Python peer. It acks every batch that it receives."""
+    QUEUE_ID, SESSION, ATTACH_ID = 1, 77, 1 << 16
 
-    def __init__(self, peer, name, dispatcher, count):
-        self.peer, self.name, self.other = peer, name, peer.others[dispatcher]
-        self.uuid, self.life, self.revision = uuid.uuid4(), int(time.time() * 1e6), int(time.time() * 1e6)
-        self.got, self.replies, self.count, self.done = [], [], count, threading.Event()
-        peer.handlers.update(DELIVER=self.on_deliver, REPLY=self.on_reply)
-        peer.write(b"/q/" + name + b"/c/" + str(self.uuid).encode(), b"%d;prefetch=4" % peer.node)
-        self.send("RESUME", token=self.life)
+    def __init__(self, peer, name, count):
+        node, self.epoch = peer.dispatcher(name)
+        self.name, self.stream, self.uuid = name, peer.others[node].stream(wire.crc32c(name)), uuid.uuid4()
+        self.got, self.results, self.sequence, self.count, self.done = [], [], 0, count, threading.Event()
+        peer.handlers.update({wire.DELIVER: self.on_deliver, wire.RESULT: self.on_result})
+        with peer.lock:
+            self.command(wire.ATTACH, self.uuid.bytes + struct.pack("<QQB", self.ATTACH_ID, 0, 0) + b";prefetch=4")
 
-    def send(self, kind, **fields):
-        assert self.other.send(Message(kind, self.name, uuid=self.uuid.bytes, **fields))[0] == OK
+    def command(self, kind, body):
+        self.sequence += 1
+        self.stream.send(kind, 0, self.name, wire.COMMAND.pack(
+            self.QUEUE_ID, self.SESSION, self.sequence, len(self.results) + 1, 0, wire.crc32c(self.name), self.epoch,
+            self.epoch, 0) + body)
 
-    def on_deliver(self, m):
-        if m.uuid != self.uuid.bytes or m.token != self.life:
-            return 5  # NO_CONSUMER
-        self.got.append(m.value)
-        self.peer.later(self.settle, m)
-        return OK
+    def on_deliver(self, stream, to, name, body):
+        _, first_id, _, count, deliveries, _ = wire.DELIVER_FIELDS.unpack_from(body)
+        assert to == self.ATTACH_ID and deliveries == 1
+        self.got += [value for _, value in wire.batch_decode(body[wire.DELIVER_FIELDS.size:])]
+        self.command(wire.ACK, self.uuid.bytes + struct.pack("<BQI", 0, first_id, count))
 
-    def settle(self, m):
-        self.revision += 1
-        self.send("ACCEPTED", idx=m.idx, alloc_node=m.alloc_node, attempt=m.attempt, mod_revision=self.revision)
-        self.send("QACK", idx=m.idx, alloc_node=m.alloc_node, token=len(self.got) + 1000)
-
-    def on_reply(self, m):
-        self.replies.append((m.status, m.count))
-        if len(self.replies) == self.count:
+    def on_result(self, stream, to, name, body):
+        _, _, _, _, missing, status, _ = wire.RESULT_FIELDS.unpack_from(body)
+        self.results.append((status, missing))
+        if len(self.got) == self.count and len(self.results) == self.sequence:
             self.done.set()
 
 
@@ -98,63 +101,44 @@ def consume(peer, a):
     count = 40
     for i in range(count):
         a.etcdctl("put", f"/q/to-python/producer/m-{i}", f"work {i}")
-    dispatcher = int(peer.value(b"/q/to-python").split(b";")[0])
-    c = Consumer(peer, b"to-python", dispatcher, count)
-    assert c.done.wait(30), (len(c.got), len(c.replies))
+    wait_until("the peer knows the dispatcher", 10, lambda: peer.dispatcher(b"to-python")[0])
+    c = Consumer(peer, b"to-python", count)
+    assert c.done.wait(30), (len(c.got), c.results)
     assert c.got == [b"work %d" % i for i in range(count)], c.got
-    assert c.replies == [(OK, 1)] * count, c.replies
+    assert set(c.results) == {(OK, 0)}, c.results
     wait_until("node A has no messages left", 10, lambda: a.stats()["queue_messages"] == 0)
-    print(f"  {count} messages consumed and acknowledged, in order; {peer.counts}")
+    print(f"  {count} messages consumed and acknowledged, in order; {peer.calls} calls")
 
 
 class Dispatcher:
-    """A dispatcher at the Python peer. It delivers forwarded messages to the consumer that last sent RESUME."""
+    """A dispatcher at the Python peer. It delivers all messages to the consumer that attached last."""
 
     def __init__(self, peer, name):
-        self.peer, self.name = peer, name
-        self.epoch = int((time.time() - 1767225600) / 60) + 10
-        self.waiting, self.held, self.acked, self.consumers = [], {}, [], []
-        self.sequence, self.lock = 0, threading.Lock()
-        peer.handlers.update(FORWARD=self.on_forward, RESUME=self.on_resume, ACCEPTED=self.on_accepted, QACK=self.on_ack)
-        peer.write(b"/q/" + name, b"%d;epoch=%d" % (peer.node, self.epoch))
+        epoch = int((time.time() - 1767225600) / 60) + 10
+        self.next_id, self.next_event, self.consumer = epoch << 40 | 1, 2, None
+        self.waiting, self.held, self.acked = [], {}, []
+        for kind in (wire.PUBLISH, wire.ACK, wire.ATTACH, wire.DETACH):
+            peer.handlers[kind] = lambda stream, to, name, body, kind=kind: self.on_command(stream, kind, body)
+        peer.write(b"/q/" + name, b"%d;epoch=%d" % (peer.node, epoch))
 
-    def message(self, kind, **more):
-        return Message(kind, self.name, self.epoch, self.peer.node, **more)
-
-    def on_forward(self, m):
-        with self.lock:
-            self.sequence += 1
-            self.waiting.append((self.epoch << 40 | self.sequence, m))
-        self.peer.later(self.offer)
-        return OK
-
-    def on_resume(self, m):
-        node = int(self.peer.value(b"/q/" + self.name + b"/c/" + str(uuid.UUID(bytes=m.uuid)).encode()).split(b";")[0])
-        self.consumers = [(node, m.uuid, m.token)]
-        self.peer.later(self.offer)
-
-    def offer(self):
-        with self.lock:
-            while self.waiting and self.consumers:
-                node, who, life = self.consumers[0]
-                idx, m = self.waiting.pop(0)
-                self.held[idx] = (m, None)
-                status = self.peer.others[node].send(self.message(
-                    "DELIVER", tail=m.tail, value=m.value, idx=idx, alloc_node=self.peer.node, uuid=who, attempt=1,
-                    token=life))[0]
-                assert status == OK, status
-
-    def on_accepted(self, m):
-        if m.idx:
-            self.held[m.idx] = (self.held[m.idx][0], m.mod_revision)
-
-    def on_ack(self, m):
-        taken = self.held.pop(m.idx, None)
-        if taken:
-            self.acked.append(taken[0].value)
-        node = self.consumers[0][0]
-        self.peer.later(self.peer.others[node].send, self.message(
-            "REPLY", token=m.token, idx=m.idx, count=1 if taken else 0))
+    def on_command(self, stream, kind, body):
+        publisher, session, sequence = wire.COMMAND.unpack_from(body)[:3]
+        body, missing = body[wire.COMMAND.size:], 0
+        if kind == wire.PUBLISH:
+            self.waiting += wire.batch_decode(body[5:])
+        elif kind == wire.ATTACH:
+            self.consumer = stream, struct.unpack_from("<Q", body, 16)[0]
+        elif kind == wire.ACK:
+            for first_id, count in struct.iter_unpack("<QI", body[17:]):
+                found = [self.held.pop(i) for i in range(first_id, first_id + count) if i in self.held]
+                self.acked += [value for _, value in found]
+                missing += count - len(found)
+        stream.send(wire.RESULT, publisher, b"", wire.RESULT_FIELDS.pack(session, sequence, 1, 0, missing, OK, 0))
+        while self.waiting and self.consumer:
+            self.held[self.next_id] = message = self.waiting.pop(0)
+            self.consumer[0].send(wire.DELIVER, self.consumer[1], b"", wire.DELIVER_FIELDS.pack(
+                self.next_event, self.next_id, 0, 1, 1, len(self.waiting)) + wire.batch_encode([message]))
+            self.next_id, self.next_event = self.next_id + 1, self.next_event + 2
 
 
 def dispatch(peer, a, b):
@@ -176,7 +160,7 @@ def dispatch(peer, a, b):
 
 
 def strangers(modules, cluster, node):
-    """Checks that a client without the shared secret can neither authenticate nor open a Deliver stream."""
+    """Checks that a client without the shared secret can neither authenticate nor call DeliverOne."""
     stranger = Peer(modules, cluster, b"not the secret at all, but long enough")
     stranger.serve()
     try:
@@ -186,8 +170,8 @@ def strangers(modules, cluster, node):
         assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
     channel = connect(node.client)
     try:
-        list(channel.stream_stream("/ringpost.v1.Peer/Deliver")(iter([b""]), timeout=10))
-        raise RuntimeError("an unauthenticated Deliver stream was accepted")
+        channel.unary_unary("/ringpost.v1.Peer/DeliverOne")(b"", timeout=10)
+        raise RuntimeError("an unauthenticated DeliverOne call was accepted")
     except grpc.RpcError as e:
         assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
     channel.close()
@@ -195,30 +179,26 @@ def strangers(modules, cluster, node):
     print("  a peer without the secret is refused")
 
 
-def play(modules, with_deliver):
-    with Cluster(sys.argv[1], nodes=2) as c:
+def play(modules):
+    with Cluster(sys.argv[1], nodes=2, config={"shards": '{idle: adaptive, cpus: "0,1,0"}'}) as c:
         c.join()
         a, b = c.nodes
         with open(c.secret, "rb") as f:
-            peer = Peer(modules, uuid.UUID(c.uuid), f.read(), with_deliver)
+            peer = Peer(modules, uuid.UUID(c.uuid), f.read())
         join(peer, c.nodes)
         keys(peer, a, b)
         consume(peer, a)
         dispatch(peer, a, b)
-        assert peer.counts["stream" if with_deliver else "unary"] > 50, peer.counts
-        assert peer.counts["unary" if with_deliver else "stream"] == 0, peer.counts
-        if with_deliver:
-            strangers(modules, uuid.UUID(c.uuid), a)
+        assert all(n.stats()["stream_fallback_received_bytes"] > 0 for n in c.nodes)
+        assert all(n.stats()["stream_violations"] == 0 for n in c.nodes)
+        strangers(modules, uuid.UUID(c.uuid), a)
         peer.stop()
 
 
 def main():
     need("etcdctl", "protoc")
     with tempfile.TemporaryDirectory() as folder:
-        modules = protos(sys.argv[2], folder)
-        for with_deliver in (True, False):
-            print("with Deliver" if with_deliver else "with a peer that offers only DeliverOne", flush=True)
-            play(modules, with_deliver)
+        play(protos(sys.argv[2], folder))
     print("passed")
 
 

@@ -56,9 +56,8 @@ def check_streams(o, c):
     before = [n.stats() for n in c.nodes]
     short_load(o, c, "last")
     now = crossings(before, [n.stats() for n in c.nodes])
-    print(f"  messages between the nodes at the end: {now}")
-    assert now["forwards_streamed"] > 0 and now["deliveries_streamed"] > 0, now
-    assert now["forwards_grpc"] + now["deliveries_grpc"] == 0, now
+    print(f"  traffic between the nodes at the end: {now}")
+    assert now["link_sent_bytes"] > 0 and now["fallback_sent_bytes"] == 0, now
 
 
 def check_pools(c, before, held):
@@ -110,8 +109,7 @@ def check_messages(before, after, result):
          grown("queue_acks") + grown("queue_transferred"))
     same("acknowledged = put", grown("queue_acks"), result["put"])
     same("messages left anywhere", total(after, "queue_messages")
-         + total(after, "queue_local_unacked") + total(after, "queue_pending_operations")
-         + total(after, "stream_messages"), 0)
+         + total(after, "queue_pending_operations"), 0)
     for i in (0, 1):
         puts, taken = (after[j].get(name, 0) - before[j].get(name, 0)
                        for j, name in ((i, "queue_puts_forwarded"), (1 - i, "queue_enqueued")))
@@ -122,8 +120,7 @@ def check_messages(before, after, result):
 
 def crossings(before, after):
     return {name: total(after, f"stream_{name}") - total(before, f"stream_{name}")
-            for name in ("forwards_streamed", "deliveries_streamed", "forwards_grpc",
-                         "deliveries_grpc", "retransmissions")}
+            for name in ("link_sent_bytes", "fallback_sent_bytes", "resets")}
 
 
 def impair(nodes, spec):
@@ -149,10 +146,10 @@ def cut(nodes, load, o, fallback):
     print(f"  crossed during the cut: {last['crossed'] - first['crossed']} {during}")
     if fallback:
         assert last["crossed"] > first["crossed"], "no message used the gRPC fallback during the cut"
-        assert during["forwards_grpc"] > 0 and during["deliveries_grpc"] > 0, during
+        assert during["fallback_sent_bytes"] > 0, during
     else:
         same("crossed during the cut", last["crossed"] - first["crossed"], 0)
-        same("gRPC fallback calls", during["forwards_grpc"] + during["deliveries_grpc"], 0)
+        same("bytes on the gRPC fallback", during["fallback_sent_bytes"], 0)
     return last, [n.stats() for n in nodes]
 
 
@@ -176,7 +173,7 @@ def one_run(o, fallback):
             for n in c.nodes:
                 print(f"--- counters of node {n.index}: ", {
                     k: v for k, v in n.stats().items()
-                    if v and k.startswith(("queue", "deliver", "control", "link", "engine"))})
+                    if v and k.startswith(("queue", "stream", "control", "link", "shard"))})
             raise
         finally:
             load.kill()
@@ -185,7 +182,7 @@ def one_run(o, fallback):
               f"{crossings(stats, after)}")
         assert result["in_flight_max"] >= o.in_flight, "too few messages in flight"
         wait_until("all messages are acked", 20, lambda: total(
-            [n.stats("ringpost_queue") for n in c.nodes], "queue_local_unacked") == 0)
+            [n.stats("ringpost_queue") for n in c.nodes], "queue_messages") == 0)
         after = [n.stats() for n in c.nodes]
         check_messages(before, after, result)
         check_pools(c, pools, TX_HELD[o.port])

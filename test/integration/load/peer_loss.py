@@ -73,7 +73,7 @@ def print_held(nodes):
             continue
         print(f"--- counters of node {n.index}: ", {
             k: v for k, v in n.stats().items()
-            if v and k.startswith(("queue", "deliver", "control", "link", "engine"))})
+            if v and k.startswith(("queue", "stream", "control", "link", "shard"))})
         for line in n.ctl("stats", "ringpost_queue").splitlines():
             if "queue=" in line and not line.endswith(" 0"):
                 print(f"  {line}")

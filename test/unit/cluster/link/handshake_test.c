@@ -431,9 +431,9 @@ static void assert_hex(const uint8_t *bytes, size_t n, const char *want)
 /* docs/reference/wire-protocol.md shows these bytes. */
 static void golden_bytes(void **state)
 {
-	static const char *const preamble_hex = "52504c4b010000010a00000000000000";
+	static const char *const preamble_hex = "52504c4b020000010a00000000000000";
 	static const char *const hello_hex =
-		"01015800"
+		"01025800"
 		"636c7573746572000000000000000000"
 		"0a00000000000000"
 		"1400000000000000"
@@ -443,15 +443,15 @@ static void golden_bytes(void **state)
 		"01000000";
 	/* The MACs were computed with another implementation of HMAC-SHA-256. */
 	static const char *const challenge_hex =
-		"02015400"
+		"02025400"
 		"1400000000000000"
 		"6500000000000000"
 		"4242424242424242424242424242424242424242424242424242424242424242"
 		"5197a7fe682245cdd93f61b7f77e9808e7b615d894218c949d185a38b6e5e0d9";
 	static const char *const finish_hex =
-		"03012400"
+		"03022400"
 		"3ec717907080bb6ac7967d9e3a69e1b167f1fa2ab8622cad8db3a55e5877a49a";
-	static const char *const verdict_hex = "0401080004000000";
+	static const char *const verdict_hex = "0402080004000000";
 	struct link_hello h = hello_of(NODE_A, 100, 1), back;
 	const struct link_preamble p = {.version = LINK_VERSION, .k = 1, .node = NODE_A};
 	uint8_t out[LINK_MESSAGE_BYTES_MAX], mac[LINK_MAC_BYTES];

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests that the peer tables reuse the slots of nodes that have left the cluster. */
+/* Tests the choice of a peer's path, and the reuse of the slots of nodes that have left. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -18,7 +18,7 @@
 
 static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
-	rte_pktmbuf_free(m->mbuf);
+	rp_ring_msg_free(m);
 	return 0;
 }
 
@@ -58,15 +58,15 @@ static void slots_of_removed_peers_are_reused(void **state)
 	for (uint64_t node = 2; node < 2 * RP_PEERS_MAX; node++) {
 		set_fallback(e, node, true);
 		assert_true(engine_peer_get(e, node)->unary);
-		assert_true(rp_deliver_reachable(e->deliver, node));
+		assert_non_null(engine_stream_send(e, node, 0, 16));
 		set_node(e, node, RP_NODE_ONLINE);
 		set_node(e, node, RP_NODE_GONE);
 		set_fallback(e, node, false);
-		assert_false(rp_deliver_reachable(e->deliver, node));
+		assert_null(engine_stream_send(e, node, 0, 16));
 	}
 	/* Reachable peers keep their slots, so a further peer gets no slot. */
 	for (uint64_t node = 10000; node < 10000 + RP_PEERS_MAX; node++)
-		engine_peer_get(e, node)->unreachable = false;
+		engine_peer_get(e, node)->unary = true;
 	assert_null(engine_peer_get(e, 9999));
 	assert_non_null(engine_peer_get(e, 10000));
 	rp_engine_destroy(e);
@@ -74,10 +74,31 @@ static void slots_of_removed_peers_are_reused(void **state)
 	rte_mempool_free(pool);
 }
 
+/* The option deliver.unary_fallback decides whether a gRPC connection is a path. */
+static void the_fallback_can_be_turned_off(void **state)
+{
+	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
+		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
+	struct rp_engine_config c = small_engine_config(pool, 16);
+	struct rp_engine *e;
+
+	c.fallback_disabled = true;
+	e = rp_engine_create(&c, &ops, NULL, 0);
+	set_fallback(e, 2, true);
+	assert_null(engine_stream_send(e, 2, 0, 16));
+	engine_streams_set_limits(e, true, 4096, 1000);
+	assert_non_null(engine_stream_send(e, 2, 0, 16));
+	engine_streams_set_limits(e, false, 4096, 1000);
+	assert_null(engine_stream_send(e, 2, 0, 16));
+	rp_engine_destroy(e);
+	rte_mempool_free(pool);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(slots_of_removed_peers_are_reused),
+		cmocka_unit_test(the_fallback_can_be_turned_off),
 	};
 
 	if (test_eal_init(64) < 0)

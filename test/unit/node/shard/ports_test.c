@@ -24,6 +24,7 @@
 #include <base/util/rand.h>
 #include <node/shard/engine.h>
 
+#include "fixture.h"
 #include "../../../eal.h"
 
 #define SHARDS 3
@@ -100,6 +101,7 @@ static void tcp_config(struct node *n, struct rp_tcp_config *t)
 
 static void shard_new(struct node *n, unsigned index)
 {
+	const struct rp_engine_config small = small_engine_config(n->pool, 64);
 	struct rp_engine_config c = {
 		.shard = index,
 		.shards = SHARDS,
@@ -120,32 +122,12 @@ static void shard_new(struct node *n, unsigned index)
 			.peers_max = 4,
 			.handshakes_max = 4,
 			.pool = n->pool},
-		.deliver = {.node = n->index + 1,
-			.shard = index,
-			.shards = SHARDS,
-			.message_bytes_max = 4096,
-			.window_bytes = 4096,
-			.peer_budget_bytes = 1 << 20,
-			.peer_frames_max = index == LINK_SHARD ? 0 : 64,
-			.streams_max = 64,
-			.peers_max = 4,
-			.peer_messages_max = 64,
-			.messages_max = 64,
-			.idle_ns = 30 * RP_NS_PER_S,
-			.pool = n->pool},
-		.queue = {.node = n->index + 1,
-			.boot = n->index + 5,
-			.pool = n->pool,
-			.message_bytes_max = 4096,
-			.queues_max = 16,
-			.messages_max = 64,
-			.consumers_max = 16,
-			.holds_max = 16,
-			.producers_max = 16,
-			.tails_max = 16},
+		.streams = small.streams,
+		.queue = small.queue,
 	};
 	struct shard *s = &n->shard[index];
 
+	c.queue.node = n->index + 1;
 	tcp_config(n, &c.tcp[0]);
 	*s = (struct shard){.node = n, .index = index};
 	s->engine = rp_engine_create(&c, &ops, s, now);
