@@ -200,6 +200,9 @@ void clients_work(struct run *r, unsigned i)
 
 	if (t->done || t->generation != c->generation)
 		return;
+	/* A client sends its requests only to the cluster in which it watches. */
+	if (r->divided)
+		node = c->handle != 0 ? (int)c->node : -1;
 	run_queue_name(c->queue, name);
 	memcpy(request.uuid, c->uuid, RP_UUID_BYTES);
 	if (t->giving_up) {

@@ -217,6 +217,7 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 		set_isolated(r, f->a, f->b, on);
 		return;
 	case FAULT_MEMBER:
+		r->divided = true;
 		for (unsigned i = 0; i < r->nodes; i++) {
 			if (i == f->a)
 				continue;
@@ -236,8 +237,10 @@ unsigned faults_valid_kinds(unsigned kinds, bool failures)
 
 void faults_watch_cluster(struct run *r)
 {
-	if (r->calm_since_ns == RP_NEVER && r->failures == 0 && sim_is_joined(r->sim))
+	if (r->calm_since_ns == RP_NEVER && r->failures == 0 && sim_is_joined(r->sim)) {
 		r->calm_since_ns = sim_now(r->sim) + RECOVERY_NS;
+		r->divided = false;
+	}
 	run_schedule(r, WATCH_NS, ACTION_WATCH_CLUSTER, 0);
 }
 

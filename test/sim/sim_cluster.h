@@ -99,6 +99,8 @@ struct run {
 	unsigned failures; /* The faults in progress that the guarantees count as failures. */
 	/* When the cluster had recovered from its last failure. The time may lie in the future. */
 	uint64_t calm_since_ns;
+	/* A node has been removed and has not joined again, so the nodes form separate clusters. */
+	bool divided;
 	unsigned strict_count; /* The messages to which all guarantees applied. */
 	bool verbose;
 	unsigned trace; /* The message whose steps are logged. */

@@ -81,9 +81,9 @@ static void on_metric(void *ctx, const char *name, const char *labels, uint64_t 
 
 	if (strcmp(name, "ringpost_link_bundles_up") == 0)
 		u->up += value;
-	else if (strcmp(name, "ringpost_stream_forwards_streamed") == 0)
+	else if (strcmp(name, "ringpost_queue_puts_forwarded") == 0)
 		u->streamed += value;
-	else if (strcmp(name, "ringpost_stream_forwards_grpc") == 0)
+	else if (strcmp(name, "ringpost_stream_fallback_sent_bytes") == 0)
 		u->grpc_fallback += value;
 	else if (strcmp(name, "ringpost_tcp_tx_segments") == 0)
 		u->segments += value;
