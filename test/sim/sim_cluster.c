@@ -168,7 +168,8 @@ static void check_end(struct run *r)
 		fail(r, "the nodes of an idle cluster exchange queue frames");
 }
 
-/* Returns the sum of the counter dispatchers_lost over all nodes except the node with id `except`. */
+/* Returns the sum of the counter dispatchers_lost over all nodes except the node with id `except`.
+ */
 static uint64_t dispatchers_lost(struct run *r, uint64_t except)
 {
 	uint64_t sum = 0;
