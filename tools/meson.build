@@ -2,4 +2,5 @@
 foreach tool : ['bind-nic', 'check-host']
 	install_data(tool, rename: 'ringpost-' + tool, install_dir: get_option('bindir'), install_mode: 'rwxr-xr-x')
 endforeach
+install_data('plot', rename: 'ringperf-plot', install_dir: get_option('bindir'), install_mode: 'rwxr-xr-x')
 subdir('docgen')

@@ -15,6 +15,7 @@
 #include <base/util/units.h>
 
 #include "cache_line.h"
+#include "mode.h"
 
 #define TRIPS 200
 /** The fastest round counts, because interrupts and other programs disturb some rounds. */
@@ -37,7 +38,7 @@ static uint64_t now_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
-int perf_line_pin(uint32_t cpu)
+static int pin(uint32_t cpu)
 {
 	cpu_set_t set;
 
@@ -51,7 +52,7 @@ static void *answer(void *arg)
 {
 	struct line *l = arg;
 
-	l->rc = perf_line_pin(l->cpu);
+	l->rc = pin(l->cpu);
 	while (!atomic_load_explicit(&l->stop, memory_order_relaxed)) {
 		unsigned v = atomic_load_explicit(&l->value, memory_order_relaxed);
 
@@ -96,3 +97,24 @@ double perf_line_ns(uint32_t cpu)
 	pthread_join(thread, NULL);
 	return l.rc == 0 ? (double)best_ns / TRIPS : 0;
 }
+
+static int cache_line_main(struct perf_host *host, const struct perf_options *o)
+{
+	double ns = pin(o->cpu) == 0 ? perf_line_ns(o->near_cpu) : 0;
+
+	if (ns <= 0) {
+		fprintf(stderr,
+			"ringperf: cannot measure CPUs %u and %u; they must be available and idle\n",
+			o->cpu, o->near_cpu);
+		return PERF_EXIT_FAILED;
+	}
+	printf("%.1f\n", ns);
+	return 0;
+}
+
+const struct perf_mode perf_mode_cache_line = {
+	.name = "cache-line",
+	.text = "Print a cache line's round trip between two CPUs, in nanoseconds",
+	.details = "--cpu and --near select the CPUs, which are 1 and 0 by default.",
+	.main = cache_line_main,
+};

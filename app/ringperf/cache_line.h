@@ -9,9 +9,6 @@
 
 #include <stdint.h>
 
-/** Pins the calling thread to a CPU. Returns 0 or a positive errno. */
-int perf_line_pin(uint32_t cpu);
-
 /**
  * Measures the round trip between `cpu` and the CPU to which the caller is pinned. Blocks for about
  * 60 ms at most.

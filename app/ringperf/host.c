@@ -2,7 +2,7 @@
 
 /*
  * Creates ringperf's DPDK resources and runs modes on them. This file has the main loop of
- * `ringperf run` and of the shell. See host.h.
+ * the lcore. See host.h.
  */
 
 #include <errno.h>
@@ -30,10 +30,6 @@
 #define HEADER_MBUFS 16384u
 #define CONTROL_MBUFS 4096u
 #define KTCP_MBUFS 8192u
-/** Pool sizes for the modes that run an engine: messages and stream frames. */
-#define ENGINE_MBUFS 65535u
-#define FRAME_MBUFS 65535u
-#define FRAME_ROOM 640
 #define DATA_ROOM 2048
 #define HEADER_ROOM 192
 #define EAL_OWN_MIB 32
@@ -64,28 +60,28 @@ unsigned perf_host_lcore(void)
 
 /* ---- Setup ---- */
 
-static uint64_t pool_bytes(const struct perf_host *h, bool engine)
+static uint64_t pool_bytes(const struct perf_host *h)
 {
-	uint64_t bytes = rp_pool_bytes(engine ? ENGINE_MBUFS : MESSAGE_MBUFS, DATA_ROOM, 0);
+	uint64_t bytes = rp_pool_bytes(MESSAGE_MBUFS, DATA_ROOM, 0);
 
-	if (engine)
-		bytes += rp_pool_bytes(FRAME_MBUFS, FRAME_ROOM, 0);
 	if (!perf_host_has_port(h))
 		return bytes + rp_pool_bytes(KTCP_MBUFS, DATA_ROOM, 0);
 	return bytes + rp_pool_bytes(HEADER_MBUFS, HEADER_ROOM, 0) +
 	       rp_pool_bytes(CONTROL_MBUFS, DATA_ROOM, 0);
 }
 
-static int start_eal(struct perf_host *h, bool engine)
+static int start_eal(struct perf_host *h)
 {
 	struct rp_eal_config c;
-	uint64_t bytes = pool_bytes(h, engine);
+	uint64_t bytes = pool_bytes(h);
 	char prefix[64];
 
 	rp_eal_config_init(&c);
 	snprintf(prefix, sizeof(prefix), "ringperf-%d", (int)getpid());
 	c.program = "ringperf";
-	c.file_prefix = prefix;
+	c.file_prefix = h->options->file_prefix ? h->options->file_prefix : prefix;
+	c.extra_args = h->options->eal_args;
+	c.main_cpus = h->options->main_cpus;
 	c.hugepages = h->options->hugepages;
 	c.shards = 1;
 	c.shard_cpu[0] = h->options->cpu;
@@ -93,7 +89,7 @@ static int start_eal(struct perf_host *h, bool engine)
 		bytes += rp_port_memory_bytes(&h->port_configs[i]);
 		rp_port_allow_devices(&h->port_configs[i], &c);
 	}
-	c.memory_mib = (uint32_t)(bytes >> 20) + EAL_OWN_MIB;
+	c.memory_mib = RP_MAX((uint32_t)(bytes >> 20) + EAL_OWN_MIB, h->options->memory_mib);
 	return rp_eal_start(&c, &h->eal, h->error, sizeof(h->error));
 }
 
@@ -117,20 +113,15 @@ static struct rte_mempool *make_pool(
 	return rp_pool_create(name, n, room, 0, -1, h->error, sizeof(h->error));
 }
 
-static int make_pools(struct perf_host *h, bool engine)
+static int make_pools(struct perf_host *h)
 {
 	struct rp_rand r = {.state = 1};
 	struct perf_worker *w = &h->worker;
 
-	w->pool = make_pool(h, "messages", engine ? ENGINE_MBUFS : MESSAGE_MBUFS, DATA_ROOM);
+	w->pool = make_pool(h, "messages", MESSAGE_MBUFS, DATA_ROOM);
 	if (!w->pool)
 		return -ENOMEM;
 	rte_mempool_obj_iter(w->pool, fill_mbuf, &r);
-	if (engine) {
-		w->frame_pool = make_pool(h, "frames", FRAME_MBUFS, FRAME_ROOM);
-		if (!w->frame_pool)
-			return -ENOMEM;
-	}
 	if (!perf_host_has_port(h)) {
 		h->ktcp_pool = make_pool(h, "received", KTCP_MBUFS, DATA_ROOM);
 		return h->ktcp_pool ? 0 : -ENOMEM;
@@ -256,7 +247,7 @@ static int check_ports(struct perf_host *h)
 	return rc;
 }
 
-int perf_host_make(struct perf_host *h, const struct perf_options *options, bool engine)
+int perf_host_make(struct perf_host *h, const struct perf_options *options)
 {
 	int rc;
 
@@ -264,9 +255,9 @@ int perf_host_make(struct perf_host *h, const struct perf_options *options, bool
 	h->worker.options = options;
 	rc = check_ports(h);
 	if (rc == 0)
-		rc = start_eal(h, engine);
+		rc = start_eal(h);
 	if (rc == 0)
-		rc = make_pools(h, engine);
+		rc = make_pools(h);
 	if (rc == 0)
 		rc = make_transport(h);
 	if (rc == 0)
@@ -284,7 +275,6 @@ void perf_host_destroy(struct perf_host *h)
 	for (unsigned i = 0; i < w->port_count; i++)
 		rp_port_destroy(w->ports[i]);
 	rte_mempool_free(w->pool);
-	rte_mempool_free(w->frame_pool);
 	rte_mempool_free(h->header_pool);
 	rte_mempool_free(h->control_pool);
 	rte_mempool_free(h->ktcp_pool);
@@ -349,6 +339,7 @@ static void run_begin(struct perf_run *r, uint64_t now_ns)
 static void run_end(struct perf_run *r, uint64_t now_ns)
 {
 	r->ended_ns = now_ns;
+	perf_pace_end(&r->pace, now_ns);
 	r->mode->end(r, now_ns);
 	atomic_store_explicit(&r->ended, true, memory_order_release);
 }
@@ -381,14 +372,13 @@ static bool receive(struct perf_worker *w, struct perf_run *r, uint64_t now_ns)
 	return worked;
 }
 
-static bool transmit(struct perf_worker *w, const struct perf_run *r, uint64_t now_ns)
+static bool transmit(struct perf_worker *w, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
 	bool worked = false;
 	unsigned n;
 
-	/* An engine has its own TCP stack. */
-	if (w->stack && !(r && r->mode->needs == PERF_NEEDS_ENGINE)) {
+	if (w->stack) {
 		worked = rp_tcp_poll(w->stack, now_ns) > 0;
 		do {
 			unsigned room = RP_MIN(
@@ -436,7 +426,7 @@ static int host_loop(void *arg)
 		worked = receive(w, r, now_ns);
 		if (r && !r->finished)
 			worked |= r->mode->poll(r, now_ns);
-		worked |= transmit(w, r, now_ns);
+		worked |= transmit(w, now_ns);
 		if (r && (r->finished || atomic_load_explicit(&r->stop, memory_order_relaxed))) {
 			run_end(r, now_ns);
 			r = NULL;

@@ -5,9 +5,9 @@
  * The resources of a ringperf process: EAL, ports, mbuf pools, a transport and the polling lcore.
  * EAL starts only once, so all runs of a process share one host.
  *
- * After perf_host_make(), the commands `run` and the shell call perf_host_run() for each run and
- * finally perf_host_end(). The commands `server` and `client` launch their own loop on
- * perf_host_lcore(). All functions run on the main thread.
+ * After perf_host_make(), the caller calls perf_host_run() for each run and finally
+ * perf_host_end(). The mode transport launches its own loop on perf_host_lcore(). All functions run
+ * on the main thread.
  */
 
 #include "mode.h"
@@ -29,10 +29,9 @@ struct perf_host {
  * Starts EAL and creates the ports, pools and transport.
  *
  * @param options Must outlive the host. Options other than the devices may change between runs.
- * @param engine Whether to create the larger pools that an engine needs.
  * @return 0, or a negative errno with a message in h->error.
  */
-int perf_host_make(struct perf_host *h, const struct perf_options *options, bool engine);
+int perf_host_make(struct perf_host *h, const struct perf_options *options);
 
 /**
  * Frees the resources and stops EAL, also after a failed perf_host_make(). The lcore must have

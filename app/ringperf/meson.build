@@ -2,12 +2,12 @@
 ringperf_git = vcs_tag(command: ['git', 'describe', '--always', '--dirty', '--tags'], input: 'git.h.in',
 	output: 'git.h', fallback: meson.project_version())
 ringperf = executable('ringperf',
-	'cache_line.c', 'calls.c', 'conns.c', 'frames.c', 'host.c', 'main.c', 'mode.c', 'mode_deliver.c',
-	'mode_echo.c', 'mode_etcd.c', 'mode_grpc.c', 'mode_io.c', 'mode_nats.c', 'mode_process.c', 'mode_rr.c',
-	'mode_tcp_crr.c', 'mode_tcp_rr.c', 'mode_tcp_stream.c', 'node.c', 'options.c', 'pace.c', 'raw.c', 'report.c',
-	'result.c', 'result_json.c', 'runs.c', 'session.c', 'shell.c', 'shell_show.c', 'stream.c', 'worker.c',
+	'cache_line.c', 'calls.c', 'command_line.c', 'conns.c', 'help.c', 'host.c', 'main.c', 'mode.c', 'mode_etcd.c',
+	'mode_frames.c', 'mode_grpc.c', 'mode_nats.c', 'mode_process.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c',
+	'mode_tcp_stream.c', 'mode_transport.c', 'nats.c', 'options.c', 'pace.c', 'raw.c', 'report.c', 'result.c',
+	'result_json.c', 'runs.c', 'session.c', 'shell.c', 'shell_show.c', 'stream.c', 'syntax.c', 'terminal.c', 'worker.c',
 	ringperf_git,
-	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_broker, dep_shard, dep_grpc, dep_proto,
-		dep_jansson, cc.find_library('m')],
+	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_grpc, dep_proto, dep_jansson,
+		cc.find_library('m')],
 	install: true,
 )

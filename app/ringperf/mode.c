@@ -1,28 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The list of ringperf's modes. A new mode needs an entry here and in the token w_mode of shell.c.
- */
+/* The list of ringperf's modes, and the functions that all modes share. */
 
+#include <stdarg.h>
+#include <stdio.h>
 #include <string.h>
+
+#include <base/util/edit_distance.h>
 
 #include "mode.h"
 
 static const struct perf_mode *const modes[] = {
-	&perf_mode_io,
-	&perf_mode_echo,
-	&perf_mode_tcp_stream,
-	&perf_mode_tcp_rr,
-	&perf_mode_tcp_crr,
-	&perf_mode_deliver,
-	&perf_mode_rr,
-	&perf_mode_process,
-	&perf_mode_etcd_put,
-	&perf_mode_etcd_range,
-	&perf_mode_etcd_watch,
-	&perf_mode_grpc,
-	&perf_mode_nats_rr,
-	&perf_mode_nats,
+#define X(name) &perf_mode_##name,
+	PERF_MODES(X)
+#undef X
 };
 
 void perf_run_pace(struct perf_run *run, uint64_t now_ns)
@@ -39,6 +30,19 @@ void perf_run_pace(struct perf_run *run, uint64_t now_ns)
 	perf_pace_begin(&run->pace, &c, now_ns);
 }
 
+void perf_run_fail(struct perf_run *run, const char *format, ...)
+{
+	va_list args;
+
+	run->finished = true;
+	if (run->why)
+		return;
+	va_start(args, format);
+	vsnprintf(run->reason, sizeof(run->reason), format, args);
+	va_end(args);
+	run->why = run->reason;
+}
+
 const struct perf_mode *perf_mode_at(unsigned n)
 {
 	return n < RP_ARRAY_SIZE(modes) ? modes[n] : NULL;
@@ -50,4 +54,14 @@ const struct perf_mode *perf_mode_find(const char *name)
 		if (strcmp(modes[i]->name, name) == 0)
 			return modes[i];
 	return NULL;
+}
+
+const struct perf_mode *perf_mode_nearest(const char *name)
+{
+	const struct perf_mode *best = modes[0];
+
+	for (unsigned i = 1; i < RP_ARRAY_SIZE(modes); i++)
+		if (rp_edit_distance(name, modes[i]->name) < rp_edit_distance(name, best->name))
+			best = modes[i];
+	return best;
 }

@@ -18,48 +18,13 @@
 #include "pace.h"
 #include "worker.h"
 
+struct perf_host;
+
 /** The forwarding statistics of one port, as in testpmd. */
 struct perf_forward {
 	uint64_t rx_packets, tx_packets, tx_dropped;
 	uint64_t bursts, bursts_max; /**< Non-empty receive bursts, and the size of the largest. */
 	uint64_t rx_bytes, tx_bytes;
-};
-
-/** The load statistics of a process that runs an engine. The names are keys of the JSON result. */
-#define PERF_LOADS(X)                                           \
-	X(messages, "Messages put or consumed by this process") \
-	X(turns, "Loop iterations")                             \
-	X(busy_turns, "Loop iterations that had work")          \
-	X(busy_ns, "Time in iterations that had work")          \
-	X(idle_ns, "Time in idle iterations")                   \
-	X(frames_out, "Stream frames sent")                     \
-	X(frames_in, "Stream frames received")                  \
-	X(sends, "Batches of frames passed to the transport")   \
-	X(segments_out, "TCP segments sent")                    \
-	X(segments_in, "TCP segments received")                 \
-	X(acks_out, "TCP segments sent without payload")
-
-struct perf_load {
-#define X(name, text) uint64_t name;
-	PERF_LOADS(X)
-#undef X
-};
-
-#define PERF_PERCENTS 9
-extern const double perf_percents[PERF_PERCENTS];
-
-/** The summary of a latency histogram, small enough to send to the peer. */
-struct perf_times {
-	uint64_t count, mean_ns;
-	uint64_t ns[PERF_PERCENTS]; /**< The latency at each of perf_percents. */
-};
-
-/** What the server measured in a one-way mode. */
-struct perf_remote {
-	bool known;	/**< The server's report has arrived. */
-	bool same_host; /**< Both processes read the same clock, so the latencies are valid. */
-	struct perf_times corrected, raw;
-	struct perf_load load;
 };
 
 /** One execution of a mode, with its results. */
@@ -74,12 +39,10 @@ struct perf_run {
 	void *state;
 	struct perf_pace pace;
 	struct perf_forward forward[PERF_PORTS_MAX];
-	struct perf_load load; /**< Only for modes that run an engine. */
-	struct perf_remote remote;
 	uint64_t begun_ns, ended_ns;
 	uint64_t faults;  /**< Wrong or failed responses. */
 	const char *why;  /**< The error that ended the run early, or NULL. */
-	char reason[160]; /**< Storage for a `why` that is not a constant. */
+	char reason[512]; /**< Storage for a `why` that is not a constant. */
 	bool finished;	  /**< The mode has ended the run. */
 	/*
 	 * The main thread sets `stop` to end the run. The lcore sets `ended` when it has released
@@ -92,40 +55,57 @@ struct perf_run {
 enum perf_needs {
 	PERF_NEEDS_FRAMES,    /**< Raw frames on DPDK ports. */
 	PERF_NEEDS_TRANSPORT, /**< A byte stream: Ringpost's TCP on a port, or kernel sockets. */
-	PERF_NEEDS_ENGINE,    /**< A port or kernel sockets, and pools for an engine. */
 	PERF_NEEDS_SOCKETS,   /**< Nothing; the mode opens its own kernel sockets. */
 };
 
 struct perf_mode {
-	const char *name, *text;
+	const char *name;
+	const char *text;    /**< One line for the list of modes. */
+	const char *details; /**< Further sentences for the mode's own help, or NULL. */
 	enum perf_needs needs;
 	/** What the latency measures, such as "round trip"; NULL if none is measured. */
 	const char *measures;
-	const char *one_way; /**< What the server's one-way latency measures, or NULL. */
 	/** What perf_pace.units counts, such as "bytes"; NULL if not reported. */
 	const char *unit;
 	bool fan_out; /**< Each operation completes once for each of the --watchers. */
 	/** Starts a run. Returns 0, or a negative value and usually sets run->why. */
 	int (*begin)(struct perf_run *run, uint64_t now_ns);
-	/** Takes ownership of received frames. Only for PERF_NEEDS_FRAMES and PERF_NEEDS_ENGINE. */
+	/** Takes ownership of received frames. Only for PERF_NEEDS_FRAMES. */
 	void (*frames)(struct perf_run *run, unsigned port, struct rte_mbuf **burst, unsigned n,
 		uint64_t now_ns);
 	/** Does the work of one loop iteration. Returns true if there was work. */
 	bool (*poll)(struct perf_run *run, uint64_t now_ns);
 	/** Frees run->state. Also called after begin() has failed. */
 	void (*end)(struct perf_run *run, uint64_t now_ns);
+	/**
+	 * Replaces all callbacks above in a mode that has its own loop and report. The shell cannot
+	 * start such a mode. Runs on the main thread, and returns the exit status.
+	 */
+	int (*main)(struct perf_host *host, const struct perf_options *options);
 };
 
-extern const struct perf_mode perf_mode_io, perf_mode_echo, perf_mode_tcp_stream, perf_mode_tcp_rr,
-	perf_mode_tcp_crr, perf_mode_deliver, perf_mode_rr, perf_mode_etcd_put,
-	perf_mode_etcd_range, perf_mode_etcd_watch, perf_mode_grpc, perf_mode_nats_rr,
-	perf_mode_nats, perf_mode_process;
+/** The modes in the order of the help text. The mode NAME is the object perf_mode_NAME. */
+#define PERF_MODES(X)                                                                         \
+	X(process)                                                                            \
+	X(jetstream) X(nats) X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc) X(io) X(macswap) \
+		X(txonly) X(rxonly) X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
+
+#define X(name) extern const struct perf_mode perf_mode_##name;
+PERF_MODES(X)
+#undef X
 
 /** Starts the run's schedule from its options. A mode calls this function once it is connected. */
 void perf_run_pace(struct perf_run *run, uint64_t now_ns);
 
+/** Ends the run with an error. The first error is kept, and later ones are ignored. */
+__attribute__((format(printf, 2, 3))) void perf_run_fail(
+	struct perf_run *run, const char *format, ...);
+
 /** Returns the mode with this name, or NULL. */
 const struct perf_mode *perf_mode_find(const char *name);
+
+/** Returns the mode whose name is most similar to `name`. */
+const struct perf_mode *perf_mode_nearest(const char *name);
 
 /** Returns mode number `n`, counted from 0, or NULL after the last mode. */
 const struct perf_mode *perf_mode_at(unsigned n);

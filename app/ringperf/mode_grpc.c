@@ -98,6 +98,7 @@ static void grpc_end(struct perf_run *r, uint64_t now_ns)
 const struct perf_mode perf_mode_grpc = {
 	.name = "grpc",
 	.text = "Make unary gRPC echo calls",
+	.details = "The other end is a ringperf with --serve.",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
 	.begin = grpc_begin,

@@ -211,6 +211,7 @@ static bool process_poll(struct perf_run *r, uint64_t now_ns)
 const struct perf_mode perf_mode_process = {
 	.name = "process",
 	.text = "Submit jobs to a ringpostd; --serve is the worker",
+	.details = "Both processes use the job API of the node at --peer and --port.",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip from job submission to completion",
 	.unit = "outputs",

@@ -60,6 +60,7 @@ static bool crr_poll(struct perf_run *r, uint64_t now_ns)
 const struct perf_mode perf_mode_tcp_crr = {
 	.name = "tcp-crr",
 	.text = "Open a TCP connection for each request and reply",
+	.details = "The other end is a ringperf with --serve, or any echo server.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip including the handshake",
 	.begin = crr_begin,

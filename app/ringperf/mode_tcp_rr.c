@@ -59,6 +59,7 @@ static bool rr_poll(struct perf_run *r, uint64_t now_ns)
 const struct perf_mode perf_mode_tcp_rr = {
 	.name = "tcp-rr",
 	.text = "Send requests and replies, one in flight on each TCP connection",
+	.details = "The other end is a ringperf with --serve, or any echo server.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip",
 	.begin = rr_begin,

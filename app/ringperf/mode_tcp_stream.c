@@ -54,6 +54,7 @@ static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 const struct perf_mode perf_mode_tcp_stream = {
 	.name = "tcp-stream",
 	.text = "Send a one-way TCP stream",
+	.details = "The other end is a ringperf with --serve, or any discard server.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.unit = "bytes",
 	.begin = stream_begin,

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The parsed and validated command line of ringperf. `ringperf --help` describes each option. */
+/*
+ * The options of ringperf. One table gives each option's syntax, range, modes and help text. The
+ * command line and the shell both set options through that table.
+ */
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -9,21 +12,27 @@
 #include <base/util/transport.h>
 #include <net/port/port.h>
 
-/** The tests of the commands `server` and `client`. */
-#define PERF_TESTS(X)                                                    \
-	X(RATE, rate, "Send small messages one way as fast as possible") \
-	X(RR, rr, "Measure the round trip with one request in flight")   \
-	X(BULK, bulk, "Send large messages, which both processes checksum")
+struct perf_mode;
 
+/** The exit statuses, besides 0. */
+enum perf_exit {
+	PERF_EXIT_FAILED = 1,
+	PERF_EXIT_USAGE = 2,
+	PERF_EXIT_NO_PORT = 15,
+};
+
+/** The tests of the mode transport. */
 enum perf_test {
-#define X(upper, lower, text) PERF_##upper,
-	PERF_TESTS(X)
-#undef X
-		PERF_TEST_COUNT,
+	PERF_RATE,
+	PERF_RR,
+	PERF_BULK,
+	PERF_TEST_COUNT,
 };
 
 #define PERF_RUNS_MAX 256
 #define PERF_CONNECTIONS_MAX 16384
+#define PERF_PORTS_MAX 8
+#define PERF_SEGMENTS_MAX 16
 
 enum perf_transport {
 	PERF_TCP,  /**< Ringpost's TCP on a DPDK port. */
@@ -31,74 +40,106 @@ enum perf_transport {
 	PERF_RAW,  /**< Ethernet frames on a DPDK port, without TCP. */
 };
 
-/** The command that the first argument selects. */
-enum perf_command {
-	PERF_BATCH, /**< `server` or `client`. */
-	PERF_LINE,  /**< `line`. */
-	PERF_RUN,   /**< `run`. */
-	PERF_SHELL, /**< No command: the interactive shell. */
-};
-
-#define PERF_PORTS_MAX 8
-
 struct perf_options {
-	enum perf_command command;
-	bool server, json;
-	enum perf_transport transport;
-	const char *devices[PERF_PORTS_MAX], *driver_config;
-	unsigned device_count;
+	const struct perf_mode *mode;
+	bool interactive, server, json, verbose;
+
+	/* The load. */
+	uint32_t size;	 /**< Message size in bytes, except for the bulk test. */
+	double rate;	 /**< Operations per second; 0 selects a closed loop. */
+	uint32_t window; /**< Operations in flight; 0 selects the mode's default. */
+	uint32_t connections;
+	uint64_t warmup_ns, run_ns, cool_ns, connect_ns;
+	bool run_set;  /**< --seconds was given. */
+	double search; /**< Upper bound of the rate search; 0 disables the search. */
+	uint32_t search_steps;
+	const char *hgrm, *csv, *json_file;
+	uint32_t keys, watchers; /**< For the etcd modes. */
+	uint32_t outputs;	 /**< Response chunks for each job of the mode process. */
+
+	/* Addresses. */
 	uint8_t addr[4];       /**< The local IPv4 address. */
 	uint8_t prefix_length; /**< Prefix length of the local subnet. */
 	uint8_t gateway[4];
 	uint8_t peer[4];
 	bool has_addr, has_peer;
 	uint16_t tcp_port;
-	enum perf_test tests[PERF_RUNS_MAX]; /**< In order of execution, with repetitions. */
-	unsigned test_count;
-	unsigned repeat;    /**< --repeat, already applied to `tests` and `test_count`. */
-	uint32_t size;	    /**< Message size in bytes, except for the bulk test. */
-	uint32_t bulk_size; /**< Message size of the bulk test, in bytes. */
-	uint64_t run_ns, warmup_ns, connect_ns;
-	uint32_t connections; /**< Number of connections. */
-	uint32_t sessions;    /**< The server exits after this many clients; 0 means never. */
+
+	/* EAL, the lcore and the ports. */
+	const char *devices[PERF_PORTS_MAX], *driver_config;
+	unsigned device_count;
 	bool adaptive;
 	uint64_t spin_ns;
-	uint32_t cpu; /**< CPU of the polling lcore, or RP_EAL_CPU_ANY. */
+	uint32_t cpu;	     /**< CPU of the polling lcore, or RP_EAL_CPU_ANY. */
+	cpu_set_t main_cpus; /**< CPUs of the main thread; empty means any. */
 	enum rp_eal_hugepages hugepages;
+	uint32_t memory_mib; /**< The least memory for EAL. */
+	const char *file_prefix;
+	char eal_args[512]; /**< Further EAL arguments, separated by spaces. */
 	enum rp_port_checksum checksum;
 	enum rp_port_choice tso;
 	uint16_t mtu;
-	bool verbose;
-	uint32_t line_cpus[2];
-	bool near; /**< Measure the distance to near_cpu before and after each test. */
+
+	/* The modes that handle frames. */
+	uint32_t burst;
+	bool tx_first;
+	uint16_t segment_bytes[PERF_SEGMENTS_MAX]; /**< The segments of a generated frame. */
+	unsigned segment_count;
+
+	/* The mode transport. */
+	enum perf_transport transport;
+	enum perf_test tests[PERF_RUNS_MAX]; /**< In order of execution, with repetitions. */
+	unsigned test_count;
+	unsigned repeat;    /**< --repeat, already applied to `tests` and `test_count`. */
+	uint32_t bulk_size; /**< Message size of the bulk test, in bytes. */
+	uint32_t sessions;  /**< The server exits after this many clients; 0 means never. */
+	bool near;	    /**< Measure the distance to near_cpu before and after each test. */
 	uint32_t near_cpu;
 
-	/* Options of `run` and the shell. */
-	const char *mode;
-	double rate;	  /**< Operations per second; 0 selects a closed loop. */
-	uint32_t window;  /**< Operations in flight; 0 selects the mode's default. */
-	uint64_t cool_ns; /**< Unmeasured time at the end of a run. */
-	bool run_set;	  /**< --seconds was given. */
-	double search;	  /**< Upper bound of the rate search; 0 disables the search. */
-	uint32_t search_steps;
-	const char *hgrm, *csv, *json_file;
-	uint32_t burst;
-	uint32_t keys, watchers; /**< For the etcd modes. */
-	uint32_t outputs;	 /**< Response chunks for each job of the mode process. */
-	uint32_t queues;	 /**< Queues of the mode deliver. */
-	uint32_t busy;		 /**< Queues that stay in use after the first round; 0 means all. */
-	bool tx_first;
+	/* The shell. */
 	bool auto_start, keep_going;
 	uint32_t stats_period_s;
 	const char *cmdline_file;
 };
 
+/** One row of the option table. */
+struct perf_option {
+	const char *name;
+	const char *argument; /**< The argument's name or its choices; NULL for a flag. */
+	/** The modes that use the option, each between spaces. PERF_SHELL stands for the shell. */
+	const char *modes;
+	const char *text;
+	/** Stores a value. Returns false, and changes nothing, if the value is invalid. */
+	bool (*parse)(const struct perf_option *option, const char *text, struct perf_options *o);
+	size_t offset, size; /**< The field in struct perf_options. */
+	double min, max;     /**< The range of a number; both are 0 for other values. */
+	uint64_t unit;	     /**< The factor between the argument and the field. */
+};
+
+#define PERF_SHELL "shell"
+
+extern const struct perf_options perf_defaults;
 extern const char *const perf_test_names[PERF_TEST_COUNT];
 extern const char *const perf_transport_names[3];
 
+/** Returns option number `n`, counted from 0, or NULL after the last option. */
+const struct perf_option *perf_option_at(unsigned n);
+
+/** Returns true if the option has an effect in the named mode, or in PERF_SHELL. */
+bool perf_option_applies(const struct perf_option *option, const char *mode);
+
 /**
- * Parses the command line into `o`, which keeps pointers into argv.
+ * Sets an option.
  *
- * @return 0 to continue, 1 if help or the man page was printed, or -1 after printing a usage error.
+ * @param name The name of an existing option, without the dashes.
+ * @param text The argument, or NULL for a flag. `o` borrows the names of files and devices.
+ * @return NULL, or a description of the valid values, which lasts until the next call.
  */
-int perf_options_read(int argc, char **argv, struct perf_options *o);
+const char *perf_option_set(struct perf_options *o, const char *name, const char *text);
+
+/**
+ * Checks that the options suffice for o->mode.
+ *
+ * @return NULL, or a constant text that says what is missing.
+ */
+const char *perf_options_check(const struct perf_options *o);

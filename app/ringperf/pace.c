@@ -87,15 +87,6 @@ void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns,
 	s->max_ns = RP_MAX(s->max_ns, took_ns);
 }
 
-void perf_pace_skip(struct perf_pace *p, uint64_t planned_ns)
-{
-	if (!counts(p, planned_ns))
-		return;
-	p->done++;
-	p->ended_in_window++;
-	p->units++;
-}
-
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns)
 {
 	p->lost += counts(p, planned_ns);
@@ -111,9 +102,21 @@ bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns)
 	return now_ns >= end_ns(p);
 }
 
+void perf_pace_end(struct perf_pace *p, uint64_t now_ns)
+{
+	if (counts(p, now_ns))
+		p->config.run_ns = now_ns - from_ns(p) + 1;
+}
+
+bool perf_percentile_is_supported(uint64_t count, double percent)
+{
+	/* The margin covers the rounding of numbers such as 99.9. */
+	return percent < 100 ? (double)count * (100 - percent) >= 99.9999 : count > 0;
+}
+
 void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 {
-	double seconds = (double)p->config.run_ns / (double)RP_NS_PER_S;
+	double seconds = (double)RP_MAX(p->config.run_ns, 1u) / (double)RP_NS_PER_S;
 	/*
 	 * Operations that were due but never started count as open, like those without a response.
 	 */

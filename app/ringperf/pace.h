@@ -87,9 +87,6 @@ void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns);
 void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t units,
 	uint64_t now_ns);
 
-/** Counts an operation as successful without recording a latency. */
-void perf_pace_skip(struct perf_pace *p, uint64_t planned_ns);
-
 /** Counts an operation as failed. */
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns);
 
@@ -100,6 +97,16 @@ bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);
  * Returns true when the cool-down has ended. The mode should then wait briefly for open operations.
  */
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns);
+
+/** Shortens the measured window if the run has ended early, so that the achieved rate is correct.
+ */
+void perf_pace_end(struct perf_pace *p, uint64_t now_ns);
+
+/**
+ * Returns true if `count` samples support a percentile, which means that at least one sample lies
+ * above that percentile. The maximum, percentile 100, needs one sample.
+ */
+bool perf_percentile_is_supported(uint64_t count, double percent);
 
 /** Computes the achieved rate and whether the run met its target. */
 void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The raw transport of `ringperf server` and `ringperf client`, which sends each message as one
+ * The raw transport of the mode transport, which sends each message as one
  * Ethernet frame. Raw frames are the baseline that shows what TCP adds.
  */
 

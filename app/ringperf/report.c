@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Formats the results of `ringperf client` as text or JSON. `tools/bench tcp` reads the JSON.
+ * Formats the results of the mode transport as text or JSON. `tools/bench tcp` reads the JSON.
  */
 
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "pace.h"
 #include "report.h"
+
+static const double percents[] = {50, 90, 99, 99.9};
 
 bool perf_result_good(const struct perf_result *r)
 {
@@ -31,9 +34,13 @@ static void text_of(const struct perf_result *r)
 	printf("%-5s %7" PRIu32 " B  %12.0f messages/s  %7.3f Gbit/s", perf_test_names[r->test],
 		r->size, (double)r->received / seconds(r),
 		(double)r->bytes_received * 8e-9 / seconds(r));
-	if (r->test == PERF_RR)
-		printf("  round trip us: p50 %.2f  p99 %.2f  p99.9 %.2f  max %.2f", us(r, 50),
-			us(r, 99), us(r, 99.9), us(r, 100));
+	if (r->test == PERF_RR) {
+		printf("  round trip us, %" PRIu64 " samples:", r->rtt.count);
+		for (unsigned i = 0; i < RP_ARRAY_SIZE(percents); i++)
+			if (perf_percentile_is_supported(r->rtt.count, percents[i]))
+				printf(" p%g %.2f ", percents[i], us(r, percents[i]));
+		printf(" max %.2f", us(r, 100));
+	}
 	if (r->test == PERF_BULK)
 		printf("  sums %016" PRIx64 " %s", r->sum_sent,
 			r->sum_sent == r->sum_received ? "equal" : "DIFFER");
@@ -67,11 +74,14 @@ static void json_of(const struct perf_result *r)
 		perf_test_names[r->test], r->size, seconds(r), r->sent, r->received,
 		r->bytes_received, (double)r->received / seconds(r),
 		(double)r->bytes_received * 8 / seconds(r));
-	if (r->test == PERF_RR)
-		printf(",\"rtt_us\":{\"p50\":%.3f,\"p90\":%.3f,\"p99\":%.3f,\"p99.9\":%.3f,"
-		       "\"mean\":%.3f,\"max\":%.3f}",
-			us(r, 50), us(r, 90), us(r, 99), us(r, 99.9),
-			(double)rp_hist_mean(&r->rtt) / 1000.0, us(r, 100));
+	if (r->test == PERF_RR) {
+		printf(",\"rtt_us\":{\"samples\":%" PRIu64, r->rtt.count);
+		for (unsigned i = 0; i < RP_ARRAY_SIZE(percents); i++)
+			if (perf_percentile_is_supported(r->rtt.count, percents[i]))
+				printf(",\"p%g\":%.3f", percents[i], us(r, percents[i]));
+		printf(",\"mean\":%.3f,\"max\":%.3f}", (double)rp_hist_mean(&r->rtt) / 1000.0,
+			us(r, 100));
+	}
 	if (r->test == PERF_BULK)
 		printf(",\"sum_sent\":\"%016" PRIx64 "\",\"sum_received\":\"%016" PRIx64 "\"",
 			r->sum_sent, r->sum_received);

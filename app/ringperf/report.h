@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Prints the results of `ringperf client`. result.h does the same for `ringperf run`. */
+/* Prints the results of the mode transport. result.h does the same for the other modes. */
 
 #include "worker.h"
 

@@ -35,72 +35,23 @@ void perf_trial_text(const struct perf_trial *t)
 	fflush(stdout);
 }
 
-static void times_text(
-	const char *of, const struct perf_times *corrected, const struct perf_times *raw)
+static void percentiles_text(const struct perf_run *r)
 {
-	printf("  Latency in us (%s)\n  %-10s %12s %12s\n", of, "percentile", "corrected", "raw");
+	const struct perf_pace *p = &r->pace;
+
+	printf("  Latency in us (%s), %" PRIu64 " samples\n  %-10s %12s %12s\n", r->mode->measures,
+		p->corrected.count, "percentile", "corrected", "raw");
 	for (unsigned i = 0; i < PERF_PERCENTS; i++) {
 		char name[16] = "max";
 
+		if (!perf_percentile_is_supported(p->corrected.count, perf_percents[i]))
+			continue;
 		if (perf_percents[i] < 100)
 			snprintf(name, sizeof(name), "%g", perf_percents[i]);
-		printf("  %-10s %12.2f %12.2f\n", name, us(corrected->ns[i]), us(raw->ns[i]));
+		printf("  %-10s %12.2f %12.2f\n", name,
+			us(rp_hist_percentile(&p->corrected, perf_percents[i])),
+			us(rp_hist_percentile(&p->raw, perf_percents[i])));
 	}
-}
-
-void perf_times_of(const struct rp_hist *h, struct perf_times *t)
-{
-	t->count = h->count;
-	t->mean_ns = rp_hist_mean(h);
-	for (unsigned i = 0; i < PERF_PERCENTS; i++)
-		t->ns[i] = rp_hist_percentile(h, perf_percents[i]);
-}
-
-static void percentiles_text(const struct perf_run *r)
-{
-	struct perf_times corrected, raw;
-
-	perf_times_of(&r->pace.corrected, &corrected);
-	perf_times_of(&r->pace.raw, &raw);
-	times_text(r->mode->measures, &corrected, &raw);
-}
-
-const char *perf_remote_unavailable(const struct perf_remote *remote)
-{
-	if (!remote->known)
-		return "the server sent no report";
-	if (!remote->same_host)
-		return "client and server use different clocks";
-	return remote->corrected.count == 0 ? "the messages are too small for a timestamp" : NULL;
-}
-
-static void one_way_text(const struct perf_run *r)
-{
-	const char *why = perf_remote_unavailable(&r->remote);
-
-	if (why)
-		printf("  Latency in us (%s): not available, %s\n", r->mode->one_way, why);
-	else
-		times_text(r->mode->one_way, &r->remote.corrected, &r->remote.raw);
-}
-
-static void load_text(const char *end, const struct perf_load *l)
-{
-	double messages = (double)RP_MAX(l->messages, 1u);
-	double turns = (double)RP_MAX(l->busy_turns, 1u);
-	double ns = (double)RP_MAX(l->busy_ns + l->idle_ns, 1u);
-
-	if (l->messages == 0)
-		return;
-	printf("  %s: busy %.0f %% of the time, %.1f messages per busy iteration; per message: %.0f ns, "
-	       "frames %.2f out, %.2f in",
-		end, 100 * (double)l->busy_ns / ns, messages / turns, (double)l->busy_ns / messages,
-		(double)l->frames_out / messages, (double)l->frames_in / messages);
-	if (l->segments_out > 0)
-		printf(", segments %.3f out (%.3f of them without payload), %.3f in",
-			(double)l->segments_out / messages, (double)l->acks_out / messages,
-			(double)l->segments_in / messages);
-	printf("\n");
 }
 
 static void rate_text(const struct perf_run *r)
@@ -121,7 +72,7 @@ static void rate_text(const struct perf_run *r)
 	printf("\n");
 }
 
-void perf_forward_text(const struct perf_run *r, unsigned ports)
+static void forward_text(const struct perf_run *r, unsigned ports)
 {
 	for (unsigned i = 0; i < ports; i++) {
 		const struct perf_forward *f = &r->forward[i];
@@ -141,24 +92,20 @@ void perf_forward_text(const struct perf_run *r, unsigned ports)
 
 void perf_result_text(const struct perf_run *r)
 {
-	printf("%s%s, %u B", r->mode->name, r->options->server ? " server" : "", r->options->size);
+	printf("%s%s", r->mode->name, r->options->server ? " server" : "");
+	if (r->mode->needs != PERF_NEEDS_FRAMES)
+		printf(", %u B", r->options->size);
 	if (measures(r))
 		printf(", %s", r->rate > 0 ? "open loop" : "closed loop");
 	printf("\n");
 	if (r->mode->needs == PERF_NEEDS_FRAMES)
-		perf_forward_text(r, r->worker->port_count);
+		forward_text(r, r->worker->port_count);
 	else if (r->options->server)
 		printf("  %" PRIu64 " received\n", r->pace.ended_in_window);
 	else if (r->pace.begin_ns > 0)
 		rate_text(r);
-	if (measures(r) && r->pace.done > 0)
+	if (measures(r) && r->pace.corrected.count > 0)
 		percentiles_text(r);
-	if (measures(r) && r->pace.done > 0 && r->mode->one_way)
-		one_way_text(r);
-	if (measures(r)) {
-		load_text("client", &r->load);
-		load_text("server", &r->remote.load);
-	}
 }
 
 /* ---- Files ---- */
@@ -193,7 +140,7 @@ static void hgrm_write(FILE *f, const struct rp_hist *h)
 
 		for (unsigned i = 0; i <= rp_hist_bucket_of(ns); i++)
 			count += h->buckets[i];
-		if (ns >= h->max_ns || left < 1e-9)
+		if (ns >= h->max_ns || !perf_percentile_is_supported(h->count, 100 * q))
 			break;
 		fprintf(f, "%12.3f %2.12f %10" PRIu64 " %14.2f\n", us(ns), q, count, 1 / left);
 		q += 1 / (pow(2, floor(log2(1 / left)) + 1) * 5);
@@ -214,9 +161,11 @@ static void csv_write(FILE *f, const struct perf_run *r)
 	fprintf(f, "# Latency in us (%s)\nkind,at,corrected_us,raw_us,count,max_us\n",
 		r->mode->measures);
 	for (unsigned i = 0; i < PERF_PERCENTS; i++)
-		fprintf(f, "percentile,%g,%.3f,%.3f,,\n", perf_percents[i],
-			us(rp_hist_percentile(&p->corrected, perf_percents[i])),
-			us(rp_hist_percentile(&p->raw, perf_percents[i])));
+		if (perf_percentile_is_supported(p->corrected.count, perf_percents[i]))
+			fprintf(f, "percentile,%g,%.3f,%.3f,%" PRIu64 ",\n", perf_percents[i],
+				us(rp_hist_percentile(&p->corrected, perf_percents[i])),
+				us(rp_hist_percentile(&p->raw, perf_percents[i])),
+				p->corrected.count);
 	for (unsigned i = 0; i < PERF_SERIES_MAX; i++) {
 		const struct perf_pace_slot *s = &p->series[i];
 

@@ -5,6 +5,10 @@
 
 #include "host.h"
 
+/** The percentiles that a report shows if the run has enough samples. */
+#define PERF_PERCENTS 9
+extern const double perf_percents[PERF_PERCENTS];
+
 /** One run of a rate search. */
 struct perf_trial {
 	double rate;
@@ -14,7 +18,7 @@ struct perf_trial {
 
 #define PERF_TRIALS_MAX 64
 
-/** Everything that `ringperf run` measured. */
+/** Everything that a mode measured. */
 struct perf_result_set {
 	struct perf_host *host;
 	/** The run to report. After a search, this is the fastest run that passed. */
@@ -24,14 +28,6 @@ struct perf_result_set {
 	struct perf_trial trials[PERF_TRIALS_MAX];
 	unsigned trial_count;
 };
-
-/** Summarises a histogram as its count, mean and percentiles. */
-void perf_times_of(const struct rp_hist *h, struct perf_times *t);
-
-/**
- * Returns the reason why the one-way latency is unavailable, or NULL if the latency is available.
- */
-const char *perf_remote_unavailable(const struct perf_remote *remote);
 
 /** Prints one line of a search's progress on stdout. */
 void perf_trial_text(const struct perf_trial *t);
@@ -47,6 +43,3 @@ bool perf_result_report(const struct perf_result_set *s);
 
 /** Prints the statistics of a run on stdout. The run may still be in progress. */
 void perf_result_text(const struct perf_run *r);
-
-/** Prints the forwarding statistics of the first `ports` ports in testpmd's format. */
-void perf_forward_text(const struct perf_run *r, unsigned ports);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Writes the result of `ringperf run` as JSON, with the machine and the settings that the result
+ * Writes the result of a mode as JSON, with the machine and the settings that the result
  * depends on.
  */
 
@@ -21,41 +21,16 @@
 static const char *const names[PERF_PERCENTS] = {
 	"p50", "p75", "p90", "p95", "p99", "p99.9", "p99.99", "p99.999", "max"};
 
-static json_t *times_json(const struct perf_times *t)
+static json_t *hist_json(const struct rp_hist *h)
 {
 	json_t *o = json_object();
 
 	for (unsigned i = 0; i < PERF_PERCENTS; i++)
-		json_object_set_new(o, names[i], json_real((double)t->ns[i] / 1000));
-	json_object_set_new(o, "mean", json_real((double)t->mean_ns / 1000));
-	return o;
-}
-
-static json_t *hist_json(const struct rp_hist *h)
-{
-	struct perf_times t;
-
-	perf_times_of(h, &t);
-	return times_json(&t);
-}
-
-static json_t *one_way_json(const struct perf_run *r)
-{
-	const char *why = perf_remote_unavailable(&r->remote);
-
-	if (why)
-		return json_pack("{s:s, s:s}", "of", r->mode->one_way, "not_available", why);
-	return json_pack("{s:s, s:o, s:o}", "of", r->mode->one_way, "corrected",
-		times_json(&r->remote.corrected), "raw", times_json(&r->remote.raw));
-}
-
-static json_t *load_json(const struct perf_load *l)
-{
-	json_t *o = json_object();
-
-#define X(name, text) json_object_set_new(o, #name, json_integer((json_int_t)l->name));
-	PERF_LOADS(X)
-#undef X
+		if (perf_percentile_is_supported(h->count, perf_percents[i]))
+			json_object_set_new(o, names[i],
+				json_real((double)rp_hist_percentile(h, perf_percents[i]) / 1000));
+	if (h->count > 0)
+		json_object_set_new(o, "mean", json_real((double)rp_hist_mean(h) / 1000));
 	return o;
 }
 
@@ -195,7 +170,7 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 
 	perf_pace_verdict(p, &v);
 	root = json_pack("{s:s, s:i, s:s, s:b, s:o, s:o, s:o, s:{s:s, s:s, s:s, s:s}}", "kind",
-		"ringperf.run", "version", 1, "mode", r->mode->name, "good",
+		"ringperf.run", "version", 2, "mode", r->mode->name, "good",
 		perf_result_good_set(s), "setting", setting_json(s), "machine",
 		machine_json(s->host), "ports", ports_json(s->host), "versions", "ringperf",
 		RP_VERSION, "git", RP_GIT, "dpdk", rte_version(), "compiler", __VERSION__);
@@ -210,20 +185,16 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 		if (r->mode->unit)
 			json_object_set_new(root, "units",
 				json_pack("{s:s, s:f}", "of", r->mode->unit, "per_s",
-					(double)p->units * 1e9 / (double)p->config.run_ns));
+					(double)p->units * 1e9 /
+						(double)RP_MAX(p->config.run_ns, 1u)));
 	}
 	if (r->mode->measures) {
 		json_object_set_new(root, "latency_us",
-			json_pack("{s:s, s:o, s:o}", "of", r->mode->measures, "corrected",
+			json_pack("{s:s, s:I, s:o, s:o}", "of", r->mode->measures, "samples",
+				(json_int_t)p->corrected.count, "corrected",
 				hist_json(&p->corrected), "raw", hist_json(&p->raw)));
 		json_object_set_new(root, "series", series_json(p));
 	}
-	if (r->mode->one_way)
-		json_object_set_new(root, "one_way_us", one_way_json(r));
-	if (r->load.messages > 0)
-		json_object_set_new(root, "load", load_json(&r->load));
-	if (r->remote.known)
-		json_object_set_new(root, "load_other_end", load_json(&r->remote.load));
 	if (s->trial_count > 0)
 		json_object_set_new(root, "search", trials_json(s));
 	good = json_dumpf(root, f, JSON_INDENT(1)) == 0 && fputc('\n', f) != EOF;

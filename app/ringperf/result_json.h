@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The JSON form of the result of `ringperf run`.
+ * The JSON form of the result of a mode.
  */
 
 #include <stdio.h>

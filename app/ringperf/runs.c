@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The command `ringperf run`: executes a mode once, serves a mode, or searches for the highest rate
+ * Executes a mode once, serves a mode, or searches for the highest rate
  * without loss. A mode is one kind of traffic to measure; see mode.h.
  */
 
@@ -12,8 +12,6 @@
 #include "result.h"
 #include "runs.h"
 
-#define STATUS_FAILED 1
-#define STATUS_NO_PORT 15
 /** The extra time after which a run counts as hung. */
 #define SLACK_NS (10 * RP_NS_PER_S)
 /** The pause between two runs of a search. */
@@ -44,7 +42,7 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 	bool ended;
 
 	memset(r, 0, sizeof(*r));
-	r->mode = perf_mode_find(o->mode);
+	r->mode = o->mode;
 	r->rate = rate;
 	r->tx_first = o->tx_first;
 	if (!o->server && (r->mode->measures || r->mode->unit || o->run_set))
@@ -57,7 +55,8 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 	/* The lcore notices the flag within one loop iteration. */
 	while (!has_ended(r))
 		perf_host_tick(h);
-	return ended && !r->why;
+	/* A signal is the normal end of a run without a time limit. */
+	return (ended || until_ns == RP_NEVER) && !r->why;
 }
 
 /*
@@ -106,7 +105,7 @@ static int measure(struct perf_host *h)
 	s.scratch = calloc(1, sizeof(*s.scratch));
 	if (!s.run || !s.scratch) {
 		fprintf(stderr, "ringperf: out of memory\n");
-		return STATUS_FAILED;
+		return PERF_EXIT_FAILED;
 	}
 	if (o->search > 0) {
 		search(h, &s);
@@ -119,7 +118,7 @@ static int measure(struct perf_host *h)
 	good = perf_result_report(&s) && good;
 	free(s.run);
 	free(s.scratch);
-	return good ? 0 : STATUS_FAILED;
+	return good ? 0 : PERF_EXIT_FAILED;
 }
 
 static int serve(struct perf_host *h)
@@ -128,7 +127,7 @@ static int serve(struct perf_host *h)
 	bool failed;
 
 	if (!r)
-		return STATUS_FAILED;
+		return PERF_EXIT_FAILED;
 	printf("ready\n");
 	fflush(stdout);
 	run_once(h, r, 0);
@@ -136,27 +135,27 @@ static int serve(struct perf_host *h)
 	if (failed)
 		fprintf(stderr, "ringperf: %s\n", r->why);
 	free(r);
-	return failed ? STATUS_FAILED : 0;
+	return failed ? PERF_EXIT_FAILED : 0;
 }
 
 int perf_runs(struct perf_host *h, struct perf_options *o)
 {
-	const struct perf_mode *m = perf_mode_find(o->mode);
-	int status = STATUS_NO_PORT;
+	const struct perf_mode *m = o->mode;
+	int status = PERF_EXIT_NO_PORT;
 
 	h->options = o;
 	h->worker.options = o;
 	if (m->needs == PERF_NEEDS_SOCKETS)
 		return o->server ? serve(h) : measure(h);
-	if (perf_host_make(h, o, m->needs == PERF_NEEDS_ENGINE) < 0) {
+	if (perf_host_make(h, o) < 0) {
 		fprintf(stderr, "ringperf: %s\n", h->error);
-	} else if (o->server || m->needs == PERF_NEEDS_FRAMES) {
+	} else if (o->server || (m->needs == PERF_NEEDS_FRAMES && !o->tx_first)) {
 		status = o->server ? serve(h) : measure(h);
 		perf_host_end(h);
 	} else if (!perf_host_watch(h, perf_now_ns() + o->connect_ns, link_is_up, h)) {
 		fprintf(stderr, "ringperf: device %s has no link; start the server first\n",
 			o->devices[0]);
-		status = STATUS_FAILED;
+		status = PERF_EXIT_FAILED;
 	} else {
 		status = measure(h);
 		perf_host_end(h);

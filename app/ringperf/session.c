@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The state machine and the message parser of `ringperf server` and `ringperf client`. wire.h
+ * The state machine and the message parser of the mode transport. wire.h
  * shows the exchange.
  */
 

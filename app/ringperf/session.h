@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The test protocol of `ringperf server` and `ringperf client`, independent of the transport.
+ * The test protocol of the mode transport, independent of the transport.
  * wire.h defines the messages. stream.c and raw.c provide the channels.
  *
  * The owner passes received data to perf_session_input(), and calls perf_session_poll() in each

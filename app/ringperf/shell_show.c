@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The shell's `show` and `clear` commands, which use testpmd's output format. */
+/* The shell's `show` and `clear` commands. See shell_show.h. */
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -9,89 +9,106 @@
 #include <rte_ethdev.h>
 
 #include "result.h"
-#include "shell.h"
+#include "shell_show.h"
 
-#define PRINT(...) cmdline_printf(cl, __VA_ARGS__)
-
-enum {
-#define RP_PORT_QUEUE_COUNTER(name, text) COUNTER_##name,
+struct counters {
+#define RP_PORT_QUEUE_COUNTER(name, text) uint64_t name;
 #include <net/port/port_counters.def>
-	COUNTERS,
 };
-_Static_assert(COUNTERS <= 64, "the counters must fit into perf_shell.cleared_port");
+
+/** Each port's counters at the last `clear`, and at the last `show port stats`. */
+static struct {
+	struct counters cleared, shown;
+	uint64_t shown_ns;
+} history[PERF_PORTS_MAX];
 
 /* Reads the counters of the port's only queue, relative to the last `clear`. */
-static void counters_of(struct perf_shell *s, unsigned port, uint64_t out[COUNTERS])
+static struct counters counters_of(const struct perf_host *host, unsigned port)
 {
-	const struct rp_port_queue_counters *q =
-		rp_port_queue_counters(s->host->worker.queues[port]);
+	const struct rp_port_queue_counters *q = rp_port_queue_counters(host->worker.queues[port]);
+	struct counters c;
 
-#define RP_PORT_QUEUE_COUNTER(name, text)                                            \
-	out[COUNTER_##name] = atomic_load_explicit(&q->name, memory_order_relaxed) - \
-			      s->cleared_port[port][COUNTER_##name];
+#define RP_PORT_QUEUE_COUNTER(name, text) \
+	c.name = atomic_load_explicit(&q->name, memory_order_relaxed) - history[port].cleared.name;
 #include <net/port/port_counters.def>
+	return c;
 }
 
-static bool has_ports(struct perf_shell *s, struct cmdline *cl)
+static const char *mac_text(const uint8_t mac[6], char text[RTE_ETHER_ADDR_FMT_SIZE])
 {
-	if (s->host->worker.port_count > 0)
-		return true;
-	PRINT(s->options->device_count > 0 ? "the first start creates the ports\n"
-					   : "there are no ports\n");
-	return false;
+	snprintf(text, RTE_ETHER_ADDR_FMT_SIZE, RTE_ETHER_ADDR_PRT_FMT, mac[0], mac[1], mac[2],
+		mac[3], mac[4], mac[5]);
+	return text;
 }
 
-void shell_show_info(struct perf_shell *s, struct cmdline *cl)
+void shell_show_info(const struct perf_host *host, unsigned port)
 {
-	if (!has_ports(s, cl))
-		return;
-	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
-		const struct rp_port_info *p = &s->host->port_infos[i];
+	char mac[RTE_ETHER_ADDR_FMT_SIZE];
+	struct rp_port_info p;
 
-		PRINT("\n********************* Infos for port %-2u *********************\n"
-		      "MAC address: %02X:%02X:%02X:%02X:%02X:%02X\n"
-		      "Device name: %s\nDriver name: %s\nLink status: %s\nMTU: %u\n"
-		      "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
-		      "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
-		      "Driver configuration: %s\n",
-			i, p->mac[0], p->mac[1], p->mac[2], p->mac[3], p->mac[4], p->mac[5],
-			p->device, p->driver,
-			rp_port_link_up(s->host->worker.ports[i]) ? "up" : "down", p->mtu,
-			p->queues, p->queues, p->rx_descriptors, p->tx_descriptors, p->socket,
-			p->driver_config);
-	}
+	rp_port_info(host->worker.ports[port], &p);
+	printf("\n********************* Infos for port %-2u *********************\n"
+	       "MAC address: %s\nDevice name: %s\nDriver name: %s\nLink status: %s\n"
+	       "Link speed: %u Mbps\nMTU: %u\n"
+	       "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
+	       "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
+	       "Driver configuration: %s\n",
+		port, mac_text(p.mac, mac), p.device, p.driver, p.link_up ? "up" : "down",
+		p.speed_mbps, p.mtu, p.queues, p.queues, p.rx_descriptors, p.tx_descriptors,
+		p.socket, p.driver_config);
 }
 
-void shell_show_stats(struct perf_shell *s, struct cmdline *cl)
+void shell_show_summary_heading(const struct perf_host *host)
 {
-	if (!has_ports(s, cl))
-		return;
-	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
-		uint64_t c[COUNTERS];
+	printf("Number of available ports: %u\n%-4s %-17s %-16s %-16s %-6s %s\n",
+		host->worker.port_count, "Port", "MAC Address", "Name", "Driver", "Status", "Link");
+}
 
-		counters_of(s, i, c);
-		PRINT("\n  ######################## NIC statistics for port %-2u "
-		      "########################\n"
-		      "  RX-packets: %-10" PRIu64 " RX-missed: -          RX-bytes:  %-10" PRIu64
-		      "\n  RX-polls: %-10" PRIu64 "   RX-empty: %-10" PRIu64
-		      "\n  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64
-		      " TX-bytes:  %-10" PRIu64 "\n"
-		      "  "
-		      "##########################################################################"
-		      "##\n",
-			i, c[COUNTER_rx_packets], c[COUNTER_rx_bytes], c[COUNTER_rx_polls],
-			c[COUNTER_rx_polls_empty], c[COUNTER_tx_packets],
-			c[COUNTER_tx_full_drops] + c[COUNTER_tx_down_drops] +
-				c[COUNTER_tx_nomem_drops] + c[COUNTER_tx_size_drops] +
-				c[COUNTER_tx_refused_drops],
-			c[COUNTER_tx_bytes]);
-	}
+void shell_show_summary(const struct perf_host *host, unsigned port)
+{
+	char mac[RTE_ETHER_ADDR_FMT_SIZE];
+	struct rp_port_info p;
+
+	rp_port_info(host->worker.ports[port], &p);
+	printf("%-4u %s %-16s %-16s %-6s %u Mbps\n", port, mac_text(p.mac, mac), p.device, p.driver,
+		p.link_up ? "up" : "down", p.speed_mbps);
+}
+
+void shell_show_stats(const struct perf_host *host, unsigned port)
+{
+	struct counters c = counters_of(host, port), *shown = &history[port].shown;
+	uint64_t now_ns = perf_now_ns();
+	double per_s =
+		history[port].shown_ns > 0 ? 1e9 / (double)(now_ns - history[port].shown_ns) : 0;
+	struct rte_eth_stats device = {0};
+
+	(void)rte_eth_stats_get(host->port_infos[port].ethdev_id, &device);
+	printf("\n  ######################## NIC statistics for port %-2u ########################\n",
+		port);
+	printf("  RX-packets: %-10" PRIu64 " RX-missed: %-10" PRIu64 " RX-bytes:  %" PRIu64 "\n",
+		c.rx_packets, device.imissed, c.rx_bytes);
+	printf("  RX-errors: %" PRIu64 "\n  RX-nombuf:  %" PRIu64 "\n", device.ierrors,
+		device.rx_nombuf);
+	printf("  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64 " TX-bytes:  %" PRIu64 "\n",
+		c.tx_packets,
+		c.tx_full_drops + c.tx_down_drops + c.tx_nomem_drops + c.tx_size_drops +
+			c.tx_refused_drops,
+		c.tx_bytes);
+	printf("\n  Throughput (since last show)\n");
+	printf("  Rx-pps: %12.0f          Rx-bps: %12.0f\n",
+		(double)(c.rx_packets - shown->rx_packets) * per_s,
+		(double)(c.rx_bytes - shown->rx_bytes) * 8 * per_s);
+	printf("  Tx-pps: %12.0f          Tx-bps: %12.0f\n",
+		(double)(c.tx_packets - shown->tx_packets) * per_s,
+		(double)(c.tx_bytes - shown->tx_bytes) * 8 * per_s);
+	printf("  ############################################################################\n");
+	*shown = c;
+	history[port].shown_ns = now_ns;
 }
 
 /* Prints the driver's extended statistics. */
-static void device_xstats(struct perf_shell *s, struct cmdline *cl, unsigned port)
+static void device_xstats(uint16_t id)
 {
-	uint16_t id = s->host->port_infos[port].ethdev_id;
 	int n = rte_eth_xstats_get_names(id, NULL, 0);
 	struct rte_eth_xstat_name *names = calloc(n > 0 ? (size_t)n : 1, sizeof(*names));
 	struct rte_eth_xstat *values = calloc(n > 0 ? (size_t)n : 1, sizeof(*values));
@@ -99,87 +116,83 @@ static void device_xstats(struct perf_shell *s, struct cmdline *cl, unsigned por
 	if (names && values && n > 0 && rte_eth_xstats_get_names(id, names, (unsigned)n) == n &&
 		rte_eth_xstats_get(id, values, (unsigned)n) == n)
 		for (int i = 0; i < n; i++)
-			PRINT("%s: %" PRIu64 "\n", names[i].name, values[i].value);
+			printf("%s: %" PRIu64 "\n", names[i].name, values[i].value);
 	free(names);
 	free(values);
 }
 
-void shell_show_xstats(struct perf_shell *s, struct cmdline *cl)
+void shell_show_xstats(const struct perf_host *host, unsigned port)
 {
-	if (!has_ports(s, cl))
-		return;
-	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
-		uint64_t c[COUNTERS];
+	struct counters c = counters_of(host, port);
 
-		PRINT("###### NIC extended statistics for port %-2u\n", i);
-		device_xstats(s, cl, i);
-		counters_of(s, i, c);
-#define RP_PORT_QUEUE_COUNTER(name, text) \
-	PRINT("ringpost_" #name ": %" PRIu64 "\n", c[COUNTER_##name]);
+	printf("###### NIC extended statistics for port %-2u\n", port);
+	device_xstats(host->port_infos[port].ethdev_id);
+#define RP_PORT_QUEUE_COUNTER(name, text) printf("ringpost_" #name ": %" PRIu64 "\n", c.name);
 #include <net/port/port_counters.def>
-	}
 }
 
-void shell_show_forward(struct perf_shell *s, struct cmdline *cl)
+void shell_clear_stats(const struct perf_host *host, unsigned port)
 {
-	struct perf_run *r;
+	memset(&history[port], 0, sizeof(history[port]));
+	history[port].cleared = counters_of(host, port);
+	(void)rte_eth_xstats_reset(host->port_infos[port].ethdev_id);
+	printf("\n  NIC statistics for port %u cleared\n", port);
+}
 
-	if (!s->run) {
-		PRINT("no run has been started\n");
-		return;
-	}
+void shell_show_forward(const struct perf_run *run, const struct perf_forward *cleared)
+{
 	/* Work on a copy, because the lcore keeps counting. */
-	r = malloc(sizeof(*r));
-	if (!r)
-		return;
-	memcpy((void *)r, (const void *)s->run, sizeof(*r));
+	static struct perf_run r;
+
+	memcpy((void *)&r, (const void *)run, sizeof(r));
+	perf_pace_end(&r.pace, perf_now_ns());
 	for (unsigned i = 0; i < PERF_PORTS_MAX; i++) {
-		r->forward[i].rx_packets -= s->cleared[i].rx_packets;
-		r->forward[i].rx_bytes -= s->cleared[i].rx_bytes;
-		r->forward[i].tx_packets -= s->cleared[i].tx_packets;
-		r->forward[i].tx_bytes -= s->cleared[i].tx_bytes;
-		r->forward[i].tx_dropped -= s->cleared[i].tx_dropped;
-		r->forward[i].bursts -= s->cleared[i].bursts;
+		r.forward[i].rx_packets -= cleared[i].rx_packets;
+		r.forward[i].rx_bytes -= cleared[i].rx_bytes;
+		r.forward[i].tx_packets -= cleared[i].tx_packets;
+		r.forward[i].tx_bytes -= cleared[i].tx_bytes;
+		r.forward[i].tx_dropped -= cleared[i].tx_dropped;
+		r.forward[i].bursts -= cleared[i].bursts;
 	}
-	fflush(stdout);
-	perf_result_text(r);
-	fflush(stdout);
-	free(r);
+	perf_result_text(&r);
 }
 
-void shell_show_config(struct perf_shell *s, struct cmdline *cl)
+void shell_show_config_fwd(const struct perf_host *host)
 {
-	const struct perf_options *o = s->options;
+	const struct perf_options *o = host->options;
+	unsigned ports = host->worker.port_count;
 
-	PRINT("fwd %s, role %s, burst %u, size %u, rate %.0f, window %u, connections %u, "
-	      "seconds %.2f\n",
-		s->mode->name, o->server ? "server" : "client", o->burst, o->size, o->rate,
-		o->window, o->connections, (double)o->run_ns / 1e9);
+	printf("%s packet forwarding - ports=%u - cores=1 - streams=%u\n", o->mode->name, ports,
+		ports);
+	if (o->cpu != RP_EAL_CPU_ANY)
+		printf("Logical Core on CPU %u\n", o->cpu);
+	if (o->mode->needs == PERF_NEEDS_FRAMES) {
+		for (unsigned i = 0; i < ports; i++)
+			printf("  RX P=%u/Q=0 -> TX P=%u/Q=0\n", i, (i ^ 1) < ports ? i ^ 1 : i);
+		return;
+	}
+	printf("  role %s, size %u, rate %.0f, window %u, connections %u, seconds %.2f\n",
+		o->server ? "server" : "client", o->size, o->rate, o->window, o->connections,
+		(double)o->run_ns / 1e9);
 	if (o->has_peer)
-		PRINT("peer %u.%u.%u.%u port %u\n", o->peer[0], o->peer[1], o->peer[2], o->peer[3],
-			o->tcp_port);
+		printf("  peer %u.%u.%u.%u port %u\n", o->peer[0], o->peer[1], o->peer[2],
+			o->peer[3], o->tcp_port);
 }
 
-void shell_clear_stats(struct perf_shell *s)
+void shell_show_config_rxtx(const struct perf_host *host)
 {
-	memset(s->cleared_port, 0, sizeof(s->cleared_port));
-	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
-		uint64_t c[COUNTERS];
-
-		counters_of(s, i, c);
-		memcpy(s->cleared_port[i], c, sizeof(c));
-	}
+	printf("  %s packet forwarding packets/burst=%u\n  nb forwarding cores=1 - nb forwarding ports=%u\n",
+		host->options->mode->name, host->options->burst, host->worker.port_count);
+	for (unsigned i = 0; i < host->worker.port_count; i++)
+		printf("  port %u: RX queue number: 1 Tx queue number: 1\n    RX desc=%u - TX desc=%u\n",
+			i, host->port_infos[i].rx_descriptors, host->port_infos[i].tx_descriptors);
 }
 
-void shell_clear_xstats(struct perf_shell *s)
+void shell_show_config_txpkts(const struct perf_host *host)
 {
-	for (unsigned i = 0; i < s->host->worker.port_count; i++)
-		(void)rte_eth_xstats_reset(s->host->port_infos[i].ethdev_id);
-	shell_clear_stats(s);
-}
+	const struct perf_options *o = host->options;
 
-void shell_clear_forward(struct perf_shell *s)
-{
-	if (s->run)
-		memcpy(s->cleared, s->run->forward, sizeof(s->cleared));
+	printf("Number of segments: %u\nSegment sizes: ", o->segment_count);
+	for (unsigned i = 0; i < o->segment_count; i++)
+		printf("%u%c", o->segment_bytes[i], i + 1 < o->segment_count ? ',' : '\n');
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The tcp and ktcp transports of `ringperf server` and `ringperf client`: the connections that
+ * The tcp and ktcp transports of the mode transport: the connections that
  * carry a session, and the lcore's loop.
  */
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The messages between `ringperf client` and `ringperf server`. A message is a little-endian header
+ * The messages between the two processes of the mode transport. A message is a little-endian header
  * and a body. On TCP, messages follow each other. With the raw transport, each message is one
  * Ethernet frame. Each run is this exchange:
  *

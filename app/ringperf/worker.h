@@ -31,17 +31,16 @@ struct perf_worker {
 	struct rp_port *port;	     /**< The first port, or NULL with kernel sockets. */
 	struct rp_port_queue *queue; /**< The queue of the first port. */
 	struct rp_tcp_config tcp_config;
-	struct rp_tcp_stack *stack;	/**< The stack on the first port, if --ipv4 was given. */
-	struct rp_ktcp *ktcp;		/**< Kernel sockets, if there is no port. */
-	struct rte_mempool *frame_pool; /**< Mbufs for an engine's stream frames. */
+	struct rp_tcp_stack *stack; /**< The stack on the first port, if --ipv4 was given. */
+	struct rp_ktcp *ktcp;	    /**< Kernel sockets, if there is no port. */
 	struct rp_transport *transport;
 	struct rte_mempool *pool; /**< Mbufs for messages. */
 	struct rp_clock clock;
-	struct perf_result *results; /**< Only for `ringperf client`. */
+	struct perf_result *results; /**< Only for the client of the mode transport. */
 	uint8_t mac[6];
 
 	/*
-	 * The main thread sets `stop` to end the loop. The loops of `server` and `client` set
+	 * The main thread sets `stop` to end the loop. The loops of the mode transport set
 	 * `ended` when they return.
 	 */
 	atomic_bool stop, ended;
@@ -60,13 +59,13 @@ struct perf_worker {
 };
 
 /**
- * Runs `server` or `client` over tcp or ktcp. Pass this function to rte_eal_remote_launch() with a
+ * Runs the mode transport over tcp or ktcp. Pass this function to rte_eal_remote_launch() with a
  * struct perf_worker.
  */
 int perf_stream_loop(void *worker);
 
 /**
- * Runs `server` or `client` over raw frames. Pass this function to rte_eal_remote_launch() with a
+ * Runs the mode transport over raw frames. Pass this function to rte_eal_remote_launch() with a
  * struct perf_worker.
  */
 int perf_raw_loop(void *worker);

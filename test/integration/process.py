@@ -432,7 +432,7 @@ class Stuck:
 def p99(a, seconds, folder):
     """Returns the p99 latency in microseconds of jobs that a ringperf worker serves at a moderate rate."""
     result = folder / "beside.json"
-    subprocess.run([BINARIES / "ringperf/ringperf", "run", "process", "--peer", "127.0.0.1", "--port", str(a.port),
+    subprocess.run([BINARIES / "ringperf/ringperf", "process", "--peer", "127.0.0.1", "--port", str(a.port),
                     "--rate", "300", "--seconds", str(seconds), "--size", "64", "--json-file", result],
                    check=True, stdout=subprocess.DEVNULL)
     return json.loads(result.read_text())["latency_us"]["raw"]["p99"]
@@ -440,7 +440,7 @@ def p99(a, seconds, folder):
 
 def beside(a, b, folder, seconds):
     """A stuck requester raises the p99 latency of other jobs by at most 20 %, as the median of five pairs of runs."""
-    worker = subprocess.Popen([BINARIES / "ringperf/ringperf", "run", "process", "--serve", "--peer", "127.0.0.1",
+    worker = subprocess.Popen([BINARIES / "ringperf/ringperf", "process", "--serve", "--peer", "127.0.0.1",
                                "--port", str(b.port)], stdout=subprocess.DEVNULL)
     try:
         time.sleep(1)

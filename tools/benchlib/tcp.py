@@ -8,7 +8,6 @@ median of all runs.
 """
 import json
 import os
-import shutil
 import statistics
 import subprocess
 import tempfile
@@ -78,8 +77,8 @@ def commands(args, name, folder, veth):
     """Returns the command lines of the server and the client."""
     m = MEASUREMENTS[name]
     options = ['--transport', m.transport, '--idle', args.idle, *m.more]
-    ends = [[args.ringperf, 'server', *options, '--sessions', '1'],
-            [args.ringperf, 'client', *options, '--test', m.tests, '--peer', SERVER_ADDRESS, '--json', '--seconds',
+    ends = [[args.ringperf, 'transport', '--serve', *options, '--sessions', '1'],
+            [args.ringperf, 'transport', *options, '--test', m.tests, '--peer', SERVER_ADDRESS, '--json', '--seconds',
              '%g' % (args.seconds / SLICES), '--repeat', str(SLICES), '--warmup-ms', '50']]
     if args.idle == 'poll' and len(os.sched_getaffinity(0)) > 1:
         ends[1] += ['--near', '0']
@@ -160,7 +159,7 @@ def samples(reports):
             elif t['test'] == 'bulk':
                 f = {'bulk': t['goodput_bit_per_s'] / 1e9}
             else:
-                f = {'rr_' + p: t['rtt_us'][p] for p in ('p50', 'p99', 'p99.9')}
+                f = {'rr_' + p: t['rtt_us'][p] for p in ('p50', 'p99', 'p99.9') if p in t['rtt_us']}
             yield f, t.get('near_ns', [0, 0])
 
 
@@ -265,15 +264,14 @@ def page(facts, results, found, middle):
 
 
 def add_arguments(parser):
-    common.add_ringperf_arguments(parser, MEASUREMENTS)
+    common.add_run_arguments(parser, MEASUREMENTS, runs=5)
+    parser.add_argument('--idle', choices=['poll', 'adaptive'], default='poll', help="ringperf's idle policy (default poll)")
+    parser.add_argument('--ringperf', metavar='PATH', help='use this ringperf from a build folder instead of building one')
 
 
 def run(args):
     common.require_root()
-    needed = {'ip': 'iproute2', 'ethtool': 'ethtool', 'iperf3': 'iperf3', 'taskset': 'util-linux'}
-    for program, package in needed.items():
-        if not shutil.which(program):
-            raise Failed('%s is not installed; run apt-get install %s' % (program, package))
+    common.require_programs({'ip': 'iproute2', 'ethtool': 'ethtool', 'iperf3': 'iperf3', 'taskset': 'util-linux'})
     args.ringperf = common.find_ringperf(args)
     results, busy_runs = run_all(args, args.only or list(MEASUREMENTS))
     found = figures(results)

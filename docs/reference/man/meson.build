@@ -19,7 +19,9 @@ if scdoc.found()
 	endforeach
 endif
 if scdoc.found()
-	ringperf_scd = custom_target('ringperf.1.scd', output: 'ringperf.1.scd', command: [ringperf, 'man'], capture: true)
-	custom_target('ringperf.1', output: 'ringperf.1', input: ringperf_scd, command: [scdoc], feed: true, capture: true,
-		build_by_default: true, install: true, install_dir: get_option('mandir') / 'man1')
+	ringperf_scd = custom_target('ringperf.1.scd', output: 'ringperf.1.scd', command: [ringperf, '--man'], capture: true)
+	foreach page, source : {'ringperf.1': ringperf_scd, 'ringperf-plot.1': 'ringperf-plot.1.scd'}
+		custom_target(page, output: page, input: source, command: [scdoc], feed: true, capture: true,
+			build_by_default: true, install: true, install_dir: get_option('mandir') / 'man1')
+	endforeach
 endif

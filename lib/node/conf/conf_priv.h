@@ -127,12 +127,6 @@ const struct conf_other_key *conf_other_find(const char *name);
  */
 void conf_nearest(const char *section, bool is_item, const char *name, char *text, size_t size);
 
-/**
- * Returns the number of insertions, deletions, substitutions and transpositions between two
- * strings, or UINT32_MAX if a string is longer than 64 bytes.
- */
-unsigned conf_edit_distance(const char *a, const char *b);
-
 /** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
 /** Returns the record of where the value of the option `at` came from. `conf` owns the record. */

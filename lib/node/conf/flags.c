@@ -13,6 +13,8 @@
  * state.
  */
 
+#include <base/util/edit_distance.h>
+
 #include "conf_priv.h"
 
 #include <ctype.h>
@@ -197,7 +199,7 @@ static void nearest_flag(const struct flag *f, char *text, size_t size)
 		if (conf_entries[i].kind != CONF_OPTION)
 			continue;
 		conf_flag_name((struct conf_at){.entry = &conf_entries[i]}, name, sizeof(name));
-		distance = conf_edit_distance(wanted, name + 2);
+		distance = rp_edit_distance(wanted, name + 2);
 		if (distance < best) {
 			best = distance;
 			snprintf(text, size, "; did you mean %s?", name);

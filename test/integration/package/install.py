@@ -33,7 +33,7 @@ CONTENTS = r"""
 for page in man8/ringpostd.8 man1/ringpostctl.1 man1/ringperf.1; do zgrep -q '^.SH' /usr/share/man/$page.gz; done
 . /usr/share/bash-completion/completions/ringpostctl
 complete -p ringpostctl
-for program in ringperf ringpost-check-host ringpost-bind-nic; do $program --help >/dev/null; done
+for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic; do $program --help >/dev/null; done
 test -s /usr/share/doc/ringpost/how-to/nics.md
 # The sample is also valid with all its examples enabled.
 install -m 600 <(head -c 32 /dev/urandom | base64) /etc/ringpost/secret

@@ -25,9 +25,9 @@ MODES = {
         'full segment sent and received': ('stream', 5000),
     },
     'messages': {
-        'message to a queue of another node and its acknowledge, both ends': ('deliver', 4000),
-        'message to a queue of this node and its acknowledge': ('deliver-alone', 4000),
-        'request and reply through two queues, both ends': ('rr', 4000),
+        'engine only: a message between two nodes, both ends': ('deliver', 25600),
+        'engine only: a message within one node': ('deliver-alone', 25600),
+        'engine only: a request and its reply between two nodes, both ends': ('rr', 4000),
     },
 }
 
@@ -39,6 +39,13 @@ def count(program, mode, n):
     if run.returncode != 0 or not found:
         sys.exit('%s ended with %d\n%s%s' % (' '.join(words), run.returncode, run.stdout, run.stderr))
     return int(found.group(1))
+
+
+def cost(program, mode, n):
+    """Returns the instructions of one operation."""
+    with ThreadPoolExecutor(2) as pool:
+        once, twice = pool.map(count, [program] * 2, [mode] * 2, [n, 2 * n])
+    return round((twice - once) / n, 1)
 
 
 def main():
@@ -58,9 +65,7 @@ def main():
         return 77
     measured, grown = {}, False
     for what, (mode, n) in MODES[args.of].items():
-        with ThreadPoolExecutor(2) as pool:
-            once, twice = pool.map(count, [args.program] * 2, [mode] * 2, [n, 2 * n])
-        measured[what] = round((twice - once) / n, 1)
+        measured[what] = cost(args.program, mode, n)
         if known and not args.update:
             over = measured[what] / known[what] - 1
             grown |= over > BOUND
@@ -74,4 +79,5 @@ def main():
     return 1 if grown else 0
 
 
-sys.exit(main())
+if __name__ == '__main__':
+    sys.exit(main())

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs `ringperf server` and `ringperf client` against each other, for one second in each test.
+"""Runs `ringperf transport` between two processes, for one second in each test.
 
 A DPDK port is tested with the transports tcp and raw, and loopback with ktcp. Client and server must agree on
 the message counts and checksums. The rates are not judged.
@@ -32,7 +32,7 @@ class Failed(Exception):
 
 def start_server(args, transport, more):
     server = subprocess.Popen(
-        [args.ringperf, 'server', '--transport', transport, '--sessions', '1', '--idle', 'adaptive',
+        [args.ringperf, 'transport', '--serve', '--transport', transport, '--sessions', '1', '--idle', 'adaptive',
          *more], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     if server.stdout.readline() != 'ready\n':
         _, err = server.communicate(timeout=20)
@@ -44,7 +44,7 @@ def exchange(args, transport, server_more, client_more):
     server = start_server(args, transport, server_more)
     try:
         client = subprocess.run(
-            [args.ringperf, 'client', '--transport', transport, '--test', ','.join(TESTS),
+            [args.ringperf, 'transport', '--transport', transport, '--test', ','.join(TESTS),
              '--seconds', '1', '--warmup-ms', '50', '--idle', 'adaptive', '--json', '--connect-s',
              '20', *client_more], capture_output=True, text=True, timeout=60, check=False)
         status = server.wait(timeout=20) if client.returncode == 0 else 'stopped'
@@ -68,7 +68,7 @@ def judge(transport, report):
             raise Failed('%s: client and server disagree: %s' % (transport, t))
         if t['messages_sent'] != t['messages_received']:
             raise Failed('%s: messages are missing: %s' % (transport, t))
-        if t['test'] == 'rr' and not 0 < t['rtt_us']['p50'] <= t['rtt_us']['p99.9']:
+        if t['test'] == 'rr' and not 0 < t['rtt_us']['p50'] <= t['rtt_us']['max']:
             raise Failed('%s: percentiles out of order: %s' % (transport, t))
         if t['test'] == 'bulk' and (t['sum_sent'] != t['sum_received']
                                     or int(t['sum_sent'], 16) == 0):

@@ -2,23 +2,19 @@
 test('unit/ringperf/pace', executable('ringperf_pace_test', 'pace_test.c', '../../../app/ringperf/pace.c',
 	include_directories: include_directories('../../../app/ringperf'),
 	dependencies: [dep_util, dep_stats, dep_cmocka]), suite: 'unit')
-foreach part : ['latency', 'modes', 'all_modes', 'shell', 'etcd', 'nats']
+foreach part : ['latency', 'command_line', 'modes', 'all_modes', 'shell', 'etcd', 'nats']
 	test('integration/ringperf/' + part, find_program('tool.py'),
 		args: [ringperf, meson.project_source_root(), meson.project_build_root() / 'app', part],
 		depends: ringpostd, suite: part == 'all_modes' ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
-# These tests check that `tools/bench messages` works. They do not judge the results.
-foreach name, only : {'messages': ['--only', 'rr-memif,put-ringpost'], 'messages/all': []}
-	test('integration/bench/' + name, find_program('../../../tools/bench'),
-		args: ['messages', '--smoke', '--ringperf', ringperf] + only, depends: ringpostd,
-		suite: only == [] ? ['integration', 'long'] : 'integration', is_parallel: false, timeout: 300)
-endforeach
+# This test checks that `tools/bench keys` works. It does not judge the results.
+test('integration/bench/keys', find_program('../../../tools/bench'),
+	args: ['keys', '--smoke', '--build', meson.project_build_root()], depends: [ringpostd, ringpostctl, ringperf],
+	suite: ['integration', 'long'], is_parallel: false, timeout: 300)
 
-# The CPU cost of a message, for profiling and for the instruction-count regression test.
+# The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.
-message_cost = executable('message_cost', 'message_cost.c', '../../../app/ringperf/node.c',
-	include_directories: include_directories('../../../app/ringperf'),
-	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_shard])
+message_cost = executable('message_cost', 'message_cost.c', dependencies: [dep_util, dep_port, dep_shard])
 foreach mode : ['deliver', 'rr', 'deliver-alone', 'rr-alone']
 	test('unit/ringperf/message_cost/' + mode, message_cost, args: [mode, '5000'], suite: 'unit', timeout: 60,
 		env: ['MALLOC_PERTURB_=0'])

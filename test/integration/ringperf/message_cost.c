@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Measures the CPU cost of a message through a queue. One thread alternately polls two of
- * ringperf's minimal nodes, which are joined by a pair of net_ring ports.
+ * Measures the engine-only CPU cost of a message. The producer and the consumer call the shard
+ * engine directly (queue/service.h), so no client connection is included. One thread alternately
+ * polls two engines, which are joined by a pair of net_ring ports.
  *
  *   message_cost deliver [MESSAGES [QUEUES]]  64-byte messages to the other node, 256 in flight
  *   message_cost rr [REQUESTS]                a request and a reply through two queues
  *   message_cost deliver-alone|rr-alone       the same within one node, without a link
+ *
+ * Every message is confirmed, delivered and acked. The messages for one queue are published in
+ * batches of at most 32. With several queues, each message is a batch of its own.
  *
  * With `steps` as the first argument, a virtual clock advances by 1 us in each loop iteration. The
  * instruction count under callgrind is then repeatable; see test/integration/perf/instructions.py.
@@ -19,25 +23,54 @@
 #include <rte_eal.h>
 #include <rte_mbuf.h>
 
+#include <base/util/log.h>
+#include <base/util/rand.h>
 #include <net/port/port.h>
-
-#include "node.h"
+#include <node/shard/engine.h>
 
 #define BURST 32
 #define WINDOW 256u
+#define BATCH_MAX 32u
 #define SIZE 64
-#define MBUFS 16383u
-#define ITERATIONS_MAX 2000000000ull
+#define MBUFS 8191u
+#define QUEUES_MAX 16384u
+#define LINK_PORT 7400
+/** The run has failed after this many rounds without progress. */
+#define IDLE_ROUNDS_MAX 20000000u
+/** The handle of the consumer of replies. The consumer of request queue n has the handle n. */
+#define REPLIES QUEUES_MAX
 
-static struct perf_options options[2];
-static struct perf_worker workers[2];
-static struct perf_run runs[2];
-static uint64_t wanted, sent, completed, iterations, now_ns = RP_NS_PER_S;
+enum token { TOKEN_PUBLISH = 1, TOKEN_ACK };
+
+struct queue {
+	char text[16];
+	struct rp_span name;
+	uint32_t hash;
+};
+
+/** A delivery that the consumer has yet to ack, because a callback must not call the engine. */
+struct delivery {
+	uint64_t handle, last_event;
+	struct rp_queue_range ids;
+};
+
+struct node {
+	uint64_t id;
+	struct rp_engine *engine;
+	struct rp_queue_service *service;
+	struct rp_queue_budget budget;
+	struct rp_port_queue *port;
+	bool link_up;
+	unsigned delivery_count;
+	struct delivery deliveries[WINDOW];
+};
+
+static struct node nodes[2];
+static struct queue queues[QUEUES_MAX + 1];
+static unsigned node_count = 2, queue_count = 1, next_queue;
+static uint64_t wanted, sent, confirmed, completed, iterations, now_ns = RP_NS_PER_S;
+static unsigned unanswered;
 static bool steps, rr;
-static unsigned queues = 1, next_queue;
-static uint32_t hashes[PERF_NODE_QUEUES_MAX];
-static char request_queues[PERF_NODE_QUEUES_MAX][20] = {"requests"};
-static const char *reply_queue = "replies";
 
 static void die(const char *why)
 {
@@ -53,86 +86,197 @@ static uint64_t clock_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
+/* ---- The engine's callbacks ---- */
+
+/* Stands in for the control thread, which needs to do nothing here. */
+static int on_post(void *ctx, unsigned to, const struct rp_ring_msg *message)
+{
+	struct rp_ring_msg m = *message;
+	struct node *n = ctx;
+
+	if (m.type == RP_RING_MSG_LINK_STATE)
+		n->link_up = m.link_state.up;
+	rp_ring_msg_free(&m);
+	return 0;
+}
+
+static void on_random(void *ctx, void *out, size_t length)
+{
+	static struct rp_rand random = {.state = 1};
+
+	for (size_t i = 0; i < length; i++)
+		((uint8_t *)out)[i] = (uint8_t)rp_rand_u64(&random);
+}
+
+static void on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+{
+	if (result->status != RP_Q_OK || result->count > 0)
+		die(token == TOKEN_ACK ? "an ack failed" : "a publish failed");
+	if (token == TOKEN_PUBLISH)
+		confirmed += result->published;
+	unanswered--;
+}
+
+static void on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
+{
+	const uint8_t *message = d->batch.data;
+	struct node *n = ctx;
+
+	for (uint32_t i = 0; i < d->count; i++, message += rp_message_bytes(message))
+		if (rp_message_read(message).value.length != SIZE)
+			die("a message has the wrong size");
+	if (d->deliveries != 1 || n->delivery_count == WINDOW)
+		die("a message was delivered twice");
+	n->deliveries[n->delivery_count++] = (struct delivery){
+		handle, d->first_event + 2 * (d->count - 1), {d->first_id, d->count}};
+}
+
+static void on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+{
+	if (id != 0)
+		die("a message was revoked");
+}
+
+static void on_recall(void *ctx, uint64_t handle)
+{
+	die("the deliveries were recalled");
+}
+
+static void on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
+{
+	die("a subscription has ended");
+}
+
 /* ---- Producer and consumer ---- */
 
-static void on_response(struct perf_node *e, uint64_t token, bool good, uint64_t at_ns)
+static void submit(struct node *n, enum rp_queue_command type, const struct queue *q,
+	struct rp_span head, struct rp_span rest)
 {
-	if (!good)
-		die("a put was refused");
-	if (!rr)
-		completed++;
+	const struct rp_queue_request request = {
+		.type = type,
+		.token = type == RP_QUEUE_ACK ? TOKEN_ACK : TOKEN_PUBLISH,
+		.name = q->name,
+		.hash = q->hash,
+		.body_bytes = (uint32_t)(head.length + rest.length),
+	};
+
+	unanswered++;
+	if (n->service->submit(n->service, &request, head, rest) != 0)
+		die("the engine applied backpressure");
 }
 
-static void on_message(struct perf_node *e, const struct perf_node_message *m, uint64_t at_ns)
+static void publish(struct node *n, const struct queue *q, uint32_t count)
 {
-	if (!rr)
-		return;
-	/* The first byte is 1 in a reply and 0 in a request. */
-	if (m->value[0] == 1) {
-		completed++;
-		return;
+	static uint8_t value[SIZE],
+		batch[BATCH_MAX * (sizeof(struct rp_message_header) + 1 + SIZE)];
+	const struct rp_message m = {.key = {(const uint8_t *)"x", 1}, .value = {value, SIZE}};
+	const struct rp_queue_publish head = {.count = count};
+	uint8_t *end = batch;
+
+	for (uint32_t i = 0; i < count; i++)
+		end = rp_message_write(end, &m);
+	submit(n, RP_QUEUE_PUBLISH, q, (struct rp_span){(const uint8_t *)&head, sizeof(head)},
+		(struct rp_span){batch, (size_t)(end - batch)});
+}
+
+static void uuid_of(uint64_t handle, uint8_t uuid[RP_UUID_BYTES])
+{
+	memset(uuid, 0x5a, RP_UUID_BYTES);
+	memcpy(uuid, &handle, sizeof(handle));
+}
+
+static void consume(struct node *n)
+{
+	for (unsigned i = 0; i < n->delivery_count; i++) {
+		const struct delivery *d = &n->deliveries[i];
+		const struct queue *q = &queues[d->handle];
+		struct rp_queue_ack ack = {0};
+
+		n->service->written(n->service, q->hash, d->handle, d->last_event);
+		if (rr && d->handle != REPLIES)
+			publish(n, &queues[REPLIES], d->ids.count);
+		else
+			completed += d->ids.count;
+		uuid_of(d->handle, ack.consumer);
+		submit(n, RP_QUEUE_ACK, q, (struct rp_span){(const uint8_t *)&ack, sizeof(ack)},
+			(struct rp_span){(const uint8_t *)&d->ids, sizeof(d->ids)});
 	}
-	if (!perf_node_put(e, reply_queue, PERF_NODE_TOKEN_MIN, "\1", 1, at_ns))
-		die("no buffer");
+	n->delivery_count = 0;
 }
 
-static void send_requests(struct perf_node *e);
-
-/* Sends the next request in the same iteration, as the mode rr does. */
-static void after_events(struct perf_node *e, uint64_t at_ns)
+static void produce(struct node *n)
 {
-	if (rr && e == runs[0].state)
-		send_requests(e);
-}
+	uint64_t done = rr ? completed : RP_MIN(completed, confirmed);
+	uint64_t limit = RP_MIN(wanted, done + (rr ? 1 : WINDOW));
 
-static const struct perf_node_ops ops = {
-	.on_response = on_response, .on_message = on_message, .after_events = after_events};
+	while (sent < limit) {
+		uint32_t count = queue_count > 1 ? 1 : (uint32_t)RP_MIN(limit - sent, BATCH_MAX);
 
-static void send_requests(struct perf_node *e)
-{
-	unsigned window = rr ? 1 : WINDOW;
-
-	while (sent < wanted && sent - completed < window) {
-		perf_node_prefetch(e, hashes, next_queue, queues);
-		if (!perf_node_put(
-			    e, request_queues[next_queue], PERF_NODE_TOKEN_MIN, "\0", 1, now_ns))
-			die("no buffer");
-		sent++;
-		next_queue = next_queue + 1 < queues ? next_queue + 1 : 0;
+		publish(n, &queues[next_queue], count);
+		sent += count;
+		next_queue = next_queue + 1 < queue_count ? next_queue + 1 : 0;
 	}
 }
 
 /* ---- Polling ---- */
 
-static void poll_node(unsigned i)
+static void poll_node(struct node *n)
 {
 	struct rte_mbuf *burst[BURST];
-	uint16_t n = 0;
+	unsigned count;
 
 	iterations++;
 	now_ns = steps ? now_ns + RP_NS_PER_US : clock_ns();
-	if (workers[i].queue)
-		n = rp_port_rx(workers[i].queue, burst, BURST, now_ns);
-	if (n > 0)
-		perf_node_rx(&runs[i], 0, burst, n, now_ns);
-	if (i == 0)
-		send_requests(runs[0].state);
-	perf_node_poll(&runs[i], now_ns);
-	if (workers[i].queue)
-		rp_port_tx_flush(workers[i].queue, now_ns);
-	if (runs[i].why)
-		die(runs[i].why);
+	count = n->port ? rp_port_rx(n->port, burst, BURST, now_ns) : 0;
+	if (count > 0)
+		rp_engine_rx(n->engine, 0, burst, count, now_ns);
+	rp_engine_poll_in(n->engine, now_ns);
+	consume(n);
+	if (n == &nodes[0])
+		produce(n);
+	rp_engine_poll_out(n->engine, now_ns);
+	if (!n->port)
+		return;
+	do {
+		count = rp_engine_tx(n->engine, 0, burst, RP_MIN(rp_port_tx_space(n->port), BURST));
+		rp_port_tx_burst(n->port, burst, count, now_ns);
+	} while (count == BURST);
+	rp_port_tx_flush(n->port, now_ns);
 }
 
-static void run_until(uint64_t count, unsigned ends)
+static void poll_until(bool (*done)(void))
 {
-	wanted = count;
-	for (uint64_t turns = 0; completed < wanted; turns++) {
-		for (unsigned i = 0; i < ends; i++)
-			poll_node(i);
-		if (turns > ITERATIONS_MAX)
+	uint64_t seen = completed;
+
+	for (unsigned idle = 0; !done(); idle++) {
+		for (unsigned i = 0; i < node_count; i++)
+			poll_node(&nodes[i]);
+		if (completed > seen)
+			idle = 0;
+		seen = completed;
+		if (idle > IDLE_ROUNDS_MAX)
 			die("the run did not finish");
 	}
+}
+
+static bool all_are_settled(void)
+{
+	return completed == wanted && unanswered == 0;
+}
+
+static bool links_are_up(void)
+{
+	return nodes[0].link_up && nodes[1].link_up;
+}
+
+/* Returns true when each node dispatches the queues that the node consumes. */
+static bool queues_are_placed(void)
+{
+	struct rp_queues_totals first, last;
+
+	rp_queues_totals(rp_engine_queues(nodes[0].engine), &first);
+	rp_queues_totals(rp_engine_queues(nodes[node_count - 1].engine), &last);
+	return first.consumers >= 1 && last.consumers >= queue_count;
 }
 
 /* ---- Setup ---- */
@@ -149,43 +293,92 @@ static struct rte_mempool *pool(const char *name, unsigned i, uint32_t count, ui
 	return p;
 }
 
+static void add_port(struct node *n, struct rp_port *port, struct rp_engine_config *c)
+{
+	unsigned i = (unsigned)(n - nodes);
+	struct rte_mempool *data = pool("data", i, MBUFS, 2048),
+			   *frames = pool("frames", i, MBUFS, 640);
+	struct rp_port_info info;
+
+	rp_port_info(port, &info);
+	n->port = rp_port_queue(port, 0);
+	c->port_count = 1;
+	c->stack_shards = c->link_shards = 1;
+	c->listen_port = LINK_PORT;
+	c->tcp[0] = (struct rp_tcp_config){
+		.net = {.iface = {.mtu = 1500,
+				.addresses = {{.ip = RP_IP4(10, 0, 0, (uint8_t)n->id),
+					.prefix_length = 24}},
+				.rx_csum = true},
+			.header_pool = frames,
+			.control_pool = frames,
+			.payload_pool = data,
+			.seed = 1},
+		.connections_max = 16,
+		.send_buffer_bytes = 4u << 20,
+		.receive_buffer_bytes = 4u << 20,
+		.seed = 1,
+	};
+	memcpy(c->tcp[0].net.iface.mac, info.mac, sizeof(info.mac));
+	c->links = (struct rp_links_config){
+		.node = n->id,
+		.boot = n->id,
+		.per_peer = 1,
+		.heartbeat_ns = RP_NS_PER_S,
+		.dead_after_ns = c->queue.dead_after_ns,
+		.handshake_grace_ns = c->queue.dead_after_ns,
+		.peers_max = 4,
+		.handshakes_max = 4,
+		.data_pool = data,
+		.pool = frames,
+	};
+	c->streams.pool = data;
+}
+
 static void make_node(unsigned i, struct rp_port *port)
 {
-	struct perf_options *o = &options[i];
-	struct perf_worker *w = &workers[i];
-	struct rp_tcp_config *t = &w->tcp_config;
+	static const struct rp_engine_ops engine_ops = {.post = on_post, .random = on_random};
+	static const struct rp_queue_client_ops client_ops = {.result = on_result,
+		.deliver = on_deliver,
+		.revoke = on_revoke,
+		.recall = on_recall,
+		.ended = on_ended};
+	static struct rp_engine_config c;
+	struct node *n = &nodes[i];
 
-	*o = (struct perf_options){.server = i == 1,
-		.size = SIZE,
-		.tcp_port = 7117,
-		.has_peer = true,
-		.peer = {10, 0, 0, (uint8_t)(2 - i)},
-		.connect_ns = RP_NEVER};
-	w->pool = pool("messages", i, MBUFS, 2048);
-	w->frame_pool = pool("frames", i, MBUFS, 640);
-	runs[i] = (struct perf_run){.options = o, .worker = w, .begun_ns = now_ns};
-	if (port) {
-		struct rp_port_info info;
-
-		rp_port_info(port, &info);
-		w->port = port;
-		w->queue = rp_port_queue(port, 0);
-		*t = (struct rp_tcp_config){
-			.net = {.iface = {.mtu = 1500,
-					.addresses = {{.ip = RP_IP4(10, 0, 0, (uint8_t)(i + 1)),
-						.prefix_length = 24}},
-					.rx_csum = true},
-				.header_pool = pool("headers", i, MBUFS, 192),
-				.control_pool = pool("control", i, 4095, 2048),
-				.seed = 1},
-			.connections_max = 16,
-			.seed = 1,
-		};
-		t->net.payload_pool = t->net.control_pool;
-		memcpy(t->net.iface.mac, info.mac, sizeof(info.mac));
-	}
-	if (perf_node_start(&runs[i], &ops, now_ns) != 0)
-		die(runs[i].why);
+	n->id = i + 1;
+	n->budget.limit_bytes = 512u << 20;
+	c = (struct rp_engine_config){
+		.shards = 1,
+		.streams = {.window_bytes = 1u << 20, .dead_after_ns = 60 * RP_NS_PER_S},
+		.queue = {.node = n->id,
+			.seed = n->id,
+			.queues_max = 2 * QUEUES_MAX,
+			.consumers_max = 2 * QUEUES_MAX,
+			.dead_after_ns = 60 * RP_NS_PER_S,
+			.accept_ns = 60 * RP_NS_PER_S,
+			.pin_ns = 60 * RP_NS_PER_S,
+			.budget = &n->budget,
+			.limits = {.value_bytes_max = 1u << 20,
+				.depth_max = 65536,
+				.bytes_max = 256u << 20,
+				.replay_bytes = 32u << 20,
+				.resume_ns = 5 * RP_NS_PER_S,
+				.idle_ns = 600 * RP_NS_PER_S}},
+	};
+	if (port)
+		add_port(n, port, &c);
+	else
+		c.streams.pool = pool("data", i, 255, 2048);
+	n->engine = rp_engine_create(&c, &engine_ops, n, now_ns);
+	if (!n->engine)
+		die("cannot create an engine");
+	n->service = rp_engine_service_open(n->engine, &client_ops, n);
+	for (uint64_t id = 1; id <= node_count; id++)
+		rp_engine_on_message(n->engine, RP_ENGINE_CONTROL,
+			&(struct rp_ring_msg){
+				.type = RP_RING_MSG_SET_NODE, .set_node = {id, RP_NODE_ONLINE}},
+			now_ns);
 }
 
 static void make_pair(void)
@@ -196,22 +389,35 @@ static void make_pair(void)
 
 	if (rp_port_create_pair(&config, ports, error, sizeof(error)) < 0)
 		die(error);
-	for (unsigned i = 0; i < 2; i++)
+	for (unsigned i = 0; i < 2; i++) {
+		const struct rp_ring_set_peer peer = {.node = 2 - i,
+			.tcp_family = 4,
+			.tcp_port = LINK_PORT,
+			.tcp_addr = {10, 0, 0, (uint8_t)(2 - i)},
+			.shards = 1};
+
 		make_node(i, ports[i]);
-	for (unsigned i = 0; i < queues; i++) {
-		if (i > 0)
-			snprintf(request_queues[i], sizeof(request_queues[i]), "q-%u", i);
-		hashes[i] = rp_queue_hash(request_queues[i], strlen(request_queues[i]));
-		perf_node_consume(runs[1].state, request_queues[i]);
-		perf_node_set_dispatcher(runs[0].state, request_queues[i], PERF_NODE_SERVER);
-		poll_node(1);
+		rp_engine_on_message(nodes[i].engine, RP_ENGINE_CONTROL,
+			&(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = peer},
+			now_ns);
 	}
-	perf_node_consume(runs[0].state, reply_queue);
-	perf_node_set_dispatcher(runs[1].state, reply_queue, PERF_NODE_CLIENT);
-	while (!perf_node_is_up(runs[0].state, now_ns) || !perf_node_is_up(runs[1].state, now_ns)) {
-		poll_node(0);
-		poll_node(1);
-	}
+	poll_until(links_are_up);
+}
+
+static void subscribe(struct node *n, unsigned handle)
+{
+	static const char settings[] = "0;prefetch=1024";
+	struct queue *q = &queues[handle];
+	struct rp_queue_subscription request = {
+		.handle = handle, .settings = {(const uint8_t *)settings, sizeof(settings) - 1}};
+
+	q->name = (struct rp_span){
+		(const uint8_t *)q->text, (size_t)sprintf(q->text, "q-%u", handle)};
+	q->hash = rp_queue_hash(q->text, q->name.length);
+	request.name = q->name;
+	uuid_of(handle, request.uuid);
+	if (n->service->subscribe(n->service, &request) != 0)
+		die("cannot subscribe");
 }
 
 static int start_eal(void)
@@ -226,7 +432,6 @@ static int start_eal(void)
 int main(int argc, char **argv)
 {
 	uint64_t count, begin_ns;
-	unsigned ends = 2;
 
 	if (argc > 1 && strcmp(argv[1], "steps") == 0) {
 		steps = true;
@@ -237,33 +442,40 @@ int main(int argc, char **argv)
 		die("usage: message_cost [steps] deliver|rr|deliver-alone|rr-alone [COUNT [QUEUES]]");
 	rr = strncmp(argv[1], "rr", 2) == 0;
 	count = argc > 2 ? strtoull(argv[2], NULL, 10) : 200000;
-	if (argc > 3 && strcmp(argv[1], "deliver") == 0)
-		queues = (unsigned)atoi(argv[3]);
-	if (count == 0 || queues - 1 >= PERF_NODE_QUEUES_MAX ||
+	if (argc > 3 && !rr)
+		queue_count = (unsigned)atoi(argv[3]);
+	if (count == 0 || queue_count - 1 >= QUEUES_MAX ||
 		(!rr && strncmp(argv[1], "deliver", 7) != 0) || start_eal() < 0)
 		die("invalid mode or count, or EAL failed to start");
+	rp_log_set_level(RP_LOG_CRIT);
 	now_ns = steps ? RP_NS_PER_S : clock_ns();
 	if (strstr(argv[1], "-alone")) {
-		ends = 1;
+		node_count = 1;
 		make_node(0, NULL);
-		perf_node_consume(runs[0].state, request_queues[0]);
-		perf_node_consume(runs[0].state, reply_queue);
 	} else {
 		make_pair();
 	}
-	run_until(RP_MAX(1000u, 10 * queues), ends);
+	for (unsigned i = 0; i < queue_count; i++)
+		subscribe(&nodes[node_count - 1], i);
+	subscribe(&nodes[0], REPLIES);
+	poll_until(queues_are_placed);
+	wanted = RP_MAX(1000u, 10 * queue_count);
+	poll_until(all_are_settled);
 	iterations = 0;
 	begin_ns = clock_ns();
-	run_until(wanted + count, ends);
-	printf("%s: %" PRIu64 ", %.0f ns each in %.2f loop iterations, both ends in one thread\n",
+	wanted += count;
+	poll_until(all_are_settled);
+	printf("%s, engine only: %" PRIu64
+	       ", %.0f ns each in %.2f loop iterations, both ends in one thread\n",
 		argv[1], count, (double)(clock_ns() - begin_ns) / (double)count,
 		(double)iterations / (double)count);
-	for (unsigned i = 0; i < ends; i++) {
-		const struct perf_node *e = runs[i].state;
+	for (unsigned i = 0; i < node_count; i++) {
+		struct rp_queues_totals totals;
 
-		if (runs[i].faults > 0 || (rr && e->received < count))
-			die("messages are missing");
-		perf_node_stop(&runs[i], now_ns);
+		rp_queues_totals(rp_engine_queues(nodes[i].engine), &totals);
+		if (totals.messages > 0)
+			die("messages remain in the queues");
+		rp_engine_destroy(nodes[i].engine);
 	}
 	return 0;
 }

@@ -159,9 +159,22 @@ static void expected_count_is_rounded_down(void **state)
 	free(p);
 }
 
+static void percentile_needs_a_sample_above_it(void **state)
+{
+	assert_false(perf_percentile_is_supported(0, 100));
+	assert_true(perf_percentile_is_supported(1, 100));
+	assert_false(perf_percentile_is_supported(1, 50));
+	assert_true(perf_percentile_is_supported(2, 50));
+	assert_false(perf_percentile_is_supported(999, 99.9));
+	assert_true(perf_percentile_is_supported(1000, 99.9));
+	assert_false(perf_percentile_is_supported(99999, 99.999));
+	assert_true(perf_percentile_is_supported(100000, 99.999));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(percentile_needs_a_sample_above_it),
 		cmocka_unit_test(steady_rate_is_met),
 		cmocka_unit_test(stall_shows_only_in_corrected_latency),
 		cmocka_unit_test(a_rate_out_of_reach_is_not_met),

@@ -4,8 +4,9 @@
 
 - latency: a one-second stall of the server shows in the corrected p99.9 but not in the raw p99.9. An unreachable
   rate fails, the search finds the server's capacity, and the reports match their schema and can be plotted.
-- modes: the modes deliver, rr and tcp-crr work between two processes over memif.
-- all_modes: all TCP and queue modes work over memif and over kernel sockets.
+- command_line: each mode has its own help, and a wrong command line gets a useful error.
+- modes: tcp-crr works between two processes over memif, and txonly sends the frames of --txpkts.
+- all_modes: all TCP modes work over memif and over kernel sockets.
 - shell: the testpmd commands work, and a command file stops at its first error.
 - etcd: the etcd and process modes work against a ringpostd, and the grpc mode between two processes.
 - nats: both NATS modes work through a nats-server.
@@ -21,7 +22,6 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
 
 sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), ".."))
 from cluster import wait_until  # noqa: E402
@@ -100,7 +100,7 @@ def result(*words):
 
 
 def against(port, *more):
-    return ["run", "tcp-rr", "--peer", "127.0.0.1", "--port", str(port), "--idle", "adaptive", "--hugepages", "off", *more]
+    return ["tcp-rr", "--peer", "127.0.0.1", "--port", str(port), "--idle", "adaptive", "--hugepages", "off", *more]
 
 
 def latency():
@@ -114,11 +114,12 @@ def latency():
         assert corrected["p99.9"] > 0.9e6 and corrected["p90"] > 0.3e6, corrected
         assert raw["p99.9"] < 0.5e6 and raw["max"] > 0.9e6, raw
         assert v["rate"]["done"] >= 0.99 * 1800 and v["latency_us"]["of"] == "round trip", v
+        assert v["latency_us"]["samples"] == v["rate"]["done"] and "p99.99" not in corrected, v["latency_us"]
         assert json.loads(pathlib.Path(files["json-file"]).read_text()) == v
         hgrm = pathlib.Path(files["hgrm"]).read_text()
         assert re.search(r"^ +Value +Percentile TotalCount 1/\(1-Percentile\)\n\n", hgrm), hgrm[:200]
         rows = [line.split() for line in hgrm.splitlines()[2:] if line and not line.startswith("#")]
-        assert len(rows) > 20 and float(rows[-1][1]) == 1 and int(rows[-1][2]) == v["rate"]["done"], rows[-3:]
+        assert len(rows) > 20 and float(rows[-2][1]) < 0.9995 and float(rows[-1][1]) == 1 and int(rows[-1][2]) == v["rate"]["done"], rows[-3:]
         assert [float(r[0]) for r in rows] == sorted(float(r[0]) for r in rows)
         csv = pathlib.Path(files["csv"]).read_text().splitlines()
         assert csv[1] == "kind,at,corrected_us,raw_us,count,max_us" and len(csv) > 50, csv[:5]
@@ -141,15 +142,39 @@ def draw(folder, files):
         print("  matplotlib is not installed; skipped the plots")
         return
     png, svg = (os.path.join(folder, f"picture.{ending}") for ending in ("png", "svg"))
-    subprocess.run(["/usr/bin/python3", str(plot), files["json-file"], files["hgrm"], "-o", png, "-o", svg], check=True,
-                   capture_output=True)
+    subprocess.run(["/usr/bin/python3", str(plot), files["json-file"], files["hgrm"], "--raw", "-o", png, "-o", svg],
+                   check=True, capture_output=True)
     assert pathlib.Path(png).read_bytes().startswith(b"\x89PNG")
-    assert pathlib.Path(svg).read_bytes().startswith(b"<?xml")
+    # Matplotlib's first two colours belong to the two runs, whatever number of curves each run has.
+    picture = pathlib.Path(svg).read_text()
+    assert "#1f77b4" in picture and "#ff7f0e" in picture and "#2ca02c" not in picture
+
+
+def command_line():
+    assert re.fullmatch(r"ringperf \d+\.\d+\.\d+ \(DPDK .*\)\n", run("--version").stdout)
+    names = re.findall(r"^  ([a-z][a-z-]*) +[A-Z]", run("--help").stdout, re.M)
+    assert {"io", "txonly", "transport", "jetstream"} <= set(names), names
+    helps = {name: run(name, "--help").stdout for name in names}
+    assert all(f"{name} [OPTION]" in text for name, text in helps.items()), helps
+    assert [name for name, text in helps.items() if "--watchers" in text] == ["etcd-watch"]
+    for words, text in (("tcp_rr", "did you mean tcp-rr?"), ("tcp-rr --rtae=5", "did you mean --rate?"),
+                        ("tcp-rr --watchers 5", "--watchers has no effect in the mode tcp-rr"),
+                        ("tcp-rr --size 1", "expected BYTES from 16 to 1048576"), ("tcp-rr --size", "requires a value"),
+                        ("tcp-rr", "--peer is required"), ("txonly", "a port is required"),
+                        ("-l 1-0 -- -i", "-l: invalid value 1-0"), ("--no-huge -- grpc", "takes no EAL arguments"),
+                        ("--vdev net_ring0 -- txonly --txpkts 1000,1000", "exceed the MTU")):
+        r = run(*words.split(), status=2)
+        assert text in r.stderr, (words, r.stderr)
+
+
+def lcore_options(mode):
+    """Returns the options that make a mode share the machine. The gRPC modes have no lcore."""
+    return [] if mode in ("grpc", "process") else ["--idle", "adaptive", "--hugepages", "off"]
 
 
 class Server:
-    def __init__(self, *words, inside=()):
-        self.p = subprocess.Popen([*inside, RINGPERF, "run", *words, "--serve", "--idle", "adaptive", "--hugepages", "off"],
+    def __init__(self, *words):
+        self.p = subprocess.Popen([RINGPERF, *words, "--serve", *lcore_options(words[0])],
                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         line = self.p.stdout.readline()
         assert line == "ready\n", (words, line, self.p.communicate(timeout=20))
@@ -166,23 +191,7 @@ class Server:
             assert self.p.returncode in (0, -15), (self.p.returncode, out, err)
 
 
-def check_server_report(v, other_clock):
-    """Checks the server's report in the mode deliver. One-way latencies exist only if both processes share a clock."""
-    way = v["one_way_us"]
-    assert "one way" in way["of"] and "round trip" in v["latency_us"]["of"], v
-    if other_clock:
-        assert "not_available" in way and "corrected" not in way, way
-    else:
-        assert 0 < way["raw"]["p50"] <= v["latency_us"]["raw"]["max"], (way, v["latency_us"])
-        assert way["raw"]["p50"] <= way["corrected"]["max"], way
-    assert v["load"]["messages"] >= v["rate"]["done"] <= v["load_other_end"]["messages"], v
-    for load in v["load"], v["load_other_end"]:
-        assert 0 < load["busy_turns"] <= load["turns"] and load["busy_ns"] > 0, load
-        assert load["frames_out"] > 0 and load["sends"] > 0, load
-    assert (v["load"]["segments_out"] > 0) == (v["setting"]["transport"] == "tcp"), v["load"]
-
-
-def both(mode, folder, transport, *more, server_more=(), inside=()):
+def both(mode, folder, transport, *more):
     """Runs a mode between a server and a client, checks the client's result and returns it."""
     if transport == "memif":
         sock = os.path.join(folder, mode)
@@ -190,18 +199,13 @@ def both(mode, folder, transport, *more, server_more=(), inside=()):
                  "--peer", f"10.9.0.{3 - i}"] for i, role in ((1, "server"), (2, "client"))]
     else:
         port = str(free_port())
-        # Each process gets its own loopback address, because both listen on the same port.
-        ends = [["--ipv4", "127.0.0.1", "--peer", "127.0.0.2", "--port", port],
-                ["--ipv4", "127.0.0.2", "--peer", "127.0.0.1", "--port", port]]
-    with Server(mode, *ends[0], *server_more, inside=inside):
-        v = result("run", mode, *ends[1], "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.5", "--warmup-ms",
-                   "100", "--connect-s", "20", *more)
+        ends = [["--ipv4", "127.0.0.1", "--port", port], ["--peer", "127.0.0.1", "--port", port]]
+    with Server(mode, *ends[0]):
+        v = result(mode, *ends[1], *lcore_options(mode), "--seconds", "0.5", "--warmup-ms", "100", "--connect-s", "20", *more)
     assert v["rate"]["done"] > 10, v
-    if mode == "deliver":
-        check_server_report(v, inside)
     print(f"  {mode} over {transport}: {v['rate']['achieved']:.0f}/s", end="")
     if "latency_us" in v:
-        assert v["latency_us"]["of"] and 0 < v["latency_us"]["raw"]["p50"] <= v["latency_us"]["raw"]["p99.9"], v
+        assert v["latency_us"]["of"] and 0 < v["latency_us"]["raw"]["p50"] <= v["latency_us"]["raw"]["max"], v
         print(f", p50 {v['latency_us']['corrected']['p50']:.1f} us of {v['latency_us']['of']}")
     else:
         print(f", {v['units']['per_s'] / 1e9:.3f} G {v['units']['of']}/s")
@@ -211,8 +215,10 @@ def both(mode, folder, transport, *more, server_more=(), inside=()):
 def modes():
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
         both("tcp-crr", folder, "memif", "--connections", "4")
-        both("deliver", folder, "memif", "--rate", "2000", "--size", "3000", server_more=("--size", "3000"))
-        both("rr", folder, "memif")
+    # net_ring returns every frame to its sender, so txonly receives its own frames.
+    r = run("--no-huge", "--vdev=net_ring0", "--", "txonly", "--txpkts", "60,40", "--seconds", "0.2", "--json")
+    port, = json.loads(r.stdout)["forward"]
+    assert port["rx_bytes"] == 100 * port["rx_packets"] and port["tx_bytes"] == 100 * port["tx_packets"] > 0, port
 
 
 def all_modes():
@@ -221,13 +227,6 @@ def all_modes():
             both("tcp-stream", folder, transport, "--size", "16384")
             both("tcp-rr", folder, transport, "--connections", "4")
             both("tcp-crr", folder, transport, "--connections", "4")
-            both("deliver", folder, transport)
-            both("deliver", folder, transport, "--rate", "2000", "--size", "3000", server_more=("--size", "3000"))
-            both("rr", folder, transport)
-        if os.geteuid() == 0:
-            # A time namespace gives the server a different clock, as on another host.
-            both("deliver", folder, "memif", "--rate", "2000",
-                 inside=("unshare", "--time", "--monotonic", "1000"))
 
 
 def shell_run(lines, *more, status=0):
@@ -241,7 +240,7 @@ class Shell:
     """A running ringperf shell. `output` collects its output."""
 
     def __init__(self, *more):
-        self.p = subprocess.Popen([RINGPERF, "--idle", "adaptive", "--hugepages", "off", *more], stdin=subprocess.PIPE,
+        self.p = subprocess.Popen([RINGPERF, "--no-huge", *more, "--idle", "adaptive"], stdin=subprocess.PIPE,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.output = ""
         self.reader = threading.Thread(target=self.read, daemon=True)
@@ -273,45 +272,51 @@ class Shell:
 def shell():
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
         sock = os.path.join(folder, "sock")
-        device = ["--device", f"net_memif0,role=%s,socket-abstract=no,socket={sock}"]
+        device = f"net_memif0,role=%s,socket-abstract=no,socket={sock}"
         file = os.path.join(folder, "commands")
-        pathlib.Path(file).write_text("# the other end\nset fwd echo\nset burst 16\nstart\n")
-        with Shell(device[0], device[1] % "server", "--cmdline-file", file, "--stats-period", "1") as echo:
+        pathlib.Path(file).write_text("# the other end\nset fwd macswap\nset burst 16\nstart\n")
+        with Shell("--", "--device", device % "server", "--cmdline-file", file, "--stats-period", "1") as echo:
             echo.p.stdin.close()
-            wait_until("the server echoes", 30, lambda: "echo forwarding started" in echo.output)
-            with Shell(device[0], device[1] % "client") as client:
+            wait_until("the server echoes", 30, lambda: "macswap forwarding started" in echo.output)
+            cpus = ",".join(map(str, sorted(os.sched_getaffinity(0))))
+            with Shell("-l", cpus, "-n", "4", "--no-pci", "--vdev", device % "client", "--", "-i") as client:
                 # Wait for the link, because the initial burst is sent only once.
                 wait_until("the link", 30, client.has_link)
-                client.type("help", "set fwd io", "show config", "start tx_first")
+                client.type("help", "set fwd io", "show config fwd", "set txpkts 100,28", "start tx_first")
                 wait_until("a burst goes round", 20,
-                           lambda: max(int(n) for n in re.findall(r"RX-packets: (\d+)", echo.output)) >= 32)
-                client.type("stop", "start", "start", "stop", "stop", "show fwd stats all", "show port stats all",
-                            "show port xstats all", "clear port stats all", "clear fwd stats all", "clear port xstats all",
-                            "set burst 0", "set fwd nothing", "set rate 10", "set peer 10.0.0.x", "quit")
+                           lambda: max(int(n) for n in re.findall(r"RX-packets: (\d+)", echo.output)) > 32)
+                client.type("stop", "set fwd rxonly", "start", "start", "stop", "stop", "show fwd stats all", "show port stats 0",
+                            "show port xstats all", "show port summary all", "show port info 1", "show config txpkts",
+                            "clear port stats 0", "clear fwd stats all", "clear port xstats all", "set burst 0",
+                            "set fwd txonyl", "set rate 10", "set peer 10.0.0.x", "shwo port stat 0", "show stats all",
+                            "show config", "sh\tconfig rx\t", "quit")
                 assert client.p.wait(timeout=60) == 0
         out, echoed = client.output, echo.output
-        for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode", "fwd io, role client",
-                     "io forwarding started", "Packet forwarding already started", "Packet forwarding not started",
-                     "Forward statistics for port 0", "NIC statistics for port 0", "NIC extended statistics for port 0",
-                     "ringpost_rx_packets", "invalid value for burst: 0", "Bad arguments", "10.0.0.x is not an IPv4 address",
-                     "show port info|stats|xstats all", "tcp-crr"):
+        for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode",
+                     "io packet forwarding - ports=1", "RX P=0/Q=0 -> TX P=0/Q=0", "rxonly forwarding started",
+                     "Packet forwarding already started", "Packet forwarding not started", "Forward statistics for port 0",
+                     "NIC statistics for port 0", "Rx-pps:", "NIC extended statistics for port 0", "ringpost_rx_packets",
+                     "Number of available ports: 1", "Invalid port 1", "Segment sizes: 100,28", "Invalid value for burst: 0",
+                     "Invalid value for peer: 10.0.0.x", 'did you mean "set fwd txonly"', 'did you mean "show port stats 0"',
+                     'did you mean "show fwd stats all"', 'did you mean "show config fwd"', "packets/burst=32", "tcp-crr"):
             assert text in out, (text, out)
+        packets, size = map(int, re.search(r"RX-packets: (\d+) +RX-bytes: (\d+)", out).groups())
+        assert size == 128 * packets > 0, out
         assert "NIC statistics for port 0" in echoed, echoed
         bad = os.path.join(folder, "bad")
         pathlib.Path(bad).write_text("set burst 8\nset bursts 9\nset burst 7\n")
         out = shell_run(["quit"], "--cmdline-file", bad, status=1)
         assert f"{bad}:2: " in out and "set burst 7" not in out, out
-        out = shell_run(["show config", "quit"], "--cmdline-file", bad, "--keep-going")
-        assert f"{bad}:2: " in out and "burst 7" in out, out
-        out = shell_run([f"load {bad}", "show config", "quit"])
-        assert f"{bad}:2: " in out and "burst 8" in out, out
+        out = shell_run(["show config rxtx", "quit"], "--cmdline-file", bad, "--keep-going")
+        assert f"{bad}:2: " in out and "burst=7" in out, out
+        out = shell_run([f"load {bad}", "show config rxtx", "quit"])
+        assert f"{bad}:2: " in out and "burst=8" in out, out
         stub = Stub()
-        out = shell_run(["set fwd tcp-rr", "set peer 127.0.0.1", f"set tcp_port {stub.port}", "set rate 500",
-                         "set seconds 0.3", "start"], "--auto-start", "--mode", "tcp-rr", "--peer", "127.0.0.1", "--port",
-                        str(stub.port), "--rate", "500", "--seconds", "0.3")
+        pathlib.Path(file).write_text(f"set peer 127.0.0.1\nset port {stub.port}\nset rate 500\nset seconds 0.3\n")
+        out = shell_run([], "--auto-start", "--forward-mode", "tcp-rr", "--cmdline-file", file)
         # Whether the rate is met depends on the machine. The printed rate is rounded.
         rate = re.search(r"(\d+)/s of 500/s: (met|NOT MET)", out)
-        assert rate and "Latency in us (round trip)" in out, out
+        assert rate and re.search(r"Latency in us \(round trip\), \d+ samples", out) and "  99.9 " not in out, out
         assert int(rate[1]) >= 495 if rate[2] == "met" else int(rate[1]) <= 495 or "incomplete" in out, out
     print("  the shell's testpmd commands work")
 
@@ -335,7 +340,7 @@ def etcd():
             for mode, more in (("etcd-put", ["--connections", "2", "--window", "8"]),
                                ("etcd-range", ["--keys", "100", "--window", "4"]),
                                ("etcd-watch", ["--watchers", "20", "--rate", "50"])):
-                v = result("run", mode, *to, *more)
+                v = result(mode, *to, *more)
                 assert v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
                       f"{v['latency_us']['of']}")
@@ -344,7 +349,7 @@ def etcd():
             assert abs(v["units"]["per_s"] - 20 * v["rate"]["achieved"]) < 1, (v["units"], v["rate"])
             worker = ["--peer", "127.0.0.1", "--port", str(port)]
             with Server("process", *worker, "--outputs", "5"):
-                v = result("run", "process", *to, "--window", "4")
+                v = result("process", *to, "--window", "4")
             assert v["good"] and v["rate"]["done"] > 20, v
             assert abs(v["units"]["per_s"] / v["rate"]["achieved"] / 5 - 1) < 0.2, (v["units"], v["rate"])
             print(f"  process: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
@@ -355,19 +360,13 @@ def etcd():
         both("grpc", folder, "ktcp", "--window", "4")
 
 
-def subscribers(port):
-    """Returns the ids of the nats-server's connections that have a subscription."""
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/connz", timeout=10) as r:
-        return {c["cid"] for c in json.load(r)["connections"] or [] if c["subscriptions"] > 0}
-
-
 def nats():
     if not shutil.which("nats-server"):
         print("skipped: no nats-server")
         return 77
-    port, monitor = free_port(), free_port()
+    port = free_port()
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
-        server = subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-m", str(monitor)], cwd=folder,
+        server = subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", folder], cwd=folder,
                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             end = time.monotonic() + 20
@@ -378,11 +377,8 @@ def nats():
                 except OSError:
                     time.sleep(0.05)
             to = ["--peer", "127.0.0.1", "--port", str(port)]
-            for mode in ("nats-rr", "nats"):
-                wait_until("nobody has subscribed", 20, lambda: not subscribers(monitor))
-                with Server(mode, *to):
-                    wait_until("the server has subscribed", 20, lambda: subscribers(monitor))
-                    v = result("run", mode, *to, "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.8")
+            for mode in ("jetstream", "nats"):
+                v = result(mode, *to, *lcore_options(mode), "--seconds", "0.5", "--window", "16", "--connect-s", "60")
                 assert v["good"] and v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
                       f"{v['latency_us']['of']}")
@@ -396,7 +392,8 @@ def main():
     if PART != "etcd" and os.geteuid() != 0 and not os.environ.get("XDG_RUNTIME_DIR"):
         print("skipped: neither root nor XDG_RUNTIME_DIR: DPDK has no runtime folder")
         return 77
-    return {"latency": latency, "modes": modes, "all_modes": all_modes, "shell": shell, "etcd": etcd, "nats": nats}[PART]()
+    return {"latency": latency, "command_line": command_line, "modes": modes, "all_modes": all_modes, "shell": shell,
+            "etcd": etcd, "nats": nats}[PART]()
 
 
 sys.exit(main())

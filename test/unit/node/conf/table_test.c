@@ -13,6 +13,7 @@
 #include <string.h>
 #include <cmocka.h>
 
+#include <base/util/edit_distance.h>
 #include <base/util/rand.h>
 
 #include "../../../../lib/node/conf/conf_priv.h"
@@ -329,10 +330,10 @@ static void test_nearest(void **state)
 {
 	char text[100];
 
-	assert_int_equal(conf_edit_distance("abc", "abc"), 0);
-	assert_int_equal(conf_edit_distance("abc", "acb"), 1);
-	assert_int_equal(conf_edit_distance("", "abc"), 3);
-	assert_int_equal(conf_edit_distance("kitten", "sitting"), 3);
+	assert_int_equal(rp_edit_distance("abc", "abc"), 0);
+	assert_int_equal(rp_edit_distance("abc", "acb"), 1);
+	assert_int_equal(rp_edit_distance("", "abc"), 3);
+	assert_int_equal(rp_edit_distance("kitten", "sitting"), 3);
 	conf_nearest("links", false, "secretfile", text, sizeof(text));
 	assert_string_equal(text, "secret_file");
 	conf_nearest("links", false, "zzzzzz", text, sizeof(text));

@@ -1,0 +1,304 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads ringperf's command line. The EAL arguments before "--" are translated into options where
+ * possible, because the port layer builds EAL's real command line.
+ */
+
+#include <getopt.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <rte_version.h>
+
+#include <base/util/edit_distance.h>
+
+#include "command_line.h"
+#include "help.h"
+
+#define OPTIONS_MAX 64
+
+/** The getopt values of the options that are not in the table. The table's values are its indexes.
+ */
+enum {
+	OPTION_HELP = 'h',
+	OPTION_FORWARD_MODE = 256,
+	OPTION_VERSION,
+	OPTION_MAN,
+	OPTION_TABLE,
+};
+
+__attribute__((format(printf, 1, 2))) static int usage_error(const char *format, ...)
+{
+	va_list args;
+
+	va_start(args, format);
+	fputs("ringperf: ", stderr);
+	vfprintf(stderr, format, args);
+	fputc('\n', stderr);
+	va_end(args);
+	return -1;
+}
+
+static int set_option(struct perf_options *o, const char *name, const char *text)
+{
+	const char *expected = perf_option_set(o, name, text);
+
+	return expected ? usage_error("--%s: invalid value %s; expected %s", name, text, expected)
+			: 0;
+}
+
+static int set_mode(struct perf_options *o, const char *name)
+{
+	if (o->mode)
+		return usage_error(
+			"unexpected argument %s; the mode is already %s", name, o->mode->name);
+	o->mode = perf_mode_find(name);
+	return o->mode ? 0
+		       : usage_error("unknown mode %s; did you mean %s? --help lists the modes",
+				 name, perf_mode_nearest(name)->name);
+}
+
+/* ---- EAL arguments ---- */
+
+static bool read_cpu_list(const char *text, cpu_set_t *cpus)
+{
+	for (char *end;; text = end + 1) {
+		unsigned long first = strtoul(text, &end, 10), last = first;
+
+		if (end == text)
+			return false;
+		if (*end == '-')
+			last = strtoul(end + 1, &end, 10);
+		if (first > last || last >= CPU_SETSIZE)
+			return false;
+		while (first <= last)
+			CPU_SET(first++, cpus);
+		if (*end != ',')
+			return *end == '\0';
+	}
+}
+
+static bool read_cpu_mask(const char *text, cpu_set_t *cpus)
+{
+	char *end;
+	unsigned long long mask = strtoull(text, &end, 16);
+
+	for (; mask != 0; mask &= mask - 1)
+		CPU_SET(__builtin_ctzll(mask), cpus);
+	return *end == '\0' && CPU_COUNT(cpus) > 0;
+}
+
+/* As in testpmd, the first CPU runs the main thread, and the next one forwards. */
+static void assign_cpus(struct perf_options *o, const cpu_set_t *cpus, int main_cpu)
+{
+	for (int cpu = 0; cpu < CPU_SETSIZE; cpu++) {
+		if (!CPU_ISSET(cpu, cpus))
+			continue;
+		if (main_cpu < 0)
+			main_cpu = cpu;
+		else if (cpu != main_cpu && o->cpu == RP_EAL_CPU_ANY)
+			o->cpu = (uint32_t)cpu;
+	}
+	if (main_cpu < 0)
+		return;
+	CPU_SET(main_cpu, &o->main_cpus);
+	if (o->cpu == RP_EAL_CPU_ANY)
+		o->cpu = (uint32_t)main_cpu;
+}
+
+/* Matches "NAME VALUE", "--NAME=VALUE" or "-NVALUE" at words[*at]. Returns the value, or NULL. */
+static const char *value_of(char **words, int count, int *at, const char *name)
+{
+	const char *rest = words[*at] + strlen(name);
+
+	if (strncmp(words[*at], name, strlen(name)) != 0)
+		return NULL;
+	if (*rest == '\0')
+		return *at + 1 < count ? words[++*at] : "";
+	if (name[1] != '-')
+		return rest;
+	return *rest == '=' ? rest + 1 : NULL;
+}
+
+/* Returns true for an argument that the port layer passes to EAL anyway where it applies. */
+static bool is_implied(const char *word)
+{
+	return strcmp(word, "--no-pci") == 0 || strcmp(word, "--in-memory") == 0 ||
+	       strcmp(word, "--single-file-segments") == 0 || strcmp(word, "--no-shconf") == 0 ||
+	       strcmp(word, "--no-telemetry") == 0;
+}
+
+static int pass_to_eal(struct perf_options *o, const char *word)
+{
+	size_t length = strlen(o->eal_args), space = sizeof(o->eal_args) - length;
+
+	if ((size_t)snprintf(o->eal_args + length, space, " %s", word) >= space)
+		return usage_error(
+			"the EAL arguments are longer than %zu bytes", sizeof(o->eal_args));
+	return 0;
+}
+
+static int read_eal(char **words, int count, struct perf_options *o)
+{
+	cpu_set_t cpus = {0};
+	int main_cpu = -1, rc = 0;
+
+	for (int i = 0; i < count && rc == 0; i++) {
+		const char *word = words[i], *v;
+		bool valid = true;
+
+		if ((v = value_of(words, count, &i, "--vdev")) ||
+			(v = value_of(words, count, &i, "--allow")) ||
+			(v = value_of(words, count, &i, "-a"))) {
+			rc = set_option(o, "device", v);
+		} else if ((v = value_of(words, count, &i, "-l"))) {
+			valid = read_cpu_list(v, &cpus);
+		} else if ((v = value_of(words, count, &i, "-c"))) {
+			valid = read_cpu_mask(v, &cpus);
+		} else if ((v = value_of(words, count, &i, "--main-lcore"))) {
+			valid = sscanf(v, "%4d", &main_cpu) == 1 &&
+				(unsigned)main_cpu < CPU_SETSIZE;
+		} else if ((v = value_of(words, count, &i, "-m")) ||
+			   (v = value_of(words, count, &i, "--socket-mem"))) {
+			valid = sscanf(v, "%7u", &o->memory_mib) == 1;
+		} else if ((v = value_of(words, count, &i, "--file-prefix"))) {
+			o->file_prefix = v;
+		} else if (value_of(words, count, &i, "--lcores")) {
+			rc = usage_error("--lcores is not supported; name the CPUs with -l");
+		} else if (strcmp(word, "--no-huge") == 0) {
+			o->hugepages = RP_EAL_HUGEPAGES_OFF;
+		} else if (!is_implied(word)) {
+			rc = pass_to_eal(o, word);
+		}
+		if (!valid)
+			rc = usage_error("EAL argument %s: invalid value %s", word, v);
+	}
+	if (rc == 0)
+		assign_cpus(o, &cpus, main_cpu);
+	return rc;
+}
+
+/* ---- The mode and its options ---- */
+
+static int unknown_option(const struct option *options, char *word)
+{
+	const struct option *best = options;
+	const char *name = word + strspn(word, "-");
+
+	word[strcspn(word, "=")] = '\0';
+	for (; options->name; options++)
+		if (rp_edit_distance(name, options->name) < rp_edit_distance(name, best->name))
+			best = options;
+	return usage_error("unknown option %s; did you mean --%s? EAL arguments go before --", word,
+		best->name);
+}
+
+/* Reads the words after the EAL arguments, and sets a bit in *given for each option of the table.
+ */
+static int read_options(int argc, char **argv, struct perf_options *o, uint64_t *given, bool *help)
+{
+	struct option options[OPTIONS_MAX + 5] = {
+		{"help", no_argument, NULL, OPTION_HELP},
+		{"forward-mode", required_argument, NULL, OPTION_FORWARD_MODE},
+		{"version", no_argument, NULL, OPTION_VERSION},
+		{"man", no_argument, NULL, OPTION_MAN},
+	};
+	const struct perf_option *option;
+	int value, rc = 0;
+
+	for (int i = 0; i < OPTIONS_MAX && (option = perf_option_at(i)) != NULL; i++)
+		options[4 + i] = (struct option){
+			option->name, option->argument != NULL, NULL, OPTION_TABLE + i};
+	while (rc == 0 && (value = getopt_long(argc, argv, "-:hia", options, NULL)) != -1) {
+		if (value >= OPTION_TABLE) {
+			*given |= 1ull << (value - OPTION_TABLE);
+			rc = set_option(o, perf_option_at(value - OPTION_TABLE)->name, optarg);
+		} else if (value == 1 || value == OPTION_FORWARD_MODE) {
+			rc = set_mode(o, optarg);
+		} else if (value == OPTION_VERSION) {
+			printf("ringperf %s (%s)\n", RP_VERSION, rte_version());
+			rc = 1;
+		} else if (value == OPTION_MAN) {
+			perf_help_man();
+			rc = 1;
+		} else if (value == ':') {
+			rc = usage_error("%s requires a value", argv[optind - 1]);
+		} else if (value == '?') {
+			rc = unknown_option(options, argv[optind - 1]);
+		}
+		*help |= value == OPTION_HELP;
+		o->interactive |= value == 'i' || value == 'a';
+		o->auto_start |= value == 'a';
+	}
+	return rc;
+}
+
+/* Refuses the options that would have no effect. The shell accepts the options of all its modes. */
+static int check_given(const struct perf_options *o, uint64_t given)
+{
+	for (; given != 0; given &= given - 1) {
+		const struct perf_option *option = perf_option_at((unsigned)__builtin_ctzll(given));
+
+		if (!o->interactive && !perf_option_applies(option, o->mode->name))
+			return usage_error(
+				"--%s has no effect in the mode %s; `ringperf %s --help` lists the options",
+				option->name, o->mode->name, o->mode->name);
+	}
+	return 0;
+}
+
+/* Sets the defaults that depend on other options. */
+static void complete(struct perf_options *o)
+{
+	uint32_t default_cpu = o->server ? 0 : 1;
+	cpu_set_t permitted;
+
+	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && rp_cpus_permitted(&permitted) == 0 &&
+		CPU_ISSET(default_cpu, &permitted))
+		o->cpu = default_cpu;
+	if (o->mode != &perf_mode_transport)
+		return;
+	if (o->bulk_size == 0)
+		o->bulk_size = o->transport == PERF_RAW ? o->mtu + PERF_ETHER_BYTES : 16384;
+	for (unsigned i = o->test_count; i < o->test_count * o->repeat; i++)
+		o->tests[i] = o->tests[i - o->test_count];
+	o->test_count *= o->repeat;
+}
+
+int perf_command_line_read(int argc, char **argv, struct perf_options *o)
+{
+	const char *missing;
+	uint64_t given = 0;
+	bool help = false;
+	int eal = argc - 1, rc;
+
+	*o = perf_defaults;
+	while (eal > 0 && strcmp(argv[eal], "--") != 0)
+		eal--;
+	rc = read_eal(argv + 1, eal - 1, o);
+	if (rc == 0)
+		rc = read_options(argc - eal, argv + eal, o, &given, &help);
+	if (rc != 0)
+		return rc;
+	if (help) {
+		perf_help(o->mode);
+		return 1;
+	}
+	o->interactive |= !o->mode || o->auto_start || o->cmdline_file || o->stats_period_s > 0;
+	if (!o->mode)
+		o->mode = &perf_mode_io;
+	if (o->interactive && o->mode->main)
+		return usage_error("the shell cannot run the mode %s", o->mode->name);
+	if (eal > 1 && !o->interactive && o->mode->needs == PERF_NEEDS_SOCKETS)
+		return usage_error("the mode %s takes no EAL arguments", o->mode->name);
+	if (check_given(o, given) != 0)
+		return -1;
+	missing = o->interactive ? NULL : perf_options_check(o);
+	if (missing)
+		return usage_error("%s: %s", o->mode->name, missing);
+	complete(o);
+	return 0;
+}

@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Prints ringperf's help texts and its man page from the tables of modes and options. */
+
+#include <stdio.h>
+#include <string.h>
+
+#include "help.h"
+
+#define COLUMNS 100
+
+#define OVERVIEW                                                                                       \
+	"ringperf runs one mode and reports the result. Without a mode, ringperf starts a shell with " \
+	"the commands of DPDK's testpmd, which the command help lists."
+#define EAL                                                                                            \
+	"Before --, ringperf accepts EAL arguments as testpmd does. --vdev and -a name the ports. Of " \
+	"the CPUs of -l or -c, the first runs the main thread and the second runs the mode. "          \
+	"--forward-mode is another way to name the mode."
+#define LATENCY                                                                                         \
+	"With --rate, each operation has a scheduled time that does not depend on earlier operations. " \
+	"The corrected latency counts from that time, and the raw latency counts from the actual "      \
+	"start. A percentile is reported only if at least one sample lies above it."
+#define EXIT_STATUS                                                                                \
+	"The exit status is 0 on success, 1 if a run failed, lost messages or missed its rate, 2 " \
+	"after a usage error, and 15 if the port or the memory could not be set up."
+
+/* Prints an empty line and a paragraph, which is broken into lines at spaces. */
+static void paragraph(const char *text)
+{
+	putchar('\n');
+	while (*text) {
+		size_t length = strlen(text);
+
+		if (length > COLUMNS)
+			length = (size_t)((const char *)memrchr(text, ' ', COLUMNS + 1) - text);
+		printf("%.*s\n", (int)length, text);
+		text += length + (text[length] == ' ');
+	}
+}
+
+static void print_options(const char *title, const char *mode)
+{
+	const struct perf_option *o;
+
+	printf("\n%s:\n", title);
+	for (unsigned i = 0; (o = perf_option_at(i)) != NULL; i++)
+		if (perf_option_applies(o, mode))
+			printf("  --%s %-*s %s\n", o->name, 24 - (int)strlen(o->name),
+				o->argument ? o->argument : "", o->text);
+}
+
+void perf_help(const struct perf_mode *mode)
+{
+	if (mode) {
+		printf("usage: ringperf %s%s [OPTION]...\n\n%s.\n",
+			mode->needs == PERF_NEEDS_SOCKETS ? "" : "[EAL ARGUMENT... --] ",
+			mode->name, mode->text);
+		if (mode->details)
+			paragraph(mode->details);
+		if (mode->measures) {
+			printf("\nLatency: %s.\n", mode->measures);
+			paragraph(LATENCY);
+		}
+		print_options("options", mode->name);
+		return;
+	}
+	printf("usage: ringperf [EAL ARGUMENT... --] [MODE] [OPTION]...\n"
+	       "       ringperf MODE --help\n"
+	       "       ringperf --version\n");
+	paragraph(OVERVIEW);
+	printf("\nmodes:\n");
+	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++)
+		printf("  %-11s %s\n", mode->name, mode->text);
+	print_options("options of the shell, which also accepts those of the modes", PERF_SHELL);
+	paragraph(EAL);
+	paragraph(EXIT_STATUS);
+}
+
+/* ---- The man page ---- */
+
+/* Prints text between two pieces of markup, and escapes scdoc's markup characters in the text. */
+static void man_text(const char *before, const char *text, const char *after)
+{
+	fputs(before, stdout);
+	for (; *text; text++) {
+		if (strchr("_*\\<>#[]|~", *text))
+			putchar('\\');
+		putchar(*text);
+	}
+	fputs(after, stdout);
+}
+
+static void man_option(const struct perf_option *o)
+{
+	const char *separator = " Modes: ";
+	const struct perf_mode *mode;
+
+	man_text("\n*--", o->name, "*");
+	if (o->argument)
+		man_text(" _", o->argument, "_");
+	man_text("\n\t", o->text, ".");
+	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++)
+		if (perf_option_applies(o, mode->name)) {
+			man_text(separator, mode->name, "");
+			separator = ", ";
+		}
+	puts(perf_option_applies(o, PERF_SHELL) ? " Only for the shell." : ".");
+}
+
+void perf_help_man(void)
+{
+	const struct perf_mode *mode;
+
+	printf("ringperf(1)\n\n# NAME\n\nringperf - measure queues, TCP and DPDK ports\n\n"
+	       "# SYNOPSIS\n\n*ringperf* [_EAL-ARGUMENT_... *--*] [_MODE_] [_OPTION_]...++\n"
+	       "*ringperf* [_MODE_] *--help*++\n*ringperf --version*\n\n# DESCRIPTION\n\n" OVERVIEW
+	       "\n\n" EAL "\n\n" LATENCY "\n\n# MODES\n");
+	for (unsigned i = 0; (mode = perf_mode_at(i)) != NULL; i++) {
+		man_text("\n*", mode->name, "*\n");
+		man_text("\t", mode->text, ". ");
+		man_text("", mode->details ? mode->details : "", "\n");
+	}
+	printf("\n# OPTIONS\n");
+	for (unsigned i = 0; perf_option_at(i); i++)
+		man_option(perf_option_at(i));
+	printf("\n# EXIT STATUS\n\n" EXIT_STATUS
+	       "\n\n# SEE ALSO\n\n*ringperf-plot*(1), *ringpostd*(8), *ringpostctl*(1)\n");
+}

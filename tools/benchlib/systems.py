@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Starts the servers that the benchmarks measure. Each function is a context manager that stops its servers."""
+import contextlib
+import socket
+import subprocess
+import tempfile
+import urllib.request
+
+from cluster import Cluster, wait_until
+from ports import free_port
+
+START_S = 60
+
+
+@contextlib.contextmanager
+def process(words, **more):
+    """Runs a program whose output is of no interest, and kills it at the end."""
+    p = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **more)
+    try:
+        yield p
+    finally:
+        p.kill()
+        p.wait()
+
+
+def wait_for_port(program, port):
+    wait_until(f'{program} accepts connections', START_S, lambda: not socket.create_connection(('127.0.0.1', port), 1).close())
+
+
+@contextlib.contextmanager
+def ringpost(build, nodes=1, port=None, config=None, prepare=None):
+    """Yields a running cluster.Cluster with the daemon's default memory. prepare(node) may adjust each node's options.
+
+    The gRPC fallback is off, so that only the intended links can carry messages.
+    """
+    defaults = {'dpdk': '{hugepages: auto}', 'deliver': '{unary_fallback: false}', 'stop': '{grace_ms: 0}'}
+    cluster = Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
+    for node in cluster.nodes if prepare else ():
+        prepare(node)
+    with cluster:
+        cluster.join(START_S)
+        yield cluster
+
+
+@contextlib.contextmanager
+def nats_server(program, nodes=1):
+    """Yields the client ports of a cluster of nats-servers with JetStream."""
+    clients, routes, monitors = ([free_port() for _ in range(nodes)] for _ in range(3))
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix='rpbench-'))
+        for i in range(nodes):
+            words = [program, '--addr', '127.0.0.1', '--port', str(clients[i]), '--http_port', str(monitors[i]),
+                     '--jetstream', '--store_dir', f'{folder}/{i}', '--name', f'n{i}']
+            if nodes > 1:
+                words += ['--cluster_name', 'bench', '--cluster', f'nats://127.0.0.1:{routes[i]}',
+                          '--routes', ','.join(f'nats://127.0.0.1:{r}' for r in routes if r != routes[i])]
+            stack.enter_context(process(words))
+        for port in monitors:
+            wait_until('JetStream is ready', START_S,
+                       lambda port=port: urllib.request.urlopen(f'http://127.0.0.1:{port}/healthz', timeout=5).read())
+        yield clients
+
+
+@contextlib.contextmanager
+def redis():
+    """Yields the port of a Redis server that keeps its data in memory only."""
+    port = free_port()
+    with process(['redis-server', '--bind', '127.0.0.1', '--port', str(port), '--save', '']):
+        wait_for_port('redis-server', port)
+        yield port
+
+
+@contextlib.contextmanager
+def etcd():
+    """Yields the client port of an etcd server that keeps its log on tmpfs."""
+    port, peer = free_port(), f'http://127.0.0.1:{free_port()}'
+    url = f'http://127.0.0.1:{port}'
+    with tempfile.TemporaryDirectory(prefix='rpbench-', dir='/dev/shm') as folder:
+        with process(['etcd', '--data-dir', folder, '--listen-client-urls', url, '--advertise-client-urls', url,
+                      '--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer, '--initial-cluster', 'default=' + peer]):
+            wait_until('etcd is ready', START_S, lambda: urllib.request.urlopen(url + '/health', timeout=5).read())
+            yield port
