@@ -13,10 +13,11 @@ struct command {
 	struct rp_list link;
 	publisher_done *done;
 	uint64_t token;
-	uint64_t submitted_ns;
-	uint64_t age_ns; /* The age at the time of submission. */
+	uint64_t submitted_ns; /* The time of the submission, and later of the first send. */
+	uint64_t age_ns;       /* The age at that time. */
 	uint32_t body_bytes;
 	uint8_t type;
+	bool was_sent;
 	uint8_t body[];
 };
 
@@ -304,10 +305,16 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 
 	for (; p->unsent != &p->commands && !queue_congested(qs, q, p->node);
 		p->unsent = p->unsent->next, p->sent++) {
-		const struct command *c = command_of(p->unsent);
+		struct command *c = command_of(p->unsent);
 		struct frame_command *out = frame_send_raw(qs, p->node, queue_hash(q), c->type,
 			p->remote_id, name, sizeof(*out) + c->body_bytes);
 
+		/* A long wait for a congested stream must not leave the outcome unknown. */
+		if (!c->was_sent) {
+			c->was_sent = true;
+			c->age_ns += qs->now_ns - c->submitted_ns;
+			c->submitted_ns = qs->now_ns;
+		}
 		*out = (struct frame_command){
 			.from = q->id,
 			.session = p->session,

@@ -102,8 +102,9 @@ def check_frames(nodes):
 def check_messages(before, after, result):
     def grown(name):
         return total(after, name) - total(before, name)
-    # The client's retries were refused by connection backpressure, so they never reached a queue.
-    same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused")), 0)
+    # The client's retries were refused by the backpressure of its connection or its shard, so they reached no queue.
+    same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused"))
+         - grown("queue_refused_limit"), 0)
     same("puts received = puts confirmed", grown("queue_puts"), result["put"])
     same("enqueued = acked + transferred", grown("queue_enqueued"),
          grown("queue_acks") + grown("queue_transferred"))
