@@ -14,9 +14,13 @@ uint32_t rp_queue_hash_portable(const void *name, size_t length);
  * Returns the CRC32C of a queue's name, which has `length` bytes and needs no terminating NUL. The
  * hash is the same on every node, and selects the queue's shard and link through rp_hash_pick().
  */
-static inline uint32_t rp_queue_hash(const void *name, size_t length)
+#ifdef __x86_64__
+__attribute__((target("sse4.2"))) /* DPDK requires SSE 4.2 on this architecture. */
+#endif
+static inline uint32_t
+rp_queue_hash(const void *name, size_t length)
 {
-#ifdef __SSE4_2__
+#ifdef __x86_64__
 	const uint8_t *p = name;
 	uint64_t crc = 0xffffffff, eight;
 	uint32_t four;

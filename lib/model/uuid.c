@@ -10,15 +10,19 @@
 
 #include <model/key.h>
 
+/* Returns the value of a hexadecimal digit, or a negative number for any other character. */
 static int uuid_digit(uint8_t c)
 {
-	if (c >= '0' && c <= '9')
-		return c - '0';
-	if (c >= 'a' && c <= 'f')
-		return c - 'a' + 10;
-	if (c >= 'A' && c <= 'F')
-		return c - 'A' + 10;
-	return -1;
+	/* Random digits defeat branch prediction. The table holds each value plus one. */
+	/* clang-format off */
+	static const int8_t table[256] = {
+		['0'] = 1, 2, 3, 4, 5, 6, 7, 8, 9, 10,
+		['A'] = 11, 12, 13, 14, 15, 16,
+		['a'] = 11, 12, 13, 14, 15, 16,
+	};
+	/* clang-format on */
+
+	return table[c] - 1;
 }
 
 /* Returns true if the 8-4-4-4-12 form has a dash before this hexadecimal digit, counted from 0. */
@@ -31,20 +35,21 @@ int rp_uuid_parse(const void *text, size_t length, uint8_t uuid[RP_UUID_BYTES])
 {
 	const uint8_t *p = text;
 	bool dashed = length == RP_UUID_TEXT_BYTES;
-	uint8_t bytes[RP_UUID_BYTES] = {0};
-	size_t at = 0;
+	uint8_t bytes[RP_UUID_BYTES];
 
 	if (!dashed && length != 2 * RP_UUID_BYTES)
 		return -EINVAL;
-	for (unsigned i = 0; i < 2 * RP_UUID_BYTES; i++) {
-		int digit;
+#pragma GCC unroll 16
+	for (unsigned i = 0; i < RP_UUID_BYTES; i++) {
+		int high, low;
 
-		if (dashed && uuid_dash_before(i) && p[at++] != '-')
+		if (dashed && uuid_dash_before(2 * i) && *p++ != '-')
 			return -EINVAL;
-		digit = uuid_digit(p[at++]);
-		if (digit < 0)
+		high = uuid_digit(*p++);
+		low = uuid_digit(*p++);
+		if ((high | low) < 0)
 			return -EINVAL;
-		bytes[i / 2] = (uint8_t)(bytes[i / 2] << 4 | digit);
+		bytes[i] = (uint8_t)(high << 4 | low);
 	}
 	memcpy(uuid, bytes, sizeof(bytes));
 	return 0;

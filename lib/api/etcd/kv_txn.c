@@ -180,6 +180,20 @@ static const struct rp_kv_op *chosen_branch(const struct etcd_call *c, uint32_t 
 }
 
 /*
+ * Returns true if an operation of a txn with message keys goes to the queue. Such a txn writes no
+ * stored key, so only the key of a read needs parsing.
+ */
+static bool is_queue_op(const struct rp_kv_op *op)
+{
+	struct rp_route_key k;
+
+	if (op->type != RP_KV_OP_RANGE)
+		return op->type == RP_KV_OP_PUT || op->type == RP_KV_OP_DELETE;
+	op_parse(&k, op);
+	return rp_route_key_is_traffic(&k);
+}
+
+/*
  * Copies the operations that the store evaluates for a guard, which are nested txns and reads of
  * stored keys.
  */
@@ -187,15 +201,11 @@ static struct rp_kv_op *keep_reads(
 	struct rp_arena *a, const struct rp_kv_op *ops, uint32_t count, uint32_t *kept)
 {
 	struct rp_kv_op *out = rp_arena_alloc(a, count * sizeof(out[0]));
-	struct rp_route_key k;
 
 	*kept = 0;
-	for (uint32_t i = 0; i < count; i++) {
-		op_parse(&k, &ops[i]);
-		if (ops[i].type == RP_KV_OP_TXN ||
-			(ops[i].type == RP_KV_OP_RANGE && !rp_route_key_is_traffic(&k)))
+	for (uint32_t i = 0; i < count; i++)
+		if (!is_queue_op(&ops[i]))
 			out[(*kept)++] = ops[i];
-	}
 	return out;
 }
 
@@ -215,14 +225,6 @@ static enum rp_kv_error guard_run(struct etcd_call *c)
 	guard.failure = keep_reads(
 		&c->base.arena, c->txn->failure, c->txn->failure_count, &guard.failure_count);
 	return rp_kv_apply(c->e->kv, &guard, &writer, &c->guard);
-}
-
-static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
-{
-	if (op->type == RP_KV_OP_TXN)
-		return false;
-	op_parse(k, op);
-	return rp_route_key_is_traffic(k);
 }
 
 /*
@@ -318,10 +320,8 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 	m->succeeded = c->guard.txn.succeeded;
 	m->responses = rp_arena_alloc(&c->base.arena, op_count * sizeof(m->responses[0]));
 	for (uint32_t i = 0; i < op_count; i++) {
-		struct rp_route_key k;
-
 		m->responses[m->n_responses++] =
-			result && is_queue_op(&ops[i], &k)
+			result && is_queue_op(&ops[i])
 				? queue_response(
 					  c, &ops[i], &c->ops[next_request++], &rest, revision)
 				: plain->responses[next_read++];
@@ -369,8 +369,9 @@ static void queue_txn(struct etcd_call *c)
 	ops = chosen_branch(c, &count);
 	c->ops = rp_arena_alloc(&c->base.arena, count * sizeof(c->ops[0]));
 	for (uint32_t i = 0; i < count; i++) {
-		if (!is_queue_op(&ops[i], &k))
+		if (!is_queue_op(&ops[i]))
 			continue;
+		op_parse(&k, &ops[i]);
 		code = etcd_queue_op_of(&c->ops[c->op_count], &ops[i], &k, &caller, &message);
 		if (code == RP_GRPC_OK)
 			code = etcd_queue_check_destinations(

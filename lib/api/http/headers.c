@@ -105,7 +105,7 @@ static bool headers_forbid(const char *name, const char *value)
 		"connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
-		if (strcmp(name, names[i]) == 0)
+		if (name[0] == names[i][0] && strcmp(name, names[i]) == 0)
 			return true;
 	return strcmp(name, "te") == 0 && strcasecmp(value, "trailers") != 0;
 }

@@ -3,6 +3,7 @@
 /* The request arena and growing arrays. See arena.h. */
 
 #include <stdlib.h>
+#include <string.h>
 
 #include <api/rpc/arena.h>
 #include <base/util/assert.h>
@@ -24,15 +25,16 @@ void *rp_arena_alloc(struct rp_arena *a, size_t bytes)
 	if (!b || b->size - b->used < bytes) {
 		size_t size = RP_MAX(bytes, (size_t)RP_ARENA_BLOCK_BYTES);
 
-		b = calloc(1, sizeof(*b) + size);
+		b = malloc(sizeof(*b) + size);
 		RP_ASSERT(b != NULL);
+		b->used = 0;
 		b->size = size;
 		b->next = a->blocks;
 		a->blocks = b;
 	}
 	p = b->data + b->used;
 	b->used += bytes;
-	return p;
+	return memset(p, 0, bytes);
 }
 
 void rp_arena_free(struct rp_arena *a)
