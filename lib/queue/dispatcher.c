@@ -15,6 +15,8 @@
 
 /* A queue below this size may use the node's reserve of memory. */
 #define SMALL_QUEUE_BYTES 65536
+/* A session may keep results of this size even on a node whose memory is overdrawn. */
+#define SESSION_KEEP_BYTES 65536
 #define CLEAR_BUDGET 4096
 #define SWEEP_NS RP_NS_PER_S
 
@@ -758,6 +760,12 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 	}
 	session->used_ns = qs->now_ns;
 	session_trim(s, session, command->answered);
+	/* A publisher that never confirms its results must not exhaust the node's memory. */
+	if (session->kept_bytes > SESSION_KEEP_BYTES && memory_is_overdrawn(&qs->memory)) {
+		session_free(s, session);
+		redirect(qs, q, f, REDIRECT_NO_SESSION);
+		return;
+	}
 	if (command->sequence < session->next_sequence) {
 		STATE_COUNT(s, commands_duplicate, 1);
 		kept = session_kept(session, command->sequence);

@@ -87,6 +87,12 @@ bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
 	return bytes <= limit && used <= limit - bytes;
 }
 
+bool memory_is_overdrawn(const struct memory *m)
+{
+	return __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) / 2 >
+	       __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
+}
+
 void memory_fini(struct memory *m)
 {
 	for (unsigned i = 0; i < MEMORY_CLASSES; i++) {

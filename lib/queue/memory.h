@@ -43,6 +43,12 @@ void memory_charge(struct memory *m, int64_t delta);
  */
 bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve);
 
+/**
+ * Returns true if the node uses more than twice its limit. Memory that a peer causes without an
+ * admission check must then be given up.
+ */
+bool memory_is_overdrawn(const struct memory *m);
+
 /** Frees the cached blocks and returns the shard's share of the budget. */
 void memory_fini(struct memory *m);
 

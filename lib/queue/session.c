@@ -47,6 +47,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 	if (result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0)
 		return;
 	kept = memory_alloc(&s->qs->memory, sizeof(*kept) + data.length);
+	session->kept_bytes += sizeof(*kept) + data.length;
 	*kept = (struct kept_result){.data_bytes = (uint32_t)data.length, .result = *result};
 	rp_span_write(kept->data, data);
 	rp_list_push_back(&session->results, &kept->link);
@@ -74,6 +75,7 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 		if (sequence != UINT64_MAX && kept->result.sequence >= sequence)
 			return;
 		rp_list_remove(&kept->link);
+		session->kept_bytes -= sizeof(*kept) + kept->data_bytes;
 		memory_free(&s->qs->memory, kept, sizeof(*kept) + kept->data_bytes);
 	}
 }

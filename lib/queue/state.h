@@ -225,6 +225,7 @@ struct session {
 	uint64_t node, id, next_sequence;
 	uint64_t used_ns;
 	struct rp_list results;
+	uint64_t kept_bytes; /**< The memory of `results`. */
 };
 
 /* ---- dispatcher.c ---- */

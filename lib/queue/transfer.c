@@ -161,7 +161,9 @@ static void follower_on_frame(struct rp_queues *qs, struct follower *fo, const s
 		follower_drop(qs, q);
 	} else if (f->type == FRAME_SYNC) {
 		send_signal(qs, hash, f->node, FRAME_SYNCED, f->to);
-	} else if (f->type == FRAME_GRANT ? !install(qs, q, f) : !replica_apply(fo->state, f)) {
+	} else if (f->type == FRAME_GRANT
+			   ? !install(qs, q, f)
+			   : memory_is_overdrawn(&qs->memory) || !replica_apply(fo->state, f)) {
 		follower_drop(qs, q);
 		send_signal(qs, hash, f->node, FRAME_REFUSE, f->to);
 	} else if (f->type == FRAME_GRANT) {
