@@ -60,12 +60,10 @@ static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_rec
 	       c.node == r->config.node;
 }
 
-/** Writes and broadcasts a record with a timestamp above `stamp` and above all known timestamps. */
+/** Writes and broadcasts a record with the timestamp that follows `stamp`. */
 static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_t stamp)
 {
-	uint64_t newest = RP_MAX(rp_kv_stamp(r->kv), RP_MAX(stamp, r->now.wall_us));
-
-	record.stamp = newest + 1;
+	record.stamp = stamp + 1;
 	record.node = r->config.node;
 	rp_kv_apply_replicated(r->kv, &record, 1, REPL_ORIGIN_PEER);
 	repl_broadcast_record(r, &record);
@@ -73,7 +71,9 @@ static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_
 
 /*
  * Overrides a stale consumer record that names this node. If the consumer has settings, the record
- * is kept without a node, for the consumer's return. Otherwise the record is deleted.
+ * is kept without a node, for the consumer's return. Otherwise the record is deleted. The new
+ * timestamp is only just above the stale timestamp, so that a record that the consumer has since
+ * written at another node wins.
  */
 static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum rp_key_kind kind)
 {
@@ -116,7 +116,8 @@ static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record
 		repl_buf_set(value, here->value);
 		again.value = repl_buf_span(value);
 		again.key = kv->key;
-		repl_overrule(r, again, kv->stamp);
+		repl_overrule(
+			r, again, RP_MAX(rp_kv_stamp(r->kv), RP_MAX(kv->stamp, r->now.wall_us)));
 		REPL_COUNT(r, consumer_records_restored, 1);
 		return true;
 	}

@@ -509,6 +509,14 @@ static void consumer_records_belong_to_their_node(void **state)
 	value_is(1, CONSUMER_KEY, "0;cap=c");
 	cluster_run(&cl, 50);
 	assert_true(cluster_equal(&cl, 0, 1));
+	/* The override loses to a record that the consumer has since written at another node. */
+	r = a_record(CONSUMER_KEY, "102", rp_kv_stamp(cl.nodes[1].kv) + 1, 101);
+	for (unsigned i = 0; i < 10; i++)
+		cluster_put(&cl, 1, "other", "raises the newest timestamp");
+	send_record(0, 1, &r);
+	r = a_record(CONSUMER_KEY, "103", r.stamp + 2, 103);
+	send_record(2, 1, &r);
+	value_is(1, CONSUMER_KEY, "103");
 }
 
 static void bad_records_are_refused(void **state)
