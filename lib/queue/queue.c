@@ -527,7 +527,9 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 
 bool rp_queues_is_handing_over(const struct rp_queues *qs)
 {
-	return qs->transfers.count > 0 || qs->pending_count > 0 || transfer_has_movable(qs, true);
+	/* A queue that is being transferred to this node has to be passed on in turn. */
+	return qs->transfers.count > 0 || qs->followers.count > 0 || qs->pending_count > 0 ||
+	       transfer_has_movable(qs, true);
 }
 
 /* Returns the peer with this id. A new peer takes the place of a departed peer. */
