@@ -235,6 +235,11 @@ unsigned faults_valid_kinds(unsigned kinds, bool failures)
 	return kinds & ((1u << (failures ? FAULT_KINDS : FAULT_CRASH)) - 1);
 }
 
+void faults_on_ready(void *ctx, unsigned node, bool alone)
+{
+	((struct run *)ctx)->divided |= alone;
+}
+
 void faults_watch_cluster(struct run *r)
 {
 	if (r->calm_since_ns == RP_NEVER && r->failures == 0 && sim_is_joined(r->sim)) {

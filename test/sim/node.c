@@ -349,6 +349,8 @@ static void control_ready(void *ctx, bool alone)
 	if (n->sim->options.verbose)
 		printf("%" PRIu64 " us: node %u ready%s\n", n->sim->now_ns / 1000, n->index,
 			alone ? " alone" : "");
+	if (n->sim->hooks.ready)
+		n->sim->hooks.ready(n->sim->hooks.ctx, n->index, alone);
 }
 
 static void control_stopped(void *ctx, unsigned shard, uint32_t phase)

@@ -67,6 +67,8 @@ struct sim_hooks {
 	void (*withdrawn)(
 		void *ctx, unsigned node, uint64_t consumer, uint64_t message_id, int64_t revision);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, const char *reason);
+	/** A node has begun to serve. `alone` is true if the node has not reached its peers. */
+	void (*ready)(void *ctx, unsigned node, bool alone);
 	/** A node has finished sim_stop(). The scenario must now call sim_crash(). */
 	void (*stopped)(void *ctx, unsigned node);
 	/** A timer of sim_at() has expired. */

@@ -221,7 +221,8 @@ static void drive(struct run *r, unsigned kinds)
 		fail(r, "G8: the nodes did not join again within 120 s");
 		return;
 	}
-	run_for(r, 9 * SEC);
+	/* A job that a crash has lost ends only when its time to live has passed. */
+	run_for(r, JOB_TTL_MS * RP_NS_PER_MS);
 	await_quiet(r);
 	check_end(r);
 	check_loss_is_counted(r);
@@ -257,6 +258,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 	r->rand = (struct rp_rand){seed * 3 + 1};
 	r->nodes = options.nodes;
 	hooks.timer = on_timer;
+	hooks.ready = faults_on_ready;
 	hooks.stopped = faults_on_stopped;
 	r->verbose = verbose;
 	r->chained = chained;

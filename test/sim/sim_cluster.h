@@ -99,7 +99,7 @@ struct run {
 	unsigned failures; /* The faults in progress that the guarantees count as failures. */
 	/* When the cluster had recovered from its last failure. The time may lie in the future. */
 	uint64_t calm_since_ns;
-	/* A node has been removed and has not joined again, so the nodes form separate clusters. */
+	/* A node has been removed or has started alone, so the nodes form separate clusters. */
 	bool divided;
 	unsigned strict_count; /* The messages to which all guarantees applied. */
 	bool verbose;
@@ -175,6 +175,9 @@ void faults_kill(struct run *r, unsigned node);
 
 /** Updates run.calm_since_ns, and schedules itself again. */
 void faults_watch_cluster(struct run *r);
+
+/** The simulator's hook for a node that has become ready. */
+void faults_on_ready(void *ctx, unsigned node, bool alone);
 
 /** Restores all nodes, paths and options, regardless of how the faults overlapped. */
 void faults_clear(struct run *r);
