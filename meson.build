@@ -86,7 +86,7 @@ lib_folders = [
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
 	'queue',
-	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
+	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services', 'api/nats',
 	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]

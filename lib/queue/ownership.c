@@ -160,8 +160,8 @@ static bool is_usable(const struct rp_queues *qs, const struct queue *q, uint64_
 
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node)
 {
-	bool claim = qs->online &&
-		     need >= (qs->mode == RP_QUEUES_SERVING ? CLAIM_IF_SERVING : CLAIM_ALWAYS);
+	enum claim least = q->ownership == OWNERSHIP_REMOTE ? CLAIM_IF_LOST : CLAIM_IF_SERVING;
+	bool claim = qs->online && need >= (qs->mode == RP_QUEUES_SERVING ? least : CLAIM_ALWAYS);
 
 	*node = q->ownership == OWNERSHIP_LOCAL ? qs->config.node : q->owner;
 	if (q->ownership == OWNERSHIP_LOCAL ||

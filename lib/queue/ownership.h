@@ -18,6 +18,8 @@
 
 enum claim {
 	CLAIM_NEVER,
+	CLAIM_IF_LOST, /**< A serving node replaces a dispatcher that has failed, but starts none.
+			*/
 	CLAIM_IF_SERVING,
 	CLAIM_ALWAYS, /**< Even a draining node claims, because messages would be lost otherwise. */
 };

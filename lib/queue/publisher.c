@@ -50,6 +50,8 @@ static enum claim claim_of(uint8_t type)
 {
 	if (type == RP_QUEUE_MERGE)
 		return CLAIM_ALWAYS;
+	if (type == RP_QUEUE_STAT || type == RP_QUEUE_PURGE)
+		return CLAIM_IF_LOST;
 	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
 			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE
 		       ? CLAIM_IF_SERVING
@@ -146,7 +148,7 @@ static void fail(struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_
 		struct command *c = pop(qs, p);
 		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
 
-		if (result.status == RP_Q_NOT_FOUND && claim_of(c->type) != CLAIM_NEVER)
+		if (result.status == RP_Q_NOT_FOUND && claim_of(c->type) >= CLAIM_IF_SERVING)
 			result.status =
 				qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
 		/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
@@ -335,6 +337,7 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	struct publisher *p = q->roles->publisher;
 	enum claim need = p->claims[CLAIM_ALWAYS]	? CLAIM_ALWAYS
 			  : p->claims[CLAIM_IF_SERVING] ? CLAIM_IF_SERVING
+			  : p->claims[CLAIM_IF_LOST]	? CLAIM_IF_LOST
 							: CLAIM_NEVER;
 	uint64_t node;
 	enum route route = ownership_route(qs, q, need, &node);

@@ -125,6 +125,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "name", r->name);
 	append_text(out, size, &n, "zone", r->zone);
 	append_text(out, size, &n, "url", r->client_url);
+	append_text(out, size, &n, "nats", r->nats);
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
 	append_text(out, size, &n, "version", RP_VERSION);
 	return n < (int)size ? n : -ENOSPC;
@@ -153,6 +154,8 @@ static void take_field(struct rp_node_record *r, const char *field, const char *
 		snprintf(r->zone, sizeof(r->zone), "%s", value);
 	else if (!strcmp(field, "url"))
 		snprintf(r->client_url, sizeof(r->client_url), "%s", value);
+	else if (!strcmp(field, "nats"))
+		snprintf(r->nats, sizeof(r->nats), "%s", value);
 	else if (!strcmp(field, "draining"))
 		r->draining = value[0] == '1';
 	else if (!strcmp(field, "version"))

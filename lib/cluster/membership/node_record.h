@@ -9,7 +9,7 @@
  *
  *   1;boot=<n>[;tcp=<address>:<port>][;ktcp=<address>:<port>];k=<n>;shards=<n>
  *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
- *   [;draining=1];version=<text>
+ *   [;nats=<host>:<port>][;draining=1];version=<text>
  *
  * The leading 1 is the format version. The parser ignores unknown fields, so a newer node can add
  * fields. An invalid field counts as absent.
@@ -44,6 +44,7 @@ struct rp_node_record {
 	char name[128];
 	char zone[64];	      /**< the configured zone, truncated to fit */
 	char client_url[256]; /**< "http://host:port"; several URLs are separated by commas */
+	char nats[128];	      /**< the host:port of the NATS listener, or empty */
 	char version[32];     /**< set by parsing; formatting writes this build's version */
 };
 

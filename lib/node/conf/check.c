@@ -560,6 +560,64 @@ static void check_advertise(const struct checker *c)
 			RP_CONF_ADVERTISE_BYTES_MAX);
 }
 
+static bool has_address(const struct rp_conf_list *networks, const uint8_t address[16], bool six)
+{
+	for (unsigned i = 0; i < networks->count; i++) {
+		uint8_t own[16], prefix_bits;
+		bool own_six;
+
+		if (rp_conf_ipnet_parse(networks->items[i], own, &own_six, &prefix_bits) == 0 &&
+			own_six == six && memcmp(own, address, six ? 16 : 4) == 0)
+			return true;
+	}
+	return false;
+}
+
+int rp_conf_nats_port(const struct rp_conf *conf)
+{
+	struct rp_conf_endpoint e;
+	uint8_t address[16];
+	bool six;
+
+	if (conf->ports_count == 0 || rp_conf_endpoint_parse(conf->nats.listen, 0, &e) != 0 ||
+		rp_conf_ip_parse(e.host, address, &six) != 0)
+		return -1;
+	for (unsigned i = 0; i < conf->ports_count; i++) {
+		if (has_address(six ? &conf->ports[i].ipv6 : &conf->ports[i].ipv4, address, six))
+			return (int)i;
+	}
+	return -1;
+}
+
+static void check_nats(const struct checker *c)
+{
+	const struct rp_conf *conf = c->conf;
+	const struct rp_conf_nats *nats = &conf->nats;
+	struct rp_conf_endpoint e;
+
+	if (nats->listen[0] == '\0' && (nats->tls || nats->advertise[0] != '\0'))
+		report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
+			"missing, so nats.tls and nats.advertise have no effect; set an address or remove those options");
+	if (nats->listen[0] != '\0' && rp_conf_endpoint_parse(nats->listen, 0, &e) == 0) {
+		if (e.is_unix || e.tls)
+			report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
+				"%s, expected host:port; for TLS, set nats.tls", nats->listen);
+		if (rp_conf_nats_port(conf) >= 0 && e.port == conf->links.listen)
+			report_option(c, RP_CONF_ERROR, at_option("nats", "listen"),
+				"links use port %u on the same address; choose another port",
+				e.port);
+	}
+	if (nats->advertise[0] != '\0' && rp_conf_endpoint_parse(nats->advertise, 0, &e) == 0 &&
+		(e.is_unix || rp_conf_endpoint_is_wildcard(&e) ||
+			strlen(e.host) > RP_CONF_NATS_HOST_BYTES_MAX))
+		report_option(c, RP_CONF_ERROR, at_option("nats", "advertise"),
+			"clients cannot connect to %s; give an address or a name of this host, of at most %d bytes",
+			nats->advertise, RP_CONF_NATS_HOST_BYTES_MAX);
+	if (nats->tls && conf->tls.cert_file[0] == '\0')
+		report_option(c, RP_CONF_ERROR, at_option("nats", "tls"),
+			"TLS needs a certificate; set tls.cert_file and tls.key_file");
+}
+
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 {
 	const struct checker c = {conf, report};
@@ -585,6 +643,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_links(&c);
 	check_tls(&c);
 	check_auth(&c);
+	check_nats(&c);
 	if (rp_conf_message_bytes(conf) > conf->limits.queue_bytes)
 		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
 			"%llu bytes, expected at least the size of one message, %llu bytes",

@@ -375,6 +375,12 @@ int rp_conf_secret_read(
 int rp_conf_password_read(const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	char *why, size_t why_size);
 
+/** The longest host in nats.advertise, which has to fit into the node's record. */
+#define RP_CONF_NATS_HOST_BYTES_MAX 118
+
+/** Returns the index of the port that has the address in nats.listen, or -1 if no port has it. */
+int rp_conf_nats_port(const struct rp_conf *conf);
+
 /** A parsed URL of a listener or a peer. */
 struct rp_conf_endpoint {
 	/** A host name, an IP address without brackets, or the path of a unix socket. */

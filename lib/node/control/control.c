@@ -19,6 +19,7 @@
 #include <node/control/auth.h>
 #include <node/control/control_priv.h>
 #include <node/control/health.h>
+#include <node/control/nats.h>
 #include <node/control/resource_limits.h>
 #include <node/control/policy.h>
 #include <node/control/reload.h>
@@ -58,6 +59,7 @@ static const struct control_component *const components[] = {
 	&control_local_client_component,
 	&control_redis_component,
 	&control_sinks_component,
+	&control_nats_component,
 	&control_housekeeping_component,
 };
 

@@ -8,6 +8,7 @@
 
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/control/nats.h>
 #include <node/control/resource_limits.h>
 #include <node/control/sinks.h>
 
@@ -41,6 +42,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 
 	rp_api_stats_get(ctl->api, &etcd);
 	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->client.consumers.count);
+	left.consumers += control_nats_consumers(ctl);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		left.queues += ctl->snapshots.shards[s].queue.local_queues;
 		left.messages += (uint32_t)ctl->snapshots.shards[s].queue.messages;
@@ -78,7 +80,8 @@ static void on_timer(void *ctx)
 {
 	struct rp_control *ctl = ctx;
 
-	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_sinks_busy(ctl)) {
+	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_nats_busy(ctl) &&
+		!control_sinks_busy(ctl)) {
 		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
 		control_limits_update_shards(ctl, ctl->conf);
 		control_kick(ctl);
@@ -115,7 +118,7 @@ void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd)
 		return;
 	set_state(ctl, CONTROL_DRAIN_FLUSHING_SINKS);
 	control_components_drain(ctl, true);
-	if (!control_sinks_busy(ctl))
+	if (!control_nats_busy(ctl) && !control_sinks_busy(ctl))
 		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
 	control_limits_update_shards(ctl, ctl->conf);
 	rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);

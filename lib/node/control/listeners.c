@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Opens the listeners of listen_client_urls, admin_socket and metrics.listen.
+ * Opens the listeners of listen_client_urls, admin_socket, nats.listen and metrics.listen.
  */
 
 #include <errno.h>
@@ -11,10 +11,12 @@
 #include <sys/stat.h>
 
 #include <node/control/control_priv.h>
+#include <node/control/nats.h>
 
 int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 {
 	const struct rp_conf_list *urls = &ctl->conf->listen_client_urls;
+	int nats_rc;
 
 	for (unsigned i = 0; i < urls->count; i++) {
 		struct rp_conf_endpoint e;
@@ -58,7 +60,8 @@ int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 		rp_admin_trust_listener(ctl->admin, rc);
 		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
-	return control_prometheus_listen(ctl, error, error_size);
+	nats_rc = control_nats_listen(ctl, error, error_size);
+	return nats_rc != 0 ? nats_rc : control_prometheus_listen(ctl, error, error_size);
 }
 
 uint16_t rp_control_client_port(const struct rp_control *ctl)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
+control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_nats, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
 		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_redis]
 lib_control = static_library('rp_control',
 	'admin_backend.c',
@@ -18,6 +18,7 @@ lib_control = static_library('rp_control',
 	'local_client.c',
 	'members.c',
 	'metrics.c',
+	'nats.c',
 	'operations.c',
 	'peer_service.c',
 	'peers.c',

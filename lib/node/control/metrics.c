@@ -20,6 +20,7 @@
 #include <base/util/assert.h>
 #include <node/control/health.h>
 #include <node/control/control_priv.h>
+#include <node/control/nats.h>
 #include <node/control/metrics.h>
 #include <node/control/sinks.h>
 
@@ -388,6 +389,7 @@ void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 	control_health_metrics(ctl, m);
 	control_redis_metrics(ctl, m);
 	control_sinks_metrics(ctl, m);
+	control_nats_metrics(ctl, m);
 	metrics_rings(ctl, m);
 	metrics_pool(m, ctl->config.pool, "pool=\"queue\"");
 	metrics_pool(m, ctl->config.frame_pool, "pool=\"frame\"");

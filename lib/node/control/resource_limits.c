@@ -12,6 +12,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/control/nats.h>
 #include <node/control/resource_limits.h>
 
 /* File descriptors that clients never get. Peers, sinks, ports and the admin socket need them. */
@@ -30,7 +31,8 @@ static uint32_t connections_max(const struct rp_conf *conf)
 	if (getrlimit(RLIMIT_NOFILE, &files) != 0 || files.rlim_cur == RLIM_INFINITY)
 		return (uint32_t)wanted;
 	available = files.rlim_cur -
-		    RP_MIN(files.rlim_cur / 4 * 3, RESERVED_DESCRIPTORS + conf->limits.handshakes);
+		    RP_MIN(files.rlim_cur / 4 * 3, RESERVED_DESCRIPTORS + conf->limits.handshakes +
+							   control_nats_descriptors(conf));
 	/* Anonymous connections may exceed the limit by a sixty-fourth. */
 	available -= available / 64;
 	if (available >= wanted)

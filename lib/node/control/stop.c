@@ -6,6 +6,7 @@
 
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/control/nats.h>
 #include <node/control/health.h>
 #include <node/control/sinks.h>
 
@@ -45,14 +46,15 @@ static void next_phase(struct rp_control *ctl)
 }
 
 /*
- * Ends a phase that has timed out. Waits for busy sinks, whose rows would otherwise be written
- * twice.
+ * Ends a phase that has timed out. Waits for busy sinks and for NATS clients, whose messages would
+ * otherwise be processed twice.
  */
 static void on_timer(void *ctx)
 {
 	struct rp_control *ctl = ctx;
 
-	if (ctl->stop.state == CONTROL_STOP_FLUSHING_SINKS && control_sinks_busy(ctl) &&
+	if (ctl->stop.state == CONTROL_STOP_FLUSHING_SINKS &&
+		(control_nats_busy(ctl) || control_sinks_busy(ctl)) &&
 		rp_loop_now_ns(ctl->loop) < ctl->stop.sinks_deadline_ns)
 		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, SINK_POLL_NS);
 	else

@@ -18,7 +18,7 @@ static bool has_tls_listener(const struct rp_conf *c)
 	for (unsigned i = 0; i < c->listen_client_urls.count; i++)
 		if (rp_conf_endpoint_parse(c->listen_client_urls.items[i], 2379, &e) == 0 && e.tls)
 			return true;
-	return false;
+	return c->nats.tls;
 }
 
 /*
@@ -46,8 +46,7 @@ static uint64_t stamp_of(const struct rp_conf *c)
 	return h;
 }
 
-int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct control_tls *tls,
-	char *error, size_t error_size)
+struct rp_tls_config *control_tls_server(const struct rp_conf *c, char *error, size_t error_size)
 {
 	struct rp_http_tls_files server_files = {
 		.cert = c->tls.cert_file,
@@ -57,6 +56,22 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		/* As in etcd, configuring a CA for clients makes client certificates mandatory. */
 		.require_client_cert = c->tls.client_cert_auth || c->tls.ca_file[0] != '\0',
 	};
+	const char **suites = calloc(c->tls.cipher_suites.count + 1, sizeof(*suites));
+	struct rp_tls_config *config;
+
+	RP_ASSERT(suites != NULL);
+	for (unsigned i = 0; i < c->tls.cipher_suites.count; i++)
+		suites[i] = c->tls.cipher_suites.items[i];
+	if (c->tls.cipher_suites.count > 0)
+		server_files.suites = suites;
+	config = rp_http_tls_server(&server_files, error, error_size);
+	free(suites);
+	return config;
+}
+
+int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct control_tls *tls,
+	char *error, size_t error_size)
+{
 	struct rp_http_tls_files peer_files = {
 		.cert = c->tls.peer_cert_file,
 		.key = c->tls.peer_key_file,
@@ -65,16 +80,7 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 
 	*tls = (struct control_tls){.stamp = stamp_of(c)};
 	if (has_tls_listener(c)) {
-		const char **suites = calloc(c->tls.cipher_suites.count + 1, sizeof(*suites));
-
-		if (!suites)
-			return -ENOMEM;
-		for (unsigned i = 0; i < c->tls.cipher_suites.count; i++)
-			suites[i] = c->tls.cipher_suites.items[i];
-		if (c->tls.cipher_suites.count > 0)
-			server_files.suites = suites;
-		tls->server = rp_http_tls_server(&server_files, error, error_size);
-		free(suites);
+		tls->server = control_tls_server(c, error, error_size);
 		if (!tls->server)
 			return -EINVAL;
 	}

@@ -15,7 +15,7 @@
 
 /** One loaded set of certificates, keys and certificate authorities. */
 struct control_tls {
-	struct rp_tls_config *server; /**< for client listeners; NULL without an https listener */
+	struct rp_tls_config *server; /**< for client listeners; NULL if none of them uses TLS */
 	struct rp_tls_config *peer;   /**< for dialing peers; NULL without a CA file for peers */
 	struct rp_control_link_tls
 		links;	/**< for the shards; empty once the shards own the references */
@@ -23,10 +23,18 @@ struct control_tls {
 };
 
 /**
+ * Loads the certificates that the node presents to clients.
+ *
+ * @return A configuration that the caller releases, or NULL with a message in `error`.
+ */
+struct rp_tls_config *control_tls_server(
+	const struct rp_conf *conf, char *error, size_t error_size);
+
+/**
  * Loads the files that a configuration names.
  *
  * @param link_shards The number of shards that need a TLS configuration for links.
- * @return 0, -ENOMEM, or -EINVAL with a message in `error`. A failure leaves nothing to free.
+ * @return 0, or -EINVAL with a message in `error`. A failure leaves nothing to free.
  */
 int control_tls_load(const struct rp_conf *conf, uint32_t link_shards, struct control_tls *tls,
 	char *error, size_t error_size);

@@ -232,6 +232,20 @@ static void url_append(char list[RP_CONF_ADVERTISE_BYTES_MAX], const struct rp_c
 		list[used] = '\0';
 }
 
+static void choose_nats(const struct rp_conf *conf, struct node_advertise *out)
+{
+	const char *text = conf->nats.advertise[0] ? conf->nats.advertise : conf->nats.listen;
+	struct rp_conf_endpoint e;
+
+	if (text[0] == '\0' || rp_conf_endpoint_parse(text, 0, &e) != 0)
+		return;
+	if (rp_conf_endpoint_is_wildcard(&e))
+		inet_ntop(out->link.family == 4 ? AF_INET : AF_INET6, out->link.addr, e.host,
+			sizeof(e.host));
+	if (rp_conf_endpoint_format(&e, out->nats, sizeof(out->nats)) >= (int)sizeof(out->nats))
+		out->nats[0] = '\0';
+}
+
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out)
 {
 	const struct rp_conf_list none = {0};
@@ -268,6 +282,7 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 			url_append(out->client_urls, &e);
 	}
 	out->link.port = out->link_listen.port = conf->links.listen;
+	choose_nats(conf, out);
 	free(listeners.items);
 	free(advertised.items);
 	free(peers.items);

@@ -62,7 +62,7 @@ struct rp_node {
 	 */
 	struct rp_control_link_tls tls;
 	bool eal_started;
-	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
+	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool, *nats_pool;
 	struct rp_port *ports[RP_ENGINE_PORTS_MAX];
 	struct rp_net_neighbour neighbours[RP_ENGINE_PORTS_MAX][64];
 	struct rp_place *place[RP_ENGINE_PORTS_MAX];
@@ -242,6 +242,10 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 	n->control_pool = rp_pool_create(
 		"control", CONTROL_MBUFS, FRAME_ROOM, 0, socket, f->error, f->error_size);
 	if (!n->queue_pool || !n->frame_pool || !n->control_pool)
+		return fail(f, RP_EXIT_HOST, NULL);
+	if (rp_conf_nats_port(n->conf) >= 0 &&
+		!(n->nats_pool = rp_pool_create("nats", RP_NATS_TCP_MBUFS, RP_NATS_TCP_ROOM, 0,
+			  socket, f->error, f->error_size)))
 		return fail(f, RP_EXIT_HOST, NULL);
 	if (s.tap_blocks == 0)
 		return 0;
@@ -519,6 +523,7 @@ static void fill_record(struct rp_node *n)
 	snprintf(n->record.zone, sizeof(n->record.zone), "%s", n->conf->zone);
 	snprintf(
 		n->record.client_url, sizeof(n->record.client_url), "%s", n->advertise.client_urls);
+	snprintf(n->record.nats, sizeof(n->record.nats), "%s", n->advertise.nats);
 }
 
 /* Returns the bit mask of the shards that poll a queue of at least one port. */
@@ -583,6 +588,7 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.pool = n->queue_pool,
 		.frame_pool = n->frame_pool,
 		.tap_pool = n->tap_pool,
+		.nats_pool = n->nats_pool,
 		.ports = n->ports,
 		.port_count = n->port_count,
 		.port_shards = port_shards(n),
@@ -751,6 +757,7 @@ void rp_node_destroy(struct rp_node *n)
 	rte_mempool_free(n->frame_pool);
 	rte_mempool_free(n->control_pool);
 	rte_mempool_free(n->tap_pool);
+	rte_mempool_free(n->nats_pool);
 	if (n->eal_started)
 		rp_eal_stop();
 	rp_control_link_tls_free(&n->tls);

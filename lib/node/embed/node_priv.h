@@ -8,6 +8,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <api/nats/tcp.h>
 #include <node/conf/plan.h>
 #include <node/embed/node_tcp.h>
 #include <node/embed/port_config.h>

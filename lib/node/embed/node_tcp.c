@@ -130,6 +130,9 @@ void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_co
 	t->send_buffer_bytes = t->receive_buffer_bytes = 4u << 20;
 	/* Out-of-order data stays in the mbufs that the port received it in. */
 	t->ooo_mbufs_total = RP_PORT_RX_MBUFS_EXTRA;
+	/* NATS clients at their limits leave room for links and for half-open connections. */
+	if (rp_conf_nats_port(conf) == (int)port)
+		t->connections_max = 2048 + RP_NATS_ANONYMOUS_MAX + conf->nats.connections;
 	t->syn_cookies = cookies[conf->tcp.syn_cookies];
 	t->pmtu_blackhole = conf->tcp.pmtu_blackhole;
 	tcp_routes(conf, t);

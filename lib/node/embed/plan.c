@@ -47,6 +47,8 @@ void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need 
 			   rp_pool_bytes(0, QUEUE_ROOM, 0);
 	if (conf->ports_count > 0)
 		need->node_bytes += rp_pool_bytes(TAP_MBUFS, RP_TAP_BLOCK_ROOM, 0);
+	if (rp_conf_nats_port(conf) >= 0)
+		need->node_bytes += rp_pool_bytes(RP_NATS_TCP_MBUFS, RP_NATS_TCP_ROOM, 0);
 	need->message_bytes_min = QUEUE_MBUFS_MIN * queue_mbuf_bytes();
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		need->port_bytes[i] = node_port_bytes(conf, i, shards);

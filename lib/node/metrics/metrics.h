@@ -22,6 +22,7 @@
 #include <node/broker/broker.h>
 #include <node/shard/engine.h>
 #include <api/grpc/server.h>
+#include <api/nats/counters.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <cluster/broadcast/broadcast.h>

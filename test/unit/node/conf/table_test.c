@@ -169,7 +169,7 @@ static bool crossed(const struct conf_entry *e)
 		"ca_file", "client_cert_auth", "peer_cert_file", "peer_key_file", "message_bytes",
 		"queue_bytes", "max_request_bytes", "tombstone_s", "tombstone_max_s", "gateway",
 		"ipv4", "ipv6", "device", "match", "dead_letter", "node", "peers", "mtu",
-		"neighbours", "tls", "backend", "data_dir", "durability", "required",
+		"neighbours", "tls", "advertise", "backend", "data_dir", "durability", "required",
 		"root_password_file", "timeout_s", "idle_s"};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(names); i++) {

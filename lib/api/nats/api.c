@@ -1,0 +1,809 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Answers JetStream API requests. See api_priv.h. */
+
+#include <errno.h>
+#include <stdio.h>
+
+#include <api/nats/api_priv.h>
+#include <api/nats/catalog_priv.h>
+#include <api/nats/inbox_priv.h>
+#include <api/nats/request_priv.h>
+#include <api/nats/schema_priv.h>
+#include <model/key.h>
+
+#define REQUEST_BYTES_MAX 8192
+/* The subjects of all streams together. */
+#define ROUTES_MAX 8192
+#define NAMES_PAGE 1024
+#define LIST_PAGE 64
+/* How often a request starts again because another shard or node has changed the definitions. */
+#define ATTEMPTS_MAX 64
+
+#define ERROR_NO_STREAM 404, 10059, "stream not found"
+#define ERROR_NO_CONSUMER 404, 10014, "consumer not found"
+#define TIME_UNKNOWN "0001-01-01T00:00:00Z"
+
+/* What a client must be permitted to do with the queue. */
+enum access {
+	ACCESS_NONE,
+	ACCESS_SEE,	/* Publish, consume, or read the queue's record. */
+	ACCESS_CONSUME, /* Consume. */
+	ACCESS_DEFINE,	/* Write the queue's record. */
+	ACCESS_EMPTY,	/* Write the queue's record, and consume. */
+};
+
+struct method {
+	const char *subject;
+	const char *response;
+	unsigned names; /* The number of names that must follow the subject. */
+	enum access access;
+	/* Prepares the call's response and remaining work, or returns false with an error. */
+	bool (*run)(struct nats_call *call);
+};
+
+struct nats_call {
+	struct rp_nats_conn *conn;
+	const struct method *method;
+	struct nats_reply reply;
+	char stream[RP_NAME_BYTES_MAX + 1], consumer[RP_NAME_BYTES_MAX + 1];
+	json_t *request, *response;
+	struct nats_error error;
+	unsigned attempts;
+	size_t charged_bytes;
+
+	/* The work that remains before the response is complete. */
+	struct rp_nats_write write;
+	bool purges;
+	struct rp_queue_purge range;
+	uint64_t purged;
+	/* The parts of the response that need a count of messages, each as [queue, filter, part].
+	 */
+	json_t *uncounted;
+};
+
+/* ---- Helpers ---- */
+
+static struct rp_nats *nats_of(const struct nats_call *call)
+{
+	return call->conn->nats;
+}
+
+static unsigned month_days(unsigned year, unsigned month)
+{
+	if (month == 2)
+		return 28 + (year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
+	return 30 + (month + month / 8) % 2;
+}
+
+/* Returns the wall-clock time `age_ns` ago, in the format of RFC 3339. */
+static json_t *time_json(const struct rp_nats *nats, uint64_t age_ns)
+{
+	uint64_t ns = nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - age_ns;
+	uint64_t seconds = ns / RP_NS_PER_S;
+	unsigned day = (unsigned)(seconds / 86400), time = (unsigned)(seconds % 86400);
+	unsigned year = 1970, month = 1;
+
+	for (; day >= month_days(year, month); month = month % 12 + 1) {
+		day -= month_days(year, month);
+		year += month == 12;
+	}
+	return json_sprintf("%04u-%02u-%02uT%02u:%02u:%02u.%09uZ", year, month, day + 1,
+		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
+}
+
+static void set_number(json_t *object, const char *name, uint64_t value)
+{
+	json_object_set_new(object, name, json_integer((json_int_t)value));
+}
+
+static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue, enum access access)
+{
+	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_span none = {0};
+	struct rp_span record = {text, (size_t)rp_route_key_dispatcher(queue, text, sizeof(text))};
+	const char *why = rp_rights_check_queue(conn->rights, queue);
+
+	if (access == ACCESS_SEE)
+		return rp_rights_check(conn->rights, false, record, none) &&
+				       rp_rights_check_publish(conn->rights, queue, none)
+			       ? nats_check_consume(conn, queue)
+			       : NULL;
+	if (!why && access >= ACCESS_DEFINE)
+		why = rp_rights_check(conn->rights, true, record, none);
+	if (!why && access == ACCESS_CONSUME)
+		why = rp_rights_check_consume(conn->rights, queue, conn->uuid);
+	if (!why && access == ACCESS_EMPTY)
+		why = nats_check_consume(conn, queue);
+	return why;
+}
+
+static struct nats_definition *find_stream(struct nats_call *call)
+{
+	struct nats_definition *d = nats_catalog_find(nats_of(call), nats_span(call->stream));
+
+	if (!d)
+		nats_fail(&call->error, ERROR_NO_STREAM);
+	return d;
+}
+
+#define KEY_SIZE (2 * RP_NAME_BYTES_MAX + 2)
+
+static struct nats_definition *find_consumer(struct nats_call *call, char key[KEY_SIZE])
+{
+	struct nats_definition *d;
+
+	snprintf(key, KEY_SIZE, "%s.%s", call->stream, call->consumer);
+	d = nats_catalog_find(nats_of(call), nats_span(key));
+	if (!d)
+		nats_fail(&call->error, ERROR_NO_CONSUMER);
+	return d;
+}
+
+/* Adds a change to the call's write. A NULL `record` deletes the definition. */
+static void change_add(struct nats_call *call, const char *key, const json_t *record)
+{
+	struct rp_nats_write *w = &call->write;
+
+	/* The array doubles whenever its size reaches a power of two. */
+	if ((w->count & (w->count - 1)) == 0)
+		w->changes = reallocarray(w->changes, 2 * w->count + 1, sizeof(w->changes[0]));
+	RP_ASSERT(w->changes != NULL);
+	w->changes[w->count++] = (struct rp_nats_change){
+		strcpy(nats_alloc(strlen(key) + 1), key),
+		record ? json_dumps(record, JSON_COMPACT) : NULL,
+	};
+}
+
+static void changes_free(struct nats_call *call)
+{
+	for (uint32_t i = 0; i < call->write.count; i++) {
+		free(call->write.changes[i].key);
+		free(call->write.changes[i].value);
+	}
+	free(call->write.changes);
+	call->write = (struct rp_nats_write){0};
+}
+
+static void delete_consumers(struct nats_call *call)
+{
+	uint32_t count,
+		first = nats_catalog_consumers(nats_of(call), nats_span(call->stream), &count);
+
+	for (uint32_t i = first; i < first + count; i++)
+		change_add(call, nats_of(call)->definitions[i]->key, NULL);
+}
+
+/* Returns a new record with `config`, and writes the record unless `old` has that configuration. */
+static json_t *define(
+	struct nats_call *call, const char *key, const struct nats_definition *old, json_t *config)
+{
+	json_t *record = json_pack("{s:o,s:O}", "created",
+		old ? json_string(nats_string(old->record, "created"))
+		    : time_json(nats_of(call), 0),
+		"config", config);
+
+	if (!old || !json_equal(old->config, config))
+		change_add(call, key, record);
+	return record;
+}
+
+static bool has_room(struct nats_call *call, int err_code)
+{
+	const struct rp_nats *nats = nats_of(call);
+
+	return nats->definition_count < nats->settings.definitions_max ||
+	       nats_fail(&call->error, 400, err_code,
+		       "ringpost: the maximum of %u streams and consumers is reached; delete some or "
+		       "raise nats.definitions",
+		       nats->settings.definitions_max);
+}
+
+/* ---- Descriptions ---- */
+
+static json_t *describe_stream(struct nats_call *call, const json_t *record, const char *name)
+{
+	json_t *info = json_copy((json_t *)record), *state = json_object();
+	uint32_t consumers = 0;
+
+	if (nats_catalog_find(nats_of(call), nats_span(name)))
+		nats_catalog_consumers(nats_of(call), nats_span(name), &consumers);
+	set_number(state, "consumer_count", consumers);
+	json_object_set_new(info, "state", state);
+	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	json_array_append_new(call->uncounted, json_pack("[s,s,O]", name, "", info));
+	return info;
+}
+
+/* `d` is the consumer's present definition, or NULL for a new consumer. */
+static json_t *describe_consumer(
+	struct nats_call *call, const json_t *record, const struct nats_definition *d)
+{
+	const json_t *config = json_object_get(record, "config");
+	json_t *info = json_copy((json_t *)record);
+	char *filter = nats_consumer_filter(config);
+	const struct rp_list *n;
+	uint64_t waiting = 0;
+
+	if (d) {
+		rp_list_foreach (n, &d->groups)
+			waiting += rp_list_entry(n, struct nats_group, by_definition)->pull_count;
+	}
+	json_object_set_new(info, "stream_name", json_string(call->stream));
+	json_object_set(info, "name", json_object_get(config, "name"));
+	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	set_number(info, "num_waiting", waiting);
+	json_array_append_new(call->uncounted, json_pack("[s,s,O]", call->stream, filter, info));
+	free(filter);
+	return info;
+}
+
+static void fill_counts(const struct rp_nats *nats, json_t *info, const struct rp_queue_stat *stat)
+{
+	uint64_t last = RP_MAX(rp_route_idx_sequence(stat->next_id), 1u) - 1;
+	uint64_t first = stat->first_id ? rp_route_idx_sequence(stat->first_id) : last + (last > 0);
+	json_t *state = json_object_get(info, "state");
+
+	if (state) {
+		set_number(state, "messages", stat->depth);
+		set_number(state, "bytes", stat->bytes);
+		set_number(state, "first_seq", first);
+		set_number(state, "last_seq", last);
+		json_object_set_new(state, "first_ts",
+			stat->first_id ? time_json(nats, stat->first_age_ns)
+				       : json_string(TIME_UNKNOWN));
+		json_object_set_new(state, "last_ts", json_string(TIME_UNKNOWN));
+		return;
+	}
+	set_number(info, "num_pending", stat->undelivered);
+	set_number(info, "num_ack_pending", stat->delivered);
+	set_number(info, "num_redelivered", stat->redelivered);
+	json_object_set_new(info, "delivered",
+		json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq",
+			(json_int_t)(last - RP_MIN(last, stat->undelivered))));
+	json_object_set_new(info, "ack_floor",
+		json_pack("{s:i,s:I}", "consumer_seq", 0, "stream_seq",
+			(json_int_t)(first - (first > 0))));
+}
+
+/* ---- Streams ---- */
+
+static bool account_info(struct nats_call *call)
+{
+	const struct rp_nats *nats = nats_of(call);
+	int streams = 0, max = (int)nats->settings.definitions_max;
+
+	for (uint32_t i = 0; i < nats->definition_count; i++)
+		streams += nats->definitions[i]->consumer.length == 0;
+	call->response = json_pack(
+		"{s:i,s:i,s:i,s:i,s:i,s:i,s:{s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:b},s:{s:I,s:i}}",
+		"memory", 0, "storage", 0, "reserved_memory", 0, "reserved_storage", 0, "streams",
+		streams, "consumers", (int)nats->definition_count - streams, "limits", "max_memory",
+		-1, "max_storage", 0, "max_streams", max, "max_consumers", max, "max_ack_pending",
+		-1, "memory_max_stream_bytes", -1, "storage_max_stream_bytes", -1,
+		"max_bytes_required", false, "api", "total",
+		(json_int_t)nats->counters.api_requests, "errors", 0);
+	return true;
+}
+
+static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
+{
+	for (uint32_t i = 0; i < d->subject_count; i++) {
+		if (rp_subject_overlaps(d->subjects[i].text, pattern))
+			return true;
+	}
+	return false;
+}
+
+static bool check_routes(
+	struct nats_call *call, const struct nats_definition *old, json_t *subjects)
+{
+	const struct rp_nats *nats = nats_of(call);
+	json_t *subject;
+	size_t k;
+
+	if (nats->routes.count - (old ? old->subject_count : 0) + json_array_size(subjects) >
+		ROUTES_MAX)
+		return nats_fail(&call->error, 400, 10027,
+			"ringpost: all streams together have at most %d subjects; use wildcards",
+			ROUTES_MAX);
+	json_array_foreach(subjects, k, subject)
+	{
+		struct rp_span pattern = nats_span(json_string_value(subject));
+
+		for (uint32_t i = 0; i < nats->definition_count; i++) {
+			if (nats->definitions[i] != old &&
+				has_subject(nats->definitions[i], pattern))
+				return nats_fail(&call->error, 400, 10065,
+					"subjects overlap with an existing stream");
+		}
+	}
+	return true;
+}
+
+static bool stream_is_acceptable(
+	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
+{
+	if (old && json_equal(old->config, config))
+		return true;
+	if (old && !update)
+		return nats_fail(&call->error, 400, 10058,
+			"stream name already in use with a different configuration");
+	if (old && json_is_true(json_object_get(old->config, "deny_purge")) &&
+		!json_is_true(json_object_get(config, "deny_purge")))
+		return nats_fail(&call->error, 500, 10052,
+			"stream configuration update can not cancel deny purge");
+	return (old || has_room(call, 10027)) &&
+	       check_routes(call, old, json_object_get(config, "subjects"));
+}
+
+static bool stream_define(struct nats_call *call, bool update)
+{
+	const struct nats_definition *old = find_stream(call);
+	const char *name = nats_string(call->request, "name");
+	json_t *config, *record;
+
+	if (name[0] && strcmp(name, call->stream) != 0)
+		return nats_fail(
+			&call->error, 400, 10056, "stream name in subject does not match request");
+	if (update && !old)
+		return false;
+	config = nats_stream_config(call->request, call->stream, &call->error);
+	if (!config || !stream_is_acceptable(call, old, config, update)) {
+		json_decref(config);
+		return false;
+	}
+	if (!old && strcmp(nats_string(call->request, "storage"), "memory") != 0)
+		NATS_WARN(nats_of(call),
+			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
+			"messages if its node crashes; set the stream's storage to memory",
+			call->conn->address, call->stream);
+	/* Consumers may be left over from a stream that was deleted during a partition. */
+	if (!old)
+		delete_consumers(call);
+	record = define(call, call->stream, old, config);
+	call->response = describe_stream(call, record, call->stream);
+	json_decref(record);
+	json_decref(config);
+	return true;
+}
+
+static bool stream_create(struct nats_call *call)
+{
+	return stream_define(call, false);
+}
+
+static bool stream_update(struct nats_call *call)
+{
+	return stream_define(call, true);
+}
+
+static bool stream_info(struct nats_call *call)
+{
+	const struct nats_definition *d = find_stream(call);
+
+	if (d && !nats_is_unset(json_object_get(call->request, "subjects_filter")))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: counts by subject are not supported; leave subjects_filter unset");
+	if (d)
+		call->response = describe_stream(call, d->record, d->key);
+	return d;
+}
+
+static bool stream_delete(struct nats_call *call)
+{
+	if (!find_stream(call))
+		return false;
+	delete_consumers(call);
+	change_add(call, call->stream, NULL);
+	json_object_clear(call->request);
+	call->purges = true;
+	call->response = json_pack("{s:b}", "success", true);
+	return true;
+}
+
+static bool stream_purge(struct nats_call *call)
+{
+	struct rp_span filter = nats_span(nats_string(call->request, "filter"));
+	const struct nats_definition *d = find_stream(call);
+
+	if (!d)
+		return false;
+	if (json_is_true(json_object_get(d->config, "deny_purge")))
+		return nats_fail(&call->error, 500, 10110, "stream purge not permitted");
+	if (nats_positive(call->request, "seq") || nats_positive(call->request, "keep"))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: a purge with seq or keep is not supported; purge by subject or purge all");
+	if (filter.length > SUBJECT_BYTES_MAX ||
+		(filter.length && !rp_subject_is_valid(filter, true)))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST, "invalid filter subject");
+	call->purges = true;
+	call->response = json_pack("{s:b,s:i}", "success", true, "purged", 0);
+	return true;
+}
+
+/* Lists the streams, or the consumers of the call's stream, by name or with their descriptions. */
+static bool list(struct nats_call *call, bool describe)
+{
+	struct rp_span subject = nats_span(nats_string(call->request, "subject"));
+	uint64_t offset = nats_positive(call->request, "offset"), total = 0;
+	uint64_t limit = describe ? LIST_PAGE : NAMES_PAGE;
+	const struct rp_nats *nats = nats_of(call);
+	uint32_t first = 0, count = nats->definition_count;
+	bool streams = !call->stream[0];
+	json_t *items;
+
+	if (!streams && !find_stream(call))
+		return false;
+	if (!streams)
+		first = nats_catalog_consumers(nats, nats_span(call->stream), &count);
+	subject.length = RP_MIN(subject.length, SUBJECT_BYTES_MAX + 1u);
+	items = json_array();
+	for (uint32_t i = first; i < first + count; i++) {
+		const struct nats_definition *d = nats->definitions[i];
+
+		if (streams &&
+			(d->consumer.length > 0 || (subject.length && !has_subject(d, subject)) ||
+				check_access(call->conn, d->stream, ACCESS_SEE)))
+			continue;
+		if (total++ < offset || json_array_size(items) == limit)
+			continue;
+		if (!describe)
+			json_array_append(items, json_object_get(d->config, "name"));
+		else if (streams)
+			json_array_append_new(items, describe_stream(call, d->record, d->key));
+		else
+			json_array_append_new(items, describe_consumer(call, d->record, d));
+	}
+	call->response = json_pack("{s:I,s:I,s:I,s:o}", "total", (json_int_t)total, "offset",
+		(json_int_t)RP_MIN(offset, total), "limit", (json_int_t)limit,
+		streams ? "streams" : "consumers", items);
+	return true;
+}
+
+static bool list_names(struct nats_call *call)
+{
+	return list(call, false);
+}
+
+static bool list_descriptions(struct nats_call *call)
+{
+	return list(call, true);
+}
+
+/* ---- Consumers ---- */
+
+static bool filters_overlap(struct rp_span a, struct rp_span b)
+{
+	if (a.length == 0 || b.length == 0)
+		return true;
+	while (a.data) {
+		struct rp_span pattern = rp_subject_cut(&a, ' ');
+
+		for (struct rp_span rest = b; rest.data;) {
+			if (rp_subject_overlaps(pattern, rp_subject_cut(&rest, ' ')))
+				return true;
+		}
+	}
+	return false;
+}
+
+/* On a work queue, no two consumers may be able to get the same message. */
+static bool check_siblings(struct nats_call *call, const struct nats_definition *stream,
+	const struct nats_definition *old, const json_t *config)
+{
+	const struct rp_nats *nats = nats_of(call);
+	uint32_t count, first = nats_catalog_consumers(nats, stream->stream, &count);
+	uint64_t max = nats_positive(stream->config, "max_consumers");
+	char *filter = nats_consumer_filter(config);
+	bool filtered = filter[0], overlap = false;
+
+	for (uint32_t i = first; i < first + count && !overlap; i++)
+		overlap =
+			nats->definitions[i] != old &&
+			filters_overlap(nats_span(filter), nats_span(nats->definitions[i]->filter));
+	free(filter);
+	if (!old && max && count >= max)
+		return nats_fail(&call->error, 400, 10026, "maximum consumers limit reached");
+	if (overlap && filtered)
+		return nats_fail(&call->error, 400, 10100,
+			"filtered consumer not unique on workqueue stream");
+	if (overlap)
+		return nats_fail(&call->error, 400, 10099,
+			"multiple non-filtered consumers not allowed on workqueue stream");
+	return old || has_room(call, 10026);
+}
+
+static bool consumer_store(
+	struct nats_call *call, const struct nats_definition *stream, json_t *config)
+{
+	const char *action = nats_string(call->request, "action");
+	const struct nats_definition *old;
+	char key[KEY_SIZE];
+	json_t *record;
+	bool same;
+
+	if (call->consumer[0] && strcmp(call->consumer, nats_string(config, "name")) != 0)
+		return nats_fail(&call->error, 400, 10017,
+			"consumer name in subject does not match durable name in request");
+	snprintf(call->consumer, sizeof(call->consumer), "%s", nats_string(config, "name"));
+	old = find_consumer(call, key);
+	same = old && json_equal(old->config, config);
+	if (old && !same && strcmp(action, "create") == 0)
+		return nats_fail(&call->error, 400, 10148, "consumer already exists");
+	if (!old && strcmp(action, "update") == 0)
+		return nats_fail(&call->error, 400, 10149, "consumer does not exist");
+	if (!same && !check_siblings(call, stream, old, config))
+		return false;
+	record = define(call, key, old, config);
+	call->response = describe_consumer(call, record, old);
+	json_decref(record);
+	return true;
+}
+
+static bool consumer_create(struct nats_call *call)
+{
+	json_t *requested = json_object_get(call->request, "config"), *config;
+	const struct nats_definition *stream = find_stream(call);
+	bool stored;
+
+	if (strcmp(nats_string(call->request, "stream_name"), call->stream) != 0)
+		return nats_fail(
+			&call->error, 400, 10056, "stream name in subject does not match request");
+	if (!json_is_object(requested))
+		return nats_fail(&call->error, 400, 10078, "consumer config required");
+	if (!stream)
+		return false;
+	config = nats_consumer_config(requested, nats_of(call)->settings.ack_wait_ms, &call->error);
+	stored = config && consumer_store(call, stream, config);
+	json_decref(config);
+	return stored;
+}
+
+static bool consumer_info(struct nats_call *call)
+{
+	char key[KEY_SIZE];
+	const struct nats_definition *d = find_stream(call) ? find_consumer(call, key) : NULL;
+
+	if (d)
+		call->response = describe_consumer(call, d->record, d);
+	return d;
+}
+
+static bool consumer_delete(struct nats_call *call)
+{
+	char key[KEY_SIZE];
+
+	if (!find_stream(call) || !find_consumer(call, key))
+		return false;
+	change_add(call, key, NULL);
+	call->response = json_pack("{s:b}", "success", true);
+	return true;
+}
+
+/* ---- The course of a call ---- */
+
+static const struct method methods[] = {
+	{"INFO", "account_info", 0, ACCESS_NONE, account_info},
+	{"STREAM.CREATE", "stream_create", 1, ACCESS_DEFINE, stream_create},
+	{"STREAM.UPDATE", "stream_update", 1, ACCESS_DEFINE, stream_update},
+	{"STREAM.INFO", "stream_info", 1, ACCESS_SEE, stream_info},
+	{"STREAM.DELETE", "stream_delete", 1, ACCESS_EMPTY, stream_delete},
+	{"STREAM.PURGE", "stream_purge", 1, ACCESS_EMPTY, stream_purge},
+	{"STREAM.NAMES", "stream_names", 0, ACCESS_NONE, list_names},
+	{"STREAM.LIST", "stream_list", 0, ACCESS_NONE, list_descriptions},
+	{"CONSUMER.CREATE", "consumer_create", 1, ACCESS_CONSUME, consumer_create},
+	{"CONSUMER.DURABLE.CREATE", "consumer_create", 2, ACCESS_CONSUME, consumer_create},
+	{"CONSUMER.INFO", "consumer_info", 2, ACCESS_SEE, consumer_info},
+	{"CONSUMER.DELETE", "consumer_delete", 2, ACCESS_CONSUME, consumer_delete},
+	{"CONSUMER.NAMES", "consumer_names", 1, ACCESS_SEE, list_names},
+	{"CONSUMER.LIST", "consumer_list", 1, ACCESS_SEE, list_descriptions},
+};
+
+void nats_api_free(struct rp_nats_conn *conn)
+{
+	struct nats_call *call = conn->call;
+
+	if (!call)
+		return;
+	changes_free(call);
+	json_decref(call->request);
+	json_decref(call->response);
+	json_decref(call->uncounted);
+	nats_charge(conn, -(int64_t)call->charged_bytes);
+	free(call);
+	conn->call = NULL;
+}
+
+static void finish(struct nats_call *call, bool success)
+{
+	json_t *response = success ? json_incref(call->response) : nats_error_json(&call->error);
+	struct rp_nats_conn *conn = call->conn;
+
+	if (call->method)
+		json_object_set_new(response, "type",
+			json_sprintf(
+				"io.nats.jetstream.api.v1.%s_response", call->method->response));
+	nats_send_json(conn, nats_reply_span(&call->reply), response);
+	nats_api_free(conn);
+	nats_resume(conn);
+}
+
+static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result);
+
+static void submit(struct nats_call *call, enum rp_queue_command type, const char *queue,
+	struct rp_span head, const char *filter)
+{
+	nats_submit(call->conn, &(struct nats_command){
+					.type = type,
+					.queue = nats_span(queue),
+					.hash = rp_queue_hash(queue, strlen(queue)),
+					.head = head,
+					.rest = nats_span(filter),
+					.done = on_queue_result,
+				});
+}
+
+static json_t *last_uncounted(const struct nats_call *call)
+{
+	return json_array_get(call->uncounted, json_array_size(call->uncounted) - 1);
+}
+
+/* Starts the next piece of the remaining work. The call may be freed. */
+static void advance(struct nats_call *call)
+{
+	struct rp_nats *nats = nats_of(call);
+	const json_t *part = last_uncounted(call);
+
+	if (call->write.count > 0) {
+		call->write.version = nats->version;
+		/* Other requests wait for this change, so that they do not fail as out of date. */
+		nats->api.held = true;
+		nats->config.write(nats->config.ctx, &call->write);
+	} else if (call->purges) {
+		submit(call, RP_QUEUE_PURGE, call->stream,
+			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
+			nats_string(call->request, "filter"));
+	} else if (part && call->conn->state != CONN_CLOSED) {
+		submit(call, RP_QUEUE_STAT, json_string_value(json_array_get(part, 0)),
+			(struct rp_span){0}, json_string_value(json_array_get(part, 1)));
+	} else {
+		finish(call, true);
+	}
+}
+
+static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	struct nats_call *call = r->conn->call;
+	struct rp_queue_stat stat = {0};
+
+	/* A queue that nobody has used yet does not exist, and counts as empty. */
+	if (result->status != RP_Q_OK && result->status != RP_Q_NOT_FOUND) {
+		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "ringpost: queue %.*s: %s",
+				     SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status)));
+		return;
+	}
+	if (r->command.type == RP_QUEUE_PURGE) {
+		call->purged += result->count;
+		call->purges = result->data.length == sizeof(call->range);
+		if (call->purges)
+			memcpy(&call->range, result->data.data, sizeof(call->range));
+		if (json_object_get(call->response, "purged"))
+			set_number(call->response, "purged", call->purged);
+	} else {
+		if (result->data.length == sizeof(stat))
+			memcpy(&stat, result->data.data, sizeof(stat));
+		fill_counts(nats_of(call), json_array_get(last_uncounted(call), 2), &stat);
+		json_array_remove(call->uncounted, json_array_size(call->uncounted) - 1);
+	}
+	advance(call);
+}
+
+static void attempt(struct nats_call *call)
+{
+	json_decref(call->response);
+	call->response = NULL;
+	json_array_clear(call->uncounted);
+	call->range = (struct rp_queue_purge){0, UINT64_MAX};
+	if (call->method->run(call))
+		advance(call);
+	else
+		finish(call, false);
+}
+
+void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
+{
+	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
+
+	nats_of(call)->api.held = false;
+	changes_free(call);
+	if (rc == 0)
+		advance(call);
+	else if (rc == -ESTALE && ++call->attempts < ATTEMPTS_MAX)
+		attempt(call);
+	else
+		finish(call,
+			nats_fail(&call->error, ERROR_UNAVAILABLE,
+				"ringpost: the definition was not stored: %s",
+				rc == -ESTALE ? "other clients keep changing definitions; retry"
+					      : reason));
+}
+
+/* Finds the method of a subject, and reads the names that follow the method. */
+static bool parse_subject(struct nats_call *call, struct rp_span subject)
+{
+	char *names[] = {call->stream, call->consumer};
+	unsigned count = 0;
+	struct rp_span rest;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(methods) && !call->method; i++) {
+		rest = subject;
+		if (nats_skip(&rest, nats_span(methods[i].subject)) &&
+			(methods[i].names == 0 ? rest.length == 0 : nats_skip(&rest, SPAN("."))))
+			call->method = &methods[i];
+	}
+	if (!call->method)
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: $JS.API.%.*s is not supported; Ringpost serves only work-queue streams "
+			"and durable pull consumers",
+			(int)RP_MIN(subject.length, 128u), subject.data);
+	/* A consumer's filter may follow its name. The request repeats that filter. */
+	for (; call->method->names > 0 && rest.data && count < RP_ARRAY_SIZE(names); count++) {
+		struct rp_span name = rp_subject_cut(&rest, '.');
+
+		if (!nats_name_is_valid(name))
+			return nats_fail(&call->error, ERROR_BAD_REQUEST,
+				"ringpost: a name must have at most 255 ASCII characters, without white "
+				"space and without . * > / \\ \"");
+		*rp_span_write((uint8_t *)names[count], name) = '\0';
+	}
+	if (count < call->method->names ||
+		(call->method->run != consumer_create &&
+			(count > call->method->names || rest.length > 0)))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: the subject of %s needs %u names", call->method->subject,
+			call->method->names);
+	return true;
+}
+
+static bool parse_request(struct nats_call *call, struct rp_span body)
+{
+	const char *why =
+		call->method->access == ACCESS_NONE
+			? NULL
+			: check_access(call->conn, nats_span(call->stream), call->method->access);
+	json_error_t error = {.text = "the request is not an object"};
+
+	if (why) {
+		nats_of(call)->counters.denials++;
+		return nats_fail(&call->error, ERROR_DENIED, "stream %s: %s", call->stream, why);
+	}
+	if (body.length > REQUEST_BYTES_MAX)
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: an API request has at most %d bytes; shorten the description and metadata",
+			REQUEST_BYTES_MAX);
+	if (body.length == 0 || nats_equal(body, SPAN("null")))
+		body = SPAN("{}");
+	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
+	/* Parsed JSON can take far more memory than its text. */
+	call->charged_bytes += 32 * body.length;
+	nats_charge(call->conn, 32 * (int64_t)body.length);
+	return json_is_object(call->request) ||
+	       nats_fail(&call->error, 400, 10025, "invalid JSON: %s", error.text);
+}
+
+void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
+{
+	struct nats_call *call = nats_alloc(sizeof(*call));
+
+	*call = (struct nats_call){
+		.conn = conn, .uncounted = json_array(), .charged_bytes = sizeof(*call)};
+	conn->call = call;
+	conn->nats->counters.api_requests++;
+	nats_charge(conn, sizeof(*call));
+	nats_inbox_reserve(conn, m->reply, &call->reply);
+	if (parse_subject(call, subject) && parse_request(call, m->payload))
+		attempt(call);
+	else
+		finish(call, false);
+}

@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The JetStream API, other than pull requests. A connection has one request in progress. A request
+ * may write definitions, then purge a queue, and then count messages, in that order.
+ */
+
+#include <api/nats/state_priv.h>
+
+/**
+ * Starts a request. The connection must have no request in progress.
+ *
+ * @param subject The part of the message's subject after "$JS.API.".
+ */
+void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
+
+/** Frees the request in progress, if any, when the listener is destroyed. */
+void nats_api_free(struct rp_nats_conn *conn);

@@ -1,0 +1,197 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Keeps the shard's copy of the definitions. See catalog_priv.h. */
+
+#include <stdio.h>
+
+#include <api/nats/catalog_priv.h>
+#include <api/nats/index_priv.h>
+#include <api/nats/schema_priv.h>
+
+static bool is_below(const struct nats_definition *d, struct rp_span key)
+{
+	struct rp_span own = nats_span(d->key);
+	int order = memcmp(own.data, key.data, RP_MIN(own.length, key.length));
+
+	return order < 0 || (order == 0 && own.length < key.length);
+}
+
+uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key)
+{
+	uint32_t low = 0, high = nats->definition_count;
+
+	while (low < high) {
+		uint32_t middle = (low + high) / 2;
+
+		if (is_below(nats->definitions[middle], key))
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low;
+}
+
+struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_span key)
+{
+	uint32_t at = nats_catalog_seek(nats, key);
+
+	return at < nats->definition_count && nats_equal(nats_span(nats->definitions[at]->key), key)
+		       ? nats->definitions[at]
+		       : NULL;
+}
+
+struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct rp_span key)
+{
+	struct nats_definition *d = nats_catalog_find(nats, key);
+
+	return d && d->consumer.length > 0 && nats_catalog_find(nats, d->stream) ? d : NULL;
+}
+
+uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count)
+{
+	uint8_t text[RP_NAME_BYTES_MAX + 1];
+	struct rp_span bound = {text, stream.length + 1};
+	uint32_t first;
+
+	*rp_span_write(text, stream) = '.';
+	first = nats_catalog_seek(nats, bound);
+	text[stream.length]++;
+	*count = nats_catalog_seek(nats, bound) - first;
+	return first;
+}
+
+static uint32_t milliseconds(uint64_t ns)
+{
+	return (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+}
+
+static void load_stream(struct rp_nats *nats, struct nats_definition *d)
+{
+	const json_t *subjects = json_object_get(d->config, "subjects");
+
+	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
+	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
+	d->subject_count = (uint32_t)json_array_size(subjects);
+	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]));
+	for (uint32_t i = 0; i < d->subject_count; i++) {
+		d->subjects[i] = (struct nats_pattern){
+			.text = nats_span(json_string_value(json_array_get(subjects, i))),
+			.owner = d,
+		};
+		nats_index_add(nats, &nats->routes, &d->subjects[i]);
+	}
+}
+
+static void load_consumer(struct nats_definition *d)
+{
+	size_t size;
+
+	d->waiting_max = nats_positive(d->config, "max_waiting");
+	d->batch_max = nats_positive(d->config, "max_batch");
+	d->expires_ns_max = nats_positive(d->config, "max_expires");
+	d->bytes_max = nats_positive(d->config, "max_bytes");
+	d->filter = nats_consumer_filter(d->config);
+	size = strlen(d->filter) + 128;
+	d->settings = nats_alloc(size);
+	snprintf(d->settings, size,
+		";fixed;pull;prefetch=%u;ack_timeout_ms=%u;deliveries_max=%u;filter=%s",
+		(unsigned)nats_positive(d->config, "max_ack_pending"),
+		milliseconds(nats_positive(d->config, "ack_wait")),
+		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
+}
+
+/* Returns NULL unless the record is valid. A record from a peer gets the checks of a request. */
+static struct nats_definition *definition_new(
+	struct rp_nats *nats, const struct rp_nats_change *change)
+{
+	json_t *record = change->value ? json_loads(change->value, 0, NULL) : NULL;
+	json_t *stored = json_object_get(record, "config");
+	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(change->key) + 1);
+	struct nats_error error;
+
+	*d = (struct nats_definition){.record = record};
+	rp_list_init(&d->groups);
+	d->consumer = nats_span(strcpy(d->key, change->key));
+	d->stream = rp_subject_cut(&d->consumer, '.');
+	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
+	if (stored && nats_name_is_valid(d->stream) && !d->consumer.data)
+		d->config = nats_stream_config(stored, d->key, &error);
+	else if (stored && nats_name_is_valid(d->stream) && nats_name_is_valid(d->consumer))
+		d->config = nats_consumer_config(stored, 0, &error);
+	if (!d->config) {
+		if (change->value)
+			NATS_WARN(nats, "the stored definition of %s is invalid and is ignored",
+				d->key);
+		json_decref(record);
+		free(d);
+		return NULL;
+	}
+	json_object_set_new(record, "config", d->config);
+	if (d->consumer.data)
+		load_consumer(d);
+	else
+		load_stream(nats, d);
+	return d;
+}
+
+static void definition_free(struct rp_nats *nats, struct nats_definition *d)
+{
+	for (uint32_t i = 0; i < d->subject_count; i++)
+		rp_hmap_remove(&nats->routes, &d->subjects[i].node);
+	free(d->subjects);
+	free(d->settings);
+	free(d->filter);
+	json_decref(d->record);
+	free(d);
+}
+
+/* Passes the groups of a consumer to its new definition, which is NULL after a deletion. */
+static void move_groups(struct nats_definition *from, struct nats_definition *to)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&from->groups))) {
+		struct nats_group *group = rp_list_entry(n, struct nats_group, by_definition);
+
+		group->definition = to;
+		if (to) {
+			group->reconfigured |= strcmp(from->settings, to->settings) != 0;
+			rp_list_push_back(&to->groups, n);
+		}
+		nats_wake_group(group);
+	}
+}
+
+void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change)
+{
+	struct nats_definition *old = nats_catalog_find(nats, nats_span(change->key));
+	struct nats_definition *d = definition_new(nats, change);
+	uint32_t at = nats_catalog_seek(nats, nats_span(change->key));
+	uint32_t after = nats->definition_count - at - (old != NULL);
+
+	nats->version++;
+	nats->api.held = false;
+	if (old) {
+		move_groups(old, d);
+		definition_free(nats, old);
+	} else if (d) {
+		nats->definitions =
+			reallocarray(nats->definitions, nats->definition_count + 1, sizeof(d));
+		RP_ASSERT(nats->definitions != NULL);
+	} else {
+		return;
+	}
+	memmove(nats->definitions + at + (d != NULL), nats->definitions + at + (old != NULL),
+		after * sizeof(d));
+	nats->definition_count = at + (d != NULL) + after;
+	if (d)
+		nats->definitions[at] = d;
+}
+
+void nats_catalog_free(struct rp_nats *nats)
+{
+	for (uint32_t i = 0; i < nats->definition_count; i++)
+		definition_free(nats, nats->definitions[i]);
+	free(nats->definitions);
+	rp_hmap_free(&nats->routes);
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The shard's copy of the definitions. A definition's key is "STREAM" or "STREAM.CONSUMER", and its
+ * value is the JSON object {"created": TIME, "config": CONFIGURATION}. Records replicate one by
+ * one, so a consumer may exist without its stream. Such a consumer serves nobody.
+ */
+
+#include <api/nats/state_priv.h>
+
+/** Returns the position in rp_nats.definitions of the first key that is not below `key`. */
+uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key);
+
+/** Returns the definition with this key, or NULL. The pointer is valid until the next change. */
+struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_span key);
+
+/** Returns the consumer "STREAM.CONSUMER" if both the consumer and its stream exist, or NULL. */
+struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct rp_span key);
+
+/** Returns the position of a stream's first consumer, and stores the number of its consumers. */
+uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count);
+
+/** Frees all definitions. No group may refer to a definition any more. */
+void nats_catalog_free(struct rp_nats *nats);

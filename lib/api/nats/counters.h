@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The counters of one shard's NATS listener: X(name, help text of the metric). */
+
+#include <stdint.h>
+
+/* clang-format off */
+#define RP_NATS_COUNTERS(X) \
+	X(accepts,           "NATS connections accepted") \
+	X(refusals,          "NATS connections closed because of a connection limit, a login timeout or lame-duck mode") \
+	X(protocol_errors,   "NATS connections closed because of a protocol or TLS error") \
+	X(slow_clients,      "NATS connections closed because the client did not read, or held the most memory when nats.memory_bytes ran out") \
+	X(received_bytes,    "Bytes read from NATS connections") \
+	X(sent_bytes,        "Bytes written to NATS connections") \
+	X(publishes,         "Messages that NATS clients published and that a queue confirmed") \
+	X(publishes_refused, "Messages from NATS clients that no queue confirmed") \
+	X(pulls,             "Pull requests from NATS clients") \
+	X(deliveries,        "Messages delivered to NATS clients") \
+	X(acks,              "Acks, naks, progress reports and terminations from NATS clients") \
+	X(api_requests,      "JetStream API requests other than pull requests") \
+	X(denials,           "NATS operations refused because the user lacks a permission")
+/* clang-format on */
+
+struct rp_nats_counters {
+#define X(name, help) uint64_t name;
+	RP_NATS_COUNTERS(X)
+#undef X
+};

@@ -1,0 +1,171 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The NATS listener of one shard: the part of the NATS protocol and of the JetStream API that work
+ * queues need. docs/reference/nats.md describes what clients see.
+ *
+ * A stream is a queue with the same name, and a message's subject is its message key. Each pair of
+ * a connection and a pull consumer is one consumer of that queue. The definitions of streams and
+ * consumers are records in the key-value store. Every shard has a copy of the records, and asks its
+ * owner to write changes.
+ *
+ * The listener is sans-I/O. socket.h and tcp.h connect the listener to kernel sockets and to the
+ * userspace TCP stack. Only the shard's thread may call these functions while the shard runs.
+ */
+
+#include <sys/types.h>
+
+#include <api/nats/counters.h>
+#include <base/util/transport.h>
+#include <queue/service.h>
+
+struct rp_auth;
+struct rp_mailbox;
+struct rp_nats;
+struct rp_nats_conn;
+struct rp_tls_config;
+
+/** The connections of one shard that have not logged in. A further one displaces one of these. */
+#define RP_NATS_ANONYMOUS_MAX 512
+/** Connections are counted by a hash of their address, in this many counters. */
+#define RP_NATS_SOURCES 16384
+
+/** The counts that all shards of a node share. The owner zeroes the struct and sets `seed`. */
+struct rp_nats_node {
+	uint64_t seed;
+	_Atomic uint32_t sockets;     /**< All open connections. */
+	_Atomic uint32_t connections; /**< The connections that have logged in. */
+	_Atomic uint32_t consumers;   /**< The subscriptions that the connections have on queues. */
+	_Atomic uint32_t by_source[RP_NATS_SOURCES];
+};
+
+/** The settings that can change while the node runs. */
+struct rp_nats_settings {
+	uint64_t node;
+	char name[128];
+	char address[264]; /**< The advertised host:port of this node. */
+	char peers[2048];  /**< The addresses of the other serving nodes, separated by commas. */
+	int64_t wall_offset_ns; /**< The wall clock minus the shard's clock. */
+	uint64_t memory_bytes;	/**< The memory for all connections of this shard. */
+	uint32_t payload_bytes_max;
+	uint32_t connections_max, connections_per_address_max; /**< Both apply to the node. */
+	uint32_t definitions_max;
+	uint32_t ack_wait_ms; /**< The ack_wait of a new consumer that sets none, or 0. */
+	bool auth_required;
+	/** The listener refuses new connections, and closes the others when they are quiet. */
+	bool lame_duck;
+};
+
+/** A change to one definition. The key is "STREAM" or "STREAM.CONSUMER". */
+struct rp_nats_change {
+	char *key;
+	char *value; /**< NULL deletes the definition. */
+};
+
+/** Changes that the owner writes in one transaction. The listener owns the struct. */
+struct rp_nats_write {
+	/** The number of rp_nats_define() calls that the shard had seen when checking the changes.
+	 */
+	uint64_t version;
+	uint32_t count;
+	struct rp_nats_change *changes;
+};
+
+struct rp_nats_config {
+	struct rp_nats_node *node; /**< Must outlive the listener, as must the pointers below. */
+	struct rp_auth *auth;
+	struct rp_mailbox *mailbox; /**< The mailbox of the listener's shard. */
+	/** Random numbers for the hash tables and for UUIDs. Both differ for each shard and start.
+	 */
+	uint64_t seed, uuid_seed;
+	/** Starts a write. The owner calls rp_nats_write_done() later. */
+	void (*write)(void *ctx, struct rp_nats_write *write);
+	void *ctx;
+};
+
+/** The byte stream of a connection. These functions must not call the listener. */
+struct rp_nats_io {
+	/** Returns the number of bytes read, 0 at the end of the stream, -EAGAIN or another error.
+	 */
+	ssize_t (*read)(void *io, uint8_t *out, size_t size);
+	/**
+	 * Returns the number of bytes accepted, or -errno. rp_nats_conn_ready() must follow
+	 * -EAGAIN. After -ENOBUFS, the listener tries again by itself.
+	 */
+	ssize_t (*write)(void *io, const uint8_t *data, size_t length);
+	/** Ends the output after the accepted bytes. Reading continues. */
+	void (*shutdown)(void *io);
+	/** Releases the stream. The struct rp_nats_conn must not be used afterwards. */
+	void (*close)(void *io);
+	/** Returns true while close() would discard accepted bytes. NULL means that it never does.
+	 */
+	bool (*is_sending)(void *io);
+	/** The peer is on another host, even if the peer claims to have a loopback address. */
+	bool remote;
+};
+
+/** The callbacks for the queue service. Their context is the struct rp_nats. */
+extern const struct rp_queue_client_ops rp_nats_queue_ops;
+
+/**
+ * Creates a listener. Call rp_nats_set_service() and rp_nats_configure() before the first poll.
+ *
+ * @param config Copied.
+ * @return The listener. The process aborts if memory runs out.
+ */
+struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now_ns);
+
+/**
+ * Closes all connections and frees the listener, without calling the queue service. No callback
+ * of the service and no rp_nats_write_done() may follow. `nats` may be NULL.
+ */
+void rp_nats_destroy(struct rp_nats *nats);
+
+/** Sets the queue service, which the owner has opened with rp_nats_queue_ops. */
+void rp_nats_set_service(struct rp_nats *nats, struct rp_queue_service *service);
+
+/** Copies new settings, and announces a change of the addresses or of the mode to the clients. */
+void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *settings);
+
+/** Makes new connections use TLS. The listener takes over the reference to `tls`. */
+void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
+
+/** Applies a change of the store to the shard's copy. A malformed value counts as a deletion. */
+void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change);
+
+/**
+ * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
+ * rp_nats_define().
+ *
+ * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; or -EIO.
+ * @param reason For -EIO, the error text for the client.
+ */
+void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason);
+
+/**
+ * Adds a connection.
+ *
+ * @param ops,io The connection's byte stream, which must be writable.
+ * @return The connection, or NULL in lame-duck mode. The caller then closes the stream.
+ */
+struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoint *peer,
+	const struct rp_nats_io *ops, void *io);
+
+/** Reports that a connection's stream has become readable or writable, or has failed. */
+void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable);
+
+/** Sets the time after a sleep, for the calls that come before the next rp_nats_receive(). */
+void rp_nats_set_time(struct rp_nats *nats, uint64_t now_ns);
+
+/** Runs the timers and processes a bounded amount of input. Returns true if there was work. */
+bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns);
+
+/** Writes the pending output. Returns true if there was work. */
+bool rp_nats_flush(struct rp_nats *nats, uint64_t now_ns);
+
+/** Returns the time by which rp_nats_receive() must be called again, or RP_NEVER. */
+uint64_t rp_nats_next_deadline(const struct rp_nats *nats);
+
+/** Returns the live counters. Any thread may read the fields with relaxed loads. */
+const struct rp_nats_counters *rp_nats_counters(const struct rp_nats *nats);

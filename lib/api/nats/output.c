@@ -1,0 +1,189 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Buffers, and the lines that the server sends. See output_priv.h. */
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include <api/nats/output_priv.h>
+#include <base/util/node_name.h>
+
+/* Clients choose API subjects and features by the server's version. */
+#define COMPATIBLE_VERSION "2.10.0"
+/* The room for a verb, two sizes and the separators. */
+#define FRAMING_BYTES 64
+
+/* Replaces the bytes that could break a line of the protocol or a JSON string. */
+static void make_printable(char *text)
+{
+	for (; *text; text++) {
+		if ((uint8_t)*text < ' ' || (uint8_t)*text >= 0x7f)
+			*text = '?';
+	}
+}
+
+bool nats_fail(struct nats_error *error, int code, int err_code, const char *format, ...)
+{
+	va_list args;
+
+	error->code = code;
+	error->err_code = err_code;
+	va_start(args, format);
+	vsnprintf(error->text, sizeof(error->text), format, args);
+	va_end(args);
+	make_printable(error->text);
+	return false;
+}
+
+json_t *nats_error_json(const struct nats_error *error)
+{
+	return json_pack("{s:{s:i,s:i,s:s}}", "error", "code", error->code, "err_code",
+		error->err_code, "description", error->text);
+}
+
+void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+{
+	size_t length = b->tail - b->head, capacity = RP_MAX(b->capacity, BUFFER_BYTES_MIN);
+
+	/* Moving the contents must free at least as much as it copies, or else the buffer doubles.
+	 */
+	if (b->head < length)
+		capacity *= 2;
+	while (capacity < length + bytes)
+		capacity *= 2;
+	if (b->head > 0)
+		memmove(b->data, b->data + b->head, length);
+	b->head = 0;
+	b->tail = length;
+	if (capacity == b->capacity)
+		return;
+	b->data = realloc(b->data, capacity);
+	RP_ASSERT(b->data != NULL);
+	if (conn)
+		nats_charge(conn, (int64_t)(capacity - b->capacity));
+	if (conn && conn->state != CONN_CLOSED && capacity > BUFFER_BYTES_MIN)
+		nats_conn_check_in(conn, RP_NS_PER_S);
+	b->capacity = capacity;
+}
+
+void nats_buffer_free(struct rp_nats_conn *conn, struct nats_buffer *b)
+{
+	if (conn)
+		nats_charge(conn, -(int64_t)b->capacity);
+	free(b->data);
+	*b = (struct nats_buffer){0};
+}
+
+uint8_t *nats_put_number(uint8_t *out, uint64_t value)
+{
+	uint8_t *end = out + 1;
+
+	for (uint64_t bound = 10; end < out + 20 && value >= bound; bound *= 10)
+		end++;
+	for (uint8_t *p = end; p > out; value /= 10)
+		*--p = (uint8_t)('0' + value % 10);
+	return end;
+}
+
+void nats_send(struct rp_nats_conn *conn, struct rp_span bytes)
+{
+	nats_output_commit(conn, rp_span_write(nats_output_reserve(conn, bytes.length), bytes));
+}
+
+static void add_url(json_t *urls, struct rp_span address)
+{
+	if (address.length > 0)
+		json_array_append_new(
+			urls, json_stringn((const char *)address.data, address.length));
+}
+
+void nats_send_info(struct rp_nats_conn *conn)
+{
+	const struct rp_nats_settings *s = &conn->nats->settings;
+	json_t *urls = json_array(), *info;
+	char name[sizeof(s->name)], *text;
+
+	/* Clients forget the addresses that are missing from the list, so this node is listed too.
+	 */
+	if (s->peers[0] && !s->lame_duck)
+		add_url(urls, nats_span(s->address));
+	for (struct rp_span rest = nats_span(s->peers); rest.data;)
+		add_url(urls, rp_subject_cut(&rest, ','));
+	snprintf(name, sizeof(name), "%s", s->name);
+	make_printable(name);
+	info = json_pack("{s:o,s:s,s:s,s:s,s:i,s:b,s:b,s:I,s:I,s:b,s:b,s:b,s:o}", "server_id",
+		json_sprintf("%" RP_PRI_NODE, s->node), "server_name", name, "version",
+		COMPATIBLE_VERSION, "ringpost", RP_VERSION, "proto", 1, "headers", true,
+		"jetstream", true, "max_payload", (json_int_t)s->payload_bytes_max, "client_id",
+		(json_int_t)conn->id, "auth_required", s->auth_required, "tls_required",
+		conn->tls != NULL, "ldm", s->lame_duck, "connect_urls", urls);
+	text = json_dumps(info, JSON_COMPACT);
+	RP_ASSERT(text != NULL);
+	nats_send(conn, SPAN("INFO "));
+	nats_send(conn, nats_span(text));
+	nats_send(conn, SPAN("\r\n"));
+	free(text);
+	json_decref(info);
+}
+
+void nats_send_violation(
+	struct rp_nats_conn *conn, const char *operation, struct rp_span subject, const char *why)
+{
+	char line[768];
+
+	subject.length = RP_MIN(subject.length, (size_t)SUBJECT_BYTES_MAX);
+	snprintf(line, sizeof(line), "-ERR 'Permissions Violation for %s to \"%.*s\" (%.320s)'",
+		operation, SPAN_ARGS(subject), why);
+	make_printable(line);
+	nats_send(conn, nats_span(line));
+	nats_send(conn, SPAN("\r\n"));
+}
+
+void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_span payload)
+{
+	uint8_t *p;
+
+	if (to.length == 0)
+		return;
+	p = nats_output_reserve(conn, to.length + payload.length + FRAMING_BYTES);
+	p = rp_span_write(rp_span_write(p, SPAN("MSG ")), to);
+	*p++ = ' ';
+	p = rp_span_write(nats_put_number(p, payload.length), SPAN("\r\n"));
+	nats_output_commit(conn, rp_span_write(rp_span_write(p, payload), SPAN("\r\n")));
+}
+
+void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
+{
+	char *text = json_dumps(json, JSON_COMPACT);
+
+	nats_send_reply(conn, to, nats_span(text));
+	free(text);
+	json_decref(json);
+}
+
+void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
+{
+	char status[384];
+	va_list args;
+	size_t bytes, size;
+	uint8_t *p;
+
+	if (to.length == 0 || !conn->wants_headers)
+		return;
+	va_start(args, format);
+	vsnprintf(status, sizeof(status), format, args);
+	va_end(args);
+	bytes = strlen("NATS/1.0 \r\n\r\n") + strlen(status);
+	size = to.length + bytes + FRAMING_BYTES;
+	p = nats_output_reserve(conn, size);
+	p = rp_span_write(rp_span_write(p, SPAN("HMSG ")), to);
+	p += snprintf((char *)p, size - to.length - strlen("HMSG "),
+		" %zu %zu\r\nNATS/1.0 %s\r\n\r\n\r\n", bytes, bytes, status);
+	nats_output_commit(conn, p);
+}
+
+void nats_send_no_responders(struct rp_nats_conn *conn, struct rp_span to)
+{
+	if (conn->wants_no_responders)
+		nats_send_status(conn, to, "503");
+}

@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Buffers, and the lines that the server sends. Sending only appends to the connection's output. */
+
+#include <api/nats/state_priv.h>
+
+/** The smallest buffer. A connection's larger buffers are freed when they are idle. */
+#define BUFFER_BYTES_MIN 4096
+
+/** An error of the JetStream API. Clients act on `err_code`, which is that of nats-server. */
+struct nats_error {
+	int code, err_code;
+	char text[320];
+};
+
+#define ERROR_BAD_REQUEST 400, 10003
+#define ERROR_DENIED 403, 10003
+#define ERROR_UNAVAILABLE 503, 10008
+
+/** Fills in an error, and returns false. */
+bool nats_fail(struct nats_error *error, int code, int err_code, const char *format, ...)
+	__attribute__((format(printf, 4, 5)));
+
+/** Returns a new JSON object with the member "error". */
+json_t *nats_error_json(const struct nats_error *error);
+
+/** Makes room for `bytes` more bytes. `conn` pays for the memory, and may be NULL. */
+void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes);
+
+/** Frees a buffer's memory, and leaves the buffer empty. */
+void nats_buffer_free(struct rp_nats_conn *conn, struct nats_buffer *b);
+
+/** Returns the address of room for `bytes` bytes. The caller then advances `tail`. */
+static inline uint8_t *nats_buffer_reserve(
+	struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+{
+	if (!b->data || b->capacity - b->tail < bytes)
+		nats_buffer_grow(conn, b, bytes);
+	return b->data + b->tail;
+}
+
+/** Adds `bytes` bytes to a buffer, and returns their address. */
+static inline void *nats_buffer_append(
+	struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+{
+	uint8_t *p = nats_buffer_reserve(conn, b, bytes);
+
+	b->tail += bytes;
+	return p;
+}
+
+/** Returns the contents of a buffer. */
+static inline struct rp_span nats_buffer_span(const struct nats_buffer *b)
+{
+	return (struct rp_span){b->data ? b->data + b->head : NULL, b->tail - b->head};
+}
+
+/** Removes `bytes` bytes from the front of a buffer. */
+static inline void nats_buffer_consume(struct nats_buffer *b, size_t bytes)
+{
+	b->head += bytes;
+	if (b->head == b->tail)
+		b->head = b->tail = 0;
+}
+
+/** Writes a number of at most 20 decimal digits, and returns the address after the number. */
+uint8_t *nats_put_number(uint8_t *out, uint64_t value);
+
+/** Returns room for `bytes` bytes of output. nats_output_commit() must follow. */
+static inline uint8_t *nats_output_reserve(struct rp_nats_conn *conn, size_t bytes)
+{
+	return nats_buffer_reserve(conn, &conn->output, bytes);
+}
+
+/** Sends the reserved bytes before `end`, unless the connection's output has ended. */
+static inline void nats_output_commit(struct rp_nats_conn *conn, const uint8_t *end)
+{
+	if (!conn->output_ended)
+		conn->output.tail = (size_t)(end - conn->output.data);
+	nats_wake_output(conn);
+}
+
+/** Sends bytes as they are. */
+void nats_send(struct rp_nats_conn *conn, struct rp_span bytes);
+
+/** Sends the server's description. */
+void nats_send_info(struct rp_nats_conn *conn);
+
+/**
+ * Refuses an operation without closing the connection. Clients treat only a permissions violation
+ * as an error that leaves the connection open.
+ *
+ * @param operation "Publish" or "Subscription".
+ */
+void nats_send_violation(
+	struct rp_nats_conn *conn, const char *operation, struct rp_span subject, const char *why);
+
+/** Returns the text of a reply address. The functions below ignore an empty address. */
+static inline struct rp_span nats_reply_span(const struct nats_reply *reply)
+{
+	return (struct rp_span){reply->text, reply->length};
+}
+
+/** Sends a reply with a payload. */
+void nats_send_reply(struct rp_nats_conn *conn, struct rp_span to, struct rp_span payload);
+
+/** Sends a reply whose payload is JSON, and releases `json`. */
+void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json);
+
+/** Sends a reply without a payload. The format gives a status code and optional header lines. */
+void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
+	__attribute__((format(printf, 3, 4)));
+
+/** Reports that nothing serves the subject of a request, if the client has asked for such reports.
+ */
+void nats_send_no_responders(struct rp_nats_conn *conn, struct rp_span to);

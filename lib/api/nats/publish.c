@@ -1,0 +1,493 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Collects publishes and acks into batches, and sends their replies. See publish_priv.h. */
+
+#include <api/nats/catalog_priv.h>
+#include <api/nats/inbox_priv.h>
+#include <api/nats/index_priv.h>
+#include <api/nats/output_priv.h>
+#include <api/nats/publish_priv.h>
+#include <api/nats/pull_priv.h>
+#include <api/nats/request_priv.h>
+
+#define BATCH_COUNT_MAX 256
+#define BATCH_BYTES_MAX 32768
+/* The queue copies a larger message straight from the input. */
+#define COPY_BYTES_MAX 4096
+/* The cost of a command, in the units of rp_nats.budget. */
+#define COMMAND_COST 256
+
+#define ERROR_FULL 503, 10077
+
+/* ---- Batches ---- */
+
+static void batch_add_reply(struct rp_nats_conn *conn, struct nats_batch *b, struct rp_span subject)
+{
+	uint8_t *p = nats_buffer_reserve(NULL, &b->replies, sizeof(struct nats_reply));
+
+	/* Each reply takes an even number of bytes, which keeps the next one aligned. */
+	nats_inbox_reserve(conn, subject, (struct nats_reply *)p);
+	b->replies.tail += sizeof(uint16_t) + (((struct nats_reply *)p)->length + 1u) / 2 * 2;
+}
+
+/* Removes the next address from the replies of a batch. */
+static struct rp_span next_reply(struct rp_span *replies)
+{
+	struct rp_span to = {replies->data + sizeof(uint16_t), 0};
+	uint16_t length;
+	size_t bytes;
+
+	memcpy(&length, replies->data, sizeof(length));
+	bytes = sizeof(length) + (length + 1u) / 2 * 2;
+	*replies = (struct rp_span){replies->data + bytes, replies->length - bytes};
+	to.length = length;
+	return to;
+}
+
+static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
+	enum rp_queue_command type, struct rp_span rest, nats_done_fn *done)
+{
+	conn->nats->budget -= COMMAND_COST;
+	nats_submit(conn, &(struct nats_command){
+				  .type = type,
+				  .queue = b->definition->stream,
+				  .hash = b->definition->hash,
+				  .head = nats_buffer_span(&b->body),
+				  .rest = rest,
+				  .done = done,
+				  .argument = b->count,
+				  .data = nats_buffer_span(&b->replies),
+			  });
+	b->count = 0;
+	b->body.tail = b->replies.tail = 0;
+}
+
+/* ---- The results of publishes ---- */
+
+static json_t *publish_error_json(const struct nats_error *error, struct rp_span stream)
+{
+	json_t *json = nats_error_json(error);
+
+	json_object_set_new(json, "stream", json_stringn((const char *)stream.data, stream.length));
+	json_object_set_new(json, "seq", json_integer(0));
+	return json;
+}
+
+static void describe_refusal(struct nats_error *error, enum rp_qstatus status)
+{
+	if (status == RP_Q_QUEUE_DEPTH)
+		nats_fail(error, ERROR_FULL, "maximum messages exceeded: %s",
+			rp_qstatus_text(status));
+	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)
+		nats_fail(error, ERROR_FULL, "maximum bytes exceeded: %s", rp_qstatus_text(status));
+	else if (status == RP_Q_TOO_LARGE)
+		nats_fail(error, 400, 10054, "message size exceeds maximum allowed");
+	else if (status == RP_Q_UNREACHABLE)
+		nats_fail(error, ERROR_UNAVAILABLE,
+			"ringpost: the queue's dispatcher did not answer, so the message may or may not "
+			"be stored; publish the message again with a Nats-Msg-Id");
+	else
+		nats_fail(error, ERROR_UNAVAILABLE, "ringpost: %s", rp_qstatus_text(status));
+}
+
+static void on_refused(const struct nats_request *r, enum rp_qstatus status)
+{
+	/* Clients publish again by themselves after "no responders". */
+	bool transient = status == RP_Q_NO_DISPATCHER || status == RP_Q_STOPPING;
+	struct rp_nats_conn *conn = r->conn;
+	struct nats_error error;
+	bool unreported = false;
+	json_t *json;
+	char *text;
+
+	describe_refusal(&error, status);
+	json = publish_error_json(&error, r->command.queue);
+	text = json_dumps(json, JSON_COMPACT);
+	for (struct rp_span replies = r->command.data; replies.length > 0;) {
+		struct rp_span to = next_reply(&replies);
+
+		unreported |= to.length == 0;
+		if (transient && conn->wants_no_responders)
+			nats_send_no_responders(conn, to);
+		else
+			nats_send_reply(conn, to, nats_span(text));
+	}
+	free(text);
+	json_decref(json);
+	if (unreported)
+		NATS_WARN(conn->nats,
+			"queue %.*s refused messages from %s, which does not ask for confirmations: %s",
+			SPAN_ARGS(r->command.queue), conn->address, error.text);
+	conn->nats->counters.publishes_refused += r->command.argument;
+	/* A queue takes all of a batch or nothing, but may have room for single messages. */
+	conn->single_until_ns = conn->nats->now_ns + RP_NS_PER_S;
+}
+
+static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	uint8_t text[RP_NAME_BYTES_MAX + 96], *number = text;
+	bool duplicate = result->count >= r->command.argument;
+	/* If a policy has skipped some messages of the batch, the ids of the others are unknown. */
+	bool known =
+		result->first_id && (result->count == 0 || r->command.type != RP_QUEUE_PUBLISH);
+	uint64_t sequence = rp_route_idx_sequence(result->first_id);
+
+	if (result->status != RP_Q_OK) {
+		on_refused(r, result->status);
+		return;
+	}
+	r->conn->nats->counters.publishes += r->command.argument;
+	number = rp_span_write(rp_span_write(number, SPAN("{\"stream\":\"")), r->command.queue);
+	number = rp_span_write(number, SPAN("\",\"seq\":"));
+	for (struct rp_span replies = r->command.data; replies.length > 0; sequence++) {
+		uint8_t *end = nats_put_number(number, known ? sequence : 0);
+
+		if (duplicate)
+			end = rp_span_write(end, SPAN(",\"duplicate\":true"));
+		*end++ = '}';
+		nats_send_reply(r->conn, next_reply(&replies),
+			(struct rp_span){text, (size_t)(end - text)});
+	}
+}
+
+/* ---- Publishes ---- */
+
+static void publishes_flush(struct rp_nats_conn *conn, struct rp_span rest)
+{
+	struct nats_batch *b = &conn->nats->publishes;
+
+	if (b->count == 0)
+		return;
+	((struct rp_queue_publish *)b->body.data)->count = b->count;
+	batch_submit(conn, b, RP_QUEUE_PUBLISH, rest, on_published);
+}
+
+static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
+	const struct nats_error *error, struct rp_span stream)
+{
+	struct nats_reply reply;
+
+	conn->nats->counters.publishes_refused++;
+	conn->nats->counters.denials += error->code == 403;
+	conn->nats->budget -= COMMAND_COST;
+	nats_inbox_reserve(conn, m->reply, &reply);
+	if (reply.length == 0)
+		nats_send_violation(conn, "Publish", m->subject, error->text);
+	else if (error->code == 503)
+		nats_send_no_responders(conn, nats_reply_span(&reply));
+	else
+		nats_send_json(conn, nats_reply_span(&reply), publish_error_json(error, stream));
+	return false;
+}
+
+/* Makes the open batch one for the stream of the message's subject, or returns false. */
+static bool route(struct rp_nats_conn *conn, struct rp_span subject, struct nats_error *error)
+{
+	struct rp_nats *nats = conn->nats;
+	struct nats_batch *b = &nats->publishes;
+	const struct nats_pattern *p = b->definition ? b->route : NULL;
+	const char *why = NULL;
+
+	if (p && nats_equal(subject, b->subject))
+		return true;
+	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, false) ||
+		memchr(subject.data, '/', subject.length))
+		return nats_fail(error, ERROR_BAD_REQUEST,
+			"ringpost: a subject must have at most 255 bytes, and no wildcard, empty token or "
+			"slash");
+	if ((!p || !rp_subject_matches(p->text, subject)) &&
+		!(p = nats_index_find(nats, &nats->routes, subject)))
+		return nats_fail(error, ERROR_UNAVAILABLE,
+			"ringpost: no stream has this subject, and fan-out is not supported; create a "
+			"work-queue stream");
+	if (p->owner != b->definition) {
+		const struct nats_definition *d = p->owner;
+
+		if ((why = rp_rights_check_queue(conn->rights, d->stream)))
+			return nats_fail(error, ERROR_DENIED, "%s", why);
+		publishes_flush(conn, (struct rp_span){0});
+		b->definition = d;
+		b->permitted =
+			!rp_rights_check_publish(conn->rights, d->stream, (struct rp_span){0});
+	}
+	b->route = p;
+	if (!b->permitted)
+		why = rp_rights_check_publish(conn->rights, b->definition->stream, subject);
+	b->subject = why ? (struct rp_span){0} : subject;
+	return !why || nats_fail(error, ERROR_DENIED, "%s", why);
+}
+
+static struct rp_span trim(struct rp_span s)
+{
+	while (nats_skip(&s, SPAN(" ")) || nats_skip(&s, SPAN("\t")))
+		;
+	while (s.length > 0 && s.data[s.length - 1] <= ' ')
+		s.length--;
+	return s;
+}
+
+/* Finds the header Nats-Msg-Id, and refuses the headers that ask for a missing feature. */
+static bool check_headers(
+	struct rp_span headers, struct rp_span stream, struct rp_span *id, struct nats_error *error)
+{
+	static const char *const unsupported[] = {
+		"Expected-Last-", "Rollup", "TTL", "Batch-", "Schedule", "Incr"};
+
+	if (headers.length > UINT16_MAX)
+		return nats_fail(error, 400, 10097, "header size exceeds maximum allowed of 64k");
+	if (!nats_starts_with(headers, SPAN("NATS/1.0\r\n")) ||
+		memcmp(headers.data + headers.length - 4, "\r\n\r\n", 4) != 0)
+		return nats_fail(error, ERROR_BAD_REQUEST,
+			"ringpost: headers must start with the line NATS/1.0 and end with an empty line");
+	while (headers.data) {
+		struct rp_span value = rp_subject_cut(&headers, '\n'), name;
+
+		if (!nats_skip(&value, SPAN("Nats-")))
+			continue;
+		name = rp_subject_cut(&value, ':');
+		value = trim(value);
+		if (nats_equal(name, SPAN("Msg-Id")))
+			*id = value;
+		if (nats_equal(name, SPAN("Expected-Stream")) && !nats_equal(value, stream))
+			return nats_fail(error, 400, 10060, "expected stream does not match");
+		for (size_t i = 0; i < RP_ARRAY_SIZE(unsupported); i++) {
+			if (nats_starts_with(name, nats_span(unsupported[i])))
+				return nats_fail(error, ERROR_BAD_REQUEST,
+					"ringpost: the header Nats-%.*s is not supported",
+					SPAN_ARGS(name));
+		}
+	}
+	return id->length <= RP_QUEUE_ONCE_BYTES_MAX ||
+	       nats_fail(error, ERROR_BAD_REQUEST,
+		       "ringpost: Nats-Msg-Id must have at most %d bytes", RP_QUEUE_ONCE_BYTES_MAX);
+}
+
+static bool check_message(
+	struct rp_nats_conn *conn, const struct nats_message *m, struct rp_span *id)
+{
+	const struct nats_definition *d;
+	struct nats_error error;
+	const char *why;
+
+	if (conn->state >= CONN_REFUSING && m->reply.length > 0) {
+		nats_fail(&error, ERROR_UNAVAILABLE, "ringpost: the node is draining; reconnect");
+		return refuse(conn, m, &error, SPAN(""));
+	}
+	if (!route(conn, m->subject, &error))
+		return refuse(conn, m, &error, SPAN(""));
+	d = conn->nats->publishes.definition;
+	if (d->message_bytes_max && m->headers.length + m->payload.length > d->message_bytes_max)
+		nats_fail(&error, 400, 10054, "message size exceeds maximum allowed");
+	else if ((why = rp_rights_check_value(conn->rights, m->subject, m->payload)))
+		nats_fail(&error, ERROR_DENIED, "%s", why);
+	else if (m->headers.length == 0 || check_headers(m->headers, d->stream, id, &error))
+		return true;
+	return refuse(conn, m, &error, d->stream);
+}
+
+void nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
+{
+	struct rp_span content = {m->headers.data, m->headers.length + m->payload.length}, id = {0};
+	struct nats_batch *b = &conn->nats->publishes;
+	struct rp_message_header *header;
+
+	conn->published_ns = conn->nats->now_ns;
+	if (!check_message(conn, m, &id))
+		return;
+	if (id.length > 0) {
+		struct rp_queue_once *once;
+
+		publishes_flush(conn, (struct rp_span){0});
+		once = nats_buffer_append(NULL, &b->body, sizeof(*once) + id.length);
+		*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
+		rp_span_write((uint8_t *)(once + 1), id);
+	}
+	if (b->count++ == 0)
+		*(struct rp_queue_publish *)nats_buffer_append(NULL, &b->body,
+			sizeof(struct rp_queue_publish)) = (struct rp_queue_publish){.count = 1};
+	header = nats_buffer_append(NULL, &b->body, sizeof(*header) + m->subject.length);
+	*header = (struct rp_message_header){
+		.value_bytes = (uint32_t)m->payload.length,
+		.headers_bytes = (uint16_t)m->headers.length,
+		.key_bytes = (uint8_t)m->subject.length,
+	};
+	rp_span_write((uint8_t *)(header + 1), m->subject);
+	batch_add_reply(conn, b, m->reply);
+	if (id.length > 0)
+		batch_submit(conn, b, RP_QUEUE_PUBLISH_ONCE, content, on_published);
+	else if (content.length > COPY_BYTES_MAX || b->count == BATCH_COUNT_MAX ||
+		 b->body.tail >= BATCH_BYTES_MAX || conn->published_ns < conn->single_until_ns)
+		publishes_flush(conn, content);
+	else
+		rp_span_write(nats_buffer_append(NULL, &b->body, content.length), content);
+}
+
+/* ---- Acks ---- */
+
+static void on_acked(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	bool done = result->status == RP_Q_OK || result->status == RP_Q_NOT_FOUND;
+
+	/* A client does not repeat a failed ack, so the message would stay assigned for good. */
+	if (!done && r->command.type != RP_QUEUE_EXTEND)
+		nats_groups_restart(r->conn, r->command.queue);
+	for (struct rp_span replies = r->command.data; replies.length > 0;) {
+		if (done)
+			nats_send_reply(r->conn, next_reply(&replies), SPAN(""));
+		else
+			nats_send_no_responders(r->conn, next_reply(&replies));
+	}
+}
+
+static void acks_flush(struct rp_nats_conn *conn)
+{
+	struct nats_batch *b = &conn->nats->acks;
+
+	/* A worker publishes its result before it acks the input, and expects that order. */
+	publishes_flush(conn, (struct rp_span){0});
+	if (b->count > 0)
+		batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
+}
+
+/* Makes the open batch one for the consumer of an ack subject. Returns NULL, or the refusal. */
+static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
+{
+	struct rp_span rest = subject, key, stream;
+	struct nats_batch *b = &conn->nats->acks;
+	const char *why = "ringpost: the consumer of this ack subject does not exist";
+	uint64_t epoch;
+
+	if (b->count > 0)
+		acks_flush(conn);
+	b->definition = NULL;
+	if (!nats_skip(&rest, SPAN("$JS.ACK._.")) ||
+		!nats_number(rp_subject_cut(&rest, '.'), &epoch) || epoch > RP_EPOCH_MAX ||
+		!rest.data)
+		return why;
+	key = stream = rp_subject_cut(&rest, '.');
+	key.length += 1 + rp_subject_cut(&rest, '.').length;
+	if (!rest.data)
+		return why;
+	if (nats_check_consume(conn, stream)) {
+		conn->nats->counters.denials++;
+		return nats_check_consume(conn, stream);
+	}
+	b->definition = nats_catalog_consumer(conn->nats, key);
+	b->epoch = epoch;
+	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
+	return b->definition ? NULL : why;
+}
+
+static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span reply)
+{
+	struct nats_batch *b = &conn->nats->acks;
+	struct rp_queue_range *range;
+
+	/* As in JetStream, an ack counts from any connection, and also after a redelivery. */
+	if (b->count == 0)
+		*(struct rp_queue_ack *)nats_buffer_append(
+			NULL, &b->body, sizeof(struct rp_queue_ack)) =
+			(struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER};
+	range = (struct rp_queue_range *)(b->body.data + b->body.tail) - 1;
+	if (b->count++ == 0 || range->first_id + range->count != id) {
+		range = nats_buffer_append(NULL, &b->body, sizeof(*range));
+		*range = (struct rp_queue_range){.first_id = id};
+	}
+	range->count++;
+	if (reply.length > 0)
+		batch_add_reply(conn, b, reply);
+	if (b->count == 4 * BATCH_COUNT_MAX)
+		acks_flush(conn);
+}
+
+/* Reads the argument of -NAK, which is empty or {"delay": NANOSECONDS}. */
+static uint32_t nak_delay_ms(struct rp_span argument)
+{
+	json_t *json = argument.length > 0 && argument.length <= 128
+			       ? json_loadb((const char *)argument.data, argument.length, 0, NULL)
+			       : NULL;
+	uint64_t delay_ms = (nats_positive(json, "delay") + RP_NS_PER_MS - 1) / RP_NS_PER_MS;
+
+	json_decref(json);
+	return (uint32_t)RP_MIN(delay_ms, UINT32_MAX);
+}
+
+/* Executes -NAK, +WPI or +TERM. Returns false for any other payload. */
+static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_message *m)
+{
+	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_ANY_CONSUMER};
+	struct rp_span argument = m->payload, reason = {0};
+	struct nats_batch *b = &conn->nats->acks;
+	enum rp_queue_command type;
+
+	if (nats_skip(&argument, SPAN("-NAK"))) {
+		type = RP_QUEUE_RETRY;
+		ref.delay_ms = nak_delay_ms(argument);
+	} else if (nats_skip(&argument, SPAN("+TERM"))) {
+		type = RP_QUEUE_DISCARD;
+		reason = trim(argument);
+		reason.length = RP_MIN(reason.length, 256u);
+	} else if (nats_equal(argument, SPAN("+WPI"))) {
+		type = RP_QUEUE_EXTEND;
+	} else {
+		return false;
+	}
+	conn->unacked -= conn->unacked > 0 && type != RP_QUEUE_EXTEND;
+	acks_flush(conn);
+	memcpy(nats_buffer_append(NULL, &b->body, sizeof(ref)), &ref, sizeof(ref));
+	batch_add_reply(conn, b, m->reply);
+	batch_submit(conn, b, type, reason, on_acked);
+	return true;
+}
+
+/* Returns NULL, or the reason for which the ack is refused. */
+static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
+{
+	struct nats_batch *b = &conn->nats->acks;
+	struct rp_span rest = m->subject, next = m->payload;
+	const char *why;
+	uint64_t id;
+
+	if ((!b->definition || !nats_starts_with(rest, b->subject)) &&
+		(why = acks_open(conn, rest)))
+		return why;
+	nats_skip(&rest, b->subject);
+	rp_subject_cut(&rest, '.');
+	if (!nats_number(rp_subject_cut(&rest, '.'), &id) || id > RP_SEQUENCE_MAX)
+		return "ringpost: the ack subject has no valid sequence number";
+	id = rp_route_idx_pack((uint32_t)b->epoch, id);
+	if (next.length == 0 || nats_equal(next, SPAN("+ACK")) || nats_equal(next, SPAN("+OK"))) {
+		acks_add(conn, id, m->reply);
+	} else if (nats_skip(&next, SPAN("+NXT"))) {
+		acks_add(conn, id, (struct rp_span){0});
+		nats_pull(conn, nats_span(b->definition->key), m->reply, trim(next));
+	} else {
+		return settle(conn, id, m)
+			       ? NULL
+			       : "ringpost: an ack must be +ACK, -NAK, +WPI, +TERM or +NXT";
+	}
+	conn->unacked -= conn->unacked > 0;
+	return NULL;
+}
+
+void nats_ack(struct rp_nats_conn *conn, const struct nats_message *m)
+{
+	const char *why = ack(conn, m);
+	struct nats_reply reply;
+
+	conn->nats->counters.acks++;
+	if (!why)
+		return;
+	conn->nats->budget -= COMMAND_COST;
+	nats_inbox_reserve(conn, m->reply, &reply);
+	if (reply.length > 0)
+		nats_send_no_responders(conn, nats_reply_span(&reply));
+	else
+		nats_send_violation(conn, "Publish", m->subject, why);
+}
+
+void nats_batches_flush(struct rp_nats_conn *conn)
+{
+	acks_flush(conn);
+	conn->nats->publishes.definition = conn->nats->acks.definition = NULL;
+}

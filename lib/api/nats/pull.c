@@ -1,0 +1,766 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Serves pull requests. See pull_priv.h. */
+
+#include <api/nats/catalog_priv.h>
+#include <api/nats/inbox_priv.h>
+#include <api/nats/pull_priv.h>
+#include <api/nats/request_priv.h>
+#include <api/nats/schema_priv.h>
+
+#define GROUPS_PER_CONNECTION_MAX 256
+#define GROUPS_PER_NODE_MAX 32768
+#define PULLS_PER_CONNECTION_MAX 1024
+#define REQUEST_BYTES_MAX 512
+#define CREDIT_MAX 4096
+#define HEARTBEAT_NS_MIN (50 * RP_NS_PER_MS)
+/* A request with no_wait ends after this time if the dispatcher does not answer. */
+#define NO_WAIT_NS (5 * RP_NS_PER_S)
+#define RETRY_NS (50 * RP_NS_PER_MS)
+
+#define STATUS_TIMEOUT "408 Request Timeout"
+
+/* ---- Pull requests ---- */
+
+static struct nats_pull *pull_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct nats_pull, link);
+}
+
+static void pull_free(struct nats_pull *pull)
+{
+	struct nats_group *g = pull->group;
+
+	nats_timer_set(g->conn->nats, &pull->timer, RP_NEVER);
+	rp_list_remove(&pull->link);
+	rp_list_remove(&pull->by_inbox);
+	g->pull_count--;
+	g->conn->pull_count--;
+	nats_charge(g->conn, -(int64_t)sizeof(*pull));
+	free(pull);
+}
+
+/* Ends a request with a status. With `pending`, the status also says how much was not delivered. */
+static void pull_end(struct nats_pull *pull, const char *status, bool pending)
+{
+	struct rp_nats_conn *conn = pull->group->conn;
+	struct rp_span to = nats_reply_span(&pull->reply);
+
+	if (pull->inbox && pending)
+		nats_send_status(conn, to,
+			"%s\r\nNats-Pending-Messages: %" PRIu64 "\r\nNats-Pending-Bytes: %" PRIu64,
+			status, pull->left, pull->bytes_left);
+	else if (pull->inbox)
+		nats_send_status(conn, to, "%s", status);
+	if (pull->inbox)
+		nats_inbox_count(conn, pull->inbox);
+	nats_wake_group(pull->group);
+	pull_free(pull);
+}
+
+static void on_pull_timer(struct nats_timer *timer)
+{
+	struct nats_pull *pull = RP_CONTAINER_OF(timer, struct nats_pull, timer);
+	struct nats_group *g = pull->group;
+	struct rp_nats *nats = g->conn->nats;
+
+	if (nats->now_ns >= pull->expires_ns) {
+		pull_end(pull, STATUS_TIMEOUT, true);
+		return;
+	}
+	if (pull->inbox && nats->now_ns >= pull->heartbeat_at_ns) {
+		pull->heartbeat_at_ns = nats->now_ns + pull->heartbeat_ns;
+		nats_send_status(g->conn, nats_reply_span(&pull->reply),
+			"100 Idle Heartbeat\r\nNats-Last-Consumer: %" PRIu64
+			"\r\nNats-Last-Stream: %" PRIu64,
+			g->sequence, rp_route_idx_sequence(g->last_id));
+		nats_inbox_count(g->conn, pull->inbox);
+	}
+	if (pull->inbox)
+		nats_timer_set(nats, timer, RP_MIN(pull->expires_ns, pull->heartbeat_at_ns));
+}
+
+/* ---- Groups ---- */
+
+static struct nats_group *group_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct nats_group, link);
+}
+
+static struct nats_group *group_by_handle(const struct rp_nats *nats, uint64_t handle)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&nats->groups, handle);
+
+	return n ? RP_CONTAINER_OF(n, struct nats_group, by_handle) : NULL;
+}
+
+static void group_set_state(struct nats_group *g, enum group_state state)
+{
+	if (g->state != GROUP_CLOSING)
+		g->state = state;
+	nats_wake_group(g);
+}
+
+static void on_retry_timer(struct nats_timer *timer)
+{
+	nats_wake_group(RP_CONTAINER_OF(timer, struct nats_group, retry));
+}
+
+static void group_pause(struct nats_group *g)
+{
+	nats_timer_set(g->conn->nats, &g->retry, g->conn->nats->now_ns + RETRY_NS);
+}
+
+/* Returns the connection's group for a consumer, or NULL if a limit forbids a new group. */
+static struct nats_group *group_open(struct rp_nats_conn *conn, struct nats_definition *d)
+{
+	struct rp_span key = nats_span(d->key);
+	struct rp_nats *nats = conn->nats;
+	uint64_t random = rp_rand_u64(&nats->rand);
+	struct nats_group *g;
+	struct rp_list *n;
+
+	nats->budget -= 4 * conn->group_count;
+	rp_list_foreach (n, &conn->groups) {
+		if (group_of(n)->definition == d)
+			return group_of(n);
+	}
+	if (conn->group_count >= GROUPS_PER_CONNECTION_MAX ||
+		nats->config.node->consumers >= GROUPS_PER_NODE_MAX)
+		return NULL;
+	g = nats_alloc(sizeof(*g) + key.length);
+	*g = (struct nats_group){
+		.conn = conn,
+		.definition = d,
+		.hash = d->hash,
+		.queue = {g->text, d->stream.length},
+		.key = {g->text, key.length},
+	};
+	rp_span_write(g->text, key);
+	memcpy(g->uuid, conn->uuid, RP_UUID_BYTES);
+	memcpy(g->uuid + RP_UUID_BYTES - sizeof(random), &random, sizeof(random));
+	rp_list_init(&g->work);
+	rp_list_init(&g->unwritten);
+	rp_list_init(&g->pulls);
+	nats_timer_init(&g->retry, on_retry_timer);
+	rp_list_push_back(&conn->groups, &g->link);
+	rp_list_push_back(&d->groups, &g->by_definition);
+	conn->group_count++;
+	nats->config.node->consumers++;
+	nats_charge(conn, (int64_t)(sizeof(*g) + key.length));
+	return g;
+}
+
+/* Ignores the further callbacks of the group's subscription. */
+static void group_drop_handle(struct nats_group *g)
+{
+	if (g->by_handle.key)
+		rp_hmap_remove(&g->conn->nats->groups, &g->by_handle);
+	g->by_handle.key = 0;
+	g->recalled = false;
+	rp_list_unlink(&g->unwritten);
+}
+
+static void group_free(struct nats_group *g)
+{
+	struct rp_nats_conn *conn = g->conn;
+
+	while (!rp_list_empty(&g->pulls))
+		pull_free(pull_of(g->pulls.next));
+	group_drop_handle(g);
+	nats_timer_set(conn->nats, &g->retry, RP_NEVER);
+	rp_list_remove(&g->link);
+	rp_list_remove(&g->by_definition);
+	rp_list_remove(&g->work);
+	conn->group_count--;
+	conn->nats->config.node->consumers--;
+	nats_charge(conn, -(int64_t)(sizeof(*g) + g->key.length));
+	free(g);
+}
+
+/* Ends the group's requests. The next step unsubscribes, after the acks that are still waiting. */
+static void group_close(struct nats_group *g, const char *status, enum rp_queue_close how)
+{
+	if (g->state == GROUP_CLOSING)
+		return;
+	while (!rp_list_empty(&g->pulls))
+		pull_end(pull_of(g->pulls.next), status, strcmp(status, STATUS_TIMEOUT) == 0);
+	rp_list_unlink(&g->by_definition);
+	g->definition = NULL;
+	g->close = how;
+	group_set_state(g, GROUP_CLOSING);
+}
+
+/* Subscribes with the group's UUID, which replaces an earlier subscription and keeps its messages.
+ */
+static void group_subscribe(struct nats_group *g)
+{
+	struct rp_nats *nats = g->conn->nats;
+	struct rp_queue_subscription request = {
+		.handle = ++nats->serial,
+		.name = g->queue,
+		.start_revision = g->next_event ? g->next_event - 1 : 0,
+		.settings = nats_span(g->definition->settings),
+		.unrecorded = true,
+		.client = rp_client_info_of(g->conn->address, rp_rights_user(g->conn->rights)),
+	};
+	uint64_t old_handle = g->by_handle.key;
+
+	memcpy(request.uuid, g->uuid, RP_UUID_BYTES);
+	group_drop_handle(g);
+	rp_hmap_add(&nats->groups, &g->by_handle, request.handle);
+	g->reconfigured = false;
+	g->state = GROUP_ATTACHING;
+	if (nats->service->subscribe(nats->service, &request) == 0)
+		return;
+	/* The earlier subscription still exists, and the group may have to close it. */
+	group_drop_handle(g);
+	if (old_handle)
+		rp_hmap_add(&nats->groups, &g->by_handle, old_handle);
+	group_set_state(g, GROUP_DETACHED);
+}
+
+/* ---- Credit ---- */
+
+static void on_pull_result(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	struct nats_group *g = group_by_handle(r->conn->nats, r->command.argument);
+
+	if (!g || g->state != GROUP_PULLING)
+		return;
+	g->settled_event = result->first_id;
+	if (result->status != RP_Q_OK) {
+		g->end_event = 0;
+		group_pause(g);
+	}
+	group_set_state(g, result->status == RP_Q_OK ? GROUP_SETTLING : GROUP_IDLE);
+}
+
+/* Returns the number of messages that the group's requests can take, and frees detached requests.
+ */
+static uint64_t group_demand(struct nats_group *g, bool *hurried)
+{
+	struct rp_list *n, *next;
+	uint64_t demand = 0;
+
+	rp_list_foreach_safe (n, next, &g->pulls) {
+		struct nats_pull *pull = pull_of(n);
+		/* The sizes are not known in advance, so the last message serves as an estimate. */
+		uint64_t fitting = !pull->limits_bytes ? CREDIT_MAX
+				   : g->message_bytes  ? pull->bytes_left / g->message_bytes + 1
+						       : 1;
+
+		if (!pull->inbox) {
+			pull_free(pull);
+			continue;
+		}
+		demand = RP_MIN(demand + RP_MIN(pull->left, fitting), CREDIT_MAX);
+		*hurried |= pull->asked = pull->hurried;
+	}
+	return demand;
+}
+
+static void group_send_credit(struct nats_group *g)
+{
+	struct rp_nats_conn *conn = g->conn;
+	bool hurried = false;
+	struct rp_queue_pull body = {.end_event = g->next_event + 2 * group_demand(g, &hurried)};
+
+	if (conn->state != CONN_OPEN) {
+		body.end_event = g->next_event;
+		hurried = false;
+	} else if (body.end_event > RP_MAX(g->end_event, g->next_event) &&
+		   nats_buffer_span(&conn->output).length > OUTPUT_CONGESTED_BYTES) {
+		conn->starved = true;
+		return;
+	}
+	if (!hurried && g->end_event && body.end_event == RP_MAX(g->end_event, g->next_event))
+		return;
+	memcpy(body.consumer, g->uuid, RP_UUID_BYTES);
+	g->end_event = body.end_event;
+	g->state = GROUP_PULLING;
+	nats_submit(conn, &(struct nats_command){
+				  .type = RP_QUEUE_PULL,
+				  .queue = g->queue,
+				  .hash = g->hash,
+				  .head = {(const uint8_t *)&body, sizeof(body)},
+				  .done = on_pull_result,
+				  .argument = g->by_handle.key,
+			  });
+}
+
+/* Ends the hurried requests if the dispatcher has left some of the last credit unused. */
+static void group_settle(struct nats_group *g)
+{
+	struct rp_list *n, *next;
+
+	g->state = GROUP_IDLE;
+	if (g->settled_event == 0 || g->settled_event >= g->end_event)
+		return;
+	rp_list_foreach_safe (n, next, &g->pulls) {
+		if (pull_of(n)->asked)
+			pull_end(pull_of(n), "404 No Messages", false);
+	}
+}
+
+void nats_group_step(struct nats_group *g)
+{
+	struct rp_nats_conn *conn = g->conn;
+	struct rp_queue_service *service = conn->nats->service;
+	uint64_t handle = g->by_handle.key;
+
+	if (!g->definition)
+		group_close(g, "409 Consumer Deleted", RP_QUEUE_CLOSE_LEFT);
+	/* A subscription must not overtake the acks that wait for the service. */
+	if ((g->state == GROUP_CLOSING || g->state == GROUP_DETACHED) && conn->deferred > 0) {
+		nats_wake_group(g);
+		return;
+	}
+	if (g->state == GROUP_CLOSING) {
+		group_drop_handle(g);
+		if (handle)
+			service->unsubscribe(service, g->hash, handle, g->close);
+		group_free(g);
+		nats_resume(conn);
+		return;
+	}
+	/* The events are already in the connection's output, so none can be dropped. */
+	if (g->recalled) {
+		g->recalled = false;
+		service->recalled(service, g->hash, handle, 0);
+	}
+	if (g->state == GROUP_SETTLING && g->next_event >= g->settled_event)
+		group_settle(g);
+	if (rp_wheel_armed(&g->retry.node) || g->state == GROUP_CLOSING)
+		return;
+	if ((g->state == GROUP_DETACHED || g->reconfigured) && conn->state == CONN_OPEN)
+		group_subscribe(g);
+	else if (g->state == GROUP_IDLE)
+		group_send_credit(g);
+}
+
+/* ---- Requests from the client ---- */
+
+/* Parses a request into `pull`, where `expires_ns` is a duration. Returns NULL, or a status. */
+static const char *pull_parse(struct nats_pull *pull, struct rp_span body)
+{
+	const char *status = NULL;
+	json_t *request;
+
+	if (body.length == 0 || nats_number(body, &pull->left))
+		return NULL;
+	request = body.length <= REQUEST_BYTES_MAX
+			  ? json_loadb((const char *)body.data, body.length, 0, NULL)
+			  : NULL;
+	pull->left = nats_positive(request, "batch");
+	pull->bytes_left = nats_positive(request, "max_bytes");
+	pull->expires_ns = nats_positive(request, "expires");
+	pull->heartbeat_ns = nats_positive(request, "idle_heartbeat");
+	pull->no_wait = json_is_true(json_object_get(request, "no_wait"));
+	if (!json_is_object(request))
+		status = "400 Bad Request - the body is not a JSON object of at most 512 bytes";
+	else if (pull->expires_ns && pull->heartbeat_ns > pull->expires_ns / 2)
+		status = "400 Bad Request - heartbeat value too large";
+	else if (!nats_is_unset(json_object_get(request, "group")) ||
+		 !nats_is_unset(json_object_get(request, "min_pending")) ||
+		 !nats_is_unset(json_object_get(request, "min_ack_pending")))
+		status = "400 Bad Request - priority groups are not supported";
+	json_decref(request);
+	return status;
+}
+
+/* Sends a status and returns false if the request exceeds a limit of the consumer. */
+static bool pull_fits(
+	struct rp_nats_conn *conn, const struct nats_pull *pull, const struct nats_definition *d)
+{
+	struct rp_span to = nats_reply_span(&pull->reply);
+
+	if (d->batch_max && pull->left > d->batch_max)
+		nats_send_status(
+			conn, to, "409 Exceeded MaxRequestBatch of %" PRIu64, d->batch_max);
+	else if (d->expires_ns_max && pull->expires_ns > d->expires_ns_max)
+		nats_send_status(conn, to, "409 Exceeded MaxRequestExpires of %" PRIu64 "ms",
+			d->expires_ns_max / (uint64_t)RP_NS_PER_MS);
+	else if (d->bytes_max && pull->bytes_left > d->bytes_max)
+		nats_send_status(
+			conn, to, "409 Exceeded MaxRequestMaxBytes of %" PRIu64, d->bytes_max);
+	else
+		return true;
+	return false;
+}
+
+static void pull_add(struct nats_group *g, const struct nats_pull *parsed)
+{
+	struct nats_pull *pull = nats_alloc(sizeof(*pull));
+	struct rp_nats *nats = g->conn->nats;
+	uint64_t wait_ns = parsed->expires_ns ? parsed->expires_ns
+			   : parsed->no_wait  ? NO_WAIT_NS
+					      : 0;
+
+	*pull = *parsed;
+	pull->group = g;
+	pull->left = RP_MAX(pull->left, 1u);
+	pull->limits_bytes = pull->bytes_left > 0;
+	pull->hurried = pull->no_wait && !pull->expires_ns;
+	pull->expires_ns = wait_ns ? nats->now_ns + wait_ns : RP_NEVER;
+	pull->heartbeat_at_ns = RP_NEVER;
+	if (pull->heartbeat_ns) {
+		pull->heartbeat_ns = RP_MAX(pull->heartbeat_ns, HEARTBEAT_NS_MIN);
+		pull->heartbeat_at_ns = nats->now_ns + pull->heartbeat_ns;
+	}
+	nats_timer_init(&pull->timer, on_pull_timer);
+	nats_timer_set(nats, &pull->timer, RP_MIN(pull->expires_ns, pull->heartbeat_at_ns));
+	rp_list_push_back(&g->pulls, &pull->link);
+	rp_list_push_back(&pull->inbox->pulls, &pull->by_inbox);
+	g->pull_count++;
+	g->conn->pull_count++;
+	nats_charge(g->conn, sizeof(*pull));
+	nats_wake_group(g);
+}
+
+/* Adds a request to its group, or sends a status and returns false. */
+static bool pull_admit(
+	struct rp_nats_conn *conn, struct nats_pull *pull, struct rp_span key, struct rp_span body)
+{
+	struct nats_definition *d = nats_catalog_consumer(conn->nats, key);
+	struct rp_span to = nats_reply_span(&pull->reply);
+	const char *why = nats_check_consume(conn, rp_subject_cut(&key, '.'));
+	struct nats_group *g;
+
+	if (why) {
+		conn->nats->counters.denials++;
+		nats_send_status(conn, to, "403 %s", why);
+	} else if (!d) {
+		nats_send_no_responders(conn, to);
+	} else if ((why = pull_parse(pull, body))) {
+		nats_send_status(conn, to, "%s", why);
+	} else if (!pull_fits(conn, pull, d)) {
+		return false;
+	} else if (!(g = group_open(conn, d))) {
+		nats_send_status(conn, to, "409 Exceeded the consumers of a connection or a node");
+	} else if (g->pull_count >= d->waiting_max ||
+		   conn->pull_count >= PULLS_PER_CONNECTION_MAX) {
+		nats_send_status(conn, to, "409 Exceeded MaxWaiting");
+	} else {
+		pull_add(g, pull);
+		return true;
+	}
+	return false;
+}
+
+void nats_pull(
+	struct rp_nats_conn *conn, struct rp_span key, struct rp_span reply, struct rp_span body)
+{
+	struct nats_pull pull = {0};
+
+	conn->nats->counters.pulls++;
+	conn->nats->budget -= 1024;
+	pull.inbox = nats_inbox_find(conn, reply, &pull.reply);
+	if (pull.inbox && conn->state < CONN_PARTING && !pull_admit(conn, &pull, key, body))
+		nats_inbox_count(conn, pull.inbox);
+}
+
+/* ---- Deliveries ---- */
+
+/*
+ * The parts of a delivery's ack subjects that its messages share. An ack subject has the form
+ * $JS.ACK._.EPOCH.STREAM.CONSUMER.DELIVERIES.SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING. The epoch
+ * stands where nats-server has a hash of the account, and completes the sequence to a message id.
+ */
+struct ack_subject {
+	struct rp_span start, time;
+	uint8_t text[2 * RP_NAME_BYTES_MAX + 96];
+};
+
+static void ack_subject_init(
+	struct ack_subject *a, const struct nats_group *g, const struct rp_queue_delivery *d)
+{
+	const struct rp_nats *nats = g->conn->nats;
+	uint8_t *p = rp_span_write(a->text, SPAN("$JS.ACK._."));
+
+	p = nats_put_number(p, rp_route_idx_epoch(d->first_id));
+	*p++ = '.';
+	p = rp_span_write(p, g->key);
+	*p++ = '.';
+	p = nats_put_number(p, d->deliveries);
+	*p++ = '.';
+	a->start = (struct rp_span){a->text, (size_t)(p - a->text)};
+	a->time.data = p;
+	*p++ = '.';
+	p = nats_put_number(p, nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - d->age_ns);
+	*p++ = '.';
+	a->time.length = (size_t)(p - a->time.data);
+}
+
+/* Other protocols may store headers that a NATS client cannot parse, such as those of a job. */
+static struct rp_span nats_headers(const struct rp_nats_conn *conn, const struct rp_message *m)
+{
+	struct rp_span h = m->headers;
+
+	return conn->wants_headers && nats_starts_with(h, SPAN("NATS/1.0\r\n")) &&
+			       memcmp(h.data + h.length - 4, "\r\n\r\n", 4) == 0
+		       ? h
+		       : (struct rp_span){0};
+}
+
+/* Sends a message, unless the message exceeds the bytes that the request has left. */
+static bool send_message(struct nats_pull *pull, const struct ack_subject *a, uint64_t id,
+	uint64_t pending, const struct rp_message *m)
+{
+	struct nats_group *g = pull->group;
+	struct rp_span headers = nats_headers(g->conn, m);
+	size_t bytes = headers.length + m->value.length;
+	uint8_t *p = nats_output_reserve(
+		g->conn, m->key.length + SID_BYTES_MAX + a->start.length + bytes + 160);
+	const uint8_t *ack;
+
+	p = headers.length ? rp_span_write(p, SPAN("HMSG ")) : rp_span_write(p, SPAN("MSG "));
+	/* A message key from another protocol must not be able to end the line. */
+	for (size_t i = 0; i < m->key.length; i++)
+		*p++ = m->key.data[i] > ' ' ? m->key.data[i] : '_';
+	*p++ = ' ';
+	p = rp_span_write(p, pull->inbox->sid);
+	*p++ = ' ';
+	ack = p;
+	p = nats_put_number(rp_span_write(p, a->start), rp_route_idx_sequence(id));
+	*p++ = '.';
+	p = nats_put_number(rp_span_write(nats_put_number(p, g->sequence + 1), a->time), pending);
+	g->message_bytes = m->key.length + (size_t)(p - ack) + bytes;
+	if (pull->limits_bytes && g->message_bytes > pull->bytes_left)
+		return false;
+	if (headers.length) {
+		*p++ = ' ';
+		p = nats_put_number(p, headers.length);
+	}
+	*p++ = ' ';
+	p = rp_span_write(nats_put_number(p, bytes), SPAN("\r\n"));
+	p = rp_span_write(rp_span_write(p, headers), m->value);
+	nats_output_commit(g->conn, rp_span_write(p, SPAN("\r\n")));
+	return true;
+}
+
+static void pull_on_sent(struct nats_pull *pull)
+{
+	struct nats_group *g = pull->group;
+
+	pull->left--;
+	pull->bytes_left -= pull->limits_bytes ? g->message_bytes : 0;
+	pull->hurried = pull->no_wait;
+	if (pull->heartbeat_ns)
+		pull->heartbeat_at_ns = g->conn->nats->now_ns + pull->heartbeat_ns;
+	nats_inbox_count(g->conn, pull->inbox);
+	if (pull->left == 0 && pull->bytes_left > 0)
+		pull_end(pull, "409 Batch Completed", true);
+	else if (pull->left == 0)
+		pull_free(pull);
+}
+
+/* Gives a message to the oldest request that can take it. Returns false if there is none. */
+static bool deliver(struct nats_group *g, const struct ack_subject *a, uint64_t id,
+	uint64_t pending, const struct rp_message *m)
+{
+	while (!rp_list_empty(&g->pulls)) {
+		struct nats_pull *pull = pull_of(g->pulls.next);
+
+		if (pull->inbox && send_message(pull, a, id, pending, m)) {
+			g->sequence++;
+			g->last_id = id;
+			g->conn->unacked++;
+			g->conn->nats->counters.deliveries++;
+			pull_on_sent(pull);
+			return true;
+		}
+		pull_end(pull, "409 Message Size Exceeds MaxBytes", true);
+	}
+	return false;
+}
+
+static void on_returned(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	if (result->status != RP_Q_OK && result->status != RP_Q_NOT_FOUND &&
+		result->status != RP_Q_NOT_HOLDER)
+		nats_groups_restart(r->conn, r->command.queue);
+}
+
+static void give_back(struct nats_group *g, uint64_t id)
+{
+	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_UNSEEN};
+
+	memcpy(ref.consumer, g->uuid, RP_UUID_BYTES);
+	nats_submit(g->conn, &(struct nats_command){
+				     .type = RP_QUEUE_RETRY,
+				     .queue = g->queue,
+				     .hash = g->hash,
+				     .head = {(const uint8_t *)&ref, sizeof(ref)},
+				     .done = on_returned,
+			     });
+}
+
+/* Remembers to report the group's events once the present output has been sent. */
+static void mark_unwritten(struct nats_group *g)
+{
+	struct rp_nats_conn *conn = g->conn;
+
+	g->mark_event = g->next_event - 2;
+	g->mark_offset = conn->sent_bytes + nats_buffer_span(&conn->output).length;
+	rp_list_push_back(&conn->unwritten, &g->unwritten);
+}
+
+static void note_event(struct nats_group *g, uint64_t last_event)
+{
+	g->next_event = last_event + 2;
+	if (rp_list_empty(&g->unwritten))
+		mark_unwritten(g);
+	nats_wake_output(g->conn);
+	nats_wake_group(g);
+}
+
+void nats_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
+{
+	struct rp_nats *nats = ctx;
+	struct nats_group *g = group_by_handle(nats, handle);
+	const uint8_t *at = d->batch.data;
+	struct ack_subject subject;
+
+	/* A detached group subscribes again, and then gets these messages anew. */
+	if (!g || g->state == GROUP_DETACHED)
+		return;
+	nats->in_callback = true;
+	ack_subject_init(&subject, g, d);
+	for (uint32_t i = 0; i < d->count; i++, at += rp_message_bytes(at)) {
+		struct rp_message m = rp_message_read(at);
+		uint64_t pending = (uint64_t)d->remaining + d->count - 1 - i;
+
+		if (!deliver(g, &subject, d->first_id + i, pending, &m))
+			give_back(g, d->first_id + i);
+	}
+	nats->in_callback = false;
+	note_event(g, d->first_event + 2ull * (d->count - 1));
+}
+
+void nats_on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
+{
+	struct nats_group *g = group_by_handle(ctx, handle);
+
+	if (!g || g->state == GROUP_DETACHED)
+		return;
+	/* NATS cannot tell a client that a message is revoked. Id 0 follows every attach. */
+	if (id == 0) {
+		g->end_event = 0;
+		if (g->state != GROUP_PULLING)
+			group_set_state(g, GROUP_IDLE);
+	} else {
+		g->conn->unacked -= g->conn->unacked > 0;
+	}
+	note_event(g, event);
+}
+
+void nats_on_recall(void *ctx, uint64_t handle)
+{
+	struct nats_group *g = group_by_handle(ctx, handle);
+
+	if (g) {
+		g->recalled = true;
+		nats_wake_group(g);
+	}
+}
+
+void nats_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
+{
+	struct nats_group *g = group_by_handle(ctx, handle);
+
+	if (!g)
+		return;
+	group_drop_handle(g);
+	group_pause(g);
+	group_set_state(g, GROUP_DETACHED);
+	if (reason == RP_QUEUE_END_LIMIT)
+		group_close(
+			g, "409 Exceeded the queues or consumers of the node", RP_QUEUE_CLOSE_LEFT);
+}
+
+/* ---- All groups of a connection ---- */
+
+void nats_groups_wake(struct rp_nats_conn *conn)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &conn->groups)
+		nats_wake_group(group_of(n));
+}
+
+void nats_groups_written(struct rp_nats_conn *conn)
+{
+	struct rp_queue_service *service = conn->nats->service;
+
+	while (!rp_list_empty(&conn->unwritten)) {
+		struct nats_group *g =
+			rp_list_entry(conn->unwritten.next, struct nats_group, unwritten);
+		uint64_t event = g->mark_event;
+
+		if (g->mark_offset > conn->sent_bytes)
+			break;
+		rp_list_unlink(&g->unwritten);
+		if (g->next_event > event + 2)
+			mark_unwritten(g);
+		service->written(service, g->hash, g->by_handle.key, event);
+	}
+	if (conn->starved && nats_buffer_span(&conn->output).length <= OUTPUT_CONGESTED_BYTES) {
+		conn->starved = false;
+		nats_groups_wake(conn);
+	}
+}
+
+void nats_groups_check_rights(struct rp_nats_conn *conn)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &conn->groups) {
+		if (nats_check_consume(conn, group_of(n)->queue))
+			group_close(group_of(n), "403 the permission to consume was withdrawn",
+				RP_QUEUE_CLOSE_LEFT);
+	}
+}
+
+void nats_groups_restart(struct rp_nats_conn *conn, struct rp_span queue)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &conn->groups) {
+		if (!nats_equal(group_of(n)->queue, queue))
+			continue;
+		group_of(n)->next_event = 0;
+		/* The pause lets one restart cover a series of failed acks. */
+		if (!rp_wheel_armed(&group_of(n)->retry.node))
+			group_pause(group_of(n));
+		group_set_state(group_of(n), GROUP_DETACHED);
+	}
+}
+
+bool nats_groups_are_quiet(const struct rp_nats_conn *conn)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &conn->groups) {
+		const struct nats_group *g = group_of(n);
+
+		if (g->state == GROUP_PULLING || g->state == GROUP_SETTLING ||
+			(g->state == GROUP_IDLE && g->end_event > g->next_event))
+			return false;
+	}
+	return true;
+}
+
+void nats_groups_close(struct rp_nats_conn *conn, enum rp_queue_close how)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &conn->groups)
+		group_close(group_of(n), STATUS_TIMEOUT, how);
+}
+
+void nats_groups_free(struct rp_nats_conn *conn)
+{
+	while (!rp_list_empty(&conn->groups))
+		group_free(group_of(conn->groups.next));
+}

@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Pull requests and deliveries.
+ *
+ * A group turns the open pull requests of one connection for one consumer into credit at the
+ * queue's dispatcher. The listener stores no messages. A message that arrives after its request has
+ * ended goes back to the queue, and that delivery is not counted.
+ */
+
+#include <api/nats/state_priv.h>
+
+/**
+ * Executes a pull request.
+ *
+ * @param key "STREAM.CONSUMER".
+ * @param body Empty, a number of messages, or a JSON object.
+ */
+void nats_pull(
+	struct rp_nats_conn *conn, struct rp_span key, struct rp_span reply, struct rp_span body);
+
+/** Does the work for which a group was woken. The group may be freed. */
+void nats_group_step(struct nats_group *group);
+
+/** Wakes all groups of a connection. */
+void nats_groups_wake(struct rp_nats_conn *conn);
+
+/** Reports the events that have left the connection's output to the queues. */
+void nats_groups_written(struct rp_nats_conn *conn);
+
+/** Closes the groups of the queues that the client may no longer consume from. */
+void nats_groups_check_rights(struct rp_nats_conn *conn);
+
+/** Requeues all unacked messages that a connection has from a queue. */
+void nats_groups_restart(struct rp_nats_conn *conn, struct rp_span queue);
+
+/** Returns true if no message can be on its way to the connection. */
+bool nats_groups_are_quiet(const struct rp_nats_conn *conn);
+
+/** Ends all pull requests of a connection as timed out, and closes the groups. */
+void nats_groups_close(struct rp_nats_conn *conn, enum rp_queue_close how);
+
+/** Frees the groups of a connection without calling the queue service. */
+void nats_groups_free(struct rp_nats_conn *conn);
+
+/** Implements rp_queue_client_ops.deliver(). */
+void nats_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
+
+/** Implements rp_queue_client_ops.revoke(). */
+void nats_on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+
+/** Implements rp_queue_client_ops.recall(). */
+void nats_on_recall(void *ctx, uint64_t handle);
+
+/** Implements rp_queue_client_ops.ended(). */
+void nats_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Submits commands and passes their results on. See request_priv.h. */
+
+#include <api/nats/request_priv.h>
+
+/* Returns true if the service has taken the request, which may then have been freed. */
+static bool offer(struct nats_request *r)
+{
+	struct rp_nats *nats = r->conn->nats;
+	const struct nats_command *c = &r->command;
+	struct rp_queue_request request = {
+		.type = c->type,
+		.token = (uintptr_t)r,
+		.name = c->queue,
+		.hash = c->hash,
+		.body_bytes = (uint32_t)(c->head.length + c->rest.length),
+	};
+
+	rp_list_push_back(&nats->requests, &r->link);
+	if (nats->service->submit(nats->service, &request, c->head, c->rest) == 0)
+		return true;
+	rp_list_remove(&r->link);
+	return false;
+}
+
+void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
+{
+	size_t bytes = sizeof(struct nats_request) + c->queue.length + c->data.length;
+	size_t body_bytes = c->head.length + c->rest.length;
+	struct nats_request *r = nats_alloc(bytes);
+	struct rp_nats *nats = conn->nats;
+
+	*r = (struct nats_request){
+		.conn = conn, .command = *c, .charged_bytes = bytes + body_bytes};
+	r->command.queue.data = r->text;
+	r->command.data.data = r->text + c->queue.length;
+	rp_span_write(rp_span_write(r->text, c->queue), c->data);
+	conn->requests++;
+	conn->request_bytes += r->charged_bytes;
+	nats_charge(conn, (int64_t)r->charged_bytes);
+	if (!nats->in_callback && rp_list_empty(&nats->deferred) && offer(r))
+		return;
+	r->body = nats_alloc(body_bytes + 1);
+	rp_span_write(rp_span_write(r->body, c->head), c->rest);
+	r->command.head = (struct rp_span){r->body, body_bytes};
+	r->command.rest = (struct rp_span){0};
+	conn->deferred++;
+	rp_list_push_back(&nats->deferred, &r->link);
+}
+
+bool nats_submit_deferred(struct rp_nats *nats)
+{
+	bool any = !rp_list_empty(&nats->deferred);
+	struct rp_list *n;
+
+	/* A result may add a further command, so the loop needs a bound of its own. */
+	for (unsigned i = 0; i < 4096 && (n = rp_list_pop_front(&nats->deferred)); i++) {
+		struct nats_request *r = rp_list_entry(n, struct nats_request, link);
+		struct rp_nats_conn *conn = r->conn;
+
+		if (!offer(r)) {
+			rp_list_push_front(&nats->deferred, n);
+			break;
+		}
+		conn->deferred--;
+	}
+	return any;
+}
+
+void nats_on_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
+{
+	struct nats_request *r = (struct nats_request *)(uintptr_t)token;
+	struct rp_nats_conn *conn = r->conn;
+	struct rp_nats *nats = ctx;
+
+	rp_list_remove(&r->link);
+	nats->in_callback = true;
+	if (r->command.done)
+		r->command.done(r, result);
+	nats->in_callback = false;
+	conn->requests--;
+	conn->request_bytes -= r->charged_bytes;
+	nats_charge(conn, -(int64_t)r->charged_bytes);
+	free(r->body);
+	free(r);
+	nats_resume(conn);
+}
+
+void nats_requests_free(struct rp_nats *nats)
+{
+	struct rp_list *n;
+
+	rp_list_splice_back(&nats->requests, &nats->deferred);
+	while ((n = rp_list_pop_front(&nats->requests))) {
+		struct nats_request *r = rp_list_entry(n, struct nats_request, link);
+
+		free(r->body);
+		free(r);
+	}
+}

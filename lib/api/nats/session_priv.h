@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The states of a connection (enum conn_state): the login, lame-duck mode and closing. */
+
+#include <api/nats/state_priv.h>
+
+/** Sets up the session of a new connection and greets the client. May close another connection. */
+void nats_session_start(struct rp_nats_conn *conn);
+
+/** Executes CONNECT, whose argument is `options`. */
+void nats_session_connect(struct rp_nats_conn *conn, struct rp_span options);
+
+/** Announces changed settings to a client, and starts to leave in lame-duck mode. */
+void nats_session_announce(struct rp_nats_conn *conn);
+
+/** Ends the connection's state if the time has come. Otherwise arms the timer for the next check.
+ */
+void nats_session_check(struct rp_nats_conn *conn);
+
+/** Reports that the client has closed its side, and that all its input has been executed. */
+void nats_session_part(struct rp_nats_conn *conn);
+
+/** Sends a final error, and closes the connection in order. A `counter` other than NULL is
+ * incremented, and the error is then logged. */
+void nats_session_fail(struct rp_nats_conn *conn, uint64_t *counter, const char *error);
+
+/** Closes the connection's stream at once. The struct stays valid until the next flush. */
+void nats_session_close(struct rp_nats_conn *conn);

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements struct rp_nats_io with kernel sockets and edge-triggered epoll. See socket.h. */
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <api/nats/socket.h>
+
+#define EVENTS_MAX 64
+
+struct nats_socket {
+	struct rp_nats_conn *conn;
+	int fd;
+	bool drained; /* The last read was short, and no event has followed. */
+	bool ending;  /* The end of the stream or an error waits behind the data. */
+};
+
+static ssize_t socket_read(void *io, uint8_t *out, size_t size)
+{
+	struct nats_socket *s = io;
+	ssize_t n;
+
+	if (s->drained)
+		return -EAGAIN;
+	n = recv(s->fd, out, size, 0);
+	s->drained = n > 0 && (size_t)n < size && !s->ending;
+	return n < 0 ? -errno : n;
+}
+
+static ssize_t socket_write(void *io, const uint8_t *data, size_t length)
+{
+	const struct nats_socket *s = io;
+	ssize_t n = send(s->fd, data, length, MSG_NOSIGNAL);
+
+	return n < 0 ? -errno : n;
+}
+
+static void socket_shutdown(void *io)
+{
+	const struct nats_socket *s = io;
+
+	shutdown(s->fd, SHUT_WR);
+}
+
+static void socket_close(void *io)
+{
+	struct nats_socket *s = io;
+
+	close(s->fd);
+	free(s);
+}
+
+static const struct rp_nats_io socket_io = {
+	.read = socket_read,
+	.write = socket_write,
+	.shutdown = socket_shutdown,
+	.close = socket_close,
+};
+
+static bool peer_of(int fd, struct rp_endpoint *peer)
+{
+	union {
+		struct sockaddr any;
+		struct sockaddr_in v4;
+		struct sockaddr_in6 v6;
+	} a;
+	socklen_t length = sizeof(a);
+
+	if (getpeername(fd, &a.any, &length) != 0)
+		return false;
+	if (a.any.sa_family == AF_INET) {
+		*peer = (struct rp_endpoint){.family = 4, .port = ntohs(a.v4.sin_port)};
+		memcpy(peer->addr, &a.v4.sin_addr, 4);
+	} else {
+		*peer = (struct rp_endpoint){.family = 6, .port = ntohs(a.v6.sin6_port)};
+		memcpy(peer->addr, &a.v6.sin6_addr, 16);
+	}
+	return true;
+}
+
+void rp_nats_socket_add(struct rp_nats *nats, int epoll_fd, int fd)
+{
+	struct nats_socket *s = calloc(1, sizeof(*s));
+	struct epoll_event event = {EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, {.ptr = s}};
+	struct rp_endpoint peer;
+
+	if (s && peer_of(fd, &peer) && epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0) {
+		s->fd = fd;
+		s->conn = rp_nats_accept(nats, &peer, &socket_io, s);
+		if (s->conn)
+			return;
+	}
+	close(fd);
+	free(s);
+}
+
+void rp_nats_socket_poll(int epoll_fd)
+{
+	struct epoll_event events[EVENTS_MAX];
+	int count = epoll_wait(epoll_fd, events, EVENTS_MAX, 0);
+
+	for (int i = 0; i < count; i++) {
+		struct nats_socket *s = events[i].data.ptr;
+		uint32_t bits = events[i].events;
+
+		s->ending |= bits & (EPOLLRDHUP | EPOLLHUP | EPOLLERR);
+		s->drained &= !(bits & EPOLLIN) && !s->ending;
+		rp_nats_conn_ready(
+			s->conn, (bits & EPOLLIN) || s->ending, (bits & EPOLLOUT) || s->ending);
+	}
+}

@@ -1,0 +1,457 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state of a shard's NATS listener, and the small functions that all its modules share.
+ *
+ * Each module calls only the modules above it in this list. To reach a later module, a module puts
+ * the connection or the group on a work list, which server.c serves.
+ *
+ *   index      finds the pattern that matches a subject
+ *   output     buffers, the memory account, and the lines that the server sends
+ *   request    submits commands to the queues
+ *   schema     validates the configuration of a stream or a consumer
+ *   catalog    keeps the shard's copy of the definitions
+ *   inbox      keeps a connection's subscriptions, which receive the replies
+ *   pull       serves pull requests
+ *   publish    collects publishes and acks into batches
+ *   api        answers JetStream API requests
+ *   session    moves a connection through its states: login, lame-duck mode and closing
+ *   parser     splits the input into operations
+ *   conn       reads and writes a connection, with or without TLS
+ *   server     implements nats.h
+ */
+
+#include <stdlib.h>
+
+#include <jansson.h>
+
+#include <api/auth/login.h>
+#include <api/nats/nats.h>
+#include <base/util/assert.h>
+#include <base/util/hmap.h>
+#include <base/util/log_limit.h>
+#include <base/util/rand.h>
+#include <base/util/wheel.h>
+#include <model/subject.h>
+
+/** The longest line of the protocol, which is also the limit of nats-server. */
+#define LINE_BYTES_MAX 4096
+#define SUBJECT_BYTES_MAX RP_MESSAGE_KEY_BYTES_MAX
+#define SID_BYTES_MAX 32
+/** A connection gets no further credit while it has this much unsent output. */
+#define OUTPUT_CONGESTED_BYTES (256u << 10)
+
+/** Makes a span from a string literal. */
+#define SPAN(literal) ((struct rp_span){(const uint8_t *)"" literal, sizeof(literal) - 1})
+/** Expands a span into the arguments of the format "%.*s". */
+#define SPAN_ARGS(span) (int)(span).length, (const char *)(span).data
+
+/** A growing queue of bytes. A zeroed struct is empty. */
+struct nats_buffer {
+	uint8_t *data;
+	size_t head, tail, capacity;
+};
+
+struct nats_timer {
+	struct rp_wheel_node node;
+	void (*fn)(struct nats_timer *timer);
+};
+
+/** A subject pattern in an index. */
+struct nats_pattern {
+	struct rp_hmap_node node;
+	struct rp_span text;
+	void *owner;
+};
+
+/** A stream or a consumer. */
+struct nats_definition {
+	struct rp_span stream;	 /**< The start of `key`, and the name of the queue. */
+	struct rp_span consumer; /**< The end of `key`. Empty for a stream. */
+	uint32_t hash;		 /**< The queue's hash. */
+	json_t *record;
+	json_t *config; /**< A member of `record`. */
+
+	/* For a stream. */
+	struct nats_pattern *subjects;
+	uint32_t subject_count;
+	uint64_t message_bytes_max; /**< 0 means no limit, as in the limits below. */
+	uint32_t window_ms;
+
+	/* For a consumer. */
+	char *settings; /**< The settings of the queue's consumers; see model/record.h. */
+	char *filter;	/**< The filter within the settings, or "". */
+	uint64_t waiting_max, batch_max, expires_ns_max, bytes_max;
+	struct rp_list groups;
+
+	char key[];
+};
+
+/** A subscription. Only replies and pulled messages of the same connection reach it. */
+struct nats_inbox {
+	struct nats_pattern pattern;
+	struct rp_hmap_node by_sid;
+	struct rp_list link, pulls;
+	uint64_t sent;
+	uint64_t sent_max; /**< The subscription ends after this many messages. 0 means never. */
+	struct rp_span sid;
+	uint8_t text[];
+};
+
+/** The address of a reply, as "SUBJECT SID". A length of 0 means that nobody waits for one. */
+struct nats_reply {
+	uint16_t length;
+	uint8_t text[SUBJECT_BYTES_MAX + 1 + SID_BYTES_MAX];
+};
+
+/** The arguments of PUB or HPUB. The payload directly follows the headers in memory. */
+struct nats_message {
+	struct rp_span subject, reply, headers, payload;
+};
+
+struct nats_pull {
+	struct rp_list link, by_inbox;
+	struct nats_timer timer;
+	struct nats_group *group;
+	struct nats_inbox *inbox; /**< NULL after the client has unsubscribed. */
+	uint64_t left;		  /**< The number of messages that are still wanted. */
+	uint64_t bytes_left;
+	uint64_t expires_ns, heartbeat_ns, heartbeat_at_ns;
+	bool limits_bytes;
+	bool no_wait; /**< The request ends once it has a message and the queue has no more. */
+	bool hurried; /**< The request ends as soon as the queue has no more messages. */
+	bool asked;   /**< The request was hurried when the last credit was sent. */
+	struct nats_reply reply;
+};
+
+enum group_state {
+	GROUP_DETACHED,	 /**< The group must subscribe to the queue. */
+	GROUP_ATTACHING, /**< The group waits for the event that tells it the event numbers. */
+	GROUP_IDLE,
+	GROUP_PULLING,	/**< An RP_QUEUE_PULL has no result yet. */
+	GROUP_SETTLING, /**< The deliveries that precede that result have not all arrived. */
+	GROUP_CLOSING,
+};
+
+/** The pull requests of one connection for one consumer, and their subscription to the queue. */
+struct nats_group {
+	struct rp_list link, by_definition, work, unwritten, pulls;
+	struct rp_hmap_node by_handle; /**< The key is 0 while the group has no subscription. */
+	struct nats_timer retry;       /**< While this timer is armed, the group sends nothing. */
+	struct rp_nats_conn *conn;
+	struct nats_definition *definition; /**< NULL after the consumer has been deleted. */
+	enum group_state state;
+	enum rp_queue_close close; /**< For GROUP_CLOSING. */
+	bool reconfigured;	   /**< The definition has changed since the group subscribed. */
+	bool recalled;		   /**< The queue waits for the answer to a recall. */
+	uint8_t uuid[RP_UUID_BYTES];
+	uint64_t next_event;	/**< The event after the last one that arrived, or 0. */
+	uint64_t end_event;	/**< The credit that the dispatcher has, or 0 if that is unknown. */
+	uint64_t settled_event; /**< The dispatcher's next event when it executed that credit. */
+	/** `mark_event` is written once the connection has sent `mark_offset` bytes. */
+	uint64_t mark_event, mark_offset;
+	uint64_t sequence, last_id; /**< The number of deliveries, and the last delivery. */
+	uint64_t message_bytes;	    /**< The size of the last message, or 0. */
+	uint32_t pull_count, hash;
+	struct rp_span queue, key; /**< The key is "STREAM.CONSUMER". */
+	uint8_t text[];
+};
+
+/** A connection moves through these states in order, and may skip some. */
+enum conn_state {
+	CONN_GREETED,	 /**< The client has to send CONNECT, after the TLS handshake if any. */
+	CONN_LOGGING_IN, /**< The control thread checks the credentials. */
+	CONN_OPEN,
+	CONN_LEAVING,  /**< In lame-duck mode, the client gets no messages and finishes its work. */
+	CONN_REFUSING, /**< Publishes are refused too, and the server is about to close. */
+	CONN_PARTING,  /**< The output ends after the open requests. Late acks still count. */
+	CONN_FAILING,  /**< As CONN_PARTING, but the input is discarded. */
+	CONN_CLOSED,   /**< The stream is gone. The struct waits for its requests and groups. */
+};
+
+struct rp_nats_conn {
+	struct rp_nats *nats;
+	struct rp_list link;
+	struct rp_list anonymous;		/**< A place on rp_nats.anonymous. */
+	struct rp_list input_work, output_work; /**< Places on the work lists of struct rp_nats. */
+	struct rp_list lane;			/**< A place in a struct nats_lane. */
+	struct nats_timer timer;
+	enum conn_state state;
+	uint64_t id;
+	uint64_t deadline_ns; /**< The time at which the state ends at the latest, or RP_NEVER. */
+	uint32_t source;      /**< The index of the address in rp_nats_node.by_source. */
+	bool admitted;	      /**< The connection is counted in struct rp_nats_node. */
+	bool loopback;
+	char address[64];
+	uint64_t memory_bytes;
+
+	/* conn.c */
+	const struct rp_nats_io *ops;
+	void *io;
+	struct rp_tls_session *tls;
+	struct nats_buffer input, output;
+	size_t needed_bytes;   /**< The size of the incomplete operation in `input`, if known. */
+	size_t greeting_bytes; /**< The bytes at the start of `output` that TLS does not cover. */
+	uint64_t sent_bytes;   /**< The bytes that have left `output`. */
+	uint64_t stalled_ns;   /**< The time since which the stream accepts nothing, or 0. */
+	bool readable, writable;
+	bool paused; /**< The parser waits for an event other than input. */
+	bool input_ended, output_ended;
+
+	/* session.c */
+	struct rp_login *login;
+	struct rp_rights *rights;
+	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the connection's groups differ at the end. */
+	bool verbose, wants_headers, wants_no_responders, wants_info;
+
+	/* inbox.c */
+	struct rp_list inboxes;
+	struct rp_hmap inbox_index, sids;
+	struct nats_inbox *last_inbox;
+
+	/* request.c */
+	uint32_t requests; /**< The commands without a result. */
+	uint32_t deferred; /**< The commands among them that the service has not accepted. */
+	uint64_t request_bytes;
+
+	/* pull.c */
+	struct rp_list groups, unwritten;
+	uint32_t group_count, pull_count;
+	uint64_t unacked; /**< An estimate, because a client may ack on another connection. */
+	bool starved;	  /**< A group has withheld credit because the output was congested. */
+
+	/* publish.c */
+	uint64_t published_ns;
+	uint64_t single_until_ns; /**< Until this time, a full queue gets one message at a time. */
+
+	struct nats_call *call; /**< api.c: the request in progress. */
+};
+
+/**
+ * Work that may take a millisecond waits in a lane. One connection gets a turn in a loop iteration,
+ * and a pause after each turn leaves most of the time to the other work of the shard.
+ */
+struct nats_lane {
+	struct rp_list waiting;
+	struct rp_nats_conn *turn;
+	uint64_t used_ns; /**< The start of the iteration that used the lane, or 0. */
+	uint64_t open_ns; /**< The end of the pause. */
+	bool held;	  /**< The lane is closed until further notice. */
+};
+
+/** Consecutive publishes or acks of one connection for one queue. */
+struct nats_batch {
+	const struct nats_definition *definition; /**< NULL while no batch is open. */
+	/** The last subject, or the start of the ack subjects. Points into the input. */
+	struct rp_span subject;
+	const struct nats_pattern *route; /**< The pattern that the last subject matched. */
+	bool permitted;			  /**< The client may publish every key to the queue. */
+	uint64_t epoch;			  /**< The epoch in the ack subjects. */
+	uint32_t count;
+	struct nats_buffer body;
+	struct nats_buffer replies; /**< The used part of each struct nats_reply. */
+};
+
+struct rp_nats {
+	struct rp_nats_config config;
+	struct rp_nats_settings settings;
+	bool must_announce; /**< The clients have not heard of the last change of `settings`. */
+	struct rp_queue_service *service;
+	struct rp_tls_config *tls;
+	uint64_t now_ns;
+	uint64_t serial; /**< The last connection id or subscription handle. */
+	struct rp_rand rand;
+	int64_t budget; /**< The work left in this iteration, in about the cost of parsing a byte.
+			 */
+
+	struct rp_list conns, anonymous, input_work, output_work, group_work;
+	uint32_t anonymous_count;
+	uint16_t anonymous_by_source[RP_NATS_SOURCES];
+	struct nats_lane handshakes, api;
+	uint64_t memory_bytes, memory_check_ns;
+
+	struct rp_list requests, deferred;
+	bool in_callback; /**< A callback of the queue service is running. */
+
+	struct nats_definition **definitions; /**< Sorted by key. */
+	uint32_t definition_count;
+	uint64_t version;
+	struct rp_hmap routes; /**< The subjects of all streams. */
+
+	struct rp_hmap groups; /**< By handle. */
+	struct nats_batch publishes, acks;
+
+	struct rp_log_limit log_limit;
+	struct rp_nats_counters counters;
+	struct rp_wheel wheel;
+};
+
+/** Logs a warning that a client can cause, at a limited rate. */
+#define NATS_WARN(nats, ...)                                                                    \
+	do {                                                                                    \
+		if (rp_log_limit_allow(                                                         \
+			    &(nats)->log_limit, RP_LOG_QUEUE, "NATS warnings", (nats)->now_ns)) \
+			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "nats: " __VA_ARGS__);             \
+	} while (0)
+
+/** Returns the span of a string. NULL counts as empty. */
+static inline struct rp_span nats_span(const char *text)
+{
+	return (struct rp_span){(const uint8_t *)(text ? text : ""), text ? strlen(text) : 0};
+}
+
+/** Returns true if `span` begins with `prefix`. */
+static inline bool nats_starts_with(struct rp_span span, struct rp_span prefix)
+{
+	return span.length >= prefix.length &&
+	       (prefix.length == 0 || memcmp(span.data, prefix.data, prefix.length) == 0);
+}
+
+/** Returns true if two spans have the same contents. */
+static inline bool nats_equal(struct rp_span a, struct rp_span b)
+{
+	return a.length == b.length && nats_starts_with(a, b);
+}
+
+/** Removes `prefix` from the front of a span. Returns false if the span starts otherwise. */
+static inline bool nats_skip(struct rp_span *span, struct rp_span prefix)
+{
+	if (!nats_starts_with(*span, prefix))
+		return false;
+	*span = (struct rp_span){span->data + prefix.length, span->length - prefix.length};
+	return true;
+}
+
+/** Parses a decimal number of 1 to 19 digits. Returns false for any other text. */
+static inline bool nats_number(struct rp_span text, uint64_t *out)
+{
+	uint64_t value = 0;
+
+	if (text.length - 1 >= 19)
+		return false;
+	for (size_t i = 0; i < text.length; i++) {
+		if (text.data[i] < '0' || text.data[i] > '9')
+			return false;
+		value = value * 10 + (text.data[i] - '0');
+	}
+	*out = value;
+	return true;
+}
+
+/** Returns a member of a JSON object if the member is a positive integer, and otherwise 0. */
+static inline uint64_t nats_positive(const json_t *object, const char *name)
+{
+	json_int_t value = json_integer_value(json_object_get(object, name));
+
+	return value > 0 ? (uint64_t)value : 0;
+}
+
+/** Returns a member of a JSON object if the member is a string, and otherwise "". */
+static inline const char *nats_string(const json_t *object, const char *name)
+{
+	const char *text = json_string_value(json_object_get(object, name));
+
+	return text ? text : "";
+}
+
+/** Allocates memory, and aborts the process if there is none. */
+static inline void *nats_alloc(size_t bytes)
+{
+	void *p = malloc(bytes);
+
+	RP_ASSERT(p != NULL);
+	return p;
+}
+
+/** Adds `bytes`, which may be negative, to the memory account of a connection. */
+static inline void nats_charge(struct rp_nats_conn *conn, int64_t bytes)
+{
+	conn->memory_bytes += (uint64_t)bytes;
+	conn->nats->memory_bytes += (uint64_t)bytes;
+}
+
+/** Prepares a timer that is not armed. */
+static inline void nats_timer_init(struct nats_timer *timer, void (*fn)(struct nats_timer *timer))
+{
+	rp_wheel_node_init(&timer->node);
+	timer->fn = fn;
+}
+
+/** Arms a timer for `at_ns`, or disarms the timer for RP_NEVER. */
+static inline void nats_timer_set(struct rp_nats *nats, struct nats_timer *timer, uint64_t at_ns)
+{
+	rp_wheel_del(&nats->wheel, &timer->node);
+	if (at_ns != RP_NEVER)
+		rp_wheel_add(&nats->wheel, &timer->node, at_ns);
+}
+
+/** Makes a connection's timer fire within `delay_ns`. */
+static inline void nats_conn_check_in(struct rp_nats_conn *conn, uint64_t delay_ns)
+{
+	uint64_t at_ns = conn->nats->now_ns + delay_ns;
+
+	if (!rp_wheel_armed(&conn->timer.node) || at_ns < conn->timer.node.deadline_ns)
+		nats_timer_set(conn->nats, &conn->timer, at_ns);
+}
+
+/** Schedules reading and parsing for a connection. */
+static inline void nats_wake_input(struct rp_nats_conn *conn)
+{
+	if (rp_list_empty(&conn->input_work) && conn->state != CONN_CLOSED)
+		rp_list_push_back(&conn->nats->input_work, &conn->input_work);
+}
+
+/** Schedules writing for a connection, which also continues its closing. */
+static inline void nats_wake_output(struct rp_nats_conn *conn)
+{
+	if (rp_list_empty(&conn->output_work))
+		rp_list_push_back(&conn->nats->output_work, &conn->output_work);
+}
+
+/** Reports that something has finished for which a connection's parser or closing may wait. */
+static inline void nats_resume(struct rp_nats_conn *conn)
+{
+	if (conn->paused)
+		nats_wake_input(conn);
+	if (conn->state >= CONN_PARTING)
+		nats_wake_output(conn);
+}
+
+/** Schedules a step for a group. */
+static inline void nats_wake_group(struct nats_group *group)
+{
+	if (rp_list_empty(&group->work))
+		rp_list_push_back(&group->conn->nats->group_work, &group->work);
+}
+
+/** Returns true if a lane can give a turn now. */
+static inline bool nats_lane_is_open(const struct rp_nats *nats, const struct nats_lane *lane)
+{
+	return !lane->held && !lane->used_ns && nats->now_ns >= lane->open_ns;
+}
+
+/** Takes the lane's turn. Otherwise returns false, and wakes the connection for a later turn. */
+static inline bool nats_lane_enter(struct nats_lane *lane, struct rp_nats_conn *conn)
+{
+	if (nats_lane_is_open(conn->nats, lane) &&
+		(lane->turn == conn || rp_list_empty(&lane->waiting))) {
+		rp_list_unlink(&conn->lane);
+		lane->turn = NULL;
+		lane->used_ns = conn->nats->now_ns;
+		return true;
+	}
+	if (rp_list_empty(&conn->lane))
+		rp_list_push_back(&lane->waiting, &conn->lane);
+	return false;
+}
+
+/** Returns NULL if the client may consume from a queue and settle its messages, or the reason. */
+static inline const char *nats_check_consume(struct rp_nats_conn *conn, struct rp_span queue)
+{
+	const char *why = rp_rights_check_queue(conn->rights, queue);
+
+	if (!why && !rp_rights_is_unrestricted(conn->rights))
+		why = rp_rights_check_consume(conn->rights, queue, conn->uuid);
+	return why;
+}

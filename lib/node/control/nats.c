@@ -1,0 +1,648 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Connects the NATS listeners of the shards to the node; see nats.h. */
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/epoll.h>
+#include <sys/random.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <api/auth/auth.h>
+#include <api/http/addr.h>
+#include <api/nats/socket.h>
+#include <api/nats/tcp.h>
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/nats.h>
+#include <node/metrics/metrics.h>
+#include <node/shard/shard.h>
+
+#define KEY_PREFIX RP_KV_HIDDEN_PREFIX "nats/"
+#define KEY_PREFIX_BYTES (sizeof(KEY_PREFIX) - 1)
+#define UPDATE_NS (250 * RP_NS_PER_MS)
+#define ACCEPTS_MAX 32
+/* The accepted sockets that may wait in the shards' mailboxes. */
+#define DEALT_MAX 128
+#define ACCEPT_PAUSE_NS (2 * RP_NS_PER_MS)
+
+/* The listener of one shard. After the start, only the shard uses `nats`, `tcp` and `epoll_fd`. */
+struct nats_shard {
+	struct control_nats *owner;
+	struct rp_mailbox *mailbox;
+	struct rp_nats *nats;
+	struct rp_nats_tcp tcp;
+	int epoll_fd; /* -1 unless the listener uses kernel sockets. */
+};
+
+struct nats_acceptor {
+	struct control_nats *owner;
+	struct rp_loop_fd watch;
+};
+
+struct control_nats {
+	struct rp_control *ctl;
+	struct rp_nats_node node;
+	struct nats_shard shards[RP_SHARDS_MAX];
+	uint32_t shard_count, next_shard;
+	struct nats_acceptor acceptors[HTTP_ADDR_MAX];
+	uint32_t acceptor_count;
+	struct rp_loop_timer accept_timer;
+	_Atomic uint32_t dealt;
+
+	struct rp_kv_hook hook;
+	uint64_t version;      /* The number of changes that have been sent to each shard. */
+	struct rp_list writes; /* The proposals without a result. */
+
+	struct rp_nats_settings settings; /* As last sent. */
+	uint64_t tls_stamp;		  /* The certificates that the shards have. */
+	struct rp_loop_timer update_timer;
+};
+
+/* A write of definitions, on its way from a shard to the store and back. */
+struct nats_proposal {
+	struct rp_list link;
+	struct nats_shard *shard;
+	struct rp_nats_write *write;
+	struct rp_kv_txn txn;
+	struct rp_arena arena;
+	int rc;
+	char reason[160];
+};
+
+static void *allocate(size_t bytes)
+{
+	void *p = calloc(1, bytes);
+
+	RP_ASSERT(p != NULL);
+	return p;
+}
+
+static uint64_t random_u64(void)
+{
+	uint64_t value = 0;
+
+	RP_ASSERT(getrandom(&value, sizeof(value), 0) == sizeof(value));
+	return value;
+}
+
+/* ---- On a shard ---- */
+
+static bool shard_receive(void *ctx, uint64_t now_ns)
+{
+	struct nats_shard *s = ctx;
+
+	/* A shard without connections makes no system call. */
+	if (s->epoll_fd >= 0 && atomic_load_explicit(&s->owner->node.sockets, memory_order_relaxed))
+		rp_nats_socket_poll(s->epoll_fd);
+	return rp_nats_receive(s->nats, now_ns);
+}
+
+static bool shard_flush(void *ctx, uint64_t now_ns)
+{
+	return rp_nats_flush(((struct nats_shard *)ctx)->nats, now_ns);
+}
+
+static uint64_t shard_sleep_begin(void *ctx, uint64_t now_ns)
+{
+	return rp_nats_next_deadline(((struct nats_shard *)ctx)->nats);
+}
+
+static void shard_sleep_end(void *ctx, bool readable)
+{
+	rp_nats_set_time(((struct nats_shard *)ctx)->nats, rp_loop_clock_ns());
+}
+
+static void shard_on_socket(void *ctx, void *fd)
+{
+	struct nats_shard *s = ctx;
+
+	rp_nats_socket_add(s->nats, s->epoll_fd, (int)(intptr_t)fd);
+	atomic_fetch_sub(&s->owner->dealt, 1);
+}
+
+static void shard_on_settings(void *nats, void *settings)
+{
+	rp_nats_configure(nats, settings);
+	free(settings);
+}
+
+static void shard_on_tls(void *nats, void *tls)
+{
+	rp_nats_set_tls(nats, tls);
+}
+
+static void shard_on_change(void *nats, void *change)
+{
+	rp_nats_define(nats, change);
+	free(change);
+}
+
+static void shard_on_written(void *ctx, void *unused)
+{
+	struct nats_proposal *p = ctx;
+
+	rp_nats_write_done(p->write, p->rc, p->reason);
+	free(p);
+}
+
+/* ---- Definitions ---- */
+
+static void send_change(struct control_nats *n, struct rp_span key, const struct rp_span *value)
+{
+	n->version++;
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		struct rp_nats_change *c =
+			allocate(sizeof(*c) + key.length + (value ? value->length : 0) + 2);
+
+		c->key = (char *)(c + 1);
+		rp_span_write((uint8_t *)c->key, key);
+		if (value) {
+			c->value = c->key + key.length + 1;
+			rp_span_write((uint8_t *)c->value, *value);
+		}
+		rp_mailbox_post(n->shards[i].mailbox, shard_on_change, n->shards[i].nats, c);
+	}
+}
+
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	struct control_nats *n = ctx;
+
+	for (uint32_t i = 0; i < count; i++) {
+		struct rp_span key = rp_kv_version_key(events[i].kv), value;
+
+		if (!rp_kv_is_hidden(key))
+			continue;
+		value = rp_kv_version_value(events[i].kv);
+		if (key.length > KEY_PREFIX_BYTES &&
+			!memcmp(key.data, KEY_PREFIX, KEY_PREFIX_BYTES))
+			send_change(n,
+				(struct rp_span){
+					key.data + KEY_PREFIX_BYTES, key.length - KEY_PREFIX_BYTES},
+				events[i].kv->deleted ? NULL : &value);
+		else
+			/* A node's record or the state of auth may have changed. */
+			rp_loop_timer_in(n->ctl->loop, &n->update_timer, 0);
+	}
+}
+
+static void on_proposed(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct nats_proposal *p = ctx;
+
+	if (status != RP_GRPC_OK || r->error) {
+		p->rc = -EIO;
+		snprintf(p->reason, sizeof(p->reason), "%s",
+			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
+	}
+	rp_list_remove(&p->link);
+	rp_arena_free(&p->arena);
+	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
+}
+
+static void on_write(void *ctx, void *write)
+{
+	struct nats_proposal *p = allocate(sizeof(*p));
+	struct nats_shard *s = ctx;
+	struct control_nats *n = s->owner;
+	struct rp_kv_system_op *ops;
+
+	*p = (struct nats_proposal){.shard = s, .write = write};
+	if (p->write->version != n->version) {
+		p->rc = -ESTALE;
+		rp_mailbox_post(s->mailbox, shard_on_written, p, NULL);
+		return;
+	}
+	ops = rp_arena_alloc(&p->arena, p->write->count * sizeof(*ops));
+	for (uint32_t i = 0; i < p->write->count; i++) {
+		const struct rp_nats_change *c = &p->write->changes[i];
+		size_t bytes = KEY_PREFIX_BYTES + strlen(c->key);
+		uint8_t *key = rp_arena_alloc(&p->arena, bytes);
+
+		memcpy(key, KEY_PREFIX, KEY_PREFIX_BYTES);
+		memcpy(key + KEY_PREFIX_BYTES, c->key, bytes - KEY_PREFIX_BYTES);
+		ops[i] = (struct rp_kv_system_op){
+			.type = c->value ? RP_KV_SYSTEM_PUT : RP_KV_SYSTEM_DELETE,
+			.key = {key, bytes},
+			.value = {(const uint8_t *)c->value, c->value ? strlen(c->value) : 0},
+		};
+	}
+	p->txn = (struct rp_kv_txn){.system = ops, .system_count = p->write->count};
+	rp_list_push_back(&n->writes, &p->link);
+	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
+}
+
+/* Runs on a shard. */
+static void shard_write(void *ctx, struct rp_nats_write *write)
+{
+	struct nats_shard *s = ctx;
+
+	rp_mailbox_post(&s->owner->ctl->mailbox, on_write, s, write);
+}
+
+/* ---- Settings ---- */
+
+/* Returns nats.connections, lowered to a quarter of the limit on open files. */
+static uint32_t connections_max(const struct rp_conf *conf)
+{
+	struct rlimit files = {.rlim_cur = RLIM_INFINITY};
+
+	if (rp_conf_nats_port(conf) < 0)
+		getrlimit(RLIMIT_NOFILE, &files);
+	return (uint32_t)RP_MIN(conf->nats.connections, files.rlim_cur / 4);
+}
+
+uint64_t control_nats_descriptors(const struct rp_conf *conf)
+{
+	return conf->nats.listen[0] && rp_conf_nats_port(conf) < 0
+		       ? connections_max(conf) + RP_NATS_ANONYMOUS_MAX + DEALT_MAX
+		       : 0;
+}
+
+/* Lists the NATS addresses of the peers that serve. Returns true if any peer serves at all. */
+static bool list_peers(struct rp_control *ctl, char *list, size_t size)
+{
+	bool any = false;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+		struct rp_node_record record;
+		size_t used;
+
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) || info.self ||
+			info.state != RP_REPL_ONLINE ||
+			!rp_broker_node_get(ctl->broker, info.node, &record) || record.draining)
+			continue;
+		any = true;
+		used = strlen(list);
+		if (record.nats[0] && used + strlen(record.nats) + 2 <= size)
+			snprintf(list + used, size - used, "%s%s", used ? "," : "", record.nats);
+	}
+	return any;
+}
+
+/* Gives each shard its own TLS configuration, because only one thread may use a configuration. */
+static int send_tls(struct control_nats *n, char *error, size_t error_size)
+{
+	n->tls_stamp = n->ctl->tls.stamp;
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		struct rp_tls_config *tls = control_tls_server(n->ctl->conf, error, error_size);
+
+		if (!tls)
+			return -EINVAL;
+		rp_mailbox_post(n->shards[i].mailbox, shard_on_tls, n->shards[i].nats, tls);
+	}
+	return 0;
+}
+
+/* Sends the settings to the shards if the settings have changed. */
+static void update(void *ctx)
+{
+	struct control_nats *n = ctx;
+	struct rp_control *ctl = n->ctl;
+	const struct rp_conf *conf = ctl->conf;
+	struct rp_nats_settings s;
+	char error[256];
+	bool has_successor;
+
+	/* The padding takes part in the comparison below. */
+	memset(&s, 0, sizeof(s));
+	s.node = ctl->config.self.node;
+	snprintf(s.name, sizeof(s.name), "%s", conf->name);
+	snprintf(s.address, sizeof(s.address), "%s", ctl->config.self.nats);
+	has_successor = list_peers(ctl, s.peers, sizeof(s.peers));
+	s.wall_offset_ns = ctl->config.clock->wall_offset_ns / 1000000 * 1000000;
+	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
+	/* The largest message must fit, also while its buffers double. */
+	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
+	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
+	s.connections_max = connections_max(conf);
+	s.connections_per_address_max = conf->nats.connections_per_address;
+	s.definitions_max = conf->nats.definitions;
+	s.ack_wait_ms = conf->nats.ack_wait_ms;
+	s.auth_required = rp_auth_is_enabled(rp_api_auth(ctl->api));
+	/* The queues of a draining node without peers stay, and only its clients can empty them. */
+	s.lame_duck =
+		ctl->stop.state != CONTROL_STOP_NONE || (control_is_draining(ctl) && has_successor);
+	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {
+		memcpy(&n->settings, &s, sizeof(s));
+		for (uint32_t i = 0; i < n->shard_count; i++)
+			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
+				memcpy(allocate(sizeof(s)), &s, sizeof(s)));
+	}
+	if (conf->nats.tls && n->tls_stamp != ctl->tls.stamp &&
+		send_tls(n, error, sizeof(error)) != 0)
+		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "nats: the old certificates stay in use: %s",
+			error);
+	rp_loop_timer_in(ctl->loop, &n->update_timer, UPDATE_NS);
+}
+
+bool control_nats_busy(struct rp_control *ctl)
+{
+	if (!ctl->nats)
+		return false;
+	update(ctl->nats);
+	return ctl->nats->settings.lame_duck && ctl->nats->node.connections > 0;
+}
+
+uint32_t control_nats_consumers(const struct rp_control *ctl)
+{
+	return ctl->nats ? ctl->nats->node.consumers : 0;
+}
+
+void control_nats_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+	if (!ctl->nats)
+		return;
+	rp_metrics_add(m, RP_METRIC_nats_connections, "", ctl->nats->node.connections);
+	for (uint32_t i = 0; i < ctl->nats->shard_count; i++) {
+		const struct rp_nats_counters *c = rp_nats_counters(ctl->nats->shards[i].nats);
+		char labels[32];
+
+		snprintf(labels, sizeof(labels), "shard=\"%u\"", i);
+#define X(field, help)  \
+	rp_metrics_add( \
+		m, RP_METRIC_nats_##field, labels, __atomic_load_n(&c->field, __ATOMIC_RELAXED));
+		RP_NATS_COUNTERS(X)
+#undef X
+	}
+}
+
+/* ---- Listening ---- */
+
+static void acceptors_watch(struct control_nats *n, uint32_t events)
+{
+	for (uint32_t i = 0; i < n->acceptor_count; i++)
+		rp_loop_fd_modify(&n->acceptors[i].watch, events);
+}
+
+static void on_accept_timer(void *ctx)
+{
+	acceptors_watch(ctx, EPOLLIN);
+}
+
+static void on_acceptable(void *ctx, uint32_t events)
+{
+	struct nats_acceptor *a = ctx;
+	struct control_nats *n = a->owner;
+
+	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
+		struct nats_shard *s = &n->shards[n->next_shard];
+		bool room = n->dealt < DEALT_MAX;
+		int fd = room ? accept4(a->watch.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
+
+		if (fd < 0 && room && (errno == EAGAIN || errno == ECONNABORTED))
+			return;
+		/* The shards are behind, or the process has no descriptor left. */
+		if (fd < 0) {
+			acceptors_watch(n, 0);
+			rp_loop_timer_in(n->ctl->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
+			return;
+		}
+		n->next_shard = (n->next_shard + 1) % n->shard_count;
+		atomic_fetch_add(&n->dealt, 1);
+		rp_mailbox_post(s->mailbox, shard_on_socket, s, (void *)(intptr_t)fd);
+	}
+}
+
+/* Returns the options that find a client whose host has vanished, as on the etcd API. */
+static struct rp_conn_options client_options(const struct rp_conf *conf)
+{
+	uint32_t idle_s = conf->keepalive.idle_s, timeout_s = conf->keepalive.timeout_s;
+
+	return (struct rp_conn_options){
+		.user_timeout_ns = timeout_s * RP_NS_PER_S,
+		.keepalive_idle_ns = timeout_s ? idle_s * RP_NS_PER_S : 0,
+		.keepalive_interval_ns = RP_NS_PER_S,
+		.keepalive_probes = timeout_s ? RP_MIN(timeout_s - idle_s, 127u) : 1,
+		/* Unlike a peer, a client may be far away and may delay its ACKs as Linux does. */
+		.rto_min_ns = 200 * RP_NS_PER_MS,
+		.peer_ack_delay_ns = 40 * RP_NS_PER_MS,
+		.congestion = RP_CONGESTION_CUBIC,
+		.ecn = RP_ECN_ACCEPT,
+	};
+}
+
+static void set_option(int fd, int level, int name, uint64_t value)
+{
+	setsockopt(fd, level, name, &(int){(int)value}, sizeof(int));
+}
+
+/* Accepted sockets inherit the options of the listening socket. */
+static int acceptor_open(struct control_nats *n, const struct http_addr *address)
+{
+	int fd = socket(address->sa.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), rc;
+	struct rp_conn_options o = client_options(n->ctl->conf);
+	struct nats_acceptor *a = &n->acceptors[n->acceptor_count];
+
+	if (fd < 0)
+		return -errno;
+	set_option(fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+	set_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, o.user_timeout_ns / RP_NS_PER_MS);
+	set_option(fd, SOL_SOCKET, SO_KEEPALIVE, o.keepalive_idle_ns > 0);
+	set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, RP_MAX(o.keepalive_idle_ns / RP_NS_PER_S, 1u));
+	set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, 1);
+	set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, o.keepalive_probes);
+	/* The kernel's memory is outside nats.memory_bytes, so unsent output stays in the listener.
+	 */
+	set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
+	a->owner = n;
+	rp_loop_fd_setup(&a->watch, on_acceptable, a);
+	rc = bind(fd, (const struct sockaddr *)&address->sa, address->length) < 0 ||
+			     listen(fd, 4096) < 0
+		     ? -errno
+		     : rp_loop_fd_add(n->ctl->loop, &a->watch, fd, EPOLLIN);
+	if (rc == 0)
+		n->acceptor_count++;
+	else
+		close(fd);
+	return rc;
+}
+
+static int listen_on_kernel(struct control_nats *n, const struct rp_conf_endpoint *e)
+{
+	struct http_addr addresses[HTTP_ADDR_MAX];
+	struct http_target target;
+	char text[300];
+	int count, rc = -EADDRNOTAVAIL;
+
+	rp_conf_endpoint_format(e, text, sizeof(text));
+	if (http_target_parse(&target, text) != 0)
+		return -EINVAL;
+	count = http_target_addresses(&target, addresses);
+	if (count < 0)
+		count = http_target_resolve(&target, addresses);
+	/* A name may also have addresses of a family that the host lacks. */
+	for (int i = 0; i < count; i++) {
+		rc = acceptor_open(n, &addresses[i]);
+		if (rc != 0 && rc != -EAFNOSUPPORT && rc != -EADDRNOTAVAIL)
+			return rc;
+	}
+	return n->acceptor_count > 0 ? 0 : rc;
+}
+
+static int listen_on_port(struct control_nats *n, const struct rp_conf_endpoint *e, uint32_t port)
+{
+	struct rp_conn_options options = client_options(n->ctl->conf);
+	struct rp_endpoint address = {.port = e->port};
+	bool six;
+	int rc = 0;
+
+	rp_conf_ip_parse(e->host, address.addr, &six);
+	address.family = six ? 6 : 4;
+	for (uint32_t i = 0; i < n->shard_count && rc == 0; i++) {
+		struct rp_tcp_stack *stack =
+			rp_engine_tcp(rp_shard_engine(n->ctl->config.shards[i]), port);
+		struct nats_shard *s = &n->shards[i];
+
+		s->tcp = (struct rp_nats_tcp){s->nats, n->ctl->config.nats_pool, address};
+		rc = stack ? rp_nats_tcp_listen(&s->tcp, stack, &options) : 0;
+	}
+	return rc;
+}
+
+int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
+{
+	const struct rp_conf *conf = ctl->conf;
+	int port = rp_conf_nats_port(conf), rc;
+	struct rp_conf_endpoint e;
+
+	if (!ctl->nats)
+		return 0;
+	rp_conf_endpoint_parse(conf->nats.listen, 0, &e);
+	rc = port < 0 ? listen_on_kernel(ctl->nats, &e)
+		      : listen_on_port(ctl->nats, &e, (uint32_t)port);
+	if (rc != 0) {
+		snprintf(error, error_size, "nats.listen: cannot listen on %s: %s",
+			conf->nats.listen, strerror(-rc));
+		return rc;
+	}
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", conf->nats.listen,
+		port < 0 ? "kernel sockets" : "the userspace TCP stack",
+		conf->nats.tls ? " with TLS" : "");
+	if (connections_max(conf) < conf->nats.connections)
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"nats.connections is lowered to %u, a quarter of the files that the process may "
+			"open; raise the limit with 'ulimit -n' or LimitNOFILE",
+			connections_max(conf));
+	return 0;
+}
+
+/* ---- The component ---- */
+
+static int shard_open(struct control_nats *n, struct rp_shard *shard)
+{
+	struct nats_shard *s = &n->shards[n->shard_count++];
+	struct rp_nats_config config = {
+		.node = &n->node,
+		.auth = rp_api_auth(n->ctl->api),
+		.mailbox = rp_shard_mailbox(shard),
+		.seed = random_u64(),
+		.uuid_seed = random_u64(),
+		.write = shard_write,
+		.ctx = s,
+	};
+
+	*s = (struct nats_shard){
+		.owner = n,
+		.mailbox = config.mailbox,
+		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
+		.epoll_fd = -1,
+	};
+	if (rp_conf_nats_port(n->ctl->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
+		return -errno;
+	rp_nats_set_service(s->nats,
+		rp_engine_service_open(rp_shard_engine(shard), &rp_nats_queue_ops, s->nats));
+	return rp_shard_add_protocol(shard, &(struct rp_protocol){
+						    .receive = shard_receive,
+						    .flush = shard_flush,
+						    .sleep_begin = shard_sleep_begin,
+						    .sleep_end = shard_sleep_end,
+						    .fd = s->epoll_fd,
+						    .ctx = s,
+					    });
+}
+
+static int nats_init(struct rp_control *ctl, struct control_error *error)
+{
+	struct control_nats *n;
+	int rc = 0;
+
+	if (ctl->conf->nats.listen[0] == '\0' || !ctl->config.shards)
+		return 0;
+	ctl->nats = n = allocate(sizeof(*n));
+	n->ctl = ctl;
+	n->node.seed = random_u64();
+	rp_list_init(&n->writes);
+	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
+	rp_loop_timer_setup(&n->update_timer, update, n);
+	/* The store starts empty, so the hook sees every definition. */
+	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
+	rp_kv_hook_add(rp_broker_kv(ctl->broker), &n->hook);
+	for (uint32_t i = 0; i < ctl->config.self.shards && rc == 0; i++)
+		rc = shard_open(n, ctl->config.shards[i]);
+	if (rc == 0 && ctl->conf->nats.tls)
+		rc = send_tls(n, error->text, error->size);
+	if (rc == 0)
+		update(n);
+	return rc;
+}
+
+static void nats_drain(struct rp_control *ctl, bool on)
+{
+	if (ctl->nats)
+		update(ctl->nats);
+}
+
+static void nats_reload(struct rp_control *ctl, const struct rp_conf *next)
+{
+	if (!ctl->nats)
+		return;
+	/* The cipher suites may have changed although the files have not. */
+	ctl->nats->tls_stamp = 0;
+	rp_loop_timer_in(ctl->loop, &ctl->nats->update_timer, 0);
+}
+
+static void nats_fini(struct rp_control *ctl)
+{
+	struct control_nats *n = ctl->nats;
+	struct rp_list *link;
+
+	if (!n)
+		return;
+	rp_kv_hook_remove(rp_broker_kv(ctl->broker), &n->hook);
+	rp_loop_timer_cancel(&n->accept_timer);
+	rp_loop_timer_cancel(&n->update_timer);
+	for (uint32_t i = 0; i < n->acceptor_count; i++) {
+		int fd = n->acceptors[i].watch.fd;
+
+		rp_loop_fd_remove(&n->acceptors[i].watch);
+		close(fd);
+	}
+	while ((link = rp_list_pop_front(&n->writes))) {
+		struct nats_proposal *p = rp_list_entry(link, struct nats_proposal, link);
+
+		rp_arena_free(&p->arena);
+		free(p);
+	}
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		rp_nats_destroy(n->shards[i].nats);
+		if (n->shards[i].epoll_fd >= 0)
+			close(n->shards[i].epoll_fd);
+	}
+	free(n);
+	ctl->nats = NULL;
+}
+
+const struct control_component control_nats_component = {
+	.name = "nats",
+	.init = nats_init,
+	.reload = nats_reload,
+	.drain = nats_drain,
+	.fini = nats_fini,
+};
