@@ -121,9 +121,10 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	bool fixed = at.entry->change == CONF_FIXED;
 	char path[128], *was, *is;
 
-	if (at.list && fixed && at.index >= seen_of(k, at.list)) {
-		/* compare_list() restored this item and has already reported the list. */
-		set_back(k, next, at);
+	if (at.list && at.index >= seen_of(k, at.list)) {
+		/* compare_list() has reported this item, which is new or has been restored. */
+		if (fixed)
+			set_back(k, next, at);
 		return;
 	}
 	if (conf_value_equal(at.entry, field_of(k->running, at), field_of(next, at))) {
@@ -186,12 +187,14 @@ static void compare_list(struct compare *k, struct rp_conf *next, const struct c
 	RP_ASSERT(k->list_count < LISTS_MAX);
 	k->lists[k->list_count] = list;
 	k->seen[k->list_count++] = RP_MIN(was, *is);
-	if (was == *is || !list_is_fixed(list))
+	if (was == *is)
 		return;
 	snprintf(path, sizeof(path), "%s%s%s", list->section, list->section[0] ? "." : "",
 		list->name);
+	change_add(k, path, entries_text(was), entries_text(*is), list_is_fixed(list));
+	if (!list_is_fixed(list))
+		return;
 	report_restart_needed(k, (struct conf_place){"", 0, 0}, path);
-	change_add(k, path, entries_text(was), entries_text(*is), true);
 	/*
 	 * Initialize the restored items, so that compare_one() can overwrite each of their values.
 	 */

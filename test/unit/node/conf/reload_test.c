@@ -194,6 +194,20 @@ static void test_routes(void **state)
 	assert_string_equal(next.tcp.routes[0].peers, "10.0.0.0/8");
 }
 
+static void test_policies(void **state)
+{
+	start_with("queues: {policies: [{match: a}]}\n", no_flags);
+	file_is("queues: {policies: [{match: a}, {match: b, dead_letter: c}]}\n");
+	assert_int_equal(reload(no_flags), 0);
+	assert_change("queues.policies", "1 entries", "2 entries", false);
+	assert_int_equal(changes.count, 1);
+	assert_string_equal(next.queues.policies[1].dead_letter, "c");
+	file_is("");
+	assert_int_equal(reload(no_flags), 0);
+	assert_change("queues.policies", "1 entries", "0 entries", false);
+	assert_int_equal(next.queues.policies_count, 0);
+}
+
 /* ---- every option of the table ---- */
 
 /** Options that need a special new value, start value, or other options in both files. */
@@ -500,6 +514,7 @@ int main(void)
 		cmocka_unit_test(test_kinds),
 		cmocka_unit_test(test_ports),
 		cmocka_unit_test(test_routes),
+		cmocka_unit_test(test_policies),
 		cmocka_unit_test(test_each_option),
 		cmocka_unit_test(test_each_item_option),
 		cmocka_unit_test(test_flags_win),
