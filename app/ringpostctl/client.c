@@ -10,7 +10,6 @@
 #include <unistd.h>
 
 #include <etcdserverpb/auth.pb-c.h>
-#include <ringpost/v1/admin.pb-c.h>
 
 #include <base/tls/tls.h>
 #include <base/util/node_name.h>
@@ -53,7 +52,12 @@ static void on_response(
 static void call_once(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
 {
-	struct rp_grpc_header token = {"token", c->token};
+	uint64_t timeout_ns = c->options->command_timeout_ns ? c->options->command_timeout_ns
+			      : c->timeout_ns		     ? c->timeout_ns
+							     : TIMEOUT_NS;
+	struct rp_grpc_header headers[2];
+	size_t header_count = 0;
+	char node[24];
 	size_t length = protobuf_c_message_get_packed_size(request);
 	uint8_t *data = malloc(length + 1);
 	int rc = 0;
@@ -62,9 +66,13 @@ static void call_once(
 		abort();
 	protobuf_c_message_pack(request, data);
 	*a = (struct response){0};
-	rp_grpc_channel_unary(c->channel, path, &token, c->token ? 1 : 0,
-		rp_loop_now_ns(c->loop) + (c->timeout_ns ? c->timeout_ns : TIMEOUT_NS), data,
-		length, on_response, a);
+	snprintf(node, sizeof(node), "%" RP_PRI_NODE, c->node);
+	if (c->token)
+		headers[header_count++] = (struct rp_grpc_header){"token", c->token};
+	if (c->node)
+		headers[header_count++] = (struct rp_grpc_header){"ringpost-node", node};
+	rp_grpc_channel_unary(c->channel, path, headers, header_count,
+		rp_loop_now_ns(c->loop) + timeout_ns, data, length, on_response, a);
 	while (!a->done && rc >= 0)
 		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
 	free(data);
@@ -98,18 +106,96 @@ static int login(struct client *c)
 	return c->logged_in ? 0 : 1;
 }
 
+/* Loads the TLS configuration on first use. Returns 0 or 2. */
+static int tls_load(struct client *c)
+{
+	const struct options *o = c->options;
+	const struct rp_http_tls_files files = {
+		.ca = o->cacert, .cert = o->cert, .key = o->key, .skip_verify = o->skip_verify};
+	char error[256];
+
+	if (!o->cacert && !o->skip_verify)
+		return bad_usage("TLS to %s needs --cacert FILE; or use the node's admin_socket",
+			c->endpoint);
+	if (!c->tls)
+		c->tls = rp_http_tls_client(&files, error, sizeof(error));
+	return c->tls ? 0 : bad_usage("%s", error);
+}
+
+static bool skip_prefix(char **text, const char *prefix)
+{
+	bool found = strncmp(*text, prefix, strlen(prefix)) == 0;
+
+	*text += found ? strlen(prefix) : 0;
+	return found;
+}
+
+/*
+ * Starts to connect to the next endpoint. As in etcdctl, an endpoint without a scheme uses TLS if
+ * there is a TLS option. Returns 0 or 2.
+ */
+static int endpoint_next(struct client *c)
+{
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	const struct options *o = c->options;
+	bool tls = o->cacert || o->cert || o->key || o->skip_verify;
+
+	c->endpoint = strsep(&c->endpoints_left, ",");
+	if (strncmp(c->endpoint, "unix://", 7) == 0)
+		memmove(c->endpoint + 5, c->endpoint + 7, strlen(c->endpoint + 7) + 1);
+	if (skip_prefix(&c->endpoint, "https://")) {
+		tls = true;
+	} else if (skip_prefix(&c->endpoint, "http://") || strncmp(c->endpoint, "unix:", 5) == 0) {
+		if (o->tls_flag)
+			return bad_usage(
+				"the TLS options need an endpoint of the form https://host:port");
+		tls = false;
+	}
+	if (tls && tls_load(c) != 0)
+		return 2;
+	config.tls = tls ? c->tls : NULL;
+	config.on_state = on_state;
+	config.ctx = c;
+	config.message_bytes_max = 64u << 20;
+	if (o->dial_timeout_ns)
+		config.connect_timeout_ns = o->dial_timeout_ns;
+	rp_grpc_channel_destroy(c->channel);
+	c->ready = c->lost = false;
+	c->channel = rp_grpc_channel_new(c->loop, c->endpoint, &config);
+	if (!c->channel)
+		return bad_usage(
+			"\"%s\" is not an address; give host:port or unix:/path", c->endpoint);
+	rp_grpc_channel_connect(c->channel);
+	return 0;
+}
+
 int client_connect(struct client *c)
 {
-	int rc = 0;
-
-	while (!c->ready && !c->lost && rc >= 0)
-		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
-	if (c->ready)
-		return c->user && !c->logged_in ? login(c) : 0;
-	fprintf(stderr,
-		"ringpostctl: cannot reach the node at %s: %s; check that the node is running, or give --endpoint\n",
-		c->endpoint, c->reason);
+	do {
+		while (!c->ready && !c->lost && rp_loop_run_once(c->loop, TIMEOUT_NS) >= 0)
+			;
+		if (c->ready) {
+			/* A command must not continue on another node after a lost connection. */
+			c->endpoints_left = NULL;
+			return c->user && !c->logged_in ? login(c) : 0;
+		}
+		fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; %s\n", c->endpoint,
+			c->reason,
+			c->endpoints_left ? "trying the next endpoint"
+					  : "check that the node is running, or give --endpoints");
+	} while (c->endpoints_left && endpoint_next(c) == 0);
 	return 1;
+}
+
+void call_silently(
+	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
+{
+	call_once(c, path, request, a);
+	/* A token expires, and any change of users or roles makes a JWT invalid. */
+	if (c->token &&
+		(a->code == RP_GRPC_UNAUTHENTICATED || strstr(a->text, "auth store is old")) &&
+		login(c) == 0)
+		call_once(c, path, request, a);
 }
 
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
@@ -117,14 +203,7 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	*a = (struct response){0};
 	if (client_connect(c) != 0)
 		return 1;
-	call_once(c, path, request, a);
-	/* A token expires, and any change of users or roles makes a JWT invalid. */
-	if (c->token &&
-		(a->code == RP_GRPC_UNAUTHENTICATED || strstr(a->text, "auth store is old"))) {
-		if (login(c) != 0)
-			return 1;
-		call_once(c, path, request, a);
-	}
+	call_silently(c, path, request, a);
 	if (a->failed)
 		fprintf(stderr, "ringpostctl: %s%s\n", a->text,
 			strstr(a->text, "user name is empty") ? "; auth is on, so give --user"
@@ -171,10 +250,10 @@ void pause_for(struct client *c, uint64_t ns, const bool *woken)
  * Returns a copy of the password for --user, or NULL after printing why there is none. A password
  * on the command line is erased, because other accounts can read a process's arguments.
  */
-static char *password_take(char *user)
+static char *password_take(const struct options *o)
 {
-	char *colon = strchr(user, ':'), *copy;
-	char *password = colon ? colon + 1 : getenv("RINGPOSTCTL_PASSWORD");
+	char *colon = o->password ? NULL : strchr(o->user, ':'), *copy;
+	char *password = colon ? colon + 1 : o->password;
 
 	if (!password && isatty(STDIN_FILENO))
 		password = getpass("Password: ");
@@ -184,40 +263,10 @@ static char *password_take(char *user)
 		return NULL;
 	}
 	copy = strdup(password);
+	explicit_bzero(password, strlen(password));
 	if (colon)
-		explicit_bzero(colon, strlen(colon));
+		*colon = '\0';
 	return copy;
-}
-
-/* Creates the channel for an endpoint, which may begin with http:// or https://. Returns 0 or 2. */
-static int channel_make(struct client *c, const struct rp_http_tls_files *files)
-{
-	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
-	bool https = strncmp(c->endpoint, "https://", 8) == 0;
-	char error[256];
-
-	if (https && !files->ca)
-		return bad_usage(
-			"%s needs --cacert FILE; or use the node's admin_socket", c->endpoint);
-	if (!https && (files->ca || files->cert || files->key))
-		return bad_usage(
-			"--cacert, --cert and --key need an endpoint that begins with https://");
-	if (https) {
-		config.tls = c->tls = rp_http_tls_client(files, error, sizeof(error));
-		if (!c->tls)
-			return bad_usage("%s", error);
-	}
-	c->endpoint += https ? 8 : strncmp(c->endpoint, "http://", 7) == 0 ? 7 : 0;
-	config.on_state = on_state;
-	config.ctx = c;
-	config.message_bytes_max = 64u << 20;
-	c->loop = rp_loop_new();
-	c->channel = c->loop ? rp_grpc_channel_new(c->loop, c->endpoint, &config) : NULL;
-	if (!c->channel)
-		return bad_usage(
-			"\"%s\" is not an address; give host:port or unix:/path", c->endpoint);
-	rp_grpc_channel_connect(c->channel);
-	return 0;
 }
 
 /*
@@ -231,13 +280,13 @@ static const char *default_endpoint(void)
 
 int client_open(struct client *c, const struct options *o)
 {
-	const struct rp_http_tls_files files = {.ca = o->cacert, .cert = o->cert, .key = o->key};
-
-	*c = (struct client){
-		.user = o->user, .endpoint = o->endpoint ? o->endpoint : default_endpoint()};
-	if (c->user && !(c->password = password_take(c->user)))
+	*c = (struct client){.options = o, .user = o->user, .loop = rp_loop_new()};
+	c->endpoints = c->endpoints_left = strdup(o->endpoints ? o->endpoints : default_endpoint());
+	if (!c->loop || !c->endpoints)
+		abort();
+	if (c->user && !(c->password = password_take(o)))
 		return 2;
-	return channel_make(c, &files);
+	return endpoint_next(c);
 }
 
 void client_close(struct client *c)
@@ -245,27 +294,7 @@ void client_close(struct client *c)
 	rp_grpc_channel_destroy(c->channel);
 	rp_loop_destroy(c->loop);
 	rp_tls_config_unref(c->tls);
+	free(c->endpoints);
 	free(c->password);
 	free(c->token);
-}
-
-int client_load_node_names(struct client *c)
-{
-	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
-	Ringpost__V1__NodesReply *r = call_unpack(
-		c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
-
-	if (!r)
-		return 1;
-	for (size_t i = 0; i < r->n_nodes; i++) {
-		bool unique = true;
-
-		for (size_t k = 0; k < r->n_nodes; k++)
-			unique &= r->nodes[k]->node == r->nodes[i]->node ||
-				  strcmp(r->nodes[k]->name, r->nodes[i]->name) != 0;
-		if (unique)
-			rp_node_name_set(r->nodes[i]->node, r->nodes[i]->name);
-	}
-	ringpost__v1__nodes_reply__free_unpacked(r, NULL);
-	return 0;
 }

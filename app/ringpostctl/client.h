@@ -27,7 +27,12 @@ struct client {
 	struct rp_grpc_channel *channel;
 	/** NULL for a plaintext endpoint. */
 	struct rp_tls_config *tls;
-	const char *endpoint;
+	const struct options *options;
+	/** The current endpoint, and the rest of --endpoints or NULL. Both point into `endpoints`.
+	 */
+	char *endpoint, *endpoints_left, *endpoints;
+	/** The node that answers Admin calls, or 0 for the connected node. See cluster.h. */
+	uint64_t node;
 	/** The credentials of --user, or NULL. */
 	char *user, *password;
 	/**
@@ -35,7 +40,7 @@ struct client {
 	 */
 	char *token;
 	bool logged_in;
-	/** The deadline of each call; 0 selects the default of 5 s. */
+	/** The time for each call unless --command-timeout is given; 0 selects 5 s. */
 	uint64_t timeout_ns;
 	/** The state of the channel. `reason` says why the connection was lost. */
 	bool ready, lost;
@@ -47,7 +52,7 @@ struct client {
  */
 #define ESCAPED(text) \
 	rp_escape((char[RP_ESCAPE_BYTES(512)]){0}, RP_ESCAPE_BYTES(512), text, strlen(text))
-/** Returns the escaped "NAME (ID)" of a node; see client_load_node_names(). */
+/** Returns the escaped "NAME (ID)" of a node. cluster_open() loads the names. */
 #define NODE_TEXT(node) ESCAPED(RP_NODE_TEXT(node))
 
 /** The result of a call. */
@@ -62,7 +67,7 @@ struct response {
 };
 
 /**
- * Starts to connect to the endpoint in `o`, and reads the password if --user has none.
+ * Starts to connect to the first endpoint in `o`, and reads the password if --user has none.
  *
  * @param c The client to initialize. Call client_close() even after a failure.
  * @return 0, or 2 after printing a usage error.
@@ -73,7 +78,8 @@ int client_open(struct client *c, const struct options *o);
 void client_close(struct client *c);
 
 /**
- * Waits for the connection and logs in. call() does this by itself; only streaming calls need it.
+ * Waits for the connection, trying one endpoint after another, and logs in. call() does this by
+ * itself; only streaming calls need it.
  *
  * @return 0, or 1 after printing the failure.
  */
@@ -90,6 +96,13 @@ int client_connect(struct client *c);
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct response *a);
 
 /**
+ * Makes a unary call as call() does, but leaves a failure in `a` instead of printing it. The client
+ * must have connected before.
+ */
+void call_silently(
+	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a);
+
+/**
  * Makes a unary call as call() does, and decodes the response as the type `response`.
  *
  * @return The message, which the caller frees with protobuf_c_message_free_unpacked(), or NULL
@@ -104,11 +117,3 @@ void *call_unpack(struct client *c, const char *path, const ProtobufCMessage *re
  * @param woken If not NULL, the function returns early when a callback sets this flag.
  */
 void pause_for(struct client *c, uint64_t ns, const bool *woken);
-
-/**
- * Fetches the names of all nodes, so that NODE_TEXT() and text_node() can show them. A name that
- * several nodes share is ignored, and those nodes are shown by id.
- *
- * @return 0, or 1 after printing the failure.
- */
-int client_load_node_names(struct client *c);

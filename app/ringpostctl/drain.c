@@ -103,6 +103,31 @@ static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
 	return true;
 }
 
+/* Waits until the connected node has lost the node of --node. */
+static bool wait_for_departure(struct client *c, uint64_t timeout_ns)
+{
+	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
+	uint64_t begin_ns = rp_loop_now_ns(c->loop), node = c->node;
+
+	c->node = 0;
+	do {
+		Ringpost__V1__NodesReply *r = call_unpack(c, "/ringpost.v1.Admin/Nodes", &q.base,
+			&ringpost__v1__nodes_reply__descriptor);
+		bool connected = false;
+
+		if (!r)
+			return false;
+		for (size_t i = 0; i < r->n_nodes; i++)
+			connected |= r->nodes[i]->node == node && r->nodes[i]->connected;
+		ringpost__v1__nodes_reply__free_unpacked(r, NULL);
+		if (!connected)
+			return true;
+		pause_for(c, POLL_NS, NULL);
+	} while (rp_loop_now_ns(c->loop) - begin_ns < timeout_ns);
+	fprintf(stderr, "ringpostctl: the node is drained, but has not left within --seconds\n");
+	return false;
+}
+
 /*
  * Returns 0 when the node is empty and, with --exit, has exited. Returns 1 after a timeout or a
  * failure.
@@ -133,7 +158,8 @@ int drain(struct client *c, const struct options *o)
 	done = wait_ns == 0 || is_empty(r);
 	spent_ns = RP_MIN(rp_loop_now_ns(c->loop) - begin_ns, wait_ns);
 	if (done && o->exit && wait_ns > 0)
-		done = wait_for_exit(c, r->pid, wait_ns - spent_ns);
+		done = c->node ? wait_for_departure(c, wait_ns - spent_ns)
+			       : wait_for_exit(c, r->pid, wait_ns - spent_ns);
 	return drain_end(r, o->json, done ? 0 : 1);
 }
 

@@ -32,7 +32,7 @@ int json_print(json_t *root)
 	return 0;
 }
 
-static json_t *json_id(uint64_t id)
+json_t *json_node_id(uint64_t id)
 {
 	char text[24];
 
@@ -53,7 +53,7 @@ void json_format_node_ids(json_t *value)
 
 		if (decimal)
 			json_object_set_new(
-				value, members[i], json_id(strtoull(decimal, NULL, 10)));
+				value, members[i], json_node_id(strtoull(decimal, NULL, 10)));
 	}
 	json_object_foreach(value, key, child) json_format_node_ids(child);
 	json_array_foreach(value, index, child) json_format_node_ids(child);
@@ -61,8 +61,8 @@ void json_format_node_ids(json_t *value)
 
 json_t *json_head(const char *kind, uint64_t node)
 {
-	return json_pack(
-		"{s:s, s:i, s:o}", "kind", kind, "version", JSON_VERSION, "node", json_id(node));
+	return json_pack("{s:s, s:i, s:o}", "kind", kind, "version", JSON_VERSION, "node",
+		json_node_id(node));
 }
 
 json_t *json_text(const char *text)

@@ -23,6 +23,9 @@
  */
 json_t *json_head(const char *kind, uint64_t node);
 
+/** Formats a node id as a hexadecimal string, and returns a new reference. */
+json_t *json_node_id(uint64_t id);
+
 /**
  * Converts a protobuf message to an object with one member for each field. Node ids become
  * hexadecimal strings. Other fixed64 fields become decimal strings, because many JSON parsers

@@ -2,15 +2,19 @@
 
 /*
  * The command `links`. The first table has one row for the bundle to each peer, and the second
- * table has one row for each link.
+ * table has one row for each link. Both ends of a bundle report it, because the two can disagree.
  */
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/assert.h>
+
+#include "cluster.h"
 #include "commands.h"
 #include "json.h"
 #include "table.h"
@@ -92,44 +96,91 @@ static void bundle_link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__Li
 		text_bytes(received, b->bytes_received));
 }
 
-static void links_print(const Ringpost__V1__LinksReply *r)
+/* Starts a row. With several members, the first cell names the member that reports the row. */
+static char (
+	*row_begin(struct table *t, const struct cluster *cluster, size_t member))[TABLE_CELL_SIZE]
 {
-	static const char *const heads[] = {"NODE", "ID", "STATE", "UPTIME", "RTT", "QUEUED",
-		"STREAMS", "BACKLOG", "GRPC FALLBACK", "LINKS", "DOWNS", "DOWN REASON", NULL};
-	static const char *const line_heads[] = {"NODE", "LINK", "STATE", "SHARD", "PLACEMENT",
-		"PORT", "LOCAL", "PEER", "DIALER", "RTT", "QUEUED", "STREAMS", "BYTES", NULL};
+	char(*row)[TABLE_CELL_SIZE] = table_row(t);
+
+	if (cluster->count > 1)
+		snprintf(*row++, TABLE_CELL_SIZE, "%.63s", MEMBER_NAME(&cluster->members[member]));
+	return row;
+}
+
+/* Prints the links of all members. A reply is NULL if its member has not answered. */
+static void links_print(const struct cluster *cluster, Ringpost__V1__LinksReply **replies)
+{
+	static const char *const heads[] = {"FROM", "NODE", "ID", "STATE", "UPTIME", "RTT",
+		"QUEUED", "STREAMS", "BACKLOG", "GRPC FALLBACK", "LINKS", "DOWNS", "DOWN REASON",
+		NULL};
+	static const char *const line_heads[] = {"FROM", "NODE", "LINK", "STATE", "SHARD",
+		"PLACEMENT", "PORT", "LOCAL", "PEER", "DIALER", "RTT", "QUEUED", "STREAMS", "BYTES",
+		NULL};
+	bool several = cluster->count > 1;
 	struct table t, lines;
 
-	table_init(&t, heads, 0x4f8);
-	table_init(&lines, line_heads, 0x1e0a);
-	for (size_t i = 0; i < r->n_links; i++) {
-		const Ringpost__V1__LinkView *l = r->links[i];
+	table_init(&t, heads + !several, 0x4f8 << several);
+	table_init(&lines, line_heads + !several, 0x1e0a << several);
+	for (size_t m = 0; m < cluster->count; m++) {
+		if (!replies[m]) {
+			char(*row)[TABLE_CELL_SIZE] = row_begin(&t, cluster, m);
 
-		bundle_row(table_row(&t), l);
-		for (size_t j = 0; j < l->n_bundle_links; j++)
-			bundle_link_row(table_row(&lines), l, l->bundle_links[j]);
+			for (unsigned i = 0; i + 1 < t.columns; i++)
+				snprintf(row[i], TABLE_CELL_SIZE, i == 2 ? "no answer" : "?");
+		}
+		for (size_t i = 0; replies[m] && i < replies[m]->n_links; i++) {
+			const Ringpost__V1__LinkView *l = replies[m]->links[i];
+
+			bundle_row(row_begin(&t, cluster, m), l);
+			for (size_t j = 0; j < l->n_bundle_links; j++)
+				bundle_link_row(
+					row_begin(&lines, cluster, m), l, l->bundle_links[j]);
+		}
 	}
 	table_print(&t);
 	putchar('\n');
 	table_print(&lines);
+	cluster_warn(cluster);
+}
+
+static int links_print_json(const struct cluster *cluster, Ringpost__V1__LinksReply **replies)
+{
+	json_t *root = json_head("ringpost.links", replies[0]->node), *list = json_array();
+
+	for (size_t m = 0; m < cluster->count; m++) {
+		for (size_t i = 0; replies[m] && i < replies[m]->n_links; i++) {
+			json_t *link = json_message(&replies[m]->links[i]->base);
+
+			json_object_set_new(link, "from", json_node_id(replies[m]->node));
+			json_array_append_new(list, link);
+		}
+	}
+	json_object_set_new(root, "links", list);
+	if (!cluster->restricted)
+		cluster_add_unanswered(cluster, root);
+	return json_print(root);
 }
 
 int links(struct client *c, const struct options *o)
 {
 	Ringpost__V1__LinksRequest q = RINGPOST__V1__LINKS_REQUEST__INIT;
-	Ringpost__V1__LinksReply *r;
-	int rc = 0;
+	Ringpost__V1__LinksReply **replies;
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
 
-	if (!o->json && client_load_node_names(c) != 0)
-		return 1;
-	r = call_unpack(
-		c, "/ringpost.v1.Admin/Links", &q.base, &ringpost__v1__links_reply__descriptor);
-	if (!r)
-		return 1;
-	if (o->json)
-		rc = json_print_response("ringpost.links", &r->base);
-	else
-		links_print(r);
-	ringpost__v1__links_reply__free_unpacked(r, NULL);
+	replies = calloc(cluster.count + 1, sizeof(*replies));
+	RP_ASSERT(replies != NULL);
+	for (size_t i = 0; rc == 0 && i < cluster.count; i++) {
+		replies[i] = cluster_call(&cluster, &cluster.members[i], "Links", &q.base);
+		rc = cluster_failed(&cluster);
+	}
+	if (rc == 0 && o->json)
+		rc = links_print_json(&cluster, replies);
+	else if (rc == 0)
+		links_print(&cluster, replies);
+	for (size_t i = 0; i < cluster.count; i++)
+		ringpost__v1__links_reply__free_unpacked(replies[i], NULL);
+	free(replies);
+	cluster_close(&cluster);
 	return rc;
 }

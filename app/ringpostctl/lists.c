@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The commands `queues`, `consumers` and `streams`. These lists can be long, so the node returns
- * them in pages.
+ * The commands `queues`, `consumers` and `streams`, which print a listing (listing.h) as a table or
+ * as JSON.
  */
 
 #include <inttypes.h>
@@ -16,20 +16,18 @@
 
 #include "commands.h"
 #include "json.h"
+#include "listing.h"
 #include "table.h"
 
 /* The description of a list command. */
 struct list {
-	/*
-	 * The gRPC method, the `kind` of the JSON document, and the name of the repeated field with
-	 * the rows.
-	 */
-	const char *path, *kind, *rows;
-	const ProtobufCMessageDescriptor *response;
+	enum listing_kind kind;
+	/* The `kind` of the JSON document, and the name of the member with the rows. */
+	const char *json_kind, *rows;
 	const char *const *heads;
 	uint32_t right;
 	/* Fills the cells of a table row. */
-	void (*row)(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *message);
+	void (*row)(char (*cells)[TABLE_CELL_SIZE], const struct listing_row *row);
 };
 
 static void text_age(char *cell, uint64_t ns)
@@ -51,121 +49,96 @@ static void text_name(char *cell, const char *name)
 	snprintf(cell, TABLE_CELL_SIZE, strlen(name) < TABLE_CELL_SIZE ? "%s" : "%.60s...", name);
 }
 
-/* ---- pages ---- */
-
-/*
- * Returns a pointer field of a message by name. For a repeated field, `*count` receives the length.
- */
-static const void *field_at(const ProtobufCMessage *m, const char *name, size_t *count)
+/* Describes a row without figures, which the JSON document keeps apart from the other rows. */
+static json_t *unavailable_json(enum listing_kind kind, const struct listing_row *row)
 {
-	const ProtobufCFieldDescriptor *f =
-		protobuf_c_message_descriptor_get_field_by_name(m->descriptor, name);
-
-	if (count)
-		*count = *(const size_t *)((const char *)m + f->quantifier_offset);
-	return *(void *const *)((const char *)m + f->offset);
+	if (kind == LISTING_QUEUES)
+		return json_pack("{s:o, s:o}", "name", json_text(row->queue->name), "dispatcher",
+			json_node_id(row->queue->dispatcher));
+	return json_pack("{s:o, s:o, s:o}", "queue", json_text(row->consumer->queue), "uuid",
+		json_text(row->consumer->uuid), "node", json_node_id(row->consumer->node));
 }
 
-/* Converts a row to JSON, without the details that only `queue show` requests. */
-static json_t *row_json(const ProtobufCMessage *m)
+static int list_print_json(
+	const struct list *list, const struct listing *l, const struct cluster *cluster)
 {
-	json_t *o = json_message(m);
+	uint64_t node = cluster->members[0].view->node;
+	json_t *root = json_head(list->json_kind, node);
+	json_t *rows = json_array(), *unavailable = json_array();
 
-	json_object_del(o, "counters");
-	json_object_del(o, "wait_times");
-	return o;
-}
-
-static void page_rows(
-	const struct list *l, const ProtobufCMessage *m, struct table *t, json_t *rows)
-{
-	size_t count;
-	ProtobufCMessage *const *items = field_at(m, l->rows, &count);
-
-	for (size_t i = 0; i < count; i++) {
-		if (rows)
-			json_array_append_new(rows, row_json(items[i]));
+	for (const struct listing_row *row = l->rows; row < l->rows + l->count; row++) {
+		if (row->unavailable)
+			json_array_append_new(unavailable, unavailable_json(l->kind, row));
 		else
-			l->row(table_row(t), items[i]);
+			json_array_append_new(rows, listing_json(row->message, node));
 	}
-}
-
-static int list_print(const struct list *l, uint64_t node, struct table *t, json_t *rows)
-{
-	json_t *root;
-
-	if (!rows) {
-		table_print(t);
-		return 0;
+	json_object_set_new(root, list->rows, rows);
+	if (!cluster->restricted) {
+		json_object_set(root, "unavailable", unavailable);
+		cluster_add_unanswered(cluster, root);
 	}
-	table_free(t);
-	root = json_head(l->kind, node);
-	json_object_set_new(root, l->rows, rows);
+	json_decref(unavailable);
 	return json_print(root);
 }
 
-/* Fetches all pages and prints them. The three response types all start with the field `node`. */
-static int list_run(struct client *c, const struct list *l, const struct options *o)
+static void list_print(const struct list *list, const struct listing *l)
 {
-	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
-	Ringpost__V1__Page page = RINGPOST__V1__PAGE__INIT;
-	uint64_t node = 0;
-	json_t *rows;
 	struct table t;
-	bool more;
+
+	table_init(&t, list->heads, list->right);
+	for (size_t i = 0; i < l->count; i++)
+		list->row(table_row(&t), &l->rows[i]);
+	table_print(&t);
+}
+
+static int list_run(struct client *c, const struct list *list, const struct options *o)
+{
+	struct listing l = {
+		.kind = list->kind, .name = o->argc > 0 ? o->argv[0] : "", .exact = o->exact};
+	struct cluster cluster;
+	int rc;
 
 	if (o->exact && o->argc == 0)
 		return bad_usage("--exact needs a queue name");
-	if (o->argc > 0)
-		q.queue = o->argv[0];
-	q.exact = o->exact;
-	if (!o->json && client_load_node_names(c) != 0)
-		return 1;
-	table_init(&t, l->heads, l->right);
-	rows = o->json ? json_array() : NULL;
-	do {
-		ProtobufCMessage *m = call_unpack(c, l->path, &q.base, l->response);
-		const Ringpost__V1__Page *next = m ? field_at(m, "page", NULL) : NULL;
-
-		if (!m) {
-			table_free(&t);
-			json_decref(rows);
-			return 1;
-		}
-		page_rows(l, m, &t, rows);
-		node = ((const Ringpost__V1__QueuesReply *)m)->node;
-		more = next && next->more;
-		if (more) {
-			page.shard = next->shard;
-			page.cursor = next->cursor;
-			q.page = &page;
-		}
-		protobuf_c_message_free_unpacked(m, NULL);
-	} while (more);
-	return list_print(l, node, &t, rows);
+	rc = cluster_open(&cluster, c, o);
+	if (rc == 0)
+		rc = listing_fetch(&l, &cluster);
+	/* An empty list must not hide a mistyped name. */
+	if (rc == 0 && o->exact && l.count == 0 && !cluster.restricted)
+		rc = cluster_check_queue(&cluster, l.name);
+	if (rc == 0 && o->json) {
+		rc = list_print_json(list, &l, &cluster);
+	} else if (rc == 0) {
+		list_print(list, &l);
+		cluster_warn(&cluster);
+	}
+	listing_free(&l);
+	cluster_close(&cluster);
+	return rc;
 }
 
 /* ---- the three ---- */
 
-static void queue_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
+static void queue_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_row *row)
 {
-	const Ringpost__V1__QueueView *q = (const Ringpost__V1__QueueView *)m;
+	const Ringpost__V1__QueueView *q = row->queue;
 
 	text_name(cells[0], q->name);
-	if (q->here)
-		snprintf(cells[1], TABLE_CELL_SIZE, "this node");
-	else
-		text_node(cells[1], q->dispatcher);
+	text_place(cells[1], q->dispatcher);
 	text_count(cells[2], q->messages);
 	text_count(cells[3], q->ready);
 	text_count(cells[4], q->in_flight);
 	text_bytes(cells[5], q->bytes);
-	snprintf(cells[6], TABLE_CELL_SIZE, "%u+%u", q->consumers_local, q->consumers_remote);
+	text_count(cells[6], q->consumers_local + q->consumers_remote);
 	text_age(cells[7], q->ready_oldest_ns);
 	text_age(cells[8], q->in_flight_oldest_ns);
 	text_count(cells[9], q->forwards);
 	text_count(cells[10], q->refused);
 	text_count(cells[11], q->shard);
+	/* Only the dispatcher has the figures. Every node counts its own messages in transit. */
+	for (unsigned i = 2; !q->here && i <= 10; i++)
+		if (i != 9)
+			text_name(cells[i], "?");
 }
 
 int queues(struct client *c, const struct options *o)
@@ -174,10 +147,9 @@ int queues(struct client *c, const struct options *o)
 		"BYTES", "CONSUMERS", "OLDEST READY", "OLDEST UNACKED", "IN TRANSIT", "REFUSED",
 		"SHARD", NULL};
 	static const struct list l = {
-		.path = "/ringpost.v1.Admin/Queues",
-		.kind = "ringpost.queues",
+		.kind = LISTING_QUEUES,
+		.json_kind = "ringpost.queues",
 		.rows = "queues",
-		.response = &ringpost__v1__queues_reply__descriptor,
 		.heads = heads,
 		.right = 0xffc,
 		.row = queue_row,
@@ -186,21 +158,18 @@ int queues(struct client *c, const struct options *o)
 	return list_run(c, &l, o);
 }
 
-static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
+static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_row *row)
 {
-	const Ringpost__V1__ConsumerView *x = (const Ringpost__V1__ConsumerView *)m;
+	const Ringpost__V1__ConsumerView *x = row->consumer;
 
 	text_name(cells[0], x->queue);
 	snprintf(cells[1], TABLE_CELL_SIZE, "%s", x->uuid);
-	if (x->here)
-		snprintf(cells[2], TABLE_CELL_SIZE, "this node");
-	else
-		text_node(cells[2], x->node);
+	text_place(cells[2], x->node);
 	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
 	if (x->dispatched)
 		text_count(cells[4], x->unacked);
 	else
-		text_name(cells[4], "-");
+		text_name(cells[4], "?");
 	text_count(cells[5], x->prefetch);
 	text_name(cells[6], x->client[0] ? x->client : "-");
 	text_name(cells[7], x->user[0] ? x->user : "-");
@@ -212,10 +181,9 @@ int consumers(struct client *c, const struct options *o)
 	static const char *const heads[] = {"QUEUE", "CONSUMER", "NODE", "STATE", "UNACKED",
 		"PREFETCH", "CLIENT", "USER", "MATCH", NULL};
 	static const struct list l = {
-		.path = "/ringpost.v1.Admin/Consumers",
-		.kind = "ringpost.consumers",
+		.kind = LISTING_CONSUMERS,
+		.json_kind = "ringpost.consumers",
 		.rows = "consumers",
-		.response = &ringpost__v1__consumers_reply__descriptor,
 		.heads = heads,
 		.right = 0x30,
 		.row = consumer_row,
@@ -224,9 +192,9 @@ int consumers(struct client *c, const struct options *o)
 	return list_run(c, &l, o);
 }
 
-static void stream_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
+static void stream_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_row *row)
 {
-	const Ringpost__V1__StreamView *x = (const Ringpost__V1__StreamView *)m;
+	const Ringpost__V1__StreamView *x = row->stream;
 
 	text_node(cells[0], x->node);
 	snprintf(cells[1], TABLE_CELL_SIZE, "%08x-%08x", x->first_hash, x->last_hash);
@@ -248,14 +216,16 @@ int streams(struct client *c, const struct options *o)
 	static const char *const heads[] = {"NODE", "HASHES", "STATE", "PATH", "BACKLOG", "CREDIT",
 		"SENT", "RECEIVED", "RESETS", "SHARD", NULL};
 	static const struct list l = {
-		.path = "/ringpost.v1.Admin/Streams",
-		.kind = "ringpost.streams",
+		.kind = LISTING_STREAMS,
+		.json_kind = "ringpost.streams",
 		.rows = "streams",
-		.response = &ringpost__v1__streams_reply__descriptor,
 		.heads = heads,
 		.right = 0x3f0,
 		.row = stream_row,
 	};
+	struct options one_node = *o;
 
-	return list_run(c, &l, o);
+	/* A stream has two ends, so the list describes one node. */
+	one_node.local = !o->node;
+	return list_run(c, &l, &one_node);
 }

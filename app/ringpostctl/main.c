@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * ringpostctl, the administration tool for a Ringpost node. The program parses its command line
+ * ringpostctl, the administration tool for a Ringpost cluster. The program parses its command line
  * (options.c), connects to a node (client.c), and runs one of the commands in commands.def. Most
  * commands call the gRPC service ringpost.v1.Admin and print the response as a table or as JSON.
  * docs/reference/cli.md describes the commands for operators.
@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "cluster.h"
 #include "commands.h"
 
 /** The function of each command, indexed by options.command. */
@@ -20,11 +21,26 @@ static int (*const commands[])(struct client *c, const struct options *o) = {
 #include "commands.def"
 };
 
+/* Returns true for the commands that the connected node cannot pass to another node. */
+static bool needs_own_connection(const struct options *o)
+{
+	int (*command)(struct client *, const struct options *) = commands[o->command];
+
+	return command == capture || command == impair || command == restore ||
+	       command == publish || command == consume || command == consumer_remove;
+}
+
 static int run(const struct options *o)
 {
 	struct client c;
-	int rc = client_open(&c, o);
+	int rc;
 
+	if (o->node && needs_own_connection(o))
+		return bad_usage(
+			"this command does not take --node; connect to the node with --endpoints");
+	rc = client_open(&c, o);
+	if (rc == 0 && o->node)
+		rc = cluster_select_node(&c, o->node);
 	if (rc == 0)
 		rc = commands[o->command](&c, o);
 	client_close(&c);

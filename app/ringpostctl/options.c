@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/edit_distance.h>
 #include <base/util/units.h>
 
 #include "options.h"
@@ -94,6 +95,9 @@ void options_usage(FILE *out, int command)
 	}
 	fputs("\nOptions of all commands:\n", out);
 	print_options(out, table);
+	fputs("\nThe options for connecting can also come from the environment: --cacert from\n"
+	      "RINGPOSTCTL_CACERT or else from ETCDCTL_CACERT, and so on.\n",
+		out);
 }
 
 /* ---- option values ---- */
@@ -133,6 +137,35 @@ static int seconds_parse(const char *name, const char *text, double *seconds)
 	return 0;
 }
 
+/* Parses a duration as etcdctl does, such as "5s" or "1m30s". Returns 0 or 2. */
+static int timeout_parse(const char *name, const char *text, uint64_t *timeout_ns)
+{
+	static const struct {
+		const char *name;
+		double ns;
+	} units[] = {{"ns", 1}, {"us", 1e3}, {"ms", 1e6}, {"s", 1e9}, {"m", 60e9}, {"h", 3600e9}};
+	const char *rest = text;
+	double ns = 0;
+
+	while (*rest >= '0' && *rest <= '9') {
+		char *unit;
+		double number = strtod(rest, &unit);
+		size_t i = 0;
+
+		while (i < RP_ARRAY_SIZE(units) &&
+			strncmp(unit, units[i].name, strlen(units[i].name)) != 0)
+			i++;
+		if (i == RP_ARRAY_SIZE(units))
+			break;
+		ns += number * units[i].ns;
+		rest = unit + strlen(units[i].name);
+	}
+	if (*rest != '\0' || !(ns >= 1 && ns < 1e18))
+		return bad_usage("%s: \"%s\" is not a duration such as 5s or 500ms", name, text);
+	*timeout_ns = (uint64_t)ns;
+	return 0;
+}
+
 static const char *option_name(const struct entry *e)
 {
 	return e->long_name[0] ? e->long_name : e->short_name;
@@ -154,7 +187,13 @@ static int option_store(struct options *o, const char *name, char *value)
 		{"--reset", &o->reset},
 		{"--sum", &o->sum},
 		{"--exit", &o->exit},
-		{"--endpoint", NULL, &o->endpoint},
+		{"--create", &o->create},
+		{"--local", &o->local},
+		{"--insecure-skip-tls-verify", &o->skip_verify},
+		{"--endpoints", NULL, &o->endpoints},
+		{"--password", NULL, &o->password},
+		{"--node", NULL, &o->node},
+		{"--message-key", NULL, &o->message_key},
 		{"--user", NULL, &o->user},
 		{"--cacert", NULL, &o->cacert},
 		{"--cert", NULL, &o->cert},
@@ -173,6 +212,10 @@ static int option_store(struct options *o, const char *name, char *value)
 			*plain[i].text = value;
 		return 0;
 	}
+	if (!strcmp(name, "--dial-timeout"))
+		return timeout_parse(name, value, &o->dial_timeout_ns);
+	if (!strcmp(name, "--command-timeout"))
+		return timeout_parse(name, value, &o->command_timeout_ns);
 	if (!strcmp(name, "--count"))
 		return u32_parse(name, value, 1, &o->count);
 	if (!strcmp(name, "--delay"))
@@ -189,31 +232,49 @@ static int option_store(struct options *o, const char *name, char *value)
 	return u32_parse(name, value, 0, &o->ports[o->port_count++]);
 }
 
-/* ---- commands ---- */
-
-/* Returns the Levenshtein distance between two strings. */
-static unsigned text_distance(const char *a, const char *b)
+/* Returns RINGPOSTCTL_NAME, or else ETCDCTL_NAME. Returns NULL if both are unset or empty. */
+static char *environment_get(const char *name)
 {
-	unsigned row[64];
-	size_t n = strlen(b);
+	static const char *const prefixes[] = {"RINGPOSTCTL", "ETCDCTL"};
 
-	if (n >= RP_ARRAY_SIZE(row))
-		return UINT32_MAX;
-	for (size_t j = 0; j <= n; j++)
-		row[j] = (unsigned)j;
-	for (size_t i = 1; a[i - 1]; i++) {
-		unsigned diagonal = row[0];
+	for (size_t i = 0; i < RP_ARRAY_SIZE(prefixes); i++) {
+		char variable[64], *value;
 
-		row[0] = (unsigned)i;
-		for (size_t j = 1; j <= n; j++) {
-			unsigned change = diagonal + (a[i - 1] != b[j - 1]);
-
-			diagonal = row[j];
-			row[j] = RP_MIN(RP_MIN(row[j] + 1, row[j - 1] + 1), change);
-		}
+		snprintf(variable, sizeof(variable), "%s_%s", prefixes[i], name);
+		value = getenv(variable);
+		if (value && value[0] != '\0')
+			return value;
 	}
-	return row[n];
+	return NULL;
 }
+
+/* Takes the connection options that the command line lacks from the environment. Returns 0 or 2. */
+static int environment_read(struct options *o)
+{
+	const char *skip = environment_get("INSECURE_SKIP_TLS_VERIFY");
+	const char *dial = environment_get("DIAL_TIMEOUT");
+	const char *command = environment_get("COMMAND_TIMEOUT");
+
+	o->tls_flag = o->cacert || o->cert || o->key || o->skip_verify;
+	/* A --user with a colon has its own password, which the environment must not replace. */
+	if (!o->password && !(o->user && strchr(o->user, ':')))
+		o->password = environment_get("PASSWORD");
+	o->endpoints = o->endpoints ? o->endpoints : environment_get("ENDPOINTS");
+	o->user = o->user ? o->user : environment_get("USER");
+	o->cacert = o->cacert ? o->cacert : environment_get("CACERT");
+	o->cert = o->cert ? o->cert : environment_get("CERT");
+	o->key = o->key ? o->key : environment_get("KEY");
+	o->skip_verify |= skip && (strcmp(skip, "true") == 0 || strcmp(skip, "1") == 0);
+	if (dial && !o->dial_timeout_ns &&
+		timeout_parse("DIAL_TIMEOUT in the environment", dial, &o->dial_timeout_ns) != 0)
+		return 2;
+	if (command && !o->command_timeout_ns)
+		return timeout_parse(
+			"COMMAND_TIMEOUT in the environment", command, &o->command_timeout_ns);
+	return 0;
+}
+
+/* ---- commands ---- */
 
 /* Reports an unknown or incomplete command, and suggests the most similar command. Returns 2. */
 static int unknown_command(const char *typed)
@@ -228,7 +289,7 @@ static int unknown_command(const char *typed)
 			continue;
 		distance = strncmp(typed, e->words, strlen(typed)) == 0
 				   ? 0
-				   : text_distance(typed, e->words);
+				   : rp_edit_distance(typed, e->words);
 		if (distance < least) {
 			least = distance;
 			best = e->words;
@@ -363,5 +424,8 @@ int options_parse(struct options *o, int argc, char **argv)
 		options_usage(stderr, -1);
 		return 2;
 	}
-	return arguments_check(o, p.command->arguments);
+	if (o->node && o->local)
+		return bad_usage("--node and --local exclude each other");
+	rc = environment_read(o);
+	return rc != 0 ? rc : arguments_check(o, p.command->arguments);
 }

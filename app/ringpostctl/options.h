@@ -3,7 +3,8 @@
 
 /*
  * The command line of ringpostctl. The global options may appear anywhere, and the options of a
- * command must follow the command.
+ * command must follow the command. The options for connecting have etcdctl's names, and can also
+ * come from the environment.
  */
 
 #include <stdbool.h>
@@ -20,12 +21,17 @@ struct options {
 	/** The command's position among the commands of commands.def, or -1 if there is none. */
 	int command;
 	bool help, version;
-	char *endpoint, *user, *cacert, *cert, *key;
+	char *endpoints, *user, *password, *cacert, *cert, *key;
+	bool skip_verify;
+	bool tls_flag; /**< a TLS option comes from the command line and not from the environment */
+	uint64_t dial_timeout_ns, command_timeout_ns;
+	char *node;
+	bool local;
 
-	bool json, details, exact, reset, sum, exit; /**< `details` is --long */
+	bool json, details, exact, reset, sum, exit, create; /**< `details` is --long */
 	uint32_t count;
-	double delay, seconds;	    /**< in seconds; negative if the option was not given */
-	char *conn, *peer, *output; /**< `output` is -w */
+	double delay, seconds; /**< in seconds; negative if the option was not given */
+	char *message_key, *conn, *peer, *output; /**< `output` is -w */
 	uint32_t ports[OPTIONS_PORTS_MAX], port_count;
 	uint32_t snaplen;
 	uint64_t packets;

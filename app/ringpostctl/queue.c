@@ -2,7 +2,7 @@
 
 /*
  * The commands that work on one queue: `queue show`, `queue peek`, `queue purge`, `dead-letters`
- * and `job`.
+ * and `job`. Each command goes to the queue's dispatcher.
  */
 
 #include <ctype.h>
@@ -15,6 +15,7 @@
 
 #include <base/util/units.h>
 
+#include "cluster.h"
 #include "commands.h"
 #include "json.h"
 #include "table.h"
@@ -76,11 +77,17 @@ static void show_print(const Ringpost__V1__QueueView *q)
 
 	printf("%-22s %s\n", "queue", ESCAPED(q->name));
 	if (q->here)
-		printf("%-22s this node, epoch %u, shard %u\n", "dispatcher", q->epoch, q->shard);
+		printf("%-22s %s, epoch %u, shard %u\n", "dispatcher",
+			ESCAPED(text_place(text, q->dispatcher)), q->epoch, q->shard);
 	else if (q->dispatcher)
 		printf("%-22s %s, epoch %u\n", "dispatcher", NODE_TEXT(q->dispatcher), q->epoch);
 	else
 		printf("%-22s unknown\n", "dispatcher");
+	if (!q->here) {
+		puts("Only the dispatcher has the messages; omit --node and --local to see them.");
+		line_count("in transit", q->forwards);
+		return;
+	}
 	line_count("messages", q->messages);
 	line_count("  ready", q->ready);
 	line_count("  unacked", q->in_flight);
@@ -90,7 +97,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_ns("oldest ready", q->ready_oldest_ns);
 	line_ns("oldest unacked", q->in_flight_oldest_ns);
 	line_count("in transit", q->forwards);
-	printf("%-22s %u here, %u on other nodes\n", "consumers", q->consumers_local,
+	printf("%-22s %u on the dispatcher, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
 	line_count("enqueued", q->enqueued);
 	line_count("acknowledged", q->acks);
@@ -214,10 +221,7 @@ static void rates_print(const struct sample *l, const struct sample *before)
 
 		r = consumer_rates(l, before, x);
 		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->uuid);
-		if (x->here)
-			snprintf(row[1], TABLE_CELL_SIZE, "this node");
-		else
-			text_node(row[1], x->node);
+		text_place(row[1], x->node);
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", x->state);
 		if (before->queues) {
 			snprintf(row[3], TABLE_CELL_SIZE, "%.1f", r.written);
@@ -236,7 +240,7 @@ static void rates_print(const struct sample *l, const struct sample *before)
 /* Prints the queue's counters that are not 0. */
 static void counters_print(const Ringpost__V1__QueueView *q)
 {
-	puts("\ncounters on this node:");
+	puts(q->here ? "\ncounters on the dispatcher:" : "\ncounters on this node:");
 	for (size_t i = 0; i < q->n_counters; i++)
 		if (q->counters[i]->value > 0)
 			printf("  %-25s %-12" PRIu64 " %s\n", q->counters[i]->name,
@@ -285,7 +289,7 @@ int queue_show(struct client *c, const struct options *o)
 	double delay;
 	int rc;
 
-	if (!o->json && client_load_node_names(c) != 0)
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
 		return 1;
 	delay = o->delay >= 0 ? o->delay : RATES_S;
 	rc = sample_take(c, &l, o->argv[0]);
@@ -436,6 +440,8 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	bool more = true;
 	uint64_t node = 0;
 
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
+		return 1;
 	q.queue = o->argv[0];
 	q.exact = true;
 	q.jobs = p->jobs;
@@ -528,6 +534,8 @@ int job_cancel(struct client *c, const struct options *o)
 		if (*end != '\0' || q.job == 0)
 			return bad_usage("\"%s\" is not a job id", o->argv[2]);
 	}
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
+		return 1;
 	r = call_unpack(
 		c, "/ringpost.v1.Admin/Cancel", &q.base, &ringpost__v1__cancel_reply__descriptor);
 	if (!r)
@@ -549,6 +557,8 @@ static int clear_run(struct client *c, const char *act, const char *what, const 
 	Ringpost__V1__ClearReply *r;
 	int rc = 0;
 
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
+		return 1;
 	q.queue = o->argv[0];
 	q.act = (char *)act;
 	q.max = o->count;

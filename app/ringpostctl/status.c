@@ -12,8 +12,10 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/assert.h>
 #include <base/util/units.h>
 
+#include "cluster.h"
 #include "commands.h"
 #include "json.h"
 #include "table.h"
@@ -50,21 +52,81 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 		r->buffers_free, r->buffers);
 }
 
+/* Fills the row of a node in the summary. `r` is NULL if the node has not answered. */
+static void summary_row(
+	char (*row)[TABLE_CELL_SIZE], const struct member *m, const Ringpost__V1__StatusReply *r)
+{
+	snprintf(row[0], TABLE_CELL_SIZE, "%.63s", MEMBER_NAME(m));
+	snprintf(row[1], TABLE_CELL_SIZE, "%s", r ? r->state : "no answer");
+	if (!r) {
+		for (unsigned i = 2; i < 9; i++)
+			snprintf(row[i], TABLE_CELL_SIZE, "?");
+		return;
+	}
+	snprintf(row[2], TABLE_CELL_SIZE, "%u", r->dispatched);
+	snprintf(row[3], TABLE_CELL_SIZE, "%u", r->messages);
+	snprintf(row[4], TABLE_CELL_SIZE, "%u", r->unacked);
+	snprintf(row[5], TABLE_CELL_SIZE, "%u", r->consumers);
+	text_bytes(row[6], r->memory_bytes);
+	snprintf(row[7], TABLE_CELL_SIZE, "%u of %u", r->links_up, r->peers);
+	text_ns(row[8], r->uptime_ns);
+}
+
+/* Prints the status of the first member, followed by a summary if there are further members. */
+static void statuses_print(const struct cluster *cluster, Ringpost__V1__StatusReply **replies)
+{
+	static const char *const heads[] = {"NODE", "STATE", "QUEUES", "MESSAGES", "UNACKED",
+		"CONSUMERS", "MEMORY", "LINKS", "UPTIME", NULL};
+	struct table t;
+
+	status_print(replies[0]);
+	if (cluster->count == 1)
+		return;
+	table_init(&t, heads, 0x1fc);
+	for (size_t i = 0; i < cluster->count; i++)
+		summary_row(table_row(&t), &cluster->members[i], replies[i]);
+	putchar('\n');
+	table_print(&t);
+	cluster_warn(cluster);
+}
+
+static int statuses_print_json(const struct cluster *cluster, Ringpost__V1__StatusReply **replies)
+{
+	json_t *root = json_head("ringpost.status", replies[0]->node), *others = json_array();
+
+	json_object_update_new(root, json_message(&replies[0]->base));
+	for (size_t i = 1; i < cluster->count; i++)
+		if (replies[i])
+			json_array_append_new(others, json_message(&replies[i]->base));
+	if (!cluster->restricted) {
+		json_object_set(root, "other_nodes", others);
+		cluster_add_unanswered(cluster, root);
+	}
+	json_decref(others);
+	return json_print(root);
+}
+
 int status(struct client *c, const struct options *o)
 {
 	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
-	Ringpost__V1__StatusReply *r;
-	int rc = 0;
+	Ringpost__V1__StatusReply **replies;
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
 
-	r = call_unpack(
-		c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
-	if (!r)
-		return 1;
-	if (o->json)
-		rc = json_print_response("ringpost.status", &r->base);
-	else
-		status_print(r);
-	ringpost__v1__status_reply__free_unpacked(r, NULL);
+	replies = calloc(cluster.count + 1, sizeof(*replies));
+	RP_ASSERT(replies != NULL);
+	for (size_t i = 0; rc == 0 && i < cluster.count; i++) {
+		replies[i] = cluster_call(&cluster, &cluster.members[i], "Status", &q.base);
+		rc = cluster_failed(&cluster);
+	}
+	if (rc == 0 && o->json)
+		rc = statuses_print_json(&cluster, replies);
+	else if (rc == 0)
+		statuses_print(&cluster, replies);
+	for (size_t i = 0; i < cluster.count; i++)
+		ringpost__v1__status_reply__free_unpacked(replies[i], NULL);
+	free(replies);
+	cluster_close(&cluster);
 	return rc;
 }
 
@@ -188,10 +250,15 @@ int route_explain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__RouteRequest q = RINGPOST__V1__ROUTE_REQUEST__INIT;
 	Ringpost__V1__RouteReply *r;
-	int rc = 0;
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
 
-	if (!o->json && client_load_node_names(c) != 0)
-		return 1;
+	/* A route begins at the selected node, so only the check of the name needs other nodes. */
+	if (rc == 0 && !cluster.restricted)
+		rc = cluster_check_queue(&cluster, o->argv[0]);
+	cluster_close(&cluster);
+	if (rc != 0)
+		return rc;
 	q.queue = o->argv[0];
 	r = call_unpack(
 		c, "/ringpost.v1.Admin/Route", &q.base, &ringpost__v1__route_reply__descriptor);

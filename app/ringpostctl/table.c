@@ -95,6 +95,18 @@ const char *text_node(char text[TABLE_CELL_SIZE], uint64_t node)
 	return text;
 }
 
+static uint64_t own_node;
+
+void table_set_own_node(uint64_t node)
+{
+	own_node = node;
+}
+
+const char *text_place(char text[TABLE_CELL_SIZE], uint64_t node)
+{
+	return node && node == own_node ? strcpy(text, "this node") : text_node(text, node);
+}
+
 const char *text_bytes(char text[TABLE_CELL_SIZE], uint64_t bytes)
 {
 	static const char units[] = "KMGTPE";

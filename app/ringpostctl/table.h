@@ -47,6 +47,12 @@ void table_free(struct table *t);
  */
 const char *text_node(char text[TABLE_CELL_SIZE], uint64_t node);
 
+/** Makes text_place() call a node "this node". A command that shows only that node does so. */
+void table_set_own_node(uint64_t node);
+
+/** Formats the node of a queue or a consumer as text_node() does, or as "this node". */
+const char *text_place(char text[TABLE_CELL_SIZE], uint64_t node);
+
 /** Formats a size in binary units, such as "914", "14.2K" or "3.1M". Returns `text`. */
 const char *text_bytes(char text[TABLE_CELL_SIZE], uint64_t bytes);
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The command `top`. The command samples the node's status, queues and consumers at an interval,
- * and computes rates from the counters of consecutive samples.
+ * The command `top`. The command samples the status, queues and consumers of all nodes at an
+ * interval, and computes rates from the counters of consecutive samples.
  */
 
 #include <errno.h>
@@ -27,73 +27,63 @@
 /* The number of rows to print when the output is not a terminal. */
 #define ROWS_TEXT 40
 
-/* Extends an array of `count` items by one item. */
-static void *grown(void *array, size_t count, size_t item)
-{
-	array = realloc(array, (count + 1) * item);
-	RP_ASSERT(array != NULL);
-	return array;
-}
-
 static void sample_free(struct top_sample *l)
 {
-	for (size_t i = 0; i < l->page_count; i++)
-		protobuf_c_message_free_unpacked(l->pages[i], NULL);
-	if (l->status)
-		ringpost__v1__status_reply__free_unpacked(l->status, NULL);
-	free(l->pages);
+	listing_free(&l->queue_listing);
+	listing_free(&l->consumer_listing);
+	ringpost__v1__status_reply__free_unpacked(l->status, NULL);
+	cluster_close(&l->cluster);
 	free(l->queues);
 	free(l->consumers);
 	*l = (struct top_sample){0};
 }
 
-static void rows_add(struct top_sample *l, const Ringpost__V1__QueuesReply *q,
-	const Ringpost__V1__ConsumersReply *k)
+/* Adds up the status of all members, and keeps the first. Returns false if the first fails. */
+static bool statuses_take(struct top_sample *l)
 {
-	for (size_t i = 0; q && i < q->n_queues; i++) {
-		l->queues = grown(l->queues, l->queue_count, sizeof(*l->queues));
-		l->queues[l->queue_count++] =
-			(struct top_queue){.v = q->queues[i], .at_ns = q->at_ns};
+	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
+
+	for (size_t i = 0; i < l->cluster.count; i++) {
+		Ringpost__V1__StatusReply *r =
+			cluster_call(&l->cluster, &l->cluster.members[i], "Status", &q.base);
+
+		if (!r)
+			continue;
+		l->totals.queues += r->dispatched;
+		l->totals.messages += r->messages;
+		l->totals.bytes += r->message_bytes;
+		l->totals.consumers += r->consumers;
+		l->totals.memory_bytes += r->memory_bytes;
+		l->totals.memory_limit_bytes += r->memory_limit_bytes;
+		if (i == 0)
+			l->status = r;
+		else
+			ringpost__v1__status_reply__free_unpacked(r, NULL);
 	}
-	for (size_t i = 0; k && i < k->n_consumers; i++) {
-		l->consumers = grown(l->consumers, l->consumer_count, sizeof(*l->consumers));
-		l->consumers[l->consumer_count++] =
-			(struct top_consumer){.v = k->consumers[i], .at_ns = k->at_ns};
-	}
+	return !cluster_failed(&l->cluster);
 }
 
-/*
- * Fetches the queues or the consumers into a sample, page by page. Returns false if a call fails.
- */
-static bool pages_take(struct client *c, struct top_sample *l, const char *prefix, bool consumers)
+/* Fetches the queues and the consumers that have figures. Returns false if a call fails. */
+static bool rows_take(struct top_sample *l, const char *prefix)
 {
-	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
-	Ringpost__V1__Page page = RINGPOST__V1__PAGE__INIT;
+	struct listing *q = &l->queue_listing, *k = &l->consumer_listing;
 
-	q.queue = (char *)prefix;
-	for (unsigned n = 0; n < PAGES_MAX; n++) {
-		ProtobufCMessage *m = call_unpack(c,
-			consumers ? "/ringpost.v1.Admin/Consumers" : "/ringpost.v1.Admin/Queues",
-			&q.base,
-			consumers ? &ringpost__v1__consumers_reply__descriptor
-				  : &ringpost__v1__queues_reply__descriptor);
-		const Ringpost__V1__ConsumersReply *k = consumers ? (void *)m : NULL;
-		const Ringpost__V1__QueuesReply *r = consumers ? NULL : (void *)m;
-		const Ringpost__V1__Page *next;
-
-		if (!m)
-			return false;
-		l->pages = grown(l->pages, l->page_count, sizeof(*l->pages));
-		l->pages[l->page_count++] = m;
-		rows_add(l, r, k);
-		next = consumers ? k->page : r->page;
-		if (!next || !next->more)
-			return true;
-		page.shard = next->shard;
-		page.cursor = next->cursor;
-		q.page = &page;
-	}
-	l->more = true;
+	*q = (struct listing){.kind = LISTING_QUEUES, .name = prefix, .pages_max = PAGES_MAX};
+	*k = (struct listing){.kind = LISTING_CONSUMERS, .name = prefix, .pages_max = PAGES_MAX};
+	if (listing_fetch(q, &l->cluster) != 0 || listing_fetch(k, &l->cluster) != 0)
+		return false;
+	l->more = q->more || k->more;
+	l->queues = calloc(q->count + 1, sizeof(*l->queues));
+	l->consumers = calloc(k->count + 1, sizeof(*l->consumers));
+	RP_ASSERT(l->queues != NULL && l->consumers != NULL);
+	for (const struct listing_row *row = q->rows; row < q->rows + q->count; row++)
+		if (!row->unavailable)
+			l->queues[l->queue_count++] =
+				(struct top_queue){.v = row->queue, .at_ns = row->at_ns};
+	for (const struct listing_row *row = k->rows; row < k->rows + k->count; row++)
+		if (!row->unavailable)
+			l->consumers[l->consumer_count++] =
+				(struct top_consumer){.v = row->consumer, .at_ns = row->at_ns};
 	return true;
 }
 
@@ -134,7 +124,8 @@ static void rates_fill(struct top_sample *l, const struct top_sample *before)
 					    : NULL;
 		uint64_t ns = was ? x->at_ns - was->at_ns : 0;
 
-		if (!was)
+		/* The counters and the clocks of two dispatchers are unrelated. */
+		if (!was || was->v->dispatcher != x->v->dispatcher)
 			continue;
 		x->puts = rate(top_puts(x->v), top_puts(was->v), ns);
 		x->written = rate(x->v->deliveries, was->v->deliveries, ns);
@@ -163,14 +154,12 @@ static void rates_fill(struct top_sample *l, const struct top_sample *before)
  */
 static bool sample_take(struct client *c, struct top_sample *l, const char *prefix)
 {
-	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
 	struct top_sample before = *l;
 	bool done;
 
 	*l = (struct top_sample){0};
-	l->status = call_unpack(
-		c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
-	done = l->status && pages_take(c, l, prefix, false) && pages_take(c, l, prefix, true);
+	done = cluster_open(&l->cluster, c, c->options) == 0 && statuses_take(l) &&
+	       rows_take(l, prefix);
 	if (done && before.status) {
 		l->interval_s = (double)(l->status->uptime_ns - before.status->uptime_ns) / 1e9;
 		if (before.queue_count)
@@ -186,21 +175,19 @@ static bool sample_take(struct client *c, struct top_sample *l, const char *pref
 
 /* ---- JSON ---- */
 
-static json_t *queue_json(const struct top_queue *x)
+static json_t *queue_json(const struct top_queue *x, uint64_t node)
 {
-	json_t *o = json_message(&x->v->base);
+	json_t *o = listing_json(&x->v->base, node);
 
-	json_object_del(o, "counters");
-	json_object_del(o, "wait_times");
 	json_object_set_new(o, "puts_per_s", json_real(x->puts));
 	json_object_set_new(o, "deliveries_per_s", json_real(x->written));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));
 	return o;
 }
 
-static json_t *consumer_json(const struct top_consumer *x)
+static json_t *consumer_json(const struct top_consumer *x, uint64_t node)
 {
-	json_t *o = json_message(&x->v->base);
+	json_t *o = listing_json(&x->v->base, node);
 
 	json_object_set_new(o, "deliveries_per_s", json_real(x->deliveries));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));
@@ -214,9 +201,9 @@ static int sample_json(const struct top_sample *l)
 	int rc;
 
 	for (size_t i = 0; i < l->queue_count; i++)
-		json_array_append_new(queues, queue_json(&l->queues[i]));
+		json_array_append_new(queues, queue_json(&l->queues[i], l->status->node));
 	for (size_t i = 0; i < l->consumer_count; i++)
-		json_array_append_new(consumers, consumer_json(&l->consumers[i]));
+		json_array_append_new(consumers, consumer_json(&l->consumers[i], l->status->node));
 	json_object_set_new(root, "interval_s", json_real(l->interval_s));
 	json_object_set_new(root, "status", json_message(&l->status->base));
 	json_object_set_new(root, "puts_per_s", json_real(l->sum.puts));
@@ -225,6 +212,8 @@ static int sample_json(const struct top_sample *l)
 	json_object_set_new(root, "more", json_boolean(l->more));
 	json_object_set_new(root, "queues", queues);
 	json_object_set_new(root, "consumers", consumers);
+	if (!l->cluster.restricted)
+		cluster_add_unanswered(&l->cluster, root);
 	rc = json_dumpf(root, stdout, JSON_COMPACT | JSON_ENSURE_ASCII | JSON_REAL_PRECISION(9));
 	json_decref(root);
 	putchar('\n');
@@ -308,8 +297,6 @@ int top(struct client *c, const struct options *o)
 	delay = o->delay >= 0 ? o->delay : DELAY_S;
 	if (delay < 0.05)
 		return bad_usage("--delay must be at least 0.05 s");
-	if (!o->json && client_load_node_names(c) != 0)
-		return 1;
 	if (sample_take(c, &l, prefix))
 		rc = o->json || !isatty(STDOUT_FILENO) || !isatty(STDIN_FILENO)
 			     ? run_text(c, o, &l, prefix, delay)

@@ -13,7 +13,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include "client.h"
+#include "listing.h"
 
 /** A queue in a sample, with its rates per second since the previous sample. */
 struct top_queue {
@@ -31,13 +31,16 @@ struct top_consumer {
 };
 
 /**
- * The state of the node at one moment. The rows point into the decoded pages, which the sample
- * owns.
+ * The state of the nodes at one moment. The rows point into the listings, which the sample owns.
  */
 struct top_sample {
-	Ringpost__V1__StatusReply *status;
-	ProtobufCMessage **pages;
-	size_t page_count;
+	struct cluster cluster;
+	Ringpost__V1__StatusReply *status; /**< The status of the first member. */
+	/** The sums over the members that have answered. */
+	struct {
+		uint64_t queues, messages, bytes, consumers, memory_bytes, memory_limit_bytes;
+	} totals;
+	struct listing queue_listing, consumer_listing;
 	struct top_queue *queues;
 	struct top_consumer *consumers;
 	size_t queue_count, consumer_count;

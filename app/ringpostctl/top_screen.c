@@ -162,15 +162,29 @@ static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 static void head_write(const struct page *p, const struct top_sample *l)
 {
 	const Ringpost__V1__StatusReply *s = l->status;
-	char t[4][TABLE_CELL_SIZE];
+	char t[4][TABLE_CELL_SIZE], names[256] = "";
+	size_t silent = 0;
 
-	line(p, "node %s (%" RP_PRI_NODE "): %s, up %s; %u of %u other nodes online, %u links",
-		s->name, s->node, s->state, text_ns(t[0], s->uptime_ns), s->peers_online, s->peers,
-		s->links_up);
-	line(p, "%u queues (%u here), %u messages, %s bytes; %u consumers; memory %s of %s",
-		s->queues, s->dispatched, s->messages, text_bytes(t[1], s->message_bytes),
-		s->consumers, text_bytes(t[2], s->memory_bytes),
-		text_bytes(t[3], s->memory_limit_bytes));
+	for (size_t i = 0; i < l->cluster.count; i++)
+		if (l->cluster.members[i].error[0] && silent++ < 3)
+			snprintf(names + strlen(names), sizeof(names) - strlen(names), "%s%.60s",
+				silent == 1 ? "; no answer from " : ", ",
+				MEMBER_NAME(&l->cluster.members[i]));
+	if (l->cluster.count > 1)
+		line(p, "%zu of %zu nodes, through node %s%s%s", l->cluster.count - silent,
+			l->cluster.count, s->name, names, silent > 3 ? " and others" : "");
+	else
+		line(p,
+			"node %s (%" RP_PRI_NODE
+			"): %s, up %s; %u of %u other nodes online, %u links",
+			s->name, s->node, s->state, text_ns(t[0], s->uptime_ns), s->peers_online,
+			s->peers, s->links_up);
+	line(p,
+		"%" PRIu64 " queues, %" PRIu64 " messages, %s bytes; %" PRIu64
+		" consumers; memory %s of %s",
+		l->totals.queues, l->totals.messages, text_bytes(t[1], l->totals.bytes),
+		l->totals.consumers, text_bytes(t[2], l->totals.memory_bytes),
+		text_bytes(t[3], l->totals.memory_limit_bytes));
 	if (l->interval_s > 0)
 		line(p, "puts/s %s, deliveries/s %s, acks/s %s, over %.1f s%s",
 			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.written),
@@ -209,10 +223,7 @@ static void consumers_write(const struct page *p, const struct top_sample *l, si
 	for (size_t i = 0; i < l->consumer_count && i < rows; i++) {
 		const struct top_consumer *x = &l->consumers[i];
 
-		if (x->v->here)
-			snprintf(t[4], TABLE_CELL_SIZE, "this node");
-		else
-			text_node(t[4], x->v->node);
+		text_place(t[4], x->v->node);
 		line(p, "%-*s %-36s %9s %9s %9u %9u %9s %-13s %s", NAME_WIDTH,
 			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->deliveries),
 			text_rate(t[2], x->acks), x->v->unacked, x->v->prefetch,

@@ -13,6 +13,7 @@
 
 #include <base/util/units.h>
 
+#include "cluster.h"
 #include "commands.h"
 #include "json.h"
 #include "table.h"
@@ -148,7 +149,7 @@ int trace(struct client *c, const struct options *o)
 		return bad_usage("--count and --seconds cannot be combined with a message id");
 	if (o->count > TRACES_MAX)
 		return bad_usage("--count must be at most %u", TRACES_MAX);
-	if (!o->json && client_load_node_names(c) != 0)
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
 		return 1;
 	q.next = q.id ? 0 : RP_MAX(o->count, 1u);
 	r = q.id ? trace_ask(c, &q) : trace_wait(c, &q, o->seconds >= 0 ? o->seconds : WAIT_S);

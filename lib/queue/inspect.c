@@ -12,6 +12,8 @@
 #define SCAN_MAX 8192
 /* The number of a consumer's runs that are examined to find the oldest unacked delivery. */
 #define RUNS_SCAN_MAX 64
+/* The number of log slots that are examined to find a message that keeps returning. */
+#define OLDEST_SCAN_MAX 16
 #define TRACE_NS_MAX (3600 * RP_NS_PER_S)
 
 void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns)
@@ -95,6 +97,24 @@ static uint64_t oldest_unacked_ns(const struct consumer *c)
 	return 0;
 }
 
+/* A message that is never acked soon becomes the oldest. A first delivery has no side entry. */
+static uint32_t oldest_deliveries(struct state *s)
+{
+	uint32_t most = 0;
+	struct log_ref r;
+	bool more = s->queue->roles->counters.redeliveries > 0 && log_seek(&s->backlog.log, 0, &r);
+
+	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
+		i++, more = log_next(&s->backlog.log, &r)) {
+		const struct entry *e =
+			log_slot(&r)->state == SLOT_ENTRY ? log_slot(&r)->owner : NULL;
+
+		if (e && e->state != ENTRY_WRITTEN)
+			most = RP_MAX(most, (uint32_t)e->deliveries);
+	}
+	return most;
+}
+
 static void describe_state(struct state *s, struct rp_queue_info *info)
 {
 	const struct backlog *b = &s->backlog;
@@ -112,6 +132,7 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->consumers_local = s->consumers.local;
 	info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
 	info->ready_oldest_ns = oldest_ready_ns(s);
+	info->oldest_deliveries = oldest_deliveries(s);
 	rp_list_foreach (n, &s->consumers.all)
 		info->unacked_oldest_ns = RP_MAX(info->unacked_oldest_ns,
 			oldest_unacked_ns(rp_list_entry(n, struct consumer, link)));

@@ -404,6 +404,8 @@ struct rp_queue_info {
 	uint64_t bytes_max;
 	uint64_t ready_oldest_ns;   /**< The age of the oldest ready message, or 0. */
 	uint64_t unacked_oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
+	uint32_t oldest_deliveries; /**< The most deliveries among the oldest messages, if repeated.
+				     */
 	uint32_t consumers_remote;
 	uint32_t consumers_local; /**< This field and those below are set on every node. */
 	uint32_t pending;	  /**< The commands of this node that wait for a result. */

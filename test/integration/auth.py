@@ -653,7 +653,7 @@ def peer_options():
 
 
 def peer_identity():
-    """The cluster secret grants access to the Peer service only."""
+    """The cluster secret grants access to the services Peer and PeerAdmin only, and nothing else does."""
     with make_cluster(nodes=2) as c, open(c.secret, "rb") as f:
         a, mark = c.nodes[0], [("x-peer", "4711")]
         wait_joined(c)
@@ -667,6 +667,18 @@ def peer_identity():
                            ("etcdserverpb.Auth/UserAdd", field(1, "x")), ("etcdserverpb.Auth/AuthDisable", b""),
                            ("etcdserverpb.Cluster/MemberRemove", field(1, 1)), ("ringpost.v1.Admin/Config", b"")):
             refused(peer.unary("/" + path, body, mark), NO_USER)
+        passed(peer.unary("/ringpost.v1.PeerAdmin/Status"))
+        for method in ("Capture", "Impair"):
+            refused(peer.unary(f"/ringpost.v1.PeerAdmin/{method}"), "unknown method")
+        refused(peer.unary("/ringpost.v1.PeerAdmin/Route", field(1, "q" * 9000)), "larger than max")
+        other = [("ringpost-node", json.loads(c.nodes[1].ctl("status", "-j"))["node"])]
+        assert peer.unary("/ringpost.v1.PeerAdmin/Status", metadata=other)[2] == b"n0", "a call was forwarded twice"
+        root = Client(a, "root")
+        assert root.unary("/ringpost.v1.Admin/Status", metadata=other)[2] == b"n1"
+        refused(root.unary("/ringpost.v1.Admin/Impair", metadata=other), "does not forward Impair")
+        for client in (root, Client(a)):
+            refused(client.unary("/ringpost.v1.PeerAdmin/Status", metadata=mark), "is not authenticated as a peer")
+        refused(Client(a).unary("/ringpost.v1.Admin/Status", metadata=other), NO_USER)
         refused(Client(a, "root").post("cluster/member/add", peerURLs=["https://127.0.0.1:1"]), "set tls.peer_ca_file")
 
 

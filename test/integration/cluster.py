@@ -184,9 +184,10 @@ class Node:
         return w
 
     def ctl(self, *args):
+        """Runs ringpostctl for the view of this node alone, and returns the output."""
         r = subprocess.run(
             [os.path.join(self.cluster.bin, "ringpostctl", "ringpostctl"),
-             "--endpoint", f"unix:{self.admin}", *args],
+             "--endpoints", f"unix:{self.admin}", "--local", *args],
             capture_output=True, text=True, timeout=30, check=False)
         if r.returncode != 0:
             raise AssertionError(f"ringpostctl {args}: {r.returncode} {r.stdout} {r.stderr}")

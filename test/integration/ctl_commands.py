@@ -257,7 +257,7 @@ def usage(a):
         refused(a, 2, text, *words)
         refused(a, 2, "usage:", *words)
     refused(a, 1, "longer than 255", "queues", "q" * 256)
-    for words, text in {("statsu",): 'unknown command "statsu"; did you mean "stats"', ("stat",): 'did you mean "stat',
+    for words, text in {("statsu",): 'unknown command "statsu"; did you mean "status"', ("stat",): 'did you mean "stat',
                         ("show", "tpc"): 'unknown command "show tpc"; did you mean "show tcp"', ("route",): '"route explain"',
                         ("xyzzyx",): 'unknown command "xyzzyx"; see'}.items():
         r = bare(a.cluster, *words)
@@ -285,7 +285,7 @@ def endpoints(a):
         r = bare(a.cluster, "--endpoint", endpoint, "status")
         assert r.returncode == status and text in r.stderr and not r.stdout, r
     r = bare(a.cluster, "status", "--endpoint")
-    assert r.returncode == 2 and "--endpoint: a value is missing" in r.stderr, r
+    assert r.returncode == 2 and "--endpoints: a value is missing" in r.stderr, r
     with open("/dev/full", "w", encoding="utf-8") as full:
         r = subprocess.run([os.path.join(a.cluster.bin, "ringpostctl", "ringpostctl"), "--endpoint", address, "config"],
                            stdout=full, stderr=subprocess.PIPE, text=True, timeout=30, check=False)

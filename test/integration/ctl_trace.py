@@ -105,9 +105,9 @@ def held(a, b, putter):
     text = b.ctl("trace", "far", row["id"])
     assert re.search(r"delivered +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
-    refused(a, 1, "send the request there", "trace", "far", row["id"])
+    refused(a, 1, "send the request there", "--local", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
-    refused(b, 1, "no such queue on this node", "trace", "nobody")
+    refused(b, 1, "does not exist", "trace", "nobody")
     refused(b, 1, "no message arrived", "trace", "far", "--seconds", "0.2")
     refused(b, 2, "is not a message id", "trace", "far", "first")
     refused(b, 2, "cannot be combined", "trace", "far", "7", "-n", "2")

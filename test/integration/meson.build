@@ -76,6 +76,15 @@ endforeach
 test('integration/ctl_commands', find_program('ctl_commands.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root(), ctl_bash],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach name : ['operator', 'silent_node', 'commands', 'doctor']
+	test('integration/ctl_cluster/' + name, find_program('ctl_cluster.py'),
+		args: [meson.project_build_root() / 'app', meson.project_source_root(), name],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 400)
+endforeach
+foreach name : ['access', 'many_queues', 'browser']
+	test('integration/status_page/' + name, find_program('status_page.py'), args: [meson.project_build_root() / 'app', name],
+		depends: [ringpostd, ringpostctl], suite: name == 'browser' ? ['integration', 'long'] : 'integration', timeout: 600)
+endforeach
 test('integration/ctl_trace', find_program('ctl_trace.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)

@@ -185,8 +185,8 @@ def operators(a, b):
         [("short", "expired", f"back-{i}", "ready") for i in range(2)], listed
     assert base64.b64decode(listed[0]["value"]).endswith(b"\nagain-0\n\x01"), listed
     print("\n".join("  " + x for x in home.ctl("dead-letters", "list", "dead").splitlines()[:2]))
-    refused(other, "send the request there", "queue", "peek", "dead")
-    refused(other, "another node dispatches", "queue", "purge", "dead")
+    refused(other, "send the request there", "--local", "queue", "peek", "dead")
+    refused(other, "another node dispatches", "--local", "queue", "purge", "dead")
     # Replay three dead letters, now that their queue has a consumer.
     w = b.watch(consumer("short"))
     wait_until("A knows the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())

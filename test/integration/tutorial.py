@@ -23,7 +23,7 @@ import time
 from cluster import need, skip
 
 DEADLINE_S = 60
-READ_ONLY = re.compile(r"(cat|tail|grep) |etcdctl .*\b(get|endpoint) |ringpostctl (?!.*\bdrain\b)")
+READ_ONLY = re.compile(r"(cat|tail|grep) |etcdctl .*\b(get|endpoint) |ringpostctl (?!.*\b(drain|publish|consume)\b)")
 # Durations, decimal ids and epochs, and hexadecimal node ids.
 VARIABLE = re.compile(r"\b(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+\b|\b\d{5,}\b|\b[0-9a-f]{12,16}\b")
 

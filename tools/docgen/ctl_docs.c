@@ -31,16 +31,27 @@ static const struct entry {
 
 /* The paragraphs that the manual page and the Markdown page share. */
 static const char description[] =
-	"ringpostctl inspects and administers one Ringpost node through the gRPC service ringpost.v1.Admin.\n"
-	"The unix socket that the option admin_socket names needs no login. On a client URL, the caller\n"
-	"needs the role root if authentication is on, and must be on the node's host if it is off.\n";
+	"ringpostctl inspects and administers a Ringpost cluster through any one of its nodes, which passes\n"
+	"calls on to the other nodes. The unix socket that the option admin_socket names needs no login. On a\n"
+	"client URL, the caller needs the role root if authentication is on, and must be on the node's host if\n"
+	"it is off. The commands publish, consume and consumer remove are ordinary etcd clients: on any\n"
+	"endpoint, they need a user with permissions on the queue if authentication is on.\n\n"
+	"The commands status, doctor, links, queues, consumers and top cover all nodes. A node that does not\n"
+	"answer is named on standard error, or in the JSON member unanswered, and its figures are shown as a\n"
+	"question mark. A command about one queue goes to the queue's dispatcher, and fails if the queue does\n"
+	"not exist. The other commands act on the connected node. With --node or --local, a command asks only\n"
+	"one node. The commands capture, impair and restore need a connection to the node itself.\n";
+static const char environment[] =
+	"The options from --endpoints to --command-timeout have the names that etcdctl uses. If the command\n"
+	"line lacks one of these options, ringpostctl reads the variable RINGPOSTCTL_NAME or else ETCDCTL_NAME.\n"
+	"NAME is the option in upper case with underscores, as in ETCDCTL_ENDPOINTS and ETCDCTL_DIAL_TIMEOUT.\n";
 static const char json_rules[] =
-	"With --json, a command prints an object with the members kind, version and node. The version\n"
+	"With --json, a command prints an object with the members kind, version and, except for consume, node. The version\n"
 	"changes when a member is removed or changes its meaning, but not when a member is added. Node ids\n"
 	"are hexadecimal strings, as etcdctl member list prints them. Message and job ids are decimal strings.\n";
 static const char *const statuses[] = {
 	"Success.",
-	"The node is unreachable or the command failed. The reason is on standard error.",
+	"The node is unreachable or the command failed; the reason is on standard error. Or doctor has found a problem.",
 	"The command line is invalid.",
 };
 
@@ -84,7 +95,7 @@ void ctl_man(void)
 {
 	const struct entry *e = table;
 
-	fputs("ringpostctl(1)\n\n# NAME\n\nringpostctl - inspect and administer a Ringpost node\n\n"
+	fputs("ringpostctl(1)\n\n# NAME\n\nringpostctl - inspect and administer a Ringpost cluster\n\n"
 	      "# SYNOPSIS\n\n*ringpostctl* [_OPTION_...] _COMMAND_ [_ARGUMENT_...]\n\n# DESCRIPTION\n\n",
 		stdout);
 	man_text(description);
@@ -107,6 +118,8 @@ void ctl_man(void)
 		man_text(e->help);
 		fputs("\n", stdout);
 	}
+	fputs("\n# ENVIRONMENT\n\n", stdout);
+	man_text(environment);
 	fputs("\n# JSON\n\n", stdout);
 	man_text(json_rules);
 	fputs("\n# EXIT STATUS\n", stdout);
@@ -147,7 +160,7 @@ void ctl_markdown(void)
 	       "The [glossary](glossary.md) defines the terms in the output.\n\n## Options of all commands\n",
 		description);
 	markdown_options(table);
-	fputs("\n## Commands\n", stdout);
+	printf("\n%s\n## Commands\n", environment);
 	for (const struct entry *e = table; e < TABLE_END; e++) {
 		if (!e->words)
 			continue;
@@ -178,7 +191,7 @@ static void bash_commands(void)
 /* Prints the shell assignments that describe the options and the argument of one command. */
 static void bash_options(const struct entry *e)
 {
-	fputs("\t\toptions='--help", stdout);
+	fputs("\t\toptions='", stdout);
 	for (const struct entry *o = e + 1; o < TABLE_END && !o->words; o++)
 		printf("%s%s%s%s", o->short_name[0] ? " " : "", o->short_name,
 			o->long_name[0] ? " " : "", o->long_name);
@@ -209,21 +222,35 @@ static void bash_levels(void)
 	fputs("'\n", stdout);
 }
 
+/* Prints the shell variables that list the global options, and those of them that take a value. */
+static void bash_global_options(void)
+{
+	fputs("\tlocal global='", stdout);
+	for (const struct entry *o = table; !o->words; o++)
+		printf(" %s", o->long_name);
+	fputs("'\n\tlocal global_values='", stdout);
+	for (const struct entry *o = table; !o->words; o++)
+		if (o->arguments[0])
+			printf(" %s:%s", o->long_name, kind_of(o->arguments));
+	fputs(" --endpoint:none '\n", stdout);
+}
+
 void ctl_bash(void)
 {
 	fputs("# SPDX-License-Identifier: Apache-2.0\n"
 	      "# Bash completion for ringpostctl, generated from its table of commands.\n\n"
 	      "_ringpostctl()\n{\n"
 	      "\tlocal cur=${COMP_WORDS[COMP_CWORD]} prev=${COMP_WORDS[COMP_CWORD-1]}\n"
-	      "\tlocal typed='' command='' options='--endpoint --user --cacert --cert --key --help --version' argument=none values=' '\n"
+	      "\tlocal typed='' command='' options='' argument=none values=' '\n"
 	      "\tlocal i word kind offer=''\n",
 		stdout);
 	bash_commands();
+	bash_global_options();
 	bash_levels();
 	fputs("\tCOMPREPLY=()\n"
 	      "\tfor ((i = 1; i < COMP_CWORD; i++)); do\n"
 	      "\t\tword=${COMP_WORDS[i]}\n"
-	      "\t\tif [[ $word =~ ^--(endpoint|user|cacert|cert|key)$ ]]; then\n"
+	      "\t\tif [[ $global_values == *\" $word:\"* ]]; then\n"
 	      "\t\t\t((i++))\n"
 	      "\t\t\t# Bash splits words at colons, so skip the remaining pieces of an address.\n"
 	      "\t\t\twhile [[ ${COMP_WORDS[i+1]} == : ]]; do ((i += 2)); done\n"
@@ -244,9 +271,9 @@ void ctl_bash(void)
 		fputs("\t\t;;\n", stdout);
 	}
 	fputs("\tesac\n"
-	      "\tkind=$argument\n"
+	      "\tkind=$argument options+=$global values+=$global_values\n"
 	      "\t[[ $values == *\" $prev:\"* ]] && kind=${values#*\" $prev:\"} && kind=${kind%% *} && options=''\n"
-	      "\tif [[ -z $command && $cur != -* ]]; then\n"
+	      "\tif [[ -z $command && $cur != -* && -n $options ]]; then\n"
 	      "\t\tfor word in \"${commands[@]}\"; do\n"
 	      "\t\t\tif [[ -z $typed ]]; then\n"
 	      "\t\t\t\toffer+=\" ${word%% *}\"\n"

@@ -84,16 +84,19 @@ static const struct {
 /* Older clients use the prefixes from the API's alpha and beta versions. */
 static const char *const gateway_prefixes[] = {"/v3/", "/v3beta/", "/v3alpha/"};
 
-/* The method and message types of one entry of `gateway_paths`. */
+/* The method and the message types behind one path. */
 struct gateway_route {
+	const char *path;		     /* The path is relative to the handler's prefix. */
 	const struct rp_grpc_method *method; /* This is NULL if the server lacks the method. */
 	const ProtobufCMessageDescriptor *input, *output;
+	const struct rp_gateway_json_style *style;
 };
 
 struct rp_gateway {
 	struct rp_grpc_server *server;
 	struct rp_http_handler handlers[RP_ARRAY_SIZE(gateway_prefixes)];
-	struct gateway_route routes[RP_ARRAY_SIZE(gateway_paths)];
+	size_t handler_count, route_count;
+	struct gateway_route routes[];
 };
 
 /* The state of one request. The struct is freed when both the request and the call have ended. */
@@ -198,7 +201,8 @@ static int on_response(void *ctx, const uint8_t *data, size_t length, uint64_t c
 
 	if (g->streams)
 		rp_gateway_bytes_add(&text, result, strlen(result));
-	error = rp_gateway_json_out(&text, g->route->output, data, length, NULL, bytes_max);
+	error = rp_gateway_json_out(
+		&text, g->route->output, data, length, g->route->style, bytes_max);
 	if (error < 0) {
 		rp_gateway_bytes_free(&text);
 		return error;
@@ -362,11 +366,15 @@ static const struct rp_grpc_bridge_ops bridge_ops = {
 
 static const struct gateway_route *route_of(const struct rp_gateway *gateway, const char *path)
 {
-	const char *below = strchr(path + 1, '/');
+	for (size_t h = 0; h < gateway->handler_count; h++) {
+		const char *prefix = gateway->handlers[h].path;
 
-	for (size_t i = 0; below && i < RP_ARRAY_SIZE(gateway_paths); i++)
-		if (strcmp(below + 1, gateway_paths[i].path) == 0)
-			return &gateway->routes[i];
+		if (strncmp(path, prefix, strlen(prefix)) != 0)
+			continue;
+		for (size_t i = 0; i < gateway->route_count; i++)
+			if (strcmp(path + strlen(prefix), gateway->routes[i].path) == 0)
+				return &gateway->routes[i];
+	}
 	return NULL;
 }
 
@@ -481,33 +489,79 @@ static void route_fill(struct rp_gateway *gateway, struct gateway_route *route, 
 	}
 }
 
-struct rp_gateway *rp_gateway_new(
-	struct rp_grpc_server *server, const ProtobufCServiceDescriptor *const *services)
+static struct rp_gateway *gateway_alloc(struct rp_grpc_server *server, size_t route_count)
 {
-	struct rp_gateway *gateway = calloc(1, sizeof(*gateway));
+	struct rp_gateway *gateway =
+		calloc(1, sizeof(*gateway) + route_count * sizeof(gateway->routes[0]));
+
+	if (gateway) {
+		gateway->server = server;
+		gateway->route_count = route_count;
+	}
+	return gateway;
+}
+
+/* Registers a handler for each prefix. Frees the gateway and returns NULL on failure. */
+static struct rp_gateway *gateway_serve(struct rp_gateway *gateway, const char *const *prefixes,
+	size_t count, const struct rp_http_field *headers)
+{
 	int error;
 
-	if (!gateway)
-		return NULL;
-	gateway->server = server;
-	for (size_t i = 0; i < RP_ARRAY_SIZE(gateway_paths); i++)
-		route_fill(gateway, &gateway->routes[i], gateway_paths[i].method, services);
-	for (size_t i = 0; i < RP_ARRAY_SIZE(gateway_prefixes); i++)
+	gateway->handler_count = count;
+	for (size_t i = 0; i < count; i++)
 		gateway->handlers[i] = (struct rp_http_handler){
-			.path = gateway_prefixes[i],
+			.path = prefixes[i],
 			.on_request = on_request,
 			.on_cancel = on_cancel,
 			.on_space = on_space,
 			.on_written = on_written,
 			.ctx = gateway,
+			.headers = headers,
 		};
-	error = rp_grpc_server_add_http(
-		server, gateway->handlers, RP_ARRAY_SIZE(gateway->handlers));
+	error = rp_grpc_server_add_http(gateway->server, gateway->handlers, count);
 	if (error == 0)
 		return gateway;
 	free(gateway);
 	errno = -error;
 	return NULL;
+}
+
+struct rp_gateway *rp_gateway_new(
+	struct rp_grpc_server *server, const ProtobufCServiceDescriptor *const *services)
+{
+	struct rp_gateway *gateway = gateway_alloc(server, RP_ARRAY_SIZE(gateway_paths));
+
+	if (!gateway)
+		return NULL;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(gateway_paths); i++) {
+		gateway->routes[i].path = gateway_paths[i].path;
+		route_fill(gateway, &gateway->routes[i], gateway_paths[i].method, services);
+	}
+	return gateway_serve(gateway, gateway_prefixes, RP_ARRAY_SIZE(gateway_prefixes), NULL);
+}
+
+struct rp_gateway *rp_gateway_new_for(
+	struct rp_grpc_server *server, const struct rp_gateway_service *service)
+{
+	const ProtobufCServiceDescriptor *const services[] = {service->service, NULL};
+	struct rp_gateway *gateway;
+	size_t count = 0;
+
+	while (service->methods[count])
+		count++;
+	gateway = gateway_alloc(server, count);
+	if (!gateway)
+		return NULL;
+	for (size_t i = 0; i < count; i++) {
+		char method[120];
+
+		snprintf(method, sizeof(method), "%s/%s", service->service->name,
+			service->methods[i]);
+		gateway->routes[i].path = service->methods[i];
+		gateway->routes[i].style = service->style;
+		route_fill(gateway, &gateway->routes[i], method, services);
+	}
+	return gateway_serve(gateway, &service->prefix, 1, service->headers);
 }
 
 void rp_gateway_destroy(struct rp_gateway *gateway)

@@ -195,7 +195,8 @@ void http1_begin(struct rp_http_request *r, int status, const char *content_type
 	struct http1_conn *h = r->conn->http1;
 	const char *cors[HTTP_CORS_HEADERS_MAX][2];
 	unsigned cors_count = http_request_cors_headers(r, cors);
-	char head[1024];
+	const struct rp_http_field *fields = r->handler ? r->handler->headers : NULL;
+	char head[1024 + RP_HTTP_FIELDS_MAX * 512];
 	int n;
 
 	n = snprintf(head, sizeof(head), "HTTP/1.1 %d %s\r\n", status, rp_http_reason(status));
@@ -214,6 +215,9 @@ void http1_begin(struct rp_http_request *r, int status, const char *content_type
 	for (unsigned i = 0; i < cors_count; i++)
 		n += snprintf(head + n, sizeof(head) - (size_t)n, "%s: %.300s\r\n", cors[i][0],
 			cors[i][1]);
+	for (unsigned i = 0; fields && i < RP_HTTP_FIELDS_MAX && fields[i].name; i++)
+		n += snprintf(head + n, sizeof(head) - (size_t)n, "%.60s: %.440s\r\n",
+			fields[i].name, fields[i].value);
 	if (r->conn->server->draining)
 		h->keep_alive = false;
 	n += snprintf(head + n, sizeof(head) - (size_t)n, "%s\r\n",

@@ -18,7 +18,7 @@
 #define CONN_PING_IDLE_NS (7200 * RP_NS_PER_S)
 #define CONN_PING_STRIKES_MAX 2
 #define CONN_OUTBOUND_ACKS_MAX 100000
-#define RESPONSE_HEADERS_MAX 8
+#define RESPONSE_HEADERS_MAX (3 + HTTP_CORS_HEADERS_MAX + RP_HTTP_FIELDS_MAX)
 
 /*
  * Creates the exchange for a new stream, with space for the protocol's state behind the exchange.
@@ -217,6 +217,7 @@ void http2_begin(struct rp_http_request *r, int status, const char *content_type
 	nghttp2_nv nv[RESPONSE_HEADERS_MAX];
 	const char *cors[HTTP_CORS_HEADERS_MAX][2];
 	unsigned cors_count = http_request_cors_headers(r, cors);
+	const struct rp_http_field *fields = r->handler ? r->handler->headers : NULL;
 	char code[16], size[24];
 	size_t n = 0;
 
@@ -229,6 +230,8 @@ void http2_begin(struct rp_http_request *r, int status, const char *content_type
 		nv[n++] = http_nv("content-length", size);
 	for (unsigned i = 0; i < cors_count; i++)
 		nv[n++] = http_nv(cors[i][0], cors[i][1]);
+	for (unsigned i = 0; fields && i < RP_HTTP_FIELDS_MAX && fields[i].name; i++)
+		nv[n++] = http_nv(fields[i].name, fields[i].value);
 	x->responded = true;
 	if (r->conn->io.dead)
 		return;

@@ -26,6 +26,14 @@
 
 struct rp_http_request;
 
+/** The most response headers that a handler may add. */
+#define RP_HTTP_FIELDS_MAX 8
+
+/** A response header. The name must be in lower case. */
+struct rp_http_field {
+	const char *name, *value;
+};
+
 /** The handler of one path. Every callback except `on_request` may be NULL. */
 struct rp_http_handler {
 	/** A path such as "/health". A path that ends with '/' also matches every path below. */
@@ -41,6 +49,9 @@ struct rp_http_handler {
 	void *ctx; /**< Passed to the callbacks. */
 	/** The handler accepts every Host header. Set this flag for probes that reveal no keys. */
 	bool any_host;
+	/** NULL, or up to RP_HTTP_FIELDS_MAX headers for every response, ending with a NULL name.
+	 */
+	const struct rp_http_field *headers;
 };
 
 /** Returns the request's method, such as "GET". The string is valid as long as the request. */

@@ -8,22 +8,30 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <api/gateway/gateway.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/scan.h>
 
 static int (*const register_functions[])(struct rp_admin *admin) = {
+	admin_scan_init,
 	admin_capture_register,
 	admin_config_register,
+	admin_diagnose_register,
 	admin_drain_register,
+	admin_history_register,
 	admin_impair_register,
 	admin_links_register,
 	admin_lists_register,
 	admin_log_register,
 	admin_messages_register,
 	admin_network_register,
+	admin_rank_register,
 	admin_route_register,
 	admin_stats_register,
 	admin_status_register,
 	admin_trace_register,
+	/* The status page looks up the methods above. */
+	admin_status_page_register,
 };
 
 int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
@@ -42,6 +50,7 @@ int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
 	admin->snapshots = config->snapshots;
 	admin->trusted_listener = -1;
 	rp_list_init(&admin->clears);
+	rp_list_init(&admin->forwards);
 	for (size_t i = 0; rc == 0 && i < RP_ARRAY_SIZE(register_functions); i++)
 		rc = register_functions[i](admin);
 	return rc;
@@ -52,7 +61,10 @@ void rp_admin_destroy(struct rp_admin *admin)
 	if (!admin)
 		return;
 	admin_capture_fini(admin);
+	admin_history_fini(admin);
 	admin_messages_fini(admin);
+	admin_scan_fini(admin);
+	rp_gateway_destroy(admin->page_gateway);
 	free(admin->impair);
 	free(admin);
 }

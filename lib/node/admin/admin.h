@@ -11,6 +11,7 @@
  */
 
 #include <api/services/services.h>
+#include <api/grpc/client.h>
 #include <api/grpc/server.h>
 #include <base/loop/loop.h>
 #include <net/port/port.h>
@@ -65,6 +66,11 @@ struct rp_admin_ops {
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
 	/** Writes the configuration mismatch that prevents a link to a node, or "". */
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
+	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */
+	struct rp_grpc_channel *(*peer_channel)(void *ctx, uint64_t node);
+	/** Returns the TLS configuration in use for peers or for clients, or NULL if there is none.
+	 */
+	const struct rp_tls_config *(*tls_config)(void *ctx, bool peers);
 	/** Adds all metrics of the node to `m`, using the latest snapshots. */
 	void (*collect_metrics)(void *ctx, struct rp_metrics *m);
 	/** Reloads the configuration. */

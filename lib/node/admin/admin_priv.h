@@ -12,12 +12,15 @@
 
 #define ADMIN_METHODS_MAX 32
 
-/** A registered method: the entry that the gRPC server knows, and the handlers behind the check. */
+/** A registered method: the entries that the gRPC server knows, and the handlers behind the check.
+ */
 struct admin_interceptor {
 	struct rp_admin *admin;
+	const char *name;
 	const struct rp_grpc_call_ops *ops;
 	struct rp_grpc_method method;
-	char path[48];
+	struct rp_grpc_method peer_method; /**< the same method in ringpost.v1.PeerAdmin */
+	char path[48], peer_path[48];
 };
 
 struct rp_admin {
@@ -34,9 +37,14 @@ struct rp_admin {
 	size_t method_count;
 	int trusted_listener; /**< the listener of admin_socket, or -1 */
 
-	struct admin_capture *capture; /**< private to capture.c */
-	struct admin_impair *impair;   /**< private to impair.c */
-	struct rp_list clears;	       /**< calls of Clear and Cancel that wait for their shard */
+	struct admin_capture *capture;	 /**< private to capture.c */
+	struct admin_impair *impair;	 /**< private to impair.c */
+	struct admin_scans *scans;	 /**< private to scan.c */
+	struct admin_history *history;	 /**< private to history.c */
+	struct rp_gateway *page_gateway; /**< serves the data of the status page */
+	struct rp_list forwards;	 /**< calls that wait for a peer; private to forward.c */
+	uint32_t forward_count;
+	struct rp_list clears; /**< calls of Clear and Cancel that wait for their shard */
 };
 
 /** Schedules a run of the broker. Call this function after giving the broker work. */
@@ -64,6 +72,15 @@ static inline struct rp_admin_node_state admin_node_state(struct rp_admin *admin
 int admin_capture_register(struct rp_admin *admin);
 /** Registers Admin.Config and Admin.Reload. Returns 0 or an error of admin_add_methods(). */
 int admin_config_register(struct rp_admin *admin);
+/** Registers Admin.Diagnose. Returns 0 or an error of admin_add_methods(). */
+int admin_diagnose_register(struct rp_admin *admin);
+/**
+ * Starts taking samples, which admin_history_fini() ends, and registers Admin.History. Returns 0,
+ * -ENOMEM or an error of admin_add_methods().
+ */
+int admin_history_register(struct rp_admin *admin);
+/** Registers Admin.Rank. Returns 0 or an error of admin_add_methods(). */
+int admin_rank_register(struct rp_admin *admin);
 /** Registers Admin.Drain. Returns 0 or an error of admin_add_methods(). */
 int admin_drain_register(struct rp_admin *admin);
 /**
@@ -95,10 +112,17 @@ int admin_route_register(struct rp_admin *admin);
 int admin_stats_register(struct rp_admin *admin);
 /** Registers Admin.Status and Admin.Nodes. Returns 0 or an error of admin_add_methods(). */
 int admin_status_register(struct rp_admin *admin);
+/**
+ * Registers the HTTP handlers of the status page, after the methods that the page calls. Returns 0
+ * or -errno.
+ */
+int admin_status_page_register(struct rp_admin *admin);
 /** Registers Admin.Trace. Returns 0 or an error of admin_add_methods(). */
 int admin_trace_register(struct rp_admin *admin);
 
 /** Frees the capture state and any blocks that were not sent. */
 void admin_capture_fini(struct rp_admin *admin);
+/** Stops taking samples and frees the history. */
+void admin_history_fini(struct rp_admin *admin);
 /** Frees the Clear and Cancel calls that still wait. */
 void admin_messages_fini(struct rp_admin *admin);

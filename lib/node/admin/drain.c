@@ -40,7 +40,7 @@ static void on_drain(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	}
 	if (strcmp(q->act, "begin") == 0) {
 		/* A duplicate of the socket outlives the server, so the client sees the exit. */
-		bool waits = q->exit && q->wait_for_exit;
+		bool waits = q->exit && q->wait_for_exit && !admin_call_is_from_peer(call);
 		int fd = waits ? rp_http_conn_dup_socket(rp_grpc_call_conn(call)) : -1;
 
 		if (waits && fd < 0) {

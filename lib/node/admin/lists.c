@@ -12,20 +12,26 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <node/admin/admin_priv.h>
+#include <node/admin/lists.h>
 #include <node/admin/page.h>
 #include <model/key.h>
 
 /* ---- queues ---- */
 
-static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row,
-	const struct rp_snapshot_query *query)
+uint64_t admin_refusals(const struct rp_queue_counters *c)
+{
+	return c->refused_too_large + c->refused_depth + c->refused_bytes + c->refused_memory +
+	       c->refused_no_consumer + c->refused_exists + c->refused_deadline;
+}
+
+void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard)
 {
 	const struct rp_queue_info *q = &row->queue;
 	const struct rp_queue_counters *c = &q->counters;
 
 	ringpost__v1__queue_view__init(x);
 	x->name = row->name;
-	x->shard = query->shard;
+	x->shard = shard;
 	x->dispatcher = q->dispatcher;
 	x->epoch = q->epoch;
 	x->here = q->local;
@@ -43,9 +49,7 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 	x->enqueued = c->enqueued;
 	x->acks = c->outcomes[RP_QUEUE_ACKED] + c->outcomes[RP_QUEUE_COMPLETED];
 	x->redeliveries = c->redeliveries;
-	x->refused = c->refused_too_large + c->refused_depth + c->refused_bytes +
-		     c->refused_memory + c->refused_no_consumer + c->refused_exists +
-		     c->refused_deadline;
+	x->refused = admin_refusals(c);
 	x->delayed = q->delayed;
 	x->dead_lettering = q->ending;
 	x->discarded = c->outcomes[RP_QUEUE_EXPIRED] + c->outcomes[RP_QUEUE_OVERFLOWED] +
@@ -112,7 +116,8 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 
 	if (!admin_reject_missing_page(admin, a->call)) {
 		for (uint32_t i = 0; i < admin->snapshots->view->row_count; i++) {
-			queue_fill(&items[i], &admin->snapshots->view->rows[i], &a->args.query);
+			admin_queue_fill(
+				&items[i], &admin->snapshots->view->rows[i], a->args.query.shard);
 			list[i] = &items[i];
 		}
 		if (a->args.query.exact && admin->snapshots->view->row_count > 0)
@@ -134,13 +139,8 @@ static void on_queues(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 /* ---- consumers ---- */
 
-struct consumer_item {
-	Ringpost__V1__ConsumerView c;
-	char uuid[RP_UUID_TEXT_BYTES + 1];
-};
-
-static void consumer_fill(struct rp_admin *admin, struct consumer_item *x,
-	struct rp_engine_view_row *row, const struct rp_snapshot_query *query)
+void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
+	struct rp_engine_view_row *row, uint32_t shard)
 {
 	const struct rp_queue_consumer_info *c = &row->consumer;
 	uint64_t self = admin->config.self.node;
@@ -150,7 +150,7 @@ static void consumer_fill(struct rp_admin *admin, struct consumer_item *x,
 	x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	x->c.queue = row->name;
 	x->c.uuid = x->uuid;
-	x->c.shard = query->shard;
+	x->c.shard = shard;
 	x->c.node = c->node;
 	x->c.here = c->node == self;
 	x->c.dispatched = c->dispatched;
@@ -171,13 +171,13 @@ static void consumers_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__ConsumersReply r = RINGPOST__V1__CONSUMERS_REPLY__INIT;
 	Ringpost__V1__ConsumerView *list[RP_ENGINE_VIEW_ROWS];
-	struct consumer_item items[RP_ENGINE_VIEW_ROWS];
+	struct admin_consumer_item items[RP_ENGINE_VIEW_ROWS];
 	Ringpost__V1__Page page;
 
 	if (!admin_reject_missing_page(admin, a->call)) {
 		for (uint32_t i = 0; i < admin->snapshots->view->row_count; i++) {
-			consumer_fill(
-				admin, &items[i], &admin->snapshots->view->rows[i], &a->args.query);
+			admin_consumer_fill(admin, &items[i], &admin->snapshots->view->rows[i],
+				a->args.query.shard);
 			list[i] = &items[i].c;
 		}
 		r.node = admin->config.self.node;

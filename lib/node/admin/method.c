@@ -11,7 +11,9 @@
 
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
+#include <api/rpc/rpc.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/forward.h>
 
 /* ---- access ---- */
 
@@ -54,7 +56,8 @@ static void intercept_message(
 {
 	const struct admin_interceptor *method = ctx;
 
-	if (!reject_unauthorized(method, call))
+	if (!reject_unauthorized(method, call) &&
+		!admin_forward(method->admin, call, method->name, data, length))
 		method->ops->on_message(call, data, length, method->admin);
 }
 
@@ -62,7 +65,7 @@ static void intercept_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why,
 {
 	const struct admin_interceptor *method = ctx;
 
-	if (method->ops->on_cancel)
+	if (!admin_forward_cancel(method->admin, call) && method->ops->on_cancel)
 		method->ops->on_cancel(call, why, method->admin);
 }
 
@@ -81,6 +84,44 @@ static const struct rp_grpc_call_ops intercept_ops = {
 	.on_space = intercept_room,
 };
 
+bool admin_call_is_from_peer(const struct rp_grpc_call *call)
+{
+	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(rp_grpc_call_conn(call));
+
+	return peer && peer->proved;
+}
+
+/* Admits only peers to ringpost.v1.PeerAdmin. The peer has checked the administrator. */
+static void intercept_peer_start(struct rp_grpc_call *call, void *ctx)
+{
+	if (!admin_call_is_from_peer(call))
+		rp_grpc_call_finish(call, RP_GRPC_PERMISSION_DENIED, RP_RPC_TEXT_NOT_PROVED);
+}
+
+static void intercept_peer_message(
+	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct admin_interceptor *method = ctx;
+
+	method->ops->on_message(call, data, length, method->admin);
+}
+
+static const struct rp_grpc_call_ops intercept_peer_ops = {
+	.on_start = intercept_peer_start,
+	.on_message = intercept_peer_message,
+	.on_cancel = intercept_cancel,
+};
+
+static int add_peer_method(struct admin_interceptor *m)
+{
+	snprintf(m->peer_path, sizeof(m->peer_path), "/ringpost.v1.PeerAdmin/%s", m->name);
+	m->peer_method = (struct rp_grpc_method){.path = m->peer_path,
+		.ops = &intercept_peer_ops,
+		.ctx = m,
+		.message_bytes_max = ADMIN_FORWARD_REQUEST_BYTES};
+	return rp_grpc_server_add_methods(m->admin->config.server, &m->peer_method, 1);
+}
+
 int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count)
 {
 	int rc = 0;
@@ -91,11 +132,14 @@ int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods
 		struct admin_interceptor *m = &admin->methods[admin->method_count++];
 
 		m->admin = admin;
+		m->name = methods[i].name;
 		m->ops = &methods[i].ops;
 		snprintf(m->path, sizeof(m->path), "/ringpost.v1.Admin/%s", methods[i].name);
 		m->method = (struct rp_grpc_method){
 			.path = m->path, .kind = methods[i].kind, .ops = &intercept_ops, .ctx = m};
 		rc = rp_grpc_server_add_methods(admin->config.server, &m->method, 1);
+		if (rc == 0 && admin_forward_allows(m->name))
+			rc = add_peer_method(m);
 	}
 	return rc;
 }

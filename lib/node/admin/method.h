@@ -43,12 +43,16 @@ struct admin_request {
 };
 
 /**
- * Registers methods behind the access check.
+ * Registers methods behind the access check. A method that peer_admin.proto lists is also
+ * registered for peers.
  *
  * @param methods A table that must outlive the service.
  * @return 0, -ENOSPC if the service has too many methods, or an error of the gRPC server.
  */
 int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count);
+
+/** Returns true if a call arrived on the connection of a peer, which has forwarded the call. */
+bool admin_call_is_from_peer(const struct rp_grpc_call *call);
 
 /** Returns rp_admin_config.ctx, for methods that are implemented outside this folder. */
 void *admin_owner(const struct rp_admin *admin);

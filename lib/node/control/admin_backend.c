@@ -53,6 +53,13 @@ static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size
 	control_link_mismatch(ctx, node, text, text_size);
 }
 
+static const struct rp_tls_config *tls_config(void *ctx, bool peers)
+{
+	struct rp_control *ctl = ctx;
+
+	return peers ? ctl->tls.peer : ctl->tls.server;
+}
+
 static void collect_metrics(void *ctx, struct rp_metrics *m)
 {
 	control_metrics_collect(ctx, m);
@@ -94,6 +101,8 @@ static const struct rp_admin_ops admin_ops = {
 	.node_state = node_state,
 	.next_condition = next_condition,
 	.link_mismatch = link_mismatch,
+	.peer_channel = control_peer_channel,
+	.tls_config = tls_config,
 	.collect_metrics = collect_metrics,
 	.reload = reload,
 	.drain_begin = drain_begin,

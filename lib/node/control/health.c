@@ -62,6 +62,12 @@ struct control_health {
 	bool snapshot_open;
 	uint64_t linked[RP_PEERS_MAX]; /**< nodes whose link was up in the last snapshot */
 	uint32_t linked_count;
+	/** The nodes whose last link was refused, and the reasons, from the last snapshot. */
+	struct {
+		uint64_t node;
+		enum rp_link_refusal why;
+	} refused[RP_PEERS_MAX];
+	uint32_t refused_count;
 	struct rp_queue_budget memory; /**< the message memory in the last snapshot */
 };
 
@@ -123,7 +129,7 @@ static void check_ports(struct rp_control *ctl)
 static void check_link(struct rp_control *ctl, struct control_peer *p)
 {
 	const struct control_health *h = ctl->health;
-	char obstacle[128];
+	char obstacle[128], refusal[160] = "";
 
 	for (uint32_t i = 0; i < h->linked_count; i++)
 		if (h->linked[i] == p->node)
@@ -131,6 +137,10 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 	/* A peer that offers no links is meant to use gRPC. */
 	if (control_peer_offers_no_links(p))
 		return;
+	for (uint32_t i = 0; i < h->refused_count; i++)
+		if (h->refused[i].node == p->node)
+			snprintf(refusal, sizeof(refusal), " (link refused: %s)",
+				rp_link_refusal_text(h->refused[i].why));
 	control_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
 		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
@@ -139,9 +149,9 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 			RP_NODE_TEXT(p->node), obstacle);
 	else
 		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
-			"no link to node %s at %.200s, although it is online; %s; check the "
+			"no link to node %s at %.200s, although it is online%s; %s; check the "
 			"network and links.listen, and see `ringpostctl links`",
-			RP_NODE_TEXT(p->node), p->address,
+			RP_NODE_TEXT(p->node), p->address, refusal,
 			ctl->conf->deliver.unary_fallback ? "messages use the slower gRPC fallback"
 							  : "messages cannot reach it");
 }
@@ -220,10 +230,17 @@ static void on_link_snapshot(void *ctx)
 
 	h->snapshot_open = false;
 	h->memory = h->snapshot.queue.budget;
-	h->linked_count = 0;
-	for (uint32_t i = 0; i < h->snapshot.link_count; i++)
-		if (h->links[i].linked && h->links[i].info.up)
-			h->linked[h->linked_count++] = h->links[i].node;
+	h->linked_count = h->refused_count = 0;
+	for (uint32_t i = 0; i < h->snapshot.link_count; i++) {
+		const struct rp_engine_peer_view *v = &h->links[i];
+
+		if (v->linked && v->info.up) {
+			h->linked[h->linked_count++] = v->node;
+		} else if (v->linked && v->info.last_refusal != RP_LINK_REFUSAL_NONE) {
+			h->refused[h->refused_count].node = v->node;
+			h->refused[h->refused_count++].why = v->info.last_refusal;
+		}
+	}
 }
 
 /* ---- state ---- */

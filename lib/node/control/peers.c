@@ -508,6 +508,13 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 		false);
 }
 
+struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node)
+{
+	struct control_peer *p = connected_peer(ctx, node);
+
+	return p ? p->channel : NULL;
+}
+
 struct lease_call {
 	struct control_peer *peer;
 	rp_api_lease_fn done;

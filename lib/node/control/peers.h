@@ -90,6 +90,9 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 void control_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx);
 
+/** Returns the authenticated connection to a node, or NULL; see rp_admin_ops.peer_channel. */
+struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node);
+
 /** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
 bool control_peer_offers_no_links(struct control_peer *p);
 

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include <node/shard/engine_priv.h>
+#include <node/shard/ranking.h>
 
 /* Adds two structs that consist only of uint64_t counters. `size` is in bytes. */
 static void add_counters(void *sum, const void *part, size_t size)
@@ -151,4 +152,6 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	snapshot_links(e, s);
 	if (s->view)
 		engine_view_fill(e, s->view, now_ns);
+	if (s->ranking)
+		rp_ranking_step(s->ranking, e->queues, e->shard);
 }

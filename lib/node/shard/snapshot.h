@@ -22,6 +22,7 @@
 #include <queue/inspect.h>
 
 struct rp_engine;
+struct rp_ranking;
 
 /** The maximum number of ports of a node. */
 #define RP_ENGINE_PORTS_MAX 16
@@ -235,6 +236,7 @@ struct rp_engine_snapshot {
 	struct rp_engine_line_view *lines; /**< RP_PEERS_MAX entries, or NULL. */
 	uint32_t line_count;
 	struct rp_engine_view *view; /**< A page to fill in addition, or NULL. */
+	struct rp_ranking *ranking;  /**< A ranking to take one step further, or NULL. */
 	/* The loop in shard.c fills the remaining fields. */
 	bool has_ktcp;
 	uint64_t ktcp[RP_ENGINE_KTCP_COUNTERS]; /**< A struct rp_ktcp_counters. */

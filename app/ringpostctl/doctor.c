@@ -1,0 +1,323 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The command `doctor`. Each node checks itself and its queues (Admin.Diagnose). This file collects
+ * those findings, and adds the checks that compare nodes: versions, clocks and configuration.
+ */
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+
+#include <base/util/assert.h>
+#include <base/util/units.h>
+
+#include "cluster.h"
+#include "commands.h"
+#include "json.h"
+#include "table.h"
+
+/** A clock that differs by more than this from the first node's clock is a finding. */
+#define CLOCK_OFFSET_MAX_US 1000000
+/** The most differing options to report for one node. */
+#define DIFFERENCES_MAX 10
+
+/* The options that should be equal on all nodes. A trailing dot selects a whole section. */
+static const char *const shared_options[] = {"auth.required", "auth.token", "deliver.",
+	"limits.message_bytes", "limits.queue_bytes", "limits.queue_depth", "links.ack_delay_us",
+	"links.dead_after_ms", "links.heartbeat_ms", "links.per_peer", "links.tls",
+	"local_only_prefix", "local_only_prefix_except", "local_prefix", "local_prefix_except",
+	"max_request_bytes", "max_txn_ops", "queues.", "readonly_prefix", "repl.", "zone_prefix"};
+
+/** What the comparisons need to know about a node. */
+struct facts {
+	/** The node's wall clock minus this program's monotonic clock, and the error of that
+	 * figure. */
+	int64_t clock_us, clock_error_us;
+	json_t *options; /**< The shared options, by path. */
+};
+
+static void finding_add(json_t *findings, const struct member *m, const Ringpost__V1__Finding *f)
+{
+	json_t *o = json_message(&f->base);
+
+	json_object_set_new(o, "node", json_node_id(m->view->node));
+	json_object_set_new(o, "name", json_text(MEMBER_NAME(m)));
+	json_array_append_new(findings, o);
+}
+
+__attribute__((format(printf, 6, 7))) static void report(json_t *findings, const struct member *m,
+	const char *severity, const char *check, const char *remedy, const char *format, ...)
+{
+	Ringpost__V1__Finding f = RINGPOST__V1__FINDING__INIT;
+	char message[1024];
+	va_list args;
+
+	va_start(args, format);
+	vsnprintf(message, sizeof(message), format, args);
+	va_end(args);
+	f.check = (char *)check;
+	f.severity = (char *)severity;
+	f.message = message;
+	f.remedy = (char *)remedy;
+	finding_add(findings, m, &f);
+}
+
+/* ---- configuration ---- */
+
+static bool is_shared(const char *path)
+{
+	for (size_t i = 0; i < RP_ARRAY_SIZE(shared_options); i++) {
+		size_t length = strlen(shared_options[i]);
+
+		if (strncmp(path, shared_options[i], length) == 0 &&
+			(path[length] == '\0' || path[length - 1] == '.'))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Extracts the shared options from the output of Admin.Config, which the function modifies. Each
+ * line has the form "NAME: VALUE # ORIGIN". A section's options are indented by two spaces, and the
+ * items of a section's list by four.
+ */
+static json_t *options_extract(char *yaml)
+{
+	const char *section = "", *list = "";
+	json_t *options = json_object();
+	char *line, path[256];
+	int item = -1;
+
+	while ((line = strsep(&yaml, "\n"))) {
+		size_t indent = strspn(line, " ");
+		char *name = line + indent, *value, *origin = NULL;
+
+		if (strncmp(name, "- ", 2) == 0) {
+			name += 2;
+			item++;
+		}
+		value = strchr(name, ':');
+		if (!value)
+			continue;
+		*value++ = '\0';
+		for (char *mark = value; (mark = strstr(mark, " # ")); mark++)
+			origin = mark;
+		if (origin)
+			*origin = '\0';
+		if (indent == 0) {
+			section = name;
+			snprintf(path, sizeof(path), "%s", name);
+		} else if (indent == 2) {
+			list = name;
+			item = -1;
+			snprintf(path, sizeof(path), "%s.%s", section, name);
+		} else {
+			snprintf(path, sizeof(path), "%s.%s[%d].%s", section, list, item, name);
+		}
+		if (value[0] == ' ' && is_shared(path))
+			json_object_set_new(options, path, json_text(value + 1));
+	}
+	return options;
+}
+
+/* Returns true if a comparison of `a` with `b` reports the option. A missing list item counts once.
+ */
+static bool differs(json_t *a, json_t *b, const char *path)
+{
+	if (json_object_get(b, path))
+		return !json_equal(json_object_get(a, path), json_object_get(b, path));
+	return strstr(path, "].match") != NULL;
+}
+
+static const char *option_text(json_t *options, const char *path)
+{
+	const char *text = json_string_value(json_object_get(options, path));
+
+	return text ? text : "absent";
+}
+
+static void options_compare(json_t *findings, const struct member *m, json_t *own,
+	const struct member *first, json_t *expected)
+{
+	json_t *all = json_copy(expected), *value;
+	unsigned count = 0;
+	const char *path;
+
+	json_object_update_missing(all, own);
+	json_object_foreach(all, path, value)
+	{
+		bool own_has = json_object_get(own, path);
+
+		if (own_has ? !differs(own, expected, path) : !differs(expected, own, path))
+			continue;
+		report(findings, m, "warning", "config_differs",
+			"give the option the same value on every node, and run `ringpostctl --node NODE reload`",
+			"%s is %s on this node, but %s on node %s", path, option_text(own, path),
+			option_text(expected, path), MEMBER_NAME(first));
+		if (++count == DIFFERENCES_MAX)
+			break;
+	}
+	json_decref(all);
+}
+
+/* ---- the checks ---- */
+
+static int64_t monotonic_us(void)
+{
+	struct timespec ts;
+
+	clock_gettime(CLOCK_MONOTONIC, &ts);
+	return ts.tv_sec * 1000000 + ts.tv_nsec / 1000;
+}
+
+/* Fetches a node's facts. The node has read its clock at some moment during the call. */
+static bool facts_fetch(struct cluster *cluster, struct member *m, struct facts *facts)
+{
+	Ringpost__V1__HistoryRequest history = RINGPOST__V1__HISTORY_REQUEST__INIT;
+	Ringpost__V1__ConfigRequest config = RINGPOST__V1__CONFIG_REQUEST__INIT;
+	int64_t begin_us = monotonic_us();
+	Ringpost__V1__HistoryReply *clock;
+	Ringpost__V1__ConfigReply *dump;
+
+	history.after_us = UINT64_MAX;
+	clock = cluster_call(cluster, m, "History", &history.base);
+	facts->clock_error_us = (monotonic_us() - begin_us) / 2;
+	facts->clock_us = (clock ? (int64_t)clock->wall_us : 0) - begin_us - facts->clock_error_us;
+	ringpost__v1__history_reply__free_unpacked(clock, NULL);
+	dump = cluster_call(cluster, m, "Config", &config.base);
+	if (!dump)
+		return false;
+	facts->options = dump->yaml[0] ? options_extract(dump->yaml) : json_object();
+	ringpost__v1__config_reply__free_unpacked(dump, NULL);
+	return true;
+}
+
+static void nodes_compare(json_t *findings, const struct member *m, const struct facts *own,
+	const struct member *first, const struct facts *expected)
+{
+	int64_t offset_us = own->clock_us - expected->clock_us;
+
+	if (m->view->version[0] && strcmp(m->view->version, first->view->version) != 0)
+		report(findings, m, "warning", "version_differs",
+			"finish the upgrade, so that all nodes run the same version",
+			"this node runs version %s, but node %s runs %s", m->view->version,
+			MEMBER_NAME(first), first->view->version);
+	if (llabs(offset_us) > CLOCK_OFFSET_MAX_US + own->clock_error_us + expected->clock_error_us)
+		report(findings, m, "warning", "clock_offset",
+			"synchronize the clocks of all hosts with NTP",
+			"the clock of this node is %.1f s %s the clock of node %s, so an older write of a key can win over a newer one",
+			(double)llabs(offset_us) / 1e6, offset_us > 0 ? "ahead of" : "behind",
+			MEMBER_NAME(first));
+	options_compare(findings, m, own->options, first, expected->options);
+}
+
+static void node_diagnose(
+	json_t *findings, struct cluster *cluster, struct member *m, double stuck_s)
+{
+	Ringpost__V1__DiagnoseRequest q = RINGPOST__V1__DIAGNOSE_REQUEST__INIT;
+	Ringpost__V1__DiagnoseReply *r;
+
+	q.stuck_ns = stuck_s >= 0 ? RP_MAX((uint64_t)(stuck_s * 1e9), 1ull) : 0;
+	r = cluster_call(cluster, m, "Diagnose", &q.base);
+	if (!r)
+		return;
+	for (size_t i = 0; i < r->n_findings; i++)
+		finding_add(findings, m, r->findings[i]);
+	if (r->omitted > 0)
+		report(findings, m, "warning", "more_findings",
+			"resolve the findings above, and run `ringpostctl doctor` again",
+			"%u more queues and consumers have problems", r->omitted);
+	ringpost__v1__diagnose_reply__free_unpacked(r, NULL);
+}
+
+static void cluster_check(json_t *findings, struct cluster *cluster, const struct options *o)
+{
+	struct member *first = &cluster->members[0];
+	struct facts expected = {0};
+
+	if (!facts_fetch(cluster, first, &expected))
+		return;
+	for (struct member *m = first; m < first + cluster->count; m++) {
+		struct facts own = {0};
+
+		node_diagnose(findings, cluster, m, o->seconds);
+		if (m != first && facts_fetch(cluster, m, &own))
+			nodes_compare(findings, m, &own, first, &expected);
+		if (m->error[0])
+			report(findings, m, "error", "no_answer",
+				"start the node, check the network, or remove the member with `etcdctl member remove`",
+				"%s", m->error);
+		json_decref(own.options);
+	}
+	json_decref(expected.options);
+}
+
+/* ---- output ---- */
+
+static const char *text_of(const json_t *finding, const char *name)
+{
+	return json_string_value(json_object_get(finding, name));
+}
+
+/* Prints the findings of one severity, and returns their number. */
+static unsigned findings_print(json_t *findings, const char *severity)
+{
+	char text[RP_ESCAPE_BYTES(2048)];
+	unsigned count = 0;
+	json_t *f;
+	size_t i;
+
+	json_array_foreach(findings, i, f)
+	{
+		const char *message = text_of(f, "message"), *remedy = text_of(f, "remedy");
+
+		if (strcmp(text_of(f, "severity"), severity) != 0)
+			continue;
+		printf("%s: %s on node %s\n", severity, ESCAPED(text_of(f, "check")),
+			ESCAPED(text_of(f, "name")));
+		printf("  %s\n", rp_escape(text, sizeof(text), message, strlen(message)));
+		printf("  remedy: %s\n\n", rp_escape(text, sizeof(text), remedy, strlen(remedy)));
+		count++;
+	}
+	return count;
+}
+
+static int doctor_print(const struct cluster *cluster, json_t *findings, bool json)
+{
+	size_t answered = 0;
+	unsigned errors, warnings;
+
+	if (json) {
+		json_t *root = json_head("ringpost.doctor", cluster->members[0].view->node);
+
+		json_object_set(root, "findings", findings);
+		cluster_add_unanswered(cluster, root);
+		return json_print(root);
+	}
+	for (size_t i = 0; i < cluster->count; i++)
+		answered += cluster->members[i].error[0] == '\0';
+	errors = findings_print(findings, "error");
+	warnings = findings_print(findings, "warning");
+	printf("checked %zu of %zu nodes: %u errors, %u warnings\n", answered, cluster->count,
+		errors, warnings);
+	return 0;
+}
+
+int doctor(struct client *c, const struct options *o)
+{
+	json_t *findings = json_array();
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
+
+	if (rc == 0) {
+		cluster_check(findings, &cluster, o);
+		rc = cluster_failed(&cluster) || doctor_print(&cluster, findings, o->json) != 0 ||
+		     json_array_size(findings) > 0;
+	}
+	json_decref(findings);
+	cluster_close(&cluster);
+	return rc;
+}

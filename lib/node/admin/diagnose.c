@@ -1,0 +1,294 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Admin.Diagnose: checks this node and the queues that it dispatches, and gives a remedy for each
+ * problem. `ringpostctl doctor` and the status page show the findings of all nodes.
+ * docs/how-to/troubleshooting.md lists the checks.
+ */
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <base/tls/expiry.h>
+#include <base/util/assert.h>
+#include <base/util/escape.h>
+#include <base/util/node_name.h>
+#include <model/key.h>
+#include <node/admin/admin_priv.h>
+#include <node/admin/scan.h>
+
+#define STUCK_DEFAULT_NS (30 * RP_NS_PER_S)
+/** The most queues to report, and separately the most consumers. */
+#define ROWS_MAX 20
+#define FINDINGS_MAX 128
+/** A resource is reported when this share of its limit is in use. */
+#define USED_PERCENT 80
+#define DAY_S 86400
+/** A certificate is reported this long before it expires. */
+#define EXPIRY_NOTICE_S (30 * DAY_S)
+
+/** A finding, with the strings that it points to. */
+struct finding {
+	Ringpost__V1__Finding f;
+	char message[1536], remedy[1536], uuid[RP_UUID_TEXT_BYTES + 1];
+};
+
+struct findings {
+	struct finding items[FINDINGS_MAX];
+	Ringpost__V1__Finding *list[FINDINGS_MAX];
+	uint32_t count;
+	struct finding overflow; /**< receives the findings that do not fit */
+};
+
+/* Adds a finding. The caller then writes the remedy into the result. */
+__attribute__((format(printf, 4, 5))) static struct finding *report(
+	struct findings *all, bool error, const char *check, const char *format, ...)
+{
+	struct finding *x = all->count < FINDINGS_MAX ? &all->items[all->count] : &all->overflow;
+	va_list args;
+
+	if (all->count < FINDINGS_MAX)
+		all->list[all->count++] = &x->f;
+	ringpost__v1__finding__init(&x->f);
+	x->f.check = (char *)check;
+	x->f.severity = (char *)(error ? "error" : "warning");
+	x->f.message = x->message;
+	x->f.remedy = x->remedy;
+	va_start(args, format);
+	vsnprintf(x->message, sizeof(x->message), format, args);
+	va_end(args);
+	return x;
+}
+
+#define REMEDY(x, ...) snprintf((x)->remedy, sizeof((x)->remedy), __VA_ARGS__)
+
+/* ---- the node ---- */
+
+/* The message of a health condition ends with a semicolon and the remedy. */
+static void check_conditions(struct rp_admin *admin, struct findings *all)
+{
+	struct rp_admin_condition c;
+
+	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);) {
+		const char *last = strrchr(c.message, ';');
+		int length = (int)(last ? (size_t)(last - c.message) : strlen(c.message));
+		struct finding *x =
+			report(all, c.fails_readiness, c.name, "%.*s", length, c.message);
+
+		REMEDY(x, "%s", last ? last + 1 + (last[1] == ' ') : "see the node's log");
+	}
+	if (admin_node_state(admin).draining) {
+		struct finding *x = report(all, false, "draining",
+			"the node is draining, so it takes no queues and no consumers");
+
+		REMEDY(x,
+			"stop the node, or end the drain with `ringpostctl --node %" RP_PRI_NODE
+			" undrain`",
+			admin->config.self.node);
+	}
+}
+
+static void check_usage(struct findings *all, const char *check, const char *option, uint64_t used,
+	uint64_t limit, const char *remedy)
+{
+	struct finding *x;
+
+	if (limit == 0 || used * 100 < limit * USED_PERCENT)
+		return;
+	x = report(all, used >= limit, check, "the node uses %" PRIu64 " %% of %s",
+		used * 100 / limit, option);
+	REMEDY(x, "%s, or raise %s", remedy, option);
+}
+
+static void check_resources(struct rp_admin *admin, struct findings *all)
+{
+	struct rp_grpc_server_stats server = rp_grpc_server_stats(admin->config.server);
+	const struct rp_conf *conf = admin->conf;
+	struct rp_kv_stats kv;
+
+	rp_kv_stats_get(rp_broker_kv(admin->broker), &kv);
+	check_usage(all, "store_full", "quota_backend_bytes", kv.bytes, conf->quota_backend_bytes,
+		"delete keys and run `etcdctl compact`");
+	check_usage(all, "client_memory_low", "limits.client_memory_bytes",
+		server.client_memory_bytes, conf->limits.client_memory_bytes,
+		"find the clients that do not read their responses");
+	check_usage(all, "connections_low", "limits.connections", server.conns_open,
+		conf->limits.connections, "let the clients share connections");
+}
+
+static void check_expiry(struct findings *all, const char *option, int64_t expiry_s)
+{
+	int64_t left_s = expiry_s - time(NULL);
+	time_t at = (time_t)expiry_s;
+	struct finding *x;
+	char date[32];
+	struct tm tm;
+
+	if (expiry_s == 0 || left_s > EXPIRY_NOTICE_S)
+		return;
+	strftime(date, sizeof(date), "%Y-%m-%d %H:%M UTC", gmtime_r(&at, &tm));
+	x = report(all, left_s <= 0, "certificate_expiry", "the certificate of %s %s on %s", option,
+		left_s <= 0 ? "expired" : "expires", date);
+	REMEDY(x, "replace the file; the node loads the new certificate within seconds");
+}
+
+static void check_certificates(struct rp_admin *admin, struct findings *all)
+{
+	const struct rp_tls_config *clients = admin->ops->tls_config(admin->ctx, false);
+	const struct rp_tls_config *peers = admin->ops->tls_config(admin->ctx, true);
+
+	if (clients) {
+		check_expiry(all, "tls.cert_file", rp_tls_config_expiry(clients).cert_s);
+		check_expiry(all, "tls.ca_file", rp_tls_config_expiry(clients).ca_s);
+	}
+	if (peers) {
+		check_expiry(all, "tls.peer_cert_file", rp_tls_config_expiry(peers).cert_s);
+		check_expiry(all, "tls.peer_ca_file", rp_tls_config_expiry(peers).ca_s);
+	}
+}
+
+/* ---- queues and consumers ---- */
+
+/*
+ * Returns a queue's name for a command that an operator will paste into a shell. A client chooses
+ * the name, so a name that the shell or ringpostctl would interpret is replaced by a placeholder.
+ */
+static const char *shell_word(const char *name)
+{
+	static const char plain[] =
+		"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-:@+";
+
+	return name[0] != '-' && name[strspn(name, plain)] == '\0' ? name : "QUEUE";
+}
+
+#define ESCAPED(name)                                            \
+	rp_escape((char[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)]){0}, \
+		RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX), name, strlen(name))
+
+static void report_queue(struct findings *all, struct rp_ranking_row *row)
+{
+	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
+	const struct rp_queue_info *q = &row->row.queue;
+	bool full = row->score == RP_QUEUE_PROBLEM_FULL;
+	struct finding *x;
+
+	if (full || row->score == RP_QUEUE_PROBLEM_NEARLY_FULL) {
+		bool by_bytes = q->depth * 10ull < q->depth_max * 9ull;
+
+		x = report(all, full, "queue_full",
+			"queue \"%s\" %s: it has %" PRIu64 " of %" PRIu64 " %s", name,
+			full ? "is full and refuses puts" : "is nearly full",
+			by_bytes ? q->bytes : q->depth, by_bytes ? q->bytes_max : q->depth_max,
+			by_bytes ? "bytes" : "messages");
+		REMEDY(x,
+			"add consumers, raise depth_max or bytes_max in the queue's policy, or remove "
+			"messages with `ringpostctl queue purge %s`",
+			word);
+	} else if (row->score == RP_QUEUE_PROBLEM_POISON) {
+		x = report(all, false, "poison_message",
+			"a message of queue \"%s\" has been delivered %u times without an ack",
+			name, q->oldest_deliveries);
+		REMEDY(x,
+			"find the message with `ringpostctl queue peek %s`, and give the queue a policy "
+			"with deliveries_max and dead_letter",
+			word);
+	} else if (row->score == RP_QUEUE_PROBLEM_DEAD_LETTERS) {
+		x = report(all, false, "dead_letters",
+			"the dead-letter queue \"%s\" has %u message%s", name, q->depth,
+			q->depth == 1 ? "" : "s");
+		REMEDY(x,
+			"see the reasons with `ringpostctl dead-letters list %s`, and then replay or "
+			"drop the messages",
+			word);
+	} else {
+		x = report(all, false, "no_consumer",
+			"queue \"%s\" has no consumer, and its oldest message has waited for %" PRIu64
+			" s",
+			name, (uint64_t)(q->ready_oldest_ns / RP_NS_PER_S));
+		REMEDY(x,
+			"start a consumer, or remove the messages with `ringpostctl queue purge %s`",
+			word);
+	}
+	x->f.queue = row->row.name;
+}
+
+static void report_consumer(struct findings *all, struct rp_ranking_row *row)
+{
+	const struct rp_queue_consumer_info *c = &row->row.consumer;
+	char uuid[RP_UUID_TEXT_BYTES + 1] = "";
+	struct finding *x;
+
+	rp_uuid_format(c->uuid, uuid);
+	x = report(all, false, "consumer_stuck",
+		"consumer %s of queue \"%s\", on node %s, has not acknowledged a message that it "
+		"received %" PRIu64 " s ago; it has %u unacked",
+		uuid, ESCAPED(row->row.name), RP_NODE_NAME(c->node),
+		(uint64_t)(c->oldest_ns / RP_NS_PER_S), c->unacked);
+	REMEDY(x,
+		"restart the client, or return its messages to the queue with `ringpostctl consumer "
+		"remove %s %s`",
+		shell_word(row->row.name), uuid);
+	x->f.queue = row->row.name;
+	x->f.consumer = strcpy(x->uuid, uuid);
+}
+
+static void diagnose_reply(
+	struct rp_admin *admin, struct admin_scan *scan, struct rp_ranking *rankings)
+{
+	Ringpost__V1__DiagnoseReply r = RINGPOST__V1__DIAGNOSE_REPLY__INIT;
+	struct rp_ranking *queues = &rankings[0], *consumers = &rankings[1];
+	struct findings *all = malloc(sizeof(*all));
+
+	RP_ASSERT(all != NULL);
+	all->count = 0;
+	check_resources(admin, all);
+	check_certificates(admin, all);
+	for (uint32_t i = 0; i < queues->count; i++)
+		report_queue(all, queues->sorted[i]);
+	for (uint32_t i = 0; i < consumers->count; i++)
+		report_consumer(all, consumers->sorted[i]);
+	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */
+	check_conditions(admin, all);
+	r.node = admin->config.self.node;
+	r.findings = all->list;
+	r.n_findings = all->count;
+	r.omitted = queues->matched - queues->count + consumers->matched - consumers->count;
+	admin_scan_reply(admin, scan, &r.base);
+	free(all);
+}
+
+static void on_diagnose(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	Ringpost__V1__DiagnoseRequest *q =
+		ringpost__v1__diagnose_request__unpack(NULL, length, data);
+	struct admin_scan_request request;
+
+	if (admin_reject_malformed(call, q))
+		return;
+	memset(&request, 0, sizeof(request));
+	request.query_count = 2;
+	request.respond = diagnose_reply;
+	for (uint32_t i = 0; i < request.query_count; i++) {
+		request.queries[i].consumers = i == 1;
+		request.queries[i].order = RP_RANKING_PROBLEMS;
+		request.queries[i].limit = ROWS_MAX;
+		request.queries[i].stuck_ns = q->stuck_ns ? q->stuck_ns : STUCK_DEFAULT_NS;
+	}
+	admin_scan_begin(ctx, call, &request);
+	ringpost__v1__diagnose_request__free_unpacked(q, NULL);
+}
+
+int admin_diagnose_register(struct rp_admin *admin)
+{
+	static const struct admin_method methods[] = {
+		{"Diagnose", {.on_message = on_diagnose, .on_cancel = admin_scan_on_cancel}},
+	};
+
+	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
+}

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Converts the rows of a shard's tables to protobuf messages. A message points into its row, which
+ * must outlive the message. All functions run on the control thread.
+ */
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <model/key.h>
+#include <node/admin/admin.h>
+
+/** The message for a consumer, with the string that the message points to. */
+struct admin_consumer_item {
+	Ringpost__V1__ConsumerView c;
+	char uuid[RP_UUID_TEXT_BYTES + 1];
+};
+
+/** Returns the number of refused publishes, for all reasons together. */
+uint64_t admin_refusals(const struct rp_queue_counters *c);
+
+/** Fills `x` from the row of a queue on the given shard, without the counters and the histogram. */
+void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard);
+
+/** Fills `x` from the row of a consumer on the given shard. */
+void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
+	struct rp_engine_view_row *row, uint32_t shard);

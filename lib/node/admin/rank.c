@@ -1,0 +1,109 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Admin.Rank: returns the first queues or consumers in some order, for tables that are too large to
+ * list. The shards select the rows; see scan.h.
+ */
+
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <node/admin/admin_priv.h>
+#include <node/admin/lists.h>
+#include <node/admin/scan.h>
+
+static const struct {
+	const char *name;
+	enum rp_ranking_order order;
+	bool for_consumers;
+} orders[] = {
+	{"name", RP_RANKING_NAME, true},
+	{"unacked", RP_RANKING_UNACKED, true},
+	{"oldest", RP_RANKING_OLDEST, true},
+	{"messages", RP_RANKING_MESSAGES, false},
+	{"bytes", RP_RANKING_BYTES, false},
+	{"consumers", RP_RANKING_CONSUMERS, false},
+	{"enqueued", RP_RANKING_ENQUEUED, false},
+};
+
+static void rank_reply(struct rp_admin *admin, struct admin_scan *scan, struct rp_ranking *ranking)
+{
+	Ringpost__V1__RankReply r = RINGPOST__V1__RANK_REPLY__INIT;
+	Ringpost__V1__ConsumerView *consumers[RP_RANKING_ROWS_MAX];
+	Ringpost__V1__QueueView *queues[RP_RANKING_ROWS_MAX];
+	union {
+		Ringpost__V1__QueueView queue;
+		struct admin_consumer_item consumer;
+	} *items = calloc(ranking->count + 1, sizeof(*items));
+
+	RP_ASSERT(items != NULL);
+	for (uint32_t i = 0; i < ranking->count; i++) {
+		struct rp_ranking_row *row = ranking->sorted[i];
+
+		if (ranking->query.consumers) {
+			admin_consumer_fill(admin, &items[i].consumer, &row->row, row->shard);
+			consumers[r.n_consumers++] = &items[i].consumer.c;
+		} else {
+			admin_queue_fill(&items[i].queue, &row->row, row->shard);
+			queues[r.n_queues++] = &items[i].queue;
+		}
+	}
+	r.node = admin->config.self.node;
+	r.queues = queues;
+	r.consumers = consumers;
+	r.matched = ranking->matched;
+	r.at_ns = rp_loop_now_ns(admin->loop);
+	admin_scan_reply(admin, scan, &r.base);
+	free(items);
+}
+
+/* Fills a zeroed query from a request. Returns NULL, or the reason why the request is invalid. */
+static const char *query_fill(struct rp_ranking_query *query, const Ringpost__V1__RankRequest *q)
+{
+	size_t i = 0;
+
+	while (i < RP_ARRAY_SIZE(orders) && strcmp(orders[i].name, q->order) != 0)
+		i++;
+	if (i == RP_ARRAY_SIZE(orders) || (q->consumers && !orders[i].for_consumers))
+		return "ringpost: order: expected name, unacked or oldest, or for queues also messages, bytes, consumers or enqueued";
+	if (q->limit == 0 || q->limit > RP_RANKING_ROWS_MAX)
+		return "ringpost: limit: expected a number from 1 to 500";
+	if (strlen(q->contains) > RP_NAME_BYTES_MAX || strlen(q->after) > RP_NAME_BYTES_MAX)
+		return "ringpost: contains and after may have at most 255 bytes";
+	query->consumers = q->consumers;
+	query->order = orders[i].order;
+	query->limit = q->limit;
+	query->dead_letters = q->dead_letters;
+	strcpy(query->contains, q->contains);
+	strcpy(query->after, q->after);
+	return NULL;
+}
+
+static void on_rank(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	Ringpost__V1__RankRequest *q = ringpost__v1__rank_request__unpack(NULL, length, data);
+	struct admin_scan_request request;
+	const char *error;
+
+	if (admin_reject_malformed(call, q))
+		return;
+	memset(&request, 0, sizeof(request));
+	request.query_count = 1;
+	request.respond = rank_reply;
+	error = query_fill(&request.queries[0], q);
+	if (error)
+		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT, error);
+	else
+		admin_scan_begin(ctx, call, &request);
+	ringpost__v1__rank_request__free_unpacked(q, NULL);
+}
+
+int admin_rank_register(struct rp_admin *admin)
+{
+	static const struct admin_method methods[] = {
+		{"Rank", {.on_message = on_rank, .on_cancel = admin_scan_on_cancel}},
+	};
+
+	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
+}

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Serves the status page at /ui (docs/how-to/status-page.md).
+ *
+ * The page's files, from the folder status_page, contain no data and need no login. The page gets
+ * its data from POST /ui/api/METHOD, which the JSON gateway turns into a call of an Admin method.
+ * The access check and the forwarding of the Admin service therefore apply to the page unchanged.
+ */
+
+#include <errno.h>
+#include <string.h>
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <api/gateway/gateway.h>
+#include <api/gateway/json.h>
+#include <api/http/request.h>
+#include <node/admin/admin_priv.h>
+
+#include "status_page_files.h"
+
+/** The methods that the page may call. None of these methods changes a queue or the node. */
+static const char *const page_methods[] = {"Status", "Nodes", "Links", "Route", "Queues",
+	"Consumers", "Messages", "Trace", "Rank", "Diagnose", "History", NULL};
+
+/* Trusted Types make the browser refuse every assignment of a string as HTML. */
+static const struct rp_http_field page_headers[] = {
+	{"content-security-policy",
+		"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+		"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+		"require-trusted-types-for 'script'"},
+	{"x-content-type-options", "nosniff"},
+	{"referrer-policy", "same-origin"},
+	{"cache-control", "no-store"},
+	{NULL, NULL},
+};
+
+static const struct page_file {
+	const char *path, *type;
+	const unsigned char *data;
+	size_t length;
+} files[] = {
+	{"/ui", "text/html; charset=utf-8", index_html, sizeof(index_html)},
+	{"/ui/", "text/html; charset=utf-8", index_html, sizeof(index_html)},
+	{"/ui/app.js", "text/javascript; charset=utf-8", app_js, sizeof(app_js)},
+	{"/ui/cluster.js", "text/javascript; charset=utf-8", cluster_js, sizeof(cluster_js)},
+	{"/ui/widgets.js", "text/javascript; charset=utf-8", widgets_js, sizeof(widgets_js)},
+	{"/ui/style.css", "text/css; charset=utf-8", style_css, sizeof(style_css)},
+	{"/ui/icon.svg", "image/svg+xml", icon_svg, sizeof(icon_svg)},
+};
+
+static void reply_error(struct rp_http_request *request, int status)
+{
+	const char *reason = rp_http_reason(status);
+
+	rp_http_reply(request, status, "text/plain; charset=utf-8", reason, strlen(reason));
+}
+
+static void on_request(struct rp_http_request *request, void *ctx)
+{
+	const char *method = rp_http_method(request);
+
+	if (strcmp(method, "GET") != 0 && strcmp(method, "HEAD") != 0) {
+		reply_error(request, 405);
+		return;
+	}
+	for (const struct page_file *f = files; f < files + RP_ARRAY_SIZE(files); f++) {
+		if (strcmp(f->path, rp_http_path(request)) == 0) {
+			rp_http_reply(request, 200, f->type, f->data, f->length);
+			return;
+		}
+	}
+	reply_error(request, 404);
+}
+
+int admin_status_page_register(struct rp_admin *admin)
+{
+	static const struct rp_http_handler handlers[] = {
+		{.path = "/ui", .on_request = on_request, .headers = page_headers},
+		{.path = "/ui/", .on_request = on_request, .headers = page_headers},
+	};
+	static const struct rp_gateway_json_style style = {
+		.defaults = true, .uint64_as_number = true, .escape_invalid = true};
+	static const struct rp_gateway_service api = {
+		.prefix = "/ui/api/",
+		.service = &ringpost__v1__admin__descriptor,
+		.methods = page_methods,
+		.style = &style,
+		.headers = page_headers,
+	};
+
+	admin->page_gateway = rp_gateway_new_for(admin->config.server, &api);
+	if (!admin->page_gateway)
+		return -errno;
+	return rp_grpc_server_add_http(admin->config.server, handlers, RP_ARRAY_SIZE(handlers));
+}

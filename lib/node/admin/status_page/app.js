@@ -1,0 +1,492 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// The views of the status page, and the loop that refreshes them.
+//
+// The fragment of the URL selects a view and holds all of its settings, as in #/queues?order=bytes. A
+// view has two functions: load() fetches the data, and draw() turns the data into elements.
+
+import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
+import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, pill, rate, table, tiles} from "/ui/widgets.js";
+
+const REFRESH_MS = 2000;
+const ROW_LIMITS = [25, 100, 500];
+const OVERVIEW_QUEUES = 8;
+const OVERVIEW_FINDINGS = 5;
+const DEAD_LETTER_QUEUES_SHOWN = 5;
+const TRACE_WAIT_S = 60;
+
+const url = (view, settings = {}) => {
+	const query = String(new URLSearchParams(Object.entries(settings).filter(([, value]) => value)));
+	return `#/${view}${query && "?"}${query}`;
+};
+const link = (href, text) => el("a", {href}, text);
+const button = (href, text) => el("a.button", {href}, text);
+const queueLink = name => el("a", {href: url("queue", {name}), title: name}, name);
+const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+const latest = (row, key) => rate(row.points.at(-1)[key]);
+
+// ---- parts that several views share ----
+
+function charts(points, arrivals) {
+	const rates = [[arrivals, "published", "blue"], ["Delivered", "delivered", "violet"], ["Acked", "acked", "green"]];
+	if (points.some(p => p.refused > 0))
+		rates.push(["Refused", "refused", "red"]);
+	return el("div.charts",
+		chart("Messages per second", points, rates, compact, compact),
+		chart("Queued messages", points, [["Ready and unacked", "messages", "amber"]], count, compact),
+		chart("Wait before delivery", points, [["Mean", "wait_ns", "blue"]], duration, duration, 200e3));
+}
+
+const fillOf = q => q.depth_max ? Math.max(q.messages / q.depth_max, q.bytes / q.bytes_max) : 0;
+
+function queueState(q) {
+	if (fillOf(q) >= 1)
+		return pill("full", "red");
+	if (fillOf(q) >= 0.9)
+		return pill("nearly full");
+	if (QUEUE_SCORES.consumers(q) > 0)
+		return pill("active");
+	return pill(q.messages > 0 ? "no consumer" : "idle");
+}
+
+// `sort` maps an order to the link in a column's heading.
+function queueTable(cluster, rows, empty, sort = () => null) {
+	return table([
+		["Queue", "clip", q => queueLink(q.name), sort("name")],
+		["State", "", queueState],
+		["Dispatcher", "", q => cluster.label(q.dispatcher)],
+		["Of limit", "", q => meter(fillOf(q))],
+		["Messages", "number", q => count(q.messages), sort("messages")],
+		["Unacked", "number", q => count(q.in_flight), sort("unacked")],
+		["Size", "number", q => bytes(q.bytes), sort("bytes")],
+		["Oldest", "number", q => age(QUEUE_SCORES.oldest(q)), sort("oldest")],
+		["Consumers", "number", q => count(QUEUE_SCORES.consumers(q)), sort("consumers")],
+		["In/s", "number", q => latest(q, "published")],
+		["Acks/s", "number", q => latest(q, "acked")],
+		["Enqueued", "number", q => count(q.enqueued), sort("enqueued")],
+	], rows, empty);
+}
+
+const consumerColumns = (cluster, sort = () => null) => [
+	["Consumer", "mono", c => c.uuid],
+	["Node", "", c => cluster.label(c.node)],
+	["State", "", c => pill(c.state)],
+	["Unacked", "number", c => count(c.unacked), sort("unacked")],
+	["Prefetch", "number", c => count(c.prefetch)],
+	["Oldest unacked", "number", c => age(c.oldest_ns), sort("oldest")],
+	["Deliveries/s", "number", c => latest(c, "delivered")],
+	["Acks/s", "number", c => latest(c, "acked")],
+];
+
+// Splits a message into its dead-letter header, if there is one, and the start of its value.
+function decode(message) {
+	const text = new TextDecoder().decode(Uint8Array.from(atob(message.value), c => c.charCodeAt(0)));
+	const end = text.indexOf("\n");
+	let letter;
+	try {
+		letter = end > 0 ? JSON.parse(text.slice(0, end)).dead_letter : null;
+	} catch {
+		// An ordinary value need not be JSON.
+	}
+	return {...message, letter, text: text.slice(letter ? end + 1 : 0).slice(0, 200)};
+}
+
+function messageTable(queue, reply) {
+	const rows = reply.messages.map(decode);
+	// A producer can forge a header, so a member may have any type.
+	const member = (m, name) => ["string", "number"].includes(typeof m.letter?.[name]) ? String(m.letter[name]) : "";
+	const details = rows.some(m => m.letter) ? [
+		["From queue", "clip", m => member(m, "queue") && queueLink(member(m, "queue"))],
+		["Reason", "clip", m => [member(m, "reason") && pill(member(m, "reason"), "red"), " ", member(m, "detail")]],
+		["Deliveries", "number", m => member(m, "deliveries")],
+	] : [
+		["State", "", m => pill(m.state)],
+		["Deliveries", "number", m => count(m.attempt)],
+		["Last reason", "clip", m => m.reason || DASH],
+	];
+	return [table([
+		["Message", "mono", m => link(url("trace", {queue, id: m.id}), m.id)],
+		["Key", "clip", m => m.key],
+		...details,
+		["Age", "number", m => duration(m.age_ns)],
+		["Size", "number", m => bytes(m.size)],
+		["Value", "clip.mono", m => m.text],
+	], rows, "The queue is empty."), reply.page?.more && note(`These are the ${rows.length} oldest messages.`)];
+}
+
+function nodeTable(cluster) {
+	const figure = fn => m => m.status ? fn(m.status) : "?";
+	return table([
+		["Node", "clip", m => el("b", m.label)],
+		["State", "", m => pill(m.status?.state ?? "no answer")],
+		["Message memory", "", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
+		["Links up", "number", figure(s => el(s.links_up < s.peers ? "b.red" : "span", s.peers ? `${s.links_up} of ${s.peers}` : DASH))],
+		["Queues", "number", figure(s => count(s.dispatched))],
+		["Messages", "number", figure(s => count(s.messages))],
+		["Consumers", "number", figure(s => count(s.consumers))],
+		["Connections", "number", figure(s => count(s.connections))],
+		["Uptime", "number", figure(s => duration(s.uptime_ns))],
+		["Version", "", m => m.version || "?"],
+		["Id", "mono.muted", m => m.node === "0" ? "?" : hex(m.node)],
+	], cluster.members);
+}
+
+async function loadFindings(cluster) {
+	const results = await cluster.askAll("Diagnose");
+	const list = results.flatMap(({member, reply}) => reply.findings.map(f => ({...f, member})));
+	list.sort((a, b) => (b.severity === "error") - (a.severity === "error"));
+	return {list, total: results.reduce((sum, r) => sum + r.reply.omitted, list.length)};
+}
+
+// A remedy has its commands in backquotes.
+const findingRow = f => el("div.finding",
+	el("div", pill(f.check.replaceAll("_", " "), f.severity === "error" ? "red" : "amber")),
+	el("div", el("p", f.message), el("p", f.remedy.split("`").map((part, i) => i % 2 ? el("code", part) : part))),
+	f.queue ? link(url("queue", {name: f.queue}), "Open queue") : link(url("nodes"), `Node ${f.member.label}`));
+
+// Returns the RankRequest for the settings of a sortable list.
+const rankRequest = (settings, scores, order) => ({
+	order: Object.hasOwn(scores, settings.order) ? settings.order : order,
+	limit: ROW_LIMITS.find(n => n === Number(settings.limit)) ?? ROW_LIMITS[0],
+	contains: settings.filter ?? "",
+	after: settings.order === "name" ? settings.after ?? "" : "",
+});
+
+// Draws a sortable list with its filter. `body` receives the function for the links in the headings.
+function rankedList(view, title, settings, {request, rows, matched}, body) {
+	const sort = order => ({href: url(view, {...settings, order, after: ""}),
+		direction: order === request.order && (order === "name" ? "ascending" : "descending")});
+	const larger = matched > rows.length && ROW_LIMITS.find(n => n > request.limit);
+	return [
+		el("div.title", el("h1", title), el("input", {id: `filter-${view}`, type: "search", maxlength: 255,
+			placeholder: "Filter by queue name", "aria-label": "Filter by queue name", value: settings.filter ?? ""})),
+		card(`${count(rows.length)} of ${count(matched)}${request.after && " remaining"}`, [
+			larger && button(url(view, {...settings, limit: larger}), `Show ${larger}`),
+			request.after && button(url(view, {...settings, after: ""}), "First page"),
+			view === "queues" && request.order === "name" && matched > rows.length &&
+				button(url(view, {...settings, after: rows.at(-1).name}), "Next page"),
+		], body(sort)),
+	];
+}
+
+// ---- views ----
+
+const overview = {
+	tab: "Overview",
+	async load(cluster) {
+		const [points, findings, queues] = await Promise.all([cluster.history(), loadFindings(cluster),
+			cluster.rank({order: "messages", limit: ROW_LIMITS[0]})]);
+		return {points, findings, queues};
+	},
+	draw(cluster, {points, findings, queues}, settings) {
+		const now = points.at(-1) ?? {}, partial = cluster.silent.length > 0;
+		const total = field => `${partial ? "\u2265 " : ""}${count(cluster.total(field))}`;
+		const shown = settings.findings ? findings.list : findings.list.slice(0, OVERVIEW_FINDINGS);
+		return [
+			tiles([
+				["Nodes", `${cluster.members.length - cluster.silent.length} of ${cluster.members.length}`, "answering"],
+				["Queues", total("dispatched"), partial ? "on the answering nodes" : "on all nodes"],
+				["Messages", total("messages"), `${count(cluster.total("unacked"))} unacked`],
+				["Consumers", total("consumers"), plural(cluster.total("connections"), "connection")],
+				["Published", `${rate(now.published)}/s`, `${rate(now.acked)}/s acked`],
+				["Message memory", bytes(cluster.total("memory_bytes")), `of ${bytes(cluster.total("memory_limit_bytes"))}`],
+			]),
+			findings.total > 0 && card("Needs attention",
+				shown.length < findings.list.length ? link(url("", {findings: "all"}), `Show ${findings.list.length} findings`)
+					: el("span.muted", shown.length < findings.total ? `${shown.length} of ${count(findings.total)} findings` : plural(findings.total, "finding")),
+				shown.map(findingRow)),
+			charts(points, "Published"),
+			card("Deepest queues", link(url("queues"), "All queues"),
+				queueTable(cluster, queues.rows.slice(0, OVERVIEW_QUEUES), "There are no queues yet. A queue exists as soon as a client uses its name.")),
+			card("Nodes", link(url("nodes"), "Links"), nodeTable(cluster)),
+		];
+	},
+};
+
+const queues = {
+	tab: "Queues",
+	async load(cluster, settings) {
+		const request = rankRequest(settings, QUEUE_SCORES, "messages");
+		return {request, ...await cluster.rank(request)};
+	},
+	draw: (cluster, data, settings) => rankedList("queues", "Queues", settings, data,
+		sort => queueTable(cluster, data.rows, "No queue matches.", sort)),
+};
+
+const consumers = {
+	tab: "Consumers",
+	async load(cluster, settings) {
+		const request = {...rankRequest(settings, CONSUMER_SCORES, "oldest"), consumers: true};
+		return {request, ...await cluster.rank(request)};
+	},
+	draw: (cluster, data, settings) => rankedList("consumers", "Consumers", settings, data, sort => table(
+		[["Queue", "clip", c => queueLink(c.queue), sort("name")], ...consumerColumns(cluster, sort)], data.rows, "No consumer matches.")),
+};
+
+const queue = {
+	parent: "queues",
+	async load(cluster, {name = ""}) {
+		const node = await cluster.dispatcher(name), request = {queue: name, exact: true};
+		const [state, attached, messages] = await Promise.all(["Queues", "Consumers", "Messages"].map(method => call(method, request, node)));
+		if (!state.queues[0]?.here)
+			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
+		// Only a consumer's own node knows the client.
+		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
+		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
+		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
+		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages};
+	},
+	draw: (cluster, {q, attached, moreConsumers, clients, messages}) => [
+		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
+			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
+			button(url("trace", {queue: q.name}), "Trace the next message")),
+		tiles([
+			["Messages", count(q.messages), q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
+			["Ready", count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
+			["Unacked", count(q.in_flight), `oldest ${age(q.in_flight_oldest_ns)}`],
+			["Size", bytes(q.bytes), q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
+			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
+			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
+		]),
+		charts(q.points, "Enqueued"),
+		card("Consumers", moreConsumers && el("span.muted", `the first ${attached.length}`), table([
+			...consumerColumns(cluster),
+			["Client", "clip", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
+		], attached, "The queue has no consumer.")),
+		card("Messages", el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
+		card("Counters on the dispatcher", null, table([
+			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
+		], q.counters.filter(c => c.value > 0), "All counters are zero.")),
+	],
+};
+
+const deadLetters = {
+	tab: "Dead letters",
+	async load(cluster) {
+		const {rows} = await cluster.rank({order: "messages", dead_letters: true, limit: ROW_LIMITS.at(-1)});
+		const lists = await Promise.all(rows.filter(q => q.messages > 0).slice(0, DEAD_LETTER_QUEUES_SHOWN).map(async q =>
+			({q, reply: await call("Messages", {queue: q.name, exact: true}, q.dispatcher)})));
+		return {rows, lists};
+	},
+	draw: (cluster, {rows, lists}) => [
+		el("h1", "Dead letters"),
+		card("Dead-letter queues", el("span.muted", "Replay messages with ", el("code", "ringpostctl dead-letters replay QUEUE")),
+			queueTable(cluster, rows, "There are no dead letters. A queue policy with dead_letter names the queue that receives discarded messages.")),
+		lists.map(({q, reply}) => card(queueLink(q.name), el("span.muted", plural(q.messages, "message")), messageTable(q.name, reply))),
+	],
+};
+
+const nodes = {
+	tab: "Nodes",
+	load: async cluster => (await cluster.askAll("Links")).flatMap(({member, reply}) => reply.links.map(l => ({...l, member}))),
+	draw(cluster, links) {
+		const sum = (l, field) => l.bundle_links.reduce((n, b) => n + b[field], 0);
+		const conditions = cluster.members.flatMap(member => (member.status?.conditions ?? []).map(c => ({...c, member})));
+		links.sort((a, b) => (a.state === "up") - (b.state === "up"));
+		return [
+			el("h1", "Nodes"),
+			card("Members", null, nodeTable(cluster)),
+			conditions.length > 0 && card("Health conditions", null, table([
+				["Node", "", c => el("b", c.member.label)],
+				["Condition", "", c => pill(c.name.replaceAll("_", " "), c.fails_readiness ? "red" : "amber")],
+				["For", "number", c => duration(c.duration_ns)],
+				["Cause and remedy", "wrap", c => c.message],
+			], conditions)),
+			card("Links", el("span.muted", "Each end reports its own view"), table([
+				["From", "", l => el("b", l.member.label)],
+				["To", "", l => cluster.label(l.node)],
+				["Link", "", l => pill(l.state, l.state === "up" ? "green" : "red")],
+				["gRPC fallback", "", l => !l.grpc_up ? pill("down") : l.fallback_streams > 0 ? pill("in use") : pill("standby", "muted")],
+				["Round trip", "number", l => age(l.rtt_ns)],
+				["Up for", "number", l => age(l.up_ns)],
+				["Sent", "number", l => l.state === "up" ? bytes(sum(l, "bytes_sent")) : DASH],
+				["Received", "number", l => l.state === "up" ? bytes(sum(l, "bytes_received")) : DASH],
+				["Failures", "number", l => count(l.downs)],
+				["Reason", "wrap", l => l.state === "up" ? l.last_down && el("span.muted", `${duration(l.down_ago_ns)} ago: ${l.last_down}`)
+					: l.last_refusal || l.obstacle || l.last_down],
+			], links, "The node has no peers.")),
+		];
+	},
+};
+
+function timeline(cluster, t) {
+	const end_ns = Math.max(t.age_ns, t.steps.at(-1)?.at_ns ?? 0, 1);
+	const steps = t.steps.map((s, i) => ({...s, until_ns: t.steps[i + 1]?.at_ns ?? end_ns, last: i === t.steps.length - 1}));
+	return [
+		tiles([
+			["State", t.ended ? "finished" : "in the queue", t.steps.at(-1)?.step],
+			[t.ended ? "Total time" : "Age", duration(t.age_ns), "since the put"],
+			["Deliveries", count(Math.max(0, ...t.steps.map(s => s.attempt))), t.omitted ? `${t.omitted} steps are omitted` : t.ended ? "in total" : "so far"],
+			["Size", bytes(t.size), "of the value"],
+		]),
+		card(`Message ${t.id}, key ${t.key}`, el("span.muted", "Times are on the dispatcher's clock"), table([
+			["After", "number", s => duration(s.at_ns)],
+			["Step", "", s => pill(s.step)],
+			["Timeline", "wide", s => bar(s.at_ns / end_ns, Math.max(s.until_ns / end_ns, 1e-9), s.step === "delivered" ? "blue" : s.last && t.ended ? "green" : "amber")],
+			["Lasted", "number", s => s.last && t.ended ? DASH : duration(Math.max(0, s.until_ns - s.at_ns))],
+			["Node", "", s => s.node === "0" ? DASH : cluster.label(s.node)],
+			["Consumer", "mono", s => s.consumer],
+			["Cause", "clip", s => s.why],
+		], steps, "No step has been recorded.")),
+	];
+}
+
+const trace = {
+	parent: "queues",
+	// `visit` keeps its contents until the user leaves the view.
+	async load(cluster, {queue: name = "", id}, visit) {
+		if (visit.trace?.ended)
+			return visit.trace;
+		visit.node ??= await cluster.dispatcher(name);
+		id ??= visit.trace?.id;
+		if (!id && !(Date.now() < visit.until_ms)) {
+			visit.above = (await call("Trace", {queue: name, next: 1, for_ns: String(TRACE_WAIT_S * 1e9)}, visit.node)).above;
+			visit.until_ms = Date.now() + TRACE_WAIT_S * 1000;
+		}
+		visit.trace = (await call("Trace", id ? {queue: name, id} : {queue: name, above: String(visit.above)}, visit.node)).traces[0];
+		return visit.trace;
+	},
+	draw: (cluster, t, settings) => [
+		el("h1", link(url("queues"), "Queues"), " / ", queueLink(settings.queue), " / Trace"),
+		t ? timeline(cluster, t) : card("Waiting for the next message", null, note("The timeline appears when a message arrives in the queue.")),
+	],
+};
+
+const VIEWS = new Map([["", overview], ["queues", queues], ["consumers", consumers], ["dead-letters", deadLetters],
+	["nodes", nodes], ["queue", queue], ["trace", trace]]);
+
+// ---- the frame ----
+
+// The current view and its settings. `cluster` and `data` are from the last load that has succeeded.
+let page;
+// The text for the login form, or null while the page needs no login.
+let login = null;
+let timer, loads = 0;
+
+function health({cluster, error}) {
+	if (error && error.code === undefined)
+		return pill("disconnected", "red");
+	if (!cluster)
+		return null;
+	const states = cluster.members.map(m => m.error ? "unreachable" : m.status.state);
+	const severe = ["unreachable", "unhealthy"].find(s => states.includes(s)), worst = severe ?? states.find(s => s !== "ready");
+	if (!worst)
+		return pill(states.length > 1 ? "all nodes ready" : "ready", "green");
+	return pill(`${plural(states.filter(s => s === worst).length, "node")} ${worst}`, severe ? "red" : "amber");
+}
+
+const header = () => [
+	el("a.brand", {href: url("")}, el("img", {src: "/ui/icon.svg", width: 24, height: 24, alt: ""}), "Ringpost"),
+	el("nav", login === null && [...VIEWS].filter(([, view]) => view.tab).map(([name, view]) =>
+		el("a", {href: url(name), "aria-current": (page.view.parent ?? page.name) === name && "page"}, view.tab))),
+	login === null && el("div.session", health(page), page.cluster && el("span", `through ${page.cluster.self.label}`),
+		user() && el("button", {id: "log-out"}, `Log out ${user()}`)),
+];
+
+const loginForm = () => el("form.card.login",
+	el("h1", "Log in"),
+	el("p.muted", "The status page needs a user with the role root."),
+	el("label", "User", el("input", {name: "user", autocomplete: "username", required: "", autofocus: ""})),
+	el("label", "Password", el("input", {name: "password", type: "password", autocomplete: "current-password"})),
+	el("button", "Log in"),
+	login && el("p.red", {role: "alert"}, login));
+
+// The banners share one element, so that a new banner does not displace a focused input.
+function content() {
+	const {cluster, error, loaded_ms} = page;
+	const banners = [
+		error && banner("red", error.message, loaded_ms && ` The figures below are from ${new Date(loaded_ms).toLocaleTimeString("en-GB")}.`),
+		cluster?.silent.length > 0 && banner("amber", el("b", "The figures are incomplete: "), cluster.silent.map(m => m.error).join("; "), "."),
+	].filter(Boolean);
+	return [el("div.banners", banners), loaded_ms && page.view.draw(cluster, page.data, page.loadedSettings)];
+}
+
+function draw() {
+	const main = document.querySelector("main");
+	main.classList.toggle("stale", Boolean(page.error) && login === null);
+	patch(document.querySelector("header"), header());
+	patch(main, login === null ? content() : [loginForm()]);
+}
+
+// Loads and draws the current view, and schedules the next refresh. A hidden tab makes no calls.
+async function refresh() {
+	const load = ++loads, {view, settings, visit} = page;
+	clearTimeout(timer);
+	if (login !== null || (document.hidden && page.loaded_ms))
+		return;
+	let update;
+	try {
+		const cluster = await Cluster.load();
+		update = page.loaded_ms ? {} : {cluster};
+		update = {cluster, data: await view.load(cluster, settings, visit), loadedSettings: settings, loaded_ms: Date.now(), error: null};
+	} catch (error) {
+		if (!(error instanceof CallError))
+			reportError(error);
+		update = {...update, error};
+	}
+	if (load !== loads)
+		return;
+	Object.assign(page, update);
+	if (page.error?.needsLogin)
+		endSession(!user() ? "" : page.error.message.includes("permission denied") ? `User ${user()} does not have the role root.` : "The session has expired.");
+	timer = setTimeout(refresh, REFRESH_MS);
+	draw();
+}
+
+function endSession(reason) {
+	logOut();
+	login = reason;
+	loads++;
+	Object.assign(page, {cluster: null, data: null, loaded_ms: null, error: null});
+}
+
+function navigate() {
+	const [, path, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/s);
+	const name = VIEWS.has(path) ? path : "", view = VIEWS.get(name);
+	const settings = Object.fromEntries(new URLSearchParams(query));
+	// A list stays on the screen while it loads with new settings.
+	page = {...(page?.name === name && view.tab ? page : {cluster: page?.cluster}), name, view, settings, visit: {}};
+	document.title = `${view.tab ?? settings.name ?? "Trace"} \u00b7 Ringpost`;
+	draw();
+	const filter = document.querySelector("[type=search]");
+	if (filter)
+		filter.value = settings.filter ?? "";
+	refresh();
+}
+
+addEventListener("hashchange", navigate);
+document.addEventListener("visibilitychange", refresh);
+document.addEventListener("pointermove", event => moveCursor(event) && draw());
+
+document.addEventListener("input", event => {
+	if (event.target.type !== "search")
+		return;
+	page.settings = {...page.settings, filter: event.target.value, after: ""};
+	history.replaceState(null, "", url(page.name, page.settings));
+	// Each filter costs the nodes a scan, so the page waits for a pause in the typing.
+	clearTimeout(timer);
+	loads++;
+	timer = setTimeout(refresh, 300);
+});
+
+document.addEventListener("click", event => {
+	if (event.target.id !== "log-out")
+		return;
+	endSession("");
+	draw();
+});
+
+document.addEventListener("submit", async event => {
+	const fields = event.target.elements;
+	event.preventDefault();
+	try {
+		await logIn(fields.user.value, fields.password.value);
+		login = null;
+		refresh();
+	} catch (error) {
+		login = error.message.includes("authentication failed") ? "The user name or the password is wrong." : error.message;
+		draw();
+	}
+});
+
+navigate();

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// The data of the status page. The page calls the Admin methods (proto/ringpost/v1/admin.proto) of the
+// node that has served it, and that node forwards calls to the other nodes. This module merges the
+// responses, and turns counters into rates.
+
+const HISTORY_MS = 600e3;
+const STEP_MS = 2000;
+// The most queues and consumers whose counters the page remembers.
+const TRACKED_MAX = 2000;
+const REDIRECTS_MAX = 4;
+const NOT_FOUND = 5, PERMISSION_DENIED = 7, UNAUTHENTICATED = 16;
+
+// A failed call. `code` is the gRPC status, and is undefined if no response has arrived.
+export class CallError extends Error {
+	constructor(message, code) {
+		super(message);
+		this.code = code;
+	}
+
+	get needsLogin() {
+		return this.code === UNAUTHENTICATED || /user name is empty|auth store is old|user name not found/.test(this.message) ||
+			(this.code === PERMISSION_DENIED && this.message.startsWith("etcdserver:"));
+	}
+}
+
+async function post(path, request, headers) {
+	let response, text;
+	try {
+		response = await fetch(path, {method: "POST", headers, body: JSON.stringify(request), signal: AbortSignal.timeout(8000)});
+		text = await response.text();
+	} catch {
+		throw new CallError("The node that serves this page does not answer.");
+	}
+	const body = response.headers.get("content-type") === "application/json" ? JSON.parse(text) : {message: text};
+	if (!response.ok)
+		throw new CallError(body.message, body.code);
+	return body;
+}
+
+// ---- the session; the token lasts as long as the browser's tab ----
+
+export const user = () => sessionStorage.getItem("user");
+
+export async function logIn(name, password) {
+	sessionStorage.setItem("token", (await post("/v3/auth/authenticate", {name, password})).token);
+	sessionStorage.setItem("user", name);
+}
+
+export function logOut() {
+	sessionStorage.clear();
+	histories.clear();
+	tracked.clear();
+}
+
+// Converts a node id from the decimal form of a response to the form that operators see.
+export const hex = id => BigInt(id).toString(16);
+
+// Calls an Admin method on the node with the given id, or on the serving node.
+export function call(method, request = {}, node = null) {
+	const headers = {"grpc-timeout": "5S"}, token = sessionStorage.getItem("token");
+	if (token)
+		headers.authorization = token;
+	if (node)
+		headers["grpc-metadata-ringpost-node"] = hex(node);
+	return post(`/ui/api/${method}`, request, headers);
+}
+
+// ---- the nodes ----
+
+// The members at one moment. A member is a NodeView with a `label`, and with either its `status` or
+// the `error` of its first failed call.
+export class Cluster {
+	static async load() {
+		const cluster = new Cluster();
+		const {nodes} = await call("Nodes");
+		for (const n of nodes) {
+			const unique = n.name && nodes.every(other => other === n || other.name !== n.name);
+			n.label = unique ? n.name : n.node === "0" ? n.address : hex(n.node);
+			if (n.node === "0")
+				n.error = `the node at ${n.address} has never answered`;
+		}
+		cluster.self = nodes[0];
+		cluster.members = nodes.sort((a, b) => a.label.localeCompare(b.label, "en", {numeric: true}));
+		for (const {member, reply} of await cluster.askAll("Status"))
+			member.status = reply;
+		return cluster;
+	}
+
+	get silent() {
+		return this.members.filter(m => m.error);
+	}
+
+	label(id) {
+		return id === "0" ? "unknown" : this.members.find(m => m.node === id)?.label ?? hex(id);
+	}
+
+	// Returns a field of the status, summed over the members that have answered.
+	total(field) {
+		return this.members.reduce((sum, m) => sum + (m.status?.[field] ?? 0), 0);
+	}
+
+	// Calls a method on all members, and returns {member, reply, received_ms} for each member that answers.
+	// `request` may be a function of the member. A failure of the serving node is thrown.
+	async askAll(method, request = {}, members = this.members) {
+		const results = await Promise.all(members.filter(m => !m.error).map(async member => {
+			try {
+				const reply = await call(method, typeof request === "function" ? request(member) : request, member.node);
+				return {member, reply, received_ms: Date.now()};
+			} catch (e) {
+				if (member.self || e.code === undefined || e.needsLogin)
+					throw e;
+				member.error = e.message.includes(" did not answer") ? e.message : `node ${member.label} did not answer: ${e.message}`;
+				return null;
+			}
+		}));
+		return results.filter(Boolean);
+	}
+
+	// Returns the id of a queue's dispatcher.
+	async dispatcher(queue) {
+		let route = await call("Route", {queue});
+		if (route.bus)
+			throw new CallError(`Queue "${queue}" is kept by the Redis backend; see ringpostctl bus.`, NOT_FOUND);
+		if (route.dispatcher === "0")
+			route = (await this.askAll("Route", {queue})).find(r => r.reply.dispatcher !== "0")?.reply ?? route;
+		for (let i = 0; i < REDIRECTS_MAX && !route.dispatching_here && route.dispatcher !== "0"; i++)
+			route = await call("Route", {queue}, route.dispatcher);
+		if (!route.dispatching_here)
+			throw new CallError(`Queue "${queue}" does not exist.`, NOT_FOUND);
+		return route.node;
+	}
+
+	// Returns the first rows of the whole cluster for a RankRequest, and the number of matching rows.
+	async rank(request) {
+		const results = await this.askAll("Rank", request);
+		const rows = results.flatMap(({reply}) => request.consumers ? trackConsumers(reply) : trackQueues(reply));
+		const score = (request.consumers ? CONSUMER_SCORES : QUEUE_SCORES)[request.order];
+		rows.sort((a, b) => score(b) - score(a) || compareNames(a.name ?? a.queue, b.name ?? b.queue));
+		return {rows: rows.slice(0, request.limit), matched: results.reduce((sum, r) => sum + r.reply.matched, 0)};
+	}
+
+	// Returns the points of the cluster's charts, summed over the members that answer.
+	async history() {
+		const results = await this.askAll("History", m => {
+			if (histories.get(m.node)?.incarnation !== m.status.incarnation)
+				histories.set(m.node, {incarnation: m.status.incarnation, samples: []});
+			return {after_us: String(histories.get(m.node).samples.at(-1)?.at_us ?? 0)};
+		});
+		const lists = results.map(({member, reply, received_ms}) => {
+			const h = histories.get(member.node), last_us = h?.samples.at(-1)?.at_us ?? 0;
+			if (h?.incarnation !== reply.incarnation)
+				return [];
+			h.samples = [...h.samples, ...reply.samples.filter(s => s.at_us > last_us)].slice(-HISTORY_MS / STEP_MS - 1);
+			// The node's clock is unrelated to the browser's, so a sample is placed by its age.
+			for (const s of h.samples)
+				s.ms ??= received_ms - (reply.now_us - s.at_us) / 1000;
+			return h.samples;
+		});
+		return sumHistories(lists.filter(samples => samples.length > 1));
+	}
+}
+
+// ---- orders; these must agree with the node's, in lib/node/shard/ranking.c ----
+
+export const QUEUE_SCORES = {
+	name: () => 0,
+	messages: q => q.messages,
+	unacked: q => q.in_flight,
+	bytes: q => q.bytes,
+	oldest: q => Math.max(q.ready_oldest_ns, q.in_flight_oldest_ns),
+	consumers: q => q.consumers_local + q.consumers_remote,
+	enqueued: q => q.enqueued,
+};
+export const CONSUMER_SCORES = {name: () => 0, unacked: c => c.unacked, oldest: c => c.oldest_ns};
+
+// Compares by code point, which is the order of the UTF-8 bytes.
+function compareNames(a, b) {
+	let i = 0;
+	while (i < a.length && a[i] === b[i])
+		i++;
+	return (a.codePointAt(i) ?? -1) - (b.codePointAt(i) ?? -1);
+}
+
+// ---- rates ----
+
+// The samples of each node, by id.
+const histories = new Map();
+// The recent points of the queues and consumers that the page has shown, least recently seen first.
+const tracked = new Map();
+
+// Returns a point of a chart from two samples of counters that are `seconds` apart.
+function pointBetween(before, now, seconds) {
+	const increase = key => now[key] >= before?.[key] ? now[key] - before[key] : NaN;
+	const point = {messages: now.messages, waits: increase("waits"), wait_sum_us: increase("wait_sum_us")};
+	for (const key of ["published", "delivered", "acked", "refused"])
+		point[key] = increase(key) / seconds;
+	return point;
+}
+
+const withWait = point => ({...point, wait_ns: point.wait_sum_us * 1000 / point.waits});
+
+// Adds up the nodes' samples on a common grid of times. A node adds nothing before its first sample.
+function sumHistories(lists) {
+	const points = [], next = lists.map(() => 1);
+	const end = Math.max(Math.min(...lists.map(l => l.at(-1).ms)), Date.now() - 5 * STEP_MS);
+	const begin = Math.max(Math.min(...lists.map(l => l[0].ms)), end - HISTORY_MS);
+	for (let ms = (Math.floor(begin / STEP_MS) + 1) * STEP_MS; lists.length > 0 && ms <= end; ms += STEP_MS) {
+		const sum = {ms};
+		lists.forEach((samples, n) => {
+			while (next[n] < samples.length - 1 && samples[next[n]].ms < ms)
+				next[n]++;
+			const before = samples[next[n] - 1], now = samples[next[n]];
+			if (before.ms <= ms)
+				for (const [key, value] of Object.entries(pointBetween(before, now, (now.at_us - before.at_us) / 1e6)))
+					sum[key] = (sum[key] ?? 0) + value;
+		});
+		points.push(withWait(sum));
+	}
+	return points;
+}
+
+// Records a row's counters, and returns the row's points. A node may repeat a reply, and the counters of
+// two nodes or of samples far apart give no useful rate.
+function track(key, reply, counters) {
+	const t = tracked.get(key) ?? {points: []}, seconds = (reply.at_ns - t.at_ns) / 1e9;
+	tracked.delete(key);
+	tracked.set(key, t);
+	if (tracked.size > TRACKED_MAX)
+		tracked.delete(tracked.keys().next().value);
+	if (t.node === reply.node && seconds > -60 && seconds < 0.5)
+		return t.points;
+	const usable = t.node === reply.node && seconds > 0 && seconds < 60;
+	t.points = t.points.filter(p => p.ms > Date.now() - HISTORY_MS);
+	t.points.push(withWait({ms: Date.now(), ...pointBetween(usable ? t.counters : null, counters, seconds)}));
+	Object.assign(t, {node: reply.node, at_ns: reply.at_ns, counters});
+	return t.points;
+}
+
+// Returns the queues of a reply, each with its `points`.
+export const trackQueues = reply => reply.queues.map(q => ({...q, points: track(`q/${q.name}`, reply, {
+	messages: q.messages, published: q.enqueued, delivered: q.deliveries, acked: q.acks, refused: q.refused,
+	waits: q.wait_count, wait_sum_us: q.wait_sum_ns / 1000,
+})}));
+
+// Returns the consumers of a reply, each with its `points`.
+export const trackConsumers = reply => reply.consumers.map(c =>
+	({...c, points: track(`c/${c.queue}/${c.uuid}`, reply, {delivered: c.deliveries, acked: c.acks})}));
