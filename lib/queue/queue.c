@@ -439,6 +439,11 @@ bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	return true;
 }
 
+bool rp_queues_has_work(const struct rp_queues *qs)
+{
+	return !rp_list_empty(&qs->work) || qs->loopback.length > 0;
+}
+
 uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 {
 	uint64_t at_ns = rp_wheel_next(&qs->wheel);

@@ -234,6 +234,9 @@ void rp_queues_destroy(struct rp_queues *qs);
 /** Does a bounded amount of the work that is due. Returns true if more work is due now. */
 bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns);
 
+/** Returns true if commands or frames wait for rp_queues_poll(). Timers do not count. */
+bool rp_queues_has_work(const struct rp_queues *qs);
+
 /** Returns the time by which rp_queues_poll() must be called again, or RP_NEVER. */
 uint64_t rp_queues_next_deadline(const struct rp_queues *qs);
 

@@ -169,7 +169,9 @@ bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
 	bool busy;
 
 	e->now_ns = now_ns;
-	busy = rp_streams_poll(e->streams, now_ns);
+	/* The caller may have submitted commands since rp_engine_poll_in(). */
+	busy = rp_queues_has_work(e->queues) && rp_queues_poll(e->queues, now_ns);
+	busy |= rp_streams_poll(e->streams, now_ns);
 	if (e->links)
 		rp_links_flush(e->links, now_ns);
 	for (uint32_t i = 0; i < e->port_count; i++)

@@ -178,7 +178,8 @@ bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns);
 bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns);
 
 /**
- * Runs the second half of rp_engine_poll(): stream, link and TCP output.
+ * Runs the second half of rp_engine_poll(): the commands submitted since the first half, and
+ * stream, link and TCP output.
  *
  * @return True if the engine did work or has more work to do immediately.
  */
