@@ -17,6 +17,8 @@ offloads:
   checksum: sw
   checksum_trims: true
   chains: true
+interrupts:
+  rx: true
 redial:
   action: none
 quirks:

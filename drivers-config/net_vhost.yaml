@@ -18,6 +18,8 @@ wire:
 offloads:
   checksum: sw
   chains: true
+interrupts:
+  rx: true
 socket:
   devarg: iface
   bound_when: client=0

@@ -20,6 +20,8 @@ offloads:
   checksum: sw
   chains: true
   tso: true
+interrupts:
+  rx: true
 socket:
   devarg: path
   bound_when: server=1

@@ -52,6 +52,7 @@ properties:
   interrupts:
     type: object
     properties:
+      rx: {type: boolean, description: "the driver's receive interrupts work, so an idle shard with shards.idle: adaptive sleeps until a frame arrives"}
       park: {type: boolean, description: "the driver's interrupt callbacks change the rings, so the shards are parked while a callback runs"}
   socket:
     type: object

@@ -149,6 +149,10 @@ endforeach
 test('integration/quickstart', find_program('quickstart.py'),
 	args: [meson.project_source_root(), meson.project_build_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+foreach kind : ['vhost', 'tap']
+	test('integration/idle/' + kind, find_program('idle.py'), args: [meson.project_build_root() / 'app', kind],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
 test('integration/veth', find_program('veth.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach name : ['privileges', 'systemd']

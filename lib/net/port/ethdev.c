@@ -130,6 +130,7 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 	if (rc < 0)
 		return rc;
 	n.conf.intr_conf.rmv = (*info.dev_flags & RTE_ETH_DEV_INTR_RMV) != 0;
+	n.conf.intr_conf.rxq = port_wants_interrupts(p);
 	rc = rte_eth_dev_configure(id, p->queue_count, p->queue_count, &n.conf);
 	if (rc < 0)
 		return port_nic_fail(&p->nic, rc, mark, "configure the device", error, error_size);
@@ -205,6 +206,7 @@ static void set_multicast_filter(struct rp_port *p)
 
 static void stop_device(struct rp_port *p)
 {
+	port_interrupts_stop(p);
 	if (p->flow_isolation)
 		port_isolation_stop(p);
 	rte_eth_dev_stop(p->nic.ethdev_id);
@@ -214,6 +216,7 @@ static void stop_device(struct rp_port *p)
 static int finish_start(struct rp_port *p, char *error, size_t error_size)
 {
 	adopt_mac(p);
+	port_interrupts_start(p);
 	port_check_samples(p);
 	if (p->flow_isolation)
 		return port_isolation_start(p, error, error_size);

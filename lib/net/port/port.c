@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
+#include <unistd.h>
 
 #include <rte_eth_ring.h>
 #include <rte_ethdev.h>
@@ -370,6 +371,8 @@ static int create_queues(struct rp_port *p, char *error, size_t error_size)
 	if (!p->queues)
 		return port_fail(error, error_size, -ENOMEM, "out of memory");
 	memset(p->queues, 0, bytes);
+	for (uint16_t i = 0; i < p->queue_count; i++)
+		p->queues[i].epoll_fd = -1;
 	for (uint16_t i = 0; i < p->queue_count; i++) {
 		int rc = create_queue(p, &p->queues[i], i, error, error_size);
 
@@ -542,6 +545,8 @@ void rp_port_destroy(struct rp_port *p)
 		}
 		port_impair_fini(&q->rx_impair);
 		port_impair_fini(&q->tx_impair);
+		if (q->epoll_fd >= 0)
+			close(q->epoll_fd);
 	}
 	for (uint16_t i = 0; p->rings && i < p->queues_made; i++)
 		free_ring(p->rings[i]);

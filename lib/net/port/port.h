@@ -149,6 +149,9 @@ struct rp_port_config {
 	uint32_t rx_mbufs_extra;
 	/** private bytes of each receive mbuf, a multiple of 8 */
 	uint16_t mbuf_priv_size;
+	/** The lcores sleep when idle, so the port uses receive interrupts if its driver file
+	 * allows. */
+	bool rx_interrupts;
 	struct rp_impair_spec impair_rx, impair_tx; /**< all zeros for no impairment */
 	uint64_t impair_seed;
 };
@@ -344,6 +347,23 @@ uint16_t rp_port_tx_space(const struct rp_port_queue *queue);
  * @return 0 if frames are pending, the due time of the next delayed frame, or RP_NEVER.
  */
 uint64_t rp_port_next_ns(const struct rp_port_queue *queue);
+
+/**
+ * Enables the queue's receive interrupt. Only the queue's lcore calls this function, before a
+ * sleep. A frame that arrived earlier raises no interrupt, so the lcore must call rp_port_rx() once
+ * more.
+ *
+ * @return A descriptor that becomes readable when a frame arrives, after which the lcore must call
+ *   rp_port_interrupt_disable(). -1 means that the lcore has to poll the queue.
+ */
+int rp_port_interrupt_enable(struct rp_port_queue *queue);
+
+/**
+ * Disables the queue's receive interrupt after a sleep. Only the queue's lcore calls this function.
+ *
+ * @param raised True if the descriptor was readable.
+ */
+void rp_port_interrupt_disable(struct rp_port_queue *queue, bool raised);
 
 /**
  * Changes the impairment for future frames. Only the queue's lcore calls this function.

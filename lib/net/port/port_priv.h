@@ -177,6 +177,7 @@ struct port_driver {
 	uint32_t tso_segments_max;	  /* in a TSO frame */
 	uint32_t tso_window_segments_max; /* in one segment of a TSO frame, including the header */
 	bool park_interrupts;		  /* shards are parked while an interrupt callback runs */
+	bool rx_interrupts;		  /* an arriving frame can wake a sleeping shard */
 	char description[256];
 	char remedy[256]; /* advice for the error message when the device cannot be added */
 	uint32_t rings_rx, rings_tx, rings_tx_free;
@@ -324,9 +325,11 @@ struct port_impairment {
 struct rp_port_queue {
 	/* Written with the lcores parked, read by the polling lcore. */
 	bool running;
-	bool tso;     /* the device performs TSO */
-	bool prepare; /* frames go through rte_eth_tx_prepare() */
-	bool lacp;    /* this queue lets the bond send its LACP frames */
+	bool tso;	 /* the device performs TSO */
+	bool prepare;	 /* frames go through rte_eth_tx_prepare() */
+	bool lacp;	 /* this queue lets the bond send its LACP frames */
+	bool interrupts; /* the device's receive interrupt is in epoll_fd */
+	int epoll_fd, interrupt_fd;
 	uint16_t ethdev_id, index;
 	uint32_t frame_bytes_max;
 	struct port_segment_limits limits;
@@ -427,6 +430,15 @@ unsigned port_addresses(const struct rp_port *p, struct rp_port_address out[PORT
  * is set.
  */
 void port_update_link(struct rp_port *p);
+
+/* interrupt.c */
+
+/** Returns true if the device is to be configured with receive interrupts. */
+bool port_wants_interrupts(const struct rp_port *p);
+/** Connects the queues to the interrupts of a started device. A queue that fails keeps polling. */
+void port_interrupts_start(struct rp_port *p);
+/** Disconnects the queues before the device stops. The lcores must have lost their access. */
+void port_interrupts_stop(struct rp_port *p);
 
 /* bond.c */
 

@@ -279,6 +279,7 @@ static int create_ports(struct rp_node *n, const struct failure *f)
 		struct rp_port_config c = node_port_config(n->conf, &n->conf->ports[i], n->shards);
 		size_t used = (size_t)snprintf(f->error, f->error_size, "ports[%u]: ", i);
 
+		c.rx_interrupts = !n->plan.poll;
 		n->ports[i] = rp_port_create(&c, f->error + used, f->error_size - used);
 		if (!n->ports[i])
 			return fail(f, RP_EXIT_PORT, NULL);

@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <poll.h>
+#include <sched.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
 #include <sys/random.h>
@@ -49,6 +50,7 @@ struct rp_shard {
 	uint32_t protocol_count;
 	bool poll; /* The shard busy-polls and never sleeps. */
 	uint64_t idle_spin_ns, idle_since_ns;
+	uint64_t spin_after_ns; /* Until this time, other threads need the CPU. */
 	int64_t wall_offset_ns;
 	/*
 	 * Lets another thread pause this lcore while a port is reconfigured. See net/port/park.h.
@@ -284,8 +286,8 @@ static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 		rp_net_announce(rp_tcp_net(rp_engine_tcp(s->engine, port)), now_ns);
 }
 
-/* Receives from the ports and the kernel sockets. Returns true if anything arrived. */
-static bool poll_receive(struct rp_shard *s, uint64_t now_ns)
+/* Receives from the ports. Returns true if any frame arrived. */
+static bool poll_ports(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[BURST];
 	bool busy = false;
@@ -307,8 +309,6 @@ static bool poll_receive(struct rp_shard *s, uint64_t now_ns)
 				break;
 		}
 	}
-	if (s->ktcp)
-		busy |= rp_ktcp_poll(s->ktcp, now_ns) > 0;
 	return busy;
 }
 
@@ -349,7 +349,8 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 	rp_engine_set_now(s->engine, now_ns);
 	busy = poll_rings(s, now_ns);
 	busy |= rp_mailbox_run(&s->mailbox);
-	busy |= poll_receive(s, now_ns);
+	busy |= poll_ports(s, now_ns);
+	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
 	for (const struct rp_protocol *p = s->protocols; p < end; p++)
 		busy |= p->receive(p->ctx, now_ns);
 	busy |= rp_engine_poll(s->engine, now_ns);
@@ -417,14 +418,9 @@ static bool is_full(const struct rp_shard *s)
 	return false;
 }
 
-/*
- * Sleeps until a ring or one of the descriptors wakes the shard, or for as long as shard_sleep_ns()
- * allows.
- */
-static void sleep_until(
-	struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t at_ns, uint64_t now_ns)
+/* Sleeps for `sleep_ns`, or until a ring or one of the descriptors wakes the shard. */
+static void sleep_for(struct rp_shard *s, struct pollfd *fds, unsigned count, uint64_t sleep_ns)
 {
-	uint64_t sleep_ns = shard_sleep_ns(at_ns, now_ns, s->polls, is_full(s));
 	struct timespec ts;
 
 	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
@@ -442,27 +438,82 @@ static void sleep_until(
 	rp_ring_sleep_end(s->endpoint);
 }
 
-/* Lets the protocols prepare, and sleeps on the rings, the kernel sockets and the protocols. */
-static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
+/*
+ * Enables the ports' receive interrupts, and stores a descriptor or -1 for each port. Returns true
+ * if some port has no interrupt.
+ */
+static bool enable_interrupts(struct rp_shard *s, struct pollfd *fds)
 {
-	struct pollfd fds[RP_SHARD_PROTOCOLS_MAX + 2];
-	uint64_t at_ns = RP_NEVER;
-	unsigned count = 0;
+	bool polls = false;
 
-	for (; count < s->protocol_count; count++) {
-		const struct rp_protocol *p = &s->protocols[count];
+	for (uint32_t p = 0; p < s->port_count; p++) {
+		fds[p] = (struct pollfd){
+			.fd = s->ports[p] ? rp_port_interrupt_enable(s->ports[p]) : -1,
+			.events = POLLIN};
+		polls |= s->ports[p] && fds[p].fd < 0;
+	}
+	return polls;
+}
+
+/* Lets the protocols prepare, and sleeps on their descriptors and on the `count` in `fds`. */
+static void sleep_with_protocols(
+	struct rp_shard *s, struct pollfd *fds, unsigned count, bool polls, uint64_t now_ns)
+{
+	struct pollfd *own = fds + count;
+	uint64_t at_ns = RP_NEVER;
+
+	for (unsigned i = 0; i < s->protocol_count; i++) {
+		const struct rp_protocol *p = &s->protocols[i];
 		uint64_t due_ns = p->sleep_begin ? p->sleep_begin(p->ctx, now_ns) : RP_NEVER;
 
 		at_ns = RP_MIN(at_ns, due_ns);
-		fds[count] = (struct pollfd){.fd = p->fd, .events = POLLIN};
+		own[i] = (struct pollfd){.fd = p->fd, .events = POLLIN};
 	}
+	at_ns = RP_MIN(at_ns, wake_at(s));
+	sleep_for(s, fds, count + s->protocol_count,
+		shard_sleep_ns(at_ns, now_ns, now_ns - s->idle_since_ns, polls, is_full(s)));
+	for (unsigned i = 0; i < s->protocol_count; i++)
+		if (s->protocols[i].sleep_end)
+			s->protocols[i].sleep_end(s->protocols[i].ctx, own[i].revents != 0);
+}
+
+/* Sleeps until a port, a ring, a kernel socket, a protocol or a timer has work. */
+static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
+{
+	struct pollfd fds[RP_ENGINE_PORTS_MAX + 2 + RP_SHARD_PROTOCOLS_MAX];
+	bool polls = enable_interrupts(s, fds);
+	unsigned count = s->port_count;
+
 	fds[count++] = (struct pollfd){.fd = rp_ring_fd(s->endpoint), .events = POLLIN};
 	if (s->ktcp)
 		fds[count++] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
-	sleep_until(s, fds, count, RP_MIN(at_ns, wake_at(s)), now_ns);
-	for (unsigned i = 0; i < s->protocol_count; i++)
-		if (s->protocols[i].sleep_end)
-			s->protocols[i].sleep_end(s->protocols[i].ctx, fds[i].revents != 0);
+	/* A frame that arrived before the interrupts were enabled would not wake the shard. */
+	if (!polls && poll_ports(s, now_ns))
+		s->idle_since_ns = now_ns;
+	else
+		sleep_with_protocols(s, fds, count, polls, now_ns);
+	for (uint32_t p = 0; p < s->port_count; p++)
+		if (fds[p].fd >= 0)
+			rp_port_interrupt_disable(s->ports[p], fds[p].revents != 0);
+}
+
+/* Spins or sleeps after an iteration without work, and returns the new time. */
+static uint64_t rest(struct rp_shard *s, uint64_t now_ns)
+{
+	bool spins = now_ns - s->idle_since_ns < s->idle_spin_ns && now_ns >= s->spin_after_ns;
+	uint64_t next_ns;
+
+	if (spins)
+		sched_yield();
+	else
+		idle_sleep(s, now_ns);
+	next_ns = rp_clock_now(&s->clock);
+	if (spins) {
+		s->spin_after_ns = next_ns + shard_no_spin_ns(next_ns - now_ns);
+		record_gap(s, next_ns - now_ns, next_ns);
+	}
+	s->load.loop.idle_ns += next_ns - now_ns;
+	return next_ns;
 }
 
 /* Returns the total number of messages that this shard has stored or has forwarded to another node.
@@ -499,14 +550,10 @@ int rp_shard_main(void *arg)
 		if (shard_load_due(&s->load, next_ns))
 			shard_load_sample(&s->load, messages_of(s), next_ns);
 		now_ns = next_ns;
-		if (busy) {
+		if (busy)
 			s->idle_since_ns = now_ns;
-		} else if (!s->poll && now_ns - s->idle_since_ns >= s->idle_spin_ns) {
-			idle_sleep(s, now_ns);
-			next_ns = rp_clock_now(&s->clock);
-			s->load.loop.idle_ns += next_ns - now_ns;
-			now_ns = next_ns;
-		}
+		else if (!s->poll)
+			now_ns = rest(s, now_ns);
 	}
 	rp_park_leave(s->park);
 	s->park = NULL;
