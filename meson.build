@@ -81,12 +81,12 @@ subdir('proto')
 # Each folder is one static library and may use only the folders before it. See docs/internals/layers.md.
 lib_folders = [
 	'base/util', 'base/loop', 'base/stats', 'base/tls',
-	'model',
+	'model', 'client',
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
 	'queue',
-	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services', 'api/nats',
+	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services', 'api/nats', 'api/shm',
 	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]

@@ -14,50 +14,55 @@
 #include <ringpost/node.h>
 
 static struct rp_ringpost *node;
+static unsigned count;
 
 /* Runs when the count has been written. */
 static void counted(void *ctx, int status, const char *message, int64_t revision)
 {
-	int *count = ctx;
-
-	printf("%d so far, revision %ld%s\n", *count, (long)revision, message);
-	if (*count == 3)
+	printf("%u so far, revision %ld%s\n", count, (long)revision, message);
+	if (count == 3)
 		rp_ringpost_stop(node);
 }
 
-static void on_message(
-	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
+static void on_event(void *ctx, const struct rp_client_event *e)
 {
-	int *count = ctx;
 	char text[16];
 
-	printf("job %.*s: %.*s\n", (int)m->key.length, (const char *)m->key.data,
-		(int)m->value.length, (const char *)m->value.data);
-	snprintf(text, sizeof(text), "%d", ++*count);
-	rp_ringpost_put(
-		node, rp_ringpost_text("jobs-done"), rp_ringpost_text(text), counted, count);
-	rp_ringpost_ack(c, m->message_id, NULL, NULL);
+	if (e->type == RP_CLIENT_MESSAGE) {
+		printf("job %.*s: %.*s\n", (int)e->key_bytes, e->key, (int)e->value_bytes,
+			(const char *)e->value);
+		rp_client_ack(e->consumer, e->id);
+	} else if (e->type == RP_CLIENT_SETTLED) {
+		count += e->count;
+		snprintf(text, sizeof(text), "%u", count);
+		rp_ringpost_put(
+			node, rp_ringpost_text("jobs-done"), rp_ringpost_text(text), counted, NULL);
+	}
 }
 
 /* Starts the consumer as soon as the node accepts writes. */
 static void on_ready(void *ctx, bool alone)
 {
-	static const struct rp_ringpost_consumer_ops ops = {.message = on_message};
+	struct rp_client *client = rp_ringpost_connect(node, "jobs", on_event, NULL);
 
-	rp_ringpost_consume(node, rp_ringpost_text("jobs"), NULL, "", 0, &ops, ctx);
+	if (!client || !rp_client_subscribe(client, "jobs", NULL)) {
+		perror("embed");
+		rp_ringpost_stop(node);
+		return;
+	}
+	rp_client_flush(client);
 	printf("ready on port %u\n", rp_ringpost_port(node));
 	fflush(stdout);
 }
 
 int main(int argc, char *argv[])
 {
-	int count = 0, status;
 	struct rp_ringpost_config config = {.argc = argc - 1,
 		.argv = (const char *const *)argv + 1,
 		.signals = true,
-		.events = {.ready = on_ready},
-		.ctx = &count};
+		.events = {.ready = on_ready}};
 	char error[1024];
+	int status;
 
 	node = rp_ringpost_create(&config, &status, error, sizeof(error));
 	if (!node) {

@@ -2,15 +2,13 @@
 # The library that other programs link to embed a node, and an example. See docs/how-to/embedding.md.
 subdir('ringpost')
 
-# Before 1.0, every minor release may change the ABI.
-version_parts = meson.project_version().split('.')
 embed_library = shared_library('ringpost-node',
-	link_whole: [lib_embed, lib_grpc, lib_http],
+	link_whole: [lib_embed, lib_client, lib_grpc, lib_http],
 	dependencies: [dep_embed],
 	link_args: '-Wl,--version-script=' + embed_exports.full_path(),
 	link_depends: embed_exports,
 	version: meson.project_version(),
-	soversion: version_parts[0] + '.' + version_parts[1],
+	soversion: library_soversion,
 	install: true,
 )
 import('pkgconfig').generate(embed_library, description: 'Runs a Ringpost node inside a program')
@@ -18,5 +16,8 @@ import('pkgconfig').generate(embed_library, description: 'Runs a Ringpost node i
 ringpost_node_dep = declare_dependency(link_with: embed_library, sources: embed_headers,
 	include_directories: include_directories('.'))
 meson.override_dependency('ringpost-node', ringpost_node_dep)
+ringpost_dep = declare_dependency(link_with: client_library, sources: client_header,
+	include_directories: include_directories('.'))
+meson.override_dependency('ringpost', ringpost_dep)
 
 embed_example = executable('embed', 'embed.c', dependencies: [ringpost_node_dep], build_by_default: build_tests)

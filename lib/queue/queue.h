@@ -211,9 +211,12 @@ struct rp_queue_ops {
 	void (*claimed)(void *ctx, struct rp_span name, uint32_t epoch, bool pinned);
 	/** Deletes the ownership record if the record still names this node and this epoch. */
 	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
-	/** Updates a consumer's record. */
+	/**
+	 * Updates a consumer's record. If a subscription has fixed settings, `settings` is their
+	 * text, which the record must show. Otherwise `settings` is empty.
+	 */
 	void (*presence)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-		enum rp_queue_presence presence);
+		enum rp_queue_presence presence, struct rp_span settings);
 	/** Returns true while record writes have a backlog, which postpones background work. */
 	bool (*records_congested)(void *ctx);
 };

@@ -123,8 +123,13 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 static void set_presence(
 	struct rp_queues *qs, const struct subscription *sub, enum rp_queue_presence presence)
 {
+	struct rp_span settings = {sub->settings.data, sub->fixed ? sub->settings.length : 0};
+
+	/* A client with fixed settings brings them again, so no record has to keep them. */
+	if (sub->fixed && presence == RP_QUEUE_CONSUMER_AWAY)
+		presence = RP_QUEUE_CONSUMER_LEFT;
 	if (!sub->unrecorded)
-		qs->ops->presence(qs->ctx, queue_name(sub->queue), sub->uuid, presence);
+		qs->ops->presence(qs->ctx, queue_name(sub->queue), sub->uuid, presence, settings);
 }
 
 static void subscription_close(

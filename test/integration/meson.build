@@ -3,6 +3,7 @@ subdir('port')
 subdir('kernel')
 subdir('etcd')
 subdir('load')
+subdir('shm')
 subdir('limits')
 subdir('embed')
 

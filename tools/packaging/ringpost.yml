@@ -29,6 +29,11 @@
 #  - http://192.0.2.1:2379
 #  - http://192.0.2.2:2379
 
+## The socket for programs on this host that use libringpost. Every account may connect, and logs in
+## as on a client URL.
+#shm:
+#  socket: /run/ringpost/client.sock
+
 ## The secret with which nodes authenticate each other. The file has at least 32 bytes, is the same on
 ## all nodes, belongs to the user ringpost and has mode 600.
 #links:

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # This folder is named ringpost so that <ringpost/node.h> also resolves in the build tree.
 bundle = find_program('bundle.py')
-embed_headers = []
+client_header = fs.copyfile('../../../lib/client/client.h')
+embed_headers = [client_header]
 foreach name, headers : {
 	'node.h': ['node/embed/ringpost.h'],
 	'service.h': ['api/grpc/server.h', 'api/http/request.h'],

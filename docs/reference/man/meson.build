@@ -17,6 +17,14 @@ if scdoc.found()
 			output: page, input: page + '.scd', command: [scdoc], feed: true, capture: true,
 			build_by_default: true, install: true, install_dir: get_option('mandir') / 'man8')
 	endforeach
+	custom_target('libringpost.3',
+		output: 'libringpost.3', input: 'libringpost.3.scd', command: [scdoc], feed: true, capture: true,
+		build_by_default: true, install: true, install_dir: get_option('mandir') / 'man3')
+	foreach name : ['connect', 'close', 'flush', 'pending', 'poll', 'fd', 'queue_open', 'queue_close', 'publish',
+		'reserve', 'subscribe', 'unsubscribe', 'ack', 'retry', 'reject', 'submit', 'cancel', 'respond']
+		install_symlink('rp_client_' + name + '.3', pointing_to: 'libringpost.3',
+			install_dir: get_option('mandir') / 'man3', install_tag: 'man')
+	endforeach
 endif
 if scdoc.found()
 	ringperf_scd = custom_target('ringperf.1.scd', output: 'ringperf.1.scd', command: [ringperf, '--man'], capture: true)

@@ -242,11 +242,7 @@ void rp_login_end(struct rp_login *l)
 
 struct rp_rights *rp_login_trusted(struct rp_auth *auth)
 {
-	const struct rp_policy *policy = auth->policy;
-	struct rp_rights *rights;
+	struct rp_auth open = {.backends = auth->backends, .backend_count = auth->backend_count};
 
-	auth->policy = NULL;
-	rights = auth_rights_new(auth, NULL, NULL, true);
-	auth->policy = policy;
-	return rights;
+	return auth_rights_new(&open, NULL, NULL, true);
 }

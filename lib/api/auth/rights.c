@@ -81,6 +81,11 @@ struct rp_rights *auth_rights_new(
 	return r;
 }
 
+struct rp_rights *rp_rights_of_policy(const struct rp_policy *policy)
+{
+	return auth_rights_new(&(struct rp_auth){.policy = policy}, NULL, NULL, true);
+}
+
 struct rp_rights *rp_rights_ref(struct rp_rights *r)
 {
 	atomic_fetch_add(&r->references, 1);

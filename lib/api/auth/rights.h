@@ -14,7 +14,11 @@
 
 #include <base/util/units.h>
 
+struct rp_policy;
 struct rp_rights;
+
+/** Creates the rights of an anonymous local client under a prefix policy, with one reference. */
+struct rp_rights *rp_rights_of_policy(const struct rp_policy *policy);
 
 /** Adds a reference, and returns `rights`. */
 struct rp_rights *rp_rights_ref(struct rp_rights *rights);

@@ -180,7 +180,7 @@ static void record_release(struct rp_broker *b, struct rp_span name, uint32_t ep
  * kept if it has settings.
  */
 static void record_presence(struct rp_broker *b, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_span settings)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key)), n;
@@ -197,8 +197,15 @@ static void record_presence(struct rp_broker *b, struct rp_span name,
 	rp_route_consumer_parse(&r, old, value.length);
 	rp_route_key_parse(&parsed, key, (size_t)key_length);
 	if (presence == RP_QUEUE_CONSUMER_HERE) {
-		if (r.node == b->self.node)
+		struct rp_consumer_record fixed;
+
+		if (r.node == b->self.node && settings.length == 0)
 			return;
+		/* The broker looks for a worker's capabilities in the record. */
+		rp_route_consumer_parse(&fixed, settings.data, settings.length);
+		if (fixed.fixed)
+			r = (struct rp_consumer_record){
+				.cap = fixed.cap, .match = fixed.match, .prefetch = fixed.prefetch};
 		r.node = b->self.node;
 	} else if (r.node != b->self.node) {
 		return;
@@ -219,7 +226,7 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now)
 {
 	b->now = now;
-	record_presence(b, name, uuid, presence);
+	record_presence(b, name, uuid, presence, (struct rp_span){0});
 }
 
 void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
@@ -231,8 +238,8 @@ void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 	else if (m->type == RP_RING_MSG_RELEASED)
 		record_release(b, name, m->released.epoch);
 	else
-		record_presence(
-			b, name, m->consumer_presence.consumer_uuid, m->consumer_presence.presence);
+		record_presence(b, name, m->consumer_presence.consumer_uuid,
+			m->consumer_presence.presence, rp_ring_msg_body(m));
 	free(m->bytes);
 }
 

@@ -24,6 +24,7 @@
 #include <node/control/policy.h>
 #include <node/control/reload.h>
 #include <node/control/secrets.h>
+#include <node/control/shared_memory.h>
 #include <node/control/sinks.h>
 #include <node/control/telemetry.h>
 
@@ -55,6 +56,7 @@ static const struct control_component *const components[] = {
 	 */
 	&control_listeners_component,
 	/* Users of the broker and the services. */
+	&control_shm_component,
 	&control_peers_component,
 	&control_local_client_component,
 	&control_redis_component,

@@ -79,6 +79,7 @@ struct rp_control {
 	struct control_redis redis;
 	struct rp_ring_secrets secrets;
 	struct control_services services;
+	struct rp_shm *shm;
 	struct control_sinks *sinks;
 	struct control_stop stop;
 	struct control_tls tls;

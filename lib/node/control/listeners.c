@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Opens the listeners of listen_client_urls, admin_socket, nats.listen and metrics.listen.
+ * Opens the listeners of listen_client_urls, admin_socket, shm.socket, nats.listen and
+ * metrics.listen.
  */
 
 #include <errno.h>
@@ -12,6 +13,7 @@
 
 #include <node/control/control_priv.h>
 #include <node/control/nats.h>
+#include <node/control/shared_memory.h>
 
 int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 {
@@ -60,6 +62,8 @@ int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 		rp_admin_trust_listener(ctl->admin, rc);
 		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
+	if (control_shm_listen(ctl, error, error_size) != 0)
+		return -EADDRNOTAVAIL;
 	nats_rc = control_nats_listen(ctl, error, error_size);
 	return nats_rc != 0 ? nats_rc : control_prometheus_listen(ctl, error, error_size);
 }

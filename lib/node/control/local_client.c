@@ -533,7 +533,7 @@ static int fields_put(struct rp_control *ctl, struct rp_control_consumer *k, con
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }
 
-struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
+struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_control_consumer_ops *ops, void *ctx)
 {
@@ -569,17 +569,6 @@ struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct r
 	free(k);
 	errno = -rc;
 	return NULL;
-}
-
-struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp_span queue,
-	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_control_consumer_ops *ops, void *ctx)
-{
-	if (rp_clickhouse_is_queue(queue)) {
-		errno = EINVAL;
-		return NULL;
-	}
-	return control_consume_any(ctl, queue, uuid, fields, start_revision, ops, ctx);
 }
 
 void rp_control_consumer_close(struct rp_control_consumer *k, bool left)

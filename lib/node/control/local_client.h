@@ -2,8 +2,9 @@
 #pragma once
 
 /*
- * A client inside the process, which uses keys and queues without gRPC. The sinks and the embedding
- * API are built on this client, and node/embed/ringpost.h describes the semantics in more detail.
+ * A client inside the process, which uses keys and queues without gRPC. The sinks and the keys of
+ * the embedding API are built on this client, and node/embed/ringpost.h describes the semantics in
+ * more detail.
  *
  * All functions run on the control thread. Spans are borrowed only during the call. Every `done`
  * callback may be NULL.
@@ -113,10 +114,13 @@ struct rp_control_consumer_ops {
 };
 
 /**
- * Opens a consumer of a queue; see rp_ringpost_consume() for the parameters.
+ * Opens a consumer of a queue, which may be a ClickHouse queue.
  *
- * @return The consumer, or NULL with errno set. EINVAL means that the name is invalid or that the
- *   queue belongs to the ClickHouse sink.
+ * @param uuid The consumer's identity, or NULL for a random one.
+ * @param fields The consumer's settings as clients write them, such as ";prefetch=16", or "".
+ * @param start_revision 0 for a new consumer, or the next revision of a consumer that resumes.
+ * @return The consumer, or NULL with errno set: EINVAL for an invalid name or invalid fields, EBUSY
+ *   during a drain, or EAGAIN if the node is not ready.
  */
 struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
@@ -147,14 +151,6 @@ void rp_control_consumer_requeue(
  */
 void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *message_ids,
 	unsigned count, rp_control_done_fn done, void *ctx);
-
-/**
- * Opens a consumer as rp_control_consume() does, but also accepts ClickHouse queues. Only the sinks
- * may call this function.
- */
-struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
-	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_control_consumer_ops *ops, void *ctx);
 
 /**
  * Sets up the local client. At shutdown, frees its consumers, watches and calls without invoking

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_nats, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
+control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_nats, dep_shm, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
 		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_redis]
 lib_control = static_library('rp_control',
 	'admin_backend.c',
@@ -31,6 +31,7 @@ lib_control = static_library('rp_control',
 	'reload.c',
 	'secrets.c',
 	'grpc_services.c',
+	'shared_memory.c',
 	'sinks.c',
 	'stop.c',
 	'telemetry.c',

@@ -22,6 +22,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/nats.h>
 #include <node/control/metrics.h>
+#include <node/control/shared_memory.h>
 #include <node/control/sinks.h>
 
 static uint64_t resident_bytes(void)
@@ -390,6 +391,7 @@ void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 	control_redis_metrics(ctl, m);
 	control_sinks_metrics(ctl, m);
 	control_nats_metrics(ctl, m);
+	control_shm_metrics(ctl, m);
 	metrics_rings(ctl, m);
 	metrics_pool(m, ctl->config.pool, "pool=\"queue\"");
 	metrics_pool(m, ctl->config.frame_pool, "pool=\"frame\"");

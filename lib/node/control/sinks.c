@@ -119,7 +119,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	s->name_length = queue.length;
 	memcpy(s->name, queue.data, queue.length);
 	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
-	s->k = control_consume_any(sinks->ctl, queue, sink_uuid, fields, 0, &mine, s);
+	s->k = rp_control_consume(sinks->ctl, queue, sink_uuid, fields, 0, &mine, s);
 	if (!s->k) {
 		free(s);
 		return NULL;

@@ -8,6 +8,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/nats.h>
 #include <node/control/health.h>
+#include <node/control/shared_memory.h>
 #include <node/control/sinks.h>
 
 /* The longest wait for the links to close. */
@@ -29,6 +30,7 @@ static void next_phase(struct rp_control *ctl)
 		if (ctl->config.events.stopping)
 			ctl->config.events.stopping(ctl->config.events.ctx);
 		rp_grpc_server_close_listeners(ctl->server);
+		control_shm_stop(ctl);
 		control_health_publish(ctl);
 		rp_redis_backend_evict_all(ctl->redis.backend, "etcdserver: server stopped");
 		rp_api_stop(ctl->api);

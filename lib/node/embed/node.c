@@ -713,6 +713,11 @@ struct rp_control *rp_node_control(struct rp_node *n)
 	return n->ctl;
 }
 
+int rp_node_add_protocol(struct rp_node *n, uint32_t hash, const struct rp_protocol *protocol)
+{
+	return rp_shard_add_protocol(n->shard[rp_hash_pick(hash, n->shards)], protocol);
+}
+
 uint64_t rp_node_id(const struct rp_node *n)
 {
 	return n->id;

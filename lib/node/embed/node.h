@@ -91,3 +91,11 @@ int rp_node_plan(struct rp_conf *conf, struct rp_conf_plan *plan, struct rp_conf
 
 /** Prints the plan for --dry-run. tools/check-host parses these lines. */
 void rp_node_plan_print(const struct rp_conf *conf, const struct rp_conf_plan *plan, FILE *out);
+
+struct rp_protocol;
+
+/**
+ * Adds hooks to the loop of the shard that has the queues with this hash. Call this function before
+ * rp_node_run(). Returns as rp_shard_add_protocol() does.
+ */
+int rp_node_add_protocol(struct rp_node *n, uint32_t hash, const struct rp_protocol *protocol);

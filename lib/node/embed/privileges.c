@@ -210,6 +210,8 @@ static void each_own_file(struct files *files, void (*fn)(struct files *files, c
 
 	if (files->conf->admin_socket[0] != '\0')
 		fn(files, files->conf->admin_socket);
+	if (files->conf->shm.socket[0] != '\0')
+		fn(files, files->conf->shm.socket);
 	for (unsigned i = 0; i < urls->count; i++) {
 		struct rp_conf_endpoint endpoint;
 

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
 
 #include <base/util/assert.h>
 #include <base/util/list.h>
@@ -18,12 +19,15 @@
 #include <node/conf/conf.h>
 #include <node/control/local_client.h>
 #include <node/control/operations.h>
+#include <node/control/shared_memory.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
 #include <node/embed/node.h>
 #include <node/embed/ringpost.h>
+#include <model/name_hash.h>
 #include <model/record.h>
 #include <node/metrics/metrics.h>
+#include <queue/protocol.h>
 
 /**
  * A function that rp_ringpost_post() or rp_ringpost_after() has scheduled for the node's thread.
@@ -46,7 +50,7 @@ struct rp_ringpost {
 	struct rp_list timed; /**< struct posted, from rp_ringpost_after() */
 	/* The result of the last rp_ringpost_get(), kept alive for the caller. */
 	struct rp_kv_version *last_get;
-	struct rp_list watches, consumers;
+	struct rp_list watches, clients, hooks;
 	/* Any thread may access the next two fields. */
 	pthread_mutex_t mutex;
 	struct rp_list posted; /**< struct posted, from rp_ringpost_post(); protected by `mutex` */
@@ -60,10 +64,21 @@ struct rp_ringpost_watch {
 	void *ctx;
 };
 
-struct rp_ringpost_consumer {
+/** A client that the node's thread polls. */
+struct polled_client {
 	struct rp_list node;
-	struct rp_control_consumer *consumer;
-	struct rp_ringpost_consumer_ops ops;
+	struct rp_loop *loop;
+	struct rp_client *client;
+	struct rp_loop_fd watch;
+	struct rp_loop_timer again; /**< continues after the node's other work */
+	void (*on_event)(void *ctx, const struct rp_client_event *event);
+	void *ctx;
+};
+
+/** A function from rp_ringpost_on_shard(). */
+struct shard_hook {
+	struct rp_list node;
+	bool (*poll)(void *ctx);
 	void *ctx;
 };
 
@@ -194,7 +209,8 @@ struct rp_ringpost *rp_ringpost_create(
 	rp_list_init(&rp->timed);
 	rp_list_init(&rp->posted);
 	rp_list_init(&rp->watches);
-	rp_list_init(&rp->consumers);
+	rp_list_init(&rp->clients);
+	rp_list_init(&rp->hooks);
 	pthread_mutex_init(&rp->mutex, NULL);
 	log_fn = config->log;
 	rp_log_set_sink(log_fn ? log_sink : NULL);
@@ -239,8 +255,17 @@ static void wrappers_free(struct rp_ringpost *rp)
 
 	while ((n = rp_list_pop_front(&rp->watches)))
 		free(rp_list_entry(n, struct rp_ringpost_watch, node));
-	while ((n = rp_list_pop_front(&rp->consumers)))
-		free(rp_list_entry(n, struct rp_ringpost_consumer, node));
+	while ((n = rp_list_pop_front(&rp->hooks)))
+		free(rp_list_entry(n, struct shard_hook, node));
+}
+
+static void polled_client_free(struct polled_client *p)
+{
+	rp_list_remove(&p->node);
+	rp_loop_fd_remove(&p->watch);
+	rp_loop_timer_cancel(&p->again);
+	rp_client_close(p->client);
+	free(p);
 }
 
 static void posted_free(struct rp_list *list)
@@ -259,6 +284,8 @@ void rp_ringpost_destroy(struct rp_ringpost *rp)
 {
 	if (!rp)
 		return;
+	while (!rp_list_empty(&rp->clients))
+		polled_client_free(rp_list_entry(rp->clients.next, struct polled_client, node));
 	posted_free(&rp->timed);
 	posted_free(&rp->posted);
 	if (rp->last_get)
@@ -489,7 +516,7 @@ size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefi
 	return n;
 }
 
-static void on_event(void *ctx, const struct rp_kv_version *v)
+static void on_watch_event(void *ctx, const struct rp_kv_version *v)
 {
 	struct rp_ringpost_watch *w = ctx;
 	struct rp_ringpost_kv kv = kv_of(v);
@@ -512,7 +539,8 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv),
 	void (*end)(void *ctx, int64_t compacted_revision), void *ctx)
 {
-	static const struct rp_control_watch_ops ops = {.event = on_event, .end = on_watch_end};
+	static const struct rp_control_watch_ops ops = {
+		.event = on_watch_event, .end = on_watch_end};
 	struct rp_ringpost_watch *w = alloc(sizeof(*w));
 	uint8_t *buffer = NULL;
 	struct rp_span last = exact ? (struct rp_span){0} : prefix_end(prefix, &buffer);
@@ -535,85 +563,71 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w)
 
 /* ---- queues ---- */
 
-void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
-	struct rp_ringpost_bytes key, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
-	void *ctx)
+static void poll_client(void *ctx)
 {
-	rp_control_send(rp->ctl, span_of(queue), span_of(key), span_of(value), done, ctx);
-}
+	struct polled_client *p = ctx;
+	struct rp_client_event events[256];
 
-static void on_consumer_message(void *ctx, const struct rp_control_message *m)
-{
-	struct rp_ringpost_consumer *c = ctx;
-	const struct rp_ringpost_message message = {
-		.message_id = m->message_id,
-		.key = bytes_of(m->key),
-		.value = bytes_of(m->value),
-		.attempt = m->attempt,
-		.revision = m->revision,
-	};
+	for (unsigned round = 0; round < 4; round++) {
+		int count = rp_client_poll(p->client, events, RP_ARRAY_SIZE(events), 0);
 
-	c->ops.message(c->ctx, c, &message);
-}
-
-static void on_consumer_withdrawn(void *ctx, uint64_t message_id)
-{
-	struct rp_ringpost_consumer *c = ctx;
-
-	if (c->ops.withdrawn)
-		c->ops.withdrawn(c->ctx, c, message_id);
-}
-
-static void on_consumer_end(void *ctx, const char *reason)
-{
-	struct rp_ringpost_consumer *c = ctx;
-
-	if (c->ops.end)
-		c->ops.end(c->ctx, c, reason);
-	rp_list_unlink(&c->node);
-	free(c);
-}
-
-struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
-	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,
-	int64_t start_revision, const struct rp_ringpost_consumer_ops *ops, void *ctx)
-{
-	static const struct rp_control_consumer_ops control_ops = {.message = on_consumer_message,
-		.withdrawn = on_consumer_withdrawn,
-		.end = on_consumer_end};
-	struct rp_ringpost_consumer *c = alloc(sizeof(*c));
-
-	c->ops = *ops;
-	c->ctx = ctx;
-	c->consumer = rp_control_consume(
-		rp->ctl, span_of(queue), uuid, fields, start_revision, &control_ops, c);
-	if (c->consumer) {
-		rp_list_push_back(&rp->consumers, &c->node);
-		return c;
+		if (count <= 0)
+			return;
+		for (int i = 0; i < count; i++)
+			p->on_event(p->ctx, &events[i]);
 	}
-	free(c);
+	rp_loop_timer_in(p->loop, &p->again, 0);
+}
+
+static void on_client_readable(void *ctx, uint32_t events)
+{
+	poll_client(ctx);
+}
+
+struct rp_client *rp_ringpost_connect(struct rp_ringpost *rp, const char *main_queue,
+	void (*on_event)(void *ctx, const struct rp_client_event *event), void *ctx)
+{
+	int rc = rp_control_connect_local(rp->ctl, main_queue);
+	struct rp_client *client = rc < 0 ? NULL : rp_client_adopt(rc);
+	struct polled_client *p;
+
+	if (rc < 0)
+		errno = -rc;
+	if (!client || !on_event)
+		return client;
+	p = alloc(sizeof(*p));
+	*p = (struct polled_client){.loop = rp_control_loop(rp->ctl),
+		.client = client,
+		.on_event = on_event,
+		.ctx = ctx};
+	rp_list_push_back(&rp->clients, &p->node);
+	rp_loop_fd_setup(&p->watch, on_client_readable, p);
+	rp_loop_timer_setup(&p->again, poll_client, p);
+	rp_loop_timer_in(p->loop, &p->again, 0);
+	rc = rp_loop_fd_add(p->loop, &p->watch, rp_client_fd(client), EPOLLIN);
+	if (rc == 0)
+		return client;
+	polled_client_free(p);
+	errno = -rc;
 	return NULL;
 }
 
-void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left)
+static bool run_hook(void *ctx, uint64_t now_ns)
 {
-	if (!c)
-		return;
-	rp_control_consumer_close(c->consumer, left);
-	rp_list_unlink(&c->node);
-	free(c);
+	const struct shard_hook *hook = ctx;
+
+	return hook->poll(hook->ctx);
 }
 
-void rp_ringpost_ack(
-	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx)
+int rp_ringpost_on_shard(
+	struct rp_ringpost *rp, const char *main_queue, bool (*poll)(void *ctx), void *ctx)
 {
-	rp_control_consumer_ack(c->consumer, message_id, false, done, ctx);
-}
+	struct shard_hook *hook = alloc(sizeof(*hook));
 
-void rp_ringpost_reject(
-	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx)
-{
-	rp_control_consumer_ack(c->consumer, message_id, true, done, ctx);
+	*hook = (struct shard_hook){.poll = poll, .ctx = ctx};
+	rp_list_push_back(&rp->hooks, &hook->node);
+	return rp_node_add_protocol(rp->node, rp_queue_hash(main_queue, strlen(main_queue)),
+		&(struct rp_protocol){.receive = run_hook, .fd = -1, .ctx = hook});
 }
 
 int rp_ringpost_queue_link(

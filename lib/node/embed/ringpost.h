@@ -3,7 +3,8 @@
 
 /*
  * The embedding API, which runs a whole Ringpost node inside another program. The program uses keys
- * and queues through function calls, and can add its own gRPC services to the node's listeners.
+ * through the functions below and queues through libringpost (<ringpost/client.h>), and can add its
+ * own gRPC services to the node's listeners.
  *
  *   1. Call rp_ringpost_create() with the flags of ringpostd(8), such as --config FILE. A process
  *      can have only one node, because DPDK starts only once.
@@ -35,6 +36,8 @@
 #include <stdint.h>
 #include <string.h>
 
+#include <client/client.h>
+
 struct rp_ringpost;
 struct rp_grpc_server;
 struct rp_loop;
@@ -56,8 +59,8 @@ static inline struct rp_ringpost_bytes rp_ringpost_text(const char *text)
  *
  * @param status A gRPC code; 0 means success.
  * @param message The error text, or "".
- * @param result The new revision for a put, the number of keys or messages removed for a delete or
- *   an ack, and otherwise 0.
+ * @param result The new revision for a put, the number of keys removed for a delete, and otherwise
+ * 0.
  */
 typedef void (*rp_ringpost_done_fn)(void *ctx, int status, const char *message, int64_t result);
 typedef void (*rp_ringpost_fn)(void *ctx);
@@ -129,7 +132,7 @@ int rp_ringpost_run(struct rp_ringpost *rp);
  */
 void rp_ringpost_stop(struct rp_ringpost *rp);
 
-/** Frees the node together with its remaining watches and consumers. `rp` may be NULL. */
+/** Frees the node together with its remaining watches. `rp` may be NULL. */
 void rp_ringpost_destroy(struct rp_ringpost *rp);
 
 /**
@@ -263,86 +266,34 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w);
 /* ---- queues ---- */
 
 /**
- * Sends a message to a queue.
+ * Connects a client of libringpost to this node. The client needs no login and has every
+ * permission. The client's requests are executed once rp_ringpost_run() has started.
  *
- * @param key The message key: 1 to 255 bytes, without a slash.
- * @param done Called with status 0 when the queue's dispatcher has enqueued the message. May be
- *   NULL.
+ * @param main_queue The queue whose shard serves the client, or NULL.
+ * @param on_event If NULL, the program polls and closes the client, on any one thread. Otherwise
+ * the node's thread polls the client and passes each event to this function, and
+ *   rp_ringpost_destroy() closes the client. Requests from outside the function then need
+ *   rp_client_flush().
+ * @return The client, or NULL with errno set.
  */
-void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
-	struct rp_ringpost_bytes key, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
-	void *ctx);
-
-struct rp_ringpost_consumer;
-
-/** A delivered message. `key` is the message key that the producer chose. */
-struct rp_ringpost_message {
-	uint64_t message_id;
-	struct rp_ringpost_bytes key, value;
-	uint32_t attempt; /**< 1 for the first delivery */
-	/** the position among this consumer's deliveries; see rp_ringpost_consume() */
-	int64_t revision;
-};
-
-/** The callbacks of a consumer. */
-struct rp_ringpost_consumer_ops {
-	/**
-	 * Delivers a message. The message is unacked until the consumer acks or rejects the
-	 * message, which the callback may do at once.
-	 */
-	void (*message)(
-		void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m);
-	/** The node has taken an unacked message back, so an ack would be refused. May be NULL. */
-	void (*withdrawn)(void *ctx, struct rp_ringpost_consumer *c, uint64_t message_id);
-	/**
-	 * The node has closed the consumer. `c` is invalid once the callback returns. May be NULL.
-	 */
-	void (*end)(void *ctx, struct rp_ringpost_consumer *c, const char *reason);
-};
+struct rp_client *rp_ringpost_connect(struct rp_ringpost *rp, const char *main_queue,
+	void (*on_event)(void *ctx, const struct rp_client_event *event), void *ctx);
 
 /**
- * Starts a consumer on this node. This node becomes the queue's dispatcher, unless a node with
- * consumers already is.
+ * Makes a shard call poll(ctx) on its own lcore, once in every loop iteration. Call this function
+ * before rp_ringpost_run().
  *
- * @param uuid The consumer's identity, 16 bytes; NULL for a random one.
- * @param fields The consumer's settings as clients write them, such as ";prefetch=16;match=job", or
- *   "". The prefetch limits the number of unacked messages.
- * @param start_revision 0 for a new consumer. A consumer that resumes passes the last revision that
- *   it received, plus one.
- * @param ops Copied.
- * @return The consumer, or NULL with errno set:
- * - EINVAL: the name or the fields are invalid, or the queue belongs to the ClickHouse sink.
- * - ENOSPC: the node has too many consumers.
- * - EAGAIN: the node is not ready or has no free buffer.
- * - EBUSY: the node is draining.
- * - ERANGE: `start_revision` is 2^62 or more.
- * - ESTALE: the response chunks since `start_revision` are no longer stored.
- */
-struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
-	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,
-	int64_t start_revision, const struct rp_ringpost_consumer_ops *ops, void *ctx);
-
-/**
- * Closes and frees a consumer, which may be NULL.
+ * `poll` typically calls rp_client_poll() with a timeout of 0, for a client with the same
+ * `main_queue`. That client's messages then never leave the core. `poll` must not block, and must
+ * not call the other functions of this header.
  *
- * @param left True if the consumer will not return, so that its unacked messages are redelivered at
- *   once. Otherwise the node keeps the messages for the consumer for queues.resume_ms.
+ * @param main_queue Selects the shard that has this queue.
+ * @param poll Returns true if the function did work or has more to do. After false, the shard may
+ *   sleep until the shard has other work or has events for one of its clients.
+ * @return 0, or -ENOSPC if the shard has too many such functions.
  */
-void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left);
-
-/**
- * Acks the message `message_id`, which removes the message from the queue. `done` may be NULL; its
- * result is 0 if the message was no longer unacked.
- */
-void rp_ringpost_ack(
-	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
-
-/**
- * Rejects the message `message_id`, so that another consumer receives the message. `done` may be
- * NULL.
- */
-void rp_ringpost_reject(
-	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
+int rp_ringpost_on_shard(
+	struct rp_ringpost *rp, const char *main_queue, bool (*poll)(void *ctx), void *ctx);
 
 /**
  * Pairs a request queue with a reply queue, and pins the reply queue to this node.

@@ -23,6 +23,7 @@
 #include <node/shard/engine.h>
 #include <api/grpc/server.h>
 #include <api/nats/counters.h>
+#include <api/shm/counters.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <cluster/broadcast/broadcast.h>

@@ -249,7 +249,8 @@ struct rp_ring_fallback_in {
 
 /* ---- Shard to control thread ---- */
 
-/** CONSUMER_PRESENCE asks the control thread to update a consumer's record. bytes: name. */
+/** CONSUMER_PRESENCE asks the control thread to update a consumer's record. bytes: name, settings.
+ */
 struct rp_ring_consumer_presence {
 	uint8_t consumer_uuid[RP_UUID_BYTES];
 	enum rp_queue_presence presence;

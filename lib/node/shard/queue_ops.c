@@ -71,13 +71,15 @@ static void queue_released(void *ctx, struct rp_span name, uint32_t epoch)
 }
 
 static void queue_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence)
+	enum rp_queue_presence presence, struct rp_span settings)
 {
-	struct rp_ring_msg m = {
-		.type = RP_RING_MSG_CONSUMER_PRESENCE, .consumer_presence.presence = presence};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_CONSUMER_PRESENCE,
+		.name_length = (uint16_t)name.length,
+		.bytes = rp_ring_bytes_join((struct rp_span[]){name, settings}, 2),
+		.consumer_presence.presence = presence};
 
 	memcpy(m.consumer_presence.consumer_uuid, uuid, RP_UUID_BYTES);
-	send_record_change(ctx, name, &m);
+	engine_send(ctx, ENGINE_THREAD_CONTROL, &m);
 }
 
 static bool queue_records_congested(void *ctx)

@@ -74,6 +74,21 @@ def check_refused(argv, folder):
     assert done.returncode > 0 and "after libringpost-node" in done.stderr, (done.returncode, done.stderr)
 
 
+def check_client_library(libdir, env, folder):
+    """libringpost works from C and C++, exports only its header's functions, and does not load DPDK."""
+    flags = run("pkg-config", "--cflags", "--libs", "ringpost", env=env).split() + [f"-Wl,-rpath,{libdir}"]
+    run("cc", "-std=gnu11", *STRICT, SOURCE / "docs/examples/libringpost/worker.c", *flags, "-o", folder / "worker")
+    (folder / "client.cpp").write_text("#include <ringpost/client.h>\n"
+                                       "int main() { return rp_client_status_name(RP_CLIENT_FULL)[0] != 'F'; }\n")
+    run("c++", "-std=c++11", *STRICT, folder / "client.cpp", *flags, "-o", folder / "client")
+    run(folder / "client")
+    loaded = run("ldd", folder / "worker")
+    assert "libringpost.so.0." in loaded and "librte" not in loaded, loaded
+    exported = run("nm", "-D", "--defined-only", "--format=just-symbols", libdir / "libringpost.so")
+    declared = re.findall(r"^\w[^(\n]*\b(rp_client_\w+)\(", (SOURCE / "lib/client/client.h").read_text(), re.M)
+    assert sorted(re.findall(r"^(\w+)@", exported, re.M)) == sorted(declared), exported
+
+
 def installed(folder, build):
     build, root = pathlib.Path(build).resolve(), folder / "root"
     run("meson", "install", "-C", build, "--no-rebuild", "--tags", "devel,runtime", "--destdir", root)
@@ -81,6 +96,8 @@ def installed(folder, build):
     libdir = pc_file.parents[1]
     env = dict(os.environ, PKG_CONFIG_LIBDIR=str(pc_file.parent), PKG_CONFIG_SYSROOT_DIR=str(root))
     flags = run("pkg-config", "--cflags", "--libs", "ringpost-node", env=env).split() + [f"-Wl,-rpath,{libdir}"]
+
+    check_client_library(libdir, env, folder)
 
     exported = run("nm", "-D", "--defined-only", "--format=just-symbols", libdir / "libringpost-node.so").split()
     headers = "".join(h.read_text() for h in root.rglob("ringpost/*.h"))

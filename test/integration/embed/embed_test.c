@@ -29,7 +29,7 @@
 
 static struct rp_ringpost *node;
 static pthread_t node_thread;
-static sem_t created, done, arrived;
+static sem_t created, done;
 static int run_status = -1, create_status;
 static const char *const *flags;
 static int flag_count;
@@ -213,71 +213,51 @@ static void test_keys(void)
 
 /* ---- queues ---- */
 
-static struct rp_ringpost_consumer *consumer, *other;
-static unsigned received, other_received, want, ended;
-static uint64_t indexes[64];
-static char end_reason[128];
-static bool reject_first;
+/* A client for the main thread, one that the node's thread polls, and one on a shard's lcore. */
+static struct rp_client *own, *polled, *on_shard;
+static struct rp_client_queue *to_polled;
 
-static void on_message(
-	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
+/* Forwards each message of the queue `first` to the queue `second`, on the shard. */
+static bool poll_on_shard(void *ctx)
 {
-	CHECK(pthread_equal(pthread_self(), node_thread) && m->key.length > 0);
-	if (c == other) {
-		other_received++;
-	} else {
-		indexes[received++ % 64] = m->message_id;
-		if (reject_first) {
-			reject_first = false;
-			rp_ringpost_reject(c, m->message_id, NULL, NULL);
-		}
+	struct rp_client_event e;
+
+	CHECK(!pthread_equal(pthread_self(), node_thread));
+	if (rp_client_poll(on_shard, &e, 1, 0) == 0)
+		return false;
+	CHECK(e.status == RP_CLIENT_OK);
+	if (e.type == RP_CLIENT_MESSAGE) {
+		CHECK(rp_client_publish(to_polled, e.key, e.key_bytes, e.value, e.value_bytes) > 0);
+		CHECK(rp_client_ack(e.consumer, e.id) == 0);
 	}
-	if (received + other_received == want)
-		sem_post(&arrived);
+	return true;
 }
 
-static void on_end(void *ctx, struct rp_ringpost_consumer *c, const char *reason)
+/* Forwards each message of the queue `second` to the queue in `ctx`, on the node's thread. */
+static void on_polled_event(void *ctx, const struct rp_client_event *e)
 {
-	snprintf(end_reason, sizeof(end_reason), "%s", reason);
-	ended++;
-	sem_post(&done);
+	struct rp_client_queue **to = ctx;
+
+	CHECK(pthread_equal(pthread_self(), node_thread) && e->status == RP_CLIENT_OK);
+	if (e->type == RP_CLIENT_MESSAGE) {
+		CHECK(rp_client_publish(*to, e->key, e->key_bytes, e->value, e->value_bytes) > 0);
+		CHECK(rp_client_ack(e->consumer, e->id) == 0);
+	}
 }
 
-static const struct rp_ringpost_consumer_ops ops = {.message = on_message, .end = on_end};
-
-static void consume_now(void *ctx)
+static void connect_clients(void)
 {
-	consumer = rp_ringpost_consume(node, T("jobs"), NULL, ";prefetch=2", 0, &ops, NULL);
-	CHECK(consumer != NULL);
-	CHECK(!rp_ringpost_consume(node, T("a/b"), NULL, "", 0, &ops, NULL) && errno == EINVAL);
-	CHECK(!rp_ringpost_consume(node, T("ch:t"), NULL, "", 0, &ops, NULL) && errno == EINVAL);
-	CHECK(!rp_ringpost_consume(node, T("jobs"), NULL, "nonsense", 0, &ops, NULL) &&
-		errno == EINVAL);
-	sem_post(&done);
-}
+	static struct rp_client_queue *to_own;
 
-static void send_now(void *ctx)
-{
-	struct pair *p = ctx;
-
-	inside = true;
-	rp_ringpost_send(node, T(p->key), T(p->value), T("a job"), on_done, NULL);
-	inside = false;
-}
-
-static int enqueue(const char *queue, const char *tail)
-{
-	struct pair p = {queue, tail};
-
-	run(send_now, &p);
-	return last.status;
-}
-
-static void ack_now(void *ctx)
-{
-	inside = true;
-	rp_ringpost_ack(consumer, *(uint64_t *)ctx, on_done, NULL);
-	inside = false;
+	own = rp_ringpost_connect(node, NULL, NULL, NULL);
+	polled = rp_ringpost_connect(node, NULL, on_polled_event, &to_own);
+	on_shard = rp_ringpost_connect(node, "first", NULL, NULL);
+	CHECK(own && polled && on_shard);
+	to_polled = rp_client_queue_open(on_shard, "second");
+	to_own = rp_client_queue_open(polled, "jobs");
+	CHECK(rp_client_subscribe(on_shard, "first", NULL) &&
+		rp_client_subscribe(polled, "second", NULL));
+	CHECK(rp_ringpost_on_shard(node, "first", poll_on_shard, NULL) == 0);
 }
 
 static void dispatcher_now(void *ctx)
@@ -286,48 +266,28 @@ static void dispatcher_now(void *ctx)
 	sem_post(&done);
 }
 
-static void other_now(void *ctx)
-{
-	other = rp_ringpost_consume(node, T("jobs"), NULL, "", 0, &ops, NULL);
-	CHECK(other != NULL);
-	sem_post(&done);
-}
-
-static void close_now(void *ctx)
-{
-	rp_ringpost_consumer_close(consumer, true);
-	consumer = NULL;
-	sem_post(&done);
-}
-
+/* Four messages pass through all three clients, and stay unacked at the end. */
 static void test_queues(void)
 {
-	static const char *const tails[] = {"t1", "t2", "t3", "t4"};
+	struct rp_client_queue *first = rp_client_queue_open(own, "first");
 	uint64_t dispatcher = 0;
+	struct rp_client_event e;
 
-	run(consume_now, NULL);
-	CHECK(enqueue("a/b", "x") == 3 && enqueue("jobs", "") == 3 && enqueue("jobs", "a/b") == 3);
-	/* The prefetch limits the consumer to two of the four messages. */
-	want = 2;
-	for (unsigned i = 0; i < 4; i++)
-		CHECK(enqueue("jobs", tails[i]) == 0);
-	wait_on(&arrived);
-	CHECK(received == 2);
-	run(dispatcher_now, &dispatcher);
+	CHECK(first && rp_client_subscribe(own, "jobs", NULL));
+	for (char key = '1'; key <= '4'; key++)
+		CHECK(rp_client_publish(first, &key, 1, "a job", 5) > 0);
+	for (char key = '1'; key <= '4'; key += e.type == RP_CLIENT_MESSAGE) {
+		CHECK(rp_client_poll(own, &e, 1, 60000) == 1 && e.status == RP_CLIENT_OK);
+		if (e.type == RP_CLIENT_MESSAGE)
+			CHECK(e.key[0] == key &&
+				is((struct rp_ringpost_bytes){e.value, e.value_bytes}, "a job"));
+	}
+	for (unsigned i = 0; i < 6000 && !dispatcher; i++) {
+		run(dispatcher_now, &dispatcher);
+		usleep(dispatcher ? 0 : 10000);
+	}
 	CHECK(dispatcher == rp_ringpost_node(node));
-	want = 3;
-	run(ack_now, &indexes[0]);
-	CHECK(last.status == 0 && last.result == 1);
-	wait_on(&arrived);
-	run(ack_now, &indexes[0]);
-	CHECK(last.status == 0 && last.result == 0);
-	/* When the consumer leaves, the other consumer receives t2 and t3 again, and t4. */
-	want = 6;
-	run(other_now, NULL);
-	run(close_now, NULL);
-	wait_on(&arrived);
-	CHECK(other_received == 3);
-	printf("queues: %u and %u deliveries\n", received, other_received);
+	printf("queues: passed through three clients\n");
 }
 
 static void link_now(void *ctx)
@@ -398,7 +358,6 @@ static void node_now(void *ctx)
 static void drain_now(void *ctx)
 {
 	rp_ringpost_drain(node, true);
-	CHECK(!rp_ringpost_consume(node, T("jobs"), NULL, "", 0, &ops, NULL) && errno == EBUSY);
 	rp_ringpost_drain(node, false);
 	sem_post(&done);
 }
@@ -407,7 +366,7 @@ static void test_node(void)
 {
 	test_link();
 	run(metrics_now, NULL);
-	CHECK(metric_count > 100 && puts_counted == 4);
+	CHECK(metric_count > 100 && puts_counted == 12);
 	run(node_now, NULL);
 	CHECK(reconfigured == 1);
 	run(drain_now, NULL);
@@ -460,6 +419,7 @@ static void *node_main(void *ctx)
 		return NULL;
 	}
 	CHECK(rp_grpc_server_add_methods(rp_ringpost_server(node), &hello, 1) == 0);
+	connect_clients();
 	sem_post(&created);
 	run_status = rp_ringpost_run(node);
 	rp_ringpost_destroy(node);
@@ -472,7 +432,6 @@ static void start(int count, const char *const *list)
 	flags = list;
 	sem_init(&created, 0, 0);
 	sem_init(&done, 0, 0);
-	sem_init(&arrived, 0, 0);
 	CHECK(pthread_create(&node_thread, NULL, node_main, NULL) == 0);
 	wait_on(&created);
 }
@@ -502,7 +461,8 @@ int main(int argc, char *argv[])
 	pthread_join(node_thread, NULL);
 	/* The tests leave messages in the queues, so the stop reports a loss. */
 	CHECK(run_status == 16 && stops == 1);
-	CHECK(ended == 0);
+	rp_client_close(own);
+	rp_client_close(on_shard);
 	printf("passed\n");
 	return 0;
 }

@@ -6,9 +6,12 @@ usage: abuse.py BINARIES [SECONDS]
 
 The test fails if the node's RSS grows by more than limits.client_memory_bytes, if the node and its peer lose each
 other, or if any call of a logged-in client fails. The floods come from the client's own address and from others.
+On shm.socket, a stranger floods the handshake, and a tenant corrupts its rings.
 """
+import contextlib
 import itertools
 import os
+import random
 import resource
 import subprocess
 import sys
@@ -19,6 +22,10 @@ import attacks
 import floods
 from attacks import MIB, PASSWORD, WAIT_S, b64, connect, login, must, send
 from cluster import Cluster, wait_until
+
+sys.path.append(os.path.join(attacks.HERE, "..", "shm"))
+import hostile
+import libringpost
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
@@ -41,7 +48,26 @@ def repeat(attack, port, source, keep, end):
         time.sleep(0.001)
 
 
-def flood(port, link_port, seconds):
+def flood_handshakes(path, end):
+    """Opens connections that stay silent, send noise or try a wrong password."""
+    held, rng = [], random.Random(1)
+    while time.monotonic() < end:
+        with contextlib.suppress(OSError):
+            held = [*held[-24:], hostile.dial(path)]
+            held[-1].send(rng.choice((b"", rng.randbytes(9000), hostile.hello("root", "wrong"))))
+        time.sleep(0.002)
+
+
+def flood_rings(path, end):
+    """Logs in, writes random bytes into the rings, and never reads."""
+    rng = random.Random(2)
+    while time.monotonic() < end:
+        with contextlib.suppress(OSError), contextlib.closing(hostile.Raw(path, "tenant", PASSWORD)) as raw:
+            hostile.scribble(raw, rng)
+        time.sleep(0.01)
+
+
+def flood(port, link_port, socket_path, seconds):
     end = time.monotonic() + seconds
     frames = [lambda headers, kind=kind: itertools.chain([attacks.HTTP2], kind()) for kind in floods.FLOODS]
     jobs = [(attack, port, source, 8) for i, attack in enumerate(attacks.MEMORY + attacks.WORK + frames)
@@ -49,6 +75,7 @@ def flood(port, link_port, seconds):
     jobs += [(attacks.idle, port, source, CONNECTIONS) for source in ("127.0.0.1", "127.0.2.1")]
     jobs += [(lambda headers: [], link_port, "127.0.2.2", 500)]
     threads = [threading.Thread(target=repeat, args=(*job, end)) for job in jobs]
+    threads += [threading.Thread(target=f, args=(socket_path, end)) for f in (flood_handshakes, flood_rings)]
     for t in threads:
         t.start()
     for t in threads:
@@ -56,7 +83,7 @@ def flood(port, link_port, seconds):
 
 
 def use(node, peer, token, peer_token, attacker):
-    """Uses keys, a watch, a lease, the gateway and the admin socket until the attacker ends. Returns the put times."""
+    """Uses keys, a watch, a lease, the gateway, the admin socket and libringpost until the attacker ends. Returns the put times."""
     options = {"timeout": CALL_S, "metadata": [("token", token)]}
     took = []
     with grpc.insecure_channel(node.client) as channel:
@@ -64,6 +91,8 @@ def use(node, peer, token, peer_token, attacker):
         create = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=b"steady"))
         watch = rpc_pb2_grpc.WatchStub(channel).Watch(iter([create]), metadata=options["metadata"])
         assert next(watch).created
+        local = libringpost.Client(node.socket, user="root", password=PASSWORD)
+        local.subscribe("steady")
         process = attacker()
         try:
             while process.poll() is None:
@@ -75,6 +104,8 @@ def use(node, peer, token, peer_token, attacker):
                 assert len(kv.Range(rpc_pb2.RangeRequest(key=b"large"), **options).kvs[0].value) == MIB
                 lease = leases.LeaseGrant(rpc_pb2.LeaseGrantRequest(TTL=60), **options).ID
                 leases.LeaseRevoke(rpc_pb2.LeaseRevokeRequest(ID=lease), **options)
+                local.put("steady", value)
+                local.ack(local.take("MESSAGE", value=value))
                 if len(took) % 10 == 1:
                     # These calls open new connections, which are anonymous until their first request.
                     must(node, "kv/range", {"key": b64("steady")}, token, source="127.0.3.1")
@@ -96,6 +127,8 @@ def main(binaries, seconds):
         f.write(PASSWORD)
     for n in cluster.nodes:
         n.extra["auth"] = f"{{required: true, root_password_file: {password_file}}}"
+        n.socket = os.path.join(n.dir, "client.sock")
+        n.extra["shm"] = f"{{socket: {n.socket}}}"
     with cluster:
         node, peer = cluster.nodes
         for n in cluster.nodes:
@@ -103,17 +136,23 @@ def main(binaries, seconds):
                 n.stats()["repl_peers_online"] == n.stats()["link_bundles_up"] == 1 and "ready:" in n.log_text()))
         token, peer_token = login(node, "root"), login(peer, "root")
         must(node, "kv/put", {"key": b64("large"), "value": b64(bytes(MIB))}, token)
+        must(node, "auth/user/add", {"name": "tenant", "password": PASSWORD}, token)
+        must(node, "auth/role/add", {"name": "tenant"}, token)
+        must(node, "auth/role/grant", {"name": "tenant", "perm": {
+            "permType": "READWRITE", "key": b64("/q/hostile/"), "range_end": b64("/q/hostile0")}}, token)
+        must(node, "auth/user/grant", {"user": "tenant", "role": "tenant"}, token)
         assert all("[repl]" in n.log_text() and "[link]" in n.log_text() for n in cluster.nodes)
         logs = [len(n.log_text()) for n in cluster.nodes]
         start = attacks.reset_peak(node)
         took = use(node, peer, token, peer_token, lambda: subprocess.Popen(
-            [sys.executable, __file__, "--flood", str(node.port), str(node.link_port), str(seconds)]))
+            [sys.executable, __file__, "--flood", str(node.port), str(node.link_port), node.socket, str(seconds)]))
         grown, stats = attacks.memory(node, "VmHWM") - start, node.stats()
         print(f"{len(took)} rounds; put median {took[len(took) // 2] * 1e3:.0f} ms, worst {took[-1] * 1e3:.0f} ms; "
               f"RSS grew by {grown / MIB:.0f} of {BUDGET // MIB} MiB; {stats['grpc_received_bytes'] / MIB:.0f} MiB read on "
               f"{stats['grpc_conns_accepted']} connections, of which {stats['grpc_conns_evicted_memory']} were evicted "
               f"for memory and {stats['grpc_conns_evicted_limit']} for the connection limit")
         assert stats["grpc_conns_evicted_memory"] > 0, "the floods never reached the budget"
+        assert stats["shm_refused"] > 0, "the floods never reached shm.socket"
         assert grown <= BUDGET or attacks.has_sanitizer(binaries)
         for n, offset in zip(cluster.nodes, logs):
             # Replication and the links log every change of a peer's state.
@@ -126,6 +165,6 @@ def main(binaries, seconds):
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if sys.argv[1] == "--flood":
-        flood(int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4]))
+        flood(int(sys.argv[2]), int(sys.argv[3]), sys.argv[4], float(sys.argv[5]))
     else:
         main(sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 60)

@@ -8,4 +8,4 @@ endforeach
 # The floods take all CPU time that they can get, which would disturb other tests.
 test('integration/limits/abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('abuse.py'), meson.project_build_root() / 'app'],
-	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'integration', timeout: 300)
+	env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], is_parallel: false, suite: 'integration', timeout: 300)

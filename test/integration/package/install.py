@@ -46,6 +46,7 @@ rm /etc/ringpost/secret
 DEVELOP = r"""
 cd /usr/share/ringpost/proto
 protoc -I. --descriptor_set_out=/dev/null ringpost/v1/*.proto etcdserverpb/*.proto
+cc -o /tmp/worker /usr/share/doc/libringpost-dev/examples/worker.c $(pkg-config --cflags --libs ringpost)
 cc -o /tmp/embed /usr/share/doc/ringpost-dev/examples/embed.c $(pkg-config --cflags --libs ringpost-node)
 cd /tmp
 ./embed >embed.out &

@@ -41,11 +41,13 @@ struct usage {
 
 struct queue {
 	char name[32];
+	struct rp_client_queue *handle;
 	uint64_t next; /* The next sequence number to send or to expect. */
 };
 
 static struct {
 	struct rp_ringpost *node;
+	struct rp_client *client;
 	bool source, measuring, over;
 	uint32_t queue_count, bytes, window;
 	uint64_t run_ns, began_ns;
@@ -158,31 +160,34 @@ static void print_result(uint64_t end_ns, uint64_t end_cpu_ns, uint64_t count)
 
 /* ---- Source ---- */
 
-static void send_one(void);
-
-static void on_response(void *ctx, int status, const char *message, int64_t revision)
+/* Publishes until the window or the client's ring is full. */
+static void send_more(void)
 {
-	load.open--;
-	if (status != 0) {
-		if (load.failed++ == 0)
-			fprintf(stderr, "links_load: a put failed: %s\n", message);
-	} else if (load.measuring) {
-		load.answered++;
+	while (!load.over && load.open < load.window) {
+		struct queue *q = &load.queues[load.next_queue % load.queue_count];
+		struct rp_writer w = rp_writer_of(load.payload, load.bytes);
+
+		rp_write_le64(&w, q->next);
+		if (rp_client_publish(q->handle, "x", 1, load.payload, load.bytes) < 0)
+			return;
+		q->next++;
+		load.next_queue++;
+		load.open++;
 	}
-	if (!load.over)
-		send_one();
 }
 
-static void send_one(void)
+static void on_source_event(void *ctx, const struct rp_client_event *e)
 {
-	struct queue *q = &load.queues[load.next_queue++ % load.queue_count];
-	struct rp_writer w = rp_writer_of(load.payload, load.bytes);
-	struct rp_ringpost_bytes value = {load.payload, load.bytes};
-
-	rp_write_le64(&w, q->next++);
-	load.open++;
-	rp_ringpost_send(load.node, rp_ringpost_text(q->name), rp_ringpost_text("x"), value,
-		on_response, NULL);
+	if (e->type == RP_CLIENT_CONFIRMED) {
+		load.open -= e->count;
+		if (e->status != RP_CLIENT_OK && load.failed == 0)
+			fprintf(stderr, "links_load: a put failed: %s\n", e->reason);
+		if (e->status != RP_CLIENT_OK)
+			load.failed += e->count;
+		else if (load.measuring)
+			load.answered += e->count;
+	}
+	send_more();
 }
 
 static uint64_t end_at_ns, end_cpu;
@@ -233,8 +238,10 @@ static void source_check(void *ctx)
 		rp_ringpost_after(load.node, CHECK_NS, source_wait, NULL);
 		return;
 	}
-	for (uint32_t i = 0; i < load.window; i++)
-		send_one();
+	for (uint32_t i = 0; i < load.queue_count; i++)
+		load.queues[i].handle = rp_client_queue_open(load.client, load.queues[i].name);
+	send_more();
+	rp_client_flush(load.client);
 	rp_ringpost_after(load.node, load.run_ns / 5, source_warm, NULL);
 }
 
@@ -262,16 +269,15 @@ static void nothing(void *ctx)
 {
 }
 
-static void on_message(
-	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
+static void on_message(const struct rp_client_event *m)
 {
-	struct queue *q = ctx;
-	struct rp_reader r = rp_reader_of(m->value.data, m->value.length);
+	struct queue *q = rp_client_consumer_ctx(m->consumer);
+	struct rp_reader r = rp_reader_of(m->value, m->value_bytes);
 	uint64_t number = rp_read_le64(&r);
 
 	if (load.received++ == 0)
 		usage_take(&load.first, nothing);
-	if (m->value.length != load.bytes || number != q->next || m->attempt != 1)
+	if (m->value_bytes != load.bytes || number != q->next || m->count != 1)
 		load.faults++;
 	q->next = number + 1;
 	load.last_ns = now_ns();
@@ -279,23 +285,23 @@ static void on_message(
 		end_at_ns = load.last_ns;
 		end_cpu = cpu_ns();
 	}
-	rp_ringpost_ack(c, m->message_id, NULL, NULL);
+	load.faults += rp_client_ack(m->consumer, m->id) != 0;
 }
 
-static void on_end(void *ctx, struct rp_ringpost_consumer *c, const char *reason)
+static void on_sink_event(void *ctx, const struct rp_client_event *e)
 {
+	if (e->type == RP_CLIENT_MESSAGE)
+		on_message(e);
 }
 
 static void sink_begin(void)
 {
-	static const struct rp_ringpost_consumer_ops ops = {.message = on_message, .end = on_end};
+	for (uint32_t i = 0; i < load.queue_count; i++) {
+		const struct rp_client_subscription s = {.prefetch = 1024, .ctx = &load.queues[i]};
 
-	for (uint32_t i = 0; i < load.queue_count; i++)
-		if (!rp_ringpost_consume(load.node, rp_ringpost_text(load.queues[i].name), NULL,
-			    ";prefetch=1024", 0, &ops, &load.queues[i])) {
-			fprintf(stderr, "links_load: cannot consume %s\n", load.queues[i].name);
-			rp_ringpost_stop(load.node);
-		}
+		RP_ASSERT(rp_client_subscribe(load.client, load.queues[i].name, &s) != NULL);
+	}
+	rp_client_flush(load.client);
 	sink_watch(NULL);
 }
 
@@ -303,6 +309,9 @@ static void sink_begin(void)
 
 static void on_ready(void *ctx, bool alone)
 {
+	load.client = rp_ringpost_connect(load.node, load.queues[0].name,
+		load.source ? on_source_event : on_sink_event, NULL);
+	RP_ASSERT(load.client != NULL);
 	if (load.source)
 		source_wait(NULL);
 	else

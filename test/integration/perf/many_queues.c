@@ -32,7 +32,8 @@ static struct {
 	struct rp_ringpost *node;
 	char file[32];
 	unsigned count, made, used, probed;
-	struct rp_ringpost_consumer *probe;
+	struct rp_client *client;
+	bool probing;
 	rp_ringpost_fn after_probes;
 	uint64_t put_ns, took_ns[PROBES], one_ns, start_bytes;
 	bool failed;
@@ -67,37 +68,27 @@ static void configure(unsigned idle_s)
 	fclose(f);
 }
 
-static struct rp_ringpost_bytes name_of(unsigned n)
+static const char *name_of(unsigned n)
 {
 	static char name[32];
 
 	snprintf(name, sizeof(name), "queue-%u", n);
-	return rp_ringpost_text(name);
-}
-
-static void must_be_done(void *ctx, int status, const char *message, int64_t result)
-{
-	if (status != 0) {
-		fprintf(stderr, "status %d: %s\n", status, message);
-		exit(1);
-	}
+	return name;
 }
 
 static void put_at(unsigned n)
 {
-	rp_ringpost_send(run.node, name_of(n), rp_ringpost_text("t"), rp_ringpost_text("hello"),
-		must_be_done, NULL);
+	struct rp_client_queue *queue = rp_client_queue_open(run.client, name_of(n));
+
+	RP_ASSERT(queue && rp_client_publish(queue, "t", 1, "hello", 5) > 0);
+	rp_client_queue_close(queue);
+	rp_client_flush(run.client);
 }
 
-static struct rp_ringpost_consumer *consume(unsigned n,
-	void (*message)(void *, struct rp_ringpost_consumer *, const struct rp_ringpost_message *))
+static void consume(unsigned n)
 {
-	const struct rp_ringpost_consumer_ops ops = {.message = message};
-	struct rp_ringpost_consumer *c =
-		rp_ringpost_consume(run.node, name_of(n), NULL, "", 0, &ops, NULL);
-
-	RP_ASSERT(c != NULL);
-	return c;
+	RP_ASSERT(rp_client_subscribe(run.client, name_of(n), NULL) != NULL);
+	rp_client_flush(run.client);
 }
 
 static void judge(const char *what, double figure, double most)
@@ -116,20 +107,13 @@ static unsigned probe_queue(void)
 	return (unsigned)((uint64_t)run.probed * run.used / PROBES);
 }
 
-static void on_probe_acked(void *ctx, int status, const char *message, int64_t result)
+static void on_probe_acked(void)
 {
-	must_be_done(ctx, status, message, result);
-	rp_ringpost_consumer_close(run.probe, true);
-	if (++run.probed < PROBES)
+	run.probing = ++run.probed < PROBES;
+	if (run.probing)
 		probe_next();
 	else
 		run.after_probes(NULL);
-}
-
-static void on_probe(void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
-{
-	run.took_ns[run.probed] = now_ns() - run.put_ns;
-	rp_ringpost_ack(c, m->message_id, on_probe_acked, NULL);
 }
 
 static void probe_put(void *ctx)
@@ -140,13 +124,14 @@ static void probe_put(void *ctx)
 
 static void probe_next(void)
 {
-	run.probe = consume(probe_queue(), on_probe);
+	consume(probe_queue());
 	rp_ringpost_after(run.node, RP_NS_PER_MS, probe_put, NULL);
 }
 
 static void probes_begin(rp_ringpost_fn after)
 {
 	run.probed = 0;
+	run.probing = true;
 	run.after_probes = after;
 	probe_next();
 }
@@ -208,27 +193,10 @@ static void on_all_idle(void *ctx)
 	probes_begin(on_probed_many);
 }
 
-static void use_next(void);
-
-static void on_acked(void *ctx, int status, const char *message, int64_t result)
-{
-	must_be_done(ctx, status, message, result);
-	rp_ringpost_consumer_close(ctx, true);
-	if (++run.used == run.count)
-		rp_ringpost_after(run.node, QUIET_NS, on_all_idle, NULL);
-	use_next();
-}
-
-static void on_message(
-	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
-{
-	rp_ringpost_ack(c, m->message_id, on_acked, c);
-}
-
 static void use_next(void)
 {
 	for (; run.made < run.count && run.made - run.used < AT_ONCE; run.made++) {
-		consume(run.made, on_message);
+		consume(run.made);
 		put_at(run.made);
 	}
 }
@@ -242,8 +210,30 @@ static void on_probed_one(void *ctx)
 	use_next();
 }
 
+static void on_event(void *ctx, const struct rp_client_event *e)
+{
+	if (e->status != RP_CLIENT_OK) {
+		fprintf(stderr, "%s: %s\n", rp_client_status_name(e->status), e->reason);
+		exit(1);
+	}
+	if (e->type == RP_CLIENT_MESSAGE) {
+		if (run.probing)
+			run.took_ns[run.probed] = now_ns() - run.put_ns;
+		RP_ASSERT(rp_client_ack(e->consumer, e->id) == 0);
+		rp_client_unsubscribe(e->consumer);
+	} else if (e->type == RP_CLIENT_SETTLED && run.probing) {
+		on_probe_acked();
+	} else if (e->type == RP_CLIENT_SETTLED) {
+		if (++run.used == run.count)
+			rp_ringpost_after(run.node, QUIET_NS, on_all_idle, NULL);
+		use_next();
+	}
+}
+
 static void on_ready(void *ctx, bool alone)
 {
+	run.client = rp_ringpost_connect(run.node, NULL, on_event, NULL);
+	RP_ASSERT(run.client != NULL);
 	probes_begin(on_probed_one);
 }
 

@@ -62,7 +62,7 @@ static void on_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinn
 }
 
 static void on_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence)
+	enum rp_queue_presence presence, struct rp_span settings)
 {
 }
 

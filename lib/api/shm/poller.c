@@ -1,0 +1,305 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The hooks through which a shard serves its sessions, and the life of a session on its shard. */
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include <api/shm/session.h>
+
+/* The work in one loop iteration, for one session and for all; see shm_requests_run(). */
+#define SESSION_BUDGET (64u << 10)
+#define ITERATION_BUDGET (256u << 10)
+/* How long the shard goes on executing the requests of a client that has gone. */
+#define LAST_REQUESTS_NS RP_NS_PER_S
+
+#define TEXT_CORRUPT "the client has corrupted its request ring"
+#define TEXT_SLOW "the client does not read its events, and shm.backlog_bytes is used up"
+
+const struct rp_queue_client_ops rp_shm_client_ops = {
+	.result = shm_on_result,
+	.deliver = shm_on_deliver,
+	.revoke = shm_on_revoke,
+	.recall = shm_on_recall,
+	.ended = shm_on_ended,
+};
+
+static struct shm_session *session_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct shm_session, link);
+}
+
+/* ---- The life of a session ---- */
+
+/* Frees everything that the shard keeps for a session. */
+static void session_close(struct shm_session *s, enum rp_queue_close how)
+{
+	if (s->state == SHM_SESSION_CLOSED)
+		return;
+	s->state = SHM_SESSION_CLOSED;
+	shm_operations_abandon(s);
+	while (!rp_list_empty(&s->backlog))
+		shm_outbox_drop(s, rp_list_entry(s->backlog.next, struct shm_parcel, link));
+	for (unsigned i = 0; i < SHM_CONSUMERS_MAX; i++) {
+		if (s->consumers[i])
+			shm_consumer_close(s->consumers[i], how);
+	}
+	for (unsigned i = 0; i < s->queues_end; i++)
+		free(s->queues[i]);
+	/* The client's copy of the doorbell would keep the doorbell in the epoll set. */
+	epoll_ctl(s->poller->epoll, EPOLL_CTL_DEL, s->doorbell, NULL);
+	rp_rights_unref(s->rights);
+	rp_list_unlink(&s->link);
+	rp_list_unlink(&s->unflushed);
+}
+
+/* Closes a session, and hands the session back to the control thread. */
+static void session_release(struct shm_session *s, enum rp_queue_close how)
+{
+	session_close(s, how);
+	rp_mailbox_post(s->poller->control, s->poller->owner_ops->released, s->owner, NULL);
+}
+
+static void session_fail(struct shm_session *s, enum rp_queue_close how, const char *reason)
+{
+	if (s->state == SHM_SESSION_HUNG_UP) {
+		session_release(s, RP_QUEUE_CLOSE_CRASHED);
+		return;
+	}
+	session_close(s, how);
+	rp_mailbox_post(s->poller->control, s->poller->owner_ops->failed, s->owner, (void *)reason);
+}
+
+void shm_on_attach(void *ctx, void *unused)
+{
+	/* An edge-triggered watch reports each write, although nobody resets the eventfd. */
+	struct epoll_event event = {.events = EPOLLIN | EPOLLET};
+	struct shm_session *s = ctx;
+
+	rp_list_init(&s->unflushed);
+	rp_list_init(&s->backlog);
+	rp_list_init(&s->operations);
+	rp_list_init(&s->held_jobs);
+	rp_list_push_back(&s->poller->sessions, &s->link);
+	if (epoll_ctl(s->poller->epoll, EPOLL_CTL_ADD, s->doorbell, &event) != 0)
+		session_fail(s, RP_QUEUE_CLOSE_EVICTED, "the node cannot watch another descriptor");
+}
+
+void shm_on_rights(void *ctx, void *rights)
+{
+	struct shm_session *s = ctx;
+
+	if (s->state == SHM_SESSION_CLOSED) {
+		rp_rights_unref(rights);
+		return;
+	}
+	rp_rights_unref(s->rights);
+	s->rights = rights;
+	s->rights_serial++;
+	shm_consumers_recheck(s);
+}
+
+void shm_on_parcel(void *ctx, void *parcel)
+{
+	struct shm_session *s = ctx;
+
+	if (s->state == SHM_SESSION_CLOSED)
+		free(parcel);
+	else
+		shm_outbox_add(s, parcel);
+}
+
+void shm_on_hangup(void *ctx, void *unused)
+{
+	struct shm_session *s = ctx;
+
+	if (s->state == SHM_SESSION_CLOSED)
+		session_release(s, RP_QUEUE_CLOSE_CRASHED);
+	else
+		s->state = SHM_SESSION_HUNG_UP;
+}
+
+void shm_on_evict(void *ctx, void *unused)
+{
+	/* The client may still be running a job, so no other worker may get the job. */
+	session_release(ctx, RP_QUEUE_CLOSE_EVICTED);
+}
+
+void shm_on_draining(void *ctx, void *on)
+{
+	((struct shm_poller *)ctx)->draining = on != NULL;
+}
+
+/* ---- The hooks ---- */
+
+/* Gives a session its turn, and returns the work done. The session may be released. */
+static uint64_t session_receive(struct shm_session *s, uint64_t now_ns)
+{
+	int64_t work = 0;
+
+	if (shm_requests_wait(s) && now_ns >= s->retry_ns)
+		work = shm_requests_run(s, SESSION_BUDGET);
+	if (work < 0) {
+		shm_count(&s->poller->malformed, 1);
+		session_fail(s, RP_QUEUE_CLOSE_CRASHED, TEXT_CORRUPT);
+		return 1;
+	}
+	if (s->state != SHM_SESSION_HUNG_UP)
+		return (uint64_t)work;
+	if (!s->close_ns)
+		s->close_ns = now_ns + LAST_REQUESTS_NS;
+	if (shm_requests_wait(s) && now_ns < s->close_ns)
+		return (uint64_t)work;
+	session_release(s, RP_QUEUE_CLOSE_CRASHED);
+	return (uint64_t)work + 1;
+}
+
+static bool receive(void *ctx, uint64_t now_ns)
+{
+	struct shm_poller *p = ctx;
+	struct rp_list *n, *next;
+	uint64_t work = 0;
+
+	p->now_ns = now_ns;
+	rp_list_foreach_safe (n, next, &p->sessions) {
+		if (work >= ITERATION_BUDGET) {
+			/* The next iteration starts with this session. */
+			rp_list_move_front(&p->sessions, n, p->sessions.prev);
+			break;
+		}
+		work += session_receive(session_of(n), now_ns);
+	}
+	return (!rp_list_empty(&p->repeats) && shm_operations_repeat(p)) || work > 0;
+}
+
+/* Closes the session with the largest backlog. One parcel may exceed the limit by itself. */
+static RP_COLD bool evict_slowest(struct shm_poller *p)
+{
+	struct shm_session *slowest = NULL;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->unflushed) {
+		struct shm_session *s = rp_list_entry(n, struct shm_session, unflushed);
+
+		if (s->backlog.next != s->backlog.prev &&
+			(!slowest || s->backlog_bytes > slowest->backlog_bytes))
+			slowest = s;
+	}
+	if (!slowest)
+		return false;
+	shm_count(&p->evicted, 1);
+	session_fail(slowest, RP_QUEUE_CLOSE_EVICTED, TEXT_SLOW);
+	return true;
+}
+
+static bool flush(void *ctx, uint64_t now_ns)
+{
+	struct shm_poller *p = ctx;
+	struct rp_list *n, *next;
+	bool busy = false;
+
+	if (rp_list_empty(&p->sessions))
+		return false;
+	rp_list_foreach_safe (n, next, &p->unflushed)
+		busy |= shm_outbox_flush(rp_list_entry(n, struct shm_session, unflushed));
+	busy |= shm_consumers_report(p);
+	if (atomic_load_explicit(&p->backlog_bytes, memory_order_relaxed) >
+		atomic_load_explicit(&p->backlog_bytes_max, memory_order_relaxed))
+		busy |= evict_slowest(p);
+	return busy;
+}
+
+/* Returns the time at which a session has work. The session's client can now wake the shard. */
+static uint64_t session_next_ns(struct shm_session *s)
+{
+	uint64_t at_ns = s->state == SHM_SESSION_HUNG_UP ? s->close_ns : RP_NEVER;
+
+	if (s->moved || shm_outbox_can_advance(s))
+		return 0;
+	/* A result ends the wait for the window, and every result keeps the shard awake. */
+	if (shm_requests_wait(s) && s->window_bytes < SHM_WINDOW_BYTES)
+		return RP_MIN(at_ns, s->retry_ns);
+	return at_ns;
+}
+
+static uint64_t sleep_begin(void *ctx, uint64_t now_ns)
+{
+	struct shm_poller *p = ctx;
+	uint64_t at_ns = RP_MIN(shm_consumers_next_ns(p), shm_operations_next_ns(p));
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->sessions) {
+		struct shm_session *s = session_of(n);
+
+		atomic_store_explicit(&s->map.shared->node_sleeping,
+			SHM_WAKE_RECORDS | (rp_list_empty(&s->backlog) ? 0 : SHM_WAKE_SPACE),
+			memory_order_relaxed);
+	}
+	atomic_thread_fence(memory_order_seq_cst);
+	rp_list_foreach (n, &p->sessions) {
+		uint64_t next_ns = session_next_ns(session_of(n));
+
+		at_ns = RP_MIN(at_ns, next_ns);
+	}
+	return rp_list_empty(&p->reporting) ? at_ns : 0;
+}
+
+static void sleep_end(void *ctx, bool readable)
+{
+	struct shm_poller *p = ctx;
+	struct epoll_event events[64];
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->sessions)
+		atomic_store_explicit(
+			&session_of(n)->map.shared->node_sleeping, 0, memory_order_relaxed);
+	if (readable)
+		epoll_wait(p->epoll, events, RP_ARRAY_SIZE(events), 0);
+}
+
+/* ---- The poller ---- */
+
+struct shm_poller *shm_poller_create(struct rp_mailbox *mailbox, struct rp_mailbox *control,
+	const struct shm_owner_ops *owner_ops, struct rp_protocol *protocol)
+{
+	struct shm_poller *p = calloc(1, sizeof(*p));
+
+	if (!p)
+		return NULL;
+	p->epoll = epoll_create1(EPOLL_CLOEXEC);
+	if (p->epoll < 0) {
+		free(p);
+		return NULL;
+	}
+	p->mailbox = mailbox;
+	p->control = control;
+	p->owner_ops = owner_ops;
+	rp_list_init(&p->sessions);
+	rp_list_init(&p->unflushed);
+	rp_list_init(&p->reporting);
+	rp_list_init(&p->paused);
+	rp_list_init(&p->repeats);
+	rp_list_init(&p->spares);
+	*protocol = (struct rp_protocol){.receive = receive,
+		.flush = flush,
+		.sleep_begin = sleep_begin,
+		.sleep_end = sleep_end,
+		.fd = p->epoll,
+		.ctx = p};
+	return p;
+}
+
+void shm_poller_destroy(struct shm_poller *p)
+{
+	p->service = NULL;
+	while (!rp_list_empty(&p->sessions))
+		session_close(session_of(p->sessions.next), RP_QUEUE_CLOSE_EVICTED);
+	shm_operations_free_spares(p);
+	rp_hmap_free(&p->consumers);
+	rp_hmap_free(&p->operations);
+	close(p->epoll);
+	free(p->scratch);
+	free(p);
+}

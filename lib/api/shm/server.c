@@ -1,0 +1,510 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The listener, and the life of a connection from the hello to its release. See shm.h. */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/eventfd.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <base/util/assert.h>
+
+#include "server_priv.h"
+
+/* The limits on connections that have not logged in: in total, for one account, and in time. */
+#define GREETINGS_MAX 256
+#define ACCOUNT_GREETINGS_MAX 32
+#define GREETING_NS (10 * RP_NS_PER_S)
+/* The listener rests while this many refused connections wait for a thread to close them. */
+#define REFUSING_MAX 256
+#define ACCEPTS_MAX 16
+#define RETRY_NS (100 * RP_NS_PER_MS)
+#define REQUEST_RING_BYTES_MIN (1u << 20)
+
+static void log_connection(struct shm_connection *c, const char *what, const char *reason)
+{
+	struct rp_shm *shm = c->shm;
+
+	if (rp_log_limit_allow(&shm->log_limit, RP_LOG_QUEUE, "closed shared-memory connections",
+		    rp_loop_now_ns(shm->config.loop)))
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "%s the client at %s: %s", what, c->address,
+			reason);
+}
+
+/* ---- The end of a connection ---- */
+
+static void end_login(struct shm_connection *c)
+{
+	rp_login_end(c->login);
+	rp_rights_unref(c->rights);
+	c->login = NULL;
+	c->rights = NULL;
+}
+
+/* Frees a connection that no shard uses. `reclaim` is false if the client may still be reading. */
+static bool connection_free(struct shm_connection *c, bool reclaim)
+{
+	struct shm_remains remains = {.socket = c->socket, .reclaim = reclaim, .quota = c->quota};
+
+	end_login(c);
+	rp_loop_fd_remove(&c->watch);
+	rp_loop_timer_cancel(&c->timer);
+	if (c->session)
+		remains.map = c->session->map;
+	if (!remains.map.shared && shm_socket_is_harmless(c->socket)) {
+		close(c->socket);
+		shm_quota_give(c->quota);
+	} else if (!shm_remains_release(&remains) && reclaim) {
+		return false;
+	}
+	if (c->session && c->session->doorbell >= 0)
+		close(c->session->doorbell);
+	rp_list_remove(&c->link);
+	free(c->session);
+	free(c);
+	return true;
+}
+
+static void connection_finish(struct shm_connection *c)
+{
+	c->state = SHM_CONNECTION_DONE;
+	if (!connection_free(c, true))
+		rp_loop_timer_in(c->shm->config.loop, &c->timer, RETRY_NS);
+}
+
+/* Refuses a client that has no session. */
+static void refuse(struct shm_connection *c, enum rp_client_status status, const char *reason)
+{
+	struct shm_welcome welcome = {.status = status};
+
+	c->shm->refused++;
+	snprintf(welcome.reason, sizeof(welcome.reason), "%s", reason);
+	shm_socket_welcome(c->socket, welcome, NULL);
+	connection_finish(c);
+}
+
+/* Sends the shard the last mail for the connection's session. */
+static void begin_close(struct shm_connection *c, rp_mailbox_fn last_mail)
+{
+	c->state = SHM_CONNECTION_CLOSING;
+	end_login(c);
+	shm_jobs_end(c);
+	rp_mailbox_post(c->session->poller->mailbox, last_mail, c->session, NULL);
+}
+
+static void say_goodbye(struct shm_connection *c, const char *reason)
+{
+	memcpy(c->session->map.shared->goodbye, reason,
+		RP_MIN(strlen(reason) + 1, (size_t)SHM_REASON_BYTES));
+	shutdown(c->socket, SHUT_WR);
+}
+
+static void evict(void *connection, void *reason)
+{
+	struct shm_connection *c = connection;
+
+	if (c->state != SHM_CONNECTION_SERVING)
+		return;
+	log_connection(c, "disconnected", reason);
+	say_goodbye(c, reason);
+	begin_close(c, shm_on_evict);
+}
+
+static void on_released(void *connection, void *unused)
+{
+	struct shm_connection *c = connection;
+
+	c->shm->sessions[c->shard]--;
+	c->state = SHM_CONNECTION_RELEASED;
+	if (!c->watch.loop)
+		connection_finish(c);
+}
+
+static const struct shm_owner_ops owner_ops = {
+	.failed = evict,
+	.released = on_released,
+	.job_request = shm_on_job_request,
+	.job_written = shm_on_job_written,
+};
+
+/* ---- The start of a connection ---- */
+
+static void choose_shard(struct shm_connection *c, const char *main_queue)
+{
+	c->has_main_queue = main_queue && main_queue[0];
+	if (c->has_main_queue)
+		c->shard = rp_hash_pick(
+			rp_queue_hash(main_queue, strlen(main_queue)), c->shm->poller_count);
+}
+
+/* Creates the memory, sends the welcome, and hands the session to a shard. Returns 0 or -errno. */
+static int serve(struct shm_connection *c)
+{
+	struct rp_shm *shm = c->shm;
+	struct shm_welcome welcome = {.request_bytes = REQUEST_RING_BYTES_MIN,
+		.value_bytes_max = shm->config.limits.value_bytes_max};
+	struct shm_session *s = c->session = calloc(1, sizeof(*s));
+	int fds[2], rc;
+
+	RP_ASSERT(s != NULL);
+	while (welcome.request_bytes < welcome.value_bytes_max + SHM_REQUEST_OVERHEAD_BYTES)
+		welcome.request_bytes *= 2;
+	fds[1] = s->doorbell = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+	fds[0] = fds[1] < 0 ? -errno : shm_memory_create(&s->map, welcome.request_bytes);
+	if (fds[0] < 0)
+		return fds[0];
+	rc = shm_socket_welcome(c->socket, welcome, fds);
+	close(fds[0]);
+	if (rc != 0)
+		return rc;
+	for (uint32_t i = 0; !c->has_main_queue && i < shm->poller_count; i++)
+		c->shard = shm->sessions[i] < shm->sessions[c->shard] ? i : c->shard;
+	s->socket = c->socket;
+	s->poller = shm->pollers[c->shard];
+	s->owner = c;
+	s->client = rp_client_info_of(c->address, rp_rights_user(c->rights));
+	s->trusted = c->quota->total == shm->local;
+	s->rights = rp_rights_ref(c->rights);
+	s->user_consumers = &c->quota->consumers;
+	shm->sessions[c->shard]++;
+	shm->accepted++;
+	c->state = SHM_CONNECTION_SERVING;
+	rp_loop_timer_cancel(&c->timer);
+	rp_mailbox_post(s->poller->mailbox, shm_on_attach, s, NULL);
+	return 0;
+}
+
+/* Counts a client that has logged in against its user, and serves the client. */
+static void admit(struct shm_connection *c)
+{
+	const struct rp_shm_limits *limits = &c->shm->config.limits;
+	const char *user = rp_rights_user(c->rights), *fault;
+	char name[RP_NAME_BYTES_MAX + 16];
+	struct shm_quota *quota;
+	int rc;
+
+	if (user[0])
+		snprintf(name, sizeof(name), "user %s", user);
+	else
+		snprintf(name, sizeof(name), "uid %u", c->uid);
+	quota = shm_quota_take(
+		c->shm->serving, name, limits->connections, limits->user_connections);
+	if (quota) {
+		shm_quota_give(c->quota);
+		c->quota = quota;
+		rc = serve(c);
+		if (rc == 0)
+			return;
+		fault = strerror(-rc);
+	} else if (shm_quota_used(c->shm->serving) >= limits->connections) {
+		fault = "the node has too many clients; raise shm.connections";
+	} else {
+		fault = "the user has too many clients; raise shm.user_connections";
+	}
+	log_connection(c, "refused", fault);
+	refuse(c, RP_CLIENT_UNAVAILABLE, fault);
+}
+
+static void on_login(
+	void *ctx, enum rp_login_status status, struct rp_rights *rights, const char *reason)
+{
+	struct shm_connection *c = ctx;
+
+	if (status != RP_LOGIN_OK && c->state == SHM_CONNECTION_LOGIN) {
+		refuse(c, status == RP_LOGIN_DENIED ? RP_CLIENT_DENIED : RP_CLIENT_UNAVAILABLE,
+			reason);
+		return;
+	}
+	if (status != RP_LOGIN_OK) {
+		evict(c, (void *)reason);
+		return;
+	}
+	rp_rights_unref(c->rights);
+	c->rights = rp_rights_ref(rights);
+	if (c->state == SHM_CONNECTION_LOGIN) {
+		admit(c);
+		return;
+	}
+	rp_mailbox_post(
+		c->session->poller->mailbox, shm_on_rights, c->session, rp_rights_ref(rights));
+	shm_jobs_recheck(c);
+}
+
+/* Finds the four strings of a hello. Returns false if the hello is malformed. */
+static bool hello_parse(const char *bytes, size_t length, const char *texts[4])
+{
+	const struct shm_hello expected = {SHM_MAGIC, SHM_VERSION};
+	size_t at = sizeof(expected);
+
+	if (length < at || memcmp(bytes, &expected, at) != 0)
+		return false;
+	for (unsigned i = 0; i < 4; i++) {
+		texts[i] = bytes + at;
+		at += strnlen(texts[i], length - at) + 1;
+		if (at > length)
+			return false;
+	}
+	return true;
+}
+
+static void read_hello(struct shm_connection *c)
+{
+	char bytes[SHM_HELLO_BYTES_MAX];
+	ssize_t n = shm_socket_peek(c->socket, bytes, sizeof(bytes));
+	const char *texts[4];
+
+	if (n <= 0 || !hello_parse(bytes, (size_t)n, texts)) {
+		refuse(c, RP_CLIENT_INVALID,
+			"the client is not a libringpost of the node's version");
+		return;
+	}
+	choose_shard(c, texts[3]);
+	c->state = SHM_CONNECTION_LOGIN;
+	rp_loop_fd_modify(&c->watch, EPOLLRDHUP);
+	c->login = rp_login_begin(c->shm->config.auth,
+		&(struct rp_login_request){.user = texts[0],
+			.password = texts[1],
+			.token = texts[2],
+			.address = c->address,
+			.source = c->uid,
+			.loopback = true},
+		c->shm->config.mailbox, on_login, c);
+	explicit_bzero(bytes, (size_t)n);
+	if (!c->login)
+		refuse(c, RP_CLIENT_UNAVAILABLE, "too many clients are logging in; try again");
+}
+
+static void on_socket(void *ctx, uint32_t events)
+{
+	struct shm_connection *c = ctx;
+
+	if (c->state == SHM_CONNECTION_HELLO && !(events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR))) {
+		read_hello(c);
+		return;
+	}
+	rp_loop_fd_remove(&c->watch);
+	if (c->state == SHM_CONNECTION_SERVING)
+		begin_close(c, shm_on_hangup);
+	else if (c->state != SHM_CONNECTION_CLOSING)
+		connection_finish(c);
+}
+
+static void on_timer(void *ctx)
+{
+	struct shm_connection *c = ctx;
+
+	if (c->state == SHM_CONNECTION_DONE)
+		connection_finish(c);
+	else
+		refuse(c, RP_CLIENT_UNAVAILABLE, "the login took longer than 10 seconds");
+}
+
+static struct shm_connection *connection_new(struct rp_shm *shm, int socket)
+{
+	struct shm_connection *c = calloc(1, sizeof(*c));
+	struct ucred peer = {.uid = (uid_t)-1};
+
+	RP_ASSERT(c != NULL);
+	getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof(peer)});
+	c->shm = shm;
+	c->socket = socket;
+	c->uid = peer.uid;
+	snprintf(c->address, sizeof(c->address), "shm:pid=%d,uid=%u", peer.pid, peer.uid);
+	rp_list_init(&c->jobs);
+	rp_list_push_back(&shm->connections, &c->link);
+	rp_loop_fd_setup(&c->watch, on_socket, c);
+	rp_loop_timer_setup(&c->timer, on_timer, c);
+	return c;
+}
+
+int rp_shm_connect_local(struct rp_shm *shm, const char *main_queue)
+{
+	struct shm_connection *c;
+	int ends[2], rc;
+
+	if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) != 0)
+		return -errno;
+	c = connection_new(shm, ends[0]);
+	c->quota = shm_quota_take(shm->local, "", UINT32_MAX, UINT32_MAX);
+	c->rights = rp_login_trusted(shm->config.auth);
+	choose_shard(c, main_queue);
+	rc = rp_loop_fd_add(shm->config.loop, &c->watch, c->socket, EPOLLRDHUP);
+	if (rc == 0)
+		rc = serve(c);
+	if (rc == 0)
+		return ends[1];
+	close(ends[1]);
+	connection_finish(c);
+	return rc;
+}
+
+/* ---- The listener ---- */
+
+static void greet(struct rp_shm *shm, int socket)
+{
+	struct shm_connection *c = connection_new(shm, socket);
+	char name[16];
+
+	snprintf(name, sizeof(name), "%u", c->uid);
+	c->quota = shm_quota_take(shm->greeting, name, GREETINGS_MAX, ACCOUNT_GREETINGS_MAX);
+	if (!c->quota) {
+		c->quota = shm_quota_take(shm->refusing, "", UINT32_MAX, UINT32_MAX);
+		refuse(c, RP_CLIENT_UNAVAILABLE, "too many clients are logging in; try again");
+	} else if (rp_loop_fd_add(shm->config.loop, &c->watch, socket, EPOLLIN | EPOLLRDHUP) != 0) {
+		refuse(c, RP_CLIENT_UNAVAILABLE, "the node cannot watch another descriptor");
+	} else {
+		rp_loop_timer_in(shm->config.loop, &c->timer, GREETING_NS);
+	}
+}
+
+static void on_listener(void *ctx, uint32_t events)
+{
+	struct rp_shm *shm = ctx;
+
+	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
+		bool has_room = shm_quota_used(shm->refusing) < REFUSING_MAX;
+		int fd = has_room ? accept4(shm->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)
+				  : -1;
+
+		if (fd >= 0) {
+			greet(shm, fd);
+			continue;
+		}
+		/* Without a free descriptor, the listener would stay readable and the loop spin. */
+		if (!has_room || errno != EAGAIN) {
+			rp_loop_fd_modify(&shm->watch, 0);
+			rp_loop_timer_in(shm->config.loop, &shm->accept_timer, RETRY_NS);
+		}
+		return;
+	}
+}
+
+static void on_accept_timer(void *ctx)
+{
+	rp_loop_fd_modify(&((struct rp_shm *)ctx)->watch, EPOLLIN);
+}
+
+int rp_shm_listen(struct rp_shm *shm, const char *path)
+{
+	int fd = shm_socket_listen(path);
+
+	if (fd < 0)
+		return fd;
+	shm->listener = fd;
+	shm->path = strdup(path);
+	RP_ASSERT(shm->path != NULL);
+	return rp_loop_fd_add(shm->config.loop, &shm->watch, fd, EPOLLIN);
+}
+
+static void close_listener(struct rp_shm *shm)
+{
+	if (!shm->path)
+		return;
+	rp_loop_fd_remove(&shm->watch);
+	rp_loop_timer_cancel(&shm->accept_timer);
+	unlink(shm->path);
+	free(shm->path);
+	shm->path = NULL;
+	/* The connections that were never accepted can carry descriptors too. */
+	if (!shm_remains_release(&(struct shm_remains){.socket = shm->listener}))
+		close(shm->listener);
+}
+
+/* ---- The server ---- */
+
+struct rp_shm *rp_shm_create(const struct rp_shm_config *config)
+{
+	struct rp_shm *shm = calloc(1, sizeof(*shm));
+
+	RP_ASSERT(shm != NULL);
+	shm->config = *config;
+	shm->greeting = shm_quota_new();
+	shm->serving = shm_quota_new();
+	shm->local = shm_quota_new();
+	shm->refusing = shm_quota_new();
+	rp_list_init(&shm->connections);
+	rp_list_init(&shm->unsent_jobs);
+	rp_list_init(&shm->orphaned_jobs);
+	rp_loop_task_setup(&shm->job_task, shm_jobs_send, shm);
+	rp_loop_timer_setup(&shm->job_timer, shm_jobs_send, shm);
+	rp_loop_fd_setup(&shm->watch, on_listener, shm);
+	rp_loop_timer_setup(&shm->accept_timer, on_accept_timer, shm);
+	return shm;
+}
+
+struct rp_queue_service **rp_shm_add_shard(
+	struct rp_shm *shm, struct rp_mailbox *mailbox, struct rp_protocol *protocol)
+{
+	struct shm_poller *p =
+		shm_poller_create(mailbox, shm->config.mailbox, &owner_ops, protocol);
+
+	if (!p)
+		return NULL;
+	p->backlog_bytes_max = shm->config.limits.backlog_bytes / shm->config.shards;
+	shm->pollers[shm->poller_count++] = p;
+	return &p->service;
+}
+
+void rp_shm_destroy(struct rp_shm *shm)
+{
+	if (!shm)
+		return;
+	close_listener(shm);
+	for (uint32_t i = 0; i < shm->poller_count; i++)
+		shm_poller_destroy(shm->pollers[i]);
+	while (!rp_list_empty(&shm->connections)) {
+		struct shm_connection *c =
+			rp_list_entry(shm->connections.next, struct shm_connection, link);
+
+		if (c->state == SHM_CONNECTION_SERVING)
+			say_goodbye(c, "the node has stopped");
+		shm_jobs_free(&c->jobs);
+		connection_free(c, false);
+	}
+	shm_jobs_free(&shm->orphaned_jobs);
+	rp_loop_task_cancel(&shm->job_task);
+	rp_loop_timer_cancel(&shm->job_timer);
+	shm_quota_destroy(shm->greeting);
+	shm_quota_destroy(shm->serving);
+	shm_quota_destroy(shm->local);
+	shm_quota_destroy(shm->refusing);
+	free(shm);
+}
+
+void rp_shm_set_limits(struct rp_shm *shm, const struct rp_shm_limits *limits)
+{
+	shm->config.limits = *limits;
+	for (uint32_t i = 0; i < shm->poller_count; i++)
+		shm->pollers[i]->backlog_bytes_max = limits->backlog_bytes / shm->config.shards;
+}
+
+void rp_shm_set_draining(struct rp_shm *shm, bool draining)
+{
+	for (uint32_t i = 0; i < shm->poller_count; i++) {
+		struct shm_poller *p = shm->pollers[i];
+
+		rp_mailbox_post(p->mailbox, shm_on_draining, p, draining ? p : NULL);
+	}
+}
+
+void rp_shm_stop(struct rp_shm *shm)
+{
+	close_listener(shm);
+	rp_shm_set_draining(shm, true);
+}
+
+void rp_shm_get_stats(const struct rp_shm *shm, struct rp_shm_stats *stats)
+{
+	*stats = (struct rp_shm_stats){.accepted = shm->accepted,
+		.refused = shm->refused,
+		.connections = shm_quota_used(shm->serving) + shm_quota_used(shm->local)};
+	for (uint32_t i = 0; i < shm->poller_count; i++) {
+		stats->backlog_bytes += shm->pollers[i]->backlog_bytes;
+#define X(name, help) stats->name += shm->pollers[i]->name;
+		RP_SHM_COUNTERS(X)
+#undef X
+	}
+}

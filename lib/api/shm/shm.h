@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The node's side of libringpost. docs/internals/shared-memory.md describes the design.
+ *
+ * The control thread accepts a client on a unix socket, checks the login, and hands the client's
+ * rings to one shard. That shard then moves the client's messages. The control thread submits the
+ * client's jobs, in the same way as for the job service.
+ *
+ *   1. Call rp_shm_create(), and rp_shm_add_shard() for each shard before the shards start.
+ *   2. Call rp_shm_listen(), rp_shm_connect_local() or both.
+ *   3. After the shards have stopped, run all mailboxes and call rp_shm_destroy().
+ *
+ * All functions run on the control thread.
+ */
+
+#include <api/auth/login.h>
+#include <api/job/job.h>
+#include <api/rpc/backend.h>
+#include <api/shm/counters.h>
+#include <base/loop/loop.h>
+#include <queue/protocol.h>
+#include <queue/service.h>
+
+struct rp_shm;
+
+/** The limits that can change while the node runs. */
+struct rp_shm_limits {
+	uint32_t connections, user_connections;
+	uint64_t backlog_bytes;	  /**< For the events that did not fit in the clients' rings. */
+	uint32_t value_bytes_max; /**< Determines the ring size of later connections. */
+};
+
+/** The objects that the fields point to must outlive the server. */
+struct rp_shm_config {
+	struct rp_loop *loop;
+	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
+	struct rp_auth *auth;
+	const struct rp_api_backend *backend; /**< Submits the jobs. */
+	uint32_t shards;
+	struct rp_shm_limits limits;
+};
+
+struct rp_shm_stats {
+#define X(name, help) uint64_t name;
+	RP_SHM_COUNTERS(X)
+#undef X
+	uint64_t connections, backlog_bytes;
+};
+
+/** The callbacks with which the caller opens each shard's service. */
+extern const struct rp_queue_client_ops rp_shm_client_ops;
+
+/** Creates a server without a listener; never returns NULL. `config` is copied. */
+struct rp_shm *rp_shm_create(const struct rp_shm_config *config);
+
+/** Closes all connections and frees the server, which may be NULL. */
+void rp_shm_destroy(struct rp_shm *shm);
+
+/**
+ * Creates the server's state for the next shard.
+ *
+ * @param mailbox The shard's mailbox.
+ * @param protocol Receives the hooks for the shard's loop. Its `ctx` is also the context of
+ *   rp_shm_client_ops.
+ * @return The place where the caller stores the shard's service, or NULL with errno set.
+ */
+struct rp_queue_service **rp_shm_add_shard(
+	struct rp_shm *shm, struct rp_mailbox *mailbox, struct rp_protocol *protocol);
+
+/** Listens on the unix socket `path`, and replaces a dead node's socket. Returns 0 or -errno. */
+int rp_shm_listen(struct rp_shm *shm, const char *path);
+
+/**
+ * Connects a client of this process, without a login and without limits on connections.
+ *
+ * @param main_queue The queue whose shard serves the client, or NULL for the least used shard.
+ * @return A socket for rp_client_adopt(), or -errno.
+ */
+int rp_shm_connect_local(struct rp_shm *shm, const char *main_queue);
+
+/** Replaces the limits. Connections above a lowered limit stay. */
+void rp_shm_set_limits(struct rp_shm *shm, const struct rp_shm_limits *limits);
+
+/** Starts or ends a drain, during which the clients' consumers do not attach to their queues. */
+void rp_shm_set_draining(struct rp_shm *shm, bool draining);
+
+/** Closes the listener and starts a drain. Connected clients can still settle their messages. */
+void rp_shm_stop(struct rp_shm *shm);
+
+/** Fills `stats` with the sums over all shards. */
+void rp_shm_get_stats(const struct rp_shm *shm, struct rp_shm_stats *stats);

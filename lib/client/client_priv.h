@@ -1,0 +1,163 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state of a client. Each file calls only the files above it:
+ *
+ *   layout.c      maps the shared memory
+ *   connection.c  the socket, the handshake and the timer for reconnecting
+ *   request.c     writes the request ring
+ *   event.c       reads the event ring, and waits
+ *   client.c      creates and frees a client
+ */
+
+#include <sys/un.h>
+
+#include <base/util/list.h>
+#include <client/client.h>
+#include <client/layout.h>
+
+/** The most requests that may wait for a result, and the share of those that may be jobs. */
+#define CLIENT_SLOTS 4096u
+#define CLIENT_JOBS_MAX 1024u
+
+enum client_state {
+	CLIENT_WAITING,	  /**< The timer starts the next attempt to connect. */
+	CLIENT_GREETING,  /**< The hello has been sent. */
+	CLIENT_CONNECTED, /**< The memory is mapped. */
+	CLIENT_HUNG_UP,	  /**< The node has gone, and its last events are being read. */
+	CLIENT_FAILING,	  /**< The pending requests are being reported as unknown. */
+};
+
+/** A request that waits for its result. The slot's index is the request's tag. */
+struct client_slot {
+	uint64_t number; /**< The number of the first publish, the response or the job. */
+	uint32_t count;	 /**< 0 while the slot is free. */
+	enum rp_client_event_type result;
+	struct rp_list link; /**< In rp_client.free_slots, or else in rp_client.used_slots. */
+};
+
+struct rp_client_queue {
+	struct rp_client *client;
+	struct rp_list link; /**< In rp_client.queues. */
+	uint32_t number;     /**< The queue's place in rp_client.named, which others may share. */
+	uint32_t name_bytes;
+	char name[];
+};
+
+enum consumer_state {
+	CONSUMER_UNSENT,  /**< The node does not have the subscription yet. */
+	CONSUMER_ACTIVE,  /**< SHM_SUBSCRIBE is in the ring, or the node has the subscription. */
+	CONSUMER_ENDED,	  /**< The node has ended the subscription. */
+	CONSUMER_LEAVING, /**< The program has unsubscribed, and SHM_UNSUBSCRIBE is still unsent. */
+	CONSUMER_GONE,	  /**< The next poll frees the consumer. */
+};
+
+struct rp_client_consumer {
+	struct rp_client *client;
+	enum consumer_state state;
+	uint32_t id;
+	/** The acks that are not in the ring yet, and the id that would extend the last range. */
+	uint32_t range_count, ack_count;
+	uint64_t next_id;
+	struct shm_range ranges[SHM_ACK_RANGES_MAX];
+	/** In rp_client.unsent while the consumer has something to send, or in rp_client.gone. */
+	struct rp_list link;
+	void *ctx;
+	uint32_t name_bytes, body_bytes;
+	uint8_t body[]; /**< The body of SHM_SUBSCRIBE. */
+};
+
+/** The batch of messages that rp_client_publish() extends. */
+struct client_batch {
+	struct rp_client_queue *queue; /**< NULL if no batch is open. */
+	struct shm_request *request;
+	uint8_t *end;	/**< The place of the next message. */
+	uint8_t *limit; /**< The batch must not grow beyond this address. */
+	uint32_t count;
+};
+
+/** The position in an SHM_MESSAGES record that did not fit in the program's array. */
+struct client_cursor {
+	const uint8_t *at;
+	uint32_t left; /**< The number of messages that remain. */
+	struct shm_event event;
+};
+
+struct rp_client {
+	enum client_state state;
+	struct shm_map map;
+	uint32_t value_bytes_max;
+
+	/* request.c */
+	struct client_batch batch;
+	uint64_t next_number;
+	/** The request ring: written, made visible to the node, and last seen as read. */
+	uint64_t head, flushed_head, tail;
+	struct rp_list free_slots, used_slots;
+	uint32_t used_count, job_count;
+	/** A request has failed with -EAGAIN while `tail` plus `results` was `blocked_at`. */
+	bool blocked;
+	uint64_t blocked_at, results;
+	struct rp_list queues, unsent, gone;
+	uint32_t queue_serial, consumer_serial;
+	struct rp_client_queue *named[SHM_QUEUES_MAX]; /**< The names that the node knows. */
+	struct rp_client_consumer *consumers[SHM_CONSUMERS_MAX];
+
+	/* event.c */
+	/** The event ring: last seen as written, read, and given back to the node. */
+	uint64_t event_head, event_tail, released_tail;
+	uint64_t cursor_tail; /**< The position of the record in `cursor`. */
+	struct client_cursor cursor;
+	uint8_t *fragments; /**< The record that is being reassembled. */
+	size_t fragment_bytes;
+	void **borrowed; /**< Memory that returned events point to. The next poll frees it. */
+	uint32_t borrowed_count, borrowed_size;
+	bool out_of_memory;  /**< A record could not be reassembled, so the connection ends. */
+	bool has_event_loop; /**< The program has called rp_client_fd(). */
+	uint64_t check_ns;   /**< The time at which a polling client checks the socket again. */
+
+	/* connection.c */
+	int socket, doorbell, timer, epoll;
+	uint32_t backoff_ms;
+	struct sockaddr_un address; /**< The path is empty for an adopted socket. */
+	uint8_t *hello;
+	size_t hello_bytes;
+	/** The outcome of the last attempt to connect, or the cause of the disconnect. */
+	enum rp_client_status status;
+	char reason[SHM_REASON_BYTES + 160];
+	bool must_report; /**< The program has not been told of the last outcome. */
+
+	struct client_slot slots[CLIENT_SLOTS];
+};
+
+/** Returns the monotonic time, which may be a few milliseconds old if `coarse` is set. */
+uint64_t client_now_ns(bool coarse);
+
+/**
+ * Advances the connection without blocking: connects, reads the welcome, and discards wakeups.
+ *
+ * @return True if the state has changed.
+ */
+bool client_connection_run(struct rp_client *c);
+
+/** Takes over a socket on which the welcome will arrive. */
+void client_connection_adopt(struct rp_client *c, int socket);
+
+/** Releases the socket and the memory, and starts the timer for the next attempt. */
+void client_connection_close(struct rp_client *c);
+
+/** Wakes the shard if the shard sleeps and waits for what `moved` says has changed. */
+void client_wake_node(struct rp_client *c, uint32_t moved);
+
+/** Forgets what the node of a lost connection knew. The slots stay in use. */
+void client_requests_reset(struct rp_client *c);
+
+/** Frees a slot after its last event. */
+void client_slot_free(struct rp_client *c, struct client_slot *slot);
+
+/** Handles the node's SHM_ENDED for a consumer. */
+void client_consumer_end(struct rp_client_consumer *consumer);
+
+/** Frees the memory that the events of the last poll point to. */
+void client_events_free(struct rp_client *c);

@@ -1,0 +1,365 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Turns the records of the event ring into events, and waits for records. Events point into the
+ * ring, so the library gives the space back to the node only at the start of the next poll. The
+ * library trusts the node.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+
+#include <model/job_output.h>
+
+#include "client_priv.h"
+
+/* A client that never waits checks its socket this often, to notice that the node has died. */
+#define CHECK_NS (10 * RP_NS_PER_MS)
+#define TEXT_UNKNOWN "the connection was lost before the result arrived"
+
+/* ---- Memory that events point to ---- */
+
+/* Makes sure that one more block can be borrowed. Returns false if memory runs out. */
+static bool borrowed_grow(struct rp_client *c)
+{
+	void **grown;
+
+	if (c->borrowed_count < c->borrowed_size)
+		return true;
+	grown = reallocarray(c->borrowed, c->borrowed_size + 64, sizeof(*grown));
+	if (!grown)
+		return false;
+	c->borrowed = grown;
+	c->borrowed_size += 64;
+	return true;
+}
+
+void client_events_free(struct rp_client *c)
+{
+	struct rp_list *n;
+
+	while (c->borrowed_count > 0)
+		free(c->borrowed[--c->borrowed_count]);
+	while ((n = rp_list_pop_front(&c->gone)))
+		free(rp_list_entry(n, struct rp_client_consumer, link));
+}
+
+/* Gives the node the space of the records that the program has finished with. */
+static void release(struct rp_client *c)
+{
+	uint64_t tail = c->cursor.left > 0 ? c->cursor_tail : c->event_tail;
+
+	/* The cursor may point into a reassembled record. */
+	if (c->cursor.left == 0)
+		client_events_free(c);
+	if (tail == c->released_tail)
+		return;
+	c->released_tail = tail;
+	atomic_store_explicit(&c->map.shared->event_tail, tail, memory_order_release);
+	client_wake_node(c, SHM_WAKE_SPACE);
+}
+
+/* ---- Records ---- */
+
+static struct rp_client_consumer *consumer_of(const struct rp_client *c, uint32_t id)
+{
+	struct rp_client_consumer *k = c->consumers[id % SHM_CONSUMERS_MAX];
+
+	return k && k->id == id && k->state == CONSUMER_ACTIVE ? k : NULL;
+}
+
+/* Replaces the envelope in a job's event by the job's data. */
+static RP_NOINLINE void unwrap_job(struct rp_client *c, struct rp_client_event *e)
+{
+	uint8_t *data;
+	size_t bytes;
+
+	if (!borrowed_grow(c) ||
+		!rp_process_data((struct rp_span){e->value, e->value_bytes}, &data, &bytes))
+		return;
+	e->value = c->borrowed[c->borrowed_count++] = data;
+	e->value_bytes = bytes;
+}
+
+/* Returns up to `max` messages from the cursor. */
+static unsigned read_messages(struct rp_client *c, struct rp_client_event *events, unsigned max)
+{
+	struct client_cursor *cursor = &c->cursor;
+	const struct shm_event head = cursor->event;
+	struct rp_client_consumer *k = consumer_of(c, head.consumer);
+	unsigned count = k ? RP_MIN(max, cursor->left) : 0;
+	const uint8_t *at = cursor->at;
+
+	for (unsigned i = 0; i < count; i++) {
+		const struct shm_message m = *(const struct shm_message *)at;
+		const uint8_t *key = at + sizeof(m), *value = key + m.key_bytes + m.headers_bytes;
+
+		events[i] = (struct rp_client_event){.type = RP_CLIENT_MESSAGE,
+			.id = head.id + i,
+			.count = head.deliveries,
+			.key_bytes = m.key_bytes,
+			.consumer = k,
+			.key = (const char *)key,
+			.value = value,
+			.value_bytes = m.value_bytes,
+			.left_us = head.left_us,
+			.reason = ""};
+		at = value + m.value_bytes;
+	}
+	if (head.left_us && count > 0)
+		unwrap_job(c, events);
+	cursor->at = at;
+	cursor->left = k ? cursor->left - count : 0;
+	cursor->event.id += count;
+	return count;
+}
+
+/* Fills in the last event of a request, and frees the request's slot. */
+static void complete(struct rp_client *c, struct client_slot *slot, struct rp_client_event *e)
+{
+	e->type = slot->result;
+	e->id = slot->number;
+	e->count = slot->count;
+	client_slot_free(c, slot);
+}
+
+/* Handles a whole record. Returns true if the record has become the event `e`. */
+static bool read_record(struct rp_client *c, const struct shm_event *r, struct rp_client_event *e)
+{
+	const char *body = (const char *)(r + 1);
+	size_t bytes = r->bytes - sizeof(*r);
+
+	if (r->type == SHM_MESSAGES) {
+		c->cursor = (struct client_cursor){(const uint8_t *)body, r->count, *r};
+		return false;
+	}
+	*e = (struct rp_client_event){.status = (enum rp_client_status)r->status,
+		.value = body,
+		.reason = r->status == RP_CLIENT_OK ? "" : body};
+	if (r->type == SHM_RESULT) {
+		e->value_bytes = r->status == RP_CLIENT_OK ? bytes : 0;
+		complete(c, &c->slots[r->tag % CLIENT_SLOTS], e);
+		return true;
+	}
+	if (r->type == SHM_OUTPUT) {
+		e->type = RP_CLIENT_JOB_OUTPUT;
+		e->id = c->slots[r->tag % CLIENT_SLOTS].number;
+		e->value_bytes = bytes;
+		return true;
+	}
+	e->consumer = consumer_of(c, r->consumer);
+	if (!e->consumer)
+		return false;
+	if (r->type == SHM_REVOKED) {
+		e->type = RP_CLIENT_REVOKED;
+		e->id = r->id;
+		e->key = body;
+		e->key_bytes = (uint32_t)bytes;
+	} else {
+		e->type = RP_CLIENT_ENDED;
+		client_consumer_end(e->consumer);
+	}
+	return true;
+}
+
+/* Collects a fragment. Returns the whole record after its last fragment, and otherwise NULL. */
+static RP_NOINLINE const struct shm_event *reassemble(
+	struct rp_client *c, const struct shm_event *r)
+{
+	size_t bytes = r->bytes - sizeof(*r);
+	void *whole;
+
+	if (!c->fragments)
+		c->fragments = malloc(r->id);
+	if (!c->fragments || !borrowed_grow(c)) {
+		/* The node redelivers the message after the disconnect. */
+		strcpy(c->reason, "the client has no memory for a large message");
+		c->status = RP_CLIENT_UNAVAILABLE;
+		c->state = CLIENT_HUNG_UP;
+		c->event_tail = c->event_head;
+		c->out_of_memory = true;
+		return NULL;
+	}
+	memcpy(c->fragments + c->fragment_bytes, r + 1, bytes);
+	c->fragment_bytes += bytes;
+	if (c->fragment_bytes < r->id)
+		return NULL;
+	whole = c->borrowed[c->borrowed_count++] = c->fragments;
+	c->fragments = NULL;
+	c->fragment_bytes = 0;
+	return whole;
+}
+
+static unsigned read_ring(struct rp_client *c, struct rp_client_event *events, unsigned max)
+{
+	unsigned count = 0;
+
+	if (!c->out_of_memory)
+		c->event_head =
+			atomic_load_explicit(&c->map.shared->event_head, memory_order_acquire);
+	while (count < max) {
+		const struct shm_event *r;
+
+		if (c->cursor.left > 0) {
+			count += read_messages(c, events + count, max - count);
+			continue;
+		}
+		if (c->event_tail == c->event_head)
+			break;
+		r = (const void *)(c->map.events + c->event_tail % SHM_EVENT_RING_BYTES);
+		c->cursor_tail = c->event_tail;
+		c->event_tail += shm_align(r->bytes);
+		if (r->type == SHM_FRAGMENT)
+			r = reassemble(c, r);
+		count += r && read_record(c, r, events + count);
+	}
+	return count;
+}
+
+/* ---- The library's own events ---- */
+
+static bool has_space_again(struct rp_client *c)
+{
+	c->tail = atomic_load_explicit(&c->map.shared->request_tail, memory_order_acquire);
+	return c->tail + c->results != c->blocked_at;
+}
+
+/* Reports a lost connection, after the node's last event. */
+static void disconnect(struct rp_client *c)
+{
+	client_requests_reset(c);
+	client_connection_close(c);
+	free(c->fragments);
+	c->fragments = NULL;
+	c->fragment_bytes = 0;
+	c->event_head = c->event_tail = c->released_tail = 0;
+	c->out_of_memory = false;
+	c->must_report = true;
+	c->state = CLIENT_FAILING;
+}
+
+/* Returns the events that are available now. */
+static unsigned collect(struct rp_client *c, struct rp_client_event *events, unsigned max)
+{
+	unsigned count = 0;
+
+	if (c->state == CLIENT_HUNG_UP && !c->must_report) {
+		count = read_ring(c, events, max);
+		if (count > 0)
+			return count;
+		disconnect(c);
+	}
+	if (c->must_report) {
+		c->must_report = false;
+		events[count++] = (struct rp_client_event){
+			.type = c->map.shared ? RP_CLIENT_CONNECTED : RP_CLIENT_DISCONNECTED,
+			.status = c->map.shared ? RP_CLIENT_OK : c->status,
+			.reason = c->map.shared ? "" : c->reason};
+	}
+	if (c->state == CLIENT_CONNECTED) {
+		count += read_ring(c, events + count, max - count);
+		if (c->blocked && count < max && has_space_again(c)) {
+			c->blocked = false;
+			events[count++] =
+				(struct rp_client_event){.type = RP_CLIENT_WRITABLE, .reason = ""};
+		}
+	} else if (c->state == CLIENT_FAILING) {
+		for (; count < max && c->used_count > 0; count++) {
+			events[count] = (struct rp_client_event){
+				.status = RP_CLIENT_UNKNOWN, .reason = TEXT_UNKNOWN};
+			complete(c, rp_list_entry(c->used_slots.next, struct client_slot, link),
+				&events[count]);
+		}
+		if (c->used_count == 0)
+			c->state = CLIENT_WAITING;
+	}
+	return count;
+}
+
+/* ---- Waiting ---- */
+
+/* Asks the node for a wakeup. Returns false if there is already a reason to stay awake. */
+static bool request_wakeup(struct rp_client *c)
+{
+	struct shm_shared *shared = c->map.shared;
+	bool needs_space = c->blocked || !rp_list_empty(&c->unsent);
+
+	if (c->state != CLIENT_CONNECTED)
+		return c->state != CLIENT_HUNG_UP;
+	/* A program with its own event loop can run out of space after this call. */
+	atomic_store(&shared->client_sleeping,
+		SHM_WAKE_RECORDS | (needs_space || c->has_event_loop ? SHM_WAKE_SPACE : 0));
+	return atomic_load(&shared->event_head) == c->event_tail &&
+	       c->released_tail == c->event_tail &&
+	       (!needs_space || atomic_load(&shared->request_tail) == c->tail);
+}
+
+/* Handles an empty poll without a timeout. Returns true if the caller should look again. */
+static bool check_without_waiting(struct rp_client *c)
+{
+	uint64_t now_ns;
+
+	if (c->has_event_loop)
+		return client_connection_run(c) || !request_wakeup(c);
+	now_ns = client_now_ns(true);
+	if (now_ns < c->check_ns)
+		return false;
+	c->check_ns = now_ns + CHECK_NS;
+	return client_connection_run(c);
+}
+
+/* Waits for a wakeup, for a change of the connection, or for `timeout_ms`. Returns 0 or -EINTR. */
+static int wait_for(struct rp_client *c, int timeout_ms)
+{
+	struct epoll_event event;
+	int n = request_wakeup(c) ? epoll_wait(c->epoll, &event, 1, timeout_ms) : 0;
+
+	if (c->state == CLIENT_CONNECTED && !c->has_event_loop)
+		atomic_store_explicit(&c->map.shared->client_sleeping, 0, memory_order_relaxed);
+	if (n > 0)
+		client_connection_run(c);
+	return n < 0 ? -EINTR : 0;
+}
+
+int rp_client_poll(
+	struct rp_client *c, struct rp_client_event *events, unsigned max, int timeout_ms)
+{
+	uint64_t deadline_ns = 0, now_ns;
+
+	for (;;) {
+		unsigned count;
+
+		/* Space that the node has freed is read before the wait can depend on the space. */
+		if (rp_client_flush(c) != 0) {
+			has_space_again(c);
+			rp_client_flush(c);
+		}
+		release(c);
+		count = collect(c, events, max);
+		if (count > 0 || max == 0)
+			return (int)count;
+		if (timeout_ms == 0) {
+			if (!check_without_waiting(c))
+				return 0;
+			continue;
+		}
+		if (timeout_ms > 0) {
+			now_ns = client_now_ns(false);
+			if (!deadline_ns)
+				deadline_ns = now_ns + (uint64_t)timeout_ms * RP_NS_PER_MS;
+			timeout_ms = now_ns < deadline_ns
+					     ? (int)((deadline_ns - now_ns - 1) / RP_NS_PER_MS + 1)
+					     : 0;
+		}
+		if (wait_for(c, timeout_ms) != 0)
+			return -EINTR;
+	}
+}
+
+int rp_client_fd(struct rp_client *c)
+{
+	c->has_event_loop = true;
+	return c->epoll;
+}

@@ -1,0 +1,202 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The protocol between libringpost and the node: the handshake on the unix socket, and the layout
+ * of the shared memory. docs/internals/shared-memory.md describes the design. This header is not
+ * installed. Both sides must have the same SHM_VERSION, and integers have the host's byte order.
+ */
+
+#include <stdatomic.h>
+#include <stdint.h>
+
+#include <base/util/units.h>
+
+#define SHM_MAGIC 0x6d687372u
+#define SHM_VERSION 1
+
+/* ---- The handshake ---- */
+
+/** The size limit of the hello, with its strings. */
+#define SHM_HELLO_BYTES_MAX 8192
+#define SHM_REASON_BYTES 240
+
+/**
+ * The only bytes that a client sends, in one write. Four terminated strings follow: the user, the
+ * password, the token and the main queue.
+ */
+struct shm_hello {
+	uint32_t magic, version;
+};
+
+/**
+ * The node's response. A success carries two descriptors: the memory, and the eventfd that wakes
+ * the shard. Each later byte from the node wakes the client.
+ */
+struct shm_welcome {
+	uint32_t magic, version;
+	uint32_t status;	  /**< An enum rp_client_status. */
+	uint32_t request_bytes;	  /**< The size of the request ring, a power of two. */
+	uint32_t value_bytes_max; /**< A record with such a value fits in the request ring. */
+	char reason[SHM_REASON_BYTES];
+};
+
+/* ---- The memory ---- */
+
+/** The memory holds struct shm_shared, the event ring and the request ring, in that order. */
+#define SHM_SHARED_BYTES 65536u
+#define SHM_EVENT_RING_BYTES (1u << 20)
+/** The room that a request needs besides its value. */
+#define SHM_REQUEST_OVERHEAD_BYTES 4096u
+
+/** A sleeper wants to be woken when the other side writes records, or frees space. */
+#define SHM_WAKE_RECORDS 1u
+#define SHM_WAKE_SPACE 2u
+
+/**
+ * A head counts the bytes that were written to a ring, and a tail counts the bytes that were read.
+ *
+ * A side that wants to sleep sets its `sleeping` word, executes a full barrier, and checks the
+ * rings again. The other side stores a head or a tail, executes a full barrier, and reads the word.
+ * At least one side sees the other's store, so no wakeup is lost.
+ */
+struct shm_shared {
+	_Alignas(128) _Atomic uint64_t request_head; /**< Written by the client. */
+	_Alignas(128) _Atomic uint64_t request_tail; /**< Written by the node. */
+	_Alignas(128) _Atomic uint64_t event_head;   /**< Written by the node. */
+	_Alignas(128) _Atomic uint64_t event_tail;   /**< Written by the client. */
+	_Alignas(128) _Atomic uint32_t
+		node_sleeping; /**< SHM_WAKE_ flags; the client clears them. */
+	_Alignas(128) _Atomic uint32_t client_sleeping;
+	/** The node writes its reason here before shutting the socket down. */
+	_Alignas(128) char goodbye[SHM_REASON_BYTES];
+};
+
+/**
+ * One side's mapping of the memory. Each ring is mapped twice in a row, so a record that wraps
+ * around the end of its ring is contiguous.
+ */
+struct shm_map {
+	struct shm_shared *shared; /**< The start of the mapping, or NULL. */
+	uint8_t *events, *requests;
+	uint32_t request_bytes;
+};
+
+/** Returns the size of the memory whose request ring has `request_bytes` bytes. */
+static inline size_t shm_file_bytes(uint32_t request_bytes)
+{
+	return (size_t)SHM_SHARED_BYTES + SHM_EVENT_RING_BYTES + request_bytes;
+}
+
+/** Maps the memory `fd`, which the caller may close afterwards. Returns 0 or -errno. */
+int shm_map_open(struct shm_map *map, int fd, uint32_t request_bytes);
+
+/** Removes a mapping. A second call is harmless. */
+void shm_map_close(struct shm_map *map);
+
+/** Returns the space that a record of `bytes` bytes takes in a ring. */
+static inline uint64_t shm_align(uint64_t bytes)
+{
+	return (bytes + 7) & ~7ull;
+}
+
+/**
+ * Checks a sleeper's word after a head or a tail has moved, and clears the word if the sleeper must
+ * be woken.
+ *
+ * @param moved The SHM_WAKE_ flags for what has changed.
+ */
+static inline bool shm_must_wake(_Atomic uint32_t *sleeping, uint32_t moved)
+{
+	atomic_thread_fence(memory_order_seq_cst);
+	return (atomic_load_explicit(sleeping, memory_order_relaxed) & moved) &&
+	       atomic_exchange(sleeping, 0);
+}
+
+/* ---- Requests ---- */
+
+/** The sizes of a connection's tables of queue names and of consumers. */
+#define SHM_QUEUES_MAX 16384u
+#define SHM_CONSUMERS_MAX 256u
+/** The limits of one record. */
+#define SHM_BATCH_MESSAGES_MAX 256u
+#define SHM_BATCH_BYTES_MAX 32768u /**< A record with a single message may be larger. */
+#define SHM_ACK_RANGES_MAX 32u
+#define SHM_ACK_MESSAGES_MAX 1024u
+#define SHM_REJECT_REASON_BYTES_MAX 256u
+#define SHM_SETTINGS_BYTES_MAX 600u
+
+/** Returns how many queue numbers a name of this length may use, which bounds the node's memory. */
+static inline uint32_t shm_queue_numbers(size_t name_bytes)
+{
+	return name_bytes <= 48 ? SHM_QUEUES_MAX : SHM_QUEUES_MAX / 8;
+}
+
+/**
+ * `target` is a queue's number or a consumer's id. A consumer's id modulo SHM_CONSUMERS_MAX is the
+ * consumer's place in the table.
+ */
+enum shm_request_type {
+	SHM_NAME_QUEUE = 1, /**< Gives the queue `target` the name in the body. */
+	SHM_PUBLISH,	    /**< `arg` messages in the format of struct shm_message. */
+	SHM_SUBSCRIBE,	    /**< A uuid, a queue name of `arg` bytes, and the settings as text. */
+	SHM_UNSUBSCRIBE,
+	SHM_ACK,     /**< An array of struct shm_range. */
+	SHM_RETRY,   /**< Message `id`, after `arg` milliseconds. The body is the reason. */
+	SHM_REJECT,  /**< Message `id`. The body is the reason. */
+	SHM_RESPOND, /**< A chunk for the job in message `id`. `arg` is 1 for the last chunk. */
+	SHM_SUBMIT,  /**< struct shm_job, the queue name, the needs and the data. */
+	SHM_CANCEL,  /**< Cancels the job that was submitted with `tag`. */
+};
+
+struct shm_request {
+	uint32_t bytes; /**< The size of this header and the body, without padding. */
+	uint16_t type;
+	uint16_t tag; /**< Chosen by the client, and repeated in the result. */
+	uint32_t target, arg;
+	uint64_t id;
+};
+
+/** The same bytes as the queue engine's message header. The key, headers and value follow. */
+struct __attribute__((packed)) shm_message {
+	uint32_t value_bytes;
+	uint16_t headers_bytes; /**< Always 0 in a request, as is `flags`. */
+	uint8_t key_bytes, flags;
+};
+
+struct __attribute__((packed)) shm_range {
+	uint64_t first_id;
+	uint32_t count;
+};
+
+struct __attribute__((packed)) shm_job {
+	uint64_t ttl_ms;
+	uint32_t max_bytes;
+	uint16_t need_bytes; /**< The needs are separated by commas. */
+	uint8_t queue_bytes, fail_fast, has_priority, priority;
+};
+
+/* ---- Events ---- */
+
+/** A larger record is divided into fragments. */
+#define SHM_EVENT_BYTES_MAX (SHM_EVENT_RING_BYTES / 4)
+
+/** Where `status` is not RP_CLIENT_OK, the body is a terminated error text. */
+enum shm_event_type {
+	SHM_RESULT = 1, /**< Completes the request `tag`. For a job, the body is the last chunk. */
+	SHM_MESSAGES,	/**< `count` messages with consecutive ids from `id` on. */
+	SHM_REVOKED,	/**< Message `id`. The body is the key. */
+	SHM_ENDED,	/**< The node no longer has the consumer. */
+	SHM_OUTPUT,	/**< A chunk of the job `tag`. */
+	SHM_FRAGMENT,	/**< The next part of a record of `id` bytes. */
+};
+
+struct shm_event {
+	uint32_t bytes; /**< The size of this header and the body, without padding. */
+	uint8_t type, status;
+	uint16_t tag;
+	uint32_t consumer;
+	uint32_t count, deliveries;
+	uint64_t id;
+	uint64_t left_us; /**< Not 0 if the one message is a job. */
+};

@@ -1,0 +1,554 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Writes requests to the ring. Messages are written in place into an open batch. Acks collect in
+ * their consumer until the next flush, so that acks do not interrupt a batch of messages.
+ */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+#include <model/job_meta.h>
+#include <model/job_output.h>
+#include <model/key.h>
+#include <model/record.h>
+
+#include "client_priv.h"
+
+static struct rp_span span_of(const char *text)
+{
+	return (struct rp_span){(const uint8_t *)text, text ? strlen(text) : 0};
+}
+
+static uint8_t *append(uint8_t *at, const void *data, size_t bytes)
+{
+	return bytes > 0 ? mempcpy(at, data, bytes) : at;
+}
+
+/* ---- The ring ---- */
+
+static void batch_close(struct rp_client *c)
+{
+	struct client_batch *b = &c->batch;
+
+	if (!b->queue)
+		return;
+	b->request->bytes = (uint32_t)(b->end - (uint8_t *)b->request);
+	b->request->arg = c->slots[b->request->tag].count = b->count;
+	c->head += shm_align(b->request->bytes);
+	b->queue = NULL;
+}
+
+/* Makes the records visible to the node. */
+static void ring_flush(struct rp_client *c)
+{
+	batch_close(c);
+	if (c->head == c->flushed_head)
+		return;
+	c->flushed_head = c->head;
+	atomic_store_explicit(&c->map.shared->request_head, c->head, memory_order_release);
+	client_wake_node(c, SHM_WAKE_RECORDS);
+}
+
+static uint64_t ring_space(const struct rp_client *c)
+{
+	return c->map.request_bytes - (c->head - c->tail);
+}
+
+/*
+ * Ends the open batch, and returns true if `bytes` bytes of records fit and a slot is free. A
+ * request without a result passes false for `needs_slot`.
+ */
+static bool ring_has_room(struct rp_client *c, uint64_t bytes, bool needs_slot)
+{
+	if (c->state != CLIENT_CONNECTED)
+		return false;
+	batch_close(c);
+	if (ring_space(c) < bytes + SHM_BATCH_BYTES_MAX)
+		c->tail = atomic_load_explicit(&c->map.shared->request_tail, memory_order_acquire);
+	return ring_space(c) >= shm_align(bytes) && (!needs_slot || c->used_count < CLIENT_SLOTS);
+}
+
+/* Notes that the program must get RP_CLIENT_WRITABLE, and returns -EAGAIN. */
+static RP_COLD int block(struct rp_client *c)
+{
+	if (c->state == CLIENT_CONNECTED)
+		ring_flush(c);
+	c->blocked = true;
+	c->blocked_at = c->state == CLIENT_CONNECTED ? c->tail + c->results : UINT64_MAX;
+	return -EAGAIN;
+}
+
+static struct shm_request *ring_next(const struct rp_client *c)
+{
+	return (struct shm_request *)(c->map.requests + (c->head & (c->map.request_bytes - 1)));
+}
+
+/* Appends a record for which the ring has room, and returns the address of its body. */
+static uint8_t *ring_append(struct rp_client *c, struct shm_request request, size_t body_bytes)
+{
+	struct shm_request *at = ring_next(c);
+
+	request.bytes = (uint32_t)(sizeof(request) + body_bytes);
+	*at = request;
+	c->head += shm_align(request.bytes);
+	return (uint8_t *)(at + 1);
+}
+
+/* Takes a free slot, and returns its tag. */
+static uint16_t slot_take(struct rp_client *c, enum rp_client_event_type result, uint32_t count)
+{
+	struct client_slot *slot = rp_list_entry(c->free_slots.next, struct client_slot, link);
+
+	rp_list_remove(&slot->link);
+	rp_list_push_back(&c->used_slots, &slot->link);
+	slot->number = result == RP_CLIENT_SETTLED ? 0 : c->next_number;
+	slot->count = count;
+	slot->result = result;
+	c->used_count++;
+	c->job_count += result == RP_CLIENT_JOB_DONE;
+	return (uint16_t)(slot - c->slots);
+}
+
+void client_slot_free(struct rp_client *c, struct client_slot *slot)
+{
+	rp_list_remove(&slot->link);
+	rp_list_push_front(&c->free_slots, &slot->link);
+	slot->count = 0;
+	c->used_count--;
+	c->job_count -= slot->result == RP_CLIENT_JOB_DONE;
+	c->results++;
+}
+
+uint32_t rp_client_pending(const struct rp_client *c)
+{
+	uint32_t count = c->used_count;
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &c->unsent)
+		count += rp_list_entry(n, struct rp_client_consumer, link)->ack_count > 0;
+	return count;
+}
+
+/* ---- Publishing ---- */
+
+struct rp_client_queue *rp_client_queue_open(struct rp_client *c, const char *name)
+{
+	struct rp_span text = span_of(name);
+	struct rp_client_queue *q;
+
+	if (!rp_queue_name_is_valid(text)) {
+		errno = EINVAL;
+		return NULL;
+	}
+	q = malloc(sizeof(*q) + text.length);
+	if (!q)
+		return NULL;
+	*q = (struct rp_client_queue){.client = c,
+		.number = c->queue_serial++ % shm_queue_numbers(text.length),
+		.name_bytes = (uint32_t)text.length};
+	memcpy(q->name, name, text.length);
+	rp_list_push_back(&c->queues, &q->link);
+	return q;
+}
+
+void rp_client_queue_close(struct rp_client_queue *q)
+{
+	if (!q)
+		return;
+	if (q->client->batch.queue == q)
+		batch_close(q->client);
+	if (q->client->named[q->number] == q)
+		q->client->named[q->number] = NULL;
+	rp_list_remove(&q->link);
+	free(q);
+}
+
+/* Starts a batch that has room for a message of `bytes` bytes. Returns 0 or -EAGAIN. */
+static RP_NOINLINE int batch_open(struct rp_client_queue *q, size_t bytes)
+{
+	struct rp_client *c = q->client;
+	bool named = c->named[q->number] == q;
+	size_t name_bytes = named ? 0 : shm_align(sizeof(struct shm_request) + q->name_bytes);
+	struct shm_request *request;
+
+	/* A full batch leaves at once, so that the node works while the program goes on writing. */
+	if (c->batch.queue == q)
+		ring_flush(c);
+	bytes += sizeof(*request);
+	if (!ring_has_room(c, name_bytes + bytes, true))
+		return block(c);
+	if (!named) {
+		const struct shm_request name = {.type = SHM_NAME_QUEUE, .target = q->number};
+
+		memcpy(ring_append(c, name, q->name_bytes), q->name, q->name_bytes);
+		c->named[q->number] = q;
+	}
+	request = ring_next(c);
+	*request = (struct shm_request){.type = SHM_PUBLISH,
+		.tag = slot_take(c, RP_CLIENT_CONFIRMED, 1),
+		.target = q->number};
+	c->batch = (struct client_batch){.queue = q,
+		.request = request,
+		.end = (uint8_t *)(request + 1),
+		.limit = (uint8_t *)request +
+			 RP_MAX(bytes, RP_MIN(ring_space(c), SHM_BATCH_BYTES_MAX))};
+	return 0;
+}
+
+static RP_INLINE int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
+	size_t value_bytes, void **value)
+{
+	struct rp_client *c = q->client;
+	struct client_batch *b = &c->batch;
+	size_t bytes = sizeof(struct shm_message) + key_bytes + value_bytes;
+	uint8_t *at;
+
+	if (key_bytes - 1 >= RP_MESSAGE_KEY_BYTES_MAX || memchr(key, '/', key_bytes))
+		return -EINVAL;
+	if (value_bytes > c->value_bytes_max)
+		return -EMSGSIZE;
+	if ((b->queue != q || b->count == SHM_BATCH_MESSAGES_MAX ||
+		    bytes > (size_t)(b->limit - b->end)) &&
+		batch_open(q, bytes) != 0)
+		return -EAGAIN;
+	at = b->end;
+	b->end += bytes;
+	b->count++;
+	*(struct shm_message *)at = (struct shm_message){
+		.value_bytes = (uint32_t)value_bytes, .key_bytes = (uint8_t)key_bytes};
+	*value = mempcpy(at + sizeof(struct shm_message), key, key_bytes);
+	return (int64_t)c->next_number++;
+}
+
+int64_t rp_client_reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
+	size_t value_bytes, void **value)
+{
+	return reserve(q, key, key_bytes, value_bytes, value);
+}
+
+int64_t rp_client_publish(struct rp_client_queue *q, const char *key, size_t key_bytes,
+	const void *value, size_t value_bytes)
+{
+	void *at;
+	int64_t number = reserve(q, key, key_bytes, value_bytes, &at);
+
+	if (number > 0)
+		append(at, value, value_bytes);
+	return number;
+}
+
+/* ---- Consumers ---- */
+
+static void consumer_set_state(struct rp_client_consumer *k, enum consumer_state state)
+{
+	struct rp_client *c = k->client;
+
+	k->state = state;
+	rp_list_unlink(&k->link);
+	if (state == CONSUMER_GONE) {
+		c->consumers[k->id % SHM_CONSUMERS_MAX] = NULL;
+		rp_list_push_back(&c->gone, &k->link);
+	} else if (state == CONSUMER_UNSENT || state == CONSUMER_LEAVING) {
+		rp_list_push_back(&c->unsent, &k->link);
+	}
+}
+
+/* Writes the consumer's acks. Returns false if the ring has no room. */
+static bool send_acks(struct rp_client_consumer *k)
+{
+	struct rp_client *c = k->client;
+	struct shm_request request = {.type = SHM_ACK, .target = k->id};
+	size_t bytes = k->range_count * sizeof(k->ranges[0]);
+
+	if (k->ack_count == 0)
+		return true;
+	if (!ring_has_room(c, sizeof(request) + bytes, true))
+		return false;
+	request.tag = slot_take(c, RP_CLIENT_SETTLED, k->ack_count);
+	memcpy(ring_append(c, request, bytes), k->ranges, bytes);
+	k->range_count = k->ack_count = 0;
+	return true;
+}
+
+/* Writes whatever a consumer has to send. Returns false if the ring has no room. */
+static bool consumer_flush(struct rp_client_consumer *k)
+{
+	struct shm_request request = {.target = k->id, .arg = k->name_bytes};
+	struct rp_client *c = k->client;
+
+	if (!send_acks(k))
+		return false;
+	if (k->state == CONSUMER_UNSENT) {
+		if (!ring_has_room(c, sizeof(request) + k->body_bytes, false))
+			return false;
+		request.type = SHM_SUBSCRIBE;
+		memcpy(ring_append(c, request, k->body_bytes), k->body, k->body_bytes);
+	} else if (k->state == CONSUMER_LEAVING) {
+		if (!ring_has_room(c, sizeof(request), false))
+			return false;
+		request.type = SHM_UNSUBSCRIBE;
+		ring_append(c, request, 0);
+	}
+	consumer_set_state(k, k->state == CONSUMER_LEAVING ? CONSUMER_GONE : CONSUMER_ACTIVE);
+	return true;
+}
+
+/* Writes the consumers' records in order. Returns false if some have to wait. */
+static bool consumers_flush(struct rp_client *c)
+{
+	while (!rp_list_empty(&c->unsent)) {
+		if (!consumer_flush(rp_list_entry(c->unsent.next, struct rp_client_consumer, link)))
+			return false;
+	}
+	return true;
+}
+
+int rp_client_flush(struct rp_client *c)
+{
+	bool done;
+
+	if (c->state != CLIENT_CONNECTED)
+		return 0;
+	done = consumers_flush(c);
+	ring_flush(c);
+	return done ? 0 : -EAGAIN;
+}
+
+/* Writes settings as in a consumer's record. Returns the length, or 0 if a setting is invalid. */
+static size_t settings_write(
+	const struct rp_client_subscription *s, char text[SHM_SETTINGS_BYTES_MAX])
+{
+	const char *match = s->match ? s->match : "", *cap = s->capabilities ? s->capabilities : "";
+	struct rp_consumer_record record, none = {0};
+	struct rp_record_fault fault;
+	/* A precision of 0 prints nothing for the value 0, and an empty value is the default. */
+	size_t length = (size_t)snprintf(text, SHM_SETTINGS_BYTES_MAX,
+		";prefetch=%.0u;match=%s;cap=%s", s->prefetch, match, cap);
+
+	if (length >= SHM_SETTINGS_BYTES_MAX || strchr(match, ';') || strchr(cap, ';') ||
+		rp_route_consumer_merge(&record, &none, text, length, &fault) != 0)
+		return 0;
+	return length;
+}
+
+static bool uuid_write(const uint8_t *given, uint8_t uuid[RP_UUID_BYTES])
+{
+	if (given) {
+		memcpy(uuid, given, RP_UUID_BYTES);
+		return true;
+	}
+	if (getrandom(uuid, RP_UUID_BYTES, 0) != RP_UUID_BYTES)
+		return false;
+	/* Mark the uuid as random (RFC 9562, section 5.4). */
+	uuid[6] = (uuid[6] & 0x0f) | 0x40;
+	uuid[8] = (uuid[8] & 0x3f) | 0x80;
+	return true;
+}
+
+struct rp_client_consumer *rp_client_subscribe(
+	struct rp_client *c, const char *name, const struct rp_client_subscription *settings)
+{
+	const struct rp_client_subscription s =
+		settings ? *settings : (struct rp_client_subscription){0};
+	struct rp_span queue = span_of(name);
+	char text[SHM_SETTINGS_BYTES_MAX];
+	size_t text_bytes = settings_write(&s, text);
+	size_t body_bytes = RP_UUID_BYTES + queue.length + text_bytes;
+	struct rp_client_consumer *k;
+	uint8_t uuid[RP_UUID_BYTES];
+
+	if (!rp_queue_name_is_valid(queue) || text_bytes == 0) {
+		errno = EINVAL;
+		return NULL;
+	}
+	for (unsigned i = 0; c->consumers[++c->consumer_serial % SHM_CONSUMERS_MAX]; i++) {
+		if (i == SHM_CONSUMERS_MAX) {
+			errno = ENOSPC;
+			return NULL;
+		}
+	}
+	if (!uuid_write(s.uuid, uuid) || !(k = malloc(sizeof(*k) + body_bytes)))
+		return NULL;
+	*k = (struct rp_client_consumer){.client = c,
+		.id = c->consumer_serial,
+		.ctx = s.ctx,
+		.name_bytes = (uint32_t)queue.length,
+		.body_bytes = (uint32_t)body_bytes};
+	append(append(append(k->body, uuid, sizeof(uuid)), name, queue.length), text, text_bytes);
+	rp_list_init(&k->link);
+	c->consumers[k->id % SHM_CONSUMERS_MAX] = k;
+	consumer_set_state(k, CONSUMER_UNSENT);
+	consumers_flush(c);
+	return k;
+}
+
+void rp_client_unsubscribe(struct rp_client_consumer *k)
+{
+	if (!k)
+		return;
+	consumer_set_state(k, k->state == CONSUMER_ACTIVE ? CONSUMER_LEAVING : CONSUMER_GONE);
+	consumers_flush(k->client);
+}
+
+void *rp_client_consumer_ctx(const struct rp_client_consumer *k)
+{
+	return k->ctx;
+}
+
+void client_consumer_end(struct rp_client_consumer *k)
+{
+	k->range_count = k->ack_count = 0;
+	consumer_set_state(k, CONSUMER_ENDED);
+}
+
+void client_requests_reset(struct rp_client *c)
+{
+	batch_close(c);
+	c->head = c->flushed_head = c->tail = 0;
+	c->blocked_at = UINT64_MAX;
+	memset(c->named, 0, sizeof(c->named));
+	for (unsigned i = 0; i < SHM_CONSUMERS_MAX; i++) {
+		struct rp_client_consumer *k = c->consumers[i];
+
+		if (!k || k->state == CONSUMER_ENDED)
+			continue;
+		k->range_count = k->ack_count = 0;
+		consumer_set_state(
+			k, k->state == CONSUMER_LEAVING ? CONSUMER_GONE : CONSUMER_UNSENT);
+	}
+}
+
+/* ---- Settling messages ---- */
+
+int rp_client_ack(struct rp_client_consumer *k, uint64_t id)
+{
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	if (k->ack_count - 1 < SHM_ACK_MESSAGES_MAX - 1 && id == k->next_id) {
+		k->ranges[k->range_count - 1].count++;
+	} else {
+		if ((k->range_count == SHM_ACK_RANGES_MAX ||
+			    k->ack_count == SHM_ACK_MESSAGES_MAX) &&
+			!send_acks(k))
+			return block(k->client);
+		k->ranges[k->range_count++] = (struct shm_range){id, 1};
+		if (rp_list_empty(&k->link))
+			rp_list_push_back(&k->client->unsent, &k->link);
+	}
+	k->next_id = id + 1;
+	k->ack_count++;
+	return 0;
+}
+
+static int requeue(struct rp_client_consumer *k, struct shm_request request, const char *reason)
+{
+	size_t bytes = reason ? strnlen(reason, SHM_REJECT_REASON_BYTES_MAX) : 0;
+	struct rp_client *c = k->client;
+
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	if (!ring_has_room(c, sizeof(request) + bytes, true))
+		return block(c);
+	request.target = k->id;
+	request.tag = slot_take(c, RP_CLIENT_SETTLED, 1);
+	append(ring_append(c, request, bytes), reason, bytes);
+	return 0;
+}
+
+int rp_client_retry(
+	struct rp_client_consumer *k, uint64_t id, uint32_t delay_ms, const char *reason)
+{
+	return requeue(
+		k, (struct shm_request){.type = SHM_RETRY, .arg = delay_ms, .id = id}, reason);
+}
+
+int rp_client_reject(struct rp_client_consumer *k, uint64_t id, const char *reason)
+{
+	return requeue(k, (struct shm_request){.type = SHM_REJECT, .id = id}, reason);
+}
+
+/* ---- Jobs ---- */
+
+int64_t rp_client_submit(struct rp_client *c, const struct rp_client_job *job)
+{
+	struct rp_span queue = span_of(job->queue), need = span_of(job->need);
+	const struct shm_job head = {.ttl_ms = job->ttl_ms,
+		.max_bytes = job->max_bytes,
+		.need_bytes = (uint16_t)need.length,
+		.queue_bytes = (uint8_t)queue.length,
+		.fail_fast = job->fail_fast,
+		.has_priority = job->has_priority,
+		.priority = job->priority};
+	size_t bytes = sizeof(head) + queue.length + need.length + job->data_bytes;
+	struct shm_request request = {.type = SHM_SUBMIT};
+	uint8_t *at;
+
+	if (!rp_queue_name_is_valid(queue) || job->ttl_ms == 0 ||
+		need.length > RP_PROCESS_NEED_BYTES_MAX + RP_PROCESS_NEEDS_MAX)
+		return -EINVAL;
+	if (job->data_bytes > c->value_bytes_max)
+		return -EMSGSIZE;
+	if (!ring_has_room(c, sizeof(request) + bytes, true) || c->job_count == CLIENT_JOBS_MAX)
+		return block(c);
+	request.tag = slot_take(c, RP_CLIENT_JOB_DONE, 1);
+	at = append(ring_append(c, request, bytes), &head, sizeof(head));
+	at = append(append(at, queue.data, queue.length), need.data, need.length);
+	append(at, job->data, job->data_bytes);
+	return (int64_t)c->next_number++;
+}
+
+int rp_client_cancel(struct rp_client *c, uint64_t job)
+{
+	struct rp_list *n;
+
+	if (c->state != CLIENT_CONNECTED)
+		return 0;
+	rp_list_foreach (n, &c->used_slots) {
+		const struct client_slot *slot = rp_list_entry(n, struct client_slot, link);
+
+		if (slot->result != RP_CLIENT_JOB_DONE || slot->number != job)
+			continue;
+		if (!ring_has_room(c, sizeof(struct shm_request), false))
+			return block(c);
+		ring_append(c,
+			(struct shm_request){
+				.type = SHM_CANCEL, .tag = (uint16_t)(slot - c->slots)},
+			0);
+		break;
+	}
+	return 0;
+}
+
+int64_t rp_client_respond(
+	struct rp_client_consumer *k, uint64_t id, const void *data, size_t data_bytes, bool last)
+{
+	struct shm_request request = {.type = SHM_RESPOND, .target = k->id, .arg = last, .id = id};
+	struct rp_client *c = k->client;
+	int64_t number;
+	size_t bytes;
+	char *chunk;
+
+	if (k->state != CONSUMER_ACTIVE)
+		return -ENOTCONN;
+	if (data_bytes > c->value_bytes_max)
+		return -EMSGSIZE;
+	/* A requester on the etcd API expects JSON. Only a last chunk may lack the data. */
+	if (data_bytes == 0)
+		data = last ? NULL : "";
+	chunk = rp_output_write((struct rp_span){data, data_bytes}, last, &bytes);
+	if (bytes > c->value_bytes_max) {
+		number = -EMSGSIZE;
+	} else if (!ring_has_room(c, sizeof(request) + bytes, true)) {
+		number = block(c);
+	} else {
+		request.tag = slot_take(c, RP_CLIENT_CONFIRMED, 1);
+		memcpy(ring_append(c, request, bytes), chunk, bytes);
+		number = (int64_t)c->next_number++;
+	}
+	free(chunk);
+	return number;
+}

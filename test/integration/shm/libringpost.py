@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Calls libringpost.so from Python, for tests. Set LIBRINGPOST to the library's path."""
+import collections
+import ctypes as c
+import errno
+import os
+import time
+
+WAIT_S = 60
+TYPES = "MESSAGE CONFIRMED SETTLED REVOKED ENDED JOB_OUTPUT JOB_DONE WRITABLE DISCONNECTED CONNECTED".split()
+Event = collections.namedtuple("Event", "type status id count consumer key value left_us reason")
+
+
+def struct(*fields):
+    return type("Struct", (c.Structure,), {"_fields_": [(name, kind) for names, kind in fields for name in names.split()]})
+
+
+Options = struct(("path user password token main_queue", c.c_char_p), ("timeout_ms", c.c_uint32))
+RawEvent = struct(("type status", c.c_int), ("id", c.c_uint64), ("count key_bytes", c.c_uint32),
+                  ("consumer key value", c.c_void_p), ("value_bytes", c.c_size_t), ("left_us", c.c_uint64),
+                  ("reason", c.c_char_p))
+Subscription = struct(("prefetch", c.c_uint32), ("match capabilities uuid", c.c_char_p), ("ctx", c.c_void_p))
+Job = struct(("queue data", c.c_char_p), ("data_bytes", c.c_size_t), ("ttl_ms", c.c_uint64), ("max_bytes", c.c_uint32),
+             ("need", c.c_char_p), ("fail_fast has_priority", c.c_bool), ("priority", c.c_uint8))
+
+P, TEXT, SIZE, U64, I64 = c.c_void_p, c.c_char_p, c.c_size_t, c.c_uint64, c.c_int64
+library = c.CDLL(os.environ["LIBRINGPOST"], use_errno=True)
+api = type("Api", (), {})
+for function, (result, *arguments) in {
+    "connect": (P, P, TEXT, SIZE), "close": (None, P), "flush": (c.c_int, P), "pending": (c.c_uint32, P),
+    "poll": (c.c_int, P, P, c.c_uint, c.c_int), "fd": (c.c_int, P), "status_name": (TEXT, c.c_int),
+    "queue_open": (P, P, TEXT), "publish": (I64, P, TEXT, SIZE, TEXT, SIZE), "reserve": (I64, P, TEXT, SIZE, SIZE, P),
+    "subscribe": (P, P, TEXT, P), "unsubscribe": (None, P), "ack": (c.c_int, P, U64),
+    "retry": (c.c_int, P, U64, c.c_uint32, TEXT), "reject": (c.c_int, P, U64, TEXT), "submit": (I64, P, P),
+    "cancel": (c.c_int, P, U64), "respond": (I64, P, U64, TEXT, SIZE, c.c_bool),
+}.items():
+    setattr(api, function, getattr(library, "rp_client_" + function))
+    getattr(api, function).restype, getattr(api, function).argtypes = result, arguments
+
+
+def raw(value):
+    return value.encode() if isinstance(value, str) else value
+
+
+def filled(kind, **fields):
+    return c.byref(kind(**{name: raw(value) for name, value in fields.items()}))
+
+
+class Client:
+    """A connection. Events that a test has not asked for yet wait in `events`."""
+
+    def __init__(self, path, **options):
+        error = c.create_string_buffer(512)
+        self.handle = api.connect(filled(Options, path=path, **{"timeout_ms": WAIT_S * 1000, **options}), error, len(error))
+        if not self.handle:
+            raise OSError(c.get_errno(), error.value.decode())
+        self.array, self.events, self.queues = (RawEvent * 100)(), [], {}
+
+    def close(self):
+        api.close(self.handle)
+
+    def poll(self, timeout_ms=0):
+        count = max(api.poll(self.handle, self.array, len(self.array), timeout_ms), 0)
+        self.events += [Event(TYPES[e.type], api.status_name(e.status).decode(), e.id, e.count, e.consumer,
+                              c.string_at(e.key, e.key_bytes) if e.key else None,
+                              c.string_at(e.value, e.value_bytes) if e.value else None, e.left_us, e.reason.decode())
+                        for e in self.array[:count]]
+        return count
+
+    def take(self, kind, status="OK", **wanted):
+        """Waits for the first event of a type, and checks its fields. A lost wakeup fails the test."""
+        start = 0
+        while not (found := next((i for i in range(start, len(self.events)) if self.events[i].type == kind), -1) + 1):
+            start, began = len(self.events), time.monotonic()
+            self.poll(WAIT_S * 1000)
+            assert time.monotonic() - began < WAIT_S, f"no {kind} event; the others are {self.events[:10]}"
+        event = self.events.pop(found - 1)
+        assert event.status == status and all(getattr(event, k) == v for k, v in wanted.items()), (str(event)[:400], wanted)
+        return event
+
+    def queue(self, name):
+        if name not in self.queues:
+            self.queues[name] = api.queue_open(self.handle, raw(name))
+        return self.queues[name]
+
+    def try_publish(self, queue, value, key="k"):
+        return api.publish(self.queue(queue), raw(key), len(key), raw(value), len(raw(value)))
+
+    def repeat(self, request):
+        while (result := request()) == -errno.EAGAIN:
+            self.take("WRITABLE")
+        assert result >= 0, errno.errorcode[-result]
+        return result
+
+    def publish(self, queue, value, key="k"):
+        return self.repeat(lambda: self.try_publish(queue, value, key))
+
+    def put(self, queue, value, key="k", status="OK"):
+        """Publishes one message, and waits for its result."""
+        return self.take("CONFIRMED", status, id=self.publish(queue, value, key), count=1)
+
+    def subscribe(self, queue, **settings):
+        consumer = api.subscribe(self.handle, raw(queue), filled(Subscription, **settings))
+        assert consumer, errno.errorcode[c.get_errno()]
+        api.flush(self.handle)
+        return consumer
+
+    def ack(self, message, status="OK"):
+        assert api.ack(message.consumer, message.id) == 0
+        self.take("SETTLED", status, count=1)
+
+    def submit(self, queue, data, ttl_ms=600000, **fields):
+        job = filled(Job, queue=queue, data=data, data_bytes=len(raw(data)), ttl_ms=ttl_ms, **fields)
+        number = self.repeat(lambda: api.submit(self.handle, job))
+        api.flush(self.handle)
+        return number
+
+    def respond(self, job, data, last=False, status="OK"):
+        number = self.repeat(lambda: api.respond(job.consumer, job.id, raw(data), len(raw(data)), last))
+        self.take("CONFIRMED", status, id=number)
