@@ -65,6 +65,12 @@ dep_curl = dependency('libcurl')
 dep_pq = dependency('libpq')
 dep_yaml = dependency('yaml-0.1')
 dep_threads = dependency('threads')
+dep_lmdb = dependency('lmdb')
+# Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge.
+dep_libraft = dependency('raft', version: '>= 0.22.1', required: get_option('raft'))
+if not dep_libraft.found()
+	warning('building without libraft 0.22.1, so the option data_dir will be refused; Debian 12 has the library in bookworm-backports')
+endif
 # libxcrypt provides bcrypt for passwords.
 dep_crypt = cc.find_library('crypt')
 # Debian's mbedtls 2.28 has no pkg-config file.
@@ -84,7 +90,7 @@ lib_folders = [
 	'model', 'client',
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
-	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
+	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
 	'queue',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services', 'api/nats', 'api/shm',
 	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',

@@ -53,6 +53,40 @@ packages_install() {
 	rm -f "$log"
 }
 
+# libraft_install: installs libraft 0.22.1 on Debian 12, whose own version is too old. The package comes from
+# bookworm-backports at the mirror that apt already uses, and apt's configuration does not change. A failure is not
+# fatal, because Ringpost also builds without Raft mode.
+libraft_install() {
+	local mirror folder options without='this build will have no Raft mode, and will refuse data_dir'
+	! pkg-config --atleast-version=0.22.1 raft 2>/dev/null || return 0
+	if [ "$(. /etc/os-release && echo "${VERSION_CODENAME:-}")" != bookworm ] || [ "$(id -u)" != 0 ]; then
+		say "libraft 0.22.1 is missing (Debian 12 has libraft-dev in bookworm-backports); $without"
+		return 0
+	fi
+	mirror=$(debian_mirror)
+	[ -n "$mirror" ] || { apt-get update -q >/dev/null 2>&1 && mirror=$(debian_mirror); } || true
+	folder=$(mktemp -d)
+	chmod 755 "$folder"
+	mkdir -p "$folder/lists/partial" "$folder/none"
+	# The release itself supplies the packages that libraft depends on.
+	printf 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n' \
+		"$mirror" bookworm "$mirror" bookworm-backports >"$folder/sources.list"
+	options=(-q -o "Dir::Etc::sourcelist=$folder/sources.list" -o "Dir::Etc::sourceparts=$folder/none"
+		-o "Dir::State::lists=$folder/lists")
+	say "installing libraft-dev and libraft0 from bookworm-backports at ${mirror:-no known mirror}"
+	if ! { apt-get "${options[@]}" update && DEBIAN_FRONTEND=noninteractive apt-get "${options[@]}" install -y \
+		--no-install-recommends libraft-dev/bookworm-backports libraft0/bookworm-backports; } >"$folder/log" 2>&1 </dev/null; then
+		tail -n 5 "$folder/log" >&2
+		say "libraft could not be installed; $without"
+	fi
+	rm -rf "$folder"
+}
+
+debian_mirror() {
+	# shellcheck disable=SC2016
+	apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p
+}
+
 # The counts are of 2 MiB pages. /proc/sys/vm/nr_hugepages counts the default size, which may be 1 GiB.
 hugepages_dir=/sys/kernel/mm/hugepages/hugepages-2048kB
 nr_hugepages=$hugepages_dir/nr_hugepages

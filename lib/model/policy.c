@@ -306,6 +306,20 @@ bool rp_policy_is_local(const struct rp_policy *p, struct rp_span key, struct rp
 	return false;
 }
 
+bool rp_policy_is_confined(const struct rp_policy *p, struct rp_span key, struct rp_span end)
+{
+	struct range asked = {key, end};
+
+	if (end.length == 0)
+		return !rp_policy_may_leave(p, key, false);
+	if (end.length == 1 && end.data[0] == 0)
+		asked.end.length = 0;
+	for (unsigned i = 0; i < p->zone.count; i++)
+		if (is_inside(&asked, &p->zone.items[i]))
+			return true;
+	return rp_policy_is_local(p, key, end);
+}
+
 bool rp_policy_limits_calls(const struct rp_policy *p)
 {
 	return p->local_only.count + p->readonly.count > 0;

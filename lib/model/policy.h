@@ -103,6 +103,9 @@ bool rp_policy_queue_may_leave(const struct rp_policy *p, struct rp_span name, b
 /** Returns true if no key in [key, end) is ever replicated. `end` is as in rp_policy_check(). */
 bool rp_policy_is_local(const struct rp_policy *p, struct rp_span key, struct rp_span end);
 
+/** Returns true if local_prefix or zone_prefix keeps every key in [key, end) from some nodes. */
+bool rp_policy_is_confined(const struct rp_policy *p, struct rp_span key, struct rp_span end);
+
 /**
  * Returns true if local_only_prefix or readonly_prefix is set, so that rp_policy_check() can refuse
  * a request.

@@ -123,10 +123,10 @@ def single_node(binaries):
             assert next_result(stream)["events"][0]["kv"]["value"] == b64("seen")
         before = a.revision()
         a.stop()
-        for flag in ("--data-dir=data", "--initial-cluster=a=http://127.0.0.1:2380"):
-            r = subprocess.run([f"{c.bin}/ringpostd/ringpostd", "--config", "config.yml", flag], cwd=a.dir,
-                               capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-            assert r.returncode != 0 and "this version cannot" in r.stderr, r
+        r = subprocess.run([f"{c.bin}/ringpostd/ringpostd", "--config", "config.yml",
+                            "--initial-cluster=a=http://127.0.0.1:2380"], cwd=a.dir,
+                           capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        assert r.returncode != 0 and "set data_dir" in r.stderr, r
         a.start()
         wait_until("the node is ready again", DEADLINE_S, a.ready)
         assert before < a.revision() < 10**14

@@ -6,6 +6,7 @@ subdir('load')
 subdir('shm')
 subdir('limits')
 subdir('embed')
+subdir('raft')
 
 # These tests run real nodes and drive them with etcdctl.
 foreach name, args : {'memif': ['memif'], 'vhost': ['vhost'], 'none': ['none'], 'shards': ['vhost', '4']}

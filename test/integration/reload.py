@@ -150,7 +150,9 @@ ELSEWHERE = {
     **{f"tls.{n}": "tls(), and a file is read at once" for n in (
         "cert_file", "key_file", "ca_file", "crl_file", "cipher_suites", "client_cert_auth", "peer_cert_file",
         "peer_key_file", "peer_ca_file")},
-    "data_dir": "conf/golden: every value but the default is refused",
+    **{n: "integration/raft, and unit/node/conf/reload" for n in (
+        "data_dir", "listen_peer_urls", "initial_cluster", "initial_cluster_state", "initial_cluster_token",
+        "force_new_cluster", "heartbeat_interval", "snapshot_count")},
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/auth/required",
 }

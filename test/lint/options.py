@@ -9,9 +9,10 @@ import tree
 THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": "rp_conf_message_bytes",
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
+           "listen_peer_urls": "rp_conf_peer_listener",
            "log_level": "rp_conf_levels_use", "log_levels": "rp_conf_levels_use"}
 
-REFUSED = {"data_dir", "durability"}
+REFUSED = {"durability"}
 
 # Search only the folders that use the configuration, because other structs have fields of the same names.
 HOLDERS = ("embed", "control", "admin", "ringpostd")

@@ -13,7 +13,7 @@ groups:
         expr: etcd_server_has_leader{job="ringpost"} == 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} refuses writes because it has not finished its first sync"}
+        annotations: {summary: "{{ $labels.instance }} refuses writes because it has no Raft leader, or has not finished its first sync"}
       - alert: RingpostMessagesUnaccounted
         # in - delivered - passed on - reasons - stored must be 0; see docs/how-to/monitoring.md
         expr: |
@@ -38,6 +38,25 @@ groups:
             - ringpost_queue_messages)) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot account for {{ $value }} messages, which is a bug in Ringpost"}
+      - alert: RingpostNoLeader
+        expr: ringpost_health_condition{condition="no_leader"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} knows no Raft leader; start or reconnect a majority of the members"}
+      - alert: RingpostDiskFull
+        expr: ringpost_health_condition{condition="disk_full"} > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot write to data_dir; free space there"}
+      - alert: RingpostDiskNearlyFull
+        expr: ringpost_raft_disk_free_bytes < 1e9
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has less than 1 GB free for data_dir"}
+      - alert: RingpostSlowDisk
+        expr: ringpost_health_condition{condition="slow_disk"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "Writes to the Raft log of {{ $labels.instance }} take more than 500 ms; give data_dir a faster disk"}
       - alert: RingpostIsolated
         expr: ringpost_health_condition{condition="isolated"} > 0
         for: 30s

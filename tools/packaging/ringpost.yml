@@ -1,6 +1,6 @@
 # Configuration of ringpost.service.
 #
-# With nothing set, the service runs one node on localhost:2379 and needs no NIC and no hugepages.
+# With this file as it is, the service runs one node on localhost:2379 and needs no NIC and no hugepages.
 # ringpostd(8) lists every option. /usr/share/doc/ringpost/how-to/nics.md shows how to link two hosts.
 #
 #   ringpostd --config /etc/ringpost/ringpost.yml --check-config    checks this file
@@ -14,20 +14,19 @@
 ## The name of this node in member lists.
 #name: host-a
 
-## The identity of this node. Give every node its own UUID, and keep it:
-##   cat /proc/sys/kernel/random/uuid
-#node: 0b6f1c1e-5a0d-4c58-9d0e-7f3a2b1c4d5e
+## Keys, leases and users are stored here and replicated by Raft. Queued messages stay in memory.
+## Without this option, the node uses broadcast mode; see /usr/share/doc/ringpost/how-to/cluster.md.
+data_dir: /var/lib/ringpost
 
-## The identity of the cluster, which is the same on all nodes.
-#cluster: 7d2e8a40-3c6d-4e9f-8a77-1b0c525f0e4a
-
-## The address for clients and for the control traffic of peers. It belongs to a NIC of the kernel.
+## The address for clients. It belongs to a NIC of the kernel.
 #listen_client_urls: http://192.0.2.1:2379
 
-## The client addresses of all nodes, including this node.
-#initial_advertise_peer_urls:
-#  - http://192.0.2.1:2379
-#  - http://192.0.2.2:2379
+## The names and peer addresses of all nodes, including this node. The list matters only while
+## data_dir is empty, so a node that has run alone needs an empty data_dir to found a cluster.
+#initial_cluster:
+#  - host-a=http://192.0.2.1:2380
+#  - host-b=http://192.0.2.2:2380
+#  - host-c=http://192.0.2.3:2380
 
 ## The socket for programs on this host that use libringpost. Every account may connect, and logs in
 ## as on a client URL.

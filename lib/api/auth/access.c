@@ -135,8 +135,11 @@ int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t
 	struct lease_check l = {
 		.auth = auth, .caller = caller, .access = access, .message = message};
 
-	if ((auth->enabled || rp_auth_policy_is_active(auth)) && lease != 0)
-		rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);
+	if ((!auth->enabled && !rp_auth_policy_is_active(auth)) || lease == 0)
+		return RP_GRPC_OK;
+	rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);
+	if (auth->rpc->backend->consensus)
+		rp_kv_lease_keys(rp_rpc_queue_store(auth->rpc), lease, lease_check_key, &l);
 	return l.code;
 }
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/fnv.h>
 
 #include "service_priv.h"
 
@@ -118,6 +119,7 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST);
 	if (!hash)
 		return -EIO;
+	auth->root_digest = rp_fnv1a(RP_FNV1A_BASIS, root_password, strlen(root_password));
 	auth_store_enforce(auth, hash);
 	free(hash);
 	return 1;
@@ -143,6 +145,7 @@ void rp_auth_destroy(struct rp_auth *auth)
 	auth_hasher_free(auth->hasher);
 	auth_tokens_clear(auth);
 	rp_hmap_free(&auth->tokens);
+	rp_hmap_free(&auth->held);
 	auth_store_free(auth);
 	auth_jwt_free(auth->jwt);
 	rp_arena_free(&auth->backend_arena);

@@ -20,6 +20,7 @@
  *   login.c        the logins of the protocols that end on the shards
  *   log.c          the rate-limited log of refusals
  *   interceptor.c  the checks in front of every method
+ *   barrier.c      in Raft mode, waiting for a current store before those checks
  *   service_priv.h describes the files of the etcd Auth service
  *
  * All functions run on the control thread.
@@ -142,6 +143,11 @@ struct rp_auth {
 	uint64_t token_last;
 	struct auth_jwt *jwt; /**< The JWT keys; NULL if the node issues simple tokens. */
 	struct auth_hasher *hasher;
+	/** The requests that wait for a current store, by the address of their gRPC call. */
+	struct rp_hmap held;
+	/** A digest of the password behind `root_hash`. Unlike the hash, it is equal on all nodes.
+	 */
+	uint64_t root_digest;
 	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
 	struct rp_list logins;	    /**< The logins that have succeeded (struct rp_login). */
 	/** The number of logins in the mailbox. Any thread may change this field. */

@@ -14,7 +14,7 @@
 #include <base/util/protobuf.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "auth_priv.h"
+#include "barrier_priv.h"
 
 /* The largest request that the node decodes for a caller who has not logged in. */
 #define ANONYMOUS_REQUEST_BYTES 8192
@@ -42,6 +42,7 @@ struct method {
 	void *ctx;
 	enum rp_grpc_kind kind;
 	enum rp_rpc_access access;
+	enum auth_wait wait;
 	bool small;
 	bool peers_only;
 };
@@ -237,14 +238,26 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 		m->ops->on_start(call, m->ctx);
 }
 
+static void dispatch(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct method *m = ctx;
+
+	if (!access_refused(m->ic->auth, call, m->access, data, length))
+		m->ops->on_message(call, data, length, m->ctx);
+}
+
 static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	const struct method *m = ctx;
 
 	if (m->kind != RP_GRPC_BIDI && version_refused(call))
 		return;
-	if (!access_refused(m->ic->auth, call, m->access, data, length))
-		m->ops->on_message(call, data, length, m->ctx);
+	if (m->access == RP_RPC_ACCESS_STATUS &&
+		rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)))
+		reply_with_ids(m->ic->auth, call);
+	else if (!auth_barrier_holds(
+			 m->ic->auth, m->wait, call, (struct rp_span){data, length}, dispatch, ctx))
+		dispatch(call, data, length, ctx);
 }
 
 static void on_half_close(struct rp_grpc_call *call, void *ctx)
@@ -259,7 +272,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 {
 	const struct method *m = ctx;
 
-	if (m->ops->on_cancel)
+	if (!auth_barrier_cancel(m->ic->auth, call) && m->ops->on_cancel)
 		m->ops->on_cancel(call, why, m->ctx);
 }
 
@@ -310,6 +323,7 @@ static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *
 			.ctx = service->ctx,
 			.kind = m->kind,
 			.access = m->auth,
+			.wait = auth_wait_of(m->path),
 			.small = m->small,
 			.peers_only = service->peers_only};
 		ic->registered[at] = (struct rp_grpc_method){.path = m->path,

@@ -16,22 +16,26 @@
 
 AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 {
+	const struct rp_api_backend *b = auth->rpc->backend;
 	struct auth_user *root = auth_user_find(auth, AUTH_ROOT);
+	const char *refusal = b->consensus ? b->consensus->auth_refusal(b->ctx)
+			      : b->has_peers && b->has_peers(b->ctx) ? AUTH_TEXT_CLUSTER
+								     : NULL;
 	struct auth_change d;
 
 	if (auth->enabled) {
 		auth_change_none(c);
-	} else if (auth->rpc->backend->has_peers &&
-		   auth->rpc->backend->has_peers(auth->rpc->backend->ctx)) {
-		auth_refuse(c, AUTH_TEXT_CLUSTER);
+	} else if (refusal) {
+		auth_refuse(c, refusal);
 	} else if (!root) {
 		auth_refuse(c, AUTH_TEXT_NO_ROOT);
 	} else if (!auth_user_has_role(root, AUTH_ROOT)) {
 		auth_refuse(c, AUTH_TEXT_NO_ROOT_ROLE);
 	} else {
-		RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
-			"auth: a restart of this node will turn auth off and forget all users; set "
-			"auth.required and auth.root_password_file to start with auth on");
+		if (!b->consensus)
+			RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
+				"auth: a restart of this node will turn auth off and forget all users; set "
+				"auth.required and auth.root_password_file to start with auth on");
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		auth_change_add(&d, "enabled", (struct rp_span){0})->type = RP_KV_SYSTEM_PUT;
 		auth_change_propose(&d, false, "enabled auth");

@@ -6,6 +6,9 @@
  * A simple token is a random string that only this node knows, and expires after a period without
  * use. A JWT is self-contained (jwt.c), and is kept in the table only so that its signature is
  * verified once.
+ *
+ * In a Raft cluster, a simple token also names its user and its time of issue, and ends with a MAC
+ * under the cluster secret. Another member accepts such a token during one TTL after that time.
  */
 
 #include <inttypes.h>
@@ -14,6 +17,8 @@
 #include <string.h>
 #include <sys/random.h>
 #include <time.h>
+
+#include <mbedtls/md.h>
 
 #include <authpb/auth.pb-c.h>
 #include <base/util/assert.h>
@@ -124,9 +129,83 @@ static uint64_t wall_s(void)
 	return (uint64_t)ts.tv_sec;
 }
 
+/* ---- tokens that all members accept: LETTERS.NUMBER.TIME.USER.MAC, with the last two in hex ----
+ */
+
+#define MAC_BYTES 32
+#define SHARED_TOKEN_BYTES (LETTERS + 64 + 2 * RP_API_USER_BYTES_MAX + 2 * MAC_BYTES)
+
+static struct rp_span cluster_secret(const struct rp_auth *auth)
+{
+	const struct rp_api_backend *b = auth->rpc->backend;
+
+	return b->consensus ? b->consensus->secret(b->ctx) : (struct rp_span){0};
+}
+
+static size_t hex_append(char *text, size_t length, const uint8_t *bytes, size_t count)
+{
+	text[length++] = '.';
+	for (size_t i = 0; i < count; i++)
+		length += (size_t)sprintf(text + length, "%02x", bytes[i]);
+	return length;
+}
+
+/* Appends the MAC to the first `length` bytes of a token. A new password changes the MAC. */
+static size_t mac_append(
+	const struct rp_auth *auth, const struct auth_user *u, char *text, size_t length)
+{
+	bool enforced = auth->root_hash && u == auth_user_find(auth, AUTH_ROOT);
+	struct rp_span secret = cluster_secret(auth);
+	char input[SHARED_TOKEN_BYTES + 64];
+	uint8_t mac[MAC_BYTES];
+	int n = snprintf(input, sizeof(input), "ringpost token 1 %" PRIx64 " %" PRIx64 " %.*s",
+		auth->rpc->config.cluster_id, enforced ? auth->root_digest : u->password_id,
+		(int)length, text);
+
+	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret.data,
+			  secret.length, (uint8_t *)input, (size_t)n, mac) == 0);
+	return hex_append(text, length, mac, sizeof(mac));
+}
+
+/* Verifies a token of another member. Returns the new table entry, or NULL. */
+static struct auth_token *token_check_shared(struct rp_auth *auth, const char *text, size_t length)
+{
+	char copy[SHARED_TOKEN_BYTES], name[RP_API_USER_BYTES_MAX + 1] = "";
+	const struct auth_user *u;
+	struct auth_token *t;
+	unsigned differ = 0;
+	uint64_t issued_s;
+	int at = 0;
+
+	if (cluster_secret(auth).length == 0 || length >= sizeof(copy))
+		return NULL;
+	snprintf(copy, sizeof(copy), "%.*s", (int)length, text);
+	if (sscanf(copy, "%*[a-zA-Z].%*[0-9].%12" SCNu64 ".%n", &issued_s, &at) != 1 || at == 0)
+		return NULL;
+	for (size_t i = 0; i < RP_API_USER_BYTES_MAX && strspn(copy + at, "0123456789abcdef") >= 2;
+		i++, at += 2)
+		sscanf(copy + at, "%2hhx", (unsigned char *)&name[i]);
+	u = auth_user_find(auth, name);
+	if (!u || (size_t)at + 1 + 2 * MAC_BYTES != length ||
+		wall_s() > issued_s + ttl_ns(auth) / RP_NS_PER_S)
+		return NULL;
+	mac_append(auth, u, copy, (size_t)at);
+	for (size_t i = 0; i < length; i++)
+		differ |= (unsigned)(copy[i] ^ text[i]);
+	if (differ != 0)
+		return NULL;
+	t = token_add(auth, text, length, name);
+	t->password_id = u->password_id;
+	t->expiry_ns = rp_rpc_now_ns(auth->rpc) + ttl_ns(auth);
+	t->revision = auth->revision;
+	return t;
+}
+
+/* ---- issuing ---- */
+
 char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 {
-	char text[LETTERS + 32], name[RP_API_USER_BYTES_MAX + 1];
+	char text[SHARED_TOKEN_BYTES], name[RP_API_USER_BYTES_MAX + 1];
 	uint8_t random[LETTERS];
 	struct auth_token *t;
 	int n;
@@ -148,7 +227,13 @@ char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 	}
 	n = snprintf(text + LETTERS, sizeof(text) - LETTERS, ".%" PRIu64,
 		(uint64_t)rp_kv_revision(auth->rpc->kv) + auth->token_last++);
-	t = token_add(auth, text, LETTERS + (size_t)n, name);
+	if (cluster_secret(auth).length > 0) {
+		size_t length = LETTERS + (size_t)n;
+
+		length += (size_t)sprintf(text + length, ".%" PRIu64, wall_s());
+		mac_append(auth, u, text, hex_append(text, length, (uint8_t *)name, strlen(name)));
+	}
+	t = token_add(auth, text, strlen(text), name);
 	t->password_id = u->password_id;
 	t->expiry_ns = rp_rpc_now_ns(auth->rpc) + ttl_ns(auth);
 	return strdup(text);
@@ -198,7 +283,8 @@ struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size
 		t = NULL;
 	}
 	if (!t)
-		return auth->jwt ? token_check_jwt(auth, text, length) : NULL;
+		return auth->jwt ? token_check_jwt(auth, text, length)
+				 : token_check_shared(auth, text, length);
 	rp_list_unlink(&t->link);
 	rp_list_push_back(&auth->by_use, &t->link);
 	if (t->jwt)

@@ -6,6 +6,7 @@
  */
 
 #include <api/etcd/broadcast.h>
+#include <api/rpc/consensus.h>
 
 #define REASON                                                                                     \
 	" in a broadcast cluster: the nodes do not agree on revisions, so two clients could both " \
@@ -50,6 +51,8 @@ const char *etcd_broadcast_txn_refusal(
 bool etcd_broadcast_revision_is_foreign(
 	const struct rp_api_backend *backend, const struct rp_kv *kv, int64_t start_revision)
 {
+	if (backend->consensus && kv != backend->consensus->second)
+		return false;
 	return start_revision > rp_kv_revision(kv) + 1 && backend->has_peers &&
 	       backend->has_peers(backend->ctx);
 }

@@ -7,10 +7,18 @@
  */
 #include <stdlib.h>
 #include <string.h>
+#include <sys/random.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "etcd_priv.h"
+
+/* A change of the members that waits for the Raft cluster. */
+struct member_call {
+	struct rp_call base;
+	struct rp_etcd_service *e;
+	struct rp_api_command command;
+};
 
 /* Builds a Member message in the arena. The strings stay owned by `member`. */
 static Etcdserverpb__Member *member_new(struct rp_arena *a, const struct rp_api_member *member)
@@ -137,6 +145,51 @@ static bool urls_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, c
 	return true;
 }
 
+/* Completes a change of the members that the cluster has applied. */
+static void change_done(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct member_call *c = ctx;
+	struct rp_arena *a = &c->base.arena;
+	Etcdserverpb__MemberAddResponse added = ETCDSERVERPB__MEMBER_ADD_RESPONSE__INIT;
+	/* The responses to MemberRemove, MemberUpdate and MemberPromote have the same fields. */
+	Etcdserverpb__MemberRemoveResponse m = ETCDSERVERPB__MEMBER_REMOVE_RESPONSE__INIT;
+
+	if (status != RP_GRPC_OK) {
+		rp_call_fail(&c->base, status, message);
+		return;
+	}
+	added.header = m.header = rp_rpc_header_new(a, c->e->rpc, 0);
+	added.members = m.members = members_new(c->e, a, &m.n_members);
+	added.n_members = m.n_members;
+	for (size_t i = 0; i < m.n_members; i++)
+		if (m.members[i]->id == c->command.member)
+			added.member = m.members[i];
+	rp_call_reply(&c->base, c->command.type == RP_API_MEMBER_ADD ? &added.base : &m.base);
+}
+
+/* Proposes a change of the members in Raft mode. Takes ownership of `request`. */
+static void change_propose(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	ProtobufCMessage *request, struct rp_api_command command)
+{
+	static const struct rp_call_type type = {.bytes = sizeof(struct member_call)};
+	bool adds = command.type == RP_API_MEMBER_ADD;
+	struct member_call *c;
+
+	if ((adds || command.type == RP_API_MEMBER_UPDATE) &&
+		urls_refused(e, call, command.urls, command.url_count, command.member)) {
+		rp_rpc_message_free(request);
+		return;
+	}
+	while (adds && command.member == 0)
+		(void)!getrandom(&command.member, sizeof(command.member), 0);
+	c = rp_call_new(e->rpc, call, &type, request);
+	if (!c)
+		return;
+	c->e = e;
+	c->command = command;
+	e->backend->consensus->command(e->backend->ctx, &command, change_done, c);
+}
+
 static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const Etcdserverpb__MemberAddRequest *r)
 {
@@ -179,6 +232,12 @@ static void on_member_add(struct rp_grpc_call *call, const uint8_t *data, size_t
 
 	if (!request)
 		return;
+	if (e->backend->consensus) {
+		change_propose(e, call, &request->base,
+			(struct rp_api_command){RP_API_MEMBER_ADD, .number = request->islearner,
+				.urls = request->peerurls, .url_count = request->n_peerurls});
+		return;
+	}
 	member_add(e, call, request);
 	rp_rpc_message_free(&request->base);
 }
@@ -198,6 +257,11 @@ static void on_member_remove(
 
 	if (!request)
 		return;
+	if (e->backend->consensus) {
+		change_propose(e, call, &request->base,
+			(struct rp_api_command){RP_API_MEMBER_REMOVE, .member = request->id});
+		return;
+	}
 	if (!member_of(e, request->id)) {
 		code = RP_GRPC_NOT_FOUND;
 		message = "etcdserver: member not found";
@@ -262,11 +326,17 @@ static void on_member_update(
 
 	if (!request)
 		return;
+	if (e->backend->consensus) {
+		change_propose(e, call, &request->base,
+			(struct rp_api_command){RP_API_MEMBER_UPDATE, .member = request->id,
+				.urls = request->peerurls, .url_count = request->n_peerurls});
+		return;
+	}
 	member_update(e, call, request);
 	rp_rpc_message_free(&request->base);
 }
 
-/* Always fails, because Ringpost has no learners. Every member accepts writes. */
+/* Fails in broadcast mode, which has no learners. */
 static void on_member_promote(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -276,6 +346,11 @@ static void on_member_promote(
 
 	if (!request)
 		return;
+	if (e->backend->consensus) {
+		change_propose(e, call, &request->base,
+			(struct rp_api_command){RP_API_MEMBER_PROMOTE, .member = request->id});
+		return;
+	}
 	if (!member_of(e, request->id))
 		rp_rpc_refuse(call, RP_GRPC_NOT_FOUND, "etcdserver: member not found");
 	else

@@ -145,6 +145,10 @@ void etcd_keepalives_run(struct rp_etcd_service *e);
 /** Returns the monotonic time at which the next query is retried, or RP_NEVER. */
 uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e);
 
+/** Ends the LeaseKeepAlive streams whose client requires a leader; see etcd_streams_leader_lost().
+ */
+void etcd_keepalives_leader_lost(struct rp_etcd_service *e);
+
 /** Ends every LeaseKeepAlive stream with UNAVAILABLE, because the node is shutting down. */
 void etcd_keepalives_stop(struct rp_etcd_service *e);
 

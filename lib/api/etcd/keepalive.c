@@ -123,7 +123,7 @@ static void keepalive_written(
 static void keepalive_revoke(struct etcd_keepalive *k)
 {
 	k->op = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = k->id};
-	k->txn = (struct rp_kv_txn){.system = &k->op, .system_count = 1};
+	k->txn = (struct rp_kv_txn){.system = &k->op, .system_count = 1, .unchecked = true};
 	k->in_flight = true;
 	rp_grpc_call_pause_reading(k->call);
 	k->e->backend->propose(k->e->backend->ctx, &k->txn, keepalive_written, k);
@@ -200,6 +200,35 @@ static void keepalive_run(struct etcd_keepalive *k)
 	}
 }
 
+static void keepalive_on_current(
+	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct etcd_keepalive *k = done_ctx;
+
+	k->in_flight = false;
+	if (!k->call) {
+		keepalive_free(k);
+	} else if (status != RP_GRPC_OK) {
+		keepalive_finish(k, status, message);
+	} else {
+		rp_grpc_call_resume_reading(k->call);
+		keepalive_run(k);
+	}
+}
+
+/* In Raft mode a barrier comes first, so that a deposed leader cannot renew a lease. */
+static void keepalive_begin(struct etcd_keepalive *k)
+{
+	const struct rp_api_backend *b = k->e->backend;
+
+	if (!b->consensus || b->consensus->barrier(b->ctx, keepalive_on_current, k)) {
+		keepalive_run(k);
+		return;
+	}
+	k->in_flight = true;
+	rp_grpc_call_pause_reading(k->call);
+}
+
 static void keepalive_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -250,7 +279,7 @@ static void keepalive_message(
 	if (code != RP_GRPC_OK)
 		keepalive_finish(k, code, message);
 	else
-		keepalive_run(k);
+		keepalive_begin(k);
 }
 
 static void keepalive_half_close(struct rp_grpc_call *call, void *ctx)
@@ -298,7 +327,7 @@ static void keepalives_retry_owner(struct rp_etcd_service *e)
 			continue;
 		}
 		rp_grpc_call_resume_reading(k->call);
-		keepalive_run(k);
+		keepalive_begin(k);
 	}
 }
 
@@ -325,6 +354,18 @@ void etcd_keepalives_run(struct rp_etcd_service *e)
 		rp_grpc_call_resume_reading(k->call);
 		if (k->half_closed)
 			keepalive_finish(k, RP_GRPC_OK, NULL);
+	}
+}
+
+void etcd_keepalives_leader_lost(struct rp_etcd_service *e)
+{
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, &e->keepalives) {
+		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, link);
+
+		if (k->call && rp_rpc_leader_missing(e->rpc, k->call))
+			keepalive_finish(k, RP_GRPC_UNAVAILABLE, RP_API_TEXT_NO_LEADER);
 	}
 }
 

@@ -28,6 +28,7 @@ enum etcd_call_kind {
 	ETCD_CALL_QUEUE_GET,
 	ETCD_CALL_QUEUE_TXN,
 	ETCD_CALL_COMPACT,
+	ETCD_CALL_COMPACT_PROPOSED,
 };
 
 /** A KV call that waits for a write, a queue operation or a compaction. */
@@ -45,7 +46,9 @@ struct etcd_call {
 	/** The queue operations, in the arena. Several operations form one batch. */
 	struct rp_request *ops;
 	uint32_t op_count;
-	bool waits; /**< The call is in rp_etcd_service.waiting. */
+	struct rp_kv *kv; /**< For a Txn: the store of its keys. */
+	bool current;	  /**< For a Txn in Raft mode: the call has passed a barrier. */
+	bool waits;	  /**< The call is in rp_etcd_service.waiting. */
 };
 
 /**

@@ -163,7 +163,8 @@ static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span 
 	struct rp_dispatcher_record fields = {0};
 	struct rp_kv_record record;
 
-	if (length > 0 && rp_kv_record_get(e->kv, (struct rp_span){key, (size_t)length}, &record))
+	if (length > 0 && rp_kv_record_get(rp_rpc_queue_store(e->rpc),
+				  (struct rp_span){key, (size_t)length}, &record))
 		rp_route_dispatcher_parse(&fields, record.value.data, record.value.length);
 	return fields.reply_to;
 }
@@ -318,7 +319,8 @@ static void reply_get(struct etcd_call *c, const struct rp_result *result)
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(
+		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
 	if (result->message_count > 0) {
 		m.count = 1;
 		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
@@ -335,7 +337,8 @@ static void reply_ack(struct etcd_call *c, const struct rp_result *result)
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(
+		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
 	m.deleted = result->deleted;
 	if (result->message_count > 0 && (c->ops->flags & RP_REQUEST_WANT_MESSAGE)) {
 		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
@@ -349,7 +352,8 @@ static void reply_put(struct etcd_call *c)
 {
 	Etcdserverpb__PutResponse m = ETCDSERVERPB__PUT_RESPONSE__INIT;
 
-	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(
+		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
 	rp_call_reply(&c->base, &m.base);
 }
 

@@ -95,10 +95,11 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 	bool alias = rp_alias_range(&a, &r->key, &r->end);
 	struct rp_kv_range_result result;
 	Etcdserverpb__RangeResponse *m;
-	enum rp_kv_error error = rp_kv_range_check_sort(e->kv, r);
+	struct rp_kv *kv = rp_rpc_store(e->rpc, r->key, r->end);
+	enum rp_kv_error error = rp_kv_range_check_sort(kv, r);
 
 	if (!error)
-		error = rp_kv_range(e->kv, r, &result);
+		error = rp_kv_range(kv, r, &result);
 	if (!error && range_bytes(&result) > rp_grpc_call_response_bytes_max(call)) {
 		rp_kv_range_result_clear(&result);
 		error = RP_KV_TOO_LARGE;
@@ -111,7 +112,7 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 	m = etcd_range_response(&a, &result, client_key);
 	for (size_t i = 0; alias && i < m->n_kvs; i++)
 		rp_alias_key(&a, &m->kvs[i]->key);
-	m->header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
+	m->header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(kv));
 	rp_rpc_reply(call, &m->base);
 	rp_arena_free(&a);
 	rp_kv_range_result_clear(&result);
@@ -121,7 +122,8 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h =
+		rp_rpc_header(e->rpc, rp_kv_revision(rp_rpc_queue_store(e->rpc)));
 
 	m.header = &h;
 	rp_rpc_reply(call, &m.base);
@@ -354,6 +356,25 @@ static void compact_reply(struct rp_etcd_service *e, struct rp_grpc_call *call)
 	rp_rpc_reply(call, &m.base);
 }
 
+/* Continues a Compact that the cluster has applied. */
+static void compact_done(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct etcd_call *c = ctx;
+	Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
+
+	if (status != RP_GRPC_OK) {
+		rp_call_fail(&c->base, status, message);
+	} else if (r->error) {
+		rp_call_fail(&c->base, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
+	} else if (c->base.call && ((Etcdserverpb__CompactionRequest *)c->base.request)->physical) {
+		c->kind = ETCD_CALL_COMPACT;
+		rp_list_push_back(&c->e->compactions, &c->link);
+	} else {
+		m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, r->revision);
+		rp_call_reply(&c->base, &m.base);
+	}
+}
+
 /*
  * Compacts this node's history. With `physical`, the response waits until the memory has been
  * freed.
@@ -369,6 +390,14 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	if (!m)
 		return;
 	e->rpc->stats.compactions++;
+	if (e->backend->consensus) {
+		struct rp_api_command command = {RP_API_COMPACT, .number = (uint64_t)m->revision};
+
+		c = etcd_call_new(e, call, ETCD_CALL_COMPACT_PROPOSED, &m->base);
+		if (c)
+			e->backend->consensus->command(e->backend->ctx, &command, compact_done, c);
+		return;
+	}
 	error = rp_kv_alarm_active(e->kv, RP_KV_ALARM_CORRUPT) ? RP_KV_CORRUPT
 							       : rp_kv_compact(e->kv, m->revision);
 	if (error) {

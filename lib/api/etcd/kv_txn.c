@@ -224,7 +224,7 @@ static enum rp_kv_error guard_run(struct etcd_call *c)
 		&c->base.arena, c->txn->success, c->txn->success_count, &guard.success_count);
 	guard.failure = keep_reads(
 		&c->base.arena, c->txn->failure, c->txn->failure_count, &guard.failure_count);
-	return rp_kv_apply(c->e->kv, &guard, &writer, &c->guard);
+	return rp_kv_apply(c->kv, &guard, &writer, &c->guard);
 }
 
 /*
@@ -297,7 +297,7 @@ static bool status_fails_txn(enum rp_qstatus status)
  */
 static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 {
-	int64_t revision = rp_kv_revision(c->e->kv);
+	int64_t revision = rp_kv_revision(c->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
 	struct rp_result rest = result ? *result : (struct rp_result){0};
@@ -420,7 +420,7 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 {
 	struct rp_kv_writer writer = {0};
 	struct rp_kv_result r;
-	enum rp_kv_error error = rp_kv_apply(c->e->kv, t, &writer, &r);
+	enum rp_kv_error error = rp_kv_apply(c->kv, t, &writer, &r);
 	Etcdserverpb__TxnResponse *m;
 
 	if (error) {
@@ -431,6 +431,41 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 	m->header = rp_rpc_header_new(&c->base.arena, c->e->rpc, r.revision);
 	rp_call_reply(&c->base, &m->base);
 	rp_kv_result_clear(&r);
+}
+
+static void txn_run(struct etcd_call *c, size_t length);
+
+static void on_current(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct etcd_call *c = ctx;
+
+	c->current = true;
+	if (status != RP_GRPC_OK || !c->base.call)
+		rp_call_fail(&c->base, status, message);
+	else
+		txn_run(c, 0);
+}
+
+/*
+ * Chooses the store of a txn in Raft mode. Returns true if the call has been refused, or waits for
+ * a barrier because the txn is evaluated on this member alone.
+ */
+static bool txn_is_held(struct etcd_call *c, const struct rp_kv_txn *t, bool read_only)
+{
+	const struct rp_api_backend *b = c->e->backend;
+	struct rp_api_txn_use use = rp_api_txn_use_of(b, t);
+
+	if (use.raft && use.second) {
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: a txn cannot mix keys that Raft replicates with records of queues or with keys below local_prefix or zone_prefix; use separate requests");
+		return true;
+	}
+	if (!use.raft && (use.second || use.messages)) {
+		c->kv = b->consensus->second;
+		return false;
+	}
+	return !c->current && (use.messages || (read_only && !use.serializable)) &&
+	       !b->consensus->barrier(b->ctx, on_current, c);
 }
 
 /*
@@ -449,6 +484,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 	int code;
 
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
+	c->kv = e->kv;
 	if (error) {
 		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 	} else if (e->rpc->stopped && !read_only) {
@@ -460,6 +496,8 @@ static void txn_run(struct etcd_call *c, size_t length)
 		rp_call_fail(&c->base, code, message);
 	} else if ((message = etcd_broadcast_txn_refusal(e->backend, t))) {
 		rp_call_fail(&c->base, RP_GRPC_FAILED_PRECONDITION, message);
+	} else if (e->backend->consensus && txn_is_held(c, t, read_only)) {
+		return;
 	} else if (read_only) {
 		struct txn_scan s = {.e = e, .arena = &c->base.arena};
 

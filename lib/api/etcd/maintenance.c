@@ -3,7 +3,7 @@
  * The etcd Maintenance service, except for Snapshot, which is in snapshot.c.
  *
  * Status, Alarm, Hash and HashKV report on this node's store. Defragment, MoveLeader and Downgrade
- * have little meaning for an in-memory store without Raft, and exist so that etcd's tools work.
+ * exist so that etcd's tools work. In Raft mode, alarms are replicated and MoveLeader takes effect.
  */
 #include <inttypes.h>
 #include <malloc.h>
@@ -99,6 +99,16 @@ static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 {
 	m->alarms = rp_arena_alloc(
 		a, ETCD_ALARMS * (ETCD_ALARM_MEMBERS_MAX + 1) * sizeof(m->alarms[0]));
+	if (e->backend->consensus) {
+		enum rp_kv_alarm type;
+		uint64_t member;
+
+		for (uint32_t i = 0;
+			e->backend->consensus->alarm_get(e->backend->ctx, i, &member, &type); i++)
+			if (kind == RP_KV_ALARM_NONE || kind == type)
+				alarm_add(a, m, member, type);
+		return;
+	}
 	for (size_t i = 0; i < ETCD_ALARMS; i++) {
 		if (kind != RP_KV_ALARM_NONE && kind != alarms[i].alarm)
 			continue;
@@ -158,6 +168,7 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	m.dbsize = (int64_t)RP_MAX(stats.bytes, (uint64_t)DB_BYTES_MIN);
 	m.dbsizeinuse = (int64_t)RP_MAX(stats.bytes_in_use, (uint64_t)DB_BYTES_MIN);
 	m.leader = status.leader;
+	m.islearner = status.is_learner;
 	/*
 	 * Without a Raft log, the store's revision serves as an index that grows with every write.
 	 */
@@ -202,6 +213,37 @@ static bool alarm_run(struct rp_etcd_service *e, struct rp_arena *a,
 	return true;
 }
 
+/* Completes an Alarm or a MoveLeader that the Raft cluster has carried out. */
+static void command_done(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct rp_call *c = ctx;
+	const Etcdserverpb__AlarmRequest *request = (const void *)c->request;
+	/* The response to MoveLeader is the header alone. */
+	Etcdserverpb__AlarmResponse m = ETCDSERVERPB__ALARM_RESPONSE__INIT;
+
+	if (status != RP_GRPC_OK) {
+		rp_call_fail(c, status, message);
+		return;
+	}
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, rp_kv_revision(c->rpc->kv));
+	m.alarms = rp_arena_alloc(&c->arena, sizeof(m.alarms[0]));
+	if (c->request->descriptor == &etcdserverpb__alarm_request__descriptor &&
+		(r->wrote ||
+			request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE))
+		alarm_add(&c->arena, &m, request->memberid, (enum rp_kv_alarm)request->alarm);
+	rp_call_reply(c, &m.base);
+}
+
+/* Passes a command to the Raft cluster. Takes ownership of `request`. */
+static void command_propose(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	ProtobufCMessage *request, struct rp_api_command command)
+{
+	struct rp_call *c = rp_call_new(e->rpc, call, &rp_call_plain, request);
+
+	if (c)
+		e->backend->consensus->command(e->backend->ctx, &command, command_done, c);
+}
+
 static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -212,6 +254,18 @@ static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (!request)
 		return;
+	if (e->backend->consensus &&
+		(request->alarm == ETCDSERVERPB__ALARM_TYPE__NOSPACE ||
+			request->alarm == ETCDSERVERPB__ALARM_TYPE__CORRUPT) &&
+		(request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE ||
+			request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__DEACTIVATE)) {
+		bool on = request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE;
+
+		command_propose(e, call, &request->base,
+			(struct rp_api_command){on ? RP_API_ALARM_ON : RP_API_ALARM_OFF,
+				.member = request->memberid, .number = request->alarm});
+		return;
+	}
 	m.header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
 	if (alarm_run(e, &a, request, &m))
 		rp_rpc_reply(call, &m.base);
@@ -277,8 +331,8 @@ static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t
 }
 
 /*
- * Accepts only this node as the target. Every node accepts writes, so no leadership can be
- * transferred.
+ * In broadcast mode, accepts only this node as the target. Every node accepts writes there, so no
+ * leadership can be transferred.
  */
 static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -289,6 +343,11 @@ static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_
 
 	if (!request)
 		return;
+	if (e->backend->consensus) {
+		command_propose(e, call, &request->base,
+			(struct rp_api_command){RP_API_MOVE_LEADER, .member = request->targetid});
+		return;
+	}
 	if (request->targetid == e->rpc->config.member_id)
 		rp_rpc_reply(call, &m.base);
 	else

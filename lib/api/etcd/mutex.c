@@ -131,6 +131,9 @@ bool etcd_mutex_write_refused(
 	else if (parsed.kind != RP_KEY_ORDINARY)
 		message =
 			"queue key: the name of a lock or election must not be under /q/ or /queue/";
+	else if (rp_api_is_second(e->backend, key, (struct rp_span){0}))
+		message =
+			"ringpost: with data_dir, the name of a lock or election must not be under local_prefix or zone_prefix";
 	else if (rp_auth_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
 	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
@@ -175,6 +178,8 @@ static void mutex_propose(struct etcd_mutex *c, enum etcd_mutex_state state,
 {
 	c->state = state;
 	c->txn = *txn;
+	/* The caller's access is checked again when the write completes. */
+	c->txn.unchecked = true;
 	c->e->backend->propose(c->e->backend->ctx, &c->txn, done, c);
 }
 

@@ -300,7 +300,7 @@ static uint32_t filters_of(const Etcdserverpb__WatchCreateRequest *r)
 static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	int64_t id, const struct rp_route_key *key)
 {
-	struct rp_kv *kv = s->e->kv;
+	struct rp_kv *kv = rp_rpc_store(s->e->rpc, rp_rpc_span(r->key), rp_rpc_span(r->range_end));
 	struct rp_span client_key = {0};
 	struct rp_arena a = {0};
 	struct rp_kv_watch_options o = {
@@ -319,6 +319,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	}
 	w = etcd_watch_new(s, id, (struct rp_span){0}, client_key);
 	o.ctx = w;
+	w->kv = kv;
 	w->progress_notify = r->progress_notify;
 	w->fragment = r->fragment;
 	w->alias = rp_alias_range(&a, &o.key, &o.end);
@@ -443,6 +444,13 @@ static void progress_check(struct rp_hmap_node *n, void *ctx)
 		*synced = false;
 }
 
+static void store_check(struct rp_hmap_node *n, void *ctx)
+{
+	struct etcd_watch *w = watch_of_node(n);
+
+	*(bool *)ctx |= w->kv != w->stream->e->kv;
+}
+
 static void progress_each(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
@@ -459,13 +467,14 @@ static void progress_each(struct rp_hmap_node *n, void *ctx)
 static void on_progress_request(struct etcd_stream *s)
 {
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-	bool synced = s->watches.count > 0;
+	bool synced = s->watches.count > 0, separate = s->consumer_count > 0;
 
 	/*
 	 * Each consumer has its own revisions, so a stream with consumers gets one response for
-	 * each watch.
+	 * each watch. The same holds for the second store of Raft mode.
 	 */
-	if (s->consumer_count > 0) {
+	rp_hmap_each(&s->watches, store_check, &separate);
+	if (separate) {
 		rp_hmap_each(&s->watches, progress_each, NULL);
 		return;
 	}
@@ -700,6 +709,18 @@ void etcd_streams_end_due(struct rp_etcd_service *e)
 			else if (s->end_reason)
 				etcd_streams_schedule_end(e, s->end_ns);
 		}
+	}
+}
+
+void etcd_streams_leader_lost(struct rp_etcd_service *e)
+{
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, &e->streams) {
+		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
+
+		if (rp_rpc_leader_missing(e->rpc, s->call))
+			stream_end_unavailable(s, RP_API_TEXT_NO_LEADER);
 	}
 }
 

@@ -68,6 +68,7 @@ struct etcd_watch {
 	struct etcd_stream *stream;
 	enum etcd_watch_kind kind;
 	struct rp_kv_watcher *watcher; /**< Key watches only. */
+	struct rp_kv *kv;	       /**< The store whose revisions the watch reports. */
 	/** Options from the WatchCreateRequest. */
 	bool progress_notify, fragment;
 	/** The client watches a range inside /queue/, so the keys of events are translated. */
@@ -177,6 +178,10 @@ void etcd_streams_retry(struct rp_etcd_service *e);
 
 /** Cancels the watches whose caller has lost the required permission. */
 void etcd_streams_recheck(struct rp_etcd_service *e);
+
+/** Ends the Watch streams whose client requires a leader, because the member has lost its leader.
+ */
+void etcd_streams_leader_lost(struct rp_etcd_service *e);
 
 /** Ends every Watch stream with UNAVAILABLE, because the node is shutting down. */
 void etcd_streams_stop(struct rp_etcd_service *e);

@@ -162,6 +162,7 @@ struct etcd_watch *etcd_watch_new(
 	RP_ASSERT(w != NULL);
 	rp_list_init(&w->link);
 	w->stream = s;
+	w->kv = rp_rpc_queue_store(s->e->rpc);
 	w->name_length = (uint32_t)name.length;
 	w->client_key_length = (uint32_t)client_key.length;
 	if (name.length > 0)
@@ -184,7 +185,7 @@ void etcd_watch_free(struct etcd_watch *w)
 int64_t etcd_watch_revision(const struct etcd_watch *w)
 {
 	return w->kind == ETCD_WATCH_CONSUMER ? rp_revision_of_progress(w->last_revision)
-					      : rp_kv_revision(w->stream->e->kv);
+					      : rp_kv_revision(w->kv);
 }
 
 void etcd_watch_created(struct etcd_watch *w, int64_t revision)

@@ -314,6 +314,18 @@ static void call_start(struct rp_grpc_call *call)
 		m->ops->on_start(call, m->ctx);
 }
 
+void rp_grpc_call_repeat(struct rp_grpc_call *call, const uint8_t *data, size_t length)
+{
+	call->method->ops->on_message(call, data, length, call->method->ctx);
+}
+
+static bool is_for_peers(const char *path)
+{
+	return strncmp(path, "/ringpost.v1.Peer/", 18) == 0 ||
+	       strncmp(path, "/ringpost.v1.Raft/", 18) == 0 ||
+	       strcmp(path, "/etcdserverpb.Maintenance/Status") == 0;
+}
+
 static bool call_on_begin(struct http2_exchange *x, const char *method, const char *path)
 {
 	struct rp_grpc_call *call = call_of(x);
@@ -332,6 +344,8 @@ static bool call_on_begin(struct http2_exchange *x, const char *method, const ch
 		return true;
 	}
 	entry = grpc_server_method(server, path);
+	if (rp_http_conn_is_on_peer_port(grpc_call_conn(call)) && !is_for_peers(path))
+		entry = NULL;
 	if (entry) {
 		call->method = entry->method;
 		call->counts = &entry->stats;

@@ -5,6 +5,7 @@
  * limits belong to the HTTP server, so most functions here only forward to api/http/server.h.
  */
 
+#include <errno.h>
 #include <stdlib.h>
 
 #include "server_priv.h"
@@ -88,6 +89,14 @@ void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct 
 void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener)
 {
 	http_server_trust_listener(server->http, listener);
+}
+
+int rp_grpc_server_reserve_for_peers(struct rp_grpc_server *server, int listener)
+{
+	if (listener >= 64)
+		return -E2BIG;
+	server->http->peer_listeners |= 1ull << listener;
+	return 0;
 }
 
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server)

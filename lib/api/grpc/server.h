@@ -253,6 +253,13 @@ void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct 
  */
 void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
 
+/**
+ * Restricts a listener to the services between nodes, and to Maintenance.Status.
+ *
+ * @return 0, or -E2BIG if the listener's number is above 63.
+ */
+int rp_grpc_server_reserve_for_peers(struct rp_grpc_server *server, int listener);
+
 /** Closes the listening sockets and removes their unix paths. Open connections continue. */
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server);
 
@@ -372,6 +379,9 @@ void rp_grpc_call_pause_reading(struct rp_grpc_call *call);
 
 /** Resumes on_message(). Buffered messages are delivered after this function has returned. */
 void rp_grpc_call_resume_reading(struct rp_grpc_call *call);
+
+/** Passes a request to the on_message() of a unary call again, so that the call starts over. */
+void rp_grpc_call_repeat(struct rp_grpc_call *call, const uint8_t *data, size_t length);
 
 /** Attaches the service's own state to the call. The server never frees `user`. */
 void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user);

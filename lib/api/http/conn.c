@@ -52,6 +52,12 @@ const char *rp_http_conn_peer_cn(const struct rp_http_conn *conn)
 	return conn->io.socket.tls ? rp_tls_peer_cn(conn->io.socket.tls) : NULL;
 }
 
+bool rp_http_conn_is_on_peer_port(const struct rp_http_conn *conn)
+{
+	return conn->listener >= 0 && conn->listener < 64 &&
+	       (conn->server->peer_listeners >> conn->listener & 1);
+}
+
 int rp_http_conn_listener(const struct rp_http_conn *conn)
 {
 	return conn->listener;

@@ -59,6 +59,9 @@ const char *rp_http_conn_peer_cn(const struct rp_http_conn *conn);
  */
 int rp_http_conn_listener(const struct rp_http_conn *conn);
 
+/** Returns true if the connection came from a listener that serves only other nodes. */
+bool rp_http_conn_is_on_peer_port(const struct rp_http_conn *conn);
+
 /**
  * Closes the connection without sending the queued output. The open calls and requests are
  * cancelled later in this loop iteration, so a callback of the connection may call this function.

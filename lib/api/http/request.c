@@ -169,7 +169,10 @@ void http_request_dispatch(struct rp_http_request *r)
 		return;
 	}
 	r->dispatched = true;
-	r->handler->on_request(r, r->handler->ctx);
+	if (rp_http_conn_is_on_peer_port(r->conn))
+		rp_http_reply(r, 404, "text/plain", "404 page not found\n", 19);
+	else
+		r->handler->on_request(r, r->handler->ctx);
 }
 
 /* ---- responses ---- */

@@ -122,6 +122,7 @@ struct http_server {
 	size_t handler_count;
 	struct http_listener **listeners; /**< Indexed by listener number. */
 	int listener_count;
+	uint64_t peer_listeners; /**< Bit mask of the listeners that serve only other nodes. */
 	struct rp_list conns;
 	struct http_accounts *accounts;
 	bool shares_limits;		  /**< Another server sets the limits of `accounts`. */

@@ -33,6 +33,7 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		return;
 	prove.address = rp_http_conn_peer(rp_grpc_call_conn(call));
 	prove.tls = rp_http_conn_is_tls(rp_grpc_call_conn(call));
+	prove.peer_port = rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call));
 	p->prove(p->ctx, c->base.node.key, peer_conn_get(service, call)->id, &prove);
 }
 

@@ -125,6 +125,7 @@ struct rp_api_condition {
 struct rp_api_status {
 	uint64_t leader; /**< A member id. 0 means no leader, which clients treat as an outage. */
 	bool starting;	 /**< The node has not finished its first sync. */
+	bool is_learner;
 	/** If these fields are 0, Status reports the store's revision instead. */
 	uint64_t raft_index, raft_applied_index;
 	/** Lines for StatusResponse.errors. The service adds the alarms itself. */
@@ -272,4 +273,7 @@ struct rp_api_backend {
 	 * offered.
 	 */
 	const struct rp_job_backend *process;
+
+	/** The callbacks of Raft mode (api/rpc/consensus.h). NULL in broadcast mode. */
+	const struct rp_api_consensus *consensus;
 };

@@ -3,6 +3,7 @@
 /* Pending unary calls: creation, lookup by token, completion and cancellation. See call.h. */
 
 #include <stdlib.h>
+#include <string.h>
 
 #include <api/rpc/call.h>
 #include <base/util/assert.h>
@@ -92,8 +93,28 @@ void rp_call_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void 
 		rp_grpc_hold_inherit(&c->hold, call);
 }
 
+/* Frees a pending call, and handles its request again with the current users and roles. */
+static void call_repeat(struct rp_call *c)
+{
+	struct rp_grpc_call *call = c->call;
+	size_t length = protobuf_c_message_get_packed_size(c->request);
+	uint8_t *data = malloc(length + 1);
+
+	RP_ASSERT(data != NULL);
+	protobuf_c_message_pack(c->request, data);
+	rp_grpc_call_set_user(call, NULL);
+	rp_call_free(c);
+	rp_grpc_call_repeat(call, data, length);
+	free(data);
+}
+
 void rp_call_fail(struct rp_call *c, int code, const char *message)
 {
+	if (code == RP_GRPC_ABORTED && c->call && c->request &&
+		strcmp(message, RP_API_TEXT_AUTH_CHANGED) == 0) {
+		call_repeat(c);
+		return;
+	}
 	if (c->call)
 		rp_rpc_refuse(c->call, code, message);
 	else

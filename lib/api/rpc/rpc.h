@@ -16,6 +16,7 @@
 #include <api/grpc/server.h>
 #include <api/rpc/arena.h>
 #include <api/rpc/config.h>
+#include <api/rpc/consensus.h>
 #include <base/util/hmap.h>
 
 typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
@@ -66,6 +67,12 @@ void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config);
  * @param request_bytes_max The limit in bytes, or 0 for etcd's default of 1.5 MiB.
  */
 void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max);
+
+/** Returns the store that serves a range. Only Raft mode has more than one (consensus.h). */
+struct rp_kv *rp_rpc_store(const struct rp_rpc *rpc, struct rp_span key, struct rp_span end);
+
+/** Returns the store that holds the records of queues and consumers. */
+struct rp_kv *rp_rpc_queue_store(const struct rp_rpc *rpc);
 
 /** Returns the monotonic time of the current loop iteration, in nanoseconds. */
 uint64_t rp_rpc_now_ns(const struct rp_rpc *rpc);

@@ -111,3 +111,8 @@ bool kv_compact_step(struct rp_kv *kv, uint32_t *budget)
 {
 	return compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->short_log, budget);
 }
+
+void rp_kv_compact_step(struct rp_kv *kv, uint32_t budget)
+{
+	kv_compact_step(kv, &budget);
+}

@@ -35,6 +35,10 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	if (kv->config.txn_ops_max == 0)
 		kv->config.txn_ops_max = KV_TXN_OPS_MAX;
 	kv->revision = config->initial_revision;
+	/* Replicas share their clock, so each replica counts from a random number above the clock.
+	 */
+	if (config->replica)
+		kv->lease_id_last = config->lease_id_seed >> 2 | 1ull << 62;
 	/*
 	 * Earlier revisions may belong to a previous run of the node. Report them as compacted, so
 	 * that a resuming client reads the keys again and does not assume that nothing changed.
@@ -61,11 +65,8 @@ static void tree_clear(struct rp_kv *kv, struct kv_tree *t)
 	}
 }
 
-void rp_kv_destroy(struct rp_kv *kv)
+void kv_clear(struct rp_kv *kv)
 {
-	if (!kv)
-		return;
-	kv_watch_destroy(kv);
 	while (kv->log.count > 0)
 		kv_log_pop(kv, &kv->log);
 	while (kv->short_log.count > 0)
@@ -74,6 +75,14 @@ void rp_kv_destroy(struct rp_kv *kv)
 	kv_lease_quota_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
+}
+
+void rp_kv_destroy(struct rp_kv *kv)
+{
+	if (!kv)
+		return;
+	kv_watch_destroy(kv);
+	kv_clear(kv);
 	kv_slab_destroy(kv);
 	free(kv->log.ring);
 	free(kv->short_log.ring);
@@ -149,13 +158,13 @@ bool rp_kv_alarm_set(struct rp_kv *kv, enum rp_kv_alarm alarm, bool active)
 
 bool rp_kv_step_wanted(const struct rp_kv *kv)
 {
-	return !rp_list_empty(&kv->unsynced) || !rp_kv_compact_done(kv);
+	return !rp_list_empty(&kv->unsynced) || (!kv->config.replica && !rp_kv_compact_done(kv));
 }
 
 bool rp_kv_step(struct rp_kv *kv, uint32_t budget)
 {
 	uint32_t left = budget;
-	bool more = kv_compact_step(kv, &left);
+	bool more = !kv->config.replica && kv_compact_step(kv, &left);
 
 	/* Watchers get a separate budget, so that a long compaction cannot starve them. */
 	left = budget;

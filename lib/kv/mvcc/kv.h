@@ -130,6 +130,14 @@ struct rp_kv_config {
 	 * outlive the store.
 	 */
 	struct rp_span short_history_key, short_history_end;
+	/**
+	 * The store is one replica of a state machine, so its contents must depend only on the
+	 * writes. Only rp_kv_compact_step() frees compacted versions, and all leases share the
+	 * owner that rp_kv_lease_set_owner() names.
+	 */
+	bool replica;
+	/** A random number from which a replica generates lease ids. */
+	uint64_t lease_id_seed;
 };
 
 /**
@@ -311,6 +319,11 @@ struct rp_kv_txn {
 	 * (RP_KV_COMPARES_TOO_MUCH). Only the outermost txn's value counts.
 	 */
 	uint64_t result_bytes_max;
+	/**
+	 * True if the txn does not depend on an earlier access check, so that a concurrent change
+	 * of users or roles need not refuse the txn. The store ignores this field.
+	 */
+	bool unchecked;
 };
 
 /* ---- results ---- */
@@ -429,6 +442,7 @@ struct rp_kv_writer {
 	uint64_t wall_us; /**< wall clock, for the hybrid logical clock */
 	uint64_t now_ns;  /**< monotonic clock, for leases; see rp_kv_set_now() */
 	uint64_t origin;  /**< passed to the hooks; 0 for a local write */
+	uint64_t node;	  /**< the node to record in the versions; 0 for the store's own node */
 };
 
 /**
@@ -479,6 +493,14 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
  * compacted. A wider read or watch succeeds, but misses the discarded versions.
  */
 void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision);
+
+/**
+ * Frees compacted versions of a replica. Replicas that make the same calls between the same writes
+ * have the same size, and therefore reach their quota at the same write.
+ *
+ * @param budget Roughly the number of versions to visit.
+ */
+void rp_kv_compact_step(struct rp_kv *kv, uint32_t budget);
 
 /** Returns true if rp_kv_step() has freed all the versions that compaction made unreachable. */
 bool rp_kv_compact_done(const struct rp_kv *kv);

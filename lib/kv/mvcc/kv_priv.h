@@ -150,6 +150,7 @@ struct rp_kv {
 	struct kv_lease **lease_heap; /**< min-heap by expiry time */
 	uint32_t lease_heap_count, lease_heap_size;
 	uint64_t lease_id_last;
+	uint64_t lease_owner;	/**< the owner of all leases of a replica; 0 for none */
 	uint64_t lease_records; /**< keys of lease records, including tombstones */
 	struct rp_hmap lease_users, lease_charges; /**< see lease_quota.c */
 
@@ -300,6 +301,11 @@ struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, stru
 /** Releases a reference to a key, and frees the key with the last reference. */
 void kv_key_unref(struct rp_kv_key *k);
 
+/**
+ * Frees all keys, commits and leases, and the table of leases, without calling a hook or a watcher.
+ */
+void kv_clear(struct rp_kv *kv);
+
 /* log.c */
 /** Returns the commit at position `n`, where 0 is the oldest, or NULL past the end. */
 const struct kv_commit *kv_log_at(const struct kv_log *log, uint64_t n);
@@ -406,6 +412,10 @@ void kv_lease_quota_charge(struct rp_kv *kv, int64_t id, uint64_t user);
 /** Updates the counts after a hidden key has entered or left the index, as k->indexed shows. */
 void kv_lease_quota_key_indexed(struct rp_kv *kv, const struct rp_kv_key *k);
 
+/** Calls `fn` with `ctx` for each lease that counts against a user. */
+void kv_lease_quota_each(
+	const struct rp_kv *kv, void (*fn)(void *ctx, int64_t id, uint64_t user), void *ctx);
+
 /** Frees the counts of all users. */
 void kv_lease_quota_destroy(struct rp_kv *kv);
 
@@ -470,6 +480,9 @@ bool kv_watch_step(struct rp_kv *kv, uint32_t *budget);
  * if no such watcher is behind.
  */
 int64_t kv_watch_short_history_needed(const struct rp_kv *kv);
+
+/** Makes every synced watcher read the revisions after the current one from the log. */
+void kv_watch_unsync_all(struct rp_kv *kv);
 
 /** Cancels and frees all remaining watchers, without calling their callbacks. */
 void kv_watch_destroy(struct rp_kv *kv);

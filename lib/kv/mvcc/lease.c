@@ -226,6 +226,9 @@ void kv_lease_destroy(struct rp_kv *kv)
 		}
 	free(kv->leases.chains);
 	free(kv->lease_heap);
+	kv->lease_heap = NULL;
+	kv->lease_heap_count = kv->lease_heap_size = 0;
+	kv->leases_known = 0;
 }
 
 static int key_order(const void *a, const void *b)
@@ -294,7 +297,7 @@ void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
 	kv->leases_known += !l->known;
 	l->known = true;
 	l->ttl_s = ttl_s;
-	l->owner = get_be64(v->value + 8);
+	l->owner = kv->config.replica ? kv->lease_owner : get_be64(v->value + 8);
 	lease_expire_at(kv, l, l->owner == kv->config.node ? lease_expiry(kv, l->ttl_s) : RP_NEVER);
 }
 
@@ -429,4 +432,37 @@ uint32_t rp_kv_lease_orphans(const struct rp_kv *kv, bool (*orphaned)(void *ctx,
 				ids[n++] = lease_id(l);
 		}
 	return n;
+}
+
+void rp_kv_lease_set_owner(struct rp_kv *kv, uint64_t owner, uint64_t now_ns)
+{
+	rp_kv_set_now(kv, now_ns);
+	kv->lease_owner = owner;
+	for (size_t i = 0; i < (size_t)1 << kv->leases.bits; i++)
+		for (struct rp_hmap_node *h = kv->leases.chains[i]; h; h = h->next) {
+			struct kv_lease *l = lease_of(h);
+
+			if (!l->known)
+				continue;
+			l->owner = owner;
+			lease_expire_at(kv, l,
+				owner == kv->config.node ? lease_expiry(kv, l->ttl_s) : RP_NEVER);
+		}
+}
+
+/* Appends the expired leases in the subtree of heap position `at`, and returns the new count. */
+static uint32_t heap_collect(const struct rp_kv *kv, uint32_t at, uint64_t now_ns, int64_t *ids,
+	uint32_t count, uint32_t max)
+{
+	if (count == max || at >= kv->lease_heap_count || kv->lease_heap[at]->expiry_ns > now_ns)
+		return count;
+	ids[count++] = lease_id(kv->lease_heap[at]);
+	count = heap_collect(kv, 2 * at + 1, now_ns, ids, count, max);
+	return heap_collect(kv, 2 * at + 2, now_ns, ids, count, max);
+}
+
+uint32_t rp_kv_lease_expired_list(
+	const struct rp_kv *kv, uint64_t now_ns, int64_t *ids, uint32_t max)
+{
+	return heap_collect(kv, 0, now_ns, ids, 0, max);
 }

@@ -107,3 +107,20 @@ uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv);
  */
 uint32_t rp_kv_lease_orphans(const struct rp_kv *kv, bool (*orphaned)(void *ctx, uint64_t owner),
 	void *ctx, int64_t *ids, uint32_t max);
+
+/**
+ * Names the node that counts down all present and future leases of a replica. If that node is this
+ * node, every lease starts again with its full TTL.
+ *
+ * @param owner A node id, or 0 if no node counts.
+ */
+void rp_kv_lease_set_owner(struct rp_kv *kv, uint64_t owner, uint64_t now_ns);
+
+/**
+ * Lists expired leases. The store does not change.
+ *
+ * @param ids Receives up to `max` lease ids.
+ * @return The number of ids.
+ */
+uint32_t rp_kv_lease_expired_list(
+	const struct rp_kv *kv, uint64_t now_ns, int64_t *ids, uint32_t max);

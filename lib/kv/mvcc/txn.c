@@ -241,7 +241,7 @@ static void apply_put(struct apply *a, const struct rp_kv_put *p, struct rp_kv_o
 	v->version = prev ? prev->version + 1 : 1;
 	v->lease = p->ignore_lease ? (prev ? prev->lease : 0) : p->lease;
 	v->stamp = apply_stamp(a);
-	v->node = kv->config.node;
+	v->node = a->writer->node ? a->writer->node : kv->config.node;
 	if (p->prev_kv && prev)
 		out->put.prev = rp_kv_version_ref(prev);
 	kv_key_append(kv, k, v);
@@ -258,7 +258,7 @@ static void apply_delete_key(struct apply *a, struct rp_kv_key *k)
 	v->deleted = true;
 	v->mod_revision = kv_write_revision(kv);
 	v->stamp = apply_stamp(a);
-	v->node = kv->config.node;
+	v->node = a->writer->node ? a->writer->node : kv->config.node;
 	kv_key_append(kv, k, v);
 	kv_event_add(kv, v, prev);
 	kv->stats.deletes++;
@@ -364,8 +364,9 @@ static void lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t st
 	uint8_t key[KV_LEASE_KEY_BYTES], value[KV_LEASE_VALUE_BYTES];
 	struct rp_kv_key *k = kv_any_find_or_add(kv, kv_lease_record_key(key, id));
 
-	kv_hidden_write(kv, k, kv_lease_record_value(value, ttl_s, kv->config.node), false, stamp,
-		kv->config.node);
+	kv_hidden_write(kv, k,
+		kv_lease_record_value(value, ttl_s, kv->config.replica ? 0 : kv->config.node),
+		false, stamp, kv->config.node);
 }
 
 /* Deletes the record of a lease. The record must exist. */

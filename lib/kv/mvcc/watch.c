@@ -241,6 +241,16 @@ void kv_watch_destroy(struct rp_kv *kv)
 		rp_kv_watcher_cancel(rp_list_entry(kv->blocked.next, struct rp_kv_watcher, link));
 }
 
+void kv_watch_unsync_all(struct rp_kv *kv)
+{
+	while (kv->intervals.root) {
+		struct rp_kv_watcher *w = watcher_of(kv->intervals.root);
+
+		w->next_revision = RP_MAX(w->next_revision, kv->revision + 1);
+		watcher_set_state(w, KV_WATCH_UNSYNCED);
+	}
+}
+
 static bool watcher_filters_out(const struct rp_kv_watcher *w, const struct rp_kv_version *v)
 {
 	return w->filters & (v->deleted ? RP_KV_WATCH_NO_DELETE : RP_KV_WATCH_NO_PUT);
@@ -482,7 +492,7 @@ static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t
 	kv->stats.events_sent += count;
 	if (w->state != KV_WATCH_UNSYNCED)
 		return;
-	w->next_revision = revision;
+	w->next_revision = RP_MAX(w->next_revision, revision);
 	watcher_set_state(w, revision > kv->revision ? KV_WATCH_SYNCED : KV_WATCH_UNSYNCED);
 }
 

@@ -94,6 +94,8 @@ struct rp_admin_ops {
 
 /** The node that the service describes. Every pointer is borrowed until rp_admin_destroy(). */
 struct rp_admin_config {
+	struct rp_kv *keys;	/**< the store that Raft replicates; NULL in broadcast mode */
+	const bool *keys_ready; /**< true once that store has been current */
 	const struct rp_admin_ops *ops;
 	void *ctx;
 	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() is called */

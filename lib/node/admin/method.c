@@ -27,6 +27,12 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 		return RP_GRPC_OK;
 	if (rp_auth_is_enabled(rp_api_auth(admin->config.api)))
 		return rp_auth_check_admin(rp_api_auth(admin->config.api), call, login, message);
+	/* The part of the Raft log that is yet to be applied may turn auth on. */
+	if (admin->config.keys && !*admin->config.keys_ready) {
+		*message =
+			"ringpost: the node has not caught up with its Raft cluster, and does not know yet whether auth is on; use admin_socket";
+		return RP_GRPC_UNAVAILABLE;
+	}
 	if (rp_http_conn_is_local(conn))
 		return RP_GRPC_OK;
 	*message =

@@ -81,7 +81,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	Ringpost__V1__Condition *conditions = status_conditions(admin, &r);
 	struct rp_kv_stats kv;
 
-	rp_kv_stats_get(rp_broker_kv(admin->broker), &kv);
+	rp_kv_stats_get(c->keys ? c->keys : rp_broker_kv(admin->broker), &kv);
 	if (c->cluster_uuid)
 		rp_uuid_format(c->cluster_uuid, cluster);
 	cluster[RP_UUID_TEXT_BYTES] = '\0';
@@ -98,7 +98,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.transport = (char *)(c->transport_tcp ? "tcp" : "ktcp");
 	r.connections = (uint32_t)rp_grpc_server_stats(c->server).conns_open;
 	r.keys = kv.keys;
-	r.revision = (uint64_t)rp_kv_revision(rp_broker_kv(admin->broker));
+	r.revision = (uint64_t)rp_kv_revision(c->keys ? c->keys : rp_broker_kv(admin->broker));
 	r.buffers_free = rte_mempool_avail_count(c->pool);
 	r.buffers = c->pool->size;
 	status_peers(admin, &r);

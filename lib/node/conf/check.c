@@ -23,6 +23,11 @@
 #define RP_CONF_ADDRESSES_MAX 15u
 #define RP_CONF_NEIGHBOURS_MAX 64u
 
+/* The default port for links is this far above the peer port, as 7400 is above 2380. */
+#define LINK_PORT_OFFSET 5020
+/* A Raft entry must fit into the output buffer of the connection to a peer. */
+#define RAFT_REQUEST_BYTES_MAX (32u << 20)
+
 struct checker {
 	struct rp_conf *conf;
 	struct rp_conf_report *report;
@@ -468,7 +473,7 @@ static void check_auth(const struct checker *c)
 	if (!conf->auth.required && has_password)
 		report_option(c, RP_CONF_ERROR, at_option("auth", "root_password_file"),
 			"the node would start with authentication off; set auth.required, or remove this option");
-	if (conf->auth.required && conf->cluster[0] != '\0' && conf->links.secret_file[0] == '\0')
+	if (conf->auth.required && rp_conf_is_clustered(conf) && conf->links.secret_file[0] == '\0')
 		report_option(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"without a cluster secret, a stranger could join as a peer and add users; set links.secret_file");
 	if (conf->admin_socket[0] == '@')
@@ -618,6 +623,84 @@ static void check_nats(const struct checker *c)
 			"TLS needs a certificate; set tls.cert_file and tls.key_file");
 }
 
+static bool is_set(const struct checker *c, struct conf_at at)
+{
+	return conf_origin(c->conf, at)->kind != CONF_FROM_DEFAULT;
+}
+
+/* Reports the options of Raft mode that a node without data_dir would ignore. */
+static void check_without_data_dir(const struct checker *c)
+{
+	static const char *const names[] = {"listen_peer_urls", "initial_cluster_state",
+		"initial_cluster_token", "force_new_cluster", "heartbeat_interval",
+		"snapshot_count"};
+
+	/* Ignoring this option would start several unrelated nodes that all look healthy. */
+	if (c->conf->initial_cluster.count > 0)
+		report_option(c, RP_CONF_ERROR, at_option("", "initial_cluster"),
+			"a Raft cluster needs a directory for its log; set data_dir");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		if (is_set(c, at_option("", names[i])))
+			report_option(c, RP_CONF_WARNING, at_option("", names[i]),
+				"ignored, because only Raft mode uses this option; set data_dir, or remove the option");
+}
+
+static void check_peer_listeners(const struct checker *c)
+{
+	struct rp_conf *conf = c->conf;
+	struct rp_conf_endpoint e;
+
+	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++) {
+		const char *fault = rp_conf_peer_fault(conf, &e);
+
+		if (e.is_unix)
+			fault = "a unix socket cannot serve other members; give host:port";
+		if (e.tls && conf->tls.peer_cert_file[0] == '\0')
+			fault = "an https URL needs a certificate; set tls.peer_cert_file and tls.peer_key_file";
+		if (fault)
+			report_option(
+				c, RP_CONF_ERROR, at_option("", "listen_peer_urls"), "%s", fault);
+		/* Members on one host then need no option beyond those of etcd. */
+		if (i == 0 && !is_set(c, at_option("links", "listen")) &&
+			e.port + LINK_PORT_OFFSET <= UINT16_MAX)
+			conf->links.listen = (uint16_t)(e.port + LINK_PORT_OFFSET);
+	}
+}
+
+static void check_raft(const struct checker *c)
+{
+	const struct rp_conf *conf = c->conf;
+	struct rp_conf_members members;
+	const char *fault = rp_conf_members(conf, &members);
+
+	for (unsigned i = 0; !fault && i < members.count; i++) {
+		struct rp_conf_endpoint e;
+
+		if (i != members.own && rp_conf_member_endpoint(members.at[i].urls, &e) == 0)
+			fault = rp_conf_peer_fault(conf, &e);
+	}
+	if (fault)
+		report_option(c, RP_CONF_ERROR, at_option("", "initial_cluster"), "%s", fault);
+	if (conf->cluster[0] != '\0')
+		report_option(c, RP_CONF_ERROR, at_option("", "cluster"),
+			"with data_dir, the members derive the cluster's id; remove the option, and set initial_cluster");
+	if (conf->node[0] != '\0' && conf->initial_cluster.count > 0)
+		report_option(c, RP_CONF_ERROR, at_option("", "node"),
+			"with initial_cluster, the members derive each other's ids; remove the option");
+	if (strcmp(conf->initial_cluster_state, "new") != 0 &&
+		strcmp(conf->initial_cluster_state, "existing") != 0)
+		report_option(c, RP_CONF_ERROR, at_option("", "initial_cluster_state"),
+			"got \"%.64s\", expected new or existing", conf->initial_cluster_state);
+	if (conf->election_timeout < 5 * conf->heartbeat_interval)
+		report_option(c, RP_CONF_ERROR, at_option("", "election_timeout"),
+			"%u, expected at least five times heartbeat_interval = %u",
+			conf->election_timeout, conf->heartbeat_interval);
+	if (conf->max_request_bytes > RAFT_REQUEST_BYTES_MAX)
+		report_option(c, RP_CONF_ERROR, at_option("", "max_request_bytes"),
+			"with data_dir, expected at most 32 MiB");
+	check_peer_listeners(c);
+}
+
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 {
 	const struct checker c = {conf, report};
@@ -626,12 +709,13 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
 		report_option(&c, RP_CONF_ERROR, at_option("", "node"),
 			"the two halves of the UUID are equal, which gives the invalid node id 0; choose another UUID");
-	if (conf->node[0] == '\0')
+	if (conf->node[0] == '\0' && conf->data_dir[0] == '\0')
 		report_option(&c, RP_CONF_WARNING, at_option("", "node"),
 			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
 	if (conf->data_dir[0] != '\0')
-		report_option(&c, RP_CONF_ERROR, at_option("", "data_dir"),
-			"this version cannot store data on disk, and loses keys, users and messages when the node stops; remove the option to run in memory only");
+		check_raft(&c);
+	else
+		check_without_data_dir(&c);
 	if (conf->listen_client_urls.count == 0)
 		report_option(&c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 			"empty, expected at least one host:port");

@@ -421,6 +421,35 @@ bool rp_conf_endpoint_is_wildcard(const struct rp_conf_endpoint *e);
  */
 bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_conf_endpoint *b);
 
+/** The port of a peer URL that names none, and the size of a member's comma-separated peer URLs. */
+#define RP_CONF_PEER_PORT 2380
+#define RP_CONF_MEMBER_URLS_BYTES 512
+
+/** The members that the configuration of a node with data_dir names. */
+struct rp_conf_members {
+	unsigned count, own; /**< `own` is the position of this node */
+	struct {
+		char name[128], urls[RP_CONF_MEMBER_URLS_BYTES];
+	} at[32];
+};
+
+/**
+ * Reads initial_cluster. Without that option, this node is the only member.
+ *
+ * @return NULL, or a static description of the mistake, which the checks of the configuration
+ * report.
+ */
+const char *rp_conf_members(const struct rp_conf *conf, struct rp_conf_members *members);
+
+/** Parses the first of a member's comma-separated peer URLs. Returns 0 or -EINVAL. */
+int rp_conf_member_endpoint(const char *urls, struct rp_conf_endpoint *e);
+
+/** Describes the listener number `i` for other members. Returns false if there are only `i`. */
+bool rp_conf_peer_listener(const struct rp_conf *conf, unsigned i, struct rp_conf_endpoint *e);
+
+/** Returns true if the node can have peers, in either mode. */
+bool rp_conf_is_clustered(const struct rp_conf *conf);
+
 /**
  * Lists the peers to dial: initial_advertise_peer_urls without duplicates and without this node's
  * own listeners.

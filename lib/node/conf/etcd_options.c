@@ -77,12 +77,6 @@ void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, c
 
 	if (r && refuse(l->report, r, name, value, place))
 		return;
-	/* Ignoring this option would start several unrelated nodes that all look healthy. */
-	if (value[0] && strcmp(name, "initial_cluster") == 0) {
-		conf_report_add(l->report, RP_CONF_ERROR, place, name,
-			"this version cannot form a Raft cluster; remove the option, give every node the same cluster UUID, and list the client URLs of all nodes in initial_advertise_peer_urls");
-		return;
-	}
 	if (!l->others_seen)
 		l->others_place = place;
 	at += (size_t)snprintf(

@@ -248,7 +248,9 @@ unsigned rp_conf_peers(const struct rp_conf *conf, struct rp_conf_endpoint *peer
 {
 	unsigned count = 0;
 
-	for (unsigned i = 0; i < conf->initial_advertise_peer_urls.count && count < max; i++) {
+	for (unsigned i = 0; conf->data_dir[0] == '\0' &&
+			     i < conf->initial_advertise_peer_urls.count && count < max;
+		i++) {
 		struct rp_conf_endpoint *p = &peers[count];
 		bool known = false;
 

@@ -27,7 +27,7 @@ static const char *state_name(struct rp_control *ctl)
 		return "stopping";
 	if (control_is_draining(ctl))
 		return ctl->drain.state == CONTROL_DRAIN_DRAINED ? "drained" : "draining";
-	return rp_repl_ready(rp_broker_repl(ctl->broker)) ? control_health_state(ctl) : "not ready";
+	return control_is_ready(ctl) ? control_health_state(ctl) : "not ready";
 }
 
 static struct rp_admin_node_state node_state(void *ctx)
@@ -138,6 +138,8 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 		.api = ctl->api,
 		.broker = ctl->broker,
 		.snapshots = &ctl->snapshots,
+		.keys = ctl->raft.kv,
+		.keys_ready = &ctl->raft.ready,
 		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,
 		.self = c->self,
 		.transport_tcp = c->transport_tcp,

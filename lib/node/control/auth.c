@@ -73,6 +73,11 @@ static const char *standalone_refusal(const struct rp_control *ctl)
 {
 	if (!rp_auth_is_enabled(rp_api_auth(ctl->api)) || ctl->conf->auth.required)
 		return NULL;
+	/* Raft replicates the setting, so only strangers must be kept out. */
+	if (ctl->raft.kv)
+		return ctl->config.secret
+			       ? NULL
+			       : "ringpost: with auth on, members must authenticate each other; set links.secret_file on every node";
 	return "ringpost: a node whose auth was enabled at run time cannot have peers; set "
 	       "auth.required and auth.root_password_file on every node";
 }
@@ -90,6 +95,8 @@ const char *control_auth_prove_refusal(
 {
 	if (prove->auth_required != ctl->conf->auth.required)
 		return "ringpost: auth.required differs between the two nodes; set it alike on every node";
+	if (ctl->raft.kv && !prove->peer_port)
+		return "ringpost: with data_dir, members must connect to listen_peer_urls; use this node's peer URL";
 	if (ctl->conf->links.tls && !prove->tls)
 		return "ringpost: links.tls is on, so peers must connect with TLS; use this node's https URL";
 	return standalone_refusal(ctl);

@@ -37,10 +37,12 @@ static int ring_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 	return rp_ring_post(ctl->end, shard, m);
 }
 
-static void on_ready(void *ctx, bool alone)
+void control_broker_host_announce(struct rp_control *ctl)
 {
-	struct rp_control *ctl = ctx;
+	bool alone = ctl->broker_host.alone && !ctl->raft.kv;
 
+	if (!control_is_ready(ctl))
+		return;
 	control_health_publish(ctl);
 	control_broadcast_warn(ctl);
 	control_sinks_ready(ctl);
@@ -49,6 +51,14 @@ static void on_ready(void *ctx, bool alone)
 		      : "ready: synced with the peers");
 	if (ctl->config.events.ready)
 		ctl->config.events.ready(ctl->config.events.ctx, alone);
+}
+
+static void on_ready(void *ctx, bool alone)
+{
+	struct rp_control *ctl = ctx;
+
+	ctl->broker_host.alone = alone;
+	control_broker_host_announce(ctl);
 }
 
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
@@ -109,6 +119,8 @@ void control_broker_host_after_events(struct rp_control *ctl)
 
 	if (rp_kv_step_wanted(rp_broker_kv(ctl->broker)))
 		control_kick(ctl);
+	if (ctl->raft.kv && rp_kv_step_wanted(ctl->raft.kv))
+		rp_loop_task_post(ctl->loop, &ctl->raft.task);
 	if (etcd_ns >= ctl->broker_host.timer_ns)
 		return;
 	ctl->broker_host.timer_ns = etcd_ns;

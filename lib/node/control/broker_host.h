@@ -14,6 +14,7 @@
 
 /** The state of the component. The broker itself is in struct rp_control. */
 struct control_broker_host {
+	bool alone;		  /**< the first sync found no peer */
 	struct rp_loop_task task; /**< runs the broker and the etcd services; see control_kick() */
 	struct rp_loop_timer timer; /**< triggers the next run at the earliest deadline */
 	uint64_t timer_ns;	    /**< the loop time for which `timer` is set */
@@ -35,3 +36,6 @@ void control_broker_host_after_events(struct rp_control *ctl);
  * Creates and destroys the broker, and publishes changes of name, zone and drain state to peers.
  */
 extern const struct control_component control_broker_host_component;
+
+/** Reports that the node is ready, if it is. Call this function when either store becomes ready. */
+void control_broker_host_announce(struct rp_control *ctl);

@@ -42,7 +42,9 @@ static const struct control_component *const components[] = {
 	&control_health_component,
 	/* The broker, and the services on top of the broker. */
 	&control_broker_host_component,
+	&control_raft_component,
 	&control_services_component,
+	&control_raft_backend_component,
 	&control_members_component,
 	&control_policy_component,
 	&control_limits_component,
@@ -122,7 +124,7 @@ int rp_control_run(struct rp_control *ctl)
 			control_broker_host_after_events(ctl);
 		rp_ring_flush(ctl->end);
 	}
-	return RP_EXIT_OK;
+	return ctl->raft.exit_status;
 }
 
 /* Creates the event loop, and makes the loop wake for ring messages and for signals. */

@@ -27,6 +27,7 @@
 #include <node/ring/ring.h>
 
 struct rp_control;
+struct rp_control_data;
 struct rp_loop;
 struct rp_shard;
 struct rp_grpc_server;
@@ -67,6 +68,7 @@ struct rp_control_config {
 	struct rp_node_record self; /**< the record that this node publishes to its peers */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
 	bool has_cluster;		      /**< false for a standalone node */
+	struct rp_control_data *data;	      /**< the data directory; NULL in broadcast mode */
 	const void *secret, *secret_previous; /**< copied; NULL if not configured */
 	size_t secret_length, secret_previous_length;
 	/**
@@ -116,6 +118,20 @@ int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
  * caller keeps the struct itself.
  */
 void rp_control_link_tls_free(struct rp_control_link_tls *tls);
+
+/**
+ * Opens and locks data_dir, and finds the identity of the node. A node that joins an existing
+ * cluster asks the other members, which can take 30 s. Any thread may call this function.
+ *
+ * @param node,cluster Receive the UUIDs.
+ * @return The value for rp_control_config.data, or NULL with a message in `error`.
+ */
+struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
+	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
+	size_t error_size);
+
+/** Releases the data directory after rp_control_destroy(). Accepts NULL. */
+void rp_control_data_close(struct rp_control_data *data);
 
 /**
  * Creates the event loop and all components.

@@ -29,6 +29,7 @@
 #include <node/control/prometheus.h>
 #include <node/control/proof.h>
 #include <node/control/grpc_services.h>
+#include <node/control/raft.h>
 #include <node/control/redis.h>
 #include <node/control/stop.h>
 #include <node/control/tls.h>
@@ -76,6 +77,7 @@ struct rp_control {
 	struct rp_policy *policy;
 	struct control_prometheus prometheus;
 	struct control_proofs proofs;
+	struct control_raft raft;
 	struct control_redis redis;
 	struct rp_ring_secrets secrets;
 	struct control_services services;
@@ -104,6 +106,50 @@ static inline struct rp_repl_now control_now(const struct rp_control *ctl)
 static inline void control_kick(struct rp_control *ctl)
 {
 	rp_loop_task_post(ctl->loop, &ctl->broker_host.task);
+}
+
+/** Returns true once the node serves clients. In Raft mode, both stores must have been current. */
+static inline bool control_is_ready(const struct rp_control *ctl)
+{
+	return rp_repl_ready(rp_broker_repl(ctl->broker)) && (!ctl->raft.kv || ctl->raft.ready);
+}
+
+/** Returns the store of the ordinary keys, the leases and the users. */
+static inline struct rp_kv *control_keys(const struct rp_control *ctl)
+{
+	return ctl->raft.kv ? ctl->raft.kv : rp_broker_kv(ctl->broker);
+}
+
+/** Returns true if a key or a whole range lies below /q/ or /queue/. */
+static inline bool control_key_is_for_queues(struct rp_span key, struct rp_span end)
+{
+	if (end.length > 0)
+		return rp_route_range_classify(key.data, key.length, end.data, end.length) ==
+		       RP_RANGE_INSIDE;
+	return (key.length >= 3 && memcmp(key.data, "/q/", 3) == 0) ||
+	       (key.length >= 7 && memcmp(key.data, "/queue/", 7) == 0);
+}
+
+/** Returns true if Raft mode keeps a key or a whole range in the broker's store. */
+static inline bool control_key_is_second(
+	const struct rp_control *ctl, struct rp_span key, struct rp_span end)
+{
+	bool ends_in_nodes = end.length == 0 || rp_kv_is_node_record(end) ||
+			     (end.length == RP_KV_NODES_PREFIX_BYTES &&
+				     memcmp(end.data, RP_KV_NODES_END, end.length) == 0);
+
+	return control_key_is_for_queues(key, end) ||
+	       (rp_kv_is_node_record(key) && ends_in_nodes) ||
+	       (ctl->policy && rp_policy_limits_leaving(ctl->policy) &&
+		       rp_policy_is_confined(ctl->policy, key, end));
+}
+
+/** Returns the store that serves a key or a range. */
+static inline struct rp_kv *control_store(
+	const struct rp_control *ctl, struct rp_span key, struct rp_span end)
+{
+	return ctl->raft.kv && !control_key_is_second(ctl, key, end) ? ctl->raft.kv
+								     : rp_broker_kv(ctl->broker);
 }
 
 /** Returns true from the start of a drain until its cancellation. */

@@ -125,7 +125,7 @@ static int backend_check(void *ctx, enum rp_api_access access, struct rp_span ke
 static void backend_status(void *ctx, struct rp_api_status *status)
 {
 	struct rp_control *ctl = ctx;
-	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
+	bool ready = control_is_ready(ctl);
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
 
 	*status = (struct rp_api_status){
@@ -161,8 +161,8 @@ static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp
 void control_broadcast_warn(struct rp_control *ctl)
 {
 	/* Before the first sync, an address of this node may still count as a peer. */
-	if (ctl->etcd_backend.broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->broker)) ||
-		!control_has_peers(ctl))
+	if (ctl->etcd_backend.broadcast_warned || ctl->raft.kv ||
+		!rp_repl_ready(rp_broker_repl(ctl->broker)) || !control_has_peers(ctl))
 		return;
 	ctl->etcd_backend.broadcast_warned = true;
 	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
@@ -187,7 +187,7 @@ static bool backend_synced(void *ctx)
 {
 	struct rp_control *ctl = ctx;
 
-	return rp_repl_ready(rp_broker_repl(ctl->broker));
+	return control_is_ready(ctl);
 }
 
 static uint64_t backend_now_ns(void *ctx)

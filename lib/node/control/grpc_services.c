@@ -20,7 +20,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
 	struct rp_api_config etcd = {
-		.kv = rp_broker_kv(ctl->broker),
+		.kv = control_keys(ctl),
 		.backend = &ctl->etcd_backend.ops,
 		.cluster_id = ctl->cluster_id,
 		.member_id = ctl->config.self.node,

@@ -203,10 +203,28 @@ static void check_peers(struct rp_control *ctl)
 				p->address, llabs(info.clock_skew_s),
 				info.clock_skew_s > 0 ? "ahead of" : "behind");
 	}
-	if (!connected && control_has_peers(ctl))
+	if (!connected && control_has_peers(ctl) && !ctl->raft.kv)
 		report(ctl, CONTROL_CONDITION_isolated, 0,
 			"this node is cut off from all of its peers; it still accepts writes, but "
 			"no peer confirms them; see the conditions of the peers for the cause");
+}
+
+static void check_raft(struct rp_control *ctl)
+{
+	const struct control_raft *r = &ctl->raft;
+
+	if (r->kv && r->status->leader == 0)
+		report(ctl, CONTROL_CONDITION_no_leader, 0,
+			"this member knows no Raft leader, so writes and linearizable reads of keys fail; "
+			"start or reconnect a majority of the members");
+	if (r->kv && (r->status->disk_full || r->snapshot_failed))
+		report(ctl, CONTROL_CONDITION_disk_full, 0,
+			"the disk of data_dir %.200s is full; free space there",
+			ctl->conf->data_dir);
+	if (r->slow_ns != 0)
+		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+			"a write to the Raft log took %llu ms; give data_dir %.200s a faster disk, or one of its own",
+			r->slow_ns / RP_NS_PER_MS, ctl->conf->data_dir);
 }
 
 static void check_memory(struct rp_control *ctl)
@@ -303,6 +321,7 @@ void control_health_check(struct rp_control *ctl)
 		return;
 	check_ports(ctl);
 	check_peers(ctl);
+	check_raft(ctl);
 	check_memory(ctl);
 	if (!h->snapshot_open) {
 		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
@@ -338,9 +357,9 @@ static void health_fini(struct rp_control *ctl)
 
 void control_health_publish(struct rp_control *ctl)
 {
-	rp_health_set(ctl->services.health,
-		rp_repl_ready(rp_broker_repl(ctl->broker)) && !control_is_draining(ctl) &&
-			!control_is_stopping(ctl) && !ctl->health->fails_readiness);
+	rp_health_set(ctl->services.health, control_is_ready(ctl) && !control_is_draining(ctl) &&
+						    !control_is_stopping(ctl) &&
+						    !ctl->health->fails_readiness);
 }
 
 bool control_health_next(

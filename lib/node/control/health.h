@@ -28,6 +28,9 @@ struct rp_metrics;
 #define CONTROL_CONDITIONS(X) \
 	X(duplicate_node_id, true,  "another running node has the id of this node") \
 	X(isolated,          true,  "this node is cut off from all of its peers") \
+	X(no_leader,         true,  "this member knows no Raft leader") \
+	X(disk_full,         false, "the disk of data_dir is full") \
+	X(slow_disk,         false, "writes to the Raft log are slow") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \

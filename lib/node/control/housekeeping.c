@@ -23,7 +23,7 @@ static void heap_trim(struct rp_control *ctl)
 	struct rp_kv_stats s;
 	bool settled;
 
-	rp_kv_stats_get(rp_broker_kv(ctl->broker), &s);
+	rp_kv_stats_get(control_keys(ctl), &s);
 	settled = s.bytes >= ctl->housekeeping.store_bytes;
 	ctl->housekeeping.store_bytes = s.bytes;
 	ctl->housekeeping.store_bytes_peak = RP_MAX(ctl->housekeeping.store_bytes_peak, s.bytes);

@@ -15,10 +15,34 @@
 #include <node/control/nats.h>
 #include <node/control/shared_memory.h>
 
+/* Opens the listeners of Raft mode, which serve only the other members. */
+static int listen_for_peers(struct rp_control *ctl, char *error, size_t error_size)
+{
+	struct rp_conf_endpoint e;
+	char address[300];
+
+	for (unsigned i = 0; rp_conf_peer_listener(ctl->conf, i, &e); i++) {
+		int listener, rc;
+
+		rp_conf_endpoint_format(&e, address, sizeof(address));
+		listener = rp_grpc_server_listen(
+			ctl->server, address, e.tls ? ctl->tls.peer_server : NULL, NULL);
+		rc = listener < 0 ? listener
+				  : rp_grpc_server_reserve_for_peers(ctl->server, listener);
+		if (rc < 0) {
+			snprintf(error, error_size, "listen_peer_urls: cannot listen on %s: %s",
+				address, strerror(-rc));
+			return rc;
+		}
+		ctl->listeners.peer_tls |= (uint64_t)e.tls << listener;
+	}
+	return 0;
+}
+
 int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 {
 	const struct rp_conf_list *urls = &ctl->conf->listen_client_urls;
-	int nats_rc;
+	int status;
 
 	for (unsigned i = 0; i < urls->count; i++) {
 		struct rp_conf_endpoint e;
@@ -64,8 +88,10 @@ int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 	}
 	if (control_shm_listen(ctl, error, error_size) != 0)
 		return -EADDRNOTAVAIL;
-	nats_rc = control_nats_listen(ctl, error, error_size);
-	return nats_rc != 0 ? nats_rc : control_prometheus_listen(ctl, error, error_size);
+	status = listen_for_peers(ctl, error, error_size);
+	if (status == 0)
+		status = control_nats_listen(ctl, error, error_size);
+	return status != 0 ? status : control_prometheus_listen(ctl, error, error_size);
 }
 
 uint16_t rp_control_client_port(const struct rp_control *ctl)

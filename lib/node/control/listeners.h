@@ -15,6 +15,7 @@ struct control_listeners {
 	/** the numbers of the https listeners, which need new certificates on a change */
 	int *tls;
 	unsigned tls_count;
+	uint64_t peer_tls;    /**< bit mask of the https listeners for other members */
 	uint16_t client_port; /**< the port of the first client listener */
 };
 

@@ -188,7 +188,8 @@ static void write_key(struct client_call *x)
 			false, NULL, on_written, x);
 		return;
 	}
-	x->txn = (struct rp_kv_txn){.success = &x->kv_op, .success_count = 1, .single = true};
+	x->txn = (struct rp_kv_txn){
+		.success = &x->kv_op, .success_count = 1, .single = true, .unchecked = true};
 	error = rp_kv_txn_check(&x->txn, 1);
 	if (error != RP_KV_OK)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_kv_error_text(error), 0);
@@ -227,7 +228,7 @@ size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_sp
 	size_t n = 0;
 	bool more = true;
 
-	if (rp_kv_range(rp_broker_kv(ctl->broker), &range, &r) != RP_KV_OK)
+	if (rp_kv_range(control_store(ctl, key, end), &range, &r) != RP_KV_OK)
 		return 0;
 	while (more && n < r.item_count)
 		more = fn(ctx, r.items[n++]);
@@ -333,7 +334,7 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 	rp_list_init(&w->pending);
 	rp_loop_task_setup(&w->task, on_watch_task, w);
 	rp_list_push_back(&ctl->client.watches, &w->node);
-	w->watcher = rp_kv_watch(rp_broker_kv(ctl->broker), &o);
+	w->watcher = rp_kv_watch(control_store(ctl, key, end), &o);
 	if (w->watcher) {
 		control_kick(ctl);
 		return w;
@@ -367,7 +368,7 @@ static void op_start(struct client_call *x)
 	struct rp_control *ctl = x->ctl;
 	struct control_local_client *e = &ctl->client;
 
-	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
+	if (!control_is_ready(ctl)) {
 		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
 		return;
 	}
@@ -544,7 +545,7 @@ struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp
 		errno = EINVAL;
 		return NULL;
 	}
-	if (control_is_draining(ctl) || !rp_repl_ready(rp_broker_repl(ctl->broker))) {
+	if (control_is_draining(ctl) || !control_is_ready(ctl)) {
 		errno = control_is_draining(ctl) ? EBUSY : EAGAIN;
 		return NULL;
 	}

@@ -300,9 +300,14 @@ static peer_url_t *configured_urls(
 {
 	struct rp_conf_endpoint *peers = calloc(RP_PEERS_MAX, sizeof(*peers));
 	peer_url_t *urls = calloc(RP_PEERS_MAX, sizeof(*urls));
+	struct rp_conf_members founders;
 
 	RP_ASSERT(peers && urls);
 	*count = ctl->config.has_cluster ? rp_conf_peers(conf, peers, RP_PEERS_MAX) : 0;
+	if (conf->data_dir[0] != '\0' && !rp_conf_members(conf, &founders))
+		for (unsigned i = 0; i < founders.count; i++)
+			*count += i != founders.own &&
+				  rp_conf_member_endpoint(founders.at[i].urls, &peers[*count]) == 0;
 	for (unsigned i = 0; i < *count; i++) {
 		char address[280];
 

@@ -98,7 +98,7 @@ static void metrics_process(struct rp_metrics *m)
 /* Adds the metrics of the key-value store, under the names that etcd uses. */
 static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 {
-	struct rp_kv *kv = rp_broker_kv(ctl->broker);
+	struct rp_kv *kv = control_keys(ctl);
 	int64_t compacted = rp_kv_compacted_revision(kv);
 	struct rp_kv_stats s;
 	struct rp_api_stats e;
@@ -181,18 +181,19 @@ static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 {
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
+	const struct rp_raft_status *raft = ctl->raft.status;
 	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
 	char labels[64];
 
 	metrics_process(m);
 	metrics_mvcc(ctl, m);
-	ADD(server_has_leader, ready);
-	ADD(server_is_leader, ready);
-	ADD(server_leader_changes, 0);
-	ADD(server_committed, revision);
-	ADD(server_applied, revision);
-	ADD(server_pending, ctl->etcd_backend.writes.count);
-	ADD(server_failed, 0);
+	ADD(server_has_leader, raft ? raft->leader != 0 : ready);
+	ADD(server_is_leader, raft ? raft->leader == ctl->config.self.node : ready);
+	ADD(server_leader_changes, raft ? raft->leader_changes : 0);
+	ADD(server_committed, raft ? raft->commit_index : revision);
+	ADD(server_applied, raft ? raft->applied_index : revision);
+	ADD(server_pending, raft ? raft->proposals_pending : ctl->etcd_backend.writes.count);
+	ADD(server_failed, raft ? raft->proposals_failed : 0);
 	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(ctl->broker)));
 	ADD(network_received, g.received_bytes);
 	ADD(network_sent, g.sent_bytes);
@@ -301,7 +302,7 @@ static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 	struct rp_kv_stats kv;
 	struct rp_api_stats e;
 
-	rp_kv_stats_get(rp_broker_kv(ctl->broker), &kv);
+	rp_kv_stats_get(control_keys(ctl), &kv);
 	rp_api_stats_get(ctl->api, &e);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_control_##field, "", c->field);
 	RP_CONTROL_COUNTERS(X)
@@ -388,6 +389,7 @@ void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 	metrics_control(ctl, m);
 	metrics_etcd(ctl, m);
 	control_health_metrics(ctl, m);
+	control_raft_metrics(ctl, m);
 	control_redis_metrics(ctl, m);
 	control_sinks_metrics(ctl, m);
 	control_nats_metrics(ctl, m);

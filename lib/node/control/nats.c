@@ -52,7 +52,7 @@ struct control_nats {
 	struct rp_loop_timer accept_timer;
 	_Atomic uint32_t dealt;
 
-	struct rp_kv_hook hook;
+	struct rp_kv_hook hook, raft_hook;
 	uint64_t version;      /* The number of changes that have been sent to each shard. */
 	struct rp_list writes; /* The proposals without a result. */
 
@@ -190,6 +190,23 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	}
 }
 
+/* In Raft mode the definitions are in the replicated store, which may have some from its disk. */
+static void raft_follow(struct control_nats *n)
+{
+	static const char end[] = RP_KV_HIDDEN_PREFIX "nats0";
+	struct rp_kv_record r = {.key = {(const uint8_t *)KEY_PREFIX, KEY_PREFIX_BYTES}};
+
+	n->raft_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
+	rp_kv_hook_add(n->ctl->raft.kv, &n->raft_hook);
+	while (rp_kv_record_page(n->ctl->raft.kv, r.key, true,
+		       (struct rp_span){(const uint8_t *)end, sizeof(end) - 1}, &r, 1) == 1)
+		if (!r.deleted)
+			send_change(n,
+				(struct rp_span){r.key.data + KEY_PREFIX_BYTES,
+					r.key.length - KEY_PREFIX_BYTES},
+				&r.value);
+}
+
 static void on_proposed(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct nats_proposal *p = ctx;
@@ -231,7 +248,8 @@ static void on_write(void *ctx, void *write)
 			.value = {(const uint8_t *)c->value, c->value ? strlen(c->value) : 0},
 		};
 	}
-	p->txn = (struct rp_kv_txn){.system = ops, .system_count = p->write->count};
+	p->txn = (struct rp_kv_txn){
+		.system = ops, .system_count = p->write->count, .unchecked = true};
 	rp_list_push_back(&n->writes, &p->link);
 	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
 }
@@ -586,6 +604,8 @@ static int nats_init(struct rp_control *ctl, struct control_error *error)
 	rp_kv_hook_add(rp_broker_kv(ctl->broker), &n->hook);
 	for (uint32_t i = 0; i < ctl->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, ctl->config.shards[i]);
+	if (rc == 0 && ctl->raft.kv)
+		raft_follow(n);
 	if (rc == 0 && ctl->conf->nats.tls)
 		rc = send_tls(n, error->text, error->size);
 	if (rc == 0)
@@ -616,6 +636,8 @@ static void nats_fini(struct rp_control *ctl)
 	if (!n)
 		return;
 	rp_kv_hook_remove(rp_broker_kv(ctl->broker), &n->hook);
+	if (n->raft_hook.on_commit)
+		rp_kv_hook_remove(ctl->raft.kv, &n->raft_hook);
 	rp_loop_timer_cancel(&n->accept_timer);
 	rp_loop_timer_cancel(&n->update_timer);
 	for (uint32_t i = 0; i < n->acceptor_count; i++) {

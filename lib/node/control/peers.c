@@ -155,7 +155,7 @@ static void peer_rejected(struct control_peer *p, const char *why)
 	peer_end(p, CONTROL_DIAL_REJECTED, why);
 }
 
-static struct control_peer *connected_peer(struct rp_control *ctl, uint64_t node)
+struct control_peer *control_peer_connected(struct rp_control *ctl, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node &&
@@ -172,7 +172,7 @@ static struct control_peer *connected_peer(struct rp_control *ctl, uint64_t node
 static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
 	struct rp_control *ctl = p->ctl;
-	const struct control_peer *other = connected_peer(ctl, p->node);
+	const struct control_peer *other = control_peer_connected(ctl, p->node);
 	char why[sizeof(p->dial_error)];
 	int rc;
 
@@ -189,7 +189,8 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 	if (rc == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
 			RP_NODE_TEXT(p->node));
-		announce_later(p);
+		if (!ctl->raft.kv)
+			announce_later(p);
 	} else {
 		p->state = CONTROL_PEER_IDLE;
 		p->want_hangup = true;
@@ -510,7 +511,7 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 
 struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node)
 {
-	struct control_peer *p = connected_peer(ctx, node);
+	struct control_peer *p = control_peer_connected(ctx, node);
 
 	return p ? p->channel : NULL;
 }
@@ -540,7 +541,7 @@ void control_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
 {
 	static const struct rp_api_lease_time nobody = {.state = RP_API_LEASE_NO_RESPONSE};
-	struct control_peer *p = connected_peer(ctx, node);
+	struct control_peer *p = control_peer_connected(ctx, node);
 	struct lease_call *call;
 	size_t length;
 	void *message;
@@ -568,7 +569,7 @@ bool control_peer_offers_no_links(struct control_peer *p)
 
 int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
 {
-	struct control_peer *p = connected_peer(ctx, node);
+	struct control_peer *p = control_peer_connected(ctx, node);
 	size_t length;
 	void *message;
 	int rc;

@@ -93,6 +93,9 @@ void control_peer_lease_query(
 /** Returns the authenticated connection to a node, or NULL; see rp_admin_ops.peer_channel. */
 struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node);
 
+/** Returns the peer with this node id if its connection is authenticated, or else NULL. */
+struct control_peer *control_peer_connected(struct rp_control *ctl, uint64_t node);
+
 /** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
 bool control_peer_offers_no_links(struct control_peer *p);
 

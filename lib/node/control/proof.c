@@ -230,7 +230,7 @@ void control_proof_on_prove(
 	}
 	if (refusal) {
 		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED, refusal);
-	} else if (!ctl->config.secret && is_peer_address(ctl, prove->address)) {
+	} else if (!ctl->config.secret && (ctl->raft.kv || is_peer_address(ctl, prove->address))) {
 		remember_node(ctl, prove->node);
 		rp_peer_reply_prove(rp_api_peer(ctl->api), token, prove->node, &reply);
 	} else if (!ctl->config.secret) {

@@ -12,7 +12,7 @@
 /* Checks that the node can accept a request. The status is RP_Q_OK if so. */
 static struct rp_result admit(struct rp_control *ctl, const struct rp_request *request)
 {
-	if (!rp_repl_ready(rp_broker_repl(ctl->broker)))
+	if (!control_is_ready(ctl))
 		return (struct rp_result){
 			.status = RP_Q_NO_DISPATCHER, .error = RP_API_TEXT_NOT_READY};
 	/* The reply queue must see an oversized response chunk, in order to fail its job. */
@@ -60,7 +60,7 @@ static int consumer_open(
 		return -EAGAIN;
 	}
 	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
-	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
+	if (!control_is_ready(ctl)) {
 		*reason = RP_API_TEXT_NOT_READY;
 		return -EAGAIN;
 	}

@@ -388,7 +388,7 @@ static void prefix_watch(struct sink_prefix *x)
 	while ((uint8_t)end[o.end.length - 1] == 0xff)
 		o.end.length--;
 	end[o.end.length - 1]++;
-	x->watcher = rp_kv_watch(rp_broker_kv(x->ctl->broker), &o);
+	x->watcher = rp_kv_watch(control_store(x->ctl, o.key, o.end), &o);
 	free(end);
 	RP_ASSERT(x->watcher != NULL);
 }

@@ -56,7 +56,7 @@ static void on_timer(void *ctx)
 	struct rp_control *ctl = ctx;
 
 	if (ctl->stop.state == CONTROL_STOP_FLUSHING_SINKS &&
-		(control_nats_busy(ctl) || control_sinks_busy(ctl)) &&
+		(control_nats_busy(ctl) || control_sinks_busy(ctl) || ctl->raft.handing_over) &&
 		rp_loop_now_ns(ctl->loop) < ctl->stop.sinks_deadline_ns)
 		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, SINK_POLL_NS);
 	else
@@ -70,6 +70,10 @@ void control_stop_begin(struct rp_control *ctl)
 	if (stop->state == CONTROL_STOP_NONE) {
 		stop->state = CONTROL_STOP_FLUSHING_SINKS;
 		control_sinks_pause(ctl, true);
+		ctl->raft.handing_over =
+			ctl->raft.kv && ctl->raft.status->leader == ctl->config.self.node;
+		if (ctl->raft.handing_over)
+			rp_loop_task_post(ctl->loop, &ctl->raft.task);
 		stop->sinks_deadline_ns =
 			rp_loop_now_ns(ctl->loop) + ctl->conf->stop.grace_ms * RP_NS_PER_MS;
 		on_timer(ctl);

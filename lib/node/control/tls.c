@@ -77,6 +77,7 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		.key = c->tls.peer_key_file,
 		.ca = c->tls.peer_ca_file,
 	};
+	struct rp_conf_endpoint e;
 
 	*tls = (struct control_tls){.stamp = stamp_of(c)};
 	if (has_tls_listener(c)) {
@@ -87,6 +88,14 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 	if (c->tls.peer_ca_file[0] != '\0') {
 		tls->peer = rp_http_tls_client(&peer_files, error, error_size);
 		if (!tls->peer) {
+			control_tls_free(tls);
+			return -EINVAL;
+		}
+	}
+	for (unsigned i = 0; !tls->peer_server && rp_conf_peer_listener(c, i, &e); i++) {
+		peer_files.require_client_cert = true;
+		if (e.tls &&
+			!(tls->peer_server = rp_http_tls_server(&peer_files, error, error_size))) {
 			control_tls_free(tls);
 			return -EINVAL;
 		}
@@ -102,14 +111,18 @@ void control_tls_free(struct control_tls *tls)
 {
 	rp_tls_config_unref(tls->server);
 	rp_tls_config_unref(tls->peer);
+	rp_tls_config_unref(tls->peer_server);
 	rp_control_link_tls_free(&tls->links);
-	tls->server = tls->peer = NULL;
+	tls->server = tls->peer = tls->peer_server = NULL;
 }
 
 void control_tls_use(struct rp_control *ctl, const struct control_tls *tls)
 {
 	for (unsigned i = 0; i < ctl->listeners.tls_count; i++)
 		rp_grpc_server_set_tls(ctl->server, ctl->listeners.tls[i], tls->server);
+	for (int i = 0; i < 64; i++)
+		if (ctl->listeners.peer_tls >> i & 1)
+			rp_grpc_server_set_tls(ctl->server, i, tls->peer_server);
 	control_tls_free(&ctl->tls);
 	ctl->tls = *tls;
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)

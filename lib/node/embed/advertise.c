@@ -246,6 +246,37 @@ static void choose_nats(const struct rp_conf *conf, struct node_advertise *out)
 		out->nats[0] = '\0';
 }
 
+/* Resolves one endpoint. Returns false for an unknown name. */
+static bool endpoint_resolve(const struct rp_conf_endpoint *e, struct rp_endpoint *out)
+{
+	char text[280];
+	const char *item = text;
+	struct urls urls;
+
+	rp_conf_endpoint_format(e, text, sizeof(text));
+	urls = urls_resolve(&(struct rp_conf_list){.items = &item, .count = 1});
+	if (urls.count > 0)
+		*out = urls.items[0].address;
+	free(urls.items);
+	return urls.count > 0;
+}
+
+/* In Raft mode, the links use the addresses of the peer URLs, and not those of the client URLs. */
+static void choose_for_raft(const struct rp_conf *conf, struct node_advertise *out)
+{
+	struct rp_conf_endpoint own, listener;
+	struct rp_conf_members m;
+
+	if (!rp_conf_peer_listener(conf, 0, &listener) || rp_conf_members(conf, &m) ||
+		rp_conf_member_endpoint(m.at[m.own].urls, &own) != 0)
+		return;
+	out->peer_url[0] = '\0';
+	url_append(out->peer_url, &own);
+	if (endpoint_resolve(&own, &out->link) && endpoint_resolve(&listener, &out->link_listen) &&
+		is_wildcard(&out->link_listen))
+		out->link_listen.family = out->link.family;
+}
+
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out)
 {
 	const struct rp_conf_list none = {0};
@@ -281,8 +312,9 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 		if (conf->advertise_client_urls.count == 0)
 			url_append(out->client_urls, &e);
 	}
-	out->link.port = out->link_listen.port = conf->links.listen;
 	choose_nats(conf, out);
+	choose_for_raft(conf, out);
+	out->link.port = out->link_listen.port = conf->links.listen;
 	free(listeners.items);
 	free(advertised.items);
 	free(peers.items);

@@ -73,6 +73,7 @@ struct rp_node {
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
 	struct rp_control *ctl;
+	struct rp_control_data *data; /**< NULL without data_dir */
 	struct rp_node_record record;
 	struct node_advertise advertise;
 };
@@ -137,10 +138,16 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 	random_bytes(random, sizeof(random));
 	/* An empty option yields a random UUID. */
 	rp_conf_uuid_or_random(n->conf->node, random, n->uuid);
-	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(random, sizeof(random));
-	if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid))
+	if (n->conf->data_dir[0] != '\0') {
+		n->data = rp_control_data_open(
+			n->conf, n->uuid, n->cluster_uuid, f->error, f->error_size);
+		if (!n->data)
+			return fail(f, RP_EXIT_START, NULL);
+	} else if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "no cluster UUID is set; running standalone");
+	}
+	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(&n->boot, sizeof(n->boot));
 	n->boot |= 1;
 	if (n->id == 0)
@@ -576,7 +583,8 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.no_signals = n->process.no_signals,
 		.process_exits = n->process.exits,
 		.events = n->process.events,
-		.has_cluster = n->conf->cluster[0] != '\0',
+		.has_cluster = rp_conf_is_clustered(n->conf),
+		.data = n->data,
 		.secret = n->secret,
 		.secret_length = n->secret_length,
 		.secret_previous = n->secret_previous,
@@ -634,7 +642,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 		return -1;
 	node_advertise_choose(n->conf, &n->advertise);
 	/* A standalone node does not listen for links. */
-	if (ktcp && n->conf->cluster[0] != '\0' && create_ktcp(n, f) != 0)
+	if (ktcp && rp_conf_is_clustered(n->conf) && create_ktcp(n, f) != 0)
 		return -1;
 	if (create_shards(n, f) != 0 || create_control(n, f) != 0)
 		return -1;
@@ -750,6 +758,7 @@ void rp_node_destroy(struct rp_node *n)
 	if (!n)
 		return;
 	rp_control_destroy(n->ctl);
+	rp_control_data_close(n->data);
 	drain_rings(n);
 	for (uint32_t s = 0; s < n->shards; s++)
 		rp_shard_destroy(n->shard[s]);

@@ -27,6 +27,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/units.h>
+#include <cluster/storage/storage.h>
 #include <node/conf/conf.h>
 #include <node/embed/privileges.h>
 #include <net/port/privileges.h>
@@ -358,6 +359,11 @@ static int change_user(struct files *files, char *error, size_t error_size)
 		setresgid(files->gid, files->gid, files->gid) == 0) {
 		each_own_file(files, give_to_user);
 		each_vfio_group(files, give_to_user);
+		if (files->conf->data_dir[0] != '\0' &&
+			(rc = rp_storage_chown(files->conf->data_dir, files->uid, files->gid)) != 0)
+			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+				"cannot give data_dir %s to user %s: %s", files->conf->data_dir,
+				name, strerror(-rc));
 		if (setresuid(files->uid, files->uid, files->uid) == 0)
 			return 0;
 	}
@@ -398,6 +404,8 @@ int rp_privileges_drop(const struct rp_conf *conf, struct rp_port *const *ports,
 	check_reloaded_files(&files);
 	each_own_file(&files, check_removable);
 	each_vfio_group(&files, check_writable);
+	if (conf->data_dir[0] != '\0')
+		check_writable(&files, conf->data_dir);
 	if (conf->user[0] == '\0' && connects_to_socket(&files))
 		keep |= CAP(DAC_OVERRIDE);
 	rc = call_in_all_threads(restrict_thread, keep | files.capabilities, error, error_size);

@@ -27,6 +27,7 @@
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <cluster/broadcast/broadcast.h>
+#include <cluster/raft/raft.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
 #include <connector/redis/client.h>

@@ -85,6 +85,10 @@ class Release:
             run("debootstrap", "--variant=minbase", self.suite, root.path, mirror(), env=ENV)
             root.write("/etc/dpkg/dpkg.cfg.d/test", "force-unsafe-io\n")
             root.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755)
+            if self.suite == "bookworm":
+                # The packages need a newer libraft than Debian 12 has.
+                root.run(f"""echo 'deb {mirror()} bookworm-backports main' >/etc/apt/sources.list.d/backports.list
+                    printf 'Package: libraft*\\nPin: release n=bookworm-backports\\nPin-Priority: 500\\n' >/etc/apt/preferences.d/libraft""")
             root.run("apt-get clean; apt-get update -q")
         else:
             run("cp", "-a", self.root("minimal").path, root.path)

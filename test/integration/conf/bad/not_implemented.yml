@@ -1,6 +1,5 @@
-# Options that promise storage on disk or a Raft cluster are refused.
+# Options that promise queues on disk, or a Raft cluster without data_dir, are refused.
 node: 6f1b6c0e-3f0a-4a63-9a57-0d4b4a2f9e01
-data_dir: /var/lib/ringpost
 initial-cluster: a=http://10.0.0.1:2380,b=http://10.0.0.2:2380
 snapshot-count: 10000
 queues:

@@ -2,10 +2,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests etcd compatibility by running etcd's own end-to-end suite against a single ringpostd.
 
-usage: run.py BINARIES [--work FOLDER] [--run REGEX] [--reference] [--results FILE]
+usage: run.py BINARIES [--work FOLDER] [--run REGEX] [--reference | --raft] [--results FILE]
 
 The suite comes from Debian's golang-etcd-server-dev (etcd 3.4). It is patched to use one node and to expect
-ringpostd's version and the /health text of etcd 3.5. --reference runs a real etcd instead. Each test runs in its own
+ringpostd's version and the /health text of etcd 3.5. --reference runs a real etcd instead. --raft gives the nodes a
+data_dir and keeps the suite's clusters of three; a line of expected_raft.txt then overrides expected.txt. Each test runs in its own
 process, so a hanging test does not affect the others.
 
 A test that expected.txt lists as passing must pass. An unexpected pass is only reported. The exit status is 77 if Go
@@ -67,13 +68,13 @@ func init() {
 """
 
 
-def one_node(folder):
-    """Writes a Go overlay that reduces the suite's three-node clusters to one node. Returns the overlay's path."""
+def overlay_write(folder, raft):
+    """Writes a Go overlay with the patches, and returns its path. Without `raft`, every cluster has one node."""
     where = os.path.join(SOURCES, "src", SUITE)
     overlay = {}
     for name in sorted(os.listdir(where)):
         text = open(os.path.join(where, name), encoding="utf-8").read()
-        changed = re.sub(r"(clusterSize:\s*)3\b", r"\g<1>1", text)
+        changed = text if raft else re.sub(r"(clusterSize:\s*)3\b", r"\g<1>1", text)
         for file, wants, shall in LATER:
             if file == name:
                 assert wants in changed, f"{file} has no {wants}"
@@ -93,14 +94,14 @@ def one_node(folder):
     return path
 
 
-def build(folder):
+def build(folder, raft):
     program = os.path.join(folder, "e2e.test")
     if os.path.exists(program) and os.path.getmtime(program) > os.path.getmtime(__file__):
         return program
     go = "/usr/lib/go-1.19/bin/go" if os.path.exists("/usr/lib/go-1.19/bin/go") else shutil.which("go")
     env = dict(os.environ, GO111MODULE="off", GOPATH=SOURCES, GOFLAGS="",
                GOCACHE=os.path.join(folder, "go-cache"), GOTOOLCHAIN="local")
-    r = subprocess.run([go, "test", "-vet=off", "-p", "2", "-c", "-overlay", one_node(folder), "-o", program,
+    r = subprocess.run([go, "test", "-vet=off", "-p", "2", "-c", "-overlay", overlay_write(folder, raft), "-o", program,
                         SUITE], env=env, capture_output=True, text=True, timeout=900, check=False)
     if r.returncode != 0:
         skip(f"the suite does not build: {r.stderr.strip()[-500:]}")
@@ -173,10 +174,10 @@ def run_one(program, name, bin_dir, log):
     return result, took
 
 
-def expected():
-    """Reads expected.txt as {test name: (outcome, reason)}."""
+def expected(path):
+    """Reads a file of expectations as {test name: (outcome, reason)}."""
     out = {}
-    for line in open(EXPECTED, encoding="utf-8"):
+    for line in open(path, encoding="utf-8"):
         parts = line.split("#")[0].split(maxsplit=2)
         if len(parts) >= 2:
             out[parts[1]] = (parts[0], parts[2].strip() if len(parts) > 2 else "")
@@ -189,6 +190,7 @@ def main():
     a.add_argument("--work", type=os.path.abspath, default=os.path.join(tempfile.gettempdir(), "ringpost-e2e"))
     a.add_argument("--run", default=".")
     a.add_argument("--reference", action="store_true")
+    a.add_argument("--raft", action="store_true")
     a.add_argument("--results")
     args = a.parse_args()
     if not shutil.which("go") or not os.path.isdir(os.path.join(SOURCES, "src", SUITE)):
@@ -197,7 +199,7 @@ def main():
         if not shutil.which(p):
             skip(f"{p} is not installed")
     os.makedirs(args.work, exist_ok=True)
-    program = build(args.work)
+    program = build(args.work, args.raft)
     bin_dir = programs(args.work, args.reference)
     os.environ["RINGPOST_APP"] = os.path.abspath(args.binaries)
     os.environ["RINGPOST_PATH"] = os.environ["PATH"]
@@ -207,7 +209,10 @@ def main():
     os.makedirs(log, exist_ok=True)
     names = subprocess.run([program, "-test.list", args.run], capture_output=True, text=True,
                            cwd=os.path.join(SOURCES, "src", SUITE), check=True).stdout.split("\n")
-    said = {} if args.reference else expected()
+    said = {} if args.reference else expected(EXPECTED)
+    if args.raft:
+        os.environ["RINGPOST_RAFT"] = "1"
+        said.update(expected(os.path.join(HERE, "expected_raft.txt")))
     results, worse, better = {}, [], []
     for name in filter(lambda n: re.match(r"Test\w+$", n), names):
         if said.get(name, ("", ""))[0] == "skip":

@@ -250,6 +250,11 @@ void rp_grpc_call_resume_reading(struct rp_grpc_call *c)
 	c->paused = false;
 }
 
+void rp_grpc_call_repeat(struct rp_grpc_call *c, const uint8_t *data, size_t length)
+{
+	c->method->ops->on_message(c, data, length, c->method->ctx);
+}
+
 void rp_grpc_call_set_user(struct rp_grpc_call *c, void *user)
 {
 	c->user = user;
@@ -306,6 +311,11 @@ void *rp_http_conn_user(const struct rp_http_conn *c)
 const char *rp_http_conn_peer(const struct rp_http_conn *c)
 {
 	return "127.0.0.1:4711";
+}
+
+bool rp_http_conn_is_on_peer_port(const struct rp_http_conn *c)
+{
+	return false;
 }
 
 bool rp_http_conn_is_tls(const struct rp_http_conn *c)

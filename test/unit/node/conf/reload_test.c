@@ -343,10 +343,10 @@ static void test_each_option(void **state)
 		const struct conf_entry *e = &conf_entries[i];
 
 		/*
-		 * data_dir accepts only its default, and conf/golden checks the refusal. No valid
+		 * initial_cluster needs data_dir, which conf/golden checks. No valid
 		 * file differs from another in auth.required alone; see test_auth_required.
 		 */
-		if (e->kind != CONF_OPTION || strcmp(e->name, "data_dir") == 0 ||
+		if (e->kind != CONF_OPTION || strcmp(e->name, "initial_cluster") == 0 ||
 			strcmp(e->name, "required") == 0)
 			continue;
 		files_for(e, before, after, sizeof(after));

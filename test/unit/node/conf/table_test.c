@@ -111,7 +111,7 @@ static void test_other_keys_apart(void **state)
 		if (e->section[0] == '\0' && e->kind == CONF_OPTION && conf_other_find(e->name))
 			fail_msg("%s is an option and said not to be used", e->name);
 	}
-	assert_non_null(conf_other_find("snapshot-count"));
+	assert_non_null(conf_other_find("max-wals"));
 	assert_non_null(conf_other_find("experimental_anything"));
 	assert_null(conf_other_find("experimenta"));
 }
@@ -169,8 +169,8 @@ static bool crossed(const struct conf_entry *e)
 		"ca_file", "client_cert_auth", "peer_cert_file", "peer_key_file", "message_bytes",
 		"queue_bytes", "max_request_bytes", "tombstone_s", "tombstone_max_s", "gateway",
 		"ipv4", "ipv6", "device", "match", "dead_letter", "node", "peers", "mtu",
-		"neighbours", "tls", "advertise", "backend", "data_dir", "durability", "required",
-		"root_password_file", "timeout_s", "idle_s"};
+		"neighbours", "tls", "advertise", "backend", "data_dir", "initial_cluster",
+		"durability", "required", "root_password_file", "timeout_s", "idle_s"};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(names); i++) {
 		if (strcmp(e->name, names[i]) == 0)

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Applies the committed entries of the log to the state machine, in order. */
+
+#include "raft_priv.h"
+
+void raft_config_applied(struct rp_raft *r, uint64_t index, struct rp_span config)
+{
+	r->applied_config_index = index;
+	r->applied_config.length = 0;
+	rp_raft_put(&r->applied_config, config.data, config.length);
+	raft_configuration_close(&r->applied_servers);
+	r->applied_servers = raft_config_decode(config);
+}
+
+static void apply_commands(struct rp_raft *r, struct rp_span payload)
+{
+	struct rp_reader commands = rp_reader_of(payload.data, payload.length);
+	struct raft_apply_context context = {.now_ns = r->now_ns};
+
+	context.wall_us = rp_read_le64(&commands);
+	context.quota_bytes = rp_read_le64(&commands);
+	while (rp_reader_left(&commands) > 0 && r->status.end == RP_RAFT_END_NONE) {
+		uint64_t tag = rp_read_le64(&commands), sequence = rp_read_le64(&commands);
+		struct rp_raft_result result;
+
+		raft_machine_apply(&r->machine, rp_raft_read_span(&commands), &context, &result);
+		/* A newer version may understand the command, so skipping it would diverge. */
+		if (result.error == RP_RAFT_MALFORMED)
+			rp_raft_end(r, RP_RAFT_END_DIVERGED);
+		if (tag == r->tag)
+			raft_proposal_applied(r, sequence, &result);
+		rp_kv_result_clear(&result.kv);
+	}
+}
+
+bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
+{
+	uint64_t bytes = 0;
+
+	while (r->applied < r->lib.commit_index && !raft_is_installing(r) &&
+		r->status.end == RP_RAFT_END_NONE) {
+		struct raft_record e = raft_log_get(&r->log, r->applied + 1);
+
+		if (bytes >= budget_bytes)
+			return true;
+		if (e.term > r->applied_term)
+			raft_proposals_repeat(r, e.term);
+		if (e.type == RAFT_COMMAND)
+			apply_commands(r, e.payload);
+		if (e.type == RAFT_CHANGE) {
+			raft_config_applied(r, e.index, e.payload);
+			raft_commit_config(r, e.index);
+		}
+		r->applied = e.index;
+		r->applied_term = e.term;
+		r->applied_bytes += e.payload.length;
+		bytes += e.payload.length;
+	}
+	return false;
+}

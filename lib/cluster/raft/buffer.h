@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * A growing byte buffer for Raft's messages, entries and snapshots. Numbers are little-endian. A
+ * failed allocation aborts the process, as it does in the key-value store.
+ */
+
+#include <base/util/bytes.h>
+
+/** A zeroed struct is an empty buffer. */
+struct rp_raft_buffer {
+	uint8_t *data;
+	size_t length, size;
+};
+
+/** Allocates `bytes` zeroed bytes, which the caller frees. Never returns NULL. */
+void *rp_raft_alloc(size_t bytes);
+
+/** Appends `length` uninitialised bytes, and returns their address. */
+uint8_t *rp_raft_buffer_extend(struct rp_raft_buffer *b, size_t length);
+
+/** Appends bytes to the struct rp_raft_buffer `buffer`. The function is an rp_kv_image_sink_fn. */
+void rp_raft_put(void *buffer, const void *data, size_t length);
+
+/** Appends one byte. */
+void rp_raft_put8(struct rp_raft_buffer *b, uint8_t value);
+
+/** Appends a 32-bit number. */
+void rp_raft_put32(struct rp_raft_buffer *b, uint32_t value);
+
+/** Appends a 64-bit number. */
+void rp_raft_put64(struct rp_raft_buffer *b, uint64_t value);
+
+/** Appends a 32-bit length and the bytes of `s`. */
+void rp_raft_put_span(struct rp_raft_buffer *b, struct rp_span s);
+
+/** Appends a string with its terminator, as a span. NULL stands for the empty string. */
+void rp_raft_put_text(struct rp_raft_buffer *b, const char *text);
+
+/** Reads what rp_raft_put_span() wrote. Returns an empty span and sets r->bad on failure. */
+struct rp_span rp_raft_read_span(struct rp_reader *r);
+
+/**
+ * Reads what rp_raft_put_text() wrote.
+ *
+ * @param size The most bytes that the string may have, including the terminator.
+ * @return A pointer into the input, or "" with r->bad set.
+ */
+const char *rp_raft_read_text(struct rp_reader *r, size_t size);
+
+/** Frees the memory, and leaves an empty buffer. */
+void rp_raft_buffer_free(struct rp_raft_buffer *b);
+
+/** Returns the contents, which are valid until the buffer changes. */
+static inline struct rp_span rp_raft_buffer_span(const struct rp_raft_buffer *b)
+{
+	return (struct rp_span){b->data, b->length};
+}

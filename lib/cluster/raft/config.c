@@ -1,0 +1,229 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Makes the Raft configuration follow the member list, and transfers the leadership.
+ *
+ * Operators change only the member list, with ordinary commands. The leader then changes one server
+ * at a time. A new member starts as a stand-by, and becomes a voter after it has caught up. Adding
+ * a member therefore never costs the cluster its quorum.
+ */
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <base/util/assert.h>
+
+#include "raft_priv.h"
+
+/* libraft requires unique addresses, so an address is the id in 16 digits and then the URLs. */
+#define ADDRESS_ID_BYTES 16
+/* A stand-by that lacks at most this many committed entries has caught up. */
+#define CAUGHT_UP_ENTRIES 64
+
+bool raft_config_is_valid(struct rp_span bytes)
+{
+	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
+	uint64_t ids[RP_RAFT_MEMBERS_MAX], count, voters = 0;
+	char prefix[ADDRESS_ID_BYTES + 1];
+
+	if (rp_read_u8(&r) != 1)
+		return false;
+	count = rp_read_le64(&r);
+	for (uint64_t i = 0; i < count; i++) {
+		size_t length;
+		uint8_t role;
+
+		if (i == RP_RAFT_MEMBERS_MAX || (ids[i] = rp_read_le64(&r)) == 0)
+			return false;
+		for (uint64_t k = 0; k < i; k++)
+			r.bad |= ids[k] == ids[i];
+		snprintf(prefix, sizeof(prefix), "%016" PRIx64, ids[i]);
+		length = strnlen((const char *)r.pos, rp_reader_left(&r));
+		if (length < ADDRESS_ID_BYTES || length >= ADDRESS_ID_BYTES + RP_RAFT_URLS_BYTES ||
+			memcmp(r.pos, prefix, ADDRESS_ID_BYTES) != 0)
+			return false;
+		rp_read_bytes(&r, length + 1);
+		role = rp_read_u8(&r);
+		r.bad |= role != RAFT_VOTER && role != RAFT_STANDBY;
+		voters += role == RAFT_VOTER;
+	}
+	return !r.bad && voters > 0;
+}
+
+struct raft_configuration raft_config_decode(struct rp_span bytes)
+{
+	struct raft_configuration c;
+	int status = raft_configuration_decode(
+		&(struct raft_buffer){(void *)bytes.data, bytes.length}, &c);
+
+	RP_ASSERT(status == 0);
+	return c;
+}
+
+void raft_config_add(struct raft_configuration *c, uint64_t id, const char *urls, int role)
+{
+	char address[ADDRESS_ID_BYTES + RP_RAFT_URLS_BYTES];
+	int status;
+
+	snprintf(address, sizeof(address), "%016" PRIx64 "%s", id, urls);
+	status = raft_configuration_add(c, id, address, role);
+	RP_ASSERT(status == 0);
+}
+
+void raft_config_encode(struct raft_configuration *c, struct rp_raft_buffer *b)
+{
+	struct raft_buffer encoded;
+	int status = raft_configuration_encode(c, &encoded);
+
+	RP_ASSERT(status == 0);
+	rp_raft_put(b, encoded.base, encoded.len);
+	raft_free(encoded.base);
+	raft_configuration_close(c);
+}
+
+static uint64_t match_of(struct rp_raft *r, uint64_t id)
+{
+	raft_index match = 0;
+
+	raft_match_index(&r->lib, id, &match);
+	return match;
+}
+
+bool rp_raft_server_get(struct rp_raft *r, uint32_t i, struct rp_raft_server *out)
+{
+	const struct raft_server *s;
+
+	if (i >= r->lib.configuration.n)
+		return false;
+	s = &r->lib.configuration.servers[i];
+	*out = (struct rp_raft_server){.id = s->id,
+		.peer_urls = s->address + ADDRESS_ID_BYTES,
+		.voter = s->role == RAFT_VOTER};
+	if (raft_leads(r) && match_of(r, s->id) < r->lib.commit_index)
+		out->lag = r->lib.commit_index - match_of(r, s->id);
+	return true;
+}
+
+/* Returns true if the server has responded to this leader recently, and can store entries. */
+static bool is_active(struct rp_raft *r, uint64_t id)
+{
+	const struct raft_peer *p;
+
+	if (id == r->id)
+		return true;
+	p = raft_peer_get(r, id);
+	return p->follower.heard_ns != 0 && r->now_ns - p->follower.heard_ns < r->election_ns &&
+	       !p->disk_full;
+}
+
+/* ---- the transfer of leadership ---- */
+
+bool raft_transfer_begin(struct rp_raft *r, uint64_t target)
+{
+	uint64_t best = 0;
+
+	for (unsigned i = 0; i < r->lib.configuration.n; i++) {
+		const struct raft_server *s = &r->lib.configuration.servers[i];
+
+		if (s->id == r->id || s->role != RAFT_VOTER ||
+			!rp_raft_member_find(&r->machine, s->id))
+			continue;
+		if (target != 0 ? s->id == target
+				: is_active(r, s->id) &&
+					  (best == 0 || match_of(r, s->id) > match_of(r, best)))
+			best = s->id;
+	}
+	if (best != 0) {
+		r->transfer.target = best;
+		r->transfer.deadline_ns = r->now_ns + 2 * r->election_ns;
+	}
+	return best != 0;
+}
+
+/* libraft would ask the target to campaign too early, so the target first gets the whole log. */
+static void transfer_run(struct rp_raft *r)
+{
+	if (r->now_ns >= r->transfer.deadline_ns)
+		r->transfer.target = 0;
+	else if (raft_transferee(&r->lib) == 0 && match_of(r, r->transfer.target) == r->log.last)
+		raft_step_event(r, &(struct raft_event){.type = RAFT_TRANSFER,
+					   .transfer.server_id = r->transfer.target});
+}
+
+/* ---- changes of the configuration ---- */
+
+/* Appends a configuration in which the server `id` has `urls` and `role`, or is absent for NULL. */
+static bool change(struct rp_raft *r, uint64_t id, const char *urls, int role)
+{
+	const struct raft_configuration *old = &r->lib.configuration;
+	struct rp_raft_buffer b = {0};
+	struct raft_configuration c;
+	uint32_t active = 0;
+
+	/* The order stays, because libraft relies on it when the number of servers is unchanged. */
+	raft_configuration_init(&c);
+	for (const struct raft_server *s = old->servers; s < old->servers + old->n; s++)
+		if (s->id != id)
+			raft_config_add(&c, s->id, s->address + ADDRESS_ID_BYTES, s->role);
+		else if (urls)
+			raft_config_add(&c, id, urls, role);
+	if (!raft_server_find(old, id))
+		raft_config_add(&c, id, urls, role);
+	for (unsigned i = 0; i < c.n; i++)
+		active += c.servers[i].role == RAFT_VOTER && is_active(r, c.servers[i].id);
+	/* A configuration without an active majority could never be committed. */
+	if (active <= raft_voter_count(&c) / 2 || c.n > RP_RAFT_MEMBERS_MAX) {
+		raft_configuration_close(&c);
+		return false;
+	}
+	raft_config_encode(&c, &b);
+	raft_submit(r, RAFT_CHANGE, rp_raft_buffer_span(&b));
+	rp_raft_buffer_free(&b);
+	return true;
+}
+
+/* Takes one step for a member. `voters` is the number of members that vote. */
+static bool member_step(struct rp_raft *r, const struct rp_raft_member *m, uint32_t voters)
+{
+	const struct raft_server *s = raft_server_find(&r->lib.configuration, m->id);
+	uint64_t match;
+
+	if (!s || strcmp(s->address + ADDRESS_ID_BYTES, m->peer_urls) != 0)
+		return change(r, m->id, m->peer_urls, s ? s->role : RAFT_STANDBY);
+	if (s->role == RAFT_VOTER || m->learner || m->disk == 0 || voters >= RP_RAFT_VOTERS_MAX)
+		return false;
+	match = match_of(r, m->id);
+	return is_active(r, m->id) && match >= r->applied_config_index &&
+	       match + CAUGHT_UP_ENTRIES >= r->lib.commit_index &&
+	       change(r, m->id, m->peer_urls, RAFT_VOTER);
+}
+
+void raft_config_run(struct rp_raft *r)
+{
+	const struct raft_configuration *c = &r->lib.configuration;
+	uint32_t voters = 0;
+
+	if (raft_leads(r) && r->transfer.target != 0) {
+		transfer_run(r);
+		return;
+	}
+	/* A leader may change the configuration only after it has committed an entry of its own. */
+	if (!raft_leads_fully(r) || r->lib.configuration_uncommitted_index != 0 ||
+		raft_transferee(&r->lib) != 0)
+		return;
+	/* A leader never removes itself. Its successor does that. */
+	if ((r->status.disk_full || !rp_raft_member_find(&r->machine, r->id)) &&
+		raft_transfer_begin(r, 0))
+		return;
+	for (unsigned i = 0; i < c->n; i++) {
+		uint64_t id = c->servers[i].id;
+
+		if (rp_raft_member_find(&r->machine, id))
+			voters += c->servers[i].role == RAFT_VOTER;
+		else if (id != r->id && change(r, id, NULL, 0))
+			return;
+	}
+	for (uint32_t i = 0; i < r->machine.member_count; i++)
+		if (member_step(r, &r->machine.members[i], voters))
+			return;
+}

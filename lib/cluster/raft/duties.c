@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The work that a member starts by itself. Every member publishes its name and client URLs. The
+ * leader also expires leases and compacts the history. Each duty has at most one open proposal.
+ */
+
+#include <kv/mvcc/lease.h>
+
+#include "raft_priv.h"
+
+#define EXPIRE_BATCH 512
+
+static bool duty_begin(struct rp_raft *r, struct raft_duty *d)
+{
+	if (d->open || r->now_ns < d->retry_ns)
+		return false;
+	d->open = true;
+	return true;
+}
+
+static void duty_end(struct rp_raft *r, struct raft_duty *d, const struct rp_raft_result *result)
+{
+	d->open = false;
+	if (result->error != RP_RAFT_OK || result->kv.error == RP_KV_CORRUPT)
+		d->retry_ns = r->now_ns + r->election_ns;
+}
+
+static void on_published(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_raft *r = ctx;
+
+	duty_end(r, &r->publish, result);
+}
+
+static void on_expired(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_raft *r = ctx;
+
+	duty_end(r, &r->expire, result);
+}
+
+static void on_compacted(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_raft *r = ctx;
+
+	duty_end(r, &r->compact, result);
+}
+
+static void on_checked(void *ctx, const struct rp_raft_result *result)
+{
+	struct rp_raft *r = ctx;
+
+	r->checking = false;
+	r->current = result->error == RP_RAFT_OK;
+}
+
+/* Makes the member ready once its store is current and the cluster knows its data directory. */
+static void publish(struct rp_raft *r)
+{
+	const struct rp_raft_member *self = rp_raft_member_find(&r->machine, r->id);
+
+	if (!r->current && !r->checking) {
+		r->current = rp_raft_barrier(r, on_checked, r);
+		r->checking = !r->current;
+	}
+	if (self && self->disk != 0 && self->disk != r->disk)
+		rp_raft_end(r, RP_RAFT_END_DISK_LOST);
+	if (!r->current || !self)
+		return;
+	r->status.ready |= self->disk != 0;
+	if (self->disk != 0 && strcmp(self->name, r->settings.name) == 0 &&
+		strcmp(self->client_urls, r->client_urls) == 0)
+		return;
+	if (duty_begin(r, &r->publish))
+		rp_raft_propose(r,
+			&(struct rp_raft_command){.type = RP_RAFT_MEMBER_PUBLISH,
+				.member = r->id,
+				.number = r->disk,
+				.name = r->settings.name,
+				.urls = r->client_urls},
+			on_published, r);
+}
+
+/* Contacts the other members while there is no leader, so that a removed member is refused. */
+static void greet(struct rp_raft *r)
+{
+	if (raft_known_leader(r) != 0 || r->now_ns < r->hello_ns)
+		return;
+	r->hello_ns = r->now_ns + r->election_ns / 2;
+	for (unsigned i = 0; i < r->lib.configuration.n; i++)
+		if (r->lib.configuration.servers[i].id != r->id)
+			raft_send_numbers(
+				r, r->lib.configuration.servers[i].id, WIRE_HELLO, NULL, 0);
+}
+
+void raft_duties_follow_leader(struct rp_raft *r)
+{
+	/* A new leader counts only after it has applied the expiries of its predecessors. */
+	uint64_t owner = raft_leads(r) && !raft_leads_fully(r) ? 0 : raft_known_leader(r);
+
+	if (owner == r->lease_owner && r->lease_term == r->lib.current_term)
+		return;
+	r->lease_owner = owner;
+	r->lease_term = r->lib.current_term;
+	rp_kv_lease_set_owner(r->machine.kv, owner, r->now_ns);
+}
+
+static uint64_t expire(struct rp_raft *r)
+{
+	uint64_t next_ns = rp_kv_lease_next_ns(r->machine.kv);
+	int64_t ids[EXPIRE_BATCH];
+	uint32_t count;
+
+	if (next_ns > r->now_ns)
+		return next_ns;
+	if (!duty_begin(r, &r->expire))
+		return RP_NEVER;
+	count = rp_kv_lease_expired_list(r->machine.kv, r->now_ns, ids, EXPIRE_BATCH);
+	r->status.leases_expired += count;
+	raft_propose_as_leader(r,
+		&(struct rp_raft_command){.type = RP_RAFT_EXPIRE,
+			.bytes = {(const uint8_t *)ids, count * sizeof(ids[0])}},
+		on_expired);
+	return RP_NEVER;
+}
+
+/* Every member samples the revision, so that a new leader can continue the compactions. */
+static void compact(struct rp_raft *r)
+{
+	struct rp_kv *kv = r->machine.kv;
+	struct rp_raft_command command = {.type = RP_RAFT_COMPACT_STEP};
+	int64_t old = 0;
+
+	if (r->settings.history_ns != 0 && r->status.ready && r->now_ns >= r->sample_ns) {
+		r->sample_ns = r->now_ns + r->settings.history_ns / RAFT_HISTORY_SAMPLES;
+		old = r->samples[RAFT_HISTORY_SAMPLES - 1];
+		memmove(r->samples + 1, r->samples, sizeof(r->samples) - sizeof(r->samples[0]));
+		r->samples[0] = rp_kv_revision(kv);
+	}
+	if (old > 1 && old > rp_kv_compacted_revision(kv))
+		command =
+			(struct rp_raft_command){.type = RP_RAFT_COMPACT, .number = (uint64_t)old};
+	else if (rp_kv_compact_done(kv))
+		return;
+	if (raft_leads_fully(r) && duty_begin(r, &r->compact))
+		rp_raft_propose(r, &command, on_compacted, r);
+}
+
+uint64_t raft_duties_run(struct rp_raft *r)
+{
+	publish(r);
+	greet(r);
+	compact(r);
+	return r->lease_owner == r->id ? expire(r) : RP_NEVER;
+}

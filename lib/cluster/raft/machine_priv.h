@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The encoding of commands (command.c), and the functions that change the machine (machine.c). */
+
+#include <cluster/raft/buffer.h>
+#include <cluster/raft/machine.h>
+
+/** A decoded command, which points into the encoded bytes and into `blocks`. */
+struct raft_decoded {
+	struct rp_raft_command command;
+	uint64_t origin;       /**< the member that proposed the command */
+	uint64_t auth_version; /**< the version that the origin checked against, or 0 */
+	struct rp_kv_txn txn;
+	void *blocks; /**< a chain of allocations, each of which starts with the next one's address
+		       */
+};
+
+/** Appends the encoding of a command to `b`. */
+void raft_command_encode(struct rp_raft_buffer *b, const struct rp_raft_command *c, uint64_t origin,
+	uint64_t auth_version);
+
+/** Decodes a command. Returns false if it is malformed. Call raft_decoded_free() in either case. */
+bool raft_command_decode(struct rp_span bytes, struct raft_decoded *out);
+
+/** Frees the memory of a decoded command. */
+void raft_decoded_free(struct raft_decoded *d);
+
+/** What the leader adds to the commands of an entry, and the local monotonic time. */
+struct raft_apply_context {
+	uint64_t wall_us, quota_bytes;
+	uint64_t now_ns;
+};
+
+/** Applies one encoded command. The caller clears out->kv with rp_kv_result_clear(). */
+void raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
+	const struct raft_apply_context *context, struct rp_raft_result *out);
+
+/** Appends the state without the store to `b`. The store's image must follow. */
+void raft_machine_save(const struct rp_raft_machine *m, struct rp_raft_buffer *b);
+
+/** Returns true if `bytes` is the output of raft_machine_save() followed by an image. */
+bool raft_machine_is_valid(struct rp_span bytes);
+
+/** Replaces the state by `bytes`, which raft_machine_is_valid() has accepted. */
+void raft_machine_load(struct rp_raft_machine *m, struct rp_span bytes);
+
+/** Returns true if the member `id` has been removed. */
+bool raft_machine_has_removed(const struct rp_raft_machine *m, uint64_t id);

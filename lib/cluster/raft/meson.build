@@ -1,0 +1,10 @@
+# SPDX-License-Identifier: Apache-2.0
+raft_sources = files('buffer.c', 'command.c', 'crc32c.c', 'log.c', 'machine.c')
+if dep_libraft.found()
+	raft_sources += files('apply.c', 'config.c', 'duties.c', 'propose.c', 'raft.c', 'read.c', 'receive.c',
+		'send.c', 'snapshot.c', 'start.c', 'step.c')
+endif
+lib_raft = static_library('rp_raft', raft_sources,
+	# The folder's own raft.h would hide that of libraft.
+	implicit_include_directories: false, include_directories: inc_lib, dependencies: [dep_util, dep_mvcc, dep_libraft])
+dep_raft = declare_dependency(link_with: lib_raft, dependencies: [dep_util, dep_mvcc, dep_libraft])

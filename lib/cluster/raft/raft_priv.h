@@ -1,0 +1,382 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state of a Raft member. Each file below calls only the files before it.
+ *
+ *   send.c      the table of peers, and outgoing messages
+ *   step.c      calls of raft_step(), and writes to the log
+ *   config.c    the Raft configuration, and the transfer of leadership
+ *   propose.c   proposals
+ *   read.c      barriers
+ *   apply.c     applying committed entries
+ *   snapshot.c  taking, sending and installing snapshots
+ *   receive.c   incoming messages, with the guards against faults of libraft
+ *   duties.c    the commands that a member proposes by itself
+ *   start.c     creating a member from its disk
+ *   raft.c      the run function
+ */
+
+#include <raft.h>
+
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <cluster/raft/raft.h>
+
+#include "log_priv.h"
+#include "machine_priv.h"
+
+#define RAFT_PEERS_MAX (4 * RP_RAFT_MEMBERS_MAX)
+/** The first byte of the state record and of a snapshot. */
+#define RAFT_FORMAT 1
+/** The number of revisions that automatic compaction samples during one period of history. */
+#define RAFT_HISTORY_SAMPLES 10
+
+/** The types of messages; see "Raft messages" in docs/internals/raft.md. */
+enum raft_wire_type {
+	WIRE_HELLO = 1,
+	WIRE_APPEND,
+	WIRE_APPENDED,
+	WIRE_COMMIT,
+	WIRE_VOTE,
+	WIRE_VOTED,
+	WIRE_TIMEOUT_NOW,
+	WIRE_PROPOSE,
+	WIRE_READ,
+	WIRE_READ_INDEX,
+	WIRE_PING,
+	WIRE_PONG,
+	WIRE_CHUNK,
+	WIRE_CHUNK_ACK,
+};
+
+/** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
+#define RAFT_OFFSET_DAMAGED UINT64_MAX
+
+/** A member's request for the commit index, which waits at the leader for a heartbeat round. */
+struct raft_read_request {
+	uint64_t tag, sequence; /**< `sequence` is 0 if no request waits */
+	uint64_t round;		/**< the first round that starts after the request arrived */
+};
+
+/** What a leader knows about a follower. The fields are zeroed for each term of leadership. */
+struct raft_follower {
+	uint64_t heard_ns;	/**< the last response in this term; 0 for none */
+	uint64_t sent, noticed; /**< the last entry sent, and the last commit index sent */
+	uint64_t round;		/**< the last heartbeat round that the follower has confirmed */
+	struct raft_read_request read;
+	uint64_t snapshot_index; /**< the snapshot that is being sent; 0 for none */
+	uint64_t snapshot_offset, chunk_ns;
+};
+
+/** Another member. */
+struct raft_peer {
+	uint64_t id;
+	uint64_t disk; /**< the only data directory with which the peer is accepted; 0 for any */
+	bool disk_full;
+	struct raft_follower follower;
+};
+
+/** A proposal of this member, or a transfer of leadership. */
+struct raft_proposal {
+	struct rp_list link;	  /**< in the list unsent, sent or settling */
+	struct rp_hmap_node node; /**< in rp_raft.by_sequence while sent; the key is `sequence` */
+	uint64_t sequence, deadline_ns;
+	uint64_t term; /**< the only term in which a leader may append the command; 0 for any */
+	enum rp_raft_command_type type; /**< 0 for a transfer */
+	uint64_t member;
+	rp_raft_done_fn done;
+	void *ctx;
+	size_t length;
+	uint8_t bytes[]; /**< the origin's tag, the sequence number and the encoded command */
+};
+
+/** The position of a snapshot in the log, and the configuration at that position. */
+struct raft_snapshot_head {
+	uint64_t index, term, config_index;
+	struct rp_span config, machine;
+};
+
+enum raft_save_state {
+	SAVE_IDLE,
+	SAVE_OWN,	    /**< this member's snapshot is being written */
+	SAVE_RECEIVED,	    /**< the leader's snapshot is being written */
+	SAVE_RECEIVED_WAIT, /**< that write has failed and will be repeated */
+};
+
+struct rp_raft {
+	struct raft lib;
+	struct rp_raft_machine machine;
+	struct rp_raft_status status;
+	struct rp_raft_settings settings;
+	const struct rp_raft_ops *ops;
+	void *ctx;
+	uint64_t id, disk;
+	uint64_t tag; /**< a random number that marks the requests of this incarnation */
+	uint64_t election_ns, heartbeat_ns;
+	uint32_t snapshot_entries, chunk_bytes;
+	char client_urls[RP_RAFT_URLS_BYTES];
+	uint64_t now_ns, wall_us, tick_ns;
+
+	/* send.c */
+	struct raft_peer peers[RAFT_PEERS_MAX];
+	uint32_t peer_count;
+	struct rp_raft_buffer message; /**< the message that is being built */
+	struct rp_raft_buffer held; /**< messages that wait until the term and vote are durable */
+
+	/* step.c */
+	struct raft_entries log;
+	uint64_t led_term;		  /**< the last term in which this member was the leader */
+	uint64_t followed, followed_term; /**< the leader that last sent entries, and its term */
+	uint64_t followed_ns;
+	uint64_t written;		     /**< the disk matches the log up to this index */
+	uint64_t durable_term, durable_vote; /**< as on the disk */
+	bool state_changed;		     /**< the state record must be written again */
+	struct {
+		bool open;
+		struct rp_raft_write request;
+		struct rp_raft_buffer state;
+		uint64_t term, vote, last; /**< `last` drops when the log is truncated */
+		uint64_t retry_ns;
+	} write;
+
+	/* config.c */
+	struct {
+		uint64_t target; /**< 0 if no transfer is open */
+		uint64_t deadline_ns;
+	} transfer;
+
+	/* propose.c */
+	struct rp_list unsent, sent, settling;
+	struct rp_hmap by_sequence;
+	uint64_t sequence_last;
+	size_t sent_bytes;
+	struct rp_raft_buffer batch; /**< the commands that this leader has yet to append */
+	uint64_t batch_term;
+
+	/* read.c */
+	struct rp_list reads, reads_indexed;
+	uint64_t read_sequence;		   /**< the last request sent to a leader */
+	uint64_t read_asked_ns, read_term; /**< `read_asked_ns` is 0 once it is answered */
+	struct raft_read_request own_read;
+	uint64_t round, round_ns;
+
+	/* apply.c */
+	uint64_t applied, applied_term, applied_config_index;
+	struct rp_raft_buffer applied_config;
+	struct raft_configuration applied_servers; /**< `applied_config`, decoded */
+	uint64_t applied_bytes;			   /**< since the last snapshot was taken */
+
+	/* snapshot.c */
+	struct {
+		uint64_t index, term, bytes;
+		bool damaged;	  /**< the stored copy is unusable, so another one is needed */
+		uint64_t sent_ns; /**< when a follower last acknowledged a chunk */
+	} snapshot;
+	struct {
+		enum raft_save_state state;
+		struct rp_raft_snapshot request;
+		uint64_t retry_ns;
+	} save;
+	struct {
+		struct rp_raft_buffer bytes;
+		uint64_t from, term, index, total, heard_ns;
+	} incoming;
+
+	/* duties.c */
+	struct raft_duty {
+		bool open;
+		uint64_t retry_ns;
+	} publish, expire, compact;
+	bool checking, current; /**< the first barrier is open; that barrier has succeeded */
+	uint64_t lease_owner, lease_term, hello_ns;
+	int64_t samples[RAFT_HISTORY_SAMPLES];
+	uint64_t sample_ns;
+};
+
+static inline bool raft_leads(const struct rp_raft *r)
+{
+	return r->lib.state == RAFT_LEADER;
+}
+
+/** Returns true if this member is the leader and has applied an entry of its own term. */
+static inline bool raft_leads_fully(const struct rp_raft *r)
+{
+	return raft_leads(r) && r->applied_term == r->lib.current_term;
+}
+
+static inline bool raft_is_installing(const struct rp_raft *r)
+{
+	return r->save.state == SAVE_RECEIVED || r->save.state == SAVE_RECEIVED_WAIT;
+}
+
+/** Returns the time at which a request that starts now fails. etcd uses the same formula. */
+static inline uint64_t raft_deadline_ns(const struct rp_raft *r)
+{
+	return r->now_ns + 5 * RP_NS_PER_S + 2 * r->election_ns;
+}
+
+/* ---- send.c ---- */
+
+/** Returns the server `id` of a configuration, or NULL. */
+struct raft_server *raft_server_find(const struct raft_configuration *c, uint64_t id);
+
+/** Returns the number of voters in a configuration. */
+uint32_t raft_voter_count(const struct raft_configuration *c);
+
+/** Returns the entry of a peer, and creates it if necessary by replacing that of a non-member. */
+struct raft_peer *raft_peer_get(struct rp_raft *r, uint64_t id);
+
+/** Returns the term of the entry `index`, or 0 if neither the log nor the snapshot ends there. */
+uint64_t raft_term_of(const struct rp_raft *r, uint64_t index);
+
+/** Returns the leader that this member has heard from within an election timeout, or 0. */
+uint64_t raft_known_leader(const struct rp_raft *r);
+
+/** Starts a message, and returns the buffer to which the caller appends the body. */
+struct rp_raft_buffer *raft_message_begin(
+	struct rp_raft *r, enum raft_wire_type type, uint64_t term);
+
+/** Sends the message that has been built. Returns false if it has certainly not been sent. */
+bool raft_message_send(struct rp_raft *r, uint64_t node);
+
+/** Sends a message of the current term whose body consists of `count` numbers. */
+bool raft_send_numbers(struct rp_raft *r, uint64_t node, enum raft_wire_type type,
+	const uint64_t *numbers, unsigned count);
+
+/** Sends a message that libraft has produced. */
+void raft_send_library(struct rp_raft *r, const struct raft_message *m);
+
+/** Sends the held messages if the term and the vote have become durable. */
+void raft_send_held(struct rp_raft *r);
+
+/** Informs the followers of a new commit index, which libraft would send only with a heartbeat. */
+void raft_send_commit(struct rp_raft *r);
+
+/* ---- step.c ---- */
+
+/** Passes an event to libraft and carries out the update. Returns libraft's status. */
+int raft_step_event(struct rp_raft *r, struct raft_event *event);
+
+/** Passes a received message to libraft. `m->server_id` names the sender. */
+void raft_step_message(struct rp_raft *r, struct raft_message *m);
+
+/** Appends an entry as the leader. Returns false if libraft refuses. */
+bool raft_submit(struct rp_raft *r, enum raft_entry_type type, struct rp_span payload);
+
+/** Informs libraft that its newest configuration is committed, if that one is at `index`. */
+void raft_commit_config(struct rp_raft *r, uint64_t index);
+
+/** Runs libraft's timers if they are due. */
+void raft_step_timeout(struct rp_raft *r);
+
+/** Starts the next write, if the disk is idle and behind. */
+void raft_write_start(struct rp_raft *r);
+
+/** Frees what an unfinished write holds. */
+void raft_write_free(struct rp_raft *r);
+
+/* ---- config.c ---- */
+
+/** Returns true if `bytes` is a configuration that libraft can decode safely. */
+bool raft_config_is_valid(struct rp_span bytes);
+
+/** Decodes a valid configuration. The caller or libraft closes the result. */
+struct raft_configuration raft_config_decode(struct rp_span bytes);
+
+/** Adds a server with the given peer URLs to a configuration. */
+void raft_config_add(struct raft_configuration *c, uint64_t id, const char *urls, int role);
+
+/** Appends the encoding of `c` to `b`, and closes `c`. */
+void raft_config_encode(struct raft_configuration *c, struct rp_raft_buffer *b);
+
+/** Starts a transfer of the leadership to `target`, or to the best voter for 0. */
+bool raft_transfer_begin(struct rp_raft *r, uint64_t target);
+
+/** Continues an open transfer, or takes one step towards the member list, as the leader. */
+void raft_config_run(struct rp_raft *r);
+
+/* ---- propose.c ---- */
+
+/** Returns true if a full disk keeps proposals from being committed. */
+bool raft_disks_are_full(struct rp_raft *r);
+
+/** Proposes a command that only this member, as the leader of the current term, may append. */
+void raft_propose_as_leader(
+	struct rp_raft *r, const struct rp_raft_command *command, rp_raft_done_fn done);
+
+/** Appends a command in the form that an entry holds it. The tag 0 belongs to no member. */
+void raft_put_command(struct rp_raft *r, struct rp_raft_buffer *b, uint64_t tag, uint64_t sequence,
+	const struct rp_raft_command *command);
+
+/** Takes the commands that a follower has forwarded. Returns false if they are malformed. */
+bool raft_propose_receive(struct rp_raft *r, struct rp_span commands);
+
+/** Completes the proposal `sequence` of this member, if it still waits. */
+void raft_proposal_applied(
+	struct rp_raft *r, uint64_t sequence, const struct rp_raft_result *result);
+
+/** Queues again the proposals that were sent in terms before `term`, and have not been applied. */
+void raft_proposals_repeat(struct rp_raft *r, uint64_t term);
+
+/** Fails all sent proposals with `error`, because their outcome is unknown. */
+void raft_proposals_abandon(struct rp_raft *r, enum rp_raft_error error);
+
+/** Fails the proposals whose deadline is not after `until_ns`. */
+void raft_proposals_expire(struct rp_raft *r, uint64_t until_ns);
+
+/** Completes settled membership changes, forwards proposals, and appends them as the leader. */
+void raft_proposals_run(struct rp_raft *r);
+
+/** Frees all proposals without completing them. */
+void raft_proposals_free(struct rp_raft *r);
+
+/* ---- read.c ---- */
+
+/** Handles the leader's response to the request `sequence`. */
+void raft_reads_indexed(struct rp_raft *r, uint64_t sequence, uint64_t index);
+
+/** Asks the leader for the commit index, and answers such requests as the leader. */
+void raft_reads_ask(struct rp_raft *r);
+
+/** Completes the barriers whose index has been applied, and fails those due at `until_ns`. */
+void raft_reads_complete(struct rp_raft *r, uint64_t until_ns);
+
+/** Frees all barriers without completing them. */
+void raft_reads_free(struct rp_raft *r);
+
+/* ---- apply.c ---- */
+
+/** Records the configuration at `index` as the applied one. */
+void raft_config_applied(struct rp_raft *r, uint64_t index, struct rp_span config);
+
+/** Applies committed entries. Returns true if the budget ran out first. */
+bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes);
+
+/* ---- snapshot.c ---- */
+
+/** Verifies and decodes a complete snapshot. Returns false if the snapshot is damaged. */
+bool raft_snapshot_parse(struct rp_span bytes, struct raft_snapshot_head *out);
+
+/** Returns a snapshot's description for libraft, which takes over the configuration. */
+struct raft_snapshot_metadata raft_snapshot_metadata(const struct raft_snapshot_head *head);
+
+/** Replaces the replicated state by a verified snapshot of `bytes` bytes. */
+void raft_snapshot_load(struct rp_raft *r, const struct raft_snapshot_head *head, uint64_t bytes);
+
+/** Handles a WIRE_CHUNK from the current leader. */
+void raft_snapshot_on_chunk(struct rp_raft *r, uint64_t from, struct rp_reader *body);
+
+/** Handles a WIRE_CHUNK_ACK as the leader. */
+void raft_snapshot_on_ack(struct rp_raft *r, struct raft_peer *p, struct rp_reader *body);
+
+/** Takes, sends and installs snapshots as necessary. */
+void raft_snapshot_run(struct rp_raft *r);
+
+/* ---- duties.c ---- */
+
+/** Makes the store's leases follow the current leader. */
+void raft_duties_follow_leader(struct rp_raft *r);
+
+/** Proposes the commands that are due. Returns the time of the next lease expiry, or RP_NEVER. */
+uint64_t raft_duties_run(struct rp_raft *r);

@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Opens, locks and reads the data directory. The identity is created after the log and before any
+ * data, so a missing file always differs from a new directory.
+ */
+
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cluster/raft/crc32c.h>
+
+#include "storage_priv.h"
+
+#define LOCK "lock"
+#define IDENTITY "identity"
+#define IDENTITY_NEW "identity.new"
+#define IDENTITY_FORMAT 1
+#define IDENTITY_BYTES (1 + 2 * RP_UUID_BYTES + 8 + 1 + 4)
+
+void rp_storage_damage_text(
+	const struct rp_storage *s, const char *what, char error[RP_STORAGE_ERROR_BYTES])
+{
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s is damaged: %s. Remove this member from the cluster, delete the "
+		"directory and add the member again, or restore a backup",
+		s->path, what);
+}
+
+static bool damaged(const struct rp_storage *s, const char *what, char *error)
+{
+	rp_storage_damage_text(s, what, error);
+	return false;
+}
+
+/* Reports an errno value or an LMDB status, and returns false. */
+static bool failed(const struct rp_storage *s, const char *action, int status, char *error)
+{
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s: cannot %s: %s. The directory must be writable for the daemon's user, "
+		"on a local disk with free space",
+		s->path, action, mdb_strerror(status));
+	return false;
+}
+
+/* Appends the rest of a file to `b`. Returns 0 or an errno value. */
+static int read_all(int fd, struct rp_raft_buffer *b)
+{
+	struct stat st;
+
+	if (fstat(fd, &st) != 0)
+		return errno;
+	rp_raft_buffer_extend(b, (size_t)st.st_size);
+	for (size_t done = 0; done < b->length;) {
+		ssize_t n = read(fd, b->data + done, b->length - done);
+
+		if (n <= 0)
+			return n == 0 ? EIO : errno;
+		done += (size_t)n;
+	}
+	return 0;
+}
+
+/* Creates a directory and its missing parents durably. Returns its descriptor, or -errno. */
+static int directory_make(const char *path)
+{
+	char copy[PATH_MAX];
+	int parent, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+	if (fd >= 0 || errno != ENOENT)
+		return fd >= 0 ? fd : -errno;
+	snprintf(copy, sizeof(copy), "%s", path);
+	if (strcmp(dirname(copy), path) == 0)
+		return -ENOENT;
+	snprintf(copy, sizeof(copy), "%s", path);
+	if ((parent = directory_make(dirname(copy))) < 0)
+		return parent;
+	if ((mkdir(path, 0700) != 0 && errno != EEXIST) || fsync(parent) != 0 ||
+		(fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)) < 0)
+		fd = -errno;
+	close(parent);
+	return fd;
+}
+
+static bool lock(struct rp_storage *s, char *error)
+{
+	s->directory_fd = directory_make(s->path);
+	if (s->directory_fd < 0)
+		return failed(s, "create or open the directory", -s->directory_fd, error);
+	s->lock_fd = openat(s->directory_fd, LOCK, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
+	if (s->lock_fd < 0)
+		return failed(s, "open the file " LOCK, errno, error);
+	if (flock(s->lock_fd, LOCK_EX | LOCK_NB) == 0)
+		return true;
+	if (errno != EWOULDBLOCK)
+		return failed(s, "lock the directory", errno, error);
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"data_dir %s is in use by another process. Stop that process, or give each node its "
+		"own directory",
+		s->path);
+	return false;
+}
+
+static bool identity_read(struct rp_storage *s, char *error)
+{
+	int fd = openat(s->directory_fd, IDENTITY, O_RDONLY | O_CLOEXEC);
+	uint8_t bytes[IDENTITY_BYTES + 1];
+	struct rp_reader r = rp_reader_of(bytes, IDENTITY_BYTES);
+	ssize_t length;
+
+	if (fd < 0)
+		return errno == ENOENT || failed(s, "open the file " IDENTITY, errno, error);
+	length = read(fd, bytes, sizeof(bytes));
+	close(fd);
+	if (length != IDENTITY_BYTES ||
+		!rp_crc32c_matches((struct rp_span){bytes, IDENTITY_BYTES}) ||
+		rp_read_u8(&r) != IDENTITY_FORMAT)
+		return damaged(
+			s, "the file " IDENTITY " is corrupt, or from a newer version", error);
+	memcpy(s->identity.node, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
+	memcpy(s->identity.cluster, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
+	s->identity.disk = rp_read_le64(&r);
+	s->identity.joined = rp_read_u8(&r);
+	s->has_identity = true;
+	return true;
+}
+
+/* Returns true if a directory without an identity has been written to after its creation. */
+static bool has_data(const struct rp_storage *s)
+{
+	struct stat st;
+
+	return faccessat(s->directory_fd, STORAGE_SNAPSHOT, F_OK, 0) == 0 ||
+	       (fstatat(s->directory_fd, STORAGE_LOG, &st, 0) == 0 &&
+		       st.st_size > 2 * sysconf(_SC_PAGESIZE));
+}
+
+static bool contents_open(struct rp_storage *s, char *error)
+{
+	const char *damage;
+	int status;
+
+	unlinkat(s->directory_fd, STORAGE_SNAPSHOT_NEW, 0);
+	if (!s->has_identity)
+		return !has_data(s) || damaged(s, "the file " IDENTITY " is missing", error);
+	if (faccessat(s->directory_fd, STORAGE_LOG, R_OK | W_OK, AT_EACCESS) != 0 &&
+		errno != ENOENT)
+		return failed(s, "open " STORAGE_LOG, errno, error);
+	if ((damage = storage_log_verify(s)))
+		return damaged(s, damage, error);
+	status = storage_log_open(s);
+	return status == 0 || failed(s, "open " STORAGE_LOG, status, error);
+}
+
+struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES])
+{
+	struct rp_storage *s = rp_raft_alloc(sizeof(*s));
+
+	s->path = strcpy(rp_raft_alloc(strlen(path) + 1), path);
+	s->directory_fd = s->lock_fd = s->event_fd = s->snapshot_fd = s->saved_fd = -1;
+	if (lock(s, error) && identity_read(s, error) && contents_open(s, error))
+		return s;
+	rp_storage_close(s);
+	return NULL;
+}
+
+void rp_storage_close(struct rp_storage *s)
+{
+	if (!s)
+		return;
+	storage_worker_stop(&s->log_worker);
+	storage_worker_stop(&s->snapshot_worker);
+	storage_unload(s);
+	if (s->env)
+		mdb_env_close(s->env);
+
+	const int fds[] = {s->snapshot_fd, s->saved_fd, s->event_fd, s->lock_fd, s->directory_fd};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(fds); i++)
+		if (fds[i] >= 0)
+			close(fds[i]);
+	free(s->path);
+	free(s);
+}
+
+const struct rp_storage_identity *rp_storage_identity(const struct rp_storage *s)
+{
+	return s->has_identity ? &s->identity : NULL;
+}
+
+static int identity_write(struct rp_storage *s, const struct rp_storage_identity *identity)
+{
+	int status, fd = openat(s->directory_fd, IDENTITY_NEW,
+			    O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600);
+	struct rp_raft_buffer b = {0};
+
+	if (fd < 0)
+		return -errno;
+	rp_raft_put8(&b, IDENTITY_FORMAT);
+	rp_raft_put(&b, identity->node, RP_UUID_BYTES);
+	rp_raft_put(&b, identity->cluster, RP_UUID_BYTES);
+	rp_raft_put64(&b, identity->disk);
+	rp_raft_put8(&b, identity->joined);
+	rp_raft_put32(&b, rp_crc32c(0, b.data, b.length));
+	status = storage_write_all(fd, b.data, b.length);
+	if (status == 0)
+		status = storage_publish(s, fd, IDENTITY_NEW, IDENTITY);
+	rp_raft_buffer_free(&b);
+	close(fd);
+	return status;
+}
+
+bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *identity,
+	char error[RP_STORAGE_ERROR_BYTES])
+{
+	int status;
+
+	/* An interrupted start may have left half of the file. */
+	unlinkat(s->directory_fd, STORAGE_LOG, 0);
+	if (ftruncate(s->lock_fd, 0) != 0)
+		return failed(s, "write the file " LOCK, errno, error);
+	if ((status = storage_log_open(s)) != 0 ||
+		(fsync(s->directory_fd) != 0 && (status = errno)))
+		return failed(s, "create " STORAGE_LOG, status, error);
+	if ((status = identity_write(s, identity)) != 0)
+		return failed(s, "create the file " IDENTITY, -status, error);
+	s->identity = *identity;
+	s->has_identity = true;
+	return true;
+}
+
+int rp_storage_chown(const char *path, uid_t user, gid_t group)
+{
+	static const char *const names[] = {LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT};
+	int status = 0, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	struct stat st;
+
+	if (fd < 0)
+		return -errno;
+	/* A directory in which everybody may write needs no new owner, and may be shared. */
+	if (fstat(fd, &st) != 0 || (!(st.st_mode & S_IWOTH) && fchown(fd, user, group) != 0))
+		status = -errno;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
+		if (fchownat(fd, names[i], user, group, AT_SYMLINK_NOFOLLOW) != 0 &&
+			errno != ENOENT)
+			status = -errno;
+	close(fd);
+	return status;
+}
+
+bool rp_storage_load(
+	struct rp_storage *s, struct rp_raft_stored *out, char error[RP_STORAGE_ERROR_BYTES])
+{
+	int status = storage_log_load(s, out);
+
+	if (status != 0)
+		return damaged(s, STORAGE_LOG " is corrupt", error);
+	s->snapshot_fd = openat(s->directory_fd, STORAGE_SNAPSHOT, O_RDONLY | O_CLOEXEC);
+	if (s->snapshot_fd < 0)
+		return errno == ENOENT ||
+		       failed(s, "open the file " STORAGE_SNAPSHOT, errno, error);
+	if ((status = read_all(s->snapshot_fd, &s->snapshot)) != 0)
+		return failed(s, "read the file " STORAGE_SNAPSHOT, status, error);
+	out->snapshot = rp_raft_buffer_span(&s->snapshot);
+	return out->snapshot.length > 0 ||
+	       damaged(s, "the file " STORAGE_SNAPSHOT " is empty", error);
+}

@@ -1,0 +1,305 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Keeps the Raft log in LMDB. The key of an entry is its index, and the key 0 holds the state.
+ *
+ * LMDB has no checksums. If its newest header is damaged, LMDB silently uses the previous one, and
+ * so forgets a write. The lock file therefore records the last transaction after each commit.
+ */
+
+#include <endian.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "storage_priv.h"
+
+#define MAP_BYTES_MIN (256ull << 20)
+/* LMDB reports a short write as EIO. Less free space than this explains such a write. */
+#define NEARLY_FULL_BYTES (1u << 20)
+/* A damaged tree can have a cycle. */
+#define VERIFY_S 120
+/* LMDB's own table of free pages. */
+#define FREE_DBI 0
+
+uint64_t rp_storage_free_bytes(const struct rp_storage *s)
+{
+	struct statvfs v;
+
+	return fstatvfs(s->directory_fd, &v) == 0 ? (uint64_t)v.f_bavail * v.f_frsize : UINT64_MAX;
+}
+
+static off_t file_bytes(const struct rp_storage *s)
+{
+	struct stat st;
+
+	return fstatat(s->directory_fd, STORAGE_LOG, &st, 0) == 0 ? st.st_size : 0;
+}
+
+static int env_open(struct rp_storage *s, unsigned flags)
+{
+	char path[PATH_MAX];
+	MDB_txn *txn;
+	int status = mdb_env_create(&s->env);
+
+	snprintf(path, sizeof(path), "%s/" STORAGE_LOG, s->path);
+	if (status == 0)
+		status = mdb_env_set_mapsize(s->env, MAP_BYTES_MIN);
+	if (status == 0)
+		status = mdb_env_open(s->env, path, flags | MDB_NOSUBDIR | MDB_NOLOCK, 0600);
+	if (status == 0)
+		status = mdb_txn_begin(s->env, NULL, MDB_RDONLY, &txn);
+	if (status != 0)
+		return status;
+	status = mdb_dbi_open(txn, NULL, 0, &s->dbi);
+	mdb_txn_abort(txn);
+	s->log_bytes = file_bytes(s);
+	return status;
+}
+
+int storage_log_open(struct rp_storage *s)
+{
+	int status = env_open(s, 0);
+
+	return status != 0 || s->has_identity ? status : mdb_env_sync(s->env, 1);
+}
+
+/* ---- reading ---- */
+
+int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out)
+{
+	struct rp_raft_buffer list = {0};
+	MDB_cursor *cursor;
+	MDB_val key, value;
+	uint64_t index, previous = 0;
+	int status = mdb_txn_begin(s->env, NULL, MDB_RDONLY, &s->reading);
+
+	*out = (struct rp_raft_stored){0};
+	if (status != 0 || (status = mdb_cursor_open(s->reading, s->dbi, &cursor)) != 0)
+		return status;
+	while ((status = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == 0) {
+		struct rp_span record = {value.mv_data, value.mv_size};
+		struct rp_reader r = rp_reader_of(key.mv_data, key.mv_size);
+
+		index = rp_read_be64(&r);
+		if (key.mv_size != sizeof(index) || (index == 0) != (out->state.data == NULL) ||
+			(previous != 0 && index != previous + 1))
+			break;
+		if (index == 0)
+			out->state = record;
+		else
+			rp_raft_put(&list, &record, sizeof(record));
+		previous = index;
+	}
+	mdb_cursor_close(cursor);
+	out->entries = s->entries = (struct rp_span *)list.data;
+	out->count = list.length / sizeof(struct rp_span);
+	return status == MDB_NOTFOUND ? 0 : status == 0 ? MDB_CORRUPTED : status;
+}
+
+void storage_unload(struct rp_storage *s)
+{
+	if (s->reading)
+		mdb_txn_abort(s->reading);
+	s->reading = NULL;
+	free(s->entries);
+	s->entries = NULL;
+	rp_raft_buffer_free(&s->snapshot);
+}
+
+/* ---- verifying ---- */
+
+enum verdict {
+	VERDICT_CRASHED,
+	VERDICT_INTACT,
+	VERDICT_MALFORMED,
+	VERDICT_ROLLED_BACK,
+};
+
+/* Reads every page of a record, so that a truncated file faults here and not in the daemon. */
+static void touch(struct rp_span record)
+{
+	const volatile uint8_t *bytes = record.data;
+
+	for (size_t i = 0; i < record.length; i += 512)
+		(void)bytes[i];
+	if (record.length > 0)
+		(void)bytes[record.length - 1];
+}
+
+/* Returns true if the lists of free pages name only pages of the file, and none of them twice. */
+static bool free_pages_are_valid(struct rp_storage *s, size_t last_page)
+{
+	uint8_t *seen = rp_raft_alloc(last_page + 1);
+	MDB_cursor *cursor;
+	MDB_val key, value;
+	int status = mdb_cursor_open(s->reading, FREE_DBI, &cursor);
+
+	while (status == 0 && (status = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == 0) {
+		struct rp_reader r = rp_reader_of(value.mv_data, value.mv_size);
+
+		for (uint64_t count = rp_read_le64(&r); count > 0 && status == 0; count--) {
+			uint64_t page = rp_read_le64(&r);
+
+			if (page < 2 || page > last_page || seen[page]++)
+				status = MDB_CORRUPTED;
+		}
+	}
+	free(seen);
+	return status == MDB_NOTFOUND;
+}
+
+static enum verdict examine(struct rp_storage *s)
+{
+	struct rp_raft_stored stored;
+	uint64_t recorded[2];
+	MDB_envinfo info;
+
+	if (env_open(s, MDB_RDONLY) != 0 || mdb_env_info(s->env, &info) != 0 ||
+		storage_log_load(s, &stored) != 0)
+		return VERDICT_MALFORMED;
+	/* The file may end before the last page only by pages that were freed without being used.
+	 */
+	if (info.me_last_pgno > (uint64_t)s->log_bytes / 512 + 65536 ||
+		(info.me_last_txnid > 0) != (stored.state.data != NULL) ||
+		!free_pages_are_valid(s, info.me_last_pgno))
+		return VERDICT_MALFORMED;
+	touch(stored.state);
+	for (size_t i = 0; i < stored.count; i++)
+		touch(stored.entries[i]);
+	if (pread(s->lock_fd, recorded, sizeof(recorded), 0) == sizeof(recorded) &&
+		recorded[0] == ~recorded[1] && recorded[0] > info.me_last_txnid)
+		return VERDICT_ROLLED_BACK;
+	return VERDICT_INTACT;
+}
+
+static void on_fault(int signal)
+{
+	(void)signal;
+	_exit(1);
+}
+
+static void examine_in_child(struct rp_storage *s, int pipe_fd)
+{
+	static const int faults[] = {SIGBUS, SIGSEGV, SIGABRT, SIGFPE, SIGALRM};
+	uint8_t verdict;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(faults); i++)
+		signal(faults[i], on_fault);
+	close(STDERR_FILENO);
+	alarm(VERIFY_S);
+	verdict = examine(s);
+	_exit(write(pipe_fd, &verdict, 1) != 1);
+}
+
+const char *storage_log_verify(struct rp_storage *s)
+{
+	uint8_t verdict = VERDICT_CRASHED;
+	int ends[2];
+	pid_t child;
+
+	if (file_bytes(s) == 0)
+		return STORAGE_LOG " is missing or empty";
+	if (pipe2(ends, O_CLOEXEC) != 0)
+		return NULL;
+	child = fork();
+	if (child == 0)
+		examine_in_child(s, ends[1]);
+	close(ends[1]);
+	while (read(ends[0], &verdict, 1) < 0 && errno == EINTR)
+		;
+	close(ends[0]);
+	/* Without a child, only the checksums of the records protect the member. */
+	if (child < 0)
+		return NULL;
+	waitpid(child, NULL, 0);
+	if (verdict == VERDICT_ROLLED_BACK)
+		return STORAGE_LOG " has lost its latest writes";
+	return verdict == VERDICT_INTACT ? NULL : STORAGE_LOG " is truncated or corrupt";
+}
+
+/* ---- writing ---- */
+
+/* Deletes the entries from `from` up to, but not including, `end`. */
+static int entries_delete(MDB_cursor *cursor, uint64_t from, uint64_t end)
+{
+	for (;;) {
+		uint64_t index = htobe64(from);
+		MDB_val key = {sizeof(index), &index}, value;
+		int status = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
+
+		if (status != 0)
+			return status == MDB_NOTFOUND ? 0 : status;
+		memcpy(&index, key.mv_data, sizeof(index));
+		if (be64toh(index) >= end)
+			return 0;
+		if ((status = mdb_cursor_del(cursor, 0)) != 0)
+			return status;
+	}
+}
+
+static int record_put(MDB_cursor *cursor, uint64_t index, const void *data, size_t length)
+{
+	uint64_t key = htobe64(index);
+
+	return mdb_cursor_put(cursor, &(MDB_val){sizeof(key), &key},
+		&(MDB_val){length, (void *)data}, index == 0 ? 0 : MDB_APPEND);
+}
+
+static int commit(struct rp_storage *s, const struct rp_raft_write *w, uint64_t *id)
+{
+	MDB_cursor *cursor;
+	MDB_txn *txn;
+	int status = mdb_txn_begin(s->env, NULL, 0, &txn);
+
+	if (status != 0)
+		return status;
+	*id = mdb_txn_id(txn);
+	status = mdb_cursor_open(txn, s->dbi, &cursor);
+	if (status == 0)
+		status = record_put(cursor, 0, w->state.data, w->state.length);
+	if (status == 0)
+		status = entries_delete(cursor, 1, w->first);
+	if (status == 0)
+		status = entries_delete(cursor, w->from, UINT64_MAX);
+	for (uint32_t i = 0; status == 0 && i < w->count; i++)
+		status = record_put(
+			cursor, w->from + i, w->entries[i]->record, w->entries[i]->length);
+	if (status == 0)
+		return mdb_txn_commit(txn);
+	mdb_txn_abort(txn);
+	return status;
+}
+
+int storage_log_write(struct rp_storage *s, const void *request, uint64_t *bytes)
+{
+	MDB_envinfo info;
+	uint64_t id = 0;
+	int status;
+
+	/* LMDB would fault on a file that has been truncated, and not notice a deleted one. */
+	if (file_bytes(s) < s->log_bytes)
+		return -ESTALE;
+	while ((status = commit(s, request, &id)) == MDB_MAP_FULL) {
+		mdb_env_info(s->env, &info);
+		if ((status = mdb_env_set_mapsize(s->env, 2 * info.me_mapsize)) != 0)
+			break;
+	}
+	s->log_bytes = RP_MAX(s->log_bytes, file_bytes(s));
+	*bytes = (uint64_t)s->log_bytes;
+	if (status == EDQUOT || status == EFBIG ||
+		(status == EIO && rp_storage_free_bytes(s) < NEARLY_FULL_BYTES))
+		return -ENOSPC;
+	if (status != 0)
+		return status > 0 ? -status : -EUCLEAN;
+	/* The record is only a lower bound, so this write may fail or be lost. */
+	(void)!pwrite(s->lock_fd, (uint64_t[]){id, ~id}, 2 * sizeof(id), 0);
+	return 0;
+}

@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The data directory of a Raft member; see "The data directory" in docs/internals/raft.md.
+ *
+ * 1. rp_storage_open() locks and verifies the directory. If the directory has no identity yet,
+ *    rp_storage_init() gives it one.
+ * 2. rp_storage_load() reads the contents, and rp_storage_start() starts the writing threads.
+ * 3. rp_storage_write() and rp_storage_snapshot_save() return at once. When rp_storage_fd() is
+ *    readable, rp_storage_poll() returns their results.
+ *
+ * One thread at a time may call these functions.
+ */
+
+#include <sys/types.h>
+
+#include <cluster/raft/disk.h>
+
+struct rp_storage;
+
+/** The size of an error message, which names the file, the cause and the remedy. */
+#define RP_STORAGE_ERROR_BYTES 1024
+
+/** Who owns a data directory. The identity never changes. */
+struct rp_storage_identity {
+	uint8_t node[RP_UUID_BYTES], cluster[RP_UUID_BYTES];
+	uint64_t disk; /**< a random number; not 0 */
+	bool joined;   /**< the member joined an existing cluster, and is not a founder */
+};
+
+/**
+ * Opens and locks a data directory, and creates the directory if necessary. The function forks a
+ * short-lived child process, because LMDB can crash on a damaged file.
+ *
+ * @param error Receives the message if the result is NULL.
+ */
+struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES]);
+
+/** Waits for the writes in progress, and releases the directory. Accepts NULL. */
+void rp_storage_close(struct rp_storage *s);
+
+/** Returns the identity, or NULL if the directory is new. */
+const struct rp_storage_identity *rp_storage_identity(const struct rp_storage *s);
+
+/** Creates the files of a new directory. Returns false on failure, with a message in `error`. */
+bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *identity,
+	char error[RP_STORAGE_ERROR_BYTES]);
+
+/** Gives a data directory and its files to a user. Returns 0 or -errno. */
+int rp_storage_chown(const char *path, uid_t user, gid_t group);
+
+/**
+ * Reads the contents of a directory that has an identity.
+ *
+ * @param out Valid until rp_storage_start() or rp_storage_close().
+ * @return False on failure, with a message in `error`.
+ */
+bool rp_storage_load(
+	struct rp_storage *s, struct rp_raft_stored *out, char error[RP_STORAGE_ERROR_BYTES]);
+
+/** Writes the message for a directory with the damage `what`, including the remedy. */
+void rp_storage_damage_text(
+	const struct rp_storage *s, const char *what, char error[RP_STORAGE_ERROR_BYTES]);
+
+/** Frees the loaded contents, and starts the threads. Returns 0 or -errno. */
+int rp_storage_start(struct rp_storage *s);
+
+/** Returns a descriptor that is readable when rp_storage_poll() has results. */
+int rp_storage_fd(const struct rp_storage *s);
+
+/** Starts to write to the log. Only one such write may be open. `w` must stay valid until then. */
+void rp_storage_write(struct rp_storage *s, const struct rp_raft_write *w);
+
+/** Starts to replace the snapshot, under the same rules as rp_storage_write(). */
+void rp_storage_snapshot_save(struct rp_storage *s, const struct rp_raft_snapshot *snapshot);
+
+/** Reads from the snapshot that was last reported as saved. Returns false on failure. */
+bool rp_storage_snapshot_read(struct rp_storage *s, uint64_t offset, void *out, size_t length);
+
+/** The outcome of a write. The other fields are valid if `done` is true. */
+struct rp_storage_result {
+	bool done;
+	int status; /**< 0, -ENOSPC if the disk is full, or another -errno */
+	uint64_t bytes, duration_ns;
+};
+
+/** Collects the writes that have finished. */
+void rp_storage_poll(
+	struct rp_storage *s, struct rp_storage_result *log, struct rp_storage_result *snapshot);
+
+/** Returns the free bytes of the directory's file system, or UINT64_MAX if that is unknown. */
+uint64_t rp_storage_free_bytes(const struct rp_storage *s);

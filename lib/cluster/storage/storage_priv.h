@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state of a data directory. directory.c calls writer.c, and both call log.c. */
+
+#include <lmdb.h>
+#include <pthread.h>
+
+#include <cluster/storage/storage.h>
+
+#define STORAGE_LOG "log.mdb"
+#define STORAGE_SNAPSHOT "snapshot"
+#define STORAGE_SNAPSHOT_NEW "snapshot.new"
+
+/** A thread that performs one request at a time. `lock` guards the three fields after `wake`. */
+struct storage_worker {
+	struct rp_storage *storage;
+	/** Performs the request, and returns 0 or -errno. */
+	int (*perform)(struct rp_storage *s, const void *request, uint64_t *bytes);
+	bool started;
+	pthread_t thread;
+	pthread_mutex_t lock;
+	pthread_cond_t wake;
+	const void *request;
+	struct rp_storage_result result;
+	bool stopping;
+};
+
+struct rp_storage {
+	char *path;
+	int directory_fd, lock_fd, event_fd;
+	int snapshot_fd, saved_fd; /**< the reported snapshot, and a newer one; -1 for none */
+	bool has_identity;
+	struct rp_storage_identity identity;
+	MDB_env *env;
+	MDB_dbi dbi;
+	off_t log_bytes; /**< the size of the log's file after the last write */
+	/* The loaded contents. */
+	MDB_txn *reading;
+	struct rp_span *entries;
+	struct rp_raft_buffer snapshot;
+	struct storage_worker log_worker, snapshot_worker;
+};
+
+/* ---- log.c ---- */
+
+/** Opens the log, and creates the file if necessary. Returns an LMDB status. */
+int storage_log_open(struct rp_storage *s);
+
+/** Returns NULL if the log can be opened and read, or else a static description of the damage. */
+const char *storage_log_verify(struct rp_storage *s);
+
+/** Reads the state and the entries, which point into the file's map. Returns an LMDB status. */
+int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out);
+
+/** Frees the loaded state, entries and snapshot. */
+void storage_unload(struct rp_storage *s);
+
+/** Performs the struct rp_raft_write `request` durably. Returns 0 or -errno. */
+int storage_log_write(struct rp_storage *s, const void *request, uint64_t *bytes);
+
+/* ---- writer.c ---- */
+
+/** Writes all bytes to a file. Returns 0 or -errno. */
+int storage_write_all(int fd, const void *data, size_t length);
+
+/** Syncs the file `fd` with the name `from`, and renames it durably. Returns 0 or -errno. */
+int storage_publish(struct rp_storage *s, int fd, const char *from, const char *to);
+
+/** Waits for the request in progress, and ends the thread. */
+void storage_worker_stop(struct storage_worker *w);

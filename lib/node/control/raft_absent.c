@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Stands in for Raft mode in a build without libraft; see raft.h. */
+
+#include <stdio.h>
+
+#include <node/control/control_priv.h>
+
+const struct control_component control_raft_component = {.name = "raft"};
+const struct control_component control_raft_backend_component = {.name = "raft backend"};
+
+void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+}
+
+struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
+	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+{
+	snprintf(error, error_size,
+		"data_dir: this program was built without libraft; install libraft-dev 0.22.1 and "
+		"build again, or remove the option to run in memory only");
+	return NULL;
+}
+
+void rp_control_data_close(struct rp_control_data *data)
+{
+}

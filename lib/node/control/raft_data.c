@@ -1,0 +1,287 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Opens the data directory, and gives a new directory its identity. Founders derive their ids from
+ * the configuration as etcd does, so they agree without talking. A member that joins an existing
+ * cluster asks one of the other members.
+ */
+
+#include <endian.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <sys/random.h>
+
+#include <mbedtls/sha1.h>
+
+#include <base/util/log.h>
+
+#include "raft_priv.h"
+
+/* A joining member asks for this long, because the others may be electing a leader. */
+#define JOIN_NS (30 * RP_NS_PER_S)
+#define JOIN_CALL_NS (8 * RP_NS_PER_S)
+#define JOIN_PAUSE_NS (200 * RP_NS_PER_MS)
+
+/* Returns the first 8 bytes of the SHA-1 hash of a buffer, and frees the buffer. */
+static uint64_t id_of(struct rp_raft_buffer *b)
+{
+	uint8_t hash[20] = {0};
+	struct rp_reader r = rp_reader_of(hash, sizeof(hash));
+
+	RP_ASSERT(mbedtls_sha1_ret(b->data, b->length, hash) == 0);
+	rp_raft_buffer_free(b);
+	return rp_read_be64(&r);
+}
+
+/* Makes a UUID whose first half is `half`, and for which rp_conf_uuid_id() returns `id`. */
+static void uuid_make(uint8_t uuid[RP_UUID_BYTES], uint64_t half, uint64_t id)
+{
+	struct rp_writer w = rp_writer_of(uuid, RP_UUID_BYTES);
+
+	rp_write_be64(&w, half);
+	rp_write_be64(&w, half ^ id);
+}
+
+static uint64_t random_number(void)
+{
+	uint64_t number;
+
+	RP_ASSERT(getrandom(&number, sizeof(number), 0) == sizeof(number));
+	return number;
+}
+
+static int text_order(const void *a, const void *b)
+{
+	return strcmp(*(char *const *)a, *(char *const *)b);
+}
+
+static uint64_t founder_id(const struct rp_conf *conf, const char *urls)
+{
+	char copy[RP_CONF_MEMBER_URLS_BYTES], *rest = strcpy(copy, urls), *sorted[sizeof(copy) / 8];
+	struct rp_raft_buffer b = {0};
+	uint8_t uuid[RP_UUID_BYTES];
+	size_t count = 0;
+
+	if (rp_conf_uuid_parse(conf->node, uuid) == 0)
+		return rp_conf_uuid_id(uuid);
+	while (rest)
+		sorted[count++] = strsep(&rest, ",");
+	qsort(sorted, count, sizeof(sorted[0]), text_order);
+	for (size_t i = 0; i < count; i++)
+		rp_raft_put(&b, sorted[i], strlen(sorted[i]));
+	rp_raft_put(&b, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
+	return id_of(&b);
+}
+
+static int founder_order(const void *a, const void *b)
+{
+	uint64_t x = ((const struct rp_raft_member *)a)->id,
+		 y = ((const struct rp_raft_member *)b)->id;
+
+	return (x > y) - (x < y);
+}
+
+/* Lists the founders and reads a restored snapshot. Both determine the identity. */
+static bool found(struct rp_control_data *d, const struct rp_conf *conf,
+	struct rp_storage_identity *identity, char *error)
+{
+	const struct rp_conf_members *m = &d->members;
+	struct rp_raft_buffer b = {0};
+	uint32_t restored_members = 0;
+	const char *damage = raft_restore_read(conf->data_dir, &d->import, &restored_members);
+	uint64_t cluster;
+
+	if (damage || (restored_members > 1 && conf->initial_cluster.count == 0)) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s: cannot import member/snap/db: %s; %s", conf->data_dir,
+			damage ? damage : "the snapshot was restored for several members",
+			damage ? "restore the snapshot again" : "set initial_cluster");
+		return false;
+	}
+	for (unsigned i = 0; i < m->count; i++) {
+		d->founders[i].id = founder_id(conf, m->at[i].urls);
+		strcpy(d->founders[i].peer_urls, m->at[i].urls);
+	}
+	if (rp_conf_uuid_parse(conf->node, identity->node) != 0)
+		uuid_make(identity->node, random_number(), d->founders[m->own].id);
+	d->founder_count = m->count;
+	qsort(d->founders, m->count, sizeof(d->founders[0]), founder_order);
+	for (unsigned i = 0; i < m->count; i++)
+		rp_raft_put64(&b, htobe64(d->founders[i].id));
+	/* Founders with different snapshots must not take each other for one cluster. */
+	rp_raft_put(&b, d->import.data, d->import.length);
+	cluster = id_of(&b);
+	uuid_make(identity->cluster, cluster * 0x9e3779b97f4a7c15, cluster);
+	if (d->import.length > 0)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: importing the snapshot in %s/member",
+			conf->data_dir);
+	return true;
+}
+
+/* ---- joining ---- */
+
+struct join {
+	struct rp_storage_identity *identity;
+	bool done;
+	enum rp_grpc_code code;
+	char message[400];
+};
+
+static void on_joined(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct join *j = ctx;
+	struct rp_span frame = {0};
+	struct rp_reader r;
+
+	j->done = true;
+	j->code = code;
+	snprintf(j->message, sizeof(j->message), "%s",
+		code != RP_GRPC_OK ? message : "the response is malformed");
+	if (code != RP_GRPC_OK)
+		return;
+	if (rp_peer_decode_frame((struct rp_span){data, length}, &frame) != 0 ||
+		frame.length != sizeof(uint64_t) + RP_UUID_BYTES) {
+		j->code = RP_GRPC_INTERNAL;
+		return;
+	}
+	r = rp_reader_of(frame.data, frame.length);
+	uuid_make(j->identity->node, random_number(), rp_read_le64(&r));
+	memcpy(j->identity->cluster, r.pos, RP_UUID_BYTES);
+}
+
+static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
+	const char *reason, void *ctx)
+{
+	if (state == RP_GRPC_CHANNEL_LOST && !((struct join *)ctx)->done)
+		on_joined(ctx, RP_GRPC_UNAVAILABLE, reason, NULL, 0);
+}
+
+/* Asks the member at `urls` about the member at `own_urls`, and waits for the result. */
+static void join_ask(struct join *j, struct rp_loop *loop, struct rp_tls_config *tls,
+	const char *urls, const char *own_urls)
+{
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	struct rp_grpc_channel *channel;
+	struct rp_conf_endpoint e;
+	char address[280];
+	size_t length;
+	void *request = rp_peer_encode_frame(
+		(struct rp_span){(uint8_t *)own_urls, strlen(own_urls)}, &length);
+
+	rp_conf_member_endpoint(urls, &e);
+	rp_conf_endpoint_format(&e, address, sizeof(address));
+	config.tls = e.tls ? tls : NULL;
+	config.on_state = on_channel;
+	config.ctx = j;
+	channel = rp_grpc_channel_new(loop, address, &config);
+	j->done = !channel || rp_grpc_channel_connect(channel) != 0;
+	while (!j->done && rp_grpc_channel_state(channel) != RP_GRPC_CHANNEL_READY)
+		rp_loop_run_once(loop, JOIN_PAUSE_NS);
+	if (!j->done && rp_grpc_channel_unary(channel, RAFT_PATH_JOIN, NULL, 0,
+				rp_loop_now_ns(loop) + JOIN_CALL_NS, request, length, on_joined, j))
+		while (!j->done)
+			rp_loop_run_once(loop, JOIN_PAUSE_NS);
+	rp_grpc_channel_destroy(channel);
+	free(request);
+}
+
+static bool join(struct rp_control_data *d, const struct rp_conf *conf,
+	struct rp_storage_identity *identity, char *error)
+{
+	struct join j = {identity, .code = RP_GRPC_UNAVAILABLE,
+		.message = "initial_cluster names no other member"};
+	const struct rp_conf_members *m = &d->members;
+	struct control_tls tls;
+	struct rp_loop *loop;
+	uint64_t end_ns;
+
+	if (control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
+		return false;
+	loop = rp_loop_new();
+	RP_ASSERT(loop != NULL);
+	end_ns = rp_loop_now_ns(loop) + JOIN_NS;
+	for (unsigned i = 0; m->count > 1 && rp_loop_now_ns(loop) < end_ns;
+		i = (i + 1) % m->count) {
+		if (i == m->own)
+			continue;
+		join_ask(&j, loop, tls.peer, m->at[i].urls, m->at[m->own].urls);
+		if (j.code == RP_GRPC_OK || j.code == RP_GRPC_FAILED_PRECONDITION)
+			break;
+		nanosleep(&(struct timespec){.tv_nsec = JOIN_PAUSE_NS}, NULL);
+		rp_loop_run_once(loop, 0);
+	}
+	rp_loop_destroy(loop);
+	control_tls_free(&tls);
+	identity->joined = true;
+	snprintf(error, RP_STORAGE_ERROR_BYTES,
+		"initial_cluster_state: cannot join the existing cluster: %s%s", j.message,
+		j.code == RP_GRPC_FAILED_PRECONDITION
+			? ""
+			: "; check initial_cluster, and that the cluster has a leader");
+	return j.code == RP_GRPC_OK;
+}
+
+/* ---- the directory ---- */
+
+static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	struct rp_storage_identity fresh = {.disk = random_number() | 1};
+	const struct rp_storage_identity *known;
+	uint8_t uuid[RP_UUID_BYTES];
+
+	if (!(d->storage = rp_storage_open(conf->data_dir, error)))
+		return false;
+	known = rp_storage_identity(d->storage);
+	if (!known) {
+		bool joins = strcmp(conf->initial_cluster_state, "existing") == 0;
+
+		return (joins ? join(d, conf, &fresh, error) : found(d, conf, &fresh, error)) &&
+		       rp_storage_init(d->storage, &fresh, error) &&
+		       rp_storage_load(d->storage, &d->stored, error);
+	}
+	if (!rp_storage_load(d->storage, &d->stored, error))
+		return false;
+	if (rp_conf_uuid_parse(conf->node, uuid) == 0 &&
+		rp_conf_uuid_id(uuid) != rp_conf_uuid_id(known->node)) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"node: data_dir %s belongs to another node; remove the option node, or use that node's UUID",
+			conf->data_dir);
+		return false;
+	}
+	if (known->joined || d->stored.state.length > 0)
+		return true;
+	/* A founder has stopped before its first write, and starts over. */
+	if (!found(d, conf, &fresh, error))
+		return false;
+	rp_storage_damage_text(
+		d->storage, "the log is empty, and initial_cluster has changed", error);
+	return memcmp(fresh.cluster, known->cluster, RP_UUID_BYTES) == 0 &&
+	       rp_conf_uuid_id(fresh.node) == rp_conf_uuid_id(known->node);
+}
+
+struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
+	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+{
+	struct rp_control_data *d = rp_raft_alloc(sizeof(*d));
+	char text[RP_STORAGE_ERROR_BYTES];
+
+	RP_ASSERT(rp_conf_members(conf, &d->members) == NULL);
+	if (!directory_open(d, conf, text)) {
+		snprintf(error, error_size, "%s", text);
+		rp_control_data_close(d);
+		return NULL;
+	}
+	memcpy(node, rp_storage_identity(d->storage)->node, RP_UUID_BYTES);
+	memcpy(cluster, rp_storage_identity(d->storage)->cluster, RP_UUID_BYTES);
+	return d;
+}
+
+void rp_control_data_close(struct rp_control_data *data)
+{
+	if (!data)
+		return;
+	rp_storage_close(data->storage);
+	rp_raft_buffer_free(&data->import);
+	free(data);
+}

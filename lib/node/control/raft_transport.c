@@ -1,0 +1,384 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Carries Raft's messages over the authenticated connections that peers.c keeps.
+ *
+ * A member opens one call of Raft.Stream on each connection, and sends its messages as requests. A
+ * member that has no connection to a node sends responses on that node's call instead. A member
+ * that lags needs this path to answer a leader whose address it has not learned yet.
+ *
+ * A frame is one byte that says whether more frames follow, and a part of a message.
+ */
+
+#include <stdio.h>
+
+#include <base/util/log.h>
+
+#include "raft_priv.h"
+
+#define FRAME_BYTES (256u << 10)
+/* Further messages to a member are dropped while this much is queued. Raft sends them again. */
+#define QUEUED_BYTES_MAX (24u << 20)
+#define MESSAGE_BYTES_MAX (UINT32_MAX / 2 + FRAME_BYTES)
+#define PEERS_NS (100 * RP_NS_PER_MS)
+
+#define TEXT_REMOVED "ringpost: the member has been removed from the cluster"
+#define TEXT_DISK_LOST "ringpost: the cluster knows the member with another data directory"
+
+/* A call of Raft.Stream. Exactly one of `out` and `in` is set. */
+struct stream {
+	struct rp_list link;
+	struct control_raft_host *h;
+	uint64_t node;
+	struct rp_grpc_channel *channel;
+	struct rp_grpc_client_call *out;
+	struct rp_grpc_call *in;
+	struct rp_raft_buffer partial;
+};
+
+static struct stream *stream_new(struct control_raft_host *h, uint64_t node)
+{
+	struct stream *s = rp_raft_alloc(sizeof(*s));
+
+	s->h = h;
+	s->node = node;
+	rp_list_push_back(&h->streams, &s->link);
+	return s;
+}
+
+static void stream_free(struct stream *s)
+{
+	rp_list_unlink(&s->link);
+	rp_raft_buffer_free(&s->partial);
+	free(s);
+}
+
+/* Returns the newest stream to or from a node, or NULL. */
+static struct stream *stream_find(struct control_raft_host *h, uint64_t node, bool out)
+{
+	for (struct rp_list *n = h->streams.prev; n != &h->streams; n = n->prev) {
+		struct stream *s = rp_list_entry(n, struct stream, link);
+
+		if (s->node == node && (s->out != NULL) == out)
+			return s;
+	}
+	return NULL;
+}
+
+/* ---- receiving ---- */
+
+/* Handles a frame. Returns the reason why the sender is refused, if any. */
+static enum rp_raft_end frame_receive(struct stream *s, const uint8_t *data, size_t length)
+{
+	enum rp_raft_end refusal;
+	struct rp_span part;
+	bool more;
+
+	if (rp_peer_decode_frame((struct rp_span){data, length}, &part) != 0 || part.length == 0 ||
+		s->partial.length > MESSAGE_BYTES_MAX) {
+		rp_raft_buffer_free(&s->partial);
+		return RP_RAFT_END_NONE;
+	}
+	more = part.data[0];
+	part = (struct rp_span){part.data + 1, part.length - 1};
+	if (more || s->partial.length > 0) {
+		rp_raft_put(&s->partial, part.data, part.length);
+		part = rp_raft_buffer_span(&s->partial);
+	}
+	if (more)
+		return RP_RAFT_END_NONE;
+	refusal = rp_raft_receive(s->h->raft, s->node, part, rp_loop_now_ns(s->h->ctl->loop));
+	rp_raft_buffer_free(&s->partial);
+	raft_kick(s->h);
+	return refusal;
+}
+
+static void on_start(struct rp_grpc_call *call, void *ctx)
+{
+	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(rp_grpc_call_conn(call));
+	struct stream *s;
+
+	if (!peer || !peer->proved) {
+		rp_grpc_call_finish(call, RP_GRPC_PERMISSION_DENIED, RP_RPC_TEXT_NOT_PROVED);
+		return;
+	}
+	s = stream_new(ctx, peer->node);
+	s->in = call;
+	rp_grpc_call_set_user(call, s);
+}
+
+static void inbound_end(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
+{
+	stream_free(rp_grpc_call_user(call));
+	rp_grpc_call_finish(call, code, message);
+}
+
+static void on_request(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	enum rp_raft_end refusal = frame_receive(rp_grpc_call_user(call), data, length);
+
+	if (refusal != RP_RAFT_END_NONE)
+		inbound_end(call, RP_GRPC_FAILED_PRECONDITION,
+			refusal == RP_RAFT_END_REMOVED ? TEXT_REMOVED : TEXT_DISK_LOST);
+}
+
+static void on_half_close(struct rp_grpc_call *call, void *ctx)
+{
+	inbound_end(call, RP_GRPC_OK, NULL);
+}
+
+static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	if (rp_grpc_call_user(call))
+		stream_free(rp_grpc_call_user(call));
+}
+
+static void on_response(
+	struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	frame_receive(ctx, data, length);
+}
+
+static void on_finish(
+	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
+{
+	struct stream *s = ctx;
+
+	if (code == RP_GRPC_FAILED_PRECONDITION) {
+		rp_raft_end(s->h->raft, strcmp(message, TEXT_REMOVED) == 0 ? RP_RAFT_END_REMOVED
+									   : RP_RAFT_END_DISK_LOST);
+		raft_kick(s->h);
+	}
+	stream_free(s);
+}
+
+/* ---- sending ---- */
+
+static struct stream *outbound_get(struct control_raft_host *h, uint64_t node)
+{
+	static const struct rp_grpc_client_ops ops = {
+		.on_message = on_response, .on_finish = on_finish};
+	struct stream *s = stream_find(h, node, true);
+	struct control_peer *p = s ? NULL : control_peer_connected(h->ctl, node);
+
+	if (!p)
+		return s;
+	s = stream_new(h, node);
+	s->channel = p->channel;
+	s->out = rp_grpc_channel_call(p->channel, RAFT_PATH_STREAM, NULL, 0, RP_NEVER, &ops, s);
+	if (s->out)
+		return s;
+	stream_free(s);
+	return NULL;
+}
+
+static bool frame_send(struct stream *s, struct rp_span part, bool more)
+{
+	struct rp_raft_buffer b = {0};
+	size_t length = part.length + 1;
+	int status;
+
+	/* A Frame message has one field of bytes, whose length is a varint. */
+	rp_raft_put8(&b, 1 << 3 | 2);
+	for (; length >= 0x80; length >>= 7)
+		rp_raft_put8(&b, (uint8_t)(length | 0x80));
+	rp_raft_put8(&b, (uint8_t)length);
+	rp_raft_put8(&b, more);
+	rp_raft_put(&b, part.data, part.length);
+	if (!s->out)
+		return rp_grpc_call_send_take(s->in, b.data, b.length, 0) == 0;
+	status = rp_grpc_client_call_send(s->out, b.data, b.length);
+	rp_raft_buffer_free(&b);
+	return status == 0;
+}
+
+bool raft_transport_send(void *ctx, uint64_t node, struct rp_span message)
+{
+	struct stream *s = outbound_get(ctx, node);
+
+	if (!s) {
+		s = stream_find(ctx, node, false);
+		return s && message.length <= FRAME_BYTES && frame_send(s, message, false);
+	}
+	if (rp_grpc_channel_queued_bytes(s->channel) > QUEUED_BYTES_MAX)
+		return false;
+	for (size_t at = 0; at < message.length; at += FRAME_BYTES) {
+		size_t left = message.length - at;
+
+		if (frame_send(s,
+			    (struct rp_span){message.data + at, RP_MIN(left, (size_t)FRAME_BYTES)},
+			    left > FRAME_BYTES))
+			continue;
+		/* The receiver discards the incomplete message with the call. */
+		if (at > 0) {
+			rp_grpc_client_call_cancel(s->out);
+			stream_free(s);
+		}
+		return false;
+	}
+	return true;
+}
+
+/* ---- Join ---- */
+
+/* A call of Raft.Join that waits for a barrier. */
+struct join {
+	struct rp_list link; /* in control_raft_host.joins */
+	struct control_raft_host *h;
+	struct rp_grpc_call *call; /* NULL once the caller has gone */
+	char urls[RP_RAFT_URLS_BYTES];
+};
+
+static void join_answer(struct join *j)
+{
+	const struct rp_raft_machine *m = rp_raft_machine(j->h->raft);
+	const struct rp_raft_member *member = m->members;
+	uint8_t answer[sizeof(uint64_t) + RP_UUID_BYTES];
+	size_t length;
+	void *frame;
+
+	while (member < m->members + m->member_count &&
+		!rp_raft_urls_overlap(member->peer_urls, j->urls))
+		member++;
+	if (member == m->members + m->member_count || member->disk != 0) {
+		rp_grpc_call_finish(j->call, RP_GRPC_FAILED_PRECONDITION,
+			member == m->members + m->member_count
+				? "no member has the peer URL of this node; run `etcdctl member add` first"
+				: "the member with this peer URL has already been bootstrapped, but this data_dir is empty; run `etcdctl member remove` and `etcdctl member add` first");
+		return;
+	}
+	memcpy(answer, &member->id, sizeof(member->id));
+	memcpy(answer + sizeof(member->id), j->h->ctl->config.cluster_uuid, RP_UUID_BYTES);
+	frame = rp_peer_encode_frame((struct rp_span){answer, sizeof(answer)}, &length);
+	rp_grpc_call_reply_take(j->call, frame, length);
+}
+
+static void on_join_current(void *ctx, const struct rp_raft_result *result)
+{
+	struct join *j = ctx;
+
+	if (j->call && result->error == RP_RAFT_OK)
+		join_answer(j);
+	else if (j->call)
+		rp_grpc_call_finish(
+			j->call, RP_GRPC_UNAVAILABLE, rp_raft_error_text(result->error));
+	j->h->join_count--;
+	rp_list_unlink(&j->link);
+	free(j);
+}
+
+/* A new member cannot prove the secret before it knows the ids, so anybody may ask for them. */
+static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct control_raft_host *h = ctx;
+	struct rp_span urls;
+	struct join *j;
+
+	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
+		h->join_count == RP_RAFT_MEMBERS_MAX ||
+		rp_peer_decode_frame((struct rp_span){data, length}, &urls) != 0 ||
+		urls.length == 0) {
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"the request is malformed or was not sent to a peer URL, or too many are open");
+		return;
+	}
+	j = rp_raft_alloc(sizeof(*j));
+	j->h = h;
+	j->call = call;
+	snprintf(j->urls, sizeof(j->urls), "%.*s", (int)urls.length, urls.data);
+	h->join_count++;
+	rp_list_push_back(&h->joins, &j->link);
+	rp_grpc_call_set_user(call, j);
+	raft_kick(h);
+	if (rp_raft_barrier(h->raft, on_join_current, j))
+		on_join_current(j, &(struct rp_raft_result){0});
+}
+
+static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	struct join *j = rp_grpc_call_user(call);
+
+	if (j)
+		j->call = NULL;
+}
+
+/* ---- the peers ---- */
+
+/* Adds the address of a member to the peers unless it is there, and marks its slot in `wanted`. */
+static void peer_want(
+	struct rp_control *ctl, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
+{
+	struct rp_conf_endpoint e;
+	char address[280], url[300];
+	rp_repl_peer_id slot;
+
+	if (id == ctl->config.self.node || rp_conf_member_endpoint(urls, &e) != 0)
+		return;
+	rp_conf_endpoint_format(&e, address, sizeof(address));
+	snprintf(url, sizeof(url), "%s%s", e.tls ? "https://" : "http://", address);
+	for (slot = 0; slot < RP_PEERS_MAX; slot++) {
+		struct rp_repl_peer_info info;
+
+		if (rp_repl_peer_get(rp_broker_repl(ctl->broker), slot, &info) &&
+			strcmp(info.address, url) == 0) {
+			wanted[slot] = true;
+			return;
+		}
+	}
+	slot = rp_broker_peer_add(ctl->broker, url, control_now(ctl));
+	if (slot != RP_REPL_NO_PEER)
+		wanted[slot] = true;
+	control_kick(ctl);
+}
+
+/* Makes the peers follow the members. Configured peers stay until the member list is current. */
+static void on_peers_timer(void *ctx)
+{
+	struct control_raft_host *h = ctx;
+	const struct rp_raft_machine *m = rp_raft_machine(h->raft);
+	struct rp_control *ctl = h->ctl;
+	bool wanted[RP_PEERS_MAX] = {0};
+	struct rp_repl_peer_info info;
+	struct rp_raft_server server;
+
+	for (uint32_t i = 0; rp_raft_server_get(h->raft, i, &server); i++)
+		peer_want(ctl, server.id, server.peer_urls, wanted);
+	for (uint32_t i = 0; ctl->raft.ready && i < m->member_count; i++)
+		peer_want(ctl, m->members[i].id, m->members[i].peer_urls, wanted);
+	for (uint32_t i = 0; ctl->raft.ready && i < RP_PEERS_MAX; i++) {
+		if (wanted[i] || !rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info))
+			continue;
+		rp_broker_peer_remove(ctl->broker, i, control_now(ctl));
+		control_kick(ctl);
+	}
+	rp_loop_timer_in(ctl->loop, &h->peers_timer, PEERS_NS);
+}
+
+int raft_transport_start(struct control_raft_host *h)
+{
+	static const struct rp_grpc_call_ops stream_ops = {.on_start = on_start,
+		.on_message = on_request,
+		.on_half_close = on_half_close,
+		.on_cancel = on_cancel};
+	static const struct rp_grpc_call_ops join_ops = {
+		.on_message = on_join, .on_cancel = on_join_cancel};
+
+	if (!h->ctl->config.has_cluster)
+		return 0;
+	h->methods[0] = (struct rp_grpc_method){
+		RAFT_PATH_STREAM, RP_GRPC_BIDI, &stream_ops, h, FRAME_BYTES + 16};
+	h->methods[1] = (struct rp_grpc_method){
+		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, h, RP_RAFT_URLS_BYTES + 16};
+	rp_loop_timer_setup(&h->peers_timer, on_peers_timer, h);
+	rp_loop_timer_in(h->ctl->loop, &h->peers_timer, 0);
+	return rp_grpc_server_add_methods(h->ctl->server, h->methods, RP_ARRAY_SIZE(h->methods));
+}
+
+void raft_transport_free(struct control_raft_host *h)
+{
+	struct rp_list *n;
+
+	rp_loop_timer_cancel(&h->peers_timer);
+	while ((n = rp_list_pop_front(&h->joins)))
+		free(rp_list_entry(n, struct join, link));
+}

@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Drives a Raft cluster with etcd's Go client.
+//
+//	client check ENDPOINTS           runs all workloads until the standard input ends, and verifies their results
+//	client put|get ENDPOINTS SECONDS prints the requests per second with about 256 requests in flight
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"math"
+	"math/rand"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
+)
+
+var (
+	endpoints []string
+	stopping  atomic.Bool
+	workers   sync.WaitGroup
+	start     = time.Now()
+	forever   = context.Background()
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+func connect(to ...string) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{Endpoints: to, Logger: zap.NewNop()}))
+}
+
+// repeat runs step in a goroutine until the test stops. Each step gets a context with a timeout.
+func repeat(timeout time.Duration, step func(ctx context.Context)) {
+	workers.Go(func() {
+		for !stopping.Load() {
+			ctx, cancel := context.WithTimeout(forever, timeout)
+			step(ctx)
+			cancel()
+			time.Sleep(time.Duration(rand.Intn(10)) * time.Millisecond)
+		}
+	})
+}
+
+// An operation on a register: a read, a write of `value`, or a swap of `old` for `value`.
+type input struct{ kind, key, old, value string }
+type output struct {
+	value            string
+	swapped, unknown bool
+}
+
+var register = porcupine.Model{
+	Init: func() any { return "" },
+	Step: func(state, in, out any) (bool, any) {
+		i, o := in.(input), out.(output)
+		switch {
+		case i.kind == "read":
+			return o.value == state, state
+		case i.kind == "write":
+			return true, i.value
+		case i.old == state:
+			return o.swapped || o.unknown, i.value
+		}
+		return !o.swapped, state
+	},
+}
+
+// registers records a history for each key, and returns the function that checks the histories.
+func registers() func() {
+	var lock sync.Mutex
+	var serial atomic.Int64
+	histories := map[string][]porcupine.Operation{}
+	for id := range 2 * len(endpoints) {
+		c, seen := connect(endpoints[id%len(endpoints)]), ""
+		repeat(2*time.Second, func(ctx context.Context) {
+			// The key changes over time, which bounds the operations with an unknown outcome in one history.
+			n := serial.Add(1)
+			in := input{[]string{"read", "read", "write", "swap"}[rand.Intn(4)], fmt.Sprint("r", n/100), seen, fmt.Sprint(n)}
+			op, out, txn := porcupine.Operation{ClientId: id, Call: int64(time.Since(start))}, output{}, c.Txn(ctx)
+			var err error
+			if in.kind == "read" {
+				r, err := c.Get(ctx, in.key)
+				if err != nil {
+					return
+				}
+				if len(r.Kvs) > 0 {
+					out.value, seen = string(r.Kvs[0].Value), string(r.Kvs[0].Value)
+				}
+			} else if in.kind == "write" || in.old == "" {
+				in.kind = "write"
+				_, err = c.Put(ctx, in.key, in.value)
+			} else {
+				var r *clientv3.TxnResponse
+				r, err = txn.If(clientv3.Compare(clientv3.Value(in.key), "=", in.old)).Then(clientv3.OpPut(in.key, in.value)).Commit()
+				out.swapped = err == nil && r.Succeeded
+			}
+			if op.Return = int64(time.Since(start)); err != nil {
+				op.Return, out.unknown = math.MaxInt64, true
+			}
+			op.Input, op.Output = in, out
+			lock.Lock()
+			histories[in.key] = append(histories[in.key], op)
+			lock.Unlock()
+		})
+	}
+	return func() {
+		count, undecided := 0, 0
+		for key, history := range histories {
+			switch porcupine.CheckOperationsTimeout(register, history, 20*time.Second) {
+			case porcupine.Illegal:
+				log.Fatalf("the history of %s is not linearizable: %v", key, history)
+			case porcupine.Unknown:
+				undecided += len(history)
+			default:
+				count += len(history)
+			}
+		}
+		require(count > 10*undecided, "linearizable operations: %d, undecided: %d", count, undecided)
+	}
+}
+
+func require(condition bool, format string, args ...any) {
+	if !condition {
+		log.Fatalf("FAILED: "+format, args...)
+	}
+	fmt.Printf(format+"\n", args...)
+}
+
+// exclusion lets three sessions compete for a mutex or an election, and counts overlapping owners.
+func exclusion(name string) func() {
+	var owners, rounds, overlaps atomic.Int64
+	for range 3 {
+		session := must(concurrency.NewSession(connect(endpoints...), concurrency.WithTTL(600)))
+		mutex, election := concurrency.NewMutex(session, name), concurrency.NewElection(session, name)
+		acquire := mutex.Lock
+		if name == "election" {
+			acquire = func(ctx context.Context) error { return election.Campaign(ctx, "candidate") }
+		}
+		repeat(20*time.Second, func(ctx context.Context) {
+			if acquire(ctx) == nil {
+				overlaps.Add(owners.Add(1) - 1)
+				time.Sleep(2 * time.Millisecond)
+				owners.Add(-1)
+				rounds.Add(1)
+			}
+			// The delete names the revision of the key, so that a delayed attempt cannot hit a later key.
+			key := fmt.Sprintf("%s/%x", name, session.Lease())
+			for c := session.Client(); ; {
+				r, err := c.Get(forever, key)
+				if err == nil && len(r.Kvs) == 0 {
+					return
+				} else if err == nil {
+					c.Txn(forever).If(clientv3.Compare(clientv3.CreateRevision(key), "=", r.Kvs[0].CreateRevision)).Then(clientv3.OpDelete(key)).Commit()
+				}
+			}
+		})
+	}
+	return func() {
+		require(rounds.Load() > 0 && overlaps.Load() == 0, "%s: %d rounds, %d overlaps", name, rounds.Load(), overlaps.Load())
+	}
+}
+
+func number(text string) int {
+	n, _ := strconv.Atoi(text)
+	return n
+}
+
+// bank moves money between accounts with STM, and a watch follows the accounts through all failovers.
+func bank() func() {
+	var transfers atomic.Int64
+	c := connect(endpoints...)
+	first := must(c.Put(forever, "bank/0", "0")).Header.Revision
+	events := connect(endpoints...).Watch(forever, "bank/", clientv3.WithPrefix(), clientv3.WithRev(first))
+	for range 3 {
+		repeat(5*time.Second, func(ctx context.Context) {
+			n := rand.Intn(4)
+			from, to := fmt.Sprint("bank/", n), fmt.Sprint("bank/", (n+1)%4)
+			_, err := concurrency.NewSTM(c, func(s concurrency.STM) error {
+				s.Put(from, strconv.Itoa(number(s.Get(from))-n-1))
+				s.Put(to, strconv.Itoa(number(s.Get(to))+n+1))
+				return nil
+			}, concurrency.WithAbortContext(ctx))
+			if err == nil {
+				transfers.Add(1)
+			}
+		})
+	}
+	return func() {
+		last, balances, versions := must(c.Put(forever, "bank/end", "0")).Header.Revision, map[string]int{}, map[string]int64{}
+		count := int64(0)
+		for r := range events {
+			for _, e := range r.Events {
+				key := string(e.Kv.Key)
+				if versions[key]++; versions[key] != e.Kv.Version {
+					log.Fatalf("the watch has lost or repeated an event of %s", key)
+				}
+				balances[key] = number(string(e.Kv.Value))
+				if count++; e.Kv.ModRevision == last {
+					sum := balances["bank/0"] + balances["bank/1"] + balances["bank/2"] + balances["bank/3"]
+					require(sum == 0 && transfers.Load() > 0 && count >= 2*transfers.Load(),
+						"STM: %d transfers, sum %d; watch: %d events", transfers.Load(), sum, count)
+					return
+				}
+			}
+		}
+		log.Fatal("the watch has ended")
+	}
+}
+
+func bench(kind string, seconds float64) {
+	var done atomic.Int64
+	value := strings.Repeat("v", 64)
+	for _, endpoint := range endpoints {
+		c := connect(endpoint)
+		must(c.Put(forever, "key", value))
+		for worker := range 256 / len(endpoints) {
+			workers.Go(func() {
+				for i := 0; !stopping.Load(); i++ {
+					if kind == "put" {
+						must(c.Put(forever, fmt.Sprint(endpoint, worker, "/", i%100), value))
+					} else {
+						must(c.Get(forever, "key"))
+					}
+					done.Add(1)
+				}
+			})
+		}
+	}
+	time.Sleep(300 * time.Millisecond)
+	before, began := done.Load(), time.Now()
+	time.Sleep(time.Duration(seconds * float64(time.Second)))
+	fmt.Printf("%.0f\n", float64(done.Load()-before)/time.Since(began).Seconds())
+	stopping.Store(true)
+	workers.Wait()
+}
+
+func main() {
+	endpoints = strings.Split(os.Args[2], ",")
+	if os.Args[1] != "check" {
+		bench(os.Args[1], must(strconv.ParseFloat(os.Args[3], 64)))
+		return
+	}
+	checks := []func(){registers(), exclusion("mutex"), exclusion("election"), bank()}
+	fmt.Println("running")
+	io.Copy(io.Discard, os.Stdin)
+	stopping.Store(true)
+	workers.Wait()
+	for _, check := range checks {
+		check()
+	}
+}

@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: Apache-2.0
+if not dep_libraft.found()
+	subdir_done()
+endif
+foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'full_disk', 'auth', 'queues', 'nats', 'tls']
+	test('integration/raft/' + scenario, find_program('scenarios.py'),
+		args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+# The Go client downloads its modules.
+foreach name, rounds : {'failover': '1', 'failover/full': '20'}
+	test('integration/raft/' + name, find_program('failover.py'),
+		args: [meson.project_build_root() / 'app', meson.current_build_dir(), rounds],
+		depends: ringpostd, is_parallel: false, suite: rounds == '1' ? 'clients' : ['integration', 'long'], timeout: 1800)
+endforeach
+test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.project_build_root() / 'app',
+	depends: ringpostd, is_parallel: false, suite: ['integration', 'long'], timeout: 900)
+test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
+	args: [meson.project_build_root() / 'app', '--raft', '--work', meson.current_build_dir() / 'e2e'],
+	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)

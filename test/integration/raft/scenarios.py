@@ -1,0 +1,352 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests Raft mode with real processes. Usage: scenarios.py APP_DIR SCENARIO"""
+import errno
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import uuid
+
+from members import RaftCluster, b64, wait_until
+from cluster import need, skip
+from ports import free_port
+
+APP = sys.argv[1]
+EXIT_SERVE, EXIT_START = 12, 13
+
+
+def refused(result, text):
+    output = result.get("message", "") if isinstance(result, dict) else result.stderr
+    assert text in output, (text, result)
+
+
+def basics():
+    """Keys, leases and compaction are replicated, and survive the loss of the leader and of all processes."""
+    with RaftCluster(APP) as c:
+        c.wait_ready()
+        assert c.nodes[0].put("first", "1") == 2
+        for i in range(30):
+            c.nodes[i % 3].put("k", str(i))
+            assert c.nodes[(i + 1) % 3].get("k") == str(i)
+        leader, (a, b) = c.leader(), c.followers()
+        watch = a.watch("w", "--rev", "1")
+        kept, lost = (a.post("lease/grant", {"TTL": ttl})["ID"] for ttl in (600, 2))
+        b.put("kept", "x", lease=kept)
+        b.put("lost", "x", lease=lost)
+        assert b.post("lease/keepalive", {"ID": kept})["result"]["TTL"] == "600"
+        leader.etcdctl("move-leader", a.id())
+        assert c.leader() is a
+        refused(b.post("maintenance/transfer-leadership", {"targetID": 1}), "etcdserver: not leader")
+        a.etcdctl("move-leader", leader.id())
+        leader.kill()
+        # The member holds the write until a new leader is elected.
+        revision = b.put("w", "after")
+        watch.wait("after")
+        wait_until("the lease expires under the new leader", 30, lambda: a.get("lost") is None)
+        b.etcdctl("compact", "--physical", str(revision))
+        refused(a.etcdctl("member", "remove", b.id(), check=False), "etcdserver: unhealthy cluster")
+        b.kill()
+        wait_until("the last member reports the loss", 30, lambda: "no_leader" in a.conditions())
+        assert a.get("k", serializable=True) == "29"
+        refused(a.post("kv/range", {"key": b64("k")}, **{"Grpc-Metadata-hasleader": "true"}), "no leader")
+        assert a.stats("etcd_server_has_leader")["etcd_server_has_leader"] == 0
+        a.kill()
+        for n in c.nodes:
+            n.start()
+        c.wait_ready()
+        assert [leader.get(k) for k in ("k", "w", "kept", "lost")] == ["29", "after", "x", None]
+        refused(leader.post("kv/range", {"key": b64("k"), "revision": 2}), "compacted")
+        c.check_equal()
+        # A leader that stops passes its role on first.
+        leader = c.leader()
+        assert leader.stop() == 0
+        assert leader.log_text().rindex("is the leader in term") > leader.log_text().rindex("signal 15")
+
+
+def members():
+    """A learner joins by a snapshot and is promoted. Removed and wiped members are refused."""
+    with RaftCluster(APP, config={"snapshot_count": 20}) as c:
+        c.wait_ready()
+        a, b, wiped = c.nodes
+        wiped.extra["initial_cluster"] = c.initial_cluster()
+        for i in range(60):
+            a.put(f"k{i}", "v" * 20000)
+        new = c.create(initial_cluster_state="existing")
+        new.start()
+        assert new.exit_status() == EXIT_START and "etcdctl member add" in new.log_text()
+        added = b.post("cluster/member/add", {"peerURLs": [new.peer_url], "isLearner": True})["member"]["ID"]
+        refused(a.post("cluster/member/promote", {"ID": added}),
+                "etcdserver: can only promote a learner member which is in sync with leader")
+        new.start()
+        c.wait_ready()
+        assert new.status()["isLearner"] and new.stats()["raft_snapshots_installed"] >= 1
+        a.etcdctl("member", "promote", new.id())
+        assert a.stats()["raft_voters"] == 4 and new.get("k59")
+        wiped_id = wiped.id()
+        wiped.kill()
+        shutil.rmtree(wiped.data)
+        wiped.start()
+        assert wiped.exit_status() == EXIT_SERVE and "with another data_dir" in wiped.log_text()
+        a.etcdctl("member", "remove", wiped_id)
+        # The replacement has the same URL.
+        shutil.rmtree(wiped.data)
+        a.etcdctl("member", "add", wiped.name, "--peer-urls", wiped.peer_url)
+        wiped.extra = {"initial_cluster_state": "existing"}
+        wiped.start()
+        c.wait_ready()
+        wait_until("the replacement votes", 30, lambda: a.stats()["raft_voters"] == 4)
+        leader = c.leader()
+        c.followers()[0].etcdctl("member", "remove", leader.id())
+        assert leader.exit_status() == 0 and "removed from the cluster" in leader.log_text()
+        c.leader().put("last", "x")
+        c.check_equal()
+        assert len(c.leader().post("cluster/member/list", {})["members"]) == 3
+        for n in c.running():
+            wait_until(f"{n.name} has a link to each member", 30, lambda n=n: n.stats()["link_bundles_up"] == 2)
+
+
+def recovery():
+    """A backup restores keys, leases and users. One survivor can form a new cluster."""
+    with RaftCluster(APP) as c:
+        c.wait_ready()
+        a = c.nodes[0]
+        lease = a.post("lease/grant", {"TTL": 600})["ID"]
+        a.put("k", "old")
+        revision = a.put("k", "saved", lease=lease)
+        a.etcdctl("user", "add", "alice:pw")
+        backup = os.path.join(c.dir, "backup.db")
+        c.nodes[1].etcdctl("snapshot", "save", backup)
+        a.put("k", "later")
+        for n in c.nodes:
+            n.kill()
+            shutil.rmtree(n.data)
+            n.etcdctl("snapshot", "restore", backup, "--data-dir", n.data, "--name", n.name,
+                      "--initial-cluster", c.initial_cluster(), "--initial-advertise-peer-urls", n.peer_url)
+        for n in c.nodes:
+            n.start()
+        c.wait_ready()
+        assert a.get("k") == "saved" and a.get("k", revision=revision - 1) == "old"
+        assert a.etcdctl("user", "list").stdout.split() == ["alice"]
+        assert a.post("lease/timetolive", {"ID": lease, "keys": True})["keys"] == [b64("k")]
+        assert a.put("k2", "x") == revision + 1
+        c.check_equal()
+        a.stop()
+        for n in c.nodes:
+            n.kill()
+        a.extra["force_new_cluster"] = True
+        a.start()
+        c.wait_ready()
+        a.put("k3", "y")
+        a.kill()
+        del a.extra["force_new_cluster"]
+        a.start()
+        c.wait_ready()
+        assert [a.get("k2"), a.get("k3")] == ["x", "y"] and len(a.post("cluster/member/list", {})["members"]) == 1
+        # A former member cannot disturb the new cluster.
+        c.nodes[1].start()
+        assert c.nodes[1].exit_status() == 0 and "removed from the cluster" in c.nodes[1].log_text()
+
+
+def damage():
+    """A member refuses damaged files and a locked directory, and the others continue."""
+    with RaftCluster(APP, config={"snapshot_count": 10}) as c:
+        c.wait_ready()
+        a, b, victim = c.nodes
+        for i in range(25):
+            a.put(f"k{i}", "marker" * 1000)
+        wait_until("the member has a snapshot", 30, lambda: victim.stats()["raft_snapshots_saved"])
+        victim.get("k0")
+        victim.stop()
+        changes = [("log.mdb", lambda d: d[:8192], "truncated or corrupt"),
+                   ("log.mdb", lambda d: d.replace(b"marker", b"merker"), "wrong checksum"),
+                   ("snapshot", lambda d: d[:-1], "wrong checksum"),
+                   ("identity", lambda d: b"\0" + d[1:], "identity is corrupt")]
+        for name, change, text in changes:
+            with open(os.path.join(victim.data, name), "r+b", buffering=0) as f:
+                intact = f.read()
+                f.truncate(0)
+                os.pwrite(f.fileno(), change(intact), 0)
+                victim.start()
+                assert victim.exit_status() == EXIT_START
+                assert text in victim.log_text().splitlines()[-1], (name, text)
+                os.pwrite(f.fileno(), intact, 0)
+        own, victim.data = victim.data, a.data
+        victim.start()
+        assert victim.exit_status() == EXIT_START and "in use by another process" in victim.log_text()
+        b.put("later", "x")
+        victim.data = own
+        victim.start()
+        c.wait_ready()
+        c.check_equal()
+        os.truncate(os.path.join(victim.data, "log.mdb"), 0)
+        b.put("last", "x")
+        assert victim.exit_status() == EXIT_SERVE and "truncated or deleted" in victim.log_text()
+
+
+def quota():
+    """All members raise NOSPACE at the same write, although only the leader has a small quota."""
+    with RaftCluster(APP) as c:
+        c.wait_ready()
+        leader, (a, b) = c.leader(), c.followers()
+        leader.extra["quota_backend_bytes"] = 100000
+        leader.write_config()
+        leader.ctl("reload")
+        results = [a.post("kv/put", {"key": b64("k"), "value": b64("v" * 30000)}) for _ in range(5)]
+        refused(results[-1], "database space exceeded")
+        assert "NOSPACE" in b.etcdctl("alarm", "list").stdout
+        c.check_equal()
+        b.etcdctl("compact", "--physical", b.status()["header"]["revision"])
+        b.etcdctl("alarm", "disarm")
+        a.put("k", "small")
+        c.check_equal()
+
+
+def full_disk():
+    """A member on a full disk refuses writes, serves reads, and recovers when space returns."""
+    c = RaftCluster(APP, nodes=1)
+    n = c.nodes[0]
+    os.mkdir(n.data)
+    n.prefix = ["unshare", "-rm", "sh", "-c", f'mount -t tmpfs -o size=4m none {n.data} && exec "$@"', "sh"]
+    if subprocess.run([*n.prefix, "true"], check=False).returncode != 0:
+        shutil.rmtree(c.dir)
+        skip("this account cannot mount a tmpfs in a user namespace")
+    with c:
+        c.wait_ready()
+        n.put("k", "before")
+        ballast = f"/proc/{n.process.pid}/root{n.data}/ballast"
+        try:
+            with open(ballast, "wb", buffering=0) as f:
+                while f.write(bytes(4096)):
+                    pass
+        except OSError as e:
+            assert e.errno == errno.ENOSPC
+        large = {"key": b64("large"), "value": b64("v" * 200000)}
+        refused(n.post("kv/put", large), "may or may not take effect")
+        refused(n.post("kv/put", {"key": b64("refused")}), "the write is refused because the disk")
+        assert n.get("k") == "before"
+        wait_until("the member reports the disk", 30, lambda: "disk_full" in n.conditions())
+        os.unlink(ballast)
+        wait_until("writes work again", 30, lambda: n.put("k", "after"))
+        assert n.get("refused") is None
+
+
+def auth():
+    """Auth is replicated and survives restarts, needs the secret, and one token works on all members."""
+    def setup(n):
+        for command in "user add root:pw", "role add root", "user grant-role root root":
+            n.etcdctl(*command.split())
+
+    with RaftCluster(APP, nodes=2) as c:
+        for n in c.nodes:
+            n.kill()
+            n.extra["links"] = {"listen": n.link_port}
+            n.start()
+        c.wait_ready()
+        setup(c.nodes[0])
+        refused(c.nodes[1].post("auth/enable", {}), "set links.secret_file")
+    with RaftCluster(APP) as c:
+        c.wait_ready()
+        a, b, last = c.nodes
+        setup(a)
+        # Concurrent changes are checked again, and none overwrites another.
+        roles = [f"r{i}" for i in range(9)]
+        for role in roles:
+            a.post("auth/role/add", {"name": role})
+        grants = [subprocess.Popen(["etcdctl", "--endpoints", c.nodes[i % 3].client, "user", "grant-role", "root", r],
+                                   env=dict(os.environ, ETCDCTL_API="3")) for i, r in enumerate(roles)]
+        assert [p.wait() for p in grants] == [0] * len(roles)
+        assert b.post("auth/user/get", {"name": "root"})["roles"] == roles + ["root"]
+        b.etcdctl("auth", "enable")
+        put = {"key": b64("k")}
+        refused(last.post("kv/put", put), "user name is empty")
+        token = a.post("auth/authenticate", {"name": "root", "password": "pw"})["token"]
+        assert "header" in b.post("kv/put", put, Authorization=token)
+        forged = token[:-1] + ("0" if token[-1] != "0" else "1")
+        refused(last.post("kv/put", put, Authorization=forged), "invalid auth token")
+        a.etcdctl("--user", "root:pw", "user", "passwd", "root", "--interactive=false", data=b"new\n")
+        refused(last.post("kv/put", put, Authorization=token), "invalid auth token")
+        for n in c.nodes:
+            n.kill()
+        for n in c.nodes:
+            n.start()
+        c.wait_ready()
+        refused(a.post("kv/put", put), "user name is empty")
+        a.etcdctl("--user", "root:new", "put", "k", "v")
+        # The peer port serves no client.
+        a.client, client = a.peer_url.removeprefix("http://"), a.client
+        refused(a.etcdctl("get", "k", check=False), "unknown method")
+        a.client = client
+
+
+def queues():
+    """Queues and local keys use the second store, and work without a Raft quorum."""
+    with RaftCluster(APP, config={"local_prefix": "/local/"}) as c:
+        c.wait_ready()
+        c.join()
+        a, b, last = c.nodes
+        revision, who = a.put("k", "v"), uuid.uuid4()
+        consumer = a.watch(f"/q/jobs/consumer/{who}")
+        b.wait_dispatcher("jobs")
+        b.put("/q/jobs/producer/1", "one")
+        a.etcdctl("del", consumer.wait("one"))
+        assert "/q/jobs" in b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout
+        lease = a.post("lease/grant", {"TTL": 600})["ID"]
+        b.put("/local/x", "here", lease=lease)
+        assert [n.get("/local/x") for n in c.nodes] == [None, "here", None]
+        assert a.put("k", "v") == revision + 1
+        both = {"success": [{"request_put": {"key": b64(k)}} for k in ("k", "/local/x")]}
+        refused(a.post("kv/txn", both), "cannot mix")
+        guarded = {"compare": [{"key": b64("k"), "target": "VALUE", "value": b64("v")}],
+                   "success": [{"request_put": {"key": b64("/q/jobs/producer/2"), "value": b64("two")}}]}
+        assert last.post("kv/txn", guarded)["succeeded"]
+        a.etcdctl("del", consumer.wait("two"))
+        last.post("lease/revoke", {"ID": lease})
+        wait_until("the local key ends with its lease", 30, lambda: b.get("/local/x") is None)
+        b.kill()
+        last.kill()
+        wait_until("the member has no leader", 30, lambda: "leader" not in a.status())
+        wait_until("a put succeeds", 30, lambda: a.put("/q/jobs/producer/3", "three"))
+        consumer.wait("three", 30)
+
+
+def nats():
+    """The definitions of JetStream's streams are replicated by Raft, and survive a restart."""
+    def request(subject, body=""):
+        with socket.create_connection(("127.0.0.1", port), timeout=10) as s, s.makefile() as lines:
+            s.sendall(f'CONNECT {{"verbose":false}}\r\nSUB _r 1\r\nPUB {subject} _r {len(body)}\r\n{body}\r\n'.encode())
+            return next(json.loads(line) for line in lines if line.startswith("{"))
+
+    port = free_port()
+    with RaftCluster(APP, nodes=1, config={"nats": {"listen": f"127.0.0.1:{port}"}}) as c:
+        c.wait_ready()
+        assert "error" not in request("$JS.API.STREAM.CREATE.S", '{"name":"S","retention":"workqueue","storage":"memory"}')
+        c.nodes[0].kill()
+        c.nodes[0].start()
+        wait_until("the stream exists again", 30, lambda: request("$JS.API.STREAM.NAMES")["streams"] == ["S"])
+
+
+def tls():
+    """Members connect over https, and a new member joins that way."""
+    need("openssl")
+    c = RaftCluster(APP, nodes=0, peer_scheme="https")
+    cert, key = os.path.join(c.dir, "cert.pem"), os.path.join(c.dir, "key.pem")
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                    "-subj", "/CN=peer", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert],
+                   check=True, capture_output=True)
+    c.config["tls"] = {"peer_cert_file": cert, "peer_key_file": key, "peer_ca_file": cert}
+    a = c.create()
+    with c:
+        c.wait_ready()
+        b = c.create(initial_cluster_state="existing")
+        a.etcdctl("member", "add", b.name, "--peer-urls", b.peer_url)
+        a.put("large", "v" * 1000000)
+        b.start()
+        c.wait_ready()
+        assert len(b.get("large")) == 1000000
+
+
+need("etcdctl")
+{f.__name__: f for f in (basics, members, recovery, damage, quota, full_disk, auth, queues, nats, tls)}[sys.argv[2]]()
