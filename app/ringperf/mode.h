@@ -85,10 +85,11 @@ struct perf_mode {
 };
 
 /** The modes in the order of the help text. The mode NAME is the object perf_mode_NAME. */
-#define PERF_MODES(X)                                                                         \
-	X(process)                                                                            \
-	X(jetstream) X(nats) X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc) X(io) X(macswap) \
-		X(txonly) X(rxonly) X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
+#define PERF_MODES(X)                                                                      \
+	X(process)                                                                         \
+	X(jetstream)                                                                       \
+	X(nats) X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc) X(io) X(macswap) X(txonly) \
+		X(rxonly) X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
 
 #define X(name) extern const struct perf_mode perf_mode_##name;
 PERF_MODES(X)

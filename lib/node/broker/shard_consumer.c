@@ -275,7 +275,8 @@ static void describe(struct rp_queue_delivery *rest, uint64_t waited_ns, struct 
 	if (!rp_message_job(&m, &job, &encoded, &headers) || !rp_meta_read(&meta, encoded))
 		return;
 	out->job_id = job.job_id;
-	out->left_us = job.ttl_us - RP_MIN(job.ttl_us, (rest->age_ns + waited_ns) / RP_NS_PER_US + 1);
+	out->left_us =
+		job.ttl_us - RP_MIN(job.ttl_us, (rest->age_ns + waited_ns) / RP_NS_PER_US + 1);
 	out->priority = job.priority == RP_JOB_PRIORITY_DEFAULT ? 0 : job.priority;
 	out->max_bytes = meta.max_bytes;
 	out->reply_to = meta.reply_to;

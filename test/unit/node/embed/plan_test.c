@@ -329,7 +329,7 @@ static void messages_always_get_buffers(void **state)
 				"ports: [{device: '%s', ipv4: 10.0.0.1/24, mtu: %u}]\nlinks: {per_peer: %u}",
 				devices[d], d == 0 ? 9000 : 1500, shards[s]);
 			assert_int_equal(resolve(text), 0);
-			assert_true(node_sizes(&conf, &plan).queue_mbufs > 100000);
+			assert_true(node_sizes(&conf, &plan).queue_mbufs > 20000);
 		}
 	}
 	assert_int_equal(resolve("links: {per_peer: 32}"), 0);

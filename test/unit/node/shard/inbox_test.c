@@ -9,10 +9,12 @@
 static void message_is_delivered(void **state)
 {
 	const struct rp_ring_delivery *d;
+	struct rp_ring_msg subscribe;
 
-	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_SUBSCRIBE,
-				   .subscribe = {.handle = CONSUMER, .uuid = {3}}},
-		"q", "");
+	rp_ring_msg_subscribe(
+		&subscribe, &(struct rp_queue_subscription){
+				    .handle = CONSUMER, .name = harness_span("q"), .uuid = {3}});
+	harness_send(subscribe);
 	assert_int_equal(harness_last(RP_RING_MSG_CLAIMED)->name_length, 1);
 	assert_int_equal(
 		harness_last(RP_RING_MSG_CONSUMER_PRESENCE)->consumer_presence.consumer_uuid[0], 3);
