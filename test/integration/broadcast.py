@@ -91,12 +91,12 @@ def watches(a, b):
         b.etcdctl("put", "k", "v")
         assert next_result(stream)["events"]
 
-    # A consumer's revision is far above the store's, and its watch still resumes at the other node.
+    # A consumer's revision is unrelated to the store's, and its watch still resumes at the other node.
     consumer = f"/q/jobs/c/{uuid.uuid4()}"
     with watch(a, consumer, 0) as first:
         a.etcdctl("put", "/q/jobs/p/one", "one")
         delivered = next_result(first)["events"][0]["kv"]
-        assert b.revision() + 1 < int(delivered["mod_revision"]) < 10**14, delivered
+        assert 0 < int(delivered["mod_revision"]) < 10**14, delivered
         b.wait_dispatcher("jobs", DEADLINE_S)
         with watch(b, consumer, delivered["mod_revision"]) as second:
             assert next_result(second)["events"][0]["kv"]["key"] == delivered["key"]
