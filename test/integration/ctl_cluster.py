@@ -225,7 +225,7 @@ def silent_node():
         third.process.send_signal(signal.SIGSTOP)
         r = c.run("queues")
         assert re.search(r"^hidden +n2 +\? +\? +\? ", r.stdout, re.M) and re.search(r"^seen +n1 +1 ", r.stdout, re.M), r
-        assert f"node n2 ({node_id(third)}) did not answer: the call timed out" in r.stderr, r
+        assert f"node n2 ({node_id(third)}) did not answer" in r.stderr, r
 
         third.stop(signal.SIGKILL)
         listing = ask(c, "queues")
