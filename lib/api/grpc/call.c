@@ -322,6 +322,7 @@ void rp_grpc_call_repeat(struct rp_grpc_call *call, const uint8_t *data, size_t 
 static bool is_for_peers(const char *path)
 {
 	return strncmp(path, "/ringpost.v1.Peer/", 18) == 0 ||
+	       strncmp(path, "/ringpost.v1.PeerAdmin/", 23) == 0 ||
 	       strncmp(path, "/ringpost.v1.Raft/", 18) == 0 ||
 	       strcmp(path, "/etcdserverpb.Maintenance/Status") == 0;
 }

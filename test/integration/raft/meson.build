@@ -2,10 +2,10 @@
 if not dep_libraft.found()
 	subdir_done()
 endif
-foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'full_disk', 'auth', 'queues', 'nats', 'tls']
+foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'nats', 'tls']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
-		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+		depends: [ringpostd, ringpostctl], suite: scenario == 'catch_up' ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
 # The Go client downloads its modules.
 foreach name, rounds : {'failover': '1', 'failover/full': '20'}

@@ -204,6 +204,21 @@ def quota():
         c.check_equal()
 
 
+def catch_up():
+    """A member that was down receives a snapshot that is larger than the memory budget for clients."""
+    with RaftCluster(APP, config={"snapshot_count": 16, "limits": {"client_memory_bytes": "16 MiB"}}) as c:
+        c.wait_ready()
+        leader, (_, late) = c.leader(), c.followers()
+        late.kill()
+        for i in range(48):
+            leader.put(f"k{i}", "v" * 1000000)
+        late.start()
+        c.wait_ready()
+        c.check_equal()
+        stats = late.stats()
+        assert stats["raft_snapshots_installed"] >= 1 and stats["grpc_conns_evicted_memory"] == 0
+
+
 def full_disk():
     """A member on a full disk refuses writes, serves reads, and recovers when space returns."""
     c = RaftCluster(APP, nodes=1)
@@ -288,6 +303,8 @@ def queues():
         c.join()
         a, b, last = c.nodes
         revision, who = a.put("k", "v"), uuid.uuid4()
+        # ringpostctl reaches another node through the peer port.
+        subprocess.run([f"{c.bin}/ringpostctl/ringpostctl", "--endpoint", a.client, "--node", b.id(), "links"], check=True)
         consumer = a.watch(f"/q/jobs/consumer/{who}")
         b.wait_dispatcher("jobs")
         b.put("/q/jobs/producer/1", "one")
@@ -349,4 +366,4 @@ def tls():
 
 
 need("etcdctl")
-{f.__name__: f for f in (basics, members, recovery, damage, quota, full_disk, auth, queues, nats, tls)}[sys.argv[2]]()
+{f.__name__: f for f in (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, nats, tls)}[sys.argv[2]]()
