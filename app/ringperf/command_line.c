@@ -259,6 +259,10 @@ static void complete(struct perf_options *o)
 	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && rp_cpus_permitted(&permitted) == 0 &&
 		CPU_ISSET(default_cpu, &permitted))
 		o->cpu = default_cpu;
+	if (o->count > 0)
+		o->warmup_ns = o->cool_ns = 0;
+	if (o->count > 0 && !o->run_set)
+		o->run_ns = 3600 * RP_NS_PER_S;
 	if (o->mode != &perf_mode_transport)
 		return;
 	if (o->bulk_size == 0)
@@ -292,6 +296,8 @@ int perf_command_line_read(int argc, char **argv, struct perf_options *o)
 		o->mode = &perf_mode_io;
 	if (o->interactive && o->mode->main)
 		return usage_error("the shell cannot run the mode %s", o->mode->name);
+	if (o->interactive && o->node_config)
+		return usage_error("the shell cannot embed a node; use --socket");
 	if (eal > 1 && !o->interactive && o->mode->needs == PERF_NEEDS_SOCKETS)
 		return usage_error("the mode %s takes no EAL arguments", o->mode->name);
 	if (check_given(o, given) != 0)

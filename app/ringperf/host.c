@@ -24,6 +24,7 @@
 #include <base/util/rand.h>
 #include <net/port/eal.h>
 
+#include "embedded.h"
 #include "host.h"
 
 #define MESSAGE_MBUFS 8192u
@@ -39,14 +40,6 @@
 #define SUPERVISE_NS (100 * RP_NS_PER_MS)
 
 atomic_bool perf_stop_requested;
-
-uint64_t perf_now_ns(void)
-{
-	struct timespec ts;
-
-	clock_gettime(CLOCK_MONOTONIC, &ts);
-	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
-}
 
 bool perf_host_has_port(const struct perf_host *h)
 {
@@ -445,6 +438,8 @@ static void *sockets_loop(void *arg)
 	uint64_t now_ns = perf_now_ns();
 
 	run_begin(r, now_ns);
+	if (r->options->node_config)
+		perf_embedded_poll(r);
 	while (!r->finished && !atomic_load_explicit(&r->stop, memory_order_relaxed))
 		r->mode->poll(r, perf_now_ns());
 	run_end(r, perf_now_ns());

@@ -48,9 +48,6 @@ bool perf_host_link_is_up(const struct perf_host *h);
 /** Returns the id of the polling lcore. */
 unsigned perf_host_lcore(void);
 
-/** Returns CLOCK_MONOTONIC in nanoseconds. */
-uint64_t perf_now_ns(void);
-
 /**
  * Waits until done(ctx) is true, and calls perf_host_tick() meanwhile.
  *

@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
 #include <base/util/edit_distance.h>
 
@@ -16,11 +17,20 @@ static const struct perf_mode *const modes[] = {
 #undef X
 };
 
+uint64_t perf_now_ns(void)
+{
+	struct timespec ts;
+
+	clock_gettime(CLOCK_MONOTONIC, &ts);
+	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
+}
+
 void perf_run_pace(struct perf_run *run, uint64_t now_ns)
 {
 	const struct perf_options *o = run->options;
 	const struct perf_pace_config c = {
 		.rate = run->rate,
+		.count = o->count,
 		.fan_out = run->mode->fan_out ? o->watchers : 1,
 		.warmup_ns = o->warmup_ns,
 		.run_ns = o->run_ns,

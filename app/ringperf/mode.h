@@ -67,6 +67,7 @@ struct perf_mode {
 	const char *measures;
 	/** What perf_pace.units counts, such as "bytes"; NULL if not reported. */
 	const char *unit;
+	bool uses_libringpost;
 	bool fan_out; /**< Each operation completes once for each of the --watchers. */
 	/** Starts a run. Returns 0, or a negative value and usually sets run->why. */
 	int (*begin)(struct perf_run *run, uint64_t now_ns);
@@ -85,15 +86,21 @@ struct perf_mode {
 };
 
 /** The modes in the order of the help text. The mode NAME is the object perf_mode_NAME. */
-#define PERF_MODES(X)                                                                      \
-	X(process)                                                                         \
-	X(jetstream)                                                                       \
-	X(nats) X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc) X(io) X(macswap) X(txonly) \
-		X(rxonly) X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
+/* clang-format off */
+#define PERF_MODES(X)                                                     \
+	X(deliver) X(publish) X(consume) X(rr) X(redeliver) X(process)    \
+	X(jetstream) X(nats)                                              \
+	X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc)                   \
+	X(io) X(macswap) X(txonly) X(rxonly)                              \
+	X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
+/* clang-format on */
 
 #define X(name) extern const struct perf_mode perf_mode_##name;
 PERF_MODES(X)
 #undef X
+
+/** Returns CLOCK_MONOTONIC in nanoseconds. */
+uint64_t perf_now_ns(void);
 
 /** Starts the run's schedule from its options. A mode calls this function once it is connected. */
 void perf_run_pace(struct perf_run *run, uint64_t now_ns);

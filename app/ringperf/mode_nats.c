@@ -40,7 +40,7 @@ struct state {
 	bool jetstream;
 	enum phase phase;
 	uint64_t deadline_ns; /**< The run fails if the phase lasts beyond this time. */
-	struct nats_conn producer, consumer;
+	struct perf_nats_conn producer, consumer;
 	/** The stream and its subject, and the subjects on which each connection gets responses. */
 	char name[NAME_BYTES], producer_inbox[NAME_BYTES], consumer_inbox[NAME_BYTES];
 	uint32_t window;
@@ -63,15 +63,16 @@ static void set_phase(struct perf_run *r, enum phase phase)
 }
 
 /* Sends a request to $JS.API.OPERATION.STREAM[.CONSUMER]. */
-static void request(struct nats_conn *c, const char *inbox, const char *operation, const char *body)
+static void request(
+	struct perf_nats_conn *c, const char *inbox, const char *operation, const char *body)
 {
 	const struct state *s = c->run->state;
 	char subject[REQUEST_BYTES];
 
 	snprintf(subject, sizeof(subject), "$JS.API.%s.%s%s", operation, s->name,
 		operation[0] == 'C' ? ".workers" : "");
-	nats_publish(
-		c, nats_text(subject), nats_text(inbox), nats_text(body), (uint32_t)strlen(body));
+	perf_nats_publish(c, perf_nats_text(subject), perf_nats_text(inbox), perf_nats_text(body),
+		(uint32_t)strlen(body));
 }
 
 static bool contains(struct rp_span bytes, const char *text)
@@ -80,7 +81,7 @@ static bool contains(struct rp_span bytes, const char *text)
 }
 
 /* Ends the run if a message is a status or an error of the JetStream API. */
-static bool is_error(struct perf_run *r, const struct nats_message *m)
+static bool is_error(struct perf_run *r, const struct perf_nats_message *m)
 {
 	struct rp_span text = m->payload.length > 0 ? m->payload : m->headers;
 
@@ -91,7 +92,7 @@ static bool is_error(struct perf_run *r, const struct nats_message *m)
 }
 
 /* Handles a confirmation, or the response that ends the current phase. */
-static void on_response(struct perf_run *r, const struct nats_message *m)
+static void on_response(struct perf_run *r, const struct perf_nats_message *m)
 {
 	struct state *s = r->state;
 	char body[REQUEST_BYTES];
@@ -127,7 +128,7 @@ static void on_response(struct perf_run *r, const struct nats_message *m)
 	}
 }
 
-static void on_delivery(struct perf_run *r, const struct nats_message *m)
+static void on_delivery(struct perf_run *r, const struct perf_nats_message *m)
 {
 	struct state *s = r->state;
 	struct head h;
@@ -143,7 +144,8 @@ static void on_delivery(struct perf_run *r, const struct nats_message *m)
 	r->faults += h.number != s->delivered++;
 	perf_pace_done(&r->pace, h.planned_ns, h.begun_ns, 1, rp_clock_now(&r->worker->reader));
 	if (s->jetstream)
-		nats_publish(&s->consumer, m->reply, nats_text(""), nats_text("+ACK"), 4);
+		perf_nats_publish(
+			&s->consumer, m->reply, perf_nats_text(""), perf_nats_text("+ACK"), 4);
 }
 
 static void pull(struct state *s)
@@ -166,15 +168,15 @@ static uint64_t in_flight(const struct state *s)
 
 static bool produce(struct perf_run *r, struct state *s)
 {
-	struct rp_span subject = nats_text(s->name),
-		       reply = nats_text(s->jetstream ? s->producer_inbox : "");
+	struct rp_span subject = perf_nats_text(s->name),
+		       reply = perf_nats_text(s->jetstream ? s->producer_inbox : "");
 	uint64_t now_ns = rp_clock_now(&r->worker->reader), before = s->published;
 
-	while (in_flight(s) < s->window && nats_has_space(&s->producer) &&
+	while (in_flight(s) < s->window && perf_nats_has_space(&s->producer) &&
 		perf_pace_due(&r->pace, now_ns)) {
 		struct head h = {s->published++, perf_pace_take(&r->pace, now_ns), now_ns};
 
-		nats_publish(&s->producer, subject, reply,
+		perf_nats_publish(&s->producer, subject, reply,
 			(struct rp_span){(uint8_t *)&h, sizeof(h)}, r->options->size);
 	}
 	if (in_flight(s) > 0 || !perf_pace_over(&r->pace, now_ns))
@@ -212,8 +214,8 @@ static bool nats_poll(struct perf_run *r, uint64_t now_ns)
 		pull(s);
 	if (s->phase == PHASE_RUNNING)
 		worked = produce(r, s);
-	nats_flush(&s->producer, now_ns);
-	nats_flush(&s->consumer, now_ns);
+	perf_nats_flush(&s->producer, now_ns);
+	perf_nats_flush(&s->consumer, now_ns);
 	if (now_ns > s->deadline_ns)
 		perf_run_fail(
 			r, s->phase == PHASE_EMPTYING
@@ -235,14 +237,15 @@ static int nats_begin(struct perf_run *r, uint64_t now_ns)
 	}
 	s->jetstream = r->mode == &perf_mode_jetstream;
 	s->window = r->options->window > 0 ? r->options->window : WINDOW_DEFAULT;
-	s->producer = (struct nats_conn){.run = r, .on_message = on_response};
-	s->consumer = (struct nats_conn){.run = r, .on_message = on_delivery};
+	s->producer = (struct perf_nats_conn){.run = r, .on_message = on_response};
+	s->consumer = (struct perf_nats_conn){.run = r, .on_message = on_delivery};
 	snprintf(s->name, sizeof(s->name), "ringperf-%" PRIx64, now_ns);
 	snprintf(s->producer_inbox, sizeof(s->producer_inbox), "_INBOX.%" PRIx64 ".p", now_ns);
 	snprintf(s->consumer_inbox, sizeof(s->consumer_inbox), "_INBOX.%" PRIx64 ".c", now_ns);
 	set_phase(r, PHASE_CONNECTING);
-	if (!nats_connect(&s->producer, s->producer_inbox, now_ns) ||
-		!nats_connect(&s->consumer, s->jetstream ? s->consumer_inbox : s->name, now_ns))
+	if (!perf_nats_connect(&s->producer, s->producer_inbox, now_ns) ||
+		!perf_nats_connect(
+			&s->consumer, s->jetstream ? s->consumer_inbox : s->name, now_ns))
 		return -EIO;
 	return 0;
 }
@@ -253,8 +256,8 @@ static void nats_end(struct perf_run *r, uint64_t now_ns)
 
 	if (!s)
 		return;
-	nats_close(&s->producer, now_ns);
-	nats_close(&s->consumer, now_ns);
+	perf_nats_close(&s->producer, now_ns);
+	perf_nats_close(&s->consumer, now_ns);
 	free(s);
 	r->state = NULL;
 }

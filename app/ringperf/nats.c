@@ -23,14 +23,14 @@
 
 /* ---- Sending ---- */
 
-static void append(struct nats_conn *c, struct rp_span bytes)
+static void append(struct perf_nats_conn *c, struct rp_span bytes)
 {
 	if (bytes.length > 0)
 		memcpy(c->output + c->output_bytes, bytes.data, bytes.length);
 	c->output_bytes += (uint32_t)bytes.length;
 }
 
-static void append_number(struct nats_conn *c, uint32_t number)
+static void append_number(struct perf_nats_conn *c, uint32_t number)
 {
 	uint8_t digits[10], *first = digits + sizeof(digits);
 
@@ -41,7 +41,7 @@ static void append_number(struct nats_conn *c, uint32_t number)
 }
 
 /* Returns true if the send buffer has space for `bytes` bytes, and otherwise ends the run. */
-static bool reserve(struct nats_conn *c, size_t bytes)
+static bool reserve(struct perf_nats_conn *c, size_t bytes)
 {
 	if (c->output_bytes + bytes <= BUFFER_BYTES)
 		return true;
@@ -49,33 +49,34 @@ static bool reserve(struct nats_conn *c, size_t bytes)
 	return false;
 }
 
-bool nats_has_space(const struct nats_conn *c)
+bool perf_nats_has_space(const struct perf_nats_conn *c)
 {
 	return c->output_bytes < MESSAGE_BYTES_MAX;
 }
 
-void nats_publish(struct nats_conn *c, struct rp_span subject, struct rp_span reply,
+void perf_nats_publish(struct perf_nats_conn *c, struct rp_span subject, struct rp_span reply,
 	struct rp_span start, uint32_t bytes)
 {
 	if (!reserve(c, subject.length + reply.length + bytes + sizeof("PUB   4294967295\r\n\r\n")))
 		return;
-	append(c, nats_text("PUB "));
+	append(c, perf_nats_text("PUB "));
 	append(c, subject);
-	append(c, nats_text(" "));
+	append(c, perf_nats_text(" "));
 	if (reply.length > 0) {
 		append(c, reply);
-		append(c, nats_text(" "));
+		append(c, perf_nats_text(" "));
 	}
 	append_number(c, bytes);
-	append(c, nats_text("\r\n"));
+	append(c, perf_nats_text("\r\n"));
 	append(c, start);
 	memset(c->output + c->output_bytes, 0, bytes - start.length);
 	c->output_bytes += bytes - (uint32_t)start.length;
-	append(c, nats_text("\r\n"));
+	append(c, perf_nats_text("\r\n"));
 }
 
 /* Sends bytes from the start of `data`, and returns their number. */
-static uint32_t send_some(struct nats_conn *c, const uint8_t *data, uint32_t bytes, uint64_t now_ns)
+static uint32_t send_some(
+	struct perf_nats_conn *c, const uint8_t *data, uint32_t bytes, uint64_t now_ns)
 {
 	const struct rp_transport_ops *ops = c->conn->transport->ops;
 	struct rte_mbuf *chain = NULL;
@@ -98,7 +99,7 @@ static uint32_t send_some(struct nats_conn *c, const uint8_t *data, uint32_t byt
 	return 0;
 }
 
-void nats_flush(struct nats_conn *c, uint64_t now_ns)
+void perf_nats_flush(struct perf_nats_conn *c, uint64_t now_ns)
 {
 	uint32_t sent = 0, n = 1;
 
@@ -150,7 +151,7 @@ static uint32_t number_of(struct rp_span word)
  * Handles "MSG subject sid [reply] bytes" or "HMSG subject sid [reply] header-bytes bytes". Returns
  * the bytes of `rest` that belong to the message, or -1 if the message is incomplete or malformed.
  */
-static int take_message(struct nats_conn *c, struct rp_span line, struct rp_span rest)
+static int take_message(struct perf_nats_conn *c, struct rp_span line, struct rp_span rest)
 {
 	struct rp_span words[WORDS_MAX];
 	unsigned count = split(line, words), least = line.data[0] == 'H' ? 5 : 4;
@@ -163,7 +164,7 @@ static int take_message(struct nats_conn *c, struct rp_span line, struct rp_span
 	}
 	if (rest.length < bytes + 2)
 		return -1;
-	c->on_message(c->run, &(struct nats_message){
+	c->on_message(c->run, &(struct perf_nats_message){
 				      .subject = words[1],
 				      .reply = count > least ? words[3] : (struct rp_span){0},
 				      .headers = {rest.data, header_bytes},
@@ -173,7 +174,7 @@ static int take_message(struct nats_conn *c, struct rp_span line, struct rp_span
 }
 
 /* Handles one operation, and returns its size. Returns 0 if the operation is incomplete. */
-static uint32_t take_operation(struct nats_conn *c, const uint8_t *data, uint32_t bytes)
+static uint32_t take_operation(struct perf_nats_conn *c, const uint8_t *data, uint32_t bytes)
 {
 	const uint8_t *end = memchr(data, '\n', bytes);
 	uint32_t line_bytes = end ? (uint32_t)(end - data) + 1 : 0;
@@ -185,7 +186,7 @@ static uint32_t take_operation(struct nats_conn *c, const uint8_t *data, uint32_
 		return taken < 0 ? 0 : line_bytes + (uint32_t)taken;
 	}
 	if (starts_with(line, "PING") && reserve(c, sizeof("PONG\r\n")))
-		append(c, nats_text("PONG\r\n"));
+		append(c, perf_nats_text("PONG\r\n"));
 	else if (starts_with(line, "PONG"))
 		c->ready = true;
 	else if (starts_with(line, "-ERR"))
@@ -193,7 +194,7 @@ static uint32_t take_operation(struct nats_conn *c, const uint8_t *data, uint32_
 	return line_bytes;
 }
 
-static void take_input(struct nats_conn *c, const uint8_t *data, uint32_t bytes)
+static void take_input(struct perf_nats_conn *c, const uint8_t *data, uint32_t bytes)
 {
 	uint32_t taken = 0, n = 1;
 
@@ -215,7 +216,7 @@ static void take_input(struct nats_conn *c, const uint8_t *data, uint32_t bytes)
 
 static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 {
-	struct nats_conn *c = ctx;
+	struct perf_nats_conn *c = ctx;
 
 	c->open = true;
 }
@@ -242,7 +243,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 
 static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, uint64_t now_ns)
 {
-	struct nats_conn *c = ctx;
+	struct perf_nats_conn *c = ctx;
 
 	c->conn = NULL;
 	perf_run_fail(
@@ -250,7 +251,7 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 				: "cannot connect to the NATS server; check --peer and --port");
 }
 
-bool nats_connect(struct nats_conn *c, const char *subject, uint64_t now_ns)
+bool perf_nats_connect(struct perf_nats_conn *c, const char *subject, uint64_t now_ns)
 {
 	static const struct rp_conn_events events = {
 		.on_open = on_open,
@@ -273,14 +274,14 @@ bool nats_connect(struct nats_conn *c, const char *subject, uint64_t now_ns)
 		return false;
 	}
 	append(c,
-		nats_text(
+		perf_nats_text(
 			"CONNECT {\"verbose\":false,\"protocol\":1,\"headers\":true,\"no_responders\":true}\r\nSUB "));
-	append(c, nats_text(subject));
-	append(c, nats_text(" 1\r\nPING\r\n"));
+	append(c, perf_nats_text(subject));
+	append(c, perf_nats_text(" 1\r\nPING\r\n"));
 	return true;
 }
 
-void nats_close(struct nats_conn *c, uint64_t now_ns)
+void perf_nats_close(struct perf_nats_conn *c, uint64_t now_ns)
 {
 	if (c->conn)
 		c->conn->transport->ops->abort(c->conn, now_ns);

@@ -10,34 +10,34 @@
 #include "mode.h"
 
 /** A received message. The spans are valid during the callback. */
-struct nats_message {
+struct perf_nats_message {
 	struct rp_span subject, reply, headers, payload;
 };
 
-struct nats_conn {
+struct perf_nats_conn {
 	struct perf_run *run;
-	void (*on_message)(struct perf_run *run, const struct nats_message *message);
+	void (*on_message)(struct perf_run *run, const struct perf_nats_message *message);
 	struct rp_conn *conn;
 	bool open;  /**< The TCP connection was established. */
-	bool ready; /**< The server has processed the subscription of nats_connect(). */
+	bool ready; /**< The server has processed the subscription of perf_nats_connect(). */
 	uint8_t *input, *output;
 	uint32_t input_bytes, output_bytes;
 };
 
 /**
- * Starts to connect to --peer and --port. Call nats_close() even after a failure.
+ * Starts to connect to --peer and --port. Call perf_nats_close() even after a failure.
  *
  * @param c A zeroed connection, of which the caller has set `run` and `on_message`.
  * @param subject The subject to subscribe to.
  * @return False if the run has failed.
  */
-bool nats_connect(struct nats_conn *c, const char *subject, uint64_t now_ns);
+bool perf_nats_connect(struct perf_nats_conn *c, const char *subject, uint64_t now_ns);
 
 /** Aborts the connection and frees its buffers. */
-void nats_close(struct nats_conn *c, uint64_t now_ns);
+void perf_nats_close(struct perf_nats_conn *c, uint64_t now_ns);
 
 /** Returns true if the send buffer has space for one more message of any size. */
-bool nats_has_space(const struct nats_conn *c);
+bool perf_nats_has_space(const struct perf_nats_conn *c);
 
 /**
  * Appends a message to the send buffer.
@@ -45,14 +45,14 @@ bool nats_has_space(const struct nats_conn *c);
  * @param reply The subject for a response; may be empty.
  * @param start The first bytes of the payload, which zeros pad to `bytes` bytes.
  */
-void nats_publish(struct nats_conn *c, struct rp_span subject, struct rp_span reply,
+void perf_nats_publish(struct perf_nats_conn *c, struct rp_span subject, struct rp_span reply,
 	struct rp_span start, uint32_t bytes);
 
 /** Passes as much of the send buffer to the transport as the transport accepts. */
-void nats_flush(struct nats_conn *c, uint64_t now_ns);
+void perf_nats_flush(struct perf_nats_conn *c, uint64_t now_ns);
 
 /** Returns the bytes of a C string, without the NUL. */
-static inline struct rp_span nats_text(const char *text)
+static inline struct rp_span perf_nats_text(const char *text)
 {
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }

@@ -29,6 +29,8 @@ const struct perf_options perf_defaults = {
 	.keys = 10000,
 	.watchers = 100,
 	.outputs = 3,
+	.queue = "ringperf-messages",
+	.queues = 1,
 	.prefix_length = 24,
 	.tcp_port = 7117,
 	.spin_ns = 50 * RP_NS_PER_US,
@@ -199,6 +201,9 @@ static bool parse_segments(
 /* ---- The table ---- */
 
 /* Groups of modes. */
+#define SENDS " deliver publish rr "
+#define QUEUES SENDS " consume "
+#define LIBRARY QUEUES " redeliver "
 #define FRAMES " io macswap txonly rxonly "
 #define TCP " tcp-stream tcp-rr tcp-crr "
 #define NATS " jetstream nats "
@@ -207,9 +212,10 @@ static bool parse_segments(
 #define SHELL " " PERF_SHELL " "
 #define STACK TCP NATS TRANSPORT
 #define DPDK FRAMES STACK
-#define TIMED " tcp-rr tcp-crr " NATS CALLS
+#define TIMED " tcp-rr tcp-crr " SENDS NATS CALLS
+#define LATENCY TIMED LIBRARY
 #define PACED TIMED " tcp-stream "
-#define ALL FRAMES PACED TRANSPORT
+#define ALL LIBRARY FRAMES PACED TRANSPORT
 
 #define FIELD(field) offsetof(struct perf_options, field), sizeof(perf_defaults.field)
 #define FLAG(field) parse_flag, FIELD(field)
@@ -220,13 +226,20 @@ static bool parse_segments(
 
 /* clang-format off */
 static const struct perf_option table[] = {
-	{"serve", NULL, TCP TRANSPORT " process grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
+	{"serve", NULL, TCP TRANSPORT " rr process grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
 	{"peer", "ADDRESS", STACK CALLS, "IPv4 address of the other process or of the server", parse_address, FIELD(peer)},
 	{"port", "NUMBER", STACK CALLS, "TCP port (default 7117)", NUMBER(tcp_port, 1, 65535)},
+	{"socket", "PATH", LIBRARY, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
+	{"consumer-socket", "PATH", " deliver ", "Consume through the node with this shm.socket", TEXT(consumer_socket)},
+	{"user", "NAME", LIBRARY, "Log in, with the password in $RINGPOST_PASSWORD", TEXT(user)},
+	{"node-config", "FILE", QUEUES, "Embed a node with this configuration, and run on its shard", TEXT(node_config)},
+	{"queue", "NAME", LIBRARY, "Name of the queue (default ringperf-messages)", TEXT(queue)},
+	{"queues", "NUMBER", " deliver publish consume ", "Number of queues, used in rotation (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
+	{"count", "NUMBER", " deliver publish redeliver ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "How long to wait for the other end (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
 	{"size", "BYTES", PACED TRANSPORT, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
 	{"rate", "NUMBER", PACED, "Operations per second (default 0: a closed loop)", parse_rate, FIELD(rate), 0, 1e9},
-	{"window", "NUMBER", NATS CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
+	{"window", "NUMBER", SENDS NATS CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
 	{"connections", "NUMBER", TCP CALLS TRANSPORT, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
 	{"keys", "NUMBER", " etcd-put etcd-range ", "Number of keys (default 10000)", NUMBER(keys, 1, 10000000)},
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},
@@ -240,8 +253,8 @@ static const struct perf_option table[] = {
 	{"txpkts", "BYTES[,BYTES]", FRAMES, "Segment lengths of a generated frame (default 64)", parse_segments, 0, 0, PERF_ETHER_BYTES, SEGMENT_BYTES_MAX},
 	{"tx-first", NULL, FRAMES, "Start by sending one burst", FLAG(tx_first)},
 	{"seconds", "NUMBER", ALL, "Measured time, such as 0.25 (default 1)", TIME(run_ns, 0.01, 3600, RP_NS_PER_S)},
-	{"warmup-ms", "NUMBER", PACED TRANSPORT, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
-	{"cool-ms", "NUMBER", PACED, "Unmeasured time after the measurement (default 100)", TIME(cool_ns, 0, 60000, RP_NS_PER_MS)},
+	{"warmup-ms", "NUMBER", LIBRARY PACED TRANSPORT, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
+	{"cool-ms", "NUMBER", LIBRARY PACED, "Unmeasured time after the measurement (default 100)", TIME(cool_ns, 0, 60000, RP_NS_PER_MS)},
 	{"search", "NUMBER", TIMED, "Find the highest rate without loss, up to NUMBER", parse_rate, FIELD(search), 1, 1e9},
 	{"search-steps", "NUMBER", TIMED, "Maximum number of runs in a search (default 8)", NUMBER(search_steps, 1, 64)},
 	{"device", "TEXT", DPDK, "DPDK device, such as net_memif0,role=server,socket=/run/x", parse_device},
@@ -254,12 +267,12 @@ static const struct perf_option table[] = {
 	{"burst", "NUMBER", FRAMES TCP NATS, "Maximum frames in a burst (default 32)", NUMBER(burst, 1, RP_PORT_BURST_MAX)},
 	{"hugepages", "auto|on|off", DPDK, "Whether to use hugepages (default auto)", CHOICE(hugepages)},
 	{"cpu", "NUMBER", DPDK " cache-line ", "CPU of the lcore (default 1; with --serve 0; adaptive: any)", NUMBER(cpu, 0, CPU_SETSIZE - 1)},
-	{"idle", "poll|adaptive", DPDK, "Whether to poll or to sleep while idle (default poll)", CHOICE(adaptive)},
+	{"idle", "poll|adaptive", QUEUES DPDK, "Whether to poll or to sleep while idle (default poll)", CHOICE(adaptive)},
 	{"idle-spin-us", "NUMBER", DPDK, "With --idle adaptive, time to poll first (default 50)", TIME(spin_ns, 0, 1000000, RP_NS_PER_US)},
 	{"json", NULL, ALL, "Print the result as JSON", FLAG(json)},
-	{"json-file", "FILE", FRAMES PACED, "Write the result as JSON", TEXT(json_file)},
-	{"hgrm", "FILE", TIMED, "Write the percentiles in HdrHistogram's format", TEXT(hgrm)},
-	{"csv", "FILE", TIMED, "Write the percentiles and the time series as CSV", TEXT(csv)},
+	{"json-file", "FILE", LIBRARY FRAMES PACED, "Write the result as JSON", TEXT(json_file)},
+	{"hgrm", "FILE", LATENCY, "Write the percentiles in HdrHistogram's format", TEXT(hgrm)},
+	{"csv", "FILE", LATENCY, "Write the percentiles and the time series as CSV", TEXT(csv)},
 	{"verbose", NULL, ALL, "Print debug log messages", FLAG(verbose)},
 	{"interactive", NULL, SHELL, "Start the shell, which is the default without a mode (also -i)", FLAG(interactive)},
 	{"auto-start", NULL, SHELL, "Start the mode immediately (also -a)", FLAG(auto_start)},
@@ -340,6 +353,8 @@ const char *perf_options_check(const struct perf_options *o)
 		return check_transport(o);
 	if (o->mode->main)
 		return NULL;
+	if (o->node_config && (o->socket || o->consumer_socket || o->user || o->adaptive))
+		return "--node-config cannot be used with a socket, --user or --idle adaptive";
 	if (o->search > 0 && o->server)
 		return "--search cannot be used with --serve";
 	if (o->mode->needs == PERF_NEEDS_FRAMES)

@@ -31,6 +31,7 @@ enum perf_test {
 
 #define PERF_RUNS_MAX 256
 #define PERF_CONNECTIONS_MAX 16384
+#define PERF_QUEUES_MAX 16384
 #define PERF_PORTS_MAX 8
 #define PERF_SEGMENTS_MAX 16
 
@@ -56,6 +57,12 @@ struct perf_options {
 	const char *hgrm, *csv, *json_file;
 	uint32_t keys, watchers; /**< For the etcd modes. */
 	uint32_t outputs;	 /**< Response chunks for each job of the mode process. */
+
+	/* The modes that use libringpost. */
+	const char *socket, *consumer_socket, *user, *node_config;
+	const char *queue;
+	uint32_t queues;
+	uint64_t count; /**< The number of operations, or 0 for a run that --seconds limits. */
 
 	/* Addresses. */
 	uint8_t addr[4];       /**< The local IPv4 address. */

@@ -48,7 +48,7 @@ uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns)
 	if (p->config.rate > 0)
 		at_ns = p->begin_ns +
 			(uint64_t)((double)p->taken * (double)RP_NS_PER_S / p->config.rate);
-	return at_ns < end_ns(p) ? at_ns : RP_NEVER;
+	return perf_pace_over(p, at_ns) ? RP_NEVER : at_ns;
 }
 
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns)
@@ -66,25 +66,37 @@ void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns)
 	p->planned -= counts(p, planned_ns);
 }
 
-void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t units,
-	uint64_t now_ns)
+static void record(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t count,
+	uint64_t units, uint64_t now_ns)
 {
 	uint64_t took_ns = now_ns - planned_ns;
 	struct perf_pace_slot *s;
 
 	if (counts(p, now_ns)) {
-		p->ended_in_window++;
+		p->ended_in_window += count;
 		p->units += units;
 	}
 	if (!counts(p, planned_ns))
 		return;
-	p->done++;
-	rp_hist_record(&p->corrected, took_ns);
-	rp_hist_record(&p->raw, now_ns - begun_ns);
+	p->done += count;
+	rp_hist_record_n(&p->corrected, took_ns, count);
+	rp_hist_record_n(&p->raw, now_ns - begun_ns, count);
 	s = &p->series[RP_MIN((planned_ns - from_ns(p)) / p->slot_ns, PERF_SERIES_MAX - 1u)];
-	s->count++;
-	s->sum_ns += took_ns;
+	s->count += count;
+	s->sum_ns += took_ns * count;
 	s->max_ns = RP_MAX(s->max_ns, took_ns);
+}
+
+void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t units,
+	uint64_t now_ns)
+{
+	record(p, planned_ns, begun_ns, 1, units, now_ns);
+}
+
+void perf_pace_done_many(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns,
+	uint64_t count, uint64_t now_ns)
+{
+	record(p, planned_ns, begun_ns, count, count, now_ns);
 }
 
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns)
@@ -99,7 +111,7 @@ bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns)
 
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns)
 {
-	return now_ns >= end_ns(p);
+	return now_ns >= end_ns(p) || (p->config.count > 0 && p->taken >= p->config.count);
 }
 
 void perf_pace_end(struct perf_pace *p, uint64_t now_ns)

@@ -25,6 +25,7 @@
 
 struct perf_pace_config {
 	double rate;	  /**< Operations per second; 0 selects a closed loop. */
+	uint64_t count;	  /**< The run is over after this many operations; 0 means no limit. */
 	unsigned fan_out; /**< Completions expected for each operation; 0 means 1. */
 	/** The three phases of a run. Only the middle phase, the measured window, counts. */
 	uint64_t warmup_ns, run_ns, cool_ns;
@@ -87,6 +88,10 @@ void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns);
 void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t units,
 	uint64_t now_ns);
 
+/** Records `count` completions with the same times and one unit each. See perf_pace_done(). */
+void perf_pace_done_many(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns,
+	uint64_t count, uint64_t now_ns);
+
 /** Counts an operation as failed. */
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns);
 
@@ -94,7 +99,8 @@ void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns);
 bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);
 
 /**
- * Returns true when the cool-down has ended. The mode should then wait briefly for open operations.
+ * Returns true when the cool-down has ended or the count is reached. The mode should then wait
+ * briefly for open operations.
  */
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns);
 

@@ -153,11 +153,13 @@ static json_t *setting_json(const struct perf_result_set *s)
 
 	if (r->mode->needs == PERF_NEEDS_FRAMES)
 		transport = "raw";
+	if (r->mode->uses_libringpost)
+		transport = "shm";
 	return json_pack("{s:s, s:i, s:i, s:i, s:f, s:f, s:f, s:i, s:i}", "transport", transport,
 		"size", (int)o->size, "connections", (int)o->connections, "window", (int)o->window,
-		"seconds", (double)o->run_ns / 1e9, "warmup_s", (double)o->warmup_ns / 1e9,
-		"cool_s", (double)o->cool_ns / 1e9, "keys", (int)o->keys, "watchers",
-		(int)o->watchers);
+		"seconds", (double)(r->pace.begin_ns > 0 ? r->pace.config.run_ns : o->run_ns) / 1e9,
+		"warmup_s", (double)o->warmup_ns / 1e9, "cool_s", (double)o->cool_ns / 1e9, "keys",
+		(int)o->keys, "watchers", (int)o->watchers);
 }
 
 bool perf_json_write(FILE *f, const struct perf_result_set *s)

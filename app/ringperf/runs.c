@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "embedded.h"
 #include "result.h"
 #include "runs.h"
 
@@ -138,6 +139,20 @@ static int serve(struct perf_host *h)
 	return failed ? PERF_EXIT_FAILED : 0;
 }
 
+static int run_with_sockets(struct perf_host *h)
+{
+	const struct perf_options *o = h->options;
+	int status = o->node_config ? perf_embedded_start(o) : 0;
+
+	if (status != 0)
+		return status;
+	status = o->server ? serve(h) : measure(h);
+	fflush(stdout);
+	if (o->node_config)
+		perf_embedded_stop();
+	return status;
+}
+
 int perf_runs(struct perf_host *h, struct perf_options *o)
 {
 	const struct perf_mode *m = o->mode;
@@ -146,7 +161,7 @@ int perf_runs(struct perf_host *h, struct perf_options *o)
 	h->options = o;
 	h->worker.options = o;
 	if (m->needs == PERF_NEEDS_SOCKETS)
-		return o->server ? serve(h) : measure(h);
+		return run_with_sockets(h);
 	if (perf_host_make(h, o) < 0) {
 		fprintf(stderr, "ringperf: %s\n", h->error);
 	} else if (o->server || (m->needs == PERF_NEEDS_FRAMES && !o->tx_first)) {

@@ -27,14 +27,19 @@ def wait_for_port(program, port):
     wait_until(f'{program} accepts connections', START_S, lambda: not socket.create_connection(('127.0.0.1', port), 1).close())
 
 
-@contextlib.contextmanager
-def ringpost(build, nodes=1, port=None, config=None, prepare=None):
-    """Yields a running cluster.Cluster with the daemon's default memory. prepare(node) may adjust each node's options.
+def configure(build, nodes, port, config):
+    """Returns a cluster.Cluster that has not started, with the daemon's default memory.
 
     The gRPC fallback is off, so that only the intended links can carry messages.
     """
     defaults = {'dpdk': '{hugepages: auto}', 'deliver': '{unary_fallback: false}', 'stop': '{grace_ms: 0}'}
-    cluster = Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
+    return Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
+
+
+@contextlib.contextmanager
+def ringpost(build, nodes=1, port=None, config=None, prepare=None):
+    """Yields a running cluster.Cluster. prepare(node) may adjust each node's options."""
+    cluster = configure(build, nodes, port, config)
     for node in cluster.nodes if prepare else ():
         prepare(node)
     with cluster:

@@ -2,15 +2,20 @@
 test('unit/ringperf/pace', executable('ringperf_pace_test', 'pace_test.c', '../../../app/ringperf/pace.c',
 	include_directories: include_directories('../../../app/ringperf'),
 	dependencies: [dep_util, dep_stats, dep_cmocka]), suite: 'unit')
-foreach part : ['latency', 'command_line', 'modes', 'all_modes', 'shell', 'etcd', 'nats']
+foreach part : ['latency', 'command_line', 'modes', 'all_modes', 'shell', 'etcd', 'queues', 'nats']
 	test('integration/ringperf/' + part, find_program('tool.py'),
 		args: [ringperf, meson.project_source_root(), meson.project_build_root() / 'app', part],
-		depends: ringpostd, suite: part == 'all_modes' ? ['integration', 'long'] : 'integration', timeout: 240)
+		depends: [ringpostd, ringpostctl], suite: part == 'all_modes' ? ['integration', 'long'] : 'integration', timeout: 240,
+		env: ['MALLOC_PERTURB_=0'])
 endforeach
-# This test checks that `tools/bench keys` works. It does not judge the results.
-test('integration/bench/keys', find_program('../../../tools/bench'),
-	args: ['keys', '--smoke', '--build', meson.project_build_root()], depends: [ringpostd, ringpostctl, ringperf],
-	suite: ['integration', 'long'], is_parallel: false, timeout: 300)
+# These tests check that the benchmarks work. They do not judge the results.
+foreach name, only : {'keys': 'put,range,watch', 'engine': 'rates,memory,transfer',
+	'clients': 'shm,nats-ringperf,redelivery,jetstream-ringperf'}
+	test('integration/bench/' + name, find_program('../../../tools/bench'),
+		args: [name, '--smoke', '--only', only, '--build', meson.project_build_root()],
+		depends: [ringpostd, ringpostctl, ringperf], suite: ['integration', 'long'], is_parallel: false, timeout: 600,
+		env: ['MALLOC_PERTURB_=0'])
+endforeach
 
 # The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.

@@ -9,6 +9,7 @@
 - all_modes: all TCP modes work over memif and over kernel sockets.
 - shell: the testpmd commands work, and a command file stops at its first error.
 - etcd: the etcd and process modes work against a ringpostd, and the grpc mode between two processes.
+- queues: the modes that use libringpost work against two nodes, and on the shard of an embedded node.
 - nats: both NATS modes work through a nats-server.
 """
 import json
@@ -24,7 +25,7 @@ import threading
 import time
 
 sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), ".."))
-from cluster import wait_until  # noqa: E402
+from cluster import Cluster, need, wait_until  # noqa: E402
 from ports import free_port  # noqa: E402
 
 RINGPERF, SOURCE, BINARIES = [os.path.abspath(a) for a in sys.argv[1:4]]
@@ -169,7 +170,7 @@ def command_line():
 
 def lcore_options(mode):
     """Returns the options that make a mode share the machine. The gRPC modes have no lcore."""
-    return [] if mode in ("grpc", "process") else ["--idle", "adaptive", "--hugepages", "off"]
+    return {"grpc": [], "process": [], "rr": ["--idle", "adaptive"]}.get(mode, ["--idle", "adaptive", "--hugepages", "off"])
 
 
 class Server:
@@ -360,6 +361,39 @@ def etcd():
         both("grpc", folder, "ktcp", "--window", "4")
 
 
+def queues():
+    need("etcdctl")
+    c = Cluster(BINARIES, nodes=2)
+    a, b = (os.path.join(node.dir, "client.sock") for node in c.nodes)
+    for node, path in zip(c.nodes, (a, b)):
+        node.extra["shm"] = f"{{socket: {path}}}"
+
+    def total(metric):
+        return sum(node.stats("ringpost_" + metric)[metric] for node in c.nodes)
+
+    patient = ["--connect-s", "60", "--idle", "adaptive"]
+    with c:
+        c.join()
+        v = result("deliver", "--socket", a, "--consumer-socket", b, "--queues", "300", "--count", "3000", *patient)
+        assert v["rate"]["done"] == v["latency_us"]["samples"] == 3000 and v["setting"]["transport"] == "shm", v
+        assert total("queue_messages") == 0 and total("stream_link_sent_bytes") > 0
+        assert result("publish", "--socket", a, "--count", "500", "--size", "3000", *patient)["rate"]["done"] == 500
+        assert total("queue_messages") == 500
+        v = json.loads(run("consume", "--socket", b, "--warmup-ms", "0", "--seconds", "0.3", "--json", *patient).stdout)
+        assert v["rate"]["done"] > 0 and total("queue_messages") < 500, v
+        with Server("rr", "--socket", b, "--queue", "requests"):
+            v = result("rr", "--socket", a, "--queue", "requests", "--warmup-ms", "0", "--seconds", "0.3", *patient)
+        assert v["rate"]["done"] > 0, v
+        v = result("redeliver", "--socket", a, "--queue", "killed", "--count", "3", "--connect-s", "60")
+        assert v["latency_us"]["samples"] == 3, v
+        r = run("publish", "--socket", a, "--queue", "full", "--count", "100000", *patient, status=1)
+        assert "refused a message with FULL" in r.stderr, r.stderr
+    with tempfile.NamedTemporaryFile("w", suffix=".yml") as config:
+        config.write(f"listen_client_urls: http://127.0.0.1:{free_port()}\nlog_level: error\n")
+        config.flush()
+        assert result("deliver", "--node-config", config.name, "--count", "5000", "--connect-s", "60")["rate"]["done"] == 5000
+
+
 def nats():
     if not shutil.which("nats-server"):
         print("skipped: no nats-server")
@@ -393,7 +427,7 @@ def main():
         print("skipped: neither root nor XDG_RUNTIME_DIR: DPDK has no runtime folder")
         return 77
     return {"latency": latency, "command_line": command_line, "modes": modes, "all_modes": all_modes, "shell": shell,
-            "etcd": etcd, "nats": nats}[PART]()
+            "etcd": etcd, "queues": queues, "nats": nats}[PART]()
 
 
 sys.exit(main())

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Draws the chart of `tools/bench clients` as SVG. The values span several powers of ten, so the chart has dots on
+logarithmic axes instead of bars."""
+import math
+from xml.sax.saxutils import escape
+
+from .results import number
+
+WIDTH, LABELS, PANEL, GAP = 940, 300, 290, 35
+TOP, ROW, BOTTOM = 42, 26, 58
+OURS, OTHERS, INK, FAINT, GRID = '#0b62c4', '#7b838c', '#1f2328', '#59636e', '#dfe3e8'
+
+
+def text(x, y, content, colour=INK, anchor='start', weight='normal'):
+    return f'<text x="{x:.0f}" y="{y:.0f}" fill="{colour}" text-anchor="{anchor}" font-weight="{weight}">{escape(content)}</text>'
+
+
+def tick_label(power):
+    thousands = min(max(power // 3, 0), 2)
+    return f'{10 ** (power - 3 * thousands):g}' + ('', ' k', ' M')[thousands]
+
+
+def panel(left, title, values, colours):
+    """Returns the elements of one axis with a dot for each value. None leaves a row empty."""
+    known = [v for v in values if v]
+    if not known:
+        return []
+    # The margin on the right has space for the largest value's label.
+    low = math.floor(math.log10(min(known)))
+    high = low + (math.log10(max(known)) - low + 0.01) / 0.72
+    bottom = TOP + ROW * len(values)
+
+    def x_of(power):
+        return left + PANEL * (power - low) / (high - low)
+
+    out = [text(left, TOP - 16, title, weight='bold')]
+    for power in range(low, math.floor(high) + 1):
+        out += [f'<path d="M{x_of(power):.0f} {TOP}V{bottom}" stroke="{GRID}"/>',
+                text(x_of(power), bottom + 16, tick_label(power), FAINT, 'middle')]
+    for row, (value, colour) in enumerate(zip(values, colours)):
+        if value:
+            x, y = x_of(math.log10(value)), TOP + ROW * (row + 0.5)
+            out += [f'<path d="M{left} {y:.0f}H{x:.0f}" stroke="{colour}" stroke-dasharray="1 3"/>',
+                    f'<circle cx="{x:.1f}" cy="{y:.0f}" r="5.5" fill="{colour}"/>',
+                    text(x + 10, y + 4.5, number(float(f'{value:.3g}')))]
+    return out
+
+
+def draw(rows, caption):
+    """Returns the SVG text for rows of (label, whether the server is Ringpost, messages per second, latency in us)."""
+    height = TOP + ROW * len(rows) + BOTTOM
+    colours = [OURS if ours else OTHERS for _, ours, _, _ in rows]
+    out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" '
+           'font-family="Helvetica, Arial, sans-serif" font-size="13">',
+           f'<rect width="{WIDTH}" height="{height}" fill="white"/>']
+    out += [text(LABELS - 14, TOP + ROW * (i + 0.5) + 4.5, row[0], OURS if row[1] else INK, 'end') for i, row in enumerate(rows)]
+    out += panel(LABELS, 'Messages per second (higher is better)', [row[2] for row in rows], colours)
+    out += panel(LABELS + PANEL + GAP, 'Median latency in µs (lower is better)', [row[3] for row in rows], colours)
+    return '\n'.join([*out, text(WIDTH / 2, height - 14, caption, FAINT, 'middle'), '</svg>']) + '\n'

@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures what an application gets from ringpostd through each way in, beside NATS JetStream and Redis Streams.
+
+One producer and one consumer exchange 64-byte messages through a work queue. Every server keeps one copy of a message
+in memory, confirms the message, and removes the message after its ack. Only core NATS does none of this. The rate is
+measured with 256 messages in flight. The latency is the time from publish to delivery with one message in flight. With
+two nodes, the producer and the consumer use different nodes. Clients and servers share the machine's CPUs.
+"""
+import contextlib
+import os
+import typing
+from pathlib import Path
+
+from ports import free_port
+
+from . import ROOT, chart, common, results, systems
+from .results import Target
+
+WINDOW = 256
+REDELIVERIES = 20
+
+
+class Measurement(typing.NamedTuple):
+    servers: str        # a key of SERVERS
+    protocol: str       # the way in
+    client: str         # a description
+    words: tuple        # ('go', SYSTEM, BATCH) or ('ringperf', ARGUMENT...)
+    chart: str = ''     # the label in the chart, if the chart has this measurement
+
+
+SERVERS = {
+    'ringpost-poll': 'Ringpost, `shards.idle: poll`',
+    'ringpost': 'Ringpost',
+    'nats': 'nats-server',
+    'redis': 'Redis',
+    'ringpost-2': 'Ringpost, two nodes, kernel sockets',
+    'ringpost-2-dpdk': 'Ringpost, two nodes, DPDK vhost',
+    'nats-2': 'nats-server, two nodes',
+}
+SLEEPING = ('--idle', 'adaptive')
+JETSTREAM = ('ringperf', 'jetstream', *SLEEPING, '--hugepages', 'off')
+MEASUREMENTS = {
+    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, polling', ('ringperf', 'deliver'), 'Ringpost, libringpost (C, polling)'),
+    'shm': Measurement('ringpost', 'shm', 'libringpost, sleeping', ('ringperf', 'deliver', *SLEEPING),
+                       'Ringpost, libringpost (C, sleeping)'),
+    'nats-ringperf': Measurement('ringpost', 'nats', 'JetStream API, ringperf', JETSTREAM),
+    'nats-go': Measurement('ringpost', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'Ringpost, NATS protocol (Go)'),
+    'etcd-txn': Measurement('ringpost', 'etcd', 'etcd API, Go, transactions of 64', ('go', 'etcd', 64),
+                            'Ringpost, etcd API in batches of 64 (Go)'),
+    'etcd': Measurement('ringpost', 'etcd', 'etcd API, Go', ('go', 'etcd', 1), 'Ringpost, etcd API (Go)'),
+    'redelivery': Measurement('ringpost', 'shm', '', ()),
+    'jetstream-ringperf': Measurement('nats', 'nats', 'JetStream API, ringperf', JETSTREAM),
+    'jetstream': Measurement('nats', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'NATS JetStream (Go)'),
+    'core-nats': Measurement('nats', 'nats', 'core NATS without storage or acks, nats.go', ('go', 'nats', 1)),
+    'redis': Measurement('redis', 'redis', 'Streams, go-redis, pipelines of up to 64',
+                         ('go', 'redis', 64), 'Redis Streams (Go)'),
+    'nats-go-2': Measurement('ringpost-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1),
+                             'Ringpost, two nodes, NATS protocol (Go)'),
+    'etcd-2': Measurement('ringpost-2', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
+    'nats-go-2-dpdk': Measurement('ringpost-2-dpdk', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
+    'etcd-2-dpdk': Measurement('ringpost-2-dpdk', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
+    'jetstream-2': Measurement('nats-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'NATS JetStream, two nodes (Go)'),
+}
+TARGETS = [
+    Target('libringpost, polling, rate / Redis Streams', 'shm-poll', 'rate', '≥', 20, 'redis'),
+    Target('libringpost, polling, median latency / core NATS', 'shm-poll', 'p50', '≤', 0.05, 'core-nats'),
+    Target('NATS protocol, ringperf, rate / JetStream', 'nats-ringperf', 'rate', '≥', 5, 'jetstream-ringperf'),
+    Target('NATS protocol, nats.go, rate / JetStream', 'nats-go', 'rate', '≥', 1.5, 'jetstream'),
+    Target('the same with two nodes', 'nats-go-2', 'rate', '≥', 1.5, 'jetstream-2'),
+    Target('NATS protocol, nats.go, median latency / JetStream', 'nats-go', 'p50', '≤', 1, 'jetstream'),
+    Target('NATS protocol, nats.go, p99 latency / JetStream', 'nats-go', 'p99', '≤', 1, 'jetstream'),
+    Target('etcd API, transactions of 64, rate / JetStream', 'etcd-txn', 'rate', '≥', 1, 'jetstream'),
+    Target('etcd API, two nodes, rate over DPDK / over kernel sockets', 'etcd-2-dpdk', 'rate', '≥', 0.9, 'etcd-2'),
+    Target(f"ms until a killed client's message is redelivered, median of {REDELIVERIES}", 'redelivery', 'ms', '≤', 10),
+]
+
+
+def open_ways_in(node):
+    node.nats_port, node.socket = free_port(), os.path.join(node.dir, 'client.sock')
+    node.extra.update(nats=f'{{listen: "127.0.0.1:{node.nats_port}"}}', shm=f'{{socket: {node.socket}}}')
+
+
+@contextlib.contextmanager
+def start(args, servers):
+    """Yields {protocol: [the port or socket of each node]}."""
+    nodes = 2 if '-2' in servers else 1
+    if servers == 'redis':
+        with systems.redis() as port:
+            yield {'redis': [port]}
+    elif servers.startswith('nats'):
+        with systems.nats_server(args.nats_server, nodes) as ports:
+            yield {'nats': ports}
+    else:
+        config = {'shards': '{idle: poll}'} if servers.endswith('-poll') else {}
+        with systems.ringpost(args.build, nodes, 'vhost' if servers.endswith('-dpdk') else None, config, open_ways_in) as c:
+            yield {'etcd': [n.port for n in c.nodes], 'nats': [n.nats_port for n in c.nodes], 'shm': [n.socket for n in c.nodes]}
+
+
+def one_run(args, m, addresses, window):
+    """Returns the rate and the latency percentiles with `window` messages in flight."""
+    options = ['--window', window, '--seconds', args.seconds]
+    if m.words[0] == 'go':
+        return results.json_of([args.workqueue, '--system', m.words[1], '--batch', min(m.words[2], window), *options,
+                                '--producer', f'127.0.0.1:{addresses[0]}', '--consumer', f'127.0.0.1:{addresses[-1]}'])
+    options += ['--socket', addresses[0]] if m.protocol == 'shm' else ['--peer', '127.0.0.1', '--port', addresses[0]]
+    report = results.json_of([args.ringperf, *m.words[1:], *options, '--json'])
+    return {'rate': report['rate']['achieved'], **results.percentiles(report)}
+
+
+def measure(args, name, addresses):
+    m = MEASUREMENTS[name]
+    if name == 'redelivery':
+        report = results.json_of([args.ringperf, 'redeliver', '--socket', addresses[0], '--count', REDELIVERIES, '--json'])
+        return {'ms': results.percentiles(report)['p50'] / 1000}
+    figures = {'rate': one_run(args, m, addresses, WINDOW)['rate']}
+    if name != 'etcd-txn':
+        figures.update((p, value) for p, value in one_run(args, m, addresses, 1).items() if p in ('p50', 'p99'))
+    return figures
+
+
+def add_arguments(parser):
+    results.add_arguments(parser, MEASUREMENTS)
+    parser.add_argument('--nats-server', metavar='PATH', default='nats-server', help='the nats-server to compare with')
+    parser.add_argument('--chart', metavar='FILE', help='draw the results as SVG')
+
+
+def run(args):
+    names = [name for name in MEASUREMENTS if not args.only or name in args.only]
+    used = [s for s in SERVERS if any(MEASUREMENTS[name].servers == s for name in names)]
+    versions = {s: program for s, program in (('nats', args.nats_server), ('redis', 'redis-server')) if s in used or s + '-2' in used}
+    common.require_programs({'etcdctl': 'etcd-client', **{program: s + '-server' for s, program in versions.items()}})
+    found = results.prepare(args)
+    if any(MEASUREMENTS[name].words[:1] == ('go',) for name in names):
+        common.require_programs({'go': 'golang-go'})
+        args.workqueue = args.build / 'workqueue'
+        common.sh('go', 'build', '-C', str(ROOT / 'tools/benchlib/workqueue'), '-buildvcs=false', '-o', str(args.workqueue))
+    for _ in range(args.runs):
+        for servers in used:
+            # A polling shard would make the machine look busy, so check before the servers start.
+            found.wait_until_quiet()
+            with start(args, servers) as addresses:
+                for name in names:
+                    if MEASUREMENTS[name].servers == servers:
+                        found.add(name, measure(args, name, addresses[MEASUREMENTS[name].protocol]))
+    shown = {name: MEASUREMENTS[name] for name in names if MEASUREMENTS[name].client}
+    lines = [__doc__.split('\n\n')[1].strip(), '', '| server | client | messages per second | median latency, µs | p99, µs |',
+             '|---|---|---|---|---|']
+    lines += ['| %s | %s | %s |' % (SERVERS[m.servers], m.client, ' | '.join(found.cell(name, f) for f in ('rate', 'p50', 'p99')))
+              for name, m in shown.items()]
+    if args.chart:
+        rows = [(m.chart, m.servers.startswith('ringpost'), found.median(name, 'rate'), found.median(name, 'p50'))
+                for name, m in shown.items() if m.chart]
+        caption = f'64-byte messages, each confirmed and acknowledged. Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.'
+        Path(args.chart).write_text(chart.draw(rows, caption), encoding='utf-8')
+    facts = [(Path(program).name, common.output_of(program, '--version').split(' sha=')[0]) for program in versions.values()]
+    return found.finish('clients', 'What an application gets', lines, TARGETS, facts)

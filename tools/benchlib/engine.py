@@ -1,0 +1,205 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures the queue engine: instructions, rates between two nodes, memory, and the pause of a transfer.
+
+The instructions and the rates are engine only. An application with its own process gets less; `tools/bench clients`
+measures that. For the instructions, the producer and the consumer call the engine directly, and publish in batches of
+up to 32. For the rates, each of two ringperf processes embeds a node, and runs libringpost on the lcore of that node's
+polling shard. Messages have 64 bytes unless a row says otherwise.
+"""
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+from cluster import wait_until
+import instructions
+
+from . import common, results, systems
+from .common import Failed
+from .results import Target
+
+MESSAGES = 1000000
+TRANSFERS = 20
+# The time in which 10,000 queues find their dispatcher.
+WARMUP_MS = 2500
+UNLIMITED = {'limits': '{queue_depth: 1000000000}'}
+COSTS = dict(zip(instructions.MODES['messages'], (1300, 700, 15000)))
+QUEUES = {1: 'one queue', 10000: '10,000 busy queues'}
+
+# {measurement: (description, unit)}
+ROWS = {
+    **{text: (text, 'instructions') for text in COSTS},
+    **{f'{which}-{n}': (f'engine only: two nodes over memif, {text}' + (', baseline' if which == 'baseline' else ''), 'messages/s')
+       for n, text in QUEUES.items() for which in ('rate', 'baseline')},
+    'message': ("a ready message of 100 bytes, beyond its key and value, in the daemon's resident memory", 'bytes'),
+    'capacity': ('100-byte messages in one queue with the default memory, and `limits.queue_depth` raised', 'messages'),
+    'idle': ('an idle queue with its record, among a million, in resident memory', 'bytes'),
+    'transfer': ("a producer's longest wait during a drain of a million messages over kernel sockets", 'ms'),
+}
+TARGETS = [
+    *(Target(text + ', instructions', text, 'value', '≤', bound) for text, bound in COSTS.items()),
+    Target('rate with one queue / baseline', 'rate-1', 'value', '≥', 2.5, 'baseline-1'),
+    Target('rate with 10,000 busy queues / baseline', 'rate-10000', 'value', '≥', 2, 'baseline-10000'),
+    Target('bytes of a ready message', 'message', 'value', '≤', 48),
+    Target('bytes of an idle queue', 'idle', 'value', '≤', 512),
+    Target('messages that a node holds', 'capacity', 'value', '≥', MESSAGES),
+    Target('pause of a transfer, ms', 'transfer', 'value', '≤', 50),
+]
+
+
+def open_socket(node):
+    node.socket = os.path.join(node.dir, 'client.sock')
+    node.extra['shm'] = f'{{socket: {node.socket}}}'
+
+
+@contextlib.contextmanager
+def reporting(words):
+    """Runs a program whose standard output the caller reads, and kills the program at the end."""
+    with subprocess.Popen([str(w) for w in words], stdout=subprocess.PIPE, text=True) as p:
+        try:
+            yield p
+        finally:
+            p.kill()
+
+
+def read_report(process):
+    """Reads ringperf's JSON result, without waiting for an embedded node to stop."""
+    text = ''
+    for line in process.stdout:
+        text += line
+        if line == '}\n':
+            return json.loads(text)
+    raise Failed('%s printed no result' % ' '.join(process.args))
+
+
+def count_instructions(args, found):
+    common.require_programs({'valgrind': 'valgrind'})
+    for text, (mode, n) in instructions.MODES['messages'].items():
+        found.add(text, {'value': instructions.cost(str(args.build / 'test/integration/ringperf/message_cost'), mode, n)})
+
+
+def rate(args, queues):
+    """Returns the messages per second that the consumer's node delivers."""
+    cluster = systems.configure(args.build, 2, 'memif', {'log_level': 'critical'})
+    cpus = sorted(os.sched_getaffinity(0))
+    with contextlib.ExitStack() as stack:
+        stack.push(cluster)
+        processes = []
+        for node, words in zip(cluster.nodes, (['consume', '--seconds', args.seconds], ['publish', '--seconds', 600])):
+            node.extra['shards'] = '{idle: poll, cpus: "%d"}' % cpus[node.index % len(cpus)]
+            node.write_config()
+            processes.append(stack.enter_context(reporting([
+                args.ringperf, *words, '--node-config', os.path.join(node.dir, 'config.yml'), '--queues', queues,
+                '--warmup-ms', WARMUP_MS, '--connect-s', 60, '--json'])))
+        report = read_report(processes[0])
+        if not report['good'] or not cluster.nodes[1].stats('ringpost_stream')['stream_link_sent_bytes']:
+            raise Failed('the messages did not travel over the link: %s' % report['rate'])
+        return report['rate']['achieved']
+
+
+def baseline_rate(args, queues):
+    """Returns the rate of a ringperf of version 0.1, which runs that version's engine without a control thread."""
+    words = [Path(args.baseline) / 'app/ringperf/ringperf', 'run', 'deliver', '--queues', queues]
+    socket = f'/tmp/rpbench-{os.getpid()}.sock'
+    addresses = (common.SERVER_ADDRESS, common.CLIENT_ADDRESS)
+    server, client = (['--device', common.MEMIF[i].format(socket) + ',socket-abstract=yes', '--ipv4', addresses[i] + '/24',
+                       '--peer', addresses[1 - i]] for i in (0, 1))
+    with reporting([*words, '--serve', *server]) as p:
+        p.stdout.readline()
+        with reporting([*words, *client, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS, '--json']) as producer:
+            return read_report(producer)['rate']['achieved']
+
+
+def measure_rates(args, found):
+    for _ in range(args.runs):
+        for queues in QUEUES:
+            for name, function in (('rate', rate), ('baseline', baseline_rate))[:2 if args.baseline else 1]:
+                found.wait_until_quiet()
+                found.add(f'{name}-{queues}', {'value': function(args, 300 if args.smoke and queues > 1 else queues)})
+
+
+def publish(args, node, *more):
+    return [args.ringperf, 'publish', '--socket', node.socket, '--idle', 'adaptive', '--json', *more]
+
+
+def resident_bytes(node):
+    return 1024 * int(common.first_match(f'/proc/{node.process.pid}/status', r'^VmRSS:\s+(\d+)'))
+
+
+def measure_memory(args, found):
+    with systems.ringpost(args.build, config=UNLIMITED, prepare=open_socket) as cluster:
+        node, = cluster.nodes
+        before = resident_bytes(node)
+        results.json_of(publish(args, node, '--size', 100, '--count', MESSAGES))
+        # ringperf's message key has one byte.
+        found.add('message', {'value': (resident_bytes(node) - before) / MESSAGES - 101})
+        refusal = subprocess.run([str(w) for w in publish(args, node, '--size', 100, '--count', 1000 * MESSAGES)],
+                                 capture_output=True, text=True, timeout=600, check=False).stderr
+        if 'FULL' not in refusal:
+            raise Failed('the node did not refuse messages for lack of space: ' + refusal)
+        found.add('capacity', {'value': node.stats('ringpost_queue_messages')['queue_messages']})
+
+
+def measure_idle_queues(args, found):
+    with reporting([args.build / 'test/integration/perf/many_queues', 10000 if args.smoke else MESSAGES]) as p:
+        for line in p.stdout:
+            if match := re.match(r'bytes of an idle queue with its record: ([\d.]+)', line):
+                found.add('idle', {'value': float(match[1])})
+                return
+    raise Failed('many_queues did not report the memory of an idle queue')
+
+
+def pause_ms(args, source, target):
+    """Drains `source` while a producer at `target` publishes every millisecond, and returns the producer's longest wait."""
+    def stored(node):
+        return node.stats('ringpost_queue_messages')['queue_messages']
+
+    before = stored(source)
+    with reporting(publish(args, target, '--rate', 1000, '--warmup-ms', 0, '--seconds', 600)) as producer:
+        wait_until('the producer has started', 60, lambda: stored(source) > before)
+        source.ctl('drain')
+        wait_until('the queue has moved', 120, lambda: stored(source) == 0)
+        # A publish that was held up during the transfer must have completed before the producer stops.
+        moved = stored(target)
+        wait_until('the producer continues', 60, lambda: stored(target) > moved + 100)
+        producer.send_signal(signal.SIGINT)
+        report = read_report(producer)
+    if report['rate']['lost'] > 0 or stored(target) < before + report['rate']['done']:
+        raise Failed('messages were refused or lost during the transfer: %s' % report['rate'])
+    source.ctl('undrain')
+    time.sleep(0.2)
+    return report['latency_us']['corrected']['max'] / 1000
+
+
+def measure_transfers(args, found):
+    with systems.ringpost(args.build, 2, config=UNLIMITED, prepare=open_socket) as cluster:
+        results.json_of(publish(args, cluster.nodes[0], '--count', MESSAGES))
+        for i in range(2 if args.smoke else TRANSFERS):
+            found.wait_until_quiet()
+            found.add('transfer', {'value': pause_ms(args, cluster.nodes[i % 2], cluster.nodes[1 - i % 2])})
+
+
+MEASUREMENTS = {'instructions': count_instructions, 'rates': measure_rates, 'memory': measure_memory,
+                'idle-queues': measure_idle_queues, 'transfer': measure_transfers}
+
+
+def add_arguments(parser):
+    results.add_arguments(parser, MEASUREMENTS)
+    parser.add_argument('--baseline', metavar='DIR', help='a release build folder of version 0.1, to compare the rates with')
+
+
+def run(args):
+    common.require_programs({'etcdctl': 'etcd-client'})
+    found = results.prepare(args)
+    for name in args.only or MEASUREMENTS:
+        MEASUREMENTS[name](args, found)
+    lines = [__doc__.split('\n\n')[1].strip()]
+    if args.baseline:
+        lines += ['', 'The baseline is the engine of version 0.1, measured in the same run.']
+    lines += ['', '| | measured | |', '|---|---|---|']
+    lines += [f'| {text} | {found.cell(name, "value")} | {unit} |' for name, (text, unit) in ROWS.items() if name in found.values]
+    return found.finish('engine', 'The queue engine', lines, TARGETS)

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// A JetStream work queue in memory with one replica, and core NATS, through nats.go.
+package main
+
+import (
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+func connectNATS(address string) *nats.Conn {
+	connection, err := nats.Connect(address, nats.NoReconnect())
+	check("connect to "+address, err)
+	return connection
+}
+
+type jetStreamQueue struct {
+	subject  string
+	producer jetstream.JetStream
+	stream   jetstream.Stream
+}
+
+func openJetStream(l *load) queue {
+	producer, err := jetstream.New(connectNATS(l.producer), jetstream.WithPublishAsyncErrHandler(
+		func(_ jetstream.JetStream, _ *nats.Msg, err error) { check("publish", err) }))
+	check("open JetStream", err)
+	admin, err := jetstream.New(connectNATS(l.consumer))
+	check("open JetStream", err)
+	stream, err := admin.CreateStream(background, jetstream.StreamConfig{
+		Name: l.name, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.MemoryStorage, Subjects: []string{l.name},
+	})
+	check("create the stream", err)
+	consumer, err := stream.CreateConsumer(background, jetstream.ConsumerConfig{Durable: "workers"})
+	check("create the consumer", err)
+	_, err = consumer.Consume(func(message jetstream.Msg) {
+		l.delivered(message.Data())
+		check("acknowledge", message.Ack())
+	})
+	check("consume", err)
+	// In a cluster, the producer's server learns of the stream a little later.
+	await(func() bool {
+		_, err := producer.Stream(background, l.name)
+		return err == nil
+	})
+	return &jetStreamQueue{subject: l.name, producer: producer, stream: stream}
+}
+
+func (q *jetStreamQueue) publish(values [][]byte) {
+	for _, value := range values {
+		_, err := q.producer.PublishAsync(q.subject, value)
+		check("publish", err)
+	}
+}
+
+func (q *jetStreamQueue) settle(int) {
+	<-q.producer.PublishAsyncComplete()
+	// An ack has no response, so the stream's state shows when the server has processed all acks.
+	await(func() bool {
+		info, err := q.stream.Info(background)
+		check("read the stream's state", err)
+		return info.State.Msgs == 0
+	})
+}
+
+// Core NATS neither stores, confirms nor acknowledges a message. It shows what a hop through a server costs.
+type coreQueue struct {
+	subject  string
+	producer *nats.Conn
+}
+
+func openCoreNATS(l *load) queue {
+	consumer := connectNATS(l.consumer)
+	_, err := consumer.Subscribe(l.name, func(message *nats.Msg) { l.delivered(message.Data) })
+	check("subscribe", err)
+	check("subscribe", consumer.Flush())
+	return &coreQueue{subject: l.name, producer: connectNATS(l.producer)}
+}
+
+func (q *coreQueue) publish(values [][]byte) {
+	for _, value := range values {
+		check("publish", q.producer.Publish(q.subject, value))
+	}
+}
+
+func (q *coreQueue) settle(int) {}
