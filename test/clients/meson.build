@@ -31,3 +31,11 @@ test('clients/process', find_program('process.py'),
 test('integration/clients/process', find_program('process.py'),
 	args: [meson.project_build_root() / 'app', '--work', meson.current_build_dir() / 'work-process', '--across', '--only', 'c', 'python'],
 	depends: ringpostd, suite: ['integration', 'clients'], timeout: 300)
+# JetStream's client libraries and the `nats` CLI against the NATS listener, and a comparison with nats-server.
+jetstream_args = [meson.project_build_root() / 'app', meson.current_build_dir() / 'work']
+foreach c : ['go', 'python', 'node', 'cli', 'cluster']
+	test('clients/jetstream/' + c, find_program('jetstream.py'), args: jetstream_args + c,
+		depends: [ringpostd, ringpostctl], is_parallel: false, suite: c == 'cluster' ? 'long' : 'clients', timeout: 1800)
+endforeach
+test('clients/jetstream/differential', find_program('jetstream_differential.py'), args: jetstream_args,
+	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'clients', timeout: 1800)

@@ -13,6 +13,7 @@ fuzz_targets = {
 	'http1': [dep_grpc],
 	'http2': [dep_grpc],
 	'link': [dep_link],
+	'nats': [dep_nats],
 	'net': [dep_ip],
 	'node_record': [dep_broker],
 	'port': [dep_port],

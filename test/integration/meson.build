@@ -5,6 +5,7 @@ subdir('etcd')
 subdir('load')
 subdir('shm')
 subdir('limits')
+subdir('nats')
 subdir('embed')
 subdir('raft')
 

@@ -4,12 +4,17 @@
 
 usage: device.py APP_DIR virtio-net-pci|e1000|e1000e|vmxnet3
 
-The test covers message delivery, IPv6, a link that goes down and up, a restart after a kill, and jumbo frames.
+The test covers message delivery, NATS clients, IPv6, a link that goes down and up, a restart after a kill, and jumbo frames.
 """
+import pathlib
 import sys
 
-from rig import Nic, exchange, say, sh, testbed, wait_for, wait_linked
+from rig import DEADLINE_S, Nic, exchange, say, sh, testbed, wait_for, wait_linked
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "integration/nats"))
+import nats_wire  # noqa: E402
+
+NATS = "10.91.0.11:4222"
 SIZES = [16, 17, 600, 1400, 1500, 9000, 65536, 100000, 1000000] + [300] * 30
 
 
@@ -22,6 +27,19 @@ def check_ipv6():
     sh("ip -6 neigh flush dev wire")
     wait_for("the node answers IPv6 neighbour discovery", lambda: answers_ping("fd91::11"))
     say("IPv6 neighbour discovery works")
+
+
+def check_nats(inside):
+    """The host's kernel is the client, so the NIC and the userspace TCP stack carry the connections."""
+    before = inside.metrics()
+    producer, consumer = (nats_wire.Client(NATS, wait_s=DEADLINE_S) for _ in range(2))
+    producer.add_queue("orders")
+    nats_wire.exchange(producer, consumer, "orders", SIZES)
+    producer.close()
+    consumer.close()
+    for name in ("port_nic_rx_bytes", "port_nic_tx_bytes"):
+        inside.wait_metric(name, lambda n, name=name: n >= before[name] + sum(SIZES))
+    say("NATS clients on the host published and consumed through the NIC")
 
 
 def check_link_cycle(guest, inside, outside):
@@ -44,7 +62,7 @@ def main():
         guest.boot([Nic(model, queues)], cpus=4 if queues == 2 else 2)
         guest.hide_unused_drivers()
         guest.bind(0)
-        inside.start({"device": guest.address(0)}, [outside])
+        inside.start({"device": guest.address(0)}, [outside], nats={"listen": NATS}, keepalive={"timeout_s": 0})
         metrics = inside.metrics()
         assert metrics["port_queues"] == queues, metrics["port_queues"]
         assert metrics['port_offload{port="0",offload="rss"}'] == (queues > 1)
@@ -53,6 +71,7 @@ def main():
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
         say("the NIC carried messages of 16 B to 1 MB both ways")
+        check_nats(inside)
         check_ipv6()
         check_link_cycle(guest, inside, outside)
         assert inside.metrics()["port_resets"] == 0

@@ -293,6 +293,8 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 			"without . * > / \\ \"");
 	if (!is_one_of(request, "name", "", name))
 		return nats_fail(error, 400, 10132, "consumer durable and name have to be equal");
+	if (strcmp(nats_string(request, "ack_policy"), "all") == 0)
+		return nats_fail(error, 400, 10098, "workqueue stream requires explicit ack");
 	if (strcmp(nats_string(request, "ack_policy"), "explicit") != 0)
 		return nats_fail(error, 400, 10084,
 			"consumer in pull mode requires explicit ack policy on workqueue stream");

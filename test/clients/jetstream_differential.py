@@ -1,0 +1,262 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Sends the same random JetStream operations to ringpostd and to nats-server, and compares the responses.
+
+usage: jetstream_differential.py BINARIES WORK [OPERATIONS]
+
+RP_SEED selects the operations. Every place that tolerates a difference calls differs() with the name under which
+docs/reference/nats.md describes that difference. The test fails unless both lists of names are the same.
+"""
+import collections
+import os
+import pathlib
+import random
+import re
+import subprocess
+import sys
+import tempfile
+
+import run
+from jetstream import go_program
+from nats_wire import API, MS, WAIT_S, connect, make_cluster
+from cluster import free_port, skip, wait_until
+
+SERVER = ("github.com/nats-io/nats-server/v2", "v2.14.2")
+STREAMS, CONSUMERS = ["A", "B"], ["v", "w"]
+SUBJECTS = {"A": [["a.>"], ["a.*"], ["a.>", "c"], ["b.x"]], "B": [["b.>"], ["b.x", "b.y"], ["c"], ["a.x"]]}
+PUBLISHED = ["a.x", "a.y", "a.x.z", "b.x", "b.y", "c", "d"]
+FILTERS = [[], ["a.x"], ["a.y"], ["a.*"], ["*.x"], ["b.>"], ["a.y", "b.y"]]
+STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "max_consumers", "duplicate_window",
+                 "num_replicas", "description", "max_msgs", "max_age"]
+CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
+                   "max_deliver", "max_ack_pending", "max_waiting", "max_batch"]
+tolerated = set()
+
+
+def differs(name):
+    tolerated.add(name)
+
+
+def pick(source, fields):
+    return {field: source.get(field) for field in fields}
+
+
+class Side:
+    """One server, and what is needed to make its responses comparable."""
+
+    def __init__(self, client):
+        self.client = client
+        self.offsets = {}  # The sequence number before the first message of each stream.
+        self.held = {}  # The last delivery of each unsettled message, by (stream, payload).
+
+    def sequence(self, stream, number):
+        differs("sequences")
+        return number - self.offsets.setdefault(stream, number - 1)
+
+    def outcome(self, reply, summary):
+        if "error" in reply:
+            differs("error-texts")
+            return pick(reply["error"], ["code", "err_code"])
+        return reply if "status" in reply else summary(reply)
+
+    def stream(self, info):
+        differs("bytes")
+        return pick(info["config"], STREAM_FIELDS), pick(info["state"], ["messages", "consumer_count"])
+
+    def consumer(self, info):
+        for name in ("defaults", "consumer-sequences", "redelivered"):
+            differs(name)
+        return pick(info["config"], CONSUMER_FIELDS), pick(info, ["stream_name", "num_pending", "num_ack_pending"])
+
+    def api(self, subject, request=b"", summary=lambda reply: pick(reply, ["success", "purged"])):
+        return self.outcome(self.client.request(API + subject, request), summary)
+
+    def define_stream(self, verb, name, config):
+        return self.api(f"STREAM.{verb}.{name}", {"name": name, "retention": "workqueue", "storage": "memory", **config},
+                        self.stream)
+
+    def stream_info(self, name):
+        return self.api(f"STREAM.INFO.{name}", summary=self.stream)
+
+    def stream_names(self, request):
+        return self.api("STREAM.NAMES", request, lambda reply: (reply["total"], reply["streams"] or []))
+
+    def stream_list(self):
+        return self.api("STREAM.LIST", summary=lambda reply: [self.stream(info) for info in reply["streams"]])
+
+    def purge(self, name, request):
+        return self.api(f"STREAM.PURGE.{name}", request)
+
+    def delete_stream(self, name):
+        self.offsets.pop(name, None)
+        return self.api(f"STREAM.DELETE.{name}")
+
+    def define_consumer(self, stream, name, action, config):
+        return self.outcome(self.client.add_consumer(stream, name, action, **config), self.consumer)
+
+    def consumer_info(self, stream, name):
+        return self.api(f"CONSUMER.INFO.{stream}.{name}", summary=self.consumer)
+
+    def consumer_names(self, stream):
+        return self.api(f"CONSUMER.NAMES.{stream}", summary=lambda reply: sorted(reply["consumers"] or []))
+
+    def delete_consumer(self, stream, name):
+        return self.api(f"CONSUMER.DELETE.{stream}.{name}")
+
+    def publish(self, subject, payload, headers):
+        return self.outcome(self.client.request(subject, payload, headers), lambda reply: (
+            reply["stream"], self.sequence(reply["stream"], reply["seq"]), reply.get("duplicate", False)))
+
+    def fetch(self, stream, consumer, batch, waits=False):
+        differs("pending")
+        messages = self.client.fetch(stream, batch, consumer, **({"expires": 5 * MS} if waits else {"no_wait": True}))
+        self.held.update({(stream, m.data): m for m in messages})
+        return [(m.subject, m.headers, m.data, m.meta[0], self.sequence(stream, m.meta[1])) for m in messages], self.client.ended
+
+    def settle(self, key, kind):
+        return self.client.request(self.held[key].reply, kind)
+
+
+class Test:
+    def __init__(self, theirs, ours, rng):
+        self.sides, self.rng, self.history = (theirs, ours), rng, collections.deque(maxlen=25)
+        self.held = {}  # The consumer of each unsettled message, by (stream, payload).
+        self.serial, self.deletions, self.counts = 0, 0, collections.Counter()
+
+    def both(self, operation, *args):
+        theirs, ours = (getattr(side, operation)(*args) for side in self.sides)
+        self.history.append(f"{operation}{args} -> {ours}")
+        self.counts[operation] += 1
+        assert theirs == ours, "\n".join([*self.history, f"nats-server responded {theirs}"])
+        return ours
+
+    def eventually(self, operation, *args):
+        """Compares a response that has counts. nats-server updates its counts after it has answered a change."""
+        wait_until("the servers agree", WAIT_S / 6, lambda: self.both(operation, *args) or True)
+
+    def sync(self, stream):
+        self.eventually("stream_info", stream)
+        for name in CONSUMERS:
+            self.eventually("consumer_info", stream, name)
+
+    def settle_all(self, stream):
+        """Acks what the consumers have, before a change after which the servers' delivery counts would differ."""
+        for key in [key for key in self.held if key[0] == stream]:
+            self.both("settle", key, "+ACK")
+            del self.held[key]
+        self.sync(stream)
+
+    def define_stream(self, stream):
+        config = {"subjects": self.rng.choice(SUBJECTS[stream]), "duplicate_window": 3600000 * MS}
+        for field, value in (("max_msg_size", 80), ("description", "text")):
+            config.update({field: value} if self.rng.random() < 0.2 else {})
+        self.both("define_stream", self.rng.choice(["CREATE", "CREATE", "UPDATE"]), stream, config)
+
+    def define_consumer(self, stream):
+        # nats-server does not check the filters of all updates, so each filter gets a new consumer.
+        name, filters = self.rng.choice(CONSUMERS), self.rng.choice(FILTERS)
+        config = {"ack_wait": 3600000 * MS, "max_ack_pending": self.rng.choice([3, 1000]),
+                  "max_batch": self.rng.choice([0, 0, 4]), "ack_policy": self.rng.choice(["explicit"] * 9 + ["all"])}
+        present = self.sides[1].client.request(f"{API}CONSUMER.INFO.{stream}.{name}").get("config")
+        if present:
+            config.update({k: v for k, v in present.items() if k.startswith("filter") or k in ("ack_policy", "max_ack_pending")})
+        elif filters:
+            config.update({"filter_subject": filters[0]} if len(filters) == 1 else {"filter_subjects": filters})
+        # A request with two faults may get either error.
+        action = self.rng.choice(["", "", "create", "update"]) if config["ack_policy"] == "explicit" else ""
+        self.both("define_consumer", stream, name, action, config)
+
+    def delete_consumer(self, stream):
+        self.settle_all(stream)
+        self.both("delete_consumer", stream, self.rng.choice(CONSUMERS))
+
+    def delete_stream(self, stream):
+        self.settle_all(stream)
+        self.both("delete_stream", stream)
+        self.deletions += 1  # Ringpost remembers the message ids of a deleted stream.
+
+    def purge(self, stream):
+        self.settle_all(stream)
+        self.both("purge", stream, self.rng.choice([{}, {"filter": "a.x"}, {"filter": "*.y"}]))
+
+    def publish(self, stream):
+        self.serial += 1
+        headers = self.rng.choice([{}, {}, {"Trace": self.serial}, {"Nats-Expected-Stream": stream},
+                                   {"Nats-Msg-Id": f"{self.deletions}-{self.rng.randrange(20)}"}])
+        payload = f"{self.serial} ".ljust(self.rng.choice([0, 20, 5000] if not headers else [0]), "x")
+        self.both("publish", self.rng.choice(PUBLISHED), payload, headers)
+
+    def fetch(self, stream):
+        name = self.rng.choice(CONSUMERS)
+        self.sync(stream)
+        batch, info = self.rng.choice([1, 2, 5]), self.sides[1].client.request(f"{API}CONSUMER.INFO.{stream}.{name}")
+        room = info["config"]["max_ack_pending"] - info["num_ack_pending"] if "config" in info else batch
+        differs("no-wait")
+        messages, _ = self.both("fetch", stream, name, max(1, min(batch, room)), room <= 0)
+        self.held.update({(stream, m[2]): name for m in messages})
+
+    def settle(self, _):
+        if not self.held:
+            return
+        key, kind = self.rng.choice(sorted(self.held)), self.rng.choice(["+ACK", "", "+TERM", "+WPI", "-NAK"])
+        self.both("settle", key, kind)
+        name = self.held[key] if kind == "+WPI" else self.held.pop(key)
+        if kind == "-NAK":
+            # A second nak before this redelivery would make the order differ.
+            differs("redelivery-order")
+            self.both("fetch", key[0], name, 1)
+            self.held[key] = name
+
+    def look(self, stream):
+        self.both("stream_names", self.rng.choice([{}, {"subject": "a.x"}, {"subject": "*.x"}, {"offset": 1}]))
+        self.both("consumer_names", stream)
+        self.eventually("stream_list")
+
+    def exhaust(self):
+        """Shows the one difference that the random operations would carry into all later counts."""
+        self.both("define_stream", "CREATE", "X", {"subjects": ["x"]})
+        self.both("define_consumer", "X", "w", "", {"max_deliver": 2})
+        self.both("publish", "x", "poison", {})
+        for _ in range(2):
+            assert self.both("fetch", "X", "w", 1)[0]
+            self.both("settle", ("X", b"poison"), "-NAK")
+        assert self.both("fetch", "X", "w", 1) == ([], 404)
+        differs("discarded")
+        assert [side.client.depth("X") for side in self.sides] == [1, 0]
+        self.both("delete_stream", "X")
+
+    def run(self, count):
+        steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
+                 self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3}
+        self.exhaust()
+        for step in self.rng.choices(list(steps), list(steps.values()), k=count):
+            stream = self.rng.choice(STREAMS)
+            if step not in (self.publish, self.fetch, self.settle):
+                self.sync(stream)
+            step(stream)
+        print(dict(self.counts))
+
+
+def main(binaries, work, count="3000"):
+    seed, port = int(os.environ.get("RP_SEED", "1")), free_port()
+    work = pathlib.Path(work).resolve()
+    work.mkdir(parents=True, exist_ok=True)
+    try:
+        program = go_program(*SERVER, work)
+    except run.Skip as e:
+        skip(e)
+    print(f"seed {seed}")
+    with tempfile.TemporaryDirectory() as folder, make_cluster(binaries) as cluster:
+        server = subprocess.Popen([program, "-js", "-a", "127.0.0.1", "-p", str(port), "-sd", folder], stderr=subprocess.DEVNULL)
+        try:
+            Test(Side(connect(f"127.0.0.1:{port}")), Side(connect(cluster.nodes[0].nats)), random.Random(seed)).run(int(count))
+        finally:
+            server.kill()
+            server.wait()
+    page = (run.HERE.parents[1] / "docs/reference/nats.md").read_text()
+    documented = set(re.findall(r"^\| `([a-z-]+)` \|", page.split("## Differences")[1].split("\n## ")[0], re.M))
+    assert tolerated == documented, f"the test and the page disagree about {tolerated ^ documented}"
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,480 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the NATS listener of real nodes at the level of the protocol.
+
+usage: listener.py BINARIES SCENARIO
+
+SCENARIO is the name of a function in this file. test/clients/jetstream.py runs the client libraries.
+"""
+import concurrent.futures
+import contextlib
+import json
+import os
+import re
+import resource
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import time
+import urllib.request
+import uuid
+
+from nats_wire import API, MS, THREE_SHARDS, WAIT_S, Client, Closed, connect, exchange, frame, hello, make_cluster
+from cluster import Cluster, need, skip, wait_until
+
+BINARIES, SCENARIO = sys.argv[1:3]
+MIB = 1 << 20
+SIZES = [0, 1, 600, 4096, 4097, 70000, 1500000] + [64] * 700
+PASSWORD = "password"
+
+
+@contextlib.contextmanager
+def one_node(options="", **config):
+    with make_cluster(BINARIES, 1, options, **config) as c:
+        yield c.nodes[0], connect(c.nodes[0].nats)
+
+
+def data_of(messages):
+    return [m.data.decode() for m in messages]
+
+
+def refused(reply, text, code=None):
+    error = reply.get("error", {})
+    assert text in error.get("description", "") and code in (None, error["code"]), reply
+
+
+def stat(node, name):
+    return node.stats("ringpost_" + name)[name]
+
+
+def dial(node, source="127.0.0.1"):
+    host, port = node.nats.split(":")
+    return socket.create_connection((host, int(port)), WAIT_S, (source, 0))
+
+
+def rest_of(sock):
+    """Returns what the server sends until it closes the connection."""
+    out = b""
+    with contextlib.suppress(ConnectionResetError):
+        while data := sock.recv(MIB):
+            out += data
+    return out
+
+
+def login_error(address, **options):
+    try:
+        Client(address, **options)
+    except (Closed, OSError) as e:
+        return str(e)
+    raise AssertionError(f"the login has succeeded with {options}")
+
+
+def messages():
+    """Messages of all sizes cross between shards, and every kind of ack does what the reference says."""
+    policies = "{policies: [{match: acks, dead_letter: dead}, {match: small, depth_max: 10}]}"
+    with one_node(queues=policies) as (node, c):
+        clients = [c, Client(node.nats), Client(node.nats)]
+        for i in range(6):
+            c.add_queue(f"s{i}")
+            exchange(clients[i % 3], clients[i // 2], f"s{i}", SIZES if i == 0 else SIZES[7:])
+        with urllib.request.urlopen(f"http://{node.client}/metrics") as page:
+            by_shard = re.findall(r"^ringpost_nats_deliveries_total\{.*\} (\d+)", page.read().decode(), re.M)
+        assert len(by_shard) == 3 and "0" not in by_shard, by_shard
+
+        # A consumer gets only what it asks for, and a closed connection's messages return at once.
+        c.add_queue("acks", max_deliver=3)
+        c.add_queue("dead")
+        for text in "abc":
+            c.must("acks.k", text)
+        assert data_of(clients[1].fetch("acks")) == ["a"] and data_of(c.fetch("acks", 5, no_wait=True)) == ["b", "c"]
+        assert c.ended == 404
+        clients[1].close()
+        a, = c.fetch("acks")
+        assert a.data == b"a" and a.meta[0] == 2 and abs(a.meta[3] / 1e9 - time.time()) < 600
+        start = time.monotonic()
+        clients[2].ack(a, '-NAK {"delay": 200000000}')
+        a, = c.fetch("acks")
+        assert time.monotonic() - start >= 0.2 and a.meta[0] == 3
+        c.ack(a, "-NAK")
+        c.must("acks.k", "d")
+        c.ack(c.fetch("acks")[0], "+TERM no such customer")
+        heads = [json.loads(m.data.split(b"\n")[0])["dead_letter"] for m in c.fetch("dead", 2)]
+        assert [(h["reason"], h.get("detail")) for h in heads] == [("deliveries", None), ("rejected", "no such customer")]
+
+        # An update of ack_wait applies to the messages that the connection already has.
+        assert "config" in c.add_consumer("acks", ack_wait=100 * MS)
+        assert [(m.data, m.meta[0]) for m in c.fetch("acks", 2)] == [(b"b", 2), (b"c", 2)]
+
+        # A message that does not fit its request, or whose inbox is gone, does not count as delivered.
+        c.add_queue("back")
+        c.must("back.k", "x" * 1000)
+        assert not c.fetch("back", max_bytes=100) and c.ended == 409
+        m, = c.fetch("back")
+        assert m.meta[0] == 1
+        c.end(c.pull("back", batch=10))
+        c.must("back.k", "y")
+        assert [(m.data, m.meta[0]) for m in clients[2].fetch("back")] == [(b"y", 1)]
+        sid = c.start(m.reply, "+NXT 1")
+        c.must("back.k", "z")
+        assert c.take(sid).data == b"z" and c.depth("back") == 2
+        sid = c.pull("back", idle_heartbeat=50 * MS)
+        assert [c.take(sid).status for _ in range(2)] == [100, 100]
+        c.must(f"{API}CONSUMER.DELETE.back.w")
+        while (status := c.take(sid).status) == 100:
+            pass
+        assert status == 409
+
+        # After a batch was too large for a queue, the queue fills with single messages.
+        c.add_queue("small")
+        for _ in range(20):
+            sid = c.inbox()
+            c.send(frame("small.k", "x", f"_INBOX.{sid}") * 30)
+            replies = [json.loads(c.take(sid).data) for _ in range(30)]
+            refused(replies[-1], "maximum messages exceeded", 503)
+        assert c.depth("small") == 10
+
+        # A purge takes several commands, and shards that create definitions at the same time see each other's.
+        c.send(frame("s1.k", "x") * 10000)
+        assert c.must(f"{API}STREAM.PURGE.s1")["purged"] == 10000
+        rivals = [Client(node.nats) for _ in range(12)]
+        with concurrent.futures.ThreadPoolExecutor(12) as pool:
+            replies = list(pool.map(lambda i: rivals[i].add_stream(f"r{i}", subjects=[f"r.{i % 4}"]), range(12)))
+        assert sorted(r.get("error", {}).get("err_code", 0) for r in replies) == [0] * 4 + [10065] * 8, replies
+
+
+def refusals():
+    """A missing feature is named in its error, and a protocol error closes only its own connection."""
+    with one_node() as (node, c):
+        c.add_queue("s")
+        for config, text in (({"retention": "limits"}, "work-queue"), ({"mirror": {"name": "s"}}, "mirror"),
+                             ({"max_age": 1}, "ttl_ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
+                             ({"subjects": "a"}, "wrong type"), ({"republish": {"dest": "x"}}, "republish")):
+            refused(c.add_stream("t", **config), text)
+        for config, text in (({"deliver_subject": "x"}, "push"), ({"durable_name": ""}, "ephemeral"),
+                             ({"backoff": [1]}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
+            refused(c.add_consumer("s", "v", **config), text)
+        refused(c.request(f"{API}STREAM.MSG.GET.s", {"seq": 1}), "STREAM.MSG.GET")
+        refused(c.request("s.k", "x", {"Nats-Expected-Last-Sequence": 1}), "Nats-Expected-Last-Sequence")
+        refused(c.request("s." + "k" * 254), "255 bytes")
+        assert c.request("nowhere") == {"status": 503}
+        c.send(b"SUB news 99\r\n" + frame("news", "x"))
+        c.flush()
+        assert len(c.errors) == 2 and all("Permissions Violation" in e and "fan-out" in e for e in c.errors), c.errors
+
+        for data, text in ((b"POST / HTTP/1.1\r\n", b"must be CONNECT"), (b"CONNECT [\r\n", b"JSON object"),
+                           (hello() + b"x" * 5000, b"Maximum Control Line"), (hello() + b"PUB a 9999999\r\n", b"Maximum Payload"),
+                           (hello() + b"PUB a -1\r\n", b"Parser Error"), (hello() + b"HPUB a 5 4\r\n", b"Parser Error"),
+                           (hello() + b"PUB a 1\r\nxyz\r\n", b"announced size"), (hello() * 2, b"Unknown Protocol")):
+            with dial(node) as sock:
+                sock.sendall(data)
+                assert text in rest_of(sock), data
+        # A client may send everything at once and close its side, as a shell script does.
+        with dial(node) as sock:
+            sock.sendall(b"CONNECT {}\r\nsub _r 1\r\n" + frame("s.k", "x", "_r"))
+            sock.shutdown(socket.SHUT_WR)
+            assert re.search(rb'(\+OK\r\n){3}MSG _r 1 \d+\r\n\{"stream":"s"', rest_of(sock))
+        assert c.depth("s") == 1
+
+
+def with_auth(cluster):
+    path = os.path.join(cluster.dir, "password")
+    with open(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600), "w", encoding="ascii") as f:
+        f.write(PASSWORD)
+    for n in cluster.nodes:
+        n.extra["auth"] = f"{{required: true, root_password_file: {path}, bcrypt_cost: 4}}"
+    return cluster
+
+
+def as_user(name):
+    return {"user": name, "pass": PASSWORD}
+
+
+def permissions():
+    """One set of permissions covers NATS, the etcd API and libringpost, and messages cross between the protocols."""
+    need("etcdctl")
+    sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "shm"))
+    import libringpost
+    cluster = with_auth(make_cluster(BINARIES))
+    node, socket_path = cluster.nodes[0], os.path.join(cluster.dir, "client.sock")
+    node.extra["shm"] = f"{{socket: {socket_path}}}"
+    with cluster:
+        root = connect(node.nats, **as_user("root"))
+
+        def etcdctl(user, *args, **options):
+            return node.etcdctl("--user", f"{user}:{PASSWORD}", *args, **options)
+
+        for user, access, prefix in (("producer", "write", "/q/s/p/s.eu."), ("worker", "readwrite", "/q/s/c/")):
+            etcdctl("root", "user", "add", f"{user}:{PASSWORD}")
+            etcdctl("root", "role", "add", user)
+            etcdctl("root", "role", "grant-permission", user, "--prefix", access, prefix)
+            etcdctl("root", "user", "grant-role", user, user)
+        assert root.infos[0]["auth_required"]
+        for options in ({}, {"user": "worker", "pass": "wrong"}, {"auth_token": "wrong"}):
+            assert "Authorization Violation" in login_error(node.nats, **options)
+        producer, worker = (Client(node.nats, **as_user(name)) for name in ("producer", "worker"))
+        root.add_stream("s")
+        root.add_queue("other")
+        assert "config" in worker.add_consumer("s")
+        assert worker.must(f"{API}STREAM.NAMES")["streams"] == ["s"]
+        for reply in (worker.add_stream("t"), worker.request(f"{API}STREAM.PURGE.s"), worker.request("s.eu.1"),
+                      worker.request(f"{API}STREAM.DELETE.s"), worker.request(f"{API}STREAM.INFO.other"),
+                      worker.add_consumer("other"), producer.add_consumer("s"), producer.request("s.us.1"),
+                      producer.request(f"{API}CONSUMER.DELETE.s.w"),
+                      producer.request("s.eu.1", '{"v":1,"dead_letter":{"queue":"other","tail":"k"}}\nx')):
+            refused(reply, "permission denied", 403)
+        assert not producer.fetch("s") and producer.ended == 403
+        assert etcdctl("producer", "put", "/q/s/p/s.us.1", "x", check=False).returncode != 0
+
+        # A key from the etcd API cannot inject a line, and only a consumer of the queue can ack.
+        etcdctl("producer", "put", "/q/s/p/s.eu.a b\r\nPING", "from etcd")
+        m, = worker.fetch("s")
+        assert (m.subject, m.data) == ("s.eu.a_b__PING", b"from etcd"), m
+        for kind in ("+ACK", "+TERM", "-NAK", "+WPI"):
+            assert producer.request(m.reply, kind) == {"status": 503}
+        info = root.must(f"{API}CONSUMER.INFO.s.w")
+        assert (info["num_ack_pending"], info["num_pending"]) == (1, 0) and "worker" in node.ctl("consumers", "s", "-x", "-j")
+        worker.ack(m)
+
+        local_producer, local_worker = (
+            libringpost.Client(socket_path, user=name, password=PASSWORD) for name in ("producer", "worker"))
+        local_producer.put("s", "x", "s.us.1", "DENIED")
+        local_producer.put("s", "from libringpost", "s.eu.1")
+        m, = worker.fetch("s")
+        assert (m.subject, m.data) == ("s.eu.1", b"from libringpost"), m
+        worker.ack(m)
+        local_worker.subscribe("s")
+        producer.must("s.eu.1", "from nats", {"Trace": "1"})
+        local_worker.ack(local_worker.take("MESSAGE", key=b"s.eu.1", value=b"from nats"))
+        local_worker.close()
+        wait_until("libringpost's consumer has left", WAIT_S, lambda: (
+            len(json.loads(node.ctl("consumers", "s", "-j"))["consumers"]) == 1))
+
+        watch = node.watch(f"/q/s/c/{uuid.uuid4()}", "--user", f"worker:{PASSWORD}")
+        producer.must("s.eu.2", "from nats", {"Trace": "1"})
+        key = watch.wait("from nats", WAIT_S)
+        assert key.endswith("/s.eu.2") and etcdctl("worker", "del", key).stdout.strip() == "1" and root.depth("s") == 0
+
+        # Changes reach open connections.
+        sid = worker.pull("s")
+        worker.flush()
+        etcdctl("root", "user", "revoke-role", "worker", "worker")
+        assert worker.take(sid).status == 403
+        etcdctl("root", "user", "delete", "producer")
+        assert "Authorization Violation" in producer.wait_closed()
+
+
+def tls():
+    """TLS is mandatory, a client certificate names a user, and new connections get a replaced certificate."""
+    need("openssl")
+    cluster = with_auth(make_cluster(BINARIES, options="tls: true"))
+
+    def path(name):
+        return os.path.join(cluster.dir, name)
+
+    def certify(name, common_name):
+        signer = ["-CA", path("ca.pem"), "-CAkey", path("ca.key")] if name != "ca" else []
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                        "-keyout", path(name + ".key"), "-out", path(name + ".pem"), "-subj", f"/CN={common_name}",
+                        "-addext", "subjectAltName=DNS:localhost", *signer], check=True, capture_output=True)
+
+    def context(client=None):
+        c = ssl.create_default_context(cafile=path("ca.pem"))
+        c.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if client:
+            c.load_cert_chain(path(client + ".pem"), path(client + ".key"))
+        return c
+
+    for name, common_name in (("ca", "ca"), ("node", "first"), ("root", "root"), ("nobody", "nobody")):
+        certify(name, common_name)
+    node = cluster.nodes[0]
+    node.extra["tls"] = (f"{{cert_file: {path('node.pem')}, key_file: {path('node.key')}, ca_file: {path('ca.pem')}, "
+                         "client_cert_auth: true}")
+    with cluster:
+        c = connect(node.nats, tls=context("root"))
+        assert c.infos[0]["tls_required"]
+        c.add_queue("s")
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            others = list(pool.map(lambda _: Client(node.nats, tls=context("root")), range(8)))
+        exchange(c, others[0], "s", SIZES)
+        login_error(node.nats, **as_user("root"))
+        login_error(node.nats, tls=context(), **as_user("root"))
+        assert "Authorization Violation" in login_error(node.nats, tls=context("nobody"))
+        certify("node", "second")
+        wait_until("the new certificate is in use", WAIT_S, lambda: "second" in str(
+            Client(node.nats, tls=context("root")).sock.getpeercert()["subject"]))
+        assert c.depth("s") == 0
+
+
+def limits():
+    """Each limit refuses or closes the client that reaches the limit, and the other clients continue."""
+    options = f"connections: 12, connections_per_address: 8, definitions: 3, memory_bytes: {16 * MIB}"
+    with one_node(options, shards="{idle: adaptive}") as (node, c):
+        c.add_queue("s", max_waiting=5000)
+        assert "config" in c.add_stream("t")
+        refused(c.add_stream("u"), "nats.definitions")
+
+        def idle():
+            return stat(node, "nats_connections") == 1
+
+        held = [Client(node.nats, source="127.0.0.2") for _ in range(8)]
+        assert "connections_per_address" in login_error(node.nats, source="127.0.0.2")
+        held += [Client(node.nats, source="127.0.0.3") for _ in range(3)]
+        assert "raise nats.connections'" in login_error(node.nats, source="127.0.0.3")
+        greedy = held.pop()
+        for client in held:
+            client.close()
+        sid = greedy.inbox()
+        greedy.send(frame(f"{API}CONSUMER.MSG.NEXT.s.w", "1", f"_INBOX.{sid}") * 1025)
+        assert greedy.take(sid).status == 409
+        for _ in range(1024):
+            greedy.inbox()
+        greedy.flush()
+        assert len(greedy.errors) == 1 and "1024 subscriptions" in greedy.errors[0]
+        greedy.close()
+        wait_until("the connections have closed", WAIT_S, idle)
+
+        # Silent connections displace only those of their own address.
+        with dial(node, "127.0.0.4") as patient:
+            silent = [dial(node, "127.0.0.5") for _ in range(600)]
+            assert b"-ERR" not in rest_of(silent[0])
+            patient.sendall(hello() + b"PING\r\n")
+            patient.shutdown(socket.SHUT_WR)
+            assert rest_of(patient).endswith(b"PONG\r\n")
+        for sock in silent:
+            sock.close()
+
+        # Unfinished messages exhaust the memory, and so does output that nobody reads.
+        held = [Client(node.nats, source=f"127.0.0.{6 + i % 2}") for i in range(10)]
+        for client in held:
+            with contextlib.suppress(OSError):
+                client.send(b"PUB s.k 1500000\r\n" + bytes(1400000))
+        wait_until("a connection is closed for its memory", WAIT_S, lambda: stat(node, "nats_slow_clients") > 0)
+        for client in held:
+            client.close()
+        wait_until("the connections have closed", WAIT_S, idle)
+        deaf = Client(node.nats)
+        deaf.sock.settimeout(0.5)
+        with contextlib.suppress(OSError):
+            for _ in range(256):
+                deaf.send(b"PING\r\n" * (MIB // 6))
+        assert stat(node, "nats_received_bytes") < 128 * MIB
+        exchange(c, c, "s", [64] * 100)
+        deaf.close()
+
+
+def timeouts():
+    """A client that does not log in, or does not read, is closed. +WPI postpones a redelivery."""
+    with one_node(keepalive="{timeout_s: 0}") as (node, c):
+        silent, deaf = dial(node), Client(node.nats)
+        c.add_queue("s")
+        for _ in range(40):
+            c.must("s.k", bytes(MIB))
+        deaf.pull("s", batch=40)
+        wait_until("the deaf client has messages", WAIT_S, lambda: stat(node, "nats_deliveries") > 0)
+        assert len(c.fetch("s", 40)) == 40 and stat(node, "nats_slow_clients") == 1
+        assert b"Authentication Timeout" in rest_of(silent)
+
+        c.add_queue("slow", ack_wait=5000 * MS)
+        c.must("slow.k")
+        m, = c.fetch("slow")
+        time.sleep(0.5)
+        start = time.monotonic()
+        c.ack(m, "+WPI")
+        assert c.fetch("slow")[0].meta[0] == 2 and time.monotonic() - start >= 4.99
+
+
+def cluster():
+    """Definitions reach every node, a drain repeats no message, and streams outlive their dispatcher."""
+    with make_cluster(BINARIES, 3, links={"dead_after_ms": 3000}) as three:
+        three.join()
+        a, b, c = three.nodes
+        worker, producer = connect(a.nats), connect(b.nats)
+        worker.add_queue("s")
+        assert not worker.fetch("s", no_wait=True)
+        wait_until("the stream has replicated", WAIT_S, lambda: "config" in producer.request(f"{API}CONSUMER.INFO.s.w"))
+        exchange(producer, worker, "s", SIZES)
+        wait_until("the client knows all nodes", WAIT_S, lambda: worker.flush() or (
+            sorted(worker.infos[-1]["connect_urls"]) == sorted(n.nats for n in three.nodes)))
+        first = producer.must("s.k", "one", {"Nats-Msg-Id": "1"})
+        producer.must("s.k", "two")
+        m, = worker.fetch("s")
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            drain = pool.submit(a.ctl, "drain")
+            while not worker.infos[-1]["ldm"]:
+                worker.read()
+            assert a.nats not in worker.infos[-1]["connect_urls"]
+            # The ack counts at either node, whether or not the old connection has closed by now.
+            other = connect(c.nats)
+            other.ack(m)
+            assert worker.wait_closed() == "" and login_error(a.nats) is not None
+            drain.result()
+        wait_until("the queue has moved", WAIT_S, lambda: stat(a, "queue_messages") == 0)
+        assert producer.must("s.k", "one", {"Nats-Msg-Id": "1"}) == {**first, "duplicate": True}
+        m, = other.fetch("s", 5, no_wait=True)
+        assert (m.data, m.meta[0]) == (b"two", 1)
+
+        dead, survivor = (b, other) if stat(b, "queue_messages") else (c, producer)
+        sid = survivor.pull("s")
+        dead.stop(signal.SIGKILL)
+        wait_until("the stream has a new dispatcher", WAIT_S, lambda: survivor.depth("s") == 0)
+        survivor.must("s.k", "three")
+        # An ack for a message of the dead dispatcher must not remove a message of the new one.
+        survivor.request(m.reply, "+ACK")
+        assert survivor.take(sid).data == b"three" and survivor.depth("s") == 1
+
+
+def tap():
+    """A kernel client reaches a node through the userspace TCP stack, also while others hold its buffers."""
+    if "RP_INSIDE" not in os.environ:
+        need("ip", "unshare")
+        if os.geteuid() != 0 or not os.path.exists("/dev/net/tun"):
+            skip("a tap port needs root and /dev/net/tun")
+        os.environ["RP_INSIDE"] = "1"
+        os.execv(shutil.which("unshare"), ["unshare", "-n", sys.executable, *sys.argv])
+
+    def ip(*args):
+        return subprocess.run(["ip", *args], check=True, capture_output=True)
+
+    ip("link", "set", "lo", "up")
+    config = {"shards": THREE_SHARDS, "nats": '{listen: "10.79.0.1:4222"}', "keepalive": "{timeout_s: 0}",
+              "ports": "[{device: 'net_tap0,iface=tap0', ipv4: 10.79.0.1/24}]"}
+    with Cluster(BINARIES, nodes=1, config=config) as one:
+        node = one.nodes[0]
+        node.nats = "10.79.0.1:4222"
+        wait_until("the node is ready", WAIT_S, lambda: "ready:" in node.log_text())
+        # The kernel's end of a tap starts with the port's own MAC address.
+        ip("link", "set", "tap0", "address", "02:00:00:00:79:09", "up")
+        ip("addr", "add", "10.79.0.9/24", "dev", "tap0")
+        producer, consumer = connect(node.nats), connect(node.nats)
+        for name in ("s", "t", "u"):
+            producer.add_queue(name)
+            exchange(producer, consumer, name, SIZES)
+        assert stat(node, "tcp_tx_bytes") >= 3 * sum(SIZES) <= stat(node, "tcp_rx_bytes")
+
+        producer.must("s.k", "again")
+        assert consumer.fetch("s")
+        consumer.close()
+        assert producer.fetch("s")[0].meta[0] == 2
+        with dial(node, "10.79.0.9") as sock:
+            sock.sendall(b"GET / HTTP/1.1\r\n")
+            assert b"must be CONNECT" in rest_of(sock)
+
+        deaf = []
+        for _ in range(120):
+            deaf.append(socket.socket())
+            deaf[-1].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            deaf[-1].connect(("10.79.0.1", 4222))
+            deaf[-1].sendall(hello() + b"SUB x 1\r\n" * 1500)
+        wait_until("the deaf clients hold send buffers", WAIT_S, lambda: stat(node, "nats_sent_bytes") > 3 * sum(SIZES) + 5 * MIB)
+        exchange(producer, producer, "t", SIZES[:6])
+        for sock in deaf:
+            sock.close()
+        wait_until("the connections have closed", WAIT_S, lambda: stat(node, "nats_connections") == 1)
+
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+globals()[SCENARIO]()
