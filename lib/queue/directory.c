@@ -158,6 +158,15 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	free(q);
 }
 
+void directory_trim(struct rp_queues *qs)
+{
+	if (qs->by_name.count == 0) {
+		buffer_free(&qs->memory, &qs->slots);
+		buffer_free(&qs->memory, &qs->free_slots);
+	}
+	memory_trim(&qs->memory);
+}
+
 void queue_timer_init(struct timer *t, enum timer_type type)
 {
 	rp_wheel_node_init(&t->node);

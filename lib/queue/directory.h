@@ -231,6 +231,9 @@ void directory_park(struct rp_queues *qs, struct queue *q);
 /** Frees a queue that has no roles. */
 void directory_remove(struct rp_queues *qs, struct queue *q);
 
+/** Frees spare memory after queues have been removed. */
+void directory_trim(struct rp_queues *qs);
+
 /** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);
 

@@ -93,14 +93,20 @@ bool memory_is_overdrawn(const struct memory *m)
 	       __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
 }
 
-void memory_fini(struct memory *m)
+void memory_trim(struct memory *m)
 {
 	for (unsigned i = 0; i < MEMORY_CLASSES; i++) {
 		for (void *block = m->cache[i].head, *next; block; block = next) {
 			next = *(void **)block;
 			free(block);
 		}
+		m->cache[i] = (struct memory_cache){0};
 	}
+}
+
+void memory_fini(struct memory *m)
+{
+	memory_trim(m);
 	m->used_bytes = 0;
 	report(m);
 }

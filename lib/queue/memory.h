@@ -49,6 +49,9 @@ bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve);
  */
 bool memory_is_overdrawn(const struct memory *m);
 
+/** Frees the cached blocks, which would keep scattered pages of the heap resident. */
+void memory_trim(struct memory *m);
+
 /** Frees the cached blocks and returns the shard's share of the budget. */
 void memory_fini(struct memory *m);
 

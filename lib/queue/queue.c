@@ -328,6 +328,8 @@ static void drain_step(struct rp_queues *qs)
 
 static void sweep(struct rp_queues *qs)
 {
+	size_t queues = qs->by_name.count;
+
 	consumers_expire_replay(qs);
 	streams_expire(qs);
 	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
@@ -335,6 +337,8 @@ static void sweep(struct rp_queues *qs)
 	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
 	shrink(qs, &qs->scratch);
 	shrink(qs, &qs->found);
+	if (qs->by_name.count < queues)
+		directory_trim(qs);
 	if (qs->mode != RP_QUEUES_SERVING)
 		drain_step(qs);
 }
