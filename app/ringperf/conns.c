@@ -13,8 +13,6 @@
 
 #include "conns.h"
 
-/** How long to wait for open requests after the run's time is over. */
-#define DRAIN_NS (500 * RP_NS_PER_MS)
 #define SERVER_PLACES 16384u
 /** The most bytes that the server buffers for a client that does not read. */
 #define PENDING_MAX (1u << 20)
@@ -279,7 +277,7 @@ void conns_finish(struct conns *cs, uint64_t now_ns)
 		return;
 	for (unsigned i = 0; i < cs->count && !busy; i++)
 		busy = cs->all[i].busy;
-	r->finished |= !busy || now_ns - end_ns >= DRAIN_NS;
+	r->finished |= !busy || now_ns - end_ns >= r->options->connect_ns;
 }
 
 /* ---- Lifecycle ---- */

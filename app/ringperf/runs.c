@@ -47,8 +47,8 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 	r->rate = rate;
 	r->tx_first = o->tx_first;
 	if (!o->server && (r->mode->measures || r->mode->unit || o->run_set))
-		until_ns = perf_now_ns() + o->connect_ns + o->warmup_ns + o->run_ns + o->cool_ns +
-			   SLACK_NS;
+		until_ns = perf_now_ns() + 2 * o->connect_ns + o->warmup_ns + o->run_ns +
+			   o->cool_ns + SLACK_NS;
 	if (perf_host_run(h, r) != 0)
 		return false;
 	ended = perf_host_watch(h, until_ns, has_ended, r);

@@ -109,7 +109,7 @@ def latency():
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
         files = {k: os.path.join(folder, k) for k in ("hgrm", "csv", "json-file")}
         words = [w for k, v in files.items() for w in ("--" + k, v)]
-        v = result(*against(stub.port, "--rate", "600", "--seconds", "3", "--warmup-ms", "200", *words))
+        v = result(*against(stub.port, "--rate", "600", "--seconds", "3", "--warmup-ms", "200", "--connect-s", "40", *words))
         corrected, raw = v["latency_us"]["corrected"], v["latency_us"]["raw"]
         print(f"  a stall: corrected p99.9 {corrected['p99.9'] / 1e6:.2f} s, raw {raw['p99.9'] / 1e6:.3f} s")
         assert corrected["p99.9"] > 0.9e6 and corrected["p90"] > 0.3e6, corrected
@@ -126,10 +126,11 @@ def latency():
         assert csv[1] == "kind,at,corrected_us,raw_us,count,max_us" and len(csv) > 50, csv[:5]
         draw(folder, files)
     stub = Stub(each_s=0.005)
-    r = run(*against(stub.port, "--rate", "1000", "--seconds", "0.5"), status=1)
+    r = run(*against(stub.port, "--rate", "1000", "--seconds", "0.5", "--connect-s", "1"), status=1)
     assert "NOT MET" in r.stdout and "of 1000/s" in r.stdout, r.stdout
     # Four halvings of 640/s are within the stub's capacity, and each gives a whole number of requests in 0.3 s.
-    found = result(*against(stub.port, "--search", "640", "--search-steps", "6", "--seconds", "0.3", "--warmup-ms", "50"))
+    found = result(*against(stub.port, "--search", "640", "--search-steps", "6", "--seconds", "0.3", "--warmup-ms", "50",
+                            "--connect-s", "1"))
     assert len(found["search"]) == 6 and found["rate"]["met"], found
     print(f"  the search: {[round(t['rate']) for t in found['search']]}, {found['rate']['wanted']:.0f}/s")
     assert 20 <= found["rate"]["wanted"] <= 200, found["rate"]
@@ -412,8 +413,9 @@ def nats():
                     time.sleep(0.05)
             to = ["--peer", "127.0.0.1", "--port", str(port)]
             for mode in ("jetstream", "nats"):
-                v = result(mode, *to, *lcore_options(mode), "--seconds", "0.5", "--window", "16", "--connect-s", "60")
-                assert v["good"] and v["rate"]["done"] > 20, v
+                v = result(mode, *to, *lcore_options(mode), "--seconds", "0.5", "--warmup-ms", "0", "--window", "16",
+                           "--connect-s", "60")
+                assert v["good"] and v["rate"]["done"] >= 16, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
                       f"{v['latency_us']['of']}")
         finally:

@@ -208,7 +208,7 @@ static void reader_and_schema_agree(void **state)
 		"redial: {action: replug, when: e=f, after_ms: 100}\n"
 		"match: [m, n]\nbinding: kernel\ntested: read\ntested_note: z\nsources: [s]\n"
 		"segments: {frame_max: 8, tso_max: 255, tso_segment_max: 7}\n"
-		"interrupts: {park: true}\n"
+		"interrupts: {park: true, rx: true}\n"
 		"devargs: {k: v}\nquirks: [a, b]\n";
 	struct tree schema, file;
 	struct port_driver d;
@@ -229,7 +229,7 @@ static void reader_and_schema_agree(void **state)
 	assert_string_equal(d.socket_bound_when, "a=b");
 	assert_int_equal(d.devarg_count, 1);
 	assert_int_equal(d.match_count, 2);
-	assert_true(d.pci && d.bifurcated && d.park_interrupts);
+	assert_true(d.pci && d.bifurcated && d.park_interrupts && d.rx_interrupts);
 	assert_int_equal(d.frame_segments_max, 8);
 	assert_int_equal(d.tso_segments_max, 255);
 	assert_int_equal(d.tso_window_segments_max, 7);
