@@ -53,8 +53,10 @@ struct control_nats {
 	_Atomic uint32_t dealt;
 
 	struct rp_kv_hook hook, raft_hook;
-	uint64_t version;      /* The number of changes that have been sent to each shard. */
-	struct rp_list writes; /* The proposals without a result. */
+	uint64_t version;	   /* The number of changes that have been sent to each shard. */
+	struct rp_list writes;	   /* The proposals without a result. */
+	uint64_t proposed_version; /* `version` when the last proposal was made. */
+	struct rp_list parked; /* The proposals that wait until that proposal has been applied. */
 
 	struct rp_nats_settings settings; /* As last sent. */
 	uint64_t tls_stamp;		  /* The certificates that the shards have. */
@@ -207,10 +209,15 @@ static void raft_follow(struct control_nats *n)
 				&r.value);
 }
 
+static void propose(struct nats_proposal *p);
+
 static void on_proposed(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct nats_proposal *p = ctx;
+	struct rp_list parked, *link;
 
+	rp_list_init(&parked);
+	rp_list_splice_back(&parked, &p->shard->owner->parked);
 	if (status != RP_GRPC_OK || r->error) {
 		p->rc = -EIO;
 		snprintf(p->reason, sizeof(p->reason), "%s",
@@ -219,16 +226,22 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 	rp_list_remove(&p->link);
 	rp_arena_free(&p->arena);
 	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
+	while ((link = rp_list_pop_front(&parked)))
+		propose(rp_list_entry(link, struct nats_proposal, link));
 }
 
-static void on_write(void *ctx, void *write)
+/* Writes a shard's changes, unless the shard has checked them against outdated definitions. */
+static void propose(struct nats_proposal *p)
 {
-	struct nats_proposal *p = allocate(sizeof(*p));
-	struct nats_shard *s = ctx;
+	struct nats_shard *s = p->shard;
 	struct control_nats *n = s->owner;
 	struct rp_kv_system_op *ops;
 
-	*p = (struct nats_proposal){.shard = s, .write = write};
+	/* Raft applies a proposal later, and the two proposals may conflict. */
+	if (!rp_list_empty(&n->writes) && n->proposed_version == n->version) {
+		rp_list_push_back(&n->parked, &p->link);
+		return;
+	}
 	if (p->write->version != n->version) {
 		p->rc = -ESTALE;
 		rp_mailbox_post(s->mailbox, shard_on_written, p, NULL);
@@ -251,7 +264,16 @@ static void on_write(void *ctx, void *write)
 	p->txn = (struct rp_kv_txn){
 		.system = ops, .system_count = p->write->count, .unchecked = true};
 	rp_list_push_back(&n->writes, &p->link);
+	n->proposed_version = n->version;
 	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
+}
+
+static void on_write(void *shard, void *write)
+{
+	struct nats_proposal *p = allocate(sizeof(*p));
+
+	*p = (struct nats_proposal){.shard = shard, .write = write};
+	propose(p);
 }
 
 /* Runs on a shard. */
@@ -597,6 +619,7 @@ static int nats_init(struct rp_control *ctl, struct control_error *error)
 	n->ctl = ctl;
 	n->node.seed = random_u64();
 	rp_list_init(&n->writes);
+	rp_list_init(&n->parked);
 	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
 	rp_loop_timer_setup(&n->update_timer, update, n);
 	/* The store starts empty, so the hook sees every definition. */
@@ -646,6 +669,7 @@ static void nats_fini(struct rp_control *ctl)
 		rp_loop_fd_remove(&n->acceptors[i].watch);
 		close(fd);
 	}
+	rp_list_splice_back(&n->writes, &n->parked);
 	while ((link = rp_list_pop_front(&n->writes))) {
 		struct nats_proposal *p = rp_list_entry(link, struct nats_proposal, link);
 

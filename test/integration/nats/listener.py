@@ -72,6 +72,14 @@ def login_error(address, **options):
     raise AssertionError(f"the login has succeeded with {options}")
 
 
+def check_rivals(node):
+    """Shards that create conflicting streams at the same time must agree on one of them."""
+    rivals = [Client(node.nats) for _ in range(12)]
+    with concurrent.futures.ThreadPoolExecutor(12) as pool:
+        replies = list(pool.map(lambda i: rivals[i].add_stream(f"r{i}", subjects=[f"r.{i % 4}"]), range(12)))
+    assert sorted(r.get("error", {}).get("err_code", 0) for r in replies) == [0] * 4 + [10065] * 8, replies
+
+
 def messages():
     """Messages of all sizes cross between shards, and every kind of ack does what the reference says."""
     policies = "{policies: [{match: acks, dead_letter: dead}, {match: small, depth_max: 10}]}"
@@ -136,13 +144,10 @@ def messages():
             refused(replies[-1], "maximum messages exceeded", 503)
         assert c.depth("small") == 10
 
-        # A purge takes several commands, and shards that create definitions at the same time see each other's.
+        # A purge takes several commands.
         c.send(frame("s1.k", "x") * 10000)
         assert c.must(f"{API}STREAM.PURGE.s1")["purged"] == 10000
-        rivals = [Client(node.nats) for _ in range(12)]
-        with concurrent.futures.ThreadPoolExecutor(12) as pool:
-            replies = list(pool.map(lambda i: rivals[i].add_stream(f"r{i}", subjects=[f"r.{i % 4}"]), range(12)))
-        assert sorted(r.get("error", {}).get("err_code", 0) for r in replies) == [0] * 4 + [10065] * 8, replies
+        check_rivals(node)
 
 
 def refusals():
@@ -425,6 +430,21 @@ def cluster():
         # An ack for a message of the dead dispatcher must not remove a message of the new one.
         survivor.request(m.reply, "+ACK")
         assert survivor.take(sid).data == b"three" and survivor.depth("s") == 1
+
+
+def raft():
+    """With data_dir, definitions are written through Raft and survive a crash."""
+    one = make_cluster(BINARIES)
+    node = one.nodes[0]
+    node.extra["data_dir"] = os.path.join(node.dir, "data")
+    with one:
+        connect(node.nats).add_queue("s")
+        check_rivals(node)
+        node.stop(signal.SIGKILL)
+        node.start()
+        c = connect(node.nats)
+        assert c.must(f"{API}STREAM.NAMES")["total"] == 5
+        exchange(c, c, "s", [64])
 
 
 def tap():
