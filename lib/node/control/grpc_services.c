@@ -66,13 +66,17 @@ uint64_t control_services_next_term(struct rp_control *ctl)
 {
 	uint64_t term = ctl->conf->term + ++ctl->services.restarts;
 
+	/* In Raft mode, responses carry the real term. */
+	if (ctl->raft.kv)
+		return ctl->raft.status->term;
 	rp_api_set_term(ctl->api, term);
 	return term;
 }
 
 static void services_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
-	rp_api_set_term(ctl->api, next->term + ctl->services.restarts);
+	if (!ctl->raft.kv)
+		rp_api_set_term(ctl->api, next->term + ctl->services.restarts);
 	rp_api_set_token_ttl(ctl->api, next->auth.token_ttl_s * RP_NS_PER_S);
 }
 

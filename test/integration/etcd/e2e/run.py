@@ -95,7 +95,7 @@ def overlay_write(folder, raft):
 
 
 def build(folder, raft):
-    program = os.path.join(folder, "e2e.test")
+    program = os.path.join(folder, "e2e-raft.test" if raft else "e2e.test")
     if os.path.exists(program) and os.path.getmtime(program) > os.path.getmtime(__file__):
         return program
     go = "/usr/lib/go-1.19/bin/go" if os.path.exists("/usr/lib/go-1.19/bin/go") else shutil.which("go")

@@ -4,7 +4,7 @@
  * Runs clusters of three and five members, and sometimes one, through random faults. Afterwards
  * the faults end, and the cluster must recover. sim_clients.c checks safety all the time.
  *
- * Usage: raft_sim_test FIRST_SEED COUNT
+ * Usage: raft_sim_test [COUNT]. RP_SEED gives the first seed, which is 1 by default.
  */
 
 #include <inttypes.h>
@@ -336,8 +336,8 @@ static void run(uint64_t seed)
 
 int main(int argc, char **argv)
 {
-	uint64_t first = argc > 1 ? strtoull(argv[1], NULL, 10) : 1;
-	uint64_t count = argc > 2 ? strtoull(argv[2], NULL, 10) : 1;
+	uint64_t first = getenv("RP_SEED") ? strtoull(getenv("RP_SEED"), NULL, 10) : 1;
+	uint64_t count = argc > 1 ? strtoull(argv[1], NULL, 10) : 1;
 
 	for (uint64_t seed = first; seed < first + count; seed++)
 		run(seed);
