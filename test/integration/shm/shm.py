@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests libringpost against real nodes, together with the etcd API and the job service.
+"""Tests libringpost against real nodes, together with the etcd API, the job service and the NATS listener.
 
 usage: shm.py BINARIES EXAMPLES SCENARIO
 
@@ -29,6 +29,7 @@ import hostile  # noqa: E402
 from auth import PASSWORD, b64, field, fields, passed, refused  # noqa: E402
 from cluster import wait_until  # noqa: E402
 from libringpost import WAIT_S, Client, api  # noqa: E402
+from ports import free_port  # noqa: E402
 
 EXAMPLES, SCENARIO = sys.argv[2:4]
 MIB = 1 << 20
@@ -246,6 +247,45 @@ def protocols():
         assert 2 in run.next() and fields(run.next()[4]) == {1: b"\xfd"}
         for stream in watch, work, replies, run:
             stream.out.put(None)
+
+
+def nats():
+    """Messages pass between libringpost and the NATS listener, for one user with one set of permissions."""
+    port = free_port()
+    with nodes(required=True, nats=f'{{listen: "127.0.0.1:{port}"}}') as node:
+        auth.Client(node, "root").add_user("alice", readwrite=["/q/orders/"])
+        local = Client(node.socket, user="alice", password=PASSWORD)
+
+        def connect(user):
+            stream = socket.create_connection(("127.0.0.1", port), WAIT_S).makefile("rwb")
+            stream.write(b'CONNECT {"user":"%s","pass":"%s","headers":true}\r\nSUB _reply 1\r\n' % (user, PASSWORD.encode()))
+            return stream
+
+        def request(stream, subject, body, headers=b""):
+            """Returns the words of the reply's first line, and its payload."""
+            sizes = b"%d %d" % (len(headers), len(headers + body)) if headers else b"%d" % len(body)
+            stream.write(b"%s %s _reply %s\r\n%s\r\n" % (b"HPUB" if headers else b"PUB", subject, sizes, headers + body))
+            stream.flush()
+            while (words := stream.readline().split())[0] not in (b"MSG", b"HMSG"):
+                assert words[0] != b"-ERR", words
+            return words, stream.read(int(words[-1]) + 2)[:-2]
+
+        admin, remote = connect(b"root"), connect(b"alice")
+        for name in b"orders", b"foreign":
+            assert b'"error"' not in request(admin, b"$JS.API.STREAM.CREATE." + name,
+                                             b'{"name":"%s","subjects":["%s.>"],"retention":"workqueue"}' % (name, name))[1]
+        assert b'"error"' not in request(admin, b"$JS.API.CONSUMER.CREATE.orders.w",
+                                         b'{"stream_name":"orders","config":{"durable_name":"w","ack_policy":"explicit"}}')[1]
+        local.put("orders", "to nats", "orders.1")
+        words, value = request(remote, b"$JS.API.CONSUMER.MSG.NEXT.orders.w", b'{"batch":1}')
+        assert words[1] == b"orders.1" and value == b"to nats", (words, value)
+        request(remote, words[3], b"+ACK")
+        assert b'"seq"' in request(remote, b"orders.2", b"from nats", b"NATS/1.0\r\nA: b\r\n\r\n")[1]
+        local.subscribe("orders")
+        local.ack(local.take("MESSAGE", key=b"orders.2", value=b"from nats"))
+        wait_stat(node, "queue_messages", 0)
+        local.put("foreign", "v", "foreign.1", "DENIED")
+        assert b"denied" in request(remote, b"foreign.1", b"v")[1]
 
 
 def jobs():
