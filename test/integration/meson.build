@@ -48,8 +48,8 @@ foreach scenario : ['delivery', 'fairness', 'capacity', 'million']
 		args: [files('queue_behaviour.py'), meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: ['integration', scenario == 'million' ? 'long' : 'core'], timeout: 300)
 endforeach
-foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '30', 'random'],
-	'faults_long': ['faults', '30', 'random'], 'drains_long': ['drains', '50', 'random']}
+foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '30'],
+	'faults_long': ['faults', '30'], 'drains_long': ['drains', '50']}
 	test('integration/queue_history/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('queue_history.py'), meson.project_build_root() / 'app', args], depends: [ringpostd, ringpostctl],
 		suite: name.endswith('long') ? ['integration', 'long'] : 'integration', timeout: name.endswith('long') ? 3600 : 400)

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the guarantees G1 to G8 of docs/reference/guarantees.md on three real nodes.
 
-usage: queue_history.py BINARIES SCENARIO [ROUNDS [SEED]]
+usage: queue_history.py BINARIES SCENARIO ROUNDS
 
 Producers, consumers, a requester and workers run against the cluster, and record what they see. Each round starts
 the load, disturbs the cluster, restores the cluster, waits until the queues are empty, and checks the history.
@@ -11,12 +11,13 @@ the load, disturbs the cluster, restores the cluster, waits until the queues are
     drains    ten drains of the dispatcher in each round, with the same checks
     faults    SIGSTOP, partitions and kill -9; from the fourth round on, two faults overlap
 
-The seed, which may be `random`, selects the disturbances. The interleaving differs from run to run.
+The environment variable RP_SEED selects the disturbances. The interleaving differs from run to run.
 """
 import collections
 import contextlib
 import itertools
 import json
+import os
 import random
 import signal
 import sys
@@ -368,7 +369,8 @@ class Run:
         if scenario == "faults":
             done = self.disturb_with_faults(number)
         elif scenario == "drains":
-            done = self.disturb_gracefully([(self.drain, self.random.choice(QUEUES)) for _ in range(10)])[:0]
+            self.disturb_gracefully([(self.drain, self.random.choice(QUEUES)) for _ in range(10)])
+            done = ["10 drains"]
         else:
             kinds = self.random.sample([self.drain, self.drain, self.terminate, self.reload, self.reconnect], 5)
             done = self.disturb_gracefully([(kind, self.random.choice(QUEUES)) for kind in kinds])
@@ -383,13 +385,13 @@ class Run:
         confirmed = [m for m in messages.values() if m.status == "OK" and m.queue != "work"]
         print(f"round {number}: {len(confirmed)} messages confirmed, {sum(not m.deliveries for m in confirmed)} lost, "
               f"{sum(len(m.deliveries) > 1 + m.retries for m in confirmed)} duplicated; "
-              f"{sum(m.queue == 'work' for m in messages.values())} jobs; {', '.join(done) or '10 drains'}", flush=True)
+              f"{sum(m.queue == 'work' for m in messages.values())} jobs; {', '.join(done)}", flush=True)
 
 
 def main():
     need("etcdctl", "ip")
-    binaries, scenario, rounds, seed = (*sys.argv[1:], *("3", "1")[len(sys.argv) - 3:])
-    seed = random.randrange(1 << 32) if seed == "random" else int(seed)
+    binaries, scenario, rounds = sys.argv[1:]
+    seed = int(os.environ.get("RP_SEED", 1))
     print("seed", seed)
     strict = scenario != "faults"
     # A slow machine must not turn a graceful disturbance into a failure.
