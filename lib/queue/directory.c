@@ -205,7 +205,7 @@ bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
 		if (qs->peers[i].state != RP_NODE_GONE && queue_isolated(qs, q, qs->peers[i].node))
 			return true;
 	}
-	return qs->now_ns < qs->partitioned_until_ns;
+	return qs->split_left_ns > 0;
 }
 
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)

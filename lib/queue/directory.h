@@ -76,6 +76,8 @@ struct roles {
 	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
 	bool found_vacant; /**< The arbiter has just answered that there is no dispatcher. */
 	uint64_t arbiter, election_ns;
+	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
+	uint64_t outbid_ns;
 
 	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
 	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
@@ -152,8 +154,9 @@ struct rp_queues {
 	uint64_t last_trace;  /**< The source of the traces' serial numbers. */
 
 	struct timer sweep;
-	/** A split brain is possible until this time. RP_NEVER while a member is unreachable. */
-	uint64_t partitioned_until_ns;
+	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable. */
+	uint64_t split_left_ns;
+	uint64_t swept_ns; /**< The time of the last sweep. */
 	uint32_t peer_count;
 	struct peer peers[RP_PEERS_MAX];
 	struct rp_wheel wheel;

@@ -567,6 +567,15 @@ void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
 		consumers_expire_replay(qs);
 }
 
+void dispatcher_on_left(struct rp_queues *qs, const struct frame *f)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&qs->consumers, f->to);
+	struct consumer *c = n ? RP_CONTAINER_OF(n, struct consumer, by_attach) : NULL;
+
+	if (c && c->node == f->node)
+		consumer_suspect(c);
+}
+
 void dispatcher_on_reset(struct state *s, uint64_t node)
 {
 	struct rp_list *n;

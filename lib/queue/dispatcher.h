@@ -36,6 +36,9 @@ void dispatcher_on_close(struct queue *q, const struct frame *f);
 /** Handles FRAME_WRITTEN. */
 void dispatcher_on_written(struct rp_queues *qs, const struct frame *f);
 
+/** Handles FRAME_LEFT. */
+void dispatcher_on_left(struct rp_queues *qs, const struct frame *f);
+
 /** Suspects the consumers on a node, whose events may have been lost. */
 void dispatcher_on_reset(struct state *s, uint64_t node);
 

@@ -61,6 +61,9 @@ enum frame_type {
 	FRAME_STREAM,	/**< struct frame_stream, the job's key, and the name of the job's queue. */
 	FRAME_SESSION,	/**< struct frame_session. */
 	FRAME_OUTCOME,	/**< struct frame_result kept for the last session, and the data. */
+
+	/* From a subscriber to a dispatcher, addressed by attach id. */
+	FRAME_LEFT, /**< struct frame_owner: the subscriber now follows this other dispatcher. */
 	FRAME_TYPE_END
 };
 

@@ -15,6 +15,7 @@ static void set_state(struct rp_queues *qs, struct queue *q, enum ownership_stat
 	qs->local_count += (state == OWNERSHIP_LOCAL) - (q->ownership == OWNERSHIP_LOCAL);
 	q->ownership = (uint8_t)state;
 	if (q->roles) {
+		q->roles->outbid_ns = 0;
 		q->roles->recheck = true;
 		queue_wake(qs, q);
 	}

@@ -31,6 +31,7 @@
 /* How often the engine repeats an offer that its owner has refused with -EAGAIN. */
 #define OWNER_RETRY_NS (50 * RP_NS_PER_US)
 #define DRAIN_RETRY_NS (100 * RP_NS_PER_MS)
+#define SPLIT_TICK_NS (100 * RP_NS_PER_MS)
 /* A reusable buffer that has grown beyond this size is freed after use. */
 #define BUFFER_KEEP_BYTES (256u << 10)
 
@@ -104,6 +105,7 @@ static const uint8_t fixed_bytes[FRAME_TYPE_END] = {
 	[FRAME_REVOKE] = sizeof(struct frame_revoke),
 	[FRAME_ENDED] = sizeof(struct frame_ended),
 	[FRAME_MOVED] = sizeof(struct frame_owner),
+	[FRAME_LEFT] = sizeof(struct frame_owner),
 	[FRAME_WRITTEN] = sizeof(struct frame_written),
 	[FRAME_ACCEPT... FRAME_GRANTED] = sizeof(struct frame_accept),
 	[FRAME_OFFER] = sizeof(struct frame_offer),
@@ -150,6 +152,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		ownership_on_frame(qs, q, f);
 	} else if (f->type <= FRAME_MOVED) {
 		return subscriber_on_frame(qs, f);
+	} else if (f->type == FRAME_LEFT) {
+		dispatcher_on_left(qs, f);
 	} else if (f->type == FRAME_WRITTEN) {
 		dispatcher_on_written(qs, f);
 	} else {
@@ -326,10 +330,30 @@ static void drain_step(struct rp_queues *qs)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
 
+/* After a partition has ended, the records of the other side need some time to arrive. */
+static void split_start_countdown(struct rp_queues *qs)
+{
+	qs->split_left_ns = qs->config.dead_after_ns;
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
+}
+
+/* A frozen node receives no records, so a long gap between two sweeps counts as only one tick. */
+static void split_count_down(struct rp_queues *qs)
+{
+	uint64_t passed_ns = RP_MIN(qs->now_ns - qs->swept_ns, SPLIT_TICK_NS);
+
+	qs->swept_ns = qs->now_ns;
+	if (qs->split_left_ns == 0 || qs->split_left_ns == RP_NEVER)
+		return;
+	qs->split_left_ns -= RP_MIN(qs->split_left_ns, passed_ns);
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
+}
+
 static void sweep(struct rp_queues *qs)
 {
 	size_t queues = qs->by_name.count;
 
+	split_count_down(qs);
 	consumers_expire_replay(qs);
 	streams_expire(qs);
 	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
@@ -512,9 +536,8 @@ void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns)
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
-	if (qs->zones)
-		qs->partitioned_until_ns =
-			RP_MAX(qs->partitioned_until_ns, now_ns + qs->config.dead_after_ns);
+	if (qs->zones && qs->split_left_ns != RP_NEVER)
+		split_start_countdown(qs);
 	qs->zones = any;
 	rp_list_foreach (n, &qs->active) {
 		for (uint32_t i = 0; i < qs->peer_count; i++) {
@@ -582,11 +605,11 @@ static void peer_update(
 		report_lost_node(qs, p->node);
 	p->state = state;
 	p->reachable = reachable;
-	if (qs->partitioned_until_ns == RP_NEVER)
-		qs->partitioned_until_ns = qs->now_ns + qs->config.dead_after_ns;
+	if (qs->split_left_ns == RP_NEVER)
+		split_start_countdown(qs);
 	for (p = qs->peers; p < qs->peers + qs->peer_count; p++) {
 		if (p->state != RP_NODE_GONE && !p->reachable)
-			qs->partitioned_until_ns = RP_NEVER;
+			qs->split_left_ns = RP_NEVER;
 	}
 	wake_active(qs);
 }

@@ -164,13 +164,29 @@ static bool is_behind(const struct subscription *sub)
 	return sub->written_event < sub->passed_event || !rp_list_empty(&sub->held);
 }
 
+/*
+ * Ends an attach at a node that is not the dispatcher in this node's view. In a split brain, that
+ * node would otherwise keep a consumer that receives nothing.
+ */
+static void leave(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t attach_id)
+{
+	struct frame_owner *out;
+
+	if (!node || node == queue_dispatcher(qs, q) || !queue_reaches(qs, q, node))
+		return;
+	out = frame_send(qs, q, node, FRAME_LEFT, attach_id, sizeof(*out));
+	*out = (struct frame_owner){q->owner, q->epoch};
+}
+
 static void on_attached(
 	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
 {
 	struct subscription *sub = find_by_attach(qs, token);
 
-	if (!sub || sub->attach_id != token || sub->state != SUBSCRIPTION_ATTACHING)
+	if (!sub || sub->attach_id != token || sub->state != SUBSCRIPTION_ATTACHING) {
+		leave(qs, q, result->node, token);
 		return;
+	}
 	if (result->status == RP_Q_OK) {
 		sub->state = SUBSCRIPTION_ATTACHED;
 		sub->was_attached = true;
@@ -214,6 +230,7 @@ static void attach(struct rp_queues *qs, struct subscription *sub)
 /* A subscription whose client does not read attaches later, when the client has caught up. */
 static void attach_again(struct rp_queues *qs, struct subscription *sub)
 {
+	leave(qs, sub->queue, sub->node, sub->attach_id);
 	if (sub->state == SUBSCRIPTION_ATTACHING || sub->state == SUBSCRIPTION_ATTACHED)
 		attach(qs, sub);
 	else

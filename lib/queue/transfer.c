@@ -374,14 +374,33 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	}
 }
 
+/*
+ * Claims a higher epoch if the winner stays unreachable. The winner may have crashed, and its
+ * record would otherwise hide the remaining dispatchers from each other for ever.
+ */
+static void outbid_later(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+	uint32_t epoch = epoch_after(qs, q->epoch);
+
+	if (!r->outbid_ns)
+		r->outbid_ns = qs->now_ns + qs->config.dead_after_ns;
+	if (qs->now_ns < r->outbid_ns)
+		queue_wake_by(qs, q, r->outbid_ns);
+	else if (epoch)
+		ownership_take(qs, q, epoch, q->pinned);
+}
+
 /* A dispatcher yields to a higher (epoch, node) only when the messages can be sent to that node. */
 static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s = q->roles->state;
 	struct transfer *t = copying_transfer(q);
 
-	if (s && !queue_reaches(qs, q, q->owner))
+	if (s && !queue_reaches(qs, q, q->owner)) {
+		outbid_later(qs, q);
 		return;
+	}
 	if (!s) {
 		ownership_yield(qs, q);
 		return;

@@ -755,6 +755,37 @@ static void test_an_unreachable_consumer_loses_messages_and_fails_jobs(void **st
 	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_WORKER_LOST], 1);
 }
 
+static void test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	cluster_set_zone(c, 1, 1);
+	put("a");
+	subscribe(1, "q", 1, "");
+	for (unsigned i = 0; i < 2; i++)
+		rp_queue_set_record(
+			cluster_engine(c, i, "q"), text("q"), text("103;epoch=50"), c->now_ns);
+	cluster_set_zone(c, 1, 0);
+	cluster_run(c, DEAD_AFTER_NS + SEC);
+	RECEIVED(1, "a");
+}
+
+static void test_an_unknown_ack_is_doubtful_until_a_partition_has_settled(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	assert_int_equal(ack(1, 1, 1), RP_Q_OK);
+	cluster_set_zone(c, 1, 1);
+	assert_int_equal(ack(1, 1, 1), RP_Q_NO_DISPATCHER);
+	cluster_set_zone(c, 1, 0);
+	c->nodes[0].frozen = true;
+	cluster_run(c, DEAD_AFTER_NS - 200 * MS);
+	c->nodes[0].frozen = false;
+	cluster_run(c, SEC);
+	assert_int_equal(ack(1, 1, 1), RP_Q_NO_DISPATCHER);
+	cluster_run(c, DEAD_AFTER_NS);
+	assert_int_equal(ack(1, 1, 1), RP_Q_OK);
+}
+
 static void test_deleting_records_drops_no_message(void **state)
 {
 	const uint8_t uuid[RP_UUID_BYTES] = {1};
@@ -876,6 +907,10 @@ int main(void)
 		cmocka_unit_test_teardown(test_ages_and_limits_apply_after_a_transfer, stop),
 		cmocka_unit_test_teardown(test_cancel_and_overflow_end_jobs, stop),
 		cmocka_unit_test_teardown(test_a_requester_resumes_within_the_kept_outputs, stop),
+		cmocka_unit_test_teardown(
+			test_the_record_of_a_dead_winner_does_not_keep_two_dispatchers_apart, stop),
+		cmocka_unit_test_teardown(
+			test_an_unknown_ack_is_doubtful_until_a_partition_has_settled, stop),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);

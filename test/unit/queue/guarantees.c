@@ -654,8 +654,9 @@ static void check_loss_is_counted(void)
 	uint64_t before[CLUSTER_NODES_MAX] = {0};
 	struct rp_queue_info q = {0};
 
-	rp_queue_info(cluster_engine(c, 0, WORK), text(WORK), &q);
-	if (c->tamper || !q.dispatcher || !c->nodes[q.dispatcher - node_id(0)].up)
+	/* Every node has just published to this queue, and therefore knows its dispatcher. */
+	rp_queue_info(cluster_engine(c, 0, queue_names[0]), text(queue_names[0]), &q);
+	if (c->tamper || !q.dispatcher)
 		return;
 	for (unsigned i = 0; i < c->node_count; i++)
 		before[i] = cluster_totals(c, i).counters.dispatchers_lost;
