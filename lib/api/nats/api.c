@@ -734,7 +734,7 @@ static bool parse_subject(struct nats_call *call, struct rp_span subject)
 {
 	char *names[] = {call->stream, call->consumer};
 	unsigned count = 0;
-	struct rp_span rest;
+	struct rp_span rest = {0};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(methods) && !call->method; i++) {
 		rest = subject;
