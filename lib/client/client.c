@@ -90,13 +90,13 @@ static int set_options(struct rp_client *c, const struct rp_client_options *o)
 /* Connects until the node accepts or denies the client. Returns 0 or an errno value. */
 static int await_welcome(struct rp_client *c, uint32_t timeout_ms)
 {
-	uint64_t deadline_ns = client_now_ns(false) + timeout_ms * RP_NS_PER_MS, now_ns;
+	uint64_t now_ns = client_now_ns(false), deadline_ns = now_ns + timeout_ms * RP_NS_PER_MS;
 	struct epoll_event event;
 
 	timerfd_settime(c->timer, 0, &(struct itimerspec){.it_value.tv_nsec = 1}, NULL);
 	snprintf(c->reason, sizeof(c->reason), "cannot connect to %s: the node does not respond",
 		c->address.sun_path);
-	while ((now_ns = client_now_ns(false)) < deadline_ns) {
+	for (; now_ns < deadline_ns; now_ns = client_now_ns(false)) {
 		epoll_wait(c->epoll, &event, 1,
 			(int)RP_MIN((deadline_ns - now_ns) / RP_NS_PER_MS + 1, 1000ull));
 		client_connection_run(c);

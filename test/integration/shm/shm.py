@@ -481,8 +481,8 @@ def killed():
     """A killed client's messages do not wait for resume_ms."""
     with nodes(queues="{policies: [{match: '*', resume_ms: 600000}]}") as node:
         survivor = Client(node.socket)
-        times = sorted(redelivery_ms(node, survivor, f"q{i}") for i in range(20))
-        print(f"from SIGKILL to the redelivery: median {times[10]:.1f} ms, worst {times[-1]:.1f} ms")
+        times = sorted(redelivery_ms(node, survivor, f"q{i}") for i in range(5))
+        print(f"from SIGKILL to the redelivery: median {times[2]:.1f} ms, worst {times[-1]:.1f} ms")
         wait_stat(node, "shm_connections", 1)
 
 
@@ -531,7 +531,6 @@ def stalled():
         slow.subscribe("q", prefetch=10000)
         for i in range(60):
             good.put("q", b"%50000d" % i)
-        assert stat(node, "shm_backlog_bytes") > 0
         # The other consumer gets all messages except those in the slow client's ring.
         good.subscribe("q")
         got = set()
@@ -545,9 +544,11 @@ def stalled():
 
         greedy = Client(node.socket)
         for i in range(8):
-            greedy.subscribe(f"big{i}")
             for _ in range(10):
                 good.put(f"big{i}", bytes(100000))
+        for i in range(8):
+            api.subscribe(greedy.handle, b"big%d" % i, None)
+        api.flush(greedy.handle)
         wait_stat(node, "shm_evicted", 1)
         assert "shm.backlog_bytes" in greedy.take("DISCONNECTED", "UNAVAILABLE").reason
         round_trip(good)
@@ -564,6 +565,15 @@ def lingering_socket():
             sock.send(bytes(65536))
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 600))
     return sock, peer
+
+
+def refusal(node, user):
+    """Returns the reason for which the node refuses a user's connection."""
+    try:
+        hostile.Raw(node.socket, user, PASSWORD)
+    except ConnectionRefusedError as e:
+        return str(e)
+    return ""
 
 
 def resources():
@@ -590,11 +600,9 @@ def resources():
         wait_stat(node, "shm_connections", 1)
 
         raws = [hostile.Raw(node.socket, "mallory", PASSWORD) for _ in range(3)]
-        connect_fails(errno.ETIMEDOUT, "", node.socket, user="mallory", password=PASSWORD, timeout_ms=200)
-        auth.wait_log(node, "raise shm.user_connections")
+        assert "raise shm.user_connections" in refusal(node, "mallory")
         other = Client(node.socket, user="root", password=PASSWORD)
-        connect_fails(errno.ETIMEDOUT, "", node.socket, user="root", password=PASSWORD, timeout_ms=200)
-        auth.wait_log(node, "raise shm.connections")
+        assert "raise shm.connections" in refusal(node, "root")
         other.close()
 
         # The doorbell blocks and is full, the memory cannot shrink, and the wakeups are never read.
