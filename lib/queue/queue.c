@@ -330,10 +330,13 @@ static void drain_step(struct rp_queues *qs)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
 
-/* After a partition has ended, the records of the other side need some time to arrive. */
+/*
+ * After a partition has ended, the records of the other side arrive within dead_after_ns, unless
+ * that side falls silent again. Noticing the silence takes another dead_after_ns.
+ */
 static void split_start_countdown(struct rp_queues *qs)
 {
-	qs->split_left_ns = qs->config.dead_after_ns;
+	qs->split_left_ns = 2 * qs->config.dead_after_ns;
 	queue_timer_by(qs, &qs->sweep, qs->now_ns + SPLIT_TICK_NS);
 }
 

@@ -773,6 +773,7 @@ static void test_an_unknown_ack_is_doubtful_until_a_partition_has_settled(void *
 {
 	start(2, (struct rp_queue_policy){0}, 0);
 	put("a");
+	cluster_run(c, DEAD_AFTER_NS);
 	assert_int_equal(ack(1, 1, 1), RP_Q_OK);
 	cluster_set_zone(c, 1, 1);
 	assert_int_equal(ack(1, 1, 1), RP_Q_NO_DISPATCHER);
@@ -780,7 +781,7 @@ static void test_an_unknown_ack_is_doubtful_until_a_partition_has_settled(void *
 	c->nodes[0].frozen = true;
 	cluster_run(c, DEAD_AFTER_NS - 200 * MS);
 	c->nodes[0].frozen = false;
-	cluster_run(c, SEC);
+	cluster_run(c, DEAD_AFTER_NS + SEC);
 	assert_int_equal(ack(1, 1, 1), RP_Q_NO_DISPATCHER);
 	cluster_run(c, DEAD_AFTER_NS);
 	assert_int_equal(ack(1, 1, 1), RP_Q_OK);
