@@ -188,6 +188,7 @@ static int option_store(struct options *o, const char *name, char *value)
 		{"--sum", &o->sum},
 		{"--exit", &o->exit},
 		{"--create", &o->create},
+		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},
 		{"--insecure-skip-tls-verify", &o->skip_verify},
 		{"--endpoints", NULL, &o->endpoints},

@@ -28,7 +28,8 @@ struct options {
 	char *node;
 	bool local;
 
-	bool json, details, exact, reset, sum, exit, create; /**< `details` is --long */
+	bool json, details, exact, reset, sum, exit, create,
+		accept_loss; /**< `details` is --long */
 	uint32_t count;
 	double delay, seconds; /**< in seconds; negative if the option was not given */
 	char *message_key, *conn, *peer, *output; /**< `output` is -w */

@@ -4,6 +4,7 @@
 
 #include <base/util/assert.h>
 #include <queue/backlog.h>
+#include <queue/journal.h>
 #include <queue/trace.h>
 
 /* The number of messages that may expire in one step. */
@@ -32,6 +33,8 @@ static void count_outcome(
 void backlog_append(
 	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns)
 {
+	if (s->journal && !s->qs->journal->append(s, first_id, batch, count, born_ns))
+		return;
 	log_append(&s->backlog.log, &s->qs->memory, first_id, batch, born_ns);
 	s->backlog.ready += count;
 	s->backlog.grew = true;
@@ -272,6 +275,8 @@ static void settle(struct state *s, const struct log_ref *r, uint32_t count)
 	struct backlog *b = &s->backlog;
 	uint64_t id = log_id(r), bytes = b->log.bytes;
 
+	if (s->journal)
+		s->qs->journal->settle(s, id, count);
 	if (id < b->copied_id) {
 		struct rp_queue_range *range =
 			buffer_append(&s->qs->memory, &b->settled, sizeof(*range));
@@ -326,6 +331,9 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
+	/* A job that has ended must not run after a failover. */
+	if (s->journal && e->kind == ENTRY_JOB && e->deliveries == 0)
+		s->qs->journal->mark(s, e->id, 1);
 	if (!e->has_reply && outcome != RP_QUEUE_REPLAYED)
 		TRACE(s, e->id, 1, .step = "dead-lettering", .why = s->policy->dead_letter);
 	entry_set_state(e, ENTRY_ENDING);

@@ -6,6 +6,7 @@
 #include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/journal.h>
 #include <queue/trace.h>
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
@@ -172,8 +173,7 @@ void consumer_suspect(struct consumer *c)
 
 static void send_ended(struct state *s, uint64_t node, uint64_t attach_id, enum rp_queue_end reason)
 {
-	struct frame_ended *out =
-		frame_send(s->qs, s->queue, node, FRAME_ENDED, attach_id, sizeof(*out));
+	struct frame_ended *out = state_send(s, node, FRAME_ENDED, attach_id, sizeof(*out));
 
 	out->reason = (uint8_t)reason;
 }
@@ -330,11 +330,11 @@ static void send_messages(struct consumer *c, uint64_t event, const struct log_r
 {
 	struct state *s = c->owner;
 	struct rp_span batch = log_bytes(r, count);
-	struct frame_deliver *out = frame_send(
-		s->qs, s->queue, c->node, FRAME_DELIVER, c->attach_id, sizeof(*out) + batch.length);
+	struct frame_deliver *out =
+		state_send(s, c->node, FRAME_DELIVER, c->attach_id, sizeof(*out) + batch.length);
 
 	*out = (struct frame_deliver){event, log_id(r), s->qs->now_ns - log_slot(r)->born_ns, count,
-		deliveries, backlog_ready(s)};
+		deliveries, backlog_ready(s) + state_unloaded_count(s)};
 	memcpy(out + 1, batch.data, batch.length);
 	c->unwritten_bytes += batch.length;
 }
@@ -342,8 +342,8 @@ static void send_messages(struct consumer *c, uint64_t event, const struct log_r
 static void send_revoke(const struct run *run)
 {
 	const struct consumer *c = run->consumer;
-	struct frame_revoke *out = frame_send(c->owner->qs, c->owner->queue, c->node, FRAME_REVOKE,
-		c->attach_id, sizeof(*out) + run->key_bytes);
+	struct frame_revoke *out = state_send(
+		c->owner, c->node, FRAME_REVOKE, c->attach_id, sizeof(*out) + run->key_bytes);
 
 	*out = (struct frame_revoke){run->first_event, run->first_id};
 	memcpy(out + 1, run->key, run->key_bytes);
@@ -868,6 +868,8 @@ static void deliver_entry(struct consumer *c, struct entry *e)
 
 	STATE_COUNT(c->owner, redeliveries, e->deliveries > 0);
 	e->deliveries++;
+	if (c->owner->journal && e->kind != ENTRY_OUTPUT)
+		c->owner->qs->journal->mark(c->owner, e->id, e->deliveries);
 	assign_entry(c, e);
 	send_messages(c, e->run->first_event, &r, 1, e->deliveries);
 	count_deliveries(c, &r, 1, e->deliveries);

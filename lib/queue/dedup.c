@@ -3,6 +3,7 @@
 /* The deduplication window. See dedup.h. */
 
 #include <queue/dedup.h>
+#include <queue/journal.h>
 
 const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 {
@@ -18,7 +19,7 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 	return NULL;
 }
 
-bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
+static bool add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
 	struct dedup *d = &s->dedup;
 	struct dedup_key *k;
@@ -27,12 +28,19 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
 		return false;
 	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
 	*k = (struct dedup_key){
-		.expires_ns = s->qs->now_ns + for_ns, .length = (uint8_t)key.length};
+		.expires_ns = s->qs->now_ns + for_ns, .id = id, .length = (uint8_t)key.length};
 	memcpy(k->key, key.data, key.length);
 	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
 	*(d->newest ? &d->newest->next : &d->oldest) = k;
 	d->newest = k;
+	if (s->journal)
+		s->qs->journal->key_add(s, k);
 	return true;
+}
+
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
+{
+	return add(s, key, for_ns, 0);
 }
 
 static void drop_oldest(struct state *s)
@@ -41,6 +49,8 @@ static void drop_oldest(struct state *s)
 	struct dedup_key *k = d->oldest;
 
 	d->oldest = k->next;
+	if (s->journal)
+		s->qs->journal->key_drop(s, k);
 	if (d->copied == k)
 		d->copied = NULL;
 	rp_hmap_remove(&d->by_key, &k->by_key);
@@ -49,10 +59,7 @@ static void drop_oldest(struct state *s)
 
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
-	if (!dedup_add(s, key, for_ns))
-		return;
-	s->dedup.newest->id = id;
-	if (id && s->dedup.by_key.count > RP_QUEUE_ONCE_COUNT_MAX)
+	if (add(s, key, for_ns, id) && id && s->dedup.by_key.count > RP_QUEUE_ONCE_COUNT_MAX)
 		drop_oldest(s);
 }
 

@@ -48,9 +48,10 @@ struct queue {
 	struct rp_hmap_node by_name; /**< The key is the name's hash. */
 	/** A place on rp_queues.active, .idle, .parked or .unrecorded, or on no list. */
 	struct rp_list link;
-	struct roles *roles; /**< NULL while the queue is not in use on this node. */
-	uint64_t id;	     /**< A generation in the upper half and a slot in the lower half. */
-	uint64_t owner;	     /**< The node with the highest known (epoch, node), or 0. */
+	struct roles *roles;	       /**< NULL while the queue is not in use on this node. */
+	struct durable_queue *durable; /**< NULL for a memory queue. Otherwise `roles` is set. */
+	uint64_t id;	/**< A generation in the upper half and a slot in the lower half. */
+	uint64_t owner; /**< The node with the highest known (epoch, node), or 0. */
 	uint64_t
 		first_id; /**< The first id that this state has used, while this node dispatches. */
 	uint64_t next_id; /**< The id of the next message, while this node dispatches. */
@@ -78,6 +79,9 @@ struct roles {
 	uint64_t arbiter, election_ns;
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
+
+	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
+	struct rp_queue_storage asked; /**< What this node's waiting commands need. */
 
 	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
 	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
@@ -114,7 +118,9 @@ struct rp_queues {
 	bool online; /**< This node may claim queues. */
 	bool zones;  /**< The zone policy may keep queues from peers. */
 	const struct rp_queue_policy *policies;
-	uint32_t policy_count;
+	uint32_t policy_count, policy_version;
+	const struct journal_ops *journal; /**< NULL on a node without durable queues. */
+	struct rp_durable *durable;
 
 	struct rp_hmap by_name;
 	struct buffer slots;	   /**< An array of struct queue *, indexed by slot. */

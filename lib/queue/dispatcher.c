@@ -8,6 +8,7 @@
 #include <queue/dedup.h>
 #include <queue/dispatcher.h>
 #include <queue/job.h>
+#include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/scan.h>
 #include <queue/session.h>
@@ -60,7 +61,7 @@ bool state_is_empty(const struct state *s)
 {
 	return s->backlog.log.live == 0 && rp_list_empty(&s->consumers.all) &&
 	       rp_list_empty(&s->sessions) && rp_list_empty(&s->streams.all) && !s->dedup.oldest &&
-	       !s->clearing && !s->pin_node;
+	       !s->clearing && !s->pin_node && !s->journal;
 }
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
@@ -85,26 +86,44 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 	uint64_t bytes_max = s->policy->bytes_max ? s->policy->bytes_max : limits->bytes_max;
 	uint64_t needed = bytes + count * sizeof(struct log_slot), dropped = 0;
 	const struct backlog *b = &s->backlog;
+	uint64_t depth = count, size = bytes;
+	bool unloaded = state_has_unloaded(s, UINT64_MAX);
 
+	if (unloaded) {
+		depth += s->journal->unloaded_count;
+		size += s->journal->unloaded_bytes;
+		needed = 0;
+		use_reserve = true;
+	}
 	use_reserve |= b->log.bytes + bytes <= SMALL_QUEUE_BYTES || has_waiting_consumer(s);
 	for (;;) {
 		enum rp_qstatus status = RP_Q_OK;
 		uint64_t freed;
 
-		if ((uint64_t)backlog_depth(s) - b->entries[ENTRY_ENDING] + count > depth_max)
+		if (depth + backlog_depth(s) - b->entries[ENTRY_ENDING] > depth_max)
 			status = RP_Q_QUEUE_DEPTH;
-		else if (b->log.bytes - b->leaving_bytes + bytes > bytes_max)
+		else if (b->log.bytes - b->leaving_bytes + size > bytes_max)
 			status = RP_Q_QUEUE_BYTES;
 		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
 			status = RP_Q_QUEUE_BUFFERS;
 		/* Dropped messages give their memory back only when their whole segment is free. */
 		if (status == RP_Q_OK || !s->policy->drop_oldest || count > depth_max ||
 			bytes > bytes_max || b->entries[ENTRY_ENDING] >= ENDING_MAX ||
-			(status == RP_Q_QUEUE_BUFFERS && dropped > needed + MEMORY_SEGMENT_BYTES) ||
-			!(freed = backlog_drop_oldest(s)))
+			(status == RP_Q_QUEUE_BUFFERS &&
+				(unloaded || dropped > needed + MEMORY_SEGMENT_BYTES)))
 			return status;
+		/* The oldest messages may be on disk. dispatcher_trim() drops those after loading.
+		 */
+		if (!(freed = backlog_drop_oldest(s)))
+			return unloaded && depth / 2 <= depth_max && size / 2 <= bytes_max ? RP_Q_OK
+											   : status;
 		dropped += freed;
 	}
+}
+
+void dispatcher_trim(struct state *s)
+{
+	admit(s, 0, 0, true);
 }
 
 static struct stream *stream_of(const struct state *s, const struct rp_message *m, uint8_t flags)
@@ -207,6 +226,9 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 	if (summary.value_bytes_max > (uint64_t)s->qs->config.limits.value_bytes_max +
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0))
 		status = RP_Q_TOO_LARGE;
+	else if (s->journal &&
+		 (status = s->qs->journal->admit(s, body.length, summary.flags & RP_MESSAGE_JOB)))
+		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
 	/* The worker's backpressure, and not the queue's limits, bounds the outputs of a job. */
 	else if (plain == 0)
 		status = memory_fits(&s->qs->memory, body.length, true) ? RP_Q_OK
@@ -269,7 +291,9 @@ static enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_
 	if (!records || !rp_batch_check(body, head->count, &summary) ||
 		(summary.flags & ~RP_MESSAGE_FINAL))
 		return RP_Q_INVALID;
-	status = admit(s, head->count, body.length, true);
+	status = s->journal ? s->qs->journal->admit(s, body.length, false) : RP_Q_OK;
+	if (status == RP_Q_OK)
+		status = admit(s, head->count, body.length, true);
 	for (uint32_t i = 0; status == RP_Q_OK && i < head->count; i++) {
 		struct rp_span bytes = {body.data, rp_message_bytes(body.data)};
 		uint64_t id = s->queue->next_id++;
@@ -309,6 +333,9 @@ static bool may_be_elsewhere(const struct state *s, uint64_t id, const uint8_t *
 	const struct consumer *c = consumer_find(s, uuid);
 	const struct queue *q = s->queue;
 
+	/* A durable queue has one dispatcher, which may not have loaded the message yet. */
+	if (s->journal)
+		return state_has_unloaded(s, id + 1) && id < q->next_id;
 	/* The client's own node sends its requests to the side that its deliveries come from. */
 	if ((id >= q->first_id && id < q->next_id) ||
 		(c && c->node == node && consumer_has_arrived(c)))
@@ -318,13 +345,15 @@ static bool may_be_elsewhere(const struct state *s, uint64_t id, const uint8_t *
 }
 
 /* A late ack also counts for a plain message that has been requeued but not yet redelivered. */
-static bool may_ack(const struct log_ref *r, const struct consumer *c)
+static bool may_ack(const struct state *s, const struct log_ref *r, const struct consumer *c)
 {
 	const struct run *run = message_run(r);
 	const struct entry *e = log_slot(r)->owner;
 
 	if (run)
 		return run->consumer == c;
+	if (log_slot(r)->state == SLOT_READY)
+		return s->journal && log_id(r) < s->journal->inherited_id;
 	return log_slot(r)->state == SLOT_ENTRY && e->kind == ENTRY_PLAIN && e->deliveries > 0;
 }
 
@@ -387,7 +416,7 @@ static uint32_t ack_range(struct state *s, const struct consumer *c, struct rp_q
 
 		count = 1;
 		if (!find_live(s, range.first_id + done, &r) ||
-			((flags & RP_QUEUE_ACK_EACH) && !may_ack(&r, c))) {
+			((flags & RP_QUEUE_ACK_EACH) && !may_ack(s, &r, c))) {
 			missing++;
 			continue;
 		}
@@ -424,11 +453,11 @@ static enum rp_qstatus ack(
 			bool found = find_live(s, ranges[i].first_id + done, &r);
 
 			if (found && !(a->flags & (RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ACK_EACH)) &&
-				!may_ack(&r, c)) {
+				!may_ack(s, &r, c)) {
 				STATE_COUNT(s, acks_refused, 1);
 				return RP_Q_NOT_HOLDER;
 			}
-			if (!found && !(a->flags & RP_QUEUE_ANY_CONSUMER) &&
+			if (!found && (s->journal || !(a->flags & RP_QUEUE_ANY_CONSUMER)) &&
 				may_be_elsewhere(s, ranges[i].first_id + done, a->consumer, node))
 				return RP_Q_NO_DISPATCHER;
 			missing += !found;
@@ -688,8 +717,11 @@ static void redirect(struct rp_queues *qs, const struct queue *q, const struct f
 	enum redirect_reason reason)
 {
 	const struct frame_command *command = f->fixed;
-	struct frame_redirect *out = frame_send_raw(qs, f->node, command->hash, FRAME_REDIRECT,
-		command->from, (struct rp_span){0}, sizeof(*out));
+	struct frame_redirect *out =
+		q && q->durable
+			? qs->journal->send(q, f->node, FRAME_REDIRECT, command->from, sizeof(*out))
+			: frame_send_raw(qs, f->node, command->hash, FRAME_REDIRECT, command->from,
+				  (struct rp_span){0}, sizeof(*out));
 
 	*out = (struct frame_redirect){
 		.session = command->session,
@@ -708,10 +740,12 @@ static enum redirect_reason redirect_reason(
 
 	if (!q)
 		return f->name.length > 0 ? REDIRECT_VACANT : REDIRECT_STALE_ID;
+	if (q->durable)
+		return qs->journal->redirect_reason(q);
 	if (q->ownership == OWNERSHIP_REMOTE && rp_route_dispatcher_compare(q->epoch, q->owner,
 							command->epoch, qs->config.node) > 0)
 		return REDIRECT_MOVED;
-	if (q->ownership == OWNERSHIP_ACQUIRING || q->roles->follower)
+	if (q->ownership >= OWNERSHIP_ACQUIRING || q->roles->follower)
 		return REDIRECT_BUSY;
 	return REDIRECT_VACANT;
 }
@@ -736,8 +770,8 @@ static void send_result(struct state *s, const struct frame *f, const struct fra
 	struct rp_span data)
 {
 	const struct frame_command *command = f->fixed;
-	struct frame_result *out = frame_send(
-		s->qs, s->queue, f->node, FRAME_RESULT, command->from, sizeof(*out) + data.length);
+	struct frame_result *out =
+		state_send(s, f->node, FRAME_RESULT, command->from, sizeof(*out) + data.length);
 
 	*out = *result;
 	out->from = s->queue->id;
@@ -757,7 +791,8 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 		redirect(qs, q, f, REDIRECT_ISOLATED);
 		return;
 	}
-	if (!q || q->ownership != OWNERSHIP_LOCAL) {
+	if (!q || q->ownership != OWNERSHIP_LOCAL ||
+		((command->flags & FRAME_COMMAND_DURABLE) && !q->durable)) {
 		redirect(qs, q, f, redirect_reason(qs, q, f));
 		return;
 	}
@@ -842,6 +877,8 @@ static void clear_step(struct state *s)
 			return;
 		}
 		if (!log_seek(&s->backlog.log, c->next_id, &r) || log_id(&r) >= c->end_id) {
+			if (state_has_unloaded(s, c->end_id))
+				return;
 			c->left = 0;
 			break;
 		}
@@ -852,7 +889,12 @@ static void clear_step(struct state *s)
 		*(c->outcome == RP_QUEUE_PURGED ? &c->result.count : &c->open) += 1;
 		backlog_discard(s, &r, c->outcome);
 	}
-	if (c->left == 0 && c->open == 0)
+	if (c->left > 0 || c->open > 0 || c->committing)
+		return;
+	c->committing = true;
+	if (s->journal)
+		state_send(s, 0, FRAME_RESULT, 0, 0);
+	else
 		dispatcher_end_clearing(s, RP_Q_OK);
 }
 

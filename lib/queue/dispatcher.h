@@ -30,6 +30,9 @@ struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
  */
 void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f);
 
+/** Applies drop-oldest to the messages that a durable queue has just loaded into its log. */
+void dispatcher_trim(struct state *s);
+
 /** Handles FRAME_CLOSE. */
 void dispatcher_on_close(struct queue *q, const struct frame *f);
 

@@ -64,11 +64,15 @@ enum frame_type {
 
 	/* From a subscriber to a dispatcher, addressed by attach id. */
 	FRAME_LEFT, /**< struct frame_owner: the subscriber now follows this other dispatcher. */
+
+	FRAME_DURABLE, /**< A frame of lib/durable, addressed by name. */
 	FRAME_TYPE_END
 };
 
 /** The command may have been executed before, because a reset may have lost the result. */
 #define FRAME_COMMAND_DOUBTFUL 0x01
+/** Only the dispatcher of a durable queue may execute the command. */
+#define FRAME_COMMAND_DURABLE 0x02
 
 struct RP_PACKED frame_command {
 	uint64_t from;	  /**< The publisher's queue id. */
@@ -102,6 +106,7 @@ enum redirect_reason {
 	REDIRECT_STALE_ID,   /**< The queue id is unknown, so the command must carry the name. */
 	REDIRECT_NO_SESSION, /**< The dispatcher did not inherit the session. */
 	REDIRECT_ISOLATED,   /**< This node's zone policy keeps the queue from the publisher. */
+	REDIRECT_FEW_COPIES, /**< The durable queue has fewer than min_copies copies. */
 	REDIRECT_REASON_COUNT
 };
 
@@ -222,6 +227,9 @@ struct RP_PACKED frame_stream {
 struct RP_PACKED frame_session {
 	uint64_t node, session, next_sequence;
 };
+
+/** The size of each frame type's fixed part, or 0 for an unknown type. */
+extern const uint8_t frame_fixed_bytes[FRAME_TYPE_END];
 
 /** A frame that has been received, and whose fixed part is known to be complete. */
 struct frame {

@@ -4,6 +4,7 @@
 
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/journal.h>
 #include <queue/publisher.h>
 #include <queue/subscriber.h>
 #include <queue/trace.h>
@@ -121,12 +122,12 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	uint32_t delayed = count_delayed_plain(s);
 	const struct rp_list *n;
 
-	info->depth = backlog_depth(s);
-	info->ready = backlog_ready(s) - delayed;
+	info->depth = backlog_depth(s) + state_unloaded_count(s);
+	info->ready = backlog_ready(s) - delayed + state_unloaded_count(s);
 	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
 	info->delayed = delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_ASKING];
 	info->ending = b->entries[ENTRY_ENDING];
-	info->bytes = b->log.bytes - b->leaving_bytes;
+	info->bytes = b->log.bytes - b->leaving_bytes + state_unloaded_bytes(s);
 	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
 	info->bytes_max = s->policy->bytes_max ?: s->qs->config.limits.bytes_max;
 	info->consumers_local = s->consumers.local;

@@ -9,6 +9,7 @@
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/job.h>
+#include <queue/journal.h>
 
 #define CALLS_MAX 256
 #define CALL_RETRY_NS (100 * RP_NS_PER_MS)
@@ -333,7 +334,9 @@ static enum rp_qstatus open_stream(struct state *s, const struct rp_queue_job_re
 		return RP_Q_EXISTS;
 	if (ref->ttl_us * RP_NS_PER_US <= age_ns)
 		return RP_Q_DEADLINE;
-	if (!memory_fits(&s->qs->memory, sizeof(struct stream), s->streams.by_key.count < 256))
+	/* Outputs enter the log, and must not overtake the messages that are only on disk. */
+	if (state_has_unloaded(s, UINT64_MAX) ||
+		!memory_fits(&s->qs->memory, sizeof(struct stream), s->streams.by_key.count < 256))
 		return RP_Q_QUEUE_BUFFERS;
 	stream_new(s, ref->job_id, key, queue, ref->ttl_us * RP_NS_PER_US - age_ns)->max_bytes =
 		ref->max_bytes;

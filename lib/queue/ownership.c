@@ -61,7 +61,7 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 
 void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
+	if (q->durable || rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
 		return;
 	q->epoch = epoch;
 	q->owner = node;
@@ -75,7 +75,7 @@ void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint
 
 void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (q->ownership != OWNERSHIP_REMOTE || q->owner != node || q->epoch > epoch)
+	if (q->durable || q->ownership != OWNERSHIP_REMOTE || q->owner != node || q->epoch > epoch)
 		return;
 	q->epoch = epoch;
 	q->owner = 0;
@@ -92,7 +92,9 @@ void ownership_on_record(
 	 * record.
 	 */
 	q->recorded = record != NULL;
-	if (!record && own && epoch_after(qs, q->epoch))
+	if (!record && own && q->durable)
+		ownership_take(qs, q, q->epoch, false);
+	else if (!record && own && epoch_after(qs, q->epoch))
 		ownership_take(qs, q, epoch_after(qs, q->epoch), q->pinned);
 	if (!record)
 		return;
@@ -187,7 +189,7 @@ static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const
 	const struct frame_owner *seen = f->fixed;
 	uint32_t epoch;
 
-	if (q->owner && q->epoch > seen->epoch)
+	if (q->durable || (q->owner && q->epoch > seen->epoch))
 		return (struct frame_owner){q->owner, q->epoch};
 	epoch = epoch_after(qs, RP_MAX(q->epoch, seen->epoch));
 	if (epoch && q->ownership == OWNERSHIP_LOCAL)

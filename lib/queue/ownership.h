@@ -30,6 +30,7 @@ enum route {
 	/** The queue has no dispatcher, and this node will not claim the queue. */
 	ROUTE_VACANT,
 	ROUTE_UNAVAILABLE, /**< The dispatcher is unreachable, and this node will not take over. */
+	ROUTE_MEMORY,	   /**< From journal_ops.route() only: the queue is not durable. */
 };
 
 /**

@@ -2,6 +2,7 @@
 
 /* The publisher's sessions, resends and timeouts. See publisher.h. */
 
+#include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/publisher.h>
 
@@ -265,6 +266,8 @@ static void on_redirect(struct rp_queues *qs, struct queue *q, const struct fram
 		fail(qs, q, 0, RP_Q_UNREACHABLE);
 	else if (in->reason == REDIRECT_ISOLATED)
 		fail(qs, q, p->count, RP_Q_APART);
+	else if (in->reason == REDIRECT_FEW_COPIES)
+		fail(qs, q, p->count, RP_Q_FEW_COPIES);
 	/* The first redirect is followed at once. */
 	p->send_after_ns = qs->now_ns + p->backoff_ns;
 	p->backoff_ns = RP_MIN(RP_MAX(2 * p->backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
@@ -326,7 +329,8 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 			.hash = queue_hash(q),
 			.epoch = q->epoch,
 			.session_epoch = p->session_epoch,
-			.flags = p->sent < p->doubtful ? FRAME_COMMAND_DOUBTFUL : 0,
+			.flags = (p->sent < p->doubtful ? FRAME_COMMAND_DOUBTFUL : 0) |
+				 (q->durable ? FRAME_COMMAND_DURABLE : 0),
 		};
 		memcpy(out + 1, c->body, c->body_bytes);
 	}
@@ -340,7 +344,13 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 			  : p->claims[CLAIM_IF_LOST]	? CLAIM_IF_LOST
 							: CLAIM_NEVER;
 	uint64_t node;
-	enum route route = ownership_route(qs, q, need, &node);
+	enum rp_qstatus refusal = RP_Q_NO_DISPATCHER;
+	enum route route = ROUTE_MEMORY;
+
+	if (qs->journal && (q->durable || q->roles->memory_version != qs->policy_version))
+		route = qs->journal->route(qs, q, need, &node, &refusal);
+	if (route == ROUTE_MEMORY)
+		route = ownership_route(qs, q, need, &node);
 
 	/*
 	 * No command goes to another node until the present node has answered or redirected its
@@ -349,7 +359,7 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	if (route == ROUTE_WAIT || (p->sent > 0 && (route != ROUTE_FOUND || node != p->node)))
 		return;
 	if (route != ROUTE_FOUND) {
-		fail(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : RP_Q_NO_DISPATCHER);
+		fail(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : refusal);
 		return;
 	}
 	if (!queue_reaches(qs, q, node))

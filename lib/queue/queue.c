@@ -14,6 +14,7 @@
 #include <queue/consumer.h>
 #include <queue/dispatcher.h>
 #include <queue/job.h>
+#include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/publisher.h>
 #include <queue/subscriber.h>
@@ -94,7 +95,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 /* ---- Frames ---- */
 
-static const uint8_t fixed_bytes[FRAME_TYPE_END] = {
+const uint8_t frame_fixed_bytes[FRAME_TYPE_END] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_MERGE] = sizeof(struct frame_command),
 	[RP_QUEUE_PULL... RP_QUEUE_PUBLISH_ONCE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
@@ -119,6 +120,7 @@ static const uint8_t fixed_bytes[FRAME_TYPE_END] = {
 	[FRAME_STREAM] = sizeof(struct frame_stream),
 	[FRAME_SESSION] = sizeof(struct frame_session),
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
+	[FRAME_DURABLE] = 1,
 };
 
 /* Finds and wakes the queue that a frame names or addresses. */
@@ -156,6 +158,9 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		dispatcher_on_left(qs, f);
 	} else if (f->type == FRAME_WRITTEN) {
 		dispatcher_on_written(qs, f);
+	} else if (f->type == FRAME_DURABLE) {
+		return f->name.length > 0 &&
+		       (!qs->journal || qs->journal->on_frame(qs, frame_queue(qs, f), f));
 	} else {
 		return transfer_on_frame(qs, f);
 	}
@@ -172,15 +177,15 @@ int64_t rp_queues_receive(
 		const struct frame_header *h = (const void *)bytes.data;
 		struct frame f = {.node = node, .type = h->type, .to = h->to};
 
-		if (h->type >= FRAME_TYPE_END || !fixed_bytes[h->type] ||
+		if (h->type >= FRAME_TYPE_END || !frame_fixed_bytes[h->type] ||
 			h->bytes > RP_QUEUE_FRAME_BYTES_MAX ||
-			h->bytes < sizeof(*h) + h->name_bytes + fixed_bytes[h->type])
+			h->bytes < sizeof(*h) + h->name_bytes + frame_fixed_bytes[h->type])
 			return -EPROTO;
 		if (h->bytes > bytes.length)
 			break;
 		f.rest = (struct rp_span){bytes.data + sizeof(*h), h->bytes - sizeof(*h)};
 		f.name = (struct rp_span){span_take(&f.rest, h->name_bytes), h->name_bytes};
-		f.fixed = span_take(&f.rest, fixed_bytes[h->type]);
+		f.fixed = span_take(&f.rest, frame_fixed_bytes[h->type]);
 		span_take(&bytes, h->bytes);
 		if (!on_frame(qs, &f))
 			return -EPROTO;
@@ -222,6 +227,8 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 
 	if (r->state)
 		dispatcher_step(r->state);
+	if (q->durable)
+		qs->journal->step(q);
 	if (r->follower || !rp_list_empty(&r->transfers) ||
 		(q->ownership == OWNERSHIP_LOCAL && !transfer_is_settled(qs, q)))
 		transfer_step(qs, q);
@@ -238,7 +245,7 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
-	if (is_unused(r) && q->ownership != OWNERSHIP_ACQUIRING)
+	if (is_unused(r) && q->ownership != OWNERSHIP_ACQUIRING && !q->durable)
 		directory_rest(qs, q);
 }
 
@@ -290,7 +297,7 @@ static void drain_finish(struct rp_queues *qs)
 	rp_list_foreach (n, &qs->active) {
 		struct queue *q = queue_of(n);
 
-		if (q->ownership == OWNERSHIP_LOCAL && has_peer && has_no_work(q)) {
+		if (q->ownership == OWNERSHIP_LOCAL && has_peer && !q->durable && has_no_work(q)) {
 			if (q->roles->state)
 				state_free(q->roles->state, RP_QUEUE_ABANDONED);
 			q->roles->state = NULL;
@@ -514,6 +521,7 @@ void rp_queues_set_policies(
 
 	qs->policies = policies;
 	qs->policy_count = count;
+	qs->policy_version++;
 	rp_list_foreach (n, &qs->active) {
 		if (queue_of(n)->roles->state)
 			state_set_policy(queue_of(n)->roles->state);
@@ -527,6 +535,8 @@ static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 	publisher_on_reset(qs, q, node);
 	subscriber_on_reset(qs, q, node);
 	transfer_on_reset(qs, q, node);
+	if (q->durable)
+		qs->journal->on_reset(q, node);
 	if (q->roles->state)
 		dispatcher_on_reset(q->roles->state, node);
 	if (q->roles->arbiter == node)
@@ -557,6 +567,8 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 	for (uint32_t i = 0; mode != qs->mode && i < qs->peer_count; i++)
 		qs->peers[i].refusing_ns = 0;
 	qs->mode = mode;
+	if (qs->journal)
+		wake_active(qs);
 	queue_timer_by(qs, &qs->sweep, now_ns);
 }
 
@@ -590,7 +602,8 @@ static void report_lost_node(struct rp_queues *qs, uint64_t node)
 	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
 		const struct queue *q = *(struct queue **)(qs->slots.data + at);
 
-		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded;
+		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded &&
+			 !q->durable;
 	}
 	qs->counters.dispatchers_lost += count;
 	if (count > 0)
@@ -738,6 +751,10 @@ uint8_t *rp_queue_submit(
 		refuse(qs, request->token, status);
 		return NULL;
 	}
+	if (request->storage.durability) {
+		q->roles->asked = request->storage;
+		q->roles->memory_version = 0;
+	}
 	return publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
 		on_client_result, request->token);
 }
@@ -758,7 +775,9 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	qs->now_ns = now_ns;
 	if (!s) {
 		refuse(qs, token,
-			q && q->ownership == OWNERSHIP_REMOTE ? RP_Q_NOT_HOLDER : RP_Q_OK);
+			q && q->ownership == OWNERSHIP_REMOTE ? RP_Q_NOT_HOLDER
+			: q && q->durable		      ? RP_Q_NO_DISPATCHER
+							      : RP_Q_OK);
 	} else if (s->clearing || transfer_is_copying(q)) {
 		refuse(qs, token, RP_Q_STALL);
 	} else {

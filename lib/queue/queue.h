@@ -44,6 +44,19 @@ enum rp_queue_envelope {
 	RP_QUEUE_ENVELOPE_NEVER,
 };
 
+/** Where a message is stored before its put is confirmed. Records of queues store the numbers. */
+enum rp_queue_durability {
+	RP_QUEUE_MEMORY,     /**< In the dispatcher's memory. */
+	RP_QUEUE_REPLICATED, /**< In the memory of several nodes. */
+	RP_QUEUE_DISK,	     /**< On the disks of one or several nodes. */
+};
+
+/** The durability that a policy or a client asks for. A zero field selects the default. */
+struct rp_queue_storage {
+	uint8_t durability; /**< An enum rp_queue_durability. */
+	uint8_t copies, min_copies;
+};
+
 /** The policy of the queues whose name matches a pattern. A zero field has no effect. */
 struct rp_queue_policy {
 	const char *match;	 /**< A glob pattern. The first policy that matches applies. */
@@ -62,6 +75,7 @@ struct rp_queue_policy {
 	/** A plain message is requeued after staying unacked this long. */
 	uint64_t ack_timeout_ns;
 	enum rp_queue_envelope envelope;
+	struct rp_queue_storage storage; /**< Has an effect only with lib/durable. */
 };
 
 /** The limits that can change while the node runs. Every field must be set. */
@@ -95,6 +109,7 @@ struct rp_queue_request {
 	uint32_t hash;	     /**< rp_queue_hash() of the name. */
 	uint32_t body_bytes;
 	uint64_t age_ns; /**< How long the command has already waited on this node. */
+	struct rp_queue_storage storage; /**< The least durability that the client needs. */
 };
 
 /** The result of a command. */
@@ -425,12 +440,13 @@ bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_qu
 /** The state of the whole shard. */
 struct rp_queues_totals {
 	uint32_t queues, local_queues, consumers, subscriptions;
-	uint32_t pending;      /**< The commands that wait for a result. */
-	uint32_t transfers;    /**< The transfers and merges in progress from this shard. */
-	uint64_t messages;     /**< The stored messages, including those of transfers and merges. */
-	uint64_t unacked;      /**< The messages among those that a consumer has. */
-	uint64_t bytes;	       /**< The encoded size of the messages in the logs. */
-	uint64_t memory_bytes; /**< This shard's part of the node's message memory. */
+	uint32_t pending;   /**< The commands that wait for a result. */
+	uint32_t transfers; /**< The transfers and merges in progress from this shard. */
+	uint64_t messages;  /**< The stored messages, including those of transfers and merges. */
+	uint64_t unacked;   /**< The messages among those that a consumer has. */
+	uint64_t bytes;	    /**< The encoded size of the messages in the logs. */
+
+	uint64_t memory_bytes;	       /**< This shard's part of the node's message memory. */
 	struct rp_queue_budget budget; /**< The whole node's message memory. */
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait; /**< The sum of rp_queue_info.wait over all past queues. */

@@ -6,6 +6,7 @@
 #include <queue/consumer.h>
 #include <queue/dedup.h>
 #include <queue/job.h>
+#include <queue/journal.h>
 #include <queue/replica.h>
 #include <queue/session.h>
 
@@ -19,7 +20,7 @@
 static void *replica_frame(
 	struct state *s, const struct replica *to, enum frame_type type, size_t bytes)
 {
-	return frame_send(s->qs, s->queue, to->node, type, to->id, bytes);
+	return state_send(s, to->node, type, to->id, bytes);
 }
 
 static uint64_t time_left(const struct state *s, uint64_t at_ns)

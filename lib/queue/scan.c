@@ -5,6 +5,7 @@
 #include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/journal.h>
 #include <queue/scan.h>
 
 #define PURGE_BUDGET 4096
@@ -33,8 +34,8 @@ enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 	struct backlog *b = &s->backlog;
 	struct rp_queue_stat stat = {
 		.next_id = s->queue->next_id,
-		.bytes = b->log.bytes - b->leaving_bytes,
-		.depth = backlog_depth(s) - b->entries[ENTRY_ENDING],
+		.bytes = b->log.bytes - b->leaving_bytes + state_unloaded_bytes(s),
+		.depth = backlog_depth(s) - b->entries[ENTRY_ENDING] + state_unloaded_count(s),
 	};
 	uint32_t excluded = 0, visited = 0;
 	struct log_ref r;
@@ -74,6 +75,10 @@ enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_re
 	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
 	left = (struct rp_queue_purge){in->first_id, RP_MIN(in->end_id, s->queue->next_id)};
+	if (state_has_unloaded(s, left.end_id) && body.length > 0)
+		return RP_Q_QUEUE_BUFFERS;
+	if (state_has_unloaded(s, left.end_id))
+		result->count = s->qs->journal->purge(s, left.first_id, left.end_id);
 	for (unsigned i = 0; log_seek(&s->backlog.log, left.first_id, &r); i++) {
 		if (log_id(&r) >= left.end_id)
 			break;

@@ -87,7 +87,8 @@ struct dedup_key {
 	struct rp_hmap_node by_key;
 	struct dedup_key *next;
 	uint64_t expires_ns;
-	uint64_t id; /**< The message that brought the key, or 0 if that was not recorded. */
+	uint64_t id;	 /**< The message that brought the key, or 0 if that was not recorded. */
+	uint64_t serial; /**< The id under which a durable queue stores the key. */
 	uint8_t length;
 	uint8_t key[];
 };
@@ -235,8 +236,9 @@ struct clearing {
 	uint64_t token;
 	enum rp_queue_outcome outcome;
 	uint64_t next_id, end_id;
-	uint32_t left; /**< The number of messages that may still be taken. */
-	uint32_t open; /**< The replayed messages that wait for their destination. */
+	uint32_t left;	 /**< The number of messages that may still be taken. */
+	uint32_t open;	 /**< The replayed messages that wait for their destination. */
+	bool committing; /**< The result waits for the commit of a durable queue. */
 	struct rp_queue_result result;
 };
 
@@ -251,6 +253,7 @@ struct state {
 	struct rp_queues *qs;
 	struct queue *queue;
 	const struct rp_queue_policy *policy; /**< Never NULL. */
+	struct journal *journal;	      /**< NULL for a memory queue. */
 	enum phase phase;
 	uint32_t traced;  /**< The number of messages that trace.c follows. */
 	uint64_t last_id; /**< At a follower, the id of the last message received. */

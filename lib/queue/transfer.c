@@ -7,6 +7,7 @@
 #include <queue/consumer.h>
 #include <queue/dispatcher.h>
 #include <queue/job.h>
+#include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/publisher.h>
 #include <queue/replica.h>
@@ -94,7 +95,8 @@ static void follower_drop(struct rp_queues *qs, struct queue *q)
 
 static bool may_inherit(const struct queue *q, uint32_t epoch)
 {
-	return q->ownership != OWNERSHIP_LOCAL && q->epoch <= epoch && epoch <= RP_EPOCH_MAX;
+	return !q->durable && q->ownership != OWNERSHIP_LOCAL && q->epoch <= epoch &&
+	       epoch <= RP_EPOCH_MAX;
 }
 
 static enum frame_type answer_offer(struct rp_queues *qs, struct queue *q, const struct frame *f)
@@ -391,11 +393,21 @@ static void outbid_later(struct rp_queues *qs, struct queue *q)
 		ownership_take(qs, q, epoch, q->pinned);
 }
 
+void transfer_give_up(struct rp_queues *qs, struct queue *q)
+{
+	struct transfer *t = copying_transfer(q);
+
+	if (t)
+		transfer_abort(qs, t, 0);
+	t = transfer_new(qs, q);
+	retire(qs, q);
+	merge_start(qs, t);
+}
+
 /* A dispatcher yields to a higher (epoch, node) only when the messages can be sent to that node. */
 static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
 {
 	struct state *s = q->roles->state;
-	struct transfer *t = copying_transfer(q);
 
 	if (s && !queue_reaches(qs, q, q->owner)) {
 		outbid_later(qs, q);
@@ -409,11 +421,7 @@ static void yield_if_beaten(struct rp_queues *qs, struct queue *q)
 		"queue %.*s: another node is the dispatcher at epoch %u; merging %u messages into it",
 		(int)q->name_bytes, q->name, q->epoch, backlog_depth(s));
 	COUNT(qs, q, ownership_lost, 1);
-	if (t)
-		transfer_abort(qs, t, 0);
-	t = transfer_new(qs, q);
-	retire(qs, q);
-	merge_start(qs, t);
+	transfer_give_up(qs, q);
 }
 
 /* ---- Placement ---- */
@@ -435,7 +443,8 @@ static bool has_queue_for(const struct rp_queues *qs, const struct rp_list *list
 	rp_list_foreach (n, list) {
 		const struct queue *q = rp_list_entry(n, struct queue, link);
 
-		if (q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node))
+		if (q->durable ? qs->journal->is_movable(q)
+			       : q->ownership == OWNERSHIP_LOCAL && !queue_isolated(qs, q, node))
 			return true;
 	}
 	return false;
@@ -626,7 +635,7 @@ void transfer_step(struct rp_queues *qs, struct queue *q)
 	}
 	if (q->ownership == OWNERSHIP_LOCAL && q->owner != qs->config.node)
 		yield_if_beaten(qs, q);
-	if (q->ownership == OWNERSHIP_LOCAL && !copying_transfer(q))
+	if (q->ownership == OWNERSHIP_LOCAL && !q->durable && !copying_transfer(q))
 		place(qs, q);
 	rp_list_foreach_safe (n, next, &r->transfers)
 		source_step(qs, transfer_of(n));

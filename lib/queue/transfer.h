@@ -26,6 +26,8 @@ static inline bool transfer_is_settled(const struct rp_queues *qs, const struct 
 {
 	const struct state *s = q->roles->state;
 
+	if (q->durable)
+		return true;
 	return qs->mode == RP_QUEUES_SERVING && q->owner == qs->config.node &&
 	       (!s || (!s->pin_node && (s->consumers.local > 0 || s->consumers.active == 0)));
 }
@@ -48,6 +50,9 @@ void transfer_set_policy(struct queue *q);
 
 /** Yields, starts and advances transfers and merges, as the queue's situation requires. */
 void transfer_step(struct rp_queues *qs, struct queue *q);
+
+/** Stops serving a queue from memory, because the queue has become durable, and starts a merge. */
+void transfer_give_up(struct rp_queues *qs, struct queue *q);
 
 /** Frees the transfers and the follower of a queue. */
 void transfer_free_all(struct rp_queues *qs, struct queue *q);

@@ -15,6 +15,7 @@ fuzz_targets = {
 	'link': [dep_link],
 	'nats': [dep_nats],
 	'net': [dep_ip],
+	'message_log': [dep_durable],
 	'node_record': [dep_broker],
 	'port': [dep_port],
 	'process': [dep_api_fakes],

@@ -12,8 +12,6 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
            "listen_peer_urls": "rp_conf_peer_listener",
            "log_level": "rp_conf_levels_use", "log_levels": "rp_conf_levels_use"}
 
-REFUSED = {"durability"}
-
 # Search only the folders that use the configuration, because other structs have fields of the same names.
 HOLDERS = ("embed", "control", "admin", "ringpostd")
 text = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", "*.h", under=["lib", "app"])
@@ -34,6 +32,6 @@ for line in (tree.LIB / "node/conf" / "options.def").read_text().splitlines():
     read = bool(re.search(owner + r"(?:\.|->)%s\b(?!\s*\()" % name, text))
     read = read or name in THROUGH and THROUGH[name] in text
     checked += 1
-    if not read and name not in REFUSED:
+    if not read:
         faults.append(f"lib/node/conf/options.def: nothing reads {where}{name}")
 tree.verdict("options", faults, checked=checked)

@@ -48,14 +48,18 @@ def ringpost(build, nodes=1, port=None, config=None, prepare=None):
 
 
 @contextlib.contextmanager
-def nats_server(program, nodes=1):
-    """Yields the client ports of a cluster of nats-servers with JetStream."""
+def nats_server(program, nodes=1, config=None):
+    """Yields the client ports of a cluster of nats-servers with JetStream. `config` is the text of a configuration file."""
     clients, routes, monitors = ([free_port() for _ in range(nodes)] for _ in range(3))
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix='rpbench-'))
         for i in range(nodes):
             words = [program, '--addr', '127.0.0.1', '--port', str(clients[i]), '--http_port', str(monitors[i]),
                      '--jetstream', '--store_dir', f'{folder}/{i}', '--name', f'n{i}']
+            if config:
+                with open(f'{folder}/{i}.conf', 'w', encoding='utf-8') as f:
+                    f.write(config)
+                words += ['--config', f.name]
             if nodes > 1:
                 words += ['--cluster_name', 'bench', '--cluster', f'nats://127.0.0.1:{routes[i]}',
                           '--routes', ','.join(f'nats://127.0.0.1:{r}' for r in routes if r != routes[i])]

@@ -38,6 +38,26 @@ groups:
             - ringpost_queue_messages)) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot account for {{ $value }} messages, which is a bug in Ringpost"}
+      - alert: RingpostDiskFailed
+        expr: ringpost_health_condition{condition="disk_failed"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot write its message log; repair the disk and restart the node"}
+      - alert: RingpostFewCopies
+        expr: ringpost_health_condition{condition="few_copies"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A durable queue of {{ $labels.instance }} lacks copies; see ringpostctl copies"}
+      - alert: RingpostQueueStopped
+        expr: ringpost_durable_queues_few_copies > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "A durable queue of {{ $labels.instance }} has stopped below min_copies; start the missing nodes"}
+      - alert: RingpostQueueOffline
+        expr: ringpost_health_condition{condition="queue_offline"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "A durable queue has no complete copy; see ringpostctl copies on {{ $labels.instance }}"}
       - alert: RingpostNoLeader
         expr: ringpost_health_condition{condition="no_leader"} > 0
         for: 30s

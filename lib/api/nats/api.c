@@ -329,6 +329,9 @@ static bool stream_is_acceptable(
 	if (old && !update)
 		return nats_fail(&call->error, 400, 10058,
 			"stream name already in use with a different configuration");
+	if (old && strcmp(nats_string(old->config, "storage"), nats_string(config, "storage")) != 0)
+		return nats_fail(&call->error, 500, 10052,
+			"stream configuration update can not change storage type");
 	if (old && json_is_true(json_object_get(old->config, "deny_purge")) &&
 		!json_is_true(json_object_get(config, "deny_purge")))
 		return nats_fail(&call->error, 500, 10052,
@@ -348,15 +351,17 @@ static bool stream_define(struct nats_call *call, bool update)
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (update && !old)
 		return false;
-	config = nats_stream_config(call->request, call->stream, &call->error);
+	config = nats_stream_config(
+		call->request, call->stream, nats_of(call)->settings.replicas_max, &call->error);
 	if (!config || !stream_is_acceptable(call, old, config, update)) {
 		json_decref(config);
 		return false;
 	}
-	if (!old && strcmp(nats_string(call->request, "storage"), "memory") != 0)
+	if (!old && nats_of(call)->settings.replicas_max == 0 &&
+		strcmp(nats_string(call->request, "storage"), "memory") != 0)
 		NATS_WARN(nats_of(call),
 			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
-			"messages if its node crashes; set the stream's storage to memory",
+			"messages if its node crashes; set data_dir, or set the stream's storage to memory",
 			call->conn->address, call->stream);
 	/* Consumers may be left over from a stream that was deleted during a partition. */
 	if (!old)

@@ -69,6 +69,11 @@ static void load_stream(struct rp_nats *nats, struct nats_definition *d)
 {
 	const json_t *subjects = json_object_get(d->config, "subjects");
 
+	d->storage.copies = (uint8_t)nats_positive(d->config, "num_replicas");
+	if (strcmp(nats_string(d->config, "storage"), "file") == 0)
+		d->storage.durability = RP_QUEUE_DISK;
+	else if (d->storage.copies > 1)
+		d->storage.durability = RP_QUEUE_REPLICATED;
 	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
 	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
 	d->subject_count = (uint32_t)json_array_size(subjects);
@@ -115,7 +120,7 @@ static struct nats_definition *definition_new(
 	d->stream = rp_subject_cut(&d->consumer, '.');
 	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
 	if (stored && nats_name_is_valid(d->stream) && !d->consumer.data)
-		d->config = nats_stream_config(stored, d->key, &error);
+		d->config = nats_stream_config(stored, d->key, NATS_REPLICAS_MAX, &error);
 	else if (stored && nats_name_is_valid(d->stream) && nats_name_is_valid(d->consumer))
 		d->config = nats_consumer_config(stored, 0, &error);
 	if (!d->config) {

@@ -51,7 +51,8 @@ struct rp_nats_settings {
 	uint32_t payload_bytes_max;
 	uint32_t connections_max, connections_per_address_max; /**< Both apply to the node. */
 	uint32_t definitions_max;
-	uint32_t ack_wait_ms; /**< The ack_wait of a new consumer that sets none, or 0. */
+	uint32_t replicas_max; /**< The most copies of a stream, or 0 without durable queues. */
+	uint32_t ack_wait_ms;  /**< The ack_wait of a new consumer that sets none, or 0. */
 	bool auth_required;
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;

@@ -14,6 +14,7 @@ static bool offer(struct nats_request *r)
 		.token = (uintptr_t)r,
 		.name = c->queue,
 		.hash = c->hash,
+		.storage = c->storage,
 		.body_bytes = (uint32_t)(c->head.length + c->rest.length),
 	};
 

@@ -18,6 +18,7 @@ struct nats_command {
 	enum rp_queue_command type;
 	struct rp_span queue;
 	uint32_t hash;
+	struct rp_queue_storage storage;
 	struct rp_span head, rest; /**< The two parts of the body. */
 	nats_done_fn *done;	   /**< May be NULL. */
 	uint64_t argument;	   /**< For `done`. */

@@ -220,7 +220,8 @@ static bool check_subjects(const json_t *subjects, struct nats_error *error)
 	return true;
 }
 
-static bool check_stream(json_t *request, json_t *config, struct nats_error *error)
+static bool check_stream(
+	json_t *request, json_t *config, unsigned replicas_max, struct nats_error *error)
 {
 	if (strcmp(nats_string(request, "retention"), "workqueue") != 0)
 		return nats_fail(error, ERROR_STREAM,
@@ -228,16 +229,24 @@ static bool check_stream(json_t *request, json_t *config, struct nats_error *err
 			"object store; set retention to workqueue");
 	if (!copy_options(request, stream_options, config, 10052, error))
 		return false;
-	if (nats_positive(request, "num_replicas") > 1)
+	if (nats_positive(request, "num_replicas") > RP_MAX(replicas_max, 1u))
 		return nats_fail(error, 500, 10074,
-			"ringpost: replicas > 1 are not supported, because a queue is kept in the memory "
-			"of one node; set num_replicas to 1");
+			"ringpost: replicas > %u are not supported, because %s; lower num_replicas",
+			RP_MAX(replicas_max, 1u),
+			replicas_max == 0		   ? "the node has no data_dir"
+			: replicas_max < NATS_REPLICAS_MAX ? "the cluster has no more nodes"
+							   : "a queue has at most 5 copies");
+	json_object_set_new(config, "num_replicas",
+		json_integer((json_int_t)RP_MAX(nats_positive(request, "num_replicas"), 1u)));
+	if (replicas_max > 0 && strcmp(nats_string(request, "storage"), "memory") != 0)
+		json_object_set_new(config, "storage", json_string("file"));
 	clamp(config, "duplicate_window", DURATION_NS_MAX);
 	clamp(config, "max_msg_size", INT32_MAX);
 	return check_subjects(json_object_get(config, "subjects"), error);
 }
 
-json_t *nats_stream_config(json_t *request, const char *name, struct nats_error *error)
+json_t *nats_stream_config(
+	json_t *request, const char *name, unsigned replicas_max, struct nats_error *error)
 {
 	json_t *config = json_pack("{s:s,s:[s],s:s,s:s,s:s,s:s,s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:I,s:b,"
 				   "s:b,s:b,s:b,s:b,s:b,s:{}}",
@@ -248,7 +257,7 @@ json_t *nats_stream_config(json_t *request, const char *name, struct nats_error 
 		false, "deny_delete", false, "deny_purge", false, "allow_rollup_hdrs", false,
 		"allow_direct", false, "mirror_direct", false, "consumer_limits");
 
-	if (check_stream(request, config, error))
+	if (check_stream(request, config, replicas_max, error))
 		return config;
 	json_decref(config);
 	return NULL;

@@ -17,7 +17,11 @@ bool nats_name_is_valid(struct rp_span name);
 bool nats_is_unset(const json_t *value);
 
 /** Converts the configuration of stream `name`. Returns a new object, or NULL with an error. */
-json_t *nats_stream_config(json_t *request, const char *name, struct nats_error *error);
+json_t *nats_stream_config(
+	json_t *request, const char *name, unsigned replicas_max, struct nats_error *error);
+
+/** The largest replica count. A `replicas_max` of 0 means that the node has no durable queues. */
+#define NATS_REPLICAS_MAX 5
 
 /**
  * Converts the configuration of a consumer, in the same way.

@@ -78,6 +78,8 @@ struct nats_definition {
 	uint32_t subject_count;
 	uint64_t message_bytes_max; /**< 0 means no limit, as in the limits below. */
 	uint32_t window_ms;
+	struct rp_queue_storage
+		storage; /**< What the storage type and the replica count ask for. */
 
 	/* For a consumer. */
 	char *settings; /**< The settings of the queue's consumers; see model/record.h. */

@@ -22,6 +22,8 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_QUEUE_BYTES:
 	case RP_Q_QUEUE_BUFFERS:
 	case RP_Q_LIMIT:
+	case RP_Q_DISK_FULL:
+	case RP_Q_DURABLE_LIMIT:
 		return RP_GRPC_RESOURCE_EXHAUSTED;
 	case RP_Q_NO_CONSUMER:
 	case RP_Q_INCAPABLE:
@@ -35,6 +37,8 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_STOPPING:
 	case RP_Q_UNREACHABLE:
 	case RP_Q_APART:
+	case RP_Q_FEW_COPIES:
+	case RP_Q_OFFLINE:
 		return RP_GRPC_UNAVAILABLE;
 	case RP_QSTATUS_COUNT:
 		break;

@@ -212,7 +212,8 @@ static void system_decode(struct raft_decoded *d, struct rp_reader *r, struct rp
 		ops[i].lease = (int64_t)rp_read_le64(r);
 		ops[i].ttl_s = (int64_t)rp_read_le64(r);
 		ops[i].user = rp_read_le64(r);
-		if (ops[i].type == RP_KV_SYSTEM_PUT || ops[i].type == RP_KV_SYSTEM_DELETE)
+		if (ops[i].type == RP_KV_SYSTEM_PUT || ops[i].type == RP_KV_SYSTEM_DELETE ||
+			ops[i].type == RP_KV_SYSTEM_SWAP)
 			r->bad |= !rp_kv_is_hidden(ops[i].key);
 		else
 			r->bad |= ops[i].type != RP_KV_SYSTEM_GRANT &&

@@ -5,6 +5,7 @@
  * data, so a missing file always differs from a new directory.
  */
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <libgen.h>
@@ -236,9 +237,28 @@ bool rp_storage_init(struct rp_storage *s, const struct rp_storage_identity *ide
 	return true;
 }
 
+/* Changes the owner of a file, or of a directory and of `depth` levels below that directory. */
+static int chown_tree(int parent_fd, const char *name, uid_t user, gid_t group, unsigned depth)
+{
+	int fd = depth ? openat(parent_fd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
+		       : -1;
+	DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
+	int status = 0;
+
+	for (const struct dirent *e; dir && (e = readdir(dir));)
+		if (e->d_name[0] != '.')
+			status = chown_tree(fd, e->d_name, user, group, depth - 1) ?: status;
+	if (dir)
+		closedir(dir);
+	if (fchownat(parent_fd, name, user, group, AT_SYMLINK_NOFOLLOW) != 0 && errno != ENOENT)
+		status = -errno;
+	return status;
+}
+
 int rp_storage_chown(const char *path, uid_t user, gid_t group)
 {
-	static const char *const names[] = {LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT};
+	static const char *const names[] = {
+		LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT, "queues"};
 	int status = 0, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	struct stat st;
 
@@ -248,9 +268,7 @@ int rp_storage_chown(const char *path, uid_t user, gid_t group)
 	if (fstat(fd, &st) != 0 || (!(st.st_mode & S_IWOTH) && fchown(fd, user, group) != 0))
 		status = -errno;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
-		if (fchownat(fd, names[i], user, group, AT_SYMLINK_NOFOLLOW) != 0 &&
-			errno != ENOENT)
-			status = -errno;
+		status = chown_tree(fd, names[i], user, group, 2) ?: status;
 	close(fd);
 	return status;
 }

@@ -288,6 +288,11 @@ enum rp_kv_system_type {
 	RP_KV_SYSTEM_GRANT,  /**< creates `lease`, which must not be 0, with `ttl_s` */
 	RP_KV_SYSTEM_REVOKE, /**< ends `lease` and deletes its keys in one revision */
 	RP_KV_SYSTEM_ADOPT,  /**< makes this node the owner of `lease` and restarts the TTL */
+	/**
+	 * Works as PUT, or as DELETE if `value` is empty, but only if the key's value starts with
+	 * the 64-bit number `user`. A missing key counts as 0.
+	 */
+	RP_KV_SYSTEM_SWAP,
 };
 
 /** A system operation. The type determines which fields are used. */

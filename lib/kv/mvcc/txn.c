@@ -336,6 +336,7 @@ static enum rp_kv_error system_check(struct apply *a, const struct rp_kv_txn *t)
 
 		switch (op->type) {
 		case RP_KV_SYSTEM_PUT:
+		case RP_KV_SYSTEM_SWAP:
 		case RP_KV_SYSTEM_DELETE:
 			RP_ASSERT(rp_kv_is_hidden(op->key));
 			break;
@@ -395,6 +396,19 @@ static void system_revoke(struct apply *a, int64_t id)
 	a->kv->stats.leases_revoked++;
 }
 
+static void system_swap(struct apply *a, const struct rp_kv_system_op *op)
+{
+	const struct rp_kv_key *k = kv_any_find(a->kv, op->key);
+	const struct rp_kv_version *v = k && k->live ? k->versions[k->version_count - 1] : NULL;
+	uint64_t found = 0;
+
+	if (v)
+		memcpy(&found, v->value, RP_MIN(v->value_length, sizeof(found)));
+	if (found == op->user && (v || op->value.length > 0))
+		kv_hidden_write(a->kv, kv_any_find_or_add(a->kv, op->key), op->value,
+			op->value.length == 0, apply_stamp(a), a->kv->config.node);
+}
+
 static void system_run(struct apply *a, const struct rp_kv_txn *t)
 {
 	struct rp_kv *kv = a->kv;
@@ -413,6 +427,9 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 			if (k && k->live)
 				kv_hidden_write(kv, k, (struct rp_span){0}, true, apply_stamp(a),
 					kv->config.node);
+			break;
+		case RP_KV_SYSTEM_SWAP:
+			system_swap(a, op);
 			break;
 		case RP_KV_SYSTEM_GRANT:
 			lease_write(kv, op->lease, op->ttl_s, apply_stamp(a));

@@ -386,6 +386,29 @@ static void check_backend(const struct checker *c, unsigned policy)
 			p->dead_letter);
 }
 
+static void check_durability(const struct checker *c, unsigned i)
+{
+	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
+	bool durable = p->durability != RP_CONF_DURABILITY_MEMORY;
+
+	if (durable && c->conf->data_dir[0] == '\0')
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
+			"a durable queue needs Raft mode; set data_dir, or set this option to memory");
+	else if (durable && p->backend == RP_CONF_BACKEND_STORE)
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
+			"Redis keeps the messages of a queue with backend: store; remove one of the two options");
+	if (!durable && (p->copies || p->min_copies))
+		report_option(c, RP_CONF_ERROR,
+			at_item("queues", "policies", i, p->copies ? "copies" : "min_copies"),
+			"a memory queue has no copies; set durability to replicated or disk");
+	else if (p->copies && p->min_copies > p->copies)
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "min_copies"),
+			"got %u, expected at most copies, which is %u", p->min_copies, p->copies);
+	else if (p->durability == RP_CONF_DURABILITY_REPLICATED && p->copies == 1)
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "copies"),
+			"got 1, expected at least 2 for a replicated queue; use durability: disk on a single node");
+}
+
 static void check_policies(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
@@ -401,10 +424,7 @@ static void check_policies(const struct checker *c)
 				at_item("queues", "policies", i, "dead_letter"),
 				"got \"%.64s\", expected a queue name: at most %u bytes, no /",
 				p->dead_letter, RP_NAME_BYTES_MAX);
-		if (p->durability != RP_CONF_DURABILITY_MEMORY)
-			report_option(c, RP_CONF_ERROR,
-				at_item("queues", "policies", i, "durability"),
-				"this version cannot store messages on disk; remove the option or set it to memory");
+		check_durability(c, i);
 		check_dead_letter_cycle(c, i);
 		check_backend(c, i);
 	}

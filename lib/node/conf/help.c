@@ -166,7 +166,7 @@ void rp_conf_help_markdown(FILE *out)
 	      "On SIGHUP or `ringpostctl reload`, the node reads the file and the flags again and applies the changes to *reloadable* options.\n"
 	      "The node reports changes to other options and keeps their old values until it restarts. If the new configuration has an error,\n"
 	      "nothing changes. `ringpostctl config` prints the configuration in use.\n\n"
-	      "The node refuses to start with `durability: disk`, because this version keeps queues in memory only, and with `initial_cluster` but no `data_dir`.\n\n"
+	      "The node refuses to start with a durable queue policy or with `initial_cluster`, unless `data_dir` is set.\n\n"
 	      "## Top level\n",
 		out);
 	markdown_table_head(out);

@@ -50,6 +50,7 @@ static const struct control_component *const components[] = {
 	&control_limits_component,
 	&control_auth_component,
 	&control_admin_backend_component,
+	&control_durable_component,
 	&control_prometheus_component,
 	&control_telemetry_component,
 	/*

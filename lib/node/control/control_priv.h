@@ -20,6 +20,7 @@
 #include <node/control/broker_host.h>
 #include <node/control/control.h>
 #include <node/control/drain.h>
+#include <node/control/durable.h>
 #include <node/control/etcd_backend.h>
 #include <node/control/housekeeping.h>
 #include <node/control/listeners.h>
@@ -78,6 +79,7 @@ struct rp_control {
 	struct control_prometheus prometheus;
 	struct control_proofs proofs;
 	struct control_raft raft;
+	struct control_durable durable;
 	struct control_redis redis;
 	struct rp_ring_secrets secrets;
 	struct control_services services;

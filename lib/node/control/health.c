@@ -209,6 +209,33 @@ static void check_peers(struct rp_control *ctl)
 			"no peer confirms them; see the conditions of the peers for the cause");
 }
 
+static void check_durable(struct rp_control *ctl)
+{
+	const struct rp_durable_stats *s = &ctl->durable.stats;
+
+	if (s->disk_full > 0 && s->queues > 0)
+		report(ctl, CONTROL_CONDITION_disk_full, 0,
+			"the disk of data_dir %.200s has less than queues.disk_reserve_bytes free, so queues on disk refuse puts; consume messages or free space",
+			ctl->conf->data_dir);
+	if (ctl->durable.slow_ns != 0)
+		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+			"a write to the message log took %llu ms; give data_dir %.200s a faster disk",
+			ctl->durable.slow_ns / RP_NS_PER_MS, ctl->conf->data_dir);
+	if (s->disk_failed > 0)
+		report(ctl, CONTROL_CONDITION_disk_failed, 0,
+			"a write to the message log in %.200s has failed; repair the disk and restart the node",
+			ctl->conf->data_dir);
+	if (s->queues_degraded + s->queues_few_copies > 0)
+		report(ctl, CONTROL_CONDITION_few_copies, 0,
+			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and start the missing nodes",
+			(uintmax_t)(s->queues_degraded + s->queues_few_copies),
+			(uintmax_t)s->queues_few_copies);
+	if (s->queues_offline > 0)
+		report(ctl, CONTROL_CONDITION_queue_offline, 0,
+			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes or run `ringpostctl recover`",
+			(uintmax_t)s->queues_offline);
+}
+
 static void check_raft(struct rp_control *ctl)
 {
 	const struct control_raft *r = &ctl->raft;
@@ -321,6 +348,7 @@ void control_health_check(struct rp_control *ctl)
 		return;
 	check_ports(ctl);
 	check_peers(ctl);
+	check_durable(ctl);
 	check_raft(ctl);
 	check_memory(ctl);
 	if (!h->snapshot_open) {

@@ -352,6 +352,8 @@ static void update(void *ctx)
 	/* The padding takes part in the comparison below. */
 	memset(&s, 0, sizeof(s));
 	s.node = ctl->config.self.node;
+	if (ctl->raft.kv)
+		s.replicas_max = RP_MAX(ctl->raft.status->voters, 1u);
 	snprintf(s.name, sizeof(s.name), "%s", conf->name);
 	snprintf(s.address, sizeof(s.address), "%s", ctl->config.self.nats);
 	has_successor = list_peers(ctl, s.peers, sizeof(s.peers));

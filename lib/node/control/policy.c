@@ -63,6 +63,11 @@ static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
  */
 static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 {
+	static const uint8_t durabilities[] = {
+		[RP_CONF_DURABILITY_MEMORY] = RP_QUEUE_MEMORY,
+		[RP_CONF_DURABILITY_REPLICATED] = RP_QUEUE_REPLICATED,
+		[RP_CONF_DURABILITY_DISK] = RP_QUEUE_DISK,
+	};
 	static const enum rp_queue_envelope envelopes[] = {
 		[RP_CONF_ENVELOPE_AUTO] = RP_QUEUE_ENVELOPE_AUTO,
 		[RP_CONF_ENVELOPE_ALWAYS] = RP_QUEUE_ENVELOPE_ALWAYS,
@@ -89,6 +94,8 @@ static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 			.ack_timeout_ns = p->ack_timeout_ms * RP_NS_PER_MS,
 			.envelope = envelopes[p->envelope],
 			.fail_fast = p->fail_fast,
+			.storage = {durabilities[p->durability], (uint8_t)p->copies,
+				(uint8_t)p->min_copies},
 		};
 	}
 	rp_broker_set_policies(ctl->broker, policies, c->queues.policies_count);

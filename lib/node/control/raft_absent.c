@@ -9,6 +9,12 @@
 const struct control_component control_raft_component = {.name = "raft"};
 const struct control_component control_raft_backend_component = {.name = "raft backend"};
 
+const struct control_component control_durable_component = {.name = "durable queues"};
+
+void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+}
+
 void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }

@@ -31,6 +31,7 @@
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
 #include <connector/redis/client.h>
+#include <durable/durable.h>
 #include <node/ring/ring.h>
 
 /**

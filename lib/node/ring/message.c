@@ -66,7 +66,8 @@ uint8_t *rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_reques
 		.bytes = rp_ring_bytes_new(request->name.length + request->body_bytes),
 		.command = {.token = request->token,
 			.age_ns = request->age_ns,
-			.type = request->type},
+			.type = request->type,
+			.storage = request->storage},
 	};
 	return rp_span_write(m->bytes->data, request->name);
 }

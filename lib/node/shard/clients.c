@@ -249,6 +249,11 @@ void rp_engine_set_now(struct rp_engine *e, uint64_t now_ns)
 	e->now_ns = now_ns;
 }
 
+uint64_t rp_engine_now(const struct rp_engine *e)
+{
+	return e->now_ns;
+}
+
 /* ---- Ring messages ---- */
 
 static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_ring_msg *m)
@@ -261,6 +266,7 @@ static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_rin
 		.hash = m->hash,
 		.body_bytes = (uint32_t)body.length,
 		.age_ns = m->command.age_ns,
+		.storage = m->command.storage,
 	};
 	uint8_t *out = rp_queue_submit(e->queues, &request, e->now_ns);
 

@@ -152,6 +152,10 @@ struct rp_queue_service *rp_engine_service_open(
 /** Sets the time for the calls of the services, which have no time argument. */
 void rp_engine_set_now(struct rp_engine *e, uint64_t now_ns);
 
+/** Returns the time of the present loop iteration. Only the engine's thread may call this function.
+ */
+uint64_t rp_engine_now(const struct rp_engine *e);
+
 /**
  * Passes received Ethernet frames to the TCP stack of a port.
  *

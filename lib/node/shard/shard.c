@@ -19,6 +19,7 @@
 #include <rte_mbuf.h>
 
 #include <base/util/log.h>
+#include <durable/durable.h>
 #include <net/port/park.h>
 #include <net/port/tap.h>
 #include <node/shard/shard.h>
@@ -565,5 +566,5 @@ uint64_t rp_shard_message_count(struct rp_shard *s)
 	struct rp_queues_totals totals;
 
 	rp_queues_totals(rp_engine_queues(s->engine), &totals);
-	return totals.messages;
+	return totals.messages - rp_durable_message_count(rp_engine_queues(s->engine));
 }

@@ -18,3 +18,9 @@ test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.p
 test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	args: [meson.project_build_root() / 'app', '--raft', '--work', meson.current_build_dir() / 'e2e'],
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
+foreach name, args : {'backlog': [], 'full_disk': [], 'damaged': [], 'offline': [], 'handover': [], 'nats': [], 'kills': ['4']}
+	test('integration/durable/' + name, find_program('durable.py'), args: [meson.project_build_root() / 'app', name, args],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
+test('integration/durable/kills/full', find_program('durable.py'), args: [meson.project_build_root() / 'app', 'kills', '1000'],
+	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 14400)

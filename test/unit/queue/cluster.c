@@ -757,6 +757,8 @@ void cluster_start(struct cluster *c, unsigned node)
 			s->ends[i].generation = ++c->last_stamp;
 			s->ends[i].announce = true;
 		}
+		if (c->extension)
+			c->extension->started(s);
 	}
 	/* A node goes online after its first sync. */
 	*ctx = n;
@@ -769,6 +771,8 @@ void cluster_crash(struct cluster *c, unsigned node)
 	struct node *n = &c->nodes[node];
 
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
+		if (c->extension)
+			c->extension->crashing(s);
 		rp_queues_destroy(s->qs);
 		s->qs = NULL;
 		free_list(&s->unwritten);
@@ -866,6 +870,8 @@ static void shard_run(struct shard *s)
 	write_events(s);
 	if (rp_queues_next_deadline(s->qs) <= c->now_ns)
 		rp_queues_poll(s->qs, c->now_ns);
+	if (c->extension)
+		s->due_ns = c->extension->polled(s);
 	for (unsigned i = 0; i < c->node_count; i++)
 		stream_flush(s, i);
 }
@@ -874,7 +880,8 @@ static void shard_run(struct shard *s)
 static uint64_t shard_next(struct shard *s)
 {
 	struct cluster *c = s->node->cluster;
-	uint64_t at_ns = rp_queues_next_deadline(s->qs);
+	uint64_t at_ns =
+		RP_MIN(rp_queues_next_deadline(s->qs), c->extension ? s->due_ns : RP_NEVER);
 	struct rp_list *n;
 
 	for (unsigned i = 0; i < c->node_count; i++) {

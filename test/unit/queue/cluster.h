@@ -13,7 +13,7 @@
 #include <base/util/rand.h>
 #include <queue/queue.h>
 
-#define CLUSTER_NODES_MAX 4
+#define CLUSTER_NODES_MAX 5
 #define CLUSTER_SHARDS 2
 #define CLUSTER_RECORDS_MAX 16
 #define MS RP_NS_PER_MS
@@ -52,6 +52,15 @@ struct shard {
 	struct rp_queues *qs;
 	struct stream_end ends[CLUSTER_NODES_MAX];
 	struct rp_list unwritten; /**< The events that wait for their clients. */
+	uint64_t due_ns; /**< The time by which cluster.extension wants the shard to run. */
+};
+
+/** Lets a test add a module to the engine of each shard. */
+struct cluster_extension {
+	void (*started)(struct shard *s);
+	/** Follows each run of the shard, and returns the next value of `due_ns`. */
+	uint64_t (*polled)(struct shard *s);
+	void (*crashing)(struct shard *s);
 };
 
 struct ownership_record {
@@ -90,6 +99,7 @@ struct cluster {
 	const char *local_queue; /**< A queue that the zone policy keeps on each node, or NULL. */
 	unsigned zone_crossings; /**< The frames with messages that were sent to another zone. */
 	struct cluster_hooks hooks;
+	const struct cluster_extension *extension; /**< May be NULL. */
 	struct rp_list timers;
 	uint64_t last_stamp;
 	/** Every frame passes through this function, which may change it. May be NULL. */

@@ -33,6 +33,8 @@ type load struct {
 	name               string // a queue name that no earlier run has used
 	window, batch      int
 	size               int
+	replicas           int  // of a JetStream stream
+	file               bool // a JetStream stream uses file storage
 	epoch              time.Time
 	credit             chan struct{} // one entry for each undelivered message
 	published          int
@@ -115,6 +117,8 @@ func main() {
 	flag.IntVar(&l.window, "window", 256, "the largest number of messages between publication and delivery")
 	flag.IntVar(&l.batch, "batch", 1, "the messages in one etcd transaction or Redis pipeline")
 	flag.IntVar(&l.size, "size", 64, "the bytes of a message, at least 8")
+	flag.IntVar(&l.replicas, "replicas", 1, "the replicas of a JetStream stream")
+	flag.BoolVar(&l.file, "file", false, "give a JetStream stream file storage")
 	flag.Parse()
 	open := systems[*system]
 	if open == nil || l.producer == "" || l.consumer == "" || l.batch < 1 || l.window < l.batch || l.size < 8 {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A JetStream work queue in memory with one replica, and core NATS, through nats.go.
+// A JetStream work queue, and core NATS, through nats.go.
 package main
 
 import (
@@ -26,8 +26,12 @@ func openJetStream(l *load) queue {
 	check("open JetStream", err)
 	admin, err := jetstream.New(connectNATS(l.consumer))
 	check("open JetStream", err)
+	storage := jetstream.MemoryStorage
+	if l.file {
+		storage = jetstream.FileStorage
+	}
 	stream, err := admin.CreateStream(background, jetstream.StreamConfig{
-		Name: l.name, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.MemoryStorage, Subjects: []string{l.name},
+		Name: l.name, Retention: jetstream.WorkQueuePolicy, Storage: storage, Replicas: l.replicas, Subjects: []string{l.name},
 	})
 	check("create the stream", err)
 	consumer, err := stream.CreateConsumer(background, jetstream.ConsumerConfig{Durable: "workers"})

@@ -228,15 +228,17 @@ const queue = {
 	async load(cluster, {name = ""}) {
 		const node = await cluster.dispatcher(name), request = {queue: name, exact: true};
 		const [state, attached, messages] = await Promise.all(["Queues", "Consumers", "Messages"].map(method => call(method, request, node)));
+		// A node that was built without Raft lacks this method.
+		const durable = await call("Copies", request, node).then(reply => reply.queues[0], () => null);
 		if (!state.queues[0]?.here)
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
 		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
-		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages};
+		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, durable};
 	},
-	draw: (cluster, {q, attached, moreConsumers, clients, messages}) => [
+	draw: (cluster, {q, attached, moreConsumers, clients, messages, durable}) => [
 		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
 			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
 			button(url("trace", {queue: q.name}), "Trace the next message")),
@@ -249,6 +251,12 @@ const queue = {
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
 		charts(q.points, "Enqueued"),
+		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
+			["Node", "clip", c => cluster.label(c.node)],
+			["State", "", c => pill(c.state, ["dispatcher", "in sync"].includes(c.state) ? "green" : "amber")],
+			["Lag", "number", c => bytes(c.lag_bytes)],
+			["Waiting for", "number", c => age(c.lag_ns)],
+		], durable.copies, "The queue has no copy."))] : []),
 		card("Consumers", moreConsumers && el("span.muted", `the first ${attached.length}`), table([
 			...consumerColumns(cluster),
 			["Client", "clip", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],

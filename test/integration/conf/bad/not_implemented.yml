@@ -1,4 +1,4 @@
-# Options that promise queues on disk, or a Raft cluster without data_dir, are refused.
+# A durable queue or a Raft cluster without data_dir is refused.
 node: 6f1b6c0e-3f0a-4a63-9a57-0d4b4a2f9e01
 initial-cluster: a=http://10.0.0.1:2380,b=http://10.0.0.2:2380
 snapshot-count: 10000

@@ -381,9 +381,9 @@ static void test_each_item_option(void **state)
 			const struct conf_entry *e = &conf_item_entries[i];
 			const char *value = value_for(e);
 
-			/* durability accepts only its default; conf/golden checks the refusal. */
+			/* These options need data_dir; conf/golden checks the refusal. */
 			if (strcmp(e->section, list->item) != 0 ||
-				strcmp(e->name, "durability") == 0)
+				strcmp(e->name, "durability") == 0 || strstr(e->name, "copies"))
 				continue;
 			if (strcmp(e->name, "peers") == 0)
 				value = "11.0.0.0/8";

@@ -190,8 +190,9 @@ static void random_items(struct rp_rand *r, struct args *a, const struct conf_en
 
 			if (strcmp(e->section, list->item) != 0)
 				continue;
-			/* Only a bond accepts these options. */
-			if (strcmp(e->name, "members") == 0 || strcmp(e->name, "bond_mode") == 0)
+			/* Only a bond or a durable queue accepts these options. */
+			if (strstr(e->name, "copies") || strcmp(e->name, "members") == 0 ||
+				strcmp(e->name, "bond_mode") == 0)
 				continue;
 			if (crossed(e))
 				snprintf(value, sizeof(value),

@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The commands `copies` and `recover`, for durable queues. */
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+
+#include "cluster.h"
+#include "commands.h"
+#include "json.h"
+#include "table.h"
+
+#define RECOVER_TRIES 100
+#define RECOVER_PAUSE_NS (100 * RP_NS_PER_MS)
+
+/* One node's view of a queue. */
+struct row {
+	Ringpost__V1__DurableQueueView *view;
+	bool from_dispatcher;
+};
+
+/* For each queue, the dispatcher's view of the latest epoch comes first. */
+static int row_compare(const void *left, const void *right)
+{
+	const struct row *a = left, *b = right;
+
+	return strcmp(a->view->name, b->view->name) ?: (int)b->view->epoch - (int)a->view->epoch ?: b->from_dispatcher - a->from_dispatcher;
+}
+
+static void print_rows(Ringpost__V1__DurableQueueView **views, size_t count)
+{
+	static const char *const heads[] = {"QUEUE", "DURABILITY", "STATE", "MESSAGES", "SIZE",
+		"NODE", "COPY", "LAG", "LAG TIME", NULL};
+	struct table t;
+
+	table_init(&t, heads, 0x198);
+	for (size_t i = 0; i < count; i++) {
+		const Ringpost__V1__DurableQueueView *v = views[i];
+
+		for (size_t k = 0; k == 0 || k < v->n_copies; k++) {
+			char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
+
+			if (k == 0) {
+				snprintf(cells[0], TABLE_CELL_SIZE, "%s", v->name);
+				snprintf(cells[1], TABLE_CELL_SIZE, "%s %u/%u", v->durability,
+					v->min_copies, v->copies_wanted);
+				snprintf(cells[2], TABLE_CELL_SIZE, "%s", v->state);
+				snprintf(cells[3], TABLE_CELL_SIZE, "%" PRIu64, v->messages);
+				text_bytes(cells[4], v->bytes);
+			}
+			if (k == v->n_copies)
+				break;
+			text_node(cells[5], v->copies[k]->node);
+			snprintf(cells[6], TABLE_CELL_SIZE, "%s", v->copies[k]->state);
+			text_bytes(cells[7], v->copies[k]->lag_bytes);
+			text_ns(cells[8], v->copies[k]->lag_ns);
+		}
+	}
+	table_print(&t);
+}
+
+static int print_merged(Ringpost__V1__CopiesReply **replies, size_t count, const struct options *o)
+{
+	Ringpost__V1__CopiesReply merged = *replies[0];
+	struct row *rows;
+	size_t total = 0;
+	int rc = 0;
+
+	for (size_t i = 0; i < count; i++)
+		total += replies[i] ? replies[i]->n_queues : 0;
+	rows = calloc(total + 1, sizeof(*rows));
+	merged.queues = calloc(total + 1, sizeof(merged.queues[0]));
+	RP_ASSERT(rows && merged.queues);
+	total = merged.n_queues = 0;
+	for (size_t i = 0; i < count; i++) {
+		for (size_t k = 0; replies[i] && k < replies[i]->n_queues; k++)
+			rows[total++] = (struct row){replies[i]->queues[k],
+				replies[i]->queues[k]->dispatcher == replies[i]->node};
+	}
+	qsort(rows, total, sizeof(*rows), row_compare);
+	for (size_t i = 0; i < total; i++) {
+		if (i == 0 || strcmp(rows[i].view->name, rows[i - 1].view->name) != 0)
+			merged.queues[merged.n_queues++] = rows[i].view;
+	}
+	if (o->json)
+		rc = json_print_response("ringpost.copies", &merged.base) != 0;
+	else
+		print_rows(merged.queues, merged.n_queues);
+	if (merged.more)
+		fprintf(stderr, "ringpostctl: the list is incomplete; give a longer prefix\n");
+	free(merged.queues);
+	free(rows);
+	return rc;
+}
+
+int copies(struct client *c, const struct options *o)
+{
+	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
+	Ringpost__V1__CopiesReply **replies = NULL;
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
+
+	q.queue = o->argc > 0 ? o->argv[0] : "";
+	if (rc == 0) {
+		replies = calloc(cluster.count, sizeof(replies[0]));
+		RP_ASSERT(replies != NULL);
+		for (size_t i = 0; i < cluster.count; i++)
+			replies[i] = cluster_call(&cluster, &cluster.members[i], "Copies", &q.base);
+		rc = cluster_failed(&cluster) || print_merged(replies, cluster.count, o);
+	}
+	if (rc == 0)
+		cluster_warn(&cluster);
+	for (size_t i = 0; replies && i < cluster.count; i++)
+		ringpost__v1__copies_reply__free_unpacked(replies[i], NULL);
+	free(replies);
+	cluster_close(&cluster);
+	return rc;
+}
+
+/* The node only proposes the change, so the command repeats the call until the queue is back. */
+int recover(struct client *c, const struct options *o)
+{
+	Ringpost__V1__RecoverRequest q = RINGPOST__V1__RECOVER_REQUEST__INIT;
+	struct response r = {0};
+	bool proposed = false;
+
+	if (!o->accept_loss)
+		return bad_usage(
+			"a recovery can lose confirmed messages and repeat acked ones; confirm with --accept-loss");
+	if (client_connect(c) != 0)
+		return 1;
+	q.queue = o->argv[0];
+	q.accept_loss = true;
+	for (unsigned i = 0; i < RECOVER_TRIES; i++) {
+		r = (struct response){0};
+		call_silently(c, "/ringpost.v1.Admin/Recover", &q.base, &r);
+		free(r.data);
+		if (r.failed && r.code == RP_GRPC_FAILED_PRECONDITION && proposed) {
+			printf("queue %s is back\n", q.queue);
+			return 0;
+		}
+		if (r.failed && (r.code != RP_GRPC_UNAVAILABLE || c->lost))
+			break;
+		proposed |= !r.failed;
+		pause_for(c, RECOVER_PAUSE_NS, NULL);
+	}
+	fprintf(stderr, "ringpostctl: %s\n",
+		r.failed ? ESCAPED(r.text)
+			 : "the queue is still offline; check that the cluster has a Raft leader");
+	return 1;
+}

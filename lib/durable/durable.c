@@ -1,0 +1,548 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The public functions of durable queues, and the hooks of the queue engine. See durable.h. */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <queue/backlog.h>
+#include <queue/publisher.h>
+#include <queue/transfer.h>
+
+#include "durable_priv.h"
+
+#define SCRATCH_KEEP_BYTES (4u << 20)
+/* After NOTE_SOON, the other members leave the takeover to the successor for this long. */
+#define SUCCESSOR_NS RP_NS_PER_S
+
+static struct durable_queue *queue_of(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct durable_queue, link);
+}
+
+static void wake_all(struct rp_durable *d)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &d->queues)
+		queue_wake(d->qs, queue_of(n)->q);
+}
+
+/* ---- Queues ---- */
+
+/* Makes a queue durable. A memory queue of that name merges its messages into the durable one. */
+static struct durable_queue *adopt(struct rp_durable *d, struct queue *q)
+{
+	struct durable_queue *dq = memory_alloc(&d->qs->memory, sizeof(*dq));
+
+	*dq = (struct durable_queue){.d = d, .q = q, .search_ns = RP_NEVER, .surplus_ns = RP_NEVER};
+	rp_list_push_back(&d->queues, &dq->link);
+	d->queue_count++;
+	q->durable = dq;
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		ownership_release(d->qs, q);
+		if (q->roles->state)
+			transfer_give_up(d->qs, q);
+	}
+	serve_follow_record(dq);
+	return dq;
+}
+
+/* Opens a queue that exists already, and to which the limit on queues therefore does not apply. */
+static struct durable_queue *open_by_name(struct rp_durable *d, struct rp_span name)
+{
+	uint32_t queues_max = d->qs->config.queues_max;
+	struct queue *q;
+
+	d->qs->config.queues_max = UINT32_MAX;
+	q = directory_open(d->qs, name, rp_queue_hash(name.data, name.length));
+	d->qs->config.queues_max = queues_max;
+	return q->durable ?: adopt(d, q);
+}
+
+static void queue_free(struct durable_queue *dq)
+{
+	struct rp_durable *d = dq->d;
+
+	dq->q->durable = NULL;
+	dq->q->roles->memory_version = 0;
+	d->queue_count--;
+	rp_list_remove(&dq->link);
+	buffer_free(&d->io_memory, &dq->handover);
+	buffer_free(&d->io_memory, &dq->answers);
+	memory_free(&d->qs->memory, dq, sizeof(*dq));
+}
+
+/* Deletes the copy of a queue that has ended, and starts or stops to lead as the record says. */
+static void follow_record(struct durable_queue *dq)
+{
+	const struct rp_durable_record *r = &dq->record;
+	struct copy *copy = dq->copy;
+
+	if (dq->leader && (r->claim != dq->leader->claim || r->epoch != dq->leader->epoch ||
+				  copy->incarnation != dq->leader->incarnation))
+		leader_stop(dq, 0);
+	if (!dq->d->ready || dq->leader)
+		return;
+	/* Only an empty queue loses its record, unless the record was in another cluster. */
+	if (copy && copy->by_uid.key != r->uid &&
+		(!copy->foreign || copy->spaces[SPACE_MESSAGES].live == 0))
+		copy_delete(copy);
+	if (!dq->claim || r->claim != dq->claim || r->dispatcher != self_of(dq))
+		return;
+	if (r->count == 0 && !dq->copy && !dq->d->disk.failed)
+		copy_create(dq);
+	if (r->count == 0 ? dq->copy && dq->copy->incarnation && dq->copy->by_uid.key == r->uid
+			  : record_has_own_copy(dq))
+		leader_start(dq);
+	dq->claim = 0;
+}
+
+/* Records in the queue's record what this node's clients need, so that the dispatcher obeys. */
+static void declare(struct durable_queue *dq)
+{
+	struct rp_queue_storage *asked = &dq->q->roles->asked;
+	struct rp_durable_record next = dq->record;
+
+	if (publisher_pending(dq->q) == 0)
+		*asked = (struct rp_queue_storage){0};
+	next.asked = *asked;
+	if (asked->durability && next.version &&
+		memcmp(asked, &dq->record.asked, sizeof(*asked)) != 0 &&
+		has_come(dq, dq->propose_ns))
+		record_propose(dq, &next);
+}
+
+static void step(struct queue *q)
+{
+	struct durable_queue *dq = q->durable;
+
+	follow_record(dq);
+	if (dq->leader) {
+		leader_step(dq);
+		election_restart(dq);
+	} else if (dq->session) {
+		follower_step(dq);
+		election_restart(dq);
+	}
+	declare(dq);
+	if (dq->copy && !dq->copy->on_disk)
+		copy_compact(dq->copy);
+	/* A proposal to create the record may still succeed, but then any node can take over. */
+	if (!dq->record.version && !dq->copy &&
+		(publisher_pending(q) == 0 || !record_wanted(dq).durability))
+		queue_free(dq);
+	else if (dq->d->ready && !dq->leader && !dq->session)
+		election_step(dq);
+}
+
+/* ---- The engine's hooks ---- */
+
+static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
+	enum rp_qstatus *refusal)
+{
+	const struct rp_queue_storage asked = q->roles->asked;
+	struct rp_durable *d = qs->durable;
+	struct durable_queue *dq = q->durable;
+
+	if (!dq && !asked.durability && !queue_policy(qs, q)->storage.durability) {
+		q->roles->memory_version = qs->policy_version;
+		return ROUTE_MEMORY;
+	}
+	if (!dq && need < CLAIM_IF_SERVING)
+		return d->ready ? ROUTE_MEMORY : ROUTE_UNAVAILABLE;
+	if (!dq && d->queue_count >= d->settings.queues_max) {
+		*refusal = RP_Q_DURABLE_LIMIT;
+		return ROUTE_UNAVAILABLE;
+	}
+	if (!dq)
+		dq = adopt(d, q);
+	if (dq->refusal != RP_Q_OK) {
+		*refusal = dq->refusal;
+		return ROUTE_UNAVAILABLE;
+	}
+	*node = dq->record.dispatcher;
+	return dq->record.version && dq->record.storage.durability >= asked.durability ? ROUTE_FOUND
+										       : ROUTE_WAIT;
+}
+
+static enum redirect_reason redirect_reason(const struct queue *q)
+{
+	const struct durable_queue *dq = q->durable;
+	const struct leader *l = dq->leader;
+
+	return l && l->blocked_ns != RP_NEVER && now_of(dq) - l->blocked_ns >= dead_after_of(dq)
+		       ? REDIRECT_FEW_COPIES
+		       : REDIRECT_BUSY;
+}
+
+static void on_close(struct durable_queue *dq, uint64_t node, const struct note *note)
+{
+	if (node != dq->record.dispatcher || note->uid != dq->record.uid ||
+		note->epoch != dq->record.epoch || (note->session && note->session != dq->session))
+		return;
+	dq->session = 0;
+	election_restart(dq);
+	if (note->flags & NOTE_SOON)
+		dq->claim_after_ns = now_of(dq) + SUCCESSOR_NS;
+}
+
+static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	enum note_type type = *(const uint8_t *)f->fixed;
+	struct durable_queue *dq = q ? q->durable : NULL;
+	struct rp_span rest = f->rest;
+	const struct note *note = span_take(&rest, sizeof(*note));
+
+	if (!note || type >= NOTE_TYPE_COUNT || (type == NOTE_OPEN && !note->session))
+		return false;
+	if (q && queue_isolated(qs, q, f->node))
+		return true;
+	if (!dq && (type == NOTE_OPEN || type == NOTE_PROBE)) {
+		const struct note answer = {
+			.uid = note->uid, .session = note->session, .flags = NOTE_SOON};
+		uint8_t *out =
+			frame_send_raw(qs, f->node, rp_queue_hash(f->name.data, f->name.length),
+				FRAME_DURABLE, 0, f->name, 1 + sizeof(answer));
+
+		out[0] = type == NOTE_OPEN ? NOTE_REFUSE : NOTE_STATUS;
+		memcpy(out + 1, &answer, sizeof(answer));
+	}
+	if (!dq)
+		return true;
+	if (type == NOTE_CONTENTS || type == NOTE_STORED || type == NOTE_REFUSE)
+		return leader_on_note(dq, f->node, type, note, rest);
+	if (type == NOTE_OPEN || type == NOTE_CHANGES || type == NOTE_HANDOVER)
+		return follower_on_note(dq, f->node, type, note, rest);
+	if (type == NOTE_CLOSE)
+		on_close(dq, f->node, note);
+	else
+		election_on_note(dq, f->node, type, note);
+	return true;
+}
+
+static void on_reset(struct queue *q, uint64_t node)
+{
+	struct durable_queue *dq = q->durable;
+
+	if (dq->leader) {
+		leader_on_reset(dq, node);
+	} else if (node == dq->record.dispatcher && (dq->session || dq->confirmed)) {
+		dq->session = 0;
+		election_restart(dq);
+	}
+}
+
+static bool is_movable(const struct queue *q)
+{
+	const struct durable_queue *dq = q->durable;
+
+	return dq->leader && dq->leader->service != SERVICE_STOPPED && leader_successor(dq);
+}
+
+static const struct journal_ops journal_ops = {
+	.route = route,
+	.redirect_reason = redirect_reason,
+	.step = step,
+	.on_frame = on_frame,
+	.on_reset = on_reset,
+	.is_movable = is_movable,
+	.send = serve_send,
+	.admit = serve_admit,
+	.append = serve_append,
+	.settle = serve_settle,
+	.mark = serve_mark,
+	.purge = serve_purge,
+	.key_add = serve_key_add,
+	.key_drop = serve_key_drop,
+};
+
+/* ---- The module's life ---- */
+
+struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durable_config *config,
+	const struct rp_durable_ops *ops, void *ctx)
+{
+	struct rp_durable *d = calloc(1, sizeof(*d));
+
+	RP_ASSERT(d != NULL);
+	*d = (struct rp_durable){.qs = qs, .config = *config, .ops = ops, .ctx = ctx};
+	d->io_memory.budget = &d->io_budget;
+	d->scan = (struct log_scan){.memory = &d->io_memory, .owner = config->owner};
+	d->disk.free_bytes = UINT64_MAX;
+	rp_list_init(&d->queues);
+	rp_list_init(&d->copies);
+	rp_list_init(&d->disk.files);
+	rp_list_init(&d->disk.dirty);
+	rp_list_init(&d->disk.syncing);
+	rp_list_init(&d->disk.readers);
+	rp_list_init(&d->disk.unwritten);
+	qs->journal = &journal_ops;
+	qs->durable = d;
+	qs->policy_version++;
+	return d;
+}
+
+void rp_durable_destroy(struct rp_durable *d)
+{
+	struct buffer *buffers[] = {&d->changes, &d->items, &d->scan.files, &d->disk.filling,
+		&d->disk.writing, &d->disk.cached.bytes, &d->disk.reading.bytes};
+
+	while (!rp_list_empty(&d->queues)) {
+		struct durable_queue *dq = queue_of(d->queues.next);
+		struct leader *l = dq->leader;
+
+		/* A frozen state without held frames stops without any callback. */
+		if (l && l->service == SERVICE_SERVING)
+			dq->q->roles->state = NULL;
+		if (l) {
+			l->service = SERVICE_FROZEN;
+			l->held.length = 0;
+			serve_stop(dq);
+			leader_free(dq);
+		}
+		if (dq->copy)
+			copy_free(dq->copy);
+		queue_free(dq);
+	}
+	while (!rp_list_empty(&d->copies))
+		copy_free(rp_list_entry(d->copies.next, struct copy, link));
+	while (d->disk.file_count > 0)
+		disk_forget_file(d);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
+		buffer_free(&d->io_memory, buffers[i]);
+	rp_hmap_free(&d->copies_by_uid);
+	RP_ASSERT(d->io_memory.used_bytes == 0);
+	memory_fini(&d->io_memory);
+	d->qs->journal = NULL;
+	free(d);
+}
+
+enum rp_durable_recovery rp_durable_recover_end(struct rp_durable *d, struct rp_span head)
+{
+	enum rp_durable_recovery result = recovery_end(d, head);
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &d->copies) {
+		struct copy *copy = rp_list_entry(n, struct copy, link);
+		struct durable_queue *dq = open_by_name(d, buffer_span(&copy->name));
+
+		/* Damage can hide the deletion of an earlier queue with the same name. */
+		if (dq->copy && position_after(dq->copy->position, copy->position)) {
+			copy_delete(copy);
+			continue;
+		}
+		if (dq->copy)
+			copy_delete(dq->copy);
+		dq->copy = copy;
+		copy->queue = dq;
+	}
+	return result;
+}
+
+void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings *settings)
+{
+	if (memcmp(&d->settings, settings, sizeof(*settings)) != 0)
+		wake_all(d);
+	memcpy(&d->settings, settings, sizeof(*settings));
+}
+
+void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes)
+{
+	bool was_full = disk_is_full(d, 0);
+
+	d->disk.free_bytes = free_bytes;
+	if (was_full != disk_is_full(d, 0))
+		wake_all(d);
+}
+
+void rp_durable_set_record(
+	struct rp_durable *d, struct rp_span name, struct rp_span record, uint64_t now_ns)
+{
+	struct queue *q = directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
+	struct rp_durable_record next = {0}, old;
+	struct durable_queue *dq;
+
+	d->qs->now_ns = now_ns;
+	if (record.length > 0 && !record_is_valid(record)) {
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
+			"queue %.*s: the record of its copies is malformed; "
+			"run the same version on all nodes",
+			(int)name.length, name.data);
+		return;
+	}
+	if (record.length == 0 && (!q || !q->durable))
+		return;
+	rp_span_write((uint8_t *)&next, record);
+	dq = open_by_name(d, name);
+	old = dq->record;
+	if (next.version == old.version)
+		return;
+	dq->record = next;
+	dq->propose_ns = 0;
+	if (dq->leader)
+		dq->leader->is_proposing = false;
+	if (next.uid == old.uid && next.epoch == old.epoch)
+		return;
+	if (!next.version && old.dispatcher == self_of(dq))
+		d->qs->ops->released(d->qs->ctx, name, dq->q->epoch);
+	dq->session = dq->claim_after_ns = 0;
+	dq->surplus_ns = RP_NEVER;
+	/* A claim is for one successor of one record. */
+	if (next.claim != dq->claim || dq->handover_note.uid != next.uid) {
+		buffer_free(&d->io_memory, &dq->handover);
+		dq->handover_note.uid = 0;
+	}
+	if (next.claim != dq->claim)
+		dq->claim = 0;
+	if (dq->leader)
+		leader_stop(dq, 0);
+	election_restart(dq);
+	serve_follow_record(dq);
+	follow_record(dq);
+}
+
+void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns)
+{
+	d->qs->now_ns = d->ready_ns = now_ns;
+	d->ready = true;
+	wake_all(d);
+}
+
+uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
+{
+	struct disk *disk = &d->disk;
+
+	d->qs->now_ns = now_ns;
+	if (!disk->is_reading && !rp_list_empty(&disk->readers))
+		queue_wake(d->qs,
+			rp_list_entry(rp_list_pop_front(&disk->readers), struct copy, waiting)
+				->queue->q);
+	if (disk->file_count > 1)
+		copies_compact(d, true);
+	if (d->changes.capacity + d->items.capacity > SCRATCH_KEEP_BYTES) {
+		buffer_free(&d->io_memory, &d->changes);
+		buffer_free(&d->io_memory, &d->items);
+	}
+	return disk_flush(d);
+}
+
+void rp_durable_written(struct rp_durable *d, bool ok, uint64_t now_ns)
+{
+	struct rp_list *n;
+
+	d->qs->now_ns = now_ns;
+	if (ok) {
+		disk_written(d);
+		return;
+	}
+	d->disk.failed = true;
+	rp_list_foreach (n, &d->copies) {
+		struct copy *copy = rp_list_entry(n, struct copy, link);
+
+		if (copy->on_disk) {
+			copy->incarnation = 0;
+			d->stats.copies_damaged++;
+		}
+	}
+	wake_all(d);
+}
+
+void rp_durable_read(struct rp_durable *d, bool ok, uint64_t now_ns)
+{
+	d->qs->now_ns = now_ns;
+	disk_read(d, ok);
+	/* The compaction and the queues take turns. */
+	copies_compact(d, !d->disk.compaction_reads);
+}
+
+int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t now_ns)
+{
+	struct queue *q = directory_find(d->qs, name, rp_queue_hash(name.data, name.length));
+
+	d->qs->now_ns = now_ns;
+	if (!d->ready)
+		return -EAGAIN;
+	return q && q->durable && q->durable->record.version ? election_accept_loss(q->durable)
+							     : -ENOENT;
+}
+
+/* ---- Inspection ---- */
+
+static void describe(const struct durable_queue *dq, struct rp_durable_info *info)
+{
+	const struct rp_durable_record *r = &dq->record;
+
+	*info = (struct rp_durable_info){.name = queue_name(dq->q),
+		.state = dq->refusal == RP_Q_OFFLINE	  ? RP_DURABLE_OFFLINE
+			 : dq->refusal == RP_Q_FEW_COPIES ? RP_DURABLE_FEW_COPIES
+			 : dq->session || dq->confirmed	  ? RP_DURABLE_REMOTE
+							  : RP_DURABLE_STARTING,
+		.dispatcher = r->dispatcher,
+		.epoch = r->epoch,
+		.storage = r->storage,
+		.messages = dq->copy ? dq->copy->spaces[SPACE_MESSAGES].live : 0,
+		.bytes = dq->copy ? dq->copy->spaces[SPACE_MESSAGES].bytes : 0};
+	if (dq->leader) {
+		leader_describe(dq, info);
+		return;
+	}
+	for (unsigned i = 0; i < r->count; i++)
+		info->copies[info->copy_count++] =
+			(struct rp_durable_copy_info){.node = r->members[i].node,
+				.state = !reaches(dq, r->members[i].node)    ? "unreachable"
+					 : info->state == RP_DURABLE_OFFLINE ? "incomplete"
+									     : "member"};
+}
+
+void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
+	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx)
+{
+	struct rp_durable_info info;
+	struct rp_list *n;
+
+	d->qs->now_ns = now_ns;
+	rp_list_foreach (n, &d->queues) {
+		describe(queue_of(n), &info);
+		fn(ctx, &info);
+	}
+}
+
+void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats)
+{
+	struct rp_durable_info info;
+	struct rp_list *n;
+
+	d->qs->now_ns = now_ns;
+	*stats = d->stats;
+	stats->log_bytes = d->disk.closed_bytes + disk_last_file(&d->disk)->bytes;
+	stats->disk_full = disk_is_full(d, 0);
+	stats->disk_failed = d->disk.failed;
+	rp_list_foreach (n, &d->queues) {
+		describe(queue_of(n), &info);
+		stats->queues += queue_of(n)->record.version != 0;
+		stats->queues_degraded += info.state == RP_DURABLE_DEGRADED;
+		stats->queues_few_copies += info.state == RP_DURABLE_FEW_COPIES;
+		stats->queues_offline += info.state == RP_DURABLE_OFFLINE;
+		stats->copies += queue_of(n)->copy != NULL;
+		stats->messages += info.messages;
+		for (unsigned i = 1; i < info.copy_count; i++)
+			stats->lag_bytes += info.copies[i].lag_bytes;
+	}
+}
+
+uint64_t rp_durable_message_count(const struct rp_queues *qs)
+{
+	const struct rp_list *n;
+	uint64_t count = 0;
+
+	if (!qs->journal)
+		return 0;
+	rp_list_foreach (n, &qs->durable->queues) {
+		const struct leader *l = queue_of(n)->leader;
+
+		if (l && l->state && queue_of(n)->copy->on_disk)
+			count += backlog_depth(l->state) + l->journal.unloaded_count;
+	}
+	return count;
+}

@@ -1,0 +1,337 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates the record of a durable queue, and finds or replaces the queue's dispatcher.
+ *
+ * Any member of the record may take over, so safety needs no agreement besides the swap. The
+ * members still compare their positions first, and the latest copy takes over. That rule keeps
+ * members from competing, and protects the others from a copy whose disk has silently lost its
+ * last writes.
+ */
+
+#include <errno.h>
+
+#include "durable_priv.h"
+
+/* A dispatcher that has become unreachable gets this long to come back. */
+#define GRACE_NS (200 * RP_NS_PER_MS)
+#define PROBE_NS (100 * RP_NS_PER_MS)
+#define PROBE_SLOW_NS RP_NS_PER_S
+/* A copy that the dispatcher does not need is deleted after this time. */
+#define SURPLUS_NS (60 * RP_NS_PER_S)
+/* No copy has this incarnation; see random_id(). */
+#define INCARNATION_LOST 1
+
+void election_restart(struct durable_queue *dq)
+{
+	dq->confirmed = false;
+	dq->refusal = RP_Q_OK;
+	dq->search_ns = RP_NEVER;
+	dq->probe_ns = 0;
+	buffer_free(&dq->d->io_memory, &dq->answers);
+}
+
+static struct answer *answer_find(const struct durable_queue *dq, uint64_t node)
+{
+	for (size_t at = 0; at < dq->answers.length; at += sizeof(struct answer)) {
+		if (((struct answer *)(dq->answers.data + at))->node == node)
+			return (struct answer *)(dq->answers.data + at);
+	}
+	return NULL;
+}
+
+static struct note own_status(const struct durable_queue *dq, uint64_t uid)
+{
+	struct note note = {
+		.uid = uid, .session = dq->record.version, .flags = dq->leader ? NOTE_LEADING : 0};
+
+	if (dq->copy && dq->copy->by_uid.key == uid) {
+		note.incarnation = dq->copy->incarnation;
+		note.position = dq->copy->position;
+	}
+	if (dq->d->qs->mode != RP_QUEUES_SERVING)
+		note.flags |= NOTE_DRAINING;
+	return note;
+}
+
+void election_on_note(
+	struct durable_queue *dq, uint64_t node, enum note_type type, const struct note *note)
+{
+	const struct rp_durable_record *r = &dq->record;
+	struct answer *a = answer_find(dq, node);
+
+	if (type == NOTE_PROBE) {
+		note_send(dq, node, NOTE_STATUS, own_status(dq, note->uid), 0);
+		return;
+	}
+	/* A dispatcher that has not seen its own record yet will lead in a moment. */
+	if (dq->leader || dq->session || note->uid != r->uid ||
+		(node == r->dispatcher && note->epoch < r->epoch))
+		return;
+	if (node == r->dispatcher && note->epoch == r->epoch && (note->flags & NOTE_LEADING)) {
+		bool surplus = dq->copy && !dq->copy->foreign && note->session == r->version &&
+			       r->count >= r->storage.copies && !record_has(r, self_of(dq), 0);
+
+		election_restart(dq);
+		dq->confirmed = true;
+		dq->probe_ns = now_of(dq) + PROBE_SLOW_NS;
+		dq->surplus_ns = surplus ? RP_MIN(dq->surplus_ns, now_of(dq)) : RP_NEVER;
+		if (surplus && now_of(dq) - dq->surplus_ns >= SURPLUS_NS)
+			copy_delete(dq->copy);
+		return;
+	}
+	if (node == r->dispatcher)
+		dq->confirmed = false;
+	if (!a)
+		a = buffer_append(&dq->d->io_memory, &dq->answers, sizeof(*a));
+	*a = (struct answer){node, *note};
+}
+
+/* Returns a record in which this node is the dispatcher of the next epoch. Epoch 0 is a failure. */
+static struct rp_durable_record next_record(struct durable_queue *dq)
+{
+	struct rp_durable_record next = dq->record;
+	uint32_t epoch = RP_MAX(next.epoch, dq->q->epoch);
+
+	/* Ids start with their epoch, and must exceed the ids in a copy from another cluster. */
+	next.epoch = epoch_after(dq->d->qs, RP_MAX(epoch, dq->copy ? dq->copy->position.epoch : 0));
+	next.dispatcher = self_of(dq);
+	next.claim = dq->claim = dq->claim ?: random_id(dq->d);
+	return next;
+}
+
+static unsigned count_reachable(const struct durable_queue *dq)
+{
+	unsigned count = 0;
+
+	for (uint32_t i = 0; i < dq->d->settings.node_count; i++)
+		count += reaches(dq, dq->d->settings.nodes[i]);
+	return count;
+}
+
+static void create_record(struct durable_queue *dq)
+{
+	struct rp_durable_record next = next_record(dq);
+
+	next.uid = random_id(dq->d);
+	next.storage = record_wanted(dq);
+	next.asked = dq->q->roles->asked;
+	if (dq->copy) {
+		/* The messages of another cluster stay offline until an operator accepts them. */
+		next.uid = dq->copy->by_uid.key;
+		next.claim = 0;
+		next.storage = (struct rp_queue_storage){RP_QUEUE_DISK, 1, 1};
+		next.members[next.count++] =
+			(struct rp_durable_member){self_of(dq), INCARNATION_LOST};
+	} else if (count_reachable(dq) < next.storage.min_copies) {
+		if (has_come(dq, dq->search_ns + dead_after_of(dq)))
+			dq->refusal = RP_Q_FEW_COPIES;
+		return;
+	}
+	dq->refusal = RP_Q_OK;
+	if (next.epoch && next.storage.durability && has_come(dq, dq->propose_ns))
+		record_propose(dq, &next);
+}
+
+static void take_over(struct durable_queue *dq)
+{
+	const struct rp_durable_record *r = &dq->record;
+	struct rp_durable_record next;
+
+	if (!has_come(dq, dq->propose_ns))
+		return;
+	next = next_record(dq);
+	next.count = 0;
+	for (unsigned i = 0; i < r->count; i++) {
+		if (reaches(dq, r->members[i].node))
+			next.members[next.count++] = r->members[i];
+	}
+	if (next.count < r->storage.min_copies) {
+		next.count = r->count;
+		memcpy(next.members, r->members, sizeof(next.members));
+	}
+	if (next.epoch)
+		record_propose(dq, &next);
+}
+
+static void probe(struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	bool slow = dq->confirmed || dq->refusal != RP_Q_OK;
+
+	if (!has_come(dq, dq->probe_ns))
+		return;
+	dq->probe_ns = now_of(dq) + (slow ? PROBE_SLOW_NS : PROBE_NS);
+	queue_wake_by(dq->d->qs, dq->q, dq->probe_ns);
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		uint64_t node = settings->nodes[i];
+
+		if (node != self_of(dq) && reaches(dq, node) &&
+			(node == dq->record.dispatcher || dq->refusal == RP_Q_OFFLINE ||
+				(!dq->confirmed && record_has(&dq->record, node, 0))))
+			note_send(dq, node, NOTE_PROBE, (struct note){0}, 0);
+	}
+}
+
+/* Orders members with the same position. */
+static uint64_t rank_of(const struct durable_queue *dq, uint64_t node, uint8_t flags)
+{
+	struct rp_rand mix = {node ^ queue_hash(dq->q)};
+
+	return (uint64_t) !(flags & NOTE_DRAINING) << 63 |
+	       (uint64_t)(node == dq->record.dispatcher) << 62 | rp_rand_u64(&mix) >> 2;
+}
+
+/* What the other members have answered. */
+struct survey {
+	unsigned silent, unreachable, complete;
+	bool later, preferred; /* A complete copy has a later position, or else a higher rank. */
+};
+
+static struct survey survey_members(const struct durable_queue *dq)
+{
+	const struct note own = own_status(dq, dq->record.uid);
+	struct survey s = {0};
+
+	for (unsigned i = 0; i < dq->record.count; i++) {
+		const struct rp_durable_member m = dq->record.members[i];
+		const struct answer *a = answer_find(dq, m.node);
+
+		if (m.node == self_of(dq))
+			continue;
+		if (!reaches(dq, m.node)) {
+			s.unreachable++;
+		} else if (!a) {
+			s.silent++;
+		} else if (a->note.incarnation == m.incarnation) {
+			s.complete++;
+			s.later |= position_after(a->note.position, own.position);
+			s.preferred |= !position_after(own.position, a->note.position) &&
+				       rank_of(dq, m.node, a->note.flags) >
+					       rank_of(dq, self_of(dq), own.flags);
+		}
+	}
+	return s;
+}
+
+static bool has_waited(const struct durable_queue *dq, uint64_t for_ns)
+{
+	return has_come(dq, dq->search_ns + for_ns);
+}
+
+static bool may_take_over(const struct durable_queue *dq, const struct survey *s)
+{
+	uint64_t patience_ns = dead_after_of(dq);
+
+	if (!has_come(dq, dq->claim_after_ns) || (s->preferred && !has_waited(dq, patience_ns)))
+		return false;
+	if (!dq->copy || !dq->copy->recovered)
+		return (!s->silent || has_waited(dq, 2 * GRACE_NS)) &&
+		       (!s->later || has_waited(dq, 2 * patience_ns));
+	/* A copy from disk is compared with at least one other copy, if any turns up in time. */
+	if (s->later || (s->silent && !has_waited(dq, patience_ns)))
+		return false;
+	return s->complete > 0 || s->silent + s->unreachable == 0 ||
+	       has_come(dq, dq->d->ready_ns + 2 * patience_ns);
+}
+
+static bool dispatcher_is_gone(const struct durable_queue *dq)
+{
+	uint64_t node = dq->record.dispatcher;
+
+	if (node == self_of(dq))
+		return true;
+	if (reaches(dq, node))
+		return answer_find(dq, node) || has_waited(dq, dead_after_of(dq));
+	/* The links of a node that has just started may not be up yet. */
+	return has_waited(dq, GRACE_NS) &&
+	       ((dq->copy && !dq->copy->recovered) ||
+		       has_come(dq, dq->d->ready_ns + dead_after_of(dq)));
+}
+
+void election_step(struct durable_queue *dq)
+{
+	const struct rp_durable_record *r = &dq->record;
+	bool eligible =
+		record_has_own_copy(dq) || (r->count == 0 && !dq->d->disk.failed &&
+						   (!dq->copy || dq->copy->by_uid.key == r->uid));
+	struct survey s;
+
+	/* A queue in another zone is not offline. */
+	if (r->version && !eligible && queue_isolated(dq->d->qs, dq->q, r->dispatcher)) {
+		election_restart(dq);
+		dq->refusal = RP_Q_APART;
+		return;
+	}
+	if (dq->refusal == RP_Q_APART || (dq->confirmed && !reaches(dq, r->dispatcher)))
+		election_restart(dq);
+	if (dq->confirmed) {
+		if (dq->copy)
+			probe(dq);
+		return;
+	}
+	dq->search_ns = RP_MIN(dq->search_ns, now_of(dq));
+	if (!r->version) {
+		create_record(dq);
+		return;
+	}
+	if (eligible && dq->handover_note.uid == r->uid && dq->handover_note.epoch == r->epoch) {
+		take_over(dq);
+		return;
+	}
+	probe(dq);
+	if (!dispatcher_is_gone(dq))
+		return;
+	s = survey_members(dq);
+	if (eligible && may_take_over(dq, &s))
+		take_over(dq);
+	if (eligible || s.complete > 0 || r->count == 0) {
+		dq->refusal = RP_Q_OK;
+	} else if (dq->refusal == RP_Q_OK &&
+		   (s.silent + s.unreachable == 0 || has_waited(dq, dead_after_of(dq)))) {
+		QUEUE_LOG(dq, RP_LOG_ERROR,
+			"offline, because no reachable node has a complete copy; start "
+			"the missing nodes, or run `ringpostctl recover QUEUE --accept-loss`");
+		dq->refusal = RP_Q_OFFLINE;
+		dq->probe_ns = 0;
+		probe(dq);
+	}
+}
+
+int election_accept_loss(struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	struct answer best = {self_of(dq), own_status(dq, dq->record.uid)};
+	struct rp_durable_record next = dq->record;
+
+	if (dq->leader || dq->session || dq->confirmed)
+		return -EBUSY;
+	if (dq->refusal != RP_Q_OFFLINE)
+		return -EAGAIN;
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		const struct answer *a = answer_find(dq, settings->nodes[i]);
+
+		if (settings->nodes[i] == self_of(dq) || !reaches(dq, settings->nodes[i]))
+			continue;
+		if (!a)
+			return -EAGAIN;
+		if (a->note.incarnation &&
+			(!best.note.incarnation ||
+				position_after(a->note.position, best.note.position)))
+			best = *a;
+		next.epoch = RP_MAX(next.epoch, a->note.position.epoch);
+	}
+	/* The new epoch fences a dispatcher that is merely cut off. */
+	next.epoch = epoch_after(dq->d->qs, RP_MAX(next.epoch, best.note.position.epoch));
+	next.dispatcher = best.node;
+	next.claim = 0;
+	next.count = best.note.incarnation != 0;
+	next.members[0] = (struct rp_durable_member){best.node, best.note.incarnation};
+	if (!next.epoch)
+		return -EBUSY;
+	QUEUE_LOG(dq, RP_LOG_WARNING,
+		"an operator has accepted the loss of messages; continuing %s",
+		next.count ? "with the most recent copy" : "without messages");
+	record_propose(dq, &next);
+	return 0;
+}

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The follower's side of replication. A follower obeys only the dispatcher that its own view of the
+ * record names. That view never goes back, so a follower never returns to an earlier epoch.
+ */
+
+#include "durable_priv.h"
+
+#define FULL_RETRY_NS (100 * RP_NS_PER_MS)
+
+static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags)
+{
+	note_send(dq, node, NOTE_REFUSE, (struct note){.session = session, .flags = flags}, 0);
+}
+
+static bool is_full(const struct durable_queue *dq)
+{
+	return copy_is_full(dq->d, dq->record.storage.durability == RP_QUEUE_DISK, 0);
+}
+
+/* Lists the copy's ids as one change for each space. */
+static void list_contents(const struct copy *copy, struct buffer *out)
+{
+	struct memory *m = &copy->d->io_memory;
+
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		const struct extents *x = &copy->spaces[space];
+		struct id_range *last = NULL;
+		size_t start = out->length;
+
+		change_append(m, out, copy_header(copy, CHANGE_MARK, space), 0);
+		for (size_t i = 0; i < x->count; i++) {
+			const struct extent *e = &x->items[i];
+
+			if (!last || last->first_id + last->count != e->first_id ||
+				last->deliveries != e->deliveries ||
+				e->count > UINT32_MAX - last->count) {
+				last = buffer_append(m, out, sizeof(*last));
+				*last = (struct id_range){e->first_id, 0, e->deliveries};
+			}
+			last->count += e->count;
+		}
+		((struct change *)(out->data + start))->bytes = (uint32_t)(out->length - start);
+	}
+	changes_sign(out, 0);
+}
+
+static void on_open(struct durable_queue *dq, uint64_t node, const struct note *note)
+{
+	const struct rp_durable_record *r = &dq->record;
+	struct buffer *out = &dq->d->changes;
+
+	if (!dq->d->ready || r->uid != note->uid || r->epoch != note->epoch ||
+		r->dispatcher != node) {
+		refuse(dq, node, note->session, NOTE_SOON);
+		return;
+	}
+	dq->session = 0;
+	/* An outdated copy may be the very thing that fills this node. */
+	if (!(note->flags & NOTE_MEMBER) && is_full(dq) && dq->copy && !dq->copy->foreign)
+		copy_delete(dq->copy);
+	if (dq->copy ? dq->copy->by_uid.key != r->uid || !dq->copy->incarnation
+		     : (is_full(dq) && r->count > 0) ||
+				(dq->d->disk.failed && r->storage.durability == RP_QUEUE_DISK)) {
+		refuse(dq, node, note->session, 0);
+		return;
+	}
+	if (!dq->copy)
+		copy_create(dq);
+	dq->session = note->session;
+	dq->session_incarnation = dq->copy->incarnation;
+	dq->copy->applied = (struct progress){.session = note->session};
+	dq->reported = (struct note){0};
+	out->length = 0;
+	list_contents(dq->copy, out);
+	rp_span_write(note_send(dq, node, NOTE_CONTENTS,
+			      (struct note){.session = dq->session,
+				      .incarnation = dq->session_incarnation},
+			      out->length),
+		buffer_span(out));
+}
+
+static bool on_changes(struct durable_queue *dq, struct rp_span changes)
+{
+	struct copy *copy = dq->copy;
+	struct progress applied = copy->applied;
+
+	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
+		const struct change *c = change_check(rest);
+
+		if (!c || c->type > CHANGE_POSITION || c->uid != copy->by_uid.key ||
+			c->hash != copy->hash)
+			return false;
+		if (c->type == CHANGE_POSITION)
+			applied.sequence = ((const struct position *)c->body)->sequence;
+	}
+	applied.bytes += changes.length;
+	copy->applied = applied;
+	copy_store(copy, changes);
+	if (applied.sequence > 0)
+		copy->recovered = false;
+	if (applied.sequence > 0 && copy->foreign) {
+		copy->foreign = false;
+		copy_describe(copy);
+	}
+	return true;
+}
+
+bool follower_on_note(struct durable_queue *dq, uint64_t node, enum note_type type,
+	const struct note *note, struct rp_span rest)
+{
+	if (type == NOTE_OPEN) {
+		on_open(dq, node, note);
+		return true;
+	}
+	if (!dq->session || node != dq->record.dispatcher || note->epoch != dq->record.epoch ||
+		dq->copy->incarnation != dq->session_incarnation)
+		return true;
+	if (type == NOTE_CHANGES)
+		return note->session != dq->session || on_changes(dq, rest);
+	dq->handover_note = *note;
+	dq->handover.length = 0;
+	if (rest.length > 0)
+		rp_span_write(buffer_append(&dq->d->io_memory, &dq->handover, rest.length), rest);
+	return true;
+}
+
+void follower_step(struct durable_queue *dq)
+{
+	const struct copy *copy = dq->copy;
+	struct note note = {.session = dq->session, .flags = is_full(dq) ? NOTE_FULL : 0};
+
+	if (copy->incarnation != dq->session_incarnation ||
+		(note.flags && dq->record.count > 0 && copy->applied.sequence == 0 &&
+			!record_has_own_copy(dq))) {
+		refuse(dq, dq->record.dispatcher, dq->session, 0);
+		dq->session = 0;
+		return;
+	}
+	if (note.flags)
+		queue_wake_by(dq->d->qs, dq->q, now_of(dq) + FULL_RETRY_NS);
+	if (dq->d->qs->mode != RP_QUEUES_SERVING)
+		note.flags |= NOTE_DRAINING;
+	if (copy->stored.session == dq->session) {
+		note.bytes = copy->stored.bytes;
+		note.position.sequence = copy->stored.sequence;
+	}
+	if (note.bytes == dq->reported.bytes && note.flags == dq->reported.flags)
+		return;
+	dq->reported = note;
+	note_send(dq, dq->record.dispatcher, NOTE_STORED, note, 0);
+}

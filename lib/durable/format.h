@@ -1,0 +1,157 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The changes of a copy, which have the same bytes on the wire and in the message log, and the
+ * framing of the log's files. Integers are little-endian.
+ *
+ * A file consists of groups. A group is one write, and ends with CHANGE_COMMIT. A recovery applies
+ * only complete groups. The first group of a file seals the previous file with that file's length,
+ * and the head file does the same for the last file, so that missing data cannot pass for a torn
+ * write.
+ */
+
+#include <queue/frame.h>
+#include <queue/memory.h>
+
+/** A copy stores two kinds of items, each with its own ids. */
+enum space {
+	SPACE_MESSAGES,
+	SPACE_KEYS, /**< The deduplication window. An item's value is struct key_value. */
+	SPACE_COUNT
+};
+
+enum change_type {
+	CHANGE_ITEMS =
+		1,     /**< struct change_items, and a batch. Replaces the items with those ids. */
+	CHANGE_SETTLE, /**< struct id_range[]: removes items. */
+	CHANGE_MARK,   /**< struct id_range[]: sets delivery counts. */
+	CHANGE_POSITION, /**< struct position: the copy has all changes up to that position. */
+	/* The types below exist only in the log. */
+	CHANGE_COPY,   /**< struct change_copy, and the queue's name. */
+	CHANGE_DROP,   /**< Deletes the copy. */
+	CHANGE_SEAL,   /**< struct change_seal. */
+	CHANGE_COMMIT, /**< struct change_commit. */
+};
+
+struct RP_PACKED change {
+	uint32_t crc;	/**< The CRC32C of the rest of the change. */
+	uint32_t bytes; /**< The size of the change, including this header. */
+	uint64_t uid;	/**< The queue's rp_durable_record.uid. */
+	uint32_t hash;	/**< The hash of the queue's name. */
+	uint8_t type, space;
+	uint8_t body[0];
+};
+
+struct RP_PACKED change_items {
+	uint64_t first_id;
+	uint64_t born_ns; /**< The wall-clock time of the put. */
+	uint32_t count, deliveries;
+	uint8_t flags; /**< The union of the messages' flags. */
+};
+
+struct RP_PACKED id_range {
+	uint64_t first_id;
+	uint32_t count, deliveries;
+};
+
+/** A dispatcher numbers its batches of changes from 1 in each epoch. */
+struct RP_PACKED position {
+	uint32_t epoch;
+	uint64_t sequence;
+};
+
+struct RP_PACKED change_copy {
+	uint64_t incarnation;
+	struct position position;
+	uint8_t foreign;
+};
+
+struct RP_PACKED change_seal {
+	uint64_t file, valid_bytes; /**< The size of the file's complete groups. */
+};
+
+struct RP_PACKED change_commit {
+	uint64_t owner;		/**< Clients do not know this number, and cannot forge a group. */
+	uint64_t start, offset; /**< The positions of the group and of this change in the file. */
+	uint32_t chain;		/**< Combines the checksums of the group's other changes. */
+};
+
+struct RP_PACKED key_value {
+	uint64_t id, expires_ns;
+};
+
+/** The content of the head file. */
+struct RP_PACKED log_head {
+	uint32_t crc, format;
+	uint64_t first_file, last_file;
+	uint64_t synced_bytes; /**< At least this much of the last file has been synced. */
+};
+
+/** Returns true if position `a` is later than position `b`. */
+static inline bool position_after(struct position a, struct position b)
+{
+	return a.epoch != b.epoch ? a.epoch > b.epoch : a.sequence > b.sequence;
+}
+
+/** Returns the contents of a buffer. */
+static inline struct rp_span buffer_span(const struct buffer *b)
+{
+	return (struct rp_span){b->data, b->length};
+}
+
+/** Returns the part of a change after the header. */
+static inline struct rp_span change_body(const struct change *c)
+{
+	return (struct rp_span){c->body, c->bytes - sizeof(*c)};
+}
+
+/** Removes the first change from trusted bytes, and returns that change, or NULL at the end. */
+static inline const struct change *change_next(struct rp_span *bytes)
+{
+	return bytes->length ? span_take(bytes, ((const struct change *)bytes->data)->bytes) : NULL;
+}
+
+/** Returns the first change of untrusted bytes if the change is intact and valid, or NULL. */
+const struct change *change_check(struct rp_span bytes);
+
+/** Appends a change without a checksum. The caller fills the `body_bytes` of the result's body. */
+struct change *change_append(
+	struct memory *m, struct buffer *out, struct change header, size_t body_bytes);
+
+/** Sets the checksums of the changes in a buffer, from `offset` on. */
+void changes_sign(struct buffer *b, size_t offset);
+
+/** Appends CHANGE_SEAL. */
+void group_seal(struct memory *m, struct buffer *group, uint64_t file, uint64_t valid_bytes);
+
+/** Appends the CHANGE_COMMIT of a group that will be written at the offset `start`. */
+void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start);
+
+/** Returns a head with its format and checksum. */
+struct log_head head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes);
+
+/** What a scan has learned about one file. */
+struct scanned_file {
+	uint64_t number;
+	uint64_t valid_bytes, end; /**< The size of the complete groups, and the end of the last. */
+	uint64_t sealed_bytes;	   /**< UINT64_MAX if no later group has sealed the file. */
+};
+
+/** Checks the files of one log. Zero the struct, and set the first two fields. */
+struct log_scan {
+	struct memory *memory;
+	uint64_t owner;	     /**< The expected owner, and later that of the last group. */
+	struct buffer files; /**< An array of struct scanned_file, which the caller frees. */
+};
+
+/** Calls `fn` for each change of a queue in the complete groups of a file. Numbers must grow. */
+void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
+	void (*fn)(void *ctx, const struct change *c, uint64_t file, uint64_t offset), void *ctx);
+
+/**
+ * Compares the files with their seals and the head, and adds the missing files to `files`.
+ *
+ * @return False if synced data is missing.
+ */
+bool log_scan_end(struct log_scan *scan, struct rp_span head);

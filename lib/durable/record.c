@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The record of a durable queue, and the notes that nodes send about the queue. */
+
+#include "durable_priv.h"
+
+#define COPIES_DEFAULT 3u
+
+bool record_is_valid(struct rp_span bytes)
+{
+	const struct rp_durable_record *r = (const void *)bytes.data;
+
+	return bytes.length == sizeof(*r) && r->version && r->dispatcher &&
+	       r->epoch <= RP_EPOCH_MAX && r->count <= RP_DURABLE_COPIES_MAX &&
+	       r->storage.durability >= RP_QUEUE_REPLICATED &&
+	       r->storage.durability <= RP_QUEUE_DISK && r->storage.min_copies > 0 &&
+	       r->storage.copies <= RP_DURABLE_COPIES_MAX;
+}
+
+bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incarnation)
+{
+	for (unsigned i = 0; i < r->count; i++) {
+		if (r->members[i].node == node)
+			return !incarnation || r->members[i].incarnation == incarnation;
+	}
+	return false;
+}
+
+bool record_has_own_copy(const struct durable_queue *dq)
+{
+	const struct copy *copy = dq->copy;
+
+	return copy && copy->incarnation && copy->by_uid.key == dq->record.uid &&
+	       record_has(&dq->record, self_of(dq), copy->incarnation);
+}
+
+struct rp_queue_storage record_wanted(const struct durable_queue *dq)
+{
+	struct rp_queue_storage s = queue_policy(dq->d->qs, dq->q)->storage;
+	struct rp_queue_storage asked = dq->record.version ? dq->record.asked : dq->q->roles->asked;
+	unsigned nodes = RP_MAX(dq->d->settings.node_count, 1u), least;
+
+	if (!s.durability && !asked.durability) {
+		s = dq->record.storage;
+		s.durability = RP_QUEUE_MEMORY;
+		return s;
+	}
+	/* The default number of copies follows the size of the cluster, and a chosen one does not.
+	 */
+	if (s.durability && !s.copies)
+		s.copies = (uint8_t)RP_MIN(COPIES_DEFAULT, nodes);
+	s.durability = RP_MAX(s.durability, asked.durability);
+	least = s.durability == RP_QUEUE_REPLICATED ? 2 : 1;
+	s.copies =
+		(uint8_t)RP_MIN(RP_MAX(RP_MAX(s.copies, asked.copies), RP_MAX(least, s.min_copies)),
+			RP_DURABLE_COPIES_MAX);
+	if (!s.min_copies)
+		s.min_copies = s.copies / 2 + 1;
+	return s;
+}
+
+void record_propose(struct durable_queue *dq, struct rp_durable_record *next)
+{
+	if (next)
+		next->version = random_id(dq->d);
+	dq->propose_ns = now_of(dq) + PROPOSAL_RETRY_NS;
+	queue_wake_by(dq->d->qs, dq->q, dq->propose_ns);
+	dq->d->ops->swap(dq->d->ctx, queue_name(dq->q), dq->record.version, next);
+}
+
+void *note_send(struct durable_queue *dq, uint64_t node, enum note_type type, struct note note,
+	size_t extra)
+{
+	uint8_t *out = frame_send_raw(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
+		queue_name(dq->q), 1 + sizeof(note) + extra);
+
+	note.uid = note.uid ?: dq->record.uid;
+	note.epoch = note.epoch ?: dq->record.epoch;
+	if (dq->d->qs->mode != RP_QUEUES_SERVING)
+		note.flags |= NOTE_DRAINING;
+	out[0] = (uint8_t)type;
+	memcpy(out + 1, &note, sizeof(note));
+	return out + 1 + sizeof(note);
+}

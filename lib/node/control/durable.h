@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Connects the durable queues of the shards (lib/durable) to Raft and to the disk. The component
+ * does nothing without data_dir. See docs/internals/durable-queues.md.
+ *
+ *   durable_files.c  keeps the files of the message logs, and runs the threads that use the files
+ *   durable.c        passes records and proposals between the shards and Raft
+ *   durable_admin.c  implements Admin.Copies and Admin.Recover
+ */
+
+#include <durable/durable.h>
+#include <node/control/component.h>
+
+struct rp_metrics;
+
+/** What the other components need to know. All fields are 0 without data_dir. */
+struct control_durable {
+	struct durable_host *host;
+	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
+	uint64_t slow_ns; /**< The duration of a recent or open write that was slow, or else 0. */
+};
+
+/** Recovers the message logs. The component follows the Raft member and the Admin service. */
+extern const struct control_component control_durable_component;
+
+/** Adds the metrics of the durable queues, if the node has data_dir. */
+void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m);

@@ -1,0 +1,357 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Single scenarios of durable queues in the simulated cluster. */
+
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include <base/util/log.h>
+
+#include "world.h"
+
+#define VALUE_BYTES 1000
+
+static struct cluster *const c = &world.cluster;
+static struct rp_queue_policy policy;
+static struct rp_queue_result last;
+static unsigned put_count, received, first_received, last_received, consumer_node;
+static uint64_t last_handle;
+static bool done;
+
+static void on_done(void *ctx, const struct rp_queue_result *result)
+{
+	last = *result;
+	done = true;
+}
+
+static enum rp_qstatus await(void)
+{
+	for (unsigned i = 0; !done && i < 20000; i++)
+		cluster_run(c, MS);
+	assert_true(done);
+	done = false;
+	return last.status;
+}
+
+static enum rp_qstatus put_to(unsigned node, const char *queue)
+{
+	static const uint8_t value[VALUE_BYTES];
+	char key[16];
+
+	snprintf(key, sizeof(key), "%u", put_count + 1);
+	cluster_publish(c, node, queue,
+		&(struct rp_message){.key = text(key), .value = {value, sizeof(value)}}, on_done,
+		NULL);
+	put_count += await() == RP_Q_OK;
+	return last.status;
+}
+
+static void put_many(unsigned node, unsigned count)
+{
+	while (count-- > 0)
+		assert_int_equal(put_to(node, "q"), RP_Q_OK);
+}
+
+static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	char key[16] = "";
+
+	if (deliveries == 0)
+		return;
+	memcpy(key, m->key.data, m->key.length);
+	assert_true(received == 0 || (unsigned)atoi(key) == last_received + 1);
+	last_received = (unsigned)atoi(key);
+	first_received = received++ ? first_received : last_received;
+	cluster_ack(c, consumer_node, "q", 1, id, 1, NULL, NULL);
+}
+
+static void on_ended(uint64_t handle, enum rp_queue_end reason)
+{
+}
+
+/* Consumes the whole queue, checks the order, and returns the number of messages. */
+static unsigned consume(unsigned node)
+{
+	received = 0;
+	consumer_node = node;
+	cluster_subscribe(c, node, "q", 1, ++last_handle, 0, "");
+	cluster_run(c, 10 * SEC);
+	cluster_unsubscribe(c, node, "q", last_handle, RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, SEC);
+	return received;
+}
+
+static void prepare(unsigned nodes, enum rp_queue_durability durability)
+{
+	world_init(1, nodes);
+	policy = (struct rp_queue_policy){.match = "q*", .storage = {durability}};
+	c->policies = &policy;
+	c->policy_count = 1;
+	c->hooks = (struct cluster_hooks){on_event, on_ended};
+	put_count = 0;
+}
+
+static void start_all(void)
+{
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (!c->nodes[i].up)
+			cluster_start(c, i);
+	}
+	cluster_run(c, 8 * SEC);
+}
+
+static void crash_all(void)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		cluster_crash(c, i);
+}
+
+static void reload(unsigned node, const struct rp_queue_policy *p)
+{
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_policies(c->nodes[node].shards[i].qs, p, 1);
+}
+
+static void accept_loss(unsigned node)
+{
+	assert_int_equal(put_to(node, "q"), RP_Q_OFFLINE);
+	for (unsigned i = 0; i < 20 && rp_durable_accept_loss(world_durable(node, "q"), text("q"),
+					       c->now_ns) != -EBUSY;
+		i++)
+		cluster_run(c, SEC);
+	cluster_run(c, 8 * SEC);
+	assert_true(world_is_healthy("q"));
+}
+
+static int finish(void **state)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		cluster_totals(c, i);
+	world_fini();
+	return 0;
+}
+
+static void a_tenfold_backlog_survives_a_restart_and_its_files_go(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	c->memory_bytes = 1u << 20;
+	start_all();
+	put_many(0, 10500);
+	crash_all();
+	start_all();
+	assert_int_equal(consume(0), 10500);
+	assert_true(world_disk_bytes(0) < 3 * world.file_bytes);
+}
+
+static void drop_oldest_reaches_the_messages_on_disk(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	c->memory_bytes = 1u << 20;
+	policy.drop_oldest = true;
+	policy.depth_max = 2000;
+	start_all();
+	put_many(0, 5000);
+	cluster_run(c, SEC);
+	assert_int_equal(consume(0), 2000);
+	assert_int_equal(first_received, 3001);
+}
+
+static void a_purge_reaches_the_messages_on_disk(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	c->memory_bytes = 1u << 20;
+	start_all();
+	put_many(0, 2000);
+	cluster_clear(c, 0, "q", RP_QUEUE_PURGED, on_done, NULL);
+	assert_int_equal(await(), RP_Q_OK);
+	assert_int_equal(last.count, 2000);
+	crash_all();
+	start_all();
+	assert_int_equal(consume(0), 0);
+}
+
+static void a_full_disk_refuses_puts_and_recovers_behind_an_idle_queue(void **state)
+{
+	char idle[] = "qa";
+
+	prepare(1, RP_QUEUE_DISK);
+	world.capacity_bytes = 2u << 20;
+	start_all();
+	while (world_durable(0, idle) != world_durable(0, "q"))
+		idle[1]++;
+	assert_int_equal(put_to(0, idle), RP_Q_OK);
+	for (unsigned round = 0; round < 3; round++) {
+		unsigned before = put_count;
+
+		while (put_to(0, "q") == RP_Q_OK)
+			assert_true(put_count - before < 3000);
+		assert_int_equal(last.status, RP_Q_DISK_FULL);
+		assert_true(put_count - before > 1000);
+		assert_int_equal(consume(0), put_count - before);
+	}
+	crash_all();
+	start_all();
+	assert_int_equal(world_info(0, idle).messages, 1);
+}
+
+static void damage_to_the_only_copy_needs_an_operator(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 20);
+	cluster_run(c, SEC);
+	crash_all();
+	world_zero_tails(0, 100);
+	start_all();
+	crash_all();
+	start_all();
+	accept_loss(0);
+	assert_int_equal(consume(0), 19);
+}
+
+static void a_zeroed_tail_on_the_dispatcher_loses_nothing(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 20);
+	crash_all();
+	world_zero_tails(0, 1500);
+	start_all();
+	assert_int_equal(consume(0), 20);
+}
+
+static void a_replicated_queue_is_offline_after_all_nodes_crash(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 5);
+	crash_all();
+	start_all();
+	accept_loss(1);
+	put_many(2, 1);
+	assert_int_equal(consume(0), 1);
+}
+
+static void a_queue_stops_below_min_copies_and_resumes(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_crash(c, 1);
+	cluster_crash(c, 2);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(put_to(0, "q"), RP_Q_FEW_COPIES);
+	start_all();
+	put_many(0, 5);
+	assert_int_equal(consume(1), 10);
+}
+
+static void a_complete_set_works_without_a_quorum(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 1);
+	cluster_run(c, 3 * SEC);
+	world.no_quorum = true;
+	put_many(1, 5);
+	assert_int_equal(consume(2), 6);
+}
+
+static void a_queue_is_recreated_while_a_copy_is_offline(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_crash(c, 2);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(consume(0), 5);
+	cluster_run(c, 110 * SEC);
+	assert_int_equal(world_record("q")->version, 0);
+	put_many(1, 2);
+	start_all();
+	assert_true(world_is_healthy("q"));
+	assert_int_equal(world_info(2, "q").messages, 2);
+	cluster_crash(c, 1);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(consume(2), 2);
+}
+
+static void nodes_with_different_policies_use_one_queue(void **state)
+{
+	static const struct rp_queue_policy disk = {.match = "q", .storage = {RP_QUEUE_DISK}};
+
+	prepare(3, RP_QUEUE_MEMORY);
+	start_all();
+	put_many(0, 3);
+	reload(1, &disk);
+	put_many(1, 1);
+	cluster_run(c, 3 * SEC);
+	put_many(2, 1);
+	crash_all();
+	start_all();
+	assert_int_equal(world_info(0, "q").messages, 5);
+	/* After the restart no node asks for a durable queue, so the queue ends when it is empty.
+	 */
+	cluster_clear(c, (unsigned)(world_record("q")->dispatcher - node_id(0)), "q",
+		RP_QUEUE_PURGED, on_done, NULL);
+	assert_int_equal(await(), RP_Q_OK);
+	cluster_run(c, 5 * SEC);
+	put_many(0, 1);
+	assert_int_equal(world_record("q")->version, 0);
+}
+
+static void the_number_of_durable_queues_is_limited(void **state)
+{
+	unsigned accepted = 0;
+
+	prepare(1, RP_QUEUE_DISK);
+	world.queues_max = 1;
+	start_all();
+	for (char name[] = "qa"; name[1] <= 'z'; name[1]++) {
+		accepted += put_to(0, name) == RP_Q_OK;
+		assert_true(last.status == RP_Q_OK || last.status == RP_Q_DURABLE_LIMIT);
+	}
+	assert_in_range(accepted, 1, CLUSTER_SHARDS);
+}
+
+static void a_log_from_another_cluster_is_kept_for_the_operator(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 7);
+	crash_all();
+	memset(world.records, 0, sizeof(world.records));
+	world.owners[0] += 2;
+	start_all();
+	accept_loss(0);
+	assert_int_equal(consume(0), 7);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_teardown(name, finish)
+	const struct CMUnitTest tests[] = {
+		TEST(a_tenfold_backlog_survives_a_restart_and_its_files_go),
+		TEST(drop_oldest_reaches_the_messages_on_disk),
+		TEST(a_purge_reaches_the_messages_on_disk),
+		TEST(a_full_disk_refuses_puts_and_recovers_behind_an_idle_queue),
+		TEST(damage_to_the_only_copy_needs_an_operator),
+		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
+		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),
+		TEST(a_queue_stops_below_min_copies_and_resumes),
+		TEST(a_complete_set_works_without_a_quorum),
+		TEST(a_queue_is_recreated_while_a_copy_is_offline),
+		TEST(nodes_with_different_policies_use_one_queue),
+		TEST(the_number_of_durable_queues_is_limited),
+		TEST(a_log_from_another_cluster_is_kept_for_the_operator),
+	};
+
+	rp_log_set_level(RP_LOG_CRIT);
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
