@@ -30,7 +30,9 @@ size_t rp_letter_head_read(struct rp_span value, char queue[RP_NAME_BYTES_MAX + 
 	end = memchr(value.data, '\n', RP_MIN(value.length, RP_LETTER_HEAD_BYTES_MAX));
 	if (!end)
 		return 0;
-	head = json_loadb((const char *)value.data, (size_t)(end - value.data), 0, NULL);
+	/* The message key in the head may contain zero bytes. */
+	head = json_loadb(
+		(const char *)value.data, (size_t)(end - value.data), JSON_ALLOW_NUL, NULL);
 	letter = json_object_get(head, "dead_letter");
 	name = json_object_get(letter, "queue");
 	/* "raw" marks a name that was not UTF-8. The head does not hold its original bytes. */

@@ -16,6 +16,9 @@
 
 /* A queue below this size may use the node's reserve of memory. */
 #define SMALL_QUEUE_BYTES 65536
+/* A queue that is being consumed may use the reserve while it has this share of the budget at most.
+ */
+#define RESERVE_SHARE 64
 /* A session may keep results of this size even on a node whose memory is overdrawn. */
 #define SESSION_KEEP_BYTES 65536
 #define CLEAR_BUDGET 4096
@@ -78,6 +81,14 @@ static bool has_waiting_consumer(const struct state *s)
 	return s->consumers.active > 0 && backlog_ready(s) == 0;
 }
 
+/* Returns true if unacked messages or unread outputs have not piled up in the queue. */
+static bool keeps_up(const struct state *s)
+{
+	return s->backlog.log.bytes - s->backlog.leaving_bytes <=
+	       __atomic_load_n(&s->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) /
+		       RESERVE_SHARE;
+}
+
 /* Checks the queue's limits and the node's memory, and makes room if the policy allows that. */
 static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bool use_reserve)
 {
@@ -95,12 +106,15 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 		needed = 0;
 		use_reserve = true;
 	}
-	use_reserve |= b->log.bytes + bytes <= SMALL_QUEUE_BYTES || has_waiting_consumer(s);
+	use_reserve |= b->log.bytes + bytes <= SMALL_QUEUE_BYTES ||
+		       (has_waiting_consumer(s) && keeps_up(s));
 	for (;;) {
 		enum rp_qstatus status = RP_Q_OK;
+		/* A dead-letter queue that stays full must eventually stop the producers. */
+		uint32_t ending = RP_MIN(b->entries[ENTRY_ENDING], (uint32_t)ENDING_MAX);
 		uint64_t freed;
 
-		if (depth + backlog_depth(s) - b->entries[ENTRY_ENDING] > depth_max)
+		if (depth + backlog_depth(s) - ending > depth_max)
 			status = RP_Q_QUEUE_DEPTH;
 		else if (b->log.bytes - b->leaving_bytes + size > bytes_max)
 			status = RP_Q_QUEUE_BYTES;
@@ -231,8 +245,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
 	/* The worker's backpressure, and not the queue's limits, bounds the outputs of a job. */
 	else if (plain == 0)
-		status = memory_fits(&s->qs->memory, body.length, true) ? RP_Q_OK
-									: RP_Q_QUEUE_BUFFERS;
+		status = memory_fits(&s->qs->memory, body.length, keeps_up(s)) ? RP_Q_OK
+									       : RP_Q_QUEUE_BUFFERS;
 	else if (s->policy->fail_fast && !letter && rp_list_empty(&s->consumers.all))
 		status = RP_Q_NO_CONSUMER;
 	else
@@ -432,6 +446,24 @@ static uint32_t ack_range(struct state *s, const struct consumer *c, struct rp_q
 	return missing;
 }
 
+/* Returns true if the messages of several acks are too large to be returned in one result. */
+static bool is_too_large_to_return(
+	struct state *s, const struct rp_queue_range *ranges, size_t range_count)
+{
+	uint64_t bytes = 0, count = 0;
+	struct log_ref r;
+
+	for (size_t i = 0; i < range_count; i++) {
+		for (uint32_t k = 0; k < ranges[i].count; k++) {
+			if (!find_live(s, ranges[i].first_id + k, &r))
+				continue;
+			bytes += log_bytes(&r, 1).length;
+			count++;
+		}
+	}
+	return count > 1 && bytes > s->qs->config.limits.value_bytes_max;
+}
+
 static enum rp_qstatus ack(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
@@ -464,6 +496,8 @@ static enum rp_qstatus ack(
 			done += found ? assigned_stretch(&r, ranges[i].count - done) : 1;
 		}
 	}
+	if ((a->flags & RP_QUEUE_WANT_MESSAGE) && is_too_large_to_return(s, ranges, range_count))
+		return RP_Q_TOO_LARGE;
 	report = (missing > 0 && !(a->flags & RP_QUEUE_ACK_EACH)) ||
 		 (a->flags & RP_QUEUE_WANT_MESSAGE);
 	for (size_t i = 0; i < range_count; i++)

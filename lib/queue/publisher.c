@@ -9,6 +9,8 @@
 #define IDLE_NS RP_NS_PER_S
 #define BACKOFF_NS_MIN (100 * RP_NS_PER_US)
 #define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
+/* A command whose result has messages is sent only behind fewer unanswered commands than this. */
+#define READ_WINDOW 4
 
 struct command {
 	struct rp_list link;
@@ -303,13 +305,29 @@ static void retarget(struct rp_queues *qs, struct queue *q, uint64_t node)
 	}
 }
 
+/* The result of such a command can be far larger than the command, so credit does not bound it. */
+static bool returns_messages(const struct command *c)
+{
+	return c->type == RP_QUEUE_GET ||
+	       (c->type == RP_QUEUE_ACK && c->body_bytes >= sizeof(struct rp_queue_ack) &&
+		       (((const struct rp_queue_ack *)c->body)->flags & RP_QUEUE_WANT_MESSAGE));
+}
+
+static bool may_send(struct rp_queues *qs, struct queue *q)
+{
+	const struct publisher *p = q->roles->publisher;
+
+	return p->unsent != &p->commands &&
+	       (p->sent < READ_WINDOW || !returns_messages(command_of(p->unsent))) &&
+	       !queue_congested(qs, q, p->node);
+}
+
 static void send_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	struct rp_span name = p->remote_id ? (struct rp_span){0} : queue_name(q);
 
-	for (; p->unsent != &p->commands && !queue_congested(qs, q, p->node);
-		p->unsent = p->unsent->next, p->sent++) {
+	for (; may_send(qs, q); p->unsent = p->unsent->next, p->sent++) {
 		struct command *c = command_of(p->unsent);
 		struct frame_command *out = frame_send_raw(qs, p->node, queue_hash(q), c->type,
 			p->remote_id, name, sizeof(*out) + c->body_bytes);

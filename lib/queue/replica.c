@@ -274,9 +274,10 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	struct entry *e;
 	struct log_ref r;
 
-	if (!span_take(&rest, rejectors.length) || in->state >= ENTRY_STATE_COUNT ||
-		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->delay_ns > DURATION_NS_MAX ||
-		!log_find(&s->backlog.log, in->id, &r) || message_run(&r))
+	if (!span_take(&rest, rejectors.length) || rest.length > RP_QUEUE_REASON_BYTES_MAX ||
+		in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
+		in->delay_ns > DURATION_NS_MAX || !log_find(&s->backlog.log, in->id, &r) ||
+		message_run(&r))
 		return false;
 	e = backlog_entry(s, &r);
 	e->deliveries = in->deliveries;

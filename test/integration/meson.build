@@ -48,6 +48,9 @@ foreach scenario : ['delivery', 'fairness', 'capacity', 'million']
 		args: [files('queue_behaviour.py'), meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: ['integration', scenario == 'million' ? 'long' : 'core'], timeout: 300)
 endforeach
+test('integration/queue_abuse', find_program('/usr/bin/python3', 'python3'),
+	args: [files('queue_abuse.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
+	suite: 'integration', timeout: 300)
 foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '30'],
 	'faults_long': ['faults', '30'], 'drains_long': ['drains', '50']}
 	test('integration/queue_history/' + name, find_program('/usr/bin/python3', 'python3'),

@@ -96,6 +96,26 @@ static void a_transfer_beyond_its_offer_is_refused(void **state)
 	assert_true(budget.used_bytes < LIMIT_BYTES);
 }
 
+static void a_transferred_reason_beyond_the_limit_is_refused(void **state)
+{
+	const struct RP_PACKED {
+		struct frame_records head;
+		struct frame_record record;
+		struct rp_message_header message;
+		uint8_t key;
+	} append = {.head.count = 1, .record.id = 1, .message.key_bytes = 1};
+	const struct RP_PACKED {
+		struct frame_entry head;
+		uint8_t reason[RP_QUEUE_REASON_BYTES_MAX + 1];
+	} entry = {.head.id = 1};
+	const struct frame_offer offer = {.bytes = 100, .epoch = 1};
+
+	assert_int_equal(receive(FRAME_OFFER, &offer, sizeof(offer)), FRAME_ACCEPT);
+	assert_int_equal(receive(FRAME_APPEND, &append, sizeof(append)), 0);
+	assert_int_equal(receive(FRAME_ENTRY, &entry, sizeof(entry) - 1), 0);
+	assert_int_equal(receive(FRAME_ENTRY, &entry, sizeof(entry)), FRAME_REFUSE);
+}
+
 static void a_session_that_confirms_no_result_is_ended(void **state)
 {
 	const struct rp_queue_request pin = {.type = RP_QUEUE_PIN,
@@ -118,6 +138,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(
 			a_transfer_beyond_its_offer_is_refused, start, stop),
+		cmocka_unit_test_setup_teardown(
+			a_transferred_reason_beyond_the_limit_is_refused, start, stop),
 		cmocka_unit_test_setup_teardown(
 			a_session_that_confirms_no_result_is_ended, start, stop),
 	};
