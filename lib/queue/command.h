@@ -166,7 +166,7 @@ struct RP_PACKED rp_queue_stat {
 };
 
 struct RP_PACKED rp_queue_purge {
-	uint64_t first_id, end_id; /**< The range of ids, which excludes `end_id`. */
+	uint64_t first_id, end_id; /**< Excludes `end_id`. 0 empties the deduplication window. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

@@ -33,6 +33,7 @@ static bool add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t i
 	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
 	*(d->newest ? &d->newest->next : &d->oldest) = k;
 	d->newest = k;
+	d->bytes += sizeof(*k) + key.length;
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
 	return true;
@@ -49,6 +50,7 @@ static void drop_oldest(struct state *s)
 	struct dedup_key *k = d->oldest;
 
 	d->oldest = k->next;
+	d->bytes -= sizeof(*k) + k->length;
 	if (s->journal)
 		s->qs->journal->key_drop(s, k);
 	if (d->copied == k)
@@ -59,7 +61,15 @@ static void drop_oldest(struct state *s)
 
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
-	if (add(s, key, for_ns, id) && id && s->dedup.by_key.count > RP_QUEUE_ONCE_COUNT_MAX)
+	/* Names outlive their messages, and the queue's own limits do not count them. */
+	uint64_t bytes_max =
+		__atomic_load_n(&s->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) / 8;
+	struct dedup *d = &s->dedup;
+
+	if (!add(s, key, for_ns, id))
+		return;
+	while (id && d->oldest != d->newest &&
+		(d->by_key.count > RP_QUEUE_ONCE_COUNT_MAX || d->bytes > bytes_max))
 		drop_oldest(s);
 }
 

@@ -13,7 +13,8 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key);
 
 /**
  * Remembers a key as dedup_add() does, together with the id of the key's message. If `id` is not 0,
- * a window with RP_QUEUE_ONCE_COUNT_MAX keys forgets the oldest key.
+ * the window forgets its oldest keys beyond RP_QUEUE_ONCE_COUNT_MAX keys, or beyond an eighth of
+ * the memory budget.
  */
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 

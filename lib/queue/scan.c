@@ -5,6 +5,7 @@
 #include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/dedup.h>
 #include <queue/journal.h>
 #include <queue/scan.h>
 
@@ -74,6 +75,8 @@ enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_re
 
 	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
+	if (in->end_id == 0)
+		dedup_expire(s, RP_NEVER);
 	left = (struct rp_queue_purge){in->first_id, RP_MIN(in->end_id, s->queue->next_id)};
 	if (state_has_unloaded(s, left.end_id) && body.length > 0)
 		return RP_Q_QUEUE_BUFFERS;

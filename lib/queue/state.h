@@ -97,6 +97,7 @@ struct dedup {
 	struct rp_hmap by_key;
 	struct dedup_key *oldest, *newest;
 	struct dedup_key *copied; /**< The last key sent to a follower, or NULL. */
+	uint64_t bytes;		  /**< The memory of the keys. */
 };
 
 /* ---- consumer.c ---- */

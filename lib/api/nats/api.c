@@ -55,6 +55,7 @@ struct nats_call {
 	/* The work that remains before the response is complete. */
 	struct rp_nats_write write;
 	bool purges;
+	bool forgets; /* The queue forgets its message ids after the purge. */
 	struct rp_queue_purge range;
 	uint64_t purged;
 	/* The parts of the response that need a count of messages, each as [queue, filter, part].
@@ -402,7 +403,7 @@ static bool stream_delete(struct nats_call *call)
 	delete_consumers(call);
 	change_add(call, call->stream, NULL);
 	json_object_clear(call->request);
-	call->purges = true;
+	call->purges = call->forgets = true;
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
 }
@@ -693,6 +694,11 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 		call->purges = result->data.length == sizeof(call->range);
 		if (call->purges)
 			memcpy(&call->range, result->data.data, sizeof(call->range));
+		if (!call->purges && call->forgets) {
+			call->range = (struct rp_queue_purge){0};
+			call->purges = true;
+			call->forgets = false;
+		}
 		if (json_object_get(call->response, "purged"))
 			set_number(call->response, "purged", call->purged);
 	} else {

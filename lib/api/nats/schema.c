@@ -9,6 +9,8 @@
 #define ERROR_CONSUMER 500, 10012
 
 #define FILTERS_MAX 16
+/* Every shard keeps each definition as parsed JSON, where an entry takes far more than its text. */
+#define METADATA_ENTRIES_MAX 32
 #define WINDOW_NS_DEFAULT (120 * RP_NS_PER_S)
 /* The queue engine takes durations in 32 bits of milliseconds. */
 #define DURATION_NS_MAX (UINT32_MAX * RP_NS_PER_MS)
@@ -151,6 +153,10 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 		if (json_typeof(value) != o->type || !has_only_strings(value))
 			return nats_fail(
 				error, ERROR_JSON, "invalid JSON: %s has the wrong type", name);
+		if (json_object_size(value) > METADATA_ENTRIES_MAX)
+			return nats_fail(error, 500, err_code,
+				"ringpost: %s has more than %d entries; remove some", name,
+				METADATA_ENTRIES_MAX);
 		if (o->copied)
 			json_object_set(config, name, value);
 	}

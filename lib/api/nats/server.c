@@ -137,10 +137,15 @@ static void lane_step(struct rp_nats *nats, struct nats_lane *lane)
 	}
 }
 
-/* Closes the connection that has the most memory while all connections together have too much. */
+/*
+ * Closes the connection that has the most memory while all connections together have too much. The
+ * anonymous connections count as one, so that strangers cannot push out a client that has logged
+ * in.
+ */
 static void enforce_memory(struct rp_nats *nats)
 {
 	struct rp_nats_conn *victim = NULL;
+	uint64_t anonymous_bytes = 0;
 	struct rp_list *n;
 
 	if (nats->memory_bytes <= nats->settings.memory_bytes ||
@@ -149,6 +154,12 @@ static void enforce_memory(struct rp_nats *nats)
 	rp_list_foreach (n, &nats->conns) {
 		if (!victim || conn_of(n)->memory_bytes > victim->memory_bytes)
 			victim = conn_of(n);
+		if (!rp_list_empty(&conn_of(n)->anonymous))
+			anonymous_bytes += conn_of(n)->memory_bytes;
+	}
+	if (victim && anonymous_bytes > victim->memory_bytes) {
+		nats_session_displace(nats);
+		return;
 	}
 	/* A closed connection returns its memory when its commands have their results. */
 	if (!victim || victim->state == CONN_CLOSED) {

@@ -233,8 +233,7 @@ void nats_session_connect(struct rp_nats_conn *conn, struct rp_span text)
 	json_decref(options);
 }
 
-/* Closes the oldest anonymous connection of the address that has the most. */
-static void displace(struct rp_nats *nats)
+void nats_session_displace(struct rp_nats *nats)
 {
 	struct rp_nats_conn *victim = NULL;
 	struct rp_list *n;
@@ -258,7 +257,7 @@ void nats_session_start(struct rp_nats_conn *conn)
 	uint64_t random[2] = {rp_rand_u64(&nats->rand), rp_rand_u64(&nats->rand)};
 
 	if (nats->anonymous_count == RP_NATS_ANONYMOUS_MAX)
-		displace(nats);
+		nats_session_displace(nats);
 	rp_list_push_back(&nats->anonymous, &conn->anonymous);
 	nats->anonymous_count++;
 	nats->anonymous_by_source[conn->source]++;

@@ -8,6 +8,9 @@
 /** Sets up the session of a new connection and greets the client. May close another connection. */
 void nats_session_start(struct rp_nats_conn *conn);
 
+/** Closes the oldest anonymous connection of the address that has the most. One must exist. */
+void nats_session_displace(struct rp_nats *nats);
+
 /** Executes CONNECT, whose argument is `options`. */
 void nats_session_connect(struct rp_nats_conn *conn, struct rp_span options);
 

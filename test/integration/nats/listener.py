@@ -22,7 +22,7 @@ import time
 import urllib.request
 import uuid
 
-from nats_wire import API, MS, THREE_SHARDS, WAIT_S, Client, Closed, connect, exchange, frame, hello, make_cluster
+from nats_wire import API, MS, THREE_SHARDS, WAIT_S, Client, Closed, connect, exchange, frame, header_block, hello, make_cluster
 from cluster import Cluster, need, skip, wait_until
 
 BINARIES, SCENARIO = sys.argv[1:3]
@@ -156,6 +156,7 @@ def refusals():
         c.add_queue("s")
         for config, text in (({"retention": "limits"}, "work-queue"), ({"mirror": {"name": "s"}}, "mirror"),
                              ({"max_age": 1}, "ttl_ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
+                             ({"metadata": {str(i): "" for i in range(33)}}, "32 entries"),
                              ({"subjects": "a"}, "wrong type"), ({"republish": {"dest": "x"}}, "republish")):
             refused(c.add_stream("t", **config), text)
         for config, text in (({"deliver_subject": "x"}, "push"), ({"durable_name": ""}, "ephemeral"),
@@ -182,6 +183,26 @@ def refusals():
             sock.shutdown(socket.SHUT_WR)
             assert re.search(rb'(\+OK\r\n){3}MSG _r 1 \d+\r\n\{"stream":"s"', rest_of(sock))
         assert c.depth("s") == 1
+
+
+def ids():
+    """The message ids of an empty stream leave memory for other queues, and end with their stream."""
+    with one_node(limits=f"{{queue_memory_bytes: {8 * MIB}}}") as (node, c):
+        c.add_stream("s", duplicate_window=86400000 * MS)
+        sid = c.inbox()
+        for first in range(0, 32000, 1000):
+            c.send(b"".join(frame("s.k", "", f"_INBOX.{sid}", header_block({"Nats-Msg-Id": f"{i:0254}"}))
+                            for i in range(first, first + 1000)))
+            for _ in range(1000):
+                assert b"error" not in (reply := c.take(sid).data), reply
+            c.must(f"{API}STREAM.PURGE.s")
+        c.add_queue("other")
+        exchange(c, c, "other", [100000] * 10)
+        last = {"Nats-Msg-Id": f"{31999:0254}"}
+        assert c.must("s.k", "x", last).get("duplicate")
+        c.must(f"{API}STREAM.DELETE.s")
+        c.add_stream("s")
+        assert not c.must("s.k", "x", last).get("duplicate") and c.depth("s") == 1
 
 
 def with_auth(cluster):
@@ -274,7 +295,7 @@ def permissions():
 def tls():
     """TLS is mandatory, a client certificate names a user, and new connections get a replaced certificate."""
     need("openssl")
-    cluster = with_auth(make_cluster(BINARIES, options="tls: true"))
+    cluster = with_auth(make_cluster(BINARIES, options=f"tls: true, memory_bytes: {48 * MIB}"))
 
     def path(name):
         return os.path.join(cluster.dir, name)
@@ -307,6 +328,19 @@ def tls():
         login_error(node.nats, **as_user("root"))
         login_error(node.nats, tls=context(), **as_user("root"))
         assert "Authorization Violation" in login_error(node.nats, tls=context("nobody"))
+
+        # The TLS sessions of strangers exceed nats.memory_bytes, and only strangers are closed for that.
+        for client in (c, *others):
+            client.send(b"PUB s.k 100000\r\n" + bytes(50000))
+        with contextlib.ExitStack() as stack:
+            silent = [stack.enter_context(dial(node, "127.0.0.5")) for _ in range(600)]
+            for sock in silent:
+                sock.recv(1)
+            rest_of(silent[0])
+        for client in (c, *others):
+            client.send(bytes(50000) + b"\r\n")
+            client.must(f"{API}STREAM.PURGE.s")
+
         certify("node", "second")
         wait_until("the new certificate is in use", WAIT_S, lambda: "second" in str(
             Client(node.nats, tls=context("root")).sock.getpeercert()["subject"]))
