@@ -75,6 +75,11 @@ bool disk_is_full(const struct rp_durable *d, uint64_t bytes)
 	       d->settings.reserve_bytes + unwritten * d->qs->config.shards + bytes;
 }
 
+uint64_t disk_stuck_at(const struct rp_durable *d)
+{
+	return d->disk.is_writing ? d->disk.write_ns + d->qs->config.dead_after_ns : RP_NEVER;
+}
+
 static void take_group(struct rp_durable *d)
 {
 	struct disk *disk = &d->disk;

@@ -355,6 +355,9 @@ uint32_t disk_append(struct rp_durable *d, const struct change *c);
 /** Returns true if the disk cannot take `bytes` of new messages. */
 bool disk_is_full(const struct rp_durable *d, uint64_t bytes);
 
+/** Returns the time at which the open write counts as stuck, or RP_NEVER if no write is open. */
+uint64_t disk_stuck_at(const struct rp_durable *d);
+
 /** Starts the next write if possible. Returns the time at which the head is due, or RP_NEVER. */
 uint64_t disk_flush(struct rp_durable *d);
 

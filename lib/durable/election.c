@@ -49,7 +49,8 @@ static struct note own_status(const struct durable_queue *dq, uint64_t uid)
 		note.incarnation = dq->copy->incarnation;
 		note.position = dq->copy->position;
 	}
-	if (dq->d->qs->mode != RP_QUEUES_SERVING)
+	/* A node whose disk is stuck leaves the takeover to others, as a draining node does. */
+	if (dq->d->qs->mode != RP_QUEUES_SERVING || now_of(dq) >= disk_stuck_at(dq->d))
 		note.flags |= NOTE_DRAINING;
 	return note;
 }

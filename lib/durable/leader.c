@@ -27,6 +27,9 @@
 /* Beyond this amount, a member causes puts to be refused, and another follower is dropped. */
 #define LAG_BYTES_MAX (64u << 20)
 
+/* A dispatcher that cannot commit gives up before its held frames exceed this size. */
+#define HELD_BYTES_MAX (512u << 20)
+
 #define foreach_backup(b, l) \
 	for (struct backup *b = (l)->backups; b < (l)->backups + (l)->backup_count; b++)
 
@@ -621,6 +624,16 @@ static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 		       has_come(dq, l->used_ns + dq->d->qs->config.limits.idle_ns));
 }
 
+/* A stuck disk stops all commits, so another member takes over if there is one. */
+static bool should_resign(struct durable_queue *dq)
+{
+	const struct leader *l = dq->leader;
+
+	return l->held.length - l->held_first > HELD_BYTES_MAX ||
+	       (own_sequence(dq) < l->sequence && leader_successor(dq) &&
+		       has_come(dq, disk_stuck_at(dq->d)));
+}
+
 static void fill_and_load(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
@@ -654,7 +667,7 @@ void leader_step(struct durable_queue *dq)
 	assess(dq, wanted);
 	serve_release(dq);
 	fill_and_load(dq);
-	if (dq->copy->incarnation != l->incarnation) {
+	if (dq->copy->incarnation != l->incarnation || should_resign(dq)) {
 		leader_stop(dq, 0);
 	} else if (is_stalled(dq)) {
 		if (l->service == SERVICE_SERVING)

@@ -57,7 +57,7 @@ def rate(args, nodes, options, nats_config):
             port = stack.enter_context(systems.nats_server(args.nats_server, nodes, nats_config))[0]
         report = results.json_of([args.workqueue, '--system=jetstream', '--seconds', args.seconds, *options,
                                   f'--producer=127.0.0.1:{port}', f'--consumer=127.0.0.1:{port}'])
-        if nats_config is None and not sum(n.stats('ringpost_durable_')['durable_takeovers_total'] for n in c.nodes):
+        if nats_config is None and 'dispatcher' not in c.nodes[0].ctl('copies'):
             raise common.Failed('the stream did not become a durable queue')
         return {'rate': report['rate']}
 

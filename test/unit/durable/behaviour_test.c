@@ -252,6 +252,18 @@ static void a_queue_stops_below_min_copies_and_resumes(void **state)
 	assert_int_equal(consume(1), 10);
 }
 
+static void a_dispatcher_with_a_stuck_disk_is_replaced(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	world.disk_latency_ns[0] = 1000000 * SEC;
+	assert_int_equal(put_to(1, "q"), RP_Q_UNREACHABLE);
+	put_count++;
+	put_many(1, 5);
+	assert_int_equal(consume(2), 11);
+}
+
 static void a_complete_set_works_without_a_quorum(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -345,6 +357,7 @@ int main(void)
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
 		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),
 		TEST(a_queue_stops_below_min_copies_and_resumes),
+		TEST(a_dispatcher_with_a_stuck_disk_is_replaced),
 		TEST(a_complete_set_works_without_a_quorum),
 		TEST(a_queue_is_recreated_while_a_copy_is_offline),
 		TEST(nodes_with_different_policies_use_one_queue),

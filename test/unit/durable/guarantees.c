@@ -246,12 +246,15 @@ static void damage(void)
 	}
 	if (kind == 2)
 		world_flip_bit(bad_node);
-	if (kind == 3)
+	if (kind == 3) {
 		world_wipe(bad_node);
+		world_set_removed(bad_node, random_below(2));
+	}
 	if (kind == 4)
 		world_zero_tails(bad_node, 1 + random_below(8192));
-	cluster_run(c, random_below(3 * SEC));
+	cluster_run(c, random_below(5 * SEC));
 	crash(bad_node);
+	world_set_removed(bad_node, false);
 }
 
 static void disturb(unsigned *crashes)
@@ -278,7 +281,7 @@ static void disturb(unsigned *crashes)
 		c->nodes[node].frozen = c->nodes[node].up;
 		break;
 	case 5:
-		world.disk_latency_ns[node] = 2 * SEC;
+		world.disk_latency_ns[node] = (random_below(2) ? 1 : 10) * SEC;
 		break;
 	case 6:
 		world.no_quorum = true;

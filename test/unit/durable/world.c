@@ -262,11 +262,30 @@ static uint64_t learn(struct world_disk *disk, uint64_t now_ns)
 
 /* ---- Shards ---- */
 
+static void configure(struct world_disk *disk)
+{
+	struct rp_durable_settings settings = {world.queues_max, world.capacity_bytes / 4};
+
+	for (unsigned i = 0; i < world.cluster.node_count; i++) {
+		if (!world.removed[i])
+			settings.nodes[settings.node_count++] = node_id(i);
+	}
+	rp_durable_configure(disk->durable, &settings);
+}
+
+void world_set_removed(unsigned node, bool removed)
+{
+	world.removed[node] = removed;
+	for (unsigned i = 0; i < CLUSTER_NODES_MAX * CLUSTER_SHARDS; i++) {
+		if (world.disks[i / CLUSTER_SHARDS][i % CLUSTER_SHARDS].durable)
+			configure(&world.disks[i / CLUSTER_SHARDS][i % CLUSTER_SHARDS]);
+	}
+}
+
 static void on_started(struct shard *s)
 {
 	static const struct rp_durable_ops ops = {on_swap, on_write, on_read};
-	struct rp_durable_settings settings = {
-		world.queues_max, world.capacity_bytes / 4, world.cluster.node_count};
+
 	struct world_disk *disk = disk_of(s);
 
 	disk->shard = s;
@@ -283,9 +302,7 @@ static void on_started(struct shard *s)
 	}
 	disk->recovery = rp_durable_recover_end(
 		disk->durable, (struct rp_span){disk->files[0].data, disk->files[0].length});
-	for (unsigned i = 0; i < settings.node_count; i++)
-		settings.nodes[i] = node_id(i);
-	rp_durable_configure(disk->durable, &settings);
+	configure(disk);
 	s->due_ns = 0;
 }
 

@@ -41,6 +41,7 @@ struct world {
 	uint64_t capacity_bytes, disk_latency_ns[CLUSTER_NODES_MAX];
 	uint32_t file_bytes, queues_max;
 	bool no_quorum;
+	bool removed[CLUSTER_NODES_MAX];
 	struct world_record {
 		char name[32];
 		struct rp_durable_record record;
@@ -54,6 +55,9 @@ void world_init(uint64_t seed, unsigned node_count);
 
 /** Crashes all nodes, and frees the disks. */
 void world_fini(void);
+
+/** Removes a node from the membership or adds the node again, and tells the running nodes. */
+void world_set_removed(unsigned node, bool removed);
 
 /** Empties the disks of a node that is down. */
 void world_wipe(unsigned node);
