@@ -20,7 +20,8 @@ test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
 foreach name, args : {'backlog': [], 'full_disk': [], 'damaged': [], 'offline': [], 'handover': [], 'nats': [], 'kills': ['4']}
 	test('integration/durable/' + name, find_program('durable.py'), args: [meson.project_build_root() / 'app', name, args],
-		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+		depends: [ringpostd, ringpostctl], timeout: 300,
+		suite: name in ['damaged', 'offline', 'nats'] ? ['integration', 'long'] : 'integration')
 endforeach
 test('integration/durable/kills/full', find_program('durable.py'), args: [meson.project_build_root() / 'app', 'kills', '1000'],
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 14400)
