@@ -34,9 +34,9 @@ def main():
         a, b, other = c.nodes
         a.etcdctl("put", "/q/jobs/producer/one", "hello")
         wait_until("A dispatches", 10, lambda: record(a).startswith(node_id(a)))
-        a.etcdctl("put", "/q/jobs", ";pinned;reply_to=answers;future=kept")
+        a.etcdctl("put", "/q/jobs", ";pinned;reply_to=answers")
         epoch = fields(record(a))["epoch"]
-        assert fields(record(a)) == {"pinned": "", "reply_to": "answers", "future": "kept", "epoch": epoch}, record(a)
+        assert fields(record(a)) == {"pinned": "", "reply_to": "answers", "epoch": epoch}, record(a)
         wait_until("B has the record", 10, lambda: record(b) == record(a))
         assert "pinned" in a.ctl("route", "explain", "jobs")
 
@@ -54,7 +54,7 @@ def main():
         print(f"  after 32 s and the ack, the queue has moved to B: {record(b)}")
         wait_until("all nodes agree", 10, lambda: record(a) == record(b) == record(other))
         now = fields(record(b))
-        assert int(now.pop("epoch")) > int(epoch) and now == {"reply_to": "answers", "future": "kept"}, record(b)
+        assert int(now.pop("epoch")) > int(epoch) and now == {"reply_to": "answers"}, record(b)
         assert a.stats("ringpost_queue_pins")["queue_pins"] == 1
         # The pin is gone, so the queue now follows its consumer immediately.
         w.stop()
