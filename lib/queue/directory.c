@@ -18,6 +18,7 @@ void directory_init(struct rp_queues *qs)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
+	rp_slab_init(&qs->slab);
 	rp_wheel_init(&qs->wheel, qs->now_ns);
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->memory.budget = qs->config.budget;
@@ -38,6 +39,7 @@ void directory_fini(struct rp_queues *qs)
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
 		buffer_free(&qs->memory, buffers[i]);
 	free(qs->traces);
+	rp_slab_destroy(&qs->slab);
 	RP_ASSERT(qs->memory.used_bytes == 0);
 	memory_fini(&qs->memory);
 }
@@ -66,10 +68,10 @@ struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, ui
 
 static struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
-	struct queue *q = calloc(1, sizeof(*q) + name.length);
+	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
 	uint32_t slot = (uint32_t)(qs->slots.length / sizeof(q));
 
-	RP_ASSERT(q != NULL);
+	*q = (struct queue){0};
 	if (qs->free_slots.length > 0) {
 		qs->free_slots.length -= sizeof(slot);
 		memcpy(&slot, qs->free_slots.data + qs->free_slots.length, sizeof(slot));
@@ -155,7 +157,7 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	memcpy(buffer_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
 	rp_list_remove(&q->link);
 	rp_hmap_remove(&qs->by_name, &q->by_name);
-	free(q);
+	rp_slab_free(q);
 }
 
 void directory_trim(struct rp_queues *qs)

@@ -15,6 +15,7 @@
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/rand.h>
+#include <base/util/slab.h>
 #include <base/util/wheel.h>
 #include <queue/frame.h>
 #include <queue/memory.h>
@@ -122,6 +123,7 @@ struct rp_queues {
 	const struct journal_ops *journal; /**< NULL on a node without durable queues. */
 	struct rp_durable *durable;
 
+	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
 	struct rp_hmap by_name;
 	struct buffer slots;	   /**< An array of struct queue *, indexed by slot. */
 	struct buffer free_slots;  /**< A stack of uint32_t. */

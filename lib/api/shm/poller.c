@@ -46,8 +46,10 @@ static void session_close(struct shm_session *s, enum rp_queue_close how)
 		if (s->consumers[i])
 			shm_consumer_close(s->consumers[i], how);
 	}
-	for (unsigned i = 0; i < s->queues_end; i++)
-		free(s->queues[i]);
+	for (unsigned i = 0; i < s->queues_end; i++) {
+		if (s->queues[i])
+			rp_slab_free(s->queues[i]);
+	}
 	/* The client's copy of the doorbell would keep the doorbell in the epoll set. */
 	epoll_ctl(s->poller->epoll, EPOLL_CTL_DEL, s->doorbell, NULL);
 	rp_rights_unref(s->rights);
@@ -276,6 +278,7 @@ struct shm_poller *shm_poller_create(struct rp_mailbox *mailbox, struct rp_mailb
 	p->mailbox = mailbox;
 	p->control = control;
 	p->owner_ops = owner_ops;
+	rp_slab_init(&p->slab);
 	rp_list_init(&p->sessions);
 	rp_list_init(&p->unflushed);
 	rp_list_init(&p->reporting);
@@ -299,6 +302,7 @@ void shm_poller_destroy(struct shm_poller *p)
 	shm_operations_free_spares(p);
 	rp_hmap_free(&p->consumers);
 	rp_hmap_free(&p->operations);
+	rp_slab_destroy(&p->slab);
 	close(p->epoll);
 	free(p->scratch);
 	free(p);

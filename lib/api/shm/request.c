@@ -51,8 +51,9 @@ static int on_name_queue(struct shm_session *s, const struct shm_request *r, str
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX ||
 		r->target >= shm_queue_numbers(name.length))
 		return -EPROTO;
-	q = realloc(s->queues[r->target], sizeof(*q) + name.length);
-	RP_ASSERT(q != NULL);
+	if (s->queues[r->target])
+		rp_slab_free(s->queues[r->target]);
+	q = rp_slab_alloc(&s->poller->slab, sizeof(*q) + name.length);
 	*q = (struct shm_queue){.hash = rp_queue_hash(name.data, name.length),
 		.rights_serial = s->rights_serial - 1,
 		.name_bytes = (uint8_t)name.length};

@@ -18,6 +18,7 @@
 #include <api/shm/shm.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/slab.h>
 #include <client/client.h>
 #include <client/layout.h>
 
@@ -50,6 +51,7 @@ struct shm_poller {
 	uint64_t now_ns;
 	uint64_t serial; /**< The last token or handle. */
 	bool draining;
+	struct rp_slab slab; /**< Holds each struct shm_queue. */
 
 	struct rp_list
 		sessions; /**< The sessions that are not closed, in the order of their turns. */

@@ -99,7 +99,7 @@ static struct rp_kv_key *tree_find_or_add(struct rp_kv *kv, struct kv_tree *t, s
 		left = c < 0;
 		n = left ? n->left : n->right;
 	}
-	k = kv_slab_alloc(kv, sizeof(*k) + key.length);
+	k = rp_slab_alloc(&kv->slab, sizeof(*k) + key.length);
 	memset(k, 0, sizeof(*k));
 	k->references = 1;
 	k->length = (uint32_t)key.length;
@@ -231,8 +231,8 @@ void kv_key_unref(struct rp_kv_key *k)
 	if (--k->references > 0)
 		return;
 	if (k->versions != &k->one)
-		kv_slab_free(k->versions);
-	kv_slab_free(k);
+		rp_slab_free(k->versions);
+	rp_slab_free(k);
 }
 
 void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
@@ -249,7 +249,7 @@ void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
 
 struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value)
 {
-	struct rp_kv_version *v = kv_slab_alloc(kv, sizeof(*v) + value.length);
+	struct rp_kv_version *v = rp_slab_alloc(&kv->slab, sizeof(*v) + value.length);
 
 	memset(v, 0, sizeof(*v));
 	v->references = 1;
@@ -273,7 +273,7 @@ void rp_kv_version_unref(struct rp_kv_version *v)
 	if (--v->references > 0)
 		return;
 	kv_key_unref(v->key);
-	kv_slab_free(v);
+	rp_slab_free(v);
 }
 
 struct rp_span rp_kv_version_key(const struct rp_kv_version *v)
@@ -308,11 +308,11 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 	if (k->version_count == k->version_size) {
 		uint32_t size = k->version_size * 2;
 		struct rp_kv_version **versions =
-			kv_slab_alloc(kv, size * sizeof(struct rp_kv_version *));
+			rp_slab_alloc(&kv->slab, size * sizeof(struct rp_kv_version *));
 
 		memcpy(versions, k->versions, k->version_count * sizeof(*versions));
 		if (k->versions != &k->one)
-			kv_slab_free(k->versions);
+			rp_slab_free(k->versions);
 		k->versions = versions;
 		k->version_size = size;
 	}
@@ -352,7 +352,7 @@ void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t
 	/* Free the array when the inline slot is enough again. */
 	if (k->version_count <= 1 && k->versions != &k->one) {
 		k->one = k->version_count > 0 ? k->versions[0] : NULL;
-		kv_slab_free(k->versions);
+		rp_slab_free(k->versions);
 		k->versions = &k->one;
 		k->version_size = 1;
 	}

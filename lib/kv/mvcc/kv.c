@@ -46,7 +46,7 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	kv->log.compacted = config->initial_revision > 1 ? config->initial_revision : -1;
 	kv->log.trimmed = kv->log.compacted;
 	kv->short_log = kv->log;
-	kv_slab_init(kv);
+	rp_slab_init(&kv->slab);
 	kv_index_init(kv);
 	rp_list_init(&kv->hooks);
 	kv_watch_init(kv);
@@ -83,7 +83,7 @@ void rp_kv_destroy(struct rp_kv *kv)
 		return;
 	kv_watch_destroy(kv);
 	kv_clear(kv);
-	kv_slab_destroy(kv);
+	rp_slab_destroy(&kv->slab);
 	free(kv->log.ring);
 	free(kv->short_log.ring);
 	free(kv->events);

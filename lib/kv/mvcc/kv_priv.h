@@ -23,6 +23,7 @@
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/slab.h>
 #include <kv/mvcc/kv.h>
 #include <kv/mvcc/lease.h>
 #include <kv/mvcc/watch.h>
@@ -44,8 +45,6 @@
 #define KV_COMPARED_BASE (512ull << 20)
 #define KV_COMPARED_FREE 256
 #define KV_MALLOC_OVERHEAD 16
-/** The number of size classes of the slab allocator, in steps of 8 bytes. */
-#define KV_SLAB_CLASSES 64
 
 /** A key in the index. A deleted key stays while it has versions or a tombstone. */
 struct rp_kv_key {
@@ -175,7 +174,7 @@ struct rp_kv {
 	struct rp_kv_event *outgoing; /**< scratch array for the events of a callback */
 	uint32_t outgoing_size;
 
-	struct rp_list slabs[KV_SLAB_CLASSES]; /**< the allocator's blocks, by size class */
+	struct rp_slab slab; /**< holds the keys, versions and commits */
 	struct rp_kv_stats stats;
 };
 
@@ -189,24 +188,6 @@ void *kv_alloc(size_t bytes);
  * @param item The size of an item in bytes.
  */
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
-
-/** Initializes the store's slab allocator, with no blocks. */
-void kv_slab_init(struct rp_kv *kv);
-
-/** Detaches the remaining blocks from the store. kv_slab_free() can still free their items. */
-void kv_slab_destroy(struct rp_kv *kv);
-
-/**
- * Allocates uninitialized memory that is aligned to 8 bytes. The caller releases the memory with
- * kv_slab_free(). Never returns NULL.
- */
-void *kv_slab_alloc(struct rp_kv *kv, size_t bytes);
-
-/**
- * Frees memory from kv_slab_alloc(), even after the store has been destroyed. `item` must not be
- * NULL.
- */
-void kv_slab_free(void *item);
 
 /** Compares two byte strings in key order, and returns a result as memcmp() does. */
 static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size_t bn)

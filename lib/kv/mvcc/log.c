@@ -76,7 +76,7 @@ void kv_log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count)
 
 	if (count == 0)
 		return;
-	c = kv_slab_alloc(kv, sizeof(*c) + count * sizeof(c->versions[0]));
+	c = rp_slab_alloc(&kv->slab, sizeof(*c) + count * sizeof(c->versions[0]));
 	*c = (struct kv_commit){.revision = kv->write_revision};
 	for (uint32_t i = 0; i < kv->event_count; i++) {
 		struct rp_kv_version *v = (struct rp_kv_version *)kv->events[i].kv;
@@ -100,7 +100,7 @@ void kv_log_pop(struct rp_kv *kv, struct kv_log *log)
 	kv->stats.bytes -= commit_cost(c);
 	for (uint32_t i = 0; i < c->count; i++)
 		rp_kv_version_unref(c->versions[i]);
-	kv_slab_free(c);
+	rp_slab_free(c);
 	/* Shrink the buffer, so that a burst of writes does not hold memory forever. */
 	if (log->size > 1024 && log->count < log->size / 8)
 		log_resize(log, log->size / 4);

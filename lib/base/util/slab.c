@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The slab allocator. See slab.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <base/util/slab.h>
+
+#define BLOCK_BYTES (32u << 10)
+
+/* AddressSanitizer can check only objects that come directly from malloc(). */
+#ifdef __SANITIZE_ADDRESS__
+#define USES_BLOCKS false
+#else
+#define USES_BLOCKS true
+#endif
+
+/* A block of equally sized items. The block is freed with its last item. */
+struct block {
+	struct rp_list link;
+	/** the size class's list, with full blocks last; NULL after rp_slab_destroy() */
+	struct rp_list *class;
+	union head *free;
+	uint32_t used, capacity;
+	uint8_t items[];
+};
+
+/* The header in front of each item. */
+union head {
+	struct block *block; /**< while allocated; NULL if the item came from malloc() */
+	union head *next;    /**< while on the block's free list */
+};
+
+static void *allocate(size_t bytes)
+{
+	void *p = malloc(bytes);
+
+	RP_ASSERT(p != NULL);
+	return p;
+}
+
+static struct block *block_with_space(struct rp_list *class, size_t item_size)
+{
+	struct block *b =
+		rp_list_empty(class) ? NULL : rp_list_entry(class->next, struct block, link);
+
+	if (b && b->used < b->capacity)
+		return b;
+	b = allocate(BLOCK_BYTES);
+	*b = (struct block){
+		.class = class, .capacity = (uint32_t)((BLOCK_BYTES - sizeof(*b)) / item_size)};
+	rp_list_push_front(class, &b->link);
+	return b;
+}
+
+void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
+{
+	size_t words = (bytes + sizeof(union head) - 1) / sizeof(union head);
+	size_t item_size = (1 + words) * sizeof(union head);
+	struct block *b;
+	union head *h;
+
+	if (!USES_BLOCKS || words >= RP_SLAB_CLASSES) {
+		h = allocate(sizeof(*h) + bytes);
+		h->block = NULL;
+		return h + 1;
+	}
+	b = block_with_space(&slab->classes[words], item_size);
+	h = b->free;
+	if (h)
+		b->free = h->next;
+	else /* The free list is empty, so the first `used` items are all allocated. */
+		h = (union head *)(b->items + b->used * item_size);
+	if (++b->used == b->capacity) {
+		rp_list_unlink(&b->link);
+		rp_list_push_back(b->class, &b->link);
+	}
+	h->block = b;
+	return h + 1;
+}
+
+void rp_slab_free(void *item)
+{
+	union head *h = (union head *)item - 1;
+	struct block *b = h->block;
+
+	if (!b) {
+		free(h);
+		return;
+	}
+	h->next = b->free;
+	b->free = h;
+	if (--b->used == 0) {
+		rp_list_unlink(&b->link);
+		free(b);
+	} else if (b->used == b->capacity - 1 && b->class) {
+		rp_list_unlink(&b->link);
+		rp_list_push_front(b->class, &b->link);
+	}
+}
+
+void rp_slab_init(struct rp_slab *slab)
+{
+	for (unsigned i = 0; i < RP_SLAB_CLASSES; i++)
+		rp_list_init(&slab->classes[i]);
+}
+
+void rp_slab_destroy(struct rp_slab *slab)
+{
+	struct rp_list *n;
+
+	for (unsigned i = 0; i < RP_SLAB_CLASSES; i++)
+		while ((n = rp_list_pop_front(&slab->classes[i])))
+			rp_list_entry(n, struct block, link)->class = NULL;
+}
