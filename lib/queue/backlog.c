@@ -320,7 +320,8 @@ static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcom
 		       outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_CANCELLED);
 }
 
-void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+RP_NOINLINE void backlog_discard(
+	struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
 {
 	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
 
@@ -356,7 +357,7 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
 	return true;
 }
 
-uint64_t backlog_drop_oldest(struct state *s)
+RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 {
 	struct backlog *b = &s->backlog;
 	struct log_ref r;

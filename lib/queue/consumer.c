@@ -350,7 +350,7 @@ static void send_revoke(const struct run *run)
 }
 
 /* Sends the unacked part of the next run again. */
-static void resend_run(struct consumer *c)
+static RP_COLD void resend_run(struct consumer *c)
 {
 	struct run *run = c->resend;
 	uint64_t skip = c->resend_event > run->first_event ? c->resend_event - run->first_event : 0;
@@ -422,7 +422,7 @@ static bool has_filters(const struct consumer *c)
 	       c->settings.filter.length > 0;
 }
 
-static bool passes_filters(const struct consumer *c, const struct rp_message *m)
+static RP_NOINLINE bool passes_filters(const struct consumer *c, const struct rp_message *m)
 {
 	return consumer_matches_key(c, m->key) &&
 	       (c->settings.filter.length == 0 ||
@@ -431,7 +431,7 @@ static bool passes_filters(const struct consumer *c, const struct rp_message *m)
 		       (m->flags & RP_MESSAGE_OUTPUT));
 }
 
-bool consumer_matches(const struct consumer *c, const struct entry *e)
+RP_NOINLINE bool consumer_matches(const struct consumer *c, const struct entry *e)
 {
 	struct rp_message m;
 	struct rp_meta meta;
@@ -831,17 +831,19 @@ static void times_add(struct rp_queue_times *t, unsigned bucket, uint32_t count,
  */
 static void record_waits(struct state *s, const struct log_slot *first, uint32_t count)
 {
-	uint64_t oldest_ns = s->qs->now_ns - first->born_ns;
-	uint64_t newest_ns = s->qs->now_ns - (first - (count - 1))->born_ns;
-	unsigned bucket = times_bucket(oldest_ns);
+	for (uint32_t n; count > 0; count -= n, first -= n) {
+		uint64_t oldest_ns = s->qs->now_ns - first->born_ns, newest_ns, mean_ns;
+		unsigned bucket = times_bucket(oldest_ns);
 
-	if (oldest_ns != newest_ns && bucket != times_bucket(newest_ns)) {
-		record_waits(s, first, count / 2);
-		record_waits(s, first - count / 2, count - count / 2);
-		return;
+		for (n = count;; n /= 2) {
+			newest_ns = s->qs->now_ns - (first - (n - 1))->born_ns;
+			if (oldest_ns == newest_ns || bucket == times_bucket(newest_ns))
+				break;
+		}
+		mean_ns = (oldest_ns + newest_ns) / 2;
+		times_add(&s->qs->wait, bucket, n, mean_ns, oldest_ns);
+		times_add(&s->queue->roles->wait, bucket, n, mean_ns, oldest_ns);
 	}
-	times_add(&s->qs->wait, bucket, count, (oldest_ns + newest_ns) / 2, oldest_ns);
-	times_add(&s->queue->roles->wait, bucket, count, (oldest_ns + newest_ns) / 2, oldest_ns);
 }
 
 /* Counts the delivery of `count` messages from `r` on. `deliveries` is 1 for a first delivery. */
@@ -862,7 +864,7 @@ static void count_deliveries(
 		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + ack_timeout_ns(c));
 }
 
-static void deliver_entry(struct consumer *c, struct entry *e)
+static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
 {
 	struct log_ref r = entry_ref(e);
 
@@ -991,7 +993,8 @@ static void consider_list(const struct consumer *c, struct candidate *best,
 }
 
 /* Returns the id of the first ready entry that a run of plain messages must not overtake. */
-static uint64_t choose_entry(const struct consumer *c, struct candidate *best, bool jobs)
+static RP_NOINLINE uint64_t choose_entry(
+	const struct consumer *c, struct candidate *best, bool jobs)
 {
 	const struct state *s = c->owner;
 	struct candidate same = {0};

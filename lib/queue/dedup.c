@@ -73,7 +73,7 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 		drop_oldest(s);
 }
 
-void dedup_expire(struct state *s, uint64_t now_ns)
+RP_NOINLINE void dedup_expire(struct state *s, uint64_t now_ns)
 {
 	struct dedup *d = &s->dedup;
 

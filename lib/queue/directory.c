@@ -66,7 +66,7 @@ struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, ui
 	return NULL;
 }
 
-static struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
 	uint32_t slot = (uint32_t)(qs->slots.length / sizeof(q));
@@ -87,18 +87,25 @@ static struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32
 	return q;
 }
 
-struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+struct queue *directory_get(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = directory_find(qs, name, hash);
 
 	if (!q && qs->by_name.count < qs->config.queues_max)
 		q = queue_new(qs, name, hash);
+	return q;
+}
+
+struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = directory_get(qs, name, hash);
+
 	if (q)
 		queue_wake(qs, q);
 	return q;
 }
 
-void directory_activate(struct rp_queues *qs, struct queue *q)
+RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
@@ -136,7 +143,7 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 	sweep_soon(qs);
 }
 
-void directory_rest(struct rp_queues *qs, struct queue *q)
+RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 {
 	q->roles->idle = true;
 	q->idle_ns = qs->now_ns;
@@ -175,7 +182,7 @@ void queue_timer_init(struct timer *t, enum timer_type type)
 	t->type = type;
 }
 
-void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+RP_NOINLINE void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
 {
 	rp_wheel_del(&qs->wheel, &t->node);
 	if (at_ns != RP_NEVER)
@@ -215,6 +222,7 @@ bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
 	if (node == qs->config.node ? qs->loopback.length < LOOPBACK_BYTES_MAX
 				    : !qs->ops->congested(qs->ctx, node, queue_hash(q)))
 		return false;
+	q->roles->woken = true;
 	if (rp_list_empty(&q->roles->work))
 		rp_list_push_back(&qs->blocked, &q->roles->work);
 	return true;

@@ -71,8 +71,10 @@ struct roles {
 	struct queue *queue;
 	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
 	struct timer timer;
-	bool idle;    /**< The queue is on rp_queues.idle. */
-	bool recheck; /**< The subscriptions must check whether the dispatcher has changed. */
+	uint32_t round; /**< The rp_queues.round of the last step. */
+	bool idle;	/**< The queue is on rp_queues.idle. */
+	bool woken;	/**< A role other than the publisher may need the next step. */
+	bool recheck;	/**< The subscriptions must check whether the dispatcher has changed. */
 
 	/* An election. */
 	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
@@ -133,6 +135,7 @@ struct rp_queues {
 	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
 	struct rp_list work;	   /**< The roles that need a step. */
 	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
+	uint32_t round;		   /**< Counts the passes over `work`. */
 	uint32_t idle_count, local_count;
 	struct buffer loopback; /**< The frames that this shard has sent to itself. */
 	struct buffer scratch;	/**< Receives the frames for unreachable nodes. */
@@ -230,6 +233,9 @@ static inline struct queue *directory_by_id(const struct rp_queues *qs, uint64_t
 	return slots[slot]->id == id ? slots[slot] : NULL;
 }
 
+/** Like directory_open(), but the caller must wake or schedule the queue. */
+struct queue *directory_get(struct rp_queues *qs, struct rp_span name, uint32_t hash);
+
 /** Finds or creates a queue, and wakes the queue. Returns NULL if the shard has too many queues. */
 struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash);
 
@@ -248,13 +254,25 @@ void directory_trim(struct rp_queues *qs);
 /** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);
 
-/** Makes sure that a queue has roles, and schedules a step for the roles. */
-static inline void queue_wake(struct rp_queues *qs, struct queue *q)
+/** Makes sure that a queue has roles, and schedules a step for the publisher. */
+static inline void queue_schedule(struct rp_queues *qs, struct queue *q)
 {
+	struct rp_list *work;
+
 	if (!q->roles || q->roles->idle)
 		directory_activate(qs, q);
-	rp_list_remove(&q->roles->work);
-	rp_list_push_back(&qs->work, &q->roles->work);
+	work = &q->roles->work;
+	if (qs->work.prev == work)
+		return;
+	rp_list_remove(work);
+	rp_list_push_back(&qs->work, work);
+}
+
+/** Makes sure that a queue has roles, and schedules a step for all the roles. */
+static inline void queue_wake(struct rp_queues *qs, struct queue *q)
+{
+	queue_schedule(qs, q);
+	q->roles->woken = true;
 }
 
 /** Prepares a timer that is not armed. */

@@ -33,7 +33,7 @@ void state_set_policy(struct state *s)
 	consumers_on_policy(s);
 }
 
-struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
+RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 {
 	struct state *s = memory_alloc(&qs->memory, sizeof(*s));
 
@@ -47,7 +47,7 @@ struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
 	return s;
 }
 
-void state_free(struct state *s, enum rp_queue_outcome outcome)
+RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 {
 	while (!rp_list_empty(&s->consumers.all))
 		consumer_free(rp_list_entry(s->consumers.all.next, struct consumer, link));
@@ -62,9 +62,9 @@ void state_free(struct state *s, enum rp_queue_outcome outcome)
 
 bool state_is_empty(const struct state *s)
 {
-	return s->backlog.log.live == 0 && rp_list_empty(&s->consumers.all) &&
-	       rp_list_empty(&s->sessions) && rp_list_empty(&s->streams.all) && !s->dedup.oldest &&
-	       !s->clearing && !s->pin_node && !s->journal;
+	return rp_list_empty(&s->sessions) && s->backlog.log.live == 0 &&
+	       rp_list_empty(&s->consumers.all) && rp_list_empty(&s->streams.all) &&
+	       !s->dedup.oldest && !s->clearing && !s->pin_node && !s->journal;
 }
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
@@ -158,7 +158,7 @@ static bool is_deduplicated(const struct state *s, const struct rp_message *m, u
 }
 
 /* Checks the jobs and outputs of a batch, and counts the messages that need room in the queue. */
-static enum rp_qstatus check_each(
+static RP_NOINLINE enum rp_qstatus check_each(
 	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *plain)
 {
 	enum rp_qstatus status = RP_Q_OK;
@@ -182,8 +182,8 @@ static enum rp_qstatus check_each(
 	return status;
 }
 
-static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, uint64_t born_ns,
-	struct frame_result *result)
+static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags,
+	uint64_t born_ns, struct frame_result *result)
 {
 	while (batch.length > 0) {
 		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
@@ -207,7 +207,7 @@ static void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags, u
 	}
 }
 
-static void count_refusal(struct state *s, enum rp_qstatus status)
+static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 {
 	STATE_COUNT(s, refused_too_large, status == RP_Q_TOO_LARGE);
 	STATE_COUNT(s, refused_depth, status == RP_Q_QUEUE_DEPTH);
@@ -267,7 +267,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 	return RP_Q_OK;
 }
 
-static enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
+static RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result)
 {
 	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
@@ -294,7 +294,7 @@ static enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_sp
 	return status;
 }
 
-static enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_ns)
+static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_records *head = span_take(&body, sizeof(*head));
 	const struct frame_record *records =
@@ -342,7 +342,8 @@ static bool find_live(struct state *s, uint64_t id, struct log_ref *r)
  * must then repeat its request. If the client were told that the message is gone, and that side
  * won, the message would stay assigned to the client for good.
  */
-static bool may_be_elsewhere(const struct state *s, uint64_t id, const uint8_t *uuid, uint64_t node)
+static RP_COLD bool may_be_elsewhere(
+	const struct state *s, uint64_t id, const uint8_t *uuid, uint64_t node)
 {
 	const struct consumer *c = consumer_find(s, uuid);
 	const struct queue *q = s->queue;
@@ -372,7 +373,7 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 }
 
 /* Appends a message to the data of the result. */
-static void report_found(struct state *s, const struct log_ref *r, bool with_message)
+static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, bool with_message)
 {
 	const struct run *run = message_run(r);
 	const struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
@@ -405,7 +406,7 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	return count;
 }
 
-static void ack_one(struct state *s, const struct log_ref *r)
+static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
 {
 	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
 
@@ -464,6 +465,14 @@ static bool is_too_large_to_return(
 	return count > 1 && bytes > s->qs->config.limits.value_bytes_max;
 }
 
+/* Returns true if a delivery, a call, a follower or a journal may be waiting for an ack. */
+static bool ack_needs_step(const struct state *s)
+{
+	return backlog_ready(s) > 0 || s->consumers.resending > 0 || s->clearing ||
+	       !rp_list_empty(&s->backlog.calls_due) ||
+	       !rp_list_empty(&s->queue->roles->transfers) || s->queue->durable;
+}
+
 static enum rp_qstatus ack(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
@@ -503,10 +512,12 @@ static enum rp_qstatus ack(
 	for (size_t i = 0; i < range_count; i++)
 		result->count += ack_range(s, c, ranges[i], report, a->flags);
 	STATE_COUNT(s, acks_unknown, result->count);
+	if (ack_needs_step(s))
+		queue_wake(s->qs, s->queue);
 	return RP_Q_OK;
 }
 
-static enum rp_qstatus get_or_requeue(
+static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
@@ -566,7 +577,8 @@ static void close_consumer(struct consumer *c, enum failure why)
 	consumer_free(c);
 }
 
-static enum rp_qstatus attach(struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
+static RP_COLD enum rp_qstatus attach_consumer(
+	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_attach *a = span_take(&body, sizeof(*a));
 
@@ -575,7 +587,7 @@ static enum rp_qstatus attach(struct state *s, uint64_t node, struct rp_span bod
 	return consumer_attach(s, node, a, body, age_ns);
 }
 
-static enum rp_qstatus pull(
+static RP_NOINLINE enum rp_qstatus pull(
 	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_pull *p = span_take(&body, sizeof(*p));
@@ -588,7 +600,7 @@ static enum rp_qstatus pull(
 	return RP_Q_OK;
 }
 
-static enum rp_qstatus detach_or_return(
+static RP_COLD enum rp_qstatus detach_or_return(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct frame_detach *d = span_take(&body, sizeof(*d));
@@ -616,7 +628,7 @@ static enum rp_qstatus detach_or_return(
 	return RP_Q_OK;
 }
 
-void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
+RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&qs->consumers, f->to);
 	struct consumer *c = n ? RP_CONTAINER_OF(n, struct consumer, by_attach) : NULL;
@@ -726,7 +738,7 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 		result->status = (uint8_t)get_or_requeue(s, f->node, type, f->rest);
 		break;
 	case RP_QUEUE_ATTACH:
-		result->status = (uint8_t)attach(s, f->node, f->rest, command->age_ns);
+		result->status = (uint8_t)attach_consumer(s, f->node, f->rest, command->age_ns);
 		break;
 	case RP_QUEUE_DETACH:
 	case RP_QUEUE_RETURN:
@@ -747,7 +759,7 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 	}
 }
 
-static void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
+static RP_COLD void redirect(struct rp_queues *qs, const struct queue *q, const struct frame *f,
 	enum redirect_reason reason)
 {
 	const struct frame_command *command = f->fixed;
@@ -797,6 +809,8 @@ static struct session *session_of(struct state *s, const struct frame *f)
 	/* If the command had arrived before, this very dispatcher would have the session. */
 	if ((command->flags & FRAME_COMMAND_DOUBTFUL) && command->session_epoch != s->queue->epoch)
 		return NULL;
+	/* The step schedules the sweep that expires the session. */
+	queue_wake(s->qs, s->queue);
 	return session_new(s, f->node, command->session, 1);
 }
 
@@ -900,7 +914,7 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 	       (c->outcome == RP_QUEUE_PURGED || e->kind == ENTRY_PLAIN);
 }
 
-static void clear_step(struct state *s)
+static RP_COLD void clear_step(struct state *s)
 {
 	struct clearing *c = s->clearing;
 	struct log_ref r;

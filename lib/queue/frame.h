@@ -229,7 +229,7 @@ struct RP_PACKED frame_session {
 };
 
 /** The size of each frame type's fixed part, or 0 for an unknown type. */
-extern const uint8_t frame_fixed_bytes[FRAME_TYPE_END];
+extern const uint8_t frame_fixed_bytes[UINT8_MAX + 1];
 
 /** A frame that has been received, and whose fixed part is known to be complete. */
 struct frame {

@@ -378,8 +378,8 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 	backlog_remove(s, &r, ref->outcome);
 }
 
-void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body, uint64_t age_ns,
-	struct frame_result *result)
+RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
+	uint64_t age_ns, struct frame_result *result)
 {
 	const struct rp_queue_job_ref *ref = span_take(&body, sizeof(*ref));
 	struct rp_span key = {ref ? span_take(&body, ref->key_bytes) : NULL, 0};
@@ -505,7 +505,7 @@ static void entry_call(struct entry *e)
 	e->call = call->request.token;
 }
 
-void calls_start(struct state *s)
+RP_NOINLINE void calls_start(struct state *s)
 {
 	struct rp_list *n;
 

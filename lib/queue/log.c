@@ -24,7 +24,7 @@ static struct segment *segment_new(struct memory *m, uint32_t size, uint64_t fir
 	return s;
 }
 
-static void segment_remove(struct log *log, struct memory *m, uint32_t position)
+static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32_t position)
 {
 	memory_free(m, log->segments[position], log->segments[position]->size);
 	log->count--;
@@ -34,7 +34,7 @@ static void segment_remove(struct log *log, struct memory *m, uint32_t position)
 }
 
 /* Adds a segment that fits the first message of `batch`. Segment sizes double up to a limit. */
-static struct segment *log_extend(
+static RP_NOINLINE struct segment *log_extend(
 	struct log *log, struct memory *m, uint64_t id, struct rp_span batch)
 {
 	const struct segment *last = log->count > 0 ? log->segments[log->count - 1] : NULL;
@@ -127,7 +127,7 @@ static uint32_t segment_search(const struct segment *s, uint64_t id)
 	return low;
 }
 
-bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
+RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 {
 	uint32_t low = 0, high = log->count;
 
@@ -197,7 +197,7 @@ static struct segment *segment_shrink(struct segment *s, struct memory *m)
 	return small;
 }
 
-bool log_compact(struct log *log, struct memory *m)
+RP_COLD bool log_compact(struct log *log, struct memory *m)
 {
 	bool again = false;
 

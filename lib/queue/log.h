@@ -113,12 +113,16 @@ static inline bool log_find(struct log *log, uint64_t id, struct log_ref *r)
 	struct segment *s = log->count > 0 ? log->segments[log->hint] : NULL;
 
 	/* Most lookups are near the previous lookup, in a segment without gaps. */
-	if (s && id - s->first_id < s->count &&
-		segment_slot(s, (uint32_t)(id - s->first_id))->id_delta == id - s->first_id)
-		*r = (struct log_ref){s, log->hint, (uint32_t)(id - s->first_id)};
-	else if (!log_seek(log, id, r) || log_id(r) != id)
-		return false;
-	return log_slot(r)->state != SLOT_SETTLED;
+	if (__builtin_expect(s && id - s->first_id < s->count, 1)) {
+		uint32_t index = (uint32_t)(id - s->first_id);
+		const struct log_slot *slot = segment_slot(s, index);
+
+		if (__builtin_expect(slot->id_delta == index, 1)) {
+			*r = (struct log_ref){s, log->hint, index};
+			return slot->state != SLOT_SETTLED;
+		}
+	}
+	return log_seek(log, id, r) && log_id(r) == id && log_slot(r)->state != SLOT_SETTLED;
 }
 
 /** Advances a position to the next slot, settled or not. Returns false at the end. */

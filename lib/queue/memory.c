@@ -19,14 +19,14 @@ static struct memory_cache *cache_for(struct memory *m, size_t *bytes)
 {
 	unsigned index;
 
-	if (*bytes > SMALL_BYTES_MAX)
+	if (__builtin_expect(*bytes > SMALL_BYTES_MAX, 0))
 		return *bytes == MEMORY_SEGMENT_BYTES ? &m->cache[MEMORY_CLASSES - 1] : NULL;
-	index = 31 - (unsigned)__builtin_clz((unsigned)((*bytes - 1) / (SMALL_BYTES_MIN / 2)) | 1);
+	index = 63 ^ (unsigned)__builtin_clzll((*bytes - 1) / (SMALL_BYTES_MIN / 2) | 1);
 	*bytes = (size_t)SMALL_BYTES_MIN << index;
 	return &m->cache[index];
 }
 
-static void report(struct memory *m)
+static RP_COLD void report(struct memory *m)
 {
 	__atomic_fetch_add(
 		&m->budget->used_bytes, m->used_bytes - m->reported_bytes, __ATOMIC_RELAXED);
@@ -46,7 +46,7 @@ void *memory_alloc(struct memory *m, size_t bytes)
 	void *block = cache ? cache->head : NULL;
 
 	memory_charge(m, (int64_t)bytes);
-	if (block) {
+	if (__builtin_expect(block != NULL, 1)) {
 		cache->head = *(void **)block;
 		cache->bytes -= (uint32_t)bytes;
 		return block;
@@ -68,7 +68,7 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 	/* A cached block would hide a use after free. */
 	cache = NULL;
 #endif
-	if (!cache || cache->bytes >= CACHE_BYTES_MAX) {
+	if (__builtin_expect(!cache || cache->bytes >= CACHE_BYTES_MAX, 0)) {
 		free(block);
 		return;
 	}
@@ -111,7 +111,7 @@ void memory_fini(struct memory *m)
 	report(m);
 }
 
-void buffer_grow(struct memory *m, struct buffer *b, size_t capacity)
+RP_COLD void buffer_grow(struct memory *m, struct buffer *b, size_t capacity)
 {
 	uint8_t *data;
 

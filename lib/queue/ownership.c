@@ -10,7 +10,7 @@
 /* A dispatcher that inherits nothing starts its message ids at a random number below this limit. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 
-static void set_state(struct rp_queues *qs, struct queue *q, enum ownership_state state)
+static void set_ownership(struct rp_queues *qs, struct queue *q, enum ownership_state state)
 {
 	qs->local_count += (state == OWNERSHIP_LOCAL) - (q->ownership == OWNERSHIP_LOCAL);
 	q->ownership = (uint8_t)state;
@@ -24,7 +24,7 @@ static void set_state(struct rp_queues *qs, struct queue *q, enum ownership_stat
 /* Sets the state that the view implies for a node that is not the dispatcher. */
 static void follow_view(struct rp_queues *qs, struct queue *q)
 {
-	set_state(qs, q,
+	set_ownership(qs, q,
 		q->owner && q->owner != qs->config.node ? OWNERSHIP_REMOTE : OWNERSHIP_UNKNOWN);
 }
 
@@ -39,7 +39,7 @@ void ownership_take(struct rp_queues *qs, struct queue *q, uint32_t epoch, bool 
 	q->epoch = epoch;
 	q->owner = qs->config.node;
 	q->pinned = pinned;
-	set_state(qs, q, OWNERSHIP_LOCAL);
+	set_ownership(qs, q, OWNERSHIP_LOCAL);
 	qs->ops->claimed(qs->ctx, queue_name(q), epoch, pinned);
 }
 
@@ -59,7 +59,7 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 	ownership_yield(qs, q);
 }
 
-void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
+RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
 	if (q->durable || rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
 		return;
@@ -141,14 +141,14 @@ void ownership_announce(struct rp_queues *qs, const struct queue *q)
 	}
 }
 
-static void election_start(struct rp_queues *qs, struct queue *q, bool claim)
+static RP_COLD void election_start(struct rp_queues *qs, struct queue *q, bool claim)
 {
 	struct roles *r = q->roles;
 
 	r->claiming = claim;
 	r->arbiter = arbiter_of(qs, q);
 	r->election_ns = qs->now_ns + ELECTION_RETRY_NS;
-	set_state(qs, q, OWNERSHIP_ACQUIRING);
+	set_ownership(qs, q, OWNERSHIP_ACQUIRING);
 	send_owner(qs, r->arbiter, claim ? FRAME_ELECT : FRAME_LOOKUP, queue_name(q),
 		(struct frame_owner){q->owner, q->epoch});
 }
@@ -224,7 +224,7 @@ static void on_elected(struct rp_queues *qs, struct queue *q, const struct frame
 	}
 }
 
-void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
+RP_COLD void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *in = f->fixed;
 	struct frame_owner answer = {0};
@@ -245,7 +245,7 @@ void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 	send_owner(qs, f->node, FRAME_ELECTED, f->name, answer);
 }
 
-void ownership_step(struct rp_queues *qs, struct queue *q)
+RP_COLD void ownership_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 

@@ -20,6 +20,7 @@ struct command {
 	uint64_t age_ns;       /* The age at that time. */
 	uint32_t body_bytes;
 	uint8_t type;
+	uint8_t claim; /* An enum claim. */
 	bool was_sent;
 	uint8_t body[];
 };
@@ -39,6 +40,7 @@ struct publisher {
 	uint32_t session_epoch;
 	uint64_t backoff_ns, send_after_ns;
 	uint64_t used_ns;
+	uint64_t check_ns; /* No probe, timeout or idle close is due before this time. */
 	/* Probes for accepted outputs whose confirmation waits until the requester catches up. */
 	struct rp_list throttled;
 	uint64_t probe_backoff_ns, probe_ns;
@@ -66,8 +68,11 @@ static struct command *command_new(struct rp_queues *qs, enum rp_queue_command t
 {
 	struct command *c = memory_alloc(&qs->memory, sizeof(*c) + body_bytes);
 
-	*c = (struct command){
-		.done = done, .token = token, .body_bytes = body_bytes, .type = (uint8_t)type};
+	*c = (struct command){.done = done,
+		.token = token,
+		.body_bytes = body_bytes,
+		.type = (uint8_t)type,
+		.claim = (uint8_t)claim_of(type)};
 	qs->pending_count++;
 	qs->pending_bytes += sizeof(*c) + body_bytes;
 	return c;
@@ -87,7 +92,7 @@ static void push(struct rp_queues *qs, struct publisher *p, struct command *c)
 	if (p->unsent == &p->commands)
 		p->unsent = &c->link;
 	p->count++;
-	p->claims[claim_of(c->type)]++;
+	p->claims[c->claim]++;
 }
 
 static struct command *pop(struct rp_queues *qs, struct publisher *p)
@@ -100,7 +105,7 @@ static struct command *pop(struct rp_queues *qs, struct publisher *p)
 	p->count--;
 	p->sent -= p->sent > 0;
 	p->doubtful -= p->doubtful > 0;
-	p->claims[claim_of(c->type)]--;
+	p->claims[c->claim]--;
 	p->answered++;
 	p->used_ns = qs->now_ns;
 	return c;
@@ -110,8 +115,10 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token)
 {
 	struct command *c = command_new(qs, type, body_bytes, done, token);
-	struct publisher *p = q->roles->publisher;
+	struct publisher *p;
 
+	queue_schedule(qs, q);
+	p = q->roles->publisher;
 	if (!p) {
 		p = q->roles->publisher = memory_alloc(&qs->memory, sizeof(*p));
 		*p = (struct publisher){.unsent = &p->commands};
@@ -120,7 +127,6 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	}
 	c->age_ns = age_ns;
 	push(qs, p, c);
-	queue_wake(qs, q);
 	return c->body;
 }
 
@@ -141,7 +147,8 @@ static void complete(
 }
 
 /* Fails the first `count` commands, and ends the session. */
-static void fail(struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
+static RP_COLD void fail(
+	struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
 {
 	struct publisher *p = q->roles->publisher;
 	uint32_t unknown = RP_MAX(p->sent, p->doubtful);
@@ -151,7 +158,7 @@ static void fail(struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_
 		struct command *c = pop(qs, p);
 		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
 
-		if (result.status == RP_Q_NOT_FOUND && claim_of(c->type) >= CLAIM_IF_SERVING)
+		if (result.status == RP_Q_NOT_FOUND && c->claim >= CLAIM_IF_SERVING)
 			result.status =
 				qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
 		/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
@@ -187,7 +194,7 @@ void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 /* ---- Results ---- */
 
 /* Replaces an accepted output by a probe that asks whether its requester is still behind. */
-static void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
+static RP_COLD void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
 {
 	if (c->type == RP_QUEUE_PUBLISH) {
 		struct rp_span key = rp_message_read(c->body + sizeof(struct rp_queue_publish)).key;
@@ -207,9 +214,10 @@ static void throttle(struct rp_queues *qs, struct publisher *p, struct command *
 		p->probe_ns = qs->now_ns + p->probe_backoff_ns;
 	}
 	rp_list_push_back(&p->throttled, &c->link);
+	p->check_ns = RP_MIN(p->check_ns, p->probe_ns);
 }
 
-static bool is_valid_publish(const struct command *c)
+static RP_NOINLINE bool is_valid_publish(const struct command *c)
 {
 	struct rp_span body = {c->body, c->body_bytes};
 	const struct rp_queue_publish *head = span_take(&body, sizeof(*head));
@@ -245,9 +253,12 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		throttle(qs, p, c);
 	else
 		complete(qs, q, c, &result);
+	/* The step of a durable queue depends on the number of pending commands. */
+	if (p->count > p->sent || !rp_list_empty(&p->throttled) || q->durable)
+		queue_wake(qs, q);
 }
 
-static void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
+static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_redirect *in = f->fixed;
 	struct publisher *p = q->roles->publisher;
@@ -387,7 +398,7 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	send_commands(qs, q);
 }
 
-static void close_idle(struct rp_queues *qs, struct queue *q)
+static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 
@@ -400,30 +411,45 @@ static void close_idle(struct rp_queues *qs, struct queue *q)
 	publisher_free(qs, q);
 }
 
-void publisher_step(struct rp_queues *qs, struct queue *q)
+/* Does the work that depends on time. Returns false if the publisher was idle and is freed. */
+static RP_COLD bool run_deadlines(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
 	struct rp_list *n;
 
-	if (!rp_list_empty(&p->throttled) && qs->now_ns < p->probe_ns)
-		queue_wake_by(qs, q, p->probe_ns);
 	while (qs->now_ns >= p->probe_ns && (n = rp_list_pop_front(&p->throttled)))
 		push(qs, p, command_of(n));
 	while (p->count > 0 &&
 		qs->now_ns - command_of(p->commands.next)->submitted_ns >= timeout_ns)
 		fail(qs, q, 1, RP_Q_NO_DISPATCHER);
+	/* This bound covers the commands that are submitted or answered before the next check. */
+	p->check_ns = qs->now_ns + RP_MIN(timeout_ns, IDLE_NS);
+	if (!rp_list_empty(&p->throttled))
+		p->check_ns = RP_MIN(p->check_ns, p->probe_ns);
+	if (p->count > 0) {
+		p->check_ns = RP_MIN(
+			p->check_ns, command_of(p->commands.next)->submitted_ns + timeout_ns);
+	} else if (qs->now_ns - p->used_ns < IDLE_NS) {
+		p->check_ns = RP_MIN(p->check_ns, p->used_ns + IDLE_NS);
+	} else if (rp_list_empty(&p->throttled)) {
+		close_idle(qs, q);
+		return false;
+	}
+	return true;
+}
+
+void publisher_step(struct rp_queues *qs, struct queue *q)
+{
+	struct publisher *p = q->roles->publisher;
+
+	if (qs->now_ns >= p->check_ns && !run_deadlines(qs, q))
+		return;
+	queue_wake_by(qs, q, p->check_ns);
 	if (p->count > p->sent && qs->now_ns < p->send_after_ns)
 		queue_wake_by(qs, q, p->send_after_ns);
 	else if (p->count > p->sent)
 		route_commands(qs, q);
-
-	if (p->count > 0)
-		queue_wake_by(qs, q, command_of(p->commands.next)->submitted_ns + timeout_ns);
-	else if (qs->now_ns - p->used_ns < IDLE_NS)
-		queue_wake_by(qs, q, p->used_ns + IDLE_NS);
-	else if (rp_list_empty(&p->throttled))
-		close_idle(qs, q);
 }
 
 void publisher_free(struct rp_queues *qs, struct queue *q)

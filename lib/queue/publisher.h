@@ -11,12 +11,16 @@
  * only a dispatcher that has inherited that session executes the command. Otherwise the outcome is
  * unknown.
  *
- * `q` must have roles. Only the shard's thread may call these functions.
+ * `q` must have roles, except for publisher_submit(). Only the shard's thread may call these
+ * functions.
  */
 
 #include <queue/directory.h>
 
-/** Receives the result of a command. The function may submit further commands. */
+/**
+ * Receives the result of a command. The function may submit further commands, and must wake the
+ * queue if the result needs a step.
+ */
 typedef void publisher_done(struct rp_queues *qs, struct queue *q, uint64_t token,
 	const struct rp_queue_result *result);
 

@@ -95,7 +95,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 /* ---- Frames ---- */
 
-const uint8_t frame_fixed_bytes[FRAME_TYPE_END] = {
+const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_MERGE] = sizeof(struct frame_command),
 	[RP_QUEUE_PULL... RP_QUEUE_PUBLISH_ONCE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
@@ -123,11 +123,18 @@ const uint8_t frame_fixed_bytes[FRAME_TYPE_END] = {
 	[FRAME_DURABLE] = 1,
 };
 
+/* Finds the queue that a frame names or addresses. */
+static struct queue *frame_find(struct rp_queues *qs, const struct frame *f)
+{
+	return __builtin_expect(f->name.length > 0, 0)
+		       ? directory_find(qs, f->name, hash_of(f->name))
+		       : directory_by_id(qs, f->to);
+}
+
 /* Finds and wakes the queue that a frame names or addresses. */
 static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
 {
-	struct queue *q = f->name.length > 0 ? directory_find(qs, f->name, hash_of(f->name))
-					     : directory_by_id(qs, f->to);
+	struct queue *q = frame_find(qs, f);
 
 	if (q)
 		queue_wake(qs, q);
@@ -139,7 +146,18 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	struct queue *q;
 
 	if (f->type < FRAME_RESULT) {
-		dispatcher_on_command(qs, frame_queue(qs, f), f);
+		q = frame_find(qs, f);
+		/* An ack only removes messages, so the dispatcher decides whether a step follows.
+		 */
+		if (q && (f->type != RP_QUEUE_ACK || !q->roles || !q->roles->state ||
+				 !transfer_is_settled(qs, q)))
+			queue_wake(qs, q);
+		dispatcher_on_command(qs, q, f);
+	} else if (f->type == FRAME_RESULT) {
+		/* Most results leave nothing to do, so the publisher decides about a step. */
+		q = directory_by_id(qs, f->to);
+		if (q && q->roles)
+			publisher_on_frame(qs, q, f);
 	} else if (f->type <= FRAME_CLOSE) {
 		q = frame_queue(qs, f);
 		if (q && f->type == FRAME_CLOSE)
@@ -167,26 +185,29 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
-int64_t rp_queues_receive(
+__attribute__((flatten)) RP_NOINLINE int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
+	struct frame f;
 
 	qs->now_ns = now_ns;
+	f.node = node;
 	while (bytes.length >= sizeof(struct frame_header)) {
 		const struct frame_header *h = (const void *)bytes.data;
-		struct frame f = {.node = node, .type = h->type, .to = h->to};
+		size_t head_bytes = sizeof(*h) + h->name_bytes + frame_fixed_bytes[h->type];
 
-		if (h->type >= FRAME_TYPE_END || !frame_fixed_bytes[h->type] ||
-			h->bytes > RP_QUEUE_FRAME_BYTES_MAX ||
-			h->bytes < sizeof(*h) + h->name_bytes + frame_fixed_bytes[h->type])
+		if (!frame_fixed_bytes[h->type] || h->bytes > RP_QUEUE_FRAME_BYTES_MAX ||
+			h->bytes < head_bytes)
 			return -EPROTO;
 		if (h->bytes > bytes.length)
 			break;
-		f.rest = (struct rp_span){bytes.data + sizeof(*h), h->bytes - sizeof(*h)};
-		f.name = (struct rp_span){span_take(&f.rest, h->name_bytes), h->name_bytes};
-		f.fixed = span_take(&f.rest, frame_fixed_bytes[h->type]);
-		span_take(&bytes, h->bytes);
+		f.type = h->type;
+		f.to = h->to;
+		f.name = (struct rp_span){(const uint8_t *)(h + 1), h->name_bytes};
+		f.fixed = f.name.data + f.name.length;
+		f.rest = (struct rp_span){bytes.data + head_bytes, h->bytes - head_bytes};
+		bytes = (struct rp_span){bytes.data + h->bytes, bytes.length - h->bytes};
 		if (!on_frame(qs, &f))
 			return -EPROTO;
 	}
@@ -205,12 +226,12 @@ static void receive_loopback(struct rp_queues *qs)
 	struct buffer frames = qs->loopback;
 
 	qs->loopback = qs->spare;
+	qs->spare = frames;
 	rp_queues_receive(
 		qs, qs->config.node, (struct rp_span){frames.data, frames.length}, qs->now_ns);
-	qs->spare = frames;
-	shrink(qs, &qs->spare);
-	if (frames.length >= LOOPBACK_BYTES_MAX)
+	if (qs->spare.length >= LOOPBACK_BYTES_MAX)
 		rp_queues_unblock(qs);
+	shrink(qs, &qs->spare);
 }
 
 /* ---- Steps and timers ---- */
@@ -221,10 +242,12 @@ static bool is_unused(const struct roles *r)
 	       rp_list_empty(&r->transfers) && rp_list_empty(&r->work);
 }
 
-static void queue_step(struct rp_queues *qs, struct queue *q)
+/* Gives a step to all roles, of which the publisher is the last. */
+static void step_all(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 
+	r->woken = false;
 	if (r->state)
 		dispatcher_step(r->state);
 	if (q->durable)
@@ -245,6 +268,16 @@ static void queue_step(struct rp_queues *qs, struct queue *q)
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
+}
+
+static void queue_step(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (r->woken || q->durable)
+		step_all(qs, q);
+	else if (r->publisher)
+		publisher_step(qs, q);
 	if (is_unused(r) && q->ownership != OWNERSHIP_ACQUIRING && !q->durable)
 		directory_rest(qs, q);
 }
@@ -387,7 +420,7 @@ static bool state_timer_runs(struct state *s, struct timer *t)
 	return s->phase != PHASE_FROZEN;
 }
 
-static void on_timer(struct rp_queues *qs, struct timer *t)
+static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct consumer *c;
 	struct stream *stream;
@@ -428,7 +461,7 @@ static void on_call_result(
 }
 
 /* Submits the commands that dispatchers have for other queues. */
-static void submit_calls(struct rp_queues *qs)
+static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->calls_due)) {
 		struct call *call = rp_list_entry(qs->calls_due.next, struct call, due);
@@ -448,7 +481,22 @@ static void submit_calls(struct rp_queues *qs)
 	}
 }
 
-bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
+/* Gives each woken queue a step. A queue that wakes itself waits for the next round. */
+static void run_steps(struct rp_queues *qs)
+{
+	qs->round++;
+	for (unsigned i = 0; i < POLL_STEPS && !rp_list_empty(&qs->work); i++) {
+		struct roles *r = rp_list_entry(qs->work.next, struct roles, work);
+
+		if (r->round == qs->round)
+			return;
+		r->round = qs->round;
+		rp_list_unlink(&r->work);
+		queue_step(qs, r->queue);
+	}
+}
+
+__attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	struct rp_wheel_node *timer;
 
@@ -459,16 +507,10 @@ bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 	if (!rp_list_empty(&qs->stalled))
 		subscribers_retry(qs);
 	for (unsigned round = 0; round < POLL_ROUNDS; round++) {
-		struct rp_list due, *n;
-
-		/* A queue that wakes itself waits for the next round. */
-		rp_list_init(&due);
-		rp_list_splice_back(&due, &qs->work);
-		for (unsigned i = 0; i < POLL_STEPS && (n = rp_list_pop_front(&due)); i++)
-			queue_step(qs, rp_list_entry(n, struct roles, work)->queue);
-		if (!rp_list_empty(&due))
-			rp_list_move_front(&qs->work, due.next, due.prev);
-		submit_calls(qs);
+		if (!rp_list_empty(&qs->work))
+			run_steps(qs);
+		if (!rp_list_empty(&qs->calls_due))
+			submit_calls(qs);
 		if (qs->loopback.length > 0)
 			receive_loopback(qs);
 		if (rp_list_empty(&qs->work) && qs->loopback.length == 0)
@@ -730,7 +772,7 @@ static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 	qs->ops->result(qs->ctx, token, &(struct rp_queue_result){.status = status});
 }
 
-uint8_t *rp_queue_submit(
+__attribute__((flatten)) uint8_t *rp_queue_submit(
 	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns)
 {
 	bool publish = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE;
@@ -744,7 +786,7 @@ uint8_t *rp_queue_submit(
 		status = RP_Q_TOO_LARGE;
 	/* Acks are accepted for longer than messages, because an ack frees memory. */
 	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX))
-		q = directory_open(qs, request->name, request->hash);
+		q = directory_get(qs, request->name, request->hash);
 	if (!q) {
 		qs->counters.refused_limit += publish && status == RP_Q_LIMIT;
 		qs->counters.refused_stopping += status == RP_Q_STOPPING;
@@ -752,6 +794,7 @@ uint8_t *rp_queue_submit(
 		return NULL;
 	}
 	if (request->storage.durability) {
+		queue_wake(qs, q);
 		q->roles->asked = request->storage;
 		q->roles->memory_version = 0;
 	}
@@ -806,7 +849,8 @@ void rp_queue_unsubscribe(
 	subscriber_close(qs, handle, how);
 }
 
-void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
+__attribute__((flatten)) void rp_queue_written(
+	struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;
 	subscriber_written(qs, handle, event);

@@ -30,7 +30,7 @@ static bool is_selected(const struct log_ref *r, struct rp_span filter)
 	return filter.length == 0 || rp_subject_matches_any(filter, log_message(r).key);
 }
 
-enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
+RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 {
 	struct backlog *b = &s->backlog;
 	struct rp_queue_stat stat = {
@@ -67,7 +67,8 @@ enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 	return RP_Q_OK;
 }
 
-enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result)
+RP_NOINLINE enum rp_qstatus scan_purge(
+	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
 	struct rp_queue_purge left;

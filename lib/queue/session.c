@@ -18,7 +18,8 @@ struct session *session_find(const struct state *s, uint64_t node)
 	return NULL;
 }
 
-struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
+RP_COLD struct session *session_new(
+	struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
 {
 	struct session *session = session_find(s, node);
 
@@ -32,7 +33,7 @@ struct session *session_new(struct state *s, uint64_t node, uint64_t id, uint64_
 	return session;
 }
 
-void session_free(struct state *s, struct session *session)
+RP_COLD void session_free(struct state *s, struct session *session)
 {
 	session_trim(s, session, UINT64_MAX);
 	rp_list_remove(&session->link);
@@ -80,7 +81,7 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 	}
 }
 
-void sessions_expire(struct state *s)
+RP_COLD void sessions_expire(struct state *s)
 {
 	struct rp_list *n, *next;
 

@@ -150,7 +150,8 @@ static void subscription_close(
 		qs->now_ns + (policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns));
 }
 
-static void subscription_end(struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
+static RP_COLD void subscription_end(
+	struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
 {
 	qs->ops->ended(qs->ctx, sub->by_handle.key, why);
 	subscription_close(qs, sub,
@@ -196,6 +197,7 @@ static void on_attached(
 			is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
 		/* The view may have changed while the command was on its way. */
 		q->roles->recheck |= sub->node != queue_dispatcher(qs, q);
+		queue_wake(qs, q);
 	} else if (result->status == RP_Q_LIMIT || result->status == RP_Q_INVALID) {
 		subscription_end(qs, sub, RP_QUEUE_END_LIMIT);
 	} else {
@@ -204,7 +206,7 @@ static void on_attached(
 	}
 }
 
-static void attach(struct rp_queues *qs, struct subscription *sub)
+static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 {
 	struct frame_attach *out;
 
@@ -323,7 +325,7 @@ void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 	}
 }
 
-void subscriber_recheck(struct rp_queues *qs, struct queue *q)
+RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 {
 	struct rp_list *n;
 
@@ -370,7 +372,7 @@ static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, c
 	return true;
 }
 
-static void hold(struct rp_queues *qs, struct subscription *sub, const struct frame *f)
+static RP_COLD void hold(struct rp_queues *qs, struct subscription *sub, const struct frame *f)
 {
 	struct held_event *e = memory_alloc(&qs->memory, sizeof(*e) + f->rest.length);
 
@@ -382,7 +384,7 @@ static void hold(struct rp_queues *qs, struct subscription *sub, const struct fr
 		rp_list_push_back(&qs->stalled, &sub->stalled);
 }
 
-void subscribers_retry(struct rp_queues *qs)
+RP_COLD void subscribers_retry(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->stalled)) {
 		struct subscription *sub =

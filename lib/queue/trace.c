@@ -83,7 +83,7 @@ void trace_add(struct trace *t, const struct trace_event *event, uint64_t at_ns)
 	snprintf(step->why, sizeof(step->why), "%s", event->why ? event->why : "");
 }
 
-void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
+RP_COLD void trace_enqueued(struct state *s, uint64_t first_id, uint64_t node)
 {
 	const struct trace_event event = {.step = "enqueued", .node = s->qs->config.node};
 	struct roles *roles = s->queue->roles;
@@ -102,7 +102,8 @@ static bool is_among(const struct trace *t, const struct state *s, uint64_t id, 
 	return t->state == s && t->timeline.id - id < count;
 }
 
-void trace_record(struct state *s, uint64_t first_id, uint64_t count, struct trace_event event)
+RP_COLD void trace_record(
+	struct state *s, uint64_t first_id, uint64_t count, struct trace_event event)
 {
 	for (struct trace *t = s->qs->traces; t < s->qs->traces + RP_QUEUE_TRACES; t++) {
 		if (is_among(t, s, first_id, count))
@@ -110,7 +111,8 @@ void trace_record(struct state *s, uint64_t first_id, uint64_t count, struct tra
 	}
 }
 
-void trace_end(struct state *s, uint64_t first_id, uint64_t count, enum rp_queue_outcome outcome)
+RP_COLD void trace_end(
+	struct state *s, uint64_t first_id, uint64_t count, enum rp_queue_outcome outcome)
 {
 	struct trace_event event = {.step = outcome_word(outcome)};
 

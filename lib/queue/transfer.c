@@ -619,7 +619,7 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
 	}
 }
 
-void transfer_step(struct rp_queues *qs, struct queue *q)
+RP_NOINLINE void transfer_step(struct rp_queues *qs, struct queue *q)
 {
 	struct roles *r = q->roles;
 	struct rp_list *n, *next;
@@ -641,7 +641,7 @@ void transfer_step(struct rp_queues *qs, struct queue *q)
 		source_step(qs, transfer_of(n));
 }
 
-bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
+RP_NOINLINE bool transfer_on_frame(struct rp_queues *qs, const struct frame *f)
 {
 	uint32_t hash;
 	struct rp_hmap_node *n;

@@ -84,6 +84,10 @@ struct rte_mbuf *rp_chain_cut(
 	uint16_t segments = 0;
 
 	RP_ASSERT(n > 0 && n <= total);
+	if (n == total && first->data_len >= contiguous) {
+		*chain = NULL;
+		return first;
+	}
 	/* Fast path: a small frame that ends inside the first segment. */
 	if (n < first->data_len && n <= CHAIN_COPY_BYTES_MAX) {
 		part = chain_part(pool, first, n);

@@ -176,7 +176,7 @@ static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
 }
 
 /* Consumes and processes the complete PING or PONG at the start of c->rx. */
-static void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
+static RP_COLD void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
 {
 	uint8_t copy[HEARTBEAT_BYTES];
 	const uint8_t *head = next_head(c->rx, copy);
@@ -201,7 +201,7 @@ static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t no
 	l->ops.on_frames(l->ctx, c->line->peer->node, b->frames, b->count, now_ns);
 }
 
-void link_line_receive(struct link_conn *c, uint64_t now_ns)
+__attribute__((flatten)) void link_line_receive(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	enum line_stop stop = LINE_FULL;
@@ -267,7 +267,7 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 	return 0;
 }
 
-int rp_links_send(
+__attribute__((flatten)) int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame)
 {
 	return line_send(l, node, bundle, hash, frame, l->config.peer_queue_frames);
@@ -296,7 +296,7 @@ uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash)
 	return l->config.peer_queue_frames - line->waiting;
 }
 
-static bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
+static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
 	enum rp_frame_type type, uint64_t value)
 {
 	uint8_t bytes[HEARTBEAT_BYTES];
@@ -339,10 +339,15 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 {
 	struct rp_chain_batch batch = {NULL, NULL};
 	struct rp_conn *conn = line->conn->conn;
-	uint32_t space = conn->transport->ops->send_space(conn);
-	uint32_t bytes_max = RP_MIN(space, LINK_BATCH_BYTES_MAX);
+	uint32_t bytes_max = 0;
 
 	batch_heartbeats(line, &batch, now_ns);
+	/* The send space matters only if there are frames to join. */
+	if (line->waiting + (batch.first != NULL) > 1) {
+		uint32_t space = conn->transport->ops->send_space(conn);
+
+		bytes_max = RP_MIN(space, LINK_BATCH_BYTES_MAX);
+	}
 	while (line->head != line->tail) {
 		struct rte_mbuf *frame = line->ring[line->head & line->ring_mask];
 

@@ -41,7 +41,7 @@ static void post_to_lead(struct rp_links *l, const struct rp_link_msg *m, uint64
 
 /* ---- reports to the lead ---- */
 
-void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
+RP_COLD void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	struct rp_link_msg m = {.type = LINK_MSG_LOST,

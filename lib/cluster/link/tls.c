@@ -112,7 +112,7 @@ static int drain(struct link_conn *c)
 	}
 }
 
-int link_tls_pump(struct link_conn *c, uint64_t now_ns)
+RP_NOINLINE int link_tls_pump(struct link_conn *c, uint64_t now_ns)
 {
 	int rc = drain(c);
 	uint32_t done = 0;

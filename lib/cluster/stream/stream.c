@@ -98,7 +98,8 @@ struct rp_streams {
 	struct rp_hmap by_node;
 	struct stream_peer *peers[RP_PEERS_MAX];
 	uint32_t peer_count;
-	struct rp_list due; /* The streams that may have something to send. */
+	struct stream *recent; /* The last result of stream_lookup(), or NULL. */
+	struct rp_list due;    /* The streams that may have something to send. */
 	uint64_t now_ns;
 	uint64_t timer_ns; /* No timer is due before this time. */
 	uint64_t trim_ns;
@@ -130,7 +131,7 @@ static void byte_queue_free(struct stream_peer *p, struct byte_queue *b)
 
 /* Makes space for `bytes` more bytes. Returns false if the peer's buffers have reached the limit.
  */
-static RP_NOINLINE bool byte_queue_grow(struct stream_peer *p, struct byte_queue *b, size_t bytes)
+static RP_COLD bool byte_queue_grow(struct stream_peer *p, struct byte_queue *b, size_t bytes)
 {
 	struct rp_streams *ss = p->ss;
 	size_t wanted = used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
@@ -198,6 +199,16 @@ static inline struct stream *stream_find(const struct stream_peer *p, uint32_t h
 	return NULL;
 }
 
+/* Like stream_find(), for a node. Consecutive frames mostly take the same stream. */
+static inline struct stream *stream_lookup(struct rp_streams *ss, uint64_t node, uint32_t hash)
+{
+	struct stream *s = ss->recent;
+
+	if (likely(s && node_of(s) == node && hash >= s->first_hash && hash <= s->last_hash))
+		return s;
+	return ss->recent = stream_find(peer_find(ss, node), hash);
+}
+
 static inline void stream_wake(struct stream *s)
 {
 	if (rp_list_empty(&s->due))
@@ -236,7 +247,7 @@ static void stream_clear(struct stream *s)
  * its bytes. After a failure, `at_once` is false, so that a permanent fault cannot cause a busy
  * loop.
  */
-static void stream_reset(struct stream *s, bool at_once)
+static RP_COLD void stream_reset(struct stream *s, bool at_once)
 {
 	struct rp_streams *ss = s->peer->ss;
 	bool lost = s->state != STREAM_OPENING;
@@ -257,7 +268,7 @@ static void stream_reset(struct stream *s, bool at_once)
 	ss->ops->reset(ss->ctx, node_of(s), s->first_hash, s->last_hash, ss->now_ns);
 }
 
-static void stream_overflow(struct stream *s)
+static RP_COLD void stream_overflow(struct stream *s)
 {
 	struct rp_streams *ss = s->peer->ss;
 
@@ -272,7 +283,8 @@ static void stream_overflow(struct stream *s)
 }
 
 /* Counts and logs a violation of the protocol, and resets the stream `s` unless `s` is NULL. */
-static void violation(struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
+static RP_COLD void violation(
+	struct rp_streams *ss, uint64_t node, struct stream *s, const char *what)
 {
 	ss->counters.violations++;
 	if (rp_log_limit_allow(&ss->violation_log, RP_LOG_LINK, "stream errors", ss->now_ns))
@@ -311,6 +323,7 @@ static bool peer_free_streams(struct stream_peer *p)
 		byte_queue_free(p, &s->out);
 		byte_queue_free(p, &s->in);
 	}
+	p->ss->recent = NULL;
 	free(p->streams);
 	p->streams = NULL;
 	p->stream_count = 0;
@@ -407,7 +420,8 @@ struct rp_streams *rp_streams_create(
 	if (config->shard >= config->shards || config->shards > RP_SHARDS_MAX ||
 		config->links > RP_SHARDS_MAX ||
 		config->window_bytes < RP_STREAM_WINDOW_BYTES_MIN || !config->peer_bytes_max ||
-		!config->dead_after_ns || !config->pool) {
+		!config->dead_after_ns || !config->pool ||
+		rte_pktmbuf_data_room_size(config->pool) < RTE_PKTMBUF_HEADROOM + HEAD_BYTES) {
 		errno = EINVAL;
 		return NULL;
 	}
@@ -466,24 +480,30 @@ void rp_streams_set_path(
 
 /* ---- Sending ---- */
 
+static RP_COLD uint8_t *send_after_growing(struct stream *s, uint32_t bytes)
+{
+	uint8_t *at = byte_queue_push(s->peer, &s->out, bytes);
+
+	if (!at)
+		stream_overflow(s);
+	return at;
+}
+
 uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uint32_t bytes)
 {
-	struct stream_peer *p = peer_find(ss, node);
-	struct stream *s = stream_find(p, hash);
-	uint8_t *at;
+	struct stream *s = stream_lookup(ss, node, hash);
 
-	if (unlikely(!s || !p->reachable || s->state == STREAM_BROKEN))
+	if (unlikely(!s || !s->peer->reachable || s->state == STREAM_BROKEN))
 		return NULL;
-	at = byte_queue_push(p, &s->out, bytes);
-	if (unlikely(!at))
-		stream_overflow(s);
 	stream_wake(s);
-	return at;
+	if (unlikely(s->out.capacity - s->out.tail < bytes))
+		return send_after_growing(s, bytes);
+	return byte_queue_push(s->peer, &s->out, bytes);
 }
 
 bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
 {
-	struct stream *s = stream_find(peer_find(ss, node), hash);
+	struct stream *s = stream_lookup(ss, node, hash);
 
 	if (likely(!s || used(&s->out) < BACKLOG_BYTES))
 		return false;
@@ -497,14 +517,16 @@ static struct rte_mbuf *frame_build(
 	struct stream *s, const uint8_t head[HEAD_BYTES], uint32_t bytes)
 {
 	struct rte_mempool *pool = s->peer->ss->config.pool;
-	struct rte_mbuf *frame = rp_mbuf_from(pool, head, HEAD_BYTES), *rest;
+	struct rte_mbuf *frame = rte_pktmbuf_alloc(pool), *rest;
 	uint32_t first;
 
-	if (!frame || bytes == 0)
-		return frame;
-	first = RP_MIN(bytes, (uint32_t)rte_pktmbuf_tailroom(frame));
-	memcpy(rte_pktmbuf_mtod_offset(frame, uint8_t *, HEAD_BYTES), s->out.data + s->out.head,
-		first);
+	if (unlikely(!frame))
+		return NULL;
+	memcpy(rte_pktmbuf_mtod(frame, uint8_t *), head, HEAD_BYTES);
+	first = RP_MIN(bytes, (uint32_t)rte_pktmbuf_tailroom(frame) - HEAD_BYTES);
+	if (first > 0)
+		memcpy(rte_pktmbuf_mtod_offset(frame, uint8_t *, HEAD_BYTES),
+			s->out.data + s->out.head, first);
 	frame->data_len = (uint16_t)(HEAD_BYTES + first);
 	frame->pkt_len = frame->data_len;
 	if (first == bytes)
@@ -547,7 +569,7 @@ static bool frame_send(
 	return true;
 }
 
-static bool send_handshake(struct stream *s)
+static RP_COLD bool send_handshake(struct stream *s)
 {
 	const struct rp_streams_config *config = &s->peer->ss->config;
 	uint8_t head[HEAD_BYTES];
@@ -693,7 +715,8 @@ static void stream_open(struct stream *s, const struct handshake *k)
 	ss->ops->reachable(ss->ctx, p->by_node.key, true, ss->now_ns);
 }
 
-static void on_handshake(struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
+static RP_COLD void on_handshake(
+	struct stream *s, const struct rp_frame_header *h, struct rp_reader *r)
 {
 	struct stream_peer *p = s->peer;
 	struct handshake k;
@@ -764,8 +787,8 @@ static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t byt
 		violation(ss, node_of(s), s, "a queue frame is malformed; resetting the stream");
 }
 
-static void on_data(struct stream *s, enum rp_stream_path path, const struct rte_mbuf *frame,
-	struct rp_reader *r)
+static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path,
+	const struct rte_mbuf *frame, struct rp_reader *r)
 {
 	struct rp_streams *ss = s->peer->ss;
 	uint32_t from = rp_read_le32(r), to = rp_read_le32(r), sequence = rp_read_le32(r);
@@ -800,8 +823,8 @@ static void on_data(struct stream *s, enum rp_stream_path path, const struct rte
 		deliver(s, frame, bytes);
 }
 
-bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
-	struct rte_mbuf *frame, uint64_t now_ns)
+__attribute__((flatten)) bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node,
+	enum rp_stream_path path, struct rte_mbuf *frame, uint64_t now_ns)
 {
 	struct stream_peer *p = peer_find(ss, node);
 	struct rp_frame_header h = {0};
@@ -902,7 +925,7 @@ static RP_NOINLINE void run_timers(struct rp_streams *ss)
 	ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
 }
 
-bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
+__attribute__((flatten)) bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
 {
 	uint64_t frames = ss->counters.frames_sent;
 	struct rp_list due, *n;

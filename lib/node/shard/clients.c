@@ -55,6 +55,25 @@ static int offer(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 
 /* ---- From the queues to a client ---- */
 
+/* The paths to other threads are out of line, so that a direct call needs no stack frame. */
+static RP_NOINLINE void post_result(
+	struct rp_engine *e, uint64_t token, const struct rp_queue_result *result)
+{
+	engine_send(e, thread_of(token),
+		&(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
+			.bytes = result->data.length ? rp_ring_bytes_join(&result->data, 1) : NULL,
+			.result = {without_thread(token), *result}});
+}
+
+static RP_NOINLINE int post_delivery(
+	struct rp_engine *e, uint64_t handle, const struct rp_queue_delivery *delivery)
+{
+	return offer(e, thread_of(handle),
+		&(struct rp_ring_msg){.type = RP_RING_MSG_DELIVERY,
+			.bytes = rp_ring_bytes_join(&delivery->batch, 1),
+			.delivery = {without_thread(handle), *delivery}});
+}
+
 void engine_client_result(void *ctx, uint64_t token, const struct rp_queue_result *result)
 {
 	struct rp_engine *e = ctx;
@@ -63,11 +82,7 @@ void engine_client_result(void *ctx, uint64_t token, const struct rp_queue_resul
 		service_of(e, token)->ops->result(
 			service_of(e, token)->ctx, token & ID_MASK, result);
 	else
-		engine_send(e, thread_of(token),
-			&(struct rp_ring_msg){.type = RP_RING_MSG_RESULT,
-				.bytes = result->data.length ? rp_ring_bytes_join(&result->data, 1)
-							     : NULL,
-				.result = {without_thread(token), *result}});
+		post_result(e, token, result);
 }
 
 int engine_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery)
@@ -75,10 +90,7 @@ int engine_client_deliver(void *ctx, uint64_t handle, const struct rp_queue_deli
 	struct rp_engine *e = ctx;
 
 	if (thread_of(handle) != e->shard)
-		return offer(e, thread_of(handle),
-			&(struct rp_ring_msg){.type = RP_RING_MSG_DELIVERY,
-				.bytes = rp_ring_bytes_join(&delivery->batch, 1),
-				.delivery = {without_thread(handle), *delivery}});
+		return post_delivery(e, handle, delivery);
 	service_of(e, handle)->ops->deliver(service_of(e, handle)->ctx, handle & ID_MASK, delivery);
 	return 0;
 }
@@ -139,6 +151,16 @@ static struct engine_service *service_from(struct rp_queue_service *calls)
 	return RP_CONTAINER_OF(calls, struct engine_service, calls);
 }
 
+static RP_NOINLINE int post_command(struct rp_engine *e, unsigned shard,
+	struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+{
+	struct rp_ring_msg m;
+
+	request->token = without_thread(request->token);
+	rp_span_write(rp_span_write(rp_ring_msg_command(&m, request), head), rest);
+	return offer(e, shard, &m);
+}
+
 static int service_submit(struct rp_queue_service *calls, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
@@ -146,15 +168,11 @@ static int service_submit(struct rp_queue_service *calls, const struct rp_queue_
 	struct rp_engine *e = s->engine;
 	unsigned shard = rp_hash_pick(request->hash, e->shards);
 	struct rp_queue_request tagged = *request;
-	struct rp_ring_msg m;
 	uint8_t *body;
 
 	tagged.token |= s->tag;
-	if (shard != e->shard) {
-		tagged.token = without_thread(tagged.token);
-		rp_span_write(rp_span_write(rp_ring_msg_command(&m, &tagged), head), rest);
-		return offer(e, shard, &m);
-	}
+	if (shard != e->shard)
+		return post_command(e, shard, &tagged, head, rest);
 	body = rp_queue_submit(e->queues, &tagged, e->now_ns);
 	if (body)
 		rp_span_write(rp_span_write(body, head), rest);

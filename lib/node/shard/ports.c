@@ -140,24 +140,30 @@ static bool post_packets_out(struct rp_engine *e, struct engine_port *p)
 	return true;
 }
 
+static RP_NOINLINE bool port_send(struct rp_engine *e, uint32_t port)
+{
+	struct engine_port *p = &e->port[port];
+	bool sent = false;
+
+	while (post_packets_out(e, p)) {
+		p->out.type = RP_RING_MSG_PACKETS_OUT;
+		p->out.packets.port = port;
+		p->out.packets.count =
+			rp_tcp_tx(e->tcp[port], p->out.packets.mbufs, RP_RING_PACKETS_MAX);
+		if (p->out.packets.count == 0)
+			break;
+		sent = true;
+	}
+	return sent;
+}
+
 bool engine_ports_send(struct rp_engine *e)
 {
 	bool sent = false;
 
 	for (uint32_t i = 0; i < e->port_count; i++) {
-		struct engine_port *p = &e->port[i];
-
-		if (p->queue_shard == e->shard)
-			continue;
-		while (post_packets_out(e, p)) {
-			p->out.type = RP_RING_MSG_PACKETS_OUT;
-			p->out.packets.port = i;
-			p->out.packets.count =
-				rp_tcp_tx(e->tcp[i], p->out.packets.mbufs, RP_RING_PACKETS_MAX);
-			if (p->out.packets.count == 0)
-				break;
-			sent = true;
-		}
+		if (e->port[i].queue_shard != e->shard)
+			sent |= port_send(e, i);
 	}
 	return sent;
 }

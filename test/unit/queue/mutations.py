@@ -62,11 +62,15 @@ def with_output(command, output):
 
 def build_mutant(build, commands, folder, name, original, replacement):
     """Returns the path of a simulator that contains one mutation."""
-    compile_command = next(c for c in commands if c[-1].endswith(f"lib/queue/{name}"))
-    text = (build / compile_command[-1]).read_text()
+    # The library is one translation unit, whose source includes every file of lib/queue.
+    compile_command = next(c for c in commands if "rp_queue-unity" in c[-1])
+    text = (pathlib.Path(__file__).resolve().parents[3] / "lib/queue" / name).read_text()
     assert text.count(original) == 1, f"{name} must contain {original!r} exactly once; update the mutation"
-    source, mutant, program = folder / name, folder / "mutant.o", folder / "simulator"
-    source.write_text(text.replace(original, replacement))
+    source, mutant, program = folder / "unity.c", folder / "mutant.o", folder / "simulator"
+    (folder / name).write_text(text.replace(original, replacement))
+    unity, count = re.subn(rf"<.*/{re.escape(name)}>", f'"{name}"', (build / compile_command[-1]).read_text())
+    assert count == 1, f"the unity source does not include {name}"
+    source.write_text(unity)
     subprocess.run([*with_output(compile_command[:-1], mutant), "-w", source], cwd=build, check=True)
     # The linker then has no reason to take the original file from the library.
     link_command = with_output(commands[-1], program)
