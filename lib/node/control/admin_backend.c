@@ -130,6 +130,7 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 {
 	const struct rp_control_config *c = &ctl->config;
 	const struct rp_admin_config config = {
+		.register_more = control_durable_admin_register,
 		.ops = &admin_ops,
 		.ctx = ctl,
 		.conf = ctl->conf,

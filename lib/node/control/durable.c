@@ -285,10 +285,10 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct durable_host *h;
 	uint64_t owner;
-	int rc = durable_admin_register(ctl);
+	int rc;
 
-	if (rc != 0 || !ctl->raft.host || !ctl->config.shards)
-		return rc;
+	if (!ctl->raft.host || !ctl->config.shards)
+		return 0;
 	h = ctl->durable.host = calloc(1, sizeof(*h));
 	RP_ASSERT(h != NULL);
 	h->ctl = ctl;

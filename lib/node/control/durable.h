@@ -13,6 +13,7 @@
 #include <durable/durable.h>
 #include <node/control/component.h>
 
+struct rp_admin;
 struct rp_metrics;
 
 /** What the other components need to know. All fields are 0 without data_dir. */
@@ -22,8 +23,11 @@ struct control_durable {
 	uint64_t slow_ns; /**< The duration of a recent or open write that was slow, or else 0. */
 };
 
-/** Recovers the message logs. The component follows the Raft member and the Admin service. */
+/** Recovers the message logs. The component follows the Raft member. */
 extern const struct control_component control_durable_component;
+
+/** Registers Admin.Copies and Admin.Recover. Returns 0 or -errno. */
+int control_durable_admin_register(struct rp_admin *admin);
 
 /** Adds the metrics of the durable queues, if the node has data_dir. */
 void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m);

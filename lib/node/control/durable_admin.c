@@ -219,12 +219,12 @@ static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	ringpost__v1__recover_request__free_unpacked(q, NULL);
 }
 
-int durable_admin_register(struct rp_control *ctl)
+int control_durable_admin_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
 		{"Copies", {.on_message = on_copies, .on_cancel = on_cancel}},
 		{"Recover", {.on_message = on_recover, .on_cancel = on_cancel}},
 	};
 
-	return admin_add_methods(ctl->admin, methods, RP_ARRAY_SIZE(methods));
+	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
 }

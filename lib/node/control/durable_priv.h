@@ -90,6 +90,3 @@ uint64_t durable_files_free_bytes(struct durable_host *h);
 /* These functions implement the rp_durable_ops of the same names. `ctx` is the durable_shard. */
 void durable_files_write(void *ctx, const struct rp_durable_write *w);
 void durable_files_read(void *ctx, uint64_t file, uint64_t offset, uint8_t *out, uint32_t bytes);
-
-/** Registers the Admin methods. Returns 0 or -errno. */
-int durable_admin_register(struct rp_control *ctl);

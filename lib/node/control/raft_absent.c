@@ -11,6 +11,11 @@ const struct control_component control_raft_backend_component = {.name = "raft b
 
 const struct control_component control_durable_component = {.name = "durable queues"};
 
+int control_durable_admin_register(struct rp_admin *admin)
+{
+	return 0;
+}
+
 void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }

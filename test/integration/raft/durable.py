@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 import time
+import urllib.request
 
 from members import RaftCluster, wait_until
 from cluster import skip
@@ -314,6 +315,8 @@ def handover():
         wait_state(c, "replicated", "degraded")
         wait_until("a node reports the copies", 30, lambda: any("few_copies" in n.conditions() for n in c.running()))
         assert "in sync" in ctl(other, "copies").stdout
+        page = urllib.request.Request(f"http://{other.client}/ui/api/Copies", b"{}", {"content-type": "application/json"})
+        assert json.load(urllib.request.urlopen(page, timeout=30))["queues"][0]["name"] == "replicated"
 
 
 def nats():
