@@ -98,22 +98,29 @@ static void keepalive_respond(struct etcd_keepalive *k, int64_t ttl)
 	}
 }
 
+/* Resumes reading after the backend's response. Returns false if the stream has ended instead. */
+static bool keepalive_resume(struct etcd_keepalive *k, int status, const char *message)
+{
+	k->in_flight = false;
+	if (!k->call) {
+		keepalive_free(k);
+		return false;
+	}
+	if (status != RP_GRPC_OK) {
+		keepalive_finish(k, status, message);
+		return false;
+	}
+	rp_grpc_call_resume_reading(k->call);
+	return true;
+}
+
 /* Continues after the revoke of an expired lease. */
 static void keepalive_written(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_keepalive *k = done_ctx;
-
-	k->in_flight = false;
-	if (!k->call) {
-		keepalive_free(k);
-	} else if (status != RP_GRPC_OK) {
-		keepalive_finish(k, status, message);
-	} else {
-		/* The lease is gone, whether this write or an earlier one revoked the lease. */
-		rp_grpc_call_resume_reading(k->call);
-		keepalive_respond(k, 0);
-	}
+	/* The lease is gone, whether this write or an earlier one revoked the lease. */
+	if (keepalive_resume(done_ctx, status, message))
+		keepalive_respond(done_ctx, 0);
 }
 
 /*
@@ -203,17 +210,8 @@ static void keepalive_run(struct etcd_keepalive *k)
 static void keepalive_on_current(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_keepalive *k = done_ctx;
-
-	k->in_flight = false;
-	if (!k->call) {
-		keepalive_free(k);
-	} else if (status != RP_GRPC_OK) {
-		keepalive_finish(k, status, message);
-	} else {
-		rp_grpc_call_resume_reading(k->call);
-		keepalive_run(k);
-	}
+	if (keepalive_resume(done_ctx, status, message))
+		keepalive_run(done_ctx);
 }
 
 /* In Raft mode a barrier comes first, so that a deposed leader cannot renew a lease. */

@@ -16,7 +16,7 @@
 #define HEARTBEAT_NS (100 * MS)
 #define CONGESTED_BYTES (256u << 10)
 
-/* A function that runs at a certain time. A frozen node postpones the tasks that belong to it. */
+/* A function that runs at a certain time. A frozen node's tasks are postponed. */
 struct task {
 	struct rp_list link;
 	uint64_t at_ns;
@@ -88,7 +88,7 @@ void cluster_after(struct cluster *c, uint64_t delay_ns, void (*fn)(void *ctx), 
 	schedule(c, delay_ns, fn, ctx);
 }
 
-/* Schedules work inside a node, in order. The task frees `ctx`, and a crash cancels it. */
+/* Schedules work inside a node, in order. The task frees `ctx`, and a crash cancels the task. */
 static void schedule_at_node(struct node *n, void (*fn)(void *), void *ctx)
 {
 	struct task *t = schedule(n->cluster, 20 * RP_NS_PER_US, fn, ctx);
@@ -385,7 +385,7 @@ static int on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, st
 	return 0;
 }
 
-/* Drops a client's unwritten events, and returns the number of the first one, or 0. */
+/* Drops a client's unwritten events, and returns the first event's number, or 0. */
 static uint64_t drop_events(struct shard *s, uint64_t handle, bool also_end)
 {
 	struct rp_list *n, *next;
@@ -425,7 +425,7 @@ static void on_recall(void *ctx, uint64_t handle)
 	schedule_at_node(m->shard->node, run_recall, m);
 }
 
-/* Writes the events that are due. Returns the time of the next one. */
+/* Writes the events that are due. Returns the time of the next event. */
 static uint64_t write_events(struct shard *s)
 {
 	struct cluster *c = s->node->cluster;
@@ -616,7 +616,7 @@ static void stream_flush(struct shard *s, unsigned peer)
 		&c->nodes[peer].shards[s->index].ends[s->node->index].inbound, &chunk->link);
 }
 
-/* Receives the chunks that are due from a peer. Returns the time of the next one. */
+/* Receives the chunks that are due from a peer. Returns the time of the next chunk. */
 static uint64_t stream_receive(struct shard *s, unsigned peer)
 {
 	struct cluster *c = s->node->cluster;
@@ -972,7 +972,7 @@ void cluster_fini(struct cluster *c)
 	while ((n = rp_list_pop_front(&c->timers))) {
 		struct task *t = rp_list_entry(n, struct task, link);
 
-		/* A result still runs, because its callback may own memory. */
+		/* A result still runs, because the callback may own memory. */
 		if (t->owns_ctx)
 			task_run(t);
 		else

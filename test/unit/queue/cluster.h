@@ -26,7 +26,7 @@ struct cluster;
 /** Receives the result of a command that a test has submitted. */
 typedef void cluster_done(void *ctx, const struct rp_queue_result *result);
 
-/** The callbacks for the clients' subscriptions. Unlike the engine's, they may call the cluster. */
+/** The callbacks for the clients' subscriptions. These callbacks may call the cluster. */
 struct cluster_hooks {
 	/** Receives a delivery, or a revocation if `deliveries` is 0. */
 	void (*event)(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
@@ -102,7 +102,7 @@ struct cluster {
 	const struct cluster_extension *extension; /**< May be NULL. */
 	struct rp_list timers;
 	uint64_t last_stamp;
-	/** Every frame passes through this function, which may change it. May be NULL. */
+	/** This function sees every frame, and may change the frame. May be NULL. */
 	void (*tamper)(uint8_t *bytes, size_t length);
 };
 
@@ -124,7 +124,7 @@ static inline uint64_t cluster_random(struct cluster *c, uint64_t n)
 	return rp_rand_below(&c->rand, n);
 }
 
-/** Prepares a cluster whose nodes are all down. The caller may then change its settings. */
+/** Prepares a cluster whose nodes are all down. The caller may then change the settings. */
 void cluster_init(struct cluster *c, uint64_t seed, unsigned node_count);
 
 /** Crashes all nodes, and frees the cluster's timers without running them. */
@@ -133,7 +133,7 @@ void cluster_fini(struct cluster *c);
 /** Starts a node that is down. */
 void cluster_start(struct cluster *c, unsigned node);
 
-/** Crashes a node. Its open commands fail with RP_Q_UNREACHABLE, and its subscriptions vanish. */
+/** Crashes a node. Open commands fail with RP_Q_UNREACHABLE, and subscriptions vanish. */
 void cluster_crash(struct cluster *c, unsigned node);
 
 /** Removes a node that is down from the membership of the running nodes, until the node starts. */
@@ -185,5 +185,5 @@ void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint
 void cluster_unsubscribe(struct cluster *c, unsigned node, const char *queue, uint64_t handle,
 	enum rp_queue_close how);
 
-/** Returns the sum of the totals of a node's shards, and checks that its counters add up. */
+/** Returns the sum of the totals of a node's shards, and checks that the counters add up. */
 struct rp_queues_totals cluster_totals(struct cluster *c, unsigned node);

@@ -9,8 +9,8 @@
  * chain of overlapping disturbances runs. The seed's remainder by 3 selects the disturbances:
  *
  *	0  no failures: drains, stops, reloads, reconnects, slow readers and stream resets
- *	1  those, and partitions, zone changes and frozen nodes
- *	2  those, and crashes of nodes, which may be removed or stay down for good
+ *	1  the same, and partitions, zone changes and frozen nodes
+ *	2  all of the above, and crashes of nodes, which may be removed or stay down for good
  *
  * With `corrupt`, random bytes of the frames are changed, and the engine only has to survive.
  *
@@ -43,7 +43,7 @@ struct message {
 	unsigned queue, node;
 	bool answered, confirmed, refused, acked;
 	bool may_be_lost;
-	bool released; /* Its consumer has given it up, so that it may be delivered again. */
+	bool released; /* The consumer has given the message up, so a redelivery is allowed. */
 	uint32_t deliveries;
 	uint64_t put_ns, confirmed_ns;
 };
@@ -434,7 +434,7 @@ static void produce(void *ctx)
 	cluster_after(c, cluster_random(c, 200 * MS), produce, NULL);
 }
 
-/* Notes that a client's messages may go to others: it has crashed, or may be taken for dead. */
+/* Notes that a client's messages may go to others, after a crash or a suspected death. */
 static void release_work(struct client *k)
 {
 	for (struct work *w = run.work; w < run.work + run.work_count; w++) {
@@ -467,7 +467,7 @@ static void restore_node(void *ctx)
 	cluster_set_mode(c, node, RP_QUEUES_SERVING);
 }
 
-/* Lets a stopping node exit when it has nothing left, as the daemon does. */
+/* Lets a stopping node exit once nothing is left, as the daemon does. */
 static void await_stop(void *ctx)
 {
 	unsigned node = (unsigned)((struct node *)ctx - c->nodes);

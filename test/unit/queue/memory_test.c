@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the queue engine's allocator, its budget and its buffers. */
+/* Tests the queue engine's allocator, budget and buffers. */
 
 #include <setjmp.h>
 #include <stdarg.h>
