@@ -155,6 +155,7 @@ ELSEWHERE = {
         "force_new_cluster", "heartbeat_interval", "snapshot_count")},
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/auth/required",
+    "nats.tls": "integration/nats/tls", "nats.advertise": "it needs nats.listen",
 }
 
 
