@@ -31,7 +31,7 @@ static void wake_all(struct rp_durable *d)
 
 /* ---- Queues ---- */
 
-/* Makes a queue durable. A memory queue of that name merges its messages into the durable one. */
+/* Makes a queue durable. A memory queue of that name is merged into the durable queue. */
 static struct durable_queue *adopt(struct rp_durable *d, struct queue *q)
 {
 	struct durable_queue *dq = memory_alloc(&d->qs->memory, sizeof(*dq));
@@ -99,7 +99,7 @@ static void follow_record(struct durable_queue *dq)
 	dq->claim = 0;
 }
 
-/* Records in the queue's record what this node's clients need, so that the dispatcher obeys. */
+/* Writes the needs of this node's clients to the queue's record, which the dispatcher follows. */
 static void declare(struct durable_queue *dq)
 {
 	struct rp_queue_storage *asked = &dq->q->roles->asked;

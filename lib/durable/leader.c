@@ -79,8 +79,8 @@ static void backup_close(struct durable_queue *dq, struct backup *b, uint64_t wa
 }
 
 /*
- * A member may take over at any moment, so its corrections are collected and sent as one batch. The
- * member would otherwise have a message without the message's deduplication key.
+ * A member may take over at any moment, so the member's corrections are collected and sent as one
+ * batch. The member would otherwise have a message without the message's deduplication key.
  */
 static void send_changes(struct durable_queue *dq, struct backup *b, struct rp_span changes)
 {
@@ -166,7 +166,7 @@ static void append_ranges(
 	buffer_free(&d->io_memory, ranges);
 }
 
-/* Walks the ids of both copies. Appends the corrections to d->changes, and notes what is missing.
+/* Walks the ids of both copies. Appends the corrections to d->changes, and notes the gaps.
  */
 static void compare(struct durable_queue *dq, struct backup *b, const struct change *contents)
 {
@@ -322,7 +322,7 @@ static bool is_sound(const struct durable_queue *dq, const struct backup *b)
 	return record_has(&dq->record, b->node, b->incarnation) && !is_slow(dq, b);
 }
 
-/* Adds followers while too few look promising, and drops those that are of no use. */
+/* Adds followers while too few look promising, and drops useless followers. */
 static void choose_backups(struct durable_queue *dq, unsigned copies)
 {
 	const struct rp_durable_settings *settings = &dq->d->settings;
@@ -406,7 +406,8 @@ static void commit(struct durable_queue *dq)
 		return;
 	if (l->is_proposing)
 		sequence = RP_MIN(sequence, stored_by_all(dq, &l->proposal));
-	/* A follower that is about to join could never catch up with commits that ignore it. */
+	/* A follower that is about to join could never catch up unless commits wait for the
+	 * follower. */
 	foreach_backup(b, l)
 	{
 		if (b->sequence > 0 && !is_slow(dq, b) && now_of(dq) >= b->join_after_ns)
@@ -423,7 +424,7 @@ static void add_member(struct rp_durable_record *r, uint64_t node, uint64_t inca
 		r->members[r->count++] = (struct rp_durable_member){node, incarnation};
 }
 
-/* Proposes the sound members and the followers that have caught up, if those are enough. */
+/* Proposes the sound members and the followers that have caught up, if there are enough. */
 static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 {
 	const struct rp_durable_record *old = &dq->record;
@@ -466,7 +467,7 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 	       memcmp(&next.storage, &old->storage, sizeof(wanted)) == 0;
 	for (unsigned i = 0; i < next.count; i++)
 		same &= record_has(old, next.members[i].node, next.members[i].incarnation);
-	/* A new queue waits for all its followers, which saves a proposal. */
+	/* A new queue waits for all followers, which saves a proposal. */
 	if (same || next.count < wanted.min_copies ||
 		(old->count == 0 && waiting && next.count < wanted.copies))
 		return;
@@ -610,7 +611,7 @@ static void hand_over(struct durable_queue *dq)
 	}
 }
 
-/* An empty queue ends when it has been idle, or when a new queue would have another durability. */
+/* An empty queue ends after an idle period, or when a new queue would have another durability. */
 static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 {
 	const struct leader *l = dq->leader;

@@ -23,13 +23,13 @@
 #define CHANGE_BYTES (64u << 10)
 /* The messages of one change share a time, if their times differ by less than this. */
 #define SAME_TIME_NS RP_NS_PER_MS
-/* With scarce memory, a queue with consumers loads ahead until it has one of these amounts. */
+/* With scarce memory, a queue with consumers loads ahead until either amount is in memory. */
 #define WINDOW_MESSAGES 4096
 #define WINDOW_BYTES (512u << 10)
 #define LOAD_STEP_BYTES (1u << 20)
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
 #define BUFFER_KEEP_BYTES (64u << 10)
-/* A dispatcher starts its ids at a random number, so that a late ack cannot match a new queue. */
+/* A dispatcher starts the ids at a random number, so that a late ack cannot match a new queue. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 
 static struct leader *leader_of(const struct state *s)
@@ -342,7 +342,7 @@ static void load_messages(struct state *s, const struct change_items *items, str
 	}
 }
 
-/* Loads one block, and adds its size to *bytes. Returns as copy_read() does. */
+/* Loads one block, and adds the size to *bytes. Returns as copy_read() does. */
 static int load_block(struct durable_queue *dq, enum space space, uint64_t *id, size_t *bytes)
 {
 	struct state *s = dq->leader->state;

@@ -212,7 +212,7 @@ static enum rp_process_code code_of(enum rp_queue_outcome outcome)
 	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
 }
 
-/* Enqueues the terminal event of a job that has ended without a last output from its worker. */
+/* Enqueues the terminal event of a job that has ended without a last output from the worker. */
 static void enqueue_terminal(struct stream *t, enum rp_queue_outcome outcome)
 {
 	size_t length = 0;
@@ -285,7 +285,7 @@ static void on_settle_done(struct stream *t, enum rp_qstatus status)
 {
 	struct rp_queues *qs = t->owner->qs;
 
-	/* After its deadline, the job has left its queue anyway. */
+	/* After the deadline, the job has left the queue anyway. */
 	if (status == RP_Q_OK || status == RP_Q_NOT_FOUND || qs->now_ns > t->until_ns)
 		stream_set_state(t, STREAM_FINISHED);
 	else

@@ -31,7 +31,7 @@
 
 #define KEY_BYTES_MAX 40
 
-/* One Run stream. */
+/* The state of a Run stream. */
 struct run_stream {
 	struct job_stream s;
 	struct rp_hmap_node
@@ -58,7 +58,7 @@ struct job {
 	enum job_state state;
 	bool cancel_wanted;
 	uint32_t requests; /* The number of requests that the backend has not completed. */
-	char *envelope;	   /* NULL once the submission has its result. */
+	char *envelope;	   /* NULL once the submission has completed. */
 	size_t envelope_length;
 	struct rp_span queue, key; /* Both point into the arrays below. */
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -199,7 +199,8 @@ static void run_stream_stop(struct job_stream *s, int code, const char *message)
 
 /*
  * Ends the stream once the client has finished sending, all jobs have ended and the backlog is
- * empty. Callbacks of the backend leave this to run_stream_retry(), so they never free a stream.
+ * empty. Callbacks of the backend leave this to run_stream_retry(), so a callback never frees a
+ * stream.
  */
 static void run_finish_if_done(struct job_stream *s)
 {
@@ -253,7 +254,8 @@ static void on_submitted(void *ctx, const struct rp_result *result)
 	free(r->envelope);
 	r->envelope = NULL;
 	if (!r->stream) {
-		/* The job may have reached its queue only after the reply queue had cancelled it.
+		/* The job may have reached its queue only after the reply queue had sent the
+		 * cancel.
 		 */
 		if (!(r->cancel_wanted && job_request(r, RP_REQUEST_CANCEL, on_cancelled)) &&
 			r->requests == 0)
@@ -379,7 +381,8 @@ static int on_withdraw(
 	return 0;
 }
 
-/* Fails the jobs of a stream whose consumer the backend has closed. A later job opens a new one. */
+/* Fails the jobs of a stream whose consumer the backend has closed. A later job opens a new
+ * consumer. */
 static void on_end(void *ctx, uint64_t handle, const char *reason, bool reconnect)
 {
 	struct run_stream *s = requester_find(ctx, handle);
@@ -403,7 +406,7 @@ static void on_end(void *ctx, uint64_t handle, const char *reason, bool reconnec
 	}
 }
 
-/* Gives a stream its consumer, unless the stream has one. Returns NULL or a static error text. */
+/* Gives a stream a consumer if necessary. Returns NULL or a static error text. */
 static const char *consumer_open(struct run_stream *s)
 {
 	static const struct rp_consumer_ops ops = {

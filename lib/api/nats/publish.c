@@ -344,7 +344,7 @@ static void acks_flush(struct rp_nats_conn *conn)
 {
 	struct nats_batch *b = &conn->nats->acks;
 
-	/* A worker publishes its result before it acks the input, and expects that order. */
+	/* A worker publishes a result before acking the input, and expects that order. */
 	publishes_flush(conn, (struct rp_span){0});
 	if (b->count > 0)
 		batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
@@ -384,7 +384,7 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 	struct nats_batch *b = &conn->nats->acks;
 	struct rp_queue_range *range;
 
-	/* As in JetStream, an ack counts from any connection, and also after a redelivery. */
+	/* An ack counts from any connection and also after a redelivery, as in JetStream. */
 	if (b->count == 0)
 		*(struct rp_queue_ack *)nats_buffer_append(
 			NULL, &b->body, sizeof(struct rp_queue_ack)) =

@@ -18,11 +18,12 @@
 #define ACK_PENDING_DEFAULT 1000
 #define ACK_PENDING_MAX 65536
 
-/* What happens to an option that a client has set. An option without an entry is refused. */
+/* The treatment of an option that a client has set. An option without an entry is refused. */
 struct option {
 	const char *name;
 	json_type type; /* JSON_TRUE stands for a boolean. */
-	bool copied;	/* The value is kept. Otherwise the code below handles or replaces it. */
+	bool copied; /* The value is kept. Otherwise the code below handles or replaces the value.
+		      */
 	const char *refusal; /* If not NULL, the option is refused with this explanation. */
 };
 
@@ -127,7 +128,7 @@ static bool has_only_strings(json_t *value)
 	return true;
 }
 
-/* Checks all options of a request, and copies those that are kept into `config`. */
+/* Checks all options of a request, and copies the kept options into `config`. */
 static bool copy_options(json_t *request, const struct option *options, json_t *config,
 	int err_code, struct nats_error *error)
 {

@@ -2,10 +2,10 @@
 
 /*
  * The jobs that clients submit. The control thread writes the envelope and chooses the message key
- * and the reply queue, so a client can forge none of them.
+ * and the reply queue, so a client can forge none of these.
  *
- * The broker treats a connection as it treats a Run stream of the job service. The connection is a
- * consumer of the node's reply queue, and matches the random prefix of its jobs' keys. The control
+ * The broker treats a connection like a Run stream of the job service. The connection is a
+ * consumer of the node's reply queue, and matches the random prefix of the jobs' keys. The control
  * thread decodes each response chunk, and passes the data to the connection's shard.
  */
 
@@ -45,7 +45,7 @@ struct job {
 	bool in_broker; /* The broker has a request that points to this struct. */
 	uint16_t tag;
 	uint64_t charge; /* The job's part of shm_session.job_bytes. */
-	char *envelope;	 /* NULL once the submission has its result. */
+	char *envelope;	 /* NULL once the submission has completed. */
 	size_t envelope_bytes;
 	struct rp_span queue, key; /* Both point into the arrays below. */
 	char key_text[KEY_BYTES_MAX];
@@ -237,7 +237,7 @@ static void send_chunk(const struct job *job, const struct rp_delivery *d)
 	free(copy);
 }
 
-/* Sends an event without messages, so that the event `revision` counts as written in its turn. */
+/* Sends an event without messages, so that the event `revision` counts as written in order. */
 static int skip(struct shm_connection *c, int64_t revision)
 {
 	post(c, (struct shm_event){.type = SHM_MESSAGES}, (struct rp_span){0}, revision);
@@ -284,7 +284,7 @@ static void on_end(void *ctx, uint64_t consumer, const char *reason, bool reconn
 			"job: the node is draining, stopping or cut off from the cluster");
 }
 
-/* Gives a connection its consumer, unless it has one. Returns NULL or a static error text. */
+/* Gives a connection a consumer if necessary. Returns NULL or a static error text. */
 static const char *open_reply_consumer(struct shm_connection *c)
 {
 	static const struct rp_consumer_ops ops = {
@@ -443,7 +443,7 @@ void shm_jobs_end(struct shm_connection *c)
 {
 	const struct rp_job_backend *b = c->shm->config.backend->process;
 
-	/* Closing the consumer cancels the jobs, except those that are still being submitted. */
+	/* Closing the consumer cancels the jobs, except the jobs that are still being submitted. */
 	while (!rp_list_empty(&c->jobs))
 		job_end(job_of(c->jobs.next), job_of(c->jobs.next)->state == JOB_SUBMITTED);
 	if (c->reply_consumer)

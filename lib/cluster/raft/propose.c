@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Carries proposals to the leader, and gathers them into log entries there.
+ * Carries proposals to the leader, which gathers the proposals into log entries.
  *
- * A proposal is sent to the leader of one term, and only that leader may append it. Terms never
- * decrease along the log. A member that applies an entry of a later term without having seen its
- * proposal therefore knows that the proposal is lost for good, and can safely send it again.
+ * A proposal is sent to the leader of one term, and only that leader may append the proposal. Terms
+ * never decrease along the log. A member that applies an entry of a later term without having seen
+ * its proposal therefore knows that the proposal is lost for good, and can safely repeat the
+ * proposal.
  */
 
 #include <stdlib.h>
@@ -195,7 +196,8 @@ static bool is_for_leader_only(const struct raft_proposal *p)
 	return p->type == RP_RAFT_EXPIRE;
 }
 
-/* Sends one message of proposals, or adds them to the own batch. Returns false if none was sent. */
+/* Sends one message of proposals, or fills the leader's own batch. Returns false if none was sent.
+ */
 static bool send_some(struct rp_raft *r, uint64_t leader)
 {
 	struct rp_raft_buffer *b =
@@ -315,7 +317,7 @@ void raft_proposals_expire(struct rp_raft *r, uint64_t until_ns)
 		fail_due(r, lists[i], until_ns, RP_RAFT_TIMED_OUT);
 }
 
-/* Returns true if the committed configuration, or the leader, is what the proposal asked for. */
+/* Returns true if the committed configuration, or the leader, matches the proposal. */
 static bool has_settled(const struct rp_raft *r, const struct raft_proposal *p)
 {
 	const struct raft_server *s = raft_server_find(&r->applied_servers, p->member);
@@ -336,7 +338,7 @@ void raft_proposals_run(struct rp_raft *r)
 	rp_list_foreach_safe (n, t, &r->settling)
 		if (has_settled(r, proposal_of(n)))
 			complete(r, proposal_of(n), &(struct rp_raft_result){0});
-	/* The other voters can commit what a member with a full disk has proposed. */
+	/* The other voters can commit the proposals of a member with a full disk. */
 	if (r->status.disk_full && raft_voter_count(&r->lib.configuration) < 3)
 		raft_proposals_abandon(r, RP_RAFT_DISK_FILLED);
 	if (!rp_list_empty(&r->unsent) && raft_disks_are_full(r))

@@ -12,7 +12,7 @@
 
 /* The most entries of one message. libraft has at most half as many in flight. */
 #define MESSAGE_ENTRIES_MAX 64
-/* A follower takes no further entries while this many wait for its disk. */
+/* A follower takes no further entries while this many wait for the disk. */
 #define UNWRITTEN_MAX 256
 
 /* The envelope of a message. A handler sets body.bad if the message is malformed. */
@@ -26,7 +26,7 @@ struct message {
 
 static void step_append(struct rp_raft *r, const struct message *m, struct raft_append_entries a)
 {
-	/* libraft frees this pointer, or returns it with the first entry that it takes. */
+	/* libraft frees this pointer, or returns the pointer with the first accepted entry. */
 	void *batch = a.n_entries > 0 ? raft_malloc(1) : NULL;
 
 	for (unsigned i = 0; i < a.n_entries; i++)
@@ -193,8 +193,8 @@ static void on_vote(struct rp_raft *r, struct message *m)
 	if (r->lib.state == RAFT_FOLLOWER && raft_known_leader(r) == 0)
 		r->lib.follower_state.current_leader.id = 0;
 	/*
-	 * A stand-by may have been promoted by an entry that it lacks, and libraft would refuse the
-	 * vote forever. The candidate's configuration decides which votes count.
+	 * A stand-by may have been promoted by an entry that has not arrived, and libraft would
+	 * refuse the vote forever. The candidate's configuration decides which votes count.
 	 */
 	if (borrows_role)
 		self->role = RAFT_VOTER;
@@ -267,7 +267,7 @@ static void to_leader(struct rp_raft *r, enum raft_wire_type type, struct messag
 	} else {
 		first = rp_read_le64(&m->body);
 		second = rp_read_le64(&m->body);
-		/* Replacing an open request could starve it. The follower asks again. */
+		/* Replacing an open request could starve the follower. The follower asks again. */
 		if (f->read.sequence == 0)
 			f->read = (struct raft_read_request){first, second, r->round + 1};
 	}
@@ -323,8 +323,8 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
 }
 
 /*
- * Refuses a removed member, and a member that has lost its disk. Such a member has forgotten its
- * votes and its entries, so counting it could lose committed writes.
+ * Refuses a removed member, and a member that has lost its disk. Such a member has forgotten all
+ * votes and entries, so counting the member could lose committed writes.
  */
 static enum rp_raft_end admit(struct rp_raft *r, struct message *m, uint64_t disk)
 {

@@ -58,12 +58,12 @@ struct control_nats {
 	uint64_t proposed_version; /* `version` when the last proposal was made. */
 	struct rp_list parked; /* The proposals that wait until that proposal has been applied. */
 
-	struct rp_nats_settings settings; /* As last sent. */
+	struct rp_nats_settings settings; /* The value that was last sent. */
 	uint64_t tls_stamp;		  /* The certificates that the shards have. */
 	struct rp_loop_timer update_timer;
 };
 
-/* A write of definitions, on its way from a shard to the store and back. */
+/* A write of definitions, which travels from a shard to the store and back. */
 struct nats_proposal {
 	struct rp_list link;
 	struct nats_shard *shard;
@@ -192,7 +192,8 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	}
 }
 
-/* In Raft mode the definitions are in the replicated store, which may have some from its disk. */
+/* In Raft mode the definitions are in the replicated store, which may have loaded some from disk.
+ */
 static void raft_follow(struct control_nats *n)
 {
 	static const char end[] = RP_KV_HIDDEN_PREFIX "nats0";
@@ -230,7 +231,8 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 		propose(rp_list_entry(link, struct nats_proposal, link));
 }
 
-/* Writes a shard's changes, unless the shard has checked them against outdated definitions. */
+/* Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
+ */
 static void propose(struct nats_proposal *p)
 {
 	struct nats_shard *s = p->shard;
@@ -359,7 +361,7 @@ static void update(void *ctx)
 	has_successor = list_peers(ctl, s.peers, sizeof(s.peers));
 	s.wall_offset_ns = ctl->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
-	/* The largest message must fit, also while its buffers double. */
+	/* The largest message must fit, even while the buffers double. */
 	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
 	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
 	s.connections_max = connections_max(conf);
@@ -367,7 +369,8 @@ static void update(void *ctx)
 	s.definitions_max = conf->nats.definitions;
 	s.ack_wait_ms = conf->nats.ack_wait_ms;
 	s.auth_required = rp_auth_is_enabled(rp_api_auth(ctl->api));
-	/* The queues of a draining node without peers stay, and only its clients can empty them. */
+	/* The queues of a draining node without peers stay, and only clients can empty the queues.
+	 */
 	s.lame_duck =
 		ctl->stop.state != CONTROL_STOP_NONE || (control_is_draining(ctl) && has_successor);
 	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {

@@ -3,9 +3,9 @@
 /*
  * Carries Raft's messages over the authenticated connections that peers.c keeps.
  *
- * A member opens one call of Raft.Stream on each connection, and sends its messages as requests. A
+ * A member opens one call of Raft.Stream on each connection, and sends messages as requests. A
  * member that has no connection to a node sends responses on that node's call instead. A member
- * that lags needs this path to answer a leader whose address it has not learned yet.
+ * that lags needs this path to answer a leader at an address that is still unknown.
  *
  * A frame is one byte that says whether more frames follow, and a part of a message.
  */
@@ -17,7 +17,7 @@
 #include "raft_priv.h"
 
 #define FRAME_BYTES (256u << 10)
-/* Further messages to a member are dropped while this much is queued. Raft sends them again. */
+/* Further messages to a member are dropped while this much is queued. Raft retransmits later. */
 #define QUEUED_BYTES_MAX (24u << 20)
 #define MESSAGE_BYTES_MAX (UINT32_MAX / 2 + FRAME_BYTES)
 #define PEERS_NS (100 * RP_NS_PER_MS)
@@ -267,7 +267,7 @@ static void on_join_current(void *ctx, const struct rp_raft_result *result)
 	free(j);
 }
 
-/* A new member cannot prove the secret before it knows the ids, so anybody may ask for them. */
+/* A new member cannot prove the secret without the ids, so the ids need no authentication. */
 static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct control_raft_host *h = ctx;
@@ -304,7 +304,7 @@ static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, v
 
 /* ---- the peers ---- */
 
-/* Adds the address of a member to the peers unless it is there, and marks its slot in `wanted`. */
+/* Adds the address of a member to the peers if necessary, and marks the slot in `wanted`. */
 static void peer_want(
 	struct rp_control *ctl, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
 {
