@@ -3,7 +3,8 @@
 
 /*
  * A deterministic simulation of a Raft cluster. sim_world.c supplies the network and the disks,
- * sim_clients.c makes requests and checks the results, and sim_test.c injects the faults.
+ * sim_clients.c makes requests and checks the results, and sim_faults.c has the faults. These files
+ * are a library for sim_test.c and for test/unit/durable/world.c.
  */
 
 #include <base/util/rand.h>
@@ -11,26 +12,25 @@
 
 #define MS RP_NS_PER_MS
 #define SIM_NODES 7
-#define SIM_ELECTION_MS 100
 #define SIM_LOG_MAX 8192
 #define SIM_WRITES_MAX 8192
 
 /** Ends the process with the seed and a message if `condition` is false. */
 #define CHECK(condition, ...) ((condition) ? (void)0 : sim_fail(__LINE__, __VA_ARGS__))
 
-struct disk {
+struct member_disk {
 	uint64_t id;
 	struct rp_raft_buffer state, snapshot, entries[SIM_LOG_MAX];
 	uint64_t first, end; /**< the range of `entries` that may be in use */
 };
 
-struct node {
+struct member {
 	uint64_t id; /**< 0 if the slot is free */
 	bool founder, force_new;
 	bool lost; /**< the disk is damaged or replaced, so the member must be removed */
 	bool disk_full;
 	struct rp_raft *raft; /**< NULL while the node is down */
-	struct disk disk;
+	struct member_disk disk;
 	const struct rp_raft_write *write;
 	const struct rp_raft_snapshot *save;
 	uint64_t run_ns, write_ns, save_ns, paused_ns;
@@ -43,19 +43,29 @@ struct packet {
 	struct rp_raft_buffer bytes;
 };
 
+/** Lets a test add modules to the members. Any function may be NULL. */
+struct sim_hooks {
+	void (*started)(struct member *n);
+	void (*ran)(struct member *n); /**< follows each rp_raft_run() */
+	void (*stopping)(struct member *n);
+	void (*failing)(void); /**< adds to the report of sim_fail() */
+};
+
 struct sim {
 	uint64_t seed, now_ns, next_id;
 	struct rp_rand rand;
-	struct node nodes[SIM_NODES];
+	struct member nodes[SIM_NODES];
 	struct rp_raft_member founders[SIM_NODES];
-	uint32_t founder_count, snapshot_entries, chunk_bytes;
+	struct sim_hooks hooks;
+	bool shrinking; /**< the operator has asked for a removal, so no disk may be lost */
+	uint32_t founder_count, election_ms, snapshot_entries, chunk_bytes;
 	uint64_t quota_bytes, history_ns;
 	bool cut[SIM_NODES][SIM_NODES]; /**< by sender and receiver */
 	uint32_t loss_percent, delay_ms, disk_ms;
 	struct packet *packets;
 	size_t packet_count, packet_size;
 	/* What the cluster has decided so far. */
-	uint64_t leaders[SIM_LOG_MAX], states[SIM_LOG_MAX];
+	uint64_t leaders[SIM_LOG_MAX], states[SIM_LOG_MAX], last_leader;
 	int64_t acknowledged; /**< the highest revision that any client has seen */
 	uint32_t write_count;
 	struct sim_write {
@@ -70,7 +80,7 @@ struct sim {
 #define SIM_TOTALS(X) \
 	X(writes) X(reads) X(crashes) X(torn_writes) X(damage_found) X(empty_disks_refused) \
 	X(members_added) X(members_removed) X(snapshots_installed) X(proposals_repeated) \
-	X(leases_expired) X(no_space) X(disk_full)
+	X(leases_expired) X(no_space) X(disk_full) X(lost_writes) X(leader_changes)
 /* clang-format on */
 
 extern struct sim sim;
@@ -91,39 +101,72 @@ static inline uint64_t pick(uint64_t n)
 __attribute__((noreturn, format(printf, 2, 3))) void sim_fail(int line, const char *format, ...);
 
 /** Starts to check the commits of a node that has just been created. */
-void clients_attach(struct node *n);
+void clients_attach(struct member *n);
 
 /** Forgets the open requests of a node that crashes. */
-void clients_detach(struct node *n);
+void clients_detach(struct member *n);
 
 /** Compares a node's leader and state with those that other nodes have had. */
-void clients_check(struct node *n);
+void clients_check(struct member *n);
 
 /** Makes a random request on a running node. */
-void clients_request(struct node *n);
+void clients_request(struct member *n);
 
 /** Proposes a put, and returns its number. */
-uint32_t clients_put(struct node *n, int64_t lease);
+uint32_t clients_put(struct member *n, int64_t lease);
 
 /** Proposes a command whose outcome does not matter. */
-void clients_propose(struct node *n, struct rp_raft_command command);
+void clients_propose(struct member *n, struct rp_raft_command command);
 
 /* ---- sim_world.c ---- */
 
+/** Prepares a simulation without members. The caller then fills in the settings. */
+void sim_init(uint64_t seed, uint32_t election_ms);
+
+/** Gives the first `count` slots consecutive ids and empty disks. The members are down. */
+void sim_found(uint32_t count, uint64_t first_id);
+
+/** Returns the peer URL of a member. The string is valid until the next call. */
+const char *urls_of(uint64_t id);
+
 /** Returns the node with this id, or NULL. */
-struct node *node_find(uint64_t id);
+struct member *member_find(uint64_t id);
 
 /** Starts a node from its disk. Returns false if the node finds the disk damaged. */
-bool node_start(struct node *n);
+bool member_start(struct member *n);
 
 /** Stops a node at once. Each write in progress is either completed or lost. */
-void node_crash(struct node *n);
+void member_crash(struct member *n);
 
 /** Replaces the disk of a stopped node by an empty one. */
-void disk_wipe(struct disk *d);
+void disk_wipe(struct member_disk *d);
 
-/** Runs the network, the disks and the nodes for `duration_ns`. */
-void world_run(uint64_t duration_ns);
+/** Runs the network, the disks and the nodes for `duration_ns`. Returns the next event's time. */
+uint64_t sim_run(uint64_t duration_ns);
 
 /** Frees the nodes and the packets. */
-void world_free(void);
+void sim_free(void);
+
+/* ---- sim_faults.c ---- */
+
+/** Returns the member whose disk has been lost, or NULL. */
+struct member *lost_member(void);
+
+/** Returns true if the cluster survives the loss of `n`, and all others know the disk of `n`. */
+bool may_lose(const struct member *n);
+
+/**
+ * Crashes a member, and empties or damages its disk. A damaged disk must prevent the start.
+ *
+ * @return True if the disk is empty, so that the member can start and be refused by the others.
+ */
+bool disk_lose(struct member *n);
+
+/** Replaces `sim.cut` by a random partition around `n`, which often affects one direction only. */
+void partition(struct member *n);
+
+/** Returns the running member that has applied the most, or NULL. */
+struct member *most_advanced(void);
+
+/** Returns true if all members are ready, agree with `best`, and have their proper roles. */
+bool has_converged(struct member *best);

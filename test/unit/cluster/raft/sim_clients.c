@@ -22,7 +22,7 @@
 
 struct request {
 	struct rp_list link;
-	struct node *node;
+	struct member *node;
 	int64_t floor;
 	uint32_t write;
 };
@@ -36,7 +36,7 @@ void sim_fail(int line, const char *format, ...)
 	va_start(args, format);
 	vfprintf(stderr, format, args);
 	va_end(args);
-	for (struct node *n = sim.nodes; n < sim.nodes + SIM_NODES; n++) {
+	for (struct member *n = sim.nodes; n < sim.nodes + SIM_NODES; n++) {
 		const struct rp_raft_status *s = n->raft ? rp_raft_status(n->raft) : NULL;
 		struct rp_raft_server server;
 
@@ -53,10 +53,12 @@ void sim_fail(int line, const char *format, ...)
 			fprintf(stderr, " %" PRIu64 "%s", server.id, server.voter ? "" : "s");
 	}
 	fprintf(stderr, "\n");
+	if (sim.hooks.failing)
+		sim.hooks.failing();
 	exit(1);
 }
 
-static struct rp_kv *kv_of(const struct node *n)
+static struct rp_kv *kv_of(const struct member *n)
 {
 	return rp_raft_machine(n->raft)->kv;
 }
@@ -79,14 +81,14 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	}
 }
 
-void clients_attach(struct node *n)
+void clients_attach(struct member *n)
 {
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit};
 	n->applied = 0;
 	rp_kv_hook_add(kv_of(n), &n->hook);
 }
 
-void clients_detach(struct node *n)
+void clients_detach(struct member *n)
 {
 	struct rp_list *at, *next;
 
@@ -99,7 +101,7 @@ void clients_detach(struct node *n)
 	}
 }
 
-static uint64_t state_hash(const struct node *n)
+static uint64_t state_hash(const struct member *n)
 {
 	const struct rp_raft_machine *m = rp_raft_machine(n->raft);
 	struct rp_kv_stats stats;
@@ -122,7 +124,7 @@ static uint64_t state_hash(const struct node *n)
 	return hash | 1;
 }
 
-void clients_check(struct node *n)
+void clients_check(struct member *n)
 {
 	const struct rp_raft_status *s = rp_raft_status(n->raft);
 	uint64_t hash;
@@ -131,6 +133,10 @@ void clients_check(struct node *n)
 	if (s->leader != 0) {
 		CHECK(sim.leaders[s->term] == 0 || sim.leaders[s->term] == s->leader,
 			"term %" PRIu64 " has two leaders", s->term);
+		totals.leader_changes += sim.leaders[s->term] == 0 && sim.last_leader != 0 &&
+					 sim.last_leader != s->leader;
+		if (sim.leaders[s->term] == 0)
+			sim.last_leader = s->leader;
 		sim.leaders[s->term] = s->leader;
 	}
 	CHECK(s->applied_index >= n->applied, "the applied index has decreased");
@@ -143,7 +149,7 @@ void clients_check(struct node *n)
 	sim.states[n->applied] = hash;
 }
 
-static struct request *request_new(struct node *n)
+static struct request *request_new(struct member *n)
 {
 	struct request *q = rp_raft_alloc(sizeof(*q));
 
@@ -194,12 +200,12 @@ static void on_current(void *ctx, const struct rp_raft_result *result)
 	on_done(q, result);
 }
 
-void clients_propose(struct node *n, struct rp_raft_command command)
+void clients_propose(struct member *n, struct rp_raft_command command)
 {
 	rp_raft_propose(n->raft, &command, on_done, request_new(n));
 }
 
-uint32_t clients_put(struct node *n, int64_t lease)
+uint32_t clients_put(struct member *n, int64_t lease)
 {
 	struct request *q = request_new(n);
 	uint32_t value[32] = {q->write = sim.write_count++};
@@ -215,7 +221,7 @@ uint32_t clients_put(struct node *n, int64_t lease)
 	return value[0];
 }
 
-static void request_other(struct node *n)
+static void request_other(struct member *n)
 {
 	const struct rp_raft_machine *m = rp_raft_machine(n->raft);
 	uint8_t keys[2] = {(uint8_t)('a' + pick(KEYS)), (uint8_t)('a' + pick(KEYS))};
@@ -244,7 +250,7 @@ static void request_other(struct node *n)
 	}
 }
 
-void clients_request(struct node *n)
+void clients_request(struct member *n)
 {
 	uint64_t kind = pick(10);
 	struct request *q;

@@ -9,9 +9,20 @@
 
 #include "sim.h"
 
-struct node *node_find(uint64_t id)
+struct sim sim;
+struct sim_totals totals;
+
+const char *urls_of(uint64_t id)
 {
-	for (struct node *n = sim.nodes; id != 0 && n < sim.nodes + SIM_NODES; n++)
+	static char urls[32];
+
+	snprintf(urls, sizeof(urls), "http://%" PRIu64, id);
+	return urls;
+}
+
+struct member *member_find(uint64_t id)
+{
+	for (struct member *n = sim.nodes; id != 0 && n < sim.nodes + SIM_NODES; n++)
 		if (n->id == id)
 			return n;
 	return NULL;
@@ -20,12 +31,12 @@ struct node *node_find(uint64_t id)
 /* Returns a delay that is usually at most `ms`, and sometimes several election timeouts. */
 static uint64_t delay(uint32_t ms)
 {
-	return 1 + pick(ms > 1 && pick(50) == 0 ? 4 * SIM_ELECTION_MS * MS : ms * MS);
+	return 1 + pick(ms > 1 && pick(50) == 0 ? 4 * sim.election_ms * MS : ms * MS);
 }
 
 static bool on_send(void *ctx, uint64_t to, struct rp_span message)
 {
-	struct node *n = ctx, *target = node_find(to);
+	struct member *n = ctx, *target = member_find(to);
 	struct packet *p;
 
 	if (!target || sim.cut[n - sim.nodes][target - sim.nodes] || pick(100) < sim.loss_percent)
@@ -42,7 +53,7 @@ static bool on_send(void *ctx, uint64_t to, struct rp_span message)
 
 static void on_write(void *ctx, const struct rp_raft_write *w)
 {
-	struct node *n = ctx;
+	struct member *n = ctx;
 
 	CHECK(!n->write, "two writes are open");
 	n->write = w;
@@ -51,7 +62,7 @@ static void on_write(void *ctx, const struct rp_raft_write *w)
 
 static void on_save(void *ctx, const struct rp_raft_snapshot *s)
 {
-	struct node *n = ctx;
+	struct member *n = ctx;
 
 	CHECK(!n->save, "two snapshots are being saved");
 	n->save = s;
@@ -60,7 +71,7 @@ static void on_save(void *ctx, const struct rp_raft_snapshot *s)
 
 static bool on_read(void *ctx, uint64_t offset, void *out, size_t length)
 {
-	struct node *n = ctx;
+	struct member *n = ctx;
 
 	CHECK(offset + length <= n->disk.snapshot.length, "a read beyond the snapshot");
 	memcpy(out, n->disk.snapshot.data + offset, length);
@@ -69,7 +80,7 @@ static bool on_read(void *ctx, uint64_t offset, void *out, size_t length)
 	return true;
 }
 
-static void disk_write(struct disk *d, const struct rp_raft_write *w)
+static void disk_write(struct member_disk *d, const struct rp_raft_write *w)
 {
 	CHECK(w->from + w->count <= SIM_LOG_MAX, "the log is too long for the simulation");
 	d->state.length = 0;
@@ -84,13 +95,13 @@ static void disk_write(struct disk *d, const struct rp_raft_write *w)
 	d->end = w->from + w->count;
 }
 
-static void disk_save(struct disk *d, const struct rp_raft_snapshot *s)
+static void disk_save(struct member_disk *d, const struct rp_raft_snapshot *s)
 {
 	d->snapshot.length = 0;
 	rp_raft_snapshot_write(s, rp_raft_put, &d->snapshot);
 }
 
-void disk_wipe(struct disk *d)
+void disk_wipe(struct member_disk *d)
 {
 	rp_raft_buffer_free(&d->state);
 	rp_raft_buffer_free(&d->snapshot);
@@ -100,7 +111,7 @@ void disk_wipe(struct disk *d)
 	d->id = rp_rand_u64(&sim.rand) | 1;
 }
 
-bool node_start(struct node *n)
+bool member_start(struct member *n)
 {
 	static const struct rp_raft_ops ops = {on_send, on_write, on_save, on_read};
 	static struct rp_span entries[SIM_LOG_MAX];
@@ -111,8 +122,8 @@ bool node_start(struct node *n)
 	struct rp_raft_config config = {.node = n->id,
 		.disk = n->disk.id,
 		.seed = rp_rand_u64(&sim.rand),
-		.election_ms = SIM_ELECTION_MS,
-		.heartbeat_ms = SIM_ELECTION_MS / 5,
+		.election_ms = sim.election_ms,
+		.heartbeat_ms = sim.election_ms / 5,
 		.snapshot_entries = sim.snapshot_entries,
 		.chunk_bytes = sim.chunk_bytes,
 		.peer_urls = urls,
@@ -132,12 +143,15 @@ bool node_start(struct node *n)
 	n->raft = rp_raft_create(&config, &stored, sim.now_ns, &why);
 	CHECK(n->raft || n->lost, "node %" PRIu64 " refuses an intact disk: %s", n->id, why);
 	n->run_ns = n->paused_ns = 0;
-	if (n->raft)
-		clients_attach(n);
-	return n->raft;
+	if (!n->raft)
+		return false;
+	clients_attach(n);
+	if (sim.hooks.started)
+		sim.hooks.started(n);
+	return true;
 }
 
-void node_crash(struct node *n)
+void member_crash(struct member *n)
 {
 	const struct rp_raft_status *s;
 
@@ -145,12 +159,16 @@ void node_crash(struct node *n)
 		return;
 	if (n->write && !n->disk_full && pick(2))
 		disk_write(&n->disk, n->write);
+	else if (n->write)
+		totals.lost_writes++;
 	if (n->save && !n->disk_full && pick(2))
 		disk_save(&n->disk, n->save);
 	s = rp_raft_status(n->raft);
 	totals.snapshots_installed += s->snapshots_installed;
 	totals.proposals_repeated += s->proposals_repeated;
 	totals.leases_expired += s->leases_expired;
+	if (sim.hooks.stopping)
+		sim.hooks.stopping(n);
 	clients_detach(n);
 	rp_raft_destroy(n->raft);
 	n->raft = NULL;
@@ -160,7 +178,7 @@ void node_crash(struct node *n)
 
 static void deliver(struct packet *p)
 {
-	struct node *to = node_find(p->to), *from = node_find(p->from);
+	struct member *to = member_find(p->to), *from = member_find(p->from);
 	enum rp_raft_end refusal;
 
 	if (!to || !to->raft)
@@ -173,7 +191,7 @@ static void deliver(struct packet *p)
 	}
 }
 
-static void node_step(struct node *n)
+static void member_step(struct member *n)
 {
 	int status = n->disk_full ? -ENOSPC : 0;
 	enum rp_raft_end end;
@@ -192,16 +210,18 @@ static void node_step(struct node *n)
 	}
 	n->run_ns = rp_raft_run(n->raft, sim.now_ns, sim.now_ns / RP_NS_PER_US + n->id * 1000);
 	clients_check(n);
+	if (sim.hooks.ran)
+		sim.hooks.ran(n);
 	end = rp_raft_status(n->raft)->end;
 	if (end == RP_RAFT_END_NONE)
 		return;
 	CHECK(end == RP_RAFT_END_REMOVED || (end == RP_RAFT_END_DISK_LOST && n->lost),
 		"node %" PRIu64 " has ended with reason %d", n->id, end);
 	totals.empty_disks_refused += end == RP_RAFT_END_DISK_LOST;
-	node_crash(n);
+	member_crash(n);
 }
 
-static uint64_t node_due_ns(const struct node *n)
+static uint64_t member_due_ns(const struct member *n)
 {
 	uint64_t due_ns = n->run_ns;
 
@@ -214,41 +234,64 @@ static uint64_t node_due_ns(const struct node *n)
 	return RP_MAX(due_ns, n->paused_ns);
 }
 
-void world_run(uint64_t duration_ns)
+uint64_t sim_run(uint64_t duration_ns)
 {
 	uint64_t end_ns = sim.now_ns + duration_ns;
 
 	for (;;) {
-		uint64_t next_ns = end_ns;
+		uint64_t next_ns = RP_NEVER;
 		struct packet *packet = NULL, taken;
-		struct node *node = NULL, *to;
+		struct member *node = NULL, *to;
 
-		for (struct node *n = sim.nodes; n < sim.nodes + SIM_NODES; n++)
-			if (node_due_ns(n) < next_ns)
-				next_ns = node_due_ns(node = n);
+		for (struct member *n = sim.nodes; n < sim.nodes + SIM_NODES; n++)
+			if (member_due_ns(n) < next_ns)
+				next_ns = member_due_ns(node = n);
 		for (size_t i = 0; i < sim.packet_count; i++)
 			if (sim.packets[i].due_ns < next_ns)
 				next_ns = (packet = &sim.packets[i])->due_ns;
-		sim.now_ns = RP_MAX(sim.now_ns + 1, next_ns);
-		if (packet && (to = node_find(packet->to)) && to->paused_ns > sim.now_ns) {
+		sim.now_ns = RP_MAX(sim.now_ns + 1, RP_MIN(next_ns, end_ns));
+		if (next_ns >= end_ns)
+			return next_ns;
+		if (packet && (to = member_find(packet->to)) && to->paused_ns > sim.now_ns) {
 			packet->due_ns = to->paused_ns + pick(MS);
 		} else if (packet) {
 			taken = *packet;
 			*packet = sim.packets[--sim.packet_count];
 			deliver(&taken);
 			rp_raft_buffer_free(&taken.bytes);
-		} else if (node) {
-			node_step(node);
 		} else {
-			return;
+			member_step(node);
 		}
 	}
 }
 
-void world_free(void)
+void sim_init(uint64_t seed, uint32_t election_ms)
 {
-	for (struct node *n = sim.nodes; n < sim.nodes + SIM_NODES; n++) {
-		node_crash(n);
+	memset(&sim, 0, sizeof(sim));
+	sim.seed = sim.rand.state = seed;
+	sim.now_ns = RP_NS_PER_S;
+	sim.election_ms = election_ms;
+	rp_list_init(&sim.requests);
+}
+
+void sim_found(uint32_t count, uint64_t first_id)
+{
+	sim.founder_count = count;
+	sim.next_id = first_id;
+	for (uint32_t i = 0; i < count; i++) {
+		struct member *n = &sim.nodes[i];
+
+		n->id = sim.founders[i].id = sim.next_id++;
+		n->founder = true;
+		strcpy(sim.founders[i].peer_urls, urls_of(n->id));
+		disk_wipe(&n->disk);
+	}
+}
+
+void sim_free(void)
+{
+	for (struct member *n = sim.nodes; n < sim.nodes + SIM_NODES; n++) {
+		member_crash(n);
 		disk_wipe(&n->disk);
 	}
 	while (sim.packet_count > 0)
