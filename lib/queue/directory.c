@@ -149,6 +149,7 @@ RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 	q->idle_ns = qs->now_ns;
 	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
 	rp_list_unlink(&q->roles->work);
+	q->roles->scheduled = false;
 	rp_list_remove(&q->link);
 	rp_list_push_back(&qs->idle, &q->link);
 	if (++qs->idle_count > IDLE_MAX)

@@ -66,15 +66,25 @@ struct queue {
 	uint8_t name[];
 };
 
-/** The parts of a queue that exist only while the queue is in use on this node. */
+/**
+ * The parts of a queue that exist only while the queue is in use on this node. The fields that
+ * every message needs come first, so that they share cache lines.
+ */
 struct roles {
 	struct queue *queue;
 	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
+	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
+	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
+	uint32_t trace_count;	     /**< This many messages are traced if they arrive in time. */
+	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
+	uint32_t round;		 /**< The rp_queues.round of the last step. */
+	bool idle;		 /**< The queue is on rp_queues.idle. */
+	bool scheduled;		 /**< The queue is on rp_queues.work, and was not just blocked. */
+	bool woken;		 /**< A role other than the publisher may need the next step. */
+	bool recheck; /**< The subscriptions must check whether the dispatcher has changed. */
 	struct timer timer;
-	uint32_t round; /**< The rp_queues.round of the last step. */
-	bool idle;	/**< The queue is on rp_queues.idle. */
-	bool woken;	/**< A role other than the publisher may need the next step. */
-	bool recheck;	/**< The subscriptions must check whether the dispatcher has changed. */
+	struct rp_queue_counters counters;
+	struct rp_queue_times wait;
 
 	/* An election. */
 	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
@@ -83,19 +93,13 @@ struct roles {
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
 
-	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
 	struct rp_queue_storage asked; /**< What this node's waiting commands need. */
 
-	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
-	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
-	struct follower *follower;   /**< An incoming transfer, or NULL. */
+	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
 	struct rp_list transfers;   /**< Outgoing transfers and merges. */
 	uint64_t transfer_after_ns; /**< No transfer starts before this time. */
-	uint32_t trace_count;	    /**< This many messages are traced if they arrive in time. */
 	uint64_t trace_until_ns;
-	struct rp_queue_counters counters;
-	struct rp_queue_times wait;
 };
 
 struct peer {
@@ -262,8 +266,10 @@ static inline void queue_schedule(struct rp_queues *qs, struct queue *q)
 	if (!q->roles || q->roles->idle)
 		directory_activate(qs, q);
 	work = &q->roles->work;
-	if (qs->work.prev == work)
+	/* A queue keeps its place, so that a steady flow of commands cannot delay its step. */
+	if (q->roles->scheduled)
 		return;
+	q->roles->scheduled = true;
 	rp_list_remove(work);
 	rp_list_push_back(&qs->work, work);
 }

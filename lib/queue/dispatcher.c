@@ -802,8 +802,14 @@ static struct session *session_of(struct state *s, const struct frame *f)
 	const struct frame_command *command = f->fixed;
 	struct session *session = session_find(s, f->node);
 
-	if (session && session->id == command->session)
+	if (session && session->id == command->session) {
+		/* The node that publishes most is then found first. */
+		if (f->type == RP_QUEUE_PUBLISH && s->sessions.next != &session->link) {
+			rp_list_remove(&session->link);
+			rp_list_push_front(&s->sessions, &session->link);
+		}
 		return session;
+	}
 	if (command->sequence != 1)
 		return NULL;
 	/* If the command had arrived before, this very dispatcher would have the session. */

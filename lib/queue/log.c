@@ -33,13 +33,16 @@ static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32
 	log->hint = position < log->count ? position : 0;
 }
 
-/* Adds a segment that fits the first message of `batch`. Segment sizes double up to a limit. */
+/*
+ * Adds a segment that fits the first message of `batch`. The size follows the size of the live
+ * messages, so a queue that keeps up has small segments even if the queue is never empty.
+ */
 static RP_NOINLINE struct segment *log_extend(
 	struct log *log, struct memory *m, uint64_t id, struct rp_span batch)
 {
 	const struct segment *last = log->count > 0 ? log->segments[log->count - 1] : NULL;
 	uint32_t needed = size_for(1, rp_message_bytes(batch.data)), size = SEGMENT_BYTES_MIN;
-	uint64_t wanted = RP_MAX(size_for(1, batch.length), last ? 2ull * last->size : 0);
+	uint64_t wanted = 2 * (log->bytes + (log->live + 1ull) * sizeof(struct log_slot));
 
 	while (size < wanted && size < MEMORY_SEGMENT_BYTES)
 		size *= 2;

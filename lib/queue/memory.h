@@ -55,6 +55,17 @@ void memory_trim(struct memory *m);
 /** Frees the cached blocks and returns the shard's share of the budget. */
 void memory_fini(struct memory *m);
 
+/** Starts to load `bytes` bytes into the CPU's cache. `start` need not be a valid address. */
+static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
+{
+#pragma GCC unroll 16
+	for (size_t at = 0; at + 1 < bytes; at += RP_CACHE_LINE)
+		__builtin_prefetch((const void *)((uintptr_t)start + at));
+	__builtin_prefetch((const void *)((uintptr_t)start + bytes - 1));
+	/* GCC would remove the calls of a function that only prefetches. */
+	__asm__ volatile("");
+}
+
 /** A byte array that grows on demand. A zeroed struct is an empty buffer. */
 struct buffer {
 	uint8_t *data;

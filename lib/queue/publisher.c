@@ -130,6 +130,12 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	return c->body;
 }
 
+void publisher_warm(const struct publisher *p)
+{
+	if (p)
+		memory_prefetch(p, offsetof(struct publisher, probe_backoff_ns));
+}
+
 uint32_t publisher_pending(const struct queue *q)
 {
 	return q->roles->publisher ? q->roles->publisher->count : 0;

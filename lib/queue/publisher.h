@@ -47,3 +47,6 @@ void publisher_step(struct rp_queues *qs, struct queue *q);
 
 /** Frees a queue's publisher, if any, without completing the commands. */
 void publisher_free(struct rp_queues *qs, struct queue *q);
+
+/** Prefetches a queue's publisher, which may be NULL. */
+void publisher_warm(const struct publisher *p);

@@ -19,10 +19,15 @@
 #include <queue/publisher.h>
 #include <queue/subscriber.h>
 #include <queue/transfer.h>
+#include <queue/warm.h>
 
-/* The amount of work in one call of rp_queues_poll(). */
+/*
+ * The amount of work in one call of rp_queues_poll(). With few steps, the state that the steps have
+ * loaded is still in the cache when the client takes the messages. On a saturated shard, a queue
+ * then waits longer for its step, and that step delivers a larger batch.
+ */
+#define POLL_STEPS WARM_GROUP
 #define POLL_ROUNDS 4
-#define POLL_STEPS 1024
 #define POLL_TIMERS 1024
 #define SWEEP_QUEUES 1024
 /* A shard refuses messages while the commands that wait for a result have this size. */
@@ -189,6 +194,8 @@ __attribute__((flatten)) RP_NOINLINE int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
+	/* The frames in the last `cold_bytes` of the input have not been prepared for. */
+	size_t cold_bytes = warm_pays(qs) ? length : 0;
 	struct frame f;
 
 	qs->now_ns = now_ns;
@@ -202,6 +209,8 @@ __attribute__((flatten)) RP_NOINLINE int64_t rp_queues_receive(
 			return -EPROTO;
 		if (h->bytes > bytes.length)
 			break;
+		if (bytes.length <= cold_bytes)
+			cold_bytes = bytes.length - warm_frames(qs, bytes);
 		f.type = h->type;
 		f.to = h->to;
 		f.name = (struct rp_span){(const uint8_t *)(h + 1), h->name_bytes};
@@ -481,23 +490,31 @@ static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 	}
 }
 
-/* Gives each woken queue a step. A queue that wakes itself waits for the next round. */
-static void run_steps(struct rp_queues *qs)
+/*
+ * Gives up to `budget` woken queues a step, and returns the unused budget. A queue that wakes
+ * itself waits for the next round.
+ */
+static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 {
 	qs->round++;
-	for (unsigned i = 0; i < POLL_STEPS && !rp_list_empty(&qs->work); i++) {
+	if (warm_pays(qs))
+		warm_steps(qs);
+	for (; budget > 0 && !rp_list_empty(&qs->work); budget--) {
 		struct roles *r = rp_list_entry(qs->work.next, struct roles, work);
 
 		if (r->round == qs->round)
-			return;
+			break;
 		r->round = qs->round;
+		r->scheduled = false;
 		rp_list_unlink(&r->work);
 		queue_step(qs, r->queue);
 	}
+	return budget;
 }
 
 __attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
+	unsigned budget = POLL_STEPS;
 	struct rp_wheel_node *timer;
 
 	qs->now_ns = now_ns;
@@ -506,9 +523,9 @@ __attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_
 		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
 	if (!rp_list_empty(&qs->stalled))
 		subscribers_retry(qs);
-	for (unsigned round = 0; round < POLL_ROUNDS; round++) {
+	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
 		if (!rp_list_empty(&qs->work))
-			run_steps(qs);
+			budget = run_steps(qs, budget);
 		if (!rp_list_empty(&qs->calls_due))
 			submit_calls(qs);
 		if (qs->loopback.length > 0)
@@ -800,6 +817,12 @@ __attribute__((flatten)) uint8_t *rp_queue_submit(
 	}
 	return publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
 		on_client_result, request->token);
+}
+
+void rp_queues_prefetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned count)
+{
+	if (warm_pays(qs))
+		warm_publishers(qs, hashes, RP_MIN(count, (unsigned)WARM_GROUP));
 }
 
 void rp_queues_call_done(

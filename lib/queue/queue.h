@@ -347,6 +347,17 @@ int64_t rp_queues_receive(
 uint8_t *rp_queue_submit(
 	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns);
 
+/** The most hashes that one call of rp_queues_prefetch() uses. */
+#define RP_QUEUES_PREFETCH_MAX 32
+
+/**
+ * Announces calls of rp_queue_submit(), so that the engine can load the queues into the CPU's cache
+ * together. The call is only a hint, and a wrong hash is harmless.
+ *
+ * @param hashes The rp_queue_hash() of each of `count` queues.
+ */
+void rp_queues_prefetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned count);
+
 /** Completes rp_queue_ops.call() or rp_queue_ops.dead_letter(). */
 void rp_queues_call_done(
 	struct rp_queues *qs, uint64_t token, enum rp_qstatus status, uint64_t now_ns);

@@ -258,11 +258,11 @@ struct state {
 	enum phase phase;
 	uint32_t traced;  /**< The number of messages that trace.c follows. */
 	uint64_t last_id; /**< At a follower, the id of the last message received. */
-	struct backlog backlog;
-	struct dedup dedup;
-	struct consumers consumers;
-	struct streams streams;
 	struct rp_list sessions;
+	struct streams streams;
+	struct backlog backlog;
+	struct consumers consumers;
+	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;
 	struct clearing *clearing;

@@ -556,6 +556,17 @@ const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t 
 	return sub ? &sub->link : NULL;
 }
 
+void subscriber_warm(const struct rp_list *link)
+{
+	memory_prefetch(subscription_of(link), offsetof(struct subscription, client));
+}
+
+void subscriber_warm_tables(const struct rp_queues *qs, const struct rp_list *link)
+{
+	memory_prefetch(rp_hmap_chain(&qs->subscriptions, subscription_of(link)->by_id.key), 1);
+	memory_prefetch(rp_hmap_chain(&qs->handles, subscription_of(link)->by_handle.key), 1);
+}
+
 bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_info *info)
 {
 	const struct subscription *sub = subscription_of(link);

@@ -65,3 +65,9 @@ struct rp_span subscriber_settings(const struct rp_list *link);
 
 /** Frees the subscriptions of a queue without making callbacks. */
 void subscriber_free_all(struct rp_queues *qs, struct queue *q);
+
+/** Prefetches a subscription, given its place on roles.subscriptions. */
+void subscriber_warm(const struct rp_list *link);
+
+/** Prefetches the hash chains that lead to a subscription. See subscriber_warm(). */
+void subscriber_warm_tables(const struct rp_queues *qs, const struct rp_list *link);

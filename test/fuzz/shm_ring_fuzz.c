@@ -76,6 +76,11 @@ static void service_unsubscribe(
 	rp_queue_unsubscribe(qs, handle, how, now_ns);
 }
 
+static void service_prefetch(struct rp_queue_service *s, const uint32_t *hashes, unsigned count)
+{
+	rp_queues_prefetch(qs, hashes, count);
+}
+
 static void service_written(
 	struct rp_queue_service *s, uint32_t hash, uint64_t handle, uint64_t event)
 {
@@ -250,6 +255,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		.job_request = free_argument,
 		.job_written = free_argument};
 	static struct rp_queue_service service = {.submit = service_submit,
+		.prefetch = service_prefetch,
 		.subscribe = service_subscribe,
 		.unsubscribe = service_unsubscribe,
 		.written = service_written,

@@ -324,9 +324,35 @@ static uint8_t *scratch_for(struct shm_poller *p, size_t bytes)
 	return p->scratch;
 }
 
+/*
+ * Announces the queues of the next few requests to the service, and returns the position after
+ * those requests. The client may be changing the records, which can only make the hint wrong.
+ */
+static RP_NOINLINE uint64_t announce(const struct shm_session *s, uint64_t head)
+{
+	uint32_t hashes[RP_QUEUES_PREFETCH_MAX];
+	uint64_t at = s->request_tail;
+	unsigned count = 0;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(hashes) && at < head; i++) {
+		const volatile struct shm_request *r =
+			(const void *)(s->map.requests + (at & (s->map.request_bytes - 1)));
+		uint64_t bytes = r->bytes;
+		uint32_t target = r->target;
+
+		if (r->type == SHM_PUBLISH && target < SHM_QUEUES_MAX && s->queues[target])
+			hashes[count++] = s->queues[target]->hash;
+		at += shm_align(bytes);
+	}
+	s->poller->service->prefetch(s->poller->service, hashes, count);
+	return at;
+}
+
 int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
 {
 	uint64_t head = atomic_load_explicit(&s->map.shared->request_head, memory_order_acquire);
+	/* Only a client with many queues needs to announce its requests. */
+	uint64_t announced = s->queues_end > RP_QUEUES_PREFETCH_MAX ? s->request_tail : head;
 	uint64_t work = 0;
 
 	if (head - s->request_tail > s->map.request_bytes || head % 8 != 0)
@@ -338,6 +364,8 @@ int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
 		struct rp_span body;
 		int rc;
 
+		if (s->request_tail >= announced)
+			announced = announce(s, head);
 		/* The barriers keep the compiler from reading the ring in place of the copies. */
 		memcpy(&r, at, sizeof(r));
 		__asm__ volatile("" : "+m"(r) : : "memory");

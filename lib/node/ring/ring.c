@@ -90,6 +90,7 @@ struct rp_ring_endpoint {
 	uint64_t taken_from;
 	uint64_t backlog_to;
 	unsigned next_from;
+	uint64_t connected; /* The endpoints that have a ring to this endpoint. */
 
 	/* Written by the owner and read by any thread. */
 	struct rp_ring_stats stats;
@@ -228,6 +229,7 @@ static int ring_connect(struct rp_ring_set *x, const struct rp_ring_config *c)
 				return -ENOMEM;
 			x->endpoints[from]->out[to] = p;
 			x->endpoints[to]->in[from] = p;
+			x->endpoints[to]->connected |= 1ull << from;
 		}
 	}
 	return 0;
@@ -545,12 +547,12 @@ unsigned rp_ring_recv_any(
 {
 	unsigned done = 0;
 
-	for (unsigned i = 0; i < RP_RING_ENDPOINTS_MAX && done < max; i++) {
-		unsigned id = e->next_from, n;
+	for (uint64_t left = e->connected; left != 0 && done < max;) {
+		uint64_t later = left >> e->next_from << e->next_from;
+		unsigned id = (unsigned)__builtin_ctzll(later ? later : left), n;
 
+		left &= ~(1ull << id);
 		e->next_from = (id + 1) % RP_RING_ENDPOINTS_MAX;
-		if (!e->in[id])
-			continue;
 		n = rp_ring_recv(e, id, out + done, max - done);
 		if (from)
 			memset(from + done, (int)id, n);

@@ -179,6 +179,11 @@ static int service_submit(struct rp_queue_service *calls, const struct rp_queue_
 	return 0;
 }
 
+static void service_prefetch(struct rp_queue_service *calls, const uint32_t *hashes, unsigned count)
+{
+	rp_queues_prefetch(service_from(calls)->engine->queues, hashes, count);
+}
+
 /* Passes a message about a subscription to the queue's shard, which may be this shard. */
 static void service_send(struct engine_service *s, uint32_t hash, const struct rp_ring_msg *m)
 {
@@ -249,6 +254,7 @@ struct rp_queue_service *rp_engine_service_open(
 	s = &e->services[e->service_count++];
 	*s = (struct engine_service){
 		.calls = {.submit = service_submit,
+			.prefetch = service_prefetch,
 			.subscribe = service_subscribe,
 			.unsubscribe = service_unsubscribe,
 			.written = service_written,

@@ -102,11 +102,28 @@ static void test_stragglers_do_not_pin_segments(void **state)
 	memory_fini(&m);
 }
 
+static void test_a_short_log_that_is_never_empty_stays_small(void **state)
+{
+	struct memory m = {.budget = &budget};
+	struct log log = {0};
+	struct log_ref r;
+
+	for (uint64_t id = 1; id <= COUNT; id++) {
+		append(&log, &m, id, 64);
+		if (id > 3 && log_find(&log, id - 3, &r))
+			log_settle(&log, &m, &r, 1);
+		assert_in_range(m.used_bytes, 0, 4096);
+	}
+	log_free(&log, &m);
+	memory_fini(&m);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_random_operations_match_an_array),
 		cmocka_unit_test(test_a_message_costs_at_most_48_bytes_more_than_its_contents),
+		cmocka_unit_test(test_a_short_log_that_is_never_empty_stays_small),
 		cmocka_unit_test(test_stragglers_do_not_pin_segments),
 	};
 

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Group prefetching of the queues' state. See warm.h. */
+
+#include <queue/publisher.h>
+#include <queue/state.h>
+#include <queue/subscriber.h>
+#include <queue/warm.h>
+
+/* The parts of these structs that every publish uses. */
+#define ROLES_BYTES offsetof(struct roles, counters.deduplicated)
+#define STATE_BYTES offsetof(struct state, backlog.entry_list)
+/* The amounts to load of a log. The hardware prefetches the rest of a longer run. */
+#define APPEND_BYTES (2 * RP_CACHE_LINE)
+#define DELIVER_BYTES (4 * RP_CACHE_LINE)
+
+static void warm_roles(const struct queue **queues, unsigned count)
+{
+	for (unsigned i = 0; i < count; i++) {
+		if (queues[i]->roles)
+			memory_prefetch(queues[i]->roles, ROLES_BYTES);
+	}
+}
+
+/* Loads the ends of the logs, where the next messages will be written. */
+static void warm_tails(const struct state **states, unsigned count)
+{
+	const struct segment *tails[WARM_GROUP];
+	unsigned tail_count = 0;
+
+	for (unsigned i = 0; i < count; i++) {
+		memory_prefetch(states[i]->sessions.next, sizeof(struct session));
+		memory_prefetch(states[i]->backlog.log.segments, 1);
+	}
+	for (unsigned i = 0; i < count; i++) {
+		const struct log *log = &states[i]->backlog.log;
+
+		if (log->count == 0)
+			continue;
+		tails[tail_count] = log->segments[log->count - 1];
+		memory_prefetch(tails[tail_count++], sizeof(struct segment));
+	}
+	for (unsigned i = 0; i < tail_count; i++) {
+		memory_prefetch(tails[i]->data + tails[i]->data_bytes, APPEND_BYTES);
+		memory_prefetch(segment_slot(tails[i], tails[i]->count), sizeof(struct log_slot));
+	}
+}
+
+RP_NOINLINE size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes)
+{
+	struct queue **slots = (struct queue **)qs->slots.data;
+	size_t slot_count = qs->slots.length / sizeof(slots[0]), at = 0;
+	const struct queue *queues[WARM_GROUP];
+	const struct state *states[WARM_GROUP];
+	unsigned count = 0, state_count = 0;
+
+	while (count < WARM_GROUP && at + sizeof(struct frame_header) <= bytes.length) {
+		const struct frame_header *h = (const void *)(bytes.data + at);
+		uint32_t slot = (uint32_t)h->to;
+
+		at += RP_MAX(h->bytes, sizeof(*h));
+		if (h->type > FRAME_RESULT || h->name_bytes > 0 || slot >= slot_count ||
+			!slots[slot] || (count > 0 && queues[count - 1] == slots[slot]))
+			continue;
+		queues[count++] = slots[slot];
+		memory_prefetch(slots[slot], sizeof(struct queue));
+	}
+	warm_roles(queues, count);
+	for (unsigned i = 0; i < count; i++) {
+		const struct roles *r = queues[i]->roles;
+
+		if (r && r->state) {
+			states[state_count++] = r->state;
+			memory_prefetch(r->state, STATE_BYTES);
+		} else if (r) {
+			publisher_warm(r->publisher);
+		}
+	}
+	warm_tails(states, state_count);
+	return RP_MIN(at, bytes.length);
+}
+
+void warm_publishers(const struct rp_queues *qs, const uint32_t *hashes, unsigned count)
+{
+	const struct queue *queues[WARM_GROUP];
+	unsigned found = 0;
+
+	for (unsigned i = 0; i < count; i++)
+		memory_prefetch(rp_hmap_chain(&qs->by_name, hashes[i]), 1);
+	for (unsigned i = 0; i < count; i++)
+		memory_prefetch(*rp_hmap_chain(&qs->by_name, hashes[i]), sizeof(struct queue));
+	for (unsigned i = 0; i < count; i++) {
+		const struct rp_hmap_node *n = *rp_hmap_chain(&qs->by_name, hashes[i]);
+
+		if (n && n->key != hashes[i])
+			memory_prefetch(n->next, sizeof(struct queue));
+	}
+	for (unsigned i = 0; i < count; i++) {
+		const struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, hashes[i]);
+
+		if (n)
+			queues[found++] = RP_CONTAINER_OF(n, struct queue, by_name);
+	}
+	warm_roles(queues, found);
+	for (unsigned i = 0; i < found; i++) {
+		if (queues[i]->roles)
+			publisher_warm(queues[i]->roles->publisher);
+	}
+}
+
+/* Loads what a state points to. Most of many busy queues have one consumer and few sessions. */
+static void warm_consumer(const struct rp_queues *qs, const struct state *s)
+{
+	const struct roles *r = s->queue->roles;
+
+	memory_prefetch(s->consumers.all.next, sizeof(struct consumer));
+	memory_prefetch(s->consumers.by_uuid.chains, RP_CACHE_LINE);
+	memory_prefetch(s->sessions.prev, sizeof(struct session));
+	memory_prefetch(s->backlog.log.segments, 1);
+	memory_prefetch(rp_hmap_chain(&qs->by_name, queue_hash(s->queue)), 1);
+	publisher_warm(r->publisher);
+	if (!rp_list_empty(&r->subscriptions))
+		subscriber_warm(r->subscriptions.next);
+}
+
+RP_NOINLINE void warm_steps(const struct rp_queues *qs)
+{
+	const struct state *states[WARM_GROUP];
+	const struct rp_list *n = qs->work.next;
+	unsigned count = 0;
+
+	for (unsigned i = 0; i < WARM_GROUP && n != &qs->work; i++, n = n->next) {
+		const struct roles *r = rp_list_entry(n, struct roles, work);
+
+		if (!r->woken || !r->state)
+			continue;
+		states[count++] = r->state;
+		memory_prefetch(r, sizeof(*r));
+		memory_prefetch(r->queue, sizeof(*r->queue));
+		memory_prefetch(r->state, sizeof(*r->state));
+	}
+	for (unsigned i = 0; i < count; i++)
+		warm_consumer(qs, states[i]);
+	for (unsigned i = 0; i < count; i++) {
+		const struct rp_list *subscriptions = &states[i]->queue->roles->subscriptions;
+		const struct log *log = &states[i]->backlog.log;
+
+		if (log->count > 0)
+			memory_prefetch(log->segments[log->hint], DELIVER_BYTES);
+		if (!rp_list_empty(subscriptions))
+			subscriber_warm_tables(qs, subscriptions->next);
+	}
+}

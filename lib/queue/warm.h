@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Loads the state of several queues into the CPU's cache before the engine works on those queues.
+ *
+ * When thousands of queues are busy, each command follows a chain of pointers, and each pointer is
+ * a cache miss. The functions here follow the chains of a whole group of queues one link at a time,
+ * so that the misses of different queues overlap. The technique is known as group prefetching
+ * (Chen et al., "Improving Hash Join Performance through Prefetching", ICDE 2004).
+ *
+ * The functions change nothing. Only the shard's thread may call them.
+ */
+
+#include <queue/directory.h>
+
+/** The largest group. The state of this many queues fits in a level 2 cache. */
+#define WARM_GROUP RP_QUEUES_PREFETCH_MAX
+
+/** Returns true if a shard has so many queues that their state may have left the cache. */
+static inline bool warm_pays(const struct rp_queues *qs)
+{
+	return qs->by_name.count >= 128;
+}
+
+/**
+ * Prepares for the commands and results at the start of `bytes`, which need not be valid frames.
+ *
+ * @return The number of bytes that the group covers.
+ */
+size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes);
+
+/** Prepares for commands to the queues with these hashes. `count` is at most WARM_GROUP. */
+void warm_publishers(const struct rp_queues *qs, const uint32_t *hashes, unsigned count);
+
+/** Prepares for the steps of the first WARM_GROUP queues on the work list. */
+void warm_steps(const struct rp_queues *qs);
