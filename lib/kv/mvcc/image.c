@@ -224,24 +224,53 @@ static void load_version(struct rp_kv *kv, const struct rp_kv_image_item *item)
 	kv_event_add(kv, v, NULL);
 }
 
+/* Returns the key of the next hidden record among the items, or an empty span after the last. */
+static struct rp_span hidden_next(struct rp_reader *items)
+{
+	struct rp_kv_image_item item;
+
+	while (rp_reader_left(items) > 0)
+		if (item_read(items, &item) == ITEM_LIVE && rp_kv_is_hidden(item.key))
+			return item.key;
+	return (struct rp_span){0};
+}
+
+/*
+ * Deletes the hidden keys that the items lack, and relies on the order of rp_kv_image_take(). The
+ * hooks act on a deletion, so they must not see one for a key that stays.
+ */
+static void hidden_delete_missing(struct rp_kv *kv, struct rp_reader items)
+{
+	const struct rp_span none = {0};
+	struct rp_span kept = hidden_next(&items);
+
+	for (struct rp_kv_key *k = kv_hidden_lower(kv, none, false); k; k = kv_index_next(k)) {
+		int order = 1;
+
+		while (kept.length > 0 &&
+			(order = kv_bytes_compare(kept.data, kept.length, k->bytes, k->length)) < 0)
+			kept = hidden_next(&items);
+		if (k->live && order != 0)
+			kv_hidden_write(kv, k, none, true, 0, 0);
+	}
+	kv_hidden_commit(kv, 0);
+}
+
 int rp_kv_image_load(struct rp_kv *kv, struct rp_span bytes)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	const struct rp_span none = {0};
+	int64_t revision = (int64_t)rp_read_le64(&r), compacted = (int64_t)rp_read_le64(&r);
 	struct rp_kv_image_item item;
 
 	if (!rp_kv_image_is_valid(bytes))
 		return -EINVAL;
 	kv_watch_unsync_all(kv);
-	for (struct rp_kv_key *k = kv_hidden_lower(kv, none, false); k; k = kv_index_next(k))
-		if (k->live)
-			kv_hidden_write(kv, k, none, true, 0, 0);
-	kv_hidden_commit(kv, 0);
+	hidden_delete_missing(kv, r);
 	kv_clear(kv);
 	kv_lease_init(kv);
 	kv->stats.keys = kv->stats.bytes_in_use = 0;
-	kv->revision = (int64_t)rp_read_le64(&r);
-	kv->log.compacted = kv->log.trimmed = (int64_t)rp_read_le64(&r);
+	kv->revision = revision;
+	kv->log.compacted = kv->log.trimmed = compacted;
 	kv->short_log.compacted = kv->short_log.trimmed = kv->log.compacted;
 	while (rp_reader_left(&r) > 0) {
 		if (item_read(&r, &item) == ITEM_CHARGE)

@@ -57,7 +57,8 @@ void rp_kv_image_write_lease(int64_t id, int64_t ttl_s, rp_kv_image_sink_fn sink
 bool rp_kv_image_is_valid(struct rp_span bytes);
 
 /**
- * Replaces the contents of a store. Hooks see the changes of hidden keys only. Watchers continue
+ * Replaces the contents of a store. Hooks see a deletion for each hidden key that the image lacks,
+ * and then a put for each hidden key of the image. Watchers continue
  * from their position in the new history, or end if that position is compacted.
  *
  * @param bytes An image that is not older than the store.

@@ -109,7 +109,7 @@ static void shard_on_record(void *ctx, void *mail)
 	free(m);
 }
 
-/* Values are read only now, because installing a snapshot deletes all keys for a moment. */
+/* Sends the present values of the records that have changed to their shards. */
 static void send_changed(void *ctx)
 {
 	struct durable_host *h = ctx;
