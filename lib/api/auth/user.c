@@ -4,7 +4,7 @@
  * role root, except for UserGet, where users may read their own record.
  *
  * UserAdd and UserChangePassword wait for the bcrypt thread. The state can change meanwhile, so
- * both methods look up the user again before they propose the change.
+ * both methods check the caller and look up the user again before they propose the change.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -58,13 +58,24 @@ static void hash_password(struct auth_call *c, const char *password, const char 
 
 /*
  * Stores a result of the bcrypt thread in c->hash. Fails the call and returns NULL if hashing
- * failed.
+ * failed, or if the caller no longer has the role root.
  */
 static struct auth_call *store_hash(struct rp_call *base, const char *hash)
 {
 	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
+	const char *message = AUTH_TEXT_DENIED;
+	struct rp_api_caller caller = {0};
 	char *copy;
+	int code;
 
+	/* A caller that has gone counts as anonymous. */
+	if (base->call)
+		caller = rp_auth_identify(c->auth, base->call);
+	code = rp_auth_check_user(c->auth, &caller, true, &message);
+	if (code != RP_GRPC_OK) {
+		rp_call_fail(base, code, message);
+		return NULL;
+	}
 	if (hash[0] == '\0') {
 		rp_call_fail(
 			&c->base, RP_GRPC_INTERNAL, "etcdserver: the password cannot be hashed");

@@ -212,6 +212,31 @@ static void test_cancelled(void **state)
 	fake_call_free(c);
 }
 
+/* A password change that waits for bcrypt fails if its caller loses the access meanwhile. */
+static void test_access_lost_while_hashing(void **state)
+{
+	struct rig *r = *state;
+	Etcdserverpb__AuthUserChangePasswordRequest m =
+		ETCDSERVERPB__AUTH_USER_CHANGE_PASSWORD_REQUEST__INIT;
+	struct rp_grpc_call *c;
+
+	user_add(r, "root", "rootpw");
+	grant_role(r, "root", "root");
+	c = fake_call_new(r->server, AUTH("UserChangePassword"), NULL);
+	m.name = (char *)"root";
+	m.password = (char *)"stolen";
+	rig_send(c, &m);
+	enable(r);
+	assert_ok(r);
+	for (int i = 0; !c->over && i < 20000; i++) {
+		usleep(500);
+		rp_api_run(r->e, r->now_ns);
+	}
+	rig_take(r, c, &etcdserverpb__auth_user_change_password_response__descriptor);
+	assert_refused(r, INVALID, EMPTY);
+	assert_non_null(authenticate(r, "root", "rootpw"));
+}
+
 /* UserAdd accepts a bcrypt hash in place of a password. */
 static void test_client_supplied_hash(void **state)
 {
@@ -252,6 +277,7 @@ int main(void)
 		T(test_authenticate),
 		T(test_replicated),
 		T(test_cancelled),
+		T(test_access_lost_while_hashing),
 		T(test_client_supplied_hash),
 	};
 
