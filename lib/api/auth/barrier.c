@@ -9,8 +9,10 @@
 
 #include "barrier_priv.h"
 
-/* Field numbers of RangeRequest and PutRequest. */
+/* Field numbers of RangeRequest, PutRequest and DeleteRangeRequest. */
 enum { FIELD_KEY = 1, FIELD_RANGE_END = 2, FIELD_PUT_LEASE = 3, FIELD_SERIALIZABLE = 7 };
+/* Field numbers of TxnRequest and RequestOp. */
+enum { FIELD_COMPARE = 1, FIELD_OP_PUT = 2, FIELD_OP_TXN = 4 };
 
 struct held {
 	struct rp_call base;
@@ -25,18 +27,20 @@ static const struct rp_call_type held_type = {.bytes = sizeof(struct held)};
 
 enum auth_wait auth_wait_of(const char *path)
 {
-	/* The first matching prefix applies. Txn and LeaseKeepAlive wait in their handlers. */
+	/* The first matching prefix applies. Txn and LeaseKeepAlive also wait in their handlers. */
 	static const struct {
 		const char *prefix;
 		enum auth_wait rule;
 	} rules[] = {
 		{"/etcdserverpb.KV/Range", AUTH_WAIT_RANGE},
 		{"/etcdserverpb.KV/Put", AUTH_WAIT_PUT},
+		{"/etcdserverpb.KV/DeleteRange", AUTH_WAIT_DELETE},
+		{"/etcdserverpb.KV/Txn", AUTH_WAIT_TXN},
 		{"/etcdserverpb.KV/", AUTH_WAIT_WITH_AUTH},
 		{"/etcdserverpb.Lease/LeaseGrant", AUTH_WAIT_WITH_AUTH},
 		{"/etcdserverpb.Lease/LeaseKeepAlive", AUTH_WAIT_NEVER},
 		{"/etcdserverpb.Lease/", AUTH_WAIT_ALWAYS},
-		{"/etcdserverpb.Auth/Authenticate", AUTH_WAIT_WITH_LEADER},
+		{"/etcdserverpb.Auth/Authenticate", AUTH_WAIT_LOGIN},
 		{"/etcdserverpb.Auth/", AUTH_WAIT_ALWAYS},
 		{"/etcdserverpb.Cluster/MemberList", AUTH_WAIT_WITH_LEADER},
 		{"/etcdserverpb.Cluster/", AUTH_WAIT_ALWAYS},
@@ -53,28 +57,48 @@ enum auth_wait auth_wait_of(const char *path)
 	return AUTH_WAIT_NEVER;
 }
 
-/* Applies the rules for Range and Put. A request that cannot be read here waits. */
-static bool key_must_wait(const struct rp_auth *auth, enum auth_wait rule, struct rp_span request)
+/* Returns true if an encoded put, range or delete uses the second store. */
+static bool uses_second(const struct rp_auth *auth, struct rp_span request, bool is_put)
 {
 	struct rp_reader r = rp_pb_reader(request);
 	struct rp_span key = {0}, end = {0};
-	bool flag = false;
 	struct rp_pb_field f;
 
 	while (rp_pb_next(&r, &f)) {
 		if (f.number == FIELD_KEY)
 			key = f.bytes;
-		else if (f.number == FIELD_RANGE_END && rule == AUTH_WAIT_RANGE)
+		else if (f.number == FIELD_RANGE_END && !is_put)
 			end = f.bytes;
-		else if (f.number ==
-			 (rule == AUTH_WAIT_RANGE ? FIELD_SERIALIZABLE : FIELD_PUT_LEASE))
-			flag = f.value != 0;
 	}
-	if (r.bad)
-		return true;
-	if (rp_api_is_second(auth->rpc->backend, key, end))
-		return rule == AUTH_WAIT_PUT && flag;
-	return rule == AUTH_WAIT_RANGE ? !flag : auth->enabled;
+	return !r.bad && rp_api_is_second(auth->rpc->backend, key, end);
+}
+
+/* Returns true if the first operation of an encoded txn uses the second store. */
+static bool txn_uses_second(const struct rp_auth *auth, struct rp_span request)
+{
+	struct rp_reader r = rp_pb_reader(request);
+	struct rp_pb_field f;
+
+	do {
+		if (!rp_pb_next(&r, &f))
+			return false;
+	} while (f.number == FIELD_COMPARE);
+	r = rp_pb_reader(f.bytes);
+	return rp_pb_next(&r, &f) && f.number != FIELD_OP_TXN &&
+	       uses_second(auth, f.bytes, f.number == FIELD_OP_PUT);
+}
+
+/* Returns true if the numeric field `number` of a request is not 0. */
+static bool field_is_set(struct rp_span request, uint32_t number)
+{
+	struct rp_reader r = rp_pb_reader(request);
+	struct rp_pb_field f;
+	bool set = false;
+
+	while (rp_pb_next(&r, &f))
+		if (f.number == number)
+			set = f.value != 0;
+	return set && !r.bad;
 }
 
 static bool has_leader(const struct rp_api_backend *b)
@@ -85,19 +109,36 @@ static bool has_leader(const struct rp_api_backend *b)
 	return status.leader != 0;
 }
 
+/*
+ * Returns true for a request to the second store, such as the put or the ack of a message. Such a
+ * request needs no leader, even if auth is on or the client requires a leader.
+ */
+static bool is_exempt(const struct rp_auth *auth, enum auth_wait rule, struct rp_span request)
+{
+	if (rule == AUTH_WAIT_PUT)
+		return uses_second(auth, request, true) && !field_is_set(request, FIELD_PUT_LEASE);
+	if (rule == AUTH_WAIT_RANGE || rule == AUTH_WAIT_DELETE)
+		return uses_second(auth, request, false);
+	return rule == AUTH_WAIT_TXN && txn_uses_second(auth, request);
+}
+
 static bool must_wait(const struct rp_auth *auth, enum auth_wait rule, struct rp_span request)
 {
 	switch (rule) {
 	case AUTH_WAIT_NEVER:
 		return false;
 	case AUTH_WAIT_WITH_AUTH:
-		/* Acks of messages must not depend on a quorum. */
+	case AUTH_WAIT_DELETE:
+	case AUTH_WAIT_TXN:
 		return auth->enabled && has_leader(auth->rpc->backend);
 	case AUTH_WAIT_WITH_LEADER:
+	case AUTH_WAIT_LOGIN:
 		return has_leader(auth->rpc->backend);
 	case AUTH_WAIT_RANGE:
+		return !field_is_set(request, FIELD_SERIALIZABLE);
 	case AUTH_WAIT_PUT:
-		return key_must_wait(auth, rule, request);
+		return auth->enabled ||
+		       (field_is_set(request, FIELD_PUT_LEASE) && uses_second(auth, request, true));
 	case AUTH_WAIT_ALWAYS:
 		break;
 	}
@@ -128,9 +169,10 @@ bool auth_barrier_holds(struct rp_auth *auth, enum auth_wait rule, struct rp_grp
 	const struct rp_api_backend *b = auth->rpc->backend;
 	struct held *h;
 
-	if (!b->consensus || rule == AUTH_WAIT_NEVER)
+	if (!b->consensus || rule == AUTH_WAIT_NEVER || is_exempt(auth, rule, request))
 		return false;
-	if (rp_rpc_leader_missing(auth->rpc, call)) {
+	/* The Go client logs in with the metadata of the watch that it is about to open. */
+	if (rule != AUTH_WAIT_LOGIN && rp_rpc_leader_missing(auth->rpc, call)) {
 		rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_API_TEXT_NO_LEADER);
 		return true;
 	}

@@ -13,8 +13,11 @@ enum auth_wait {
 	AUTH_WAIT_NEVER,
 	AUTH_WAIT_WITH_AUTH,   /**< only the access check needs a current store */
 	AUTH_WAIT_WITH_LEADER, /**< the method must also work while the cluster has no leader */
+	AUTH_WAIT_LOGIN,       /**< like WITH_LEADER, even if the client requires a leader */
 	AUTH_WAIT_RANGE,       /**< unless the range is serializable or in the second store */
 	AUTH_WAIT_PUT,	       /**< like WITH_AUTH, and for a lease on a key of the second store */
+	AUTH_WAIT_DELETE,      /**< like WITH_AUTH, unless the key is in the second store */
+	AUTH_WAIT_TXN, /**< like WITH_AUTH, unless the first operation uses the second store */
 	AUTH_WAIT_ALWAYS,
 };
 

@@ -124,19 +124,6 @@ static void keepalive_written(
 }
 
 /*
- * Revokes an expired lease. As in etcd, the client learns of the expiry only after the keys of the
- * lease have been deleted.
- */
-static void keepalive_revoke(struct etcd_keepalive *k)
-{
-	k->op = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = k->id};
-	k->txn = (struct rp_kv_txn){.system = &k->op, .system_count = 1, .unchecked = true};
-	k->in_flight = true;
-	rp_grpc_call_pause_reading(k->call);
-	k->e->backend->propose(k->e->backend->ctx, &k->txn, keepalive_written, k);
-}
-
-/*
  * Schedules another query after the owner did not respond, or ends the stream at the deadline. The
  * owner may be restarting, or another node may be about to adopt the lease.
  */
@@ -150,6 +137,27 @@ static void keepalive_wait(struct etcd_keepalive *k)
 	}
 	k->retry_ns = now_ns + KEEPALIVE_RETRY_NS;
 	rp_list_push_back(&k->e->keepalives_waiting, &k->wait_link);
+}
+
+/*
+ * Revokes an expired lease. As in etcd, the client learns of the expiry only after the keys of the
+ * lease have been deleted.
+ */
+static void keepalive_revoke(struct etcd_keepalive *k)
+{
+	rp_grpc_call_pause_reading(k->call);
+	/*
+	 * The Raft leader revokes the lease. A revoke from here could take effect under the next
+	 * leader, after that leader has renewed the lease.
+	 */
+	if (k->e->backend->consensus) {
+		keepalive_wait(k);
+		return;
+	}
+	k->op = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = k->id};
+	k->txn = (struct rp_kv_txn){.system = &k->op, .system_count = 1};
+	k->in_flight = true;
+	k->e->backend->propose(k->e->backend->ctx, &k->txn, keepalive_written, k);
 }
 
 static void keepalive_on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)

@@ -394,6 +394,25 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 	return NULL;
 }
 
+/*
+ * Ends a stream whose client requires a leader, if the Raft cluster has none. Only watches of the
+ * Raft store call this function, because consumers must work without a quorum.
+ */
+static bool ends_without_leader(struct etcd_stream *s)
+{
+	const struct rp_api_backend *b = s->e->backend;
+	struct rp_api_status status = {0};
+
+	if (!b->consensus || !rp_rpc_leader_missing(s->e->rpc, s->call))
+		return false;
+	b->status(b->ctx, &status);
+	if (status.starting)
+		etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS, RP_API_TEXT_NOT_READY);
+	else
+		etcd_stream_end_in(s, 0, RP_API_TEXT_NO_LEADER);
+	return true;
+}
+
 static void on_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r)
 {
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
@@ -402,6 +421,9 @@ static void on_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequ
 	int64_t id;
 
 	s->e->rpc->stats.watch_creates++;
+	if (!rp_api_is_second(s->e->backend, rp_rpc_span(r->key), rp_rpc_span(r->range_end)) &&
+		ends_without_leader(s))
+		return;
 	if (r->range_end.len == 0)
 		rp_route_key_parse(&key, r->key.data, r->key.len);
 	refusal = create_refusal(s, r, &key, text, sizeof(text));
@@ -488,7 +510,7 @@ static void on_progress_request(struct etcd_stream *s)
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	bool leader_missing = rp_rpc_leader_missing(e->rpc, call);
+	bool leader_missing = !e->backend->consensus && rp_rpc_leader_missing(e->rpc, call);
 	struct rp_api_status status = {0};
 	struct etcd_stream *s;
 
@@ -712,14 +734,23 @@ void etcd_streams_end_due(struct rp_etcd_service *e)
 	}
 }
 
+static void raft_store_check(struct rp_hmap_node *n, void *ctx)
+{
+	struct etcd_watch *w = watch_of_node(n);
+
+	*(bool *)ctx |= w->kind == ETCD_WATCH_KEYS && w->kv == w->stream->e->kv;
+}
+
 void etcd_streams_leader_lost(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
+		bool needs_leader = false;
 
-		if (rp_rpc_leader_missing(e->rpc, s->call))
+		rp_hmap_each(&s->watches, raft_store_check, &needs_leader);
+		if (needs_leader && rp_rpc_leader_missing(e->rpc, s->call))
 			stream_end_unavailable(s, RP_API_TEXT_NO_LEADER);
 	}
 }

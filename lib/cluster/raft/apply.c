@@ -24,7 +24,10 @@ static void apply_commands(struct rp_raft *r, struct rp_span payload)
 		uint64_t tag = rp_read_le64(&commands), sequence = rp_read_le64(&commands);
 		struct rp_raft_result result;
 
-		raft_machine_apply(&r->machine, rp_raft_read_span(&commands), &context, &result);
+		/* The state record has the applied index, which otherwise waits for the next entry.
+		 */
+		r->state_changed |= raft_machine_apply(
+			&r->machine, rp_raft_read_span(&commands), &context, &result);
 		/* A newer version may understand the command, so skipping it would diverge. */
 		if (result.error == RP_RAFT_MALFORMED)
 			rp_raft_end(r, RP_RAFT_END_DIVERGED);
@@ -56,6 +59,23 @@ bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
 		r->applied_term = e.term;
 		r->applied_bytes += e.payload.length;
 		bytes += e.payload.length;
+	}
+	return false;
+}
+
+bool raft_auth_is_changing(const struct rp_raft *r)
+{
+	for (uint64_t index = r->applied + 1; index <= r->log.last; index++) {
+		struct raft_record e = raft_log_get(&r->log, index);
+		struct rp_reader commands = rp_reader_of(e.payload.data, e.payload.length);
+
+		if (e.type != RAFT_COMMAND)
+			continue;
+		/* The time and the quota precede the commands. */
+		rp_read_bytes(&commands, 2 * sizeof(uint64_t));
+		while (rp_reader_left(&commands) > 0)
+			if (raft_machine_changes_auth(raft_command_next(&commands)))
+				return true;
 	}
 	return false;
 }

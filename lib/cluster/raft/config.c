@@ -198,6 +198,13 @@ static bool member_step(struct rp_raft *r, const struct rp_raft_member *m, uint3
 	       change(r, m->id, m->peer_urls, RAFT_VOTER);
 }
 
+/* Returns true if the leader's own disk keeps the leader from appending entries. */
+static bool disk_is_stuck(const struct rp_raft *r)
+{
+	return r->status.disk_full || (raft_disk_lags(r) && r->write.open &&
+					      r->now_ns - r->write.began_ns > r->election_ns);
+}
+
 void raft_config_run(struct rp_raft *r)
 {
 	const struct raft_configuration *c = &r->lib.configuration;
@@ -212,7 +219,7 @@ void raft_config_run(struct rp_raft *r)
 		raft_transferee(&r->lib) != 0)
 		return;
 	/* A leader never removes itself. Its successor does that. */
-	if ((r->status.disk_full || !rp_raft_member_find(&r->machine, r->id)) &&
+	if ((disk_is_stuck(r) || !rp_raft_member_find(&r->machine, r->id)) &&
 		raft_transfer_begin(r, 0))
 		return;
 	for (unsigned i = 0; i < c->n; i++) {

@@ -10,6 +10,8 @@
 #include "raft_priv.h"
 
 #define EXPIRE_BATCH 512
+/* A member that starts looks for a leader during this many election timeouts. */
+#define SEARCH_ELECTIONS 3
 
 static bool duty_begin(struct rp_raft *r, struct raft_duty *d)
 {
@@ -82,12 +84,24 @@ static void publish(struct rp_raft *r)
 			on_published, r);
 }
 
+/* Returns true if a member that has found no leader can rely on the state from its disk. */
+static bool is_restored(const struct rp_raft *r)
+{
+	const struct rp_raft_member *self = rp_raft_member_find(&r->machine, r->id);
+
+	return r->now_ns - RP_MAX(r->started_ns, r->followed_ns) >=
+		       SEARCH_ELECTIONS * r->election_ns &&
+	       self && self->disk == r->disk && !raft_is_installing(r) && !raft_auth_is_changing(r);
+}
+
 /* Contacts the other members while there is no leader, so that a removed member is refused. */
 static void greet(struct rp_raft *r)
 {
 	if (raft_known_leader(r) != 0 || r->now_ns < r->hello_ns)
 		return;
 	r->hello_ns = r->now_ns + r->election_ns / 2;
+	if (!r->status.ready && !r->status.restored)
+		r->status.restored = is_restored(r);
 	for (unsigned i = 0; i < r->lib.configuration.n; i++)
 		if (r->lib.configuration.servers[i].id != r->id)
 			raft_send_numbers(

@@ -150,6 +150,11 @@ static void alarms_publish(struct rp_raft_machine *m)
 		rp_kv_alarm_set(m->kv, m->alarms[i].type, true);
 }
 
+static bool is_alarm(uint64_t type)
+{
+	return type == RP_KV_ALARM_NOSPACE || type == RP_KV_ALARM_CORRUPT;
+}
+
 static void alarm_set(struct rp_raft_machine *m, uint64_t member, uint64_t type, bool on,
 	struct rp_raft_result *out)
 {
@@ -157,7 +162,7 @@ static void alarm_set(struct rp_raft_machine *m, uint64_t member, uint64_t type,
 
 	while (i < m->alarm_count && (m->alarms[i].member != member || m->alarms[i].type != type))
 		i++;
-	if (type != RP_KV_ALARM_NOSPACE && type != RP_KV_ALARM_CORRUPT) {
+	if (!is_alarm(type)) {
 		out->error = RP_RAFT_MALFORMED;
 	} else if (on && i == RP_RAFT_ALARMS_MAX) {
 		out->error = RP_RAFT_TOO_MANY_ALARMS;
@@ -253,10 +258,43 @@ static void command_apply(struct rp_raft_machine *m, const struct raft_decoded *
 	out->error = RP_RAFT_MALFORMED;
 }
 
-void raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
+bool raft_machine_may_propose(struct rp_span bytes)
+{
+	struct raft_decoded d;
+	const struct rp_raft_command *c = &d.command;
+	bool valid = raft_command_decode(bytes, &d) && c->type >= RP_RAFT_TXN &&
+		     c->type <= RP_RAFT_MEMBER_PUBLISH;
+
+	if (c->type == RP_RAFT_ALARM_ON || c->type == RP_RAFT_ALARM_OFF)
+		valid &= is_alarm(c->number);
+	raft_decoded_free(&d);
+	return valid;
+}
+
+bool raft_machine_changes_auth(struct rp_span bytes)
+{
+	struct raft_decoded d;
+	bool changes = !raft_command_decode(bytes, &d) || d.command.type == RP_RAFT_IMPORT ||
+		       changes_auth(&d.txn);
+
+	raft_decoded_free(&d);
+	return changes;
+}
+
+static bool changes_definitions(const struct raft_decoded *d)
+{
+	for (uint32_t i = 0; i < d->txn.system_count; i++)
+		if (d->txn.system[i].type == RP_KV_SYSTEM_PUT ||
+			d->txn.system[i].type == RP_KV_SYSTEM_DELETE)
+			return true;
+	return d->command.type >= RP_RAFT_MEMBER_ADD;
+}
+
+bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 	const struct raft_apply_context *context, struct rp_raft_result *out)
 {
 	struct raft_decoded d;
+	bool defines;
 
 	*out = (struct rp_raft_result){0};
 	rp_kv_set_limits(m->kv, context->quota_bytes, rp_kv_txn_ops_max(m->kv));
@@ -268,7 +306,9 @@ void raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 	else
 		command_apply(m, &d, context, out);
 	out->kv.revision = rp_kv_revision(m->kv);
+	defines = changes_definitions(&d);
 	raft_decoded_free(&d);
+	return defines;
 }
 
 /* ---- snapshots ---- */

@@ -32,8 +32,19 @@ struct raft_apply_context {
 	uint64_t now_ns;
 };
 
-/** Applies one encoded command. The caller clears out->kv with rp_kv_result_clear(). */
-void raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
+/** Returns true if a running member may propose this encoded command, and all can apply it. */
+bool raft_machine_may_propose(struct rp_span bytes);
+
+/** Returns true if an encoded command changes users, roles or auth settings. */
+bool raft_machine_changes_auth(struct rp_span bytes);
+
+/**
+ * Applies one encoded command. The caller clears out->kv with rp_kv_result_clear().
+ *
+ * @return True if the command concerns the members, auth or other definitions, which a member needs
+ *   after a restart even without a leader.
+ */
+bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 	const struct raft_apply_context *context, struct rp_raft_result *out);
 
 /** Appends the state without the store to `b`. The store's image must follow. */

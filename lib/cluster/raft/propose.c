@@ -141,18 +141,20 @@ static struct rp_raft_buffer *batch_get(struct rp_raft *r)
 	return &r->batch;
 }
 
-static void command_skip(struct rp_reader *commands)
+struct rp_span raft_command_next(struct rp_reader *commands)
 {
 	rp_read_bytes(commands, 2 * sizeof(uint64_t));
-	rp_raft_read_span(commands);
+	return rp_raft_read_span(commands);
 }
 
 bool raft_propose_receive(struct rp_raft *r, struct rp_span commands)
 {
 	struct rp_reader check = rp_reader_of(commands.data, commands.length);
 
+	/* A committed command that cannot be applied would stop all members for good. */
 	while (!check.bad && rp_reader_left(&check) > 0)
-		command_skip(&check);
+		if (!raft_machine_may_propose(raft_command_next(&check)))
+			return false;
 	if (!check.bad && batch_get(r)->length < BATCH_BYTES_MAX)
 		rp_raft_put(&r->batch, commands.data, commands.length);
 	return !check.bad;
@@ -164,12 +166,13 @@ static void batch_submit(struct rp_raft *r)
 	struct rp_raft_buffer *batch = batch_get(r), entry = {0};
 	size_t done = 0;
 
-	while (done < batch->length && r->log.last - r->lib.commit_index < UNCOMMITTED_MAX) {
+	while (done < batch->length && r->log.last - r->lib.commit_index < UNCOMMITTED_MAX &&
+		!raft_disk_lags(r)) {
 		struct rp_reader commands = rp_reader_of(batch->data + done, batch->length - done);
 		size_t length;
 
 		do {
-			command_skip(&commands);
+			raft_command_next(&commands);
 			length = (size_t)(commands.pos - batch->data) - done;
 		} while (rp_reader_left(&commands) > 0 && length < r->chunk_bytes);
 		entry.length = 0;

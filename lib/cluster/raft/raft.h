@@ -73,7 +73,8 @@ struct rp_raft_config {
 };
 
 /**
- * Creates a member from the contents of its disk. The store is filled by rp_raft_run().
+ * Creates a member from the contents of its disk. The store receives the entries that the disk
+ * marks as committed, and rp_raft_run() applies the others later.
  *
  * @param stored Borrowed for the call.
  * @param now_ns The monotonic time.
@@ -102,13 +103,14 @@ uint64_t rp_raft_run(struct rp_raft *r, uint64_t now_ns, uint64_t wall_us);
 
 /* ---- inputs ---- */
 
-/** Why a member no longer takes part. The first three reasons also describe a refused sender. */
+/** Why a member no longer takes part. The first three values also describe a sender. */
 enum rp_raft_end {
 	RP_RAFT_END_NONE,
 	RP_RAFT_END_REMOVED,   /**< the member has been removed from the cluster */
 	RP_RAFT_END_DISK_LOST, /**< the cluster knows the member with another data directory */
 	RP_RAFT_END_IO,	       /**< the disk has failed */
 	RP_RAFT_END_DIVERGED,  /**< the log contradicts a committed entry, or cannot be applied */
+	RP_RAFT_END_OLD_COPY,  /**< the log lacks entries that the member has acknowledged */
 };
 
 /**
@@ -185,6 +187,11 @@ struct rp_raft_status {
 	uint64_t term, last_index, commit_index, applied_index;
 	uint32_t voters, proposals_pending;
 	bool ready; /**< the store has been current at some time since the start */
+	/**
+	 * The member has started without finding a leader, but its disk has restored the users and
+	 * roles. Like a member that has lost its leader, the member may serve what needs no quorum.
+	 */
+	bool restored;
 	bool disk_full;
 	enum rp_raft_end end;
 #define X(name, text) uint64_t name;

@@ -32,6 +32,9 @@
 /** The number of revisions that automatic compaction samples during one period of history. */
 #define RAFT_HISTORY_SAMPLES 10
 
+/** A member takes no further entries while this many wait for its disk. */
+#define RAFT_UNWRITTEN_MAX 256
+
 /** The types of messages; see "Raft messages" in docs/internals/raft.md. */
 enum raft_wire_type {
 	WIRE_HELLO = 1,
@@ -48,6 +51,7 @@ enum raft_wire_type {
 	WIRE_PONG,
 	WIRE_CHUNK,
 	WIRE_CHUNK_ACK,
+	WIRE_MATCH,
 };
 
 /** The offset in a WIRE_CHUNK_ACK that reports a damaged snapshot. */
@@ -137,7 +141,7 @@ struct rp_raft {
 		struct rp_raft_write request;
 		struct rp_raft_buffer state;
 		uint64_t term, vote, last; /**< `last` drops when the log is truncated */
-		uint64_t retry_ns;
+		uint64_t began_ns, retry_ns;
 	} write;
 
 	/* config.c */
@@ -189,7 +193,7 @@ struct rp_raft {
 		uint64_t retry_ns;
 	} publish, expire, compact;
 	bool checking, current; /**< the first barrier is open; that barrier has succeeded */
-	uint64_t lease_owner, lease_term, hello_ns;
+	uint64_t lease_owner, lease_term, hello_ns, started_ns;
 	int64_t samples[RAFT_HISTORY_SAMPLES];
 	uint64_t sample_ns;
 };
@@ -208,6 +212,12 @@ static inline bool raft_leads_fully(const struct rp_raft *r)
 static inline bool raft_is_installing(const struct rp_raft *r)
 {
 	return r->save.state == SAVE_RECEIVED || r->save.state == SAVE_RECEIVED_WAIT;
+}
+
+/** Returns true if so many entries wait for the disk that the log must not grow. */
+static inline bool raft_disk_lags(const struct rp_raft *r)
+{
+	return r->log.last - r->written > RAFT_UNWRITTEN_MAX;
 }
 
 /** Returns the time at which a request that starts now fails. etcd uses the same formula. */
@@ -309,6 +319,9 @@ void raft_propose_as_leader(
 void raft_put_command(struct rp_raft *r, struct rp_raft_buffer *b, uint64_t tag, uint64_t sequence,
 	const struct rp_raft_command *command);
 
+/** Reads what raft_put_command() wrote, and returns the encoded command alone. */
+struct rp_span raft_command_next(struct rp_reader *commands);
+
 /** Takes the commands that a follower has forwarded. Returns false if they are malformed. */
 bool raft_propose_receive(struct rp_raft *r, struct rp_span commands);
 
@@ -352,6 +365,9 @@ void raft_config_applied(struct rp_raft *r, uint64_t index, struct rp_span confi
 
 /** Applies committed entries. Returns true if the budget ran out first. */
 bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes);
+
+/** Returns true if an entry that is yet to be applied changes users, roles or auth settings. */
+bool raft_auth_is_changing(const struct rp_raft *r);
 
 /* ---- snapshot.c ---- */
 

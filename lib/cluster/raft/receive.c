@@ -12,8 +12,6 @@
 
 /* The most entries of one message. libraft has at most half as many in flight. */
 #define MESSAGE_ENTRIES_MAX 64
-/* A follower takes no further entries while this many wait for the disk. */
-#define UNWRITTEN_MAX 256
 
 /* The envelope of a message. A handler sets body.bad if the message is malformed. */
 struct message {
@@ -135,7 +133,7 @@ static void on_append(struct rp_raft *r, struct message *m)
 			.prev_log_index = covered, .prev_log_term = r->snapshot.term};
 	else if (a.prev_log_index < covered)
 		entries_skip(&a, (unsigned)(covered - a.prev_log_index));
-	if (r->status.disk_full || r->log.last - r->written > UNWRITTEN_MAX)
+	if (r->status.disk_full || raft_disk_lags(r))
 		a.n_entries = 0;
 	entries_feed(r, m, a);
 }
@@ -149,11 +147,15 @@ static void on_appended(struct rp_raft *r, struct message *m)
 		return;
 	if (m->term == r->lib.current_term) {
 		m->peer->follower.heard_ns = r->now_ns;
+		/* The message may be old. Only the follower can tell whether it has lost entries.
+		 */
+		if (rejected != 0 && last < match)
+			raft_send_numbers(r, m->from, WIRE_MATCH, (uint64_t[]){match}, 1);
 		/* libraft asserts that no rejection contradicts an earlier acknowledgement. */
 		if (rejected != 0 && rejected <= match)
 			rejected = last = 0;
 		else if (rejected != 0)
-			last = RP_MAX(last, (uint64_t)match);
+			last = RP_MIN(RP_MAX(last, (uint64_t)match), rejected - 1);
 	}
 	raft_step_message(
 		r, &(struct raft_message){.type = RAFT_APPEND_ENTRIES_RESULT,
@@ -243,6 +245,10 @@ static void from_leader(struct rp_raft *r, enum raft_wire_type type, struct mess
 		on_timeout_now(r, m);
 	} else if (type == WIRE_CHUNK) {
 		raft_snapshot_on_chunk(r, m->from, &m->body);
+	} else if (type == WIRE_MATCH) {
+		/* Within a term, a follower never discards an entry that it has acknowledged. */
+		if (rp_read_le64(&m->body) > r->log.last)
+			rp_raft_end(r, RP_RAFT_END_OLD_COPY);
 	} else {
 		number = rp_read_le64(&m->body);
 		raft_send_numbers(r, m->from, WIRE_PONG, &number, 1);
@@ -307,6 +313,7 @@ static void dispatch(struct rp_raft *r, enum raft_wire_type type, struct message
 	case WIRE_COMMIT:
 	case WIRE_TIMEOUT_NOW:
 	case WIRE_CHUNK:
+	case WIRE_MATCH:
 	case WIRE_PING:
 		if (current && r->lib.state == RAFT_FOLLOWER)
 			from_leader(r, type, m);

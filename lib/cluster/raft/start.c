@@ -13,8 +13,12 @@
 #define CHUNK_BYTES (512u << 10)
 #define ENTRIES_IN_FLIGHT 32
 
-/* Reads the state record and the entries. Returns NULL, or a description of the damage. */
-static const char *log_load(struct rp_raft *r, const struct rp_raft_stored *stored)
+/*
+ * Reads the state record and the entries. Returns NULL, or a description of the damage. `committed`
+ * receives an index that the member had applied.
+ */
+static const char *log_load(
+	struct rp_raft *r, const struct rp_raft_stored *stored, uint64_t *committed)
 {
 	struct rp_reader s = rp_reader_of(stored->state.data, stored->state.length);
 	uint64_t first, last, term = 1;
@@ -34,7 +38,9 @@ static const char *log_load(struct rp_raft *r, const struct rp_raft_stored *stor
 		r->peers[r->peer_count].id = rp_read_le64(&s);
 		r->peers[r->peer_count++].disk = rp_read_le64(&s);
 	}
-	if (s.bad || first == 0 || last + 1 - first != stored->count)
+	if (rp_reader_left(&s) > sizeof(uint32_t))
+		*committed = rp_read_le64(&s);
+	if (s.bad || first == 0 || last + 1 - first != stored->count || *committed > last)
 		return "log entries are missing";
 	raft_log_reset(&r->log, first);
 	for (size_t i = 0; i < stored->count; i++) {
@@ -194,7 +200,7 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	r->snapshot_entries = config->snapshot_entries;
 	r->chunk_bytes = config->chunk_bytes ? config->chunk_bytes : CHUNK_BYTES;
 	r->settings = config->settings;
-	r->now_ns = now_ns;
+	r->now_ns = r->started_ns = now_ns;
 	snprintf(r->client_urls, sizeof(r->client_urls), "%s", config->client_urls);
 	rp_list_init(&r->unsent);
 	rp_list_init(&r->sent);
@@ -223,10 +229,11 @@ struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 {
 	struct rp_raft *r = member_new(config, now_ns);
 	struct raft_snapshot_head head = {0};
+	uint64_t committed = 0;
 
 	*why = NULL;
 	if (stored->state.length > 0 || stored->count > 0)
-		*why = log_load(r, stored);
+		*why = log_load(r, stored, &committed);
 	if (!*why)
 		*why = snapshot_load(r, stored->snapshot, &head);
 	if (!*why && r->log.last == 0 && config->founder_count > 0)
@@ -238,6 +245,7 @@ struct rp_raft *rp_raft_create(const struct rp_raft_config *config,
 		return NULL;
 	}
 	library_start(r, config, &head);
+	r->lib.commit_index = RP_MAX((uint64_t)r->lib.commit_index, committed);
 	/* libraft takes the first entries as stored, but no message leaves before they are. */
 	r->state_changed |= r->written < r->log.last;
 	raft_apply_run(r, UINT64_MAX);

@@ -146,6 +146,7 @@ static void state_encode(const struct rp_raft *r, struct rp_raft_buffer *b)
 		rp_raft_put64(b, r->peers[i].id);
 		rp_raft_put64(b, r->peers[i].disk);
 	}
+	rp_raft_put64(b, r->applied);
 	rp_raft_put32(b, rp_crc32c(0, b->data, b->length));
 }
 
@@ -169,6 +170,7 @@ void raft_write_start(struct rp_raft *r)
 		w->entries[i]->references++;
 	}
 	r->write.open = true;
+	r->write.began_ns = r->now_ns;
 	r->write.term = r->lib.current_term;
 	r->write.vote = r->lib.voted_for;
 	r->write.last = r->log.last;

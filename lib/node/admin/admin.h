@@ -95,7 +95,7 @@ struct rp_admin_ops {
 /** The node that the service describes. Every pointer is borrowed until rp_admin_destroy(). */
 struct rp_admin_config {
 	struct rp_kv *keys;	/**< the store that Raft replicates; NULL in broadcast mode */
-	const bool *keys_ready; /**< true once that store has been current */
+	const bool *keys_ready; /**< true once that store says whether auth is on */
 	/** Registers the methods of other folders that the status page calls. May be NULL. */
 	int (*register_more)(struct rp_admin *admin);
 	const struct rp_admin_ops *ops;

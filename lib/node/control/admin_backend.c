@@ -140,7 +140,7 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 		.broker = ctl->broker,
 		.snapshots = &ctl->snapshots,
 		.keys = ctl->raft.kv,
-		.keys_ready = &ctl->raft.ready,
+		.keys_ready = &ctl->raft.serving,
 		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,
 		.self = c->self,
 		.transport_tcp = c->transport_tcp,

@@ -47,9 +47,10 @@ void control_broker_host_announce(struct rp_control *ctl)
 	control_broadcast_warn(ctl);
 	control_sinks_ready(ctl);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
-		ctl->raft.kv ? "ready: caught up with the Raft log"
-		: alone	     ? "ready: no peer was reachable, serving alone"
-			     : "ready: synced with the peers");
+		ctl->raft.ready ? "ready: caught up with the Raft log"
+		: ctl->raft.kv	? "ready: no Raft leader was reachable, serving memory queues"
+		: alone		? "ready: no peer was reachable, serving alone"
+				: "ready: synced with the peers");
 	if (ctl->config.events.ready)
 		ctl->config.events.ready(ctl->config.events.ctx, alone);
 }

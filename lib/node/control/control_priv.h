@@ -110,10 +110,10 @@ static inline void control_kick(struct rp_control *ctl)
 	rp_loop_task_post(ctl->loop, &ctl->broker_host.task);
 }
 
-/** Returns true once the node serves clients. In Raft mode, both stores must have been current. */
+/** Returns true once the node serves clients. In Raft mode, that depends on both stores. */
 static inline bool control_is_ready(const struct rp_control *ctl)
 {
-	return rp_repl_ready(rp_broker_repl(ctl->broker)) && (!ctl->raft.kv || ctl->raft.ready);
+	return rp_repl_ready(rp_broker_repl(ctl->broker)) && (!ctl->raft.kv || ctl->raft.serving);
 }
 
 /** Returns the store of the ordinary keys, the leases and the users. */

@@ -130,6 +130,8 @@ static void end_handle(struct control_raft_host *h, enum rp_raft_end end)
 			"the disk of data_dir has failed; repair the disk, or replace this member",
 		[RP_RAFT_END_DIVERGED] =
 			"the log of this member cannot be applied; run the same version on all members, or replace this member",
+		[RP_RAFT_END_OLD_COPY] =
+			"data_dir lacks log entries that this member has acknowledged, so the directory is an old copy or the disk has lost writes; remove the member, delete data_dir, and add the member again",
 	};
 
 	if (end == RP_RAFT_END_NONE || h->ended)
@@ -170,6 +172,11 @@ static void on_run(void *ctx)
 		if (ctl->raft.status->voters == 2)
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 				"raft: a cluster of two voters stops if either fails; add a third member");
+		if (ctl->raft.serving)
+			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
+	}
+	if (!ctl->raft.serving && (ctl->raft.ready || ctl->raft.status->restored)) {
+		ctl->raft.serving = true;
 		control_broker_host_announce(ctl);
 	}
 	end_handle(h, ctl->raft.status->end);

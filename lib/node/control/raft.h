@@ -27,6 +27,7 @@ struct control_raft {
 	struct rp_kv *kv; /**< the replicated store */
 	const struct rp_raft_status *status;
 	bool ready;	      /**< the store has been current at some time since the start */
+	bool serving;	      /**< the node is ready, or has restored its users without a leader */
 	bool handing_over;    /**< the node is stopping, and waits for another member to lead */
 	bool snapshot_failed; /**< the last snapshot could not be saved */
 	uint64_t slow_ns; /**< the longest recent write to the log if that was slow, or else 0 */

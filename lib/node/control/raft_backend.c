@@ -331,6 +331,7 @@ static void backend_status(void *ctx, struct rp_api_status *status)
 		rp_raft_member_find(rp_raft_machine(h->raft), h->ctl->config.self.node);
 
 	h->broadcast.status(ctx, status);
+	status->starting |= !h->ctl->raft.ready;
 	status->leader = status->starting ? 0 : s->leader;
 	status->raft_index = s->commit_index;
 	status->raft_applied_index = s->applied_index;

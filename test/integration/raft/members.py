@@ -70,8 +70,10 @@ class Member(Node):
 
     def ready(self):
         status = self.status()
-        # With auth on, a ready member asks for a user.
-        return "leader" in status or "user name is empty" in status.get("message", "")
+        # With auth on, a member asks for a user. Unlike a range, Status does so before the member is ready.
+        if "user name is empty" in status.get("message", ""):
+            return "user name is empty" in self.post("kv/range", {"key": b64("k")})["message"]
+        return "leader" in status
 
     def conditions(self):
         try:

@@ -2,7 +2,8 @@
 if not dep_libraft.found()
 	subdir_done()
 endif
-foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'nats', 'tls']
+foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'no_quorum',
+		'old_copy', 'late_keepalive', 'nats', 'tls']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario == 'catch_up' ? ['integration', 'long'] : 'integration', timeout: 240)

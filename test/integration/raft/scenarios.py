@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests Raft mode with real processes. Usage: scenarios.py APP_DIR SCENARIO"""
+import concurrent.futures
 import errno
 import json
 import os
@@ -322,11 +323,89 @@ def queues():
         a.etcdctl("del", consumer.wait("two"))
         last.post("lease/revoke", {"ID": lease})
         wait_until("the local key ends with its lease", 30, lambda: b.get("/local/x") is None)
+        # etcdctl requires a leader for all its watches, but only a watch of the Raft store ends without one.
+        keys = a.watch("k", "--rev", "1")
+        keys.wait("v", 30)
         b.kill()
         last.kill()
-        wait_until("the member has no leader", 30, lambda: "leader" not in a.status())
-        wait_until("a put succeeds", 30, lambda: a.put("/q/jobs/producer/3", "three"))
+        wait_until("the watch of a key ends", 60, lambda: "no leader" in " ".join(keys.lines()))
+        keys = a.watch("k")
+        wait_until("a new watch is refused", 60, lambda: "no leader" in " ".join(keys.lines()))
+        put = {"key": b64("/q/jobs/producer/3"), "value": b64("three")}
+        wait_until("a put succeeds", 30, lambda: "header" in a.post("kv/put", put, **{"Grpc-Metadata-hasleader": "true"}))
         consumer.wait("three", 30)
+
+
+def no_quorum():
+    """With auth on, memory queues never wait for Raft. A member that restarts alone serves them, and enforces auth."""
+    with RaftCluster(APP) as c:
+        c.wait_ready()
+        c.join()
+        a, who, root = c.followers()[0], uuid.uuid4(), ("--user", "root:pw")
+        for command in "user add root:pw", "role add root", "user grant-role root root", "auth enable":
+            a.etcdctl(*command.split())
+
+        def exchange(value):
+            """Puts and acks a message, and returns the number of barriers that the member has started meanwhile."""
+            token = a.post("auth/authenticate", {"name": "root", "password": "pw"})["token"]
+            consumer = a.watch(f"/q/{value}/consumer/{who}", *root)
+            a.wait_consumer(value, who, 60)
+            barriers = a.stats()["raft_read_barriers"]
+            put = {"key": b64(f"/q/{value}/producer/1"), "value": b64(value)}
+            assert a.post("kv/txn", {"success": [{"request_put": put}]}, Authorization=token)["succeeded"]
+            assert a.post("kv/deleterange", {"key": b64(consumer.wait(value, 60))}, Authorization=token)["deleted"] == "1"
+            refused(a.post("kv/put", put), "user name is empty")
+            return a.stats()["raft_read_barriers"] - barriers
+
+        assert exchange("one") == 0
+        a.etcdctl(*root, "put", "k", "v")
+        for n in c.nodes:
+            n.kill()
+        a.start()
+        wait_until("the member serves alone", 60, lambda: "serving memory queues" in a.log_text())
+        exchange("two")
+        assert "no_leader" in a.conditions()
+        c.nodes[c.nodes.index(a) - 1].start()
+        wait_until("keys work again", 60, lambda: a.etcdctl(*root, "get", "k").stdout.split() == ["k", "v"])
+
+
+def old_copy():
+    """A member that starts from an old copy of its directory exits, if the leader remembers its later writes."""
+    with RaftCluster(APP, config={"election_timeout": 2000}) as c:
+        c.wait_ready()
+        leader, (victim, _) = c.leader(), c.followers()
+        copy, term = os.path.join(c.dir, "copy"), leader.status()["raftTerm"]
+        victim.stop()
+        shutil.copytree(victim.data, copy)
+        victim.start()
+        c.wait_ready()
+        leader.put("k", "v")
+        wait_until("the member acknowledges the write", 30, lambda: leader.stats()["raft_lag_entries"] == 0)
+        victim.kill()
+        victim.data = copy
+        victim.start()
+        # A new leader knows nothing of the lost writes, and a stalled host can cause an election.
+        wait_until("the member exits", 60, lambda: victim.process.poll() or leader.status()["raftTerm"] != term)
+        if victim.process.poll():
+            assert victim.exit_status() == EXIT_SERVE and "is an old copy" in victim.log_text()
+
+
+def late_keepalive():
+    """A keepalive for an expired lease waits until the leader has revoked the lease."""
+    with RaftCluster(APP, nodes=1) as c:
+        c.wait_ready()
+        n = c.nodes[0]
+        lease = n.post("lease/grant", {"TTL": 2})["ID"]
+        # The alarm makes the leader's revocation fail, so the lease stays in its expired state.
+        alarm = {"alarm": "CORRUPT", "memberID": 1}
+        n.post("maintenance/alarm", {"action": "ACTIVATE", **alarm})
+        wait_until("the lease expires", 30, lambda: n.post("lease/timetolive", {"ID": lease})["TTL"] == "-1")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            response = pool.submit(n.post, "lease/keepalive", {"ID": lease})
+            assert not concurrent.futures.wait([response], 0.5).done
+            n.post("maintenance/alarm", {"action": "DEACTIVATE", **alarm})
+            assert "TTL" not in response.result()["result"]
+        assert "leases" not in n.post("lease/leases", {})
 
 
 def nats():
@@ -366,4 +445,6 @@ def tls():
 
 
 need("etcdctl")
-{f.__name__: f for f in (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, nats, tls)}[sys.argv[2]]()
+SCENARIOS = (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, no_quorum, old_copy,
+             late_keepalive, nats, tls)
+{f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

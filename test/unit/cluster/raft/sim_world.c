@@ -215,7 +215,8 @@ static void member_step(struct member *n)
 	end = rp_raft_status(n->raft)->end;
 	if (end == RP_RAFT_END_NONE)
 		return;
-	CHECK(end == RP_RAFT_END_REMOVED || (end == RP_RAFT_END_DISK_LOST && n->lost),
+	CHECK(end == RP_RAFT_END_REMOVED ||
+			((end == RP_RAFT_END_DISK_LOST || end == RP_RAFT_END_OLD_COPY) && n->lost),
 		"node %" PRIu64 " has ended with reason %d", n->id, end);
 	totals.empty_disks_refused += end == RP_RAFT_END_DISK_LOST;
 	member_crash(n);

@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Puts a simulated cluster of three members into situations that random faults do not produce. */
+
+#include <stdlib.h>
+
+#include <cluster/raft/raft_priv.h>
+
+#include "sim.h"
+
+#define ELECTION_MS 100
+#define SETTLE_NS (10 * ELECTION_MS * MS)
+
+static struct member *leader, *follower;
+
+static const struct rp_raft_status *status_of(const struct member *n)
+{
+	return rp_raft_status(n->raft);
+}
+
+static void begin(void)
+{
+	sim_init(1, ELECTION_MS);
+	sim.snapshot_entries = SIM_LOG_MAX;
+	sim.delay_ms = sim.disk_ms = 1;
+	sim_found(3, 1);
+	for (int i = 0; i < 3; i++)
+		member_start(&sim.nodes[i]);
+	sim_run(SETTLE_NS);
+	leader = member_find(status_of(&sim.nodes[0])->leader);
+	follower = &sim.nodes[leader == &sim.nodes[0]];
+	CHECK(leader && has_converged(leader), "the cluster does not form");
+}
+
+static bool put_succeeds(struct member *n)
+{
+	uint32_t write = clients_put(n, 0);
+
+	sim_run(SETTLE_NS);
+	return sim.writes[write].revision != 0;
+}
+
+static void test_old_copy(void)
+{
+	struct member_disk *d = &follower->disk;
+	struct rp_raft_buffer state = {0};
+	uint64_t end = d->end;
+
+	rp_raft_put(&state, d->state.data, d->state.length);
+	CHECK(put_succeeds(leader), "a write fails");
+	member_crash(follower);
+	rp_raft_buffer_free(&d->state);
+	d->state = state;
+	while (d->end > end)
+		rp_raft_buffer_free(&d->entries[--d->end]);
+	follower->lost = true;
+	CHECK(member_start(follower), "the copy is not intact");
+	sim_run(SETTLE_NS);
+	CHECK(!follower->raft, "a member continues with an old copy of its disk");
+	CHECK(put_succeeds(leader), "the others do not continue");
+}
+
+/* Such a command could come from a newer version. */
+static void test_unusable_command(void)
+{
+	const struct rp_raft_command commands[] = {{.type = RP_RAFT_IMPORT + 1},
+		{.type = RP_RAFT_IMPORT}, {.type = RP_RAFT_ALARM_ON, .number = 9}};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(commands); i++) {
+		clients_propose(follower, commands[i]);
+		sim_run(SETTLE_NS);
+		CHECK(status_of(leader)->messages_refused == i + 1, "the leader takes a command");
+	}
+	CHECK(put_succeeds(follower), "the cluster does not continue");
+}
+
+static void hang_disk(struct member *n)
+{
+	if (n == leader && n->write)
+		n->write_ns = RP_NEVER;
+}
+
+static void test_hung_disk(void)
+{
+	sim.hooks.ran = hang_disk;
+	for (int i = 0; i < 3 * RAFT_UNWRITTEN_MAX; i++) {
+		clients_put(follower, 0);
+		sim_run(2 * MS);
+		CHECK(leader->raft->log.last - leader->raft->written <= 2 * RAFT_UNWRITTEN_MAX,
+			"the log grows without a bound");
+	}
+	CHECK(put_succeeds(follower) && status_of(follower)->leader != leader->id,
+		"the leader with the hung disk keeps its role");
+}
+
+static void change_auth(struct member *n)
+{
+	static const uint8_t key[] = RP_KV_HIDDEN_PREFIX "auth/enabled";
+	const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT, .key = {key, sizeof(key) - 1}};
+
+	clients_propose(n, (struct rp_raft_command){.type = RP_RAFT_TXN,
+				   .txn = &(struct rp_kv_txn){.system = &op, .system_count = 1}});
+	sim_run(SETTLE_NS);
+}
+
+static void restart_alone(struct member *alone)
+{
+	for (int i = 0; i < 3; i++)
+		member_crash(&sim.nodes[i]);
+	member_start(alone);
+	sim_run(SETTLE_NS);
+	CHECK(!status_of(alone)->ready, "a member is current without a majority");
+}
+
+static void test_restart_alone(void)
+{
+	change_auth(leader);
+	restart_alone(follower);
+	CHECK(status_of(follower)->restored && rp_raft_machine(follower->raft)->auth_version == 2,
+		"the member has not restored its users");
+}
+
+static void test_restart_during_auth_change(void)
+{
+	memset(sim.cut, true, sizeof(sim.cut));
+	change_auth(leader);
+	restart_alone(leader);
+	CHECK(!status_of(leader)->restored, "the member cannot know whether auth is on");
+}
+
+static void test_new_member_alone(void)
+{
+	member_crash(follower);
+	disk_wipe(&follower->disk);
+	restart_alone(follower);
+	CHECK(!status_of(follower)->restored, "a member with an empty disk serves clients");
+}
+
+int main(void)
+{
+	static void (*const tests[])(void) = {test_old_copy, test_unusable_command, test_hung_disk,
+		test_restart_alone, test_restart_during_auth_change, test_new_member_alone};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(tests); i++) {
+		begin();
+		tests[i]();
+		sim_free();
+	}
+	return 0;
+}
