@@ -69,8 +69,9 @@ def run(args):
                         quiet.wait()
                         rate = float(common.sh(client, name, endpoints, str(args.seconds)))
                         rates.setdefault(name, {}).setdefault(server, []).append(rate)
-    lines, missed = [__doc__.split('\n\n')[1].strip(), '', '| per second, median | Ringpost | etcd | ratio | target |',
-                     '|---|---|---|---|---|'], False
+    lines = ['# Raft mode, beside etcd', '', '`tools/bench raft` wrote this page.', '', __doc__.split('\n\n')[1].strip(), '',
+             '| per second, median | Ringpost | etcd | ratio | target |', '|---|---|---|---|---|']
+    missed = False
     for name in names:
         (title, target), (ours, theirs) = MEASUREMENTS[name], map(statistics.median, rates[name].values())
         lines.append(f'| {title} | {ours:.0f} | {theirs:.0f} | {ours / theirs:.2f} | {target} |')
