@@ -2,22 +2,82 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks linearizability, mutexes, elections, STM and watches with etcd's Go client while members fail.
 
-Usage: failover.py APP_DIR WORK_DIR ROUNDS. Each round has a crash, a frozen leader, a transfer of the leadership, a
-graceful restart and a crash of all members.
+Usage: failover.py APP_DIR WORK_DIR ROUNDS. Each member has its own network namespace, and the clients can always reach
+all members. Each round has a crash, a graceful restart, a frozen leader, a transfer of the leadership, five kinds of
+partitions, and a crash of all members.
 """
+import contextlib
 import signal
 import subprocess
 import sys
 
 import go_client
 from members import RaftCluster, wait_until
-from cluster import skip
+from cluster import need, skip
+from namespaces import NamespaceCluster
+
+PEER_PORT = 2380
+# The longest pause of a worker between two requests.
+PAUSE_MS = 40
+
+
+class PartitionedCluster(NamespaceCluster, RaftCluster):
+    def __init__(self, binary_dir):
+        super().__init__(binary_dir, 3, {"snapshot_count": 100})
+        for n in self.nodes:
+            n.host = n.client.split(":")[0]
+            n.peer_url = f"http://{n.host}:{PEER_PORT}"
+
+
+@contextlib.contextmanager
+def dropping(paths, match=""):
+    """Silently drops the packets on each (sender, receiver) path, and checks that some packets were dropped."""
+    def nft(node, command):
+        return subprocess.run([*node.prefix, "nft", command], check=True, capture_output=True, text=True).stdout
+
+    receivers = {receiver for _, receiver in paths}
+    for n in receivers:
+        senders = ", ".join(sender.host for sender, receiver in paths if receiver is n)
+        nft(n, "add table ip cut; add chain ip cut in { type filter hook input priority 0; }; "
+               f"add rule ip cut in ip saddr {{ {senders} }} {match} counter drop")
+    yield
+    assert any("packets 0 " not in nft(n, "list table ip cut") for n in receivers)
+    for n in receivers:
+        nft(n, "delete table ip cut")
 
 
 def progress(node):
     """Waits until the clients have made further writes."""
-    goal = int(node.status()["header"]["revision"]) + 150
-    wait_until("the clients make progress", 120, lambda: int(node.status()["header"]["revision"]) > goal)
+    goal = int(node.status()["header"]["revision"]) + 60
+    wait_until(f"the clients make progress on {node.name}", 120, lambda: int(node.status()["header"]["revision"]) > goal)
+
+
+def loses_leader(node):
+    wait_until(f"{node.name} has no leader", 60, lambda: "leader" not in node.status())
+
+
+def partitions(c):
+    for outbound, inbound in (True, True), (True, False), (False, True):
+        leader, others = c.leader(), c.followers()
+        with dropping([(leader, n) for n in others if outbound] + [(n, leader) for n in others if inbound]):
+            loses_leader(leader)
+            progress(others[0])
+            # A second wait keeps the partition up while the clients try the old leader.
+            progress(others[1])
+        progress(leader)
+    # The leader and one follower reach each other only through the third member.
+    leader, (apart, bridge) = c.leader(), c.followers()
+    with dropping([(leader, apart), (apart, leader)]):
+        wait_until("one end has no leader", 60, lambda: any("leader" not in n.status() for n in (leader, apart)))
+        progress(bridge)
+    progress(apart)
+    # A firewall blocks the connections that the leader opens, but not those of the followers.
+    leader, others = c.leader(), c.followers()
+    losses = leader.log_text().count("lost the connection")
+    with dropping([(leader, n) for n in others], f"tcp dport {PEER_PORT}"):
+        wait_until("the leader loses a connection", 60, lambda: leader.log_text().count("lost the connection") > losses)
+        progress(others[0])
+    progress(leader)
 
 
 def faults(c):
@@ -35,6 +95,7 @@ def faults(c):
     progress(leader)
     c.leader().etcdctl("move-leader", c.followers()[0].id(), check=False)
     progress(leader)
+    partitions(c)
     for n in c.nodes:
         n.kill()
     for n in c.nodes:
@@ -42,15 +103,18 @@ def faults(c):
     progress(c.leader())
 
 
+need("ip", "nft", "etcdctl")
 program = go_client.build(sys.argv[2]) or skip("Go or the modules of the client are not available")
-with RaftCluster(sys.argv[1], config={"snapshot_count": 100}) as cluster:
+with PartitionedCluster(sys.argv[1]) as cluster:
+    cluster.enter_hub()
     cluster.wait_ready()
-    client = subprocess.Popen([program, "check", cluster.endpoints()], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                              text=True)
+    client = subprocess.Popen([program, "check", cluster.endpoints(), str(PAUSE_MS)], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, text=True)
     try:
         assert client.stdout.readline() == "running\n"
         for _ in range(int(sys.argv[3])):
             faults(cluster)
+            assert client.poll() is None
         print(client.communicate(timeout=300)[0])
         assert client.returncode == 0
     finally:

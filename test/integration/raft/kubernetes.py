@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs kube-apiserver on three members, through the loss of the leader and a restart of everything.
+"""Runs kube-apiserver on three members, through the loss of each member in turn and a restart of all members.
 
 Usage: kubernetes.py APP_DIR. Debian has no kube-apiserver. conda-forge's package kubernetes-server has one.
 """
@@ -58,11 +58,12 @@ with RaftCluster(sys.argv[1], config={"election_timeout": 1000}) as cluster:
         create("first")
         listed = json.load(call(MAPS))
         watch = call(f"{MAPS}?watch=1&resourceVersion={listed['metadata']['resourceVersion']}")
-        leader = cluster.leader()
-        leader.kill()
-        create("second")
-        assert json.loads(watch.readline())["object"]["metadata"]["name"] == "second"
-        leader.start()
+        for n in [cluster.leader(), *cluster.followers()]:
+            n.kill()
+            create(f"lost-{n.name}")
+            assert json.loads(watch.readline())["object"]["metadata"]["name"] == f"lost-{n.name}"
+            n.start()
+            cluster.wait_ready()
         stale = listed["items"][0]
         call(f"{MAPS}/first", {**stale, "data": {"a": "1"}}, "PUT")
         try:
@@ -75,7 +76,8 @@ with RaftCluster(sys.argv[1], config={"election_timeout": 1000}) as cluster:
         for n in cluster.nodes:
             n.start()
         create("third")
-        assert [m["metadata"]["name"] for m in json.load(call(MAPS))["items"]] == ["first", "second", "third"]
+        names = [m["metadata"]["name"] for m in json.load(call(MAPS))["items"]]
+        assert names == ["first", "lost-n0", "lost-n1", "lost-n2", "third"] and server.poll() is None
         cluster.check_equal()
     finally:
         server.kill()

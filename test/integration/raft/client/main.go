@@ -2,7 +2,8 @@
 
 // Drives a Raft cluster with etcd's Go client.
 //
-//	client check ENDPOINTS           runs all workloads until the standard input ends, and verifies their results
+//	client check ENDPOINTS [MS]      runs all workloads until the standard input ends, and verifies their results;
+//	                                 each worker pauses for up to MS milliseconds between two steps (default 10)
 //	client put|get ENDPOINTS SECONDS prints the requests per second with about 256 requests in flight
 package main
 
@@ -32,6 +33,7 @@ var (
 	workers   sync.WaitGroup
 	start     = time.Now()
 	forever   = context.Background()
+	pauseMs   = 10
 )
 
 func must[T any](value T, err error) T {
@@ -52,7 +54,7 @@ func repeat(timeout time.Duration, step func(ctx context.Context)) {
 			ctx, cancel := context.WithTimeout(forever, timeout)
 			step(ctx)
 			cancel()
-			time.Sleep(time.Duration(rand.Intn(10)) * time.Millisecond)
+			time.Sleep(time.Duration(rand.Intn(pauseMs)) * time.Millisecond)
 		}
 	})
 }
@@ -85,8 +87,13 @@ func registers() func() {
 	var lock sync.Mutex
 	var serial atomic.Int64
 	histories := map[string][]porcupine.Operation{}
-	for id := range 2 * len(endpoints) {
-		c, seen := connect(endpoints[id%len(endpoints)]), ""
+	for id := range 3 * len(endpoints) {
+		// Each member has a client that stays with the member during a partition. The other clients use all members.
+		to := endpoints
+		if id < len(endpoints) {
+			to = endpoints[id : id+1]
+		}
+		c, seen := connect(to...), ""
 		repeat(2*time.Second, func(ctx context.Context) {
 			// The key changes over time, which bounds the operations with an unknown outcome in one history.
 			n := serial.Add(1)
@@ -180,12 +187,46 @@ func number(text string) int {
 	return n
 }
 
-// bank moves money between accounts with STM, and a watch follows the accounts through all failovers.
+// A watcher is the state that a watch of the accounts has built up.
+type watcher struct {
+	balances        map[string]int
+	events, resumed int64
+}
+
+// follow watches the accounts from the revision `next` until the key bank/end appears. The client resumes the watch
+// after a lost connection. A watch that requires a leader ends in a partition, and follow then starts another one.
+func follow(ctx context.Context, next int64) watcher {
+	c, w, versions := connect(endpoints...), watcher{balances: map[string]int{}}, map[string]int64{}
+	for ; ; w.resumed++ {
+		for r := range c.Watch(ctx, "bank/", clientv3.WithPrefix(), clientv3.WithRev(next)) {
+			if r.Err() != nil && r.Err().Error() != "etcdserver: no leader" {
+				log.Fatal("the watch has failed: ", r.Err())
+			}
+			for _, e := range r.Events {
+				key := string(e.Kv.Key)
+				if versions[key]++; versions[key] != e.Kv.Version || e.Kv.ModRevision < next-1 {
+					log.Fatalf("the watch has lost, repeated or reordered an event of %s", key)
+				}
+				w.balances[key], next = number(string(e.Kv.Value)), e.Kv.ModRevision+1
+				if w.events++; key == "bank/end" {
+					return w
+				}
+			}
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// bank moves money between accounts with STM, and watches follow the accounts through all failovers.
 func bank() func() {
 	var transfers atomic.Int64
 	c := connect(endpoints...)
 	first := must(c.Put(forever, "bank/0", "0")).Header.Revision
-	events := connect(endpoints...).Watch(forever, "bank/", clientv3.WithPrefix(), clientv3.WithRev(first))
+	contexts := []context.Context{forever, clientv3.WithRequireLeader(forever), clientv3.WithRequireLeader(forever)}
+	results := make(chan watcher)
+	for _, ctx := range contexts {
+		go func() { results <- follow(ctx, first) }()
+	}
 	for range 3 {
 		repeat(5*time.Second, func(ctx context.Context) {
 			n := rand.Intn(4)
@@ -201,24 +242,13 @@ func bank() func() {
 		})
 	}
 	return func() {
-		last, balances, versions := must(c.Put(forever, "bank/end", "0")).Header.Revision, map[string]int{}, map[string]int64{}
-		count := int64(0)
-		for r := range events {
-			for _, e := range r.Events {
-				key := string(e.Kv.Key)
-				if versions[key]++; versions[key] != e.Kv.Version {
-					log.Fatalf("the watch has lost or repeated an event of %s", key)
-				}
-				balances[key] = number(string(e.Kv.Value))
-				if count++; e.Kv.ModRevision == last {
-					sum := balances["bank/0"] + balances["bank/1"] + balances["bank/2"] + balances["bank/3"]
-					require(sum == 0 && transfers.Load() > 0 && count >= 2*transfers.Load(),
-						"STM: %d transfers, sum %d; watch: %d events", transfers.Load(), sum, count)
-					return
-				}
-			}
+		must(c.Put(forever, "bank/end", "0"))
+		for range contexts {
+			w := <-results
+			sum := w.balances["bank/0"] + w.balances["bank/1"] + w.balances["bank/2"] + w.balances["bank/3"]
+			require(sum == 0 && transfers.Load() > 0 && w.events >= 2*transfers.Load(),
+				"STM: %d transfers, sum %d; watch: %d events, %d restarts without a leader", transfers.Load(), sum, w.events, w.resumed)
 		}
-		log.Fatal("the watch has ended")
 	}
 }
 
@@ -254,6 +284,9 @@ func main() {
 	if os.Args[1] != "check" {
 		bench(os.Args[1], must(strconv.ParseFloat(os.Args[3], 64)))
 		return
+	}
+	if len(os.Args) > 3 {
+		pauseMs = must(strconv.Atoi(os.Args[3]))
 	}
 	checks := []func(){registers(), exclusion("mutex"), exclusion("election"), bank()}
 	fmt.Println("running")
