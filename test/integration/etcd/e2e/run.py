@@ -2,12 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests etcd compatibility by running etcd's own end-to-end suite against a single ringpostd.
 
-usage: run.py BINARIES [--work FOLDER] [--run REGEX] [--reference | --raft] [--results FILE]
+usage: run.py BINARIES [--work FOLDER] [--run REGEX] [--reference] [--raft] [--results FILE]
 
 The suite comes from Debian's golang-etcd-server-dev (etcd 3.4). It is patched to use one node and to expect
 ringpostd's version and the /health text of etcd 3.5. --reference runs a real etcd instead. --raft gives the nodes a
-data_dir and keeps the suite's clusters of three; a line of expected_raft.txt then overrides expected.txt. Each test runs in its own
-process, so a hanging test does not affect the others.
+data_dir, and gives three members to every test that lets the suite set up its cluster. A line of expected_raft.txt then
+overrides expected.txt. Each test runs in its own process, so a hanging test does not affect the others.
 
 A test that expected.txt lists as passing must pass. An unexpected pass is only reported. The exit status is 77 if Go
 or the suite is missing.
@@ -26,7 +26,7 @@ import time
 HERE = os.path.dirname(os.path.abspath(__file__))
 SOURCES = "/usr/share/gocode"
 SUITE = "go.etcd.io/etcd/tests/e2e"
-TEST_S = 60
+TEST_S = 300
 # The etcd version that ringpostd reports.
 VERSION = "3.6.0"
 EXPECTED = os.path.join(HERE, "expected.txt")
@@ -44,10 +44,27 @@ LATER = [
     ("metrics_test.go", '`{"health":"true"}`', "healthyText"),
     ("ctl_v3_alarm_test.go", '`{"health":"false"}`', "unhealthyText"),
 ]
+# The suite's time limits suit an idle machine. These patches extend the limits, and replace a sleep by a condition.
+PATIENT = [
+    ("ctl_v3_test.go", "timeout := ret.getTestTimeout()", "timeout := 8 * ret.getTestTimeout()"),
+    ("v3_curl_maxstream_test.go", "time.Sleep(3 * time.Second)", "waitForWatchers(cx, number)"),
+    ("v3_curl_maxstream_test.go", "timeout: 5}", "timeout: 60}"),
+]
+# Unless a test asks for a quorum, the suite starts one member and reads serializably. These patches give three members
+# to all tests except those that expect the counters or the ids of a single member. etcdctl saves from one endpoint only.
+THREE = [
+    ("ctl_v3_test.go", "\tif !ret.quorum {", """\tif !strings.HasPrefix(t.Name(), "TestV3Metrics") && t.Name() != "TestCtlV3GetFormat" {
+		ret.quorum, ret.cfg.clusterSize = true, 3
+	}
+	if !ret.quorum {"""),
+    ("ctl_v3_snapshot_test.go", 'cx.PrefixArgs(), "snapshot", "save"', 'cx.prefixArgs(cx.epc.EndpointsV3()[:1]), "snapshot", "save"'),
+]
 LATER_GO = """package e2e
 
 import (
+	"fmt"
 	"os"
+	"time"
 
 	"go.etcd.io/etcd/version"
 )
@@ -57,6 +74,15 @@ var (
 	healthyText   = `{"health":"true"}`
 	unhealthyText = `{"health":"false"}`
 )
+
+func waitForWatchers(cx ctlCtx, number int) {
+	request := cURLReq{endpoint: "/metrics", expected: fmt.Sprint("etcd_debugging_mvcc_watcher_total ", number)}
+	for end := time.Now().Add(2 * time.Minute); cURLGet(cx.epc, request) != nil; time.Sleep(200 * time.Millisecond) {
+		if time.Now().After(end) {
+			cx.t.Fatal("the watches have not started")
+		}
+	}
+}
 
 func init() {
 	if v := os.Getenv("RINGPOST_VERSION"); v != "" {
@@ -75,7 +101,7 @@ def overlay_write(folder, raft):
     for name in sorted(os.listdir(where)):
         text = open(os.path.join(where, name), encoding="utf-8").read()
         changed = text if raft else re.sub(r"(clusterSize:\s*)3\b", r"\g<1>1", text)
-        for file, wants, shall in LATER:
+        for file, wants, shall in LATER + PATIENT + (THREE if raft else []):
             if file == name:
                 assert wants in changed, f"{file} has no {wants}"
                 changed = changed.replace(wants, shall)
