@@ -211,17 +211,22 @@ struct copy *copy_new(struct rp_durable *d, uint64_t uid, uint32_t hash, bool on
 	return copy;
 }
 
-void copy_create(struct durable_queue *dq)
+void copy_assign(struct copy *copy, struct durable_queue *dq)
 {
-	struct copy *copy = copy_new(dq->d, dq->record.uid, queue_hash(dq->q),
-		dq->record.storage.durability == RP_QUEUE_DISK);
-
 	copy->queue = dq;
-	copy->incarnation = random_id(dq->d);
+	copy->hash = queue_hash(dq->q);
+	copy->incarnation = copy->on_disk && dq->d->disk.failed ? 0 : random_id(dq->d);
 	rp_span_write(buffer_append(&dq->d->qs->memory, &copy->name, dq->q->name_bytes),
 		queue_name(dq->q));
 	copy_describe(copy);
 	dq->copy = copy;
+}
+
+void copy_create(struct durable_queue *dq)
+{
+	bool on_disk = dq->record.storage.durability == RP_QUEUE_DISK;
+
+	copy_assign(copy_new(dq->d, dq->record.uid, queue_hash(dq->q), on_disk), dq);
 }
 
 void copy_free(struct copy *copy)
@@ -478,7 +483,7 @@ void copies_compact(struct rp_durable *d, bool may_read)
 			disk_forget_file(d);
 			continue;
 		}
-		if (disk->closed_bytes <= disk->live_bytes + slack ||
+		if (disk->closed_bytes <= disk->live_bytes + slack || !b->copy->queue ||
 			disk->moved_bytes > file_bytes / 4 ||
 			(!may_read && (disk->cached.file != b->file ||
 					      disk->cached.offset != b->offset)) ||

@@ -118,6 +118,8 @@ static void step(struct queue *q)
 {
 	struct durable_queue *dq = q->durable;
 
+	if (dq->is_suspended)
+		return;
 	follow_record(dq);
 	if (dq->leader) {
 		leader_step(dq);
@@ -209,7 +211,7 @@ static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *
 		out[0] = type == NOTE_OPEN ? NOTE_REFUSE : NOTE_STATUS;
 		memcpy(out + 1, &answer, sizeof(answer));
 	}
-	if (!dq)
+	if (!dq || dq->is_suspended)
 		return true;
 	if (type == NOTE_CONTENTS || type == NOTE_STORED || type == NOTE_REFUSE)
 		return leader_on_note(dq, f->node, type, note, rest);
@@ -325,8 +327,11 @@ enum rp_durable_recovery rp_durable_recover_end(struct rp_durable *d, struct rp_
 
 	rp_list_foreach_safe (n, next, &d->copies) {
 		struct copy *copy = rp_list_entry(n, struct copy, link);
-		struct durable_queue *dq = open_by_name(d, buffer_span(&copy->name));
+		struct durable_queue *dq;
 
+		if (copy->name.length == 0)
+			continue;
+		dq = open_by_name(d, buffer_span(&copy->name));
 		/* Damage can hide the deletion of an earlier queue with the same name. */
 		if (dq->copy && position_after(dq->copy->position, copy->position)) {
 			copy_delete(copy);
@@ -356,6 +361,20 @@ void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes)
 		wake_all(d);
 }
 
+/* A malformed record must not pass for a missing one, which would delete this node's copy. */
+static void suspend(struct durable_queue *dq)
+{
+	QUEUE_LOG(dq, RP_LOG_ERROR,
+		"offline on this node, because the record of the queue's copies is malformed; "
+		"run the same version on all nodes");
+	if (dq->leader)
+		leader_stop(dq, 0);
+	election_restart(dq);
+	dq->session = dq->claim = 0;
+	dq->refusal = RP_Q_OFFLINE;
+	dq->is_suspended = true;
+}
+
 void rp_durable_set_record(
 	struct rp_durable *d, struct rp_span name, struct rp_span record, uint64_t now_ns)
 {
@@ -365,10 +384,7 @@ void rp_durable_set_record(
 
 	d->qs->now_ns = now_ns;
 	if (record.length > 0 && !record_is_valid(record)) {
-		RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
-			"queue %.*s: the record of its copies is malformed; "
-			"run the same version on all nodes",
-			(int)name.length, name.data);
+		suspend(open_by_name(d, name));
 		return;
 	}
 	if (record.length == 0 && (!q || !q->durable))
@@ -376,6 +392,10 @@ void rp_durable_set_record(
 	rp_span_write((uint8_t *)&next, record);
 	dq = open_by_name(d, name);
 	old = dq->record;
+	if (dq->is_suspended) {
+		dq->is_suspended = false;
+		election_restart(dq);
+	}
 	if (next.version == old.version)
 		return;
 	dq->record = next;
@@ -402,9 +422,40 @@ void rp_durable_set_record(
 	follow_record(dq);
 }
 
+/* Gives each copy whose name was in a damaged part of the log to the record with the copy's uid. */
+static void assign_unnamed_copies(struct rp_durable *d)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach (n, &d->queues) {
+		struct durable_queue *dq = queue_of(n);
+		struct rp_hmap_node *found = rp_hmap_find(&d->copies_by_uid, dq->record.uid);
+		struct copy *copy = found ? RP_CONTAINER_OF(found, struct copy, by_uid) : NULL;
+
+		if (!copy || copy->queue || !dq->record.version || (dq->copy && dq->copy->foreign))
+			continue;
+		if (dq->copy)
+			copy_delete(dq->copy);
+		copy_assign(copy, dq);
+		d->stats.copies_damaged++;
+	}
+	rp_list_foreach_safe (n, next, &d->copies) {
+		struct copy *copy = rp_list_entry(n, struct copy, link);
+
+		if (copy->queue)
+			continue;
+		if (copy->spaces[SPACE_MESSAGES].live > 0)
+			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+				"deleted %ju messages from the damaged message log, because no queue has a record for them",
+				(uintmax_t)copy->spaces[SPACE_MESSAGES].live);
+		copy_delete(copy);
+	}
+}
+
 void rp_durable_set_ready(struct rp_durable *d, uint64_t now_ns)
 {
 	d->qs->now_ns = d->ready_ns = now_ns;
+	assign_unnamed_copies(d);
 	d->ready = true;
 	wake_all(d);
 }

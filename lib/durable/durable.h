@@ -9,7 +9,8 @@
  * by compare-and-swap, and the files of the shard's message log.
  *
  * 1. Call rp_durable_create().
- * 2. Pass the existing files to rp_durable_recover_file(), and call rp_durable_recover_end().
+ * 2. Pass the files from rp_durable_first_file() on to rp_durable_recover_file(), and call
+ *    rp_durable_recover_end().
  * 3. Pass all records to rp_durable_set_record(), and call rp_durable_set_ready().
  * 4. Call rp_durable_flush() after each rp_queues_poll().
  *
@@ -19,9 +20,12 @@
 
 #include <queue/queue.h>
 
+/** The durable queues of one shard. */
 struct rp_durable;
 
+/** The largest number of copies of one queue. */
 #define RP_DURABLE_COPIES_MAX 5
+/** The largest number of nodes among which a dispatcher chooses copies. */
 #define RP_DURABLE_NODES_MAX 32
 
 /** The agreed facts about a durable queue. Integers are little-endian. */
@@ -66,6 +70,7 @@ struct rp_durable_ops {
 	void (*read)(void *ctx, uint64_t file, uint64_t offset, uint8_t *out, uint32_t bytes);
 };
 
+/** The facts that are fixed while the node runs. */
 struct rp_durable_config {
 	uint64_t owner;	     /**< Identifies the data directory; not 0. */
 	uint32_t file_bytes; /**< A file that has reached this size gets no further write. */
@@ -91,12 +96,22 @@ struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durab
 /** Frees the module, after which the engine may only be destroyed. No I/O may be in progress. */
 void rp_durable_destroy(struct rp_durable *d);
 
+/**
+ * Returns the number of a log's first file. The owner must not replay an earlier file, and should
+ * delete that file. A power failure can undo any subset of the last deletions, so such a file can
+ * have messages whose acks were in a file that is gone.
+ *
+ * @param head The content of the head file, which may be empty or damaged.
+ * @return 0 if the log has another version of the format, and must not be used.
+ */
+uint64_t rp_durable_first_file(struct rp_span head);
+
 /** Replays a file of the message log. The numbers must increase. `bytes` may be damaged. */
 void rp_durable_recover_file(struct rp_durable *d, uint64_t number, struct rp_span bytes);
 
 /** The state in which a recovery has found a message log. */
 enum rp_durable_recovery {
-	RP_DURABLE_INTACT,
+	RP_DURABLE_INTACT,  /**< The log has all synced data. */
 	RP_DURABLE_DAMAGED, /**< Synced data is missing, so no copy counts as complete any more. */
 	RP_DURABLE_FOREIGN, /**< The log comes from another data directory, with the same effect. */
 };
@@ -136,12 +151,18 @@ int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t n
 
 /* ---- Changing the number of shards ---- */
 
+/** Rewrites message logs before the shards start. One thread calls all functions. */
 struct rp_durable_splitter;
 
 /** Receives a file of a new log. File 0 is the head file. */
 typedef void rp_durable_split_fn(void *ctx, uint32_t shard, uint64_t file, struct rp_span bytes);
 
-/** Creates an object that turns the logs of any number of shards into the logs of `shards`. */
+/**
+ * Creates an object that turns the logs of any number of shards into the logs of `shards`.
+ *
+ * @param owner The value of rp_durable_config.owner.
+ * @param emit Is called with `ctx` for each new file. The bytes are valid during the call.
+ */
 struct rp_durable_splitter *rp_durable_split_begin(
 	uint32_t shards, uint64_t owner, rp_durable_split_fn *emit, void *ctx);
 
@@ -165,6 +186,7 @@ void rp_durable_split_end(struct rp_durable_splitter *s);
 	X(OFFLINE, "offline")           \
 	X(REMOTE, "remote")
 
+/** docs/how-to/durable-queues.md explains the states. REMOTE means that another node dispatches. */
 enum rp_durable_state {
 #define X(name, word) RP_DURABLE_##name,
 	RP_DURABLE_STATES(X)
@@ -180,6 +202,7 @@ struct rp_durable_info {
 	struct rp_queue_storage storage;
 	uint64_t messages, bytes; /**< The contents of this node's copy. */
 	uint32_t copy_count;
+	/** The copies, and how far each copy is behind the dispatcher. */
 	struct rp_durable_copy_info {
 		uint64_t node;
 		const char *state; /**< A static word such as "in sync". */
@@ -191,6 +214,7 @@ struct rp_durable_info {
 void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx);
 
+/** The counters of a shard: X(name, help text). */
 #define RP_DURABLE_COUNTERS(X)                                                                  \
 	X(takeovers, "Times that this node became the dispatcher of a durable queue")           \
 	X(set_changes, "Changes to the set of copies that this node made as a dispatcher")      \
@@ -202,6 +226,7 @@ void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	X(log_read_bytes, "Bytes read from the message log after the recovery")                 \
 	X(log_moved_bytes, "Bytes of messages rewritten so that old files could be deleted")
 
+/** The gauges of a shard: X(name, help text). */
 #define RP_DURABLE_GAUGES(X)                                                                       \
 	X(queues, "Durable queues in the cluster")                                                 \
 	X(queues_degraded, "Durable queues of this dispatcher that have fewer copies than wanted") \
@@ -215,6 +240,7 @@ void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	X(disk_full, "Shards that refuse puts to queues on disk because the disk is full")         \
 	X(disk_failed, "Shards whose message log has failed; restart the node after the repair")
 
+/** The values of the counters and gauges. */
 struct rp_durable_stats {
 #define X(name, help) uint64_t name;
 	RP_DURABLE_COUNTERS(X)
@@ -225,6 +251,8 @@ struct rp_durable_stats {
 /** Fills `stats`. The cost is linear in the number of durable queues. */
 void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats);
 
-/** Returns the number of an engine's messages that belong to queues on disk, which a stop does not
- * lose. */
+/**
+ * Returns the number of an engine's messages that belong to queues on disk, which a stop does not
+ * lose. The engine need not have durable queues.
+ */
 uint64_t rp_durable_message_count(const struct rp_queues *qs);

@@ -40,11 +40,12 @@ enum note_type {
 	NOTE_TYPE_COUNT
 };
 
-#define NOTE_MEMBER 0x01   /**< The dispatcher waits for this follower. */
-#define NOTE_FULL 0x02	   /**< The sender has no space for new messages. */
-#define NOTE_DRAINING 0x04 /**< The sender is draining. */
-#define NOTE_LEADING 0x08  /**< The sender is the dispatcher of `epoch`. */
-#define NOTE_SOON 0x10	   /**< The sender lacks the record, or a successor is about to claim. */
+#define NOTE_MEMBER 0x01    /**< The dispatcher waits for this follower. */
+#define NOTE_FULL 0x02	    /**< The sender has no space for new messages. */
+#define NOTE_DRAINING 0x04  /**< The sender is draining. */
+#define NOTE_LEADING 0x08   /**< The sender is the dispatcher of `epoch`. */
+#define NOTE_SOON 0x10	    /**< The sender lacks the record, or a successor is about to claim. */
+#define NOTE_DISK_FULL 0x20 /**< The cause of NOTE_FULL is the disk, and not the memory. */
 
 struct RP_PACKED note {
 	uint64_t uid, session, incarnation, bytes;
@@ -96,7 +97,7 @@ struct copy {
 	struct rp_list waiting;	       /**< A place on disk.readers or disk.unwritten. */
 	struct rp_list blocks;	       /**< The blocks of a copy in memory. */
 	struct rp_durable *d;
-	struct durable_queue *queue; /**< NULL during the recovery. */
+	struct durable_queue *queue; /**< NULL until the copy's name is known. */
 	uint64_t incarnation;	     /**< Changes whenever data may have been lost. */
 	struct position position;
 	struct extents spaces[SPACE_COUNT];
@@ -238,6 +239,8 @@ struct durable_queue {
 	struct rp_durable *d;
 	struct queue *q;
 	struct rp_durable_record record; /**< A version of 0 means that no record exists. */
+	bool is_suspended; /**< The stored record is malformed, so this node leaves the queue alone.
+			    */
 	struct copy *copy;
 	struct leader *leader;
 	uint64_t claim;	     /**< The claim that this node has proposed, or 0. */
@@ -383,6 +386,9 @@ struct copy *copy_new(struct rp_durable *d, uint64_t uid, uint32_t hash, bool on
 /** Creates and stores an empty copy for a queue's record. */
 void copy_create(struct durable_queue *dq);
 
+/** Makes a copy without a name the copy of a queue, with a new incarnation. */
+void copy_assign(struct copy *copy, struct durable_queue *dq);
+
 /** Frees a copy. The copy stays in the log. */
 void copy_free(struct copy *copy);
 
@@ -424,7 +430,7 @@ void copies_compact(struct rp_durable *d, bool may_read);
 
 /* ---- recovery.c ---- */
 
-/** Ends the recovery, and leaves the named copies on rp_durable.copies. */
+/** Ends the recovery, and leaves the copies on rp_durable.copies. */
 enum rp_durable_recovery recovery_end(struct rp_durable *d, struct rp_span head);
 
 /* ---- serve.c ---- */
@@ -445,6 +451,12 @@ void serve_take_changes(struct durable_queue *dq, struct buffer *out);
 
 /** Creates the state, loads items into the state, and starts to serve when enough is loaded. */
 void serve_load(struct durable_queue *dq);
+
+/**
+ * Returns true if a new held result says that a message is gone or has another consumer. A replaced
+ * dispatcher could be wrong about that, so such a result needs a commit even without a change.
+ */
+bool serve_has_denial(const struct durable_queue *dq);
 
 /** Sends the held frames whose changes are committed. No change may be pending. */
 void serve_release(struct durable_queue *dq);

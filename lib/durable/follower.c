@@ -140,6 +140,8 @@ void follower_step(struct durable_queue *dq)
 	}
 	if (note.flags)
 		queue_wake_by(dq->d->qs, dq->q, now_of(dq) + FULL_RETRY_NS);
+	if (copy->on_disk && disk_is_full(dq->d, 0))
+		note.flags |= NOTE_DISK_FULL;
 	if (dq->d->qs->mode != RP_QUEUES_SERVING)
 		note.flags |= NOTE_DRAINING;
 	if (copy->stored.session == dq->session) {

@@ -5,7 +5,7 @@
 #include <durable/format.h>
 #include <queue/backlog.h>
 
-#define LOG_FORMAT 0x31515052u /* "RPQ1" */
+#define LOG_FORMAT 0x32515052u /* "RPQ2" */
 /* Numbers beyond these limits can only come from damage. */
 #define FILES_MAX (1u << 20)
 #define FILE_NUMBER_MAX (1ull << 62)
@@ -229,12 +229,26 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 	scanned(scan, number)->end = end;
 }
 
-static const struct log_head *head_check(struct rp_span bytes)
+static const struct log_head *head_of_any_format(struct rp_span bytes)
 {
 	const struct log_head *head = (const void *)bytes.data;
 
-	return bytes.length == sizeof(*head) && head->crc == checksum(head, sizeof(*head)) &&
-			       head->format == LOG_FORMAT && head->first_file > 0 &&
+	return bytes.length == sizeof(*head) && head->crc == checksum(head, sizeof(*head)) ? head
+											   : NULL;
+}
+
+bool head_has_other_format(struct rp_span bytes)
+{
+	const struct log_head *head = head_of_any_format(bytes);
+
+	return head && head->format != LOG_FORMAT;
+}
+
+const struct log_head *head_check(struct rp_span bytes)
+{
+	const struct log_head *head = head_of_any_format(bytes);
+
+	return head && head->format == LOG_FORMAT && head->first_file > 0 &&
 			       head->last_file <= FILE_NUMBER_MAX &&
 			       head->last_file - head->first_file < FILES_MAX
 		       ? head

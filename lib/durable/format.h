@@ -21,11 +21,12 @@ enum space {
 	SPACE_COUNT
 };
 
+/** The kinds of changes. Each comment names the body. */
 enum change_type {
-	CHANGE_ITEMS =
-		1,     /**< struct change_items, and a batch. Replaces the items with those ids. */
-	CHANGE_SETTLE, /**< struct id_range[]: removes items. */
-	CHANGE_MARK,   /**< struct id_range[]: sets delivery counts. */
+	/** struct change_items, and a batch. Replaces the items with those ids. */
+	CHANGE_ITEMS = 1,
+	CHANGE_SETTLE,	 /**< struct id_range[]: removes items. */
+	CHANGE_MARK,	 /**< struct id_range[]: sets delivery counts. */
 	CHANGE_POSITION, /**< struct position: the copy has all changes up to that position. */
 	/* The types below exist only in the log. */
 	CHANGE_COPY,   /**< struct change_copy, and the queue's name. */
@@ -34,6 +35,7 @@ enum change_type {
 	CHANGE_COMMIT, /**< struct change_commit. */
 };
 
+/** The header of every change. */
 struct RP_PACKED change {
 	uint32_t crc;	/**< The CRC32C of the rest of the change. */
 	uint32_t bytes; /**< The size of the change, including this header. */
@@ -43,6 +45,7 @@ struct RP_PACKED change {
 	uint8_t body[0];
 };
 
+/** Describes items with consecutive ids. */
 struct RP_PACKED change_items {
 	uint64_t first_id;
 	uint64_t born_ns; /**< The wall-clock time of the put. */
@@ -50,6 +53,7 @@ struct RP_PACKED change_items {
 	uint8_t flags; /**< The union of the messages' flags. */
 };
 
+/** Consecutive ids. Only CHANGE_MARK uses `deliveries`. */
 struct RP_PACKED id_range {
 	uint64_t first_id;
 	uint32_t count, deliveries;
@@ -59,24 +63,29 @@ struct RP_PACKED id_range {
 struct RP_PACKED position {
 	uint32_t epoch;
 	uint64_t sequence;
+	uint64_t next_id; /**< The id of the next message, or 0. Comparisons ignore this field. */
 };
 
+/** The state of a copy apart from the items. struct copy explains the fields. */
 struct RP_PACKED change_copy {
 	uint64_t incarnation;
 	struct position position;
 	uint8_t foreign;
 };
 
+/** Records the final size of an earlier file. */
 struct RP_PACKED change_seal {
 	uint64_t file, valid_bytes; /**< The size of the file's complete groups. */
 };
 
+/** Ends a group. */
 struct RP_PACKED change_commit {
 	uint64_t owner;		/**< Clients do not know this number, and cannot forge a group. */
 	uint64_t start, offset; /**< The positions of the group and of this change in the file. */
 	uint32_t chain;		/**< Combines the checksums of the group's other changes. */
 };
 
+/** The id of the message that has used a key, and the key's expiry by the wall clock. */
 struct RP_PACKED key_value {
 	uint64_t id, expires_ns;
 };
@@ -130,6 +139,12 @@ void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64
 
 /** Returns a head with its format and checksum. */
 struct log_head head_make(uint64_t first_file, uint64_t last_file, uint64_t synced_bytes);
+
+/** Returns true if untrusted bytes are an intact head of another version of the format. */
+bool head_has_other_format(struct rp_span bytes);
+
+/** Returns the head in untrusted bytes if that head is intact and valid, or NULL. */
+const struct log_head *head_check(struct rp_span bytes);
 
 /** What a scan has learned about one file. */
 struct scanned_file {

@@ -105,7 +105,9 @@ static void send_changes(struct durable_queue *dq, struct backup *b, struct rp_s
 
 static void append_position(struct durable_queue *dq, struct buffer *out)
 {
-	const struct position position = {dq->leader->epoch, dq->leader->sequence};
+	const struct leader *l = dq->leader;
+	const struct position position = {l->epoch, l->sequence,
+		l->service == SERVICE_WAITING ? dq->copy->position.next_id : dq->q->next_id};
 
 	memcpy(change_append(&dq->d->io_memory, out, copy_header(dq->copy, CHANGE_POSITION, 0),
 		       sizeof(position))
@@ -123,7 +125,7 @@ static void flush_changes(struct durable_queue *dq)
 	out->length = 0;
 	serve_take_changes(dq, out);
 	without_position = out->length;
-	if (out->length == 0 && l->sequence > 0)
+	if (out->length == 0 && l->sequence > 0 && !serve_has_denial(dq))
 		return;
 	l->sequence++;
 	append_position(dq, out);
@@ -236,6 +238,14 @@ static void fill(struct durable_queue *dq, struct backup *b)
 	struct buffer *out = &dq->d->items;
 	int rc = 0;
 
+	/* The windows of many queues would together exceed the buffers of the stream. */
+	if (b->missing[SPACE_MESSAGES].length + b->missing[SPACE_KEYS].length > 0 &&
+		!is_required(dq, b->node, b->incarnation) &&
+		queue_congested(dq->d->qs, dq->q, b->node)) {
+		if (b->stored_bytes == b->sent_bytes)
+			b->progress_ns = now_of(dq);
+		return;
+	}
 	out->length = 0;
 	while (rc == 0 && b->state == BACKUP_FILLING &&
 		b->sent_bytes - b->stored_bytes + out->length < FILL_WINDOW_BYTES) {
@@ -495,7 +505,8 @@ static void assess(struct durable_queue *dq, struct rp_queue_storage wanted)
 		blocked |= !is_required(dq, b->node, b->incarnation) ||
 			   (is_slow(dq, b) && (b->sequence == 0 || b->sequence < own_sequence(dq)));
 		if (b->flags & NOTE_FULL)
-			l->refusal = dq->copy->on_disk ? RP_Q_DISK_FULL : RP_Q_QUEUE_BUFFERS;
+			l->refusal =
+				b->flags & NOTE_DISK_FULL ? RP_Q_DISK_FULL : RP_Q_QUEUE_BUFFERS;
 		else if (b->sent_bytes - b->stored_bytes > LAG_BYTES_MAX)
 			l->refusal = RP_Q_QUEUE_BUFFERS;
 	}

@@ -42,6 +42,15 @@ static void replay(void *ctx, const struct change *c, uint64_t file, uint64_t of
 	}
 }
 
+uint64_t rp_durable_first_file(struct rp_span bytes)
+{
+	const struct log_head *head = head_check(bytes);
+
+	if (head_has_other_format(bytes))
+		return 0;
+	return head ? head->first_file : 1;
+}
+
 void rp_durable_recover_file(struct rp_durable *d, uint64_t number, struct rp_span bytes)
 {
 	if (number == 0)
@@ -81,9 +90,10 @@ enum rp_durable_recovery recovery_end(struct rp_durable *d, struct rp_span head)
 		struct copy *copy = rp_list_entry(n, struct copy, link);
 
 		copy->recovered = true;
-		if (copy->name.length == 0) {
-			copy_delete(copy);
-		} else if (!intact || foreign) {
+		/* Damage can take a copy's name, which the queue's record then supplies. */
+		if (copy->name.length == 0)
+			continue;
+		if (!intact || foreign) {
 			/* The new incarnations and the seals that accept the damage are one group.
 			 */
 			copy->incarnation = random_id(d);

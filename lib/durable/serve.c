@@ -29,8 +29,10 @@
 #define LOAD_STEP_BYTES (1u << 20)
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
 #define BUFFER_KEEP_BYTES (64u << 10)
-/* A dispatcher starts the ids at a random number, so that a late ack cannot match a new queue. */
+/* A new queue starts its ids at a random number, so that a late ack cannot match that queue. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
+/* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
+#define KEPT_SEQUENCE_MAX (3ull << 38)
 
 static struct leader *leader_of(const struct state *s)
 {
@@ -270,6 +272,25 @@ static void held_send(struct durable_queue *dq, const struct held *h)
 	memcpy(frame_send(dq->d->qs, dq->q, h->node, h->type, h->to, h->bytes), h->data, h->bytes);
 }
 
+bool serve_has_denial(const struct durable_queue *dq)
+{
+	const struct leader *l = dq->leader;
+	const struct held *h;
+
+	for (size_t at = l->held_stamped; at < l->held.length; at += sizeof(*h) + h->bytes) {
+		const struct frame_result *r;
+
+		h = held_at(l, at);
+		r = (const void *)h->data;
+		/* The count of an ack is the number of messages that were not found. */
+		if (h->node && h->type == FRAME_RESULT &&
+			(r->count > 0 || r->status == RP_Q_NOT_FOUND ||
+				r->status == RP_Q_NOT_HOLDER))
+			return true;
+	}
+	return false;
+}
+
 void serve_release(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
@@ -393,12 +414,15 @@ static void create_state(struct durable_queue *dq)
 	const struct extents *x = &dq->copy->spaces[SPACE_MESSAGES];
 	struct leader *l = dq->leader;
 	struct queue *q = dq->q;
+	uint64_t sequence = rp_route_idx_sequence(dq->copy->position.next_id);
 
+	if (sequence == 0 || sequence > KEPT_SEQUENCE_MAX)
+		sequence = 1 + rp_rand_below(&dq->d->qs->rand, FIRST_SEQUENCE_MAX - 1);
 	l->service = SERVICE_LOADING;
 	l->state = state_new(dq->d->qs, q, PHASE_FROZEN);
 	l->key_load_id = l->journal.unloaded_id = 1;
-	l->next_key_id = l->journal.inherited_id = q->first_id = q->next_id = rp_route_idx_pack(
-		l->epoch, 1 + rp_rand_below(&dq->d->qs->rand, FIRST_SEQUENCE_MAX - 1));
+	l->next_key_id = l->journal.inherited_id = q->first_id = q->next_id =
+		rp_route_idx_pack(l->epoch, sequence);
 	count_unloaded(l->state, (int64_t)x->live, (int64_t)x->bytes);
 	STATE_COUNT(l->state, enqueued, x->live);
 }

@@ -207,8 +207,8 @@ static int perform_write(struct durable_shard *s, const struct rp_durable_write 
 	while (rc == 0 && w->head.length > 0 &&
 		should_retry(s, rc = write_small_file(directory_fd, s->index, 0, w->head)))
 		rc = 0;
-	/* The first head must exist before the first file does. */
-	if (rc == 0 && w->data.length == 0 && w->offset == 0 && fsync(directory_fd) != 0)
+	/* The first write after a start may have created the head. */
+	if (rc == 0 && w->head.length > 0 && w->offset == 0 && fsync(directory_fd) != 0)
 		rc = -EIO;
 	for (uint64_t file = w->remove_first; rc == 0 && file < w->remove_end; file++)
 		unlinkat(directory_fd, file_name(name, s->index, file), 0);
@@ -365,30 +365,37 @@ static int by_name(const struct dirent **a, const struct dirent **b)
 	return strcmp((*a)->d_name, (*b)->d_name);
 }
 
-/* Passes the files of a shard's log to `fn` in order, and loads the head. Returns 0 or -errno. */
+/*
+ * Loads the head of a shard's log, and passes the log's files to `fn` in order. Returns 0 or
+ * -errno. The caller frees the head in either case.
+ */
 static int load_log(int directory_fd, uint32_t shard,
 	void (*fn)(void *ctx, uint64_t file, struct rp_span bytes), void *ctx, struct rp_span *head)
 {
+	int rc = load_file(directory_fd, shard, 0, head), count;
 	struct dirent **entries;
-	int count = scandirat(directory_fd, ".", &entries, NULL, by_name), rc = 0;
 
-	if (count < 0)
+	if (rp_durable_first_file(*head) == 0)
+		return -EPROTO;
+	if ((count = scandirat(directory_fd, ".", &entries, NULL, by_name)) < 0)
 		return -errno;
 	for (int i = 0; i < count; i++) {
 		char name[NAME_BYTES];
 		struct rp_span bytes;
 		uint64_t file;
+		bool wanted = rc == 0 && sscanf(entries[i]->d_name, "%*u-%12" SCNu64, &file) == 1 &&
+			      strcmp(entries[i]->d_name, file_name(name, shard, file)) == 0;
 
-		if (rc == 0 && sscanf(entries[i]->d_name, "%*u-%12" SCNu64, &file) == 1 &&
-			strcmp(entries[i]->d_name, file_name(name, shard, file)) == 0 &&
-			(rc = load_file(directory_fd, shard, file, &bytes)) == 0) {
+		if (wanted && file < rp_durable_first_file(*head)) {
+			unlinkat(directory_fd, name, 0);
+		} else if (wanted && (rc = load_file(directory_fd, shard, file, &bytes)) == 0) {
 			fn(ctx, file, bytes);
 			free((void *)bytes.data);
 		}
 		free(entries[i]);
 	}
 	free(entries);
-	return rc ?: load_file(directory_fd, shard, 0, head);
+	return rc;
 }
 
 static void recover_file(void *ctx, uint64_t file, struct rp_span bytes)
@@ -399,10 +406,16 @@ static void recover_file(void *ctx, uint64_t file, struct rp_span bytes)
 static int fail(
 	const struct durable_host *h, struct control_error *error, const char *action, int rc)
 {
-	snprintf(error->text, error->size,
-		"cannot %s the message log in %.256s: %s; check the disk, its "
-		"free space and the permissions of data_dir",
-		action, h->path, strerror(-rc));
+	if (rc == -EPROTO)
+		snprintf(error->text, error->size,
+			"the message log in %.256s/queues has the format of another version of ringpostd; "
+			"start the version that wrote the log",
+			h->ctl->conf->data_dir);
+	else
+		snprintf(error->text, error->size,
+			"cannot %s the message log in %.256s: %s; check the disk, its "
+			"free space and the permissions of data_dir",
+			action, h->path, strerror(-rc));
 	return rc;
 }
 
@@ -413,8 +426,10 @@ int durable_files_start(struct durable_shard *s, struct control_error *error)
 	struct rp_span head;
 	int rc = load_log(h->directory_fd, s->index, recover_file, s->durable, &head);
 
-	if (rc != 0)
+	if (rc != 0) {
+		free((void *)head.data);
 		return fail(h, error, "read", rc);
+	}
 	found = rp_durable_recover_end(s->durable, head);
 	free((void *)head.data);
 	if (found != RP_DURABLE_INTACT)

@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
+#include <model/record.h>
 
 #include "world.h"
 
@@ -345,6 +346,125 @@ static void a_log_from_another_cluster_is_kept_for_the_operator(void **state)
 	assert_int_equal(consume(0), 7);
 }
 
+static void damage_to_the_name_of_a_copy_keeps_the_other_messages(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 20);
+	cluster_run(c, SEC);
+	crash_all();
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++) {
+		if (world.disks[0][i].files[1].length > 0)
+			world.disks[0][i].files[1].data[0] ^= 1;
+	}
+	start_all();
+	accept_loss(0);
+	assert_int_equal(consume(0), 20);
+}
+
+static void a_malformed_record_does_not_delete_the_copy(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	crash_all();
+	cluster_start(c, 0);
+	rp_durable_set_record(world_durable(0, "q"), text("q"), text("a later format"), c->now_ns);
+	rp_durable_set_ready(world_durable(0, "q"), c->now_ns);
+	rp_queues_poll(cluster_engine(c, 0, "q"), c->now_ns);
+	assert_int_equal(world_info(0, "q").state, RP_DURABLE_OFFLINE);
+	assert_int_equal(world_info(0, "q").messages, 5);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(consume(0), 5);
+}
+
+static void a_replaced_dispatcher_confirms_no_ack(void **state)
+{
+	uint64_t id;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 1);
+	cluster_run(c, SEC);
+	assert_int_equal(world_record("q")->dispatcher, node_id(0));
+	c->nodes[0].frozen = true;
+	cluster_run(c, 8 * SEC);
+	put_many(1, 1);
+	id = last.first_id;
+	for (unsigned i = 1; i < c->node_count; i++)
+		c->cut[0][i] = c->cut[i][0] = true;
+	c->nodes[0].frozen = false;
+	cluster_ack(c, 0, "q", 1, id, 1, on_done, NULL);
+	assert_int_not_equal(await(), RP_Q_OK);
+}
+
+static void the_sequence_continues_after_takeovers(void **state)
+{
+	uint64_t sequence;
+
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 1);
+	sequence = rp_route_idx_sequence(last.first_id);
+	for (unsigned i = 0; i < 3; i++) {
+		assert_int_equal(consume(0), 1);
+		crash_all();
+		start_all();
+		put_many(i, 1);
+		assert_int_equal(rp_route_idx_sequence(last.first_id), ++sequence);
+	}
+}
+
+static void a_refill_waits_for_a_congested_stream(void **state)
+{
+	char name[] = "qa";
+	size_t most_bytes = 0;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	cluster_crash(c, 2);
+	cluster_run(c, 5 * SEC);
+	for (unsigned queues = 0; queues < 4; name[1]++) {
+		if (world_durable(0, name) != world_durable(0, "q"))
+			continue;
+		for (unsigned i = 0; i < 2100; i++)
+			assert_int_equal(put_to(0, name), RP_Q_OK);
+		queues++;
+	}
+	cluster_start(c, 2);
+	for (unsigned i = 0; i < 50000; i++) {
+		cluster_run(c, MS / 10);
+		for (unsigned k = 0; k < CLUSTER_SHARDS; k++)
+			most_bytes =
+				RP_MAX(most_bytes, c->nodes[0]
+							   .shards[k]
+							   .ends[node_id(2) % CLUSTER_NODES_MAX]
+							   .in_flight_bytes);
+	}
+	name[1]--;
+	assert_true(world_is_healthy(name));
+	/* One queue's window has 2 MiB. */
+	assert_in_range(most_bytes, 1, 3u << 20);
+}
+
+static void a_refusal_names_what_a_follower_lacks(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 1);
+	cluster_run(c, SEC);
+	c->nodes[2].budget.limit_bytes = 1;
+	put_many(0, 1);
+	cluster_run(c, SEC);
+	assert_int_equal(put_to(0, "q"), RP_Q_QUEUE_BUFFERS);
+	c->nodes[2].budget.limit_bytes = c->memory_bytes;
+	rp_durable_set_free_bytes(world_durable(2, "q"), 0);
+	rp_durable_configure(
+		world_durable(2, "q"), &(struct rp_durable_settings){.reserve_bytes = 1});
+	cluster_run(c, SEC / 5);
+	assert_int_equal(put_to(0, "q"), RP_Q_DISK_FULL);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_teardown(name, finish)
@@ -363,6 +483,12 @@ int main(void)
 		TEST(nodes_with_different_policies_use_one_queue),
 		TEST(the_number_of_durable_queues_is_limited),
 		TEST(a_log_from_another_cluster_is_kept_for_the_operator),
+		TEST(damage_to_the_name_of_a_copy_keeps_the_other_messages),
+		TEST(a_malformed_record_does_not_delete_the_copy),
+		TEST(a_replaced_dispatcher_confirms_no_ack),
+		TEST(the_sequence_continues_after_takeovers),
+		TEST(a_refill_waits_for_a_congested_stream),
+		TEST(a_refusal_names_what_a_follower_lacks),
 	};
 
 	rp_log_set_level(RP_LOG_CRIT);
