@@ -19,10 +19,16 @@ test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.p
 test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	args: [meson.project_build_root() / 'app', '--raft', '--work', meson.current_build_dir() / 'e2e'],
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
-foreach name, args : {'backlog': [], 'full_disk': [], 'damaged': [], 'offline': [], 'handover': [], 'nats': [], 'kills': ['4']}
-	test('integration/durable/' + name, find_program('durable.py'), args: [meson.project_build_root() / 'app', name, args],
+volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
+foreach name, args : {'backlog': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [], 'nats': [],
+		'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
+	test('integration/durable/' + name, find_program('durable.py'),
+		args: [meson.project_build_root() / 'app', name, volatile_cache, args],
 		depends: [ringpostd, ringpostctl], timeout: 300,
-		suite: name in ['damaged', 'offline', 'nats'] ? ['integration', 'long'] : 'integration')
+		suite: name in ['damaged', 'offline', 'nats', 'refill', 'disasters', 'failed_sync'] ? ['integration', 'long'] : 'integration')
 endforeach
-test('integration/durable/kills/full', find_program('durable.py'), args: [meson.project_build_root() / 'app', 'kills', '1000'],
-	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 14400)
+foreach name, kills : {'kills': '1000', 'power': '100'}
+	test('integration/durable/' + name + '/full', find_program('durable.py'),
+		args: [meson.project_build_root() / 'app', name, volatile_cache, kills],
+		depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 14400)
+endforeach
