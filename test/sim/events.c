@@ -3,15 +3,20 @@
 /*
  * The simulator's clock and event queue.
  *
- * The queue is a binary min-heap ordered by time. Events with the same time run in the order in
- * which they were scheduled, which makes a run deterministic.
+ * The queue is ordered by time. Events with the same time run in the order in which they were
+ * scheduled, which makes a run deterministic. Most events are due within microseconds. Those events
+ * have a heap of their own, which stays small however many timers are pending.
  */
 
 #include <stdlib.h>
 
+#include <rte_mbuf.h>
+
 #include <base/util/assert.h>
 
 #include "sim_priv.h"
+
+#define NEAR_NS (500 * RP_NS_PER_US)
 
 uint64_t sim_now(const struct sim *s)
 {
@@ -33,37 +38,71 @@ static bool earlier(const struct heap_entry *a, const struct heap_entry *b)
 
 void sim_schedule(struct sim *s, struct event e)
 {
-	const struct heap_entry d = {e.at_ns, ++s->serial, malloc(sizeof(e))};
-	size_t i = s->count++;
+	const struct heap_entry d = {e.at_ns, ++s->serial, s->spare ? s->spare : malloc(sizeof(e))};
+	struct heap *h = e.at_ns - s->now_ns < NEAR_NS ? &s->near : &s->far;
+	size_t i = h->count++;
 
-	if (i == s->size) {
-		s->size = s->size ? 2 * s->size : 4096;
-		s->heap = realloc(s->heap, s->size * sizeof(*s->heap));
+	if (i == h->size) {
+		h->size = h->size ? 2 * h->size : 4096;
+		h->entries = realloc(h->entries, h->size * sizeof(*h->entries));
 	}
-	RP_ASSERT(s->heap && d.event);
+	RP_ASSERT(h->entries && d.event);
+	if (s->spare)
+		s->spare = s->spare->next_spare;
 	*d.event = e;
 	d.event->incarnation = s->nodes[e.node].incarnation;
-	for (; i > 0 && earlier(&d, &s->heap[(i - 1) / 2]); i = (i - 1) / 2)
-		s->heap[i] = s->heap[(i - 1) / 2];
-	s->heap[i] = d;
+	for (; i > 0 && earlier(&d, &h->entries[(i - 1) / 2]); i = (i - 1) / 2)
+		h->entries[i] = h->entries[(i - 1) / 2];
+	h->entries[i] = d;
 }
 
-struct event sim_next_event(struct sim *s)
+struct event *sim_next_event(struct sim *s, uint64_t until_ns)
 {
-	const struct event top = *s->heap[0].event;
-	const struct heap_entry last = s->heap[--s->count];
+	struct heap *h = &s->near;
+	struct heap_entry *entries, last;
+	struct event *top;
 	size_t i = 0;
 
-	free(s->heap[0].event);
-	for (size_t child = 1; child < s->count; child = 2 * i + 1) {
-		child += child + 1 < s->count && earlier(&s->heap[child + 1], &s->heap[child]);
-		if (earlier(&last, &s->heap[child]))
+	if (h->count == 0 || (s->far.count > 0 && earlier(s->far.entries, h->entries)))
+		h = &s->far;
+	entries = h->entries;
+	if (h->count == 0 || entries[0].at_ns > until_ns)
+		return NULL;
+	top = entries[0].event;
+	last = entries[--h->count];
+	for (size_t child = 1; child < h->count; child = 2 * i + 1) {
+		child += child + 1 < h->count && earlier(&entries[child + 1], &entries[child]);
+		if (earlier(&last, &entries[child]))
 			break;
-		s->heap[i] = s->heap[child];
+		entries[i] = entries[child];
 		i = child;
 	}
-	s->heap[i] = last;
+	entries[i] = last;
 	return top;
+}
+
+void sim_event_done(struct sim *s, struct event *e)
+{
+	e->next_spare = s->spare;
+	s->spare = e;
+}
+
+void sim_events_free(struct sim *s)
+{
+	struct event *e;
+
+	while ((e = sim_next_event(s, RP_NEVER))) {
+		rte_pktmbuf_free(e->frame);
+		rp_ring_msg_free(&e->m);
+		free(e->bytes);
+		free(e);
+	}
+	while ((e = s->spare)) {
+		s->spare = e->next_spare;
+		free(e);
+	}
+	free(s->near.entries);
+	free(s->far.entries);
 }
 
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns)

@@ -381,12 +381,17 @@ static const struct rp_broker_ops control_ops = {
 
 /* ---- creation ---- */
 
-static struct rte_mempool *pool_new(const char *what, unsigned node, unsigned count, unsigned room)
+/* Returns the pool that an earlier simulation has left, or a new pool. Creating a pool is slow. */
+static struct rte_mempool *pool_get(const char *what, unsigned node, unsigned count, unsigned room)
 {
 	char name[32];
 	struct rte_mempool *p;
 
 	snprintf(name, sizeof(name), "sim_%s_%u", what, node);
+	p = rte_mempool_lookup(name);
+	if (p && p->size == count)
+		return p;
+	rte_mempool_free(p);
 	p = rte_pktmbuf_pool_create(
 		name, count, 0, 0, (uint16_t)(room + RTE_PKTMBUF_HEADROOM), SOCKET_ID_ANY);
 	RP_ASSERT(p != NULL);
@@ -516,8 +521,8 @@ void sim_node_new(struct sim *s, unsigned index)
 	rp_list_init(&n->consumers);
 	n->limits = sim_limits(s);
 	if (!n->queue_pool) {
-		n->queue_pool = pool_new("queue", index, buffers, 2048);
-		n->frame_pool = pool_new("frame", index, 2 * buffers + 1, 640);
+		n->queue_pool = pool_get("queue", index, buffers, 2048);
+		n->frame_pool = pool_get("frame", index, 2 * buffers + 1, 640);
 	}
 	rp_impair_init(&n->impair, &s->options.network, rp_rand_u64(&s->rand));
 	c.self = (struct rp_node_record){.node = n->id,

@@ -16,7 +16,6 @@
 #include <rte_mempool.h>
 
 #include <base/util/assert.h>
-#include <base/util/fnv.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
 
@@ -88,13 +87,19 @@ static void transmit(struct sim_node *n, struct rte_mbuf *frame)
 	rte_pktmbuf_free(frame);
 }
 
+/* Returns the cycle counter, or 0 if the scenario does not count cycles. */
+static uint64_t cycles_now(const struct sim_node *n)
+{
+	return n->options.count_cycles ? rte_rdtsc() : 0;
+}
+
 /*
  * Adds the cycles since `begin` to a total. The cap keeps preemption of the simulator out of the
  * total.
  */
 static void add_cycles(uint64_t *cycles, uint64_t begin)
 {
-	uint64_t took = rte_rdtsc() - begin;
+	uint64_t took = begin ? rte_rdtsc() - begin : 0;
 
 	*cycles += RP_MIN(took, CYCLES_MAX);
 }
@@ -104,7 +109,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 {
 	struct rp_engine *e = n->shards[shard].engine;
 	struct rte_mbuf *out[BURST];
-	uint64_t begin = rte_rdtsc();
+	uint64_t begin = cycles_now(n);
 	unsigned got;
 	bool busy = rp_engine_poll(e, n->sim->now_ns);
 
@@ -113,7 +118,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
 					   shard == sim_link_shard(&n->options))) {
 		do {
-			begin = rte_rdtsc();
+			begin = cycles_now(n);
 			got = rp_engine_tx(e, 0, out, BURST);
 			add_cycles(&n->shards[shard].cycles, begin);
 			for (unsigned i = 0; i < got; i++)
@@ -127,7 +132,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 
 static void run_control(struct sim_node *n)
 {
-	uint64_t begin = rte_rdtsc(), at_ns = rp_broker_run(n->control, sim_now_of(n));
+	uint64_t begin = cycles_now(n), at_ns = rp_broker_run(n->control, sim_now_of(n));
 
 	add_cycles(&n->control_cycles, begin);
 	sim_wake_control(n, RP_MAX(at_ns, n->sim->now_ns + 1000 + n->slow_ns));
@@ -135,7 +140,7 @@ static void run_control(struct sim_node *n)
 
 static void on_ring(struct sim_node *n, const struct event *e)
 {
-	uint64_t begin = rte_rdtsc();
+	uint64_t begin = cycles_now(n);
 
 	if (e->shard == RP_ENGINE_CONTROL) {
 		n->to_control[e->from]--;
@@ -319,7 +324,7 @@ static void dispatch(struct sim *s, struct event *e)
 	case EVENT_FRAME: {
 		unsigned shard = queue_of(n, e->frame);
 
-		uint64_t begin = rte_rdtsc();
+		uint64_t begin = cycles_now(n);
 
 		rp_engine_rx(n->shards[shard].engine, 0, &e->frame, 1, s->now_ns);
 		add_cycles(&n->shards[shard].cycles, begin);
@@ -358,17 +363,19 @@ static void trace_event(struct sim *s, const struct event *e)
 		e->at_ns, e->type, e->node, e->shard, e->length, e->frame ? e->frame->pkt_len : 0};
 
 	s->event_count++;
-	s->event_digest = rp_fnv1a(s->event_digest, fields, sizeof(fields));
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(fields); i++)
+		s->event_digest = (s->event_digest ^ fields[i]) * 0x100000001b3ull;
 }
 
 bool sim_run_until(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), void *ctx)
 {
-	while (s->count > 0 && s->heap[0].at_ns <= until_ns) {
-		struct event e = sim_next_event(s);
+	struct event *e;
 
-		s->now_ns = e.at_ns;
-		trace_event(s, &e);
-		dispatch(s, &e);
+	while ((e = sim_next_event(s, until_ns))) {
+		s->now_ns = e->at_ns;
+		trace_event(s, e);
+		dispatch(s, e);
+		sim_event_done(s, e);
 		if (done && done(ctx))
 			return true;
 	}
@@ -544,10 +551,11 @@ void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer)
 /* Reads the next key after `at` that is not a tombstone, and stores that key in `at`. */
 static bool next_live(struct rp_kv *kv, struct rp_kv_record *r, uint8_t *at, size_t *length)
 {
-	struct rp_span from = {at, *length}, end = {(const uint8_t *)"\xff", 1};
+	const struct rp_span end = {(const uint8_t *)"\xff", 1};
 
 	do {
-		if (rp_kv_record_page(kv, from, *length > 0, end, r, 1) == 0)
+		if (rp_kv_record_page(kv, (struct rp_span){at, *length}, *length > 0, end, r, 1) ==
+			0)
 			return false;
 		RP_ASSERT(r->key.length <= 1024);
 		memcpy(at, r->key.data, r->key.length);
@@ -763,6 +771,7 @@ bool sim_is_joined(struct sim *s)
 
 /* ---- teardown ---- */
 
+/* Reports a leak. The next simulation reuses a pool that has none. */
 static void check_pool(struct sim *s, struct rte_mempool *pool)
 {
 	unsigned in_use = rte_mempool_in_use_count(pool);
@@ -770,6 +779,8 @@ static void check_pool(struct sim *s, struct rte_mempool *pool)
 	if (in_use > 0 && s->fault[0] == '\0')
 		snprintf(s->fault, sizeof(s->fault), "%u buffers of %s have leaked", in_use,
 			pool->name);
+	if (in_use > 0)
+		rte_mempool_free(pool);
 }
 
 const char *sim_destroy(struct sim *s)
@@ -780,13 +791,7 @@ const char *sim_destroy(struct sim *s)
 	if (getenv("RP_SIM_DIGEST"))
 		printf("trace: %" PRIu64 " events, digest %016" PRIx64 "\n", s->event_count,
 			s->event_digest);
-	while (s->count > 0) {
-		struct event e = sim_next_event(s);
-
-		rte_pktmbuf_free(e.frame);
-		rp_ring_msg_free(&e.m);
-		free(e.bytes);
-	}
+	sim_events_free(s);
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		if (!s->nodes[i].down)
 			sim_node_free(&s->nodes[i]);
@@ -798,11 +803,8 @@ const char *sim_destroy(struct sim *s)
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		check_pool(s, s->nodes[i].queue_pool);
 		check_pool(s, s->nodes[i].frame_pool);
-		rte_mempool_free(s->nodes[i].queue_pool);
-		rte_mempool_free(s->nodes[i].frame_pool);
 	}
 	memcpy(fault, s->fault, sizeof(fault));
-	free(s->heap);
 	free(s);
 	return fault[0] ? fault : NULL;
 }

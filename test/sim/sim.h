@@ -54,6 +54,7 @@ struct sim_options {
 	 * Message buffers of each node, which also gets twice as many frame buffers. 0 means 16383.
 	 */
 	unsigned buffers;
+	bool count_cycles; /**< Makes sim_cycles() work, which slows the simulation down. */
 	bool verbose;
 };
 

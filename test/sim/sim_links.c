@@ -203,6 +203,7 @@ static bool run_one(unsigned k, uint32_t size, uint32_t count, uint64_t seed)
 		.nodes = 2,
 		.shards = SHARDS,
 		.links = k,
+		.count_cycles = true,
 		.stacks = SIM_STACKS_RSS,
 		.seed = seed,
 		.network = {.delay_ns = 5000},

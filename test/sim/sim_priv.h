@@ -51,12 +51,19 @@ struct event {
 	bool failed;
 	uint8_t *bytes;
 	size_t length;
+	struct event *next_spare;
 };
 
 /* An entry of the event heap. `serial` keeps simultaneous events in the order of scheduling. */
 struct heap_entry {
 	uint64_t at_ns, serial;
 	struct event *event;
+};
+
+/* A binary min-heap of events. */
+struct heap {
+	struct heap_entry *entries;
+	size_t count, size;
 };
 
 /** A shard's engine, the time of its next iteration, and the cycles that the engine has used. */
@@ -125,8 +132,8 @@ struct sim {
 	struct sim_hooks hooks;
 	uint64_t now_ns, serial;
 	struct rp_rand rand;
-	struct heap_entry *heap;
-	size_t count, size;
+	struct heap near, far; /* The events that were scheduled for soon, and all others. */
+	struct event *spare;   /* A list of executed events, whose memory is reused. */
 	struct sim_node nodes[SIM_NODES_MAX];
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];
 	bool calls_cut;
@@ -144,8 +151,14 @@ struct rp_repl_now sim_now_of(const struct sim_node *n);
 /** Adds an event to the queue. The event takes over its frame, message and bytes. */
 void sim_schedule(struct sim *s, struct event e);
 
-/** Removes and returns the earliest event. The queue must not be empty. */
-struct event sim_next_event(struct sim *s);
+/** Removes and returns the earliest event. Returns NULL if no event is due by `until_ns`. */
+struct event *sim_next_event(struct sim *s, uint64_t until_ns);
+
+/** Takes back an event from sim_next_event(), whose frame, message and bytes have been released. */
+void sim_event_done(struct sim *s, struct event *e);
+
+/** Frees the queue with all remaining events. */
+void sim_events_free(struct sim *s);
 
 /** Schedules an iteration of a shard, unless an iteration is already due by `at_ns`. */
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns);
