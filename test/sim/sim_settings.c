@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Checks, in simulated time, how long a cluster keeps the settings of a disconnected consumer. */
+/*
+ * Checks, in simulated time, how long a cluster keeps the settings of a disconnected consumer, and
+ * which deletions of a consumer's record end the consumer.
+ */
 
 #include <stdio.h>
 #include <string.h>
@@ -14,6 +17,7 @@
 #define SEC RP_NS_PER_S
 
 static struct sim *sim;
+static unsigned ended_count;
 
 static void run_for(uint64_t ns)
 {
@@ -33,12 +37,13 @@ static struct rp_span key_of(const uint8_t uuid[RP_UUID_BYTES])
 	return (struct rp_span){key, (size_t)rp_route_key_consumer(queue, uuid, key, sizeof(key))};
 }
 
-static void put_settings(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
+/* Puts a consumer's key as a client does, or deletes the key if `settings` is NULL. */
+static void write_record(unsigned node, const uint8_t uuid[RP_UUID_BYTES], const char *settings)
 {
-	static const char settings[] = ";prefetch=7";
 	struct rp_repl_now now = {
 		.ns = sim_now(sim), .wall_us = 1800000000000000ull + sim_now(sim) / 1000};
-	struct rp_span key = key_of(uuid), value = {(const uint8_t *)settings, strlen(settings)};
+	struct rp_span key = key_of(uuid),
+		       value = {(const uint8_t *)settings, settings ? strlen(settings) : 0};
 	struct rp_route_key parsed;
 	const char *message;
 
@@ -69,6 +74,56 @@ static void set_cut_off(unsigned node, bool cut)
 	}
 }
 
+static uint64_t recorded_node(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
+{
+	struct rp_kv_record stored = {0};
+	struct rp_consumer_record r;
+
+	rp_kv_record_get(rp_broker_kv(sim_broker(sim, node)), key_of(uuid), &stored);
+	rp_route_consumer_parse(&r, stored.value.data, stored.value.length);
+	return r.node;
+}
+
+static void on_ended(void *ctx, unsigned node, uint64_t consumer, const char *reason)
+{
+	ended_count++;
+}
+
+/* Node 0 cleans up after two consumers, unaware that both have moved to node 1. */
+static void check_cleanup_ends_no_consumer(void)
+{
+	const uint8_t uuids[2][RP_UUID_BYTES] = {{3}, {4}};
+
+	write_record(0, uuids[1], ";prefetch=7");
+	for (unsigned i = 0; i < 2; i++)
+		RP_ASSERT(sim_consumer_open(sim, 0, "jobs", uuids[i], 10 + i) == 0);
+	run_for(SEC);
+	set_cut_off(0, true);
+	run_for(10 * SEC);
+	ended_count = 0;
+	for (unsigned i = 0; i < 2; i++) {
+		sim_consumer_close(sim, 0, 10 + i);
+		RP_ASSERT(sim_consumer_open(sim, 1, "jobs", uuids[i], 20 + i) == 0);
+	}
+	run_for(10 * SEC);
+	RP_ASSERT(recorded_node(0, uuids[0]) == 0 && recorded_node(0, uuids[1]) == 0);
+	set_cut_off(0, false);
+	run_for(60 * SEC);
+	RP_ASSERT(ended_count == 0);
+	for (unsigned node = 0; node < NODES; node++) {
+		RP_ASSERT(recorded_node(node, uuids[0]) == sim_node_id(1));
+		RP_ASSERT(recorded_node(node, uuids[1]) == sim_node_id(1));
+		RP_ASSERT(has_settings(node, uuids[1]));
+	}
+	/* A client's delete does end a consumer, even after a reconnect at the same node. */
+	sim_consumer_close(sim, 1, 20);
+	RP_ASSERT(sim_consumer_open(sim, 1, "jobs", uuids[0], 30) == 0);
+	run_for(SEC);
+	write_record(2, uuids[0], NULL);
+	RP_ASSERT(ended_count == 1);
+	sim_consumer_close(sim, 1, 21);
+}
+
 int main(void)
 {
 	const struct sim_options options = {.nodes = NODES,
@@ -80,10 +135,11 @@ int main(void)
 	const uint8_t stays_away[RP_UUID_BYTES] = {1}, returns[RP_UUID_BYTES] = {2};
 
 	sim_eal_start();
-	sim = sim_create(&options, &(struct sim_hooks){0});
+	sim = sim_create(&options, &(struct sim_hooks){.ended = on_ended});
 	RP_ASSERT(sim_run_until(sim, sim_now(sim) + 60 * SEC, is_joined, NULL));
-	put_settings(0, stays_away);
-	put_settings(0, returns);
+	check_cleanup_ends_no_consumer();
+	write_record(0, stays_away, ";prefetch=7");
+	write_record(0, returns, ";prefetch=7");
 	RP_ASSERT(sim_consumer_open(sim, 0, "jobs", stays_away, 1) == 0);
 	RP_ASSERT(sim_consumer_open(sim, 0, "jobs", returns, 2) == 0);
 	run_for(100 * SEC);

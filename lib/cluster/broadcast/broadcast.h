@@ -42,6 +42,13 @@
 
 struct rp_repl;
 
+/**
+ * The writer of a cleanup, in place of a node id. A cleanup deletes a consumer's record, or removes
+ * the node from the record, because the consumer seems to have gone. The consumer may have moved to
+ * the other side of a partition, so a cleanup never ends a consumer, unlike a client's delete.
+ */
+#define RP_REPL_WRITER_CLEANUP UINT64_MAX
+
 /** The current time: monotonic nanoseconds, and wall clock microseconds since 1970. */
 struct rp_repl_now {
 	uint64_t ns;

@@ -61,10 +61,11 @@ static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_rec
 }
 
 /** Writes and broadcasts a record with the timestamp that follows `stamp`. */
-static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_t stamp)
+static void repl_overrule(
+	struct rp_repl *r, struct rp_kv_record record, uint64_t stamp, uint64_t writer)
 {
 	record.stamp = stamp + 1;
-	record.node = r->config.node;
+	record.node = writer;
 	rp_kv_apply_replicated(r->kv, &record, 1, REPL_ORIGIN_PEER);
 	repl_broadcast_record(r, &record);
 }
@@ -88,27 +89,27 @@ static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum r
 	if (kind == RP_KEY_CONSUMER && rp_route_consumer_has_settings(&c) && length > 0)
 		record = (struct rp_kv_record){
 			.key = kv->key, .value = {text, (size_t)length}, .lease = kv->lease};
-	repl_overrule(r, record, kv->stamp);
+	repl_overrule(r, record, kv->stamp, RP_REPL_WRITER_CLEANUP);
 }
 
 /**
  * Protects the consumer records of this node, which alone knows which consumers are connected to
  * it. `kv` is the incoming record, which outranks the local record `here` (NULL if none).
  *
- * - If the consumer is connected here and this node wrote `kv`, then `kv` is from an earlier
- *   incarnation. The local record is written again with a newer timestamp.
+ * - If the consumer is connected here, and `kv` is a cleanup or comes from an earlier incarnation
+ *   of this node, then the local record is written again with a newer timestamp.
  * - If `kv` names this node but the consumer is not connected here, then `kv` is stale and is
  *   overridden on all nodes.
  *
  * Returns true in both cases, and the caller discards `kv`. All other records merge normally, so a
- * delete on another node does unregister the consumer.
+ * client's delete on another node does unregister the consumer.
  */
 static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record *kv,
 	enum rp_key_kind kind, const struct rp_kv_record *here)
 {
 	bool hosted = here && repl_names_this_node(r, here);
 
-	if (hosted && kv->node == r->config.node) {
+	if (hosted && (kv->node == r->config.node || kv->node == RP_REPL_WRITER_CLEANUP)) {
 		struct repl_buf *value = &r->scratch[1];
 		struct rp_kv_record again = *here;
 
@@ -116,8 +117,9 @@ static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record
 		repl_buf_set(value, here->value);
 		again.value = repl_buf_span(value);
 		again.key = kv->key;
-		repl_overrule(
-			r, again, RP_MAX(rp_kv_stamp(r->kv), RP_MAX(kv->stamp, r->now.wall_us)));
+		repl_overrule(r, again,
+			RP_MAX(rp_kv_stamp(r->kv), RP_MAX(kv->stamp, r->now.wall_us)),
+			r->config.node);
 		REPL_COUNT(r, consumer_records_restored, 1);
 		return true;
 	}

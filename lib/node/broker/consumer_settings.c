@@ -75,7 +75,8 @@ static void settings_expire(struct rp_broker *b, struct tracked_record *s)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_kv_record old,
-		tombstone = {.key = {bytes, s->length}, .deleted = true, .node = b->self.node};
+		tombstone = {
+			.key = {bytes, s->length}, .deleted = true, .node = RP_REPL_WRITER_CLEANUP};
 
 	memcpy(bytes, s->key, s->length);
 	settings_free(b, s);

@@ -174,6 +174,20 @@ static void record_release(struct rp_broker *b, struct rp_span name, uint32_t ep
 		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 }
 
+/* Replaces an existing consumer record by a cleanup. An empty `value` deletes the record. */
+static void write_cleanup(struct rp_broker *b, struct rp_span key, struct rp_span value)
+{
+	struct rp_kv_record old, record = {.key = key,
+					 .value = value,
+					 .deleted = value.length == 0,
+					 .stamp = RP_MAX(b->now.wall_us, rp_kv_stamp(b->kv) + 1),
+					 .node = RP_REPL_WRITER_CLEANUP};
+
+	if (!record.deleted && rp_kv_record_get(b->kv, key, &old))
+		record.lease = old.lease;
+	rp_kv_apply_replicated(b->kv, &record, 1, 0);
+}
+
 /*
  * Updates a consumer's record. A consumer that arrives always takes the record. When a consumer
  * goes, the record changes only if the record still names this node. An absent consumer's record is
@@ -199,8 +213,6 @@ static void record_presence(struct rp_broker *b, struct rp_span name,
 	if (presence == RP_QUEUE_CONSUMER_HERE) {
 		struct rp_consumer_record fixed;
 
-		if (r.node == b->self.node && settings.length == 0)
-			return;
 		/* The broker looks for a worker's capabilities in the record. */
 		rp_route_consumer_parse(&fixed, settings.data, settings.length);
 		if (fixed.fixed)
@@ -213,11 +225,14 @@ static void record_presence(struct rp_broker *b, struct rp_span name,
 		   parsed.kind == RP_KEY_CONSUMER) {
 		r.node = 0;
 	} else {
-		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
+		write_cleanup(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0});
 		return;
 	}
 	n = rp_route_consumer_format(&r, text, sizeof(text));
-	if (n > 0)
+	if (n > 0 && r.node == 0)
+		write_cleanup(b, (struct rp_span){key, (size_t)key_length},
+			(struct rp_span){text, (size_t)n});
+	else if (n > 0)
 		write_key(b, (struct rp_span){key, (size_t)key_length},
 			(struct rp_span){text, (size_t)n}, false);
 }
