@@ -76,6 +76,7 @@ struct stream {
 	uint64_t retry_ns;
 	uint64_t sent_bytes, received_bytes;
 	uint32_t resets;
+	uint32_t asked_frames; /* sent.frames when rp_streams_confirm() last asked for a report. */
 };
 
 /* A node to which a path exists. No stream of an unreachable peer is open or has bytes. */
@@ -239,6 +240,7 @@ static void stream_clear(struct stream *s)
 	s->state = STREAM_OPENING;
 	s->opening_ns = s->peer->ss->now_ns;
 	s->sent = s->acked = s->received = s->reported = (struct position){0};
+	s->asked_frames = 0;
 	stream_unblock(s);
 }
 
@@ -751,6 +753,9 @@ static RP_COLD void on_handshake(
 	if (h->hash != s->first_hash || k.last_hash != s->last_hash)
 		return;
 	s->remote_id = k.from;
+	/* The peer may be waiting in rp_streams_confirm(), so credit becomes due at once. */
+	if (s->reported.frames != s->received.frames)
+		s->reported.frames = s->received.frames - CREDIT_FRAMES;
 	if (s->state == STREAM_OPENING && k.to == s->id)
 		stream_open(s, &k);
 }
@@ -945,6 +950,27 @@ __attribute__((flatten)) bool rp_streams_poll(struct rp_streams *ss, uint64_t no
 uint64_t rp_streams_next_deadline(const struct rp_streams *ss)
 {
 	return rp_list_empty(&ss->due) ? ss->timer_ns : 0;
+}
+
+bool rp_streams_confirm(struct rp_streams *ss)
+{
+	bool confirmed = true;
+
+	for (uint32_t i = 0; i < ss->peer_count; i++) {
+		const struct stream_peer *p = ss->peers[i];
+
+		for (struct stream *s = p->streams; s < p->streams + p->stream_count; s++) {
+			if (s->acked.frames == s->sent.frames)
+				continue;
+			confirmed = false;
+			if (s->asked_frames == s->sent.frames)
+				continue;
+			s->asked_frames = s->sent.frames;
+			s->handshake_due = true;
+			stream_wake(s);
+		}
+	}
+	return confirmed;
 }
 
 /* ---- Inspection ---- */

@@ -179,6 +179,14 @@ bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns);
 /** Returns the time by which rp_streams_poll() must be called again, or RP_NEVER. */
 uint64_t rp_streams_next_deadline(const struct rp_streams *ss);
 
+/**
+ * Checks whether the peers have processed all frames that the streams have sent. A peer that has
+ * not reported so is asked for a report, which the next rp_streams_poll() sends.
+ *
+ * @return True if no frame is unconfirmed. Unsent bytes do not count; see rp_streams_idle().
+ */
+bool rp_streams_confirm(struct rp_streams *ss);
+
 /** Returns true if no stream has unsent bytes, or an unfinished gRPC call with payload. */
 bool rp_streams_idle(const struct rp_streams *ss);
 

@@ -131,17 +131,34 @@ void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
 
 /* ---- polling ---- */
 
+#define STOP_CONFIRM_NS RP_NS_PER_S
+
 /*
- * Sends STOPPED when the current stop phase has finished. The first phase ends when no message
- * waits for another node and no queue remains to be transferred. The second phase ends when no
- * bundle is up.
+ * Returns true if no queue remains to be transferred, and the peers have processed all frames.
+ * Closing a link discards the frames in flight, and the last frames name the new dispatchers. A
+ * silent peer, or the constant traffic of a durable queue, delays the stop only for a limited time.
+ */
+static RP_COLD bool has_handed_over(struct rp_engine *e)
+{
+	if (rp_queues_is_handing_over(e->queues)) {
+		e->stop_confirm_ns = 0;
+		return false;
+	}
+	if (!e->stop_confirm_ns)
+		e->stop_confirm_ns = e->now_ns + STOP_CONFIRM_NS;
+	return rp_streams_confirm(e->streams) || e->now_ns >= e->stop_confirm_ns;
+}
+
+/*
+ * Sends STOPPED when the current stop phase has finished. The first phase ends when the queues have
+ * been handed over. The second phase ends when no bundle is up.
  */
 static void stop_check(struct rp_engine *e)
 {
 	if (e->stop_phase == RP_RING_STOP_NONE)
 		return;
 	if (e->stop_phase == RP_RING_STOP_QUEUES &&
-		(!rp_streams_idle(e->streams) || rp_queues_is_handing_over(e->queues)))
+		(!rp_streams_idle(e->streams) || !has_handed_over(e)))
 		return;
 	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
 		return;

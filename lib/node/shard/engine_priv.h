@@ -82,7 +82,8 @@ struct rp_engine {
 	bool fallback_disabled;		    /**< The option deliver.unary_fallback is off. */
 	enum rp_ring_stop_phase stop_phase; /**< The phase of the STOP that awaits its response. */
 	struct rp_engine_counters counters;
-	bool draining, stopping; /**< The two causes of the queues' mode. */
+	uint64_t stop_confirm_ns; /**< The end of the wait for the peers' confirmation, or 0. */
+	bool draining, stopping;  /**< The two causes of the queues' mode. */
 	struct engine_service services[RP_ENGINE_SERVICES_MAX];
 	uint32_t service_count;
 	/** The messages that wait for space in the ring to each thread, oldest first. */
