@@ -323,6 +323,20 @@ static void check_output(struct run *r, unsigned i, const struct rp_delivery *d)
 	r->strict_count += d->is_final && is_strict(r, m);
 }
 
+/*
+ * Returns true if consumer `k` has an ack of message `i` on its way from before a crash. That ack
+ * settles the message even if the message has been redelivered to the consumer since.
+ */
+static bool has_stale_ack(const struct run *r, unsigned k, unsigned i)
+{
+	for (const struct task *t = r->tasks; t < r->tasks + r->task_count; t++) {
+		if (t->message == i && t->consumer == k && t->node >= 0 && !t->giving_up &&
+			t->generation != r->consumers[k].generation)
+			return true;
+	}
+	return false;
+}
+
 static void task_start(struct run *r, unsigned k, unsigned i, uint64_t id)
 {
 	bool slow = run_random(r, 8) == 0 && r->consumers[k].queue != JOB_QUEUE;
@@ -336,6 +350,7 @@ static void task_start(struct run *r, unsigned k, unsigned i, uint64_t id)
 		.generation = r->consumers[k].generation,
 		.id = id,
 		.node = -1,
+		.repeated = r->messages[i].attempt > 1 && has_stale_ack(r, k, i),
 		.giving_up = !r->faults_ended && run_random(r, 30) == 0};
 	/* Some acks are slow, so that faults hit unacked messages. */
 	run_schedule(r, run_random(r, slow ? 8000 * MS : 20 * MS), ACTION_WORK, r->task_count++);
