@@ -431,15 +431,13 @@ static void a_refill_waits_for_a_congested_stream(void **state)
 			assert_int_equal(put_to(0, name), RP_Q_OK);
 		queues++;
 	}
+	c->latency_ns = 20 * MS;
 	cluster_start(c, 2);
-	for (unsigned i = 0; i < 50000; i++) {
-		cluster_run(c, MS / 10);
+	for (unsigned i = 0; i < 8000; i++) {
+		cluster_run(c, MS);
 		for (unsigned k = 0; k < CLUSTER_SHARDS; k++)
 			most_bytes =
-				RP_MAX(most_bytes, c->nodes[0]
-							   .shards[k]
-							   .ends[node_id(2) % CLUSTER_NODES_MAX]
-							   .in_flight_bytes);
+				RP_MAX(most_bytes, c->nodes[0].shards[k].ends[2].in_flight_bytes);
 	}
 	name[1]--;
 	assert_true(world_is_healthy(name));
