@@ -22,11 +22,11 @@ DEADLINE_S = 120
 
 class Browser:
     """One browser with one tab. `problems` collects the page's exceptions and security violations, and `urls` the
-    targets of its requests."""
+    targets of its requests. The browser reaches only `host`. The words of `prefix` precede the browser's command."""
 
-    def __init__(self, width=1280, height=900):
+    def __init__(self, width=1280, height=900, host="127.0.0.1", prefix=()):
         need("chromium")
-        self.width, self.height = width, height
+        self.width, self.height, self.host, self.prefix = width, height, host, prefix
         self.problems, self.urls = [], set()
         self.session, self.last_id, self.received = None, 0, b""
 
@@ -35,10 +35,10 @@ class Browser:
         # Chromium reads commands from descriptor 3 and writes to descriptor 4. No name resolves, so nothing leaves
         # this host.
         self.process = subprocess.Popen(
-            ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1', "sh", "chromium", "--headless",
+            ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1', "sh", *self.prefix, "chromium", "--headless",
              "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking",
              "--no-first-run", "--no-proxy-server", "--hide-scrollbars", "--ignore-certificate-errors",
-             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--remote-debugging-pipe",
+             f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {self.host}", "--remote-debugging-pipe",
              f"--user-data-dir={self.dir}", "about:blank"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, start_new_session=True)
         try:

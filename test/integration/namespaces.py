@@ -29,6 +29,10 @@ class NamespaceCluster(Cluster):
             n.prefix = ["ip", "netns", "exec", self.spaces[n.index]]
 
     def __enter__(self):
+        self.create_network()
+        return super().__enter__()
+
+    def create_network(self):
         if os.geteuid() != 0:
             skip("namespaces need root")
         try:
@@ -48,7 +52,6 @@ class NamespaceCluster(Cluster):
             # Static neighbour entries keep ARP's one-second retry out of the times that tests measure.
             for other in set(range(len(self.spaces))) - {i}:
                 ip("neigh", "add", f"10.98.0.{other + 1}", "lladdr", mac(other), "dev", "eth", ns=ns)
-        return super().__enter__()
 
     def cut(self, index, down=True):
         """Disconnects a node from the bridge, or reconnects it with down=False."""

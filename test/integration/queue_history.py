@@ -54,6 +54,9 @@ class Message:
 class Load:
     """The clients, and the history of the present round."""
 
+    plain_queues = PLAIN_QUEUES
+    pause_s = 0.01  # The time between two puts of one producer.
+
     def __init__(self, cluster, strict):
         self.nodes, self.strict = cluster.nodes, strict
         # Only a client that expects faults gives up on a call early.
@@ -67,6 +70,7 @@ class Load:
         self.consumers = {}  # The index of each consumer's node.
         roles = [("single", "", self.consume), ("shared", ";prefetch=4", self.consume), ("shared", "", self.consume),
                  ("work", ";prefetch=8", self.work), ("work", ";prefetch=8", self.work), ("replies", "", self.request)]
+        roles += [(name, "", self.consume) for name in self.plain_queues if name not in PLAIN_QUEUES]
         for index, (name, settings, handle) in enumerate(roles):
             consumer = Consumer(name, settings)
             self.consumers[consumer] = index % len(self.nodes)
@@ -156,8 +160,8 @@ class Load:
             if choices.random() < 0.1:
                 self.put(node, "work", producer, ttl_ms=600000 if self.strict else 3000)
             else:
-                self.put(node, choices.choice(PLAIN_QUEUES), producer, 8 if choices.random() < 0.1 else 1)
-            time.sleep(0.01)
+                self.put(node, choices.choice(self.plain_queues), producer, 8 if choices.random() < 0.1 else 1)
+            time.sleep(self.pause_s)
 
     def start_round(self):
         self.messages, self.reconnected, self.producing = {}, set(), True
@@ -179,10 +183,10 @@ class Load:
 class Run:
     """The disturbances and the checks."""
 
-    def __init__(self, cluster, strict, seed):
+    def __init__(self, cluster, strict, seed, load=Load):
         self.cluster, self.nodes, self.strict = cluster, cluster.nodes, strict
         self.random = random.Random(seed)
-        self.load = Load(cluster, strict)
+        self.load = load(cluster, strict)
         self.disturbed = set()
         self.lost_before = {}  # For each queue, the time before which a put may have been lost in a crash.
 
@@ -218,7 +222,7 @@ class Run:
         self.cluster.join()
 
     def reload(self, node):
-        node.extra["limits"] = f"{{queue_depth: {self.random.randrange(50000, 60000)}}}"
+        node.extra["limits"] = {"queue_depth": self.random.randrange(50000, 60000)}
         node.write_config()
         node.ctl("reload")
 
@@ -288,7 +292,7 @@ class Run:
     def check_progress(self):
         """Every node serves every queue again, every confirmed message has arrived, and nothing is left."""
         load = self.load
-        for node, queue in itertools.product(range(len(self.nodes)), (*PLAIN_QUEUES, "work")):
+        for node, queue in itertools.product(range(len(self.nodes)), (*load.plain_queues, "work")):
             wait_until(f"G8: node {node} accepts a put on {queue}", PATIENCE_S, lambda n=node, q=queue: load.put(
                 n, q, None, ttl_ms=(600000 if self.strict else 3000) if q == "work" else None).status == "OK")
 
@@ -409,4 +413,5 @@ def main():
             run.load.finished, run.load.producing = True, False
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -32,7 +32,7 @@ def b64(text):
 class SecureCluster(Cluster):
     def __init__(self, binary_dir, nodes=3, config=None):
         need("etcdctl", "openssl")
-        super().__init__(binary_dir, nodes=nodes, config={"stop": "{grace_ms: 100}", "health": "{grace_ms: 0}",
+        super().__init__(binary_dir, nodes=nodes, config={"stop": {"grace_ms": 100}, "health": {"grace_ms": 0},
                                                           **(config or {})})
         self.ca, self.token = f"{self.dir}/ca.pem", None
         key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
@@ -44,22 +44,26 @@ class SecureCluster(Cluster):
         for n in self.nodes:
             n.address, n.client = n.client, f"https://{n.client}"
         for n in self.nodes:
-            self.issue(n, "server.pem")
-            self.issue(n, "peer.pem")
             n.extra.update({
                 "listen_client_urls": n.client,
-                "initial_advertise_peer_urls": ",".join(m.client for m in self.nodes),
                 "links": {**n.extra.get("links", {}), "tls": "on"},
-                "tls": f"{{cert_file: {n.dir}/server.pem, key_file: {self.dir}/node.key, peer_ca_file: {self.ca}, "
-                       f"peer_cert_file: {n.dir}/peer.pem, peer_key_file: {self.dir}/node.key}}",
-                "auth": f"{{required: true, root_password_file: {password}, bcrypt_cost: 4}}"})
+                "tls": {"cert_file": f"{n.dir}/server.pem", "key_file": f"{self.dir}/node.key", "peer_ca_file": self.ca,
+                        "peer_cert_file": f"{n.dir}/peer.pem", "peer_key_file": f"{self.dir}/node.key"},
+                "auth": {"required": True, "root_password_file": str(password), "bcrypt_cost": 4}})
+            self.secure_node(n)
+
+    def secure_node(self, node):
+        """Issues a node's certificates, and gives the node its https peer URLs."""
+        self.issue(node, "server.pem")
+        self.issue(node, "peer.pem")
+        node.extra["initial_advertise_peer_urls"] = ",".join(n.client for n in self.nodes)
 
     def openssl(self, *args):
         subprocess.run(["openssl", *args], check=True, cwd=self.dir, capture_output=True)
 
     def issue(self, node, name, address="127.0.0.1", days=400):
-        """Replaces one of a node's certificates."""
-        pathlib.Path(self.dir, "ext").write_text(f"subjectAltName=IP:{address}\n", encoding="ascii")
+        """Replaces one of a node's certificates. `address` may be several addresses, separated by commas."""
+        pathlib.Path(self.dir, "ext").write_text(f"subjectAltName=IP:{address.replace(',', ',IP:')}\n", encoding="ascii")
         self.openssl("x509", "-req", "-in", "node.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial",
                      "-out", "new.pem", "-days", str(days), "-extfile", "ext")
         os.replace(f"{self.dir}/new.pem", f"{node.dir}/{name}")

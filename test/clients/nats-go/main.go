@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// An ordinary JetStream program with nats.go. jetstream.py describes the modes.
+// An ordinary JetStream program with nats.go. jetstream.py describes the modes, except for the one in soak.go.
 package main
 
 import (
@@ -107,6 +107,10 @@ func consume(js jetstream.JetStream, name string) {
 
 func main() {
 	mode, url, name := os.Args[1], os.Args[2], os.Args[3]
+	if mode == "soak" {
+		soak(url, name)
+		return
+	}
 	nc := must(nats.Connect(url))
 	js := must(jetstream.New(nc))
 	switch mode {

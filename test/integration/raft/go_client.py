@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the Go program in client/, which the failover test and `tools/bench raft` use."""
+"""Builds Go programs. The failover test, the soak and `tools/bench raft` use the program in client/."""
 import os
 import shutil
 import subprocess
 
 
-def build(folder):
-    """Returns the path of the program in `folder`, or None if Go or the modules are not available."""
-    program = os.path.join(os.path.abspath(folder), "raft-client")
-    options = {"cwd": os.path.join(os.path.dirname(os.path.realpath(__file__)), "client"),
+def build(folder, name="raft-client", source="client"):
+    """Returns the path of the program in `folder`, or None if Go or the modules are not available.
+
+    `source` is the program's folder, relative to this file.
+    """
+    program = os.path.join(os.path.abspath(folder), name)
+    options = {"cwd": os.path.join(os.path.dirname(os.path.realpath(__file__)), source),
                "env": dict(os.environ, GOTOOLCHAIN="local", CGO_ENABLED="0")}
     if not shutil.which("go") or subprocess.run(["go", "list", "-deps", "."], stdout=subprocess.DEVNULL,
                                                 check=False, **options).returncode != 0:
