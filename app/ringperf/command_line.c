@@ -19,6 +19,7 @@
 #include "help.h"
 
 #define OPTIONS_MAX 64
+#define OPTIONS_OUTSIDE_TABLE 7
 
 /** The getopt values of the options that are not in the table. The table's values are its indexes.
  */
@@ -27,6 +28,7 @@ enum {
 	OPTION_FORWARD_MODE = 256,
 	OPTION_VERSION,
 	OPTION_MAN,
+	OPTION_ONLY_ONE,
 	OPTION_TABLE,
 };
 
@@ -200,17 +202,20 @@ static int unknown_option(const struct option *options, char *word)
  */
 static int read_options(int argc, char **argv, struct perf_options *o, uint64_t *given, bool *help)
 {
-	struct option options[OPTIONS_MAX + 5] = {
+	struct option options[OPTIONS_OUTSIDE_TABLE + OPTIONS_MAX + 1] = {
 		{"help", no_argument, NULL, OPTION_HELP},
 		{"forward-mode", required_argument, NULL, OPTION_FORWARD_MODE},
 		{"version", no_argument, NULL, OPTION_VERSION},
 		{"man", no_argument, NULL, OPTION_MAN},
+		{"nb-cores", required_argument, NULL, OPTION_ONLY_ONE},
+		{"rxq", required_argument, NULL, OPTION_ONLY_ONE},
+		{"txq", required_argument, NULL, OPTION_ONLY_ONE},
 	};
 	const struct perf_option *option;
 	int value, rc = 0;
 
 	for (int i = 0; i < OPTIONS_MAX && (option = perf_option_at(i)) != NULL; i++)
-		options[4 + i] = (struct option){
+		options[OPTIONS_OUTSIDE_TABLE + i] = (struct option){
 			option->name, option->argument != NULL, NULL, OPTION_TABLE + i};
 	while (rc == 0 && (value = getopt_long(argc, argv, "-:hia", options, NULL)) != -1) {
 		if (value >= OPTION_TABLE) {
@@ -224,6 +229,9 @@ static int read_options(int argc, char **argv, struct perf_options *o, uint64_t 
 		} else if (value == OPTION_MAN) {
 			perf_help_man();
 			rc = 1;
+		} else if (value == OPTION_ONLY_ONE && strcmp(optarg, "1") != 0) {
+			rc = usage_error(
+				"--nb-cores, --rxq and --txq must be 1: ringperf uses one core, and one queue pair on each port");
 		} else if (value == ':') {
 			rc = usage_error("%s requires a value", argv[optind - 1]);
 		} else if (value == '?') {

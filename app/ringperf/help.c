@@ -15,7 +15,7 @@
 #define EAL                                                                                            \
 	"Before --, ringperf accepts EAL arguments as testpmd does. --vdev and -a name the ports. Of " \
 	"the CPUs of -l or -c, the first runs the main thread and the second runs the mode. "          \
-	"--forward-mode is another way to name the mode."
+	"--forward-mode is another way to name the mode. --nb-cores, --rxq and --txq must be 1."
 #define LATENCY                                                                                         \
 	"With --rate, each operation has a scheduled time that does not depend on earlier operations. " \
 	"The corrected latency counts from that time, and the raw latency counts from the actual "      \

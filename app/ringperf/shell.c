@@ -302,6 +302,7 @@ static void suggest(const struct syntax_words *typed)
 {
 	char best[SYNTAX_LINE_BYTES] = "help", candidate[SYNTAX_LINE_BYTES];
 	unsigned best_distance = UINT_MAX;
+	const char *syntax = best;
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(commands); i++) {
 		unsigned distance = syntax_nearest(commands[i].syntax, typed, candidate);
@@ -309,9 +310,16 @@ static void suggest(const struct syntax_words *typed)
 		if (distance < best_distance) {
 			best_distance = distance;
 			strcpy(best, candidate);
+			syntax = commands[i].syntax;
 		}
 	}
-	command_error("Unknown command; did you mean \"%s\"? Type help for all commands.", best);
+	/* The arguments of a very different command would make no sense in the suggestion. */
+	if (best_distance > 2 + strlen(best) / 5)
+		command_error("Unknown command; the nearest is \"%s\". Type help for all commands.",
+			syntax);
+	else
+		command_error(
+			"Unknown command; did you mean \"%s\"? Type help for all commands.", best);
 }
 
 static bool execute(const char *line)

@@ -41,6 +41,15 @@ static const char *mac_text(const uint8_t mac[6], char text[RTE_ETHER_ADDR_FMT_S
 	return text;
 }
 
+/* Returns the name of the DPDK driver. The port's own `driver` names a driver file, such as
+ * generic. */
+static const char *driver_name(const struct rp_port_info *p)
+{
+	struct rte_eth_dev_info info;
+
+	return rte_eth_dev_info_get(p->ethdev_id, &info) == 0 ? info.driver_name : p->driver;
+}
+
 void shell_show_info(const struct perf_host *host, unsigned port)
 {
 	char mac[RTE_ETHER_ADDR_FMT_SIZE];
@@ -53,7 +62,7 @@ void shell_show_info(const struct perf_host *host, unsigned port)
 	       "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
 	       "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
 	       "Driver configuration: %s\n",
-		port, mac_text(p.mac, mac), p.device, p.driver, p.link_up ? "up" : "down",
+		port, mac_text(p.mac, mac), p.device, driver_name(&p), p.link_up ? "up" : "down",
 		p.speed_mbps, p.mtu, p.queues, p.queues, p.rx_descriptors, p.tx_descriptors,
 		p.socket, p.driver_config);
 }
@@ -70,8 +79,8 @@ void shell_show_summary(const struct perf_host *host, unsigned port)
 	struct rp_port_info p;
 
 	rp_port_info(host->worker.ports[port], &p);
-	printf("%-4u %s %-16s %-16s %-6s %u Mbps\n", port, mac_text(p.mac, mac), p.device, p.driver,
-		p.link_up ? "up" : "down", p.speed_mbps);
+	printf("%-4u %s %-16s %-16s %-6s %u Mbps\n", port, mac_text(p.mac, mac), p.device,
+		driver_name(&p), p.link_up ? "up" : "down", p.speed_mbps);
 }
 
 void shell_show_stats(const struct perf_host *host, unsigned port)

@@ -159,7 +159,8 @@ def command_line():
     helps = {name: run(name, "--help").stdout for name in names}
     assert all(f"{name} [OPTION]" in text for name, text in helps.items()), helps
     assert [name for name, text in helps.items() if "--watchers" in text] == ["etcd-watch"]
-    for words, text in (("tcp_rr", "did you mean tcp-rr?"), ("tcp-rr --rtae=5", "did you mean --rate?"),
+    for words, text in (("tcp_rr", "did you mean tcp-rr?"), ("--rxq=1 --nb-cores=2", "must be 1"),
+                        ("tcp-rr --rtae=5", "did you mean --rate?"),
                         ("tcp-rr --watchers 5", "--watchers has no effect in the mode tcp-rr"),
                         ("tcp-rr --size 1", "expected BYTES from 16 to 1048576"), ("tcp-rr --size", "requires a value"),
                         ("tcp-rr", "--peer is required"), ("txonly", "a port is required"),
@@ -291,7 +292,7 @@ def shell():
                             "show port xstats all", "show port summary all", "show port info 1", "show config txpkts",
                             "clear port stats 0", "clear fwd stats all", "clear port xstats all", "set burst 0",
                             "set fwd txonyl", "set rate 10", "set peer 10.0.0.x", "shwo port stat 0", "show stats all",
-                            "show config", "sh\tconfig rx\t", "quit")
+                            "set promisc all on", "show config", "sh\tconfig rx\t", "quit")
                 assert client.p.wait(timeout=60) == 0
         out, echoed = client.output, echo.output
         for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode",
@@ -300,7 +301,8 @@ def shell():
                      "NIC statistics for port 0", "Rx-pps:", "NIC extended statistics for port 0", "ringpost_rx_packets",
                      "Number of available ports: 1", "Invalid port 1", "Segment sizes: 100,28", "Invalid value for burst: 0",
                      "Invalid value for peer: 10.0.0.x", 'did you mean "set fwd txonly"', 'did you mean "show port stats 0"',
-                     'did you mean "show fwd stats all"', 'did you mean "show config fwd"', "packets/burst=32", "tcp-crr"):
+                     'did you mean "show fwd stats all"', 'did you mean "show config fwd"', "packets/burst=32", "tcp-crr",
+                     'the nearest is "set txpkts BYTES'):
             assert text in out, (text, out)
         packets, size = map(int, re.search(r"RX-packets: (\d+) +RX-bytes: (\d+)", out).groups())
         assert size == 128 * packets > 0, out
