@@ -301,8 +301,8 @@ static int doctor_print(const struct cluster *cluster, json_t *findings, bool js
 		answered += cluster->members[i].error[0] == '\0';
 	errors = findings_print(findings, "error");
 	warnings = findings_print(findings, "warning");
-	printf("checked %zu of %zu nodes: %u errors, %u warnings\n", answered, cluster->count,
-		errors, warnings);
+	printf("checked %zu of %zu nodes: %u error%s, %u warning%s\n", answered, cluster->count,
+		errors, text_plural(errors), warnings, text_plural(warnings));
 	return 0;
 }
 

@@ -43,7 +43,7 @@ json_t *json_node_id(uint64_t id)
 void json_format_node_ids(json_t *value)
 {
 	static const char *const members[] = {
-		"node", "dispatcher", "reply_dispatcher", "consumer_node", "from", "to"};
+		"node", "dispatcher", "reply_dispatcher", "consumer_node", "from", "to", "leader"};
 	const char *key;
 	json_t *child;
 	size_t index;

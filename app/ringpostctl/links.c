@@ -43,8 +43,8 @@ static void bundle_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkVie
 	snprintf(row[0], TABLE_CELL_SIZE, "%.60s", l->name[0] ? l->name : "-");
 	snprintf(row[1], TABLE_CELL_SIZE, "%" RP_PRI_NODE, l->node);
 	snprintf(row[2], TABLE_CELL_SIZE, "%s", l->state);
-	text_ns(row[3], l->up_ns);
-	text_ns(row[4], l->rtt_ns);
+	text_age(row[3], l->up_ns);
+	text_age(row[4], l->rtt_ns);
 	snprintf(row[5], TABLE_CELL_SIZE, "%u", l->queued_frames);
 	snprintf(row[6], TABLE_CELL_SIZE, "%u", l->streams);
 	text_bytes(row[7], l->queued_bytes);

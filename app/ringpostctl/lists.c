@@ -30,14 +30,6 @@ struct list {
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const struct listing_row *row);
 };
 
-static void text_age(char *cell, uint64_t ns)
-{
-	if (ns)
-		text_ns(cell, ns);
-	else
-		snprintf(cell, TABLE_CELL_SIZE, "-");
-}
-
 static void text_count(char *cell, uint64_t count)
 {
 	snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, count);
@@ -171,21 +163,25 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const struct listing_ro
 	else
 		text_name(cells[4], "?");
 	text_count(cells[5], x->prefetch);
-	text_name(cells[6], x->client[0] ? x->client : "-");
-	text_name(cells[7], x->user[0] ? x->user : "-");
-	text_name(cells[8], x->match);
+	if (x->dispatched)
+		text_age(cells[6], x->oldest_ns);
+	else
+		text_name(cells[6], "?");
+	text_name(cells[7], x->client[0] ? x->client : "-");
+	text_name(cells[8], x->user[0] ? x->user : "-");
+	text_name(cells[9], x->match);
 }
 
 int consumers(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"QUEUE", "CONSUMER", "NODE", "STATE", "UNACKED",
-		"PREFETCH", "CLIENT", "USER", "MATCH", NULL};
+		"PREFETCH", "OLDEST UNACKED", "CLIENT", "USER", "MATCH", NULL};
 	static const struct list l = {
 		.kind = LISTING_CONSUMERS,
 		.json_kind = "ringpost.consumers",
 		.rows = "consumers",
 		.heads = heads,
-		.right = 0x30,
+		.right = 0x70,
 		.row = consumer_row,
 	};
 

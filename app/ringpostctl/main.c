@@ -30,6 +30,15 @@ static bool needs_own_connection(const struct options *o)
 	       command == publish || command == consume || command == consumer_remove;
 }
 
+/* Returns true for the commands that change one node. */
+static bool changes_one_node(const struct options *o)
+{
+	int (*command)(struct client *, const struct options *) = commands[o->command];
+
+	return command == drain || command == undrain || command == reload ||
+	       (command == log_levels && (o->argc > 0 || o->reset));
+}
+
 static int run(const struct options *o)
 {
 	struct client c;
@@ -38,6 +47,11 @@ static int run(const struct options *o)
 	if (o->node && needs_own_connection(o))
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");
+	/* The command would hit whichever endpoint happens to accept the connection first. */
+	if (changes_one_node(o) && !o->node && !o->local && o->endpoints &&
+		strchr(o->endpoints, ','))
+		return bad_usage(
+			"this command changes one node, but there are several endpoints; name the node with --node");
 	rc = client_open(&c, o);
 	if (rc == 0 && o->node)
 		rc = cluster_select_node(&c, o->node);

@@ -23,6 +23,7 @@
 
 #include "commands.h"
 #include "json.h"
+#include "table.h"
 
 /** The size of a buffer for a key with a queue name and a message key. */
 #define KEY_BYTES (RP_NAME_BYTES_MAX + RP_MESSAGE_KEY_BYTES_MAX + 16)
@@ -177,7 +178,7 @@ int publish(struct client *c, const struct options *o)
 		done += rc == 0;
 	}
 	if (done > 0)
-		printf("%u messages published\n", done);
+		printf("%u message%s published\n", done, text_plural(done));
 	rp_gateway_bytes_free(&input);
 	return rc;
 }

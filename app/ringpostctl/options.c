@@ -117,6 +117,16 @@ static int number_parse(
 	return 0;
 }
 
+int options_message_id(const char *text, uint64_t *id)
+{
+	char *end;
+
+	*id = strtoull(text, &end, 10);
+	if (text[0] < '1' || text[0] > '9' || *end != '\0' || *id == UINT64_MAX)
+		return bad_usage("\"%s\" is not a message id", text);
+	return 0;
+}
+
 static int u32_parse(const char *name, const char *text, uint32_t min, uint32_t *number)
 {
 	uint64_t wide;
@@ -280,7 +290,8 @@ static int environment_read(struct options *o)
 /* Reports an unknown or incomplete command, and suggests the most similar command. Returns 2. */
 static int unknown_command(const char *typed)
 {
-	const char *best = NULL;
+	const char *best = NULL, *space = strchr(typed, ' ');
+	char group[256] = "";
 	unsigned least = 3;
 
 	for (const struct entry *e = table; e < TABLE_END; e++) {
@@ -298,6 +309,14 @@ static int unknown_command(const char *typed)
 	}
 	if (best)
 		return bad_usage("unknown command \"%s\"; did you mean \"%s\"?", typed, best);
+	/* Only the first word of a group of commands, such as "queue", can have a second word. */
+	for (const struct entry *e = table; space && e < TABLE_END; e++)
+		if (e->words && strncmp(typed, e->words, (size_t)(space + 1 - typed)) == 0)
+			snprintf(group + strlen(group), sizeof(group) - strlen(group), "%s\"%s\"",
+				group[0] ? ", " : "", e->words);
+	if (group[0])
+		return bad_usage(
+			"unknown command \"%s\"; try %s, or see ringpostctl --help", typed, group);
 	return bad_usage("unknown command \"%s\"; see ringpostctl --help", typed);
 }
 

@@ -63,3 +63,6 @@ void options_usage(FILE *out, int command);
  * @return 2, the exit status for a usage error.
  */
 __attribute__((format(printf, 1, 2))) int bad_usage(const char *format, ...);
+
+/** Parses a decimal message id into `id`. Returns 0, or 2 after printing an error. */
+int options_message_id(const char *text, uint64_t *id);

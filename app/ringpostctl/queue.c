@@ -543,20 +543,23 @@ int job_cancel(struct client *c, const struct options *o)
 	if (o->json)
 		rc = json_print_response("ringpost.job_cancel", &r->base);
 	else
-		printf("%u jobs cancelled\n", r->jobs);
+		printf("%u job%s cancelled\n", r->jobs, text_plural(r->jobs));
 	ringpost__v1__cancel_reply__free_unpacked(r, NULL);
 	return rc;
 }
 
 /* ---- clearing ---- */
 
-/* Purges or replays messages, and prints their number followed by `what`. */
-static int clear_run(struct client *c, const char *act, const char *what, const struct options *o)
+/* Runs an act of Admin.Clear, and prints the number of messages followed by `noun` and `verb`. */
+static int clear_run(struct client *c, const char *act, const char *noun, const char *verb,
+	const struct options *o)
 {
 	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
 	Ringpost__V1__ClearReply *r;
 	int rc = 0;
 
+	if (o->argc > 1 && options_message_id(o->argv[1], &q.id) != 0)
+		return 2;
 	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0)
 		return 1;
 	q.queue = o->argv[0];
@@ -570,10 +573,16 @@ static int clear_run(struct client *c, const char *act, const char *what, const 
 	if (o->json)
 		rc = json_print_response("ringpost.clear", &r->base);
 	else
-		printf("%u %s\n", r->messages, what);
+		printf("%u %s%s %s\n", r->messages, noun, text_plural(r->messages), verb);
+	if (q.id && r->messages == 0) {
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" has no message %s; see ringpostctl queue peek\n",
+			ESCAPED(o->argv[0]), o->argv[1]);
+		rc = 1;
+	}
 	if (r->kept > 0) {
-		fprintf(stderr, "ringpostctl: %u messages were not replayed and remain in %s: %s\n",
-			r->kept, o->argv[0], r->reason);
+		fprintf(stderr, "ringpostctl: %u message%s could not be replayed from %s: %s\n",
+			r->kept, text_plural(r->kept), o->argv[0], r->reason);
 		rc = 1;
 	}
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);
@@ -582,15 +591,20 @@ static int clear_run(struct client *c, const char *act, const char *what, const 
 
 int queue_purge(struct client *c, const struct options *o)
 {
-	return clear_run(c, "purge", "messages removed", o);
+	return clear_run(c, "purge", "message", "removed", o);
+}
+
+int queue_remove(struct client *c, const struct options *o)
+{
+	return clear_run(c, "remove", "message", "removed", o);
 }
 
 int dead_letters_replay(struct client *c, const struct options *o)
 {
-	return clear_run(c, "replay", "messages replayed", o);
+	return clear_run(c, "replay", "message", "replayed", o);
 }
 
 int dead_letters_drop(struct client *c, const struct options *o)
 {
-	return clear_run(c, "purge", "dead letters removed", o);
+	return clear_run(c, "purge", "dead letter", "removed", o);
 }

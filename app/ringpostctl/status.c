@@ -22,6 +22,18 @@
 
 /* ---- status ---- */
 
+static void raft_print(const Ringpost__V1__StatusReply *r)
+{
+	if (r->raft->leader == 0)
+		printf("  raft       no leader");
+	else if (r->raft->leader == r->node)
+		printf("  raft       this node is the leader");
+	else
+		printf("  raft       the leader is node %s", NODE_TEXT(r->raft->leader));
+	printf("; term %" PRIu64 ", entry %" PRIu64 " committed, %" PRIu64 " applied\n",
+		r->raft->term, r->raft->commit_index, r->raft->applied_index);
+}
+
 static void status_print(const Ringpost__V1__StatusReply *r)
 {
 	char t[4][TABLE_CELL_SIZE];
@@ -39,6 +51,8 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 			r->cluster, r->peers_online, r->peers, r->links_up, r->transport);
 	else
 		printf("  cluster    none (standalone)\n");
+	if (r->raft)
+		raft_print(r);
 	printf("  queues     %u known, %u dispatched here\n", r->queues, r->dispatched);
 	printf("  messages   %u, %s bytes, %u unacked\n", r->messages,
 		text_bytes(t[1], r->message_bytes), r->unacked);
@@ -72,19 +86,60 @@ static void summary_row(
 	text_ns(row[8], r->uptime_ns);
 }
 
+/*
+ * Returns the reply of the Raft leader, or NULL if no leader has answered. A deposed leader may not
+ * know of its successor yet, so the highest term wins.
+ */
+static const Ringpost__V1__StatusReply *leader_reply(
+	const struct cluster *cluster, Ringpost__V1__StatusReply **replies)
+{
+	const Ringpost__V1__StatusReply *best = NULL;
+
+	for (size_t i = 0; i < cluster->count; i++) {
+		const Ringpost__V1__StatusReply *r = replies[i];
+
+		if (r && r->raft && r->raft->leader == r->node &&
+			(!best || r->raft->term > best->raft->term))
+			best = r;
+	}
+	return best;
+}
+
+/* Fills two cells with a node's role and lag, which `leader` knows even if the node is silent. */
+static void raft_cells(
+	char (*cells)[TABLE_CELL_SIZE], uint64_t node, const Ringpost__V1__StatusReply *leader)
+{
+	snprintf(cells[0], TABLE_CELL_SIZE, "?");
+	snprintf(cells[1], TABLE_CELL_SIZE, "?");
+	for (size_t i = 0; leader && i < leader->raft->n_members; i++) {
+		const Ringpost__V1__RaftMember *m = leader->raft->members[i];
+
+		if (m->node != node)
+			continue;
+		snprintf(cells[0], TABLE_CELL_SIZE, "%s", m->role);
+		snprintf(cells[1], TABLE_CELL_SIZE, "%" PRIu64, m->lag_entries);
+	}
+}
+
 /* Prints the status of the first member, followed by a summary if there are further members. */
 static void statuses_print(const struct cluster *cluster, Ringpost__V1__StatusReply **replies)
 {
-	static const char *const heads[] = {"NODE", "STATE", "QUEUES", "MESSAGES", "UNACKED",
-		"CONSUMERS", "MEMORY", "LINKS", "UPTIME", NULL};
+	const char *const heads[] = {"NODE", "STATE", "QUEUES", "MESSAGES", "UNACKED", "CONSUMERS",
+		"MEMORY", "LINKS", "UPTIME", replies[0]->raft ? "RAFT" : NULL, "LAG", NULL};
+	const Ringpost__V1__StatusReply *leader = leader_reply(cluster, replies);
 	struct table t;
 
 	status_print(replies[0]);
 	if (cluster->count == 1)
 		return;
-	table_init(&t, heads, 0x1fc);
-	for (size_t i = 0; i < cluster->count; i++)
-		summary_row(table_row(&t), &cluster->members[i], replies[i]);
+	table_init(&t, heads, 0x5fc);
+	for (size_t i = 0; i < cluster->count; i++) {
+		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
+
+		summary_row(row, &cluster->members[i], replies[i]);
+		if (replies[0]->raft)
+			raft_cells(row + 9, cluster->members[i].view->node, leader);
+	}
 	putchar('\n');
 	table_print(&t);
 	cluster_warn(cluster);
@@ -243,7 +298,6 @@ static void route_print(const Ringpost__V1__RouteReply *r)
 		place_print(r->places[i]);
 	printf("messages here: %u, unacked %u\n", r->depth, r->in_flight);
 	printf("cost in peer RPCs: put from this node %u, ack %u\n", r->cost_put, r->cost_ack);
-	printf("note: revisions are local to each node, so a client should use one endpoint\n");
 }
 
 int route_explain(struct client *c, const struct options *o)

@@ -142,3 +142,8 @@ const char *text_ns(char text[TABLE_CELL_SIZE], uint64_t ns)
 		snprintf(text, TABLE_CELL_SIZE, "%" PRIu64 "d", s / 86400);
 	return text;
 }
+
+const char *text_age(char text[TABLE_CELL_SIZE], uint64_t ns)
+{
+	return ns ? text_ns(text, ns) : strcpy(text, "-");
+}

@@ -58,3 +58,12 @@ const char *text_bytes(char text[TABLE_CELL_SIZE], uint64_t bytes);
 
 /** Formats a duration, such as "85us", "1.2ms", "3.0s", "5m", "2h" or "4d". Returns `text`. */
 const char *text_ns(char text[TABLE_CELL_SIZE], uint64_t ns);
+
+/** Formats a duration as text_ns() does, or as "-" if the duration is 0. Returns `text`. */
+const char *text_age(char text[TABLE_CELL_SIZE], uint64_t ns);
+
+/** Returns the ending of a noun that follows `count`: "s", or "" after 1. */
+static inline const char *text_plural(uint64_t count)
+{
+	return count == 1 ? "" : "s";
+}

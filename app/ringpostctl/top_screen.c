@@ -144,11 +144,6 @@ static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)
 	return text;
 }
 
-static const char *text_age(char text[TABLE_CELL_SIZE], uint64_t ns)
-{
-	return ns ? text_ns(text, ns) : "-";
-}
-
 /* Shortens a name to its column, and replaces control characters. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {

@@ -31,21 +31,16 @@ static Ringpost__V1__TraceReply *trace_ask(struct client *c, const Ringpost__V1_
 		c, "/ringpost.v1.Admin/Trace", &q->base, &ringpost__v1__trace_reply__descriptor);
 }
 
-static void text_us(char *cell, uint64_t ns)
-{
-	snprintf(cell, TABLE_CELL_SIZE, "%.1f", (double)ns / RP_NS_PER_US);
-}
-
 static void trace_print(const Ringpost__V1__Trace *t)
 {
 	static const char *const heads[] = {
-		"TIME us", "DELTA us", "STEP", "DELIVERY", "NODE", "CONSUMER", NULL};
+		"TIME", "DELTA", "STEP", "DELIVERY", "NODE", "CONSUMER", NULL};
+	char age[TABLE_CELL_SIZE];
 	struct table table;
 	uint64_t before_ns = 0;
 
 	printf("message %" PRIu64 ", key %s, %" PRIu64 " bytes: ", t->id, ESCAPED(t->key), t->size);
-	printf(t->ended ? "finished %.1f us after the put\n" : "put %.1f us ago\n",
-		(double)t->age_ns / RP_NS_PER_US);
+	printf(t->ended ? "finished %s after the put\n" : "put %s ago\n", text_ns(age, t->age_ns));
 	if (t->omitted)
 		puts("  earlier deliveries are omitted");
 	table_init(&table, heads, 0x0b);
@@ -53,9 +48,9 @@ static void trace_print(const Ringpost__V1__Trace *t)
 		const Ringpost__V1__TraceStep *s = t->steps[i];
 		char(*row)[TABLE_CELL_SIZE] = table_row(&table);
 
-		text_us(row[0], s->at_ns);
+		text_ns(row[0], s->at_ns);
 		if (i > 0)
-			text_us(row[1], s->at_ns - RP_MIN(before_ns, s->at_ns));
+			text_ns(row[1], s->at_ns - RP_MIN(before_ns, s->at_ns));
 		snprintf(row[2], TABLE_CELL_SIZE, "%s%s%s", s->step, s->why[0] ? ": " : "", s->why);
 		if (s->attempt)
 			snprintf(row[3], TABLE_CELL_SIZE, "%u", s->attempt);
@@ -128,14 +123,6 @@ static Ringpost__V1__TraceReply *trace_wait(
 	return NULL;
 }
 
-static bool id_parse(const char *text, uint64_t *message_id)
-{
-	char *end;
-
-	*message_id = strtoull(text, &end, 10);
-	return text[0] >= '1' && text[0] <= '9' && *end == '\0';
-}
-
 int trace(struct client *c, const struct options *o)
 {
 	Ringpost__V1__TraceRequest q = RINGPOST__V1__TRACE_REQUEST__INIT;
@@ -143,8 +130,8 @@ int trace(struct client *c, const struct options *o)
 	int rc;
 
 	q.queue = o->argv[0];
-	if (o->argc > 1 && !id_parse(o->argv[1], &q.id))
-		return bad_usage("\"%s\" is not a message id", o->argv[1]);
+	if (o->argc > 1 && options_message_id(o->argv[1], &q.id) != 0)
+		return 2;
 	if (q.id && (o->count || o->seconds >= 0))
 		return bad_usage("--count and --seconds cannot be combined with a message id");
 	if (o->count > TRACES_MAX)

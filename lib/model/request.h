@@ -43,7 +43,7 @@ enum rp_request_type {
 	RP_REQUEST_RETRY,
 	/** Cancels the job `job_id`, or every job with the message key if `job_id` is 0. */
 	RP_REQUEST_CANCEL,
-	/** Deletes ready messages, oldest first: messages_max. */
+	/** Deletes message_id in any state, or with the id 0 up to messages_max ready messages. */
 	RP_REQUEST_PURGE,
 	/** Returns dead letters to their original queues, oldest first: messages_max. */
 	RP_REQUEST_REPLAY,

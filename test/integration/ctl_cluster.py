@@ -192,7 +192,7 @@ def poison_message(c):
     assert [q["name"] for q in c.page("Rank", holder, dead_letters=True, order="messages", limit=9)["queues"]] == ["mail-dead"]
     assert base64.b64decode(c.page("Messages", holder, queue="mail-dead", exact=True)["messages"][0]["value"]).endswith(b"poison")
     # The worker has been fixed.
-    assert c.run("dead-letters", "replay", "mail-dead").stdout == "1 messages replayed\n"
+    assert c.run("dead-letters", "replay", "mail-dead").stdout == "1 message replayed\n"
     wait_until("the message is back", DEADLINE_S, lambda: watch.lines().count("poison") == 7)
     third.etcdctl("del", watch.lines()[-3])
     assert queue_row(c, "mail")["messages"] == 0
@@ -265,6 +265,9 @@ def check_connection(c):
     fails(c, "is not a duration", "status", "--dial-timeout", "5", status=2)
     fails(c, "no node has the name", "--node", "n7", "status")
     fails(c, "does not take --node", "--node", "n1", "impair", "0", status=2)
+    for words in (("drain",), ("undrain",), ("reload",), ("log", "debug")):
+        fails(c, "name the node with --node", *words, status=2, ETCDCTL_ENDPOINTS=f"{c.nodes[0].client},{second.client}")
+    fails(c, 'try "queue show", "queue peek"', "queue", "list", status=2)
 
 
 def check_messages(c):
@@ -308,14 +311,34 @@ def check_mistyped_names(c):
 def check_job_cancel(c):
     publish_at(c, c.nodes[1], "work", '{"v":1,"ttl_ms":600000,"reply_to":"results"}', "-k", "job-1")
     assert [j["key"] for j in ask(c, "job", "list", "work", schema="jobs")["jobs"]] == ["job-1"]
-    assert c.run("job", "cancel", "work", "job-1").stdout == "1 jobs cancelled\n"
+    assert c.run("job", "cancel", "work", "job-1").stdout == "1 job cancelled\n"
+
+
+def check_remove(c):
+    """queue remove takes one message, whether the message is unacked or ready."""
+    def ids():
+        return [m["id"] for m in ask(c, "queue", "peek", "picky", schema="queue_peek")["messages"]]
+
+    second, who = c.nodes[1], uuid.uuid4()
+    publish_at(c, second, "picky", "x", "-n", "4")
+    second.etcdctl("put", f"/q/picky/c/{who}", ";prefetch=1")
+    watch = second.watch(f"/q/picky/c/{who}")
+    watch.wait("x", DEADLINE_S)
+    before = ids()
+    assert ask(c, "queue", "remove", "picky", before[2], schema="clear")["messages"] == 1
+    assert c.run("queue", "remove", "picky", before[0]).stdout == "1 message removed\n"
+    wait_until("the delivery is withdrawn", DEADLINE_S, lambda: "DELETE" in watch.lines())
+    for gone in (before[0], "1", str(2**64 - 2)):
+        assert "has no message" in c.run("queue", "remove", "picky", gone, status=1).stderr
+    fails(c, "is not a message id", "queue", "remove", "picky", "0", status=2)
+    assert ids() == [before[1], before[3]]
 
 
 def commands():
     with SecureCluster(BINARIES, nodes=2) as c:
         c.join()
         c.openssl("req", "-x509", "-key", "node.key", "-out", "other.pem", "-subj", "/CN=other-ca")
-        for check in (check_connection, check_messages, check_mistyped_names, check_job_cancel):
+        for check in (check_connection, check_messages, check_mistyped_names, check_job_cancel, check_remove):
             print(check.__name__)
             check(c)
 

@@ -210,7 +210,7 @@ def cancels(a, b):
               if json.loads(n.ctl("queues", "cancels", "-x", "-j"))["queues"][0]["here"]]
     assert [x["key"].encode() for x in listed[0]] == [m.tail] and listed[0][0]["consumer"] == w.uuid, listed
     assert 0 < listed[0][0]["left_us"] <= 20_000_000, listed
-    assert a.ctl("job", "cancel", "cancels", m.tail.decode()) == "1 jobs cancelled\n"
+    assert a.ctl("job", "cancel", "cancels", m.tail.decode()) == "1 job cancelled\n"
     r.failed("CANCELLED")
     w.stop(job)
     assert a.ctl("job", "cancel", "cancels", m.tail.decode()) == "0 jobs cancelled\n"

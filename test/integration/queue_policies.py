@@ -214,7 +214,7 @@ def raw(a):
         ask(a, "queue_peek", "dead-letters", "list", "dead-raw")["messages"]) == 1)
     head = ask(a, "queue_peek", "dead-letters", "list", "dead-raw")["messages"][0]["dead_letter"]
     assert head["raw"] is True and head["queue"].startswith("raw\u00ff"), head
-    refused(a, "1 messages were not replayed", "dead-letters", "replay", "dead-raw")
+    refused(a, "1 message could not be replayed", "dead-letters", "replay", "dead-raw")
     wait_until("the dead letter remains in its queue", 10, lambda: [m["state"] for m in ask(
         a, "queue_peek", "queue", "peek", "dead-raw")["messages"]] == ["ready"])
 

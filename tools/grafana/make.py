@@ -62,6 +62,19 @@ ROWS = [
           for name in ('transfers_out', 'failovers', 'dispatchers_lost', 'ownership_lost')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
     ]),
+    ('Raft and durable queues', [
+        ('Raft leader', 'short', [(f'etcd_server_is_leader{{{I}}} and on (instance) ringpost_raft_term', '{{instance}}')]),
+        ('Leader changes', 'short', [(f'increase(etcd_server_leader_changes_seen_total{{{I}}}{R})', '{{instance}}')]),
+        ('Raft entries that a member lacks', 'short', [(f'max by (member) (ringpost_raft_lag_entries{{{I}}})', '{{member}}')]),
+        ('Time to sync the Raft log', 's', [(quantile(0.99, 'etcd_disk_wal_fsync_duration_seconds'), '{{instance}} p99')]),
+        ('Lag of the copies, by dispatcher', 'bytes', [(f'ringpost_durable_lag_bytes{{{I}}}', '{{instance}}')]),
+        ('Durable queues that lack copies', 'short',
+         [(f'ringpost_durable_queues_{name}{{{I}}}', '{{instance}} ' + legend)
+          for name, legend in (('degraded', 'degraded'), ('few_copies', 'stopped'), ('offline', 'offline'))]),
+        ('Size of the logs', 'bytes', [(f'ringpost_durable_log_bytes{{{I}}}', '{{instance}} messages'),
+                                       (f'ringpost_raft_log_bytes{{{I}}}', '{{instance}} Raft')]),
+        ('Free disk space', 'bytes', [(f'ringpost_raft_disk_free_bytes{{{I}}}', '{{instance}}')]),
+    ]),
     ('Shards', [
         ('Utilization', 'percentunit', [(f'ringpost_shard_busy_ratio{{{I}}}', '{{instance}} {{shard}}')]),
         ('Cycles per message', 'short', [(f'ringpost_shard_message_cycles{{{I}}}', '{{instance}} {{shard}}')]),

@@ -22,13 +22,17 @@
 
 struct rp_admin;
 
+struct rp_raft_server;
+struct rp_raft_status;
+
 /** The parts of the node's state that change while the node runs. */
 struct rp_admin_node_state {
 	/** "ready", "degraded", "unhealthy", "not ready", "draining", "drained" or "stopping". */
 	const char *name;
 	bool draining, stopping;
-	uint64_t started_ns;  /**< loop time at which the node began to serve */
-	const char *peer_url; /**< the URL that MemberUpdate gave this node, or "" */
+	uint64_t started_ns;		   /**< loop time at which the node began to serve */
+	const char *peer_url;		   /**< the URL that MemberUpdate gave this node, or "" */
+	const struct rp_raft_status *raft; /**< NULL in broadcast mode */
 };
 
 /** One active health condition of the node, a port or a peer. */
@@ -64,6 +68,8 @@ struct rp_admin_ops {
 	struct rp_admin_node_state (*node_state)(void *ctx);
 	/** Yields the next active condition, or returns false. *cursor starts at 0. */
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
+	/** Describes server `i` of the Raft configuration, or returns false after the last one. */
+	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
 	/** Writes the configuration mismatch that prevents a link to a node, or "". */
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
 	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */

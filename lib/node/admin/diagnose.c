@@ -195,9 +195,10 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			"a message of queue \"%s\" has been delivered %u times without an ack",
 			name, q->oldest_deliveries);
 		REMEDY(x,
-			"find the message with `ringpostctl queue peek %s`, and give the queue a policy "
-			"with deliveries_max and dead_letter",
-			word);
+			"find the message with `ringpostctl queue peek %s`, and discard the message with "
+			"`ringpostctl queue remove %s ID`; a policy with deliveries_max and dead_letter "
+			"sets such messages aside by itself",
+			word, word);
 	} else if (row->score == RP_QUEUE_PROBLEM_DEAD_LETTERS) {
 		x = report(all, false, "dead_letters",
 			"the dead-letter queue \"%s\" has %u message%s", name, q->depth,

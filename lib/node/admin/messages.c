@@ -94,7 +94,7 @@ struct clear_call {
 	struct rp_admin *admin;
 	struct rp_grpc_call *call; /**< NULL if the client has gone */
 	char queue[RP_NAME_BYTES_MAX + 1], key[RP_MESSAGE_KEY_BYTES_MAX + 1];
-	bool replay, cancel;
+	const char *act; /**< one of the acts of a ClearRequest, or NULL for a Cancel */
 };
 
 static void clear_free(struct clear_call *x)
@@ -143,18 +143,22 @@ static void on_result(void *ctx, const struct rp_result *answer)
 		clear_free(x);
 		return;
 	}
-	if (x->cancel) {
+	if (!x->act) {
 		cancel_reply(admin, x, answer);
 	} else if (answer->status == RP_Q_NOT_HOLDER) {
 		rp_grpc_call_finish(x->call, RP_GRPC_FAILED_PRECONDITION,
 			"another node dispatches the queue; send the request to the dispatcher that `ringpostctl queues` shows");
+	} else if (answer->status != RP_Q_OK && strcmp(x->act, "remove") == 0) {
+		rp_grpc_call_finish(x->call,
+			(enum rp_grpc_code)rp_rpc_queue_status_code(answer->status),
+			rp_qstatus_text(answer->status));
 	} else if (answer->status != RP_Q_OK) {
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
 			"the queue is being purged, replayed or transferred; try again");
 	} else {
 		r.node = admin->config.self.node;
 		r.queue = x->queue;
-		r.act = (char *)(x->replay ? "replay" : "purge");
+		r.act = (char *)x->act;
 		r.messages = answer->deleted;
 		r.kept = answer->kept;
 		r.reason = (char *)kept_reason(answer);
@@ -196,12 +200,13 @@ static void clear_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__ClearRequest *q)
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
-	bool replay = strcmp(q->act, "replay") == 0;
+	bool replay = strcmp(q->act, "replay") == 0, remove = strcmp(q->act, "remove") == 0;
 	struct rp_request op = {
 		.type = replay ? RP_REQUEST_REPLAY : RP_REQUEST_PURGE,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
 		.messages_max = q->max,
+		.message_id = remove ? q->id : 0,
 	};
 	struct clear_call *x;
 
@@ -210,9 +215,14 @@ static void clear_ask(
 			"queue key: the queue name must have 1 to 255 bytes and no slash");
 		return;
 	}
-	if (!replay && strcmp(q->act, "purge") != 0) {
-		rp_grpc_call_finish(
-			call, RP_GRPC_INVALID_ARGUMENT, "ringpost: act: expected purge or replay");
+	if (!replay && !remove && strcmp(q->act, "purge") != 0) {
+		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: act: expected purge, replay or remove");
+		return;
+	}
+	if (remove && (q->id == 0 || q->id == UINT64_MAX)) {
+		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: id: expected a message id from `ringpostctl queue peek`");
 		return;
 	}
 	if (admin->ops->uses_store(admin->ctx, name)) {
@@ -222,7 +232,7 @@ static void clear_ask(
 		return;
 	}
 	x = clear_new(admin, call, q->queue);
-	x->replay = replay;
+	x->act = replay ? "replay" : remove ? "remove" : "purge";
 	clear_send(admin, x, &op);
 }
 
@@ -257,7 +267,6 @@ static void cancel_ask(
 		return;
 	}
 	x = clear_new(admin, call, q->queue);
-	x->cancel = true;
 	snprintf(x->key, sizeof(x->key), "%s", q->key);
 	clear_send(admin, x, &op);
 }

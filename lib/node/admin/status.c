@@ -15,6 +15,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <cluster/raft/raft.h>
 #include <node/admin/admin_priv.h>
 #include <model/key.h>
 
@@ -73,12 +74,45 @@ static Ringpost__V1__Condition *status_conditions(
 	return items;
 }
 
+/** The Raft part of a status, with the members that the part points to. */
+struct raft_item {
+	Ringpost__V1__RaftView view;
+	Ringpost__V1__RaftMember members[RP_PEERS_MAX], *list[RP_PEERS_MAX];
+};
+
+/* Fills `x` and returns the view in `x`, or returns NULL in broadcast mode. */
+static Ringpost__V1__RaftView *status_raft(struct rp_admin *admin, struct raft_item *x)
+{
+	const struct rp_raft_status *s = admin_node_state(admin).raft;
+	struct rp_raft_server server;
+
+	if (!s)
+		return NULL;
+	ringpost__v1__raft_view__init(&x->view);
+	x->view.leader = s->leader;
+	x->view.term = s->term;
+	x->view.commit_index = s->commit_index;
+	x->view.applied_index = s->applied_index;
+	x->view.members = x->list;
+	for (uint32_t i = 0; i < RP_PEERS_MAX && admin->ops->raft_server(admin->ctx, i, &server);
+		i++) {
+		Ringpost__V1__RaftMember *m = x->list[x->view.n_members++] = &x->members[i];
+
+		ringpost__v1__raft_member__init(m);
+		m->node = server.id;
+		m->role = server.id == s->leader ? "leader" : server.voter ? "follower" : "learner";
+		m->lag_entries = server.lag;
+	}
+	return &x->view;
+}
+
 static void status_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__StatusReply r = RINGPOST__V1__STATUS_REPLY__INIT;
 	const struct rp_admin_config *c = &admin->config;
 	char cluster[RP_UUID_TEXT_BYTES + 1] = "";
 	Ringpost__V1__Condition *conditions = status_conditions(admin, &r);
+	struct raft_item raft;
 	struct rp_kv_stats kv;
 
 	rp_kv_stats_get(c->keys ? c->keys : rp_broker_kv(admin->broker), &kv);
@@ -101,6 +135,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.revision = (uint64_t)rp_kv_revision(c->keys ? c->keys : rp_broker_kv(admin->broker));
 	r.buffers_free = rte_mempool_avail_count(c->pool);
 	r.buffers = c->pool->size;
+	r.raft = status_raft(admin, &raft);
 	status_peers(admin, &r);
 	status_shards(admin, &r);
 	admin_reply(a->call, &r.base);

@@ -104,6 +104,13 @@ static void encode_cancel(struct rp_ring_msg *m, const struct rp_request *r)
 	rp_span_write((uint8_t *)(ref + 1), r->key);
 }
 
+static void encode_removal(struct rp_ring_msg *m, const struct rp_request *r)
+{
+	struct rp_queue_purge *range = command_of(m, r, RP_QUEUE_PURGE, sizeof(*range));
+
+	*range = (struct rp_queue_purge){r->message_id, r->message_id + 1};
+}
+
 static void send_clear(struct rp_broker *b, const struct rp_request *r)
 {
 	const struct rp_ring_msg m = {
@@ -168,8 +175,12 @@ static int shard_submit(void *backend, const struct rp_request *r)
 		return 0;
 	case RP_REQUEST_PURGE:
 	case RP_REQUEST_REPLAY:
-		send_clear(b, r);
-		return 0;
+		if (r->message_id == 0) {
+			send_clear(b, r);
+			return 0;
+		}
+		encode_removal(&m, r);
+		break;
 	case RP_REQUEST_PUT:
 	case RP_REQUEST_JOB_OUTPUT:
 		if (r->type == RP_REQUEST_PUT && submit_job(b, r))

@@ -40,12 +40,18 @@ static struct rp_admin_node_state node_state(void *ctx)
 		.stopping = control_is_stopping(ctl),
 		.started_ns = ctl->started_ns,
 		.peer_url = ctl->members.own_url,
+		.raft = ctl->raft.status,
 	};
 }
 
 static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_condition *out)
 {
 	return control_health_next(ctx, cursor, out);
+}
+
+static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
+{
+	return control_raft_server(ctx, i, out);
 }
 
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
@@ -100,6 +106,7 @@ static const struct rp_admin_ops admin_ops = {
 	.now = now,
 	.node_state = node_state,
 	.next_condition = next_condition,
+	.raft_server = raft_server,
 	.link_mismatch = link_mismatch,
 	.peer_channel = control_peer_channel,
 	.tls_config = tls_config,

@@ -129,7 +129,8 @@ static void check_ports(struct rp_control *ctl)
 static void check_link(struct rp_control *ctl, struct control_peer *p)
 {
 	const struct control_health *h = ctl->health;
-	char obstacle[128], refusal[160] = "";
+	char obstacle[128], refusal[160] = "", address[64] = "an unknown address";
+	struct rp_node_record r;
 
 	for (uint32_t i = 0; i < h->linked_count; i++)
 		if (h->linked[i] == p->node)
@@ -141,6 +142,11 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 		if (h->refused[i].node == p->node)
 			snprintf(refusal, sizeof(refusal), " (link refused: %s)",
 				rp_link_refusal_text(h->refused[i].why));
+	if (rp_broker_node_get(ctl->broker, p->node, &r))
+		rp_endpoint_format(r.tcp.family && (ctl->config.transport_tcp || !r.ktcp.family)
+					   ? &r.tcp
+					   : &r.ktcp,
+			address, sizeof(address));
 	control_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
 		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
@@ -149,9 +155,9 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 			RP_NODE_TEXT(p->node), obstacle);
 	else
 		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
-			"no link to node %s at %.200s, although it is online%s; %s; check the "
-			"network and links.listen, and see `ringpostctl links`",
-			RP_NODE_TEXT(p->node), p->address, refusal,
+			"no link to node %s at %s, although it is online%s; %s; check the "
+			"network path to that address and links.listen, and see `ringpostctl links`",
+			RP_NODE_TEXT(p->node), address, refusal,
 			ctl->conf->deliver.unary_fallback ? "messages use the slower gRPC fallback"
 							  : "messages cannot reach it");
 }

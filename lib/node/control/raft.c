@@ -293,7 +293,12 @@ const struct control_component control_raft_component = {
 	.fini = member_fini,
 };
 
-/* ---- metrics ---- */
+/* ---- status and metrics ---- */
+
+bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
+{
+	return ctl->raft.host && rp_raft_server_get(ctl->raft.host->raft, i, out);
+}
 
 void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {

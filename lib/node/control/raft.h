@@ -41,5 +41,8 @@ extern const struct control_component control_raft_component;
 /** Connects the member to the services and to the peers. */
 extern const struct control_component control_raft_backend_component;
 
+/** Describes server `i` in `out`; see rp_raft_server_get(). Returns false in broadcast mode. */
+bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out);
+
 /** Adds the metrics of the member, if there is one. */
 void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m);

@@ -20,6 +20,11 @@ void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }
 
+bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
+{
+	return false;
+}
+
 void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }

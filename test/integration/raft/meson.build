@@ -14,6 +14,8 @@ foreach name, rounds : {'failover': '1', 'failover/full': '20'}
 		args: [meson.project_build_root() / 'app', meson.current_build_dir(), rounds],
 		depends: ringpostd, is_parallel: false, suite: rounds == '1' ? 'clients' : ['integration', 'long'], timeout: 1800)
 endforeach
+test('integration/fourth_host', find_program('fourth_host.py'), args: meson.project_build_root() / 'app',
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 900)
 test('integration/soak', find_program('../../../tools/soak'), args: ['--build', meson.project_build_root(), '--minutes', '15'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 2400)
 test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.project_build_root() / 'app',

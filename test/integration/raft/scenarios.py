@@ -33,6 +33,7 @@ def basics():
             c.nodes[i % 3].put("k", str(i))
             assert c.nodes[(i + 1) % 3].get("k") == str(i)
         leader, (a, b) = c.leader(), c.followers()
+        assert "this node is the leader" in leader.ctl("status") and f"the leader is node {leader.name}" in a.ctl("status")
         watch = a.watch("w", "--rev", "1")
         kept, lost = (a.post("lease/grant", {"TTL": ttl})["ID"] for ttl in (600, 2))
         b.put("kept", "x", lease=kept)

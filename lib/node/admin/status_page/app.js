@@ -6,13 +6,16 @@
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
 import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
-import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, pill, rate, table, tiles} from "/ui/widgets.js";
+import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
 const ROW_LIMITS = [25, 100, 500];
 const OVERVIEW_QUEUES = 8;
 const OVERVIEW_FINDINGS = 5;
 const DEAD_LETTER_QUEUES_SHOWN = 5;
+const DURABLE_QUEUES_SHOWN = 100;
+// The age at which the nodes report an unacked message as a finding.
+const STUCK_NS = 30e9;
 const TRACE_WAIT_S = 60;
 
 const url = (view, settings = {}) => {
@@ -44,6 +47,8 @@ function queueState(q) {
 		return pill("full", "red");
 	if (fillOf(q) >= 0.9)
 		return pill("nearly full");
+	if (q.in_flight_oldest_ns >= STUCK_NS)
+		return pill("ack overdue");
 	if (QUEUE_SCORES.consumers(q) > 0)
 		return pill("active");
 	return pill(q.messages > 0 ? "no consumer" : "idle");
@@ -116,9 +121,16 @@ function messageTable(queue, reply) {
 
 function nodeTable(cluster) {
 	const figure = fn => m => m.status ? fn(m.status) : "?";
+	// The leader also knows the members that do not answer.
+	const members = cluster.raft?.members ?? [];
+	const raft = fn => m => members.filter(r => r.node === m.node).map(fn)[0] ?? "?";
 	return table([
 		["Node", "clip", m => el("b", m.label)],
 		["State", "", m => pill(m.status?.state ?? "no answer")],
+		...(cluster.usesRaft ? [
+			["Raft", "", raft(r => pill(r.role, r.role === "leader" ? "blue" : "muted"))],
+			["Entries behind", "number", raft(r => count(r.lag_entries))],
+		] : []),
 		["Message memory", "", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
 		["Links up", "number", figure(s => el(s.links_up < s.peers ? "b.red" : "span", s.peers ? `${s.links_up} of ${s.peers}` : DASH))],
 		["Queues", "number", figure(s => count(s.dispatched))],
@@ -139,9 +151,11 @@ async function loadFindings(cluster) {
 }
 
 // A remedy has its commands in backquotes.
+const withCommands = text => text.split("`").map((part, i) => i % 2 ? el("code", part) : part);
+
 const findingRow = f => el("div.finding",
 	el("div", pill(f.check.replaceAll("_", " "), f.severity === "error" ? "red" : "amber")),
-	el("div", el("p", f.message), el("p", f.remedy.split("`").map((part, i) => i % 2 ? el("code", part) : part))),
+	el("div", el("p", f.message), el("p", withCommands(f.remedy))),
 	f.queue ? link(url("queue", {name: f.queue}), "Open queue") : link(url("nodes"), `Node ${f.member.label}`));
 
 // Returns the RankRequest for the settings of a sortable list.
@@ -184,7 +198,8 @@ const overview = {
 		const shown = settings.findings ? findings.list : findings.list.slice(0, OVERVIEW_FINDINGS);
 		return [
 			tiles([
-				["Nodes", `${cluster.members.length - cluster.silent.length} of ${cluster.members.length}`, "answering"],
+				["Nodes", `${cluster.members.length - cluster.silent.length} of ${cluster.members.length}`,
+					!cluster.usesRaft ? "answering" : cluster.raft ? `answering, leader ${cluster.label(cluster.raft.leader)}` : "answering, no leader"],
 				["Queues", total("dispatched"), partial ? "on the answering nodes" : "on all nodes"],
 				["Messages", total("messages"), `${count(cluster.total("unacked"))} unacked`],
 				["Consumers", total("consumers"), plural(cluster.total("connections"), "connection")],
@@ -253,7 +268,7 @@ const queue = {
 		charts(q.points, "Enqueued"),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
 			["Node", "clip", c => cluster.label(c.node)],
-			["State", "", c => pill(c.state, ["dispatcher", "in sync"].includes(c.state) ? "green" : "amber")],
+			["State", "", c => pill(c.state)],
 			["Lag", "number", c => bytes(c.lag_bytes)],
 			["Waiting for", "number", c => age(c.lag_ns)],
 		], durable.copies, "The queue has no copy."))] : []),
@@ -284,6 +299,24 @@ const deadLetters = {
 	],
 };
 
+const replicas = {
+	tab: "Replicas",
+	load: cluster => cluster.usesRaft ? cluster.durableQueues() : [],
+	draw: (cluster, rows) => [
+		el("h1", "Replicas"),
+		card("Durable queues", rows.length > DURABLE_QUEUES_SHOWN && el("span.muted", `${DURABLE_QUEUES_SHOWN} of ${count(rows.length)}, those with problems first`), table([
+			["Queue", "clip", q => queueLink(q.name)],
+			["Durability", "", q => q.durability],
+			["State", "", q => pill(q.state === "remote" ? "no answer" : q.state)],
+			["Copies", "wrap", q => q.copies.map(c => [pill(`${cluster.label(c.node)}: ${c.state}`, stateColour(c.state)), " "])],
+			["Wanted", "number", q => count(q.copies_wanted)],
+			["Minimum", "number", q => count(q.min_copies)],
+			["Messages", "number", q => q.state === "remote" ? "?" : count(q.messages)],
+			["Largest lag", "number", q => q.state === "remote" ? "?" : bytes(Math.max(0, ...q.copies.map(c => c.lag_bytes)))],
+		], rows.slice(0, DURABLE_QUEUES_SHOWN), "There are no durable queues. A durable queue needs data_dir, and a policy with durability: replicated or disk.")),
+	],
+};
+
 const nodes = {
 	tab: "Nodes",
 	load: async cluster => (await cluster.askAll("Links")).flatMap(({member, reply}) => reply.links.map(l => ({...l, member}))),
@@ -298,7 +331,7 @@ const nodes = {
 				["Node", "", c => el("b", c.member.label)],
 				["Condition", "", c => pill(c.name.replaceAll("_", " "), c.fails_readiness ? "red" : "amber")],
 				["For", "number", c => duration(c.duration_ns)],
-				["Cause and remedy", "wrap", c => c.message],
+				["Cause and remedy", "wrap", c => withCommands(c.message)],
 			], conditions)),
 			card("Links", el("span.muted", "Each end reports its own view"), table([
 				["From", "", l => el("b", l.member.label)],
@@ -361,7 +394,7 @@ const trace = {
 };
 
 const VIEWS = new Map([["", overview], ["queues", queues], ["consumers", consumers], ["dead-letters", deadLetters],
-	["nodes", nodes], ["queue", queue], ["trace", trace]]);
+	["replicas", replicas], ["nodes", nodes], ["queue", queue], ["trace", trace]]);
 
 // ---- the frame ----
 

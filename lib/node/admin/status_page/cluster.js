@@ -95,6 +95,26 @@ export class Cluster {
 		return id === "0" ? "unknown" : this.members.find(m => m.node === id)?.label ?? hex(id);
 	}
 
+	// Returns the Raft leader's view of the cluster. Returns undefined without Raft, or if no leader has
+	// answered. A deposed leader may not know of its successor yet, so the highest term wins.
+	get raft() {
+		return this.members.filter(m => m.status?.raft?.leader === m.node).map(m => m.status.raft).sort((a, b) => b.term - a.term)[0];
+	}
+
+	get usesRaft() {
+		return Boolean(this.self.status.raft);
+	}
+
+	// Returns the durable queues, each as its dispatcher reports it if that node answers.
+	async durableQueues() {
+		const rows = new Map();
+		for (const {reply} of await this.askAll("Copies"))
+			for (const q of reply.queues)
+				if (!rows.has(q.name) || rows.get(q.name).state === "remote" || q.dispatcher === reply.node)
+					rows.set(q.name, q);
+		return [...rows.values()].sort((a, b) => (a.state === "ok") - (b.state === "ok") || compareNames(a.name, b.name));
+	}
+
 	// Returns a field of the status, summed over the members that have answered.
 	total(field) {
 		return this.members.reduce((sum, m) => sum + (m.status?.[field] ?? 0), 0);

@@ -89,17 +89,17 @@ export const age = ns => duration(ns || NaN);
 // ---- small parts ----
 
 const STATE_COLOURS = {
-	green: ["ready", "online", "up", "open", "active", "acknowledged", "completed"],
+	green: ["ready", "online", "up", "open", "active", "acknowledged", "completed", "ok", "dispatcher", "in sync"],
 	blue: ["unacked", "delivered", "full", "replayed", "transferred", "merged"],
 	muted: ["idle", "delayed", "put", "enqueued", "waiting"],
-	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "dead-lettering"],
+	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "dead-lettering", "offline", "too few copies"],
 };
 
-// Shows a state as a coloured label. A state that the table above lacks is shown as a warning.
-export function pill(state, colour) {
-	colour ??= Object.keys(STATE_COLOURS).find(c => STATE_COLOURS[c].includes(state)) ?? "amber";
-	return el(`span.pill.${colour}`, state);
-}
+// Returns the colour of a state. A state that the table above lacks is a warning.
+export const stateColour = state => Object.keys(STATE_COLOURS).find(c => STATE_COLOURS[c].includes(state)) ?? "amber";
+
+// Shows a state as a coloured label.
+export const pill = (state, colour = stateColour(state)) => el(`span.pill.${colour}`, state);
 
 // Shows a range within a track. `from` and `to` are fractions of the track.
 export function bar(from, to, colour) {
