@@ -152,8 +152,10 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 		q->roles->memory_version = qs->policy_version;
 		return ROUTE_MEMORY;
 	}
+	if (!dq && !d->ready)
+		return ROUTE_UNAVAILABLE;
 	if (!dq && need < CLAIM_IF_SERVING)
-		return d->ready ? ROUTE_MEMORY : ROUTE_UNAVAILABLE;
+		return ROUTE_MEMORY;
 	if (!dq && d->queue_count >= d->settings.queues_max) {
 		*refusal = RP_Q_DURABLE_LIMIT;
 		return ROUTE_UNAVAILABLE;
