@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Keeps the records of durable queues in hidden keys of the Raft store; see durable.h. Clients can
- * neither read nor delete those keys. The shards and the control thread talk through mailboxes.
+ * Carries the records and the swaps of durable queues between the shards and the registry in Raft;
+ * see durable.h. The shards and the control thread talk through mailboxes.
  */
 
 #include <stdlib.h>
@@ -11,22 +11,9 @@
 #include <node/control/durable_priv.h>
 #include <node/control/raft_priv.h>
 
-#define PREFIX RP_KV_HIDDEN_PREFIX "queue/"
-#define PREFIX_END RP_KV_HIDDEN_PREFIX "queue0"
-#define PREFIX_BYTES (sizeof(PREFIX) - 1)
 #define STARTING_TICK_NS (10 * RP_NS_PER_MS)
 #define SLOW_WRITE_NS RP_NS_PER_S
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
-
-/* A record on its way to a shard, or a proposal on its way to Raft. */
-struct record_mail {
-	struct rp_list link;
-	uint64_t expected;
-	size_t key_bytes, value_bytes;
-	uint8_t key[PREFIX_BYTES + RP_NAME_BYTES_MAX];
-	/* The extra byte lets the shard see that a longer value is malformed. */
-	uint8_t value[sizeof(struct rp_durable_record) + 1];
-};
 
 /* The periodic exchange with a shard. */
 struct tick_mail {
@@ -36,58 +23,25 @@ struct tick_mail {
 	struct rp_durable_stats stats;
 };
 
-static struct record_mail *record_mail_new(struct rp_span name)
-{
-	struct record_mail *m = calloc(1, sizeof(*m));
-
-	RP_ASSERT(m != NULL);
-	memcpy(m->key, PREFIX, PREFIX_BYTES);
-	rp_span_write(m->key + PREFIX_BYTES, name);
-	m->key_bytes = PREFIX_BYTES + name.length;
-	return m;
-}
-
-static struct rp_span name_of(const struct record_mail *m)
-{
-	return (struct rp_span){m->key + PREFIX_BYTES, m->key_bytes - PREFIX_BYTES};
-}
-
 /* ---- Proposals ---- */
-
-static void on_proposed(void *ctx, const struct rp_raft_result *result)
-{
-	/* The shard watches the record, and repeats a proposal that has had no effect. */
-}
 
 static void propose(void *ctx, void *mail)
 {
 	struct rp_control *ctl = ctx;
-	struct record_mail *m = mail;
-	const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_SWAP,
-		.key = {m->key, m->key_bytes},
-		.value = {m->value, m->value_bytes},
-		.user = m->expected};
-	const struct rp_kv_txn txn = {.system = &op, .system_count = 1};
 
-	if (ctl->durable.host && ctl->raft.status->leader != 0) {
-		rp_raft_propose(ctl->raft.host->raft,
-			&(struct rp_raft_command){.type = RP_RAFT_TXN, .txn = &txn}, on_proposed,
-			NULL);
+	if (ctl->durable.host) {
+		rp_durable_registry_propose(&ctl->durable.host->registry, mail, NULL);
 		raft_kick(ctl->raft.host);
 	}
-	free(m);
+	free(mail);
 }
 
 static void shard_swap(
 	void *ctx, struct rp_span name, uint64_t expected, const struct rp_durable_record *record)
 {
 	struct rp_control *ctl = ((struct durable_shard *)ctx)->host->ctl;
-	struct record_mail *m = record_mail_new(name);
 
-	m->expected = expected;
-	m->value_bytes = record ? sizeof(*record) : 0;
-	rp_span_write(m->value, (struct rp_span){(const uint8_t *)record, m->value_bytes});
-	rp_mailbox_post(&ctl->mailbox, propose, ctl, m);
+	rp_mailbox_post(&ctl->mailbox, propose, ctl, rp_durable_swap_mail(name, expected, record));
 }
 
 static const struct rp_durable_ops durable_ops = {
@@ -101,11 +55,10 @@ static const struct rp_durable_ops durable_ops = {
 static void shard_on_record(void *ctx, void *mail)
 {
 	struct durable_shard *s = ctx;
-	struct record_mail *m = mail;
+	struct rp_durable_mail *m = mail;
 
 	if (s->durable)
-		rp_durable_set_record(s->durable, name_of(m),
-			(struct rp_span){m->value, m->value_bytes}, durable_now(s));
+		rp_durable_set_record(s->durable, m->name, m->record, durable_now(s));
 	free(m);
 }
 
@@ -113,49 +66,21 @@ static void shard_on_record(void *ctx, void *mail)
 static void send_changed(void *ctx)
 {
 	struct durable_host *h = ctx;
-	struct rp_list *n;
+	struct rp_durable_mail *m;
 
-	while ((n = rp_list_pop_front(&h->changed))) {
-		struct record_mail *m = rp_list_entry(n, struct record_mail, link);
-		uint32_t hash = rp_queue_hash(name_of(m).data, name_of(m).length);
+	while ((m = rp_durable_registry_next(&h->registry))) {
+		uint32_t hash = rp_queue_hash(m->name.data, m->name.length);
 		struct durable_shard *s = &h->shards[rp_hash_pick(hash, h->shard_count)];
-		struct rp_kv_record r;
 
-		if (rp_kv_record_get(h->ctl->raft.kv, (struct rp_span){m->key, m->key_bytes}, &r) &&
-			!r.deleted) {
-			m->value_bytes = r.value.length = RP_MIN(r.value.length, sizeof(m->value));
-			rp_span_write(m->value, r.value);
-		}
 		rp_mailbox_post(rp_shard_mailbox(s->shard), shard_on_record, s, m);
 	}
 }
 
-static void note_key(struct durable_host *h, struct rp_span key)
+static void on_change(void *ctx)
 {
-	if (key.length <= PREFIX_BYTES || key.length > PREFIX_BYTES + RP_NAME_BYTES_MAX ||
-		memcmp(key.data, PREFIX, PREFIX_BYTES) != 0)
-		return;
-	rp_list_push_back(&h->changed, &record_mail_new((struct rp_span){key.data + PREFIX_BYTES,
-								key.length - PREFIX_BYTES})
-						->link);
+	struct durable_host *h = ctx;
+
 	rp_loop_task_post(h->ctl->loop, &h->task);
-}
-
-static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
-	uint64_t origin)
-{
-	/* Hidden keys have calls of their own. */
-	for (uint32_t i = 0; i < count && rp_kv_is_hidden(rp_kv_version_key(events[i].kv)); i++)
-		note_key(ctx, rp_kv_version_key(events[i].kv));
-}
-
-static void note_all_keys(struct durable_host *h)
-{
-	const struct rp_span end = {(const uint8_t *)PREFIX_END, PREFIX_BYTES};
-	struct rp_kv_record r = {.key = {(const uint8_t *)PREFIX, PREFIX_BYTES}};
-
-	while (rp_kv_record_page(h->ctl->raft.kv, r.key, true, end, &r, 1) == 1)
-		note_key(h, r.key);
 }
 
 /* ---- The periodic exchange ---- */
@@ -210,7 +135,6 @@ static void on_tick(void *ctx)
 {
 	struct durable_host *h = ctx;
 	struct rp_control *ctl = h->ctl;
-	const struct rp_raft_machine *machine = rp_raft_machine(ctl->raft.host->raft);
 	struct tick_mail tick;
 
 	rp_loop_timer_in(ctl->loop, &h->timer, ctl->raft.ready ? RP_NS_PER_S : STARTING_TICK_NS);
@@ -221,10 +145,7 @@ static void on_tick(void *ctx)
 	tick.settings.queues_max =
 		(ctl->conf->queues.durable_max + h->shard_count - 1) / h->shard_count;
 	tick.settings.reserve_bytes = h->reserve_bytes;
-	for (uint32_t i = 0; i < RP_MIN(machine->member_count, RP_DURABLE_NODES_MAX); i++) {
-		if (!machine->members[i].learner)
-			tick.settings.nodes[tick.settings.node_count++] = machine->members[i].id;
-	}
+	rp_durable_registry_nodes(&h->registry, &tick.settings);
 	tick.free_bytes = durable_files_free_bytes(h);
 	tick.becomes_ready = !h->ready;
 	h->ready = true;
@@ -293,27 +214,22 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 	RP_ASSERT(h != NULL);
 	h->ctl = ctl;
 	h->shard_count = ctl->config.self.shards;
-	h->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = h};
 	pthread_mutex_init(&h->ballast_lock, NULL);
-	rp_list_init(&h->changed);
 	rp_loop_task_setup(&h->task, send_changed, h);
 	rp_loop_timer_setup(&h->timer, on_tick, h);
-	rp_kv_hook_add(ctl->raft.kv, &h->hook);
+	rp_durable_registry_init(&h->registry, ctl->raft.host->raft, on_change, h);
 	owner = rp_storage_identity(ctl->raft.host->data->storage)->disk;
 	rc = durable_files_open(h, owner, error);
 	for (uint32_t i = 0; rc == 0 && i < h->shard_count; i++)
 		rc = shard_init(h, i, owner, error);
-	if (rc == 0) {
-		note_all_keys(h);
+	if (rc == 0)
 		rp_loop_timer_in(ctl->loop, &h->timer, 0);
-	}
 	return rc;
 }
 
 static void durable_fini(struct rp_control *ctl)
 {
 	struct durable_host *h = ctl->durable.host;
-	struct rp_list *n;
 
 	if (!h)
 		return;
@@ -325,11 +241,9 @@ static void durable_fini(struct rp_control *ctl)
 	}
 	ctl->durable.host = NULL;
 	control_components_run_mail(ctl);
-	rp_kv_hook_remove(ctl->raft.kv, &h->hook);
+	rp_durable_registry_fini(&h->registry);
 	rp_loop_task_cancel(&h->task);
 	rp_loop_timer_cancel(&h->timer);
-	while ((n = rp_list_pop_front(&h->changed)))
-		free(rp_list_entry(n, struct record_mail, link));
 	pthread_mutex_destroy(&h->ballast_lock);
 	free(h);
 }

@@ -7,6 +7,7 @@
 #include <semaphore.h>
 #include <stdatomic.h>
 
+#include <durable/registry.h>
 #include <node/control/control_priv.h>
 #include <node/shard/shard.h>
 
@@ -55,8 +56,7 @@ struct durable_host {
 	atomic_bool stopping;
 
 	/* durable.c */
-	struct rp_kv_hook hook;
-	struct rp_list changed; /**< The records that the shards have not been sent yet. */
+	struct rp_durable_registry registry;
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
 	bool ready;
