@@ -271,7 +271,7 @@ static void a_complete_set_works_without_a_quorum(void **state)
 	start_all();
 	put_many(0, 1);
 	cluster_run(c, 3 * SEC);
-	world.no_quorum = true;
+	memset(sim.cut, true, sizeof(sim.cut));
 	put_many(1, 5);
 	assert_int_equal(consume(2), 6);
 }
@@ -311,8 +311,7 @@ static void nodes_with_different_policies_use_one_queue(void **state)
 	assert_int_equal(world_info(0, "q").messages, 5);
 	/* After the restart no node asks for a durable queue, so the queue ends when it is empty.
 	 */
-	cluster_clear(c, (unsigned)(world_record("q")->dispatcher - node_id(0)), "q",
-		RP_QUEUE_PURGED, on_done, NULL);
+	cluster_clear(c, world_dispatcher("q"), "q", RP_QUEUE_PURGED, on_done, NULL);
 	assert_int_equal(await(), RP_Q_OK);
 	cluster_run(c, 5 * SEC);
 	put_many(0, 1);
@@ -339,8 +338,7 @@ static void a_log_from_another_cluster_is_kept_for_the_operator(void **state)
 	start_all();
 	put_many(0, 7);
 	crash_all();
-	memset(world.records, 0, sizeof(world.records));
-	world.owners[0] += 2;
+	world_refound();
 	start_all();
 	accept_loss(0);
 	assert_int_equal(consume(0), 7);
@@ -387,6 +385,8 @@ static void a_replaced_dispatcher_confirms_no_ack(void **state)
 	put_many(0, 1);
 	cluster_run(c, SEC);
 	assert_int_equal(world_record("q")->dispatcher, node_id(0));
+	for (unsigned i = 1; i < c->node_count; i++)
+		sim.cut[0][i] = sim.cut[i][0] = true;
 	c->nodes[0].frozen = true;
 	cluster_run(c, 8 * SEC);
 	put_many(1, 1);
@@ -456,10 +456,8 @@ static void a_refusal_names_what_a_follower_lacks(void **state)
 	cluster_run(c, SEC);
 	assert_int_equal(put_to(0, "q"), RP_Q_QUEUE_BUFFERS);
 	c->nodes[2].budget.limit_bytes = c->memory_bytes;
-	rp_durable_set_free_bytes(world_durable(2, "q"), 0);
-	rp_durable_configure(
-		world_durable(2, "q"), &(struct rp_durable_settings){.reserve_bytes = 1});
-	cluster_run(c, SEC / 5);
+	sim.nodes[2].disk_full = true;
+	cluster_run(c, 2 * SEC);
 	assert_int_equal(put_to(0, "q"), RP_Q_DISK_FULL);
 }
 

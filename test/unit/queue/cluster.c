@@ -507,7 +507,7 @@ static void store_record(struct node *n, const struct ownership_record *r)
 static void write_record(struct shard *s, struct rp_span name, struct ownership_record r)
 {
 	snprintf(r.name, sizeof(r.name), "%.*s", (int)name.length, name.data);
-	r.node = node_id(s->node->index);
+	r.node = s->node->id;
 	r.stamp = ++s->node->cluster->last_stamp;
 	store_record(s->node, &r);
 }
@@ -537,9 +537,10 @@ static bool on_records_congested(void *ctx)
 static uint8_t *on_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 {
 	struct shard *s = ctx;
-	struct stream_end *end = &s->ends[node % CLUSTER_NODES_MAX];
+	unsigned peer = node % CLUSTER_NODES_MAX;
+	struct stream_end *end = &s->ends[peer];
 
-	if (node - node_id(0) >= CLUSTER_NODES_MAX || !s->node->reachable[node - node_id(0)])
+	if (node != s->node->cluster->nodes[peer].id || !s->node->reachable[peer])
 		return NULL;
 	if (end->out_bytes + bytes > end->out_capacity) {
 		end->out_capacity = 2 * (end->out_bytes + bytes);
@@ -582,12 +583,13 @@ static unsigned count_frames_with_messages(struct rp_span frames)
 
 static void stream_reset(struct shard *s, unsigned peer, uint64_t generation)
 {
+	struct cluster *c = s->node->cluster;
 	struct stream_end *end = &s->ends[peer];
 
 	end->generation = generation;
 	end->out_bytes = end->in_flight_bytes = 0;
 	end->announce = true;
-	rp_queues_peer_reset(s->qs, node_id(peer), 0, UINT32_MAX, s->node->cluster->now_ns);
+	rp_queues_peer_reset(s->qs, c->nodes[peer].id, 0, UINT32_MAX, c->now_ns);
 	rp_queues_unblock(s->qs);
 }
 
@@ -638,7 +640,7 @@ static uint64_t stream_receive(struct shard *s, unsigned peer)
 			stream_reset(s, peer, chunk->generation);
 		if (chunk->generation < end->generation) {
 			end->announce = true;
-		} else if (rp_queues_receive(s->qs, node_id(peer),
+		} else if (rp_queues_receive(s->qs, c->nodes[peer].id,
 				   (struct rp_span){chunk->bytes, chunk->length},
 				   c->now_ns) != (int64_t)chunk->length) {
 			RP_ASSERT(c->tamper != NULL);
@@ -676,9 +678,9 @@ static void set_reachable(struct node *n, unsigned peer, bool reachable)
 		return;
 	n->reachable[peer] = reachable;
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
-		rp_queues_set_reachable(s->qs, node_id(peer), reachable, c->now_ns);
-		rp_queues_set_node(
-			s->qs, node_id(peer), reachable ? RP_NODE_ONLINE : RP_NODE_DOWN, c->now_ns);
+		rp_queues_set_reachable(s->qs, c->nodes[peer].id, reachable, c->now_ns);
+		rp_queues_set_node(s->qs, c->nodes[peer].id,
+			reachable ? RP_NODE_ONLINE : RP_NODE_DOWN, c->now_ns);
 	}
 	if (!reachable)
 		cluster_reset(c, n->index, peer);
@@ -717,7 +719,7 @@ static void run_online(void *ctx)
 	struct node *n = *(struct node **)ctx;
 
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
-		rp_queues_set_node(s->qs, node_id(n->index), RP_NODE_ONLINE, n->cluster->now_ns);
+		rp_queues_set_node(s->qs, n->id, RP_NODE_ONLINE, n->cluster->now_ns);
 }
 
 void cluster_start(struct cluster *c, unsigned node)
@@ -733,7 +735,7 @@ void cluster_start(struct cluster *c, unsigned node)
 	n->budget = (struct rp_queue_budget){.limit_bytes = c->memory_bytes};
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
 		const struct rp_queues_config config = {
-			.node = node_id(node),
+			.node = n->id,
 			.seed = rp_rand_u64(&c->rand),
 			.shard = s->index,
 			.shards = CLUSTER_SHARDS,
@@ -751,8 +753,8 @@ void cluster_start(struct cluster *c, unsigned node)
 		rp_queues_set_policies(s->qs, c->policies, c->policy_count);
 		rp_queues_set_zones(s->qs, true, c->now_ns);
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
-			if (i != node && i < c->node_count)
-				rp_queues_set_node(s->qs, node_id(i), RP_NODE_DOWN, c->now_ns);
+			if (i != node && i < c->node_count && c->nodes[i].id != 0)
+				rp_queues_set_node(s->qs, c->nodes[i].id, RP_NODE_DOWN, c->now_ns);
 			free_list(&s->ends[i].inbound);
 			s->ends[i].generation = ++c->last_stamp;
 			s->ends[i].announce = true;
@@ -795,7 +797,22 @@ void cluster_remove(struct cluster *c, unsigned node)
 			continue;
 		set_reachable(n, node, false);
 		for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
-			rp_queues_set_node(s->qs, node_id(node), RP_NODE_GONE, c->now_ns);
+			rp_queues_set_node(s->qs, c->nodes[node].id, RP_NODE_GONE, c->now_ns);
+	}
+}
+
+void cluster_replace(struct cluster *c, unsigned node, uint64_t id)
+{
+	if (c->nodes[node].id != 0)
+		cluster_remove(c, node);
+	c->nodes[node].id = id;
+	c->node_count = RP_MAX(c->node_count, node + 1);
+	for (unsigned i = 0; i < c->node_count * CLUSTER_SHARDS; i++) {
+		struct shard *s = &c->nodes[i / CLUSTER_SHARDS].shards[i % CLUSTER_SHARDS];
+
+		free_list(&s->ends[node].inbound);
+		if (s->qs && id != 0)
+			rp_queues_set_node(s->qs, id, RP_NODE_DOWN, c->now_ns);
 	}
 }
 
@@ -928,6 +945,11 @@ void cluster_run(struct cluster *c, uint64_t for_ns)
 				else if (at_ns <= c->now_ns)
 					shard_run(s);
 			}
+			if (pass == 0 && c->extension) {
+				uint64_t at_ns = c->extension->run();
+
+				next_ns = RP_MIN(next_ns, at_ns);
+			}
 		}
 		next_ns = RP_MIN(next_ns, rp_list_entry(c->timers.next, struct task, link)->at_ns);
 		c->now_ns = RP_MAX(next_ns, c->now_ns + RP_NS_PER_US);
@@ -947,6 +969,7 @@ void cluster_init(struct cluster *c, uint64_t seed, unsigned node_count)
 
 		n->cluster = c;
 		n->index = i;
+		n->id = i < node_count ? node_id(i) : 0;
 		rp_list_init(&n->requests);
 		rp_list_init(&n->deferred);
 		for (unsigned k = 0; k < CLUSTER_SHARDS; k++) {

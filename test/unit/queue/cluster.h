@@ -61,6 +61,9 @@ struct cluster_extension {
 	/** Follows each run of the shard, and returns the next value of `due_ns`. */
 	uint64_t (*polled)(struct shard *s);
 	void (*crashing)(struct shard *s);
+	/** Does the work outside the shards in each loop iteration, and returns when more is due.
+	 */
+	uint64_t (*run)(void);
 };
 
 struct ownership_record {
@@ -73,6 +76,7 @@ struct ownership_record {
 struct node {
 	struct cluster *cluster;
 	unsigned index;
+	uint64_t id; /**< Equals `index` modulo CLUSTER_NODES_MAX, or is 0 for a vacant place. */
 	bool up, frozen;
 	unsigned zone; /**< No queue and no record crosses from one zone to another. */
 	uint64_t incarnation;
@@ -112,7 +116,7 @@ static inline struct rp_span text(const char *s)
 	return (struct rp_span){(const uint8_t *)s, strlen(s)};
 }
 
-/** Returns the id of node `index`. */
+/** Returns the id with which node `index` begins. */
 static inline uint64_t node_id(unsigned index)
 {
 	return 100 + index;
@@ -138,6 +142,9 @@ void cluster_crash(struct cluster *c, unsigned node);
 
 /** Removes a node that is down from the membership of the running nodes, until the node starts. */
 void cluster_remove(struct cluster *c, unsigned node);
+
+/** Replaces a node that is down by a new node with another id, or with the id 0 by no node. */
+void cluster_replace(struct cluster *c, unsigned node, uint64_t id);
 
 /** Moves a node to a zone, and tells all nodes. */
 void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone);

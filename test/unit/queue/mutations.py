@@ -7,10 +7,11 @@ the simulator with the build's own commands. The simulator must then report a vi
 """
 import pathlib
 import re
-import shlex
 import subprocess
 import sys
-import tempfile
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from mutant import Simulator
 
 SEEDS = 600
 
@@ -51,34 +52,6 @@ MUTATIONS = [
 ]
 
 
-def with_output(command, output):
-    """Returns a compiler command that writes `output` and no dependency file."""
-    command = list(command)
-    for option in ("-o", "-MF"):
-        if option in command:
-            command[command.index(option) + 1] = str(output) + ("" if option == "-o" else ".d")
-    return command
-
-
-def build_mutant(build, commands, folder, name, original, replacement):
-    """Returns the path of a simulator that contains one mutation."""
-    # The library is one translation unit, whose source includes every file of lib/queue.
-    compile_command = next(c for c in commands if "rp_queue-unity" in c[-1])
-    text = (pathlib.Path(__file__).resolve().parents[3] / "lib/queue" / name).read_text()
-    assert text.count(original) == 1, f"{name} must contain {original!r} exactly once; update the mutation"
-    source, mutant, program = folder / "unity.c", folder / "mutant.o", folder / "simulator"
-    (folder / name).write_text(text.replace(original, replacement))
-    unity, count = re.subn(rf"<.*/{re.escape(name)}>", f'"{name}"', (build / compile_command[-1]).read_text())
-    assert count == 1, f"the unity source does not include {name}"
-    source.write_text(unity)
-    subprocess.run([*with_output(compile_command[:-1], mutant), "-w", source], cwd=build, check=True)
-    # The linker then has no reason to take the original file from the library.
-    link_command = with_output(commands[-1], program)
-    link_command.insert(link_command.index("-o"), str(mutant))
-    subprocess.run(link_command, cwd=build, check=True)
-    return program
-
-
 def first_violation(program, guarantee):
     """Returns the simulator's first report about a guarantee, or None."""
     with subprocess.Popen([program, "0", str(SEEDS)], stdout=subprocess.PIPE, text=True) as run:
@@ -88,16 +61,13 @@ def first_violation(program, guarantee):
 
 
 def main():
-    simulator = pathlib.Path(sys.argv[1]).resolve()
-    build = next(folder for folder in simulator.parents if (folder / "build.ninja").exists())
-    listing = subprocess.check_output(["ninja", "-t", "commands", simulator.relative_to(build)], cwd=build, text=True)
-    commands = [shlex.split(line) for line in listing.splitlines()]
+    simulator = Simulator(sys.argv[1])
     missed = 0
-    for guarantee, fault, *change in MUTATIONS:
+    for guarantee, fault, name, original, replacement in MUTATIONS:
         if sys.argv[2:] and guarantee not in sys.argv[2:]:
             continue
-        with tempfile.TemporaryDirectory() as folder:
-            found = first_violation(build_mutant(build, commands, pathlib.Path(folder), *change), guarantee)
+        with simulator.mutant("lib/queue/" + name, original, replacement) as program:
+            found = first_violation(program, guarantee)
         print(f"{'ok' if found else 'MISSED'} {guarantee}, {fault}: {found}", flush=True)
         missed += not found
     return 1 if missed else 0
