@@ -12,6 +12,7 @@
 #include <node/control/raft_priv.h>
 
 #define STARTING_TICK_NS (10 * RP_NS_PER_MS)
+#define LEADERLESS_TICK_NS (100 * RP_NS_PER_MS)
 #define SLOW_WRITE_NS RP_NS_PER_S
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
 
@@ -137,8 +138,11 @@ static void on_tick(void *ctx)
 	struct rp_control *ctl = h->ctl;
 	struct tick_mail tick;
 
-	rp_loop_timer_in(ctl->loop, &h->timer, ctl->raft.ready ? RP_NS_PER_S : STARTING_TICK_NS);
-	if (!ctl->raft.ready)
+	rp_loop_timer_in(ctl->loop, &h->timer,
+		ctl->raft.ready	    ? RP_NS_PER_S
+		: ctl->raft.serving ? LEADERLESS_TICK_NS
+				    : STARTING_TICK_NS);
+	if (!ctl->raft.serving)
 		return;
 	/* The shards compare settings together with their padding. */
 	memset(&tick, 0, sizeof(tick));
@@ -147,8 +151,8 @@ static void on_tick(void *ctx)
 	tick.settings.reserve_bytes = h->reserve_bytes;
 	rp_durable_registry_nodes(&h->registry, &tick.settings);
 	tick.free_bytes = durable_files_free_bytes(h);
-	tick.becomes_ready = !h->ready;
-	h->ready = true;
+	tick.becomes_ready = ctl->raft.ready && !h->ready;
+	h->ready = ctl->raft.ready;
 	send_changed(h);
 	for (uint32_t i = 0; i < h->shard_count; i++) {
 		struct tick_mail *m = malloc(sizeof(*m));

@@ -6,7 +6,7 @@ foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_u
 		'old_copy', 'late_keepalive', 'nats', 'tls']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
-		depends: [ringpostd, ringpostctl], suite: scenario == 'catch_up' ? ['integration', 'long'] : 'integration', timeout: 240)
+		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
 # The Go client downloads its modules.
 foreach name, rounds : {'failover': '1', 'failover/full': '20'}

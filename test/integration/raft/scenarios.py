@@ -339,7 +339,7 @@ def queues():
 
 def no_quorum():
     """With auth on, memory queues never wait for Raft. A member that restarts alone serves them, and enforces auth."""
-    with RaftCluster(APP) as c:
+    with RaftCluster(APP, config={"queues": {"policies": [{"match": "disk*", "durability": "disk"}]}}) as c:
         c.wait_ready()
         c.join()
         a, who, root = c.followers()[0], uuid.uuid4(), ("--user", "root:pw")
@@ -360,13 +360,21 @@ def no_quorum():
 
         assert exchange("one") == 0
         a.etcdctl(*root, "put", "k", "v")
+        a.etcdctl(*root, "--command-timeout=30s", "put", "/q/disk-old/producer/1", "kept")
         for n in c.nodes:
             n.kill()
         a.start()
         wait_until("the member serves alone", 60, lambda: "serving memory queues" in a.log_text())
         exchange("two")
         assert "no_leader" in a.conditions()
-        c.nodes[c.nodes.index(a) - 1].start()
+        # A durable queue waits for a leader, and never falls back to memory.
+        for queue in "disk-old", "disk-new":
+            r = a.etcdctl(*root, "--command-timeout=500ms", "put", f"/q/{queue}/producer/2", "late", check=False)
+            assert r.returncode != 0 and "durable_max" not in r.stderr, r
+        for n in c.nodes:
+            if n is not a:
+                n.start()
+        a.watch(f"/q/disk-old/consumer/{who}", *root).wait("kept", 60)
         wait_until("keys work again", 60, lambda: a.etcdctl(*root, "get", "k").stdout.split() == ["k", "v"])
 
 
