@@ -51,13 +51,15 @@ PATIENT = [
     ("v3_curl_maxstream_test.go", "timeout: 5}", "timeout: 60}"),
 ]
 # Unless a test asks for a quorum, the suite starts one member and reads serializably. These patches give three members
-# to all tests except those that expect the counters or the ids of a single member. etcdctl saves from one endpoint only.
+# to all tests except those that expect the counters or the ids of a single member. etcdctl saves from one endpoint only,
+# and an alarm names the member that received the write.
 THREE = [
     ("ctl_v3_test.go", "\tif !ret.quorum {", """\tif !strings.HasPrefix(t.Name(), "TestV3Metrics") && t.Name() != "TestCtlV3GetFormat" {
 		ret.quorum, ret.cfg.clusterSize = true, 3
 	}
 	if !ret.quorum {"""),
     ("ctl_v3_snapshot_test.go", 'cx.PrefixArgs(), "snapshot", "save"', 'cx.prefixArgs(cx.epc.EndpointsV3()[:1]), "snapshot", "save"'),
+    ("ctl_v3_alarm_test.go", 'ctlV3Put(cx, "2nd_test"', 'ctlV3Put(onMember(cx, memberList.Members[0].Name), "2nd_test"'),
 ]
 LATER_GO = """package e2e
 
@@ -74,6 +76,15 @@ var (
 	healthyText   = `{"health":"true"}`
 	unhealthyText = `{"health":"false"}`
 )
+
+func onMember(cx ctlCtx, name string) ctlCtx {
+	for _, p := range cx.epc.procs {
+		if p.Config().name == name {
+			cx.epc = &etcdProcessCluster{cfg: cx.epc.cfg, procs: []etcdProcess{p}}
+		}
+	}
+	return cx
+}
 
 func waitForWatchers(cx ctlCtx, number int) {
 	request := cURLReq{endpoint: "/metrics", expected: fmt.Sprint("etcd_debugging_mvcc_watcher_total ", number)}
