@@ -12,6 +12,7 @@
  * All functions run on the control thread.
  */
 
+#include <api/job/requester.h>
 #include <api/job/service.h>
 #include <base/util/list.h>
 
@@ -59,10 +60,7 @@ struct rp_job_service {
 	struct rp_list streams; /**< All open streams (struct job_stream). */
 	/** The worker records being written (struct work_registration). */
 	struct rp_list registrations;
-	/** The Run streams that consume replies (struct run_stream), by consumer handle. */
-	struct rp_hmap requesters;
-	/** The jobs that have ended while a request to the backend has no result (struct job). */
-	struct rp_list orphaned_jobs;
+	struct rp_requester_pool requesters; /**< Shared by the Run streams. */
 	/** The open workers (struct work_stream), by consumer handle. */
 	struct rp_hmap workers;
 	/** The reports that await a result although their worker has gone (struct work_report). */
@@ -191,5 +189,5 @@ extern const struct rp_grpc_call_ops job_run_ops, job_work_ops;
  */
 void work_free_pending(struct rp_job_service *p);
 
-/** Frees the orphaned jobs. Call this function only at shutdown. */
-void run_free_pending(struct rp_job_service *p);
+/** The callbacks through which a Run stream receives the events of its jobs. */
+extern const struct rp_requester_ops job_run_requester_ops;

@@ -30,7 +30,7 @@ struct rp_job_service *rp_job_service_create(struct rp_rpc *rpc, struct rp_auth 
 	rp_list_init(&p->streams);
 	rp_list_init(&p->registrations);
 	rp_list_init(&p->orphaned_reports);
-	rp_list_init(&p->orphaned_jobs);
+	rp_requester_pool_init(&p->requesters, rpc->backend, &job_run_requester_ops, NULL);
 	return p;
 }
 
@@ -40,8 +40,7 @@ void rp_job_service_destroy(struct rp_job_service *p)
 		return;
 	RP_ASSERT(rp_list_empty(&p->streams));
 	work_free_pending(p);
-	run_free_pending(p);
-	rp_hmap_free(&p->requesters);
+	rp_requester_pool_fini(&p->requesters);
 	rp_hmap_free(&p->workers);
 	free(p);
 }
@@ -49,7 +48,7 @@ void rp_job_service_destroy(struct rp_job_service *p)
 bool rp_job_service_run(struct rp_job_service *p)
 {
 	struct rp_list *n, *t;
-	bool waits = false;
+	bool waits = rp_requester_pool_retry(&p->requesters);
 
 	/* Each step can free a stream, so the two steps need separate passes. */
 	rp_list_foreach_safe (n, t, &p->streams) {

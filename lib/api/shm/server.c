@@ -91,7 +91,7 @@ static void begin_close(struct shm_connection *c, rp_mailbox_fn last_mail)
 {
 	c->state = SHM_CONNECTION_CLOSING;
 	end_login(c);
-	shm_jobs_end(c);
+	rp_requester_close(&c->requester);
 	rp_mailbox_post(c->session->poller->mailbox, last_mail, c->session, NULL);
 }
 
@@ -313,7 +313,7 @@ static struct shm_connection *connection_new(struct rp_shm *shm, int socket)
 	c->socket = socket;
 	c->uid = peer.uid;
 	snprintf(c->address, sizeof(c->address), "shm:pid=%d,uid=%u", peer.pid, peer.uid);
-	rp_list_init(&c->jobs);
+	rp_requester_init(&c->requester, &shm->requesters);
 	rp_list_push_back(&shm->connections, &c->link);
 	rp_loop_fd_setup(&c->watch, on_socket, c);
 	rp_loop_timer_setup(&c->timer, on_timer, c);
@@ -426,10 +426,7 @@ struct rp_shm *rp_shm_create(const struct rp_shm_config *config)
 	shm->local = shm_quota_new();
 	shm->refusing = shm_quota_new();
 	rp_list_init(&shm->connections);
-	rp_list_init(&shm->unsent_jobs);
-	rp_list_init(&shm->orphaned_jobs);
-	rp_loop_task_setup(&shm->job_task, shm_jobs_send, shm);
-	rp_loop_timer_setup(&shm->job_timer, shm_jobs_send, shm);
+	shm_jobs_init(shm);
 	rp_loop_fd_setup(&shm->watch, on_listener, shm);
 	rp_loop_timer_setup(&shm->accept_timer, on_accept_timer, shm);
 	return shm;
@@ -461,11 +458,10 @@ void rp_shm_destroy(struct rp_shm *shm)
 
 		if (c->state == SHM_CONNECTION_SERVING)
 			say_goodbye(c, "the node has stopped");
-		shm_jobs_free(&c->jobs);
+		rp_requester_abandon(&c->requester);
 		connection_free(c, false);
 	}
-	shm_jobs_free(&shm->orphaned_jobs);
-	rp_loop_task_cancel(&shm->job_task);
+	rp_requester_pool_fini(&shm->requesters);
 	rp_loop_timer_cancel(&shm->job_timer);
 	shm_quota_destroy(shm->greeting);
 	shm_quota_destroy(shm->serving);

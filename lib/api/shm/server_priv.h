@@ -8,6 +8,7 @@
 
 #include <base/util/log_limit.h>
 
+#include <api/job/requester.h>
 #include <api/shm/session.h>
 #include <api/shm/socket.h>
 
@@ -37,10 +38,7 @@ struct shm_connection {
 	struct rp_login *login;
 	struct rp_rights *rights;
 	struct shm_session *session; /**< NULL before SHM_CONNECTION_SERVING. */
-	struct rp_list jobs;
-	uint32_t job_count;
-	uint64_t reply_consumer;	 /**< The broker's consumer of the reply queue, or 0. */
-	uint64_t key_prefix, job_serial; /**< The two parts of the newest job's message key. */
+	struct rp_requester requester;
 };
 
 struct rp_shm {
@@ -55,12 +53,9 @@ struct rp_shm {
 	int listener;
 	struct rp_loop_fd watch;
 	struct rp_loop_timer accept_timer;
-	/** The jobs with a request for the broker, and the jobs that only the broker refers to. */
-	struct rp_list unsent_jobs, orphaned_jobs;
-	/** Both run shm_jobs_send(). The timer repeats a request that the broker had no room for.
-	 */
-	struct rp_loop_task job_task;
-	struct rp_loop_timer job_timer;
+	struct rp_requester_pool requesters;
+	struct rp_loop_timer
+		job_timer; /**< Repeats the requests that the broker had no room for. */
 	struct rp_log_limit log_limit;
 	uint64_t accepted, refused;
 };
@@ -74,11 +69,5 @@ void shm_on_job_written(void *connection, void *parcel);
 /** Fails the jobs that the connection's rights no longer permit. */
 void shm_jobs_recheck(struct shm_connection *c);
 
-/** Passes the waiting submissions and cancellations to the broker. `ctx` is the server. */
-void shm_jobs_send(void *ctx);
-
-/** Cancels the jobs of a connection that has ended. */
-void shm_jobs_end(struct shm_connection *c);
-
-/** Frees a list of jobs without calling the broker, when the node is being destroyed. */
-void shm_jobs_free(struct rp_list *jobs);
+/** Prepares the server's pool of requesters, and the timer of the pool. */
+void shm_jobs_init(struct rp_shm *shm);

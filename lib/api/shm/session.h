@@ -149,7 +149,7 @@ struct shm_session {
 	struct rp_client_info client;
 	bool trusted; /**< The client belongs to a program that embeds the node. */
 
-	/** The size of the job requests that have no result yet. Both threads write this field. */
+	/** The memory of the client's jobs and job requests. Both threads write this field. */
 	_Atomic uint64_t job_bytes;
 
 	enum shm_session_state state;
@@ -244,10 +244,17 @@ struct shm_held_job *shm_held_job_find(const struct shm_consumer *c, uint64_t id
 /** Forgets the job that a consumer holds as the message `id`, if there is one. */
 void shm_held_job_forget(struct shm_consumer *c, uint64_t id);
 
-/** The callbacks of rp_shm_client_ops for subscriptions. `ctx` is the poller. */
+/** Passes a delivery to a consumer's client. `ctx` is the poller, as in the next three callbacks.
+ */
 void shm_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
+
+/** Tells a consumer's client that the dispatcher has taken the message `id` back. */
 void shm_on_revoke(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+
+/** Schedules the removal of a consumer's events from the backlog of a client that is behind. */
 void shm_on_recall(void *ctx, uint64_t handle);
+
+/** Handles the end of a subscription: pauses the consumer, or ends the consumer for the client. */
 void shm_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason);
 
 /* ---- operation.c ---- */

@@ -282,6 +282,47 @@ static void test_backpressure(void **state)
 	fake_call_free(c);
 }
 
+/* A job that waits for space in the backend delays only the later jobs of its own stream. */
+static void test_waiting_job(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *stuck = fake_call_new(r->server, RUN, NULL);
+	struct rp_grpc_call *other = fake_call_new(r->server, RUN, NULL);
+
+	asked.full = true;
+	run_job(stuck, 1, "x");
+	asked.full = false;
+	run_job(other, 1, "x");
+	expect_taken(r, other, 1);
+	run_job(stuck, 2, "x");
+	rig_run(r);
+	expect_taken(r, stuck, 1);
+	expect_taken(r, stuck, 2);
+
+	asked.full = true;
+	run_send(other, 1, NULL);
+	run_job(stuck, 3, "x");
+	fake_call_free(stuck);
+	asked.full = false;
+	rig_run(r);
+	assert_int_equal(asked.cancels, 1);
+	assert_int_equal(asked.starts, 3);
+	fake_call_free(other);
+}
+
+/* A job whose submission has an unknown outcome may be in its queue, and is therefore cancelled. */
+static void test_unknown_outcome(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
+
+	asked.answer = RP_Q_UNREACHABLE;
+	run_job(c, 1, "x");
+	expect_failed(r, c, 1, "UNAVAILABLE", NULL);
+	assert_string_equal(asked.cancelled, asked.key);
+	fake_call_free(c);
+}
+
 /* The confirmation of a job can come after its chunks, its cancellation or the end of its stream.
  */
 static void test_late_confirmation(void **state)
@@ -375,6 +416,8 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_values, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_run_refused, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_backpressure, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_waiting_job, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_unknown_outcome, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_late_confirmation, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_eviction, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_cancel, setup, rig_teardown),
