@@ -106,11 +106,6 @@ const char *rp_rights_user(const struct rp_rights *r)
 	return r->user;
 }
 
-bool rp_rights_is_root(const struct rp_rights *r)
-{
-	return r->root;
-}
-
 bool rp_rights_is_unrestricted(const struct rp_rights *r)
 {
 	return r->root && !r->policy;

@@ -29,9 +29,6 @@ void rp_rights_unref(struct rp_rights *rights);
 /** Returns the client's user name, or "" while authentication is disabled. */
 const char *rp_rights_user(const struct rp_rights *rights);
 
-/** Returns true if the client has the role root, or if authentication is disabled. */
-bool rp_rights_is_root(const struct rp_rights *rights);
-
 /** Returns true if every key is permitted, so that only rp_rights_check_queue() can refuse. */
 bool rp_rights_is_unrestricted(const struct rp_rights *rights);
 

@@ -14,8 +14,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <mbedtls/base64.h>
-
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include "server_priv.h"
@@ -783,26 +781,4 @@ uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call)
 const char *rp_grpc_call_metadata(const struct rp_grpc_call *call, const char *name, size_t *length)
 {
 	return http_headers_get(&call->exchange.headers, name, length);
-}
-
-ssize_t rp_grpc_call_metadata_bin(
-	const struct rp_grpc_call *call, const char *name, uint8_t *out, size_t size)
-{
-	size_t length, done;
-	const char *text = http_headers_get(&call->exchange.headers, name, &length);
-	char padded[8192];
-	int ret;
-
-	if (!text)
-		return -ENOENT;
-	/* gRPC allows base64 without padding, but mbedtls requires the padding. */
-	if (length + 3 > sizeof(padded))
-		return -EINVAL;
-	memcpy(padded, text, length);
-	while (length % 4 != 0)
-		padded[length++] = '=';
-	ret = mbedtls_base64_decode(out, size, &done, (const unsigned char *)padded, length);
-	if (ret == MBEDTLS_ERR_BASE64_BUFFER_TOO_SMALL)
-		return -ENOSPC;
-	return ret != 0 ? -EINVAL : (ssize_t)done;
 }

@@ -412,11 +412,3 @@ uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call);
  */
 const char *rp_grpc_call_metadata(
 	const struct rp_grpc_call *call, const char *name, size_t *length);
-
-/**
- * Decodes the base64 value of a "-bin" request header into `out`, which has `size` bytes.
- * @return The number of bytes, -ENOENT if the header is absent, -EINVAL for invalid base64, or
- *   -ENOSPC.
- */
-ssize_t rp_grpc_call_metadata_bin(
-	const struct rp_grpc_call *call, const char *name, uint8_t *out, size_t size);

@@ -141,11 +141,6 @@ struct rp_auth *rp_api_auth(struct rp_api *api)
 	return api->auth;
 }
 
-struct rp_job_service *rp_api_jobs(struct rp_api *api)
-{
-	return api->jobs;
-}
-
 struct rp_peer_service *rp_api_peer(struct rp_api *api)
 {
 	return api->peer;

@@ -74,8 +74,5 @@ void rp_api_each_client(const struct rp_api *api,
 /** Returns the auth module, which lives as long as `api`. */
 struct rp_auth *rp_api_auth(struct rp_api *api);
 
-/** Returns the job service, which lives as long as `api`. */
-struct rp_job_service *rp_api_jobs(struct rp_api *api);
-
 /** Returns the Peer service, which lives as long as `api`. */
 struct rp_peer_service *rp_api_peer(struct rp_api *api);

@@ -286,16 +286,6 @@ int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash)
 	return p && p->up ? p->owners[rp_hash_pick(hash, l->config.per_peer)] : -ENOTCONN;
 }
 
-uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash)
-{
-	const struct link_peer *p = link_peer_of(l, node);
-	const struct link_line *line = p && p->up ? line_for(l, node, p->bundle, hash) : NULL;
-
-	if (!line || line->waiting >= l->config.peer_queue_frames)
-		return 0;
-	return l->config.peer_queue_frames - line->waiting;
-}
-
 static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch,
 	enum rp_frame_type type, uint64_t value)
 {

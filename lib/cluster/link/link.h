@@ -327,11 +327,6 @@ int rp_links_send_posted(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
 
 /**
- * Returns how many more frames rp_links_send() would accept; 0 if the link is not up on this shard.
- */
-uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash);
-
-/**
  * Passes the queued frames and heartbeats to the transports, in batches. Call this function once in
  * each loop iteration, after all senders have run.
  */

@@ -61,9 +61,6 @@ struct rp_clickhouse_config {
 	struct rp_clickhouse_limits limits;
 };
 
-/** Returns true if a queue name begins with "ch:" or "clickhouse:". */
-bool rp_clickhouse_is_queue(struct rp_span name);
-
 /**
  * Creates a sink that consumes no queue yet.
  *

@@ -32,11 +32,6 @@ static struct rp_span name_rest(struct rp_span name)
 	return (struct rp_span){0};
 }
 
-bool rp_clickhouse_is_queue(struct rp_span name)
-{
-	return name_rest(name).data != NULL;
-}
-
 static char *quote(char *at, struct rp_span name)
 {
 	*at++ = '`';

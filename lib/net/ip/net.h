@@ -426,7 +426,7 @@ struct rp_net_segment {
  * @param m The packet; the function takes ownership. The data starts with RP_NET_HEADROOM unwritten
  *   bytes, followed by the TCP header with a zero checksum. The payload may continue in further
  *   mbufs.
- * @param segment Addresses and sum. The sum is used only if rp_net_needs_sum() is true.
+ * @param segment Addresses and sum. The sum is used only if the port does not compute checksums.
  */
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
 	const struct rp_net_segment *segment, uint64_t now_ns);
@@ -459,12 +459,6 @@ bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
  */
 void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *const *packets,
 	unsigned count, uint64_t now_ns);
-
-/**
- * Returns true if checksums are computed in software, so that callers of rp_net_output_tcp() must
- * supply the segment's sum.
- */
-bool rp_net_needs_sum(const struct rp_net *net);
 
 /**
  * Removes frames from the transmit queue in order.

@@ -12,11 +12,6 @@
 #include <base/util/assert.h>
 #include <net/ip/net_priv.h>
 
-bool rp_net_needs_sum(const struct rp_net *net)
-{
-	return !net->iface.tx_csum_tcp;
-}
-
 /* Returns the IPv4 TOS or IPv6 traffic class byte, which holds the DSCP and the ECN field. */
 static inline uint8_t net_tos(const struct rp_net *net, const struct rp_net_segment *s)
 {

@@ -65,12 +65,10 @@ static void counters_message(
 static void meta_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	const char *token = rp_grpc_call_metadata(call, "token", NULL);
-	uint8_t bin[64];
-	ssize_t n = rp_grpc_call_metadata_bin(call, "data-bin", bin, sizeof(bin));
+	const char *bin = rp_grpc_call_metadata(call, "data-bin", NULL);
 	const char *cn = rp_http_conn_peer_cn(rp_grpc_call_conn(call));
 	char text[256];
-	int m = snprintf(text, sizeof(text), "%s|%.*s|%d|%s", token ? token : "-",
-		n > 0 ? (int)n : 0, (const char *)bin,
+	int m = snprintf(text, sizeof(text), "%s|%s|%d|%s", token ? token : "-", bin ? bin : "",
 		rp_http_conn_is_local(rp_grpc_call_conn(call)), cn ? cn : "-");
 
 	rp_grpc_call_reply(call, text, (size_t)m);

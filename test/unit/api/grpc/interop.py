@@ -103,7 +103,7 @@ def test_errors(echo):
 
 def test_metadata(echo):
     answer = echo.meta(b"", metadata=(("token", "secret"), ("data-bin", b"\x01xyz")))
-    assert answer == b"secret|\x01xyz|1|-", answer
+    assert answer == b"secret|AXh5eg|1|-", answer
 
 
 def test_deadline(echo):

@@ -418,7 +418,6 @@ static void full_queue_applies_backpressure(void **state)
 			break;
 	}
 	assert_int_equal(sent, 64);
-	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
 	assert_int_equal(rp_links_send(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
 	assert_int_equal(COUNTERS(0)->queue_full, 2);
 	/* Frames from other shards may exceed peer_queue_frames, up to posted_frames. */
@@ -431,7 +430,6 @@ static void full_queue_applies_backpressure(void **state)
 	}
 	assert_int_equal(
 		rp_links_send_posted(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
-	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
 	/* Frames also stay queued while the transport has no space. */
 	net.space_max = 12000;
 	turn();

@@ -47,8 +47,6 @@ static void tables(void **state)
 			assert_null(table);
 		free(table);
 	}
-	assert_true(rp_clickhouse_is_queue(text("ch:t")));
-	assert_false(rp_clickhouse_is_queue(text("chx")));
 }
 
 static void urls(void **state)
