@@ -7,7 +7,13 @@
 #include <base/util/assert.h>
 #include <base/util/slab.h>
 
-#define BLOCK_BYTES (32u << 10)
+/*
+ * The blocks of a class double in size. A block among free memory keeps about one more page
+ * resident, which matters less for a large block. The largest block is below the size from which
+ * malloc() calls mmap().
+ */
+#define BLOCK_BYTES_MIN (30u << 10)
+#define BLOCK_BYTES_MAX (120u << 10)
 
 /* AddressSanitizer can check only objects that come directly from malloc(). */
 #ifdef __SANITIZE_ADDRESS__
@@ -44,12 +50,15 @@ static struct block *block_with_space(struct rp_list *class, size_t item_size)
 {
 	struct block *b =
 		rp_list_empty(class) ? NULL : rp_list_entry(class->next, struct block, link);
+	size_t bytes = BLOCK_BYTES_MIN;
 
 	if (b && b->used < b->capacity)
 		return b;
-	b = allocate(BLOCK_BYTES);
+	if (b)
+		bytes = class->next == class->prev ? 2 * BLOCK_BYTES_MIN : BLOCK_BYTES_MAX;
+	b = allocate(bytes);
 	*b = (struct block){
-		.class = class, .capacity = (uint32_t)((BLOCK_BYTES - sizeof(*b)) / item_size)};
+		.class = class, .capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
 	rp_list_push_front(class, &b->link);
 	return b;
 }

@@ -5,7 +5,7 @@
  * A slab allocator for small objects that are numerous and may live long. One thread uses each
  * slab.
  *
- * The allocator groups objects into 32 KiB blocks by size. malloc() would place the objects in the
+ * The allocator groups objects into large blocks by size. malloc() would place the objects in the
  * order of allocation and so mix long-lived and short-lived objects. After a burst of short-lived
  * objects, no page would then be free to return to the system.
  */

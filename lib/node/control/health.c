@@ -366,6 +366,11 @@ void control_health_check(struct rp_control *ctl)
 	control_health_publish(ctl);
 }
 
+uint64_t control_health_queue_bytes(const struct rp_control *ctl)
+{
+	return ctl->health->memory.used_bytes;
+}
+
 static int health_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct control_health *h = calloc(1, sizeof(*h));

@@ -53,6 +53,9 @@ enum control_condition_kind {
  * second. */
 void control_health_check(struct rp_control *ctl);
 
+/** Returns the memory that the queues of all shards used at the last check. */
+uint64_t control_health_queue_bytes(const struct rp_control *ctl);
+
 /**
  * Updates the gRPC health service. Call this function when the node becomes ready, drains or stops.
  */

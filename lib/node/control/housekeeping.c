@@ -12,26 +12,45 @@
 #include <node/control/policy.h>
 
 #define PORT_CHECK_NS (100 * RP_NS_PER_MS)
-#define TRIM_BYTES_MIN (256u << 10)
+/* The least decreases that are worth a trim. The memory of a busy node's queues fluctuates more. */
+#define TRIM_STORE_BYTES (256u << 10)
+#define TRIM_QUEUE_BYTES (8u << 20)
+/* A shard frees its cached blocks up to a second after its queues have shrunk. */
+#define TRIM_SETTLED_S 2
+
+/* Records a new size, and returns true if the size has decreased by at least TRIM_STORE_BYTES. */
+static bool heap_use_update(struct control_heap_use *use, uint64_t bytes)
+{
+	bool shrinks = bytes + TRIM_STORE_BYTES <= use->bytes;
+
+	use->bytes = bytes;
+	use->peak_bytes = RP_MAX(use->peak_bytes, bytes);
+	return shrinks;
+}
 
 /*
- * Returns free memory to the kernel once the store has shrunk noticeably and has stopped shrinking.
- * Without malloc_trim(), malloc releases only the top of its heap.
+ * Returns free memory to the kernel once the store or the queues have shrunk noticeably, and both
+ * have stopped shrinking. Without malloc_trim(), malloc releases only the top of its heap.
  */
 static void heap_trim(struct rp_control *ctl)
 {
+	struct control_housekeeping *h = &ctl->housekeeping;
+	uint64_t slack_bytes;
 	struct rp_kv_stats s;
-	bool settled;
+	bool shrinks;
 
 	rp_kv_stats_get(control_keys(ctl), &s);
-	settled = s.bytes >= ctl->housekeeping.store_bytes;
-	ctl->housekeeping.store_bytes = s.bytes;
-	ctl->housekeeping.store_bytes_peak = RP_MAX(ctl->housekeeping.store_bytes_peak, s.bytes);
-	if (!settled ||
-		ctl->housekeeping.store_bytes_peak - s.bytes < s.bytes / 16 + TRIM_BYTES_MIN)
+	shrinks = heap_use_update(&h->store, s.bytes);
+	shrinks |= heap_use_update(&h->queues, control_health_queue_bytes(ctl));
+	h->settled_s = shrinks ? 0 : h->settled_s + 1;
+	slack_bytes = (h->store.bytes + h->queues.bytes) / 32;
+	if (h->settled_s < TRIM_SETTLED_S ||
+		(h->store.peak_bytes - h->store.bytes < slack_bytes + TRIM_STORE_BYTES &&
+			h->queues.peak_bytes - h->queues.bytes < slack_bytes + TRIM_QUEUE_BYTES))
 		return;
 	malloc_trim(0);
-	ctl->housekeeping.store_bytes_peak = s.bytes;
+	h->store.peak_bytes = h->store.bytes;
+	h->queues.peak_bytes = h->queues.bytes;
 }
 
 static void on_second(void *ctx)

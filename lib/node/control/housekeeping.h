@@ -11,11 +11,17 @@
 #include <base/loop/loop.h>
 #include <node/control/component.h>
 
+/** The recent sizes of something that lives on the heap. */
+struct control_heap_use {
+	uint64_t bytes;	     /**< the size a second ago */
+	uint64_t peak_bytes; /**< the largest size since the heap was last trimmed */
+};
+
 /** The state of the component. */
 struct control_housekeeping {
 	struct rp_loop_timer second_timer, port_timer;
-	uint64_t store_bytes;	   /**< the size of the key-value store a second ago */
-	uint64_t store_bytes_peak; /**< the largest size since the heap was last trimmed */
+	struct control_heap_use store, queues;
+	unsigned settled_s; /**< how long the store and the queues have not shrunk */
 };
 
 /** Starts and cancels the timers. */

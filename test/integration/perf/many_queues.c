@@ -8,7 +8,9 @@
  *
  * Each queue delivers one message and then stays idle for the first two measurements. The program
  * then lowers queues.idle_s, so that the node removes the queues and releases the memory by itself.
- * The exit status is 1 if a limit is exceeded.
+ * Before the first sample, one queue carries enough messages to touch every page of the node's
+ * rings, whose size does not depend on the number of queues. The exit status is 1 if a limit is
+ * exceeded.
  */
 
 #include <stdio.h>
@@ -25,13 +27,14 @@
 #define SLOWER_MAX 1.5
 #define AT_ONCE 64
 #define PROBES 2001
+#define WARMUP_MESSAGES 20000
 /* Covers the expiry of key history (20 s), tombstones (1 s here) and free memory (10 s). */
 #define QUIET_NS (35 * RP_NS_PER_S)
 
 static struct {
 	struct rp_ringpost *node;
 	char file[32];
-	unsigned count, made, used, probed;
+	unsigned count, warmed, made, used, probed;
 	struct rp_client *client;
 	bool probing;
 	rp_ringpost_fn after_probes;
@@ -210,6 +213,21 @@ static void on_probed_one(void *ctx)
 	use_next();
 }
 
+static void on_warm(void *ctx)
+{
+	probes_begin(on_probed_one);
+}
+
+static void warm_next(void)
+{
+	if (run.warmed++ == WARMUP_MESSAGES) {
+		rp_ringpost_after(run.node, QUIET_NS, on_warm, NULL);
+		return;
+	}
+	consume(0);
+	put_at(0);
+}
+
 static void on_event(void *ctx, const struct rp_client_event *e)
 {
 	if (e->status != RP_CLIENT_OK) {
@@ -223,6 +241,8 @@ static void on_event(void *ctx, const struct rp_client_event *e)
 		rp_client_unsubscribe(e->consumer);
 	} else if (e->type == RP_CLIENT_SETTLED && run.probing) {
 		on_probe_acked();
+	} else if (e->type == RP_CLIENT_SETTLED && run.warmed <= WARMUP_MESSAGES) {
+		warm_next();
 	} else if (e->type == RP_CLIENT_SETTLED) {
 		if (++run.used == run.count)
 			rp_ringpost_after(run.node, QUIET_NS, on_all_idle, NULL);
@@ -234,7 +254,7 @@ static void on_ready(void *ctx, bool alone)
 {
 	run.client = rp_ringpost_connect(run.node, NULL, on_event, NULL);
 	RP_ASSERT(run.client != NULL);
-	probes_begin(on_probed_one);
+	warm_next();
 }
 
 int main(int argc, char **argv)
