@@ -18,6 +18,7 @@ void backlog_init(struct state *s)
 	rp_list_init(&b->outputs);
 	rp_list_init(&b->entry_list);
 	rp_list_init(&b->calls_due);
+	rp_list_init(&b->bookmarks);
 	for (unsigned i = 0; i < PRIORITY_LEVELS; i++)
 		rp_list_init(&b->jobs[i]);
 }
@@ -90,6 +91,61 @@ static uint64_t id_of(const struct rp_list *n)
 	return rp_list_entry(n, struct entry, link)->id;
 }
 
+/* Returns the index of an entry's ready list in bookmark.passed. */
+static unsigned ready_index(const struct entry *e)
+{
+	return e->kind == ENTRY_JOB ? e->priority : PRIORITY_LEVELS + (e->kind == ENTRY_OUTPUT);
+}
+
+const struct rp_list *bookmark_resume(const struct bookmark *mark, const struct rp_list *list)
+{
+	const struct entry *passed = NULL;
+
+	if (mark && !rp_list_empty(list))
+		passed = mark->passed[ready_index(rp_list_entry(list->next, struct entry, link))];
+	return passed ? passed->link.next : list->next;
+}
+
+RP_NOINLINE void bookmark_pass(struct bookmark **mark, struct entry *e)
+{
+	if (!*mark) {
+		*mark = memory_alloc(&e->owner->qs->memory, sizeof(**mark));
+		**mark = (struct bookmark){0};
+		rp_list_push_back(&e->owner->backlog.bookmarks, &(*mark)->link);
+	}
+	(*mark)->passed[ready_index(e)] = e;
+	e->bookmarked = true;
+}
+
+void bookmark_free(struct state *s, struct bookmark **mark)
+{
+	if (*mark)
+		rp_list_remove(&(*mark)->link);
+	memory_free(&s->qs->memory, *mark, sizeof(**mark));
+	*mark = NULL;
+}
+
+/* Moves the bookmarks that point to an entry with an id from e->id to `last_id` in front of `e`. */
+static RP_NOINLINE void bookmarks_rewind(struct entry *e, uint64_t last_id)
+{
+	struct entry *before = e->link.prev == ready_list(e)
+				       ? NULL
+				       : rp_list_entry(e->link.prev, struct entry, link);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &e->owner->backlog.bookmarks) {
+		struct entry **passed =
+			&rp_list_entry(n, struct bookmark, link)->passed[ready_index(e)];
+
+		if (!*passed || (*passed)->id < e->id || (*passed)->id > last_id)
+			continue;
+		*passed = before;
+		if (before)
+			before->bookmarked = true;
+	}
+	e->bookmarked = false;
+}
+
 /* Entries mostly arrive in order, either at the end or right after the previous entry. */
 static void ready_insert(struct entry *e)
 {
@@ -103,6 +159,8 @@ static void ready_insert(struct entry *e)
 			after = after->next;
 	}
 	rp_list_insert_between(&e->link, after, after->next);
+	if (e->link.next != list)
+		bookmarks_rewind(e, UINT64_MAX);
 	b->last_inserted = e;
 	b->grew = true;
 }
@@ -137,6 +195,8 @@ static void entry_leave_state(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
 
+	if (e->bookmarked)
+		bookmarks_rewind(e, e->id);
 	rp_list_unlink(&e->link);
 	b->entries[e->state]--;
 	if (b->last_inserted == e)

@@ -76,6 +76,20 @@ void entry_ready_at(struct entry *e, uint64_t at_ns);
  */
 uint64_t entry_expiry(const struct entry *e);
 
+/** Returns the node of a ready list from which a search continues. `mark` may be NULL. */
+const struct rp_list *bookmark_resume(const struct bookmark *mark, const struct rp_list *list);
+
+/**
+ * Records that a search can skip a ready entry and the entries before it. An entry that is inserted
+ * among those entries moves the bookmark back.
+ *
+ * @param mark Points to the bookmark, or to NULL if the function must create the bookmark.
+ */
+void bookmark_pass(struct bookmark **mark, struct entry *e);
+
+/** Frees a bookmark of a state, and sets `*mark` to NULL. `*mark` may be NULL already. */
+void bookmark_free(struct state *s, struct bookmark **mark);
+
 /** Finds the oldest message in state SLOT_READY whose id is at least `id`. */
 bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
 

@@ -14,6 +14,13 @@
 /* The number of turns in one step, and the number of consumers compared for each turn. */
 #define DISPATCH_BUDGET 256
 #define CHOICE_WIDTH 8
+/* A consumer gets a bookmark when one search skips this many entries. */
+#define BOOKMARK_SKIPS 4
+/* The memory that a requeued message needs: an entry, and a run for the next delivery. */
+#define REQUEUE_BYTES 384
+/* A queue may have this many delivered messages even if the node has no memory to requeue them. */
+#define OUTSTANDING_MIN 256u
+#define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
 /* The number of runs that one RP_QUEUE_PULL sends before its result. */
 #define PULL_BUDGET 4096
 /* Waiting this long counts as one level of priority, so that no level starves. */
@@ -685,6 +692,7 @@ void consumer_free(struct consumer *c)
 	if (s->consumers.by_uuid.count == 0)
 		rp_hmap_free(&s->consumers.by_uuid);
 	buffer_free(&s->qs->memory, &c->settings_text);
+	bookmark_free(s, &c->bookmark);
 	s->qs->consumer_count--;
 	memory_free(&s->qs->memory, c, sizeof(*c));
 }
@@ -704,6 +712,7 @@ void consumer_configure(struct consumer *c, struct rp_span settings)
 			buffer_append(&c->owner->qs->memory, text, settings.length), settings);
 	rp_route_consumer_parse(&c->settings, text->data, text->length);
 	c->scan_id = 0;
+	bookmark_free(c->owner, &c->bookmark);
 	if (state_is_served(c->owner) && (had_settings || c->next_event))
 		review_rejected(c->owner);
 }
@@ -949,17 +958,22 @@ static bool next_plain(struct consumer *c, struct log_ref *r)
 	return false;
 }
 
-static struct entry *next_entry(const struct consumer *c, const struct rp_list *list)
+static RP_NOINLINE struct entry *search_list(struct consumer *c, const struct rp_list *list)
 {
-	const struct rp_list *n;
+	const struct rp_list *n = bookmark_resume(c->bookmark, list);
+	unsigned skips = 0;
 
-	rp_list_foreach (n, list) {
-		struct entry *e = rp_list_entry(n, struct entry, link);
+	for (; n != list && !may_take(c, rp_list_entry(n, struct entry, link)); n = n->next)
+		skips++;
+	if (skips >= BOOKMARK_SKIPS)
+		bookmark_pass(&c->bookmark, rp_list_entry(n->prev, struct entry, link));
+	return n != list ? rp_list_entry(n, struct entry, link) : NULL;
+}
 
-		if (may_take(c, e))
-			return e;
-	}
-	return NULL;
+/* Returns the first entry of a ready list that the consumer may take, or NULL. */
+static struct entry *next_entry(struct consumer *c, const struct rp_list *list)
+{
+	return rp_list_empty(list) ? NULL : search_list(c, list);
 }
 
 /* A message that a consumer could be given next. */
@@ -983,8 +997,8 @@ static void consider(const struct state *s, struct candidate *best, struct candi
 		*best = other;
 }
 
-static void consider_list(const struct consumer *c, struct candidate *best,
-	const struct rp_list *list, unsigned priority)
+static void consider_list(
+	struct consumer *c, struct candidate *best, const struct rp_list *list, unsigned priority)
 {
 	struct entry *e = next_entry(c, list);
 
@@ -993,8 +1007,7 @@ static void consider_list(const struct consumer *c, struct candidate *best,
 }
 
 /* Returns the id of the first ready entry that a run of plain messages must not overtake. */
-static RP_NOINLINE uint64_t choose_entry(
-	const struct consumer *c, struct candidate *best, bool jobs)
+static RP_NOINLINE uint64_t choose_entry(struct consumer *c, struct candidate *best, bool jobs)
 {
 	const struct state *s = c->owner;
 	struct candidate same = {0};
@@ -1016,6 +1029,29 @@ static bool is_out_of_credit(const struct consumer *c)
 	return c->settings.pull && c->next_event >= c->end_event;
 }
 
+/*
+ * Returns how many of `count` plain messages may have their first delivery now. Any delivered
+ * message can come back and need an entry, which cannot be refused then. The node therefore
+ * delivers only as many messages as it has the memory to requeue.
+ */
+static uint32_t admit_deliveries(struct state *s, uint32_t count)
+{
+	struct backlog *b = &s->backlog;
+	struct rp_queues *qs = s->qs;
+	uint32_t outstanding = b->log.live - b->ready;
+
+	if (outstanding + count <= OUTSTANDING_MIN ||
+		memory_fits(&qs->memory,
+			(qs->unacked_count * qs->config.shards + count) * REQUEUE_BYTES, true))
+		return count;
+	outstanding -= b->jobs_by_key.count + b->entries[ENTRY_WRITTEN];
+	if (outstanding < OUTSTANDING_MIN)
+		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
+	queue_wake_by(qs, s->queue, qs->now_ns + MEMORY_RETRY_NS);
+	b->grew = true;
+	return 0;
+}
+
 /* Sends a consumer its next run. Returns false if the backlog has no message for the consumer. */
 static bool serve(struct consumer *c)
 {
@@ -1035,7 +1071,8 @@ static bool serve(struct consumer *c)
 	}
 	if (c->unacked >= room || c->isolating)
 		return false;
-	if (next_plain(c, &r))
+	if (next_plain(c, &r) &&
+		(room = admit_deliveries(s, RP_MIN(room - c->unacked, s->backlog.ready))) > 0)
 		best = (struct candidate){
 			NULL, log_id(&r), log_slot(&r)->born_ns, s->policy->priority};
 	/* A worker gets one job at a time unless the worker asks for more. */
@@ -1051,7 +1088,7 @@ static bool serve(struct consumer *c)
 		deliver_entry(c, best.entry);
 		return true;
 	}
-	room = RP_MIN(room - c->unacked, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
+	room = RP_MIN(room, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
 	if (c->settings.pull)
 		room = (uint32_t)RP_MIN(room, (c->end_event - c->next_event + 1) / 2);
 	deliver_plain(c, &r, (uint32_t)RP_MIN(room, end_id - best.id));

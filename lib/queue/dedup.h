@@ -8,13 +8,16 @@
 
 #include <queue/state.h>
 
+/** Precedes the name of a message in the window. A message key has no slash. */
+#define DEDUP_NAME_PREFIX "/"
+
 /** Returns the record of a key, or NULL if the key is not in the window. */
 const struct dedup_key *dedup_find(const struct state *s, struct rp_span key);
 
 /**
  * Remembers a key as dedup_add() does, together with the id of the key's message. If `id` is not 0,
- * the window forgets its oldest keys beyond RP_QUEUE_ONCE_COUNT_MAX keys, or beyond an eighth of
- * the memory budget.
+ * the window forgets its oldest keys beyond RP_QUEUE_ONCE_COUNT_MAX keys, or beyond the window's
+ * share of the node's memory for names.
  */
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 
@@ -25,5 +28,8 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
  */
 bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns);
 
-/** Forgets the keys that expire at or before `now_ns`. RP_NEVER forgets all keys. */
+/**
+ * Forgets the keys that expire at or before `now_ns`, and the oldest keys beyond the window's share
+ * of the node's memory for names. RP_NEVER forgets all keys.
+ */
 void dedup_expire(struct state *s, uint64_t now_ns);

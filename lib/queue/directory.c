@@ -10,6 +10,10 @@
 
 /* This many idle queues keep their roles, which hold the counters. */
 #define IDLE_MAX 4096
+/* A table shrinks when it has this many places for each queue. */
+#define SPARSE_PLACES 64
+/* The cached blocks are freed when the shard's memory has fallen by this much. */
+#define TRIM_BYTES (1u << 20)
 
 void directory_init(struct rp_queues *qs)
 {
@@ -168,13 +172,58 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	rp_slab_free(q);
 }
 
-void directory_trim(struct rp_queues *qs)
+static void move_queue(struct rp_hmap_node *n, void *table)
 {
-	if (qs->by_name.count == 0) {
-		buffer_free(&qs->memory, &qs->slots);
-		buffer_free(&qs->memory, &qs->free_slots);
+	rp_hmap_add(table, n, n->key);
+}
+
+static void shrink_names(struct rp_queues *qs)
+{
+	struct rp_hmap old = qs->by_name;
+
+	if (old.count >= (1ull << old.bits) / SPARSE_PLACES)
+		return;
+	qs->by_name = (struct rp_hmap){0};
+	rp_hmap_each(&old, move_queue, &qs->by_name);
+	old.count = 0;
+	rp_hmap_free(&old);
+}
+
+/* Removes the free slots at the end. A queue keeps its slot, which is part of the queue's id. */
+static void shrink_slots(struct rp_queues *qs)
+{
+	struct buffer old = qs->slots;
+	struct queue **slots = (struct queue **)old.data;
+	uint32_t count = (uint32_t)(old.length / sizeof(slots[0])), slot = count;
+
+	if (qs->by_name.count >= count / SPARSE_PLACES)
+		return;
+	while (slot > 0 && !slots[slot - 1])
+		slot--;
+	if (slot > count / 2)
+		return;
+	qs->slots = (struct buffer){0};
+	if (slot > 0)
+		memcpy(buffer_append(&qs->memory, &qs->slots, slot * sizeof(slots[0])), slots,
+			slot * sizeof(slots[0]));
+	buffer_free(&qs->memory, &qs->free_slots);
+	while (slot-- > 0) {
+		if (!slots[slot])
+			memcpy(buffer_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot,
+				sizeof(slot));
 	}
+	buffer_free(&qs->memory, &old);
+}
+
+void directory_trim(struct rp_queues *qs, bool removed)
+{
+	qs->untrimmed_bytes = RP_MAX(qs->untrimmed_bytes, qs->memory.used_bytes);
+	if (!removed && qs->untrimmed_bytes - qs->memory.used_bytes < TRIM_BYTES)
+		return;
+	shrink_names(qs);
+	shrink_slots(qs);
 	memory_trim(&qs->memory);
+	qs->untrimmed_bytes = qs->memory.used_bytes;
 }
 
 void queue_timer_init(struct timer *t, enum timer_type type)

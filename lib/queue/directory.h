@@ -167,6 +167,9 @@ struct rp_queues {
 	struct rp_queue_times wait;
 	struct trace *traces; /**< NULL until the first trace starts. */
 	uint64_t last_trace;  /**< The source of the traces' serial numbers. */
+	/** The change of this shard's part of budget->name_bytes that is not reported yet. */
+	int64_t name_bytes_delta;
+	uint64_t untrimmed_bytes; /**< The most memory that a sweep has seen since the last trim. */
 
 	struct timer sweep;
 	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable. */
@@ -252,8 +255,8 @@ void directory_park(struct rp_queues *qs, struct queue *q);
 /** Frees a queue that has no roles. */
 void directory_remove(struct rp_queues *qs, struct queue *q);
 
-/** Frees spare memory after queues have been removed. */
-void directory_trim(struct rp_queues *qs);
+/** Frees spare memory if queues have just been `removed`, or if the shard's memory has fallen. */
+void directory_trim(struct rp_queues *qs, bool removed);
 
 /** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
 void directory_activate(struct rp_queues *qs, struct queue *q);

@@ -272,8 +272,7 @@ static RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, 
 {
 	const struct rp_queue_once *once = span_take(&body, sizeof(*once));
 	const uint8_t *name = once ? span_take(&body, once->name_bytes) : NULL;
-	/* A message key has no slash, so names and keys can share the window. */
-	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = "/";
+	uint8_t text[1 + RP_QUEUE_ONCE_BYTES_MAX] = DEDUP_NAME_PREFIX;
 	const struct dedup_key *original;
 	enum rp_qstatus status;
 	struct rp_span key;

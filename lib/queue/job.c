@@ -23,6 +23,7 @@
 void jobs_init(struct state *s)
 {
 	rp_list_init(&s->streams.all);
+	rp_list_init(&s->streams.running);
 	rp_list_init(&s->calls);
 }
 
@@ -92,7 +93,7 @@ static void stream_free(struct stream *t)
 	struct state *s = t->owner;
 
 	s->qs->finished_count -= t->state == STREAM_FINISHED;
-	rp_list_remove(&t->finished);
+	rp_list_remove(&t->by_state);
 	rp_list_remove(&t->link);
 	if (!t->superseded)
 		rp_hmap_remove(&s->streams.by_key, &t->by_key);
@@ -118,7 +119,7 @@ struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
 		.key_bytes = (uint8_t)key.length,
 		.queue_bytes = (uint8_t)queue.length};
 	rp_span_write(rp_span_write(t->text, key), queue);
-	rp_list_init(&t->finished);
+	rp_list_push_back(&s->streams.running, &t->by_state);
 	queue_timer_init(&t->timer, TIMER_STREAM);
 	rp_list_push_back(&s->streams.all, &t->link);
 	rp_hmap_add(&s->streams.by_key, &t->by_key, state_hash(s, key));
@@ -134,7 +135,8 @@ void stream_set_state(struct stream *t, enum stream_state state)
 	if (state == STREAM_FINISHED) {
 		queue_timer_set(qs, &t->timer, RP_NEVER);
 		t->until_ns = qs->now_ns + JOB_MEMORY_NS;
-		rp_list_push_back(&qs->finished, &t->finished);
+		rp_list_remove(&t->by_state);
+		rp_list_push_back(&qs->finished, &t->by_state);
 		qs->finished_count++;
 		queue_timer_by(qs, &qs->sweep,
 			qs->now_ns + (qs->finished_count > 2 * FINISHED_MAX ? 0 : RP_NS_PER_S));
@@ -147,7 +149,7 @@ void stream_set_state(struct stream *t, enum stream_state state)
 void streams_expire(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->finished)) {
-		struct stream *t = rp_list_entry(qs->finished.next, struct stream, finished);
+		struct stream *t = rp_list_entry(qs->finished.next, struct stream, by_state);
 
 		if (qs->finished_count <= FINISHED_MAX && t->until_ns > qs->now_ns) {
 			sweep_soon(qs);
@@ -294,13 +296,7 @@ static void on_settle_done(struct stream *t, enum rp_qstatus status)
 
 bool streams_are_running(const struct state *s)
 {
-	const struct rp_list *n;
-
-	rp_list_foreach (n, &s->streams.all) {
-		if (rp_list_entry(n, struct stream, link)->state != STREAM_FINISHED)
-			return true;
-	}
-	return false;
+	return !rp_list_empty(&s->streams.running);
 }
 
 void streams_free(struct state *s)
@@ -440,8 +436,8 @@ void jobs_on_consumer_closed(struct consumer *c)
 				job_fail(e, RP_QUEUE_NO_CONSUMER);
 		}
 	}
-	rp_list_foreach (n, &s->streams.all) {
-		struct stream *t = rp_list_entry(n, struct stream, link);
+	rp_list_foreach (n, &s->streams.running) {
+		struct stream *t = rp_list_entry(n, struct stream, by_state);
 
 		if (stream_is_live(t) && consumer_matches_key(c, stream_key(t)) &&
 			!key_has_consumer(s, stream_key(t)))

@@ -413,8 +413,7 @@ static void sweep(struct rp_queues *qs)
 	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
 	shrink(qs, &qs->scratch);
 	shrink(qs, &qs->found);
-	if (qs->by_name.count < queues)
-		directory_trim(qs);
+	directory_trim(qs, qs->by_name.count < queues);
 	if (qs->mode != RP_QUEUES_SERVING)
 		drain_step(qs);
 }

@@ -35,6 +35,9 @@ struct rp_queues;
 struct rp_queue_budget {
 	uint64_t limit_bytes;
 	uint64_t used_bytes;
+	/** The part of `used_bytes` that holds the names of RP_QUEUE_PUBLISH_ONCE. */
+	uint64_t name_bytes;
+	uint64_t name_queues; /**< The number of queues that hold such names. */
 };
 
 /** Which values with a job envelope are jobs. The protocols apply this rule, not the engine. */

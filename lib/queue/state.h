@@ -55,11 +55,22 @@ struct entry {
 	bool isolate;		 /**< The message must be delivered alone. */
 	bool has_reply;		 /**< The job has a reply queue. */
 	bool has_needs;		 /**< The job requires capabilities. */
+	bool bookmarked;	 /**< A struct bookmark may point to this ready entry. */
 	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
 	struct rp_hmap_node by_key; /**< For a job: its place in backlog.jobs_by_key. */
 	uint64_t job_id;	    /**< For a job or an output. */
 	uint64_t deadline_ns;	    /**< For a job. */
+};
+
+/**
+ * How far a consumer has searched the lists of ready entries. Without a bookmark, each dispatch
+ * would again examine all the entries that the consumer cannot take.
+ */
+struct bookmark {
+	struct rp_list link; /**< A place on backlog.bookmarks. */
+	/** For each list, NULL or an entry up to which the consumer can take nothing. */
+	struct entry *passed[PRIORITY_LEVELS + 2];
 };
 
 struct backlog {
@@ -79,6 +90,7 @@ struct backlog {
 	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
 	struct buffer settled;
 	uint64_t copied_id;
+	struct rp_list bookmarks;
 };
 
 /* ---- dedup.c ---- */
@@ -97,7 +109,7 @@ struct dedup {
 	struct rp_hmap by_key;
 	struct dedup_key *oldest, *newest;
 	struct dedup_key *copied; /**< The last key sent to a follower, or NULL. */
-	uint64_t bytes;		  /**< The memory of the keys. */
+	uint64_t name_bytes;	  /**< The memory of the keys that are the names of messages. */
 };
 
 /* ---- consumer.c ---- */
@@ -165,6 +177,7 @@ struct consumer {
 	bool isolating;	     /**< The consumer has a message that must be delivered alone. */
 	uint64_t unwritten_bytes;
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
+	struct bookmark *bookmark; /**< NULL until the consumer has skipped many entries. */
 };
 
 struct consumers {
@@ -190,7 +203,7 @@ enum stream_state {
 /** The reply stream of a job, which belongs to the reply queue. */
 struct stream {
 	struct rp_list link;
-	struct rp_list finished;    /**< A place on rp_queues.finished. */
+	struct rp_list by_state;    /**< A place on streams.running or rp_queues.finished. */
 	struct rp_hmap_node by_key; /**< Linked unless a newer job has reused the key. */
 	struct timer timer;
 	struct state *owner;
@@ -209,6 +222,7 @@ struct stream {
 struct streams {
 	struct rp_list all;
 	struct rp_hmap by_key;
+	struct rp_list running; /**< The streams that are not finished. */
 };
 
 /* ---- session.c ---- */

@@ -659,6 +659,79 @@ static void test_a_named_message_is_published_once_across_a_transfer(void **stat
 	assert_int_equal(info(1, "q").depth, 3);
 }
 
+/* Publishes `count` messages with the names from `first` on, and returns the duplicates. */
+static uint32_t put_named(const char *queue, uint32_t first, uint32_t count)
+{
+	struct RP_PACKED {
+		struct rp_queue_once once;
+		uint32_t name;
+		struct rp_queue_publish publish;
+		struct rp_message_header header;
+	} body = {{600000, sizeof(body.name)}, first, {1}, {.key_bytes = 1}};
+	uint64_t before = info(0, queue).counters.deduplicated;
+
+	for (; count > 0; count--, body.name++)
+		cluster_submit(c, 0, queue, RP_QUEUE_PUBLISH_ONCE,
+			(struct rp_span){(uint8_t *)&body, sizeof(body)}, text("k"), keep_result,
+			NULL);
+	assert_int_equal(status(), RP_Q_OK);
+	return (uint32_t)(info(0, queue).counters.deduplicated - before);
+}
+
+static void test_names_share_a_part_of_the_budget_fairly(void **state)
+{
+	const uint64_t limit = 2u << 20, slack = 128u << 10;
+	const struct rp_queue_budget *budget = &c->nodes[0].budget;
+
+	start(1, (struct rp_queue_policy){0}, limit);
+	put_named("q", 0, 200);
+	for (char flooded[] = "a"; flooded[0] <= 'j'; flooded[0]++) {
+		for (uint32_t first = 0; first < 6000; first += 200) {
+			put_named(flooded, first, 200);
+			cluster_clear(c, 0, flooded, RP_QUEUE_PURGED, keep_result, NULL);
+			status();
+		}
+		assert_true(budget->name_bytes < limit / 3 + 10 * limit / 4 / 11);
+	}
+	cluster_run(c, 2 * SEC);
+	assert_true(budget->name_bytes < limit / 4 + slack);
+	assert_true(budget->used_bytes < limit / 2);
+	assert_int_equal(put_named("q", 0, 200), 200);
+	assert_int_equal(put_named("a", 5900, 100), 100);
+	assert_int_equal(put_named("a", 0, 1), 0);
+	cluster_run(c, 700 * SEC);
+	assert_int_equal(budget->name_bytes, 0);
+	assert_int_equal(budget->name_queues, 0);
+}
+
+static void test_a_node_delivers_only_what_it_can_requeue(void **state)
+{
+	const uint64_t limit = 2u << 20;
+	char keys[1001] = {0};
+
+	start(1, (struct rp_queue_policy){0}, limit);
+	memset(keys, 'k', sizeof(keys) - 1);
+	for (unsigned i = 0; i < 30; i++)
+		assert_int_equal(put(keys), RP_Q_OK);
+	subscribe(0, "q", 1, ";prefetch=30000");
+	cluster_run(c, SEC);
+	assert_in_range(clients[1].count, 256, limit / 256);
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_CRASHED);
+	cluster_run(c, SEC);
+	assert_true(c->nodes[0].budget.used_bytes < limit);
+
+	/* A consumer that acks still gets every message. */
+	subscribe(0, "q", 2, ";prefetch=30000");
+	for (unsigned i = 0; i < 1000 && info(0, "q").depth > 0; i++) {
+		uint32_t count = clients[2].count - (30000 - info(0, "q").depth);
+
+		count = RP_MIN(count, 256u);
+		ack(2, last_id(2) - (clients[2].count - 1) + (30000 - info(0, "q").depth), count);
+	}
+	assert_int_equal(clients[2].count, 30000);
+	assert_int_equal(info(0, "q").depth, 0);
+}
+
 /* Publishes a job that has no reply queue. */
 static void put_job(const char *key, uint8_t priority, const char *need)
 {
@@ -715,6 +788,28 @@ static void test_a_job_needs_a_capable_worker(void **state)
 	cluster_unsubscribe(c, 0, "q", 2, RP_QUEUE_CLOSE_LOST);
 	cluster_run(c, RESUME_NS + SEC);
 	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_NO_CONSUMER], 2);
+}
+
+static void test_a_worker_finds_its_jobs_among_those_that_it_has_skipped(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";cap=cpu");
+	put_job("a", 0, "cpu");
+	subscribe(0, "q", 2, ";cap=cpu;prefetch=9");
+	for (char key[] = "m"; key[0] <= 't'; key[0]++)
+		put_job(key, 0, key[0] == 't' ? "arm" : "gpu");
+	RECEIVED(1, "a");
+	/* The job at which the search of consumer 2 has stopped leaves, and an older job returns.
+	 */
+	subscribe(0, "q", 3, ";cap=arm");
+	RECEIVED(3, "t");
+	put_job("b", 0, "cpu");
+	requeue(RP_QUEUE_REJECT, 1, 0);
+	RECEIVED(2, "b a");
+	cluster_subscribe(
+		c, 0, "q", 2, 2 + CLIENTS, clients[2].last_event + 1, ";cap=cpu,gpu;prefetch=4");
+	status();
+	RECEIVED(2, "m n");
 }
 
 static void test_a_resume_repeats_only_the_events_that_the_client_lacks(void **state)
@@ -900,6 +995,10 @@ int main(void)
 		cmocka_unit_test_teardown(test_the_least_busy_consumer_is_chosen, stop),
 		cmocka_unit_test_teardown(test_priorities_rise_with_waiting, stop),
 		cmocka_unit_test_teardown(test_a_job_needs_a_capable_worker, stop),
+		cmocka_unit_test_teardown(
+			test_a_worker_finds_its_jobs_among_those_that_it_has_skipped, stop),
+		cmocka_unit_test_teardown(test_names_share_a_part_of_the_budget_fairly, stop),
+		cmocka_unit_test_teardown(test_a_node_delivers_only_what_it_can_requeue, stop),
 		cmocka_unit_test_teardown(
 			test_a_resume_repeats_only_the_events_that_the_client_lacks, stop),
 		cmocka_unit_test_teardown(
