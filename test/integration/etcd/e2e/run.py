@@ -52,13 +52,15 @@ PATIENT = [
 ]
 # Unless a test asks for a quorum, the suite starts one member and reads serializably. These patches give three members
 # to all tests except those that expect the counters or the ids of a single member. etcdctl saves from one endpoint only,
-# and an alarm names the member that received the write.
+# an alarm names the member that received the write, and the third member occupies the port that the tests give out.
 THREE = [
     ("ctl_v3_test.go", "\tif !ret.quorum {", """\tif !strings.HasPrefix(t.Name(), "TestV3Metrics") && t.Name() != "TestCtlV3GetFormat" {
 		ret.quorum, ret.cfg.clusterSize = true, 3
 	}
 	if !ret.quorum {"""),
     ("ctl_v3_snapshot_test.go", 'cx.PrefixArgs(), "snapshot", "save"', 'cx.prefixArgs(cx.epc.EndpointsV3()[:1]), "snapshot", "save"'),
+    ("ctl_v3_member_test.go", "etcdProcessBasePort+11", "etcdProcessBasePort+21"),
+    ("ctl_v3_auth_test.go", "etcdProcessBasePort+11", "etcdProcessBasePort+21"),
     ("ctl_v3_alarm_test.go", 'ctlV3Put(cx, "2nd_test"', 'ctlV3Put(onMember(cx, memberList.Members[0].Name), "2nd_test"'),
 ]
 LATER_GO = """package e2e
