@@ -8,6 +8,7 @@ a view is the share of one core that the daemon uses beyond its share without a 
 import base64
 import glob
 import json
+import os
 import socket
 import sys
 import time
@@ -88,9 +89,14 @@ def run(args):
             worst = max(worst, cost)
             lines.append('| %s | %.2f %% |' % (name, cost))
             print(lines[-1], flush=True)
+    facts = [('command', '`tools/bench page --queues %d --seconds %g`' % (args.queues, args.seconds)),
+             *common.machine_facts(), ('load average', '%.1f' % os.getloadavg()[1])]
     common.report(args, '\n'.join([
-        '%d queues, %g s for each view, on %s.' % (args.queues, args.seconds, common.processor()),
+        '# The cost of the status page', '',
+        '`tools/bench page` wrote this page. One node has %s queues with one message each, and each view stays open for %g s.'
+        % (f'{args.queues:,}', args.seconds),
         'Without a page, the daemon uses %.2f %% of one core.' % idle, '',
         '| view | additional share of one core |', '|---|---|', *lines, '',
-        'The target of %d %% is %s.' % (TARGET_PERCENT, 'met' if worst < TARGET_PERCENT else 'missed'), '']))
+        'The target of %d %% is %s.' % (TARGET_PERCENT, 'met' if worst < TARGET_PERCENT else 'missed'), '',
+        '## Conditions', '', *common.facts_table(facts, None), '']))
     return int(args.check and worst >= TARGET_PERCENT)
