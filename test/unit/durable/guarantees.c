@@ -124,7 +124,7 @@ static struct {
 	uint64_t set_changes, failovers;
 } counts;
 
-static uint64_t last_handle, ack_delay_ns;
+static uint64_t last_handle, ack_delay_ns, pause_ns;
 static unsigned message_count, wanted_size, joined;
 static bool producing, running, on_disk, verbose;
 static enum faults faults;
@@ -283,7 +283,7 @@ static void produce(void *ctx)
 	if (!producing)
 		return;
 	put_burst();
-	cluster_after(c, random_below(random_below(2) ? 4 * MS : 600 * MS), produce, NULL);
+	cluster_after(c, random_below(random_below(2) ? 4 * MS : pause_ns), produce, NULL);
 }
 
 /* Makes a request to the store, as an etcd client does. */
@@ -377,9 +377,12 @@ static void reconnect(void *ctx)
 		n = &c->nodes[k->node = random_node()];
 		k->handle = n->up && !n->frozen ? ++last_handle : 0;
 		k->incarnation = n->incarnation;
-		if (k->handle)
-			cluster_subscribe(c, k->node, names[i % QUEUES], (uint8_t)(i + 1),
-				k->handle, k->revision, ";prefetch=8");
+		if (!k->handle)
+			continue;
+		cluster_subscribe(c, k->node, names[i % QUEUES], (uint8_t)(i + 1), k->handle,
+			k->revision, ";prefetch=8");
+		/* A consumer resumes even if its first event has not arrived yet. */
+		k->revision = RP_MAX(k->revision, 1u);
 	}
 	if (running)
 		cluster_after(c, 200 * MS, reconnect, NULL);
@@ -795,6 +798,7 @@ static void prepare(uint64_t seed)
 		 : random_below(6) == 0 ? FAULTS_CRASHES
 					: FAULTS_ALL;
 	ack_delay_ns = random_below(2) ? 20 * MS : 3 * SEC;
+	pause_ns = random_below(3) == 0 ? 600 * MS : 3 * SEC;
 	policies[PLAIN] = (struct rp_queue_policy){.match = names[PLAIN],
 		.dedup_ns = 100 * SEC,
 		.storage = {on_disk ? RP_QUEUE_DISK : RP_QUEUE_REPLICATED,

@@ -3,7 +3,7 @@
 """Checks that the simulator notices a broken rule of replication: mutations.py SIMULATOR [NUMBER...]
 
 Each mutation changes one passage in a temporary copy of one source file. The simulator must then report a violation.
-A crash of the simulator, or an event with the count 0, is not such a report.
+A crash of the simulator, an event with the count 0, and a seed that also fails without the mutation do not count.
 """
 import pathlib
 import re
@@ -13,7 +13,7 @@ import sys
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from mutant import Simulator
 
-SEEDS = 1000
+SEEDS = 5000
 
 # (the fault, file below lib/, original text, replacement)
 MUTATIONS = [
@@ -69,7 +69,9 @@ def main():
             continue
         with simulator.mutant("lib/" + name, original, replacement) as program:
             run = subprocess.run([program, "0", str(SEEDS)], capture_output=True, text=True)
-        found = re.search(r"^seed \d+, .*", run.stderr, re.MULTILINE)
+        found = re.search(r"^seed (\d+), .*", run.stderr, re.MULTILINE)
+        if found and subprocess.run([sys.argv[1], found[1], "1"], capture_output=True).returncode != 0:
+            found = None
         print(f"{'ok' if found else 'MISSED'} {number}, {fault}: {found[0] if found else run.stderr[:200]}", flush=True)
         missed += not found
     return 1 if missed else 0

@@ -12,9 +12,10 @@
 #include "world.h"
 
 #define SECTOR_BYTES 512
-/* The first two values are those of the daemon. */
+/* The first three values are those of the daemon. */
 #define ELECTION_MS 1000
 #define TICK_NS SEC
+#define LEADERLESS_TICK_NS (100 * MS)
 #define RESERVE_BYTES (1u << 20)
 
 /* Mail for a shard: a record, or else the periodic update. */
@@ -292,6 +293,7 @@ static void on_member_ran(struct member *n)
 {
 	struct world_control *control = &world.controls[index_of(n)];
 	struct world_disk *disks = world.disks[index_of(n)];
+	const struct rp_raft_status *status = rp_raft_status(n->raft);
 	struct rp_durable_mail *record;
 
 	while ((record = rp_durable_registry_next(&control->registry))) {
@@ -300,7 +302,7 @@ static void on_member_ran(struct member *n)
 		post(&disks[shard_index(record->name)])->record = record;
 	}
 	world.applied = RP_MAX(world.applied, n->applied);
-	if (!rp_raft_status(n->raft)->ready || sim.now_ns < control->tick_ns)
+	if (!(status->ready || status->restored) || sim.now_ns < control->tick_ns)
 		return;
 	for (unsigned i = 0; i < CLUSTER_SHARDS; i++) {
 		struct mail *m = post(&disks[i]);
@@ -309,9 +311,10 @@ static void on_member_ran(struct member *n)
 		m->settings.reserve_bytes = world.capacity_bytes / 4 ?: RESERVE_BYTES;
 		rp_durable_registry_nodes(&control->registry, &m->settings);
 		m->free_bytes = free_bytes_of(index_of(n));
-		m->becomes_ready = control->tick_ns == 0;
+		m->becomes_ready = status->ready && !control->ready;
 	}
-	control->tick_ns = sim.now_ns + TICK_NS;
+	control->ready = status->ready;
+	control->tick_ns = sim.now_ns + (status->ready ? TICK_NS : LEADERLESS_TICK_NS);
 }
 
 /* Thaws a node or ends its stop, unless the node has restarted since the timer was set. */

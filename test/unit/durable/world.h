@@ -40,7 +40,8 @@ struct world_disk {
 /** The control thread of one node. */
 struct world_control {
 	struct rp_durable_registry registry; /**< Valid while the node's Raft member runs. */
-	uint64_t tick_ns; /**< The next update of the settings, or 0 before the first update. */
+	uint64_t tick_ns;		     /**< The next update of the settings. */
+	bool ready; /**< The shards have been told that the records are current. */
 	uint64_t thaw_ns, exit_ns;
 };
 
