@@ -175,6 +175,7 @@ struct rp_queues {
 	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable. */
 	uint64_t split_left_ns;
 	uint64_t swept_ns; /**< The time of the last sweep. */
+	bool unidentified; /**< A member has never been reached, and is missing from `peers`. */
 	uint32_t peer_count;
 	struct peer peers[RP_PEERS_MAX];
 	struct rp_wheel wheel;

@@ -672,6 +672,19 @@ static void report_lost_node(struct rp_queues *qs, uint64_t node)
 			node, count, qs->config.shard);
 }
 
+/* Starts or suspends the countdown after the set of unreachable members has changed. */
+static void split_update(struct rp_queues *qs)
+{
+	if (qs->split_left_ns == RP_NEVER)
+		split_start_countdown(qs);
+	if (qs->unidentified)
+		qs->split_left_ns = RP_NEVER;
+	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
+		if (p->state != RP_NODE_GONE && !p->reachable)
+			qs->split_left_ns = RP_NEVER;
+	}
+}
+
 static void peer_update(
 	struct rp_queues *qs, struct peer *p, enum rp_node_state state, bool reachable)
 {
@@ -679,24 +692,22 @@ static void peer_update(
 		report_lost_node(qs, p->node);
 	p->state = state;
 	p->reachable = reachable;
-	if (qs->split_left_ns == RP_NEVER)
-		split_start_countdown(qs);
-	for (p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (p->state != RP_NODE_GONE && !p->reachable)
-			qs->split_left_ns = RP_NEVER;
-	}
+	split_update(qs);
 	wake_active(qs);
 }
 
 void rp_queues_set_node(
 	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns)
 {
-	struct peer *p = node == qs->config.node ? NULL : peer_open(qs, node);
+	struct peer *p = node == qs->config.node || node == 0 ? NULL : peer_open(qs, node);
 
 	qs->now_ns = now_ns;
 	if (node == qs->config.node) {
 		qs->online = state == RP_NODE_ONLINE;
 		wake_active(qs);
+	} else if (node == 0) {
+		qs->unidentified = state != RP_NODE_GONE;
+		split_update(qs);
 	} else if (p && p->state != state) {
 		peer_update(qs, p, state, p->reachable);
 	}

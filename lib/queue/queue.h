@@ -299,7 +299,10 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
  */
 bool rp_queues_is_handing_over(const struct rp_queues *qs);
 
-/** Sets the membership state of a node. This node claims no queue until it is online itself. */
+/**
+ * Sets the membership state of a node. This node claims no queue until it is online itself. Node 0
+ * stands for the members whose ids are unknown, and is RP_NODE_GONE if there are none.
+ */
 void rp_queues_set_node(
 	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns);
 

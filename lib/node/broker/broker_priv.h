@@ -224,6 +224,8 @@ struct broker_peers {
 	struct rp_list changes; /**< State changes that the shards have not been sent yet. */
 	bool ready_pending;	/**< ops->ready() must be called with `ready_alone`. */
 	bool ready_alone;
+	bool table_changed; /**< `unidentified` may be out of date. */
+	bool unidentified;  /**< The shards know that a configured peer has never answered. */
 };
 
 /** The callbacks that the broker gives to replication. Their context is the broker. */

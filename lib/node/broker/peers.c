@@ -64,6 +64,7 @@ static void repl_ready(void *ctx, bool alone)
 
 	b->peers.ready_pending = true;
 	b->peers.ready_alone = alone;
+	b->peers.table_changed = true;
 }
 
 static bool repl_eligible(void *ctx, uint64_t node, struct rp_span key)
@@ -88,12 +89,14 @@ const struct rp_repl_ops broker_repl_ops = {
 rp_repl_peer_id rp_broker_peer_add(struct rp_broker *b, const char *address, struct rp_repl_now now)
 {
 	b->now = now;
+	b->peers.table_changed = true;
 	return rp_repl_peer_add(b->repl, address, now);
 }
 
 void rp_broker_peer_remove(struct rp_broker *b, rp_repl_peer_id peer, struct rp_repl_now now)
 {
 	b->now = now;
+	b->peers.table_changed = true;
 	rp_repl_peer_remove(b->repl, peer, now);
 }
 
@@ -117,6 +120,7 @@ int rp_broker_peer_connected(struct rp_broker *b, rp_repl_peer_id peer, uint64_t
 	int rc;
 
 	b->now = now;
+	b->peers.table_changed = true;
 	rc = rp_repl_peer_connected(b->repl, peer, node, high, low, now);
 	if (rc == 0)
 		set_fallback(b, node, true);
@@ -182,9 +186,32 @@ static void publish_changes(struct rp_broker *b)
 	}
 }
 
+/*
+ * Informs the shards whether this node serves although a configured peer has never answered. Such a
+ * peer has no known id, but may be dispatching on the other side of a partition.
+ */
+static void publish_unidentified(struct rp_broker *b)
+{
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_NODE};
+	struct rp_repl_peer_info info;
+	bool any = false;
+
+	b->peers.table_changed = false;
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		any |= rp_repl_peer_get(b->repl, i, &info) && info.node == 0;
+	if (any == b->peers.unidentified || (any && !rp_repl_ready(b->repl)))
+		return;
+	b->peers.unidentified = any;
+	m.set_node.state = any ? RP_NODE_DOWN : RP_NODE_GONE;
+	for (uint32_t i = 0; i < b->shards; i++)
+		broker_send(b, i, &m);
+}
+
 void broker_peers_flush(struct rp_broker *b)
 {
 	publish_changes(b);
+	if (b->peers.table_changed)
+		publish_unidentified(b);
 	if (b->peers.ready_pending) {
 		b->peers.ready_pending = false;
 		b->ops->ready(b->ctx, b->peers.ready_alone);

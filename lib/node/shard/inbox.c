@@ -109,7 +109,7 @@ static void on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 static void on_set_node(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	rp_queues_set_node(e->queues, m->set_node.node, m->set_node.state, now_ns);
-	if (m->set_node.state != RP_NODE_GONE)
+	if (m->set_node.state != RP_NODE_GONE || m->set_node.node == 0)
 		return;
 	if (e->links)
 		rp_links_remove_peer(e->links, m->set_node.node, now_ns);
