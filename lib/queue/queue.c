@@ -690,6 +690,9 @@ static void peer_update(
 {
 	if ((p->reachable || p->state == RP_NODE_ONLINE) && !reachable && state != RP_NODE_ONLINE)
 		report_lost_node(qs, p->node);
+	/* A node that is removed while it runs keeps its queues, as in a partition. */
+	if (state == RP_NODE_GONE && p->state != RP_NODE_GONE)
+		split_start_countdown(qs);
 	p->state = state;
 	p->reachable = reachable;
 	split_update(qs);

@@ -13,7 +13,7 @@ sim_place = executable('sim_place', 'sim_place.c', dependencies: dep_sim)
 test('sim/place', sim_place, suite: 'sim', timeout: 300)
 test('sim/settings', executable('sim_settings', 'sim_settings.c', dependencies: dep_sim),
 	suite: 'sim', timeout: 300)
-test('sim/restart', executable('sim_restart', 'sim_restart.c', dependencies: dep_sim), suite: 'sim',
+test('sim/acks', executable('sim_acks', 'sim_acks.c', dependencies: dep_sim), suite: 'sim',
 	timeout: 300)
 test('sim/stop', executable('sim_stop', 'sim_stop.c', dependencies: dep_sim), suite: 'sim', timeout: 300)
 # About sixty seeds, spread over several cluster shapes. `tools/check --long` runs many more.

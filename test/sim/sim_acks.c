@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Checks, in simulated time, that a node which restarts during a partition does not report an
- * unknown message as gone. The message may belong to a peer that the node has never reached.
+ * Checks, in simulated time, that a node does not report an unknown message as gone while the
+ * message may belong to a peer that the node has never reached, or has just removed.
  */
 
 #include <base/util/assert.h>
@@ -62,6 +62,10 @@ int main(void)
 	RP_ASSERT(ack_unknown() == RP_Q_NO_DISPATCHER);
 	set_cut(false);
 	run_for(60 * SEC);
+	RP_ASSERT(ack_unknown() == RP_Q_OK);
+	sim_set_peer(sim, 2, 0, false);
+	RP_ASSERT(ack_unknown() == RP_Q_NO_DISPATCHER);
+	run_for(10 * SEC);
 	RP_ASSERT(ack_unknown() == RP_Q_OK);
 	RP_ASSERT(sim_destroy(sim) == NULL);
 	return 0;
