@@ -335,6 +335,7 @@ static void test_request_fields_reach_the_ring(void **state)
 	job = body_of(submit(r), RP_QUEUE_CANCEL);
 	assert_int_equal(job->job_id, 8);
 	assert_string_equal((const char *)(job + 1), "key");
+	r.message_id = 0;
 	r.type = RP_REQUEST_REPLAY;
 	assert_int_equal(submit(r)->m.clear.outcome, RP_QUEUE_REPLAYED);
 	assert_int_equal(last_posted()->m.clear.messages_max, 9);
