@@ -41,7 +41,7 @@ def dropping(paths, match=""):
         nft(n, "add table ip cut; add chain ip cut in { type filter hook input priority 0; }; "
                f"add rule ip cut in ip saddr {{ {senders} }} {match} counter drop")
     yield
-    assert any("packets 0 " not in nft(n, "list table ip cut") for n in receivers)
+    wait_until("a packet is dropped", 60, lambda: any("packets 0 " not in nft(n, "list table ip cut") for n in receivers))
     for n in receivers:
         nft(n, "delete table ip cut")
 
@@ -73,9 +73,8 @@ def partitions(c):
     progress(apart)
     # A firewall blocks the connections that the leader opens, but not those of the followers.
     leader, others = c.leader(), c.followers()
-    losses = leader.log_text().count("lost the connection")
     with dropping([(leader, n) for n in others], f"tcp dport {PEER_PORT}"):
-        wait_until("the leader loses a connection", 60, lambda: leader.log_text().count("lost the connection") > losses)
+        wait_until("the leader has lost its connections", 60, lambda: leader.stats()["repl_peers_online"] == 0)
         progress(others[0])
     progress(leader)
 
