@@ -47,6 +47,9 @@ LATER = [
 # The suite's time limits suit an idle machine. These patches extend the limits, and replace a sleep by a condition.
 PATIENT = [
     ("ctl_v3_test.go", "timeout := ret.getTestTimeout()", "timeout := 8 * ret.getTestTimeout()"),
+    ("ctl_v3_auth_no_proxy_test.go", "time.After(60 * time.Second)", "time.After(280 * time.Second)"),
+    *((file, f"time.After({limit})", "time.After(time.Minute)") for file in ("ctl_v3_elect_test.go", "ctl_v3_lock_test.go")
+      for limit in ("2 * time.Second", "time.Second")),
     ("v3_curl_maxstream_test.go", "time.Sleep(3 * time.Second)", "waitForWatchers(cx, number)"),
     ("v3_curl_maxstream_test.go", "timeout: 5}", "timeout: 60}"),
 ]
