@@ -202,6 +202,8 @@ def run_one(program, name, bin_dir, log):
         os.killpg(p.pid, 9)
         out = p.communicate()[0].decode(errors="replace")
     end_servers(pids)
+    if os.path.exists(os.path.join(work, "servers.log")):
+        out += open(os.path.join(work, "servers.log"), encoding="utf-8").read()
     shutil.rmtree(work, ignore_errors=True)
     took = time.monotonic() - start
     if f"--- SKIP: {name}" in out or "no tests to run" in out:
