@@ -264,7 +264,7 @@ bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
 		if (qs->peers[i].state != RP_NODE_GONE && queue_isolated(qs, q, qs->peers[i].node))
 			return true;
 	}
-	return qs->split_left_ns > 0;
+	return qs->split_left_ns > 0 || qs->now_ns < qs->inherited_until_ns;
 }
 
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)

@@ -174,6 +174,9 @@ struct rp_queues {
 	struct timer sweep;
 	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable. */
 	uint64_t split_left_ns;
+	/** Until this time, the source of a transfer may know of a partition that this node does
+	 * not. */
+	uint64_t inherited_until_ns;
 	uint64_t swept_ns; /**< The time of the last sweep. */
 	bool unidentified; /**< A member has never been reached, and is missing from `peers`. */
 	uint32_t peer_count;

@@ -145,6 +145,7 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 	q->first_id = grant->first_id;
 	q->next_id = grant->next_id;
 	q->installed = f->to;
+	qs->inherited_until_ns = qs->now_ns + 2 * qs->config.dead_after_ns;
 	ownership_take(qs, q, grant->epoch, grant->pinned);
 	/* A rival may have claimed the same epoch, and still wins if its node id is higher. */
 	ownership_learn(qs, q, known.epoch, known.node);

@@ -2,7 +2,8 @@
 
 /*
  * Checks, in simulated time, that a node does not report an unknown message as gone while the
- * message may belong to a peer that the node has never reached, or has just removed.
+ * message may belong to a peer that the node has never reached, has just removed, or has not
+ * yet found unreachable.
  */
 
 #include <base/util/assert.h>
@@ -64,6 +65,12 @@ int main(void)
 	run_for(60 * SEC);
 	RP_ASSERT(ack_unknown() == RP_Q_OK);
 	sim_set_peer(sim, 2, 0, false);
+	RP_ASSERT(ack_unknown() == RP_Q_NO_DISPATCHER);
+	run_for(10 * SEC);
+	RP_ASSERT(ack_unknown() == RP_Q_OK);
+	/* The target of a transfer may not have noticed a partition yet. */
+	sim_drain(sim, 2, true);
+	run_for(SEC);
 	RP_ASSERT(ack_unknown() == RP_Q_NO_DISPATCHER);
 	run_for(10 * SEC);
 	RP_ASSERT(ack_unknown() == RP_Q_OK);
