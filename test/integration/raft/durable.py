@@ -27,8 +27,9 @@ APP = sys.argv[1]
 RANDOM = random.Random(int(os.environ.get("RP_SEED", "1")))
 JOB = '{"v":1,"ttl_ms":600000,"data":""}'
 LARGE = {"depth_max": 1000000, "bytes_max": "1 GiB"}
+# A restart of all nodes forgets a consumer's own prefetch, and larger redeliveries would pile up in the slow client.
 POLICIES = [{"match": "disk*", "durability": "disk", **LARGE},
-            {"match": "once", "durability": "disk", "dedup_s": 3600, **LARGE},
+            {"match": "once", "durability": "disk", "dedup_s": 3600, "prefetch": 16, **LARGE},
             {"match": "jobs", "durability": "disk", "envelope": "always"},
             {"match": "replicated", "durability": "replicated", **LARGE}]
 
