@@ -86,7 +86,7 @@ def number_of(kv):
     return int(kv.key.rsplit(b"/", 1)[1])
 
 
-def drain(c, name, count):
+def drain(c, name, count, batch=100):
     """Consumes and acks `count` messages, which must be all of them, and returns their numbers."""
     node = c.running()[0]
     consumer, client, keys, numbers = Consumer(name).start(node), Client(node), [], []
@@ -94,7 +94,7 @@ def drain(c, name, count):
         kv = consumer.take()
         numbers.append(number_of(kv))
         keys.append(kv.key)
-        if len(keys) == 100 or len(numbers) == count:
+        if len(keys) == batch or len(numbers) == count:
             assert all(client.delete_batch(keys))
             keys = []
     client.delete(consumer.key)
@@ -419,7 +419,7 @@ def failed_sync():
         wait_until("the node reports the disk", 30, lambda: "disk_failed" in victim.conditions())
         restart(c, [victim], lambda: os.remove(trigger))
         wait_state(c, "once")
-        assert drain(c, "once", 51) == list(range(51))
+        assert drain(c, "once", 51, batch=16) == list(range(51))
 
 
 def handover():
