@@ -71,7 +71,9 @@ int rp_broker_fallback_receive(
 		.type = RP_RING_MSG_FALLBACK_IN, .fallback_in = {.token = token, .node = node}};
 	struct rp_frame_header h = {0};
 
-	if (frame.length >= RP_FRAME_HEADER_BYTES && frame.length <= RP_STREAM_FALLBACK_BYTES_MAX)
+	/* Without the test of the pointer, gcc 14 warns about a read near address zero. */
+	if (frame.data && frame.length >= RP_FRAME_HEADER_BYTES &&
+		frame.length <= RP_STREAM_FALLBACK_BYTES_MAX)
 		rp_frame_header_read(&h, frame.data);
 	if (!rp_frame_is_stream(h.type)) {
 		b->counters.grpc_fallback_malformed++;

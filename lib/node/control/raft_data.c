@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <sys/random.h>
 
-#include <mbedtls/sha1.h>
+#include <mbedtls/md.h>
 
 #include <base/util/log.h>
 
@@ -28,7 +28,8 @@ static uint64_t id_of(struct rp_raft_buffer *b)
 	uint8_t hash[20] = {0};
 	struct rp_reader r = rp_reader_of(hash, sizeof(hash));
 
-	RP_ASSERT(mbedtls_sha1_ret(b->data, b->length, hash) == 0);
+	RP_ASSERT(mbedtls_md(mbedtls_md_info_from_type(MBEDTLS_MD_SHA1), b->data, b->length,
+			  hash) == 0);
 	rp_raft_buffer_free(b);
 	return rp_read_be64(&r);
 }
