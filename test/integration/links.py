@@ -203,11 +203,14 @@ def other_rings(binaries):
 def another_authority(binaries, port):
     print("a certificate of another authority is refused")
     with SecureCluster(binaries, port=None if port == "none" else port, config=config(2)) as c:
-        c.nodes[1].stop()
+        c.join()
+        # The dialer gets the bad certificate, because it then depends on the acceptor's alert to learn the cause.
+        (dialer,) = (n for n in c.nodes if links_of(n)[0]["bundle_links"][0]["dialed"])
+        dialer.stop()
         path = os.path.join(c.dir, "bad")
         # The listener keeps its good certificate, so only links meet the other authority.
-        c.nodes[1].extra["tls"] = peer_tls(os.path.join(c.dir, "good"), path)
-        c.nodes[1].start()
+        dialer.extra["tls"] = peer_tls(os.path.join(c.dir, "good"), path)
+        dialer.start()
         for n in c.nodes:
             wait_until("the node is ready", 60, n.ready)
         wait_until("the dialer reports the TLS error", 30, lambda: any(
@@ -218,7 +221,7 @@ def another_authority(binaries, port):
             shutil.copy(os.path.join(c.dir, "good", name), os.path.join(path, name))
         wait_until("the links are up with the new certificates", 20, lambda: all(
             link["state"] == "up" for n in c.nodes for link in links_of(n)))
-        assert "certificates reloaded" in c.nodes[1].log_text()
+        assert "certificates reloaded" in dialer.log_text()
 
 
 def stranger(binaries, port):

@@ -62,6 +62,8 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
 		link_owner_failed(c, why, now_ns);
 		return;
 	}
+	if (c->state == LINK_REJECTED)
+		why = RP_LINK_REFUSAL_TLS;
 	l->counters.refused[why]++;
 	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "inbound handshake refused: %s",
 		rp_link_refusal_text(why));
@@ -297,6 +299,14 @@ static void secure_step(struct link_conn *c, uint64_t now_ns)
 
 	if (rc == -ENOBUFS || rc == -EPIPE) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
+	} else if (rc != 0 && !c->line) {
+		/*
+		 * An abort would discard the TLS alert, from which the dialer learns the cause. The
+		 * connection remains a handshake, so handshakes_max and the grace period still
+		 * apply.
+		 */
+		c->state = LINK_REJECTED;
+		link_tls_end(c);
 	} else if (rc != 0) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
 	} else if (c->state == LINK_SECURING && rp_tls_open(c->tls)) {
@@ -365,7 +375,7 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 	struct rte_mbuf *had = c->tls ? c->cipher : c->rx;
 	struct rp_chain_batch rx = {had, had ? rte_pktmbuf_lastseg(had) : NULL};
 
-	if (c->state == LINK_CLOSING) {
+	if (c->state == LINK_CLOSING || c->state == LINK_REJECTED) {
 		uint32_t n = chain->pkt_len;
 
 		rte_pktmbuf_free(chain);
@@ -418,6 +428,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
 	case LINK_FINISH:
+	case LINK_REJECTED:
 	case LINK_DECIDE:
 	case LINK_SECURING:
 	case LINK_DIALING:
@@ -468,6 +479,7 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
 	case LINK_FINISH:
+	case LINK_REJECTED:
 	case LINK_DECIDE:
 	case LINK_SECURING:
 	case LINK_CHALLENGE:

@@ -87,6 +87,7 @@ enum link_state {
 	LINK_PREAMBLE,	/* acceptor: waiting for the preamble */
 	LINK_HELLO,	/* acceptor: waiting for the hello */
 	LINK_FINISH,	/* acceptor: challenge sent, waiting for the finish */
+	LINK_REJECTED,	/* acceptor: TLS has failed, waiting for the dialer to close */
 	LINK_DECIDE,	/* acceptor: waiting for the lead to admit the link */
 	LINK_DIALING,	/* dialer: waiting for TCP to connect */
 	LINK_SECURING,	/* dialer: in the TLS handshake */

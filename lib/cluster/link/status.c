@@ -58,6 +58,7 @@ static enum rp_link_stage stage_of(const struct link_conn *c)
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
 	case LINK_FINISH:
+	case LINK_REJECTED:
 	case LINK_DECIDE:
 	case LINK_CLOSING:
 	case LINK_FREE:

@@ -123,6 +123,22 @@ static void bad_certificates_are_refused(void **state)
 	secure_end();
 }
 
+/* If only the acceptor rejects a certificate, its alert must reach the dialer. */
+static void dialer_learns_that_its_certificate_is_untrusted(void **state)
+{
+	struct rp_links_config a = secure_config(0, &cert_a), b = secure_config(1, &cert_b);
+
+	a.tls_client = tls_of(&cert_other, &ca, false);
+	world_start(&a, &b);
+	run_for(RP_NS_PER_S);
+	assert_int_equal(nodes[0].ups + nodes[1].ups, 0);
+	assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_TLS] > 0);
+	assert_true(COUNTERS(1)->refused[RP_LINK_REFUSAL_TLS] > 0);
+	assert_int_equal(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_GONE], 0);
+	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_GONE], 0);
+	secure_end();
+}
+
 /* A valid certificate for another address is refused, by the dialer and by the acceptor. */
 static void certificate_must_name_the_link_address(void **state)
 {
@@ -337,6 +353,7 @@ int main(void)
 		cmocka_unit_test(frames_cross),
 		cmocka_unit_test(heartbeats_and_cuts),
 		cmocka_unit_test(bad_certificates_are_refused),
+		cmocka_unit_test(dialer_learns_that_its_certificate_is_untrusted),
 		cmocka_unit_test(certificate_must_name_the_link_address),
 		cmocka_unit_test(certificates_change_in_place),
 		cmocka_unit_test(plain_and_tls_do_not_mix),
