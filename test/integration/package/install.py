@@ -35,6 +35,7 @@ for page in man8/ringpostd.8 man1/ringpostctl.1 man1/ringperf.1; do zgrep -q '^.
 complete -p ringpostctl
 for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic; do $program --help >/dev/null; done
 test -s /usr/share/doc/ringpost/how-to/nics.md
+test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
 # The sample is also valid with all its examples enabled.
 install -m 600 <(head -c 32 /dev/urandom | base64) /etc/ringpost/secret
 sed -E 's/^#([a-z]|  (- |[a-z_]+: |  [a-z0-9]+: ))/\1/' /etc/ringpost/ringpost.yml >/tmp/all.yml
