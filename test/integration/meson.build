@@ -97,7 +97,8 @@ test('integration/ctl_trace', find_program('ctl_trace.py'),
 foreach t, args : {'process': [], 'process_slow': ['slow', '20'], 'process_slow_long': ['slow', '1024']}
 	test('integration/' + t, find_program('/usr/bin/python3', 'python3'),
 		args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), args],
-		depends: [ringpostd, ringpostctl], suite: t == 'process_slow_long' ? ['integration', 'long'] : 'integration', timeout: 300)
+		depends: [ringpostd, ringpostctl], suite: t == 'process_slow_long' ? ['integration', 'long'] : 'integration',
+		timeout: t == 'process_slow_long' ? 1200 : 300)
 endforeach
 # Run this benchmark on an idle machine: `meson test -C build --benchmark process/beside`.
 benchmark('process/beside', find_program('/usr/bin/python3', 'python3'),

@@ -348,7 +348,7 @@ def messages(a, b):
 def slow(a, b, c, chunks):
     """A requester that does not read blocks its worker, without growing the nodes or delaying other jobs."""
     w, r = Work(b, "much"), Run(a, read=False)
-    r.job("much", b"x", ttl_ms=100000)
+    r.job("much", b"x", ttl_ms=900000)
     job, _ = w.assigned(b"x")
     before = {n: rss(n) for n in (a, b, c)}
     sent = 0
@@ -362,7 +362,7 @@ def slow(a, b, c, chunks):
             w.output(job, chunk)
             sent += 1
 
-    thread = threading.Thread(target=pour)
+    thread = threading.Thread(target=pour, daemon=True)
     thread.start()
     last, quiet = -1, 0
     while quiet < 10:

@@ -101,8 +101,9 @@ def other_queues(node, producer, server, queue, rows, first, pairs, rate, second
             time.sleep(0.5)
             figures[how] = producer.flood("bystander", 0, 200 * seconds, 200)["p99_us"]
             producer.end(load)
-            for other in ("bystander", "nobodys"):
-                node.ctl("queue", "purge", other)
+            node.ctl("queue", "purge", "bystander")
+            if how == "no sink":
+                node.ctl("queue", "purge", "nobodys")
             if how == "away":
                 server.start()
         ratios.append(figures["away"] / figures["there"])
