@@ -19,11 +19,20 @@ PASSED = {"OK", "EXPECTEDFAIL"}
 SKIPPED = {"SKIP"}
 
 
-def read(argument):
-    name, path = argument.split("=", 1)
-    for line in pathlib.Path(path).read_text().splitlines():
-        test = json.loads(line)
-        yield name, test
+def read(arguments):
+    """Returns (NAME, result) for each test in the logs. The latest result of a repeated test replaces the others."""
+    results = []
+    for argument in arguments:
+        name, path = argument.split("=", 1)
+        # The last line is incomplete if meson was killed.
+        results += [(name, json.loads(line)) for line in pathlib.Path(path).read_text().split("\n")[:-1]]
+    results.sort(key=lambda result: result[1]["starttime"])
+    return list({(name, test["name"]): (name, test) for name, test in results}.values())
+
+
+def short_name(name):
+    """Removes the suites that meson prints before a test's name."""
+    return name.split(" / ")[-1]
 
 
 def tail(test, lines):
@@ -51,7 +60,7 @@ def main():
     parser.add_argument("--page", type=pathlib.Path)
     parser.add_argument("logs", nargs="*")
     args = parser.parse_args()
-    tests = [t for log in args.logs for t in read(log)]
+    tests = read(args.logs)
     passed = [t for t in tests if t[1]["result"] in PASSED]
     skipped = [t for t in tests if t[1]["result"] in SKIPPED]
     failed = [t for t in tests if t not in passed and t not in skipped]
@@ -67,7 +76,7 @@ def main():
         page(args.page, tests)
         print(f"wrote {args.page}")
     if failed:
-        print("failed: " + ", ".join(test["name"].split(" / ")[-1] for _, test in failed))
+        print("failed: " + ", ".join(short_name(test["name"]) for _, test in failed))
     bad = len(failed) + args.failed_builds
     print(f"{len(passed)} passed, {bad} failed, {len(skipped)} skipped")
     sys.exit(1 if bad or not passed else 0)
