@@ -329,8 +329,11 @@ static void start(const struct rp_nats_settings *settings)
 {
 	static const char hello[] =
 		"CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true,\"protocol\":1}\r\nSUB _r.* 1\r\n";
-	static struct rp_queue_service service = {
-		submit, subscribe, unsubscribe, written, recalled};
+	static struct rp_queue_service service = {.submit = submit,
+		.subscribe = subscribe,
+		.unsubscribe = unsubscribe,
+		.written = written,
+		.recalled = recalled};
 	static struct rp_queue_budget budget = {.limit_bytes = 64u << 20};
 	static struct rp_queue_ops ops = {.deliver = on_deliver,
 		.revoke = on_revoke,
