@@ -841,15 +841,17 @@ static void times_add(struct rp_queue_times *t, unsigned bucket, uint32_t count,
 static void record_waits(struct state *s, const struct log_slot *first, uint32_t count)
 {
 	for (uint32_t n; count > 0; count -= n, first -= n) {
-		uint64_t oldest_ns = s->qs->now_ns - first->born_ns, newest_ns, mean_ns;
+		uint64_t oldest_ns = s->qs->now_ns - first->born_ns, mean_ns = oldest_ns;
 		unsigned bucket = times_bucket(oldest_ns);
 
-		for (n = count;; n /= 2) {
-			newest_ns = s->qs->now_ns - (first - (n - 1))->born_ns;
-			if (oldest_ns == newest_ns || bucket == times_bucket(newest_ns))
+		for (n = count; n > 1; n /= 2) {
+			uint64_t newest_ns = s->qs->now_ns - (first - (n - 1))->born_ns;
+
+			if (oldest_ns == newest_ns || bucket == times_bucket(newest_ns)) {
+				mean_ns = (oldest_ns + newest_ns) / 2;
 				break;
+			}
 		}
-		mean_ns = (oldest_ns + newest_ns) / 2;
 		times_add(&s->qs->wait, bucket, n, mean_ns, oldest_ns);
 		times_add(&s->queue->roles->wait, bucket, n, mean_ns, oldest_ns);
 	}
@@ -896,6 +898,13 @@ static bool is_due(const struct state *s, const struct log_slot *slot)
 	return s->qs->now_ns - slot->born_ns >= s->policy->delay_ns && !is_expired(s, slot);
 }
 
+/* Returns true if the consumer may take every plain message as soon as the message is ready. */
+static bool takes_all(const struct consumer *c)
+{
+	return !(c->settings.match.length | c->settings.max_bytes | c->settings.filter.length |
+		 c->owner->policy->delay_ns | c->owner->policy->ttl_ns);
+}
+
 /*
  * Delivers the message at `r` and up to `limit` - 1 ready messages that directly follow that
  * message.
@@ -905,10 +914,11 @@ static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t 
 	struct state *s = c->owner;
 	struct run *run = run_new(c, RUN_PLAIN, log_id(r), 0, (struct rp_span){0});
 	struct log_slot *first = log_slot(r), *slot = first;
-	bool careful = has_filters(c) || s->policy->delay_ns || s->policy->ttl_ns;
 	uint32_t count = 0;
+	bool careful;
 
 	limit = RP_MIN(limit, r->segment->count - r->index);
+	careful = limit > 1 && !takes_all(c);
 	for (;;) {
 		slot->state = SLOT_ASSIGNED;
 		slot->owner = run;
@@ -941,6 +951,8 @@ static bool next_plain(struct consumer *c, struct log_ref *r)
 	struct state *s = c->owner;
 	bool more = backlog_seek_ready(s, c->scan_id, r);
 
+	if (takes_all(c))
+		return more;
 	/* An expired message may wait for the dead-letter queue, and must not block the others. */
 	for (; more && (has_filters(c) || s->policy->ttl_ns); more = log_next(&s->backlog.log, r)) {
 		struct rp_message m = log_message(r);

@@ -89,12 +89,22 @@ static bool keeps_up(const struct state *s)
 		       RESERVE_SHARE;
 }
 
-/* Checks the queue's limits and the node's memory, and makes room if the policy allows that. */
-static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bool use_reserve)
+static uint32_t depth_limit(const struct state *s)
 {
-	const struct rp_queue_limits *limits = &s->qs->config.limits;
-	uint32_t depth_max = s->policy->depth_max ? s->policy->depth_max : limits->depth_max;
-	uint64_t bytes_max = s->policy->bytes_max ? s->policy->bytes_max : limits->bytes_max;
+	return s->policy->depth_max ? s->policy->depth_max : s->qs->config.limits.depth_max;
+}
+
+static uint64_t bytes_limit(const struct state *s)
+{
+	return s->policy->bytes_max ? s->policy->bytes_max : s->qs->config.limits.bytes_max;
+}
+
+/* Does the work of admit() for a queue that is near a limit, or has messages only on disk. */
+static RP_NOINLINE enum rp_qstatus make_room(
+	struct state *s, uint32_t count, uint64_t bytes, bool use_reserve)
+{
+	uint32_t depth_max = depth_limit(s);
+	uint64_t bytes_max = bytes_limit(s);
 	uint64_t needed = bytes + count * sizeof(struct log_slot), dropped = 0;
 	const struct backlog *b = &s->backlog;
 	uint64_t depth = count, size = bytes;
@@ -133,6 +143,18 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 											   : status;
 		dropped += freed;
 	}
+}
+
+/* Checks the queue's limits and the node's memory, and makes room if the policy allows that. */
+static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bool use_reserve)
+{
+	const struct log *log = &s->backlog.log;
+
+	if ((uint64_t)log->live + count <= depth_limit(s) && log->bytes + bytes <= bytes_limit(s) &&
+		!state_has_unloaded(s, UINT64_MAX) &&
+		memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_slot), false))
+		return RP_Q_OK;
+	return make_room(s, count, bytes, use_reserve);
 }
 
 void dispatcher_trim(struct state *s)
@@ -472,19 +494,37 @@ static bool ack_needs_step(const struct state *s)
 	       !rp_list_empty(&s->queue->roles->transfers) || s->queue->durable;
 }
 
-static enum rp_qstatus ack(
-	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
+/*
+ * Acks a range of plain messages that one delivery has given to the sender, which is the usual ack.
+ * Returns false, and changes nothing, for any other range.
+ */
+static bool ack_delivery(struct state *s, const struct rp_queue_ack *a, struct rp_queue_range range)
 {
-	const struct rp_queue_ack *a = span_take(&body, sizeof(*a));
+	struct log_ref r;
+
+	if ((a->flags & RP_QUEUE_WANT_MESSAGE) || range.count > RP_QUEUE_ACK_COUNT_MAX ||
+		!log_find(&s->backlog.log, range.first_id, &r) ||
+		log_slot(&r)->state != SLOT_ASSIGNED ||
+		memcmp(message_run(&r)->consumer->uuid, a->consumer, RP_UUID_BYTES) != 0 ||
+		assigned_stretch(&r, range.count) != range.count)
+		return false;
+	consumer_ack_plain(s, &r, range.count);
+	return true;
+}
+
+/* Checks all ranges first, and then acks the ranges. */
+static __attribute__((flatten)) RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s,
+	uint64_t node, const struct rp_queue_ack *a, struct rp_span body,
+	struct frame_result *result)
+{
 	const struct rp_queue_range *ranges = (const void *)body.data;
 	size_t range_count = body.length / sizeof(*ranges);
+	const struct consumer *c = consumer_find(s, a->consumer);
 	uint64_t total = 0, missing = 0;
-	const struct consumer *c;
 	bool report;
 
-	if (!a || body.length % sizeof(*ranges) != 0)
+	if (body.length % sizeof(*ranges) != 0)
 		return RP_Q_INVALID;
-	c = consumer_find(s, a->consumer);
 	for (size_t i = 0; i < range_count; i++) {
 		if ((total += ranges[i].count) > RP_QUEUE_ACK_COUNT_MAX)
 			return RP_Q_INVALID;
@@ -511,9 +551,23 @@ static enum rp_qstatus ack(
 	for (size_t i = 0; i < range_count; i++)
 		result->count += ack_range(s, c, ranges[i], report, a->flags);
 	STATE_COUNT(s, acks_unknown, result->count);
-	if (ack_needs_step(s))
-		queue_wake(s->qs, s->queue);
 	return RP_Q_OK;
+}
+
+static enum rp_qstatus ack(
+	struct state *s, uint64_t node, struct rp_span body, struct frame_result *result)
+{
+	const struct rp_queue_ack *a = span_take(&body, sizeof(*a));
+	const struct rp_queue_range *range = (const void *)body.data;
+	enum rp_qstatus status = RP_Q_OK;
+
+	if (!a)
+		return RP_Q_INVALID;
+	if (body.length != sizeof(*range) || !ack_delivery(s, a, *range))
+		status = ack_ranges(s, node, a, body, result);
+	if (status == RP_Q_OK && ack_needs_step(s))
+		queue_wake(s->qs, s->queue);
+	return status;
 }
 
 static RP_NOINLINE enum rp_qstatus get_or_requeue(

@@ -68,11 +68,13 @@ static struct command *command_new(struct rp_queues *qs, enum rp_queue_command t
 {
 	struct command *c = memory_alloc(&qs->memory, sizeof(*c) + body_bytes);
 
-	*c = (struct command){.done = done,
-		.token = token,
-		.body_bytes = body_bytes,
-		.type = (uint8_t)type,
-		.claim = (uint8_t)claim_of(type)};
+	c->done = done;
+	c->token = token;
+	c->age_ns = 0;
+	c->body_bytes = body_bytes;
+	c->type = (uint8_t)type;
+	c->claim = (uint8_t)claim_of(type);
+	c->was_sent = false;
 	qs->pending_count++;
 	qs->pending_bytes += sizeof(*c) + body_bytes;
 	return c;
@@ -371,7 +373,21 @@ static void send_commands(struct rp_queues *qs, struct queue *q)
 	}
 }
 
-static void route_commands(struct rp_queues *qs, struct queue *q)
+/* Returns true if the queue may be durable, so that the journal has to choose the route. */
+static bool journal_routes(const struct rp_queues *qs, const struct queue *q)
+{
+	return qs->journal && (q->durable || q->roles->memory_version != qs->policy_version);
+}
+
+/* Returns true if the session already leads to this node, which is the dispatcher. */
+static bool route_is_local(const struct rp_queues *qs, const struct queue *q)
+{
+	return q->ownership == OWNERSHIP_LOCAL && q->roles->publisher->node == qs->config.node &&
+	       !journal_routes(qs, q);
+}
+
+/* Points the session at the dispatcher. Returns false if the commands must wait or have failed. */
+static bool route_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	enum claim need = p->claims[CLAIM_ALWAYS]	? CLAIM_ALWAYS
@@ -382,7 +398,7 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	enum rp_qstatus refusal = RP_Q_NO_DISPATCHER;
 	enum route route = ROUTE_MEMORY;
 
-	if (qs->journal && (q->durable || q->roles->memory_version != qs->policy_version))
+	if (journal_routes(qs, q))
 		route = qs->journal->route(qs, q, need, &node, &refusal);
 	if (route == ROUTE_MEMORY)
 		route = ownership_route(qs, q, need, &node);
@@ -392,16 +408,16 @@ static void route_commands(struct rp_queues *qs, struct queue *q)
 	 * commands.
 	 */
 	if (route == ROUTE_WAIT || (p->sent > 0 && (route != ROUTE_FOUND || node != p->node)))
-		return;
+		return false;
 	if (route != ROUTE_FOUND) {
 		fail(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : refusal);
-		return;
+		return false;
 	}
 	if (!queue_reaches(qs, q, node))
-		return;
+		return false;
 	if (node != p->node)
 		retarget(qs, q, node);
-	send_commands(qs, q);
+	return true;
 }
 
 static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
@@ -454,8 +470,8 @@ void publisher_step(struct rp_queues *qs, struct queue *q)
 	queue_wake_by(qs, q, p->check_ns);
 	if (p->count > p->sent && qs->now_ns < p->send_after_ns)
 		queue_wake_by(qs, q, p->send_after_ns);
-	else if (p->count > p->sent)
-		route_commands(qs, q);
+	else if (p->count > p->sent && (route_is_local(qs, q) || route_commands(qs, q)))
+		send_commands(qs, q);
 }
 
 void publisher_free(struct rp_queues *qs, struct queue *q)

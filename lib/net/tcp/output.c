@@ -672,11 +672,18 @@ static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t
 		      now_ns - c->sent_ns < c->rto_min_ns && out_is_plain(c, t));
 }
 
+/* Returns true if out_all() would send nothing, as is usual after data has been received. */
+static inline bool out_is_quiet(const struct tcp_conn *c)
+{
+	return c->state == TCPS_ESTABLISHED && rp_list_empty(&c->lost) &&
+	       !(c->flags & TCPF_ACK_NOW) && tcp_window_plenty(c);
+}
+
 RP_INLINE void tcp_output(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tseg *t = c->next_unsent;
 
-	if (unlikely(!out_is_only(c, t, now_ns) || !out_plain(c, t, now_ns)))
+	if (unlikely(t ? !out_is_only(c, t, now_ns) || !out_plain(c, t, now_ns) : !out_is_quiet(c)))
 		out_all(c, now_ns);
 	else if (!tcp_timer_stays(c, now_ns))
 		tcp_arm(c, now_ns);
