@@ -153,7 +153,8 @@ def names_exist(samples, names):
         else:
             known.add(name + "_total" if kind == "counter" else name)
     assert used <= known, f"no such metrics: {sorted(used - known)}"
-    missing = sorted(n for n in used - set(samples))
+    # These nodes have no data_dir. raft/scenarios.py looks for the dashboard's metrics of Raft mode.
+    missing = sorted(n for n in used - set(samples) if not n.startswith(("ringpost_raft_", "ringpost_durable_", "etcd_disk_")))
     assert len(missing) < 6, f"not in the output: {missing}"
     print(f"  the dashboard and the alerts use {len(used)} metrics, which all exist")
 

@@ -5,15 +5,20 @@ import concurrent.futures
 import errno
 import json
 import os
+import pathlib
+import re
 import shutil
 import socket
 import subprocess
 import sys
+import urllib.request
 import uuid
 
 from members import RaftCluster, b64, wait_until
 from cluster import need, skip
 from ports import free_port
+
+GRAFANA = pathlib.Path(__file__).resolve().parents[3] / "tools/grafana"
 
 APP = sys.argv[1]
 EXIT_SERVE, EXIT_START = 12, 13
@@ -34,6 +39,11 @@ def basics():
             assert c.nodes[(i + 1) % 3].get("k") == str(i)
         leader, (a, b) = c.leader(), c.followers()
         assert "this node is the leader" in leader.ctl("status") and f"the leader is node {leader.name}" in a.ctl("status")
+        dashboard = "".join(p.read_text() for p in GRAFANA.iterdir() if p.suffix in (".json", ".yml"))
+        with urllib.request.urlopen(f"http://{leader.client}/metrics", timeout=30) as response:
+            exported = set(re.findall(r"^\w+", response.read().decode(), re.M))
+        for name in set(re.findall(r"\b(?:ringpost_raft|ringpost_durable|etcd_disk)_\w+", dashboard)):
+            assert name in exported, f"the dashboard or an alert uses {name}, which the leader does not export"
         watch = a.watch("w", "--rev", "1")
         kept, lost = (a.post("lease/grant", {"TTL": ttl})["ID"] for ttl in (600, 2))
         b.put("kept", "x", lease=kept)

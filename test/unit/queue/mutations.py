@@ -47,7 +47,7 @@ MUTATIONS = [
      "enqueue_terminal(t, ref->outcome);", ""),
     ("G8", "a resume does not resend the lost deliveries", "consumer.c",
      "set_resend(c, first_run_from(c, from));", ""),
-    ("G8", "a subscription does not attach again after a reset", "queue.c",
+    ("G1", "a subscription does not attach again after a reset, so messages never arrive", "queue.c",
      "subscriber_on_reset(qs, q, node);", ""),
 ]
 
