@@ -30,7 +30,7 @@
 #define CONSUMERS 4
 /* A dispatcher that is cut off still delivers until that dispatcher notices, or thaws. */
 #define STALE_NS (20 * SEC)
-/* Of this many consecutive seeds, ten have three nodes, ten have five nodes, and one has one node.
+/* Cluster sizes cycle over this many seeds: ten with three nodes, ten with five, and one with one.
  */
 #define SEED_CYCLE 21
 /* A run of at least this many seeds must show every event of EVENTS. */
@@ -41,7 +41,7 @@
 			   ##__VA_ARGS__)                                                  \
 		 : (void)0)
 
-/* What a run must have exercised: X(description, count). */
+/* The events that a run must have exercised, as X(description, count). */
 #define EVENTS(X)                                                                \
 	X("seeds with one node", counts.seeds[1])                                \
 	X("seeds with three nodes", counts.seeds[3])                             \
@@ -93,7 +93,7 @@ static struct message {
 	unsigned queue, deliveries;
 	uint64_t id, acked_ns;
 	bool confirmed, ack_sent;
-	/* Each consumer acks its own deliveries, which two dispatchers can make at the same time.
+	/* Two dispatchers can deliver at the same time, so each consumer acks separately.
 	 */
 	struct delivery {
 		struct message *message;
@@ -106,7 +106,7 @@ static struct consumer {
 	unsigned node;
 } consumers[CONSUMERS];
 
-/* What the operator wants of the node in each place of the cluster. */
+/* The operator's plan for the node in each place of the cluster. */
 static enum role { ROLE_VACANT, ROLE_JOINING, ROLE_MEMBER, ROLE_LEAVING } roles[CLUSTER_NODES_MAX];
 
 /* The present round of faults. The masks have a bit for each node. */
@@ -636,8 +636,8 @@ static void lose_disk(unsigned node)
 	}
 }
 
-/* Adds a member, removes a running member, or does both. The cluster never gets smaller than it
- * was at the start. */
+/* Adds a member, removes a running member, or does both. The cluster never shrinks below
+ * the initial size. */
 static void change_members(unsigned node)
 {
 	if (sim.founder_count == 1)

@@ -3,12 +3,12 @@
 
 /*
  * Joins the simulated cluster of the queue engine (cluster.h) and the simulated Raft cluster
- * (sim.h) under one seed and one clock. Node i of the first is member i of the second, and both
+ * (sim.h) under one seed and one clock. Engine node i is Raft member i, and both
  * crash and freeze together. Each shard gets durable queues and a disk for its message log. The
  * records of the queues go through the daemon's registry and through libraft.
  *
- * As in the daemon, the links and Raft use separate connections: `cluster.cut` stops the former,
- * and `sim.cut` stops the latter.
+ * As in the daemon, the links and Raft use separate connections: `cluster.cut` stops the links,
+ * and `sim.cut` stops Raft.
  */
 
 #include <durable/registry.h>
@@ -28,7 +28,8 @@ struct world_file {
 struct world_disk {
 	struct shard *shard;
 	struct rp_durable *durable;
-	struct world_file files[WORLD_FILES_MAX]; /**< By number. File 0 is the head. */
+	struct world_file
+		files[WORLD_FILES_MAX]; /**< Indexed by file number. File 0 is the head. */
 	const struct rp_durable_write *write;
 	uint64_t write_ns, read_ns, read_file, read_offset;
 	uint8_t *read_out;
@@ -63,7 +64,7 @@ struct world {
 
 extern struct world world;
 
-/** What has happened in all worlds of the process. */
+/** The counts of events, summed over all simulations of the process. */
 extern struct world_totals {
 	uint64_t swaps, swaps_unknown; /**< The second count has the swaps that have timed out. */
 	uint64_t lost_writes, torn_writes, failed_writes, damaged_logs;
@@ -118,5 +119,5 @@ struct rp_durable *world_durable(unsigned node, const char *queue);
 /** Describes a queue as a running node sees the queue. The result is zero for an unknown queue. */
 struct rp_durable_info world_info(unsigned node, const char *queue);
 
-/** Returns true if a queue is served, and has all its copies. */
+/** Returns true if a queue is served and has the configured number of copies. */
 bool world_is_healthy(const char *queue);

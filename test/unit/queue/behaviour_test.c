@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the policies, commands and placement rules of the queue engine, one scenario each. */
+/* Tests the policies, commands and placement rules of the queue engine in separate scenarios. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -17,7 +17,7 @@
 
 #define CLIENTS 8
 
-/* What the consumer with uuid and handle N has received. */
+/* The events that the consumer with uuid and handle N has received. */
 static struct client {
 	char keys[1024]; /* The keys since the last check, with "-" before a revocation. */
 	char last_value[256];
@@ -582,7 +582,7 @@ static void test_a_pulling_consumer_gets_only_its_credit(void **state)
 	pull(1, 1, 1);
 	RECEIVED(1, "b");
 	assert_int_equal(clients[1].deliveries, 1);
-	/* The queue follows its only consumer, who must then send the credit again. */
+	/* The queue moves to the only consumer's node, so the consumer must resend the credit. */
 	cluster_run(c, 2 * RESUME_NS);
 	assert_true(info(1, "q").local);
 	pull(1, 1, 9);

@@ -260,7 +260,7 @@ static void test_run_refused(void **state)
 	fake_call_free(c);
 }
 
-/* A requester that does not read leaves the chunks with the backend, which keeps their order. */
+/* If a requester does not read, the backend keeps the chunks in order. */
 static void test_backpressure(void **state)
 {
 	struct rig *r = *state;
@@ -282,7 +282,7 @@ static void test_backpressure(void **state)
 	fake_call_free(c);
 }
 
-/* A job that waits for space in the backend delays only the later jobs of its own stream. */
+/* A job that waits for space in the backend delays only the later jobs of the same stream. */
 static void test_waiting_job(void **state)
 {
 	struct rig *r = *state;
@@ -310,7 +310,7 @@ static void test_waiting_job(void **state)
 	fake_call_free(other);
 }
 
-/* A job whose submission has an unknown outcome may be in its queue, and is therefore cancelled. */
+/* A job whose submission has an unknown outcome may be queued, and is therefore cancelled. */
 static void test_unknown_outcome(void **state)
 {
 	struct rig *r = *state;
@@ -323,7 +323,7 @@ static void test_unknown_outcome(void **state)
 	fake_call_free(c);
 }
 
-/* The confirmation of a job can come after its chunks, its cancellation or the end of its stream.
+/* The confirmation of a job can come after the chunks, a cancellation or the end of the stream.
  */
 static void test_late_confirmation(void **state)
 {
@@ -397,7 +397,7 @@ static void test_cancel(void **state)
 	fake_call_cancel(c, RP_GRPC_CANCEL_RESET);
 	assert_int_equal(asked.leaves, 1);
 	fake_call_free(c);
-	/* Stopping the node ends the stream and drops its jobs. */
+	/* Stopping the node ends the stream and drops the stream's jobs. */
 	c = fake_call_new(r->server, RUN, NULL);
 	run_job(c, 1, "x");
 	rp_api_stop(r->e);

@@ -64,7 +64,7 @@ struct sim {
 	uint32_t loss_percent, delay_ms, disk_ms;
 	struct packet *packets;
 	size_t packet_count, packet_size;
-	/* What the cluster has decided so far. */
+	/* The decisions that the cluster has made so far. */
 	uint64_t leaders[SIM_LOG_MAX], states[SIM_LOG_MAX], last_leader;
 	int64_t acknowledged; /**< the highest revision that any client has seen */
 	uint32_t write_count;
@@ -112,7 +112,7 @@ void clients_check(struct member *n);
 /** Makes a random request on a running node. */
 void clients_request(struct member *n);
 
-/** Proposes a put, and returns its number. */
+/** Proposes a put, and returns the number of the put. */
 uint32_t clients_put(struct member *n, int64_t lease);
 
 /** Proposes a command whose outcome does not matter. */
@@ -132,13 +132,13 @@ const char *urls_of(uint64_t id);
 /** Returns the node with this id, or NULL. */
 struct member *member_find(uint64_t id);
 
-/** Starts a node from its disk. Returns false if the node finds the disk damaged. */
+/** Starts a node from the data on disk. Returns false if the node finds the disk damaged. */
 bool member_start(struct member *n);
 
 /** Stops a node at once. Each write in progress is either completed or lost. */
 void member_crash(struct member *n);
 
-/** Replaces the disk of a stopped node by an empty one. */
+/** Replaces the disk of a stopped node by an empty disk. */
 void disk_wipe(struct member_disk *d);
 
 /** Runs the network, the disks and the nodes for `duration_ns`. Returns the next event's time. */
