@@ -14,7 +14,8 @@
 ## The name of this node in member lists.
 #name: host-a
 
-## Keys, leases and users are stored here and replicated by Raft. Queued messages stay in memory.
+## Keys, leases and users are stored here and replicated by Raft. Queued messages stay in memory,
+## unless their queue has the policy `durability: disk`.
 ## Without this option, the node uses broadcast mode; see /usr/share/doc/ringpost/how-to/cluster.md.
 data_dir: /var/lib/ringpost
 
@@ -49,7 +50,7 @@ data_dir: /var/lib/ringpost
 #shards:
 #  cpus: auto
 
-## The memory for messages and packet buffers.
+## The memory for packet buffers. Queued messages use limits.queue_memory_bytes instead.
 #dpdk:
 #  memory_mib: auto
 #  hugepages: auto
