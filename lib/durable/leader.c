@@ -332,6 +332,25 @@ static bool is_sound(const struct durable_queue *dq, const struct backup *b)
 	return record_has(&dq->record, b->node, b->incarnation) && !is_slow(dq, b);
 }
 
+/*
+ * Returns the storage that the dispatcher aims for. A draining dispatcher needs a copy on a node
+ * that is not draining, even if the policy asks for fewer copies. The successor drops the surplus.
+ */
+static struct rp_queue_storage storage_wanted(const struct durable_queue *dq)
+{
+	struct rp_queue_storage wanted = record_wanted(dq);
+	unsigned needed = 2, most = RP_MIN(dq->d->settings.node_count, RP_DURABLE_COPIES_MAX);
+
+	if (dq->d->qs->mode != RP_QUEUES_DRAINING)
+		return wanted;
+	foreach_backup(b, dq->leader)
+	{
+		needed += (b->flags & NOTE_DRAINING) != 0;
+	}
+	wanted.copies = (uint8_t)RP_MAX(RP_MIN(needed, most), (unsigned)wanted.copies);
+	return wanted;
+}
+
 /* Adds followers while too few look promising, and drops useless followers. */
 static void choose_backups(struct durable_queue *dq, unsigned copies)
 {
@@ -482,7 +501,9 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 		(old->count == 0 && waiting && next.count < wanted.copies))
 		return;
 	if (old->count > 0)
-		QUEUE_LOG(dq, next.count < old->count ? RP_LOG_WARNING : RP_LOG_INFO,
+		QUEUE_LOG(dq,
+			next.count < old->count && next.count < wanted.copies ? RP_LOG_WARNING
+									      : RP_LOG_INFO,
 			"changing the set of copies; %u of %u copies are in sync", next.count,
 			wanted.copies);
 	dq->d->stats.set_changes++;
@@ -665,7 +686,7 @@ static void fill_and_load(struct durable_queue *dq)
 
 void leader_step(struct durable_queue *dq)
 {
-	struct rp_queue_storage wanted = record_wanted(dq);
+	struct rp_queue_storage wanted = storage_wanted(dq);
 	struct leader *l = dq->leader;
 
 	/* A reload does not reach a state that the engine does not have. */

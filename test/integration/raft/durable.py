@@ -30,6 +30,7 @@ LARGE = {"depth_max": 1000000, "bytes_max": "1 GiB"}
 # A restart of all nodes forgets a consumer's own prefetch, and larger redeliveries would pile up in the slow client.
 POLICIES = [{"match": "disk*", "durability": "disk", **LARGE},
             {"match": "once", "durability": "disk", "dedup_s": 3600, "prefetch": 16, **LARGE},
+            {"match": "single", "durability": "disk", "copies": 1},
             {"match": "jobs", "durability": "disk", "envelope": "always"},
             {"match": "replicated", "durability": "replicated", **LARGE}]
 
@@ -442,6 +443,28 @@ def handover():
         assert json.load(urllib.request.urlopen(page, timeout=30))["queues"][0]["name"] == "replicated"
 
 
+def single_copy():
+    """A drain moves a queue that has only one copy, together with the unacked messages."""
+    with cluster(3) as c:
+        c.wait_ready()
+        fill(c.nodes[0], "single", 20)
+        old = dispatcher(c, "single")
+        other = next(n for n in c.nodes if n is not old)
+        consumer = Consumer("single", ";prefetch=10").start(other)
+        keys = [consumer.take().key for _ in range(10)]
+        result = ctl(old, "drain", "--exit", "--seconds", "60")
+        assert result.returncode == 0 and old.exit_status() == 0, result
+        wait_state(c, "single")
+        assert all(Client(other).delete_batch(keys))
+        consumer.disconnect()
+        # The drained node returns with a stale copy, which must not bring back the acked messages.
+        restart(c, c.running())
+        old.start()
+        c.wait_ready()
+        assert drain(c, "single", 10) == list(range(10, 20))
+        assert len(view(c, "single")["copies"]) == 1
+
+
 def old_files():
     """A power failure can undo the deletion of a file, whose acked messages must not return."""
     with cluster(1) as c:
@@ -642,5 +665,5 @@ def disasters():
 
 
 SCENARIOS = (backlog, refill, full_disk, damaged, offline, old_files, kills, power, failed_sync, handover, nats,
-             disasters)
+             disasters, single_copy)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

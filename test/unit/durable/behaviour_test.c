@@ -253,6 +253,29 @@ static void a_queue_stops_below_min_copies_and_resumes(void **state)
 	assert_int_equal(consume(1), 10);
 }
 
+static void a_single_copy_moves_away_from_draining_nodes(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	policy.storage.copies = 1;
+	start_all();
+	put_many(0, 5);
+	/* The dispatcher's first choice for a new copy is sometimes the other draining node. */
+	for (unsigned round = 0; round < 6; round++) {
+		unsigned old = world_dispatcher("q"), target = (old + 1 + round / 3) % 3;
+
+		for (unsigned i = 0; i < 3; i++)
+			cluster_set_mode(
+				c, i, i == target ? RP_QUEUES_SERVING : RP_QUEUES_DRAINING);
+		cluster_run(c, 5 * SEC);
+		assert_int_equal(world_dispatcher("q"), target);
+		assert_int_equal(world_record("q")->count, 1);
+		put_many(old, 5);
+	}
+	crash_all();
+	start_all();
+	assert_int_equal(consume(1), 35);
+}
+
 static void a_dispatcher_with_a_stuck_disk_is_replaced(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -473,6 +496,7 @@ int main(void)
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
 		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),
 		TEST(a_queue_stops_below_min_copies_and_resumes),
+		TEST(a_single_copy_moves_away_from_draining_nodes),
 		TEST(a_dispatcher_with_a_stuck_disk_is_replaced),
 		TEST(a_complete_set_works_without_a_quorum),
 		TEST(a_queue_is_recreated_while_a_copy_is_offline),

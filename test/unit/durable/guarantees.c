@@ -803,6 +803,9 @@ static void prepare(uint64_t seed)
 		.dedup_ns = 100 * SEC,
 		.storage = {on_disk ? RP_QUEUE_DISK : RP_QUEUE_REPLICATED,
 			wanted_size == 5 && random_below(3) == 0 ? 5 : 0}};
+	/* Such queues move only in a drain. */
+	if (on_disk && seed % 11 == 10)
+		policies[PLAIN].storage.copies = 1;
 	policies[JOBS] =
 		(struct rp_queue_policy){.match = names[JOBS], .storage = policies[PLAIN].storage};
 	c->policies = policies;
