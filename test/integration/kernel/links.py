@@ -22,7 +22,7 @@ import subprocess
 import sys
 import time
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / 'perf'))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / 'perf'))
 import page  # noqa: E402
 
 PORT = 9000
@@ -198,7 +198,7 @@ def main():
     parser.add_argument('--least', type=float, default=0.95)
     parser.add_argument('--only', default='')
     parser.add_argument('--seed', type=int, default=1)
-    parser.add_argument('--write', help='the page whose table it is')
+    parser.add_argument('--write', help='the page that receives the table')
     parser.add_argument('--verbose', action='store_true')
     args = parser.parse_args()
     reason = why_not()

@@ -50,5 +50,10 @@ foreach c : [
 endforeach
 test('integration/kernel/attacks', find_program('/usr/bin/python3', 'python3'),
 	args: [files('attacks.py'), '--echo', kernel_echo], suite: 'integration', is_parallel: false, timeout: 240)
+# One short run without a verdict on the rates keeps the long comparison in working order.
+test('integration/kernel/links-smoke', find_program('python3'),
+	args: [files('links.py'), '--links', kernel_links, '--runs', '1', '--seconds', '2', '--least', '0',
+		'--only', 'rtt=10ms loss=0.1%'],
+	suite: 'integration', timeout: 300)
 benchmark('integration/kernel/long/links', find_program('python3'),
 	args: [files('links.py'), '--links', kernel_links], suite: 'long', timeout: 7200)

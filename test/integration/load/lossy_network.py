@@ -209,6 +209,8 @@ def main():
     p.add_argument("--fallback", choices=["on", "off", "both"], default="both")
     p.add_argument("--seed", type=int, default=int(os.environ.get("RP_SEED", 1)))
     o = p.parse_args()
+    if o.cut * 1000 > 1.5 * o.dead_after:
+        p.error("--cut must be at most 1.5 times --dead-after, because a longer cut makes the clients' calls fail")
     need("etcdctl")
     for fallback in (False, True):
         if o.fallback != ("off" if fallback else "on"):

@@ -29,7 +29,7 @@ foreach port : ['memif', 'vhost']
 	# These runs take hours. They are registered as benchmarks, so that a plain `meson test` skips them.
 	benchmark('integration/lossy_network/full/' + port, find_program('lossy_network.py'),
 		args: args + ['--messages', '200000', '--large', '100', '--rate', '9000', '--cut', '10',
-			'--timeout', '900'],
+			'--dead-after', '7500', '--timeout', '900'],
 		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)
 	benchmark('integration/peer_loss/full/' + port, find_program('peer_loss.py'),
 		args: args + ['--times', '100', '--hugepages', 'on'],
