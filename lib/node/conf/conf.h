@@ -36,7 +36,7 @@ enum rp_exit {
 	RP_EXIT_CONF = 11,
 	/** The node failed while it was serving. */
 	RP_EXIT_SERVE = 12,
-	/** The secret, a certificate or a UUID could not be loaded. */
+	/** The secret, a certificate, a UUID or data_dir could not be loaded. */
 	RP_EXIT_START = 13,
 	/** The host lacks hugepages, CPUs or memory. */
 	RP_EXIT_HOST = 14,

@@ -35,7 +35,7 @@ static const struct {
 	{RP_EXIT_CONF, "The configuration is invalid",
 		"fix the errors, which are printed with file, line and column"},
 	{RP_EXIT_SERVE, "The node failed while it was serving", "see the last line of the log"},
-	{RP_EXIT_START, "The secret, a certificate or a UUID could not be loaded",
+	{RP_EXIT_START, "The secret, a certificate, a UUID or data_dir could not be loaded",
 		"check the file that the error names"},
 	{RP_EXIT_HOST, "The host lacks hugepages, CPUs or memory",
 		"run the command that the error gives; ringpost-check-host checks the whole host"},
