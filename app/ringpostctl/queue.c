@@ -14,6 +14,7 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/units.h>
+#include <model/dead_letter.h>
 
 #include "cluster.h"
 #include "commands.h"
@@ -604,7 +605,36 @@ int dead_letters_replay(struct client *c, const struct options *o)
 	return clear_run(c, "replay", "message", "replayed", o);
 }
 
+/* Returns 0 if the oldest messages of a queue are dead letters, or 1 after printing the failure. */
+static int dead_letters_check(struct client *c, char *queue)
+{
+	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
+	Ringpost__V1__MessagesReply *r;
+	bool foreign = false;
+
+	q.queue = queue;
+	q.exact = true;
+	r = call_unpack(c, "/ringpost.v1.Admin/Messages", &q.base,
+		&ringpost__v1__messages_reply__descriptor);
+	if (!r)
+		return 1;
+	for (size_t i = 0; i < r->n_messages; i++)
+		foreign |= !rp_letter_has_head(
+			(struct rp_span){r->messages[i]->value.data, r->messages[i]->value.len});
+	ringpost__v1__messages_reply__free_unpacked(r, NULL);
+	if (foreign)
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" has messages that are not dead letters; name the dead-letter queue, or use ringpostctl queue purge\n",
+			ESCAPED(queue));
+	return foreign;
+}
+
 int dead_letters_drop(struct client *c, const struct options *o)
 {
+	/* An operator may name the original queue by mistake, whose backlog a purge would destroy.
+	 */
+	if (cluster_select_dispatcher(c, o, o->argv[0]) != 0 ||
+		dead_letters_check(c, o->argv[0]) != 0)
+		return 1;
 	return clear_run(c, "purge", "dead letter", "removed", o);
 }

@@ -331,6 +331,7 @@ def check_remove(c):
     for gone in (before[0], "1", str(2**64 - 2)):
         assert "has no message" in c.run("queue", "remove", "picky", gone, status=1).stderr
     fails(c, "is not a message id", "queue", "remove", "picky", "0", status=2)
+    fails(c, "are not dead letters", "dead-letters", "drop", "picky")
     assert ids() == [before[1], before[3]]
 
 
