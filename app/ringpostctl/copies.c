@@ -30,7 +30,14 @@ static int row_compare(const void *left, const void *right)
 	return strcmp(a->view->name, b->view->name) ?: (int)b->view->epoch - (int)a->view->epoch ?: b->from_dispatcher - a->from_dispatcher;
 }
 
-static void print_rows(Ringpost__V1__DurableQueueView **views, size_t count)
+/* Marks two adjacent figures as unknown. */
+static void cells_unknown(char (*cells)[TABLE_CELL_SIZE])
+{
+	strcpy(cells[0], "?");
+	strcpy(cells[1], "?");
+}
+
+static void print_rows(const struct row *rows, size_t count)
 {
 	static const char *const heads[] = {"QUEUE", "DURABILITY", "STATE", "MESSAGES", "SIZE",
 		"NODE", "COPY", "LAG", "LAG TIME", NULL};
@@ -38,7 +45,7 @@ static void print_rows(Ringpost__V1__DurableQueueView **views, size_t count)
 
 	table_init(&t, heads, 0x198);
 	for (size_t i = 0; i < count; i++) {
-		const Ringpost__V1__DurableQueueView *v = views[i];
+		const Ringpost__V1__DurableQueueView *v = rows[i].view;
 
 		for (size_t k = 0; k == 0 || k < v->n_copies; k++) {
 			char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
@@ -51,22 +58,28 @@ static void print_rows(Ringpost__V1__DurableQueueView **views, size_t count)
 				snprintf(cells[3], TABLE_CELL_SIZE, "%" PRIu64, v->messages);
 				text_bytes(cells[4], v->bytes);
 			}
+			/* Only the dispatcher has the figures. */
+			if (k == 0 && !rows[i].from_dispatcher)
+				cells_unknown(&cells[3]);
 			if (k == v->n_copies)
 				break;
 			text_node(cells[5], v->copies[k]->node);
 			snprintf(cells[6], TABLE_CELL_SIZE, "%s", v->copies[k]->state);
 			text_bytes(cells[7], v->copies[k]->lag_bytes);
 			text_ns(cells[8], v->copies[k]->lag_ns);
+			if (!rows[i].from_dispatcher)
+				cells_unknown(&cells[7]);
 		}
 	}
 	table_print(&t);
 }
 
-static int print_merged(Ringpost__V1__CopiesReply **replies, size_t count, const struct options *o)
+static int print_merged(
+	const struct cluster *cluster, Ringpost__V1__CopiesReply **replies, bool json)
 {
 	Ringpost__V1__CopiesReply merged = *replies[0];
 	struct row *rows;
-	size_t total = 0;
+	size_t count = cluster->count, total = 0;
 	int rc = 0;
 
 	for (size_t i = 0; i < count; i++)
@@ -76,19 +89,29 @@ static int print_merged(Ringpost__V1__CopiesReply **replies, size_t count, const
 	RP_ASSERT(rows && merged.queues);
 	total = merged.n_queues = 0;
 	for (size_t i = 0; i < count; i++) {
+		merged.more |= replies[i] && replies[i]->more;
 		for (size_t k = 0; replies[i] && k < replies[i]->n_queues; k++)
 			rows[total++] = (struct row){replies[i]->queues[k],
 				replies[i]->queues[k]->dispatcher == replies[i]->node};
 	}
 	qsort(rows, total, sizeof(*rows), row_compare);
 	for (size_t i = 0; i < total; i++) {
-		if (i == 0 || strcmp(rows[i].view->name, rows[i - 1].view->name) != 0)
-			merged.queues[merged.n_queues++] = rows[i].view;
+		if (i > 0 && strcmp(rows[i].view->name, rows[i - 1].view->name) == 0)
+			continue;
+		rows[merged.n_queues] = rows[i];
+		merged.queues[merged.n_queues++] = rows[i].view;
 	}
-	if (o->json)
-		rc = json_print_response("ringpost.copies", &merged.base) != 0;
-	else
-		print_rows(merged.queues, merged.n_queues);
+	if (json) {
+		json_t *root = json_head("ringpost.copies", merged.node);
+
+		json_object_update_new(root, json_message(&merged.base));
+		if (!cluster->restricted)
+			cluster_add_unanswered(cluster, root);
+		rc = json_print(root);
+	} else {
+		print_rows(rows, merged.n_queues);
+		cluster_warn(cluster);
+	}
 	if (merged.more)
 		fprintf(stderr, "ringpostctl: the list is incomplete; give a longer prefix\n");
 	free(merged.queues);
@@ -109,10 +132,8 @@ int copies(struct client *c, const struct options *o)
 		RP_ASSERT(replies != NULL);
 		for (size_t i = 0; i < cluster.count; i++)
 			replies[i] = cluster_call(&cluster, &cluster.members[i], "Copies", &q.base);
-		rc = cluster_failed(&cluster) || print_merged(replies, cluster.count, o);
+		rc = cluster_failed(&cluster) || print_merged(&cluster, replies, o->json);
 	}
-	if (rc == 0)
-		cluster_warn(&cluster);
 	for (size_t i = 0; replies && i < cluster.count; i++)
 		ringpost__v1__copies_reply__free_unpacked(replies[i], NULL);
 	free(replies);

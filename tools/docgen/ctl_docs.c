@@ -36,8 +36,8 @@ static const char description[] =
 	"client URL, the caller needs the role root if authentication is on, and must be on the node's host if\n"
 	"it is off. The commands publish, consume and consumer remove are ordinary etcd clients: on any\n"
 	"endpoint, they need a user with permissions on the queue if authentication is on.\n\n"
-	"The commands status, doctor, links, queues, consumers and top cover all nodes. A node that does not\n"
-	"answer is named on standard error, or in the JSON member unanswered, and its figures are shown as a\n"
+	"The commands status, doctor, links, queues, copies, consumers and top cover all nodes. A node that does\n"
+	"not answer is named on standard error, or in the JSON member unanswered, and its figures are shown as a\n"
 	"question mark. A command about one queue goes to the queue's dispatcher, and fails if the queue does\n"
 	"not exist. The other commands act on the connected node. With --node or --local, a command asks only\n"
 	"one node. The commands capture, impair and restore need a connection to the node itself.\n";

@@ -441,6 +441,11 @@ def handover():
         assert "in sync" in ctl(other, "copies").stdout
         page = urllib.request.Request(f"http://{other.client}/ui/api/Copies", b"{}", {"content-type": "application/json"})
         assert json.load(urllib.request.urlopen(page, timeout=30))["queues"][0]["name"] == "replicated"
+        # The last node has no quorum to take the queue over, so no node knows the queue's figures.
+        dispatcher_view(c, "replicated")[0].kill()
+        last, = c.running()
+        assert ctl(last, "copies").stdout.splitlines()[1].count("?") == 4
+        assert len(json.loads(ctl(last, "copies", "-j").stdout)["unanswered"]) == 2
 
 
 def single_copy():

@@ -311,8 +311,8 @@ const replicas = {
 			["Copies", "wrap", q => q.copies.map(c => [pill(`${cluster.label(c.node)}: ${c.state}`, stateColour(c.state)), " "])],
 			["Wanted", "number", q => count(q.copies_wanted)],
 			["Minimum", "number", q => count(q.min_copies)],
-			["Messages", "number", q => q.state === "remote" ? "?" : count(q.messages)],
-			["Largest lag", "number", q => q.state === "remote" ? "?" : bytes(Math.max(0, ...q.copies.map(c => c.lag_bytes)))],
+			["Messages", "number", q => q.fromDispatcher ? count(q.messages) : "?"],
+			["Largest lag", "number", q => q.fromDispatcher ? bytes(Math.max(0, ...q.copies.map(c => c.lag_bytes))) : "?"],
 		], rows.slice(0, DURABLE_QUEUES_SHOWN), "There are no durable queues. A durable queue needs data_dir, and a policy with durability: replicated or disk.")),
 	],
 };

@@ -111,7 +111,7 @@ export class Cluster {
 		for (const {reply} of await this.askAll("Copies"))
 			for (const q of reply.queues)
 				if (!rows.has(q.name) || rows.get(q.name).state === "remote" || q.dispatcher === reply.node)
-					rows.set(q.name, q);
+					rows.set(q.name, {...q, fromDispatcher: q.dispatcher === reply.node});
 		return [...rows.values()].sort((a, b) => (a.state === "ok") - (b.state === "ok") || compareNames(a.name, b.name));
 	}
 
