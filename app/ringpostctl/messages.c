@@ -220,7 +220,8 @@ static void on_watch_finish(
 	struct consumer *x = ctx;
 
 	x->watch = NULL;
-	consumer_fail(x, message);
+	if (!x->done)
+		consumer_fail(x, message);
 }
 
 static void on_signal(void *ctx, int signo)
@@ -346,11 +347,16 @@ static void consumer_run(struct client *c, const struct options *o, struct consu
 			o->count - x->left, o->count, o->seconds);
 		x->status = 1;
 	}
-	if (x->watch)
-		rp_grpc_client_call_cancel(x->watch);
-	/* Leaving releases an unacked message at once, and removes the consumer's settings. */
+	/*
+	 * Leaving releases an unacked message at once, and removes the consumer's settings. The
+	 * watch must still be open, because a detached consumer keeps its messages for resume_ms.
+	 */
+	x->done = true;
 	if (c->ready && key_delete(c, bytes_of(x->key)) < 0)
 		x->status = 1;
+	if (x->watch)
+		rp_grpc_client_call_cancel(x->watch);
+	etcdserverpb__watch_response__free_unpacked(x->response, NULL);
 }
 
 int consume(struct client *c, const struct options *o)

@@ -336,7 +336,8 @@ def check_remove(c):
 
 
 def commands():
-    with SecureCluster(BINARIES, nodes=2) as c:
+    # A consumer that disconnects without leaving would keep its messages beyond every deadline.
+    with SecureCluster(BINARIES, nodes=2, config={"queues": "{policies: [{match: app-1, resume_ms: 600000}]}"}) as c:
         c.join()
         c.openssl("req", "-x509", "-key", "node.key", "-out", "other.pem", "-subj", "/CN=other-ca")
         for check in (check_connection, check_messages, check_mistyped_names, check_job_cancel, check_remove):
