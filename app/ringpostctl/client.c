@@ -151,6 +151,10 @@ static int endpoint_next(struct client *c)
 				"the TLS options need an endpoint of the form https://host:port");
 		tls = false;
 	}
+	/* etcdctl accepts a URL that ends with a slash. */
+	if (c->endpoint[0] && strncmp(c->endpoint, "unix:", 5) != 0 &&
+		c->endpoint[strlen(c->endpoint) - 1] == '/')
+		c->endpoint[strlen(c->endpoint) - 1] = '\0';
 	if (tls && tls_load(c) != 0)
 		return 2;
 	config.tls = tls ? c->tls : NULL;

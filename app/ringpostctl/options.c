@@ -275,7 +275,7 @@ static int environment_read(struct options *o)
 	o->cacert = o->cacert ? o->cacert : environment_get("CACERT");
 	o->cert = o->cert ? o->cert : environment_get("CERT");
 	o->key = o->key ? o->key : environment_get("KEY");
-	o->skip_verify |= skip && (strcmp(skip, "true") == 0 || strcmp(skip, "1") == 0);
+	o->skip_verify |= skip && (strcasecmp(skip, "true") == 0 || strcmp(skip, "1") == 0);
 	if (dial && !o->dial_timeout_ns &&
 		timeout_parse("DIAL_TIMEOUT in the environment", dial, &o->dial_timeout_ns) != 0)
 		return 2;

@@ -256,6 +256,7 @@ def check_connection(c):
             (("--endpoints", f"127.0.0.1:{free_port()},{second.address}", "--command-timeout", "60s"), {}),
             (("--endpoints", f"unix://{second.admin}"), {"ETCDCTL_USER": None}),
             ((), {"RINGPOSTCTL_ENDPOINTS": second.client, "ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": PASSWORD}),
+            ((), {"ETCDCTL_ENDPOINTS": f"{second.client}/", "ETCDCTL_CACERT": None, "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "True"}),
             (("--node", "n1"), {})):
         assert c.run("status", *words, **variables).stdout.startswith("node n1 "), words
     fails(c, "give --user", "status", ETCDCTL_USER=None)
