@@ -290,7 +290,8 @@ static int environment_read(struct options *o)
 /* Reports an unknown or incomplete command, and suggests the most similar command. Returns 2. */
 static int unknown_command(const char *typed)
 {
-	const char *best = NULL, *space = strchr(typed, ' ');
+	size_t first = strcspn(typed, " ");
+	const char *best = NULL;
 	char group[256] = "";
 	unsigned least = 3;
 
@@ -307,13 +308,13 @@ static int unknown_command(const char *typed)
 			best = e->words;
 		}
 	}
-	if (best)
-		return bad_usage("unknown command \"%s\"; did you mean \"%s\"?", typed, best);
-	/* Only the first word of a group of commands, such as "queue", can have a second word. */
-	for (const struct entry *e = table; space && e < TABLE_END; e++)
-		if (e->words && strncmp(typed, e->words, (size_t)(space + 1 - typed)) == 0)
+	/* The first word may name a group of commands, such as "queue". */
+	for (const struct entry *e = table; e < TABLE_END; e++)
+		if (e->words && strncmp(typed, e->words, first) == 0 && e->words[first] == ' ')
 			snprintf(group + strlen(group), sizeof(group) - strlen(group), "%s\"%s\"",
 				group[0] ? ", " : "", e->words);
+	if (best && (typed[first] || !strchr(group, ',')))
+		return bad_usage("unknown command \"%s\"; did you mean \"%s\"?", typed, best);
 	if (group[0])
 		return bad_usage(
 			"unknown command \"%s\"; try %s, or see ringpostctl --help", typed, group);

@@ -268,7 +268,9 @@ def check_connection(c):
     fails(c, "does not take --node", "--node", "n1", "impair", "0", status=2)
     for words in (("drain",), ("undrain",), ("reload",), ("log", "debug")):
         fails(c, "name the node with --node", *words, status=2, ETCDCTL_ENDPOINTS=f"{c.nodes[0].client},{second.client}")
-    fails(c, 'try "queue show", "queue peek"', "queue", "list", status=2)
+    for word in ("list", "--help"):
+        fails(c, 'try "queue show", "queue peek"', "queue", word, status=2)
+    fails(c, "unknown option", "streams", "-x", status=2)
 
 
 def check_messages(c):
