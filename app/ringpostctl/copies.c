@@ -160,7 +160,7 @@ int recover(struct client *c, const struct options *o)
 		call_silently(c, "/ringpost.v1.Admin/Recover", &q.base, &r);
 		free(r.data);
 		if (r.failed && r.code == RP_GRPC_FAILED_PRECONDITION && proposed) {
-			printf("queue %s is back\n", q.queue);
+			printf("queue %s is back\n", ESCAPED(q.queue));
 			return 0;
 		}
 		if (r.failed && (r.code != RP_GRPC_UNAVAILABLE || c->lost))

@@ -137,7 +137,8 @@ static int sample_take(struct client *c, struct sample *l, char *name)
 	l->queues = call_unpack(
 		c, "/ringpost.v1.Admin/Queues", &q.base, &ringpost__v1__queues_reply__descriptor);
 	if (l->queues && l->queues->n_queues == 0)
-		fprintf(stderr, "ringpostctl: queue \"%s\" does not exist on this node\n", name);
+		fprintf(stderr, "ringpostctl: queue \"%s\" does not exist on this node\n",
+			ESCAPED(name));
 	else if (l->queues)
 		l->consumers = call_unpack(c, "/ringpost.v1.Admin/Consumers", &q.base,
 			&ringpost__v1__consumers_reply__descriptor);
@@ -583,7 +584,7 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 	}
 	if (r->kept > 0) {
 		fprintf(stderr, "ringpostctl: %u message%s could not be replayed from %s: %s\n",
-			r->kept, text_plural(r->kept), o->argv[0], r->reason);
+			r->kept, text_plural(r->kept), ESCAPED(o->argv[0]), r->reason);
 		rc = 1;
 	}
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);

@@ -144,13 +144,11 @@ static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)
 	return text;
 }
 
-/* Shortens a name to its column, and replaces control characters. */
+/* Escapes a name, and shortens the result to its column. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {
-	snprintf(text, TABLE_CELL_SIZE, strlen(name) > NAME_WIDTH ? "%.25s..." : "%s", name);
-	for (char *c = text; *c; c++)
-		if ((unsigned char)*c < 0x20 || *c == 0x7f)
-			*c = '?';
+	if (strlen(rp_escape(text, TABLE_CELL_SIZE, name, strlen(name))) > NAME_WIDTH)
+		strcat(rp_escape(text, NAME_WIDTH - 2, name, strlen(name)), "...");
 	return text;
 }
 

@@ -118,7 +118,7 @@ static Ringpost__V1__TraceReply *trace_wait(
 		return r;
 	if (r)
 		fprintf(stderr, "ringpostctl: no message arrived in queue \"%s\" within %g s\n",
-			q->queue, seconds);
+			ESCAPED(q->queue), seconds);
 	ringpost__v1__trace_reply__free_unpacked(r, NULL);
 	return NULL;
 }

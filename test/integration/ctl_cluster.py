@@ -371,6 +371,9 @@ def doctor():
         publish_at(c, second, name, "x")
         assert "purge QUEUE`" in wait_finding(c, "no_consumer", "--seconds", "0")["remedy"]
         assert "\x1b" not in c.run("doctor", "--seconds", "0", status=1).stdout
+        fails(c, "\\x1b[2J", "trace", name, "--seconds", "0")
+        publish_at(c, second, "\u202e" * 9, "x")
+        assert len({len(row) for row in c.run("top", "-n", "1").stdout.splitlines() if row.endswith(" 0+0")}) == 1
 
         first.etcdctl("put", "large", data=b"x" * 215000)
         wait_finding(c, "store_full")
