@@ -190,12 +190,19 @@ static int unknown_option(const struct option *options, char *word)
 	const struct option *best = options;
 	const char *name = word + strspn(word, "-");
 
+	if (optopt > 0 && optopt < OPTION_FORWARD_MODE)
+		return usage_error("unknown option -%c; EAL arguments go before --", optopt);
 	word[strcspn(word, "=")] = '\0';
+	if (optopt > 0)
+		return usage_error("%s takes no value", word);
 	for (; options->name; options++)
 		if (rp_edit_distance(name, options->name) < rp_edit_distance(name, best->name))
 			best = options;
-	return usage_error("unknown option %s; did you mean --%s? EAL arguments go before --", word,
-		best->name);
+	if (rp_edit_distance(name, best->name) <= 2)
+		return usage_error("unknown option %s; did you mean --%s?", word, best->name);
+	return usage_error(
+		"unknown option %s; `ringperf MODE --help` lists the options, and EAL arguments go before --",
+		word);
 }
 
 /* Reads the words after the EAL arguments, and sets a bit in *given for each option of the table.

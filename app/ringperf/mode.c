@@ -70,8 +70,11 @@ const struct perf_mode *perf_mode_nearest(const char *name)
 {
 	const struct perf_mode *best = modes[0];
 
-	for (unsigned i = 1; i < RP_ARRAY_SIZE(modes); i++)
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(modes); i++) {
+		if (strncmp(modes[i]->name, name, strlen(name)) == 0)
+			return modes[i];
 		if (rp_edit_distance(name, modes[i]->name) < rp_edit_distance(name, best->name))
 			best = modes[i];
+	}
 	return best;
 }

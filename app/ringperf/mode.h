@@ -112,7 +112,7 @@ __attribute__((format(printf, 2, 3))) void perf_run_fail(
 /** Returns the mode with this name, or NULL. */
 const struct perf_mode *perf_mode_find(const char *name);
 
-/** Returns the mode whose name is most similar to `name`. */
+/** Returns the first mode whose name begins with `name`, or else the most similar one. */
 const struct perf_mode *perf_mode_nearest(const char *name);
 
 /** Returns mode number `n`, counted from 0, or NULL after the last mode. */

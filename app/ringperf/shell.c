@@ -302,12 +302,17 @@ static void suggest(const struct syntax_words *typed)
 {
 	char best[SYNTAX_LINE_BYTES] = "help", candidate[SYNTAX_LINE_BYTES];
 	unsigned best_distance = UINT_MAX;
+	size_t length = strlen(typed->word[0]);
 	const char *syntax = best;
+	bool best_begins = false;
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(commands); i++) {
 		unsigned distance = syntax_nearest(commands[i].syntax, typed, candidate);
+		bool begins = strncmp(candidate, typed->word[0], length) == 0;
 
-		if (distance < best_distance) {
+		/* The first word counts most, because "load FILE" is near to any two words. */
+		if (begins != best_begins ? begins : distance < best_distance) {
+			best_begins = begins;
 			best_distance = distance;
 			strcpy(best, candidate);
 			syntax = commands[i].syntax;

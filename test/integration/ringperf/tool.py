@@ -160,7 +160,9 @@ def command_line():
     assert all(f"{name} [OPTION]" in text for name, text in helps.items()), helps
     assert [name for name, text in helps.items() if "--watchers" in text] == ["etcd-watch"]
     for words, text in (("tcp_rr", "did you mean tcp-rr?"), ("--rxq=1 --nb-cores=2", "must be 1"),
-                        ("tcp-rr --rtae=5", "did you mean --rate?"),
+                        ("tcp-rr --rtae=5", "did you mean --rate?"), ("mac", "did you mean macswap?"),
+                        ("-l0-1", "unknown option -l; EAL arguments go before --"), ("--json=1", "--json takes no value"),
+                        ("-i --total-num-mbufs=2048", "--help` lists the options"),
                         ("tcp-rr --watchers 5", "--watchers has no effect in the mode tcp-rr"),
                         ("tcp-rr --size 1", "expected BYTES from 16 to 1048576"), ("tcp-rr --size", "requires a value"),
                         ("tcp-rr", "--peer is required"), ("txonly", "a port is required"),
@@ -307,6 +309,8 @@ def shell():
         packets, size = map(int, re.search(r"RX-packets: (\d+) +RX-bytes: (\d+)", out).groups())
         assert size == 128 * packets > 0, out
         assert "NIC statistics for port 0" in echoed, echoed
+        out = shell_run(["help all", "show ports", "quit"])
+        assert '"help"' in out and '"show ' in out and "load" not in out, out
         bad = os.path.join(folder, "bad")
         pathlib.Path(bad).write_text("set burst 8\nset bursts 9\nset burst 7\n")
         out = shell_run(["quit"], "--cmdline-file", bad, status=1)
