@@ -347,10 +347,7 @@ static void consumer_run(struct client *c, const struct options *o, struct consu
 			o->count - x->left, o->count, o->seconds);
 		x->status = 1;
 	}
-	/*
-	 * Leaving releases an unacked message at once, and removes the consumer's settings. The
-	 * watch must still be open, because a detached consumer keeps its messages for resume_ms.
-	 */
+	/* Leaving releases an unacked message at once, and removes the consumer's settings. */
 	x->done = true;
 	if (c->ready && key_delete(c, bytes_of(x->key)) < 0)
 		x->status = 1;

@@ -40,6 +40,7 @@ struct subscription {
 	bool fixed;	   /* The consumer's record does not replace `settings`. */
 	bool unrecorded;   /* The consumer has no record at all. */
 	bool was_attached; /* Some attach has succeeded. */
+	bool disconnected; /* The client, and not this node, has closed the subscription. */
 	uint64_t opened_ns;
 	uint64_t attach_id;
 	uint64_t node;	   /* The dispatcher of the present attach, or 0 while that is unknown. */
@@ -146,6 +147,7 @@ static void subscription_close(
 	rp_hmap_remove(&qs->handles, &sub->by_handle);
 	drop_held(qs, sub);
 	sub->state = SUBSCRIPTION_CLOSED;
+	sub->disconnected = how == RP_QUEUE_CLOSE_LOST;
 	queue_timer_set(qs, &sub->timer,
 		qs->now_ns + (policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns));
 }
@@ -301,8 +303,17 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 	struct subscription *sub = find_by_uuid(q, uuid);
 	struct rp_consumer_record record;
 
-	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
+	if (!sub)
 		return;
+	if (sub->state == SUBSCRIPTION_CLOSED) {
+		/* The dispatcher ignores a deletion that has overtaken the first detach. */
+		if (text.length == 0 && sub->recorded && sub->disconnected) {
+			send_detach(
+				qs, sub, RP_QUEUE_DETACH, sub->written_event, RP_QUEUE_CLOSE_LEFT);
+			subscription_free(qs, sub);
+		}
+		return;
+	}
 	/* A deletion before the subscription's own record is the echo of an earlier client. */
 	if (text.length == 0 && sub->recorded)
 		subscription_end(qs, sub, RP_QUEUE_END_REMOVED);

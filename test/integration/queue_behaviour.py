@@ -128,6 +128,14 @@ def resume_policy(node, client):
     other = Consumer("patient").start(node)
     client.put("/q/patient/p/b", "b")
     assert values(other, 1) == ["b"]
+    # Deleting the key ends the wait, also if the deletion races with the end of the watch.
+    client.delete(first["patient"].key)
+    assert values(other, 1) == ["a"]
+    for _ in range(20):
+        leaving, other = other, Consumer("patient").start(node)
+        leaving.disconnect()
+        client.delete(leaving.key)
+        assert sorted(values(other, 2)) == ["a", "b"]
 
 
 def envelopes(node, client):

@@ -903,6 +903,25 @@ static void test_deleting_records_drops_no_message(void **state)
 	RECEIVED(2, "a");
 }
 
+static void test_a_deletion_that_overtakes_the_detach_releases_the_messages(void **state)
+{
+	const uint8_t uuid[RP_UUID_BYTES] = {1};
+	char record[24];
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	subscribe(1, "q", 1, "");
+	snprintf(record, sizeof(record), "%ju", (uintmax_t)c->nodes[1].id);
+	rp_queue_set_consumer(cluster_engine(c, 1, "q"), text("q"), uuid, text(record), c->now_ns);
+	subscribe(0, "q", 2, "");
+	cluster_unsubscribe(c, 1, "q", 1, RP_QUEUE_CLOSE_LOST);
+	for (unsigned i = 0; i < 2; i++)
+		rp_queue_set_consumer(
+			cluster_engine(c, i, "q"), text("q"), uuid, text(""), c->now_ns);
+	cluster_run(c, 50 * MS);
+	RECEIVED(2, "a");
+}
+
 static void test_ages_and_limits_apply_after_a_transfer(void **state)
 {
 	start(2, (struct rp_queue_policy){.ttl_ns = 3 * SEC, .bytes_max = 1000}, 0);
@@ -1004,6 +1023,8 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_an_unreachable_consumer_loses_messages_and_fails_jobs, stop),
 		cmocka_unit_test_teardown(test_deleting_records_drops_no_message, stop),
+		cmocka_unit_test_teardown(
+			test_a_deletion_that_overtakes_the_detach_releases_the_messages, stop),
 		cmocka_unit_test_teardown(test_ages_and_limits_apply_after_a_transfer, stop),
 		cmocka_unit_test_teardown(test_cancel_and_overflow_end_jobs, stop),
 		cmocka_unit_test_teardown(test_a_requester_resumes_within_the_kept_outputs, stop),
