@@ -110,13 +110,17 @@ static int login(struct client *c)
 static int tls_load(struct client *c)
 {
 	const struct options *o = c->options;
-	const struct rp_http_tls_files files = {
+	const char *system_ca = getenv("SSL_CERT_FILE") ?: "/etc/ssl/certs/ca-certificates.crt";
+	struct rp_http_tls_files files = {
 		.ca = o->cacert, .cert = o->cert, .key = o->key, .skip_verify = o->skip_verify};
 	char error[256];
 
-	if (!o->cacert && !o->skip_verify)
-		return bad_usage("TLS to %s needs --cacert FILE; or use the node's admin_socket",
-			c->endpoint);
+	if (!o->cacert && !o->skip_verify) {
+		if (access(system_ca, R_OK) != 0)
+			return bad_usage("TLS to %s needs --cacert FILE, because %s is unreadable",
+				c->endpoint, system_ca);
+		files.ca = system_ca;
+	}
 	if (!c->tls)
 		c->tls = rp_http_tls_client(&files, error, sizeof(error));
 	return c->tls ? 0 : bad_usage("%s", error);

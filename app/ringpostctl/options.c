@@ -23,6 +23,8 @@
 #define LONG_OPTION_BASE 256
 /** The value that getopt_long() returns for a positional argument. */
 #define POSITIONAL 1
+/** The only option that may be written with "=true" or "=false", as etcdctl's users do. */
+#define SKIP_VERIFY "--insecure-skip-tls-verify"
 
 /** The lines of commands.def. The options before the first command are global. */
 static const struct entry {
@@ -181,6 +183,24 @@ static const char *option_name(const struct entry *e)
 	return e->long_name[0] ? e->long_name : e->short_name;
 }
 
+/* Reads a boolean as etcdctl does. */
+static bool is_true(const char *text)
+{
+	return strcasecmp(text, "true") == 0 || strcasecmp(text, "t") == 0 ||
+	       strcmp(text, "1") == 0;
+}
+
+/* Appends to the list of endpoints, because etcdctl lets the option be repeated. */
+static void endpoints_add(struct options *o, const char *value)
+{
+	static char *list;
+	char *old = list;
+
+	RP_ASSERT(asprintf(&list, "%s%s%s", old ? old : "", old ? "," : "", value) >= 0);
+	free(old);
+	o->endpoints = list;
+}
+
 /* Stores one option in its field. Returns 0 or 2. */
 static int option_store(struct options *o, const char *name, char *value)
 {
@@ -200,8 +220,6 @@ static int option_store(struct options *o, const char *name, char *value)
 		{"--create", &o->create},
 		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},
-		{"--insecure-skip-tls-verify", &o->skip_verify},
-		{"--endpoints", NULL, &o->endpoints},
 		{"--password", NULL, &o->password},
 		{"--node", NULL, &o->node},
 		{"--message-key", NULL, &o->message_key},
@@ -221,6 +239,15 @@ static int option_store(struct options *o, const char *name, char *value)
 			*plain[i].flag = true;
 		else
 			*plain[i].text = value;
+		return 0;
+	}
+	if (!strcmp(name, SKIP_VERIFY)) {
+		o->skip_verify = !value || is_true(value);
+		o->skip_verify_given = true;
+		return 0;
+	}
+	if (!strcmp(name, "--endpoints")) {
+		endpoints_add(o, value);
 		return 0;
 	}
 	if (!strcmp(name, "--dial-timeout"))
@@ -275,7 +302,7 @@ static int environment_read(struct options *o)
 	o->cacert = o->cacert ? o->cacert : environment_get("CACERT");
 	o->cert = o->cert ? o->cert : environment_get("CERT");
 	o->key = o->key ? o->key : environment_get("KEY");
-	o->skip_verify |= skip && (strcasecmp(skip, "true") == 0 || strcmp(skip, "1") == 0);
+	o->skip_verify |= !o->skip_verify_given && skip && is_true(skip);
 	if (dial && !o->dial_timeout_ns &&
 		timeout_parse("DIAL_TIMEOUT in the environment", dial, &o->dial_timeout_ns) != 0)
 		return 2;
@@ -326,6 +353,7 @@ static void accept_options(struct parser *p, const struct entry *first)
 {
 	for (const struct entry *e = first; e < TABLE_END && !e->words; e++) {
 		bool has_value = e->arguments[0] != '\0';
+		int if_flag = strcmp(e->long_name, SKIP_VERIFY) ? no_argument : optional_argument;
 
 		if (e->short_name[0]) {
 			p->by_letter[(unsigned char)e->short_name[1]] = e;
@@ -334,7 +362,7 @@ static void accept_options(struct parser *p, const struct entry *first)
 		}
 		if (e->long_name[0])
 			p->longs[p->long_count++] = (struct option){e->long_name + 2,
-				has_value ? required_argument : no_argument, NULL,
+				has_value ? required_argument : if_flag, NULL,
 				LONG_OPTION_BASE + (int)(e - table)};
 	}
 }

@@ -23,6 +23,8 @@ struct options {
 	bool help, version;
 	char *endpoints, *user, *password, *cacert, *cert, *key;
 	bool skip_verify;
+	bool skip_verify_given; /**< the command line has the option, so the environment is ignored
+				 */
 	bool tls_flag; /**< a TLS option comes from the command line and not from the environment */
 	uint64_t dial_timeout_ns, command_timeout_ns;
 	char *node;

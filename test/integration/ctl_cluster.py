@@ -257,11 +257,15 @@ def check_connection(c):
             (("--endpoints", f"unix://{second.admin}"), {"ETCDCTL_USER": None}),
             ((), {"RINGPOSTCTL_ENDPOINTS": second.client, "ETCDCTL_USER": "root", "ETCDCTL_PASSWORD": PASSWORD}),
             ((), {"ETCDCTL_ENDPOINTS": f"{second.client}/", "ETCDCTL_CACERT": None, "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "True"}),
+            (("--endpoints", second.client, "--endpoints", f"127.0.0.1:{free_port()}", "--insecure-skip-tls-verify=true", *login), nothing),
+            (("--endpoints", second.client, *login), {**nothing, "SSL_CERT_FILE": c.ca}),
             (("--node", "n1"), {})):
         assert c.run("status", *words, **variables).stdout.startswith("node n1 "), words
     fails(c, "give --user", "status", ETCDCTL_USER=None)
     fails(c, "cannot log in", "status", ETCDCTL_USER="root:wrong")
-    fails(c, "needs --cacert", "status", status=2, ETCDCTL_CACERT=None)
+    fails(c, "needs --cacert", "status", status=2, ETCDCTL_CACERT=None, SSL_CERT_FILE=f"{c.dir}/missing")
+    fails(c, "cannot reach", "status", "--insecure-skip-tls-verify=false", ETCDCTL_CACERT=None,
+          ETCDCTL_INSECURE_SKIP_TLS_VERIFY="true", SSL_CERT_FILE=f"{c.dir}/other.pem")
     fails(c, "cannot reach", "status", ETCDCTL_CACERT=f"{c.dir}/other.pem")
     fails(c, "is not a duration", "status", "--dial-timeout", "5", status=2)
     fails(c, "no node has the name", "--node", "n7", "status")
