@@ -10,8 +10,8 @@ import roots
 
 # Runs the service's own command line as the service's user, with the sample configuration.
 SERVE = r"""
-until_ok() { for _ in $(seq 600); do "$@" >/dev/null 2>&1 && return; sleep 0.2; done; echo "timed out: $*"; exit 1; }
-install -d -o ringpost -g ringpost /run/ringpost
+until_ok() { timeout 120 sh -c 'until "$@" >/dev/null 2>&1; do sleep 0.2; done' sh "$@" || { echo "timed out: $*"; exit 1; }; }
+install -d -o ringpost -g ringpost /run/ringpost /var/lib/ringpost
 setpriv --reuid=ringpost --regid=ringpost --clear-groups \
     $(sed -n 's/^ExecStart=//p' /lib/systemd/system/ringpost.service) &
 node=$!
@@ -27,6 +27,7 @@ ringpostctl reload
 kill $watch $node
 wait $node
 rmdir /run/ringpost
+rm -r /var/lib/ringpost
 """
 
 CONTENTS = r"""
