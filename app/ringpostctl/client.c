@@ -190,7 +190,9 @@ int client_connect(struct client *c)
 		fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; %s\n", c->endpoint,
 			c->reason,
 			c->endpoints_left ? "trying the next endpoint"
-					  : "check that the node is running, or give --endpoints");
+			: c->tls
+				? "check that the node is running with TLS, and check --endpoints and --cacert"
+				: "check that the node is running, or give --endpoints");
 	} while (c->endpoints_left && endpoint_next(c) == 0);
 	return 1;
 }

@@ -273,6 +273,7 @@ def usage(a):
 def endpoints(a):
     """--endpoint works in any position and as a URL, and a wrong endpoint gives a clear error."""
     address = f"127.0.0.1:{a.port}"
+    system_ca = os.environ.get("SSL_CERT_FILE", "/etc/ssl/certs/ca-certificates.crt")
     for words in (["--endpoint", address, "status"], ["status", "--endpoint", address],
                   ["status", f"--endpoint=http://{address}", "-j"]):
         r = bare(a.cluster, *words)
@@ -280,7 +281,7 @@ def endpoints(a):
     for endpoint, status, text in (
             ("127.0.0.1:1", 1, "cannot reach the node at 127.0.0.1:1: Connection refused"),
             ("unix:/nowhere", 1, "cannot reach the node at unix:/nowhere: No such file"),
-            (f"https://{address}", 2, "use the node's admin_socket"),
+            (f"https://{address}", 1 if os.path.exists(system_ca) else 2, "--cacert"),
             ("nowhere:port", 2, "is not an address")):
         r = bare(a.cluster, "--endpoint", endpoint, "status")
         assert r.returncode == status and text in r.stderr and not r.stdout, r
