@@ -73,30 +73,27 @@ class Host(rig.Guest):
         super().__init__(work, n)
         self.node = rig.Node("", work, n, self)
         self.node.port, self.node.url = 2379, f"http://{self.ip}:2379"
-        self.boot_id = None
+        roots.run("cp", "--sparse=always", f"{work}/disk", f"{work}/guest{n}.disk")
+        self.network = ["-netdev", self.tap(f"m{n}", "mgmt"),
+                        "-device", f"virtio-net-pci,netdev=m{n},romfile=,addr=0x8,mac=02:00:00:00:90:1{n}",
+                        *self.nic_arguments(0, rig.Nic("virtio-net-pci"))]
 
     def power_on(self):
+        """Starts QEMU, which exits when the guest reboots. A boot after an emulated reset takes many minutes."""
         files = f"{self.work}/guest{self.n}"
         with open(f"{files}.log", "wb") as log:
             self.process = subprocess.Popen(
                 ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max", "-smp", "2",
-                 "-m", "2048", "-nodefaults", "-display", "none", "-serial", f"file:{files}.console",
+                 "-m", "2048", "-no-reboot", "-nodefaults", "-display", "none", "-serial", f"file:{files}.console",
                  "-kernel", f"{self.work}/core.img", "-device", "intel-iommu,intremap=on,aw-bits=48",
-                 "-drive", f"file={self.work}/disk,format=raw,if=virtio,snapshot=on",
-                 "-netdev", self.tap(f"m{self.n}", "mgmt"),
-                 "-device", f"virtio-net-pci,netdev=m{self.n},romfile=,addr=0x8,mac=02:00:00:00:90:1{self.n}",
-                 *self.nic_arguments(0, rig.Nic("virtio-net-pci"))],
+                 "-drive", f"file={files}.disk,format=raw,if=virtio,cache=unsafe", *self.network],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.wait_for_boot()
 
     def wait_for_boot(self):
         def booted():
             assert self.process.poll() is None, "QEMU has ended: " + self.console()
-            boot_id = self.run("cat /proc/sys/kernel/random/boot_id", seconds=120).strip()
-            if len(boot_id) != 36 or boot_id == self.boot_id:
-                return False
-            self.boot_id = boot_id
-            return True
+            return self.run("echo up", seconds=120) == "up\n"
 
         rig.wait_for(f"guest {self.n} has booted", booted)
         rig.say(f"guest {self.n} has booted")
@@ -109,7 +106,8 @@ class Host(rig.Guest):
         if reboots:
             with contextlib.suppress(OSError):
                 self.run("reboot", seconds=60)
-            self.wait_for_boot()
+            self.process.wait(rig.DEADLINE_S)
+            self.power_on()
         return output.removesuffix("status 0\n")
 
     def service(self, name):
