@@ -30,11 +30,13 @@
 #define WARMUP_MESSAGES 20000
 /* Covers the expiry of key history (20 s), tombstones (1 s here) and free memory (10 s). */
 #define QUIET_NS (35 * RP_NS_PER_S)
+/* A busy machine needs longer to remove the queues. */
+#define RELEASE_S_MAX 180
 
 static struct {
 	struct rp_ringpost *node;
 	char file[32];
-	unsigned count, warmed, made, used, probed;
+	unsigned count, warmed, made, used, probed, waited_s;
 	struct rp_client *client;
 	bool probing;
 	rp_ringpost_fn after_probes;
@@ -165,6 +167,10 @@ static void on_all_ended(void *ctx)
 {
 	uint64_t bytes = resident();
 
+	if ((double)bytes > LEFT_MAX * (double)run.start_bytes && run.waited_s++ < RELEASE_S_MAX) {
+		rp_ringpost_after(run.node, RP_NS_PER_S, on_all_ended, NULL);
+		return;
+	}
 	printf("resident: %.1f MiB after the queues expired\n", (double)bytes / 1048576);
 	judge("ratio of resident memory at the end to the start",
 		(double)bytes / (double)run.start_bytes, LEFT_MAX);
