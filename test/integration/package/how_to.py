@@ -79,7 +79,7 @@ class Host(rig.Guest):
                         *self.nic_arguments(0, rig.Nic("virtio-net-pci"))]
 
     def power_on(self):
-        """Starts QEMU, which exits when the guest reboots. A boot after an emulated reset takes many minutes."""
+        """Starts QEMU, which exits when the guest reboots. Boots after an emulated reset have timed out."""
         files = f"{self.work}/guest{self.n}"
         with open(f"{files}.log", "wb") as log:
             self.process = subprocess.Popen(
