@@ -306,7 +306,11 @@ void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t u
 	if (!sub)
 		return;
 	if (sub->state == SUBSCRIPTION_CLOSED) {
-		/* The dispatcher ignores a deletion that has overtaken the first detach. */
+		/*
+		 * The client has disconnected and then deleted its key. If the deletion reached the
+		 * dispatcher before the detach did, the dispatcher has ignored the deletion. This
+		 * second detach releases the consumer's messages.
+		 */
 		if (text.length == 0 && sub->recorded && sub->disconnected) {
 			send_detach(
 				qs, sub, RP_QUEUE_DETACH, sub->written_event, RP_QUEUE_CLOSE_LEFT);

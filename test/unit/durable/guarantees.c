@@ -803,7 +803,7 @@ static void prepare(uint64_t seed)
 		.dedup_ns = 100 * SEC,
 		.storage = {on_disk ? RP_QUEUE_DISK : RP_QUEUE_REPLICATED,
 			wanted_size == 5 && random_below(3) == 0 ? 5 : 0}};
-	/* Such queues move only in a drain. */
+	/* Some seeds use a single copy, which only a drain can move to another node. */
 	if (on_disk && seed % 11 == 10)
 		policies[PLAIN].storage.copies = 1;
 	policies[JOBS] =
