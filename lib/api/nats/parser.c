@@ -154,7 +154,7 @@ static enum parse_result parse_operation(
 	if (is_verb(verb, SPAN("PUB")) || is_verb(verb, SPAN("HPUB"))) {
 		result = parse_message(conn, input, l, verb.length == 4);
 	} else if (is_verb(verb, SPAN("PING"))) {
-		nats_send(conn, SPAN("PONG\r\n"));
+		nats_session_ping(conn);
 		return PARSE_DONE;
 	} else if (is_verb(verb, SPAN("PONG"))) {
 		return PARSE_DONE;

@@ -107,7 +107,23 @@ void nats_session_part(struct rp_nats_conn *conn)
 	}
 }
 
-/* ---- Lame-duck mode ---- */
+/* ---- Announcements and lame-duck mode ---- */
+
+/* Clients fail their handshake if an INFO arrives before the first PONG, so the INFO waits. */
+static void update_info(struct rp_nats_conn *conn)
+{
+	if (conn->info_outdated && conn->pong_sent && conn->wants_info) {
+		conn->info_outdated = false;
+		nats_send_info(conn);
+	}
+}
+
+void nats_session_ping(struct rp_nats_conn *conn)
+{
+	nats_send(conn, SPAN("PONG\r\n"));
+	conn->pong_sent = true;
+	update_info(conn);
+}
 
 /* The client will reconnect to another node, and may ack its remaining messages there. */
 static void send_away(struct rp_nats_conn *conn)
@@ -120,12 +136,12 @@ void nats_session_announce(struct rp_nats_conn *conn)
 {
 	bool lame_duck = conn->nats->settings.lame_duck;
 
+	conn->info_outdated = true;
 	if (conn->state < CONN_OPEN && lame_duck)
 		nats_session_close(conn);
 	if (conn->state != CONN_OPEN)
 		return;
-	if (conn->wants_info)
-		nats_send_info(conn);
+	update_info(conn);
 	if (lame_duck) {
 		set_state(conn, CONN_LEAVING, LEAVING_NS);
 		nats_groups_wake(conn);

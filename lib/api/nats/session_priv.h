@@ -14,6 +14,9 @@ void nats_session_displace(struct rp_nats *nats);
 /** Executes CONNECT, whose argument is `options`. */
 void nats_session_connect(struct rp_nats_conn *conn, struct rp_span options);
 
+/** Executes PING. The first PING ends the handshake, so a postponed announcement follows. */
+void nats_session_ping(struct rp_nats_conn *conn);
+
 /** Announces changed settings to a client, and starts to leave in lame-duck mode. */
 void nats_session_announce(struct rp_nats_conn *conn);
 

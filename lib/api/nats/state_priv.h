@@ -206,6 +206,8 @@ struct rp_nats_conn {
 	struct rp_rights *rights;
 	uint8_t uuid[RP_UUID_BYTES]; /**< The UUIDs of the connection's groups differ at the end. */
 	bool verbose, wants_headers, wants_no_responders, wants_info;
+	bool pong_sent;	    /**< The client's first PING has been answered. */
+	bool info_outdated; /**< The settings have changed since the last INFO. */
 
 	/* inbox.c */
 	struct rp_list inboxes;

@@ -466,6 +466,30 @@ def cluster():
         assert survivor.take(sid).data == b"three" and survivor.depth("s") == 1
 
 
+def handshake():
+    """A client learns of a change that happens during its handshake, but only after the PONG that ends the handshake."""
+    with make_cluster(BINARIES, 2) as two:
+        two.join()
+        a, b = two.nodes
+        witness = connect(a.nats)
+        wait_until("node 0 lists its peer", WAIT_S, lambda: witness.flush() or witness.infos[-1]["connect_urls"])
+        greeted, logged_in = (dial(a).makefile("rwb", buffering=0) for _ in range(2))
+        assert b.nats.encode() in greeted.readline() and b.nats.encode() in logged_in.readline()
+        logged_in.write(hello(verbose=True))
+        assert logged_in.readline() == b"+OK\r\n"
+
+        b.stop(signal.SIGKILL)
+        while witness.infos[-1]["connect_urls"]:
+            witness.read()
+        greeted.write(hello())
+        for client in greeted, logged_in:
+            client.write(b"PING\r\n")
+            assert client.readline() == b"PONG\r\n"
+            assert json.loads(client.readline().removeprefix(b"INFO "))["connect_urls"] == []
+            client.write(b"PING\r\n")
+            assert client.readline() == b"PONG\r\n"
+
+
 def raft():
     """With data_dir, definitions are written through Raft and survive a crash."""
     one = make_cluster(BINARIES)
