@@ -17,6 +17,14 @@
 #define TRIM_QUEUE_BYTES (8u << 20)
 /* A shard frees its cached blocks up to a second after its queues have shrunk. */
 #define TRIM_SETTLED_S 2
+/*
+ * malloc_trim() does not shrink the top of a thread's arena. Only free() does, once the top exceeds
+ * M_TRIM_THRESHOLD, and glibc raises that threshold up to 64 MiB unless the program sets it.
+ * Setting it also freezes M_MMAP_THRESHOLD, which must then be large enough for the buffers of
+ * messages.
+ */
+#define ARENA_TOP_BYTES_MAX (2 << 20)
+#define MMAP_BYTES_MIN (8 << 20)
 
 /* Records a new size, and returns true if the size has decreased by at least TRIM_STORE_BYTES. */
 static bool heap_use_update(struct control_heap_use *use, uint64_t bytes)
@@ -79,6 +87,8 @@ static void on_port_timer(void *ctx)
 
 static int housekeeping_init(struct rp_control *ctl, struct control_error *error)
 {
+	mallopt(M_TRIM_THRESHOLD, ARENA_TOP_BYTES_MAX);
+	mallopt(M_MMAP_THRESHOLD, MMAP_BYTES_MIN);
 	rp_loop_timer_setup(&ctl->housekeeping.second_timer, on_second, ctl);
 	rp_loop_timer_setup(&ctl->housekeeping.port_timer, on_port_timer, ctl);
 	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.second_timer, RP_NS_PER_S);

@@ -9,8 +9,8 @@
  *   1. Call rp_ringpost_create() with the flags of ringpostd(8), such as --config FILE. A process
  *      can have only one node, because DPDK starts only once.
  *   2. Add your own services with rp_grpc_server_add_methods(rp_ringpost_server(), ...).
- *   3. Call rp_ringpost_run() on the same thread. The call returns when the node has stopped. The
- * event `ready` reports when the node starts to accept writes.
+ *   3. Call rp_ringpost_run() on the same thread. The call returns when the node has stopped.
+ *      The event `ready` reports when the node starts to accept writes.
  *   4. Call rp_ringpost_destroy() on that thread.
  *
  * Threads. The thread that creates the node is the node's thread. All events and callbacks run on
@@ -22,6 +22,9 @@
  * receives is valid until the callback returns. Data that a function returns is valid until the
  * next call. The node calls each `done` callback once, and never from inside the function that
  * received the callback. No callback runs after rp_ringpost_destroy().
+ *
+ * Memory. The node sets M_TRIM_THRESHOLD and M_MMAP_THRESHOLD with mallopt(3), which affects the
+ * whole process. A program that needs other values sets them after the event `ready`.
  *
  * Key policy. Keys are replicated according to the prefix options of the configuration. The program
  * counts as a local caller, so local_only_prefix does not restrict the program. The program may
