@@ -5,11 +5,13 @@
  */
 
 #include <inttypes.h>
+#include <locale.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <unistd.h>
+#include <wchar.h>
 
 #include <base/util/node_name.h>
 #include <base/util/units.h>
@@ -54,6 +56,23 @@ static size_t width_max(void)
 	return w.ws_col;
 }
 
+size_t text_width(const char *text)
+{
+	static locale_t utf8;
+	size_t width = 0, n;
+	locale_t before;
+	wchar_t c;
+
+	if (!utf8)
+		utf8 = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
+	before = uselocale(utf8);
+	/* On a host without the locale, each remaining byte counts as one column. */
+	for (; (ssize_t)(n = mbrtowc(&c, text, strlen(text), &(mbstate_t){0})) > 0; text += n)
+		width += wcwidth(c) < 0 ? 1 : (size_t)wcwidth(c);
+	uselocale(before);
+	return width + strlen(text);
+}
+
 void table_print(struct table *t)
 {
 	size_t width[TABLE_COLUMNS_MAX] = {0}, total = 0;
@@ -61,7 +80,8 @@ void table_print(struct table *t)
 
 	for (size_t r = 0; r < t->rows; r++)
 		for (unsigned c = 0; c < t->columns; c++)
-			width[c] = RP_MAX(width[c], strlen(ESCAPED(t->cells[r * t->columns + c])));
+			width[c] =
+				RP_MAX(width[c], text_width(ESCAPED(t->cells[r * t->columns + c])));
 	for (; shown < t->columns; shown++) {
 		total += width[shown] + (shown > 0 ? GAP : 0);
 		if (total > width_max())
@@ -71,11 +91,11 @@ void table_print(struct table *t)
 	for (size_t r = 0; r < t->rows; r++) {
 		for (unsigned c = 0; c < shown; c++) {
 			const char *cell = ESCAPED(t->cells[r * t->columns + c]);
-			int w = t->right >> c & 1 ? (int)width[c]
-				: c + 1 < shown	  ? -(int)width[c]
-						  : 0;
+			int padding = (int)(width[c] - text_width(cell));
+			bool right = t->right >> c & 1;
 
-			printf("%s%*s", c > 0 ? "  " : "", w, cell);
+			printf("%*s%s%*s", (c > 0 ? GAP : 0) + (right ? padding : 0), "", cell,
+				!right && c + 1 < shown ? padding : 0, "");
 		}
 		putchar('\n');
 	}

@@ -38,6 +38,9 @@ char (*table_row(struct table *t))[TABLE_CELL_SIZE];
  */
 void table_print(struct table *t);
 
+/** Returns the number of columns that escaped UTF-8 text occupies on a terminal. */
+size_t text_width(const char *text);
+
 /** Frees a table without printing it. */
 void table_free(struct table *t);
 

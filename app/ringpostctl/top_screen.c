@@ -144,11 +144,12 @@ static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)
 	return text;
 }
 
-/* Escapes a name, and shortens the result to its column. */
+/* Escapes a name, and shortens or pads the result to the width of its column. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {
 	if (strlen(rp_escape(text, TABLE_CELL_SIZE, name, strlen(name))) > NAME_WIDTH)
 		strcat(rp_escape(text, NAME_WIDTH - 2, name, strlen(name)), "...");
+	sprintf(text + strlen(text), "%*s", NAME_WIDTH - (int)text_width(text), "");
 	return text;
 }
 
@@ -197,7 +198,7 @@ static void queues_write(const struct page *p, const struct top_sample *l, size_
 	for (size_t i = 0; i < l->queue_count && i < rows; i++) {
 		const struct top_queue *x = &l->queues[i];
 
-		line(p, "%-*s %9s %9s %9s %9u %9u %9u %8s %9s %9s %u+%u%s", NAME_WIDTH,
+		line(p, "%s %9s %9s %9s %9u %9u %9u %8s %9s %9s %u+%u%s",
 			text_name(t[0], x->v->name), text_rate(t[1], x->puts),
 			text_rate(t[2], x->written), text_rate(t[3], x->acks), x->v->messages,
 			x->v->ready, x->v->in_flight, text_age(t[4], x->v->ready_oldest_ns),
@@ -217,10 +218,10 @@ static void consumers_write(const struct page *p, const struct top_sample *l, si
 		const struct top_consumer *x = &l->consumers[i];
 
 		text_place(t[4], x->v->node);
-		line(p, "%-*s %-36s %9s %9s %9u %9u %9s %-13s %s", NAME_WIDTH,
-			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->deliveries),
-			text_rate(t[2], x->acks), x->v->unacked, x->v->prefetch,
-			text_age(t[3], x->v->oldest_ns), x->v->state, t[4]);
+		line(p, "%s %-36s %9s %9s %9u %9u %9s %-13s %s", text_name(t[0], x->v->queue),
+			x->v->uuid, text_rate(t[1], x->deliveries), text_rate(t[2], x->acks),
+			x->v->unacked, x->v->prefetch, text_age(t[3], x->v->oldest_ns), x->v->state,
+			t[4]);
 	}
 }
 

@@ -377,7 +377,11 @@ def doctor():
         assert "\x1b" not in c.run("doctor", "--seconds", "0", status=1).stdout
         fails(c, "\\x1b[2J", "trace", name, "--seconds", "0")
         publish_at(c, second, "\u202e" * 9, "x")
-        assert len({len(row) for row in c.run("top", "-n", "1").stdout.splitlines() if row.endswith(" 0+0")}) == 1
+        publish_at(c, second, "größe-注文", "x")
+        # Each of the two ideographs occupies two columns.
+        top, table = (c.run(*words).stdout.replace("注文", "wide").splitlines() for words in (["top", "-n", "1"], ["queues"]))
+        assert len({len(row) for row in top if row.endswith(" 0+0")}) == 1, top
+        assert len({row.index(" 1 ") for row in table if row.startswith(("a;b", "größe"))}) == 1, table
 
         first.etcdctl("put", "large", data=b"x" * 215000)
         wait_finding(c, "store_full")
