@@ -544,7 +544,7 @@ class Nats:
 
 
 def nats():
-    """A stream's storage type and replica count select the durability, and its message ids survive a failover."""
+    """A stream's storage type and replica count select the durability, and the stream survives a drain or a failover."""
     c = cluster(3)
     js = Nats(c)
     with c:
@@ -559,7 +559,14 @@ def nats():
                 wait_state(c, name)
                 assert len(view(c, name)["copies"]) == replicas
             assert view(c, name).get("durability") == policy
+        # A file and one replica are the defaults of the client libraries.
+        drained = dispatcher(c, "F1")
+        assert ctl(drained, "drain", "--exit", "--seconds", "60").returncode == 0 and drained.exit_status() == 0
+        assert js.succeed("$JS.API.STREAM.INFO.F1")["state"]["messages"] == 1
+        drained.start()
+        c.wait_ready()
         for name in ("S", "F3"):
+            wait_state(c, name)
             sequence = js.succeed(name, "one", "Nats-Msg-Id: 1")["seq"]
             victim = dispatcher(c, name)
             victim.kill()
