@@ -11,8 +11,6 @@
 #include <node/control/durable_priv.h>
 #include <node/control/raft_priv.h>
 
-#define STARTING_TICK_NS (10 * RP_NS_PER_MS)
-#define LEADERLESS_TICK_NS (100 * RP_NS_PER_MS)
 #define SLOW_WRITE_NS RP_NS_PER_S
 #define SLOW_MEMORY_NS (30 * RP_NS_PER_S)
 
@@ -138,12 +136,7 @@ static void on_tick(void *ctx)
 	struct rp_control *ctl = h->ctl;
 	struct tick_mail tick;
 
-	rp_loop_timer_in(ctl->loop, &h->timer,
-		ctl->raft.ready	    ? RP_NS_PER_S
-		: ctl->raft.serving ? LEADERLESS_TICK_NS
-				    : STARTING_TICK_NS);
-	if (!ctl->raft.serving)
-		return;
+	rp_loop_timer_in(ctl->loop, &h->timer, RP_NS_PER_S);
 	/* The shards compare settings together with their padding. */
 	memset(&tick, 0, sizeof(tick));
 	tick.settings.queues_max =
@@ -163,6 +156,12 @@ static void on_tick(void *ctx)
 			rp_shard_mailbox(h->shards[i].shard), shard_on_tick, &h->shards[i], m);
 	}
 	watch_writes(h);
+}
+
+void control_durable_update(struct rp_control *ctl)
+{
+	if (ctl->durable.host)
+		on_tick(ctl->durable.host);
 }
 
 /* ---- The shards' loops ---- */
@@ -226,8 +225,6 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 	rc = durable_files_open(h, owner, error);
 	for (uint32_t i = 0; rc == 0 && i < h->shard_count; i++)
 		rc = shard_init(h, i, owner, error);
-	if (rc == 0)
-		rp_loop_timer_in(ctl->loop, &h->timer, 0);
 	return rc;
 }
 

@@ -26,6 +26,13 @@ struct control_durable {
 /** Recovers the message logs. The component follows the Raft member. */
 extern const struct control_component control_durable_component;
 
+/**
+ * Sends the Raft member's state to the shards now, and then every second. The control thread calls
+ * this function when the member starts to serve or has caught up, before the node announces that,
+ * so that the shards know before a client's first request arrives.
+ */
+void control_durable_update(struct rp_control *ctl);
+
 /** Registers Admin.Copies and Admin.Recover. Returns 0 or -errno. */
 int control_durable_admin_register(struct rp_admin *admin);
 

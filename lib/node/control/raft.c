@@ -172,11 +172,14 @@ static void on_run(void *ctx)
 		if (ctl->raft.status->voters == 2)
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 				"raft: a cluster of two voters stops if either fails; add a third member");
-		if (ctl->raft.serving)
+		if (ctl->raft.serving) {
+			control_durable_update(ctl);
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
+		}
 	}
 	if (!ctl->raft.serving && (ctl->raft.ready || ctl->raft.status->restored)) {
 		ctl->raft.serving = true;
+		control_durable_update(ctl);
 		control_broker_host_announce(ctl);
 	}
 	end_handle(h, ctl->raft.status->end);

@@ -170,6 +170,22 @@ def refill():
         assert drain(c, "disk", 5300) == list(range(5300))
 
 
+def first_put():
+    """A node accepts a put to a new durable queue from the moment at which the node reports that it is ready."""
+    with cluster(1) as c:
+        n = c.nodes[0]
+        for i in range(10):
+            deadline = time.monotonic() + 60
+            # wait_until() would sleep through the first milliseconds.
+            while n.log_text().count("ready: caught up") <= i:
+                assert time.monotonic() < deadline, "the node does not become ready"
+                time.sleep(0.0005)
+            n.put(f"/q/disk{i}/p/0", "v")
+            n.stop()
+            n.start()
+        c.wait_ready()
+
+
 def full_disk():
     """A full disk refuses puts, and still takes acks and keys, even if another program fills the disk."""
     c = cluster(1)
@@ -676,6 +692,6 @@ def disasters():
         assert js.succeed("$JS.API.STREAM.INFO.S")["state"]["messages"] == 1
 
 
-SCENARIOS = (backlog, refill, full_disk, damaged, offline, old_files, kills, power, failed_sync, handover, nats,
-             disasters, single_copy)
+SCENARIOS = (backlog, refill, first_put, full_disk, damaged, offline, old_files, kills, power, failed_sync, handover,
+             nats, disasters, single_copy)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

@@ -24,8 +24,8 @@ test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	args: [meson.project_build_root() / 'app', '--raft', '--work', meson.current_build_dir() / 'e2e'],
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
-foreach name, args : {'backlog': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [], 'single_copy': [], 'nats': [],
-		'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
+foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
+		'single_copy': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
 	test('integration/durable/' + name, find_program('durable.py'),
 		args: [meson.project_build_root() / 'app', name, volatile_cache, args],
 		depends: [ringpostd, ringpostctl], timeout: 300,
