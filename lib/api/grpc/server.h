@@ -333,7 +333,8 @@ size_t rp_grpc_call_space(const struct rp_grpc_call *call);
 /**
  * Checks for backpressure before a message of `length` bytes is sent. A message larger than half of
  * the client's window fits as soon as half of that window is free.
- * @return True if the message should be sent now. After false, on_space() follows once.
+ * @return True if the message should be sent now. After false, on_space() follows once, whatever
+ *         later calls return. on_space() must then retry every message that was refused.
  */
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length);
 

@@ -66,8 +66,7 @@ struct http1_conn {
 	bool parsing;	      /* http1_resume() is on the stack. */
 	bool backlogged;      /* The next request waits until the client has read its responses. */
 	struct rp_list marks; /* The struct http1_mark entries of the current response. */
-	/* The space that triggers on_space(), or 0 if the handler is not waiting. */
-	size_t space_wanted;
+	struct http_space_wait space_wait;
 };
 
 static size_t buffer_length(const struct http1_buffer *b)
@@ -120,7 +119,7 @@ static void http1_forget_marks(struct rp_http_conn *conn)
 
 	while ((n = rp_list_pop_front(&h->marks)) != NULL)
 		http_heap_free(&conn->io.heap_bytes, rp_list_entry(n, struct http1_mark, node));
-	h->space_wanted = 0;
+	h->space_wait = (struct http_space_wait){0};
 }
 
 void http1_close(struct rp_http_conn *conn)
@@ -277,14 +276,13 @@ int http1_write(struct rp_http_request *r, const void *data, size_t length, uint
 
 bool http1_fits(struct rp_http_request *r, size_t length)
 {
-	struct http1_conn *h = r->conn->http1;
-	size_t wanted = RP_MAX(RP_MIN(length, (size_t)HTTP_SPACE_BYTES / 2), 1u);
+	struct http_space_wait *wait = &r->conn->http1->space_wait;
 
-	if (rp_http_space(r) >= wanted && http_account_has_memory(r->conn, length)) {
-		h->space_wanted = 0;
+	if (!http_space_admit(wait, length, rp_http_space(r), HTTP_SPACE_BYTES / 2))
+		return false;
+	if (http_account_has_memory(r->conn, length))
 		return true;
-	}
-	h->space_wanted = wanted;
+	http_space_wait_for(wait, 1);
 	return false;
 }
 
@@ -302,10 +300,8 @@ void http1_after_flush(struct rp_http_conn *conn)
 		http_heap_free(&conn->io.heap_bytes, m);
 		http_request_written(h->request, cookie);
 	}
-	if (h->space_wanted > 0 && h->request && rp_http_space(h->request) >= h->space_wanted) {
-		h->space_wanted = 0;
+	if (h->request && http_space_wait_end(&h->space_wait, rp_http_space(h->request)))
 		http_request_space(h->request);
-	}
 	if (h->backlogged && http_io_queued_bytes(&conn->io) <= HTTP1_UNREAD_BYTES)
 		http_io_post_work(&conn->io);
 }

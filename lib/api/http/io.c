@@ -176,23 +176,29 @@ static int io_flush_session(struct http_io *io)
 	return 0;
 }
 
-/* Calls `space` for each waiting stream that now has the space that it asked for. */
+/*
+ * Calls `space` for each waiting stream that now has the space that it asked for. The streams share
+ * the connection's window, so a stream that was served goes behind the streams that were not.
+ */
 static void io_notify_space(struct http_io *io)
 {
-	struct rp_list waiting, *n;
+	struct rp_list waiting, unserved, *n;
 
 	if (rp_list_empty(&io->space_waiters) || io->socket.blocked)
 		return;
 	rp_list_init(&waiting);
+	rp_list_init(&unserved);
 	rp_list_splice_back(&waiting, &io->space_waiters);
 	while ((n = rp_list_pop_front(&waiting)) != NULL) {
 		struct h2_stream *s = rp_list_entry(n, struct h2_stream, space_node);
 
-		if (h2_stream_space(s) >= s->space_wanted)
+		if (h2_stream_end_wait(s))
 			io->ops->space(s);
 		else
-			rp_list_push_back(&io->space_waiters, n);
+			rp_list_push_back(&unserved, n);
 	}
+	if (!rp_list_empty(&unserved))
+		rp_list_move_front(&io->space_waiters, unserved.next, unserved.prev);
 }
 
 /*
@@ -244,9 +250,12 @@ static void io_flush(struct http_io *io)
 	io_report_written(io);
 	if (io->session && !io->closing) {
 		size_t waiting = nghttp2_session_get_outbound_queue_size(io->session);
+		bool pause = io->socket.blocked && waiting > HTTP_FRAMES_WAITING_MAX;
 
-		http_socket_pause_input(
-			&io->socket, io->socket.blocked && waiting > HTTP_FRAMES_WAITING_MAX);
+		/* Input that TLS has already buffered triggers no epoll event. */
+		if (io->socket.input_paused && !pause)
+			http_io_post_work(io);
+		http_socket_pause_input(&io->socket, pause);
 	}
 	io_notify_space(io);
 	io_check_end(io);

@@ -259,36 +259,45 @@ size_t h2_stream_space(const struct h2_stream *s)
 	return space > H2_PREFIX_BYTES ? space - H2_PREFIX_BYTES : 0;
 }
 
-bool h2_stream_fits(struct h2_stream *s, size_t length)
+/* Returns the space that admits any message. A peer may keep half of a window until more arrives.
+ */
+static size_t stream_enough_space(struct h2_stream *s)
 {
 	struct http_io *io = s->io;
-	size_t half = HTTP_SPACE_BYTES, wanted;
+	size_t window = HTTP_SPACE_BYTES;
 
 	if (io->session && !io->dead) {
 		int32_t now = nghttp2_session_get_remote_window_size(io->session);
 
 		io->peer_window_max = RP_MAX(io->peer_window_max, now);
-		half = RP_MIN(half, nghttp2_session_get_remote_settings(
-					    io->session, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE));
-		half = RP_MIN(half, (size_t)io->peer_window_max);
+		window = RP_MIN(window, nghttp2_session_get_remote_settings(
+						io->session, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE));
+		window = RP_MIN(window, (size_t)io->peer_window_max);
 	}
-	half = half / 2 > H2_PREFIX_BYTES ? half / 2 - H2_PREFIX_BYTES : 0;
-	wanted = RP_MAX(RP_MIN(length, half), 1u);
-	if (h2_stream_space(s) >= wanted) {
-		rp_list_unlink(&s->space_node);
+	return window / 2 > H2_PREFIX_BYTES ? window / 2 - H2_PREFIX_BYTES : 0;
+}
+
+bool h2_stream_fits(struct h2_stream *s, size_t length)
+{
+	if (http_space_admit(&s->space_wait, length, h2_stream_space(s), stream_enough_space(s)))
 		return true;
-	}
-	s->space_wanted = wanted;
-	if (rp_list_empty(&s->space_node))
-		rp_list_push_back(&io->space_waiters, &s->space_node);
+	h2_stream_wait_for_flush(s);
 	return false;
 }
 
 void h2_stream_wait_for_flush(struct h2_stream *s)
 {
-	s->space_wanted = 1;
+	http_space_wait_for(&s->space_wait, 1);
 	if (rp_list_empty(&s->space_node))
 		rp_list_push_back(&s->io->space_waiters, &s->space_node);
+}
+
+bool h2_stream_end_wait(struct h2_stream *s)
+{
+	/* The peer may have lowered its initial window since the wait began. */
+	s->space_wait.wanted_bytes =
+		RP_MAX(RP_MIN(s->space_wait.wanted_bytes, stream_enough_space(s)), (size_t)1);
+	return http_space_wait_end(&s->space_wait, h2_stream_space(s));
 }
 
 /* ---- input ---- */

@@ -14,6 +14,7 @@
  */
 
 #include <api/http/io.h>
+#include <api/http/space.h>
 
 #define H2_PREFIX_BYTES 5u
 
@@ -39,14 +40,14 @@ struct h2_stream {
 	int32_t id; /**< The HTTP/2 stream identifier. */
 
 	/* Output. */
-	struct rp_list out;  /**< Messages that nghttp2 has not completely framed. */
-	size_t out_bytes;    /**< The unframed bytes in `out`. */
-	size_t unwritten;    /**< Framed messages that still wait for their `written` callback. */
-	bool out_eof;	     /**< No message follows those in `out`. */
-	bool deferred;	     /**< nghttp2 found `out` empty and must be told about new output. */
-	bool compressed;     /**< The compression flag for the next h2_stream_push(). */
-	bool raw;	     /**< The stream has no message prefixes, in either direction. */
-	size_t space_wanted; /**< The space in bytes that triggers the `space` callback. */
+	struct rp_list out; /**< Messages that nghttp2 has not completely framed. */
+	size_t out_bytes;   /**< The unframed bytes in `out`. */
+	size_t unwritten;   /**< Framed messages that still wait for their `written` callback. */
+	bool out_eof;	    /**< No message follows those in `out`. */
+	bool deferred;	    /**< nghttp2 found `out` empty and must be told about new output. */
+	bool compressed;    /**< The compression flag for the next h2_stream_push(). */
+	bool raw;	    /**< The stream has no message prefixes, in either direction. */
+	struct http_space_wait space_wait;
 
 	/* Input. */
 	size_t message_bytes_max; /**< The largest acceptable message. The owner sets this. */
@@ -104,12 +105,16 @@ size_t h2_stream_space(const struct h2_stream *s);
 /**
  * Checks whether a message of `length` bytes can be sent now. A message larger than half of the
  * peer's window fits as soon as half of that window is free.
- * @return True if the message fits. After false, the `space` callback follows once.
+ * @return True if the message fits. After false, the `space` callback follows once, whatever later
+ *         calls return.
  */
 bool h2_stream_fits(struct h2_stream *s, size_t length);
 
-/** Requests the `space` callback at the next flush that leaves any space for the stream. */
+/** Requests the `space` callback at the next flush that leaves the stream enough space. */
 void h2_stream_wait_for_flush(struct h2_stream *s);
+
+/** Ends the stream's wait and returns true, if the stream has the space that it waits for. */
+bool h2_stream_end_wait(struct h2_stream *s);
 
 /** Runs the stream's `resume_task` in the connection's next time slice. */
 void h2_stream_postpone(struct h2_stream *s);
