@@ -240,6 +240,8 @@ struct etcd_observer {
 	int64_t seen;
 	/* The watcher is suspended until the stream has space. */
 	bool blocked;
+	/* The connection has refused the latest response, so the leader must be sent again. */
+	bool unsent;
 };
 
 static void observer_free(struct etcd_observer *o)
@@ -281,12 +283,16 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 	data = malloc(length);
 	RP_ASSERT(data != NULL);
 	v3electionpb__leader_response__pack(&m, data);
+	o->unsent = rp_grpc_call_send_take(o->call, data, length, 0) != 0;
+	if (!o->unsent)
+		return;
 	/*
-	 * Other calls on the connection may have used up the space. The response is then lost, and
-	 * the client catches up at the next change.
+	 * Other calls on the connection have used up the space, so a later lookup replaces the
+	 * response. If the window is open, no space notification will come.
 	 */
-	if (rp_grpc_call_send_take(o->call, data, length, 0) != 0)
-		o->e->rpc->stats.results_dropped++;
+	o->e->rpc->stats.results_dropped++;
+	if (rp_grpc_call_fits(o->call, length) && rp_list_empty(&o->stale_link))
+		rp_list_push_back(&o->e->observers_stale, &o->stale_link);
 }
 
 /* Returns true if the latest lookup was for this observer's election and is still current. */
@@ -311,6 +317,7 @@ static void observer_refresh(struct etcd_observer *o)
 		leader = e->lookup.by->leader ? rp_kv_version_ref(e->lookup.by->leader) : NULL;
 	rp_list_unlink(&o->stale_link);
 	observer_set(o, leader);
+	o->unsent = false;
 	o->seen = rp_kv_revision(e->kv);
 	e->lookup.by = o;
 	e->lookup.revision = o->seen;
@@ -334,13 +341,17 @@ static void observer_refresh_soon(struct etcd_observer *o)
 
 void etcd_observers_run(struct rp_etcd_service *e)
 {
+	/* An observer whose response is refused rejoins the list, and waits for the next call. */
+	const struct rp_list *last = e->observers_stale.prev;
+
 	e->observer_work = 0;
-	while (!rp_list_empty(&e->observers_stale)) {
+	for (bool more = last != &e->observers_stale; more;) {
 		struct etcd_observer *o =
 			rp_list_entry(e->observers_stale.next, struct etcd_observer, stale_link);
 
 		if (!observer_may_refresh(o))
 			return;
+		more = &o->stale_link != last;
 		observer_refresh(o);
 	}
 }
@@ -453,6 +464,8 @@ static void observe_on_space(struct rp_grpc_call *call, void *ctx)
 {
 	struct etcd_observer *o = rp_grpc_call_user(call);
 
+	if (o && o->unsent)
+		observer_refresh_soon(o);
 	if (!o || !o->blocked)
 		return;
 	o->blocked = false;

@@ -35,7 +35,7 @@ static struct etcd_watch *watch_of_node(struct rp_hmap_node *n)
 
 /*
  * Resumes the oldest blocked watch. A watch that sends successfully resumes the next one, so
- * blocked watches catch up in turn.
+ * blocked watches catch up in turn. The starved consumers follow the last watch.
  */
 static void stream_resume_one(struct etcd_stream *s)
 {
@@ -43,24 +43,49 @@ static void stream_resume_one(struct etcd_stream *s)
 
 	if (n)
 		rp_kv_watcher_resume(watch_of_link(n)->watcher);
+	else if (s->keys_went_first)
+		etcd_stream_retry_soon(s);
 }
 
-/* Flushes the backlog, and then resumes the blocked watches and the starved consumers. */
+/* Resumes the starved consumers. A consumer that gets space goes behind those that get none. */
+static void stream_resume_consumers(struct etcd_stream *s)
+{
+	struct rp_list starved, served, *n;
+
+	/* A consumer that finds no space rejoins the list, so iterate over a detached list. */
+	rp_list_init(&starved);
+	rp_list_init(&served);
+	rp_list_splice_back(&starved, &s->starved);
+	while ((n = rp_list_pop_front(&starved))) {
+		struct etcd_watch *w = watch_of_link(n);
+		int64_t revision = w->last_revision;
+
+		etcd_consumer_notify_space(w);
+		if (w->last_revision != revision && !rp_list_empty(n)) {
+			rp_list_remove(n);
+			rp_list_push_back(&served, n);
+		}
+	}
+	rp_list_splice_back(&s->starved, &served);
+}
+
+/*
+ * Flushes the backlog, and then resumes the blocked watches and the starved consumers. A consumer
+ * sends at once, but a key watch only in the store's next step. Busy consumers would leave the key
+ * watches no space, so the consumers wait every second time.
+ */
 static void stream_on_space(struct etcd_stream *s)
 {
-	struct rp_list starved, *n;
-
 	rp_list_unlink(&s->retry_link);
 	etcd_stream_flush(s);
 	if (!rp_list_empty(&s->backlog))
 		return;
-	for (int i = 0; i < ETCD_RESUME_BURST; i++)
+	s->keys_went_first =
+		!s->keys_went_first && !rp_list_empty(&s->blocked) && !rp_list_empty(&s->starved);
+	for (int i = 0; i < ETCD_RESUME_BURST && !rp_list_empty(&s->blocked); i++)
 		stream_resume_one(s);
-	/* A consumer that finds no space rejoins the list, so iterate over a detached list. */
-	rp_list_init(&starved);
-	rp_list_splice_back(&starved, &s->starved);
-	while ((n = rp_list_pop_front(&starved)))
-		etcd_consumer_notify_space(watch_of_link(n));
+	if (!s->keys_went_first)
+		stream_resume_consumers(s);
 }
 
 static void on_space(struct rp_grpc_call *call, void *ctx)

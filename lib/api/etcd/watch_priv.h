@@ -56,6 +56,8 @@ struct etcd_stream {
 	uint32_t consumer_count;
 	/** The service has stopped reading requests from the stream. */
 	bool paused;
+	/** When space last returned, the key watches got the space ahead of the consumers. */
+	bool keys_went_first;
 };
 
 /** One watch on a stream. */
@@ -145,6 +147,9 @@ struct etcd_watch *etcd_watch_new(
 
 /** Sends the response that confirms a new watch, with `revision` in the header. */
 void etcd_watch_created(struct etcd_watch *w, int64_t revision);
+
+/** Makes etcd_streams_retry() resume the stream, for which no space notification may be due. */
+void etcd_stream_retry_soon(struct etcd_stream *s);
 
 /** Sends as much of the backlog as possible, and resumes reading if the stream has drained. */
 void etcd_stream_flush(struct etcd_stream *s);

@@ -33,6 +33,12 @@ static uint8_t *pack(const Etcdserverpb__WatchResponse *m, size_t length)
 	return data;
 }
 
+void etcd_stream_retry_soon(struct etcd_stream *s)
+{
+	if (rp_list_empty(&s->retry_link))
+		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
+}
+
 /*
  * Pauses or resumes reading according to the amount of unsent output. rp_grpc_call_fits() requests
  * a space notification when it returns false. If it returns true, no notification will come, so the
@@ -50,8 +56,8 @@ static void stream_throttle(struct etcd_stream *s)
 		s->paused = false;
 		rp_grpc_call_resume_reading(s->call);
 	}
-	if (full && rp_grpc_call_fits(s->call, 1) && s->retry_link.next == &s->retry_link)
-		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
+	if (full && rp_grpc_call_fits(s->call, 1))
+		etcd_stream_retry_soon(s);
 }
 
 /* Appends a copy of an encoded response to the backlog. */
@@ -92,8 +98,7 @@ int etcd_stream_try_send(
 	 * The connection refused a response that fits the window. No space notification will come,
 	 * so the stream is polled.
 	 */
-	if (s->retry_link.next == &s->retry_link)
-		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
+	etcd_stream_retry_soon(s);
 	return -EAGAIN;
 }
 

@@ -82,7 +82,6 @@ static int message_send(struct job_stream *s, struct job_message *x)
 
 void job_stream_flush(struct job_stream *s)
 {
-	s->needs_retry = false;
 	while (!rp_list_empty(&s->backlog) &&
 		message_send(s, rp_list_entry(s->backlog.next, struct job_message, link)) == 0)
 		;
@@ -193,6 +192,7 @@ void job_stream_on_space(struct rp_grpc_call *call, void *ctx)
 
 	if (!s)
 		return;
+	s->needs_retry = false;
 	job_stream_flush(s);
 	if (s->consumer != 0 && s->starved && rp_list_empty(&s->backlog)) {
 		s->starved = false;
