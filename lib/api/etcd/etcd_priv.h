@@ -103,8 +103,8 @@ struct rp_etcd_service {
 	struct rp_list
 		/** The blocked Watch streams for which the gRPC server will not report space. */
 		retry_streams;
-	/** The time of the next periodic progress notification. */
-	uint64_t progress_next_ns;
+	/** The time of the latest periodic progress notification. */
+	uint64_t progress_last_ns;
 
 	/** The time at which blocked streams were last retried. */
 	uint64_t retried_ns;

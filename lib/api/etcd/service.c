@@ -116,10 +116,10 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 {
 	uint64_t now_ns = e->rpc->now_ns;
 
-	if (e->progress_next_ns == 0)
-		e->progress_next_ns = now_ns + e->rpc->config.progress_interval_ns;
-	if (now_ns >= e->progress_next_ns) {
-		e->progress_next_ns = now_ns + e->rpc->config.progress_interval_ns;
+	if (e->progress_last_ns == 0)
+		e->progress_last_ns = now_ns;
+	if (now_ns >= e->progress_last_ns + e->rpc->config.progress_interval_ns) {
+		e->progress_last_ns = now_ns;
 		etcd_streams_progress(e);
 	}
 	/* There may be many slow clients, so they are retried at most once in a millisecond. */
@@ -141,7 +141,9 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 
 uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 {
-	uint64_t progress_ns = rp_list_empty(&e->streams) ? RP_NEVER : e->progress_next_ns;
+	uint64_t progress_ns = rp_list_empty(&e->streams)
+				       ? RP_NEVER
+				       : e->progress_last_ns + e->rpc->config.progress_interval_ns;
 	uint64_t end_ns = e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
 
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */

@@ -23,6 +23,11 @@ void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max)
 		request_bytes_max > 0 ? request_bytes_max : DEFAULT_REQUEST_BYTES;
 }
 
+void rp_rpc_set_progress_interval(struct rp_rpc *rpc, uint64_t interval_ns)
+{
+	rpc->config.progress_interval_ns = interval_ns > 0 ? interval_ns : DEFAULT_PROGRESS_NS;
+}
+
 void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config)
 {
 	*rpc = (struct rp_rpc){.config = *config, .backend = config->backend, .kv = config->kv};
@@ -31,8 +36,7 @@ void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config)
 		rpc->config.watches_per_stream_max = DEFAULT_WATCHES_PER_STREAM;
 	if (config->waiting_calls_max == 0)
 		rpc->config.waiting_calls_max = DEFAULT_WAITING_CALLS;
-	if (config->progress_interval_ns == 0)
-		rpc->config.progress_interval_ns = DEFAULT_PROGRESS_NS;
+	rp_rpc_set_progress_interval(rpc, config->progress_interval_ns);
 }
 
 void rp_rpc_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)

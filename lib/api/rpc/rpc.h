@@ -68,6 +68,9 @@ void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config);
  */
 void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max);
 
+/** Sets the interval of watch progress notifications. 0 selects etcd's default of 10 minutes. */
+void rp_rpc_set_progress_interval(struct rp_rpc *rpc, uint64_t interval_ns);
+
 /** Returns the store that serves a range. Only Raft mode has more than one (consensus.h). */
 struct rp_kv *rp_rpc_store(const struct rp_rpc *rpc, struct rp_span key, struct rp_span end);
 

@@ -123,6 +123,11 @@ void rp_api_set_token_ttl(struct rp_api *api, uint64_t token_ttl_ns)
 	api->rpc.config.token_ttl_ns = token_ttl_ns;
 }
 
+void rp_api_set_progress_interval(struct rp_api *api, uint64_t interval_ns)
+{
+	rp_rpc_set_progress_interval(&api->rpc, interval_ns);
+}
+
 void rp_api_stats_get(const struct rp_api *api, struct rp_api_stats *stats)
 {
 	*stats = api->rpc.stats;

@@ -64,6 +64,9 @@ void rp_api_set_limits(struct rp_api *api, uint32_t request_bytes_max);
  */
 void rp_api_set_token_ttl(struct rp_api *api, uint64_t token_ttl_ns);
 
+/** Changes the interval of watch progress notifications. 0 means 10 minutes. */
+void rp_api_set_progress_interval(struct rp_api *api, uint64_t interval_ns);
+
 /** Copies the current counters and gauges into `*stats`. */
 void rp_api_stats_get(const struct rp_api *api, struct rp_api_stats *stats);
 

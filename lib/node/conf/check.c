@@ -763,6 +763,10 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 		report_option(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),
 			"%u leaves no time for probes, expected 0 or at least keepalive.idle_s + 2 = %u",
 			conf->keepalive.timeout_s, conf->keepalive.idle_s + 2);
+	if (conf->watch_progress_notify_interval > 0 &&
+		conf->watch_progress_notify_interval < RP_CONF_PROGRESS_MIN_NS)
+		report_option(&c, RP_CONF_WARNING, at_option("", "watch_progress_notify_interval"),
+			"the interval is below the minimum, so the node uses 100ms; give a longer interval with its unit, such as 5s");
 	if (conf->repl.tombstone_max_s < conf->repl.tombstone_s)
 		report_option(&c, RP_CONF_ERROR, at_option("repl", "tombstone_max_s"),
 			"%u, expected at least repl.tombstone_s = %u", conf->repl.tombstone_max_s,

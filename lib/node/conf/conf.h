@@ -91,6 +91,9 @@ enum rp_exit {
 #define RP_CONF_AUTO_U32 UINT32_MAX
 #define RP_CONF_AUTO_U64 UINT64_MAX
 
+/** The node raises a shorter watch_progress_notify_interval to this value, as etcd does. */
+#define RP_CONF_PROGRESS_MIN_NS (100 * RP_NS_PER_MS)
+
 /** The value of an option that is a list of strings. */
 struct rp_conf_list {
 	const char **items;

@@ -143,8 +143,13 @@ static bool find_option(struct flag *f)
 		memcpy(copy, f->name, f->name_length);
 		copy[f->name_length] = '\0';
 		f->other = conf_other_find(copy);
+		/* An experimental flag of etcd can be the former name of an option. */
+		if (f->other && strncmp(copy, "experimental-", 13) == 0)
+			f->at.entry = conf_find("", copy);
+		if (f->at.entry)
+			f->other = NULL;
 	}
-	return f->other != NULL;
+	return f->at.entry || f->other;
 }
 
 static const struct conf_entry *is_bool(const struct flag *f)

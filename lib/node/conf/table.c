@@ -86,6 +86,9 @@ bool conf_name_is(const char *a, const char *b)
 
 const struct conf_entry *conf_find(const char *section, const char *name)
 {
+	/* Before version 3.6, etcd has this option only under its experimental name. */
+	if (conf_name_is(name, "experimental_watch_progress_notify_interval"))
+		name = "watch_progress_notify_interval";
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 

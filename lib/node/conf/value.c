@@ -14,6 +14,7 @@
 #include <base/util/impair.h>
 
 #define AUTO "auto"
+#define DIGITS "0123456789"
 
 bool conf_bool_parse(const char *text, bool *value)
 {
@@ -92,6 +93,69 @@ static bool bytes_parse(const char *text, uint64_t *value)
 		return true;
 	}
 	return false;
+}
+
+/* The units of Go's time.ParseDuration(), largest first. Microseconds have three spellings. */
+static const struct {
+	const char *name;
+	uint64_t ns;
+} duration_units[] = {
+	{"h", 3600 * RP_NS_PER_S},
+	{"m", 60 * RP_NS_PER_S},
+	{"s", RP_NS_PER_S},
+	{"ms", RP_NS_PER_MS},
+	{"us", 1000},
+	{"\xc2\xb5s", 1000},
+	{"\xce\xbcs", 1000},
+	{"ns", 1},
+};
+
+/* Parses one number with its unit, such as "1.5h", and adds the nanoseconds to `*sum`. */
+static bool duration_term_parse(const char **text, uint64_t *sum)
+{
+	const char *whole = *text, *dot = whole + strspn(whole, DIGITS);
+	const char *fraction = dot + (*dot == '.'), *unit = fraction + strspn(fraction, DIGITS);
+	size_t length = strcspn(unit, DIGITS ".");
+	uint64_t unit_ns = 0, ns = 0, fraction_ns = 0;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(duration_units); i++)
+		if (strlen(duration_units[i].name) == length &&
+			memcmp(duration_units[i].name, unit, length) == 0)
+			unit_ns = duration_units[i].ns;
+	if (unit_ns == 0 || (dot == whole && unit == fraction))
+		return false;
+	for (const char *c = whole; c < dot; c++)
+		if (__builtin_mul_overflow(ns, 10, &ns) ||
+			__builtin_add_overflow(ns, (uint64_t)(*c - '0') * unit_ns, &ns))
+			return false;
+	for (const char *c = unit; c > fraction; c--)
+		fraction_ns = (fraction_ns + (uint64_t)(c[-1] - '0') * unit_ns) / 10;
+	*text = unit + length;
+	return !__builtin_add_overflow(ns, fraction_ns, &ns) &&
+	       !__builtin_add_overflow(*sum, ns, sum);
+}
+
+/* Parses a duration such as "1m30s". A plain number counts nanoseconds, as in etcd's file. */
+static bool duration_parse(const char *text, uint64_t *ns)
+{
+	text += *text == '+';
+	if (text[strspn(text, DIGITS)] == '\0')
+		return conf_u64_parse(text, ns);
+	for (*ns = 0; *text;)
+		if (!duration_term_parse(&text, ns))
+			return false;
+	return true;
+}
+
+/* Prints a duration in the largest unit that divides it. */
+static void duration_print(uint64_t ns, FILE *out)
+{
+	unsigned i = 0;
+
+	while (ns % duration_units[i].ns != 0)
+		i++;
+	fprintf(out, "%llu%s", (unsigned long long)(ns / duration_units[i].ns),
+		ns > 0 ? duration_units[i].name : "");
 }
 
 /*
@@ -221,7 +285,9 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 
 static bool number_parse(const struct conf_entry *e, const char *text, uint64_t *value)
 {
-	bool ok = e->type == CONF_T_BYTES ? bytes_parse(text, value) : conf_u64_parse(text, value);
+	bool ok = e->type == CONF_T_BYTES      ? bytes_parse(text, value)
+		  : e->type == CONF_T_DURATION ? duration_parse(text, value)
+					       : conf_u64_parse(text, value);
 
 	return ok && *value >= e->min && *value <= e->max;
 }
@@ -253,7 +319,8 @@ static uint64_t number_load(const struct conf_entry *e, const void *field)
 static bool is_number(enum conf_type type)
 {
 	return type == CONF_T_U16 || type == CONF_T_U32 || type == CONF_T_U64 ||
-	       type == CONF_T_BYTES || type == CONF_T_U32_AUTO || type == CONF_T_U64_AUTO;
+	       type == CONF_T_BYTES || type == CONF_T_DURATION || type == CONF_T_U32_AUTO ||
+	       type == CONF_T_U64_AUTO;
 }
 
 static bool may_be_auto(enum conf_type type)
@@ -409,6 +476,8 @@ void conf_value_print(const struct conf_entry *e, const void *field, FILE *out)
 		fputs(rp_log_level_name(*(const enum rp_log_level *)field), out);
 	} else if (e->type == CONF_T_BYTES) {
 		bytes_print(number_load(e, field), out);
+	} else if (e->type == CONF_T_DURATION) {
+		duration_print(number_load(e, field), out);
 	} else if (is_number(e->type)) {
 		uint64_t v = number_load(e, field);
 
@@ -492,7 +561,7 @@ void conf_expected(const struct conf_entry *e, char *text, size_t size)
 
 	if (info->choices)
 		choices_print(info, text, size);
-	else if (is_number(e->type))
+	else if (is_number(e->type) && e->type != CONF_T_DURATION)
 		snprintf(text, size, "%s from %llu to %llu%s%s", info->expected,
 			(unsigned long long)e->min, (unsigned long long)e->max, space, e->unit);
 	else

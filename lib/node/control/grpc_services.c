@@ -16,6 +16,13 @@
 #include <node/control/peer_service.h>
 #include <node/control/queue_api.h>
 
+static uint64_t progress_interval_ns(const struct rp_conf *conf)
+{
+	uint64_t ns = conf->watch_progress_notify_interval;
+
+	return ns > 0 ? RP_MAX(ns, RP_CONF_PROGRESS_MIN_NS) : 0;
+}
+
 static int services_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
@@ -26,6 +33,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 		.member_id = ctl->config.self.node,
 		.raft_term = ctl->conf->term,
 		.request_bytes_max = (uint32_t)ctl->conf->max_request_bytes,
+		.progress_interval_ns = progress_interval_ns(ctl->conf),
 	};
 
 	etcd.token = (enum rp_api_token)ctl->conf->auth.token;
@@ -77,6 +85,7 @@ static void services_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	if (!ctl->raft.kv)
 		rp_api_set_term(ctl->api, next->term + ctl->services.restarts);
+	rp_api_set_progress_interval(ctl->api, progress_interval_ns(next));
 	rp_api_set_token_ttl(ctl->api, next->auth.token_ttl_s * RP_NS_PER_S);
 }
 

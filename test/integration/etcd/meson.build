@@ -7,6 +7,8 @@ test('integration/etcd/gateway', find_program('gateway.py'), args: [meson.projec
 	depends: ringpostd, suite: ['integration', 'core'], timeout: 180)
 test('integration/etcd/snapshot', find_program('snapshot.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 180)
+test('integration/etcd/progress', find_program('progress.py'), args: [meson.project_build_root() / 'app'],
+	depends: ringpostd, suite: 'integration', timeout: 180)
 test('integration/etcd/tls', find_program('tls.py'), args: [meson.project_build_root() / 'app'],
 	depends: ringpostd, suite: ['integration', 'core'], timeout: 180)
 test('integration/etcd/reflection', find_program('/usr/bin/python3', 'python3'),

@@ -12,3 +12,4 @@ metrics: basic
 experimental-watch-progress-notify-interval: 10m
 log-level: warn
 auto-compaction-retention: "1"
+experimental-initial-corrupt-check: true
