@@ -37,9 +37,12 @@ create function flake() returns trigger language plpgsql as $$ begin
 create trigger flake before insert on flaky for each row execute function flake();
 create table load (id int primary key, text text);
 create table late (id int primary key, item int references items (id) deferrable initially deferred);
+create domain required as text not null default 'new';
+create table typed (id int primary key, unused int, price numeric(10,2), n int, code varchar(2), at date, note int, state required,
+    """ + "x" * 63 + """ int);
 """
 UPSERT = ("items=public.items:id; /q/odd=odd schema.odd \" table:Key,part; flaky=public.flaky:id;"
-          "late=public.late:id; later=public.later:id; load=public.load:id; /conf/=public.conf:name")
+          "late=public.late:id; later=public.later:id; load=public.load:id; typed=public.typed:id; /conf/=public.conf:name")
 
 
 def rows(pg, node, producer):
@@ -86,9 +89,9 @@ def grows(pg, node, producer):
     producer.put("items", [("m", '{"id": 1, "more": "x"}')])
     wait_until("the new column is written", 10, lambda: pg.query("select more from items where id = 1") == "x")
     producer.put("later", [("a", '{"id": 1, "v": 1}'), ("b", '{"id": 1, "v": 2, "w": 2}'), ("c", '{"id": 1, "v": 3}')])
-    wait_until("the missing table is logged", 10, lambda: '"later" does not exist; retrying' in node.log_text())
+    wait_until("the missing table is logged", 10, lambda: 'relation "public.later" does not exist; retrying' in node.log_text())
     pg.query("create table later (id int primary key, v int)")
-    wait_until("the missing column is logged", 30, lambda: "has no column w; retrying" in node.log_text())
+    wait_until("the missing column is logged", 30, lambda: 'column "w" of relation "later" does not exist; retrying' in node.log_text())
     assert pg.query("select v from later") == "1"
     pg.query("alter table later add column w int")
     wait_until("the rows are written in order", 30, lambda: pg.query("select v, w from later") == "3|2")
@@ -97,6 +100,32 @@ def grows(pg, node, producer):
     pg.query("drop table later; create table later (id text primary key, x int)")
     producer.put("later", [("c", '{"id": "three", "x": 1}')])
     wait_until("the recreated table is written", 10, lambda: pg.query("select id from later") == "three")
+
+
+def retyped(pg, node, producer):
+    """A value is converted to the types that the columns have when the value is written, alone or within a pipeline."""
+    def row(key):
+        return pg.query(f"select price, n, code, at, note, state from typed where id = {key}")
+
+    def value(key):
+        return json.dumps({"id": key, "price": 1.2345, "n": 5000000000, "code": "longer", "at": "2030-01-02 03:04:05.678", "note": "007"})
+
+    producer.put("typed", [("a", '{"id": 1, "price": 1.25, "n": 1, "code": "ab", "at": "2030-01-02", "note": 7}')])
+    wait_until("the first row is written", 20, lambda: row(1) == "1.25|1|ab|2030-01-02|7|new")
+    pg.query("alter table typed alter price type numeric(12,4), alter n type bigint, alter code type text, alter at type timestamp,"
+             " alter note type text, drop column unused")
+    producer.put("typed", [("b", value(2))])
+    wait_until("the second row is written", 20, lambda: row(2) or depth(node, "pg-dead"))
+    assert row(2) == "1.2345|5000000000|longer|2030-01-02 03:04:05.678|007|new", row(2)
+    pg.query("alter table typed alter price type numeric(12,3)")
+    wait_until("the messages are acked", 20, lambda: depth(node, "typed") == 0)
+    held_back(pg, node, producer, "typed", [(f"c{key}", value(key)) for key in range(3, 9)])
+    wait_until("the pipelined rows are written", 20, lambda: row(8))
+    assert pg.query("select distinct price from typed where id > 2") == "1.235"
+    # The server would truncate this name to that of a column, and then find no such field in the value.
+    producer.put("typed", [("d", json.dumps({"id": 9, "x" * 64: 1}))])
+    wait_until("the value with an impossible column name is a dead letter", 20, lambda: depth(node, "pg-dead") == 1)
+    node.ctl("dead-letters", "drop", "pg-dead")
 
 
 def passes(pg, node, producer):
@@ -233,6 +262,7 @@ def main():
             rows(pg, node, producer)
             never(pg, node, producer, True)
             grows(pg, node, producer)
+            retyped(pg, node, producer)
             passes(pg, node, producer)
             prefix(pg, node, producer)
             together(pg, node, producer)

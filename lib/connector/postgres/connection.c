@@ -3,10 +3,9 @@
 /*
  * The connection of one entry to PostgreSQL, using libpq's non-blocking interface.
  *
- * A new connection sets its session options and reads the table's columns from the catalog. The
- * connection then writes the entry's values in order. A single value is sent as one statement.
- * Several waiting values are sent as a group in pipeline mode, each in its own transaction. enum
- * pg_state lists the states.
+ * A new connection sets its session options, and then writes the entry's values in order. A single
+ * value is sent as one statement. Several waiting values are sent as a group in pipeline mode, each
+ * in its own transaction. enum pg_state lists the states.
  */
 
 #include <stdio.h>
@@ -27,11 +26,6 @@
  */
 #define RESPONSE_TIMEOUT_NS (60 * RP_NS_PER_S)
 #define SETTINGS "set statement_timeout = '50s'; set client_encoding = 'UTF8'"
-#define CATALOG                                                             \
-	"select a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)" \
-	" from pg_catalog.pg_attribute a"                                   \
-	" where a.attrelid = pg_catalog.to_regclass($1) and a.attnum > 0"   \
-	" and not a.attisdropped"
 /**
  * Names of the prepared statements "begin" and "commit". The upsert is the unnamed prepared
  * statement.
@@ -49,18 +43,6 @@ static void watch(struct pg_entry *e, uint32_t events)
 		rp_loop_fd_modify(&e->watch, events);
 	else if (fd >= 0)
 		RP_ASSERT(rp_loop_fd_add(e->p->loop, &e->watch, fd, events) == 0);
-}
-
-static void columns_free(struct pg_entry *e)
-{
-	pg_statement_forget(e);
-	for (unsigned i = 0; i < e->column_count; i++) {
-		free(e->columns[i].name);
-		free(e->columns[i].type);
-	}
-	free(e->columns);
-	e->columns = NULL;
-	e->column_count = 0;
 }
 
 /* Moves the group's uncommitted values back to the front of the backlog, in order. */
@@ -85,10 +67,10 @@ void pg_conn_drop(struct pg_entry *e)
 	e->conn = NULL;
 	free(e->prepared);
 	e->prepared = NULL;
-	e->has_begin = e->has_commit = e->stale = false;
+	e->has_begin = e->has_commit = false;
 	e->current = NULL;
 	e->state = PG_IDLE;
-	columns_free(e);
+	pg_statement_forget(e);
 }
 
 bool rp_postgres_url_is_valid(const char *url)
@@ -140,19 +122,6 @@ static void command_begin(struct pg_entry *e, enum pg_state state, int sent)
 	watch(e, PQflush(e->conn) == 1 ? EPOLLIN | EPOLLOUT : EPOLLIN);
 }
 
-static void catalog_query(struct pg_entry *e)
-{
-	const char *values[1] = {e->spec.table};
-
-	columns_free(e);
-	e->stale = false;
-	/* The catalog query replaces the unnamed prepared statement. */
-	free(e->prepared);
-	e->prepared = NULL;
-	command_begin(
-		e, PG_CATALOG, PQsendQueryParams(e->conn, CATALOG, 1, NULL, values, NULL, NULL, 0));
-}
-
 /*
  * Sends a single value. If the value needs another statement, only prepares the statement;
  * send_next() then comes back here.
@@ -179,25 +148,16 @@ struct outgoing {
 	char *sql, *json;
 };
 
-/* Starts a backoff, after which the entry tries the same value again. `v` may be NULL. */
-static void value_wait(struct pg_entry *e, struct pg_value *v, const char *why)
-{
-	if (v)
-		v->catalog_reloaded = false;
-	e->p->counters.retries++;
-	pg_entry_failed(e, why);
-}
-
 /*
  * Finds the next value that can be sent, and finishes empty or invalid values on the way. Returns
- * false if no value is left, the catalog must be read again, or the value has to wait.
+ * false if no value is left.
  */
 static bool value_take(struct pg_entry *e, struct outgoing *o)
 {
 	char why[PG_ERROR_SIZE] = "";
 	struct pg_value *v;
 
-	while (!e->stale && (v = pg_entry_next(e))) {
+	while ((v = pg_entry_next(e))) {
 		switch (pg_statement(
 			e, (struct rp_span){v->value, v->length}, &o->sql, &o->json, why)) {
 		case PG_SHAPE_OK:
@@ -209,13 +169,6 @@ static bool value_take(struct pg_entry *e, struct outgoing *o)
 		case PG_SHAPE_BAD:
 			pg_value_refuse(v, why);
 			break;
-		case PG_SHAPE_UNKNOWN:
-			/* The values before this one go first. The table may have changed. */
-			if (rp_list_empty(&e->group) && v->catalog_reloaded)
-				value_wait(e, v, why);
-			else if (rp_list_empty(&e->group))
-				v->catalog_reloaded = e->stale = true;
-			return false;
 		}
 	}
 	return false;
@@ -295,8 +248,6 @@ static void send_next(struct pg_entry *e)
 		group_requeue(e);
 		e->current = out[0].v;
 		value_send(e, out[0].sql, out[0].json);
-	} else if (e->stale) {
-		catalog_query(e);
 	}
 	for (unsigned i = 0; i < count; i++) {
 		free(out[i].sql);
@@ -305,18 +256,6 @@ static void send_next(struct pg_entry *e)
 }
 
 /* ---- Results ---- */
-
-static void catalog_take(struct pg_entry *e, const PGresult *r)
-{
-	int n = PQntuples(r);
-
-	e->columns = pg_alloc(((size_t)n + 1) * sizeof(*e->columns));
-	for (int i = 0; i < n; i++)
-		e->columns[e->column_count++] = (struct pg_column){
-			.name = pg_format("%s", PQgetvalue(r, i, 0)),
-			.type = pg_format("%s", PQgetvalue(r, i, 1)),
-		};
-}
 
 /*
  * Records the first error of a command or group. An error after a successful result comes from the
@@ -341,10 +280,8 @@ static void result_take(struct pg_entry *e, const PGresult *r)
 
 	if (status == PGRES_COMMAND_OK)
 		e->changed = strtoull(PQcmdTuples((PGresult *)r), NULL, 10);
-	else if (status != PGRES_TUPLES_OK)
+	else
 		failure_note(e, r);
-	else if (e->state == PG_CATALOG && e->column_count == 0)
-		catalog_take(e, r);
 }
 
 /* ---- Results of a group ---- */
@@ -391,13 +328,11 @@ static void value_failed(struct pg_entry *e, struct pg_value *v)
 	char why[PG_ERROR_SIZE];
 
 	snprintf(why, sizeof(why), "%s", e->failure);
-	if (v && !v->catalog_reloaded && strncmp(e->sqlstate, "42", 2) == 0) {
-		/* The cached columns may be out of date. */
-		v->catalog_reloaded = e->stale = true;
-	} else if (!v || !pg_error_is_permanent(e->sqlstate)) {
-		value_wait(e, v, why);
-	} else {
+	if (v && pg_error_is_permanent(e->sqlstate)) {
 		pg_value_refuse(v, why);
+	} else {
+		e->p->counters.retries++;
+		pg_entry_failed(e, why);
 	}
 }
 
@@ -440,11 +375,8 @@ static void command_end(struct pg_entry *e)
 	}
 	e->state = PG_READY;
 	e->current = NULL;
-	if (was == PG_SETTING) {
-		if (e->failure[0])
-			connection_failed(e);
-		else
-			catalog_query(e);
+	if (was == PG_SETTING && e->failure[0]) {
+		connection_failed(e);
 		return;
 	}
 	if (was == PG_PREPARE && e->failure[0]) {

@@ -28,11 +28,6 @@ struct pg_spec {
 	unsigned key_count;
 };
 
-/** A column of the table, as read from pg_attribute. */
-struct pg_column {
-	char *name, *type;
-};
-
 /**
  * The state of a connection. The order matters: states from PG_READY on are connected, and states
  * from PG_PREPARE on have values in flight.
@@ -41,7 +36,6 @@ enum pg_state {
 	PG_IDLE, /**< Not connected. */
 	PG_CONNECTING,
 	PG_SETTING, /**< Setting the session options. */
-	PG_CATALOG, /**< Reading the table's columns. */
 	PG_READY,
 	PG_PREPARE,  /**< Preparing the statement of a single value. */
 	PG_SENT,     /**< Executing a single value. */
@@ -64,8 +58,7 @@ struct pg_value {
 	uint64_t generation, message_id, retry_ns;
 	bool in_progress; /**< A callback from the host is outstanding. */
 	bool withdrawn;
-	bool catalog_reloaded; /**< The catalog was reloaded for the present attempt. */
-	uint64_t rows;	       /**< Rows changed, kept until the commit in a group. */
+	uint64_t rows; /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];
 	size_t name_length, length;
@@ -114,12 +107,9 @@ struct pg_entry {
 	struct rp_loop_timer watchdog;
 	char *prepared;		    /**< Text of the unnamed prepared statement, or NULL. */
 	bool has_begin, has_commit; /**< "begin" and "commit" are prepared. */
-	bool stale;		    /**< The catalog must be reloaded before the next value. */
 	/* The last statement built, cached for values with the same fields. */
 	struct json_t *last_fields;
 	char *last_sql;
-	struct pg_column *columns;
-	unsigned column_count;
 	char sqlstate[6], failure[PG_ERROR_SIZE]; /**< First error of the current command. */
 	uint64_t changed;			  /**< Rows changed by the current command. */
 	uint32_t failures;
@@ -160,12 +150,11 @@ void pg_spec_free(struct pg_spec *s);
  */
 char *pg_quote(struct rp_span name);
 
-/** The result of checking a value against its table. */
+/** The result of checking the structure of a value. */
 enum pg_shape {
 	PG_SHAPE_OK,
-	PG_SHAPE_EMPTY,	  /**< An empty array. */
-	PG_SHAPE_BAD,	  /**< Not an object or an array of objects. */
-	PG_SHAPE_UNKNOWN, /**< A field is not among the cached columns. */
+	PG_SHAPE_EMPTY, /**< An empty array. */
+	PG_SHAPE_BAD,	/**< Not an object or an array of objects, or a field cannot be a column. */
 };
 
 /**
@@ -173,12 +162,12 @@ enum pg_shape {
  *
  * @param sql Receives the statement on PG_SHAPE_OK. The caller frees the string.
  * @param json Receives the parameter, a JSON array, on PG_SHAPE_OK. The caller frees the string.
- * @param error Receives a message on PG_SHAPE_BAD and PG_SHAPE_UNKNOWN.
+ * @param error Receives a message on PG_SHAPE_BAD.
  */
 enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql, char **json,
 	char error[PG_ERROR_SIZE]);
 
-/** Drops the cached statement, which is necessary when the table's columns change. */
+/** Frees the cached text of the last statement. */
 void pg_statement_forget(struct pg_entry *e);
 
 /** Returns true if an SQLSTATE blames the value, so that a retry cannot succeed. */

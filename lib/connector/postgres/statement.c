@@ -3,6 +3,9 @@
 /*
  * Builds the upsert statement for a value, and classifies the errors that the statement can cause.
  * The value travels as a parameter, so only quoted names become SQL text.
+ *
+ * The statement names no type except the table's row type. The server analyses a prepared statement
+ * again after the table has changed, so a value is always converted to the columns' present types.
  */
 
 #include <stdio.h>
@@ -13,6 +16,9 @@
 
 #include <base/util/assert.h>
 #include <connector/postgres/postgres_priv.h>
+
+/* PostgreSQL truncates longer identifiers (NAMEDATALEN - 1). */
+#define COLUMN_NAME_BYTES_MAX 63
 
 char *pg_quote(struct rp_span name)
 {
@@ -47,21 +53,21 @@ static enum pg_shape fields_of(json_t *root, json_t *fields, char error[PG_ERROR
 			return PG_SHAPE_BAD;
 		}
 		json_object_foreach(object, name, unused)
+		{
+			if (name[0] == '\0' || strlen(name) > COLUMN_NAME_BYTES_MAX) {
+				snprintf(error, PG_ERROR_SIZE,
+					"a field name has %zu bytes; a column name has 1 to %d",
+					strlen(name), COLUMN_NAME_BYTES_MAX);
+				return PG_SHAPE_BAD;
+			}
 			json_object_set_new(fields, name, json_true());
+		}
 		if (json_object_size(object) == 0) {
 			snprintf(error, PG_ERROR_SIZE, "an object has no fields");
 			return PG_SHAPE_BAD;
 		}
 	}
 	return json_array_size(root) > 0 ? PG_SHAPE_OK : PG_SHAPE_EMPTY;
-}
-
-static const char *type_of(const struct pg_entry *e, const char *name)
-{
-	for (unsigned i = 0; i < e->column_count; i++)
-		if (strcmp(e->columns[i].name, name) == 0)
-			return e->columns[i].type;
-	return NULL;
 }
 
 static bool is_key(const struct pg_spec *s, const char *name)
@@ -79,32 +85,31 @@ static void append(FILE *f, const char *separator, bool *first, const char *text
 }
 
 /*
- * Builds the upsert from four lists: the columns, the columns with their types, the assignments and
- * the key columns.
+ * Builds the upsert from three lists: the columns, the assignments and the key columns.
+ *
+ * The base record of jsonb_populate_recordset() is a row of nulls. With a null in its place, the
+ * function would check the omitted columns, and fail on a domain that is NOT NULL.
  */
 static char *statement(const struct pg_entry *e, json_t *fields)
 {
-	char *columns, *typed, *sets, *keys, *sql;
+	char *columns, *sets, *keys, *sql;
 	size_t n;
-	FILE *fc = open_memstream(&columns, &n), *ft = open_memstream(&typed, &n);
+	FILE *fc = open_memstream(&columns, &n);
 	FILE *fs = open_memstream(&sets, &n), *fk = open_memstream(&keys, &n);
-	bool c = true, t = true, s = true, k = true;
-	const char *name;
+	bool c = true, s = true, k = true;
+	const char *table = e->spec.table, *name;
 	json_t *unused;
 
-	RP_ASSERT(fc && ft && fs && fk);
+	RP_ASSERT(fc && fs && fk);
 	json_object_foreach(fields, name, unused)
 	{
 		char *quoted = quote_text(name);
-		char *with_type = pg_format("%s %s", quoted, type_of(e, name));
 		char *set = pg_format("%s=excluded.%s", quoted, quoted);
 
 		append(fc, ",", &c, quoted);
-		append(ft, ",", &t, with_type);
 		if (!is_key(&e->spec, name))
 			append(fs, ",", &s, set);
 		free(quoted);
-		free(with_type);
 		free(set);
 	}
 	for (unsigned i = 0; i < e->spec.key_count; i++) {
@@ -114,14 +119,13 @@ static char *statement(const struct pg_entry *e, json_t *fields)
 		free(quoted);
 	}
 	fclose(fc);
-	fclose(ft);
 	fclose(fs);
 	fclose(fk);
-	sql = pg_format("insert into %s (%s) select %s from jsonb_to_recordset($1::jsonb) as x(%s) "
+	sql = pg_format("insert into %s (%s) select %s "
+			"from jsonb_populate_recordset(row((null::%s).*)::%s, $1::jsonb) "
 			"on conflict (%s) do %s%s",
-		e->spec.table, columns, columns, typed, keys, s ? "nothing" : "update set ", sets);
+		table, columns, columns, table, table, keys, s ? "nothing" : "update set ", sets);
 	free(columns);
-	free(typed);
 	free(sets);
 	free(keys);
 	return sql;
@@ -166,9 +170,8 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 	json_error_t problem;
 	json_t *root = json_loadb(
 		(const char *)value.data, value.length, JSON_DECODE_INT_AS_REAL, &problem);
-	json_t *fields = json_object(), *list = root, *unused;
+	json_t *fields = json_object(), *list = root;
 	enum pg_shape shape = PG_SHAPE_BAD;
-	const char *name;
 
 	if (!root) {
 		snprintf(error, PG_ERROR_SIZE, "invalid JSON: %s", problem.text);
@@ -182,18 +185,6 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 		else
 			snprintf(error, PG_ERROR_SIZE, "expected an object or an array of objects");
 	}
-	if (shape == PG_SHAPE_OK)
-		json_object_foreach(
-			fields, name, unused) if (!type_of(e, name) && shape == PG_SHAPE_OK)
-		{
-			if (e->column_count == 0)
-				snprintf(error, PG_ERROR_SIZE, "table %s does not exist",
-					e->spec.table);
-			else
-				snprintf(error, PG_ERROR_SIZE, "%s has no column %s", e->spec.table,
-					name);
-			shape = PG_SHAPE_UNKNOWN;
-		}
 	if (shape == PG_SHAPE_OK) {
 		*sql = pg_format("%s", statement_of(e, fields));
 		*json = pg_format(list == root ? "%.*s" : "[%.*s]", (int)value.length,

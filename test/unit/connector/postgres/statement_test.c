@@ -54,13 +54,9 @@ static void invalid_entries(void **state)
 			fail_msg("%s was accepted", bad[i]);
 }
 
-static struct pg_column columns[] = {{"id", "integer"}, {"a\"b", "text"}};
-
 static enum pg_shape statement(const char *value, char **sql, char **json)
 {
-	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1},
-		.columns = columns,
-		.column_count = 2};
+	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1}};
 	char error[PG_ERROR_SIZE] = "";
 	enum pg_shape shape;
 
@@ -79,7 +75,7 @@ static void statements(void **state)
 	assert_int_equal(statement("{\"id\":1,\"a\\\"b\":2}", &sql, &json), PG_SHAPE_OK);
 	assert_string_equal(sql,
 		"insert into \"s\".\"t\" (\"id\",\"a\"\"b\") select \"id\",\"a\"\"b\" from "
-		"jsonb_to_recordset($1::jsonb) as x(\"id\" integer,\"a\"\"b\" text) on conflict "
+		"jsonb_populate_recordset(row((null::\"s\".\"t\").*)::\"s\".\"t\", $1::jsonb) on conflict "
 		"(\"id\") do update set \"a\"\"b\"=excluded.\"a\"\"b\"");
 	assert_string_equal(json, "[{\"id\":1,\"a\\\"b\":2}]");
 	free(sql);
@@ -91,7 +87,7 @@ static void statements(void **state)
 	free(sql);
 	free(json);
 	assert_int_equal(statement("[]", &sql, &json), PG_SHAPE_EMPTY);
-	assert_int_equal(statement("{\"id\":1,\"c\":2}", &sql, &json), PG_SHAPE_UNKNOWN);
+	assert_int_equal(statement("{\"id\":1,\"\":2}", &sql, &json), PG_SHAPE_BAD);
 	assert_int_equal(statement("{}", &sql, &json), PG_SHAPE_BAD);
 	assert_int_equal(statement("5", &sql, &json), PG_SHAPE_BAD);
 	assert_int_equal(statement("[1]", &sql, &json), PG_SHAPE_BAD);
@@ -111,9 +107,7 @@ static void statements_follow_the_fields(void **state)
 		{"{\"id\":3}", "(\"id\") select"},
 		{"[{\"id\":3},{\"a\\\"b\":1}]", "(\"id\",\"a\"\"b\") select"},
 	};
-	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1},
-		.columns = columns,
-		.column_count = 2};
+	struct pg_entry e = {.spec = {.table = "\"s\".\"t\"", .key = {"id"}, .key_count = 1}};
 	char error[PG_ERROR_SIZE], *sql, *json;
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
