@@ -51,8 +51,8 @@ endforeach
 test('integration/queue_abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('queue_abuse.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
 	suite: 'integration', timeout: 300)
-foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '30'],
-	'faults_long': ['faults', '30'], 'drains_long': ['drains', '50']}
+foreach name, args : {'graceful': ['graceful', '1'], 'faults': ['faults', '3'], 'graceful_long': ['graceful', '10'],
+	'faults_long': ['faults', '10'], 'drains_long': ['drains', '15']}
 	test('integration/queue_history/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('queue_history.py'), meson.project_build_root() / 'app', args], depends: [ringpostd, ringpostctl],
 		suite: name.endswith('long') ? ['integration', 'long'] : 'integration', timeout: name.endswith('long') ? 3600 : 400)

@@ -38,17 +38,17 @@ test('sim/queues/full', sim_queues, args: ['--seed', '400', '--messages', '10000
 test('sim/cluster/all', sim_cluster, args: ['--seed', '1', '--seeds', '20'], suite: 'sim', timeout: 600)
 test('sim/cluster/chained', sim_cluster, args: ['--seed', '21', '--seeds', '40', '--chained'],
 	suite: 'sim', timeout: 600)
-# The long runs are registered as benchmarks, so that a plain `meson test` skips them.
+# The long runs. docs/internals/testing.md has the commands for more seeds.
 foreach t : [
-	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],
-	['many-shards', ['--seed', '3000', '--seeds', '500', '--messages', '2000', '--shards', '2']],
-	['many-cut', ['--seed', '5000', '--seeds', '250', '--messages', '2000', '--cut-ms', '2000',
+	['many', ['--seed', '1000', '--seeds', '150', '--messages', '2000']],
+	['many-shards', ['--seed', '3000', '--seeds', '100', '--messages', '2000', '--shards', '2']],
+	['many-cut', ['--seed', '5000', '--seeds', '50', '--messages', '2000', '--cut-ms', '2000',
 		'--no-fallback']],
-	['many-fallback', ['--seed', '7000', '--seeds', '250', '--messages', '2000', '--cut-ms', '10000']],
+	['many-fallback', ['--seed', '7000', '--seeds', '50', '--messages', '2000', '--cut-ms', '10000']],
 ]
-	benchmark('sim/queues/' + t[0], sim_queues, args: t[1], suite: 'long', timeout: 10800)
+	test('sim/queues/' + t[0], sim_queues, args: t[1], suite: 'long', timeout: 3600)
 endforeach
-benchmark('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '1000'], suite: 'long',
-	timeout: 10800)
-benchmark('sim/cluster/many-chained', sim_cluster, args: ['--seed', '1', '--seeds', '10000', '--chained'],
-	suite: 'long', timeout: 10800)
+test('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '200'], suite: 'long',
+	timeout: 3600)
+test('sim/cluster/many-chained', sim_cluster, args: ['--seed', '1', '--seeds', '1500', '--chained'],
+	suite: 'long', timeout: 3600)

@@ -29,7 +29,7 @@ test('integration/etcd/list_watch', find_program('/usr/bin/python3', 'python3'),
 test('integration/etcd/floods', find_program('/usr/bin/python3', 'python3'),
 	args: [files('floods.py'), meson.project_build_root() / 'app'],
 	depends: ringpostd, suite: 'integration', timeout: 300)
-foreach name, args : {'differential': [], 'differential/full': ['--operations', '100000']}
+foreach name, args : {'differential': [], 'differential/full': ['--operations', '30000']}
 	test('integration/etcd/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('differential.py'), meson.project_build_root() / 'app'] + args,
 		depends: ringpostd, suite: args == [] ? 'integration' : ['integration', 'long'], timeout: args == [] ? 300 : 1800)

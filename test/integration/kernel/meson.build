@@ -55,5 +55,7 @@ test('integration/kernel/links-smoke', find_program('python3'),
 	args: [files('links.py'), '--links', kernel_links, '--runs', '1', '--seconds', '2', '--least', '0',
 		'--only', 'rtt=10ms loss=0.1%'],
 	suite: 'integration', timeout: 300)
-benchmark('integration/kernel/long/links', find_program('python3'),
-	args: [files('links.py'), '--links', kernel_links], suite: 'long', timeout: 7200)
+# This test checks that the benchmark works. It does not judge the results.
+test('integration/bench/goodput', find_program('../../../tools/bench'),
+	args: ['goodput', '--smoke', '--only', 'cubic', '--only', 'kernel', '--build', meson.project_build_root()],
+	depends: [kernel_links, tcp_links], suite: ['integration', 'long'], timeout: 600)

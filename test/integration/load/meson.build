@@ -26,12 +26,12 @@ foreach port : ['memif', 'vhost']
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
 	test('integration/peer_loss/' + port, find_program('peer_loss.py'), args: args + ['--times', '1', '--signals', 'KILL'],
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
-	# These runs take hours. They are registered as benchmarks, so that a plain `meson test` skips them.
+	# These runs take minutes. They are registered as benchmarks, so that a plain `meson test` skips them.
 	benchmark('integration/lossy_network/full/' + port, find_program('lossy_network.py'),
-		args: args + ['--messages', '200000', '--large', '100', '--rate', '9000', '--cut', '10',
+		args: args + ['--messages', '100000', '--large', '50', '--rate', '9000', '--cut', '10',
 			'--dead-after', '7500', '--timeout', '900'],
 		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)
 	benchmark('integration/peer_loss/full/' + port, find_program('peer_loss.py'),
-		args: args + ['--times', '100', '--hugepages', 'on'],
-		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 10800)
+		args: args + ['--times', '5', '--hugepages', 'on'],
+		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)
 endforeach

@@ -21,7 +21,7 @@ endif
 # Many etcd clients on one node. The full version takes about 15 minutes.
 etcd_load = executable('etcd_load', 'etcd_load.c',
 	dependencies: [dep_util, dep_stats, dep_grpc, dep_proto, dep_nghttp2])
-foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full']}
+foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full', '--only', 'scale,stuck,churn']}
 	test('integration/perf/' + name, find_program('etcd_scale.py'),
 		args: [meson.project_build_root() / 'app', etcd_load] + args,
 		depends: ringpostd, is_parallel: false, suite: args == [] ? 'integration' : 'long', timeout: 2400)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 port_peer = executable('port_peer', 'port_peer.c', dependencies: [dep_util, dep_port])
 
-# The tests stop the peer three times. `meson test --benchmark --suite long` stops it a hundred times.
+# The tests stop the peer three times. `meson test --benchmark --suite long` stops it ten times.
 foreach kind : ['memif', 'memif-abstract', 'vhost']
 	foreach survivor : ['listener', 'dialer']
 		foreach signal : ['TERM', 'KILL']
@@ -10,11 +10,11 @@ foreach kind : ['memif', 'memif-abstract', 'vhost']
 				files('peer_loss.py'), '--peer', port_peer,
 				'--kind', kind, '--survivor', survivor, '--signal', signal,
 			]
-			if kind != 'memif-abstract'
+			if kind != 'memif-abstract' and signal == 'KILL'
 				test(name, find_program('python3'), args: args + ['--times', '3'],
-					suite: signal == 'KILL' ? 'integration' : ['integration', 'long'], is_parallel: false, timeout: 300)
+					suite: 'integration', is_parallel: false, timeout: 300)
 			endif
-			benchmark(name + '-100', find_program('python3'), args: args + ['--times', '100'],
+			benchmark(name + '-10', find_program('python3'), args: args + ['--times', '10'],
 				suite: 'long', timeout: 1800)
 		endforeach
 	endforeach

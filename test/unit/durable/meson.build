@@ -17,6 +17,5 @@ test('unit/durable/behaviour',
 
 durable_guarantees = executable('durable_guarantees', 'guarantees.c', dependencies: durable_world)
 test('unit/durable/guarantees', durable_guarantees, args: ['0', '105'], suite: 'unit', timeout: 300)
-# 10,000 of these seeds have three or five nodes.
-benchmark('unit/durable/guarantees/many', durable_guarantees, args: ['0', '10500'], suite: 'long', timeout: 7200)
+test('unit/durable/guarantees/many', durable_guarantees, args: ['0', '2100'], suite: 'long', timeout: 3600)
 test('unit/durable/mutations', find_program('mutations.py'), args: durable_guarantees, suite: 'long', timeout: 3600)

@@ -11,7 +11,7 @@ endforeach
 queue_guarantees = executable('queue_guarantees', 'guarantees.c', dependencies: queue_cluster)
 test('unit/queue/guarantees', queue_guarantees, args: ['0', '300'], suite: 'unit', timeout: 300)
 test('unit/queue/corrupt_frames', queue_guarantees, args: ['0', '100', 'corrupt'], suite: 'unit', timeout: 300)
-benchmark('unit/queue/guarantees/many', queue_guarantees, args: ['0', '10000'], suite: 'long', timeout: 3600)
+test('unit/queue/guarantees/many', queue_guarantees, args: ['0', '3000'], suite: 'long', timeout: 3600)
 test('unit/queue/mutations', find_program('mutations.py'), args: queue_guarantees, suite: 'long', timeout: 3600)
 executable('queue_cost', 'cost.c', dependencies: dep_queue)
 

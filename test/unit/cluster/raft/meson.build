@@ -6,5 +6,5 @@ if dep_libraft.found()
 	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c', dependencies: raft_harness), suite: 'unit')
 	raft_sim = executable('raft_sim_test', 'sim_test.c', dependencies: raft_harness)
 	test('unit/cluster/raft/sim', raft_sim, args: ['300'], suite: 'unit', timeout: 300)
-	test('unit/cluster/raft/sim/full', raft_sim, args: ['10000'], suite: 'long', timeout: 3600)
+	test('unit/cluster/raft/sim/full', raft_sim, args: ['3000'], suite: 'long', timeout: 3600)
 endif

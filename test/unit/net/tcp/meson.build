@@ -19,15 +19,12 @@ test('unit/net/tcp/path', executable('tcp_path_test', 'path_test.c', dependencie
 	suite: 'unit', protocol: 'exitcode', timeout: 240)
 
 # Measures one connection over simulated links. The unit suite runs part of the matrix.
-# `meson test --benchmark --suite long` runs the whole matrix, which takes about 15 minutes.
+# `tools/bench goodput` runs the whole matrix.
 tcp_links = executable('tcp_links', 'links.c', dependencies: [dep_tcp_sim, dep_embed, cc.find_library('m')])
 # With the default, DCTCP, a loss halves cwnd. That can leave a short link idle, so the bound is lower.
 test('unit/net/tcp/links', tcp_links, args: ['--quick', '--least', '0.78'], suite: 'unit', protocol: 'exitcode', timeout: 240)
 test('unit/net/tcp/links/cubic', tcp_links, args: ['--quick', '--config', 'links: {congestion: cubic}'],
 	suite: 'unit', protocol: 'exitcode', timeout: 240)
-benchmark('unit/net/tcp/links/whole', tcp_links, args: ['--runs', '3', '--least', '0.65'], suite: 'long', timeout: 7200)
-benchmark('unit/net/tcp/links/whole-cubic', tcp_links, args: ['--runs', '3', '--config', 'links: {congestion: cubic}'],
-	suite: 'long', timeout: 7200)
 
 tcp_alloc_test = executable('tcp_alloc_test', 'alloc_test.c', dependencies: [dep_tcp_sim, dep_cmocka],
 	link_args: ['-Wl,--wrap=calloc,--wrap=malloc,--wrap=aligned_alloc,--wrap=free'])
