@@ -5,6 +5,7 @@ One producer and one consumer exchange 64-byte messages through a work queue. Ev
 in memory, confirms the message, and removes the message after its ack. Only core NATS does none of this. The rate is
 measured with 256 messages in flight. The latency is the time from publish to delivery with one message in flight. With
 two nodes, the producer and the consumer use different nodes. Clients and servers share the machine's CPUs.
+The rates of libringpost are batched: the library passes all messages of one loop iteration to the node together.
 """
 import contextlib
 import os
@@ -40,9 +41,9 @@ SERVERS = {
 SLEEPING = ('--idle', 'adaptive')
 JETSTREAM = ('ringperf', 'jetstream', *SLEEPING, '--hugepages', 'off')
 MEASUREMENTS = {
-    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, polling', ('ringperf', 'deliver'), 'Ringpost, libringpost (C, polling)'),
-    'shm': Measurement('ringpost', 'shm', 'libringpost, sleeping', ('ringperf', 'deliver', *SLEEPING),
-                       'Ringpost, libringpost (C, sleeping)'),
+    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, batched, polling', ('ringperf', 'deliver'), 'Ringpost, libringpost (C, batched, polling)'),
+    'shm': Measurement('ringpost', 'shm', 'libringpost, batched, sleeping', ('ringperf', 'deliver', *SLEEPING),
+                       'Ringpost, libringpost (C, batched, sleeping)'),
     'nats-ringperf': Measurement('ringpost', 'nats', 'JetStream API, ringperf', JETSTREAM),
     'nats-go': Measurement('ringpost', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'Ringpost, NATS protocol (Go)'),
     'etcd-txn': Measurement('ringpost', 'etcd', 'etcd API, Go, transactions of 64', ('go', 'etcd', 64),
@@ -150,7 +151,7 @@ def run(args):
     if args.chart:
         rows = [(m.chart, m.servers.startswith('ringpost'), found.median(name, 'rate'), found.median(name, 'p50'))
                 for name, m in shown.items() if m.chart]
-        caption = f'64-byte messages, each confirmed and acknowledged. Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.'
+        caption = f'64-byte messages, each confirmed and acknowledged; rates with 256 in flight, latencies with one. Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.'
         Path(args.chart).write_text(chart.draw(rows, caption), encoding='utf-8')
     facts = [(Path(program).name, common.output_of(program, '--version').split(' sha=')[0]) for program in versions.values()]
     return found.finish('clients', 'What an application gets', lines, TARGETS, facts)

@@ -28,7 +28,7 @@ TRANSFERS = 20
 WARMUP_MS = 2500
 UNLIMITED = {'limits': '{queue_depth: 1000000000}'}
 COSTS = dict(zip(instructions.MODES['messages'], (1300, 700, 15000)))
-QUEUES = {1: 'one queue', 10000: '10,000 busy queues'}
+QUEUES = {1: 'one queue, batched', 10000: '10,000 busy queues'}
 
 # {measurement: (description, unit)}
 ROWS = {
