@@ -23,6 +23,7 @@
 #include <etcdserverpb/lease.pb-c.h>
 #include <etcdserverpb/rpc.pb-c.h>
 #include <leasepb/lease.pb-c.h>
+#include <model/record.h>
 #include <mvccpb/kv.pb-c.h>
 
 #include "commands.h"
@@ -56,13 +57,16 @@ struct keys {
 	size_t lease_count, lease_size;
 	struct item *items;
 	size_t count, size;
+	/* The keys that are left out: the records of queues, and the keys of applications. */
+	size_t record_count, lost_count;
+	char first_lost[64];
 	bool broken;
 	struct restore_auth auth;
 };
 
 /*
- * The prefixes of keys that nodes write themselves. Restored copies would describe nodes and queues
- * that no longer exist.
+ * The prefixes under which a node accepts no ordinary keys. Restored records would describe nodes
+ * and queues that no longer exist.
  */
 static const char *const internal_prefixes[] = {"/_ringpost/", "/q/", "/queue/"};
 
@@ -145,15 +149,22 @@ static bool is_internal(const Mvccpb__KeyValue *kv)
 	return false;
 }
 
-/*
- * Keeps only the latest version of each key, and drops deleted and internal keys. `*own` receives
- * the number of internal keys.
- */
-static void keep_last(struct keys *k, size_t *own)
+/* Counts a key under an internal prefix. */
+static void leave_out(struct keys *k, const Mvccpb__KeyValue *kv)
+{
+	struct rp_span key = {kv->key.data, kv->key.len};
+
+	if (rp_route_is_record(key, (struct rp_span){kv->value.data, kv->value.len}))
+		k->record_count++;
+	else if (k->lost_count++ == 0)
+		rp_escape(k->first_lost, sizeof(k->first_lost), key.data, key.length);
+}
+
+/* Keeps only the latest version of each key, and drops deleted and internal keys. */
+static void keep_last(struct keys *k)
 {
 	size_t kept = 0;
 
-	*own = 0;
 	if (k->count > 0)
 		qsort(k->items, k->count, sizeof(k->items[0]), by_key);
 	for (size_t i = 0; i < k->count; i++) {
@@ -165,7 +176,8 @@ static void keep_last(struct keys *k, size_t *own)
 			k->items[kept++] = k->items[i];
 			continue;
 		}
-		*own += last && !k->items[i].deleted;
+		if (last && !k->items[i].deleted)
+			leave_out(k, kv);
 		mvccpb__key_value__free_unpacked(kv, NULL);
 	}
 	k->count = kept;
@@ -343,24 +355,32 @@ static int put_all(struct client *c, const struct keys *k)
  * Restores leases, then keys, then authentication. Authentication comes last because later calls
  * would need a login.
  */
-static int restore_from(struct client *c, const char *path, struct rp_span file)
+static int restore_from(struct client *c, const char *path, struct rp_span file, bool accept_loss)
 {
 	struct keys k = {0};
-	size_t own = 0, lost = 0;
+	size_t lost = 0;
 	int rc = read_keys(path, file, &k);
 
-	if (rc == 0) {
-		keep_last(&k, &own);
-		rc = is_empty(c) ? 0 : 1;
+	if (rc == 0)
+		keep_last(&k);
+	if (rc == 0 && k.lost_count > 0 && !accept_loss) {
+		fprintf(stderr,
+			"ringpostctl: %s: the snapshot has %zu keys under /q/, /queue/ or /_ringpost/, such as %s, which a node cannot store; move the keys and take a new snapshot, or add --accept-loss to restore without them\n",
+			path, k.lost_count, k.first_lost);
+		rc = 1;
 	}
+	if (rc == 0)
+		rc = is_empty(c) ? 0 : 1;
 	if (rc == 0) {
 		grant_all(c, &k, &lost);
 		rc = put_all(c, &k);
 	}
 	if (rc == 0)
 		printf("restored %zu keys\n", k.count);
-	if (rc == 0 && own > 0)
-		printf("skipped %zu internal keys of queues and nodes\n", own);
+	if (rc == 0 && k.record_count > 0)
+		printf("skipped %zu records of queues and consumers\n", k.record_count);
+	if (rc == 0 && k.lost_count > 0)
+		printf("%zu keys were not restored, such as %s\n", k.lost_count, k.first_lost);
 	if (rc == 0 && lost > 0)
 		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
 			lost);
@@ -391,7 +411,8 @@ int restore(struct client *c, const struct options *o)
 	close(fd);
 	if (data == MAP_FAILED)
 		return file_error(path, st.st_size > 0 ? strerror(errno) : "the file is empty");
-	rc = restore_from(c, path, (struct rp_span){.data = data, .length = (size_t)st.st_size});
+	rc = restore_from(c, path, (struct rp_span){.data = data, .length = (size_t)st.st_size},
+		o->accept_loss);
 	munmap(data, (size_t)st.st_size);
 	return rc;
 }

@@ -320,6 +320,33 @@ bool rp_policy_is_confined(const struct rp_policy *p, struct rp_span key, struct
 	return rp_policy_is_local(p, key, end);
 }
 
+static bool is_below(struct rp_span key, const char *prefix)
+{
+	return key.length >= strlen(prefix) && memcmp(key.data, prefix, strlen(prefix)) == 0;
+}
+
+/* Returns the first prefix of ordinary keys in `in` that restricts a key of the range, or NULL. */
+static const char *first_met(const struct ranges *in, const struct ranges *except,
+	struct rp_span key, struct rp_span end)
+{
+	for (struct range *r = in->items; r < in->items + in->count; r++)
+		if (!is_below(r->begin, "/q/") && !is_below(r->begin, "/queue/") &&
+			touches(&(struct ranges){r, 1}, except, key, end))
+			return (const char *)r->begin.data;
+	return NULL;
+}
+
+const char *rp_policy_dividing_prefix(
+	const struct rp_policy *p, struct rp_span key, struct rp_span end)
+{
+	const char *prefix;
+
+	if (end.length == 0 || !rp_policy_limits_leaving(p) || rp_policy_is_confined(p, key, end))
+		return NULL;
+	prefix = first_met(&p->local, &p->local_except, key, end);
+	return prefix ? prefix : first_met(&p->zone, NULL, key, end);
+}
+
 bool rp_policy_limits_calls(const struct rp_policy *p)
 {
 	return p->local_only.count + p->readonly.count > 0;

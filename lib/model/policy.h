@@ -107,6 +107,16 @@ bool rp_policy_is_local(const struct rp_policy *p, struct rp_span key, struct rp
 bool rp_policy_is_confined(const struct rp_policy *p, struct rp_span key, struct rp_span end);
 
 /**
+ * Finds a local_prefix or zone_prefix that divides the range [key, end), so that some keys of the
+ * range are confined and others are not. Prefixes of queue keys are disregarded.
+ *
+ * @param end As in rp_policy_check().
+ * @return The prefix, which lives as long as `p`, or NULL if no prefix divides the range.
+ */
+const char *rp_policy_dividing_prefix(
+	const struct rp_policy *p, struct rp_span key, struct rp_span end);
+
+/**
  * Returns true if local_only_prefix or readonly_prefix is set, so that rp_policy_check() can refuse
  * a request.
  */

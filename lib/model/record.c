@@ -439,6 +439,19 @@ static int record_written(const struct rp_writer *w, const void *out)
 	return w->bad ? -ENOSPC : (int)(w->pos - (const uint8_t *)out);
 }
 
+bool rp_route_is_record(struct rp_span key, struct rp_span value)
+{
+	struct rp_dispatcher_record record;
+	struct rp_route_key parsed;
+
+	rp_route_key_parse(&parsed, key.data, key.length);
+	if (parsed.kind != RP_KEY_DISPATCHER)
+		return rp_route_key_is_registry(&parsed);
+	/* Any number is a valid node id, so only the other fields identify a record. */
+	rp_route_dispatcher_parse(&record, value.data, value.length);
+	return record.epoch > 0 || record.pinned || record.reply_to.length > 0;
+}
+
 int rp_route_dispatcher_format(const struct rp_dispatcher_record *r, void *out, size_t size)
 {
 	struct rp_writer w = rp_writer_of(out, size);

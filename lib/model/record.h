@@ -95,6 +95,12 @@ int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text
 int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, size_t length);
 
 /**
+ * Returns true if a key and its value are a record of the registry, as opposed to another key under
+ * /q/ or /queue/ that an application has stored in etcd.
+ */
+bool rp_route_is_record(struct rp_span key, struct rp_span value);
+
+/**
  * Formats a dispatcher record, with the unknown fields last and without a terminator.
  *
  * @return The number of bytes written to `out`, or -ENOSPC if `size` is too small.

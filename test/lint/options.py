@@ -10,6 +10,8 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
            "listen_peer_urls": "rp_conf_peer_listener",
+           **dict.fromkeys(("local_prefix_except", "local_only_prefix", "local_only_prefix_except", "readonly_prefix"),
+                           "rp_conf_prefix_policy"),
            "log_level": "rp_conf_levels_use", "log_levels": "rp_conf_levels_use"}
 
 # Search only the folders that use the configuration, because other structs have fields of the same names.

@@ -23,7 +23,8 @@ struct rp_rights {
 	atomic_uint references;
 	bool root, loopback;
 	const char *user;
-	struct rp_policy *policy; /* NULL if the prefix policy refuses nothing. */
+	struct rp_policy *policy;    /* NULL if the prefix policy refuses nothing. */
+	struct rp_policy *placement; /* The same policy, or NULL if it confines no key. */
 	struct auth_intervals intervals[2];
 	struct rp_auth_backend *backends;
 	uint32_t backend_count;
@@ -71,6 +72,8 @@ struct rp_rights *auth_rights_new(
 	r->user = text_copy(&r->arena, u ? name : "");
 	if (auth->policy && rp_policy_limits_calls(auth->policy))
 		r->policy = rp_policy_ref((struct rp_policy *)auth->policy);
+	if (auth->policy && rp_policy_limits_leaving(auth->policy))
+		r->placement = rp_policy_ref((struct rp_policy *)auth->policy);
 	for (unsigned i = 0; !r->root && i < RP_ARRAY_SIZE(r->intervals); i++)
 		r->intervals[i] = intervals_copy(&r->arena, &u->intervals[i]);
 	r->backends = rp_arena_alloc(&r->arena, auth->backend_count * sizeof(r->backends[0]));
@@ -97,6 +100,7 @@ void rp_rights_unref(struct rp_rights *r)
 	if (!r || atomic_fetch_sub(&r->references, 1) > 1)
 		return;
 	rp_policy_destroy(r->policy);
+	rp_policy_destroy(r->placement);
 	rp_arena_free(&r->arena);
 	free(r);
 }
@@ -135,6 +139,13 @@ const char *rp_rights_check_queue(const struct rp_rights *r, struct rp_span queu
 			break;
 		return "queue: a policy keeps this queue in the Redis backend; use the etcd API";
 	}
+	return NULL;
+}
+
+const char *rp_rights_check_durable(const struct rp_rights *r, struct rp_span queue)
+{
+	if (r->placement && !rp_policy_queue_may_leave(r->placement, queue, true))
+		return "ringpost: a queue under local_prefix cannot be durable; use memory storage and one replica";
 	return NULL;
 }
 

@@ -43,6 +43,9 @@ const char *rp_rights_check(
 /** Checks that `queue` is a valid name, and that the shards keep the queue instead of Redis. */
 const char *rp_rights_check_queue(const struct rp_rights *rights, struct rp_span queue);
 
+/** Checks that the client may make a queue durable, which local_prefix rules out. */
+const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_span queue);
+
 /**
  * Checks that the client may publish to a queue, which needs write access to /q/QUEUE/p/KEY.
  *

@@ -319,8 +319,7 @@ static void reply_get(struct etcd_call *c, const struct rp_result *result)
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = rp_rpc_header_new(
-		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	if (result->message_count > 0) {
 		m.count = 1;
 		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
@@ -337,8 +336,7 @@ static void reply_ack(struct etcd_call *c, const struct rp_result *result)
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = rp_rpc_header_new(
-		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	m.deleted = result->deleted;
 	if (result->message_count > 0 && (c->ops->flags & RP_REQUEST_WANT_MESSAGE)) {
 		kv = etcd_queue_kv(&c->base.arena, result->messages, c->key);
@@ -352,8 +350,7 @@ static void reply_put(struct etcd_call *c)
 {
 	Etcdserverpb__PutResponse m = ETCDSERVERPB__PUT_RESPONSE__INIT;
 
-	m.header = rp_rpc_header_new(
-		&c->base.arena, c->e->rpc, rp_kv_revision(rp_rpc_queue_store(c->e->rpc)));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	rp_call_reply(&c->base, &m.base);
 }
 

@@ -122,8 +122,7 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h =
-		rp_rpc_header(e->rpc, rp_kv_revision(rp_rpc_queue_store(e->rpc)));
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 
 	m.header = &h;
 	rp_rpc_reply(call, &m.base);

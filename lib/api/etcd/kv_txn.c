@@ -297,7 +297,7 @@ static bool status_fails_txn(enum rp_qstatus status)
  */
 static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 {
-	int64_t revision = rp_kv_revision(c->kv);
+	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
 	struct rp_result rest = result ? *result : (struct rp_result){0};

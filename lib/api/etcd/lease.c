@@ -163,15 +163,15 @@ const struct rp_grpc_call_ops etcd_lease_revoke_ops = {
 /* ---- LeaseTimeToLive, LeaseLeases ---- */
 
 struct key_list {
-	struct rp_arena *arena;
 	ProtobufCBinaryData *keys;
-	size_t count;
+	uint32_t count, size;
 };
 
 static void key_list_add(void *ctx, struct rp_span key)
 {
 	struct key_list *l = ctx;
 
+	l->keys = rp_array_grow(l->keys, &l->size, (uint64_t)l->count + 1, sizeof(l->keys[0]));
 	l->keys[l->count++] = rp_rpc_bytes(key);
 }
 
@@ -195,21 +195,22 @@ static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t lef
 {
 	const Etcdserverpb__LeaseTimeToLiveRequest *request = (const void *)c->request;
 	Etcdserverpb__LeaseTimeToLiveResponse m = ETCDSERVERPB__LEASE_TIME_TO_LIVE_RESPONSE__INIT;
-	struct key_list keys = {.arena = &c->arena};
-	struct rp_kv_lease lease;
+	struct key_list keys = {0};
 
 	m.header = rp_rpc_header_new(&c->arena, c->rpc, rp_kv_revision(c->rpc->kv));
 	m.id = request->id;
 	m.ttl = there ? left_s : -1;
 	m.grantedttl = there ? ttl_s : 0;
-	if (there && request->keys && rp_kv_lease_get(c->rpc->kv, request->id, 0, &lease) &&
-		lease.key_count > 0) {
-		keys.keys = rp_arena_alloc(&c->arena, lease.key_count * sizeof(keys.keys[0]));
+	if (there && request->keys) {
 		rp_kv_lease_keys(c->rpc->kv, request->id, key_list_add, &keys);
+		if (c->rpc->backend->consensus)
+			rp_kv_lease_keys(
+				rp_rpc_queue_store(c->rpc), request->id, key_list_add, &keys);
 		m.keys = keys.keys;
 		m.n_keys = keys.count;
 	}
 	rp_call_reply(c, &m.base);
+	free(keys.keys);
 }
 
 static void on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)

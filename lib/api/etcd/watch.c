@@ -708,6 +708,11 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 	if (w->kind == ETCD_WATCH_KEYS) {
 		rp_kv_watcher_range(w->watcher, &key, &end);
 		code = rp_auth_check(w->stream->e->auth, RP_API_READ, key, end, caller, &message);
+		if (code == RP_GRPC_OK && w->kv != rp_rpc_store(w->stream->e->rpc, key, end)) {
+			code = RP_GRPC_INVALID_ARGUMENT;
+			message =
+				"ringpost: a change of local_prefix or zone_prefix has assigned the watched keys to another store; read the keys and watch them again";
+		}
 	} else {
 		code = rp_auth_check_consumer(w->stream->e->auth, key, caller, &message);
 	}

@@ -325,8 +325,14 @@ static bool check_routes(
 static bool stream_is_acceptable(
 	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
 {
+	bool durable = strcmp(nats_string(config, "storage"), "file") == 0 ||
+		       nats_positive(config, "num_replicas") > 1;
+	const char *why;
+
 	if (old && json_equal(old->config, config))
 		return true;
+	if (durable && (why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
+		return nats_fail(&call->error, 500, 10052, "%s", why);
 	if (old && !update)
 		return nats_fail(&call->error, 400, 10058,
 			"stream name already in use with a different configuration");

@@ -25,7 +25,9 @@ static void recheck(void *ctx)
 {
 	struct rp_api *api = ctx;
 
-	if (!rp_auth_is_enabled(api->auth) && !rp_auth_policy_is_active(api->auth))
+	/* In Raft mode, the prefix policy also decides which store a watch must follow. */
+	if (!rp_auth_is_enabled(api->auth) && !rp_auth_policy_is_active(api->auth) &&
+		!api->rpc.backend->consensus)
 		return;
 	rp_etcd_service_recheck(api->etcd);
 	rp_job_service_recheck(api->jobs);

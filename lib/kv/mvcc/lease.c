@@ -270,20 +270,26 @@ struct rp_span kv_lease_record_value(
 	return (struct rp_span){.data = out, .length = KV_LEASE_VALUE_BYTES};
 }
 
+int64_t rp_kv_lease_of_record(struct rp_span key)
+{
+	if (key.length != KV_LEASE_KEY_BYTES ||
+		memcmp(key.data, KV_LEASE_KEY, KV_LEASE_KEY_PREFIX_BYTES) != 0)
+		return 0;
+	return (int64_t)get_be64(key.data + KV_LEASE_KEY_PREFIX_BYTES);
+}
+
 void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
 {
 	const struct rp_kv_version *v = k->versions[k->version_count - 1];
+	int64_t id = rp_kv_lease_of_record((struct rp_span){k->bytes, k->length}), ttl_s;
 	struct kv_lease *l;
-	int64_t id, ttl_s;
 
-	if (k->length != KV_LEASE_KEY_BYTES ||
-		memcmp(k->bytes, KV_LEASE_KEY, KV_LEASE_KEY_PREFIX_BYTES))
+	if (id == 0)
 		return;
-	id = (int64_t)get_be64(k->bytes + KV_LEASE_KEY_PREFIX_BYTES);
 	ttl_s = k->live && v->value_length == KV_LEASE_VALUE_BYTES ? (int64_t)get_be64(v->value)
 								   : 0;
 	/* A deleted record ends the lease. An invalid record from a peer has the same effect. */
-	if (id == 0 || ttl_s <= 0 || ttl_s > RP_KV_LEASE_TTL_MAX_S) {
+	if (ttl_s <= 0 || ttl_s > RP_KV_LEASE_TTL_MAX_S) {
 		l = kv_lease_find(kv, id);
 		if (!l || !l->known)
 			return;
@@ -325,6 +331,11 @@ bool rp_kv_lease_get(const struct rp_kv *kv, int64_t id, uint64_t now_ns, struct
 	if (l->expiry_ns != RP_NEVER)
 		out->left_s = (int64_t)((l->expiry_ns - now_ns) / RP_NS_PER_S);
 	return true;
+}
+
+bool rp_kv_lease_is_in_use(const struct rp_kv *kv, int64_t id)
+{
+	return kv_lease_find(kv, id) != NULL;
 }
 
 enum rp_kv_lease_state rp_kv_lease_keepalive(struct rp_kv *kv, int64_t id, uint64_t now_ns)

@@ -49,6 +49,12 @@ struct rp_kv_lease {
  */
 bool rp_kv_lease_get(const struct rp_kv *kv, int64_t id, uint64_t now_ns, struct rp_kv_lease *out);
 
+/** Returns true if the lease has a record or an attached key, so that a txn can revoke it. */
+bool rp_kv_lease_is_in_use(const struct rp_kv *kv, int64_t id);
+
+/** Returns the id of the lease whose record has this hidden key, or 0 for any other key. */
+int64_t rp_kv_lease_of_record(struct rp_span key);
+
 /** The outcome of a keepalive. */
 enum rp_kv_lease_state {
 	RP_KV_LEASE_NONE,    /**< the lease does not exist */

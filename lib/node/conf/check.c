@@ -13,6 +13,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/glob.h>
+#include <node/conf/prefixes.h>
 
 /* The largest number of NICs in one bond. */
 #define BOND_MEMBERS_MAX 4u
@@ -390,6 +391,7 @@ static void check_durability(const struct checker *c, unsigned i)
 {
 	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
 	bool durable = p->durability != RP_CONF_DURABILITY_MEMORY;
+	char name[RP_NAME_BYTES_MAX + 1];
 
 	if (durable && c->conf->data_dir[0] == '\0')
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
@@ -397,6 +399,10 @@ static void check_durability(const struct checker *c, unsigned i)
 	else if (durable && p->backend == RP_CONF_BACKEND_STORE)
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
 			"Redis keeps the messages of a queue with backend: store; remove one of the two options");
+	else if (durable && rp_conf_policy_has_local_queue(c->conf, i, name))
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
+			"the policy applies to the queue \"%.64s\" under local_prefix, but a durable queue belongs to the whole cluster; change local_prefix, or put a memory policy for the local queues before this policy",
+			name);
 	if (!durable && (p->copies || p->min_copies))
 		report_option(c, RP_CONF_ERROR,
 			at_item("queues", "policies", i, p->copies ? "copies" : "min_copies"),
@@ -652,8 +658,8 @@ static bool is_set(const struct checker *c, struct conf_at at)
 static void check_without_data_dir(const struct checker *c)
 {
 	static const char *const names[] = {"listen_peer_urls", "initial_cluster_state",
-		"initial_cluster_token", "force_new_cluster", "heartbeat_interval",
-		"snapshot_count"};
+		"initial_cluster_token", "force_new_cluster", "restore_accept_loss",
+		"heartbeat_interval", "snapshot_count"};
 
 	/* Ignoring this option would start several unrelated nodes that all look healthy. */
 	if (c->conf->initial_cluster.count > 0)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_conf = static_library('rp_conf',
 	'check.c', 'dump.c', 'etcd_options.c', 'flags.c', 'help.c', 'host.c', 'levels.c', 'load.c', 'memory.c',
-	'raft.c', 'reload.c', 'report.c', 'resolve.c', 'secret.c', 'table.c', 'text.c', 'value.c', 'yaml.c',
+	'prefixes.c', 'raft.c', 'reload.c', 'report.c', 'resolve.c', 'secret.c', 'table.c', 'text.c', 'value.c', 'yaml.c',
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_yaml],
+	dependencies: [dep_util, dep_model, dep_yaml],
 )
-dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_util])
+dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_util, dep_model])

@@ -146,7 +146,16 @@ static inline bool control_key_is_second(
 		       rp_policy_is_confined(ctl->policy, key, end));
 }
 
-/** Returns the store that serves a key or a range. */
+/** Returns the prefix that divides a range between the two stores of Raft mode, or NULL. */
+static inline const char *control_dividing_prefix(
+	const struct rp_control *ctl, struct rp_span key, struct rp_span end)
+{
+	return ctl->raft.kv && end.length > 0 && !control_key_is_second(ctl, key, end)
+		       ? rp_policy_dividing_prefix(ctl->policy, key, end)
+		       : NULL;
+}
+
+/** Returns the store that serves a key, or a range without a control_dividing_prefix(). */
 static inline struct rp_kv *control_store(
 	const struct rp_control *ctl, struct rp_span key, struct rp_span end)
 {

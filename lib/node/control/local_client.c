@@ -66,6 +66,7 @@ struct watch_event {
 struct rp_control_watch {
 	struct rp_list node; /**< in the client's list `watches` */
 	struct rp_control *ctl;
+	struct rp_kv *kv;
 	struct rp_kv_watcher *watcher; /**< NULL after a compaction has ended the watch */
 	struct rp_control_watch_ops ops;
 	void *ctx;
@@ -220,7 +221,7 @@ void rp_control_delete(
 	write_key(x);
 }
 
-size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
+ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
 	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx)
 {
 	struct rp_kv_range range = {.key = key, .end = end, .limit = limit};
@@ -228,12 +229,14 @@ size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_sp
 	size_t n = 0;
 	bool more = true;
 
+	if (control_dividing_prefix(ctl, key, end))
+		return -EINVAL;
 	if (rp_kv_range(control_store(ctl, key, end), &range, &r) != RP_KV_OK)
 		return 0;
 	while (more && n < r.item_count)
 		more = fn(ctx, r.items[n++]);
 	rp_kv_range_result_clear(&r);
-	return n;
+	return (ssize_t)n;
 }
 
 /* ---- watches ---- */
@@ -334,13 +337,36 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 	rp_list_init(&w->pending);
 	rp_loop_task_setup(&w->task, on_watch_task, w);
 	rp_list_push_back(&ctl->client.watches, &w->node);
-	w->watcher = rp_kv_watch(control_store(ctl, key, end), &o);
+	w->kv = control_store(ctl, key, end);
+	if (!control_dividing_prefix(ctl, key, end))
+		w->watcher = rp_kv_watch(w->kv, &o);
 	if (w->watcher) {
 		control_kick(ctl);
 		return w;
 	}
 	watch_free(w);
 	return NULL;
+}
+
+/* Ends the watches whose keys a change of local_prefix or zone_prefix has moved. */
+static void client_reload(struct rp_control *ctl, const struct rp_conf *next)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &ctl->client.watches) {
+		struct rp_control_watch *w = rp_list_entry(n, struct rp_control_watch, node);
+		struct rp_span key, end;
+
+		if (!w->watcher)
+			continue;
+		rp_kv_watcher_range(w->watcher, &key, &end);
+		if (w->kv == control_store(ctl, key, end) &&
+			!control_dividing_prefix(ctl, key, end))
+			continue;
+		rp_kv_watcher_cancel(w->watcher);
+		w->starved = false;
+		on_compacted(w, NULL, rp_kv_revision(w->kv));
+	}
 }
 
 void rp_control_unwatch(struct rp_control_watch *w)
@@ -688,5 +714,6 @@ static void client_fini(struct rp_control *ctl)
 const struct control_component control_local_client_component = {
 	.name = "local client",
 	.init = client_init,
+	.reload = client_reload,
 	.fini = client_fini,
 };

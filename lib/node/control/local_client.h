@@ -63,21 +63,21 @@ void rp_control_delete(
  *
  * @param limit The most keys to visit; 0 for all.
  * @param fn Returns false to stop the iteration.
- * @return The number of calls of `fn`.
+ * @return The number of calls of `fn`, or -EINVAL if the range spans both stores of Raft mode.
  */
-size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
+ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
 	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx);
 
 /** The callbacks of a watch. `event` receives each put and delete. */
 struct rp_control_watch_ops {
 	void (*event)(void *ctx, const struct rp_kv_version *v);
-	/** Reports that a compaction has ended and freed the watch. May be NULL. */
+	/** Reports that a compaction or a reload has ended and freed the watch. May be NULL. */
 	void (*end)(void *ctx, int64_t compacted_revision);
 };
 
 /**
  * Watches the keys in [key, end), from `start_revision` on, or from now on if that is 0. Returns
- * NULL if the range is empty.
+ * NULL if the range is empty, or spans both stores of Raft mode.
  */
 struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
 	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,

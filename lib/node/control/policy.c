@@ -5,17 +5,12 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <base/util/assert.h>
 #include <base/util/log.h>
+#include <node/conf/prefixes.h>
 #include <node/control/control_priv.h>
 #include <node/control/policy.h>
 #include <node/control/zone.h>
 #include <model/policy.h>
-
-static struct rp_policy_list list_of(const struct rp_conf_list *l)
-{
-	return (struct rp_policy_list){.items = l->items, .count = l->count};
-}
 
 /* Gives the broker the rules for replication, or NULL if every key may leave this node. */
 static void rules_use(struct rp_control *ctl)
@@ -35,22 +30,41 @@ void control_policy_check_zones(struct rp_control *ctl)
 		rules_use(ctl);
 }
 
+/* Warns about each prefix under which the Raft store has a key that requests no longer reach. */
+static void warn_of_hidden_keys(
+	struct rp_control *ctl, const char *option, const struct rp_conf_list *prefixes)
+{
+	for (unsigned i = 0; ctl->raft.kv && i < prefixes->count; i++) {
+		struct rp_span prefix = {
+			(const uint8_t *)prefixes->items[i], strlen(prefixes->items[i])};
+		struct rp_kv_record r = {.key = prefix};
+		bool after = false;
+
+		while (rp_kv_record_page(ctl->raft.kv, r.key, after, (struct rp_span){0}, &r, 1) ==
+				1 &&
+			r.key.length >= prefix.length &&
+			memcmp(r.key.data, prefix.data, prefix.length) == 0) {
+			after = true;
+			if (r.deleted ||
+				!rp_policy_is_confined(ctl->policy, r.key, (struct rp_span){0}))
+				continue;
+			RP_LOG(RP_LOG_CONF, RP_LOG_WARNING,
+				"%s: the keys under %s that Raft has already replicated are hidden; put them again, or remove the prefix to read them",
+				option, prefixes->items[i]);
+			break;
+		}
+	}
+}
+
 static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
 {
-	struct rp_policy_config config = {
-		.local = list_of(&c->local_prefix),
-		.local_except = list_of(&c->local_prefix_except),
-		.local_only = list_of(&c->local_only_prefix),
-		.local_only_except = list_of(&c->local_only_prefix_except),
-		.readonly = list_of(&c->readonly_prefix),
-		.zone = list_of(&c->zone_prefix),
-	};
 	struct rp_policy *old = ctl->policy;
 
-	ctl->policy = rp_policy_create(&config);
-	RP_ASSERT(ctl->policy != NULL);
+	ctl->policy = rp_conf_prefix_policy(c);
 	rp_auth_set_policy(rp_api_auth(ctl->api), ctl->policy);
 	rp_policy_destroy(old);
+	warn_of_hidden_keys(ctl, "local_prefix", &c->local_prefix);
+	warn_of_hidden_keys(ctl, "zone_prefix", &c->zone_prefix);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
 			control_zone_update(ctl->peers.slots[i], c);

@@ -5,8 +5,8 @@
  * callbacks continue to serve the second store.
  *
  * Leases live in the Raft store. When a key of the second store takes a lease, that store gets a
- * lease with the same id that never expires, called a shadow. The shadow's owner revokes the shadow
- * after the real lease has ended.
+ * lease with the same id that never expires, called a shadow. Each member revokes the shadow
+ * when the member applies the end of the real lease.
  */
 
 #include <stdio.h>
@@ -80,6 +80,22 @@ static bool backend_is_second(void *ctx, struct rp_span key, struct rp_span end)
 	return control_key_is_second(ctx, key, end);
 }
 
+/* Refuses a range with keys in both stores, which have no revision in common. */
+static int backend_check(void *ctx, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message)
+{
+	const char *prefix = control_dividing_prefix(ctx, key, end);
+	struct control_raft_host *h = host_of(ctx);
+
+	if (!prefix)
+		return h->broadcast.check(ctx, access, key, end, caller, message);
+	snprintf(h->refusal, sizeof(h->refusal),
+		"ringpost: the range includes both keys that Raft replicates and keys under %.48s (local_prefix or zone_prefix); use a separate request for each part",
+		prefix);
+	*message = h->refusal;
+	return RP_GRPC_INVALID_ARGUMENT;
+}
+
 /* Grants or revokes a lease in the second store, which applies the write at once. */
 static void shadow_change(struct rp_control *ctl, enum rp_kv_system_type type, int64_t id)
 {
@@ -112,6 +128,26 @@ static void shadows_grant(struct rp_control *ctl, const struct rp_kv_txn *t)
 	}
 }
 
+/*
+ * Revokes the shadow of each lease that has ended. A member that replays its log does not, because
+ * a client may have granted the same id again since.
+ */
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	struct rp_control *ctl = ctx;
+
+	for (uint32_t i = 0; ctl->raft.ready && i < count; i++) {
+		int64_t id = events[i].kv->deleted
+				     ? rp_kv_lease_of_record(rp_kv_version_key(events[i].kv))
+				     : 0;
+
+		if (id != 0 && rp_kv_lease_is_in_use(rp_broker_kv(ctl->broker), id))
+			shadow_change(ctl, RP_KV_SYSTEM_REVOKE, id);
+	}
+}
+
+/* Revokes the shadows that have reached this node after the end of their leases. */
 static void on_lease_timer(void *ctx)
 {
 	struct control_raft_host *h = ctx;
@@ -383,12 +419,15 @@ static int backend_init(struct rp_control *ctl, struct control_error *error)
 		.auth_refusal = backend_auth_refusal,
 		.secret = backend_secret};
 	ops->consensus = &h->consensus;
+	ops->check = backend_check;
 	ops->propose = backend_propose;
 	ops->record_write = backend_record_write;
 	ops->coordination_unsafe = backend_coordination_unsafe;
 	ops->lease_query = backend_lease_query;
 	ops->members = backend_members;
 	ops->status = backend_status;
+	h->lease_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = ctl};
+	rp_kv_hook_add(ctl->raft.kv, &h->lease_hook);
 	rp_loop_timer_setup(&h->lease_timer, on_lease_timer, h);
 	rp_loop_timer_in(ctl->loop, &h->lease_timer, SHADOW_CHECK_NS);
 	return raft_transport_start(h);
@@ -401,6 +440,8 @@ static void backend_fini(struct rp_control *ctl)
 
 	if (!h)
 		return;
+	if (h->lease_hook.on_commit)
+		rp_kv_hook_remove(ctl->raft.kv, &h->lease_hook);
 	rp_loop_timer_cancel(&h->lease_timer);
 	rp_arena_free(&h->member_strings);
 	while (!rp_list_empty(&h->requests))

@@ -88,17 +88,27 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 {
 	const struct rp_conf_members *m = &d->members;
 	struct rp_raft_buffer b = {0};
-	uint32_t restored_members = 0;
-	const char *damage = raft_restore_read(conf->data_dir, &d->import, &restored_members);
+	struct raft_restored restored = {0};
+	const char *damage = raft_restore_read(conf, &d->import, &restored);
 	uint64_t cluster;
 
-	if (damage || (restored_members > 1 && conf->initial_cluster.count == 0)) {
+	if (damage || (restored.members > 1 && conf->initial_cluster.count == 0)) {
 		snprintf(error, RP_STORAGE_ERROR_BYTES,
 			"data_dir %s: cannot import member/snap/db: %s; %s", conf->data_dir,
 			damage ? damage : "the snapshot was restored for several members",
 			damage ? "restore the snapshot again" : "set initial_cluster");
 		return false;
 	}
+	if (restored.lost_keys > 0 && !conf->restore_accept_loss) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s: the restored snapshot has %u keys under /q/, /queue/, /_ringpost/, local_prefix or zone_prefix, such as %s, which this node cannot serve; move the keys and take a new snapshot, or set restore_accept_loss to start without them",
+			conf->data_dir, restored.lost_keys, restored.first_lost_key);
+		return false;
+	}
+	if (restored.lost_keys > 0)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: restore_accept_loss: %u keys of the snapshot are not restored, such as %s",
+			restored.lost_keys, restored.first_lost_key);
 	for (unsigned i = 0; i < m->count; i++) {
 		d->founders[i].id = founder_id(conf, m->at[i].urls);
 		strcpy(d->founders[i].peer_urls, m->at[i].urls);

@@ -50,7 +50,9 @@ struct control_raft_host {
 	struct rp_api_backend broadcast; /**< the callbacks that serve the second store */
 	struct rp_api_consensus consensus;
 	struct rp_list requests;
+	struct rp_kv_hook lease_hook;
 	struct rp_loop_timer lease_timer;
+	char refusal[208]; /**< the text of the last refused range */
 	struct rp_api_member members[RP_RAFT_MEMBERS_MAX];
 	struct rp_arena member_strings;
 };
@@ -61,15 +63,23 @@ static inline void raft_kick(struct control_raft_host *h)
 	rp_loop_task_post(h->ctl->loop, &h->ctl->raft.task);
 }
 
+/** What raft_restore_read() has found besides the image. */
+struct raft_restored {
+	uint32_t members; /**< the number of members that the database names */
+	/** The keys under a prefix that the Raft store does not serve, and the first of them. */
+	uint32_t lost_keys;
+	char first_lost_key[64];
+};
+
 /**
  * Converts the database that `etcdctl snapshot restore` leaves in data_dir to an image.
  *
  * @param image Stays empty if the directory has no such database.
- * @param members Receives the number of members that the database names.
+ * @param out Must be zeroed.
  * @return NULL, or a static description of the damage.
  */
 const char *raft_restore_read(
-	const char *data_dir, struct rp_raft_buffer *image, uint32_t *members);
+	const struct rp_conf *conf, struct rp_raft_buffer *image, struct raft_restored *out);
 
 /** Sends a message to another member; see rp_raft_ops.send. */
 bool raft_transport_send(void *ctx, uint64_t node, struct rp_span message);

@@ -14,15 +14,28 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <base/util/escape.h>
 #include <base/util/protobuf.h>
 #include <kv/snapshot/bolt.h>
+#include <model/record.h>
+#include <node/conf/prefixes.h>
 
 #include "raft_priv.h"
 
 /* A revision is 8 bytes, '_' and 8 bytes. A tombstone has one more byte. */
 #define REVISION_BYTES 17
 
+/* A version of a key that the node cannot serve. */
+struct unserved {
+	struct rp_span key;
+	int64_t revision;
+	bool deleted;
+};
+
 struct restore {
+	struct rp_policy *policy;
+	struct unserved *unserved;
+	uint32_t unserved_count, unserved_size;
 	struct rp_raft_buffer items;
 	int64_t revision, compacted;
 	uint32_t members;
@@ -48,7 +61,9 @@ static bool on_key(void *ctx, struct rp_span key, struct rp_span value)
 		.mod_revision = number_of(key), .deleted = key.length > REVISION_BYTES};
 	struct rp_reader r = rp_pb_reader(value);
 	struct restore *x = ctx;
+	struct rp_span none = {0};
 	struct rp_pb_field f;
+	bool reserved;
 
 	while (rp_pb_next(&r, &f)) {
 		if (f.number == 1)
@@ -63,11 +78,18 @@ static bool on_key(void *ctx, struct rp_span key, struct rp_span value)
 			item.lease = (int64_t)f.value;
 	}
 	x->revision = RP_MAX(x->revision, item.mod_revision);
-	/* A snapshot of broadcast mode also has the records of queues, which belong to a running
-	 * node. */
-	if (item.key.length > 0 && !rp_kv_is_hidden(item.key) &&
-		!control_key_is_for_queues(item.key, (struct rp_span){0}))
+	reserved = rp_kv_is_hidden(item.key) || control_key_is_for_queues(item.key, none);
+	if (item.key.length > 0 && !reserved)
 		rp_kv_image_write_item(&item, rp_raft_put, &x->items);
+	/* A snapshot of broadcast mode has the records of its queues, which the nodes write again.
+	 */
+	if (reserved ? !rp_route_is_record(item.key, item.value)
+		     : rp_policy_is_confined(x->policy, item.key, none)) {
+		x->unserved = rp_array_grow(x->unserved, &x->unserved_size,
+			(uint64_t)x->unserved_count + 1, sizeof(x->unserved[0]));
+		x->unserved[x->unserved_count++] =
+			(struct unserved){item.key, item.mod_revision, item.deleted};
+	}
 	return !r.bad && key.length >= REVISION_BYTES;
 }
 
@@ -158,7 +180,40 @@ static const char *convert(struct rp_span bytes, struct restore *x)
 	return NULL;
 }
 
-const char *raft_restore_read(const char *data_dir, struct rp_raft_buffer *image, uint32_t *members)
+static int key_order(struct rp_span a, struct rp_span b)
+{
+	int c = memcmp(a.data, b.data, RP_MIN(a.length, b.length));
+
+	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
+}
+
+/* Sorts by key, and the latest version of a key first. */
+static int unserved_order(const void *a, const void *b)
+{
+	const struct unserved *x = a, *y = b;
+	int c = key_order(x->key, y->key);
+
+	return c != 0 ? c : (x->revision < y->revision) - (x->revision > y->revision);
+}
+
+/* Counts the unserved keys that exist at the snapshot's revision, and copies the first of them. */
+static void losses_count(struct restore *x, struct raft_restored *out)
+{
+	if (x->unserved_count > 0)
+		qsort(x->unserved, x->unserved_count, sizeof(x->unserved[0]), unserved_order);
+	for (uint32_t i = 0; i < x->unserved_count; i++) {
+		const struct unserved *u = &x->unserved[i];
+
+		if (u->deleted || (i > 0 && key_order(u->key, u[-1].key) == 0))
+			continue;
+		if (out->lost_keys++ == 0)
+			rp_escape(out->first_lost_key, sizeof(out->first_lost_key), u->key.data,
+				u->key.length);
+	}
+}
+
+const char *raft_restore_read(
+	const struct rp_conf *conf, struct rp_raft_buffer *image, struct raft_restored *out)
 {
 	struct restore x = {.revision = 1, .compacted = -1};
 	const char *why = "the file cannot be read";
@@ -167,7 +222,7 @@ const char *raft_restore_read(const char *data_dir, struct rp_raft_buffer *image
 	struct stat st;
 	int fd;
 
-	snprintf(path, sizeof(path), "%s/member/snap/db", data_dir);
+	snprintf(path, sizeof(path), "%s/member/snap/db", conf->data_dir);
 	fd = open(path, O_RDONLY | O_CLOEXEC);
 	if (fd < 0)
 		return errno == ENOENT ? NULL : why;
@@ -176,12 +231,16 @@ const char *raft_restore_read(const char *data_dir, struct rp_raft_buffer *image
 	close(fd);
 	if (bytes == MAP_FAILED)
 		return why;
+	x.policy = rp_conf_prefix_policy(conf);
 	why = convert((struct rp_span){bytes, (size_t)st.st_size}, &x);
+	losses_count(&x, out);
+	free(x.unserved);
+	rp_policy_destroy(x.policy);
 	munmap(bytes, (size_t)st.st_size);
 	rp_kv_image_write_head(RP_MAX(x.revision, x.compacted), x.compacted, rp_raft_put, image);
 	rp_raft_put(image, x.items.data, x.items.length);
 	rp_raft_buffer_free(&x.items);
-	*members = x.members;
+	out->members = x.members;
 	if (!why && image->length > UINT32_MAX / 2)
 		return "the keys are larger than 2 GiB";
 	return why || rp_kv_image_is_valid(rp_raft_buffer_span(image))

@@ -12,6 +12,7 @@
 #include <node/control/auth.h>
 #include <node/control/reload.h>
 #include <node/control/secrets.h>
+#include <node/control/sinks.h>
 
 static void free_loaded_conf(struct rp_control *ctl)
 {
@@ -56,6 +57,8 @@ static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control
 	rc = rp_conf_reload(ctl->conf, &ctl->config.source, next, &r->report, &r->changes);
 	if (rc == -ENOMEM)
 		rp_conf_report_error(&r->report, "", "out of memory");
+	if (rc == 0 && (rc = control_sinks_check(ctl, next, error, sizeof(error))) != 0)
+		rp_conf_report_error(&r->report, "", error);
 	if (rc == 0)
 		rc = control_auth_load(next, password, &r->report);
 	if (rc != 0)

@@ -22,6 +22,7 @@
 #include <base/util/glob.h>
 #include <base/util/log.h>
 #include <node/admin/route.h>
+#include <node/conf/prefixes.h>
 #include <node/control/control_priv.h>
 #include <node/control/sinks.h>
 #include <node/control/local_client.h>
@@ -373,24 +374,71 @@ static void on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t compacted_r
 	prefix_watch(x);
 }
 
+/* Returns the keys of a prefix entry as [*key, *end). The caller frees end->data. */
+static void prefix_range(
+	struct control_sinks *s, unsigned entry, struct rp_span *key, struct rp_span *end)
+{
+	bool is_prefix;
+	char *bytes;
+
+	*key = rp_postgres_event(s->postgres, entry, &is_prefix);
+	bytes = strndup((const char *)key->data, key->length);
+	RP_ASSERT(bytes != NULL);
+	*end = (struct rp_span){(const uint8_t *)bytes, key->length};
+	/* The prefix starts with '/', so the prefix contains a byte that can be incremented. */
+	while ((uint8_t)bytes[end->length - 1] == 0xff)
+		end->length--;
+	bytes[end->length - 1]++;
+}
+
 static void prefix_watch(struct sink_prefix *x)
 {
 	static const struct rp_kv_watch_ops ops = {
 		.on_events = on_events, .on_compacted = on_compacted};
-	bool is_prefix;
-	struct rp_span key = rp_postgres_event(x->ctl->sinks->postgres, x->entry, &is_prefix);
-	char *end = strndup((const char *)key.data, key.length);
-	struct rp_kv_watch_options o = {.key = key, .ops = &ops, .ctx = x};
+	struct rp_kv_watch_options o = {.ops = &ops, .ctx = x};
 
-	/* The prefix starts with '/', so the prefix contains a byte that can be incremented. */
-	RP_ASSERT(end != NULL);
-	o.end = (struct rp_span){(const uint8_t *)end, key.length};
-	while ((uint8_t)end[o.end.length - 1] == 0xff)
-		o.end.length--;
-	end[o.end.length - 1]++;
+	prefix_range(x->ctl->sinks, x->entry, &o.key, &o.end);
 	x->watcher = rp_kv_watch(control_store(x->ctl, o.key, o.end), &o);
-	free(end);
+	free((void *)o.end.data);
 	RP_ASSERT(x->watcher != NULL);
+}
+
+int control_sinks_check(
+	struct rp_control *ctl, const struct rp_conf *conf, char *error, size_t error_size)
+{
+	struct control_sinks *s = ctl->sinks;
+	struct rp_policy *policy;
+	int rc = 0;
+
+	if (!ctl->raft.kv || !s->postgres)
+		return 0;
+	policy = rp_conf_prefix_policy(conf);
+	for (unsigned i = 0; rc == 0 && i < rp_postgres_entry_count(s->postgres); i++) {
+		struct rp_span key, end;
+		const char *divider;
+		bool is_prefix;
+
+		rp_postgres_event(s->postgres, i, &is_prefix);
+		if (!is_prefix)
+			continue;
+		prefix_range(s, i, &key, &end);
+		if ((divider = rp_policy_dividing_prefix(policy, key, end))) {
+			snprintf(error, error_size,
+				"postgres.upsert: only some keys under %.48s are also under %.48s (local_prefix or zone_prefix); use a separate entry for each part",
+				(const char *)key.data, divider);
+			rc = -EINVAL;
+		} else if (s->prefixes[i].watcher &&
+			   rp_policy_is_confined(policy, key, end) !=
+				   rp_policy_is_confined(ctl->policy, key, end)) {
+			snprintf(error, error_size,
+				"postgres.upsert: the change of local_prefix or zone_prefix moves the keys under %.48s to another store; restart the node to apply the change",
+				(const char *)key.data);
+			rc = -EINVAL;
+		}
+		free((void *)end.data);
+	}
+	rp_policy_destroy(policy);
+	return rc;
 }
 
 static void on_room(void *ctx, unsigned entry)
@@ -511,7 +559,7 @@ static int sinks_init(struct rp_control *ctl, struct control_error *error)
 		rc = create_clickhouse(s, error->text, error->size);
 	if (rc == 0 && c->postgres.url[0] && c->postgres.upsert[0])
 		rc = create_postgres(s, error->text, error->size);
-	return rc;
+	return rc != 0 ? rc : control_sinks_check(ctl, c, error->text, error->size);
 }
 
 static void sinks_fini(struct rp_control *ctl)

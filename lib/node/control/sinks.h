@@ -27,3 +27,12 @@ void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m);
 
 /** Creates the configured sinks, and pauses them during a drain. */
 extern const struct control_component control_sinks_component;
+
+/**
+ * Checks that the PostgreSQL sink would see every put under its key prefixes, with the local_prefix
+ * and zone_prefix of `conf`. Raft mode keeps such keys in a second store.
+ *
+ * @return 0, or -EINVAL with a message in `error`.
+ */
+int control_sinks_check(
+	struct rp_control *ctl, const struct rp_conf *conf, char *error, size_t error_size);

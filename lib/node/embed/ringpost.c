@@ -504,13 +504,13 @@ static bool on_prefix(void *ctx, const struct rp_kv_version *v)
 	return call->fn(call->ctx, &kv);
 }
 
-size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
+ssize_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
 	bool (*fn)(void *ctx, const struct rp_ringpost_kv *kv), void *ctx)
 {
 	struct prefix_call call = {fn, ctx};
 	uint8_t *buffer;
 	struct rp_span end = prefix_end(prefix, &buffer);
-	size_t n = rp_control_range(rp->ctl, prefix_start(prefix), end, 0, on_prefix, &call);
+	ssize_t n = rp_control_range(rp->ctl, prefix_start(prefix), end, 0, on_prefix, &call);
 
 	free(buffer);
 	return n;
@@ -549,7 +549,11 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 	rp_list_push_back(&rp->watches, &w->node);
 	w->watch = rp_control_watch(rp->ctl, prefix_start(prefix), last, start_revision, &ops, w);
 	free(buffer);
-	return w;
+	if (w->watch)
+		return w;
+	rp_ringpost_unwatch(w);
+	errno = EINVAL;
+	return NULL;
 }
 
 void rp_ringpost_unwatch(struct rp_ringpost_watch *w)

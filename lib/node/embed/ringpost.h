@@ -38,6 +38,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+#include <sys/types.h>
 
 #include <client/client.h>
 
@@ -238,9 +239,10 @@ bool rp_ringpost_get(
  * queues.
  *
  * @param fn Returns false to stop the iteration. The callback must not call the node.
- * @return The number of calls of `fn`.
+ * @return The number of calls of `fn`. With data_dir, -EINVAL if only some of the keys with this
+ *   prefix are under local_prefix or zone_prefix.
  */
-size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
+ssize_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
 	bool (*fn)(void *ctx, const struct rp_ringpost_kv *kv), void *ctx);
 
 struct rp_ringpost_watch;
@@ -251,9 +253,9 @@ struct rp_ringpost_watch;
  * @param prefix The prefix of the keys, or the whole key if `exact` is true.
  * @param start_revision The first revision to report; 0 reports changes from now on.
  * @param event Receives each change.
- * @param end Called if the required history has been compacted. The watch is then freed. May be
- *   NULL.
- * @return The watch.
+ * @param end Called if the required history has been compacted, or if a reload has changed the
+ *   local_prefix or zone_prefix of the keys. The watch is then freed. May be NULL.
+ * @return The watch, or NULL with errno EINVAL for a prefix that rp_ringpost_prefix() refuses.
  */
 struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
 	bool exact, int64_t start_revision,

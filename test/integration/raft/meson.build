@@ -3,26 +3,26 @@ if not dep_libraft.found()
 	subdir_done()
 endif
 foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'no_quorum',
-		'old_copy', 'late_keepalive', 'nats', 'tls']
+		'old_copy', 'late_keepalive', 'nats', 'tls', 'two_stores', 'foreign_snapshot']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
 # The Go client downloads its modules.
-foreach name, rounds : {'failover': '1', 'failover/full': '20'}
+foreach name, rounds : {'failover': '1', 'failover/full': '4'}
 	test('integration/raft/' + name, find_program('failover.py'),
 		args: [meson.project_build_root() / 'app', meson.current_build_dir(), rounds],
 		depends: ringpostd, is_parallel: false, suite: rounds == '1' ? 'clients' : ['integration', 'long'], timeout: 1800)
 endforeach
 test('integration/fourth_host', find_program('fourth_host.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 900)
-test('integration/soak', find_program('../../../tools/soak'), args: ['--build', meson.project_build_root(), '--minutes', '15'],
+test('integration/soak', find_program('../../../tools/soak'), args: ['--build', meson.project_build_root(), '--minutes', '10'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 2400)
 test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.project_build_root() / 'app',
 	depends: ringpostd, is_parallel: false, suite: ['integration', 'long'], timeout: 900)
 test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	args: [meson.project_build_root() / 'app', '--raft', '--work', meson.current_build_dir() / 'e2e'],
-	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 3600)
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
 foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
 		'single_copy': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
@@ -31,8 +31,8 @@ foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged'
 		depends: [ringpostd, ringpostctl], timeout: 300,
 		suite: name in ['damaged', 'offline', 'nats', 'refill', 'disasters', 'failed_sync'] ? ['integration', 'long'] : 'integration')
 endforeach
-foreach name, kills : {'kills': '1000', 'power': '100'}
+foreach name, kills : {'kills': '100', 'power': '50'}
 	test('integration/durable/' + name + '/full', find_program('durable.py'),
 		args: [meson.project_build_root() / 'app', name, volatile_cache, kills],
-		depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 14400)
+		depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
 endforeach

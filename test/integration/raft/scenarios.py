@@ -14,8 +14,8 @@ import sys
 import urllib.request
 import uuid
 
-from members import RaftCluster, b64, wait_until
-from cluster import need, skip
+from members import Member, RaftCluster, b64, wait_until
+from cluster import Cluster, need, skip
 from ports import free_port
 
 GRAFANA = pathlib.Path(__file__).resolve().parents[3] / "tools/grafana"
@@ -24,9 +24,15 @@ APP = sys.argv[1]
 EXIT_SERVE, EXIT_START = 12, 13
 
 
-def refused(result, text):
-    output = result.get("message", "") if isinstance(result, dict) else result.stderr
+def refused(result, text, field="message"):
+    output = result.get(field, "") if isinstance(result, dict) else result.stderr
     assert text in output, (text, result)
+
+
+def nats_request(port, subject, body=""):
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as s, s.makefile() as lines:
+        s.sendall(f'CONNECT {{"verbose":false}}\r\nSUB _r 1\r\nPUB {subject} _r {len(body)}\r\n{body}\r\n'.encode())
+        return next(json.loads(line) for line in lines if line.startswith("{"))
 
 
 def basics():
@@ -347,6 +353,153 @@ def queues():
         consumer.wait("three", 30)
 
 
+def two_stores():
+    """No request succeeds with the keys of only one store, and the stores share the leases and the revision of a message."""
+    def span(prefix):
+        return {"key": b64(prefix), "range_end": b64(prefix[:-1] + "0")}
+
+    def reload(node, **options):
+        node.extra.update(options)
+        node.write_config()
+        return node.ctl("reload")
+
+    def stream(name, **config):
+        return nats_request(port, f"$JS.API.STREAM.CREATE.{name}", json.dumps({"name": name, "retention": "workqueue", **config}))
+
+    port = free_port()
+    with RaftCluster(APP, config={"local_prefix": ["/app/host/", "/q/mine-"], "local_prefix_except": ["/app/host/shared/"]}) as c:
+        c.wait_ready()
+        c.join()
+        a, b, last = c.nodes
+        for key in "/app/name", "/app/host/id", "/app/host/shared/x", "/zone/a/x":
+            a.put(key, "1")
+        everything = {"key": b64("\0"), "range_end": b64("\0")}
+        for keys in span("/app/"), span("/app/host/"), everything:
+            refused(a.post("kv/range", keys), "keys under /app/host/")
+            refused(a.post("kv/deleterange", keys), "keys under /app/host/")
+            for txn in ({"compare": [{**keys, "target": "VERSION"}]}, {"failure": [{"request_range": keys}]},
+                        {"success": [{"request_txn": {"success": [{"request_delete_range": keys}]}}]}):
+                refused(a.post("kv/txn", txn), "keys under /app/host/")
+        wide = a.watch("/app/", "--prefix")
+        wait_until("the wide watch is refused", 30, lambda: "keys under /app/host/" in " ".join(wide.lines()))
+        assert a.get("/app/name") == a.get("/app/host/id") == "1"
+        assert a.post("kv/range", span("/app/host/shared/"))["count"] == "1"
+        # A prefix of queues has no ordinary keys, so the prefix divides no range.
+        assert a.post("kv/range", {"key": b64("/b"), "range_end": b64("\0")})["count"] == "1"
+
+        # Each member holds a key with the same lease, so only one of them has created the lease in the second store.
+        lease = a.post("lease/grant", {"TTL": 600})["ID"]
+        for n in c.nodes:
+            n.put("/app/host/leased", "1", lease=lease)
+            n.put(f"/q/jobs/consumer/{uuid.uuid4()}", ";prefetch=1", lease=lease)
+            wait_until("the record has reached all members", 30,
+                       lambda: len({m.post("kv/range", span("/q/jobs/c/")).get("count") for m in c.nodes}) == 1)
+        assert b64("/app/host/leased") in b.post("lease/timetolive", {"ID": lease, "keys": True})["keys"]
+        last.post("lease/revoke", {"ID": lease})
+        for n in c.nodes:
+            # The linearizable read makes the member apply the revocation.
+            assert n.get("/app/name") == "1" and n.get("/app/host/leased") is None
+
+        for _ in range(50):
+            revision = a.put("/app/name", "2")
+        assert a.put("/q/orders/producer/1", "one") == revision
+        batch = {"success": [{"request_put": {"key": b64(f"/q/orders/producer/{i}")}} for i in (2, 3)]}
+        assert int(a.post("kv/txn", batch)["header"]["revision"]) == revision
+
+        # Raft has replicated /zone/a/x before the prefix was set.
+        wide, narrow = b.watch("/zone/", "--prefix", "--rev", "1"), b.watch("/zone/a/x", "--rev", "1")
+        wide.wait("1", 30)
+        narrow.wait("1", 30)
+        reload(b, zone="west", zone_prefix="/zone/a/")
+        refused(b.post("kv/range", span("/zone/")), "keys under /zone/a/")
+        refused(b.post("kv/range", {**span("/zone/"), "revision": revision}), "keys under /zone/a/")
+        assert b.get("/zone/a/x") is None and "keys under /zone/a/ that Raft has already replicated are hidden" in b.log_text()
+        for watch in wide, narrow:
+            wait_until("the watch ends", 30, lambda: "canceled" in " ".join(watch.lines()))
+
+        for match in "*", "mine-1", "m?ne*", "*-7":
+            try:
+                reload(a, queues={"policies": [{"match": match, "durability": "disk"}]})
+                raise SystemExit(f"the durable policy {match} was accepted")
+            except AssertionError as e:
+                assert "under local_prefix" in str(e), e
+        reload(a, queues={"policies": [{"match": "mine-*"}, {"match": "*", "durability": "disk"}]})
+        reload(a, queues={"policies": [{"match": "mine", "durability": "disk"}, {"match": "other*", "durability": "disk"}]})
+
+        last.stop()
+        last.extra["postgres"] = {"url": "host=/nonexistent", "upsert": "/app/=public.app:name"}
+        last.start()
+        assert last.exit_status() != 0 and "only some keys under /app/ are also under /app/host/" in last.log_text()
+        last.extra.update(postgres={"url": "host=/nonexistent", "upsert": "/conf/=public.app:name"}, nats={"listen": f"127.0.0.1:{port}"})
+        last.start()
+        c.wait_ready()
+        refused(stream("mine-1", storage="file")["error"], "under local_prefix", "description")
+        refused(stream("mine-1", storage="memory", num_replicas=3)["error"], "under local_prefix", "description")
+        assert "error" not in stream("mine-1", storage="memory")
+        try:
+            reload(last, local_prefix="/conf/")
+            raise SystemExit("the reload has moved the keys of the sink")
+        except AssertionError as e:
+            assert "restart the node" in str(e), e
+
+
+def foreign_snapshot():
+    """A snapshot with keys that a node cannot serve is refused, unless an option accepts the loss."""
+    def save(server, name):
+        server.etcdctl("snapshot", "save", os.path.join(c.dir, name))
+        return os.path.join(c.dir, name)
+
+    def restore(file, **options):
+        node.stop()
+        shutil.rmtree(node.data)
+        node.etcdctl("snapshot", "restore", file, "--data-dir", node.data, "--name", node.name,
+                     "--initial-cluster", c.initial_cluster(), "--initial-advertise-peer-urls", node.peer_url)
+        node.extra = options
+        node.start()
+
+    need("etcd")
+    with RaftCluster(APP, nodes=1) as c, Cluster(APP, nodes=1) as broadcast:
+        node, plain, etcd = c.nodes[0], broadcast.nodes[0], Member(c, 9, {})
+        peer = f"http://127.0.0.1:{free_port()}"
+        with subprocess.Popen(["etcd", "--data-dir", etcd.data, "--listen-client-urls", f"http://{etcd.client}",
+                               "--advertise-client-urls", f"http://{etcd.client}", "--listen-peer-urls", peer],
+                              stderr=subprocess.DEVNULL) as process:
+            try:
+                wait_until("etcd serves", 60, lambda: etcd.etcdctl("put", "/app/k", "v", check=False).returncode == 0)
+                etcd.etcdctl("put", "/q/deleted", "v")
+                etcd.etcdctl("del", "/q/deleted")
+                clean = save(etcd, "clean.db")
+                for key in "/queue/builds/0001", "/queue/builds/0001", "/q/count", "/_ringpost/x":
+                    etcd.etcdctl("put", key, "5")
+                lossy = save(etcd, "lossy.db")
+            finally:
+                process.kill()
+        c.wait_ready()
+        restore(lossy)
+        assert node.exit_status() == EXIT_START and re.search("has 3 keys under .* set restore_accept_loss", node.log_text())
+        node.extra["restore_accept_loss"] = True
+        node.start()
+        c.wait_ready()
+        assert node.get("/app/k") == "v" and "3 keys of the snapshot are not restored" in node.log_text()
+        restore(clean, local_prefix="/app/")
+        assert node.exit_status() == EXIT_START and "such as /app/k" in node.log_text()
+
+        wait_until("the node in broadcast mode is ready", 60, plain.ready)
+        r = subprocess.run([f"{c.bin}/ringpostctl/ringpostctl", "--endpoint", plain.client, "restore", lossy], capture_output=True, text=True, check=False)
+        assert r.returncode == 1 and "has 3 keys under" in r.stderr and not plain.etcdctl("get", "/app/k").stdout, r
+        assert "3 keys were not restored" in plain.ctl("restore", "--accept-loss", lossy)
+
+        # Neither deleted keys nor the records in a node's own snapshot are a loss.
+        who = uuid.uuid4()
+        plain.watch(f"/q/jobs/consumer/{who}")
+        plain.wait_consumer("jobs", who, 60)
+        plain.wait_dispatcher("jobs")
+        for file in clean, save(plain, "own.db"):
+            restore(file)
+            c.wait_ready()
+            assert node.get("/app/k") == "v"
+
+
 def no_quorum():
     """With auth on, memory queues never wait for Raft. A member that restarts alone serves them, and enforces auth."""
     with RaftCluster(APP, config={"queues": {"policies": [{"match": "disk*", "durability": "disk"}]}}) as c:
@@ -429,18 +582,13 @@ def late_keepalive():
 
 def nats():
     """The definitions of JetStream's streams are replicated by Raft, and survive a restart."""
-    def request(subject, body=""):
-        with socket.create_connection(("127.0.0.1", port), timeout=10) as s, s.makefile() as lines:
-            s.sendall(f'CONNECT {{"verbose":false}}\r\nSUB _r 1\r\nPUB {subject} _r {len(body)}\r\n{body}\r\n'.encode())
-            return next(json.loads(line) for line in lines if line.startswith("{"))
-
     port = free_port()
     with RaftCluster(APP, nodes=1, config={"nats": {"listen": f"127.0.0.1:{port}"}}) as c:
         c.wait_ready()
-        assert "error" not in request("$JS.API.STREAM.CREATE.S", '{"name":"S","retention":"workqueue","storage":"memory"}')
+        assert "error" not in nats_request(port, "$JS.API.STREAM.CREATE.S", '{"name":"S","retention":"workqueue","storage":"memory"}')
         c.nodes[0].kill()
         c.nodes[0].start()
-        wait_until("the stream exists again", 30, lambda: request("$JS.API.STREAM.NAMES")["streams"] == ["S"])
+        wait_until("the stream exists again", 30, lambda: nats_request(port, "$JS.API.STREAM.NAMES")["streams"] == ["S"])
 
 
 def tls():
@@ -465,5 +613,5 @@ def tls():
 
 need("etcdctl")
 SCENARIOS = (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, no_quorum, old_copy,
-             late_keepalive, nats, tls)
+             late_keepalive, nats, tls, two_stores, foreign_snapshot)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()
