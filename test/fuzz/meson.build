@@ -23,6 +23,7 @@ fuzz_targets = {
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],
 	'route_record': [dep_model],
+	'shard': [dep_shard],
 	'shm_ring': [dep_shm],
 	'stream': [dep_stream],
 	'tcp': [dep_tcp],

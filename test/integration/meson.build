@@ -182,6 +182,10 @@ endforeach
 test('integration/port_noise', find_program('/usr/bin/python3', 'python3'),
 	args: [files('port_noise.py'), meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+foreach scenario : ['no_route', 'many_hosts', 'many_hosts6', 'absent_hosts', 'duplicate_address', 'address_taken']
+	test('integration/lan/' + scenario, find_program('lan.py'), args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
 # The sink tests start their own database servers. Debian's own interpreter has gRPC.
 sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
 foreach sink : ['clickhouse', 'postgres']

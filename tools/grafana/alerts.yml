@@ -107,6 +107,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has {{ $value }} ports whose link is down; ringpostctl status names them"}
+      - alert: RingpostDuplicateAddress
+        expr: ringpost_health_condition{condition="duplicate_address"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has {{ $value }} IP addresses that another host also uses; ringpostctl status names the host"}
       - alert: RingpostClockSkew
         expr: ringpost_health_condition{condition="clock_skew"} > 0
         for: 30s

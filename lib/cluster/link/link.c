@@ -45,10 +45,8 @@ static bool config_ok(const struct rp_links_config *c)
 
 static bool tables_create(struct rp_links *l)
 {
-	/* Size the connection table for at most RP_PEERS_MAX links, plus inbound handshakes. */
-	uint32_t lines = RP_MIN(l->config.peers_max * l->config.per_peer,
-		RP_MAX(l->config.peers_max, (uint32_t)RP_PEERS_MAX));
-	uint32_t conns = l->config.handshakes_max + lines * LINK_CONNS_PER_LINK;
+	uint32_t conns = rp_links_connections_max(
+		l->config.peers_max, l->config.per_peer, l->config.handshakes_max);
 	uint32_t slots = 2;
 
 	while (slots < 2 * l->config.peers_max)

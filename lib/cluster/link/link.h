@@ -209,6 +209,19 @@ struct rp_links_config {
 };
 
 /**
+ * Computes how many connections the links of a shard can have, which their transport must allow.
+ * The parameters are those of struct rp_links_config. Any thread may call this function.
+ */
+static inline uint32_t rp_links_connections_max(
+	uint32_t peers_max, uint32_t per_peer, uint32_t handshakes_max)
+{
+	/* Each link has its active connection, plus some that are still closing. */
+	const uint32_t per_link = 4;
+
+	return handshakes_max + per_link * RP_MIN(peers_max * per_peer, (uint32_t)RP_PEERS_MAX);
+}
+
+/**
  * Creates the link state of a shard.
  *
  * @param config The parameters, which are copied. The mbuf pools must outlive the object.

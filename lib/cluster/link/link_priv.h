@@ -32,8 +32,6 @@
 
 #include "hello_priv.h"
 
-/* Connection slots for each link: the active connection, plus some that are still closing. */
-#define LINK_CONNS_PER_LINK 4
 #define LINK_QUEUE_FRAMES 4096
 #define LINK_BATCH_BYTES_MAX 65536
 #define LINK_BATCH_SEGMENTS_MAX 256

@@ -68,7 +68,10 @@ static void addr_add(struct rp_net *net, const struct rp_net_address *a)
 {
 	struct net_addr *n = &net->addrs[net->addr_count++];
 
-	*n = (struct net_addr){.ip = a->ip, .prefix_length = a->prefix_length, .due_ns = RP_NEVER};
+	*n = (struct net_addr){.ip = a->ip,
+		.prefix_length = a->prefix_length,
+		.due_ns = RP_NEVER,
+		.conflict_due_ns = RP_NEVER};
 	addr_mask(n->mask, rp_ip_is4(&a->ip) ? 96u + a->prefix_length : a->prefix_length);
 }
 
@@ -134,7 +137,8 @@ void net_addrs_due(struct rp_net *net)
 {
 	net->front.addr_due_ns = net->mld_due_ns;
 	for (uint32_t i = 0; i < net->addr_count; i++)
-		net->front.addr_due_ns = RP_MIN(net->front.addr_due_ns, net->addrs[i].due_ns);
+		net->front.addr_due_ns = RP_MIN(net->front.addr_due_ns,
+			RP_MIN(net->addrs[i].due_ns, net->addrs[i].conflict_due_ns));
 }
 
 int net_addr_find(const struct rp_net *net, const union rp_ip *ip)
@@ -298,12 +302,17 @@ void rp_net_address_foreach(const struct rp_net *net,
 	void (*cb)(void *ctx, const struct rp_net_address_info *info), void *ctx)
 {
 	for (uint32_t i = 0; i < net->addr_count; i++) {
+		const struct net_addr *a = &net->addrs[i];
 		struct rp_net_address_info info = {
-			.ip = net->addrs[i].ip,
-			.prefix_length = net->addrs[i].prefix_length,
-			.state = addr_state_names[net->addrs[i].state],
+			.ip = a->ip,
+			.prefix_length = a->prefix_length,
+			.state = addr_state_names[a->state],
+			.conflict =
+				a->state == NET_ADDR_DUPLICATE || a->conflict_due_ns != RP_NEVER,
+			.disabled = a->state == NET_ADDR_DUPLICATE,
 		};
 
+		memcpy(info.conflict_mac, a->conflict_mac, sizeof(info.conflict_mac));
 		cb(ctx, &info);
 	}
 }

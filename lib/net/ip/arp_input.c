@@ -25,6 +25,7 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 	struct net_arp a;
 	union rp_ip sender, target;
 	bool to_us, request;
+	int claimed;
 
 	if (m->pkt_len < NET_ETH_BYTES + sizeof(a)) {
 		c->drop_short++;
@@ -42,12 +43,13 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 		return;
 	}
 	c->rx_arp++;
-	if (net_addr_find(net, &sender) >= 0) {
+	claimed = net_addr_find(net, &sender);
+	if (claimed >= 0) {
 		/*
 		 * The sender claims a local address. A looped-back announcement is not a conflict.
 		 */
 		if (memcmp(a.sender_mac, net->iface.mac, 6))
-			c->address_conflicts++;
+			net_addr_claimed(net, &net->addrs[claimed], a.sender_mac, now_ns);
 		return;
 	}
 	if (net_on_link(net, &sender)) {

@@ -52,6 +52,14 @@ void arp_announce(struct rp_net *net, const union rp_ip *ip)
 	arp_send(net, ARP_REQUEST, arp_broadcast, arp_zero_mac, ip, net_ip4_of(ip));
 }
 
+void arp_probe(struct rp_net *net, const union rp_ip *ip)
+{
+	static const union rp_ip nobody = RP_IP4(0, 0, 0, 0);
+
+	net->counters->arp_probes++;
+	arp_send(net, ARP_REQUEST, arp_broadcast, arp_zero_mac, &nobody, net_ip4_of(ip));
+}
+
 void arp_reply(
 	struct rp_net *net, const union rp_ip *local, const union rp_ip *to, const uint8_t *mac)
 {

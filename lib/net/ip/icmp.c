@@ -71,7 +71,7 @@ static void icmp_echo(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, u
 	n = h ? neigh_next_hop(net, &remote, now_ns) : NULL;
 	if (!n) {
 		if (h)
-			net->counters->drop_neigh_full++;
+			neigh_count_failure(net);
 		rte_pktmbuf_free(h);
 		rte_pktmbuf_free(m);
 		return;

@@ -49,7 +49,7 @@ static void icmp6_echo(struct rp_net *net, struct icmp6_in *in, uint64_t now_ns)
 		goto drop;
 	n = neigh_next_hop(net, &in->src, now_ns);
 	if (!n) {
-		net->counters->drop_neigh_full++;
+		neigh_count_failure(net);
 		goto drop;
 	}
 	ip6_fill(rte_pktmbuf_mtod_offset(h, struct net_ip6 *, NET_ETH_BYTES), &meta,

@@ -67,14 +67,6 @@ static bool nd_parse(const struct icmp6_in *in, uint8_t type, struct nd_message 
 	return !unspecified && !(!solicitation && in->local < 0 && message->flags & ND_SOLICITED);
 }
 
-/* Disables a tentative address that another host uses. */
-static void nd_duplicate(struct rp_net *net, struct net_addr *a)
-{
-	a->state = NET_ADDR_DUPLICATE;
-	a->due_ns = RP_NEVER;
-	net->counters->nd_duplicates++;
-}
-
 /* Handles a neighbour solicitation (RFC 4861 section 7.2.3, RFC 4862 section 5.4.3). */
 static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 	const struct nd_message *message, uint64_t now_ns)
@@ -90,7 +82,7 @@ static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 	if (own->state == NET_ADDR_TENTATIVE) {
 		/* A probe from another MAC address is a conflict; a looped-back probe is not. */
 		if (probe && memcmp(in->mac, net->iface.mac, 6))
-			nd_duplicate(net, own);
+			net_addr_claimed(net, own, in->mac, now_ns);
 		else
 			net->counters->drop_nd_target++;
 		return;
@@ -129,11 +121,8 @@ static void nd_advertised(struct rp_net *net, const struct icmp6_in *in,
 
 	if (local >= 0) {
 		/* Ignore a looped-back announcement. */
-		if (!memcmp(in->mac, net->iface.mac, 6))
-			return;
-		net->counters->address_conflicts++;
-		if (net->addrs[local].state == NET_ADDR_TENTATIVE)
-			nd_duplicate(net, &net->addrs[local]);
+		if (memcmp(in->mac, net->iface.mac, 6))
+			net_addr_claimed(net, &net->addrs[local], in->mac, now_ns);
 		return;
 	}
 	if (!net_on_link(net, &message->target)) {

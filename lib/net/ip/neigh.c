@@ -4,9 +4,10 @@
  * The neighbour cache, which maps next-hop addresses to MAC addresses for both ARP and IPv6
  * neighbour discovery. The state machine follows RFC 4861 section 7.3.
  *
- * The cache is a fixed array with a chained hash table. Each entry queues a few packets during
- * resolution. Every lcore has its own cache, and the on_neigh() callback carries updates between
- * lcores.
+ * The cache is a fixed array with a chained hash table. Any host on the link can fill the cache, so
+ * no operation scans the array: a list orders the entries for eviction, and a heap orders their
+ * timers. Each entry queues a few packets during resolution, within a limit for all entries. Every
+ * lcore has its own cache, and the on_neigh() callback carries updates between lcores.
  */
 
 #include <errno.h>
@@ -16,6 +17,8 @@
 
 /* The retry interval doubles at most this many times. */
 #define NEIGH_BACKOFF_MAX 5
+/* The most timers that one poll runs. */
+#define NEIGH_TIMER_BUDGET 32
 /* Token bucket that limits on_neigh() calls: burst size and time per token. */
 #define NEIGH_NOTIFY_BURST 64
 #define NEIGH_NOTIFY_GAP_NS (1 * RP_NS_PER_MS)
@@ -28,66 +31,107 @@ static const char *const neigh_state_names[] = {
 
 static uint32_t neigh_hash(const struct rp_net *net, const union rp_ip *ip)
 {
-	uint64_t h = (ip->q[0] ^ ip->q[1]) * 0x9e3779b97f4a7c15ull;
-
-	return (uint32_t)(h >> 40) & net->hash_mask;
+	return (uint32_t)rp_siphash24(net->config.secret, ip, sizeof(*ip)) & net->hash_mask;
 }
 
 int neigh_table_init(struct rp_net *net)
 {
-	uint32_t n = net->config.neighbours_max, pending = net->config.neighbour_pending_max;
-	uint32_t slots = 1;
+	uint32_t n = net->config.neighbours_max, slots = 1;
 
 	while (slots < 2 * n)
 		slots *= 2;
 	net->hash_mask = slots - 1;
 	net->hash = calloc(slots, sizeof(*net->hash));
 	net->neighs = calloc(n, sizeof(*net->neighs));
-	net->pending_slots = calloc((size_t)n * pending, sizeof(*net->pending_slots));
-	if (!net->hash || !net->neighs || !net->pending_slots)
+	net->neigh_heap = calloc(n + 1, sizeof(*net->neigh_heap));
+	net->packets = calloc(net->config.pending_max, sizeof(*net->packets));
+	if (!net->hash || !net->neighs || !net->neigh_heap || !net->packets)
 		return -ENOMEM;
-	for (uint32_t i = 0; i < n; i++) {
-		struct rp_neigh *e = &net->neighs[i];
-
-		e->pending = &net->pending_slots[(size_t)i * pending];
-		e->next = (uint16_t)(i + 1 < n ? i + 2 : 0);
-		e->deadline_ns = RP_NEVER;
-		rp_list_init(&e->users);
-	}
-	net->neigh_free = 1;
+	rp_list_init(&net->neigh_unused);
+	rp_list_init(&net->packets_waiting);
+	rp_list_init(&net->packets_free);
+	for (uint32_t i = 0; i < net->config.pending_max; i++)
+		rp_list_push_back(&net->packets_free, &net->packets[i].by_age);
 	return 0;
+}
+
+/* Removes the oldest of the packets that wait for an entry. The caller owns the result. */
+static struct rte_mbuf *neigh_dequeue(struct rp_net *net, struct rp_neigh *n)
+{
+	struct neigh_packet *p = rp_list_entry(n->pending.next, struct neigh_packet, by_neigh);
+
+	n->pending_count--;
+	rp_list_remove(&p->by_neigh);
+	rp_list_remove(&p->by_age);
+	rp_list_push_front(&net->packets_free, &p->by_age);
+	return p->m;
 }
 
 static void neigh_drop_pending(struct rp_net *net, struct rp_neigh *n, uint64_t *counter)
 {
 	while (n->pending_count > 0) {
-		rte_pktmbuf_free(n->pending[n->pending_first]);
-		n->pending_first =
-			(uint16_t)((n->pending_first + 1u) % net->config.neighbour_pending_max);
-		n->pending_count--;
+		rte_pktmbuf_free(neigh_dequeue(net, n));
 		(*counter)++;
 	}
 }
 
 void neigh_table_free(struct rp_net *net)
 {
-	for (uint32_t i = 0; net->neighs && net->pending_slots && i < net->config.neighbours_max;
-		i++)
+	for (uint32_t i = 0; i < net->neigh_count; i++)
 		neigh_drop_pending(net, &net->neighs[i], &net->counters->drop_neigh_failed);
 	free(net->hash);
 	free(net->neighs);
-	free(net->pending_slots);
+	free(net->neigh_heap);
+	free(net->packets);
+}
+
+static void heap_set(struct rp_net *net, uint32_t at, struct rp_neigh *n)
+{
+	net->neigh_heap[at] = n;
+	n->heap_at = at;
+}
+
+/* Puts an entry into the vacant position `at`, and moves the entry to where its deadline belongs.
+ */
+static void heap_place(struct rp_net *net, uint32_t at, struct rp_neigh *n)
+{
+	struct rp_neigh **heap = net->neigh_heap;
+
+	for (; at > 1 && heap[at / 2]->deadline_ns > n->deadline_ns; at /= 2)
+		heap_set(net, at, heap[at / 2]);
+	for (uint32_t child; (child = 2 * at) <= net->neigh_heap_count; at = child) {
+		if (child < net->neigh_heap_count &&
+			heap[child + 1]->deadline_ns < heap[child]->deadline_ns)
+			child++;
+		if (heap[child]->deadline_ns >= n->deadline_ns)
+			break;
+		heap_set(net, at, heap[child]);
+	}
+	heap_set(net, at, n);
 }
 
 static void neigh_arm(struct rp_net *net, struct rp_neigh *n, uint64_t deadline_ns)
 {
 	n->deadline_ns = deadline_ns;
+	heap_place(net, n->heap_at ? n->heap_at : ++net->neigh_heap_count, n);
 	net->front.neigh_due_ns = RP_MIN(net->front.neigh_due_ns, deadline_ns);
+}
+
+static void neigh_disarm(struct rp_net *net, struct rp_neigh *n)
+{
+	struct rp_neigh *last;
+
+	if (!n->heap_at)
+		return;
+	last = net->neigh_heap[net->neigh_heap_count--];
+	if (last != n)
+		heap_place(net, n->heap_at, last);
+	n->heap_at = 0;
 }
 
 struct rp_neigh *neigh_find(struct rp_net *net, const union rp_ip *ip)
 {
-	for (uint16_t i = net->hash[neigh_hash(net, ip)]; i; i = net->neighs[i - 1].next)
+	for (uint32_t i = net->hash[neigh_hash(net, ip)]; i; i = net->neighs[i - 1].next)
 		if (rp_ip_equal(&net->neighs[i - 1].ip, ip))
 			return &net->neighs[i - 1];
 	return NULL;
@@ -95,68 +139,55 @@ struct rp_neigh *neigh_find(struct rp_net *net, const union rp_ip *ip)
 
 static void neigh_unhash(struct rp_net *net, struct rp_neigh *n)
 {
-	uint16_t *link = &net->hash[neigh_hash(net, &n->ip)];
-	uint16_t self = (uint16_t)(n - net->neighs + 1);
+	uint32_t *link = &net->hash[neigh_hash(net, &n->ip)];
+	uint32_t self = (uint32_t)(n - net->neighs + 1);
 
 	while (*link != self)
 		link = &net->neighs[*link - 1].next;
 	*link = n->next;
 }
 
-/*
- * Ranks an entry for eviction; the lowest rank goes first. FAILED entries rank lowest. INCOMPLETE
- * entries rank highest because echo replies are waiting on the resolution.
- */
-static unsigned neigh_rank(const struct rp_neigh *n)
+/* Makes an entry the last to be evicted. A referenced or static entry is never evicted. */
+static void neigh_touch(struct rp_net *net, struct rp_neigh *n)
 {
-	return n->state == NEIGH_FAILED ? 0 : n->state == NEIGH_INCOMPLETE ? 2 : 1;
+	rp_list_unlink(&n->unused);
+	if (n->user_count == 0 && !n->fixed)
+		rp_list_push_back(&net->neigh_unused, &n->unused);
 }
 
 /*
- * Evicts the unreferenced entry with the lowest rank, and among equals the least recently used.
- * Returns NULL if every entry is referenced or static.
+ * Evicts a FAILED entry, or else the least recently used entry. Returns NULL if every entry is
+ * referenced or static.
  */
 static struct rp_neigh *neigh_evict(struct rp_net *net)
 {
-	struct rp_neigh *best = NULL;
+	struct rp_list *first = rp_list_pop_front(&net->neigh_unused);
+	struct rp_neigh *n;
 
-	for (uint32_t i = 0; i < net->config.neighbours_max; i++) {
-		struct rp_neigh *n = &net->neighs[i];
-
-		if (n->user_count || n->fixed)
-			continue;
-		if (!best || neigh_rank(n) < neigh_rank(best) ||
-			(neigh_rank(n) == neigh_rank(best) && n->used_ns < best->used_ns))
-			best = n;
-	}
-	if (best) {
-		neigh_drop_pending(net, best, &net->counters->drop_neigh_full);
-		neigh_unhash(net, best);
-		best->deadline_ns = RP_NEVER;
-	}
-	return best;
+	if (!first)
+		return NULL;
+	n = rp_list_entry(first, struct rp_neigh, unused);
+	neigh_drop_pending(net, n, &net->counters->drop_neigh_full);
+	neigh_unhash(net, n);
+	neigh_disarm(net, n);
+	return n;
 }
 
 /* Allocates an entry, by eviction if necessary. The caller sets the state. */
-static struct rp_neigh *neigh_new(struct rp_net *net, const union rp_ip *ip, uint64_t now_ns)
+static struct rp_neigh *neigh_new(struct rp_net *net, const union rp_ip *ip)
 {
-	struct rp_neigh *n;
+	struct rp_neigh *n = net->neigh_count < net->config.neighbours_max
+				     ? &net->neighs[net->neigh_count++]
+				     : neigh_evict(net);
 	uint32_t slot = neigh_hash(net, ip);
 
-	if (net->neigh_free) {
-		n = &net->neighs[net->neigh_free - 1];
-		net->neigh_free = n->next;
-	} else {
-		n = neigh_evict(net);
-		if (!n)
-			return NULL;
-	}
-	n->ip = *ip;
-	n->tries = 0;
-	n->used_ns = now_ns;
-	n->confirmed_ns = 0;
-	n->next = net->hash[slot];
-	net->hash[slot] = (uint16_t)(n - net->neighs + 1);
+	if (!n)
+		return NULL;
+	*n = (struct rp_neigh){.ip = *ip, .next = net->hash[slot]};
+	net->hash[slot] = (uint32_t)(n - net->neighs + 1);
+	rp_list_init(&n->users);
+	rp_list_init(&n->pending);
+	rp_list_push_back(&net->neigh_unused, &n->unused);
 	memcpy(n->eth.src, net->iface.mac, 6);
 	n->eth.type = rp_ip_is4(ip) ? RTE_BE16(NET_ETHERTYPE_IP4) : RTE_BE16(NET_ETHERTYPE_IP6);
 	return n;
@@ -197,7 +228,7 @@ struct rp_neigh *neigh_next_hop(struct rp_net *net, const union rp_ip *remote, u
 	}
 	n = neigh_find(net, &hop);
 	if (!n) {
-		n = neigh_new(net, &hop, now_ns);
+		n = neigh_new(net, &hop);
 		if (!n) {
 			errno = ENOBUFS;
 			return NULL;
@@ -206,8 +237,16 @@ struct rp_neigh *neigh_next_hop(struct rp_net *net, const union rp_ip *remote, u
 	} else if (n->state == NEIGH_FAILED) {
 		neigh_start(net, n, now_ns);
 	}
-	n->used_ns = now_ns;
+	neigh_touch(net, n);
 	return n;
+}
+
+void neigh_count_failure(struct rp_net *net)
+{
+	if (errno == ENOBUFS)
+		net->counters->drop_neigh_full++;
+	else
+		net->counters->drop_no_route++;
 }
 
 struct rp_neigh *rp_neigh_ref(
@@ -217,6 +256,7 @@ struct rp_neigh *rp_neigh_ref(
 
 	if (n) {
 		n->user_count++;
+		rp_list_unlink(&n->unused);
 		rp_list_push_back(&n->users, user);
 	}
 	return n;
@@ -226,6 +266,7 @@ void rp_neigh_unref(struct rp_net *net, struct rp_neigh *neigh, struct rp_list *
 {
 	rp_list_unlink(user);
 	neigh->user_count--;
+	neigh_touch(net, neigh);
 }
 
 static void neigh_reachable(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
@@ -263,11 +304,8 @@ void rp_neigh_suspect(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_n
 static void neigh_flush(struct rp_net *net, struct rp_neigh *n)
 {
 	while (n->pending_count > 0) {
-		struct rte_mbuf *m = n->pending[n->pending_first];
+		struct rte_mbuf *m = neigh_dequeue(net, n);
 
-		n->pending_first =
-			(uint16_t)((n->pending_first + 1u) % net->config.neighbour_pending_max);
-		n->pending_count--;
 		net_link_header(net, m, &n->eth);
 		net_tx_push(net, m, true);
 	}
@@ -309,7 +347,7 @@ static bool neigh_apply(
 		/* Keep the cached address, but verify it at the next use. */
 		if (n->state == NEIGH_REACHABLE) {
 			n->state = NEIGH_STALE;
-			n->deadline_ns = RP_NEVER;
+			neigh_disarm(net, n);
 		}
 		return false;
 	}
@@ -324,7 +362,7 @@ static bool neigh_apply(
 		/* Use an unsolicited address immediately, and verify it at the next use. */
 		n->state = NEIGH_STALE;
 		n->confirmed_ns = now_ns;
-		n->deadline_ns = RP_NEVER;
+		neigh_disarm(net, n);
 	}
 	neigh_flush(net, n);
 	return !same;
@@ -336,7 +374,7 @@ void neigh_learn(struct rp_net *net, const struct neigh_update *update, uint64_t
 	bool asked, changed;
 
 	if (!n && update->create && update->mac) {
-		n = neigh_new(net, update->ip, now_ns);
+		n = neigh_new(net, update->ip);
 		if (n)
 			n->state = NEIGH_INCOMPLETE;
 	}
@@ -360,7 +398,7 @@ void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t
 	struct rp_neigh *n = neigh_find(net, ip);
 
 	if (!n && confirmed) {
-		n = neigh_new(net, ip, now_ns);
+		n = neigh_new(net, ip);
 		if (n)
 			n->state = NEIGH_INCOMPLETE;
 	}
@@ -375,28 +413,38 @@ int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbou
 	if (neighbour->mac[0] & 1 || !net_on_link(net, &neighbour->ip) ||
 		net_addr_find(net, &neighbour->ip) >= 0 || neigh_find(net, &neighbour->ip))
 		return -EINVAL;
-	n = neigh_new(net, &neighbour->ip, 0);
+	n = neigh_new(net, &neighbour->ip);
 	if (!n)
 		return -ENOSPC;
 	memcpy(n->eth.dst, neighbour->mac, 6);
 	n->state = NEIGH_REACHABLE;
 	n->fixed = true;
+	rp_list_unlink(&n->unused);
 	return 0;
 }
 
 /* Queues a packet until resolution ends. */
 static void neigh_enqueue(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m)
 {
-	uint32_t max = net->config.neighbour_pending_max;
+	struct rp_neigh *victim = NULL;
+	struct neigh_packet *p;
 
-	if (n->pending_count == max) {
-		/* Drop the oldest packet and keep the latest (RFC 1122 section 2.3.2.2). */
-		rte_pktmbuf_free(n->pending[n->pending_first]);
-		n->pending_first = (uint16_t)((n->pending_first + 1u) % max);
-		n->pending_count--;
+	/* Drop the oldest packet and keep the latest (RFC 1122 section 2.3.2.2). */
+	if (n->pending_count == net->config.neighbour_pending_max)
+		victim = n;
+	else if (rp_list_empty(&net->packets_free))
+		victim = rp_list_entry(net->packets_waiting.next, struct neigh_packet, by_age)
+				 ->neigh;
+	if (victim) {
+		rte_pktmbuf_free(neigh_dequeue(net, victim));
 		net->counters->drop_neigh_full++;
 	}
-	n->pending[(n->pending_first + n->pending_count) % max] = m;
+	p = rp_list_entry(net->packets_free.next, struct neigh_packet, by_age);
+	rp_list_remove(&p->by_age);
+	p->neigh = n;
+	p->m = m;
+	rp_list_push_back(&n->pending, &p->by_neigh);
+	rp_list_push_back(&net->packets_waiting, &p->by_age);
 	n->pending_count++;
 }
 
@@ -427,7 +475,10 @@ static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 
 	n->state = NEIGH_FAILED;
 	n->tries = 0;
-	n->deadline_ns = RP_NEVER;
+	if (n->user_count == 0) {
+		rp_list_remove(&n->unused);
+		rp_list_push_front(&net->neigh_unused, &n->unused);
+	}
 	net->counters->neigh_failed++;
 	neigh_drop_pending(net, n, &net->counters->drop_neigh_failed);
 	if (!net->config.on_neigh_failed)
@@ -439,7 +490,7 @@ static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 /* Handles the expiry of an entry's timer in any state. */
 static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
-	n->deadline_ns = RP_NEVER;
+	neigh_disarm(net, n);
 	if (n->state == NEIGH_REACHABLE) {
 		uint64_t due_ns = n->confirmed_ns + net->config.neigh_reachable_ns / 2;
 
@@ -465,25 +516,22 @@ static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 	neigh_arm(net, n, now_ns + neigh_retry_ns(net, n));
 }
 
+static uint64_t neigh_next_ns(const struct rp_net *net)
+{
+	return net->neigh_heap_count > 0 ? net->neigh_heap[1]->deadline_ns : RP_NEVER;
+}
+
 void neigh_poll(struct rp_net *net, uint64_t now_ns)
 {
-	uint64_t next_ns = RP_NEVER;
-
-	net->front.neigh_due_ns = RP_NEVER;
-	for (uint32_t i = 0; i < net->config.neighbours_max; i++) {
-		struct rp_neigh *n = &net->neighs[i];
-
-		if (n->deadline_ns <= now_ns)
-			neigh_timer(net, n, now_ns);
-		next_ns = RP_MIN(next_ns, n->deadline_ns);
-	}
-	net->front.neigh_due_ns = RP_MIN(net->front.neigh_due_ns, next_ns);
+	for (unsigned i = 0; i < NEIGH_TIMER_BUDGET && neigh_next_ns(net) <= now_ns; i++)
+		neigh_timer(net, net->neigh_heap[1], now_ns);
+	net->front.neigh_due_ns = neigh_next_ns(net);
 }
 
 void rp_net_neigh_foreach(const struct rp_net *net,
 	void (*cb)(void *ctx, const struct rp_neigh_info *info), void *ctx)
 {
-	for (uint32_t i = 0; i < net->config.neighbours_max; i++) {
+	for (uint32_t i = 0; i < net->neigh_count; i++) {
 		const struct rp_neigh *n = &net->neighs[i];
 		struct rp_neigh_info info = {
 			.ip = n->ip,
@@ -493,8 +541,6 @@ void rp_net_neigh_foreach(const struct rp_net *net,
 			.confirmed_ns = n->confirmed_ns,
 		};
 
-		if (n->state == NEIGH_FREE)
-			continue;
 		memcpy(info.mac, n->eth.dst, 6);
 		cb(ctx, &info);
 	}

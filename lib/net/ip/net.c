@@ -16,7 +16,8 @@ static bool net_config_ok(const struct rp_net_config *c)
 	const struct rp_net_interface *i = &c->iface;
 
 	return c->header_pool && i->mtu >= RP_NET_MTU_MIN && i->mtu <= RP_NET_MTU_MAX &&
-	       !(i->mac[0] & 1) && i->vlan < 4095 && i->dscp < 64 && c->neighbours_max <= 32768 &&
+	       !(i->mac[0] & 1) && i->vlan < 4095 && i->dscp < 64 &&
+	       c->neighbours_max <= 1u << 29 &&
 	       c->static_neighbour_count <= c->neighbours_max / 2 &&
 	       c->neighbour_pending_max <= 1024 &&
 	       (c->tx_queue_packets & (c->tx_queue_packets - 1)) == 0 &&
@@ -35,6 +36,8 @@ static void net_defaults(struct rp_net_config *c)
 		c->neighbours_max = 256;
 	if (!c->neighbour_pending_max)
 		c->neighbour_pending_max = 16;
+	if (!c->pending_max)
+		c->pending_max = 256;
 	if (!c->tx_queue_packets)
 		c->tx_queue_packets = 1024;
 	if (!c->neigh_reachable_ns)

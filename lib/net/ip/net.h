@@ -28,6 +28,7 @@
 
 #include <base/util/list.h>
 #include <base/util/rand.h>
+#include <base/util/siphash.h>
 #include <base/util/transport.h>
 
 struct rte_mbuf;
@@ -172,7 +173,12 @@ struct rp_net_config {
 	struct rte_mempool *payload_pool;
 	uint32_t neighbours_max;	/**< size of the neighbour cache; 0 = 256 */
 	uint32_t neighbour_pending_max; /**< packets queued for each unresolved neighbour; 0 = 16 */
-	uint32_t tx_queue_packets;	/**< size of the transmit queue, a power of two; 0 = 1024 */
+	/**
+	 * Packets queued for all unresolved neighbours together; 0 = 256. Keep the limit below the
+	 * size of control_pool, or replies to hosts that do not exist can empty that pool.
+	 */
+	uint32_t pending_max;
+	uint32_t tx_queue_packets; /**< size of the transmit queue, a power of two; 0 = 1024 */
 	/** mean time until a confirmed entry becomes stale; 0 = 30 s */
 	uint64_t neigh_reachable_ns;
 	/** first retry interval, doubled for each retry; 0 = 250 ms */
@@ -181,7 +187,8 @@ struct rp_net_config {
 	uint32_t icmp_echo_per_s; /**< rate limit of echo replies; 0 = 10000 */
 	/**
 	 * Run duplicate address detection (RFC 4862 section 5.4). IPv6 addresses then become usable
-	 * after one second instead of immediately.
+	 * after one second instead of immediately. IPv4 addresses are probed (RFC 5227) but usable
+	 * at once. An address that another host has claimed is probed until the claims end.
 	 */
 	bool dad;
 	/** Send MLDv2 reports (RFC 3810) for the solicited-node groups, at link-up and on query. */
@@ -191,6 +198,7 @@ struct rp_net_config {
 	 */
 	const struct rp_net_neighbour *static_neighbours;
 	uint32_t static_neighbour_count;
+	uint8_t secret[RP_SIPHASH_KEY_BYTES]; /**< random key of the neighbour cache's hash */
 	uint64_t seed;			  /**< random seed for timer jitter and IPv6 flow labels */
 	struct rp_net_counters *counters; /**< borrowed; NULL selects internal counters */
 
@@ -526,6 +534,10 @@ struct rp_net_address_info {
 	union rp_ip ip;
 	uint8_t prefix_length;
 	const char *state;
+	/** Another host has claimed the address in the last 30 s, or the state is "duplicate". */
+	bool conflict;
+	bool disabled;		 /**< the state is "duplicate" */
+	uint8_t conflict_mac[6]; /**< the host that claimed the address last */
 };
 
 /** Calls `cb` for each local address. The info pointer is valid only during the call. */

@@ -103,17 +103,26 @@ struct rp_neigh {
 	bool fixed; /* a static entry from the configuration */
 	/** Requests sent in the current state. */
 	uint8_t tries;
-	/* next entry in the hash chain or free list, as index + 1; 0 ends the list */
-	uint16_t next;
 	uint16_t pending_count;
-	uint16_t pending_first; /* index of the oldest packet in `pending` */
 	uint32_t user_count;
+	uint32_t next;	  /* next entry in the hash chain, as index + 1; 0 ends the chain */
+	uint32_t heap_at; /* position in rp_net.neigh_heap, or 0 if no timer is running */
 	union rp_ip ip;
-	uint64_t deadline_ns, confirmed_ns, used_ns;
+	uint64_t deadline_ns, confirmed_ns;
 	/** The list nodes that were passed to rp_neigh_ref(). */
 	struct rp_list users;
-	/** Ring of neighbour_pending_max packets that wait for resolution. */
-	struct rte_mbuf **pending;
+	/** The packets that wait for resolution (struct neigh_packet), oldest first. */
+	struct rp_list pending;
+	/** A place on rp_net.neigh_unused, unless the entry is referenced or static. */
+	struct rp_list unused;
+};
+
+/** A packet that waits for the resolution of its next hop. */
+struct neigh_packet {
+	struct rp_list by_neigh; /* a place on rp_neigh.pending */
+	struct rp_list by_age;	 /* a place on rp_net.packets_waiting or .packets_free */
+	struct rp_neigh *neigh;
+	struct rte_mbuf *m;
 };
 
 /** States of a local address in duplicate address detection (RFC 4862). */
@@ -126,6 +135,9 @@ struct net_addr {
 	uint8_t prefix_length; /* as configured: 0..32 or 0..128 */
 	uint8_t state, announces;
 	uint64_t due_ns; /* time of the next announcement, or of the end of duplicate detection */
+	uint64_t conflict_due_ns; /* time of the next check of a conflict; RP_NEVER without one */
+	uint8_t conflict_checks;  /* checks since the last claim by another host */
+	uint8_t conflict_mac[6];
 } __attribute__((aligned(64)));
 
 /** The network layer of one port on one lcore. */
@@ -151,10 +163,15 @@ struct rp_net {
 	struct rp_net_counters *counters;
 
 	struct rp_neigh *neighs;
-	struct rte_mbuf **pending_slots;
-	uint16_t *hash; /* heads of the neighbour hash chains, as index + 1 */
+	uint32_t neigh_count; /* entries in use; an entry is replaced, but never freed */
+	uint32_t *hash;	      /* heads of the neighbour hash chains, as index + 1 */
 	uint32_t hash_mask;
-	uint16_t neigh_free;
+	struct rp_list neigh_unused; /* the entries that may be evicted, in order of eviction */
+	/* A min-heap of the entries whose timer is running. The root is at position 1. */
+	struct rp_neigh **neigh_heap;
+	uint32_t neigh_heap_count;
+	struct neigh_packet *packets;
+	struct rp_list packets_waiting, packets_free; /* the waiting packets are oldest first */
 
 	/*
 	 * Token buckets for echo replies and on_neigh() calls. Each holds the time up to which
@@ -442,6 +459,9 @@ void arp_request(struct rp_net *net, const union rp_ip *target, const uint8_t *m
 /** Broadcasts a gratuitous ARP request for the local address `ip` (RFC 5227 section 2.3). */
 void arp_announce(struct rp_net *net, const union rp_ip *ip);
 
+/** Sends the ARP probe that tests whether another host uses `ip` (RFC 5227 section 2.1.1). */
+void arp_probe(struct rp_net *net, const union rp_ip *ip);
+
 /**
  * Sends an ARP reply that maps the address `local` to this interface.
  *
@@ -524,6 +544,9 @@ struct rp_neigh *neigh_find(struct rp_net *net, const union rp_ip *ip);
  */
 struct rp_neigh *neigh_next_hop(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns);
 
+/** Counts a reply that was dropped because neigh_next_hop() has just failed and set errno. */
+void neigh_count_failure(struct rp_net *net);
+
 /** The information about a neighbour in an ARP or neighbour discovery message. */
 struct neigh_update {
 	const union rp_ip *ip;
@@ -564,11 +587,10 @@ static inline void neigh_output(
 	net_reserve_tag(net, m);
 	if (__builtin_expect(n->state != NEIGH_REACHABLE, 0) && neigh_resolve(net, n, m, now_ns))
 		return;
-	n->used_ns = now_ns;
 	net_link_header(net, m, &n->eth);
 	net_tx_push(net, m, control);
 }
-/** Runs the expired timers of all cache entries and recomputes front.neigh_due_ns. */
+/** Runs a batch of the cache's expired timers, and recomputes front.neigh_due_ns. */
 void neigh_poll(struct rp_net *net, uint64_t now_ns);
 
 /* mld.c */
@@ -591,6 +613,15 @@ void mld_poll(struct rp_net *net, uint64_t now_ns);
 void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns);
 
 /* announce.c */
+
+/**
+ * Records that another host has claimed a local address, and disables the address if it is still
+ * tentative.
+ *
+ * @param mac The MAC address of that host.
+ */
+void net_addr_claimed(
+	struct rp_net *net, struct net_addr *a, const uint8_t mac[6], uint64_t now_ns);
 
 /** Runs the expired timers of MLD, duplicate address detection and address announcements. */
 void net_addrs_poll(struct rp_net *net, uint64_t now_ns);

@@ -145,7 +145,6 @@ void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_m
 	net->counters->tx_packets += count;
 	net->counters->tx_bytes += bytes;
 	net->counters->csum_sw_tx += count;
-	neigh->used_ns = now_ns;
 }
 
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,

@@ -49,7 +49,7 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	}
 	c = tcp_conn_new(s, &key, now_ns);
 	if (!c)
-		return NULL; /* rp_neigh_ref() has set errno */
+		return NULL; /* tcp_conn_new() has set errno */
 	if (reused && rp_seq_leq(c->iss, isn_min))
 		tcp_conn_set_iss(c, isn_min + TCP_ISN_GAP);
 	tcp_conn_options(c, options);

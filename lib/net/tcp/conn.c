@@ -6,7 +6,9 @@
  * connection dead, and tcp_conn_reap() frees the slot at the end of the poll.
  */
 
-#include <net/tcp/siphash.h>
+#include <errno.h>
+
+#include <base/util/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 #define TO(name) (1u << TCPS_##name)
@@ -42,7 +44,8 @@ void tcp_unblock(struct tcp_conn *c)
 uint32_t tcp_isn(const struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns)
 {
 	/* A 4-microsecond clock plus a keyed hash of the flow (RFC 6528). */
-	return (uint32_t)(now_ns >> 12) + (uint32_t)siphash24(s->config.secret, key, sizeof(*key));
+	return (uint32_t)(now_ns >> 12) +
+	       (uint32_t)rp_siphash24(s->config.secret, key, sizeof(*key));
 }
 
 uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key)
@@ -50,7 +53,7 @@ uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key)
 	/*
 	 * Omit the ports, so that timestamps keep increasing across connections to the same peer.
 	 */
-	return (uint32_t)(siphash24(s->config.secret, &key->remote, sizeof(key->remote)) >> 32);
+	return (uint32_t)(rp_siphash24(s->config.secret, &key->remote, sizeof(key->remote)) >> 32);
 }
 
 void tcp_half_open_done(struct tcp_conn *c)
@@ -71,16 +74,27 @@ void tcp_conn_set_iss(struct tcp_conn *c, uint32_t iss)
 
 struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns)
 {
-	struct tcp_conn *c;
 	uint32_t index = s->conn_free;
+	struct rp_neigh *neigh;
+	struct tcp_conn *c;
+	struct rp_list user;
 
-	if (index == FLOW_NONE)
+	/* Everything that can fail comes first, because a slot that is written to looks live. */
+	if (index == FLOW_NONE) {
+		errno = ENOBUFS;
+		return NULL;
+	}
+	neigh = rp_neigh_ref(s->net, &key->remote, &user, now_ns);
+	if (!neigh)
 		return NULL;
 	c = &s->conns[index];
 	s->conn_free = c->next_free;
 	s->conn_count++;
 	s->conn_top = RP_MAX(s->conn_top, index + 1);
 	memset(c, 0, sizeof(*c));
+	c->neigh = neigh;
+	/* The connection's own list node takes the place of the temporary node. */
+	rp_list_insert_between(&c->neigh_user, user.prev, user.next);
 	c->key = *key;
 	c->base.transport = &s->transport;
 	c->hash = flow_hash(&s->flows, key);
@@ -91,15 +105,7 @@ struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key
 	rp_list_init(&c->lost);
 	rp_list_init(&c->ooo);
 	rp_list_init(&c->ooo_recent);
-	rp_list_init(&c->neigh_user);
 	rp_wheel_node_init(&c->wheel);
-	c->neigh = rp_neigh_ref(s->net, &key->remote, &c->neigh_user, now_ns);
-	if (!c->neigh) {
-		c->next_free = s->conn_free;
-		s->conn_free = index;
-		s->conn_count--;
-		return NULL;
-	}
 	flow_insert(&s->flows, c->hash, index);
 	c->flags = TCPF_IN_TABLE | TCPF_SACK | TCPF_TS | TCPF_SHIFT;
 	tcp_conn_set_iss(c, tcp_isn(s, key, now_ns));

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <net/tcp/siphash.h>
+#include <base/util/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 /*
@@ -36,7 +36,7 @@ static uint32_t cookie_mac(const struct rp_tcp_stack *s, const struct flow_key *
 	text.count = ~count; /* keeps this input distinct from the input of the ISN hash */
 	text.irs = irs;
 	text.mss = mss;
-	return (uint32_t)siphash24(s->config.secret, &text, sizeof(text)) & 0xffffff;
+	return (uint32_t)rp_siphash24(s->config.secret, &text, sizeof(text)) & 0xffffff;
 }
 
 static uint32_t cookie_make(const struct rp_tcp_stack *s, const struct flow_key *key, uint32_t irs,

@@ -7,7 +7,7 @@
 
 #include <errno.h>
 
-#include <net/tcp/siphash.h>
+#include <base/util/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 /*
@@ -31,7 +31,7 @@ static uint16_t port_search(struct rp_tcp_stack *s, const struct rp_conn_options
 	if (far)
 		c.far = (struct rp_place_end){far->far_place, far->far_shards};
 	key->local_port = 0;
-	c.salt = (uint32_t)siphash24(s->config.secret, key, sizeof(*key));
+	c.salt = (uint32_t)rp_siphash24(s->config.secret, key, sizeof(*key));
 	rp_place_search_begin(&search, &c);
 	while ((key->local_port = rp_place_search_next(&search))) {
 		uint32_t index;

@@ -9,8 +9,6 @@
 
 #include <net/tcp/tcp_priv.h>
 
-#define MSS_LEAST 88 /* lower bound on the peer's MSS, to limit header overhead */
-
 struct tcp_listener *tcp_listener_find(struct rp_tcp_stack *s, uint16_t port)
 {
 	for (uint32_t i = 0; i < s->config.listeners_max; i++)
@@ -24,7 +22,7 @@ void tcp_syn_options(struct tcp_conn *c, const struct tcp_segment_in *in, uint64
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	const struct tcp_options *o = &in->opt;
-	uint32_t mss = o->has_mss ? RP_MAX(o->mss, MSS_LEAST) : tcp_mss_default(&c->key);
+	uint32_t mss = o->has_mss ? RP_MAX(o->mss, RP_TCP_MSS_MIN) : tcp_mss_default(&c->key);
 
 	if (!o->has_ts)
 		c->flags &= ~TCPF_TS;
@@ -118,6 +116,11 @@ struct tcp_conn *tcp_listen_input(struct rp_tcp_stack *s, const struct flow_key 
 				 s->half_open >= (s->config.connections_max + 1) / 2);
 	struct tcp_conn *c;
 
+	/* Neither a SYN-ACK nor a reset could reach the sender. */
+	if (rp_net_reach(s->net, &key->remote) == RP_NET_UNREACHABLE) {
+		s->counters->drop_no_route++;
+		return NULL;
+	}
 	if (!l || in->flags & (TCP_RST | TCP_ACK) || (tw && !tcp_tw_reopens(s, tw, in)))
 		return listen_no_syn(s, l, key, in, tw, now_ns);
 	if (!(in->flags & TCP_SYN) || in->flags & TCP_FIN) {

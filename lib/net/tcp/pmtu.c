@@ -19,9 +19,9 @@ static uint32_t pmtu_overhead(const struct tcp_conn *c)
 
 static struct tcp_pmtu *pmtu_slot(struct rp_tcp_stack *s, const union rp_ip *remote)
 {
-	uint64_t h = (remote->q[0] ^ remote->q[1] ^ s->flows.secret[0]) * 0x9e3779b97f4a7c15ull;
+	const struct flow_key host = {.remote = *remote};
 
-	return &s->pmtu[h >> 58];
+	return &s->pmtu[flow_hash(&s->flows, &host) % s->config.connections_max];
 }
 
 void tcp_pmtu_learn(struct tcp_conn *c, uint16_t mtu, uint64_t now_ns)

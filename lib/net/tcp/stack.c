@@ -9,8 +9,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/siphash.h>
 #include <base/util/table_alloc.h>
-#include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 #define STACK_TIMER_BUDGET 64  /* timers fired per poll */
@@ -18,17 +18,22 @@
 #define OOO_MBUFS_LEAST 1024u
 #define OOO_MBUFS_MOST 32768u /* a chain counts its mbufs in 16 bits */
 #define RECEIVE_BUFFER_LEAST 2048u
+/* Neighbour entries for hosts without a connection, which get echo replies, cookies or resets. */
+#define NEIGHBOURS_SPARE 256
 
 static void stack_defaults(struct rp_tcp_config *c)
 {
 	if (!c->connections_max)
 		c->connections_max = 1024;
+	if (!c->net.neighbours_max)
+		c->net.neighbours_max =
+			c->connections_max + c->net.static_neighbour_count + NEIGHBOURS_SPARE;
 	if (!c->listeners_max)
 		c->listeners_max = 16;
 	if (!c->time_wait_max)
 		c->time_wait_max = 4 * c->connections_max;
 	if (!c->segments_max)
-		c->segments_max = 65536;
+		c->segments_max = RP_TCP_SEGMENTS_DEFAULT;
 	if (!c->backlog)
 		c->backlog = 128;
 	if (!c->send_buffer_bytes)
@@ -134,14 +139,16 @@ static int stack_alloc(struct rp_tcp_stack *s)
 	uint64_t secret[2];
 
 	memcpy(secret, c->secret, sizeof(secret));
-	secret[0] ^= siphash24(c->secret, "flow", 4);
-	secret[1] ^= siphash24(c->secret, "table", 5);
+	secret[0] ^= rp_siphash24(c->secret, "flow", 4);
+	secret[1] ^= rp_siphash24(c->secret, "table", 5);
 	s->conns = rp_table_alloc(c->connections_max, sizeof(*s->conns));
 	s->dead = calloc(c->connections_max, sizeof(*s->dead));
 	s->tsegs = rp_table_alloc(c->segments_max, sizeof(*s->tsegs));
 	s->ooos = calloc(c->reassembly_max, sizeof(*s->ooos));
 	s->listeners = calloc(c->listeners_max, sizeof(*s->listeners));
-	if (!s->conns || !s->dead || !s->tsegs || !s->ooos || !s->listeners || tcp_tw_init(s) ||
+	s->pmtu = calloc(c->connections_max, sizeof(*s->pmtu));
+	if (!s->conns || !s->dead || !s->pmtu || !s->tsegs || !s->ooos || !s->listeners ||
+		tcp_tw_init(s) ||
 		flow_init(&s->flows, c->connections_max + c->time_wait_max, secret))
 		return -ENOMEM;
 	s->flows.a = (const uint8_t *)s->conns;
@@ -161,6 +168,7 @@ static int stack_alloc(struct rp_tcp_stack *s)
 struct rp_tcp_stack *rp_tcp_create(const struct rp_tcp_config *config, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = calloc(1, sizeof(*s));
+	uint64_t neigh_secret[2];
 
 	if (!s)
 		return NULL;
@@ -194,6 +202,9 @@ struct rp_tcp_stack *rp_tcp_create(const struct rp_tcp_config *config, uint64_t 
 	if (!s->net_config.payload_pool)
 		s->net_config.payload_pool = s->net_config.header_pool;
 	s->net_config.on_neigh_failed = stack_neigh_failed;
+	neigh_secret[0] = rp_siphash24(config->secret, "neighbour", 9);
+	neigh_secret[1] = rp_siphash24(config->secret, "cache", 5);
+	memcpy(s->net_config.secret, neigh_secret, sizeof(neigh_secret));
 	if (!s->net_config.on_neigh)
 		s->net_config.ctx = s;
 	if (stack_alloc(s)) {
@@ -227,6 +238,7 @@ void rp_tcp_destroy(struct rp_tcp_stack *s)
 	free(s->tsegs);
 	free(s->ooos);
 	free(s->listeners);
+	free(s->pmtu);
 	free(s->tws);
 	free(s);
 }

@@ -58,6 +58,11 @@ struct rp_tcp_route {
 };
 #define RP_TCP_ROUTES_MAX 16
 
+/** The lower bound on a peer's MSS, which limits the overhead of headers. */
+#define RP_TCP_MSS_MIN 88
+/** The default of rp_tcp_config.segments_max. */
+#define RP_TCP_SEGMENTS_DEFAULT 65536
+
 /** When a listener replies with SYN cookies (RFC 4987). */
 enum rp_syn_cookies {
 	RP_SYN_COOKIES_AUTO,   /**< while the listener's backlog is full */
@@ -74,7 +79,10 @@ enum rp_slow_start {
 
 /** Parameters of rp_tcp_create(). "0 = x" means that zero selects the default x. */
 struct rp_tcp_config {
-	/** Configuration of the network layer. The stack sets on_neigh_failed itself. */
+	/**
+	 * Configuration of the network layer. The stack sets on_neigh_failed and the secret itself.
+	 * By default the neighbour cache has an entry for each connection, and some to spare.
+	 */
 	struct rp_net_config net;
 	/**
 	 * The port's receive pool, or NULL to disable monitoring. With less than a quarter free,

@@ -339,8 +339,6 @@ struct tcp_pmtu {
 	uint16_t mtu;
 };
 
-#define TCP_PMTU_ENTRIES 64
-
 /** The level of shortage in the receive pool. */
 enum tcp_pressure {
 	TCP_PRESSURE_NONE,
@@ -369,8 +367,8 @@ struct rp_tcp_stack {
 	 */
 	struct rp_list dirty, blocked;
 	uint64_t blocked_until_ns;
-	uint64_t rto_floor_ns; /* set by rp_tcp_set_rto_floor() */
-	struct tcp_pmtu pmtu[TCP_PMTU_ENTRIES];
+	uint64_t rto_floor_ns;	  /* set by rp_tcp_set_rto_floor() */
+	struct tcp_pmtu *pmtu;	  /* a direct-mapped cache with connections_max entries */
 	uint64_t pressure_due_ns; /* next check of rx_pool, or RP_NEVER without a pool */
 	/* most mbufs ever seen free in rx_pool; the base for the thresholds */
 	uint32_t rx_most;
@@ -652,7 +650,8 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 /**
  * Allocates a connection in state CLOSED, references its next hop and adds it to the flow table.
  *
- * @return The connection, or NULL if no slot is free or rp_neigh_ref() fails.
+ * @return The connection, or NULL with errno set to ENOBUFS (no free slot) or as by rp_neigh_ref().
+ *   A failure leaves the stack unchanged.
  */
 struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns);
 

@@ -6,6 +6,7 @@
  * health.grace_ms.
  */
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -39,11 +40,24 @@ enum fault_state {
 struct fault {
 	struct rp_list link;
 	enum control_condition_kind kind;
-	uint32_t object; /**< a port's index or a peer's slot; 0 for the node */
+	uint32_t object; /**< the index of a port or an address, a peer's slot, or 0 for the node */
 	enum fault_state state;
 	bool seen; /**< the current check has found the fault */
 	uint64_t since_ns;
 	char message[480];
+};
+
+/*
+ * The addresses of the ports, as one shard sees them. Another host's claim of an address can arrive
+ * on any shard that polls a port.
+ */
+struct address_check {
+	struct rp_engine_snapshot snapshot;
+	struct rp_engine_address_view filling[RP_ENGINE_ADDRESSES_MAX];
+	bool snapshot_open;
+	/** The result of the last snapshot. All shards list the addresses in the same order. */
+	struct rp_engine_address_view addresses[RP_ENGINE_ADDRESSES_MAX];
+	uint32_t address_count;
 };
 
 /* The state of the component. */
@@ -68,7 +82,8 @@ struct control_health {
 		enum rp_link_refusal why;
 	} refused[RP_PEERS_MAX];
 	uint32_t refused_count;
-	struct rp_queue_budget memory; /**< the message memory in the last snapshot */
+	struct rp_queue_budget memory;	      /**< the message memory in the last snapshot */
+	struct address_check *address_checks; /**< one for each shard that polls a port */
 };
 
 /* ---- detection ---- */
@@ -123,6 +138,50 @@ static void check_ports(struct rp_control *ctl)
 				"only %u of the %u members of port %u (%.100s) are up; check their "
 				"cables and the switch",
 				info.members_up, info.members, i, ctl->conf->ports[i].device);
+	}
+}
+
+static void report_address(
+	struct rp_control *ctl, uint32_t index, const struct rp_engine_address_view *v)
+{
+	const uint8_t *mac = v->info.conflict_mac;
+	bool four = rp_ip_is4(&v->info.ip);
+	char ip[INET6_ADDRSTRLEN];
+
+	inet_ntop(four ? AF_INET : AF_INET6, v->info.ip.b + (four ? 12 : 0), ip, sizeof(ip));
+	report(ctl, CONTROL_CONDITION_duplicate_address, index,
+		"the host with MAC address %02x:%02x:%02x:%02x:%02x:%02x also uses the address %s of "
+		"port %u (%.100s), so %s; give that host or this port another address%s",
+		mac[0], mac[1], mac[2], mac[3], mac[4], mac[5], ip, v->port,
+		ctl->conf->ports[v->port].device,
+		v->info.disabled ? "the port has disabled the address"
+				 : "traffic for this node may go to that host",
+		v->info.disabled ? ", and restart the node" : "");
+}
+
+static void on_address_snapshot(void *ctx)
+{
+	struct address_check *c = ctx;
+
+	c->snapshot_open = false;
+	c->address_count = c->snapshot.address_count;
+	memcpy(c->addresses, c->filling, c->address_count * sizeof(c->addresses[0]));
+}
+
+static void check_addresses(struct rp_control *ctl)
+{
+	struct address_check *c = ctl->health->address_checks;
+
+	for (uint64_t left = ctl->config.port_shards; left; left &= left - 1, c++) {
+		for (uint32_t i = 0; i < c->address_count; i++)
+			if (c->addresses[i].info.conflict)
+				report_address(ctl, i, &c->addresses[i]);
+		if (c->snapshot_open)
+			continue;
+		c->snapshot.addresses = c->filling;
+		c->snapshot_open = rp_broker_snapshot(ctl->broker, (unsigned)__builtin_ctzll(left),
+					   &c->snapshot, on_address_snapshot, c) == 0;
+		control_kick(ctl);
 	}
 }
 
@@ -353,6 +412,7 @@ void control_health_check(struct rp_control *ctl)
 	if (control_is_stopping(ctl))
 		return;
 	check_ports(ctl);
+	check_addresses(ctl);
 	check_peers(ctl);
 	check_durable(ctl);
 	check_raft(ctl);
@@ -373,14 +433,16 @@ uint64_t control_health_queue_bytes(const struct rp_control *ctl)
 
 static int health_init(struct rp_control *ctl, struct control_error *error)
 {
+	size_t port_shards = (size_t)__builtin_popcountll(ctl->config.port_shards);
 	struct control_health *h = calloc(1, sizeof(*h));
 
 	if (!h)
 		return -ENOMEM;
 	rp_list_init(&h->faults);
 	h->snapshot.links_known = h->links;
+	h->address_checks = calloc(port_shards, sizeof(*h->address_checks));
 	ctl->health = h;
-	return 0;
+	return h->address_checks || port_shards == 0 ? 0 : -ENOMEM;
 }
 
 static void health_fini(struct rp_control *ctl)
@@ -389,6 +451,8 @@ static void health_fini(struct rp_control *ctl)
 
 	while (ctl->health && (n = rp_list_pop_front(&ctl->health->faults)))
 		free(rp_list_entry(n, struct fault, link));
+	if (ctl->health)
+		free(ctl->health->address_checks);
 	free(ctl->health);
 }
 

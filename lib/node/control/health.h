@@ -38,6 +38,7 @@ struct rp_metrics;
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
 	X(port_down,         false, "the link of a port is down") \
+	X(duplicate_address, false, "another host uses an IP address of a port") \
 	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s") \
 	X(memory_low,        false, "the message memory is nearly full")
 /* clang-format on */

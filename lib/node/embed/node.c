@@ -303,7 +303,7 @@ static int create_ktcp(struct rp_node *n, const struct failure *f)
 {
 	struct rp_ktcp_config c = {
 		.pool = n->queue_pool,
-		.connections_max = n->conf->limits.peers + n->conf->limits.handshakes,
+		.connections_max = node_link_connections(n->conf),
 		.listen = n->advertise.link_listen,
 	};
 
@@ -391,6 +391,8 @@ static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t
 	node_tcp_config(n->conf, port, t);
 	/* Stacks that share a receive queue also share its mbufs. */
 	t->ooo_mbufs_total /= (stacks + info.queues - 1) / info.queues;
+	/* All stacks share the control pool. Packets that wait for ARP get half of the pool. */
+	t->net.pending_max = RP_MAX(CONTROL_MBUFS / 2 / (stacks * n->port_count), 4u);
 	static_neighbours(n, port, &t->net);
 	record_endpoint(n, port, &t->net.iface);
 }

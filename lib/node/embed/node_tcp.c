@@ -3,10 +3,15 @@
  * Translates the configuration into the settings of a TCP stack. The configuration has been
  * validated, so parsing cannot fail here.
  */
+#include <cluster/link/link.h>
 #include <node/conf/conf.h>
 #include <net/port/port.h>
 
 #include "node_priv.h"
+
+#define BACKLOG_MIN 128u
+/* Connection slots for NATS clients that have been refused or are closing. */
+#define NATS_CLOSING_MAX 512
 
 union rp_ip node_ip_of(const uint8_t *bytes, bool six)
 {
@@ -117,6 +122,32 @@ static void tcp_routes(const struct rp_conf *c, struct rp_tcp_config *t)
 	t->route_count = t->route_count ? t->route_count : 1;
 }
 
+uint32_t node_link_connections(const struct rp_conf *conf)
+{
+	return rp_links_connections_max(
+		conf->limits.peers, conf->links.per_peer, conf->limits.handshakes);
+}
+
+/*
+ * Sizes the tables of a stack so that links and NATS clients can both reach their limits. The
+ * stack derives its other tables from the number of connections.
+ */
+static void tcp_tables(const struct rp_conf *conf, bool nats, struct rp_tcp_config *t)
+{
+	/* The smallest MSS, less 12 bytes of timestamps, splits a buffer into this many segments.
+	 */
+	const uint32_t segments_per_mbuf = RP_NATS_TCP_ROOM / (RP_TCP_MSS_MIN - 12) + 2;
+	const uint32_t listeners = nats ? 2 : 1;
+
+	t->backlog = RP_MAX(conf->limits.handshakes, nats ? RP_NATS_ANONYMOUS_MAX : BACKLOG_MIN);
+	t->connections_max = listeners * t->backlog + node_link_connections(conf);
+	t->segments_max = RP_TCP_SEGMENTS_DEFAULT;
+	if (!nats)
+		return;
+	t->connections_max += RP_NATS_ANONYMOUS_MAX + conf->nats.connections + NATS_CLOSING_MAX;
+	t->segments_max += RP_NATS_TCP_MBUFS * segments_per_mbuf;
+}
+
 void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_config *t)
 {
 	static const enum rp_syn_cookies cookies[] = {
@@ -130,9 +161,7 @@ void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_co
 	t->send_buffer_bytes = t->receive_buffer_bytes = 4u << 20;
 	/* Out-of-order data stays in the mbufs that the port received it in. */
 	t->ooo_mbufs_total = RP_PORT_RX_MBUFS_EXTRA;
-	/* NATS clients at their limits leave room for links and for half-open connections. */
-	if (rp_conf_nats_port(conf) == (int)port)
-		t->connections_max = 2048 + RP_NATS_ANONYMOUS_MAX + conf->nats.connections;
+	tcp_tables(conf, rp_conf_nats_port(conf) == (int)port, t);
 	t->syn_cookies = cookies[conf->tcp.syn_cookies];
 	t->pmtu_blackhole = conf->tcp.pmtu_blackhole;
 	tcp_routes(conf, t);

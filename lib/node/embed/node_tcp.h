@@ -17,3 +17,6 @@ struct rp_conf;
  * here. The caller adds the pools, the device's properties and the secret.
  */
 void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_config *t);
+
+/** Returns the number of connections that the links of one shard can have, on any transport. */
+uint32_t node_link_connections(const struct rp_conf *conf);

@@ -78,8 +78,10 @@ static void snapshot_tcp(struct rp_engine *e, struct rp_engine_snapshot *s)
 		s->tcp_usage.segments += u.segments;
 		s->tcp_usage.ranges += u.ranges;
 		s->tcp_usage.timers += u.timers;
-		rp_tcp_foreach(e->tcp[i], add_connection, &f);
-		rp_net_neigh_foreach(net, add_neighbour, &f);
+		if (s->connections_max > 0)
+			rp_tcp_foreach(e->tcp[i], add_connection, &f);
+		if (s->neighbours_max > 0)
+			rp_net_neigh_foreach(net, add_neighbour, &f);
 		rp_net_address_foreach(net, add_address, &f);
 	}
 }

@@ -213,7 +213,7 @@ struct rp_engine_snapshot {
 	uint32_t neighbours_max;
 	uint32_t neighbour_count;
 	uint32_t address_count;
-	/** Entries that did not fit into their array. */
+	/** Entries that did not fit into their array. A table is skipped if its capacity is 0. */
 	uint32_t connections_omitted, neighbours_omitted;
 	uint64_t now_ns; /**< When the snapshot was taken, on the shard's clock. */
 	struct rp_engine_counters engine;

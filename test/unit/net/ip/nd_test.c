@@ -291,6 +291,8 @@ static void dad_start(struct bench *b)
 	assert_int_equal(bench_tx(b, out), 78);
 	assert_int_equal(bench_tx(b, out), 78);
 	assert_int_equal(bench_tx(b, out), 42); /* IPv4 is announced at once */
+	assert_int_equal(bench_tx(b, out), 42); /* and probed */
+	assert_int_equal(b->counters.arp_probes, 1);
 	assert_int_equal(bench_tx(b, out), 0);
 	assert_int_equal(b->counters.nd_probes, 2);
 }
@@ -380,6 +382,63 @@ static void a_claim_of_our_address_is_counted(void **state)
 	bench_end(&b);
 }
 
+static void count_conflict(void *ctx, const struct rp_net_address_info *info)
+{
+	if (!info->conflict)
+		return;
+	assert_memory_equal(info->conflict_mac, peer_mac, 6);
+	++*(unsigned *)ctx;
+}
+
+/* Lets `seconds` pass, and returns the number of addresses that are then in conflict. */
+static unsigned conflicts_after(struct bench *b, unsigned seconds)
+{
+	unsigned count = 0;
+
+	while (seconds-- > 0) {
+		b->now_ns += RP_NS_PER_S;
+		rp_net_poll(b->net, b->now_ns);
+		while (bench_tx(b, out))
+			;
+	}
+	rp_net_address_foreach(b->net, count_conflict, &count);
+	return count;
+}
+
+static void a_conflict_lasts_while_the_other_host_replies(void **state)
+{
+	struct bench b;
+
+	dad_start(&b);
+	assert_int_equal(conflicts_after(&b, 5), 0);
+	for (unsigned i = 0; i < 5; i++) {
+		b.counters.arp_probes = b.counters.nd_probes = 0;
+		bench_rx(&b, f, frame_arp(f, 2, peer_mac, our_ip, (const uint8_t[4]){0}), 0, &p);
+		bench_rx(&b, f,
+			frame_nd(f, 136, OVERRIDE, &our_ip6, &all_nodes, &our_ip6, peer_mac), 0,
+			&p);
+		assert_int_equal(conflicts_after(&b, 10), 2);
+		assert_int_equal(b.counters.arp_probes, 1);
+		assert_int_equal(b.counters.nd_probes, 1);
+		assert_string_equal(our_state(&b), "valid");
+	}
+	assert_int_equal(conflicts_after(&b, 19), 2);
+	assert_int_equal(conflicts_after(&b, 1), 0);
+	assert_true(rp_net_next_deadline(b.net) == RP_NEVER);
+	bench_end(&b);
+}
+
+static void a_disabled_address_stays_in_conflict(void **state)
+{
+	struct bench b;
+
+	dad_start(&b);
+	bench_rx(
+		&b, f, frame_nd(f, 136, OVERRIDE, &our_ip6, &all_nodes, &our_ip6, peer_mac), 0, &p);
+	assert_int_equal(conflicts_after(&b, 100), 1);
+	bench_end(&b);
+}
+
 static unsigned reports(struct bench *b, uint8_t type)
 {
 	unsigned n = 0;
@@ -449,6 +508,8 @@ int main(void)
 		cmocka_unit_test(a_unique_address_is_used),
 		cmocka_unit_test(a_duplicate_address_is_not_used),
 		cmocka_unit_test(a_claim_of_our_address_is_counted),
+		cmocka_unit_test(a_conflict_lasts_while_the_other_host_replies),
+		cmocka_unit_test(a_disabled_address_stays_in_conflict),
 		cmocka_unit_test(multicast_groups_are_reported),
 	};
 

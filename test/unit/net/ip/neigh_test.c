@@ -307,6 +307,37 @@ static void the_table_is_bounded(void **state)
 	bench_end(&b);
 }
 
+/* The pool has only 255 mbufs, so the packets for the absent hosts could empty the pool. */
+static void absent_hosts_hold_few_packets_and_fail_on_time(void **state)
+{
+	const unsigned hosts = 40000;
+	unsigned unicast = 0, requests = 0;
+	struct bench b;
+
+	bench_start(&b);
+	b.config.iface.addresses[0].prefix_length = 8;
+	b.config.neighbours_max = hosts;
+	b.config.pending_max = 32;
+	bench_restart(&b);
+	for (unsigned i = 0; i < hosts; i++) {
+		union rp_ip ip = RP_IP4(10, 1, (uint8_t)(i >> 8), (uint8_t)i);
+		struct rp_neigh *n = neigh_next_hop(b.net, &ip, b.now_ns);
+		uint16_t sum;
+
+		bench_output(&b, n, bench_packet(&b, 0, &sum), &ip, 0);
+		requests += wait(&b, 50 * RP_NS_PER_US, &unicast);
+	}
+	assert_int_equal(b.counters.drop_neigh_full, hosts - 32);
+	/* Resolution takes 3.75 s, and the last host was added 50 us ago. */
+	requests += wait(&b, 3750 * RP_NS_PER_MS - 51 * RP_NS_PER_US, &unicast);
+	assert_int_equal(b.counters.neigh_failed, hosts - 1);
+	requests += wait(&b, RP_NS_PER_US, &unicast);
+	assert_int_equal(b.counters.neigh_failed, hosts);
+	assert_int_equal(b.counters.drop_neigh_failed, 32);
+	assert_int_equal(requests, 4 * hosts);
+	bench_end(&b);
+}
+
 static void a_full_queue_drops(void **state)
 {
 	struct rp_list user;
@@ -350,6 +381,7 @@ int main(void)
 		cmocka_unit_test(traffic_follows_the_address),
 		cmocka_unit_test(routes),
 		cmocka_unit_test(the_table_is_bounded),
+		cmocka_unit_test(absent_hosts_hold_few_packets_and_fail_on_time),
 		cmocka_unit_test(a_full_queue_drops),
 	};
 

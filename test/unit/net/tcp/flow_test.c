@@ -14,8 +14,8 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
+#include <base/util/siphash.h>
 #include <net/tcp/flow.h>
-#include <net/tcp/siphash.h>
 
 static uint64_t seed = 1;
 
@@ -127,8 +127,8 @@ static void siphash_matches_the_test_vectors(void **state)
 	for (unsigned i = 0; i < 16; i++)
 		key[i] = data[i] = (uint8_t)i;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(expected); i++)
-		assert_true(siphash24(key, data, i) == expected[i]);
-	assert_true(siphash24(key, data, 15) == 0xa129ca6149be45e5ull);
+		assert_true(rp_siphash24(key, data, i) == expected[i]);
+	assert_true(rp_siphash24(key, data, 15) == 0xa129ca6149be45e5ull);
 }
 
 int main(int argc, char **argv)

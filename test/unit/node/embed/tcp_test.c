@@ -87,11 +87,29 @@ static void routes_override_links(void **state)
 	rp_conf_free(&conf);
 }
 
+static void tables_follow_the_limits(void **state)
+{
+	struct rp_tcp_config nats = {0}, links = {0};
+
+	read_text("ports:\n"
+		  "  - {device: net_ring0, ipv4: 10.0.0.1/8}\n"
+		  "  - {device: net_ring1, ipv4: 11.0.0.1/8}\n"
+		  "nats: {listen: '10.0.0.1:4222', connections: 60000}\n"
+		  "limits: {handshakes: 20000}\n");
+	node_tcp_config(&conf, 0, &nats);
+	node_tcp_config(&conf, 1, &links);
+	assert_true(links.connections_max >= links.backlog + 20000 + conf.limits.peers);
+	assert_true(nats.connections_max >= links.connections_max + 60000);
+	assert_true(nats.segments_max > links.segments_max);
+	rp_conf_free(&conf);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(defaults_come_from_links),
 		cmocka_unit_test(routes_override_links),
+		cmocka_unit_test(tables_follow_the_limits),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['inbox', 'load', 'outbox', 'peers', 'ports', 'sleep', 'snapshot']
+foreach t : ['exhaustion', 'inbox', 'load', 'outbox', 'peers', 'ports', 'sleep', 'snapshot']
 	test('unit/node/shard/' + t,
 		executable('shard_' + t + '_test', t + '_test.c',
 			dependencies: [dep_shard, cc.find_library('rte_mempool_ring', required: false), dep_cmocka]),

@@ -2,13 +2,15 @@
 #pragma once
 
 /*
- * SipHash-2-4, the keyed hash for initial sequence numbers (RFC 6528), ephemeral ports (RFC 6056)
- * and SYN cookies.
+ * SipHash (Aumasson and Bernstein, 2012), a keyed hash. Nobody can predict its values or construct
+ * collisions without the key. The functions have no state, and assume a little-endian CPU.
  */
 
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+
+#define RP_SIPHASH_KEY_BYTES 16
 
 #define SIP_ROTL(x, b) ((x) << (b) | (x) >> (64 - (b)))
 #define SIP_ROUND                           \
@@ -25,8 +27,9 @@
 		v2 = SIP_ROTL(v2, 32);      \
 	} while (0)
 
-/** Returns the hash of `length` bytes under a 16-byte key. Assumes a little-endian CPU. */
-static inline uint64_t siphash24(const uint8_t *key, const void *data, size_t length)
+/** Computes SipHash with `rounds` rounds for each word, and `final_rounds` rounds at the end. */
+static inline __attribute__((always_inline)) uint64_t rp_siphash(
+	const uint8_t *key, const void *data, size_t length, unsigned rounds, unsigned final_rounds)
 {
 	const uint8_t *p = data;
 	uint64_t k0, k1, m, b = (uint64_t)length << 56;
@@ -41,22 +44,31 @@ static inline uint64_t siphash24(const uint8_t *key, const void *data, size_t le
 	for (; length >= 8; p += 8, length -= 8) {
 		memcpy(&m, p, 8);
 		v3 ^= m;
-		SIP_ROUND;
-		SIP_ROUND;
+		for (unsigned i = 0; i < rounds; i++)
+			SIP_ROUND;
 		v0 ^= m;
 	}
 	for (size_t i = 0; i < length; i++)
 		b |= (uint64_t)p[i] << (8 * i);
 	v3 ^= b;
-	SIP_ROUND;
-	SIP_ROUND;
+	for (unsigned i = 0; i < rounds; i++)
+		SIP_ROUND;
 	v0 ^= b;
 	v2 ^= 0xff;
-	SIP_ROUND;
-	SIP_ROUND;
-	SIP_ROUND;
-	SIP_ROUND;
+#pragma GCC unroll 4
+	for (unsigned i = 0; i < final_rounds; i++)
+		SIP_ROUND;
 	return v0 ^ v1 ^ v2 ^ v3;
+}
+
+/**
+ * Computes SipHash-2-4, for values that a peer gets to see, such as SYN cookies.
+ *
+ * @param key RP_SIPHASH_KEY_BYTES secret bytes.
+ */
+static inline uint64_t rp_siphash24(const uint8_t *key, const void *data, size_t length)
+{
+	return rp_siphash(key, data, length, 2, 4);
 }
 
 #undef SIP_ROUND
