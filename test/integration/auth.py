@@ -819,6 +819,40 @@ def audit_log():
         assert 0 < logged() <= 10 * (seconds + 2)
 
 
+# ---- credentials ----
+
+
+def secret_files():
+    """Every secret may be mounted as Kubernetes does: with mode 440, behind links that an update replaces."""
+    c = make_cluster()
+    n, mount = c.nodes[0], os.path.join(c.dir, "mount")
+
+    def update(version, **modes):
+        os.makedirs(f"{mount}/..{version}")
+        for name in ("secret", "previous", "password", "jwt"):
+            os.chmod(private_file(f"{mount}/..{version}/{name}", f"{name}-{version}" * 7), modes.get(name, 0o440))
+            if version == 1:
+                os.symlink(f"..data/{name}", f"{mount}/{name}")
+        os.symlink(f"..{version}", f"{mount}/..new")
+        os.rename(f"{mount}/..new", f"{mount}/..data")
+
+    update(1)
+    n.extra["links"] = {"secret_file": f"{mount}/secret", "previous_secret_file": f"{mount}/previous"}
+    n.extra["auth"] = (f"{{required: true, root_password_file: {mount}/password, bcrypt_cost: 4, "
+                       f"token: jwt-hs256, jwt_private_key: {mount}/jwt}}")
+    with c:
+        wait_ready(n)
+        passed(Client(n, "root", "password-1" * 7).put("k"))
+        update(2)
+        changes = n.ctl("reload")
+        assert all(option in changes for option in ("links.secret_file", "links.previous_secret_file")), changes
+        passed(Client(n, "root", "password-2" * 7).put("k"))
+        for version, (name, mode) in enumerate((("secret", 0o444), ("previous", 0o460), ("password", 0o441)), 3):
+            update(version, **{name: mode})
+            r = run("ringpostctl", "--endpoints", f"unix:{n.admin}", "reload")
+            assert r.returncode != 0 and raw(f"{name} has mode {mode:o}") in r.stdout + r.stderr, r
+
+
 if __name__ == "__main__":
     need("openssl")
     globals()[SCENARIO]()

@@ -135,7 +135,8 @@ test('integration/peer_trust', find_program('peer_trust.py'), args: [meson.proje
 # Each scenario is a row of docs/reference/threat-model.md. Debian's own interpreter has gRPC.
 foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 'open_streams',
 	'long_streams', 'reply_to', 'dead_letters', 'elections', 'spellings', 'consumers', 'admin',
-	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log']
+	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log',
+	'secret_files']
 	test('integration/auth/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)

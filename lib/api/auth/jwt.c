@@ -18,6 +18,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/secret_file.h>
 #include <base/tls/compat.h>
 
 #include "auth_priv.h"
@@ -126,9 +127,9 @@ static bool shared_key_is_safe(const char *path, size_t length)
 		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
 			"auth.jwt_private_key: %s holds %zu bytes, expected at least %d for HS256",
 			path, length, SHARED_KEY_BYTES_MIN);
-	else if (stat(path, &st) != 0 || (st.st_mode & 077) != 0)
+	else if (stat(path, &st) != 0 || !rp_secret_file_mode_is_safe(st.st_mode))
 		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
-			"auth.jwt_private_key: other accounts can access %s; run chmod 600 on it",
+			"auth.jwt_private_key: other accounts can access %s; " RP_SECRET_FILE_REMEDY,
 			path);
 	else
 		return true;

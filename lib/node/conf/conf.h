@@ -358,7 +358,7 @@ void rp_conf_uuid_format(const uint8_t uuid[RP_UUID_BYTES], char text[37]);
 #define RP_CONF_SECRET_BYTES_MAX 256
 
 /**
- * Reads the cluster secret from a regular file that only its owner may access. Trailing line ends
+ * Reads the cluster secret from a regular file with a safe mode (secret_file.h). Trailing line ends
  * are removed. The call blocks.
  *
  * @param secret Receives the secret. The caller wipes the buffer after use.
@@ -371,7 +371,7 @@ int rp_conf_secret_read(
 #define RP_CONF_PASSWORD_BYTES_MAX 72
 
 /**
- * Reads a password from a regular file that only its owner may access. The call blocks.
+ * Reads a password from a regular file with a safe mode (secret_file.h). The call blocks.
  *
  * @param password Receives the NUL-terminated text without trailing line ends. The caller wipes the
  *   buffer after use.

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Reads the cluster secret and the root password from files that only their owner may access.
+ * Reads the cluster secret and the root password from files that other accounts cannot access.
  */
 
 #include <node/conf/conf.h>
@@ -11,6 +11,8 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+#include <base/util/secret_file.h>
 
 static int read_all(int fd, uint8_t *to, size_t size)
 {
@@ -30,7 +32,7 @@ static int read_all(int fd, uint8_t *to, size_t size)
 	return (int)length;
 }
 
-/* Reads a file of `min` to `max` bytes that only its owner may access. Returns the length. */
+/* Reads a file of `min` to `max` bytes whose mode is safe. Returns the length. */
 static int private_file_read(
 	const char *path, uint8_t *secret, int min, int max, char *why, size_t why_size)
 {
@@ -46,10 +48,10 @@ static int private_file_read(
 			close(fd);
 		return -EINVAL;
 	}
-	if (!S_ISREG(st.st_mode) || (st.st_mode & 077) != 0) {
+	if (!S_ISREG(st.st_mode) || !rp_secret_file_mode_is_safe(st.st_mode)) {
 		snprintf(why, why_size,
 			S_ISREG(st.st_mode)
-				? "%s has mode %03o, so other users can access it; run chmod 600 on it"
+				? "%s has mode %03o, so other users can access it; " RP_SECRET_FILE_REMEDY
 				: "%s is not a regular file (mode %03o)",
 			path, st.st_mode & 0777);
 		close(fd);

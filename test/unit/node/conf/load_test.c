@@ -198,6 +198,9 @@ static void test_secret(void **state)
 	assert_int_equal(secret_of("0123456789abcdef0123456789abcdef\r\n", 0400, why), 32);
 	assert_true(secret_of("0123456789abcdef0123456789abcde\n", 0600, why) < 0);
 	assert_non_null(strstr(why, "31 bytes"));
+	assert_int_equal(secret_of("0123456789abcdef0123456789abcdef", 0440, why), 32);
+	assert_true(secret_of("0123456789abcdef0123456789abcdef", 0444, why) < 0);
+	assert_true(secret_of("0123456789abcdef0123456789abcdef", 0460, why) < 0);
 	assert_true(secret_of("0123456789abcdef0123456789abcdef", 0640, why) < 0);
 	assert_non_null(strstr(why, "mode 640"));
 	memset(large, 'x', sizeof(large));
