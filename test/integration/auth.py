@@ -27,6 +27,9 @@ from cluster import Cluster, need, skip, wait_until
 from ports import free_port
 from peer_trust import make_certificates, peer_tls, secure_links
 
+sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "nats"))
+import nats_wire  # noqa: E402
+
 try:
     import grpc
 except ImportError:
@@ -818,6 +821,56 @@ def audit_log():
             map(int, re.findall(r"auth: (\d+) more failed logins", n.log_text()))))
         assert 0 < logged() <= 10 * (seconds + 2)
 
+
+def bulk_calls():
+    """The log names the user of every call that destroys or reads out data, on each node that takes part."""
+    c = make_cluster(nodes=2)
+    a, b = c.nodes
+    nats = f"127.0.0.1:{free_port()}"
+    a.extra["nats"] = f"{{listen: {nats}}}"
+
+    def audited(node, line):
+        log = re.sub(r"127\.0\.0\.1:\d+", "HOST", re.sub(r"through node (n\d) \(\w+\)", r"through \1", node.log_text()))
+        return log.count(f"audit: {line}\n")
+
+    with c:
+        wait_joined(c)
+        root, name = Client(a, "root"), "op\u00e9rator"
+        root.add_user(name)
+        root.ok("auth/user/grant", user=name, role="root")
+        operator, tenant = Client(a, name), root.tenant("tenant", readwrite=["/q/s/"])
+        who = f'user "{name}" at HOST'
+        passed(Client(b, "root").put("/q/far/p/1"))
+        wait_until("the first node knows the queue", DEADLINE_S, lambda: root.get("/q/far").get("kvs"))
+        for command, action in ((("queue", "peek"), "peek at the messages of"), (("dead-letters", "replay"), "replay"),
+                                (("queue", "purge"), "purge")):
+            run("ringpostctl", "--endpoints", a.client, "--user", f"{name}:{PASSWORD}", *command, "far")
+            assert audited(a, f'{who} asked to {action} the queue "far"'), command
+            assert audited(b, f'{who} through n0 asked to {action} the queue "far"'), command
+        assert depth(b, "far") == 0
+
+        purge = ("/ringpost.v1.Admin/Clear", field(1, "near") + field(2, "purge"))
+        refused(tenant.unary(*purge), DENIED)
+        operator.unary(*purge, [("ringpost-caller", "somebody else")])
+        assert audited(a, f'{who} asked to purge the queue "near"') == a.log_text().count('the queue "near"') == 1
+        operator.http("POST", "/ui/api/Messages", json.dumps({"queue": "page", "exact": True}))
+        assert audited(a, f'{who} asked to peek at the messages of the queue "page"') == 1
+        passed(root.put("/q/local/p/1"))
+        a.ctl("queue", "purge", "local")
+        assert audited(a, f'an anonymous caller at unix (uid {os.geteuid()}) asked to purge the queue "local"') == 1
+
+        assert list(operator.channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(b"", metadata=operator.metadata))
+        assert operator.http("POST", "/v3/maintenance/snapshot", "{}")[0] == 200
+        assert audited(a, f"{who} asked to save a snapshot of all keys, users and roles") == 2
+
+        client = nats_wire.Client(nats, user="tenant", **{"pass": PASSWORD})
+        client.add_queue("s")
+        # More calls than a rate limit would let through.
+        for _ in range(30):
+            passed(client.api("STREAM.PURGE.s"))
+        passed(client.api("STREAM.DELETE.s"))
+        assert audited(a, 'user "tenant" at HOST asked to purge the NATS stream "s"') == 30
+        assert audited(a, 'user "tenant" at HOST asked to delete the NATS stream "s"') == 1
 
 # ---- credentials ----
 

@@ -136,6 +136,7 @@ test('integration/peer_trust', find_program('peer_trust.py'), args: [meson.proje
 foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 'open_streams',
 	'long_streams', 'reply_to', 'dead_letters', 'elections', 'spellings', 'consumers', 'admin',
 	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log',
+	'bulk_calls',
 	'secret_files']
 	test('integration/auth/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],

@@ -18,7 +18,7 @@
  *   access.c       the access checks that the services call
  *   rights.c       a user's permissions, copied for a shard
  *   login.c        the logins of the protocols that end on the shards
- *   log.c          the rate-limited log of refusals
+ *   log.c          the audit lines, and the rate-limited log of refusals
  *   interceptor.c  the checks in front of every method
  *   barrier.c      in Raft mode, waiting for a current store before those checks
  *   service_priv.h describes the files of the etcd Auth service

@@ -1,29 +1,46 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Logs failed logins and refused Admin calls. Unauthenticated clients can cause both, so the log
- * rate is limited, and the suppressed lines are reported as a count.
+ * Writes the audit lines of audit.h, and logs failed logins and refused Admin calls.
+ * Unauthenticated clients can cause those refusals, so their rate is limited, and the suppressed
+ * lines are reported as a count.
  */
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 
+#include <api/auth/audit.h>
 #include <base/util/log.h>
 
 #include "auth_priv.h"
 
 #define REFUSALS_PER_SECOND_MAX 10
-#define ACTOR_BYTES (RP_API_USER_BYTES_MAX + 96)
+#define ACTION_BYTES 640
+
+char *rp_audit_actor(char out[RP_AUDIT_ACTOR_BYTES], const char *user, const char *address)
+{
+	if (user)
+		snprintf(out, RP_AUDIT_ACTOR_BYTES, "user \"%.*s\" at %.96s", RP_API_USER_BYTES_MAX,
+			user, address);
+	else
+		snprintf(out, RP_AUDIT_ACTOR_BYTES, "an anonymous caller at %.96s", address);
+	return out;
+}
+
+void rp_audit(const char *actor, const char *format, ...)
+{
+	char action[ACTION_BYTES];
+	va_list args;
+
+	va_start(args, format);
+	vsnprintf(action, sizeof(action), format, args);
+	va_end(args);
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "audit: %s asked to %s", actor, action);
+}
 
 const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user)
 {
-	const char *address = rp_http_conn_peer(rp_grpc_call_conn(call));
-	char *text = rp_arena_alloc(arena, ACTOR_BYTES);
-
-	if (user)
-		snprintf(text, ACTOR_BYTES, "user \"%.*s\" at %s", RP_API_USER_BYTES_MAX, user,
-			address);
-	else
-		snprintf(text, ACTOR_BYTES, "an anonymous caller at %s", address);
-	return text;
+	return rp_audit_actor(rp_arena_alloc(arena, RP_AUDIT_ACTOR_BYTES), user,
+		rp_http_conn_peer(rp_grpc_call_conn(call)));
 }
 
 bool auth_log_run(struct rp_auth *auth)

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <api/auth/audit.h>
 #include <api/auth/login.h>
 #include <authpb/auth.pb-c.h>
 #include <base/util/assert.h>
@@ -102,10 +103,9 @@ void auth_logins_refresh(struct rp_auth *auth)
 
 static void refuse(struct rp_login *l, const char *why, const char *reason)
 {
-	char actor[RP_API_USER_BYTES_MAX + 128];
+	char actor[RP_AUDIT_ACTOR_BYTES];
 
-	snprintf(actor, sizeof(actor), "user \"%.*s\" at %.96s", RP_API_USER_BYTES_MAX,
-		l->request.user, l->request.address);
+	rp_audit_actor(actor, l->request.user, l->request.address);
 	l->auth->rpc->stats.auth_failed++;
 	auth_log_refusal(l->auth, "login failed", actor, why);
 	fail(l, RP_LOGIN_DENIED, reason);

@@ -12,6 +12,7 @@
 
 #include <mbedtls/md.h>
 
+#include <api/auth/audit.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <kv/snapshot/bolt.h>
@@ -345,6 +346,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 		e->rpc, call, &etcdserverpb__snapshot_request__descriptor, data, length);
 	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
 	struct rp_api_caller caller;
+	char actor[RP_AUDIT_ACTOR_BYTES];
 	const char *message = NULL;
 	struct etcd_snapshot *s;
 
@@ -365,6 +367,8 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
 		return;
 	}
+	rp_audit(rp_audit_actor(actor, caller.user, rp_http_conn_peer(rp_grpc_call_conn(call))),
+		"save a snapshot of all keys, users and roles");
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);
 	e->snapshots++;

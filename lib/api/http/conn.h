@@ -42,7 +42,9 @@ void rp_http_conn_identify(
 /** Returns whether rp_http_conn_identify() has assigned the connection to a user. */
 bool rp_http_conn_has_user(const struct rp_http_conn *conn);
 
-/** Returns the client's address as "127.0.0.1:4711", "[::1]:4711" or "unix". `conn` owns the text.
+/**
+ * Returns the client's address as "127.0.0.1:4711", "[::1]:4711" or "unix (uid 1000)". `conn` owns
+ * the text.
  */
 const char *rp_http_conn_peer(const struct rp_http_conn *conn);
 

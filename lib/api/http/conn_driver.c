@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -277,6 +278,19 @@ static void conn_on_close(void *ctx)
 	http_conn_destroy(ctx, HTTP_CLOSED_LOST);
 }
 
+/* Describes the client for the log. A client on a unix socket has no address, but has an account.
+ */
+static void conn_name_peer(struct rp_http_conn *conn, int fd, const struct http_addr *peer)
+{
+	struct ucred account;
+	socklen_t length = sizeof(account);
+
+	if (conn->is_unix && getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &account, &length) == 0)
+		snprintf(conn->peer, sizeof(conn->peer), "unix (uid %u)", (unsigned)account.uid);
+	else
+		http_addr_format(peer, conn->peer);
+}
+
 int http_conn_new(struct http_server *server, int fd, const struct http_addr *peer, int listener,
 	bool trusted, struct rp_tls_config *tls)
 {
@@ -298,7 +312,7 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	rp_loop_task_setup(&conn->close_task, conn_on_close, conn);
 	conn->local = http_addr_is_local(peer);
 	conn->is_unix = peer->sa.ss_family == AF_UNIX;
-	http_addr_format(peer, conn->peer);
+	conn_name_peer(conn, fd, peer);
 	http_io_init(&conn->io, server->loop, &conn_ops);
 	conn->io.in_bytes_max = server->config.limits.conn_in_bytes;
 	conn->io.in_window_bytes = server->config.limits.conn_window_bytes;

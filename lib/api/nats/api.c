@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include <api/auth/audit.h>
 #include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
@@ -716,16 +717,31 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 	advance(call);
 }
 
+/* Logs who deletes or purges a stream. */
+static void audit(const struct nats_call *call)
+{
+	const char *user = rp_rights_user(call->conn->rights);
+	const char *filter = nats_string(call->request, "filter");
+	char actor[RP_AUDIT_ACTOR_BYTES];
+
+	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->address),
+		"%s the NATS stream \"%s\"%s%s", call->forgets ? "delete" : "purge", call->stream,
+		filter[0] ? " of the subjects " : "", filter);
+}
+
 static void attempt(struct nats_call *call)
 {
 	json_decref(call->response);
 	call->response = NULL;
 	json_array_clear(call->uncounted);
 	call->range = (struct rp_queue_purge){0, UINT64_MAX};
-	if (call->method->run(call))
-		advance(call);
-	else
+	if (!call->method->run(call)) {
 		finish(call, false);
+		return;
+	}
+	if (call->purges && call->attempts == 0)
+		audit(call);
+	advance(call);
 }
 
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)

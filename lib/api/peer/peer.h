@@ -37,7 +37,7 @@ struct rp_peer_prove {
 	bool auth_required; /**< The caller's value of the option auth.required. */
 	bool tls;	    /**< Server side only: the connection is encrypted. */
 	bool peer_port;	    /**< Server side only: the caller uses one of listen_peer_urls. */
-	/** Server side only: the address of the caller, such as "10.0.0.1:4711" or "unix". */
+	/** Server side only: the address of the caller, such as "10.0.0.1:4711". */
 	const char *address;
 };
 

@@ -11,8 +11,10 @@
 #include <ringpost/v1/peer_admin.pb-c.h>
 
 #include <base/util/assert.h>
+#include <base/util/escape.h>
 #include <base/util/node_name.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/audit.h>
 #include <node/admin/forward.h>
 
 /** The most calls that may wait for peers at one time. */
@@ -84,8 +86,9 @@ static void forward_start(struct rp_admin *admin, struct rp_grpc_call *call, uin
 	const char *method, struct rp_span request)
 {
 	struct rp_grpc_channel *channel = admin->ops->peer_channel(admin->ctx, node);
+	char path[64], actor[RP_AUDIT_ACTOR_BYTES], escaped[RP_ESCAPE_BYTES(sizeof(actor))];
+	const struct rp_grpc_header caller = {ADMIN_AUDIT_CALLER, escaped};
 	struct forward *f;
-	char path[64];
 
 	if (!channel) {
 		fail_unanswered(call, node, "there is no connection to the node");
@@ -97,8 +100,10 @@ static void forward_start(struct rp_admin *admin, struct rp_grpc_call *call, uin
 	rp_list_push_back(&admin->forwards, &f->link);
 	admin->forward_count++;
 	snprintf(path, sizeof(path), "/ringpost.v1.PeerAdmin/%s", method);
-	f->peer_call = rp_grpc_channel_unary(channel, path, NULL, 0, peer_deadline_ns(admin, call),
-		request.data, request.length, on_response, f);
+	admin_audit_actor(admin, call, actor);
+	rp_escape(escaped, sizeof(escaped), actor, strlen(actor));
+	f->peer_call = rp_grpc_channel_unary(channel, path, &caller, 1,
+		peer_deadline_ns(admin, call), request.data, request.length, on_response, f);
 	if (!f->peer_call)
 		on_response(f, RP_GRPC_UNAVAILABLE, "the connection is closing", NULL, 0);
 }

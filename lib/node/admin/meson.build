@@ -6,6 +6,7 @@ status_page_files = custom_target('status_page_files', output: 'status_page_file
 	command: [find_program('status_page/embed.py'), '@OUTPUT@', '@INPUT@'])
 lib_admin = static_library('rp_admin', status_page_files,
 	'admin.c',
+	'audit.c',
 	'capture.c',
 	'config.c',
 	'diagnose.c',

@@ -13,6 +13,7 @@
 #include <base/util/assert.h>
 #include <api/rpc/rpc.h>
 #include <node/admin/admin_priv.h>
+#include <node/admin/audit.h>
 #include <node/admin/forward.h>
 
 /* ---- access ---- */
@@ -62,8 +63,10 @@ static void intercept_message(
 {
 	const struct admin_interceptor *method = ctx;
 
-	if (!reject_unauthorized(method, call) &&
-		!admin_forward(method->admin, call, method->name, data, length))
+	if (reject_unauthorized(method, call))
+		return;
+	admin_audit(method->admin, call, method->name, (struct rp_span){data, length});
+	if (!admin_forward(method->admin, call, method->name, data, length))
 		method->ops->on_message(call, data, length, method->admin);
 }
 
@@ -109,6 +112,7 @@ static void intercept_peer_message(
 {
 	const struct admin_interceptor *method = ctx;
 
+	admin_audit(method->admin, call, method->name, (struct rp_span){data, length});
 	method->ops->on_message(call, data, length, method->admin);
 }
 

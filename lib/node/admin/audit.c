@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements the log of Admin calls that audit.h describes. */
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <base/util/node_name.h>
+#include <node/admin/admin_priv.h>
+#include <node/admin/audit.h>
+
+/* A request has not been validated yet, so its names may have any length. */
+#define NAME "\"%.255s\""
+
+static void log_messages(const char *actor, const void *request)
+{
+	const Ringpost__V1__ListRequest *q = request;
+
+	rp_audit(actor, "peek at the %s of the queue " NAME, q->jobs ? "jobs" : "messages",
+		q->queue);
+}
+
+static void log_clear(const char *actor, const void *request)
+{
+	const Ringpost__V1__ClearRequest *q = request;
+
+	if (strcmp(q->act, "remove") == 0)
+		rp_audit(actor, "remove the message %016" PRIx64 " from the queue " NAME, q->id,
+			q->queue);
+	else if (strcmp(q->act, "purge") == 0 || strcmp(q->act, "replay") == 0)
+		rp_audit(actor, "%s the queue " NAME, q->act, q->queue);
+}
+
+static void log_cancel(const char *actor, const void *request)
+{
+	const Ringpost__V1__CancelRequest *q = request;
+
+	rp_audit(actor, "cancel jobs of the queue " NAME " with the key " NAME, q->queue, q->key);
+}
+
+static void log_recover(const char *actor, const void *request)
+{
+	const Ringpost__V1__RecoverRequest *q = request;
+
+	if (q->accept_loss)
+		rp_audit(actor, "recover the queue " NAME " and accept a loss of messages",
+			q->queue);
+}
+
+static void log_capture(const char *actor, const void *request)
+{
+	rp_audit(actor, "capture packets");
+}
+
+static const struct audited_method {
+	const char *name;
+	const ProtobufCMessageDescriptor *request;
+	void (*log)(const char *actor, const void *request);
+} audited[] = {
+	{"Messages", &ringpost__v1__list_request__descriptor, log_messages},
+	{"Clear", &ringpost__v1__clear_request__descriptor, log_clear},
+	{"Cancel", &ringpost__v1__cancel_request__descriptor, log_cancel},
+	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
+	{"Capture", &ringpost__v1__capture_request__descriptor, log_capture},
+};
+
+char *admin_audit_actor(
+	struct rp_admin *admin, struct rp_grpc_call *call, char out[RP_AUDIT_ACTOR_BYTES])
+{
+	const struct rp_http_conn *conn = rp_grpc_call_conn(call);
+	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
+	const char *caller;
+
+	if (!peer || !peer->proved)
+		return rp_audit_actor(out,
+			rp_auth_identify(rp_api_auth(admin->config.api), call).user,
+			rp_http_conn_peer(conn));
+	/* Any client can send the metadata, so only a peer is believed. Version 0.2.0 sends none.
+	 */
+	caller = rp_grpc_call_metadata(call, ADMIN_AUDIT_CALLER, NULL);
+	snprintf(out, RP_AUDIT_ACTOR_BYTES, "%s through node %s",
+		caller ? caller : "an administrator", RP_NODE_TEXT(peer->node));
+	return out;
+}
+
+void admin_audit(struct rp_admin *admin, struct rp_grpc_call *call, const char *method,
+	struct rp_span request)
+{
+	for (const struct audited_method *a = audited; a < audited + RP_ARRAY_SIZE(audited); a++) {
+		char actor[RP_AUDIT_ACTOR_BYTES];
+		ProtobufCMessage *m;
+
+		if (strcmp(a->name, method) != 0)
+			continue;
+		/* The handler refuses a request that cannot be decoded. */
+		m = protobuf_c_message_unpack(a->request, NULL, request.length, request.data);
+		if (!m)
+			return;
+		a->log(admin_audit_actor(admin, call, actor), m);
+		protobuf_c_message_free_unpacked(m, NULL);
+	}
+}
