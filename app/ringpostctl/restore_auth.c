@@ -133,7 +133,7 @@ static int restore_role(struct client *c, const Authpb__Role *role)
 
 /*
  * Adds a user with the password hash and the roles. A user without a hash is added without a
- * password.
+ * password, and so is a user whose password is empty.
  */
 static int restore_user(struct client *c, const Authpb__User *user)
 {
@@ -144,7 +144,8 @@ static int restore_user(struct client *c, const Authpb__User *user)
 	unsigned char hash[HASH_TEXT_BYTES];
 	char *name = text_of(user->name);
 	size_t length = 0;
-	int rc;
+	struct response a;
+	int rc = 0;
 
 	no_password.no_password = true;
 	add.name = grant.user = name;
@@ -154,7 +155,17 @@ static int restore_user(struct client *c, const Authpb__User *user)
 		add.options = &no_password;
 	else
 		add.hashedpassword = (char *)hash;
-	rc = call_empty(c, AUTH("UserAdd"), &add.base);
+	call_silently(c, AUTH("UserAdd"), &add.base, &a);
+	free(a.data);
+	if (a.failed && strstr(a.text, "the password is empty")) {
+		fprintf(stderr,
+			"ringpostctl: the user \"%s\" has an empty password in the snapshot, and is restored as a user without a password\n",
+			ESCAPED(name));
+		add.options = &no_password;
+	}
+	/* For any other failure, the second attempt prints the cause. */
+	if (a.failed)
+		rc = call_empty(c, AUTH("UserAdd"), &add.base);
 	for (size_t i = 0; rc == 0 && i < user->n_roles; i++) {
 		grant.role = user->roles[i];
 		rc = call_empty(c, AUTH("UserGrantRole"), &grant.base);

@@ -13,6 +13,7 @@ import hmac
 import http.client
 import json
 import os
+import pathlib
 import queue
 import re
 import signal
@@ -904,6 +905,55 @@ def secret_files():
             update(version, **{name: mode})
             r = run("ringpostctl", "--endpoints", f"unix:{n.admin}", "reload")
             assert r.returncode != 0 and raw(f"{name} has mode {mode:o}") in r.stdout + r.stderr, r
+
+
+def empty_passwords():
+    """No call sets an empty password, and a user without a password stays possible."""
+    # The bcrypt hashes of "" and of "U*U".
+    empty = b64("$2a$05$CCCCCCCCCCCCCCCCCCCCC.7uG0VCzI2bS7j6ymqJi9CdcdxiRTWNy")
+    other = b64("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW")
+    with single_node() as (n, root):
+        root.ok("auth/user/add", name="ann", hashedPassword=other)
+        for method, name in (("add", "bob"), ("changepw", "ann")):
+            for given in ({}, {"password": ""}, {"hashedPassword": empty}):
+                refused(root.post(f"auth/user/{method}", name=name, **given), "the password is empty")
+        refused(root.unary("/etcdserverpb.Auth/UserAdd", field(1, "bob") + field(2, "\0hidden")), "the password is empty")
+        Client(n, "ann", "U*U")
+        root.ok("auth/user/add", name="bob", options={"no_password": True})
+        refused(Client(n).post("auth/authenticate", name="bob", password=""), "no password user")
+
+
+def login_time():
+    """A failed login costs the node the same CPU time whether or not the user exists, in every protocol."""
+    nats = f"127.0.0.1:{free_port()}"
+    c = make_cluster(nats=f"{{listen: {nats}}}")
+    n = c.nodes[0]
+    n.extra["auth"] = n.extra["auth"].replace("bcrypt_cost: 4", "bcrypt_cost: 9")
+
+    def hashing_ns():
+        tasks = pathlib.Path(f"/proc/{n.process.pid}/task").iterdir()
+        return sum(int((t / "schedstat").read_text().split()[0]) for t in tasks if (t / "comm").read_text() == "rp-bcrypt\n")
+
+    def etcd_login(name, password):
+        refused(Client(n).post("auth/authenticate", name=name, password=password), "authentication failed")
+
+    def nats_login(name, password):
+        with contextlib.suppress(nats_wire.Closed):
+            nats_wire.Client(nats, user=name, **{"pass": password})
+            raise AssertionError(f"{name} has logged in")
+
+    with c:
+        wait_ready(n)
+        Client(n, "root").ok("auth/user/add", name="mute", options={"no_password": True})
+        for login in (etcd_login, nats_login):
+            costs = []
+            # Root's hash stands in for the other two names, and root's password must not admit them.
+            for name, password in (("root", "wrong"), ("nobody", PASSWORD), ("mute", PASSWORD)):
+                before = hashing_ns()
+                for _ in range(5):
+                    login(name, password)
+                costs.append(hashing_ns() - before)
+            assert max(costs) < 3 * min(costs), (login.__name__, costs)
 
 
 if __name__ == "__main__":

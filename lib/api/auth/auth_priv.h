@@ -12,6 +12,7 @@
  *
  *   store.c        the in-memory copy of the users and roles
  *   permission.c   the key ranges that a user may read and write
+ *   password.c     checking the password of a login
  *   token.c        the token table
  *   jwt.c          signing and verifying JWTs
  *   caller.c       identifying the caller of a gRPC call
@@ -189,6 +190,24 @@ struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name);
 
 /** Returns true if the user has been granted the role, even if no such role exists. */
 bool auth_user_has_role(const struct auth_user *u, const char *role);
+
+/** Returns true if the user was added with the option no_password. `u` may be NULL. */
+bool auth_user_has_no_password(const struct auth_user *u);
+
+/**
+ * Returns the bcrypt hash with which to compare the password of a login. For a name that has no
+ * password, the result is the hash of another user, or empty if no user has a password. The span
+ * is valid until the next commit to the store.
+ */
+struct rp_span auth_password_hash(const struct rp_auth *auth, const char *name);
+
+/**
+ * Decides a login after the bcrypt thread has compared the password with `hash`.
+ *
+ * @param u The user whom the login names, or NULL if there is no such user.
+ * @return NULL if the password proves the user. Otherwise a static text for the log.
+ */
+const char *auth_password_fault(const struct auth_user *u, const char *hash, bool matches);
 
 /** Rebuilds a user's cached intervals if a user or a role has changed since the last build. */
 void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u);

@@ -129,31 +129,23 @@ static void on_hashed(void *ctx, const char *hash, bool matches)
 {
 	struct rp_login *l = ctx;
 	const struct auth_user *u = auth_user_find(l->auth, l->request.user);
+	const char *fault;
 
 	l->hashing = false;
 	if (!hash)
 		fail(l, RP_LOGIN_UNAVAILABLE, AUTH_TEXT_TOO_MANY);
-	/* The password may have changed while the bcrypt thread worked. */
-	else if (!matches || !u || u->m->password.len != strlen(hash) ||
-		 memcmp(u->m->password.data, hash, u->m->password.len) != 0)
-		refuse(l, "the password is wrong", AUTH_TEXT_FAILED);
+	else if ((fault = auth_password_fault(u, hash, matches)))
+		refuse(l, fault,
+			auth_user_has_no_password(u) ? AUTH_TEXT_NO_PASSWORD : AUTH_TEXT_FAILED);
 	else
 		admit(l, l->request.user);
 }
 
 static void check_password(struct rp_login *l)
 {
-	const struct auth_user *u = auth_user_find(l->auth, l->request.user);
-
-	if (!u) {
-		refuse(l, "the user does not exist", AUTH_TEXT_FAILED);
-	} else if (u->m->options && u->m->options->no_password) {
-		refuse(l, "the user has no password", AUTH_TEXT_NO_PASSWORD);
-	} else {
-		l->hashing = true;
-		auth_hasher_check_login(l->auth->hasher, l->request.password,
-			rp_rpc_span(u->m->password), l->request.source, on_hashed, l);
-	}
+	l->hashing = true;
+	auth_hasher_check_login(l->auth->hasher, l->request.password,
+		auth_password_hash(l->auth, l->request.user), l->request.source, on_hashed, l);
 }
 
 static void check_token(struct rp_login *l)

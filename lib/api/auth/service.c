@@ -71,12 +71,6 @@ AUTH_HANDLER(status, AuthStatusRequest, auth_status_request, false)
 
 /* ---- Authenticate ---- */
 
-static void login_failed(struct auth_call *c, const char *why)
-{
-	c->auth->rpc->stats.auth_failed++;
-	auth_log_refusal(c->auth, "login failed", c->actor, why);
-}
-
 /* Continues Authenticate after the bcrypt thread has checked the password against `hash`. */
 static void authenticate_checked(struct rp_call *base, const char *hash, bool matches)
 {
@@ -85,17 +79,19 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 	struct rp_auth *auth = c->auth;
 	const Etcdserverpb__AuthenticateRequest *request;
 	struct auth_user *u;
+	const char *fault;
 	char *text;
 
 	request = (const void *)c->base.request;
 	u = auth_user_find(auth, request->name);
-	/*
-	 * The user may have been deleted, or the password changed, while the bcrypt thread worked.
-	 */
-	if (!matches || !u || u->m->password.len != strlen(hash) ||
-		memcmp(u->m->password.data, hash, u->m->password.len) != 0) {
-		login_failed(c, "the password is wrong");
-		auth_refuse(c, AUTH_TEXT_FAILED);
+	fault = auth_password_fault(u, hash, matches);
+	if (fault) {
+		auth->rpc->stats.auth_failed++;
+		auth_log_refusal(auth, "login failed", c->actor, fault);
+		if (auth_user_has_no_password(u))
+			rp_call_fail(&c->base, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
+		else
+			auth_refuse(c, AUTH_TEXT_FAILED);
 		return;
 	}
 	text = auth->enabled ? auth_token_new(auth, u) : NULL;
@@ -116,24 +112,13 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 
 AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 {
-	struct auth_user *u;
-	char *hash;
+	const char *hash =
+		auth_name_copy(&c->base.arena, rp_rpc_bytes(auth_password_hash(auth, r->name)));
 
-	u = auth_user_find(auth, r->name);
 	c->actor = auth_log_actor(&c->base.arena, c->base.call, r->name);
-	if (!auth->enabled) {
+	if (!auth->enabled)
 		auth_refuse(c, AUTH_TEXT_OFF);
-	} else if (!u) {
-		login_failed(c, "the user does not exist");
-		auth_refuse(c, AUTH_TEXT_FAILED);
-	} else if (u->m->options && u->m->options->no_password) {
-		login_failed(c, "the user has no password");
-		rp_call_fail(&c->base, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
-	} else {
-		hash = rp_arena_alloc(&c->base.arena, u->m->password.len + 1);
-		memcpy(hash, u->m->password.data, u->m->password.len);
-		if (!auth_hasher_check(
-			    auth->hasher, r->password, hash, &c->base, authenticate_checked))
-			rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
-	}
+	else if (!auth_hasher_check(
+			 auth->hasher, r->password, hash, &c->base, authenticate_checked))
+		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
 }

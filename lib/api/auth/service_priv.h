@@ -39,6 +39,8 @@
 #define AUTH_TEXT_ROOT_PASSWORD                                                                    \
 	"ringpost: root's password comes from auth.root_password_file; change that file on every " \
 	"node and reload"
+#define AUTH_TEXT_PASSWORD_EMPTY \
+	"ringpost: the password is empty; give a password, or add the user with --no-password"
 #define AUTH_TEXT_USER_LONG "ringpost: the user name is longer than 255 bytes"
 
 /** The number of writes in an ordinary change: one record and the auth revision. */

@@ -33,34 +33,33 @@ static const char *decode_client_hash(struct auth_call *c, const char *base64)
 }
 
 /*
- * Obtains the hash for a new password, or fails the call. If the client has sent a hash in `given`,
- * the function sets c->hash and calls `proceed` at once. Otherwise the bcrypt thread hashes
- * `password`, and `hashed` runs later.
+ * Obtains the hash for a new password, or fails the call. The bcrypt thread hashes `password`. If
+ * the client has sent a hash in `given` instead, the thread compares that hash with the empty
+ * password. `hashed` runs later in both cases.
  */
-static void hash_password(struct auth_call *c, const char *password, const char *given,
-	auth_hashed_fn hashed, void (*proceed)(struct auth_call *c))
+static void hash_password(
+	struct auth_call *c, const char *password, const char *given, auth_hashed_fn hashed)
 {
 	struct rp_auth *auth = c->auth;
 	uint32_t cost =
 		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST;
+	const char *hash = NULL;
 
-	if (password[0] == '\0' && given[0] != '\0') {
-		c->hash = decode_client_hash(c, given);
-		if (c->hash)
-			proceed(c);
-		else
-			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
-				"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
-	} else if (!auth_hasher_make(auth->hasher, password, cost, &c->base, hashed)) {
+	if (password[0] == '\0' && given[0] == '\0')
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_PASSWORD_EMPTY);
+	else if (password[0] == '\0' && !(hash = decode_client_hash(c, given)))
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
+			"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
+	else if (hash ? !auth_hasher_check(auth->hasher, "", hash, &c->base, hashed)
+		      : !auth_hasher_make(auth->hasher, password, cost, &c->base, hashed))
 		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
-	}
 }
 
 /*
  * Stores a result of the bcrypt thread in c->hash. Fails the call and returns NULL if hashing
- * failed, or if the caller no longer has the role root.
+ * failed, if the hash is that of the empty password, or if the caller no longer has the role root.
  */
-static struct auth_call *store_hash(struct rp_call *base, const char *hash)
+static struct auth_call *store_hash(struct rp_call *base, const char *hash, bool empty)
 {
 	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
 	const char *message = AUTH_TEXT_DENIED;
@@ -74,6 +73,10 @@ static struct auth_call *store_hash(struct rp_call *base, const char *hash)
 	code = rp_auth_check_user(c->auth, &caller, true, &message);
 	if (code != RP_GRPC_OK) {
 		rp_call_fail(base, code, message);
+		return NULL;
+	}
+	if (empty) {
+		rp_call_fail(base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_PASSWORD_EMPTY);
 		return NULL;
 	}
 	if (hash[0] == '\0') {
@@ -110,7 +113,7 @@ static void user_add(struct auth_call *c)
 
 static void user_add_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct auth_call *c = store_hash(base, hash);
+	struct auth_call *c = store_hash(base, hash, matches);
 
 	if (c)
 		user_add(c);
@@ -127,7 +130,7 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 	else if (r->options && r->options->no_password)
 		user_add(c);
 	else
-		hash_password(c, r->password, r->hashedpassword, user_add_hashed, user_add);
+		hash_password(c, r->password, r->hashedpassword, user_add_hashed);
 }
 
 static void user_change_password(struct auth_call *c)
@@ -151,7 +154,7 @@ static void user_change_password(struct auth_call *c)
 
 static void password_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct auth_call *c = store_hash(base, hash);
+	struct auth_call *c = store_hash(base, hash, matches);
 
 	if (c)
 		user_change_password(c);
@@ -165,8 +168,7 @@ AUTH_HANDLER(user_change_password, AuthUserChangePasswordRequest, auth_user_chan
 	else if (auth->root_hash && strcmp(r->name, AUTH_ROOT) == 0)
 		auth_refuse(c, AUTH_TEXT_ROOT_PASSWORD);
 	else
-		hash_password(
-			c, r->password, r->hashedpassword, password_hashed, user_change_password);
+		hash_password(c, r->password, r->hashedpassword, password_hashed);
 }
 
 AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
