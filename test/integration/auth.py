@@ -956,6 +956,37 @@ def login_time():
             assert max(costs) < 3 * min(costs), (login.__name__, costs)
 
 
+def earlier_administrators():
+    """The first start with auth.required warns about each user who has the role root, and later starts do not."""
+    c = make_cluster(required=False)
+    n = c.nodes[0]
+    n.extra.update(data_dir=os.path.join(n.dir, "data"), listen_peer_urls=f"http://127.0.0.1:{free_port()}")
+    optional, on = n.extra["auth"], f"{{required: true, root_password_file: {c.password_file}, bcrypt_cost: 4}}"
+
+    def restart(auth):
+        """Returns the users that the node warns about."""
+        n.stop()
+        n.extra["auth"], start = auth, len(n.log_text())
+        n.start()
+        wait_until("the node has caught up", DEADLINE_S, lambda: "caught up with" in n.log_text()[start:])
+        return set(re.findall(r'warning: auth: the administrator "(\w+)"', n.log_text()[start:]))
+
+    with c:
+        wait_until("the node is ready", DEADLINE_S, lambda: "ready:" in n.log_text() or n.process.poll() is not None)
+        if n.process.poll() is not None and "libraft" in n.log_text():
+            n.stop()
+            skip("the build has no Raft mode")
+        stranger = Client(n)
+        for name in ("root", "mallory", "eve", "tenant"):
+            stranger.add_user(name)
+        for name in ("mallory", "eve"):
+            stranger.ok("auth/user/grant", user=name, role="root")
+        assert restart(on) == {"root", "mallory", "eve"}
+        assert restart(on) == set()
+        assert restart(optional) == set()
+        assert restart(on) == {"root", "mallory", "eve"}
+
+
 if __name__ == "__main__":
     need("openssl")
     globals()[SCENARIO]()

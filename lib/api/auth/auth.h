@@ -65,6 +65,9 @@ bool rp_auth_is_enabled(const struct rp_auth *auth);
  */
 int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
 
+/** Logs a warning for each stored user who has the role root, and for a stored user root. */
+void rp_auth_warn_about_administrators(const struct rp_auth *auth);
+
 /**
  * Replaces the prefix policy, and ends the open streams that the new policy refuses.
  *

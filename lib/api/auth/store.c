@@ -14,6 +14,7 @@
 #include <authpb/auth.pb-c.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
+#include <base/util/log.h>
 
 #include "auth_priv.h"
 
@@ -226,6 +227,30 @@ void auth_store_enforce(struct rp_auth *auth, const char *hash)
 	root_require(auth);
 	auth->enabled = auth->recheck_due = true;
 	auth->changes++;
+}
+
+void rp_auth_warn_about_administrators(const struct rp_auth *auth)
+{
+	static const char root_key[] = AUTH_PREFIX USER_PREFIX AUTH_ROOT;
+	struct rp_kv_record root;
+
+	if (rp_kv_record_get(auth->rpc->kv,
+		    (struct rp_span){(const uint8_t *)root_key, sizeof(root_key) - 1}, &root) &&
+		!root.deleted)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
+			"auth: the administrator \"root\" existed before auth.required was set on this node; "
+			"its password now comes from auth.root_password_file");
+	for (uint32_t i = 0; i < auth->user_count; i++) {
+		struct rp_span name = rp_rpc_span(auth->users[i]->m->name);
+
+		if (auth_user_has_role(auth->users[i], AUTH_ROOT) &&
+			span_compare(name, span_of(AUTH_ROOT)) != 0)
+			RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
+				"auth: the administrator \"%.*s\" existed before auth.required was set on this node, "
+				"and keeps the role root; any client can add a user while auth is off, so run "
+				"'etcdctl user delete' if you do not know this user",
+				(int)name.length, name.data);
+	}
 }
 
 /* ---- records ---- */

@@ -3,8 +3,11 @@
 /* Implements the authentication rules that auth.h describes. */
 
 #include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
@@ -13,15 +16,43 @@
 
 #define PASSWORD_OPTION "auth.root_password_file"
 
+/* ---- administrators from before auth.required ---- */
+
+/* Names the empty file whose presence says that the node has warned about its administrators. */
+static const char *warned_path(const struct rp_control *ctl, char path[PATH_MAX])
+{
+	snprintf(path, PATH_MAX, "%s/auth-required", ctl->conf->data_dir);
+	return path;
+}
+
+void control_auth_review(struct rp_control *ctl)
+{
+	char path[PATH_MAX];
+	int fd;
+
+	if (!ctl->conf->auth.required || access(warned_path(ctl, path), F_OK) == 0)
+		return;
+	rp_auth_warn_about_administrators(rp_api_auth(ctl->api));
+	/* Without the file, the warnings are repeated. A member that is behind may lack some users.
+	 */
+	if (ctl->raft.ready &&
+		(fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600)) >= 0)
+		close(fd);
+}
+
 /* ---- root's password ---- */
 
 static int auth_init(struct rp_control *ctl, struct control_error *error)
 {
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], why[300] = "the password cannot be hashed";
+	char path[PATH_MAX];
 	int rc;
 
-	if (!ctl->conf->auth.required)
+	if (!ctl->conf->auth.required) {
+		if (ctl->conf->data_dir[0] != '\0')
+			unlink(warned_path(ctl, path));
 		return 0;
+	}
 	rc = rp_conf_password_read(ctl->conf->auth.root_password_file, password, why, sizeof(why));
 	if (rc == 0)
 		rc = rp_auth_enforce(rp_api_auth(ctl->api), password);

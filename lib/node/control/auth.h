@@ -11,6 +11,12 @@
 #include <node/control/component.h>
 
 /**
+ * Warns about the existing administrators if auth.required is new on this node. Call this function
+ * in Raft mode, when the member begins to serve and when the member has caught up with the log.
+ */
+void control_auth_review(struct rp_control *ctl);
+
+/**
  * Reads root's password for a reload.
  *
  * @param password Receives the password, or "" if auth.required is not set.

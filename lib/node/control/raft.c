@@ -10,6 +10,7 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <node/control/auth.h>
 #include <node/control/health.h>
 
 #include "raft_priv.h"
@@ -174,12 +175,14 @@ static void on_run(void *ctx)
 				"raft: a cluster of two voters stops if either fails; add a third member");
 		if (ctl->raft.serving) {
 			control_durable_update(ctl);
+			control_auth_review(ctl);
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
 		}
 	}
 	if (!ctl->raft.serving && (ctl->raft.ready || ctl->raft.status->restored)) {
 		ctl->raft.serving = true;
 		control_durable_update(ctl);
+		control_auth_review(ctl);
 		control_broker_host_announce(ctl);
 	}
 	end_handle(h, ctl->raft.status->end);
