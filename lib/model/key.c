@@ -397,6 +397,21 @@ struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CAN
 	return w.bad ? prefix : (struct rp_span){buffer, (size_t)(w.pos - buffer)};
 }
 
+struct rp_span rp_route_rule_twin(struct rp_span prefix, uint8_t buffer[RP_CANONICAL_BYTES_MAX])
+{
+	static const char *const heads[] = {"/q/ch:", "/q/clickhouse:"};
+	struct rp_writer w = rp_writer_of(buffer, RP_CANONICAL_BYTES_MAX);
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(heads); i++) {
+		if (!span_starts(prefix, heads[i]))
+			continue;
+		rp_write_bytes(&w, heads[!i], strlen(heads[!i]));
+		rp_write_bytes(
+			&w, prefix.data + strlen(heads[i]), prefix.length - strlen(heads[i]));
+	}
+	return (struct rp_span){buffer, w.bad ? 0 : (size_t)(w.pos - buffer)};
+}
+
 struct rp_span rp_route_rule_record(struct rp_span prefix)
 {
 	struct rp_route_key k;

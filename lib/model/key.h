@@ -231,6 +231,14 @@ enum rp_range_kind rp_route_range_classify(
 struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CANONICAL_BYTES_MAX]);
 
 /**
+ * Finds the twin of a canonical prefix. The queues ch:T and clickhouse:T write to one table, so a
+ * rule for either queue also covers the other.
+ *
+ * @return A span of `buffer`, which is empty unless `prefix` begins with /q/ch: or /q/clickhouse:.
+ */
+struct rp_span rp_route_rule_twin(struct rp_span prefix, uint8_t buffer[RP_CANONICAL_BYTES_MAX]);
+
+/**
  * Finds the record that a canonical prefix covers in addition to the keys that begin with it: the
  * prefix /q/jobs/ covers /q/jobs, because a client may write that key with a trailing slash.
  *

@@ -86,17 +86,40 @@ static bool queue_range_new(struct ranges *r, struct rp_span key, bool exact)
 	       range_new(r, alias, (size_t)length, exact);
 }
 
+/* Adds a canonical prefix of queue keys, and the record that the prefix covers. */
+static bool queue_prefix_add(struct ranges *r, struct rp_span prefix)
+{
+	struct rp_span record = rp_route_rule_record(prefix);
+
+	return queue_range_new(r, prefix, false) &&
+	       (record.length == 0 || queue_range_new(r, record, true));
+}
+
+/* Adds the other names of the ClickHouse queues that a canonical prefix covers. */
+static bool twin_add(struct ranges *r, struct rp_span prefix)
+{
+	static const char *const heads[] = {"/q/ch:", "/q/clickhouse:"};
+	uint8_t buffer[RP_CANONICAL_BYTES_MAX];
+	struct rp_span twin;
+
+	/* A prefix such as /q/ch covers one name of every table. /q/c covers both names already. */
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(heads); i++)
+		if (prefix.length > strlen("/q/c") && prefix.length < strlen(heads[i]) &&
+			memcmp(prefix.data, heads[i], prefix.length) == 0)
+			prefix = (struct rp_span){(const uint8_t *)heads[i], strlen(heads[i])};
+	twin = rp_route_rule_twin(prefix, buffer);
+	return twin.length == 0 || queue_prefix_add(r, twin);
+}
+
 static bool prefix_add(struct ranges *r, const char *prefix)
 {
 	uint8_t buffer[RP_CANONICAL_BYTES_MAX];
 	size_t length = strlen(prefix);
 	struct rp_span canonical =
 		rp_route_rule_prefix((struct rp_span){(const uint8_t *)prefix, length}, buffer);
-	struct rp_span record = rp_route_rule_record(canonical);
 
 	if (canonical.data == buffer)
-		return queue_range_new(r, canonical, false) &&
-		       (record.length == 0 || queue_range_new(r, record, true));
+		return queue_prefix_add(r, canonical) && twin_add(r, canonical);
 	/* A prefix of "/queue/", such as "/que", covers all queues, so add the spelling /q/. */
 	if (length > 2 && strncmp("/queue/", prefix, length) == 0 && !range_new(r, "/q/", 3, false))
 		return false;

@@ -10,7 +10,8 @@
  * Replication calls rp_policy_may_leave() for each key sent to or received from a peer.
  *
  * A prefix of queue keys covers all spellings of those keys, such as /queue/ for /q/ and `producer`
- * for `p`. The prefix /q/jobs/ also covers the queue's record, /q/jobs.
+ * for `p`. The prefix /q/jobs/ also covers the queue's record, /q/jobs. A prefix for the queue
+ * ch:T also covers clickhouse:T, and the reverse.
  *
  * The control thread creates policies. Any thread may query a policy and release a reference.
  */

@@ -987,6 +987,28 @@ def earlier_administrators():
         assert restart(on) == {"root", "mallory", "eve"}
 
 
+def clickhouse_names():
+    """A rule for one of the two queues of a ClickHouse table covers the other queue too."""
+    def keys(table):
+        return [f"/{head}/{word}:{table}/p/1" for head in ("q", "queue") for word in ("ch", "clickhouse")]
+
+    with single_node(readonly_prefix='["/q/ch:a/", "/queue/clickhouse:b/producer/", "/q/ch:db."]') as (n, root):
+        for key in (*keys("a"), *keys("b"), *keys("db.t"), "/q/clickhouse:a"):
+            refused(root.put(key), "readonly_prefix")
+        alice = root.tenant("alice", write=["/q/ch:c/p/", "/q/clickhouse:d/"])
+        for key in (*keys("c"), *keys("d")):
+            passed(alice.put(key, "{}"))
+        for key in keys("cc"):
+            refused(alice.put(key), DENIED)
+            passed(root.put(key, "{}"))
+        n.extra["readonly_prefix"] = "[/q/ch]"
+        n.write_config()
+        n.ctl("reload")
+        for key in keys("cc"):
+            refused(root.put(key), "readonly_prefix")
+        passed(root.put("/q/clicks/p/1"))
+
+
 if __name__ == "__main__":
     need("openssl")
     globals()[SCENARIO]()

@@ -137,7 +137,8 @@ foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 
 	'long_streams', 'reply_to', 'dead_letters', 'elections', 'spellings', 'consumers', 'admin',
 	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log',
 	'bulk_calls',
-	'secret_files', 'empty_passwords', 'login_time', 'earlier_administrators']
+	'secret_files', 'empty_passwords', 'login_time', 'earlier_administrators',
+	'clickhouse_names']
 	test('integration/auth/' + name, find_program('/usr/bin/python3', 'python3'),
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)

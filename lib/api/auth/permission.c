@@ -96,15 +96,26 @@ static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
 	return (struct rp_span){.data = end, .length = length};
 }
 
+/* Adds a canonical queue key or a canonical prefix, and the record that the prefix covers. */
+static void canonical_add(
+	struct auth_user *u, enum rp_api_access access, struct rp_span key, bool prefix)
+{
+	struct rp_span record = rp_route_rule_record(key), none = {0};
+
+	interval_add(u, access, key, prefix ? prefix_end(&u->arena, key) : none);
+	if (record.length > 0)
+		interval_add(u, access, record, none);
+}
+
 /*
  * Adds the intervals of one permission. A permission for a queue key, or for a prefix of queue
- * keys, also covers the canonical spelling.
+ * keys, also covers the canonical spelling, and the other name of a ClickHouse queue.
  */
 static void intervals_add(
 	struct auth_user *u, enum rp_api_access access, const Authpb__Permission *p)
 {
-	struct rp_span key = rp_rpc_span(p->key), end = rp_rpc_span(p->range_end), none = {0};
-	struct rp_span canonical, record;
+	struct rp_span key = rp_rpc_span(p->key), end = rp_rpc_span(p->range_end);
+	struct rp_span canonical, twin;
 
 	interval_add(u, access, key, end);
 	if (!span_starts_with(key, "/q/") && !span_starts_with(key, "/queue/"))
@@ -112,11 +123,10 @@ static void intervals_add(
 	if (end.length > 0 && span_compare(end, prefix_end(&u->arena, key)) != 0)
 		return;
 	canonical = rp_route_rule_prefix(key, rp_arena_alloc(&u->arena, RP_CANONICAL_BYTES_MAX));
-	record = rp_route_rule_record(canonical);
-	interval_add(
-		u, access, canonical, end.length > 0 ? prefix_end(&u->arena, canonical) : none);
-	if (record.length > 0)
-		interval_add(u, access, record, none);
+	canonical_add(u, access, canonical, end.length > 0);
+	twin = rp_route_rule_twin(canonical, rp_arena_alloc(&u->arena, RP_CANONICAL_BYTES_MAX));
+	if (twin.length > 0)
+		canonical_add(u, access, twin, end.length > 0);
 }
 
 void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u)
