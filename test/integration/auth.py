@@ -868,8 +868,8 @@ def bulk_calls():
         client.add_queue("s")
         # More calls than a rate limit would let through.
         for _ in range(30):
-            passed(client.api("STREAM.PURGE.s"))
-        passed(client.api("STREAM.DELETE.s"))
+            passed(client.request(nats_wire.API + "STREAM.PURGE.s"))
+        passed(client.request(nats_wire.API + "STREAM.DELETE.s"))
         assert audited(a, 'user "tenant" at HOST asked to purge the NATS stream "s"') == 30
         assert audited(a, 'user "tenant" at HOST asked to delete the NATS stream "s"') == 1
 

@@ -143,6 +143,11 @@ foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach
+foreach name : ['revoked_client', 'common_names', 'revoked_peer']
+	test('integration/certificates/' + name, find_program('certificates.py'),
+		args: [meson.project_build_root() / 'app', name],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
 test('integration/prefix_policy', find_program('prefix_policy.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 test('integration/reload', find_program('reload.py'),

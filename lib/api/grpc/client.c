@@ -531,6 +531,17 @@ void rp_grpc_channel_destroy(struct rp_grpc_channel *c)
 	channel_end(c, RP_GRPC_CANCELLED, "grpc: the channel is closed");
 }
 
+void rp_grpc_channel_set_tls(struct rp_grpc_channel *c, struct rp_tls_config *tls)
+{
+	if (!c->config.tls || !tls)
+		return;
+	rp_tls_config_ref(tls);
+	rp_tls_config_unref(c->config.tls);
+	c->config.tls = tls;
+	if (c->io.socket.tls && !rp_tls_session_recheck(c->io.socket.tls, tls))
+		channel_lost(c, rp_tls_error(c->io.socket.tls));
+}
+
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c)
 {
 	return c->state;

@@ -151,6 +151,13 @@ struct rp_grpc_client_call *rp_grpc_channel_unary(struct rp_grpc_channel *channe
 	const void *data, size_t length, rp_grpc_unary_fn done, void *ctx);
 
 /**
+ * Replaces the TLS configuration for later connections, and takes a reference to `tls`. The channel
+ * becomes LOST if `tls` revokes the server's certificate. Does nothing for a plaintext channel, or
+ * if `tls` is NULL.
+ */
+void rp_grpc_channel_set_tls(struct rp_grpc_channel *channel, struct rp_tls_config *tls);
+
+/**
  * Starts a streaming call. `ops` must outlive the call. The other parameters and the result are
  * those of rp_grpc_channel_unary().
  */

@@ -242,7 +242,7 @@ int rp_grpc_server_listen(struct rp_grpc_server *server, const char *address,
 
 /**
  * Replaces a listener's TLS configuration, and takes a reference to `tls`. Open connections keep
- * the old configuration.
+ * the old configuration, but are closed if `tls` revokes their certificate.
  */
 void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct rp_tls_config *tls);
 /**

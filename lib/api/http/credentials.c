@@ -79,6 +79,7 @@ static struct rp_tls_config *credentials_load(const struct rp_http_tls_files *fi
 		params->ca = credentials_span(&f[2]);
 		params->crl = credentials_span(&f[3]);
 		params->suites = files->suites;
+		params->between_nodes = files->between_nodes;
 		config = rp_tls_config_new(params, text, sizeof(text));
 		if (!config)
 			snprintf(error, error_size, "TLS of %s: %s",

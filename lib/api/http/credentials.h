@@ -21,6 +21,7 @@ struct rp_http_tls_files {
 	const char *const *suites; /* See rp_tls_params.suites. */
 	bool require_client_cert;
 	bool skip_verify;
+	bool between_nodes; /* See rp_tls_params.between_nodes. */
 };
 
 /**

@@ -303,9 +303,21 @@ void http_server_set_tls(struct http_server *server, int listener, struct rp_tls
 {
 	struct http_listener *l = server->listeners[listener];
 	struct rp_tls_config *old = l->tls;
+	struct rp_list *n;
 
 	l->tls = tls ? rp_tls_config_ref(tls) : NULL;
 	rp_tls_config_unref(old);
+	rp_list_foreach (n, &server->conns) {
+		struct rp_http_conn *conn = rp_list_entry(n, struct rp_http_conn, node);
+		struct rp_tls_session *session = conn->io.socket.tls;
+
+		if (!tls || conn->listener != listener || conn->io.dead || !session ||
+			rp_tls_session_recheck(session, tls))
+			continue;
+		RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING, "closing the connection from %s: %s",
+			conn->peer, rp_tls_error(session));
+		http_io_lost(&conn->io, -EACCES, rp_tls_error(session));
+	}
 }
 
 void http_server_trust_listener(struct http_server *server, int listener)

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <mbedtls/error.h>
+#include <mbedtls/oid.h>
 
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
@@ -124,13 +125,28 @@ static int config_parse_crl(mbedtls_x509_crl *crl, struct rp_span pem)
 	return ret;
 }
 
-/*
- * Ignores the validity period of a revocation list, as etcd does. An expired list still revokes its
- * entries and rejects nothing else.
- */
-static int config_stale_crl(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *flags)
+static unsigned config_count_common_names(const mbedtls_x509_crt *crt)
 {
+	unsigned count = 0;
+
+	for (const mbedtls_x509_name *n = &crt->subject; n; n = n->next)
+		count += n->oid.p && MBEDTLS_OID_CMP(MBEDTLS_OID_AT_CN, &n->oid) == 0;
+	return count;
+}
+
+/* Adjusts the verdict of mbedtls on one certificate of the peer's chain. */
+static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *flags)
+{
+	const struct rp_tls_config *c = ctx;
+
+	/* As in etcd, an expired list still revokes its entries and rejects nothing else. */
 	*flags &= ~(uint32_t)(MBEDTLS_X509_BADCRL_EXPIRED | MBEDTLS_X509_BADCRL_FUTURE);
+	if (c->between_nodes)
+		*flags &= ~(uint32_t)MBEDTLS_X509_BADCRL_NOT_TRUSTED;
+	/* The common name can name a user, and programs disagree on which of several names counts.
+	 */
+	if (depth == 0 && (c->server || c->between_nodes) && config_count_common_names(crt) > 1)
+		*flags |= TLS_BADCERT_NAMES;
 	return 0;
 }
 
@@ -261,7 +277,7 @@ static int config_setup(struct rp_tls_config *c, const struct rp_tls_params *p, 
 		ret = config_parse_crl(&c->crl, p->crl);
 		if (ret != 0)
 			return ret;
-		mbedtls_ssl_conf_verify(&c->ssl, config_stale_crl, NULL);
+		mbedtls_ssl_conf_verify(&c->ssl, config_verify, c);
 		mbedtls_ssl_conf_ca_chain(&c->ssl, &c->ca, p->crl.length > 0 ? &c->crl : NULL);
 	}
 	if (p->cert.length == 0)
@@ -291,6 +307,7 @@ struct rp_tls_config *rp_tls_config_new(
 	}
 	c->refs = 1;
 	c->server = p->server;
+	c->between_nodes = p->between_nodes;
 	c->verify = p->server ? p->require_peer_cert : !p->skip_verify;
 	c->entropy_fn = p->entropy;
 	c->entropy_ctx = p->entropy_ctx;

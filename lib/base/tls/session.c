@@ -6,6 +6,7 @@
  */
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -22,6 +23,8 @@
 
 struct rp_tls_session {
 	struct rp_tls_config *config;
+	/* A configuration that has replaced `config` during the handshake, or NULL. */
+	struct rp_tls_config *newer;
 	mbedtls_ssl_context ssl;
 	bool open, failed, closed, no_memory, bound;
 	uint8_t binding[RP_TLS_BINDING_BYTES];
@@ -162,6 +165,7 @@ void rp_tls_session_destroy(struct rp_tls_session *s)
 		return;
 	mbedtls_ssl_free(&s->ssl);
 	rp_tls_config_unref(s->config);
+	rp_tls_config_unref(s->newer);
 	free(s->out);
 	free(s);
 }
@@ -194,6 +198,49 @@ static int session_fail(struct rp_tls_session *s, int code)
 		s->failure = -ENOMEM;
 	mbedtls_strerror(code, s->error, sizeof(s->error));
 	return s->failure;
+}
+
+/* Fails the session because of the peer's certificate. `flags` are those of mbedtls. */
+static int session_reject(struct rp_tls_session *s, uint32_t flags)
+{
+	int failure = session_fail(s, MBEDTLS_ERR_X509_CERT_VERIFY_FAILED);
+
+	if (flags & MBEDTLS_X509_BADCERT_REVOKED)
+		snprintf(s->error, sizeof(s->error), "the certificate has been revoked");
+	else if (flags & TLS_BADCERT_NAMES)
+		snprintf(s->error, sizeof(s->error),
+			"the certificate has several common names; issue a certificate with one");
+	return failure;
+}
+
+/*
+ * Returns true if a list of `config` names a certificate of the peer's chain. No signature is
+ * verified, because one thread checks all open sessions at once.
+ */
+static bool session_is_revoked(const struct rp_tls_session *s, const struct rp_tls_config *config)
+{
+	for (const mbedtls_x509_crt *crt = mbedtls_ssl_get_peer_cert(&s->ssl); crt; crt = crt->next)
+		for (const mbedtls_x509_crl *crl = &config->crl; crl && crl->version;
+			crl = crl->next)
+			if (crl->issuer_raw.len == crt->issuer_raw.len &&
+				memcmp(crl->issuer_raw.p, crt->issuer_raw.p, crt->issuer_raw.len) ==
+					0 &&
+				mbedtls_x509_crt_is_revoked(crt, crl))
+				return true;
+	return false;
+}
+
+bool rp_tls_session_recheck(struct rp_tls_session *s, struct rp_tls_config *config)
+{
+	if (!s->open) {
+		rp_tls_config_ref(config);
+		rp_tls_config_unref(s->newer);
+		s->newer = config;
+	} else if (session_is_revoked(s, config)) {
+		session_reject(s, MBEDTLS_X509_BADCERT_REVOKED);
+		return false;
+	}
+	return true;
 }
 
 /* Stores the common name of the peer's certificate. */
@@ -243,8 +290,12 @@ static int session_handshake(struct rp_tls_session *s)
 
 	if (ret == MBEDTLS_ERR_SSL_WANT_READ || ret == MBEDTLS_ERR_SSL_WANT_WRITE)
 		return -EAGAIN;
+	if (ret == MBEDTLS_ERR_X509_CERT_VERIFY_FAILED)
+		return session_reject(s, mbedtls_ssl_get_verify_result(&s->ssl));
 	if (ret != 0)
 		return session_fail(s, ret);
+	if (s->newer && session_is_revoked(s, s->newer))
+		return session_reject(s, MBEDTLS_X509_BADCERT_REVOKED);
 	crt = mbedtls_ssl_get_peer_cert(&s->ssl);
 	if (s->config->verify && s->address_length > 0 &&
 		!rp_tls_peer_has_address(s, (struct rp_span){s->address, s->address_length})) {

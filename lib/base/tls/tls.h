@@ -12,7 +12,8 @@
  *    rp_tls_sent(). Reading drives the handshake, so check for pending bytes after reading too.
  *
  * To reload certificates, create a new configuration for new sessions. Each open session keeps a
- * reference to its own configuration.
+ * reference to its own configuration. Pass the new one to rp_tls_session_recheck() for each open
+ * session, to find the certificates that have been revoked meanwhile.
  *
  * Sessions use TLS 1.3 where rp_tls_has_1_3() is true and the peer supports that version, and TLS
  * 1.2 otherwise. All suites use ECDHE with AES-GCM or CHACHA20-POLY1305, and renegotiation is off
@@ -50,6 +51,11 @@ struct rp_tls_params {
 	bool require_peer_cert;
 	/** Makes a client accept any certificate, like etcdctl's --insecure-skip-tls-verify. */
 	bool skip_verify;
+	/**
+	 * The other end is a node. A list in `crl` that `ca` has not signed is then ignored,
+	 * because the list may come from the clients' CA of the same name.
+	 */
+	bool between_nodes;
 	/** The ALPN protocol names in order of preference, NULL-terminated. NULL disables ALPN. */
 	const char *const *alpn;
 	/**
@@ -101,6 +107,15 @@ struct rp_tls_session *rp_tls_session_new(
  * discarded, and no close_notify is sent. `session` may be NULL.
  */
 void rp_tls_session_destroy(struct rp_tls_session *session);
+
+/**
+ * Checks the peer's certificates against the revocation list of a newer configuration. A session
+ * whose handshake is incomplete takes a reference to `config`, and makes the check at the end of
+ * the handshake.
+ * @return False if a certificate is revoked. The session has then failed with -EACCES, and the
+ *   caller closes the connection.
+ */
+bool rp_tls_session_recheck(struct rp_tls_session *session, struct rp_tls_config *config);
 
 /**
  * Copies received ciphertext into the session.

@@ -27,6 +27,8 @@
 #endif
 
 #define TLS_SUITES_MAX 9
+/* The verification flag for a certificate with several common names. mbedtls never sets it. */
+#define TLS_BADCERT_NAMES MBEDTLS_X509_BADCERT_OTHER
 
 #if MBEDTLS_VERSION_MAJOR < 3
 /* Derives the channel binding when mbedtls 2.28 exports the keys of a handshake. Returns 0. */
@@ -38,7 +40,7 @@ int tls_session_keys(void *config, const unsigned char *master, const unsigned c
 
 struct rp_tls_config {
 	unsigned refs;
-	bool server;
+	bool server, between_nodes;
 	bool verify; /* The peer must present a valid certificate. */
 	mbedtls_ssl_config ssl;
 	mbedtls_x509_crt cert, ca;

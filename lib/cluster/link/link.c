@@ -91,8 +91,23 @@ void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 			"links.secret_file is not set: links to other nodes are not authenticated; set the option on every node");
 }
 
-void rp_links_set_tls(
-	struct rp_links *l, struct rp_tls_config *client, struct rp_tls_config *server)
+/* Ends the links and the handshakes whose peer has a certificate that is now revoked. */
+static void close_revoked(struct rp_links *l, uint64_t now_ns)
+{
+	for (struct link_conn *c = l->conns; c < l->conns + l->conn_count; c++) {
+		if (!c->tls || rp_tls_session_recheck(c->tls, l->config.tls_server))
+			continue;
+		link_conn_enter(c);
+		if (c->state == LINK_UP || c->state == LINK_PROVEN)
+			link_owner_lost(c, RP_LINK_DOWN_REVOKED, now_ns);
+		else
+			link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
+		link_conn_leave(c);
+	}
+}
+
+void rp_links_set_tls(struct rp_links *l, struct rp_tls_config *client,
+	struct rp_tls_config *server, uint64_t now_ns)
 {
 	if (l->config.tls_client && client && server) {
 		struct rp_tls_config *was = l->config.tls_client;
@@ -102,6 +117,7 @@ void rp_links_set_tls(
 		was = l->config.tls_server;
 		l->config.tls_server = server;
 		server = was;
+		close_revoked(l, now_ns);
 	}
 	rp_tls_config_unref(client);
 	rp_tls_config_unref(server);

@@ -60,6 +60,7 @@ struct rp_links;
 	X(STOPPED, "this node is stopping")                             \
 	X(NOMEM, "out of buffers")                                      \
 	X(NETWORK, "the network failed")                                \
+	X(REVOKED, "the peer's certificate has been revoked")           \
 	X(INCOMPLETE, "not all links came up within links.handshake_grace_ms")
 
 enum rp_link_down {
@@ -70,23 +71,24 @@ enum rp_link_down {
 };
 
 /** The reasons why a handshake fails. The numbers are the codes in the verdict message. */
-#define RP_LINK_REFUSALS(X)                                                                       \
-	X(NONE, 0, "accepted")                                                                    \
-	X(VERSION, 1, "unknown protocol version")                                                 \
-	X(CLUSTER, 2, "the node belongs to another cluster")                                      \
-	X(DIRECTION, 3, "the node with the higher id dialed")                                     \
-	X(K, 4, "links.per_peer differs")                                                         \
-	X(RANGE, 5, "link index out of range")                                                    \
-	X(MAC, 6, "the secret is wrong")                                                          \
-	X(UNKNOWN_PEER, 7, "the node is not a configured peer")                                   \
-	X(WRONG_NODE, 8, "the dialed address belongs to a different node")                        \
-	X(OLD_EPOCH, 9, "the bundle's epoch is outdated")                                         \
-	X(MODE, 10, "links.tls differs")                                                          \
-	X(MALFORMED, 11, "malformed handshake")                                                   \
-	X(TIMEOUT, 12, "handshake not finished within links.handshake_grace_ms")                  \
-	X(CAP, 13, "too many concurrent handshakes")                                              \
-	X(GONE, 14, "closed before the handshake was over")                                       \
-	X(TLS, 15, "TLS: the handshake failed, or tls.peer_ca_file did not sign the certificate") \
+#define RP_LINK_REFUSALS(X)                                                                              \
+	X(NONE, 0, "accepted")                                                                           \
+	X(VERSION, 1, "unknown protocol version")                                                        \
+	X(CLUSTER, 2, "the node belongs to another cluster")                                             \
+	X(DIRECTION, 3, "the node with the higher id dialed")                                            \
+	X(K, 4, "links.per_peer differs")                                                                \
+	X(RANGE, 5, "link index out of range")                                                           \
+	X(MAC, 6, "the secret is wrong")                                                                 \
+	X(UNKNOWN_PEER, 7, "the node is not a configured peer")                                          \
+	X(WRONG_NODE, 8, "the dialed address belongs to a different node")                               \
+	X(OLD_EPOCH, 9, "the bundle's epoch is outdated")                                                \
+	X(MODE, 10, "links.tls differs")                                                                 \
+	X(MALFORMED, 11, "malformed handshake")                                                          \
+	X(TIMEOUT, 12, "handshake not finished within links.handshake_grace_ms")                         \
+	X(CAP, 13, "too many concurrent handshakes")                                                     \
+	X(GONE, 14, "closed before the handshake was over")                                              \
+	X(TLS, 15,                                                                                       \
+		"TLS: the handshake failed, or the certificate is revoked or not from tls.peer_ca_file") \
 	X(NAME, 16, "TLS: the certificate does not name the node's link address")
 
 enum rp_link_refusal {
@@ -247,13 +249,13 @@ void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 	const void *previous, size_t previous_length);
 
 /**
- * Replaces the TLS configurations for future handshakes. Established links stay up. The call has no
- * effect if the object was created without TLS.
+ * Replaces the TLS configurations for future handshakes. Established links stay up, unless `server`
+ * revokes the peer's certificate. The call has no effect if the object was created without TLS.
  *
  * @param client, server The new configurations. The function always consumes both references.
  */
-void rp_links_set_tls(
-	struct rp_links *l, struct rp_tls_config *client, struct rp_tls_config *server);
+void rp_links_set_tls(struct rp_links *l, struct rp_tls_config *client,
+	struct rp_tls_config *server, uint64_t now_ns);
 
 /**
  * Accepts links on a TCP port.

@@ -40,7 +40,7 @@ static const struct restriction restrictions[] = {
 		USE_SECRET},
 	{"peer_client_cert_auth", "peer_transport_security", "client_cert_auth", "false",
 		USE_SECRET},
-	{"peer_crl_file", NULL, NULL, NULL, "exclude a peer by changing links.secret_file"},
+	{"peer_crl_file", NULL, NULL, NULL, "set tls.crl_file"},
 	{"peer_trusted_ca_file", "peer_transport_security", "trusted_ca_file", NULL,
 		"set tls.peer_ca_file and links.secret_file"},
 	{"tls_min_version", NULL, NULL, "TLS1.2", "list only TLS 1.3 suites in tls.cipher_suites"},

@@ -39,22 +39,28 @@ void rp_control_link_tls_free(struct rp_control_link_tls *tls)
 int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
 	struct rp_control_link_tls *tls, char *error, size_t error_size)
 {
-	const char *paths[] = {
-		conf->tls.peer_cert_file, conf->tls.peer_key_file, conf->tls.peer_ca_file};
+	const char *paths[] = {conf->tls.peer_cert_file, conf->tls.peer_key_file,
+		conf->tls.peer_ca_file, conf->tls.crl_file};
 	char *texts[RP_ARRAY_SIZE(paths)] = {NULL}, why[160] = "";
-	struct rp_span pems[RP_ARRAY_SIZE(paths)];
+	struct rp_span pems[RP_ARRAY_SIZE(paths)] = {0};
 	int rc = 0;
 
 	*tls = (struct rp_control_link_tls){0};
 	for (unsigned i = 0; conf->links.tls && rc == 0 && i < RP_ARRAY_SIZE(paths); i++) {
+		if (paths[i][0] == '\0')
+			continue;
 		rc = read_text(paths[i], &texts[i], &pems[i].length);
 		pems[i].data = (const uint8_t *)texts[i];
 		if (rc != 0)
 			snprintf(error, error_size, "links.tls: %s: %s", paths[i], strerror(-rc));
 	}
 	for (uint32_t s = 0; conf->links.tls && rc == 0 && s < shards; s++) {
-		struct rp_tls_params p = {
-			.cert = pems[0], .key = pems[1], .ca = pems[2], .require_peer_cert = true};
+		struct rp_tls_params p = {.cert = pems[0],
+			.key = pems[1],
+			.ca = pems[2],
+			.crl = pems[3],
+			.require_peer_cert = true,
+			.between_nodes = true};
 
 		tls->client[s] = rp_tls_config_new(&p, why, sizeof(why));
 		p.server = true;

@@ -76,6 +76,8 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		.cert = c->tls.peer_cert_file,
 		.key = c->tls.peer_key_file,
 		.ca = c->tls.peer_ca_file,
+		.crl = c->tls.crl_file,
+		.between_nodes = true,
 	};
 	struct rp_conf_endpoint e;
 
@@ -123,6 +125,9 @@ void control_tls_use(struct rp_control *ctl, const struct control_tls *tls)
 	for (int i = 0; i < 64; i++)
 		if (ctl->listeners.peer_tls >> i & 1)
 			rp_grpc_server_set_tls(ctl->server, i, tls->peer_server);
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i] && ctl->peers.slots[i]->channel)
+			rp_grpc_channel_set_tls(ctl->peers.slots[i]->channel, tls->peer);
 	control_tls_free(&ctl->tls);
 	ctl->tls = *tls;
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)

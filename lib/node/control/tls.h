@@ -5,7 +5,8 @@
  * The TLS certificates of the client listeners, the connections to peers, and the links.
  *
  * The node loads the certificates again on a reload, and whenever one of the files changes. New
- * connections use the new certificates, and open connections keep the old ones. All functions run
+ * connections use the new certificates, and open connections keep the old ones. An open
+ * connection is closed if the other end's certificate has been revoked. All functions run
  * on the control thread.
  */
 

@@ -188,6 +188,7 @@ static const char *const down_reasons[] = {
 	[RP_LINK_DOWN_STOPPED] = "node_stopping",
 	[RP_LINK_DOWN_NOMEM] = "no_buffers",
 	[RP_LINK_DOWN_NETWORK] = "network_error",
+	[RP_LINK_DOWN_REVOKED] = "certificate_revoked",
 	[RP_LINK_DOWN_INCOMPLETE] = "incomplete",
 };
 _Static_assert(RP_ARRAY_SIZE(down_reasons) == RP_LINK_DOWN_COUNT, "each reason needs a label");

@@ -149,10 +149,10 @@ static void on_set_policies(struct rp_engine *e, const struct rp_ring_msg *m, ui
 	engine_send(e, ENGINE_THREAD_CONTROL, &used);
 }
 
-static void on_set_tls(struct rp_engine *e, const struct rp_ring_msg *m)
+static void on_set_tls(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	if (e->links) {
-		rp_links_set_tls(e->links, m->set_tls.client, m->set_tls.server);
+		rp_links_set_tls(e->links, m->set_tls.client, m->set_tls.server, now_ns);
 		return;
 	}
 	rp_tls_config_unref(m->set_tls.client);
@@ -241,7 +241,7 @@ void rp_engine_on_message(
 		on_set_secrets(e, m);
 		return;
 	case RP_RING_MSG_SET_TLS:
-		on_set_tls(e, m);
+		on_set_tls(e, m, now_ns);
 		return;
 	case RP_RING_MSG_STOP:
 		on_stop(e, m, now_ns);

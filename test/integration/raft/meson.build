@@ -8,6 +8,9 @@ foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_u
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
+test('integration/certificates/revoked_member', find_program('../certificates.py'),
+	args: [meson.project_build_root() / 'app', 'revoked_member'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 # The Go client downloads its modules.
 foreach name, rounds : {'failover': '1', 'failover/full': '4'}
 	test('integration/raft/' + name, find_program('failover.py'),

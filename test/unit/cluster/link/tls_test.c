@@ -166,7 +166,7 @@ static void certificates_change_in_place(void **state)
 	assert_true(nodes[0].bundle && nodes[1].bundle);
 	client = tls_of(&cert_other, &other_ca, false);
 	server = tls_of(&cert_other, &other_ca, true);
-	rp_links_set_tls(nodes[0].links, rp_tls_config_ref(client), rp_tls_config_ref(server));
+	rp_links_set_tls(nodes[0].links, rp_tls_config_ref(client), rp_tls_config_ref(server), now);
 	run_for(RP_NS_PER_S);
 	assert_int_equal(nodes[0].downs + nodes[1].downs, 0);
 	rp_links_violation(nodes[0].links, NODE_B, now);
@@ -174,7 +174,7 @@ static void certificates_change_in_place(void **state)
 	assert_false(nodes[0].bundle || nodes[1].bundle);
 	assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_TLS] > 0);
 	/* The bundle returns when the other node has the new certificates too. */
-	rp_links_set_tls(nodes[1].links, rp_tls_config_ref(client), rp_tls_config_ref(server));
+	rp_links_set_tls(nodes[1].links, rp_tls_config_ref(client), rp_tls_config_ref(server), now);
 	run_for(3 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
 	secure_end();
@@ -182,7 +182,7 @@ static void certificates_change_in_place(void **state)
 	a = node_config(0);
 	world_start(&a, NULL);
 	client = tls_of(&cert_a, &ca, false);
-	rp_links_set_tls(nodes[0].links, rp_tls_config_ref(client), rp_tls_config_ref(client));
+	rp_links_set_tls(nodes[0].links, rp_tls_config_ref(client), rp_tls_config_ref(client), now);
 	secure_end();
 }
 
