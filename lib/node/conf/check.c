@@ -620,6 +620,23 @@ int rp_conf_nats_port(const struct rp_conf *conf)
 	return -1;
 }
 
+bool rp_conf_has_https_client_url(const struct rp_conf *conf)
+{
+	const struct rp_conf_list *urls = &conf->listen_client_urls;
+	struct rp_conf_endpoint e;
+
+	for (unsigned i = 0; i < urls->count; i++)
+		if (rp_conf_endpoint_parse(urls->items[i], 2379, &e) == 0 && e.tls)
+			return true;
+	return false;
+}
+
+void conf_derive_defaults(struct rp_conf *conf)
+{
+	if (conf_origin(conf, at_option("nats", "tls"))->kind == CONF_FROM_DEFAULT)
+		conf->nats.tls = conf->nats.listen[0] != '\0' && rp_conf_has_https_client_url(conf);
+}
+
 static void check_nats(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
@@ -647,6 +664,9 @@ static void check_nats(const struct checker *c)
 	if (nats->tls && conf->tls.cert_file[0] == '\0')
 		report_option(c, RP_CONF_ERROR, at_option("nats", "tls"),
 			"TLS needs a certificate; set tls.cert_file and tls.key_file");
+	if (nats->listen[0] != '\0' && !nats->tls && rp_conf_has_https_client_url(conf))
+		report_option(c, RP_CONF_WARNING, at_option("nats", "tls"),
+			"a client URL is https, but NATS clients send passwords and messages in plaintext and need no certificate; remove the option to require TLS");
 }
 
 static bool is_set(const struct checker *c, struct conf_at at)

@@ -380,6 +380,9 @@ int rp_conf_secret_read(
 int rp_conf_password_read(const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	char *why, size_t why_size);
 
+/** Returns true if at least one URL in listen_client_urls is https. */
+bool rp_conf_has_https_client_url(const struct rp_conf *conf);
+
 /** The longest host in nats.advertise, which has to fit into the node's record. */
 #define RP_CONF_NATS_HOST_BYTES_MAX 118
 

@@ -345,5 +345,11 @@ void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[]);
  */
 void conf_flag_name(struct conf_at at, char *text, size_t size);
 
+/**
+ * Sets the defaults that depend on other options. Call this function once, before conf_check(). A
+ * reload validates again, and must not change these values then.
+ */
+void conf_derive_defaults(struct rp_conf *conf);
+
 /** Validates the relations between options, and adds errors and warnings to the report. */
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report);

@@ -285,6 +285,7 @@ static int load(const char *file, const void *text, size_t length, int argc, cha
 	l.kind = CONF_FROM_FLAG;
 	conf_flags_apply(&l, argc, argv);
 	report_ignored_options(&l);
+	conf_derive_defaults(conf);
 	conf_check(conf, report);
 	if (conf->memory->out_of_memory) {
 		report->exit_code = RP_EXIT_CONF;

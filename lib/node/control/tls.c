@@ -11,16 +11,6 @@
 #include <node/control/control_priv.h>
 #include <api/http/credentials.h>
 
-static bool has_tls_listener(const struct rp_conf *c)
-{
-	struct rp_conf_endpoint e;
-
-	for (unsigned i = 0; i < c->listen_client_urls.count; i++)
-		if (rp_conf_endpoint_parse(c->listen_client_urls.items[i], 2379, &e) == 0 && e.tls)
-			return true;
-	return c->nats.tls;
-}
-
 /*
  * Returns a hash of the modification time, size and inode of each file. Replacing a file changes
  * the hash.
@@ -82,7 +72,7 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 	struct rp_conf_endpoint e;
 
 	*tls = (struct control_tls){.stamp = stamp_of(c)};
-	if (has_tls_listener(c)) {
+	if (rp_conf_has_https_client_url(c) || c->nats.tls) {
 		tls->server = control_tls_server(c, error, error_size);
 		if (!tls->server)
 			return -EINVAL;

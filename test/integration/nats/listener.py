@@ -23,7 +23,7 @@ import urllib.request
 import uuid
 
 from nats_wire import API, MS, THREE_SHARDS, WAIT_S, Client, Closed, connect, exchange, frame, header_block, hello, make_cluster
-from cluster import Cluster, need, skip, wait_until
+from cluster import Cluster, free_port, need, skip, wait_until
 
 BINARIES, SCENARIO = sys.argv[1:3]
 MIB = 1 << 20
@@ -292,32 +292,74 @@ def permissions():
         assert "Authorization Violation" in producer.wait_closed()
 
 
-def tls():
-    """TLS is mandatory, a client certificate names a user, and new connections get a replaced certificate."""
-    need("openssl")
-    cluster = with_auth(make_cluster(BINARIES, options=f"tls: true, memory_bytes: {48 * MIB}"))
+class Authority:
+    """A CA in the folder of a cluster, which has issued the certificates "node", "root" and "nobody"."""
 
-    def path(name):
-        return os.path.join(cluster.dir, name)
+    def __init__(self, cluster):
+        need("openssl")
+        self.dir = cluster.dir
+        for name, common_name in (("ca", "ca"), ("node", "first"), ("root", "root"), ("nobody", "nobody")):
+            self.certify(name, common_name)
 
-    def certify(name, common_name):
-        signer = ["-CA", path("ca.pem"), "-CAkey", path("ca.key")] if name != "ca" else []
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-                        "-keyout", path(name + ".key"), "-out", path(name + ".pem"), "-subj", f"/CN={common_name}",
-                        "-addext", "subjectAltName=DNS:localhost", *signer], check=True, capture_output=True)
+    def path(self, name):
+        return os.path.join(self.dir, name)
 
-    def context(client=None):
-        c = ssl.create_default_context(cafile=path("ca.pem"))
+    def openssl(self, *args):
+        subprocess.run(["openssl", *args], cwd=self.dir, check=True, capture_output=True)
+
+    def certify(self, name, common_name):
+        signer = ["-CA", "ca.pem", "-CAkey", "ca.key"] if name != "ca" else []
+        self.openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                     "-keyout", name + ".key", "-out", name + ".pem", "-subj", f"/CN={common_name}",
+                     "-addext", "subjectAltName=DNS:localhost", *signer)
+
+    def revoke(self, name):
+        """Adds a certificate to the revocation list, and returns the path of the list."""
+        with open(self.path("ca.cnf"), "w", encoding="ascii") as f, open(self.path("index"), "a", encoding="ascii"):
+            f.write("[ca]\ndefault_ca = own\n[own]\ndatabase = index\ndefault_md = sha256\ndefault_crl_days = 30\n")
+        for action in (["-revoke", name + ".pem"], ["-gencrl", "-out", "crl.pem"]):
+            self.openssl("ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *action)
+        return self.path("crl.pem")
+
+    def context(self, client=None):
+        c = ssl.create_default_context(cafile=self.path("ca.pem"))
         c.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if client:
-            c.load_cert_chain(path(client + ".pem"), path(client + ".key"))
+            c.load_cert_chain(self.path(client + ".pem"), self.path(client + ".key"))
         return c
 
-    for name, common_name in (("ca", "ca"), ("node", "first"), ("root", "root"), ("nobody", "nobody")):
-        certify(name, common_name)
-    node = cluster.nodes[0]
-    node.extra["tls"] = (f"{{cert_file: {path('node.pem')}, key_file: {path('node.key')}, ca_file: {path('ca.pem')}, "
-                         "client_cert_auth: true}")
+    def section(self, options):
+        """Returns the section `tls` of a node that requires client certificates."""
+        return f"{{cert_file: {self.path('node.pem')}, key_file: {self.path('node.key')}, ca_file: {self.path('ca.pem')}, {options}}}"
+
+
+def https():
+    """An https client URL gives the listener TLS and the same rules for certificates, unless nats.tls is false."""
+    cluster = with_auth(make_cluster(BINARIES))
+    node, ca = cluster.nodes[0], Authority(cluster)
+    node.extra["listen_client_urls"] = f"http://{node.client},https://127.0.0.1:{free_port()}"
+    node.extra["tls"] = ca.section(f"crl_file: {ca.revoke('nobody')}")
+    with cluster:
+        c = connect(node.nats, tls=ca.context("root"), **as_user("root"))
+        assert c.infos[0]["tls_required"] and "nats.tls" not in node.log_text()
+        for context in (None, ca.context(), ca.context("nobody")):
+            login_error(node.nats, tls=context, **as_user("root"))
+        # Without tls.client_cert_auth, a certificate does not name a user.
+        assert "Authorization Violation" in login_error(node.nats, tls=ca.context("root"))
+
+        node.stop()
+        node.extra["nats"] = f'{{listen: "{node.nats}", tls: false}}'
+        node.start()
+        assert not connect(node.nats, **as_user("root")).infos[0]["tls_required"]
+        assert re.search(r"warning.*nats\.tls.*plaintext", node.log_text())
+
+
+def tls():
+    """TLS is mandatory, a client certificate names a user, and new connections get a replaced certificate."""
+    cluster = with_auth(make_cluster(BINARIES, options=f"tls: true, memory_bytes: {48 * MIB}"))
+    node, ca = cluster.nodes[0], Authority(cluster)
+    context = ca.context
+    node.extra["tls"] = ca.section("client_cert_auth: true")
     with cluster:
         c = connect(node.nats, tls=context("root"))
         assert c.infos[0]["tls_required"]
@@ -341,7 +383,7 @@ def tls():
             client.send(bytes(50000) + b"\r\n")
             client.must(f"{API}STREAM.PURGE.s")
 
-        certify("node", "second")
+        ca.certify("node", "second")
         wait_until("the new certificate is in use", WAIT_S, lambda: "second" in str(
             Client(node.nats, tls=context("root")).sock.getpeercert()["subject"]))
         assert c.depth("s") == 0
