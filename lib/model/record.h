@@ -70,7 +70,10 @@ struct rp_consumer_record {
 	/** Subject patterns that are separated by spaces. A message key must match one of them. */
 	struct rp_span filter;
 	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */
-	/** If not 0, a message that this consumer fails at this delivery or later is discarded. */
+	/**
+	 * If not 0, limits the failed deliveries of this consumer's messages as the policy of the
+	 * same name does. With 1, a crash also counts against messages that were not alone.
+	 */
 	uint32_t deliveries_max;
 
 	struct rp_span texts[2];

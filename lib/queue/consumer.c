@@ -526,29 +526,41 @@ static void review_rejected(struct state *s)
 	}
 }
 
+/* Returns the lower of the policy's and the consumer's limit on failed deliveries, or 0. */
+static uint32_t failure_limit(const struct consumer *c)
+{
+	uint32_t policy = c->owner->policy->deliveries_max, own = c->settings.deliveries_max;
+
+	return policy && own ? RP_MIN(policy, own) : policy | own;
+}
+
 /*
  * `alone` says that the consumer had no other message, so that a crash counts against this message.
+ * A consumer whose own limit is 1 wants no redelivery, so its crash counts against every message.
  */
 static void requeue_failed(const struct consumer *c, struct entry *e, enum failure why, bool alone)
 {
-	uint32_t limit = e->owner->policy->deliveries_max;
+	uint32_t limit = failure_limit(c);
 	bool crash = why == FAILURE_CRASHED || why == FAILURE_LOST;
 	bool refused = why == FAILURE_REJECT || why == FAILURE_RETRY;
+	bool counts = refused || (crash && (alone || c->settings.deliveries_max == 1));
+	/* Under a consumer's own limit, only a crash that could not be counted starts an isolation.
+	 */
+	bool suspect = crash && (!counts || e->owner->policy->deliveries_max);
 
 	if (e->kind == ENTRY_OUTPUT || why == FAILURE_UNSEEN) {
 		e->deliveries -= e->deliveries > 0;
 		consumers_requeue(e);
 		return;
 	}
-	e->failures += refused || (crash && alone);
-	e->isolate = limit && (crash || (e->isolate && !refused));
+	e->failures += counts;
+	e->isolate = limit && (suspect || (e->isolate && !refused));
 	e->outcome = refused ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
 	if (e->kind == ENTRY_JOB && why == FAILURE_LOST)
 		discard(e, RP_QUEUE_WORKER_LOST);
 	else if (why == FAILURE_FINAL)
 		discard(e, RP_QUEUE_REJECTED);
-	else if ((limit && e->failures >= limit) ||
-		 (c->settings.deliveries_max && e->deliveries >= c->settings.deliveries_max))
+	else if (counts && limit && e->failures >= limit)
 		discard(e, RP_QUEUE_EXHAUSTED);
 	else if (e->has_reply && !is_rejected_by_all(e))
 		entry_set_state(e, ENTRY_ASKING);

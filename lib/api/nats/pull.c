@@ -718,7 +718,7 @@ void nats_groups_check_rights(struct rp_nats_conn *conn)
 	rp_list_foreach (n, &conn->groups) {
 		if (nats_check_consume(conn, group_of(n)->queue))
 			group_close(group_of(n), "403 the permission to consume was withdrawn",
-				RP_QUEUE_CLOSE_LEFT);
+				RP_QUEUE_CLOSE_CRASHED);
 	}
 }
 

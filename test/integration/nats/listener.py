@@ -150,6 +150,43 @@ def messages():
         check_rivals(node)
 
 
+def crashes():
+    """A closed connection counts towards max_deliver only for a message that it had alone, unless the limit is 1."""
+    with one_node() as (node, c):
+        def fill(name, count, **consumer):
+            c.add_queue(name, ack_wait=3600000 * MS, **consumer)
+            for i in range(count):
+                c.must(f"{name}.k", str(i))
+
+        def crash(name, count):
+            """Lets a worker take `count` messages and exit, and returns the messages."""
+            worker = Client(node.nats)
+            sid = worker.pull(name, batch=100)
+            taken = [worker.take(sid) for _ in range(count)]
+            worker.close()
+            wait_until("the worker has left", WAIT_S, lambda: not json.loads(node.ctl("consumers", name, "-j"))["consumers"])
+            return data_of(taken)
+
+        fill("s", 100, max_deliver=3)
+        crash("s", 100)
+        for left in (100, 100, 99):
+            assert crash("s", 1) == ["0"] and c.depth("s") == left
+        for i in range(1, 100):
+            m, = c.fetch("s")
+            assert (int(m.data), m.meta[0]) == (i, 2)
+            c.ack(m)
+
+        fill("once", 3, max_deliver=1)
+        crash("once", 3)
+        assert c.depth("once") == 0
+
+        fill("deleted", 3, max_deliver=1)
+        assert len(c.fetch("deleted", 3)) == 3
+        c.must(f"{API}CONSUMER.DELETE.deleted.w")
+        c.add_consumer("deleted")
+        assert data_of(c.fetch("deleted", 3, expires=WAIT_S * 500 * MS)) == ["0", "1", "2"]
+
+
 def refusals():
     """A missing feature is named in its error, and a protocol error closes only its own connection."""
     with one_node() as (node, c):
