@@ -29,7 +29,7 @@ FILTERS = [[], ["a.x"], ["a.y"], ["a.*"], ["*.x"], ["b.>"], ["a.y", "b.y"]]
 STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "max_consumers", "duplicate_window",
                  "num_replicas", "description", "max_msgs", "max_age"]
 CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
-                   "max_deliver", "max_ack_pending", "max_waiting", "max_batch"]
+                   "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch"]
 tolerated = set()
 
 

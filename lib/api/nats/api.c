@@ -541,6 +541,10 @@ static bool consumer_store(
 			"consumer name in subject does not match durable name in request");
 	snprintf(call->consumer, sizeof(call->consumer), "%s", nats_string(config, "name"));
 	old = find_consumer(call, key);
+	/* The default of ack_wait must not make the repeated creation of a consumer a conflict. */
+	if (old && strcmp(action, "create") == 0 && !nats_positive(old->config, "ack_wait") &&
+		!nats_positive(json_object_get(call->request, "config"), "ack_wait"))
+		json_object_del(config, "ack_wait");
 	same = old && json_equal(old->config, config);
 	if (old && !same && strcmp(action, "create") == 0)
 		return nats_fail(&call->error, 400, 10148, "consumer already exists");

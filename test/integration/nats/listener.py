@@ -187,6 +187,25 @@ def crashes():
         assert data_of(c.fetch("deleted", 3, expires=WAIT_S * 500 * MS)) == ["0", "1", "2"]
 
 
+def ack_wait():
+    """A consumer without ack_wait gets nats.ack_wait_ms, and can be created again after that option has changed."""
+    with one_node() as (node, c):
+        def set_default(ms):
+            node.extra["nats"] = f'{{listen: "{node.nats}", ack_wait_ms: {ms}}}'
+            node.write_config()
+            node.ctl("reload")
+            wait_until("the default has changed", WAIT_S, lambda: c.add_consumer("s")["config"].get("ack_wait", 0) == ms * MS)
+
+        c.add_queue("s")
+        assert c.must(f"{API}CONSUMER.INFO.s.w")["config"]["ack_wait"] == 30000 * MS
+        set_default(0)
+        c.add_queue("old")
+        set_default(100)
+        assert "ack_wait" not in c.add_consumer("old", action="create")["config"]
+        c.must("s.k", "x")
+        assert [m.meta[0] for m in c.fetch("s", 2)] == [1, 2]
+
+
 def refusals():
     """A missing feature is named in its error, and a protocol error closes only its own connection."""
     with one_node() as (node, c):
