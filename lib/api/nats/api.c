@@ -282,7 +282,7 @@ static bool account_info(struct nats_call *call)
 		"memory", 0, "storage", 0, "reserved_memory", 0, "reserved_storage", 0, "streams",
 		streams, "consumers", (int)nats->definition_count - streams, "limits", "max_memory",
 		-1, "max_storage", 0, "max_streams", max, "max_consumers", max, "max_ack_pending",
-		-1, "memory_max_stream_bytes", -1, "storage_max_stream_bytes", -1,
+		ACK_PENDING_MAX, "memory_max_stream_bytes", -1, "storage_max_stream_bytes", -1,
 		"max_bytes_required", false, "api", "total",
 		(json_int_t)nats->counters.api_requests, "errors", 0);
 	return true;

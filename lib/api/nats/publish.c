@@ -174,7 +174,7 @@ static bool refuse(struct rp_nats_conn *conn, const struct nats_message *m,
 	nats_inbox_reserve(conn, m->reply, &reply);
 	if (reply.length == 0)
 		nats_send_violation(conn, "Publish", m->subject, error->text);
-	else if (error->code == 503)
+	else if (error->code == 503 && conn->wants_no_responders)
 		nats_send_no_responders(conn, nats_reply_span(&reply));
 	else
 		nats_send_json(conn, nats_reply_span(&reply), publish_error_json(error, stream));

@@ -19,6 +19,10 @@
 #define RETRY_NS (50 * RP_NS_PER_MS)
 
 #define STATUS_TIMEOUT "408 Request Timeout"
+/* Client libraries ignore an unknown status 409 and keep waiting, but they all report 400. */
+#define STATUS_LIMIT "400 Bad Request - "
+#define TEXT_NODE_FULL \
+	"a node has too many queues or consumers; raise limits.queues, or close consumers"
 
 /* ---- Pull requests ---- */
 
@@ -418,6 +422,22 @@ static void pull_add(struct nats_group *g, const struct nats_pull *parsed)
 	nats_wake_group(g);
 }
 
+/* Refuses a request for which group_open() has failed. Some libraries drop the text of a status. */
+static void refuse_group(
+	struct rp_nats_conn *conn, struct rp_span to, const struct nats_definition *d)
+{
+	const char *why =
+		conn->group_count >= GROUPS_PER_CONNECTION_MAX
+			? "a connection can pull from at most 256 consumers; use another connection"
+			: "the connections of a node can pull from at most 32768 consumers; use another node";
+
+	NATS_WARN(
+		conn->nats, "refused a pull request of %s for %s: %s", conn->address, d->key, why);
+	nats_send_status(conn, to, STATUS_LIMIT "%s", why);
+	if (!conn->wants_headers)
+		nats_send_violation(conn, "Publish", nats_span(d->key), why);
+}
+
 /* Adds a request to its group, or sends a status and returns false. */
 static bool pull_admit(
 	struct rp_nats_conn *conn, struct nats_pull *pull, struct rp_span key, struct rp_span body)
@@ -437,7 +457,7 @@ static bool pull_admit(
 	} else if (!pull_fits(conn, pull, d)) {
 		return false;
 	} else if (!(g = group_open(conn, d))) {
-		nats_send_status(conn, to, "409 Exceeded the consumers of a connection or a node");
+		refuse_group(conn, to, d);
 	} else if (g->pull_count >= d->waiting_max ||
 		   conn->pull_count >= PULLS_PER_CONNECTION_MAX) {
 		nats_send_status(conn, to, "409 Exceeded MaxWaiting");
@@ -674,9 +694,11 @@ void nats_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 	group_drop_handle(g);
 	group_pause(g);
 	group_set_state(g, GROUP_DETACHED);
-	if (reason == RP_QUEUE_END_LIMIT)
-		group_close(
-			g, "409 Exceeded the queues or consumers of the node", RP_QUEUE_CLOSE_LEFT);
+	if (reason != RP_QUEUE_END_LIMIT)
+		return;
+	NATS_WARN(g->conn->nats, "refused a pull request of %s for %.*s: " TEXT_NODE_FULL,
+		g->conn->address, SPAN_ARGS(g->key));
+	group_close(g, STATUS_LIMIT TEXT_NODE_FULL, RP_QUEUE_CLOSE_LEFT);
 }
 
 /* ---- All groups of a connection ---- */

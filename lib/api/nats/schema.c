@@ -16,7 +16,6 @@
 #define DURATION_NS_MAX (UINT32_MAX * RP_NS_PER_MS)
 #define WAITING_DEFAULT 512
 #define ACK_PENDING_DEFAULT 1000
-#define ACK_PENDING_MAX 65536
 
 /* The treatment of an option that a client has set. An option without an entry is refused. */
 struct option {

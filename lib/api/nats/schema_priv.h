@@ -9,6 +9,7 @@
 #include <api/nats/output_priv.h>
 
 #define SUBJECTS_PER_STREAM_MAX 32
+#define ACK_PENDING_MAX 65536
 
 /** Returns true if a stream or a consumer may have this name. */
 bool nats_name_is_valid(struct rp_span name);

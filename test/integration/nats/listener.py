@@ -502,6 +502,33 @@ def limits():
         deaf.close()
 
 
+def consumers():
+    """A pull request beyond a limit on consumers or queues gets a status that client libraries report."""
+    with one_node(limits="{queues: 16}", shards="{idle: adaptive}") as (node, c):
+        c.add_stream("s")
+        bare = Client(node.nats, headers=False)
+        for i in range(257):
+            assert "config" in c.add_consumer("s", f"w{i}", filter_subject=f"s.{i}")
+            sid = c.pull("s", f"w{i}")
+            bare.pull("s", f"w{i}")
+        refusal = c.take(sid)
+        assert refusal.status == 400 and b"256 consumers" in refusal.headers, refusal
+        bare.flush()
+        assert len(bare.errors) == 1 and "256 consumers" in bare.errors[0], bare.errors
+        wait_until("the refusal is logged", WAIT_S, lambda: "s.w256" in node.log_text())
+        refused(bare.request("nowhere"), "no stream", 503)
+        c.must(f"{API}CONSUMER.DELETE.s.w0")
+        wait_until("the connection has space again", WAIT_S, lambda: c.fetch("s", 1, "w256", no_wait=True) or c.ended == 404)
+
+        other, statuses = Client(node.nats), set()
+        for i in range(20):
+            other.add_stream(f"q{i}")
+            other.add_consumer(f"q{i}")
+            other.fetch(f"q{i}", no_wait=True)
+            statuses.add(other.ended)
+        assert statuses == {404, 400}, statuses
+
+
 def timeouts():
     """A client that does not log in, or does not read, is closed. +WPI postpones a redelivery."""
     with one_node(keepalive="{timeout_s: 0}") as (node, c):
