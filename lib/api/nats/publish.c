@@ -227,6 +227,62 @@ static struct rp_span trim(struct rp_span s)
 	return s;
 }
 
+/* Returns true if a text up to its first colon is Nats-Request-Info, in any case and padding. */
+static bool names_request_info(struct rp_span text)
+{
+	struct rp_span name = rp_subject_cut(&text, ':'), wanted = SPAN("nats-request-info");
+	size_t matched = 0;
+
+	for (size_t i = 0; i < name.length; i++) {
+		uint8_t c = name.data[i];
+
+		if (c <= ' ' || c >= 0x7f)
+			continue;
+		c += c >= 'A' && c <= 'Z' ? 'a' - 'A' : 0;
+		if (matched == wanted.length || c != wanted.data[matched++])
+			return false;
+	}
+	return matched == wanted.length;
+}
+
+/* Some client libraries also begin a new header after a single CR or LF within a line. */
+static bool has_request_info(struct rp_span line)
+{
+	while (line.data) {
+		for (struct rp_span part = rp_subject_cut(&line, '\n'); part.data;) {
+			if (names_request_info(rp_subject_cut(&part, '\r')))
+				return true;
+		}
+	}
+	return false;
+}
+
+size_t nats_headers_sanitize(uint8_t *headers, size_t length)
+{
+	bool dropping = false;
+	size_t kept = 0;
+
+	for (size_t at = 0, end; at < length; at = end) {
+		bool continued = headers[at] == ' ' || headers[at] == '\t';
+
+		end = at + 1;
+		while (end < length && (headers[end - 1] != '\r' || headers[end] != '\n'))
+			end++;
+		end += end < length;
+		dropping = (dropping && continued) ||
+			   has_request_info((struct rp_span){headers + at, end - at});
+		if (!dropping && kept < at)
+			memmove(headers + kept, headers + at, end - at);
+		kept += dropping ? 0 : end - at;
+	}
+	if (kept == length)
+		return length;
+	if (nats_equal((struct rp_span){headers, kept}, SPAN("NATS/1.0\r\n\r\n")))
+		return 0;
+	memmove(headers + length - kept, headers, kept);
+	return kept;
+}
+
 /* Finds the header Nats-Msg-Id, and refuses the headers that ask for a missing feature. */
 static bool check_headers(
 	struct rp_span headers, struct rp_span stream, struct rp_span *id, struct nats_error *error)

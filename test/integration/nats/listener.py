@@ -241,6 +241,27 @@ def refusals():
         assert c.depth("s") == 1
 
 
+def headers():
+    """No spelling of Nats-Request-Info reaches a consumer, and the other headers and the payload stay intact."""
+    forged = (b"Nats-Request-Info: x", b"nats-request-INFO:x", b" Nats-Request-Info\t: x", b"Nats-Request-Info: x\r\n\tmore",
+              b"Nats-Request-Info\r\n : x", b"A: 1\nNats-Request-Info: x", b"A: 1\rNats-Request-Info: x",
+              b"Nats-Request-Info: x\r\nNats-Request-Info: " + b"y" * 9000)
+    before, after = b"Nats-Request-Info-2: a\r\n", b"B: Nats-Request-Info: b\r\n"
+    with one_node() as (node, c):
+        c.add_queue("s")
+        for i, line in enumerate(forged):
+            named = b"Nats-Msg-Id: %d\r\n" % i
+            for first, last in ((b"", b""), (before, b""), (b"", after), (before, named)):
+                for payload in (b"", b"Nats-Request-Info: payload\r\n" * 200):
+                    sid = c.inbox()
+                    c.send(frame("s.k", payload, f"_INBOX.{sid}", b"NATS/1.0\r\n" + first + line + b"\r\n" + last + b"\r\n"))
+                    if last == named and payload:
+                        assert json.loads(c.take(sid).data)["duplicate"]
+                        continue
+                    m, = c.fetch("s")
+                    assert (m.headers, m.data) == (first + last and b"NATS/1.0\r\n" + first + last + b"\r\n", payload), m
+
+
 def ids():
     """The message ids of an empty stream leave memory for other queues, and end with their stream."""
     with one_node(limits=f"{{queue_memory_bytes: {8 * MIB}}}") as (node, c):
