@@ -61,6 +61,7 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	auth->recheck_ctx = ctx;
 	rp_list_init(&auth->by_use);
 	rp_list_init(&auth->logins);
+	auth->logins_expiry_ns = RP_NEVER;
 	auth->hasher = auth_hasher_new();
 	auth_store_init(auth, auth_tokens_clear);
 	if (rpc->config.token == RP_API_TOKEN_SIMPLE)
@@ -130,6 +131,7 @@ bool rp_auth_run(struct rp_auth *auth)
 	bool busy = auth_hasher_run(auth->hasher);
 
 	auth_tokens_expire(auth);
+	auth_logins_expire(auth);
 	if (auth->recheck_due) {
 		auth->recheck_due = false;
 		auth->recheck(auth->recheck_ctx);

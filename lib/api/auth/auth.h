@@ -53,6 +53,9 @@ struct rp_rpc_service rp_auth_methods(struct rp_auth *auth);
  */
 bool rp_auth_run(struct rp_auth *auth);
 
+/** Returns the time by which rp_auth_run() must be called to end expired logins, or RP_NEVER. */
+uint64_t rp_auth_next_ns(const struct rp_auth *auth);
+
 /** Returns true if authentication is enabled. */
 bool rp_auth_is_enabled(const struct rp_auth *auth);
 

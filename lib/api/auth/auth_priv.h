@@ -151,6 +151,7 @@ struct rp_auth {
 	uint64_t root_digest;
 	struct rp_mailbox *mailbox; /**< The control thread's mailbox. */
 	struct rp_list logins;	    /**< The logins that have succeeded (struct rp_login). */
+	uint64_t logins_expiry_ns;  /**< The time to look for logins whose JWT has expired. */
 	/** The number of logins in the mailbox. Any thread may change this field. */
 	_Atomic uint32_t logins_posted;
 	/** From rp_auth_set_backends(), up to the last external entry. */
@@ -231,6 +232,9 @@ struct rp_rights *auth_rights_new(
 
 /** Sends new rights to every login, and fails the logins that are no longer valid. */
 void auth_logins_refresh(struct rp_auth *auth);
+
+/** Fails the logins whose JWT has expired. Call this function once in every loop iteration. */
+void auth_logins_expire(struct rp_auth *auth);
 
 /**
  * Checks whether the user's roles permit access to an entire range. Rebuilds the user's cache if

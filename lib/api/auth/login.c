@@ -20,8 +20,10 @@
 
 /* The number of logins that may wait in the control thread's mailbox. */
 #define POSTED_MAX 4096
+#define EXPIRY_SCAN_NS (100 * RP_NS_PER_MS)
 #define TEXT_NO_CREDENTIALS "ringpost: auth is on; connect with a user and a password"
 #define TEXT_REVOKED "ringpost: the user has been deleted or has a new password; log in again"
+#define TEXT_EXPIRED "ringpost: the token has expired; connect with a new token"
 
 struct rp_login {
 	struct rp_auth *auth;
@@ -36,6 +38,7 @@ struct rp_login {
 	struct rp_list link; /* In rp_auth.logins from the success until a failure or the end. */
 	struct rp_login_request request; /* The strings are in `texts`. */
 	struct rp_api_login user;
+	uint64_t expiry_ns; /* The expiry of the client's JWT, or RP_NEVER. */
 	enum rp_login_status failure;
 	bool hashing;
 	size_t text_bytes;
@@ -101,6 +104,31 @@ void auth_logins_refresh(struct rp_auth *auth)
 		send_rights(rp_list_entry(n, struct rp_login, link));
 }
 
+void auth_logins_expire(struct rp_auth *auth)
+{
+	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
+	struct rp_list *n, *next;
+
+	if (now_ns < rp_auth_next_ns(auth))
+		return;
+	auth->logins_expiry_ns = RP_NEVER;
+	rp_list_foreach_safe (n, next, &auth->logins) {
+		struct rp_login *l = rp_list_entry(n, struct rp_login, link);
+
+		if (l->expiry_ns <= now_ns)
+			fail(l, RP_LOGIN_EXPIRED, TEXT_EXPIRED);
+		else
+			auth->logins_expiry_ns = RP_MIN(auth->logins_expiry_ns, l->expiry_ns);
+	}
+	/* Each scan visits all logins, so tokens that expire close together share a scan. */
+	auth->logins_expiry_ns = RP_MAX(auth->logins_expiry_ns, now_ns + EXPIRY_SCAN_NS);
+}
+
+uint64_t rp_auth_next_ns(const struct rp_auth *auth)
+{
+	return auth->enabled ? auth->logins_expiry_ns : RP_NEVER;
+}
+
 static void refuse(struct rp_login *l, const char *why, const char *reason)
 {
 	char actor[RP_AUDIT_ACTOR_BYTES];
@@ -122,6 +150,7 @@ static void admit(struct rp_login *l, const char *name)
 	l->auth->rpc->stats.authenticated += name != NULL;
 	explicit_bzero(l->texts, l->text_bytes);
 	rp_list_push_back(&l->auth->logins, &l->link);
+	l->auth->logins_expiry_ns = RP_MIN(l->auth->logins_expiry_ns, l->expiry_ns);
 	send_rights(l);
 }
 
@@ -153,6 +182,8 @@ static void check_token(struct rp_login *l)
 	const struct auth_token *t =
 		auth_token_check(l->auth, l->request.token, strlen(l->request.token));
 
+	if (t && t->jwt)
+		l->expiry_ns = t->expiry_ns;
 	if (t && t->revision >= l->auth->revision)
 		admit(l, t->user);
 	else
@@ -211,8 +242,12 @@ struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_requ
 	}
 	l = malloc(sizeof(*l) + bytes);
 	RP_ASSERT(l != NULL);
-	*l = (struct rp_login){
-		.auth = auth, .home = home, .fn = fn, .ctx = ctx, .text_bytes = bytes};
+	*l = (struct rp_login){.auth = auth,
+		.home = home,
+		.fn = fn,
+		.ctx = ctx,
+		.expiry_ns = RP_NEVER,
+		.text_bytes = bytes};
 	at = l->texts;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(texts); i++) {
 		*texts[i] = strcpy(at, *texts[i]);

@@ -31,6 +31,7 @@ enum rp_login_status {
 	RP_LOGIN_OK,
 	RP_LOGIN_DENIED,      /**< The credentials are missing, wrong or no longer valid. */
 	RP_LOGIN_UNAVAILABLE, /**< The node is not ready or is overloaded. The client may retry. */
+	RP_LOGIN_EXPIRED,     /**< The JWT of a login that had succeeded has expired. */
 };
 
 /**

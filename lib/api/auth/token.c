@@ -267,7 +267,7 @@ static struct auth_token *token_check_jwt(struct rp_auth *auth, const char *text
 	t->jwt = true;
 	t->revision = revision;
 	t->expiry_ns = rp_rpc_now_ns(auth->rpc) +
-		       RP_MIN(expiry_s - now_s, (uint64_t)1000000) * RP_NS_PER_S;
+		       RP_MIN(expiry_s - now_s, (uint64_t)UINT32_MAX) * RP_NS_PER_S;
 	free(user);
 	return t;
 }

@@ -205,6 +205,8 @@ static void on_login(
 	/* The control thread has logged the reason for a denial. Clients look for this text. */
 	if (status == RP_LOGIN_DENIED) {
 		nats_session_fail(conn, NULL, "Authorization Violation");
+	} else if (status == RP_LOGIN_EXPIRED) {
+		nats_session_fail(conn, NULL, "User Authentication Expired");
 	} else if (status != RP_LOGIN_OK || (!conn->admitted && (reason = admit(conn)))) {
 		nats_session_fail(conn, &conn->nats->counters.refusals, reason);
 	} else if (conn->state == CONN_LOGGING_IN) {

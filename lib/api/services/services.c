@@ -97,7 +97,8 @@ uint64_t rp_api_run(struct rp_api *api, uint64_t now_ns)
 	busy = rp_auth_run(api->auth);
 	busy |= rp_job_service_run(api->jobs);
 	/* Neither the hashing thread nor a full ring wakes the loop, so both are polled. */
-	return busy ? now_ns + RP_NS_PER_MS : rp_etcd_service_next_ns(api->etcd);
+	return busy ? now_ns + RP_NS_PER_MS
+		    : RP_MIN(rp_etcd_service_next_ns(api->etcd), rp_auth_next_ns(api->auth));
 }
 
 void rp_api_stop(struct rp_api *api)

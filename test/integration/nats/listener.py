@@ -6,8 +6,10 @@ usage: listener.py BINARIES SCENARIO
 
 SCENARIO is the name of a function in this file. test/clients/jetstream.py runs the client libraries.
 """
+import base64
 import concurrent.futures
 import contextlib
+import hmac
 import json
 import os
 import re
@@ -367,6 +369,52 @@ def permissions():
         assert worker.take(sid).status == 403
         etcdctl("root", "user", "delete", "producer")
         assert "Authorization Violation" in producer.wait_closed()
+
+
+def expiry():
+    """NATS and shared-memory connections end when their JWT expires. Other logins and etcd streams continue."""
+    sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "shm"))
+    import libringpost
+    cluster, key = with_auth(make_cluster(BINARIES)), b"k" * 32
+    node, socket_path, key_path = cluster.nodes[0], os.path.join(cluster.dir, "client.sock"), os.path.join(cluster.dir, "jwt")
+    with open(os.open(key_path, os.O_CREAT | os.O_WRONLY, 0o600), "wb") as f:
+        f.write(key)
+    node.extra["auth"] = node.extra["auth"][:-1] + f", token: jwt-hs256, jwt_private_key: {key_path}}}"
+    node.extra["shm"] = f"{{socket: {socket_path}}}"
+
+    def post(path, body, token=""):
+        request = urllib.request.Request(f"http://{node.client}/v3/{path}", json.dumps(body).encode(),
+                                         {"Authorization": token} if token else {})
+        return urllib.request.urlopen(request, timeout=WAIT_S)
+
+    def expiring(token, at):
+        """Returns a copy of a JWT with another expiry."""
+        head, claims, _ = token.encode().split(b".")
+        claims = {**json.loads(base64.urlsafe_b64decode(claims + b"==")), "exp": at}
+        text = head + b"." + base64.urlsafe_b64encode(json.dumps(claims).encode()).rstrip(b"=")
+        return (text + b"." + base64.urlsafe_b64encode(hmac.digest(key, text, "sha256")).rstrip(b"=")).decode()
+
+    with cluster:
+        by_password = connect(node.nats, **as_user("root"))
+        lasting = json.load(post("auth/authenticate", {"name": "root", "password": PASSWORD}))["token"]
+        by_token = Client(node.nats, auth_token=lasting)
+        # On a slow machine, a token may expire before all clients have logged in.
+        for lifetime_s in (2, 8, 32):
+            at = int(time.time()) + lifetime_s
+            token = expiring(lasting, at)
+            with contextlib.suppress(Closed, OSError):
+                watch = post("watch", {"create_request": {"key": "aw=="}}, token)
+                watch.readline()
+                local, remote = libringpost.Client(socket_path, token=token), Client(node.nats, auth_token=token)
+                break
+        assert "User Authentication Expired" in remote.wait_closed() and time.time() >= at
+        wait_until("libringpost is disconnected", WAIT_S, lambda: local.poll(100) and any(
+            e.type == "DISCONNECTED" and "expired" in e.reason for e in local.events))
+        assert "Authorization Violation" in login_error(node.nats, auth_token=token)
+        for client in (by_password, by_token):
+            client.add_queue("s")
+        post("kv/put", {"key": "aw==", "value": "aw=="}, lasting)
+        assert json.loads(watch.readline())["result"]["events"]
 
 
 class Authority:
