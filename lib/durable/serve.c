@@ -328,8 +328,7 @@ static void load_keys(struct state *s, const struct change_items *items, struct 
 		const struct key_value *value = (const void *)m.value.data;
 		int64_t left_ns = (int64_t)(value->expires_ns - wall_ns(s->qs, s->qs->now_ns));
 
-		if (left_ns > 0 && dedup_add(s, m.key, (uint64_t)left_ns)) {
-			s->dedup.newest->id = value->id;
+		if (left_ns > 0 && dedup_add(s, m.key, (uint64_t)left_ns, value->id)) {
 			s->dedup.newest->serial = id;
 		} else {
 			add_range(s->queue->durable, PENDING_EXPIRED, (struct id_range){id, 1, 0});

@@ -96,6 +96,17 @@ enum rp_queue_command {
 #define RP_QUEUE_PUBLISH_DEAD_LETTER 0x01
 /** The batch is refused with RP_Q_NOT_LIVE unless every message is the output of a job. */
 #define RP_QUEUE_PUBLISH_OUTPUTS 0x02
+/**
+ * The result identifies every message, even if the command had to be resent. The ids are
+ * consecutive from the result's `first_id`, unless its data has a struct rp_queue_published for
+ * each message.
+ */
+#define RP_QUEUE_PUBLISH_WANT_IDS 0x04
+
+struct RP_PACKED rp_queue_published {
+	uint64_t id; /**< For a duplicate, the id of the original. */
+	uint8_t duplicate;
+};
 
 struct RP_PACKED rp_queue_publish {
 	uint32_t count; /**< The number of messages in the batch, at least 1. */

@@ -68,7 +68,7 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 	return NULL;
 }
 
-static bool add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
 	uint64_t used_bytes = s->qs->memory.used_bytes;
 	struct dedup *d = &s->dedup;
@@ -88,11 +88,6 @@ static bool add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t i
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
 	return true;
-}
-
-bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
-{
-	return add(s, key, for_ns, 0);
 }
 
 static void drop_oldest(struct state *s)
@@ -118,9 +113,10 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 	struct dedup *d = &s->dedup;
 	uint64_t before_bytes = d->name_bytes;
 
-	if (!add(s, key, for_ns, id))
+	if (!dedup_add(s, key, for_ns, id) || key.length == 0 ||
+		key.data[0] != DEDUP_NAME_PREFIX[0])
 		return;
-	while (id && d->oldest != d->newest &&
+	while (d->oldest != d->newest &&
 		(d->by_key.count > RP_QUEUE_ONCE_COUNT_MAX || has_excess(s, before_bytes)))
 		drop_oldest(s);
 }

@@ -15,18 +15,18 @@
 const struct dedup_key *dedup_find(const struct state *s, struct rp_span key);
 
 /**
- * Remembers a key as dedup_add() does, together with the id of the key's message. If `id` is not 0,
- * the window forgets its oldest keys beyond RP_QUEUE_ONCE_COUNT_MAX keys, or beyond the window's
- * share of the node's memory for names.
+ * Remembers a key as dedup_add() does. If the key is the name of a message, the window forgets its
+ * oldest keys beyond RP_QUEUE_ONCE_COUNT_MAX keys, or beyond the window's share of the node's
+ * memory for names.
  */
 void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 
 /**
- * Remembers a key for `for_ns` nanoseconds.
+ * Remembers a key for `for_ns` nanoseconds, together with the id of the key's message.
  *
  * @return False if the key is in the window already, in which case nothing changes.
  */
-bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns);
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id);
 
 /**
  * Forgets the keys that expire at or before `now_ns`, and the oldest keys beyond the window's share

@@ -210,13 +210,15 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 	while (batch.length > 0) {
 		struct rp_span bytes = {batch.data, rp_message_bytes(batch.data)};
 		struct rp_message m = rp_message_read(span_take(&batch, bytes.length));
+		struct rp_queue_published published = {.id = s->queue->next_id};
 		struct stream *t = stream_of(s, &m, flags);
 		struct log_ref r;
 
 		if (t) {
 			result->flags |= stream_output(t, &m) ? FRAME_RESULT_THROTTLED : 0;
 		} else if (is_deduplicated(s, &m, flags) &&
-			   !dedup_add(s, m.key, s->policy->dedup_ns)) {
+			   !dedup_add(s, m.key, s->policy->dedup_ns, published.id)) {
+			published = (struct rp_queue_published){dedup_find(s, m.key)->id, true};
 			STATE_COUNT(s, deduplicated, 1);
 			result->count++;
 		} else {
@@ -226,6 +228,9 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 				entry_ready_at(backlog_entry(s, &r),
 					time_at_age(s->qs, born_ns, s->policy->delay_ns));
 		}
+		if (flags & RP_QUEUE_PUBLISH_WANT_IDS)
+			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(published)),
+				&published, sizeof(published));
 	}
 }
 
@@ -278,6 +283,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, struct rp_span bo
 		return status;
 	}
 	result->first_id = s->queue->next_id;
+	result->flags = p->flags & RP_QUEUE_PUBLISH_WANT_IDS ? FRAME_RESULT_IDS : 0;
 	if (special) {
 		enqueue_each(s, body, p->flags, s->qs->now_ns - age_ns, result);
 	} else {

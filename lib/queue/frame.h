@@ -89,6 +89,8 @@ struct RP_PACKED frame_command {
 
 /** The command was an output, and the job's requester is too far behind. */
 #define FRAME_RESULT_THROTTLED 0x01
+/** The publisher needs the message ids, so the result is not plain success and is kept. */
+#define FRAME_RESULT_IDS 0x02
 
 struct RP_PACKED frame_result {
 	uint64_t session, sequence;

@@ -54,15 +54,21 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 	rp_list_push_back(&session->results, &kept->link);
 }
 
-const struct kept_result *session_kept(const struct session *session, uint64_t sequence)
+const struct kept_result *session_kept(struct session *session, uint64_t sequence)
 {
-	const struct rp_list *n;
+	const struct kept_result *last = session->last_found;
+	/* A publisher resends its commands in order, so a search continues from the previous one.
+	 */
+	const struct rp_list *n =
+		last && last->result.sequence <= sequence ? &last->link : session->results.next;
 
-	rp_list_foreach (n, &session->results) {
+	for (; n != &session->results; n = n->next) {
 		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
 
-		if (kept->result.sequence >= sequence)
-			return kept->result.sequence == sequence ? kept : NULL;
+		if (kept->result.sequence == sequence)
+			return session->last_found = kept;
+		if (kept->result.sequence > sequence)
+			break;
 	}
 	return NULL;
 }
@@ -75,6 +81,8 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 
 		if (sequence != UINT64_MAX && kept->result.sequence >= sequence)
 			return;
+		if (session->last_found == kept)
+			session->last_found = NULL;
 		rp_list_remove(&kept->link);
 		session->kept_bytes -= sizeof(*kept) + kept->data_bytes;
 		memory_free(&s->qs->memory, kept, sizeof(*kept) + kept->data_bytes);

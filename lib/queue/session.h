@@ -27,7 +27,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 	struct rp_span data);
 
 /** Returns the kept result of a command, or NULL if the command's result was plain success. */
-const struct kept_result *session_kept(const struct session *session, uint64_t sequence);
+const struct kept_result *session_kept(struct session *session, uint64_t sequence);
 
 /** Frees the results below `sequence`, which the publisher has seen. */
 void session_trim(struct state *s, struct session *session, uint64_t sequence);

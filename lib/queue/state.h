@@ -241,7 +241,8 @@ struct session {
 	uint64_t node, id, next_sequence;
 	uint64_t used_ns;
 	struct rp_list results;
-	uint64_t kept_bytes; /**< The memory of `results`. */
+	uint64_t kept_bytes;		      /**< The memory of `results`. */
+	const struct kept_result *last_found; /**< The result that was last repeated, or NULL. */
 };
 
 /* ---- dispatcher.c ---- */

@@ -127,11 +127,9 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	uint8_t text[RP_NAME_BYTES_MAX + 96], *number = text;
-	bool duplicate = result->count >= r->command.argument;
-	/* If a policy has skipped some messages of the batch, the ids of the others are unknown. */
-	bool known =
-		result->first_id && (result->count == 0 || r->command.type != RP_QUEUE_PUBLISH);
-	uint64_t sequence = rp_route_idx_sequence(result->first_id);
+	const struct rp_queue_published *listed = (const void *)result->data.data;
+	struct rp_queue_published m = {result->first_id, result->count >= r->command.argument};
+	bool is_listed = result->data.length == r->command.argument * sizeof(*listed);
 
 	if (result->status != RP_Q_OK) {
 		on_refused(r, result->status);
@@ -140,10 +138,13 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 	r->conn->nats->counters.publishes += r->command.argument;
 	number = rp_span_write(rp_span_write(number, SPAN("{\"stream\":\"")), r->command.queue);
 	number = rp_span_write(number, SPAN("\",\"seq\":"));
-	for (struct rp_span replies = r->command.data; replies.length > 0; sequence++) {
-		uint8_t *end = nats_put_number(number, known ? sequence : 0);
+	for (struct rp_span replies = r->command.data; replies.length > 0; m.id += m.id != 0) {
+		uint8_t *end;
 
-		if (duplicate)
+		if (is_listed)
+			m = *listed++;
+		end = nats_put_number(number, rp_route_idx_sequence(m.id));
+		if (m.duplicate)
 			end = rp_span_write(end, SPAN(",\"duplicate\":true"));
 		*end++ = '}';
 		nats_send_reply(r->conn, next_reply(&replies),
@@ -360,8 +361,9 @@ void nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 		rp_span_write((uint8_t *)(once + 1), id);
 	}
 	if (b->count++ == 0)
-		*(struct rp_queue_publish *)nats_buffer_append(NULL, &b->body,
-			sizeof(struct rp_queue_publish)) = (struct rp_queue_publish){.count = 1};
+		*(struct rp_queue_publish *)nats_buffer_append(
+			NULL, &b->body, sizeof(struct rp_queue_publish)) =
+			(struct rp_queue_publish){1, RP_QUEUE_PUBLISH_WANT_IDS};
 	header = nats_buffer_append(NULL, &b->body, sizeof(*header) + m->subject.length);
 	*header = (struct rp_message_header){
 		.value_bytes = (uint32_t)m->payload.length,

@@ -96,14 +96,31 @@ static void test_the_oldest_ready_message_is_dropped_first(void **state)
 
 static void test_a_duplicate_does_not_extend_the_window(void **state)
 {
-	assert_true(dedup_add(s, text("a"), 2 * SEC));
+	assert_true(dedup_add(s, text("a"), 2 * SEC, 1));
 	qs->now_ns += SEC;
-	assert_false(dedup_add(s, text("a"), 2 * SEC));
-	assert_true(dedup_add(s, text("ab"), 2 * SEC));
+	assert_false(dedup_add(s, text("a"), 2 * SEC, 1));
+	assert_true(dedup_add(s, text("ab"), 2 * SEC, 1));
 	qs->now_ns += SEC;
 	assert_null(dedup_find(s, text("a")));
 	dedup_expire(s, qs->now_ns);
 	assert_non_null(dedup_find(s, text("ab")));
+}
+
+static void test_a_session_repeats_message_ids_in_any_order(void **state)
+{
+	static const uint64_t order[] = {1, 2, 4, 3, 3};
+	struct session *session = session_new(s, 7, 1, 1);
+
+	for (uint64_t i = 1; i <= 4; i++)
+		session_keep(s, session,
+			&(struct frame_result){
+				.sequence = i, .first_id = 10 * i, .flags = FRAME_RESULT_IDS},
+			text(""));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(order); i++)
+		assert_int_equal(session_kept(session, order[i])->result.first_id, 10 * order[i]);
+	session_trim(s, session, 4);
+	assert_null(session_kept(session, 3));
+	assert_int_equal(session_kept(session, 4)->result.first_id, 40);
 }
 
 static void test_a_session_keeps_a_refusal_until_it_is_seen(void **state)
@@ -134,6 +151,7 @@ int main(void)
 		TEST(test_the_view_keeps_the_highest_epoch_and_node),
 		TEST(test_the_oldest_ready_message_is_dropped_first),
 		TEST(test_a_duplicate_does_not_extend_the_window),
+		TEST(test_a_session_repeats_message_ids_in_any_order),
 		TEST(test_a_session_keeps_a_refusal_until_it_is_seen),
 	};
 
