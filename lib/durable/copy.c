@@ -278,6 +278,18 @@ void copy_delete(struct copy *copy)
 	copy_free(copy);
 }
 
+void copy_discard(struct copy *copy, const char *reason)
+{
+	uint64_t messages = copy->spaces[SPACE_MESSAGES].live, keys = copy->spaces[SPACE_KEYS].live;
+
+	if (messages + keys > 0)
+		QUEUE_LOG(copy->queue, RP_LOG_INFO,
+			"removed %ju messages and %ju deduplication keys with this node's outdated copy, because %s",
+			(uintmax_t)messages, (uintmax_t)keys, reason);
+	copy->d->stats.items_removed += messages + keys;
+	copy_delete(copy);
+}
+
 void copy_describe(struct copy *copy)
 {
 	const struct change_copy fixed = {copy->incarnation, copy->position, copy->foreign};

@@ -88,7 +88,7 @@ static void follow_record(struct durable_queue *dq)
 	/* Only an empty queue loses its record, unless the record was in another cluster. */
 	if (copy && copy->by_uid.key != r->uid &&
 		(!copy->foreign || copy->spaces[SPACE_MESSAGES].live == 0))
-		copy_delete(copy);
+		copy_discard(copy, "the queue has been emptied and removed since");
 	if (!dq->claim || r->claim != dq->claim || r->dispatcher != self_of(dq))
 		return;
 	if (r->count == 0 && !dq->copy && !dq->d->disk.failed)
@@ -543,9 +543,11 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 	for (unsigned i = 0; i < r->count; i++)
 		info->copies[info->copy_count++] =
 			(struct rp_durable_copy_info){.node = r->members[i].node,
-				.state = !reaches(dq, r->members[i].node)    ? "unreachable"
-					 : info->state == RP_DURABLE_OFFLINE ? "incomplete"
-									     : "member"};
+				.state = !reaches(dq, r->members[i].node) ? "unreachable"
+					 : info->state == RP_DURABLE_OFFLINE &&
+							 !election_is_complete(dq, r->members[i])
+						 ? "incomplete"
+						 : "member"};
 }
 
 void rp_durable_list(struct rp_durable *d, uint64_t now_ns,

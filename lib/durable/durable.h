@@ -215,15 +215,17 @@ void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx);
 
 /** The counters of a shard: X(name, help text). */
-#define RP_DURABLE_COUNTERS(X)                                                                  \
-	X(takeovers, "Times that this node became the dispatcher of a durable queue")           \
-	X(set_changes, "Changes to the set of copies that this node made as a dispatcher")      \
-	X(refilled_bytes, "Bytes of stored messages sent to copies that lacked them")           \
-	X(copies_damaged, "Copies on this node that lost data through damage or a failed disk") \
-	X(log_writes, "Synced writes to the message log")                                       \
-	X(log_writes_slow, "Synced writes to the message log that took more than 100 ms")       \
-	X(log_written_bytes, "Bytes written to the message log")                                \
-	X(log_read_bytes, "Bytes read from the message log after the recovery")                 \
+#define RP_DURABLE_COUNTERS(X)                                                                              \
+	X(takeovers, "Times that this node became the dispatcher of a durable queue")                       \
+	X(set_changes, "Changes to the set of copies that this node made as a dispatcher")                  \
+	X(refilled_bytes, "Bytes of stored messages sent to copies that lacked them")                       \
+	X(items_removed,                                                                                    \
+		"Messages and deduplication keys that this node removed from returning or outdated copies") \
+	X(copies_damaged, "Copies on this node that lost data through damage or a failed disk")             \
+	X(log_writes, "Synced writes to the message log")                                                   \
+	X(log_writes_slow, "Synced writes to the message log that took more than 100 ms")                   \
+	X(log_written_bytes, "Bytes written to the message log")                                            \
+	X(log_read_bytes, "Bytes read from the message log after the recovery")                             \
 	X(log_moved_bytes, "Bytes of messages rewritten so that old files could be deleted")
 
 /** The gauges of a shard: X(name, help text). */
@@ -232,7 +234,7 @@ void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	X(queues_degraded, "Durable queues of this dispatcher that have fewer copies than wanted") \
 	X(queues_few_copies,                                                                       \
 		"Durable queues of this dispatcher that are stopped for lack of copies")           \
-	X(queues_offline, "Durable queues for which this node finds no complete copy")             \
+	X(queues_offline, "Durable queues for which this node finds no copy that may take over")   \
 	X(copies, "Copies of durable queues on this node")                                         \
 	X(messages, "Messages in the copies on this node")                                         \
 	X(lag_bytes, "Bytes that this dispatcher has sent to copies without a confirmation")       \

@@ -46,6 +46,7 @@ enum note_type {
 #define NOTE_LEADING 0x08   /**< The sender is the dispatcher of `epoch`. */
 #define NOTE_SOON 0x10	    /**< The sender lacks the record, or a successor is about to claim. */
 #define NOTE_DISK_FULL 0x20 /**< The cause of NOTE_FULL is the disk, and not the memory. */
+#define NOTE_RECOVERED 0x40 /**< The sender's copy has the flag copy.recovered. */
 
 struct RP_PACKED note {
 	uint64_t uid, session, incarnation, bytes;
@@ -108,8 +109,9 @@ struct copy {
 	struct progress applied, writing, stored;
 	uint32_t hash;
 	bool on_disk;
-	bool recovered; /**< The copy was read from disk, and has not been compared with another. */
-	bool foreign;	/**< The copy comes from another cluster, whose records are gone. */
+	/** The copy was read from disk, and has not been in sync with a dispatcher since. */
+	bool recovered;
+	bool foreign; /**< The copy comes from another cluster, whose records are gone. */
 	struct buffer name;
 };
 
@@ -395,6 +397,9 @@ void copy_free(struct copy *copy);
 /** Deletes a copy for good. */
 void copy_delete(struct copy *copy);
 
+/** Deletes the outdated copy of a queue, and counts and logs the copy's items with `reason`. */
+void copy_discard(struct copy *copy, const char *reason);
+
 /** Writes a copy's incarnation, position and name to the log, if the copy is on disk. */
 void copy_describe(struct copy *copy);
 
@@ -513,6 +518,9 @@ void follower_step(struct durable_queue *dq);
 
 /** Forgets what is known about the dispatcher, so that the next step asks the other nodes. */
 void election_restart(struct durable_queue *dq);
+
+/** Returns true if a member is reachable, and is known to have the copy that the record names. */
+bool election_is_complete(const struct durable_queue *dq, struct rp_durable_member m);
 
 /** Creates the record or looks for the dispatcher, on a node that neither leads nor follows. */
 void election_step(struct durable_queue *dq);

@@ -5,8 +5,8 @@
  *
  * Any member of the record may take over, so safety needs no agreement besides the swap. The
  * members still compare their positions first, and the latest copy takes over. That rule keeps
- * members from competing, and protects the others from a copy whose disk has silently lost its
- * last writes.
+ * members from competing, and protects the others from a copy whose disk has silently lost writes.
+ * A copy that was read from disk may be an old image, so that copy never skips the comparison.
  */
 
 #include <errno.h>
@@ -48,6 +48,7 @@ static struct note own_status(const struct durable_queue *dq, uint64_t uid)
 	if (dq->copy && dq->copy->by_uid.key == uid) {
 		note.incarnation = dq->copy->incarnation;
 		note.position = dq->copy->position;
+		note.flags |= dq->copy->recovered ? NOTE_RECOVERED : 0;
 	}
 	/* A node whose disk is stuck leaves the takeover to others, as a draining node does. */
 	if (dq->d->qs->mode != RP_QUEUES_SERVING || now_of(dq) >= disk_stuck_at(dq->d))
@@ -78,7 +79,8 @@ void election_on_note(
 		dq->probe_ns = now_of(dq) + PROBE_SLOW_NS;
 		dq->surplus_ns = surplus ? RP_MIN(dq->surplus_ns, now_of(dq)) : RP_NEVER;
 		if (surplus && now_of(dq) - dq->surplus_ns >= SURPLUS_NS)
-			copy_delete(dq->copy);
+			copy_discard(
+				dq->copy, "other nodes have all the copies that the queue needs");
 		return;
 	}
 	if (node == r->dispatcher)
@@ -183,9 +185,20 @@ static uint64_t rank_of(const struct durable_queue *dq, uint64_t node, uint8_t f
 	       (uint64_t)(node == dq->record.dispatcher) << 62 | rp_rand_u64(&mix) >> 2;
 }
 
-/* What the other members have answered. */
+bool election_is_complete(const struct durable_queue *dq, struct rp_durable_member m)
+{
+	const struct answer *a = answer_find(dq, m.node);
+
+	if (m.node == self_of(dq))
+		return record_has_own_copy(dq);
+	return reaches(dq, m.node) && a && a->note.incarnation == m.incarnation;
+}
+
+/* The state of the members, including this node. */
 struct survey {
 	unsigned silent, unreachable, complete;
+	bool current; /* A complete copy has been in sync with a dispatcher since its node started.
+		       */
 	bool later, preferred; /* A complete copy has a later position, or else a higher rank. */
 };
 
@@ -197,22 +210,31 @@ static struct survey survey_members(const struct durable_queue *dq)
 	for (unsigned i = 0; i < dq->record.count; i++) {
 		const struct rp_durable_member m = dq->record.members[i];
 		const struct answer *a = answer_find(dq, m.node);
+		const struct note *note = m.node == self_of(dq) ? &own : a ? &a->note : NULL;
 
-		if (m.node == self_of(dq))
-			continue;
-		if (!reaches(dq, m.node)) {
+		if (m.node != self_of(dq) && !reaches(dq, m.node)) {
 			s.unreachable++;
-		} else if (!a) {
+		} else if (!note) {
 			s.silent++;
-		} else if (a->note.incarnation == m.incarnation) {
+		} else if (election_is_complete(dq, m)) {
 			s.complete++;
-			s.later |= position_after(a->note.position, own.position);
-			s.preferred |= !position_after(own.position, a->note.position) &&
-				       rank_of(dq, m.node, a->note.flags) >
+			s.current |= !(note->flags & NOTE_RECOVERED);
+			s.later |= position_after(note->position, own.position);
+			s.preferred |= !position_after(own.position, note->position) &&
+				       rank_of(dq, m.node, note->flags) >
 					       rank_of(dq, self_of(dq), own.flags);
 		}
 	}
 	return s;
+}
+
+/*
+ * Returns true if some member can take over. A copy from disk needs a second complete copy to
+ * compare with, unless all members have answered and no such copy exists.
+ */
+static bool has_candidate(const struct survey *s)
+{
+	return s->current || s->complete >= (s->silent + s->unreachable > 0 ? 2u : 1u);
 }
 
 static bool has_waited(const struct durable_queue *dq, uint64_t for_ns)
@@ -229,11 +251,7 @@ static bool may_take_over(const struct durable_queue *dq, const struct survey *s
 	if (!dq->copy || !dq->copy->recovered)
 		return (!s->silent || has_waited(dq, 2 * GRACE_NS)) &&
 		       (!s->later || has_waited(dq, 2 * patience_ns));
-	/* A copy from disk is compared with at least one other copy, if any turns up in time. */
-	if (s->later || (s->silent && !has_waited(dq, patience_ns)))
-		return false;
-	return s->complete > 0 || s->silent + s->unreachable == 0 ||
-	       has_come(dq, dq->d->ready_ns + 2 * patience_ns);
+	return !s->later && (!s->silent || has_waited(dq, patience_ns));
 }
 
 static bool dispatcher_is_gone(const struct durable_queue *dq)
@@ -284,19 +302,32 @@ void election_step(struct durable_queue *dq)
 	if (!dispatcher_is_gone(dq))
 		return;
 	s = survey_members(dq);
-	if (eligible && may_take_over(dq, &s))
-		take_over(dq);
-	if (eligible || s.complete > 0 || r->count == 0) {
+	if (r->count == 0 || has_candidate(&s)) {
 		dq->refusal = RP_Q_OK;
+		if (eligible && may_take_over(dq, &s))
+			take_over(dq);
 	} else if (dq->refusal == RP_Q_OK &&
 		   (s.silent + s.unreachable == 0 || has_waited(dq, dead_after_of(dq)))) {
 		QUEUE_LOG(dq, RP_LOG_ERROR,
-			"offline, because no reachable node has a complete copy; start "
-			"the missing nodes, or run `ringpostctl recover QUEUE --accept-loss`");
+			"offline, because %s; start the missing nodes, or run `ringpostctl recover "
+			"QUEUE --accept-loss`",
+			s.complete > 0 ? "the only reachable copy was read from disk, and may be "
+					 "outdated until it is compared with a second copy"
+				       : "no reachable node has a complete copy");
 		dq->refusal = RP_Q_OFFLINE;
 		dq->probe_ns = 0;
 		probe(dq);
 	}
+}
+
+/* Returns true if a node has a copy with which the queue can continue after a loss. */
+static bool is_usable(const struct durable_queue *dq, const struct answer *a)
+{
+	/* A damaged member can have the latest position, and still lack what a complete one has. */
+	return a->note.incarnation &&
+	       (!record_has(&dq->record, a->node, 0) ||
+		       record_has(&dq->record, a->node, a->note.incarnation) ||
+		       survey_members(dq).complete == 0);
 }
 
 int election_accept_loss(struct durable_queue *dq)
@@ -309,6 +340,7 @@ int election_accept_loss(struct durable_queue *dq)
 		return -EBUSY;
 	if (dq->refusal != RP_Q_OFFLINE)
 		return -EAGAIN;
+	next.epoch = RP_MAX(next.epoch, best.note.position.epoch);
 	for (uint32_t i = 0; i < settings->node_count; i++) {
 		const struct answer *a = answer_find(dq, settings->nodes[i]);
 
@@ -316,14 +348,13 @@ int election_accept_loss(struct durable_queue *dq)
 			continue;
 		if (!a)
 			return -EAGAIN;
-		if (a->note.incarnation &&
-			(!best.note.incarnation ||
-				position_after(a->note.position, best.note.position)))
+		if (is_usable(dq, a) && (!is_usable(dq, &best) || position_after(a->note.position,
+									  best.note.position)))
 			best = *a;
 		next.epoch = RP_MAX(next.epoch, a->note.position.epoch);
 	}
 	/* The new epoch fences a dispatcher that is merely cut off. */
-	next.epoch = epoch_after(dq->d->qs, RP_MAX(next.epoch, best.note.position.epoch));
+	next.epoch = epoch_after(dq->d->qs, next.epoch);
 	next.dispatcher = best.node;
 	next.claim = 0;
 	next.count = best.note.incarnation != 0;

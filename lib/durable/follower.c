@@ -59,7 +59,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct note *
 	dq->session = 0;
 	/* An outdated copy may be the very thing that fills this node. */
 	if (!(note->flags & NOTE_MEMBER) && is_full(dq) && dq->copy && !dq->copy->foreign)
-		copy_delete(dq->copy);
+		copy_discard(dq->copy, "this node needs the space for a new copy");
 	if (dq->copy ? dq->copy->by_uid.key != r->uid || !dq->copy->incarnation
 		     : (is_full(dq) && r->count > 0) ||
 				(dq->d->disk.failed && r->storage.durability == RP_QUEUE_DISK)) {

@@ -11,6 +11,7 @@
 
 #include <errno.h>
 
+#include <base/util/node_name.h>
 #include <queue/backlog.h>
 
 #include "durable_priv.h"
@@ -168,14 +169,17 @@ static void append_ranges(
 	buffer_free(&d->io_memory, ranges);
 }
 
-/* Walks the ids of both copies. Appends the corrections to d->changes, and notes the gaps.
+/*
+ * Walks the ids of both copies. Appends the corrections to d->changes, and notes the gaps. Returns
+ * the number of items that the corrections remove from the follower's copy.
  */
-static void compare(struct durable_queue *dq, struct backup *b, const struct change *contents)
+static uint64_t compare(struct durable_queue *dq, struct backup *b, const struct change *contents)
 {
 	const struct extents *x = &dq->copy->spaces[contents->space];
 	const struct id_range *theirs = (const void *)contents->body;
 	size_t count = change_body(contents).length / sizeof(*theirs), i = 0, k = 0;
 	struct buffer surplus = {0}, marks = {0};
+	uint64_t removed = 0;
 
 	for (uint64_t id = 0; i < x->count || k < count;) {
 		const struct extent *own = i < x->count ? &x->items[i] : NULL;
@@ -191,6 +195,7 @@ static void compare(struct durable_queue *dq, struct backup *b, const struct cha
 		}
 		id = RP_MIN(own_first == first ? own_end : own_first,
 			other_first == first ? other_end : other_first);
+		removed += own_first != first ? id - first : 0;
 		if (own_first != first)
 			add_range(dq->d, &surplus,
 				(struct id_range){first, (uint32_t)(id - first), 0});
@@ -205,6 +210,7 @@ static void compare(struct durable_queue *dq, struct backup *b, const struct cha
 	}
 	append_ranges(dq, CHANGE_SETTLE, contents->space, &surplus);
 	append_ranges(dq, CHANGE_MARK, contents->space, &marks);
+	return removed;
 }
 
 static bool on_contents(
@@ -212,6 +218,7 @@ static bool on_contents(
 {
 	const struct change *contents[SPACE_COUNT];
 	struct buffer *out = &dq->d->changes;
+	uint64_t removed[SPACE_COUNT];
 
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		contents[space] = change_check(rest);
@@ -226,7 +233,13 @@ static bool on_contents(
 	b->progress_ns = now_of(dq);
 	out->length = 0;
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
-		compare(dq, b, contents[space]);
+		removed[space] = compare(dq, b, contents[space]);
+	if (removed[SPACE_MESSAGES] + removed[SPACE_KEYS] > 0)
+		QUEUE_LOG(dq, RP_LOG_INFO,
+			"removed %ju messages and %ju deduplication keys from the returning copy on node %s, because the dispatcher's copy does not have them",
+			(uintmax_t)removed[SPACE_MESSAGES], (uintmax_t)removed[SPACE_KEYS],
+			RP_NODE_TEXT(b->node));
+	dq->d->stats.items_removed += removed[SPACE_MESSAGES] + removed[SPACE_KEYS];
 	changes_sign(out, 0);
 	send_changes(dq, b, buffer_span(out));
 	return true;

@@ -57,7 +57,7 @@ groups:
         expr: ringpost_health_condition{condition="queue_offline"} > 0
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "A durable queue has no complete copy; see ringpostctl copies on {{ $labels.instance }}"}
+        annotations: {summary: "A durable queue has no copy that may take over; see ringpostctl copies on {{ $labels.instance }}"}
       - alert: RingpostNoLeader
         expr: ringpost_health_condition{condition="no_leader"} > 0
         for: 30s

@@ -33,7 +33,7 @@ struct rp_metrics;
 	X(slow_disk,         false, "writes to data_dir are slow") \
 	X(disk_failed,       false, "the message log of the durable queues cannot be written") \
 	X(few_copies,        false, "a durable queue has fewer copies than its policy asks for") \
-	X(queue_offline,     false, "a durable queue has no complete copy") \
+	X(queue_offline,     false, "a durable queue has no copy that may take over") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \

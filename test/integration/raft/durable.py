@@ -248,6 +248,41 @@ def offline():
         assert "fewer than min_copies" in refusal(Client(n).put, "/q/replicated/p/x")
 
 
+def old_image():
+    """A node with an old image of its disk waits for a second copy, and does not overwrite the intact copies."""
+    with cluster(5) as c:
+        c.wait_ready()
+        fill(c.nodes[0], "disk", 100)
+        old = dispatcher(c, "disk")
+        image = os.path.join(old.dir, "image")
+        shutil.copytree(f"{old.data}/queues", image)
+        assert drain(c, "disk", 100) == list(range(100))
+        fill(old, "disk", 50, first=100)
+        wait_state(c, "disk")
+        holders = [int(copy["node"], 16) for copy in view(c, "disk")["copies"]]
+        late = [n for n in c.nodes if n is not old and int(n.id(), 16) in holders]
+        for n in c.nodes:
+            n.process.kill()
+        for n in c.nodes:
+            n.kill()
+        shutil.rmtree(f"{old.data}/queues")
+        os.rename(image, f"{old.data}/queues")
+        for n in c.nodes:
+            if n not in late:
+                n.start()
+        c.wait_ready()
+        for n in c.running():
+            wait_until(f"{n.name} reports the queue", 60, lambda n=n: "queue_offline" in n.conditions())
+            assert "offline" in refusal(Client(n).put, "/q/disk/p/x")
+        wait_until("the node gives the reason", 60, lambda: "compared with a second copy" in old.log_text())
+        assert sorted(copy["state"] for copy in view(c, "disk")["copies"]) == ["member", "unreachable", "unreachable"]
+        late[0].start()
+        assert dispatcher(c, "disk") is late[0]
+        assert "removed 100 messages and 0 deduplication keys from the returning copy" in late[0].log_text()
+        wait_until("the items are counted", 30, lambda: late[0].stats("ringpost_durable")["durable_items_removed"] >= 100)
+        assert drain(c, "disk", 50) == list(range(100, 150))
+
+
 class Load:
     """A producer and a consumer that use all nodes, and remember what has been confirmed.
 
@@ -657,6 +692,9 @@ def disasters():
         a.extra["force_new_cluster"] = True
         a.start()
         c.wait_ready()
+        # The survivor has no second copy to compare with.
+        accept_loss(c, "disk")
+        accept_loss(c, "S")
         wait_state(c, "disk")
         assert drain(c, "disk", 100) == list(range(100))
         wait_state(c, "replicated", "offline")
@@ -693,5 +731,5 @@ def disasters():
 
 
 SCENARIOS = (backlog, refill, first_put, full_disk, damaged, offline, old_files, kills, power, failed_sync, handover,
-             nats, disasters, single_copy)
+             nats, disasters, single_copy, old_image)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

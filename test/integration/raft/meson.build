@@ -28,7 +28,7 @@ test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 3600)
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
 foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
-		'single_copy': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
+		'single_copy': [], 'old_image': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
 	test('integration/durable/' + name, find_program('durable.py'),
 		args: [meson.project_build_root() / 'app', name, volatile_cache, args],
 		depends: [ringpostd, ringpostctl], timeout: 300,

@@ -227,6 +227,110 @@ static void a_zeroed_tail_on_the_dispatcher_loses_nothing(void **state)
 	assert_int_equal(consume(0), 20);
 }
 
+static uint64_t items_removed(void)
+{
+	struct rp_durable_stats stats;
+	uint64_t count = 0;
+
+	for (unsigned i = 0; i < c->node_count; i++) {
+		rp_durable_stats(world_durable(i, "q"), c->now_ns, &stats);
+		count += stats.items_removed;
+	}
+	return count;
+}
+
+/*
+ * Lets five nodes lose power, and starts all except the two that have the followers' copies. The
+ * dispatcher returns with an image that has 5 acked messages and lacks 7 confirmed ones.
+ *
+ * @param late Receives the nodes that are still down.
+ */
+static void return_with_an_old_image(unsigned late[2])
+{
+	prepare(5, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cluster_run(c, SEC);
+	world_save_image(0);
+	assert_int_equal(consume(0), 5);
+	put_many(0, 7);
+	cluster_run(c, SEC);
+	assert_int_equal(world_dispatcher("q"), 0);
+	for (unsigned i = 0; i < 2; i++)
+		late[i] = world_record("q")->members[i + 1].node % CLUSTER_NODES_MAX;
+	crash_all();
+	world_restore_image(0);
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (i != late[0] && i != late[1])
+			cluster_start(c, i);
+	}
+	cluster_run(c, 60 * SEC);
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (c->nodes[i].up)
+			assert_int_equal(put_to(i, "q"), RP_Q_OFFLINE);
+	}
+}
+
+static void an_old_image_waits_for_a_second_complete_copy(void **state)
+{
+	unsigned late[2];
+
+	return_with_an_old_image(late);
+	world_wipe(late[0]);
+	cluster_start(c, late[0]);
+	cluster_run(c, 60 * SEC);
+	assert_int_equal(put_to(0, "q"), RP_Q_OFFLINE);
+	start_all();
+	assert_int_equal(items_removed(), 5);
+	assert_int_equal(consume(0), 7);
+	assert_int_equal(first_received, 6);
+}
+
+static void an_operator_can_continue_with_an_old_image(void **state)
+{
+	unsigned late[2];
+
+	return_with_an_old_image(late);
+	accept_loss(0);
+	start_all();
+	cluster_run(c, 70 * SEC);
+	assert_int_equal(items_removed(), 2 * 7);
+	assert_int_equal(consume(0), 5);
+}
+
+static void the_last_copy_takes_over_when_all_members_have_answered(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	crash_all();
+	world_wipe(0);
+	world_wipe(1);
+	start_all();
+	assert_int_equal(consume(0), 5);
+}
+
+static void a_recovery_prefers_a_complete_copy_to_a_damaged_one(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 20);
+	cluster_run(c, SEC);
+	crash_all();
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++) {
+		struct world_file *f = &world.disks[0][i].files[1];
+
+		if (f->length > 0)
+			memset(f->data + f->length / 2, 0xff, VALUE_BYTES);
+	}
+	cluster_start(c, 0);
+	cluster_start(c, 1);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(rp_durable_accept_loss(world_durable(0, "q"), text("q"), c->now_ns), 0);
+	start_all();
+	assert_int_equal(consume(0), 20);
+}
+
 static void a_replicated_queue_is_offline_after_all_nodes_crash(void **state)
 {
 	prepare(3, RP_QUEUE_REPLICATED);
@@ -494,6 +598,10 @@ int main(void)
 		TEST(a_full_disk_refuses_puts_and_recovers_behind_an_idle_queue),
 		TEST(damage_to_the_only_copy_needs_an_operator),
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),
+		TEST(an_old_image_waits_for_a_second_complete_copy),
+		TEST(an_operator_can_continue_with_an_old_image),
+		TEST(the_last_copy_takes_over_when_all_members_have_answered),
+		TEST(a_recovery_prefers_a_complete_copy_to_a_damaged_one),
 		TEST(a_replicated_queue_is_offline_after_all_nodes_crash),
 		TEST(a_queue_stops_below_min_copies_and_resumes),
 		TEST(a_single_copy_moves_away_from_draining_nodes),

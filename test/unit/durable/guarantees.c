@@ -65,6 +65,7 @@
 	X("bit flips in message logs", counts.bit_flips)                         \
 	X("bit flips in Raft's files", totals.damage_found - totals.torn_writes) \
 	X("zeroed tails of message logs", counts.zeroed_tails)                   \
+	X("old images of message logs", counts.old_images)                       \
 	X("damaged message logs found", world_totals.damaged_logs)               \
 	X("deleted message logs", counts.deleted_logs)                           \
 	X("empty disks refused", totals.empty_disks_refused)                     \
@@ -119,8 +120,8 @@ static struct round {
 static struct {
 	uint64_t seeds[CLUSTER_NODES_MAX + 1], storages[2], partitions[2];
 	uint64_t puts, acks, puts_unknown, puts_disk_full, jobs;
-	uint64_t crashes, power_failures, bit_flips, zeroed_tails, deleted_logs, slow_disks;
-	uint64_t freezes, drains, members_added, learners_added, members_removed;
+	uint64_t crashes, power_failures, bit_flips, zeroed_tails, old_images, deleted_logs;
+	uint64_t slow_disks, freezes, drains, members_added, learners_added, members_removed;
 	uint64_t set_changes, failovers;
 } counts;
 
@@ -186,7 +187,8 @@ static void on_record(const char *queue, const struct rp_durable_record *old)
 		return;
 	CHECK(r->epoch > old->epoch || (r->epoch == old->epoch && r->claim == old->claim),
 		"an epoch of %s has two dispatchers", queue);
-	CHECK(old->count == 0 || r->count >= r->storage.min_copies,
+	/* A recovery, which has no claim, starts a set again from one copy. */
+	CHECK(r->count >= RP_MIN(old->count, r->storage.min_copies) || (!r->claim && r->count == 1),
 		"the set of %s has fallen below min_copies", queue);
 	counts.failovers += r->dispatcher != old->dispatcher && faults != FAULTS_DRAINS;
 	counts.set_changes += r->epoch == old->epoch && old->count > 0;
@@ -688,6 +690,24 @@ static bool raft_is_healthy(void)
 	       rp_raft_status(best->raft)->voters == wanted_size;
 }
 
+/*
+ * Accepts the loss if a queue is offline and waits for a member that has been removed. An intact
+ * copy remains, so the checks still allow no loss.
+ */
+static void recover(const char *queue)
+{
+	const struct rp_durable_record *r = world_record(queue);
+	struct rp_durable *d = world_durable(random_node(), queue);
+
+	for (unsigned i = 0; d && i < r->count; i++) {
+		if (!member_find(r->members[i].node) &&
+			rp_durable_accept_loss(d, text(queue), c->now_ns) == 0) {
+			NOTE("the operator recovers %s", queue);
+			return;
+		}
+	}
+}
+
 static void await_health(void)
 {
 	sim.loss_percent = 0;
@@ -698,6 +718,8 @@ static void await_health(void)
 		i++) {
 		CHECK(i < 600, raft_is_healthy() ? "a queue has not regained its copies"
 						 : "Raft has not recovered");
+		if (i >= 200 && i % 10 < QUEUES && raft_is_healthy())
+			recover(names[i % 10]);
 		cluster_run(c, 100 * MS);
 	}
 	NOTE("the cluster is healthy");
@@ -719,26 +741,6 @@ static void await_next_fault(void)
 	}
 	put_burst();
 	cluster_run(c, random_below(6 * MS));
-}
-
-/*
- * Damages the last synced writes, which the node cannot tell from a torn write. Only a comparison
- * with another copy reveals that loss, so no other fault overlaps except a power failure.
- */
-static void lose_synced_writes(unsigned node)
-{
-	NOTE("node %" PRIu64 " loses synced writes", c->nodes[node].id);
-	this_round.lying = 1u << node;
-	if (random_below(2))
-		crash_all(node);
-	crash(node);
-	if (random_below(3) == 0) {
-		counts.bit_flips += world_flip_bit(node, false);
-	} else {
-		counts.zeroed_tails++;
-		world_zero_tails(node, 1 + random_below(8192));
-	}
-	cluster_run(c, random_below(2) * random_below(5 * SEC));
 }
 
 static void overlap_faults(void)
@@ -763,6 +765,51 @@ static void overlap_faults(void)
 	}
 }
 
+/*
+ * Loses synced writes without a trace. The node returns with an old image of its message logs, or
+ * with damage that looks like a torn write. Only a comparison with another copy reveals that loss,
+ * so the round destroys no further copy.
+ */
+static void lose_synced_writes(unsigned node)
+{
+	uint64_t kind = random_below(6);
+	bool old_image = kind >= 3;
+
+	while (old_image && !world_is_member(names[PLAIN], node))
+		node = random_node();
+	if (old_image) {
+		world_save_image(node);
+		for (uint64_t i = 1 + random_below(3); i > 0; i--)
+			await_next_fault();
+	}
+	NOTE("node %" PRIu64 " %s", c->nodes[node].id,
+		old_image ? "gets an old image of its logs" : "loses synced writes");
+	this_round.lying = 1u << node;
+	this_round.losses_left = 0;
+	if (random_below(3) > 0)
+		crash_all(node);
+	crash(node);
+	if (old_image) {
+		counts.old_images++;
+		world_restore_image(node);
+	} else if (kind == 0) {
+		counts.bit_flips += world_flip_bit(node, false);
+	} else {
+		counts.zeroed_tails++;
+		world_zero_tails(node, 1 + random_below(8192));
+	}
+	/* The nodes with the other copies often start much later. */
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (c->nodes[i].id != 0 && !c->nodes[i].up &&
+			(i == node || !world_is_member(names[PLAIN], i) || random_below(5) == 0))
+			start(i);
+	}
+	if (random_below(2))
+		cluster_run(c, random_below(20 * SEC));
+	else
+		overlap_faults();
+}
+
 static void run_round(void)
 {
 	cluster_run(c, random_below(SEC));
@@ -771,7 +818,7 @@ static void run_round(void)
 	if (faults == FAULTS_DRAINS) {
 		drain(world_dispatcher(names[random_below(QUEUES)]));
 		cluster_run(c, 4 * SEC);
-	} else if (on_disk && this_round.losses_left > 0 && random_below(10) == 0) {
+	} else if (on_disk && this_round.losses_left > 0 && random_below(5) == 0) {
 		lose_synced_writes(choose_victim());
 	} else {
 		overlap_faults();

@@ -46,6 +46,8 @@ MUTATIONS = [
      "copy->incarnation = random_id(d);", ""),
     ("the members do not compare their positions before a takeover", "durable/election.c",
      "if (eligible && may_take_over(dq, &s))", "if (eligible)"),
+    ("a copy from disk takes over without a second member", "durable/election.c",
+     "(s->silent + s->unreachable > 0 ? 2u : 1u)", "1"),
     ("a job is not recorded as started", "durable/serve.c",
      "add_range(s->queue->durable, PENDING_MARKS, (struct id_range){id, 1, deliveries});", ""),
     ("a failover forgets the deduplication window", "durable/serve.c",

@@ -163,6 +163,30 @@ void world_wipe(unsigned node)
 		file_remove(&world.disks[node][i / WORLD_FILES_MAX].files[i % WORLD_FILES_MAX]);
 }
 
+static struct world_file image[CLUSTER_SHARDS][WORLD_FILES_MAX];
+
+void world_save_image(unsigned node)
+{
+	for (unsigned shard = 0; shard < CLUSTER_SHARDS; shard++) {
+		for (unsigned i = 0; i < WORLD_FILES_MAX; i++) {
+			const struct world_file *f = &world.disks[node][shard].files[i];
+
+			file_remove(&image[shard][i]);
+			if (f->data)
+				file_write(
+					&image[shard][i], 0, (struct rp_span){f->data, f->length});
+		}
+	}
+}
+
+void world_restore_image(unsigned node)
+{
+	world_wipe(node);
+	for (unsigned shard = 0; shard < CLUSTER_SHARDS; shard++)
+		memcpy(world.disks[node][shard].files, image[shard], sizeof(image[shard]));
+	memset(image, 0, sizeof(image));
+}
+
 /* Returns true if the head of a log vouches for a byte of that log. */
 static bool is_covered(const struct world_file *files, uint64_t file, uint64_t offset)
 {
@@ -228,6 +252,11 @@ const struct rp_durable_record *world_record(const char *queue)
 unsigned world_dispatcher(const char *queue)
 {
 	return world_record(queue)->dispatcher % CLUSTER_NODES_MAX;
+}
+
+bool world_is_member(const char *queue, unsigned node)
+{
+	return record_has(world_record(queue), world.cluster.nodes[node].id, 0);
 }
 
 static void agree(const struct rp_durable_mail *m)

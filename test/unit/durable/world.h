@@ -96,6 +96,12 @@ bool world_flip_bit(unsigned node, bool detectable);
 /** Overwrites the end of each log of a node with zeros. */
 void world_zero_tails(unsigned node, size_t bytes);
 
+/** Takes an image of a node's message logs, as an atomic snapshot of its file system does. */
+void world_save_image(unsigned node);
+
+/** Replaces the message logs of a node that is down by the image, which is used up. */
+void world_restore_image(unsigned node);
+
 /** Returns the size of a node's files. */
 uint64_t world_disk_bytes(unsigned node);
 
@@ -104,6 +110,9 @@ const struct rp_durable_record *world_record(const char *queue);
 
 /** Returns the node that the agreed record of a queue names as the dispatcher. */
 unsigned world_dispatcher(const char *queue);
+
+/** Returns true if the agreed record of a queue names a copy on a node. */
+bool world_is_member(const char *queue, unsigned node);
 
 /**
  * Looks for a message in the copies that the agreed record of a queue names. Only the running nodes
