@@ -22,8 +22,8 @@ data_dir: /var/lib/ringpost
 ## The address for clients. It belongs to a NIC of the kernel.
 #listen_client_urls: http://192.0.2.1:2379
 
-## The names and peer addresses of all nodes, including this node. The list matters only while
-## data_dir is empty, so a node that has run alone needs an empty data_dir to found a cluster.
+## The names and peer addresses of all nodes, including this node. A node that has run alone, as the
+## service does after its installation, refuses to start with this list until you empty data_dir.
 #initial_cluster:
 #  - host-a=http://192.0.2.1:2380
 #  - host-b=http://192.0.2.2:2380

@@ -63,7 +63,9 @@ bool raft_apply_run(struct rp_raft *r, uint64_t budget_bytes)
 	return false;
 }
 
-bool raft_auth_is_changing(const struct rp_raft *r)
+/* Returns true if `matches` accepts an encoded command that is yet to be applied. */
+static bool any_unapplied(
+	const struct rp_raft *r, bool (*matches)(const struct rp_raft *r, struct rp_span command))
 {
 	for (uint64_t index = r->applied + 1; index <= r->log.last; index++) {
 		struct raft_record e = raft_log_get(&r->log, index);
@@ -74,8 +76,42 @@ bool raft_auth_is_changing(const struct rp_raft *r)
 		/* The time and the quota precede the commands. */
 		rp_read_bytes(&commands, 2 * sizeof(uint64_t));
 		while (rp_reader_left(&commands) > 0)
-			if (raft_machine_changes_auth(raft_command_next(&commands)))
+			if (matches(r, raft_command_next(&commands)))
 				return true;
 	}
 	return false;
+}
+
+static bool is_auth_change(const struct rp_raft *r, struct rp_span command)
+{
+	return raft_machine_changes_auth(command);
+}
+
+bool raft_auth_is_changing(const struct rp_raft *r)
+{
+	return any_unapplied(r, is_auth_change);
+}
+
+static bool adds_other_member(const struct rp_raft *r, struct rp_span command)
+{
+	struct raft_decoded d;
+	bool adds = raft_command_decode(command, &d) && d.command.type == RP_RAFT_MEMBER_ADD &&
+		    d.command.member != r->id;
+
+	raft_decoded_free(&d);
+	return adds;
+}
+
+bool rp_raft_was_always_alone(const struct rp_raft *r)
+{
+	const struct rp_raft_machine *m = &r->machine;
+
+	for (uint32_t i = 0; i < m->member_count; i++)
+		if (m->members[i].id != r->id)
+			return false;
+	/* force_new_cluster also lists the member itself as removed. */
+	for (uint32_t i = 0; i < m->removed_count; i++)
+		if (m->removed[i] != r->id)
+			return false;
+	return !any_unapplied(r, adds_other_member);
 }

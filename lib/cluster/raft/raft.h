@@ -202,6 +202,9 @@ struct rp_raft_status {
 /** Returns the state as of the last rp_raft_run(). The pointer is valid as long as the member. */
 const struct rp_raft_status *rp_raft_status(const struct rp_raft *r);
 
+/** Returns true if neither the store nor the log knows of another member, present or removed. */
+bool rp_raft_was_always_alone(const struct rp_raft *r);
+
 /** A server of the Raft configuration, which follows the member list with a short delay. */
 struct rp_raft_server {
 	uint64_t id;

@@ -128,7 +128,7 @@ static bool identity_read(struct rp_storage *s, char *error)
 	memcpy(s->identity.node, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
 	memcpy(s->identity.cluster, rp_read_bytes(&r, RP_UUID_BYTES), RP_UUID_BYTES);
 	s->identity.disk = rp_read_le64(&r);
-	s->identity.joined = rp_read_u8(&r);
+	s->identity.origin = rp_read_u8(&r);
 	s->has_identity = true;
 	return true;
 }
@@ -208,7 +208,7 @@ static int identity_write(struct rp_storage *s, const struct rp_storage_identity
 	rp_raft_put(&b, identity->node, RP_UUID_BYTES);
 	rp_raft_put(&b, identity->cluster, RP_UUID_BYTES);
 	rp_raft_put64(&b, identity->disk);
-	rp_raft_put8(&b, identity->joined);
+	rp_raft_put8(&b, identity->origin);
 	rp_raft_put32(&b, rp_crc32c(0, b.data, b.length));
 	status = storage_write_all(fd, b.data, b.length);
 	if (status == 0)

@@ -22,11 +22,19 @@ struct rp_storage;
 /** The size of an error message, which names the file, the cause and the remedy. */
 #define RP_STORAGE_ERROR_BYTES 1024
 
+/** How a data directory was created. The file `identity` stores these numbers. */
+enum rp_storage_origin {
+	/** The member is a founder without initial_cluster, or any founder of version 0.2.0. */
+	RP_STORAGE_FOUNDED,
+	RP_STORAGE_JOINED, /**< The member joined an existing cluster. */
+	RP_STORAGE_LISTED, /**< The member is one of the founders that initial_cluster listed. */
+};
+
 /** Who owns a data directory. The identity never changes. */
 struct rp_storage_identity {
 	uint8_t node[RP_UUID_BYTES], cluster[RP_UUID_BYTES];
 	uint64_t disk; /**< a random number; not 0 */
-	bool joined;   /**< the member joined an existing cluster, and is not a founder */
+	enum rp_storage_origin origin;
 };
 
 /**

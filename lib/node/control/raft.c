@@ -262,6 +262,16 @@ static int member_init(struct rp_control *ctl, struct control_error *error)
 		snprintf(error->text, error->size, "%s", text);
 		return -EUCLEAN;
 	}
+	if (h->data->members.count > 1 &&
+		rp_storage_identity(h->data->storage)->origin == RP_STORAGE_FOUNDED &&
+		rp_raft_was_always_alone(h->raft)) {
+		snprintf(error->text, error->size,
+			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
+			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
+			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
+			ctl->conf->data_dir);
+		return -EINVAL;
+	}
 	ctl->raft.kv = rp_raft_machine(h->raft)->kv;
 	ctl->raft.status = rp_raft_status(h->raft);
 	member_reload(ctl, ctl->conf);

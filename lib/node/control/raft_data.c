@@ -115,6 +115,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	}
 	if (rp_conf_uuid_parse(conf->node, identity->node) != 0)
 		uuid_make(identity->node, random_number(), d->founders[m->own].id);
+	identity->origin = conf->initial_cluster.count > 0 ? RP_STORAGE_LISTED : RP_STORAGE_FOUNDED;
 	d->founder_count = m->count;
 	qsort(d->founders, m->count, sizeof(d->founders[0]), founder_order);
 	for (unsigned i = 0; i < m->count; i++)
@@ -224,7 +225,7 @@ static bool join(struct rp_control_data *d, const struct rp_conf *conf,
 	}
 	rp_loop_destroy(loop);
 	control_tls_free(&tls);
-	identity->joined = true;
+	identity->origin = RP_STORAGE_JOINED;
 	snprintf(error, RP_STORAGE_ERROR_BYTES,
 		"initial_cluster_state: cannot join the existing cluster: %s%s", j.message,
 		j.code == RP_GRPC_FAILED_PRECONDITION
@@ -260,7 +261,7 @@ static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf
 			conf->data_dir);
 		return false;
 	}
-	if (known->joined || d->stored.state.length > 0)
+	if (known->origin == RP_STORAGE_JOINED || d->stored.state.length > 0)
 		return true;
 	/* A founder has stopped before its first write, and starts over. */
 	if (!found(d, conf, &fresh, error))

@@ -3,7 +3,7 @@ if not dep_libraft.found()
 	subdir_done()
 endif
 foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'no_quorum',
-		'old_copy', 'late_keepalive', 'nats', 'tls', 'two_stores', 'foreign_snapshot']
+		'old_copy', 'late_keepalive', 'nats', 'tls', 'two_stores', 'foreign_snapshot', 'ran_alone']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)

@@ -168,6 +168,62 @@ def recovery():
         assert c.nodes[1].exit_status() == 0 and "removed from the cluster" in c.nodes[1].log_text()
 
 
+def ran_alone():
+    """Only a directory that was created without initial_cluster, and never had another member, refuses other nodes."""
+    c = RaftCluster(APP, 1, {"initial_cluster": []})
+    n = c.nodes[0]
+    n.extra["initial_advertise_peer_urls"] = n.peer_url
+    other_url = f"http://127.0.0.1:{free_port()}"
+    alone, both = c.initial_cluster(), f"{c.initial_cluster()},other={other_url}"
+
+    def start(initial_cluster, **options):
+        if n.process:
+            n.kill()
+        n.extra.update({"initial_cluster": initial_cluster, "initial_cluster_state": "new", "force_new_cluster": False,
+                        **options})
+        n.start()
+
+    def serves(initial_cluster, **options):
+        start(initial_cluster, **options)
+        c.wait_ready()
+        assert n.get("k") == "v"
+
+    def refuses(**options):
+        before = n.log_text().count("etcdctl member add")
+        start(both, **options)
+        assert n.exit_status() == EXIT_START and n.log_text().count("etcdctl member add") > before
+        assert "initial_cluster: the option names other nodes" in n.log_text()
+
+    def restore():
+        n.kill()
+        shutil.rmtree(n.data)
+        n.etcdctl("snapshot", "restore", backup, "--data-dir", n.data)
+
+    with c:
+        c.wait_ready()
+        n.put("k", "v")
+        backup = os.path.join(c.dir, "backup.db")
+        n.etcdctl("snapshot", "save", backup)
+        refuses()
+        refuses(initial_cluster_state="existing")
+        serves(alone, force_new_cluster=True)
+        refuses()
+        # A directory that has had another member ignores the option, even after the removal of that member.
+        serves([])
+        added = n.post("cluster/member/add", {"peerURLs": [other_url], "isLearner": True})["member"]["ID"]
+        serves(both)
+        assert "header" in n.post("cluster/member/remove", {"ID": added})
+        serves(both)
+        # The first start after a restore creates the directory.
+        restore()
+        serves([])
+        refuses()
+        serves([])
+        restore()
+        serves(alone)
+        serves(both)
+
+
 def damage():
     """A member refuses damaged files and a locked directory, and the others continue."""
     with RaftCluster(APP, config={"snapshot_count": 10}) as c:
@@ -613,5 +669,5 @@ def tls():
 
 need("etcdctl")
 SCENARIOS = (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, no_quorum, old_copy,
-             late_keepalive, nats, tls, two_stores, foreign_snapshot)
+             late_keepalive, nats, tls, two_stores, foreign_snapshot, ran_alone)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()
