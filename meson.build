@@ -66,8 +66,9 @@ dep_pq = dependency('libpq')
 dep_yaml = dependency('yaml-0.1')
 dep_threads = dependency('threads')
 dep_lmdb = dependency('lmdb')
-# Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge.
-dep_libraft = dependency('raft', version: '>= 0.22.1', required: get_option('raft'))
+# Earlier versions of libraft lack raft_step(), and version 0.15 lets replicas diverge. The guards in
+# lib/cluster/raft depend on the internals of this one version.
+dep_libraft = dependency('raft', version: '== 0.22.1', required: get_option('raft'))
 if not dep_libraft.found()
 	warning('building without libraft 0.22.1, so the option data_dir will be refused; Debian 12 has the library in bookworm-backports')
 endif

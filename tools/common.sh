@@ -53,31 +53,44 @@ packages_install() {
 	rm -f "$log"
 }
 
-# libraft_install: installs libraft 0.22.1 on Debian 12, whose own version is too old. The package comes from
-# bookworm-backports at the mirror that apt already uses, and apt's configuration does not change. A failure is not
-# fatal, because Ringpost also builds without Raft mode.
+# The Debian revision of libraft that Raft mode is tested with. libraft's development head has the same version number
+# and soname, but other rules for the ownership of memory. A suffix marks a backport (~bpo12+1), a rebuild (+b1) or a
+# stable update of this revision. tools/packaging/debian/control has the same pin.
+libraft_version=0.22.1-1
+
+# libraft_install: installs that revision of libraft. On Debian 12, the package comes from bookworm-backports at the
+# mirror that apt already uses, and apt's configuration does not change. A failure is not fatal, because Ringpost also
+# builds without Raft mode.
 libraft_install() {
-	local mirror folder options without='this build will have no Raft mode, and will refuse data_dir'
-	! pkg-config --atleast-version=0.22.1 raft 2>/dev/null || return 0
-	if [ "$(. /etc/os-release && echo "${VERSION_CODENAME:-}")" != bookworm ] || [ "$(id -u)" != 0 ]; then
-		say "libraft 0.22.1 is missing (Debian 12 has libraft-dev in bookworm-backports); $without"
+	local mirror folder options suite suites
+	local without='Raft mode and data_dir need that version, and no other version is supported'
+	case $(dpkg-query -W -f='${db:Status-Status} ${Version}' libraft-dev 2>/dev/null) in
+	"installed $libraft_version" | "installed $libraft_version"[~+]*) return 0 ;;
+	esac
+	case $(id -u).$(. /etc/os-release && echo "${VERSION_CODENAME:-}") in
+	0.bookworm) suites=(bookworm bookworm-backports) ;;
+	0.trixie) suites=(trixie) ;;
+	*)
+		say "libraft-dev $libraft_version is missing (Debian 13 and bookworm-backports have the package); $without"
 		return 0
-	fi
+		;;
+	esac
 	mirror=$(debian_mirror)
 	[ -n "$mirror" ] || { apt-get update -q >/dev/null 2>&1 && mirror=$(debian_mirror); } || true
 	folder=$(mktemp -d)
 	chmod 755 "$folder"
 	mkdir -p "$folder/lists/partial" "$folder/none"
 	# The release itself supplies the packages that libraft depends on.
-	printf 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n' \
-		"$mirror" bookworm "$mirror" bookworm-backports >"$folder/sources.list"
+	for suite in "${suites[@]}"; do
+		echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main"
+	done >"$folder/sources.list"
 	options=(-q -o "Dir::Etc::sourcelist=$folder/sources.list" -o "Dir::Etc::sourceparts=$folder/none"
 		-o "Dir::State::lists=$folder/lists")
-	say "installing libraft-dev and libraft0 from bookworm-backports at ${mirror:-no known mirror}"
+	say "installing libraft-dev and libraft0 $libraft_version from ${suites[-1]} at ${mirror:-no known mirror}"
 	if ! { apt-get "${options[@]}" update && DEBIAN_FRONTEND=noninteractive apt-get "${options[@]}" install -y \
-		--no-install-recommends libraft-dev/bookworm-backports libraft0/bookworm-backports; } >"$folder/log" 2>&1 </dev/null; then
+		--no-install-recommends "libraft-dev=$libraft_version*" "libraft0=$libraft_version*"; } >"$folder/log" 2>&1 </dev/null; then
 		tail -n 5 "$folder/log" >&2
-		say "libraft could not be installed; $without"
+		say "libraft $libraft_version could not be installed; $without"
 	fi
 	rm -rf "$folder"
 }

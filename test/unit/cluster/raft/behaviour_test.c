@@ -13,6 +13,37 @@
 
 static struct member *leader, *follower;
 
+/* The number of blocks that have been allocated through libraft, and not freed. */
+static int64_t library_blocks;
+
+static void *counted(void *block)
+{
+	library_blocks += block != NULL;
+	return block;
+}
+
+static void *on_malloc(void *data, size_t size)
+{
+	return counted(malloc(size));
+}
+
+static void *on_calloc(void *data, size_t count, size_t size)
+{
+	return counted(calloc(count, size));
+}
+
+static void *on_realloc(void *data, void *block, size_t size)
+{
+	library_blocks -= block != NULL;
+	return counted(realloc(block, size));
+}
+
+static void on_free(void *data, void *block)
+{
+	library_blocks -= block != NULL;
+	free(block);
+}
+
 static const struct rp_raft_status *status_of(const struct member *n)
 {
 	return rp_raft_status(n->raft);
@@ -38,6 +69,28 @@ static bool put_succeeds(struct member *n)
 
 	sim_run(SETTLE_NS);
 	return sim.writes[write].revision != 0;
+}
+
+/* Another version of libraft can have other rules for who frees the entries of an append. */
+static void test_appends_do_not_leak(void)
+{
+	int64_t before = library_blocks;
+	uint64_t first_index = status_of(leader)->last_index;
+
+	CHECK(before > 0, "libraft does not use the counting allocator");
+	/* Lost messages make the followers also reject entries, and receive entries twice. */
+	for (sim.loss_percent = 0; sim.loss_percent <= 10; sim.loss_percent += 10) {
+		for (int i = 0; i < 200; i++) {
+			clients_put(i % 2 ? leader : follower, 0);
+			sim_run(5 * MS);
+		}
+	}
+	sim.loss_percent = 0;
+	CHECK(put_succeeds(leader) && status_of(follower)->last_index > first_index + 200,
+		"the entries have not been appended");
+	CHECK(library_blocks <= before,
+		"the appends have leaked %jd blocks; use the version of libraft that tools/common.sh names",
+		(intmax_t)(library_blocks - before));
 }
 
 static void test_old_copy(void)
@@ -138,13 +191,22 @@ static void test_new_member_alone(void)
 
 int main(void)
 {
-	static void (*const tests[])(void) = {test_old_copy, test_unusable_command, test_hung_disk,
-		test_restart_alone, test_restart_during_auth_change, test_new_member_alone};
+	static void (*const tests[])(void) = {test_appends_do_not_leak, test_old_copy,
+		test_unusable_command, test_hung_disk, test_restart_alone,
+		test_restart_during_auth_change, test_new_member_alone};
+	static struct raft_heap heap;
 
+	heap = *raft_heap_get();
+	heap.malloc = on_malloc;
+	heap.calloc = on_calloc;
+	heap.realloc = on_realloc;
+	heap.free = on_free;
+	raft_heap_set(&heap);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(tests); i++) {
 		begin();
 		tests[i]();
 		sim_free();
+		CHECK(library_blocks == 0, "the members have not freed all of libraft's memory");
 	}
 	return 0;
 }
