@@ -663,8 +663,30 @@ static struct rp_list *first_run_from(struct consumer *c, uint64_t event)
 	return n->next;
 }
 
+/*
+ * Returns true if a further recall would continue the consumer's series. A client that does not
+ * read is recalled once in accept_ns plus a part of dead_after_ns.
+ */
+static bool was_recalled_lately(const struct consumer *c)
+{
+	const struct rp_queues *qs = c->owner->qs;
+
+	return qs->now_ns - c->recalled_ns < 3 * qs->config.accept_ns + qs->config.dead_after_ns;
+}
+
+uint32_t consumer_recalls(const struct consumer *c)
+{
+	bool behind = c->unacked > 0 || !rp_list_empty(&c->unwritten);
+
+	if (c->state == CONSUMER_ACTIVE)
+		return behind && was_recalled_lately(c) ? c->recalls : 0;
+	return c->state == CONSUMER_BLOCKED ? c->recalls : 0;
+}
+
 void consumer_return(struct consumer *c, uint64_t first_event)
 {
+	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
+	c->recalled_ns = c->owner->qs->now_ns;
 	set_state(c, CONSUMER_BLOCKED);
 	for (struct rp_list *n = first_run_from(c, first_event), *next; n != &c->runs; n = next) {
 		struct run *run = run_of(n);

@@ -81,6 +81,12 @@ void consumer_extend(struct run *run);
 /** Executes RP_QUEUE_RETURN: requeues the deliveries from `first_event` on, and blocks. */
 void consumer_return(struct consumer *c, uint64_t first_event);
 
+/**
+ * Returns how many times in a row a consumer's deliveries have been recalled. The result is 0 once
+ * the consumer has caught up, has disconnected, or has not been recalled for a while.
+ */
+uint32_t consumer_recalls(const struct consumer *c);
+
 /** Notes that the events up to `event` are written, and returns `credit_bytes` of credit. */
 void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes);
 

@@ -311,6 +311,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	info->deliveries = c->deliveries;
 	info->dispatched = true;
 	info->unacked = c->unacked;
+	info->recalls = consumer_recalls(c);
 	info->acks = c->acks;
 	info->oldest_ns = oldest_unacked_ns(c);
 }

@@ -51,6 +51,7 @@ struct rp_queue_consumer_info {
 
 	bool dispatched; /**< This node is the dispatcher, and the remaining fields are set. */
 	uint32_t unacked;
+	uint32_t recalls; /**< Recent recalls in a row, or 0 if the consumer has caught up. */
 	uint64_t acks;
 	uint64_t oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
 };

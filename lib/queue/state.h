@@ -177,6 +177,8 @@ struct consumer {
 	bool isolating;	     /**< The consumer has a message that must be delivered alone. */
 	uint64_t unwritten_bytes;
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
+	uint64_t recalled_ns;	   /**< The time of the last recall. */
+	uint32_t recalls;	   /**< The length of the series that the last recall belongs to. */
 	struct bookmark *bookmark; /**< NULL until the consumer has skipped many entries. */
 };
 

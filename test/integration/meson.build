@@ -48,6 +48,11 @@ foreach scenario : ['delivery', 'fairness', 'capacity', 'million']
 		args: [files('queue_behaviour.py'), meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: ['integration', scenario == 'million' ? 'long' : 'core'], timeout: 300)
 endforeach
+foreach scenario : ['windows', 'recalls']
+	test('integration/flow_control/' + scenario, find_program('/usr/bin/python3', 'python3'),
+		args: [files('flow_control.py'), meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: ['integration'] + (scenario == 'windows' ? ['core'] : []), timeout: 400)
+endforeach
 test('integration/queue_abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('queue_abuse.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
 	suite: 'integration', timeout: 300)

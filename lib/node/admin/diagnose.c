@@ -219,24 +219,43 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 	x->f.queue = row->row.name;
 }
 
-static void report_consumer(struct findings *all, struct rp_ranking_row *row)
+static void name_consumer(struct finding *x, struct rp_ranking_row *row, const char *uuid)
 {
+	x->f.queue = row->row.name;
+	x->f.consumer = strcpy(x->uuid, uuid);
+}
+
+static void report_consumer(struct findings *all, struct rp_ranking_row *row, uint64_t stuck_ns)
+{
+	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
 	const struct rp_queue_consumer_info *c = &row->row.consumer;
 	char uuid[RP_UUID_TEXT_BYTES + 1] = "";
 	struct finding *x;
 
 	rp_uuid_format(c->uuid, uuid);
+	if (c->recalls >= RP_RANKING_RECALLS) {
+		x = report(all, false, "consumer_recalled",
+			"consumer %s of queue \"%s\", on node %s, does not read its deliveries in "
+			"time; they have been recalled %u times in a row",
+			uuid, name, RP_NODE_NAME(c->node), c->recalls);
+		REMEDY(x,
+			"find the client with `ringpostctl consumers %s -x`, and restart the client "
+			"if it hangs; give a slow client a smaller prefetch",
+			word);
+		name_consumer(x, row, uuid);
+	}
+	if (c->oldest_ns < stuck_ns)
+		return;
 	x = report(all, false, "consumer_stuck",
 		"consumer %s of queue \"%s\", on node %s, has not acknowledged a message that it "
 		"received %" PRIu64 " s ago; it has %u unacked",
-		uuid, ESCAPED(row->row.name), RP_NODE_NAME(c->node),
-		(uint64_t)(c->oldest_ns / RP_NS_PER_S), c->unacked);
+		uuid, name, RP_NODE_NAME(c->node), (uint64_t)(c->oldest_ns / RP_NS_PER_S),
+		c->unacked);
 	REMEDY(x,
 		"restart the client, or return its messages to the queue with `ringpostctl consumer "
 		"remove %s %s`",
-		shell_word(row->row.name), uuid);
-	x->f.queue = row->row.name;
-	x->f.consumer = strcpy(x->uuid, uuid);
+		word, uuid);
+	name_consumer(x, row, uuid);
 }
 
 static void diagnose_reply(
@@ -253,7 +272,7 @@ static void diagnose_reply(
 	for (uint32_t i = 0; i < queues->count; i++)
 		report_queue(all, queues->sorted[i]);
 	for (uint32_t i = 0; i < consumers->count; i++)
-		report_consumer(all, consumers->sorted[i]);
+		report_consumer(all, consumers->sorted[i], consumers->query.stuck_ns);
 	/* Only the conditions, of which each peer can cause several, may exceed FINDINGS_MAX. */
 	check_conditions(admin, all);
 	r.node = admin->config.self.node;

@@ -167,7 +167,8 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 	struct rp_engine_view_row *row;
 
 	if (!info->dispatched || !name_selected(s, info->name) ||
-		(order == RP_RANKING_PROBLEMS && info->oldest_ns < s->r->query.stuck_ns))
+		(order == RP_RANKING_PROBLEMS && info->oldest_ns < s->r->query.stuck_ns &&
+			info->recalls < RP_RANKING_RECALLS))
 		return;
 	row = offer(s,
 		order == RP_RANKING_NAME      ? 0

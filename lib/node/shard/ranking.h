@@ -17,6 +17,8 @@
 #define RP_RANKING_STEP_ROWS 2048
 /** The most dead-letter queues, which is the most policies. */
 #define RP_RANKING_DEAD_LETTERS_MAX 256
+/** A consumer has a problem when its deliveries have been recalled this many times in a row. */
+#define RP_RANKING_RECALLS 3
 
 /** The score by which rows are sorted, highest first. Rows with equal scores are sorted by name. */
 enum rp_ranking_order {
