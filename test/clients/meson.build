@@ -39,3 +39,8 @@ foreach c : ['go', 'python', 'node', 'cli', 'cluster']
 endforeach
 test('clients/jetstream/differential', find_program('jetstream_differential.py'), args: jetstream_args,
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'clients', timeout: 1800)
+# Mixed sizes and slow readers, through every protocol.
+foreach layout : ['node', 'links', 'fallback']
+	test('clients/load/' + layout, find_program('load.py'), args: jetstream_args + layout, env: shm_test_env,
+		depends: [ringpostd, ringpostctl, shm_test_library], is_parallel: false, suite: 'clients', timeout: 1800)
+endforeach
