@@ -35,6 +35,17 @@ def head_of(dead_letter):
     return json.loads(dead_letter.value.split(b"\n")[0])["dead_letter"]
 
 
+def listings(node, consumer):
+    """Returns what the nodes of the cluster know about a consumer."""
+    return [x for n in node.cluster.nodes for x in json.loads(n.ctl("consumers", consumer.name, "-x", "-j"))["consumers"]
+            if x["uuid"] in consumer.key.decode()]
+
+
+def wait_record(client, consumer):
+    """Waits until the client's node has a consumer's record. An earlier delete of the key would delete nothing."""
+    wait_until("the consumer's record has replicated", PATIENCE_S, lambda: client.get(consumer.key))
+
+
 def batches(node, client):
     """A txn of puts or of acks takes effect entirely or not at all."""
     first = Consumer("batches", ";prefetch=2").start(node)
@@ -49,6 +60,8 @@ def batches(node, client):
     assert client.delete(b.key) == 1
     assert client.delete_batch([a.key, b.key]) == [1, 0]
     client.delete(first.key)
+    # The dispatcher learns of the deletion from the consumer's node, and until then would give the consumer f and g.
+    wait_until("the first consumer has left", PATIENCE_S, lambda: not listings(node, first))
     client.put_batch(batch("batches", "fgh"))
     assert values(second, 3) == list("fgh")
 
@@ -90,9 +103,7 @@ def poison(node, client):
         consumer = Consumer("poison").start(node)
         assert values(consumer, len(received)) == received
         consumer.disconnect()
-        wait_until("the consumer is gone", PATIENCE_S, lambda c=consumer: not any(
-            x["uuid"] in c.key.decode() and x["unacked"]
-            for n in node.cluster.nodes for x in json.loads(n.ctl("consumers", "poison", "-x", "-j"))["consumers"]))
+        wait_until("the consumer is gone", PATIENCE_S, lambda c=consumer: not any(x["unacked"] for x in listings(node, c)))
     assert dead.take().value.endswith(b"\npoison")
     consumer = Consumer("poison").start(node)
     for value in good:
@@ -123,6 +134,8 @@ def resume_policy(node, client):
     for name, consumer in first.items():
         client.put(f"/q/{name}/p/a", "a")
         consumer.take()
+        if name == "patient":
+            wait_record(client, consumer)
         consumer.disconnect()
     assert Consumer("hasty").start(node).take().version == 2
     other = Consumer("patient").start(node)
@@ -133,6 +146,7 @@ def resume_policy(node, client):
     assert values(other, 1) == ["a"]
     for _ in range(20):
         leaving, other = other, Consumer("patient").start(node)
+        wait_record(client, leaving)
         leaving.disconnect()
         client.delete(leaving.key)
         assert sorted(values(other, 2)) == ["a", "b"]
