@@ -110,6 +110,11 @@ const char *rp_rights_check_publish(
 	return rp_rights_check_queue(rights, queue);
 }
 
+const char *rp_rights_check_durable(const struct rp_rights *rights, struct rp_span queue)
+{
+	return rp_rights_check_queue(rights, queue);
+}
+
 const char *rp_rights_check_value(
 	const struct rp_rights *rights, struct rp_span key, struct rp_span value)
 {
