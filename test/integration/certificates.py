@@ -20,7 +20,8 @@ from cluster import Cluster, need, wait_until
 from ports import free_port
 
 HERE = os.path.dirname(os.path.realpath(__file__))
-sys.path += [os.path.join(HERE, "raft")]
+sys.path += [os.path.join(HERE, "nats"), os.path.join(HERE, "raft")]
+import nats_wire  # noqa: E402
 from members import RaftCluster  # noqa: E402
 
 BINARIES, SCENARIO = sys.argv[1:3]
@@ -76,7 +77,7 @@ def wait_log(node, text):
 @contextlib.contextmanager
 def tls_node():
     """Yields a node that demands client certificates, and its CA."""
-    c = Cluster(BINARIES, nodes=1, config={"stop": "{grace_ms: 100}"})
+    c = nats_wire.make_cluster(BINARIES, options="tls: true", stop="{grace_ms: 100}")
     n, ca = c.nodes[0], Authority(f"{c.dir}/ca")
     cert, key = ca.issue("node")
     n.extra["listen_client_urls"] = f"https://{n.client}"
@@ -131,12 +132,39 @@ def revoked_client():
         assert is_served(kept)
 
 
+def nats_admits(node, context):
+    with contextlib.suppress(nats_wire.Closed, ssl.SSLError, ConnectionError):
+        nats_wire.Client(node.nats, tls=context).close()
+        return True
+    return False
+
+
+def revoked_nats():
+    """A revocation closes the certificate's NATS connections on every shard, and returns their unacked messages."""
+    with tls_node() as (n, ca):
+        bad = ca.client("bad")
+        kept = nats_wire.connect(n.nats, tls=ca.client("good"))
+        lost = [nats_wire.Client(n.nats, tls=bad) for _ in range(3)]
+        kept.add_queue("s", ack_wait=3600000 * nats_wire.MS)
+        kept.must("s.k", "job")
+        assert lost[0].fetch("s")[0].data == b"job"
+        ca.revoke("bad")
+        for client in lost:
+            with contextlib.suppress(ssl.SSLError):
+                client.wait_closed()
+        wait_log(n, REVOKED)
+        assert not nats_admits(n, bad)
+        assert kept.fetch("s")[0].data == b"job"
+
+
 def common_names():
     """A client certificate may have one common name or none."""
     with tls_node() as (n, ca):
         for subject, served in (("/O=x/CN=ann", True), ("/O=x", True), ("/CN=root/CN=ann", False),
                                 ("/CN=root/O=x/CN=ann", False), ("/CN=root+CN=ann", False)):
-            assert is_served(https(n, ca.client("client", subject))) == served, subject
+            context = ca.client("client", subject)
+            assert is_served(https(n, context)) == nats_admits(n, context) == served, subject
+        wait_log(n, "several common names")
 
 # ---- peers ----
 

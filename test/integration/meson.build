@@ -148,7 +148,7 @@ foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach
-foreach name : ['revoked_client', 'common_names', 'revoked_peer']
+foreach name : ['revoked_client', 'revoked_nats', 'common_names', 'revoked_peer']
 	test('integration/certificates/' + name, find_program('certificates.py'),
 		args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)

@@ -129,7 +129,8 @@ void rp_nats_set_service(struct rp_nats *nats, struct rp_queue_service *service)
 /** Copies new settings, and announces a change of the addresses or of the mode to the clients. */
 void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *settings);
 
-/** Makes new connections use TLS. The listener takes over the reference to `tls`. */
+/** Makes new connections use TLS, and closes the connections whose certificate `tls` revokes. The
+ * listener takes over the reference to `tls`. */
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
 
 /** Applies a change of the store to the shard's copy. A malformed value counts as a deletion. */

@@ -92,8 +92,20 @@ void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *sett
 
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls)
 {
+	struct rp_list *n, *next;
+
 	rp_tls_config_unref(nats->tls);
 	nats->tls = tls;
+	rp_list_foreach_safe (n, next, &nats->conns) {
+		struct rp_nats_conn *conn = conn_of(n);
+
+		if (!conn->tls || rp_tls_session_recheck(conn->tls, tls))
+			continue;
+		nats->counters.protocol_errors++;
+		NATS_WARN(nats, "closing the connection from %s: %s", conn->address,
+			rp_tls_error(conn->tls));
+		nats_session_close(conn);
+	}
 }
 
 const struct rp_nats_counters *rp_nats_counters(const struct rp_nats *nats)
