@@ -14,13 +14,9 @@
  * header.
  */
 typedef struct Etcdserverpb__DeleteRangeRequest Etcdserverpb__DeleteRangeRequest;
-typedef struct Etcdserverpb__DeleteRangeResponse Etcdserverpb__DeleteRangeResponse;
 typedef struct Etcdserverpb__PutRequest Etcdserverpb__PutRequest;
-typedef struct Etcdserverpb__PutResponse Etcdserverpb__PutResponse;
 typedef struct Etcdserverpb__RangeRequest Etcdserverpb__RangeRequest;
-typedef struct Etcdserverpb__RangeResponse Etcdserverpb__RangeResponse;
 typedef struct Etcdserverpb__TxnRequest Etcdserverpb__TxnRequest;
-typedef struct Etcdserverpb__TxnResponse Etcdserverpb__TxnResponse;
 typedef struct Mvccpb__KeyValue Mvccpb__KeyValue;
 
 /** Converts a RangeRequest. The keys of the result point into the request. */
@@ -45,34 +41,6 @@ struct rp_kv_txn *etcd_txn_of(struct rp_arena *a, const Etcdserverpb__TxnRequest
  * @param keys_only If true, the value is left empty. A tombstone has only a key and a revision.
  */
 void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys_only);
-
-/**
- * Builds a RangeResponse without a header, in the arena `a`. The response points into `r`.
- *
- * @param client_key If not empty, this key is shown instead of the stored key, because the client
- *   used another spelling.
- */
-Etcdserverpb__RangeResponse *etcd_range_response(
-	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span client_key);
-
-/** Builds a PutResponse like etcd_range_response(). `prev` is the previous version, or NULL. */
-Etcdserverpb__PutResponse *etcd_put_response(
-	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span client_key);
-
-/**
- * Builds a DeleteRangeResponse like etcd_range_response(). If etcd_txn_split_deletes() has split
- * the delete, the results of the parts are combined.
- */
-Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
-	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span client_key);
-
-/**
- * Builds a TxnResponse without a top-level header, in the arena `a`.
- *
- * @param asked The txn as the client sent it, before etcd_txn_split_deletes().
- */
-Etcdserverpb__TxnResponse *etcd_txn_response(
-	struct rp_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked);
 
 /**
  * Builds the header of a response inside a TxnResponse. As in etcd, such a header has only a

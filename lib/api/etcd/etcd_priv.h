@@ -7,6 +7,8 @@
  *   service.c       the method table and the life cycle
  *   kv_*.c          the KV service (kv_priv.h)
  *   convert.c       conversion between protobuf messages and the store's structs (convert_priv.h)
+ *   sliced.c        the turns of the responses that are produced in slices (sliced_priv.h)
+ *   reply.c         responses that list keys (reply_priv.h), with outline.c for their encoding
  *   watch*.c        the Watch service, with consumer.c for queue consumers (watch_priv.h)
  *   lease.c         the Lease service, with keepalive.c for LeaseKeepAlive
  *   mutex.c         the algorithm behind lock.c and election.c (mutex_priv.h)
@@ -71,6 +73,11 @@ struct rp_etcd_service {
 	 */
 	struct rp_list compactions;
 	uint32_t waiting_count;
+	/**
+	 * The large responses (struct etcd_sliced): those that are produced or wait for their turn,
+	 * and those that have ended and still release their versions.
+	 */
+	struct rp_list sliced, sliced_ended;
 
 	/** The time of the next scan for watch streams that are due to end; 0 if none is. */
 	uint64_t streams_end_ns;

@@ -12,6 +12,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "kv_priv.h"
+#include "reply_priv.h"
 
 /*
  * Returns true if the backend holds no reference to the call, so that a cancelled call can be freed
@@ -53,29 +54,32 @@ struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *
 void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct etcd_call *c = done_ctx;
-	struct rp_etcd_service *e = c->e;
-	Etcdserverpb__PutResponse *put;
-	Etcdserverpb__DeleteRangeResponse *del;
-	Etcdserverpb__TxnResponse *txn;
+	const struct rp_kv_txn *txn = c->txn;
+	enum etcd_call_kind kind = c->kind;
+	struct rp_span key = c->key;
+	struct etcd_reply *reply;
 
 	if (status != RP_GRPC_OK) {
 		rp_call_fail(&c->base, status, message);
-	} else if (r->error) {
-		rp_call_fail(&c->base, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
-	} else if (c->kind == ETCD_CALL_PUT) {
-		put = etcd_put_response(&c->base.arena,
-			r->txn.op_count > 0 ? r->txn.ops[0].put.prev : NULL, c->key);
-		put->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
-		rp_call_reply(&c->base, &put->base);
-	} else if (c->kind == ETCD_CALL_DELETE) {
-		del = etcd_delete_response(&c->base.arena, &r->txn.ops[0], c->key);
-		del->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
-		rp_call_reply(&c->base, &del->base);
-	} else {
-		txn = etcd_txn_response(&c->base.arena, &r->txn, c->txn);
-		txn->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
-		rp_call_reply(&c->base, &txn->base);
+		return;
 	}
+	if (r->error) {
+		rp_call_fail(&c->base, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
+		return;
+	}
+	reply = etcd_reply_of_call(c->e, &c->base);
+	if (!reply)
+		return;
+	reply->result = rp_kv_result_take(r);
+	reply->outline.client_key = key;
+	etcd_reply_header(reply, r->revision);
+	if (kind == ETCD_CALL_TXN)
+		etcd_outline_txn(&reply->outline, &reply->result.txn, txn);
+	else if (kind == ETCD_CALL_DELETE)
+		etcd_outline_delete(&reply->outline, reply->result.txn.ops);
+	else if (r->txn.op_count > 0)
+		etcd_outline_put(&reply->outline, reply->result.txn.ops);
+	etcd_reply_send(reply);
 }
 
 void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)

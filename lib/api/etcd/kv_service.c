@@ -15,6 +15,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "kv_priv.h"
+#include "reply_priv.h"
 
 #define TEXT_TOO_LARGE "etcdserver: request is too large"
 
@@ -75,47 +76,24 @@ static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 
 /* ---- Range ---- */
 
-static uint64_t range_bytes(const struct rp_kv_range_result *result)
-{
-	uint64_t bytes = 0;
-
-	for (uint32_t i = 0; i < result->item_count; i++)
-		bytes += rp_kv_result_bytes(result->items[i], result->keys_only);
-	return bytes;
-}
-
 /*
- * Reads a range from the store and sends the response. `client_key` replaces the stored key unless
- * empty.
+ * Reads a range from the store and sends the response, now or later. Takes ownership of `request`.
+ * `record` is the parsed key if the range is the record of a queue or a consumer, or else NULL.
  */
-static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, struct rp_kv_range *r,
-	struct rp_span client_key)
+static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	Etcdserverpb__RangeRequest *request, const struct rp_kv_range *range,
+	const struct rp_route_key *record)
 {
-	struct rp_arena a = {0};
-	bool alias = rp_alias_range(&a, &r->key, &r->end);
-	struct rp_kv_range_result result;
-	Etcdserverpb__RangeResponse *m;
-	struct rp_kv *kv = rp_rpc_store(e->rpc, r->key, r->end);
-	enum rp_kv_error error = rp_kv_range_check_sort(kv, r);
+	struct etcd_reply *r = etcd_reply_new(e, call, &request->base);
 
-	if (!error)
-		error = rp_kv_range(kv, r, &result);
-	if (!error && range_bytes(&result) > rp_grpc_call_response_bytes_max(call)) {
-		rp_kv_range_result_clear(&result);
-		error = RP_KV_TOO_LARGE;
+	r->range = *range;
+	if (record) {
+		r->outline.client_key = range->key;
+		r->range.key = etcd_canonical(&r->arena, record);
 	}
-	if (error) {
-		rp_rpc_refuse_kv(call, error);
-		rp_arena_free(&a);
-		return;
-	}
-	m = etcd_range_response(&a, &result, client_key);
-	for (size_t i = 0; alias && i < m->n_kvs; i++)
-		rp_alias_key(&a, &m->kvs[i]->key);
-	m->header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(kv));
-	rp_rpc_reply(call, &m->base);
-	rp_arena_free(&a);
-	rp_kv_range_result_clear(&result);
+	r->outline.alias = rp_alias_range(&r->arena, &r->range.key, &r->range.end);
+	r->kv = rp_rpc_store(e->rpc, r->range.key, r->range.end);
+	etcd_reply_send(r);
 }
 
 /* Responds with an empty result. A producer key never has a stored value. */
@@ -129,14 +107,12 @@ static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *ca
 }
 
 /*
- * Serves a Range according to the kind of its key. Returns true if a pending call has taken
+ * Serves a Range according to the kind of its key. Returns true if the function has taken
  * ownership of `request`.
  */
 static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
-	struct rp_span client_key = {0};
-	struct rp_arena a = {0};
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
 	bool taken = false;
 
@@ -146,12 +122,12 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	case RP_KEY_DISPATCHER:
 	case RP_KEY_CONSUMER:
 	case RP_KEY_SINK:
-		client_key = r->key;
-		r->key = etcd_canonical(&a, &key);
-		range_reply(e, call, r, client_key);
+		range_reply(e, call, request, r, &key);
+		taken = true;
 		break;
 	case RP_KEY_ORDINARY:
-		range_reply(e, call, r, client_key);
+		range_reply(e, call, request, r, NULL);
+		taken = true;
 		break;
 	case RP_KEY_PRODUCE:
 		range_reply_empty(e, call);
@@ -165,7 +141,6 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		refuse_key(call, &key);
 		break;
 	}
-	rp_arena_free(&a);
 	return taken;
 }
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
  * The method KV.Txn. A txn takes one of three paths:
- * - A txn that only reads stored keys is evaluated at once.
+ * - A txn that only reads stored keys is evaluated on this node (reply_priv.h).
  * - A txn that writes stored keys goes to the backend as a whole.
  * - In a txn with message keys, the compares and the reads are evaluated at once and act as a
  *   guard. The chosen branch may contain one queue operation or one batch of puts or acks, which is
@@ -14,6 +14,7 @@
 
 #include "broadcast.h"
 #include "kv_priv.h"
+#include "reply_priv.h"
 #include "txn_shape_priv.h"
 
 /* The result of classifying all keys of a txn. */
@@ -231,48 +232,49 @@ static enum rp_kv_error guard_run(struct etcd_call *c)
  * Builds the entry of a TxnResponse for the queue operation `op`, which became `request`. `rest`
  * starts as the result of the whole batch, and this function removes the share of the operation.
  */
-static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
+static Etcdserverpb__ResponseOp *queue_response(struct rp_arena *a, const struct rp_kv_op *op,
 	const struct rp_request *request, struct rp_result *rest, int64_t revision)
 {
-	Etcdserverpb__ResponseOp *out = rp_arena_alloc(&c->base.arena, sizeof(*out));
-	struct rp_kv_range_result none = {0};
-	struct rp_kv_op_result deleted = {.type = RP_KV_OP_DELETE};
+	Etcdserverpb__ResponseOp *out = rp_arena_alloc(a, sizeof(*out));
+	uint32_t deleted = 0;
 	Mvccpb__KeyValue *kv = NULL;
 	struct rp_span end, key = op_key(op, &end);
 
 	etcdserverpb__response_op__init(out);
 	if (rest->message_count > 0 && rest->messages->id == request->message_id) {
 		if (op->type == RP_KV_OP_RANGE || op->del.prev_kv)
-			kv = etcd_queue_kv(&c->base.arena, rest->messages, key);
+			kv = etcd_queue_kv(a, rest->messages, key);
 		rest->messages++;
 		rest->message_count--;
-		deleted.del.deleted = 1;
+		deleted = 1;
 	} else if (rest->message_count == 0) {
-		deleted.del.deleted =
-			request->type == RP_REQUEST_ACK ? rest->deleted > 0 : rest->deleted;
+		deleted = request->type == RP_REQUEST_ACK ? rest->deleted > 0 : rest->deleted;
 	}
-	rest->deleted -= RP_MIN(rest->deleted, (uint32_t)deleted.del.deleted);
+	rest->deleted -= RP_MIN(rest->deleted, deleted);
 	if (op->type == RP_KV_OP_PUT) {
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
-		out->response_put = etcd_put_response(&c->base.arena, NULL, key);
-		out->response_put->header = etcd_nested_header(&c->base.arena, revision);
+		out->response_put = rp_arena_alloc(a, sizeof(*out->response_put));
+		etcdserverpb__put_response__init(out->response_put);
+		out->response_put->header = etcd_nested_header(a, revision);
 	} else if (op->type == RP_KV_OP_DELETE) {
-		Etcdserverpb__DeleteRangeResponse *m;
+		Etcdserverpb__DeleteRangeResponse *m = rp_arena_alloc(a, sizeof(*m));
 
-		m = etcd_delete_response(&c->base.arena, &deleted, key);
-		m->header = etcd_nested_header(&c->base.arena, revision);
+		etcdserverpb__delete_range_response__init(m);
+		m->deleted = deleted;
+		m->header = etcd_nested_header(a, revision);
 		if (kv) {
-			m->prev_kvs = rp_arena_alloc(&c->base.arena, sizeof(m->prev_kvs[0]));
+			m->prev_kvs = rp_arena_alloc(a, sizeof(m->prev_kvs[0]));
 			m->prev_kvs[m->n_prev_kvs++] = kv;
 		}
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_DELETE_RANGE;
 		out->response_delete_range = m;
 	} else {
-		Etcdserverpb__RangeResponse *m = etcd_range_response(&c->base.arena, &none, key);
+		Etcdserverpb__RangeResponse *m = rp_arena_alloc(a, sizeof(*m));
 
-		m->header = etcd_nested_header(&c->base.arena, revision);
+		etcdserverpb__range_response__init(m);
+		m->header = etcd_nested_header(a, revision);
 		if (kv) {
-			m->kvs = rp_arena_alloc(&c->base.arena, sizeof(m->kvs[0]));
+			m->kvs = rp_arena_alloc(a, sizeof(m->kvs[0]));
 			m->kvs[m->n_kvs++] = kv;
 			m->count = 1;
 		}
@@ -298,10 +300,11 @@ static bool status_fails_txn(enum rp_qstatus status)
 static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
-	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
-	struct rp_kv_txn reads = {0};
+	const struct rp_request *request = c->ops;
+	struct rp_kv_result guard;
+	struct etcd_reply *r;
 	struct rp_result rest = result ? *result : (struct rp_result){0};
-	uint32_t op_count, next_read = 0, next_request = 0;
+	uint32_t op_count, next_read = 0;
 	const struct rp_kv_op *ops = chosen_branch(c, &op_count);
 	char text[512];
 
@@ -311,22 +314,25 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 		rp_call_fail(&c->base, rp_rpc_queue_status_code(result->status), text);
 		return;
 	}
-	reads.success = keep_reads(&c->base.arena, ops, op_count, &reads.success_count);
-	reads.failure = reads.success;
-	reads.failure_count = reads.success_count;
-	plain = etcd_txn_response(&c->base.arena, &c->guard.txn, &reads);
-	etcdserverpb__txn_response__init(m);
-	m->header = rp_rpc_header_new(&c->base.arena, c->e->rpc, revision);
-	m->succeeded = c->guard.txn.succeeded;
-	m->responses = rp_arena_alloc(&c->base.arena, op_count * sizeof(m->responses[0]));
-	for (uint32_t i = 0; i < op_count; i++) {
-		m->responses[m->n_responses++] =
-			result && is_queue_op(&ops[i])
-				? queue_response(
-					  c, &ops[i], &c->ops[next_request++], &rest, revision)
-				: plain->responses[next_read++];
+	guard = c->guard;
+	c->guard = (struct rp_kv_result){0};
+	r = etcd_reply_of_call(c->e, &c->base);
+	if (!r) {
+		rp_kv_result_clear(&guard);
+		return;
 	}
-	rp_call_reply(&c->base, &m->base);
+	r->result = guard;
+	etcd_reply_header(r, revision);
+	etcd_fields_number(&r->outline.fields, ETCD_FIELD_TXN_SUCCEEDED, guard.txn.succeeded);
+	for (uint32_t i = 0; i < op_count; i++) {
+		if (result && is_queue_op(&ops[i]))
+			etcd_fields_message(&r->outline.fields, ETCD_FIELD_TXN_RESPONSES,
+				&queue_response(&r->arena, &ops[i], request++, &rest, revision)
+					 ->base);
+		else
+			etcd_outline_op(&r->outline, &guard.txn.ops[next_read++], &ops[i]);
+	}
+	etcd_reply_send(r);
 }
 
 static void on_queue_result(void *ctx, const struct rp_result *result)
@@ -418,19 +424,12 @@ static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 
 static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 {
-	struct rp_kv_writer writer = {0};
-	struct rp_kv_result r;
-	enum rp_kv_error error = rp_kv_apply(c->kv, t, &writer, &r);
-	Etcdserverpb__TxnResponse *m;
+	struct rp_kv *kv = c->kv;
+	struct etcd_reply *r = etcd_reply_of_call(c->e, &c->base);
 
-	if (error) {
-		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
-		return;
-	}
-	m = etcd_txn_response(&c->base.arena, &r.txn, t);
-	m->header = rp_rpc_header_new(&c->base.arena, c->e->rpc, r.revision);
-	rp_call_reply(&c->base, &m->base);
-	rp_kv_result_clear(&r);
+	r->kv = kv;
+	r->txn = t;
+	etcd_reply_send(r);
 }
 
 static void txn_run(struct etcd_call *c, size_t length);

@@ -15,7 +15,7 @@
 #include <etcdserverpb/lease.pb-c.h>
 #include <kv/mvcc/lease.h>
 
-#include "etcd_priv.h"
+#include "reply_priv.h"
 
 /* Proposes one grant or revoke. `done` receives the call as its context. */
 static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_api_done_fn done)
@@ -162,19 +162,6 @@ const struct rp_grpc_call_ops etcd_lease_revoke_ops = {
 
 /* ---- LeaseTimeToLive, LeaseLeases ---- */
 
-struct key_list {
-	ProtobufCBinaryData *keys;
-	uint32_t count, size;
-};
-
-static void key_list_add(void *ctx, struct rp_span key)
-{
-	struct key_list *l = ctx;
-
-	l->keys = rp_array_grow(l->keys, &l->size, (uint64_t)l->count + 1, sizeof(l->keys[0]));
-	l->keys[l->count++] = rp_rpc_bytes(key);
-}
-
 void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
 	rp_api_lease_fn done, void *done_ctx)
 {
@@ -187,35 +174,41 @@ void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease 
 		done(done_ctx, &no_response);
 }
 
+struct time_call {
+	struct rp_call base;
+	struct rp_etcd_service *e;
+};
+
 /*
  * Completes LeaseTimeToLive. `there` is false if the lease does not exist, which etcd reports as
  * the TTL -1.
  */
-static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t left_s)
+static void time_reply(struct time_call *c, bool there, int64_t ttl_s, int64_t left_s)
 {
-	const Etcdserverpb__LeaseTimeToLiveRequest *request = (const void *)c->request;
+	const Etcdserverpb__LeaseTimeToLiveRequest *request = (const void *)c->base.request;
 	Etcdserverpb__LeaseTimeToLiveResponse m = ETCDSERVERPB__LEASE_TIME_TO_LIVE_RESPONSE__INIT;
-	struct key_list keys = {0};
+	struct rp_etcd_service *e = c->e;
+	struct etcd_reply *r = etcd_reply_of_call(e, &c->base);
 
-	m.header = rp_rpc_header_new(&c->arena, c->rpc, rp_kv_revision(c->rpc->kv));
+	if (!r)
+		return;
 	m.id = request->id;
 	m.ttl = there ? left_s : -1;
 	m.grantedttl = there ? ttl_s : 0;
+	etcd_reply_header(r, rp_kv_revision(e->kv));
+	etcd_fields_merge(&r->outline.fields, &m.base);
 	if (there && request->keys) {
-		rp_kv_lease_keys(c->rpc->kv, request->id, key_list_add, &keys);
-		if (c->rpc->backend->consensus)
-			rp_kv_lease_keys(
-				rp_rpc_queue_store(c->rpc), request->id, key_list_add, &keys);
-		m.keys = keys.keys;
-		m.n_keys = keys.count;
+		rp_kv_lease_read(e->kv, request->id, &r->result);
+		if (e->backend->consensus)
+			rp_kv_lease_read(rp_rpc_queue_store(e->rpc), request->id, &r->result);
+		etcd_outline_lease_keys(&r->outline, &r->result.txn.ops[0].range);
 	}
-	rp_call_reply(c, &m.base);
-	free(keys.keys);
+	etcd_reply_send(r);
 }
 
 static void on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)
 {
-	struct rp_call *c = done_ctx;
+	struct time_call *c = done_ctx;
 
 	switch (t->state) {
 	case RP_API_LEASE_LIVE:
@@ -227,7 +220,7 @@ static void on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)
 		break;
 	case RP_API_LEASE_MOVED:
 	case RP_API_LEASE_NO_RESPONSE:
-		rp_call_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
+		rp_call_fail(&c->base, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
 		break;
 	}
 }
@@ -235,22 +228,24 @@ static void on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)
 static void on_time_to_live(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
+	static const struct rp_call_type type = {.bytes = sizeof(struct time_call)};
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__LeaseTimeToLiveRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_time_to_live_request__descriptor, data, length);
 	const char *message = NULL;
 	struct rp_kv_lease lease;
-	struct rp_call *c;
+	struct time_call *c;
 	int code;
 
 	if (!request)
 		return;
-	c = rp_call_new(e->rpc, call, &rp_call_plain, &request->base);
+	c = rp_call_new(e->rpc, call, &type, &request->base);
 	if (!c)
 		return;
+	c->e = e;
 	code = request->keys ? lease_access(e, call, RP_API_READ, request->id, &message) : 0;
 	if (code != RP_GRPC_OK)
-		rp_call_fail(c, code, message);
+		rp_call_fail(&c->base, code, message);
 	else if (!rp_kv_lease_get(e->kv, request->id, rp_rpc_now_ns(e->rpc), &lease))
 		time_reply(c, false, 0, 0);
 	else if (lease.expiry_ns == RP_NEVER)
@@ -267,10 +262,9 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__LeaseLeasesRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_leases_request__descriptor, data, length);
-	Etcdserverpb__LeaseLeasesResponse m = ETCDSERVERPB__LEASE_LEASES_RESPONSE__INIT;
-	Etcdserverpb__LeaseStatus *list;
+	Etcdserverpb__LeaseStatus status = ETCDSERVERPB__LEASE_STATUS__INIT;
 	const char *message = NULL;
-	struct rp_arena a = {0};
+	struct etcd_reply *r;
 	int code = RP_GRPC_OK;
 	uint32_t count;
 	int64_t *ids;
@@ -286,18 +280,14 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		rp_rpc_message_free(&request->base);
 		return;
 	}
-	m.header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
-	m.leases = rp_arena_alloc(&a, count * sizeof(m.leases[0]));
-	list = rp_arena_alloc(&a, count * sizeof(list[0]));
+	r = etcd_reply_new(e, call, &request->base);
+	etcd_reply_header(r, rp_kv_revision(e->kv));
 	for (uint32_t i = 0; i < count; i++) {
-		etcdserverpb__lease_status__init(&list[i]);
-		list[i].id = ids[i];
-		m.leases[m.n_leases++] = &list[i];
+		status.id = ids[i];
+		etcd_fields_message(&r->outline.fields, ETCD_FIELD_LEASES, &status.base);
 	}
-	rp_rpc_reply(call, &m.base);
 	free(ids);
-	rp_arena_free(&a);
-	rp_rpc_message_free(&request->base);
+	etcd_reply_send(r);
 }
 
 const struct rp_grpc_call_ops etcd_lease_leases_ops = {

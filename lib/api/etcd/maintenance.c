@@ -12,7 +12,7 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "sliced_priv.h"
 
 /* The smallest database size that Status reports, because some clients divide by the size. */
 #define DB_BYTES_MIN 4096
@@ -276,20 +276,83 @@ static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	rp_rpc_message_free(&request->base);
 }
 
+/* A Hash or HashKV call. The checksum is of the revision at which the call gets its turn. */
+struct hash_call {
+	struct rp_call base;
+	struct etcd_sliced sliced;
+	bool with_revisions; /* The method is HashKV. */
+	int64_t asked, revision, compacted;
+	struct rp_kv_hash *hash;
+};
+
+static void hash_reply(struct hash_call *c, uint32_t sum)
+{
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(c->base.rpc, c->revision);
+	Etcdserverpb__HashResponse plain = ETCDSERVERPB__HASH_RESPONSE__INIT;
+	Etcdserverpb__HashKVResponse m = ETCDSERVERPB__HASH_KVRESPONSE__INIT;
+
+	plain.header = m.header = &h;
+	plain.hash = m.hash = sum;
+	m.compact_revision = c->compacted;
+	m.hash_revision = c->asked > 0 ? c->asked : c->revision;
+	rp_call_reply(&c->base, c->with_revisions ? &m.base : &plain.base);
+}
+
+static void hash_step(struct etcd_sliced *s, int64_t *work)
+{
+	struct hash_call *c = RP_CONTAINER_OF(s, struct hash_call, sliced);
+	enum rp_kv_error error = RP_KV_OK;
+	uint32_t sum;
+
+	if (!c->hash) {
+		c->revision = rp_kv_revision(s->e->kv);
+		c->compacted = rp_kv_compacted_revision(s->e->kv);
+		error = rp_kv_hash_begin(s->e->kv, c->asked, &c->hash);
+	}
+	if (error)
+		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
+	else if (rp_kv_hash_step(c->hash, work, &sum))
+		hash_reply(c, sum);
+}
+
+static bool hash_withdraw(struct rp_call *base)
+{
+	return true;
+}
+
+static void hash_release(struct rp_call *base)
+{
+	struct hash_call *c = RP_CONTAINER_OF(base, struct hash_call, base);
+
+	etcd_sliced_leave(&c->sliced);
+	rp_kv_hash_free(c->hash);
+}
+
+static void hash_start(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	ProtobufCMessage *request, bool with_revisions, int64_t revision)
+{
+	static const struct rp_call_type type = {.bytes = sizeof(struct hash_call),
+		.withdraw = hash_withdraw,
+		.release = hash_release};
+	static const struct etcd_sliced_ops ops = {.step = hash_step};
+	struct hash_call *c = rp_call_new(e->rpc, call, &type, request);
+
+	if (!c)
+		return;
+	c->with_revisions = with_revisions;
+	c->asked = revision;
+	etcd_sliced_init(&c->sliced, &ops, e, call);
+	etcd_sliced_start(&c->sliced);
+}
+
 static void on_hash(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__HashRequest *request =
 		rp_rpc_unpack(e->rpc, call, &etcdserverpb__hash_request__descriptor, data, length);
-	Etcdserverpb__HashResponse m = ETCDSERVERPB__HASH_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 
-	if (!request)
-		return;
-	m.header = &h;
-	rp_kv_hash(e->kv, 0, &m.hash);
-	rp_rpc_reply(call, &m.base);
-	rp_rpc_message_free(&request->base);
+	if (request)
+		hash_start(e, call, &request->base, false, 0);
 }
 
 static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -297,22 +360,9 @@ static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__HashKVRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__hash_kvrequest__descriptor, data, length);
-	Etcdserverpb__HashKVResponse m = ETCDSERVERPB__HASH_KVRESPONSE__INIT;
-	int64_t revision = rp_kv_revision(e->kv);
-	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, revision);
-	enum rp_kv_error error;
 
-	if (!request)
-		return;
-	m.header = &h;
-	error = rp_kv_hash(e->kv, request->revision, &m.hash);
-	m.compact_revision = rp_kv_compacted_revision(e->kv);
-	m.hash_revision = request->revision > 0 ? request->revision : revision;
-	if (error)
-		rp_rpc_refuse_kv(call, error);
-	else
-		rp_rpc_reply(call, &m.base);
-	rp_rpc_message_free(&request->base);
+	if (request)
+		hash_start(e, call, &request->base, true, request->revision);
 }
 
 /* Returns freed heap memory to the operating system. */

@@ -7,6 +7,7 @@
 #include <base/util/assert.h>
 
 #include "kv_priv.h"
+#include "sliced_priv.h"
 #include "watch_priv.h"
 
 static const struct rp_rpc_method methods[] = {
@@ -84,6 +85,8 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	e->kv = rpc->kv;
 	rp_list_init(&e->waiting);
 	rp_list_init(&e->compactions);
+	rp_list_init(&e->sliced);
+	rp_list_init(&e->sliced_ended);
 	rp_list_init(&e->streams);
 	rp_list_init(&e->keepalives);
 	rp_list_init(&e->keepalives_unsent);
@@ -102,6 +105,9 @@ void rp_etcd_service_destroy(struct rp_etcd_service *e)
 		return;
 	RP_ASSERT(rp_list_empty(&e->streams));
 	RP_ASSERT(rp_list_empty(&e->observers));
+	RP_ASSERT(!etcd_sliced_busy(e));
+	while (!rp_list_empty(&e->sliced_ended))
+		etcd_sliced_run(e);
 	etcd_keepalives_free(e);
 	etcd_mutexes_free(e);
 	rp_hmap_free(&e->consumers);
@@ -137,6 +143,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 	etcd_compactions_run(e);
 	etcd_mutexes_run(e);
 	etcd_observers_run(e);
+	etcd_sliced_run(e);
 }
 
 uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
@@ -146,6 +153,8 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 				       : e->progress_last_ns + e->rpc->config.progress_interval_ns;
 	uint64_t end_ns = e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
 
+	if (etcd_sliced_busy(e) || !rp_list_empty(&e->sliced_ended))
+		return e->rpc->now_ns;
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
 	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
 		e->waiting_count > 0 || !rp_list_empty(&e->retry_streams) ||

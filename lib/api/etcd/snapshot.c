@@ -3,10 +3,12 @@
  * The stream Maintenance.Snapshot, which sends the store as a bbolt file in etcd's layout, so that
  * etcd's tools can inspect and restore the snapshot.
  *
- * The request takes references to all versions that exist at that moment. The file is then
- * generated in chunks, as fast as the client reads, and is never held in memory as a whole. The
- * last message is the SHA-256 digest of the file.
+ * When its turn comes (sliced_priv.h), the request takes references to all versions that exist at
+ * that moment, and plans the file. The file is then generated in chunks, as fast as the client
+ * reads, and is never held in memory as a whole. The last message is the SHA-256 digest of the
+ * file.
  */
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -21,10 +23,12 @@
 #include <leasepb/lease.pb-c.h>
 
 #include "convert_priv.h"
-#include "etcd_priv.h"
+#include "sliced_priv.h"
 
 #define SNAPSHOT_CHUNK_BYTES 32768u
 #define SNAPSHOT_HASH_BYTES 32u
+/* The work of planning the place of one version in the file. */
+#define SNAPSHOT_PLAN_WORK (4 * RP_KV_VISIT_WORK)
 /*
  * The most snapshots in progress. Each snapshot keeps alive the versions that later writes replace.
  */
@@ -56,8 +60,7 @@ struct snapshot_pairs {
 
 /* One snapshot in progress. */
 struct etcd_snapshot {
-	struct rp_etcd_service *e;
-	struct rp_grpc_call *call;
+	struct etcd_sliced sliced;
 	/* References to the versions for the bucket "key". */
 	struct rp_kv_dump dump;
 	struct rp_arena arena; /* Holds the bytes of `pairs`. */
@@ -98,7 +101,7 @@ static void version_message(Mvccpb__KeyValue *kv, const struct rp_kv_version *v)
 static void key_size(void *ctx, uint64_t i, uint32_t *key, uint32_t *value)
 {
 	const struct etcd_snapshot *s = ctx;
-	const struct rp_kv_version *v = s->dump.items[i].version;
+	const struct rp_kv_version *v = s->dump.versions[i];
 	Mvccpb__KeyValue kv;
 
 	version_message(&kv, v);
@@ -109,9 +112,9 @@ static void key_size(void *ctx, uint64_t i, uint32_t *key, uint32_t *value)
 static void key_key(void *ctx, uint64_t i, uint8_t *key)
 {
 	const struct etcd_snapshot *s = ctx;
-	const struct rp_kv_dump_item *item = &s->dump.items[i];
+	const struct rp_kv_version *v = s->dump.versions[i];
 
-	put_revision(key, item->version->mod_revision, item->sub, item->version->deleted);
+	put_revision(key, v->mod_revision, s->dump.subs[i], v->deleted);
 }
 
 static void key_fill(void *ctx, uint64_t i, uint8_t *key, uint8_t *value)
@@ -120,7 +123,7 @@ static void key_fill(void *ctx, uint64_t i, uint8_t *key, uint8_t *value)
 	Mvccpb__KeyValue kv;
 
 	key_key(ctx, i, key);
-	version_message(&kv, s->dump.items[i].version);
+	version_message(&kv, s->dump.versions[i]);
 	protobuf_c_message_pack(&kv.base, value);
 }
 
@@ -194,7 +197,7 @@ static void number_add(struct etcd_snapshot *s, unsigned bucket, const char *key
 static void leases_add(struct etcd_snapshot *s)
 {
 	uint32_t count;
-	int64_t *ids = rp_kv_lease_list(s->e->kv, &count);
+	int64_t *ids = rp_kv_lease_list(s->sliced.e->kv, &count);
 
 	for (uint32_t i = 0; i < count; i++) {
 		Leasepb__Lease m = LEASEPB__LEASE__INIT;
@@ -202,7 +205,7 @@ static void leases_add(struct etcd_snapshot *s)
 		uint8_t key[8];
 		struct rp_writer w = rp_writer_of(key, sizeof(key));
 
-		if (!rp_kv_lease_get(s->e->kv, ids[i], s->e->rpc->now_ns, &l))
+		if (!rp_kv_lease_get(s->sliced.e->kv, ids[i], s->sliced.e->rpc->now_ns, &l))
 			continue;
 		m.id = l.id;
 		m.ttl = l.ttl_s;
@@ -224,7 +227,7 @@ static void auth_record_add(void *ctx, bool is_role, struct rp_span name, const 
  */
 static void auth_add(struct etcd_snapshot *s)
 {
-	const struct rp_auth *auth = s->e->auth;
+	const struct rp_auth *auth = s->sliced.e->auth;
 
 	*pair_add(s, BUCKET_AUTH, "authEnabled", 11, 1) = rp_auth_is_enabled(auth);
 	number_add(s, BUCKET_AUTH, "authRevision", rp_auth_revision(auth));
@@ -266,7 +269,6 @@ static void buckets_fill(struct etcd_snapshot *s)
 			.ctx = p};
 	}
 	s->buckets[BUCKET_KEY] = (struct rp_bolt_bucket){.name = names[BUCKET_KEY],
-		.count = s->dump.count,
 		.size = key_size,
 		.fill = key_fill,
 		.key = key_key,
@@ -275,16 +277,25 @@ static void buckets_fill(struct etcd_snapshot *s)
 
 /* ---- the stream ---- */
 
-static void snapshot_free(struct etcd_snapshot *s)
+static bool snapshot_release(struct etcd_sliced *sliced, int64_t *work)
 {
-	s->e->snapshots--;
+	struct etcd_snapshot *s = RP_CONTAINER_OF(sliced, struct etcd_snapshot, sliced);
+
+	if (!rp_kv_dump_release(&s->dump, work))
+		return false;
 	mbedtls_md_free(&s->sha);
 	rp_bolt_writer_free(s->writer);
-	rp_kv_dump_clear(&s->dump);
 	for (unsigned i = 0; i < BUCKET_COUNT; i++)
 		free(s->pairs[i].at);
 	rp_arena_free(&s->arena);
 	free(s);
+	return true;
+}
+
+static void snapshot_free(struct etcd_snapshot *s)
+{
+	s->sliced.e->snapshots--;
+	etcd_sliced_free(&s->sliced);
 }
 
 static int snapshot_send(struct etcd_snapshot *s, uint8_t *blob, size_t length)
@@ -300,12 +311,12 @@ static int snapshot_send(struct etcd_snapshot *s, uint8_t *blob, size_t length)
 	data = malloc(size);
 	RP_ASSERT(data != NULL);
 	protobuf_c_message_pack(&m.base, data);
-	return rp_grpc_call_send_take(s->call, data, size, 0);
+	return rp_grpc_call_send_take(s->sliced.call, data, size, 0);
 }
 
 static void snapshot_end(struct etcd_snapshot *s, int code, const char *text)
 {
-	struct rp_grpc_call *call = s->call;
+	struct rp_grpc_call *call = s->sliced.call;
 
 	snapshot_free(s);
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, text);
@@ -316,7 +327,7 @@ static void snapshot_pump(struct etcd_snapshot *s)
 {
 	uint8_t chunk[SNAPSHOT_CHUNK_BYTES], hash[SNAPSHOT_HASH_BYTES];
 
-	while (rp_grpc_call_fits(s->call, SNAPSHOT_CHUNK_BYTES)) {
+	while (rp_grpc_call_fits(s->sliced.call, SNAPSHOT_CHUNK_BYTES)) {
 		ssize_t n = rp_bolt_write(s->writer, chunk, sizeof(chunk));
 
 		if (n == 0) {
@@ -338,6 +349,33 @@ static void snapshot_pump(struct etcd_snapshot *s)
 		}
 	}
 }
+
+/* Lists the versions and plans the file, and then starts to send. */
+static void snapshot_step(struct etcd_sliced *sliced, int64_t *work)
+{
+	struct etcd_snapshot *s = RP_CONTAINER_OF(sliced, struct etcd_snapshot, sliced);
+	int error;
+
+	if (!s->writer) {
+		rp_kv_dump_begin(sliced->e->kv, &s->dump);
+		buckets_fill(s);
+		s->writer = rp_bolt_writer_new(s->buckets, BUCKET_COUNT);
+		RP_ASSERT(s->writer != NULL);
+	}
+	if (!rp_kv_dump_step(&s->dump, work))
+		return;
+	s->buckets[BUCKET_KEY].count = s->dump.count;
+	error = rp_bolt_writer_plan(s->writer, ETCD_SLICE_WORK / SNAPSHOT_PLAN_WORK);
+	if (error == -EAGAIN)
+		return;
+	RP_ASSERT(error == 0);
+	etcd_sliced_leave(sliced);
+	s->left = rp_bolt_writer_bytes(s->writer);
+	snapshot_pump(s);
+}
+
+static const struct etcd_sliced_ops snapshot_ops = {
+	.step = snapshot_step, .release = snapshot_release};
 
 static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -372,18 +410,12 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);
 	e->snapshots++;
-	s->e = e;
-	s->call = call;
-	rp_kv_dump(e->kv, &s->dump);
-	buckets_fill(s);
-	s->writer = rp_bolt_writer_new(s->buckets, BUCKET_COUNT);
-	RP_ASSERT(s->writer != NULL);
-	s->left = rp_bolt_writer_bytes(s->writer);
+	etcd_sliced_init(&s->sliced, &snapshot_ops, e, call);
 	mbedtls_md_init(&s->sha);
 	RP_ASSERT(mbedtls_md_setup(&s->sha, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), 0) == 0);
 	mbedtls_md_starts(&s->sha);
 	rp_grpc_call_set_user(call, s);
-	snapshot_pump(s);
+	etcd_sliced_start(&s->sliced);
 }
 
 static void on_space(struct rp_grpc_call *call, void *ctx)

@@ -146,28 +146,6 @@ static void watch_stop(struct etcd_watch *w, enum rp_api_consumer_end why)
 
 /* ---- events of key watches ---- */
 
-static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv_event *event,
-	struct rp_span client_key)
-{
-	Mvccpb__KeyValue *kv = &e->kvs[2 * i], *prev = kv + 1;
-	Mvccpb__Event *out = &e->events[i];
-
-	mvccpb__event__init(out);
-	etcd_kv_fill(kv, event->kv, false);
-	if (event->kv->deleted)
-		out->type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
-	if (event->prev) {
-		etcd_kv_fill(prev, event->prev, false);
-		out->prev_kv = prev;
-	}
-	if (client_key.length > 0) {
-		kv->key = rp_rpc_bytes(client_key);
-		prev->key = kv->key;
-	}
-	out->kv = kv;
-	e->event_pointers[i] = out;
-}
-
 /*
  * Converts events of the store into the service's reusable buffers. `client_key` replaces the
  * stored key unless empty.
@@ -179,8 +157,10 @@ static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *eve
 	e->events = rp_array_grow(e->events, &e->events_size, count, sizeof(e->events[0]));
 	e->event_pointers = rp_array_grow(
 		e->event_pointers, &e->event_pointers_size, count, sizeof(e->event_pointers[0]));
-	for (uint32_t i = 0; i < count; i++)
-		event_fill(e, i, &events[i], client_key);
+	for (uint32_t i = 0; i < count; i++) {
+		etcd_event_fill(&e->events[i], &e->kvs[2 * i], &events[i], client_key);
+		e->event_pointers[i] = &e->events[i];
+	}
 }
 
 /*
@@ -233,6 +213,32 @@ static uint64_t events_bytes(const struct rp_kv_event *events, uint32_t count)
 	return bytes;
 }
 
+/* Encodes and sends events at once. Returns 0, or -EAGAIN if the stream has no space. */
+static int events_send(struct etcd_watch *w, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, size_t fragment_bytes)
+{
+	struct rp_etcd_service *e = w->stream->e;
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, revision);
+	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
+	struct rp_arena a = {0};
+	int status;
+
+	events_fill(e, events, count, etcd_watch_client_key(w));
+	if (w->alias)
+		events_alias(e, &a, count);
+	m.header = &h;
+	m.watch_id = etcd_watch_id(w);
+	m.events = e->event_pointers;
+	m.n_events = count;
+	if (w->fragment && count > 1 &&
+		etcdserverpb__watch_response__get_packed_size(&m) >= fragment_bytes)
+		status = send_fragments(w, &m, fragment_bytes);
+	else
+		status = etcd_stream_try_send(w->stream, &m, 0);
+	rp_arena_free(&a);
+	return status;
+}
+
 /*
  * Sends events of the store to the client. Returns false if the stream has no space, which makes
  * the store suspend the watcher.
@@ -242,30 +248,21 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 {
 	struct etcd_watch *w = ctx;
 	struct etcd_stream *s = w->stream;
-	struct rp_etcd_service *e = s->e;
-	size_t limit = (size_t)e->rpc->config.request_bytes_max + RP_RPC_REQUEST_OVERHEAD_BYTES;
-	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, revision);
-	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-	struct rp_arena a = {0};
+	size_t limit = (size_t)s->e->rpc->config.request_bytes_max + RP_RPC_REQUEST_OVERHEAD_BYTES;
+	uint64_t bytes = events_bytes(events, count);
 	int status;
 
-	if (events_bytes(events, count) > rp_grpc_call_response_bytes_max(s->call)) {
+	if (bytes > rp_grpc_call_response_bytes_max(s->call)) {
 		watch_stop(w, RP_API_CONSUMER_STOPPED);
 		etcd_watch_end(w, RP_GRPC_TEXT_RESPONSE_TOO_LARGE, 0);
 		return true;
 	}
-	events_fill(e, events, count, etcd_watch_client_key(w));
-	if (w->alias)
-		events_alias(e, &a, count);
-	m.header = &h;
-	m.watch_id = etcd_watch_id(w);
-	m.events = e->event_pointers;
-	m.n_events = count;
-	if (w->fragment && count > 1 && etcdserverpb__watch_response__get_packed_size(&m) >= limit)
-		status = send_fragments(w, &m, limit);
+	/* A watch on one record has one event in a revision, so its batches stay small. */
+	if (bytes > ETCD_WATCH_SLICED_BYTES && count > 1 && w->client_key_length == 0)
+		status = etcd_watch_send_sliced(
+			w, revision, events, count, w->fragment ? limit : SIZE_MAX);
 	else
-		status = etcd_stream_try_send(s, &m, 0);
-	rp_arena_free(&a);
+		status = events_send(w, revision, events, count, limit);
 	if (status != 0) {
 		rp_list_push_back(&s->blocked, &w->link);
 		return false;
@@ -595,7 +592,7 @@ static void stream_destroy(struct etcd_stream *s, enum rp_api_consumer_end why)
 	rp_hmap_each(&s->watches, stop_each, &stop);
 	rp_hmap_free(&s->watches);
 	while ((n = rp_list_pop_front(&s->backlog)))
-		free(rp_list_entry(n, struct etcd_backlog_entry, link));
+		etcd_stream_drop(s, rp_list_entry(n, struct etcd_backlog_entry, link));
 	while ((n = rp_list_pop_front(&s->unwritten)))
 		free(rp_list_entry(n, struct etcd_unwritten, link));
 	rp_list_unlink(&s->link);

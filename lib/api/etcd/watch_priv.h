@@ -13,6 +13,9 @@ typedef struct Etcdserverpb__WatchResponse Etcdserverpb__WatchResponse;
 /** The number of blocked watches that a stream resumes at once when space returns. */
 #define ETCD_RESUME_BURST 16
 
+/** A batch of several events above this size is encoded in slices. */
+#define ETCD_WATCH_SLICED_BYTES (2u << 20)
+
 enum etcd_watch_kind {
 	ETCD_WATCH_KEYS,     /**< A watch on stored keys, with a watcher in the store. */
 	ETCD_WATCH_CONSUMER, /**< A consumer of a queue. */
@@ -23,8 +26,10 @@ enum etcd_watch_kind {
 /** An encoded response that the connection has not taken yet. */
 struct etcd_backlog_entry {
 	struct rp_list link;
-	size_t length;
-	uint8_t data[];
+	struct rp_grpc_response response;
+	size_t charged_bytes;
+	/** If not NULL, the entry only keeps the place of events that are still being encoded. */
+	struct etcd_sliced *producer;
 };
 
 /** A response with deliveries that the connection has taken but not yet written to the socket. */
@@ -150,6 +155,36 @@ void etcd_watch_created(struct etcd_watch *w, int64_t revision);
 
 /** Makes etcd_streams_retry() resume the stream, for which no space notification may be due. */
 void etcd_stream_retry_soon(struct etcd_stream *s);
+
+/**
+ * Adds a response to the backlog, and charges the stream's call for the memory.
+ *
+ * @param response The response, which the backlog takes over.
+ * @param before The entry that the response precedes, or NULL for the end of the backlog.
+ */
+struct etcd_backlog_entry *etcd_stream_defer(
+	struct etcd_stream *s, struct rp_grpc_response response, struct etcd_backlog_entry *before);
+
+/** Removes an entry from the backlog and frees it, together with its producer. */
+void etcd_stream_drop(struct etcd_stream *s, struct etcd_backlog_entry *entry);
+
+/**
+ * Fills a protobuf event, which then points into `event` and into the two entries of `kvs`.
+ *
+ * @param client_key Replaces the stored key unless empty.
+ */
+void etcd_event_fill(Mvccpb__Event *out, Mvccpb__KeyValue *kvs, const struct rp_kv_event *event,
+	struct rp_span client_key);
+
+/**
+ * Sends a large batch of events, which is encoded in slices. Everything else that the stream sends
+ * waits behind the batch. The function takes references to the events.
+ *
+ * @param fragment_bytes The size below which a response with several events must stay.
+ * @return 0, or -EAGAIN as etcd_stream_try_send() does.
+ */
+int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, size_t fragment_bytes);
 
 /** Sends as much of the backlog as possible, and resumes reading if the stream has drained. */
 void etcd_stream_flush(struct etcd_stream *s);

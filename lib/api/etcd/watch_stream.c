@@ -17,6 +17,7 @@
 #include <base/util/revision.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include "sliced_priv.h"
 #include "watch_priv.h"
 
 /* The memory that the store or the queue engine keeps for one watch, without its keys. */
@@ -60,26 +61,52 @@ static void stream_throttle(struct etcd_stream *s)
 		etcd_stream_retry_soon(s);
 }
 
-/* Appends a copy of an encoded response to the backlog. */
-static void stream_defer(struct etcd_stream *s, const uint8_t *data, size_t length)
+struct etcd_backlog_entry *etcd_stream_defer(
+	struct etcd_stream *s, struct rp_grpc_response response, struct etcd_backlog_entry *before)
 {
-	struct etcd_backlog_entry *p = malloc(sizeof(*p) + length);
+	struct etcd_backlog_entry *p = malloc(sizeof(*p));
 
 	RP_ASSERT(p != NULL);
-	p->length = length;
-	memcpy(p->data, data, length);
-	rp_list_push_back(&s->backlog, &p->link);
-	rp_grpc_call_charge(s->call, (ssize_t)(sizeof(*p) + length));
+	*p = (struct etcd_backlog_entry){
+		.response = response, .charged_bytes = sizeof(*p) + response.length};
+	rp_list_init(&p->link);
+	rp_list_push_back(before ? &before->link : &s->backlog, &p->link);
+	rp_grpc_call_charge(s->call, (ssize_t)p->charged_bytes);
+	return p;
+}
+
+void etcd_stream_drop(struct etcd_stream *s, struct etcd_backlog_entry *p)
+{
+	rp_grpc_call_charge(s->call, -(ssize_t)p->charged_bytes);
+	rp_list_unlink(&p->link);
+	rp_grpc_response_clear(&p->response);
+	if (p->producer)
+		etcd_sliced_free(p->producer);
+	free(p);
+}
+
+/*
+ * Sends a response that must not be lost. Returns false if the connection has no space. Any other
+ * failure closes the connection, so that the client resumes its watches.
+ */
+static bool response_send(struct etcd_stream *s, struct rp_grpc_response *r)
+{
+	int error = rp_grpc_call_send_response(s->call, r, 0);
+
+	if (error < 0 && error != -ENOBUFS)
+		rp_http_conn_close(rp_grpc_call_conn(s->call));
+	return error != -ENOBUFS;
 }
 
 void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m)
 {
 	size_t length = etcdserverpb__watch_response__get_packed_size(m);
-	uint8_t *data = pack(m, length);
+	struct rp_grpc_response r = {.data = pack(m, length), .length = length};
 
-	if (!rp_list_empty(&s->backlog) || rp_grpc_call_send(s->call, data, length, 0) != 0)
-		stream_defer(s, data, length);
-	free(data);
+	if (!rp_list_empty(&s->backlog) || !response_send(s, &r))
+		etcd_stream_defer(s, r, NULL);
+	else
+		rp_grpc_response_clear(&r);
 	stream_throttle(s);
 }
 
@@ -108,11 +135,16 @@ void etcd_stream_flush(struct etcd_stream *s)
 		struct etcd_backlog_entry *p =
 			rp_list_entry(s->backlog.next, struct etcd_backlog_entry, link);
 
-		if (rp_grpc_call_send(s->call, p->data, p->length, 0) != 0)
+		if (p->producer)
 			break;
-		rp_grpc_call_charge(s->call, -(ssize_t)(sizeof(*p) + p->length));
-		rp_list_unlink(&p->link);
-		free(p);
+		/* The connection is charged for the response from here on, unless it refuses. */
+		rp_grpc_call_charge(s->call, -(ssize_t)p->charged_bytes);
+		if (!response_send(s, &p->response)) {
+			rp_grpc_call_charge(s->call, (ssize_t)p->charged_bytes);
+			break;
+		}
+		p->charged_bytes = 0;
+		etcd_stream_drop(s, p);
 	}
 	stream_throttle(s);
 }

@@ -53,13 +53,24 @@ void rp_gateway_bytes_free(struct rp_gateway_bytes *b)
 
 char *rp_gateway_base64(const uint8_t *data, size_t length)
 {
-	size_t size = (length + 2) / 3 * 4 + 1, written = 0;
-	char *text = malloc(size);
+	static const char digits[] =
+		"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+	char *text = malloc((length + 2) / 3 * 4 + 1), *out = text;
 
 	if (!text)
 		return NULL;
-	mbedtls_base64_encode((unsigned char *)text, size, &written, data, length);
-	text[written] = '\0';
+	/* The encoder of mbedtls runs in constant time, and is ten times slower than a table. */
+	for (size_t i = 0; i < length; i += 3) {
+		bool second = i + 1 < length, third = i + 2 < length;
+		int bits =
+			data[i] << 16 | (second ? data[i + 1] << 8 : 0) | (third ? data[i + 2] : 0);
+
+		*out++ = digits[bits >> 18];
+		*out++ = digits[bits >> 12 & 63];
+		*out++ = second ? digits[bits >> 6 & 63] : '=';
+		*out++ = third ? digits[bits & 63] : '=';
+	}
+	*out = '\0';
 	return text;
 }
 

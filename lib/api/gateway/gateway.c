@@ -104,7 +104,7 @@ struct gateway_call {
 	const struct gateway_route *route;
 	struct rp_http_request *request;  /* NULL after the response ended or the client left. */
 	struct rp_grpc_call *call;	  /* NULL after the gRPC call ended. */
-	struct rp_gateway_bytes response; /* The JSON response of a unary method. */
+	struct rp_grpc_response response; /* The JSON response of a unary method. */
 	/* The part of the request body that has not been parsed yet. */
 	const char *body;
 	size_t body_left;
@@ -164,56 +164,98 @@ static void call_free(struct gateway_call *g)
 {
 	if (g->busy || g->request || g->call)
 		return;
-	rp_gateway_bytes_free(&g->response);
+	rp_grpc_response_clear(&g->response);
 	free(g);
 }
 
-/* Ends `line` with a newline, writes it to the response, and frees it. Returns 0 or -errno. */
-static int call_write_line(struct gateway_call *g, struct rp_gateway_bytes *line, uint64_t cookie)
-{
-	int error = -ENOMEM;
+/* A response message whose conversion to JSON is in progress. */
+struct converter {
+	struct rp_gateway_json_writer *writer;
+	struct rp_gateway_bytes text;
+};
 
-	rp_gateway_bytes_add(line, "\n", 1);
-	if (!g->begun)
-		rp_http_begin(g->request, 200, GATEWAY_TYPE);
-	g->begun = true;
-	if (!line->bad)
-		error = rp_http_write(g->request, line->data, line->length, cookie);
-	rp_gateway_bytes_free(line);
-	return error;
+static void converter_free(void *ctx)
+{
+	struct converter *c = ctx;
+
+	rp_gateway_json_writer_free(c->writer);
+	rp_gateway_bytes_free(&c->text);
+	free(c);
 }
 
-/*
- * Converts one response message to JSON. A stream sends the text at once, and a unary call keeps
- * the text until on_finish().
- */
-static int on_response(void *ctx, const uint8_t *data, size_t length, uint64_t cookie)
+/* Starts the conversion of a response message. Returns false if memory runs out. */
+static bool converter_start(const struct gateway_call *g, struct rp_grpc_response *r)
 {
 	static const char result[] = "{\"result\":";
-	struct gateway_call *g = ctx;
 	/*
 	 * Streams have no limit, because the service cannot predict the JSON size and would retry
 	 * forever.
 	 */
 	size_t bytes_max = g->streams ? SIZE_MAX : rp_grpc_call_response_bytes_max(g->call);
-	struct rp_gateway_bytes text = {0};
+	struct converter *c = calloc(1, sizeof(*c));
+
+	if (!c)
+		return false;
+	if (g->streams)
+		rp_gateway_bytes_add(&c->text, result, strlen(result));
+	c->writer = rp_gateway_json_writer_new(
+		&c->text, g->route->output, r->data, r->length, g->route->style, bytes_max);
+	if (!c->writer) {
+		converter_free(c);
+		return false;
+	}
+	r->converter = c;
+	r->converter_free = converter_free;
+	return true;
+}
+
+/* Converts a response message to JSON for one slice. The message of a stream becomes a line. */
+static int on_convert(void *ctx, struct rp_grpc_response *r, int64_t *work)
+{
+	struct gateway_call *g = ctx;
+	struct rp_gateway_bytes text;
+	struct converter *c;
 	int error;
 
-	if (g->streams)
-		rp_gateway_bytes_add(&text, result, strlen(result));
-	error = rp_gateway_json_out(
-		&text, g->route->output, data, length, g->route->style, bytes_max);
-	if (error < 0) {
-		rp_gateway_bytes_free(&text);
+	if (!r->converter && !converter_start(g, r))
+		return -ENOMEM;
+	c = r->converter;
+	error = rp_gateway_json_writer_step(c->writer, work);
+	if (error < 0)
 		return error;
-	}
-	if (g->streams) {
-		rp_gateway_bytes_add(&text, "}", 1);
-		return call_write_line(g, &text, cookie);
-	}
-	rp_gateway_bytes_free(&g->response);
-	g->response = text;
+	if (g->streams)
+		rp_gateway_bytes_add(&c->text, "}\n", 2);
+	if (c->text.bad)
+		return -ENOMEM;
+	text = c->text;
+	c->text = (struct rp_gateway_bytes){0};
+	rp_grpc_response_replace(r, RP_GRPC_JSON, text.data, text.length);
 	return 0;
+}
+
+static void stream_begin(struct gateway_call *g)
+{
+	if (!g->begun)
+		rp_http_begin(g->request, 200, GATEWAY_TYPE);
+	g->begun = true;
+}
+
+/* Sends the line of a stream at once. A unary call keeps its response until on_finish(). */
+static int on_response(void *ctx, struct rp_grpc_response *r, uint64_t cookie)
+{
+	struct gateway_call *g = ctx;
+	int error = 0;
+
+	if (g->streams) {
+		stream_begin(g);
+		error = rp_http_write_take(g->request, r->data, r->length, cookie);
+	} else {
+		rp_grpc_response_clear(&g->response);
+		g->response = *r;
+	}
+	if (error != -ENOBUFS)
+		r->data = NULL;
+	return error;
 }
 
 /* Ends a streamed response. An error sets the HTTP status only if no line has been sent yet. */
@@ -227,17 +269,24 @@ static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const 
 		reply_error(request, true, code, text);
 		return;
 	}
-	if (!g->begun)
-		rp_http_begin(request, 200, GATEWAY_TYPE);
-	g->begun = true;
+	stream_begin(g);
 	if (code != RP_GRPC_OK)
 		error = error_text(true, code, text);
 	if (error) {
 		rp_gateway_bytes_add(&line, error, strlen(error));
-		(void)call_write_line(g, &line, 0);
+		rp_gateway_bytes_add(&line, "\n", 1);
 	}
+	if (!line.bad)
+		(void)rp_http_write(request, line.data, line.length, 0);
+	rp_gateway_bytes_free(&line);
 	free(error);
 	rp_http_end(request);
+}
+
+static void finish_unary(struct gateway_call *g)
+{
+	rp_http_reply_take(g->request, 200, GATEWAY_TYPE, g->response.data, g->response.length);
+	g->response.data = NULL;
 }
 
 static void on_finish(void *ctx, enum rp_grpc_code code, const char *text)
@@ -250,7 +299,7 @@ static void on_finish(void *ctx, enum rp_grpc_code code, const char *text)
 	else if (code != RP_GRPC_OK)
 		reply_error(g->request, false, code, text);
 	else if (g->response.length > 0)
-		rp_http_reply(g->request, 200, GATEWAY_TYPE, g->response.data, g->response.length);
+		finish_unary(g);
 	else
 		rp_http_reply(g->request, 200, GATEWAY_TYPE, "{}", 2);
 	g->request = NULL;
@@ -359,6 +408,7 @@ static void send_requests(void *ctx)
 }
 
 static const struct rp_grpc_bridge_ops bridge_ops = {
+	.convert = on_convert,
 	.message = on_response,
 	.finish = on_finish,
 	.resumed = send_requests,

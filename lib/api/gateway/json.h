@@ -90,3 +90,26 @@ struct rp_gateway_json_style {
 int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
 	size_t bytes_max);
+
+/** A conversion to JSON that runs in slices. */
+struct rp_gateway_json_writer;
+
+/**
+ * Starts a conversion with the arguments of rp_gateway_json_out(). `out` and `data` must outlive
+ * the writer.
+ * @return The writer, or NULL if memory runs out.
+ */
+struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_gateway_bytes *out,
+	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length,
+	const struct rp_gateway_json_style *style, size_t bytes_max);
+
+/**
+ * Continues a conversion for one slice.
+ * @param work The effort that the slice may take, in units of copying one byte. The function
+ *             subtracts what it has done.
+ * @return -EAGAIN if work remains, and otherwise the result of rp_gateway_json_out().
+ */
+int rp_gateway_json_writer_step(struct rp_gateway_json_writer *writer, int64_t *work);
+
+/** Frees a writer, but not its output. Accepts NULL. */
+void rp_gateway_json_writer_free(struct rp_gateway_json_writer *writer);

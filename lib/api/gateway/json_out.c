@@ -3,7 +3,8 @@
 /*
  * Converts an encoded protobuf message to JSON text. The converter walks the wire format with the
  * message's descriptor and writes the text directly, because a tree of JSON values would need many
- * times the size of the message.
+ * times the size of the message. The converter keeps its own stack of open messages, so that it can
+ * pause between any two fields.
  */
 
 #include <errno.h>
@@ -16,17 +17,27 @@
 #include <base/util/protobuf.h>
 #include <api/gateway/json.h>
 
-/* The output buffer and the options of one conversion. */
-struct json_out {
+/* The work of converting a field, and of each byte of a string or bytes field. */
+#define OUT_FIELD_WORK 256
+#define OUT_BYTE_WORK 3
+
+/* A message whose JSON object is open. */
+struct out_level {
+	const ProtobufCMessageDescriptor *d;
+	struct rp_reader reader;
+	const ProtobufCFieldDescriptor *list;	   /* The repeated field whose array is open. */
+	const ProtobufCFieldDescriptor *unwritten; /* The field after the last written one. */
+};
+
+/* The output buffer, the options and the position of one conversion. */
+struct rp_gateway_json_writer {
 	struct rp_gateway_bytes *text;
 	struct rp_gateway_json_style style;
 	size_t bytes_max;
+	struct rp_gateway_bytes levels; /* A stack of struct out_level. */
 };
 
-static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
-	const uint8_t *data, size_t length, unsigned depth);
-
-static void out_add(const struct json_out *out, const char *text)
+static void out_add(const struct rp_gateway_json_writer *out, const char *text)
 {
 	rp_gateway_bytes_add(out->text, text, strlen(text));
 }
@@ -38,7 +49,7 @@ static int out_dump(const char *text, size_t length, void *bytes)
 }
 
 /* Writes and frees a string, a number or a boolean. Returns 0, or -EINVAL for NULL. */
-static int out_scalar(const struct json_out *out, json_t *value)
+static int out_scalar(const struct rp_gateway_json_writer *out, json_t *value)
 {
 	int result = value ? json_dump_callback(value, out_dump, out->text, JSON_ENCODE_ANY) : -1;
 
@@ -47,7 +58,7 @@ static int out_scalar(const struct json_out *out, json_t *value)
 }
 
 /* Converts a string field. JSON requires UTF-8, so the style decides how other bytes appear. */
-static json_t *out_string(const struct json_out *out, const struct rp_pb_field *f)
+static json_t *out_string(const struct rp_gateway_json_writer *out, const struct rp_pb_field *f)
 {
 	struct rp_span s = f->bytes;
 	json_t *value = json_stringn((const char *)s.data, s.length);
@@ -70,7 +81,7 @@ static json_t *out_string(const struct json_out *out, const struct rp_pb_field *
 	return value;
 }
 
-static int out_bytes(const struct json_out *out, const struct rp_pb_field *f)
+static int out_bytes(const struct rp_gateway_json_writer *out, const struct rp_pb_field *f)
 {
 	char *text = rp_gateway_base64(f->bytes.data, f->bytes.length);
 
@@ -99,8 +110,8 @@ static json_t *out_text(const char *format, uint64_t value)
 }
 
 /* Converts the raw value of a numeric field. Returns NULL if JSON cannot represent the value. */
-static json_t *out_number(
-	const struct json_out *out, const ProtobufCFieldDescriptor *f, uint64_t number)
+static json_t *out_number(const struct rp_gateway_json_writer *out,
+	const ProtobufCFieldDescriptor *f, uint64_t number)
 {
 	uint32_t low = (uint32_t)number;
 	double real;
@@ -143,10 +154,23 @@ static json_t *out_number(
 	return NULL;
 }
 
-/* Writes one value. Returns -EINVAL if only one of the field and the value is length-delimited, or
- * if JSON cannot represent the value. */
-static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
-	const struct rp_pb_field *f, unsigned depth)
+/* Opens the object of a message. Returns 0, -EINVAL if it is nested too deeply, or -ENOMEM. */
+static int out_open(struct rp_gateway_json_writer *out, const ProtobufCMessageDescriptor *d,
+	struct rp_span message)
+{
+	struct out_level level = {.d = d, .reader = rp_pb_reader(message), .unwritten = d->fields};
+
+	if (out->levels.length == RP_GATEWAY_DEPTH_MAX * sizeof(level))
+		return -EINVAL;
+	out_add(out, "{");
+	rp_gateway_bytes_add(&out->levels, &level, sizeof(level));
+	return out->levels.bad ? -ENOMEM : 0;
+}
+
+/* Writes one value, or opens it if it is a message. Returns -EINVAL if only one of the field and
+ * the value is length-delimited, or if JSON cannot represent the value. */
+static int out_value(struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *d,
+	const struct rp_pb_field *f)
 {
 	bool long_type = d->type == PROTOBUF_C_TYPE_STRING || d->type == PROTOBUF_C_TYPE_BYTES ||
 			 d->type == PROTOBUF_C_TYPE_MESSAGE;
@@ -154,7 +178,7 @@ static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor 
 	if (long_type != (f->type == RP_PB_BYTES))
 		return -EINVAL;
 	if (d->type == PROTOBUF_C_TYPE_MESSAGE)
-		return out_message(out, d->descriptor, f->bytes.data, f->bytes.length, depth + 1);
+		return out_open(out, d->descriptor, f->bytes);
 	if (d->type == PROTOBUF_C_TYPE_BYTES)
 		return out_bytes(out, f);
 	return out_scalar(out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(out, f)
@@ -191,7 +215,7 @@ static enum rp_pb_type packed_type(const ProtobufCFieldDescriptor *d)
 }
 
 /* Writes a comma, unless the next value is the first one of its object or list. */
-static void out_separate(const struct json_out *out)
+static void out_separate(const struct rp_gateway_json_writer *out)
 {
 	const struct rp_gateway_bytes *text = out->text;
 
@@ -200,8 +224,8 @@ static void out_separate(const struct json_out *out)
 }
 
 /* Writes the items of a packed repeated field. */
-static int out_packed(
-	const struct json_out *out, const ProtobufCFieldDescriptor *d, const struct rp_pb_field *f)
+static int out_packed(const struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *d,
+	const struct rp_pb_field *f)
 {
 	struct rp_reader w = rp_pb_reader(f->bytes);
 	struct rp_pb_field item = {.type = packed_type(d)};
@@ -216,13 +240,15 @@ static int out_packed(
 	return error;
 }
 
-static bool is_omitted(const struct json_out *out, const ProtobufCFieldDescriptor *field)
+static bool is_omitted(
+	const struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *field)
 {
 	return out->style.omit && strcmp(field->name, out->style.omit) == 0;
 }
 
 /* Writes the name of a member and, for a repeated field, opens the list. */
-static void out_name(const struct json_out *out, const ProtobufCFieldDescriptor *field)
+static void out_name(
+	const struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *field)
 {
 	out_separate(out);
 	out_add(out, "\"");
@@ -234,7 +260,7 @@ static void out_name(const struct json_out *out, const ProtobufCFieldDescriptor 
  * Writes the default values of the absent fields from `first` up to, but not including, `end`.
  * Descriptors and encoded messages both list their fields in the order of the field numbers.
  */
-static int out_defaults(const struct json_out *out, const ProtobufCFieldDescriptor *first,
+static int out_defaults(struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *first,
 	const ProtobufCFieldDescriptor *end)
 {
 	int error = 0;
@@ -251,62 +277,94 @@ static int out_defaults(const struct json_out *out, const ProtobufCFieldDescript
 			out_add(out, "]");
 		} else if (d->type != PROTOBUF_C_TYPE_MESSAGE) {
 			out_name(out, d);
-			error = out_value(out, d, &zero, 0);
+			error = out_value(out, d, &zero);
 		}
 	}
 	return error;
 }
 
-static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
-	const uint8_t *data, size_t length, unsigned depth)
+/* Writes the next field of the innermost open message, or closes that message after its last. */
+static int out_next(struct rp_gateway_json_writer *out, int64_t *work)
 {
-	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
-	/* The repeated field whose JSON array is still open. */
-	const ProtobufCFieldDescriptor *list = NULL;
-	const ProtobufCFieldDescriptor *unwritten = d->fields;
-	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
+	struct out_level *l =
+		(struct out_level *)(void *)(out->levels.data + out->levels.length) - 1;
+	const ProtobufCFieldDescriptor *field;
 	struct rp_pb_field f;
+	int error = 0;
 
-	out_add(out, "{");
-	while (error == 0 && rp_pb_next(&w, &f)) {
-		const ProtobufCFieldDescriptor *field =
-			protobuf_c_message_descriptor_get_field(d, f.number);
-
-		if (!field || is_omitted(out, field))
-			continue;
-		if (field != list) {
-			out_add(out, list ? "]" : "");
-			list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;
-			error = out_defaults(out, unwritten, field);
-			if (error != 0)
-				return error;
-			unwritten = field + 1;
-			out_name(out, field);
-		}
-		if (list && f.type == RP_PB_BYTES && packed_type(field) != RP_PB_BYTES) {
-			error = out_packed(out, field, &f);
-		} else {
-			out_separate(out);
-			error = out_value(out, field, &f, depth);
-		}
-		if (out->text->length > out->bytes_max)
-			error = -E2BIG;
+	*work -= OUT_FIELD_WORK;
+	if (!rp_pb_next(&l->reader, &f)) {
+		out_add(out, l->list ? "]" : "");
+		if (l->d->n_fields > 0)
+			error = out_defaults(out, l->unwritten, l->d->fields + l->d->n_fields);
+		out_add(out, "}");
+		out->levels.length -= sizeof(*l);
+		return l->reader.bad ? -EINVAL : error;
 	}
-	out_add(out, list ? "]" : "");
-	if (error == 0 && d->n_fields > 0)
-		error = out_defaults(out, unwritten, d->fields + d->n_fields);
-	out_add(out, "}");
-	return error == 0 && w.bad ? -EINVAL : error;
+	field = protobuf_c_message_descriptor_get_field(l->d, f.number);
+	if (!field || is_omitted(out, field))
+		return 0;
+	if (field->type != PROTOBUF_C_TYPE_MESSAGE)
+		*work -= OUT_BYTE_WORK * (int64_t)f.bytes.length;
+	if (field != l->list) {
+		out_add(out, l->list ? "]" : "");
+		l->list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;
+		error = out_defaults(out, l->unwritten, field);
+		if (error != 0)
+			return error;
+		l->unwritten = field + 1;
+		out_name(out, field);
+	}
+	if (l->list && f.type == RP_PB_BYTES && packed_type(field) != RP_PB_BYTES) {
+		error = out_packed(out, field, &f);
+	} else {
+		out_separate(out);
+		error = out_value(out, field, &f);
+	}
+	return out->text->length > out->bytes_max ? -E2BIG : error;
 }
 
-int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_gateway_bytes *text,
+	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length,
+	const struct rp_gateway_json_style *style, size_t bytes_max)
+{
+	struct rp_gateway_json_writer *out = malloc(sizeof(*out));
+
+	if (!out)
+		return NULL;
+	*out = (struct rp_gateway_json_writer){.text = text,
+		.style = style ? *style : (struct rp_gateway_json_style){0},
+		.bytes_max = bytes_max};
+	if (out_open(out, d, (struct rp_span){.data = data, .length = length}) == 0)
+		return out;
+	rp_gateway_json_writer_free(out);
+	return NULL;
+}
+
+int rp_gateway_json_writer_step(struct rp_gateway_json_writer *out, int64_t *work)
+{
+	int error = 0;
+
+	while (error == 0 && out->levels.length > 0)
+		error = *work > 0 ? out_next(out, work) : -EAGAIN;
+	return out->text->bad ? -ENOMEM : error;
+}
+
+void rp_gateway_json_writer_free(struct rp_gateway_json_writer *out)
+{
+	if (out)
+		rp_gateway_bytes_free(&out->levels);
+	free(out);
+}
+
+int rp_gateway_json_out(struct rp_gateway_bytes *text, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
 	size_t bytes_max)
 {
-	const struct json_out writer = {.text = out,
-		.style = style ? *style : (struct rp_gateway_json_style){0},
-		.bytes_max = bytes_max};
-	int error = out_message(&writer, d, data, length, 0);
+	struct rp_gateway_json_writer *out =
+		rp_gateway_json_writer_new(text, d, data, length, style, bytes_max);
+	int error = out ? rp_gateway_json_writer_step(out, &(int64_t){INT64_MAX}) : -ENOMEM;
 
-	return out->bad ? -ENOMEM : error;
+	rp_gateway_json_writer_free(out);
+	return error;
 }

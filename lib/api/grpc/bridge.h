@@ -8,7 +8,7 @@
  * 1. In the HTTP handler's on_request(), call rp_grpc_bridge_open().
  * 2. Pass each request message to rp_grpc_bridge_message(), then call rp_grpc_bridge_half_close().
  *    While rp_grpc_bridge_paused() is true, wait for resumed().
- * 3. Receive the responses through message(), and the status through finish().
+ * 3. Receive the responses through convert() and message(), and the status through finish().
  * 4. Forward the handler's on_cancel(), on_space() and on_written() to the functions of those
  *    names.
  *
@@ -23,11 +23,13 @@
 #include <api/grpc/server.h>
 
 struct rp_grpc_bridge_ops {
+	/** Converts a response message to JSON for one slice, as rp_grpc_call_convert() defines. */
+	int (*convert)(void *ctx, struct rp_grpc_response *response, int64_t *work);
 	/**
-	 * Receives one response message, valid during the call. rp_grpc_call_send() defines the
-	 * cookie and the result.
+	 * Receives one converted message. The callback may take the data, and then sets `data` to
+	 * NULL. rp_grpc_call_send() defines the cookie and the result.
 	 */
-	int (*message)(void *ctx, const uint8_t *data, size_t length, uint64_t cookie);
+	int (*message)(void *ctx, struct rp_grpc_response *response, uint64_t cookie);
 	/**
 	 * Receives the call's final status, from the service or from the server. No callback
 	 * follows.

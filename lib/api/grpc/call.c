@@ -562,64 +562,60 @@ const struct http_protocol grpc_protocol = {
 
 /* ---- the interface for services ---- */
 
-/* Queues a message. A message is compressed only if it is large and compression shrinks it. */
-static int call_push(
-	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
+int rp_grpc_call_convert(struct rp_grpc_call *call, struct rp_grpc_response *r, int64_t *work)
+{
+	if (r->form != RP_GRPC_UNCONVERTED)
+		return 0;
+	if (call->bridge)
+		return call->bridge->convert(call->bridge_ctx, r, work);
+	if (call->gzip && r->length >= CALL_GZIP_BYTES_MIN)
+		return grpc_gzip_deflate(r, work);
+	r->form = RP_GRPC_PLAIN;
+	return 0;
+}
+
+/* Converts a message and queues it on the call's HTTP/2 stream. */
+static int call_push(struct rp_grpc_call *call, struct rp_grpc_response *r, uint64_t cookie)
 {
 	struct h2_stream *s = &call->exchange.stream;
-	uint8_t *small;
-	size_t small_length;
 	int error;
 
-	if (!call->gzip || length < CALL_GZIP_BYTES_MIN ||
-		grpc_gzip_deflate(data, length, &small, &small_length) < 0)
-		return h2_stream_push(s, data, length, take, cookie);
-	if (small_length >= length) {
-		free(small);
-		return h2_stream_push(s, data, length, take, cookie);
-	}
-	s->compressed = true;
-	error = h2_stream_push(s, small, small_length, true, cookie);
+	(void)rp_grpc_call_convert(call, r, &(int64_t){INT64_MAX});
+	s->compressed = r->form == RP_GRPC_GZIP;
+	error = h2_stream_push(s, r->data, r->length, !r->borrowed, cookie);
 	s->compressed = false;
-	if (take)
-		free(data);
+	r->data = NULL;
 	return error;
 }
 
-/* Implements rp_grpc_call_send(). With `take`, this function owns `data`, also on failure. */
-static int call_send(
-	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
+int rp_grpc_call_send_response(
+	struct rp_grpc_call *call, struct rp_grpc_response *r, uint64_t cookie)
 {
 	struct rp_http_conn *conn = grpc_call_conn(call);
 	const struct rp_http_limits *limits = &conn->server->config.limits;
 	struct h2_stream *s = &call->exchange.stream;
 	bool streaming =
 		call->method->kind == RP_GRPC_SERVER_STREAM || call->method->kind == RP_GRPC_BIDI;
-	size_t queued = http_io_queued_bytes(&conn->io);
+	size_t queued = http_io_queued_bytes(&conn->io), length = r->length;
 	int error;
 
 	RP_ASSERT(!call->done);
 	if (call->bridge) {
-		error = call->bridge->message(call->bridge_ctx, data, length, cookie);
+		error = rp_grpc_call_convert(call, r, &(int64_t){INT64_MAX});
+		if (error == 0)
+			error = call->bridge->message(call->bridge_ctx, r, cookie);
 		call->counts->messages_out += error == 0;
-		if (take)
-			free(data);
 		return error;
 	}
 	/* A connection that is about to be destroyed keeps no output. */
-	if (conn->io.dead) {
-		if (take)
-			free(data);
+	if (conn->io.dead)
 		return 0;
-	}
 	if ((streaming && s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
 		(queued > 0 && queued + length > limits->conn_out_bytes)) {
 		conn->output_full |= queued + length > limits->conn_out_bytes;
-		if (take)
-			free(data);
 		return -ENOBUFS;
 	}
-	error = call_push(call, data, length, take, cookie);
+	error = call_push(call, r, cookie);
 	if (error == 0) {
 		call->counts->messages_out++;
 		call_submit_headers(&call->exchange);
@@ -628,14 +624,25 @@ static int call_send(
 	return error;
 }
 
+/* Sends a message once, and clears `r` whatever the result is. */
+static int call_send(struct rp_grpc_call *call, struct rp_grpc_response *r, uint64_t cookie)
+{
+	int error = rp_grpc_call_send_response(call, r, cookie);
+
+	rp_grpc_response_clear(r);
+	return error;
+}
+
 int rp_grpc_call_send(struct rp_grpc_call *call, const void *data, size_t length, uint64_t cookie)
 {
-	return call_send(call, (void *)data, length, false, cookie);
+	struct rp_grpc_response r = {.data = (void *)data, .length = length, .borrowed = true};
+
+	return call_send(call, &r, cookie);
 }
 
 int rp_grpc_call_send_take(struct rp_grpc_call *call, void *data, size_t length, uint64_t cookie)
 {
-	return call_send(call, data, length, true, cookie);
+	return call_send(call, &(struct rp_grpc_response){.data = data, .length = length}, cookie);
 }
 
 void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
@@ -669,6 +676,20 @@ void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t leng
 void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t length)
 {
 	call_finish_reply(call, rp_grpc_call_send_take(call, data, length, 0));
+}
+
+void rp_grpc_call_reply_response(struct rp_grpc_call *call, struct rp_grpc_response *response)
+{
+	call_finish_reply(call, call_send(call, response, 0));
+}
+
+bool rp_grpc_call_refuse_if_unread(struct rp_grpc_call *call)
+{
+	if (call->bridge || !conn_output_full(grpc_call_conn(call)))
+		return false;
+	call->server->stats.calls_refused_memory++;
+	call_finish_reply(call, -ENOBUFS);
+	return true;
 }
 
 size_t rp_grpc_call_space(const struct rp_grpc_call *call)

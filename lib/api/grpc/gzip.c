@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Compresses and decompresses whole gRPC messages with zlib. Decompression stops at a size limit,
+ * Compresses and decompresses gRPC messages with zlib. Decompression stops at a size limit,
  * so a small message cannot expand without bound.
  */
 
@@ -16,30 +16,70 @@
 #define GZIP_WINDOW_BITS (15 + 16)
 #define GZIP_MEMORY_LEVEL 8
 
-int grpc_gzip_deflate(const uint8_t *data, size_t length, uint8_t **out, size_t *out_length)
-{
-	z_stream z = {.next_in = (Bytef *)data, .avail_in = (uInt)length};
-	size_t size;
-	int ret;
+/* The work of compressing one byte that does not compress well. */
+#define GZIP_BYTE_WORK 32
 
-	if (length > UINT32_MAX / 2 || deflateInit2(&z, Z_BEST_SPEED, Z_DEFLATED, GZIP_WINDOW_BITS,
-					       GZIP_MEMORY_LEVEL, Z_DEFAULT_STRATEGY) != Z_OK)
-		return -ENOMEM;
-	size = deflateBound(&z, (uLong)length);
-	*out = malloc(size);
-	if (!*out) {
-		deflateEnd(&z);
-		return -ENOMEM;
+struct deflater {
+	z_stream z;
+	uint8_t *out;
+};
+
+static void deflater_free(void *ctx)
+{
+	struct deflater *d = ctx;
+
+	deflateEnd(&d->z);
+	free(d->out);
+	free(d);
+}
+
+/* Returns a deflater whose output is one byte shorter than the message, or NULL. */
+static struct deflater *deflater_new(const struct rp_grpc_response *r)
+{
+	struct deflater *d = r->length < UINT32_MAX ? calloc(1, sizeof(*d)) : NULL;
+
+	if (!d)
+		return NULL;
+	d->out = malloc(r->length);
+	if (!d->out || deflateInit2(&d->z, Z_BEST_SPEED, Z_DEFLATED, GZIP_WINDOW_BITS,
+			       GZIP_MEMORY_LEVEL, Z_DEFAULT_STRATEGY) != Z_OK) {
+		deflater_free(d);
+		return NULL;
 	}
-	z.next_out = *out;
-	z.avail_out = (uInt)size;
-	ret = deflate(&z, Z_FINISH);
-	*out_length = size - z.avail_out;
-	deflateEnd(&z);
-	if (ret == Z_STREAM_END)
+	d->z.next_in = r->data;
+	d->z.next_out = d->out;
+	d->z.avail_out = (uInt)r->length - 1;
+	return d;
+}
+
+int grpc_gzip_deflate(struct rp_grpc_response *r, int64_t *work)
+{
+	struct deflater *d = r->converter ? r->converter : deflater_new(r);
+	size_t left, n;
+	uint8_t *out;
+	int status;
+
+	if (!d) {
+		r->form = RP_GRPC_PLAIN;
 		return 0;
-	free(*out);
-	return -ENOMEM;
+	}
+	r->converter = d;
+	r->converter_free = deflater_free;
+	left = r->length - d->z.total_in;
+	n = RP_MIN(left, (size_t)RP_MAX(*work / GZIP_BYTE_WORK, 1));
+	*work -= (int64_t)n * GZIP_BYTE_WORK;
+	d->z.avail_in = (uInt)n;
+	status = deflate(&d->z, n == left ? Z_FINISH : Z_NO_FLUSH);
+	if (status == Z_OK && d->z.avail_out > 0)
+		return -EAGAIN;
+	if (status != Z_STREAM_END) {
+		r->form = RP_GRPC_PLAIN;
+		return 0;
+	}
+	out = d->out;
+	d->out = NULL;
+	rp_grpc_response_replace(r, RP_GRPC_GZIP, out, d->z.total_out);
+	return 0;
 }
 
 int grpc_gzip_inflate(

@@ -97,11 +97,11 @@ void grpc_server_methods_free(struct rp_grpc_server *server);
 void grpc_bridge_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const char *text);
 
 /**
- * Compresses a message with gzip.
- * @param out Receives a buffer of `*out_length` bytes, which the caller frees.
- * @return 0 or -ENOMEM.
+ * Compresses a response for one slice; see rp_grpc_call_convert(). The response stays plain if
+ * compression fails or does not shrink it.
+ * @return 0 or -EAGAIN.
  */
-int grpc_gzip_deflate(const uint8_t *data, size_t length, uint8_t **out, size_t *out_length);
+int grpc_gzip_deflate(struct rp_grpc_response *response, int64_t *work);
 
 /**
  * Decompresses a gzip message.

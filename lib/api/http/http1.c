@@ -52,10 +52,18 @@ struct http1_buffer {
 	size_t head, tail, size;
 };
 
+/* A part of the output. A large body is a part of its own, so that the body is not copied. */
+struct http1_part {
+	struct rp_list node;
+	struct http1_buffer bytes;
+	bool sealed; /* Further output goes to a new part. */
+};
+
 /* The parser and the output buffer of one connection. */
 struct http1_conn {
 	enum http1_state state;
-	struct http1_buffer in, out;
+	struct http1_buffer in;
+	struct rp_list out; /* The struct http1_part entries that the socket has not taken yet. */
 	size_t scanned;	    /* The bytes at the start of the input that contain no line end. */
 	size_t field_bytes; /* The size of the request's head and trailers so far. */
 	struct http_headers headers;
@@ -108,6 +116,7 @@ int http1_open(struct rp_http_conn *conn)
 	if (!conn->http1)
 		return -ENOMEM;
 	conn->http1->headers.heap_bytes = &conn->io.heap_bytes;
+	rp_list_init(&conn->http1->out);
 	rp_list_init(&conn->http1->marks);
 	return 0;
 }
@@ -139,10 +148,55 @@ void http1_close(struct rp_http_conn *conn)
 
 /* ---- output ---- */
 
+/* Appends an empty part to the output. Returns NULL if memory runs out. */
+static struct http1_part *part_add(struct rp_http_conn *conn)
+{
+	struct http1_part *p = http_heap_zalloc(&conn->io.heap_bytes, sizeof(*p));
+
+	if (p) {
+		rp_list_init(&p->node);
+		rp_list_push_back(&conn->http1->out, &p->node);
+	}
+	return p;
+}
+
+static void part_free(struct rp_http_conn *conn, struct http1_part *p)
+{
+	conn->io.out_bytes -= buffer_length(&p->bytes);
+	rp_list_unlink(&p->node);
+	buffer_free(conn, &p->bytes);
+	http_heap_free(&conn->io.heap_bytes, p);
+}
+
 static int http1_out(struct rp_http_conn *conn, const void *data, size_t length)
 {
-	if (buffer_add(conn, &conn->http1->out, data, length) < 0)
+	struct rp_list *out = &conn->http1->out;
+	struct http1_part *p =
+		rp_list_empty(out) ? NULL : rp_list_entry(out->prev, struct http1_part, node);
+
+	if (!p || p->sealed)
+		p = part_add(conn);
+	if (!p || buffer_add(conn, &p->bytes, data, length) < 0)
 		return -ENOMEM;
+	conn->io.out_bytes += length;
+	http_io_post_flush(&conn->io);
+	return 0;
+}
+
+/* Works as http1_out(), and frees `data`, also on failure. Only a small buffer is copied. */
+static int http1_out_take(struct rp_http_conn *conn, void *data, size_t length)
+{
+	struct http1_part *p = length > HTTP_WRITE_BYTES ? part_add(conn) : NULL;
+
+	if (!p) {
+		int error = http1_out(conn, data, length);
+
+		free(data);
+		return error;
+	}
+	p->bytes = (struct http1_buffer){.data = data, .tail = length, .size = length};
+	p->sealed = true;
+	conn->io.heap_bytes += http_heap_size(data);
 	conn->io.out_bytes += length;
 	http_io_post_flush(&conn->io);
 	return 0;
@@ -150,31 +204,42 @@ static int http1_out(struct rp_http_conn *conn, const void *data, size_t length)
 
 void http1_drop_output(struct rp_http_conn *conn)
 {
-	conn->io.out_bytes -= buffer_length(&conn->http1->out);
-	buffer_free(conn, &conn->http1->out);
+	struct rp_list *out = &conn->http1->out;
+
+	while (!rp_list_empty(out))
+		part_free(conn, rp_list_entry(out->next, struct http1_part, node));
 }
 
 void http1_flush(struct rp_http_conn *conn)
 {
-	struct http1_buffer *out = &conn->http1->out;
+	struct rp_list *out = &conn->http1->out;
 
 	/*
 	 * The socket copies whatever the kernel does not accept, so the output is passed in small
-	 * parts.
+	 * pieces.
 	 */
-	while (buffer_length(out) > 0 && !conn->io.socket.blocked) {
-		size_t n = RP_MIN(buffer_length(out), (size_t)HTTP_WRITE_BYTES);
-		int error = http_socket_write(&conn->io.socket, out->data + out->head, n);
+	for (int i = 0; !rp_list_empty(out) && !conn->io.socket.blocked; i++) {
+		struct http1_part *p = rp_list_entry(out->next, struct http1_part, node);
+		size_t n = RP_MIN(buffer_length(&p->bytes), (size_t)HTTP_WRITE_BYTES);
+		int error = 0;
 
-		out->head += n;
+		if (i == HTTP_WRITES_MAX) {
+			/* Other connections run first. The next loop iteration sends the rest. */
+			http_io_post_flush(&conn->io);
+			return;
+		}
+		if (n > 0)
+			error = http_socket_write(
+				&conn->io.socket, p->bytes.data + p->bytes.head, n);
+		p->bytes.head += n;
 		conn->io.out_bytes -= n;
+		if (buffer_length(&p->bytes) == 0)
+			part_free(conn, p);
 		if (error < 0) {
 			http_io_lost(&conn->io, error, strerror(-error));
 			return;
 		}
 	}
-	if (buffer_length(out) == 0)
-		buffer_free(conn, out);
 }
 
 bool http1_responding(const struct rp_http_conn *conn)
@@ -225,19 +290,22 @@ void http1_begin(struct rp_http_request *r, int status, const char *content_type
 		rp_http_conn_close(r->conn);
 }
 
-/* Queues body bytes, with chunk framing if the response is chunked. */
-static int http1_out_chunk(struct rp_http_conn *conn, const void *data, size_t length)
+/* Queues body bytes, with chunk framing if the response is chunked. `take` passes `data` on. */
+static int http1_out_chunk(struct rp_http_conn *conn, const void *data, size_t length, bool take)
 {
+	bool chunked = conn->http1->chunked_response;
 	char line[24];
-	int n, error;
+	int error = 0;
 
-	if (!conn->http1->chunked_response)
-		return http1_out(conn, data, length);
-	n = snprintf(line, sizeof(line), "%zx\r\n", length);
-	error = http1_out(conn, line, (size_t)n);
+	if (chunked)
+		error = http1_out(
+			conn, line, (size_t)snprintf(line, sizeof(line), "%zx\r\n", length));
 	if (error == 0)
-		error = http1_out(conn, data, length);
-	return error < 0 ? error : http1_out(conn, "\r\n", 2);
+		error = take ? http1_out_take(conn, (void *)data, length)
+			     : http1_out(conn, data, length);
+	else if (take)
+		free((void *)data);
+	return error < 0 || !chunked ? error : http1_out(conn, "\r\n", 2);
 }
 
 size_t http1_queued_bytes(const struct rp_http_request *r)
@@ -245,30 +313,32 @@ size_t http1_queued_bytes(const struct rp_http_request *r)
 	return http_io_queued_bytes(&r->conn->io);
 }
 
-int http1_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
+int http1_write(
+	struct rp_http_request *r, const void *data, size_t length, bool take, uint64_t cookie)
 {
 	struct rp_http_conn *conn = r->conn;
 	struct http1_conn *h = conn->http1;
 	size_t queued = http1_queued_bytes(r);
-	struct http1_mark *m = NULL;
+	struct http1_mark *m;
 	int error;
 
 	/* The first chunk of a response is always accepted, even behind earlier responses. */
 	if (queued > HTTP1_UNREAD_BYTES + 2048 &&
 		queued + length > conn->server->config.limits.call_out_bytes)
 		return -ENOBUFS;
-	if (cookie != 0) {
-		m = http_heap_alloc(&conn->io.heap_bytes, sizeof(*m));
-		if (!m)
-			return -ENOMEM;
+	m = cookie != 0 ? http_heap_alloc(&conn->io.heap_bytes, sizeof(*m)) : NULL;
+	if (cookie != 0 && !m) {
+		if (take)
+			free((void *)data);
+		return -ENOMEM;
 	}
-	error = http1_out_chunk(conn, data, length);
+	error = http1_out_chunk(conn, data, length, take);
 	if (error < 0 || !m) {
 		http_heap_free(&conn->io.heap_bytes, m);
 		return error;
 	}
 	m->cookie = cookie;
-	m->position = conn->io.socket.plain_total + buffer_length(&h->out);
+	m->position = conn->io.socket.plain_total + conn->io.out_bytes;
 	rp_list_init(&m->node);
 	rp_list_push_back(&h->marks, &m->node);
 	return 0;

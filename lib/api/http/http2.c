@@ -240,7 +240,8 @@ void http2_begin(struct rp_http_request *r, int status, const char *content_type
 	http_io_post_flush(&r->conn->io);
 }
 
-int http2_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
+int http2_write(
+	struct rp_http_request *r, const void *data, size_t length, bool take, uint64_t cookie)
 {
 	struct h2_stream *s = &r->exchange->stream;
 	const struct rp_http_limits *limits = &r->conn->server->config.limits;
@@ -252,7 +253,7 @@ int http2_write(struct rp_http_request *r, const void *data, size_t length, uint
 	if ((s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
 		(queued > 0 && queued + length > limits->conn_out_bytes))
 		return -ENOBUFS;
-	return h2_stream_push(s, data, length, false, cookie);
+	return h2_stream_push(s, data, length, take, cookie);
 }
 
 static struct http2_exchange *exchange_find(nghttp2_session *session, int32_t id)

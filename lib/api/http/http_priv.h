@@ -147,12 +147,13 @@ void http1_begin(
 	struct rp_http_request *request, int status, const char *content_type, ssize_t length);
 
 /**
- * Implements rp_http_write() for HTTP/1.1, and copies `data`.
+ * Implements rp_http_write() for HTTP/1.1, or rp_http_write_take() if `take` is set.
  *
  * @param cookie A value to report when the chunk has been written, or 0 for no report.
  * @return 0, -ENOBUFS if the queued output would exceed the limit call_out_bytes, or -ENOMEM.
  */
-int http1_write(struct rp_http_request *request, const void *data, size_t length, uint64_t cookie);
+int http1_write(struct rp_http_request *request, const void *data, size_t length, bool take,
+	uint64_t cookie);
 
 /**
  * Implements rp_http_fits() for HTTP/1.1. If `length` bytes do not fit, the function records how
@@ -187,12 +188,13 @@ void http2_begin(
 	struct rp_http_request *request, int status, const char *content_type, ssize_t length);
 
 /**
- * Implements rp_http_write() for HTTP/2.
+ * Implements rp_http_write() for HTTP/2, or rp_http_write_take() if `take` is set.
  *
  * @return 0, -ENOMEM, or -ENOBUFS if output is already queued and `length` more bytes would exceed
  *   the limit call_out_bytes or conn_out_bytes.
  */
-int http2_write(struct rp_http_request *request, const void *data, size_t length, uint64_t cookie);
+int http2_write(struct rp_http_request *request, const void *data, size_t length, bool take,
+	uint64_t cookie);
 
 /* The following functions are the stream callbacks of struct http_io_ops. */
 

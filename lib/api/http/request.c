@@ -189,15 +189,19 @@ static void http_begin(
 		http1_begin(r, status, content_type, length);
 }
 
-static int http_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
+static int http_write(
+	struct rp_http_request *r, const void *data, size_t length, bool take, uint64_t cookie)
 {
 	int error;
 
 	RP_ASSERT(r->begun && !r->done);
-	if (length == 0 || r->head_only || r->conn->io.dead)
+	if (length == 0 || r->head_only || r->conn->io.dead) {
+		if (take)
+			free((void *)data);
 		return 0;
-	error = r->exchange ? http2_write(r, data, length, cookie)
-			    : http1_write(r, data, length, cookie);
+	}
+	error = r->exchange ? http2_write(r, data, length, take, cookie)
+			    : http1_write(r, data, length, take, cookie);
 	http_account_update(r->conn);
 	return error;
 }
@@ -209,7 +213,12 @@ void rp_http_begin(struct rp_http_request *r, int status, const char *content_ty
 
 int rp_http_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
 {
-	return http_write(r, data, length, cookie);
+	return http_write(r, data, length, false, cookie);
+}
+
+int rp_http_write_take(struct rp_http_request *r, void *data, size_t length, uint64_t cookie)
+{
+	return http_write(r, data, length, true, cookie);
 }
 
 size_t rp_http_queued_bytes(const struct rp_http_request *r)
@@ -262,11 +271,16 @@ void rp_http_end(struct rp_http_request *r)
 	}
 }
 
-void rp_http_reply(struct rp_http_request *r, int status, const char *content_type,
-	const void *body, size_t length)
+static void http_reply(struct rp_http_request *r, int status, const char *content_type,
+	const void *body, size_t length, bool take)
 {
+	int error;
+
 	http_begin(r, status, content_type, (ssize_t)length);
-	if (http_write(r, body, length, 0) < 0) {
+	error = http_write(r, body, length, take, 0);
+	if (take && error == -ENOBUFS)
+		free((void *)body);
+	if (error < 0) {
 		/*
 		 * Content-Length has already been sent, so only a reset or a close can signal the
 		 * missing body.
@@ -279,6 +293,18 @@ void rp_http_reply(struct rp_http_request *r, int status, const char *content_ty
 		return;
 	}
 	rp_http_end(r);
+}
+
+void rp_http_reply(struct rp_http_request *r, int status, const char *content_type,
+	const void *body, size_t length)
+{
+	http_reply(r, status, content_type, body, length, false);
+}
+
+void rp_http_reply_take(
+	struct rp_http_request *r, int status, const char *content_type, void *body, size_t length)
+{
+	http_reply(r, status, content_type, body, length, true);
 }
 
 /* ---- accessors ---- */

@@ -96,6 +96,10 @@ const char *rp_http_reason(int status);
 void rp_http_reply(struct rp_http_request *request, int status, const char *content_type,
 	const void *body, size_t length);
 
+/** Works as rp_http_reply() without a copy. Takes `body`, which comes from malloc(3). */
+void rp_http_reply_take(struct rp_http_request *request, int status, const char *content_type,
+	void *body, size_t length);
+
 /** Sends the status and headers of a streamed response. `content_type` may be NULL. */
 void rp_http_begin(struct rp_http_request *request, int status, const char *content_type);
 
@@ -106,6 +110,12 @@ void rp_http_begin(struct rp_http_request *request, int status, const char *cont
  */
 int rp_http_write(
 	struct rp_http_request *request, const void *data, size_t length, uint64_t cookie);
+
+/**
+ * Works as rp_http_write() without a copy. Takes `data`, which comes from malloc(3), unless the
+ * result is -ENOBUFS.
+ */
+int rp_http_write_take(struct rp_http_request *request, void *data, size_t length, uint64_t cookie);
 
 /** Returns how many bytes of the response can be sent now without waiting for the client. */
 size_t rp_http_space(const struct rp_http_request *request);

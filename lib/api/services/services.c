@@ -90,15 +90,16 @@ void rp_api_destroy(struct rp_api *api)
 
 uint64_t rp_api_run(struct rp_api *api, uint64_t now_ns)
 {
+	uint64_t next_ns;
 	bool busy;
 
 	api->rpc.now_ns = now_ns;
 	rp_etcd_service_run(api->etcd);
 	busy = rp_auth_run(api->auth);
 	busy |= rp_job_service_run(api->jobs);
+	next_ns = RP_MIN(rp_etcd_service_next_ns(api->etcd), rp_auth_next_ns(api->auth));
 	/* Neither the hashing thread nor a full ring wakes the loop, so both are polled. */
-	return busy ? now_ns + RP_NS_PER_MS
-		    : RP_MIN(rp_etcd_service_next_ns(api->etcd), rp_auth_next_ns(api->auth));
+	return RP_MIN(busy ? now_ns + RP_NS_PER_MS : RP_NEVER, next_ns);
 }
 
 void rp_api_stop(struct rp_api *api)

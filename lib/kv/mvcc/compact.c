@@ -6,7 +6,7 @@
  * steps, and a large compaction does not block the thread.
  */
 
-#include "kv_priv.h"
+#include "scan_priv.h"
 
 enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
 {
@@ -58,6 +58,7 @@ static uint32_t compact_key(
 		drop--;
 	*all = drop <= max;
 	drop = RP_MIN(drop, max);
+	kv_scans_rescue(kv, k, drop);
 	kv_key_drop(kv, k, 0, drop);
 	if (k->version_count == 0)
 		kv_index_reap(kv, k);

@@ -7,60 +7,85 @@
 
 #include <stdlib.h>
 
-#include "kv_priv.h"
+#include "scan_priv.h"
+#include "sort_priv.h"
 
-/* Returns the index of a key's first readable version. The rule matches compact_key(). */
-static uint32_t dump_first(const struct rp_kv *kv, const struct rp_kv_key *k)
+/* A dump collects its versions in key order, sorts them by revision, and then numbers them. */
+struct kv_dump_state {
+	struct kv_scan scan;
+	struct kv_sort sort;
+	uint32_t size;	   /* the capacity of the dump's `versions` */
+	uint32_t numbered; /* the entries of `subs` that are set */
+};
+
+static int dump_order(const struct rp_kv_version *a, const struct rp_kv_version *b, const void *ctx,
+	int64_t *work)
 {
-	int64_t compacted = kv_log_of(kv, k)->compacted;
-	uint32_t until, older;
-
-	if (compacted < 0)
-		return 0;
-	until = kv_key_versions_until(k, compacted);
-	older = kv_key_versions_until(k, compacted - 1);
-	if (older == until && older > 0 && !k->versions[older - 1]->deleted)
-		older--;
-	return older;
+	(void)ctx;
+	(void)work;
+	return (a->mod_revision > b->mod_revision) - (a->mod_revision < b->mod_revision);
 }
 
-/* Orders by revision, and then by key; at this point `sub` holds the position in the index. */
-static int dump_order(const void *a, const void *b)
+static void dump_finish(struct rp_kv_dump *d)
 {
-	const struct rp_kv_dump_item *x = a, *y = b;
-
-	if (x->version->mod_revision != y->version->mod_revision)
-		return x->version->mod_revision < y->version->mod_revision ? -1 : 1;
-	return (x->sub > y->sub) - (x->sub < y->sub);
+	if (!d->unfinished)
+		return;
+	kv_scan_clear(&d->unfinished->scan);
+	free(d->unfinished->sort.merged);
+	free(d->unfinished);
+	d->unfinished = NULL;
 }
 
-void rp_kv_dump(struct rp_kv *kv, struct rp_kv_dump *out)
+void rp_kv_dump_begin(struct rp_kv *kv, struct rp_kv_dump *out)
 {
-	uint64_t n = 0;
+	struct kv_dump_state *s = kv_alloc(sizeof(*s));
 
-	*out = (struct rp_kv_dump){.revision = kv->revision, .compacted = kv->log.compacted};
-	out->items = kv_alloc((kv->stats.versions + 1) * sizeof(out->items[0]));
-	for (struct rp_kv_key *k = kv_index_lower(kv, (struct rp_span){0}, false); k;
-		k = kv_index_next(k))
-		for (uint32_t i = dump_first(kv, k); i < k->version_count; i++) {
-			RP_ASSERT(n < kv->stats.versions);
-			out->items[n].version = rp_kv_version_ref(k->versions[i]);
-			out->items[n].sub = (uint32_t)n;
-			n++;
-		}
-	out->count = n;
-	qsort(out->items, n, sizeof(out->items[0]), dump_order);
-	for (uint64_t i = 0, first = 0; i < n; i++) {
-		if (out->items[i].version->mod_revision != out->items[first].version->mod_revision)
-			first = i;
-		out->items[i].sub = (uint32_t)(i - first);
+	*s = (struct kv_dump_state){0};
+	kv_scan_init(&s->scan, kv, &kv->index, KV_SCAN_DUMP, &(struct kv_selector){.endless = true},
+		kv->revision);
+	kv_scan_keep(&s->scan);
+	*out = (struct rp_kv_dump){
+		.revision = kv->revision, .compacted = kv->log.compacted, .unfinished = s};
+}
+
+bool rp_kv_dump_step(struct rp_kv_dump *d, int64_t *work)
+{
+	struct kv_dump_state *s = d->unfinished;
+	struct rp_kv_version *v;
+
+	if (!s)
+		return true;
+	while ((v = kv_scan_next(&s->scan, work))) {
+		d->versions = kv_grow(
+			d->versions, &s->size, (uint64_t)d->count + 1, sizeof(d->versions[0]));
+		d->versions[d->count++] = v;
 	}
+	if (!kv_scan_done(&s->scan) ||
+		!kv_sort_step(&s->sort, &d->versions, d->count, dump_order, NULL, work))
+		return false;
+	if (!d->subs)
+		d->subs = kv_alloc(((size_t)d->count + 1) * sizeof(d->subs[0]));
+	for (; s->numbered < d->count; s->numbered++, *work -= RP_KV_VISIT_WORK) {
+		uint32_t i = s->numbered;
+
+		if (*work <= 0)
+			return false;
+		d->subs[i] =
+			i > 0 && d->versions[i]->mod_revision == d->versions[i - 1]->mod_revision
+				? d->subs[i - 1] + 1
+				: 0;
+	}
+	dump_finish(d);
+	return true;
 }
 
-void rp_kv_dump_clear(struct rp_kv_dump *d)
+bool rp_kv_dump_release(struct rp_kv_dump *d, int64_t *work)
 {
-	for (uint64_t i = 0; i < d->count; i++)
-		rp_kv_version_unref(d->items[i].version);
-	free(d->items);
+	dump_finish(d);
+	if (!rp_kv_versions_release(d->versions, &d->count, work))
+		return false;
+	free(d->versions);
+	free(d->subs);
 	*d = (struct rp_kv_dump){0};
+	return true;
 }

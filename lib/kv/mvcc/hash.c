@@ -5,34 +5,23 @@
  * hash of the readable versions in key order, folded to 32 bits.
  */
 
+#include <stdlib.h>
+
 #include <base/util/fnv.h>
 
-#include "kv_priv.h"
+#include "scan_priv.h"
 
-/* Adds a key's readable versions up to revision `until` to the hash `h`. */
-static uint64_t hash_key(
-	uint64_t h, const struct rp_kv *kv, const struct rp_kv_key *k, int64_t until)
+/* FNV-1a needs a multiplication for each byte. */
+#define HASH_BYTE_WORK 2
+
+struct rp_kv_hash {
+	struct kv_scan scan;
+	uint64_t sum;
+};
+
+enum rp_kv_error rp_kv_hash_begin(struct rp_kv *kv, int64_t revision, struct rp_kv_hash **out)
 {
-	uint32_t end = kv_key_versions_until(k, until);
-	uint32_t kept = kv_key_versions_until(k, kv->log.compacted);
-
-	/* At or below the compacted revision, only the newest version counts, and only if live. */
-	if (kept > 0)
-		kept -= k->versions[kept - 1]->deleted ? 0 : 1;
-	for (uint32_t i = kept; i < end; i++) {
-		const struct rp_kv_version *v = k->versions[i];
-		int64_t numbers[4] = {v->create_revision, v->mod_revision, v->version, v->lease};
-
-		h = rp_fnv1a(h, k->bytes, k->length);
-		h = rp_fnv1a(h, numbers, sizeof(numbers));
-		h = rp_fnv1a(h, v->value, v->value_length);
-	}
-	return h;
-}
-
-enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash)
-{
-	uint64_t h = RP_FNV1A_BASIS;
+	struct rp_kv_hash *h;
 
 	if (revision > kv->revision)
 		return RP_KV_FUTURE_REVISION;
@@ -40,9 +29,45 @@ enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash)
 		revision = kv->revision;
 	if (revision < kv->log.compacted)
 		return RP_KV_COMPACTED;
-	for (struct kv_node *n = kv_tree_first(&kv->index); n; n = kv_tree_next(n))
-		if (kv_log_of(kv, kv_key_of(n)) == &kv->log)
-			h = hash_key(h, kv, kv_key_of(n), revision);
-	*hash = (uint32_t)(h ^ (h >> 32));
+	*out = h = kv_alloc(sizeof(*h));
+	h->sum = RP_FNV1A_BASIS;
+	kv_scan_init(&h->scan, kv, &kv->index, KV_SCAN_HASH, &(struct kv_selector){.endless = true},
+		revision);
+	kv_scan_keep(&h->scan);
 	return RP_KV_OK;
+}
+
+bool rp_kv_hash_step(struct rp_kv_hash *h, int64_t *work, uint32_t *hash)
+{
+	struct rp_kv_version *v;
+
+	while ((v = kv_scan_next(&h->scan, work))) {
+		int64_t numbers[4] = {v->create_revision, v->mod_revision, v->version, v->lease};
+
+		h->sum = rp_fnv1a(h->sum, v->key->bytes, v->key->length);
+		h->sum = rp_fnv1a(h->sum, numbers, sizeof(numbers));
+		h->sum = rp_fnv1a(h->sum, v->value, v->value_length);
+		*work -= HASH_BYTE_WORK * (int64_t)rp_kv_result_bytes(v, false);
+		rp_kv_version_unref(v);
+	}
+	*hash = (uint32_t)(h->sum ^ (h->sum >> 32));
+	return kv_scan_done(&h->scan);
+}
+
+void rp_kv_hash_free(struct rp_kv_hash *h)
+{
+	if (h)
+		kv_scan_clear(&h->scan);
+	free(h);
+}
+
+enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash)
+{
+	struct rp_kv_hash *h = NULL;
+	enum rp_kv_error error = rp_kv_hash_begin(kv, revision, &h);
+
+	if (!error)
+		rp_kv_hash_step(h, &(int64_t){INT64_MAX}, hash);
+	rp_kv_hash_free(h);
+	return error;
 }

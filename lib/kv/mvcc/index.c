@@ -276,6 +276,13 @@ void rp_kv_version_unref(struct rp_kv_version *v)
 	rp_slab_free(v);
 }
 
+bool rp_kv_versions_release(struct rp_kv_version **items, uint32_t *count, int64_t *work)
+{
+	for (; *count > 0 && *work > 0; *work -= RP_KV_VISIT_WORK)
+		rp_kv_version_unref(items[--*count]);
+	return *count == 0;
+}
+
 struct rp_span rp_kv_version_key(const struct rp_kv_version *v)
 {
 	return (struct rp_span){.data = v->key->bytes, .length = v->key->length};

@@ -8,7 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include "kv_priv.h"
+#include "scan_priv.h"
 
 const char *rp_kv_error_text(enum rp_kv_error error)
 {
@@ -49,6 +49,7 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	rp_slab_init(&kv->slab);
 	kv_index_init(kv);
 	rp_list_init(&kv->hooks);
+	rp_list_init(&kv->scans);
 	kv_watch_init(kv);
 	kv_lease_init(kv);
 	return kv;
@@ -59,6 +60,8 @@ static void tree_clear(struct rp_kv *kv, struct kv_tree *t)
 	while (t->root) {
 		struct rp_kv_key *k = kv_key_of(t->root);
 
+		if (!k->hidden)
+			kv_scans_rescue(kv, k, k->version_count);
 		kv_key_drop(kv, k, 0, k->version_count);
 		kv_key_set_tombstone(kv, k, false);
 		kv_index_reap(kv, k);
@@ -75,6 +78,7 @@ void kv_clear(struct rp_kv *kv)
 	kv_lease_quota_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
+	kv_scans_detach(kv);
 }
 
 void rp_kv_destroy(struct rp_kv *kv)

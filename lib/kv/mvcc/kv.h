@@ -14,6 +14,8 @@
  * 3. Apply the writes of peers with rp_kv_apply_replicated().
  * 4. Read with rp_kv_range(), or with a read-only txn. A result holds references to immutable
  *    versions, so later writes do not change the result.
+ *    A read that may be large starts with rp_kv_range_begin() or rp_kv_txn_begin(), and continues
+ *    in slices with rp_kv_result_step().
  * 5. Discard history with rp_kv_compact(). Call rp_kv_step() regularly to free that history and to
  *    let slow watchers catch up.
  *
@@ -40,6 +42,13 @@
 
 struct rp_kv;
 struct rp_kv_key;
+
+/**
+ * A function that works in slices takes a number `*work`, subtracts what it does, and pauses when
+ * nothing is left. One unit is the effort of copying a byte, and a visit to a version costs this
+ * many units. The store may change between two slices.
+ */
+#define RP_KV_VISIT_WORK 64
 
 /** The errors of store operations. Texts that start with "etcdserver:" are copied from etcd. */
 #define RP_KV_ERRORS(X)                                                                                                                             \
@@ -111,6 +120,9 @@ struct rp_kv_version *rp_kv_version_ref(struct rp_kv_version *v);
 
 /** Releases a reference to a version, and frees the version with the last reference. */
 void rp_kv_version_unref(struct rp_kv_version *v);
+
+/** Releases references from the end of an array, in slices. Returns true when `*count` is 0. */
+bool rp_kv_versions_release(struct rp_kv_version **items, uint32_t *count, int64_t *work);
 
 /** The parameters of rp_kv_create(). */
 struct rp_kv_config {
@@ -321,7 +333,8 @@ struct rp_kv_txn {
 	 * If not 0, the txn is refused before it writes anything when its results would exceed
 	 * about this many bytes (RP_KV_TOO_LARGE), or when its ranges would visit far more keys
 	 * than the store has (RP_KV_TOO_MANY_READS) or compare far more bytes
-	 * (RP_KV_COMPARES_TOO_MUCH). Only the outermost txn's value counts.
+	 * (RP_KV_COMPARES_TOO_MUCH). The ranges of such a txn stay unsorted until
+	 * rp_kv_result_step(). Only the outermost txn's value counts.
 	 */
 	uint64_t result_bytes_max;
 	/**
@@ -340,6 +353,7 @@ struct rp_kv_range_result {
 	bool keys_only; /**< the caller must omit the values from the response */
 	uint32_t item_count;
 	struct rp_kv_version **items; /**< referenced versions, in the requested order */
+	struct kv_read *unfinished;   /**< the work that rp_kv_result_step() has left, or NULL */
 };
 
 /** Estimates the bytes that a version takes in a response, with or without its value. */
@@ -376,13 +390,41 @@ struct rp_kv_txn_result {
 	struct rp_kv_op_result *ops;
 };
 
+/**
+ * The keys that a request may still visit and the bytes that the request may still return. A
+ * negative value means that the limit is exceeded.
+ */
+struct rp_kv_read_budget {
+	int64_t keys, bytes;
+	int64_t compared; /**< the bytes of keys and values that the request may still compare */
+	uint64_t written; /**< the bytes that a txn puts, which its ranges may have to sort too */
+};
+
 /** The result of rp_kv_apply(). Release the result with rp_kv_result_clear(). */
 struct rp_kv_result {
 	enum rp_kv_error error;
 	int64_t revision; /**< the store's revision after the txn */
 	bool wrote;	  /**< the txn created a revision */
 	struct rp_kv_txn_result txn;
+	struct rp_kv_read_budget budget; /**< private: the limits of the unfinished ranges */
 };
+
+/**
+ * Continues the unfinished ranges of a result for one slice. The result stays that of its
+ * revision, even if the store is written, compacted or destroyed meanwhile.
+ *
+ * @return True if the result is complete, or if `r->error` reports an exceeded read limit.
+ */
+bool rp_kv_result_step(struct rp_kv_result *r, int64_t *work);
+
+/** Works as rp_kv_result_clear() in slices. Returns true when the result is empty. */
+bool rp_kv_result_release(struct rp_kv_result *r, int64_t *work);
+
+/**
+ * Takes over the results of a txn's operations, so that they outlive a callback. The owner of
+ * `from` still clears `from`, whose operations all have the type RP_KV_OP_NONE afterwards.
+ */
+struct rp_kv_result rp_kv_result_take(const struct rp_kv_result *from);
 
 /**
  * Releases the versions and the array that a range result holds. The struct itself is not freed.
@@ -461,12 +503,22 @@ enum rp_kv_error rp_kv_range(
 	struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_range_result *out);
 
 /**
- * Checks that sorting a range stays within the limit on compared bytes. rp_kv_range() has no such
- * limit, so call this function first for a client's request.
+ * Starts a client's read at the current state of the store. rp_kv_result_step() continues the read,
+ * and fails with RP_KV_TOO_LARGE or RP_KV_COMPARES_TOO_MUCH if the read exceeds a limit.
  *
- * @return RP_KV_OK or RP_KV_COMPARES_TOO_MUCH.
+ * @param r A request that has passed rp_kv_range_check(). The result does not borrow from `r`.
+ * @param bytes_max The limit on the result, as rp_kv_result_bytes() counts.
+ * @param out Receives an error of rp_kv_range(), or the range as its only operation. The caller
+ *   calls rp_kv_result_clear().
  */
-enum rp_kv_error rp_kv_range_check_sort(const struct rp_kv *kv, const struct rp_kv_range *r);
+void rp_kv_range_begin(struct rp_kv *kv, const struct rp_kv_range *r, uint64_t bytes_max,
+	struct rp_kv_result *out);
+
+/**
+ * Works as rp_kv_apply() for a read-only txn, but only evaluates the compares. rp_kv_result_step()
+ * reads the ranges and checks their limits. The result does not borrow from `txn`.
+ */
+void rp_kv_txn_begin(struct rp_kv *kv, const struct rp_kv_txn *txn, struct rp_kv_result *out);
 
 /**
  * Executes a txn atomically. All changes share a single new revision, and a failed txn changes no
@@ -522,37 +574,51 @@ bool rp_kv_step(struct rp_kv *kv, uint32_t budget);
 /** Returns true if rp_kv_step() has work: a watcher is behind or a compaction is unfinished. */
 bool rp_kv_step_wanted(const struct rp_kv *kv);
 
+/** A checksum that is being computed. */
+struct rp_kv_hash;
+
 /**
- * Computes a checksum of the keys and their readable versions, for etcd's Hash and HashKV. The
+ * Starts a checksum of the keys and their readable versions, for etcd's Hash and HashKV. The
  * checksum does not depend on how far rp_kv_step() has got with a compaction. Short-history and
  * hidden keys are excluded.
  *
  * @param revision The last revision to include, or 0 for the current revision.
- * @param hash Receives the checksum.
+ * @param out Receives the state on success. The caller calls rp_kv_hash_free().
  * @return RP_KV_OK, RP_KV_COMPACTED or RP_KV_FUTURE_REVISION.
  */
+enum rp_kv_error rp_kv_hash_begin(struct rp_kv *kv, int64_t revision, struct rp_kv_hash **out);
+
+/** Continues a checksum for one slice. Returns true when `*hash` has received the checksum. */
+bool rp_kv_hash_step(struct rp_kv_hash *h, int64_t *work, uint32_t *hash);
+
+/** Frees the state of a checksum, whether or not the checksum is complete. Accepts NULL. */
+void rp_kv_hash_free(struct rp_kv_hash *h);
+
+/** Computes a whole checksum at once; see rp_kv_hash_begin(). */
 enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash);
 
 /** A point-in-time list of the store's versions, sorted by revision and then by key. */
 struct rp_kv_dump {
-	struct rp_kv_dump_item {
-		struct rp_kv_version *version; /**< referenced */
-		uint32_t sub;		       /**< position within the revision, from 0 */
-	} * items;
-	uint64_t count;
+	struct rp_kv_version **versions; /**< referenced */
+	uint32_t *subs; /**< the position of each version within its revision, from 0 */
+	uint32_t count;
 	int64_t revision, compacted;
+	struct kv_dump_state *unfinished; /**< the work that rp_kv_dump_step() has left, or NULL */
 };
 
 /**
- * Lists all readable versions, including tombstones but not hidden keys, for a snapshot. The
- * function takes references and copies no values, at about 0.4 us per version.
+ * Starts a list of all readable versions, including tombstones but not hidden keys, for a snapshot.
+ * The list has references and copies no values.
  *
- * @param out Receives the list. The caller calls rp_kv_dump_clear().
+ * @param out Receives the unfinished list. The caller calls rp_kv_dump_release().
  */
-void rp_kv_dump(struct rp_kv *kv, struct rp_kv_dump *out);
+void rp_kv_dump_begin(struct rp_kv *kv, struct rp_kv_dump *out);
 
-/** Releases the versions and the array of a dump, and zeroes the struct. */
-void rp_kv_dump_clear(struct rp_kv_dump *d);
+/** Continues a dump for one slice. Returns true if the list is complete. */
+bool rp_kv_dump_step(struct rp_kv_dump *d, int64_t *work);
+
+/** Releases a dump, complete or not, in slices. Returns true when the struct has been zeroed. */
+bool rp_kv_dump_release(struct rp_kv_dump *d, int64_t *work);
 
 /** The alarms of etcd. NOSPACE refuses puts and lease grants; CORRUPT refuses all local writes. */
 enum rp_kv_alarm {

@@ -163,6 +163,7 @@ struct rp_kv {
 	uint32_t hidden_event_count, hidden_event_size, hidden_key_size;
 
 	struct rp_list hooks;
+	struct rp_list scans; /**< the scans that can pause (struct kv_scan) */
 
 	struct kv_tree intervals;
 	struct rp_list unsynced, blocked, dead;
@@ -401,22 +402,39 @@ void kv_lease_quota_each(
 void kv_lease_quota_destroy(struct rp_kv *kv);
 
 /* range.c */
+/** How much of a read kv_range_at() leaves to kv_range_step(). */
+enum kv_range_mode {
+	KV_RANGE_WHOLE,	     /**< nothing */
+	KV_RANGE_SORT_LATER, /**< the sort */
+	KV_RANGE_LATER,	     /**< the scan and the sort */
+};
+
 /**
  * Reads as rp_kv_range() does, but treats `current` as the current revision. A txn passes its
  * uncommitted revision in order to read its own writes.
  */
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,
-	struct rp_kv_range_result *out);
+	enum kv_range_mode mode, struct rp_kv_range_result *out);
 
 /**
- * The keys that a txn may still visit and the bytes that the txn may still return. A negative value
- * means that the limit is exceeded.
+ * Continues an unfinished read, and subtracts its cost from `budget` and `*work`. Returns true if
+ * the read is finished, and false if either has run out.
  */
-struct kv_read_budget {
-	int64_t keys, bytes;
-	int64_t compared; /**< the bytes of keys and values that the txn may still compare */
-	uint64_t written; /**< the bytes that the txn puts, which its ranges may have to sort too */
-};
+bool kv_range_step(struct rp_kv_range_result *out, struct rp_kv_read_budget *budget, int64_t *work);
+
+/** A budget that no read can exhaust. */
+#define KV_UNLIMITED \
+	((struct rp_kv_read_budget){.keys = INT64_MAX, .bytes = INT64_MAX, .compared = INT64_MAX})
+
+/** Returns the error for the read limit that a request has exceeded, or RP_KV_OK. */
+static inline enum rp_kv_error kv_budget_error(const struct rp_kv_read_budget *budget)
+{
+	if (budget->bytes < 0)
+		return RP_KV_TOO_LARGE;
+	if (budget->keys < 0)
+		return RP_KV_TOO_MANY_READS;
+	return budget->compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
+}
 
 /** Returns the bytes that a request may compare: enough for one pass over the store, plus a base.
  */
@@ -436,7 +454,7 @@ static inline int64_t kv_compare_cost(size_t length)
  * exhausted.
  */
 void kv_range_measure(
-	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget);
+	const struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_read_budget *budget);
 
 /* compact.c */
 /**

@@ -358,14 +358,15 @@ void rp_kv_lease_keys(
 	const struct rp_kv *kv, int64_t id, void (*fn)(void *ctx, struct rp_span key), void *ctx)
 {
 	const struct kv_lease *l = kv_lease_find(kv, id);
-	struct rp_kv_key **keys;
+	struct rp_list *n;
 
 	if (!l)
 		return;
-	keys = kv_lease_sorted(l);
-	for (uint32_t i = 0; i < l->key_count; i++)
-		fn(ctx, (struct rp_span){.data = keys[i]->bytes, .length = keys[i]->length});
-	free(keys);
+	rp_list_foreach (n, &l->keys) {
+		const struct rp_kv_key *k = rp_list_entry(n, struct rp_kv_key, lease_link);
+
+		fn(ctx, (struct rp_span){.data = k->bytes, .length = k->length});
+	}
 }
 
 static int expiry_order(const void *a, const void *b)

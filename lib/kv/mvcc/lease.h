@@ -71,10 +71,20 @@ enum rp_kv_lease_state {
 enum rp_kv_lease_state rp_kv_lease_keepalive(struct rp_kv *kv, int64_t id, uint64_t now_ns);
 
 /**
- * Calls `fn` for each key attached to a lease, in ascending order. `fn` must not change the store.
+ * Calls `fn` for each key attached to a lease, in no particular order. `fn` must not change the
+ * store.
  */
 void rp_kv_lease_keys(
 	const struct rp_kv *kv, int64_t id, void (*fn)(void *ctx, struct rp_span key), void *ctx);
+
+/**
+ * Adds the newest version of each key of a lease to a result. rp_kv_result_step() then sorts the
+ * versions by key.
+ *
+ * @param out A zeroed result, or one that only this function has filled. The result gets a range as
+ *   its only operation. The caller calls rp_kv_result_clear().
+ */
+void rp_kv_lease_read(const struct rp_kv *kv, int64_t id, struct rp_kv_result *out);
 
 /**
  * Lists the leases that have a record, in order of expiry. Remote leases come last.

@@ -2,20 +2,46 @@
 
 /*
  * Range reads, with etcd's rules for limits, filters and sorting. A read collects references to
- * versions and copies no values.
+ * versions and copies no values. A read scans, sorts and then cuts its items to the limit, and can
+ * pause anywhere in between.
  */
 
 #include <stdlib.h>
 
-#include "kv_priv.h"
+#include "scan_priv.h"
+#include "sort_priv.h"
+
+/* The progress of a read. */
+struct kv_read {
+	struct rp_kv_range r; /* the keys are not used after the start */
+	enum { READ_SCAN, READ_SORT, READ_CUT } stage;
+	struct kv_scan scan;
+	struct kv_sort sort;
+	bool counted;	   /* the result's count is known without the scan */
+	uint32_t size;	   /* the capacity of the result's items */
+	uint64_t fetched;  /* the versions that the scan has listed */
+	int64_t pass_cost; /* the charge for one pass of the sort */
+};
+
+static void read_finish(struct rp_kv_range_result *out)
+{
+	struct kv_read *read = out->unfinished;
+
+	if (!read)
+		return;
+	if (read->stage == READ_SCAN)
+		kv_scan_clear(&read->scan);
+	free(read->sort.merged);
+	free(read);
+	out->unfinished = NULL;
+}
 
 void rp_kv_range_result_clear(struct rp_kv_range_result *r)
 {
-	for (uint32_t i = 0; i < r->item_count; i++)
-		rp_kv_version_unref(r->items[i]);
+	read_finish(r);
+	rp_kv_versions_release(r->items, &r->item_count, &(int64_t){INT64_MAX});
 	free(r->items);
 	r->items = NULL;
-	r->item_count = 0;
 }
 
 static bool range_filtered(const struct rp_kv_range *r)
@@ -31,11 +57,6 @@ static bool range_passes(const struct rp_kv_range *r, const struct rp_kv_version
 	       (r->min_create_revision == 0 || v->create_revision >= r->min_create_revision) &&
 	       (r->max_create_revision == 0 || v->create_revision <= r->max_create_revision);
 }
-
-struct range_order {
-	int32_t target;
-	bool descend;
-};
 
 /* Compares the sort targets of two versions. Returns 0 if the target is the key. */
 static int target_compare(
@@ -61,117 +82,20 @@ static int target_compare(
 	return c;
 }
 
-/* Orders two versions by the sort target, and then by key. */
-static int range_compare(const void *pa, const void *pb, void *arg)
+/* Orders two versions by the sort target of the range `ctx`, and then by key. */
+static int range_compare(const struct rp_kv_version *a, const struct rp_kv_version *b,
+	const void *ctx, int64_t *work)
 {
-	const struct rp_kv_version *a = *(struct rp_kv_version *const *)pa;
-	const struct rp_kv_version *b = *(struct rp_kv_version *const *)pb;
-	const struct range_order *o = arg;
-	int c = target_compare(o->target, a, b);
+	const struct rp_kv_range *r = ctx;
+	int c = target_compare(r->sort_target, a, b);
 
-	if (c == 0)
+	if (r->sort_target == RP_KV_SORT_VALUE)
+		*work -= RP_MIN(a->value_length, b->value_length);
+	if (c == 0) {
+		*work -= RP_KV_VISIT_WORK + RP_MIN(a->key->length, b->key->length);
 		c = kv_bytes_compare(a->key->bytes, a->key->length, b->key->bytes, b->key->length);
-	return o->descend ? -c : c;
-}
-
-/* The state of a scan that collects a range's result. */
-struct range_walk {
-	const struct kv_tree *tree;
-	const struct rp_kv_range *r;
-	struct rp_kv_range_result *out;
-	uint32_t size;
-	uint64_t fetch_max; /* see range_fetch_max() */
-};
-
-static void walk_take(struct range_walk *w, struct rp_kv_version *v)
-{
-	struct rp_kv_range_result *out = w->out;
-
-	if (!range_passes(w->r, v))
-		return;
-	out->items = kv_grow(out->items, &w->size, (uint64_t)out->item_count + 1,
-		sizeof(struct rp_kv_version *));
-	out->items[out->item_count++] = rp_kv_version_ref(v);
-}
-
-/* Scans the current revision. The subtree counts give the total and skip deleted keys. */
-static void walk_now(struct range_walk *w, const struct kv_selector *s)
-{
-	struct rp_kv_key *k;
-	uint64_t fetched = 0;
-
-	w->out->count = (int64_t)kv_tree_count_live(w->tree, s);
-	if (w->r->count_only || w->out->count == 0)
-		return;
-	k = kv_tree_lower(w->tree, s->start, false);
-	if (k && !k->live)
-		k = kv_index_next_live(k);
-	for (; k && kv_selector_below_end(s, k); k = kv_index_next_live(k)) {
-		walk_take(w, k->versions[k->version_count - 1]);
-		if (w->fetch_max > 0 && ++fetched >= w->fetch_max)
-			break;
 	}
-}
-
-/* Scans a past revision. Counting requires a visit to every key in the range. */
-static void walk_past(struct range_walk *w, const struct kv_selector *s, int64_t revision)
-{
-	struct rp_kv_key *k = kv_tree_lower(w->tree, s->start, false);
-	uint64_t fetched = 0;
-
-	for (; k && kv_selector_below_end(s, k); k = kv_index_next(k)) {
-		struct rp_kv_version *v = kv_key_at(k, revision);
-
-		if (!v)
-			continue;
-		w->out->count++;
-		if (w->r->count_only || (w->fetch_max > 0 && fetched >= w->fetch_max))
-			continue;
-		fetched++;
-		walk_take(w, v);
-	}
-}
-
-/*
- * Moves the item that sorts first to the front, in one pass. The items are in ascending key order,
- * so their positions break ties.
- */
-static void range_select_first(const struct range_order *o, struct rp_kv_range_result *out)
-{
-	struct rp_kv_version *front = out->items[0];
-	uint32_t best = 0;
-
-	for (uint32_t i = 1; i < out->item_count; i++) {
-		int c = target_compare(o->target, out->items[i], out->items[best]);
-
-		if (o->descend ? c >= 0 : c < 0)
-			best = i;
-	}
-	out->items[0] = out->items[best];
-	out->items[best] = front;
-}
-
-static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_result *out)
-{
-	struct range_order o = {
-		.target = r->sort_target,
-		.descend = r->sort_order == RP_KV_SORT_DESCEND,
-	};
-
-	/* The scan produces ascending key order already. */
-	if (out->item_count > 1 && (r->sort_target != RP_KV_SORT_KEY || o.descend)) {
-		if (r->limit == 1)
-			range_select_first(&o, out);
-		else
-			qsort_r(out->items, out->item_count, sizeof(out->items[0]), range_compare,
-				&o);
-	}
-	if (r->limit > 0 && out->item_count > r->limit) {
-		for (uint32_t i = (uint32_t)r->limit; i < out->item_count; i++)
-			rp_kv_version_unref(out->items[i]);
-		out->item_count = (uint32_t)r->limit;
-		out->more = true;
-	}
+	return r->sort_order == RP_KV_SORT_DESCEND ? -c : c;
 }
 
 /* Returns true if the whole selection lies within the node records, which are otherwise hidden. */
@@ -208,14 +132,15 @@ static int64_t sort_cost(const struct rp_kv_range *r, const struct rp_kv_version
 	       (r->sort_target == RP_KV_SORT_VALUE ? kv_compare_cost(v->value_length) : 0);
 }
 
-/* Returns the number of passes that a merge sort, or range_select_first(), makes over the items. */
+/* Returns the number of passes that a merge sort, or the search for the first item, makes over the
+ * items. */
 static int64_t sort_passes(const struct rp_kv_range *r, uint64_t count)
 {
 	return r->limit == 1 || count < 2 ? 1 : 64 - __builtin_clzll(count - 1);
 }
 
 void kv_range_measure(
-	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget)
+	const struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_read_budget *budget)
 {
 	struct kv_selector s = kv_selector_of(r->key, r->end);
 	bool nodes = selects_node_records(&s), past = r->revision > 0 && !nodes;
@@ -250,44 +175,197 @@ void kv_range_measure(
 			(pass_cost + (int64_t)budget->written) * sort_passes(r, fetched);
 }
 
-enum rp_kv_error rp_kv_range_check_sort(const struct rp_kv *kv, const struct rp_kv_range *r)
+/* Takes over the reference to the next version in key order, and keeps it if the result needs it.
+ */
+static void read_take(struct kv_read *read, struct rp_kv_version *v, struct rp_kv_range_result *out,
+	struct rp_kv_read_budget *budget, int64_t *work)
 {
-	struct kv_read_budget budget;
+	const struct rp_kv_range *r = &read->r;
+	bool sorts = range_sorts(r), full = r->limit > 0 && out->item_count >= r->limit;
 
-	if (!range_sorts(r))
-		return RP_KV_OK;
-	budget = (struct kv_read_budget){
-		.keys = INT64_MAX, .bytes = INT64_MAX, .compared = kv_compared_max(kv)};
-	kv_range_measure(kv, r, &budget);
-	return budget.compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
+	out->more |= full;
+	read->pass_cost += sorts ? sort_cost(r, v) : 0;
+	if (!full || (sorts && r->limit > 1)) {
+		/* Which items pass the limit of a sorted range is not known yet. */
+		if (!sorts || r->limit <= 0)
+			budget->bytes -= (int64_t)rp_kv_result_bytes(v, r->keys_only);
+		out->items = kv_grow(out->items, &read->size, (uint64_t)out->item_count + 1,
+			sizeof(out->items[0]));
+		out->items[out->item_count++] = v;
+		return;
+	}
+	/* The limit 1 needs no sort. Keys break ties, and `v` has the higher key. */
+	if (sorts) {
+		struct rp_kv_version *best = out->items[0];
+		int c = target_compare(r->sort_target, v, best);
+
+		*work -= sort_cost(r, v);
+		if (r->sort_order == RP_KV_SORT_DESCEND ? c >= 0 : c < 0) {
+			out->items[0] = v;
+			v = best;
+		}
+	}
+	rp_kv_version_unref(v);
+}
+
+/* Continues the scan of a read. Returns true when the read has all the items that it needs. */
+static bool read_scan(struct kv_read *read, struct rp_kv_range_result *out,
+	struct rp_kv_read_budget *budget, int64_t *work)
+{
+	const struct rp_kv_range *r = &read->r;
+	uint64_t fetch_max = range_fetch_max(r);
+
+	for (;;) {
+		bool enough = r->count_only || (fetch_max > 0 && read->fetched >= fetch_max) ||
+			      (out->more && !range_sorts(r));
+		uint64_t visits = read->scan.visits;
+		struct rp_kv_version *v;
+
+		if (enough && read->counted)
+			return true;
+		v = kv_scan_next(&read->scan, work);
+		/* A read of the current revision is not charged for keys that others delete. */
+		budget->keys -= read->counted ? v != NULL : (int64_t)(read->scan.visits - visits);
+		if (!v)
+			return kv_scan_done(&read->scan);
+		budget->compared -= kv_compare_cost(
+			RP_MIN((size_t)v->key->length, read->scan.selector.end.length));
+		out->count += !read->counted;
+		read->fetched++;
+		if (!enough && range_passes(r, v))
+			read_take(read, v, out, budget, work);
+		else
+			rp_kv_version_unref(v);
+		if (kv_budget_error(budget))
+			return false;
+	}
+}
+
+/* Advances a read through its stages. Returns true when the result is complete. */
+static bool read_step(struct kv_read *read, struct rp_kv_range_result *out,
+	struct rp_kv_read_budget *budget, int64_t *work)
+{
+	const struct rp_kv_range *r = &read->r;
+	uint32_t extra;
+
+	switch (read->stage) {
+	case READ_SCAN:
+		if (!read_scan(read, out, budget, work))
+			return false;
+		kv_scan_clear(&read->scan);
+		read->stage = READ_SORT;
+		/* Assume the worst case, in which all items are equal up to their last byte. */
+		budget->compared -= read->pass_cost * sort_passes(r, read->fetched);
+		if (!range_sorts(r))
+			return true;
+		/* fall through */
+	case READ_SORT:
+		if (kv_budget_error(budget) || !kv_sort_step(&read->sort, &out->items,
+						       out->item_count, range_compare, r, work))
+			return false;
+		read->stage = READ_CUT;
+		/* fall through */
+	case READ_CUT:
+		break;
+	}
+	if (!out->more)
+		return true;
+	extra = out->item_count - (uint32_t)r->limit;
+	rp_kv_versions_release(out->items + r->limit, &extra, work);
+	out->item_count = (uint32_t)r->limit + extra;
+	return extra == 0;
+}
+
+bool kv_range_step(struct rp_kv_range_result *out, struct rp_kv_read_budget *budget, int64_t *work)
+{
+	if (out->unfinished && !read_step(out->unfinished, out, budget, work))
+		return false;
+	read_finish(out);
+	return true;
+}
+
+static struct kv_read *read_new(const struct rp_kv_range *r, struct rp_kv_range_result *out)
+{
+	out->unfinished = kv_alloc(sizeof(*out->unfinished));
+	*out->unfinished = (struct kv_read){.r = *r};
+	return out->unfinished;
 }
 
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,
-	struct rp_kv_range_result *out)
+	enum kv_range_mode mode, struct rp_kv_range_result *out)
 {
 	struct kv_selector s = kv_selector_of(r->key, r->end);
-	int64_t revision = r->revision > 0 ? r->revision : current;
+	int64_t revision = r->revision > 0 ? r->revision : current, work = INT64_MAX;
 	bool nodes = selects_node_records(&s);
-	struct range_walk w = {.tree = nodes ? &kv->hidden : &kv->index, .r = r, .out = out};
+	const struct kv_tree *tree = nodes ? &kv->hidden : &kv->index;
+	struct kv_read *read;
 
 	*out = (struct rp_kv_range_result){.keys_only = r->keys_only};
 	if (revision > current)
 		return RP_KV_FUTURE_REVISION;
 	if (revision < kv_compacted_for(kv, &s))
 		return RP_KV_COMPACTED;
-	w.fetch_max = range_fetch_max(r);
 	kv->stats.ranges++;
+	read = read_new(r, out);
 	/* Node records have no history, so every revision reads the current records. */
-	if (revision == current || nodes)
-		walk_now(&w, &s);
-	else
-		walk_past(&w, &s, revision);
-	range_sort_and_cut(r, out);
+	kv_scan_init(&read->scan, kv, tree, KV_SCAN_RANGE, &s, nodes ? INT64_MAX : revision);
+	/* The subtree counts give the total of the current revision. A past one needs the scan. */
+	read->counted = revision == current || nodes;
+	if (read->counted)
+		out->count = (int64_t)kv_tree_count_live(tree, &s);
+	if (mode == KV_RANGE_LATER && !nodes && !s.single) {
+		kv_scan_keep(&read->scan);
+	} else if (mode == KV_RANGE_SORT_LATER && range_sorts(r)) {
+		read_scan(read, out, &KV_UNLIMITED, &work);
+		kv_scan_clear(&read->scan);
+		read->stage = READ_SORT;
+	} else {
+		kv_range_step(out, &KV_UNLIMITED, &work);
+	}
 	return RP_KV_OK;
 }
 
 enum rp_kv_error rp_kv_range(
 	struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_range_result *out)
 {
-	return kv_range_at(kv, r, kv->revision, out);
+	return kv_range_at(kv, r, kv->revision, KV_RANGE_WHOLE, out);
+}
+
+void rp_kv_range_begin(
+	struct rp_kv *kv, const struct rp_kv_range *r, uint64_t bytes_max, struct rp_kv_result *out)
+{
+	struct rp_kv_op_result *op = kv_alloc(sizeof(*op));
+
+	*op = (struct rp_kv_op_result){.type = RP_KV_OP_RANGE, .revision = kv->revision};
+	*out = (struct rp_kv_result){.revision = kv->revision,
+		.txn = {.op_count = 1, .ops = op},
+		.budget = {.keys = INT64_MAX,
+			.bytes = (int64_t)bytes_max,
+			.compared = kv_compared_max(kv)}};
+	out->error = kv_range_at(kv, r, kv->revision, KV_RANGE_LATER, &op->range);
+}
+
+void rp_kv_lease_read(const struct rp_kv *kv, int64_t id, struct rp_kv_result *out)
+{
+	const struct kv_lease *l = kv_lease_find(kv, id);
+	struct rp_kv_range_result *range;
+	struct rp_list *n;
+
+	if (out->txn.op_count == 0) {
+		out->txn = (struct rp_kv_txn_result){
+			.op_count = 1, .ops = kv_alloc(sizeof(out->txn.ops[0]))};
+		out->txn.ops[0] = (struct rp_kv_op_result){.type = RP_KV_OP_RANGE};
+		read_new(&(struct rp_kv_range){0}, &out->txn.ops[0].range)->stage = READ_SORT;
+	}
+	if (!l)
+		return;
+	range = &out->txn.ops[0].range;
+	range->items = kv_grow(range->items, &range->unfinished->size,
+		(uint64_t)range->item_count + l->key_count, sizeof(range->items[0]));
+	rp_list_foreach (n, &l->keys) {
+		const struct rp_kv_key *k = rp_list_entry(n, struct rp_kv_key, lease_link);
+
+		range->items[range->item_count++] =
+			rp_kv_version_ref(k->versions[k->version_count - 1]);
+	}
 }

@@ -29,7 +29,8 @@ struct apply {
 	uint8_t *paths;
 	uint32_t path_count, path_size, path_next;
 	uint64_t stamp; /* the timestamp of all the txn's writes; 0 before the first write */
-	struct kv_read_budget budget;
+	struct rp_kv_read_budget budget;
+	enum kv_range_mode mode;
 	bool single;
 };
 
@@ -306,7 +307,7 @@ static void apply_run(struct apply *a, const struct rp_kv_txn *t, struct rp_kv_t
 			break;
 		case RP_KV_OP_RANGE:
 			error = kv_range_at(kv, &ops[i].range,
-				kv->write_revision > 0 ? kv->write_revision : kv->revision,
+				kv->write_revision > 0 ? kv->write_revision : kv->revision, a->mode,
 				&r->range);
 			RP_ASSERT(error == RP_KV_OK);
 			break;
@@ -499,20 +500,10 @@ static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *
 	return RP_KV_OK;
 }
 
-/* Returns the error for the read limit that a txn has exceeded, or RP_KV_OK. */
-static enum rp_kv_error budget_error(const struct kv_read_budget *budget)
+static enum rp_kv_error apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
+	const struct rp_kv_writer *writer, enum kv_range_mode mode, struct rp_kv_result *out)
 {
-	if (budget->bytes < 0)
-		return RP_KV_TOO_LARGE;
-	if (budget->keys < 0)
-		return RP_KV_TOO_MANY_READS;
-	return budget->compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
-}
-
-enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
-	const struct rp_kv_writer *writer, struct rp_kv_result *out)
-{
-	struct apply a = {.kv = kv, .writer = writer, .single = txn->single};
+	struct apply a = {.kv = kv, .writer = writer, .mode = mode, .single = txn->single};
 
 	/* Neither a hook nor a watcher may write from inside a commit. */
 	RP_ASSERT(kv->write_revision == 0);
@@ -522,15 +513,15 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		return out->error;
 	kv->stats.txns++;
 	rp_kv_set_now(kv, writer->now_ns);
-	a.budget.keys = a.budget.compared = INT64_MAX;
+	a.budget = out->budget = KV_UNLIMITED;
 	if (txn->result_bytes_max > 0)
-		a.budget = (struct kv_read_budget){
+		a.budget = (struct rp_kv_read_budget){
 			.keys = APPLY_VISITS_BASE + 2 * (int64_t)kv->stats.versions,
 			.bytes = (int64_t)txn->result_bytes_max,
 			.compared = kv_compared_max(kv),
 			.written = txn_cost(txn)};
 	apply_choose(&a, txn);
-	out->error = budget_error(&a.budget);
+	out->error = kv_budget_error(&a.budget);
 	if (!out->error)
 		out->error = system_check(&a, txn);
 	if (!out->error)
@@ -539,10 +530,12 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		a.path_next = 0;
 		out->error = apply_check(&a, txn, false);
 	}
-	if (!out->error && txn->result_bytes_max > 0) {
+	if (mode == KV_RANGE_LATER) {
+		out->budget = a.budget;
+	} else if (!out->error && txn->result_bytes_max > 0) {
 		a.path_next = 0;
 		apply_measure(&a, txn);
-		out->error = budget_error(&a.budget);
+		out->error = kv_budget_error(&a.budget);
 	}
 	if (!out->error) {
 		a.path_next = 0;
@@ -556,15 +549,54 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	return out->error;
 }
 
-static void txn_result_clear(struct rp_kv_txn_result *t)
+enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
+	const struct rp_kv_writer *writer, struct rp_kv_result *out)
+{
+	return apply(kv, txn, writer,
+		txn->result_bytes_max > 0 ? KV_RANGE_SORT_LATER : KV_RANGE_WHOLE, out);
+}
+
+void rp_kv_txn_begin(struct rp_kv *kv, const struct rp_kv_txn *txn, struct rp_kv_result *out)
+{
+	apply(kv, txn, &(struct rp_kv_writer){0}, KV_RANGE_LATER, out);
+}
+
+/* ---- results ---- */
+
+static bool txn_result_step(
+	struct rp_kv_txn_result *t, struct rp_kv_read_budget *budget, int64_t *work)
 {
 	for (uint32_t i = 0; i < t->op_count; i++) {
 		struct rp_kv_op_result *r = &t->ops[i];
+
+		if ((r->type == RP_KV_OP_RANGE && !kv_range_step(&r->range, budget, work)) ||
+			(r->type == RP_KV_OP_TXN && !txn_result_step(r->txn, budget, work)))
+			return false;
+	}
+	return true;
+}
+
+bool rp_kv_result_step(struct rp_kv_result *r, int64_t *work)
+{
+	bool complete = r->error || txn_result_step(&r->txn, &r->budget, work);
+
+	if (!r->error)
+		r->error = kv_budget_error(&r->budget);
+	return complete || r->error;
+}
+
+/* Releases the operations from the last to the first. */
+static bool txn_result_release(struct rp_kv_txn_result *t, int64_t *work)
+{
+	for (; t->op_count > 0; t->op_count--) {
+		struct rp_kv_op_result *r = &t->ops[t->op_count - 1];
 
 		switch (r->type) {
 		case RP_KV_OP_NONE:
 			break;
 		case RP_KV_OP_RANGE:
+			if (!rp_kv_versions_release(r->range.items, &r->range.item_count, work))
+				return false;
 			rp_kv_range_result_clear(&r->range);
 			break;
 		case RP_KV_OP_PUT:
@@ -572,22 +604,41 @@ static void txn_result_clear(struct rp_kv_txn_result *t)
 				rp_kv_version_unref(r->put.prev);
 			break;
 		case RP_KV_OP_DELETE:
-			for (uint32_t j = 0; j < r->del.prev_count; j++)
-				rp_kv_version_unref(r->del.prevs[j]);
+			if (!rp_kv_versions_release(r->del.prevs, &r->del.prev_count, work))
+				return false;
 			free(r->del.prevs);
 			break;
 		case RP_KV_OP_TXN:
-			txn_result_clear(r->txn);
+			if (!txn_result_release(r->txn, work))
+				return false;
 			free(r->txn);
 			break;
 		}
 	}
 	free(t->ops);
 	t->ops = NULL;
-	t->op_count = 0;
+	return true;
+}
+
+bool rp_kv_result_release(struct rp_kv_result *r, int64_t *work)
+{
+	return txn_result_release(&r->txn, work);
 }
 
 void rp_kv_result_clear(struct rp_kv_result *r)
 {
-	txn_result_clear(&r->txn);
+	txn_result_release(&r->txn, &(int64_t){INT64_MAX});
+}
+
+struct rp_kv_result rp_kv_result_take(const struct rp_kv_result *from)
+{
+	struct rp_kv_result r = *from;
+	size_t bytes = r.txn.op_count * sizeof(r.txn.ops[0]);
+
+	r.txn.ops = NULL;
+	if (bytes > 0) {
+		r.txn.ops = memcpy(kv_alloc(bytes), from->txn.ops, bytes);
+		memset(from->txn.ops, 0, bytes);
+	}
+	return r;
 }

@@ -426,8 +426,11 @@ static uint32_t watcher_collect(
 			if (c[i])
 				*revision = RP_MIN(*revision, c[i]->revision);
 		if (*revision > kv->revision || *budget == 0 ||
-			b.revisions == KV_CATCH_UP_REVISIONS || b.bytes >= KV_CATCH_UP_BYTES)
+			b.revisions == KV_CATCH_UP_REVISIONS || b.bytes >= KV_CATCH_UP_BYTES) {
+			/* Sending a KiB takes about as long as visiting a version. */
+			*budget -= (uint32_t)RP_MIN((size_t)*budget, b.bytes / 1024);
 			return b.count;
+		}
 		for (unsigned i = 0; i < 2; i++) {
 			if (c[i] && c[i]->revision == *revision) {
 				batch_add(&b, w, c[i], budget);

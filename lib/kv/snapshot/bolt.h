@@ -7,7 +7,8 @@
  * format; lib/api/etcd decides the contents of the buckets.
  *
  * The writer streams a file without holding the whole file in memory:
- * 1. rp_bolt_writer_new() asks for the size of each pair and plans the pages.
+ * 1. rp_bolt_writer_new() creates the writer, and rp_bolt_writer_plan() asks for the size of each
+ * pair and plans the pages.
  * 2. rp_bolt_write() produces the bytes. Call the function until it returns 0.
  *
  * The reader works on a complete file in memory, and treats the file as untrusted:
@@ -29,7 +30,7 @@
 
 /**
  * A bucket to write. The callbacks supply `count` pairs by index. The keys must be unique and
- * sorted as unsigned bytes, and the pairs must not change while the writer exists.
+ * sorted as unsigned bytes, and the pairs must not change once the plan has begun.
  */
 struct rp_bolt_bucket {
 	const char *name;
@@ -46,7 +47,7 @@ struct rp_bolt_bucket {
 struct rp_bolt_writer;
 
 /**
- * Creates a writer and plans the layout of the file.
+ * Creates a writer. Call rp_bolt_writer_plan() next.
  *
  * @param buckets An array of `count` buckets, sorted by name. The array and its data must outlive
  *   the writer.
@@ -54,7 +55,15 @@ struct rp_bolt_writer;
  */
 struct rp_bolt_writer *rp_bolt_writer_new(const struct rp_bolt_bucket *buckets, uint32_t count);
 
-/** Returns the total size of the file in bytes, which is known before the first write. */
+/**
+ * Plans the layout of the file, in steps.
+ *
+ * @param budget The most pairs and pages to place in this call.
+ * @return 0 when the plan is complete, -EAGAIN if the caller must call again, or -ENOMEM.
+ */
+int rp_bolt_writer_plan(struct rp_bolt_writer *w, uint64_t budget);
+
+/** Returns the total size of the file in bytes, which is known when the plan is complete. */
 uint64_t rp_bolt_writer_bytes(const struct rp_bolt_writer *w);
 
 /**

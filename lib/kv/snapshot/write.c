@@ -45,11 +45,13 @@ struct plan_bucket {
 	uint32_t level_count;
 	uint64_t inline_bytes; /* the size of the inline page; 0 if not inline */
 	uint64_t root;
+	uint64_t planned; /* the items of the level `level_count` that have a page */
+	uint64_t space;	  /* the free bytes in the last page of that level */
 };
 
 struct rp_bolt_writer {
 	struct plan_bucket *buckets;
-	uint32_t bucket_count;
+	uint32_t bucket_count, buckets_planned;
 	uint64_t page_count;
 	uint64_t root, root_bytes;
 	/* The position of the next page to render. */
@@ -98,35 +100,44 @@ static uint64_t item_bytes(const struct plan_bucket *b, uint32_t level, uint64_t
 	return BOLT_BRANCH_ELEMENT + (uint64_t)key;
 }
 
-/* Packs a level's items into pages, in order. An oversized item gets overflow pages. */
-static int level_plan(struct plan_bucket *b, uint32_t level, uint64_t items)
+/*
+ * Packs the items of the next level into pages, in order. An oversized item gets overflow pages.
+ * Returns 0, -EAGAIN if `*budget` has run out, or -ENOMEM.
+ */
+static int level_plan(struct plan_bucket *b, uint64_t items, uint64_t *budget)
 {
+	uint32_t level = b->level_count;
 	struct plan_level *l = &b->levels[level];
-	uint64_t space = 0;
 
-	for (uint64_t i = 0; i < items; i++) {
-		uint64_t bytes = item_bytes(b, level, i);
+	for (; b->planned < items; b->planned++) {
+		uint64_t bytes;
 
+		if (*budget == 0)
+			return -EAGAIN;
+		(*budget)--;
+		bytes = item_bytes(b, level, b->planned);
 		/*
 		 * Give each branch at least two children, so that every level is smaller than the
 		 * last.
 		 */
 		if (l->count == 0 ||
-			(bytes > space && (level == 0 || l->pages[l->count - 1].count > 1))) {
-			if (level_add(l, i) < 0)
+			(bytes > b->space && (level == 0 || l->pages[l->count - 1].count > 1))) {
+			if (level_add(l, b->planned) < 0)
 				return -ENOMEM;
-			space = WRITE_PAGE_SPACE;
+			b->space = WRITE_PAGE_SPACE;
 		}
 		l->pages[l->count - 1].count++;
-		if (bytes > space)
-			l->pages[l->count - 1].pages += pages_of(bytes - space);
-		space = bytes > space ? 0 : space - bytes;
+		if (bytes > b->space)
+			l->pages[l->count - 1].pages += pages_of(bytes - b->space);
+		b->space = bytes > b->space ? 0 : b->space - bytes;
 	}
+	b->planned = 0;
+	b->level_count++;
 	return 0;
 }
 
 /* Plans a bucket's levels until a level has a single page, and assigns the page ids. */
-static int bucket_plan(struct rp_bolt_writer *w, struct plan_bucket *b)
+static int bucket_plan(struct rp_bolt_writer *w, struct plan_bucket *b, uint64_t *budget)
 {
 	uint64_t items = b->source->count, bytes = BOLT_PAGE_HEADER;
 
@@ -137,11 +148,15 @@ static int bucket_plan(struct rp_bolt_writer *w, struct plan_bucket *b)
 		return 0;
 	}
 	do {
+		int error;
+
 		RP_ASSERT(b->level_count < WRITE_LEVELS_MAX);
-		if (level_plan(b, b->level_count, items) < 0)
-			return -ENOMEM;
-		items = b->levels[b->level_count++].count;
-	} while (items > 1);
+		if (b->level_count > 0)
+			items = b->levels[b->level_count - 1].count;
+		error = level_plan(b, items, budget);
+		if (error < 0)
+			return error;
+	} while (b->levels[b->level_count - 1].count > 1);
 	for (uint32_t level = 0; level < b->level_count; level++)
 		for (uint64_t i = 0; i < b->levels[level].count; i++) {
 			b->levels[level].pages[i].id = w->page_count;
@@ -161,29 +176,36 @@ struct rp_bolt_writer *rp_bolt_writer_new(const struct rp_bolt_bucket *buckets, 
 	w->root_bytes = BOLT_PAGE_HEADER;
 	w->bucket_count = count;
 	w->buckets = calloc(count > 0 ? count : 1, sizeof(*w->buckets));
-	for (uint32_t i = 0; w->buckets && i < count; i++) {
-		w->buckets[i].source = &buckets[i];
-		if (bucket_plan(w, &w->buckets[i]) < 0) {
-			rp_bolt_writer_free(w);
-			return NULL;
-		}
-		w->root_bytes += BOLT_LEAF_ELEMENT + strlen(buckets[i].name) + BOLT_BUCKET_HEADER +
-				 w->buckets[i].inline_bytes;
-	}
 	if (!w->buckets) {
-		rp_bolt_writer_free(w);
+		free(w);
 		return NULL;
+	}
+	for (uint32_t i = 0; i < count; i++)
+		w->buckets[i].source = &buckets[i];
+	return w;
+}
+
+int rp_bolt_writer_plan(struct rp_bolt_writer *w, uint64_t budget)
+{
+	for (; w->buckets_planned < w->bucket_count; w->buckets_planned++) {
+		struct plan_bucket *b = &w->buckets[w->buckets_planned];
+		int error = bucket_plan(w, b, &budget);
+
+		if (error < 0)
+			return error;
+		w->root_bytes += BOLT_LEAF_ELEMENT + strlen(b->source->name) + BOLT_BUCKET_HEADER +
+				 b->inline_bytes;
 	}
 	w->root = w->page_count;
 	w->page_count += pages_of(w->root_bytes);
-	return w;
+	return 0;
 }
 
 void rp_bolt_writer_free(struct rp_bolt_writer *w)
 {
 	if (!w)
 		return;
-	for (uint32_t i = 0; w->buckets && i < w->bucket_count; i++)
+	for (uint32_t i = 0; i < w->bucket_count; i++)
 		for (uint32_t level = 0;
 			level < w->buckets[i].level_count + 1 && level < WRITE_LEVELS_MAX; level++)
 			free(w->buckets[i].levels[level].pages);

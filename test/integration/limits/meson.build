@@ -5,6 +5,13 @@ foreach scenario : ['browsers', 'connections', 'fan_out', 'framing', 'lock_memor
 		args: [files('limits.py'), meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endforeach
+longest_iteration = shared_module('longest_iteration', 'longest_iteration.c',
+	override_options: 'b_sanitize=none')
+foreach mode : dep_libraft.found() ? ['broadcast', 'raft'] : ['broadcast']
+	test('integration/limits/slices/' + mode, find_program('/usr/bin/python3', 'python3'),
+		args: [files('slices.py'), meson.project_build_root() / 'app', mode, longest_iteration],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
+endforeach
 # The floods take all CPU time that they can get, which would disturb other tests.
 test('integration/limits/abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('abuse.py'), meson.project_build_root() / 'app'],

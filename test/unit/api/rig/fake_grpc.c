@@ -185,6 +185,28 @@ void rp_grpc_call_reply_take(struct rp_grpc_call *c, void *data, size_t length)
 	free(data);
 }
 
+int rp_grpc_call_convert(struct rp_grpc_call *c, struct rp_grpc_response *response, int64_t *work)
+{
+	return 0;
+}
+
+int rp_grpc_call_send_response(
+	struct rp_grpc_call *c, struct rp_grpc_response *response, uint64_t cookie)
+{
+	return answer_add(c, response->data, response->length, cookie);
+}
+
+void rp_grpc_call_reply_response(struct rp_grpc_call *c, struct rp_grpc_response *response)
+{
+	rp_grpc_call_reply(c, response->data, response->length);
+	rp_grpc_response_clear(response);
+}
+
+bool rp_grpc_call_refuse_if_unread(struct rp_grpc_call *c)
+{
+	return false;
+}
+
 /* The fake server keeps no accounts. integration/limits tests them against the real server. */
 
 void rp_grpc_call_charge(struct rp_grpc_call *c, ssize_t bytes)
@@ -219,6 +241,10 @@ uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *c)
 }
 
 void rp_http_conn_identify(struct rp_http_conn *c, enum rp_http_class class, const char *user)
+{
+}
+
+void rp_http_conn_close(struct rp_http_conn *c)
 {
 }
 

@@ -61,9 +61,14 @@ static void on_name(void *ctx, struct rp_span key)
 
 static void assert_keys(struct rp_kv *kv, int64_t id, const char *want)
 {
+	struct rp_kv_result r = {0};
 	struct names n = {{0}};
 
-	rp_kv_lease_keys(kv, id, on_name, &n);
+	rp_kv_lease_read(kv, id, &r);
+	assert_true(rp_kv_result_step(&r, &(int64_t){INT64_MAX}));
+	for (uint32_t i = 0; i < r.txn.ops[0].range.item_count; i++)
+		on_name(&n, rp_kv_version_key(r.txn.ops[0].range.items[i]));
+	rp_kv_result_clear(&r);
 	assert_string_equal(n.text, want);
 }
 

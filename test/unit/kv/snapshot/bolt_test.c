@@ -90,10 +90,15 @@ static uint8_t *written(
 	const struct rp_bolt_bucket *buckets, uint32_t count, size_t step, size_t *length)
 {
 	struct rp_bolt_writer *w = rp_bolt_writer_new(buckets, count);
-	uint64_t bytes = rp_bolt_writer_bytes(w);
-	uint8_t *file = malloc(bytes + step);
+	uint64_t bytes;
+	uint8_t *file;
 	ssize_t n;
 
+	while ((n = rp_bolt_writer_plan(w, 7)) == -EAGAIN)
+		;
+	assert_int_equal(n, 0);
+	bytes = rp_bolt_writer_bytes(w);
+	file = malloc(bytes + step);
 	*length = 0;
 	while ((n = rp_bolt_write(w, file + *length, step)) > 0) {
 		*length += (size_t)n;

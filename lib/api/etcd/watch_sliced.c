@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Encodes a large batch of watch events in slices. One revision can have any number of events, such
+ * as a delete of a large range, and a client receives a revision as a whole.
+ *
+ * An entry in the stream's backlog keeps the place of the batch, so that no later event and no
+ * progress notification overtakes the batch. The finished responses go in front of that entry.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include "outline_priv.h"
+#include "sliced_priv.h"
+#include "watch_priv.h"
+
+/* The work of encoding an event, without its bytes. */
+#define EVENT_WORK (8 * RP_KV_VISIT_WORK)
+
+/* A batch does not refer to its watch, which the client may cancel meanwhile. */
+struct batch {
+	struct etcd_sliced sliced;
+	struct etcd_stream *stream;
+	struct etcd_backlog_entry *place;
+	int64_t watch_id, revision;
+	size_t fragment_bytes;
+	bool alias;
+	struct etcd_fields fields;	  /* The response that is being encoded. */
+	struct rp_grpc_response response; /* The response that is being converted. */
+	uint32_t next, count;		  /* The events from `next` on are still referenced. */
+	struct rp_kv_event events[];
+};
+
+void etcd_event_fill(Mvccpb__Event *out, Mvccpb__KeyValue *kvs, const struct rp_kv_event *event,
+	struct rp_span client_key)
+{
+	Mvccpb__KeyValue *kv = kvs, *prev = kvs + 1;
+
+	mvccpb__event__init(out);
+	etcd_kv_fill(kv, event->kv, false);
+	if (event->kv->deleted)
+		out->type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
+	if (event->prev) {
+		etcd_kv_fill(prev, event->prev, false);
+		out->prev_kv = prev;
+	}
+	if (client_key.length > 0) {
+		kv->key = rp_rpc_bytes(client_key);
+		prev->key = kv->key;
+	}
+	out->kv = kv;
+}
+
+static void event_release(struct batch *b)
+{
+	const struct rp_kv_event *event = &b->events[b->next++];
+
+	rp_kv_version_unref((struct rp_kv_version *)event->kv);
+	if (event->prev)
+		rp_kv_version_unref((struct rp_kv_version *)event->prev);
+}
+
+/* Adds the next event to the response. Returns false if the event belongs to the next fragment. */
+static bool event_encode(struct batch *b, int64_t *work)
+{
+	const struct rp_kv_event *event = &b->events[b->next];
+	ProtobufCBinaryData key = rp_rpc_bytes(rp_kv_version_key(event->kv));
+	bool first = b->fields.length == 0, fits;
+	struct rp_arena a = {0};
+	Mvccpb__KeyValue kvs[2];
+	Mvccpb__Event m;
+	size_t length;
+
+	if (first) {
+		Etcdserverpb__ResponseHeader h = rp_rpc_header(b->sliced.e->rpc, b->revision);
+		Etcdserverpb__WatchResponse head = ETCDSERVERPB__WATCH_RESPONSE__INIT;
+
+		head.header = &h;
+		head.watch_id = b->watch_id;
+		etcd_fields_merge(&b->fields, &head.base);
+	}
+	if (b->alias)
+		rp_alias_key(&a, &key);
+	etcd_event_fill(&m, kvs, event, rp_rpc_span(key));
+	length = protobuf_c_message_get_packed_size(&m.base);
+	*work -= EVENT_WORK + (int64_t)length;
+	/* The event's prefix and the field `fragment` take at most 8 bytes. */
+	fits = first || b->fields.length + length + 8 < b->fragment_bytes;
+	if (fits) {
+		etcd_fields_message(&b->fields, ETCD_FIELD_WATCH_EVENTS, &m.base);
+		event_release(b);
+	}
+	rp_arena_free(&a);
+	return fits;
+}
+
+/* Continues the next response. Returns true when the response is encoded. */
+static bool response_encode(struct batch *b, int64_t *work)
+{
+	while (b->next < b->count) {
+		if (*work <= 0)
+			return false;
+		if (!event_encode(b, work))
+			break;
+	}
+	etcd_fields_number(&b->fields, ETCD_FIELD_WATCH_FRAGMENT, b->next < b->count);
+	rp_grpc_response_replace(
+		&b->response, RP_GRPC_UNCONVERTED, b->fields.data, b->fields.length);
+	b->fields = (struct etcd_fields){0};
+	return true;
+}
+
+static void batch_step(struct etcd_sliced *sliced, int64_t *work)
+{
+	struct batch *b = RP_CONTAINER_OF(sliced, struct batch, sliced);
+
+	do {
+		if (!b->response.data && !response_encode(b, work))
+			return;
+		/* Sending the response reports any other error again. */
+		if (rp_grpc_call_convert(sliced->call, &b->response, work) == -EAGAIN)
+			return;
+		etcd_stream_defer(b->stream, b->response, b->place);
+		b->response = (struct rp_grpc_response){0};
+	} while (b->next < b->count);
+	/* A stream with a backlog is retried, so nothing has to be sent here. */
+	etcd_stream_drop(b->stream, b->place);
+}
+
+static bool batch_release(struct etcd_sliced *sliced, int64_t *work)
+{
+	struct batch *b = RP_CONTAINER_OF(sliced, struct batch, sliced);
+
+	for (; b->next < b->count; *work -= 2 * RP_KV_VISIT_WORK) {
+		if (*work <= 0)
+			return false;
+		event_release(b);
+	}
+	rp_grpc_response_clear(&b->response);
+	free(b->fields.data);
+	free(b);
+	return true;
+}
+
+static const struct etcd_sliced_ops batch_ops = {.step = batch_step, .release = batch_release};
+
+int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, size_t fragment_bytes)
+{
+	struct etcd_stream *s = w->stream;
+	size_t bytes = sizeof(struct batch) + count * sizeof(events[0]);
+	struct batch *b;
+
+	if (!rp_list_empty(&s->backlog) || !rp_grpc_call_fits(s->call, ETCD_WATCH_SLICED_BYTES))
+		return -EAGAIN;
+	b = malloc(bytes);
+	RP_ASSERT(b != NULL);
+	*b = (struct batch){.stream = s,
+		.place = etcd_stream_defer(s, (struct rp_grpc_response){.length = bytes}, NULL),
+		.watch_id = etcd_watch_id(w),
+		.revision = revision,
+		.fragment_bytes = fragment_bytes,
+		.alias = w->alias,
+		.count = count};
+	for (uint32_t i = 0; i < count; i++) {
+		b->events[i] = events[i];
+		rp_kv_version_ref((struct rp_kv_version *)events[i].kv);
+		if (events[i].prev)
+			rp_kv_version_ref((struct rp_kv_version *)events[i].prev);
+	}
+	b->place->producer = &b->sliced;
+	etcd_sliced_init(&b->sliced, &batch_ops, s->e, s->call);
+	etcd_sliced_queue(&b->sliced);
+	etcd_stream_flush(s);
+	return 0;
+}

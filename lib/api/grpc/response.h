@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * A response message on its way to the form in which the client receives it. That form is gzip for
+ * a client that asks for compression, and JSON for a client of the gateway. The conversion of a
+ * large message takes long, so a service can run it in slices with rp_grpc_call_convert().
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+/** A service sets `data` and `length` to an encoded message, and zeroes the other fields. */
+struct rp_grpc_response {
+	uint8_t *data; /**< From malloc(3), unless `borrowed` is set. */
+	size_t length;
+	bool borrowed;
+	enum rp_grpc_form {
+		RP_GRPC_UNCONVERTED, /**< A protobuf message whose conversion is not complete. */
+		RP_GRPC_PLAIN,	     /**< A protobuf message that needs no conversion. */
+		RP_GRPC_GZIP,
+		RP_GRPC_JSON,
+	} form;
+	/** The state of an unfinished conversion and the function that frees it, or NULL. */
+	void *converter;
+	void (*converter_free)(void *converter);
+};
+
+/** Frees the message and the state of its conversion, and zeroes the struct. */
+static inline void rp_grpc_response_clear(struct rp_grpc_response *r)
+{
+	if (r->converter)
+		r->converter_free(r->converter);
+	if (!r->borrowed)
+		free(r->data);
+	*r = (struct rp_grpc_response){0};
+}
+
+/**
+ * Completes a conversion. Takes `data`, which comes from malloc(3), and releases the part of that
+ * buffer beyond `length` bytes. `length` must not be 0.
+ */
+static inline void rp_grpc_response_replace(
+	struct rp_grpc_response *r, enum rp_grpc_form form, uint8_t *data, size_t length)
+{
+	uint8_t *exact = realloc(data, length);
+
+	rp_grpc_response_clear(r);
+	*r = (struct rp_grpc_response){
+		.data = exact ? exact : data, .length = length, .form = form};
+}
