@@ -247,6 +247,9 @@ def dpdk(node):
     s, command = telemetry_of(node)
     try:
         assert "/ringpost/metrics" in command("/")
+        port, = command("/ethdev/list")
+        assert command(f"/ethdev/info,{port}")["name"] == "net_memif0"
+        assert command(f"/ethdev/stats,{port}")["ipackets"] > 0
         assert command("/ringpost/info")["shards"] == 1, command("/ringpost/info")
         names = []
         while page := command(f"/ringpost/names,{len(names)}"):

@@ -24,6 +24,12 @@ static const enum rte_eth_event_type watched_events[] = {
 	RTE_ETH_EVENT_RECOVERY_FAILED,
 };
 
+/*
+ * The devices that ports have attached, by ethdev id. DPDK's ownership API would do the same, but
+ * it hides a device from telemetry's /ethdev/list.
+ */
+static bool in_use[RTE_MAX_ETHPORTS];
+
 /* Runs on EAL's interrupt thread, where a device must not be closed or reset. */
 static int on_ethdev_event(uint16_t id, enum rte_eth_event_type type, void *arg, void *ret)
 {
@@ -79,7 +85,7 @@ static int find_by_mac(struct port_nic *nic, char *error, size_t error_size)
 		const struct rte_device *device = device_of(id);
 		struct rte_ether_addr mac;
 
-		if (rte_eth_macaddr_get(id, &mac) != 0 ||
+		if (in_use[id] || rte_eth_macaddr_get(id, &mac) != 0 ||
 			memcmp(mac.addr_bytes, nic->device.mac, sizeof(nic->device.mac)) != 0)
 			continue;
 		nic->ethdev_id = id;
@@ -110,7 +116,6 @@ static int probe(struct port_nic *nic, char *error, size_t error_size)
 	const char *name = nic->device.name;
 	bool pci = nic->device.bus == PORT_BUS_PCI;
 	char args[PORT_ARGS_TEXT_SIZE];
-	struct rte_eth_dev_owner owner;
 	uint64_t mark;
 	int rc;
 
@@ -118,8 +123,7 @@ static int probe(struct port_nic *nic, char *error, size_t error_size)
 		return port_fail(
 			error, error_size, -EINVAL, "device %s: its arguments are too long", name);
 	if (rte_eth_dev_get_port_by_name(name, &nic->ethdev_id) == 0) {
-		if (rte_eth_dev_owner_get(nic->ethdev_id, &owner) != 0 ||
-			owner.id != RTE_ETH_DEV_NO_OWNER)
+		if (in_use[nic->ethdev_id])
 			return port_fail(error, error_size, -EEXIST, "device %s is used twice; %s",
 				name,
 				pci ? "give each port and each bond member its own NIC"
@@ -159,8 +163,6 @@ int port_nic_fail(const struct port_nic *nic, int rc, uint64_t mark, const char 
 
 int port_nic_attach(struct port_nic *nic, char *error, size_t error_size)
 {
-	/* RTE_ETH_FOREACH_DEV skips devices that have an owner. */
-	static struct rte_eth_dev_owner owner = {.name = "ringpost"};
 	int rc = 0;
 
 	if (nic->attached)
@@ -171,9 +173,7 @@ int port_nic_attach(struct port_nic *nic, char *error, size_t error_size)
 		rc = probe(nic, error, error_size);
 	if (rc < 0)
 		return rc;
-	if (owner.id == RTE_ETH_DEV_NO_OWNER)
-		rte_eth_dev_owner_new(&owner.id);
-	rte_eth_dev_owner_set(nic->ethdev_id, &owner);
+	in_use[nic->ethdev_id] = true;
 	atomic_store(&nic->events, 0);
 	nic->stats = (struct rte_eth_stats){0};
 	nic->crc_errors = 0;
@@ -200,7 +200,7 @@ void port_nic_detach(struct port_nic *nic)
 			-EAGAIN)
 		usleep(UNREGISTER_PAUSE_US);
 	remove_device(nic->ethdev_id);
-	nic->attached = false;
+	in_use[nic->ethdev_id] = nic->attached = false;
 }
 
 void rp_port_release_unused(void)
@@ -208,6 +208,6 @@ void rp_port_release_unused(void)
 	uint16_t id;
 
 	RTE_ETH_FOREACH_DEV (id)
-		if (is_pci(device_of(id)))
+		if (!in_use[id] && is_pci(device_of(id)))
 			remove_device(id);
 }
