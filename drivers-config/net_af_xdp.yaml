@@ -24,4 +24,6 @@ quirks:
   - Frames from a local peer can have incomplete checksums, so turn off its transmit checksum offload (ethtool -K <peer> tx off).
   - Give the interface no kernel address, or the kernel will also respond to the traffic.
   - The driver does not free the mbufs of its fill ring when the device is closed.
+  - The port reads one receive queue, and refuses an interface with more (ethtool -L <interface> combined 1) unless start_queue is given.
+  - The driver does not see a VLAN tag that the NIC has removed (ethtool -K <interface> rxvlan off).
   - The largest frame is 3560 bytes.

@@ -21,6 +21,7 @@ redial:
 quirks:
   - The driver calls the member's tx_prepare at every attempt to send a frame. Some drivers cannot prepare a TSO frame twice, so TSO is off.
   - In LACP mode the driver sends its protocol frames only from a transmit call, so the port makes an empty call every 10 ms.
+  - In LACP mode the driver drops broadcasts unless all-multicast mode is on, so the port always turns that mode on.
   - The driver has no multicast address list, so IPv6 neighbour discovery uses all-multicast mode.
 sources:
   - "modes and LACP polling: DPDK doc/guides/prog_guide/link_bonding_poll_mode_drv_lib.rst"

@@ -41,16 +41,19 @@ def main():
                 guest.monitor(f"set_link nic{end} {state}")
             inside.wait_metric("port_bond_members_up", lambda n: n == members_up)
 
-        inside.start({"device": "net_bonding0", "members": [guest.address(0), guest.address(1)], "bond_mode": mode},
-                     [outside])
+        # An IPv6 address would hide that an LACP bond drops ARP. The other mode must move its multicast filter.
+        addresses = {"ipv4": "10.91.0.11/24", **({} if lacp else {"ipv6": "fd91::11/64"})}
+        inside.start({"device": "net_bonding0", "members": [guest.address(0), guest.address(1)], "bond_mode": mode,
+                      **addresses}, [outside])
         inside.wait_metric("port_bond_members_up", lambda n: n == 2)
         exchange(inside, outside, SIZES)
         before = inside.metrics()
         for member in (0, 1):
             set_link(member, "off", 1)
             exchange(inside, outside, SIZES)
-            sh("ip -6 neigh flush dev wire")
-            wait_for("the node answers over IPv6", lambda: " 1 received" in sh("ping -c1 -W3 fd91::11", check=False))
+            sh("ip neigh flush dev wire; ip -6 neigh flush dev wire")
+            for address in (network.split("/")[0] for network in addresses.values()):
+                wait_for(f"{address} answers", lambda a=address: " 1 received" in sh(f"ping -c1 -W3 {a}", check=False))
             set_link(member, "on", 2)
             say(f"messages flowed while the link of member {member} was cut")
         after = inside.metrics()

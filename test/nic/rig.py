@@ -245,7 +245,7 @@ class Guest:
 
 
 class Node:
-    """Node k, in a guest or on the host. Its port has the addresses 10.91.0.1k and fd91::1k."""
+    """Node k, in a guest or on the host. Its port has only the address 10.91.0.1k, unless the test gives it others."""
 
     def __init__(self, apps, work, k, guest=None):
         self.k, self.daemon = k, os.path.abspath(f"{apps}/ringpostd/ringpostd")
@@ -256,9 +256,11 @@ class Node:
 
     def launch(self, port, peers=(), prefix="", **options):
         """Starts the daemon. All options that are not needed to join the cluster keep their defaults."""
+        if not {"ipv4", "ipv6"} & port.keys():
+            port = {**port, "ipv4": f"10.91.0.1{self.k}/24"}
         config = {"node": f"0000000{self.k}-1111-4222-8333-444455556666", "cluster": CLUSTER,
                   "listen_client_urls": self.url, "initial_advertise_peer_urls": [n.url for n in (self, *peers)],
-                  "ports": [{"ipv4": f"10.91.0.1{self.k}/24", "ipv6": f"fd91::1{self.k}/64", **port}], **options}
+                  "ports": [port], **options}
         command = f"{prefix} {self.daemon} --config config.yml >log 2>&1 & echo $! >pid; wait $!; echo $? >status"
         self.run(f"""mkdir -p {self.dir}; cd {self.dir}; rm -f status pid log
                      echo {shlex.quote(json.dumps(config))} >config.yml

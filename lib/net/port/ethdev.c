@@ -125,6 +125,10 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 	rc = port_negotiate(p, &info, &n, error, error_size);
 	if (rc == 0)
 		rc = accept_flags(p, n.flags, error, error_size);
+	if (rc == 0)
+		rc = port_kernel_interface_check(p, &p->nic, error, error_size);
+	for (unsigned i = 0; i < p->member_count && rc == 0; i++)
+		rc = port_kernel_interface_check(p, &p->members[i], error, error_size);
 	if (rc == 0 && p->flow_isolation)
 		rc = port_isolation_enable(p, error, error_size);
 	if (rc < 0)
@@ -161,18 +165,22 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 	return 0;
 }
 
-/* ---- multicast ---- */
+/* ---- receive filters ---- */
 
 /*
  * IPv6 neighbour discovery needs the all-nodes group and each address's solicited-node group
  * (RFC 4861, section 7.2.1). An exact filter is tried first, because an untrusted virtual function
  * may not use all-multicast mode.
+ *
+ * An LACP bond needs all-multicast mode for IPv4 too. Without that mode, the bonding driver drops
+ * every frame with a group address, which includes the broadcasts of ARP.
  */
 static void set_multicast_filter(struct rp_port *p)
 {
 	struct rte_ether_addr groups[PORT_ADDRESSES_MAX + 1] = {{{0x33, 0x33, 0, 0, 0, 1}}};
 	struct rp_port_address addresses[PORT_ADDRESSES_MAX];
 	unsigned address_count = port_addresses(p, addresses), count = 1;
+	bool lacp = p->member_count > 0 && p->config.bond_mode == RP_PORT_BOND_LACP;
 	uint16_t id = p->nic.ethdev_id;
 	int rc;
 
@@ -186,20 +194,61 @@ static void set_multicast_filter(struct rp_port *p)
 		if (wanted)
 			groups[count++] = group;
 	}
-	if (count == 1 || rte_eth_dev_set_mc_addr_list(id, groups, count) == 0)
+	if (!lacp && (count == 1 || rte_eth_dev_set_mc_addr_list(id, groups, count) == 0))
 		return;
-	for (unsigned i = 0; i < p->member_count; i++)
+	for (unsigned i = 0; i < p->member_count && count > 1; i++)
 		if (p->members[i].attached)
 			rte_eth_dev_set_mc_addr_list(p->members[i].ethdev_id, groups, count);
 	rc = rte_eth_allmulticast_enable(id);
 	if (rc != 0)
 		rc = rte_eth_promiscuous_enable(id);
 	/* A device that supports none of the three calls does not filter multicast. */
-	if (rc != 0 && rc != -ENOTSUP)
+	if (rc != 0 && (lacp || rc != -ENOTSUP))
 		RP_LOG(RP_LOG_PORT, RP_LOG_WARNING,
-			"%s: cannot enable multicast reception (%s), so IPv6 neighbour discovery will "
-			"fail; mark a virtual function as trusted, or use IPv4",
-			p->nic.device.name, strerror(-rc));
+			"%s: cannot enable multicast reception (%s), so the port will not answer "
+			"%s; mark a virtual function as trusted, or use %s",
+			p->nic.device.name, strerror(-rc),
+			lacp ? "ARP or neighbour discovery" : "IPv6 neighbour discovery",
+			lacp ? "bond_mode: active-backup" : "IPv4");
+}
+
+/* Adds the port's VLAN to a NIC's filter. Returns 0, -ENOTSUP without a filter, or -errno. */
+static int add_vlan(const struct rp_port *p, const struct port_nic *nic)
+{
+	struct rte_eth_conf conf;
+
+	if (!nic->attached)
+		return 0;
+	if (rte_eth_dev_conf_get(nic->ethdev_id, &conf) != 0 ||
+		!(conf.rxmode.offloads & RTE_ETH_RX_OFFLOAD_VLAN_FILTER))
+		return -ENOTSUP;
+	return rte_eth_dev_vlan_filter(nic->ethdev_id, p->config.vlan, 1);
+}
+
+/*
+ * Lets the frames of the port's VLAN pass the device's filter. The members of a bond are programmed
+ * directly, because the bonding driver hides their errors.
+ */
+static int set_vlan_filter(struct rp_port *p, char *error, size_t error_size)
+{
+	int rc = 0;
+
+	if (p->config.vlan == 0)
+		return 0;
+	if (p->member_count == 0)
+		rc = add_vlan(p, &p->nic);
+	for (unsigned i = 0; i < p->member_count && rc == 0; i++)
+		rc = add_vlan(p, &p->members[i]);
+	/* The NIC behind a kernel interface may have a filter, which promiscuous mode opens. */
+	if (rc == -ENOTSUP)
+		rte_eth_promiscuous_enable(p->nic.ethdev_id);
+	else if (rc != 0)
+		return port_fail(error, error_size, rc,
+			"port %s: cannot add VLAN %u to the device's filter: %s; for a virtual "
+			"function, allow that VLAN on the host, or let the host tag the frames and "
+			"remove the option vlan",
+			p->nic.device.name, p->config.vlan, strerror(-rc));
+	return 0;
 }
 
 /* ---- start and stop ---- */
@@ -215,13 +264,16 @@ static void stop_device(struct rp_port *p)
 /* Programs what a driver may forget or refuse while its device is stopped. */
 static int finish_start(struct rp_port *p, char *error, size_t error_size)
 {
+	int rc;
+
 	adopt_mac(p);
 	port_interrupts_start(p);
 	port_check_samples(p);
 	if (p->flow_isolation)
 		return port_isolation_start(p, error, error_size);
 	set_multicast_filter(p);
-	return port_rss_program(p, error, error_size);
+	rc = set_vlan_filter(p, error, error_size);
+	return rc < 0 ? rc : port_rss_program(p, error, error_size);
 }
 
 int port_start(struct rp_port *p, char *error, size_t error_size)

@@ -234,6 +234,9 @@ int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 		return rc;
 	if (p->driver.isolated)
 		n->flags |= RP_PORT_ISOLATED;
+	/* Some NICs filter VLANs even without this offload, which is needed to add a VLAN. */
+	if (p->config.vlan != 0 && !p->flow_isolation)
+		n->conf.rxmode.offloads |= info->rx_offload_capa & RTE_ETH_RX_OFFLOAD_VLAN_FILTER;
 	n->conf.rxmode.mtu = p->mtu;
 	return 0;
 }

@@ -452,6 +452,17 @@ bool port_bond_update(struct rp_port *p);
 /** Tries to attach the members that are gone. Returns true if one has returned. */
 bool port_bond_member_returned(struct rp_port *p);
 
+/* kernel_interface.c */
+
+/**
+ * Checks that the port's queues receive all frames of the kernel interface behind `nic`, which is
+ * the port's own device or a member of its bond. Any other kind of device passes.
+ *
+ * @return 0, or -EINVAL with `error` filled.
+ */
+int port_kernel_interface_check(
+	const struct rp_port *p, const struct port_nic *nic, char *error, size_t error_size);
+
 /* flow_isolation.c */
 
 /** Returns true if the kernel has a routable IP address or a stacked interface on the NIC. */
