@@ -167,6 +167,11 @@ struct rp_transport_ops {
 	 */
 	uint32_t (*segment_bytes)(const struct rp_conn *c);
 	/**
+	 * Returns the packet size that the connection has fallen back to because the path silently
+	 * drops larger packets, or 0. NULL if the transport cannot tell.
+	 */
+	uint32_t (*black_hole_mtu)(const struct rp_conn *c);
+	/**
 	 * Stores both endpoints, for display. An unknown endpoint, such as the local one before
 	 * on_open(), has family 0.
 	 */

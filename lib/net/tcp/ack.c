@@ -291,8 +291,11 @@ static RP_NOINLINE void ack_any(
 		r.dupack = true;
 		n->dupacks_rx++;
 	}
-	if (in->ack != c->snd_una)
+	if (in->ack != c->snd_una) {
+		if (unlikely(c->flags & TCPF_PMTU_TRIAL))
+			tcp_pmtu_on_ack(c, in->ack, now_ns);
 		ack_cumulative(c, in->ack, &r, now_ns);
+	}
 	ack_follow(c, in, &r, now_ns);
 }
 
@@ -370,8 +373,8 @@ static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_
  */
 RP_INLINE void tcp_ack(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
-	const uint32_t flags =
-		TCPF_SACK | TCPF_TLP_OUT | TCPF_CWND_LIMITED | TCPF_FIN_PENDING | TCPF_STALLED;
+	const uint32_t flags = TCPF_SACK | TCPF_TLP_OUT | TCPF_CWND_LIMITED | TCPF_FIN_PENDING |
+			       TCPF_STALLED | TCPF_PMTU_TRIAL;
 	const uint32_t una = c->snd_una, ack = in->ack;
 	struct tseg *head;
 

@@ -125,6 +125,11 @@ static uint32_t api_segment_bytes(const struct rp_conn *conn)
 	return tcp_conn_of(conn)->mss;
 }
 
+static uint32_t api_black_hole_mtu(const struct rp_conn *conn)
+{
+	return tcp_pmtu_black_hole(tcp_conn_of(conn));
+}
+
 RP_NOINLINE bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 {
 	uint32_t queued = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
@@ -245,6 +250,7 @@ static const struct rp_transport_ops api_ops = {
 	.send = api_send,
 	.send_space = api_send_space,
 	.segment_bytes = api_segment_bytes,
+	.black_hole_mtu = api_black_hole_mtu,
 	.endpoints = api_endpoints,
 	.consume = api_consume,
 	.close = api_close,

@@ -104,6 +104,17 @@ enum {
 	TCPF_STALLED =
 		/* A hole at the receiver exhausted the send window; refill_bytes limits bursts. */
 	1 << 30,
+	/* a black hole is neither confirmed nor rejected yet, so every ACK takes the slow path */
+	TCPF_PMTU_TRIAL = 1u << 31,
+};
+
+/** The states of black-hole detection; see pmtu.c. */
+enum tcp_black_hole {
+	TCP_BLACK_HOLE_NONE,
+	TCP_BLACK_HOLE_SUSPECTED,	/* a large segment timed out, and the MSS is lowered */
+	TCP_BLACK_HOLE_RETRYING,	/* a small segment arrived, and the MSS is restored */
+	TCP_BLACK_HOLE_SUSPECTED_AGAIN, /* the next large segment timed out too */
+	TCP_BLACK_HOLE_CONFIRMED,	/* a small segment arrived again, and the MSS stays low */
 };
 
 /** Flags that require extra work before and after received data is delivered. */
@@ -304,6 +315,11 @@ struct tcp_conn {
 	/* an idle time of 0 disables keepalive */
 	uint64_t keepalive_idle_ns, keepalive_interval_ns;
 	uint64_t pmtu_ns; /* when the path MTU was learned */
+	/* Black-hole detection: the end and length of the segment that timed out, and the old MSS.
+	 */
+	enum tcp_black_hole black_hole;
+	uint32_t black_hole_end;
+	uint16_t black_hole_bytes, black_hole_mss;
 	struct tcp_bucket pmtu_bucket;
 	uint64_t opened_ns;
 	uint64_t stat_rtx, stat_rto, stat_tlp, stat_undo;
@@ -337,6 +353,7 @@ struct tcp_pmtu {
 	union rp_ip remote;
 	uint64_t learned_ns; /* 0 marks an unused entry */
 	uint16_t mtu;
+	bool black_hole; /* the MTU comes from black-hole detection, not from ICMP */
 };
 
 /** The level of shortage in the receive pool. */
@@ -853,12 +870,6 @@ void tcp_reset_unknown(struct rp_tcp_stack *s, const struct flow_key *key,
 /* pmtu.c */
 
 /**
- * Lowers the MSS to fit a path MTU, caches that MTU, and marks larger segments in flight for
- * retransmission.
- */
-void tcp_pmtu_learn(struct tcp_conn *c, uint16_t mtu, uint64_t now_ns);
-
-/**
  * Limits a new connection's MSS by the cached path MTU of its peer, if the cache has a fresh entry.
  */
 void tcp_pmtu_apply(struct tcp_conn *c, uint64_t now_ns);
@@ -876,7 +887,16 @@ void tcp_pmtu_age(struct tcp_conn *c, uint64_t now_ns);
 /**
  * Checks for a path MTU black hole at each RTO, and lowers the MSS on the third timeout in a row.
  */
-void tcp_pmtu_suspect(struct tcp_conn *c, uint64_t now_ns);
+void tcp_pmtu_suspect(struct tcp_conn *c);
+
+/**
+ * Confirms or rejects a suspected black hole. Call this function while TCPF_PMTU_TRIAL is set, for
+ * an ACK that advances snd_una, before the acknowledged segments are freed.
+ */
+void tcp_pmtu_on_ack(struct tcp_conn *c, uint32_t ack, uint64_t now_ns);
+
+/** Returns the MTU to which a confirmed black hole limits the connection, or 0. */
+uint32_t tcp_pmtu_black_hole(const struct tcp_conn *c);
 
 /* input.c */
 

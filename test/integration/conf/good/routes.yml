@@ -1,7 +1,7 @@
 # TCP settings for specific peers.
 tcp:
   syn_cookies: off
-  pmtu_blackhole: true
+  pmtu_blackhole: false
   routes:
     - peers: 10.1.0.0/16
       congestion: cubic

@@ -224,6 +224,80 @@ static void a_black_hole(void **state)
 	}
 }
 
+/* Waits until the stack has suspected a black hole `count` times. */
+static void wait_suspected(struct wire *w, uint64_t count)
+{
+	for (unsigned i = 0; i < 10000 && counters(w)->pmtu_blackhole < count; i++) {
+		w->out_count = w->out_next = 0;
+		wire_wait(w, MS);
+	}
+	assert_int_equal(counters(w)->pmtu_blackhole, count);
+	assert_true(info(w).mss < MSS);
+}
+
+static struct wire *start_suspecting(void)
+{
+	struct sim_config c = plain;
+	struct wire *w;
+
+	c.tcp[0].pmtu_blackhole = true;
+	w = start(&c, 4 * MSS);
+	wait_suspected(w, 1);
+	return w;
+}
+
+static uint32_t black_hole_mtu(struct wire *w)
+{
+	return w->app.conn->transport->ops->black_hole_mtu(w->app.conn);
+}
+
+/* The black hole is confirmed when small segments have twice arrived in place of large ones. */
+static void a_black_hole_is_confirmed(void **state)
+{
+	struct wire *w = start_suspecting();
+	uint32_t small = info(w).mss;
+
+	wire_put(w, ACK, 1, 1 + small, NULL, 0);
+	assert_int_equal(info(w).mss, MSS);
+	wire_put(w, ACK, 1, 1 + MSS, NULL, 0);
+	wait_suspected(w, 2);
+	assert_int_equal(black_hole_mtu(w), 0);
+	wire_put(w, ACK, 1, 1 + MSS + small, NULL, 0);
+	assert_int_equal(black_hole_mtu(w), sim_family() == 6 ? 1280 : 1024);
+	assert_int_equal(info(w).mss, small);
+	wire_free(w);
+}
+
+/* A peer that has only paused acknowledges the large original. */
+static void a_pause_is_no_black_hole(void **state)
+{
+	struct wire *w = start_suspecting();
+
+	wire_put(w, ACK, 1, 1 + MSS, NULL, 0);
+	assert_int_equal(info(w).mss, MSS);
+	wait_suspected(w, 2);
+	wire_put(w, ACK, 1, 1 + 2 * MSS, NULL, 0);
+	assert_int_equal(info(w).mss, MSS);
+	assert_int_equal(black_hole_mtu(w), 0);
+	wire_free(w);
+}
+
+/* Two outages confirm nothing if a large segment has arrived between them. */
+static void outages_are_no_black_hole(void **state)
+{
+	struct wire *w = start_suspecting();
+	uint32_t small = info(w).mss;
+
+	wire_put(w, ACK, 1, 1 + small, NULL, 0);
+	wire_put(w, ACK, 1, 1 + MSS, NULL, 0);
+	wire_put(w, ACK, 1, 1 + 2 * MSS, NULL, 0);
+	wait_suspected(w, 2);
+	wire_put(w, ACK, 1, 1 + 2 * MSS + small, NULL, 0);
+	assert_int_equal(info(w).mss, MSS);
+	assert_int_equal(black_hole_mtu(w), 0);
+	wire_free(w);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -234,6 +308,9 @@ int main(void)
 		cmocka_unit_test(a_full_segment_is_not_extended),
 		cmocka_unit_test(the_path_mtu_is_cached),
 		cmocka_unit_test(a_black_hole),
+		cmocka_unit_test(a_black_hole_is_confirmed),
+		cmocka_unit_test(a_pause_is_no_black_hole),
+		cmocka_unit_test(outages_are_no_black_hole),
 	};
 
 	if (sim_eal())

@@ -32,7 +32,7 @@ static void defaults_come_from_links(void **state)
 	read_text("ports:\n  - {device: net_ring0, ipv4: 10.0.0.1/24}\n");
 	node_tcp_config(&conf, 0, &t);
 	assert_int_equal(t.syn_cookies, RP_SYN_COOKIES_AUTO);
-	assert_false(t.pmtu_blackhole);
+	assert_true(t.pmtu_blackhole);
 	/* The only route is the default route, which has the options of the links. */
 	assert_int_equal(t.route_count, 1);
 	assert_int_equal(t.routes[0].prefix_length, 0);
@@ -57,14 +57,14 @@ static void routes_override_links(void **state)
 		  "links: {congestion: reno, mtu: 8000}\n"
 		  "tcp:\n"
 		  "  syn_cookies: always\n"
-		  "  pmtu_blackhole: true\n"
+		  "  pmtu_blackhole: false\n"
 		  "  routes:\n"
 		  "    - {peers: 10.1.0.0/16, congestion: cubic, ecn: accept, rto_min_ms: 200,\n"
 		  "       ack_delay_us: 40000, mtu: 1400, ack_profile: quick}\n"
 		  "    - {peers: 'fd00:1::/32', ecn: off}\n");
 	node_tcp_config(&conf, 0, &t);
 	assert_int_equal(t.syn_cookies, RP_SYN_COOKIES_ALWAYS);
-	assert_true(t.pmtu_blackhole);
+	assert_false(t.pmtu_blackhole);
 	assert_int_equal(t.net.iface.ttl, 5);
 	assert_int_equal(t.net.iface.dscp, 46);
 	assert_int_equal(t.route_count, 3);
