@@ -102,6 +102,16 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has no link to {{ $value }} online peers, so messages use the gRPC fallback"}
+      - alert: RingpostLinkFlapping
+        expr: ringpost_health_condition{condition="link_flapping"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "the links of {{ $labels.instance }} to {{ $value }} peers fail repeatedly"}
+      - alert: RingpostMtuBlackHole
+        expr: ringpost_health_condition{condition="mtu_black_hole"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "the paths from {{ $labels.instance }} to {{ $value }} peers drop full-sized packets; check the MTU of the switches"}
       - alert: RingpostPortDown
         expr: ringpost_health_condition{condition="port_down"} > 0
         for: 30s

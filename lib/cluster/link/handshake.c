@@ -259,7 +259,7 @@ static void step_verdict(struct link_conn *c, const uint8_t *bytes, uint64_t now
 	else if (refusal != RP_LINK_REFUSAL_NONE)
 		link_handshake_fail(c, (enum rp_link_refusal)refusal, now_ns);
 	else
-		link_owner_proven(c, c->hello.acceptor_boot, now_ns);
+		link_line_probe(c, c->hello.acceptor_boot, now_ns);
 }
 
 /*
@@ -383,7 +383,7 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 		return;
 	}
 	c->links->counters.received_bytes += chain->pkt_len;
-	if (c->state == LINK_PROVEN || c->state == LINK_UP)
+	if (link_conn_established(c))
 		c->line->bytes_received += chain->pkt_len;
 	/* Coalesce the data, so that a peer cannot occupy an mbuf with each byte. */
 	rp_chain_join(&rx, chain);
@@ -392,16 +392,18 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 		c->cipher = rx.first;
 	else
 		c->rx = rx.first;
-	/* After the handshake, link_line_receive() decrypts, and only when the bundle is up. */
-	if (c->tls && c->state != LINK_PROVEN && c->state != LINK_UP)
+	/* After the handshake, line.c decrypts. */
+	if (c->tls && !link_conn_established(c))
 		secure_step(c, now_ns);
 	while (handshake_step(c, now_ns)) {
 		/* TLS data may have arrived together with the preamble. */
-		if (c->cipher && c->state != LINK_PROVEN && c->state != LINK_UP)
+		if (c->cipher && !link_conn_established(c))
 			secure_step(c, now_ns);
 	}
 	if (c->state == LINK_UP)
 		link_line_receive(c, now_ns);
+	else if (c->state == LINK_PROBING)
+		link_line_probe_receive(c, now_ns);
 	link_conn_leave(c);
 }
 
@@ -409,7 +411,7 @@ static void on_writable(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 {
 	struct link_conn *c = ctx;
 
-	if (c->state != LINK_UP)
+	if (!link_conn_established(c))
 		return;
 	c->line->blocked = false;
 	link_line_mark(c->line);
@@ -423,6 +425,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	switch (c->state) {
 	case LINK_UP:
 	case LINK_PROVEN:
+	case LINK_PROBING:
 		link_owner_lost(c, RP_LINK_DOWN_CLOSED, now_ns);
 		break;
 	case LINK_PREAMBLE:
@@ -472,6 +475,9 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 	case LINK_UP:
 	case LINK_PROVEN:
 		link_owner_lost(c, down_of(why), now_ns);
+		break;
+	case LINK_PROBING:
+		link_line_probe_failed(c, down_of(why), now_ns);
 		break;
 	case LINK_DIALING:
 		link_owner_dial_failed(c, now_ns);

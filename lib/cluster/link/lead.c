@@ -8,6 +8,9 @@
  * when all links are proven. Any failure returns the bundle to IDLE, and the dialer retries with
  * exponential backoff.
  *
+ * Every failure of a bundle interrupts its streams. The dialer therefore holds a flapping bundle
+ * down, for as long as the messages have another path.
+ *
  * The lead touches no connection in this role. All input arrives as messages from the owners, which
  * can include the lead's own shard.
  */
@@ -34,6 +37,13 @@ static bool dials(const struct link_peer *p)
 	       l->config.node < p->node;
 }
 
+static bool has_fallback(const struct link_peer *p)
+{
+	const struct rp_links *l = p->links;
+
+	return l->ops.has_fallback && l->ops.has_fallback(l->ctx, p->node);
+}
+
 void link_lead_schedule(struct link_peer *p, uint64_t now_ns)
 {
 	struct rp_links *l = p->links;
@@ -57,7 +67,7 @@ static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t n
 		l->bundle_last = 1;
 	lead->state = LINK_LEAD_FORMING;
 	lead->bundle = l->bundle_last;
-	lead->admitted = lead->proven = 0;
+	lead->admitted = lead->proven = lead->black_holes = 0;
 	lead->epoch = epoch;
 	lead->boot = boot;
 	lead->deadline_ns = now_ns + l->config.handshake_grace_ns;
@@ -107,6 +117,39 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	}
 }
 
+/* Counts the failure of a bundle that was up, and starts a hold-down if the bundle is flapping. */
+static void count_flap(struct link_peer *p, uint64_t now_ns)
+{
+	struct link_lead *lead = &p->lead;
+	uint64_t hold_ns = 0;
+
+	lead->flaps = now_ns < lead->flaps_until_ns ? lead->flaps + 1 : 1;
+	if (lead->flaps >= LINK_FLAPS_MIN)
+		hold_ns = RP_MIN(LINK_HOLD_NS_MIN << RP_MIN(lead->flaps - LINK_FLAPS_MIN, 8u),
+			LINK_HOLD_NS_MAX);
+	lead->flaps_until_ns = now_ns + hold_ns + LINK_FLAP_WINDOW_NS;
+	if (hold_ns == 0 || !dials(p) || !has_fallback(p))
+		return;
+	lead->held_until_ns = now_ns + hold_ns;
+	p->links->counters.hold_downs++;
+	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
+		"the link to node %s is flapping, with %u failures in a row; holding it down for %u s, while messages use the gRPC fallback",
+		RP_NODE_TEXT(p->node), lead->flaps, (unsigned)(hold_ns / RP_NS_PER_S));
+}
+
+/* Ends a hold-down that has expired or has lost its fallback, and the record of old failures. */
+static void expire_flaps(struct link_peer *p, uint64_t now_ns)
+{
+	struct link_lead *lead = &p->lead;
+
+	if (lead->held_until_ns != 0 && (lead->held_until_ns <= now_ns || !has_fallback(p)))
+		lead->held_until_ns = 0;
+	if (lead->flaps_until_ns > now_ns)
+		link_arm_timer(p->links, lead->flaps_until_ns);
+	else
+		lead->flaps = lead->flaps_until_ns = 0;
+}
+
 /* Declares a bundle up and notifies all shards. */
 static void up(struct link_peer *p, uint64_t now_ns)
 {
@@ -121,6 +164,9 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	lead->redial_wait_ns = l->config.redial_ns_min;
 	lead->last_refusal = RP_LINK_REFUSAL_NONE;
 	lead->dials = 0;
+	/* A restart of the peer explains the earlier failures. */
+	if (lead->boot != p->boot)
+		lead->flaps = lead->flaps_until_ns = 0;
 	if (lead->dial_since_ns != 0)
 		l->counters.time_to_up_ns += now_ns - lead->dial_since_ns;
 	lead->dial_since_ns = 0;
@@ -150,6 +196,8 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 		lead->down_ns = now_ns;
 		RP_LOG(RP_LOG_LINK, why == RP_LINK_DOWN_STOPPED ? RP_LOG_INFO : RP_LOG_WARNING,
 			"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
+		if (!link_down_is_orderly(why))
+			count_flap(p, now_ns);
 	} else {
 		l->counters.incomplete++;
 	}
@@ -245,6 +293,15 @@ static void on_admit(
 	link_post(l, from, &answer, now_ns);
 }
 
+static void on_black_hole(struct link_lead *lead, const struct rp_link_msg *m)
+{
+	lead->black_holes &= ~(1u << m->link);
+	if (m->mtu == 0)
+		return;
+	lead->black_holes |= 1u << m->link;
+	lead->black_hole_mtu = m->mtu;
+}
+
 void link_lead_on_msg(
 	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns)
 {
@@ -261,6 +318,8 @@ void link_lead_on_msg(
 		on_proven(p, m, now_ns);
 	else if (m->type == LINK_MSG_FAILED)
 		on_failed(p, m, now_ns);
+	else if (m->type == LINK_MSG_BLACK_HOLE && p->lead.bundle == m->bundle)
+		on_black_hole(&p->lead, m);
 	else if (m->type == LINK_MSG_LOST && p->lead.bundle == m->bundle)
 		link_lead_down(p,
 			p->lead.state == LINK_LEAD_UP ? (enum rp_link_down)m->why
@@ -278,6 +337,11 @@ void link_lead_poll(struct link_peer *p, uint64_t now_ns)
 			link_lead_down(p, RP_LINK_DOWN_INCOMPLETE, now_ns);
 		else
 			link_arm_timer(l, lead->deadline_ns);
+	}
+	expire_flaps(p, now_ns);
+	if (lead->held_until_ns != 0) {
+		link_arm_timer(l, RP_MIN(lead->held_until_ns, now_ns + LINK_HOLD_CHECK_NS));
+		return;
 	}
 	if (lead->state == LINK_LEAD_IDLE && lead->redial_at_ns <= now_ns)
 		dial(p, now_ns);

@@ -9,6 +9,11 @@
  *
  * Each side sends a PING with its current time every heartbeat_ns, and the other side echoes the
  * time in a PONG. The link is dead when the latest answered PING is older than dead_after_ns.
+ *
+ * The handshake and the heartbeats are small, so they pass a switch whose MTU is too low. A new
+ * link therefore begins with a probe: enough PINGs in one write to fill a packet. All but the last
+ * PING carry the time 0, and the PONG of the last PING proves the link. Each side sends its probe
+ * before its first PONG, so that PONG proves both directions.
  */
 
 #include <errno.h>
@@ -76,13 +81,13 @@ static bool heartbeat_frame(
 
 	if (h->type == RP_FRAME_PING) {
 		/* Answer only the newest PING at the next flush, so a flood cannot grow a queue. */
-		l->counters.pings_received++;
+		l->counters.pings_received += line->conn->state == LINK_UP;
 		line->pong_due = true;
 		line->pong_value = value;
 		link_line_mark(line);
 		return true;
 	}
-	l->counters.pongs_received++;
+	l->counters.pongs_received += line->conn->state == LINK_UP;
 	if (!line->pinged || value > line->last_ping_ns)
 		return false;
 	if (value < line->answered_ns)
@@ -175,19 +180,25 @@ static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
 	return LINE_ALL;
 }
 
+static uint64_t heartbeat_value(const uint8_t *head)
+{
+	struct rp_reader r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, PING_BODY_BYTES);
+
+	return rp_read_le64(&r);
+}
+
 /* Consumes and processes the complete PING or PONG at the start of c->rx. */
 static RP_COLD void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
 {
 	uint8_t copy[HEARTBEAT_BYTES];
 	const uint8_t *head = next_head(c->rx, copy);
-	struct rp_reader r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, PING_BODY_BYTES);
+	uint64_t value = heartbeat_value(head);
 	struct rp_frame_header h;
-	uint64_t value = rp_read_le64(&r);
 
 	rp_frame_header_read(&h, head);
 	rp_chain_skip(&c->rx, HEARTBEAT_BYTES);
 	consumed(c, HEARTBEAT_BYTES, now_ns);
-	if (!heartbeat_frame(c->line, &h, value, now_ns) && c->state == LINK_UP)
+	if (!heartbeat_frame(c->line, &h, value, now_ns) && link_conn_established(c))
 		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 }
 
@@ -230,6 +241,64 @@ __attribute__((flatten)) void link_line_receive(struct link_conn *c, uint64_t no
 		c->rx_starved = true;
 		link_arm_timer(l, now_ns + LINK_RETRY_NS);
 	}
+}
+
+void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns)
+{
+	struct rp_links *l = c->links;
+
+	c->peer_boot = boot;
+	if (l->config.probe_bytes == 0) {
+		link_owner_proven(c, now_ns);
+		return;
+	}
+	c->state = LINK_PROBING;
+	c->deadline_ns = now_ns + RP_MIN(l->config.dead_after_ns, l->config.handshake_grace_ns / 2);
+	c->line->answered_ns = now_ns;
+	c->line->ping_due = true;
+	link_arm_timer(l, c->deadline_ns);
+	link_line_mark(c->line);
+}
+
+RP_COLD void link_line_probe_receive(struct link_conn *c, uint64_t now_ns)
+{
+	uint8_t copy[HEARTBEAT_BYTES];
+	const uint8_t *head;
+
+	c->rx_starved = false;
+	if (c->tls && !decrypt_received(c, now_ns))
+		return;
+	while (c->state == LINK_PROBING && (head = next_head(c->rx, copy)) != NULL) {
+		struct rp_frame_header h;
+		uint64_t value;
+
+		rp_frame_header_read(&h, head);
+		if (!header_ok(&h)) {
+			link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
+		} else if (rp_frame_is_stream(h.type)) {
+			/* A peer of version 0.2.0 does not probe, and already uses the link. */
+			link_owner_proven(c, now_ns);
+		} else if (c->rx->pkt_len < HEARTBEAT_BYTES) {
+			return;
+		} else {
+			value = heartbeat_value(head);
+			heartbeat_receive(c, now_ns);
+			if (c->state == LINK_PROBING && h.type == RP_FRAME_PONG &&
+				value == c->line->last_ping_ns)
+				link_owner_proven(c, now_ns);
+		}
+	}
+}
+
+void link_line_probe_failed(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
+{
+	uint64_t began_ns = c->line->answered_ns;
+
+	/* The side that times out first resets the connection, so a late reset is a timeout too. */
+	if (now_ns - began_ns >= (c->deadline_ns - began_ns) / 2)
+		link_handshake_fail(c, RP_LINK_REFUSAL_PROBE, now_ns);
+	else
+		link_owner_lost(c, why, now_ns);
 }
 
 /*
@@ -306,17 +375,39 @@ static RP_COLD bool batch_heartbeat(struct link_line *line, struct rp_chain_batc
 	return true;
 }
 
+/* Starts an empty batch with the PINGs that pad a probe. Returns false if mbufs ran out. */
+static RP_COLD bool batch_padding(struct link_line *line, struct rp_chain_batch *batch)
+{
+	for (uint32_t n = 0; n < line->peer->links->config.probe_bytes; n += HEARTBEAT_BYTES)
+		if (!batch_heartbeat(line, batch, RP_FRAME_PING, 0))
+			return false;
+	return true;
+}
+
+/* Adds a PING, padded if the link is being probed. Returns false, with no batch, without mbufs. */
+static RP_COLD bool batch_ping(
+	struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
+{
+	bool probing = line->conn->state == LINK_PROBING;
+
+	if ((probing && !batch_padding(line, batch)) ||
+		!batch_heartbeat(line, batch, RP_FRAME_PING, now_ns)) {
+		rte_pktmbuf_free(batch->first);
+		*batch = (struct rp_chain_batch){NULL, NULL};
+		return false;
+	}
+	line->ping_due = false;
+	line->pinged = true;
+	line->last_ping_ns = now_ns;
+	line->peer->links->counters.pings_sent += !probing;
+	return true;
+}
+
 /* Heartbeats overtake the queued frames, so that a long queue does not look like a dead peer. */
 static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
 {
-	struct rp_links *l = line->peer->links;
-
-	if (line->ping_due && batch_heartbeat(line, batch, RP_FRAME_PING, now_ns)) {
-		line->ping_due = false;
-		line->pinged = true;
-		line->last_ping_ns = now_ns;
-		l->counters.pings_sent++;
-	}
+	if (line->ping_due && !batch_ping(line, batch, now_ns))
+		return;
 	if (line->pong_due && batch_heartbeat(line, batch, RP_FRAME_PONG, line->pong_value))
 		line->pong_due = false;
 }
@@ -409,6 +500,7 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 		line->ping_due = true;
 		line->ping_at_ns = now_ns + l->config.heartbeat_ns;
 		link_line_mark(line);
+		link_owner_check_path(c, now_ns);
 	}
 	link_arm_timer(l, RP_MIN(line->ping_at_ns, line->answered_ns + l->config.dead_after_ns));
 	if (c->rx_starved) {
@@ -418,12 +510,28 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 	}
 }
 
+/* Ends a probe that has timed out, and retries a receive that lacked mbufs. */
+static void probe_poll(struct link_conn *c, uint64_t now_ns)
+{
+	link_conn_enter(c);
+	if (c->deadline_ns <= now_ns) {
+		link_line_probe_failed(c, RP_LINK_DOWN_TIMEOUT, now_ns);
+	} else {
+		link_arm_timer(c->links, c->deadline_ns);
+		if (c->rx_starved)
+			link_line_probe_receive(c, now_ns);
+	}
+	link_conn_leave(c);
+}
+
 void link_line_poll(struct link_line *line, uint64_t now_ns)
 {
 	struct link_conn *c = line->conn;
 
 	if (c->state == LINK_UP)
 		heartbeat(line, now_ns);
+	else if (c->state == LINK_PROBING)
+		probe_poll(c, now_ns);
 	else if (c->state == LINK_PROVEN)
 		return; /* the lead has a deadline for the whole bundle */
 	else if (c->deadline_ns <= now_ns && c->state == LINK_DIALING)

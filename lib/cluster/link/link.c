@@ -315,7 +315,7 @@ __attribute__((flatten)) void rp_links_flush(struct rp_links *l, uint64_t now_ns
 		struct link_line *line =
 			rp_list_entry(rp_list_pop_front(&work), struct link_line, dirty);
 
-		if (line->conn && line->conn->state == LINK_UP)
+		if (line->conn && link_conn_established(line->conn))
 			link_line_flush(line, now_ns);
 	}
 }

@@ -7,8 +7,9 @@
  *
  * Two nodes are connected by a bundle of k links (links.per_peer), so that several shards can share
  * the traffic. The node with the lower id dials. A bundle is up when all k links have completed the
- * handshake, and the whole bundle goes down when any link fails. A queue's hash selects the link,
- * so the frames of a queue stay in order.
+ * handshake and carried full-sized packets, and the whole bundle goes down when any link fails. A
+ * bundle that fails repeatedly is held down for a while. A queue's hash selects the link, so the
+ * frames of a queue stay in order.
  *
  * Each shard has its own struct rp_links, and there are two roles:
  * - The owner of a link is the shard that has the connection. The owner dials or accepts, runs the
@@ -47,6 +48,8 @@ struct rp_links;
 
 #define RP_LINK_SECRET_BYTES_MIN 32
 #define RP_LINK_SECRET_BYTES_MAX 256
+/** A value of rp_links_config.probe_bytes that fills a packet of the largest supported MTU. */
+#define RP_LINK_PROBE_BYTES 9600
 
 /** The reasons why a bundle goes down, with the texts for logs and `ringpostctl links`. */
 #define RP_LINK_DOWNS(X)                                                \
@@ -89,7 +92,8 @@ enum rp_link_down {
 	X(GONE, 14, "closed before the handshake was over")                                              \
 	X(TLS, 15,                                                                                       \
 		"TLS: the handshake failed, or the certificate is revoked or not from tls.peer_ca_file") \
-	X(NAME, 16, "TLS: the certificate does not name the node's link address")
+	X(NAME, 16, "TLS: the certificate does not name the node's link address")                        \
+	X(PROBE, 17, "small packets arrive, but full-sized packets do not")
 
 enum rp_link_refusal {
 #define X(name, number, text) RP_LINK_REFUSAL_##name = number,
@@ -122,6 +126,7 @@ enum rp_link_refusal {
 	X(pongs_received, "Responses to heartbeats received on links")                             \
 	X(pings_received, "Heartbeats received on links")                                          \
 	X(no_buffers, "Times a link could not allocate a buffer")                                  \
+	X(hold_downs, "Times a bundle was held down because it had failed repeatedly")             \
 	X(incomplete, "Bundles abandoned before all of their links were up")
 
 struct rp_link_counters {
@@ -140,7 +145,7 @@ struct rp_link_counters {
  */
 struct rp_link_msg {
 	uint8_t type, link, why, flags;
-	uint32_t bundle, token;
+	uint32_t bundle, token, mtu;
 	uint64_t node, epoch, boot;
 	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link */
 };
@@ -173,6 +178,11 @@ struct rp_links_ops {
 	 * May be NULL.
 	 */
 	void (*on_space)(void *ctx, uint64_t node, uint64_t now_ns);
+	/**
+	 * Returns true if messages can reach the peer without a bundle. Only such a peer's bundle
+	 * is held down. Called on the lead. NULL means false.
+	 */
+	bool (*has_fallback)(void *ctx, uint64_t node);
 };
 
 /** The parameters of rp_links_create(). Most fields come from the `links` options. */
@@ -195,6 +205,8 @@ struct rp_links_config {
 	/** The options of each connection. dead_after_ns replaces the user timeout. */
 	struct rp_conn_options conn;
 	uint64_t handshake_grace_ns;
+	/** The bytes that a new link must deliver within dead_after_ns; 0 skips that probe. */
+	uint32_t probe_bytes;
 	uint64_t redial_ns_min, redial_ns_max; /**< exponential backoff; 0 selects 50 ms and 2 s */
 	uint32_t peer_queue_frames;	       /**< most frames queued on a link; 0 selects 4096 */
 	/** The higher limit for rp_links_send_posted(). 0 selects 4 * peer_queue_frames. */
@@ -385,11 +397,14 @@ struct rp_link_info {
 	uint64_t answered_ns;	/**< send time of the latest answered PING */
 	uint64_t rtt_ns;	/**< the highest round-trip time of this shard's links */
 	uint32_t queued_frames; /**< total over this shard's links */
-	/* The next four fields, and `dialing`, are valid only on the lead. */
+	/* The fields from here to `black_hole_mtu`, and `dialing`, are valid only on the lead. */
 	enum rp_link_refusal last_refusal;
 	uint32_t downs;
 	enum rp_link_down last_down;
 	uint64_t down_ns;
+	uint32_t flaps;		 /**< recent failures if the bundle is flapping, and otherwise 0 */
+	uint64_t held_until_ns;	 /**< the end of the current hold-down, or 0 */
+	uint32_t black_hole_mtu; /**< a link's packet size if its path drops larger packets, or 0 */
 	uint8_t per_peer, links_here;
 	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link; valid while up */
 };
@@ -405,6 +420,7 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 #define RP_LINK_STAGES(X)                                           \
 	X(DIALING, "dialing")	  /* TCP is connecting */           \
 	X(HANDSHAKE, "handshake") /* dialed links only */           \
+	X(PROBING, "probing")	  /* testing full-sized packets */  \
 	X(PROVEN, "proven")	  /* waiting for the other links */ \
 	X(UP, "up")
 

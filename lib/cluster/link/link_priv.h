@@ -46,6 +46,16 @@
  */
 #define LINK_DIAL_NS (500 * RP_NS_PER_MS)
 #define LINK_DIAL_NS_ECN (750 * RP_NS_PER_MS)
+/*
+ * A bundle is flapping after LINK_FLAPS_MIN failures, each within LINK_FLAP_WINDOW_NS of the
+ * previous failure and its hold-down. The hold-down doubles with each further failure.
+ */
+#define LINK_FLAPS_MIN 3
+#define LINK_FLAP_WINDOW_NS (60 * RP_NS_PER_S)
+#define LINK_HOLD_NS_MIN (5 * RP_NS_PER_S)
+#define LINK_HOLD_NS_MAX (60 * RP_NS_PER_S)
+/* The interval at which the lead checks that a bundle that is held down still has a fallback. */
+#define LINK_HOLD_CHECK_NS (100 * RP_NS_PER_MS)
 /* The delay before a receive is retried after an mbuf shortage. */
 #define LINK_RETRY_NS (1 * RP_NS_PER_MS)
 
@@ -55,7 +65,7 @@
  */
 enum link_msg {
 	LINK_MSG_OPEN = 1, /* Lead to owner: dial a link. Fields: link, bundle, epoch, flags. */
-	LINK_MSG_PROVEN,   /* Owner to lead: the handshake succeeded. Fields: link, bundle, boot. */
+	LINK_MSG_PROVEN,   /* Owner to lead: the link works. Fields: link, bundle, boot. */
 	/*
 	 * Owner to lead: the dial or handshake failed. Fields: link, bundle, and why, which is a
 	 * refusal, or NONE for a network failure.
@@ -74,12 +84,14 @@ enum link_msg {
 	LINK_MSG_LOST,
 	/* Lead to all: the bundle is down. Fields: bundle, why. */
 	LINK_MSG_DOWN,
+	/* Owner to lead: a black hole began, or ended if mtu is 0. Fields: link, bundle, mtu. */
+	LINK_MSG_BLACK_HOLE,
 };
 
 /** A flag of LINK_MSG_OPEN: request ECN, but allow the connection without ECN. */
 #define LINK_MSG_ECN_ASK 1
 
-/** The state of a connection. Acceptor and dialer take different paths to LINK_PROVEN. */
+/** The state of a connection. Acceptor and dialer take different paths to LINK_PROBING. */
 enum link_state {
 	LINK_FREE,
 	LINK_PREAMBLE,	/* acceptor: waiting for the preamble */
@@ -91,7 +103,8 @@ enum link_state {
 	LINK_SECURING,	/* dialer: in the TLS handshake */
 	LINK_CHALLENGE, /* dialer: hello sent, waiting for the challenge */
 	LINK_VERDICT,	/* dialer: finish sent, waiting for the verdict */
-	LINK_PROVEN,	/* handshake complete, waiting for the rest of the bundle */
+	LINK_PROBING,	/* handshake complete, waiting for the answer to the probe */
+	LINK_PROVEN,	/* waiting for the rest of the bundle */
 	LINK_UP,
 	LINK_CLOSING, /* closed locally, waiting for the transport's on_close */
 };
@@ -107,6 +120,8 @@ struct link_conn {
 	uint32_t generation; /* counts reuses of the slot, to detect stale tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
+	uint64_t peer_boot;	      /* the peer's incarnation, from LINK_PROBING on */
+	uint32_t black_hole_mtu;      /* the value last reported to the lead */
 	struct rp_endpoint source;    /* the remote address of an inbound connection */
 	struct rte_mbuf *rx;	      /* received plaintext that is not yet parsed */
 	struct rp_tls_session *tls;   /* NULL without TLS, or before TLS starts */
@@ -116,6 +131,12 @@ struct link_conn {
 	enum rp_link_refusal refusal; /* a refusal to send after the dialer is authenticated */
 	struct link_hello hello;
 };
+
+/** Returns true if the handshake is complete and the connection carries frames. */
+static inline bool link_conn_established(const struct link_conn *c)
+{
+	return c->state >= LINK_PROBING && c->state <= LINK_UP;
+}
 
 struct link_line {
 	struct link_peer *peer;
@@ -161,7 +182,11 @@ struct link_lead {
 	uint32_t dials, downs;
 	enum rp_link_refusal last_refusal;
 	enum rp_link_down last_down;
-	uint64_t down_ns; /* when the last bundle went down */
+	uint64_t down_ns;	 /* when the last bundle went down */
+	uint32_t flaps;		 /* failures in close succession */
+	uint64_t flaps_until_ns; /* when `flaps` is forgotten; 0 if `flaps` is 0 */
+	uint64_t held_until_ns;	 /* this node does not dial before this time; 0 if not held down */
+	uint32_t black_holes, black_hole_mtu; /* a bitmap of links, and their packet size */
 };
 
 struct link_peer {
@@ -257,13 +282,20 @@ void link_conn_abort(struct link_conn *c, uint64_t now_ns);
 /** Returns the transport options for a link, with dead_after_ns as the user timeout. */
 struct rp_conn_options link_conn_options(const struct rp_links *l);
 
+/** Returns true if a bundle went down because one of the nodes wanted to close it. */
+static inline bool link_down_is_orderly(enum rp_link_down why)
+{
+	return why == RP_LINK_DOWN_CLOSED || why == RP_LINK_DOWN_STOPPED ||
+	       why == RP_LINK_DOWN_REMOVED;
+}
+
 /** Returns true if this shard is the lead, which coordinates all bundles. */
 static inline bool link_is_lead(const struct rp_links *l)
 {
 	return l->config.shard == l->config.lead;
 }
 
-/** Processes a PROVEN, FAILED, ADMIT or LOST message from the shard `from`. */
+/** Processes a PROVEN, FAILED, ADMIT, LOST or BLACK_HOLE message from the shard `from`. */
 void link_lead_on_msg(
 	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns);
 
@@ -297,10 +329,11 @@ void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t n
 /** Aborts an outbound connection that TCP could not establish, and notifies the lead. */
 void link_owner_dial_failed(struct link_conn *c, uint64_t now_ns);
 
-/**
- * Marks a link's handshake as complete, and notifies the lead. `boot` is the peer's incarnation.
- */
-void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
+/** Marks a link as proven, and notifies the lead. */
+void link_owner_proven(struct link_conn *c, uint64_t now_ns);
+
+/** Notifies the lead if the transport has found a black hole on a link, or no longer sees one. */
+void link_owner_check_path(struct link_conn *c, uint64_t now_ns);
 
 /** Asks the lead whether an authenticated inbound link may join a bundle. */
 void link_owner_request_admission(struct link_conn *c, uint64_t now_ns);
@@ -361,6 +394,17 @@ bool link_tls_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BY
  */
 void link_line_attach(
 	struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns);
+
+/**
+ * Starts the probe on a link whose handshake is complete. `boot` is the peer's incarnation.
+ */
+void link_line_probe(struct link_conn *c, uint64_t boot, uint64_t now_ns);
+
+/** Processes the received bytes in LINK_PROBING, and proves the link when the probe is answered. */
+void link_line_probe_receive(struct link_conn *c, uint64_t now_ns);
+
+/** Ends a link in LINK_PROBING whose connection has failed or timed out. */
+void link_line_probe_failed(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
 
 /** Moves a proven link to LINK_UP, and starts the heartbeats and the sending of queued frames. */
 void link_line_up(struct link_line *line, uint64_t now_ns);

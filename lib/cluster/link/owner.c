@@ -76,16 +76,31 @@ void link_owner_dial_failed(struct link_conn *c, uint64_t now_ns)
 	link_owner_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
 }
 
-void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
+void link_owner_proven(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_PROVEN,
 		.node = c->line->peer->node,
 		.link = c->line->link,
 		.bundle = c->bundle,
-		.boot = boot};
+		.boot = c->peer_boot};
 
 	c->state = LINK_PROVEN;
 	c->links->counters.handshakes_done++;
+	post_to_lead(c->links, &m, now_ns);
+}
+
+void link_owner_check_path(struct link_conn *c, uint64_t now_ns)
+{
+	const struct rp_transport_ops *ops = c->conn->transport->ops;
+	struct rp_link_msg m = {.type = LINK_MSG_BLACK_HOLE,
+		.node = c->line->peer->node,
+		.link = c->line->link,
+		.bundle = c->bundle,
+		.mtu = ops->black_hole_mtu ? ops->black_hole_mtu(c->conn) : 0};
+
+	if (m.mtu == c->black_hole_mtu)
+		return;
+	c->black_hole_mtu = m.mtu;
 	post_to_lead(c->links, &m, now_ns);
 }
 
@@ -243,7 +258,7 @@ static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	rp_list_unlink(&c->entry);
 	l->handshake_count--;
 	link_line_attach(line, c, m->bundle, now_ns);
-	link_owner_proven(c, c->hello.dialer_boot, now_ns);
+	link_line_probe(c, c->hello.dialer_boot, now_ns);
 	link_conn_leave(c);
 }
 
@@ -296,12 +311,6 @@ static void on_up(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_
 	}
 }
 
-static bool is_orderly(enum rp_link_down why)
-{
-	return why == RP_LINK_DOWN_CLOSED || why == RP_LINK_DOWN_STOPPED ||
-	       why == RP_LINK_DOWN_REMOVED;
-}
-
 static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_peer *p = link_peer_get(l, m->node);
@@ -321,8 +330,8 @@ static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 			link_line_flush(line, now_ns);
 		if (!line->conn)
 			continue;
-		if (is_orderly(why) && line->conn->conn &&
-			(line->conn->state == LINK_UP || line->conn->state == LINK_PROVEN))
+		if (link_down_is_orderly(why) && line->conn->conn &&
+			link_conn_established(line->conn))
 			link_conn_close(line->conn, now_ns);
 		else
 			link_conn_abort(line->conn, now_ns);
@@ -354,6 +363,7 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	case LINK_MSG_FAILED:
 	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
+	case LINK_MSG_BLACK_HOLE:
 		break;
 	}
 	RP_ASSERT(!"only the lead handles this message type");
@@ -367,6 +377,7 @@ void rp_links_on_msg(
 	case LINK_MSG_FAILED:
 	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
+	case LINK_MSG_BLACK_HOLE:
 		link_lead_on_msg(l, from, m, now_ns);
 		return;
 	case LINK_MSG_OPEN:

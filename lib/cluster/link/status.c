@@ -26,6 +26,9 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 		.downs = p->lead.downs,
 		.last_down = p->lead.last_down,
 		.down_ns = p->lead.down_ns,
+		.flaps = p->lead.flaps >= LINK_FLAPS_MIN ? p->lead.flaps : 0,
+		.held_until_ns = p->lead.held_until_ns,
+		.black_hole_mtu = p->up && p->lead.black_holes != 0 ? p->lead.black_hole_mtu : 0,
 		.per_peer = l->config.per_peer,
 	};
 	memcpy(info->owners, p->owners, sizeof(info->owners));
@@ -49,6 +52,8 @@ static enum rp_link_stage stage_of(const struct link_conn *c)
 		return RP_LINK_STAGE_UP;
 	case LINK_PROVEN:
 		return RP_LINK_STAGE_PROVEN;
+	case LINK_PROBING:
+		return RP_LINK_STAGE_PROBING;
 	case LINK_DIALING:
 		return RP_LINK_STAGE_DIALING;
 	case LINK_SECURING:
@@ -152,6 +157,8 @@ const char *link_refusal_remedy(enum rp_link_refusal why)
 		[RP_LINK_REFUSAL_WRONG_NODE] =
 			"; check the link address that the dialed node advertises",
 		[RP_LINK_REFUSAL_NAME] = "; add that IP address to the certificate",
+		[RP_LINK_REFUSAL_PROBE] =
+			"; raise the MTU of the switches on the path, or lower links.mtu on both nodes",
 	};
 
 	return (unsigned)why < RP_LINK_REFUSAL_COUNT && texts[why] ? texts[why] : "";

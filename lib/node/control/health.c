@@ -74,14 +74,9 @@ struct control_health {
 	struct rp_engine_snapshot snapshot;
 	struct rp_engine_peer_view links[RP_PEERS_MAX];
 	bool snapshot_open;
-	uint64_t linked[RP_PEERS_MAX]; /**< nodes whose link was up in the last snapshot */
-	uint32_t linked_count;
-	/** The nodes whose last link was refused, and the reasons, from the last snapshot. */
-	struct {
-		uint64_t node;
-		enum rp_link_refusal why;
-	} refused[RP_PEERS_MAX];
-	uint32_t refused_count;
+	/** The bundles in the last snapshot. The shard may be writing to `links`. */
+	struct rp_link_info bundles[RP_PEERS_MAX];
+	uint32_t bundle_count;
 	struct rp_queue_budget memory;	      /**< the message memory in the last snapshot */
 	struct address_check *address_checks; /**< one for each shard that polls a port */
 };
@@ -185,22 +180,48 @@ static void check_addresses(struct rp_control *ctl)
 	}
 }
 
+/* Reports a link that fails repeatedly, or whose path drops large packets. */
+static void check_link_quality(
+	struct rp_control *ctl, const struct control_peer *p, const struct rp_link_info *bundle)
+{
+	if (bundle->flaps > 0)
+		report(ctl, CONTROL_CONDITION_link_flapping, p->id,
+			"the link to node %s is flapping: it has failed %u times in a row (%s)%s; "
+			"check the cables, the switches and their MTU, and that neither node is short "
+			"of CPU time",
+			RP_NODE_TEXT(p->node), bundle->flaps, rp_link_down_text(bundle->last_down),
+			bundle->held_until_ns != 0 ? ", and is held down" : "");
+	if (bundle->black_hole_mtu != 0)
+		report(ctl, CONTROL_CONDITION_mtu_black_hole, p->id,
+			"the path to node %s silently drops full-sized packets, so the link sends "
+			"packets of %u bytes; raise the MTU of the switches on the path, or lower "
+			"links.mtu on both nodes",
+			RP_NODE_TEXT(p->node), bundle->black_hole_mtu);
+	else if (bundle->last_refusal == RP_LINK_REFUSAL_PROBE)
+		report(ctl, CONTROL_CONDITION_mtu_black_hole, p->id,
+			"the path to node %s silently drops full-sized packets, so the link stays "
+			"down; raise the MTU of the switches on the path, or lower the MTU of both "
+			"nodes (links.mtu, or the interface's MTU for kernel sockets)",
+			RP_NODE_TEXT(p->node));
+}
+
 static void check_link(struct rp_control *ctl, struct control_peer *p)
 {
 	const struct control_health *h = ctl->health;
 	char obstacle[128], refusal[160] = "", address[64] = "an unknown address";
+	struct rp_link_info bundle = {0};
 	struct rp_node_record r;
 
-	for (uint32_t i = 0; i < h->linked_count; i++)
-		if (h->linked[i] == p->node)
-			return;
+	for (uint32_t i = 0; i < h->bundle_count; i++)
+		if (h->bundles[i].node == p->node)
+			bundle = h->bundles[i];
+	check_link_quality(ctl, p, &bundle);
 	/* A peer that offers no links is meant to use gRPC. */
-	if (control_peer_offers_no_links(p))
+	if (bundle.up || control_peer_offers_no_links(p))
 		return;
-	for (uint32_t i = 0; i < h->refused_count; i++)
-		if (h->refused[i].node == p->node)
-			snprintf(refusal, sizeof(refusal), " (link refused: %s)",
-				rp_link_refusal_text(h->refused[i].why));
+	if (bundle.last_refusal != RP_LINK_REFUSAL_NONE)
+		snprintf(refusal, sizeof(refusal), " (link refused: %s)",
+			rp_link_refusal_text(bundle.last_refusal));
 	if (rp_broker_node_get(ctl->broker, p->node, &r))
 		rp_endpoint_format(r.tcp.family && (ctl->config.transport_tcp || !r.ktcp.family)
 					   ? &r.tcp
@@ -340,17 +361,10 @@ static void on_link_snapshot(void *ctx)
 
 	h->snapshot_open = false;
 	h->memory = h->snapshot.queue.budget;
-	h->linked_count = h->refused_count = 0;
-	for (uint32_t i = 0; i < h->snapshot.link_count; i++) {
-		const struct rp_engine_peer_view *v = &h->links[i];
-
-		if (v->linked && v->info.up) {
-			h->linked[h->linked_count++] = v->node;
-		} else if (v->linked && v->info.last_refusal != RP_LINK_REFUSAL_NONE) {
-			h->refused[h->refused_count].node = v->node;
-			h->refused[h->refused_count++].why = v->info.last_refusal;
-		}
-	}
+	h->bundle_count = 0;
+	for (uint32_t i = 0; i < h->snapshot.link_count; i++)
+		if (h->links[i].linked)
+			h->bundles[h->bundle_count++] = h->links[i].info;
 }
 
 /* ---- state ---- */

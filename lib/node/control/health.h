@@ -37,6 +37,8 @@ struct rp_metrics;
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
+	X(link_flapping,     false, "the link to a peer fails repeatedly") \
+	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
 	X(port_down,         false, "the link of a port is down") \
 	X(duplicate_address, false, "another host uses an IP address of a port") \
 	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s") \

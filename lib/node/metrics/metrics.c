@@ -211,6 +211,7 @@ static const char *const refusal_reasons[] = {
 	[RP_LINK_REFUSAL_GONE] = "closed_early",
 	[RP_LINK_REFUSAL_TLS] = "tls_failed",
 	[RP_LINK_REFUSAL_NAME] = "certificate_name",
+	[RP_LINK_REFUSAL_PROBE] = "mtu_black_hole",
 };
 _Static_assert(
 	RP_ARRAY_SIZE(refusal_reasons) == RP_LINK_REFUSAL_COUNT, "each reason needs a label");

@@ -51,6 +51,7 @@ static int create_links(struct rp_engine *e, const struct rp_engine_config *c)
 	links.shards = (uint8_t)e->shards;
 	links.lead = (uint8_t)e->link_shard;
 	links.owner_shards = c->link_shards;
+	links.probe_bytes = RP_LINK_PROBE_BYTES;
 	e->link_shards = c->link_shards;
 	e->links = rp_links_create(&links, &engine_links_ops, e);
 	if (!e->links)

@@ -105,12 +105,21 @@ static void links_on_frames(
 	rp_links_violation(e->links, node, now_ns);
 }
 
+static bool links_has_fallback(void *ctx, uint64_t node)
+{
+	struct rp_engine *e = ctx;
+	const struct engine_peer *p = engine_peer_get(e, node);
+
+	return p && p->unary && !e->fallback_disabled;
+}
+
 const struct rp_links_ops engine_links_ops = {
 	.post = links_post,
 	.random = links_random,
 	.on_up = links_on_up,
 	.on_down = links_on_down,
 	.on_frames = links_on_frames,
+	.has_fallback = links_has_fallback,
 };
 
 /* ---- frames from the streams and from other shards ---- */

@@ -47,7 +47,8 @@ struct fake_net {
 	struct rp_list conns;
 	struct rte_mempool *pool;
 	uint32_t piece;
-	bool hole; /* a black hole: no traffic moves */
+	bool hole;    /* a black hole: no traffic moves */
+	uint32_t mtu; /* if not 0, a connection stalls while it has more bytes in flight */
 	uint32_t space_max;
 	uint32_t alive;
 };
@@ -220,7 +221,8 @@ static inline bool fake_move(struct fake_net *net, struct fake_conn *c, uint64_t
 	uint32_t n = RP_MIN(c->out_length, net->piece);
 	struct rte_mbuf *m;
 
-	if (!o || n == 0 || o->unconsumed + n > FAKE_WINDOW)
+	if (!o || n == 0 || (net->mtu != 0 && c->out_length > net->mtu) ||
+		o->unconsumed + n > FAKE_WINDOW)
 		return false;
 	m = rp_mbuf_from(net->pool, c->out, n);
 	if (!m)

@@ -609,6 +609,97 @@ static void removed_peer_is_gone(void **state)
 	world_end();
 }
 
+static struct rp_link_info info_of(int i)
+{
+	struct rp_link_info info;
+
+	assert_int_equal(rp_links_info(nodes[i].links, nodes[i].peer, &info), 0);
+	return info;
+}
+
+static void a_link_needs_full_sized_packets(void **state)
+{
+	struct rp_links_config a = node_config(0), b = node_config(1);
+
+	a.probe_bytes = b.probe_bytes = RP_LINK_PROBE_BYTES;
+	world_start(&a, &b);
+	net.mtu = 9000;
+	run_for(10 * RP_NS_PER_S);
+	for (int i = 0; i < 2; i++) {
+		assert_int_equal(nodes[i].ups, 0);
+		assert_int_equal(info_of(i).last_refusal, RP_LINK_REFUSAL_PROBE);
+	}
+	net.mtu = 0;
+	net.piece = 333;
+	run_for(10 * RP_NS_PER_S);
+	for (int i = 0; i < 2; i++)
+		assert_true(nodes[i].ups == 1 && nodes[i].downs == 0);
+	world_end();
+}
+
+/* A node of version 0.2.0 answers a probe, but sends none and may send frames before its answer. */
+static void a_peer_need_not_probe(void **state)
+{
+	for (int i = 0; i < 4; i++) {
+		struct rp_links_config config[2] = {node_config(0), node_config(1)};
+		struct node *prober = &nodes[i % 2], *old = &nodes[1 - i % 2];
+
+		config[i % 2].probe_bytes = RP_LINK_PROBE_BYTES;
+		world_start(&config[0], &config[1]);
+		net.piece = 100;
+		for (int k = 0; k < 100 && old->bundle == 0; k++)
+			turn();
+		assert_int_equal(prober->bundle, 0);
+		if (i >= 2)
+			assert_int_equal(
+				rp_links_send(old->links, old->peer, old->bundle, 0, frame_make(0)),
+				0);
+		run_for(10 * RP_NS_PER_S);
+		assert_true(prober->ups == 1 && prober->downs == 0);
+		assert_int_equal(prober->frames, i >= 2);
+		world_end();
+	}
+}
+
+/* Breaks the link until both nodes have noticed, and returns the seconds until it is up again. */
+static unsigned flap(void)
+{
+	unsigned seconds = 0;
+
+	net.hole = true;
+	while (nodes[0].bundle != 0 || nodes[1].bundle != 0)
+		run_for(5 * RP_NS_PER_MS);
+	net.hole = false;
+	for (run_for(900 * RP_NS_PER_MS); nodes[0].bundle == 0 && seconds < 100; seconds++)
+		run_for(RP_NS_PER_S);
+	return seconds;
+}
+
+static void a_flapping_link_is_held_down(void **state)
+{
+	static const unsigned holds_s[] = {0, 0, 5, 10, 20, 40, 60, 60};
+	const struct rp_links_config a = node_config(0), b = node_config(1);
+
+	world_start(&a, &b);
+	nodes[0].has_fallback = true;
+	run_for(50 * RP_NS_PER_MS);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(holds_s); i++) {
+		assert_int_equal(flap(), holds_s[i]);
+		assert_int_equal(info_of(0).flaps, i < 2 ? 0 : i + 1);
+		assert_int_equal(info_of(1).flaps, i < 2 ? 0 : i + 1);
+	}
+	assert_int_equal(COUNTERS(0)->hold_downs, 6);
+	/* Without a fallback, a bad link is better than none. */
+	nodes[0].has_fallback = false;
+	assert_int_equal(flap(), 0);
+	assert_true(info_of(0).flaps > 0);
+	nodes[0].has_fallback = true;
+	run_for(121 * RP_NS_PER_S);
+	assert_int_equal(info_of(0).flaps, 0);
+	assert_int_equal(flap(), 0);
+	world_end();
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -632,6 +723,9 @@ int main(void)
 		cmocka_unit_test(tiny_segments_do_not_exhaust_the_pool),
 		cmocka_unit_test(stop_flushes_queued_frames),
 		cmocka_unit_test(removed_peer_is_gone),
+		cmocka_unit_test(a_link_needs_full_sized_packets),
+		cmocka_unit_test(a_peer_need_not_probe),
+		cmocka_unit_test(a_flapping_link_is_held_down),
 	};
 
 	if (world_setup() < 0)

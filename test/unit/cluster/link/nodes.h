@@ -34,6 +34,7 @@ struct node {
 	enum rp_link_down why;
 	uint32_t frames, frame_bad;
 	uint32_t violate_at; /* report a violation when this many frames have arrived */
+	bool has_fallback;
 	uint64_t now;
 };
 
@@ -130,7 +131,13 @@ static void node_space(void *ctx, uint64_t peer, uint64_t t)
 	((struct node *)ctx)->space_events++;
 }
 
+static bool node_has_fallback(void *ctx, uint64_t peer)
+{
+	return ((struct node *)ctx)->has_fallback;
+}
+
 static const struct rp_links_ops node_ops = {
+	.has_fallback = node_has_fallback,
 	.random = node_random,
 	.on_up = node_up,
 	.on_down = node_down,
