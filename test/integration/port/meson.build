@@ -35,3 +35,22 @@ endforeach
 flow_rules = shared_module('flow_rules', 'flow_rules.c', dependencies: dep_dpdk)
 test('integration/port/flow_isolation', find_program('flow_isolation.py'),
 	args: [meson.project_build_root() / 'app', flow_rules], depends: [ringpostd], suite: 'integration', timeout: 300)
+
+vlan_filter = shared_module('vlan_filter', 'vlan_filter.c', dependencies: dep_dpdk)
+foreach family : ['ipv4', 'ipv6']
+	foreach kind : [['plain'], ['plain', 'vlan'], ['active-backup'], ['lacp'],
+		family == 'ipv4' ? ['lacp', 'vlan'] : ['active-backup', 'vlan']]
+		test('integration/port/configuration/' + '-'.join([family] + kind), find_program('configurations.py'),
+			args: [meson.project_build_root() / 'app', vlan_filter, family, kind],
+			depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+	endforeach
+endforeach
+
+test('integration/port/kernel_queues', find_program('kernel_queues.py'), args: meson.project_build_root() / 'app',
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+
+foreach scenario : ['mtu_shrinks', 'mtu_low_at_start', 'mtu_too_low', 'flapping']
+	test('integration/port/bad_switch/' + scenario, find_program('bad_switch.py'),
+		args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
