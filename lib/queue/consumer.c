@@ -130,11 +130,9 @@ static void set_node(struct consumer *c, uint64_t node)
 
 struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID_BYTES])
 {
-	uint64_t half[2];
+	uint64_t hash = state_hash(s, (struct rp_span){uuid, RP_UUID_BYTES});
 
-	memcpy(half, uuid, sizeof(half));
-	for (struct rp_hmap_node *n = rp_hmap_find(&s->consumers.by_uuid, half[0] ^ half[1]); n;
-		n = n->next) {
+	for (struct rp_hmap_node *n = rp_hmap_find(&s->consumers.by_uuid, hash); n; n = n->next) {
 		struct consumer *c = RP_CONTAINER_OF(n, struct consumer, by_uuid);
 
 		if (memcmp(c->uuid, uuid, RP_UUID_BYTES) == 0)
@@ -146,7 +144,6 @@ struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID
 struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES], uint64_t node)
 {
 	struct consumer *c;
-	uint64_t half[2];
 
 	if (s->qs->consumer_count >= s->qs->config.consumers_max)
 		return NULL;
@@ -154,13 +151,13 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	c = memory_alloc(&s->qs->memory, sizeof(*c));
 	*c = (struct consumer){.owner = s, .state = CONSUMER_SUSPECT};
 	memcpy(c->uuid, uuid, RP_UUID_BYTES);
-	memcpy(half, uuid, sizeof(half));
 	rp_list_init(&c->turn);
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
 	queue_timer_init(&c->timer, TIMER_CONSUMER);
 	rp_list_push_back(&s->consumers.all, &c->link);
-	rp_hmap_add(&s->consumers.by_uuid, &c->by_uuid, half[0] ^ half[1]);
+	rp_hmap_add(&s->consumers.by_uuid, &c->by_uuid,
+		state_hash(s, (struct rp_span){uuid, RP_UUID_BYTES}));
 	set_node(c, node);
 	return c;
 }

@@ -61,10 +61,12 @@ const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const str
 
 struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
-	for (struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, hash); n; n = n->next) {
+	uint64_t key = directory_key(qs, name, hash);
+
+	for (struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, key); n; n = n->next) {
 		struct queue *q = RP_CONTAINER_OF(n, struct queue, by_name);
 
-		if (n->key == hash && span_equal(queue_name(q), name))
+		if (n->key == key && span_equal(queue_name(q), name))
 			return q;
 	}
 	return NULL;
@@ -87,7 +89,7 @@ static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name
 	q->name_bytes = (uint8_t)name.length;
 	memcpy(q->name, name.data, name.length);
 	rp_list_init(&q->link);
-	rp_hmap_add(&qs->by_name, &q->by_name, hash);
+	rp_hmap_add(&qs->by_name, &q->by_name, directory_key(qs, name, hash));
 	return q;
 }
 

@@ -46,7 +46,7 @@ enum ownership_state {
 };
 
 struct queue {
-	struct rp_hmap_node by_name; /**< The key is the name's hash. */
+	struct rp_hmap_node by_name; /**< The key is directory_key(). */
 	/** A place on rp_queues.active, .idle, .parked or .unrecorded, or on no list. */
 	struct rp_list link;
 	struct roles *roles;	       /**< NULL while the queue is not in use on this node. */
@@ -228,6 +228,15 @@ static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct
 	return q->ownership == OWNERSHIP_LOCAL	  ? qs->config.node
 	       : q->ownership == OWNERSHIP_REMOTE ? q->owner
 						  : 0;
+}
+
+/**
+ * Returns a queue's key in rp_queues.by_name. The lower half is `hash`, the rp_queue_hash() of the
+ * name. A client can choose that half, so the upper half is a keyed hash.
+ */
+static inline uint64_t directory_key(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	return rp_hash(&qs->config.hash_key, name.data, name.length) << 32 | hash;
 }
 
 /** Returns the queue with this name and hash, or NULL. */

@@ -832,10 +832,10 @@ __attribute__((flatten)) uint8_t *rp_queue_submit(
 		on_client_result, request->token);
 }
 
-void rp_queues_prefetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned count)
+void rp_queues_prefetch(const struct rp_queues *qs, const struct rp_span *names, unsigned count)
 {
 	if (warm_pays(qs))
-		warm_publishers(qs, hashes, RP_MIN(count, (unsigned)WARM_GROUP));
+		warm_publishers(qs, names, RP_MIN(count, (unsigned)WARM_GROUP));
 }
 
 void rp_queues_call_done(

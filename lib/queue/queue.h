@@ -23,6 +23,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/hash.h>
 #include <model/client.h>
 #include <model/name_hash.h>
 #include <model/record.h>
@@ -92,8 +93,9 @@ struct rp_queue_limits {
 };
 
 struct rp_queues_config {
-	uint64_t node;		/**< This node's id. */
-	uint64_t seed;		/**< A random number that differs for each shard and each start. */
+	uint64_t node; /**< This node's id. */
+	uint64_t seed; /**< A random number that differs for each shard and each start. */
+	struct rp_hash_key hash_key; /**< Random, and independent of `seed`. */
 	uint32_t shard, shards; /**< This shard's index, and the number of shards on the node. */
 	uint32_t queues_max;	/**< The number of queues that the shard may know. */
 	uint32_t consumers_max; /**< The limit for consumers, and separately for subscriptions. */
@@ -353,16 +355,16 @@ int64_t rp_queues_receive(
 uint8_t *rp_queue_submit(
 	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns);
 
-/** The most hashes that one call of rp_queues_prefetch() uses. */
+/** The most names that one call of rp_queues_prefetch() uses. */
 #define RP_QUEUES_PREFETCH_MAX 32
 
 /**
  * Announces calls of rp_queue_submit(), so that the engine can load the queues into the CPU's cache
- * together. The call is only a hint, and a wrong hash is harmless.
+ * together. The call is only a hint, and a wrong name is harmless.
  *
- * @param hashes The rp_queue_hash() of each of `count` queues.
+ * @param names The names of `count` queues.
  */
-void rp_queues_prefetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned count);
+void rp_queues_prefetch(const struct rp_queues *qs, const struct rp_span *names, unsigned count);
 
 /** Completes rp_queue_ops.call() or rp_queue_ops.dead_letter(). */
 void rp_queues_call_done(

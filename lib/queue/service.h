@@ -52,7 +52,8 @@ struct rp_queue_service {
 	int (*submit)(struct rp_queue_service *service, const struct rp_queue_request *request,
 		struct rp_span head, struct rp_span rest);
 	/** See rp_queues_prefetch(). */
-	void (*prefetch)(struct rp_queue_service *service, const uint32_t *hashes, unsigned count);
+	void (*prefetch)(
+		struct rp_queue_service *service, const struct rp_span *names, unsigned count);
 	/** Opens a subscription. Returns 0 or -EAGAIN. A refusal is reported through ended(). */
 	int (*subscribe)(
 		struct rp_queue_service *service, const struct rp_queue_subscription *request);

@@ -8,7 +8,6 @@
  * the owning module changes the part.
  */
 
-#include <base/util/fnv.h>
 #include <model/job_meta.h>
 #include <queue/directory.h>
 #include <queue/log.h>
@@ -299,7 +298,7 @@ static inline bool state_is_served(const struct state *s)
 /** Returns a hash of a message key or a uuid that clients cannot predict. */
 static inline uint64_t state_hash(const struct state *s, struct rp_span key)
 {
-	return rp_fnv1a(s->qs->incarnation, key.data, key.length);
+	return rp_hash(&s->qs->config.hash_key, key.data, key.length);
 }
 
 /** Returns the key of a reply stream's job. */

@@ -80,23 +80,27 @@ RP_NOINLINE size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes)
 	return RP_MIN(at, bytes.length);
 }
 
-void warm_publishers(const struct rp_queues *qs, const uint32_t *hashes, unsigned count)
+void warm_publishers(const struct rp_queues *qs, const struct rp_span *names, unsigned count)
 {
 	const struct queue *queues[WARM_GROUP];
+	uint64_t keys[WARM_GROUP];
 	unsigned found = 0;
 
 	for (unsigned i = 0; i < count; i++)
-		memory_prefetch(rp_hmap_chain(&qs->by_name, hashes[i]), 1);
+		keys[i] =
+			directory_key(qs, names[i], rp_queue_hash(names[i].data, names[i].length));
 	for (unsigned i = 0; i < count; i++)
-		memory_prefetch(*rp_hmap_chain(&qs->by_name, hashes[i]), sizeof(struct queue));
+		memory_prefetch(rp_hmap_chain(&qs->by_name, keys[i]), 1);
+	for (unsigned i = 0; i < count; i++)
+		memory_prefetch(*rp_hmap_chain(&qs->by_name, keys[i]), sizeof(struct queue));
 	for (unsigned i = 0; i < count; i++) {
-		const struct rp_hmap_node *n = *rp_hmap_chain(&qs->by_name, hashes[i]);
+		const struct rp_hmap_node *n = *rp_hmap_chain(&qs->by_name, keys[i]);
 
-		if (n && n->key != hashes[i])
+		if (n && n->key != keys[i])
 			memory_prefetch(n->next, sizeof(struct queue));
 	}
 	for (unsigned i = 0; i < count; i++) {
-		const struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, hashes[i]);
+		const struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, keys[i]);
 
 		if (n)
 			queues[found++] = RP_CONTAINER_OF(n, struct queue, by_name);
@@ -117,7 +121,7 @@ static void warm_consumer(const struct rp_queues *qs, const struct state *s)
 	memory_prefetch(s->consumers.by_uuid.chains, RP_CACHE_LINE);
 	memory_prefetch(s->sessions.prev, sizeof(struct session));
 	memory_prefetch(s->backlog.log.segments, 1);
-	memory_prefetch(rp_hmap_chain(&qs->by_name, queue_hash(s->queue)), 1);
+	memory_prefetch(rp_hmap_chain(&qs->by_name, s->queue->by_name.key), 1);
 	publisher_warm(r->publisher);
 	if (!rp_list_empty(&r->subscriptions))
 		subscriber_warm(r->subscriptions.next);

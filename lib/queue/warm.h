@@ -30,8 +30,8 @@ static inline bool warm_pays(const struct rp_queues *qs)
  */
 size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes);
 
-/** Prepares for commands to the queues with these hashes. `count` is at most WARM_GROUP. */
-void warm_publishers(const struct rp_queues *qs, const uint32_t *hashes, unsigned count);
+/** Prepares for commands to the queues with these names. `count` is at most WARM_GROUP. */
+void warm_publishers(const struct rp_queues *qs, const struct rp_span *names, unsigned count);
 
 /** Prepares for the steps of the first WARM_GROUP queues on the work list. */
 void warm_steps(const struct rp_queues *qs);

@@ -353,7 +353,6 @@ static void start(const struct rp_nats_settings *settings)
 	ops.recall = rp_nats_queue_ops.recall;
 	ops.ended = rp_nats_queue_ops.ended;
 	queues = rp_queues_create(&(struct rp_queues_config){.node = 1,
-					  .seed = 1,
 					  .shards = 1,
 					  .queues_max = 64,
 					  .consumers_max = 4,

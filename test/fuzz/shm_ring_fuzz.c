@@ -76,9 +76,10 @@ static void service_unsubscribe(
 	rp_queue_unsubscribe(qs, handle, how, now_ns);
 }
 
-static void service_prefetch(struct rp_queue_service *s, const uint32_t *hashes, unsigned count)
+static void service_prefetch(
+	struct rp_queue_service *s, const struct rp_span *names, unsigned count)
 {
-	rp_queues_prefetch(qs, hashes, count);
+	rp_queues_prefetch(qs, names, count);
 }
 
 static void service_written(

@@ -247,7 +247,7 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	const struct rp_api_caller *caller, const char **message)
 {
-	struct checked_leases leases = {0};
+	struct checked_leases leases = {.ids.secret = &auth->hash_key};
 	int code = check_txn(auth, t, &leases, caller, message);
 
 	/* The nodes of the table are in the arena, so they need not be removed one by one. */

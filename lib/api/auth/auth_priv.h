@@ -146,6 +146,7 @@ struct rp_auth {
 	struct auth_hasher *hasher;
 	/** The requests that wait for a current store, by the address of their gRPC call. */
 	struct rp_hmap held;
+	struct rp_hash_key hash_key; /**< for the tables of tokens and of lease ids */
 	/** A digest of the password behind `root_hash`. Unlike the hash, it is equal on all nodes.
 	 */
 	uint64_t root_digest;

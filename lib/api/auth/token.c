@@ -22,7 +22,7 @@
 
 #include <authpb/auth.pb-c.h>
 #include <base/util/assert.h>
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 
 #include "auth_priv.h"
 
@@ -30,11 +30,6 @@
 #define LETTERS 16
 
 /* ---- the table ---- */
-
-static uint64_t text_hash(const char *text, size_t length)
-{
-	return rp_fnv1a(RP_FNV1A_BASIS, text, length);
-}
 
 static struct auth_token *token_of(struct rp_list *n)
 {
@@ -58,7 +53,7 @@ void auth_tokens_clear(struct rp_auth *auth)
 
 static struct auth_token *token_find(struct rp_auth *auth, const char *text, size_t length)
 {
-	uint64_t hash = text_hash(text, length);
+	uint64_t hash = rp_hash(&auth->hash_key, text, length);
 	struct rp_hmap_node *n = rp_hmap_find(&auth->tokens, hash);
 
 	for (; n; n = n->next) {
@@ -110,7 +105,7 @@ static struct auth_token *token_add(
 	t->user = t->text + length + 1;
 	memcpy(t->text, text, length);
 	memcpy(t->user, user, user_length);
-	rp_hmap_add(&auth->tokens, &t->node, text_hash(text, length));
+	rp_hmap_add(&auth->tokens, &t->node, rp_hash(&auth->hash_key, text, length));
 	rp_list_push_back(&auth->by_use, &t->link);
 	return t;
 }

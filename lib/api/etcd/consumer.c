@@ -12,7 +12,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 #include <base/util/revision.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
@@ -38,15 +38,17 @@ static struct etcd_watch *consumer_find(struct rp_etcd_service *e, uint64_t hand
 }
 
 /* Hashes the identity of a consumer. identity_find() resolves collisions. */
-static uint64_t identity_hash(struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+static uint64_t identity_hash(
+	const struct rp_etcd_service *e, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
-	return rp_fnv1a(rp_fnv1a(RP_FNV1A_BASIS, name.data, name.length), uuid, RP_UUID_BYTES);
+	return rp_hash_more(
+		&e->hash_key, rp_hash(&e->hash_key, name.data, name.length), uuid, RP_UUID_BYTES);
 }
 
 static struct etcd_watch *identity_find(
 	struct rp_etcd_service *e, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
-	uint64_t hash = identity_hash(name, uuid);
+	uint64_t hash = identity_hash(e, name, uuid);
 	struct rp_hmap_node *n = rp_hmap_find(&e->identities, hash);
 
 	for (; n; n = n->next) {
@@ -79,7 +81,7 @@ static void consumer_register(struct etcd_watch *w, uint64_t id)
 	struct rp_span name = {.data = w->bytes, .length = w->name_length};
 
 	rp_hmap_add(&e->consumers, &w->handle, id);
-	rp_hmap_add(&e->identities, &w->identity, identity_hash(name, w->uuid));
+	rp_hmap_add(&e->identities, &w->identity, identity_hash(e, name, w->uuid));
 	w->stream->consumer_count++;
 	e->rpc->stats.consumers++;
 }

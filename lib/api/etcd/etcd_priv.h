@@ -107,6 +107,7 @@ struct rp_etcd_service {
 	struct rp_hmap consumers; /**< The consumer watches (struct etcd_watch), by handle. */
 	/** The same watches, by a hash of the queue name and the UUID. */
 	struct rp_hmap identities;
+	struct rp_hash_key hash_key; /**< For `identities` and for the watch ids of each stream. */
 	struct rp_list
 		/** The blocked Watch streams for which the gRPC server will not report space. */
 		retry_streams;

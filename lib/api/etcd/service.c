@@ -81,6 +81,7 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	RP_ASSERT(e != NULL);
 	e->rpc = rpc;
 	e->auth = auth;
+	e->hash_key = rp_hash_key_random();
 	e->backend = rpc->backend;
 	e->kv = rpc->kv;
 	rp_list_init(&e->waiting);

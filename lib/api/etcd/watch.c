@@ -549,6 +549,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);
 	s->e = e;
+	s->watches.secret = &e->hash_key;
 	s->call = call;
 	rp_list_init(&s->retry_link);
 	rp_list_init(&s->blocked);

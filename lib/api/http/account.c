@@ -12,14 +12,15 @@
 #include <netinet/in.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/random.h>
 
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 #include <base/util/hmap.h>
 #include <base/util/log.h>
 #include "http_priv.h"
 
 #define ACCOUNT_HASH_BITS 10
+/* Keeps the hash of a user name apart from that of an address with the same bytes. */
+#define USER_KEYS 1
 /* A TLS session holds its own input buffer, mbedtls's two record buffers, and handshake state. */
 #define ACCOUNT_TLS_BYTES (RP_TLS_IN_BYTES + 2 * RP_TLS_RECORD_BYTES + (16u << 10))
 /* Eviction treats all connections below this size as equal, and chooses among them by age. */
@@ -77,7 +78,7 @@ struct http_accounts {
 	void (*evict)(struct rp_http_conn *conn);
 	uint32_t conns_max;
 	uint64_t bytes_max;
-	uint64_t hash_seed;
+	struct rp_hash_key hash_key;
 	struct caller_class classes[RP_HTTP_TRUSTED + 1];
 	struct rp_loop_timer round_timer, memory_timer, trim_timer;
 	uint64_t evicted_bytes; /* The memory evicted since the heap was last trimmed. */
@@ -331,10 +332,10 @@ static uint64_t address_key(const struct http_accounts *a, const struct http_add
 	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)&peer->sa;
 
 	if (peer->sa.ss_family == AF_INET)
-		return rp_fnv1a(a->hash_seed, &v4->sin_addr, sizeof(v4->sin_addr));
+		return rp_hash(&a->hash_key, &v4->sin_addr, sizeof(v4->sin_addr));
 	if (peer->sa.ss_family == AF_INET6)
-		return rp_fnv1a(a->hash_seed, &v6->sin6_addr, sizeof(v6->sin6_addr));
-	return a->hash_seed;
+		return rp_hash(&a->hash_key, &v6->sin6_addr, sizeof(v6->sin6_addr));
+	return 0;
 }
 
 int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, bool trusted)
@@ -375,7 +376,8 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 	if (!c || class < c->class || (class == c->class && (!user || account->is_user)))
 		return;
 	c = caller_get(a, class,
-		user ? rp_fnv1a(~a->hash_seed, user, strlen(user)) : account->address_key);
+		user ? rp_hash_more(&a->hash_key, USER_KEYS, user, strlen(user))
+		     : account->address_key);
 	if (!c || c == account->caller)
 		return;
 	/* A connection that waits for a slice must ask again under its new caller. */
@@ -608,8 +610,7 @@ struct http_accounts *http_accounts_new(
 	a->references = 1;
 	a->loop = loop;
 	a->evict = evict;
-	if (getrandom(&a->hash_seed, sizeof(a->hash_seed), GRND_NONBLOCK) < 0)
-		a->hash_seed = rp_loop_clock_ns();
+	a->hash_key = rp_hash_key_random();
 	for (size_t i = 0; i < RP_ARRAY_SIZE(a->classes); i++) {
 		struct caller_class *class = &a->classes[i];
 

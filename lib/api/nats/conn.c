@@ -12,7 +12,7 @@
 #include <api/nats/pull_priv.h>
 #include <api/nats/session_priv.h>
 #include <base/tls/tls.h>
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 #include <cluster/membership/node_record.h>
 
 /* The most that one read takes, and that one call of nats_conn_write() sends. */
@@ -73,7 +73,7 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 	static const uint8_t loopback6[16] = {[15] = 1};
 	struct rp_endpoint peer = plain_endpoint(*from);
 	/* One host usually has a whole /64 of IPv6 addresses. */
-	uint64_t hash = rp_fnv1a(nats->config.node->seed, peer.addr, peer.family == 4 ? 4 : 8);
+	uint64_t hash = rp_hash(&nats->config.node->hash_key, peer.addr, peer.family == 4 ? 4 : 8);
 	struct rp_tls_session *tls = NULL;
 	struct rp_nats_conn *conn;
 
@@ -86,7 +86,7 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 	*conn = (struct rp_nats_conn){
 		.nats = nats,
 		.id = ++nats->serial,
-		.source = (uint32_t)((hash * 0x9e3779b97f4a7c15ull) >> 32) % RP_NATS_SOURCES,
+		.source = hash % RP_NATS_SOURCES,
 		.loopback = !ops->remote && (peer.family == 4 ? peer.addr[0] == 127
 							      : !memcmp(peer.addr, loopback6, 16)),
 		.ops = ops,

@@ -5,13 +5,13 @@
 #include <api/nats/inbox_priv.h>
 #include <api/nats/index_priv.h>
 #include <api/nats/output_priv.h>
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 
 #define INBOXES_MAX 1024
 
 static uint64_t sid_hash(const struct rp_nats_conn *conn, struct rp_span sid)
 {
-	return rp_fnv1a(conn->nats->config.seed, sid.data, sid.length);
+	return rp_hash(&conn->nats->config.node->hash_key, sid.data, sid.length);
 }
 
 static struct nats_inbox *find_by_sid(const struct rp_nats_conn *conn, struct rp_span sid)

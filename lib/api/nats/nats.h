@@ -17,6 +17,7 @@
 #include <sys/types.h>
 
 #include <api/nats/counters.h>
+#include <base/util/hash.h>
 #include <base/util/transport.h>
 #include <queue/service.h>
 
@@ -31,9 +32,9 @@ struct rp_tls_config;
 /** Connections are counted by a hash of their address, in this many counters. */
 #define RP_NATS_SOURCES 16384
 
-/** The counts that all shards of a node share. The owner zeroes the struct and sets `seed`. */
+/** The counts that all shards of a node share. The owner zeroes the struct and sets `hash_key`. */
 struct rp_nats_node {
-	uint64_t seed;
+	struct rp_hash_key hash_key;  /**< Random; for all tables that clients fill. */
 	_Atomic uint32_t sockets;     /**< All open connections. */
 	_Atomic uint32_t connections; /**< The connections that have logged in. */
 	_Atomic uint32_t consumers;   /**< The subscriptions that the connections have on queues. */
@@ -77,9 +78,7 @@ struct rp_nats_config {
 	struct rp_nats_node *node; /**< Must outlive the listener, as must the pointers below. */
 	struct rp_auth *auth;
 	struct rp_mailbox *mailbox; /**< The mailbox of the listener's shard. */
-	/** Random numbers for the hash tables and for UUIDs. Both differ for each shard and start.
-	 */
-	uint64_t seed, uuid_seed;
+	uint64_t uuid_seed;	    /**< A random number that differs for each shard and start. */
 	/** Starts a write. The owner calls rp_nats_write_done() later. */
 	void (*write)(void *ctx, struct rp_nats_write *write);
 	void *ctx;

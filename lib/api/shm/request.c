@@ -330,21 +330,22 @@ static uint8_t *scratch_for(struct shm_poller *p, size_t bytes)
  */
 static RP_NOINLINE uint64_t announce(const struct shm_session *s, uint64_t head)
 {
-	uint32_t hashes[RP_QUEUES_PREFETCH_MAX];
+	struct rp_span names[RP_QUEUES_PREFETCH_MAX];
 	uint64_t at = s->request_tail;
 	unsigned count = 0;
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(hashes) && at < head; i++) {
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(names) && at < head; i++) {
 		const volatile struct shm_request *r =
 			(const void *)(s->map.requests + (at & (s->map.request_bytes - 1)));
 		uint64_t bytes = r->bytes;
 		uint32_t target = r->target;
 
 		if (r->type == SHM_PUBLISH && target < SHM_QUEUES_MAX && s->queues[target])
-			hashes[count++] = s->queues[target]->hash;
+			names[count++] =
+				span_of(s->queues[target]->name, s->queues[target]->name_bytes);
 		at += shm_align(bytes);
 	}
-	s->poller->service->prefetch(s->poller->service, hashes, count);
+	s->poller->service->prefetch(s->poller->service, names, count);
 	return at;
 }
 

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The 64-bit FNV-1a hash (RFC 9923), for hash tables and digests. The hash is not cryptographic, so
- * an attacker who chooses the input can produce collisions.
+ * The 64-bit FNV-1a hash (RFC 9923), for digests and for tables that the node itself fills. An
+ * attacker who chooses the input can produce collisions, so a table that clients fill uses hash.h.
  */
 
 #include <stddef.h>

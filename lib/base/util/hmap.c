@@ -23,7 +23,8 @@ static void move_node(struct rp_hmap_node *n, void *target)
 void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
 	if (h->count >= chain_count(h)) {
-		struct rp_hmap bigger = {.bits = h->chains ? h->bits + 1 : HMAP_FIRST_BITS};
+		struct rp_hmap bigger = {
+			.bits = h->chains ? h->bits + 1 : HMAP_FIRST_BITS, .secret = h->secret};
 
 		bigger.chains = calloc((size_t)1 << bigger.bits, sizeof(bigger.chains[0]));
 		RP_ASSERT(bigger.chains != NULL);
@@ -58,5 +59,5 @@ void rp_hmap_free(struct rp_hmap *h)
 {
 	RP_ASSERT(h->count == 0);
 	free(h->chains);
-	*h = (struct rp_hmap){0};
+	*h = (struct rp_hmap){.secret = h->secret};
 }

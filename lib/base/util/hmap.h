@@ -14,11 +14,15 @@
  * - Growing. The owner starts with a zeroed struct, inserts with rp_hmap_add() and finally calls
  *   rp_hmap_free().
  *
+ * Clients must not be able to predict a key's chain. A string from a client is therefore hashed
+ * with rp_hash(), and a table whose keys are numbers from a client sets `secret`.
+ *
  * A table is not thread-safe.
  */
 
 #include <stdint.h>
 
+#include <base/util/hash.h>
 #include <base/util/units.h>
 
 /** The part of an item that links the item into one table. */
@@ -31,11 +35,16 @@ struct rp_hmap {
 	struct rp_hmap_node **chains; /**< An array of 1 << bits chain heads, initially NULL. */
 	unsigned bits;
 	uint32_t count; /**< The number of items in the table. */
+	/** If set, the keys are hashed with this borrowed secret. Set it while the table is empty.
+	 */
+	const struct rp_hash_key *secret;
 };
 
 /** Returns the head of the chain for `key`, chosen by Fibonacci hashing. `chains` must exist. */
 static inline struct rp_hmap_node **rp_hmap_chain(const struct rp_hmap *h, uint64_t key)
 {
+	if (__builtin_expect(h->secret != NULL, 0))
+		key = rp_hash_u64(h->secret, key);
 	return &h->chains[h->bits ? (key * 0x9e3779b97f4a7c15ull) >> (64 - h->bits) : 0];
 }
 

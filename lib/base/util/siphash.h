@@ -27,6 +27,21 @@
 		v2 = SIP_ROTL(v2, 32);      \
 	} while (0)
 
+/** Loads fewer than 8 bytes as a little-endian number. The loads may overlap. */
+static inline uint64_t rp_siphash_tail(const uint8_t *p, size_t length)
+{
+	uint32_t low, high;
+
+	if (length == 0)
+		return 0;
+	if (length < 4)
+		return p[0] | (uint64_t)p[length / 2] << 8 * (length / 2) |
+		       (uint64_t)p[length - 1] << 8 * (length - 1);
+	memcpy(&low, p, 4);
+	memcpy(&high, p + length - 4, 4);
+	return low | (uint64_t)high << 8 * (length - 4);
+}
+
 /** Computes SipHash with `rounds` rounds for each word, and `final_rounds` rounds at the end. */
 static inline __attribute__((always_inline)) uint64_t rp_siphash(
 	const uint8_t *key, const void *data, size_t length, unsigned rounds, unsigned final_rounds)
@@ -48,8 +63,7 @@ static inline __attribute__((always_inline)) uint64_t rp_siphash(
 			SIP_ROUND;
 		v0 ^= m;
 	}
-	for (size_t i = 0; i < length; i++)
-		b |= (uint64_t)p[i] << (8 * i);
+	b |= rp_siphash_tail(p, length);
 	v3 ^= b;
 	for (unsigned i = 0; i < rounds; i++)
 		SIP_ROUND;

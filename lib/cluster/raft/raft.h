@@ -16,6 +16,7 @@
  * struct rp_raft_ops must not call into the module.
  */
 
+#include <base/util/hash.h>
 #include <cluster/raft/disk.h>
 #include <cluster/raft/machine.h>
 
@@ -55,6 +56,7 @@ struct rp_raft_config {
 	uint64_t node;
 	uint64_t disk; /**< a random number that identifies the data directory; not 0 */
 	uint64_t seed; /**< a random number that differs at each start */
+	struct rp_hash_key hash_key; /**< a random key for the tables of the store */
 	uint32_t election_ms, heartbeat_ms;
 	uint32_t snapshot_entries; /**< the number of log entries between two snapshots */
 	uint32_t chunk_bytes;	   /**< the target size of entries and messages; 0 means 512 KiB */

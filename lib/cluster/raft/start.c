@@ -212,7 +212,8 @@ static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t 
 	r->machine.kv = rp_kv_create(&(struct rp_kv_config){.initial_revision = 1,
 		.node = r->id,
 		.replica = true,
-		.lease_id_seed = config->seed});
+		.lease_id_seed = config->seed,
+		.hash_key = config->hash_key});
 	rp_kv_set_now(r->machine.kv, now_ns);
 	RP_ASSERT(raft_init(&r->lib, NULL, NULL, r->id, "") == 0);
 	raft_seed(&r->lib, (unsigned)(config->seed >> 32));

@@ -62,6 +62,7 @@ struct reader {
 struct memory {
 	struct driver_config init;
 	struct rp_hmap lists, values;
+	struct rp_hash_key hash_key;
 	struct rp_list sweep, readers;
 	uint64_t bytes, items, id_last;
 	struct rp_loop_task task;
@@ -84,7 +85,7 @@ static void complete(driver_done_fn done, void *ctx, enum rp_redis_status status
 
 static struct list *list_find(struct memory *m, const char *name)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&m->lists, redis_hash(name, strlen(name)));
+	struct rp_hmap_node *n = rp_hmap_find(&m->lists, rp_hash(&m->hash_key, name, strlen(name)));
 
 	for (; n; n = n->next) {
 		struct list *l = RP_CONTAINER_OF(n, struct list, by_name);
@@ -104,7 +105,7 @@ static struct list *list_get(struct memory *m, const char *name)
 	l = redis_alloc(sizeof(*l));
 	l->name = redis_format("%s", name);
 	rp_list_init(&l->items);
-	rp_hmap_insert(&m->lists, &l->by_name, redis_hash(name, strlen(name)));
+	rp_hmap_insert(&m->lists, &l->by_name, rp_hash(&m->hash_key, name, strlen(name)));
 	return l;
 }
 
@@ -195,7 +196,7 @@ static void value_free(struct memory *m, struct value *v)
 
 static struct value *value_find(struct memory *m, const char *key)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&m->values, redis_hash(key, strlen(key)));
+	struct rp_hmap_node *n = rp_hmap_find(&m->values, rp_hash(&m->hash_key, key, strlen(key)));
 
 	for (; n; n = n->next) {
 		struct value *v = RP_CONTAINER_OF(n, struct value, by_key);
@@ -235,7 +236,7 @@ static void value_set(struct memory *m, const char *key, struct rp_span bytes, u
 	v->length = bytes.length;
 	memcpy(v->bytes, bytes.data, bytes.length);
 	m->bytes += v->length + OVERHEAD;
-	rp_hmap_insert(&m->values, &v->by_key, redis_hash(key, strlen(key)));
+	rp_hmap_insert(&m->values, &v->by_key, rp_hash(&m->hash_key, key, strlen(key)));
 	rp_list_push_back(&m->sweep, &v->node);
 }
 
@@ -398,6 +399,7 @@ void *redis_memory_create(const struct driver_config *init)
 	struct memory *m = redis_alloc(sizeof(*m));
 
 	m->init = *init;
+	m->hash_key = rp_hash_key_random();
 	m->lists = map_new();
 	m->values = map_new();
 	rp_list_init(&m->sweep);

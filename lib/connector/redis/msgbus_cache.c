@@ -23,6 +23,7 @@ struct cached {
 
 struct msgbus_cache {
 	struct rp_hmap map;
+	struct rp_hash_key hash_key;
 	struct rp_list order;
 	uint32_t entries_max;
 	uint64_t bytes;
@@ -32,6 +33,7 @@ struct msgbus_cache *msgbus_cache_new(uint32_t entries_max)
 {
 	struct msgbus_cache *c = redis_alloc(sizeof(*c));
 
+	c->hash_key = rp_hash_key_random();
 	c->map.bits = CACHE_BITS;
 	c->map.chains = redis_alloc(sizeof(struct rp_hmap_node *) << CACHE_BITS);
 	rp_list_init(&c->order);
@@ -66,7 +68,7 @@ static void trim(struct msgbus_cache *c)
 
 static struct cached *cached_find(struct msgbus_cache *c, const char *id)
 {
-	uint64_t hash = redis_hash(id, strlen(id));
+	uint64_t hash = rp_hash(&c->hash_key, id, strlen(id));
 
 	/* The table keeps one entry for each hash, so callers must compare the id. */
 	struct rp_hmap_node *n = rp_hmap_find(&c->map, hash);
@@ -105,7 +107,7 @@ void msgbus_cache_put(struct msgbus_cache *c, const struct rp_msgbus_message *m)
 	e->bytes = sizeof(*e) + sizeof(*m) + strlen(m->data) + strlen(m->schema) +
 		   strlen(m->command) + strlen(m->id) + strlen(m->reply) + strlen(m->tag) +
 		   m->destination_count * sizeof(uint32_t);
-	rp_hmap_insert(&c->map, &e->by_hash, redis_hash(m->id, strlen(m->id)));
+	rp_hmap_insert(&c->map, &e->by_hash, rp_hash(&c->hash_key, m->id, strlen(m->id)));
 	rp_list_push_back(&c->order, &e->node);
 	c->bytes += e->bytes;
 	trim(c);

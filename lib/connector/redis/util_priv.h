@@ -33,7 +33,7 @@ __attribute__((format(printf, 1, 2))) static inline char *redis_format(const cha
 	return text;
 }
 
-/** Returns the FNV-1a hash of a key or an entry. */
+/** Returns the FNV-1a hash of an entry. */
 static inline uint64_t redis_hash(const void *data, size_t length)
 {
 	return rp_fnv1a(RP_FNV1A_BASIS, data, length);

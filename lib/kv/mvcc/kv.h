@@ -37,6 +37,7 @@
 #include <stdint.h>
 #include <string.h>
 
+#include <base/util/hash.h>
 #include <base/util/list.h>
 #include <base/util/units.h>
 
@@ -150,6 +151,7 @@ struct rp_kv_config {
 	bool replica;
 	/** A random number from which a replica generates lease ids. */
 	uint64_t lease_id_seed;
+	struct rp_hash_key hash_key; /**< a random key for the tables of leases */
 };
 
 /**

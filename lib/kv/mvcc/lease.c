@@ -44,10 +44,11 @@ static uint64_t get_be64(const uint8_t *from)
 
 /* ---- table ---- */
 
-static struct rp_hmap table_new(unsigned bits)
+static struct rp_hmap table_new(const struct rp_kv *kv, unsigned bits)
 {
 	size_t bytes = sizeof(struct rp_hmap_node *) << bits;
-	struct rp_hmap h = {.chains = kv_alloc(bytes), .bits = bits};
+	struct rp_hmap h = {
+		.chains = kv_alloc(bytes), .bits = bits, .secret = &kv->config.hash_key};
 
 	memset(h.chains, 0, bytes);
 	return h;
@@ -55,7 +56,8 @@ static struct rp_hmap table_new(unsigned bits)
 
 void kv_lease_init(struct rp_kv *kv)
 {
-	kv->leases = table_new(LEASE_BITS_MIN);
+	kv->leases = table_new(kv, LEASE_BITS_MIN);
+	kv->lease_users.secret = kv->lease_charges.secret = &kv->config.hash_key;
 }
 
 /* Quadruples the number of chains when their average length reaches two. */
@@ -65,7 +67,7 @@ static void table_grow(struct rp_kv *kv)
 
 	if (kv->leases.count >> kv->leases.bits < 2 || kv->leases.bits >= 24)
 		return;
-	bigger = table_new(kv->leases.bits + 2);
+	bigger = table_new(kv, kv->leases.bits + 2);
 	for (size_t i = 0; i < (size_t)1 << kv->leases.bits; i++)
 		while (kv->leases.chains[i]) {
 			struct rp_hmap_node *n = kv->leases.chains[i];

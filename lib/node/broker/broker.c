@@ -27,6 +27,7 @@ static int create_store(struct rp_broker *b, const struct rp_broker_config *conf
 	struct rp_reader uuid = rp_reader_of(config->cluster_uuid, RP_UUID_BYTES);
 
 	kv.node = b->self.node;
+	kv.hash_key = b->hash_key;
 	kv.keep_tombstones = true;
 	kv.short_history_key = (struct rp_span){(const uint8_t *)"/q/", 3};
 	kv.short_history_end = (struct rp_span){(const uint8_t *)"/q0", 3};
@@ -79,6 +80,7 @@ struct rp_broker *rp_broker_create(
 	b->transport_ktcp = config->transport_ktcp;
 	b->shards = config->shards;
 	b->pool = config->pool;
+	b->hash_key = config->hash_key;
 	b->message_bytes = config->message_bytes ? config->message_bytes : 1572864;
 	b->consumers.max = config->consumers_max ? config->consumers_max : 65536;
 	b->store.auto_compaction_ns = config->auto_compaction_ns;

@@ -26,6 +26,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <base/util/hash.h>
 #include <base/util/transport.h>
 #include <base/util/units.h>
 #include <cluster/broadcast/broadcast.h>
@@ -105,12 +106,14 @@ struct rp_broker_config {
 	uint8_t cluster_uuid[RP_UUID_BYTES];
 	bool transport_tcp, transport_ktcp; /**< Links may use the userspace or the kernel stack. */
 	uint32_t shards;
-	struct rte_mempool *pool;    /**< Supplies the mbufs of messages to the shards. */
-	struct rp_kv_config kv;	     /**< The broker sets the node and the history options. */
+	struct rte_mempool *pool; /**< Supplies the mbufs of messages to the shards. */
+	/** The broker sets the node, the history options and the hash key. */
+	struct rp_kv_config kv;
 	struct rp_repl_config repl;  /**< The broker sets the node, the cluster and the ops. */
 	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
 	uint32_t consumers_max;	     /**< Consumers on the shards; 0 means 65536. */
 	uint32_t message_bytes;	     /**< limits.message_bytes; 0 means 1572864. */
+	struct rp_hash_key hash_key; /**< A random key for the tables that clients fill. */
 };
 
 /* ---- Life cycle (broker.c) ---- */

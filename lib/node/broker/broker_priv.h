@@ -67,8 +67,8 @@ void broker_outbox_free(struct rp_broker *b);
 
 /* ---- completion.c: matching responses with callbacks ---- */
 
-/** The queues are divided into this many groups by their hash, for backpressure. */
-#define BROKER_QUEUE_GROUPS 256
+/** The queues are divided into this many groups by a keyed hash, for backpressure. */
+#define BROKER_QUEUE_GROUPS 16384
 
 struct broker_completions {
 	struct rp_hmap by_token;
@@ -76,6 +76,9 @@ struct broker_completions {
 	/** The size of the commands that wait for a result, for each group of queues. */
 	uint64_t pending_bytes[BROKER_QUEUE_GROUPS];
 };
+
+/** Returns the group of a queue. A client cannot choose a name in the group of another queue. */
+unsigned broker_queue_group(const struct rp_broker *b, struct rp_span name);
 
 /** Returns a number, never 0, for use as a token or a consumer id. No callback is attached. */
 uint64_t broker_token_new(struct rp_broker *b);
@@ -347,7 +350,8 @@ struct rp_broker {
 	struct rp_list policy_sets; /**< policies.c: the sets still in use, newest last. */
 	struct broker_peers peers;
 	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */
-	uint32_t fallback_frames;      /**< fallback.c: incoming frames that await their shard. */
+	struct rp_hash_key hash_key;
+	uint32_t fallback_frames; /**< fallback.c: incoming frames that await their shard. */
 	struct broker_relays relays;
 	struct broker_submissions submissions;
 	struct broker_consumers consumers;

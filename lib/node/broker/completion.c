@@ -22,6 +22,11 @@ struct completion {
 	uint32_t group, bytes;	    /**< The command's share of `pending_bytes`. */
 };
 
+unsigned broker_queue_group(const struct rp_broker *b, struct rp_span name)
+{
+	return rp_hash(&b->hash_key, name.data, name.length) % BROKER_QUEUE_GROUPS;
+}
+
 uint64_t broker_token_new(struct rp_broker *b)
 {
 	return ++b->completions.token_last;
@@ -70,7 +75,7 @@ void broker_command(struct rp_broker *b, struct rp_ring_msg *m, rp_result_fn don
 		.type = m->command.type,
 		.ack_count =
 			m->command.type == RP_QUEUE_ACK ? ack_count_of(rp_ring_msg_body(m)) : 0,
-		.group = m->hash % BROKER_QUEUE_GROUPS,
+		.group = broker_queue_group(b, rp_ring_msg_name(m)),
 		.bytes = (uint32_t)m->bytes->length,
 	};
 

@@ -8,7 +8,7 @@
  * after about ten minutes, because abandoned records would otherwise accumulate.
  */
 
-#include <base/util/fnv.h>
+#include <base/util/hash.h>
 #include <model/key.h>
 #include <node/broker/broker_priv.h>
 
@@ -49,7 +49,7 @@ static struct tracked_record *settings_find(struct rp_broker *b, struct rp_span 
 void broker_settings_track(
 	struct rp_broker *b, struct rp_span key, const struct rp_kv_version *version)
 {
-	uint64_t hash = rp_fnv1a(RP_FNV1A_BASIS ^ b->self.boot, key.data, key.length);
+	uint64_t hash = rp_hash(&b->hash_key, key.data, key.length);
 	struct tracked_record *s = settings_find(b, key, hash);
 	struct rp_consumer_record r;
 

@@ -151,7 +151,7 @@ static bool has_space(struct rp_broker *b, const struct rp_request *r)
 	if (r->type != RP_REQUEST_PUT && r->type != RP_REQUEST_JOB &&
 		r->type != RP_REQUEST_JOB_OUTPUT)
 		return broker_can_post(b, shard, RP_RING_MSG_COMMAND);
-	return b->completions.pending_bytes[r->hash % BROKER_QUEUE_GROUPS] <
+	return b->completions.pending_bytes[broker_queue_group(b, r->name)] <
 		       GROUP_PENDING_BYTES_MAX &&
 	       broker_can_post(b, shard, RP_RING_MSG_PUBLISH);
 }

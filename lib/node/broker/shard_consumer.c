@@ -54,25 +54,25 @@ struct broker_consumer *broker_consumer_find(struct rp_broker *b, uint64_t id)
 	return n ? RP_CONTAINER_OF(n, struct broker_consumer, by_id) : NULL;
 }
 
-/* Returns the key of a consumer in broker_consumers.by_uuid. `hash` is that of the queue name. */
-static uint64_t user_key(uint32_t hash, const uint8_t uuid[RP_UUID_BYTES])
+/* Returns the key of a consumer in broker_consumers.by_uuid. */
+static uint64_t user_key(
+	const struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
-	uint64_t key;
-
-	memcpy(&key, uuid, sizeof(key));
-	return key ^ hash;
+	return rp_hash_more(
+		&b->hash_key, rp_hash(&b->hash_key, name.data, name.length), uuid, RP_UUID_BYTES);
 }
 
 bool broker_consumer_is_foreign(struct rp_broker *b, const struct rp_request *request)
 {
-	uint64_t key = user_key(request->hash, request->uuid);
 	struct rp_hmap_node *n;
+	uint64_t key;
 
 	if (request->user == 0 || b->consumers.by_uuid.count == 0 ||
 		(request->flags & RP_REQUEST_ANY_CONSUMER) ||
 		(request->type != RP_REQUEST_ACK && request->type != RP_REQUEST_REJECT &&
 			request->type != RP_REQUEST_RETRY))
 		return false;
+	key = user_key(b, request->name, request->uuid);
 	for (n = rp_hmap_find(&b->consumers.by_uuid, key); n; n = n->next) {
 		const struct broker_consumer *k =
 			RP_CONTAINER_OF(n, struct broker_consumer, by_uuid);
@@ -140,7 +140,7 @@ int broker_consumer_open(void *backend, const struct rp_consumer_params *params,
 	rp_list_init(&k->backlog);
 	rp_hmap_add(&b->consumers.by_id, &k->by_id, id);
 	if (k->user)
-		rp_hmap_add(&b->consumers.by_uuid, &k->by_uuid, user_key(params->hash, k->uuid));
+		rp_hmap_add(&b->consumers.by_uuid, &k->by_uuid, user_key(b, params->name, k->uuid));
 	memcpy(request.uuid, params->uuid, RP_UUID_BYTES);
 	if (!request.unrecorded)
 		request.settings = broker_consumer_fields(b, params->name, params->uuid);

@@ -171,6 +171,7 @@ static int broker_init(struct rp_control *ctl, struct control_error *error)
 			.hello_ms = c->links.heartbeat_ms,
 			.seed = ctl->config.self.boot},
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
+		.hash_key = rp_hash_key_random(),
 	};
 
 	ctl->etcd_backend.writes = control_map_new();

@@ -587,7 +587,6 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.node = &n->node,
 		.auth = rp_api_auth(n->ctl->api),
 		.mailbox = rp_shard_mailbox(shard),
-		.seed = random_u64(),
 		.uuid_seed = random_u64(),
 		.write = shard_write,
 		.ctx = s,
@@ -622,7 +621,7 @@ static int nats_init(struct rp_control *ctl, struct control_error *error)
 		return 0;
 	ctl->nats = n = allocate(sizeof(*n));
 	n->ctl = ctl;
-	n->node.seed = random_u64();
+	n->node.hash_key = rp_hash_key_random();
 	rp_list_init(&n->writes);
 	rp_list_init(&n->parked);
 	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);

@@ -216,6 +216,7 @@ static struct rp_raft *member_create(struct control_raft_host *h, const char **w
 		.founder_count = d->founder_count,
 		.import = rp_raft_buffer_span(&d->import),
 		.force_new_cluster = c->force_new_cluster,
+		.hash_key = rp_hash_key_random(),
 		.ops = &ops,
 		.ctx = h};
 

@@ -446,6 +446,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
 	random_bytes(&e->queue.seed, sizeof(e->queue.seed));
+	e->queue.hash_key = rp_hash_key_random();
 	memcpy(e->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
 }
 

@@ -179,9 +179,10 @@ static int service_submit(struct rp_queue_service *calls, const struct rp_queue_
 	return 0;
 }
 
-static void service_prefetch(struct rp_queue_service *calls, const uint32_t *hashes, unsigned count)
+static void service_prefetch(
+	struct rp_queue_service *calls, const struct rp_span *names, unsigned count)
 {
-	rp_queues_prefetch(service_from(calls)->engine->queues, hashes, count);
+	rp_queues_prefetch(service_from(calls)->engine->queues, names, count);
 }
 
 /* Passes a message about a subscription to the queue's shard, which may be this shard. */

@@ -12,6 +12,9 @@ foreach mode : dep_libraft.found() ? ['broadcast', 'raft'] : ['broadcast']
 		args: [files('slices.py'), meson.project_build_root() / 'app', mode, longest_iteration],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
 endforeach
+test('integration/limits/collisions', find_program('/usr/bin/python3', 'python3'),
+	args: [files('collisions.py'), meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 # The floods take all CPU time that they can get, which would disturb other tests.
 test('integration/limits/abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('abuse.py'), meson.project_build_root() / 'app'],

@@ -66,7 +66,7 @@ static void publish(unsigned queue)
 	uint8_t *body;
 
 	request.hash = rp_queue_hash(request.name.data, request.name.length);
-	rp_queues_prefetch(qs, (uint32_t[]){request.hash, ~request.hash}, 2);
+	rp_queues_prefetch(qs, (struct rp_span[]){request.name, m.key}, 2);
 	body = rp_queue_submit(qs, &request, now_ns);
 	rp_message_write(mempcpy(body, &head, sizeof(head)), &m);
 }

@@ -1,0 +1,133 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that names and ids which collide under an unkeyed hash do not slow down lookups.
+
+usage: collisions.py BINARIES
+
+Each check compares the node's CPU time for some lookups before and after a client has added the colliding entries.
+"""
+import os
+import pathlib
+import queue
+import struct
+import sys
+
+from attacks import TXN, WAIT_S, field
+from cluster import Cluster
+
+sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "nats"))
+import grpc  # noqa: E402
+from nats_wire import connect, frame, header_block, with_listeners  # noqa: E402
+
+ENTRIES = 6000
+SLOWDOWN_MAX = 4
+# rp_hmap_chain() multiplies a key by this number, and takes the top bits.
+INVERSE = pow(0x9E3779B97F4A7C15, -1, 1 << 64)
+COLLIDING_IDS = [n for n in (i * INVERSE % (1 << 64) for i in range(1, 3 * ENTRIES)) if n < 1 << 63][:ENTRIES + 1]
+
+
+def crc_shift(state):
+    for _ in range(8):
+        state = state >> 1 ^ (0x82F63B78 if state & 1 else 0)
+    return state
+
+
+def crc_state(data):
+    state = 0xFFFFFFFF
+    for byte in data:
+        state = crc_shift(state ^ byte)
+    return state
+
+
+def colliding_names(target):
+    """Returns queue names with the CRC32C of `target`. The last four bytes of each name correct the CRC."""
+    before = crc_state(target)
+    for _ in range(32):
+        before = (before ^ 0x82F63B78) << 1 | 1 if before >> 31 else before << 1
+    names = (b"n%d" % i + struct.pack("<I", before ^ crc_state(b"n%d" % i)) for i in range(2 * ENTRIES))
+    names = [name for name in names if b"/" not in name and 0 not in name][:ENTRIES]
+    assert crc_state(names[-1]) == crc_state(target)
+    return names
+
+
+def cost(node, work):
+    """Returns the least CPU time that the node's threads needed for `work` in three runs."""
+    def cpu_ns():
+        return sum(int(p.read_text().split()[0]) for p in pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/schedstat"))
+
+    def once():
+        before = cpu_ns()
+        work()
+        return cpu_ns() - before
+
+    return min(once() for _ in range(3))
+
+
+def compare(node, what, work, fill):
+    before = cost(node, work)
+    fill()
+    after = cost(node, work)
+    print(f"{what}: {before // 1000} us before, {after // 1000} us after", flush=True)
+    return after < SLOWDOWN_MAX * before
+
+
+def call_all(channel, path, bodies):
+    for first in range(0, len(bodies), 100):
+        for call in [channel.unary_unary(path).future(body, timeout=WAIT_S) for body in bodies[first:first + 100]]:
+            call.result()
+
+
+def queue_names(node, channel):
+    client = connect(node.nats)
+    client.add_stream("orders")
+
+    def publish():
+        # A message id keeps the publishes from being batched.
+        client.send(b"".join(frame("orders.x", headers=header_block({"Nats-Msg-Id": os.urandom(8).hex()}))
+                             for _ in range(5000)))
+        client.must("orders.x")
+
+    puts = [field(1, b"/q/" + name + b"/producer/k") for name in colliding_names(b"orders")]
+    return compare(node, "queue names", publish, lambda: call_all(channel, "/etcdserverpb.KV/Put", puts))
+
+
+def lease_ids(node, channel):
+    def grant(ids):
+        call_all(channel, "/etcdserverpb.Lease/LeaseGrant", [field(1, 3600) + field(2, n) for n in ids])
+
+    grant(COLLIDING_IDS[:1])
+    txn = b"".join(field(2, field(2, field(1, b"k%d" % i) + field(3, COLLIDING_IDS[0]))) for i in range(100))
+    return compare(node, "lease ids", lambda: call_all(channel, TXN, [txn] * 30), lambda: grant(COLLIDING_IDS[1:]))
+
+
+def watch_ids(node, channel):
+    requests = queue.SimpleQueue()
+    responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter(requests.get, None))
+
+    def create(ids):
+        for n in ids:
+            requests.put(field(1, field(1, b"w") + field(7, n)))
+        for _ in ids:
+            next(responses)
+
+    def cancel_unknown():
+        for _ in range(1000):
+            requests.put(field(2, field(1, COLLIDING_IDS[0])))
+        create([0])
+
+    flat = compare(node, "watch ids", cancel_unknown, lambda: create(COLLIDING_IDS[1:]))
+    requests.put(None)
+    responses.cancel()
+    return flat
+
+
+def main():
+    with with_listeners(Cluster(sys.argv[1], nodes=1)) as c:
+        c.join()
+        node = c.nodes[0]
+        with grpc.insecure_channel(node.client) as channel:
+            slow = [check.__name__ for check in (queue_names, lease_ids, watch_ids) if not check(node, channel)]
+        assert not slow, slow
+
+
+main()
