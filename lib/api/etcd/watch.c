@@ -260,7 +260,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	/* A watch on one record has one event in a revision, so its batches stay small. */
 	if (bytes > ETCD_WATCH_SLICED_BYTES && count > 1 && w->client_key_length == 0)
 		status = etcd_watch_send_sliced(
-			w, revision, events, count, w->fragment ? limit : SIZE_MAX);
+			w, revision, events, count, bytes, w->fragment ? limit : SIZE_MAX);
 	else
 		status = events_send(w, revision, events, count, limit);
 	if (status != 0) {

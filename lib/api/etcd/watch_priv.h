@@ -30,6 +30,7 @@ struct etcd_backlog_entry {
 	size_t charged_bytes;
 	/** If not NULL, the entry only keeps the place of events that are still being encoded. */
 	struct etcd_sliced *producer;
+	size_t expected_bytes; /**< The approximate size of the producer's events. */
 };
 
 /** A response with deliveries that the connection has taken but not yet written to the socket. */
@@ -180,11 +181,12 @@ void etcd_event_fill(Mvccpb__Event *out, Mvccpb__KeyValue *kvs, const struct rp_
  * Sends a large batch of events, which is encoded in slices. Everything else that the stream sends
  * waits behind the batch. The function takes references to the events.
  *
+ * @param events_bytes The approximate size of the encoded events.
  * @param fragment_bytes The size below which a response with several events must stay.
  * @return 0, or -EAGAIN as etcd_stream_try_send() does.
  */
 int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct rp_kv_event *events,
-	uint32_t count, size_t fragment_bytes);
+	uint32_t count, size_t events_bytes, size_t fragment_bytes);
 
 /** Sends as much of the backlog as possible, and resumes reading if the stream has drained. */
 void etcd_stream_flush(struct etcd_stream *s);

@@ -118,6 +118,15 @@ static void batch_step(struct etcd_sliced *sliced, int64_t *work)
 {
 	struct batch *b = RP_CONTAINER_OF(sliced, struct batch, sliced);
 
+	/*
+	 * The batches of other streams may have used up the memory since this batch was queued. The
+	 * batch then makes way for other responses, until etcd_stream_flush() queues it again.
+	 */
+	if (b->next == 0 && !rp_grpc_call_fits(sliced->call, b->place->expected_bytes)) {
+		sliced->has_turn = false;
+		etcd_sliced_leave(sliced);
+		return;
+	}
 	do {
 		if (!b->response.data && !response_encode(b, work))
 			return;
@@ -149,13 +158,13 @@ static bool batch_release(struct etcd_sliced *sliced, int64_t *work)
 static const struct etcd_sliced_ops batch_ops = {.step = batch_step, .release = batch_release};
 
 int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct rp_kv_event *events,
-	uint32_t count, size_t fragment_bytes)
+	uint32_t count, size_t events_bytes, size_t fragment_bytes)
 {
 	struct etcd_stream *s = w->stream;
 	size_t bytes = sizeof(struct batch) + count * sizeof(events[0]);
 	struct batch *b;
 
-	if (!rp_list_empty(&s->backlog) || !rp_grpc_call_fits(s->call, ETCD_WATCH_SLICED_BYTES))
+	if (!rp_list_empty(&s->backlog) || !rp_grpc_call_fits(s->call, events_bytes))
 		return -EAGAIN;
 	b = malloc(bytes);
 	RP_ASSERT(b != NULL);
@@ -173,6 +182,7 @@ int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct 
 			rp_kv_version_ref((struct rp_kv_version *)events[i].prev);
 	}
 	b->place->producer = &b->sliced;
+	b->place->expected_bytes = events_bytes;
 	etcd_sliced_init(&b->sliced, &batch_ops, s->e, s->call);
 	etcd_sliced_queue(&b->sliced);
 	etcd_stream_flush(s);

@@ -135,8 +135,13 @@ void etcd_stream_flush(struct etcd_stream *s)
 		struct etcd_backlog_entry *p =
 			rp_list_entry(s->backlog.next, struct etcd_backlog_entry, link);
 
-		if (p->producer)
+		if (p->producer) {
+			/* A producer that has found no memory is in no list. */
+			if (rp_list_empty(&p->producer->link) &&
+				rp_grpc_call_fits(s->call, p->expected_bytes))
+				etcd_sliced_queue(p->producer);
 			break;
+		}
 		/* The connection is charged for the response from here on, unless it refuses. */
 		rp_grpc_call_charge(s->call, -(ssize_t)p->charged_bytes);
 		if (!response_send(s, &p->response)) {

@@ -260,6 +260,21 @@ def fan_out():
         got = sorted((r.watch_id, len(r.events)) for r in itertools.islice(many, 100))
         assert got == [(i, 3000) for i in range(100)], got
 
+        # Events that are encoded in slices also wait above three quarters of the budget. These clients never read.
+        for i in range(3):
+            expect(unary(c, PUT, field(1, b"big/%d" % i) + field(2, bytes(MIB))), "")
+        big = field(1, b"big/") + field(2, b"big0")
+        for stream in [*streams, many]:
+            stream.cancel()
+        wait_until("the watches have ended", WAIT_S, lambda: metric(node, "etcd_debugging_mvcc_watcher_total") == 0)
+        for _ in range(20):
+            stack.enter_context(connect(node.port)).sendall(
+                attacks.HTTP2 + attacks.call(1, attacks.WATCH, field(1, big + field(6, 1)), {}))
+        wait_until("the watches exist", WAIT_S, lambda: metric(node, "etcd_debugging_mvcc_watcher_total") == 20)
+        expect(unary(c, "/etcdserverpb.KV/DeleteRange", big), "")
+        wait_until("a client is evicted", WAIT_S, lambda: stat(node, "grpc_conns_evicted_memory") > 0)
+        assert stat(node, "grpc_client_memory_bytes") < BUDGET * 13 // 16
+
 
 def memory(user):
     """No attack grows the node beyond the budget, only the attacker is evicted, and all memory is released."""
