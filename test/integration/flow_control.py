@@ -123,13 +123,13 @@ def overtaken_worker(node, client):
     assert LARGE in h.take()
 
 
-def gets_a_turn(node, h, limit):
-    """Opens the window of stream `limit` in small steps. The key "wanted" must not wait for the busy consumer's backlog."""
+def gets_a_turn(node, h, limit, most=BACKLOG // 4):
+    """Opens the window of stream `limit` in small steps. The key "wanted" must not wait for the busy sender's backlog."""
     before = 0
     while not h.event(limit).key.endswith(b"wanted"):
         before += 1
     # On a machine that stalls for seconds, a recall decides the order instead.
-    assert before < BACKLOG // 4 or stat(node, "queue_returns") > 0, before
+    assert before < most or stat(node, "queue_returns") > 0, before
     h.close()
 
 
@@ -151,6 +151,14 @@ def starved_key_watch(node, client):
     gets_a_turn(node, h, 1)
 
 
+def starved_by_key_watch(node, client):
+    h = watching(node, "busy", consumer("quiet-4"))
+    for _ in range(10):
+        client.put("busy", bytes(1 << 20))
+    put_refused(node, client, "/q/quiet-4/p/wanted", MEDIUM)
+    gets_a_turn(node, h, 1, most=5)
+
+
 def starved_stream(node, client):
     """Two calls with wide windows compete for the connection's window."""
     h = Connection(node)
@@ -166,7 +174,8 @@ def starved_stream(node, client):
 def windows(binaries):
     with Cluster(binaries, nodes=1) as c:
         c.join()
-        for scenario in (overtaken_consumer, overtaken_worker, starved_consumer, starved_key_watch, starved_stream):
+        for scenario in (overtaken_consumer, overtaken_worker, starved_consumer, starved_key_watch,
+                         starved_by_key_watch, starved_stream):
             scenario(c.nodes[0], Client(c.nodes[0]))
 
 

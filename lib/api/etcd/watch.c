@@ -47,10 +47,14 @@ static void stream_resume_one(struct etcd_stream *s)
 		etcd_stream_retry_soon(s);
 }
 
-/* Resumes the starved consumers. A consumer that gets space goes behind those that get none. */
-static void stream_resume_consumers(struct etcd_stream *s)
+/*
+ * Resumes the starved consumers. A consumer that gets space goes behind those that get none.
+ * Returns false if consumers still wait and none of them has sent anything.
+ */
+static bool stream_resume_consumers(struct etcd_stream *s)
 {
 	struct rp_list starved, served, *n;
+	bool sent = false;
 
 	/* A consumer that finds no space rejoins the list, so iterate over a detached list. */
 	rp_list_init(&starved);
@@ -61,31 +65,37 @@ static void stream_resume_consumers(struct etcd_stream *s)
 		int64_t revision = w->last_revision;
 
 		etcd_consumer_notify_space(w);
+		sent |= w->last_revision != revision;
 		if (w->last_revision != revision && !rp_list_empty(n)) {
 			rp_list_remove(n);
 			rp_list_push_back(&served, n);
 		}
 	}
 	rp_list_splice_back(&s->starved, &served);
+	return sent || rp_list_empty(&s->starved);
 }
 
 /*
  * Flushes the backlog, and then resumes the blocked watches and the starved consumers. A consumer
  * sends at once, but a key watch only in the store's next step. Busy consumers would leave the key
- * watches no space, so the consumers wait every second time.
+ * watches no space, so the consumers wait every second time. A retry that finds no space does
+ * not end the consumers' turn.
  */
 static void stream_on_space(struct etcd_stream *s)
 {
+	bool keys_first;
+
 	rp_list_unlink(&s->retry_link);
 	etcd_stream_flush(s);
 	if (!rp_list_empty(&s->backlog))
 		return;
-	s->keys_went_first =
+	keys_first =
 		!s->keys_went_first && !rp_list_empty(&s->blocked) && !rp_list_empty(&s->starved);
+	s->keys_went_first |= keys_first;
 	for (int i = 0; i < ETCD_RESUME_BURST && !rp_list_empty(&s->blocked); i++)
 		stream_resume_one(s);
-	if (!s->keys_went_first)
-		stream_resume_consumers(s);
+	if (!keys_first && stream_resume_consumers(s))
+		s->keys_went_first = false;
 }
 
 static void on_space(struct rp_grpc_call *call, void *ctx)

@@ -62,7 +62,7 @@ struct etcd_stream {
 	uint32_t consumer_count;
 	/** The service has stopped reading requests from the stream. */
 	bool paused;
-	/** When space last returned, the key watches got the space ahead of the consumers. */
+	/** The key watches have had their turn, and no consumer has sent anything since. */
 	bool keys_went_first;
 };
 
