@@ -111,9 +111,16 @@ int main(int argc, char **argv)
 	consumer = &sides[nodes - 1];
 	for (unsigned i = 0; i < nodes; i++) {
 		sides[i].qs = rp_queues_create(
-			&(struct rp_queues_config){i + 1, i, 0, 1, 10, 10, RP_NS_PER_S, RP_NS_PER_S,
-				RP_NS_PER_S, {1024, 65536, 1u << 28, 0, RP_NS_PER_S, RP_NS_PER_S},
-				&budget},
+			&(struct rp_queues_config){.node = i + 1,
+				.seed = i,
+				.shards = 1,
+				.queues_max = 10,
+				.consumers_max = 10,
+				.dead_after_ns = RP_NS_PER_S,
+				.accept_ns = RP_NS_PER_S,
+				.pin_ns = RP_NS_PER_S,
+				.limits = {1024, 65536, 1u << 28, 0, RP_NS_PER_S, RP_NS_PER_S},
+				.budget = &budget},
 			&ops, &sides[i], now_ns);
 		for (unsigned k = 1; k <= nodes; k++)
 			rp_queues_set_node(sides[i].qs, k, RP_NODE_ONLINE, now_ns);
