@@ -650,7 +650,9 @@ def cluster():
         m, = other.fetch("s", 5, no_wait=True)
         assert (m.data, m.meta[0]) == (b"two", 1)
 
-        dead, survivor = (b, other) if stat(b, "queue_messages") else (c, producer)
+        wait_until("the queue has followed its consumer", WAIT_S,
+                   lambda: (stat(b, "queue_messages"), stat(c, "queue_messages")) == (0, 1))
+        dead, survivor = c, producer
         sid = survivor.pull("s")
         dead.stop(signal.SIGKILL)
         wait_until("the stream has a new dispatcher", WAIT_S, lambda: survivor.depth("s") == 0)
