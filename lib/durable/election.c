@@ -197,8 +197,8 @@ bool election_is_complete(const struct durable_queue *dq, struct rp_durable_memb
 /* The state of the members, including this node. */
 struct survey {
 	unsigned silent, unreachable, complete;
-	bool current; /* A complete copy has been in sync with a dispatcher since its node started.
-		       */
+	/* A complete copy has been in sync with a dispatcher since its node started. */
+	bool current;
 	bool later, preferred; /* A complete copy has a later position, or else a higher rank. */
 };
 

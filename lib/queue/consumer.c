@@ -541,7 +541,8 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 	bool crash = why == FAILURE_CRASHED || why == FAILURE_LOST;
 	bool refused = why == FAILURE_REJECT || why == FAILURE_RETRY;
 	bool counts = refused || (crash && (alone || c->settings.deliveries_max == 1));
-	/* Under a consumer's own limit, only a crash that could not be counted starts an isolation.
+	/*
+	 * Under a consumer's own limit, only a crash that could not be counted starts an isolation.
 	 */
 	bool suspect = crash && (!counts || e->owner->policy->deliveries_max);
 

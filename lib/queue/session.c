@@ -57,7 +57,8 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 const struct kept_result *session_kept(struct session *session, uint64_t sequence)
 {
 	const struct kept_result *last = session->last_found;
-	/* A publisher resends its commands in order, so a search continues from the previous one.
+	/*
+	 * A publisher resends its commands in order, so a search continues from the previous one.
 	 */
 	const struct rp_list *n =
 		last && last->result.sequence <= sequence ? &last->link : session->results.next;

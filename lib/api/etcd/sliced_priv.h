@@ -57,7 +57,8 @@ static inline bool etcd_sliced_busy(const struct rp_etcd_service *e)
 /** Appends a response to the queue. No callback runs inside this function. */
 void etcd_sliced_queue(struct etcd_sliced *s);
 
-/** Queues a response, and runs its first slice unless it has to wait. `s` may be freed on return.
+/**
+ * Queues a response, and runs its first slice unless it has to wait. `s` may be freed on return.
  */
 void etcd_sliced_start(struct etcd_sliced *s);
 

@@ -278,7 +278,8 @@ static void conn_on_close(void *ctx)
 	http_conn_destroy(ctx, HTTP_CLOSED_LOST);
 }
 
-/* Describes the client for the log. A client on a unix socket has no address, but has an account.
+/*
+ * Describes the client for the log. A client on a unix socket has no address, but has an account.
  */
 static void conn_name_peer(struct rp_http_conn *conn, int fd, const struct http_addr *peer)
 {

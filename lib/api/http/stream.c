@@ -259,7 +259,8 @@ size_t h2_stream_space(const struct h2_stream *s)
 	return space > H2_PREFIX_BYTES ? space - H2_PREFIX_BYTES : 0;
 }
 
-/* Returns the space that admits any message. A peer may keep half of a window until more arrives.
+/*
+ * Returns the space that admits any message. A peer may keep half of a window until more arrives.
  */
 static size_t stream_enough_space(struct h2_stream *s)
 {

@@ -7,7 +7,8 @@
 #include <api/nats/index_priv.h>
 #include <base/util/hash.h>
 
-/* Extends the hash of the first `*at` bytes of `text` by a token and its dot, and advances `*at`.
+/*
+ * Extends the hash of the first `*at` bytes of `text` by a token and its dot, and advances `*at`.
  */
 static uint64_t hash_token(
 	const struct rp_nats *nats, uint64_t hash, struct rp_span text, size_t *at)

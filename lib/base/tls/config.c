@@ -143,7 +143,8 @@ static int config_verify(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *
 	*flags &= ~(uint32_t)(MBEDTLS_X509_BADCRL_EXPIRED | MBEDTLS_X509_BADCRL_FUTURE);
 	if (c->between_nodes)
 		*flags &= ~(uint32_t)MBEDTLS_X509_BADCRL_NOT_TRUSTED;
-	/* The common name can name a user, and programs disagree on which of several names counts.
+	/*
+	 * The common name can name a user, and programs disagree on which of several names counts.
 	 */
 	if (depth == 0 && (c->server || c->between_nodes) && config_count_common_names(crt) > 1)
 		*flags |= TLS_BADCERT_NAMES;

@@ -35,7 +35,8 @@ struct rp_hmap {
 	struct rp_hmap_node **chains; /**< An array of 1 << bits chain heads, initially NULL. */
 	unsigned bits;
 	uint32_t count; /**< The number of items in the table. */
-	/** If set, the keys are hashed with this borrowed secret. Set it while the table is empty.
+	/**
+	 * If set, the keys are hashed with this borrowed secret. Set it while the table is empty.
 	 */
 	const struct rp_hash_key *secret;
 };

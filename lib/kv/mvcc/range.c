@@ -175,7 +175,8 @@ void kv_range_measure(
 			(pass_cost + (int64_t)budget->written) * sort_passes(r, fetched);
 }
 
-/* Takes over the reference to the next version in key order, and keeps it if the result needs it.
+/*
+ * Takes over the reference to the next version in key order, and keeps it if the result needs it.
  */
 static void read_take(struct kv_read *read, struct rp_kv_version *v, struct rp_kv_range_result *out,
 	struct rp_kv_read_budget *budget, int64_t *work)

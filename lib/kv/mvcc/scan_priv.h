@@ -17,7 +17,8 @@
 enum kv_scan_kind {
 	/** Lists the version of each key that exists at the revision. */
 	KV_SCAN_RANGE,
-	/** Lists the versions that a read up to the revision can see, without short-history keys.
+	/**
+	 * Lists the versions that a read up to the revision can see, without short-history keys.
 	 */
 	KV_SCAN_HASH,
 	/** Lists the versions that a read or a watch up to the revision can see. */

@@ -91,7 +91,8 @@ static void heap_set(struct rp_net *net, uint32_t at, struct rp_neigh *n)
 	n->heap_at = at;
 }
 
-/* Puts an entry into the vacant position `at`, and moves the entry to where its deadline belongs.
+/*
+ * Puts an entry into the vacant position `at`, and moves the entry to where its deadline belongs.
  */
 static void heap_place(struct rp_net *net, uint32_t at, struct rp_neigh *n)
 {

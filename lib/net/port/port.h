@@ -113,7 +113,8 @@ struct rp_port_config {
 	const char *const *members;
 	unsigned member_count;
 	enum rp_port_bond_mode bond_mode;
-	/** The stack's addresses and VLAN (0: none), for the receive filters and the flow rules.
+	/**
+	 * The stack's addresses and VLAN (0: none), for the receive filters and the flow rules.
 	 */
 	struct rp_port_address addresses[RP_PORT_ADDRESSES_MAX];
 	unsigned address_count;

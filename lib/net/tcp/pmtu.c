@@ -173,7 +173,8 @@ RP_COLD void tcp_pmtu_on_ack(struct tcp_conn *c, uint32_t ack, uint64_t now_ns)
 		if (large_segment_arrived(c, ack))
 			black_hole_set(c, TCP_BLACK_HOLE_NONE);
 	} else if (rp_seq_leq(c->black_hole_end, ack)) {
-		/* Only the segment's first part was sent again, so the large original has arrived.
+		/*
+		 * Only the segment's first part was sent again, so the large original has arrived.
 		 */
 		c->mss = c->black_hole_mss;
 		black_hole_set(c, TCP_BLACK_HOLE_NONE);

@@ -315,7 +315,8 @@ struct tcp_conn {
 	/* an idle time of 0 disables keepalive */
 	uint64_t keepalive_idle_ns, keepalive_interval_ns;
 	uint64_t pmtu_ns; /* when the path MTU was learned */
-	/* Black-hole detection: the end and length of the segment that timed out, and the old MSS.
+	/*
+	 * Black-hole detection: the end and length of the segment that timed out, and the old MSS.
 	 */
 	enum tcp_black_hole black_hole;
 	uint32_t black_hole_end;

@@ -33,7 +33,8 @@ void control_auth_review(struct rp_control *ctl)
 	if (!ctl->conf->auth.required || access(warned_path(ctl, path), F_OK) == 0)
 		return;
 	rp_auth_warn_about_administrators(rp_api_auth(ctl->api));
-	/* Without the file, the warnings are repeated. A member that is behind may lack some users.
+	/*
+	 * Without the file, the warnings are repeated. A member that is behind may lack some users.
 	 */
 	if (ctl->raft.ready &&
 		(fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600)) >= 0)

@@ -81,7 +81,8 @@ static bool on_key(void *ctx, struct rp_span key, struct rp_span value)
 	reserved = rp_kv_is_hidden(item.key) || control_key_is_for_queues(item.key, none);
 	if (item.key.length > 0 && !reserved)
 		rp_kv_image_write_item(&item, rp_raft_put, &x->items);
-	/* A snapshot of broadcast mode has the records of its queues, which the nodes write again.
+	/*
+	 * A snapshot of broadcast mode has the records of its queues, which the nodes write again.
 	 */
 	if (reserved ? !rp_route_is_record(item.key, item.value)
 		     : rp_policy_is_confined(x->policy, item.key, none)) {

@@ -134,7 +134,8 @@ uint32_t node_link_connections(const struct rp_conf *conf)
  */
 static void tcp_tables(const struct rp_conf *conf, bool nats, struct rp_tcp_config *t)
 {
-	/* The smallest MSS, less 12 bytes of timestamps, splits a buffer into this many segments.
+	/*
+	 * The smallest MSS, less 12 bytes of timestamps, splits a buffer into this many segments.
 	 */
 	const uint32_t segments_per_mbuf = RP_NATS_TCP_ROOM / (RP_TCP_MSS_MIN - 12) + 2;
 	const uint32_t listeners = nats ? 2 : 1;

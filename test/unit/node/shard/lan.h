@@ -51,7 +51,8 @@ static struct {
 	struct rp_rand rand;
 	uint64_t now_ns;
 	struct lan_host hosts[256];
-	/** If not 0, these bits are flipped at `corrupt_at` in the peer's next long enough segment.
+	/**
+	 * If not 0, these bits are flipped at `corrupt_at` in the peer's next long enough segment.
 	 */
 	uint8_t corrupt_bits, corrupt_at;
 	struct rp_engine_snapshot snapshot; /**< The latest snapshot. */
@@ -383,7 +384,8 @@ static inline void lan_packet(uint8_t host, uint8_t protocol, const uint8_t *dat
 	lan_run(0);
 }
 
-/** Sends an ARP reply or a neighbour advertisement, in which `host` claims the address of `owner`.
+/**
+ * Sends an ARP reply or a neighbour advertisement, in which `host` claims the address of `owner`.
  */
 static inline void lan_advertise(uint8_t host, uint8_t owner)
 {
