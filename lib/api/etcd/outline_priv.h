@@ -12,6 +12,7 @@
  * All functions run on the control thread, and abort the process if memory runs out.
  */
 
+#include <api/grpc/response.h>
 #include <api/rpc/rpc.h>
 
 /** The field numbers of etcd's responses (rpc.proto). */

@@ -16,6 +16,8 @@
  * All functions run on the control thread.
  */
 
+#include <api/grpc/response.h>
+
 #include "outline_priv.h"
 #include "sliced_priv.h"
 

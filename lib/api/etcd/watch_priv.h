@@ -4,6 +4,8 @@
 /* Declarations that the files of the Watch service share; watch.c has an overview. All functions
  * run on the control thread. */
 
+#include <api/grpc/response.h>
+
 #include "convert_priv.h"
 #include "etcd_priv.h"
 

@@ -20,6 +20,7 @@
  */
 
 #include <api/http/request.h>
+#include <api/grpc/response.h>
 #include <api/grpc/server.h>
 
 struct rp_grpc_bridge_ops {

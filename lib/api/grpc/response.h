@@ -11,6 +11,8 @@
 #include <stdint.h>
 #include <stdlib.h>
 
+struct rp_grpc_call;
+
 /** A service sets `data` and `length` to an encoded message, and zeroes the other fields. */
 struct rp_grpc_response {
 	uint8_t *data; /**< From malloc(3), unless `borrowed` is set. */
@@ -50,3 +52,24 @@ static inline void rp_grpc_response_replace(
 	*r = (struct rp_grpc_response){
 		.data = exact ? exact : data, .length = length, .form = form};
 }
+
+/**
+ * Converts a response message for the call's client, in slices. The functions that send a message
+ * do the remaining conversion at once.
+ * @param work The effort that this slice may take, in units of copying one byte. The function
+ *   subtracts what it has done.
+ * @return 0 if the conversion is complete, -EAGAIN if work remains, or -E2BIG or -ENOMEM as
+ *   rp_grpc_call_send() does.
+ */
+int rp_grpc_call_convert(
+	struct rp_grpc_call *call, struct rp_grpc_response *response, int64_t *work);
+
+/**
+ * Works as rp_grpc_call_send() without a copy. The caller may try again after -ENOBUFS, and calls
+ * rp_grpc_response_clear() in the end.
+ */
+int rp_grpc_call_send_response(
+	struct rp_grpc_call *call, struct rp_grpc_response *response, uint64_t cookie);
+
+/** Works as rp_grpc_call_reply() without a copy, and clears `response`. */
+void rp_grpc_call_reply_response(struct rp_grpc_call *call, struct rp_grpc_response *response);

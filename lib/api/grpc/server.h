@@ -34,7 +34,6 @@
 #include <base/loop/loop.h>
 #include <api/http/config.h>
 #include <api/http/conn.h>
-#include <api/grpc/response.h>
 #include <api/grpc/status.h>
 
 #define RP_GRPC_TEXT_RESPONSE_TOO_LARGE \
@@ -311,24 +310,6 @@ int rp_grpc_call_send(struct rp_grpc_call *call, const void *data, size_t length
 int rp_grpc_call_send_take(struct rp_grpc_call *call, void *data, size_t length, uint64_t cookie);
 
 /**
- * Converts a response message for the call's client, in slices. The functions that send a message
- * do the remaining conversion at once.
- * @param work The effort that this slice may take, in units of copying one byte. The function
- *   subtracts what it has done.
- * @return 0 if the conversion is complete, -EAGAIN if work remains, or -E2BIG or -ENOMEM as
- *   rp_grpc_call_send() does.
- */
-int rp_grpc_call_convert(
-	struct rp_grpc_call *call, struct rp_grpc_response *response, int64_t *work);
-
-/**
- * Works as rp_grpc_call_send() without a copy. The caller may try again after -ENOBUFS, and calls
- * rp_grpc_response_clear() in the end.
- */
-int rp_grpc_call_send_response(
-	struct rp_grpc_call *call, struct rp_grpc_response *response, uint64_t cookie);
-
-/**
  * Ends the call with a status, which the client receives after the queued messages. The handle
  * becomes invalid.
  * @param message The status message, which is copied. May be NULL.
@@ -342,8 +323,6 @@ void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t length);
 /** Works as rp_grpc_call_reply() without a copy. Takes `data`, which comes from malloc(3). */
 void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t length);
-/** Works as rp_grpc_call_reply() without a copy, and clears `response`. */
-void rp_grpc_call_reply_response(struct rp_grpc_call *call, struct rp_grpc_response *response);
 
 /**
  * Finishes a unary call with RESOURCE_EXHAUSTED if its client is not reading earlier responses, so

@@ -10,6 +10,7 @@
 #include <base/util/hmap.h>
 #include <api/http/server.h>
 #include <api/grpc/bridge.h>
+#include <api/grpc/response.h>
 #include <api/grpc/server.h>
 
 /* The longest encoded grpc-message trailer. Clients limit a header block to 8 KiB. */

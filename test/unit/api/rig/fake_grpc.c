@@ -12,6 +12,8 @@
 
 #include <base/util/assert.h>
 
+#include <api/grpc/response.h>
+
 #include "fake_grpc.h"
 
 bool fake_has_leader;
