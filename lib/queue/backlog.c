@@ -5,6 +5,8 @@
 #include <base/util/assert.h>
 #include <queue/backlog.h>
 #include <queue/journal.h>
+#include <queue/pool.h>
+#include <queue/ready.h>
 #include <queue/trace.h>
 
 /* The number of messages that may expire in one step. */
@@ -14,13 +16,8 @@ void backlog_init(struct state *s)
 {
 	struct backlog *b = &s->backlog;
 
-	rp_list_init(&b->redeliveries);
-	rp_list_init(&b->outputs);
 	rp_list_init(&b->entry_list);
 	rp_list_init(&b->calls_due);
-	rp_list_init(&b->bookmarks);
-	for (unsigned i = 0; i < PRIORITY_LEVELS; i++)
-		rp_list_init(&b->jobs[i]);
 }
 
 static void count_outcome(
@@ -37,8 +34,9 @@ void backlog_append(
 	if (s->journal && !s->qs->journal->append(s, first_id, batch, count, born_ns))
 		return;
 	log_append(&s->backlog.log, &s->qs->memory, first_id, batch, born_ns);
+	if (s->backlog.ready == 0)
+		s->backlog.head_id = first_id;
 	s->backlog.ready += count;
-	s->backlog.grew = true;
 	s->qs->message_count += count;
 	s->qs->message_bytes += batch.length;
 	STATE_COUNT(s, enqueued, count);
@@ -77,92 +75,50 @@ struct log_ref entry_ref(const struct entry *e)
 	return r;
 }
 
-static struct rp_list *ready_list(const struct entry *e)
+/* Returns the metadata of a job that needs capabilities, and otherwise NULL. */
+static const struct rp_meta *entry_needs(
+	const struct entry *e, const struct log_ref *r, struct rp_meta *meta)
 {
-	struct backlog *b = &e->owner->backlog;
+	struct rp_message m;
 
-	if (e->kind == ENTRY_JOB)
-		return &b->jobs[e->priority];
-	return e->kind == ENTRY_OUTPUT ? &b->outputs : &b->redeliveries;
+	if (!e->has_needs)
+		return NULL;
+	m = log_message(r);
+	return job_read(&m, meta) ? meta : NULL;
 }
 
-static uint64_t id_of(const struct rp_list *n)
+RP_NOINLINE void entry_match(struct entry *e)
 {
-	return rp_list_entry(n, struct entry, link)->id;
+	struct log_ref r = entry_ref(e);
+	struct rp_meta meta;
+
+	ready_add(e->owner, &r, entry_needs(e, &r, &meta));
 }
 
-/* Returns the index of an entry's ready list in bookmark.passed. */
-static unsigned ready_index(const struct entry *e)
+RP_NOINLINE bool entry_has_consumer(const struct entry *e, struct rp_span rejectors)
 {
-	return e->kind == ENTRY_JOB ? e->priority : PRIORITY_LEVELS + (e->kind == ENTRY_OUTPUT);
+	struct log_ref r = entry_ref(e);
+	struct rp_message m = log_message(&r);
+	struct rp_meta meta;
+
+	return pools_accept(e->owner, &m, entry_needs(e, &r, &meta), rejectors);
 }
 
-const struct rp_list *bookmark_resume(const struct bookmark *mark, const struct rp_list *list)
+static bool entry_before(const struct tree_node *n, const void *id)
 {
-	const struct entry *passed = NULL;
-
-	if (mark && !rp_list_empty(list))
-		passed = mark->passed[ready_index(rp_list_entry(list->next, struct entry, link))];
-	return passed ? passed->link.next : list->next;
+	return RP_CONTAINER_OF(n, struct entry, by_id)->id < *(const uint64_t *)id;
 }
 
-RP_NOINLINE void bookmark_pass(struct bookmark **mark, struct entry *e)
+struct entry *backlog_next_entry(const struct state *s, bool output, uint64_t id)
 {
-	if (!*mark) {
-		*mark = memory_alloc(&e->owner->qs->memory, sizeof(**mark));
-		**mark = (struct bookmark){0};
-		rp_list_push_back(&e->owner->backlog.bookmarks, &(*mark)->link);
-	}
-	(*mark)->passed[ready_index(e)] = e;
-	e->bookmarked = true;
+	struct tree_node *n = tree_seek(s->backlog.by_id[output], entry_before, &id);
+
+	return n ? RP_CONTAINER_OF(n, struct entry, by_id) : NULL;
 }
 
-void bookmark_free(struct state *s, struct bookmark **mark)
+static struct tree_node **entry_tree(const struct entry *e)
 {
-	if (*mark)
-		rp_list_remove(&(*mark)->link);
-	memory_free(&s->qs->memory, *mark, sizeof(**mark));
-	*mark = NULL;
-}
-
-/* Moves the bookmarks that point to an entry with an id from e->id to `last_id` in front of `e`. */
-static RP_NOINLINE void bookmarks_rewind(struct entry *e, uint64_t last_id)
-{
-	struct entry *before = e->link.prev == ready_list(e)
-				       ? NULL
-				       : rp_list_entry(e->link.prev, struct entry, link);
-	struct rp_list *n;
-
-	rp_list_foreach (n, &e->owner->backlog.bookmarks) {
-		struct entry **passed =
-			&rp_list_entry(n, struct bookmark, link)->passed[ready_index(e)];
-
-		if (!*passed || (*passed)->id < e->id || (*passed)->id > last_id)
-			continue;
-		*passed = before;
-		if (before)
-			before->bookmarked = true;
-	}
-	e->bookmarked = false;
-}
-
-/* Entries mostly arrive in order, either at the end or right after the previous entry. */
-static void ready_insert(struct entry *e)
-{
-	struct backlog *b = &e->owner->backlog;
-	struct rp_list *list = ready_list(e), *after = list->prev;
-	struct entry *last = b->last_inserted;
-
-	if (after != list && id_of(after) > e->id) {
-		after = last && last->id < e->id && ready_list(last) == list ? &last->link : list;
-		while (id_of(after->next) < e->id)
-			after = after->next;
-	}
-	rp_list_insert_between(&e->link, after, after->next);
-	if (e->link.next != list)
-		bookmarks_rewind(e, UINT64_MAX);
-	b->last_inserted = e;
-	b->grew = true;
+	return &e->owner->backlog.by_id[e->kind == ENTRY_OUTPUT];
 }
 
 uint64_t entry_expiry(const struct entry *e)
@@ -195,12 +151,15 @@ static void entry_leave_state(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
 
-	if (e->bookmarked)
-		bookmarks_rewind(e, e->id);
-	rp_list_unlink(&e->link);
+	if (e->list) {
+		tree_remove(entry_tree(e), &e->by_id);
+		ready_remove_entry(e);
+		b->isolation_ended |= e->isolate;
+	} else {
+		rp_list_remove(&e->link);
+	}
+	rp_list_init(&e->link);
 	b->entries[e->state]--;
-	if (b->last_inserted == e)
-		b->last_inserted = NULL;
 	if (is_leaving(e->state)) {
 		struct log_ref r = entry_ref(e);
 
@@ -210,7 +169,7 @@ static void entry_leave_state(struct entry *e)
 	e->call = 0;
 }
 
-void entry_set_state(struct entry *e, enum entry_state state)
+RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 {
 	struct state *s = e->owner;
 	uint64_t at_ns;
@@ -229,8 +188,10 @@ void entry_set_state(struct entry *e, enum entry_state state)
 			count_outcome(s, e->id, 1, RP_QUEUE_ACKED);
 		}
 	}
-	if (state == ENTRY_READY)
-		ready_insert(e);
+	if (state == ENTRY_READY) {
+		tree_insert(entry_tree(e), &e->by_id, entry_before, &e->id);
+		entry_match(e);
+	}
 	if (state == ENTRY_READY && e->kind == ENTRY_OUTPUT)
 		at_ns = s->qs->now_ns + JOB_MEMORY_NS;
 	if (state == ENTRY_DELAYED)
@@ -290,6 +251,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	} else {
 		/* The caller gives the entry the real state, which determines the entry's list. */
 		s->backlog.ready--;
+		ready_remove_slot(s, slot);
 	}
 	s->backlog.entries[e->state]++;
 	slot->state = SLOT_ENTRY;
@@ -351,7 +313,13 @@ static void settle(struct state *s, const struct log_ref *r, uint32_t count)
 void backlog_remove_plain(
 	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome)
 {
-	*(log_slot(r)->state == SLOT_READY ? &s->backlog.ready : &s->backlog.assigned) -= count;
+	if (log_slot(r)->state == SLOT_READY) {
+		s->backlog.ready -= count;
+		for (uint32_t i = 0; i < count; i++)
+			ready_remove_slot(s, log_slot(r) - i);
+	} else {
+		s->backlog.assigned -= count;
+	}
 	count_outcome(s, log_id(r), count, outcome);
 	settle(s, r, count);
 }
@@ -420,15 +388,12 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
 RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 {
 	struct backlog *b = &s->backlog;
+	const struct entry *e = backlog_next_entry(s, false, 0);
 	struct log_ref r;
 	uint64_t oldest = backlog_seek_ready(s, 0, &r) ? log_id(&r) : UINT64_MAX, bytes;
 
-	for (unsigned i = 0; i <= PRIORITY_LEVELS; i++) {
-		const struct rp_list *list = i < PRIORITY_LEVELS ? &b->jobs[i] : &b->redeliveries;
-
-		if (!rp_list_empty(list))
-			oldest = RP_MIN(oldest, id_of(list->next));
-	}
+	if (e)
+		oldest = RP_MIN(oldest, e->id);
 	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
 		return 0;
 	bytes = log_bytes(&r, 1).length + sizeof(struct log_slot);
@@ -458,7 +423,9 @@ void backlog_on_policy(struct state *s)
 {
 	struct rp_list *n;
 
-	s->backlog.grew = true;
+	/* A longer TTL brings back the expired messages that are still stored. */
+	s->backlog.matched_id = s->backlog.unexpired_id = 0;
+	ready_announce(s, &s->ready.log, 0, s->ready.log.rank.born_ns);
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 

@@ -6,7 +6,7 @@
  *
  * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
  * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job and
- * every output. The backlog knows nothing about the consumers.
+ * every output. The backlog does not choose consumers.
  *
  * Only the shard's thread may call these functions.
  */
@@ -76,19 +76,23 @@ void entry_ready_at(struct entry *e, uint64_t at_ns);
  */
 uint64_t entry_expiry(const struct entry *e);
 
-/** Returns the node of a ready list from which a search continues. `mark` may be NULL. */
-const struct rp_list *bookmark_resume(const struct bookmark *mark, const struct rp_list *list);
+/** Moves a ready entry to the ready list that fits the present filters. */
+void entry_match(struct entry *e);
 
-/**
- * Records that a search can skip a ready entry and the entries before it. An entry that is inserted
- * among those entries moves the bookmark back.
- *
- * @param mark Points to the bookmark, or to NULL if the function must create the bookmark.
- */
-void bookmark_pass(struct bookmark **mark, struct entry *e);
+/** Returns true if a consumer that is not among `rejectors` may take an entry's message. */
+bool entry_has_consumer(const struct entry *e, struct rp_span rejectors);
 
-/** Frees a bookmark of a state, and sets `*mark` to NULL. `*mark` may be NULL already. */
-void bookmark_free(struct state *s, struct bookmark **mark);
+/** Returns the oldest ready output, or else the oldest other ready entry, from `id` on, or NULL. */
+struct entry *backlog_next_entry(const struct state *s, bool output, uint64_t id);
+
+/** Returns true if a plain message is younger than the policy's delay, and schedules a step. */
+static inline bool slot_is_early(struct state *s, const struct log_slot *slot)
+{
+	if (s->qs->now_ns - slot->born_ns >= s->policy->delay_ns)
+		return false;
+	queue_wake_by(s->qs, s->queue, time_at_age(s->qs, slot->born_ns, s->policy->delay_ns));
+	return true;
+}
 
 /** Finds the oldest message in state SLOT_READY whose id is at least `id`. */
 bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);

@@ -3,28 +3,24 @@
 /* Consumers, their runs, and the choice of a consumer for each message. See consumer.h. */
 
 #include <base/util/assert.h>
-#include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/journal.h>
+#include <queue/match.h>
+#include <queue/pool.h>
+#include <queue/ready.h>
 #include <queue/trace.h>
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768
-/* The number of turns in one step, and the number of consumers compared for each turn. */
-#define DISPATCH_BUDGET 256
-#define CHOICE_WIDTH 8
-/* A consumer gets a bookmark when one search skips this many entries. */
-#define BOOKMARK_SKIPS 4
+/* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
+#define DELIVERY_WORK 4
+#define COPY_BYTES_PER_WORK 1024
 /* The memory that a requeued message needs: an entry, and a run for the next delivery. */
 #define REQUEUE_BYTES 384
 /* A queue may have this many delivered messages even if the node has no memory to requeue them. */
 #define OUTSTANDING_MIN 256u
 #define MEMORY_RETRY_NS (100 * RP_NS_PER_MS)
-/* The number of runs that one RP_QUEUE_PULL sends before its result. */
-#define PULL_BUDGET 4096
-/* Waiting this long counts as one level of priority, so that no level starves. */
-#define PRIORITY_AGE_NS RP_NS_PER_S
 #define BACKOFF_MS_MIN 1000u
 #define BACKOFF_MS_MAX 60000u
 /* Event numbers skip a random gap, so that the numbers of two dispatchers are unlikely to meet. */
@@ -44,8 +40,10 @@ static uint64_t run_last_event(const struct run *run)
 void consumers_init(struct state *s)
 {
 	rp_list_init(&s->consumers.all);
-	rp_list_init(&s->consumers.ready);
-	rp_list_init(&s->consumers.waiting);
+	rp_list_init(&s->consumers.resending);
+	rp_list_init(&s->consumers.congested);
+	rp_list_init(&s->consumers.isolated);
+	rp_list_init(&s->consumers.resuming);
 }
 
 uint64_t consumer_resume_ns(const struct state *s)
@@ -73,6 +71,71 @@ bool consumer_has_arrived(const struct consumer *c)
 		       rp_list_entry(c->unwritten.next, struct run, replay)->first_id != 0);
 }
 
+static uint32_t prefetch_of(const struct consumer *c)
+{
+	return c->settings.prefetch ? c->settings.prefetch : c->owner->policy->prefetch;
+}
+
+static bool is_pull_used_up(const struct consumer *c)
+{
+	return c->settings.pull && c->next_event >= c->end_event;
+}
+
+static enum credit credit_of(const struct consumer *c)
+{
+	uint32_t prefetch = prefetch_of(c);
+
+	if (is_pull_used_up(c))
+		return CREDIT_NONE;
+	if (c->unacked >= (prefetch ? prefetch : PREFETCH_DEFAULT) || c->isolating ||
+		(c->pause == PAUSE_ISOLATION && c->unacked > 0))
+		return CREDIT_OUTPUTS;
+	return prefetch || c->jobs == 0 ? CREDIT_ANY : CREDIT_PLAIN;
+}
+
+/* Moves a consumer to the end of the line that fits its credit. Without credit, there is none. */
+static void update_turn(struct consumer *c)
+{
+	enum credit before = c->credit;
+	struct pool *p = c->pool;
+
+	if (c->state != CONSUMER_ACTIVE)
+		return;
+	rp_list_unlink(&c->turn);
+	c->credit = CREDIT_NONE;
+	if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES || c->pause == PAUSE_CONGESTED)
+		return;
+	if (c->resend) {
+		rp_list_push_back(&c->owner->consumers.resending, &c->turn);
+		return;
+	}
+	c->credit = credit_of(c);
+	if (c->credit != CREDIT_NONE)
+		rp_list_push_back(&p->turns[c->credit], &c->turn);
+	if (c->credit < before && (p->parked || !rp_list_empty(&p->refused)))
+		pool_wake(c->owner, p);
+}
+
+static void drop_turn(struct consumer *c)
+{
+	rp_list_unlink(&c->turn);
+	c->credit = CREDIT_NONE;
+}
+
+static RP_NOINLINE void set_pause(struct consumer *c, enum consumer_pause pause)
+{
+	struct consumers *cs = &c->owner->consumers;
+
+	rp_list_unlink(&c->paused);
+	c->pause = pause;
+	if (pause == PAUSE_CONGESTED && rp_list_empty(&cs->congested))
+		cs->unblocks = c->owner->qs->unblocks;
+	if (pause != PAUSE_NONE)
+		rp_list_push_back(
+			pause == PAUSE_CONGESTED ? &cs->congested : &cs->isolated, &c->paused);
+	update_turn(c);
+}
+
 void consumers_on_policy(struct state *s)
 {
 	struct rp_list *n;
@@ -80,27 +143,15 @@ void consumers_on_policy(struct state *s)
 	rp_list_foreach (n, &s->consumers.all) {
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
-		c->scan_id = 0;
+		update_turn(c);
 		if (is_attached(c) && ack_timeout_ns(c))
 			queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
 	}
 }
 
-/* Gives a consumer a turn, because the consumer has gained credit. */
-static void make_ready(struct consumer *c)
-{
-	if (c->state != CONSUMER_ACTIVE)
-		return;
-	rp_list_remove(&c->turn);
-	rp_list_push_back(&c->owner->consumers.ready, &c->turn);
-}
-
 static void set_resend(struct consumer *c, struct rp_list *n)
 {
-	struct run *run = n && n != &c->runs ? run_of(n) : NULL;
-
-	c->owner->consumers.resending += (run != NULL) - (c->resend != NULL);
-	c->resend = run;
+	c->resend = n && n != &c->runs ? run_of(n) : NULL;
 }
 
 static void set_state(struct consumer *c, enum consumer_state state)
@@ -113,9 +164,9 @@ static void set_state(struct consumer *c, enum consumer_state state)
 	c->state = state;
 	if (is_attached(c))
 		rp_hmap_add(&s->qs->consumers, &c->by_attach, c->attach_id);
-	rp_list_unlink(&c->turn);
+	drop_turn(c);
 	set_resend(c, NULL);
-	make_ready(c);
+	set_pause(c, PAUSE_NONE);
 }
 
 static void set_node(struct consumer *c, uint64_t node)
@@ -149,9 +200,10 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 		return NULL;
 	s->qs->consumer_count++;
 	c = memory_alloc(&s->qs->memory, sizeof(*c));
-	*c = (struct consumer){.owner = s, .state = CONSUMER_SUSPECT};
+	*c = (struct consumer){.owner = s, .state = CONSUMER_SUSPECT, .credit = CREDIT_NONE};
 	memcpy(c->uuid, uuid, RP_UUID_BYTES);
 	rp_list_init(&c->turn);
+	rp_list_init(&c->paused);
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
 	queue_timer_init(&c->timer, TIMER_CONSUMER);
@@ -324,7 +376,7 @@ void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes)
 		run_written(run);
 	}
 	c->unwritten_bytes -= RP_MIN(c->unwritten_bytes, credit_bytes);
-	make_ready(c);
+	update_turn(c);
 }
 
 /* ---- Sending events ---- */
@@ -341,6 +393,7 @@ static void send_messages(struct consumer *c, uint64_t event, const struct log_r
 		deliveries, backlog_ready(s) + state_unloaded_count(s)};
 	memcpy(out + 1, batch.data, batch.length);
 	c->unwritten_bytes += batch.length;
+	work_spend(s->qs, DELIVERY_WORK + batch.length / COPY_BYTES_PER_WORK);
 }
 
 static void send_revoke(const struct run *run)
@@ -387,7 +440,7 @@ void consumer_ack_plain(struct state *s, const struct log_ref *r, uint32_t count
 	run->unacked -= count;
 	if (run->unacked == 0)
 		run_free(run);
-	make_ready(c);
+	update_turn(c);
 }
 
 void consumer_release(struct entry *e, bool revoke)
@@ -401,7 +454,7 @@ void consumer_release(struct entry *e, bool revoke)
 	add_unacked(c, -(e->kind != ENTRY_OUTPUT));
 	c->jobs -= e->kind == ENTRY_JOB;
 	c->isolating &= c->unacked > 0;
-	make_ready(c);
+	update_turn(c);
 	if (revoke) {
 		struct log_ref r = entry_ref(e);
 
@@ -412,74 +465,10 @@ void consumer_release(struct entry *e, bool revoke)
 	}
 }
 
-bool consumer_matches_key(const struct consumer *c, struct rp_span key)
-{
-	struct rp_span prefix = c->settings.match;
-
-	return key.length >= prefix.length &&
-	       span_equal((struct rp_span){key.data, prefix.length}, prefix);
-}
-
-static bool has_filters(const struct consumer *c)
-{
-	return c->settings.match.length > 0 || c->settings.max_bytes > 0 ||
-	       c->settings.filter.length > 0;
-}
-
-static RP_NOINLINE bool passes_filters(const struct consumer *c, const struct rp_message *m)
-{
-	return consumer_matches_key(c, m->key) &&
-	       (c->settings.filter.length == 0 ||
-		       rp_subject_matches_any(c->settings.filter, m->key)) &&
-	       (!c->settings.max_bytes || m->value.length <= c->settings.max_bytes ||
-		       (m->flags & RP_MESSAGE_OUTPUT));
-}
-
-RP_NOINLINE bool consumer_matches(const struct consumer *c, const struct entry *e)
-{
-	struct rp_message m;
-	struct rp_meta meta;
-	struct log_ref r;
-
-	if (!has_filters(c) && !e->has_needs)
-		return true;
-	r = entry_ref(e);
-	m = log_message(&r);
-	return passes_filters(c, &m) &&
-	       (!e->has_needs || (job_read(&m, &meta) && rp_meta_is_met(&meta, c->settings.cap)));
-}
-
-static bool may_take(const struct consumer *c, const struct entry *e)
-{
-	for (size_t at = 0; at < e->rejectors.length; at += RP_UUID_BYTES) {
-		if (memcmp(e->rejectors.data + at, c->uuid, RP_UUID_BYTES) == 0)
-			return false;
-	}
-	return consumer_matches(c, e);
-}
-
-static bool any_consumer(
-	const struct entry *e, bool (*test)(const struct consumer *, const struct entry *))
-{
-	const struct rp_list *n;
-
-	rp_list_foreach (n, &e->owner->consumers.all) {
-		const struct consumer *c = rp_list_entry(n, struct consumer, link);
-
-		if (c->state != CONSUMER_CLOSED && test(c, e))
-			return true;
-	}
-	return false;
-}
-
-bool consumers_match(const struct entry *e)
-{
-	return any_consumer(e, consumer_matches);
-}
-
 static bool is_rejected_by_all(const struct entry *e)
 {
-	return e->rejectors.length > 0 && !any_consumer(e, may_take);
+	return e->rejectors.length > 0 &&
+	       !entry_has_consumer(e, (struct rp_span){e->rejectors.data, e->rejectors.length});
 }
 
 static void discard(struct entry *e, enum rp_queue_outcome outcome)
@@ -507,19 +496,30 @@ void consumers_requeue(struct entry *e)
 	}
 }
 
-/* Reconsiders the rejected messages after the set of willing consumers has shrunk. */
-static void review_rejected(struct state *s)
+/* Looks at the first message of a list that may have lost its last consumer. */
+static RP_COLD void review_next(struct state *s, struct ready_list *l)
 {
-	struct rp_list *n, *next;
+	struct log_ref r;
+	struct entry *e;
 
-	for (unsigned i = 0; i <= PRIORITY_LEVELS; i++) {
-		struct rp_list *list =
-			i < PRIORITY_LEVELS ? &s->backlog.jobs[i] : &s->backlog.redeliveries;
-
-		rp_list_foreach_safe (n, next, list) {
-			if (is_rejected_by_all(rp_list_entry(n, struct entry, link)))
-				consumers_requeue(rp_list_entry(n, struct entry, link));
-		}
+	if (!ready_head(s, l, &r)) {
+		if (l->count == 0)
+			ready_end_review(s, l);
+		return;
+	}
+	e = log_slot(&r)->owner;
+	work_spend(s->qs, 4);
+	if (entry_has_consumer(e, (struct rp_span){e->rejectors.data, e->rejectors.length})) {
+		/* A filter that the list does not know yet may accept only this message. */
+		entry_match(e);
+		if (e->list == l)
+			ready_end_review(s, l);
+	} else if (e->rejectors.length > 0) {
+		consumers_requeue(e);
+	} else if (e->id < l->orphans_id) {
+		discard(e, e->kind == ENTRY_JOB ? RP_QUEUE_NO_CONSUMER : RP_QUEUE_ABANDONED);
+	} else {
+		ready_end_review(s, l);
 	}
 }
 
@@ -705,8 +705,9 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 void consumer_close(struct consumer *c, enum failure why)
 {
 	set_state(c, CONSUMER_CLOSED);
+	pool_leave(c);
 	fail_all(c, why);
-	review_rejected(c->owner);
+	ready_review_rejected(c->owner);
 }
 
 void consumer_free(struct consumer *c)
@@ -724,7 +725,7 @@ void consumer_free(struct consumer *c)
 	if (s->consumers.by_uuid.count == 0)
 		rp_hmap_free(&s->consumers.by_uuid);
 	buffer_free(&s->qs->memory, &c->settings_text);
-	bookmark_free(s, &c->bookmark);
+	pool_leave(c);
 	s->qs->consumer_count--;
 	memory_free(&s->qs->memory, c, sizeof(*c));
 }
@@ -734,19 +735,18 @@ void consumer_free(struct consumer *c)
 void consumer_configure(struct consumer *c, struct rp_span settings)
 {
 	struct buffer *text = &c->settings_text;
-	bool had_settings = text->length > 0;
 
-	if (span_equal((struct rp_span){text->data, text->length}, settings))
+	if (c->pool && span_equal((struct rp_span){text->data, text->length}, settings))
 		return;
 	text->length = 0;
 	if (settings.length > 0)
 		rp_span_write(
 			buffer_append(&c->owner->qs->memory, text, settings.length), settings);
 	rp_route_consumer_parse(&c->settings, text->data, text->length);
-	c->scan_id = 0;
-	bookmark_free(c->owner, &c->bookmark);
-	if (state_is_served(c->owner) && (had_settings || c->next_event))
-		review_rejected(c->owner);
+	drop_turn(c);
+	pool_join(c);
+	update_turn(c);
+	ready_review_rejected(c->owner);
 }
 
 static uint64_t event_after_gap(struct rp_queues *qs, uint64_t event)
@@ -803,6 +803,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	c->unwritten_bytes = 0;
 	c->resend_event = from;
 	set_resend(c, first_run_from(c, from));
+	update_turn(c);
 	queue_timer_set(s->qs, &c->timer, ack_timeout_ns(c) ? s->qs->now_ns : RP_NEVER);
 	return RP_Q_OK;
 }
@@ -925,23 +926,26 @@ static bool is_expired(const struct state *s, const struct log_slot *slot)
 	return s->policy->ttl_ns && s->qs->now_ns - slot->born_ns >= s->policy->ttl_ns;
 }
 
-static bool is_due(const struct state *s, const struct log_slot *slot)
+/*
+ * Takes the plain message at `slot` off its ready list, if the message may join a run from the list
+ * `l`.
+ */
+static RP_NOINLINE bool take_slot(
+	struct state *s, const struct ready_list *l, struct log_slot *slot)
 {
-	return s->qs->now_ns - slot->born_ns >= s->policy->delay_ns && !is_expired(s, slot);
-}
-
-/* Returns true if the consumer may take every plain message as soon as the message is ready. */
-static bool takes_all(const struct consumer *c)
-{
-	return !(c->settings.match.length | c->settings.max_bytes | c->settings.filter.length |
-		 c->owner->policy->delay_ns | c->owner->policy->ttl_ns);
+	if ((l != &s->ready.log && slot->owner != l) || is_expired(s, slot) ||
+		slot_is_early(s, slot))
+		return false;
+	ready_remove_slot(s, slot);
+	return true;
 }
 
 /*
- * Delivers the message at `r` and up to `limit` - 1 ready messages that directly follow that
- * message.
+ * Delivers the message at `r` and up to `limit` - 1 messages of the same list that directly follow
+ * that message.
  */
-static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t limit)
+static void deliver_plain(
+	struct consumer *c, const struct ready_list *l, const struct log_ref *r, uint32_t limit)
 {
 	struct state *s = c->owner;
 	struct run *run = run_new(c, RUN_PLAIN, log_id(r), 0, (struct rp_span){0});
@@ -950,21 +954,17 @@ static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t 
 	bool careful;
 
 	limit = RP_MIN(limit, r->segment->count - r->index);
-	careful = limit > 1 && !takes_all(c);
+	careful = s->ready.listed_count | s->policy->delay_ns | s->policy->ttl_ns;
+	ready_remove_slot(s, first);
 	for (;;) {
 		slot->state = SLOT_ASSIGNED;
 		slot->owner = run;
 		slot--;
 		if (++count == limit || slot->state != SLOT_READY ||
 			slot->id_delta != first->id_delta + count ||
-			slot->offset - first->offset >= RUN_BYTES_MAX)
+			slot->offset - first->offset >= RUN_BYTES_MAX ||
+			(careful && !take_slot(s, l, slot)))
 			break;
-		if (careful) {
-			struct rp_message m = rp_message_read(r->segment->data + slot->offset);
-
-			if (!passes_filters(c, &m) || !is_due(s, slot))
-				break;
-		}
 	}
 	run->count = run->unacked = count;
 	c->next_event += 2ull * count;
@@ -975,102 +975,6 @@ static void deliver_plain(struct consumer *c, const struct log_ref *r, uint32_t 
 		s->backlog.head_id += count;
 	send_messages(c, run->first_event, r, count, 1);
 	count_deliveries(c, r, count, 1);
-}
-
-/* Finds the oldest message in state SLOT_READY that the consumer may take now. */
-static bool next_plain(struct consumer *c, struct log_ref *r)
-{
-	struct state *s = c->owner;
-	bool more = backlog_seek_ready(s, c->scan_id, r);
-
-	if (takes_all(c))
-		return more;
-	/* An expired message may wait for the dead-letter queue, and must not block the others. */
-	for (; more && (has_filters(c) || s->policy->ttl_ns); more = log_next(&s->backlog.log, r)) {
-		struct rp_message m = log_message(r);
-
-		c->scan_id = log_id(r);
-		if (log_slot(r)->state == SLOT_READY && passes_filters(c, &m) &&
-			!is_expired(s, log_slot(r)))
-			break;
-	}
-	if (!more || is_due(s, log_slot(r)))
-		return more;
-	queue_wake_by(
-		s->qs, s->queue, time_at_age(s->qs, log_slot(r)->born_ns, s->policy->delay_ns));
-	s->backlog.grew = true;
-	return false;
-}
-
-static RP_NOINLINE struct entry *search_list(struct consumer *c, const struct rp_list *list)
-{
-	const struct rp_list *n = bookmark_resume(c->bookmark, list);
-	unsigned skips = 0;
-
-	for (; n != list && !may_take(c, rp_list_entry(n, struct entry, link)); n = n->next)
-		skips++;
-	if (skips >= BOOKMARK_SKIPS)
-		bookmark_pass(&c->bookmark, rp_list_entry(n->prev, struct entry, link));
-	return n != list ? rp_list_entry(n, struct entry, link) : NULL;
-}
-
-/* Returns the first entry of a ready list that the consumer may take, or NULL. */
-static struct entry *next_entry(struct consumer *c, const struct rp_list *list)
-{
-	return rp_list_empty(list) ? NULL : search_list(c, list);
-}
-
-/* A message that a consumer could be given next. */
-struct candidate {
-	struct entry *entry; /* NULL for a message in state SLOT_READY. */
-	uint64_t id;	     /* 0 if there is no candidate. */
-	uint64_t born_ns;
-	unsigned priority;
-};
-
-static void consider(const struct state *s, struct candidate *best, struct candidate other)
-{
-	uint64_t now_ns = s->qs->now_ns;
-
-	if (best->id == 0 ||
-		(other.priority == best->priority
-				? other.id < best->id
-				: other.priority * PRIORITY_AGE_NS + (now_ns - other.born_ns) >
-					  best->priority * PRIORITY_AGE_NS +
-						  (now_ns - best->born_ns)))
-		*best = other;
-}
-
-static void consider_list(
-	struct consumer *c, struct candidate *best, const struct rp_list *list, unsigned priority)
-{
-	struct entry *e = next_entry(c, list);
-
-	if (e)
-		consider(c->owner, best, (struct candidate){e, e->id, e->born_ns, priority});
-}
-
-/* Returns the id of the first ready entry that a run of plain messages must not overtake. */
-static RP_NOINLINE uint64_t choose_entry(struct consumer *c, struct candidate *best, bool jobs)
-{
-	const struct state *s = c->owner;
-	struct candidate same = {0};
-
-	consider_list(c, &same, &s->backlog.redeliveries, s->policy->priority);
-	if (jobs)
-		consider_list(c, &same, &s->backlog.jobs[s->policy->priority], s->policy->priority);
-	if (same.id)
-		consider(s, best, same);
-	for (unsigned i = 0; jobs && i < PRIORITY_LEVELS; i++) {
-		if (i != s->policy->priority)
-			consider_list(c, best, &s->backlog.jobs[i], i);
-	}
-	return same.id ? same.id : UINT64_MAX;
-}
-
-static bool is_out_of_credit(const struct consumer *c)
-{
-	return c->settings.pull && c->next_event >= c->end_event;
 }
 
 /*
@@ -1092,110 +996,166 @@ static uint32_t admit_deliveries(struct state *s, uint32_t count)
 	if (outstanding < OUTSTANDING_MIN)
 		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
 	queue_wake_by(qs, s->queue, qs->now_ns + MEMORY_RETRY_NS);
-	b->grew = true;
 	return 0;
 }
 
-/* Sends a consumer its next run. Returns false if the backlog has no message for the consumer. */
-static bool serve(struct consumer *c)
+/* Finds the oldest plain message of a queue without filters. */
+static bool log_head(struct state *s, struct log_ref *r)
+{
+	bool more = backlog_seek_ready(s, s->backlog.unexpired_id, r);
+
+	if (more && s->backlog.unexpired_id > s->backlog.head_id)
+		s->backlog.unexpired_id = log_id(r);
+	return more && !s->pools.filters;
+}
+
+/* Returns the number of plain messages that a consumer's next run may have. */
+static uint32_t run_limit(struct consumer *c)
 {
 	struct state *s = c->owner;
-	uint32_t prefetch = c->settings.prefetch ? c->settings.prefetch : s->policy->prefetch;
-	uint32_t room = prefetch ? prefetch : PREFETCH_DEFAULT;
-	struct entry *output = next_entry(c, &s->backlog.outputs);
-	struct candidate best = {0};
-	uint64_t end_id = UINT64_MAX;
-	struct log_ref r;
+	uint32_t prefetch = prefetch_of(c);
+	uint32_t count = admit_deliveries(
+		s, RP_MIN((prefetch ? prefetch : PREFETCH_DEFAULT) - c->unacked, s->backlog.ready));
 
-	if (is_out_of_credit(c))
-		return false;
-	if (output) {
-		deliver_entry(c, output);
-		return true;
-	}
-	if (c->unacked >= room || c->isolating)
-		return false;
-	if (next_plain(c, &r) &&
-		(room = admit_deliveries(s, RP_MIN(room - c->unacked, s->backlog.ready))) > 0)
-		best = (struct candidate){
-			NULL, log_id(&r), log_slot(&r)->born_ns, s->policy->priority};
-	/* A worker gets one job at a time unless the worker asks for more. */
-	if (s->backlog.entries[ENTRY_READY] > 0)
-		end_id = choose_entry(c, &best, prefetch || c->jobs == 0);
-	/*
-	 * A consumer that waits for an isolated message takes no other message while finishing its
-	 * current messages.
-	 */
-	if (best.id == 0 || (best.entry && best.entry->isolate && c->unacked > 0))
-		return false;
-	if (best.entry) {
-		deliver_entry(c, best.entry);
-		return true;
-	}
-	room = RP_MIN(room, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
+	if (count <= 1)
+		return count;
+	count = RP_MIN(count, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
 	if (c->settings.pull)
-		room = (uint32_t)RP_MIN(room, (c->end_event - c->next_event + 1) / 2);
-	deliver_plain(c, &r, (uint32_t)RP_MIN(room, end_id - best.id));
-	return true;
+		count = (uint32_t)RP_MIN(count, (c->end_event - c->next_event + 1) / 2);
+	return count;
 }
 
-void consumer_pull(struct consumer *c, uint64_t end_event)
+/* An expired message may wait for the dead-letter queue, and must not block the others. */
+static RP_COLD void skip_expired(struct state *s, struct ready_list *l, const struct log_ref *r)
 {
-	c->end_event = end_event;
-	make_ready(c);
-	/* New messages go to the consumers that were already waiting for them. */
-	consumers_dispatch(c->owner);
-	for (unsigned i = 0; i < PULL_BUDGET && !c->resend; i++) {
-		if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES || !serve(c))
-			break;
+	if (l == &s->ready.log)
+		s->backlog.unexpired_id = log_id(r) + 1;
+	ready_remove_slot(s, log_slot(r));
+}
+
+/* Delivers the first message of a due list, or removes an obstacle to the next attempt. */
+static void serve_list(struct state *s, struct ready_list *l, const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+	struct entry *e = slot->state == SLOT_ENTRY ? slot->owner : NULL;
+	struct consumer *c;
+	uint32_t limit;
+
+	if (!e && is_expired(s, slot)) {
+		skip_expired(s, l, r);
+	} else if (!e && slot_is_early(s, slot)) {
+		ready_postpone(s, l);
+	} else if (!(c = ready_choose(s, l))) {
+		return;
+	} else if (queue_congested(s->qs, s->queue, c->node)) {
+		set_pause(c, PAUSE_CONGESTED);
+	} else if (e && e->isolate && c->unacked > 0) {
+		set_pause(c, PAUSE_ISOLATION);
+	} else if (e) {
+		deliver_entry(c, e);
+		update_turn(c);
+	} else if ((limit = run_limit(c)) == 0) {
+		ready_postpone(s, l);
+	} else {
+		deliver_plain(c, l, r, limit);
+		update_turn(c);
+		if (s->backlog.ready == 0)
+			ready_deactivate(s, l);
 	}
 }
 
-/* Returns the consumer with the fewest unacked messages among the first few that are ready. */
-static struct consumer *choose_consumer(const struct state *s)
+/* Returns true if a consumer must resume, or must be sent its runs again. */
+static bool has_consumer_work(const struct consumers *cs)
 {
-	const struct rp_list *n = s->consumers.ready.next;
-	struct consumer *best = rp_list_entry(n, struct consumer, turn);
-
-	for (unsigned i = 1; i < CHOICE_WIDTH && (n = n->next) != &s->consumers.ready; i++) {
-		struct consumer *c = rp_list_entry(n, struct consumer, turn);
-
-		if (c->unacked < best->unacked ||
-			(c->unacked == best->unacked && c->node == s->qs->config.node &&
-				best->node != c->node))
-			best = c;
-	}
-	return best;
+	return !rp_list_empty(&cs->resuming) || !rp_list_empty(&cs->resending);
 }
 
-void consumers_dispatch(struct state *s)
+static RP_COLD void do_consumer_work(struct state *s)
+{
+	struct consumers *cs = &s->consumers;
+	struct consumer *c;
+
+	work_spend(s->qs, 1);
+	if (!rp_list_empty(&cs->resuming)) {
+		set_pause(rp_list_entry(cs->resuming.next, struct consumer, paused), PAUSE_NONE);
+		return;
+	}
+	c = rp_list_entry(cs->resending.next, struct consumer, turn);
+	if (queue_congested(s->qs, s->queue, c->node))
+		set_pause(c, PAUSE_CONGESTED);
+	else if (c->resend)
+		resend_run(c);
+	update_turn(c);
+}
+
+/* The question about the first consumer also asks for a step when a stream has space again. */
+static RP_NOINLINE void check_congested(struct state *s)
 {
 	struct consumers *cs = &s->consumers;
 
-	if (s->backlog.grew)
-		rp_list_splice_back(&cs->ready, &cs->waiting);
-	s->backlog.grew = false;
-	for (unsigned turn = 0; !rp_list_empty(&cs->ready) && (backlog_ready(s) || cs->resending);
-		turn++) {
-		struct consumer *c = choose_consumer(s);
-		struct rp_list *list = &cs->ready;
+	if (cs->unblocks != s->qs->unblocks ||
+		!queue_congested(s->qs, s->queue,
+			rp_list_entry(cs->congested.next, struct consumer, paused)->node))
+		rp_list_splice_back(&cs->resuming, &cs->congested);
+}
 
-		if (turn == DISPATCH_BUDGET) {
-			queue_wake(s->qs, s->queue);
-			return;
-		}
-		rp_list_unlink(&c->turn);
-		if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES ||
-			(is_out_of_credit(c) && !c->resend))
-			continue;
-		if (queue_congested(s->qs, s->queue, c->node)) {
-			s->backlog.grew = true;
-			list = &cs->waiting;
-		} else if (c->resend) {
-			resend_run(c);
-		} else if (!serve(c)) {
-			list = &cs->waiting;
-		}
-		rp_list_push_back(list, &c->turn);
+bool consumers_dispatch(struct state *s)
+{
+	struct consumers *cs = &s->consumers;
+	uint64_t matched_id = UINT64_MAX;
+
+	work_allow(s->qs);
+	if (s->pools.filters || s->pass) {
+		matched_id = match_step(s);
+		work_allow(s->qs);
 	}
+	if (!rp_list_empty(&cs->congested))
+		check_congested(s);
+	ready_resume(s);
+	if (s->backlog.ready > 0 && !s->pools.filters)
+		ready_activate(s, &s->ready.log);
+	while (ready_prepare(s)) {
+		struct ready_list *l;
+		struct log_ref r;
+
+		if (s->backlog.isolation_ended) {
+			s->backlog.isolation_ended = false;
+			rp_list_splice_back(&cs->resuming, &cs->isolated);
+		}
+		if (has_consumer_work(cs)) {
+			do_consumer_work(s);
+			continue;
+		}
+		if ((l = ready_next_review(s))) {
+			review_next(s, l);
+			continue;
+		}
+		if (backlog_ready(s) == 0)
+			return true;
+		if (!(l = ready_next(s)))
+			return matched_id == UINT64_MAX;
+		work_spend(s->qs, 1);
+		if (!(l == &s->ready.log ? log_head(s, &r) : ready_head(s, l, &r))) {
+			if (l->count == 0)
+				ready_deactivate(s, l);
+		} else if (ready_confirm(s, l, &r)) {
+			/* An older message that is not matched yet must not be overtaken. */
+			if (l->rank.id >= matched_id && l->rank.level != LEVEL_OUTPUT)
+				return false;
+			serve_list(s, l, &r);
+		}
+	}
+	queue_wake(s->qs, s->queue);
+	return false;
+}
+
+bool consumer_pull(struct consumer *c, uint64_t end_event)
+{
+	const struct filter *f = c->pool->filter;
+
+	c->end_event = end_event;
+	update_turn(c);
+	return (consumers_dispatch(c->owner) && c->pause != PAUSE_CONGESTED &&
+		       (!f || rp_list_empty(&f->pending))) ||
+	       is_pull_used_up(c);
 }

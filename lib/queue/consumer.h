@@ -43,12 +43,6 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 /** Replaces a consumer's settings with the text of the consumer's record. */
 void consumer_configure(struct consumer *c, struct rp_span settings);
 
-/** Returns true if the consumer's key filter accepts `key`. */
-bool consumer_matches_key(const struct consumer *c, struct rp_span key);
-
-/** Returns true if the consumer's settings permit the delivery of an entry's message. */
-bool consumer_matches(const struct consumer *c, const struct entry *e);
-
 /** Returns true if a consumer is attached, and the client's revision comes from this dispatcher. */
 bool consumer_has_arrived(const struct consumer *c);
 
@@ -72,8 +66,11 @@ void consumer_suspect(struct consumer *c);
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
 	struct rp_span settings, uint64_t age_ns);
 
-/** Executes RP_QUEUE_PULL for an active consumer. */
-void consumer_pull(struct consumer *c, uint64_t end_event);
+/**
+ * Executes RP_QUEUE_PULL for an active consumer. Returns false if the consumer has credit left and
+ * may still be sent a message that is ready now.
+ */
+bool consumer_pull(struct consumer *c, uint64_t end_event);
 
 /** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
 void consumer_extend(struct run *run);
@@ -138,11 +135,11 @@ void consumers_requeue(struct entry *e);
 /** Requeues the plain messages that a consumer has had for longer than the ack timeout. */
 void consumer_check_ack_timeout(struct consumer *c);
 
-/** Returns true if at least one consumer's settings permit the delivery of an entry's message. */
-bool consumers_match(const struct entry *e);
-
-/** Delivers a bounded number of ready messages, and wakes the queue again if more can go out. */
-void consumers_dispatch(struct state *s);
+/**
+ * Delivers ready messages within the work budget, and wakes the queue again if more can go out.
+ * Returns true if no consumer with credit is left that could take a ready message.
+ */
+bool consumers_dispatch(struct state *s);
 
 /** Restores a run that a transfer describes. Returns false if the description is inconsistent. */
 bool consumer_restore_run(struct consumer *c, const struct frame_run *run, struct rp_span key);

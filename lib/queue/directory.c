@@ -34,9 +34,9 @@ void directory_init(struct rp_queues *qs)
 void directory_fini(struct rp_queues *qs)
 {
 	struct rp_hmap *maps[] = {&qs->by_name, &qs->consumers, &qs->subscriptions, &qs->handles,
-		&qs->transfers, &qs->followers, &qs->calls};
-	struct buffer *buffers[] = {
-		&qs->slots, &qs->free_slots, &qs->loopback, &qs->scratch, &qs->spare, &qs->found};
+		&qs->transfers, &qs->followers, &qs->calls, &qs->keyed};
+	struct buffer *buffers[] = {&qs->slots, &qs->free_slots, &qs->loopback, &qs->scratch,
+		&qs->spare, &qs->found, &qs->key};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(maps); i++)
 		rp_hmap_free(maps[i]);

@@ -19,9 +19,13 @@
 #include <base/util/wheel.h>
 #include <queue/frame.h>
 #include <queue/memory.h>
+#include <queue/tree.h>
 
 /** The path from a shard to itself is congested when this many bytes wait. */
 #define LOOPBACK_BYTES_MAX (4u << 20)
+
+/** The default of rp_queues_config.work_max, which takes a few hundred microseconds. */
+#define WORK_MAX 4096
 
 /** Tells rp_queues_poll() which struct contains a timer. */
 enum timer_type {
@@ -97,6 +101,7 @@ struct roles {
 
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
+	struct tree_node *by_uuid;  /**< The subscriptions, sorted by the uuid of the consumer. */
 	struct rp_list transfers;   /**< Outgoing transfers and merges. */
 	uint64_t transfer_after_ns; /**< No transfer starts before this time. */
 	uint64_t trace_until_ns;
@@ -117,6 +122,7 @@ struct rp_queues {
 	void *ctx;
 	uint64_t now_ns;
 	int64_t wall_offset_ns;
+	int64_t work_left; /**< The rest of this loop iteration's work budget. May be negative. */
 	struct rp_rand rand;
 	uint64_t incarnation; /**< A random number that identifies this run of the shard. */
 	uint64_t last_serial; /**< The source of session, attach, transfer and call ids. */
@@ -140,11 +146,13 @@ struct rp_queues {
 	struct rp_list work;	   /**< The roles that need a step. */
 	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
 	uint32_t round;		   /**< Counts the passes over `work`. */
+	uint32_t unblocks;	   /**< Counts the calls of rp_queues_unblock(). */
 	uint32_t idle_count, local_count;
 	struct buffer loopback; /**< The frames that this shard has sent to itself. */
 	struct buffer scratch;	/**< Receives the frames for unreachable nodes. */
 	struct buffer spare;	/**< The loopback frames that are being processed. */
 	struct buffer found;	/**< The data of the result that is being built. */
+	struct buffer key;	/**< The key that is being looked up in `keyed`. */
 
 	/* The tables of the higher modules. */
 	struct rp_hmap consumers;     /**< The attached consumers, by attach id. */
@@ -153,6 +161,7 @@ struct rp_queues {
 	struct rp_hmap transfers;     /**< By transfer id. */
 	struct rp_hmap followers;     /**< By transfer id. */
 	struct rp_hmap calls;	      /**< By token. */
+	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
 	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */
 	struct rp_list replay;	      /**< The written runs that can be resent, oldest first. */
 	struct rp_list finished;      /**< The settled reply streams, oldest first. */
@@ -186,6 +195,24 @@ struct rp_queues {
 
 /** Adds `n` to a counter of a queue that has roles, and to the shard's sum. */
 #define COUNT(qs, q, name, n) ((qs)->counters.name += (n), (q)->roles->counters.name += (n))
+
+/** Counts work against the budget of this loop iteration. */
+static inline void work_spend(struct rp_queues *qs, uint64_t units)
+{
+	qs->work_left -= (int64_t)units;
+}
+
+/** Returns false if a scan must stop, and continue in a later loop iteration. */
+static inline bool work_is_left(const struct rp_queues *qs)
+{
+	return qs->work_left > 0;
+}
+
+/** Grants a small allowance, so that a queue makes progress after another has used the budget. */
+static inline void work_allow(struct rp_queues *qs)
+{
+	qs->work_left = RP_MAX(qs->work_left, (int64_t)qs->config.work_max / 64 + 4);
+}
 
 /** Returns a queue's name. */
 static inline struct rp_span queue_name(const struct queue *q)

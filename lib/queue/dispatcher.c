@@ -9,7 +9,10 @@
 #include <queue/dispatcher.h>
 #include <queue/job.h>
 #include <queue/journal.h>
+#include <queue/match.h>
 #include <queue/ownership.h>
+#include <queue/pool.h>
+#include <queue/ready.h>
 #include <queue/scan.h>
 #include <queue/session.h>
 #include <queue/trace.h>
@@ -39,6 +42,8 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 
 	*s = (struct state){
 		.qs = qs, .queue = q, .phase = phase, .sweep_ns = qs->now_ns + SWEEP_NS};
+	pools_init(s);
+	ready_init(s);
 	backlog_init(s);
 	consumers_init(s);
 	jobs_init(s);
@@ -55,6 +60,8 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
 	jobs_fini(s);
 	backlog_fini(s, outcome);
+	ready_fini(s);
+	match_fini(s);
 	dedup_expire(s, RP_NEVER);
 	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
 	memory_free(&s->qs->memory, s, sizeof(*s));
@@ -495,7 +502,7 @@ static bool is_too_large_to_return(
 /* Returns true if a delivery, a call, a follower or a journal may be waiting for an ack. */
 static bool ack_needs_step(const struct state *s)
 {
-	return backlog_ready(s) > 0 || s->consumers.resending > 0 || s->clearing ||
+	return backlog_ready(s) > 0 || !rp_list_empty(&s->consumers.resending) || s->clearing ||
 	       !rp_list_empty(&s->backlog.calls_due) ||
 	       !rp_list_empty(&s->queue->roles->transfers) || s->queue->durable;
 }
@@ -629,10 +636,11 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 
 static void close_consumer(struct consumer *c, enum failure why)
 {
+	struct pool *p = c->pool;
+
 	consumer_close(c, why);
-	jobs_on_consumer_closed(c);
-	if (why == FAILURE_LEFT)
-		outputs_abandon(c);
+	if (rp_list_empty(&p->members))
+		jobs_on_pool_emptied(c->owner, p, c->settings.match, why == FAILURE_LEFT);
 	consumer_free(c);
 }
 
@@ -654,8 +662,8 @@ static RP_NOINLINE enum rp_qstatus pull(
 
 	if (!c || c->node != node || c->state != CONSUMER_ACTIVE)
 		return p ? RP_Q_NO_CONSUMER : RP_Q_INVALID;
-	consumer_pull(c, p->end_event);
-	result->first_id = c->next_event;
+	if (consumer_pull(c, p->end_event))
+		result->first_id = c->next_event;
 	return RP_Q_OK;
 }
 
@@ -750,7 +758,8 @@ void dispatcher_on_entry_timer(struct entry *e)
 		job_fail(e, e->kind == ENTRY_JOB && e->deadline_ns <= s->qs->now_ns
 				    ? RP_QUEUE_DEADLINE
 				    : RP_QUEUE_EXPIRED);
-	} else if (e->kind == ENTRY_OUTPUT && e->state == ENTRY_READY && !consumers_match(e)) {
+	} else if (e->kind == ENTRY_OUTPUT && e->state == ENTRY_READY &&
+		   !entry_has_consumer(e, (struct rp_span){0})) {
 		job_fail(e, RP_QUEUE_ABANDONED);
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {
 		consumers_requeue(e);
@@ -1019,6 +1028,8 @@ void dispatcher_step(struct state *s)
 	if (s->clearing)
 		clear_step(s);
 	backlog_expire(s);
+	if (s->streams.departures)
+		streams_step(s);
 	consumers_dispatch(s);
 	if (s->phase == PHASE_SERVING && !rp_list_empty(&s->backlog.calls_due))
 		calls_start(s);

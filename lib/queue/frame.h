@@ -263,3 +263,10 @@ static inline bool span_equal(struct rp_span a, struct rp_span b)
 {
 	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
 }
+
+/** Returns true if a span begins with `prefix`. */
+static inline bool span_has_prefix(struct rp_span span, struct rp_span prefix)
+{
+	return span.length >= prefix.length &&
+	       span_equal((struct rp_span){span.data, prefix.length}, prefix);
+}

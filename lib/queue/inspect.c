@@ -64,21 +64,16 @@ static uint32_t count_delayed_plain(const struct state *s)
 
 static uint64_t oldest_ready_ns(struct state *s)
 {
-	const struct backlog *b = &s->backlog;
 	uint64_t oldest_ns = 0;
 	struct log_ref r;
 
 	if (backlog_seek_ready(s, 0, &r) && age_of(s, log_slot(&r)) >= s->policy->delay_ns)
 		oldest_ns = age_of(s, log_slot(&r));
-	for (unsigned i = 0; i < PRIORITY_LEVELS + 2; i++) {
-		const struct rp_list *list = i < PRIORITY_LEVELS    ? &b->jobs[i]
-					     : i == PRIORITY_LEVELS ? &b->redeliveries
-								    : &b->outputs;
+	for (unsigned output = 0; output < 2; output++) {
+		const struct entry *e = backlog_next_entry(s, output, 0);
 
-		if (!rp_list_empty(list))
-			oldest_ns = RP_MAX(oldest_ns,
-				s->qs->now_ns -
-					rp_list_entry(list->next, struct entry, link)->born_ns);
+		if (e)
+			oldest_ns = RP_MAX(oldest_ns, s->qs->now_ns - e->born_ns);
 	}
 	return oldest_ns;
 }

@@ -10,6 +10,7 @@
 #include <queue/consumer.h>
 #include <queue/job.h>
 #include <queue/journal.h>
+#include <queue/pool.h>
 
 #define CALLS_MAX 256
 #define CALL_RETRY_NS (100 * RP_NS_PER_MS)
@@ -20,10 +21,17 @@
 #define OUTPUT_CREDIT_BYTES (256u << 10)
 #define FINISHED_MAX 65536
 
+/* A search for the running streams that a consumer which has closed leaves without a requester. */
+struct departure {
+	struct departure *next;
+	uint16_t prefix_bytes; /* The consumer's `match` is the start of `key`. */
+	uint16_t key_bytes;    /* The streams before `key` have been visited. */
+	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX + 1];
+};
+
 void jobs_init(struct state *s)
 {
 	rp_list_init(&s->streams.all);
-	rp_list_init(&s->streams.running);
 	rp_list_init(&s->calls);
 }
 
@@ -88,12 +96,30 @@ static struct rp_span stream_queue(const struct stream *t)
 	return (struct rp_span){t->text + t->key_bytes, t->queue_bytes};
 }
 
+/* Among the streams with one key, the newest comes first. Only that stream can be live. */
+static bool stream_before(const struct tree_node *n, const void *key)
+{
+	struct rp_span a = stream_key(RP_CONTAINER_OF(n, struct stream, running));
+	const struct rp_span *b = key;
+	int order = memcmp(a.data, b->data, RP_MIN(a.length, b->length));
+
+	return order ? order < 0 : a.length < b->length;
+}
+
+static void stream_unlist(struct stream *t)
+{
+	if (t->state == STREAM_FINISHED)
+		rp_list_remove(&t->finished);
+	else
+		tree_remove(&t->owner->streams.running, &t->running);
+}
+
 static void stream_free(struct stream *t)
 {
 	struct state *s = t->owner;
 
 	s->qs->finished_count -= t->state == STREAM_FINISHED;
-	rp_list_remove(&t->by_state);
+	stream_unlist(t);
 	rp_list_remove(&t->link);
 	if (!t->superseded)
 		rp_hmap_remove(&s->streams.by_key, &t->by_key);
@@ -119,7 +145,7 @@ struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
 		.key_bytes = (uint8_t)key.length,
 		.queue_bytes = (uint8_t)queue.length};
 	rp_span_write(rp_span_write(t->text, key), queue);
-	rp_list_push_back(&s->streams.running, &t->by_state);
+	tree_insert(&s->streams.running, &t->running, stream_before, &key);
 	queue_timer_init(&t->timer, TIMER_STREAM);
 	rp_list_push_back(&s->streams.all, &t->link);
 	rp_hmap_add(&s->streams.by_key, &t->by_key, state_hash(s, key));
@@ -131,12 +157,11 @@ void stream_set_state(struct stream *t, enum stream_state state)
 {
 	struct rp_queues *qs = t->owner->qs;
 
-	t->state = state;
 	if (state == STREAM_FINISHED) {
+		stream_unlist(t);
 		queue_timer_set(qs, &t->timer, RP_NEVER);
 		t->until_ns = qs->now_ns + JOB_MEMORY_NS;
-		rp_list_remove(&t->by_state);
-		rp_list_push_back(&qs->finished, &t->by_state);
+		rp_list_push_back(&qs->finished, &t->finished);
 		qs->finished_count++;
 		queue_timer_by(qs, &qs->sweep,
 			qs->now_ns + (qs->finished_count > 2 * FINISHED_MAX ? 0 : RP_NS_PER_S));
@@ -144,12 +169,13 @@ void stream_set_state(struct stream *t, enum stream_state state)
 		queue_timer_set(qs, &t->timer,
 			state == STREAM_SETTLING ? qs->now_ns : t->until_ns + DEADLINE_GRACE_NS);
 	}
+	t->state = state;
 }
 
 void streams_expire(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->finished)) {
-		struct stream *t = rp_list_entry(qs->finished.next, struct stream, by_state);
+		struct stream *t = rp_list_entry(qs->finished.next, struct stream, finished);
 
 		if (qs->finished_count <= FINISHED_MAX && t->until_ns > qs->now_ns) {
 			sweep_soon(qs);
@@ -296,13 +322,23 @@ static void on_settle_done(struct stream *t, enum rp_qstatus status)
 
 bool streams_are_running(const struct state *s)
 {
-	return !rp_list_empty(&s->streams.running);
+	return s->streams.running != NULL;
+}
+
+static void departure_free(struct state *s)
+{
+	struct departure *d = s->streams.departures;
+
+	s->streams.departures = d->next;
+	memory_free(&s->qs->memory, d, sizeof(*d));
 }
 
 void streams_free(struct state *s)
 {
 	struct rp_list *n, *next;
 
+	while (s->streams.departures)
+		departure_free(s);
 	rp_list_foreach_safe (n, next, &s->calls) {
 		if (rp_list_entry(n, struct call, link)->stream)
 			call_orphan(rp_list_entry(n, struct call, link));
@@ -410,51 +446,48 @@ RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct
 	}
 }
 
-static bool key_has_consumer(const struct state *s, struct rp_span key)
+RP_NOINLINE void streams_step(struct state *s)
 {
-	const struct rp_list *n;
+	work_allow(s->qs);
+	for (struct departure *d; (d = s->streams.departures); work_spend(s->qs, 8)) {
+		struct rp_message m = {.key = {d->key, d->key_bytes}, .flags = RP_MESSAGE_OUTPUT};
+		struct tree_node *n = tree_seek(s->streams.running, stream_before, &m.key);
+		struct stream *t = n ? RP_CONTAINER_OF(n, struct stream, running) : NULL;
 
-	rp_list_foreach (n, &s->consumers.all) {
-		const struct consumer *c = rp_list_entry(n, struct consumer, link);
-
-		if (c->state != CONSUMER_CLOSED && consumer_matches_key(c, key))
-			return true;
-	}
-	return false;
-}
-
-void jobs_on_consumer_closed(struct consumer *c)
-{
-	struct state *s = c->owner;
-	struct rp_list *n, *next;
-
-	for (unsigned i = 0; i < PRIORITY_LEVELS; i++) {
-		rp_list_foreach_safe (n, next, &s->backlog.jobs[i]) {
-			struct entry *e = rp_list_entry(n, struct entry, link);
-
-			if (consumer_matches(c, e) && !consumers_match(e))
-				job_fail(e, RP_QUEUE_NO_CONSUMER);
+		if (!t || !span_has_prefix(
+				  stream_key(t), (struct rp_span){d->key, d->prefix_bytes})) {
+			departure_free(s);
+			continue;
+		}
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
+			return;
+		}
+		m.key = stream_key(t);
+		*rp_span_write(d->key, m.key) = 0;
+		d->key_bytes = t->key_bytes + 1;
+		if (stream_is_live(t) && !pools_accept(s, &m, NULL, (struct rp_span){0})) {
+			stream_fail(t, RP_QUEUE_CANCELLED);
+			work_spend(s->qs, 32);
 		}
 	}
-	rp_list_foreach (n, &s->streams.running) {
-		struct stream *t = rp_list_entry(n, struct stream, by_state);
-
-		if (stream_is_live(t) && consumer_matches_key(c, stream_key(t)) &&
-			!key_has_consumer(s, stream_key(t)))
-			stream_fail(t, RP_QUEUE_CANCELLED);
-	}
 }
 
-void outputs_abandon(struct consumer *c)
+RP_COLD void jobs_on_pool_emptied(
+	struct state *s, struct pool *p, struct rp_span match, bool abandon)
 {
-	struct rp_list *n, *next;
+	struct departure *d;
 
-	rp_list_foreach_safe (n, next, &c->owner->backlog.outputs) {
-		struct entry *e = rp_list_entry(n, struct entry, link);
-
-		if (consumer_matches(c, e) && !consumers_match(e))
-			job_fail(e, RP_QUEUE_ABANDONED);
+	if (s->streams.running && match.length <= RP_MESSAGE_KEY_BYTES_MAX) {
+		d = memory_alloc(&s->qs->memory, sizeof(*d));
+		*d = (struct departure){s->streams.departures, match.length, match.length};
+		rp_span_write(d->key, match);
+		s->streams.departures = d;
+		streams_step(s);
 	}
+	p->abandons = abandon;
+	/* The outputs that announce the cancellations have no receiver either. */
+	p->orphans_id = s->queue->next_id;
 }
 
 /* ---- Calls about messages ---- */
@@ -531,7 +564,7 @@ static void on_entry_done(struct entry *e, const struct log_ref *r, enum rp_qsta
 	struct state *s = e->owner;
 
 	if (e->state == ENTRY_ASKING && status == RP_Q_OK) {
-		if (consumers_match(e))
+		if (entry_has_consumer(e, (struct rp_span){0}))
 			consumers_requeue(e);
 		else
 			backlog_discard(s, r, RP_QUEUE_NO_CONSUMER);

@@ -75,11 +75,17 @@ void job_execute(struct state *s, enum rp_queue_command type, struct rp_span bod
 /** Ends a job or message with `outcome`, and revokes the delivery if a consumer has the message. */
 void job_fail(struct entry *e, enum rp_queue_outcome outcome);
 
-/** Fails the jobs and reply streams that only a consumer that has just closed could serve. */
-void jobs_on_consumer_closed(struct consumer *c);
+/**
+ * Fails the jobs and reply streams that only a pool could serve whose last consumer has closed. The
+ * following steps do the work that exceeds the budget.
+ *
+ * @param match The key prefix of the pool's consumers.
+ * @param abandon Also discards the outputs that no other consumer can receive.
+ */
+void jobs_on_pool_emptied(struct state *s, struct pool *p, struct rp_span match, bool abandon);
 
-/** Discards the outputs that only a consumer that has left for good could receive. */
-void outputs_abandon(struct consumer *c);
+/** Continues to cancel the reply streams whose requesters have left, within the work budget. */
+void streams_step(struct state *s);
 
 /** Starts the calls that entries are waiting for, up to a limit on open calls. */
 void calls_start(struct state *s);

@@ -15,7 +15,9 @@
 #include <queue/memory.h>
 
 enum slot_state {
-	SLOT_READY, /**< A plain message that waits for its first delivery. */
+	/** A plain message that waits for its first delivery. `owner` is its ready list, or NULL.
+	 */
+	SLOT_READY,
 	/** A plain message in its first delivery. `owner` is the message's struct run. */
 	SLOT_ASSIGNED,
 	SLOT_ENTRY,   /**< Any other live message. `owner` is the message's struct entry. */

@@ -65,6 +65,7 @@ struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
 	if (!qs)
 		return NULL;
 	qs->config = *config;
+	qs->config.work_max = config->work_max ? config->work_max : WORK_MAX;
 	qs->ops = ops;
 	qs->ctx = ctx;
 	qs->now_ns = now_ns;
@@ -413,6 +414,7 @@ static void sweep(struct rp_queues *qs)
 	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
 	shrink(qs, &qs->scratch);
 	shrink(qs, &qs->found);
+	shrink(qs, &qs->key);
 	directory_trim(qs, qs->by_name.count < queues);
 	if (qs->mode != RP_QUEUES_SERVING)
 		drain_step(qs);
@@ -517,6 +519,7 @@ __attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_
 	struct rp_wheel_node *timer;
 
 	qs->now_ns = now_ns;
+	qs->work_left = qs->config.work_max;
 	rp_wheel_advance(&qs->wheel, now_ns);
 	for (unsigned i = 0; i < POLL_TIMERS && (timer = rp_wheel_pop(&qs->wheel)); i++)
 		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
@@ -742,6 +745,7 @@ void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_ha
 
 void rp_queues_unblock(struct rp_queues *qs)
 {
+	qs->unblocks++;
 	rp_list_splice_back(&qs->work, &qs->blocked);
 }
 

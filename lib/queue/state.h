@@ -11,10 +11,125 @@
 #include <model/job_meta.h>
 #include <queue/directory.h>
 #include <queue/log.h>
+#include <queue/tree.h>
+#include <queue/trie.h>
 
 #define PRIORITY_LEVELS (RP_PROCESS_PRIORITY_MAX + 1)
 /** How long written outputs stay resendable, and how long an ended job's outputs are refused. */
 #define JOB_MEMORY_NS (60 * RP_NS_PER_S)
+
+/* ---- pool.c ---- */
+
+/** The first member of an object that rp_queues.keyed finds by its contents. */
+struct keyed {
+	struct rp_hmap_node by_key;
+	struct rp_span key; /**< Stored after the object. Begins with a struct key_head. */
+};
+
+/** The pools that have the same filter. */
+struct pool_set {
+	struct rp_list all;
+	struct trie *caps; /**< Leads from a capability to the pools that have the capability. */
+};
+
+struct filter {
+	struct keyed keyed;
+	struct pool_set pools;
+	struct buffer hooks;	/**< An array of struct trie_hook, for pools.filters. */
+	struct rp_list pending; /**< Linked until the filter's first pass has ended. */
+	struct rp_span prefix;	/**< The setting `match`, if the hooks are subject patterns. */
+	uint64_t max_bytes;
+	uint64_t found_serial; /**< Identifies the last search that has found the filter. */
+	uint32_t references;   /**< One for each ready list, and one for all the pools. */
+};
+
+/** What a consumer can take now. Each value includes the messages of the later values. */
+enum credit {
+	CREDIT_ANY,
+	CREDIT_PLAIN,	/**< A worker gets one job at a time unless the worker asks for more. */
+	CREDIT_OUTPUTS, /**< An output needs no ack, so the prefetch does not apply. */
+	CREDIT_NONE,
+};
+
+/** The consumers whose settings accept the same messages. ready.c keeps the edges. */
+struct pool {
+	struct keyed keyed;
+	struct rp_list turns[CREDIT_NONE]; /**< The members that have credit, in turn. */
+	struct filter *filter;		   /**< NULL if the members accept every key and size. */
+	struct tree_node *parked;	   /**< The edges that wait for credit, by rank. */
+	struct rp_list work;		   /**< A place on pools.woken or pools.wanting. */
+	struct rp_list refused;	  /**< The edges whose rejectors are all the members with credit. */
+	struct rp_list *unlinked; /**< The next place on ready.all that a new pool must look at. */
+	struct rp_list members;
+	struct rp_list edges;	/**< The edges that are not refused. */
+	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
+	struct buffer hooks;	/**< An array of struct trie_hook, for pool_set.caps. */
+	uint64_t serial;
+	/** If not 0, the jobs below this id fail unless another pool can take them. */
+	uint64_t orphans_id;
+	bool abandons; /**< `orphans_id` also applies to outputs. */
+	uint16_t cap_bytes;
+};
+
+struct pools {
+	struct trie *filters;	    /**< Leads from a key to filters. NULL if there is no filter. */
+	struct rp_list woken;	    /**< The pools that are new, empty or have gained credit. */
+	struct rp_list wanting;	    /**< The pools that may have both credit and parked edges. */
+	struct rp_list new_filters; /**< The filters whose first pass has not begun. */
+	struct pool_set unfiltered;
+	uint64_t serial; /**< Orders the creation of pools and lists, and numbers the searches. */
+	uint32_t count;
+};
+
+/* ---- ready.c ---- */
+
+/** The levels below LEVEL_PLAIN are the priorities of jobs. */
+enum level {
+	LEVEL_PLAIN = PRIORITY_LEVELS, /**< These messages have the priority of the policy. */
+	LEVEL_OUTPUT,		       /**< These messages come before all others. */
+	LEVEL_COUNT
+};
+
+/** The place of a message in the order of delivery. A tree of ranks is sorted by level and id. */
+struct rank {
+	struct tree_node node;
+	uint64_t id, born_ns;
+	uint8_t level;
+	bool inserted;
+};
+
+/** Ready messages of one level that the same consumers may take. */
+struct ready_list {
+	struct keyed keyed;
+	/** A place in ready.due. The rank is never worse than that of the list's first message. */
+	struct rank rank;
+	struct rp_list active; /**< The edges to the pools that may have credit. */
+	struct rp_list parked; /**< The other edges. */
+	uint32_t rejector_bytes;
+	uint32_t count;	   /**< The number of messages. */
+	struct buffer ids; /**< A heap with the messages' ids, and with some stale ids. */
+	/** A place on ready.unlinked, .reviews, .rejected or .postponed, or on none. */
+	struct rp_list work;
+	struct rp_list link;  /**< A place on ready.all. */
+	struct rp_list empty; /**< A place on ready.empty. */
+	uint64_t serial;      /**< 0 while the list is on ready.unlinked. */
+	uint64_t orphans_id;  /**< See pool.orphans_id. */
+	uint32_t weeded;      /**< The position in `ids` that was last checked for a stale id. */
+};
+
+struct ready {
+	struct tree_node *due; /**< The lists that may have a message and a consumer, by rank. */
+	uint32_t listed_count; /**< The number of messages on all lists. */
+	uint32_t empty_count;
+	uint64_t edge_count;
+	struct rp_list unlinked;  /**< The lists that have yet to get their edges. */
+	struct rp_list reviews;	  /**< The lists that may have lost their last consumer. */
+	struct rp_list postponed; /**< The lists that wait for the policy's delay, or for memory. */
+	struct ready_list log;	  /**< Stands for the plain messages of a queue without filters. */
+	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
+	struct rp_list all;	  /**< All lists, oldest first. */
+	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
+};
 
 /* ---- backlog.c ---- */
 
@@ -36,8 +151,12 @@ enum entry_state {
 
 /** The side entry of a message that needs more state than a log slot has. */
 struct entry {
-	struct rp_list link; /**< A place on a ready list or on backlog.calls_due. */
-	struct rp_list all;  /**< A place on backlog.entry_list. */
+	union {
+		struct tree_node by_id; /**< While `list` is set: a place in backlog.by_id. */
+		struct rp_list link;	/**< Otherwise: a place on backlog.calls_due, or on none. */
+	};
+	struct ready_list *list; /**< Set in the state ENTRY_READY. */
+	struct rp_list all;	 /**< A place on backlog.entry_list. */
 	struct timer timer;
 	struct state *owner;
 	uint64_t id, born_ns;
@@ -54,22 +173,11 @@ struct entry {
 	bool isolate;		 /**< The message must be delivered alone. */
 	bool has_reply;		 /**< The job has a reply queue. */
 	bool has_needs;		 /**< The job requires capabilities. */
-	bool bookmarked;	 /**< A struct bookmark may point to this ready entry. */
 	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
 	struct rp_hmap_node by_key; /**< For a job: its place in backlog.jobs_by_key. */
 	uint64_t job_id;	    /**< For a job or an output. */
 	uint64_t deadline_ns;	    /**< For a job. */
-};
-
-/**
- * How far a consumer has searched the lists of ready entries. Without a bookmark, each dispatch
- * would again examine all the entries that the consumer cannot take.
- */
-struct bookmark {
-	struct rp_list link; /**< A place on backlog.bookmarks. */
-	/** For each list, NULL or an entry up to which the consumer can take nothing. */
-	struct entry *passed[PRIORITY_LEVELS + 2];
 };
 
 struct backlog {
@@ -78,18 +186,17 @@ struct backlog {
 	uint32_t ready;	   /**< The number of messages in state SLOT_READY. */
 	uint32_t assigned; /**< The number of messages in state SLOT_ASSIGNED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
-	uint64_t leaving_bytes;	   /**< The size of the entries that are written or ending. */
-	bool grew;		   /**< A message has become ready since the last dispatch. */
-	struct rp_list entry_list; /**< All entries, in the order of their creation. */
-	/* The ready entries, each list in the order of ids. */
-	struct rp_list redeliveries, outputs, jobs[PRIORITY_LEVELS];
-	struct entry *last_inserted; /**< A ready entry from which a sorted insert may start. */
-	struct rp_list calls_due;    /**< The entries that need a call to another queue. */
+	uint64_t leaving_bytes; /**< The size of the entries that are written or ending. */
+	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
+	uint64_t unexpired_id;	/**< Every message in state SLOT_READY below this id has expired. */
+	bool isolation_ended;	/**< An entry with `isolate` has left the state ENTRY_READY. */
+	struct rp_list entry_list;  /**< All entries, in the order of their creation. */
+	struct tree_node *by_id[2]; /**< The ready entries. The second tree has the outputs. */
+	struct rp_list calls_due;   /**< The entries that need a call to another queue. */
 	struct rp_hmap jobs_by_key;
 	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
 	struct buffer settled;
 	uint64_t copied_id;
-	struct rp_list bookmarks;
 };
 
 /* ---- dedup.c ---- */
@@ -147,9 +254,20 @@ enum consumer_state {
 	CONSUMER_CLOSED,
 };
 
+/** The reasons for which an active consumer does not use its credit. */
+enum consumer_pause {
+	PAUSE_NONE,
+	PAUSE_CONGESTED, /**< The stream to the consumer's node has a backlog. */
+	PAUSE_ISOLATION, /**< The consumer finishes its messages, to take one that must be alone. */
+};
+
 struct consumer {
 	struct rp_list link;
-	struct rp_list turn; /**< A place on consumers.ready or consumers.waiting. */
+	struct rp_list turn; /**< A place on pool.turns or consumers.resending, or on none. */
+	struct pool *pool;   /**< NULL once the consumer is closed. */
+	uint8_t credit; /**< An enum credit, which selects the list of the pool that `turn` is on.
+			 */
+	uint8_t pause;	/**< An enum consumer_pause. */
 	struct rp_hmap_node by_uuid;
 	struct rp_hmap_node by_attach; /**< Linked while the consumer is active or blocked. */
 	struct timer timer;	       /**< The ack timeout, or the end of the wait for a resume. */
@@ -161,7 +279,6 @@ struct consumer {
 	uint64_t subscribed_ns; /**< The time at which the present subscription was opened. */
 	struct buffer settings_text;
 	struct rp_consumer_record settings; /**< Points into `settings_text`. */
-	uint64_t scan_id; /**< Every ready message below this id is filtered out or expired. */
 
 	struct rp_list runs; /**< In the order of events. */
 	/** The outputs and revocations among the runs that are not written. */
@@ -178,17 +295,20 @@ struct consumer {
 	uint64_t deliveries, acks; /**< Counted since the consumer came to this dispatcher. */
 	uint64_t recalled_ns;	   /**< The time of the last recall. */
 	uint32_t recalls;	   /**< The length of the series that the last recall belongs to. */
-	struct bookmark *bookmark; /**< NULL until the consumer has skipped many entries. */
+	struct rp_list in_pool;	   /**< A place on pool.members. */
+	struct rp_list paused;	   /**< A place on consumers.congested, .isolated or .resuming. */
 };
 
 struct consumers {
 	struct rp_list all;
-	struct rp_list ready;	/**< Active consumers that may be able to take a message. */
-	struct rp_list waiting; /**< Active consumers for which the backlog had nothing. */
+	struct rp_list resending; /**< The consumers that can be sent their runs again. */
+	struct rp_list congested; /**< The consumers with PAUSE_CONGESTED. */
+	struct rp_list isolated;  /**< The consumers with PAUSE_ISOLATION. */
+	struct rp_list resuming;  /**< The consumers whose pause is over. */
 	struct rp_hmap by_uuid;
-	uint32_t local;	    /**< The number of consumers on this node. */
-	uint32_t active;    /**< The number of consumers in state CONSUMER_ACTIVE. */
-	uint32_t resending; /**< The number of consumers whose `resend` is set. */
+	uint32_t local;	   /**< The number of consumers on this node. */
+	uint32_t active;   /**< The number of consumers in state CONSUMER_ACTIVE. */
+	uint32_t unblocks; /**< rp_queues.unblocks when `congested` got its first consumer. */
 };
 
 /* ---- job.c ---- */
@@ -204,7 +324,10 @@ enum stream_state {
 /** The reply stream of a job, which belongs to the reply queue. */
 struct stream {
 	struct rp_list link;
-	struct rp_list by_state;    /**< A place on streams.running or rp_queues.finished. */
+	union {
+		struct tree_node running; /**< A place in streams.running. */
+		struct rp_list finished;  /**< In STREAM_FINISHED: a place on rp_queues.finished. */
+	};
 	struct rp_hmap_node by_key; /**< Linked unless a newer job has reused the key. */
 	struct timer timer;
 	struct state *owner;
@@ -223,7 +346,8 @@ struct stream {
 struct streams {
 	struct rp_list all;
 	struct rp_hmap by_key;
-	struct rp_list running; /**< The streams that are not finished. */
+	struct tree_node *running;    /**< The streams that are not finished, sorted by key. */
+	struct departure *departures; /**< The searches for streams that have no requester. */
 };
 
 /* ---- session.c ---- */
@@ -278,6 +402,9 @@ struct state {
 	struct streams streams;
 	struct backlog backlog;
 	struct consumers consumers;
+	struct pools pools;
+	struct pass *pass; /**< The pass of match.c that is in progress, or NULL. */
+	struct ready ready;
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

@@ -54,6 +54,7 @@ struct subscription {
 	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
 	uint64_t deliveries;
 	struct rp_client_info client;
+	struct tree_node by_uuid;
 };
 
 static struct subscription *subscription_of(const struct rp_list *n)
@@ -75,15 +76,18 @@ static struct subscription *find_by_attach(const struct rp_queues *qs, uint64_t 
 	return n ? RP_CONTAINER_OF(n, struct subscription, by_id) : NULL;
 }
 
+static bool uuid_before(const struct tree_node *n, const void *uuid)
+{
+	return memcmp(RP_CONTAINER_OF(n, struct subscription, by_uuid)->uuid, uuid, RP_UUID_BYTES) <
+	       0;
+}
+
 static struct subscription *find_by_uuid(const struct queue *q, const uint8_t uuid[RP_UUID_BYTES])
 {
-	const struct rp_list *n;
+	struct tree_node *n = tree_seek(q->roles->by_uuid, uuid_before, uuid);
+	struct subscription *sub = n ? RP_CONTAINER_OF(n, struct subscription, by_uuid) : NULL;
 
-	rp_list_foreach (n, &q->roles->subscriptions) {
-		if (memcmp(subscription_of(n)->uuid, uuid, RP_UUID_BYTES) == 0)
-			return subscription_of(n);
-	}
-	return NULL;
+	return sub && memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 ? sub : NULL;
 }
 
 static void drop_held(struct rp_queues *qs, struct subscription *sub)
@@ -105,6 +109,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
 	drop_held(qs, sub);
 	rp_list_remove(&sub->link);
+	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
 	buffer_free(&qs->memory, &sub->settings);
 	queue_wake(qs, sub->queue);
@@ -280,6 +285,7 @@ void subscriber_open(
 	rp_list_init(&sub->held);
 	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
 	rp_list_push_back(&q->roles->subscriptions, &sub->link);
+	tree_insert(&q->roles->by_uuid, &sub->by_uuid, uuid_before, sub->uuid);
 	rp_hmap_add(&qs->subscriptions, &sub->by_id, next_serial(qs));
 	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
 	set_settings(qs, sub, request->settings);

@@ -118,6 +118,10 @@ static void warm_consumer(const struct rp_queues *qs, const struct state *s)
 	const struct roles *r = s->queue->roles;
 
 	memory_prefetch(s->consumers.all.next, sizeof(struct consumer));
+	memory_prefetch((const void *)((uintptr_t)s->pools.unfiltered.all.next -
+				       offsetof(struct pool, sibling)),
+		offsetof(struct pool, edges));
+	memory_prefetch(s->ready.log.active.next, 1);
 	memory_prefetch(s->consumers.by_uuid.chains, RP_CACHE_LINE);
 	memory_prefetch(s->sessions.prev, sizeof(struct session));
 	memory_prefetch(s->backlog.log.segments, 1);

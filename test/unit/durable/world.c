@@ -515,6 +515,8 @@ void world_init(uint64_t seed, unsigned node_count)
 	memset(&world, 0, sizeof(world));
 	cluster_init(&world.cluster, seed, node_count);
 	world.cluster.extension = &extension;
+	/* A tiny budget interrupts every scan. */
+	world.cluster.work_max = seed % 4 == 3 ? 8 : 0;
 	world.file_bytes = 64u << 10;
 	world.queues_max = WORLD_RECORDS_MAX;
 	for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++)

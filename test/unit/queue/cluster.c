@@ -193,10 +193,10 @@ void cluster_publish(struct cluster *c, unsigned node, const char *queue,
 	free(batch);
 }
 
-void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint8_t consumer, uint64_t id,
-	uint32_t count, cluster_done *done, void *ctx)
+void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,
+	uint64_t id, uint32_t count, cluster_done *done, void *ctx)
 {
-	struct rp_queue_ack ack = {.consumer = {consumer}};
+	struct rp_queue_ack ack = {.consumer = {(uint8_t)consumer, (uint8_t)(consumer >> 8)}};
 	struct rp_queue_range range = {id, count};
 
 	cluster_submit(c, node, queue, RP_QUEUE_ACK, (struct rp_span){(uint8_t *)&ack, sizeof(ack)},
@@ -454,12 +454,13 @@ static uint64_t write_events(struct shard *s)
 	return RP_NEVER;
 }
 
-void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint8_t consumer,
+void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,
 	uint64_t handle, uint64_t start_revision, const char *settings)
 {
 	rp_queue_subscribe(cluster_engine(c, node, queue),
-		&(struct rp_queue_subscription){
-			handle, text(queue), {consumer}, start_revision, text(settings)},
+		&(struct rp_queue_subscription){handle, text(queue),
+			{(uint8_t)consumer, (uint8_t)(consumer >> 8)}, start_revision,
+			text(settings)},
 		c->now_ns);
 }
 
@@ -740,10 +741,11 @@ void cluster_start(struct cluster *c, unsigned node)
 			.shard = s->index,
 			.shards = CLUSTER_SHARDS,
 			.queues_max = 1000,
-			.consumers_max = 1000,
+			.consumers_max = 20000,
 			.dead_after_ns = DEAD_AFTER_NS,
 			.accept_ns = 5 * SEC,
 			.pin_ns = 30 * SEC,
+			.work_max = c->work_max,
 			.limits = {1u << 21, 1u << 21, 1ull << 30, 1u << 24, RESUME_NS, 100 * SEC},
 			.budget = &n->budget,
 		};

@@ -98,6 +98,7 @@ struct cluster {
 	uint64_t latency_ns;	 /**< The longest delay of a chunk. */
 	unsigned refuse_percent; /**< How often the owner answers -EAGAIN. */
 	uint64_t memory_bytes;	 /**< The message budget of a node that starts. */
+	uint32_t work_max; /**< The work budget of a node that starts, or 0 for the default. */
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
 	const char *local_queue; /**< A queue that the zone policy keeps on each node, or NULL. */
@@ -176,16 +177,16 @@ void cluster_publish(struct cluster *c, unsigned node, const char *queue,
 void cluster_submit_job(struct cluster *c, unsigned node, const char *queue, const char *reply,
 	uint64_t job_id, const char *key, uint64_t ttl_ns, cluster_done *done, void *ctx);
 
-/** Acks `count` messages as the consumer whose uuid starts with the byte `consumer`. */
-void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint8_t consumer, uint64_t id,
-	uint32_t count, cluster_done *done, void *ctx);
+/** Acks `count` messages as the consumer whose uuid starts with `consumer`, low byte first. */
+void cluster_ack(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,
+	uint64_t id, uint32_t count, cluster_done *done, void *ctx);
 
 /** Purges or replays a queue. */
 void cluster_clear(struct cluster *c, unsigned node, const char *queue,
 	enum rp_queue_outcome outcome, cluster_done *done, void *ctx);
 
-/** Opens a subscription for the consumer whose uuid starts with the byte `consumer`. */
-void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint8_t consumer,
+/** Opens a subscription for the consumer whose uuid starts with `consumer`, low byte first. */
+void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,
 	uint64_t handle, uint64_t start_revision, const char *settings);
 
 /** Closes a subscription. Events that were not written yet are lost. */

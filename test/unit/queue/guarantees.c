@@ -713,6 +713,8 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupting)
 	c->tamper = corrupting ? corrupt : NULL;
 	c->latency_ns = chance(50) ? 200 * RP_NS_PER_US : 10 * MS;
 	c->refuse_percent = chance(50) ? 0 : 10;
+	/* A tiny budget interrupts every scan. */
+	c->work_max = seed % 4 == 3 ? 8 : 0;
 	for (unsigned i = 0; i < c->node_count; i++)
 		cluster_start(c, i);
 	cluster_run(c, SEC);

@@ -32,9 +32,8 @@ MUTATIONS = [
     ("G3", "a resume requeues the consumer's messages", "consumer.c",
      "if (from == 0 || from > c->next_event) {", "if (!same || from > c->next_event) {"),
     ("G4", "the newest ready message is delivered first", "consumer.c",
-     "bool more = backlog_seek_ready(s, c->scan_id, r);",
-     "bool more = (!has_filters(c) && backlog_seek_ready(s, s->queue->next_id - 1, r)) ||"
-     " backlog_seek_ready(s, c->scan_id, r);"),
+     "bool more = backlog_seek_ready(s, s->backlog.unexpired_id, r);",
+     "bool more = backlog_seek_ready(s, s->queue->next_id - 1, r) || backlog_seek_ready(s, 0, r);"),
     ("G5", "the survivors do not count the queues of a crashed node", "queue.c",
      "qs->counters.dispatchers_lost += count;", ""),
     ("G6", "a job is redelivered after its first output", "job.c",

@@ -3,13 +3,12 @@
 /*
  * Runs one scenario of scaling.py, which counts the instructions of the function measure().
  *
- *	queue_scaling close|needs|match COUNT
+ *	queue_scaling SCENARIO COUNT
  *
- * close  Requesters come and go at a reply queue that remembers COUNT finished jobs.
- * needs  A worker takes jobs behind COUNT jobs that need a capability which the worker lacks.
- * match  A requester gets its chunks behind COUNT chunks whose requester has disconnected.
+ * The table `scenarios` says what COUNT means for each scenario.
  */
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -23,13 +22,15 @@
 
 static struct cluster cluster, *const c = &cluster;
 static uint64_t last_id, last_job_id;
-static unsigned events;
+static uint16_t last_consumer;
+static unsigned count, events, turn;
 
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
 	events += id != 0;
 	last_id = id;
+	last_consumer = (uint16_t)handle;
 }
 
 static void on_ended(uint64_t handle, enum rp_queue_end reason)
@@ -51,6 +52,45 @@ static void settle(void)
 	cluster_run(c, MS / 4);
 }
 
+/* The result stays valid during the next call. */
+static __attribute__((format(printf, 1, 2))) const char *format(const char *pattern, ...)
+{
+	static char texts[2][RP_RECORD_BYTES_MAX];
+	static bool second;
+	va_list args;
+
+	va_start(args, pattern);
+	vsnprintf(texts[second = !second], sizeof(texts[0]), pattern, args);
+	va_end(args);
+	return texts[second];
+}
+
+static void subscribe(const char *queue, unsigned consumer, const char *settings)
+{
+	cluster_subscribe(c, 0, queue, (uint16_t)consumer, consumer, 0, settings);
+	settle();
+}
+
+static void put(const char *queue, const char *key)
+{
+	cluster_publish(
+		c, 0, queue, &(struct rp_message){text(key), {0}, text("value")}, expect_ok, NULL);
+	settle();
+}
+
+static void ack_last(void)
+{
+	cluster_ack(c, 0, "q", last_consumer, last_id, 1, expect_ok, NULL);
+	settle();
+}
+
+/* Returns the number of the consumer or the set that the next message is for. */
+static unsigned next_turn(void)
+{
+	return ++turn * 37 % RP_MAX(count, 1u);
+}
+
+/* `need` is NULL for a job without needs. */
 static void put_job(const char *need)
 {
 	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
@@ -59,7 +99,8 @@ static void put_job(const char *need)
 
 	snprintf(key, sizeof(key), "%lu", (unsigned long)last_job_id);
 	job.meta_bytes = (uint16_t)rp_meta_write(
-		&(struct rp_meta){.need_count = 1, .need = {text(need)}}, headers + sizeof(job));
+		&(struct rp_meta){.need_count = need != NULL, .need = {text(need ? need : "")}},
+		headers + sizeof(job));
 	memcpy(headers, &job, sizeof(job));
 	cluster_publish(c, 0, "q",
 		&(struct rp_message){text(key), {headers, sizeof(job) + job.meta_bytes},
@@ -82,6 +123,15 @@ static void finish_job(const char *prefix)
 	settle();
 }
 
+/* ---- The scenarios. With a COUNT of 0, there is one consumer without settings. ---- */
+
+static void close_start(void)
+{
+	subscribe("reply", 1, ";match=a");
+	for (unsigned i = 0; i < count; i++)
+		finish_job("a");
+}
+
 static void close_round(void)
 {
 	cluster_subscribe(c, 0, "reply", 2, 2, 0, ";match=b");
@@ -90,17 +140,188 @@ static void close_round(void)
 	settle();
 }
 
+static void needs_start(void)
+{
+	for (unsigned i = 0; i < count; i++)
+		put_job("gpu");
+	subscribe("q", 2, ";cap=cpu");
+}
+
 static void needs_round(void)
 {
 	put_job("cpu");
-	cluster_ack(c, 0, "q", 2, last_id, 1, expect_ok, NULL);
-	settle();
+	ack_last();
+}
+
+static void match_start(void)
+{
+	subscribe("reply", 1, ";match=a");
+	cluster_unsubscribe(c, 0, "reply", 1, RP_QUEUE_CLOSE_LOST);
+	subscribe("reply", 2, ";match=b");
+	for (unsigned i = 0; i < count; i++)
+		finish_job("a");
 }
 
 static void match_round(void)
 {
 	finish_job("b");
 }
+
+static void busy_start(void)
+{
+	for (unsigned i = 0; i < count; i++) {
+		subscribe("q", 1 + i, ";prefetch=1");
+		put("q", "k");
+	}
+}
+
+static void busy_round(void)
+{
+	put("q", "k");
+	events++;
+}
+
+static void subscribe_each(const char *before, const char *after)
+{
+	for (unsigned i = 0; i < RP_MAX(count, 1u); i++)
+		subscribe("q", 1 + i, count ? format("%s%04u%s", before, i, after) : "");
+}
+
+static void prefixes_start(void)
+{
+	subscribe_each(";match=orders.eu.", ".");
+}
+
+static void patterns_start(void)
+{
+	subscribe_each(";filter=orders.*.", ".>");
+}
+
+static void filters_round(void)
+{
+	put("q", format("orders.eu.%04u.new", next_turn()));
+	ack_last();
+}
+
+static void caps_start(void)
+{
+	subscribe_each(";cap=linux,model", "");
+}
+
+static void caps_round(void)
+{
+	const char *need = format("model%04u", next_turn());
+
+	put_job(count ? need : NULL);
+	ack_last();
+}
+
+static void shared_start(void)
+{
+	caps_start();
+	put_job("linux");
+}
+
+static void shared_round(void)
+{
+	put_job(count ? "linux" : NULL);
+	ack_last();
+}
+
+static void sets_start(void)
+{
+	char settings[RP_RECORD_BYTES_MAX] = ";cap=x", *end = strchr(settings, 0);
+
+	for (unsigned i = 0; i < count; i++)
+		end += sprintf(end, ",%x", i);
+	for (unsigned i = 0; i < 2000; i++)
+		put_job(count ? format("%x", next_turn()) : NULL);
+	subscribe("q", 1, settings);
+}
+
+static void sets_round(void)
+{
+	const char *need = format("%x", next_turn());
+
+	put_job(count ? need : NULL);
+	ack_last();
+}
+
+static void rejected_start(void)
+{
+	subscribe("q", 1, ";prefetch=1");
+	put("q", "k");
+	subscribe("q", 2, ";prefetch=1");
+	for (unsigned i = 0; i < count; i++) {
+		struct rp_queue_message_ref ref = {{2}};
+
+		put("q", "k");
+		ref.id = last_id;
+		cluster_submit(c, 0, "q", RP_QUEUE_REJECT,
+			(struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text(""), expect_ok, NULL);
+	}
+}
+
+static void delayed_start(void)
+{
+	subscribe("q", 1, "");
+	for (unsigned i = 0; i < count; i++) {
+		struct rp_queue_message_ref ref = {{1}, .delay_ms = 60000 + i};
+
+		put("q", "k");
+		ref.id = last_id;
+		cluster_submit(c, 0, "q", RP_QUEUE_RETRY,
+			(struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text(""), expect_ok, NULL);
+	}
+}
+
+static void plain_round(void)
+{
+	put("q", "k");
+	ack_last();
+}
+
+static void chunks_start(void)
+{
+	for (unsigned i = 0; i <= count; i++) {
+		subscribe("reply", 3 + i, format(";match=a%05u-", i));
+		cluster_submit_job(c, 0, "q", "reply", ++last_job_id, format("a%05u-1", i),
+			100 * SEC, expect_ok, NULL);
+	}
+}
+
+static void chunks_round(void)
+{
+	put("reply", format("a%05u-1", next_turn()));
+}
+
+static const struct scenario {
+	const char *name;
+	void (*start)(void), (*round)(void);
+} scenarios[] = {
+	/* Requesters come and go at a reply queue that remembers COUNT finished jobs. */
+	{"close", close_start, close_round},
+	/* A worker takes jobs behind COUNT jobs that need a capability which the worker lacks. */
+	{"needs", needs_start, needs_round},
+	/* A requester gets its chunks behind COUNT chunks whose requester has disconnected. */
+	{"match", match_start, match_round},
+	/* Messages are put while COUNT workers are busy. */
+	{"busy", busy_start, busy_round},
+	/* Each message is for one of COUNT consumers with different prefixes, or patterns. */
+	{"prefixes", prefixes_start, filters_round},
+	{"patterns", patterns_start, filters_round},
+	/* COUNT workers have different capabilities. A job is for one of them, or for all. */
+	{"caps", caps_start, caps_round},
+	{"shared", shared_start, shared_round},
+	/* One worker serves a backlog of jobs with COUNT different needs. */
+	{"sets", sets_start, sets_round},
+	/* A consumer takes messages behind COUNT messages that it has rejected, or has delayed. */
+	{"rejected", rejected_start, plain_round},
+	{"delayed", delayed_start, plain_round},
+	/* A requester gets chunks, or comes and goes, while COUNT other requesters wait. */
+	{"chunks", chunks_start, chunks_round},
+	{"leave", chunks_start, close_round},
+};
 
 static __attribute__((noinline, used)) void measure(void (*volatile round)(void))
 {
@@ -110,36 +331,23 @@ static __attribute__((noinline, used)) void measure(void (*volatile round)(void)
 
 int main(int argc, char **argv)
 {
-	unsigned count = argc == 3 ? (unsigned)atoi(argv[2]) : 0;
-	void (*round)(void);
+	const struct scenario *s = scenarios, *end = s + RP_ARRAY_SIZE(scenarios);
 
-	if (count == 0)
-		return fputs("usage: queue_scaling close|needs|match COUNT\n", stderr), 2;
+	while (argc == 3 && s < end && strcmp(s->name, argv[1]) != 0)
+		s++;
+	if (argc != 3 || s == end)
+		return fputs("usage: queue_scaling SCENARIO COUNT\n", stderr), 2;
+	count = (unsigned)atoi(argv[2]);
 	rp_log_set_level(RP_LOG_ERROR);
 	cluster_init(c, 1, 1);
 	c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
 	c->latency_ns = RP_NS_PER_US;
 	cluster_start(c, 0);
 	cluster_run(c, 5 * SEC);
-	if (strcmp(argv[1], "needs") == 0) {
-		round = needs_round;
-		for (unsigned i = 0; i < count; i++)
-			put_job("gpu");
-		cluster_subscribe(c, 0, "q", 2, 2, 0, ";cap=cpu");
-	} else {
-		round = strcmp(argv[1], "close") == 0 ? close_round : match_round;
-		cluster_subscribe(c, 0, "reply", 1, 1, 0, ";match=a");
-		settle();
-		if (round == match_round) {
-			cluster_unsubscribe(c, 0, "reply", 1, RP_QUEUE_CLOSE_LOST);
-			cluster_subscribe(c, 0, "reply", 2, 2, 0, ";match=b");
-		}
-		for (unsigned i = 0; i < count; i++)
-			finish_job("a");
-	}
-	settle();
+	s->start();
+	cluster_run(c, 10 * MS);
 	events = 0;
-	measure(round);
+	measure(s->round);
 	RP_ASSERT(events == ROUNDS);
 	cluster_fini(c);
 	return 0;

@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The two walks that put stored messages on the ready lists of a queue with filters.
+ *
+ * One cursor follows the end of the log and matches each new plain message once. A pass matches the
+ * older ready messages again, for all the filters that have appeared since the previous pass.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/**
+ * Advances both walks with at most half of the work budget.
+ *
+ * @return UINT64_MAX if the cursor has caught up. Otherwise the ready lists are complete only below
+ *   the returned id.
+ */
+uint64_t match_step(struct state *s);
+
+/** Returns true if a filter waits for the end of a pass. */
+static inline bool match_is_pending(const struct state *s)
+{
+	return s->pass || !rp_list_empty(&s->pools.new_filters);
+}
+
+/** Frees the pass of a state that has no filters. */
+void match_fini(struct state *s);

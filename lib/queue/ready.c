@@ -1,0 +1,741 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
+
+#include <queue/pool.h>
+#include <queue/ready.h>
+
+/* The number of consumers that are compared for each delivery. */
+#define CHOICE_WIDTH 8
+/* Waiting this long counts as one level of priority, so that no level starves. */
+#define PRIORITY_AGE_NS RP_NS_PER_S
+/* A queue keeps this many empty lists for reuse, and two more for each pool. */
+#define EMPTY_LISTS_MIN 16
+/* A queue may have this many edges, and four more for each pool, however full the node is. */
+#define EDGES_MIN 1024
+#define EDGES_RETRY_NS (100 * RP_NS_PER_MS)
+/* A heap of ids is weeded when the heap is this much longer than twice its messages. */
+#define STALE_IDS_MIN 16
+
+/* Says that a pool may take the messages of a list. */
+struct edge {
+	/* A place in pool.parked. The rank is never worse than that of the list's first message. */
+	struct rank rank;
+	struct rp_list at_list; /* A place on ready_list.active or ready_list.parked. */
+	struct rp_list at_pool; /* A place on pool.edges or pool.refused. */
+	struct ready_list *list;
+	struct pool *pool;
+};
+
+/* ---- Ranks ---- */
+
+static bool rank_before(const struct tree_node *n, const void *key)
+{
+	const struct rank *a = RP_CONTAINER_OF(n, struct rank, node), *b = key;
+
+	return a->level != b->level ? a->level < b->level : a->id < b->id;
+}
+
+static void rank_insert(struct tree_node **root, struct rank *r)
+{
+	tree_insert(root, &r->node, rank_before, r);
+	r->inserted = true;
+}
+
+static void rank_remove(struct tree_node **root, struct rank *r)
+{
+	if (r->inserted)
+		tree_remove(root, &r->node);
+	r->inserted = false;
+}
+
+/* Returns true if a message of rank `a` must be delivered before one of rank `b`. */
+static bool rank_wins(const struct state *s, const struct rank *a, const struct rank *b)
+{
+	unsigned x = a->level == LEVEL_PLAIN ? s->policy->priority : a->level;
+	unsigned y = b->level == LEVEL_PLAIN ? s->policy->priority : b->level;
+
+	if (x == y)
+		return a->id < b->id;
+	if (x == LEVEL_OUTPUT || y == LEVEL_OUTPUT)
+		return x == LEVEL_OUTPUT;
+	return (int64_t)(x * PRIORITY_AGE_NS - a->born_ns - (y * PRIORITY_AGE_NS - b->born_ns)) > 0;
+}
+
+static RP_NOINLINE struct rank *rank_search(
+	const struct state *s, struct tree_node *root, unsigned level)
+{
+	struct rank *best = NULL, key = {.level = (uint8_t)level};
+
+	for (struct tree_node *n; (n = tree_seek(root, rank_before, &key));) {
+		struct rank *first = RP_CONTAINER_OF(n, struct rank, node);
+
+		if (!best || rank_wins(s, first, best))
+			best = first;
+		key.level = first->level + 1;
+	}
+	return best;
+}
+
+/* Returns the best rank from a level on, or NULL. Ageing applies to the first of each level. */
+static struct rank *rank_best(const struct state *s, struct tree_node *root, unsigned level)
+{
+	struct rank *only;
+
+	if (!root)
+		return NULL;
+	if (root->child[0] || root->child[1])
+		return rank_search(s, root, level);
+	only = RP_CONTAINER_OF(root, struct rank, node);
+	return only->level >= level ? only : NULL;
+}
+
+/* ---- A list's key ---- */
+
+/* The filters are followed by the encoded needs, and then by the rejectors. */
+static const struct key_head *list_head(const struct ready_list *l)
+{
+	return (const struct key_head *)l->keyed.key.data;
+}
+
+static struct filter *const *list_filters(const struct ready_list *l)
+{
+	return (struct filter *const *)(list_head(l) + 1);
+}
+
+static uint32_t list_filter_count(const struct ready_list *l)
+{
+	return list_head(l) ? list_head(l)->filter_count : 0;
+}
+
+static const struct rp_meta *list_needs(const struct ready_list *l, struct rp_meta *needs)
+{
+	if (!list_head(l) || list_head(l)->text_bytes == 0)
+		return NULL;
+	rp_meta_read(
+		needs, (struct rp_span){(const uint8_t *)(list_filters(l) + list_filter_count(l)),
+			       list_head(l)->text_bytes});
+	return needs;
+}
+
+static struct rp_span list_rejectors(const struct ready_list *l)
+{
+	const struct rp_span *key = &l->keyed.key;
+
+	return (struct rp_span){key->data + key->length - l->rejector_bytes, l->rejector_bytes};
+}
+
+/* ---- Lists ---- */
+
+static void list_init(struct state *s, struct ready_list *l, unsigned level)
+{
+	l->rank.level = (uint8_t)level;
+	rp_list_init(&l->active);
+	rp_list_init(&l->parked);
+	rp_list_init(&l->work);
+	rp_list_init(&l->empty);
+	rp_list_push_back(&s->ready.all, &l->link);
+}
+
+void ready_init(struct state *s)
+{
+	struct ready *d = &s->ready;
+	struct rp_list *lists[] = {
+		&d->all, &d->unlinked, &d->reviews, &d->rejected, &d->postponed, &d->empty};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
+		rp_list_init(lists[i]);
+	list_init(s, &d->log, LEVEL_PLAIN);
+	d->log.serial = ++s->pools.serial;
+}
+
+static struct ready_list *list_of_work(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct ready_list, work);
+}
+
+static void list_move(struct ready_list *l, struct rp_list *to)
+{
+	rp_list_remove(&l->work);
+	rp_list_push_back(to, &l->work);
+}
+
+/* Returns the list for a message. `e` is NULL for a message in state SLOT_READY. */
+static struct ready_list *list_open(struct state *s, const struct rp_message *m,
+	const struct entry *e, const struct rp_meta *needs)
+{
+	unsigned level = !e || e->kind == ENTRY_PLAIN ? LEVEL_PLAIN
+			 : e->kind == ENTRY_JOB	      ? e->priority
+						      : LEVEL_OUTPUT;
+	uint32_t filter_count, need_bytes = 0;
+	struct ready_list *l;
+	struct key_head *head;
+	bool created;
+
+	/* A redelivery must not wait behind a first delivery, for which memory may be lacking. */
+	key_start(s, KEYED_LIST)->level = (uint8_t)(e ? level : LEVEL_COUNT);
+	filter_count = filters_match(s, m);
+	if (needs) {
+		uint8_t bytes[RP_META_BYTES_MAX];
+		struct rp_meta only_needs = *needs;
+
+		only_needs.max_bytes = only_needs.reply_to.length = 0;
+		need_bytes = rp_meta_write(&only_needs, bytes);
+		key_append(s, bytes, need_bytes);
+	}
+	if (e)
+		key_append(s, e->rejectors.data, e->rejectors.length);
+	head = (struct key_head *)s->qs->key.data;
+	head->filter_count = filter_count;
+	head->text_bytes = (uint16_t)need_bytes;
+	l = keyed_open(s, sizeof(*l), &created);
+	if (!created)
+		return l;
+	list_init(s, l, level);
+	l->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
+	for (uint32_t i = 0; i < filter_count; i++)
+		list_filters(l)[i]->references++;
+	list_move(l, &s->ready.unlinked);
+	s->ready.empty_count++;
+	return l;
+}
+
+static void edge_free(struct state *s, struct edge *edge)
+{
+	rank_remove(&edge->pool->parked, &edge->rank);
+	rp_list_remove(&edge->at_list);
+	rp_list_remove(&edge->at_pool);
+	memory_free(&s->qs->memory, edge, sizeof(*edge));
+	s->ready.edge_count--;
+	work_spend(s->qs, 1);
+}
+
+static struct edge *edge_at_list(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct edge, at_list);
+}
+
+static void list_free_edges(struct state *s, struct ready_list *l)
+{
+	rp_list_splice_back(&l->active, &l->parked);
+	while (!rp_list_empty(&l->active))
+		edge_free(s, edge_at_list(l->active.next));
+	ready_deactivate(s, l);
+}
+
+static void list_free(struct state *s, struct ready_list *l)
+{
+	list_free_edges(s, l);
+	rp_list_remove(&l->link);
+	rp_list_remove(&l->work);
+	rp_list_remove(&l->empty);
+	if (l == &s->ready.log)
+		return;
+	s->ready.empty_count -= l->count == 0;
+	buffer_free(&s->qs->memory, &l->ids);
+	keyed_hide(s, &l->keyed);
+	for (uint32_t i = 0; i < list_filter_count(l); i++)
+		filter_release(s, list_filters(l)[i]);
+	keyed_free(s, &l->keyed, sizeof(*l));
+	work_spend(s->qs, 2);
+}
+
+void ready_activate(struct state *s, struct ready_list *l)
+{
+	if (!l->rank.inserted && !rp_list_empty(&l->active))
+		rank_insert(&s->ready.due, &l->rank);
+}
+
+void ready_deactivate(struct state *s, struct ready_list *l)
+{
+	rank_remove(&s->ready.due, &l->rank);
+}
+
+void ready_postpone(struct state *s, struct ready_list *l)
+{
+	ready_deactivate(s, l);
+	list_move(l, &s->ready.postponed);
+}
+
+void ready_resume(struct state *s)
+{
+	for (struct rp_list *n; (n = rp_list_pop_front(&s->ready.postponed));)
+		ready_activate(s, list_of_work(n));
+}
+
+void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t born_ns)
+{
+	bool overtakes = id < l->rank.id;
+
+	/* The ranks of the parked edges would hide a message that comes back to the front. */
+	if (overtakes)
+		rp_list_splice_back(&l->active, &l->parked);
+	if (overtakes || l->count == 0) {
+		ready_deactivate(s, l);
+		l->rank.id = id;
+		l->rank.born_ns = born_ns;
+	}
+	ready_activate(s, l);
+}
+
+/* ---- The ids of a list ---- */
+
+/*
+ * The ids form a binary heap. The id of a message that leaves the list stays in the heap as a stale
+ * id, so that a message needs no position.
+ */
+
+static uint64_t *ids_of(const struct ready_list *l)
+{
+	return (uint64_t *)l->ids.data;
+}
+
+static size_t ids_length(const struct ready_list *l)
+{
+	return l->ids.length / sizeof(uint64_t);
+}
+
+/* Fills the hole at position `at` with an id. */
+static void ids_place(struct ready_list *l, size_t at, uint64_t id)
+{
+	uint64_t *ids = ids_of(l);
+
+	for (; at > 0 && ids[(at - 1) / 2] > id; at = (at - 1) / 2)
+		ids[at] = ids[(at - 1) / 2];
+	for (size_t child; (child = 2 * at + 1) < ids_length(l); at = child) {
+		child += child + 1 < ids_length(l) && ids[child + 1] < ids[child];
+		if (ids[child] >= id)
+			break;
+		ids[at] = ids[child];
+	}
+	ids[at] = id;
+}
+
+/* Finds the message at a position of the heap. A stale id is removed instead. */
+static bool ids_check(struct state *s, struct ready_list *l, size_t at, struct log_ref *r)
+{
+	if (log_find(&s->backlog.log, ids_of(l)[at], r) &&
+		(log_slot(r)->state == SLOT_ENTRY ? ((struct entry *)log_slot(r)->owner)->list
+						  : log_slot(r)->owner) == l)
+		return true;
+	l->ids.length -= sizeof(uint64_t);
+	if (at < ids_length(l))
+		ids_place(l, at, ids_of(l)[ids_length(l)]);
+	work_spend(s->qs, 1);
+	return false;
+}
+
+/* Removes stale ids faster than new ids arrive, a few at a time. */
+static void ids_weed(struct state *s, struct ready_list *l)
+{
+	struct log_ref r;
+
+	for (unsigned i = 0; i < 4 && ids_length(l) > 2ull * l->count + STALE_IDS_MIN; i++) {
+		l->weeded = l->weeded > 0 && l->weeded <= ids_length(l)
+				    ? l->weeded - 1
+				    : (uint32_t)ids_length(l) - 1;
+		ids_check(s, l, l->weeded, &r);
+	}
+}
+
+RP_NOINLINE bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r)
+{
+	while (l->count > 0) {
+		if (ids_check(s, l, 0, r))
+			return true;
+		if (!work_is_left(s->qs))
+			break;
+	}
+	return false;
+}
+
+RP_NOINLINE void ready_list_shrink(struct state *s, struct ready_list *l)
+{
+	s->ready.listed_count--;
+	if (--l->count > 0)
+		return;
+	l->ids.length = 0;
+	if (l->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
+		buffer_free(&s->qs->memory, &l->ids);
+	ready_deactivate(s, l);
+	rp_list_push_back(&s->ready.empty, &l->empty);
+	s->ready.empty_count++;
+}
+
+void ready_remove_entry(struct entry *e)
+{
+	ready_list_shrink(e->owner, e->list);
+	e->list = NULL;
+}
+
+RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs)
+{
+	struct log_slot *slot = log_slot(r);
+	struct entry *e = slot->state == SLOT_ENTRY ? slot->owner : NULL;
+	struct rp_message m = log_message(r);
+	struct ready_list *l = list_open(s, &m, e, needs), *old = e ? e->list : slot->owner;
+
+	work_spend(s->qs, 3);
+	if (l == old)
+		return;
+	if (old)
+		ready_list_shrink(s, old);
+	if (e)
+		e->list = l;
+	else
+		slot->owner = l;
+	ready_announce(s, l, log_id(r), slot->born_ns);
+	if (l->count++ == 0) {
+		rp_list_unlink(&l->empty);
+		s->ready.empty_count--;
+		if (l->rejector_bytes > 0 && l->serial)
+			list_move(l, &s->ready.reviews);
+	}
+	s->ready.listed_count++;
+	buffer_append(&s->qs->memory, &l->ids, sizeof(uint64_t));
+	ids_place(l, ids_length(l) - 1, log_id(r));
+	ids_weed(s, l);
+}
+
+/* ---- Edges ---- */
+
+/*
+ * Many lists that many pools can take need the product of both in edges, and no admission has
+ * checked that memory. On a full node, some lists therefore wait unlinked until others are empty.
+ */
+static bool edges_are_scarce(const struct state *s)
+{
+	return s->ready.edge_count > EDGES_MIN + 4ull * s->pools.count &&
+	       !memory_fits(&s->qs->memory, 0, false);
+}
+
+static bool edge_new(struct state *s, struct pool *p, void *list)
+{
+	struct edge *edge = memory_alloc(&s->qs->memory, sizeof(*edge));
+	struct ready_list *l = list;
+
+	*edge = (struct edge){.list = l, .pool = p};
+	rp_list_push_back(&l->active, &edge->at_list);
+	rp_list_push_back(&p->edges, &edge->at_pool);
+	s->ready.edge_count++;
+	ready_activate(s, l);
+	work_spend(s->qs, 1);
+	return false;
+}
+
+/* Hides an active edge from its list. */
+static void edge_hide(struct edge *edge)
+{
+	rp_list_remove(&edge->at_list);
+	rp_list_push_back(&edge->list->parked, &edge->at_list);
+	rank_remove(&edge->pool->parked, &edge->rank);
+}
+
+/* Parks an edge until its pool has credit for the list. */
+static void edge_park(struct edge *edge)
+{
+	edge_hide(edge);
+	edge->rank = edge->list->rank;
+	rank_insert(&edge->pool->parked, &edge->rank);
+}
+
+static void edge_activate(struct state *s, struct edge *edge)
+{
+	rank_remove(&edge->pool->parked, &edge->rank);
+	rp_list_remove(&edge->at_list);
+	rp_list_push_back(&edge->list->active, &edge->at_list);
+	ready_activate(s, edge->list);
+	work_spend(s->qs, 1);
+}
+
+static void edge_move(struct edge *edge, struct rp_list *to)
+{
+	rp_list_remove(&edge->at_pool);
+	rp_list_push_back(to, &edge->at_pool);
+}
+
+/* Parks an edge whose messages every consumer of the pool that has credit has rejected. */
+static RP_COLD void edge_refuse(struct edge *edge)
+{
+	edge_hide(edge);
+	edge_move(edge, &edge->pool->refused);
+}
+
+static struct edge *edge_at_pool(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct edge, at_pool);
+}
+
+/* Connects a new list to the pools that exist. */
+static RP_NOINLINE void list_link(struct state *s, struct ready_list *l)
+{
+	struct rp_meta meta;
+	const struct rp_meta *needs = list_needs(l, &meta);
+
+	pools_find(s, NULL, needs, edge_new, l);
+	for (uint32_t i = 0; i < list_filter_count(l); i++)
+		pools_find(s, list_filters(l)[i], needs, edge_new, l);
+	l->serial = ++s->pools.serial;
+	rp_list_unlink(&l->work);
+	if (l->rejector_bytes > 0)
+		list_move(l, &s->ready.reviews);
+	work_spend(s->qs, 2 + list_filter_count(l));
+}
+
+/* Connects a new pool to the next list, if that list was linked before the pool existed. */
+static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
+{
+	struct ready_list *l = rp_list_entry(p->unlinked, struct ready_list, link);
+	bool accepted = !p->filter;
+	struct rp_meta meta;
+
+	p->unlinked = l->link.next;
+	work_spend(s->qs, 1 + list_filter_count(l) / 16);
+	if (l->serial == 0 || l->serial > p->serial)
+		return;
+	for (uint32_t i = 0; !accepted && i < list_filter_count(l); i++)
+		accepted = list_filters(l)[i] == p->filter;
+	if (!accepted || !pool_is_capable(s, p, list_needs(l, &meta)))
+		return;
+	if (l == &s->ready.log || !edges_are_scarce(s)) {
+		edge_new(s, p, l);
+		return;
+	}
+	list_free_edges(s, l);
+	l->serial = 0;
+	list_move(l, &s->ready.unlinked);
+}
+
+/* Removes the next edge of a pool without members, or else the pool. */
+static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
+{
+	struct ready_list *l;
+
+	if (!rp_list_empty(&p->sibling))
+		pool_retire(s, p);
+	/* Without filters, nothing is matched, and the log serves the plain messages again. */
+	if (!s->pools.filters)
+		ready_activate(s, &s->ready.log);
+	rp_list_splice_back(&p->edges, &p->refused);
+	if (rp_list_empty(&p->edges)) {
+		pool_free(s, p);
+		return;
+	}
+	l = edge_at_pool(p->edges.next)->list;
+	edge_free(s, edge_at_pool(p->edges.next));
+	if (l->count > 0 && p->orphans_id &&
+		(l->rank.level == LEVEL_OUTPUT ? p->abandons : l->rank.level != LEVEL_PLAIN)) {
+		l->orphans_id = RP_MAX(l->orphans_id, p->orphans_id);
+		list_move(l, &s->ready.reviews);
+	}
+}
+
+/* Returns the lowest level that a consumer of the pool can take now, or LEVEL_COUNT. */
+static unsigned pool_level(const struct pool *p)
+{
+	/* The ready lists do not know a filter before its first pass has ended. */
+	if (p->filter && !rp_list_empty(&p->filter->pending))
+		return LEVEL_COUNT;
+	return !rp_list_empty(&p->turns[CREDIT_ANY])	   ? 0
+	       : !rp_list_empty(&p->turns[CREDIT_PLAIN])   ? LEVEL_PLAIN
+	       : !rp_list_empty(&p->turns[CREDIT_OUTPUTS]) ? LEVEL_OUTPUT
+							   : LEVEL_COUNT;
+}
+
+/* Returns the best parked edge for which a pool has credit, or NULL. */
+static struct edge *pool_best_edge(const struct state *s, const struct pool *p)
+{
+	struct rank *best = p->parked ? rank_best(s, p->parked, pool_level(p)) : NULL;
+
+	return best ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
+}
+
+/* Activates a pool's best edge. A pool with more edges is served again when no list is due. */
+static void pool_advance(struct state *s, struct pool *p)
+{
+	struct edge *edge = pool_best_edge(s, p);
+
+	rp_list_unlink(&p->work);
+	if (!edge)
+		return;
+	edge_activate(s, edge);
+	if (p->parked)
+		rp_list_push_back(&s->pools.wanting, &p->work);
+}
+
+static struct pool *pool_of_work(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct pool, work);
+}
+
+static void pool_step(struct state *s, struct pool *p)
+{
+	if (p->unlinked != &s->ready.all) {
+		pool_link_next(s, p);
+	} else if (rp_list_empty(&p->members)) {
+		pool_dissolve_next(s, p);
+	} else if (!rp_list_empty(&p->refused)) {
+		edge_activate(s, edge_at_pool(p->refused.next));
+		edge_move(edge_at_pool(p->refused.next), &p->edges);
+	} else {
+		pool_advance(s, p);
+	}
+}
+
+static RP_NOINLINE void list_evict(struct state *s)
+{
+	list_free(s, rp_list_entry(s->ready.empty.next, struct ready_list, empty));
+}
+
+/* The order matters: a pool that has lost its members must still meet the new lists. */
+bool ready_prepare(struct state *s)
+{
+	struct ready *d = &s->ready;
+
+	while (work_is_left(s->qs)) {
+		bool waiting = !rp_list_empty(&d->unlinked);
+
+		if (waiting && !edges_are_scarce(s)) {
+			list_link(s, list_of_work(d->unlinked.next));
+		} else if (!rp_list_empty(&s->pools.woken)) {
+			pool_step(s, pool_of_work(s->pools.woken.next));
+		} else if (d->empty_count > (waiting ? 0 : EMPTY_LISTS_MIN + 2 * s->pools.count)) {
+			list_evict(s);
+		} else {
+			if (waiting)
+				queue_wake_by(s->qs, s->queue, s->qs->now_ns + EDGES_RETRY_NS);
+			return true;
+		}
+	}
+	return false;
+}
+
+RP_COLD void ready_fini(struct state *s)
+{
+	struct ready *d = &s->ready;
+
+	while (!rp_list_empty(&d->all))
+		list_free(s, rp_list_entry(d->all.next, struct ready_list, link));
+	while (!rp_list_empty(&s->pools.woken))
+		pool_dissolve_next(s, pool_of_work(s->pools.woken.next));
+}
+
+/* ---- Reviews ---- */
+
+void ready_review_rejected(struct state *s)
+{
+	rp_list_splice_back(&s->ready.reviews, &s->ready.rejected);
+}
+
+struct ready_list *ready_next_review(const struct state *s)
+{
+	return rp_list_empty(&s->ready.reviews) ? NULL : list_of_work(s->ready.reviews.next);
+}
+
+void ready_end_review(struct state *s, struct ready_list *l)
+{
+	l->orphans_id = 0;
+	rp_list_unlink(&l->work);
+	if (l->rejector_bytes > 0 && l->count > 0)
+		list_move(l, &s->ready.rejected);
+}
+
+/* ---- The choice ---- */
+
+struct ready_list *ready_next(struct state *s)
+{
+	struct rank *best;
+
+	while (!s->ready.due && !rp_list_empty(&s->pools.wanting))
+		pool_advance(s, pool_of_work(s->pools.wanting.next));
+	best = rank_best(s, s->ready.due, 0);
+	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
+}
+
+/* The consumers that have been compared for one delivery. */
+struct choice {
+	struct consumer *consumer;
+	struct edge *edge;
+	unsigned count;
+};
+
+/* Prefers the consumer with the fewest unacked messages, and then a local consumer. */
+static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
+{
+	const struct ready_list *l = edge->list;
+	unsigned last = l->rank.level == LEVEL_OUTPUT  ? CREDIT_OUTPUTS
+			: l->rank.level == LEVEL_PLAIN ? CREDIT_PLAIN
+						       : CREDIT_ANY;
+	const struct rp_list *n;
+
+	for (unsigned credit = 0; credit <= last; credit++) {
+		rp_list_foreach (n, &edge->pool->turns[credit]) {
+			struct consumer *c = rp_list_entry(n, struct consumer, turn);
+			const struct consumer *best = choice->consumer;
+
+			if (l->rejector_bytes > 0 && consumer_is_among(c, list_rejectors(l))) {
+				work_spend(s->qs, 1 + l->rejector_bytes / 256);
+				continue;
+			}
+			if (!best || c->unacked < best->unacked ||
+				(c->unacked == best->unacked && c->node == s->qs->config.node &&
+					best->node != c->node)) {
+				choice->consumer = c;
+				choice->edge = edge;
+			}
+			if (++choice->count == CHOICE_WIDTH)
+				return;
+		}
+	}
+}
+
+bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *head)
+{
+	const struct tree_node *node = &l->rank.node;
+	bool stays =
+		l->rank.id == log_id(head) || (!node->parent && !node->child[0] && !node->child[1]);
+
+	if (!stays)
+		ready_deactivate(s, l);
+	l->rank.id = log_id(head);
+	l->rank.born_ns = log_slot(head)->born_ns;
+	if (!stays)
+		ready_activate(s, l);
+	return stays;
+}
+
+struct consumer *ready_choose(struct state *s, struct ready_list *l)
+{
+	struct choice choice = {0};
+	struct rp_list *n, *next;
+	struct edge *better;
+
+	rp_list_foreach_safe (n, next, &l->active) {
+		struct edge *edge = edge_at_list(n);
+		unsigned before = choice.count;
+
+		if (pool_level(edge->pool) > l->rank.level) {
+			edge_park(edge);
+		} else {
+			choice_compare(s, &choice, edge);
+			if (choice.count == before)
+				edge_refuse(edge);
+		}
+		work_spend(s->qs, 1);
+		if (choice.count == CHOICE_WIDTH || !work_is_left(s->qs))
+			break;
+	}
+	if (!choice.consumer) {
+		if (rp_list_empty(&l->active))
+			ready_deactivate(s, l);
+		return NULL;
+	}
+	better = pool_best_edge(s, choice.edge->pool);
+	if (better && rank_wins(s, &better->rank, &l->rank)) {
+		edge_activate(s, better);
+		return NULL;
+	}
+	rp_list_remove(&choice.edge->at_list);
+	rp_list_push_back(&l->active, &choice.edge->at_list);
+	return choice.consumer;
+}

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The ready lists, and the choice of the next message and of its consumer.
+ *
+ * A ready message is on one list, together with the messages that have the same level, the same
+ * filters, the same needs and the same rejectors. An edge connects a list to each pool that may
+ * take the list's messages. A list that finds a pool without credit parks the edge at the pool, and
+ * does not look at the pool again. A pool that gains credit reactivates only its best parked edge.
+ * The lists that have messages and an active edge are due, and the best due list is served first.
+ *
+ * While a queue has no filter, its plain messages are on no list. The list `ready.log` then stands
+ * for the log. docs/internals/queue-engine.md explains the costs.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/state.h>
+
+/** Prepares the ready lists of a zeroed state. */
+void ready_init(struct state *s);
+
+/** Frees the lists and the pools of a state that has no consumers and no entries. */
+void ready_fini(struct state *s);
+
+/**
+ * Puts a ready message on the list that fits the present filters. A message that is on another list
+ * already moves.
+ *
+ * @param needs The job's metadata, or NULL if the message needs no capability.
+ */
+void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs);
+
+/** Takes a ready entry off its list. */
+void ready_remove_entry(struct entry *e);
+
+/** Counts that a message has left a list. */
+void ready_list_shrink(struct state *s, struct ready_list *l);
+
+/** Takes a message in state SLOT_READY off its list, if the message is on a list. */
+static inline void ready_remove_slot(struct state *s, struct log_slot *slot)
+{
+	struct ready_list *l = slot->owner;
+
+	slot->owner = NULL;
+	if (l)
+		ready_list_shrink(s, l);
+}
+
+/**
+ * Finds the oldest message of a list other than `ready.log`. Returns false if the list is empty, or
+ * if the work budget has run out.
+ */
+bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r);
+
+/** Notes that a list has a message. `id` may be lower than the id of every such message. */
+void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t born_ns);
+
+/** Makes a list due if the list has an active edge. */
+void ready_activate(struct state *s, struct ready_list *l);
+
+/** Takes a due list out of the running, because the list is empty. */
+void ready_deactivate(struct state *s, struct ready_list *l);
+
+/** Takes a due list of plain messages out of the running until ready_resume(). */
+void ready_postpone(struct state *s, struct ready_list *l);
+
+/** Makes the postponed lists due again. */
+void ready_resume(struct state *s);
+
+/**
+ * Connects new lists and pools, frees unused ones, and reactivates the edges of the pools that have
+ * gained credit. Returns false if the work budget has run out first.
+ */
+bool ready_prepare(struct state *s);
+
+/** Schedules a review of the lists with rejectors, because a consumer has left or changed. */
+void ready_review_rejected(struct state *s);
+
+/** Returns a list whose messages may have lost their last consumer, or NULL. */
+struct ready_list *ready_next_review(const struct state *s);
+
+/** Ends the review of a list. */
+void ready_end_review(struct state *s, struct ready_list *l);
+
+/** Returns the due list with the best rank, or NULL if no pool with credit has an edge to try. */
+struct ready_list *ready_next(struct state *s);
+
+/**
+ * Gives a due list the rank of its oldest message. Returns false if another list may now be better.
+ */
+bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *head);
+
+/**
+ * Chooses the consumer for the oldest message of the best due list, whose rank is confirmed.
+ *
+ * @return NULL if no consumer has credit, or if a pool has a better list. The caller then asks
+ *   ready_next() again.
+ */
+struct consumer *ready_choose(struct state *s, struct ready_list *l);

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * An intrusive ordered tree, which is a treap. Every operation takes logarithmic time on average,
+ * and none allocates or rebuilds. A NULL root is an empty tree. A tree is not thread-safe.
+ */
+
+#include <base/util/units.h>
+
+struct tree_node {
+	struct tree_node *child[2], *parent;
+};
+
+/** Returns true if a node comes before `key`. The function defines the order of a tree. */
+typedef bool tree_before_fn(const struct tree_node *n, const void *key);
+
+/** Restores the balance after tree_insert() has added a leaf. */
+void tree_balance(struct tree_node **root, struct tree_node *n);
+
+/** Inserts a node in front of the first node that does not come before `key`. */
+static RP_INLINE void tree_insert(
+	struct tree_node **root, struct tree_node *n, tree_before_fn *before, const void *key)
+{
+	struct tree_node **place = root, *parent = NULL;
+
+	while (*place) {
+		parent = *place;
+		place = &parent->child[before(parent, key)];
+	}
+	*n = (struct tree_node){.parent = parent};
+	*place = n;
+	if (parent)
+		tree_balance(root, n);
+}
+
+/** Returns the first node that does not come before `key`, or NULL. */
+static RP_INLINE struct tree_node *tree_seek(
+	struct tree_node *n, tree_before_fn *before, const void *key)
+{
+	struct tree_node *found = NULL;
+
+	while (n) {
+		bool right = before(n, key);
+
+		found = right ? found : n;
+		n = n->child[right];
+	}
+	return found;
+}
+
+/** Removes a node of the tree. */
+void tree_remove(struct tree_node **root, struct tree_node *n);
