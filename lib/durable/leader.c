@@ -646,8 +646,10 @@ static void hand_over(struct durable_queue *dq)
 		if (successor && l->state->phase == PHASE_SERVING)
 			l->quiesce_ns = now_of(dq) + QUIESCE_NS;
 		l->state->phase = successor ? PHASE_QUIESCING : PHASE_SERVING;
-		if (successor && ((l->state->call_count == 0 && !l->state->clearing) ||
-					 has_come(dq, l->quiesce_ns)))
+		/* The delivery state has no place for the messages of a closed consumer. */
+		if (successor && !state_has_leavers(l->state) &&
+			((l->state->call_count == 0 && !l->state->clearing) ||
+				has_come(dq, l->quiesce_ns)))
 			serve_freeze(dq);
 	} else if (l->service == SERVICE_FROZEN && is_settled(l)) {
 		if (successor)

@@ -165,7 +165,7 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes, bool has_job)
 	/* Priorities, deadlines and cancellations need every job in the engine's log. */
 	if (l->journal.unloaded_id)
 		return has_job ? RP_Q_QUEUE_BUFFERS : RP_Q_OK;
-	if (!has_job && s->backlog.jobs_by_key.count == 0 && rp_list_empty(&s->streams.all) &&
+	if (!has_job && s->backlog.job_count == 0 && rp_list_empty(&s->streams.all) &&
 		backlog_ready(s) > 0 && !memory_is_plentiful(s->qs, bytes))
 		l->journal.unloaded_id = s->queue->next_id;
 	return RP_Q_OK;
@@ -447,12 +447,7 @@ static void end_doubtful_jobs(struct state *s)
 {
 	struct rp_list *n, *next;
 
-	while (!rp_list_empty(&s->consumers.all)) {
-		struct consumer *c = rp_list_entry(s->consumers.all.next, struct consumer, link);
-
-		consumer_close(c, FAILURE_LOST);
-		consumer_free(c);
-	}
+	consumers_close_all(s, FAILURE_LOST);
 	rp_list_foreach_safe (n, next, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 

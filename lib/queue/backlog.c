@@ -9,8 +9,7 @@
 #include <queue/ready.h>
 #include <queue/trace.h>
 
-/* The number of messages that may expire in one step. */
-#define EXPIRE_BUDGET 4096
+_Static_assert(sizeof(struct entry) <= 256, "a larger entry would take 512 bytes");
 
 void backlog_init(struct state *s)
 {
@@ -142,6 +141,74 @@ static void output_leave(const struct entry *e, const struct log_ref *r)
 		t->unwritten_bytes -= RP_MIN(t->unwritten_bytes, log_bytes(r, 1).length);
 }
 
+static struct entry *job_after(const struct entry *e)
+{
+	return rp_list_entry(e->same_key.next, struct entry, same_key);
+}
+
+/* Returns the first of the jobs with a key, or NULL. */
+static struct entry *first_job(struct state *s, struct rp_span key, uint64_t hash)
+{
+	for (struct rp_hmap_node *n = rp_hmap_find(&s->backlog.jobs_by_key, hash); n; n = n->next) {
+		struct entry *e = RP_CONTAINER_OF(n, struct entry, by_key);
+		struct log_ref r;
+
+		if (n->key != hash)
+			continue;
+		r = entry_ref(e);
+		if (span_equal(log_message(&r).key, key))
+			return e;
+	}
+	return NULL;
+}
+
+static void job_index(struct entry *e, uint64_t hash)
+{
+	e->is_indexed = true;
+	rp_hmap_add(&e->owner->backlog.jobs_by_key, &e->by_key, hash);
+}
+
+/* Adds a job behind the other jobs with its key. */
+static void job_link(struct entry *e, struct rp_span key)
+{
+	uint64_t hash = state_hash(e->owner, key);
+	struct entry *first = first_job(e->owner, key, hash);
+
+	rp_list_init(&e->same_key);
+	if (first)
+		rp_list_push_back(&first->same_key, &e->same_key);
+	else
+		job_index(e, hash);
+}
+
+/* Makes the next job with the same key the first, if a job is the first. */
+static void job_yield(struct entry *e)
+{
+	if (!e->is_indexed)
+		return;
+	e->is_indexed = false;
+	rp_hmap_remove(&e->owner->backlog.jobs_by_key, &e->by_key);
+	if (job_after(e) != e)
+		job_index(job_after(e), e->by_key.key);
+}
+
+struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id)
+{
+	struct entry *first = first_job(s, key, state_hash(s, key)), *e = first;
+
+	while (e && (job_id ? e->job_id != job_id : e->state == ENTRY_ENDING)) {
+		e = job_after(e) != first ? job_after(e) : NULL;
+		work_spend(s->qs, 1);
+	}
+	/* The next search for a job that has not ended need not pass the ended jobs again. */
+	if (e && e != first && !job_id) {
+		first->is_indexed = false;
+		rp_hmap_remove(&s->backlog.jobs_by_key, &first->by_key);
+		job_index(e, first->by_key.key);
+	}
+	return e;
+}
+
 static bool is_leaving(enum entry_state state)
 {
 	return state == ENTRY_WRITTEN || state == ENTRY_ENDING;
@@ -224,7 +291,8 @@ static void entry_read_headers(struct entry *e, const struct rp_message *m)
 		e->priority = job->priority < PRIORITY_LEVELS ? job->priority : s->policy->priority;
 		e->has_reply = meta.reply_to.length > 0;
 		e->has_needs = meta.need_count > 0;
-		rp_hmap_add(&s->backlog.jobs_by_key, &e->by_key, state_hash(s, m->key));
+		job_link(e, m->key);
+		s->backlog.job_count++;
 	}
 }
 
@@ -266,28 +334,14 @@ static void entry_free(struct entry *e)
 	entry_leave_state(e);
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
-	if (e->kind == ENTRY_JOB)
-		rp_hmap_remove(&s->backlog.jobs_by_key, &e->by_key);
+	if (e->kind == ENTRY_JOB) {
+		job_yield(e);
+		rp_list_remove(&e->same_key);
+		s->backlog.job_count--;
+	}
 	buffer_free(&s->qs->memory, &e->rejectors);
 	buffer_free(&s->qs->memory, &e->reason);
 	memory_free(&s->qs->memory, e, sizeof(*e));
-}
-
-struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id)
-{
-	uint64_t hash = state_hash(s, key);
-
-	for (struct rp_hmap_node *n = rp_hmap_find(&s->backlog.jobs_by_key, hash); n; n = n->next) {
-		struct entry *e = RP_CONTAINER_OF(n, struct entry, by_key);
-		struct log_ref r;
-
-		if (n->key != hash || (job_id ? e->job_id != job_id : e->state == ENTRY_ENDING))
-			continue;
-		r = entry_ref(e);
-		if (span_equal(log_message(&r).key, key))
-			return e;
-	}
-	return NULL;
 }
 
 /* ---- Leaving the queue ---- */
@@ -353,6 +407,7 @@ RP_NOINLINE void backlog_discard(
 {
 	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
 
+	work_spend(s->qs, e ? 4 : 1);
 	if ((e && e->kind == ENTRY_OUTPUT) ||
 		(!(e && e->has_reply) && !is_dead_lettered(s, outcome))) {
 		backlog_remove(s, r, outcome);
@@ -360,6 +415,7 @@ RP_NOINLINE void backlog_discard(
 	}
 	e = backlog_entry(s, r);
 	e->outcome = (uint8_t)outcome;
+	work_spend(s->qs, 3);
 	/* A job that has ended must not run after a failover. */
 	if (s->journal && e->kind == ENTRY_JOB && e->deliveries == 0)
 		s->qs->journal->mark(s, e->id, 1);
@@ -405,14 +461,18 @@ void backlog_expire(struct state *s)
 {
 	struct log_ref r;
 
-	for (unsigned i = 0; s->policy->ttl_ns && backlog_seek_ready(s, 0, &r); i++) {
+	while (s->policy->ttl_ns && backlog_seek_ready(s, 0, &r)) {
 		uint64_t at_ns = time_at_age(s->qs, log_slot(&r)->born_ns, s->policy->ttl_ns);
 
 		/* The end of a call wakes the queue. */
 		if (s->backlog.entries[ENTRY_ENDING] >= ENDING_MAX)
 			return;
-		if (at_ns > s->qs->now_ns || i == EXPIRE_BUDGET) {
+		if (at_ns > s->qs->now_ns) {
 			queue_wake_by(s->qs, s->queue, at_ns);
+			return;
+		}
+		if (!work_is_left(s->qs)) {
+			queue_wake(s->qs, s->queue);
 			return;
 		}
 		backlog_discard(s, &r, RP_QUEUE_EXPIRED);

@@ -116,7 +116,7 @@ void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_out
  */
 uint64_t backlog_drop_oldest(struct state *s);
 
-/** Discards a bounded number of expired plain messages, and schedules the next expiry. */
+/** Discards expired plain messages within the work budget, and schedules the next expiry. */
 void backlog_expire(struct state *s);
 
 /**

@@ -13,9 +13,12 @@
 
 /* A run of plain messages stops growing at this size, so that one frame stays small. */
 #define RUN_BYTES_MAX 32768
+/* A run is requeued as a whole, so it must not be long. */
+#define RUN_COUNT_MAX 512u
 /* The work of one delivery, and the bytes whose copying counts as one more unit of work. */
 #define DELIVERY_WORK 4
 #define COPY_BYTES_PER_WORK 1024
+#define REQUEUE_WORK 4
 /* The memory that a requeued message needs: an entry, and a run for the next delivery. */
 #define REQUEUE_BYTES 384
 /* A queue may have this many delivered messages even if the node has no memory to requeue them. */
@@ -41,6 +44,7 @@ void consumers_init(struct state *s)
 {
 	rp_list_init(&s->consumers.all);
 	rp_list_init(&s->consumers.resending);
+	rp_list_init(&s->consumers.leaving);
 	rp_list_init(&s->consumers.congested);
 	rp_list_init(&s->consumers.isolated);
 	rp_list_init(&s->consumers.resuming);
@@ -279,6 +283,8 @@ static void run_free(struct run *run)
 
 	if (c->resend == run)
 		set_resend(c, run->link.next);
+	if (c->kept == run)
+		c->kept = run->link.next != &c->runs ? run_of(run->link.next) : NULL;
 	rp_list_remove(&run->link);
 	rp_list_remove(&run->replay);
 	c->owner->qs->replay_bytes -= run->replay_bytes;
@@ -359,6 +365,11 @@ void consumers_expire_replay(struct rp_queues *qs)
 			sweep_soon(qs);
 			return;
 		}
+		if (!work_is_left(qs)) {
+			queue_timer_by(qs, &qs->sweep, qs->now_ns);
+			return;
+		}
+		work_spend(qs, 2);
 		if (run->kind == RUN_ENTRY)
 			run->consumer->lost_event =
 				RP_MAX(run->consumer->lost_event, run->first_event);
@@ -601,22 +612,25 @@ static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 		TRACE(s, e->id, 1, "returned", causes[why], run->consumer, e->deliveries, 0);
 		consumer_release(e, why == FAILURE_RETRY);
 		requeue_failed(c, e, why, alone);
+		work_spend(s->qs, REQUEUE_WORK);
 	}
 }
 
-static void fail_all(struct consumer *c, enum failure why)
+/* Requeues a consumer's messages. Returns false if the work budget has run out first. */
+static bool fail_all(struct consumer *c)
 {
-	bool alone = c->unacked == 1;
-
 	while (!rp_list_empty(&c->runs)) {
 		struct run *run = run_of(c->runs.next);
 
+		if (!work_is_left(c->owner->qs))
+			return false;
 		if (run->kind == RUN_REVOKE || run->replay_bytes)
 			run_forget(run);
 		else
-			run_fail(run, run->first_id, why, alone);
+			run_fail(run, run->first_id, c->failure, c->alone);
+		work_spend(c->owner->qs, 2);
 	}
-	c->lost_event = 0;
+	return true;
 }
 
 void consumer_extend(struct run *run)
@@ -645,6 +659,10 @@ void consumer_check_ack_timeout(struct consumer *c)
 			if (!run->extended)
 				return;
 			continue;
+		}
+		if (!work_is_left(qs)) {
+			queue_timer_by(qs, &c->timer, qs->now_ns);
+			return;
 		}
 		STATE_COUNT(c->owner, ack_timeouts, run->unacked);
 		run_fail(run, run->first_id, FAILURE_RETRY, true);
@@ -681,53 +699,127 @@ uint32_t consumer_recalls(const struct consumer *c)
 	return c->state == CONSUMER_BLOCKED ? c->recalls : 0;
 }
 
-void consumer_return(struct consumer *c, uint64_t first_event)
+/*
+ * Requeues the deliveries that a blocked consumer has returned. Returns false if the work budget
+ * has run out first. The newest run goes first: if the consumer attaches before the end, the older
+ * runs are resent, and the messages still arrive in order.
+ */
+static bool return_runs(struct consumer *c)
 {
-	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
-	c->recalled_ns = c->owner->qs->now_ns;
-	set_state(c, CONSUMER_BLOCKED);
-	for (struct rp_list *n = first_run_from(c, first_event), *next; n != &c->runs; n = next) {
-		struct run *run = run_of(n);
-		uint64_t skip = first_event > run->first_event ? first_event - run->first_event : 0;
+	for (;;) {
+		struct rp_list *n = c->kept ? c->kept->link.prev : c->runs.prev;
 		uint32_t before = c->unacked;
+		struct run *run;
+		uint64_t skip;
 
-		next = n->next;
-		/*
-		 * Outputs and revocations are meant for this consumer, so a resume resends these
-		 * events.
-		 */
+		if (n == &c->runs || run_last_event(run_of(n)) < c->return_event)
+			return true;
+		if (!work_is_left(c->owner->qs))
+			return false;
+		run = c->kept = run_of(n);
+		skip = c->return_event - RP_MIN(c->return_event, run->first_event);
+		/* Outputs and revocations are meant for this consumer, so a resume resends them. */
 		if (rp_list_empty(&run->replay))
 			run_fail(run, run->first_id + (skip + 1) / 2, FAILURE_UNSEEN, false);
 		STATE_COUNT(c->owner, returns, before - c->unacked);
+		work_spend(c->owner->qs, 1);
 	}
 }
 
-void consumer_close(struct consumer *c, enum failure why)
-{
-	set_state(c, CONSUMER_CLOSED);
-	pool_leave(c);
-	fail_all(c, why);
-	ready_review_rejected(c->owner);
-}
-
-void consumer_free(struct consumer *c)
+/* Makes a consumer unknown to the queue. The consumer keeps its runs. */
+static void consumer_forget(struct consumer *c)
 {
 	struct state *s = c->owner;
 
 	set_state(c, CONSUMER_CLOSED);
-	while (!rp_list_empty(&c->runs))
-		run_free(run_of(c->runs.next));
-	add_unacked(c, -(int64_t)c->unacked);
 	set_node(c, 0);
 	queue_timer_set(s->qs, &c->timer, RP_NEVER);
 	rp_list_remove(&c->link);
 	rp_hmap_remove(&s->consumers.by_uuid, &c->by_uuid);
 	if (s->consumers.by_uuid.count == 0)
 		rp_hmap_free(&s->consumers.by_uuid);
-	buffer_free(&s->qs->memory, &c->settings_text);
-	pool_leave(c);
 	s->qs->consumer_count--;
-	memory_free(&s->qs->memory, c, sizeof(*c));
+	pool_leave(c);
+	rp_list_push_back(&s->consumers.leaving, &c->turn);
+}
+
+static void consumer_free(struct consumer *c)
+{
+	struct memory *memory = &c->owner->qs->memory;
+
+	while (!rp_list_empty(&c->runs))
+		run_free(run_of(c->runs.next));
+	add_unacked(c, -(int64_t)c->unacked);
+	rp_list_remove(&c->turn);
+	buffer_free(memory, &c->settings_text);
+	memory_free(memory, c, sizeof(*c));
+}
+
+/* Works through consumers.leaving. Returns false, and wakes the queue, if work is left. */
+static RP_COLD bool requeue_leaving(struct state *s)
+{
+	while (!rp_list_empty(&s->consumers.leaving)) {
+		struct consumer *c =
+			rp_list_entry(s->consumers.leaving.prev, struct consumer, turn);
+
+		if (c->state == CONSUMER_CLOSED ? !fail_all(c) : !return_runs(c)) {
+			queue_wake(s->qs, s->queue);
+			return false;
+		}
+		if (c->state == CONSUMER_CLOSED)
+			consumer_free(c);
+		else
+			drop_turn(c);
+	}
+	return true;
+}
+
+void consumer_return(struct consumer *c, uint64_t first_event)
+{
+	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
+	c->recalled_ns = c->owner->qs->now_ns;
+	set_state(c, CONSUMER_BLOCKED);
+	c->kept = NULL;
+	c->return_event = first_event;
+	rp_list_push_back(&c->owner->consumers.leaving, &c->turn);
+	work_allow(c->owner->qs);
+	requeue_leaving(c->owner);
+}
+
+void consumer_close(struct consumer *c, enum failure why)
+{
+	struct state *s = c->owner;
+
+	c->failure = why;
+	c->alone = c->unacked == 1;
+	consumer_forget(c);
+	ready_review_rejected(s);
+	work_allow(s->qs);
+	requeue_leaving(s);
+}
+
+static struct consumer *first_consumer(const struct state *s)
+{
+	return rp_list_entry(s->consumers.all.next, struct consumer, link);
+}
+
+RP_COLD void consumers_close_all(struct state *s, enum failure why)
+{
+	int64_t work_left = s->qs->work_left;
+
+	s->qs->work_left = INT64_MAX;
+	requeue_leaving(s);
+	while (!rp_list_empty(&s->consumers.all))
+		consumer_close(first_consumer(s), why);
+	s->qs->work_left = work_left;
+}
+
+void consumers_fini(struct state *s)
+{
+	while (!rp_list_empty(&s->consumers.all))
+		consumer_forget(first_consumer(s));
+	while (!rp_list_empty(&s->consumers.leaving))
+		consumer_free(rp_list_entry(s->consumers.leaving.next, struct consumer, turn));
 }
 
 /* ---- Attaching ---- */
@@ -747,6 +839,30 @@ void consumer_configure(struct consumer *c, struct rp_span settings)
 	pool_join(c);
 	update_turn(c);
 	ready_review_rejected(c->owner);
+}
+
+/*
+ * Requeues the messages of a consumer whose client starts afresh. If that exceeds the work budget,
+ * a closed consumer keeps the rest of the messages, and the function returns a new consumer.
+ */
+static struct consumer *consumer_restart(struct consumer *c, enum failure why)
+{
+	struct consumer *next;
+
+	c->failure = why;
+	c->alone = c->unacked == 1;
+	c->lost_event = 0;
+	work_allow(c->owner->qs);
+	if (fail_all(c))
+		return c;
+	consumer_forget(c);
+	next = consumer_new(c->owner, c->uuid, 0);
+	consumer_configure(next, (struct rp_span){c->settings_text.data, c->settings_text.length});
+	next->next_event = c->next_event;
+	next->subscribed_ns = c->subscribed_ns;
+	next->deliveries = c->deliveries;
+	next->acks = c->acks;
+	return next;
 }
 
 static uint64_t event_after_gap(struct rp_queues *qs, uint64_t event)
@@ -779,8 +895,8 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 		return RP_Q_LIMIT;
 	consumer_configure(c, settings);
 	if (from == 0 || from > c->next_event) {
-		fail_all(c, from == 0 && c->state == CONSUMER_DETACHED ? FAILURE_CRASHED
-								       : FAILURE_LOST);
+		c = consumer_restart(c, from == 0 && c->state == CONSUMER_DETACHED ? FAILURE_CRASHED
+										   : FAILURE_LOST);
 		c->next_event = event_after_gap(s->qs, RP_MAX(from, c->next_event));
 		/*
 		 * A client that returns to its earlier dispatcher must resume beyond that
@@ -953,7 +1069,7 @@ static void deliver_plain(
 	uint32_t count = 0;
 	bool careful;
 
-	limit = RP_MIN(limit, r->segment->count - r->index);
+	limit = RP_MIN(RP_MIN(limit, RUN_COUNT_MAX), r->segment->count - r->index);
 	careful = s->ready.listed_count | s->policy->delay_ns | s->policy->ttl_ns;
 	ready_remove_slot(s, first);
 	for (;;) {
@@ -992,7 +1108,7 @@ static uint32_t admit_deliveries(struct state *s, uint32_t count)
 		memory_fits(&qs->memory,
 			(qs->unacked_count * qs->config.shards + count) * REQUEUE_BYTES, true))
 		return count;
-	outstanding -= b->jobs_by_key.count + b->entries[ENTRY_WRITTEN];
+	outstanding -= b->job_count + b->entries[ENTRY_WRITTEN];
 	if (outstanding < OUTSTANDING_MIN)
 		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
 	queue_wake_by(qs, s->queue, qs->now_ns + MEMORY_RETRY_NS);
@@ -1105,6 +1221,9 @@ bool consumers_dispatch(struct state *s)
 	uint64_t matched_id = UINT64_MAX;
 
 	work_allow(s->qs);
+	/* Newer messages must not overtake those that are coming back. */
+	if (!rp_list_empty(&cs->leaving) && !requeue_leaving(s))
+		return false;
 	if (s->pools.filters || s->pass) {
 		matched_id = match_step(s);
 		work_allow(s->qs);

@@ -17,17 +17,6 @@
 /** The prefetch that applies if neither the consumer nor the policy sets one. */
 #define PREFETCH_DEFAULT 256
 
-/** The reasons for which a consumer loses a message without an ack. */
-enum failure {
-	FAILURE_UNSEEN,	 /**< The delivery never reached the client. */
-	FAILURE_LEFT,	 /**< The client has left on purpose. */
-	FAILURE_CRASHED, /**< The client has disconnected and has not come back. */
-	FAILURE_LOST,	 /**< The client may still be working on the message. */
-	FAILURE_REJECT,
-	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
-	FAILURE_FINAL, /**< The client asked to discard the message. */
-};
-
 /** Prepares the consumer lists of a zeroed state. */
 void consumers_init(struct state *s);
 
@@ -90,14 +79,17 @@ void consumer_written(struct consumer *c, uint64_t event, uint32_t credit_bytes)
 /** Sends FRAME_ENDED to a consumer's subscriber, if the consumer has a subscriber. */
 void consumer_send_ended(struct consumer *c, enum rp_queue_end reason);
 
-/** Requeues all messages of a consumer and closes the consumer. consumer_free() must follow. */
+/**
+ * Closes a consumer and requeues its messages. The following steps requeue the messages that exceed
+ * the work budget, and the queue delivers nothing until then. The consumer is freed at the end.
+ */
 void consumer_close(struct consumer *c, enum failure why);
 
-/**
- * Frees a consumer. The remaining runs are forgotten, which is right only if the queue's state is
- * being freed.
- */
-void consumer_free(struct consumer *c);
+/** Closes all consumers, and requeues all their messages regardless of the work budget. */
+void consumers_close_all(struct state *s, enum failure why);
+
+/** Frees the consumers of a state that is being freed, and forgets their runs. */
+void consumers_fini(struct state *s);
 
 /** Returns the run in which a consumer has this message, or NULL if no consumer has the message. */
 static inline struct run *message_run(const struct log_ref *r)

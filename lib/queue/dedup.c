@@ -121,14 +121,26 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 		drop_oldest(s);
 }
 
-RP_NOINLINE void dedup_expire(struct state *s, uint64_t now_ns)
+void dedup_fini(struct state *s)
+{
+	while (s->dedup.oldest)
+		drop_oldest(s);
+	s->dedup.newest = NULL;
+	rp_hmap_free(&s->dedup.by_key);
+}
+
+RP_NOINLINE bool dedup_expire(struct state *s, uint64_t now_ns)
 {
 	struct dedup *d = &s->dedup;
 
-	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s, d->name_bytes)))
+	work_allow(s->qs);
+	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s, d->name_bytes))) {
+		if (!work_is_left(s->qs))
+			return false;
 		drop_oldest(s);
-	if (!d->oldest) {
-		d->newest = NULL;
-		rp_hmap_free(&d->by_key);
+		work_spend(s->qs, 1);
 	}
+	if (!d->oldest)
+		dedup_fini(s);
+	return true;
 }

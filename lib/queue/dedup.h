@@ -31,5 +31,10 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 /**
  * Forgets the keys that expire at or before `now_ns`, and the oldest keys beyond the window's share
  * of the node's memory for names. RP_NEVER forgets all keys.
+ *
+ * @return False if the work budget has run out first.
  */
-void dedup_expire(struct state *s, uint64_t now_ns);
+bool dedup_expire(struct state *s, uint64_t now_ns);
+
+/** Forgets all keys of a state that is being freed. */
+void dedup_fini(struct state *s);

@@ -121,6 +121,7 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 		rp_list_init(&r->work);
 		rp_list_init(&r->subscriptions);
 		rp_list_init(&r->transfers);
+		rp_list_init(&r->deferred);
 		queue_timer_init(&r->timer, TIMER_QUEUE);
 	}
 	qs->idle_count -= r->idle;

@@ -79,7 +79,9 @@ struct roles {
 	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
 	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
 	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
-	uint32_t trace_count;	     /**< This many messages are traced if they arrive in time. */
+	/** The commands that wait behind an interrupted command, which is the first of them. */
+	struct rp_list deferred;
+	uint32_t trace_count;	 /**< This many messages are traced if they arrive in time. */
 	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
 	uint32_t round;		 /**< The rp_queues.round of the last step. */
 	bool idle;		 /**< The queue is on rp_queues.idle. */

@@ -24,7 +24,8 @@
 #define RESERVE_SHARE 64
 /* A session may keep results of this size even on a node whose memory is overdrawn. */
 #define SESSION_KEEP_BYTES 65536
-#define CLEAR_BUDGET 4096
+/* The number of replayed messages that may wait for their destination. */
+#define REPLAY_OPEN_MAX 4096
 #define SWEEP_NS RP_NS_PER_S
 
 /* ---- The state's life ---- */
@@ -54,15 +55,15 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 
 RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 {
-	while (!rp_list_empty(&s->consumers.all))
-		consumer_free(rp_list_entry(s->consumers.all.next, struct consumer, link));
+	consumers_fini(s);
 	while (!rp_list_empty(&s->sessions))
 		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
 	jobs_fini(s);
 	backlog_fini(s, outcome);
 	ready_fini(s);
 	match_fini(s);
-	dedup_expire(s, RP_NEVER);
+	dedup_fini(s);
+	scan_forget(s);
 	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
 	memory_free(&s->qs->memory, s, sizeof(*s));
 }
@@ -71,7 +72,8 @@ bool state_is_empty(const struct state *s)
 {
 	return rp_list_empty(&s->sessions) && s->backlog.log.live == 0 &&
 	       rp_list_empty(&s->consumers.all) && rp_list_empty(&s->streams.all) &&
-	       !s->dedup.oldest && !s->clearing && !s->pin_node && !s->journal;
+	       !s->dedup.oldest && !s->clearing && !s->pin_node && !s->journal &&
+	       !state_has_leavers(s);
 }
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
@@ -400,7 +402,9 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 	const struct entry *e = log_slot(r)->owner;
 
 	if (run)
-		return run->consumer == c;
+		return run->consumer == c ||
+		       (run->consumer->state == CONSUMER_CLOSED &&
+			       (log_slot(r)->state == SLOT_ASSIGNED || e->kind == ENTRY_PLAIN));
 	if (log_slot(r)->state == SLOT_READY)
 		return s->journal && log_id(r) < s->journal->inherited_id;
 	return log_slot(r)->state == SLOT_ENTRY && e->kind == ENTRY_PLAIN && e->deliveries > 0;
@@ -636,12 +640,16 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 
 static void close_consumer(struct consumer *c, enum failure why)
 {
+	uint8_t prefix[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	struct rp_span match = {prefix, RP_MIN(c->settings.match.length, sizeof(prefix))};
+	struct state *s = c->owner;
 	struct pool *p = c->pool;
 
+	/* A prefix that is longer than every key still matches nothing after the cut. */
+	rp_span_write(prefix, (struct rp_span){c->settings.match.data, match.length});
 	consumer_close(c, why);
 	if (rp_list_empty(&p->members))
-		jobs_on_pool_emptied(c->owner, p, c->settings.match, why == FAILURE_LEFT);
-	consumer_free(c);
+		jobs_on_pool_emptied(s, p, match, why == FAILURE_LEFT);
 }
 
 static RP_COLD enum rp_qstatus attach_consumer(
@@ -816,6 +824,8 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 		s->pin_node = f->node;
 		break;
 	case RP_QUEUE_CANCEL:
+		result->status = (uint8_t)scan_cancel(s, f->rest, result);
+		break;
 	case RP_QUEUE_JOB_OPEN:
 	case RP_QUEUE_JOB_ABORT:
 	case RP_QUEUE_JOB_END:
@@ -900,7 +910,8 @@ static void send_result(struct state *s, const struct frame *f, const struct fra
 	rp_span_write((uint8_t *)(out + 1), data);
 }
 
-void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f)
+/* Returns false if the work budget has interrupted the command. */
+static bool run_command(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_command *command = f->fixed;
 	struct frame_result result = {.session = command->session, .sequence = command->sequence};
@@ -911,18 +922,18 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 
 	if (q && queue_isolated(qs, q, f->node)) {
 		redirect(qs, q, f, REDIRECT_ISOLATED);
-		return;
+		return true;
 	}
 	if (!q || q->ownership != OWNERSHIP_LOCAL ||
 		((command->flags & FRAME_COMMAND_DURABLE) && !q->durable)) {
 		redirect(qs, q, f, redirect_reason(qs, q, f));
-		return;
+		return true;
 	}
 	s = dispatcher_state(qs, q);
 	session = session_of(s, f);
 	if (!session || command->sequence > session->next_sequence) {
 		redirect(qs, q, f, REDIRECT_NO_SESSION);
-		return;
+		return true;
 	}
 	session->used_ns = qs->now_ns;
 	session_trim(s, session, command->answered);
@@ -930,7 +941,7 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 	if (session->kept_bytes > SESSION_KEEP_BYTES && memory_is_overdrawn(&qs->memory)) {
 		session_free(s, session);
 		redirect(qs, q, f, REDIRECT_NO_SESSION);
-		return;
+		return true;
 	}
 	if (command->sequence < session->next_sequence) {
 		STATE_COUNT(s, commands_duplicate, 1);
@@ -938,14 +949,95 @@ void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct f
 		send_result(s, f, kept ? &kept->result : &result,
 			kept ? (struct rp_span){kept->data, kept->data_bytes}
 			     : (struct rp_span){0});
-		return;
+		return true;
 	}
-	session->next_sequence++;
 	qs->found.length = 0;
 	execute(s, f, &result);
+	if (s->progress)
+		return false;
+	session->next_sequence++;
 	data = (struct rp_span){qs->found.data, qs->found.length};
 	session_keep(s, session, &result, data);
 	send_result(s, f, &result, data);
+	return true;
+}
+
+/* A copy of a command's frame, which waits as it might have waited in its stream. */
+struct deferred {
+	struct rp_list link;
+	uint64_t node, since_ns;
+	size_t rest_bytes;
+	uint8_t type;
+	struct frame_command command;
+	uint8_t rest[];
+};
+
+static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	struct deferred *d = memory_alloc(&qs->memory, sizeof(*d) + f->rest.length);
+
+	*d = (struct deferred){.node = f->node,
+		.since_ns = qs->now_ns,
+		.rest_bytes = f->rest.length,
+		.type = f->type,
+		.command = *(const struct frame_command *)f->fixed};
+	rp_span_write(d->rest, f->rest);
+	rp_list_push_back(&q->roles->deferred, &d->link);
+	queue_wake(qs, q);
+	/* A command cannot be dropped, so a node without memory gives up the work budget instead.
+	 */
+	while (memory_is_overdrawn(&qs->memory) && !rp_list_empty(&q->roles->deferred))
+		dispatcher_resume(qs, q);
+}
+
+void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	if ((q && !rp_list_empty(&q->roles->deferred)) || !run_command(qs, q, f))
+		defer(qs, q, f);
+}
+
+static void deferred_free(struct rp_queues *qs, struct queue *q, struct deferred *d)
+{
+	if (q->roles->state && q->roles->deferred.next == &d->link)
+		scan_forget(q->roles->state);
+	rp_list_remove(&d->link);
+	memory_free(&qs->memory, d, sizeof(*d) + d->rest_bytes);
+}
+
+RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
+{
+	uint32_t count = 0;
+
+	work_allow(qs);
+	while (!rp_list_empty(&q->roles->deferred)) {
+		struct deferred *d = rp_list_entry(q->roles->deferred.next, struct deferred, link);
+		struct frame f = {.node = d->node,
+			.type = d->type,
+			.fixed = &d->command,
+			.rest = {d->rest, d->rest_bytes}};
+
+		d->command.age_ns += qs->now_ns - d->since_ns;
+		d->since_ns = qs->now_ns;
+		/* A command may renew the allowance, so the number of commands has its own limit.
+		 */
+		if (!work_is_left(qs) || count++ > qs->config.work_max / 16 ||
+			!run_command(qs, q, &f)) {
+			queue_wake(qs, q);
+			return;
+		}
+		work_spend(qs, 4 + d->rest_bytes / 256);
+		deferred_free(qs, q, d);
+	}
+}
+
+void dispatcher_drop_deferred(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &q->roles->deferred) {
+		if (!node || rp_list_entry(n, struct deferred, link)->node == node)
+			deferred_free(qs, q, rp_list_entry(n, struct deferred, link));
+	}
 }
 
 void dispatcher_on_close(struct queue *q, const struct frame *f)
@@ -993,8 +1085,8 @@ static RP_COLD void clear_step(struct state *s)
 	struct clearing *c = s->clearing;
 	struct log_ref r;
 
-	for (unsigned i = 0; c->left > 0 && c->open < CLEAR_BUDGET; i++) {
-		if (i == CLEAR_BUDGET) {
+	for (; c->left > 0 && c->open < REPLAY_OPEN_MAX; work_spend(s->qs, 1)) {
+		if (!work_is_left(s->qs)) {
 			queue_wake(s->qs, s->queue);
 			return;
 		}
@@ -1025,16 +1117,22 @@ void dispatcher_step(struct state *s)
 	struct rp_queues *qs = s->qs;
 	bool more = true;
 
-	if (s->clearing)
+	if (s->clearing) {
+		work_allow(qs);
 		clear_step(s);
-	backlog_expire(s);
+	}
+	if (s->policy->ttl_ns) {
+		work_allow(qs);
+		backlog_expire(s);
+	}
 	if (s->streams.departures)
 		streams_step(s);
 	consumers_dispatch(s);
 	if (s->phase == PHASE_SERVING && !rp_list_empty(&s->backlog.calls_due))
 		calls_start(s);
-	if (qs->now_ns >= s->sweep_ns) {
-		dedup_expire(s, qs->now_ns);
+	if (qs->now_ns >= s->sweep_ns && !dedup_expire(s, qs->now_ns)) {
+		queue_wake(qs, s->queue);
+	} else if (qs->now_ns >= s->sweep_ns) {
 		sessions_expire(s);
 		more = log_compact(&s->backlog.log, &qs->memory) || s->dedup.oldest ||
 		       !rp_list_empty(&s->sessions);

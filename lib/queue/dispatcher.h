@@ -24,11 +24,18 @@ void state_set_policy(struct state *s);
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
 
 /**
- * Executes a command, or redirects its publisher.
+ * Executes a command, or redirects its publisher. While an earlier command of the queue is
+ * interrupted by the work budget, the command waits.
  *
  * @param q The queue, which must be awake, or NULL if the frame's id or name is unknown.
  */
 void dispatcher_on_command(struct rp_queues *qs, struct queue *q, const struct frame *f);
+
+/** Continues with the commands that an interrupted command has held up. */
+void dispatcher_resume(struct rp_queues *qs, struct queue *q);
+
+/** Drops the waiting commands of a node, as if the stream had lost them. Node 0 means all nodes. */
+void dispatcher_drop_deferred(struct rp_queues *qs, struct queue *q, uint64_t node);
 
 /** Applies drop-oldest to the messages that a durable queue has just loaded into its log. */
 void dispatcher_trim(struct state *s);

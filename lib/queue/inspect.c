@@ -424,7 +424,7 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 	uint32_t rows = 0, scanned = 0;
 	struct log_ref r;
 
-	if (!s || (jobs_only && s->backlog.jobs_by_key.count == 0))
+	if (!s || (jobs_only && s->backlog.job_count == 0))
 		return 0;
 	for (bool more = log_seek(&s->backlog.log, page->cursor, &r); more;
 		more = log_next(&s->backlog.log, &r)) {

@@ -20,6 +20,8 @@
 /* A worker waits while its job has more unwritten output than this. */
 #define OUTPUT_CREDIT_BYTES (256u << 10)
 #define FINISHED_MAX 65536
+/* The work of a terminal event, which is printed as JSON. */
+#define TERMINAL_WORK 160
 
 /* A search for the running streams that a consumer which has closed leaves without a requester. */
 struct departure {
@@ -181,6 +183,11 @@ void streams_expire(struct rp_queues *qs)
 			sweep_soon(qs);
 			return;
 		}
+		if (!work_is_left(qs)) {
+			queue_timer_by(qs, &qs->sweep, qs->now_ns);
+			return;
+		}
+		work_spend(qs, 2);
 		queue_wake(qs, t->owner->queue);
 		stream_free(t);
 	}
@@ -251,6 +258,7 @@ static void enqueue_terminal(struct stream *t, enum rp_queue_outcome outcome)
 	RP_ASSERT(text != NULL);
 	enqueue_output(t, (struct rp_span){(uint8_t *)text, length}, true);
 	free(text);
+	work_spend(t->owner->qs, TERMINAL_WORK);
 	t->outcome = outcome;
 }
 
@@ -385,16 +393,6 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-static uint32_t cancel_jobs(struct state *s, struct rp_span key, uint64_t job_id)
-{
-	uint32_t count = 0;
-
-	for (struct entry *e; (e = backlog_find_job(s, key, job_id)) && e->state != ENTRY_ENDING;
-		count++)
-		job_fail(e, RP_QUEUE_CANCELLED);
-	return count;
-}
-
 static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref)
 {
 	struct entry *e = ref->job_id ? backlog_find_job(s, key, ref->job_id) : NULL;
@@ -410,18 +408,27 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 	backlog_remove(s, &r, ref->outcome);
 }
 
+const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key)
+{
+	const struct rp_queue_job_ref *ref = span_take(body, sizeof(*ref));
+
+	if (!ref || ref->key_bytes == 0 || ref->outcome >= RP_QUEUE_OUTCOME_COUNT)
+		return NULL;
+	*key = (struct rp_span){span_take(body, ref->key_bytes), ref->key_bytes};
+	return key->data ? ref : NULL;
+}
+
 RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result)
 {
-	const struct rp_queue_job_ref *ref = span_take(&body, sizeof(*ref));
-	struct rp_span key = {ref ? span_take(&body, ref->key_bytes) : NULL, 0};
+	struct rp_span key;
+	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
 	struct stream *t;
 
-	if (!key.data || ref->key_bytes == 0 || ref->outcome >= RP_QUEUE_OUTCOME_COUNT) {
+	if (!ref) {
 		result->status = RP_Q_INVALID;
 		return;
 	}
-	key.length = ref->key_bytes;
 	t = s->streams.by_key.count > 0 ? stream_find(s, key) : NULL;
 	if (!stream_is_live(t) || (ref->job_id && t->job_id != ref->job_id))
 		t = NULL;
@@ -430,8 +437,6 @@ RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct
 		result->status = (uint8_t)open_stream(s, ref, key, body, age_ns);
 		STATE_COUNT(s, refused_exists, result->status == RP_Q_EXISTS);
 		STATE_COUNT(s, refused_deadline, result->status == RP_Q_DEADLINE);
-	} else if (type == RP_QUEUE_CANCEL) {
-		result->count = cancel_jobs(s, key, ref->job_id);
 	} else if (type == RP_QUEUE_JOB_SETTLE) {
 		settle_job(s, key, ref);
 	} else if (type == RP_QUEUE_JOB_REDELIVER) {
@@ -466,10 +471,8 @@ RP_NOINLINE void streams_step(struct state *s)
 		m.key = stream_key(t);
 		*rp_span_write(d->key, m.key) = 0;
 		d->key_bytes = t->key_bytes + 1;
-		if (stream_is_live(t) && !pools_accept(s, &m, NULL, (struct rp_span){0})) {
+		if (stream_is_live(t) && !pools_accept(s, &m, NULL, (struct rp_span){0}))
 			stream_fail(t, RP_QUEUE_CANCELLED);
-			work_spend(s->qs, 32);
-		}
 	}
 }
 

@@ -63,11 +63,14 @@ void stream_on_timer(struct stream *t);
 /** Frees the shard's finished streams that are too old or too many. */
 void streams_expire(struct rp_queues *qs);
 
+/** Takes a job's reference and its key from a command's body. Returns NULL if they are invalid. */
+const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key);
+
 /**
- * Executes RP_QUEUE_CANCEL or one of the RP_QUEUE_JOB_ commands.
+ * Executes one of the RP_QUEUE_JOB_ commands.
  *
  * @param age_ns The age of the command.
- * @param result Receives the status, the count and the flags.
+ * @param result Receives the status and the flags.
  */
 void job_execute(struct state *s, enum rp_queue_command type, struct rp_span body, uint64_t age_ns,
 	struct frame_result *result);

@@ -28,7 +28,8 @@
  */
 #define POLL_STEPS WARM_GROUP
 #define POLL_ROUNDS 4
-#define POLL_TIMERS 1024
+/* The work that a timer counts as, besides the work that its handler reports. */
+#define TIMER_WORK 4
 #define SWEEP_QUEUES 1024
 /* A shard refuses messages while the commands that wait for a result have this size. */
 #define PENDING_BYTES_MAX (64u << 20)
@@ -83,6 +84,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 		struct queue *q = *(struct queue **)(qs->slots.data + at);
 
 		if (q && q->roles) {
+			dispatcher_drop_deferred(qs, q, 0);
 			subscriber_free_all(qs, q);
 			publisher_free(qs, q);
 			transfer_free_all(qs, q);
@@ -249,7 +251,8 @@ static void receive_loopback(struct rp_queues *qs)
 static bool is_unused(const struct roles *r)
 {
 	return !r->state && !r->publisher && !r->follower && rp_list_empty(&r->subscriptions) &&
-	       rp_list_empty(&r->transfers) && rp_list_empty(&r->work);
+	       rp_list_empty(&r->transfers) && rp_list_empty(&r->work) &&
+	       rp_list_empty(&r->deferred);
 }
 
 /* Gives a step to all roles, of which the publisher is the last. */
@@ -258,6 +261,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 
 	r->woken = false;
+	if (!rp_list_empty(&r->deferred))
+		dispatcher_resume(qs, q);
 	if (r->state)
 		dispatcher_step(r->state);
 	if (q->durable)
@@ -521,8 +526,10 @@ __attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_
 	qs->now_ns = now_ns;
 	qs->work_left = qs->config.work_max;
 	rp_wheel_advance(&qs->wheel, now_ns);
-	for (unsigned i = 0; i < POLL_TIMERS && (timer = rp_wheel_pop(&qs->wheel)); i++)
+	while (work_is_left(qs) && (timer = rp_wheel_pop(&qs->wheel))) {
 		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
+		work_spend(qs, TIMER_WORK);
+	}
 	if (!rp_list_empty(&qs->stalled))
 		subscribers_retry(qs);
 	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
@@ -593,6 +600,7 @@ void rp_queues_set_policies(
 
 static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
+	dispatcher_drop_deferred(qs, q, node);
 	publisher_on_reset(qs, q, node);
 	subscriber_on_reset(qs, q, node);
 	transfer_on_reset(qs, q, node);

@@ -1,15 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Counts and purges the messages that match a filter. See scan.h. */
+/* Counts, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
+#include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/scan.h>
 
-#define PURGE_BUDGET 4096
+/* The number of messages that one RP_QUEUE_PURGE visits. Other commands run between two purges. */
+#define PURGE_MESSAGES_MAX 4096
+
+void scan_forget(struct state *s)
+{
+	memory_free(&s->qs->memory, s->progress, sizeof(*s->progress));
+	s->progress = NULL;
+}
+
+/* Returns the progress of the command that was interrupted, or else zeros. */
+static struct scan_progress scan_resume(struct state *s)
+{
+	struct scan_progress p = s->progress ? *s->progress : (struct scan_progress){0};
+
+	scan_forget(s);
+	return p;
+}
+
+/* Saves the progress and returns true if the work budget is used up. */
+static bool scan_pauses(struct state *s, const struct scan_progress *p)
+{
+	if (work_is_left(s->qs))
+		return false;
+	s->progress = memcpy(memory_alloc(&s->qs->memory, sizeof(*p)), p, sizeof(*p));
+	return true;
+}
 
 static const struct entry *entry_of(const struct log_ref *r)
 {
@@ -25,45 +51,62 @@ static bool is_stored(const struct log_ref *r)
 		 : log_slot(r)->state != SLOT_SETTLED;
 }
 
-static bool is_selected(const struct log_ref *r, struct rp_span filter)
+static bool is_selected(struct state *s, const struct log_ref *r, struct rp_span filter)
 {
-	return filter.length == 0 || rp_subject_matches_any(filter, log_message(r).key);
+	struct rp_span key;
+
+	if (filter.length == 0)
+		return true;
+	key = log_message(r).key;
+	for (struct rp_span rest = filter; rest.data;) {
+		struct rp_span pattern = rp_subject_cut(&rest, ' ');
+
+		work_spend(s->qs, 1 + (4 * pattern.length + key.length) / 16);
+		if (rp_subject_matches(pattern, key))
+			return true;
+	}
+	return false;
 }
 
 RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 {
+	struct scan_progress p = scan_resume(s);
+	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
-	struct rp_queue_stat stat = {
-		.next_id = s->queue->next_id,
-		.bytes = b->log.bytes - b->leaving_bytes + state_unloaded_bytes(s),
-		.depth = backlog_depth(s) - b->entries[ENTRY_ENDING] + state_unloaded_count(s),
-	};
-	uint32_t excluded = 0, visited = 0;
 	struct log_ref r;
 
 	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	for (bool more = log_seek(&b->log, 0, &r); more && visited++ < RP_QUEUE_STAT_MESSAGES_MAX;
-		more = log_next(&b->log, &r)) {
+	for (bool more = log_seek(&b->log, p.next_id, &r);
+		more && p.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(&b->log, &r)) {
 		const struct entry *e = entry_of(&r);
 
+		p.next_id = log_id(&r);
+		if (scan_pauses(s, &p))
+			return RP_Q_OK;
+		work_spend(s->qs, ++p.visited % 4 == 0);
 		if (!is_stored(&r))
 			continue;
-		if (!is_selected(&r, filter)) {
-			excluded++;
+		if (!is_selected(s, &r, filter)) {
+			p.count++;
 			continue;
 		}
-		if (stat.first_id == 0) {
-			stat.first_id = log_id(&r);
-			stat.first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
+		if (stat->first_id == 0) {
+			stat->first_id = log_id(&r);
+			stat->first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
 		}
-		stat.delivered += e ? e->deliveries > 0 : log_slot(&r)->state == SLOT_ASSIGNED;
-		stat.redelivered += e && e->deliveries > 1;
+		stat->delivered += e ? e->deliveries > 0 : log_slot(&r)->state == SLOT_ASSIGNED;
+		stat->redelivered += e && e->deliveries > 1;
 	}
+	stat->next_id = s->queue->next_id;
+	stat->bytes = b->log.bytes - b->leaving_bytes + state_unloaded_bytes(s);
+	stat->depth = backlog_depth(s) - b->entries[ENTRY_ENDING] + state_unloaded_count(s);
 	if (filter.length == 0)
-		stat.delivered = RP_MAX(stat.delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
-	stat.undelivered = stat.depth - excluded - stat.delivered;
-	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(stat)), &stat, sizeof(stat));
+		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
+	/* Messages that were counted may have expired during an interruption. */
+	stat->delivered = RP_MIN(stat->delivered, stat->depth);
+	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
+	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	return RP_Q_OK;
 }
 
@@ -71,34 +114,60 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
+	struct scan_progress p = scan_resume(s);
 	struct rp_queue_purge left;
 	struct log_ref r;
 
 	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	if (in->end_id == 0)
-		dedup_expire(s, RP_NEVER);
-	left = (struct rp_queue_purge){in->first_id, RP_MIN(in->end_id, s->queue->next_id)};
+	if (in->end_id == 0 && !dedup_expire(s, RP_NEVER) && scan_pauses(s, &p))
+		return RP_Q_OK;
+	left = (struct rp_queue_purge){
+		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id)};
 	if (state_has_unloaded(s, left.end_id) && body.length > 0)
 		return RP_Q_QUEUE_BUFFERS;
 	if (state_has_unloaded(s, left.end_id))
-		result->count = s->qs->journal->purge(s, left.first_id, left.end_id);
-	for (unsigned i = 0; log_seek(&s->backlog.log, left.first_id, &r); i++) {
-		if (log_id(&r) >= left.end_id)
-			break;
-		if (i == PURGE_BUDGET) {
+		p.count += s->qs->journal->purge(s, left.first_id, left.end_id);
+	while (log_seek(&s->backlog.log, left.first_id, &r) && log_id(&r) < left.end_id) {
+		if (p.visited == PURGE_MESSAGES_MAX) {
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(left)), &left,
 				sizeof(left));
 			break;
 		}
-		left.first_id = log_id(&r) + 1;
-		if (!is_stored(&r) || !is_selected(&r, body) ||
+		if (scan_pauses(s, &p))
+			return RP_Q_OK;
+		p.visited++;
+		p.next_id = left.first_id = log_id(&r) + 1;
+		work_spend(s->qs, 1);
+		if (!is_stored(&r) || !is_selected(s, &r, body) ||
 			(entry_of(&r) && entry_of(&r)->kind == ENTRY_OUTPUT))
 			continue;
 		if (message_run(&r))
 			consumer_release(backlog_entry(s, &r), true);
 		backlog_discard(s, &r, RP_QUEUE_PURGED);
-		result->count++;
+		p.count++;
 	}
+	result->count = p.count;
+	return RP_Q_OK;
+}
+
+RP_NOINLINE enum rp_qstatus scan_cancel(
+	struct state *s, struct rp_span body, struct frame_result *result)
+{
+	struct scan_progress p = scan_resume(s);
+	struct rp_span key;
+	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
+
+	if (!ref)
+		return RP_Q_INVALID;
+	for (struct entry *e;
+		(e = backlog_find_job(s, key, ref->job_id)) && e->state != ENTRY_ENDING;) {
+		job_fail(e, RP_QUEUE_CANCELLED);
+		p.count++;
+		work_spend(s->qs, 4);
+		if (!ref->job_id && scan_pauses(s, &p))
+			return RP_Q_OK;
+	}
+	result->count = p.count;
 	return RP_Q_OK;
 }

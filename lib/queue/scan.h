@@ -2,8 +2,12 @@
 #pragma once
 
 /*
- * The commands that walk through a queue's log: RP_QUEUE_STAT and RP_QUEUE_PURGE. One command
- * visits a bounded number of messages. Only the shard's thread may call these functions.
+ * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_PURGE and RP_QUEUE_CANCEL.
+ *
+ * A command that uses up the work budget sets state.progress. The dispatcher then executes the same
+ * command again in the next step, until state.progress is NULL and the result is valid.
+ *
+ * Only the shard's thread may call these functions.
  */
 
 #include <queue/state.h>
@@ -17,3 +21,9 @@ enum rp_qstatus scan_stat(struct state *s, struct rp_span filter);
  * @param result Its `count` receives the number of messages that were removed.
  */
 enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result);
+
+/** Executes RP_QUEUE_CANCEL. `result->count` receives the number of jobs that were cancelled. */
+enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result);
+
+/** Forgets the progress of an interrupted command, if there is one. */
+void scan_forget(struct state *s);

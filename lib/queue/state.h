@@ -172,12 +172,15 @@ struct entry {
 	uint8_t priority;
 	bool isolate;		 /**< The message must be delivered alone. */
 	bool has_reply;		 /**< The job has a reply queue. */
+	bool is_indexed;	 /**< `by_key` is linked. */
 	bool has_needs;		 /**< The job requires capabilities. */
 	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
-	struct rp_hmap_node by_key; /**< For a job: its place in backlog.jobs_by_key. */
-	uint64_t job_id;	    /**< For a job or an output. */
-	uint64_t deadline_ns;	    /**< For a job. */
+	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
+	struct rp_hmap_node by_key;
+	struct rp_list same_key; /**< A ring of the jobs with one key, in their order. */
+	uint64_t job_id;	 /**< For a job or an output. */
+	uint64_t deadline_ns;	 /**< For a job. */
 };
 
 struct backlog {
@@ -194,6 +197,7 @@ struct backlog {
 	struct tree_node *by_id[2]; /**< The ready entries. The second tree has the outputs. */
 	struct rp_list calls_due;   /**< The entries that need a call to another queue. */
 	struct rp_hmap jobs_by_key;
+	uint32_t job_count;
 	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
 	struct buffer settled;
 	uint64_t copied_id;
@@ -245,13 +249,24 @@ struct run {
 	uint8_t key[]; /**< For RUN_REVOKE. */
 };
 
+/** The reasons for which a consumer loses a message without an ack. */
+enum failure {
+	FAILURE_UNSEEN,	 /**< The delivery never reached the client. */
+	FAILURE_LEFT,	 /**< The client has left on purpose. */
+	FAILURE_CRASHED, /**< The client has disconnected and has not come back. */
+	FAILURE_LOST,	 /**< The client may still be working on the message. */
+	FAILURE_REJECT,
+	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
+	FAILURE_FINAL, /**< The client asked to discard the message. */
+};
+
 enum consumer_state {
 	CONSUMER_ACTIVE,
 	CONSUMER_BLOCKED,  /**< The client does not read, so its subscriber has returned events. */
 	CONSUMER_SUSPECT,  /**< The client is probably alive, but its subscriber must attach again.
 			    */
 	CONSUMER_DETACHED, /**< The client has disconnected. */
-	CONSUMER_CLOSED,
+	CONSUMER_CLOSED,   /**< The consumer exists only until its messages are requeued. */
 };
 
 /** The reasons for which an active consumer does not use its credit. */
@@ -263,7 +278,7 @@ enum consumer_pause {
 
 struct consumer {
 	struct rp_list link;
-	struct rp_list turn; /**< A place on pool.turns or consumers.resending, or on none. */
+	struct rp_list turn; /**< A place on pool.turns, consumers.resending or .leaving. */
 	struct pool *pool;   /**< NULL once the consumer is closed. */
 	uint8_t credit; /**< An enum credit, which selects the list of the pool that `turn` is on.
 			 */
@@ -285,6 +300,11 @@ struct consumer {
 	struct rp_list unwritten;
 	struct run *resend;    /**< The next run to send again after a resume, or NULL. */
 	uint64_t resend_event; /**< Events below this number are not sent again. */
+	/** While the consumer returns its deliveries: the oldest run that stays, or NULL. */
+	struct run *kept;
+	uint64_t return_event; /**< The first event that is being returned. */
+	bool alone;	       /**< A closed consumer had only one message. */
+	enum failure failure;  /**< Why a closed consumer loses its messages. */
 	uint64_t next_event;
 	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */
 	uint64_t lost_event; /**< The last output that can no longer be resent, or 0. */
@@ -302,6 +322,7 @@ struct consumer {
 struct consumers {
 	struct rp_list all;
 	struct rp_list resending; /**< The consumers that can be sent their runs again. */
+	struct rp_list leaving;	  /**< The closed or blocked consumers with runs to requeue. */
 	struct rp_list congested; /**< The consumers with PAUSE_CONGESTED. */
 	struct rp_list isolated;  /**< The consumers with PAUSE_ISOLATION. */
 	struct rp_list resuming;  /**< The consumers whose pause is over. */
@@ -370,6 +391,16 @@ struct session {
 	const struct kept_result *last_found; /**< The result that was last repeated, or NULL. */
 };
 
+/* ---- scan.c ---- */
+
+/** The progress of the command that is first in roles.deferred. */
+struct scan_progress {
+	uint64_t next_id;
+	uint32_t visited;
+	uint32_t count; /**< The messages that were removed, or that a count has left out. */
+	struct rp_queue_stat stat;
+};
+
 /* ---- dispatcher.c ---- */
 
 /** A purge or a replay that is in progress. */
@@ -409,6 +440,7 @@ struct state {
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;
 	struct clearing *clearing;
+	struct scan_progress *progress; /**< NULL unless a command has been interrupted. */
 	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */
 	uint64_t sweep_ns; /**< The next time to compact the log and expire sessions and keys. */
 };
@@ -420,6 +452,12 @@ struct state {
 static inline bool state_is_served(const struct state *s)
 {
 	return s->phase <= PHASE_QUIESCING;
+}
+
+/** Returns true if messages or streams of a consumer that has left still wait to be handled. */
+static inline bool state_has_leavers(const struct state *s)
+{
+	return !rp_list_empty(&s->consumers.leaving) || s->streams.departures;
 }
 
 /** Returns a hash of a message key or a uuid that clients cannot predict. */

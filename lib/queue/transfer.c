@@ -312,12 +312,7 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 	s->phase = PHASE_MERGING;
 	replica_rewind(s);
 	streams_free(s);
-	while (!rp_list_empty(&s->consumers.all)) {
-		struct consumer *c = rp_list_entry(s->consumers.all.next, struct consumer, link);
-
-		consumer_close(c, FAILURE_LEFT);
-		consumer_free(c);
-	}
+	consumers_close_all(s, FAILURE_LEFT);
 	rp_list_foreach_safe (n, next, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 
@@ -615,7 +610,8 @@ static void source_step(struct rp_queues *qs, struct transfer *t)
 	if (t->step == TRANSFER_COPYING) {
 		t->step = TRANSFER_SYNCING;
 		send_signal(qs, queue_hash(q), t->to.node, FRAME_SYNC, t->to.id);
-	} else if (t->step == TRANSFER_SYNCED && t->state->call_count == 0) {
+	} else if (t->step == TRANSFER_SYNCED && t->state->call_count == 0 &&
+		   !state_has_leavers(t->state)) {
 		grant(qs, t);
 	}
 }

@@ -53,6 +53,9 @@ foreach scenario : ['windows', 'recalls']
 		args: [files('flow_control.py'), meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: ['integration'] + (scenario == 'windows' ? ['core'] : []), timeout: 400)
 endforeach
+test('integration/queue_dispatch', find_program('/usr/bin/python3', 'python3'),
+	args: [files('queue_dispatch.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
+	suite: 'integration', timeout: 300)
 test('integration/queue_abuse', find_program('/usr/bin/python3', 'python3'),
 	args: [files('queue_abuse.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
 	suite: 'integration', timeout: 300)

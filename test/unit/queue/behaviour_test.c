@@ -628,6 +628,76 @@ static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
 	RECEIVED(1, "a -a b");
 }
 
+/* Gives the running engines so small a work budget that every scan is interrupted. */
+static void start_slow(unsigned nodes)
+{
+	start(nodes, (struct rp_queue_policy){0}, 0);
+	c->work_max = 1;
+	for (unsigned i = 0; i < nodes; i++) {
+		cluster_crash(c, i);
+		cluster_start(c, i);
+	}
+	cluster_run(c, 5 * SEC);
+}
+
+static void test_commands_keep_their_order_behind_an_interrupted_scan(void **state)
+{
+	struct rp_queue_purge all = {0, UINT64_MAX};
+	char keys[201] = "";
+
+	start_slow(2);
+	subscribe(0, "q", 1, ";match=c");
+	memset(keys, 'a', 200);
+	put(keys);
+	cluster_submit(c, 1, "q", RP_QUEUE_PURGE, (struct rp_span){(uint8_t *)&all, sizeof(all)},
+		text("a"), NULL, NULL);
+	cluster_publish(c, 1, "q", &(struct rp_message){.key = text("a")}, NULL, NULL);
+	assert_int_equal(submit(1, RP_QUEUE_STAT, "a", 1, ""), RP_Q_OK);
+	assert_int_equal(last_data.stat.undelivered, 1);
+}
+
+static void test_a_scan_is_repeated_after_a_reset_or_a_transfer(void **state)
+{
+	char keys[10001] = "";
+
+	start_slow(2);
+	memset(keys, 'a', 10000);
+	put(keys);
+	for (unsigned transfer = 0; transfer < 2; transfer++) {
+		last_data.stat.undelivered = 0;
+		cluster_submit(c, 1, "q", RP_QUEUE_STAT, text("a"), text(""), keep_result, NULL);
+		cluster_run(c, 500 * RP_NS_PER_US);
+		assert_int_equal(last_data.stat.undelivered, 0);
+		if (transfer)
+			cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+		else
+			cluster_reset(c, 0, 1);
+		cluster_run(c, SEC);
+		assert_int_equal(last_data.stat.undelivered, 10000);
+	}
+	assert_true(info(1, "q").local);
+}
+
+static void test_a_pull_reports_no_end_before_its_filter_has_seen_the_backlog(void **state)
+{
+	char keys[20002] = "";
+
+	start_slow(1);
+	subscribe(0, "q", 2, ";match=c");
+	memset(keys, 'a', 20000);
+	keys[20000] = 'b';
+	put(keys);
+	cluster_run(c, SEC);
+	cluster_subscribe(c, 0, "q", 1, 1, 0, ";fixed;pull;filter=b");
+	cluster_run(c, MS);
+	assert_int_equal(pull(0, 1, 2), RP_Q_OK);
+	assert_int_equal(last.first_id, 0);
+	cluster_run(c, SEC);
+	RECEIVED(1, "b");
+	assert_int_equal(pull(0, 1, 1), RP_Q_OK);
+	assert_int_equal(last.first_id, clients[1].last_event + 2);
+}
+
 static enum rp_qstatus put_once(unsigned node, uint8_t name)
 {
 	struct RP_PACKED {
@@ -1000,6 +1070,12 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_consumer_sets_its_own_timeout_and_delivery_limit, stop),
 		cmocka_unit_test_teardown(test_stat_and_purge_reach_a_remote_dispatcher, stop),
+		cmocka_unit_test_teardown(
+			test_commands_keep_their_order_behind_an_interrupted_scan, stop),
+		cmocka_unit_test_teardown(
+			test_a_scan_is_repeated_after_a_reset_or_a_transfer, stop),
+		cmocka_unit_test_teardown(
+			test_a_pull_reports_no_end_before_its_filter_has_seen_the_backlog, stop),
 		cmocka_unit_test_teardown(
 			test_a_named_message_is_published_once_across_a_transfer, stop),
 		cmocka_unit_test_teardown(

@@ -15,7 +15,7 @@ test('unit/queue/guarantees/many', queue_guarantees, args: ['0', '3000'], suite:
 test('unit/queue/mutations', find_program('mutations.py'), args: queue_guarantees, suite: 'long', timeout: 3600)
 executable('queue_cost', 'cost.c', dependencies: dep_queue)
 
-if get_option('b_sanitize') == 'none' and find_program('valgrind', required: false).found()
+if get_option('b_sanitize') == 'none' and find_program('valgrind', required: false).found() and cc.has_header('valgrind/callgrind.h')
 	test('unit/queue/scaling', find_program('scaling.py'),
 		args: executable('queue_scaling', 'scaling.c', dependencies: queue_cluster), suite: 'unit', timeout: 300)
 endif

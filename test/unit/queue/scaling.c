@@ -11,6 +11,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <valgrind/callgrind.h>
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
@@ -295,9 +296,167 @@ static void chunks_round(void)
 	put("reply", format("a%05u-1", next_turn()));
 }
 
+/* ---- Scans. One round causes the scan and checks its result. ---- */
+
+static struct rp_queue_result last;
+static struct rp_queue_stat last_stat;
+
+static void keep_result(void *ctx, const struct rp_queue_result *result)
+{
+	expect_ok(ctx, result);
+	last = *result;
+	if (result->data.length == sizeof(last_stat))
+		memcpy(&last_stat, result->data.data, sizeof(last_stat));
+}
+
+static void submit_and_wait(
+	enum rp_queue_command type, const void *head, size_t bytes, const char *rest)
+{
+	last.status = RP_QSTATUS_COUNT;
+	cluster_submit(
+		c, 0, "q", type, (struct rp_span){head, bytes}, text(rest), keep_result, NULL);
+	while (last.status != RP_Q_OK)
+		settle();
+}
+
+static struct rp_queue_info info(void)
+{
+	struct rp_queue_info found = {0};
+
+	rp_queue_info(cluster_engine(c, 0, "q"), text("q"), &found);
+	return found;
+}
+
+/* Returns a subject of 253 bytes. */
+static const char *long_key(char last_token)
+{
+	static char key[254];
+
+	for (unsigned i = 0; i < sizeof(key) - 2; i++)
+		key[i] = "a."[i % 2];
+	key[sizeof(key) - 2] = last_token;
+	return key;
+}
+
+/* Stores COUNT copies of a message, in batches of 100. */
+static void fill(const struct rp_message *m)
+{
+	static uint8_t batch[100 * 512];
+	struct rp_queue_publish head = {100};
+	uint8_t *end = batch;
+
+	for (unsigned i = 0; i < head.count; i++)
+		end = rp_message_write(end, m);
+	for (unsigned i = 0; i < count; i += head.count) {
+		cluster_submit(c, 0, "q", RP_QUEUE_PUBLISH,
+			(struct rp_span){(uint8_t *)&head, sizeof(head)},
+			(struct rp_span){batch, (size_t)(end - batch)}, expect_ok, NULL);
+		settle();
+	}
+}
+
+static void long_keys_start(void)
+{
+	fill(&(struct rp_message){.key = text(long_key('z'))});
+}
+
+static void filter_scan(void)
+{
+	subscribe("q", 1, ";match=other");
+	subscribe("q", 2, format(";filter=%s", long_key('b')));
+	put("q", long_key('b'));
+	while (events == 0)
+		settle();
+}
+
+static void stat_scan(void)
+{
+	submit_and_wait(RP_QUEUE_STAT, NULL, 0, long_key('b'));
+	RP_ASSERT(last_stat.depth == count && last_stat.undelivered == 0);
+}
+
+static void purge_scan(void)
+{
+	struct rp_queue_purge all = {0, UINT64_MAX};
+
+	submit_and_wait(RP_QUEUE_PURGE, &all, sizeof(all), long_key('z'));
+	RP_ASSERT(last.count == count && info().depth == 0);
+}
+
+static void jobs_start(void)
+{
+	uint8_t headers[sizeof(struct rp_job_header) + RP_META_BYTES_MAX];
+	struct rp_job_header job = {1, 100 * SEC / RP_NS_PER_US};
+
+	job.meta_bytes = (uint16_t)rp_meta_write(&(struct rp_meta){0}, headers + sizeof(job));
+	memcpy(headers, &job, sizeof(job));
+	subscribe("q", 1, "");
+	fill(&(struct rp_message){
+		text("k"), {headers, sizeof(job) + job.meta_bytes}, {0}, RP_MESSAGE_JOB});
+}
+
+static void cancel_scan(void)
+{
+	struct rp_queue_job_ref ref = {.key_bytes = 1};
+
+	submit_and_wait(RP_QUEUE_CANCEL, &ref, sizeof(ref), "k");
+	RP_ASSERT(last.count == count && info().depth == 0);
+}
+
+static void orphans_scan(void)
+{
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, 10 * MS);
+	RP_ASSERT(info().counters.outcomes[RP_QUEUE_NO_CONSUMER] == count);
+}
+
+static void unacked_start(void)
+{
+	subscribe("q", 1, ";prefetch=1000000;ack_timeout_ms=1000");
+	fill(&(struct rp_message){.key = text("k")});
+}
+
+static void detach_scan(void)
+{
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_CRASHED);
+	cluster_run(c, 10 * MS);
+	RP_ASSERT(info().ready == count);
+}
+
+static void restart_scan(void)
+{
+	cluster_subscribe(c, 0, "q", 1, 2, 0, ";prefetch=1");
+	cluster_run(c, 10 * MS);
+	RP_ASSERT(info().ready == count - 1 && events == 1);
+}
+
+static void timeout_scan(void)
+{
+	cluster_run(c, 1200 * MS);
+	RP_ASSERT(info().counters.ack_timeouts == count);
+}
+
+static void streams_start(void)
+{
+	subscribe("reply", 1, ";match=a");
+	for (unsigned i = 0; i < count; i++) {
+		cluster_submit_job(c, 0, "q", "reply", ++last_job_id, format("a%u", i), 100 * SEC,
+			expect_ok, NULL);
+		settle();
+	}
+}
+
+static void streams_scan(void)
+{
+	cluster_unsubscribe(c, 0, "reply", 1, RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, 10 * MS);
+	RP_ASSERT(info().counters.outcomes[RP_QUEUE_CANCELLED] == count);
+}
+
 static const struct scenario {
 	const char *name;
 	void (*start)(void), (*round)(void);
+	bool is_scan;
 } scenarios[] = {
 	/* Requesters come and go at a reply queue that remembers COUNT finished jobs. */
 	{"close", close_start, close_round},
@@ -321,11 +480,26 @@ static const struct scenario {
 	/* A requester gets chunks, or comes and goes, while COUNT other requesters wait. */
 	{"chunks", chunks_start, chunks_round},
 	{"leave", chunks_start, close_round},
+
+	/* A new filter, a count and a purge each examine COUNT long keys. */
+	{"filter", long_keys_start, filter_scan, true},
+	{"stat", long_keys_start, stat_scan, true},
+	{"purge", long_keys_start, purge_scan, true},
+	/* COUNT jobs with one key are cancelled, or lose their only worker. */
+	{"cancel", jobs_start, cancel_scan, true},
+	{"orphans", jobs_start, orphans_scan, true},
+	/* A consumer with COUNT unacked messages crashes, starts afresh, or does not ack in time.
+	 */
+	{"detach", unacked_start, detach_scan, true},
+	{"restart", unacked_start, restart_scan, true},
+	{"timeout", unacked_start, timeout_scan, true},
+	/* A requester with COUNT running jobs leaves. */
+	{"streams", streams_start, streams_scan, true},
 };
 
-static __attribute__((noinline, used)) void measure(void (*volatile round)(void))
+static __attribute__((noinline, used)) void measure(void (*volatile round)(void), unsigned rounds)
 {
-	for (unsigned i = 0; i < ROUNDS; i++)
+	for (unsigned i = 0; i < rounds; i++)
 		round();
 }
 
@@ -347,8 +521,10 @@ int main(int argc, char **argv)
 	s->start();
 	cluster_run(c, 10 * MS);
 	events = 0;
-	measure(s->round);
-	RP_ASSERT(events == ROUNDS);
+	CALLGRIND_START_INSTRUMENTATION;
+	measure(s->round, s->is_scan ? 1 : ROUNDS);
+	RP_ASSERT(s->is_scan || events == ROUNDS);
+	CALLGRIND_STOP_INSTRUMENTATION;
 	cluster_fini(c);
 	return 0;
 }

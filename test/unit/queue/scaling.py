@@ -5,10 +5,12 @@
 Usage: scaling.py QUEUE_SCALING [SCENARIO...]
 
 The script counts the instructions of each scenario of scaling.c with callgrind, with a small and with a large count.
+For a scan, the script counts the instructions of the longest loop iteration.
 """
 import re
 import subprocess
 import sys
+import tempfile
 
 # Maps a scenario to (the small count, the large count, the highest ratio of their costs).
 SCENARIOS = {
@@ -26,16 +28,24 @@ SCENARIOS = {
     'chunks': (0, 10000, 1.5),
     'leave': (0, 10000, 1.5),
 }
+# Maps a scan to its count.
+SCANS = {'filter': 20000, 'stat': 4000, 'purge': 4000, 'cancel': 20000, 'orphans': 20000, 'detach': 20000,
+         'restart': 20000, 'timeout': 20000, 'streams': 2000}
+# About a millisecond.
+ITERATION_MAX = 3000000
 
 
-def count(program, scenario, others):
-    words = ['valgrind', '--tool=callgrind', '--toggle-collect=measure*', '--callgrind-out-file=/dev/null',
-             program, scenario, str(others)]
-    run = subprocess.run(words, capture_output=True, text=True, check=False)
-    found = re.search(r'Collected : ([1-9]\d*)', run.stderr)
-    if run.returncode != 0 or not found:
+def callgrind(program, scenario, others, *options):
+    """Returns the instructions of measure(), with one count for each part of the profile."""
+    with tempfile.NamedTemporaryFile('r') as profile:
+        words = ['valgrind', '--tool=callgrind', '--toggle-collect=measure*', '--instr-atstart=no',
+                 f'--callgrind-out-file={profile.name}', *options, program, scenario, str(others)]
+        run = subprocess.run(words, capture_output=True, text=True, check=False)
+        with open(profile.name, encoding='utf-8', errors='replace') as parts:
+            counts = [int(n) for n in re.findall(r'^totals: (\d+)', parts.read(), re.M)]
+    if run.returncode != 0 or not any(counts):
         sys.exit('%s ended with %d\n%s' % (' '.join(words), run.returncode, run.stderr))
-    return int(found.group(1))
+    return counts
 
 
 def main():
@@ -43,9 +53,15 @@ def main():
     for scenario, (small, large, ratio_max) in SCENARIOS.items():
         if sys.argv[2:] and scenario not in sys.argv[2:]:
             continue
-        few, many = (count(sys.argv[1], scenario, others) for others in (small, large))
+        few, many = (sum(callgrind(sys.argv[1], scenario, others)) for others in (small, large))
         print(f'{scenario}: {few} instructions with {small}, and {many} with {large}: {many / few:.2f} times', flush=True)
         failed |= many > ratio_max * few
+    for scenario, others in SCANS.items():
+        if sys.argv[2:] and scenario not in sys.argv[2:]:
+            continue
+        counts = callgrind(sys.argv[1], scenario, others, '--dump-after=rp_queues_poll', '--combine-dumps=yes')
+        print(f'{scenario}: {sum(counts)} instructions with {others}, and at most {max(counts)} at a time', flush=True)
+        failed |= max(counts) > ITERATION_MAX
     return int(failed)
 
 
