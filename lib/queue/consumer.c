@@ -465,7 +465,6 @@ void consumer_release(struct entry *e, bool revoke)
 	add_unacked(c, -(e->kind != ENTRY_OUTPUT));
 	c->jobs -= e->kind == ENTRY_JOB;
 	c->isolating &= c->unacked > 0;
-	update_turn(c);
 	if (revoke) {
 		struct log_ref r = entry_ref(e);
 
@@ -474,6 +473,8 @@ void consumer_release(struct entry *e, bool revoke)
 		if (c->state == CONSUMER_ACTIVE && !c->resend)
 			send_revoke(run);
 	}
+	/* A revocation is an event, so it can use up the credit of a consumer that pulls. */
+	update_turn(c);
 }
 
 static bool is_rejected_by_all(const struct entry *e)

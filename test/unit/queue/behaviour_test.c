@@ -592,6 +592,19 @@ static void test_a_pulling_consumer_gets_only_its_credit(void **state)
 	RECEIVED(1, "");
 }
 
+static void test_a_revocation_uses_the_credit_of_a_pulling_consumer(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";fixed;pull;ack_timeout_ms=1000");
+	pull(0, 1, 2);
+	put("a");
+	RECEIVED(1, "a");
+	cluster_run(c, 1500 * MS);
+	RECEIVED(1, "-a");
+	pull(0, 1, 1);
+	RECEIVED(1, "a");
+}
+
 static void test_a_consumer_sets_its_own_timeout_and_delivery_limit(void **state)
 {
 	start(1, (struct rp_queue_policy){0}, 0);
@@ -1067,6 +1080,8 @@ int main(void)
 			test_a_drain_outlasts_a_brief_refusal_but_not_a_lasting_one, stop),
 		cmocka_unit_test_teardown(test_a_duplicate_needs_no_room, stop),
 		cmocka_unit_test_teardown(test_a_pulling_consumer_gets_only_its_credit, stop),
+		cmocka_unit_test_teardown(
+			test_a_revocation_uses_the_credit_of_a_pulling_consumer, stop),
 		cmocka_unit_test_teardown(
 			test_a_consumer_sets_its_own_timeout_and_delivery_limit, stop),
 		cmocka_unit_test_teardown(test_stat_and_purge_reach_a_remote_dispatcher, stop),
