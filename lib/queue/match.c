@@ -7,6 +7,8 @@
 #include <queue/pool.h>
 #include <queue/ready.h>
 
+#define MATCH_RETRY_NS (100 * RP_NS_PER_MS)
+
 /* A pass visits the ready outputs, the other ready entries, and then the plain messages. */
 enum pass_stage {
 	PASS_OUTPUTS,
@@ -22,6 +24,16 @@ struct pass {
 	uint64_t end_id;     /* Newer entries have met the filters on arrival. */
 	uint64_t log_end_id; /* The same for plain messages. */
 };
+
+/* Returns true, and schedules a step, if a message must wait for the memory for its list. */
+static bool match_pauses(struct state *s, const struct log_ref *r)
+{
+	if (ready_has_space(s, r))
+		return false;
+	s->backlog.match_paused = true;
+	queue_wake_by(s->qs, s->queue, s->qs->now_ns + MATCH_RETRY_NS);
+	return true;
+}
 
 /*
  * Matches the plain messages from *id up to `end_id` while more than `reserve` work is left, and
@@ -42,6 +54,8 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 			return false;
 		if (slot->state == SLOT_READY && end_id == UINT64_MAX && slot_is_early(s, slot))
 			return true;
+		if (slot->state == SLOT_READY && match_pauses(s, &r))
+			return false;
 		if (slot->state == SLOT_READY)
 			ready_add(s, &r, NULL);
 		work_spend(s->qs, 1);
@@ -53,6 +67,7 @@ static bool match_log(struct state *s, uint64_t *id, uint64_t end_id, int64_t re
 /* Takes one step of a pass. Returns false when the stage is complete. */
 static bool pass_advance(struct state *s, struct pass *pass, int64_t reserve)
 {
+	struct log_ref r;
 	struct entry *e;
 
 	if (pass->stage == PASS_LOG)
@@ -60,6 +75,9 @@ static bool pass_advance(struct state *s, struct pass *pass, int64_t reserve)
 	e = backlog_next_entry(s, pass->stage == PASS_OUTPUTS, pass->next_id);
 	if (!e || e->id >= pass->end_id)
 		return false;
+	r = entry_ref(e);
+	if (match_pauses(s, &r))
+		return true;
 	pass->next_id = e->id + 1;
 	entry_match(e);
 	work_spend(s->qs, 2);
@@ -112,12 +130,16 @@ RP_NOINLINE uint64_t match_step(struct state *s)
 	int64_t share = match_is_pending(s) ? reserve + reserve / 2 : reserve;
 	bool complete = true;
 
-	while (match_is_pending(s) && s->qs->work_left > share)
+	s->backlog.match_paused = false;
+	while (match_is_pending(s) && s->qs->work_left > share && !s->backlog.match_paused)
 		pass_step(s, share);
+	if (match_is_pending(s) && !s->backlog.match_paused)
+		queue_wake(s->qs, s->queue);
+	s->backlog.match_paused = false;
 	if (s->pools.filters)
 		complete = match_log(s, &s->backlog.matched_id, UINT64_MAX,
 			RP_MIN(reserve, s->qs->work_left - 1));
-	if (!complete || match_is_pending(s))
+	if (!complete && !s->backlog.match_paused)
 		queue_wake(s->qs, s->queue);
 	return complete ? UINT64_MAX : s->backlog.matched_id;
 }

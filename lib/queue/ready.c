@@ -14,6 +14,10 @@
 /* A queue may have this many edges, and four more for each pool, however full the node is. */
 #define EDGES_MIN 1024
 #define EDGES_RETRY_NS (100 * RP_NS_PER_MS)
+/* However full the node is, a queue's lists may name this many filters, and 32 more per pool. */
+#define REFERENCES_MIN 8192
+/* A message that matches no more filters than this gets a list, however full the node is. */
+#define FEW_FILTERS 16
 /* A heap of ids is weeded when the heap is this much longer than twice its messages. */
 #define STALE_IDS_MIN 16
 
@@ -160,6 +164,27 @@ static void list_move(struct ready_list *l, struct rp_list *to)
 	rp_list_push_back(to, &l->work);
 }
 
+/*
+ * Many messages that match different sets of many filters need the product of both in the keys of
+ * their lists, and no admission has checked that memory.
+ */
+static bool references_are_scarce(const struct state *s)
+{
+	return s->ready.reference_count > REFERENCES_MIN + 32ull * s->pools.count &&
+	       !memory_fits(&s->qs->memory, 0, false);
+}
+
+bool ready_has_space(struct state *s, const struct log_ref *r)
+{
+	struct rp_message m;
+
+	if (!references_are_scarce(s))
+		return true;
+	m = log_message(r);
+	s->qs->key.length = 0;
+	return filters_match(s, &m) <= FEW_FILTERS;
+}
+
 /* Returns the list for a message. `e` is NULL for a message in state SLOT_READY. */
 static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	const struct entry *e, const struct rp_meta *needs)
@@ -195,6 +220,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	l->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
 	for (uint32_t i = 0; i < filter_count; i++)
 		list_filters(l)[i]->references++;
+	s->ready.reference_count += filter_count;
 	list_move(l, &s->ready.unlinked);
 	s->ready.empty_count++;
 	return l;
@@ -234,6 +260,7 @@ static void list_free(struct state *s, struct ready_list *l)
 	s->ready.empty_count -= l->count == 0;
 	buffer_free(&s->qs->memory, &l->ids);
 	keyed_hide(s, &l->keyed);
+	s->ready.reference_count -= list_filter_count(l);
 	for (uint32_t i = 0; i < list_filter_count(l); i++)
 		filter_release(s, list_filters(l)[i]);
 	keyed_free(s, &l->keyed, sizeof(*l));
@@ -599,7 +626,8 @@ bool ready_prepare(struct state *s)
 			list_link(s, list_of_work(d->unlinked.next));
 		} else if (!rp_list_empty(&s->pools.woken)) {
 			pool_step(s, pool_of_work(s->pools.woken.next));
-		} else if (d->empty_count > (waiting ? 0 : EMPTY_LISTS_MIN + 2 * s->pools.count)) {
+		} else if (d->empty_count > EMPTY_LISTS_MIN + 2 * s->pools.count ||
+			   (d->empty_count > 0 && (waiting || references_are_scarce(s)))) {
 			list_evict(s);
 		} else {
 			if (waiting)

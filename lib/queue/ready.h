@@ -32,6 +32,9 @@ void ready_fini(struct state *s);
  */
 void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs);
 
+/** Returns false if the node lacks the memory for the list that a message may need. */
+bool ready_has_space(struct state *s, const struct log_ref *r);
+
 /** Takes a ready entry off its list. */
 void ready_remove_entry(struct entry *e);
 

@@ -122,6 +122,7 @@ struct ready {
 	uint32_t listed_count; /**< The number of messages on all lists. */
 	uint32_t empty_count;
 	uint64_t edge_count;
+	uint64_t reference_count; /**< The number of filters in the keys of all lists. */
 	struct rp_list unlinked;  /**< The lists that have yet to get their edges. */
 	struct rp_list reviews;	  /**< The lists that may have lost their last consumer. */
 	struct rp_list postponed; /**< The lists that wait for the policy's delay, or for memory. */
@@ -192,6 +193,7 @@ struct backlog {
 	uint64_t leaving_bytes; /**< The size of the entries that are written or ending. */
 	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
 	uint64_t unexpired_id;	/**< Every message in state SLOT_READY below this id has expired. */
+	bool match_paused;	/**< The matching waits for the memory for a ready list. */
 	bool isolation_ended;	/**< An entry with `isolate` has left the state ENTRY_READY. */
 	struct rp_list entry_list;  /**< All entries, in the order of their creation. */
 	struct tree_node *by_id[2]; /**< The ready entries. The second tree has the outputs. */

@@ -258,6 +258,8 @@ static uint64_t peak_bytes;
 static void ack_at_once(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
 	const struct rp_message *m)
 {
+	if (id == 0)
+		return;
 	delivered++;
 	peak_bytes = RP_MAX(peak_bytes, c->nodes[0].budget.used_bytes);
 	cluster_ack(c, 0, "q", (uint16_t)handle, id, 1, expect_ok, NULL);
@@ -308,11 +310,64 @@ static void test_many_needs_and_capabilities_stay_within_the_memory(void **state
 	}
 }
 
+static void subscribe_to_token(unsigned k, unsigned token)
+{
+	char settings[64] = ";prefetch=1;filter=";
+
+	for (unsigned i = 0; i < token; i++)
+		strcat(settings, "*.");
+	strcat(settings, "1.>");
+	cluster_subscribe(c, 0, "q", k, k, 0, settings);
+}
+
+/* Every message matches hundreds of filters, and no two messages match the same filters. */
+static void test_many_overlapping_filters_stay_within_the_memory(void **state)
+{
+	const unsigned tokens = 12, count = (1u << tokens) - 1, wide = 300;
+	const uint64_t limit = 4u << 20;
+
+	for (unsigned matched_before = 0; matched_before < 2; matched_before++) {
+		char name[64];
+
+		cluster_init(c, 1, 1);
+		c->hooks = (struct cluster_hooks){ack_at_once, on_ended, is_stalled};
+		c->memory_bytes = limit;
+		cluster_start(c, 0);
+		cluster_run(c, 5 * SEC);
+		delivered = peak_bytes = 0;
+		if (matched_before)
+			cluster_subscribe(c, 0, "q", 1000, 1000, 0, ";match=none");
+		for (unsigned n = 1; n <= count; n++) {
+			for (unsigned i = 0; i < tokens; i++)
+				sprintf(name + 2 * i, "%u.x", n >> i & 1);
+			cluster_publish(c, 0, "q", &(struct rp_message){.key = text(name)},
+				expect_ok, NULL);
+		}
+		cluster_run(c, SEC);
+		/* These consumers never pull, so their filters only make the lists' keys long. */
+		for (unsigned k = 1; k <= wide; k++) {
+			snprintf(name, sizeof(name), ";fixed;pull;max_bytes=%u", k);
+			cluster_subscribe(c, 0, "q", k, k, 0, name);
+		}
+		for (unsigned i = 0; i < tokens; i++)
+			subscribe_to_token(wide + 1 + i, i);
+		cluster_run(c, 2 * SEC);
+		assert_true(RP_MAX(peak_bytes, c->nodes[0].budget.used_bytes) < limit + limit / 4);
+		/* The matching continues when the messages match fewer filters. */
+		for (unsigned k = 1; k <= wide; k++)
+			cluster_unsubscribe(c, 0, "q", k, RP_QUEUE_CLOSE_LEFT);
+		cluster_run(c, 10 * SEC);
+		assert_int_equal(delivered, count);
+		cluster_fini(c);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_dispatch_agrees_with_the_model),
 		cmocka_unit_test(test_many_needs_and_capabilities_stay_within_the_memory),
+		cmocka_unit_test(test_many_overlapping_filters_stay_within_the_memory),
 	};
 
 	rp_log_set_level(RP_LOG_ERROR);
