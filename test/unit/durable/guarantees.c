@@ -481,7 +481,8 @@ static void operate(void *ctx)
 		if (!member_find(id) || roles[id % CLUSTER_NODES_MAX] == ROLE_LEAVING)
 			propose(RP_RAFT_MEMBER_REMOVE, id, false);
 	}
-	for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++)
+	/* A step can crash the member that owns `machine`. */
+	for (unsigned i = 0; i < CLUSTER_NODES_MAX && best->raft; i++)
 		operate_place(i, machine);
 }
 
