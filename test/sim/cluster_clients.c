@@ -87,6 +87,14 @@ static bool exists(unsigned k)
 	return k % 3 == 0 || (k / 3 >= SINGLE_QUEUES && k / 3 != REPLY_QUEUE);
 }
 
+/* Notes that the dispatcher may take a consumer for dead, and give its messages to others. */
+static void release_messages(struct run *r, unsigned k)
+{
+	for (unsigned i = 0; i < r->message_count; i++)
+		r->messages[i].released |=
+			r->messages[i].attempt > 0 && r->messages[i].consumer == k;
+}
+
 void clients_open(struct run *r, unsigned k)
 {
 	struct consumer *c = &r->consumers[k];
@@ -103,6 +111,10 @@ void clients_open(struct run *r, unsigned k)
 		run_schedule(r, 100 * MS, ACTION_OPEN, k);
 		return;
 	}
+	/* A failure that began after the disconnect can hide the resume too. */
+	if (c->closed_ns != 0 && !run_is_calm_since(r, c->closed_ns))
+		release_messages(r, k);
+	c->closed_ns = 0;
 	c->node = (unsigned)node;
 	if (r->handles > CONSUMERS_MAX)
 		run_log(r, "consumer %u of q%u connects to node %d from %" PRId64, k, c->queue,
@@ -131,14 +143,6 @@ static void reconnect_soon(struct run *r, unsigned k, bool elsewhere)
 	run_schedule(r, 50 * MS + run_random(r, 200 * MS), ACTION_OPEN, k);
 }
 
-/* Notes that the dispatcher may take a consumer for dead, and give its messages to others. */
-static void release_messages(struct run *r, unsigned k)
-{
-	for (unsigned i = 0; i < r->message_count; i++)
-		r->messages[i].released |=
-			r->messages[i].attempt > 0 && r->messages[i].consumer == k;
-}
-
 void clients_disconnect(struct run *r, unsigned k, bool crash)
 {
 	struct consumer *c = &r->consumers[k];
@@ -146,6 +150,7 @@ void clients_disconnect(struct run *r, unsigned k, bool crash)
 	if (c->handle == 0)
 		return;
 	sim_consumer_close(r->sim, c->node, c->handle);
+	c->closed_ns = sim_now(r->sim);
 	/* A failure can hide the resume from a dispatcher that has seen the disconnect. */
 	if (crash || !run_is_calm_since(r, sim_now(r->sim)))
 		release_messages(r, k);

@@ -74,6 +74,7 @@ struct consumer {
 	uint64_t handle;     /* 0 while the client is disconnected. */
 	uint32_t generation; /* Increases when the client crashes and forgets its tasks. */
 	int64_t revision;    /* The revision to resume from, or 0 to start afresh. */
+	uint64_t closed_ns;  /* When the client closed its connection, or 0 once it has resumed. */
 	int last_first[SIM_NODES_MAX]; /* The latest first delivery from each producer's node. */
 };
 
