@@ -111,7 +111,7 @@ endforeach
 # Run this benchmark on an idle machine: `meson test -C build --benchmark process/beside`.
 benchmark('process/beside', find_program('/usr/bin/python3', 'python3'),
 	args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), 'beside', '10'],
-	depends: [ringpostd, ringpostctl, ringperf], suite: 'long', timeout: 900)
+	depends: [ringpostd, ringpostctl, ringperf], timeout: 900)
 # One test for each known fault of etcds. Debian's own interpreter has gRPC.
 foreach gap : ['forwarded_ack_on_dispatcher', 'consumer_dead_before_ack', 'registry_of_an_unreachable_node',
 	'ack_after_a_move', 'delete_that_looks_like_an_ack', 'forged_x_peer', 'hung_peer_and_a_put',

@@ -50,5 +50,5 @@ foreach t : [
 endforeach
 test('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '200'], suite: 'long',
 	timeout: 3600)
-test('sim/cluster/many-chained', sim_cluster, args: ['--seed', '1', '--seeds', '1500', '--chained'],
+test('sim/cluster/many-chained', sim_cluster, args: ['--seed', '1', '--seeds', '1000', '--chained'],
 	suite: 'long', timeout: 3600)

@@ -37,4 +37,4 @@ endforeach
 # etcd's own suite takes minutes.
 test('integration/etcd/e2e', find_program('e2e/run.py'),
 	args: [meson.project_build_root() / 'app', '--work', meson.current_build_dir() / 'e2e'],
-	depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 3600)

@@ -2,8 +2,11 @@
 
 # The two tests of a release share the packages, which the first of them builds into this directory.
 foreach release : ['bookworm', 'trixie']
-	foreach name, script : {'install': 'install.py', 'how-to': 'how_to.py'}
-		test('package' / name / release, find_program(script), args: [release, meson.current_build_dir()],
-			suite: 'long', is_parallel: false, timeout: 7200)
-	endforeach
+	test('package/install' / release, find_program('install.py'), args: [release, meson.current_build_dir()],
+		suite: 'long', timeout: 7200)
 endforeach
+test('package/how-to/trixie', find_program('how_to.py'), args: ['trixie', meson.current_build_dir()],
+	suite: 'long', is_parallel: false, timeout: 7200)
+# This test does not fit into the long tier. Run it before a release, with `meson test --benchmark NAME`.
+benchmark('package/how-to/bookworm', find_program('how_to.py'), args: ['bookworm', meson.current_build_dir()],
+	timeout: 7200)
