@@ -31,14 +31,14 @@ struct etcd_sliced_ops {
 	bool (*release)(struct etcd_sliced *s, int64_t *work);
 };
 
-/** The part of a response that the queue knows. The owner embeds this struct. */
+/** The scheduling state of a sliced response. The owner embeds this struct. */
 struct etcd_sliced {
 	/** In rp_etcd_service.sliced or rp_etcd_service.sliced_ended, or in no list. */
 	struct rp_list link;
 	const struct etcd_sliced_ops *ops;
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
-	/** While the response is in the queue, these identify its caller and its connection. */
+	/** The caller and the connection of a response that is in the queue. */
 	struct rp_grpc_hold hold;
 	const struct rp_http_conn *conn;
 	bool has_turn; /**< etcd_sliced_run() has given the response a slice. */
@@ -58,15 +58,16 @@ static inline bool etcd_sliced_busy(const struct rp_etcd_service *e)
 void etcd_sliced_queue(struct etcd_sliced *s);
 
 /**
- * Queues a response, and runs its first slice unless it has to wait. `s` may be freed on return.
+ * Queues a response, and runs the first slice unless another response is in progress. `s` may be
+ * freed on return.
  */
 void etcd_sliced_start(struct etcd_sliced *s);
 
-/** Takes a response out of the queue, if it is there. */
+/** Takes a response out of the queue. The response need not be queued. */
 void etcd_sliced_leave(struct etcd_sliced *s);
 
 /** Takes a response out of the queue, and frees its owner now or in later slices. */
 void etcd_sliced_free(struct etcd_sliced *s);
 
-/** Runs one slice, which releases ended responses and continues the one whose turn it is. */
+/** Runs one slice, which releases ended responses and continues the current response. */
 void etcd_sliced_run(struct rp_etcd_service *e);

@@ -48,7 +48,7 @@ static void stream_resume_one(struct etcd_stream *s)
 }
 
 /*
- * Resumes the starved consumers. A consumer that gets space goes behind those that get none.
+ * Resumes the starved consumers. A consumer that gets space moves to the end of the list.
  * Returns false if consumers still wait and none of them has sent anything.
  */
 static bool stream_resume_consumers(struct etcd_stream *s)

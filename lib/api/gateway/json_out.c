@@ -154,7 +154,7 @@ static json_t *out_number(const struct rp_gateway_json_writer *out,
 	return NULL;
 }
 
-/* Opens the object of a message. Returns 0, -EINVAL if it is nested too deeply, or -ENOMEM. */
+/* Opens the object of a message. Returns 0, -EINVAL for too deep a nesting, or -ENOMEM. */
 static int out_open(struct rp_gateway_json_writer *out, const ProtobufCMessageDescriptor *d,
 	struct rp_span message)
 {
@@ -167,8 +167,10 @@ static int out_open(struct rp_gateway_json_writer *out, const ProtobufCMessageDe
 	return out->levels.bad ? -ENOMEM : 0;
 }
 
-/* Writes one value, or opens it if it is a message. Returns -EINVAL if only one of the field and
- * the value is length-delimited, or if JSON cannot represent the value. */
+/*
+ * Writes a scalar value, or opens the object of a message. Returns -EINVAL if the value's wire type
+ * does not fit the field, or if JSON cannot represent the value.
+ */
 static int out_value(struct rp_gateway_json_writer *out, const ProtobufCFieldDescriptor *d,
 	const struct rp_pb_field *f)
 {
@@ -283,7 +285,7 @@ static int out_defaults(struct rp_gateway_json_writer *out, const ProtobufCField
 	return error;
 }
 
-/* Writes the next field of the innermost open message, or closes that message after its last. */
+/* Writes the next field of the innermost open message, or closes the message if none is left. */
 static int out_next(struct rp_gateway_json_writer *out, int64_t *work)
 {
 	struct out_level *l =

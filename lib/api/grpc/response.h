@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * A response message on its way to the form in which the client receives it. That form is gzip for
+ * A response message, and its conversion to the form that the client needs. That form is gzip for
  * a client that asks for compression, and JSON for a client of the gateway. The conversion of a
  * large message takes long, so a service can run it in slices with rp_grpc_call_convert().
  */

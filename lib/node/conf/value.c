@@ -147,7 +147,7 @@ static bool duration_parse(const char *text, uint64_t *ns)
 	return true;
 }
 
-/* Prints a duration in the largest unit that divides it. */
+/* Prints a duration in the largest unit that gives a whole number. */
 static void duration_print(uint64_t ns, FILE *out)
 {
 	unsigned i = 0;
