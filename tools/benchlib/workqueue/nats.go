@@ -4,6 +4,8 @@
 package main
 
 import (
+	"errors"
+
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -41,10 +43,11 @@ func openJetStream(l *load) queue {
 		check("acknowledge", message.Ack())
 	})
 	check("consume", err)
-	// In a cluster, the producer's server learns of the stream a little later.
+	// In a cluster, the producer's server learns of the stream's subject a little later. The stream refuses this probe.
 	await(func() bool {
-		_, err := producer.Stream(background, l.name)
-		return err == nil
+		var refusal *jetstream.APIError
+		_, err := producer.Publish(background, l.name, nil, jetstream.WithExpectStream("other-"+l.name))
+		return errors.As(err, &refusal)
 	})
 	return &jetStreamQueue{subject: l.name, producer: producer, stream: stream}
 }
