@@ -89,7 +89,7 @@ subdir('proto')
 # Each folder is one static library and may use only the folders before it. See docs/internals/layers.md.
 lib_folders = [
 	'base/util', 'base/loop', 'base/stats', 'base/tls',
-	'model', 'client',
+	'model', 'catalog', 'client',
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',

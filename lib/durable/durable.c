@@ -101,21 +101,6 @@ static void follow_record(struct durable_queue *dq)
 	dq->claim = 0;
 }
 
-/* Writes the needs of this node's clients to the queue's record, which the dispatcher follows. */
-static void declare(struct durable_queue *dq)
-{
-	struct rp_queue_storage *asked = &dq->q->roles->asked;
-	struct rp_durable_record next = dq->record;
-
-	if (publisher_pending(dq->q) == 0)
-		*asked = (struct rp_queue_storage){0};
-	next.asked = *asked;
-	if (asked->durability && next.version &&
-		memcmp(asked, &dq->record.asked, sizeof(*asked)) != 0 &&
-		has_come(dq, dq->propose_ns))
-		record_propose(dq, &next);
-}
-
 static void step(struct queue *q)
 {
 	struct durable_queue *dq = q->durable;
@@ -132,7 +117,6 @@ static void step(struct queue *q)
 		follower_step(dq);
 		election_restart(dq);
 	}
-	declare(dq);
 	/* A proposal to create the record may still succeed, but then any node can take over. */
 	if (!dq->record.version && !dq->copy &&
 		(publisher_pending(q) == 0 || !record_wanted(dq).durability)) {
@@ -154,11 +138,10 @@ static void step(struct queue *q)
 static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node,
 	enum rp_qstatus *refusal)
 {
-	const struct rp_queue_storage asked = q->roles->asked;
 	struct rp_durable *d = qs->durable;
 	struct durable_queue *dq = q->durable;
 
-	if (!dq && !asked.durability && !queue_policy(qs, q)->storage.durability) {
+	if (!dq && !queue_policy(qs, q)->durability) {
 		q->roles->memory_version = qs->policy_version;
 		return ROUTE_MEMORY;
 	}
@@ -180,8 +163,7 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	/* A node that has ended its epoch may exit, and leave a command's outcome unknown. */
 	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
 		return ROUTE_WAIT;
-	return dq->record.version && dq->record.storage.durability >= asked.durability ? ROUTE_FOUND
-										       : ROUTE_WAIT;
+	return dq->record.version ? ROUTE_FOUND : ROUTE_WAIT;
 }
 
 static enum redirect_reason redirect_reason(const struct queue *q)

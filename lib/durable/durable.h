@@ -27,6 +27,12 @@ struct rp_durable;
 /** The largest number of nodes among which a dispatcher chooses copies. */
 #define RP_DURABLE_NODES_MAX 32
 
+/** How a durable queue is stored. */
+struct rp_queue_storage {
+	uint8_t durability; /**< An enum rp_queue_durability. */
+	uint8_t copies, min_copies;
+};
+
 /** The agreed facts about a durable queue. Integers are little-endian. */
 struct RP_PACKED rp_durable_record {
 	uint64_t version; /**< A random number for each change, which the swap compares; not 0. */
@@ -35,7 +41,7 @@ struct RP_PACKED rp_durable_record {
 	uint64_t claim; /**< Identifies the takeover, so that a restart cannot resume an epoch. */
 	uint32_t epoch;
 	struct rp_queue_storage storage; /**< The values in force. No field is 0. */
-	struct rp_queue_storage asked;	 /**< What a client has asked for, or zero. */
+	uint8_t unused[3];
 	uint8_t count; /**< The size of the copy set. 0 means that the queue has no messages. */
 	/** The in-sync copies, which have every committed change. */
 	struct RP_PACKED rp_durable_copy_id {

@@ -591,7 +591,7 @@ bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incar
 /** Returns true if this node's copy has every committed change. */
 bool record_has_own_copy(const struct durable_queue *dq);
 
-/** Returns the storage that this node's policy and the clients ask for, without zero fields. */
+/** Returns the storage that the queue's settings ask for, without zero fields. */
 struct rp_queue_storage record_wanted(const struct durable_queue *dq);
 
 /** Proposes a successor of the present record, and gives `next` a version. NULL deletes. */

@@ -119,7 +119,6 @@ static void create_record(struct durable_queue *dq)
 
 	next.uid = random_id(dq->d);
 	next.storage = record_wanted(dq);
-	next.asked = dq->q->roles->asked;
 	if (dq->copy) {
 		/* The messages of another cluster stay offline until an operator accepts them. */
 		next.uid = dq->copy->by_uid.key;

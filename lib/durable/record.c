@@ -4,8 +4,6 @@
 
 #include "durable_priv.h"
 
-#define COPIES_DEFAULT 3u
-
 bool record_is_valid(struct rp_span bytes)
 {
 	const struct rp_durable_record *r = (const void *)bytes.data;
@@ -36,26 +34,14 @@ bool record_has_own_copy(const struct durable_queue *dq)
 
 struct rp_queue_storage record_wanted(const struct durable_queue *dq)
 {
-	struct rp_queue_storage s = queue_policy(dq->d->qs, dq->q)->storage;
-	struct rp_queue_storage asked = dq->record.version ? dq->record.asked : dq->q->roles->asked;
-	unsigned nodes = RP_MAX(dq->d->settings.node_count, 1u), least;
+	const struct rp_queue_policy *p = queue_policy(dq->d->qs, dq->q);
+	struct rp_queue_storage s = dq->record.storage;
 
-	if (!s.durability && !asked.durability) {
-		s = dq->record.storage;
-		s.durability = RP_QUEUE_MEMORY;
-		return s;
+	s.durability = p->durability;
+	if (s.durability) {
+		s.copies = (uint8_t)rp_queue_policy_copies(p, dq->d->settings.node_count);
+		s.min_copies = p->min_copies ?: s.copies / 2 + 1;
 	}
-	/* The default number of copies follows the size of the cluster, and a chosen one does not.
-	 */
-	if (s.durability && !s.copies)
-		s.copies = (uint8_t)RP_MIN(COPIES_DEFAULT, nodes);
-	s.durability = RP_MAX(s.durability, asked.durability);
-	least = s.durability == RP_QUEUE_REPLICATED ? 2 : 1;
-	s.copies =
-		(uint8_t)RP_MIN(RP_MAX(RP_MAX(s.copies, asked.copies), RP_MAX(least, s.min_copies)),
-			RP_DURABLE_COPIES_MAX);
-	if (!s.min_copies)
-		s.min_copies = s.copies / 2 + 1;
 	return s;
 }
 

@@ -8,6 +8,7 @@
 
 #include <base/util/units.h>
 
+struct rp_catalog;
 struct rp_nats;
 struct rp_nats_block;
 
@@ -35,6 +36,7 @@ struct rp_nats_mesh {
 
 /** The functions of api/nats/nats.h through which the engine reaches a NATS listener. */
 struct rp_engine_nats_ops {
+	void (*catalog)(struct rp_nats *nats, const struct rp_catalog *catalog);
 	void (*block)(struct rp_nats *nats, struct rp_nats_block *block);
 	bool (*frame)(struct rp_nats *nats, uint64_t node, struct rp_span frame);
 	void (*reset)(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);

@@ -30,6 +30,7 @@ void directory_init(struct rp_queues *qs)
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->memory.budget = qs->config.budget;
 	qs->memory.pool = qs->config.buffers;
+	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
 	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
 	qs->last_serial = (rp_rand_u64(&qs->rand) >> 1) & ~ATTACH_SERIAL_MASK;
@@ -55,18 +56,38 @@ void directory_fini(struct rp_queues *qs)
 
 static const struct rp_queue_policy no_policy;
 
-const struct rp_queue_policy *rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
+struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
 {
-	for (uint32_t i = 0; i < qs->policy_count; i++) {
-		if (rp_glob_match(qs->policies[i].match, name.data, name.length))
-			return &qs->policies[i];
-	}
-	return &no_policy;
+	struct rp_catalog_settings settings;
+
+	rp_catalog_resolve(qs->catalog, rp_queue_policy_match(qs->policies, qs->policy_count, name),
+		name, &settings);
+	return settings.policy;
 }
 
-const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q)
+static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
-	return q->is_inbox ? &no_policy : rp_queues_policy(qs, queue_name(q));
+	const struct rp_queue_policy *configured =
+		rp_queue_policy_match(qs->policies, qs->policy_count, queue_name(q));
+	struct rp_catalog_settings settings;
+	struct roles *r = q->roles;
+
+	rp_catalog_resolve(qs->catalog, configured, queue_name(q), &settings);
+	if (settings.is_defined && !r->merged)
+		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
+	if (r->merged)
+		*r->merged = settings.policy;
+	r->policy = r->merged ?: configured ?: &no_policy;
+	r->policy_version = qs->policy_version;
+}
+
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q)
+{
+	if (q->is_inbox)
+		return &no_policy;
+	if (q->roles->policy_version != qs->policy_version)
+		resolve_policy(qs, q);
+	return q->roles->policy;
 }
 
 /*
@@ -191,6 +212,8 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 		q->idle_ns = qs->now_ns;
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
+	if (r->merged)
+		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
 	rp_list_unlink(&q->link);

@@ -100,7 +100,10 @@ struct roles {
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
 
-	struct rp_queue_storage asked; /**< What this node's waiting commands need. */
+	/** The result of queue_policy(), if `policy_version` equals rp_queues.policy_version. */
+	const struct rp_queue_policy *policy;
+	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
+	uint32_t policy_version;
 
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
@@ -142,8 +145,9 @@ struct rp_queues {
 	bool online; /**< This node may claim queues. */
 	bool zones;  /**< The zone policy may keep queues from peers. */
 	const struct rp_queue_policy *policies;
-	uint32_t policy_count, policy_version;
-	const struct journal_ops *journal; /**< NULL on a node without durable queues. */
+	const struct rp_catalog *catalog;      /**< NULL means no definitions. */
+	uint32_t policy_count, policy_version; /**< The version is never 0. */
+	const struct journal_ops *journal;     /**< NULL on a node without durable queues. */
 	struct rp_durable *durable;
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
@@ -274,7 +278,7 @@ void directory_init(struct rp_queues *qs);
 void directory_fini(struct rp_queues *qs);
 
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
-const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q);
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
 
 /** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)

@@ -118,9 +118,21 @@ static uint32_t depth_limit(const struct state *s)
 	return s->policy->depth_max ? s->policy->depth_max : s->qs->config.limits.depth_max;
 }
 
-static uint64_t bytes_limit(const struct state *s)
+uint64_t state_bytes_limit(const struct state *s)
 {
-	return s->policy->bytes_max ? s->policy->bytes_max : s->qs->config.limits.bytes_max;
+	if (s->policy->bytes_max)
+		return s->policy->bytes_max;
+	return s->backlog.log.pager ? RP_QUEUE_BYTES_UNLIMITED : s->qs->config.limits.bytes_max;
+}
+
+/* Returns true if the policy answers `status` by dropping the oldest message. */
+static bool drops_for(const struct rp_queue_policy *p, enum rp_qstatus status)
+{
+	/* A queue with limits of its own has not agreed to lose messages below those limits. */
+	if (p->depth_max || p->bytes_max)
+		return p->drop_oldest && ((status == RP_Q_QUEUE_DEPTH && p->depth_max) ||
+						 (status == RP_Q_QUEUE_BYTES && p->bytes_max));
+	return p->drop_oldest && status != RP_Q_OK;
 }
 
 /* Does the work of admit() for a queue that is near a limit. */
@@ -128,7 +140,7 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 	bool use_reserve, const uint64_t *dropped_bytes)
 {
 	uint32_t depth_max = depth_limit(s);
-	uint64_t bytes_max = bytes_limit(s);
+	uint64_t bytes_max = state_bytes_limit(s);
 	uint64_t needed = bytes + count * sizeof(struct log_slot);
 	uint64_t dropped = dropped_bytes ? *dropped_bytes : 0;
 	const struct backlog *b = &s->backlog;
@@ -153,8 +165,8 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
 			status = RP_Q_QUEUE_BUFFERS;
 		/* Dropped messages give their memory back only when their whole segment is free. */
-		if (status == RP_Q_OK || !s->policy->drop_oldest || count > depth_max ||
-			bytes > bytes_max || b->entries[ENTRY_ENDING] >= ENDING_MAX ||
+		if (!drops_for(s->policy, status) || count > depth_max || bytes > bytes_max ||
+			b->entries[ENTRY_ENDING] >= ENDING_MAX ||
 			(status == RP_Q_QUEUE_BUFFERS &&
 				(b->log.pager || dropped > needed + MEMORY_SEGMENT_BYTES)))
 			return status;
@@ -177,7 +189,8 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 {
 	const struct log *log = &s->backlog.log;
 
-	if ((uint64_t)log->live + count <= depth_limit(s) && log->bytes + bytes <= bytes_limit(s) &&
+	if ((uint64_t)log->live + count <= depth_limit(s) &&
+		log->bytes + bytes <= (s->policy->bytes_max ?: s->qs->config.limits.bytes_max) &&
 		memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_slot), false))
 		return RP_Q_OK;
 	return make_room(s, count, bytes, use_reserve, dropped_bytes);

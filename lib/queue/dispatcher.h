@@ -26,6 +26,9 @@ bool state_is_empty(const struct state *s);
 /** Looks up the state's policy again. */
 void state_set_policy(struct state *s);
 
+/** Returns the limit on the encoded size of the state's messages. */
+uint64_t state_bytes_limit(const struct state *s);
+
 /** Returns the state of a local queue with roles, and creates the state if necessary. */
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q);
 

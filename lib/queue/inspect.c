@@ -119,7 +119,7 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->ending = b->entries[ENTRY_ENDING];
 	info->bytes = b->log.bytes - b->leaving_bytes;
 	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
-	info->bytes_max = s->policy->bytes_max ?: s->qs->config.limits.bytes_max;
+	info->bytes_max = state_bytes_limit(s);
 	info->consumers_local = s->consumers.local;
 	info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
 	info->ready_oldest_ns = oldest_ready_ns(s);
@@ -309,13 +309,15 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 static bool describe_subscription(const struct rp_queues *qs, const struct queue *q,
 	const struct rp_list *n, struct rp_queue_consumer_info *info)
 {
+	struct rp_queue_policy policy;
 	struct rp_span text = subscriber_settings(n);
 	struct rp_consumer_record settings;
 
 	if (!subscriber_describe(n, info))
 		return false;
 	rp_route_consumer_parse(&settings, text.data, text.length);
-	describe_settings(queue_policy(qs, q), &settings, info);
+	policy = rp_queues_policy(qs, queue_name(q));
+	describe_settings(&policy, &settings, info);
 	info->node = qs->config.node;
 	return true;
 }

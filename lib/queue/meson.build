@@ -4,8 +4,8 @@ lib_queue = static_library('rp_queue',
 	'backlog.c', 'consumer.c', 'dedup.c', 'directory.c', 'dispatcher.c', 'fields.c', 'inspect.c', 'job.c', 'log.c',
 	'match.c', 'memory.c', 'ownership.c', 'pool.c', 'publisher.c', 'queue.c', 'ready.c', 'replica.c', 'scan.c',
 	'session.c', 'subscriber.c', 'trace.c', 'transfer.c', 'tree.c', 'trie.c', 'warm.c',
-	dependencies: [dep_util, dep_model],
+	dependencies: [dep_util, dep_model, dep_catalog],
 	gnu_symbol_visibility: 'hidden',
 	override_options: ['unity=on', 'unity_size=100'],
 )
-dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model])
+dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model, dep_catalog])

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
+#include <base/util/glob.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dispatcher.h>
@@ -663,6 +664,17 @@ void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *li
 	sweep_soon(qs);
 }
 
+/* Applies new settings to a queue that is in use. */
+static void queue_on_policy(struct rp_queues *qs, struct queue *q)
+{
+	/* A state that the engine does not have may point to the merged settings too. */
+	queue_policy(qs, q);
+	if (q->roles->state)
+		state_set_policy(q->roles->state);
+	transfer_set_policy(q);
+	queue_wake(qs, q);
+}
+
 void rp_queues_set_policies(
 	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count)
 {
@@ -670,13 +682,38 @@ void rp_queues_set_policies(
 
 	qs->policies = policies;
 	qs->policy_count = count;
-	qs->policy_version++;
-	rp_list_foreach (n, &qs->active) {
-		if (queue_of(n)->roles->state)
-			state_set_policy(queue_of(n)->roles->state);
-		transfer_set_policy(queue_of(n));
+	qs->policy_version = qs->policy_version + 1 ?: 1;
+	rp_list_foreach (n, &qs->active)
+		queue_on_policy(qs, queue_of(n));
+}
+
+static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
+{
+	struct rp_list *n;
+	struct queue *q;
+
+	if (key->kind == RP_DEFINITION_PATTERN) {
+		qs->policy_version = qs->policy_version + 1 ?: 1;
+		rp_list_foreach (n, &qs->active) {
+			q = queue_of(n);
+			if (rp_glob_match((const char *)key->path.data, q->name, q->name_bytes))
+				queue_on_policy(qs, q);
+		}
+	} else if (key->kind == RP_DEFINITION_QUEUE) {
+		q = directory_find(qs, key->name, rp_queue_hash(key->name.data, key->name.length));
+		if (!q || !q->roles)
+			return;
+		q->roles->policy_version = q->roles->memory_version = 0;
+		if (!q->roles->idle)
+			queue_on_policy(qs, q);
 	}
-	wake_active(qs);
+}
+
+void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
+{
+	qs->catalog = catalog;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		on_definition(qs, &catalog->changed[i]->key);
 }
 
 static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
@@ -966,11 +1003,6 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 		queue_wake(qs, q);
 		*result = (struct rp_queue_result){.status = RP_Q_STOPPING};
 		return true;
-	}
-	if (request->storage.durability && !q->is_inbox) {
-		queue_wake(qs, q);
-		q->roles->asked = request->storage;
-		q->roles->memory_version = 0;
 	}
 	if (execute_at_once(qs, q, request, head, rest, result)) {
 		count_puts(qs, q, result);

@@ -25,6 +25,7 @@
 
 #include <base/util/buffer.h>
 #include <base/util/hash.h>
+#include <catalog/catalog.h>
 #include <model/client.h>
 #include <model/name_hash.h>
 #include <model/record.h>
@@ -43,53 +44,15 @@ struct rp_queue_budget {
 	uint64_t index_bytes; /**< The part of `used_bytes` that indexes the messages on disk. */
 };
 
-/** Which values with a job envelope are jobs. The protocols apply this rule, not the engine. */
-enum rp_queue_envelope {
-	RP_QUEUE_ENVELOPE_AUTO, /**< Those with a reply queue, their own or the queue's. */
-	RP_QUEUE_ENVELOPE_ALWAYS,
-	RP_QUEUE_ENVELOPE_NEVER,
-};
-
-/** Where a message is stored before its put is confirmed. Records of queues store the numbers. */
-enum rp_queue_durability {
-	RP_QUEUE_MEMORY,     /**< In the dispatcher's memory. */
-	RP_QUEUE_REPLICATED, /**< In the memory of several nodes. */
-	RP_QUEUE_DISK,	     /**< On the disks of one or several nodes. */
-};
-
-/** The durability that a policy or a client asks for. A zero field selects the default. */
-struct rp_queue_storage {
-	uint8_t durability; /**< An enum rp_queue_durability. */
-	uint8_t copies, min_copies;
-};
-
-/** The policy of the queues whose name matches a pattern. A zero field has no effect. */
-struct rp_queue_policy {
-	const char *match;	 /**< A glob pattern. The first policy that matches applies. */
-	const char *dead_letter; /**< The queue that receives discarded messages. */
-	uint32_t depth_max;	 /**< Overrides rp_queue_limits.depth_max. */
-	uint64_t bytes_max;	 /**< Overrides rp_queue_limits.bytes_max. */
-	bool drop_oldest;	 /**< A full queue discards ready messages instead of refusing. */
-	bool fail_fast;		 /**< A queue without a consumer refuses messages. */
-	uint8_t priority;	 /**< The priority of messages that name none, from 0 to 9. */
-	uint32_t prefetch;	 /**< The prefetch of consumers that set none. */
-	uint32_t deliveries_max; /**< A message is discarded after this many failed deliveries. */
-	uint64_t ttl_ns;	 /**< A message that no consumer has is discarded at this age. */
-	uint64_t delay_ns;	 /**< A message is not delivered before this age. */
-	uint64_t dedup_ns;  /**< A message is skipped if its key was enqueued within this time. */
-	uint64_t resume_ns; /**< Overrides rp_queue_limits.resume_ns. */
-	/** A plain message is requeued after staying unacked this long. */
-	uint64_t ack_timeout_ns;
-	uint64_t job_ttl_ms; /**< The deadline of a job whose requester sets none. */
-	enum rp_queue_envelope envelope;
-	struct rp_queue_storage storage; /**< Has an effect only with lib/durable. */
-};
+/** The limits of a queue that has none. The numbers can be multiplied by 10 in 64 bits. */
+#define RP_QUEUE_DEPTH_UNLIMITED UINT32_MAX
+#define RP_QUEUE_BYTES_UNLIMITED (1ull << 60)
 
 /** The limits that can change while the node runs. Every field must be set. */
 struct rp_queue_limits {
 	uint32_t value_bytes_max; /**< The size of the largest value. */
 	uint32_t depth_max;	  /**< The number of messages in one queue. */
-	uint64_t bytes_max;	  /**< The encoded size of the messages in one queue. */
+	uint64_t bytes_max;	  /**< The encoded size of the messages of a queue in memory. */
 	uint64_t replay_bytes;	  /**< The size of the written outputs that the shard can resend. */
 	uint64_t resume_ns;	  /**< How long a disconnected consumer keeps its messages. */
 	uint64_t idle_ns;	  /**< An empty queue without consumers ends after this time. */
@@ -122,7 +85,6 @@ struct rp_queue_request {
 	uint32_t hash;	     /**< rp_queue_hash() of the name. */
 	uint32_t body_bytes;
 	uint64_t age_ns; /**< How long the command has already waited on this node. */
-	struct rp_queue_storage storage; /**< The least durability that the client needs. */
 	/**
 	 * If not NULL, a result that exists before the submission returns is stored here, and not
 	 * passed to a callback. The result's data is valid until the next call of the engine.
@@ -320,12 +282,23 @@ void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns);
 /** Replaces the limits. Messages above a lowered limit stay, and new ones are refused. */
 void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *limits);
 
-/** Replaces the policies, also for stored messages. The array must live until the next call. */
+/**
+ * Replaces the policies of the node's configuration, also for stored messages. The array must live
+ * until the next call.
+ */
 void rp_queues_set_policies(
 	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count);
 
-/** Returns the policy that matches a name, or a zeroed policy. Valid until the policies change. */
-const struct rp_queue_policy *rp_queues_policy(const struct rp_queues *qs, struct rp_span name);
+/**
+ * Replaces the definitions, also for stored messages. A changed definition costs a lookup, and a
+ * changed pattern costs a comparison with each queue that is in use.
+ *
+ * @param catalog The next snapshot (rp_catalog_snapshot()), which must live until the next call.
+ */
+void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog);
+
+/** Returns the settings of a queue. Their strings are valid until one of the two calls above. */
+struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name);
 
 /**
  * Reports that rp_queue_ops.isolated() has changed. If `any` is false, the callback is not called.

@@ -266,7 +266,6 @@ struct rp_job_request {
 	struct rp_span key, value;
 	uint8_t message_flags; /**< RP_MESSAGE_RAW and RP_MESSAGE_ENCODED. */
 	uint8_t publish_flags; /**< RP_QUEUE_PUBLISH_FAIL_FAST and RP_QUEUE_PUBLISH_WAIT. */
-	struct rp_queue_storage storage; /**< As in struct rp_queue_request. */
 	/** Within the limits of queue/fields.h and model/job_meta.h. The service sets `job_id`. */
 	struct rp_fields fields;
 };

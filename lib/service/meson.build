@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # The permission check stays a separate object, which a fuzzer can replace.
-lib_rights = static_library('rp_rights', 'rights.c', dependencies: [dep_util, dep_model, dep_mvcc])
+lib_rights = static_library('rp_rights', 'rights.c', dependencies: [dep_util, dep_model, dep_catalog])
 # A unity build lets the compiler inline along the whole path of a command.
 lib_service = static_library('rp_service',
 	'operation.c', 'requester.c', 'service.c', 'subscriber.c', 'worker.c',

@@ -219,8 +219,7 @@ static struct submission *submission_new(struct rp_service *service, const struc
 	s->reply_to = (struct rp_span){s->bytes + r->queue.length, reply_to.length};
 	s->step.request = (struct rp_queue_request){.type = RP_QUEUE_PUBLISH,
 		.name = {s->bytes, r->queue.length},
-		.hash = rp_queue_hash(r->queue.data, r->queue.length),
-		.storage = r->storage};
+		.hash = rp_queue_hash(r->queue.data, r->queue.length)};
 	s->step.head = (struct rp_span){body, body_bytes};
 	s->step.rest = (struct rp_span){0};
 	return s;

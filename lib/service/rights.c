@@ -6,7 +6,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/glob.h>
-#include <kv/mvcc/kv.h>
+#include <catalog/definition.h>
 #include <model/dead_letter.h>
 #include <model/inbox.h>
 #include <model/key.h>
@@ -108,16 +108,51 @@ bool rp_rights_is_unrestricted(const struct rp_rights *r)
 	return r->root && !r->policy;
 }
 
+static const char *check_prefixes(
+	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
+{
+	enum rp_policy_verdict verdict =
+		r->policy ? rp_policy_check(r->policy, write, key, end, r->loopback)
+			  : RP_POLICY_ALLOWED;
+
+	return verdict == RP_POLICY_ALLOWED ? NULL : rp_policy_text(verdict);
+}
+
+/* A definition must not get around a prefix policy for the queues that the definition affects. */
+static const char *check_definition_key(const struct rp_rights *r, bool write, struct rp_span key,
+	const struct rp_definition_key *k, bool is_covered)
+{
+	uint8_t first[RP_REGISTRY_KEY_BYTES_MAX], last[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_span record = {
+		first, (size_t)rp_route_key_dispatcher(k->name, first, sizeof(first))};
+	struct rp_span none = {0}, end = none;
+
+	if (k->kind != RP_DEFINITION_PATTERN) {
+		is_covered = is_covered ||
+			     rp_key_set_covers(write ? &r->writable : &r->readable, record, none);
+	} else {
+		for (record.length = 0; !strchr("*?", first[record.length]);)
+			record.length++;
+		end = (struct rp_span){memcpy(last, first, record.length), record.length + 1};
+		last[record.length] = 0xff;
+	}
+	return !is_covered ? RP_RIGHTS_TEXT_DENIED
+			   : check_prefixes(r, write, key, none)
+				     ?: check_prefixes(r, write, record, end);
+}
+
 const char *rp_rights_check(
 	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
 {
-	enum rp_policy_verdict verdict = RP_POLICY_ALLOWED;
+	bool is_covered =
+		r->root || rp_key_set_covers(write ? &r->writable : &r->readable, key, end);
+	struct rp_definition_key k;
 
-	if (!r->root && !rp_key_set_covers(write ? &r->writable : &r->readable, key, end))
-		return RP_RIGHTS_TEXT_DENIED;
-	if (r->policy)
-		verdict = rp_policy_check(r->policy, write, key, end, r->loopback);
-	return verdict == RP_POLICY_ALLOWED ? NULL : rp_policy_text(verdict);
+	if (is_covered && !r->policy)
+		return NULL;
+	if (end.length == 0 && (k = rp_definition_key_parse(key)).kind != RP_DEFINITION_NONE)
+		return check_definition_key(r, write, key, &k, is_covered);
+	return is_covered ? check_prefixes(r, write, key, end) : RP_RIGHTS_TEXT_DENIED;
 }
 
 const char *rp_rights_check_queue(const struct rp_rights *r, struct rp_span queue)
@@ -161,31 +196,29 @@ const char *rp_rights_check_publish(
 	return rp_rights_check(r, true, (struct rp_span){first, (size_t)length}, end);
 }
 
-static struct rp_span span_of_name(const char *name)
+const char *rp_rights_check_definition(
+	const struct rp_rights *r, struct rp_span key, struct rp_span old, struct rp_span value)
 {
-	return (struct rp_span){(const uint8_t *)name, strlen(name)};
+	char error[RP_DEFINITION_ERROR_BYTES];
+	struct rp_definition *before = rp_definition_parse(key, old, error);
+	struct rp_definition *after = rp_definition_parse(key, value, error);
+	const char *why = NULL;
+
+	for (unsigned i = 0; after && !why && i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+		const char *name =
+			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &after->policy) : "";
+
+		if (name[0] && (!before || strcmp(name, rp_queue_field_queue(f, &before->policy))))
+			why = rp_rights_check_publish(r, rp_span_of(name), (struct rp_span){0});
+	}
+	rp_definition_unref(before);
+	rp_definition_unref(after);
+	return why;
 }
 
-/* Checks the reply queue in the record of `queue`, which applies to envelopes without reply_to. */
-static const char *check_default_reply(
-	const struct rp_rights *r, struct rp_kv *records, struct rp_span queue, struct rp_span key)
-{
-	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
-	struct rp_dispatcher_record fields = {0};
-	struct rp_kv_record record;
-	int length;
-
-	if (!records)
-		return "message: the value is a job envelope without reply_to; submit it as a job";
-	length = rp_route_key_dispatcher(queue, text, sizeof(text));
-	if (length > 0 &&
-		rp_kv_record_get(records, (struct rp_span){text, (size_t)length}, &record))
-		rp_route_dispatcher_parse(&fields, record.value.data, record.value.length);
-	return fields.reply_to.length > 0 ? rp_rights_check_publish(r, fields.reply_to, key) : NULL;
-}
-
-/* A shard cannot read the store, and passes NULL for `records`. */
-const char *rp_rights_check_put(const struct rp_rights *r, struct rp_kv *records,
+/* A shard passes NULL for `reply_to`, because no envelope becomes a job there. */
+const char *rp_rights_check_put(const struct rp_rights *r, rp_rights_reply_fn *reply_to, void *ctx,
 	struct rp_span queue, struct rp_span key, struct rp_span value)
 {
 	char origin[RP_NAME_BYTES_MAX + 1], name[RP_NAME_BYTES_MAX + 1];
@@ -195,23 +228,27 @@ const char *rp_rights_check_put(const struct rp_rights *r, struct rp_kv *records
 	/* A replay removes one head, which uncovers the next one for a later replay. */
 	for (unsigned count = 0; count <= LETTER_HEADS_MAX; count++) {
 		const char *why = NULL;
+		struct rp_span reply;
 		size_t head;
 
 		switch (rp_reply_to_read(value, name)) {
 		case RP_REPLY_TO_NONE:
 			break;
 		case RP_REPLY_TO_DEFAULT:
-			why = check_default_reply(r, records, queue, key);
+			if (!reply_to)
+				return "message: the value is a job envelope without reply_to; submit it as a job";
+			if ((reply = reply_to(ctx, queue)).length > 0)
+				why = rp_rights_check_publish(r, reply, key);
 			break;
 		case RP_REPLY_TO_NAMED:
-			why = rp_rights_check_publish(r, span_of_name(name), key);
+			why = rp_rights_check_publish(r, rp_span_of(name), key);
 			break;
 		case RP_REPLY_TO_UNCLEAR:
 			return text_unclear;
 		}
 		if (why || (head = rp_letter_head_read(value, origin)) == 0)
 			return why;
-		queue = span_of_name(origin);
+		queue = rp_span_of(origin);
 		if ((why = rp_rights_check_publish(r, queue, key)))
 			return why;
 		value = (struct rp_span){value.data + head, value.length - head};
@@ -222,7 +259,7 @@ const char *rp_rights_check_put(const struct rp_rights *r, struct rp_kv *records
 const char *rp_rights_check_value(
 	const struct rp_rights *r, struct rp_span key, struct rp_span value)
 {
-	return rp_rights_check_put(r, NULL, (struct rp_span){0}, key, value);
+	return rp_rights_check_put(r, NULL, NULL, (struct rp_span){0}, key, value);
 }
 
 bool rp_rights_blames_value(const char *text)

@@ -14,7 +14,6 @@
 
 #include <model/key_set.h>
 
-struct rp_kv;
 struct rp_policy;
 
 /** The error text of etcd. Clients compare the text, so the text must not change. */
@@ -62,7 +61,8 @@ const char *rp_rights_user(const struct rp_rights *rights);
 bool rp_rights_is_unrestricted(const struct rp_rights *rights);
 
 /**
- * Checks access to a key or a range, as the etcd API would.
+ * Checks access to a key or a range, as the etcd API would. A role that covers /q/NAME also covers
+ * the keys of the definition of NAME.
  *
  * @param key,end A range in etcd's notation; an empty `end` means the single key.
  */
@@ -95,14 +95,25 @@ const char *rp_rights_check_publish(
 const char *rp_rights_check_value(
 	const struct rp_rights *rights, struct rp_span key, struct rp_span value);
 
+/** Returns the reply_to that is in force for a queue, or an empty span. */
+typedef struct rp_span rp_rights_reply_fn(void *ctx, struct rp_span queue);
+
 /**
  * Works as rp_rights_check_value() on the control thread, where an envelope without reply_to may
- * become a job. The client then needs write access to the reply queue in the record of `queue`.
- *
- * @param records The store with the records of the queues.
+ * become a job. The client then needs write access to the reply queue that reply_to(ctx, ...)
+ * names.
  */
-const char *rp_rights_check_put(const struct rp_rights *rights, struct rp_kv *records,
-	struct rp_span queue, struct rp_span key, struct rp_span value);
+const char *rp_rights_check_put(const struct rp_rights *rights, rp_rights_reply_fn *reply_to,
+	void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value);
+
+/**
+ * Checks that the client may publish to the queues that a new definition names, apart from those
+ * that the definition has named before. The check passes if the key or the value is invalid.
+ *
+ * @param old The key's present value, or an empty span.
+ */
+const char *rp_rights_check_definition(const struct rp_rights *rights, struct rp_span key,
+	struct rp_span old, struct rp_span value);
 
 /** Returns true if the error text of a check blames a malformed value instead of the client's
  * rights. */

@@ -69,7 +69,8 @@ static struct rp_nats_node node;
 static struct rp_nats *nats;
 static struct rp_queues *queues;
 static struct rp_service *service;
-static uint64_t now_ns, version;
+static uint64_t now_ns;
+static struct rp_catalog catalog, snapshot;
 static bool blocked, linked;
 static struct rp_list frames;
 static const uint8_t *damage;
@@ -351,10 +352,38 @@ static void on_write(void *ctx, struct rp_nats_write *write)
 	writes[write_count++] = write;
 }
 
-static void define(const struct rp_nats_change *change)
+static struct rp_queue_policy policy_of(void *ctx, struct rp_span queue)
 {
-	rp_nats_define(nats, change);
-	version++;
+	return rp_queues_policy(queues, queue);
+}
+
+/* Applies a change as the store would. The node must accept every value that the listener writes.
+ */
+static void define(const char *path, const char *value)
+{
+	char key[RP_DEFINITION_KEY_BYTES], error[RP_DEFINITION_ERROR_BYTES];
+	struct rp_span span = rp_span_of(path);
+	struct rp_catalog old = snapshot;
+	const struct rp_definition *next;
+	struct rp_definition *d;
+
+	if (value) {
+		d = rp_definition_parse(
+			rp_definition_key_format(key, span), rp_span_of(value), error);
+		RP_ASSERT(d != NULL);
+		rp_catalog_put(&catalog, d);
+		RP_ASSERT(rp_nats_check_definition(&catalog, d, error));
+	} else {
+		rp_catalog_delete(&catalog, span);
+	}
+	while (path[span.length - 1] == '/' &&
+		(next = rp_catalog_next(&catalog, RP_CATALOG_ALL, span)) &&
+		strncmp((const char *)next->key.path.data, path, span.length) == 0)
+		rp_catalog_delete(&catalog, next->key.path);
+	snapshot = rp_catalog_snapshot(&catalog);
+	rp_queues_set_catalog(queues, &snapshot);
+	rp_nats_set_catalog(nats, &snapshot);
+	rp_catalog_fini(&old);
 }
 
 /* Plays the control thread and the shard's loop until nothing is left to do, within a bound. */
@@ -382,10 +411,10 @@ static void run(void)
 		}
 		if (write_count > 0) {
 			struct rp_nats_write *w = writes[--write_count];
-			bool current = w->version == version;
+			bool current = w->version == catalog.version;
 
 			for (uint32_t i = 0; current && i < w->count; i++)
-				define(&w->changes[i]);
+				define(w->changes[i].path, w->changes[i].value);
 			rp_nats_write_done(w, current ? 0 : -ESTALE, NULL);
 		}
 		busy |= write_count > 0 || rp_nats_next_deadline(nats) <= now_ns ||
@@ -439,7 +468,8 @@ static void start(const struct rp_nats_settings *settings)
 		.records_congested = never};
 
 	now_ns = RP_NS_PER_S;
-	version = 0;
+	rp_catalog_fini(&catalog);
+	rp_catalog_fini(&snapshot);
 	damage = NULL;
 	linked = false;
 	rp_list_init(&frames);
@@ -449,7 +479,8 @@ static void start(const struct rp_nats_settings *settings)
 				      .mesh = &mesh,
 				      .node = &node,
 				      .service = service,
-				      .write = on_write},
+				      .write = on_write,
+				      .policy = policy_of},
 		now_ns);
 	ops.result = rp_service_callbacks.result;
 	ops.recall = rp_service_callbacks.recall;
@@ -469,10 +500,9 @@ static void start(const struct rp_nats_settings *settings)
 		&ops, service, now_ns);
 	rp_queues_set_node(queues, 1, RP_NODE_ONLINE, now_ns);
 	rp_nats_configure(nats, settings);
-	define(&(struct rp_nats_change){(char *)"s",
-		(char *)"{\"config\":{\"subjects\":[\"s.>\"],\"retention\":\"workqueue\"}}"});
-	define(&(struct rp_nats_change){(char *)"s.w",
-		(char *)"{\"config\":{\"durable_name\":\"w\",\"ack_policy\":\"explicit\",\"ack_wait\":1500000000}}"});
+	define("s", "{\"subjects\":[\"s.>\"]}");
+	define("s/groups/w",
+		"{\"config\":{\"durable_name\":\"w\",\"ack_policy\":\"explicit\",\"ack_wait\":1500000000}}");
 	for (size_t i = 0; i < RP_ARRAY_SIZE(clients); i++) {
 		clients[i].reply[0] = clients[i].event_id[0] = '\0';
 		connect_client(&clients[i]);

@@ -5,6 +5,7 @@
  * auth.h documents the public functions.
  */
 
+#include <catalog/definition.h>
 #include <kv/mvcc/lease.h>
 
 #include "auth_priv.h"
@@ -91,11 +92,13 @@ static int check_range(struct rp_auth *auth, enum rp_api_access access, struct r
 int rp_auth_check_value(struct rp_auth *auth, struct rp_span queue, struct rp_span key,
 	struct rp_span value, const struct rp_api_caller *caller, const char **message)
 {
-	struct rp_kv *records = rp_rpc_queue_store(auth->rpc);
+	const struct rp_api_backend *b = auth->rpc->backend;
 	struct rp_rights rights;
 
 	return caller_rights(auth, caller, &rights, message)
-		       ?: verdict(auth, rp_rights_check_put(&rights, records, queue, key, value),
+		       ?: verdict(auth,
+				  rp_rights_check_put(
+					  &rights, b->reply_to, b->ctx, queue, key, value),
 				  message);
 }
 
@@ -175,6 +178,24 @@ int rp_auth_check(struct rp_auth *auth, enum rp_api_access access, struct rp_spa
 		auth->rpc->backend->ctx, access, key, end, caller, message);
 }
 
+int rp_auth_check_put(struct rp_auth *auth, const struct rp_kv_put *put,
+	const struct rp_api_caller *caller, const char **message)
+{
+	int code =
+		rp_auth_check(auth, RP_API_WRITE, put->key, (struct rp_span){0}, caller, message);
+	struct rp_kv_record old = {0};
+	struct rp_rights rights;
+
+	if (code != RP_GRPC_OK || !rp_catalog_has_key(put->key))
+		return code;
+	rp_kv_record_get(auth->rpc->kv, put->key, &old);
+	return caller_rights(auth, caller, &rights, message)
+		       ?: verdict(auth,
+				  rp_rights_check_definition(
+					  &rights, put->key, old.value, put->value),
+				  message);
+}
+
 int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 	const struct rp_api_caller *caller, const char **message)
 {
@@ -227,7 +248,7 @@ static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct chec
 		return rp_auth_check(
 			auth, RP_API_READ, op->range.key, op->range.end, caller, message);
 	case RP_KV_OP_PUT:
-		code = rp_auth_check(auth, RP_API_WRITE, op->put.key, none, caller, message);
+		code = rp_auth_check_put(auth, &op->put, caller, message);
 		if (code == RP_GRPC_OK)
 			code = check_lease(auth, op->put.lease, leases, caller, message);
 		if (code == RP_GRPC_OK && op->put.prev_kv)

@@ -165,6 +165,13 @@ int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 int rp_auth_check_value(struct rp_auth *auth, struct rp_span queue, struct rp_span key,
 	struct rp_span value, const struct rp_api_caller *caller, const char **message);
 
+/**
+ * Works as rp_auth_check() for the key of a put. For a queue's definition, the caller must also be
+ * able to publish to the queues that the value names.
+ */
+int rp_auth_check_put(struct rp_auth *auth, const struct rp_kv_put *put,
+	const struct rp_api_caller *caller, const char **message);
+
 /** Checks that the caller may consume with a consumer key, which needs read and write access. */
 int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 	const struct rp_api_caller *caller, const char **message);

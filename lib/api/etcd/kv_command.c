@@ -94,22 +94,6 @@ bool etcd_command_check(
 
 /* ---- Jobs ---- */
 
-/* Returns the default reply queue from a queue's dispatcher record, or an empty span. */
-static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span name)
-{
-	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
-	int length = rp_route_key_dispatcher(name, key, sizeof(key));
-	struct rp_dispatcher_record fields = {0};
-	struct rp_kv_record record;
-
-	if (length > 0 &&
-		rp_kv_record_get(rp_rpc_queue_store(e->rpc), (struct rp_span){key, (size_t)length},
-			&record) &&
-		!record.deleted)
-		rp_route_dispatcher_parse(&fields, record.value.data, record.value.length);
-	return fields.reply_to.length <= RP_NAME_BYTES_MAX ? fields.reply_to : (struct rp_span){0};
-}
-
 /* Fills the fields of a job, apart from the headers. Returns an error text or NULL. */
 static const char *fill_fields(
 	struct rp_job_request *job, const struct rp_envelope *e, uint32_t message_bytes)
@@ -169,7 +153,7 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 		if (rp_envelope_parse(&e, c->ops[i].value, &error) == RP_ENVELOPE_NONE)
 			continue;
 		if (!e.has_reply_to)
-			e.reply_to = record_reply_to(c->e, queue);
+			e.reply_to = b->reply_to(b->ctx, queue);
 		if (!b->is_job(b->ctx, queue, e.has_reply_to || e.reply_to.length > 0))
 			continue;
 		c->submits_job = true;

@@ -59,6 +59,19 @@ static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	return code != RP_GRPC_OK;
 }
 
+/* Works as access_refused() for the key and the value of a put. */
+static bool put_refused(
+	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_put *put)
+{
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
+	const char *message = NULL;
+	int code = rp_auth_check_put(e->auth, put, &caller, &message);
+
+	if (code != RP_GRPC_OK)
+		rp_rpc_refuse(call, code, message);
+	return code != RP_GRPC_OK;
+}
+
 /*
  * Refuses the call unless the caller may write all keys of the lease. Returns true if the call was
  * refused.
@@ -273,8 +286,7 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	error = rp_kv_put_check(&p);
 	if (error) {
 		rp_rpc_refuse_kv(call, error);
-	} else if (!write_refused(e, call, length) &&
-		   !access_refused(e, call, RP_API_WRITE, p.key, (struct rp_span){0}) &&
+	} else if (!write_refused(e, call, length) && !put_refused(e, call, &p) &&
 		   !(p.lease != 0 && lease_refused(e, call, p.lease)) &&
 		   !(p.prev_kv &&
 			   access_refused(e, call, RP_API_READ, p.key, (struct rp_span){0}))) {

@@ -10,12 +10,10 @@
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/request_priv.h>
-#include <api/nats/schema_priv.h>
+#include <api/nats/stream_priv.h>
 #include <model/key.h>
 
 #define REQUEST_BYTES_MAX 8192
-/* The subjects of all streams together. */
-#define ROUTES_MAX 8192
 #define NAMES_PAGE 1024
 #define LIST_PAGE 64
 /* How often a request starts again because another shard or node has changed the definitions. */
@@ -48,6 +46,7 @@ struct nats_call {
 	const struct method *method;
 	struct nats_reply reply;
 	char stream[RP_NAME_BYTES_MAX + 1], consumer[RP_NAME_BYTES_MAX + 1];
+	struct nats_definition *found; /* The last result of find_stream(). */
 	json_t *request, *response;
 	struct nats_error error;
 	unsigned attempts;
@@ -55,6 +54,7 @@ struct nats_call {
 
 	/* The work that remains before the response is complete. */
 	struct rp_nats_write write;
+	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
 	bool purges;
 	bool forgets; /* The queue forgets its message ids after the purge. */
 	struct rp_queue_purge range;
@@ -122,14 +122,14 @@ static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue,
 
 static struct nats_definition *find_stream(struct nats_call *call)
 {
-	struct nats_definition *d = nats_catalog_find(nats_of(call), nats_span(call->stream));
-
-	if (!d)
+	nats_definition_free(nats_of(call), call->found);
+	call->found = nats_catalog_stream(nats_of(call), nats_span(call->stream));
+	if (!call->found)
 		nats_fail(&call->error, ERROR_NO_STREAM);
-	return d;
+	return call->found;
 }
 
-#define KEY_SIZE (2 * RP_NAME_BYTES_MAX + 2)
+#define KEY_SIZE NATS_KEY_BYTES
 
 static struct nats_definition *find_consumer(struct nats_call *call, char key[KEY_SIZE])
 {
@@ -152,7 +152,7 @@ static void change_add(struct nats_call *call, const char *key, const json_t *re
 		w->changes = reallocarray(w->changes, 2 * w->count + 1, sizeof(w->changes[0]));
 	RP_ASSERT(w->changes != NULL);
 	w->changes[w->count++] = (struct rp_nats_change){
-		strcpy(nats_alloc(strlen(key) + 1), key),
+		nats_path_of(nats_span(key)),
 		record ? json_dumps(record, JSON_COMPACT) : NULL,
 	};
 }
@@ -160,7 +160,7 @@ static void change_add(struct nats_call *call, const char *key, const json_t *re
 static void changes_free(struct nats_call *call)
 {
 	for (uint32_t i = 0; i < call->write.count; i++) {
-		free(call->write.changes[i].key);
+		free(call->write.changes[i].path);
 		free(call->write.changes[i].value);
 	}
 	free(call->write.changes);
@@ -169,11 +169,10 @@ static void changes_free(struct nats_call *call)
 
 static void delete_consumers(struct nats_call *call)
 {
-	uint32_t count,
-		first = nats_catalog_consumers(nats_of(call), nats_span(call->stream), &count);
+	char all[KEY_SIZE];
 
-	for (uint32_t i = first; i < first + count; i++)
-		change_add(call, nats_of(call)->definitions[i]->key, NULL);
+	snprintf(all, sizeof(all), "%s.", call->stream);
+	change_add(call, all, NULL);
 }
 
 /* Returns a new record with `config`, and writes the record unless `old` has that configuration. */
@@ -208,7 +207,7 @@ static json_t *describe_stream(struct nats_call *call, const json_t *record, con
 	json_t *info = json_copy((json_t *)record), *state = json_object();
 	uint32_t consumers = 0;
 
-	if (nats_catalog_find(nats_of(call), nats_span(name)))
+	if (rp_catalog_find(nats_of(call)->catalog, nats_span(name)))
 		nats_catalog_consumers(nats_of(call), nats_span(name), &consumers);
 	set_number(state, "consumer_count", consumers);
 	json_object_set_new(info, "state", state);
@@ -297,88 +296,95 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 	return false;
 }
 
-static bool check_routes(
-	struct nats_call *call, const struct nats_definition *old, json_t *subjects)
+/* `changes` is true if the call would change an option that has an effect. */
+static bool stream_is_acceptable(struct nats_call *call, const struct nats_definition *old,
+	json_t *config, bool update, bool changes)
 {
-	const struct rp_nats *nats = nats_of(call);
-	json_t *subject;
-	size_t k;
-
-	if (nats->route_count - (old ? old->subject_count : 0) + json_array_size(subjects) >
-		ROUTES_MAX)
-		return nats_fail(&call->error, 400, 10027,
-			"ringpost: all streams together have at most %d subjects; use wildcards",
-			ROUTES_MAX);
-	json_array_foreach(subjects, k, subject)
-	{
-		struct rp_span pattern = nats_span(json_string_value(subject));
-
-		for (uint32_t i = 0; i < nats->definition_count; i++) {
-			if (nats->definitions[i] != old &&
-				has_subject(nats->definitions[i], pattern))
-				return nats_fail(&call->error, 400, 10065,
-					"subjects overlap with an existing stream");
-		}
-	}
-	return true;
-}
-
-static bool stream_is_acceptable(
-	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
-{
-	bool durable = strcmp(nats_string(config, "storage"), "file") == 0 ||
-		       nats_positive(config, "num_replicas") > 1;
+	bool is_file = strcmp(nats_string(config, "storage"), "file") == 0;
+	bool exists = old && old->subject_count > 0;
+	const struct rp_definition *own =
+		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
 	const char *why;
 
-	if (old && json_equal(old->config, config))
+	if (!changes)
 		return true;
-	if (durable && (why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
+	if ((is_file || nats_positive(config, "num_replicas") > 1) &&
+		(why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
 		return nats_fail(&call->error, 500, 10052, "%s", why);
-	if (old && !update)
+	if (exists && !update)
 		return nats_fail(&call->error, 400, 10058,
 			"stream name already in use with a different configuration");
-	if (old && strcmp(nats_string(old->config, "storage"), nats_string(config, "storage")) != 0)
+	/* A pattern or a policy may have put a stream on disk that asks for memory. */
+	if (update && (is_file ? exists && strcmp(nats_string(old->config, "storage"), "file") != 0
+			       : own->policy.durability == RP_QUEUE_DISK))
 		return nats_fail(&call->error, 500, 10052,
 			"stream configuration update can not change storage type");
 	if (old && json_is_true(json_object_get(old->config, "deny_purge")) &&
 		!json_is_true(json_object_get(config, "deny_purge")))
 		return nats_fail(&call->error, 500, 10052,
 			"stream configuration update can not cancel deny purge");
-	return (old || has_room(call, 10027)) &&
-	       check_routes(call, old, json_object_get(config, "subjects"));
+	return (exists || has_room(call, 10027)) &&
+	       nats_check_routes(nats_of(call)->catalog, nats_span(call->stream),
+		       json_object_get(config, "subjects"), &call->error);
+}
+
+static bool stream_describe(struct nats_call *call)
+{
+	const struct nats_definition *d = find_stream(call);
+
+	if (d)
+		call->response = describe_stream(call, d->record, d->key);
+	return d;
 }
 
 static bool stream_define(struct nats_call *call, bool update)
 {
+	struct rp_nats *nats = nats_of(call);
+	const struct rp_span queue = nats_span(call->stream);
 	const struct nats_definition *old = find_stream(call);
 	const char *name = nats_string(call->request, "name");
-	json_t *config, *record;
+	struct nats_stream_change change = {.replicas_max = nats->settings.replicas_max,
+		.in_force = nats->config.policy(nats->config.ctx, queue),
+		.old = old ? rp_catalog_find(nats->catalog, queue) : NULL,
+		.is_new = !old || (!update && old->subject_count == 0)};
+	enum nats_stream_difference difference;
+	json_t *value;
+	bool acceptable;
 
 	if (name[0] && strcmp(name, call->stream) != 0)
 		return nats_fail(
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (update && !old)
 		return false;
-	config = nats_stream_config(
-		call->request, call->stream, nats_of(call)->settings.replicas_max, &call->error);
-	if (!config || !stream_is_acceptable(call, old, config, update)) {
-		json_decref(config);
+	if (strchr(call->stream, '?'))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: a '?' makes the name of a stream a pattern; use another name");
+	change.config = nats_stream_config(
+		call->request, call->stream, nats->settings.replicas_max, &call->error);
+	if (!change.config)
 		return false;
-	}
-	if (!old && nats_of(call)->settings.replicas_max == 0 &&
+	if (update && old->subject_count == 0 &&
+		nats_is_unset(json_object_get(call->request, "subjects")))
+		json_object_del(change.config, "subjects");
+	value = nats_stream_definition(&change, time_json(nats, 0), &difference);
+	acceptable = stream_is_acceptable(
+		call, old, change.config, update, difference == NATS_STREAM_DIFFERS);
+	if (acceptable && !old && nats->settings.replicas_max == 0 &&
 		strcmp(nats_string(call->request, "storage"), "memory") != 0)
-		NATS_WARN(nats_of(call),
+		NATS_WARN(nats,
 			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
 			"messages if its node crashes; set data_dir, or set the stream's storage to memory",
 			call->conn->address, call->stream);
-	/* Consumers may be left over from a stream that was deleted during a partition. */
-	if (!old)
+	/* Consumers may be left over from a definition that an etcd client has deleted. */
+	if (acceptable && !old)
 		delete_consumers(call);
-	record = define(call, call->stream, old, config);
-	call->response = describe_stream(call, record, call->stream);
-	json_decref(record);
-	json_decref(config);
-	return true;
+	if (acceptable && difference != NATS_STREAM_SAME)
+		change_add(call, call->stream, value);
+	/* The response has the values in force, which are known after the write. */
+	call->then = stream_describe;
+	json_decref(value);
+	json_decref(change.config);
+	return acceptable;
 }
 
 static bool stream_create(struct nats_call *call)
@@ -393,14 +399,12 @@ static bool stream_update(struct nats_call *call)
 
 static bool stream_info(struct nats_call *call)
 {
-	const struct nats_definition *d = find_stream(call);
-
-	if (d && !nats_is_unset(json_object_get(call->request, "subjects_filter")))
+	if (!stream_describe(call))
+		return false;
+	if (!nats_is_unset(json_object_get(call->request, "subjects_filter")))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: counts by subject are not supported; leave subjects_filter unset");
-	if (d)
-		call->response = describe_stream(call, d->record, d->key);
-	return d;
+	return true;
 }
 
 static bool stream_delete(struct nats_call *call)
@@ -461,12 +465,16 @@ static bool list(struct nats_call *call, bool describe)
 			continue;
 		if (total++ < offset || json_array_size(items) == limit)
 			continue;
-		if (!describe)
+		if (!describe) {
 			json_array_append(items, json_object_get(d->config, "name"));
-		else if (streams)
-			json_array_append_new(items, describe_stream(call, d->record, d->key));
-		else
+		} else if (streams) {
+			struct nats_definition *now = nats_catalog_stream(nats_of(call), d->stream);
+
+			json_array_append_new(items, describe_stream(call, now->record, d->key));
+			nats_definition_free(nats_of(call), now);
+		} else {
 			json_array_append_new(items, describe_consumer(call, d->record, d));
+		}
 	}
 	call->response = json_pack("{s:I,s:I,s:I,s:o}", "total", (json_int_t)total, "offset",
 		(json_int_t)RP_MIN(offset, total), "limit", (json_int_t)limit,
@@ -486,21 +494,6 @@ static bool list_descriptions(struct nats_call *call)
 
 /* ---- Consumers ---- */
 
-static bool filters_overlap(struct rp_span a, struct rp_span b)
-{
-	if (a.length == 0 || b.length == 0)
-		return true;
-	while (a.data) {
-		struct rp_span pattern = rp_subject_cut(&a, ' ');
-
-		for (struct rp_span rest = b; rest.data;) {
-			if (rp_subject_overlaps(pattern, rp_subject_cut(&rest, ' ')))
-				return true;
-		}
-	}
-	return false;
-}
-
 /* On a work queue, no two consumers may be able to get the same message. */
 static bool check_siblings(struct nats_call *call, const struct nats_definition *stream,
 	const struct nats_definition *old, const json_t *config)
@@ -512,9 +505,9 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	bool filtered = filter[0], overlap = false;
 
 	for (uint32_t i = first; i < first + count && !overlap; i++)
-		overlap =
-			nats->definitions[i] != old &&
-			filters_overlap(nats_span(filter), nats_span(nats->definitions[i]->filter));
+		overlap = nats->definitions[i] != old &&
+			  nats_filters_overlap(
+				  nats_span(filter), nats_span(nats->definitions[i]->filter));
 	free(filter);
 	if (!old && max && count >= max)
 		return nats_fail(&call->error, 400, 10026, "maximum consumers limit reached");
@@ -624,6 +617,7 @@ void nats_api_free(struct rp_nats_conn *conn)
 	if (!call)
 		return;
 	changes_free(call);
+	nats_definition_free(conn->nats, call->found);
 	json_decref(call->request);
 	json_decref(call->response);
 	json_decref(call->uncounted);
@@ -673,10 +667,18 @@ static void advance(struct nats_call *call)
 	const json_t *part = last_uncounted(call);
 
 	if (call->write.count > 0) {
-		call->write.version = nats->version;
+		call->write.version = nats->catalog->version;
 		/* Other requests wait for this change, so that they do not fail as out of date. */
 		nats->api.held = true;
 		nats->config.write(nats->config.ctx, &call->write);
+	} else if (call->then) {
+		bool success = call->then(call);
+
+		call->then = NULL;
+		if (success)
+			advance(call);
+		else
+			finish(call, false);
 	} else if (call->purges) {
 		submit(call, RP_QUEUE_PURGE, call->stream,
 			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
@@ -758,12 +760,17 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 		advance(call);
 	else if (rc == -ESTALE && ++call->attempts < ATTEMPTS_MAX)
 		attempt(call);
-	else
+	else if (rc == -ESTALE)
 		finish(call,
 			nats_fail(&call->error, ERROR_UNAVAILABLE,
-				"ringpost: the definition was not stored: %s",
-				rc == -ESTALE ? "other clients keep changing definitions; retry"
-					      : reason));
+				"ringpost: the definition was not stored: other clients keep changing "
+				"definitions; retry"));
+	else
+		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "%s%s",
+				     strstr(reason, "ringpost: ") == reason
+					     ? ""
+					     : "ringpost: the definition was not stored: ",
+				     reason));
 }
 
 /* Finds the method of a subject, and reads the names that follow the method. */

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include <api/nats/catalog_priv.h>
-#include <api/nats/schema_priv.h>
+#include <api/nats/stream_priv.h>
 
 static bool is_below(const struct nats_definition *d, struct rp_span key)
 {
@@ -43,7 +43,11 @@ struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct
 {
 	struct nats_definition *d = nats_catalog_find(nats, key);
 
-	return d && d->consumer.length > 0 && nats_catalog_find(nats, d->stream) ? d : NULL;
+	return d && d->consumer.length > 0 &&
+			       (nats_catalog_find(nats, d->stream) ||
+				       rp_catalog_find(nats->catalog, d->stream))
+		       ? d
+		       : NULL;
 }
 
 uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count)
@@ -78,28 +82,20 @@ static uint32_t milliseconds(uint64_t ns)
 	return (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
 }
 
-static void load_stream(struct rp_nats *nats, struct nats_definition *d)
+static void load_stream(struct nats_definition *d)
 {
 	const json_t *subjects = json_object_get(d->config, "subjects");
 
-	d->storage.copies = (uint8_t)nats_positive(d->config, "num_replicas");
-	if (strcmp(nats_string(d->config, "storage"), "file") == 0)
-		d->storage.durability = RP_QUEUE_DISK;
-	else if (d->storage.copies > 1)
-		d->storage.durability = RP_QUEUE_REPLICATED;
 	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
 	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
 	d->subject_count = (uint32_t)json_array_size(subjects);
-	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]));
+	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]) + 1);
 	for (uint32_t i = 0; i < d->subject_count; i++) {
 		d->subjects[i] = (struct nats_pattern){
 			.text = nats_span(json_string_value(json_array_get(subjects, i))),
 			.owner = d,
 		};
-		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
-		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
 	}
-	nats->route_count += d->subject_count;
 }
 
 static void load_consumer(struct nats_definition *d)
@@ -120,47 +116,56 @@ static void load_consumer(struct nats_definition *d)
 		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
 }
 
-/* Returns NULL unless the record is valid. A record from a peer gets the checks of a request. */
+/* Returns NULL unless the options are valid. A value from a peer gets the checks of a request. */
 static struct nats_definition *definition_new(
-	struct rp_nats *nats, const struct rp_nats_change *change)
+	struct rp_nats *nats, const struct rp_definition *source, const char *key)
 {
-	json_t *record = change->value ? json_loads(change->value, 0, NULL) : NULL;
-	json_t *stored = json_object_get(record, "config");
-	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(change->key) + 1);
+	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(key) + 1);
+	struct rp_queue_policy policy;
 	struct nats_error error;
 
-	*d = (struct nats_definition){.record = record};
+	*d = (struct nats_definition){0};
 	rp_list_init(&d->groups);
-	d->consumer = nats_span(strcpy(d->key, change->key));
+	d->consumer = nats_span(strcpy(d->key, key));
 	d->stream = rp_subject_cut(&d->consumer, '.');
 	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
-	if (stored && nats_name_is_valid(d->stream) && !d->consumer.data)
-		d->config = nats_stream_config(stored, d->key, NATS_REPLICAS_MAX, &error);
-	else if (stored && nats_name_is_valid(d->stream) && nats_name_is_valid(d->consumer))
-		d->config = nats_consumer_config(stored, 0, &error);
-	if (!d->config) {
-		if (change->value)
-			NATS_WARN(nats, "the stored definition of %s is invalid and is ignored",
-				d->key);
-		json_decref(record);
+	if (d->consumer.data) {
+		d->record = nats_consumer_record(source, &error);
+	} else {
+		policy = nats->config.policy(nats->config.ctx, d->stream);
+		d->record =
+			nats_stream_record(source, &policy, nats->settings.replicas_max, &error);
+	}
+	if (!d->record) {
+		NATS_WARN(nats, "the stored definition of %s is ignored: %s", key, error.text);
 		free(d);
 		return NULL;
 	}
-	json_object_set_new(record, "config", d->config);
+	d->config = json_object_get(d->record, "config");
 	if (d->consumer.data)
 		load_consumer(d);
 	else
-		load_stream(nats, d);
+		load_stream(d);
 	return d;
 }
 
-static void definition_free(struct rp_nats *nats, struct nats_definition *d)
+struct nats_definition *nats_catalog_stream(struct rp_nats *nats, struct rp_span name)
 {
-	for (uint32_t i = 0; i < d->subject_count; i++) {
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, name);
+
+	return source && source->key.kind == RP_DEFINITION_QUEUE
+		       ? definition_new(nats, source, (const char *)source->key.path.data)
+		       : NULL;
+}
+
+void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
+{
+	if (!d)
+		return;
+	for (uint32_t i = 0; i < d->subject_count && d->subjects[i].branch; i++) {
 		rp_list_remove(&d->subjects[i].link);
 		nats_tree_prune(&nats->routes, d->subjects[i].branch);
 	}
-	nats->route_count -= d->subject_count;
 	free(d->subjects);
 	free(d->settings);
 	free(d->filter);
@@ -185,18 +190,28 @@ static void move_groups(struct nats_definition *from, struct nats_definition *to
 	}
 }
 
-void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change)
+/* Follows the catalog for one path. */
+static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 {
-	struct nats_definition *old = nats_catalog_find(nats, nats_span(change->key));
-	struct nats_definition *d = definition_new(nats, change);
-	uint32_t at = nats_catalog_seek(nats, nats_span(change->key));
-	uint32_t after = nats->definition_count - at - (old != NULL);
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, path->path);
+	struct nats_definition *old, *d = NULL;
+	char key[NATS_KEY_BYTES];
+	uint32_t at, after;
 
-	nats->version++;
-	nats->api.held = false;
+	if (!nats_key_of(key, path))
+		return;
+	old = nats_catalog_find(nats, nats_span(key));
+	if (source && (source->subjects || path->kind == RP_DEFINITION_GROUP))
+		d = definition_new(nats, source, key);
+	at = nats_catalog_seek(nats, nats_span(key));
+	after = nats->definition_count - at - (old != NULL);
+	for (uint32_t i = 0; d && i < d->subject_count; i++) {
+		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
+		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
+	}
 	if (old) {
 		move_groups(old, d);
-		definition_free(nats, old);
+		nats_definition_free(nats, old);
 	} else if (d) {
 		nats->definitions =
 			reallocarray(nats->definitions, nats->definition_count + 1, sizeof(d));
@@ -211,10 +226,25 @@ void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change)
 		nats->definitions[at] = d;
 }
 
+void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
+{
+	nats->catalog = catalog;
+	nats->api.held = false;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		define(nats, &catalog->changed[i]->key);
+}
+
+void nats_catalog_init(struct rp_nats *nats)
+{
+	static const struct rp_catalog empty;
+
+	nats->catalog = &empty;
+}
+
 void nats_catalog_free(struct rp_nats *nats)
 {
 	for (uint32_t i = 0; i < nats->definition_count; i++)
-		definition_free(nats, nats->definitions[i]);
+		nats_definition_free(nats, nats->definitions[i]);
 	free(nats->definitions);
 	rp_hmap_free(&nats->routes.literals);
 }

@@ -2,9 +2,11 @@
 #pragma once
 
 /*
- * The shard's copy of the definitions. A definition's key is "STREAM" or "STREAM.CONSUMER", and its
- * value is the JSON object {"created": TIME, "config": CONFIGURATION}. Records replicate one by
- * one, so a consumer may exist without its stream. Such a consumer serves nobody.
+ * The shard's parsed form of the streams with subjects, and of the consumers. A key is "STREAM" or
+ * "STREAM.CONSUMER", and a record is the JSON object {"created": TIME, "config": CONFIGURATION}. A
+ * consumer may exist without its stream. Such a consumer serves nobody.
+ *
+ * The definition of a queue without subjects is a stream too, which the API does not list.
  */
 
 #include <api/nats/state_priv.h>
@@ -15,6 +17,15 @@ uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key);
 /** Returns the definition with this key, or NULL. The pointer is valid until the next change. */
 struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_span key);
 
+/**
+ * Returns the stream with this name, whose `config` has the values that are now in force, or NULL.
+ * The stream takes no part in routing. The caller frees the result with nats_definition_free().
+ */
+struct nats_definition *nats_catalog_stream(struct rp_nats *nats, struct rp_span name);
+
+/** Frees a definition, which may be NULL. */
+void nats_definition_free(struct rp_nats *nats, struct nats_definition *d);
+
 /** Returns the consumer "STREAM.CONSUMER" if both the consumer and its stream exist, or NULL. */
 struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct rp_span key);
 
@@ -23,6 +34,9 @@ uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span strea
 
 /** Returns a stream's pattern that matches a subject, or NULL. Charges rp_nats.budget. */
 const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_span subject);
+
+/** Prepares the catalog of a new listener. */
+void nats_catalog_init(struct rp_nats *nats);
 
 /** Frees all definitions. No group may refer to a definition any more. */
 void nats_catalog_free(struct rp_nats *nats);

@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/job_requester_priv.h>
 #include <api/nats/request_priv.h>
@@ -325,17 +324,14 @@ static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
 	struct rp_job_request *request, struct job_error *error)
 {
 	const struct rp_nats_config *config = &conn->nats->config;
-	const struct nats_definition *stream;
 	uint64_t ttl_ms;
 
 	conn->nats->budget -= JOB_COMMAND_COST;
 	if (!job_queue_read(conn, queue, name, &request->queue, error) ||
 		!job_request_read(conn, m, is_job, request, error))
 		return false;
-	if ((stream = nats_catalog_find(conn->nats, request->queue)))
-		request->storage = stream->storage;
 	if (is_job && request->fields.ttl_us == 0) {
-		ttl_ms = config->job_ttl_ms ? config->job_ttl_ms(config->ctx, request->queue) : 0;
+		ttl_ms = config->policy(config->ctx, request->queue).job_ttl_ms;
 		request->fields.ttl_us = 1000 * (ttl_ms ? ttl_ms : TTL_MS_DEFAULT);
 	}
 	/* A stopping node without peers has disconnected the idle workers, so the job could not
@@ -539,7 +535,6 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 	nats_submit(conn, &(struct nats_command){.type = RP_QUEUE_PUBLISH,
 				  .queue = r.queue,
 				  .hash = rp_queue_hash(r.queue.data, r.queue.length),
-				  .storage = r.storage,
 				  .head = nats_buffer_span(head),
 				  .rest = r.value,
 				  .done = on_published,

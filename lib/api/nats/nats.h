@@ -6,9 +6,9 @@
  * need. docs/reference/nats.md describes what clients see.
  *
  * A stream is a queue with the same name, and a message's subject is its message key. Each pair of
- * a connection and a pull consumer is one consumer of that queue. The definitions of streams and
- * consumers are records in the key-value store. Every shard has a copy of the records, and asks its
- * owner to write changes.
+ * a connection and a pull consumer is one consumer of that queue. Streams and consumers are
+ * definitions (catalog/catalog.h). The listener reads snapshots of the catalog, and asks its owner
+ * to write changes.
  *
  * The listener is sans-I/O. socket.h and tcp.h connect the listener to kernel sockets and to the
  * userspace TCP stack. Only the shard's thread may call these functions while the shard runs.
@@ -73,17 +73,15 @@ struct rp_nats_settings {
 	bool alone; /**< No other node serves, so a client cannot resume its jobs elsewhere. */
 };
 
-/** A change to one definition. The key is "STREAM" or "STREAM.CONSUMER". */
+/** A change to one definition. */
 struct rp_nats_change {
-	char *key;
+	char *path; /**< See rp_definition_key. A final slash selects all paths with that prefix. */
 	char *value; /**< NULL deletes the definition. */
 };
 
-/** Changes that the owner writes in one transaction. The listener owns the struct. */
+/** Changes of one stream that the owner writes in one transaction. The listener owns the struct. */
 struct rp_nats_write {
-	/** The number of rp_nats_define() calls that the shard had seen when checking the changes.
-	 */
-	uint64_t version;
+	uint64_t version; /**< The version of the catalog against which the shard has checked. */
 	uint32_t count;
 	struct rp_nats_change *changes;
 };
@@ -100,8 +98,8 @@ struct rp_nats_config {
 	uint64_t uuid_seed;	    /**< A random number that differs for each shard and start. */
 	/** Starts a write. The owner calls rp_nats_write_done() later. */
 	void (*write)(void *ctx, struct rp_nats_write *write);
-	/** Returns the policy job_ttl_ms of a queue, or 0. May be NULL. */
-	uint64_t (*job_ttl_ms)(void *ctx, struct rp_span queue);
+	/** Returns the settings in force for a queue; see rp_queues_policy(). */
+	struct rp_queue_policy (*policy)(void *ctx, struct rp_span queue);
 	void *ctx;
 };
 
@@ -147,12 +145,35 @@ void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *sett
  * listener takes over the reference to `tls`. */
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
 
-/** Applies a change of the store to the shard's copy. A malformed value counts as a deletion. */
-void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change);
+/**
+ * Replaces the definitions. A stream or a consumer with invalid options counts as deleted.
+ *
+ * @param catalog The next snapshot, which must live until the next call. rp_nats_config.policy()
+ *   must already follow the snapshot.
+ */
+void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog);
+
+/**
+ * Applies the checks of the JetStream API to the NATS options of a definition that `catalog` has.
+ * Any thread may call this function.
+ *
+ * @return False after writing the field, the cause and the remedy to `error`.
+ */
+bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *d,
+	char error[RP_DEFINITION_ERROR_BYTES]);
+
+/**
+ * Converts a stream or a consumer of version 0.2. Any thread may call this function.
+ *
+ * @param name "STREAM" or "STREAM.CONSUMER".
+ * @param out Receives two strings that the caller frees.
+ * @return False if the name or the value cannot be those of a definition.
+ */
+bool rp_nats_convert(struct rp_span name, struct rp_span value, struct rp_nats_change *out);
 
 /**
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
- * rp_nats_define().
+ * rp_nats_set_catalog().
  *
  * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; or -EIO.
  * @param reason For -EIO, the error text for the client.

@@ -45,7 +45,6 @@ static bool offer(struct nats_request *r)
 		.type = c->type,
 		.name = c->queue,
 		.hash = c->hash,
-		.storage = c->storage,
 	};
 
 	rp_list_push_back(&nats->requests, &r->link);

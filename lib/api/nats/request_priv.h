@@ -18,7 +18,6 @@ struct nats_command {
 	enum rp_queue_command type;
 	struct rp_span queue;
 	uint32_t hash;
-	struct rp_queue_storage storage;
 	struct rp_span head, rest; /**< The two parts of the body. */
 	nats_done_fn *done;	   /**< May be NULL. */
 	/** If set, `*slot` points to the request until its result or nats_request_disown(). */

@@ -33,7 +33,7 @@ static const struct option stream_options[] = {
 	{"subjects", JSON_ARRAY, true},
 	{"retention", JSON_STRING},
 	{"storage", JSON_STRING},
-	{"discard", JSON_STRING},
+	{"discard", JSON_STRING, true},
 	{"num_replicas", JSON_INTEGER},
 	{"max_consumers", JSON_INTEGER, true},
 	{"max_msg_size", JSON_INTEGER, true},
@@ -41,9 +41,9 @@ static const struct option stream_options[] = {
 	{"deny_purge", JSON_TRUE, true},
 	{"deny_delete", JSON_TRUE, true},
 	{"allow_direct", JSON_TRUE},
-	{"max_msgs", .refusal = "set depth_max in a queue policy of the server"},
-	{"max_bytes", .refusal = "set bytes_max in a queue policy of the server"},
-	{"max_age", .refusal = "set ttl_ms in a queue policy of the server"},
+	{"max_msgs", JSON_INTEGER, true},
+	{"max_bytes", JSON_INTEGER, true},
+	{"max_age", JSON_INTEGER, true},
 	{"mirror", .refusal = "Ringpost has no mirrors"},
 	{"sources", .refusal = "Ringpost has no mirrors and sources"},
 	{0},
@@ -229,6 +229,8 @@ static bool check_subjects(const json_t *subjects, struct nats_error *error)
 static bool check_stream(
 	json_t *request, json_t *config, unsigned replicas_max, struct nats_error *error)
 {
+	uint64_t age_ns = nats_positive(request, "max_age");
+
 	if (strcmp(nats_string(request, "retention"), "workqueue") != 0)
 		return nats_fail(error, ERROR_STREAM,
 			"ringpost: only work-queue retention is supported, and therefore no key-value or "
@@ -246,6 +248,16 @@ static bool check_stream(
 		json_integer((json_int_t)RP_MAX(nats_positive(request, "num_replicas"), 1u)));
 	if (replicas_max > 0 && strcmp(nats_string(request, "storage"), "memory") != 0)
 		json_object_set_new(config, "storage", json_string("file"));
+	if (!is_one_of(config, "discard", "old", "new"))
+		return nats_fail(error, ERROR_JSON, "invalid JSON: discard must be old or new");
+	if (age_ns && age_ns < 100 * RP_NS_PER_MS)
+		return nats_fail(error, ERROR_STREAM, "max age needs to be >= 100ms");
+	/* A client that edits max_age sends back the default window. */
+	if (age_ns && nats_positive(request, "duplicate_window") > age_ns &&
+		nats_positive(request, "duplicate_window") != WINDOW_NS_DEFAULT)
+		return nats_fail(
+			error, ERROR_STREAM, "duplicates window can not be larger then max age");
+	clamp(config, "duplicate_window", age_ns ?: DURATION_NS_MAX);
 	clamp(config, "duplicate_window", DURATION_NS_MAX);
 	clamp(config, "max_msg_size", INT32_MAX);
 	return check_subjects(json_object_get(config, "subjects"), error);
@@ -257,7 +269,7 @@ json_t *nats_stream_config(
 	json_t *config = json_pack("{s:s,s:[s],s:s,s:s,s:s,s:s,s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:I,s:b,"
 				   "s:b,s:b,s:b,s:b,s:b,s:{}}",
 		"name", name, "subjects", name, "retention", "workqueue", "storage", "memory",
-		"discard", "new", "compression", "none", "num_replicas", 1, "max_consumers", -1,
+		"discard", "old", "compression", "none", "num_replicas", 1, "max_consumers", -1,
 		"max_msgs", -1, "max_bytes", -1, "max_age", 0, "max_msgs_per_subject", -1,
 		"max_msg_size", -1, "duplicate_window", (json_int_t)WINDOW_NS_DEFAULT, "sealed",
 		false, "deny_delete", false, "deny_purge", false, "allow_rollup_hdrs", false,

@@ -51,6 +51,7 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	rp_list_init(&nats->deferred);
 	rp_wheel_init(&nats->wheel, now_ns);
 	nats_tree_init(&nats->routes, &config->node->hash_key);
+	nats_catalog_init(nats);
 	nats_route_init(nats);
 	return nats;
 }

@@ -92,8 +92,6 @@ struct nats_definition {
 	uint32_t subject_count;
 	uint64_t message_bytes_max; /**< 0 means no limit, as in the limits below. */
 	uint32_t window_ms;
-	struct rp_queue_storage
-		storage; /**< What the storage type and the replica count ask for. */
 
 	/* For a consumer. */
 	char *settings; /**< The settings of the queue's consumers; see model/record.h. */
@@ -469,11 +467,10 @@ struct rp_nats {
 	struct rp_list requests, deferred;
 	bool in_callback; /**< A callback of the queue service is running. */
 
-	struct nats_definition **definitions; /**< Sorted by key. */
+	const struct rp_catalog *catalog;     /**< Never NULL. */
+	struct nats_definition **definitions; /**< Those of RP_CATALOG_STREAMS, sorted by key. */
 	uint32_t definition_count;
-	uint64_t version;
 	struct nats_tree routes; /**< The subjects of all streams. */
-	uint32_t route_count;
 
 	struct nats_relay relay;
 	struct nats_interests interests;

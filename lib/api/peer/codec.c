@@ -67,6 +67,14 @@ void *rp_peer_encode_lease_request(int64_t lease, bool renew, size_t *length)
 	return encode(&m.base, length);
 }
 
+void *rp_peer_encode_definitions_request(int64_t revision, size_t *length)
+{
+	Ringpost__V1__DefinitionsRequest m = RINGPOST__V1__DEFINITIONS_REQUEST__INIT;
+
+	m.revision = revision;
+	return encode(&m.base, length);
+}
+
 int rp_peer_decode_lease_time(struct rp_span data, struct rp_api_lease_time *out)
 {
 	Ringpost__V1__LeaseTime *m = ringpost__v1__lease_time__unpack(NULL, data.length, data.data);

@@ -26,6 +26,7 @@ struct rp_api_lease_time;
 #define RP_PEER_PATH_SYNC "/ringpost.v1.Peer/Sync"
 #define RP_PEER_PATH_DELIVER_ONE "/ringpost.v1.Peer/DeliverOne"
 #define RP_PEER_PATH_LEASE "/ringpost.v1.Peer/Lease"
+#define RP_PEER_PATH_DEFINITIONS "/ringpost.v1.Peer/Definitions"
 
 /** One step of the Prove handshake, in which the caller shows that it knows the cluster secret. */
 struct rp_peer_prove {
@@ -70,6 +71,8 @@ struct rp_peer_backend {
 	void (*sync)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
 	/** Handles a stream frame that arrived by the gRPC fallback. The response is empty. */
 	void (*deliver_one)(void *ctx, uint64_t token, uint64_t node, struct rp_span frame);
+	/** Sends an empty response once the shards have the definitions of this revision. */
+	void (*definitions)(void *ctx, uint64_t token, int64_t revision);
 };
 
 /**
@@ -101,6 +104,9 @@ void *rp_peer_encode_frame(struct rp_span frame, size_t *length);
  * rp_peer_encode_prove().
  */
 void *rp_peer_encode_lease_request(int64_t lease, bool renew, size_t *length);
+
+/** Encodes the request of Definitions; see rp_peer_encode_prove(). */
+void *rp_peer_encode_definitions_request(int64_t revision, size_t *length);
 
 /**
  * Decodes a ProveRequest.

@@ -143,6 +143,22 @@ static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	rp_rpc_message_free(&m->base);
 }
 
+static void on_definitions(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	const struct rp_peer_backend *p = service->rpc->backend->peer;
+	Ringpost__V1__DefinitionsRequest *m = rp_rpc_unpack(
+		service->rpc, call, &ringpost__v1__definitions_request__descriptor, data, length);
+	struct peer_call *c;
+	uint64_t node;
+
+	if (!m)
+		return;
+	if ((c = peer_call_new(service, call, &node)))
+		p->definitions(p->ctx, c->base.node.key, m->revision);
+	rp_rpc_message_free(&m->base);
+}
+
 static const struct rp_grpc_call_ops prove_ops = {
 	.on_message = on_prove, .on_cancel = rp_call_on_cancel};
 static const struct rp_grpc_call_ops apply_ops = {
@@ -152,6 +168,8 @@ static const struct rp_grpc_call_ops sync_ops = {
 static const struct rp_grpc_call_ops deliver_one_ops = {
 	.on_message = on_deliver_one, .on_cancel = rp_call_on_cancel};
 static const struct rp_grpc_call_ops lease_ops = {.on_message = on_lease};
+static const struct rp_grpc_call_ops definitions_ops = {
+	.on_message = on_definitions, .on_cancel = rp_call_on_cancel};
 
 /* Sends an already encoded response unless the peer has gone, and frees the pending call. */
 static void reply_bytes(struct peer_call *c, const void *data, size_t length)
@@ -207,6 +225,7 @@ static const struct rp_rpc_method methods[] = {
 	{RP_PEER_PATH_SYNC, RP_GRPC_UNARY, &sync_ops, false},
 	{RP_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &deliver_one_ops, false},
 	{RP_PEER_PATH_LEASE, RP_GRPC_UNARY, &lease_ops, true},
+	{RP_PEER_PATH_DEFINITIONS, RP_GRPC_UNARY, &definitions_ops, false},
 };
 
 struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service)

@@ -158,6 +158,8 @@ struct rp_api_backend {
 	uint32_t (*message_bytes)(void *ctx);
 	/** Returns true if the queue's `envelope` policy makes an envelope a job. */
 	bool (*is_job)(void *ctx, struct rp_span queue, bool has_reply_queue);
+	/** Returns the reply_to that is in force for a queue. Valid until the next write. */
+	struct rp_span (*reply_to)(void *ctx, struct rp_span queue);
 	/** Returns true while a drain keeps new consumers away. NULL means false. */
 	bool (*draining)(void *ctx);
 

@@ -261,6 +261,7 @@ int rp_kv_image_load(struct rp_kv *kv, struct rp_span bytes)
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
 	int64_t revision = (int64_t)rp_read_le64(&r), compacted = (int64_t)rp_read_le64(&r);
 	struct rp_kv_image_item item;
+	struct rp_list *n;
 
 	if (!rp_kv_image_is_valid(bytes))
 		return -EINVAL;
@@ -283,5 +284,11 @@ int rp_kv_image_load(struct rp_kv *kv, struct rp_span bytes)
 	}
 	commit_flush(kv);
 	kv_hidden_commit(kv, 0);
+	rp_list_foreach (n, &kv->hooks) {
+		struct rp_kv_hook *hook = rp_list_entry(n, struct rp_kv_hook, node);
+
+		if (hook->on_load)
+			hook->on_load(hook->ctx);
+	}
 	return 0;
 }

@@ -686,6 +686,8 @@ struct rp_kv_hook {
 	struct rp_list node;
 	void (*on_commit)(void *ctx, int64_t revision, const struct rp_kv_event *events,
 		uint32_t count, uint64_t origin);
+	/** Reports that rp_kv_image_load() has replaced all keys. May be NULL. */
+	void (*on_load)(void *ctx);
 	void *ctx;
 };
 

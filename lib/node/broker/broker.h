@@ -87,6 +87,8 @@ struct rp_broker_ops {
 	bool (*same_zone)(void *ctx, uint64_t node);
 	/** Returns true if the external backend serves the queue. NULL means false. */
 	bool (*is_external)(void *ctx, struct rp_span name);
+	/** Returns the reply_to of a queue's definition, for the queue's record. May be NULL. */
+	struct rp_span (*reply_to)(void *ctx, struct rp_span name);
 
 	/* Events. */
 
@@ -173,8 +175,9 @@ struct rp_service *rp_broker_service(struct rp_broker *b);
  */
 void rp_broker_set_external_backend(struct rp_broker *b, struct rp_channel *backend);
 
-/** Returns the `envelope` policy of a queue. The external backend has no jobs. */
-enum rp_queue_envelope rp_broker_envelope_policy(const struct rp_broker *b, struct rp_span name);
+/** Returns the policy of the configuration that matches a queue, or NULL. Valid until a reload. */
+const struct rp_queue_policy *rp_broker_configured_policy(
+	const struct rp_broker *b, struct rp_span name);
 
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
@@ -208,8 +211,15 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
 
 /**
- * Makes `reply` the default reply queue of the queue `request`, and pins `reply` to this node. If
- * another node dispatches `reply`, that node transfers the queue.
+ * Copies the reply_to of a queue's definition to the queue's record, unless that is the task of
+ * another node because that node dispatches the queue. The function creates no record.
+ */
+void rp_broker_show_reply_to(
+	struct rp_broker *b, struct rp_span name, struct rp_span reply_to, struct rp_repl_now now);
+
+/**
+ * Writes `reply` to the record of the queue `request`, and pins `reply` to this node. If another
+ * node dispatches `reply`, that node transfers the queue.
  *
  * @return 0, or -EAGAIN before the first sync.
  */

@@ -8,7 +8,6 @@
  * the older sets are freed.
  */
 
-#include <base/util/glob.h>
 #include <model/zone_rules.h>
 #include <node/broker/broker_priv.h>
 
@@ -78,8 +77,12 @@ void rp_broker_set_policies(
 	size_t bytes = 1;
 	char *at;
 
-	for (uint32_t i = 0; i < count; i++)
-		bytes += text_bytes(policies[i].match) + text_bytes(policies[i].dead_letter);
+	for (uint32_t i = 0; i < count; i++) {
+		bytes += text_bytes(policies[i].match);
+#define RP_FIELD(...)
+#define RP_QUEUE_FIELD(name, help) bytes += text_bytes(policies[i].name);
+#include <catalog/fields.def>
+	}
 	p->texts = at = broker_alloc(bytes);
 	p->count = count;
 	p->unconfirmed = b->shards;
@@ -87,7 +90,9 @@ void rp_broker_set_policies(
 	for (uint32_t i = 0; i < count; i++) {
 		p->items[i] = policies[i];
 		p->items[i].match = copy_text(&at, policies[i].match);
-		p->items[i].dead_letter = copy_text(&at, policies[i].dead_letter);
+#define RP_FIELD(...)
+#define RP_QUEUE_FIELD(name, help) p->items[i].name = copy_text(&at, policies[i].name);
+#include <catalog/fields.def>
 	}
 	rp_list_push_back(&b->policy_sets, &p->node);
 	for (uint32_t s = 0; s < b->shards; s++)
@@ -108,16 +113,12 @@ void broker_policies_resend(struct rp_broker *b)
 	rp_broker_set_policies(b, last ? last->items : NULL, last ? last->count : 0);
 }
 
-enum rp_queue_envelope rp_broker_envelope_policy(const struct rp_broker *b, struct rp_span name)
+const struct rp_queue_policy *rp_broker_configured_policy(
+	const struct rp_broker *b, struct rp_span name)
 {
 	const struct policy_set *set = current_set(b);
 
-	if (broker_is_external(b, name))
-		return RP_QUEUE_ENVELOPE_NEVER;
-	for (uint32_t i = 0; set && i < set->count; i++)
-		if (rp_glob_match(set->items[i].match, name.data, name.length))
-			return set->items[i].envelope;
-	return RP_QUEUE_ENVELOPE_AUTO;
+	return set ? rp_queue_policy_match(set->items, set->count, name) : NULL;
 }
 
 void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy)

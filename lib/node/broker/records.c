@@ -156,6 +156,8 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	r.node = b->self.node;
 	r.epoch = epoch;
 	r.pinned = pinned;
+	if (b->ops->reply_to)
+		r.reply_to = b->ops->reply_to(b->ctx, name);
 	n = rp_route_dispatcher_format(&r, text, sizeof(text));
 	if (n < 0)
 		return;
@@ -387,6 +389,21 @@ static void record_put(
 
 	if (n > 0)
 		write_key(b, key, (struct rp_span){text, (size_t)n}, false);
+}
+
+void rp_broker_show_reply_to(
+	struct rp_broker *b, struct rp_span name, struct rp_span reply_to, struct rp_repl_now now)
+{
+	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_span key;
+	struct rp_dispatcher_record r = record_of(b, name, &key, bytes);
+
+	b->now = now;
+	if ((r.node ? r.node != b->self.node : r.reply_to.length == 0) ||
+		rp_span_equal(r.reply_to, reply_to))
+		return;
+	r.reply_to = reply_to;
+	record_put(b, key, &r);
 }
 
 int rp_broker_queue_link(

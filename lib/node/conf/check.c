@@ -359,24 +359,14 @@ static void check_backend(const struct checker *c, unsigned policy)
 		const char *name;
 		bool set;
 	} fields[] = {
-		{"bytes_max", p->bytes_max != 0},
-		{"overflow", p->overflow != RP_CONF_OVERFLOW_REJECT},
-		{"dead_letter", p->dead_letter[0] != '\0'},
-		{"deliveries_max", p->deliveries_max != 0},
-		{"ttl_ms", p->ttl_ms != 0},
-		{"delay_ms", p->delay_ms != 0},
-		{"dedup_s", p->dedup_s != 0},
-		{"priority", p->priority != 0},
-		{"fail_fast", p->fail_fast},
-		{"prefetch", p->prefetch != 0},
-		{"resume_ms", p->resume_ms != 0},
-		{"ack_timeout_ms", p->ack_timeout_ms != 0},
-		{"job_ttl_ms", p->job_ttl_ms != 0},
-		{"envelope", p->envelope != RP_CONF_ENVELOPE_AUTO},
+#define RP_FIELD(name, ...) {#name, p->name != 0},
+#define RP_QUEUE_FIELD(name, help) {#name, p->name[0] != '\0'},
+#include <catalog/fields.def>
 	};
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(fields); i++)
-		if (p->backend == RP_CONF_BACKEND_STORE && fields[i].set)
+	/* check_durability() explains the fields from `durability` onwards. */
+	for (size_t i = 0; i < RP_FIELD_durability; i++)
+		if (p->backend == RP_CONF_BACKEND_STORE && fields[i].set && i != RP_FIELD_depth_max)
 			report_option(c, RP_CONF_ERROR,
 				at_item("queues", "policies", policy, fields[i].name),
 				"not supported with backend: store, which supports only depth_max; remove this option");
@@ -416,6 +406,15 @@ static void check_durability(const struct checker *c, unsigned i)
 			"got 1, expected at least 2 for a replicated queue; use durability: disk on a single node");
 }
 
+static void check_queue_name(
+	const struct checker *c, unsigned policy, const char *option, const char *name)
+{
+	if (strlen(name) > RP_NAME_BYTES_MAX || strchr(name, '/'))
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", policy, option),
+			"got \"%.64s\", expected a queue name: at most %u bytes, no /", name,
+			RP_NAME_BYTES_MAX);
+}
+
 static void check_policies(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
@@ -426,11 +425,9 @@ static void check_policies(const struct checker *c)
 		if (p->match[0] == '\0')
 			report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
 				"missing, expected a pattern of queue names such as jobs-*");
-		if (strlen(p->dead_letter) > RP_NAME_BYTES_MAX || strchr(p->dead_letter, '/'))
-			report_option(c, RP_CONF_ERROR,
-				at_item("queues", "policies", i, "dead_letter"),
-				"got \"%.64s\", expected a queue name: at most %u bytes, no /",
-				p->dead_letter, RP_NAME_BYTES_MAX);
+#define RP_FIELD(...)
+#define RP_QUEUE_FIELD(name, help) check_queue_name(c, i, #name, p->name);
+#include <catalog/fields.def>
 		check_durability(c, i);
 		check_dead_letter_cycle(c, i);
 		check_backend(c, i);

@@ -23,6 +23,7 @@
 
 #include <base/util/log.h>
 #include <base/util/units.h>
+#include <catalog/policy.h>
 
 /** The exit statuses of ringpostd. */
 enum rp_exit {
@@ -70,13 +71,6 @@ enum rp_exit {
 	X(ACK_AUTO, "auto") X(ACK_DELAYED, "delayed") X(ACK_QUICK, "quick") X(ACK_SECOND, "second")
 #define RP_CONF_COOKIES_NAMES(X) \
 	X(COOKIES_AUTO, "auto") X(COOKIES_OFF, "off") X(COOKIES_ALWAYS, "always")
-#define RP_CONF_OVERFLOW_NAMES(X) \
-	X(OVERFLOW_REJECT, "reject") X(OVERFLOW_DROP_OLDEST, "drop-oldest")
-#define RP_CONF_ENVELOPE_NAMES(X) \
-	X(ENVELOPE_AUTO, "auto") X(ENVELOPE_ALWAYS, "always") X(ENVELOPE_NEVER, "never")
-#define RP_CONF_DURABILITY_NAMES(X)    \
-	X(DURABILITY_MEMORY, "memory") \
-	X(DURABILITY_REPLICATED, "replicated") X(DURABILITY_DISK, "disk")
 #define RP_CONF_BACKEND_NAMES(X) X(BACKEND_MEMORY, "memory") X(BACKEND_STORE, "store")
 #define RP_CONF_TOKEN_NAMES(X) \
 	X(TOKEN_SIMPLE, "simple") X(TOKEN_JWT_HS256, "jwt-hs256") X(TOKEN_JWT_RS256, "jwt-rs256")

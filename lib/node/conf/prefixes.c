@@ -55,10 +55,9 @@ static struct rp_span name_in(const char *prefix)
  * If any name has the prefix and matches the pattern, then so does the prefix followed by some
  * suffix of the pattern. Wildcards stay in that name, where only other wildcards can match them.
  */
-bool rp_conf_policy_has_local_queue(
-	const struct rp_conf *conf, unsigned index, char name[RP_NAME_BYTES_MAX + 1])
+static bool has_local_queue(const struct rp_conf *conf, const char *pattern, int index,
+	char name[RP_NAME_BYTES_MAX + 1])
 {
-	const char *pattern = conf->queues.policies[index].match;
 	struct rp_policy *policy = rp_conf_prefix_policy(conf);
 	bool found = false;
 
@@ -68,7 +67,9 @@ bool rp_conf_policy_has_local_queue(
 		for (size_t at = 0; !found && at <= strlen(pattern); at++) {
 			snprintf(name, RP_NAME_BYTES_MAX + 1, "%.*s%s", (int)start.length,
 				(const char *)start.data, pattern + at);
-			found = name[0] != '\0' && first_match(conf, name) == index &&
+			found = name[0] != '\0' &&
+				(index < 0 ? rp_glob_match(pattern, name, strlen(name))
+					   : first_match(conf, name) == (unsigned)index) &&
 				!rp_policy_queue_may_leave(policy,
 					(struct rp_span){(const uint8_t *)name, strlen(name)},
 					true);
@@ -76,4 +77,16 @@ bool rp_conf_policy_has_local_queue(
 	}
 	rp_policy_destroy(policy);
 	return found;
+}
+
+bool rp_conf_policy_has_local_queue(
+	const struct rp_conf *conf, unsigned index, char name[RP_NAME_BYTES_MAX + 1])
+{
+	return has_local_queue(conf, conf->queues.policies[index].match, (int)index, name);
+}
+
+bool rp_conf_pattern_has_local_queue(
+	const struct rp_conf *conf, const char *pattern, char name[RP_NAME_BYTES_MAX + 1])
+{
+	return has_local_queue(conf, pattern, -1, name);
 }

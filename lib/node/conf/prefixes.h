@@ -23,3 +23,7 @@ struct rp_policy *rp_conf_prefix_policy(const struct rp_conf *conf);
  */
 bool rp_conf_policy_has_local_queue(
 	const struct rp_conf *conf, unsigned index, char name[RP_NAME_BYTES_MAX + 1]);
+
+/** Works as rp_conf_policy_has_local_queue() for the queues that match a glob pattern. */
+bool rp_conf_pattern_has_local_queue(
+	const struct rp_conf *conf, const char *pattern, char name[RP_NAME_BYTES_MAX + 1]);

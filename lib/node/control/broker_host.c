@@ -73,7 +73,7 @@ static void on_ready(void *ctx, bool alone)
 	struct rp_control *ctl = ctx;
 
 	ctl->broker_host.alone = alone;
-	control_broker_host_announce(ctl);
+	control_catalog_start(ctl);
 }
 
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
@@ -103,6 +103,7 @@ static const struct rp_broker_ops broker_ops = {
 	.eligible = control_policy_may_replicate,
 	.same_zone = control_policy_same_zone,
 	.is_external = control_redis_serves,
+	.reply_to = control_catalog_own_reply_to,
 	.fallback_call = control_peer_fallback_call,
 	.fallback_respond = control_peer_service_respond,
 	.write_done = control_write_done,

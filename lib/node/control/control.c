@@ -48,6 +48,7 @@ static const struct control_component *const components[] = {
 	&control_raft_backend_component,
 	&control_members_component,
 	&control_policy_component,
+	&control_catalog_component,
 	&control_limits_component,
 	&control_auth_component,
 	&control_admin_backend_component,

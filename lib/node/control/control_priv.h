@@ -18,6 +18,7 @@
 #include <base/util/mailbox.h>
 #include <node/admin/admin.h>
 #include <node/control/broker_host.h>
+#include <node/control/catalog.h>
 #include <node/control/control.h>
 #include <node/control/drain.h>
 #include <node/control/durable.h>
@@ -66,6 +67,7 @@ struct rp_control {
 	/* The state of each component. */
 	struct control_broker_host broker_host;
 	struct rp_conf *conf_loaded; /**< reload.c: owns `conf` after the first reload */
+	struct control_catalog catalog;
 	struct control_drain drain;
 	struct control_local_client client;
 	struct control_etcd_backend etcd_backend;
@@ -110,10 +112,16 @@ static inline void control_kick(struct rp_control *ctl)
 	rp_loop_task_post(ctl->loop, &ctl->broker_host.task);
 }
 
-/** Returns true once the node serves clients. In Raft mode, that depends on both stores. */
-static inline bool control_is_ready(const struct rp_control *ctl)
+/** Returns true once the stores can serve clients. Raft mode has two stores. */
+static inline bool control_stores_are_ready(const struct rp_control *ctl)
 {
 	return rp_repl_ready(rp_broker_repl(ctl->broker)) && (!ctl->raft.kv || ctl->raft.serving);
+}
+
+/** Returns true once the node serves clients. */
+static inline bool control_is_ready(const struct rp_control *ctl)
+{
+	return ctl->catalog.ready && control_stores_are_ready(ctl);
 }
 
 /** Returns the store of the ordinary keys, the leases and the users. */

@@ -204,10 +204,20 @@ static uint32_t backend_message_bytes(void *ctx)
 static bool backend_is_job(void *ctx, struct rp_span queue, bool has_reply_queue)
 {
 	struct rp_control *ctl = ctx;
-	enum rp_queue_envelope policy = rp_broker_envelope_policy(ctl->broker, queue);
+	enum rp_queue_envelope policy = control_queue_policy(ctl, queue).envelope;
 
+	if (control_redis_serves(ctl, queue))
+		return false;
 	return policy == RP_QUEUE_ENVELOPE_AUTO ? has_reply_queue
 						: policy == RP_QUEUE_ENVELOPE_ALWAYS;
+}
+
+static struct rp_span backend_reply_to(void *ctx, struct rp_span queue)
+{
+	struct rp_span name = rp_span_of(control_queue_policy(ctx, queue).reply_to ?: "");
+
+	/* A pattern may match the reply queue itself. */
+	return rp_span_equal(name, queue) ? (struct rp_span){0} : name;
 }
 
 static uint64_t backend_now_ns(void *ctx)
@@ -226,6 +236,7 @@ void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend
 		.service = rp_broker_service(ctl->broker),
 		.message_bytes = backend_message_bytes,
 		.is_job = backend_is_job,
+		.reply_to = backend_reply_to,
 		.draining = backend_draining,
 		.record_write = backend_record_write,
 		.lease_query = control_peer_lease_query,

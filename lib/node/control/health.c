@@ -338,7 +338,8 @@ static void check_raft(struct rp_control *ctl)
 
 	if (r->kv && r->status->leader == 0)
 		report(ctl, CONTROL_CONDITION_no_leader, 0,
-			"this member knows no Raft leader, so writes and linearizable reads of keys fail; "
+			"this member knows no Raft leader, so writes and linearizable reads of keys fail, "
+			"and queues keep their last definitions; "
 			"start or reconnect a majority of the members");
 	if (r->kv && (r->status->disk_full || r->snapshot_failed))
 		report(ctl, CONTROL_CONDITION_disk_full, 0,

@@ -495,12 +495,9 @@ static void host_acks(void *consumer, const uint64_t *message_ids, unsigned coun
 	send_acks(consumer, message_ids, count, RP_QUEUE_ANY_CONSUMER, done, done_ctx);
 }
 
-static bool has_dead_letter_queue(const struct rp_conf *c, struct rp_span queue)
+static bool has_dead_letter_queue(const struct rp_control *ctl, struct rp_span queue)
 {
-	for (unsigned i = 0; i < c->queues.policies_count; i++)
-		if (rp_glob_match(c->queues.policies[i].match, queue.data, queue.length))
-			return c->queues.policies[i].dead_letter[0] != '\0';
-	return false;
+	return (control_queue_policy(ctl, queue).dead_letter ?: "")[0] != '\0';
 }
 
 /*
@@ -510,7 +507,7 @@ static bool has_dead_letter_queue(const struct rp_conf *c, struct rp_span queue)
 static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 {
 	struct local_consumer *k = consumer;
-	bool rejects = has_dead_letter_queue(k->ctl->conf, k->subscriber.name);
+	bool rejects = has_dead_letter_queue(k->ctl, k->subscriber.name);
 	struct rp_queue_message_ref ref = {.id = message_id, .delay_ms = rejects ? 0 : UINT32_MAX};
 	size_t length = strnlen(reason, RP_QUEUE_REASON_BYTES_MAX);
 	struct client_call *x = command_new(k->ctl, rejects ? RP_QUEUE_REJECT : RP_QUEUE_RETRY,

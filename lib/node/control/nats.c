@@ -15,6 +15,7 @@
 #include <api/nats/socket.h>
 #include <api/nats/tcp.h>
 #include <base/util/log.h>
+#include <model/subject.h>
 #include <node/control/control_priv.h>
 #include <node/control/members.h>
 #include <node/control/nats.h>
@@ -22,8 +23,6 @@
 #include <node/shard/shard.h>
 #include <service/channel.h>
 
-#define KEY_PREFIX RP_KV_HIDDEN_PREFIX "nats/"
-#define KEY_PREFIX_BYTES (sizeof(KEY_PREFIX) - 1)
 #define UPDATE_NS (250 * RP_NS_PER_MS)
 #define ACCEPTS_MAX 32
 /* The accepted sockets that may wait in the shards' mailboxes. */
@@ -56,9 +55,8 @@ struct control_nats {
 	_Atomic uint32_t dealt;
 
 	struct rp_kv_hook hook, raft_hook;
-	uint64_t version;	   /* The number of changes that have been sent to each shard. */
 	struct rp_list writes;	   /* The proposals without a result. */
-	uint64_t proposed_version; /* `version` when the last proposal was made. */
+	uint64_t proposed_version; /* The catalog's version when the last proposal was made. */
 	struct rp_list parked; /* The proposals that wait until that proposal has been applied. */
 
 	struct rp_nats_settings settings; /* The value that was last sent. */
@@ -72,9 +70,10 @@ struct nats_proposal {
 	struct nats_shard *shard;
 	struct rp_nats_write *write;
 	struct rp_kv_txn txn;
+	struct rp_kv_compare compare;
 	struct rp_arena arena;
 	int rc;
-	char reason[160];
+	char reason[RP_DEFINITION_ERROR_BYTES];
 };
 
 static void *allocate(size_t bytes)
@@ -139,12 +138,6 @@ static void shard_on_tls(void *nats, void *tls)
 	rp_nats_set_tls(nats, tls);
 }
 
-static void shard_on_change(void *nats, void *change)
-{
-	rp_nats_define(nats, change);
-	free(change);
-}
-
 static void shard_on_written(void *ctx, void *unused)
 {
 	struct nats_proposal *p = ctx;
@@ -155,62 +148,21 @@ static void shard_on_written(void *ctx, void *unused)
 
 /* ---- Definitions ---- */
 
-static void send_change(struct control_nats *n, struct rp_span key, const struct rp_span *value)
-{
-	n->version++;
-	for (uint32_t i = 0; i < n->shard_count; i++) {
-		struct rp_nats_change *c =
-			allocate(sizeof(*c) + key.length + (value ? value->length : 0) + 2);
-
-		c->key = (char *)(c + 1);
-		rp_span_write((uint8_t *)c->key, key);
-		if (value) {
-			c->value = c->key + key.length + 1;
-			rp_span_write((uint8_t *)c->value, *value);
-		}
-		rp_mailbox_post(n->shards[i].mailbox, shard_on_change, n->shards[i].nats, c);
-	}
-}
-
+/* A hidden key can hold a node's record or the state of auth, on which the settings depend. */
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin)
 {
 	struct control_nats *n = ctx;
 
-	for (uint32_t i = 0; i < count; i++) {
-		struct rp_span key = rp_kv_version_key(events[i].kv), value;
-
-		if (!rp_kv_is_hidden(key))
-			continue;
-		value = rp_kv_version_value(events[i].kv);
-		if (key.length > KEY_PREFIX_BYTES &&
-			!memcmp(key.data, KEY_PREFIX, KEY_PREFIX_BYTES))
-			send_change(n,
-				(struct rp_span){
-					key.data + KEY_PREFIX_BYTES, key.length - KEY_PREFIX_BYTES},
-				events[i].kv->deleted ? NULL : &value);
-		else
-			/* A node's record or the state of auth may have changed. */
-			rp_loop_timer_in(n->ctl->loop, &n->update_timer, 0);
-	}
+	if (count > 0 && rp_kv_is_hidden(rp_kv_version_key(events[0].kv)))
+		rp_loop_timer_in(n->ctl->loop, &n->update_timer, 0);
 }
 
-/* In Raft mode the definitions are in the replicated store, which may have loaded some from disk.
- */
-static void raft_follow(struct control_nats *n)
+/* Reports the outcome of a write to its shard, after the definitions that the outcome rests on. */
+static void proposal_finish(struct nats_proposal *p)
 {
-	static const char end[] = RP_KV_HIDDEN_PREFIX "nats0";
-	struct rp_kv_record r = {.key = {(const uint8_t *)KEY_PREFIX, KEY_PREFIX_BYTES}};
-
-	n->raft_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
-	rp_kv_hook_add(n->ctl->raft.kv, &n->raft_hook);
-	while (rp_kv_record_page(n->ctl->raft.kv, r.key, true,
-		       (struct rp_span){(const uint8_t *)end, sizeof(end) - 1}, &r, 1) == 1)
-		if (!r.deleted)
-			send_change(n,
-				(struct rp_span){r.key.data + KEY_PREFIX_BYTES,
-					r.key.length - KEY_PREFIX_BYTES},
-				&r.value);
+	control_catalog_publish(p->shard->owner->ctl);
+	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
 }
 
 static void propose(struct nats_proposal *p);
@@ -226,50 +178,67 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 		p->rc = -EIO;
 		snprintf(p->reason, sizeof(p->reason), "%s",
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
+	} else if (!r->txn.succeeded) {
+		p->rc = -ESTALE;
 	}
 	rp_list_remove(&p->link);
 	rp_arena_free(&p->arena);
-	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
+	proposal_finish(p);
 	while ((link = rp_list_pop_front(&parked)))
 		propose(rp_list_entry(link, struct nats_proposal, link));
+}
+
+static struct rp_span proposal_key(struct nats_proposal *p, struct rp_span path)
+{
+	return rp_definition_key_format(rp_arena_alloc(&p->arena, RP_DEFINITION_KEY_BYTES), path);
+}
+
+static struct rp_kv_op op_of(struct nats_proposal *p, const struct rp_nats_change *change)
+{
+	struct rp_span key = proposal_key(p, rp_span_of(change->path)), end = {0};
+
+	if (change->value)
+		return (struct rp_kv_op){
+			.type = RP_KV_OP_PUT, .put = {key, rp_span_of(change->value)}};
+	if (key.data[key.length - 1] == '/') {
+		end = proposal_key(p, rp_span_of(change->path));
+		((uint8_t *)end.data)[end.length - 1]++;
+	}
+	return (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {key, end}};
 }
 
 /* Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
  */
 static void propose(struct nats_proposal *p)
 {
-	struct nats_shard *s = p->shard;
-	struct control_nats *n = s->owner;
-	struct rp_kv_system_op *ops;
+	struct control_nats *n = p->shard->owner;
+	const struct rp_catalog *catalog = &n->ctl->catalog.current;
+	const struct rp_nats_write *w = p->write;
+	struct rp_span rest = rp_span_of(w->changes[0].path), queue = rp_subject_cut(&rest, '/');
+	const struct rp_definition *d = rp_catalog_find(catalog, queue);
+	struct rp_kv_op *ops;
 
 	/* Raft applies a proposal later, and the two proposals may conflict. */
-	if (!rp_list_empty(&n->writes) && n->proposed_version == n->version) {
+	if (!rp_list_empty(&n->writes) && n->proposed_version == catalog->stream_version) {
 		rp_list_push_back(&n->parked, &p->link);
 		return;
 	}
-	if (p->write->version != n->version) {
+	if (w->version < RP_MAX(catalog->stream_version, d ? d->version : 0)) {
 		p->rc = -ESTALE;
-		rp_mailbox_post(s->mailbox, shard_on_written, p, NULL);
+		proposal_finish(p);
 		return;
 	}
-	ops = rp_arena_alloc(&p->arena, p->write->count * sizeof(*ops));
-	for (uint32_t i = 0; i < p->write->count; i++) {
-		const struct rp_nats_change *c = &p->write->changes[i];
-		size_t bytes = KEY_PREFIX_BYTES + strlen(c->key);
-		uint8_t *key = rp_arena_alloc(&p->arena, bytes);
-
-		memcpy(key, KEY_PREFIX, KEY_PREFIX_BYTES);
-		memcpy(key + KEY_PREFIX_BYTES, c->key, bytes - KEY_PREFIX_BYTES);
-		ops[i] = (struct rp_kv_system_op){
-			.type = c->value ? RP_KV_SYSTEM_PUT : RP_KV_SYSTEM_DELETE,
-			.key = {key, bytes},
-			.value = {(const uint8_t *)c->value, c->value ? strlen(c->value) : 0},
-		};
-	}
-	p->txn = (struct rp_kv_txn){
-		.system = ops, .system_count = p->write->count, .unchecked = true};
+	ops = rp_arena_alloc(&p->arena, w->count * sizeof(*ops));
+	for (uint32_t i = 0; i < w->count; i++)
+		ops[i] = op_of(p, &w->changes[i]);
+	p->compare = control_catalog_unchanged(n->ctl, proposal_key(p, queue));
+	p->txn = (struct rp_kv_txn){.compares = &p->compare,
+		.compare_count = 1,
+		.success = ops,
+		.success_count = w->count,
+		.unchecked = true};
 	rp_list_push_back(&n->writes, &p->link);
-	n->proposed_version = n->version;
+	n->proposed_version = catalog->stream_version;
 	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
 }
 
@@ -616,6 +585,7 @@ int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
 /* ---- The component ---- */
 
 static const struct rp_engine_nats_ops engine_ops = {
+	.catalog = rp_nats_set_catalog,
 	.block = rp_nats_on_block,
 	.frame = rp_nats_on_frame,
 	.reset = rp_nats_on_reset,
@@ -623,9 +593,9 @@ static const struct rp_engine_nats_ops engine_ops = {
 };
 
 /* Runs on the shard. */
-static uint64_t shard_job_ttl_ms(void *ctx, struct rp_span queue)
+static struct rp_queue_policy shard_policy(void *ctx, struct rp_span queue)
 {
-	return rp_queues_policy(((const struct nats_shard *)ctx)->queues, queue)->job_ttl_ms;
+	return rp_queues_policy(((const struct nats_shard *)ctx)->queues, queue);
 }
 
 static int shard_open(struct control_nats *n, struct rp_shard *shard)
@@ -643,7 +613,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.mailbox = rp_shard_mailbox(shard),
 		.uuid_seed = random_u64(),
 		.write = shard_write,
-		.job_ttl_ms = shard_job_ttl_ms,
+		.policy = shard_policy,
 		.ctx = s,
 	};
 
@@ -674,13 +644,14 @@ static int nats_init(struct rp_control *ctl, struct control_error *error)
 
 	if (!n)
 		return 0;
-	/* The store starts empty, so the hook sees every definition. */
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
 	rp_kv_hook_add(rp_broker_kv(ctl->broker), &n->hook);
 	for (uint32_t i = 0; i < ctl->config.self.shards && rc == 0; i++)
 		rc = shard_open(n, ctl->config.shards[i]);
-	if (rc == 0 && ctl->raft.kv)
-		raft_follow(n);
+	if (rc == 0 && ctl->raft.kv) {
+		n->raft_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
+		rp_kv_hook_add(ctl->raft.kv, &n->raft_hook);
+	}
 	if (rc == 0 && ctl->conf->nats.tls)
 		rc = send_tls(n, error->text, error->size);
 	if (rc == 0)

@@ -123,6 +123,8 @@ int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct
 	if (!name_ok(request) || !name_ok(reply))
 		return -EINVAL;
 	rc = rp_broker_queue_link(ctl->broker, request, reply, control_now(ctl));
+	if (rc == 0)
+		control_catalog_set_reply_to(ctl, request, reply);
 	control_kick(ctl);
 	return rc;
 }

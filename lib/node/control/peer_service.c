@@ -71,5 +71,6 @@ struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl)
 		.apply = on_apply,
 		.sync = on_sync,
 		.deliver_one = on_deliver_one,
+		.definitions = control_catalog_on_peer_request,
 	};
 }

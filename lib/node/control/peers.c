@@ -559,6 +559,36 @@ void control_peer_lease_query(
 	free(message);
 }
 
+struct definitions_call {
+	struct control_peer *peer;
+	void (*done)(void *ctx, enum rp_grpc_code code);
+	void *done_ctx;
+};
+
+static void on_definitions(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct definitions_call *call = ctx;
+
+	call->peer->calls_open--;
+	call->done(call->done_ctx, code);
+	free(call);
+}
+
+void control_peer_await_definitions(struct control_peer *p, int64_t revision, uint64_t timeout_ns,
+	void (*done)(void *ctx, enum rp_grpc_code code), void *done_ctx)
+{
+	struct definitions_call *call = malloc(sizeof(*call));
+	size_t length;
+	void *message = rp_peer_encode_definitions_request(revision, &length);
+
+	RP_ASSERT(call != NULL);
+	*call = (struct definitions_call){p, done, done_ctx};
+	p->calls_open++;
+	call_unary(p, RP_PEER_PATH_DEFINITIONS, message, length, timeout_ns, on_definitions, call);
+	free(message);
+}
+
 bool control_peer_offers_no_links(struct control_peer *p)
 {
 	struct rp_node_record r;

@@ -90,6 +90,13 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 void control_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx);
 
+/**
+ * Calls Peer.Definitions on a connected peer. `done` runs exactly once, after this function has
+ * returned, with RP_GRPC_OK if the peer's shards have the definitions of `revision`.
+ */
+void control_peer_await_definitions(struct control_peer *p, int64_t revision, uint64_t timeout_ns,
+	void (*done)(void *ctx, enum rp_grpc_code code), void *done_ctx);
+
 /** Returns the authenticated connection to a node, or NULL; see rp_admin_ops.peer_channel. */
 struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node);
 

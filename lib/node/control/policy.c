@@ -77,16 +77,6 @@ static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
  */
 static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 {
-	static const uint8_t durabilities[] = {
-		[RP_CONF_DURABILITY_MEMORY] = RP_QUEUE_MEMORY,
-		[RP_CONF_DURABILITY_REPLICATED] = RP_QUEUE_REPLICATED,
-		[RP_CONF_DURABILITY_DISK] = RP_QUEUE_DISK,
-	};
-	static const enum rp_queue_envelope envelopes[] = {
-		[RP_CONF_ENVELOPE_AUTO] = RP_QUEUE_ENVELOPE_AUTO,
-		[RP_CONF_ENVELOPE_ALWAYS] = RP_QUEUE_ENVELOPE_ALWAYS,
-		[RP_CONF_ENVELOPE_NEVER] = RP_QUEUE_ENVELOPE_NEVER,
-	};
 	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
 
 	for (unsigned i = 0; i < c->queues.policies_count; i++) {
@@ -94,23 +84,10 @@ static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 
 		policies[i] = (struct rp_queue_policy){
 			.match = p->match,
-			.dead_letter = p->dead_letter,
-			.depth_max = p->depth_max,
-			.bytes_max = p->bytes_max,
-			.drop_oldest = p->overflow == RP_CONF_OVERFLOW_DROP_OLDEST,
-			.deliveries_max = p->deliveries_max,
-			.ttl_ns = p->ttl_ms * RP_NS_PER_MS,
-			.delay_ns = p->delay_ms * RP_NS_PER_MS,
-			.dedup_ns = p->dedup_s * RP_NS_PER_S,
-			.priority = (uint8_t)p->priority,
-			.prefetch = p->prefetch,
-			.resume_ns = p->resume_ms * RP_NS_PER_MS,
-			.ack_timeout_ns = p->ack_timeout_ms * RP_NS_PER_MS,
-			.job_ttl_ms = p->job_ttl_ms,
-			.envelope = envelopes[p->envelope],
-			.fail_fast = p->fail_fast,
-			.storage = {durabilities[p->durability], (uint8_t)p->copies,
-				(uint8_t)p->min_copies},
+#define RP_FIELD(name, member, ctype, type, unit, scale, ...) \
+	.member = (ctype)(uint64_t){p->name * (scale)},
+#define RP_QUEUE_FIELD(name, help) .name = p->name,
+#include <catalog/fields.def>
 		};
 	}
 	rp_broker_set_policies(ctl->broker, policies, c->queues.policies_count);

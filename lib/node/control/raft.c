@@ -176,6 +176,7 @@ static void on_run(void *ctx)
 		if (ctl->raft.serving) {
 			control_durable_update(ctl);
 			control_auth_review(ctl);
+			control_catalog_start(ctl);
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
 		}
 	}
@@ -183,7 +184,7 @@ static void on_run(void *ctx)
 		ctl->raft.serving = true;
 		control_durable_update(ctl);
 		control_auth_review(ctl);
-		control_broker_host_announce(ctl);
+		control_catalog_start(ctl);
 	}
 	end_handle(h, ctl->raft.status->end);
 }

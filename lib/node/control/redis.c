@@ -38,7 +38,7 @@ static uint32_t depth_max(void *ctx, struct rp_span name)
 		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length) &&
 			c->queues.policies[i].depth_max > 0)
 			return c->queues.policies[i].depth_max;
-	return c->limits.queue_depth;
+	return c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED;
 }
 
 static uint64_t resume_ns(void *ctx)

@@ -99,7 +99,7 @@ void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *
 {
 	struct rp_broker_limits limits = {
 		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
-		.queue_depth = c->limits.queue_depth,
+		.queue_depth = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
 		.queue_bytes = c->limits.queue_bytes,
 		.replay_bytes = c->limits.replay_bytes,
 		.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,

@@ -450,7 +450,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.budget = &n->budget,
 			.buffers = n->buffers[shard],
 			.limits = {.value_bytes_max = (uint32_t)rp_conf_message_bytes(c),
-				.depth_max = c->limits.queue_depth,
+				.depth_max = c->limits.queue_depth ?: RP_QUEUE_DEPTH_UNLIMITED,
 				.bytes_max = c->limits.queue_bytes,
 				.replay_bytes = c->limits.replay_bytes / n->shards,
 				.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,

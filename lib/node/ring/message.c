@@ -90,8 +90,7 @@ void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *r
 					   (struct rp_span[]){request->name, head, rest}, 3),
 		.command = {.token = request->token,
 			.age_ns = request->age_ns,
-			.type = request->type,
-			.storage = request->storage},
+			.type = request->type},
 	};
 }
 

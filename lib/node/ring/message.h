@@ -66,7 +66,6 @@ struct rp_ring_command {
 	uint64_t token;
 	uint64_t age_ns;
 	enum rp_queue_command type;
-	struct rp_queue_storage storage;
 };
 
 /** CLEAR purges or replays the messages of a queue, and RESULT responds. bytes: name. */

@@ -298,7 +298,6 @@ static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_rin
 		.hash = m->hash,
 		.body_bytes = (uint32_t)body.length,
 		.age_ns = m->command.age_ns,
-		.storage = m->command.storage,
 		.buffer = m->bytes->buffer,
 	};
 

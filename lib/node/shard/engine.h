@@ -151,6 +151,9 @@ struct rp_service *rp_engine_service(struct rp_engine *e);
 void rp_engine_set_nats(
 	struct rp_engine *e, const struct rp_engine_nats_ops *ops, struct rp_nats *nats);
 
+/** Passes the next snapshot of the definitions to the queues and to the NATS listener. */
+void rp_engine_set_catalog(struct rp_engine *e, const struct rp_catalog *catalog);
+
 /** The paths of a shard's NATS listener. Their context is the engine. */
 extern const struct rp_nats_mesh rp_engine_nats_mesh;
 

@@ -17,6 +17,13 @@ void rp_engine_set_nats(
 	e->nats = nats;
 }
 
+void rp_engine_set_catalog(struct rp_engine *e, const struct rp_catalog *catalog)
+{
+	rp_queues_set_catalog(e->queues, catalog);
+	if (e->nats)
+		e->nats_ops->catalog(e->nats, catalog);
+}
+
 void engine_nats_block(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	if (e->nats)

@@ -5,6 +5,7 @@
 The scenario write_old_version creates the archive for old_version, and needs the APP_DIR of version 0.2.1.
 """
 import glob
+import json
 import os
 import shutil
 import subprocess
@@ -250,6 +251,8 @@ def old_version():
             c.wait_ready()
             wait_served(c, ["S", "large", "H"])
             assert node.get("key") == "value" and file_with(queue_files(node, ".log"), marker("S", COUNT))
+            converted = json.loads(node.get("/ringpost/queues/S"))
+            assert (converted["durability"], converted["copies"]) == ("disk", 1) and node.get("/ringpost/queues/S/groups/w")
             restart(c, lambda n: None)
             check(c, "S", range(COUNT, 2 * COUNT))
             check(c, "large", range(1), 1000000)

@@ -77,7 +77,8 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	if (q->durability != RP_QUEUE_MEMORY)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
-			.storage = {q->durability, (uint8_t)s->copies}};
+			.durability = q->durability,
+			.copies = (uint8_t)s->copies};
 	return q;
 }
 

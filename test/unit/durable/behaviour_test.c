@@ -98,7 +98,7 @@ static unsigned consume(unsigned node)
 static void prepare(unsigned nodes, enum rp_queue_durability durability)
 {
 	world_init(1, nodes);
-	policy = (struct rp_queue_policy){.match = "q*", .storage = {durability}};
+	policy = (struct rp_queue_policy){.match = "q*", .durability = durability};
 	c->policies = &policy;
 	c->policy_count = 1;
 	c->hooks = (struct cluster_hooks){on_event, on_ended};
@@ -379,7 +379,7 @@ static void a_queue_stops_below_min_copies_and_resumes(void **state)
 static void a_single_copy_moves_away_from_draining_nodes(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
-	policy.storage.copies = 1;
+	policy.copies = 1;
 	start_all();
 	put_many(0, 5);
 	/* The dispatcher's first choice for a new copy is sometimes the other draining node. */
@@ -443,7 +443,7 @@ static void a_queue_is_recreated_while_a_copy_is_offline(void **state)
 
 static void nodes_with_different_policies_use_one_queue(void **state)
 {
-	static const struct rp_queue_policy disk = {.match = "q", .storage = {RP_QUEUE_DISK}};
+	static const struct rp_queue_policy disk = {.match = "q", .durability = RP_QUEUE_DISK};
 
 	prepare(3, RP_QUEUE_MEMORY);
 	start_all();

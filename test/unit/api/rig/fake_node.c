@@ -404,6 +404,13 @@ static bool is_job(void *ctx, struct rp_span queue, bool has_reply_queue)
 	return false;
 }
 
+static struct rp_span reply_to(void *ctx, struct rp_span queue)
+{
+	const struct fake_node *n = ctx;
+
+	return rp_span_of(n->reply_to ?: "");
+}
+
 /* ---- members ---- */
 
 static uint32_t members(void *ctx, const struct rp_api_member **out)
@@ -552,6 +559,7 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 			&(struct rp_service_config){.channel = &n->channel, .now_ns = &n->now_ns}),
 		.message_bytes = message_bytes,
 		.is_job = is_job,
+		.reply_to = reply_to,
 		.record_write = record_write,
 		.members = members,
 		.member_add = member_add,

@@ -69,6 +69,7 @@ struct fake_node {
 	/* Fail queue operations with this status, unless the status is RP_Q_OK. */
 	enum rp_qstatus refuse;
 	const char *refuse_message;
+	const char *reply_to; /**< The reply_to of every queue, or NULL. */
 	uint64_t held[FAKE_LOG];
 	uint32_t held_count;
 	/** Keep the next write until fake_node_write_held(). */

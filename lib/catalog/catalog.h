@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The definitions of all queues, and the rule that merges them into the settings of one queue.
+ *
+ * The control thread changes one catalog as the key-value store changes, and gives snapshots of
+ * that catalog to the shards. A snapshot shares its memory with the catalog and never changes, so
+ * the shards need neither locks nor copies. A change or a snapshot takes logarithmic time.
+ *
+ * Any thread may call the functions that take a const catalog. One thread must make all other calls
+ * for a catalog and its snapshots. The process aborts if memory runs out.
+ */
+
+#include <base/util/hash.h>
+#include <catalog/definition.h>
+
+/** Every queue that comes into use is compared with every pattern. */
+#define RP_CATALOG_PATTERNS_MAX 1024u
+
+/** The indexes of a catalog. */
+enum rp_catalog_index {
+	RP_CATALOG_ALL,	     /**< Every definition, in the order of the keys. */
+	RP_CATALOG_STREAMS,  /**< The definitions with subjects, and the consumer groups. */
+	RP_CATALOG_PATTERNS, /**< The patterns, from the longest to the shortest. */
+	RP_CATALOG_INDEXES,
+};
+
+/** A zeroed struct with a `hash_key` is an empty catalog. Only the functions write the rest. */
+struct rp_catalog {
+	struct rp_hash_key hash_key; /**< Random. Keeps the indexes balanced, whatever the names. */
+	struct catalog_node *roots[RP_CATALOG_INDEXES];
+	uint32_t counts[RP_CATALOG_INDEXES];
+	uint64_t version; /**< The number of changes. */
+	uint64_t
+		stream_version; /**< The last change of RP_CATALOG_STREAMS, or the last deletion. */
+	/** What has been put or deleted since the previous snapshot. A key may occur repeatedly. */
+	struct rp_definition **changed;
+	uint32_t changed_count;
+};
+
+/** Adds a definition, or replaces that of the same key. Takes over the reference to `d`. */
+void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d);
+
+/** Deletes the definition with this rp_definition_key.path, if there is one. */
+void rp_catalog_delete(struct rp_catalog *c, struct rp_span path);
+
+/** Returns a catalog with the same definitions and no changes. Release it with rp_catalog_fini().
+ */
+struct rp_catalog rp_catalog_copy(struct rp_catalog *c);
+
+/** Works as rp_catalog_copy(), but moves the list of changes to the result. */
+struct rp_catalog rp_catalog_snapshot(struct rp_catalog *c);
+
+/** Releases a catalog, a copy or a snapshot, in any order. */
+void rp_catalog_fini(struct rp_catalog *c);
+
+/** Returns the definition with this path, which lives as long as the catalog has it, or NULL. */
+const struct rp_definition *rp_catalog_find(const struct rp_catalog *c, struct rp_span path);
+
+/**
+ * Returns the first definition after `path` in RP_CATALOG_ALL or RP_CATALOG_STREAMS, or NULL. An
+ * empty path precedes all definitions.
+ */
+const struct rp_definition *rp_catalog_next(
+	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_span path);
+
+/** The settings of one queue, and their origins. The pointers borrow from the sources. */
+struct rp_catalog_settings {
+	struct rp_queue_policy policy;
+	bool is_defined; /**< The queue has a definition, or matches a pattern. */
+	/** The definition that supplies each field, or NULL for the configuration or the default.
+	 */
+	const struct rp_definition *sources[RP_FIELD_COUNT];
+};
+
+/**
+ * Merges the settings of a queue. Each field comes from the first source that sets the field: the
+ * queue's definition, the patterns from the longest to the shortest, and then `configured`. For
+ * `durability` and `copies`, the largest value of all sources applies.
+ *
+ * @param c May be NULL for an empty catalog.
+ * @param configured The policy of the node's configuration that matches the queue, or NULL.
+ */
+void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy *configured,
+	struct rp_span queue, struct rp_catalog_settings *out);

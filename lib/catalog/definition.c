@@ -1,0 +1,264 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Parses the keys and the values of definitions. See definition.h. */
+
+#include <ctype.h>
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <base/util/edit_distance.h>
+#include <catalog/definition.h>
+#include <model/inbox.h>
+#include <model/key.h>
+#include <model/subject.h>
+
+_Static_assert(RP_FIELD_COUNT <= 32, "rp_definition.set has a bit for each field");
+
+static bool skip(struct rp_span *text, const char *prefix)
+{
+	size_t length = strlen(prefix);
+
+	if (text->length < length || memcmp(text->data, prefix, length) != 0)
+		return false;
+	*text = (struct rp_span){text->data + length, text->length - length};
+	return true;
+}
+
+bool rp_catalog_has_key(struct rp_span key)
+{
+	return skip(&key, RP_CATALOG_PREFIX);
+}
+
+struct rp_definition_key rp_definition_key_parse(struct rp_span key)
+{
+	struct rp_definition_key k = {RP_DEFINITION_NONE};
+	bool is_pattern;
+
+	if (!skip(&key, RP_DEFINITION_PREFIX))
+		return k;
+	k.path = key;
+	k.name = rp_subject_cut(&key, '/');
+	if (!rp_queue_name_is_valid(k.name) || rp_inbox_home(k.name))
+		return k;
+	is_pattern =
+		memchr(k.name.data, '*', k.name.length) || memchr(k.name.data, '?', k.name.length);
+	if (!key.data)
+		k.kind = is_pattern ? RP_DEFINITION_PATTERN : RP_DEFINITION_QUEUE;
+	else if (!is_pattern && skip(&key, &RP_DEFINITION_GROUPS[1]) && rp_queue_name_is_valid(key))
+		k.kind = RP_DEFINITION_GROUP;
+	return k;
+}
+
+struct rp_span rp_definition_key_format(char text[RP_DEFINITION_KEY_BYTES], struct rp_span path)
+{
+	snprintf(text, RP_DEFINITION_KEY_BYTES, RP_DEFINITION_PREFIX "%.*s", (int)path.length,
+		path.data);
+	return rp_span_of(text);
+}
+
+bool rp_definition_fail(char error[RP_DEFINITION_ERROR_BYTES], const char *format, ...)
+{
+	va_list arguments;
+
+	va_start(arguments, format);
+	vsnprintf(error, RP_DEFINITION_ERROR_BYTES, format, arguments);
+	va_end(arguments);
+	/* The text goes into log lines and into the headers of gRPC. */
+	for (; *error; error++)
+		*error = *error >= ' ' && *error <= '~' ? *error : '?';
+	return false;
+}
+
+/* Appends bytes and a NUL at `*at`, and returns the copy. */
+static char *append(char **at, const void *bytes, size_t length)
+{
+	char *copy = memcpy(*at, bytes, length);
+
+	copy[length] = '\0';
+	*at += length + 1;
+	return copy;
+}
+
+static bool parse_choice(
+	struct rp_definition *d, const struct rp_queue_field *f, const json_t *value, char *error)
+{
+	char all[128] = "";
+
+	for (unsigned i = 0; f->choices[i]; i++) {
+		if (strcmp(json_string_value(value) ?: "", f->choices[i]) == 0) {
+			rp_queue_field_set_number(f, &d->policy, i);
+			return true;
+		}
+		snprintf(all + strlen(all), sizeof(all) - strlen(all), "%s\"%s\"",
+			i == 0		    ? ""
+			: f->choices[i + 1] ? ", "
+					    : " or ",
+			f->choices[i]);
+	}
+	return rp_definition_fail(error, "%s: expected %s", f->name, all);
+}
+
+static bool parse_queue(struct rp_definition *d, const struct rp_queue_field *f,
+	const json_t *value, char **at, char *error)
+{
+	struct rp_span name = {
+		(const uint8_t *)json_string_value(value), json_string_length(value)};
+
+	if (!name.data || (name.length && (!rp_queue_name_is_valid(name) || rp_inbox_home(name))))
+		return rp_definition_fail(error,
+			"%s: expected the name of a queue, as a string of at most %d bytes without a slash",
+			f->name, RP_NAME_BYTES_MAX);
+	rp_queue_field_set_queue(f, &d->policy, append(at, name.data, name.length));
+	return true;
+}
+
+static bool parse_field(struct rp_definition *d, const struct rp_queue_field *f,
+	const json_t *value, char **at, char *error)
+{
+	d->set |= 1u << (f - rp_queue_fields);
+	if (f->kind == RP_FIELD_QUEUE)
+		return parse_queue(d, f, value, at, error);
+	if (f->kind == RP_FIELD_CHOICE)
+		return parse_choice(d, f, value, error);
+	if (f->kind == RP_FIELD_BOOL && !json_is_boolean(value))
+		return rp_definition_fail(error, "%s: expected true or false", f->name);
+	if (f->kind != RP_FIELD_BOOL &&
+		(!json_is_integer(value) || (uint64_t)json_integer_value(value) > f->max))
+		return rp_definition_fail(
+			error, "%s: expected a whole number from 0 to %" PRIu64, f->name, f->max);
+	rp_queue_field_set_number(
+		f, &d->policy, (uint64_t)json_integer_value(value) + json_is_true(value));
+	return true;
+}
+
+static bool parse_subjects(struct rp_definition *d, const json_t *subjects, char **at, char *error)
+{
+	const json_t *item;
+	size_t i;
+
+	json_array_foreach(subjects, i, item)
+	{
+		struct rp_span s = {
+			(const uint8_t *)json_string_value(item), json_string_length(item)};
+
+		if (!s.data || !rp_subject_is_valid(s, true))
+			break;
+		if (i == 0)
+			d->subjects = *at;
+		else
+			(*at)[-1] = ' ';
+		append(at, s.data, s.length);
+	}
+	return (json_is_array(subjects) && i == json_array_size(subjects)) ||
+	       rp_definition_fail(
+		       error, "subjects: expected a list of NATS subjects, such as [\"orders.>\"]");
+}
+
+static bool refuse_unknown(const char *name, char *error)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+
+		if ((name[0] && strcmp(name, f->nats_name) == 0) ||
+			rp_edit_distance(name, f->name) <= 2)
+			return rp_definition_fail(
+				error, "%.64s: no such field; did you mean %s?", name, f->name);
+	}
+	return rp_definition_fail(error,
+		"%.64s: no such field; `ringpostctl queue set --help` lists the fields", name);
+}
+
+static bool parse_member(
+	struct rp_definition *d, const char *name, const json_t *value, char **at, char *error)
+{
+	const struct rp_queue_field *f = rp_queue_field_find(name);
+
+	if (f)
+		return parse_field(d, f, value, at, error);
+	if (strcmp(name, "subjects") != 0 && strcmp(name, "stream") != 0)
+		return refuse_unknown(name, error);
+	if (d->key.kind == RP_DEFINITION_PATTERN)
+		return rp_definition_fail(
+			error, "%s: a pattern cannot be a NATS stream; name one queue", name);
+	if (strcmp(name, "subjects") == 0)
+		return parse_subjects(d, value, at, error);
+	return json_is_object(value) ||
+	       rp_definition_fail(
+		       error, "stream: expected an object with options of a NATS stream");
+}
+
+/* Refuses the values that contradict each other. Another definition may supply the durability. */
+static bool check_copies(const struct rp_queue_policy *p, char *error)
+{
+	if (p->copies && p->min_copies > p->copies)
+		return rp_definition_fail(error,
+			"min_copies: got %u, expected at most copies, which is %u", p->min_copies,
+			p->copies);
+	return p->durability != RP_QUEUE_REPLICATED || p->copies != 1 ||
+	       rp_definition_fail(error,
+		       "copies: got 1, expected at least 2 for a replicated queue; use the durability "
+		       "\"disk\" on a single node");
+}
+
+static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, char *error)
+{
+	json_error_t fault = {.text = "the value is not an object"};
+	json_t *object = json_loadb(d->value, text.length, JSON_REJECT_DUPLICATES, &fault), *value;
+	bool valid =
+		json_is_object(object) ||
+		rp_definition_fail(error, "expected a JSON object such as {\"ttl_ms\":60000}%s%s",
+			fault.text[0] ? ": " : "", fault.text);
+	const char *name;
+
+	json_object_foreach(d->key.kind == RP_DEFINITION_GROUP ? NULL : object, name, value)
+	{
+		valid = valid && parse_member(d, name, value, &at, error);
+	}
+	json_decref(object);
+	return valid && check_copies(&d->policy, error);
+}
+
+struct rp_definition *rp_definition_parse(
+	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
+{
+	struct rp_definition_key k = rp_definition_key_parse(key);
+	struct rp_definition *d;
+	char *at;
+
+	if (k.kind == RP_DEFINITION_NONE) {
+		rp_definition_fail(error,
+			"the prefix " RP_CATALOG_PREFIX
+			" is for definitions; use " RP_DEFINITION_PREFIX
+			"NAME, where NAME has 1 to %d bytes and no slash, or a key with another prefix",
+			RP_NAME_BYTES_MAX);
+		return NULL;
+	}
+	if (value.length > RP_DEFINITION_VALUE_BYTES_MAX) {
+		rp_definition_fail(error, "the value has more than %d bytes; shorten the value",
+			RP_DEFINITION_VALUE_BYTES_MAX);
+		return NULL;
+	}
+	/* The decoded strings take no more space than the value does. */
+	d = calloc(1, sizeof(*d) + k.path.length + 2 * value.length + 2);
+	RP_ASSERT(d != NULL);
+	at = d->text;
+	d->references = 1;
+	d->key = k;
+	d->key.path.data = d->key.name.data = (uint8_t *)append(&at, k.path.data, k.path.length);
+	d->value = append(&at, value.length ? value.data : k.path.data, value.length);
+	if (parse_value(d, value, at, error))
+		return d;
+	free(d);
+	return NULL;
+}
+
+void rp_definition_unref(struct rp_definition *d)
+{
+	if (d && --d->references == 0)
+		free(d);
+}

@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The keys below /ringpost/, and their parsed values. docs/reference/definitions.md describes both.
+ *
+ *   /ringpost/queues/NAME                the definition of a queue, or of a pattern with * or ?
+ *   /ringpost/queues/NAME/groups/GROUP   a consumer group of a queue
+ *
+ * A struct rp_definition is immutable once it is in a catalog, so that any thread may read it. Only
+ * the thread that has created a definition may change the number of its references.
+ */
+
+#include <catalog/policy.h>
+
+/** The node validates every key with this prefix. */
+#define RP_CATALOG_PREFIX "/ringpost/"
+#define RP_CATALOG_END "/ringpost0"
+#define RP_DEFINITION_PREFIX RP_CATALOG_PREFIX "queues/"
+/** Separates the name of a queue from the name of a consumer group. */
+#define RP_DEFINITION_GROUPS "/groups/"
+#define RP_DEFINITION_KEY_BYTES \
+	(sizeof(RP_DEFINITION_PREFIX RP_DEFINITION_GROUPS) + 2 * RP_NAME_BYTES_MAX)
+#define RP_DEFINITION_VALUE_BYTES_MAX 16384
+#define RP_DEFINITION_ERROR_BYTES 512
+
+enum rp_definition_kind {
+	RP_DEFINITION_NONE, /**< The key is not that of a definition. */
+	RP_DEFINITION_QUEUE,
+	RP_DEFINITION_PATTERN,
+	RP_DEFINITION_GROUP,
+};
+
+/** The parts of a key. The spans point into the key. */
+struct rp_definition_key {
+	enum rp_definition_kind kind;
+	struct rp_span path; /**< The key without RP_DEFINITION_PREFIX. */
+	struct rp_span name; /**< The queue or the pattern. */
+};
+
+struct rp_definition {
+	uint32_t references;
+	uint32_t set;	  /**< Has bit i if the definition sets field i of rp_queue_fields. */
+	uint64_t version; /**< The version of the first catalog that had the definition. */
+	struct rp_definition_key key; /**< A NUL follows `key.path`. */
+	const char *value;	      /**< The JSON text. */
+	const char *subjects;	      /**< The NATS subjects, separated by spaces, or NULL. */
+	struct rp_queue_policy policy;
+	char text[];
+};
+
+/** Returns true if a key starts with RP_CATALOG_PREFIX. */
+bool rp_catalog_has_key(struct rp_span key);
+
+/** Splits a whole etcd key into its parts. */
+struct rp_definition_key rp_definition_key_parse(struct rp_span key);
+
+/** Writes the whole key with a valid rp_definition_key.path to `text`, and returns that key. */
+struct rp_span rp_definition_key_format(char text[RP_DEFINITION_KEY_BYTES], struct rp_span path);
+
+/**
+ * Validates and parses a key and its value. The fields `subjects` and `stream`, and the value of a
+ * consumer group, are only checked for their JSON types; rp_nats_check_definition() does the rest.
+ *
+ * @param key A whole etcd key. The result has copies of the key and the value.
+ * @param error Receives the cause and the remedy after a failure.
+ * @return A definition with one reference, or NULL.
+ */
+struct rp_definition *rp_definition_parse(
+	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES]);
+
+/** Releases a reference, and frees the definition with the last one. `d` may be NULL. */
+void rp_definition_unref(struct rp_definition *d);
+
+/** Writes a message into `error` as printf() would, and returns false. */
+__attribute__((format(printf, 2, 3))) bool rp_definition_fail(
+	char error[RP_DEFINITION_ERROR_BYTES], const char *format, ...);

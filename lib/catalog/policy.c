@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Expands fields.def, and reads and writes the fields of a policy. See policy.h. */
+
+#include <stddef.h>
+#include <string.h>
+
+#include <base/util/glob.h>
+#include <catalog/policy.h>
+
+#define COPIES_DEFAULT 3u
+
+#define SPELLING(upper, text) text,
+static const char *const overflows[] = {RP_OVERFLOW_NAMES(SPELLING) NULL};
+static const char *const envelopes[] = {RP_ENVELOPE_NAMES(SPELLING) NULL};
+static const char *const durabilities[] = {RP_DURABILITY_NAMES(SPELLING) NULL};
+
+/* The members `kind` and `choices` for each type of the table. */
+#define KIND_U32 RP_FIELD_NUMBER, NULL
+#define KIND_U64 RP_FIELD_NUMBER, NULL
+#define KIND_BYTES RP_FIELD_BYTES, NULL
+#define KIND_BOOL RP_FIELD_BOOL, NULL
+#define KIND_STR RP_FIELD_QUEUE, NULL
+#define KIND_E_OVERFLOW RP_FIELD_CHOICE, overflows
+#define KIND_E_ENVELOPE RP_FIELD_CHOICE, envelopes
+#define KIND_E_DURABILITY RP_FIELD_CHOICE, durabilities
+
+const struct rp_queue_field rp_queue_fields[RP_FIELD_COUNT] = {
+#define RP_FIELD(name, member, ctype, type, unit, scale, text, max, nats, help) \
+	{#name, nats, unit, text, help, KIND_##type, scale, max,                \
+		offsetof(struct rp_queue_policy, member), sizeof(ctype)},
+#include <catalog/fields.def>
+};
+
+const struct rp_queue_field *rp_queue_field_find(const char *name)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		if (strcmp(rp_queue_fields[i].name, name) == 0)
+			return &rp_queue_fields[i];
+	}
+	return NULL;
+}
+
+uint64_t rp_queue_field_number(const struct rp_queue_field *f, const struct rp_queue_policy *p)
+{
+	const void *member = (const char *)p + f->offset;
+
+	return (f->bytes == 8	       ? *(const uint64_t *)member
+		       : f->bytes == 4 ? *(const uint32_t *)member
+				       : *(const uint8_t *)member) /
+	       f->scale;
+}
+
+void rp_queue_field_set_number(
+	const struct rp_queue_field *f, struct rp_queue_policy *p, uint64_t value)
+{
+	void *member = (char *)p + f->offset;
+
+	if (f->bytes == 8)
+		*(uint64_t *)member = value * f->scale;
+	else if (f->bytes == 4)
+		*(uint32_t *)member = (uint32_t)(value * f->scale);
+	else
+		*(uint8_t *)member = (uint8_t)(value * f->scale);
+}
+
+const char *rp_queue_field_queue(const struct rp_queue_field *f, const struct rp_queue_policy *p)
+{
+	return *(const char *const *)(const void *)((const char *)p + f->offset) ?: "";
+}
+
+void rp_queue_field_set_queue(
+	const struct rp_queue_field *f, struct rp_queue_policy *p, const char *name)
+{
+	*(const char **)(void *)((char *)p + f->offset) = name;
+}
+
+bool rp_queue_field_is_set(const struct rp_queue_field *f, const struct rp_queue_policy *p)
+{
+	return f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, p)[0] != '\0'
+					 : rp_queue_field_number(f, p) != 0;
+}
+
+const struct rp_queue_policy *rp_queue_policy_match(
+	const struct rp_queue_policy *policies, uint32_t count, struct rp_span queue)
+{
+	for (uint32_t i = 0; i < count; i++) {
+		if (rp_glob_match(policies[i].match, queue.data, queue.length))
+			return &policies[i];
+	}
+	return NULL;
+}
+
+unsigned rp_queue_policy_copies(const struct rp_queue_policy *p, unsigned nodes)
+{
+	unsigned copies = RP_MAX(p->copies, p->min_copies);
+
+	if (p->durability == RP_QUEUE_MEMORY)
+		return 1;
+	/* The default follows the size of the cluster, and a chosen number does not. */
+	if (p->default_copies || !p->copies)
+		copies = RP_MAX(copies, RP_MIN(COPIES_DEFAULT, nodes));
+	return RP_MAX(copies, p->durability == RP_QUEUE_REPLICATED ? 2u : 1u);
+}

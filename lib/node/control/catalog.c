@@ -1,0 +1,366 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Carries the definitions from the store to the shards, and confirms changes. See catalog.h. */
+
+#include <stdio.h>
+
+#include <api/peer/service.h>
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/shard/shard.h>
+
+/* How often a wait checks for its deadline and for lost peers, and repeats a failed call. */
+#define REVIEW_NS (50 * RP_NS_PER_MS)
+#define PEER_CALL_NS RP_NS_PER_S
+
+struct snapshot {
+	struct rp_list link;
+	struct rp_control *ctl;
+	uint32_t unapplied; /* The shards that still use an older snapshot. */
+	struct rp_catalog catalog;
+};
+
+/* Somebody who waits until the shards, and perhaps the peers, have the definitions. */
+struct wait {
+	struct rp_list link;
+	int64_t revision; /* The Raft store must reach this revision first. 0 once it has. */
+	uint64_t version; /* The version of the catalog at that time. */
+	uint64_t serial;  /* What the peers must confirm, or 0. */
+	uint64_t deadline_ns;
+	uint64_t token; /* For a peer's call, which has no `done`. */
+	void (*done)(void *ctx, uint64_t node);
+	void *ctx;
+};
+
+static void review_soon(struct rp_control *ctl)
+{
+	rp_loop_task_post(ctl->loop, &ctl->catalog.task);
+}
+
+/* ---- Reading ---- */
+
+struct rp_queue_policy control_queue_policy(const struct rp_control *ctl, struct rp_span queue)
+{
+	struct rp_catalog_settings settings;
+
+	rp_catalog_resolve(control_redis_serves((void *)ctl, queue) ? NULL : &ctl->catalog.current,
+		rp_broker_configured_policy(ctl->broker, queue), queue, &settings);
+	return settings.policy;
+}
+
+struct rp_span control_catalog_own_reply_to(void *ctx, struct rp_span queue)
+{
+	const struct rp_definition *d =
+		rp_catalog_find(&((struct rp_control *)ctx)->catalog.current, queue);
+
+	return rp_span_of(d && d->policy.reply_to ? d->policy.reply_to : "");
+}
+
+/* ---- Following the store ---- */
+
+/* A restored snapshot, or a peer with a newer version, can supply a value that is not valid here.
+ */
+static void follow_key(struct rp_control *ctl, const struct rp_kv_record *r)
+{
+	struct rp_span path = rp_definition_key_parse(r->key).path;
+	const struct rp_definition *old = rp_catalog_find(&ctl->catalog.current, path);
+	char error[RP_DEFINITION_ERROR_BYTES], text[RP_DEFINITION_ERROR_BYTES];
+	struct rp_definition *d = NULL;
+
+	if (!r->deleted && old && rp_span_equal(rp_span_of(old->value), r->value))
+		return;
+	if (!r->deleted && !(d = rp_definition_parse(r->key, r->value, error))) {
+		rp_definition_fail(text, "the key %.*s has no effect: %s",
+			(int)RP_MIN(r->key.length, 128u), r->key.data, error);
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", text);
+	}
+	if (d)
+		rp_catalog_put(&ctl->catalog.current, d);
+	else
+		rp_catalog_delete(&ctl->catalog.current, path);
+}
+
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	struct rp_control *ctl = ctx;
+	struct control_catalog *c = &ctl->catalog;
+
+	for (uint32_t i = 0; i < count; i++) {
+		const struct rp_kv_version *v = events[i].kv;
+
+		if (rp_catalog_has_key(rp_kv_version_key(v)))
+			follow_key(ctl, &(struct rp_kv_record){.key = rp_kv_version_key(v),
+						.value = rp_kv_version_value(v),
+						.deleted = v->deleted});
+	}
+	if (c->current.version != c->sent_version || !rp_list_empty(&c->waits))
+		review_soon(ctl);
+}
+
+/* Compares the catalog with the whole store, after a start or after a snapshot from the leader. */
+static void on_load(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+	struct rp_catalog before = rp_catalog_copy(&ctl->catalog.current);
+	struct rp_kv_record r = {.key = rp_span_of(RP_CATALOG_PREFIX)};
+	const struct rp_definition *d;
+
+	while (rp_kv_record_page(control_keys(ctl), r.key, true, rp_span_of(RP_CATALOG_END), &r, 1))
+		follow_key(ctl, &r);
+	for (struct rp_span path = {0}; (d = rp_catalog_next(&before, RP_CATALOG_ALL, path));) {
+		char key[RP_DEFINITION_KEY_BYTES];
+
+		path = d->key.path;
+		if (!rp_kv_record_get(control_keys(ctl), rp_definition_key_format(key, path), &r) ||
+			r.deleted)
+			rp_catalog_delete(&ctl->catalog.current, path);
+	}
+	rp_catalog_fini(&before);
+	review_soon(ctl);
+}
+
+/* ---- The shards ---- */
+
+static void snapshot_free(struct rp_list *link)
+{
+	struct snapshot *s = rp_list_entry(link, struct snapshot, link);
+
+	rp_list_unlink(link);
+	rp_catalog_fini(&s->catalog);
+	free(s);
+}
+
+static void on_applied(void *snapshot, void *unused)
+{
+	struct snapshot *s = snapshot;
+	struct control_catalog *c = &s->ctl->catalog;
+
+	if (--s->unapplied > 0)
+		return;
+	while (c->snapshots.next != &s->link)
+		snapshot_free(c->snapshots.next);
+	c->applied_version = s->catalog.version;
+	review_soon(s->ctl);
+}
+
+/* Runs on a shard. */
+static void shard_on_snapshot(void *shard, void *snapshot)
+{
+	struct snapshot *s = snapshot;
+
+	rp_engine_set_catalog(rp_shard_engine(shard), &s->catalog);
+	rp_mailbox_post(&s->ctl->mailbox, on_applied, s, NULL);
+}
+
+void control_catalog_publish(struct rp_control *ctl)
+{
+	uint32_t shards = ctl->config.shards ? ctl->config.self.shards : 0;
+	struct control_catalog *c = &ctl->catalog;
+	struct snapshot *s;
+
+	if (c->current.version == c->sent_version)
+		return;
+	s = malloc(sizeof(*s));
+	RP_ASSERT(s != NULL);
+	*s = (struct snapshot){
+		.ctl = ctl, .unapplied = shards + 1, .catalog = rp_catalog_snapshot(&c->current)};
+	rp_list_push_back(&c->snapshots, &s->link);
+	c->sent_version = s->catalog.version;
+	for (uint32_t i = 0; i < shards; i++)
+		rp_mailbox_post(rp_shard_mailbox(ctl->config.shards[i]), shard_on_snapshot,
+			ctl->config.shards[i], s);
+	for (uint32_t i = 0; i < s->catalog.changed_count; i++) {
+		const struct rp_definition_key *key = &s->catalog.changed[i]->key;
+
+		if (key->kind == RP_DEFINITION_QUEUE)
+			rp_broker_show_reply_to(ctl->broker, key->name,
+				control_catalog_own_reply_to(ctl, key->name), control_now(ctl));
+	}
+	control_kick(ctl);
+	on_applied(s, NULL);
+}
+
+/* ---- Waiting ---- */
+
+static void wait_add(struct rp_control *ctl, struct wait wait)
+{
+	struct wait *w = malloc(sizeof(*w));
+
+	RP_ASSERT(w != NULL);
+	*w = wait;
+	w->version = ctl->catalog.current.version;
+	rp_list_push_back(&ctl->catalog.waits, &w->link);
+	review_soon(ctl);
+}
+
+static void on_peer_response(void *ctx, enum rp_grpc_code code)
+{
+	struct control_catalog_peer *p = ctx;
+
+	/* A peer without the method has no definitions to apply. */
+	if (code == RP_GRPC_OK || code == RP_GRPC_UNIMPLEMENTED) {
+		p->confirmed = p->asked;
+		review_soon(p->ctl);
+	}
+	p->asked = 0;
+}
+
+/*
+ * Asks the connected peers that have not confirmed `serial`. Returns one of those peers, or 0. A
+ * call covers all writes so far.
+ */
+static uint64_t ask_peers(struct rp_control *ctl, uint64_t serial)
+{
+	uint64_t missing = 0;
+
+	for (unsigned i = 0; i < RP_PEERS_MAX; i++) {
+		struct control_catalog_peer *p = &ctl->catalog.peers[i];
+		struct control_peer *peer = ctl->peers.slots[i];
+
+		if (!peer || peer->state != CONTROL_PEER_CONNECTED || p->confirmed >= serial)
+			continue;
+		missing = peer->node;
+		if (p->asked)
+			continue;
+		p->ctl = ctl;
+		p->asked = ctl->catalog.write_serial;
+		control_peer_await_definitions(peer,
+			ctl->raft.kv ? rp_kv_revision(ctl->raft.kv) : 0, PEER_CALL_NS,
+			on_peer_response, p);
+	}
+	return missing;
+}
+
+/* Returns true if the wait is over, after reporting the outcome. */
+static bool wait_review(struct rp_control *ctl, struct wait *w)
+{
+	bool late = rp_loop_now_ns(ctl->loop) >= w->deadline_ns, applied;
+	uint64_t missing = w->serial ? ask_peers(ctl, w->serial) : 0;
+
+	if (w->revision && w->revision <= rp_kv_revision(control_keys(ctl))) {
+		w->revision = 0;
+		w->version = ctl->catalog.current.version;
+	}
+	applied = !w->revision && w->version <= ctl->catalog.applied_version;
+	if (w->done ? !applied || (missing && !late) : !applied && !late)
+		return false;
+	if (w->done)
+		w->done(w->ctx, ctl->raft.kv ? missing : 0);
+	else if (applied)
+		rp_peer_reply(rp_api_peer(ctl->api), w->token, rp_span_of(""));
+	else
+		rp_peer_fail(rp_api_peer(ctl->api), w->token, RP_GRPC_UNAVAILABLE,
+			"ringpost: this node has not applied the definitions yet");
+	return true;
+}
+
+static void review(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+	struct control_catalog *c = &ctl->catalog;
+	struct rp_list *n, *next;
+
+	control_catalog_publish(ctl);
+	rp_list_foreach_safe (n, next, &c->waits) {
+		struct wait *w = rp_list_entry(n, struct wait, link);
+
+		if (wait_review(ctl, w)) {
+			rp_list_unlink(n);
+			free(w);
+		}
+	}
+	if (!rp_list_empty(&c->waits))
+		rp_loop_timer_in(ctl->loop, &c->timer, REVIEW_NS);
+}
+
+void control_catalog_confirm(
+	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx)
+{
+	/* A silent peer is disconnected after links.dead_after_ms. */
+	wait_add(ctl, (struct wait){.serial = ++ctl->catalog.write_serial,
+			      .deadline_ns = rp_loop_now_ns(ctl->loop) + 2 * PEER_CALL_NS +
+					     2 * RP_NS_PER_MS * ctl->conf->links.dead_after_ms,
+			      .done = done,
+			      .ctx = ctx});
+}
+
+void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision)
+{
+	struct rp_control *ctl = ctx;
+
+	/* A member that is still starting catches up before it serves anybody. */
+	wait_add(ctl, (struct wait){.revision = ctl->raft.serving ? RP_MAX(revision, 0) : 0,
+			      .deadline_ns = rp_loop_now_ns(ctl->loop) + PEER_CALL_NS,
+			      .token = token});
+}
+
+/* ---- The component ---- */
+
+static void on_started(void *ctx, uint64_t node)
+{
+	struct rp_control *ctl = ctx;
+
+	ctl->catalog.ready = true;
+	control_broker_host_announce(ctl);
+}
+
+void control_catalog_start(struct rp_control *ctl)
+{
+	struct control_catalog *c = &ctl->catalog;
+
+	if (!control_stores_are_ready(ctl) || c->conversions > 0)
+		return;
+	if (ctl->raft.ready && !rp_loop_timer_armed(&c->conversion_timer))
+		control_catalog_convert(ctl);
+	if (c->starting || c->conversions > 0)
+		return;
+	c->starting = true;
+	if (c->current.version == c->applied_version)
+		on_started(ctl, 0);
+	else
+		wait_add(ctl, (struct wait){.done = on_started, .ctx = ctl});
+}
+
+static int catalog_init(struct rp_control *ctl, struct control_error *error)
+{
+	struct control_catalog *c = &ctl->catalog;
+
+	c->current.hash_key = rp_hash_key_random();
+	rp_list_init(&c->snapshots);
+	rp_list_init(&c->waits);
+	rp_loop_task_setup(&c->task, review, ctl);
+	rp_loop_timer_setup(&c->timer, review, ctl);
+	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = ctl};
+	rp_kv_hook_add(control_keys(ctl), &c->hook);
+	control_catalog_writes_init(ctl);
+	on_load(ctl);
+	return 0;
+}
+
+static void catalog_fini(struct rp_control *ctl)
+{
+	struct control_catalog *c = &ctl->catalog;
+	static const struct rp_catalog empty;
+	struct rp_list *n;
+
+	if (!c->hook.on_commit)
+		return;
+	rp_kv_hook_remove(control_keys(ctl), &c->hook);
+	rp_loop_task_cancel(&c->task);
+	rp_loop_timer_cancel(&c->timer);
+	control_catalog_writes_fini(ctl);
+	for (uint32_t i = 0; ctl->config.shards && i < ctl->config.self.shards; i++)
+		rp_engine_set_catalog(rp_shard_engine(ctl->config.shards[i]), &empty);
+	while ((n = rp_list_pop_front(&c->waits)))
+		free(rp_list_entry(n, struct wait, link));
+	while (!rp_list_empty(&c->snapshots))
+		snapshot_free(c->snapshots.next);
+	rp_catalog_fini(&c->current);
+}
+
+const struct control_component control_catalog_component = {
+	.name = "catalog",
+	.init = catalog_init,
+	.fini = catalog_fini,
+};

@@ -1,0 +1,481 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Validates and confirms the writes of definitions, whichever protocol makes them. The node also
+ * writes definitions itself: for a put of reply_to on a queue's record, and to convert the NATS
+ * streams of version 0.2. See catalog.h.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+
+#include <api/nats/nats.h>
+#include <base/util/arena.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <node/conf/prefixes.h>
+#include <node/control/control_priv.h>
+
+/* Version 0.2 has kept each NATS stream and consumer in a hidden key with this prefix. */
+#define OLD_PREFIX RP_KV_HIDDEN_PREFIX "nats/"
+#define OLD_END RP_KV_HIDDEN_PREFIX "nats0"
+#define OLD_PREFIX_BYTES (sizeof(OLD_PREFIX) - 1)
+#define CONVERSION_RETRY_NS (10 * RP_NS_PER_S)
+#define DEAD_LETTER_HOPS_MAX 64
+/* How often a change of reply_to starts again because somebody else has changed the definition. */
+#define ATTEMPTS_MAX 16
+
+/* A write that is under way. */
+struct write {
+	struct rp_list link;
+	struct rp_control *ctl;
+	rp_api_done_fn done; /* May be NULL for a change of reply_to. */
+	void *done_ctx;
+	struct rp_kv_result result;
+	struct rp_arena arena;
+
+	/* For the node's own writes. */
+	struct rp_kv_txn txn;
+	struct rp_kv_compare compare;
+	struct rp_kv_op op;
+	struct rp_kv_system_op system;
+
+	/* For a change of reply_to. `record` is the put on the queue's record that follows. */
+	struct rp_span queue, reply_to;
+	unsigned attempts;
+	struct rp_kv_put record;
+};
+
+static struct write *write_new(struct rp_control *ctl, rp_api_done_fn done, void *done_ctx)
+{
+	struct write *w = calloc(1, sizeof(*w));
+
+	RP_ASSERT(w != NULL);
+	*w = (struct write){.ctl = ctl, .done = done, .done_ctx = done_ctx};
+	rp_list_push_back(&ctl->catalog.writes, &w->link);
+	return w;
+}
+
+static void write_free(struct write *w)
+{
+	rp_list_unlink(&w->link);
+	rp_kv_result_clear(&w->result);
+	rp_arena_free(&w->arena);
+	free(w);
+}
+
+static struct rp_span write_copy(struct write *w, struct rp_span bytes)
+{
+	uint8_t *copy = rp_arena_alloc(&w->arena, bytes.length + 1);
+
+	rp_span_write(copy, bytes);
+	return (struct rp_span){copy, bytes.length};
+}
+
+/* ---- Validation ---- */
+
+static bool check_durability(struct rp_control *ctl, const struct rp_definition *d, char *error)
+{
+	char local[RP_NAME_BYTES_MAX + 1];
+
+	if (!d->policy.durability)
+		return true;
+	if (!ctl->raft.kv)
+		return rp_definition_fail(error,
+			"durability: a durable queue needs Raft mode; set data_dir on every node, or "
+			"use \"memory\"");
+	if (rp_conf_pattern_has_local_queue(ctl->conf, (const char *)d->key.path.data, local))
+		return rp_definition_fail(error,
+			"durability: the queue \"%.64s\" is under local_prefix, but a durable queue "
+			"belongs to the whole cluster; use another name, or \"memory\"",
+			local);
+	return true;
+}
+
+/* Follows the dead-letter queues. A queue that names itself through a pattern ends the chain. */
+static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *catalog,
+	const struct rp_definition *d, char *error)
+{
+	struct rp_span at = rp_span_of(d->policy.dead_letter ?: "");
+	struct rp_catalog_settings s;
+
+	if (rp_span_equal(at, d->key.name))
+		return rp_definition_fail(error, "dead_letter: name a queue other than this queue");
+	if (at.length > 0 && control_redis_serves(ctl, at))
+		return rp_definition_fail(error,
+			"dead_letter: \"%.64s\" has backend: store; name a queue with backend: memory",
+			d->policy.dead_letter);
+	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
+		if (at.length == 0)
+			return true;
+		rp_catalog_resolve(catalog, rp_broker_configured_policy(ctl->broker, at), at, &s);
+		if (rp_span_equal(at, rp_span_of(s.policy.dead_letter ?: "")))
+			return true;
+		at = rp_span_of(s.policy.dead_letter ?: "");
+	}
+	return rp_definition_fail(error,
+		"dead_letter: the dead-letter queues form a cycle through \"%.*s\"; remove one "
+		"dead_letter",
+		(int)RP_MIN(at.length, 64u), at.data);
+}
+
+/* Checks a definition that `catalog` has just received. */
+static bool check_definition(struct rp_control *ctl, const struct rp_catalog *catalog,
+	const struct rp_definition *d, char *error)
+{
+	const uint32_t *counts = catalog->counts, *before = ctl->catalog.current.counts;
+
+	if (d->key.kind != RP_DEFINITION_PATTERN && control_redis_serves(ctl, d->key.name))
+		return rp_definition_fail(error,
+			"a policy keeps this queue in the Redis backend, which takes no definitions; use "
+			"queues.policies");
+	if (counts[RP_CATALOG_PATTERNS] >
+		RP_MAX(before[RP_CATALOG_PATTERNS], RP_CATALOG_PATTERNS_MAX))
+		return rp_definition_fail(error,
+			"the maximum of %u patterns is reached; delete some, or name single queues",
+			RP_CATALOG_PATTERNS_MAX);
+	if (counts[RP_CATALOG_STREAMS] >
+		RP_MAX(before[RP_CATALOG_STREAMS], ctl->conf->nats.definitions))
+		return rp_definition_fail(error,
+			"the maximum of %u NATS streams and consumers is reached; delete some or raise "
+			"nats.definitions",
+			ctl->conf->nats.definitions);
+	if (rp_span_equal(rp_span_of(d->policy.reply_to ?: ""), d->key.name))
+		return rp_definition_fail(error, "reply_to: name a queue other than this queue");
+	return check_durability(ctl, d, error) && check_dead_letters(ctl, catalog, d, error) &&
+	       rp_nats_check_definition(catalog, d, error);
+}
+
+static bool check_put(struct rp_control *ctl, struct rp_catalog *catalog,
+	const struct rp_kv_put *put, char *error)
+{
+	struct rp_definition *d;
+
+	if (put->lease)
+		return rp_definition_fail(
+			error, "a definition cannot have a lease; omit the lease");
+	if (ctl->raft.kv && control_key_is_second(ctl, put->key, (struct rp_span){0}))
+		return rp_definition_fail(error,
+			"local_prefix or zone_prefix covers the key, but definitions belong to the whole "
+			"cluster; change that option");
+	if (put->ignore_value)
+		return true;
+	if (!(d = rp_definition_parse(put->key, put->value, error)))
+		return false;
+	rp_catalog_put(catalog, d);
+	return check_definition(ctl, catalog, d, error);
+}
+
+/* Returns true if a put or a delete can change a key below RP_CATALOG_PREFIX. */
+static bool op_touches(const struct rp_kv_op *op)
+{
+	const struct rp_span prefix = rp_span_of(RP_CATALOG_PREFIX), key = op->del.key;
+	const struct rp_span end = op->del.end;
+
+	if (op->type != RP_KV_OP_DELETE)
+		return op->type == RP_KV_OP_PUT && rp_catalog_has_key(op->put.key);
+	if (rp_catalog_has_key(key) || end.length == 0)
+		return rp_catalog_has_key(key);
+	return memcmp(key.data, prefix.data, RP_MIN(key.length, prefix.length)) <= 0 &&
+	       ((end.length == 1 && end.data[0] == 0) ||
+		       memcmp(end.data, prefix.data, RP_MIN(end.length, prefix.length)) >= 0);
+}
+
+static bool check_txn(struct rp_control *ctl, struct rp_catalog *catalog, const struct rp_kv_txn *t,
+	bool *touches);
+
+/* Checks a branch on a copy of the catalog, so that each put sees the operations before it. */
+static bool check_branch(struct rp_control *ctl, struct rp_catalog *before,
+	const struct rp_kv_op *ops, uint32_t count, bool *touches)
+{
+	struct rp_catalog catalog = rp_catalog_copy(before);
+	char error[RP_DEFINITION_ERROR_BYTES], name[RP_DEFINITION_ERROR_BYTES];
+	bool valid = true;
+
+	for (const struct rp_kv_op *op = ops; valid && op < ops + count; op++) {
+		if (op->type == RP_KV_OP_TXN)
+			valid = check_txn(ctl, &catalog, op->txn, touches);
+		if (!op_touches(op))
+			continue;
+		*touches = true;
+		if (op->type == RP_KV_OP_DELETE) {
+			rp_catalog_delete(&catalog, rp_definition_key_parse(op->del.key).path);
+		} else if (!(valid = check_put(ctl, &catalog, &op->put, error))) {
+			rp_definition_fail(name, "%.*s", (int)RP_MIN(op->put.key.length, 128u),
+				op->put.key.data);
+			snprintf(ctl->catalog.refusal, sizeof(ctl->catalog.refusal),
+				"ringpost: %.128s: %s", name, error);
+		}
+	}
+	rp_catalog_fini(&catalog);
+	return valid;
+}
+
+static bool check_txn(struct rp_control *ctl, struct rp_catalog *catalog, const struct rp_kv_txn *t,
+	bool *touches)
+{
+	return (!t->success_count ||
+		       check_branch(ctl, catalog, t->success, t->success_count, touches)) &&
+	       (!t->failure_count ||
+		       check_branch(ctl, catalog, t->failure, t->failure_count, touches));
+}
+
+/* ---- The writes of clients ---- */
+
+static void on_confirmed(void *ctx, uint64_t node)
+{
+	struct write *w = ctx;
+	char text[384];
+
+	snprintf(text, sizeof(text),
+		"ringpost: the definition is stored, but node %s has not applied the change yet; check "
+		"the health of that node",
+		node ? RP_NODE_TEXT(node) : "");
+	w->done(w->done_ctx, node ? RP_GRPC_UNAVAILABLE : RP_GRPC_OK, node ? text : "", &w->result);
+	write_free(w);
+}
+
+static void on_written(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct write *w = ctx;
+
+	if (status != RP_GRPC_OK || r->error || !r->wrote) {
+		w->done(w->done_ctx, status, message, r);
+		write_free(w);
+		return;
+	}
+	w->result = rp_kv_result_take(r);
+	control_catalog_confirm(w->ctl, on_confirmed, w);
+}
+
+static void propose(void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
+{
+	struct rp_control *ctl = ctx;
+	struct control_catalog *c = &ctl->catalog;
+	bool touches = false;
+
+	if (!check_txn(ctl, &c->current, txn, &touches))
+		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, c->refusal, NULL);
+	else if (touches)
+		c->inner.propose(ctx, txn, on_written, write_new(ctl, done, done_ctx));
+	else
+		c->inner.propose(ctx, txn, done, done_ctx);
+}
+
+/* ---- The node's own writes ---- */
+
+/* Prepares a txn that puts a definition, unless its key changes first. */
+static void prepare_put(struct write *w, struct rp_span path, const char *value)
+{
+	char text[RP_DEFINITION_KEY_BYTES];
+	struct rp_span key = write_copy(w, rp_definition_key_format(text, path));
+
+	w->compare = control_catalog_unchanged(w->ctl, key);
+	w->op = (struct rp_kv_op){
+		.type = RP_KV_OP_PUT, .put = {key, write_copy(w, rp_span_of(value))}};
+	w->txn = (struct rp_kv_txn){.compares = &w->compare,
+		.compare_count = 1,
+		.success = &w->op,
+		.success_count = 1,
+		.unchecked = true};
+}
+
+struct rp_kv_compare control_catalog_unchanged(const struct rp_control *ctl, struct rp_span key)
+{
+	struct rp_kv_record r;
+
+	return (struct rp_kv_compare){.target = RP_KV_TARGET_MOD,
+		.key = key,
+		.number = rp_kv_record_get(control_keys(ctl), key, &r) && !r.deleted
+				  ? r.mod_revision
+				  : 0};
+}
+
+static void reply_to_attempt(struct write *w);
+
+static void on_reply_to(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct write *w = ctx;
+	struct rp_route_key key;
+
+	if (status == RP_GRPC_OK && !r->error && !r->txn.succeeded) {
+		if (++w->attempts < ATTEMPTS_MAX) {
+			reply_to_attempt(w);
+			return;
+		}
+		status = RP_GRPC_UNAVAILABLE;
+		message = "ringpost: other clients keep changing the queue's definition; retry";
+	}
+	if (status == RP_GRPC_OK && !r->error && w->done) {
+		rp_route_key_parse(&key, w->record.key.data, w->record.key.length);
+		w->ctl->catalog.inner.record_write(w->ctl, &key, w->record.value, 0,
+			w->record.prev_kv, NULL, w->done, w->done_ctx);
+	} else if (w->done) {
+		w->done(w->done_ctx, status, message, r);
+	} else if (status != RP_GRPC_OK || r->error) {
+		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "cannot set the reply_to of a queue: %s",
+			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
+	}
+	write_free(w);
+}
+
+static void reply_to_attempt(struct write *w)
+{
+	const struct rp_definition *d = rp_catalog_find(&w->ctl->catalog.current, w->queue);
+	json_t *object = json_loads(d ? d->value : "{}", 0, NULL);
+	json_t *name = json_stringn((const char *)w->reply_to.data, w->reply_to.length);
+	char *value;
+
+	if (!name || memchr(w->queue.data, '*', w->queue.length) ||
+		memchr(w->queue.data, '?', w->queue.length)) {
+		json_decref(name);
+		json_decref(object);
+		on_reply_to(w, RP_GRPC_INVALID_ARGUMENT,
+			"dispatcher record: reply_to must be UTF-8, and a queue with * or ? in its name "
+			"has no definition of its own; use other names",
+			NULL);
+		return;
+	}
+	json_object_set_new(object, "reply_to", name);
+	if (w->reply_to.length == 0)
+		json_object_del(object, "reply_to");
+	value = json_dumps(object, JSON_COMPACT);
+	prepare_put(w, w->queue, value);
+	if (json_object_size(object) == 0)
+		w->op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del.key = w->compare.key};
+	json_decref(object);
+	free(value);
+	propose(w->ctl, &w->txn, on_reply_to, w);
+}
+
+static void reply_to_start(struct write *w, struct rp_span queue, struct rp_span reply_to)
+{
+	w->queue = write_copy(w, queue);
+	w->reply_to = write_copy(w, reply_to);
+	reply_to_attempt(w);
+}
+
+void control_catalog_set_reply_to(
+	struct rp_control *ctl, struct rp_span queue, struct rp_span reply_to)
+{
+	if (!rp_span_equal(control_catalog_own_reply_to(ctl, queue), reply_to))
+		reply_to_start(write_new(ctl, NULL, NULL), queue, reply_to);
+}
+
+/* Changes the definition first if a put on a queue's record changes reply_to. */
+static void record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
+	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
+	void *done_ctx)
+{
+	struct rp_control *ctl = ctx;
+	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_dispatcher_record current, merged;
+	struct rp_record_fault fault;
+	struct rp_kv_record old = {0};
+	struct rp_span at = {text};
+	struct write *w;
+
+	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease &&
+		!control_redis_serves(ctl, key->name)) {
+		at.length = (size_t)rp_route_key_dispatcher(key->name, text, sizeof(text));
+		rp_kv_record_get(rp_broker_kv(ctl->broker), at, &old);
+		rp_route_dispatcher_parse(&current, old.value.data, old.value.length);
+		current.reply_to = control_catalog_own_reply_to(ctl, key->name);
+		if (rp_route_dispatcher_merge(
+			    &merged, &current, value.data, value.length, &fault) == 0 &&
+			!rp_span_equal(merged.reply_to, current.reply_to)) {
+			w = write_new(ctl, done, done_ctx);
+			w->record = (struct rp_kv_put){
+				write_copy(w, at), write_copy(w, value), .prev_kv = prev_kv};
+			reply_to_start(w, key->name, merged.reply_to);
+			return;
+		}
+	}
+	ctl->catalog.inner.record_write(ctx, key, value, lease, prev_kv, caller, done, done_ctx);
+}
+
+/* ---- The streams of version 0.2 ---- */
+
+static void on_converted(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct write *w = ctx;
+	struct rp_control *ctl = w->ctl;
+
+	if (status != RP_GRPC_OK || r->error) {
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"cannot convert a NATS stream of version 0.2 yet, and will try again: %s",
+			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
+		rp_loop_timer_in(ctl->loop, &ctl->catalog.conversion_timer, CONVERSION_RETRY_NS);
+	}
+	write_free(w);
+	if (--ctl->catalog.conversions == 0)
+		control_catalog_start(ctl);
+}
+
+/* Returns a write that replaces an old key with a definition, or NULL after a warning. */
+static struct write *conversion_new(struct rp_control *ctl, const struct rp_kv_record *old)
+{
+	struct rp_span name = {
+		old->key.data + OLD_PREFIX_BYTES, old->key.length - OLD_PREFIX_BYTES};
+	struct rp_nats_change change;
+	struct write *w;
+
+	if (!rp_nats_convert(name, old->value, &change)) {
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"the NATS stream or consumer %.*s of version 0.2 cannot become a definition, and is "
+			"not served; create it again with a name without '?'",
+			(int)name.length, name.data);
+		return NULL;
+	}
+	w = write_new(ctl, NULL, NULL);
+	prepare_put(w, rp_span_of(change.path), change.value);
+	/* Another member may have converted the key, and a client may have changed the result. */
+	w->compare.number = 0;
+	w->system = (struct rp_kv_system_op){RP_KV_SYSTEM_DELETE, write_copy(w, old->key)};
+	w->txn.system = &w->system;
+	w->txn.system_count = 1;
+	free(change.path);
+	free(change.value);
+	return w;
+}
+
+void control_catalog_convert(struct rp_control *ctl)
+{
+	struct rp_kv_record r = {.key = {(const uint8_t *)OLD_PREFIX, OLD_PREFIX_BYTES}};
+	const struct rp_span end = {(const uint8_t *)OLD_END, sizeof(OLD_END) - 1};
+	struct write *w;
+
+	/* Raft applies a proposal in a later iteration, so the store does not change in this loop.
+	 */
+	while (rp_kv_record_page(ctl->raft.kv, r.key, true, end, &r, 1) == 1) {
+		if (r.deleted || !(w = conversion_new(ctl, &r)))
+			continue;
+		ctl->catalog.conversions++;
+		ctl->catalog.inner.propose(ctl, &w->txn, on_converted, w);
+	}
+}
+
+static void on_conversion_timer(void *ctl)
+{
+	control_catalog_start(ctl);
+}
+
+/* ---- The component ---- */
+
+void control_catalog_writes_init(struct rp_control *ctl)
+{
+	struct rp_api_backend *ops = &ctl->etcd_backend.ops;
+
+	rp_list_init(&ctl->catalog.writes);
+	rp_loop_timer_setup(&ctl->catalog.conversion_timer, on_conversion_timer, ctl);
+	ctl->catalog.inner = *ops;
+	ops->propose = propose;
+	ops->record_write = record_write;
+}
+
+void control_catalog_writes_fini(struct rp_control *ctl)
+{
+	rp_loop_timer_cancel(&ctl->catalog.conversion_timer);
+	while (!rp_list_empty(&ctl->catalog.writes))
+		write_free(rp_list_entry(ctl->catalog.writes.next, struct write, link));
+}

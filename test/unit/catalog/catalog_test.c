@@ -1,0 +1,214 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the parser of definitions, the merging of settings, and the snapshots of a catalog. */
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include <cmocka.h>
+
+#include <base/util/rand.h>
+#include <catalog/catalog.h>
+
+static char error[RP_DEFINITION_ERROR_BYTES];
+static struct rp_catalog catalog;
+
+static struct rp_definition *parse(const char *path, const char *value)
+{
+	char key[RP_DEFINITION_KEY_BYTES];
+
+	return rp_definition_parse(
+		rp_definition_key_format(key, rp_span_of(path)), rp_span_of(value), error);
+}
+
+static void put(const char *path, const char *value)
+{
+	struct rp_definition *d = parse(path, value);
+
+	if (!d)
+		fail_msg("%s: %s", path, error);
+	rp_catalog_put(&catalog, d);
+}
+
+static int teardown(void **state)
+{
+	rp_catalog_fini(&catalog);
+	return 0;
+}
+
+static void test_every_field_takes_its_largest_value(void **state)
+{
+	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
+		const struct rp_queue_field *f = &rp_queue_fields[i];
+		uint64_t expected = f->max ?: 1;
+		struct rp_definition *d;
+		char value[128];
+
+		if (f->kind == RP_FIELD_QUEUE || f->kind == RP_FIELD_CHOICE)
+			snprintf(value, sizeof(value), "{\"%s\":\"%s\"}", f->name,
+				f->choices ? f->choices[1] : "other");
+		else if (f->kind == RP_FIELD_BOOL)
+			snprintf(value, sizeof(value), "{\"%s\":true}", f->name);
+		else
+			snprintf(value, sizeof(value), "{\"%s\":%ju}", f->name, (uintmax_t)f->max);
+		assert_non_null(d = parse("q", value));
+		assert_int_equal(d->set, 1u << i);
+		if (f->kind == RP_FIELD_QUEUE)
+			assert_string_equal(rp_queue_field_queue(f, &d->policy), "other");
+		else
+			assert_int_equal(rp_queue_field_number(f, &d->policy), expected);
+		for (unsigned k = 0; k < RP_FIELD_COUNT; k++)
+			assert_int_equal(
+				rp_queue_field_is_set(&rp_queue_fields[k], &d->policy), k == i);
+		rp_definition_unref(d);
+		snprintf(value, sizeof(value), "{\"%s\":%ju}", f->name, (uintmax_t)f->max + 1);
+		assert_null(parse("q", value));
+		assert_non_null(strstr(error, f->name));
+	}
+}
+
+static void test_errors_name_the_cause(void **state)
+{
+	static const char *const cases[][3] = {
+		{"q", "", "expected a JSON object"},
+		{"q", "[]", "expected a JSON object"},
+		{"q", "{\"ttl_ms\":1,\"ttl_ms\":2}", "duplicate"},
+		{"q", "{\"ttl_ms\":-1}", "ttl_ms: expected a whole number"},
+		{"q", "{\"ttl_ms\":1.5}", "ttl_ms: expected a whole number"},
+		{"q", "{\"ttlms\":1}", "did you mean ttl_ms?"},
+		{"q", "{\"max_age\":1}", "did you mean ttl_ms?"},
+		{"q", "{\"\\n\":1}", "?: no such field"},
+		{"q", "{\"durability\":\"file\"}", "\"memory\", \"replicated\" or \"disk\""},
+		{"q", "{\"dead_letter\":\"a/b\"}", "dead_letter: expected the name of a queue"},
+		{"q", "{\"copies\":2,\"min_copies\":3}", "min_copies: got 3"},
+		{"q", "{\"durability\":\"replicated\",\"copies\":1}", "copies: got 1"},
+		{"q", "{\"subjects\":\"a\"}", "subjects: expected a list"},
+		{"q", "{\"subjects\":[\"a b\"]}", "subjects: expected a list"},
+		{"q*", "{\"subjects\":[\"a\"]}", "a pattern cannot be a NATS stream"},
+		{"", "{}", "is for definitions"},
+		{"q/x", "{}", "is for definitions"},
+		{"q/groups/", "{}", "is for definitions"},
+		{"q*/groups/g", "{}", "is for definitions"},
+	};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		assert_null(parse(cases[i][0], cases[i][1]));
+		if (!strstr(error, cases[i][2]))
+			fail_msg("%s: %s", cases[i][1], error);
+	}
+}
+
+static void test_each_field_has_its_own_source(void **state)
+{
+	const struct rp_queue_policy configured = {
+		.priority = 4, .prefetch = 4, .depth_max = 4, .ttl_ns = 4, .dead_letter = "dead"};
+	struct rp_catalog_settings s;
+
+	put("*", "{\"priority\":3,\"prefetch\":3,\"depth_max\":3}");
+	put("orders-*", "{\"priority\":2,\"prefetch\":2}");
+	put("other-queues-*", "{\"prefetch\":9}");
+	put("orders-eu", "{\"priority\":1,\"ttl_ms\":0}");
+	rp_catalog_resolve(&catalog, &configured, rp_span_of("orders-eu"), &s);
+	assert_int_equal(s.policy.priority, 1);
+	assert_int_equal(s.policy.prefetch, 2);
+	assert_int_equal(s.policy.depth_max, 3);
+	assert_int_equal(s.policy.ttl_ns, 0);
+	assert_string_equal(s.policy.dead_letter, "dead");
+	assert_string_equal((const char *)s.sources[RP_FIELD_prefetch]->key.path.data, "orders-*");
+	assert_null(s.sources[RP_FIELD_dead_letter]);
+
+	rp_catalog_resolve(NULL, &configured, rp_span_of("orders-eu"), &s);
+	assert_false(s.is_defined);
+	assert_int_equal(s.policy.priority, 4);
+}
+
+static void test_the_strongest_storage_applies(void **state)
+{
+	const struct rp_queue_policy disk = {.durability = RP_QUEUE_DISK};
+	struct rp_catalog_settings s;
+
+	put("q", "{\"durability\":\"memory\",\"copies\":1}");
+	put("q*", "{\"durability\":\"replicated\",\"copies\":2}");
+	rp_catalog_resolve(&catalog, NULL, rp_span_of("q"), &s);
+	assert_int_equal(s.policy.durability, RP_QUEUE_REPLICATED);
+	assert_int_equal(rp_queue_policy_copies(&s.policy, 5), 2);
+	rp_catalog_resolve(&catalog, &disk, rp_span_of("q"), &s);
+	assert_int_equal(s.policy.durability, RP_QUEUE_DISK);
+	assert_null(s.sources[RP_FIELD_durability]);
+	assert_int_equal(rp_queue_policy_copies(&s.policy, 5), 3);
+	assert_int_equal(rp_queue_policy_copies(&s.policy, 1), 2);
+}
+
+#define NAMES 200
+
+/* `depths` has the depth_max of each name, or 0 without a definition. An odd depth has subjects. */
+static void assert_contents(const struct rp_catalog *c, const uint32_t depths[NAMES])
+{
+	struct rp_span last[2] = {0};
+	uint32_t counts[2] = {0};
+	char name[8];
+
+	for (unsigned i = 0; i < NAMES; i++) {
+		const struct rp_definition *d;
+
+		snprintf(name, sizeof(name), "q%03u", i);
+		d = rp_catalog_find(c, rp_span_of(name));
+		assert_int_equal(d ? d->policy.depth_max : 0, depths[i]);
+		for (unsigned index = 0; d && index <= depths[i] % 2; index++) {
+			assert_ptr_equal(rp_catalog_next(c, index, last[index]), d);
+			last[index] = d->key.path;
+			counts[index]++;
+		}
+	}
+	for (unsigned index = 0; index < 2; index++) {
+		assert_null(rp_catalog_next(c, index, last[index]));
+		assert_int_equal(c->counts[index], counts[index]);
+	}
+}
+
+static void test_snapshots_never_change(void **state)
+{
+	static uint32_t depths[NAMES], saved[4][NAMES];
+	struct rp_catalog snapshots[4] = {0};
+	struct rp_rand rand = {1};
+	char name[8], value[64];
+
+	for (uint32_t step = 1; step < 5000; step++) {
+		unsigned i = rp_rand_below(&rand, NAMES), k = rp_rand_below(&rand, 40);
+
+		snprintf(name, sizeof(name), "q%03u", i);
+		snprintf(value, sizeof(value), "{\"depth_max\":%u%s}", step,
+			step % 2 ? ",\"subjects\":[\"a\"]" : "");
+		depths[i] = rp_rand_below(&rand, 3) ? step : 0;
+		if (depths[i])
+			put(name, value);
+		else
+			rp_catalog_delete(&catalog, rp_span_of(name));
+		if (k >= RP_ARRAY_SIZE(snapshots))
+			continue;
+		assert_contents(&snapshots[k], saved[k]);
+		rp_catalog_fini(&snapshots[k]);
+		snapshots[k] = rp_catalog_snapshot(&catalog);
+		assert_int_equal(catalog.changed_count, 0);
+		memcpy(saved[k], depths, sizeof(depths));
+	}
+	assert_contents(&catalog, depths);
+	for (unsigned k = 0; k < RP_ARRAY_SIZE(snapshots); k++)
+		rp_catalog_fini(&snapshots[k]);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_every_field_takes_its_largest_value),
+		cmocka_unit_test(test_errors_name_the_cause),
+		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
+		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
+		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
