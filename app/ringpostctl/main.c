@@ -15,6 +15,7 @@
 
 #include "cluster.h"
 #include "commands.h"
+#include "definition.h"
 
 /** The function of each command, indexed by options.command. */
 static int (*const commands[])(struct client *c, const struct options *o) = {
@@ -35,7 +36,8 @@ static bool needs_own_connection(const struct options *o)
 
 	return command == capture || command == impair || command == reset_port ||
 	       command == restore || command == publish || command == consume ||
-	       command == consumer_remove || fails_over(o);
+	       command == consumer_remove || command == queue_set || command == queue_unset ||
+	       fails_over(o);
 }
 
 /* Returns true for the commands that change one node. */
@@ -84,6 +86,8 @@ int main(int argc, char **argv)
 		puts("ringpostctl " RP_VERSION);
 	else if (rc == 0)
 		rc = command_run(&o);
+	if (rc == 0 && o.help && o.command >= 0 && commands[o.command] == queue_set)
+		settings_usage(stdout);
 	if (rc == 2 && o.command >= 0)
 		options_usage(stderr, o.command);
 	if (fflush(stdout) != 0 || ferror(stdout)) {

@@ -19,6 +19,7 @@
 
 #include "cluster.h"
 #include "commands.h"
+#include "definition.h"
 #include "json.h"
 #include "table.h"
 
@@ -264,12 +265,14 @@ static json_t *queue_json(const Ringpost__V1__QueueView *q)
 	return o;
 }
 
-static int show_json(const struct sample *l, const struct sample *before)
+static int show_json(const struct sample *l, const struct sample *before,
+	const Ringpost__V1__SettingsReply *settings)
 {
 	json_t *root = json_head("ringpost.queue_show", l->queues->node), *list = json_array();
 	struct rates r = queue_rates(l, before);
 
 	json_object_set_new(root, "queue", queue_json(l->queues->queues[0]));
+	json_object_set_new(root, "settings", settings_json(settings));
 	if (before->queues)
 		json_object_set_new(root, "rates",
 			json_pack("{s:f, s:f, s:f, s:f}", "interval_s", r.interval_s, "puts_per_s",
@@ -289,8 +292,42 @@ static int show_json(const struct sample *l, const struct sample *before)
 	return json_print(root);
 }
 
-int queue_show(struct client *c, const struct options *o)
+/* Returns true if the node has answered that it does not know the queue. */
+static bool is_unknown(struct client *c, char *name)
 {
+	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
+	Ringpost__V1__QueuesReply *r;
+	bool unknown;
+
+	q.queue = name;
+	q.exact = true;
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Queues", &q.base, &ringpost__v1__queues_reply__descriptor);
+	unknown = r && r->n_queues == 0;
+	ringpost__v1__queues_reply__free_unpacked(r, NULL);
+	return unknown;
+}
+
+/* Shows a queue that has a definition but is not in use. */
+static int show_unused(const struct options *o, const Ringpost__V1__SettingsReply *settings)
+{
+	json_t *root;
+
+	if (!o->json) {
+		printf("%-22s %s\n%-22s none; the queue is not in use\n\n", "queue",
+			ESCAPED(o->argv[0]), "dispatcher");
+		settings_print(settings);
+		return 0;
+	}
+	root = json_head("ringpost.queue_show", settings->node);
+	json_object_set_new(root, "settings", settings_json(settings));
+	json_object_set_new(root, "consumers", json_array());
+	return json_print(root);
+}
+
+static int show_in_use(struct client *c, const struct options *o)
+{
+	Ringpost__V1__SettingsReply *settings = NULL;
 	struct sample before = {0}, l = {0};
 	double delay;
 	int rc;
@@ -305,15 +342,31 @@ int queue_show(struct client *c, const struct options *o)
 		pause_for(c, (uint64_t)(delay * 1e9), NULL);
 		rc = sample_take(c, &l, o->argv[0]);
 	}
+	if (rc == 0 && !(settings = settings_fetch(c, o->argv[0])))
+		rc = 1;
 	if (rc == 0 && o->json) {
-		rc = show_json(&l, &before);
+		rc = show_json(&l, &before, settings);
 	} else if (rc == 0) {
 		show_print(l.queues->queues[0]);
 		rates_print(&l, &before);
+		putchar('\n');
+		settings_print(settings);
 		counters_print(l.queues->queues[0]);
 	}
+	ringpost__v1__settings_reply__free_unpacked(settings, NULL);
 	sample_free(&before);
 	sample_free(&l);
+	return rc;
+}
+
+int queue_show(struct client *c, const struct options *o)
+{
+	Ringpost__V1__SettingsReply *settings = settings_fetch(c, o->argv[0]);
+	int rc = !settings					  ? 1
+		 : settings->defined && is_unknown(c, o->argv[0]) ? show_unused(o, settings)
+								  : show_in_use(c, o);
+
+	ringpost__v1__settings_reply__free_unpacked(settings, NULL);
 	return rc;
 }
 

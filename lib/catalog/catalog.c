@@ -11,6 +11,7 @@
 #include <base/util/assert.h>
 #include <base/util/glob.h>
 #include <catalog/catalog.h>
+#include <model/inbox.h>
 
 struct catalog_node {
 	struct catalog_node *children[2];
@@ -20,14 +21,22 @@ struct catalog_node {
 
 /* ---- Indexes ---- */
 
-static int compare(enum rp_catalog_index index, struct rp_span a, const struct catalog_node *n)
+static int compare_spans(struct rp_span a, struct rp_span b)
 {
-	struct rp_span b = n->definition->key.path;
-	int longer = (a.length > b.length) - (a.length < b.length);
+	return (a.length && b.length ? memcmp(a.data, b.data, RP_MIN(a.length, b.length)) : 0)
+		       ?: (a.length > b.length) - (a.length < b.length);
+}
 
-	if (index == RP_CATALOG_PATTERNS && longer)
-		return -longer;
-	return (a.length ? memcmp(a.data, b.data, RP_MIN(a.length, b.length)) : 0) ?: longer;
+static int compare(
+	enum rp_catalog_index index, const struct rp_definition *a, const struct rp_definition *b)
+{
+	int order = 0;
+
+	if (index == RP_CATALOG_PATTERNS)
+		order = (int)b->key.path.length - (int)a->key.path.length;
+	else if (index == RP_CATALOG_DEAD_LETTERS)
+		order = strcmp(a->policy.dead_letter, b->policy.dead_letter);
+	return order ?: compare_spans(a->key.path, b->key.path);
 }
 
 static struct catalog_node *node_ref(struct catalog_node *n)
@@ -86,10 +95,11 @@ static struct catalog_node *join(struct catalog_node *low, struct catalog_node *
 	return high;
 }
 
-/* Stores `d` under `path` in the tree `n`, or deletes the path if `d` is NULL. Returns the root. */
+/* Stores `d` in the place of `key` in the tree `n`. A NULL `d` deletes. Returns the new root. */
 static struct catalog_node *store(struct rp_catalog *c, enum rp_catalog_index index,
-	struct catalog_node *n, struct rp_span path, struct rp_definition *d)
+	struct catalog_node *n, const struct rp_definition *key, struct rp_definition *d)
 {
+	const struct rp_span path = key->key.path;
 	struct catalog_node *child;
 	int order;
 
@@ -99,7 +109,7 @@ static struct catalog_node *store(struct rp_catalog *c, enum rp_catalog_index in
 			 : NULL;
 	}
 	n = unshare(n);
-	order = compare(index, path, n);
+	order = compare(index, key, n->definition);
 	if (order == 0 && d) {
 		d->references++;
 		rp_definition_unref(n->definition);
@@ -113,7 +123,7 @@ static struct catalog_node *store(struct rp_catalog *c, enum rp_catalog_index in
 		free(n);
 		return child;
 	}
-	child = n->children[order > 0] = store(c, index, n->children[order > 0], path, d);
+	child = n->children[order > 0] = store(c, index, n->children[order > 0], key, d);
 	if (!child || child->priority <= n->priority)
 		return n;
 	/* Only a new node outranks its parent, and no snapshot has a new node. */
@@ -127,7 +137,7 @@ const struct rp_definition *rp_catalog_find(const struct rp_catalog *c, struct r
 	const struct catalog_node *n = c->roots[RP_CATALOG_ALL];
 	int order;
 
-	while (n && (order = compare(RP_CATALOG_ALL, path, n)) != 0)
+	while (n && (order = compare_spans(path, n->definition->key.path)) != 0)
 		n = n->children[order > 0];
 	return n ? n->definition : NULL;
 }
@@ -138,7 +148,7 @@ const struct rp_definition *rp_catalog_next(
 	const struct rp_definition *next = NULL;
 
 	for (const struct catalog_node *n = c->roots[index]; n;) {
-		bool follows = compare(index, path, n) < 0;
+		bool follows = compare_spans(path, n->definition->key.path) < 0;
 
 		if (follows)
 			next = n->definition;
@@ -147,21 +157,50 @@ const struct rp_definition *rp_catalog_next(
 	return next;
 }
 
+const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_span queue)
+{
+	/* The node refuses prefixes that overlap, so one path through the tree finds the quota. */
+	for (const struct catalog_node *n = c->roots[RP_CATALOG_QUOTAS]; n;) {
+		struct rp_span prefix = n->definition->key.name;
+		int order = compare_spans(
+			(struct rp_span){queue.data, RP_MIN(queue.length, prefix.length)}, prefix);
+
+		if (order == 0)
+			return rp_inbox_home(queue) ? NULL : n->definition->policy.quota;
+		n = n->children[order > 0];
+	}
+	return NULL;
+}
+
+bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span queue)
+{
+	const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS];
+	int order;
+
+	while (n && (order = compare_spans(queue, rp_span_of(n->definition->policy.dead_letter))))
+		n = n->children[order > 0];
+	return n != NULL;
+}
+
 /* ---- Changes ---- */
 
 static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 {
-	if (!d || index == RP_CATALOG_ALL)
-		return d != NULL;
-	return index == RP_CATALOG_PATTERNS ? d->key.kind == RP_DEFINITION_PATTERN
-					    : d->key.kind == RP_DEFINITION_GROUP || d->subjects;
+	if (!d)
+		return false;
+	if (index == RP_CATALOG_STREAMS)
+		return d->key.kind == RP_DEFINITION_GROUP || d->subjects;
+	if (index == RP_CATALOG_PATTERNS)
+		return d->key.kind == RP_DEFINITION_PATTERN;
+	if (index == RP_CATALOG_QUOTAS)
+		return d->key.kind == RP_DEFINITION_QUOTA;
+	return index == RP_CATALOG_ALL || (d->policy.dead_letter && d->policy.dead_letter[0]);
 }
 
 /* Replaces `old` with `d`. One of the two may be NULL. */
 static void change(struct rp_catalog *c, struct rp_definition *old, struct rp_definition *d)
 {
 	struct rp_definition *listed = d ?: old;
-	bool was_in[RP_CATALOG_INDEXES];
 
 	/* The array doubles whenever its size reaches a power of two. */
 	if ((c->changed_count & (c->changed_count - 1)) == 0)
@@ -172,19 +211,27 @@ static void change(struct rp_catalog *c, struct rp_definition *old, struct rp_de
 	c->version++;
 	if (!d || is_in(d, RP_CATALOG_STREAMS) || is_in(old, RP_CATALOG_STREAMS))
 		c->stream_version = c->version;
-	for (unsigned i = 0; i < RP_CATALOG_INDEXES; i++)
-		was_in[i] = is_in(old, i);
-	for (unsigned i = 0; i < RP_CATALOG_INDEXES; i++) {
-		if (was_in[i] || is_in(d, i))
-			c->roots[i] =
-				store(c, i, c->roots[i], listed->key.path, is_in(d, i) ? d : NULL);
+	/* RP_CATALOG_ALL comes last, and keeps `old` alive until then. */
+	for (unsigned i = RP_CATALOG_INDEXES; i-- > 0;) {
+		if (is_in(old, i) && (!is_in(d, i) || compare(i, old, d) != 0))
+			c->roots[i] = store(c, i, c->roots[i], old, NULL);
+		if (is_in(d, i))
+			c->roots[i] = store(c, i, c->roots[i], d, d);
 	}
 }
 
 void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d)
 {
+	struct rp_definition *old = (struct rp_definition *)rp_catalog_find(c, d->key.path);
+	struct rp_quota *quota = (struct rp_quota *)d->policy.quota;
+
+	if (old && quota) {
+		free(quota->usage);
+		quota->usage = old->policy.quota->usage;
+		quota->usage->references++;
+	}
 	d->version = c->version + 1;
-	change(c, (struct rp_definition *)rp_catalog_find(c, d->key.path), d);
+	change(c, old, d);
 	rp_definition_unref(d);
 }
 
@@ -275,4 +322,6 @@ void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy
 		merge(out, NULL, configured);
 	else if (configured)
 		out->policy = *configured;
+	out->policy.quota = c ? rp_catalog_quota(c, queue) : NULL;
+	out->is_defined |= out->policy.quota != NULL;
 }

@@ -17,12 +17,17 @@
 
 /** Every queue that comes into use is compared with every pattern. */
 #define RP_CATALOG_PATTERNS_MAX 1024u
+/** Every quota has its own metrics. */
+#define RP_CATALOG_QUOTAS_MAX 1024u
 
 /** The indexes of a catalog. */
 enum rp_catalog_index {
 	RP_CATALOG_ALL,	     /**< Every definition, in the order of the keys. */
 	RP_CATALOG_STREAMS,  /**< The definitions with subjects, and the consumer groups. */
 	RP_CATALOG_PATTERNS, /**< The patterns, from the longest to the shortest. */
+	RP_CATALOG_QUOTAS,
+	RP_CATALOG_DEAD_LETTERS, /**< The definitions with dead_letter, in the order of that field.
+				  */
 	RP_CATALOG_INDEXES,
 };
 
@@ -39,7 +44,10 @@ struct rp_catalog {
 	uint32_t changed_count;
 };
 
-/** Adds a definition, or replaces that of the same key. Takes over the reference to `d`. */
+/**
+ * Adds a definition, or replaces that of the same key. Takes over the reference to `d`. A quota
+ * inherits the usage of the quota that it replaces.
+ */
 void rp_catalog_put(struct rp_catalog *c, struct rp_definition *d);
 
 /** Deletes the definition with this rp_definition_key.path, if there is one. */
@@ -59,16 +67,22 @@ void rp_catalog_fini(struct rp_catalog *c);
 const struct rp_definition *rp_catalog_find(const struct rp_catalog *c, struct rp_span path);
 
 /**
- * Returns the first definition after `path` in RP_CATALOG_ALL or RP_CATALOG_STREAMS, or NULL. An
+ * Returns the first definition after `path` in an index that is ordered by keys, or NULL. An
  * empty path precedes all definitions.
  */
 const struct rp_definition *rp_catalog_next(
 	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_span path);
 
+/** Returns the quota whose prefix a queue has, or NULL. No quota covers a requester's inbox. */
+const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_span queue);
+
+/** Returns true if a definition or a pattern names this queue as its dead_letter. */
+bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span queue);
+
 /** The settings of one queue, and their origins. The pointers borrow from the sources. */
 struct rp_catalog_settings {
 	struct rp_queue_policy policy;
-	bool is_defined; /**< The queue has a definition, or matches a pattern. */
+	bool is_defined; /**< A definition, a pattern or a quota applies to the queue. */
 	/** The definition that supplies each field, or NULL for the configuration or the default.
 	 */
 	const struct rp_definition *sources[RP_FIELD_COUNT];

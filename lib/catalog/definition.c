@@ -19,6 +19,12 @@
 
 _Static_assert(RP_FIELD_COUNT <= 32, "rp_definition.set has a bit for each field");
 
+const char *const rp_quota_resource_names[RP_QUOTA_RESOURCE_COUNT] = {
+#define X(name, help) #name,
+	RP_QUOTA_RESOURCES(X)
+#undef X
+};
+
 static bool skip(struct rp_span *text, const char *prefix)
 {
 	size_t length = strlen(prefix);
@@ -37,11 +43,15 @@ bool rp_catalog_has_key(struct rp_span key)
 struct rp_definition_key rp_definition_key_parse(struct rp_span key)
 {
 	struct rp_definition_key k = {RP_DEFINITION_NONE};
+	struct rp_span whole = key;
 	bool is_pattern;
 
-	if (!skip(&key, RP_DEFINITION_PREFIX))
+	if (skip(&key, RP_QUOTA_PREFIX) && (key.length == 0 || rp_queue_name_is_valid(key)))
+		return (struct rp_definition_key){
+			RP_DEFINITION_QUOTA, {key.data - 1, key.length + 1}, key};
+	if (!skip(&whole, RP_DEFINITION_PREFIX))
 		return k;
-	k.path = key;
+	k.path = key = whole;
 	k.name = rp_subject_cut(&key, '/');
 	if (!rp_queue_name_is_valid(k.name) || rp_inbox_home(k.name))
 		return k;
@@ -56,8 +66,9 @@ struct rp_definition_key rp_definition_key_parse(struct rp_span key)
 
 struct rp_span rp_definition_key_format(char text[RP_DEFINITION_KEY_BYTES], struct rp_span path)
 {
-	snprintf(text, RP_DEFINITION_KEY_BYTES, RP_DEFINITION_PREFIX "%.*s", (int)path.length,
-		path.data);
+	const char *prefix = skip(&path, "/") ? RP_QUOTA_PREFIX : RP_DEFINITION_PREFIX;
+
+	snprintf(text, RP_DEFINITION_KEY_BYTES, "%s%.*s", prefix, (int)path.length, path.data);
 	return rp_span_of(text);
 }
 
@@ -173,11 +184,41 @@ static bool refuse_unknown(const char *name, char *error)
 		"%.64s: no such field; `ringpostctl queue set --help` lists the fields", name);
 }
 
+static struct rp_quota *quota_new(const char *prefix)
+{
+	struct rp_quota *quota = malloc(sizeof(*quota));
+	struct rp_quota_usage *usage = calloc(1, sizeof(*usage));
+
+	RP_ASSERT(quota != NULL && usage != NULL);
+	*quota = (struct rp_quota){.prefix = prefix, .usage = usage};
+	usage->references = 1;
+	for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++)
+		quota->limits[i] = RP_QUOTA_UNLIMITED;
+	return quota;
+}
+
+static bool parse_limit(struct rp_quota *quota, const char *name, const json_t *value, char *error)
+{
+	for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
+		if (strcmp(name, rp_quota_resource_names[i]) != 0)
+			continue;
+		quota->limits[i] = json_integer_value(value);
+		return (json_is_integer(value) && quota->limits[i] >= 0) ||
+		       rp_definition_fail(error, "%s: expected a whole number from 0", name);
+	}
+#define X(name, help) " " #name
+	return rp_definition_fail(
+		error, "%.64s: no such field; a quota has these:" RP_QUOTA_RESOURCES(X), name);
+#undef X
+}
+
 static bool parse_member(
 	struct rp_definition *d, const char *name, const json_t *value, char **at, char *error)
 {
 	const struct rp_queue_field *f = rp_queue_field_find(name);
 
+	if (d->policy.quota)
+		return parse_limit((struct rp_quota *)d->policy.quota, name, value, error);
 	if (f)
 		return parse_field(d, f, value, at, error);
 	if (strcmp(name, "subjects") != 0 && strcmp(name, "stream") != 0)
@@ -223,6 +264,24 @@ static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, 
 	return valid && check_copies(&d->policy, error);
 }
 
+/* Returns a bound on the size of the strings that parse_value() copies, with their NULs. */
+static size_t string_bytes(struct rp_span value)
+{
+	bool in_string = false;
+	size_t bytes = 0, start = 0;
+
+	for (size_t i = 0; i < value.length; i += 1 + (value.data[i] == '\\')) {
+		if (value.data[i] != '"')
+			continue;
+		in_string = !in_string;
+		if (in_string)
+			start = i;
+		else if (i + 1 == value.length || value.data[i + 1] != ':')
+			bytes += i - start;
+	}
+	return bytes;
+}
+
 struct rp_definition *rp_definition_parse(
 	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES])
 {
@@ -233,8 +292,8 @@ struct rp_definition *rp_definition_parse(
 	if (k.kind == RP_DEFINITION_NONE) {
 		rp_definition_fail(error,
 			"the prefix " RP_CATALOG_PREFIX
-			" is for definitions; use " RP_DEFINITION_PREFIX
-			"NAME, where NAME has 1 to %d bytes and no slash, or a key with another prefix",
+			" is for definitions; use " RP_DEFINITION_PREFIX "NAME or " RP_QUOTA_PREFIX
+			"PREFIX, where a name has at most %d bytes and no slash, or a key with another prefix",
 			RP_NAME_BYTES_MAX);
 		return NULL;
 	}
@@ -243,22 +302,28 @@ struct rp_definition *rp_definition_parse(
 			RP_DEFINITION_VALUE_BYTES_MAX);
 		return NULL;
 	}
-	/* The decoded strings take no more space than the value does. */
-	d = calloc(1, sizeof(*d) + k.path.length + 2 * value.length + 2);
+	d = calloc(1, sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value));
 	RP_ASSERT(d != NULL);
 	at = d->text;
 	d->references = 1;
 	d->key = k;
-	d->key.path.data = d->key.name.data = (uint8_t *)append(&at, k.path.data, k.path.length);
+	d->key.path.data = (uint8_t *)append(&at, k.path.data, k.path.length);
+	d->key.name.data = d->key.path.data + (k.name.data - k.path.data);
+	if (k.kind == RP_DEFINITION_QUOTA)
+		d->policy.quota = quota_new((const char *)d->key.name.data);
 	d->value = append(&at, value.length ? value.data : k.path.data, value.length);
 	if (parse_value(d, value, at, error))
 		return d;
-	free(d);
+	rp_definition_unref(d);
 	return NULL;
 }
 
 void rp_definition_unref(struct rp_definition *d)
 {
-	if (d && --d->references == 0)
-		free(d);
+	if (!d || --d->references > 0)
+		return;
+	if (d->policy.quota && --d->policy.quota->usage->references == 0)
+		free(d->policy.quota->usage);
+	free((void *)d->policy.quota);
+	free(d);
 }

@@ -6,6 +6,7 @@
  *
  *   /ringpost/queues/NAME                the definition of a queue, or of a pattern with * or ?
  *   /ringpost/queues/NAME/groups/GROUP   a consumer group of a queue
+ *   /ringpost/quotas/PREFIX              a quota (quota.h)
  *
  * A struct rp_definition is immutable once it is in a catalog, so that any thread may read it. Only
  * the thread that has created a definition may change the number of its references.
@@ -17,6 +18,7 @@
 #define RP_CATALOG_PREFIX "/ringpost/"
 #define RP_CATALOG_END "/ringpost0"
 #define RP_DEFINITION_PREFIX RP_CATALOG_PREFIX "queues/"
+#define RP_QUOTA_PREFIX RP_CATALOG_PREFIX "quotas/"
 /** Separates the name of a queue from the name of a consumer group. */
 #define RP_DEFINITION_GROUPS "/groups/"
 #define RP_DEFINITION_KEY_BYTES \
@@ -29,23 +31,25 @@ enum rp_definition_kind {
 	RP_DEFINITION_QUEUE,
 	RP_DEFINITION_PATTERN,
 	RP_DEFINITION_GROUP,
+	RP_DEFINITION_QUOTA,
 };
 
 /** The parts of a key. The spans point into the key. */
 struct rp_definition_key {
 	enum rp_definition_kind kind;
-	struct rp_span path; /**< The key without RP_DEFINITION_PREFIX. */
-	struct rp_span name; /**< The queue or the pattern. */
+	/** The key without RP_DEFINITION_PREFIX. For a quota, a slash and the prefix. */
+	struct rp_span path;
+	struct rp_span name; /**< The queue, the pattern or the prefix. */
 };
 
 struct rp_definition {
 	uint32_t references;
 	uint32_t set;	  /**< Has bit i if the definition sets field i of rp_queue_fields. */
 	uint64_t version; /**< The version of the first catalog that had the definition. */
-	struct rp_definition_key key; /**< A NUL follows `key.path`. */
-	const char *value;	      /**< The JSON text. */
-	const char *subjects;	      /**< The NATS subjects, separated by spaces, or NULL. */
-	struct rp_queue_policy policy;
+	struct rp_definition_key key;  /**< A NUL follows `key.path`. */
+	const char *value;	       /**< The JSON text. */
+	const char *subjects;	       /**< The NATS subjects, separated by spaces, or NULL. */
+	struct rp_queue_policy policy; /**< For a quota, only `quota` is set. */
 	char text[];
 };
 

@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 #include <base/util/span.h>
+#include <catalog/quota.h>
 
 /** The values of the enumerated fields, as X(enumerator, spelling), in the order of the numbers. */
 #define RP_OVERFLOW_NAMES(X) X(OVERFLOW_REJECT, "reject") X(OVERFLOW_DROP_OLDEST, "drop-oldest")
@@ -44,6 +45,7 @@ struct rp_queue_policy {
 	/** In a policy of the configuration, a glob pattern. The first policy that matches applies.
 	 */
 	const char *match;
+	const struct rp_quota *quota; /**< The quota that covers the queue, or NULL. */
 };
 
 /** The index of each field in rp_queue_fields. */

@@ -65,6 +65,20 @@ struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_sp
 	return settings.policy;
 }
 
+bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name)
+{
+	for (uint32_t i = 0; i < qs->policy_count; i++) {
+		if (rp_span_equal(rp_span_of(qs->policies[i].dead_letter ?: ""), name))
+			return true;
+	}
+	return qs->catalog && rp_catalog_is_dead_letter_queue(qs->catalog, name);
+}
+
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
+{
+	return qs->catalog ? rp_catalog_quota(qs->catalog, name) : NULL;
+}
+
 static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
 	const struct rp_queue_policy *configured =
@@ -162,6 +176,7 @@ static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name
 	memcpy(q->name, name.data, name.length);
 	rp_list_init(&q->link);
 	add_name(qs, q, hash);
+	rp_quota_add(quota_of(qs, name), RP_QUOTA_queues, 1);
 	return q;
 }
 
@@ -212,6 +227,12 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 		q->idle_ns = qs->now_ns;
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
+	if (r->charged_memory_bytes) {
+		const struct rp_quota *quota = quota_of(qs, queue_name(q));
+
+		rp_quota_add(quota, RP_QUOTA_memory_bytes, -r->charged_memory_bytes);
+		rp_quota_add(quota, RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
+	}
 	if (r->merged)
 		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
 	memory_free(&qs->memory, r, sizeof(*r));
@@ -246,6 +267,7 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	memcpy(buffer_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
 	rp_list_remove(&q->link);
 	rp_hmap_remove(&qs->by_name, &q->by_name);
+	rp_quota_add(quota_of(qs, queue_name(q)), RP_QUOTA_queues, -1);
 	rp_slab_free(q);
 }
 

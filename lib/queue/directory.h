@@ -104,6 +104,7 @@ struct roles {
 	const struct rp_queue_policy *policy;
 	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
 	uint32_t policy_version;
+	int64_t charged_memory_bytes, charged_disk_bytes; /**< See quota.h. */
 
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
@@ -279,6 +280,9 @@ void directory_fini(struct rp_queues *qs);
 
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
 const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
+
+/** Returns the quota that covers a queue name, or NULL. */
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);
 
 /** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)

@@ -12,6 +12,7 @@
 #include <queue/match.h>
 #include <queue/ownership.h>
 #include <queue/pool.h>
+#include <queue/quota.h>
 #include <queue/ready.h>
 #include <queue/scan.h>
 #include <queue/session.h>
@@ -164,6 +165,8 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 			status = RP_Q_QUEUE_BYTES;
 		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
 			status = RP_Q_QUEUE_BUFFERS;
+		else if (s->policy->quota)
+			return quota_admit(s, count, bytes);
 		/* Dropped messages give their memory back only when their whole segment is free. */
 		if (!drops_for(s->policy, status) || count > depth_max || bytes > bytes_max ||
 			b->entries[ENTRY_ENDING] >= ENDING_MAX ||
@@ -189,7 +192,7 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 {
 	const struct log *log = &s->backlog.log;
 
-	if ((uint64_t)log->live + count <= depth_limit(s) &&
+	if (!s->policy->quota && (uint64_t)log->live + count <= depth_limit(s) &&
 		log->bytes + bytes <= (s->policy->bytes_max ?: s->qs->config.limits.bytes_max) &&
 		memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_slot), false))
 		return RP_Q_OK;
@@ -296,6 +299,7 @@ static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 	STATE_COUNT(s, refused_depth, status == RP_Q_QUEUE_DEPTH);
 	STATE_COUNT(s, refused_bytes, status == RP_Q_QUEUE_BYTES);
 	STATE_COUNT(s, refused_memory, status == RP_Q_QUEUE_BUFFERS);
+	STATE_COUNT(s, refused_quota, rp_qstatus_is_quota(status));
 	STATE_COUNT(s, refused_no_consumer, status == RP_Q_NO_CONSUMER || status == RP_Q_INCAPABLE);
 	STATE_COUNT(s, refused_deadline, status == RP_Q_DEADLINE);
 }

@@ -18,6 +18,7 @@
 #include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/publisher.h>
+#include <queue/quota.h>
 #include <queue/subscriber.h>
 #include <queue/transfer.h>
 #include <queue/warm.h>
@@ -329,6 +330,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
+	if (r->merged && r->merged->quota)
+		quota_charge_messages(qs, q);
 }
 
 static void forget(struct rp_queues *qs, struct queue *q)
@@ -711,7 +714,18 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 
 void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
 {
+	const struct rp_catalog *old = qs->catalog;
+	bool quotas_change =
+		old && old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
+
 	qs->catalog = catalog;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		quotas_change |= catalog->changed[i]->key.kind == RP_DEFINITION_QUOTA;
+	if (quotas_change) {
+		quota_on_change(qs, old);
+		rp_queues_set_policies(qs, qs->policies, qs->policy_count);
+		return;
+	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		on_definition(qs, &catalog->changed[i]->key);
 }
@@ -975,6 +989,26 @@ static RP_COLD bool may_use_reserve(const struct rp_queues *qs, const struct rp_
 	       (!q || !q->roles || publisher_pending_bytes(q) < PENDING_BYTES_FEW);
 }
 
+/* Returns true if the quota does not allow a client to create the queue. */
+static RP_COLD bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
+{
+	return rp_quota_refuses(quota_of(qs, name), RP_QUOTA_queues, 1);
+}
+
+/* Creates the queue of a command. Returns NULL after storing the result in `status`. */
+static RP_NOINLINE struct queue *create_for(
+	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
+{
+	bool adds = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE ||
+		    request->type == RP_QUEUE_JOB_OPEN;
+
+	if (!is_over_quota(qs, request->name))
+		return directory_get(qs, request->name, request->hash);
+	qs->counters.refused_quota += adds;
+	*status = adds ? RP_Q_QUOTA_QUEUES : RP_Q_NOT_FOUND;
+	return NULL;
+}
+
 /* Executes or queues a command. Returns true if `result` has been filled. */
 static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
@@ -992,7 +1026,8 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 	/* Acks are accepted for longer than messages, because an ack frees memory. */
 	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX) ||
 		 may_use_reserve(qs, request))
-		q = directory_get(qs, request->name, request->hash);
+		q = directory_find(qs, request->name, request->hash)
+			    ?: create_for(qs, request, &status);
 	if (!q) {
 		qs->counters.refused_limit += publish && status == RP_Q_LIMIT;
 		qs->counters.refused_stopping += status == RP_Q_STOPPING;
@@ -1145,6 +1180,11 @@ void rp_queue_subscribe(
 	qs->now_ns = now_ns;
 	if (request->reconfigure) {
 		subscriber_configure(qs, request->handle, request->settings);
+		return;
+	}
+	if (!directory_find(qs, request->name, hash_of(request->name)) &&
+		is_over_quota(qs, request->name)) {
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
 		return;
 	}
 	q = directory_open(qs, request->name, hash_of(request->name));

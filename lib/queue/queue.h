@@ -145,6 +145,7 @@ enum rp_queue_end {
 	RP_QUEUE_END_REPLACED,	   /**< Another client uses the consumer's uuid. */
 	RP_QUEUE_END_REMOVED,	   /**< The consumer's record was deleted. */
 	RP_QUEUE_END_LIMIT,	   /**< The node has too many queues or consumers. */
+	RP_QUEUE_END_QUOTA,	   /**< The queue's quota allows no more queues or consumers. */
 	RP_QUEUE_END_OUTPUTS_LOST, /**< The client resumed at outputs that are no longer kept. */
 	/* After the reasons below, the client should reconnect, preferably to another node. */
 	RP_QUEUE_END_DRAINING,
@@ -291,11 +292,15 @@ void rp_queues_set_policies(
 
 /**
  * Replaces the definitions, also for stored messages. A changed definition costs a lookup, and a
- * changed pattern costs a comparison with each queue that is in use.
+ * changed pattern costs a comparison with each queue that is in use. A changed quota visits every
+ * queue.
  *
  * @param catalog The next snapshot (rp_catalog_snapshot()), which must live until the next call.
  */
 void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog);
+
+/** Returns true if a definition or a policy names this queue as its dead-letter queue. */
+bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name);
 
 /** Returns the settings of a queue. Their strings are valid until one of the two calls above. */
 struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name);

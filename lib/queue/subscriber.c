@@ -112,10 +112,27 @@ static void drop_held(struct rp_queues *qs, struct subscription *sub)
 	rp_list_unlink(&sub->stalled);
 }
 
+/* A subscription counts against its quota while the subscription has a handle. */
+static void handle_remove(struct rp_queues *qs, struct subscription *sub)
+{
+	rp_hmap_remove(&qs->handles, &sub->by_handle);
+	rp_quota_add(quota_of(qs, queue_name(sub->queue)), RP_QUOTA_consumers, -1);
+}
+
+uint32_t subscriber_count_open(const struct queue *q)
+{
+	const struct rp_list *n;
+	uint32_t count = 0;
+
+	rp_list_foreach (n, &q->roles->subscriptions)
+		count += subscription_of(n)->state != SUBSCRIPTION_CLOSED;
+	return count;
+}
+
 static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 {
 	if (sub->state != SUBSCRIPTION_CLOSED)
-		rp_hmap_remove(&qs->handles, &sub->by_handle);
+		handle_remove(qs, sub);
 	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
 	drop_held(qs, sub);
 	rp_list_remove(&sub->link);
@@ -159,7 +176,7 @@ static void subscription_close(
 		subscription_free(qs, sub);
 		return;
 	}
-	rp_hmap_remove(&qs->handles, &sub->by_handle);
+	handle_remove(qs, sub);
 	drop_held(qs, sub);
 	sub->state = SUBSCRIPTION_CLOSED;
 	sub->disconnected = how == RP_QUEUE_CLOSE_LOST;
@@ -278,6 +295,7 @@ static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct 
 void subscriber_open(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
 {
+	const struct rp_quota *quota = quota_of(qs, queue_name(q));
 	struct subscription *sub = find_by_uuid(q, request->uuid);
 	struct rp_consumer_record record;
 
@@ -289,6 +307,12 @@ void subscriber_open(
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
 		return;
 	}
+	if (rp_quota_refuses(
+		    quota, RP_QUOTA_consumers, !sub || sub->state == SUBSCRIPTION_CLOSED)) {
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
+		return;
+	}
+	rp_quota_add(quota, RP_QUOTA_consumers, 1);
 	if (sub && sub->state != SUBSCRIPTION_CLOSED)
 		subscription_end(qs, sub, RP_QUEUE_END_REPLACED);
 	if (sub)

@@ -109,3 +109,6 @@ static inline size_t chunks_bytes(const struct rp_queue_delivery *d)
  */
 int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 	const struct rp_queue_delivery *d, bool may_forget);
+
+/** Returns the number of subscriptions whose clients are connected. The queue must have roles. */
+uint32_t subscriber_count_open(const struct queue *q);

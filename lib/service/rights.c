@@ -150,7 +150,8 @@ const char *rp_rights_check(
 
 	if (is_covered && !r->policy)
 		return NULL;
-	if (end.length == 0 && (k = rp_definition_key_parse(key)).kind != RP_DEFINITION_NONE)
+	if (end.length == 0 && (k = rp_definition_key_parse(key)).kind != RP_DEFINITION_NONE &&
+		k.kind != RP_DEFINITION_QUOTA)
 		return check_definition_key(r, write, key, &k, is_covered);
 	return is_covered ? check_prefixes(r, write, key, end) : RP_RIGHTS_TEXT_DENIED;
 }

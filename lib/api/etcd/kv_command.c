@@ -51,10 +51,15 @@ static void submit(
 static void refuse(struct etcd_call *c, enum rp_qstatus status, const char *text)
 {
 	struct rp_span name = c->ops->key.name;
-	char buffer[512];
+	const struct rp_api_backend *b = c->e->backend;
+	const char *quota = rp_qstatus_is_quota(status) && b->quota_prefix
+				    ? b->quota_prefix(b->ctx, name)
+				    : NULL;
+	char buffer[800];
 
-	snprintf(buffer, sizeof(buffer), "queue \"%.*s\": %s", (int)name.length,
-		(const char *)name.data, rp_qstatus_text(status));
+	snprintf(buffer, sizeof(buffer), "queue \"%.*s\"%s%s%s: %s", (int)name.length,
+		(const char *)name.data, quota ? " with the prefix \"" : "", quota ?: "",
+		quota ? "\"" : "", rp_qstatus_text(status));
 	if (!text)
 		text = status == RP_Q_TOO_LARGE ? rp_qstatus_text(status) : buffer;
 	c->e->rpc->stats.queue_refused++;

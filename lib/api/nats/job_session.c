@@ -146,6 +146,7 @@ void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
 		[RP_QUEUE_END_REPLACED] = "REPLACED",
 		[RP_QUEUE_END_REMOVED] = "REMOVED",
 		[RP_QUEUE_END_LIMIT] = "OVERLOADED",
+		[RP_QUEUE_END_QUOTA] = "OVERLOADED",
 		[RP_QUEUE_END_OUTPUTS_LOST] = "lost",
 		[RP_QUEUE_END_DRAINING] = "retry",
 		[RP_QUEUE_END_UNAVAILABLE] = "retry",

@@ -74,9 +74,16 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 	return json;
 }
 
-static void describe_refusal(struct nats_error *error, enum rp_qstatus status)
+static void describe_refusal(
+	struct nats_error *error, const struct nats_request *r, enum rp_qstatus status)
 {
-	if (status == RP_Q_QUEUE_DEPTH)
+	const struct rp_quota *quota = rp_catalog_quota(r->conn->nats->catalog, r->command.queue);
+
+	if (quota && rp_qstatus_is_quota(status))
+		nats_fail(error, 400, 10002,
+			"resource limits exceeded for the prefix \"%.128s\": %s", quota->prefix,
+			rp_qstatus_text(status));
+	else if (status == RP_Q_QUEUE_DEPTH)
 		nats_fail(error, ERROR_FULL, "maximum messages exceeded: %s",
 			rp_qstatus_text(status));
 	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)
@@ -101,7 +108,7 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 	json_t *json;
 	char *text;
 
-	describe_refusal(&error, status);
+	describe_refusal(&error, r, status);
 	json = publish_error_json(&error, r->command.queue);
 	text = json_dumps(json, JSON_COMPACT);
 	for (struct rp_span replies = r->command.data; replies.length > 0;) {

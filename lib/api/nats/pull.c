@@ -669,17 +669,18 @@ static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, st
 
 static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
+	const char *remedy = reason == RP_QUEUE_END_LIMIT ? LIMIT_REMEDY : "";
 	struct nats_group *g = group_of_subscriber(sub);
 	char status[256];
 
 	group_detach(g);
 	group_pause(g);
 	group_set_state(g, GROUP_DETACHED);
-	if (reason != RP_QUEUE_END_LIMIT)
+	if (reason != RP_QUEUE_END_LIMIT && reason != RP_QUEUE_END_QUOTA)
 		return;
-	NATS_WARN(g->conn->nats, "refused a pull request of %s for %.*s: %s" LIMIT_REMEDY,
-		g->conn->address, SPAN_ARGS(g->key), rp_queue_end_text(reason));
-	snprintf(status, sizeof(status), STATUS_LIMIT "%s" LIMIT_REMEDY, rp_queue_end_text(reason));
+	NATS_WARN(g->conn->nats, "refused a pull request of %s for %.*s: %s%s", g->conn->address,
+		SPAN_ARGS(g->key), rp_queue_end_text(reason), remedy);
+	snprintf(status, sizeof(status), STATUS_LIMIT "%s%s", rp_queue_end_text(reason), remedy);
 	group_close(g, status, RP_QUEUE_CLOSE_LEFT);
 }
 

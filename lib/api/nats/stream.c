@@ -23,7 +23,7 @@ bool nats_key_of(char key[NATS_KEY_BYTES], const struct rp_definition_key *from)
 	}
 	snprintf(key, NATS_KEY_BYTES, "%.*s%s%.*s", SPAN_ARGS(from->name), is_group ? "." : "",
 		is_group ? (int)group.length : 0, group.data);
-	return from->kind != RP_DEFINITION_PATTERN && nats_name_is_valid(from->name) &&
+	return (is_group || from->kind == RP_DEFINITION_QUEUE) && nats_name_is_valid(from->name) &&
 	       nats_name_is_valid(group);
 }
 

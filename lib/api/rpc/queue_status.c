@@ -23,6 +23,9 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_DISK_FULL:
 	case RP_Q_INDEX_FULL:
 	case RP_Q_DURABLE_LIMIT:
+	case RP_Q_QUOTA_QUEUES:
+	case RP_Q_QUOTA_MEMORY:
+	case RP_Q_QUOTA_DISK:
 		return RP_GRPC_RESOURCE_EXHAUSTED;
 	case RP_Q_NO_CONSUMER:
 	case RP_Q_INCAPABLE:

@@ -118,7 +118,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
 	if (reason == RP_QUEUE_END_REPLACED || reason == RP_QUEUE_END_REMOVED)
 		consumer_end(consumer_of(sub), RP_CLIENT_CANCELLED, rp_queue_end_text(reason));
-	else if (reason == RP_QUEUE_END_LIMIT)
+	else if (reason == RP_QUEUE_END_LIMIT || reason == RP_QUEUE_END_QUOTA)
 		consumer_end(consumer_of(sub), RP_CLIENT_FULL, rp_queue_end_text(reason));
 	else
 		consumer_pause(consumer_of(sub));

@@ -22,6 +22,7 @@
 
 struct rp_admin;
 
+struct rp_catalog;
 struct rp_raft_server;
 struct rp_raft_status;
 
@@ -100,6 +101,7 @@ struct rp_admin_ops {
 
 /** The node that the service describes. Every pointer is borrowed until rp_admin_destroy(). */
 struct rp_admin_config {
+	const struct rp_catalog *catalog; /**< the definitions of the queues, and the quotas */
 	struct rp_kv *keys;	/**< the store that Raft replicates; NULL in broadcast mode */
 	const bool *keys_ready; /**< true once that store says whether auth is on */
 	/** Registers the methods of other folders that the status page calls. May be NULL. */

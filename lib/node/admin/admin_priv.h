@@ -108,6 +108,8 @@ int admin_messages_register(struct rp_admin *admin);
 int admin_network_register(struct rp_admin *admin);
 /** Registers Admin.Route. Returns 0 or an error of admin_add_methods(). */
 int admin_route_register(struct rp_admin *admin);
+/** Registers Admin.Settings and Admin.Quotas. Returns 0 or an error of admin_add_methods(). */
+int admin_settings_register(struct rp_admin *admin);
 /** Registers Admin.Stats. Returns 0 or an error of admin_add_methods(). */
 int admin_stats_register(struct rp_admin *admin);
 /** Registers Admin.Status and Admin.Nodes. Returns 0 or an error of admin_add_methods(). */

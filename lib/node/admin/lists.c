@@ -21,7 +21,7 @@
 uint64_t admin_refusals(const struct rp_queue_counters *c)
 {
 	return c->refused_too_large + c->refused_depth + c->refused_bytes + c->refused_memory +
-	       c->refused_no_consumer + c->refused_exists + c->refused_deadline;
+	       c->refused_quota + c->refused_no_consumer + c->refused_exists + c->refused_deadline;
 }
 
 void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard)

@@ -89,27 +89,6 @@ void admin_scan_reply(
 	rp_grpc_call_reply(scan->call, k->data, k->length);
 }
 
-static int by_name(const void *a, const void *b)
-{
-	return strcmp(a, b);
-}
-
-static void ranking_init(
-	struct rp_ranking *r, const struct rp_ranking_query *query, const struct rp_conf *conf)
-{
-	_Static_assert(sizeof(conf->queues.policies) / sizeof(conf->queues.policies[0]) <=
-			       RP_RANKING_DEAD_LETTERS_MAX,
-		"every policy can name a dead-letter queue");
-
-	r->query = *query;
-	for (unsigned i = 0; i < conf->queues.policies_count; i++)
-		if (conf->queues.policies[i].dead_letter[0])
-			snprintf(r->dead_letters[r->dead_letter_count++],
-				sizeof(r->dead_letters[0]), "%s",
-				conf->queues.policies[i].dead_letter);
-	qsort(r->dead_letters, r->dead_letter_count, sizeof(r->dead_letters[0]), by_name);
-}
-
 static void on_step_done(void *ctx)
 {
 	struct rp_admin *admin = ctx;
@@ -136,7 +115,7 @@ static bool scan_advance(struct rp_admin *admin, struct admin_scan *scan)
 		scan->rankings = calloc(scan->request.query_count, sizeof(*scan->rankings));
 		RP_ASSERT(scan->rankings != NULL);
 		for (uint32_t i = 0; i < scan->request.query_count; i++)
-			ranking_init(&scan->rankings[i], &scan->request.queries[i], admin->conf);
+			scan->rankings[i].query = scan->request.queries[i];
 	}
 	if (scan->query == scan->request.query_count) {
 		scan->request.respond(admin, scan, scan->rankings);

@@ -89,6 +89,8 @@ struct rp_broker_ops {
 	bool (*is_external)(void *ctx, struct rp_span name);
 	/** Returns the reply_to of a queue's definition, for the queue's record. May be NULL. */
 	struct rp_span (*reply_to)(void *ctx, struct rp_span name);
+	/** Returns the quota of a queue, or NULL; see rp_broker_charge_records(). May be NULL. */
+	const struct rp_quota *(*quota)(void *ctx, struct rp_span name);
 
 	/* Events. */
 
@@ -209,6 +211,10 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 /** Updates the record of a consumer of the external backend to match `presence`. */
 void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
+
+/** Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
+ */
+void rp_broker_charge_records(struct rp_broker *b, const struct rp_quota *quota);
 
 /**
  * Copies the reply_to of a queue's definition to the queue's record, unless that is the task of

@@ -142,8 +142,15 @@ void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
 
 struct broker_settings {
 	struct rp_hmap by_key;
+	struct rp_hmap queues;	  /**< The number of such records that each queue has. */
 	struct rp_list by_expiry; /**< The next record to expire comes first. */
 };
+
+/**
+ * Returns NULL if a client may create another record without a node for a queue. Otherwise returns
+ * the error text, which is valid until the next error.
+ */
+const char *broker_settings_refusal(struct rp_broker *b, struct rp_span queue);
 
 /**
  * Restarts or cancels the expiry of a consumer record that has just changed. Every node tracks
@@ -272,7 +279,7 @@ struct rp_broker {
 	struct rp_hmap commands; /**< commands.c: the pending commands by token. */
 	struct broker_store store;
 	struct broker_leases leases;
-	char record_error[256]; /**< records.c: the text of the last refused write. */
+	char record_error[512]; /**< records.c: the text of the last refused write. */
 	struct broker_settings settings;
 	struct rp_list unpublished; /**< publish.c: the keys to publish, oldest first. */
 	struct rp_list policy_sets; /**< policies.c: the sets still in use, newest last. */

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Deletes the records of consumers that stay away.
+ * Limits and deletes the records of consumers that stay away.
  *
  * A consumer's record keeps settings such as the prefetch after the consumer has disconnected, so
  * that the settings survive a reconnect. Such a record names no node. This file deletes the record
  * after about ten minutes, because abandoned records would otherwise accumulate.
  */
+
+#include <inttypes.h>
+#include <stdio.h>
 
 #include <base/util/hash.h>
 #include <model/key.h>
@@ -19,17 +22,91 @@
 /** The most records that expire in one loop iteration. */
 #define SETTINGS_BUDGET 256
 
+/** The records of one queue may take this part of the store, if all have the largest size. */
+#define STORE_SHARE 16
+#define RECORDS_MIN 64u
+
+/** The tracked records of one queue. */
+struct queue_records {
+	struct rp_hmap_node by_name;
+	uint32_t count;
+	struct rp_span name; /**< Follows the struct. */
+};
+
 /** A consumer record that names no node, and so only keeps the consumer's settings. */
 struct tracked_record {
 	struct rp_hmap_node by_key;
 	struct rp_list node; /**< In broker_settings.by_expiry. */
+	struct queue_records *queue;
 	uint64_t expires_ns;
 	uint16_t length;
 	uint8_t key[];
 };
 
+static const struct rp_quota *quota_of(struct rp_broker *b, struct rp_span queue)
+{
+	return b->ops->quota ? b->ops->quota(b->ctx, queue) : NULL;
+}
+
+static struct queue_records *queue_find(struct rp_broker *b, struct rp_span name, bool create)
+{
+	uint64_t hash = rp_hash(&b->hash_key, name.data, name.length);
+	struct queue_records *q;
+
+	for (struct rp_hmap_node *n = rp_hmap_find(&b->settings.queues, hash); n; n = n->next) {
+		q = RP_CONTAINER_OF(n, struct queue_records, by_name);
+		if (rp_span_equal(q->name, name))
+			return q;
+	}
+	if (!create)
+		return NULL;
+	q = broker_alloc(sizeof(*q) + name.length);
+	q->name = (struct rp_span){memcpy(q + 1, name.data, name.length), name.length};
+	rp_hmap_add(&b->settings.queues, &q->by_name, hash);
+	return q;
+}
+
+const char *broker_settings_refusal(struct rp_broker *b, struct rp_span queue)
+{
+	const struct rp_quota *quota = quota_of(b, queue);
+	const struct queue_records *q = queue_find(b, queue, false);
+	uint64_t store_bytes = rp_kv_quota_bytes(b->kv) ?: UINT64_MAX;
+	uint64_t most = RP_MAX(store_bytes / STORE_SHARE / RP_RECORD_BYTES_MAX, RECORDS_MIN);
+
+	if (rp_quota_refuses(quota, RP_QUOTA_consumer_records, 1))
+		snprintf(b->record_error, sizeof(b->record_error),
+			"consumer record: " RP_QUOTA_PREFIX
+			"%s allows no more records of consumers that are away; delete some or raise "
+			"`consumer_records`",
+			quota->prefix);
+	else if (q && q->count >= most)
+		snprintf(b->record_error, sizeof(b->record_error),
+			"consumer record: the queue has %" PRIu64
+			" records of consumers that are away; delete some or raise quota_backend_bytes",
+			most);
+	else
+		return NULL;
+	return b->record_error;
+}
+
+void rp_broker_charge_records(struct rp_broker *b, const struct rp_quota *quota)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &b->settings.by_expiry) {
+		if (quota_of(b, rp_list_entry(n, struct tracked_record, node)->queue->name) ==
+			quota)
+			rp_quota_add(quota, RP_QUOTA_consumer_records, 1);
+	}
+}
+
 static void settings_free(struct rp_broker *b, struct tracked_record *s)
 {
+	rp_quota_add(quota_of(b, s->queue->name), RP_QUOTA_consumer_records, -1);
+	if (--s->queue->count == 0) {
+		rp_hmap_remove(&b->settings.queues, &s->queue->by_name);
+		free(s->queue);
+	}
 	rp_hmap_remove(&b->settings.by_key, &s->by_key);
 	rp_list_unlink(&s->node);
 	free(s);
@@ -52,6 +129,7 @@ void broker_settings_track(
 	uint64_t hash = rp_hash(&b->hash_key, key.data, key.length);
 	struct tracked_record *s = settings_find(b, key, hash);
 	struct rp_consumer_record r;
+	struct rp_route_key parsed;
 
 	if (s)
 		settings_free(b, s);
@@ -59,6 +137,10 @@ void broker_settings_track(
 		rp_route_consumer_parse(&r, version->value, version->value_length) == 0)
 		return;
 	s = broker_alloc(sizeof(*s) + key.length);
+	rp_route_key_parse(&parsed, key.data, key.length);
+	s->queue = queue_find(b, parsed.name, true);
+	s->queue->count++;
+	rp_quota_add(quota_of(b, parsed.name), RP_QUOTA_consumer_records, 1);
 	s->expires_ns =
 		b->now.ns + SETTINGS_KEEP_NS + (1 + b->self.node % SETTINGS_SPREAD_S) * RP_NS_PER_S;
 	s->length = (uint16_t)key.length;
@@ -105,4 +187,5 @@ void broker_settings_free(struct rp_broker *b)
 		settings_free(
 			b, rp_list_entry(b->settings.by_expiry.next, struct tracked_record, node));
 	rp_hmap_free(&b->settings.by_key);
+	rp_hmap_free(&b->settings.queues);
 }

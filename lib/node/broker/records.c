@@ -353,6 +353,9 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 				      b, key->name, broker_key_value(b, at), value, text, message);
 		if (n < 0)
 			return n == -EPERM ? -EPERM : -EINVAL;
+		if (key->kind == RP_KEY_CONSUMER && !broker_key_value(b, at).data &&
+			(*message = broker_settings_refusal(b, key->name)))
+			return -ENOSPC;
 		op = (struct rp_kv_op){.type = RP_KV_OP_PUT,
 			.put = {.key = at,
 				.value = {text, (size_t)n},

@@ -146,6 +146,7 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 		.api = ctl->api,
 		.broker = ctl->broker,
 		.snapshots = &ctl->snapshots,
+		.catalog = &ctl->catalog.current,
 		.keys = ctl->raft.kv,
 		.keys_ready = &ctl->raft.serving,
 		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,

@@ -104,6 +104,7 @@ static const struct rp_broker_ops broker_ops = {
 	.same_zone = control_policy_same_zone,
 	.is_external = control_redis_serves,
 	.reply_to = control_catalog_own_reply_to,
+	.quota = control_catalog_quota,
 	.fallback_call = control_peer_fallback_call,
 	.fallback_respond = control_peer_service_respond,
 	.write_done = control_write_done,

@@ -7,6 +7,7 @@
 #include <api/peer/service.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
 
 /* How often a wait checks for its deadline and for lost peers, and repeats a failed call. */
@@ -56,6 +57,36 @@ struct rp_span control_catalog_own_reply_to(void *ctx, struct rp_span queue)
 	return rp_span_of(d && d->policy.reply_to ? d->policy.reply_to : "");
 }
 
+const struct rp_quota *control_catalog_quota(void *ctx, struct rp_span queue)
+{
+	return rp_catalog_quota(&((struct rp_control *)ctx)->catalog.current, queue);
+}
+
+void control_catalog_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+	char prefix[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)], labels[sizeof(prefix) + 64];
+	const struct rp_definition *d;
+
+	for (struct rp_span path = {0};
+		(d = rp_catalog_next(&ctl->catalog.current, RP_CATALOG_QUOTAS, path));
+		path = d->key.path) {
+		const struct rp_quota *quota = d->policy.quota;
+
+		rp_metrics_label(prefix, sizeof(prefix), quota->prefix);
+		for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
+			snprintf(labels, sizeof(labels), "prefix=\"%s\",resource=\"%s\"", prefix,
+				rp_quota_resource_names[i]);
+			rp_metrics_add(
+				m, RP_METRIC_quota_used, labels, (uint64_t)rp_quota_used(quota, i));
+			rp_metrics_add(m, RP_METRIC_quota_refusals, labels,
+				__atomic_load_n(&quota->usage->refusals[i], __ATOMIC_RELAXED));
+			if (quota->limits[i] != RP_QUOTA_UNLIMITED)
+				rp_metrics_add(m, RP_METRIC_quota_limit, labels,
+					(uint64_t)quota->limits[i]);
+		}
+	}
+}
+
 /* ---- Following the store ---- */
 
 /* A restored snapshot, or a peer with a newer version, can supply a value that is not valid here.
@@ -78,6 +109,8 @@ static void follow_key(struct rp_control *ctl, const struct rp_kv_record *r)
 		rp_catalog_put(&ctl->catalog.current, d);
 	else
 		rp_catalog_delete(&ctl->catalog.current, path);
+	if (d && d->policy.quota && !old)
+		rp_broker_charge_records(ctl->broker, d->policy.quota);
 }
 
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,

@@ -16,6 +16,8 @@
 #include <catalog/catalog.h>
 #include <node/control/component.h>
 
+struct rp_metrics;
+
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
 struct control_catalog_peer {
 	struct rp_control *ctl;
@@ -61,6 +63,12 @@ struct rp_queue_policy control_queue_policy(const struct rp_control *ctl, struct
 
 /** Returns the reply_to in a queue's own definition, or an empty span; a callback of the broker. */
 struct rp_span control_catalog_own_reply_to(void *ctx, struct rp_span queue);
+
+/** Returns the quota of a queue, or NULL; a callback of the broker. */
+const struct rp_quota *control_catalog_quota(void *ctx, struct rp_span queue);
+
+/** Adds the usage and the limits of the quotas. */
+void control_catalog_metrics(struct rp_control *ctl, struct rp_metrics *m);
 
 /** Starts to change the reply_to in a queue's definition, and logs a failure. Copies the names. */
 void control_catalog_set_reply_to(

@@ -119,12 +119,69 @@ static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *
 		(int)RP_MIN(at.length, 64u), at.data);
 }
 
+static bool has_prefix(struct rp_span text, struct rp_span prefix)
+{
+	return rp_span_equal(
+		(struct rp_span){text.data, RP_MIN(text.length, prefix.length)}, prefix);
+}
+
+static bool check_quota(
+	const struct rp_catalog *catalog, const struct rp_definition *d, char *error)
+{
+	const struct rp_definition *other;
+
+	if (catalog->counts[RP_CATALOG_QUOTAS] > RP_CATALOG_QUOTAS_MAX)
+		return rp_definition_fail(error, "the maximum of %u quotas is reached; delete some",
+			RP_CATALOG_QUOTAS_MAX);
+	for (struct rp_span path = {0};
+		(other = rp_catalog_next(catalog, RP_CATALOG_QUOTAS, path));) {
+		path = other->key.path;
+		if (other != d && (has_prefix(path, d->key.path) || has_prefix(d->key.path, path)))
+			return rp_definition_fail(error,
+				"the prefix overlaps that of " RP_QUOTA_PREFIX
+				"%.128s, but a queue can have only one quota; use another prefix",
+				other->policy.quota->prefix);
+	}
+	return true;
+}
+
+/* A quota also limits the definitions of queues, and the consumer groups, which outlive their use.
+ */
+static bool check_room(const struct rp_catalog *catalog, const struct rp_definition *d, char *error)
+{
+	const struct rp_quota *quota = rp_catalog_quota(catalog, d->key.name);
+	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
+	enum rp_quota_resource resource = is_group ? RP_QUOTA_consumers : RP_QUOTA_queues;
+	const struct rp_definition *other;
+	struct rp_span prefix;
+	int64_t count = 0;
+
+	if (!quota || quota->limits[resource] == RP_QUOTA_UNLIMITED)
+		return true;
+	prefix = rp_span_of(quota->prefix);
+	for (other = rp_catalog_find(catalog, prefix)
+			     ?: rp_catalog_next(catalog, RP_CATALOG_ALL, prefix);
+		other && has_prefix(other->key.path, prefix);
+		other = rp_catalog_next(catalog, RP_CATALOG_ALL, other->key.path))
+		count += !other->policy.quota &&
+			 is_group == (other->key.kind == RP_DEFINITION_GROUP);
+	return count <= quota->limits[resource] ||
+	       rp_definition_fail(error,
+		       RP_QUOTA_PREFIX "%.128s allows no more %s; delete some or raise `%s`",
+		       quota->prefix, is_group ? "consumer groups" : "definitions",
+		       rp_quota_resource_names[resource]);
+}
+
 /* Checks a definition that `catalog` has just received. */
 static bool check_definition(struct rp_control *ctl, const struct rp_catalog *catalog,
 	const struct rp_definition *d, char *error)
 {
 	const uint32_t *counts = catalog->counts, *before = ctl->catalog.current.counts;
 
+	if (d->key.kind == RP_DEFINITION_QUOTA)
+		return check_quota(catalog, d, error);
+	if (!rp_catalog_find(&ctl->catalog.current, d->key.path) && !check_room(catalog, d, error))
+		return false;
 	if (d->key.kind != RP_DEFINITION_PATTERN && control_redis_serves(ctl, d->key.name))
 		return rp_definition_fail(error,
 			"a policy keeps this queue in the Redis backend, which takes no definitions; use "

@@ -78,6 +78,8 @@ static void backend_record_write(void *ctx, const struct rp_route_key *key, stru
 		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY);
 	else if (rc == -EPERM)
 		write_fail(ctl, w, RP_GRPC_PERMISSION_DENIED, message);
+	else if (rc == -ENOSPC)
+		write_fail(ctl, w, RP_GRPC_RESOURCE_EXHAUSTED, message);
 	else if (rc != 0)
 		write_fail(ctl, w, RP_GRPC_INVALID_ARGUMENT, message);
 	control_kick(ctl);
@@ -220,6 +222,13 @@ static struct rp_span backend_reply_to(void *ctx, struct rp_span queue)
 	return rp_span_equal(name, queue) ? (struct rp_span){0} : name;
 }
 
+static const char *backend_quota_prefix(void *ctx, struct rp_span queue)
+{
+	const struct rp_quota *quota = control_catalog_quota(ctx, queue);
+
+	return quota ? quota->prefix : NULL;
+}
+
 static uint64_t backend_now_ns(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -237,6 +246,7 @@ void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend
 		.message_bytes = backend_message_bytes,
 		.is_job = backend_is_job,
 		.reply_to = backend_reply_to,
+		.quota_prefix = backend_quota_prefix,
 		.draining = backend_draining,
 		.record_write = backend_record_write,
 		.lease_query = control_peer_lease_query,

@@ -390,6 +390,7 @@ void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 	control_durable_metrics(ctl, m);
 	control_redis_metrics(ctl, m);
 	control_sinks_metrics(ctl, m);
+	control_catalog_metrics(ctl, m);
 	control_nats_metrics(ctl, m);
 	control_shm_metrics(ctl, m);
 	metrics_rings(ctl, m);

@@ -12,6 +12,7 @@
 /* The context of the listing's callbacks. */
 struct step {
 	struct rp_ranking *r;
+	const struct rp_queues *queues;
 	uint32_t shard;
 	size_t contains_bytes;
 };
@@ -33,31 +34,13 @@ static bool name_contains(struct rp_span name, const char *text, size_t length)
 	return false;
 }
 
-static bool is_dead_letter_queue(const struct rp_ranking *r, struct rp_span name)
-{
-	uint32_t low = 0, high = r->dead_letter_count;
-
-	while (low < high) {
-		uint32_t middle = (low + high) / 2;
-		int d = name_compare(name, r->dead_letters[middle]);
-
-		if (d == 0)
-			return true;
-		if (d < 0)
-			high = middle;
-		else
-			low = middle + 1;
-	}
-	return false;
-}
-
 static bool name_selected(const struct step *s, struct rp_span name)
 {
 	const struct rp_ranking_query *q = &s->r->query;
 
 	return name_compare(name, q->after) > 0 &&
 	       (s->contains_bytes == 0 || name_contains(name, q->contains, s->contains_bytes)) &&
-	       (!q->dead_letters || is_dead_letter_queue(s->r, name));
+	       (!q->dead_letters || rp_queues_is_dead_letter_queue(s->queues, name));
 }
 
 static bool precedes(uint64_t score, struct rp_span name, const struct rp_ranking_row *other)
@@ -96,7 +79,7 @@ static struct rp_engine_view_row *offer(const struct step *s, uint64_t score, st
 	return &row->row;
 }
 
-static enum rp_queue_problem problem_of(const struct rp_ranking *r, const struct rp_queue_info *q)
+static enum rp_queue_problem problem_of(const struct step *s, const struct rp_queue_info *q)
 {
 	bool unattended = q->consumers_local + q->consumers_remote == 0;
 	/* A queue that drops its oldest messages is meant to be full. */
@@ -113,16 +96,16 @@ static enum rp_queue_problem problem_of(const struct rp_ranking *r, const struct
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
 	if (q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
-	if (unattended && is_dead_letter_queue(r, q->name))
+	if (unattended && rp_queues_is_dead_letter_queue(s->queues, q->name))
 		return RP_QUEUE_PROBLEM_DEAD_LETTERS;
-	if (unattended && q->ready > 0 && q->ready_oldest_ns >= r->query.stuck_ns)
+	if (unattended && q->ready > 0 && q->ready_oldest_ns >= s->r->query.stuck_ns)
 		return RP_QUEUE_PROBLEM_NO_CONSUMER;
 	return RP_QUEUE_PROBLEM_NONE;
 }
 
-static uint64_t queue_score(const struct rp_ranking *r, const struct rp_queue_info *q)
+static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
 {
-	switch (r->query.order) {
+	switch (s->r->query.order) {
 	case RP_RANKING_NAME:
 		break;
 	case RP_RANKING_UNACKED:
@@ -130,7 +113,7 @@ static uint64_t queue_score(const struct rp_ranking *r, const struct rp_queue_in
 	case RP_RANKING_OLDEST:
 		return RP_MAX(q->ready_oldest_ns, q->unacked_oldest_ns);
 	case RP_RANKING_PROBLEMS:
-		return problem_of(r, q);
+		return problem_of(s, q);
 	case RP_RANKING_MESSAGES:
 		return q->depth;
 	case RP_RANKING_BYTES:
@@ -151,7 +134,7 @@ static void on_queue(void *ctx, const struct rp_queue_info *info)
 
 	if (!info->local || !name_selected(s, info->name))
 		return;
-	score = queue_score(s->r, info);
+	score = queue_score(s, info);
 	if (s->r->query.order == RP_RANKING_PROBLEMS && score == RP_QUEUE_PROBLEM_NONE)
 		return;
 	row = offer(s, score, info->name);
@@ -185,7 +168,10 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 void rp_ranking_step(struct rp_ranking *r, const struct rp_queues *queues, uint32_t shard)
 {
 	const struct rp_queue_page page = {.cursor = r->cursor, .rows_max = RP_RANKING_STEP_ROWS};
-	struct step s = {.r = r, .shard = shard, .contains_bytes = strlen(r->query.contains)};
+	struct step s = {.r = r,
+		.queues = queues,
+		.shard = shard,
+		.contains_bytes = strlen(r->query.contains)};
 
 	r->cursor = r->query.consumers ? rp_queue_list_consumers(queues, &page, on_consumer, &s)
 				       : rp_queues_list(queues, &page, on_queue, &s);

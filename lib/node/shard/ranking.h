@@ -15,8 +15,6 @@
 #define RP_RANKING_ROWS_MAX 500
 /** The most rows that a shard examines in one step. */
 #define RP_RANKING_STEP_ROWS 2048
-/** The most dead-letter queues, which is the most policies. */
-#define RP_RANKING_DEAD_LETTERS_MAX 256
 /** A consumer has a problem when its deliveries have been recalled this many times in a row. */
 #define RP_RANKING_RECALLS 3
 
@@ -66,12 +64,9 @@ struct rp_ranking_row {
 	struct rp_engine_view_row row;
 };
 
-/** A ranking. The control thread zeroes the struct and sets the first three fields. */
+/** A ranking. The control thread zeroes the struct and sets `query`. */
 struct rp_ranking {
 	struct rp_ranking_query query;
-	uint32_t dead_letter_count;
-	/** The names of the dead-letter queues, in the order of strcmp(). */
-	char dead_letters[RP_RANKING_DEAD_LETTERS_MAX][RP_NAME_BYTES_MAX + 1];
 
 	uint64_t cursor;  /**< Where the next step begins; 0 after a shard's last step. */
 	uint32_t matched; /**< The selected rows so far, including those that were not kept. */

@@ -3,10 +3,12 @@
 """Tests the definitions of queues with real daemons: definitions.py APP_FOLDER SCENARIO."""
 import json
 import os
+import re
 import signal
 import sys
 import threading
 import time
+import uuid
 
 from members import RaftCluster, b64, free_port, wait_until
 
@@ -248,6 +250,104 @@ def broadcast():
         assert json.loads(a.etcdctl("get", "--print-value-only", PREFIX + "q").stdout)["ttl_ms"] == 1000
 
 
+def cli():
+    """ringpostctl changes single fields without losing concurrent changes, and shows the source of each value."""
+    with cluster(1, queues={"policies": [{"match": "q", "priority": 2}]}) as c:
+        c.wait_ready()
+        node, = c.nodes
+
+        def settings():
+            shown = json.loads(node.ctl("queue", "show", "q", "-j", "-d", "0"))["settings"]
+            return {name: (s["value"], s["source"]) for name, s in shown.items() if s["source"] != "default"}
+
+        changes = ["bytes_max=2MiB", "fail_fast=false", "dead_letter=007", "subjects=q.a,q.b", "overflow=drop-oldest"]
+        threads = [threading.Thread(target=node.ctl, args=("queue", "set", "q", change)) for change in changes]
+        for t in threads:
+            t.start()
+        for t in threads:
+            t.join()
+        node.ctl("queue", "set", "q*", "ttl_ms=60000")
+        own = {"bytes_max": 2 << 20, "fail_fast": False, "dead_letter": "007", "subjects": ["q.a", "q.b"], "overflow": "drop-oldest"}
+        inherited = {"priority": (2, "configuration"), "ttl_ms": (60000, "pattern q*")}
+        assert definition(node, "q") == own and settings() == {**{k: (v, "definition") for k, v in own.items()}, **inherited}
+        assert reported(Client(node.nats), "q", "max_bytes", "max_age", "discard") == (2 << 20, 60000 * MS, "old")
+        node.put("/q/007/p/k", "v")
+        wait_until("doctor knows the dead-letter queue", 30, lambda: "dead_letters" in ctl_output(node, "doctor", "-j"))
+        node.put("/q/q/p/k", "v")
+        assert re.search(r"^ttl_ms +60000 +pattern q\*$", node.ctl("queue", "show", "q", "-d", "0"), re.M)
+        for arguments, cause in ((("set", "q", "priority=high"), "priority: expected a whole number"),
+                                 (("set", "q", "ttl"), "expected FIELD=VALUE"), (("unset", "q", "ttl"), "ttl: no such field")):
+            assert cause in ctl_output(node, "queue", *arguments)
+        node.ctl("queue", "unset", "q", *own)
+        assert definition(node, "q") is None and settings() == inherited
+        assert "ack_timeout_ms" in node.ctl("queue", "set", "--help")
+
+
+def ctl_output(node, *arguments):
+    """Returns the output of a command that may fail."""
+    try:
+        return node.ctl(*arguments)
+    except AssertionError as e:
+        return str(e)
+
+
+def quotas():
+    """A quota limits each resource over all shards and protocols, frees what is no longer used, and spares other prefixes."""
+    with cluster(1, shards={"idle": "adaptive", "cpus": "0,1,0"}, dpdk={"hugepages": "off", "memory_mib": 320}) as c:
+        c.wait_ready()
+        node, = c.nodes
+        client = Client(node.nats)
+
+        def quota(**limits):
+            node.put("/ringpost/quotas/t-", json.dumps(limits))
+
+        def used(resource):
+            return int(re.search(rf'^ringpost_quota_used{{prefix="t-",resource="{resource}"}} (\d+)', node.ctl("stats", "ringpost_quota"), re.M)[1])
+
+        def fill(queues):
+            for count in range(100):
+                if text := refusal(node, f"/q/{queues[count % len(queues)]}/p/k", "v" * 10000):
+                    return count, text
+            return 100, ""
+
+        # A new quota counts what exists already.
+        client.add_queue("t-1")
+        node.put("/q/t-1/p/t-1.x", "v" * 10000)
+        node.put(f"/q/t-1/c/{uuid.uuid4()}", ";prefetch=1")
+        assert len(client.fetch("t-1")) == 1
+        quota(queues=4, consumers=1, consumer_records=2, memory_bytes=100000, disk_bytes=50000)
+        assert "overlaps" in refusal(node, "/ringpost/quotas/t-a", {}) and "no such field" in refusal(node, "/ringpost/quotas/u", {"q": 1})
+        wait_until("the quota has the message", 30, lambda: used("memory_bytes") > 10000)
+        assert (used("queues"), used("consumers"), used("consumer_records")) == (1, 1, 1)
+
+        count, text = fill(["t-1", "t-2", "t-3"])
+        assert count == 8 and 'prefix "t-"' in text and "memory_bytes" in text, (count, text)
+        assert 'prefix "t-"' in client.request("t-1.x", "v" * 10000)["error"]["description"]
+        assert fill(["other"])[0] == 100
+        node.ctl("queue", "purge", "t-2")
+        wait_until("the purged messages no longer count", 30, lambda: not refusal(node, "/q/t-3/p/k", "v" * 10000))
+
+        define(node, "t-disk", durability="disk", copies=1)
+        count, text = fill(["t-disk"])
+        assert count == 4 and "disk_bytes" in text, (count, text)
+        assert "raise `queues`" in refusal(node, "/q/t-5/p/k", "v")
+        assert [bool(refusal(node, f"{PREFIX}t-d{i}", {})) for i in range(3)] == [False, False, True]
+        assert not refusal(node, f"/q/t-2/c/{uuid.uuid4()}", ";prefetch=1")
+        assert "/ringpost/quotas/t- allows no more records" in refusal(node, f"/q/t-3/c/{uuid.uuid4()}", ";prefetch=1")
+        second = Client(node.nats)
+        assert second.fetch("t-1") == [] and second.ended == 400
+        client.close()
+        wait_until("the consumer no longer counts", 30, lambda: used("consumers") == 0)
+        assert re.search(r"^t- +queues +4 +4 +[1-9]", node.ctl("quotas"), re.M)
+
+        node.etcdctl("del", "/ringpost/quotas/t-")
+        assert fill(["t-5", "t-disk"])[0] == 100
+        quota()
+        for queue in ("t-1", "t-3", "t-5", "t-disk"):
+            node.ctl("queue", "purge", queue)
+        wait_until("nothing is charged", 30, lambda: (used("queues"), used("memory_bytes"), used("disk_bytes")) == (5, 0, 0))
+
+
 def scale():
     """100,000 definitions take at most 100 MB, and a change costs as much processor time as with ten."""
     with cluster(1) as c:
@@ -282,4 +382,4 @@ def scale():
         assert grown <= 100e6
 
 
-{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, scale)}[SCENARIO]()
+{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, quotas, scale)}[SCENARIO]()

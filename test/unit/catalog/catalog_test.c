@@ -142,6 +142,36 @@ static void test_the_strongest_storage_applies(void **state)
 	assert_int_equal(rp_queue_policy_copies(&s.policy, 1), 2);
 }
 
+static void test_dead_letter_queues_are_indexed(void **state)
+{
+	put("a", "{\"dead_letter\":\"x\"}");
+	put("b*", "{\"dead_letter\":\"x\"}");
+	put("a", "{\"dead_letter\" : \"\\u0079\"}");
+	assert_true(rp_catalog_is_dead_letter_queue(&catalog, rp_span_of("x")));
+	assert_true(rp_catalog_is_dead_letter_queue(&catalog, rp_span_of("y")));
+	rp_catalog_delete(&catalog, rp_span_of("b*"));
+	put("a", "{\"dead_letter\":\"\"}");
+	assert_int_equal(catalog.counts[RP_CATALOG_DEAD_LETTERS], 0);
+}
+
+static void test_a_quota_keeps_its_usage(void **state)
+{
+	const struct rp_quota *quota;
+
+	put("/shop-", "{\"queues\":2}");
+	put("/bank", "{}");
+	assert_null(parse("/x", "{\"ttl_ms\":1}"));
+	assert_null(parse("/x", "{\"queues\":-1}"));
+	assert_null(rp_catalog_quota(&catalog, rp_span_of("shop")));
+	assert_string_equal(rp_catalog_quota(&catalog, rp_span_of("bank"))->prefix, "bank");
+	rp_quota_add(rp_catalog_quota(&catalog, rp_span_of("shop-1")), RP_QUOTA_queues, 2);
+	put("/shop-", "{\"queues\":3}");
+	quota = rp_catalog_quota(&catalog, rp_span_of("shop-2"));
+	assert_false(rp_quota_refuses(quota, RP_QUOTA_queues, 1));
+	assert_true(rp_quota_refuses(quota, RP_QUOTA_queues, 2));
+	assert_false(rp_quota_refuses(quota, RP_QUOTA_disk_bytes, 1ll << 60));
+}
+
 #define NAMES 200
 
 /* `depths` has the depth_max of each name, or 0 without a definition. An odd depth has subjects. */
@@ -207,6 +237,8 @@ int main(void)
 		cmocka_unit_test(test_errors_name_the_cause),
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
+		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
+		cmocka_unit_test_teardown(test_a_quota_keeps_its_usage, teardown),
 		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
 	};
 

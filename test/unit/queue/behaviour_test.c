@@ -272,10 +272,17 @@ static void test_delay_ttl_and_ack_timeout(void **state)
 
 static void test_drop_oldest_applies_to_depth_and_memory(void **state)
 {
+	static const struct rp_queue_policy unlimited = {.match = "q", .drop_oldest = true};
+
 	start(1, (struct rp_queue_policy){.drop_oldest = true, .depth_max = 1000}, 4u << 20);
 	for (unsigned i = 0; i < 1500; i++)
 		assert_int_equal(put_sized(0, "q", "a", 10), RP_Q_OK);
 	assert_int_equal(info(0, "q").depth, 1000);
+	/* A queue with a limit of its own loses nothing below that limit. */
+	while (put_sized(0, "q", "b", 10000) == RP_Q_OK)
+		assert_int_equal(info(0, "q").depth, 1000);
+	assert_int_equal(last.status, RP_Q_QUEUE_BUFFERS);
+	rp_queues_set_policies(cluster_engine(c, 0, "q"), &unlimited, 1);
 	for (unsigned i = 0; i < 1500; i++)
 		assert_int_equal(put_sized(0, "q", "b", 10000), RP_Q_OK);
 	assert_in_range(info(0, "q").bytes, 2u << 20, 4u << 20);

@@ -242,7 +242,8 @@ const queue = {
 	parent: "queues",
 	async load(cluster, {name = ""}) {
 		const node = await cluster.dispatcher(name), request = {queue: name, exact: true};
-		const [state, attached, messages] = await Promise.all([call("Queues", request, node), call("Consumers", request, node), firstMessages(name, node)]);
+		const [state, attached, messages, {settings}] = await Promise.all([call("Queues", request, node), call("Consumers", request, node),
+			firstMessages(name, node), call("Settings", {queue: name}, node)]);
 		// A node that was built without Raft lacks this method.
 		const durable = await call("Copies", request, node).then(reply => reply.queues[0], () => null);
 		if (!state.queues[0]?.here)
@@ -251,17 +252,17 @@ const queue = {
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
 		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
-		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, durable};
+		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, durable, settings};
 	},
-	draw: (cluster, {q, attached, moreConsumers, clients, messages, durable}) => [
+	draw: (cluster, {q, attached, moreConsumers, clients, messages, durable, settings}) => [
 		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
 			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
 			button(url("trace", {queue: q.name}), "Trace the next message")),
 		tiles([
-			["Messages", count(q.messages), q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
+			["Messages", count(q.messages), q.depth_max >= 2 ** 32 - 1 ? "no limit" : q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
 			["Ready", count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
 			["Unacked", count(q.in_flight), `oldest ${age(q.in_flight_oldest_ns)}`],
-			["Size", bytes(q.bytes), q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
+			["Size", bytes(q.bytes), q.bytes_max >= 2 ** 60 ? "no limit" : q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
 			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
@@ -277,6 +278,9 @@ const queue = {
 			["Client", "clip", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
 		], attached, "The queue has no consumer.")),
 		card("Messages", el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
+		card("Definition", el("span.muted", "Change it with ", el("code", "ringpostctl queue set")), table([
+			["Setting", "mono", s => s.name], ["Value", "clip", s => s.value], ["Source", "clip", s => s.source], ["Meaning", "wrap.muted", s => s.help],
+		], settings.filter(s => s.source !== "default"), "Every setting has its default.")),
 		card("Counters on the dispatcher", null, table([
 			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],
 		], q.counters.filter(c => c.value > 0), "All counters are zero.")),

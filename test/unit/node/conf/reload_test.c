@@ -436,7 +436,7 @@ static void test_errors(void **state)
 	char line[200];
 
 	start_with("term: 3\n", no_flags);
-	file_is("term: many\nname: x\nnonsense: 1\nlimits: {queue_depth: 0}\n");
+	file_is("term: many\nname: x\nnonsense: 1\nlimits: {queue_depth: -1}\n");
 	assert_true(reload(no_flags) < 0);
 	assert_int_equal(report.errors, 3);
 	assert_int_equal(changes.count, 0);

@@ -1,0 +1,288 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The commands for definitions and quotas (docs/reference/definitions.md): `queue set`, `queue
+ * unset` and `quotas`. A change reads the key and writes the key back by compare-and-swap.
+ */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <strings.h>
+
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include <catalog/definition.h>
+
+#include "commands.h"
+#include "definition.h"
+#include "json.h"
+#include "keys.h"
+#include "table.h"
+
+/** How often a change starts again because somebody else has changed the definition. */
+#define ATTEMPTS_MAX 64
+/** The node may wait for a silent peer before it confirms a change. */
+#define CHANGE_TIMEOUT_NS (30 * RP_NS_PER_S)
+
+/* ---- Settings ---- */
+
+Ringpost__V1__SettingsReply *settings_fetch(struct client *c, char *queue)
+{
+	Ringpost__V1__SettingsRequest q = RINGPOST__V1__SETTINGS_REQUEST__INIT;
+
+	q.queue = queue;
+	return call_unpack(c, "/ringpost.v1.Admin/Settings", &q.base,
+		&ringpost__v1__settings_reply__descriptor);
+}
+
+void settings_print(const Ringpost__V1__SettingsReply *settings)
+{
+	static const char *const heads[] = {"SETTING", "VALUE", "SOURCE", NULL};
+	struct table t;
+
+	table_init(&t, heads, 0);
+	for (size_t i = 0; i < settings->n_settings; i++) {
+		const Ringpost__V1__QueueSetting *s = settings->settings[i];
+		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
+
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", s->name);
+		snprintf(row[1], TABLE_CELL_SIZE, "%s", s->value[0] ? s->value : "-");
+		snprintf(row[2], TABLE_CELL_SIZE, "%s", s->source);
+	}
+	table_print(&t);
+}
+
+/* Parses a number with an optional unit of size. */
+static bool number_read(const char *text, bool is_size, json_int_t *number)
+{
+	static const char *const units[] = {"B", "KiB", "MiB", "GiB", "TiB"};
+	char *end;
+
+	errno = 0;
+	*number = strtoll(text, &end, 10);
+	if (errno || end == text)
+		return false;
+	for (unsigned i = 0; is_size && i < RP_ARRAY_SIZE(units); i++) {
+		if (strcasecmp(end + (*end == ' '), units[i]) == 0)
+			return !__builtin_mul_overflow(*number, 1ll << 10 * i, number);
+	}
+	return *end == '\0';
+}
+
+/* Returns the JSON for the text of a field. The parser of definitions explains a wrong value. */
+static json_t *value_of(const char *name, const char *text)
+{
+	const struct rp_queue_field *f = rp_queue_field_find(name);
+	json_int_t number;
+	json_t *list;
+
+	if (strcmp(name, "subjects") == 0) {
+		for (list = json_array(); *(text += strspn(text, ", "));
+			text += strcspn(text, ", "))
+			json_array_append_new(
+				list, json_stringn(text, strcspn(text, ", ")) ?: json_null());
+		return list;
+	}
+	if (strcmp(name, "stream") == 0)
+		return json_loads(text, 0, NULL) ?: json_null();
+	if (f && f->kind == RP_FIELD_BOOL && (!strcmp(text, "true") || !strcmp(text, "false")))
+		return json_boolean(text[0] == 't');
+	if (f && f->kind <= RP_FIELD_BYTES && number_read(text, f->kind == RP_FIELD_BYTES, &number))
+		return json_integer(number);
+	return json_string(text) ?: json_null();
+}
+
+json_t *settings_json(const Ringpost__V1__SettingsReply *settings)
+{
+	json_t *all = json_object();
+
+	for (size_t i = 0; i < settings->n_settings; i++) {
+		const Ringpost__V1__QueueSetting *s = settings->settings[i];
+
+		json_object_set_new(all, s->name,
+			json_pack("{s:o, s:o}", "value", value_of(s->name, s->value), "source",
+				json_text(s->source)));
+	}
+	return all;
+}
+
+void settings_usage(FILE *out)
+{
+	fputs("\nFields:\n", out);
+	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
+		f++) {
+		fprintf(out, "  %-15s  %s", f->name, f->help);
+		for (unsigned i = 0; f->choices && f->choices[i]; i++)
+			fprintf(out, "%s%s", i ? ", " : ". One of: ", f->choices[i]);
+		fputc('\n', out);
+	}
+	fputs("  subjects         The NATS subjects that the queue captures, separated by commas\n"
+	      "  stream           The other options of the NATS stream, as a JSON object\n",
+		out);
+}
+
+/* ---- set and unset ---- */
+
+/* Applies the arguments to a definition. Returns 0, or 2 after printing a usage error. */
+static int arguments_apply(const struct options *o, bool sets, json_t *definition)
+{
+	for (int i = 1; i < o->argc; i++) {
+		const char *equals = strchr(o->argv[i], '=');
+		char name[65];
+
+		snprintf(name, sizeof(name), "%.*s", (int)strcspn(o->argv[i], "="), o->argv[i]);
+		if (sets != (equals != NULL))
+			return bad_usage("got \"%s\", expected %s", ESCAPED(o->argv[i]),
+				sets ? "FIELD=VALUE" : "the name of a field");
+		if (sets && json_object_set_new(definition, name, value_of(name, equals + 1)) == 0)
+			continue;
+		if (sets || (json_object_del(definition, name) != 0 && !rp_queue_field_find(name) &&
+				    strcmp(name, "subjects") != 0 && strcmp(name, "stream") != 0))
+			return bad_usage("%s: no such field", ESCAPED(name));
+	}
+	return 0;
+}
+
+/*
+ * Replaces the key's value with `text`, or deletes the key if `text` is NULL. A broadcast cluster
+ * refuses compares of revisions, so the txn compares the value.
+ *
+ * @param old The key as it was read, or NULL if the key did not exist.
+ * @return 0, 1 after printing a failure, or -1 if the key has changed.
+ */
+static int swap(struct client *c, const char *key, const Mvccpb__KeyValue *old, const char *text)
+{
+	Etcdserverpb__Compare compare = ETCDSERVERPB__COMPARE__INIT, *compares = &compare;
+	Etcdserverpb__RequestOp op = ETCDSERVERPB__REQUEST_OP__INIT, *ops = &op;
+	Etcdserverpb__DeleteRangeRequest del = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
+	Etcdserverpb__TxnRequest txn = ETCDSERVERPB__TXN_REQUEST__INIT;
+	Etcdserverpb__TxnResponse *r;
+	int rc;
+
+	compare.key = put.key = del.key = bytes_of(key);
+	compare.target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_VERSION;
+	if (old) {
+		compare.target = ETCDSERVERPB__COMPARE__COMPARE_TARGET__VALUE;
+		compare.target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_VALUE;
+		compare.value = old->value;
+	}
+	if (text) {
+		put.value = bytes_of(text);
+		op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_PUT;
+		op.request_put = &put;
+	} else {
+		op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_DELETE_RANGE;
+		op.request_delete_range = &del;
+	}
+	txn.n_compare = txn.n_success = 1;
+	txn.compare = &compares;
+	txn.success = &ops;
+	r = call_unpack(
+		c, "/etcdserverpb.KV/Txn", &txn.base, &etcdserverpb__txn_response__descriptor);
+	rc = !r ? 1 : r->succeeded ? 0 : -1;
+	etcdserverpb__txn_response__free_unpacked(r, NULL);
+	return rc;
+}
+
+/* Returns an exit status, or -1 if somebody else has changed the definition meanwhile. */
+static int change_once(struct client *c, const struct options *o, const char *key, bool sets)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	Etcdserverpb__RangeResponse *r;
+	const Mvccpb__KeyValue *old;
+	json_t *definition;
+	char *text;
+	int rc;
+
+	q.key = bytes_of(key);
+	r = call_unpack(
+		c, "/etcdserverpb.KV/Range", &q.base, &etcdserverpb__range_response__descriptor);
+	if (!r)
+		return 1;
+	old = r->n_kvs > 0 ? r->kvs[0] : NULL;
+	definition =
+		old ? json_loadb((const char *)old->value.data, old->value.len, 0, NULL) : NULL;
+	if (!json_is_object(definition)) {
+		json_decref(definition);
+		definition = json_object();
+	}
+	rc = arguments_apply(o, sets, definition);
+	text = json_dumps(definition, JSON_COMPACT);
+	if (rc == 0)
+		rc = swap(c, key, old, json_object_size(definition) > 0 ? text : NULL);
+	if (rc == 0)
+		puts(text);
+	free(text);
+	json_decref(definition);
+	etcdserverpb__range_response__free_unpacked(r, NULL);
+	return rc;
+}
+
+static int change(struct client *c, const struct options *o, bool sets)
+{
+	char key[RP_DEFINITION_KEY_BYTES];
+	int rc = queue_name_check(o->argv[0]);
+
+	if (rc != 0)
+		return rc;
+	c->timeout_ns = CHANGE_TIMEOUT_NS;
+	rp_definition_key_format(key, rp_span_of(o->argv[0]));
+	for (unsigned i = 0; i < ATTEMPTS_MAX; i++) {
+		if ((rc = change_once(c, o, key, sets)) >= 0)
+			return rc;
+	}
+	fprintf(stderr, "ringpostctl: other clients keep changing %s; try again\n", ESCAPED(key));
+	return 1;
+}
+
+int queue_set(struct client *c, const struct options *o)
+{
+	return change(c, o, true);
+}
+
+int queue_unset(struct client *c, const struct options *o)
+{
+	return change(c, o, false);
+}
+
+/* ---- quotas ---- */
+
+static void amount_text(char *cell, const Ringpost__V1__QuotaView *q, uint64_t amount)
+{
+	if (strstr(q->resource, "_bytes"))
+		text_bytes(cell, amount);
+	else
+		snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, amount);
+}
+
+int quotas(struct client *c, const struct options *o)
+{
+	static const char *const heads[] = {
+		"PREFIX", "RESOURCE", "USED", "LIMIT", "REFUSALS", NULL};
+	Ringpost__V1__QuotasRequest q = RINGPOST__V1__QUOTAS_REQUEST__INIT;
+	Ringpost__V1__QuotasReply *r = call_unpack(
+		c, "/ringpost.v1.Admin/Quotas", &q.base, &ringpost__v1__quotas_reply__descriptor);
+	struct table t;
+
+	if (!r)
+		return 1;
+	table_init(&t, heads, 0x1c);
+	for (size_t i = 0; i < r->n_quotas; i++) {
+		const Ringpost__V1__QuotaView *x = r->quotas[i];
+		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
+
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", x->prefix[0] ? x->prefix : "\"\"");
+		snprintf(row[1], TABLE_CELL_SIZE, "%s", x->resource);
+		amount_text(row[2], x, x->used);
+		if (x->limited)
+			amount_text(row[3], x, x->limit);
+		else
+			snprintf(row[3], TABLE_CELL_SIZE, "-");
+		snprintf(row[4], TABLE_CELL_SIZE, "%" PRIu64, x->refusals);
+	}
+	table_print(&t);
+	ringpost__v1__quotas_reply__free_unpacked(r, NULL);
+	return 0;
+}

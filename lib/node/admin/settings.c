@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Admin.Settings gives the value and the source of each setting of a queue. Admin.Quotas gives this
+ * node's usage of each quota.
+ */
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <base/util/arena.h>
+#include <cluster/raft/raft.h>
+#include <node/admin/admin_priv.h>
+
+struct setting {
+	Ringpost__V1__QueueSetting view;
+	char number[24], source[sizeof("pattern ") + RP_NAME_BYTES_MAX];
+};
+
+static void setting_fill(struct setting *s, const struct rp_queue_field *f,
+	const struct rp_queue_policy *policy, const struct rp_definition *source)
+{
+	uint64_t number = f->kind == RP_FIELD_QUEUE ? 0 : rp_queue_field_number(f, policy);
+
+	snprintf(s->number, sizeof(s->number), "%" PRIu64, number);
+	if (source && source->key.kind == RP_DEFINITION_PATTERN)
+		snprintf(s->source, sizeof(s->source), "pattern %s", source->key.path.data);
+	else
+		snprintf(s->source, sizeof(s->source), "%s",
+			source				   ? "definition"
+			: rp_queue_field_is_set(f, policy) ? "configuration"
+							   : "default");
+	ringpost__v1__queue_setting__init(&s->view);
+	s->view.name = (char *)f->name;
+	s->view.help = (char *)f->help;
+	s->view.source = s->source;
+	s->view.value = (char *)(f->kind == RP_FIELD_QUEUE    ? rp_queue_field_queue(f, policy)
+				 : f->kind == RP_FIELD_CHOICE ? f->choices[number]
+				 : f->kind == RP_FIELD_BOOL   ? (number ? "true" : "false")
+							      : s->number);
+}
+
+static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span queue)
+{
+	const struct rp_catalog *catalog =
+		admin->ops->uses_store(admin->ctx, queue) ? NULL : admin->config.catalog;
+	const struct rp_definition *own = catalog ? rp_catalog_find(catalog, queue) : NULL;
+	Ringpost__V1__QueueSetting subjects = RINGPOST__V1__QUEUE_SETTING__INIT;
+	Ringpost__V1__SettingsReply r = RINGPOST__V1__SETTINGS_REPLY__INIT;
+	Ringpost__V1__QueueSetting *list[RP_FIELD_COUNT + 1];
+	struct setting items[RP_FIELD_COUNT];
+	struct rp_catalog_settings s;
+
+	rp_catalog_resolve(catalog, rp_broker_configured_policy(admin->broker, queue), queue, &s);
+	/* The default number of copies can exceed the number that another source has chosen. */
+	if (s.policy.copies && s.policy.default_copies) {
+		const struct rp_raft_status *raft = admin->ops->node_state(admin->ctx).raft;
+		unsigned copies = rp_queue_policy_copies(&s.policy, raft ? raft->voters : 1);
+
+		if (copies > s.policy.copies)
+			s.sources[RP_FIELD_copies] = NULL;
+		s.policy.copies = (uint8_t)copies;
+	}
+	for (; r.n_settings < RP_FIELD_COUNT; r.n_settings++) {
+		setting_fill(&items[r.n_settings], &rp_queue_fields[r.n_settings], &s.policy,
+			s.sources[r.n_settings]);
+		list[r.n_settings] = &items[r.n_settings].view;
+	}
+	if (own && own->subjects) {
+		subjects.name = (char *)"subjects";
+		subjects.help = (char *)"The NATS subjects that the queue captures";
+		subjects.value = (char *)own->subjects;
+		subjects.source = (char *)"definition";
+		list[r.n_settings++] = &subjects;
+	}
+	r.node = admin->config.self.node;
+	r.defined = own != NULL;
+	r.settings = list;
+	admin_reply(call, &r.base);
+}
+
+static void on_settings(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	Ringpost__V1__SettingsRequest *q =
+		ringpost__v1__settings_request__unpack(NULL, length, data);
+
+	if (admin_reject_malformed(call, q))
+		return;
+	settings_reply(ctx, call, rp_span_of(q->queue));
+	ringpost__v1__settings_request__free_unpacked(q, NULL);
+}
+
+static void on_quotas(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct rp_admin *admin = ctx;
+	const struct rp_catalog *catalog = admin->config.catalog;
+	Ringpost__V1__QuotasReply r = RINGPOST__V1__QUOTAS_REPLY__INIT;
+	const struct rp_definition *d = NULL;
+	struct rp_arena arena = {0};
+
+	r.node = admin->config.self.node;
+	r.quotas = rp_arena_alloc(&arena,
+		catalog->counts[RP_CATALOG_QUOTAS] * RP_QUOTA_RESOURCE_COUNT * sizeof(r.quotas[0]));
+	while ((d = rp_catalog_next(
+			catalog, RP_CATALOG_QUOTAS, d ? d->key.path : rp_span_of("")))) {
+		const struct rp_quota *quota = d->policy.quota;
+
+		for (unsigned i = 0; i < RP_QUOTA_RESOURCE_COUNT; i++) {
+			Ringpost__V1__QuotaView *x = rp_arena_alloc(&arena, sizeof(*x));
+
+			ringpost__v1__quota_view__init(x);
+			x->prefix = (char *)quota->prefix;
+			x->resource = (char *)rp_quota_resource_names[i];
+			x->used = (uint64_t)rp_quota_used(quota, i);
+			x->limited = quota->limits[i] != RP_QUOTA_UNLIMITED;
+			x->limit = x->limited ? (uint64_t)quota->limits[i] : 0;
+			x->refusals = __atomic_load_n(&quota->usage->refusals[i], __ATOMIC_RELAXED);
+			r.quotas[r.n_quotas++] = x;
+		}
+	}
+	admin_reply(call, &r.base);
+	rp_arena_free(&arena);
+}
+
+int admin_settings_register(struct rp_admin *admin)
+{
+	static const struct admin_method methods[] = {
+		{"Settings", {.on_message = on_settings}},
+		{"Quotas", {.on_message = on_quotas}},
+	};
+
+	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
+}
