@@ -97,6 +97,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("  ready", q->ready);
 	line_count("  unacked", q->in_flight);
 	line_count("  delayed", q->delayed);
+	line_count("  parked", q->parked);
 	line_count("  dead-lettering", q->dead_lettering);
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
 	line_ns("oldest ready", q->ready_oldest_ns);
@@ -319,12 +320,12 @@ int queue_show(struct client *c, const struct options *o)
 
 /* ---- messages ---- */
 
-/** The description of a command that lists messages. `jobs` selects only jobs. */
+/** The description of a command that lists messages. `jobs` and `parked` select a part. */
 struct peek {
 	const char *const *heads;
 	uint32_t right; /**< Bit i is set if column i is aligned to the right. */
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m);
-	bool jobs;
+	bool jobs, parked;
 };
 
 /*
@@ -482,6 +483,7 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	q.queue = o->argv[0];
 	q.exact = true;
 	q.jobs = p->jobs;
+	q.parked = p->parked;
 	count = o->count ? o->count : count;
 	rows = o->json ? json_array() : NULL;
 	table_init(&t, p->heads, p->right);
@@ -509,13 +511,22 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	return json_print(root);
 }
 
+static const char *const peek_heads[] = {
+	"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES", "VALUE", "CONSUMER", "REASON", NULL};
+
 int queue_peek(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES",
-		"VALUE", "CONSUMER", "REASON", NULL};
-	static const struct peek p = {.heads = heads, .right = 0x39, .row = peek_row};
+	static const struct peek p = {.heads = peek_heads, .right = 0x39, .row = peek_row};
 
 	return peek_run(c, &p, PEEK_COUNT, o);
+}
+
+int parked_list(struct client *c, const struct options *o)
+{
+	static const struct peek p = {
+		.heads = peek_heads, .right = 0x39, .row = peek_row, .parked = true};
+
+	return peek_run(c, &p, LIST_COUNT, o);
 }
 
 int dead_letters_list(struct client *c, const struct options *o)
@@ -607,8 +618,8 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 		printf("%u %s%s %s\n", r->messages, noun, text_plural(r->messages), verb);
 	if (q.id && r->messages == 0) {
 		fprintf(stderr,
-			"ringpostctl: queue \"%s\" has no message %s; see ringpostctl queue peek\n",
-			ESCAPED(o->argv[0]), o->argv[1]);
+			"ringpostctl: queue \"%s\" has no %s %s; see ringpostctl queue peek\n",
+			ESCAPED(o->argv[0]), noun, o->argv[1]);
 		rc = 1;
 	}
 	if (r->kept > 0) {
@@ -628,6 +639,16 @@ int queue_purge(struct client *c, const struct options *o)
 int queue_remove(struct client *c, const struct options *o)
 {
 	return clear_run(c, "remove", "message", "removed", o);
+}
+
+int parked_requeue(struct client *c, const struct options *o)
+{
+	return clear_run(c, "requeue", "parked message", "requeued", o);
+}
+
+int parked_drop(struct client *c, const struct options *o)
+{
+	return clear_run(c, "drop", "parked message", "removed", o);
 }
 
 int dead_letters_replay(struct client *c, const struct options *o)

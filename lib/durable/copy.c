@@ -190,7 +190,7 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buff
 			r.index = s->count - 1;
 		} else if (log_slot(&r)->state != SLOT_SETTLED) {
 			ranges_add(m, ranges,
-				(struct id_range){log_id(&r), 1, log_slot(&r)->deliveries});
+				(struct id_range){log_id(&r), 1, slot_mark(log_slot(&r))});
 		}
 	}
 	return UINT64_MAX;
@@ -214,7 +214,7 @@ int copy_read(
 			changes_add_items(&copy->d->io_memory, out,
 				copy_header(copy, CHANGE_ITEMS, space),
 				(struct change_items){log_id(&r),
-					wall_ns(copy->d->qs, slot->born_ns), 0, slot->deliveries},
+					wall_ns(copy->d->qs, slot->born_ns), 0, slot_mark(slot)},
 				log_bytes(&r, 1));
 	}
 	*id = RP_MIN(segment_end_id(r.segment), end_id);

@@ -822,7 +822,7 @@ void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to
 enum rp_qstatus serve_admit(struct state *s, uint64_t bytes);
 void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 void serve_settle(struct state *s, const struct log_ref *r, uint32_t count);
-void serve_mark(struct state *s, const struct log_ref *r, uint32_t deliveries);
+void serve_mark(struct state *s, const struct log_ref *r, uint32_t mark);
 bool serve_fetch(struct state *s, const struct log_ref *r, enum fetch purpose);
 void serve_key_add(struct state *s, struct dedup_key *k);
 void serve_key_drop(struct state *s, const struct dedup_key *k);

@@ -66,7 +66,7 @@ struct RP_PACKED change_items {
 	uint8_t flags; /**< The union of the messages' flags. */
 };
 
-/** Consecutive ids. Only CHANGE_MARK uses `deliveries`. */
+/** Consecutive ids. Only CHANGE_MARK uses `deliveries`, which may include MARK_PARKED. */
 struct RP_PACKED id_range {
 	uint64_t first_id;
 	uint32_t count, deliveries;

@@ -119,10 +119,10 @@ void serve_settle(struct state *s, const struct log_ref *r, uint32_t count)
 	blocks_on_settle(s->queue->durable->copy, r, count);
 }
 
-void serve_mark(struct state *s, const struct log_ref *r, uint32_t deliveries)
+void serve_mark(struct state *s, const struct log_ref *r, uint32_t mark)
 {
-	log_mark(r, deliveries);
-	add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, deliveries});
+	log_mark(r, mark);
+	add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, mark});
 }
 
 bool serve_fetch(struct state *s, const struct log_ref *r, enum fetch purpose)

@@ -37,6 +37,8 @@ struct rp_nats_mesh {
 struct rp_engine_nats_ops {
 	void (*block)(struct rp_nats *nats, struct rp_nats_block *block);
 	bool (*frame)(struct rp_nats *nats, uint64_t node, struct rp_span frame);
+	void (*exhausted)(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
+		uint64_t id, uint32_t deliveries);
 	void (*reset)(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);
 	void (*reachable)(struct rp_nats *nats, uint64_t node, bool reachable);
 };

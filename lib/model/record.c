@@ -186,6 +186,9 @@ static void consumer_field(struct rp_consumer_record *r, const struct record_fie
 		r->basic = true;
 	} else if (span_is(f->name, "filter")) {
 		r->filter = f->value;
+	} else if (span_is(f->name, "group")) {
+		if (f->value.length <= RP_NAME_BYTES_MAX)
+			r->group = f->value;
 	} else if (span_is(f->name, "ack_timeout_ms")) {
 		if (record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->ack_timeout_ms = (uint32_t)value;

@@ -81,6 +81,7 @@ struct rp_consumer_record {
 	 * same name does. With 1, a crash also counts against messages that were not alone.
 	 */
 	uint32_t deliveries_max;
+	struct rp_span group; /**< The name of the consumer's group, or empty. */
 
 	struct rp_span texts[2];
 };

@@ -219,6 +219,12 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 		tree_insert(&e->owner->backlog.by_id, &e->by_id, entry_before, &e->id);
 		entry_match(e);
 	}
+	if (state == ENTRY_PARKED) {
+		struct log_ref r = entry_ref(e);
+
+		log_mark(&r, e->deliveries | MARK_PARKED);
+		s->backlog.parked_id = RP_MIN(s->backlog.parked_id, e->id);
+	}
 	if (state == ENTRY_ASSIGNED && e->has_reply)
 		at_ns = RP_MIN(at_ns, s->qs->now_ns + job_check_interval_ns(s));
 	if (state == ENTRY_DELAYED)
@@ -259,12 +265,14 @@ static void entry_read_fields(struct entry *e, const struct rp_message *m)
 	s->backlog.job_count++;
 }
 
-/* Counts that a message leaves the state SLOT_READY or SLOT_DELAYED. */
+/* Counts that a message leaves the state SLOT_READY, SLOT_DELAYED or SLOT_PARKED. */
 static void slot_leave_state(struct state *s, struct log_slot *slot)
 {
 	if (slot->state == SLOT_READY) {
 		s->backlog.ready--;
 		ready_remove_slot(s, slot);
+	} else if (slot->state == SLOT_PARKED) {
+		s->backlog.parked--;
 	} else if (--s->backlog.delayed == 0) {
 		buffer_free(&s->qs->memory, &s->backlog.delays);
 	}
@@ -320,7 +328,7 @@ static void entry_free(struct entry *e)
 	memory_free(&s->qs->memory, e, sizeof(*e));
 }
 
-/* ---- Delayed messages without an entry ---- */
+/* ---- Delayed and parked messages without an entry ---- */
 
 /* An element of backlog.delays. The element is stale if its message has another state by now. */
 struct delay {
@@ -373,6 +381,14 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	delays_add(s, r, until_ns);
 }
 
+static void slot_park(struct state *s, struct log_slot *slot)
+{
+	slot->state = SLOT_PARKED;
+	slot->owner = NULL;
+	slot->keeps_summary = false;
+	s->backlog.parked++;
+}
+
 RP_COLD void entry_fold(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -380,11 +396,16 @@ RP_COLD void entry_fold(struct entry *e)
 	uint64_t until_ns = e->until_ns;
 
 	/* The text of the last retry is only informative, and is kept while memory is plentiful. */
+	if (e->reason.length > 0 &&
+		memory_fits(&s->qs->memory, s->qs->memory.budget->limit_bytes / 4 * 3, true))
+		return;
+	if (e->state == ENTRY_PARKED) {
+		entry_free(e);
+		slot_park(s, log_slot(&r));
+		return;
+	}
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
 		e->rejectors.length > 0 || e->deliveries == 0 ||
-		(e->reason.length > 0 &&
-			memory_fits(
-				&s->qs->memory, s->qs->memory.budget->limit_bytes / 4 * 3, true)) ||
 		e->deliveries > SLOT_DELIVERIES_MAX ||
 		e->deliveries - e->failures > SLOT_FORGIVEN_MAX)
 		return;
@@ -458,6 +479,54 @@ static void delays_on_policy(struct state *s)
 			(struct delay){delay_end(s, heap[i].id, &(struct log_ref){0}), heap[i].id});
 }
 
+/* ---- Parking ---- */
+
+RP_COLD void entry_park(struct entry *e)
+{
+	struct state *s = e->owner;
+	struct log_ref r = entry_ref(e);
+
+	STATE_COUNT(s, parkings, 1);
+	TRACE(s, e->id, 1, .step = "parked", .deliveries = e->deliveries);
+	entry_set_state(e, ENTRY_PARKED);
+	if (s->journal)
+		s->qs->journal->mark(s, &r, slot_mark(log_slot(&r)));
+	entry_fold(e);
+}
+
+RP_COLD void backlog_unpark(struct state *s, const struct log_ref *r)
+{
+	struct log_slot *slot = log_slot(r);
+
+	if (slot->state == SLOT_ENTRY)
+		entry_free(slot->owner);
+	else
+		slot_leave_state(s, slot);
+	/* A count of 0 would stand for a first delivery, and a new dispatcher forgives only one. */
+	if (s->journal)
+		s->qs->journal->mark(s, r, 1);
+	else
+		log_mark(r, 1);
+	slot->forgiven = 1;
+	slot->backoffs = 0;
+	delays_add(s, r, s->qs->now_ns);
+}
+
+RP_COLD bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
+{
+	struct backlog *b = &s->backlog;
+	bool more = backlog_parked(s) > 0 && log_seek(&b->log, RP_MAX(id, b->parked_id), r);
+
+	for (; more && !message_is_parked(r); more = log_next(&b->log, r)) {
+		work_spend(s->qs, r->index % 16 == 0);
+		if (!r->segment->is_marked)
+			r->index = r->segment->count - 1;
+	}
+	if (id <= b->parked_id)
+		b->parked_id = more ? log_id(r) : UINT64_MAX;
+	return more;
+}
+
 /* ---- Leaving the queue ---- */
 
 static void settle(struct state *s, const struct log_ref *r, uint32_t count)
@@ -510,7 +579,7 @@ void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outc
 static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcome)
 {
 	return outcome == RP_QUEUE_REPLAYED ||
-	       (s->policy->dead_letter && s->policy->dead_letter[0] && outcome != RP_QUEUE_PURGED &&
+	       (has_dead_letter_queue(s) && outcome != RP_QUEUE_PURGED &&
 		       outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_CANCELLED);
 }
 
@@ -559,6 +628,8 @@ RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 
 	if (e)
 		oldest = RP_MIN(oldest, e->id);
+	if (backlog_seek_parked(s, 0, &r))
+		oldest = log_id(&r);
 	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_slot);
@@ -566,11 +637,11 @@ RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 	return bytes;
 }
 
-void backlog_expire(struct state *s)
+static void expire_oldest(struct state *s, bool parked)
 {
 	struct log_ref r;
 
-	while (s->policy->ttl_ns && backlog_seek_ready(s, 0, &r)) {
+	while (parked ? backlog_seek_parked(s, 0, &r) : backlog_seek_ready(s, 0, &r)) {
 		uint64_t at_ns = time_at_age(s->qs, log_slot(&r)->born_ns, s->policy->ttl_ns);
 
 		/* The end of a call wakes the queue. */
@@ -586,6 +657,14 @@ void backlog_expire(struct state *s)
 		}
 		backlog_discard(s, &r, RP_QUEUE_EXPIRED);
 	}
+}
+
+void backlog_expire(struct state *s)
+{
+	if (s->policy->ttl_ns && s->backlog.parked > 0)
+		expire_oldest(s, true);
+	if (s->policy->ttl_ns)
+		expire_oldest(s, false);
 }
 
 void backlog_on_policy(struct state *s)
@@ -633,9 +712,13 @@ RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 		log_set_ready(log, &r);
 		slot->keeps_summary = slot->backoffs = 0;
 		slot->forgiven = slot->deliveries > 0;
-		if (log_summary(&r).flags & RP_MESSAGE_JOB)
+		if (log_summary(&r).flags & RP_MESSAGE_JOB) {
 			entry_ready_at(backlog_entry(s, &r),
 				time_at_age(s->qs, slot->born_ns, s->policy->delay_ns));
+		} else if (slot->parked) {
+			slot_leave_state(s, slot);
+			slot_park(s, slot);
+		}
 	}
 	*id = UINT64_MAX;
 	return true;

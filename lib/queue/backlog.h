@@ -6,7 +6,8 @@
  *
  * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
  * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job.
- * On disk, a delayed message gives its entry up again, because a whole backlog can be delayed.
+ * A parked message, and a delayed message on disk, give their entries up again, because a whole
+ * backlog can be parked or delayed.
  * The backlog does not choose consumers.
  *
  * Only the shard's thread may call these functions.
@@ -59,6 +60,28 @@ static inline uint32_t backlog_ready(const struct state *s)
 	return s->backlog.ready + s->backlog.entries[ENTRY_READY];
 }
 
+/** Returns the number of parked messages. */
+static inline uint32_t backlog_parked(const struct state *s)
+{
+	return s->backlog.parked + s->backlog.entries[ENTRY_PARKED];
+}
+
+/** Returns true if a message is parked. */
+static inline bool message_is_parked(const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+
+	return slot->state == SLOT_ENTRY
+		       ? ((const struct entry *)slot->owner)->state == ENTRY_PARKED
+		       : slot->state == SLOT_PARKED;
+}
+
+/** Returns true if the queue's policy names a dead-letter queue. */
+static inline bool has_dead_letter_queue(const struct state *s)
+{
+	return s->policy->dead_letter && s->policy->dead_letter[0];
+}
+
 /** Appends `count` messages of a checked batch as ready plain messages, from id `first_id`. */
 void backlog_append(
 	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns);
@@ -94,8 +117,18 @@ struct log_ref entry_ref(const struct entry *e);
 /** Moves an entry to a state, and updates the entry's list and timer. */
 void entry_set_state(struct entry *e, enum entry_state state);
 
-/** Frees the entry of a delayed message on disk, if the message's slot can keep the state. */
+/** Frees the entry of a delayed or parked message, if the message's slot can keep the state. */
 void entry_fold(struct entry *e);
+
+/** Parks a plain message that no consumer has. The entry may be freed. */
+void entry_park(struct entry *e);
+
+/** Makes a parked message ready in the next step, as if it had been delivered once without fault.
+ */
+void backlog_unpark(struct state *s, const struct log_ref *r);
+
+/** Finds the oldest parked message whose id is at least `id`. */
+bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r);
 
 /** Delays a message in state SLOT_READY of a queue on disk until `until_ns`. */
 void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns);
@@ -147,12 +180,13 @@ void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outc
 void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
 /**
- * Discards the oldest ready message or job. Returns the memory that the message uses, or 0 if no
- * message is ready.
+ * Discards the oldest parked message, or else the oldest ready message or job. Returns the memory
+ * that the message uses, or 0 if there is no such message.
  */
 uint64_t backlog_drop_oldest(struct state *s);
 
-/** Discards expired plain messages within the work budget, and schedules the next expiry. */
+/** Discards expired ready and parked messages within the work budget, and schedules the next
+ * expiry. */
 void backlog_expire(struct state *s);
 
 /**

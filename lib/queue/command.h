@@ -102,8 +102,9 @@ enum rp_queue_command {
 	 */
 	RP_QUEUE_STAT = 27,
 	/**
-	 * Removes ready and unacked messages. Body: struct rp_queue_purge, and a filter or nothing.
-	 * If a part of the range remains, the result's data is the struct for the next command.
+	 * Removes messages in any state, or requeues parked messages. Body: struct rp_queue_purge,
+	 * and a filter or nothing. If a part of the range remains, the result's data is the struct
+	 * for the next command.
 	 */
 	RP_QUEUE_PURGE = 28,
 	/**
@@ -150,6 +151,8 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_WITHOUT_VALUE 0x10
 /** For RP_QUEUE_DISCARD: the response of the job is incomplete, so the job fails. */
 #define RP_QUEUE_RESPONSE_LOST 0x20
+/** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
+#define RP_QUEUE_MAY_PARK 0x40
 /**
  * An ack skips the messages that another consumer has, instead of failing as a whole. The result
  * counts those messages as not found, and lists nothing.
@@ -199,7 +202,8 @@ struct RP_PACKED rp_queue_stat {
 	uint64_t next_id; /**< The id that the next message will get. */
 	uint64_t bytes;	  /**< The encoded size of all messages. */
 	uint32_t depth;	  /**< The number of all messages. */
-	/* The fields below describe the messages that match the filter. */
+	/* The fields below describe the messages that match the filter. No count has parked ones.
+	 */
 	uint32_t undelivered;
 	uint32_t delivered;   /**< The messages that have been delivered but not acked. */
 	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
@@ -207,8 +211,15 @@ struct RP_PACKED rp_queue_stat {
 	uint64_t first_age_ns;
 };
 
+enum rp_queue_purge_act {
+	RP_QUEUE_REMOVE_ANY,
+	RP_QUEUE_REMOVE_PARKED,
+	RP_QUEUE_REQUEUE_PARKED,
+};
+
 struct RP_PACKED rp_queue_purge {
 	uint64_t first_id, end_id; /**< Excludes `end_id`. 0 empties the deduplication window. */
+	uint8_t act;		   /**< An enum rp_queue_purge_act. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

@@ -680,7 +680,7 @@ void consumers_requeue(struct entry *e)
 			discard(e, e->kind == ENTRY_JOB ? RP_QUEUE_DEADLINE : RP_QUEUE_EXPIRED);
 			return;
 		}
-	} else if (s->policy->dead_letter && s->policy->dead_letter[0]) {
+	} else if (has_dead_letter_queue(s)) {
 		discard(e, RP_QUEUE_REJECTED);
 		return;
 	} else {
@@ -730,6 +730,31 @@ static uint32_t failure_limit(const struct consumer *c)
 	return policy && own ? RP_MIN(policy, own) : policy | own;
 }
 
+/* Tells the node of a group's member that a message has reached its limit of failed deliveries. */
+static void send_exhausted(const struct consumer *c, const struct entry *e)
+{
+	struct state *s = c->owner;
+	struct rp_span name = queue_name(s->queue), group = c->settings.group;
+	uint64_t node = c->state == CONSUMER_CLOSED ? c->last_node : c->node;
+	struct frame_exhausted *out =
+		state_send(s, queue_reaches(s->qs, s->queue, node) ? node : s->qs->config.node,
+			FRAME_EXHAUSTED, 0, sizeof(*out) + name.length + group.length);
+
+	*out = (struct frame_exhausted){e->id, e->deliveries, (uint8_t)name.length};
+	rp_span_write(rp_span_write((uint8_t *)(out + 1), name), group);
+}
+
+/* Parks or dead-letters a message that has reached its limit of failed deliveries. A job fails. */
+static RP_COLD void exhaust(const struct consumer *c, struct entry *e)
+{
+	if (c->settings.group.length > 0)
+		send_exhausted(c, e);
+	if (e->kind == ENTRY_JOB || has_dead_letter_queue(e->owner))
+		discard(e, RP_QUEUE_EXHAUSTED);
+	else
+		entry_park(e);
+}
+
 /*
  * `alone` says that the consumer had no other message, so that a crash counts against this message.
  * A consumer whose own limit is 1 wants no redelivery, so its crash counts against every message.
@@ -761,8 +786,10 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 		discard(e, RP_QUEUE_WORKER_LOST);
 	else if (why == FAILURE_FINAL)
 		discard(e, RP_QUEUE_REJECTED);
+	else if (why == FAILURE_PARK)
+		entry_park(e);
 	else if (counts && limit && e->failures >= limit)
-		discard(e, RP_QUEUE_EXHAUSTED);
+		exhaust(c, e);
 	else if (e->kind == ENTRY_JOB && refused && is_rejected_by_all(e))
 		discard(e, RP_QUEUE_REJECTED);
 	else if (e->has_reply)
@@ -958,6 +985,7 @@ static void consumer_forget(struct consumer *c)
 	struct state *s = c->owner;
 
 	set_state(c, CONSUMER_CLOSED);
+	c->last_node = c->node;
 	set_node(c, 0);
 	queue_timer_set(s->qs, &c->timer, RP_NEVER);
 	rp_list_remove(&c->link);
@@ -1355,7 +1383,7 @@ static uint32_t admit_deliveries(struct state *s, uint32_t count)
 		bytes += qs->memory.budget->limit_bytes / 4;
 	if (memory_fits(&qs->memory, bytes, true))
 		return count;
-	outstanding -= b->job_count;
+	outstanding -= b->job_count + backlog_parked(s);
 	if (outstanding < OUTSTANDING_MIN)
 		return RP_MIN(count, OUTSTANDING_MIN - outstanding);
 	queue_wake_by(qs, s->queue, qs->now_ns + MEMORY_RETRY_NS);
@@ -1489,7 +1517,7 @@ static bool serve_only_consumer(struct state *s)
 		s->policy->delay_ns || s->journal)
 		return false;
 	c = first_consumer(s);
-	if (c->credit > CREDIT_PLAIN || !log_head(s, &r) ||
+	if (c->credit > CREDIT_PLAIN || !log_head(s, &r) || log_slot(&r)->word != SLOT_READY ||
 		queue_congested(s->qs, s->queue, c->node) || (limit = run_limit(c)) == 0)
 		return false;
 	deliver_plain(c, &s->ready.log, &r, limit);

@@ -391,8 +391,13 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 		span_take(&body, bytes.length);
 		backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns - records[i].age_ns);
 		if (records[i].deliveries > 0 && log_find(&s->backlog.log, id, &r)) {
-			backlog_entry(s, &r)->deliveries = records[i].deliveries;
-			entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+			struct entry *e = backlog_entry(s, &r);
+
+			e->deliveries = records[i].deliveries & ~MARK_PARKED;
+			if (records[i].deliveries & MARK_PARKED)
+				entry_park(e);
+			else
+				entry_set_state(e, ENTRY_READY);
 		}
 	}
 	return status;
@@ -444,7 +449,7 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 			       (log_slot(r)->state == SLOT_ASSIGNED || e->kind == ENTRY_PLAIN));
 	if (log_slot(r)->state == SLOT_ENTRY)
 		return e->kind == ENTRY_PLAIN && e->deliveries > 0;
-	return s->journal && (log_slot(r)->deliveries > 0 || log_id(r) < s->journal->inherited_id);
+	return log_slot(r)->deliveries > 0 || (s->journal && log_id(r) < s->journal->inherited_id);
 }
 
 /* Appends a message to the data of the result. */
@@ -724,6 +729,9 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
 	if (type == RP_QUEUE_DISCARD)
 		consumer_fail(e, FAILURE_FINAL, 0);
+	else if (type == RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_MAY_PARK) &&
+		 e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s))
+		consumer_fail(e, FAILURE_PARK, 0);
 	else if (type == RP_QUEUE_REJECT)
 		consumer_fail(e, FAILURE_REJECT, 0);
 	else
@@ -1289,6 +1297,8 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 {
 	const struct entry *e = log_slot(r)->owner;
 
+	if (message_is_parked(r))
+		return c->outcome == RP_QUEUE_PURGED;
 	if (log_slot(r)->state != SLOT_ENTRY)
 		return log_slot(r)->state == SLOT_READY || log_slot(r)->state == SLOT_DELAYED;
 	return e->state <= ENTRY_DELAYED &&

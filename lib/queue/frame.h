@@ -70,6 +70,8 @@ enum frame_type {
 	 */
 	FRAME_CHUNKS,
 	FRAME_NATS, /**< A record of the NATS listener (api/nats/record_priv.h), without address. */
+	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
+	FRAME_EXHAUSTED,
 	FRAME_TYPE_END
 };
 
@@ -182,6 +184,12 @@ struct RP_PACKED frame_revoke {
 	uint64_t event, id;
 };
 
+struct RP_PACKED frame_exhausted {
+	uint64_t id;
+	uint32_t deliveries;
+	uint8_t name_bytes;
+};
+
 struct RP_PACKED frame_ended {
 	uint8_t reason; /**< An enum rp_queue_end. */
 };
@@ -214,7 +222,7 @@ struct RP_PACKED frame_records {
 
 struct RP_PACKED frame_record {
 	uint64_t id, age_ns;
-	uint32_t deliveries;
+	uint32_t deliveries; /**< For RP_QUEUE_MERGE. Includes MARK_PARKED for a parked message. */
 };
 
 struct RP_PACKED frame_dedup {
@@ -227,6 +235,7 @@ struct RP_PACKED frame_entry {
 	uint64_t delay_ns;
 	uint32_t deliveries, failures, backoffs, rejector_count;
 	uint8_t state, outcome, isolate;
+	uint8_t folded; /**< The sender has the state in the message's slot, and no entry. */
 };
 
 struct RP_PACKED frame_consumer {

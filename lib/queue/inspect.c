@@ -100,7 +100,7 @@ static uint32_t oldest_deliveries(struct state *s)
 
 	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
 		i++, more = log_next(&s->backlog.log, &r)) {
-		if (log_slot(&r)->state != SLOT_ASSIGNED)
+		if (log_slot(&r)->state != SLOT_ASSIGNED && !message_is_parked(&r))
 			most = RP_MAX(most, message_deliveries(&r));
 	}
 	return most;
@@ -116,6 +116,7 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->ready = backlog_ready(s) - delayed;
 	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
 	info->delayed = delayed + b->delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_ASKING];
+	info->parked = backlog_parked(s);
 	info->ending = b->entries[ENTRY_ENDING];
 	info->bytes = b->log.bytes - b->leaving_bytes;
 	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
@@ -372,6 +373,7 @@ static void describe_message(
 {
 	static const char *const words[ENTRY_STATE_COUNT] = {[ENTRY_READY] = "ready",
 		[ENTRY_DELAYED] = "delayed",
+		[ENTRY_PARKED] = "parked",
 		[ENTRY_ASSIGNED] = "unacked",
 		[ENTRY_ASKING] = "delayed",
 		[ENTRY_ENDING] = "dead-lettering"};
@@ -379,10 +381,11 @@ static void describe_message(
 	const struct entry *e = entry_at(r);
 	uint64_t age_ns = age_of(s, log_slot(r)), ttl_ns = s->policy->ttl_ns;
 	bool is_delayed = log_slot(r)->state == SLOT_DELAYED || age_ns < s->policy->delay_ns;
-	enum entry_state state = e	      ? e->state
-				 : run	      ? ENTRY_ASSIGNED
-				 : is_delayed ? ENTRY_DELAYED
-					      : ENTRY_READY;
+	enum entry_state state = e			? e->state
+				 : run			? ENTRY_ASSIGNED
+				 : message_is_parked(r) ? ENTRY_PARKED
+				 : is_delayed		? ENTRY_DELAYED
+							: ENTRY_READY;
 
 	*info = (struct rp_queue_message_info){
 		.id = log_id(r),
@@ -407,13 +410,16 @@ static void describe_message(
 
 /* The cursor is a message id, so that no message is skipped when earlier messages leave. */
 uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queue_page *page,
-	bool jobs_only, rp_queue_message_fn *fn, void *ctx)
+	enum rp_queue_listing listing, rp_queue_message_fn *fn, void *ctx)
 {
 	struct state *s = state_of(find_queue(qs, page->name));
+	bool jobs_only = listing == RP_QUEUE_LIST_JOBS,
+	     parked_only = listing == RP_QUEUE_LIST_PARKED;
 	uint32_t rows = 0, scanned = 0;
 	struct log_ref r;
 
-	if (!s || (jobs_only && s->backlog.job_count == 0))
+	if (!s || (jobs_only && s->backlog.job_count == 0) ||
+		(parked_only && backlog_parked(s) == 0))
 		return 0;
 	for (bool more = log_seek(&s->backlog.log, page->cursor, &r); more;
 		more = log_next(&s->backlog.log, &r)) {
@@ -422,6 +428,7 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 		if (rows == page->rows_max || scanned++ == SCAN_MAX)
 			return log_id(&r);
 		if (log_slot(&r)->state == SLOT_SETTLED ||
+			(parked_only && !message_is_parked(&r)) ||
 			(jobs_only && !(log_summary(&r).flags & RP_MESSAGE_JOB)))
 			continue;
 		if (!state_fetch(s, &r, FETCH_SCAN))
@@ -472,8 +479,9 @@ static struct trace *trace_stored(struct state *s, const struct log_ref *r)
 			run->since_ns);
 	else if (message_deliveries(r) > 0)
 		trace_add(t,
-			&(struct trace_event){"waiting", e ? (const char *)e->reason.data : NULL,
-				NULL, message_deliveries(r), 0},
+			&(struct trace_event){message_is_parked(r) ? "parked" : "waiting",
+				e ? (const char *)e->reason.data : NULL, NULL,
+				message_deliveries(r), 0},
 			s->qs->now_ns);
 	return t;
 }

@@ -78,16 +78,21 @@ struct rp_queue_message_info {
 	uint8_t priority; /**< For a job. */
 };
 
+/** The messages that a listing includes. */
+enum rp_queue_listing {
+	RP_QUEUE_LIST_ALL,
+	RP_QUEUE_LIST_JOBS,
+	RP_QUEUE_LIST_PARKED,
+};
+
 typedef void rp_queue_message_fn(void *ctx, const struct rp_queue_message_info *info);
 
 /**
  * Calls `fn` for a page of the messages of the queue `page->name`, oldest first. Only the queue's
  * dispatcher has messages. Returns as rp_queues_list() does.
- *
- * @param jobs_only Leaves out the messages that are not jobs.
  */
 uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queue_page *page,
-	bool jobs_only, rp_queue_message_fn *fn, void *ctx);
+	enum rp_queue_listing listing, rp_queue_message_fn *fn, void *ctx);
 
 /* ---- Traces ---- */
 

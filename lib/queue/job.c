@@ -888,7 +888,10 @@ static void entry_call(struct entry *e)
 			e, e->state == ENTRY_ASKING ? RP_QUEUE_JOB_REDELIVER : RP_QUEUE_JOB_END);
 	} else if (e->outcome != RP_QUEUE_REPLAYED && (!letter.to || !letter.to[0])) {
 		/* A reload or a transfer has taken the dead-letter queue away. */
-		backlog_remove(s, &r, e->outcome);
+		if (e->outcome == RP_QUEUE_EXHAUSTED && e->kind == ENTRY_PLAIN)
+			entry_park(e);
+		else
+			backlog_remove(s, &r, e->outcome);
 		return;
 	} else {
 		letter.message = log_message(&r);

@@ -55,8 +55,8 @@ struct journal_ops {
 	void (*append)(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 	/** Records that `count` messages from `r` on are about to leave the log. */
 	void (*settle)(struct state *s, const struct log_ref *r, uint32_t count);
-	/** Records a message's delivery count. A job with a count is never delivered again. */
-	void (*mark)(struct state *s, const struct log_ref *r, uint32_t deliveries);
+	/** Records a message's mark (log.h). A job with a mark is never delivered again. */
+	void (*mark)(struct state *s, const struct log_ref *r, uint32_t mark);
 	/** Implements state_fetch() for a queue on disk. Does not change the log. */
 	bool (*fetch)(struct state *s, const struct log_ref *r, enum fetch purpose);
 	/** Records a key of the deduplication window, and sets the key's `serial`. */

@@ -112,7 +112,7 @@ static void segment_add(struct segment *s, struct log_slot slot, uint64_t id, ui
 	slot.id_delta = (uint16_t)(id - s->first_id);
 	*segment_slot(s, s->count++) = slot;
 	s->data_bytes += bytes;
-	s->is_marked |= slot.deliveries > 0;
+	s->is_marked |= slot_mark(&slot) > 0;
 	s->live += slot.state != SLOT_SETTLED;
 	s->live_bytes += slot.state != SLOT_SETTLED ? bytes : 0;
 }
@@ -717,7 +717,7 @@ struct RP_PACKED index_header {
 	uint32_t count, data_bytes;
 	struct RP_PACKED index_slot {
 		uint64_t wall_ns;
-		uint32_t deliveries; /* INDEX_SETTLED for a message that has left the queue. */
+		uint32_t mark; /* INDEX_SETTLED for a message that has left the queue. */
 		uint16_t offset, id_delta;
 	} slots[];
 };
@@ -740,17 +740,17 @@ void log_index_write(
 		const struct log_slot *slot = segment_slot(s, i);
 
 		h->slots[i] = (struct index_slot){slot->born_ns + (uint64_t)wall_offset_ns,
-			slot->state == SLOT_SETTLED ? INDEX_SETTLED : slot->deliveries,
-			slot->offset, slot->id_delta};
+			slot->state == SLOT_SETTLED ? INDEX_SETTLED : slot_mark(slot), slot->offset,
+			slot->id_delta};
 	}
 	summaries_append(m, out, (struct part[]){whole(s), {0}});
 }
 
-void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t deliveries,
+void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t mark,
 	struct memory *m, struct buffer *out)
 {
 	index_start(m, out, id, 1, bytes)->slots[0] =
-		(struct index_slot){wall_ns, RP_MIN(deliveries, SLOT_DELIVERIES_MAX)};
+		(struct index_slot){wall_ns, RP_MIN(mark, INDEX_SETTLED - 1)};
 	memset(buffer_append(m, out, sizeof(uint16_t)), 0xff, sizeof(uint16_t));
 }
 
@@ -801,7 +801,7 @@ bool log_index_check(struct rp_span index)
 			(i > 0 && h->slots[i].id_delta <= h->slots[i - 1].id_delta) ||
 			!summary_is_valid(index, h->count, i, index_end(h, i) - h->slots[i].offset))
 			return false;
-		live += h->slots[i].deliveries != INDEX_SETTLED;
+		live += h->slots[i].mark != INDEX_SETTLED;
 	}
 	return live > 0;
 }
@@ -827,10 +827,10 @@ uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span inde
 		const struct index_slot *in = &h->slots[i];
 		struct log_slot slot = {.born_ns = log_time(in->wall_ns, now_ns, wall_offset_ns)};
 
-		if (in->deliveries == INDEX_SETTLED)
+		if (in->mark == INDEX_SETTLED)
 			slot.state = SLOT_SETTLED;
 		else
-			slot.deliveries = RP_MIN(in->deliveries, SLOT_DELIVERIES_MAX);
+			slot_set_mark(&slot, in->mark);
 		segment_add(s, slot, h->first_id + in->id_delta, index_end(h, i) - in->offset);
 	}
 	if (log->count > 0 && log->segments[log->count - 1]->count == 0)

@@ -26,13 +26,16 @@ enum slot_state {
 	SLOT_READY,
 	/** A plain message in its first delivery. `owner` is the message's struct run. */
 	SLOT_ASSIGNED,
-	SLOT_DELAYED, /**< A plain message on disk that becomes ready at `until_ns`. */
+	SLOT_DELAYED, /**< A plain message that becomes ready at `until_ns`. */
+	SLOT_PARKED,  /**< A plain message that is not delivered until an operator requeues it. */
 	SLOT_ENTRY,   /**< Any other live message. `owner` is the message's struct entry. */
 	SLOT_SETTLED, /**< The message has left the queue. */
 };
 
-#define SLOT_DELIVERIES_MAX ((1u << 20) - 1)
+#define SLOT_DELIVERIES_MAX ((1u << 19) - 1)
 #define SLOT_FORGIVEN_MAX 15u
+/** A *mark* is what a durable queue records about a message: its delivery count and this flag. */
+#define MARK_PARKED (1u << 30)
 
 struct log_slot {
 	/**
@@ -47,15 +50,15 @@ struct log_slot {
 	uint16_t offset;   /**< The position of the encoded message in segment.data. */
 	uint16_t id_delta; /**< The message's id minus segment.first_id. */
 	union {
-		/** Equals the state, unless the message belongs to a durable queue and has a
-		 * history. */
+		/** Equals the state, unless the slot keeps a history of deliveries. */
 		uint32_t word;
 		struct {
 			uint32_t state : 3;	    /**< An enum slot_state. */
 			uint32_t keeps_summary : 1; /**< The message is about to become unacked. */
 			uint32_t backoffs : 4;	    /**< As entry.backoffs. */
 			uint32_t forgiven : 4; /**< The deliveries that do not count as failures. */
-			uint32_t deliveries : 20; /**< Set with log_mark(). */
+			uint32_t parked : 1;   /**< Set with log_mark(). */
+			uint32_t deliveries : 19; /**< Set with log_mark(). */
 		};
 	};
 };
@@ -70,7 +73,7 @@ struct segment {
 	uint32_t live_bytes; /**< The size of the messages that are not settled. */
 	uint32_t live;	     /**< The number of those messages. */
 	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
-	uint32_t is_marked : 1; /**< A slot may have a delivery count. */
+	uint32_t is_marked : 1; /**< A slot may have a mark. */
 	uint8_t bytes[];	/**< The messages, the pointer to their buffer, or the summaries. */
 };
 
@@ -164,11 +167,24 @@ static inline struct rp_message log_summary(const struct log_ref *r)
 	return __builtin_expect(r->segment->data != NULL, 1) ? log_message(r) : log_kept_summary(r);
 }
 
-/** Sets the delivery count in the slot of a message. A larger count is stored as the maximum. */
-static inline void log_mark(const struct log_ref *r, uint32_t deliveries)
+/** Returns the mark in a slot. */
+static inline uint32_t slot_mark(const struct log_slot *slot)
 {
-	log_slot(r)->deliveries = RP_MIN(deliveries, SLOT_DELIVERIES_MAX);
-	r->segment->is_marked |= deliveries > 0;
+	return slot->deliveries | (slot->parked ? MARK_PARKED : 0);
+}
+
+/** Stores a mark in a slot. A larger delivery count is stored as the maximum. */
+static inline void slot_set_mark(struct log_slot *slot, uint32_t mark)
+{
+	slot->deliveries = RP_MIN(mark & ~MARK_PARKED, SLOT_DELIVERIES_MAX);
+	slot->parked = (mark & MARK_PARKED) != 0;
+}
+
+/** Sets the mark of a message. */
+static inline void log_mark(const struct log_ref *r, uint32_t mark)
+{
+	slot_set_mark(log_slot(r), mark);
+	r->segment->is_marked |= mark > 0;
 }
 
 /**
@@ -286,7 +302,7 @@ bool log_index_check(struct rp_span index);
 uint64_t log_index_range(struct rp_span index, uint64_t *end_id);
 
 /** Encodes the index of one message of which only the size is known, for log_index_insert(). */
-void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t deliveries,
+void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t mark,
 	struct memory *m, struct buffer *out);
 
 /**

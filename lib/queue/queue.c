@@ -132,6 +132,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
 	[FRAME_DURABLE] = 1,
 	[FRAME_NATS] = 1,
+	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
 };
 
 /* Finds the queue that a frame names or addresses. */
@@ -150,6 +151,18 @@ static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
 	if (q)
 		queue_wake(qs, q);
 	return q;
+}
+
+static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
+{
+	const struct frame_exhausted *in = f->fixed;
+	struct rp_span group = f->rest, name = {span_take(&group, in->name_bytes), in->name_bytes};
+
+	if (!name.data || group.length > RP_NAME_BYTES_MAX)
+		return false;
+	if (qs->ops->exhausted)
+		qs->ops->exhausted(qs->ctx, name, group, in->id, in->deliveries);
+	return true;
 }
 
 static bool on_frame(struct rp_queues *qs, const struct frame *f)
@@ -190,6 +203,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	} else if (f->type == FRAME_DURABLE) {
 		return f->name.length > 0 &&
 		       (!qs->journal || qs->journal->on_frame(qs, frame_queue(qs, f), f));
+	} else if (f->type == FRAME_EXHAUSTED) {
+		return on_exhausted(qs, f);
 	} else if (f->type == FRAME_NATS) {
 		return !qs->ops->nats_frame ||
 		       qs->ops->nats_frame(

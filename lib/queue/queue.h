@@ -72,7 +72,7 @@ struct rp_queue_policy {
 	bool fail_fast;		 /**< A queue without a consumer refuses messages. */
 	uint8_t priority;	 /**< The priority of messages that name none, from 0 to 9. */
 	uint32_t prefetch;	 /**< The prefetch of consumers that set none. */
-	uint32_t deliveries_max; /**< A message is discarded after this many failed deliveries. */
+	uint32_t deliveries_max; /**< A message is parked after this many failed deliveries. */
 	uint64_t ttl_ns;	 /**< A message that no consumer has is discarded at this age. */
 	uint64_t delay_ns;	 /**< A message is not delivered before this age. */
 	uint64_t dedup_ns;  /**< A message is skipped if its key was enqueued within this time. */
@@ -224,6 +224,12 @@ struct rp_queue_ops {
 	/** Passes on the contents of a FRAME_NATS. Returns false to reset the stream. May be NULL.
 	 */
 	bool (*nats_frame)(void *ctx, uint64_t node, struct rp_span contents);
+	/**
+	 * Reports that a consumer group's message has reached its limit of failed deliveries. The
+	 * call is made on the consumer's node if that node is reachable. May be NULL.
+	 */
+	void (*exhausted)(void *ctx, struct rp_span name, struct rp_span group, uint64_t id,
+		uint32_t deliveries);
 
 	/** Completes the request with this token. */
 	void (*result)(void *ctx, uint64_t token, const struct rp_queue_result *result);
@@ -475,7 +481,7 @@ struct rp_queue_info {
 	uint64_t dispatcher; /**< The dispatcher's node, or 0 if unknown. */
 	uint32_t epoch;
 	bool local; /**< This node dispatches the queue, and the next figures are set. */
-	uint32_t depth, ready, unacked, delayed, ending;
+	uint32_t depth, ready, unacked, delayed, parked, ending;
 	uint64_t bytes;
 	uint32_t
 		depth_max; /**< The limits that apply, while the queue has messages or consumers. */

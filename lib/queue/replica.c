@@ -63,7 +63,8 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 			continue;
 		record = buffer_append(memory, out, sizeof(*record));
 		*record = (struct frame_record){from_id - 1, s->qs->now_ns - slot->born_ns,
-			slot->state == SLOT_ENTRY ? ((struct entry *)slot->owner)->deliveries : 0};
+			slot->state == SLOT_ASSIGNED ? 0 : message_deliveries(&r)};
+		record->deliveries |= message_is_parked(&r) ? MARK_PARKED : 0;
 		bytes = log_bytes(&r, 1);
 		rp_span_write(buffer_append(memory, batch, bytes.length), bytes);
 		count++;
@@ -166,6 +167,42 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		(struct rp_span){e->reason.data, reason_bytes});
 }
 
+/* Sends the state of a message that is parked, or has been requeued from parking. */
+static void send_slot(struct state *s, const struct replica *to, const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+
+	*(struct frame_entry *)replica_frame(s, to, FRAME_ENTRY, sizeof(struct frame_entry)) =
+		(struct frame_entry){.id = log_id(r),
+			.deliveries = slot->deliveries,
+			.state = slot->state == SLOT_PARKED ? ENTRY_PARKED : ENTRY_DELAYED,
+			.folded = true};
+	work_spend(s->qs, ENTRY_WORK);
+}
+
+/* Sends the slots of a memory queue that have a history. Returns false if the budget has run out.
+ */
+static bool send_slots(struct state *s, struct replica *to, bool all)
+{
+	struct log_ref r;
+
+	for (bool more = !s->journal && log_seek(&s->backlog.log, to->slot_id, &r); more;
+		more = log_next(&s->backlog.log, &r)) {
+		const struct log_slot *slot = log_slot(&r);
+
+		to->slot_id = log_id(&r);
+		if (!all && !work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, r.index % 16 == 0);
+		if (!r.segment->is_marked)
+			r.index = r.segment->count - 1;
+		else if (slot->state != SLOT_ENTRY && slot_mark(slot) > 0)
+			send_slot(s, to, &r);
+	}
+	to->slot_id = UINT64_MAX;
+	return true;
+}
+
 static void send_run(struct state *s, const struct replica *to, const struct run *run)
 {
 	struct frame_run *out = replica_frame(s, to, FRAME_RUN, sizeof(*out) + run->data_bytes);
@@ -259,6 +296,10 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 
 	work_allow(s->qs);
 	s->is_being_sent = true;
+	if (!send_slots(s, to, all)) {
+		queue_wake(s->qs, s->queue);
+		return false;
+	}
 	for (; to->part < RP_ARRAY_SIZE(lists); to->part++, to->item = NULL) {
 		to->item = to->item ? to->item : lists[to->part]->next;
 		for (; to->item != lists[to->part]; work_spend(s->qs, ITEM_WORK)) {
@@ -342,6 +383,10 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
 	if (in->state == ENTRY_ENDING || (in->state == ENTRY_ASKING && e->has_reply))
 		entry_set_state(e, in->state);
+	else if (e->kind == ENTRY_PLAIN && (in->state == ENTRY_PARKED || in->folded))
+		entry_set_state(e, in->state == ENTRY_PARKED ? ENTRY_PARKED : ENTRY_DELAYED);
+	if (in->folded)
+		entry_fold(e);
 	return true;
 }
 

@@ -21,6 +21,7 @@ struct replica {
 	/* The progress of replica_send_delivery_state(), which starts from zeroes. */
 	unsigned part;
 	const struct rp_list *item, *run;
+	uint64_t slot_id; /**< The next message whose slot may have a history to send. */
 };
 
 /** Makes the next replica_send_changes() start from the beginning, and stops tracking changes. */

@@ -114,19 +114,32 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 			stat->first_id = log_id(&r);
 			stat->first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
 		}
+		if (message_is_parked(&r)) {
+			p.count++;
+			continue;
+		}
 		stat->delivered += message_deliveries(&r) > 0;
 		stat->redelivered += message_deliveries(&r) > 1;
 	}
 	stat->next_id = s->queue->next_id;
 	stat->bytes = b->log.bytes - b->leaving_bytes;
 	stat->depth = backlog_depth(s) - b->entries[ENTRY_ENDING];
-	if (filter.length == 0)
+	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
+		p.count = backlog_parked(s);
+	}
 	/* Messages that were counted may have expired during an interruption. */
 	stat->delivered = RP_MIN(stat->delivered, stat->depth);
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	return RP_Q_OK;
+}
+
+static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
+{
+	return (range->act == RP_QUEUE_REMOVE_ANY ? log_seek(&s->backlog.log, range->first_id, r)
+						  : backlog_seek_parked(s, range->first_id, r)) &&
+	       log_id(r) < range->end_id;
 }
 
 RP_NOINLINE enum rp_qstatus scan_purge(
@@ -137,13 +150,13 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct rp_queue_purge left;
 	struct log_ref r;
 
-	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
 	if (in->end_id == 0 && !dedup_expire(s, RP_NEVER) && scan_pauses(s, &p))
 		return RP_Q_OK;
 	left = (struct rp_queue_purge){
-		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id)};
-	while (log_seek(&s->backlog.log, left.first_id, &r) && log_id(&r) < left.end_id) {
+		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id), in->act};
+	while (purge_seek(s, &left, &r)) {
 		if (p.visited == PURGE_MESSAGES_MAX) {
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(left)), &left,
 				sizeof(left));
@@ -158,7 +171,10 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 			continue;
 		if (message_run(&r))
 			consumer_release(backlog_entry(s, &r), true);
-		backlog_discard(s, &r, RP_QUEUE_PURGED);
+		if (in->act == RP_QUEUE_REQUEUE_PARKED)
+			backlog_unpark(s, &r);
+		else
+			backlog_discard(s, &r, RP_QUEUE_PURGED);
 		p.count++;
 	}
 	result->count = p.count;

@@ -146,6 +146,7 @@ enum entry_kind {
 enum entry_state {
 	ENTRY_READY,
 	ENTRY_DELAYED,	/**< The message becomes ready at `until_ns`. */
+	ENTRY_PARKED,	/**< The message is not delivered until an operator requeues it. */
 	ENTRY_ASSIGNED, /**< A consumer has the message. */
 	ENTRY_ASKING,	/**< A job waits for its reply queue's permission to be redelivered. */
 	ENTRY_ENDING,	/**< The message waits for its dead-letter queue or its reply queue. */
@@ -196,6 +197,7 @@ struct backlog {
 	uint32_t ready;	   /**< The number of messages in state SLOT_READY. */
 	uint32_t assigned; /**< The number of messages in state SLOT_ASSIGNED. */
 	uint32_t delayed;  /**< The number of messages in state SLOT_DELAYED. */
+	uint32_t parked;   /**< The number of messages in state SLOT_PARKED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
 	uint64_t leaving_bytes; /**< The size of the entries that are ending. */
 	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
@@ -212,6 +214,7 @@ struct backlog {
 	uint64_t copied_id;
 	struct buffer delays;	/**< A heap with the times of the messages in state SLOT_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
+	uint64_t parked_id;	/**< No message below this id is parked. */
 	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
 };
 
@@ -271,6 +274,7 @@ enum failure {
 	FAILURE_REJECT,
 	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
 	FAILURE_FINAL, /**< The client asked to discard the message. */
+	FAILURE_PARK,  /**< The client asked to park the message. */
 };
 
 enum consumer_state {
@@ -321,6 +325,7 @@ struct consumer {
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
 	bool alone;	       /**< A closed consumer had only one message. */
+	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
 	uint64_t next_event;
 	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */

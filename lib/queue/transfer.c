@@ -279,7 +279,7 @@ static void send_grant(struct rp_queues *qs, struct transfer *t)
 	struct frame_grant *out;
 
 	t->progress_ns = qs->now_ns;
-	if (!t->to.item && !redirect_consumers(t->state, false)) {
+	if (!t->to.slot_id && !redirect_consumers(t->state, false)) {
 		queue_wake(qs, t->queue);
 		return;
 	}

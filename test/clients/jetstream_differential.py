@@ -9,6 +9,7 @@ docs/reference/nats.md describes that difference. The test fails unless both lis
 """
 import collections
 import contextlib
+import json
 import os
 import pathlib
 import random
@@ -114,6 +115,13 @@ class Side:
         self.held.update({(stream, m.data): m for m in messages})
         return [(m.subject, m.headers, m.data, m.meta[0], self.sequence(stream, m.meta[1])) for m in messages], self.client.ended
 
+    def subscribe(self, subject):
+        self.client.send(f"SUB {subject} advisories\r\n".encode())
+
+    def advisory(self, stream):
+        event = json.loads(self.client.take("advisories").data)
+        return sorted(event), pick(event, ["type", "stream", "consumer", "deliveries"]), self.sequence(stream, event["stream_seq"])
+
     def settle(self, key, kind):
         return self.client.request(self.held[key].reply, kind)
 
@@ -214,7 +222,8 @@ class Test:
         self.eventually("stream_list")
 
     def exhaust(self):
-        """Shows the one difference that the random operations would carry into all later counts."""
+        """Parks a message. nats-server notices the last nak only at the next pull, so the random operations cannot."""
+        self.both("subscribe", "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.X.w")
         self.both("define_stream", "CREATE", "X", {"subjects": ["x"]})
         self.both("define_consumer", "X", "w", "", {"max_deliver": 2})
         self.both("publish", "x", "poison", {})
@@ -222,8 +231,11 @@ class Test:
             assert self.both("fetch", "X", "w", 1)[0]
             self.both("settle", ("X", b"poison"), "-NAK")
         assert self.both("fetch", "X", "w", 1) == ([], 404)
-        differs("discarded")
-        assert [side.client.depth("X") for side in self.sides] == [1, 0]
+        self.both("advisory", "X")
+        self.eventually("consumer_info", "X", "w")
+        assert self.both("stream_info", "X")[1]["messages"] == 1
+        self.both("settle", ("X", b"poison"), "+ACK")
+        self.sync("X")
         self.both("delete_stream", "X")
 
     def run(self, count):

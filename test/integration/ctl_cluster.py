@@ -198,13 +198,37 @@ def poison_message(c):
     assert queue_row(c, "mail")["messages"] == 0
 
 
+def parked_message(c):
+    """A message reaches deliveries_max in a queue without a dead-letter queue."""
+    third = c.nodes[2]
+    for n in c.nodes:
+        n.extra["queues"] = f"{{policies: [{POLICIES}, {{match: bills, deliveries_max: 1}}]}}"
+        n.write_config()
+    for name in ("n0", "n1", "n2"):
+        c.run("--node", name, "reload")
+    publish_at(c, third, "bills", "poison", "-k", "bad-2")
+    watch = third.watch(f"/q/bills/c/{uuid.uuid4()}")
+    wait_until("the message arrives", DEADLINE_S, lambda: "poison" in watch.lines())
+    third.etcdctl("put", watch.key_of("poison"), "retry:0")
+
+    finding = wait_finding(c, "parked_messages", text="1 parked message")
+    assert re.search(r"bad-2 +parked", follow_remedy(c, finding))
+    assert (queue_row(c, "bills")["parked"], queue_row(c, "bills")["in_flight"]) == (1, 0)
+    holder, = (n for n in c.nodes if node_id(n) == finding["node"])
+    assert len(c.page("Messages", holder, queue="bills", exact=True, parked=True)["messages"]) == 1
+    assert c.run("parked", "requeue", "bills").stdout == "1 parked message requeued\n"
+    wait_until("the message is back", DEADLINE_S, lambda: watch.lines().count("poison") == 2)
+    third.etcdctl("del", watch.key_of("poison"))
+    assert queue_row(c, "bills")["messages"] == 0
+
+
 def operator():
     c = SecureCluster(BINARIES, config={"queues": f"{{policies: [{POLICIES}]}}"})
     c.issue(c.nodes[2], "peer.pem", address="10.9.9.9")
     with c:
         wait_until("all nodes are online", DEADLINE_S, lambda: all(
             [x["state"] for x in json.loads(n.ctl("nodes", "-j"))["nodes"]] == ["online"] * 3 for n in c.nodes))
-        for incident in (dead_link, stuck_consumer, full_queue, poison_message):
+        for incident in (dead_link, stuck_consumer, full_queue, poison_message, parked_message):
             print(incident.__name__)
             incident(c)
             wait_healthy(c)

@@ -227,6 +227,31 @@ int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	return 0;
 }
 
+int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
+{
+	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_MAY_PARK};
+	struct request *r =
+		request_new(&s->nodes[node], RP_QUEUE_REJECT, queue, sizeof(ref), token);
+
+	if (!r)
+		return -ENOTCONN;
+	memcpy(ref.consumer, uuid, RP_UUID_BYTES);
+	memcpy(r->bytes, &ref, sizeof(ref));
+	return 0;
+}
+
+int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id)
+{
+	const struct rp_queue_purge range = {id, id ? id + 1 : UINT64_MAX, RP_QUEUE_REQUEUE_PARKED};
+	struct request *r = request_new(&s->nodes[node], RP_QUEUE_PURGE, queue, sizeof(range), 0);
+
+	if (!r)
+		return -ENOTCONN;
+	memcpy(r->bytes, &range, sizeof(range));
+	return 0;
+}
+
 int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const char *reply_to,
 	uint64_t token)
 {

@@ -226,6 +226,13 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint32_t delay_ms, uint64_t token);
 
+/** Parks the message `id`, as a sink does with a row that it cannot write. */
+int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], uint64_t token);
+
+/** Requeues the parked message `id`, or the oldest parked messages if `id` is 0. */
+int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id);
+
 /** Submits a job whose chunks go to the queue `reply_to`. The job is copied. */
 int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const char *reply_to,
 	uint64_t token);

@@ -10,6 +10,7 @@
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/request_priv.h>
+#include <api/nats/route_priv.h>
 #include <api/nats/schema_priv.h>
 #include <model/key.h>
 
@@ -596,6 +597,36 @@ static bool consumer_delete(struct nats_call *call)
 	change_add(call, key, NULL);
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
+}
+
+/* ---- Advisories ---- */
+
+void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
+	uint64_t id, uint32_t deliveries)
+{
+	uint8_t name[RP_NAME_BYTES_MAX];
+	char subject[KEY_SIZE + 64], *text;
+	json_t *event;
+
+	for (size_t i = 0; i < consumer.length; i++)
+		name[i] = consumer.data[i] == '/' ? ';' : consumer.data[i];
+	consumer.data = name;
+	if (!nats_name_is_valid(stream) || !nats_name_is_valid(consumer))
+		return;
+	snprintf(subject, sizeof(subject), "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.%.*s.%.*s",
+		SPAN_ARGS(stream), SPAN_ARGS(consumer));
+	if (!nats_tree_may_match(&nats->interests.tree, nats_span(subject)))
+		return;
+	event = json_pack("{s:s,s:o,s:o,s:s%,s:s%,s:I,s:I}", "type",
+		"io.nats.jetstream.advisory.v1.max_deliver", "id",
+		json_sprintf("%022" PRIX64, rp_rand_u64(&nats->rand)), "timestamp",
+		time_json(nats, 0), "stream", stream.data, stream.length, "consumer", consumer.data,
+		consumer.length, "stream_seq", (json_int_t)rp_route_idx_sequence(id), "deliveries",
+		(json_int_t)deliveries);
+	text = json_dumps(event, JSON_COMPACT);
+	nats_route_post(nats, nats_span(subject), nats_span(text));
+	free(text);
+	json_decref(event);
 }
 
 /* ---- The course of a call ---- */

@@ -111,13 +111,17 @@ static void load_consumer(struct nats_definition *d)
 	d->expires_ns_max = nats_positive(d->config, "max_expires");
 	d->bytes_max = nats_positive(d->config, "max_bytes");
 	d->filter = nats_consumer_filter(d->config);
-	size = strlen(d->filter) + 128;
+	size = strlen(d->filter) + d->consumer.length + 128;
 	d->settings = nats_alloc(size);
 	snprintf(d->settings, size,
-		";fixed;pull;prefetch=%u;ack_timeout_ms=%u;deliveries_max=%u;filter=%s",
+		";fixed;pull;prefetch=%u;ack_timeout_ms=%u;deliveries_max=%u;filter=%s;group=%.*s",
 		(unsigned)nats_positive(d->config, "max_ack_pending"),
 		milliseconds(nats_positive(d->config, "ack_wait")),
-		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
+		(unsigned)nats_positive(d->config, "max_deliver"), d->filter,
+		SPAN_ARGS(d->consumer));
+	/* A semicolon would end the setting. No consumer's name has a slash. */
+	for (char *p = strchr(d->settings, '\0') - d->consumer.length; (p = strchr(p, ';'));)
+		*p = '/';
 }
 
 /* Returns NULL unless the record is valid. A record from a peer gets the checks of a request. */

@@ -177,6 +177,14 @@ void rp_nats_on_block(struct rp_nats *nats, struct rp_nats_block *block);
 /** Copies a frame from a peer. Returns false if the stream must be reset. */
 bool rp_nats_on_frame(struct rp_nats *nats, uint64_t node, struct rp_span frame);
 
+/**
+ * Sends the advisory MAX_DELIVERIES about the message `id`. The engine's callbacks may call.
+ *
+ * @param consumer The name of the consumer's group, which has '/' in place of ';'.
+ */
+void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
+	uint64_t id, uint32_t deliveries);
+
 /** Reports that frames to or from a peer may be lost, for an inclusive range of hashes. */
 void rp_nats_on_reset(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);
 

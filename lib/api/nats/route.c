@@ -23,6 +23,7 @@
 /* The most members of a set that are compared for one request. */
 #define MEMBERS_SCAN_MAX 4096
 #define PASSES_MAX 3
+#define POSTED_MAX 8192
 
 /* ---- Waiting connections ---- */
 
@@ -526,6 +527,47 @@ void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *se
 	fanout_start(nats, FANOUT_ALL);
 }
 
+/* ---- Messages from the listener ---- */
+
+struct posted {
+	struct rp_list link;
+	struct nats_message message;
+	uint8_t text[];
+};
+
+void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload)
+{
+	struct posted *p;
+
+	if (subject.length > SUBJECT_BYTES_MAX || nats->router.posted_count == POSTED_MAX) {
+		nats->counters.core_dropped++;
+		return;
+	}
+	p = nats_alloc(sizeof(*p) + subject.length + payload.length);
+	p->message = (struct nats_message){.subject = {p->text, subject.length},
+		.payload = {p->text + subject.length, payload.length}};
+	rp_span_write(rp_span_write(p->text, subject), payload);
+	rp_list_push_back(&nats->router.posted, &p->link);
+	nats->router.posted_count++;
+}
+
+static struct posted *posted_take(struct rp_nats *nats)
+{
+	nats->router.posted_count--;
+	return rp_list_entry(rp_list_pop_front(&nats->router.posted), struct posted, link);
+}
+
+static void publish_posted(struct rp_nats *nats)
+{
+	const struct record_message from = {
+		.shard = nats->interests.own->by_id.key, .flags = MESSAGE_ECHO};
+	struct posted *p = posted_take(nats);
+
+	fanout_prepare(nats, &from, &p->message);
+	fanout_start(nats, FANOUT_ALL);
+	free(p);
+}
+
 /* ---- Records from other shards ---- */
 
 static void on_message(
@@ -581,7 +623,8 @@ static void on_record(
 bool nats_route_has_work(const struct rp_nats *nats)
 {
 	return nats->router.fanout.open || nats->relay.open_shards || nats->relay.announcing ||
-	       !rp_list_empty(&nats->relay.arrived) || !rp_list_empty(&nats->interests.retired);
+	       nats->router.posted_count > 0 || !rp_list_empty(&nats->relay.arrived) ||
+	       !rp_list_empty(&nats->interests.retired);
 }
 
 bool nats_route_step(struct rp_nats *nats)
@@ -608,6 +651,8 @@ bool nats_route_step(struct rp_nats *nats)
 	nats->budget = reserve;
 	nats_interests_step(nats);
 	nats->budget += reserve;
+	while (nats->budget > reserve / 2 && !f->open && nats->router.posted_count > 0)
+		publish_posted(nats);
 	nats_relay_flush(nats);
 	while (nats->budget > 0 && !f->open && (r = nats_relay_next(nats, &m)))
 		on_record(nats, r, &m);
@@ -617,6 +662,7 @@ bool nats_route_step(struct rp_nats *nats)
 void nats_route_init(struct rp_nats *nats)
 {
 	rp_list_init(&nats->router.waiting);
+	rp_list_init(&nats->router.posted);
 	nats_timer_init(&nats->router.recheck, on_recheck);
 	nats_relay_init(nats);
 	nats_interests_init(nats);
@@ -631,6 +677,8 @@ void nats_route_free(struct rp_nats *nats)
 		rp_hmap_remove(&f->groups_by_name, &f->groups->by_name);
 	rp_hmap_free(&f->groups_by_name);
 	free(f->copy);
+	while (nats->router.posted_count > 0)
+		free(posted_take(nats));
 	nats_load_free(nats);
 	nats_interests_free(nats);
 	nats_relay_free(nats);

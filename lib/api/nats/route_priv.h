@@ -40,6 +40,9 @@ bool nats_route_is_settled(struct rp_nats_conn *conn);
  */
 void nats_route_publish(struct rp_nats_conn *conn, const struct nats_message *m, bool captured);
 
+/** Copies a message of the listener itself, which nats_route_step() then publishes. */
+void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_span payload);
+
 /** Continues the fan-out, and executes records, within rp_nats.budget. Returns true if there was
  * work. */
 bool nats_route_step(struct rp_nats *nats);

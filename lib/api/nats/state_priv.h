@@ -444,6 +444,8 @@ struct nats_router {
 	struct nats_timer recheck;
 	uint64_t admitted_serial; /**< nats_relay.serial before the present operation. */
 	struct nats_fanout fanout;
+	struct rp_list posted; /**< The listener's own messages that wait for their fan-out. */
+	uint32_t posted_count;
 	/** The pauses that slow subscribers have asked for, by the publisher's id. */
 	uint64_t pause_until_ns[1024];
 };

@@ -84,7 +84,7 @@ struct rp_sink_host {
 		rp_sink_done_fn done, void *done_ctx);
 	/**
 	 * Gives up a message that the database has refused. The message moves to the dead-letter
-	 * queue of its queue. Without a dead-letter queue, the message is set aside in its queue.
+	 * queue of its queue. Without a dead-letter queue, the message is parked.
 	 *
 	 * @param reason The database's error, which the node copies.
 	 */

@@ -32,6 +32,11 @@ static void log_clear(const char *actor, const void *request)
 			q->queue);
 	else if (strcmp(q->act, "purge") == 0 || strcmp(q->act, "replay") == 0)
 		rp_audit(actor, "%s the queue " NAME, q->act, q->queue);
+	else if ((strcmp(q->act, "requeue") == 0 || strcmp(q->act, "drop") == 0) && q->id)
+		rp_audit(actor, "%s the parked message %016" PRIx64 " of the queue " NAME, q->act,
+			q->id, q->queue);
+	else if (strcmp(q->act, "requeue") == 0 || strcmp(q->act, "drop") == 0)
+		rp_audit(actor, "%s the parked messages of the queue " NAME, q->act, q->queue);
 }
 
 static void log_cancel(const char *actor, const void *request)

@@ -196,9 +196,17 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			name, q->oldest_deliveries);
 		REMEDY(x,
 			"find the message with `ringpostctl queue peek %s`, and discard the message with "
-			"`ringpostctl queue remove %s ID`; a policy with deliveries_max and dead_letter "
-			"sets such messages aside by itself",
+			"`ringpostctl queue remove %s ID`; a policy with deliveries_max parks such "
+			"messages by itself",
 			word, word);
+	} else if (row->score == RP_QUEUE_PROBLEM_PARKED) {
+		x = report(all, false, "parked_messages",
+			"queue \"%s\" has %u parked message%s, which no consumer receives", name,
+			q->parked, q->parked == 1 ? "" : "s");
+		REMEDY(x,
+			"see the messages with `ringpostctl parked list %s`, and then requeue or drop "
+			"them",
+			word);
 	} else if (row->score == RP_QUEUE_PROBLEM_DEAD_LETTERS) {
 		x = report(all, false, "dead_letters",
 			"the dead-letter queue \"%s\" has %u message%s", name, q->depth,

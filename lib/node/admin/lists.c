@@ -51,6 +51,7 @@ void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row
 	x->redeliveries = c->redeliveries;
 	x->refused = admin_refusals(c);
 	x->delayed = q->delayed;
+	x->parked = q->parked;
 	x->dead_lettering = q->ending;
 	x->discarded = c->outcomes[RP_QUEUE_EXPIRED] + c->outcomes[RP_QUEUE_OVERFLOWED] +
 		       c->outcomes[RP_QUEUE_EXHAUSTED] + c->outcomes[RP_QUEUE_REJECTED];

@@ -2,8 +2,8 @@
 
 /*
  * The Admin methods for the messages of one queue. Admin.Messages lists the messages. Admin.Clear
- * purges messages or replays dead letters. Admin.Cancel cancels jobs. Listing, purging and
- * replaying work only on the queue's dispatcher.
+ * purges messages, replays dead letters, or requeues parked messages. Admin.Cancel cancels jobs.
+ * Listing, purging and replaying work only on the queue's dispatcher.
  */
 
 #include <errno.h>
@@ -106,6 +106,21 @@ static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t l
 
 /* ---- Admin.Clear and Admin.Cancel ---- */
 
+/** An act of a ClearRequest. */
+struct act {
+	const char *name;
+	bool is_command; /**< RP_QUEUE_PURGE does the work. Otherwise rp_service_clear() does. */
+	uint8_t how;	 /**< An enum rp_queue_purge_act, or else an enum rp_queue_outcome. */
+};
+
+static const struct act acts[] = {
+	{"purge", false, RP_QUEUE_PURGED},
+	{"replay", false, RP_QUEUE_REPLAYED},
+	{"remove", true, RP_QUEUE_REMOVE_ANY},
+	{"drop", true, RP_QUEUE_REMOVE_PARKED},
+	{"requeue", true, RP_QUEUE_REQUEUE_PARKED},
+};
+
 /** A Clear or Cancel call that waits for the result from the queue's shard. */
 struct clear_call {
 	struct rp_list node;
@@ -113,7 +128,8 @@ struct clear_call {
 	struct rp_admin *admin;
 	struct rp_grpc_call *call; /**< NULL if the client has gone */
 	char queue[RP_NAME_BYTES_MAX + 1], key[RP_MESSAGE_KEY_BYTES_MAX + 1];
-	const char *act; /**< one of the acts of a ClearRequest, or NULL for a Cancel */
+	const struct act *act; /**< NULL for a Cancel */
+	uint32_t count;	       /**< the messages that the call's earlier commands have handled */
 };
 
 static void clear_free(struct clear_call *x)
@@ -152,7 +168,26 @@ static const char *kept_reason(const struct rp_queue_result *answer)
 	return rp_qstatus_text(answer->refusal);
 }
 
-/* Completes a Clear or a Cancel with the result from the shard. */
+/* Submits the command of a call, whose body is the object at `head` followed by the call's key. */
+static void clear_submit(
+	struct clear_call *x, enum rp_queue_command type, const void *head, size_t head_bytes)
+{
+	struct rp_service *service = rp_broker_service(x->admin->broker);
+	struct rp_queue_request request = {.type = type,
+		.name = {(const uint8_t *)x->queue, strlen(x->queue)},
+		.hash = rp_queue_hash(x->queue, strlen(x->queue))};
+
+	if (x->count > 0 || rp_service_has_space(service, &request)) {
+		rp_service_submit(service, &x->op, &request, (struct rp_span){head, head_bytes},
+			(struct rp_span){(const uint8_t *)x->key, strlen(x->key)});
+		return;
+	}
+	rp_grpc_call_finish(
+		x->call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to the shard is full; try again");
+	clear_free(x);
+}
+
+/* Completes a Clear or a Cancel with the result from the shard, or continues a long Clear. */
 static void on_result(struct rp_operation *op, const struct rp_queue_result *answer)
 {
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
@@ -168,18 +203,22 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 	} else if (answer->status == RP_Q_NOT_HOLDER) {
 		rp_grpc_call_finish(x->call, RP_GRPC_FAILED_PRECONDITION,
 			"another node dispatches the queue; send the request to the dispatcher that `ringpostctl queues` shows");
-	} else if (answer->status != RP_Q_OK && strcmp(x->act, "remove") == 0) {
+	} else if (answer->status != RP_Q_OK && x->act->is_command) {
 		rp_grpc_call_finish(x->call,
 			(enum rp_grpc_code)rp_rpc_queue_status_code(answer->status),
 			rp_qstatus_text(answer->status));
 	} else if (answer->status != RP_Q_OK) {
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
 			"the queue is being purged, replayed or transferred; try again");
+	} else if (answer->data.length == sizeof(struct rp_queue_purge)) {
+		x->count += answer->count;
+		clear_submit(x, RP_QUEUE_PURGE, answer->data.data, answer->data.length);
+		return;
 	} else {
 		r.node = admin->config.self.node;
 		r.queue = x->queue;
-		r.act = (char *)x->act;
-		r.messages = answer->count;
+		r.act = (char *)x->act->name;
+		r.messages = x->count + answer->count;
 		r.kept = answer->kept;
 		r.reason = (char *)kept_reason(answer);
 		admin_reply(x->call, &r.base);
@@ -202,44 +241,26 @@ static struct clear_call *clear_new(
 	return x;
 }
 
-/* Submits the command of a call, whose body is the object at `head` followed by the call's key. */
-static void clear_submit(
-	struct clear_call *x, enum rp_queue_command type, const void *head, size_t head_bytes)
-{
-	struct rp_service *service = rp_broker_service(x->admin->broker);
-	struct rp_queue_request request = {.type = type,
-		.name = {(const uint8_t *)x->queue, strlen(x->queue)},
-		.hash = rp_queue_hash(x->queue, strlen(x->queue))};
-
-	if (rp_service_has_space(service, &request)) {
-		rp_service_submit(service, &x->op, &request, (struct rp_span){head, head_bytes},
-			(struct rp_span){(const uint8_t *)x->key, strlen(x->key)});
-		return;
-	}
-	rp_grpc_call_finish(
-		x->call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to the shard is full; try again");
-	clear_free(x);
-}
-
 static void clear_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__ClearRequest *q)
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
-	bool replay = strcmp(q->act, "replay") == 0, remove = strcmp(q->act, "remove") == 0;
-	const struct rp_queue_purge range = {q->id, q->id + 1};
+	const struct act *act = NULL;
 	struct clear_call *x;
 
+	for (size_t i = 0; i < RP_ARRAY_SIZE(acts); i++)
+		act = strcmp(q->act, acts[i].name) == 0 ? &acts[i] : act;
 	if (!rp_queue_name_is_valid(name)) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name must have 1 to 255 bytes and no slash");
 		return;
 	}
-	if (!replay && !remove && strcmp(q->act, "purge") != 0) {
+	if (!act) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: act: expected purge, replay or remove");
+			"ringpost: act: expected purge, replay, remove, drop or requeue");
 		return;
 	}
-	if (remove && (q->id == 0 || q->id == UINT64_MAX)) {
+	if ((strcmp(act->name, "remove") == 0 && q->id == 0) || q->id == UINT64_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: id: expected a message id from `ringpostctl queue peek`");
 		return;
@@ -251,12 +272,13 @@ static void clear_ask(
 		return;
 	}
 	x = clear_new(admin, call, q->queue);
-	x->act = replay ? "replay" : remove ? "remove" : "purge";
-	if (remove)
-		clear_submit(x, RP_QUEUE_PURGE, &range, sizeof(range));
+	x->act = act;
+	if (act->is_command)
+		clear_submit(x, RP_QUEUE_PURGE,
+			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how},
+			sizeof(struct rp_queue_purge));
 	else
-		rp_service_clear(rp_broker_service(admin->broker), &x->op, name,
-			replay ? RP_QUEUE_REPLAYED : RP_QUEUE_PURGED, q->max);
+		rp_service_clear(rp_broker_service(admin->broker), &x->op, name, act->how, q->max);
 }
 
 static void on_clear(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

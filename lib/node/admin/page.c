@@ -59,8 +59,8 @@ void admin_list_begin(struct rp_admin *admin, struct rp_grpc_call *call, const u
 	if (!admin_query_set_queue(call, &query, q->queue))
 		goto out;
 	query.exact = q->exact;
-	if (q->jobs && kind == RP_ENGINE_VIEW_MESSAGES)
-		query.kind = RP_ENGINE_VIEW_JOBS;
+	if ((q->jobs || q->parked) && kind == RP_ENGINE_VIEW_MESSAGES)
+		query.kind = q->jobs ? RP_ENGINE_VIEW_JOBS : RP_ENGINE_VIEW_PARKED;
 	if (q->page) {
 		query.shard = q->page->shard;
 		query.cursor = q->page->cursor;

@@ -15,7 +15,6 @@
 
 #include <api/etcd/job_json.h>
 #include <base/util/assert.h>
-#include <base/util/glob.h>
 #include <node/control/control_priv.h>
 #include <node/control/local_client.h>
 #include <kv/mvcc/watch.h>
@@ -495,26 +494,17 @@ static void host_acks(void *consumer, const uint64_t *message_ids, unsigned coun
 	send_acks(consumer, message_ids, count, RP_QUEUE_ANY_CONSUMER, done, done_ctx);
 }
 
-static bool has_dead_letter_queue(const struct rp_conf *c, struct rp_span queue)
-{
-	for (unsigned i = 0; i < c->queues.policies_count; i++)
-		if (rp_glob_match(c->queues.policies[i].match, queue.data, queue.length))
-			return c->queues.policies[i].dead_letter[0] != '\0';
-	return false;
-}
-
 /*
  * Without a dead-letter queue, a rejected message would soon come back, and might then overwrite a
- * newer row. The longest possible delay sets the message aside instead.
+ * newer row. The queue parks the message instead.
  */
 static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 {
 	struct local_consumer *k = consumer;
-	bool rejects = has_dead_letter_queue(k->ctl->conf, k->subscriber.name);
-	struct rp_queue_message_ref ref = {.id = message_id, .delay_ms = rejects ? 0 : UINT32_MAX};
+	struct rp_queue_message_ref ref = {.id = message_id, .flags = RP_QUEUE_MAY_PARK};
 	size_t length = strnlen(reason, RP_QUEUE_REASON_BYTES_MAX);
-	struct client_call *x = command_new(k->ctl, rejects ? RP_QUEUE_REJECT : RP_QUEUE_RETRY,
-		k->subscriber.name, sizeof(ref) + length, NULL, NULL);
+	struct client_call *x = command_new(
+		k->ctl, RP_QUEUE_REJECT, k->subscriber.name, sizeof(ref) + length, NULL, NULL);
 
 	memcpy(ref.consumer, control_sink_uuid, RP_UUID_BYTES);
 	memcpy(mempcpy(x->bytes, &ref, sizeof(ref)), reason, length);

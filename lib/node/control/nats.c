@@ -618,6 +618,7 @@ int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
 static const struct rp_engine_nats_ops engine_ops = {
 	.block = rp_nats_on_block,
 	.frame = rp_nats_on_frame,
+	.exhausted = rp_nats_on_exhausted,
 	.reset = rp_nats_on_reset,
 	.reachable = rp_nats_on_reachable,
 };

@@ -171,6 +171,7 @@ static void add_one_queue(
 	rp_metrics_add(m, RP_METRIC_queue_depth, labels, i->depth);
 	rp_metrics_add(m, RP_METRIC_queue_ready, labels, i->ready);
 	rp_metrics_add(m, RP_METRIC_queue_in_flight, labels, i->unacked);
+	rp_metrics_add(m, RP_METRIC_queue_parked, labels, i->parked);
 	rp_metrics_add(m, RP_METRIC_queue_dispatching, labels, i->local);
 	rp_metrics_add(m, RP_METRIC_queue_ready_oldest, labels, i->ready_oldest_ns);
 	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->unacked_oldest_ns);

@@ -246,6 +246,10 @@ void engine_nats_block(struct rp_engine *e, const struct rp_ring_msg *m);
 /** Implements rp_queue_ops.nats_frame. `ctx` is the engine. */
 bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents);
 
+/** Implements rp_queue_ops.exhausted. `ctx` is the engine. */
+void engine_nats_exhausted(
+	void *ctx, struct rp_span name, struct rp_span group, uint64_t id, uint32_t deliveries);
+
 /* ---- queue_ops.c ---- */
 
 /** The callbacks of the queues. The context is the engine. */

@@ -32,6 +32,15 @@ bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents)
 	return !e->nats || e->nats_ops->frame(e->nats, node, contents);
 }
 
+void engine_nats_exhausted(
+	void *ctx, struct rp_span name, struct rp_span group, uint64_t id, uint32_t deliveries)
+{
+	struct rp_engine *e = ctx;
+
+	if (e->nats)
+		e->nats_ops->exhausted(e->nats, name, group, id, deliveries);
+}
+
 static void mesh_post(void *ctx, unsigned shard, struct rp_nats_block *block)
 {
 	engine_send(ctx, shard, &(struct rp_ring_msg){.type = RP_RING_MSG_NATS, .nats = block});

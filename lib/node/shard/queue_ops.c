@@ -95,6 +95,7 @@ const struct rp_queue_ops engine_queue_ops = {
 	.congested = engine_stream_congested,
 	.isolated = queue_isolated,
 	.nats_frame = engine_nats_frame,
+	.exhausted = engine_nats_exhausted,
 	.result = engine_client_result,
 	.deliver = engine_client_deliver,
 	.revoke = engine_client_revoke,

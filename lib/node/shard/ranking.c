@@ -113,6 +113,8 @@ static enum rp_queue_problem problem_of(const struct rp_ranking *r, const struct
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
 	if (q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
+	if (q->parked > 0)
+		return RP_QUEUE_PROBLEM_PARKED;
 	if (unattended && is_dead_letter_queue(r, q->name))
 		return RP_QUEUE_PROBLEM_DEAD_LETTERS;
 	if (unattended && q->ready > 0 && q->ready_oldest_ns >= r->query.stuck_ns)

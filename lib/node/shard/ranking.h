@@ -43,6 +43,7 @@ enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NO_CONSUMER,  /**< A message has waited for `stuck_ns` without a consumer.
 					*/
 	RP_QUEUE_PROBLEM_DEAD_LETTERS, /**< A dead-letter queue has messages and no consumer. */
+	RP_QUEUE_PROBLEM_PARKED,       /**< The queue has parked messages. */
 	RP_QUEUE_PROBLEM_POISON,       /**< A message keeps returning to the queue. */
 	RP_QUEUE_PROBLEM_NEARLY_FULL,  /**< The queue has reached nine tenths of a limit. */
 	RP_QUEUE_PROBLEM_FULL,

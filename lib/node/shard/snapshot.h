@@ -96,6 +96,7 @@ enum rp_engine_view_kind {
 	/** The messages of one queue. */
 	RP_ENGINE_VIEW_MESSAGES,
 	RP_ENGINE_VIEW_JOBS,   /**< The jobs among those messages. */
+	RP_ENGINE_VIEW_PARKED, /**< The parked messages among those messages. */
 	RP_ENGINE_VIEW_TRACES, /**< The traces of one queue, selected by rp_engine_view.trace. */
 };
 

@@ -127,10 +127,14 @@ void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t no
 		break;
 	case RP_ENGINE_VIEW_MESSAGES:
 	case RP_ENGINE_VIEW_JOBS:
+	case RP_ENGINE_VIEW_PARKED:
 		rp_queues_list(e->queues, &one, add_queue, v);
 		page.rows_max = RP_ENGINE_VIEW_MESSAGES_MAX;
-		v->next = rp_queue_list_messages(
-			e->queues, &page, v->kind == RP_ENGINE_VIEW_JOBS, add_message, v);
+		v->next = rp_queue_list_messages(e->queues, &page,
+			v->kind == RP_ENGINE_VIEW_JOBS	   ? RP_QUEUE_LIST_JOBS
+			: v->kind == RP_ENGINE_VIEW_PARKED ? RP_QUEUE_LIST_PARKED
+							   : RP_QUEUE_LIST_ALL,
+			add_message, v);
 		break;
 	case RP_ENGINE_VIEW_TRACES:
 		rp_queues_list(e->queues, &one, add_queue, v);

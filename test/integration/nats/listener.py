@@ -169,10 +169,16 @@ def crashes():
             wait_until("the worker has left", WAIT_S, lambda: not json.loads(node.ctl("consumers", name, "-j"))["consumers"])
             return data_of(taken)
 
+        def parked(name):
+            return json.loads(node.ctl("parked", "list", name, "-j"))["messages"]
+
+        c.send(b"SUB $JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.s.* advisories\r\n")
         fill("s", 100, max_deliver=3)
         crash("s", 100)
-        for left in (100, 100, 99):
-            assert crash("s", 1) == ["0"] and c.depth("s") == left
+        for count in (0, 0, 1):
+            assert crash("s", 1) == ["0"] and len(parked("s")) == count
+        event = json.loads(c.take("advisories").data)
+        assert (event["stream"], event["consumer"], event["deliveries"]) == ("s", "w", 4)
         for i in range(1, 100):
             m, = c.fetch("s")
             assert (int(m.data), m.meta[0]) == (i, 2)
@@ -180,7 +186,18 @@ def crashes():
 
         fill("once", 3, max_deliver=1)
         crash("once", 3)
-        assert c.depth("once") == 0
+        assert c.depth("once") == 3 and not c.fetch("once", no_wait=True)
+        ids = [str(m["id"]) for m in parked("once")]
+        assert node.ctl("parked", "drop", "once", ids[1]) == "1 parked message removed\n"
+        assert node.ctl("parked", "requeue", "once") == "2 parked messages requeued\n"
+        assert data_of(c.fetch("once", 2)) == ["0", "2"]
+
+        # Requeueing many messages takes several commands.
+        c.add_queue("many", max_deliver=1, max_ack_pending=5000)
+        c.send(frame("many.k", "x") * 5000)
+        c.send(b"".join(frame(m.reply, "-NAK") for m in c.fetch("many", 5000)))
+        assert c.depth("many") == 5000 and not c.fetch("many", no_wait=True)
+        assert node.ctl("parked", "requeue", "many") == "5000 parked messages requeued\n"
 
         fill("deleted", 3, max_deliver=1)
         assert len(c.fetch("deleted", 3)) == 3

@@ -229,8 +229,8 @@ static void excuse_messages(unsigned node)
 		if (q->durability == RP_QUEUE_DISK)
 			continue;
 		do
-			page.cursor = rp_queue_list_messages(
-				world_engine(node, q), &page, false, excuse_message, &listed);
+			page.cursor = rp_queue_list_messages(world_engine(node, q), &page,
+				RP_QUEUE_LIST_ALL, excuse_message, &listed);
 		while (page.cursor != 0);
 	}
 	for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++)
@@ -340,8 +340,8 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	counts.puts_strict += m->attempt == 0;
 	EXPECT(m->attempt == 0 || m->released,
 		"G2, G3: message %u was delivered twice without a failure", m->number);
-	EXPECT(d->attempt > m->attempt, "G2: message %u has delivery count %u after %u", m->number,
-		d->attempt, m->attempt);
+	EXPECT(d->attempt > m->attempt || (m->park_sent && m->unparked),
+		"G2: message %u has delivery count %u after %u", m->number, d->attempt, m->attempt);
 	if (d->attempt > 1 || m->queue->consumers > 1 || m->puts > 1 || is_job(m))
 		return;
 	EXPECT(m->number >= *last, "G4: message %u from node %u arrived after message %u",
@@ -363,6 +363,15 @@ static void check_job_delivery(const struct message *m, unsigned consumer)
 		"G6: job %u went to consumer %u, whose prefetch is 0", m->number, consumer);
 }
 
+/* Returns true if a delivery must not follow a result that a consumer has received at `at_ns`. */
+static bool is_too_late(const struct message *m, const struct sim_delivery *d, uint64_t at_ns)
+{
+	return at_ns && (is_durable(m) || is_strict(m)) &&
+	       d->arrived_ns >= at_ns + (scenario.level == LEVEL_ALL && !is_strict(m)
+							? STALE_NS
+							: IN_FLIGHT_NS);
+}
+
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d)
 {
@@ -379,11 +388,9 @@ struct message *checker_on_delivery(
 		"G1: message %u was delivered, but its put was refused", m->number);
 	EXPECT(node == m->node || !(was_isolated(node, m) || was_isolated(m->node, m)),
 		"message %u has crossed a zone boundary", m->number);
-	EXPECT(!m->settled_ns || !(is_durable(m) || is_strict(m)) ||
-			d->arrived_ns <
-				m->settled_ns + (scenario.level == LEVEL_ALL && !is_strict(m)
-								? STALE_NS
-								: IN_FLIGHT_NS),
+	EXPECT(m->unparked || !is_too_late(m, d, m->parked_ns),
+		"G1: message %u was delivered while it was parked", m->number);
+	EXPECT(!is_too_late(m, d, m->settled_ns),
 		"G1, G3: message %u was delivered after its ack had been confirmed", m->number);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
@@ -427,6 +434,30 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 	NOTE("message %u: consumer %u gives the message up", m->number, consumer);
 	m->released |= m->consumer == consumer;
 	m->job.may_fail = true;
+}
+
+void checker_on_park(struct message *m, unsigned consumer)
+{
+	checker_on_requeue(m, consumer);
+	m->park_sent = true;
+}
+
+void checker_on_parked(struct message *m)
+{
+	NOTE("message %u is parked", m->number);
+	counts.parkings++;
+	m->parked_ns = now_ns();
+}
+
+void checker_on_unpark(struct message *m)
+{
+	if (m) {
+		NOTE("message %u: an operator requeues", m->number);
+		m->unparked = true;
+		return;
+	}
+	FOR_MESSAGES (other)
+		other->unparked = true;
 }
 
 void checker_on_consumer_lost(unsigned consumer)

@@ -55,6 +55,9 @@ struct message {
 	uint64_t settled_ns; /**< When an ack first returned OK, or 0. */
 	/** A crash has destroyed the only copy, or an ack has had an unknown outcome. */
 	bool may_be_gone;
+	bool park_sent;
+	uint64_t parked_ns; /**< When the parking was confirmed, or 0. */
+	bool unparked;	    /**< An operator has asked to requeue the parked message. */
 
 	struct job_history job;
 };
@@ -121,6 +124,15 @@ void checker_on_ack_result(struct message *m, const struct sim_result *result, b
 
 /** Reports that a consumer rejects or retries a message. */
 void checker_on_requeue(struct message *m, unsigned consumer);
+
+/** Reports that a consumer parks a message, which must not have been parked before. */
+void checker_on_park(struct message *m, unsigned consumer);
+
+/** Reports that a parking has been confirmed. */
+void checker_on_parked(struct message *m);
+
+/** Reports that an operator requeues a parked message, or all parked messages if `m` is NULL. */
+void checker_on_unpark(struct message *m);
 
 /** Reports that a dispatcher may take a consumer for dead, and give its messages to others. */
 void checker_on_consumer_lost(unsigned consumer);

@@ -27,7 +27,7 @@ struct consumer {
 /* The work for one message. A task has at most one open request. The request's token is the address
  * of the task. */
 struct task {
-	enum { TASK_PUT, TASK_ACK, TASK_REQUEUE, TASK_RESPOND, TASK_DONE } step;
+	enum { TASK_PUT, TASK_ACK, TASK_REQUEUE, TASK_PARK, TASK_RESPOND, TASK_DONE } step;
 	struct message *message;
 	struct consumer *consumer;
 	uint32_t generation;
@@ -455,12 +455,46 @@ static void work(void *ctx)
 			node);
 		checker_on_ack(t->message);
 		sim_ack(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid, (uintptr_t)t);
+	} else if (t->step == TASK_PARK ||
+		   (k->queue != scenario.jobs && !t->message->park_sent && one_in(4))) {
+		t->step = TASK_PARK;
+		checker_on_park(t->message, k->number);
+		sim_park(
+			scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid, (uintptr_t)t);
 	} else {
 		checker_on_requeue(t->message, k->number);
 		sim_requeue(scenario.sim, (unsigned)node, k->queue->name, t->id, k->uuid,
 			one_in(3) ? 0
 				  : 1 + (uint32_t)random_below(has_backlog(k->queue) ? 12000 : 500),
 			(uintptr_t)t);
+	}
+}
+
+static void unpark(void *ctx)
+{
+	struct task *t = ctx;
+	int node = world_serving_node(world_random_node());
+
+	if (node < 0 || !clients.loaded)
+		return;
+	checker_on_unpark(t->message);
+	sim_unpark(scenario.sim, (unsigned)node, t->message->queue->name, t->id);
+}
+
+void clients_unpark_all(void)
+{
+	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
+		q++) {
+		for (unsigned node = 0; node < NODES_MAX; node++) {
+			struct rp_queue_info info;
+
+			if (!world_is_up(node) ||
+				!rp_queue_info(world_engine(node, q), span_of(q->name), &info) ||
+				info.parked == 0)
+				continue;
+			checker_on_unpark(NULL);
+			sim_unpark(scenario.sim, node, q->name, 0);
+		}
 	}
 }
 
@@ -481,6 +515,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	}
 	if (t->step == TASK_ACK)
 		checker_on_ack_result(t->message, result, is_current(t));
+	if (t->step == TASK_PARK && status == RP_Q_OK) {
+		checker_on_parked(t->message);
+		after(random_below(60 * SEC), unpark, t);
+	}
 	if (status == RP_Q_OK || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND)
 		t->step = TASK_DONE;
 	else

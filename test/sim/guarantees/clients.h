@@ -41,3 +41,6 @@ void clients_leave_node(unsigned node);
 
 /** Tells the clients whether the nodes form separate clusters, as after a member's removal. */
 void clients_set_divided(bool divided);
+
+/** Requeues the parked messages of all queues, as an operator does. */
+void clients_unpark_all(void);

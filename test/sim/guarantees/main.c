@@ -71,6 +71,7 @@ static bool await_quiet(void)
 	while (least > 0) {
 		uint64_t left;
 
+		clients_unpark_all();
 		run_for(POLL_NS);
 		left = checker_work_left();
 		if (left < least) {

@@ -75,6 +75,7 @@ extern struct scenario {
 	X(puts_unknown, "puts with an unknown outcome")                 \
 	X(puts_disk_full, "puts refused by a full disk")                \
 	X(acks, "confirmed acks")                                       \
+	X(parkings, "confirmed parkings")                               \
 	X(jobs_succeeded, "jobs that succeeded")                        \
 	X(jobs_failed, "jobs that their worker failed")                 \
 	X(jobs_ended, "jobs that the cluster failed")                   \

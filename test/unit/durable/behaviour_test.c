@@ -196,6 +196,81 @@ static void a_purge_reaches_the_messages_on_disk(void **state)
 	assert_int_equal(consume(0), 0);
 }
 
+static void reject_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	struct rp_queue_message_ref ref = {{1}, id, .flags = RP_QUEUE_MAY_PARK};
+
+	if (deliveries > 0)
+		cluster_submit(c, 0, "q", RP_QUEUE_REJECT,
+			(struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text("why"), NULL, NULL);
+}
+
+/* Puts messages at node 0, and has a consumer park them. */
+static void park_many(unsigned count)
+{
+	put_many(0, count);
+	c->hooks.event = reject_event;
+	cluster_subscribe(c, 0, "q", 1, ++last_handle, 0, "");
+	cluster_run(c, 10 * SEC);
+	cluster_unsubscribe(c, 0, "q", last_handle, RP_QUEUE_CLOSE_LEFT);
+	cluster_run(c, SEC);
+	c->hooks.event = on_event;
+}
+
+static void requeue_parked(unsigned node, unsigned expected)
+{
+	struct rp_queue_purge range = {0, UINT64_MAX, RP_QUEUE_REQUEUE_PARKED};
+
+	for (; expected > 0; expected -= last.count) {
+		cluster_submit(c, node, "q", RP_QUEUE_PURGE,
+			(struct rp_span){(uint8_t *)&range, sizeof(range)}, text(""), on_done,
+			NULL);
+		assert_int_equal(await(), RP_Q_OK);
+		assert_in_range(last.count, 1, expected);
+	}
+}
+
+/* The entries of 6,000 messages would exceed the node's memory. */
+static void a_parked_backlog_survives_restarts_without_entries(void **state)
+{
+	prepare(1, RP_QUEUE_DISK);
+	c->memory_bytes = 1u << 20;
+	start_all();
+	park_many(6000);
+	assert_true(cluster_totals(c, 0).memory_bytes < c->memory_bytes);
+	for (unsigned i = 0; i < 2; i++) {
+		crash_all();
+		start_all();
+		assert_int_equal(consume(0), 0);
+		cluster_run(c, CHECKPOINT_NS);
+	}
+	requeue_parked(0, 6000);
+	crash_all();
+	start_all();
+	assert_int_equal(consume(0), 6000);
+}
+
+static void parking_reaches_a_copy_that_was_down(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 10);
+	cluster_crash(c, 2);
+	cluster_run(c, 10 * SEC);
+	park_many(10);
+	start_all();
+	cluster_run(c, 10 * SEC);
+	for (unsigned i = 0; i < 2; i++) {
+		cluster_crash(c, i);
+		cluster_run(c, 10 * SEC);
+		assert_int_equal(consume(2), 0);
+		start_all();
+	}
+	requeue_parked(2, 20);
+	assert_int_equal(consume(2), 20);
+}
+
 static void a_full_disk_refuses_puts_and_recovers_behind_an_idle_queue(void **state)
 {
 	char idle[] = "qa";
@@ -969,6 +1044,8 @@ int main(int argc, char **argv)
 		TEST(a_tenfold_backlog_survives_a_restart_and_its_files_go),
 		TEST(drop_oldest_reaches_the_messages_on_disk),
 		TEST(a_purge_reaches_the_messages_on_disk),
+		TEST(a_parked_backlog_survives_restarts_without_entries),
+		TEST(parking_reaches_a_copy_that_was_down),
 		TEST(a_full_disk_refuses_puts_and_recovers_behind_an_idle_queue),
 		TEST(damage_to_the_only_copy_needs_an_operator),
 		TEST(a_zeroed_tail_on_the_dispatcher_loses_nothing),

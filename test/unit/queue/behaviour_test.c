@@ -249,7 +249,7 @@ static void test_a_poison_message_takes_no_others_with_it(void **state)
 	RECEIVED(2, "a");
 	ack(2, last_id(2), 1);
 	RECEIVED(2, "b");
-	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXHAUSTED], 1);
+	assert_int_equal(info(0, "q").parked, 1);
 }
 
 static void test_delay_ttl_and_ack_timeout(void **state)
@@ -726,10 +726,105 @@ static void test_a_consumer_sets_its_own_timeout_and_delivery_limit(void **state
 	RECEIVED(1, "-a a");
 	cluster_run(c, SEC);
 	RECEIVED(1, "-a");
-	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXHAUSTED], 1);
+	assert_int_equal(info(0, "q").parked, 1);
 	put("b");
 	assert_int_equal(requeue(RP_QUEUE_DISCARD, 1, 0), RP_Q_OK);
 	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_REJECTED], 1);
+}
+
+/* Lets consumer 1 fail the messages that it has. A failure with a reason keeps its entry. */
+static void fail_each(unsigned node, uint32_t count, const char *reason)
+{
+	for (uint32_t i = clients[1].count - count, end = clients[1].count; i < end; i++)
+		submit(node, RP_QUEUE_RETRY, &(struct rp_queue_message_ref){{1}, clients[1].ids[i]},
+			sizeof(struct rp_queue_message_ref), reason);
+}
+
+/* Returns the number of parked messages that the act has applied to. */
+static uint32_t on_parked(unsigned node, enum rp_queue_purge_act act)
+{
+	struct rp_queue_purge all = {0, UINT64_MAX, act};
+
+	assert_int_equal(submit(node, RP_QUEUE_PURGE, &all, sizeof(all), ""), RP_Q_OK);
+	return last.count;
+}
+
+static void test_parked_messages_wait_for_an_operator(void **state)
+{
+	start(1, (struct rp_queue_policy){.deliveries_max = 2, .depth_max = 3}, 0);
+	subscribe(0, "q", 1, ";prefetch=2");
+	put("abc");
+	fail_each(0, 2, "");
+	fail_each(0, 1, "why");
+	RECEIVED(1, "a b a b c");
+	submit(0, RP_QUEUE_RETRY, &(struct rp_queue_message_ref){{1}, clients[1].ids[0]},
+		sizeof(struct rp_queue_message_ref), "");
+	cluster_run(c, 100 * SEC);
+	RECEIVED(1, "");
+	assert_int_equal(info(0, "q").parked, 2);
+	assert_int_equal(info(0, "q").unacked, 1);
+	assert_int_equal(put("d"), RP_Q_QUEUE_DEPTH);
+	ack(1, last_id(1), 1);
+	submit(0, RP_QUEUE_STAT, "", 0, "");
+	assert_int_equal(last_data.stat.depth, 2);
+	assert_int_equal(last_data.stat.delivered + last_data.stat.undelivered, 0);
+
+	assert_int_equal(on_parked(0, RP_QUEUE_REQUEUE_PARKED), 2);
+	RECEIVED(1, "a b");
+	assert_int_equal(clients[1].deliveries, 2);
+	fail_each(0, 2, "");
+	RECEIVED(1, "a b");
+	fail_each(0, 1, "");
+	assert_int_equal(on_parked(0, RP_QUEUE_REMOVE_PARKED), 1);
+	assert_int_equal(info(0, "q").depth, 1);
+}
+
+static void test_parked_messages_overflow_first_and_expire(void **state)
+{
+	start(1,
+		(struct rp_queue_policy){.deliveries_max = 1,
+			.depth_max = 4,
+			.drop_oldest = true,
+			.ttl_ns = 9 * SEC},
+		0);
+	subscribe(0, "q", 1, ";match=x");
+	put("axx");
+	fail_each(0, 2, "");
+	put("x");
+	fail_each(0, 1, "why");
+	cluster_run(c, 5 * SEC);
+	put("b");
+	assert_int_equal(info(0, "q").parked, 2);
+	assert_int_equal(info(0, "q").ready, 2);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(info(0, "q").depth, 1);
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXPIRED], 3);
+}
+
+static void test_parked_and_requeued_messages_move_with_the_queue(void **state)
+{
+	struct rp_queue_purge one = {.act = RP_QUEUE_REQUEUE_PARKED};
+
+	start(2, (struct rp_queue_policy){.deliveries_max = 1}, 0);
+	subscribe(0, "q", 1, ";fixed;pull");
+	put("abcd");
+	pull(0, 1, 4);
+	RECEIVED(1, "a b c d");
+	fail_each(0, 1, "why");
+	fail_each(0, 3, "");
+	/* The requeued message lies within a run that is still unacked. */
+	one.first_id = clients[1].ids[1];
+	one.end_id = one.first_id + 1;
+	submit(0, RP_QUEUE_PURGE, &one, sizeof(one), "");
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_mode(c->nodes[0].shards[i].qs, RP_QUEUES_DRAINING, c->now_ns);
+	cluster_run(c, 500 * MS);
+	assert_int_equal(info(1, "q").parked, 2);
+	assert_int_equal(info(1, "q").unacked, 1);
+	subscribe(1, "q", 2, "");
+	RECEIVED(2, "b");
+	assert_int_equal(on_parked(1, RP_QUEUE_REQUEUE_PARKED), 2);
+	RECEIVED(2, "c d");
 }
 
 static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
@@ -1174,6 +1269,10 @@ int main(void)
 		cmocka_unit_test_teardown(test_retry_waits_and_reject_backs_off, stop),
 		cmocka_unit_test_teardown(test_dead_letters_keep_the_reason_and_replay, stop),
 		cmocka_unit_test_teardown(test_a_poison_message_takes_no_others_with_it, stop),
+		cmocka_unit_test_teardown(test_parked_messages_wait_for_an_operator, stop),
+		cmocka_unit_test_teardown(test_parked_messages_overflow_first_and_expire, stop),
+		cmocka_unit_test_teardown(
+			test_parked_and_requeued_messages_move_with_the_queue, stop),
 		cmocka_unit_test_teardown(test_delay_ttl_and_ack_timeout, stop),
 		cmocka_unit_test_teardown(test_drop_oldest_applies_to_depth_and_memory, stop),
 		cmocka_unit_test_teardown(

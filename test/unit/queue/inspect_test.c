@@ -115,14 +115,13 @@ static void add_message(void *ctx, const struct rp_queue_message_info *m)
 }
 
 /* Lists the messages of "q" in pages of two. */
-static const char *messages(bool jobs_only)
+static const char *messages(enum rp_queue_listing listing)
 {
 	struct rp_queue_page page = {text("q"), true, 0, 2};
 
 	rows[0] = '\0';
 	do
-		page.cursor =
-			rp_queue_list_messages(engine(0), &page, jobs_only, add_message, NULL);
+		page.cursor = rp_queue_list_messages(engine(0), &page, listing, add_message, NULL);
 	while (page.cursor);
 	return rows;
 }
@@ -196,8 +195,9 @@ static void test_messages_show_their_state_and_reason(void **state)
 	ack(1, last_id);
 	cluster_submit_job(c, 0, "q", "replies", 7, "j", 60 * SEC, NULL, NULL);
 	cluster_run(c, SEC);
-	assert_string_equal(messages(false), "a:delayed:busy c:unacked d:ready e:ready j:ready");
-	assert_string_equal(messages(true), "j:ready");
+	assert_string_equal(
+		messages(RP_QUEUE_LIST_ALL), "a:delayed:busy c:unacked d:ready e:ready j:ready");
+	assert_string_equal(messages(RP_QUEUE_LIST_JOBS), "j:ready");
 	assert_in_range(info(0).unacked_oldest_ns, SEC, info(0).ready_oldest_ns - 1);
 }
 
@@ -210,7 +210,7 @@ static void test_policy_delay_counts_as_delayed(void **state)
 	put(0, "q", "c");
 	assert_int_equal(info(0).ready, 2);
 	assert_int_equal(info(0).delayed, 1);
-	assert_string_equal(messages(false), "a:ready b:ready c:delayed");
+	assert_string_equal(messages(RP_QUEUE_LIST_ALL), "a:ready b:ready c:delayed");
 }
 
 static void test_consumers_at_the_dispatcher_and_at_their_node(void **state)

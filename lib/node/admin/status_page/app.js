@@ -247,13 +247,14 @@ const queue = {
 		const durable = await call("Copies", request, node).then(reply => reply.queues[0], () => null);
 		if (!state.queues[0]?.here)
 			throw new CallError(`Queue "${name}" has just moved or ended.`, 0);
+		const parked = state.queues[0].parked > 0 && await firstMessages(name, node, true);
 		// Only a consumer's own node knows the client.
 		const others = cluster.members.filter(m => m.node !== node && attached.consumers.some(c => c.node === m.node));
 		const replies = [attached, ...(await cluster.askAll("Consumers", request, others)).map(r => r.reply)];
 		const clients = new Map(replies.flatMap(r => r.consumers).filter(c => c.here).map(c => [c.uuid, c]));
-		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, durable};
+		return {q: trackQueues(state)[0], attached: trackConsumers(attached), moreConsumers: attached.page?.more, clients, messages, parked, durable};
 	},
-	draw: (cluster, {q, attached, moreConsumers, clients, messages, durable}) => [
+	draw: (cluster, {q, attached, moreConsumers, clients, messages, parked, durable}) => [
 		el("div.title", el("h1", link(url("queues"), "Queues"), " / ", q.name), queueState(q),
 			el("span.muted", `dispatched by ${cluster.label(q.dispatcher)}, shard ${q.shard}`),
 			button(url("trace", {queue: q.name}), "Trace the next message")),
@@ -276,6 +277,8 @@ const queue = {
 			...consumerColumns(cluster),
 			["Client", "clip", c => [clients.get(c.uuid)?.user, clients.get(c.uuid)?.client].filter(Boolean).join(" at ") || DASH],
 		], attached, "The queue has no consumer.")),
+		...(parked ? [card("Parked messages", el("span.muted", `${plural(q.parked, "message")}; requeue with `, el("code", "ringpostctl parked requeue QUEUE")),
+			messageTable(q.name, parked))] : []),
 		card("Messages", el("span.muted", "Select a message to trace it"), messageTable(q.name, messages)),
 		card("Counters on the dispatcher", null, table([
 			["Counter", "mono", c => c.name], ["Value", "number", c => count(c.value)], ["Meaning", "wrap.muted", c => c.text],

@@ -69,11 +69,11 @@ export function call(method, request = {}, node = null) {
 
 // Returns the first page of a queue's messages. A dispatcher ends a page early at a message that is only on its
 // disk, and starts to read that message.
-export async function firstMessages(queue, node) {
-	const reply = await call("Messages", {queue, exact: true}, node);
+export async function firstMessages(queue, node, parked = false) {
+	const reply = await call("Messages", {queue, exact: true, parked}, node);
 	for (let i = 0; i < MESSAGE_CALLS_MAX && reply.page?.more && reply.messages.length < MESSAGES_WANTED; i++) {
 		await new Promise(resolve => setTimeout(resolve, MESSAGE_PAUSE_MS));
-		const next = await call("Messages", {queue, exact: true, page: reply.page}, node);
+		const next = await call("Messages", {queue, exact: true, parked, page: reply.page}, node);
 		reply.messages.push(...next.messages);
 		reply.page = next.page;
 	}
