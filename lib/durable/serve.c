@@ -263,7 +263,8 @@ static bool handover_next(struct rp_span *rest, struct frame *f)
 	*f = (struct frame){.type = h->type, .rest = {span_take(rest, h->bytes), h->bytes}};
 	return f->rest.data &&
 	       (f->type == HANDOVER_RETRIED ||
-		       (f->type >= FRAME_ENTRY && f->type <= FRAME_OUTCOME &&
+		       (((f->type >= FRAME_ENTRY && f->type <= FRAME_OUTCOME) ||
+				f->type == FRAME_GROUP) &&
 			       (f->fixed = span_take(&f->rest, frame_fixed_bytes[f->type]))));
 }
 

@@ -189,6 +189,11 @@ static void consumer_field(struct rp_consumer_record *r, const struct record_fie
 	} else if (span_is(f->name, "group")) {
 		if (f->value.length <= RP_NAME_BYTES_MAX)
 			r->group = f->value;
+	} else if (span_is(f->name, "pending_max")) {
+		if (record_u64(f->value, UINT32_MAX, &value) == 0)
+			r->pending_max = (uint32_t)value;
+	} else if (span_is(f->name, "backoff")) {
+		r->backoff = f->value;
 	} else if (span_is(f->name, "ack_timeout_ms")) {
 		if (record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->ack_timeout_ms = (uint32_t)value;
@@ -208,6 +213,18 @@ int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, si
 	while (record_next(&rest, &field))
 		consumer_field(out, &field);
 	return out->node ? 0 : -ENOENT;
+}
+
+uint32_t rp_route_backoff_parse(uint32_t out_ms[RP_BACKOFF_COUNT_MAX], struct rp_span text)
+{
+	struct rp_span part;
+	uint32_t count = 0;
+	uint64_t value;
+
+	while (count < RP_BACKOFF_COUNT_MAX && record_cut(&text, ',', &part) &&
+		record_u64(part, UINT32_MAX, &value) == 0 && value > 0)
+		out_ms[count++] = (uint32_t)value;
+	return count;
 }
 
 /* ---- merging ---- */

@@ -81,7 +81,10 @@ struct rp_consumer_record {
 	 * same name does. With 1, a crash also counts against messages that were not alone.
 	 */
 	uint32_t deliveries_max;
-	struct rp_span group; /**< The name of the consumer's group, or empty. */
+	struct rp_span group; /**< The name of the consumer's group (queue/group.h), or empty. */
+	uint32_t pending_max; /**< If not 0, limits the pending messages of the whole group. */
+	/** The group's ack timeouts for the first, second and later deliveries, or empty. */
+	struct rp_span backoff;
 
 	struct rp_span texts[2];
 };
@@ -103,6 +106,15 @@ int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text
  *   in either way.
  */
 int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, size_t length);
+
+#define RP_BACKOFF_COUNT_MAX 64
+
+/**
+ * Parses the setting `backoff`, a list of positive milliseconds that are separated by commas.
+ *
+ * @return The number of values in `out_ms`. The list ends before its first malformed value.
+ */
+uint32_t rp_route_backoff_parse(uint32_t out_ms[RP_BACKOFF_COUNT_MAX], struct rp_span text);
 
 /**
  * Returns true if a key and its value are a record of the registry, as opposed to another key under

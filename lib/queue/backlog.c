@@ -4,6 +4,7 @@
 
 #include <base/util/assert.h>
 #include <queue/backlog.h>
+#include <queue/group.h>
 #include <queue/journal.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
@@ -180,6 +181,45 @@ struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job
 	return e;
 }
 
+static bool entry_fits_group(const struct entry *e, const struct consumer_group *g)
+{
+	struct log_ref r = entry_ref(e);
+	struct rp_message m = log_summary(&r);
+
+	return e->kind == ENTRY_PLAIN && group_accepts(g, &m);
+}
+
+RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
+{
+	if (e->group || !entry_fits_group(e, g))
+		return;
+	e->group = g;
+	group_count(g, 0, 1);
+}
+
+static void entry_leave_group(struct entry *e)
+{
+	if (!entry_group(e))
+		return;
+	group_count(e->group, 0, -1);
+	e->group = NULL;
+}
+
+RP_COLD void backlog_review_group(struct consumer_group *g)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &g->owner->backlog.entry_list) {
+		struct entry *e = rp_list_entry(n, struct entry, all);
+
+		if (entry_group(e) != g || entry_fits_group(e, g))
+			continue;
+		entry_leave_group(e);
+		if (e->state == ENTRY_READY)
+			entry_match(e);
+	}
+}
+
 static void entry_leave_state(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
@@ -207,6 +247,8 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	uint64_t at_ns;
 
 	entry_leave_state(e);
+	if (state > ENTRY_DELAYED)
+		entry_leave_group(e);
 	e->state = (uint8_t)state;
 	s->backlog.entries[state]++;
 	at_ns = entry_expiry(e);
@@ -316,6 +358,7 @@ static void entry_free(struct entry *e)
 	struct state *s = e->owner;
 
 	entry_leave_state(e);
+	entry_leave_group(e);
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB) {
@@ -404,9 +447,11 @@ RP_COLD void entry_fold(struct entry *e)
 		slot_park(s, log_slot(&r));
 		return;
 	}
+	/* A group's limit needs the entries of the pending messages, and also bounds their number.
+	 */
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
-		e->rejectors.length > 0 || e->deliveries == 0 ||
-		e->deliveries > SLOT_DELIVERIES_MAX ||
+		(e->group && e->group->settings.pending_max) || e->rejectors.length > 0 ||
+		e->deliveries == 0 || e->deliveries > SLOT_DELIVERIES_MAX ||
 		e->deliveries - e->failures > SLOT_FORGIVEN_MAX)
 		return;
 	log_mark(&r, e->deliveries);

@@ -114,6 +114,21 @@ static inline uint32_t message_deliveries(const struct log_ref *r)
 /** Returns the position of an entry's message. */
 struct log_ref entry_ref(const struct entry *e);
 
+/** Returns the group for whose redelivery a ready or delayed entry waits, or NULL. */
+static inline struct consumer_group *entry_group(const struct entry *e)
+{
+	return e->kind == ENTRY_PLAIN ? e->group : NULL;
+}
+
+/**
+ * Makes a plain message that is about to be requeued pending for a group, if the group's filter
+ * accepts the message. The message stays pending while the entry is ready or delayed.
+ */
+void entry_join_group(struct entry *e, struct consumer_group *g);
+
+/** Takes the entries from a group that the group's new filter does not accept. */
+void backlog_review_group(struct consumer_group *g);
+
 /** Moves an entry to a state, and updates the entry's list and timer. */
 void entry_set_state(struct entry *e, enum entry_state state);
 
@@ -130,7 +145,7 @@ void backlog_unpark(struct state *s, const struct log_ref *r);
 /** Finds the oldest parked message whose id is at least `id`. */
 bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r);
 
-/** Delays a message in state SLOT_READY of a queue on disk until `until_ns`. */
+/** Delays a message in state SLOT_READY or SLOT_DELAYED until `until_ns`. */
 void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns);
 
 /** Makes the messages in state SLOT_DELAYED ready whose time has come, within the work budget. */

@@ -98,7 +98,9 @@ enum rp_queue_command {
 	RP_QUEUE_EXTEND = 25,
 	/** Discards an unacked message as rejected. Body: as for RP_QUEUE_REJECT. */
 	RP_QUEUE_DISCARD = 26,
-	/** Counts messages. Body: a filter, or nothing. The result's data is struct rp_queue_stat.
+	/**
+	 * Counts messages. Body: a filter or nothing, and optionally a semicolon and the name of a
+	 * consumer group. The result's data is struct rp_queue_stat.
 	 */
 	RP_QUEUE_STAT = 27,
 	/**
@@ -154,6 +156,12 @@ struct RP_PACKED rp_queue_publish {
 /** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
 #define RP_QUEUE_MAY_PARK 0x40
 /**
+ * For RP_QUEUE_RETRY, _EXTEND and _DISCARD: the command also applies to a plain message that waits
+ * for its redelivery, and then counts no further failure. A discard also applies to a parked
+ * message.
+ */
+#define RP_QUEUE_LATE 0x80
+/**
  * An ack skips the messages that another consumer has, instead of failing as a whole. The result
  * counts those messages as not found, and lists nothing.
  */
@@ -195,7 +203,10 @@ struct RP_PACKED rp_queue_pull {
 
 /** The longest filter. A filter has the form of rp_consumer_record.filter. */
 #define RP_QUEUE_FILTER_BYTES_MAX 1024
-/** RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. */
+/**
+ * RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. A
+ * group that the dispatcher knows has its own counts.
+ */
 #define RP_QUEUE_STAT_MESSAGES_MAX 16384
 
 struct RP_PACKED rp_queue_stat {

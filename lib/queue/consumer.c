@@ -7,6 +7,7 @@
 #include <base/util/assert.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/group.h>
 #include <queue/journal.h>
 #include <queue/match.h>
 #include <queue/pool.h>
@@ -66,6 +67,14 @@ static uint64_t ack_timeout_ns(const struct consumer *c)
 {
 	return c->settings.ack_timeout_ms ? c->settings.ack_timeout_ms * RP_NS_PER_MS
 					  : c->owner->policy->ack_timeout_ns;
+}
+
+/* Returns the ack timeout of a message's delivery number `deliveries`, or 0. */
+static uint64_t delivery_timeout_ns(const struct consumer *c, uint32_t deliveries)
+{
+	return deliveries > 1 && c->group && c->group->backoff_count > 0
+		       ? group_timeout_ns(c->group, deliveries)
+		       : ack_timeout_ns(c);
 }
 
 /* ---- States ---- */
@@ -294,6 +303,24 @@ static void add_unacked(struct consumer *c, int64_t delta)
 {
 	c->unacked += (uint32_t)delta;
 	c->owner->qs->unacked_count += (uint64_t)delta;
+	if (c->group)
+		group_count(c->group, delta, 0);
+}
+
+/* Moves a consumer with its unacked messages to another group. Either group may be NULL. */
+static void set_group(struct consumer *c, struct consumer_group *g)
+{
+	uint32_t unacked = c->unacked;
+
+	add_unacked(c, -(int64_t)unacked);
+	if (c->group) {
+		c->group->members--;
+		c->group->left_ns = c->owner->qs->now_ns;
+	}
+	c->group = g;
+	if (g)
+		g->members++;
+	add_unacked(c, unacked);
 }
 
 /* Allocates a run without a consumer. The caller fills the data. */
@@ -490,8 +517,10 @@ static void send_messages(struct consumer *c, uint64_t event, const struct log_r
 {
 	struct state *s = c->owner;
 	struct rp_span batch = log_bytes(r, count);
+	bool exact;
 	const struct frame_deliver deliver = {event, log_id(r),
-		s->qs->now_ns - log_slot(r)->born_ns, count, deliveries, backlog_ready(s)};
+		s->qs->now_ns - log_slot(r)->born_ns, count, deliveries,
+		c->group ? group_undelivered(c->group, &exact) : 0};
 
 	if (c->node != s->qs->config.node || s->journal ||
 		!subscriber_deliver(s->qs, c->attach_id, &deliver, batch)) {
@@ -774,8 +803,11 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 		discard(e, RP_QUEUE_CANCELLED);
 		return;
 	}
+	e->deliveries -= why == FAILURE_UNSEEN && e->deliveries > 0;
+	/* The members of a group leave on purpose when the group is deleted. */
+	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
+		entry_join_group(e, c->group);
 	if (why == FAILURE_UNSEEN) {
-		e->deliveries -= e->deliveries > 0;
 		consumers_requeue(e);
 		return;
 	}
@@ -806,7 +838,7 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 	if (why == FAILURE_REJECT || (why == FAILURE_RETRY && e->kind == ENTRY_JOB))
 		memcpy(buffer_append(&qs->memory, &e->rejectors, RP_UUID_BYTES), c->uuid,
 			RP_UUID_BYTES);
-	e->until_ns = qs->now_ns + delay_ns;
+	e->until_ns = qs->now_ns + group_retry_ns(c->group, e->deliveries, delay_ns);
 	consumer_release(e, false);
 	requeue_failed(c, e, why, true);
 }
@@ -887,15 +919,18 @@ void consumer_extend(struct run *run)
 
 void consumer_check_ack_timeout(struct consumer *c)
 {
-	uint64_t timeout_ns = ack_timeout_ns(c);
+	uint64_t shortest_ns = ack_timeout_ns(c);
 	struct rp_queues *qs = c->owner->qs;
 	struct rp_list *n = c->unchecked ? &c->unchecked->link : c->runs.next;
 
 	if (!c->unchecked)
 		c->timeout_ns = RP_NEVER;
 	c->unchecked = NULL;
-	while (timeout_ns && n != &c->runs) {
+	if (c->group)
+		shortest_ns = RP_MIN(shortest_ns, c->group->shortest_ms * RP_NS_PER_MS);
+	while (shortest_ns && n != &c->runs) {
 		struct run *run = run_of(n);
+		uint64_t timeout_ns;
 
 		if (!work_is_left(qs)) {
 			c->unchecked = run;
@@ -907,13 +942,15 @@ void consumer_check_ack_timeout(struct consumer *c)
 		if (run->kind >= RUN_REVOKE ||
 			(run->kind == RUN_ENTRY && run_entry(run)->kind != ENTRY_PLAIN))
 			continue;
+		timeout_ns = delivery_timeout_ns(
+			c, run->kind == RUN_ENTRY ? run_entry(run)->deliveries : 1);
 		if (qs->now_ns - run->since_ns >= timeout_ns) {
 			STATE_COUNT(c->owner, ack_timeouts, run->unacked);
 			run_fail(run, run->first_id, FAILURE_RETRY, true);
 			continue;
 		}
 		c->timeout_ns = RP_MIN(c->timeout_ns, run->since_ns + timeout_ns);
-		if (!run->extended)
+		if (!run->extended && run->since_ns + shortest_ns >= c->timeout_ns)
 			break;
 	}
 	queue_timer_by(qs, &c->timer, c->timeout_ns);
@@ -1002,6 +1039,7 @@ static void consumer_free(struct consumer *c)
 	struct memory *memory = &c->owner->qs->memory;
 
 	add_unacked(c, -(int64_t)c->unacked);
+	set_group(c, NULL);
 	rp_list_remove(&c->turn);
 	buffer_free(memory, &c->settings_text);
 	memory_free(memory, c, sizeof(*c));
@@ -1085,6 +1123,20 @@ bool consumers_fini(struct state *s)
 
 /* ---- Attaching ---- */
 
+RP_COLD struct consumer_group *consumers_configure_group(struct state *s, struct rp_span settings)
+{
+	struct rp_consumer_record parsed;
+	struct consumer_group *g;
+
+	rp_route_consumer_parse(&parsed, settings.data, settings.length);
+	if (parsed.group.length == 0)
+		return NULL;
+	g = group_open(s, parsed.group);
+	if (group_configure(g, settings))
+		backlog_review_group(g);
+	return g;
+}
+
 void consumer_configure(struct consumer *c, struct rp_span settings)
 {
 	struct buffer *text = &c->settings_text;
@@ -1097,6 +1149,8 @@ void consumer_configure(struct consumer *c, struct rp_span settings)
 			buffer_append(&c->owner->qs->memory, text, settings.length), settings);
 	rp_route_consumer_parse(&c->settings, text->data, text->length);
 	drop_turn(c);
+	set_group(c, c->settings.group.length > 0 ? consumers_configure_group(c->owner, settings)
+						  : NULL);
 	pool_join(c);
 	place_in_pool(c);
 	update_turn(c);
@@ -1291,7 +1345,8 @@ static void count_deliveries(
 	else
 		STATE_COUNT(s, deliveries_remote, count);
 	if (ack_timeout_ns(c))
-		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + ack_timeout_ns(c));
+		queue_timer_by(
+			s->qs, &c->timer, s->qs->now_ns + delivery_timeout_ns(c, deliveries));
 }
 
 static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
@@ -1405,20 +1460,35 @@ static uint32_t run_count_max(const struct state *s)
 	return RP_MIN(s->backlog.ready, RUN_COUNT_MAX);
 }
 
-/* Returns the number of plain messages that a consumer's next run may have. */
-static uint32_t run_limit(struct consumer *c)
+/*
+ * Returns how many of `count` messages from `r` on a group may get in one run. A delivery has only
+ * one age, and NATS shows the time of each message.
+ */
+static RP_NOINLINE uint32_t group_run_limit(
+	const struct consumer_group *g, const struct log_ref *r, uint32_t count)
+{
+	const struct log_slot *first = log_slot(r);
+	uint32_t same = 0;
+
+	count = RP_MIN(RP_MIN(count, group_space(g)), r->segment->count - r->index);
+	while (same < count && (first - same)->born_ns == first->born_ns)
+		same++;
+	return same;
+}
+
+/* Returns the number of plain messages from `r` on that a consumer's next run may have. */
+static uint32_t run_limit(struct consumer *c, const struct log_ref *r)
 {
 	struct state *s = c->owner;
 	uint32_t prefetch = prefetch_of(c);
 	uint32_t count = admit_deliveries(
 		s, RP_MIN((prefetch ? prefetch : PREFETCH_DEFAULT) - c->unacked, run_count_max(s)));
 
-	if (count <= 1)
-		return count;
-	count = RP_MIN(count, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
-	if (c->settings.pull)
+	if (count > 1)
+		count = RP_MIN(count, RP_MAX(s->backlog.ready / s->consumers.active, 1u));
+	if (count > 1 && c->settings.pull)
 		count = (uint32_t)RP_MIN(count, (c->end_event - c->next_event + 1) / 2);
-	return count;
+	return c->group ? group_run_limit(c->group, r, count) : count;
 }
 
 /* An expired message may wait for the dead-letter queue, and must not block the others. */
@@ -1450,7 +1520,7 @@ static bool serve_list(struct state *s, struct ready_list *l, const struct log_r
 		set_pause(c, PAUSE_CONGESTED);
 	} else if (e && e->isolate && c->unacked > 0) {
 		set_pause(c, PAUSE_ISOLATION);
-	} else if (!e && (limit = run_limit(c)) == 0) {
+	} else if (!e && (limit = run_limit(c, r)) == 0) {
 		ready_starve(s, l);
 	} else if (!state_fetch(s, r, FETCH_DELIVERY)) {
 		return false;
@@ -1518,7 +1588,7 @@ static bool serve_only_consumer(struct state *s)
 		return false;
 	c = first_consumer(s);
 	if (c->credit > CREDIT_PLAIN || !log_head(s, &r) || log_slot(&r)->word != SLOT_READY ||
-		queue_congested(s->qs, s->queue, c->node) || (limit = run_limit(c)) == 0)
+		queue_congested(s->qs, s->queue, c->node) || (limit = run_limit(c, &r)) == 0)
 		return false;
 	deliver_plain(c, &s->ready.log, &r, limit);
 	update_turn(c);

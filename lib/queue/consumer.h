@@ -32,6 +32,9 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 /** Replaces a consumer's settings with the text of the consumer's record. */
 void consumer_configure(struct consumer *c, struct rp_span settings);
 
+/** Creates or updates the group that `settings` name, and returns the group, or NULL if none. */
+struct consumer_group *consumers_configure_group(struct state *s, struct rp_span settings);
+
 /** Returns true if a consumer is attached, and the client's revision comes from this dispatcher. */
 bool consumer_has_arrived(const struct consumer *c);
 

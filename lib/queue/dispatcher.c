@@ -7,6 +7,7 @@
 #include <queue/consumer.h>
 #include <queue/dedup.h>
 #include <queue/dispatcher.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/match.h>
@@ -57,6 +58,7 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 	consumers_init(s);
 	jobs_init(s);
 	rp_list_init(&s->sessions);
+	rp_list_init(&s->groups);
 	state_set_policy(s);
 	return s;
 }
@@ -64,8 +66,8 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 RP_COLD bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 {
 	work_allow(s->qs);
-	return consumers_fini(s) && jobs_fini(s) && backlog_fini(s, outcome) && ready_fini(s) &&
-	       dedup_fini(s);
+	return consumers_fini(s) && jobs_fini(s) && backlog_fini(s, outcome) && groups_fini(s) &&
+	       ready_fini(s) && dedup_fini(s);
 }
 
 RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
@@ -88,7 +90,7 @@ bool state_is_empty(const struct state *s)
 	return rp_list_empty(&s->sessions) && s->backlog.log.live == 0 &&
 	       rp_list_empty(&s->consumers.all) && rp_list_empty(&s->streams.all) &&
 	       rp_list_empty(&s->streams.unrouted) && !s->dedup.oldest && !s->clearing &&
-	       !s->pin_node && !s->journal && !state_has_leavers(s);
+	       !s->pin_node && !s->journal && !state_has_leavers(s) && rp_list_empty(&s->groups);
 }
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
@@ -676,17 +678,54 @@ static void report_without_value(struct state *s, const struct log_ref *r)
 	((struct rp_queue_found *)s->qs->found.data)->bytes = (uint32_t)rp_message_size(&m);
 }
 
+static void set_reason(struct entry *e, struct rp_span text)
+{
+	struct memory *memory = &e->owner->qs->memory;
+
+	buffer_free(memory, &e->reason);
+	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
+	if (text.length > 0)
+		*rp_span_write(buffer_append(memory, &e->reason, text.length + 1), text) = '\0';
+}
+
+/* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */
+static RP_COLD void settle_late(struct state *s, const struct log_ref *r,
+	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
+{
+	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	uint64_t now_ns = s->qs->now_ns;
+
+	if (type == RP_QUEUE_DISCARD) {
+		STATE_COUNT(s, rejects, 1);
+		set_reason(backlog_entry(s, r), reason);
+		backlog_discard(s, r, RP_QUEUE_REJECTED);
+	} else if (message_is_parked(r)) {
+		return;
+	} else if (type == RP_QUEUE_RETRY && e) {
+		entry_ready_at(e, now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
+	} else if (type == RP_QUEUE_RETRY) {
+		backlog_delay(s, r, now_ns + delay_ns);
+	} else if (type == RP_QUEUE_EXTEND && e && e->state == ENTRY_DELAYED && e->group &&
+		   group_timeout_ns(e->group, e->deliveries) > 0) {
+		entry_ready_at(e, now_ns + group_timeout_ns(e->group, e->deliveries));
+	}
+}
+
 static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
-	struct memory *memory = &s->qs->memory;
 	struct entry *e;
 	struct log_ref r;
 
 	if (!ref)
 		return RP_Q_INVALID;
 	scan_forget(s);
+	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, ref->id, &r) && !message_run(&r) &&
+		may_ack(s, &r, NULL)) {
+		settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
+		return RP_Q_OK;
+	}
 	if (!find_live(s, ref->id, &r) || !message_run(&r))
 		return may_be_elsewhere(s, ref->id, consumer_find(s, ref->consumer), node)
 			       ? RP_Q_NO_DISPATCHER
@@ -715,10 +754,7 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 		consumer_fail(e, FAILURE_UNSEEN, 0);
 		return RP_Q_OK;
 	}
-	buffer_free(memory, &e->reason);
-	body.length = RP_MIN(body.length, RP_QUEUE_REASON_BYTES_MAX);
-	if (body.length > 0)
-		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
+	set_reason(e, body);
 	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
 		job_fail(e, RP_QUEUE_FAILED);
 		return RP_Q_OK;
@@ -1336,7 +1372,8 @@ static RP_COLD void clear_step(struct state *s)
 		dispatcher_end_clearing(s, RP_Q_OK);
 }
 
-/* Expires keys and sessions, and compacts the log. Returns true if a later sweep has work. */
+/* Expires keys, sessions and groups, and compacts the log. Returns true if a later sweep has work.
+ */
 static RP_COLD bool sweep_state(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
@@ -1349,8 +1386,8 @@ static RP_COLD bool sweep_state(struct state *s)
 	sessions_expire(s);
 	streams_expire_chunks(s);
 	s->sweep_ns = qs->now_ns + SWEEP_NS;
-	return s->backlog.log.shrinkable || s->dedup.oldest || !rp_list_empty(&s->sessions) ||
-	       !rp_list_empty(&s->streams.unrouted);
+	return groups_expire(s) || s->backlog.log.shrinkable || s->dedup.oldest ||
+	       !rp_list_empty(&s->sessions) || !rp_list_empty(&s->streams.unrouted);
 }
 
 void dispatcher_step(struct state *s)

@@ -55,7 +55,7 @@ enum frame_type {
 	FRAME_APPEND,	/**< struct frame_records, struct frame_record[], and a batch. */
 	FRAME_SETTLE,	/**< struct frame_records, and struct rp_queue_range[]. */
 	FRAME_DEDUP,	/**< struct frame_dedup, and a key. */
-	FRAME_ENTRY,	/**< struct frame_entry, the consumers that rejected, and a reason. */
+	FRAME_ENTRY,	/**< struct frame_entry, the rejectors, the group's name, and a reason. */
 	FRAME_CONSUMER, /**< struct frame_consumer, and the settings. */
 	FRAME_RUN,	/**< struct frame_run of the last consumer, and the run's data. */
 	FRAME_STREAM,	/**< struct frame_stream, the job's key, and the name of the job's queue. */
@@ -72,6 +72,7 @@ enum frame_type {
 	FRAME_NATS, /**< A record of the NATS listener (api/nats/record_priv.h), without address. */
 	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
 	FRAME_EXHAUSTED,
+	FRAME_GROUP, /**< Part of a transfer: struct frame_group, and the group's settings. */
 	FRAME_TYPE_END
 };
 
@@ -234,8 +235,12 @@ struct RP_PACKED frame_entry {
 	uint64_t id;
 	uint64_t delay_ns;
 	uint32_t deliveries, failures, backoffs, rejector_count;
-	uint8_t state, outcome, isolate;
+	uint8_t state, outcome, isolate, group_bytes;
 	uint8_t folded; /**< The sender has the state in the message's slot, and no entry. */
+};
+
+struct RP_PACKED frame_group {
+	uint64_t idle_ns; /**< The time since a member last left. */
 };
 
 struct RP_PACKED frame_consumer {

@@ -23,22 +23,31 @@ void key_append(struct state *s, const void *bytes, size_t length)
 		memcpy(buffer_append(&s->qs->memory, &s->qs->key, length), bytes, length);
 }
 
-RP_NOINLINE void *keyed_open(struct state *s, size_t size, bool *created)
+RP_NOINLINE void *keyed_find(struct state *s)
 {
 	struct rp_span key = {s->qs->key.data, s->qs->key.length};
 	uint64_t hash = state_hash(s, key);
-	struct keyed *k;
 
-	*created = false;
 	for (struct rp_hmap_node *n = rp_hmap_find(&s->qs->keyed, hash); n; n = n->next) {
-		k = RP_CONTAINER_OF(n, struct keyed, by_key);
+		struct keyed *k = RP_CONTAINER_OF(n, struct keyed, by_key);
+
 		if (n->key == hash && span_equal(k->key, key))
 			return k;
 	}
-	*created = true;
+	return NULL;
+}
+
+RP_NOINLINE void *keyed_open(struct state *s, size_t size, bool *created)
+{
+	struct rp_span key = {s->qs->key.data, s->qs->key.length};
+	struct keyed *k = keyed_find(s);
+
+	*created = !k;
+	if (k)
+		return k;
 	k = memset(memory_alloc(&s->qs->memory, size + key.length), 0, size);
 	k->key = (struct rp_span){memcpy((uint8_t *)k + size, key.data, key.length), key.length};
-	rp_hmap_add(&s->qs->keyed, &k->by_key, hash);
+	rp_hmap_add(&s->qs->keyed, &k->by_key, state_hash(s, key));
 	return k;
 }
 
@@ -187,18 +196,19 @@ static struct pool_set *pool_set_of(struct state *s, const struct filter *f)
 	return f ? (struct pool_set *)&f->pools : &s->pools.unfiltered;
 }
 
-RP_COLD void pool_join(struct consumer *c)
+RP_COLD struct pool *pool_open(
+	struct state *s, const struct rp_consumer_record *settings, struct consumer_group *g)
 {
-	struct state *s = c->owner;
-	struct filter *f = filter_open(s, &c->settings);
+	struct filter *f = filter_open(s, settings);
 	struct pool_set *set = pool_set_of(s, f);
 	struct pool *p;
 	bool created;
 
 	key_start(s, KEYED_POOL);
 	key_append(s, &f, sizeof(f));
-	key_append(s, &c->settings.pull, sizeof(c->settings.pull));
-	key_append(s, c->settings.cap.data, c->settings.cap.length);
+	key_append(s, &g, sizeof(g));
+	key_append(s, &settings->pull, sizeof(settings->pull));
+	key_append(s, settings->cap.data, settings->cap.length);
 	p = keyed_open(s, sizeof(*p), &created);
 	if (created) {
 		struct rp_list *lists[] = {&p->members, &p->edges, &p->refused, &p->work};
@@ -208,17 +218,26 @@ RP_COLD void pool_join(struct consumer *c)
 		for (unsigned i = 0; i < CREDIT_NONE; i++)
 			rp_list_init(&p->turns[i]);
 		p->filter = f;
-		p->pulls = c->settings.pull;
+		p->group = g;
+		p->pulls = settings->pull;
 		p->serial = ++s->pools.serial;
-		p->cap_bytes = (uint16_t)c->settings.cap.length;
+		p->cap_bytes = (uint16_t)settings->cap.length;
 		/* Only the ready lists that refer to the filter can need an edge to the pool. */
 		p->unlinked = !f || f->references > 1 ? s->ready.all.next : &s->ready.all;
 		rp_list_push_back(&set->all, &p->sibling);
 		if (p->cap_bytes > 0)
-			hooks_add(s, &p->hooks, &set->caps, c->settings.cap, TRIE_NAME, p);
+			hooks_add(s, &p->hooks, &set->caps, settings->cap, TRIE_NAME, p);
 		s->pools.count++;
 		pool_wake(s, p);
 	}
+	return p;
+}
+
+RP_COLD void pool_join(struct consumer *c)
+{
+	struct state *s = c->owner;
+	struct pool *p = pool_open(s, &c->settings, c->group);
+
 	pool_leave(c);
 	c->pool = p;
 	s->consumers.workers += !p->pulls;

@@ -5,8 +5,9 @@
  * The indexes that lead from a message to the consumers that may take the message.
  *
  * A filter is one distinct combination of the settings `match`, `filter` and `max_bytes`. A pool
- * consists of the consumers that have the same filter, or none, and the same capabilities. A trie
- * leads from a message's key to its filters, and another from a capability to a filter's pools.
+ * consists of the consumers that have the same filter, or none, the same capabilities and the same
+ * group. A trie leads from a message's key to its filters, and another from a capability to a
+ * filter's pools.
  *
  * Only the shard's thread may call these functions.
  */
@@ -19,6 +20,7 @@ enum keyed_type {
 	KEYED_FILTER,
 	KEYED_POOL,
 	KEYED_LIST,
+	KEYED_GROUP,
 };
 
 /** The start of every key. Each type gives the counts its own meaning. */
@@ -42,6 +44,9 @@ void key_append(struct state *s, const void *bytes, size_t length);
  */
 void *keyed_open(struct state *s, size_t size, bool *created);
 
+/** Returns the object that has the key, or NULL. */
+void *keyed_find(struct state *s);
+
 /** Makes an object impossible to find. */
 void keyed_hide(struct state *s, struct keyed *k);
 
@@ -58,6 +63,10 @@ uint32_t filters_match(struct state *s, const struct rp_message *m);
 
 /** Drops a reference to a filter. */
 void filter_release(struct state *s, struct filter *f);
+
+/** Returns the pool for settings. A later step frees a pool that is neither joined nor kept. */
+struct pool *pool_open(
+	struct state *s, const struct rp_consumer_record *settings, struct consumer_group *g);
 
 /** Moves a consumer to the pool for its settings. The consumer must not have a turn. */
 void pool_join(struct consumer *c);

@@ -158,7 +158,7 @@ struct rp_queue_delivery {
 	uint32_t deliveries; /**< 1 for the first delivery of these messages, and so on. */
 	uint64_t age_ns;     /**< The age of the first message. */
 	struct rp_span batch;
-	uint32_t remaining; /**< The number of ready messages that stayed in the queue. */
+	uint32_t remaining; /**< For a member of a group: the messages that it has yet to get. */
 
 	/* The fields below are zero unless the batch consists of chunks, which need no ack. */
 	uint32_t number; /**< The number of the first chunk within its job. */

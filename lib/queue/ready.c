@@ -2,6 +2,7 @@
 
 /* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
 
+#include <queue/group.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
 
@@ -56,8 +57,8 @@ static void rank_remove(struct tree_node **root, struct rank *r)
 /* Returns true if a message of rank `a` must be delivered before one of rank `b`. */
 static bool rank_wins(const struct state *s, const struct rank *a, const struct rank *b)
 {
-	unsigned x = a->level == LEVEL_PLAIN ? s->policy->priority : a->level;
-	unsigned y = b->level == LEVEL_PLAIN ? s->policy->priority : b->level;
+	unsigned x = a->level >= LEVEL_PLAIN ? s->policy->priority : a->level;
+	unsigned y = b->level >= LEVEL_PLAIN ? s->policy->priority : b->level;
 
 	if (x == y)
 		return a->id < b->id;
@@ -187,7 +188,10 @@ bool ready_has_space(struct state *s, const struct log_ref *r)
 static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	const struct entry *e, const struct rp_meta *needs)
 {
-	unsigned level = e && e->kind == ENTRY_JOB ? e->priority : LEVEL_PLAIN;
+	unsigned level = !e			? LEVEL_PLAIN
+			 : e->kind == ENTRY_JOB ? e->priority
+			 : e->group		? LEVEL_RETURNED
+						: LEVEL_PLAIN;
 	uint32_t filter_count, need_bytes = 0;
 	struct ready_list *l;
 	struct key_head *head;
@@ -390,9 +394,21 @@ RP_NOINLINE bool ready_head(struct state *s, struct ready_list *l, struct log_re
 	return false;
 }
 
+/* Counts a message that joins or leaves a list. The groups report these counts. */
+static void count_listed(struct state *s, const struct ready_list *l, int delta)
+{
+	s->ready.listed_count += (uint32_t)delta;
+	if (l->rank.level != LEVEL_PLAIN) {
+		s->ready.other_count += (uint32_t)delta;
+		return;
+	}
+	for (uint32_t i = list_filter_count(l); i-- > 0;)
+		list_filters(l)[i]->plain_count += (uint32_t)delta;
+}
+
 RP_NOINLINE void ready_list_shrink(struct state *s, struct ready_list *l)
 {
-	s->ready.listed_count--;
+	count_listed(s, l, -1);
 	if (--l->count > 0)
 		return;
 	l->ids.length = 0;
@@ -432,7 +448,7 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 		if (l->rejector_bytes > 0 && l->serial)
 			list_move(l, &s->ready.reviews);
 	}
-	s->ready.listed_count++;
+	count_listed(s, l, 1);
 	buffer_append(&s->qs->memory, &l->ids, sizeof(uint64_t));
 	ids_place(l, ids_length(l) - 1, log_id(r));
 	ids_weed(s, l);
@@ -568,9 +584,11 @@ static unsigned pool_level(const struct pool *p)
 	/* The ready lists do not know a filter before its first pass has ended. */
 	if (p->filter && !rp_list_empty(&p->filter->pending))
 		return LEVEL_COUNT;
-	return !rp_list_empty(&p->turns[CREDIT_ANY])	 ? 0
-	       : !rp_list_empty(&p->turns[CREDIT_PLAIN]) ? LEVEL_PLAIN
-							 : LEVEL_COUNT;
+	if (!rp_list_empty(&p->turns[CREDIT_ANY]))
+		return p->group ? group_level(p->group) : 0;
+	if (rp_list_empty(&p->turns[CREDIT_PLAIN]))
+		return LEVEL_COUNT;
+	return p->group ? RP_MAX(group_level(p->group), (unsigned)LEVEL_PLAIN) : LEVEL_PLAIN;
 }
 
 /* Returns the best parked edge for which a pool has credit, or NULL. */
@@ -603,7 +621,7 @@ static void pool_step(struct state *s, struct pool *p)
 {
 	if (p->unlinked != &s->ready.all) {
 		pool_link_next(s, p);
-	} else if (rp_list_empty(&p->members)) {
+	} else if (rp_list_empty(&p->members) && !p->is_kept) {
 		pool_dissolve_next(s, p);
 	} else if (!rp_list_empty(&p->refused)) {
 		edge_activate(s, edge_at_pool(p->refused.next));
@@ -695,7 +713,7 @@ struct choice {
 static void choice_compare(struct state *s, struct choice *choice, struct edge *edge)
 {
 	const struct ready_list *l = edge->list;
-	unsigned last = l->rank.level == LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
+	unsigned last = l->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY;
 	const struct rp_list *n;
 
 	for (unsigned credit = 0; credit <= last; credit++) {

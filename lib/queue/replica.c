@@ -5,6 +5,7 @@
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/replica.h>
@@ -146,11 +147,22 @@ bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 
 /* ---- The delivery state ---- */
 
+static void send_group(struct state *s, const struct replica *to, const struct consumer_group *g)
+{
+	struct frame_group *out =
+		replica_frame(s, to, FRAME_GROUP, sizeof(*out) + g->settings_text.length);
+
+	out->idle_ns = s->qs->now_ns - g->left_ns;
+	rp_span_write((uint8_t *)(out + 1), contents(&g->settings_text));
+	work_spend(s->qs, 16);
+}
+
 static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
 {
+	struct rp_span group = entry_group(e) ? e->group->settings.group : (struct rp_span){0};
 	size_t reason_bytes = e->reason.length - (e->reason.length > 0);
-	struct frame_entry *out = replica_frame(
-		s, to, FRAME_ENTRY, sizeof(*out) + e->rejectors.length + reason_bytes);
+	struct frame_entry *out = replica_frame(s, to, FRAME_ENTRY,
+		sizeof(*out) + e->rejectors.length + group.length + reason_bytes);
 
 	*out = (struct frame_entry){
 		.id = e->id,
@@ -162,8 +174,10 @@ static void send_entry(struct state *s, const struct replica *to, const struct e
 		.state = e->state,
 		.outcome = e->outcome,
 		.isolate = e->isolate,
+		.group_bytes = (uint8_t)group.length,
 	};
-	rp_span_write(rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors)),
+	rp_span_write(
+		rp_span_write(rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors)), group),
 		(struct rp_span){e->reason.data, reason_bytes});
 }
 
@@ -278,7 +292,9 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 {
 	if (list == &s->consumers.all)
 		return send_consumer_part(s, to, rp_list_entry(to->item, struct consumer, link));
-	if (list == &s->backlog.entry_list)
+	if (list == &s->groups)
+		send_group(s, to, rp_list_entry(to->item, struct consumer_group, link));
+	else if (list == &s->backlog.entry_list)
 		send_entry(s, to, rp_list_entry(to->item, struct entry, all));
 	else if (list == &s->streams.all)
 		send_stream(s, to, rp_list_entry(to->item, struct stream, link));
@@ -291,7 +307,7 @@ static bool send_item(struct state *s, struct replica *to, const struct rp_list 
 
 bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 {
-	const struct rp_list *lists[] = {&s->backlog.entry_list, &s->consumers.all,
+	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
 		&s->streams.returned, &s->streams.unrouted, &s->streams.all, &s->sessions};
 
 	work_allow(s->qs);
@@ -357,17 +373,30 @@ static bool apply_settle(struct state *s, const struct frame_records *head, stru
 	return ranges != NULL;
 }
 
+static bool apply_group(struct state *s, const struct frame_group *in, struct rp_span settings)
+{
+	struct consumer_group *g = settings.length <= RP_RECORD_BYTES_MAX
+					   ? consumers_configure_group(s, settings)
+					   : NULL;
+
+	if (g)
+		g->left_ns = s->qs->now_ns - in->idle_ns;
+	return g != NULL;
+}
+
 static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
 {
 	struct memory *memory = &s->qs->memory;
 	struct rp_span rejectors = {rest.data, (size_t)in->rejector_count * RP_UUID_BYTES};
+	struct rp_span group = {0, in->group_bytes};
+	struct consumer_group *g;
 	struct entry *e;
 	struct log_ref r;
 
-	if (!span_take(&rest, rejectors.length) || rest.length > RP_QUEUE_REASON_BYTES_MAX ||
-		in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
-		in->delay_ns > DURATION_NS_MAX || !log_find(&s->backlog.log, in->id, &r) ||
-		message_run(&r))
+	if (!span_take(&rest, rejectors.length) || !(group.data = span_take(&rest, group.length)) ||
+		rest.length > RP_QUEUE_REASON_BYTES_MAX || in->state >= ENTRY_STATE_COUNT ||
+		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->delay_ns > DURATION_NS_MAX ||
+		!log_find(&s->backlog.log, in->id, &r) || message_run(&r))
 		return false;
 	e = backlog_entry(s, &r);
 	e->deliveries = in->deliveries;
@@ -379,6 +408,8 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 		rp_span_write(buffer_append(memory, &e->rejectors, rejectors.length), rejectors);
 	if (rest.length > 0)
 		*rp_span_write(buffer_append(memory, &e->reason, rest.length + 1), rest) = '\0';
+	if (group.length > 0 && (g = group_find(s, group)))
+		entry_join_group(e, g);
 	/* An assigned entry gets its state from the run that follows. */
 	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
 	if (in->state == ENTRY_ENDING || (in->state == ENTRY_ASKING && e->has_reply))
@@ -454,6 +485,8 @@ bool replica_apply(struct state *s, const struct frame *f)
 		return apply_append(s, f->fixed, f->rest);
 	case FRAME_SETTLE:
 		return apply_settle(s, f->fixed, f->rest);
+	case FRAME_GROUP:
+		return apply_group(s, f->fixed, f->rest);
 	case FRAME_ENTRY:
 		return apply_entry(s, f->fixed, f->rest);
 	case FRAME_CONSUMER:

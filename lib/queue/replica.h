@@ -37,7 +37,7 @@ void replica_rewind(struct state *s);
 bool replica_send_changes(struct state *s, const struct replica *to, bool all);
 
 /**
- * Continues to send the entries, consumers, reply streams and sessions of a frozen state.
+ * Continues to send the groups, entries, consumers, reply streams and sessions of a frozen state.
  *
  * @param all If false, the function stops when the work budget is used up, and wakes the queue.
  * @return True if everything has been sent.

@@ -6,6 +6,7 @@
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/scan.h>
@@ -89,14 +90,33 @@ static bool is_selected(struct state *s, const struct log_ref *r, struct rp_span
 	return false;
 }
 
-RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
+/* Replaces the counts of the scan with those that a group keeps. `g` may be NULL. */
+static void stat_group(
+	const struct consumer_group *g, struct rp_span filter, struct rp_queue_stat *stat)
 {
+	uint32_t undelivered;
+	bool exact;
+
+	/* A group learns of a new filter from its next member. */
+	if (!g || !span_equal(g->settings.filter, filter))
+		return;
+	undelivered = group_undelivered(g, &exact);
+	if (exact)
+		stat->undelivered = undelivered;
+	/* Without a limit, a group on disk does not keep track of its delayed messages. */
+	if (g->settings.pending_max || !g->owner->backlog.log.pager)
+		stat->delivered = g->unacked + g->waiting;
+}
+
+RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+{
+	struct rp_span group = body, filter = rp_subject_cut(&group, ';');
 	struct scan_progress p = scan_resume(s);
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
 
-	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
 	for (bool more = log_seek(&b->log, p.next_id, &r);
 		more && p.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(&b->log, &r)) {
@@ -131,6 +151,7 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 	/* Messages that were counted may have expired during an interruption. */
 	stat->delivered = RP_MIN(stat->delivered, stat->depth);
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
+	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	return RP_Q_OK;
 }

@@ -13,7 +13,7 @@
 #include <queue/state.h>
 
 /** Executes RP_QUEUE_STAT, and appends the result's data to rp_queues.found. */
-enum rp_qstatus scan_stat(struct state *s, struct rp_span filter);
+enum rp_qstatus scan_stat(struct state *s, struct rp_span body);
 
 /**
  * Executes RP_QUEUE_PURGE, and appends the result's data to rp_queues.found.

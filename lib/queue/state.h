@@ -46,6 +46,7 @@ struct filter {
 	uint64_t max_bytes;
 	uint64_t found_serial; /**< Identifies the last search that has found the filter. */
 	uint32_t references;   /**< One for each ready list, and one for all the pools. */
+	uint32_t plain_count;  /**< The messages on the filter's ready lists of LEVEL_PLAIN. */
 };
 
 /** What a consumer can take now. Each value includes the messages of the later values. */
@@ -69,8 +70,11 @@ struct pool {
 	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
 	struct buffer hooks;	/**< An array of struct trie_hook, for pool_set.caps. */
 	uint64_t serial;
-	bool pulls; /**< The members pull, and can therefore take neither jobs nor chunks. */
+	bool pulls;   /**< The members pull, and can therefore take neither jobs nor chunks. */
+	bool is_kept; /**< The pool has its group's present settings, and stays without members. */
 	uint16_t cap_bytes;
+	struct consumer_group
+		*group; /**< The group of the members, or NULL. Stale in an abandoned pool. */
 };
 
 struct pools {
@@ -83,11 +87,29 @@ struct pools {
 	uint32_t count;
 };
 
+/* ---- group.c ---- */
+
+struct consumer_group {
+	struct keyed keyed;
+	struct rp_list link; /**< A place on state.groups. */
+	struct state *owner;
+	struct pool *pool;
+	uint32_t members; /**< Includes the closed consumers that still have messages. */
+	uint32_t unacked; /**< The messages that the members have. */
+	uint32_t waiting; /**< The ready and delayed entries that have come back from members. */
+	uint64_t left_ns; /**< The time at which a member last left. */
+	struct buffer settings_text;
+	struct rp_consumer_record settings; /**< Points into `settings_text`. */
+	uint32_t backoff_count, backoff_ms[RP_BACKOFF_COUNT_MAX];
+	uint32_t shortest_ms; /**< The least of `backoff_ms`, or UINT32_MAX. */
+};
+
 /* ---- ready.c ---- */
 
 /** The levels below LEVEL_PLAIN are the priorities of jobs. */
 enum level {
 	LEVEL_PLAIN = PRIORITY_LEVELS, /**< These messages have the priority of the policy. */
+	LEVEL_RETURNED, /**< As LEVEL_PLAIN, for the messages that are pending for a group. */
 	LEVEL_COUNT
 };
 
@@ -122,6 +144,7 @@ struct ready_list {
 struct ready {
 	struct tree_node *due; /**< The lists that may have a message and a consumer, by rank. */
 	uint32_t listed_count; /**< The number of messages on all lists. */
+	uint32_t other_count;  /**< Those among them whose level is not LEVEL_PLAIN. */
 	uint32_t empty_count;
 	uint64_t edge_count;
 	uint64_t reference_count; /**< The number of filters in the keys of all lists. */
@@ -187,8 +210,11 @@ struct entry {
 	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
 	struct rp_hmap_node by_key;
 	struct rp_list same_key; /**< A ring of the jobs with one key, in their order. */
-	uint64_t job_id;	 /**< For a job. */
-	uint64_t deadline_ns;	 /**< For a job. */
+	union {
+		uint64_t job_id;	      /**< For a job. */
+		struct consumer_group *group; /**< For a plain message; see entry_group(). */
+	};
+	uint64_t deadline_ns; /**< For a job. */
 };
 
 struct backlog {
@@ -297,6 +323,7 @@ struct consumer {
 	struct rp_list link;
 	struct rp_list turn; /**< A place on pool.turns, consumers.resending or .leaving. */
 	struct pool *pool;   /**< NULL once the consumer is closed. */
+	struct consumer_group *group; /**< May be NULL. */
 	uint8_t credit; /**< An enum credit, which selects the list of the pool that `turn` is on.
 			 */
 	uint8_t pause;	/**< An enum consumer_pause. */
@@ -474,6 +501,7 @@ struct state {
 	struct pools pools;
 	struct pass *pass; /**< The pass of match.c that is in progress, or NULL. */
 	struct ready ready;
+	struct rp_list groups;
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

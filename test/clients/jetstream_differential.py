@@ -17,6 +17,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import time
 
 import run
 from jetstream import go_program
@@ -31,7 +32,8 @@ FILTERS = [[], ["a.x"], ["a.y"], ["a.*"], ["*.x"], ["b.>"], ["a.y", "b.y"]]
 STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "max_consumers", "duplicate_window",
                  "num_replicas", "description", "max_msgs", "max_age"]
 CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
-                   "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch"]
+                   "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "backoff"]
+CONNECTIONS = 3
 tolerated = set()
 
 
@@ -46,8 +48,9 @@ def pick(source, fields):
 class Side:
     """One server, and what is needed to make its responses comparable."""
 
-    def __init__(self, client):
-        self.client = client
+    def __init__(self, address):
+        self.clients = [connect(address) for _ in range(CONNECTIONS)]
+        self.client = self.clients[0]
         self.offsets = {}  # The sequence number before the first message of each stream.
         self.held = {}  # The last delivery of each unsettled message, by (stream, payload).
 
@@ -110,10 +113,26 @@ class Side:
             reply["stream"], self.sequence(reply["stream"], reply["seq"]), reply.get("duplicate", False)))
 
     def fetch(self, stream, consumer, batch, waits=False):
-        differs("pending")
         messages = self.client.fetch(stream, batch, consumer, **({"expires": 5 * MS} if waits else {"no_wait": True}))
         self.held.update({(stream, m.data): m for m in messages})
-        return [(m.subject, m.headers, m.data, m.meta[0], self.sequence(stream, m.meta[1])) for m in messages], self.client.ended
+        return [(m.subject, m.headers, m.data, m.meta[0], self.sequence(stream, m.meta[1]), m.meta[4])
+                for m in messages], self.client.ended
+
+    def use(self, connection):
+        self.client = self.clients[connection]
+
+    def await_delivery(self, stream, not_before_ms):
+        """Waits for one message. Returns its delivery count, and whether the message came too early."""
+        m, = self.client.fetch(stream)
+        self.held[stream, m.data] = m
+        return m.data, m.meta[0], time.monotonic() - self.started < not_before_ms / 1000
+
+    def start_clock(self):
+        self.started = time.monotonic()
+
+    def timestamps(self, stream, batch):
+        times = [m.meta[3] for m in self.client.fetch(stream, batch)]
+        return [later - earlier >= 10 * MS for earlier, later in zip(times, times[1:])]
 
     def subscribe(self, subject):
         self.client.send(f"SUB {subject} advisories\r\n".encode())
@@ -164,8 +183,10 @@ class Test:
     def define_consumer(self, stream):
         # nats-server does not check the filters of all updates, so each filter gets a new consumer.
         name, filters = self.rng.choice(CONSUMERS), self.rng.choice(FILTERS)
-        config = {"ack_wait": 3600000 * MS, "max_ack_pending": self.rng.choice([3, 1000]),
+        config = {"ack_wait": 3600000 * MS, "max_ack_pending": self.rng.choice([3, 3, 1000, -1]),
                   "max_batch": self.rng.choice([0, 0, 4]), "ack_policy": self.rng.choice(["explicit"] * 9 + ["all"])}
+        if config["ack_policy"] == "explicit":
+            config["backoff"] = self.rng.choice([None, None, [7200000 * MS, 3600000 * MS]])
         present = self.sides[1].client.request(f"{API}CONSUMER.INFO.{stream}.{name}").get("config")
         if present:
             config.update({k: v for k, v in present.items() if k.startswith("filter") or k in ("ack_policy", "max_ack_pending")})
@@ -199,7 +220,8 @@ class Test:
         name = self.rng.choice(CONSUMERS)
         self.sync(stream)
         batch, info = self.rng.choice([1, 2, 5]), self.sides[1].client.request(f"{API}CONSUMER.INFO.{stream}.{name}")
-        room = info["config"]["max_ack_pending"] - info["num_ack_pending"] if "config" in info else batch
+        limit = info.get("config", {}).get("max_ack_pending", -1)
+        room = limit - info["num_ack_pending"] if limit > 0 else batch
         differs("no-wait")
         messages, _ = self.both("fetch", stream, name, max(1, min(batch, room)), room <= 0)
         self.held.update({(stream, m[2]): name for m in messages})
@@ -238,12 +260,52 @@ class Test:
         self.sync("X")
         self.both("delete_stream", "X")
 
+    def back_off(self):
+        """Lets a message time out under a backoff list, while another message waits for max_ack_pending."""
+        self.both("define_stream", "CREATE", "X", {"subjects": ["x"]})
+        for config in {"backoff": [MS, MS, MS], "max_deliver": 2}, {"backoff": [MS, -MS]}:
+            assert "err_code" in self.both("define_consumer", "X", "w", "", config)
+        self.both("define_consumer", "X", "w", "", {"backoff": [50 * MS, 200 * MS, 3600000 * MS], "max_ack_pending": 1})
+        for text in "ab":
+            self.both("publish", "x", text, {})
+        self.both("start_clock")
+        for i, not_before_ms in enumerate((0, 50, 250)):
+            self.both("use", i)
+            assert self.both("await_delivery", "X", not_before_ms) == (b"a", i + 1, False)
+        assert not self.both("fetch", "X", "w", 1, True)[0]
+        self.both("settle", ("X", b"a"), "+ACK")
+        assert self.both("await_delivery", "X", 0)[0] == b"b"
+        self.both("delete_stream", "X")
+
+    def settle_late(self):
+        """Settles messages after their ack_wait, and compares the timestamps of messages that arrive together."""
+        self.both("define_stream", "CREATE", "Y", {"subjects": ["y"]})
+        self.both("define_consumer", "Y", "w", "", {"ack_wait": 3600000 * MS})
+        for text in "abcd":
+            self.both("publish", "y", text, {})
+        assert len(self.both("fetch", "Y", "w", 4)[0]) == 4
+        self.both("define_consumer", "Y", "w", "", {"ack_wait": 10 * MS})
+        time.sleep(0.3)
+        self.both("define_consumer", "Y", "w", "", {"ack_wait": 3600000 * MS})
+        for text, kind in zip(b"abcd", ("+ACK", "+TERM", f'-NAK {{"delay": {3600000 * MS}}}', "-NAK")):
+            self.both("settle", ("Y", bytes([text])), kind)
+        self.sync("Y")
+        assert [m[2] for m in self.both("fetch", "Y", "w", 1)[0]] == [b"d"]
+        for text in "efg":
+            time.sleep(0.02)
+            self.both("publish", "y", text, {})
+        assert self.both("timestamps", "Y", 3) == [True, True]
+        self.both("delete_stream", "Y")
+
     def run(self, count):
         steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
                  self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3}
         self.exhaust()
+        self.back_off()
+        self.settle_late()
         for step in self.rng.choices(list(steps), list(steps.values()), k=count):
             stream = self.rng.choice(STREAMS)
+            self.both("use", self.rng.randrange(CONNECTIONS))
             if step not in (self.publish, self.fetch, self.settle):
                 self.sync(stream)
             step(stream)
@@ -280,7 +342,7 @@ def main(binaries, work, count="3000"):
     seed = int(os.environ.get("RP_SEED", "1"))
     print(f"seed {seed}")
     with nats_server(work) as theirs, make_cluster(binaries) as cluster:
-        Test(Side(connect(theirs)), Side(connect(cluster.nodes[0].nats)), random.Random(seed)).run(int(count))
+        Test(Side(theirs), Side(cluster.nodes[0].nats), random.Random(seed)).run(int(count))
     check_documented("## Differences from nats-server")
 
 

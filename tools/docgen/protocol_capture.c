@@ -167,7 +167,7 @@ static void show_queue_frame(struct rp_reader *stream)
 			"1 status,1 flags"},
 		[FRAME_DELIVER] = {"DELIVER",
 			"8 first event,8 first message id,8 age in ns,4 messages,4 delivery count,"
-			"4 ready messages left," MESSAGE},
+			"4 messages left for the group," MESSAGE},
 		[FRAME_REVOKE] = {"REVOKE", "8 event,8 message id"},
 	};
 	const struct frame_header *h = (const void *)stream->pos;

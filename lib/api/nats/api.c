@@ -224,7 +224,7 @@ static json_t *describe_consumer(
 {
 	const json_t *config = json_object_get(record, "config");
 	json_t *info = json_copy((json_t *)record);
-	char *filter = nats_consumer_filter(config);
+	char *filter = nats_consumer_filter(config), group[RP_NAME_BYTES_MAX + 1];
 	const struct rp_list *n;
 	uint64_t waiting = 0;
 
@@ -236,7 +236,9 @@ static json_t *describe_consumer(
 	json_object_set(info, "name", json_object_get(config, "name"));
 	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
 	set_number(info, "num_waiting", waiting);
-	json_array_append_new(call->uncounted, json_pack("[s,s,O]", call->stream, filter, info));
+	nats_group_name(group, nats_span(nats_string(config, "name")));
+	json_array_append_new(
+		call->uncounted, json_pack("[s,s++,O]", call->stream, filter, ";", group, info));
 	free(filter);
 	return info;
 }

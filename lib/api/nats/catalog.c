@@ -104,24 +104,28 @@ static void load_stream(struct rp_nats *nats, struct nats_definition *d)
 
 static void load_consumer(struct nats_definition *d)
 {
-	size_t size;
+	const json_t *backoff = json_object_get(d->config, "backoff");
+	unsigned pending_max = (unsigned)nats_positive(d->config, "max_ack_pending");
+	size_t size = d->consumer.length + 11 * json_array_size(backoff) + 160;
+	char group[RP_NAME_BYTES_MAX + 1];
+	int length;
 
 	d->waiting_max = nats_positive(d->config, "max_waiting");
 	d->batch_max = nats_positive(d->config, "max_batch");
 	d->expires_ns_max = nats_positive(d->config, "max_expires");
 	d->bytes_max = nats_positive(d->config, "max_bytes");
 	d->filter = nats_consumer_filter(d->config);
-	size = strlen(d->filter) + d->consumer.length + 128;
-	d->settings = nats_alloc(size);
-	snprintf(d->settings, size,
-		";fixed;pull;prefetch=%u;ack_timeout_ms=%u;deliveries_max=%u;filter=%s;group=%.*s",
-		(unsigned)nats_positive(d->config, "max_ack_pending"),
+	nats_group_name(group, d->consumer);
+	d->settings = nats_alloc(size += strlen(d->filter));
+	length = snprintf(d->settings, size,
+		";fixed;pull;group=%s;prefetch=%u;pending_max=%u;ack_timeout_ms=%u;deliveries_max=%u;"
+		"filter=%s;backoff=",
+		group, pending_max ? pending_max : ACK_PENDING_MAX, pending_max,
 		milliseconds(nats_positive(d->config, "ack_wait")),
-		(unsigned)nats_positive(d->config, "max_deliver"), d->filter,
-		SPAN_ARGS(d->consumer));
-	/* A semicolon would end the setting. No consumer's name has a slash. */
-	for (char *p = strchr(d->settings, '\0') - d->consumer.length; (p = strchr(p, ';'));)
-		*p = '/';
+		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
+	for (size_t i = 0; i < json_array_size(backoff); i++)
+		length += snprintf(d->settings + length, size - (size_t)length, "%u,",
+			milliseconds((uint64_t)json_integer_value(json_array_get(backoff, i))));
 }
 
 /* Returns NULL unless the record is valid. A record from a peer gets the checks of a request. */

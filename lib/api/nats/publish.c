@@ -436,7 +436,8 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 /* Executes -NAK, +WPI or +TERM. Returns false for any other payload. */
 static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_message *m)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_ANY_CONSUMER};
+	struct rp_queue_message_ref ref = {
+		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
 	struct rp_span argument = m->payload, reason = {0};
 	struct nats_batch *b = &conn->nats->acks;
 	enum rp_queue_command type;

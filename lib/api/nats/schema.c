@@ -24,6 +24,7 @@ struct option {
 	bool copied; /* The value is kept. Otherwise the code below handles or replaces the value.
 		      */
 	const char *refusal; /* If not NULL, the option is refused with this explanation. */
+	bool has_numbers;    /* The items of the array are not strings. */
 };
 
 static const struct option stream_options[] = {
@@ -71,7 +72,7 @@ static const struct option consumer_options[] = {
 	{"inactive_threshold", JSON_INTEGER},
 	{"deliver_subject", .refusal = "Ringpost has no push consumers; use a pull consumer"},
 	{"deliver_group", .refusal = "Ringpost has no push consumers; use a pull consumer"},
-	{"backoff", .refusal = "nak the message with a delay instead"},
+	{"backoff", JSON_ARRAY, true, .has_numbers = true},
 	{0},
 };
 
@@ -150,7 +151,7 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 			return nats_fail(error, 500, err_code,
 				"ringpost: %.64s is not supported; %s", name,
 				o->refusal ? o->refusal : "leave the option unset");
-		if (json_typeof(value) != o->type || !has_only_strings(value))
+		if (json_typeof(value) != o->type || !(o->has_numbers || has_only_strings(value)))
 			return nats_fail(
 				error, ERROR_JSON, "invalid JSON: %s has the wrong type", name);
 		if (json_object_size(value) > METADATA_ENTRIES_MAX)
@@ -293,6 +294,35 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 	return true;
 }
 
+static bool check_backoff(json_t *config, struct nats_error *error)
+{
+	const json_t *backoff = json_object_get(config, "backoff");
+	uint64_t deliveries_max = nats_positive(config, "max_deliver");
+
+	for (size_t i = 0; i < json_array_size(backoff); i++) {
+		const json_t *item = json_array_get(backoff, i);
+
+		if (!json_is_integer(item))
+			return nats_fail(
+				error, ERROR_JSON, "invalid JSON: backoff has the wrong type");
+		if (json_integer_value(item) <= 0)
+			return nats_fail(
+				error, 400, 10184, "consumer backoff needs to be positive");
+		if (i == RP_BACKOFF_COUNT_MAX ||
+			(uint64_t)json_integer_value(item) > DURATION_NS_MAX)
+			return nats_fail(error, ERROR_CONSUMER,
+				"ringpost: backoff has at most %d values of at most 49 days; the last value "
+				"applies to all later deliveries",
+				RP_BACKOFF_COUNT_MAX);
+	}
+	if (deliveries_max && json_array_size(backoff) > deliveries_max)
+		return nats_fail(error, 400, 10116,
+			"max deliver is required to be > length of backoff values");
+	if (backoff)
+		json_object_set(config, "ack_wait", json_array_get(backoff, 0));
+	return true;
+}
+
 static bool check_consumer(json_t *request, json_t *config, struct nats_error *error)
 {
 	const char *name = nats_string(request, "durable_name");
@@ -325,11 +355,11 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 	json_object_set_new(config, "durable_name", json_string(name));
 	json_object_set_new(config, "name", json_string(name));
 	if (json_integer_value(json_object_get(request, "max_ack_pending")) < 0)
-		json_object_set_new(config, "max_ack_pending", json_integer(ACK_PENDING_MAX));
+		json_object_set_new(config, "max_ack_pending", json_integer(-1));
 	clamp(config, "max_ack_pending", ACK_PENDING_MAX);
 	clamp(config, "ack_wait", DURATION_NS_MAX);
 	clamp(config, "max_deliver", INT32_MAX);
-	return check_filters(config, error);
+	return check_backoff(config, error) && check_filters(config, error);
 }
 
 json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_error *error)
@@ -361,4 +391,11 @@ char *nats_consumer_filter(const json_t *config)
 	}
 	*end = '\0';
 	return (char *)text;
+}
+
+void nats_group_name(char out[RP_NAME_BYTES_MAX + 1], struct rp_span consumer)
+{
+	for (size_t i = 0; i < consumer.length; i++)
+		out[i] = (char)(consumer.data[i] == ';' ? '/' : consumer.data[i]);
+	out[consumer.length] = '\0';
 }

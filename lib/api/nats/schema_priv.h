@@ -34,3 +34,6 @@ json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_
 /** Returns a converted consumer's filter subjects, separated by spaces. The caller frees the text.
  */
 char *nats_consumer_filter(const json_t *config);
+
+/** Writes the name of a consumer's group. A semicolon would end a setting, and becomes a slash. */
+void nats_group_name(char out[RP_NAME_BYTES_MAX + 1], struct rp_span consumer);

@@ -235,7 +235,7 @@ def refusals():
                              ({"subjects": "a"}, "wrong type"), ({"republish": {"dest": "x"}}, "republish")):
             refused(c.add_stream("t", **config), text)
         for config, text in (({"deliver_subject": "x"}, "push"), ({"durable_name": ""}, "ephemeral"),
-                             ({"backoff": [1]}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
+                             ({"backoff": [1] * 65}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
             refused(c.add_consumer("s", "v", **config), text)
         refused(c.request(f"{API}STREAM.MSG.GET.s", {"seq": 1}), "STREAM.MSG.GET")
         refused(c.request("s.k", "x", {"Nats-Expected-Last-Sequence": 1}), "Nats-Expected-Last-Sequence")

@@ -42,7 +42,7 @@ class Nats:
     def __init__(self, node, queue=None, prefix="", ack_wait_ms=HOUR_MS):
         self.client, self.queue, self.name = bulk.Client(node), queue, f"c{next(self.serial)}"
         if queue:
-            response = self.client.add_consumer(queue, self.name, ack_wait=ack_wait_ms * 1000000, max_ack_pending=65536,
+            response = self.client.add_consumer(queue, self.name, ack_wait=ack_wait_ms * 1000000, max_ack_pending=-1,
                                                 **({"filter_subject": prefix + ">"} if prefix else {}))
             assert "config" in response, response
 

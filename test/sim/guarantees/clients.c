@@ -242,8 +242,11 @@ void clients_connect(void)
 
 	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
 		q++) {
+		bool has_group = q->content == CONTENT_MESSAGES && one_in(4);
+
 		for (unsigned i = 0; i < q->consumers; i++)
-			consumer_add(q, q == scenario.replies
+			consumer_add(q, has_group ? ";group=g;pending_max=16"
+					: q == scenario.replies
 						? ""
 						: settings[random_below(RP_ARRAY_SIZE(settings))]);
 		/* A filter makes the dispatcher keep ready lists. */

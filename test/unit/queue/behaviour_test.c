@@ -827,6 +827,115 @@ static void test_parked_and_requeued_messages_move_with_the_queue(void **state)
 	RECEIVED(2, "c d");
 }
 
+static struct rp_queue_stat stat_of(unsigned node, const char *selection)
+{
+	assert_int_equal(submit(node, RP_QUEUE_STAT, "", 0, selection), RP_Q_OK);
+	return last_data.stat;
+}
+
+static void settle_late(enum rp_queue_command type, uint64_t id, uint32_t delay_ms)
+{
+	struct rp_queue_message_ref ref = {
+		{0}, id, delay_ms, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+
+	assert_int_equal(submit(0, type, &ref, sizeof(ref), ""), RP_Q_OK);
+}
+
+static void test_a_group_limits_the_pending_messages_of_all_members(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";group=g;pending_max=2");
+	put("abcd");
+	subscribe(0, "q", 2, ";group=g;pending_max=2");
+	RECEIVED(1, "a b");
+	requeue(RP_QUEUE_RETRY, 1, 1000);
+	RECEIVED(2, "");
+	assert_int_equal(stat_of(0, ";g").delivered, 2);
+	assert_int_equal(stat_of(0, ";g").undelivered, 2);
+	cluster_run(c, SEC);
+	RECEIVED(2, "b");
+	ack(2, last_id(2), 1);
+	RECEIVED(2, "c");
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_CRASHED);
+	status();
+	RECEIVED(2, "a");
+	subscribe(0, "q", 3, ";group=g;pending_max=3");
+	RECEIVED(3, "d");
+}
+
+static void test_a_group_without_members_moves_with_the_queue(void **state)
+{
+	static const char settings[] = ";group=g;pending_max=1;filter=a b";
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, settings);
+	put("axb");
+	requeue(RP_QUEUE_RETRY, 1, 100000);
+	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_CRASHED);
+	cluster_run(c, 70 * SEC);
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_mode(c->nodes[0].shards[i].qs, RP_QUEUES_DRAINING, c->now_ns);
+	cluster_run(c, SEC);
+	assert_true(info(1, "q").local);
+	assert_int_equal(stat_of(1, "a b;g").undelivered, 1);
+	subscribe(1, "q", 2, settings);
+	RECEIVED(2, "");
+	cluster_run(c, 30 * SEC);
+	RECEIVED(2, "a");
+	cluster_unsubscribe(c, 1, "q", 2, RP_QUEUE_CLOSE_LEFT);
+	status();
+	assert_int_equal(stat_of(1, "a b;g").undelivered, 2);
+	/* Only the group knows that the message is no longer pending. */
+	cluster_run(c, 62 * SEC);
+	assert_int_equal(stat_of(1, "a b;g").undelivered, 1);
+}
+
+static void test_a_new_filter_releases_the_messages_that_it_excludes(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";group=g;pending_max=1;filter=a");
+	put("ab");
+	requeue(RP_QUEUE_RETRY, 1, 100000);
+	subscribe(0, "q", 2, ";group=g;pending_max=1;filter=b");
+	RECEIVED(2, "b");
+}
+
+static void test_a_group_has_an_ack_timeout_for_each_delivery(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";group=g;ack_timeout_ms=1000;backoff=1000,5000,2000");
+	put("a");
+	cluster_run(c, 1500 * MS);
+	RECEIVED(1, "a -a a");
+	/* The later delivery has the earlier timeout. */
+	put("b");
+	cluster_run(c, 1200 * MS);
+	RECEIVED(1, "b -b b");
+	ack(1, last_id(1), 1);
+	cluster_run(c, 3000 * MS);
+	RECEIVED(1, "");
+	cluster_run(c, 4500 * MS);
+	RECEIVED(1, "-a a -a a -a a");
+}
+
+static void test_a_late_retry_or_discard_applies_to_a_returned_message(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";pull;group=g;ack_timeout_ms=1000");
+	put("ab");
+	pull(0, 1, 2);
+	cluster_run(c, 2 * SEC);
+	RECEIVED(1, "a b -a -b");
+	settle_late(RP_QUEUE_DISCARD, clients[1].ids[0], 0);
+	settle_late(RP_QUEUE_RETRY, clients[1].ids[1], 5000);
+	pull(0, 1, 1);
+	cluster_run(c, 4900 * MS);
+	RECEIVED(1, "");
+	cluster_run(c, 200 * MS);
+	RECEIVED(1, "b");
+	assert_int_equal(info(0, "q").depth, 1);
+}
+
 static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
 {
 	struct rp_queue_purge all = {0, UINT64_MAX};
@@ -1269,6 +1378,14 @@ int main(void)
 		cmocka_unit_test_teardown(test_retry_waits_and_reject_backs_off, stop),
 		cmocka_unit_test_teardown(test_dead_letters_keep_the_reason_and_replay, stop),
 		cmocka_unit_test_teardown(test_a_poison_message_takes_no_others_with_it, stop),
+		cmocka_unit_test_teardown(
+			test_a_group_limits_the_pending_messages_of_all_members, stop),
+		cmocka_unit_test_teardown(test_a_group_without_members_moves_with_the_queue, stop),
+		cmocka_unit_test_teardown(
+			test_a_new_filter_releases_the_messages_that_it_excludes, stop),
+		cmocka_unit_test_teardown(test_a_group_has_an_ack_timeout_for_each_delivery, stop),
+		cmocka_unit_test_teardown(
+			test_a_late_retry_or_discard_applies_to_a_returned_message, stop),
 		cmocka_unit_test_teardown(test_parked_messages_wait_for_an_operator, stop),
 		cmocka_unit_test_teardown(test_parked_messages_overflow_first_and_expire, stop),
 		cmocka_unit_test_teardown(
