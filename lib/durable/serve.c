@@ -162,10 +162,10 @@ void serve_settle(struct state *s, const struct log_ref *r, uint32_t count)
 	blocks_on_settle(s->queue->durable->copy, r, count);
 }
 
-void serve_mark(struct state *s, const struct log_ref *r, uint32_t deliveries)
+void serve_mark(struct state *s, const struct log_ref *r, uint32_t mark)
 {
-	log_mark(r, deliveries);
-	add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, deliveries});
+	log_mark(r, mark);
+	add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, mark});
 }
 
 bool serve_fetch(struct state *s, const struct log_ref *r, enum fetch purpose)
@@ -361,7 +361,8 @@ static bool handover_next(struct rp_span *rest, struct frame *f)
 	*f = (struct frame){.type = h->type, .rest = {span_take(rest, h->bytes), h->bytes}};
 	return f->rest.data &&
 	       (f->type == HANDOVER_RETRIED ||
-		       (f->type >= FRAME_ENTRY && f->type <= FRAME_OUTCOME &&
+		       (((f->type >= FRAME_ENTRY && f->type <= FRAME_OUTCOME) ||
+				f->type == FRAME_GROUP) &&
 			       (f->fixed = span_take(&f->rest, frame_fixed_bytes[f->type]))));
 }
 

@@ -98,12 +98,15 @@ enum rp_queue_command {
 	RP_QUEUE_EXTEND = 25,
 	/** Discards an unacked message as rejected. Body: as for RP_QUEUE_REJECT. */
 	RP_QUEUE_DISCARD = 26,
-	/** Counts messages. Body: a filter, or nothing. The result's data is struct rp_queue_stat.
+	/**
+	 * Counts messages. Body: a filter or nothing, and optionally a semicolon and the name of a
+	 * consumer group. The result's data is struct rp_queue_stat.
 	 */
 	RP_QUEUE_STAT = 27,
 	/**
-	 * Removes ready and unacked messages. Body: struct rp_queue_purge, and a filter or nothing.
-	 * If a part of the range remains, the result's data is the struct for the next command.
+	 * Removes messages in any state, or requeues parked messages. Body: struct rp_queue_purge,
+	 * and a filter or nothing. If a part of the range remains, the result's data is the struct
+	 * for the next command.
 	 */
 	RP_QUEUE_PURGE = 28,
 	/**
@@ -150,6 +153,14 @@ struct RP_PACKED rp_queue_publish {
 #define RP_QUEUE_WITHOUT_VALUE 0x10
 /** For RP_QUEUE_DISCARD: the response of the job is incomplete, so the job fails. */
 #define RP_QUEUE_RESPONSE_LOST 0x20
+/** For RP_QUEUE_REJECT: a queue without a dead-letter queue parks a plain message. */
+#define RP_QUEUE_MAY_PARK 0x40
+/**
+ * For RP_QUEUE_RETRY, _EXTEND and _DISCARD: the command also applies to a plain message that waits
+ * for its redelivery, and then counts no further failure. A discard also applies to a parked
+ * message.
+ */
+#define RP_QUEUE_LATE 0x80
 /**
  * An ack skips the messages that another consumer has, instead of failing as a whole. The result
  * counts those messages as not found, and lists nothing.
@@ -192,14 +203,18 @@ struct RP_PACKED rp_queue_pull {
 
 /** The longest filter. A filter has the form of rp_consumer_record.filter. */
 #define RP_QUEUE_FILTER_BYTES_MAX 1024
-/** RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. */
+/**
+ * RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. A
+ * group that the dispatcher knows has its own counts.
+ */
 #define RP_QUEUE_STAT_MESSAGES_MAX 16384
 
 struct RP_PACKED rp_queue_stat {
 	uint64_t next_id; /**< The id that the next message will get. */
 	uint64_t bytes;	  /**< The encoded size of all messages. */
 	uint32_t depth;	  /**< The number of all messages. */
-	/* The fields below describe the messages that match the filter. */
+	/* The fields below describe the messages that match the filter. No count has parked ones.
+	 */
 	uint32_t undelivered;
 	uint32_t delivered;   /**< The messages that have been delivered but not acked. */
 	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
@@ -207,8 +222,15 @@ struct RP_PACKED rp_queue_stat {
 	uint64_t first_age_ns;
 };
 
+enum rp_queue_purge_act {
+	RP_QUEUE_REMOVE_ANY,
+	RP_QUEUE_REMOVE_PARKED,
+	RP_QUEUE_REQUEUE_PARKED,
+};
+
 struct RP_PACKED rp_queue_purge {
 	uint64_t first_id, end_id; /**< Excludes `end_id`. 0 empties the deduplication window. */
+	uint8_t act;		   /**< An enum rp_queue_purge_act. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

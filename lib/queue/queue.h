@@ -128,7 +128,7 @@ struct rp_queue_delivery {
 	uint32_t deliveries; /**< 1 for the first delivery of these messages, and so on. */
 	uint64_t age_ns;     /**< The age of the first message. */
 	struct rp_span batch;
-	uint32_t remaining; /**< The number of ready messages that stayed in the queue. */
+	uint32_t remaining; /**< For a member of a group: the messages that it has yet to get. */
 
 	/* The fields below are zero unless the batch consists of chunks, which need no ack. */
 	uint32_t number; /**< The number of the first chunk within its job. */
@@ -207,6 +207,12 @@ struct rp_queue_ops {
 	/** Passes on the contents of a FRAME_NATS. Returns false to reset the stream. May be NULL.
 	 */
 	bool (*nats_frame)(void *ctx, uint64_t node, struct rp_span contents);
+	/**
+	 * Reports that a consumer group's message has reached its limit of failed deliveries. The
+	 * call is made on the consumer's node if that node is reachable. May be NULL.
+	 */
+	void (*exhausted)(void *ctx, struct rp_span name, struct rp_span group, uint64_t id,
+		uint32_t deliveries);
 
 	/** Completes the request with this token. */
 	void (*result)(void *ctx, uint64_t token, const struct rp_queue_result *result);
@@ -477,7 +483,7 @@ struct rp_queue_info {
 	uint64_t dispatcher; /**< The dispatcher's node, or 0 if unknown. */
 	uint32_t epoch;
 	bool local; /**< This node dispatches the queue, and the next figures are set. */
-	uint32_t depth, ready, unacked, delayed, ending;
+	uint32_t depth, ready, unacked, delayed, parked, ending;
 	uint64_t bytes;
 	uint32_t
 		depth_max; /**< The limits that apply, while the queue has messages or consumers. */

@@ -6,6 +6,7 @@
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/scan.h>
@@ -89,14 +90,33 @@ static bool is_selected(struct state *s, const struct log_ref *r, struct rp_span
 	return false;
 }
 
-RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
+/* Replaces the counts of the scan with those that a group keeps. `g` may be NULL. */
+static void stat_group(
+	const struct consumer_group *g, struct rp_span filter, struct rp_queue_stat *stat)
 {
+	uint32_t undelivered;
+	bool exact;
+
+	/* A group learns of a new filter from its next member. */
+	if (!g || !span_equal(g->settings.filter, filter))
+		return;
+	undelivered = group_undelivered(g, &exact);
+	if (exact)
+		stat->undelivered = undelivered;
+	/* Without a limit, a group on disk does not keep track of its delayed messages. */
+	if (g->settings.pending_max || !g->owner->backlog.log.pager)
+		stat->delivered = g->unacked + g->waiting;
+}
+
+RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+{
+	struct rp_span group = body, filter = rp_subject_cut(&group, ';');
 	struct scan_progress p = scan_resume(s);
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
 
-	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
 	for (bool more = log_seek(&b->log, p.next_id, &r);
 		more && p.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(&b->log, &r)) {
@@ -114,19 +134,33 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 			stat->first_id = log_id(&r);
 			stat->first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
 		}
+		if (message_is_parked(&r)) {
+			p.count++;
+			continue;
+		}
 		stat->delivered += message_deliveries(&r) > 0;
 		stat->redelivered += message_deliveries(&r) > 1;
 	}
 	stat->next_id = s->queue->next_id;
 	stat->bytes = b->log.bytes - b->leaving_bytes;
 	stat->depth = backlog_depth(s) - b->entries[ENTRY_ENDING];
-	if (filter.length == 0)
+	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
+		p.count = backlog_parked(s);
+	}
 	/* Messages that were counted may have expired during an interruption. */
 	stat->delivered = RP_MIN(stat->delivered, stat->depth);
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
+	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	return RP_Q_OK;
+}
+
+static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
+{
+	return (range->act == RP_QUEUE_REMOVE_ANY ? log_seek(&s->backlog.log, range->first_id, r)
+						  : backlog_seek_parked(s, range->first_id, r)) &&
+	       log_id(r) < range->end_id;
 }
 
 RP_NOINLINE enum rp_qstatus scan_purge(
@@ -137,13 +171,13 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct rp_queue_purge left;
 	struct log_ref r;
 
-	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
 	if (in->end_id == 0 && !dedup_expire(s, RP_NEVER) && scan_pauses(s, &p))
 		return RP_Q_OK;
 	left = (struct rp_queue_purge){
-		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id)};
-	while (log_seek(&s->backlog.log, left.first_id, &r) && log_id(&r) < left.end_id) {
+		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id), in->act};
+	while (purge_seek(s, &left, &r)) {
 		if (p.visited == PURGE_MESSAGES_MAX) {
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(left)), &left,
 				sizeof(left));
@@ -158,7 +192,10 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 			continue;
 		if (message_run(&r))
 			consumer_release(backlog_entry(s, &r), true);
-		backlog_discard(s, &r, RP_QUEUE_PURGED);
+		if (in->act == RP_QUEUE_REQUEUE_PARKED)
+			backlog_unpark(s, &r);
+		else
+			backlog_discard(s, &r, RP_QUEUE_PURGED);
 		p.count++;
 	}
 	result->count = p.count;

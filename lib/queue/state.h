@@ -46,6 +46,7 @@ struct filter {
 	uint64_t max_bytes;
 	uint64_t found_serial; /**< Identifies the last search that has found the filter. */
 	uint32_t references;   /**< One for each ready list, and one for all the pools. */
+	uint32_t plain_count;  /**< The messages on the filter's ready lists of LEVEL_PLAIN. */
 };
 
 /** What a consumer can take now. Each value includes the messages of the later values. */
@@ -69,8 +70,11 @@ struct pool {
 	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
 	struct buffer hooks;	/**< An array of struct trie_hook, for pool_set.caps. */
 	uint64_t serial;
-	bool pulls; /**< The members pull, and can therefore take neither jobs nor chunks. */
+	bool pulls;   /**< The members pull, and can therefore take neither jobs nor chunks. */
+	bool is_kept; /**< The pool has its group's present settings, and stays without members. */
 	uint16_t cap_bytes;
+	struct consumer_group
+		*group; /**< The group of the members, or NULL. Stale in an abandoned pool. */
 };
 
 struct pools {
@@ -83,11 +87,29 @@ struct pools {
 	uint32_t count;
 };
 
+/* ---- group.c ---- */
+
+struct consumer_group {
+	struct keyed keyed;
+	struct rp_list link; /**< A place on state.groups. */
+	struct state *owner;
+	struct pool *pool;
+	uint32_t members; /**< Includes the closed consumers that still have messages. */
+	uint32_t unacked; /**< The messages that the members have. */
+	uint32_t waiting; /**< The ready and delayed entries that have come back from members. */
+	uint64_t left_ns; /**< The time at which a member last left. */
+	struct buffer settings_text;
+	struct rp_consumer_record settings; /**< Points into `settings_text`. */
+	uint32_t backoff_count, backoff_ms[RP_BACKOFF_COUNT_MAX];
+	uint32_t shortest_ms; /**< The least of `backoff_ms`, or UINT32_MAX. */
+};
+
 /* ---- ready.c ---- */
 
 /** The levels below LEVEL_PLAIN are the priorities of jobs. */
 enum level {
 	LEVEL_PLAIN = PRIORITY_LEVELS, /**< These messages have the priority of the policy. */
+	LEVEL_RETURNED, /**< As LEVEL_PLAIN, for the messages that are pending for a group. */
 	LEVEL_COUNT
 };
 
@@ -122,6 +144,7 @@ struct ready_list {
 struct ready {
 	struct tree_node *due; /**< The lists that may have a message and a consumer, by rank. */
 	uint32_t listed_count; /**< The number of messages on all lists. */
+	uint32_t other_count;  /**< Those among them whose level is not LEVEL_PLAIN. */
 	uint32_t empty_count;
 	uint64_t edge_count;
 	uint64_t reference_count; /**< The number of filters in the keys of all lists. */
@@ -146,6 +169,7 @@ enum entry_kind {
 enum entry_state {
 	ENTRY_READY,
 	ENTRY_DELAYED,	/**< The message becomes ready at `until_ns`. */
+	ENTRY_PARKED,	/**< The message is not delivered until an operator requeues it. */
 	ENTRY_ASSIGNED, /**< A consumer has the message. */
 	ENTRY_ASKING,	/**< A job waits for its reply queue's permission to be redelivered. */
 	ENTRY_ENDING,	/**< The message waits for its dead-letter queue or its reply queue. */
@@ -186,8 +210,11 @@ struct entry {
 	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
 	struct rp_hmap_node by_key;
 	struct rp_list same_key; /**< A ring of the jobs with one key, in their order. */
-	uint64_t job_id;	 /**< For a job. */
-	uint64_t deadline_ns;	 /**< For a job. */
+	union {
+		uint64_t job_id;	      /**< For a job. */
+		struct consumer_group *group; /**< For a plain message; see entry_group(). */
+	};
+	uint64_t deadline_ns; /**< For a job. */
 };
 
 struct backlog {
@@ -196,6 +223,7 @@ struct backlog {
 	uint32_t ready;	   /**< The number of messages in state SLOT_READY. */
 	uint32_t assigned; /**< The number of messages in state SLOT_ASSIGNED. */
 	uint32_t delayed;  /**< The number of messages in state SLOT_DELAYED. */
+	uint32_t parked;   /**< The number of messages in state SLOT_PARKED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
 	uint64_t leaving_bytes; /**< The size of the entries that are ending. */
 	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
@@ -212,6 +240,7 @@ struct backlog {
 	uint64_t copied_id;
 	struct buffer delays;	/**< A heap with the times of the messages in state SLOT_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
+	uint64_t parked_id;	/**< No message below this id is parked. */
 	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
 };
 
@@ -271,6 +300,7 @@ enum failure {
 	FAILURE_REJECT,
 	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
 	FAILURE_FINAL, /**< The client asked to discard the message. */
+	FAILURE_PARK,  /**< The client asked to park the message. */
 };
 
 enum consumer_state {
@@ -293,6 +323,7 @@ struct consumer {
 	struct rp_list link;
 	struct rp_list turn; /**< A place on pool.turns, consumers.resending or .leaving. */
 	struct pool *pool;   /**< NULL once the consumer is closed. */
+	struct consumer_group *group; /**< May be NULL. */
 	uint8_t credit; /**< An enum credit, which selects the list of the pool that `turn` is on.
 			 */
 	uint8_t pause;	/**< An enum consumer_pause. */
@@ -321,6 +352,7 @@ struct consumer {
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
 	bool alone;	       /**< A closed consumer had only one message. */
+	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
 	uint64_t next_event;
 	uint64_t end_event;  /**< The credit of a consumer that pulls; see struct rp_queue_pull. */
@@ -470,6 +502,7 @@ struct state {
 	struct pools pools;
 	struct pass *pass; /**< The pass of match.c that is in progress, or NULL. */
 	struct ready ready;
+	struct rp_list groups;
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

@@ -73,7 +73,7 @@ static void on_ready(void *ctx, bool alone)
 	struct rp_control *ctl = ctx;
 
 	ctl->broker_host.alone = alone;
-	control_catalog_start(ctl);
+	control_on_store_ready(ctl);
 }
 
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)

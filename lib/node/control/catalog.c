@@ -318,6 +318,12 @@ void control_catalog_confirm(
 			      .ctx = ctx});
 }
 
+void control_catalog_await(
+	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx)
+{
+	wait_add(ctl, (struct wait){.done = done, .ctx = ctx});
+}
+
 void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision)
 {
 	struct rp_control *ctl = ctx;
@@ -330,31 +336,6 @@ void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision
 
 /* ---- The component ---- */
 
-static void on_started(void *ctx, uint64_t node)
-{
-	struct rp_control *ctl = ctx;
-
-	ctl->catalog.ready = true;
-	control_broker_host_announce(ctl);
-}
-
-void control_catalog_start(struct rp_control *ctl)
-{
-	struct control_catalog *c = &ctl->catalog;
-
-	if (!control_stores_are_ready(ctl) || c->conversions > 0)
-		return;
-	if (ctl->raft.ready && !rp_loop_timer_armed(&c->conversion_timer))
-		control_catalog_convert(ctl);
-	if (c->starting || c->conversions > 0)
-		return;
-	c->starting = true;
-	if (c->current.version == c->applied_version)
-		on_started(ctl, 0);
-	else
-		wait_add(ctl, (struct wait){.done = on_started, .ctx = ctl});
-}
-
 static int catalog_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct control_catalog *c = &ctl->catalog;
@@ -366,7 +347,6 @@ static int catalog_init(struct rp_control *ctl, struct control_error *error)
 	rp_loop_timer_setup(&c->timer, review, ctl);
 	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = ctl};
 	rp_kv_hook_add(control_keys(ctl), &c->hook);
-	control_catalog_writes_init(ctl);
 	on_load(ctl);
 	return 0;
 }
@@ -382,7 +362,6 @@ static void catalog_fini(struct rp_control *ctl)
 	rp_kv_hook_remove(control_keys(ctl), &c->hook);
 	rp_loop_task_cancel(&c->task);
 	rp_loop_timer_cancel(&c->timer);
-	control_catalog_writes_fini(ctl);
 	for (uint32_t i = 0; ctl->config.shards && i < ctl->config.self.shards; i++)
 		rp_engine_set_catalog(rp_shard_engine(ctl->config.shards[i]), &empty);
 	while ((n = rp_list_pop_front(&c->waits)))

@@ -6,7 +6,8 @@
  *
  *   catalog.c        follows the keys below /ringpost/, gives snapshots to the shards, and waits
  *                    until this node and its peers have applied a change
- *   catalog_write.c  validates writes to those keys, and makes the node's own writes
+ *   catalog_write.c  validates writes to those keys, makes the node's own writes, and makes the
+ *                    node ready
  *
  * All functions run on the control thread.
  */
@@ -34,7 +35,6 @@ struct control_catalog {
 	struct rp_list snapshots; /**< Those that a shard may still read, oldest first. */
 	uint64_t sent_version, applied_version; /**< What the shards have been sent, and have. */
 	struct rp_list waits;
-	bool starting; /**< A wait is under way that will set `ready`. */
 	uint64_t write_serial;
 	struct control_catalog_peer peers[RP_PEERS_MAX];
 	struct rp_loop_task task;
@@ -43,16 +43,19 @@ struct control_catalog {
 	/* catalog_write.c */
 	struct rp_api_backend inner; /**< The callbacks that this component has replaced. */
 	struct rp_list writes;
+	struct rp_loop_task start_task; /**< Runs when a store has become ready. */
+	bool starting;			/**< A wait is under way that will set `ready`. */
+	bool converted;	      /**< The conversion has been started, and no retry is due. */
 	uint32_t conversions; /**< The open writes that convert the keys of version 0.2. */
 	struct rp_loop_timer conversion_timer;
 	char refusal[RP_DEFINITION_ERROR_BYTES + 160];
 };
 
-/** Follows the store, and makes the etcd backend validate and confirm the writes of definitions. */
+/** Follows the store, and passes the definitions to the shards. */
 extern const struct control_component control_catalog_component;
 
-/** Makes the node ready once the stores are ready and the shards have the stores' definitions. */
-void control_catalog_start(struct rp_control *ctl);
+/** Makes the etcd backend validate and confirm the writes of definitions. */
+extern const struct control_component control_catalog_write_component;
 
 /** Sends the changes to the shards now, ahead of any mail that the caller posts afterwards. */
 void control_catalog_publish(struct rp_control *ctl);
@@ -80,8 +83,6 @@ struct rp_kv_compare control_catalog_unchanged(const struct rp_control *ctl, str
 /** Handles Peer.Definitions; see rp_peer_backend.definitions. */
 void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision);
 
-/* ---- Between the two files ---- */
-
 /**
  * Calls done(ctx, node) once the shards of this node and of every connected peer have the store's
  * present definitions. `node` is 0, or in Raft mode a peer that has stayed connected without
@@ -90,11 +91,6 @@ void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision
 void control_catalog_confirm(
 	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx);
 
-/** Replaces the callbacks of the etcd backend that write. */
-void control_catalog_writes_init(struct rp_control *ctl);
-
-/** Frees the open writes without completing them. */
-void control_catalog_writes_fini(struct rp_control *ctl);
-
-/** Starts to convert the NATS streams of version 0.2, and then calls control_catalog_start(). */
-void control_catalog_convert(struct rp_control *ctl);
+/** Works as control_catalog_confirm() for this node alone. */
+void control_catalog_await(
+	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx);

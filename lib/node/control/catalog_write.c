@@ -466,7 +466,7 @@ static void on_converted(void *ctx, int status, const char *message, const struc
 	}
 	write_free(w);
 	if (--ctl->catalog.conversions == 0)
-		control_catalog_start(ctl);
+		control_on_store_ready(ctl);
 }
 
 /* Returns a write that replaces an old key with a definition, or NULL after a warning. */
@@ -496,7 +496,7 @@ static struct write *conversion_new(struct rp_control *ctl, const struct rp_kv_r
 	return w;
 }
 
-void control_catalog_convert(struct rp_control *ctl)
+static void convert(struct rp_control *ctl)
 {
 	struct rp_kv_record r = {.key = {(const uint8_t *)OLD_PREFIX, OLD_PREFIX_BYTES}};
 	const struct rp_span end = {(const uint8_t *)OLD_END, sizeof(OLD_END) - 1};
@@ -512,27 +512,67 @@ void control_catalog_convert(struct rp_control *ctl)
 	}
 }
 
-static void on_conversion_timer(void *ctl)
-{
-	control_catalog_start(ctl);
-}
-
 /* ---- The component ---- */
 
-void control_catalog_writes_init(struct rp_control *ctl)
+static void on_started(void *ctx, uint64_t node)
+{
+	struct rp_control *ctl = ctx;
+
+	ctl->catalog.ready = true;
+	control_broker_host_announce(ctl);
+}
+
+/* Makes the node ready once the stores are ready and the shards have the stores' definitions. */
+static void start(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+	struct control_catalog *c = &ctl->catalog;
+
+	if (!control_stores_are_ready(ctl) || c->conversions > 0)
+		return;
+	if (ctl->raft.ready && !c->converted) {
+		c->converted = true;
+		convert(ctl);
+	}
+	if (!c->starting && c->conversions == 0) {
+		c->starting = true;
+		control_catalog_await(ctl, on_started, ctl);
+	}
+}
+
+static void on_conversion_timer(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+
+	ctl->catalog.converted = false;
+	start(ctl);
+}
+
+static int write_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct rp_api_backend *ops = &ctl->etcd_backend.ops;
 
 	rp_list_init(&ctl->catalog.writes);
+	rp_loop_task_setup(&ctl->catalog.start_task, start, ctl);
 	rp_loop_timer_setup(&ctl->catalog.conversion_timer, on_conversion_timer, ctl);
 	ctl->catalog.inner = *ops;
 	ops->propose = propose;
 	ops->record_write = record_write;
+	return 0;
 }
 
-void control_catalog_writes_fini(struct rp_control *ctl)
+static void write_fini(struct rp_control *ctl)
 {
+	if (!ctl->catalog.inner.propose)
+		return;
+	rp_loop_task_cancel(&ctl->catalog.start_task);
 	rp_loop_timer_cancel(&ctl->catalog.conversion_timer);
 	while (!rp_list_empty(&ctl->catalog.writes))
 		write_free(rp_list_entry(ctl->catalog.writes.next, struct write, link));
 }
+
+const struct control_component control_catalog_write_component = {
+	.name = "catalog writes",
+	.init = write_init,
+	.fini = write_fini,
+};

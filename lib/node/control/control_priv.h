@@ -13,6 +13,7 @@
 
 #include <api/services/services.h>
 #include <base/util/assert.h>
+#include <base/util/glob.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/mailbox.h>
@@ -118,6 +119,13 @@ static inline bool control_stores_are_ready(const struct rp_control *ctl)
 	return rp_repl_ready(rp_broker_repl(ctl->broker)) && (!ctl->raft.kv || ctl->raft.serving);
 }
 
+/** Reports that a store has become ready. The node is ready when the shards have the definitions.
+ */
+static inline void control_on_store_ready(struct rp_control *ctl)
+{
+	rp_loop_task_post(ctl->loop, &ctl->catalog.start_task);
+}
+
 /** Returns true once the node serves clients. */
 static inline bool control_is_ready(const struct rp_control *ctl)
 {
@@ -169,6 +177,17 @@ static inline struct rp_kv *control_store(
 {
 	return ctl->raft.kv && !control_key_is_second(ctl, key, end) ? ctl->raft.kv
 								     : rp_broker_kv(ctl->broker);
+}
+
+/** Returns true if a policy keeps a queue in the Redis backend. `ctx` is the struct rp_control. */
+static inline bool control_redis_serves(void *ctx, struct rp_span name)
+{
+	const struct rp_conf *c = ((struct rp_control *)ctx)->conf;
+
+	for (unsigned i = 0; i < c->queues.policies_count; i++)
+		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length))
+			return c->queues.policies[i].backend == RP_CONF_BACKEND_STORE;
+	return false;
 }
 
 /** Returns true from the start of a drain until its cancellation. */

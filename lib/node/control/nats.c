@@ -588,6 +588,7 @@ static const struct rp_engine_nats_ops engine_ops = {
 	.catalog = rp_nats_set_catalog,
 	.block = rp_nats_on_block,
 	.frame = rp_nats_on_frame,
+	.exhausted = rp_nats_on_exhausted,
 	.reset = rp_nats_on_reset,
 	.reachable = rp_nats_on_reachable,
 };

@@ -13,16 +13,6 @@
 #include <node/control/control_priv.h>
 #include <node/control/redis.h>
 
-bool control_redis_serves(void *ctx, struct rp_span name)
-{
-	const struct rp_conf *c = ((struct rp_control *)ctx)->conf;
-
-	for (unsigned i = 0; i < c->queues.policies_count; i++)
-		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length))
-			return c->queues.policies[i].backend == RP_CONF_BACKEND_STORE;
-	return false;
-}
-
 /* ---- The backend's callbacks ---- */
 
 static bool accepts_puts(void *ctx)

@@ -24,9 +24,6 @@ struct control_redis {
 
 /* ---- redis.c ---- */
 
-/** Returns true if a queue's policy says `backend: store`. `ctx` is the struct rp_control. */
-bool control_redis_serves(void *ctx, struct rp_span name);
-
 /** Returns how many messages would be lost on exit, because no Redis server is configured. */
 uint64_t control_redis_messages_in_memory(struct rp_control *ctl);
 

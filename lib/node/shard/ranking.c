@@ -96,6 +96,8 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
 	if (q->oldest_deliveries >= POISON_DELIVERIES)
 		return RP_QUEUE_PROBLEM_POISON;
+	if (q->parked > 0)
+		return RP_QUEUE_PROBLEM_PARKED;
 	if (unattended && rp_queues_is_dead_letter_queue(s->queues, q->name))
 		return RP_QUEUE_PROBLEM_DEAD_LETTERS;
 	if (unattended && q->ready > 0 && q->ready_oldest_ns >= s->r->query.stuck_ns)
