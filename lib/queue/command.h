@@ -115,6 +115,11 @@ enum rp_queue_command {
 	 * result's `count` is 1 and its `first_id` is that of the original.
 	 */
 	RP_QUEUE_PUBLISH_ONCE = 29,
+	/**
+	 * Finds a stored message by its sequence number or its key. Body: struct rp_queue_search,
+	 * and a filter or nothing. The result's data is the updated struct.
+	 */
+	RP_QUEUE_SEARCH = 30,
 };
 
 /**
@@ -161,6 +166,8 @@ struct RP_PACKED rp_queue_publish {
  * message.
  */
 #define RP_QUEUE_LATE 0x80
+/** For RP_QUEUE_GET: the message need not be unacked, and `consumer` is ignored. */
+#define RP_QUEUE_ANY_STATE 0x40
 /**
  * An ack skips the messages that another consumer has, instead of failing as a whole. The result
  * counts those messages as not found, and lists nothing.
@@ -231,6 +238,20 @@ enum rp_queue_purge_act {
 struct RP_PACKED rp_queue_purge {
 	uint64_t first_id, end_id; /**< Excludes `end_id`. 0 empties the deduplication window. */
 	uint8_t act;		   /**< An enum rp_queue_purge_act. */
+};
+
+enum rp_queue_search_mode {
+	RP_QUEUE_SEARCH_EXACT, /**< The message with the sequence number, in any epoch. */
+	RP_QUEUE_SEARCH_NEXT,  /**< The oldest message with at least that sequence number. */
+	RP_QUEUE_SEARCH_LAST,  /**< The newest such message. */
+};
+
+struct RP_PACKED rp_queue_search {
+	uint64_t sequence;
+	/** 0 at the start. If not 0 in a result, the search needs a further command. */
+	uint64_t next_id;
+	uint64_t found_id, age_ns; /**< The message that has been found, or zeros. */
+	uint8_t mode;		   /**< An enum rp_queue_search_mode. */
 };
 
 /** The longest name of a message, and the number of names that a queue remembers. */

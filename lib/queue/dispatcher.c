@@ -728,6 +728,17 @@ static RP_COLD void settle_late(struct state *s, const struct log_ref *r,
 	}
 }
 
+static enum rp_qstatus get(struct state *s, const struct log_ref *r, uint8_t flags)
+{
+	if (!state_fetch(s, r, FETCH_ONE))
+		scan_await_read(s, &(struct scan_progress){0});
+	else if (flags & RP_QUEUE_WITHOUT_VALUE)
+		report_without_value(s, r);
+	else
+		report_found(s, r, true);
+	return RP_Q_OK;
+}
+
 static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
@@ -738,6 +749,8 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	if (!ref)
 		return RP_Q_INVALID;
 	scan_forget(s);
+	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE))
+		return find_live(s, ref->id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
 	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, ref->id, &r) && !message_run(&r) &&
 		may_ack(s, &r, NULL)) {
 		settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
@@ -752,15 +765,8 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 		STATE_COUNT(s, acks_refused, type != RP_QUEUE_GET);
 		return RP_Q_NOT_HOLDER;
 	}
-	if (type == RP_QUEUE_GET) {
-		if (!state_fetch(s, &r, FETCH_ONE))
-			scan_await_read(s, &(struct scan_progress){0});
-		else if (ref->flags & RP_QUEUE_WITHOUT_VALUE)
-			report_without_value(s, &r);
-		else
-			report_found(s, &r, true);
-		return RP_Q_OK;
-	}
+	if (type == RP_QUEUE_GET)
+		return get(s, &r, ref->flags);
 	if (type == RP_QUEUE_EXTEND) {
 		consumer_extend(message_run(&r));
 		return RP_Q_OK;
@@ -961,6 +967,9 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 		break;
 	case RP_QUEUE_STAT:
 		result->status = (uint8_t)scan_stat(s, f->rest);
+		break;
+	case RP_QUEUE_SEARCH:
+		result->status = (uint8_t)scan_search(s, f->rest);
 		break;
 	case RP_QUEUE_PURGE:
 		result->status = (uint8_t)scan_purge(s, f->rest, result);

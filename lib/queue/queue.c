@@ -108,7 +108,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_JOB_CONTINUE] = sizeof(struct frame_command),
-	[RP_QUEUE_RESPOND... RP_QUEUE_PUBLISH_ONCE] = sizeof(struct frame_command),
+	[RP_QUEUE_RESPOND... RP_QUEUE_SEARCH] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),

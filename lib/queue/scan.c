@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Counts, purges and cancels messages within the work budget. See scan.h. */
+/* Counts, finds, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
 #include <queue/backlog.h>
@@ -11,7 +11,7 @@
 #include <queue/journal.h>
 #include <queue/scan.h>
 
-/* The number of messages that one RP_QUEUE_PURGE visits. Other commands run between two purges. */
+/* The number of messages that one purge or search visits. Other commands run in between. */
 #define PURGE_MESSAGES_MAX 4096
 
 void scan_forget(struct state *s)
@@ -153,6 +153,63 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
 	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
+	return RP_Q_OK;
+}
+
+/* Finds the first slot from `id` on whose sequence number a search allows. */
+static bool search_seek(
+	struct log *log, const struct rp_queue_search *search, uint64_t id, struct log_ref *r)
+{
+	/* Each epoch takes at most two rounds. */
+	while (search->sequence <= RP_SEQUENCE_MAX && log_seek(log, id, r)) {
+		uint32_t epoch = rp_route_idx_epoch(log_id(r));
+
+		id = rp_route_idx_pack(epoch, search->sequence);
+		if (log_id(r) == id || (log_id(r) > id && search->mode != RP_QUEUE_SEARCH_EXACT))
+			return true;
+		if (log_id(r) > id && epoch >= RP_EPOCH_MAX)
+			break;
+		if (log_id(r) > id)
+			id = rp_route_idx_pack(epoch + 1, search->sequence);
+	}
+	return false;
+}
+
+RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
+{
+	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
+	struct scan_progress p = scan_resume(s);
+	struct rp_queue_search out;
+	struct log_ref r;
+
+	/* Only its requester may read an inbox. */
+	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX || s->queue->is_inbox)
+		return RP_Q_INVALID;
+	out = *in;
+	out.next_id = 0;
+	p.next_id = RP_MAX(p.next_id, in->next_id);
+	while (search_seek(&s->backlog.log, in, p.next_id, &r)) {
+		if (p.visited == PURGE_MESSAGES_MAX) {
+			out.next_id = p.next_id;
+			break;
+		}
+		if (scan_pauses_at(s, &p, &r, body))
+			return RP_Q_OK;
+		p.visited++;
+		p.next_id = log_id(&r) + 1;
+		work_spend(s->qs, 1);
+		if (!is_stored(&r) || !is_selected(s, &r, body))
+			continue;
+		p.stat.first_id = log_id(&r);
+		p.stat.first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
+		if (in->mode != RP_QUEUE_SEARCH_LAST)
+			break;
+	}
+	if (p.stat.first_id) {
+		out.found_id = p.stat.first_id;
+		out.age_ns = p.stat.first_age_ns;
+	}
+	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(out)), &out, sizeof(out));
 	return RP_Q_OK;
 }
 

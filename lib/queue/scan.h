@@ -2,7 +2,8 @@
 #pragma once
 
 /*
- * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_PURGE and RP_QUEUE_CANCEL.
+ * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_SEARCH, RP_QUEUE_PURGE and
+ * RP_QUEUE_CANCEL.
  *
  * A command that uses up the work budget sets state.progress. The dispatcher then executes the same
  * command again in the next step, until state.progress is NULL and the result is valid.
@@ -14,6 +15,9 @@
 
 /** Executes RP_QUEUE_STAT, and appends the result's data to rp_queues.found. */
 enum rp_qstatus scan_stat(struct state *s, struct rp_span body);
+
+/** Executes RP_QUEUE_SEARCH, and appends the result's data to rp_queues.found. */
+enum rp_qstatus scan_search(struct state *s, struct rp_span body);
 
 /**
  * Executes RP_QUEUE_PURGE, and appends the result's data to rp_queues.found.

@@ -42,8 +42,8 @@ def go_program(package, version, work):
     return str(work / name)
 
 
-def go(work):
-    folder, env = run.copied("nats-go", work), run.go_environment(work)
+def go(work, name="nats-go"):
+    folder, env = run.copied(name, work), run.go_environment(work)
     run.command("cannot download the modules", ["go", "mod", "download"], run.Skip, run.FETCH_S, cwd=folder, env=env)
     run.command("the program does not build", ["go", "build", "-p", "2", "-o", "main"], AssertionError, run.BUILD_S,
                 cwd=folder, env=env)
@@ -107,6 +107,10 @@ def use_cli(program, name, admin, producer, consumer):
         assert depth() == 3000
         nats(consumer, f"bench js {receive} {options}")
         wait_until("the benchmark has acked its messages", WAIT_S, lambda: depth() == 0)
+    sequence = nats(producer, f"publish --jetstream {name}.eu salad").split("Sequence:")[1].split()[0].replace(",", "")
+    assert "salad" in nats(admin, f"stream get {name} {sequence}")
+    nats(admin, f"stream rmm {name} {sequence} -f")
+    assert depth() == 0
     for line in ("account info", f"stream purge {name} -f", f"stream rm {name} -f"):
         nats(admin, line)
 

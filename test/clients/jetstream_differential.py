@@ -7,6 +7,7 @@ usage: jetstream_differential.py BINARIES WORK [OPERATIONS]
 RP_SEED selects the operations. Every place that tolerates a difference calls differs() with the name under which
 docs/reference/nats.md describes that difference. The test fails unless both lists of names are the same.
 """
+import base64
 import collections
 import contextlib
 import json
@@ -32,7 +33,8 @@ FILTERS = [[], ["a.x"], ["a.y"], ["a.*"], ["*.x"], ["b.>"], ["a.y", "b.y"]]
 STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "max_consumers", "duplicate_window",
                  "num_replicas", "description", "max_msgs", "max_age"]
 CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
-                   "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "backoff"]
+                   "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "inactive_threshold", "mem_storage",
+                   "deliver_subject", "deliver_group", "idle_heartbeat", "flow_control", "backoff"]
 CONNECTIONS = 3
 tolerated = set()
 
@@ -134,12 +136,55 @@ class Side:
         times = [m.meta[3] for m in self.client.fetch(stream, batch)]
         return [later > earlier for earlier, later in zip(times, times[1:])]
 
-    def subscribe(self, subject):
-        self.client.send(f"SUB {subject} advisories\r\n".encode())
-
     def advisory(self, stream):
         event = json.loads(self.client.take("advisories").data)
         return sorted(event), pick(event, ["type", "stream", "consumer", "deliveries"]), self.sequence(stream, event["stream_seq"])
+
+    def absolute(self, stream, request):
+        """Converts the sequence number in a request, which counts from the stream's first message."""
+        return {**request, "seq": request["seq"] + self.offsets.get(stream, 0)} if "seq" in request else request
+
+    def get(self, stream, request):
+        return self.api(f"STREAM.MSG.GET.{stream}", self.absolute(stream, request), lambda reply: (
+            pick(reply["message"], ["subject", "hdrs"]), base64.b64decode(reply["message"].get("data", "")),
+            self.sequence(stream, reply["message"]["seq"])))
+
+    def get_direct(self, stream, request):
+        sid = self.client.start(f"{API}DIRECT.GET.{stream}", self.absolute(stream, request))
+        m = self.client.take(sid)
+        self.client.end(sid)
+        headers = dict(line.split(": ", 1) for line in m.headers.decode().split("\r\n")[1:] if line)
+        return m.status or (m.data, self.sequence(stream, int(headers.pop("Nats-Sequence"))),
+                            bool(headers.pop("Nats-Time-Stamp")), headers)
+
+    def delete_message(self, stream, request):
+        return self.api(f"STREAM.MSG.DELETE.{stream}", self.absolute(stream, request))
+
+    def define_ephemeral(self, stream, config):
+        reply = self.client.request(f"{API}CONSUMER.CREATE.{stream}.{config.get('name', '')}".rstrip("."),
+                                    {"stream_name": stream, "config": {"ack_policy": "explicit", **config}})
+        return self.outcome(reply, lambda info: {**self.consumer(info)[0], "name": config.get("name") == info["name"]})
+
+    def subscribe(self, subject, group="", sid="advisories"):
+        return self.client.subscribe(subject, group, sid)
+
+    def unsubscribe(self, sid):
+        self.client.end(sid)
+
+    def is_bound(self, stream, name):
+        return self.api(f"CONSUMER.INFO.{stream}.{name}", summary=lambda info: info.get("push_bound", False))
+
+    def pushed(self, stream, sid):
+        """Returns the next message of a subscription, without the heartbeats."""
+        while (m := self.client.take(sid)).status:
+            pass
+        self.held[stream, m.data] = m
+        return m.subject, m.headers, m.data, m.meta[0], self.sequence(stream, m.meta[1]), m.meta[2]
+
+    def heartbeat(self, sid):
+        self.client.mail[sid].clear()
+        m = self.client.take(sid)
+        return m.subject, m.reply, m.headers.split(b"Nats-Last-Stream")[0]
 
     def settle(self, key, kind):
         return self.client.request(self.held[key].reply, kind)
@@ -238,6 +283,66 @@ class Test:
             self.both("fetch", key[0], name, 1)
             self.held[key] = name
 
+    def get(self, stream):
+        sequence, subject = {"seq": self.rng.randint(1, 40)}, self.rng.choice([*PUBLISHED, "a.*", ">"])
+        self.both("get", stream, self.rng.choice([
+            sequence, {"last_by_subj": subject}, {"next_by_subj": subject}, {**sequence, "next_by_subj": subject}]))
+
+    def delete_message(self, stream):
+        self.settle_all(stream)
+        self.both("delete_message", stream, {"seq": self.rng.randint(1, 40), "no_erase": self.rng.random() < 0.5})
+
+    def single_messages(self):
+        for name, config in (("M", {"allow_direct": True}), ("N", {"deny_delete": True})):
+            self.both("define_stream", "CREATE", name, {"subjects": [f"{name}.>"], **config})
+            for subject, payload, headers in (("a", "one", {"Trace": 1}), ("b", "", {}), ("a", "three", {})):
+                self.both("publish", f"{name}.{subject}", payload, headers)
+            for request in ({"seq": 1}, {"seq": 2}, {"seq": 4}, {"last_by_subj": f"{name}.a"}, {"next_by_subj": "*.b"},
+                            {"seq": 2, "next_by_subj": "*.a"}, {"seq": 1, "last_by_subj": "x"}, {}):
+                self.both("get", name, request)
+                self.both("get_direct", name, request)
+            for sequence in (2, 2, 9):
+                self.both("delete_message", name, {"seq": sequence})
+            self.both("delete_stream", name)
+
+    def push(self):
+        self.both("define_stream", "CREATE", "P", {"subjects": ["p.>"]})
+        beat, to = {"idle_heartbeat": 100 * MS}, {"deliver_subject": "to"}
+        for config in (beat, {"flow_control": True}, {"deliver_subject": "to.*"}, {"deliver_subject": "a..b"},
+                       {"deliver_subject": "p.x"}, {**to, "max_waiting": 1}, {**to, "idle_heartbeat": MS},
+                       {**to, "flow_control": True}, {**to, "ack_policy": "none"}, {**to, "deliver_policy": "new"}):
+            assert "err_code" in self.both("define_consumer", "P", "w", "", config)
+        config = {**to, **beat, "deliver_group": "g", "flow_control": True, "mem_storage": True}
+        self.both("define_consumer", "P", "w", "", config)
+        assert self.both("fetch", "P", "w", 1) == ([], 409)
+        differs("push-copies")
+        for subject, group, sid in (("to", "", "plain"), ("*", "g", "wild")):
+            self.both("subscribe", subject, group, sid)
+            assert not self.both("is_bound", "P", "w")
+            self.both("unsubscribe", sid)
+        self.both("publish", "p.x", "one", {"Trace": 1})
+        self.both("subscribe", "to", "g", "member")
+        self.both("pushed", "P", "member")
+        assert self.both("is_bound", "P", "w")
+        self.both("settle", ("P", b"one"), "-NAK")
+        self.both("pushed", "P", "member")
+        self.both("settle", ("P", b"one"), "+ACK")
+        self.both("heartbeat", "member")
+        for change in ({"deliver_subject": "elsewhere"}, {"idle_heartbeat": 200 * MS}, {"flow_control": False},
+                       {"deliver_subject": "", "idle_heartbeat": 0, "flow_control": False}, {"description": "text"}):
+            self.both("define_consumer", "P", "w", "", {**config, **change})
+        self.both("unsubscribe", "member")
+        self.eventually("is_bound", "P", "w")
+        self.both("define_consumer", "P", "w", "", {**config, "deliver_subject": "elsewhere"})
+        self.both("delete_consumer", "P", "w")
+
+        self.both("define_ephemeral", "P", {"filter_subject": "p.a", "inactive_threshold": 100 * MS})
+        self.both("define_ephemeral", "P", {"filter_subject": "p.b", "inactive_threshold": 100 * MS, **to})
+        wait_until("the inactive consumers are deleted", WAIT_S, lambda: self.both("consumer_names", "P") == [])
+        self.both("define_ephemeral", "P", {"filter_subject": "p.a"})
+        self.both("define_ephemeral", "P", {"name": "named", "filter_subject": "p.b"})
+        self.both("delete_stream", "P")
+
     def look(self, stream):
         self.both("stream_names", self.rng.choice([{}, {"subject": "a.x"}, {"subject": "*.x"}, {"offset": 1}]))
         self.both("consumer_names", stream)
@@ -295,7 +400,10 @@ class Test:
 
     def run(self, count):
         steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
-                 self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3}
+                 self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3, self.get: 4,
+                 self.delete_message: 1}
+        self.single_messages()
+        self.push()
         self.exhaust()
         self.back_off()
         self.settle_late()

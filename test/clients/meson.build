@@ -45,8 +45,8 @@ foreach c : ['go', 'python', 'node', 'cli', 'cluster']
 endforeach
 test('clients/jetstream/differential', find_program('jetstream_differential.py'), args: jetstream_args,
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'clients', timeout: 1800)
-# Tools and frameworks that use core NATS, on one node and across two. The Python frameworks take long to install.
-foreach c : ['cli', 'go', 'node', 'faststream', 'taskiq', 'dynamo']
+# Tools and frameworks that use core NATS or JetStream, on one node and across two. The frameworks take long to install.
+foreach c : ['cli', 'go', 'node', 'faststream', 'taskiq', 'dynamo', 'watermill', 'bench']
 	test('clients/nats/' + c, find_program('nats_applications.py'), args: jetstream_args + c,
 		depends: [ringpostd, ringpostctl], is_parallel: false, suite: c in ['cli', 'go', 'node'] ? 'clients' : 'long',
 		timeout: 1800)

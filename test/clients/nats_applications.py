@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs unmodified tools and frameworks that use core NATS against ringpostd.
+"""Runs unmodified tools and frameworks that use core NATS or JetStream against ringpostd.
 
-    nats_applications.py BINARIES WORK cli|go|node|faststream|taskiq|dynamo
+    nats_applications.py BINARIES WORK cli|go|node|faststream|taskiq|dynamo|watermill|bench
 
 Each application runs on one node, and then on two nodes, with its client at the first node and its workers at the
 second node or at both. The services of nats-go and nats-node take the arguments MODE URL NAME. `serve` runs an
@@ -22,7 +22,7 @@ import tempfile
 
 import jetstream
 import run
-from nats_wire import WAIT_S, connect, frame, make_cluster
+from nats_wire import API, WAIT_S, connect, frame, make_cluster
 from cluster import skip, wait_until
 
 
@@ -31,13 +31,14 @@ class Programs(contextlib.ExitStack):
 
     def __init__(self, folder):
         super().__init__()
-        self.folder = folder
+        self.folder, self.variables = folder, {}
 
     def options(self, node):
         # Dynamo's responses use TCP connections of their own, which would otherwise avoid the loopback interface.
         return {"cwd": self.folder, "env": dict(
             os.environ, NATS_URL=f"nats://{node.nats}", NATS_SERVER=f"nats://{node.nats}", NATS_TIMEOUT="60s",
-            ETCD_ENDPOINTS=f"http://{node.client}", DYN_REQUEST_PLANE="nats", DYN_TCP_RESPONSE_STREAM_HOST="lo")}
+            ETCD_ENDPOINTS=f"http://{node.client}", DYN_REQUEST_PLANE="nats", DYN_TCP_RESPONSE_STREAM_HOST="lo",
+            **self.variables)}
 
     def call(self, node, *argv):
         return jetstream.call(*argv, **self.options(node))
@@ -76,6 +77,18 @@ def wait_for_answers(node, subject, data=b"", enough=bool):
 def wait_for_service(node, name, instances, endpoints):
     wait_for_answers(node, f"$SRV.INFO.{name}", enough=lambda replies: instances == len(
         {info["id"] for info in map(json.loads, replies) if len(info["endpoints"]) == endpoints}))
+
+
+def wait_for_stream(node, name, **state):
+    """Waits until a stream has these counts."""
+    with contextlib.closing(connect(node.nats)) as client:
+        wait_until(f"{name} has {state}", WAIT_S,
+                   lambda: state.items() <= client.must(f"{API}STREAM.INFO.{name}")["state"].items())
+
+
+def wait_for_lines(workers, prefix, expected):
+    wait_until("each message has been handled once", WAIT_S, lambda: collections.Counter(expected) == collections.Counter(
+        line for worker in workers for line in worker.output().splitlines() if line.startswith(prefix)))
 
 
 def cli(programs, near, far, program):
@@ -124,17 +137,56 @@ def faststream(programs, near, far, python):
     worker.terminate()
     assert worker.wait(WAIT_S) == 0
 
+    worker = programs.start(far, python, "-m", "faststream", "run", "streams:app")
+    wait_for_stream(near, "shop", consumer_count=3)
+    programs.call(near, python, "streams.py")
+    wait_for_lines([worker], "done", [f"done {kind} {n}" for kind in ("ephemeral", "push", "pull") for n in range(20)])
+    wait_for_stream(near, "shop", messages=0)
+    worker.terminate()
+    assert worker.wait(WAIT_S) == 0
+
 
 def taskiq(programs, near, far, python):
+    squares = [f"square {n * n}" for n in range(20)]
+    programs.variables["BROKER"] = "NatsBroker"
     worker = programs.start(far, python, "-m", "taskiq", "worker", "tasks:broker")
     # The worker logs and ignores a message that is no task.
     with contextlib.closing(connect(near.nats)) as client:
         wait_until("the worker has subscribed", WAIT_S,
                    lambda: client.send(frame("taskiq_tasks", "probe")) or "Cannot parse message" in worker.output())
     programs.call(near, python, "tasks.py")
-    expected = collections.Counter(f"square {n * n}" for n in range(20))
-    wait_until("each task has run once", WAIT_S, lambda: expected == collections.Counter(
-        line for line in worker.output().splitlines() if line.startswith("square")))
+    wait_for_lines([worker], "square", squares)
+
+    for broker in ("PushBasedJetStreamBroker", "PullBasedJetStreamBroker"):
+        os.killpg(worker.pid, signal.SIGKILL)
+        with contextlib.closing(connect(far.nats)) as client:
+            client.request(f"{API}STREAM.DELETE.taskiq_jetstream")
+        with contextlib.closing(connect(near.nats)) as client:
+            wait_until("the stream is gone", WAIT_S, lambda c=client: "error" in c.request(f"{API}STREAM.INFO.taskiq_jetstream"))
+        programs.variables["BROKER"] = broker
+        worker = programs.start(far, python, "-m", "taskiq", "worker", "tasks:broker")
+        wait_for_stream(near, "taskiq_jetstream", consumer_count=1)
+        programs.call(near, python, "tasks.py")
+        wait_for_lines([worker], "square", squares)
+        wait_for_stream(near, "taskiq_jetstream", messages=0)
+
+
+def watermill(programs, near, far, program):
+    process = programs.start(near, program, f"nats://{near.nats}", f"nats://{far.nats}")
+    wait_until("the program has finished", 3 * WAIT_S, lambda: "done" in process.output() or process.poll() is not None)
+    assert process.poll() is None
+    for stream in ("ephemeral", "grouped", "pushed"):
+        wait_for_stream(near, stream, messages=0)
+
+
+def bench(programs, near, far, program):
+    """Runs the benchmarks of the CLI with the stream that they create themselves."""
+    options = ["--msgs", "3000", "--clients", "2", "--no-progress"]
+    for publish, receive in (("async", "consume"), ("sync", "fetch"), ("async", "fetch")):
+        programs.call(near, program, "--no-context", "bench", "js", "pub", publish, "bench", "--create", *options)
+        wait_for_stream(far, "benchstream", messages=3000)
+        programs.call(far, program, "--no-context", "bench", "js", receive, *options)
+        wait_for_stream(near, "benchstream", messages=0, consumer_count=0)
 
 
 def dynamo(programs, near, far, python):
@@ -148,8 +200,10 @@ def dynamo(programs, near, far, python):
 
 def prepare(application, work):
     """Returns the test, the folder in which its programs run, and its further arguments."""
-    if application == "cli":
-        return cli, work, [jetstream.go_program(*jetstream.CLI, work)]
+    if application in ("cli", "bench"):
+        return {"cli": cli, "bench": bench}[application], work, [jetstream.go_program(*jetstream.CLI, work)]
+    if application == "watermill":
+        return watermill, work, jetstream.go(work, "nats-watermill")
     if application == "go":
         return service, work, jetstream.go(work)
     if application == "node":
@@ -166,7 +220,7 @@ def main(binaries, work, application):
     except run.Skip as e:
         skip(e)
     for count in (1, 2):
-        with make_cluster(binaries, count) as cluster, Programs(folder) as programs:
+        with make_cluster(binaries, count, 'as_workqueue: ["*"]') as cluster, Programs(folder) as programs:
             cluster.join()
             test(programs, cluster.nodes[0], cluster.nodes[-1], *arguments)
             assert sum(n.stats("ringpost_nats_protocol_errors")["nats_protocol_errors"] for n in cluster.nodes) == 0

@@ -9,9 +9,11 @@
 #include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/route_priv.h>
 #include <api/nats/stream_priv.h>
+#include <base/util/glob.h>
 #include <model/key.h>
 
 #define REQUEST_BYTES_MAX 8192
@@ -43,7 +45,8 @@ struct method {
 };
 
 struct nats_call {
-	struct rp_nats_conn *conn;
+	struct rp_nats *nats;
+	struct rp_nats_conn *conn; /* NULL for the deletion of an inactive consumer. */
 	const struct method *method;
 	struct nats_reply reply;
 	char stream[RP_NAME_BYTES_MAX + 1], consumer[RP_NAME_BYTES_MAX + 1];
@@ -69,30 +72,7 @@ struct nats_call {
 
 static struct rp_nats *nats_of(const struct nats_call *call)
 {
-	return call->conn->nats;
-}
-
-static unsigned month_days(unsigned year, unsigned month)
-{
-	if (month == 2)
-		return 28 + (year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
-	return 30 + (month + month / 8) % 2;
-}
-
-/* Returns the wall-clock time `age_ns` ago, in the format of RFC 3339. */
-static json_t *time_json(const struct rp_nats *nats, uint64_t age_ns)
-{
-	uint64_t ns = nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - age_ns;
-	uint64_t seconds = ns / RP_NS_PER_S;
-	unsigned day = (unsigned)(seconds / 86400), time = (unsigned)(seconds % 86400);
-	unsigned year = 1970, month = 1;
-
-	for (; day >= month_days(year, month); month = month % 12 + 1) {
-		day -= month_days(year, month);
-		year += month == 12;
-	}
-	return json_sprintf("%04u-%02u-%02uT%02u:%02u:%02u.%09uZ", year, month, day + 1,
-		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
+	return call->nats;
 }
 
 static void set_number(json_t *object, const char *name, uint64_t value)
@@ -182,7 +162,7 @@ static json_t *define(
 {
 	json_t *record = json_pack("{s:o,s:O}", "created",
 		old ? json_string(nats_string(old->record, "created"))
-		    : time_json(nats_of(call), 0),
+		    : nats_time_json(nats_of(call), 0),
 		"config", config);
 
 	if (!old || !json_equal(old->config, config))
@@ -212,7 +192,7 @@ static json_t *describe_stream(struct nats_call *call, const json_t *record, con
 		nats_catalog_consumers(nats_of(call), nats_span(name), &consumers);
 	set_number(state, "consumer_count", consumers);
 	json_object_set_new(info, "state", state);
-	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
 	json_array_append_new(call->uncounted, json_pack("[s,s,O]", name, "", info));
 	return info;
 }
@@ -227,13 +207,16 @@ static json_t *describe_consumer(
 	const struct rp_list *n;
 	uint64_t waiting = 0;
 
-	if (d) {
+	if (d && nats_is_push(d)) {
+		if (nats_is_present(nats_of(call), d))
+			json_object_set_new(info, "push_bound", json_true());
+	} else if (d) {
 		rp_list_foreach (n, &d->groups)
 			waiting += rp_list_entry(n, struct nats_group, by_definition)->pull_count;
 	}
 	json_object_set_new(info, "stream_name", json_string(call->stream));
 	json_object_set(info, "name", json_object_get(config, "name"));
-	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
 	set_number(info, "num_waiting", waiting);
 	nats_group_name(group, nats_span(nats_string(config, "name")));
 	json_array_append_new(
@@ -254,7 +237,7 @@ static void fill_counts(const struct rp_nats *nats, json_t *info, const struct r
 		set_number(state, "first_seq", first);
 		set_number(state, "last_seq", last);
 		json_object_set_new(state, "first_ts",
-			stat->first_id ? time_json(nats, stat->first_age_ns)
+			stat->first_id ? nats_time_json(nats, stat->first_age_ns)
 				       : json_string(TIME_UNKNOWN));
 		json_object_set_new(state, "last_ts", json_string(TIME_UNKNOWN));
 		return;
@@ -340,6 +323,29 @@ static bool stream_describe(struct nats_call *call)
 	return d;
 }
 
+/* Returns true if the option nats.as_workqueue lists the call's stream. */
+static bool is_listed_as_workqueue(const struct nats_call *call)
+{
+	for (const char *p = nats_of(call)->settings.as_workqueue; *p; p += strlen(p) + 1) {
+		if (rp_glob_match(p, call->stream, strlen(call->stream)))
+			return true;
+	}
+	return false;
+}
+
+/* Applies nats.as_workqueue to the call's request. Returns true if the retention was changed. */
+static bool convert_retention(struct nats_call *call)
+{
+	const char *retention = nats_string(call->request, "retention");
+
+	if ((retention[0] && strcmp(retention, "limits") != 0 &&
+		    strcmp(retention, "interest") != 0) ||
+		!is_listed_as_workqueue(call))
+		return false;
+	json_object_set_new(call->request, "retention", json_string("workqueue"));
+	return true;
+}
+
 static bool stream_define(struct nats_call *call, bool update)
 {
 	struct rp_nats *nats = nats_of(call);
@@ -353,6 +359,7 @@ static bool stream_define(struct nats_call *call, bool update)
 	enum nats_stream_difference difference;
 	json_t *value;
 	bool acceptable;
+	bool converted = convert_retention(call);
 
 	if (name[0] && strcmp(name, call->stream) != 0)
 		return nats_fail(
@@ -369,7 +376,7 @@ static bool stream_define(struct nats_call *call, bool update)
 	if (update && old->subject_count == 0 &&
 		nats_is_unset(json_object_get(call->request, "subjects")))
 		json_object_del(change.config, "subjects");
-	value = nats_stream_definition(&change, time_json(nats, 0), &difference);
+	value = nats_stream_definition(&change, nats_time_json(nats, 0), &difference);
 	acceptable = stream_is_acceptable(
 		call, old, change.config, update, difference == NATS_STREAM_DIFFERS);
 	if (acceptable && !old && nats->settings.replicas_max == 0 &&
@@ -377,6 +384,11 @@ static bool stream_define(struct nats_call *call, bool update)
 		NATS_WARN(nats,
 			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
 			"messages if its node crashes; set data_dir, or set the stream's storage to memory",
+			call->conn->address, call->stream);
+	if (acceptable && change.is_new && converted)
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"nats: %s did not ask for work-queue retention, but nats.as_workqueue makes "
+			"stream %s a work queue, from which an ack removes a message",
 			call->conn->address, call->stream);
 	/* Consumers may be left over from a definition that an etcd client has deleted. */
 	if (acceptable && !old)
@@ -523,6 +535,41 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	return old || has_room(call, 10026);
 }
 
+/* Checks the options of a consumer that depend on other definitions. */
+static bool check_delivery(struct nats_call *call, const struct nats_definition *stream,
+	const struct nats_definition *old, const json_t *config)
+{
+	static const char *const fixed[] = {"idle_heartbeat", "flow_control"};
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+	const struct nats_pattern *route =
+		subject.length > 0 ? nats_catalog_route(nats_of(call), subject) : NULL;
+
+	if (route && nats_equal(route->owner->stream, stream->stream))
+		return nats_fail(
+			&call->error, 400, 10081, "consumer deliver subject forms a cycle");
+	if (route)
+		return nats_fail(&call->error, 500, 10012,
+			"ringpost: a consumer cannot deliver into the stream %s; choose another deliver_subject",
+			route->owner->key);
+	if (!old)
+		return true;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(fixed); i++) {
+		json_t *a = json_object_get(old->config, fixed[i]),
+		       *b = json_object_get(config, fixed[i]);
+
+		if ((a || b) && !json_equal(a, b))
+			return nats_fail(
+				&call->error, 500, 10012, "%s can not be updated", fixed[i]);
+	}
+	if (nats_is_push(old) != (subject.length > 0))
+		return nats_fail(&call->error, 500, 10012, "can not update %s based",
+			nats_is_push(old) ? "push consumer to pull" : "pull consumer to push");
+	if (!nats_equal(old->presence.deliver_subject, subject) &&
+		nats_is_present(nats_of(call), old))
+		return nats_fail(&call->error, 400, 10013, "consumer name already in use");
+	return true;
+}
+
 static bool consumer_store(
 	struct nats_call *call, const struct nats_definition *stream, json_t *config)
 {
@@ -546,12 +593,38 @@ static bool consumer_store(
 		return nats_fail(&call->error, 400, 10148, "consumer already exists");
 	if (!old && strcmp(action, "update") == 0)
 		return nats_fail(&call->error, 400, 10149, "consumer does not exist");
-	if (!same && !check_siblings(call, stream, old, config))
+	if (!same && (!check_delivery(call, stream, old, config) ||
+			     !check_siblings(call, stream, old, config)))
 		return false;
 	record = define(call, key, old, config);
 	call->response = describe_consumer(call, record, old);
 	json_decref(record);
 	return true;
+}
+
+/* Gives a consumer without a name the one in the subject, or a random one. */
+static void name_consumer(struct nats_call *call, json_t *requested)
+{
+	if (nats_string(requested, "name")[0] || nats_string(requested, "durable_name")[0])
+		return;
+	json_object_set_new(requested, "name",
+		call->consumer[0] ? json_string(call->consumer)
+				  : json_sprintf("%016" PRIx64, rp_rand_u64(&nats_of(call)->rand)));
+}
+
+/* Tells a client that did not ask for a work queue why the stream has the rules of one. */
+static void explain_conversion(struct nats_call *call)
+{
+	struct nats_error *e = &call->error, plain = *e;
+
+	/* These are the codes of nats-server's rules for work queues. */
+	if ((e->err_code == 10084 || (e->err_code >= 10098 && e->err_code <= 10101)) &&
+		is_listed_as_workqueue(call))
+		nats_fail(e, plain.code, plain.err_code,
+			"%s; ringpost: nats.as_workqueue makes this stream a work queue, which gives a "
+			"message to one consumer and cannot replay; let all workers share one consumer "
+			"with explicit acks",
+			plain.text);
 }
 
 static bool consumer_create(struct nats_call *call)
@@ -567,9 +640,12 @@ static bool consumer_create(struct nats_call *call)
 		return nats_fail(&call->error, 400, 10078, "consumer config required");
 	if (!stream)
 		return false;
+	name_consumer(call, requested);
 	config = nats_consumer_config(requested, nats_of(call)->settings.ack_wait_ms, &call->error);
 	stored = config && consumer_store(call, stream, config);
 	json_decref(config);
+	if (!stored)
+		explain_conversion(call);
 	return stored;
 }
 
@@ -615,9 +691,9 @@ void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp
 	event = json_pack("{s:s,s:o,s:o,s:s%,s:s%,s:I,s:I}", "type",
 		"io.nats.jetstream.advisory.v1.max_deliver", "id",
 		json_sprintf("%022" PRIX64, rp_rand_u64(&nats->rand)), "timestamp",
-		time_json(nats, 0), "stream", stream.data, stream.length, "consumer", consumer.data,
-		consumer.length, "stream_seq", (json_int_t)rp_route_idx_sequence(id), "deliveries",
-		(json_int_t)deliveries);
+		nats_time_json(nats, 0), "stream", stream.data, stream.length, "consumer",
+		consumer.data, consumer.length, "stream_seq", (json_int_t)rp_route_idx_sequence(id),
+		"deliveries", (json_int_t)deliveries);
 	text = json_dumps(event, JSON_COMPACT);
 	nats_route_post(nats, nats_span(subject), nats_span(text));
 	free(text);
@@ -693,17 +769,23 @@ static json_t *last_uncounted(const struct nats_call *call)
 	return json_array_get(call->uncounted, json_array_size(call->uncounted) - 1);
 }
 
+static void start_write(struct nats_call *call)
+{
+	struct rp_nats *nats = nats_of(call);
+
+	call->write.version = nats->catalog->version;
+	/* Other requests wait for this change, so that they do not fail as out of date. */
+	nats->api.held = true;
+	nats->config.write(nats->config.ctx, &call->write);
+}
+
 /* Starts the next piece of the remaining work. The call may be freed. */
 static void advance(struct nats_call *call)
 {
-	struct rp_nats *nats = nats_of(call);
 	const json_t *part = last_uncounted(call);
 
 	if (call->write.count > 0) {
-		call->write.version = nats->catalog->version;
-		/* Other requests wait for this change, so that they do not fail as out of date. */
-		nats->api.held = true;
-		nats->config.write(nats->config.ctx, &call->write);
+		start_write(call);
 	} else if (call->then) {
 		bool success = call->then(call);
 
@@ -783,13 +865,36 @@ static void attempt(struct nats_call *call)
 	advance(call);
 }
 
+void nats_api_expire(struct rp_nats *nats)
+{
+	const struct nats_definition *d = nats_presence_next_expired(nats);
+	struct nats_call *call;
+
+	if (!d)
+		return;
+	call = nats->expiring = nats_alloc(sizeof(*call));
+	*call = (struct nats_call){.nats = nats};
+	change_add(call, d->key, NULL);
+	start_write(call);
+}
+
+void nats_api_expiry_free(struct rp_nats *nats)
+{
+	if (nats->expiring)
+		changes_free(nats->expiring);
+	free(nats->expiring);
+	nats->expiring = NULL;
+}
+
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
 
 	nats_of(call)->api.held = false;
 	changes_free(call);
-	if (rc == 0)
+	if (!call->conn)
+		nats_api_expiry_free(nats_of(call));
+	else if (rc == 0)
 		advance(call);
 	else if (rc == -ESTALE && ++call->attempts < ATTEMPTS_MAX)
 		attempt(call);
@@ -822,7 +927,7 @@ static bool parse_subject(struct nats_call *call, struct rp_span subject)
 	if (!call->method)
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: $JS.API.%.*s is not supported; Ringpost serves only work-queue streams "
-			"and durable pull consumers",
+			"and their consumers",
 			(int)RP_MIN(subject.length, 128u), subject.data);
 	/* A consumer's filter may follow its name. The request repeats that filter. */
 	for (; call->method->names > 0 && rest.data && count < RP_ARRAY_SIZE(names); count++) {
@@ -873,8 +978,10 @@ void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct na
 {
 	struct nats_call *call = nats_alloc(sizeof(*call));
 
-	*call = (struct nats_call){
-		.conn = conn, .uncounted = json_array(), .charged_bytes = sizeof(*call)};
+	*call = (struct nats_call){.nats = conn->nats,
+		.conn = conn,
+		.uncounted = json_array(),
+		.charged_bytes = sizeof(*call)};
 	conn->call = call;
 	conn->nats->counters.api_requests++;
 	nats_charge(conn, sizeof(*call));

@@ -15,5 +15,17 @@
  */
 void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
 
+/** Returns true if nats_api_expire() has work. */
+static inline bool nats_api_may_expire(const struct rp_nats *nats)
+{
+	return !rp_list_empty(&nats->expired) && !nats->expiring;
+}
+
+/** Starts the deletion of the next consumer that has been inactive for its threshold. */
+void nats_api_expire(struct rp_nats *nats);
+
+/** Frees that deletion, if one is in progress, when the listener is destroyed. */
+void nats_api_expiry_free(struct rp_nats *nats);
+
 /** Frees the request in progress, if any, when the listener is destroyed. */
 void nats_api_free(struct rp_nats_conn *conn);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include <api/nats/catalog_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/stream_priv.h>
 
 static bool is_below(const struct nats_definition *d, struct rp_span key)
@@ -217,6 +218,7 @@ static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
 		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
 	}
+	nats_presence_replace(nats, old, d);
 	if (old) {
 		move_groups(old, d);
 		nats_definition_free(nats, old);
@@ -251,8 +253,11 @@ void nats_catalog_init(struct rp_nats *nats)
 
 void nats_catalog_free(struct rp_nats *nats)
 {
-	for (uint32_t i = 0; i < nats->definition_count; i++)
+	for (uint32_t i = 0; i < nats->definition_count; i++) {
+		nats_presence_replace(nats, nats->definitions[i], NULL);
 		nats_definition_free(nats, nats->definitions[i]);
+	}
+	rp_hmap_free(&nats->consumers_by_subject);
 	free(nats->definitions);
 	rp_hmap_free(&nats->routes.literals);
 }

@@ -65,8 +65,16 @@ size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue)
 	return bytes;
 }
 
+uint64_t nats_set_key(
+	const struct rp_nats *nats, struct rp_span pattern, struct rp_span queue, bool is_marker)
+{
+	uint64_t key = rp_hash(key_of(nats), pattern.data, pattern.length) + is_marker;
+
+	return queue.length > 0 ? rp_hash_more(key_of(nats), key, queue.data, queue.length) : key;
+}
+
 static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branch,
-	struct rp_span pattern, struct rp_span queue)
+	struct rp_span pattern, struct rp_span queue, uint64_t user)
 {
 	uint64_t name = queue.length ? rp_hash(key_of(nats), queue.data, queue.length) : 0;
 	uint64_t key = branch->node.key + 3 * name;
@@ -86,6 +94,8 @@ static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branc
 	rp_list_init(&set->interests);
 	rp_list_push_back(&branch->entries, &set->link);
 	rp_hmap_add(&nats->interests.sets, &set->by_key, key);
+	rp_hmap_add(&nats->interests.sets_by_subject, &set->by_subject,
+		nats_set_key(nats, pattern, queue, user == 0));
 	return set;
 }
 
@@ -104,7 +114,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	struct nats_interest *i = nats_alloc(sizeof(*i));
 
 	*i = (struct nats_interest){
-		.set = set_open(nats, branch, pattern, queue),
+		.set = set_open(nats, branch, pattern, queue, ids.user),
 		.shard = shard,
 		.id = ids.id,
 		.user = ids.user,
@@ -126,6 +136,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 static void interest_free(struct rp_nats *nats, struct nats_interest *i)
 {
 	struct nats_set *set = i->set;
+	struct rp_hmap_node *n;
 
 	nats->budget -= i->bytes;
 	if (i->shard->address.node != nats->relay.self.node)
@@ -138,6 +149,9 @@ static void interest_free(struct rp_nats *nats, struct nats_interest *i)
 	free(i);
 	if (!rp_list_empty(&set->interests))
 		return;
+	nats_foreach_key (n, &nats->consumers_by_subject, set->by_subject.key)
+		RP_CONTAINER_OF(n, struct nats_presence, by_subject)->absent_ns = nats->now_ns;
+	rp_hmap_remove(&nats->interests.sets_by_subject, &set->by_subject);
 	rp_list_remove(&set->link);
 	rp_hmap_remove(&nats->interests.sets, &set->by_key);
 	nats_tree_prune(&nats->interests.tree, set->branch);
@@ -171,20 +185,19 @@ struct nats_interest *nats_interest_at(
 	return nats_interest_find(nats, nats->interests.own, shared_id(nats, branch, user));
 }
 
-struct nats_interest *nats_interest_open(
-	struct rp_nats_conn *conn, struct rp_span pattern, struct rp_span queue)
+static struct nats_interest *interest_open(struct rp_nats *nats, uint64_t user, uint64_t conn_id,
+	struct rp_span pattern, struct rp_span queue)
 {
-	struct rp_nats *nats = conn->nats;
 	struct nats_origin *own = nats->interests.own;
-	struct nats_branch *branch = nats_tree_open(&nats->interests.tree, pattern, conn->user);
-	struct record_interest ids = {.user = conn->user};
+	struct nats_branch *branch = nats_tree_open(&nats->interests.tree, pattern, user);
+	struct record_interest ids = {.user = user};
 	struct nats_interest *i;
 
 	if (queue.length > 0) {
 		ids.id = ++nats->interests.members;
-		ids.conn = nats_conn_id(conn);
+		ids.conn = conn_id;
 	} else {
-		ids.id = shared_id(nats, branch, conn->user);
+		ids.id = shared_id(nats, branch, user);
 	}
 	i = nats_interest_find(nats, own, ids.id);
 	if (!i) {
@@ -197,6 +210,17 @@ struct nats_interest *nats_interest_open(
 	}
 	nats_interest_announce(nats, NULL, i);
 	return i;
+}
+
+struct nats_interest *nats_interest_open(
+	struct rp_nats_conn *conn, struct rp_span pattern, struct rp_span queue)
+{
+	return interest_open(conn->nats, conn->user, nats_conn_id(conn), pattern, queue);
+}
+
+struct nats_interest *nats_interest_mark(struct rp_nats *nats, struct rp_span subject)
+{
+	return interest_open(nats, 0, 0, subject, SPAN(""));
 }
 
 void nats_interest_retire(struct rp_nats *nats, struct nats_interest *i)
@@ -250,6 +274,7 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 {
 	struct rp_list *n, *next;
 
+	nats->relay.changed_ns = nats->now_ns;
 	rp_list_foreach_safe (n, next, &nats->interests.shards) {
 		struct nats_origin *s = rp_list_entry(n, struct nats_origin, link);
 
@@ -319,6 +344,7 @@ void nats_interests_free(struct rp_nats *nats)
 		interest_free(nats, rp_list_entry(t->retired.next, struct nats_interest, link));
 	rp_hmap_free(&t->tree.literals);
 	rp_hmap_free(&t->sets);
+	rp_hmap_free(&t->sets_by_subject);
 	rp_hmap_free(&t->by_id);
 	rp_hmap_free(&t->shards_by_id);
 }

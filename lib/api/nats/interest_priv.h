@@ -25,6 +25,13 @@ size_t nats_interest_bytes(struct rp_span pattern, struct rp_span queue);
 struct nats_interest *nats_interest_open(
 	struct rp_nats_conn *conn, struct rp_span pattern, struct rp_span queue);
 
+/** Returns this shard's interest for a marker (presence_priv.h), and announces it. */
+struct nats_interest *nats_interest_mark(struct rp_nats *nats, struct rp_span subject);
+
+/** Returns the key that the sets of all users with this pattern and queue group share. */
+uint64_t nats_set_key(
+	const struct rp_nats *nats, struct rp_span pattern, struct rp_span queue, bool is_marker);
+
 /** Withdraws an interest of this shard whose last subscription has ended. */
 void nats_interest_retire(struct rp_nats *nats, struct nats_interest *interest);
 

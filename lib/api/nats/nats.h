@@ -34,6 +34,8 @@ struct rp_tls_config;
 #define RP_NATS_SOURCES 16384
 /** The size of a list of the addresses at which clients can reconnect. */
 #define RP_NATS_URLS_BYTES 2048
+/** The size of the list of patterns in the settings. */
+#define RP_NATS_PATTERNS_BYTES 4096
 /** The unanswered requests of the members of queue groups are counted in this many counters. */
 #define RP_NATS_LOADS (1u << 18)
 
@@ -67,6 +69,9 @@ struct rp_nats_settings {
 	uint32_t definitions_max;
 	uint32_t replicas_max; /**< The most copies of a stream, or 0 without durable queues. */
 	uint32_t ack_wait_ms;  /**< The ack_wait of a new consumer that sets none, or 0. */
+	/** The patterns of nats.as_workqueue. Each has a terminator, and an empty one ends the
+	 * list. */
+	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	bool auth_required;
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;

@@ -47,6 +47,28 @@ json_t *nats_error_json(const struct nats_error *error)
 		error->err_code, "description", error->text);
 }
 
+static unsigned month_days(unsigned year, unsigned month)
+{
+	if (month == 2)
+		return 28 + (year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
+	return 30 + (month + month / 8) % 2;
+}
+
+json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns)
+{
+	uint64_t ns = nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - age_ns;
+	uint64_t seconds = ns / RP_NS_PER_S;
+	unsigned day = (unsigned)(seconds / 86400), time = (unsigned)(seconds % 86400);
+	unsigned year = 1970, month = 1;
+
+	for (; day >= month_days(year, month); month = month % 12 + 1) {
+		day -= month_days(year, month);
+		year += month == 12;
+	}
+	return json_sprintf("%04u-%02u-%02uT%02u:%02u:%02u.%09uZ", year, month, day + 1,
+		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
+}
+
 void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
 {
 	size_t length = b->tail - b->head, capacity = RP_MAX(b->capacity, BUFFER_BYTES_MIN);
@@ -221,7 +243,7 @@ void nats_send_json(struct rp_nats_conn *conn, struct rp_span to, json_t *json)
 
 void nats_send_status(struct rp_nats_conn *conn, struct rp_span to, const char *format, ...)
 {
-	char status[384];
+	char status[768];
 	va_list args;
 	size_t bytes, size;
 	uint8_t *p;

@@ -27,6 +27,9 @@ bool nats_fail(struct nats_error *error, int code, int err_code, const char *for
 /** Returns a new JSON object with the member "error". */
 json_t *nats_error_json(const struct nats_error *error);
 
+/** Returns a new string with the wall-clock time `age_ns` ago, in the format of RFC 3339. */
+json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns);
+
 /** Makes room for `bytes` more bytes. `conn` pays for the memory, and may be NULL. */
 void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes);
 

@@ -5,10 +5,12 @@
 #include <api/nats/api_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/job_priv.h>
+#include <api/nats/message_priv.h>
 #include <api/nats/output_priv.h>
 #include <api/nats/parser_priv.h>
 #include <api/nats/publish_priv.h>
 #include <api/nats/pull_priv.h>
+#include <api/nats/push_priv.h>
 #include <api/nats/route_priv.h>
 #include <api/nats/session_priv.h>
 
@@ -72,12 +74,19 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 	}
 	if (nats_starts_with(rest, SPAN("$JS.ACK."))) {
 		nats_ack(conn, m);
+	} else if (nats_skip(&rest, SPAN(FLOW_PREFIX))) {
+		nats_flow_confirm(conn, rest);
 	} else if (!nats_skip(&rest, SPAN("$JS.API."))) {
 		if (!nats_route_admit(conn, m->headers.length + m->payload.length))
 			return false;
 		nats_route_publish(conn, m, nats_publish(conn, m));
 	} else if (nats_skip(&rest, SPAN("CONSUMER.MSG.NEXT."))) {
 		nats_pull(conn, rest, m->reply, m->payload);
+	} else if (nats_is_message_request(rest)) {
+		if (conn->looking_up)
+			return false;
+		nats_batches_flush(conn);
+		nats_message_request(conn, rest, m);
 	} else {
 		if (conn->call || !nats_lane_enter(&conn->nats->api, conn))
 			return false;
@@ -142,6 +151,8 @@ static enum parse_result parse_other(struct rp_nats_conn *conn, const struct lin
 			return PARSE_PAUSED;
 		conn->refused = !nats_subscribe(conn, l->words[1],
 			l->count == 4 ? l->words[2] : (struct rp_span){0}, l->words[l->count - 1]);
+		if (!conn->refused)
+			nats_push_subscribed(conn);
 		nats_route_account(conn);
 	} else if (is_verb(verb, SPAN("UNSUB"))) {
 		if (l->count != 2 && (l->count != 3 || !nats_number(l->words[2], &count)))

@@ -7,6 +7,7 @@
 #include <api/nats/headers_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/output_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/publish_priv.h>
 #include <api/nats/pull_priv.h>
 #include <api/nats/request_priv.h>
@@ -372,8 +373,10 @@ static void acks_flush(struct rp_nats_conn *conn)
 
 	/* A worker publishes a result before acking the input, and expects that order. */
 	publishes_flush(conn, (struct rp_span){0});
-	if (b->count > 0)
-		batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
+	if (b->count == 0)
+		return;
+	b->presence->unacked -= RP_MIN(b->presence->unacked, b->count);
+	batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
 }
 
 /* Makes the open batch one for the consumer of an ack subject. Returns NULL, or the refusal. */
@@ -382,6 +385,7 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 	struct rp_span rest = subject, key, stream;
 	struct nats_batch *b = &conn->nats->acks;
 	const char *why = "ringpost: the consumer of this ack subject does not exist";
+	struct nats_definition *d;
 	uint64_t epoch;
 
 	if (b->count > 0)
@@ -399,7 +403,11 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 		conn->nats->counters.denials++;
 		return nats_check_consume(conn, stream);
 	}
-	b->definition = nats_catalog_consumer(conn->nats, key);
+	b->definition = d = nats_catalog_consumer(conn->nats, key);
+	if (d) {
+		nats_presence_touch(conn->nats, d);
+		b->presence = &d->presence;
+	}
 	b->epoch = epoch;
 	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
 	return b->definition ? NULL : why;
@@ -461,6 +469,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 		return false;
 	}
 	conn->unacked -= conn->unacked > 0 && type != RP_QUEUE_EXTEND;
+	b->presence->unacked -= b->presence->unacked > 0 && type != RP_QUEUE_EXTEND;
 	acks_flush(conn);
 	memcpy(nats_buffer_append(NULL, &b->body, sizeof(ref)), &ref, sizeof(ref));
 	batch_add_reply(conn, b, m->reply);

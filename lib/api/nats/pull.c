@@ -8,6 +8,7 @@
 #include <api/nats/catalog_priv.h>
 #include <api/nats/headers_priv.h>
 #include <api/nats/inbox_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/pull_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/schema_priv.h>
@@ -17,6 +18,8 @@
 #define PULLS_PER_CONNECTION_MAX 1024
 #define REQUEST_BYTES_MAX 512
 #define CREDIT_MAX 4096
+/* With flow control, a connection gets no credit while it has not confirmed this much. */
+#define FLOW_WINDOW_BYTES (2u << 20)
 #define HEARTBEAT_NS_MIN (50 * RP_NS_PER_MS)
 /* A request with no_wait ends after this time if the dispatcher does not answer. */
 #define NO_WAIT_NS (5 * RP_NS_PER_S)
@@ -55,6 +58,14 @@ static void pull_end(struct nats_pull *pull, const char *status, bool pending)
 	struct rp_nats_conn *conn = pull->group->conn;
 	struct rp_span to = nats_reply_span(&pull->reply);
 
+	/* A subscriber of a push consumer expects no status, and must only hear of a refusal. */
+	if (pull->push) {
+		if (pull->inbox && (!strncmp(status, "400", 3) || !strncmp(status, "403", 3)))
+			nats_send_violation(conn, "Subscription",
+				pull->inbox->interest->set->pattern, status + 4);
+		pull_free(pull);
+		return;
+	}
 	if (pull->inbox && pending)
 		nats_send_status(conn, to,
 			"%s\r\nNats-Pending-Messages: %" PRIu64 "\r\nNats-Pending-Bytes: %" PRIu64,
@@ -81,8 +92,10 @@ static void on_pull_timer(struct nats_timer *timer)
 		pull->heartbeat_at_ns = nats->now_ns + pull->heartbeat_ns;
 		nats_send_status(g->conn, nats_reply_span(&pull->reply),
 			"100 Idle Heartbeat\r\nNats-Last-Consumer: %" PRIu64
-			"\r\nNats-Last-Stream: %" PRIu64,
-			g->sequence, rp_route_idx_sequence(g->last_id));
+			"\r\nNats-Last-Stream: %" PRIu64 "%s%.*s",
+			g->sequence, rp_route_idx_sequence(g->last_id),
+			g->flow_asked_bytes ? "\r\nNats-Consumer-Stalled: " FLOW_PREFIX : "",
+			g->flow_asked_bytes ? (int)g->key.length : 0, (const char *)g->key.data);
 		nats_inbox_count(g->conn, pull->inbox);
 	}
 	if (pull->inbox)
@@ -245,6 +258,42 @@ static void on_pull_result(const struct nats_request *r, const struct rp_queue_r
 	group_set_state(g, result->status == RP_Q_OK ? GROUP_SETTLING : GROUP_IDLE);
 }
 
+/* Returns false for a subscription whose consumer now has another deliver subject or group. */
+static bool pull_is_bound(const struct nats_pull *pull)
+{
+	const struct nats_definition *d = pull->group->definition;
+
+	if (!pull->inbox || pull->push != nats_is_push(d))
+		return false;
+	return !pull->push ||
+	       pull->inbox->interest->set->by_subject.key == d->presence.by_subject.key;
+}
+
+/* Asks the client to confirm the messages so far, once those fill half of the window. */
+static void flow_ask(struct nats_pull *pull)
+{
+	struct nats_group *g = pull->group;
+	uint8_t to[sizeof(pull->reply.text) + sizeof(FLOW_PREFIX) + 2 * RP_NAME_BYTES_MAX + 1],
+		*end;
+
+	if (g->flow_asked_bytes || g->flow_bytes <= FLOW_WINDOW_BYTES / 2)
+		return;
+	g->flow_asked_bytes = g->flow_bytes;
+	end = rp_span_write(to, nats_reply_span(&pull->reply));
+	end = rp_span_write(rp_span_write(end, SPAN(" " FLOW_PREFIX)), g->key);
+	nats_send_status(
+		g->conn, (struct rp_span){to, (size_t)(end - to)}, "100 FlowControl Request");
+	nats_inbox_count(g->conn, pull->inbox);
+}
+
+/* Returns the number of messages that fit into the window of flow control. */
+static uint64_t flow_demand(const struct nats_group *g)
+{
+	if (g->flow_bytes >= FLOW_WINDOW_BYTES)
+		return 0;
+	return g->message_bytes ? (FLOW_WINDOW_BYTES - g->flow_bytes) / g->message_bytes + 1 : 1;
+}
+
 /* Returns the number of messages that the group's requests can take, and frees detached requests.
  */
 static uint64_t group_demand(struct nats_group *g, bool *hurried)
@@ -259,14 +308,16 @@ static uint64_t group_demand(struct nats_group *g, bool *hurried)
 				   : g->message_bytes  ? pull->bytes_left / g->message_bytes + 1
 						       : 1;
 
-		if (!pull->inbox) {
+		if (!pull_is_bound(pull)) {
 			pull_free(pull);
 			continue;
 		}
 		demand = RP_MIN(demand + RP_MIN(pull->left, fitting), CREDIT_MAX);
 		*hurried |= pull->asked = pull->hurried;
+		if (g->controls_flow)
+			flow_ask(pull);
 	}
-	return demand;
+	return g->controls_flow ? RP_MIN(demand, flow_demand(g)) : demand;
 }
 
 static void group_send_credit(struct nats_group *g)
@@ -419,14 +470,19 @@ static void pull_add(struct nats_group *g, const struct nats_pull *parsed)
 	nats_wake_group(g);
 }
 
+/* Returns the reason for which group_open() has failed. */
+static const char *group_refusal(const struct rp_nats_conn *conn)
+{
+	return conn->group_count >= GROUPS_PER_CONNECTION_MAX
+		       ? "a connection can pull from at most 256 consumers; use another connection"
+		       : "the connections of a node can pull from at most 32768 consumers; use another node";
+}
+
 /* Refuses a request for which group_open() has failed. Some libraries drop the text of a status. */
 static void refuse_group(
 	struct rp_nats_conn *conn, struct rp_span to, const struct nats_definition *d)
 {
-	const char *why =
-		conn->group_count >= GROUPS_PER_CONNECTION_MAX
-			? "a connection can pull from at most 256 consumers; use another connection"
-			: "the connections of a node can pull from at most 32768 consumers; use another node";
+	const char *why = group_refusal(conn);
 
 	NATS_WARN(
 		conn->nats, "refused a pull request of %s for %s: %s", conn->address, d->key, why);
@@ -449,6 +505,8 @@ static bool pull_admit(
 		nats_send_status(conn, to, "403 %s", why);
 	} else if (!d) {
 		nats_send_no_responders(conn, to);
+	} else if (nats_is_push(d)) {
+		nats_send_status(conn, to, "409 Consumer is push based");
 	} else if ((why = pull_parse(pull, body))) {
 		nats_send_status(conn, to, "%s", why);
 	} else if (!pull_fits(conn, pull, d)) {
@@ -460,6 +518,7 @@ static bool pull_admit(
 		nats_send_status(conn, to, "409 Exceeded MaxWaiting");
 	} else {
 		pull_add(g, pull);
+		nats_presence_touch(conn->nats, d);
 		return true;
 	}
 	return false;
@@ -475,6 +534,71 @@ void nats_pull(
 	pull.inbox = nats_inbox_find(conn, reply, &pull.reply);
 	if (pull.inbox && conn->state < CONN_PARTING && !pull_admit(conn, &pull, key, body))
 		nats_inbox_count(conn, pull.inbox);
+}
+
+/* ---- Push consumers ---- */
+
+void nats_pull_forever(struct nats_inbox *inbox, struct nats_definition *d)
+{
+	struct rp_nats_conn *conn = inbox->conn;
+	const char *why = nats_check_consume(conn, d->stream);
+	struct nats_pull pull = {
+		.inbox = inbox,
+		.left = CREDIT_MAX,
+		.heartbeat_ns = nats_positive(d->config, "idle_heartbeat"),
+		.push = true,
+	};
+	uint8_t *end = rp_span_write(pull.reply.text, d->presence.deliver_subject);
+	struct nats_group *g = NULL;
+
+	conn->nats->counters.denials += why != NULL;
+	if (!why && conn->pull_count >= PULLS_PER_CONNECTION_MAX)
+		why = "a connection has at most 1024 pull requests and push subscriptions; use another connection";
+	if (!why && !(g = group_open(conn, d)))
+		why = group_refusal(conn);
+	if (!g) {
+		NATS_WARN(conn->nats, "%s gets no messages of the push consumer %s: %s",
+			conn->address, d->key, why);
+		nats_send_violation(conn, "Subscription", d->presence.deliver_subject, why);
+		return;
+	}
+	*end++ = ' ';
+	pull.reply.length = (uint16_t)(rp_span_write(end, inbox->sid) - pull.reply.text);
+	g->controls_flow =
+		conn->wants_headers && json_is_true(json_object_get(d->config, "flow_control"));
+	if (g->pull_count == 0)
+		g->flow_bytes = g->flow_asked_bytes = 0;
+	pull_add(g, &pull);
+}
+
+void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
+{
+	struct rp_list *n;
+
+	conn->nats->budget -= 4 * conn->group_count;
+	rp_list_foreach (n, &conn->groups) {
+		struct nats_group *g = group_of(n);
+
+		if (!g->flow_asked_bytes || !nats_equal(g->key, key))
+			continue;
+		g->flow_bytes -= g->flow_asked_bytes;
+		g->flow_asked_bytes = 0;
+		nats_wake_group(g);
+	}
+}
+
+/* The subscriptions of one connection take turns. */
+static void push_on_sent(struct nats_pull *pull)
+{
+	struct nats_group *g = pull->group;
+
+	/* Refilling in large steps saves commands for credit. */
+	if (pull->left < CREDIT_MAX / 2)
+		pull->left = CREDIT_MAX;
+	rp_list_remove(&pull->link);
+	rp_list_push_back(&g->pulls, &pull->link);
+	if (g->controls_flow)
+		g->flow_bytes += g->message_bytes;
 }
 
 /* ---- Deliveries ---- */
@@ -557,7 +681,9 @@ static void pull_on_sent(struct nats_pull *pull)
 	if (pull->heartbeat_ns)
 		pull->heartbeat_at_ns = g->conn->nats->now_ns + pull->heartbeat_ns;
 	nats_inbox_count(g->conn, pull->inbox);
-	if (pull->left == 0 && pull->bytes_left > 0)
+	if (pull->push)
+		push_on_sent(pull);
+	else if (pull->left == 0 && pull->bytes_left > 0)
 		pull_end(pull, "409 Batch Completed", true);
 	else if (pull->left == 0)
 		pull_free(pull);
@@ -626,6 +752,7 @@ static uint32_t on_deliver(
 	struct nats_group *g = group_of_subscriber(sub);
 	struct rp_nats *nats = g->conn->nats;
 	struct rp_span batch = d->batch;
+	uint64_t sequence = g->sequence;
 	struct ack_subject subject;
 
 	/* A detached group subscribes again, and then gets these messages anew. */
@@ -641,6 +768,8 @@ static uint32_t on_deliver(
 			give_back(g, d->first_id + i);
 	}
 	nats->in_callback = false;
+	if (g->definition)
+		g->definition->presence.unacked += g->sequence - sequence;
 	g->last_event = d->first_event + 2ull * (d->count - 1);
 	if (rp_list_empty(&g->unwritten))
 		mark_unwritten(g);

@@ -20,6 +20,18 @@
 void nats_pull(
 	struct rp_nats_conn *conn, struct rp_span key, struct rp_span reply, struct rp_span body);
 
+/**
+ * Makes a subscription receive the messages of a push consumer until either ends. A refusal is sent
+ * to the client as a permissions violation.
+ */
+void nats_pull_forever(struct nats_inbox *inbox, struct nats_definition *d);
+
+/** The start of the subject to which a client sends its response to a flow control request. */
+#define FLOW_PREFIX "$JS.FC."
+
+/** Executes such a response. `key` is the rest of the subject, "STREAM.CONSUMER". */
+void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key);
+
 /** Does the work for which a group was woken. The group may be freed. */
 void nats_group_step(struct nats_group *group);
 

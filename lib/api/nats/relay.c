@@ -398,6 +398,8 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 	uint32_t shard = nats->config.shard, shards = nats->config.shards;
 
 	if (reachable && !peer) {
+		nats->relay.changed_ns = nats->now_ns;
+		nats->relay.had_peers = true;
 		peer = nats_alloc(sizeof(*peer));
 		*peer = (struct nats_peer){.unannounced = nats->interests.own->interests.next};
 		rp_list_push_back(&nats->relay.peers, &peer->link);
@@ -417,6 +419,7 @@ void nats_relay_init(struct rp_nats *nats)
 	struct nats_relay *relay = &nats->relay;
 	struct nats_record r;
 
+	relay->changed_ns = nats->now_ns;
 	rp_list_init(&relay->arrived);
 	rp_list_init(&relay->peers);
 	relay->self = (struct nats_address){c->node_id, first_hash(c->shard, c->shards)};

@@ -14,6 +14,8 @@
 #define WINDOW_NS_DEFAULT (120 * RP_NS_PER_S)
 /* The queue engine takes durations in 32 bits of milliseconds. */
 #define DURATION_NS_MAX (UINT32_MAX * RP_NS_PER_MS)
+#define INACTIVE_NS_DEFAULT (5 * RP_NS_PER_S)
+#define HEARTBEAT_NS_MIN (100 * RP_NS_PER_MS)
 #define WAITING_DEFAULT 512
 #define ACK_PENDING_DEFAULT 1000
 
@@ -41,7 +43,9 @@ static const struct option stream_options[] = {
 	{"duplicate_window", JSON_INTEGER, true},
 	{"deny_purge", JSON_TRUE, true},
 	{"deny_delete", JSON_TRUE, true},
-	{"allow_direct", JSON_TRUE},
+	{"allow_direct", JSON_TRUE, true},
+	/* The stream does not report the option, and refuses the messages of an atomic batch. */
+	{"allow_atomic", JSON_TRUE},
 	{"max_msgs", JSON_INTEGER, true},
 	{"max_bytes", JSON_INTEGER, true},
 	{"max_age", JSON_INTEGER, true},
@@ -68,10 +72,12 @@ static const struct option consumer_options[] = {
 	{"max_expires", JSON_INTEGER, true},
 	{"max_bytes", JSON_INTEGER, true},
 	{"num_replicas", JSON_INTEGER},
-	{"mem_storage", JSON_TRUE},
-	{"inactive_threshold", JSON_INTEGER},
-	{"deliver_subject", .refusal = "Ringpost has no push consumers; use a pull consumer"},
-	{"deliver_group", .refusal = "Ringpost has no push consumers; use a pull consumer"},
+	{"mem_storage", JSON_TRUE, true},
+	{"inactive_threshold", JSON_INTEGER, true},
+	{"deliver_subject", JSON_STRING, true},
+	{"deliver_group", JSON_STRING, true},
+	{"idle_heartbeat", JSON_INTEGER, true},
+	{"flow_control", JSON_TRUE, true},
 	{"backoff", JSON_ARRAY, true, .has_numbers = true},
 	{0},
 };
@@ -235,7 +241,8 @@ static bool check_stream(
 	if (strcmp(nats_string(request, "retention"), "workqueue") != 0)
 		return nats_fail(error, ERROR_STREAM,
 			"ringpost: only work-queue retention is supported, and therefore no key-value or "
-			"object store; set retention to workqueue");
+			"object store; set retention to workqueue, or list the stream in the server's option "
+			"nats.as_workqueue");
 	if (!copy_options(request, stream_options, config, 10052, error))
 		return false;
 	if (nats_positive(request, "num_replicas") > RP_MAX(replicas_max, 1u))
@@ -335,22 +342,55 @@ static bool check_backoff(json_t *config, struct nats_error *error)
 	return true;
 }
 
+static bool check_push(json_t *request, json_t *config, struct nats_error *error)
+{
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+	uint64_t heartbeat_ns = nats_positive(config, "idle_heartbeat");
+	bool controls_flow = json_object_get(config, "flow_control");
+
+	if (subject.length == 0 && heartbeat_ns)
+		return nats_fail(error, 400, 10088,
+			"consumer idle heartbeat requires a push based consumer");
+	if (subject.length == 0 && controls_flow)
+		return nats_fail(
+			error, 400, 10089, "consumer flow control requires a push based consumer");
+	if (subject.length == 0)
+		return true;
+	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, true) ||
+		strlen(nats_string(config, "deliver_group")) > SUBJECT_BYTES_MAX)
+		return nats_fail(error, 400, 10112,
+			"invalid push consumer deliver subject: the subject and the group have at most 255 bytes");
+	if (!rp_subject_is_valid(subject, false))
+		return nats_fail(error, 400, 10079, "consumer deliver subject has wildcards");
+	if (nats_positive(request, "max_waiting"))
+		return nats_fail(
+			error, 400, 10080, "consumer in push mode can not set max waiting");
+	if (heartbeat_ns && heartbeat_ns < HEARTBEAT_NS_MIN)
+		return nats_fail(error, 400, 10083, "consumer idle heartbeat needs to be >= 100ms");
+	if (controls_flow && !heartbeat_ns)
+		return nats_fail(
+			error, 400, 10108, "consumer with flow control also needs heartbeats");
+	json_object_del(config, "max_waiting");
+	return true;
+}
+
 static bool check_consumer(json_t *request, json_t *config, struct nats_error *error)
 {
-	const char *name = nats_string(request, "durable_name");
+	bool durable = nats_string(request, "durable_name")[0];
+	const char *name = nats_string(request, durable ? "durable_name" : "name");
 
-	if (!copy_options(request, consumer_options, config, 10012, error))
+	if (!copy_options(request, consumer_options, config, 10012, error) ||
+		!check_push(request, config, error))
 		return false;
-	if (!name[0])
-		return nats_fail(error, ERROR_CONSUMER,
-			"ringpost: ephemeral and ordered consumers are not supported; set durable_name");
 	if (!nats_name_is_valid(nats_span(name)))
 		return nats_fail(error, 400, 10103,
-			"durable name must have at most 255 ASCII characters, without white space and "
+			"consumer name must have at most 255 ASCII characters, without white space and "
 			"without . * > / \\ \"");
 	if (!is_one_of(request, "name", "", name))
 		return nats_fail(error, 400, 10132, "consumer durable and name have to be equal");
-	if (strcmp(nats_string(request, "ack_policy"), "all") == 0)
+	if (strcmp(nats_string(request, "ack_policy"), "all") == 0 ||
+		(json_object_get(config, "deliver_subject") &&
+			strcmp(nats_string(request, "ack_policy"), "explicit") != 0))
 		return nats_fail(error, 400, 10098, "workqueue stream requires explicit ack");
 	if (strcmp(nats_string(request, "ack_policy"), "explicit") != 0)
 		return nats_fail(error, 400, 10084,
@@ -364,7 +404,11 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 	if (nats_positive(request, "num_replicas") > 1)
 		return nats_fail(
 			error, 400, 10126, "consumer config replica count exceeds parent stream");
-	json_object_set_new(config, "durable_name", json_string(name));
+	if (durable)
+		json_object_set_new(config, "durable_name", json_string(name));
+	else if (!nats_positive(config, "inactive_threshold"))
+		json_object_set_new(
+			config, "inactive_threshold", json_integer(INACTIVE_NS_DEFAULT));
 	json_object_set_new(config, "name", json_string(name));
 	if (json_integer_value(json_object_get(request, "max_ack_pending")) < 0)
 		json_object_set_new(config, "max_ack_pending", json_integer(-1));

@@ -2,11 +2,13 @@
 
 /* Creates the listener of a shard, and serves its timers and work lists. See nats.h. */
 
+#include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
 #include <api/nats/conn_priv.h>
 #include <api/nats/job_priv.h>
 #include <api/nats/output_priv.h>
 #include <api/nats/pull_priv.h>
+#include <api/nats/push_priv.h>
 #include <api/nats/relay_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/route_priv.h>
@@ -45,6 +47,8 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	rp_list_init(&nats->input_work);
 	rp_list_init(&nats->output_work);
 	rp_list_init(&nats->group_work);
+	rp_list_init(&nats->unbound);
+	rp_list_init(&nats->expired);
 	rp_list_init(&nats->handshakes.waiting);
 	rp_list_init(&nats->api.waiting);
 	rp_list_init(&nats->requests);
@@ -73,8 +77,9 @@ void rp_nats_destroy(struct rp_nats *nats)
 	nats_requests_free(nats);
 	while (!rp_list_empty(&nats->conns))
 		nats_conn_free(conn_of(nats->conns.next));
-	nats_route_free(nats);
+	nats_api_expiry_free(nats);
 	nats_catalog_free(nats);
+	nats_route_free(nats);
 	nats_buffer_free(NULL, &nats->publishes.body);
 	nats_buffer_free(NULL, &nats->publishes.replies);
 	nats_buffer_free(NULL, &nats->acks.body);
@@ -247,6 +252,10 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 
 		timer->fn(timer);
 	}
+	if (!rp_list_empty(&nats->unbound))
+		nats_push_step(nats);
+	if (nats_api_may_expire(nats))
+		nats_api_expire(nats);
 	lane_step(nats, &nats->api);
 	lane_step(nats, &nats->handshakes);
 	busy |= !rp_list_empty(&nats->input_work);
@@ -289,7 +298,8 @@ uint64_t rp_nats_next_deadline(const struct rp_nats *nats)
 
 	if (!rp_list_empty(&nats->input_work) || !rp_list_empty(&nats->output_work) ||
 		!rp_list_empty(&nats->group_work) || !rp_list_empty(&nats->deferred) ||
-		nats->must_announce || nats_route_has_work(nats))
+		nats->must_announce || nats_route_has_work(nats) ||
+		!rp_list_empty(&nats->unbound) || nats_api_may_expire(nats))
 		return 0;
 	at_ns = RP_MIN(at_ns, lane_deadline(&nats->api));
 	return RP_MIN(at_ns, lane_deadline(&nats->handshakes));

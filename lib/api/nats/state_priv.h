@@ -12,16 +12,19 @@
  *   headers    converts between header blocks and the stored form of headers
  *   request    submits commands to the queues
  *   schema     validates the configuration of a stream or a consumer
- *   catalog    keeps the shard's copy of the definitions
  *   relay      carries records to the listeners of other shards and nodes
  *   interest   keeps the shard's copy of what every shard subscribes to
+ *   presence   tells which consumers are in use in the cluster
+ *   catalog    keeps the shard's copy of the definitions
  *   access     checks the permissions for subjects
  *   load       counts the unanswered requests of the members of queue groups
  *   inbox      keeps a connection's subscriptions
  *   route      passes published messages to subscriptions
  *   pull       serves pull requests
+ *   push       binds subscriptions to push consumers
  *   publish    collects publishes and acks into batches
  *   job_*      serve the requesters and workers of jobs; job.c is their entry point
+ *   message    reads and deletes single messages
  *   api        answers JetStream API requests
  *   session    moves a connection through its states: login, lame-duck mode and closing
  *   parser     splits the input into operations
@@ -60,6 +63,11 @@
 /** Expands a span into the arguments of the format "%.*s". */
 #define SPAN_ARGS(span) (int)(span).length, (const char *)(span).data
 
+/** Visits the nodes of a table that have the key `wanted`. */
+#define nats_foreach_key(n, table, wanted)                            \
+	for ((n) = rp_hmap_find(table, wanted); (n); (n) = (n)->next) \
+		if ((n)->key == (wanted))
+
 /** A growing queue of bytes. A zeroed struct is empty. */
 struct nats_buffer {
 	uint8_t *data;
@@ -77,6 +85,21 @@ struct nats_pattern {
 	struct nats_branch *branch;
 	struct rp_span text;
 	const struct nats_definition *owner;
+};
+
+/** What a shard knows about the use of a consumer; see presence_priv.h. */
+struct nats_presence {
+	struct rp_nats *nats;
+	struct rp_hmap_node by_subject;	 /**< The key is that of the sets that make it present. */
+	struct rp_list unbound, expired; /**< Places on the work lists of struct rp_nats. */
+	struct nats_timer timer;
+	struct rp_span deliver_subject; /**< Empty for a pull consumer. */
+	uint64_t threshold_ns;		/**< The inactive_threshold, or 0. */
+	uint64_t absent_ns; /**< The time since which an absent consumer has been absent. */
+	uint64_t used_ns;   /**< The last pull request or ack on this shard. */
+	uint64_t unacked;   /**< An estimate of this shard's deliveries without an ack. */
+	struct nats_interest *marker; /**< This shard's marker, or NULL. */
+	struct rp_list by_marker;     /**< Stands for a subscription in the marker's `inboxes`. */
 };
 
 /** A stream or a consumer. */
@@ -98,6 +121,7 @@ struct nats_definition {
 	char *filter;	/**< The filter within the settings, or "". */
 	uint64_t waiting_max, batch_max, expires_ns_max, bytes_max;
 	struct rp_list groups;
+	struct nats_presence presence;
 
 	char key[];
 };
@@ -127,6 +151,7 @@ struct nats_origin {
 struct nats_set {
 	struct rp_list link, interests;
 	struct rp_hmap_node by_key;
+	struct rp_hmap_node by_subject; /**< See nats_set_key(). */
 	struct nats_branch *branch;
 	struct rp_span pattern, queue; /**< `queue` is empty outside of queue groups. */
 
@@ -192,6 +217,8 @@ struct nats_pull {
 	uint64_t bytes_left;
 	uint64_t expires_ns, heartbeat_ns, heartbeat_at_ns;
 	bool limits_bytes;
+	/** The request stands for a subscription to a push consumer, and `left` is refilled. */
+	bool push;
 	bool no_wait; /**< The request ends once it has a message and the queue has no more. */
 	bool hurried; /**< The request ends as soon as the queue has no more messages. */
 	bool asked;   /**< The request was hurried when the last credit was sent. */
@@ -226,6 +253,10 @@ struct nats_group {
 	uint64_t mark_event, mark_offset;
 	uint64_t sequence, last_id; /**< The number of deliveries, and the last delivery. */
 	uint64_t message_bytes;	    /**< The size of the last message, or 0. */
+	/** For flow control: the bytes that the client has not confirmed, and those among them that
+	 * precede the open request for a confirmation, or 0. */
+	uint64_t flow_bytes, flow_asked_bytes;
+	bool controls_flow;
 	uint32_t pull_count;
 	struct rp_span key; /**< "STREAM.CONSUMER". */
 	uint8_t text[];
@@ -337,6 +368,7 @@ struct rp_nats_conn {
 	uint64_t single_until_ns; /**< Until this time, a full queue gets one message at a time. */
 
 	struct nats_jobs jobs;
+	bool looking_up;	/**< message.c: a request is in progress. */
 	struct nats_call *call; /**< api.c: the request in progress. */
 };
 
@@ -360,6 +392,7 @@ struct nats_batch {
 	const struct nats_pattern *route; /**< The pattern that the last subject matched. */
 	bool permitted;			  /**< The client may publish every key to the queue. */
 	uint64_t epoch;			  /**< The epoch in the ack subjects. */
+	struct nats_presence *presence;	  /**< For acks, that of `definition`. */
 	uint32_t count;
 	struct nats_buffer body;
 	struct nats_buffer replies; /**< The used part of each struct nats_reply. */
@@ -383,6 +416,8 @@ struct nats_relay {
 	uint32_t open_shards;			   /**< A bit for each block in `open`. */
 	struct rp_list arrived, peers;
 	struct rp_hmap peers_by_node;
+	uint64_t changed_ns; /**< The start, or the last new peer or lost stream. */
+	bool had_peers;
 	bool announcing; /**< A peer may lack some of this shard's interests. */
 	/** Counts the messages and announcements to the node's shards, and the confirmed ones. */
 	uint64_t serial, synced_serial;
@@ -394,7 +429,7 @@ struct nats_relay {
 
 struct nats_interests {
 	struct nats_tree tree;
-	struct rp_hmap sets, by_id, shards_by_id;
+	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id;
 	struct rp_list shards;
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
 	struct nats_origin *own;
@@ -473,6 +508,10 @@ struct rp_nats {
 	struct nats_definition **definitions; /**< Those of RP_CATALOG_STREAMS, sorted by key. */
 	uint32_t definition_count;
 	struct nats_tree routes; /**< The subjects of all streams. */
+	struct rp_hmap consumers_by_subject;
+	struct rp_list unbound;	    /**< The push consumers that may lack existing subscriptions. */
+	struct rp_list expired;	    /**< The inactive consumers that wait for their deletion. */
+	struct nats_call *expiring; /**< api.c: the deletion in progress. */
 
 	struct nats_relay relay;
 	struct nats_interests interests;
@@ -573,6 +612,12 @@ static inline void nats_charge(struct rp_nats_conn *conn, int64_t bytes)
 {
 	conn->memory_bytes += (uint64_t)bytes;
 	conn->nats->memory_bytes += (uint64_t)bytes;
+}
+
+/** Returns true for a push consumer. */
+static inline bool nats_is_push(const struct nats_definition *d)
+{
+	return d->presence.deliver_subject.length > 0;
 }
 
 /** Returns the number by which all nodes know a shard. */

@@ -665,8 +665,15 @@ static void check_nats(const struct checker *c)
 {
 	const struct rp_conf *conf = c->conf;
 	const struct rp_conf_nats *nats = &conf->nats;
+	size_t pattern_bytes = 0;
 	struct rp_conf_endpoint e;
 
+	for (unsigned i = 0; i < nats->as_workqueue.count; i++)
+		pattern_bytes += strlen(nats->as_workqueue.items[i]) + 1;
+	if (pattern_bytes >= RP_CONF_NATS_PATTERNS_BYTES)
+		report_option(c, RP_CONF_ERROR, at_option("nats", "as_workqueue"),
+			"the patterns must have less than %d bytes in all; use wildcards",
+			RP_CONF_NATS_PATTERNS_BYTES);
 	if (conf_origin(conf, at_option("nats", "listen"))->withdrawn)
 		return;
 	if (nats->listen[0] == '\0' && (nats->tls || nats->advertise[0] != '\0'))

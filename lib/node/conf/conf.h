@@ -88,6 +88,9 @@ enum rp_exit {
 /** The node raises a shorter watch_progress_notify_interval to this value, as etcd does. */
 #define RP_CONF_PROGRESS_MIN_NS (100 * RP_NS_PER_MS)
 
+/** The bound on the patterns of nats.as_workqueue together, each with a terminator. */
+#define RP_CONF_NATS_PATTERNS_BYTES 4096
+
 /** The value of an option that is a list of strings. */
 struct rp_conf_list {
 	const char **items;

@@ -335,6 +335,14 @@ static int send_tls(struct control_nats *n, char *error, size_t error_size)
 	return 0;
 }
 
+_Static_assert(RP_CONF_NATS_PATTERNS_BYTES <= RP_NATS_PATTERNS_BYTES, "valid patterns must fit");
+
+static void list_patterns(char *out, const struct rp_conf_list *patterns)
+{
+	for (unsigned i = 0; i < patterns->count; i++)
+		out = stpcpy(out, patterns->items[i]) + 1;
+}
+
 /* Sends the settings to the shards if the settings have changed. */
 static void update(void *ctx)
 {
@@ -361,6 +369,7 @@ static void update(void *ctx)
 	s.connections_per_address_max = conf->nats.connections_per_address;
 	s.definitions_max = conf->nats.definitions;
 	s.ack_wait_ms = conf->nats.ack_wait_ms;
+	list_patterns(s.as_workqueue, &conf->nats.as_workqueue);
 	s.auth_required = rp_auth_is_enabled(rp_api_auth(ctl->api));
 	/* The queues of a draining node without peers stay, and only clients can empty the queues.
 	 */

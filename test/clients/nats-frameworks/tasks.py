@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A taskiq application on core NATS, for `taskiq worker tasks:broker`. Run as a script, this file sends 20 tasks."""
+"""A taskiq application for `taskiq worker tasks:broker`. Run as a script, this file sends 20 tasks.
+
+The variable BROKER names the class of the broker.
+"""
 import asyncio
 import os
 
-from taskiq_nats import NatsBroker
+import taskiq_nats
 
-broker = NatsBroker([os.environ["NATS_URL"]], queue="workers")
+# Several processes can share a push consumer only if the queue group has the name of the consumer.
+broker = getattr(taskiq_nats, os.environ["BROKER"])([os.environ["NATS_URL"]], queue="taskiq_consumer")
 
 
 @broker.task(task_name="square")

@@ -116,6 +116,8 @@ func main() {
 	switch mode {
 	case "basics":
 		basics(nc, js, name)
+		workQueue(js)
+		push(nc, name)
 		return
 	case "call":
 		call(nc, name)

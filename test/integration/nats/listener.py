@@ -230,14 +230,14 @@ def refusals():
     with one_node() as (node, c):
         c.add_queue("s")
         for config, text in (({"retention": "limits"}, "work-queue"), ({"mirror": {"name": "s"}}, "mirror"),
-                             ({"max_age": 1}, "ttl_ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
+                             ({"max_age": 1}, "100ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
                              ({"metadata": {str(i): "" for i in range(33)}}, "32 entries"),
                              ({"subjects": "a"}, "wrong type"), ({"republish": {"dest": "x"}}, "republish")):
             refused(c.add_stream("t", **config), text)
-        for config, text in (({"deliver_subject": "x"}, "push"), ({"durable_name": ""}, "ephemeral"),
+        for config, text in (({"headers_only": True}, "headers_only"), ({"rate_limit_bps": 1}, "rate_limit_bps"),
                              ({"backoff": [1] * 65}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
             refused(c.add_consumer("s", "v", **config), text)
-        refused(c.request(f"{API}STREAM.MSG.GET.s", {"seq": 1}), "STREAM.MSG.GET")
+        refused(c.request(f"{API}STREAM.SNAPSHOT.s"), "STREAM.SNAPSHOT")
         refused(c.request("s.k", "x", {"Nats-Expected-Last-Sequence": 1}), "Nats-Expected-Last-Sequence")
         refused(c.request("s." + "k" * 254), "255 bytes")
         assert c.request("nowhere") == {"status": 503}

@@ -121,6 +121,12 @@ class Client:
         self.send(f"SUB _INBOX.{self.serial} {self.serial}\r\n".encode())
         return str(self.serial)
 
+    def subscribe(self, subject, group="", sid="sub"):
+        """Returns the subscription id once the subscription is in force on the node."""
+        self.send(f"SUB {subject} {group} {sid}\r\n".encode())
+        self.flush()
+        return sid
+
     def take(self, sid):
         while not self.mail[sid]:
             self.read()

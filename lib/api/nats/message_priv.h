@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The API requests for one stored message: STREAM.MSG.GET, DIRECT.GET and STREAM.MSG.DELETE. A
+ * request searches the queue for the message's id, and then reads or purges that id. A connection
+ * has one such request in progress.
+ */
+
+#include <api/nats/state_priv.h>
+
+/** Returns true if the part of a subject after "$JS.API." names one of these requests. */
+bool nats_is_message_request(struct rp_span subject);
+
+/** Starts such a request. rp_nats_conn.looking_up must be false. */
+void nats_message_request(
+	struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
