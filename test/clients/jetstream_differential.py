@@ -284,7 +284,8 @@ class Test:
             self.held[key] = name
 
     def get(self, stream):
-        sequence, subject = {"seq": self.rng.randint(1, 40)}, self.rng.choice([*PUBLISHED, "a.*", ">"])
+        # With ">", last_by_subj of nats-server finds nothing once the newest message has been removed.
+        sequence, subject = {"seq": self.rng.randint(1, 40)}, self.rng.choice([*PUBLISHED, "a.*", "*.>"])
         self.both("get", stream, self.rng.choice([
             sequence, {"last_by_subj": subject}, {"next_by_subj": subject}, {**sequence, "next_by_subj": subject}]))
 

@@ -10,6 +10,7 @@ those of nats-server.
 import base64
 import contextlib
 import os
+import signal
 import sys
 import time
 
@@ -217,6 +218,37 @@ def messages():
             assert b.must(f"{API}STREAM.MSG.DELETE.s", {"seq": n})["success"] and get(seq=n) == 10037
         assert b.fetch("s")[0].data == b"2" and b.depth("s") == 9999
         assert get(seq=first, next_by_subj=">") == b"2" and get(last_by_subj=">") == b"rare"
+
+
+def restart():
+    """After a crash, messages are read from disk, a push consumer continues, and an inactive consumer still expires."""
+    cluster = make_cluster(BINARIES)
+    node = cluster.nodes[0]
+    node.extra["data_dir"] = os.path.join(node.dir, "data")
+    values = [os.urandom(4 * KIB) for _ in range(2000)]
+    with cluster:
+        c = connect(node.nats)
+        wait_until("the stream exists", WAIT_S, lambda: "config" in c.add_stream("s", storage="file"))
+        c.add_consumer("s", deliver_subject="to", filter_subject="s.k")
+        c.subscribe("brief")
+        name = ephemeral(c, "s", deliver_subject="brief", filter_subject="s.none", inactive_threshold=1000 * MS)
+        first = c.must("s.k", "deleted")["seq"]
+        publish_all(c, "s.k", values)
+        c.must("s.rare", "rare")
+        c.must(f"{API}STREAM.MSG.DELETE.s", {"seq": first})
+        node.stop(signal.SIGKILL)
+        node.start()
+        c = connect(node.nats)
+        wait_until("the stream is back", WAIT_S, lambda: c.depth("s") == len(values) + 1)
+        for request, value in (({"seq": first + 1000}, values[999]), ({"next_by_subj": "s.rare"}, b"rare"),
+                               ({"last_by_subj": "s.k"}, values[-1])):
+            assert base64.b64decode(c.must(f"{API}STREAM.MSG.GET.s", request)["message"]["data"]) == value
+        sid = c.subscribe("to")
+        for value in values:
+            m = c.take(sid)
+            assert m.data == value
+            c.send(frame(m.reply, "+ACK"))
+        wait_until("the ephemeral consumer is deleted", WAIT_S, lambda: error_of(info(c, "s", name)) == 10014)
 
 
 def as_workqueue():

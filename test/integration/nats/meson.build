@@ -8,9 +8,9 @@ foreach name : ['requests', 'disconnects', 'sessions', 'subscriptions', 'limits'
 	test('integration/nats/jobs/' + name, find_program('jobs.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endforeach
-foreach name : ['push', 'flow', 'inactive', 'messages', 'as_workqueue', 'permissions']
+foreach name : ['push', 'flow', 'inactive', 'messages', 'as_workqueue', 'permissions'] + (dep_libraft.found() ? ['restart'] : [])
 	test('integration/nats/consumers/' + name, find_program('consumers.py'), args: [meson.project_build_root() / 'app', name],
-		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+		depends: [ringpostd, ringpostctl], suite: name == 'inactive' ? ['integration', 'long'] : 'integration', timeout: 300)
 endforeach
 test('integration/nats/default_address', find_program('default_address.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
