@@ -247,6 +247,28 @@ int queue_unset(struct client *c, const struct options *o)
 	return change(c, o, false);
 }
 
+int definition_delete(struct client *c, const char *queue)
+{
+	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+	char key[RP_DEFINITION_KEY_BYTES], first[sizeof(key) + 1], end[sizeof(key) + 1];
+	Etcdserverpb__DeleteRangeResponse *r;
+	bool failed;
+
+	/* A pattern belongs to other queues too. */
+	if (rp_definition_key_parse(rp_definition_key_format(key, rp_span_of(queue))).kind !=
+		RP_DEFINITION_QUEUE)
+		return 0;
+	snprintf(first, sizeof(first), "%s/", key);
+	snprintf(end, sizeof(end), "%s0", key);
+	q.key = bytes_of(first);
+	q.range_end = bytes_of(end);
+	r = call_unpack(c, "/etcdserverpb.KV/DeleteRange", &q.base,
+		&etcdserverpb__delete_range_response__descriptor);
+	failed = !r || key_delete(c, bytes_of(key)) < 0;
+	etcdserverpb__delete_range_response__free_unpacked(r, NULL);
+	return failed;
+}
+
 /* ---- quotas ---- */
 
 static void amount_text(char *cell, const Ringpost__V1__QuotaView *q, uint64_t amount)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Shows the settings of a queue, for `queue show`. */
+/* Shows the settings of a queue for `queue show`, and deletes them for `queue remove`. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -18,6 +18,9 @@ void settings_print(const Ringpost__V1__SettingsReply *settings);
 
 /** Returns a new object with the value and the source of each setting. */
 json_t *settings_json(const Ringpost__V1__SettingsReply *settings);
+
+/** Deletes a queue's own definition and its consumers. Returns 0, or 1 after printing a failure. */
+int definition_delete(struct client *c, const char *queue);
 
 /** Prints the fields of a definition with their help. */
 void settings_usage(FILE *out);

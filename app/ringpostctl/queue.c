@@ -21,6 +21,7 @@
 #include "commands.h"
 #include "definition.h"
 #include "json.h"
+#include "keys.h"
 #include "table.h"
 
 /** The default of --count for peek. */
@@ -684,6 +685,32 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 	return rc;
 }
 
+/* The messages go before and after the definition, as in the deletion of a NATS stream. */
+static int queue_delete(struct client *c, const struct options *o)
+{
+	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
+	int rc = queue_name_check(o->argv[0]);
+
+	q.queue = o->argv[0];
+	q.act = "delete";
+	c->timeout_ns = CLEAR_TIMEOUT_NS;
+	for (unsigned pass = 0; rc == 0 && pass < 2; pass++) {
+		Ringpost__V1__ClearReply *r = call_unpack(c, "/ringpost.v1.Admin/Clear", &q.base,
+			&ringpost__v1__clear_reply__descriptor);
+
+		if (!r)
+			return 1;
+		if (pass == 0)
+			rc = definition_delete(c, q.queue);
+		else if (o->json)
+			rc = json_print_response("ringpost.clear", &r->base);
+		else
+			printf("queue %s removed\n", ESCAPED(q.queue));
+		ringpost__v1__clear_reply__free_unpacked(r, NULL);
+	}
+	return rc;
+}
+
 int queue_purge(struct client *c, const struct options *o)
 {
 	return clear_run(c, "purge", "message", "removed", o);
@@ -691,7 +718,7 @@ int queue_purge(struct client *c, const struct options *o)
 
 int queue_remove(struct client *c, const struct options *o)
 {
-	return clear_run(c, "remove", "message", "removed", o);
+	return o->argc > 1 ? clear_run(c, "remove", "message", "removed", o) : queue_delete(c, o);
 }
 
 int parked_requeue(struct client *c, const struct options *o)

@@ -114,6 +114,14 @@ static struct file *file_create(struct copy *copy, enum rp_durable_file_kind kin
 	return f;
 }
 
+/* Reports that a move to disk has written `bytes` more. */
+static void count_moved(struct copy *copy, uint64_t bytes)
+{
+	bytes = RP_MIN(bytes, copy->unmoved_bytes);
+	copy->unmoved_bytes -= bytes;
+	copy->d->unmoved_bytes -= bytes;
+}
+
 static struct segment *store(struct copy *copy, enum space space, uint32_t position)
 {
 	struct rp_durable *d = copy->d;
@@ -138,6 +146,7 @@ static struct segment *store(struct copy *copy, enum space space, uint32_t posit
 		memcpy(out, &crc, sizeof(crc));
 		out = rp_span_write(out + sizeof(crc), item);
 	}
+	count_moved(copy, r.segment->live_bytes);
 	block_attach(copy, space, r.segment, f, (uint32_t)offset);
 	rp_list_push_back(&d->checkpoint.writing, &r.segment->block->link);
 	return r.segment;
@@ -186,6 +195,8 @@ static bool index_is_outdated(const struct copy *copy)
 static void visit_begin(struct checkpoint *k, struct copy *copy)
 {
 	rp_list_unlink(&copy->changed);
+	if (copy->move == MOVE_WAITING)
+		copy->move = MOVE_STORING;
 	k->copy = copy;
 	k->space = 0;
 	k->rewrites_index = index_is_outdated(copy);
@@ -274,6 +285,11 @@ void checkpoint_commit(struct rp_durable *d)
 
 		copy->index = f ? (struct change_index){f->id.number, f->bytes, f->crc}
 				: (struct change_index){0};
+		if (copy->move == MOVE_STORING) {
+			copy->move = MOVE_COMMITTING;
+			count_moved(copy, UINT64_MAX);
+			rp_list_push_back(&d->disk.dirty, &copy->dirty);
+		}
 		if (copy->name.length > 0)
 			copy_describe(copy);
 		copy_log(copy, CHANGE_INDEX,
@@ -408,7 +424,7 @@ void checkpoint_on_written(struct rp_durable *d)
 
 bool checkpoint_is_behind(const struct rp_durable *d)
 {
-	return d->unstored_bytes > PAUSE_FACTOR * unstored_limit(d);
+	return d->unstored_bytes > PAUSE_FACTOR * unstored_limit(d) + d->unmoved_bytes;
 }
 
 bool checkpoint_pauses_log(const struct rp_durable *d)

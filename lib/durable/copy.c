@@ -56,10 +56,30 @@ void copy_create(struct durable_queue *dq)
 	copy_assign(copy_new(dq->d, dq->record.uid, queue_hash(dq->q), on_disk), dq);
 }
 
+bool copy_move_to_disk(struct copy *copy)
+{
+	struct rp_durable *d = copy->d;
+	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes + copy->logs[SPACE_KEYS]->bytes;
+
+	if (copy->on_disk || d->disk.failed || disk_is_full(d, bytes))
+		return copy->on_disk;
+	copy->on_disk = true;
+	copy->move = MOVE_WAITING;
+	d->unmoved_bytes += copy->unmoved_bytes = bytes;
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		log_set_pager(copy->logs[space], &d->qs->memory, &d->cache.pager);
+		blocks_on_insert(copy, space, 0, copy->logs[space]->bytes);
+	}
+	d->checkpoint.due_ns = d->qs->now_ns;
+	copy_describe(copy);
+	return true;
+}
+
 void copy_free(struct copy *copy)
 {
 	struct rp_durable *d = copy->d;
 
+	d->unmoved_bytes -= copy->unmoved_bytes;
 	blocks_free(copy);
 	cache_forget(copy);
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
@@ -121,9 +141,18 @@ void copy_discard(struct copy *copy, const char *reason)
 	copy_delete(copy);
 }
 
+/* Returns true if a copy's items are not all on their way to disk, which no record must count on.
+ */
+static bool is_partly_on_disk(const struct copy *copy)
+{
+	return copy->move == MOVE_WAITING || copy->move == MOVE_STORING;
+}
+
 void copy_describe(struct copy *copy)
 {
-	const struct change_copy fixed = {copy->incarnation, copy->position, copy->foreign};
+	const struct change_copy fixed = {
+		is_partly_on_disk(copy) ? random_id(copy->d) : copy->incarnation, copy->position,
+		copy->foreign};
 
 	copy_log(copy, CHANGE_COPY, (struct rp_span){(const uint8_t *)&fixed, sizeof(fixed)},
 		buffer_span(&copy->name));
@@ -363,13 +392,12 @@ void copy_apply(struct copy *copy, const struct change *c)
 
 void copy_store(struct copy *copy, struct rp_span changes, bool is_from_engine)
 {
-	if (!copy->on_disk) {
+	if (!copy->on_disk || is_partly_on_disk(copy))
 		copy->stored = copy->applied;
-	} else if (changes.length > 0) {
-		if (rp_list_empty(&copy->dirty))
-			rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
+	else if (changes.length > 0 && rp_list_empty(&copy->dirty))
+		rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
+	if (copy->on_disk)
 		disk_append(copy->d, changes);
-	}
 	for (const struct change *c; (c = change_next(&changes));) {
 		if (!is_from_engine || c->space != SPACE_MESSAGES || c->type == CHANGE_POSITION)
 			copy_apply(copy, c);

@@ -154,6 +154,7 @@ void disk_written(struct rp_durable *d)
 		struct copy *copy = rp_list_entry(n, struct copy, syncing);
 
 		copy->stored = copy->writing;
+		copy->move = MOVE_NONE;
 		copy_wake(copy);
 	}
 }

@@ -31,22 +31,65 @@ static void wake_all(struct rp_durable *d)
 
 /* ---- Queues ---- */
 
-/* Makes a queue durable. A memory queue of that name is merged into the durable queue. */
+/* Prepares a queue for its record. Until that record exists, a memory queue keeps working. */
 static struct durable_queue *adopt(struct rp_durable *d, struct queue *q)
 {
 	struct durable_queue *dq = memory_alloc(&d->qs->memory, sizeof(*dq));
 
-	*dq = (struct durable_queue){.d = d, .q = q, .search_ns = RP_NEVER, .surplus_ns = RP_NEVER};
+	*dq = (struct durable_queue){.d = d,
+		.q = q,
+		.search_ns = RP_NEVER,
+		.surplus_ns = RP_NEVER,
+		.stall_ns = RP_NEVER};
 	rp_list_push_back(&d->queues, &dq->link);
 	d->queue_count++;
 	q->durable = dq;
-	if (q->ownership == OWNERSHIP_LOCAL) {
-		ownership_release(d->qs, q);
-		if (q->roles->state)
-			transfer_give_up(d->qs, q);
-	}
-	serve_follow_record(dq);
+	q->roles->awaits_record = true;
+	queue_wake(d->qs, q);
 	return dq;
+}
+
+/* Ends this node's part in the memory queue, whose messages are merged into the durable queue. */
+static void leave_memory_queue(struct durable_queue *dq)
+{
+	struct queue *q = dq->q;
+
+	if (!q->roles->awaits_record)
+		return;
+	q->roles->awaits_record = false;
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		ownership_release(dq->d->qs, q);
+		if (q->roles->state)
+			transfer_give_up(dq->d->qs, q);
+	}
+	/* A node that has just started can find an outdated record, and then needs this view. */
+	if (q->owner)
+		q->roles->ignored = (struct frame_owner){q->owner, q->epoch};
+	serve_follow_record(dq);
+}
+
+/* Lets the dispatcher of a memory queue lead, if the record is its own. Returns false otherwise. */
+static bool keep_memory_queue(struct durable_queue *dq)
+{
+	if (!dq->q->roles->awaits_record || dq->q->ownership != OWNERSHIP_LOCAL || !dq->claim ||
+		!record_has(&dq->record, self_of(dq), dq->claim))
+		return false;
+	dq->q->roles->awaits_record = false;
+	copy_create(dq);
+	dq->copy->incarnation = dq->claim;
+	election_restart(dq);
+	leader_start(dq);
+	return true;
+}
+
+/* Returns true if a queue without a record and without a copy is about to get a record. */
+static bool needs_record(const struct durable_queue *dq)
+{
+	if (!has_memory_state(dq->q))
+		return publisher_pending(dq->q) > 0 && record_wanted(dq).durability;
+	/* Only the node that has proposed the record can keep the state. */
+	return record_wanted(dq).durability ||
+	       (dq->claim && !has_come(dq, dq->propose_ns + dead_after_of(dq)));
 }
 
 /* Opens a queue that exists already, and to which the limit on queues therefore does not apply. */
@@ -66,6 +109,7 @@ static void queue_free(struct durable_queue *dq)
 	struct rp_durable *d = dq->d;
 
 	dq->q->durable = NULL;
+	dq->q->roles->awaits_record = false;
 	dq->q->roles->memory_version = 0;
 	d->queue_count--;
 	rp_list_remove(&dq->link);
@@ -87,10 +131,10 @@ static void follow_record(struct durable_queue *dq)
 		leader_stop(dq, 0);
 	if (!dq->d->ready || dq->leader)
 		return;
-	/* Only an empty queue loses its record, unless the record was in another cluster. */
+	/* A queue without its record has ended, unless the record was in another cluster. */
 	if (copy && copy->by_uid.key != r->uid &&
 		(!copy->foreign || copy->logs[SPACE_MESSAGES]->live == 0))
-		copy_discard(copy, "the queue has been emptied and removed since");
+		copy_discard(copy, "the queue has been removed since");
 	if (!dq->claim || r->claim != dq->claim || r->dispatcher != self_of(dq))
 		return;
 	if (r->count == 0 && !dq->copy && !dq->d->disk.failed)
@@ -101,15 +145,54 @@ static void follow_record(struct durable_queue *dq)
 	dq->claim = 0;
 }
 
+static void remove_queue(struct queue *q)
+{
+	struct durable_queue *dq = q->durable;
+
+	dq->removal.uid = dq->record.uid;
+	dq->removal.since_ns = now_of(dq);
+	dq->removal.dispatcher = dq->refusal == RP_Q_OK ? dq->record.dispatcher : 0;
+}
+
+/*
+ * Deletes the record, whatever the state of the copies. Returns true once the record is gone and
+ * its dispatcher has stopped, or once the command has timed out.
+ */
+static bool removal_step(struct durable_queue *dq)
+{
+	uint64_t *node = &dq->removal.dispatcher;
+
+	if (has_come(dq, dq->removal.since_ns + 2 * dead_after_of(dq)))
+		return true;
+	if (dq->record.uid == dq->removal.uid) {
+		*node = dq->refusal == RP_Q_OK ? dq->record.dispatcher : 0;
+		if (has_come(dq, dq->propose_ns))
+			record_propose(dq, NULL);
+		return false;
+	}
+	return !*node || *node == self_of(dq) || !reaches(dq, *node) ||
+	       dq->ended_uid == dq->removal.uid ||
+	       has_come(dq, dq->removal.since_ns + dead_after_of(dq));
+}
+
 static void step(struct queue *q)
 {
 	struct durable_queue *dq = q->durable;
+	struct rp_queues *qs = dq->d->qs;
+	bool has_removed = false;
 
 	if (!dq->session)
 		follower_drop_parts(dq);
 	if (dq->is_suspended)
 		return;
 	follow_record(dq);
+	if (dq->removal.uid) {
+		has_removed = removal_step(dq);
+		if (has_removed)
+			dq->removal.uid = 0;
+		else if (!dq->record.version)
+			return;
+	}
 	if (dq->leader) {
 		leader_step(dq);
 		election_restart(dq);
@@ -118,9 +201,12 @@ static void step(struct queue *q)
 		election_restart(dq);
 	}
 	/* A proposal to create the record may still succeed, but then any node can take over. */
-	if (!dq->record.version && !dq->copy &&
-		(publisher_pending(q) == 0 || !record_wanted(dq).durability)) {
+	if (!dq->record.version && !dq->copy && (has_removed || !needs_record(dq))) {
 		queue_free(dq);
+		/* Other nodes may have seen the end earlier, and chosen a dispatcher since. */
+		if (q->roles->ignored.epoch > q->epoch)
+			ownership_learn(qs, q, q->roles->ignored.epoch, q->roles->ignored.node);
+		q->roles->ignored = (struct frame_owner){0};
 		return;
 	}
 	if (dq->d->ready && !dq->leader && !dq->session)
@@ -145,6 +231,8 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 		q->roles->memory_version = qs->policy_version;
 		return ROUTE_MEMORY;
 	}
+	if (has_memory_state(q))
+		return ROUTE_MEMORY;
 	if (!dq && !d->ready)
 		return ROUTE_UNAVAILABLE;
 	if (!dq && need < CLAIM_IF_SERVING)
@@ -155,6 +243,8 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	}
 	if (!dq)
 		dq = adopt(d, q);
+	if (dq->removal.uid && !dq->is_suspended)
+		return ROUTE_WAIT;
 	if (dq->refusal != RP_Q_OK) {
 		*refusal = dq->refusal;
 		return ROUTE_UNAVAILABLE;
@@ -164,6 +254,26 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
 		return ROUTE_WAIT;
 	return dq->record.version ? ROUTE_FOUND : ROUTE_WAIT;
+}
+
+static void on_policy(struct state *s)
+{
+	struct rp_durable *d = s->qs->durable;
+	struct queue *q = s->queue;
+
+	if (q->durable && q->durable->leader)
+		q->durable->leader->wanted = record_wanted(q->durable);
+	else if (!q->durable && q->ownership == OWNERSHIP_LOCAL &&
+		 (!d->ready || d->queue_count < d->settings.queues_max))
+		adopt(d, q);
+}
+
+static enum rp_qstatus admit(struct state *s, uint64_t bytes)
+{
+	/* The limit on durable queues may have prevented the conversion so far. */
+	if (!s->queue->durable)
+		on_policy(s);
+	return serve_admit(s, bytes);
 }
 
 static enum redirect_reason redirect_reason(const struct queue *q)
@@ -205,8 +315,9 @@ static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *
 	if (q && queue_isolated(qs, q, f->node))
 		return true;
 	if (!dq && (type == DURABLE_OPEN || type == DURABLE_PROBE)) {
-		const struct frame_durable answer = {
-			.uid = frame->uid, .session = frame->session, .flags = FLAG_SOON};
+		const struct frame_durable answer = {.uid = frame->uid,
+			.session = frame->session,
+			.flags = FLAG_SOON | election_memory_flag(q)};
 		uint8_t *out =
 			frame_send_raw(qs, f->node, rp_queue_hash(f->name.data, f->name.length),
 				FRAME_DURABLE, 0, f->name, 1 + sizeof(answer));
@@ -219,7 +330,7 @@ static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *
 	if (type == DURABLE_CONTENTS || type == DURABLE_STORED || type == DURABLE_REFUSE)
 		return leader_on_frame(dq, f->node, type, frame, rest);
 	if (type == DURABLE_OPEN || type == DURABLE_LIST || type == DURABLE_CHANGES ||
-		type == DURABLE_HANDOVER)
+		type == DURABLE_HANDOVER || type == DURABLE_TO_DISK)
 		return follower_on_frame(dq, f->node, type, frame, rest);
 	if (type == DURABLE_FETCH || type == DURABLE_ITEMS)
 		return repair_on_frame(dq, f->node, type, frame, rest);
@@ -246,19 +357,24 @@ static bool is_movable(const struct queue *q)
 {
 	const struct durable_queue *dq = q->durable;
 
-	return dq->leader && dq->leader->service != SERVICE_STOPPED && leader_successor(dq);
+	if (!dq->leader)
+		return has_memory_state(q);
+	return dq->leader->service != SERVICE_STOPPED &&
+	       (leader_successor(dq) || record_is_memory(&dq->record));
 }
 
 static const struct journal_ops journal_ops = {
 	.route = route,
 	.redirect_reason = redirect_reason,
+	.on_policy = on_policy,
+	.remove = remove_queue,
 	.step = step,
 	.on_frame = on_frame,
 	.on_reset = on_reset,
 	.is_movable = is_movable,
 	.send = serve_send,
 	.deliver = serve_deliver,
-	.admit = serve_admit,
+	.admit = admit,
 	.append = serve_append,
 	.settle = serve_settle,
 	.mark = serve_mark,
@@ -345,6 +461,7 @@ int rp_durable_recover(
 		if (copy->name.length == 0)
 			continue;
 		dq = open_by_name(d, buffer_span(&copy->name));
+		leave_memory_queue(dq);
 		/* Damage can hide the deletion of an earlier queue with the same name. */
 		if (dq->copy && position_after(dq->copy->position, copy->position)) {
 			copy_set_aside(copy);
@@ -380,6 +497,7 @@ static void suspend(struct durable_queue *dq)
 	QUEUE_LOG(dq, RP_LOG_ERROR,
 		"offline on this node, because the record of the queue's copies is malformed; "
 		"run the same version on all nodes");
+	leave_memory_queue(dq);
 	if (dq->leader)
 		leader_stop(dq, 0);
 	election_restart(dq);
@@ -415,8 +533,11 @@ void rp_durable_set_record(
 	dq->propose_ns = 0;
 	if (dq->leader)
 		dq->leader->is_proposing = false;
-	if (next.uid == old.uid && next.epoch == old.epoch)
+	if ((next.uid == old.uid && next.epoch == old.epoch) || keep_memory_queue(dq))
 		return;
+	leave_memory_queue(dq);
+	if (dq->copy && dq->copy->by_uid.key == old.uid && next.uid != old.uid)
+		dq->copy->foreign = false;
 	if (!next.version && old.dispatcher == self_of(dq))
 		d->qs->ops->released(d->qs->ctx, name, dq->q->epoch);
 	dq->session = dq->claim_after_ns = 0;
@@ -554,6 +675,7 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 	*info = (struct rp_durable_info){.name = queue_name(dq->q),
 		.state = dq->refusal == RP_Q_OFFLINE	  ? RP_DURABLE_OFFLINE
 			 : dq->refusal == RP_Q_FEW_COPIES ? RP_DURABLE_FEW_COPIES
+			 : has_memory_state(dq->q)	  ? RP_DURABLE_CONVERTING
 			 : dq->session || dq->confirmed	  ? RP_DURABLE_REMOTE
 							  : RP_DURABLE_STARTING,
 		.dispatcher = r->dispatcher,
@@ -561,6 +683,8 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 		.storage = r->storage,
 		.messages = dq->copy ? dq->copy->logs[SPACE_MESSAGES]->live : 0,
 		.bytes = dq->copy ? dq->copy->logs[SPACE_MESSAGES]->bytes : 0};
+	if (record_is_memory(r))
+		info->storage.durability = RP_QUEUE_MEMORY;
 	if (dq->leader) {
 		leader_describe(dq, info);
 		return;

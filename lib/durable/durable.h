@@ -217,6 +217,7 @@ int rp_durable_accept_loss(struct rp_durable *d, struct rp_span name, uint64_t n
 /** The states of a durable queue as one node sees them: X(constant, word). */
 #define RP_DURABLE_STATES(X)            \
 	X(STARTING, "starting")         \
+	X(CONVERTING, "converting")     \
 	X(OK, "ok")                     \
 	X(DEGRADED, "degraded")         \
 	X(FEW_COPIES, "too few copies") \

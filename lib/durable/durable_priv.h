@@ -51,6 +51,8 @@ enum durable_frame_type {
 	DURABLE_STATUS,	  /**< A node describes its copy. `session` is its record's version. */
 	DURABLE_FETCH,	  /**< A node asks for the items of a struct fetch_range. */
 	DURABLE_ITEMS,	  /**< The range that is left to ask for, and CHANGE_ITEMS changes. */
+	DURABLE_TO_DISK,  /**< The dispatcher asks a follower to move its copy to disk, and to
+			     report. */
 	DURABLE_TYPE_COUNT
 };
 
@@ -61,9 +63,16 @@ enum durable_frame_type {
 #define FLAG_SOON 0x10	    /**< The sender lacks the record, or a successor is about to claim. */
 #define FLAG_RECOVERED 0x20 /**< The sender's copy has the flag copy.recovered. */
 #define FLAG_MORE 0x40	    /**< The changes count only together with those of the next frame. */
+/** The follower's copy is not on disk. In DURABLE_STATUS, the sender has the memory queue. */
+#define FLAG_IN_MEMORY 0x80
 
 struct RP_PACKED frame_durable {
-	uint64_t uid, session, incarnation, bytes;
+	uint64_t uid, session;
+	union {
+		uint64_t incarnation;
+		uint64_t safe_bytes; /**< In DURABLE_STORED: the result of copy_safe_bytes(). */
+	};
+	uint64_t bytes;
 	struct position position;
 	uint32_t epoch;
 	uint8_t flags;
@@ -151,6 +160,14 @@ struct repair {
 	uint64_t salvaged_version;
 };
 
+/** The steps in which a copy moves from memory to disk. */
+enum move {
+	MOVE_NONE,
+	MOVE_WAITING,	 /**< The copy waits for a checkpoint. */
+	MOVE_STORING,	 /**< The present checkpoint stores all items. */
+	MOVE_COMMITTING, /**< The commit of that checkpoint has yet to be synced. */
+};
+
 /** One node's copy of a durable queue. */
 struct copy {
 	struct rp_hmap_node by_uid;
@@ -169,6 +186,10 @@ struct copy {
 	struct progress applied, writing, stored;
 	uint32_t hash;
 	bool on_disk;
+	/** Before MOVE_COMMITTING, a change counts as stored at once, and a restart loses the copy.
+	 */
+	enum move move;
+	uint64_t unmoved_bytes; /**< An estimate of the items that the move has yet to write. */
 	/** The copy was read from disk, and has not been in sync with a dispatcher since. */
 	bool recovered;
 	bool foreign;		/**< The copy comes from another cluster, whose records are gone. */
@@ -316,7 +337,9 @@ struct remote_copy {
 	uint64_t sent_bytes, stored_bytes, sequence;
 	uint64_t progress_ns;	/**< The time since which the dispatcher waits for the follower. */
 	uint64_t open_after_ns; /**< No session starts before this time. */
-	uint64_t join_after_ns; /**< The copy does not join the set before this time. */
+	uint64_t ask_after_ns;	/**< No DURABLE_TO_DISK is sent before this time. */
+	uint64_t safe_bytes;
+	uint64_t join_after_ns;		    /**< The copy does not join the set before this time. */
 	struct list_cursor compared;	    /**< The ids below this place have been compared. */
 	bool is_listing;		    /**< The dispatcher waits for DURABLE_CONTENTS. */
 	uint64_t removed[SPACE_COUNT];	    /**< The surplus items that the comparison has found. */
@@ -374,9 +397,10 @@ struct leader {
 	/** The dispatcher's frames, each after a struct held. */
 	struct buffer held;
 	size_t held_first, held_stamped;
-	uint64_t held_shared_bytes; /**< The large messages to which the held frames refer. */
-	enum rp_qstatus refusal;    /**< The reason why the copies take no new messages. */
-	bool is_proposing;	    /**< `proposal` may still replace the record. */
+	uint64_t held_shared_bytes;	/**< The large messages to which the held frames refer. */
+	enum rp_qstatus refusal;	/**< The reason why the copies take no new messages. */
+	bool is_proposing;		/**< `proposal` may still replace the record. */
+	struct rp_queue_storage wanted; /**< The last result of record_wanted(). */
 	struct rp_durable_record proposal;
 	uint64_t blocked_ns; /**< The time since which an in-sync copy prevents commits, or
 				RP_NEVER. */
@@ -412,13 +436,22 @@ struct durable_queue {
 	struct leader *leader;
 	uint64_t claim;	     /**< The claim that this node has proposed, or 0. */
 	uint64_t propose_ns; /**< No proposal is made before this time. */
+	/** The time since which publishes wait for more durability or copies, or RP_NEVER. */
+	uint64_t stall_ns;
 
 	struct buffer requests; /**< The requests of other nodes that repair.c has yet to answer. */
+
+	/** The record that this node is deleting. A uid of 0 means none. */
+	struct {
+		uint64_t uid, since_ns;
+		uint64_t dispatcher; /**< 0 if the queue was not served. */
+	} removal;
 
 	/* As a follower. */
 	uint64_t session, session_incarnation;
 	struct frame_durable reported;
 	struct buffer parts; /**< The changes of the frames with FLAG_MORE; see follower.c. */
+	uint64_t disk_full_until_ns; /**< Until then, the follower reports no space for a move. */
 	/** The delivery state of the previous dispatcher, and the frame that brought that state. */
 	struct buffer handover;
 	struct frame_durable handover_frame;
@@ -451,6 +484,7 @@ struct rp_durable {
 	struct checkpoint checkpoint;
 	struct cache cache;
 	uint64_t unstored_bytes; /**< The size of the live items on disk that have no block. */
+	uint64_t unmoved_bytes;	 /**< The sum of copy.unmoved_bytes, which is part of that size. */
 	bool is_recovering, is_reading_index;
 	/** Buffers for I/O have their own limits, and must not use up the message memory. */
 	struct memory io_memory;
@@ -515,6 +549,26 @@ static inline void copy_wake(const struct copy *copy)
 {
 	if (copy->queue)
 		queue_wake(copy->d->qs, copy->queue->q);
+}
+
+/** Returns true if a restart would keep every change that a copy reports as stored. */
+static inline bool copy_is_on_disk(const struct copy *copy)
+{
+	return copy->on_disk && copy->move == MOVE_NONE;
+}
+
+/** Returns the size of a copy's messages, without those that have yet to move to disk. */
+static inline uint64_t copy_safe_bytes(const struct copy *copy)
+{
+	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes;
+
+	return bytes - RP_MIN(bytes, copy->unmoved_bytes);
+}
+
+/** Returns true if this node serves a queue from memory, and the queue has no record yet. */
+static inline bool has_memory_state(const struct queue *q)
+{
+	return !queue_is_durable(q) && q->ownership == OWNERSHIP_LOCAL && q->roles->state;
 }
 
 /** Returns the header for a change of a copy. */
@@ -587,6 +641,9 @@ bool record_is_valid(struct rp_span bytes);
 
 /** Returns true if a record has this copy in its copy set. An incarnation of 0 matches any copy. */
 bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incarnation);
+
+/** Returns true if a record describes a memory queue whose conversion has only begun. */
+bool record_is_memory(const struct rp_durable_record *r);
 
 /** Returns true if this node's copy has every committed change. */
 bool record_has_own_copy(const struct durable_queue *dq);
@@ -715,6 +772,9 @@ void copy_create(struct durable_queue *dq);
 
 /** Makes a copy without a name the copy of a queue, with a new incarnation. */
 void copy_assign(struct copy *copy, struct durable_queue *dq);
+
+/** Starts to move a copy to disk, unless that has happened. Returns false if the disk is full. */
+bool copy_move_to_disk(struct copy *copy);
 
 /** Frees a copy whose log is not borrowed. The next checkpoint deletes the files. */
 void copy_free(struct copy *copy);
@@ -849,6 +909,12 @@ bool serve_fetch(struct state *s, const struct log_ref *r, enum fetch purpose);
 void serve_key_add(struct state *s, struct dedup_key *k);
 void serve_key_drop(struct state *s, const struct dedup_key *k);
 
+/** Returns true if a leader's record and copy have less durability or fewer copies than wanted. */
+bool serve_is_converting(const struct durable_queue *dq);
+
+/** Continues to serve the state of a memory queue, with a new leader and an empty copy. */
+void serve_memory_state(struct durable_queue *dq);
+
 /** Moves the pending changes to the empty `out`, without checksums. leader.large remains. */
 void serve_take_changes(struct durable_queue *dq, struct buffer *out);
 
@@ -925,6 +991,9 @@ void follower_drop_parts(struct durable_queue *dq);
 
 /** Forgets what is known about the dispatcher, so that the next step asks the other nodes. */
 void election_restart(struct durable_queue *dq);
+
+/** Returns FLAG_IN_MEMORY if this node has or is receiving the state of a memory queue, or 0. */
+uint8_t election_memory_flag(const struct queue *q);
 
 /** Returns true if the node of an in-sync copy is reachable, and is known to have that copy. */
 bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy_id m);

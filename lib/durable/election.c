@@ -11,6 +11,8 @@
 
 #include <errno.h>
 
+#include <queue/transfer.h>
+
 #include "durable_priv.h"
 
 /* A dispatcher that has become unreachable gets this long to come back. */
@@ -40,6 +42,14 @@ static struct answer *answer_find(const struct durable_queue *dq, uint64_t node)
 	return NULL;
 }
 
+uint8_t election_memory_flag(const struct queue *q)
+{
+	return q && (has_memory_state(q) || q->roles->follower ||
+			    !rp_list_empty(&q->roles->transfers))
+		       ? FLAG_IN_MEMORY
+		       : 0;
+}
+
 static struct frame_durable own_status(const struct durable_queue *dq, uint64_t uid)
 {
 	struct frame_durable frame = {
@@ -51,6 +61,7 @@ static struct frame_durable own_status(const struct durable_queue *dq, uint64_t 
 		frame.flags |= dq->copy->recovered ? FLAG_RECOVERED : 0;
 		frame.flags |= repair_is_salvaging(dq) ? FLAG_SALVAGING : 0;
 	}
+	frame.flags |= dq->q->roles->awaits_record ? election_memory_flag(dq->q) : 0;
 	/* A node whose disk is stuck leaves the takeover to others, as a draining node does. */
 	if (dq->d->qs->mode != RP_QUEUES_SERVING || now_of(dq) >= disk_stuck_at(dq->d))
 		frame.flags |= FLAG_DRAINING;
@@ -126,6 +137,10 @@ static void create_record(struct durable_queue *dq)
 		next.storage = (struct rp_queue_storage){RP_QUEUE_DISK, 1, 1};
 		next.copy_set[next.count++] =
 			(struct rp_durable_copy_id){self_of(dq), INCARNATION_LOST};
+	} else if (has_memory_state(dq->q)) {
+		/* The state is the only copy, until the leader has made more. */
+		next.storage = (struct rp_queue_storage){RP_QUEUE_REPLICATED, 1, 1};
+		next.copy_set[next.count++] = (struct rp_durable_copy_id){self_of(dq), next.claim};
 	} else if (count_reachable(dq) < next.storage.min_copies) {
 		if (has_come(dq, dq->search_ns + dead_after_of(dq)))
 			dq->refusal = RP_Q_FEW_COPIES;
@@ -170,7 +185,8 @@ static void probe(struct durable_queue *dq)
 		uint64_t node = settings->nodes[i];
 
 		if (node != self_of(dq) && reaches(dq, node) &&
-			(node == dq->record.dispatcher || dq->refusal == RP_Q_OFFLINE ||
+			(!dq->record.version || node == dq->record.dispatcher ||
+				dq->refusal == RP_Q_OFFLINE ||
 				(!dq->confirmed && record_has(&dq->record, node, 0))))
 			durable_send(dq, node, DURABLE_PROBE, (struct frame_durable){0}, 0);
 	}
@@ -244,6 +260,30 @@ static bool has_waited(const struct durable_queue *dq, uint64_t for_ns)
 	return has_come(dq, dq->search_ns + for_ns);
 }
 
+/*
+ * Returns true if the creation of the record is left to the dispatcher of the memory queue, which
+ * keeps its state in that way. A dispatcher with another policy has to merge its messages later.
+ */
+static bool leaves_creation(struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	bool leaves;
+
+	if (has_memory_state(dq->q))
+		return transfer_is_copying(dq->q);
+	if (!dq->q->roles->awaits_record || dq->q->epoch == 0 || has_waited(dq, dead_after_of(dq)))
+		return false;
+	probe(dq);
+	leaves = dq->q->roles->follower;
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		const struct answer *a = answer_find(dq, settings->nodes[i]);
+
+		leaves |= settings->nodes[i] != self_of(dq) && reaches(dq, settings->nodes[i]) &&
+			  (!a || (a->frame.flags & FLAG_IN_MEMORY));
+	}
+	return leaves;
+}
+
 static bool may_take_over(const struct durable_queue *dq, const struct survey *s)
 {
 	uint64_t patience_ns = dead_after_of(dq);
@@ -293,7 +333,8 @@ void election_step(struct durable_queue *dq)
 	}
 	dq->search_ns = RP_MIN(dq->search_ns, now_of(dq));
 	if (!r->version) {
-		create_record(dq);
+		if (!leaves_creation(dq))
+			create_record(dq);
 		return;
 	}
 	if (eligible && dq->handover_frame.uid == r->uid && dq->handover_frame.epoch == r->epoch) {
@@ -308,6 +349,10 @@ void election_step(struct durable_queue *dq)
 		dq->refusal = RP_Q_OK;
 		if (eligible && may_take_over(dq, &s))
 			take_over(dq);
+	} else if (record_is_memory(r) && s.silent + s.unreachable == 0) {
+		/* A crash has lost the messages of what was still a memory queue. */
+		if (has_come(dq, dq->propose_ns))
+			record_propose(dq, NULL);
 	} else if (dq->refusal == RP_Q_OK &&
 		   (s.silent + s.unreachable == 0 || has_waited(dq, dead_after_of(dq)))) {
 		QUEUE_LOG(dq, RP_LOG_ERROR,

@@ -30,7 +30,10 @@ static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, ui
 
 static enum rp_qstatus refusal_of(const struct durable_queue *dq)
 {
-	return copy_refusal(dq->d, dq->record.storage.durability == RP_QUEUE_DISK, 0);
+	if (now_of(dq) < dq->disk_full_until_ns)
+		return RP_Q_DISK_FULL;
+	return copy_refusal(dq->d,
+		dq->copy ? dq->copy->on_disk : dq->record.storage.durability == RP_QUEUE_DISK, 0);
 }
 
 /* A refill may exceed the limit on index entries a little, since the dispatcher can be at it. */
@@ -181,6 +184,11 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 	if (type == DURABLE_CHANGES)
 		return frame->session != dq->session ||
 		       on_changes(dq, rest, frame->flags & FLAG_MORE);
+	if (type == DURABLE_TO_DISK) {
+		dq->disk_full_until_ns = copy_move_to_disk(dq->copy) ? 0 : now_of(dq) + RP_NS_PER_S;
+		dq->reported = (struct frame_durable){0};
+		return true;
+	}
 	dq->handover_frame = *frame;
 	dq->handover_ns = now_of(dq);
 	dq->handover.length = 0;
@@ -205,6 +213,9 @@ void follower_step(struct durable_queue *dq)
 		queue_wake_by(dq->d->qs, dq->q, now_of(dq) + FULL_RETRY_NS);
 	if (dq->d->qs->mode != RP_QUEUES_SERVING)
 		frame.flags |= FLAG_DRAINING;
+	if (!copy_is_on_disk(copy))
+		frame.flags |= FLAG_IN_MEMORY;
+	frame.safe_bytes = copy_safe_bytes(copy);
 	if (copy->stored.session == dq->session) {
 		frame.bytes = copy->stored.bytes;
 		frame.position.sequence = copy->stored.sequence;

@@ -21,6 +21,7 @@
 #define REJOIN_NS RP_NS_PER_S
 #define OPEN_SOON_NS (2 * RP_NS_PER_MS)
 #define OPEN_RETRY_NS (500 * RP_NS_PER_MS)
+#define TO_DISK_NS (200 * RP_NS_PER_MS)
 #define QUIESCE_NS RP_NS_PER_S
 
 /* Filling pauses while this much is unconfirmed. */
@@ -81,7 +82,7 @@ static void remote_close(struct durable_queue *dq, struct remote_copy *remote, u
 	remote->state = REMOTE_CLOSED;
 	remote->session = remote->sequence = remote->sent_bytes = remote->stored_bytes =
 		remote->missing_done = remote->fill_id = 0;
-	remote->flags = 0;
+	remote->flags = remote->safe_bytes = remote->ask_after_ns = 0;
 	remote->refusal = RP_Q_OK;
 	remote->open_after_ns = now_of(dq) + wait_ns;
 }
@@ -426,6 +427,7 @@ bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame
 	if (type == DURABLE_CONTENTS)
 		return !remote->is_listing || on_contents(dq, remote, frame, rest);
 	remote->flags = frame->flags;
+	remote->safe_bytes = frame->safe_bytes;
 	remote->refusal = frame->refusal < RP_QSTATUS_COUNT ? frame->refusal : RP_Q_QUEUE_BUFFERS;
 	if (remote->state == REMOTE_OPENING || frame->bytes > remote->sent_bytes ||
 		frame->position.sequence > l->sequence)
@@ -471,10 +473,11 @@ static bool is_sound(const struct durable_queue *dq, const struct remote_copy *r
  */
 static struct rp_queue_storage storage_wanted(const struct durable_queue *dq)
 {
-	struct rp_queue_storage wanted = record_wanted(dq);
+	struct rp_queue_storage wanted = dq->leader->wanted;
 	unsigned needed = 2, most = RP_MIN(dq->d->settings.node_count, RP_DURABLE_COPIES_MAX);
 
-	if (dq->d->qs->mode != RP_QUEUES_DRAINING)
+	if (dq->d->qs->mode == RP_QUEUES_SERVING ||
+		(dq->d->qs->mode != RP_QUEUES_DRAINING && !record_is_memory(&dq->record)))
 		return wanted;
 	foreach_remote (remote, dq->leader) {
 		needed += (remote->flags & FLAG_DRAINING) != 0;
@@ -537,6 +540,33 @@ static void open_sessions(struct durable_queue *dq)
 				.flags = is_required(dq, remote->node, 0) ? FLAG_IN_SET : 0},
 			0);
 	}
+}
+
+/* Asks for the move of all copies to disk. The answers also report the progress. */
+static void move_to_disk(struct durable_queue *dq)
+{
+	if (!copy_move_to_disk(dq->copy)) {
+		dq->leader->refusal = RP_Q_DISK_FULL;
+		has_come(dq, now_of(dq) + TO_DISK_NS);
+		return;
+	}
+	foreach_remote (remote, dq->leader) {
+		if (!(remote->flags & FLAG_IN_MEMORY) || !has_come(dq, remote->ask_after_ns))
+			continue;
+		has_come(dq, remote->ask_after_ns = now_of(dq) + TO_DISK_NS);
+		durable_send(dq, remote->node, DURABLE_TO_DISK, (struct frame_durable){0}, 0);
+	}
+}
+
+/* Returns true if all copies of a copy set are known to be on disk. */
+static bool is_set_on_disk(struct durable_queue *dq, const struct rp_durable_record *r)
+{
+	foreach_remote (remote, dq->leader) {
+		if (record_has(r, remote->node, 0) &&
+			(remote->sequence == 0 || (remote->flags & FLAG_IN_MEMORY)))
+			return false;
+	}
+	return copy_is_on_disk(dq->copy);
 }
 
 /* Returns the last batch that all in-sync copies of a record have stored. */
@@ -622,22 +652,29 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 	for (unsigned pass = 0; pass < 2; pass++) {
 		foreach_remote (remote, l) {
 			if (remote->sequence == 0 || remote->sequence < l->committed ||
-				is_slow(dq, remote))
+				is_slow(dq, remote) ||
+				(old->storage.durability == RP_QUEUE_DISK &&
+					(remote->flags & FLAG_IN_MEMORY)))
 				waiting |= !is_slow(dq, remote);
 			else if (pass == 0 ? has_come(dq, remote->join_after_ns)
 					   : next.count < wanted.min_copies)
 				add_to_set(&next, remote->node, remote->incarnation);
 		}
 	}
+	if (wanted.durability == RP_QUEUE_DISK && is_set_on_disk(dq, &next))
+		next.storage.durability = RP_QUEUE_DISK;
 	same = next.count == old->count &&
 	       memcmp(&next.storage, &old->storage, sizeof(wanted)) == 0;
 	for (unsigned i = 0; i < next.count; i++)
 		same &= record_has(old, next.copy_set[i].node, next.copy_set[i].incarnation);
 	/* A new queue waits for all followers, which saves a proposal. */
 	if (same || next.count < wanted.min_copies ||
-		(old->count == 0 && waiting && next.count < wanted.copies))
+		((old->count == 0 || record_is_memory(old)) && waiting &&
+			next.count < wanted.copies))
 		return;
-	if (old->count > 0)
+	if (next.storage.durability != old->storage.durability)
+		QUEUE_LOG(dq, RP_LOG_INFO, "all messages are on disk in %u copies", next.count);
+	else if (old->count > 0)
 		QUEUE_LOG(dq,
 			next.count < old->count && next.count < wanted.copies ? RP_LOG_WARNING
 									      : RP_LOG_INFO,
@@ -654,8 +691,14 @@ static void assess(struct durable_queue *dq, struct rp_queue_storage wanted)
 {
 	struct leader *l = dq->leader;
 	bool blocked = dq->record.count < dq->record.storage.min_copies;
+	unsigned reachable = 0;
 
-	l->refusal = dq->record.count < wanted.min_copies ? RP_Q_FEW_COPIES : RP_Q_OK;
+	for (uint32_t i = 0; i < dq->d->settings.node_count; i++)
+		reachable += dq->record.count < wanted.min_copies &&
+			     reaches(dq, dq->d->settings.nodes[i]);
+	l->refusal = RP_MAX(reachable, (unsigned)dq->record.count) < wanted.min_copies
+			     ? RP_Q_FEW_COPIES
+			     : RP_Q_OK;
 	foreach_remote (remote, l) {
 		if (!is_required(dq, remote->node, 0))
 			continue;
@@ -690,6 +733,7 @@ void leader_start(struct durable_queue *dq)
 	*l = (struct leader){.epoch = dq->record.epoch,
 		.claim = dq->claim,
 		.incarnation = copy->incarnation,
+		.wanted = record_wanted(dq),
 		.blocked_ns = RP_NEVER,
 		.used_ns = now_of(dq)};
 	dq->leader = l;
@@ -699,6 +743,8 @@ void leader_start(struct durable_queue *dq)
 		copy->foreign = false;
 		copy_describe(copy);
 	}
+	if (dq->q->ownership == OWNERSHIP_LOCAL)
+		serve_memory_state(dq);
 	if (dq->record.count > 0)
 		QUEUE_LOG(dq, RP_LOG_INFO,
 			"this node is the dispatcher at epoch %u, with %ju messages", l->epoch,
@@ -788,7 +834,7 @@ static void hand_over(struct durable_queue *dq)
 	}
 }
 
-/* An empty queue ends after an idle period, or when a new queue would have another durability. */
+/* An empty queue ends after an idle period, or when a new queue would have less durability. */
 static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 {
 	const struct leader *l = dq->leader;
@@ -797,7 +843,7 @@ static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 	if (l->service != SERVICE_SERVING || dq->copy->logs[SPACE_MESSAGES]->live > 0 ||
 		!is_settled(l) || !rp_list_empty(&s->streams.all) || s->clearing)
 		return false;
-	return wanted.durability != dq->record.storage.durability ||
+	return wanted.durability < dq->record.storage.durability ||
 	       (!s->dedup.oldest && rp_list_empty(&s->consumers.all) &&
 		       has_come(dq, l->used_ns + dq->d->qs->config.limits.idle_ns));
 }
@@ -814,9 +860,13 @@ static bool should_resign(struct durable_queue *dq)
 
 void leader_step(struct durable_queue *dq)
 {
-	struct rp_queue_storage wanted = storage_wanted(dq);
 	struct leader *l = dq->leader;
+	struct rp_queue_storage wanted;
 
+	l->wanted = record_wanted(dq);
+	wanted = storage_wanted(dq);
+	if (!serve_is_converting(dq))
+		dq->stall_ns = RP_NEVER;
 	/* A reload does not reach a state that the engine does not have. */
 	if (l->state && l->service != SERVICE_SERVING)
 		l->state->policy = queue_policy(dq->d->qs, dq->q);
@@ -826,6 +876,8 @@ void leader_step(struct durable_queue *dq)
 	change_set(dq, wanted);
 	commit(dq);
 	assess(dq, wanted);
+	if (wanted.durability == RP_QUEUE_DISK || dq->record.storage.durability == RP_QUEUE_DISK)
+		move_to_disk(dq);
 	serve_release(dq);
 	/* A refill reads the engine's log, so no change may be pending. */
 	foreach_remote (remote, l) {
@@ -853,13 +905,27 @@ void leader_step(struct durable_queue *dq)
 	}
 }
 
+/* Returns the size of the messages that a copy has yet to receive, or to write to disk. */
+static uint64_t lacking_bytes(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	uint64_t bytes = dq->copy->logs[SPACE_MESSAGES]->bytes;
+
+	if ((remote->state == REMOTE_FILLED ||
+		    record_has(&dq->record, remote->node, remote->incarnation)) &&
+		!(dq->copy->on_disk && (remote->flags & FLAG_IN_MEMORY)))
+		return 0;
+	return bytes - RP_MIN(bytes, remote->safe_bytes);
+}
+
 void leader_describe(const struct durable_queue *dq, struct rp_durable_info *info)
 {
 	const struct leader *l = dq->leader;
 	unsigned in_sync = 1;
 
 	info->copies[0] = (struct rp_durable_copy_info){self_of(dq), "dispatcher",
-		own_sequence(dq) ? l->sent_bytes - dq->copy->stored.bytes : 0, 0};
+		dq->copy->unmoved_bytes +
+			(own_sequence(dq) ? l->sent_bytes - dq->copy->stored.bytes : 0),
+		0};
 	info->copy_count = 1;
 	for (const struct remote_copy *remote = l->remotes; remote < l->remotes + l->remote_count;
 		remote++) {
@@ -872,13 +938,15 @@ void leader_describe(const struct durable_queue *dq, struct rp_durable_info *inf
 			: sound			     ? "in sync"
 			: is_slow(dq, remote)	     ? "slow"
 						     : "syncing",
-			remote->sent_bytes - remote->stored_bytes,
+			RP_MAX(remote->sent_bytes - remote->stored_bytes,
+				lacking_bytes(dq, remote)),
 			is_awaited(remote) ? now_of(dq) - remote->progress_ns : 0};
 	}
 	info->state =
 		is_stalled(dq) || (l->service == SERVICE_SERVING && l->refusal == RP_Q_FEW_COPIES)
 			? RP_DURABLE_FEW_COPIES
 		: l->service != SERVICE_SERVING	      ? RP_DURABLE_STARTING
+		: serve_is_converting(dq)	      ? RP_DURABLE_CONVERTING
 		: in_sync < dq->record.storage.copies ? RP_DURABLE_DEGRADED
 						      : RP_DURABLE_OK;
 }

@@ -24,6 +24,12 @@ bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incar
 	return false;
 }
 
+/* A replicated queue has at least two copies. */
+bool record_is_memory(const struct rp_durable_record *r)
+{
+	return r->storage.durability == RP_QUEUE_REPLICATED && r->storage.copies == 1;
+}
+
 bool record_has_own_copy(const struct durable_queue *dq)
 {
 	const struct copy *copy = dq->copy;

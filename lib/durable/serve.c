@@ -96,15 +96,37 @@ void serve_take_changes(struct durable_queue *dq, struct buffer *out)
 	}
 }
 
+bool serve_is_converting(const struct durable_queue *dq)
+{
+	const struct rp_durable_record *r = &dq->record;
+	const struct rp_queue_storage wanted = dq->leader->wanted;
+
+	return r->count < wanted.min_copies || r->storage.durability < wanted.durability ||
+	       (wanted.durability && record_is_memory(r)) ||
+	       (r->storage.durability == RP_QUEUE_DISK && !copy_is_on_disk(dq->copy));
+}
+
+/* Most conversions are short, so publishes first wait. The queue's later commands wait too. */
+static enum rp_qstatus await_conversion(struct durable_queue *dq)
+{
+	dq->stall_ns = RP_MIN(dq->stall_ns, now_of(dq));
+	return has_come(dq, dq->stall_ns + dead_after_of(dq)) ? RP_Q_CONVERTING : RP_Q_STALL;
+}
+
 enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 {
-	const struct durable_queue *dq = s->queue->durable;
-	size_t pending_bytes =
-		dq->leader->pending[PENDING_MESSAGES].bytes.length + dq->leader->large_bytes;
+	struct durable_queue *dq = s->queue->durable;
 	enum rp_qstatus status;
+	size_t pending_bytes;
 
+	if (!s->journal)
+		return dq ? await_conversion(dq) : RP_Q_DURABLE_LIMIT;
 	if (dq->leader->refusal != RP_Q_OK)
 		return dq->leader->refusal;
+	if (serve_is_converting(dq))
+		return await_conversion(dq);
+	pending_bytes =
+		dq->leader->pending[PENDING_MESSAGES].bytes.length + dq->leader->large_bytes;
 	/* The changes of one step are one batch, which must fit into a stream. */
 	if (pending_bytes > LOOPBACK_BYTES_MAX * 8)
 		return RP_Q_QUEUE_BUFFERS;
@@ -503,6 +525,25 @@ void serve_load(struct durable_queue *dq)
 		start_serving(dq);
 	}
 	queue_wake(dq->d->qs, dq->q);
+}
+
+void serve_memory_state(struct durable_queue *dq)
+{
+	struct leader *l = dq->leader;
+	struct queue *q = dq->q;
+	struct state *s = l->state = dispatcher_state(dq->d->qs, q);
+
+	l->service = SERVICE_SERVING;
+	l->next_key_id = q->next_id =
+		rp_route_idx_pack(l->epoch, rp_route_idx_sequence(q->next_id));
+	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
+	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
+	s->journal = &l->journal;
+	s->asks_journal = true;
+	s->pin_node = 0;
+	for (struct dedup_key *k = s->dedup.oldest; k; k = k->next)
+		serve_key_add(s, k);
+	ownership_take(s->qs, q, l->epoch, false);
 }
 
 /* ---- Stopping ---- */

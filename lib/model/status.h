@@ -46,7 +46,9 @@
 	X(QUOTA_MEMORY,                                                                                                                                      \
 		"a quota in /ringpost/quotas/ allows no more message memory for this prefix; consume messages or raise `memory_bytes`")                      \
 	X(QUOTA_DISK,                                                                                                                                        \
-		"a quota in /ringpost/quotas/ allows no more disk space for this prefix; consume messages or raise `disk_bytes`")
+		"a quota in /ringpost/quotas/ allows no more disk space for this prefix; consume messages or raise `disk_bytes`")                            \
+	X(CONVERTING,                                                                                                                                        \
+		"the queue's backlog does not have the new durability or copies yet; see `ringpostctl copies`, and try again")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

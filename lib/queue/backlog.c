@@ -737,6 +737,21 @@ RP_COLD void backlog_borrow(struct state *s, struct log *log)
 	STATE_COUNT(s, enqueued, log->live);
 }
 
+RP_COLD void backlog_give_log(struct state *s, struct log *lender)
+{
+	struct rp_list *n;
+
+	s->backlog.lender = lender;
+	rp_list_foreach (n, &s->backlog.entry_list) {
+		const struct entry *e = rp_list_entry(n, struct entry, all);
+		bool has_ended = e->kind == ENTRY_JOB && e->state == ENTRY_ENDING;
+		struct log_ref r = entry_ref(e);
+
+		if (e->state != ENTRY_PARKED)
+			log_mark(&r, RP_MAX(e->deliveries, (uint32_t)has_ended));
+	}
+}
+
 /* The slots may still have the states and the owners of an earlier dispatcher on this node. */
 RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 {

@@ -34,6 +34,12 @@ void backlog_init(struct state *s);
 void backlog_borrow(struct state *s, struct log *log);
 
 /**
+ * Makes the log of a memory queue a borrowed one, as backlog_borrow() would have, and marks the
+ * messages that a durable queue would have marked.
+ */
+void backlog_give_log(struct state *s, struct log *lender);
+
+/**
  * Makes the borrowed messages ready, and gives the jobs their entries.
  *
  * @param id The next message, which the call advances. Starts at 0.

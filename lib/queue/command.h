@@ -120,6 +120,12 @@ enum rp_queue_command {
 	 * and a filter or nothing. The result's data is the updated struct.
 	 */
 	RP_QUEUE_SEARCH = 30,
+	/**
+	 * Removes all messages and the deduplication window, also from the nodes that cannot be
+	 * reached. Consumers stay. RP_Q_NOT_FOUND is a success too. No body. With a body of one
+	 * byte, the engine removes only the oldest messages, up to the age of the command.
+	 */
+	RP_QUEUE_REMOVE = 31,
 };
 
 /**
@@ -236,7 +242,7 @@ enum rp_queue_purge_act {
 };
 
 struct RP_PACKED rp_queue_purge {
-	uint64_t first_id, end_id; /**< Excludes `end_id`. 0 empties the deduplication window. */
+	uint64_t first_id, end_id; /**< Excludes `end_id`. */
 	uint8_t act;		   /**< An enum rp_queue_purge_act. */
 };
 

@@ -106,6 +106,11 @@ struct roles {
 	uint32_t policy_version;
 	int64_t charged_memory_bytes, charged_disk_bytes; /**< See quota.h. */
 
+	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
+	bool awaits_record;
+	/** The highest claim that was ignored because the queue is durable in this node's view. */
+	struct frame_owner ignored;
+
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
 	struct tree_node *by_uuid;  /**< The subscriptions, sorted by the uuid of the consumer. */
@@ -118,6 +123,7 @@ struct peer {
 	uint64_t node;
 	enum rp_node_state state;
 	bool reachable;
+	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	uint64_t
 		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
@@ -180,10 +186,12 @@ struct rp_queues {
 	struct rp_hmap followers;     /**< By transfer id. */
 	struct rp_hmap calls;	      /**< By token. */
 	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
-	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */
-	struct rp_list replay;	      /**< The written runs that can be resent, oldest first. */
-	struct rp_list finished;      /**< The settled reply streams, oldest first. */
-	struct rp_list stalled;	      /**< The subscriptions whose events the owner has refused. */
+	struct rp_hmap removals_by_name;
+	struct rp_list removals;  /**< The recent removals of queues, oldest first. */
+	struct rp_list calls_due; /**< The calls that have not been submitted yet. */
+	struct rp_list replay;	  /**< The written runs that can be resent, oldest first. */
+	struct rp_list finished;  /**< The settled reply streams, oldest first. */
+	struct rp_list stalled;	  /**< The subscriptions whose events the owner has refused. */
 	uint32_t consumer_count, finished_count, pending_count;
 	uint64_t replay_bytes, pending_bytes;
 	/** These follow the logs and not the counters, so that the two can be checked for balance.
@@ -283,6 +291,12 @@ const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct qu
 
 /** Returns the quota that covers a queue name, or NULL. */
 const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);
+
+/** Returns true if lib/durable decides which node dispatches a queue. */
+static inline bool queue_is_durable(const struct queue *q)
+{
+	return q->durable && !q->roles->awaits_record;
+}
 
 /** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)

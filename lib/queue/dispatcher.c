@@ -15,6 +15,7 @@
 #include <queue/pool.h>
 #include <queue/quota.h>
 #include <queue/ready.h>
+#include <queue/removal.h>
 #include <queue/scan.h>
 #include <queue/session.h>
 #include <queue/trace.h>
@@ -43,8 +44,11 @@
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
+	s->asks_journal = s->qs->journal && (s->journal || s->policy->durability);
 	backlog_on_policy(s);
 	consumers_on_policy(s);
+	if (s->asks_journal)
+		s->qs->journal->on_policy(s);
 }
 
 RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
@@ -306,6 +310,15 @@ static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 	STATE_COUNT(s, refused_deadline, status == RP_Q_DEADLINE);
 }
 
+/* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
+static RP_COLD void on_journal_refusal(struct state *s, enum rp_qstatus status)
+{
+	if (status == RP_Q_STALL)
+		scan_await_read(s, &(struct scan_progress){0});
+	else
+		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
+}
+
 static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_queue_publish *p,
 	struct rp_span body, uint64_t age_ns, struct frame_result *result)
 {
@@ -332,8 +345,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0) &&
 		!(summary.flags & RP_MESSAGE_ENCODED && p->count == 1))
 		status = RP_Q_TOO_LARGE;
-	else if (s->journal && (status = s->qs->journal->admit(s, body.length)))
-		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
+	else if (s->asks_journal && (status = s->qs->journal->admit(s, body.length)))
+		on_journal_refusal(s, status);
 	/* The worker's backpressure, and not the queue's limits, bounds the chunks of a job. */
 	else if (plain == 0)
 		status = RP_Q_OK;
@@ -393,6 +406,7 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 	const struct frame_records *head = span_take(&body, sizeof(*head));
 	const struct frame_record *records =
 		head ? span_take(&body, (uint64_t)head->count * sizeof(*records)) : NULL;
+	uint64_t removed_ns = removal_age_ns(s->qs, queue_name(s->queue));
 	struct rp_batch_summary summary;
 	enum rp_qstatus status;
 
@@ -408,6 +422,8 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 		struct log_ref r;
 
 		span_take(&body, bytes.length);
+		if (age_ns + records[i].age_ns >= removed_ns)
+			continue;
 		backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns - records[i].age_ns);
 		if (records[i].deliveries > 0 && log_find(&s->backlog.log, id, &r)) {
 			struct entry *e = backlog_entry(s, &r);
@@ -974,6 +990,9 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 	case RP_QUEUE_PURGE:
 		result->status = (uint8_t)scan_purge(s, f->rest, result);
 		break;
+	case RP_QUEUE_REMOVE:
+		scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);
+		break;
 	case RP_QUEUE_MERGE:
 		result->status = (uint8_t)merge(s, f->rest, command->age_ns);
 		break;
@@ -1045,7 +1064,7 @@ static enum redirect_reason redirect_reason(
 
 	if (!q)
 		return f->name.length > 0 ? REDIRECT_VACANT : REDIRECT_STALE_ID;
-	if (q->durable)
+	if (queue_is_durable(q))
 		return qs->journal->redirect_reason(q);
 	if (q->ownership == OWNERSHIP_REMOTE && rp_route_dispatcher_compare(q->epoch, q->owner,
 							command->epoch, qs->config.node) > 0)

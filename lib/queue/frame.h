@@ -72,7 +72,8 @@ enum frame_type {
 	FRAME_NATS, /**< A record of the NATS listener (api/nats/record_priv.h), without address. */
 	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
 	FRAME_EXHAUSTED,
-	FRAME_GROUP, /**< Part of a transfer: struct frame_group, and the group's settings. */
+	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */
+	FRAME_REMOVED, /**< struct frame_removed, addressed by name. See removal.h. */
 	FRAME_TYPE_END
 };
 
@@ -189,6 +190,10 @@ struct RP_PACKED frame_exhausted {
 	uint64_t id;
 	uint32_t deliveries;
 	uint8_t name_bytes;
+};
+
+struct RP_PACKED frame_removed {
+	uint64_t wall_ns, age_ns; /**< The time of the removal, and the time since then. */
 };
 
 struct RP_PACKED frame_ended {

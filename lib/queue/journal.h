@@ -38,6 +38,10 @@ struct journal_ops {
 		enum rp_qstatus *refusal);
 	/** Says why this node does not execute the commands of a durable queue. */
 	enum redirect_reason (*redirect_reason)(const struct queue *q);
+	/** Applies the policy of a state with `asks_journal`, which may start a conversion. */
+	void (*on_policy)(struct state *s);
+	/** Deletes the record of a durable queue. The queue's commands wait meanwhile. */
+	void (*remove)(struct queue *q);
 	/** Gives a durable queue a step, after the dispatcher's step. */
 	void (*step)(struct queue *q);
 	/** Handles FRAME_DURABLE. `q` may be NULL. Returns false for a malformed frame. */
@@ -52,7 +56,10 @@ struct journal_ops {
 	/** Works as send() for a FRAME_DELIVER whose message, `batch`, stays in `buffer`. */
 	struct frame_deliver *(*deliver)(const struct queue *q, uint64_t node, uint64_t to,
 		struct rp_buffer *buffer, struct rp_span batch);
-	/** Checks that the copies can take `bytes` more. */
+	/**
+	 * Checks that the copies can take `bytes` more with the policy's durability. RP_Q_STALL
+	 * means that the command should be repeated in the queue's next step.
+	 */
 	enum rp_qstatus (*admit)(struct state *s, uint64_t bytes);
 	/** Records new messages, which are about to enter the log. */
 	void (*append)(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);

@@ -666,6 +666,20 @@ RP_COLD void log_split(struct log *log, struct memory *m, const struct log_ref *
 	segment_replace(log, m, r->position, segment_copy(log, m, (struct part){s, 0, r->index}));
 }
 
+void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager)
+{
+	log->pager = pager;
+	for (uint32_t i = 0; i < log->count; i++) {
+		const struct rp_buffer *buffer = log_buffer(&(struct log_ref){log->segments[i]});
+
+		memory_move(m, &pager->bodies, log->segments[i]->size);
+		if (buffer) {
+			memory_charge(m, -(int64_t)buffer->size);
+			memory_charge(&pager->bodies, buffer->size);
+		}
+	}
+}
+
 void log_page_out(struct log *log, struct memory *m, uint32_t position)
 {
 	segment_replace(log, m, position,

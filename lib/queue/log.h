@@ -274,6 +274,9 @@ void log_free(struct log *log, struct memory *m);
 
 /* ---- Paging, for a log with a pager ---- */
 
+/** Gives a pager to a log that has none. The memory of the messages moves from `m` to the pager. */
+void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager);
+
 /** Frees the messages of a segment that is in memory, and keeps the slots. */
 void log_page_out(struct log *log, struct memory *m, uint32_t position);
 

@@ -44,6 +44,13 @@ void memory_charge(struct memory *m, int64_t delta)
 		report(m);
 }
 
+void memory_move(struct memory *from, struct memory *to, size_t bytes)
+{
+	cache_for(from, &bytes);
+	memory_charge(from, -(int64_t)bytes);
+	memory_charge(to, (int64_t)bytes);
+}
+
 void *memory_alloc(struct memory *m, size_t bytes)
 {
 	struct memory_cache *cache = cache_for(m, &bytes);

@@ -37,6 +37,9 @@ void *memory_alloc(struct memory *m, size_t bytes);
 /** Frees a block. `bytes` must be the size that was requested, and `block` may be NULL. */
 void memory_free(struct memory *m, void *block, size_t bytes);
 
+/** Makes the allocator `to` the owner of a block for which `bytes` were requested from `from`. */
+void memory_move(struct memory *from, struct memory *to, size_t bytes);
+
 /** Adds `delta` bytes to the shard's usage without allocating, to reserve or release memory. */
 void memory_charge(struct memory *m, int64_t delta);
 

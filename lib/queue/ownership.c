@@ -71,7 +71,11 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 
 RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (q->durable || rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
+	if (queue_is_durable(q) && rp_route_dispatcher_compare(epoch, node, q->roles->ignored.epoch,
+					   q->roles->ignored.node) > 0)
+		q->roles->ignored = (struct frame_owner){node, epoch};
+	if (queue_is_durable(q) ||
+		rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
 		return;
 	q->epoch = epoch;
 	q->owner = node;
@@ -85,7 +89,8 @@ RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epo
 
 void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (q->durable || q->ownership != OWNERSHIP_REMOTE || q->owner != node || q->epoch > epoch)
+	if (queue_is_durable(q) || q->ownership != OWNERSHIP_REMOTE || q->owner != node ||
+		q->epoch > epoch)
 		return;
 	/*
 	 * An inbox has no record at its first node, so the inbox's next dispatcher may not know
@@ -107,7 +112,7 @@ void ownership_on_record(
 	 * record.
 	 */
 	q->recorded = record != NULL;
-	if (!record && own && q->durable)
+	if (!record && own && queue_is_durable(q))
 		ownership_take(qs, q, q->epoch, false);
 	else if (!record && own && epoch_after(qs, q->epoch))
 		ownership_take(qs, q, epoch_after(qs, q->epoch), q->pinned);
@@ -211,7 +216,10 @@ static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const
 	const struct frame_owner *seen = f->fixed;
 	uint32_t epoch;
 
-	if (q->durable || (q->owner && q->epoch > seen->epoch))
+	/* The claimant has seen the end of its durable queue, and must not resume that epoch. */
+	if (queue_is_durable(q) && q->owner == f->node)
+		return (struct frame_owner){0};
+	if (queue_is_durable(q) || (q->owner && q->epoch > seen->epoch))
 		return (struct frame_owner){q->owner, q->epoch};
 	epoch = epoch_after(qs, RP_MAX(q->epoch, seen->epoch));
 	/* An inbox's first epoch has no record, so a claim of another node skips that epoch. */

@@ -96,7 +96,7 @@ static enum claim claim_of(uint8_t type)
 	if (type == RP_QUEUE_MERGE)
 		return CLAIM_ALWAYS;
 	if (type == RP_QUEUE_STAT || type == RP_QUEUE_PURGE || type == RP_QUEUE_RESPOND ||
-		type == RP_QUEUE_SEARCH)
+		type == RP_QUEUE_SEARCH || type == RP_QUEUE_REMOVE)
 		return CLAIM_IF_LOST;
 	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
 			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE

@@ -19,6 +19,7 @@
 #include <queue/ownership.h>
 #include <queue/publisher.h>
 #include <queue/quota.h>
+#include <queue/removal.h>
 #include <queue/subscriber.h>
 #include <queue/transfer.h>
 #include <queue/warm.h>
@@ -100,6 +101,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 	}
 	while ((n = rp_hmap_any(&qs->calls)))
 		call_done(qs, n->key, RP_Q_STOPPING);
+	removals_fini(qs);
 	directory_fini(qs);
 	free(qs);
 }
@@ -108,7 +110,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_JOB_CONTINUE] = sizeof(struct frame_command),
-	[RP_QUEUE_RESPOND... RP_QUEUE_SEARCH] = sizeof(struct frame_command),
+	[RP_QUEUE_RESPOND... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -133,6 +135,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_STREAM] = sizeof(struct frame_stream),
 	[FRAME_SESSION] = sizeof(struct frame_session),
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
+	[FRAME_REMOVED] = sizeof(struct frame_removed),
 	[FRAME_DURABLE] = 1,
 	[FRAME_NATS] = 1,
 	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
@@ -165,6 +168,20 @@ static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 		return false;
 	if (qs->ops->exhausted)
 		qs->ops->exhausted(qs->ctx, name, group, in->id, in->deliveries);
+	return true;
+}
+
+/* Drops the messages that this node has kept because it has missed the removal of their queue. */
+static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = frame_find(qs, f);
+	uint64_t age_ns;
+
+	if (f->name.length == 0)
+		return false;
+	age_ns = removal_on_frame(qs, f);
+	if (age_ns != RP_NEVER && q && q->roles && q->roles->state)
+		*(uint8_t *)publisher_submit(qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, NULL, 0) = 1;
 	return true;
 }
 
@@ -206,6 +223,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	} else if (f->type == FRAME_DURABLE) {
 		return f->name.length > 0 &&
 		       (!qs->journal || qs->journal->on_frame(qs, frame_queue(qs, f), f));
+	} else if (f->type == FRAME_REMOVED) {
+		return on_removed(qs, f);
 	} else if (f->type == FRAME_EXHAUSTED) {
 		return on_exhausted(qs, f);
 	} else if (f->type == FRAME_NATS) {
@@ -484,6 +503,7 @@ static void sweep(struct rp_queues *qs)
 	size_t queues = qs->by_name.count;
 
 	split_count_down(qs);
+	removals_step(qs);
 	consumers_expire_replay(qs);
 	streams_expire(qs);
 	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
@@ -907,16 +927,21 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 	if (!p || p->reachable == reachable)
 		return;
 	peer_update(qs, p, p->state, reachable);
-	if (!reachable)
+	if (reachable)
+		removals_step(qs);
+	else
 		rp_queues_peer_reset(qs, node, 0, UINT32_MAX, now_ns);
 }
 
 void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
 	uint32_t last_hash, uint64_t now_ns)
 {
+	struct peer *p = peer_find(qs, node);
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
+	if (p)
+		p->knows_removals = false;
 	rp_list_foreach (n, &qs->active) {
 		if (queue_hash(queue_of(n)) - first_hash <= last_hash - first_hash)
 			queue_reset(qs, queue_of(n), node);
@@ -991,6 +1016,22 @@ static void on_client_result(
 	qs->ops->result(qs->ctx, token, result);
 }
 
+static void on_removal_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	if (result->status == RP_Q_OK || result->status == RP_Q_NOT_FOUND)
+		removal_add(qs, queue_name(q));
+	qs->ops->result(qs->ctx, token, result);
+}
+
+/* The command removes whatever memory queue or new queue remains once the record is deleted. */
+static RP_COLD void submit_removal(struct rp_queues *qs, struct queue *q, uint64_t token)
+{
+	publisher_submit(qs, q, RP_QUEUE_REMOVE, 0, 0, on_removal_result, token);
+	if (q->durable)
+		qs->journal->remove(q);
+}
+
 static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 {
 	qs->ops->result(qs->ctx, token, &(struct rp_queue_result){.status = status});
@@ -1058,6 +1099,10 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 	if (execute_at_once(qs, q, request, head, rest, result)) {
 		count_puts(qs, q, result);
 		return true;
+	}
+	if (request->type == RP_QUEUE_REMOVE) {
+		submit_removal(qs, q, request->token);
+		return false;
 	}
 	if (qs->memory.input) {
 		publisher_submit_shared(

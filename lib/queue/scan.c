@@ -230,8 +230,6 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 
 	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	if (in->end_id == 0 && !dedup_expire(s, RP_NEVER) && scan_pauses(s, &p))
-		return RP_Q_OK;
 	left = (struct rp_queue_purge){
 		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id), in->act};
 	while (purge_seek(s, &left, &r)) {
@@ -257,6 +255,29 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	}
 	result->count = p.count;
 	return RP_Q_OK;
+}
+
+RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
+{
+	struct scan_progress p = scan_resume(s);
+	struct log_ref r;
+
+	for (; log_seek(&s->backlog.log, p.next_id, &r) &&
+		s->qs->now_ns - log_slot(&r)->born_ns >= age_ns;
+		work_spend(s->qs, 1)) {
+		if (scan_pauses(s, &p))
+			return;
+		p.next_id = log_id(&r) + 1;
+		if (!is_stored(&r))
+			continue;
+		if (message_run(&r))
+			consumer_release(backlog_entry(s, &r), true);
+		backlog_discard(s, &r, RP_QUEUE_PURGED);
+		p.count++;
+	}
+	/* A queue without older messages is probably the new queue, which keeps its window. */
+	if ((age_ns == 0 || p.count > 0) && !dedup_expire(s, RP_NEVER))
+		scan_store(s, &p);
 }
 
 RP_NOINLINE enum rp_qstatus scan_cancel(

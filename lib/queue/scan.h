@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_SEARCH, RP_QUEUE_PURGE and
- * RP_QUEUE_CANCEL.
+ * The commands that visit many messages: RP_QUEUE_STAT, RP_QUEUE_SEARCH, RP_QUEUE_PURGE,
+ * RP_QUEUE_REMOVE and RP_QUEUE_CANCEL.
  *
  * A command that uses up the work budget sets state.progress. The dispatcher then executes the same
  * command again in the next step, until state.progress is NULL and the result is valid.
@@ -25,6 +25,9 @@ enum rp_qstatus scan_search(struct state *s, struct rp_span body);
  * @param result Its `count` receives the number of messages that were removed.
  */
 enum rp_qstatus scan_purge(struct state *s, struct rp_span body, struct frame_result *result);
+
+/** Executes RP_QUEUE_REMOVE for the messages of at least `age_ns`, or for all with 0. */
+void scan_remove(struct state *s, uint64_t age_ns);
 
 /** Executes RP_QUEUE_CANCEL. `result->count` receives the number of jobs that were cancelled. */
 enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result);

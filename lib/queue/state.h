@@ -461,7 +461,7 @@ struct scan_progress {
 	uint32_t visited;
 	uint32_t count; /**< The messages that were removed, or that a count has left out. */
 	uint64_t dropped_bytes; /**< The memory that a publish has freed under drop_oldest. */
-	bool awaits_read;	/**< The command waits for a message on disk, and not for budget. */
+	bool awaits_read;	/**< The command waits for lib/durable, and not for budget. */
 	struct rp_queue_stat stat;
 };
 
@@ -493,8 +493,11 @@ struct state {
 	enum phase phase;
 	bool is_being_sent; /**< The delivery state is on its way, so no run or stream may expire.
 			     */
-	uint32_t traced;    /**< The number of messages that trace.c follows. */
-	uint64_t last_id;   /**< At a follower, the id of the last message received. */
+	/** The queue is durable, or its policy asks for that, so lib/durable admits new messages.
+	 */
+	bool asks_journal;
+	uint32_t traced;  /**< The number of messages that trace.c follows. */
+	uint64_t last_id; /**< At a follower, the id of the last message received. */
 	struct rp_list sessions;
 	struct streams streams;
 	struct backlog backlog;

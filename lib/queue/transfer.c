@@ -98,7 +98,7 @@ static void follower_drop(struct rp_queues *qs, struct queue *q)
 
 static bool may_inherit(const struct queue *q, uint32_t epoch)
 {
-	return !q->durable && q->ownership != OWNERSHIP_LOCAL && q->epoch <= epoch &&
+	return !queue_is_durable(q) && q->ownership != OWNERSHIP_LOCAL && q->epoch <= epoch &&
 	       epoch <= RP_EPOCH_MAX;
 }
 
@@ -153,6 +153,8 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 	/* A rival may have claimed the same epoch, and still wins if its node id is higher. */
 	ownership_learn(qs, q, known.epoch, known.node);
 	COUNT(qs, q, transfers_in, 1);
+	if (s->asks_journal)
+		qs->journal->on_policy(s);
 	return true;
 }
 

@@ -367,6 +367,9 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns);
 /** Changes a node's limits, as a reload does. The field `draining` is ignored. */
 void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits);
 
+/** Makes a running node read sim_options.policies again, as a reload does. */
+void sim_reload_policies(struct sim *s, unsigned node);
+
 /** Returns the limits with which every node starts. */
 struct rp_broker_limits sim_limits(const struct sim *s);
 

@@ -60,7 +60,7 @@ struct nats_call {
 	struct rp_nats_write write;
 	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
 	bool purges;
-	bool forgets; /* The queue forgets its message ids after the purge. */
+	bool removes, has_removed; /* See stream_delete(). */
 	struct rp_queue_purge range;
 	uint64_t purged;
 	/* The parts of the response that need a count of messages, each as [queue, filter, part].
@@ -422,14 +422,20 @@ static bool stream_info(struct nats_call *call)
 	return true;
 }
 
+/*
+ * The queue is removed before the definition, so that a failure leaves the stream in place. A
+ * second removal takes the messages that were published in between.
+ */
 static bool stream_delete(struct nats_call *call)
 {
 	if (!find_stream(call))
 		return false;
+	json_object_clear(call->request);
+	call->removes = true;
+	if (!call->has_removed)
+		return true;
 	delete_consumers(call);
 	change_add(call, call->stream, NULL);
-	json_object_clear(call->request);
-	call->purges = call->forgets = true;
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
 }
@@ -750,6 +756,7 @@ static void finish(struct nats_call *call, bool success)
 }
 
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result);
+static void attempt(struct nats_call *call);
 
 static void submit(struct nats_call *call, enum rp_queue_command type, const char *queue,
 	struct rp_span head, const char *filter)
@@ -794,6 +801,8 @@ static void advance(struct nats_call *call)
 			advance(call);
 		else
 			finish(call, false);
+	} else if (call->removes) {
+		submit(call, RP_QUEUE_REMOVE, call->stream, (struct rp_span){0}, "");
 	} else if (call->purges) {
 		submit(call, RP_QUEUE_PURGE, call->stream,
 			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
@@ -817,16 +826,18 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 				     SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status)));
 		return;
 	}
-	if (r->command.type == RP_QUEUE_PURGE) {
+	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
+		call->has_removed = true;
+		attempt(call);
+		return;
+	}
+	if (r->command.type == RP_QUEUE_REMOVE) {
+		call->removes = false;
+	} else if (r->command.type == RP_QUEUE_PURGE) {
 		call->purged += result->count;
 		call->purges = result->data.length == sizeof(call->range);
 		if (call->purges)
 			memcpy(&call->range, result->data.data, sizeof(call->range));
-		if (!call->purges && call->forgets) {
-			call->range = (struct rp_queue_purge){0};
-			call->purges = true;
-			call->forgets = false;
-		}
 		if (json_object_get(call->response, "purged"))
 			set_number(call->response, "purged", call->purged);
 	} else {
@@ -846,7 +857,7 @@ static void audit(const struct nats_call *call)
 	char actor[RP_AUDIT_ACTOR_BYTES];
 
 	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->address),
-		"%s the NATS stream \"%s\"%s%s", call->forgets ? "delete" : "purge", call->stream,
+		"%s the NATS stream \"%s\"%s%s", call->removes ? "delete" : "purge", call->stream,
 		filter[0] ? " of the subjects " : "", filter);
 }
 
@@ -860,7 +871,7 @@ static void attempt(struct nats_call *call)
 		finish(call, false);
 		return;
 	}
-	if (call->purges && call->attempts == 0)
+	if (call->purges || (call->removes && !call->has_removed))
 		audit(call);
 	advance(call);
 }

@@ -3,7 +3,7 @@
 
 /*
  * The JetStream API, other than pull requests. A connection has one request in progress. A request
- * may write definitions, then purge a queue, and then count messages, in that order.
+ * may write definitions, then purge or remove a queue, and then count messages, in that order.
  */
 
 #include <api/nats/state_priv.h>

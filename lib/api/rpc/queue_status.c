@@ -42,6 +42,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 	case RP_Q_UNREACHABLE:
 	case RP_Q_APART:
 	case RP_Q_FEW_COPIES:
+	case RP_Q_CONVERTING:
 	case RP_Q_OFFLINE:
 		return RP_GRPC_UNAVAILABLE;
 	case RP_QSTATUS_COUNT:

@@ -30,7 +30,8 @@ static void log_clear(const char *actor, const void *request)
 	if (strcmp(q->act, "remove") == 0)
 		rp_audit(actor, "remove the message %016" PRIx64 " from the queue " NAME, q->id,
 			q->queue);
-	else if (strcmp(q->act, "purge") == 0 || strcmp(q->act, "replay") == 0)
+	else if (strcmp(q->act, "purge") == 0 || strcmp(q->act, "replay") == 0 ||
+		 strcmp(q->act, "delete") == 0)
 		rp_audit(actor, "%s the queue " NAME, q->act, q->queue);
 	else if ((strcmp(q->act, "requeue") == 0 || strcmp(q->act, "drop") == 0) && q->id)
 		rp_audit(actor, "%s the parked message %016" PRIx64 " of the queue " NAME, q->act,

@@ -109,16 +109,18 @@ static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t l
 /** An act of a ClearRequest. */
 struct act {
 	const char *name;
-	bool is_command; /**< RP_QUEUE_PURGE does the work. Otherwise rp_service_clear() does. */
+	uint8_t command; /**< The enum rp_queue_command that does the work, or 0 for
+			    rp_service_clear(). */
 	uint8_t how;	 /**< An enum rp_queue_purge_act, or else an enum rp_queue_outcome. */
 };
 
 static const struct act acts[] = {
-	{"purge", false, RP_QUEUE_PURGED},
-	{"replay", false, RP_QUEUE_REPLAYED},
-	{"remove", true, RP_QUEUE_REMOVE_ANY},
-	{"drop", true, RP_QUEUE_REMOVE_PARKED},
-	{"requeue", true, RP_QUEUE_REQUEUE_PARKED},
+	{"purge", 0, RP_QUEUE_PURGED},
+	{"replay", 0, RP_QUEUE_REPLAYED},
+	{"remove", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_ANY},
+	{"drop", RP_QUEUE_PURGE, RP_QUEUE_REMOVE_PARKED},
+	{"requeue", RP_QUEUE_PURGE, RP_QUEUE_REQUEUE_PARKED},
+	{"delete", RP_QUEUE_REMOVE},
 };
 
 /** A Clear or Cancel call that waits for the result from the queue's shard. */
@@ -193,6 +195,8 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
 	struct clear_call *x = RP_CONTAINER_OF(op, struct clear_call, op);
 	struct rp_admin *admin = x->admin;
+	bool succeeded = answer->status == RP_Q_OK || (answer->status == RP_Q_NOT_FOUND && x->act &&
+							      x->act->command == RP_QUEUE_REMOVE);
 
 	if (!x->call) {
 		clear_free(x);
@@ -203,11 +207,11 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *ans
 	} else if (answer->status == RP_Q_NOT_HOLDER) {
 		rp_grpc_call_finish(x->call, RP_GRPC_FAILED_PRECONDITION,
 			"another node dispatches the queue; send the request to the dispatcher that `ringpostctl queues` shows");
-	} else if (answer->status != RP_Q_OK && x->act->is_command) {
+	} else if (!succeeded && x->act->command) {
 		rp_grpc_call_finish(x->call,
 			(enum rp_grpc_code)rp_rpc_queue_status_code(answer->status),
 			rp_qstatus_text(answer->status));
-	} else if (answer->status != RP_Q_OK) {
+	} else if (!succeeded) {
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
 			"the queue is being purged, replayed or transferred; try again");
 	} else if (answer->data.length == sizeof(struct rp_queue_purge)) {
@@ -257,7 +261,7 @@ static void clear_ask(
 	}
 	if (!act) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: act: expected purge, replay, remove, drop or requeue");
+			"ringpost: act: expected purge, replay, remove, drop, requeue or delete");
 		return;
 	}
 	if ((strcmp(act->name, "remove") == 0 && q->id == 0) || q->id == UINT64_MAX) {
@@ -273,7 +277,9 @@ static void clear_ask(
 	}
 	x = clear_new(admin, call, q->queue);
 	x->act = act;
-	if (act->is_command)
+	if (act->command == RP_QUEUE_REMOVE)
+		clear_submit(x, RP_QUEUE_REMOVE, "", 0);
+	else if (act->command)
 		clear_submit(x, RP_QUEUE_PURGE,
 			&(struct rp_queue_purge){q->id, q->id ? q->id + 1 : UINT64_MAX, act->how},
 			sizeof(struct rp_queue_purge));

@@ -88,7 +88,7 @@ static Ringpost__V1__DurableQueueView *view_of(struct row *row)
 	v->name = row->name;
 	v->durability = info->storage.durability == RP_QUEUE_DISK ? "disk"
 			: info->storage.durability		  ? "replicated"
-								  : "";
+								  : "memory";
 	v->state = (char *)states[info->state];
 	v->dispatcher = info->dispatcher;
 	v->epoch = info->epoch;

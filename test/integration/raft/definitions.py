@@ -283,6 +283,42 @@ def cli():
         assert "ack_timeout_ms" in node.ctl("queue", "set", "--help")
 
 
+def durability():
+    """A definition moves an idle backlog to disk, and a removal reaches a node that is down."""
+    with cluster(3) as c:
+        c.wait_ready()
+        a, b, other = c.nodes
+
+        def depth(node, name):
+            return Client(node.nats).must(f"{API}STREAM.INFO.{name}")["state"]["messages"]
+
+        def views():
+            return {q["name"]: q for q in json.loads(ctl_output(a, "copies", "--json"))["queues"]}
+
+        for name in ("kept", "stream", "removed"):
+            define(a, name, subjects=[name])
+            for i in range(20):
+                a.put(f"/q/{name}/p/{i}", "v" * 20000 * (i % 2))
+            define(b, name, subjects=[name], durability="disk", copies=3 if name == "kept" else 1)
+        wait_until("the backlogs are on disk", 60,
+                   lambda: [(q["durability"], q["state"]) for q in views().values()] == [("disk", "ok")] * 3)
+        for n in c.nodes:
+            n.kill()
+        b.start()
+        other.start()
+        wait_until("a copy takes over", 60, lambda: Client(b.nats).request(f"{API}STREAM.INFO.kept").get("state"))
+        assert depth(b, "kept") == 20
+        assert Client(b.nats).must(f"{API}STREAM.DELETE.stream")["success"]
+        assert ctl_output(b, "queue", "remove", "removed") == "queue removed removed\n"
+        assert definition(b, "removed") is None
+        a.start()
+        c.wait_ready()
+        for name in ("stream", "removed"):
+            define(b, name, subjects=[name], durability="disk", copies=1)
+            a.put(f"/q/{name}/p/new", "v")
+            assert depth(a, name) == 1
+
+
 def ctl_output(node, *arguments):
     """Returns the output of a command that may fail."""
     try:
@@ -382,4 +418,4 @@ def scale():
         assert grown <= 100e6
 
 
-{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, quotas, scale)}[SCENARIO]()
+{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, durability, quotas, scale)}[SCENARIO]()

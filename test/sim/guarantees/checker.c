@@ -72,7 +72,7 @@ bool checker_has_failed(void)
 
 static bool is_durable(const struct message *m)
 {
-	return m->queue->durability != RP_QUEUE_MEMORY;
+	return m->promised.durability != RP_QUEUE_MEMORY;
 }
 
 static bool is_job(const struct message *m)
@@ -103,8 +103,12 @@ static void check_copies(const struct message *m)
 {
 	unsigned differ;
 
-	if (is_job(m) || !m->id || !(m->settled_ns || (m->confirmed && !m->ack_sent)))
+	if (is_job(m) || !is_durable(m) || !m->id ||
+		!(m->settled_ns || (m->confirmed && !m->ack_sent)))
 		return;
+	EXPECT(m->ack_sent ||
+			world_durability(persist_record(m->queue->name)) >= m->promised.durability,
+		"G1: message %u has less durability than was promised", m->number);
 	differ = persist_copies_differ(m->queue->name, m->id, !m->settled_ns) & ~checker.lying;
 	EXPECT(!differ, "G1: the copy on node %d lacks the confirmed %s of message %u",
 		__builtin_ctz(differ), m->settled_ns ? "ack" : "put", m->number);
@@ -129,28 +133,91 @@ uint64_t checker_waiting_id(const struct queue *q)
 
 static void set_id(struct message *m, uint64_t id)
 {
-	if (!is_durable(m) || id == 0)
+	if (id == 0)
 		return;
-	EXPECT(!m->id || m->id == id, "G3: message %u was stored twice despite dedup_s", m->number);
+	EXPECT(!m->id || m->id == id || !is_durable(m),
+		"G3: message %u was stored twice despite dedup_s", m->number);
 	m->id = id;
+}
+
+/* ---- Changes of the durability ---- */
+
+static void limit_promise(struct message *m, struct rp_queue_policy policy)
+{
+	m->promised.durability = RP_MIN(m->promised.durability, policy.durability);
+	m->promised.min_copies = RP_MIN(m->promised.min_copies, policy.min_copies);
+}
+
+/* A change is in force once every running node has the new policy. */
+static void promise(struct message *m)
+{
+	const struct queue *q = m->queue;
+
+	m->promised = (struct rp_queue_storage){q->durability};
+	if (q->changing)
+		m->promised = (struct rp_queue_storage){
+			q->changing->durability, .min_copies = q->changing->min_copies};
+	for (unsigned node = 0; q->changing && node < NODES_MAX; node++) {
+		if (world_is_up(node))
+			limit_promise(m, rp_queues_policy(world_engine(node, q), span_of(q->name)));
+	}
+}
+
+void checker_on_policy(const struct queue *q)
+{
+	FOR_MESSAGES (m) {
+		if (m->queue == q && !m->confirmed)
+			limit_promise(m, *q->changing);
+	}
+}
+
+/* The record's durability covers the backlog. A failure can leave messages in a memory queue. */
+static void on_converted(const char *queue, enum rp_queue_durability durability)
+{
+	FOR_MESSAGES (m) {
+		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed || m->ack_sent ||
+			m->promised.durability >= durability || !(is_durable(m) || is_strict(m)))
+			continue;
+		counts.backlog_converted += !is_durable(m);
+		counts.backlog_moved += is_durable(m);
+		m->promised.durability = durability;
+	}
+}
+
+/* A recovery may lose, repeat or restart whatever was only in memory. */
+void checker_on_recovery(const struct queue *q)
+{
+	enum rp_queue_durability durability = world_durability(persist_record(q->name));
+
+	FOR_MESSAGES (m) {
+		if (m->queue != q || durability == scenario.durability ||
+			m->promised.durability > durability)
+			continue;
+		m->promised = (struct rp_queue_storage){0};
+		m->may_be_gone = m->released = true;
+	}
 }
 
 void checker_on_record_changed(const char *queue, const struct rp_durable_record *old)
 {
 	const struct rp_durable_record *r = persist_record(queue);
 
-	NOTE("%s has epoch %u, dispatcher %" PRIu64 " and %u copies", queue, r->epoch,
-		r->dispatcher, r->count);
+	NOTE("%s has durability %d, epoch %u, dispatcher %" PRIu64 " and %u copies", queue,
+		world_durability(r), r->epoch, r->dispatcher, r->count);
 	for (unsigned i = 0; i < r->count; i++)
 		NOTE("  copy %" PRIu64 "/%04x", r->copy_set[i].node,
 			(uint16_t)r->copy_set[i].incarnation);
+	counts.conversions_lost += !r->version && old->version && !world_durability(old);
+	counts.downgrades += !r->version && world_durability(old);
 	if (!old->version || r->uid != old->uid)
 		return;
+	if (world_durability(r) > world_durability(old))
+		on_converted(queue, world_durability(r));
 	EXPECT(r->epoch > old->epoch || (r->epoch == old->epoch && r->claim == old->claim),
 		"G2: an epoch of %s has two dispatchers", queue);
-	/* A recovery, which has no claim, starts a set again from one copy. */
+	/* A recovery, which has no claim, starts a set again from one copy, if one is left. */
 	EXPECT(r->count >= RP_MIN(old->count, r->storage.min_copies) ||
-			(!r->claim && r->count == 1),
+			(!r->claim && (r->count == 1 || world_durability(r) < scenario.durability)),
 		"G1: the set of %s has fallen below min_copies", queue);
 	counts.failovers += r->dispatcher != old->dispatcher && !checker_is_calm_since(now_ns());
 	counts.set_changes += r->epoch == old->epoch && old->count > 0;
@@ -226,7 +293,7 @@ static void excuse_messages(unsigned node)
 			.name = span_of(q->name), .exact = true, .rows_max = 256};
 
 		/* A crash loses no message on disk, and a listing would have to wait for reads. */
-		if (q->durability == RP_QUEUE_DISK)
+		if (q->durability == RP_QUEUE_DISK || q->changing)
 			continue;
 		do
 			page.cursor = rp_queue_list_messages(world_engine(node, q), &page,
@@ -237,10 +304,9 @@ static void excuse_messages(unsigned node)
 		stored += world_totals(node, shard).messages -
 			  rp_durable_message_count(
 				  rp_engine_queues(sim_engine(scenario.sim, node, shard)));
-	/* The messages of a transfer or a merge have no listing, so any message may be among them.
-	 */
+	/* The messages of a transfer, a merge or a conversion have no listing. */
 	FOR_MESSAGES (m)
-		m->may_be_gone |= stored > listed && !is_durable(m);
+		m->may_be_gone |= (stored > listed || m->queue->changing) && !is_durable(m);
 }
 
 static void check_counters(unsigned node)
@@ -298,6 +364,7 @@ void checker_on_put(struct message *m, unsigned node)
 	if (m->puts++ == 0) {
 		m->node = node;
 		m->put_ns = now_ns();
+		promise(m);
 	}
 	m->put_open = true;
 }
@@ -320,6 +387,10 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 			checker.reset_ns + IN_FLIGHT_NS > m->put_ns,
 		"G3: the put of message %u has an unknown outcome without a failure", m->number);
 	EXPECT(status != RP_Q_DURABLE_LIMIT, "a put is refused with a wrong reason");
+	EXPECT(status != RP_Q_OK || !is_durable(m) || m->attempt > 0 || is_job(m) ||
+			!is_strict(m) ||
+			persist_record(m->queue->name)->count >= m->promised.min_copies,
+		"G1: message %u has fewer copies than were promised", m->number);
 	set_id(m, result->message_id);
 	check_copies(m);
 }
@@ -677,6 +748,9 @@ uint64_t checker_work_left(void)
 					  : persist_info(world_dispatcher(q), q->name).messages;
 
 		sum += stored - RP_MIN(stored, q == scenario.jobs ? excused : 0);
+		/* An empty queue must give up a durability that the policy no longer has. */
+		sum += q->changing && q->content == CONTENT_MESSAGES &&
+		       persist_record(q->name)->storage.durability > q->changing->durability;
 	}
 	FOR_MESSAGES (m)
 		sum += m->put_open + m->acks_open + (awaits_final(m) || is_open_probe(m));

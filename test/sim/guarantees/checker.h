@@ -43,6 +43,8 @@ struct message {
 	unsigned node; /**< The node of the first put. */
 	uint64_t put_ns;
 	unsigned puts;
+	/** What the policy has promised to the put, or what a conversion has achieved since. */
+	struct rp_queue_storage promised;
 	bool put_open, confirmed;
 	bool maybe_stored; /**< A put has been confirmed, or has had an unknown outcome. */
 	uint64_t id;	   /**< The id in a durable queue, or 0 if unknown. */
@@ -94,12 +96,16 @@ void checker_on_silent_loss(unsigned node);
 /** Reports that a node gets a zone of its own, or that the zone rules change in another way. */
 void checker_on_zone(unsigned node, bool isolated);
 
+/** Reports that the operator has changed the policy of a queue. */
+void checker_on_policy(const struct queue *q);
+
 /** Returns the id of a random confirmed message of a queue that no consumer has acked, or 0. */
 uint64_t checker_waiting_id(const struct queue *q);
 
 /* These functions implement the world_hooks of the same names. */
 void checker_on_started(unsigned node);
 void checker_on_exiting(unsigned node);
+void checker_on_recovery(const struct queue *q);
 void checker_on_record_changed(const char *queue, const struct rp_durable_record *old);
 
 /* ---- Reports of the clients ---- */

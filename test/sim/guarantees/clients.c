@@ -145,12 +145,13 @@ static void put_new(const struct queue *q, unsigned node, unsigned reserve)
 		put_at(t, node);
 }
 
-/* Only a durable queue deduplicates, so producers repeat a put only on a durable queue. */
+/* Producers repeat a put only on a queue that is sure to keep its deduplication window. */
 static void on_put_result(struct task *t, const struct sim_result *result)
 {
 	checker_on_put_result(t->message, result);
 	if (result->status != RP_Q_OK && t->message->queue != scenario.jobs &&
-		t->message->queue->durability != RP_QUEUE_MEMORY && !one_in(4))
+		t->message->queue->durability != RP_QUEUE_MEMORY && !t->message->queue->changing &&
+		!one_in(4))
 		after(random_below(SEC), put_again, t);
 }
 

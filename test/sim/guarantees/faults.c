@@ -165,6 +165,27 @@ static void restore_limits(unsigned node)
 	sim_set_limits(scenario.sim, node, &l);
 }
 
+/* A queue gets another durability. A queue with a single copy may also get more copies. */
+static void change_durability(void)
+{
+	const struct queue *q = &scenario.queues[random_below(scenario.queue_count)];
+	struct rp_queue_policy *policy;
+
+	q = q->changing ? q : scenario.queues;
+	policy = q->changing;
+	policy->durability = scenario_draw_durability();
+	if (policy->copies == 1 && scenario.founders > 1 && one_in(2)) {
+		policy->copies = 3;
+		policy->min_copies = 2;
+	}
+	NOTE("%s gets durability %d and copies %u", q->name, policy->durability, policy->copies);
+	checker_on_policy(q);
+	for (unsigned node = 0; node < NODES_MAX; node++) {
+		if (world_is_up(node))
+			sim_reload_policies(scenario.sim, node);
+	}
+}
+
 static void set_zones(unsigned a, unsigned b, bool isolated)
 {
 	if (a == b)
@@ -728,6 +749,11 @@ static void overlap_faults(void)
 {
 	for (uint64_t i = 1 + random_below(scenario.level == LEVEL_NO_FAILURES ? 8 : 6); i > 0;
 		i--) {
+		/* The next fault often strikes during the conversion. */
+		if (scenario.has_changes && !one_in(3)) {
+			change_durability();
+			run_for(random_below(100 * RP_NS_PER_US << random_below(12)));
+		}
 		begin_fault(choose_kind());
 		await_next_fault();
 		if (faults.active_count > 0 && one_in(3)) {
@@ -759,7 +785,9 @@ void faults_run_round(void)
 {
 	faults.in_round = true;
 	faults.losses_left =
-		has_raft() ? persist_record(scenario.queues[0].name)->storage.min_copies - 1u : 0;
+		scenario.has_changes ? scenario.founders > 1 && scenario.copies != 1
+		: has_raft() ? persist_record(scenario.queues[0].name)->storage.min_copies - 1u
+			     : 0;
 	harness.shrinking = false;
 	heal_network(0);
 	/* A slow Raft keeps the swaps of records open while other faults strike. */

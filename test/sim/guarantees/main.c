@@ -130,8 +130,8 @@ static void run_phases(void)
 /* Returns true if the seed has passed. `digest` depends on every random choice of the seed. */
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
-	static const struct world_hooks world_hooks = {
-		checker_on_started, checker_on_exiting, checker_on_record_changed};
+	static const struct world_hooks world_hooks = {checker_on_started, checker_on_exiting,
+		checker_on_record_changed, checker_on_recovery};
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 

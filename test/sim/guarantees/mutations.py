@@ -105,6 +105,8 @@ MUTATIONS = [
      "while (repair->node_index < settings->node_count)", "while (false)"),
     (None, "a comparison of two copies ends after its first part", "durable/leader.c",
      "missing->length == 0 && !is_compared(remote)", "false"),
+    ("G1", "a put does not wait for a conversion", "durable/serve.c",
+     "if (serve_is_converting(dq))", "if (false)"),
     (None, "a swap does not compare the version", "kv/mvcc/txn.c",
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/registry.c",

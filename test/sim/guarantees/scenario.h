@@ -32,7 +32,8 @@ enum content { CONTENT_MESSAGES, CONTENT_JOBS, CONTENT_REPLIES };
 struct queue {
 	char name[16];
 	enum content content;
-	enum rp_queue_durability durability;
+	enum rp_queue_durability durability; /**< The highest durability that the queue may have. */
+	struct rp_queue_policy *changing;    /**< The policy if the operator changes it, or NULL. */
 	unsigned consumers;
 };
 
@@ -53,6 +54,7 @@ extern struct scenario {
 	unsigned queue_count;
 	const struct queue *jobs;    /**< The queue of the jobs, or NULL. */
 	const struct queue *replies; /**< The reply queue of the jobs without an inbox, or NULL. */
+	bool has_changes; /**< The operator changes the durability of the durable queues. */
 	enum level level;
 	unsigned rounds;
 	/** The queues on disk get bursts of large messages, which their consumers retry or leave
@@ -103,6 +105,10 @@ extern struct scenario {
 	X(members_added, "members added")                               \
 	X(learners_added, "learners added")                             \
 	X(members_removed, "members removed")                           \
+	X(backlog_converted, "waiting messages that became durable")    \
+	X(backlog_moved, "waiting messages that moved to disk")         \
+	X(conversions_lost, "conversions that a crash ended")           \
+	X(downgrades, "empty queues that lost durability")              \
 	X(set_changes, "changes of a set of copies")                    \
 	X(failovers, "failovers of durable queues")
 
@@ -115,6 +121,9 @@ extern struct counts {
 
 /** Draws the scenario of a seed. */
 void scenario_draw(uint64_t seed, bool verbose, bool corrupt);
+
+/** Returns a random durability for a queue with `changing`. */
+enum rp_queue_durability scenario_draw_durability(void);
 
 /** Prints a line of the history, with the simulated time. Use NOTE(). */
 __attribute__((format(printf, 1, 2))) void scenario_print(const char *format, ...);

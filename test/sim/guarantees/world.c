@@ -175,6 +175,13 @@ unsigned world_dispatcher(const struct queue *q)
 	return world_random_node();
 }
 
+enum rp_queue_durability world_durability(const struct rp_durable_record *r)
+{
+	return r->storage.durability == RP_QUEUE_REPLICATED && r->storage.copies == 1
+		       ? RP_QUEUE_MEMORY
+		       : r->storage.durability;
+}
+
 static void start(unsigned node)
 {
 	NOTE("node %u starts with id %" PRIu64, node, sim_present_id(scenario.sim, node));
@@ -407,7 +414,7 @@ void world_recover_queues(void)
 		const char *name = scenario.queues[q].name;
 		const struct rp_durable_record *r = persist_record(name);
 		unsigned node = world_random_node();
-		bool waits = false;
+		bool waits = r->version && world_durability(r) < scenario.durability;
 
 		for (unsigned i = 0; i < r->count; i++)
 			waits |= !member_find(r->copy_set[i].node);
@@ -416,6 +423,7 @@ void world_recover_queues(void)
 				persist_durable(node, name), span_of(name), now_ns()))
 			continue;
 		NOTE("the operator recovers %s", name);
+		world.hooks.recovery(&scenario.queues[q]);
 		for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++)
 			wake_shard(node, shard, 0);
 	}
@@ -437,6 +445,15 @@ static bool raft_is_healthy(void)
 	       rp_raft_status(best->raft)->voters == world.wanted_size;
 }
 
+static bool queue_is_healthy(const struct queue *q)
+{
+	enum rp_queue_durability wanted = q->changing ? q->changing->durability : q->durability;
+
+	if (wanted == RP_QUEUE_MEMORY && !persist_record(q->name)->version)
+		return true;
+	return persist_is_healthy(q->name) && world_durability(persist_record(q->name)) >= wanted;
+}
+
 const char *world_problem(void)
 {
 	if (has_raft() && !raft_is_healthy())
@@ -448,8 +465,7 @@ const char *world_problem(void)
 	if (!sim_is_joined(scenario.sim))
 		return "the nodes have not joined";
 	for (unsigned q = 0; q < scenario.queue_count; q++) {
-		if (scenario.queues[q].durability != RP_QUEUE_MEMORY &&
-			!persist_is_healthy(scenario.queues[q].name))
+		if (!queue_is_healthy(&scenario.queues[q]))
 			return "a durable queue has not regained its copies";
 	}
 	for (unsigned node = 0; node < NODES_MAX; node++) {

@@ -19,6 +19,8 @@ struct world_hooks {
 	void (*exiting)(unsigned node);
 	/** See persist_ops.record_changed. */
 	void (*record_changed)(const char *queue, const struct rp_durable_record *old);
+	/** The operator accepts a loss for an offline queue. */
+	void (*recovery)(const struct queue *q);
 };
 
 /** Creates the simulator of `scenario`, and starts the founders. */
@@ -44,6 +46,9 @@ struct rp_queues *world_engine(unsigned node, const struct queue *q);
 
 /** Returns the totals of one shard of a running node. */
 struct rp_queues_totals world_totals(unsigned node, unsigned shard);
+
+/** Returns the durability that a record provides. A conversion starts with one copy in memory. */
+enum rp_queue_durability world_durability(const struct rp_durable_record *r);
 
 /** Starts a node if the node exists, is down and is able to start. A little time passes. */
 void world_start(unsigned node);
@@ -72,7 +77,8 @@ bool world_grow(void);
 /** Makes the operator remove a member, and add a new member if `replace` or if too few remain. */
 void world_remove(unsigned node, bool replace);
 
-/** Accepts the loss of each offline queue that waits for a member that has been removed. */
+/** Accepts the loss of each offline queue that waits for a member that has been removed, or that
+ * was not on disk yet. */
 void world_recover_queues(void);
 
 /** Returns NULL if all nodes, Raft and all durable queues are healthy, or else the problem. */

@@ -539,6 +539,200 @@ static void nodes_with_different_policies_use_one_queue(void **state)
 	assert_int_equal(persist_record("q")->version, 0);
 }
 
+static void change_policy(struct rp_queue_storage storage)
+{
+	policy.durability = storage.durability;
+	policy.copies = storage.copies;
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (c->nodes[i].up)
+			reload(i, &policy);
+	}
+}
+
+/* Converts an idle backlog, which must then survive the crash of all nodes with its window. */
+static void convert_to_disk(unsigned nodes, enum rp_queue_durability from)
+{
+	prepare(nodes, from);
+	policy.dedup_ns = 1000 * SEC;
+	start_all();
+	put_many(0, 300);
+	assert_int_equal(put_bytes(0, "q", 30 * VALUE_BYTES), RP_Q_OK);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	cluster_run(c, 2 * SEC);
+	assert_true(persist_is_healthy("q"));
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+	crash_all();
+	start_all();
+	put_count = 0;
+	put_many(0, 3);
+	assert_int_equal(consume(0), 301);
+}
+
+static void a_memory_queue_moves_its_backlog_to_one_disk(void **state)
+{
+	convert_to_disk(1, RP_QUEUE_MEMORY);
+}
+
+static void a_memory_queue_moves_its_backlog_to_three_disks(void **state)
+{
+	convert_to_disk(3, RP_QUEUE_MEMORY);
+}
+
+static void a_replicated_queue_moves_its_backlog_to_disk(void **state)
+{
+	convert_to_disk(3, RP_QUEUE_REPLICATED);
+}
+
+static void a_put_after_a_change_waits_for_the_new_copies(void **state)
+{
+	prepare(3, RP_QUEUE_MEMORY);
+	start_all();
+	put_many(0, 100);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK, 1});
+	put_many(1, 1);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK, 3});
+	put_many(2, 1);
+	assert_true(persist_record("q")->count >= 2);
+	cluster_run(c, SEC);
+	cluster_crash(c, 0);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(consume(1), 102);
+}
+
+static void a_long_conversion_shows_its_progress_and_refuses_puts(void **state)
+{
+	struct rp_durable_info info;
+
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 3000);
+	persist.nodes[1].disk_latency_ns = 10 * SEC;
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	assert_int_equal(put_to(2, "q"), RP_Q_CONVERTING);
+	info = persist_info(0, "q");
+	assert_int_equal(info.state, RP_DURABLE_CONVERTING);
+	assert_int_equal(info.storage.durability, RP_QUEUE_REPLICATED);
+	for (unsigned i = 0; i < info.copy_count; i++)
+		assert_int_equal(info.copies[i].lag_bytes > 0, info.copies[i].node == node_id(1));
+	persist.nodes[1].disk_latency_ns = PERSIST_DISK_LATENCY_NS;
+	cluster_run(c, 20 * SEC);
+	put_many(2, 1);
+	assert_int_equal(consume(0), 3001);
+}
+
+static void a_backlog_that_the_disk_cannot_take_stays_available(void **state)
+{
+	prepare(1, RP_QUEUE_MEMORY);
+	persist.capacity_bytes = 1u << 20;
+	start_all();
+	put_many(0, 2000);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	assert_int_equal(put_to(0, "q"), RP_Q_DISK_FULL);
+	assert_int_equal(consume(0), 2000);
+	put_many(0, 1);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+}
+
+static void less_durability_waits_for_an_empty_queue(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	change_policy((struct rp_queue_storage){RP_QUEUE_REPLICATED});
+	put_many(1, 1);
+	crash_all();
+	start_all();
+	assert_int_equal(consume(0), 6);
+	put_many(1, 1);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_REPLICATED);
+}
+
+static enum rp_qstatus remove_queue(unsigned node)
+{
+	cluster_submit(c, node, "q", RP_QUEUE_REMOVE, (struct rp_span){0}, (struct rp_span){0},
+		on_done, NULL);
+	return await() == RP_Q_NOT_FOUND ? RP_Q_OK : last.status;
+}
+
+static void cut_off(unsigned node, bool is_cut)
+{
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (i != node)
+			c->cut[node][i] = c->cut[i][node] = harness.cut[node][i] =
+				harness.cut[i][node] = is_cut;
+	}
+}
+
+static void a_removed_queue_starts_empty_without_its_window(void **state)
+{
+	for (unsigned i = 0; i < 6; i++) {
+		if (i > 0)
+			finish(state);
+		prepare(3, i / 2);
+		policy.dedup_ns = 1000 * SEC;
+		start_all();
+		put_many(0, 50);
+		assert_int_equal(remove_queue(i % 2), RP_Q_OK);
+		put_count = 0;
+		put_many(2, 3);
+		assert_int_equal(consume(1), 3);
+	}
+}
+
+static void a_removal_reaches_the_only_copy_on_a_node_that_is_down(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK, 1});
+	start_all();
+	put_many(0, 500);
+	cluster_run(c, CHECKPOINT_NS);
+	cluster_crash(c, 0);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(remove_queue(1), RP_Q_OK);
+	/* Until Raft has told node 2, that node reports the old queue as offline. */
+	cluster_run(c, SEC);
+	put_many(2, 2);
+	start_all();
+	assert_int_equal(consume(0), 2);
+	assert_true(persist_disk_bytes(0) < persist.file_bytes);
+}
+
+static void a_removal_without_a_quorum_fails(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cut_off(1, true);
+	cluster_run(c, 10 * SEC);
+	assert_int_not_equal(remove_queue(1), RP_Q_OK);
+	cut_off(1, false);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(consume(0), 5);
+}
+
+/* A new queue exists in every second round. */
+static void a_removal_reaches_a_queue_on_a_node_that_is_cut_off(void **state)
+{
+	for (unsigned i = 0; i < 6; i++) {
+		if (i > 0)
+			finish(state);
+		prepare(5, i / 2);
+		start_all();
+		put_many(0, 50);
+		cut_off(0, true);
+		cluster_run(c, 10 * SEC);
+		assert_int_equal(remove_queue(1), RP_Q_OK);
+		put_many(2, i % 2 * 3);
+		cluster_run(c, 60 * SEC);
+		if (i == 0)
+			cluster_crash(c, 1);
+		cut_off(0, false);
+		cluster_run(c, 10 * SEC);
+		assert_int_equal(consume(0), i % 2 * 3);
+	}
+}
+
 static void the_number_of_durable_queues_is_limited(void **state)
 {
 	unsigned accepted = 0;
@@ -1060,6 +1254,17 @@ int main(int argc, char **argv)
 		TEST(a_complete_set_works_without_a_quorum),
 		TEST(a_queue_is_recreated_while_a_copy_is_offline),
 		TEST(nodes_with_different_policies_use_one_queue),
+		TEST(a_memory_queue_moves_its_backlog_to_one_disk),
+		TEST(a_memory_queue_moves_its_backlog_to_three_disks),
+		TEST(a_replicated_queue_moves_its_backlog_to_disk),
+		TEST(a_put_after_a_change_waits_for_the_new_copies),
+		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
+		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
+		TEST(less_durability_waits_for_an_empty_queue),
+		TEST(a_removed_queue_starts_empty_without_its_window),
+		TEST(a_removal_reaches_the_only_copy_on_a_node_that_is_down),
+		TEST(a_removal_without_a_quorum_fails),
+		TEST(a_removal_reaches_a_queue_on_a_node_that_is_cut_off),
 		TEST(the_number_of_durable_queues_is_limited),
 		TEST(a_log_from_another_cluster_is_kept_for_the_operator),
 		TEST(damage_to_the_name_of_a_copy_keeps_the_other_messages),
