@@ -27,6 +27,7 @@ struct rp_mailbox;
 struct rp_nats;
 struct rp_nats_conn;
 struct rp_tls_config;
+struct rp_tls_session;
 
 /** The connections of one shard that have not logged in. A further one displaces one of these. */
 #define RP_NATS_ANONYMOUS_MAX 512
@@ -98,6 +99,12 @@ struct rp_nats_config {
 	uint64_t uuid_seed;	    /**< A random number that differs for each shard and start. */
 	/** Starts a write. The owner calls rp_nats_write_done() later. */
 	void (*write)(void *ctx, struct rp_nats_write *write);
+	/**
+	 * Lends a session to the owner, who calls rp_tls_handshake() on another thread, and then
+	 * rp_nats_handshake_done(). A listener lends one session at a time. May be NULL without
+	 * TLS.
+	 */
+	void (*handshake)(void *ctx, struct rp_tls_session *session);
 	/** Returns the settings in force for a queue; see rp_queues_policy(). */
 	struct rp_queue_policy (*policy)(void *ctx, struct rp_span queue);
 	void *ctx;
@@ -134,7 +141,7 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 
 /**
  * Closes all connections, abandons their commands and frees the listener. No rp_nats_write_done()
- * may follow. `nats` may be NULL.
+ * may follow, and no rp_nats_handshake_done() may be outstanding. `nats` may be NULL.
  */
 void rp_nats_destroy(struct rp_nats *nats);
 
@@ -144,6 +151,9 @@ void rp_nats_configure(struct rp_nats *nats, const struct rp_nats_settings *sett
 /** Makes new connections use TLS, and closes the connections whose certificate `tls` revokes. The
  * listener takes over the reference to `tls`. */
 void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
+
+/** Completes rp_nats_config.handshake(). `rc` is the result of rp_tls_handshake(). */
+void rp_nats_handshake_done(struct rp_nats *nats, int rc);
 
 /**
  * Replaces the definitions. A stream or a consumer with invalid options counts as deleted.
