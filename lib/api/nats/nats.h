@@ -110,6 +110,11 @@ struct rp_nats_config {
 	 * TLS.
 	 */
 	void (*handshake)(void *ctx, struct rp_tls_session *session);
+	/**
+	 * Makes the thread of handshake() destroy a session, after the step that may be running.
+	 * That thread has allocated the session's memory, and freeing can take a millisecond.
+	 */
+	void (*release)(void *ctx, struct rp_tls_session *session);
 	/** Returns the settings in force for a queue; see rp_queues_policy(). */
 	struct rp_queue_policy (*policy)(void *ctx, struct rp_span queue);
 	void *ctx;
