@@ -293,7 +293,7 @@ static int show_json(const struct sample *l, const struct sample *before,
 	return json_print(root);
 }
 
-/* Returns true if the node has answered that it does not know the queue. */
+/* Returns true if the node has answered that it knows no dispatcher of the queue. */
 static bool is_unknown(struct client *c, char *name)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
@@ -304,7 +304,7 @@ static bool is_unknown(struct client *c, char *name)
 	q.exact = true;
 	r = call_unpack(
 		c, "/ringpost.v1.Admin/Queues", &q.base, &ringpost__v1__queues_reply__descriptor);
-	unknown = r && r->n_queues == 0;
+	unknown = r && (r->n_queues == 0 || r->queues[0]->dispatcher == 0);
 	ringpost__v1__queues_reply__free_unpacked(r, NULL);
 	return unknown;
 }

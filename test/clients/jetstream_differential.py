@@ -31,7 +31,7 @@ SUBJECTS = {"A": [["a.>"], ["a.*"], ["a.>", "c"], ["b.x"]], "B": [["b.>"], ["b.x
 PUBLISHED = ["a.x", "a.y", "a.x.z", "b.x", "b.y", "c", "d"]
 FILTERS = [[], ["a.x"], ["a.y"], ["a.*"], ["*.x"], ["b.>"], ["a.y", "b.y"]]
 STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "max_consumers", "duplicate_window",
-                 "num_replicas", "description", "max_msgs", "max_age"]
+                 "num_replicas", "description", "max_msgs", "max_age", "max_bytes", "discard"]
 CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
                    "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "inactive_threshold", "mem_storage",
                    "deliver_subject", "deliver_group", "idle_heartbeat", "flow_control", "backoff"]
@@ -292,6 +292,21 @@ class Test:
         self.settle_all(stream)
         self.both("delete_message", stream, {"seq": self.rng.randint(1, 40), "no_erase": self.rng.random() < 0.5})
 
+    def limits(self):
+        for discard in ("old", "new"):
+            config = {"subjects": ["l.>"], "max_msgs": 3, "max_bytes": 1 << 20, "max_age": 60000 * MS, "discard": discard}
+            for change in ({}, {}, {"max_msgs": 4}, {"max_age": 5 * MS}, {"duplicate_window": 90000 * MS}):
+                self.both("define_stream", "CREATE", "L", {**config, **change})
+            for change in ({}, {"max_msgs": 5}, {"max_msgs": -1, "max_bytes": -1, "max_age": 0}):
+                self.both("define_stream", "UPDATE", "L", {**config, **change})
+                for i in range(4):
+                    self.both("publish", "l.x", str(i), {})
+                self.both("stream_info", "L")
+            self.both("define_consumer", "L", "v", "", {})
+            self.both("fetch", "L", "v", 20)
+            self.settle_all("L")
+            self.both("delete_stream", "L")
+
     def single_messages(self):
         for name, config in (("M", {"allow_direct": True}), ("N", {"deny_delete": True})):
             self.both("define_stream", "CREATE", name, {"subjects": [f"{name}.>"], **config})
@@ -402,6 +417,7 @@ class Test:
         steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
                  self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3, self.get: 4,
                  self.delete_message: 1}
+        self.limits()
         self.single_messages()
         self.push()
         self.exhaust()

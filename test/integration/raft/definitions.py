@@ -4,6 +4,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import sys
 import threading
@@ -348,6 +349,58 @@ def quotas():
         wait_until("nothing is charged", 30, lambda: (used("queues"), used("memory_bytes"), used("disk_bytes")) == (5, 0, 0))
 
 
+FIELDS = {"depth_max": 2, "bytes_max": 1 << 20, "overflow": "reject", "dead_letter": "dead", "deliveries_max": 3,
+          "ttl_ms": 3600000, "delay_ms": 1, "dedup_s": 5, "priority": 6, "fail_fast": False, "prefetch": 7, "resume_ms": 800,
+          "ack_timeout_ms": 9000, "job_ttl_ms": 10000, "reply_to": "replies", "envelope": "never", "durability": "disk",
+          "copies": 3, "min_copies": 2}
+OPTIONS = {"max_msgs": 2, "max_bytes": 1 << 20, "discard": "new", "max_age": 3600000 * MS, "storage": "file", "num_replicas": 3}
+
+
+def fields():
+    """Every field reads the same through each protocol, whichever has set it, and survives every kind of recovery."""
+    with cluster(3) as c:
+        c.wait_ready()
+        a, b, third = c.nodes
+        define(a, "E", subjects=["E.>"], **FIELDS)
+        b.ctl("queue", "set", "C", "subjects=C.>", *(f"{name}={json.dumps(value).strip(chr(34))}" for name, value in FIELDS.items()))
+        assert "config" in Client(third.nats).add_stream("N", **OPTIONS)
+        b.ctl("queue", "set", "N", *(f"{name}={json.dumps(value).strip(chr(34))}" for name, value in FIELDS.items()
+                                     if name not in definition(a, "N")))
+
+        def check(node):
+            client = connect(node.nats)
+            for queue in "ECN":
+                wait_until("the queue serves", 60, lambda: "success" in client.request(f"{API}STREAM.PURGE.{queue}"))
+                shown = json.loads(node.ctl("queue", "show", queue, "-j", "-d", "0"))["settings"]
+                assert {name: s["value"] for name, s in shown.items()} == {**FIELDS, "subjects": [f"{queue}.>"]}, shown
+                assert definition(node, queue).items() >= FIELDS.items()
+                assert reported(client, queue, *OPTIONS) == tuple(OPTIONS.values())
+                key = f"{queue}.{uuid.uuid4()}"
+                for _ in range(2):
+                    node.put(f"/q/{queue}/p/{key}", "deduplicated")
+                client.must(key + ".2", "v")
+                assert "is full" in refusal(node, f"/q/{queue}/p/{key}.3", "v")
+                assert "maximum messages" in client.request(key + ".4", "v")["error"]["description"]
+
+        for node in c.nodes:
+            check(node)
+        backup = os.path.join(c.dir, "backup.db")
+        a.etcdctl("snapshot", "save", backup)
+        c.leader().kill()
+        check(c.leader())
+        for restore in (False, True):
+            for node in c.running():
+                node.kill()
+            for node in c.nodes:
+                if restore:
+                    shutil.rmtree(node.data)
+                    node.etcdctl("snapshot", "restore", backup, "--data-dir", node.data, "--name", node.name,
+                                 "--initial-cluster", c.initial_cluster(), "--initial-advertise-peer-urls", node.peer_url)
+                node.start()
+            c.wait_ready()
+            check(a)
+
+
 def scale():
     """100,000 definitions take at most 100 MB, and a change costs as much processor time as with ten."""
     with cluster(1) as c:
@@ -382,4 +435,4 @@ def scale():
         assert grown <= 100e6
 
 
-{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, quotas, scale)}[SCENARIO]()
+{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, quotas, fields, scale)}[SCENARIO]()
