@@ -151,8 +151,11 @@ class Attacker:
         client = self._shm()
         client.subscribe("a-timeouts", prefetch=DEPTH)
         self._receive(client, 2 * DEPTH)
-        self._wait("queue_messages", 0)
+        self._wait("queue_parked", DEPTH)
         client.close()
+        self.nats.add_stream("a-timeouts")
+        self.nats.must(nats_wire.API + "STREAM.PURGE.a-timeouts")
+        self._wait("queue_messages", 0)
 
     def large_messages(self):
         """Values of the largest size, which need the check for a forged reply queue, are stored and acked together."""
