@@ -297,7 +297,7 @@ def check_connection(c):
     for words in (("drain",), ("undrain",), ("reload",), ("log", "debug")):
         fails(c, "name the node with --node", *words, status=2, ETCDCTL_ENDPOINTS=f"{c.nodes[0].client},{second.client}")
     for word in ("list", "--help"):
-        fails(c, 'try "queue show", "queue peek"', "queue", word, status=2)
+        fails(c, 'try "queue show", "queue set"', "queue", word, status=2)
     fails(c, "unknown option", "streams", "-x", status=2)
 
 

@@ -511,7 +511,7 @@ def etcd():
 
 def queues():
     need("etcdctl")
-    c = Cluster(BINARIES, nodes=2)
+    c = Cluster(BINARIES, nodes=2, config={"queues": "{policies: [{match: full, depth_max: 65536}]}"})
     a, b = (os.path.join(node.dir, "client.sock") for node in c.nodes)
     for node, path in zip(c.nodes, (a, b)):
         node.extra["shm"] = f"{{socket: {path}}}"
