@@ -42,7 +42,7 @@ groups:
         expr: ringpost_health_condition{condition="disk_failed"} > 0
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} cannot write its message log; repair the disk and restart the node"}
+        annotations: {summary: "{{ $labels.instance }} cannot write or read the files of its durable queues; see the log, and repair the disk"}
       - alert: RingpostDataDamaged
         expr: ringpost_health_condition{condition="data_damaged"} > 0
         labels: {severity: warning}
@@ -106,6 +106,11 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has no link to {{ $value }} online peers, so messages use the gRPC fallback"}
+      - alert: RingpostPathDegraded
+        expr: ringpost_health_condition{condition="path_degraded"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "a path from {{ $labels.instance }} to {{ $value }} peers is down or loses packets; see `ringpostctl links`"}
       - alert: RingpostLinkFlapping
         expr: ringpost_health_condition{condition="link_flapping"} > 0
         for: 30s

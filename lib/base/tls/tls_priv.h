@@ -33,7 +33,7 @@ struct tls_suite {
 
 struct rp_tls_config {
 	const struct rp_tls_library *library;
-	unsigned refs;
+	_Atomic unsigned refs;
 	bool server, between_nodes;
 	bool verify; /* The peer must present a valid certificate. */
 	/* The enabled suites in order of preference. Those of TLS 1.3 come first. */
@@ -94,7 +94,7 @@ struct rp_tls_library {
 	/** Returns false if memory ran out. */
 	bool (*session_init)(struct rp_tls_session *s, const char *server_name);
 	void (*session_fini)(struct rp_tls_session *s);
-	/** Verifies the peer and sets `cn`. Returns 0 when complete, -EAGAIN, or the failure. */
+	/** Verifies the peer and sets `cn`. Returns as rp_tls_handshake() does. */
 	int (*handshake)(struct rp_tls_session *s);
 	/** Returns as rp_tls_read() does. */
 	ssize_t (*read)(struct rp_tls_session *s, void *out, size_t size);

@@ -31,13 +31,14 @@ struct rp_metrics;
 	X(no_leader,         true,  "this member knows no Raft leader") \
 	X(disk_full,         false, "the disk of data_dir is full") \
 	X(slow_disk,         false, "writes to data_dir are slow") \
-	X(disk_failed,       false, "the message log of the durable queues cannot be written") \
+	X(disk_failed,       false, "the files of the durable queues cannot be written or read") \
 	X(data_damaged,      false, "this node has found damage in the files of its durable queues") \
 	X(few_copies,        false, "a durable queue has fewer copies than its policy asks for") \
 	X(queue_offline,     false, "a durable queue has no copy that may take over") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
 	X(peer_unreachable,  false, "a peer is unreachable") \
 	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
+	X(path_degraded,     false, "one of several paths to a peer is down or loses packets") \
 	X(link_flapping,     false, "the link to a peer fails repeatedly") \
 	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
 	X(port_down,         false, "the link of a port is down") \

@@ -8,10 +8,10 @@ foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_u
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
-foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'reply_to', 'permissions', 'broadcast', 'cli', 'durability', 'quotas', 'scale']
+foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'reply_to', 'permissions', 'broadcast', 'cli', 'durability', 'quotas', 'fields', 'scale']
 	test('integration/definitions/' + scenario, find_program('definitions.py'),
 		args: [meson.project_build_root() / 'app', scenario], depends: [ringpostd, ringpostctl],
-		suite: scenario in ['confirmation', 'scale'] ? ['integration', 'long'] : 'integration', timeout: 240)
+		suite: scenario in ['confirmation', 'fields', 'scale'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
 test('integration/certificates/revoked_member', find_program('../certificates.py'),
 	args: [meson.project_build_root() / 'app', 'revoked_member'],
@@ -46,10 +46,10 @@ foreach name, kills : {'kills': '100', 'power': '50'}
 		args: [meson.project_build_root() / 'app', name, volatile_cache, kills],
 		depends: [ringpostd, ringpostctl], is_parallel: false, suite: ['integration', 'long'], timeout: 3600)
 endforeach
-foreach name : ['repair', 'scrub', 'lost', 'files', 'old_version']
+foreach name : ['repair', 'scrub', 'lost', 'files', 'unreadable', 'old_version']
 	test('integration/durable/storage/' + name, find_program('storage.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], timeout: 600,
-		suite: name in ['repair', 'old_version'] ? 'integration' : ['integration', 'long'])
+		suite: name in ['repair', 'unreadable', 'old_version'] ? 'integration' : ['integration', 'long'])
 endforeach
 # Each case is SCENARIO/PROTOCOL/SIZE.
 backlog_cases = ['filters/nats/2048', 'retries/libringpost/2048', 'unacked/etcd/2048', 'jobs/libringpost/2048', 'memory/nats/2048']
