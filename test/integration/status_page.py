@@ -187,6 +187,9 @@ def visit_consumers(c, b, who, watch):
     b.wait_text("Waiting for the next message")
     c.run("publish", "orders", "soup", "-k", "order-3")
     b.wait_text("key order-3")
+    c.nodes[2].etcdctl("put", watch.key_of("salad"), "retry:0")
+    b.click("orders")
+    b.wait_text("Parked messages", "order-2 parked")
 
 
 def visit_nodes(c, b):
@@ -213,7 +216,7 @@ def visit_nodes(c, b):
 
 
 def browser():
-    policies = "{policies: [{match: small, depth_max: 5}, {match: mail, ttl_ms: 1, dead_letter: mail-dead}]}"
+    policies = "{policies: [{match: small, depth_max: 5}, {match: mail, ttl_ms: 1, dead_letter: mail-dead}, {match: orders, deliveries_max: 1}]}"
     with Browser() as b, SecureCluster(BINARIES, config={"queues": policies}) as c:
         c.join()
         c.add_tenant("app", "")

@@ -5,7 +5,7 @@
 // The fragment of the URL selects a view and holds all of its settings, as in #/queues?order=bytes. A
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
-import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
+import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
 import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
