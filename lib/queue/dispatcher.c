@@ -488,19 +488,22 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 	rp_span_write((uint8_t *)(found + 1), bytes);
 }
 
-/* Returns the number of messages from `r` on, at most `limit`, that are assigned in one run. */
+/* Returns a number of consecutive messages from `r` on, at most `limit`, that are in one run. */
 static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 {
 	const struct log_slot *first = log_slot(r), *slot = first - 1, *end;
-	uint32_t delta = first->id_delta;
+	uint32_t count;
 
 	if (first->state != SLOT_ASSIGNED)
 		return 1;
 	end = first - RP_MIN(limit, r->segment->count - r->index);
-	while (slot > end && slot->word == SLOT_ASSIGNED && slot->owner == first->owner &&
-		slot->id_delta == ++delta)
+	while (slot > end && slot->word == SLOT_ASSIGNED && slot->owner == first->owner)
 		slot--;
-	return (uint32_t)(first - slot);
+	/* A compaction leaves gaps between the ids. */
+	count = (uint32_t)(first - slot);
+	while ((first - (count - 1))->id_delta != first->id_delta + count - 1)
+		count /= 2;
+	return count;
 }
 
 static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
