@@ -206,6 +206,35 @@ def crashes():
         assert data_of(c.fetch("deleted", 3, expires=WAIT_S * 500 * MS)) == ["0", "1", "2"]
 
 
+def groups():
+    """The connections of a consumer share max_ack_pending and the advisory across nodes, also after a drain."""
+    with make_cluster(BINARIES, 3) as cluster:
+        clients = [connect(n.nats) for n in cluster.nodes]
+        wait_until("all nodes are online", WAIT_S, lambda: all(
+            [x["state"] for x in json.loads(n.ctl("nodes", "-j"))["nodes"]] == ["online"] * 3 for n in cluster.nodes))
+        clients[2].send(b"SUB $JS.EVENT.ADVISORY.> advisories\r\n")
+        clients[2].flush()
+        clients[0].add_queue("s", max_ack_pending=2, max_deliver=2, ack_wait=3600000 * MS)
+        for c in clients:
+            wait_until("the consumer is known", WAIT_S, lambda c=c: "config" in c.request(f"{API}CONSUMER.INFO.s.w"))
+        for text in "abcd":
+            clients[0].must("s.k", text)
+        a, b = clients[0].fetch("s", 2)
+        assert (a.meta[4], b.meta[4]) == (3, 2)
+        clients[0].ack(a, f'-NAK {{"delay": {3600000 * MS}}}')
+        clients[0].ack(b, "-NAK")
+        b, = clients[1].fetch("s")
+        assert not clients[2].fetch("s", no_wait=True)
+        clients[1].ack(b, "-NAK")
+        assert json.loads(clients[2].take("advisories").data)["stream_seq"] == b.meta[1]
+
+        clients[0].close()
+        cluster.nodes[0].ctl("drain")
+        assert data_of(clients[1].fetch("s")) == ["c"] and not clients[2].fetch("s", no_wait=True)
+        info = clients[2].must(f"{API}CONSUMER.INFO.s.w")
+        assert (info["num_ack_pending"], info["num_pending"], clients[2].depth("s")) == (2, 1, 4)
+
+
 def ack_wait():
     """A consumer without ack_wait gets nats.ack_wait_ms, and can be created again after that option has changed."""
     with one_node() as (node, c):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach name, suite : {'messages': ['core'], 'crashes': ['core'], 'refusals': ['core'], 'permissions': ['core'], 'tls': [], 'https': [], 'expiry': [], 'ack_wait': [], 'limits': [],
+foreach name, suite : {'messages': ['core'], 'crashes': ['core'], 'refusals': ['core'], 'permissions': ['core'], 'tls': [], 'https': [], 'expiry': [], 'ack_wait': [], 'groups': [], 'limits': [],
 	'consumers': [], 'headers': [], 'ids': [], 'cluster': [], 'handshake': [], 'raft': [], 'tap': [], 'timeouts': ['long']}
 	test('integration/nats/' + name, find_program('listener.py'), args: [meson.project_build_root() / 'app', name],
 		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], suite: ['integration'] + suite, timeout: 300)
