@@ -494,7 +494,7 @@ static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 	const struct log_slot *first = log_slot(r), *slot = first - 1, *end;
 	uint32_t count;
 
-	if (first->state != SLOT_ASSIGNED)
+	if (limit == 1 || first->state != SLOT_ASSIGNED)
 		return 1;
 	end = first - RP_MIN(limit, r->segment->count - r->index);
 	while (slot > end && slot->word == SLOT_ASSIGNED && slot->owner == first->owner)
