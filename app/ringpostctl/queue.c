@@ -19,7 +19,9 @@
 
 #include "cluster.h"
 #include "commands.h"
+#include "definition.h"
 #include "json.h"
+#include "keys.h"
 #include "table.h"
 
 /** The default of --count for peek. */
@@ -97,6 +99,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("  ready", q->ready);
 	line_count("  unacked", q->in_flight);
 	line_count("  delayed", q->delayed);
+	line_count("  parked", q->parked);
 	line_count("  dead-lettering", q->dead_lettering);
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
 	line_ns("oldest ready", q->ready_oldest_ns);
@@ -264,12 +267,14 @@ static json_t *queue_json(const Ringpost__V1__QueueView *q)
 	return o;
 }
 
-static int show_json(const struct sample *l, const struct sample *before)
+static int show_json(const struct sample *l, const struct sample *before,
+	const Ringpost__V1__SettingsReply *settings)
 {
 	json_t *root = json_head("ringpost.queue_show", l->queues->node), *list = json_array();
 	struct rates r = queue_rates(l, before);
 
 	json_object_set_new(root, "queue", queue_json(l->queues->queues[0]));
+	json_object_set_new(root, "settings", settings_json(settings));
 	if (before->queues)
 		json_object_set_new(root, "rates",
 			json_pack("{s:f, s:f, s:f, s:f}", "interval_s", r.interval_s, "puts_per_s",
@@ -289,8 +294,42 @@ static int show_json(const struct sample *l, const struct sample *before)
 	return json_print(root);
 }
 
-int queue_show(struct client *c, const struct options *o)
+/* Returns true if the node has answered that it knows no dispatcher of the queue. */
+static bool is_unknown(struct client *c, char *name)
 {
+	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
+	Ringpost__V1__QueuesReply *r;
+	bool unknown;
+
+	q.queue = name;
+	q.exact = true;
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Queues", &q.base, &ringpost__v1__queues_reply__descriptor);
+	unknown = r && (r->n_queues == 0 || r->queues[0]->dispatcher == 0);
+	ringpost__v1__queues_reply__free_unpacked(r, NULL);
+	return unknown;
+}
+
+/* Shows a queue that has a definition but is not in use. */
+static int show_unused(const struct options *o, const Ringpost__V1__SettingsReply *settings)
+{
+	json_t *root;
+
+	if (!o->json) {
+		printf("%-22s %s\n%-22s none; the queue is not in use\n\n", "queue",
+			ESCAPED(o->argv[0]), "dispatcher");
+		settings_print(settings);
+		return 0;
+	}
+	root = json_head("ringpost.queue_show", settings->node);
+	json_object_set_new(root, "settings", settings_json(settings));
+	json_object_set_new(root, "consumers", json_array());
+	return json_print(root);
+}
+
+static int show_in_use(struct client *c, const struct options *o)
+{
+	Ringpost__V1__SettingsReply *settings = NULL;
 	struct sample before = {0}, l = {0};
 	double delay;
 	int rc;
@@ -305,26 +344,42 @@ int queue_show(struct client *c, const struct options *o)
 		pause_for(c, (uint64_t)(delay * 1e9), NULL);
 		rc = sample_take(c, &l, o->argv[0]);
 	}
+	if (rc == 0 && !(settings = settings_fetch(c, o->argv[0])))
+		rc = 1;
 	if (rc == 0 && o->json) {
-		rc = show_json(&l, &before);
+		rc = show_json(&l, &before, settings);
 	} else if (rc == 0) {
 		show_print(l.queues->queues[0]);
 		rates_print(&l, &before);
+		putchar('\n');
+		settings_print(settings);
 		counters_print(l.queues->queues[0]);
 	}
+	ringpost__v1__settings_reply__free_unpacked(settings, NULL);
 	sample_free(&before);
 	sample_free(&l);
 	return rc;
 }
 
+int queue_show(struct client *c, const struct options *o)
+{
+	Ringpost__V1__SettingsReply *settings = settings_fetch(c, o->argv[0]);
+	int rc = !settings					  ? 1
+		 : settings->defined && is_unknown(c, o->argv[0]) ? show_unused(o, settings)
+								  : show_in_use(c, o);
+
+	ringpost__v1__settings_reply__free_unpacked(settings, NULL);
+	return rc;
+}
+
 /* ---- messages ---- */
 
-/** The description of a command that lists messages. `jobs` selects only jobs. */
+/** The description of a command that lists messages. `jobs` and `parked` select a part. */
 struct peek {
 	const char *const *heads;
 	uint32_t right; /**< Bit i is set if column i is aligned to the right. */
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m);
-	bool jobs;
+	bool jobs, parked;
 };
 
 /*
@@ -482,6 +537,7 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	q.queue = o->argv[0];
 	q.exact = true;
 	q.jobs = p->jobs;
+	q.parked = p->parked;
 	count = o->count ? o->count : count;
 	rows = o->json ? json_array() : NULL;
 	table_init(&t, p->heads, p->right);
@@ -509,13 +565,22 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	return json_print(root);
 }
 
+static const char *const peek_heads[] = {
+	"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES", "VALUE", "CONSUMER", "REASON", NULL};
+
 int queue_peek(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES",
-		"VALUE", "CONSUMER", "REASON", NULL};
-	static const struct peek p = {.heads = heads, .right = 0x39, .row = peek_row};
+	static const struct peek p = {.heads = peek_heads, .right = 0x39, .row = peek_row};
 
 	return peek_run(c, &p, PEEK_COUNT, o);
+}
+
+int parked_list(struct client *c, const struct options *o)
+{
+	static const struct peek p = {
+		.heads = peek_heads, .right = 0x39, .row = peek_row, .parked = true};
+
+	return peek_run(c, &p, LIST_COUNT, o);
 }
 
 int dead_letters_list(struct client *c, const struct options *o)
@@ -607,8 +672,8 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 		printf("%u %s%s %s\n", r->messages, noun, text_plural(r->messages), verb);
 	if (q.id && r->messages == 0) {
 		fprintf(stderr,
-			"ringpostctl: queue \"%s\" has no message %s; see ringpostctl queue peek\n",
-			ESCAPED(o->argv[0]), o->argv[1]);
+			"ringpostctl: queue \"%s\" has no %s %s; see ringpostctl queue peek\n",
+			ESCAPED(o->argv[0]), noun, o->argv[1]);
 		rc = 1;
 	}
 	if (r->kept > 0) {
@@ -620,6 +685,32 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 	return rc;
 }
 
+/* The messages go before and after the definition, as in the deletion of a NATS stream. */
+static int queue_delete(struct client *c, const struct options *o)
+{
+	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
+	int rc = queue_name_check(o->argv[0]);
+
+	q.queue = o->argv[0];
+	q.act = "delete";
+	c->timeout_ns = CLEAR_TIMEOUT_NS;
+	for (unsigned pass = 0; rc == 0 && pass < 2; pass++) {
+		Ringpost__V1__ClearReply *r = call_unpack(c, "/ringpost.v1.Admin/Clear", &q.base,
+			&ringpost__v1__clear_reply__descriptor);
+
+		if (!r)
+			return 1;
+		if (pass == 0)
+			rc = definition_delete(c, q.queue);
+		else if (o->json)
+			rc = json_print_response("ringpost.clear", &r->base);
+		else
+			printf("queue %s removed\n", ESCAPED(q.queue));
+		ringpost__v1__clear_reply__free_unpacked(r, NULL);
+	}
+	return rc;
+}
+
 int queue_purge(struct client *c, const struct options *o)
 {
 	return clear_run(c, "purge", "message", "removed", o);
@@ -627,7 +718,17 @@ int queue_purge(struct client *c, const struct options *o)
 
 int queue_remove(struct client *c, const struct options *o)
 {
-	return clear_run(c, "remove", "message", "removed", o);
+	return o->argc > 1 ? clear_run(c, "remove", "message", "removed", o) : queue_delete(c, o);
+}
+
+int parked_requeue(struct client *c, const struct options *o)
+{
+	return clear_run(c, "requeue", "parked message", "requeued", o);
+}
+
+int parked_drop(struct client *c, const struct options *o)
+{
+	return clear_run(c, "drop", "parked message", "removed", o);
 }
 
 int dead_letters_replay(struct client *c, const struct options *o)

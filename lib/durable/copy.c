@@ -60,11 +60,32 @@ void copy_create(struct durable_queue *dq)
 	copy_assign(copy_new(dq->d, dq->record.uid, queue_hash(dq->q), on_disk), dq);
 }
 
+bool copy_move_to_disk(struct copy *copy)
+{
+	struct rp_durable *d = copy->d;
+	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes + copy->logs[SPACE_KEYS]->bytes;
+
+	if (copy->on_disk || d->disk.failed || disk_is_full(d, bytes))
+		return copy->on_disk;
+	copy->on_disk = true;
+	copy->move = MOVE_WAITING;
+	d->unmoved_bytes += copy->unmoved_bytes = bytes;
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		log_set_pager(copy->logs[space], &d->qs->memory, &d->cache.pager);
+		blocks_on_insert(copy, space, 0, copy->logs[space]->bytes);
+	}
+	d->checkpoint.due_ns = d->qs->now_ns;
+	copy_describe(copy);
+	return true;
+}
+
 /* Moves a copy to rp_durable.deleted. Only the copy's blocks still refer to the copy. */
 static void copy_retire(struct copy *copy)
 {
 	struct rp_durable *d = copy->d;
 
+	d->unmoved_bytes -= copy->unmoved_bytes;
+	copy->unmoved_bytes = 0;
 	cache_forget(copy);
 	while (!rp_list_empty(&copy->files))
 		file_retire(d, rp_list_entry(copy->files.next, struct file, link));
@@ -157,9 +178,18 @@ void copy_discard(struct copy *copy, const char *reason)
 	copy_delete(copy);
 }
 
+/* Returns true if a copy's items are not all on their way to disk, which no record must count on.
+ */
+static bool is_partly_on_disk(const struct copy *copy)
+{
+	return copy->move == MOVE_WAITING || copy->move == MOVE_STORING;
+}
+
 void copy_describe(struct copy *copy)
 {
-	const struct change_copy fixed = {copy->incarnation, copy->position, copy->foreign};
+	const struct change_copy fixed = {
+		is_partly_on_disk(copy) ? random_id(copy->d) : copy->incarnation, copy->position,
+		copy->foreign};
 
 	copy_log(copy, CHANGE_COPY, (struct rp_span){(const uint8_t *)&fixed, sizeof(fixed)},
 		buffer_span(&copy->name));
@@ -226,7 +256,7 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buff
 			r.index = s->count - 1;
 		} else if (log_slot(&r)->state != SLOT_SETTLED) {
 			ranges_add(m, ranges,
-				(struct id_range){log_id(&r), 1, log_slot(&r)->deliveries});
+				(struct id_range){log_id(&r), 1, slot_mark(log_slot(&r))});
 		}
 	}
 	return UINT64_MAX;
@@ -250,7 +280,7 @@ int copy_read(
 			changes_add_items(&copy->d->io_memory, out,
 				copy_header(copy, CHANGE_ITEMS, space),
 				(struct change_items){log_id(&r),
-					wall_ns(copy->d->qs, slot->born_ns), 0, slot->deliveries},
+					wall_ns(copy->d->qs, slot->born_ns), 0, slot_mark(slot)},
 				log_bytes(&r, 1));
 	}
 	*id = RP_MIN(segment_end_id(r.segment), end_id);
@@ -399,13 +429,12 @@ void copy_apply(struct copy *copy, const struct change *c)
 
 void copy_store(struct copy *copy, struct rp_span changes, bool is_from_engine)
 {
-	if (!copy->on_disk) {
+	if (!copy->on_disk || is_partly_on_disk(copy))
 		copy->stored = copy->applied;
-	} else if (changes.length > 0) {
-		if (rp_list_empty(&copy->dirty))
-			rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
+	else if (changes.length > 0 && rp_list_empty(&copy->dirty))
+		rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
+	if (copy->on_disk)
 		disk_append(copy->d, changes);
-	}
 	for (const struct change *c; (c = change_next(&changes));) {
 		if (!is_from_engine || c->space != SPACE_MESSAGES || c->type == CHANGE_POSITION)
 			copy_apply(copy, c);

@@ -4,6 +4,7 @@
 
 #include <base/util/assert.h>
 #include <queue/backlog.h>
+#include <queue/group.h>
 #include <queue/journal.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
@@ -182,6 +183,45 @@ struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job
 	return e;
 }
 
+static bool entry_fits_group(const struct entry *e, const struct consumer_group *g)
+{
+	struct log_ref r = entry_ref(e);
+	struct rp_message m = log_summary(&r);
+
+	return e->kind == ENTRY_PLAIN && group_accepts(g, &m);
+}
+
+RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
+{
+	if (e->group || !entry_fits_group(e, g))
+		return;
+	e->group = g;
+	group_count(g, 0, 1);
+}
+
+static void entry_leave_group(struct entry *e)
+{
+	if (!entry_group(e))
+		return;
+	group_count(e->group, 0, -1);
+	e->group = NULL;
+}
+
+RP_COLD void backlog_review_group(struct consumer_group *g)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &g->owner->backlog.entry_list) {
+		struct entry *e = rp_list_entry(n, struct entry, all);
+
+		if (entry_group(e) != g || entry_fits_group(e, g))
+			continue;
+		entry_leave_group(e);
+		if (e->state == ENTRY_READY)
+			entry_match(e);
+	}
+}
+
 static void entry_leave_state(struct entry *e)
 {
 	struct backlog *b = &e->owner->backlog;
@@ -209,6 +249,8 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	uint64_t at_ns;
 
 	entry_leave_state(e);
+	if (state > ENTRY_DELAYED)
+		entry_leave_group(e);
 	e->state = (uint8_t)state;
 	s->backlog.entries[state]++;
 	at_ns = entry_expiry(e);
@@ -220,6 +262,12 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	if (state == ENTRY_READY) {
 		tree_insert(&e->owner->backlog.by_id, &e->by_id, entry_before, &e->id);
 		entry_match(e);
+	}
+	if (state == ENTRY_PARKED) {
+		struct log_ref r = entry_ref(e);
+
+		log_mark(&r, e->deliveries | MARK_PARKED);
+		s->backlog.parked_id = RP_MIN(s->backlog.parked_id, e->id);
 	}
 	if (state == ENTRY_ASSIGNED && e->has_reply)
 		at_ns = RP_MIN(at_ns, s->qs->now_ns + job_check_interval_ns(s));
@@ -265,12 +313,14 @@ static void entry_read_fields(struct entry *e, const struct rp_message *m)
 		s->backlog.log.pager->index_bytes += ENTRY_BYTES;
 }
 
-/* Counts that a message leaves the state SLOT_READY or SLOT_DELAYED. */
+/* Counts that a message leaves the state SLOT_READY, SLOT_DELAYED or SLOT_PARKED. */
 static void slot_leave_state(struct state *s, struct log_slot *slot)
 {
 	if (slot->state == SLOT_READY) {
 		s->backlog.ready--;
 		ready_remove_slot(s, slot);
+	} else if (slot->state == SLOT_PARKED) {
+		s->backlog.parked--;
 	} else if (--s->backlog.delayed == 0) {
 		buffer_free(&s->qs->memory, &s->backlog.delays);
 	}
@@ -314,6 +364,7 @@ static void entry_free(struct entry *e)
 	struct state *s = e->owner;
 
 	entry_leave_state(e);
+	entry_leave_group(e);
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB) {
@@ -328,7 +379,7 @@ static void entry_free(struct entry *e)
 	memory_free(&s->qs->memory, e, sizeof(*e));
 }
 
-/* ---- Delayed messages without an entry ---- */
+/* ---- Delayed and parked messages without an entry ---- */
 
 /* An element of backlog.delays. The element is stale if its message has another state by now. */
 struct delay {
@@ -382,6 +433,14 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	delays_add(s, r, until_ns);
 }
 
+static void slot_park(struct state *s, struct log_slot *slot)
+{
+	slot->state = SLOT_PARKED;
+	slot->owner = NULL;
+	slot->keeps_summary = false;
+	s->backlog.parked++;
+}
+
 RP_COLD void entry_fold(struct entry *e)
 {
 	struct state *s = e->owner;
@@ -389,12 +448,19 @@ RP_COLD void entry_fold(struct entry *e)
 	uint64_t until_ns = e->until_ns;
 
 	/* The text of the last retry is only informative, and is kept while memory is plentiful. */
+	if (e->reason.length > 0 &&
+		memory_fits(&s->qs->memory, s->qs->memory.budget->limit_bytes / 4 * 3, true))
+		return;
+	if (e->state == ENTRY_PARKED) {
+		entry_free(e);
+		slot_park(s, log_slot(&r));
+		return;
+	}
+	/* A group's limit needs the entries of the pending messages, and also bounds their number.
+	 */
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
-		e->rejectors.length > 0 || e->deliveries == 0 ||
-		(e->reason.length > 0 &&
-			memory_fits(
-				&s->qs->memory, s->qs->memory.budget->limit_bytes / 4 * 3, true)) ||
-		e->deliveries > SLOT_DELIVERIES_MAX ||
+		(e->group && e->group->settings.pending_max) || e->rejectors.length > 0 ||
+		e->deliveries == 0 || e->deliveries > SLOT_DELIVERIES_MAX ||
 		e->deliveries - e->failures > SLOT_FORGIVEN_MAX)
 		return;
 	log_mark(&r, e->deliveries);
@@ -468,6 +534,54 @@ static void delays_on_policy(struct state *s)
 			(struct delay){delay_end(s, heap[i].id, &(struct log_ref){0}), heap[i].id});
 }
 
+/* ---- Parking ---- */
+
+RP_COLD void entry_park(struct entry *e)
+{
+	struct state *s = e->owner;
+	struct log_ref r = entry_ref(e);
+
+	STATE_COUNT(s, parkings, 1);
+	TRACE(s, e->id, 1, .step = "parked", .deliveries = e->deliveries);
+	entry_set_state(e, ENTRY_PARKED);
+	if (s->journal)
+		s->qs->journal->mark(s, &r, slot_mark(log_slot(&r)));
+	entry_fold(e);
+}
+
+RP_COLD void backlog_unpark(struct state *s, const struct log_ref *r)
+{
+	struct log_slot *slot = log_slot(r);
+
+	if (slot->state == SLOT_ENTRY)
+		entry_free(slot->owner);
+	else
+		slot_leave_state(s, slot);
+	/* A count of 0 would stand for a first delivery, and a new dispatcher forgives only one. */
+	if (s->journal)
+		s->qs->journal->mark(s, r, 1);
+	else
+		log_mark(r, 1);
+	slot->forgiven = 1;
+	slot->backoffs = 0;
+	delays_add(s, r, s->qs->now_ns);
+}
+
+RP_COLD bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r)
+{
+	struct backlog *b = &s->backlog;
+	bool more = backlog_parked(s) > 0 && log_seek(&b->log, RP_MAX(id, b->parked_id), r);
+
+	for (; more && !message_is_parked(r); more = log_next(&b->log, r)) {
+		work_spend(s->qs, r->index % 16 == 0);
+		if (!r->segment->is_marked)
+			r->index = r->segment->count - 1;
+	}
+	if (id <= b->parked_id)
+		b->parked_id = more ? log_id(r) : UINT64_MAX;
+	return more;
+}
+
 /* ---- Leaving the queue ---- */
 
 static void settle(struct state *s, const struct log_ref *r, uint32_t count)
@@ -520,7 +634,7 @@ void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outc
 static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcome)
 {
 	return outcome == RP_QUEUE_REPLAYED ||
-	       (s->policy->dead_letter && s->policy->dead_letter[0] && outcome != RP_QUEUE_PURGED &&
+	       (has_dead_letter_queue(s) && outcome != RP_QUEUE_PURGED &&
 		       outcome != RP_QUEUE_COMPLETED && outcome != RP_QUEUE_CANCELLED);
 }
 
@@ -569,6 +683,8 @@ RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 
 	if (e)
 		oldest = RP_MIN(oldest, e->id);
+	if (backlog_seek_parked(s, 0, &r))
+		oldest = log_id(&r);
 	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_slot);
@@ -576,11 +692,11 @@ RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 	return bytes;
 }
 
-void backlog_expire(struct state *s)
+static void expire_oldest(struct state *s, bool parked)
 {
 	struct log_ref r;
 
-	while (s->policy->ttl_ns && backlog_seek_ready(s, 0, &r)) {
+	while (parked ? backlog_seek_parked(s, 0, &r) : backlog_seek_ready(s, 0, &r)) {
 		uint64_t at_ns = time_at_age(s->qs, log_slot(&r)->born_ns, s->policy->ttl_ns);
 
 		/* The end of a call wakes the queue. */
@@ -596,6 +712,14 @@ void backlog_expire(struct state *s)
 		}
 		backlog_discard(s, &r, RP_QUEUE_EXPIRED);
 	}
+}
+
+void backlog_expire(struct state *s)
+{
+	if (s->policy->ttl_ns && s->backlog.parked > 0)
+		expire_oldest(s, true);
+	if (s->policy->ttl_ns)
+		expire_oldest(s, false);
 }
 
 void backlog_on_policy(struct state *s)
@@ -623,6 +747,21 @@ RP_COLD void backlog_borrow(struct state *s, struct log *log)
 	STATE_COUNT(s, enqueued, log->live);
 }
 
+RP_COLD void backlog_give_log(struct state *s, struct log *lender)
+{
+	struct rp_list *n;
+
+	s->backlog.lender = lender;
+	rp_list_foreach (n, &s->backlog.entry_list) {
+		const struct entry *e = rp_list_entry(n, struct entry, all);
+		bool has_ended = e->kind == ENTRY_JOB && e->state == ENTRY_ENDING;
+		struct log_ref r = entry_ref(e);
+
+		if (e->state != ENTRY_PARKED)
+			log_mark(&r, RP_MAX(e->deliveries, (uint32_t)has_ended));
+	}
+}
+
 /* The slots may still have the states and the owners of an earlier dispatcher on this node. */
 RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 {
@@ -643,9 +782,13 @@ RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 		log_set_ready(log, &r);
 		slot->keeps_summary = slot->backoffs = 0;
 		slot->forgiven = slot->deliveries > 0;
-		if (log_summary(&r).flags & RP_MESSAGE_JOB)
+		if (log_summary(&r).flags & RP_MESSAGE_JOB) {
 			entry_ready_at(backlog_entry(s, &r),
 				time_at_age(s->qs, slot->born_ns, s->policy->delay_ns));
+		} else if (slot->parked) {
+			slot_leave_state(s, slot);
+			slot_park(s, slot);
+		}
 	}
 	*id = UINT64_MAX;
 	return true;

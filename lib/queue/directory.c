@@ -21,7 +21,8 @@
 void directory_init(struct rp_queues *qs)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->parked, &qs->unrecorded, &qs->work,
-		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->stalled};
+		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->stalled,
+		&qs->removals};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
@@ -30,6 +31,7 @@ void directory_init(struct rp_queues *qs)
 	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->memory.budget = qs->config.budget;
 	qs->memory.pool = qs->config.buffers;
+	qs->policy_version = 1;
 	qs->rand.state = qs->config.seed;
 	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
 	qs->last_serial = (rp_rand_u64(&qs->rand) >> 1) & ~ATTACH_SERIAL_MASK;
@@ -55,18 +57,52 @@ void directory_fini(struct rp_queues *qs)
 
 static const struct rp_queue_policy no_policy;
 
-const struct rp_queue_policy *rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
+struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
 {
-	for (uint32_t i = 0; i < qs->policy_count; i++) {
-		if (rp_glob_match(qs->policies[i].match, name.data, name.length))
-			return &qs->policies[i];
-	}
-	return &no_policy;
+	struct rp_catalog_settings settings;
+
+	rp_catalog_resolve(qs->catalog, rp_queue_policy_match(qs->policies, qs->policy_count, name),
+		name, &settings);
+	return settings.policy;
 }
 
-const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q)
+bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name)
 {
-	return q->is_inbox ? &no_policy : rp_queues_policy(qs, queue_name(q));
+	for (uint32_t i = 0; i < qs->policy_count; i++) {
+		if (rp_span_equal(rp_span_of(qs->policies[i].dead_letter ?: ""), name))
+			return true;
+	}
+	return qs->catalog && rp_catalog_is_dead_letter_queue(qs->catalog, name);
+}
+
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
+{
+	return qs->catalog ? rp_catalog_quota(qs->catalog, name) : NULL;
+}
+
+static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
+{
+	const struct rp_queue_policy *configured =
+		rp_queue_policy_match(qs->policies, qs->policy_count, queue_name(q));
+	struct rp_catalog_settings settings;
+	struct roles *r = q->roles;
+
+	rp_catalog_resolve(qs->catalog, configured, queue_name(q), &settings);
+	if (settings.is_defined && !r->merged)
+		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
+	if (r->merged)
+		*r->merged = settings.policy;
+	r->policy = r->merged ?: configured ?: &no_policy;
+	r->policy_version = qs->policy_version;
+}
+
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q)
+{
+	if (q->is_inbox)
+		return &no_policy;
+	if (q->roles->policy_version != qs->policy_version)
+		resolve_policy(qs, q);
+	return q->roles->policy;
 }
 
 /*
@@ -141,6 +177,7 @@ static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name
 	memcpy(q->name, name.data, name.length);
 	rp_list_init(&q->link);
 	add_name(qs, q, hash);
+	rp_quota_add(quota_of(qs, name), RP_QUOTA_queues, 1);
 	return q;
 }
 
@@ -191,6 +228,14 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 		q->idle_ns = qs->now_ns;
 	rp_list_remove(&r->work);
 	queue_timer_set(qs, &r->timer, RP_NEVER);
+	if (r->charged_memory_bytes) {
+		const struct rp_quota *quota = quota_of(qs, queue_name(q));
+
+		rp_quota_add(quota, RP_QUOTA_memory_bytes, -r->charged_memory_bytes);
+		rp_quota_add(quota, RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
+	}
+	if (r->merged)
+		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
 	rp_list_unlink(&q->link);
@@ -223,6 +268,7 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	memcpy(buffer_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
 	rp_list_remove(&q->link);
 	rp_hmap_remove(&qs->by_name, &q->by_name);
+	rp_quota_add(quota_of(qs, queue_name(q)), RP_QUOTA_queues, -1);
 	rp_slab_free(q);
 }
 

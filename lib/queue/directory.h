@@ -100,7 +100,16 @@ struct roles {
 	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
 	uint64_t outbid_ns;
 
-	struct rp_queue_storage asked; /**< What this node's waiting commands need. */
+	/** The result of queue_policy(), if `policy_version` equals rp_queues.policy_version. */
+	const struct rp_queue_policy *policy;
+	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
+	uint32_t policy_version;
+	int64_t charged_memory_bytes, charged_disk_bytes; /**< See quota.h. */
+
+	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
+	bool awaits_record;
+	/** The highest claim that was ignored because the queue is durable in this node's view. */
+	struct frame_owner ignored;
 
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;
@@ -114,6 +123,7 @@ struct peer {
 	uint64_t node;
 	enum rp_node_state state;
 	bool reachable;
+	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
 	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
 	uint64_t
 		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
@@ -142,8 +152,9 @@ struct rp_queues {
 	bool online; /**< This node may claim queues. */
 	bool zones;  /**< The zone policy may keep queues from peers. */
 	const struct rp_queue_policy *policies;
-	uint32_t policy_count, policy_version;
-	const struct journal_ops *journal; /**< NULL on a node without durable queues. */
+	const struct rp_catalog *catalog;      /**< NULL means no definitions. */
+	uint32_t policy_count, policy_version; /**< The version is never 0. */
+	const struct journal_ops *journal;     /**< NULL on a node without durable queues. */
 	struct rp_durable *durable;
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
@@ -175,10 +186,12 @@ struct rp_queues {
 	struct rp_hmap followers;     /**< By transfer id. */
 	struct rp_hmap calls;	      /**< By token. */
 	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
-	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */
-	struct rp_list replay;	      /**< The written runs that can be resent, oldest first. */
-	struct rp_list finished;      /**< The settled reply streams, oldest first. */
-	struct rp_list stalled;	      /**< The subscriptions whose events the owner has refused. */
+	struct rp_hmap removals_by_name;
+	struct rp_list removals;  /**< The recent removals of queues, oldest first. */
+	struct rp_list calls_due; /**< The calls that have not been submitted yet. */
+	struct rp_list replay;	  /**< The written runs that can be resent, oldest first. */
+	struct rp_list finished;  /**< The settled reply streams, oldest first. */
+	struct rp_list stalled;	  /**< The subscriptions whose events the owner has refused. */
 	uint32_t consumer_count, finished_count, pending_count;
 	uint64_t replay_bytes, pending_bytes;
 	/** These follow the logs and not the counters, so that the two can be checked for balance.
@@ -274,7 +287,16 @@ void directory_init(struct rp_queues *qs);
 void directory_fini(struct rp_queues *qs);
 
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
-const struct rp_queue_policy *queue_policy(const struct rp_queues *qs, const struct queue *q);
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
+
+/** Returns the quota that covers a queue name, or NULL. */
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);
+
+/** Returns true if lib/durable decides which node dispatches a queue. */
+static inline bool queue_is_durable(const struct queue *q)
+{
+	return q->durable && !q->roles->awaits_record;
+}
 
 /** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)

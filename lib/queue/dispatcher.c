@@ -7,12 +7,15 @@
 #include <queue/consumer.h>
 #include <queue/dedup.h>
 #include <queue/dispatcher.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/match.h>
 #include <queue/ownership.h>
 #include <queue/pool.h>
+#include <queue/quota.h>
 #include <queue/ready.h>
+#include <queue/removal.h>
 #include <queue/scan.h>
 #include <queue/session.h>
 #include <queue/trace.h>
@@ -41,8 +44,11 @@
 void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
+	s->asks_journal = s->qs->journal && (s->journal || s->policy->durability);
 	backlog_on_policy(s);
 	consumers_on_policy(s);
+	if (s->asks_journal)
+		s->qs->journal->on_policy(s);
 }
 
 RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase)
@@ -57,6 +63,7 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 	consumers_init(s);
 	jobs_init(s);
 	rp_list_init(&s->sessions);
+	rp_list_init(&s->groups);
 	state_set_policy(s);
 	return s;
 }
@@ -64,8 +71,8 @@ RP_COLD struct state *state_new(struct rp_queues *qs, struct queue *q, enum phas
 RP_COLD bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 {
 	work_allow(s->qs);
-	return consumers_fini(s) && jobs_fini(s) && backlog_fini(s, outcome) && ready_fini(s) &&
-	       dedup_fini(s);
+	return consumers_fini(s) && jobs_fini(s) && backlog_fini(s, outcome) && groups_fini(s) &&
+	       ready_fini(s) && dedup_fini(s);
 }
 
 RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
@@ -88,7 +95,7 @@ bool state_is_empty(const struct state *s)
 	return rp_list_empty(&s->sessions) && s->backlog.log.live == 0 &&
 	       rp_list_empty(&s->consumers.all) && rp_list_empty(&s->streams.all) &&
 	       rp_list_empty(&s->streams.unrouted) && !s->dedup.oldest && !s->clearing &&
-	       !s->pin_node && !s->journal && !state_has_leavers(s);
+	       !s->pin_node && !s->journal && !state_has_leavers(s) && rp_list_empty(&s->groups);
 }
 
 struct state *dispatcher_state(struct rp_queues *qs, struct queue *q)
@@ -118,9 +125,21 @@ static uint32_t depth_limit(const struct state *s)
 	return s->policy->depth_max ? s->policy->depth_max : s->qs->config.limits.depth_max;
 }
 
-static uint64_t bytes_limit(const struct state *s)
+uint64_t state_bytes_limit(const struct state *s)
 {
-	return s->policy->bytes_max ? s->policy->bytes_max : s->qs->config.limits.bytes_max;
+	if (s->policy->bytes_max)
+		return s->policy->bytes_max;
+	return s->backlog.log.pager ? RP_QUEUE_BYTES_UNLIMITED : s->qs->config.limits.bytes_max;
+}
+
+/* Returns true if the policy answers `status` by dropping the oldest message. */
+static bool drops_for(const struct rp_queue_policy *p, enum rp_qstatus status)
+{
+	/* A queue with limits of its own has not agreed to lose messages below those limits. */
+	if (p->depth_max || p->bytes_max)
+		return p->drop_oldest && ((status == RP_Q_QUEUE_DEPTH && p->depth_max) ||
+						 (status == RP_Q_QUEUE_BYTES && p->bytes_max));
+	return p->drop_oldest && status != RP_Q_OK;
 }
 
 /* Does the work of admit() for a queue that is near a limit. */
@@ -128,7 +147,7 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 	bool use_reserve, const uint64_t *dropped_bytes)
 {
 	uint32_t depth_max = depth_limit(s);
-	uint64_t bytes_max = bytes_limit(s);
+	uint64_t bytes_max = state_bytes_limit(s);
 	uint64_t needed = bytes + count * sizeof(struct log_slot);
 	uint64_t dropped = dropped_bytes ? *dropped_bytes : 0;
 	const struct backlog *b = &s->backlog;
@@ -152,9 +171,11 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 			status = RP_Q_QUEUE_BYTES;
 		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
 			status = RP_Q_QUEUE_BUFFERS;
+		else if (s->policy->quota)
+			return quota_admit(s, count, bytes);
 		/* Dropped messages give their memory back only when their whole segment is free. */
-		if (status == RP_Q_OK || !s->policy->drop_oldest || count > depth_max ||
-			bytes > bytes_max || b->entries[ENTRY_ENDING] >= ENDING_MAX ||
+		if (!drops_for(s->policy, status) || count > depth_max || bytes > bytes_max ||
+			b->entries[ENTRY_ENDING] >= ENDING_MAX ||
 			(status == RP_Q_QUEUE_BUFFERS &&
 				(b->log.pager || dropped > needed + MEMORY_SEGMENT_BYTES)))
 			return status;
@@ -177,7 +198,8 @@ static enum rp_qstatus admit(struct state *s, uint32_t count, uint64_t bytes, bo
 {
 	const struct log *log = &s->backlog.log;
 
-	if ((uint64_t)log->live + count <= depth_limit(s) && log->bytes + bytes <= bytes_limit(s) &&
+	if (!s->policy->quota && (uint64_t)log->live + count <= depth_limit(s) &&
+		log->bytes + bytes <= (s->policy->bytes_max ?: s->qs->config.limits.bytes_max) &&
 		memory_fits(&s->qs->memory, bytes + count * sizeof(struct log_slot), false))
 		return RP_Q_OK;
 	return make_room(s, count, bytes, use_reserve, dropped_bytes);
@@ -283,8 +305,18 @@ static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 	STATE_COUNT(s, refused_depth, status == RP_Q_QUEUE_DEPTH);
 	STATE_COUNT(s, refused_bytes, status == RP_Q_QUEUE_BYTES);
 	STATE_COUNT(s, refused_memory, status == RP_Q_QUEUE_BUFFERS);
+	STATE_COUNT(s, refused_quota, rp_qstatus_is_quota(status));
 	STATE_COUNT(s, refused_no_consumer, status == RP_Q_NO_CONSUMER || status == RP_Q_INCAPABLE);
 	STATE_COUNT(s, refused_deadline, status == RP_Q_DEADLINE);
+}
+
+/* Counts a publish that lib/durable has refused, or interrupts a publish that has to wait. */
+static RP_COLD void on_journal_refusal(struct state *s, enum rp_qstatus status)
+{
+	if (status == RP_Q_STALL)
+		scan_await_read(s, &(struct scan_progress){0});
+	else
+		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
 }
 
 static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_queue_publish *p,
@@ -313,8 +345,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0) &&
 		!(summary.flags & RP_MESSAGE_ENCODED && p->count == 1))
 		status = RP_Q_TOO_LARGE;
-	else if (s->journal && (status = s->qs->journal->admit(s, body.length)))
-		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
+	else if (s->asks_journal && (status = s->qs->journal->admit(s, body.length)))
+		on_journal_refusal(s, status);
 	/* The worker's backpressure, and not the queue's limits, bounds the chunks of a job. */
 	else if (plain == 0)
 		status = RP_Q_OK;
@@ -374,6 +406,7 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 	const struct frame_records *head = span_take(&body, sizeof(*head));
 	const struct frame_record *records =
 		head ? span_take(&body, (uint64_t)head->count * sizeof(*records)) : NULL;
+	uint64_t removed_ns = removal_age_ns(s->qs, queue_name(s->queue));
 	struct rp_batch_summary summary;
 	enum rp_qstatus status;
 
@@ -389,10 +422,17 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 		struct log_ref r;
 
 		span_take(&body, bytes.length);
+		if (age_ns + records[i].age_ns >= removed_ns)
+			continue;
 		backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns - records[i].age_ns);
 		if (records[i].deliveries > 0 && log_find(&s->backlog.log, id, &r)) {
-			backlog_entry(s, &r)->deliveries = records[i].deliveries;
-			entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+			struct entry *e = backlog_entry(s, &r);
+
+			e->deliveries = records[i].deliveries & ~MARK_PARKED;
+			if (records[i].deliveries & MARK_PARKED)
+				entry_park(e);
+			else
+				entry_set_state(e, ENTRY_READY);
 		}
 	}
 	return status;
@@ -444,7 +484,7 @@ static bool may_ack(const struct state *s, const struct log_ref *r, const struct
 			       (log_slot(r)->state == SLOT_ASSIGNED || e->kind == ENTRY_PLAIN));
 	if (log_slot(r)->state == SLOT_ENTRY)
 		return e->kind == ENTRY_PLAIN && e->deliveries > 0;
-	return s->journal && (log_slot(r)->deliveries > 0 || log_id(r) < s->journal->inherited_id);
+	return log_slot(r)->deliveries > 0 || (s->journal && log_id(r) < s->journal->inherited_id);
 }
 
 /* Appends a message to the data of the result. */
@@ -464,19 +504,22 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 	rp_span_write((uint8_t *)(found + 1), bytes);
 }
 
-/* Returns the number of messages from `r` on, at most `limit`, that are assigned in one run. */
+/* Returns a number of consecutive messages from `r` on, at most `limit`, that are in one run. */
 static uint32_t assigned_stretch(const struct log_ref *r, uint64_t limit)
 {
 	const struct log_slot *first = log_slot(r), *slot = first - 1, *end;
-	uint32_t delta = first->id_delta;
+	uint32_t count;
 
-	if (first->state != SLOT_ASSIGNED)
+	if (limit == 1 || first->state != SLOT_ASSIGNED)
 		return 1;
 	end = first - RP_MIN(limit, r->segment->count - r->index);
-	while (slot > end && slot->word == SLOT_ASSIGNED && slot->owner == first->owner &&
-		slot->id_delta == ++delta)
+	while (slot > end && slot->word == SLOT_ASSIGNED && slot->owner == first->owner)
 		slot--;
-	return (uint32_t)(first - slot);
+	/* A compaction leaves gaps between the ids. */
+	count = (uint32_t)(first - slot);
+	while ((first - (count - 1))->id_delta != first->id_delta + count - 1)
+		count /= 2;
+	return count;
 }
 
 static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
@@ -671,17 +714,67 @@ static void report_without_value(struct state *s, const struct log_ref *r)
 	((struct rp_queue_found *)s->qs->found.data)->bytes = (uint32_t)rp_message_size(&m);
 }
 
+static void set_reason(struct entry *e, struct rp_span text)
+{
+	struct memory *memory = &e->owner->qs->memory;
+
+	buffer_free(memory, &e->reason);
+	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
+	if (text.length > 0)
+		*rp_span_write(buffer_append(memory, &e->reason, text.length + 1), text) = '\0';
+}
+
+/* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */
+static RP_COLD void settle_late(struct state *s, const struct log_ref *r,
+	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
+{
+	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	uint64_t now_ns = s->qs->now_ns;
+
+	if (type == RP_QUEUE_DISCARD) {
+		STATE_COUNT(s, rejects, 1);
+		set_reason(backlog_entry(s, r), reason);
+		backlog_discard(s, r, RP_QUEUE_REJECTED);
+	} else if (message_is_parked(r)) {
+		return;
+	} else if (type == RP_QUEUE_RETRY && e) {
+		entry_ready_at(e, now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
+	} else if (type == RP_QUEUE_RETRY) {
+		backlog_delay(s, r, now_ns + delay_ns);
+	} else if (type == RP_QUEUE_EXTEND && e && e->state == ENTRY_DELAYED && e->group &&
+		   group_timeout_ns(e->group, e->deliveries) > 0) {
+		entry_ready_at(e, now_ns + group_timeout_ns(e->group, e->deliveries));
+	}
+}
+
+static enum rp_qstatus get(struct state *s, const struct log_ref *r, uint8_t flags)
+{
+	if (!state_fetch(s, r, FETCH_ONE))
+		scan_await_read(s, &(struct scan_progress){0});
+	else if (flags & RP_QUEUE_WITHOUT_VALUE)
+		report_without_value(s, r);
+	else
+		report_found(s, r, true);
+	return RP_Q_OK;
+}
+
 static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	struct state *s, uint64_t node, enum rp_queue_command type, struct rp_span body)
 {
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
-	struct memory *memory = &s->qs->memory;
 	struct entry *e;
 	struct log_ref r;
 
 	if (!ref)
 		return RP_Q_INVALID;
 	scan_forget(s);
+	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE))
+		return find_live(s, ref->id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
+	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, ref->id, &r) && !message_run(&r) &&
+		may_ack(s, &r, NULL)) {
+		settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
+		return RP_Q_OK;
+	}
 	if (!find_live(s, ref->id, &r) || !message_run(&r))
 		return may_be_elsewhere(s, ref->id, consumer_find(s, ref->consumer), node)
 			       ? RP_Q_NO_DISPATCHER
@@ -691,15 +784,8 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 		STATE_COUNT(s, acks_refused, type != RP_QUEUE_GET);
 		return RP_Q_NOT_HOLDER;
 	}
-	if (type == RP_QUEUE_GET) {
-		if (!state_fetch(s, &r, FETCH_ONE))
-			scan_await_read(s, &(struct scan_progress){0});
-		else if (ref->flags & RP_QUEUE_WITHOUT_VALUE)
-			report_without_value(s, &r);
-		else
-			report_found(s, &r, true);
-		return RP_Q_OK;
-	}
+	if (type == RP_QUEUE_GET)
+		return get(s, &r, ref->flags);
 	if (type == RP_QUEUE_EXTEND) {
 		consumer_extend(message_run(&r));
 		return RP_Q_OK;
@@ -710,10 +796,7 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 		consumer_fail(e, FAILURE_UNSEEN, 0);
 		return RP_Q_OK;
 	}
-	buffer_free(memory, &e->reason);
-	body.length = RP_MIN(body.length, RP_QUEUE_REASON_BYTES_MAX);
-	if (body.length > 0)
-		*rp_span_write(buffer_append(memory, &e->reason, body.length + 1), body) = '\0';
+	set_reason(e, body);
 	if (type == RP_QUEUE_DISCARD && (ref->flags & RP_QUEUE_RESPONSE_LOST)) {
 		job_fail(e, RP_QUEUE_FAILED);
 		return RP_Q_OK;
@@ -724,6 +807,9 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
 	if (type == RP_QUEUE_DISCARD)
 		consumer_fail(e, FAILURE_FINAL, 0);
+	else if (type == RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_MAY_PARK) &&
+		 e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s))
+		consumer_fail(e, FAILURE_PARK, 0);
 	else if (type == RP_QUEUE_REJECT)
 		consumer_fail(e, FAILURE_REJECT, 0);
 	else
@@ -901,8 +987,14 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 	case RP_QUEUE_STAT:
 		result->status = (uint8_t)scan_stat(s, f->rest);
 		break;
+	case RP_QUEUE_SEARCH:
+		result->status = (uint8_t)scan_search(s, f->rest);
+		break;
 	case RP_QUEUE_PURGE:
 		result->status = (uint8_t)scan_purge(s, f->rest, result);
+		break;
+	case RP_QUEUE_REMOVE:
+		scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);
 		break;
 	case RP_QUEUE_MERGE:
 		result->status = (uint8_t)merge(s, f->rest, command->age_ns);
@@ -975,7 +1067,7 @@ static enum redirect_reason redirect_reason(
 
 	if (!q)
 		return f->name.length > 0 ? REDIRECT_VACANT : REDIRECT_STALE_ID;
-	if (q->durable)
+	if (queue_is_durable(q))
 		return qs->journal->redirect_reason(q);
 	if (q->ownership == OWNERSHIP_REMOTE && rp_route_dispatcher_compare(q->epoch, q->owner,
 							command->epoch, qs->config.node) > 0)
@@ -1289,6 +1381,8 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 {
 	const struct entry *e = log_slot(r)->owner;
 
+	if (message_is_parked(r))
+		return c->outcome == RP_QUEUE_PURGED;
 	if (log_slot(r)->state != SLOT_ENTRY)
 		return log_slot(r)->state == SLOT_READY || log_slot(r)->state == SLOT_DELAYED;
 	return e->state <= ENTRY_DELAYED &&
@@ -1326,7 +1420,8 @@ static RP_COLD void clear_step(struct state *s)
 		dispatcher_end_clearing(s, RP_Q_OK);
 }
 
-/* Expires keys and sessions, and compacts the log. Returns true if a later sweep has work. */
+/* Expires keys, sessions and groups, and compacts the log. Returns true if a later sweep has work.
+ */
 static RP_COLD bool sweep_state(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
@@ -1339,8 +1434,8 @@ static RP_COLD bool sweep_state(struct state *s)
 	sessions_expire(s);
 	streams_expire_chunks(s);
 	s->sweep_ns = qs->now_ns + SWEEP_NS;
-	return s->backlog.log.shrinkable || s->dedup.oldest || !rp_list_empty(&s->sessions) ||
-	       !rp_list_empty(&s->streams.unrouted);
+	return groups_expire(s) || s->backlog.log.shrinkable || s->dedup.oldest ||
+	       !rp_list_empty(&s->sessions) || !rp_list_empty(&s->streams.unrouted);
 }
 
 void dispatcher_step(struct state *s)

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
+#include <base/util/glob.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dispatcher.h>
@@ -17,6 +18,8 @@
 #include <queue/journal.h>
 #include <queue/ownership.h>
 #include <queue/publisher.h>
+#include <queue/quota.h>
+#include <queue/removal.h>
 #include <queue/subscriber.h>
 #include <queue/transfer.h>
 #include <queue/warm.h>
@@ -98,6 +101,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 	}
 	while ((n = rp_hmap_any(&qs->calls)))
 		call_done(qs, n->key, RP_Q_STOPPING);
+	removals_fini(qs);
 	directory_fini(qs);
 	free(qs);
 }
@@ -106,7 +110,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[RP_QUEUE_PUBLISH... RP_QUEUE_JOB_CONTINUE] = sizeof(struct frame_command),
-	[RP_QUEUE_RESPOND... RP_QUEUE_PUBLISH_ONCE] = sizeof(struct frame_command),
+	[RP_QUEUE_RESPOND... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -125,13 +129,16 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_APPEND... FRAME_SETTLE] = sizeof(struct frame_records),
 	[FRAME_DEDUP] = sizeof(struct frame_dedup),
 	[FRAME_ENTRY] = sizeof(struct frame_entry),
+	[FRAME_GROUP] = sizeof(struct frame_group),
 	[FRAME_CONSUMER] = sizeof(struct frame_consumer),
 	[FRAME_RUN] = sizeof(struct frame_run),
 	[FRAME_STREAM] = sizeof(struct frame_stream),
 	[FRAME_SESSION] = sizeof(struct frame_session),
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
+	[FRAME_REMOVED] = sizeof(struct frame_removed),
 	[FRAME_DURABLE] = 1,
 	[FRAME_NATS] = 1,
+	[FRAME_EXHAUSTED] = sizeof(struct frame_exhausted),
 };
 
 /* Finds the queue that a frame names or addresses. */
@@ -150,6 +157,32 @@ static struct queue *frame_queue(struct rp_queues *qs, const struct frame *f)
 	if (q)
 		queue_wake(qs, q);
 	return q;
+}
+
+static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
+{
+	const struct frame_exhausted *in = f->fixed;
+	struct rp_span group = f->rest, name = {span_take(&group, in->name_bytes), in->name_bytes};
+
+	if (!name.data || group.length > RP_NAME_BYTES_MAX)
+		return false;
+	if (qs->ops->exhausted)
+		qs->ops->exhausted(qs->ctx, name, group, in->id, in->deliveries);
+	return true;
+}
+
+/* Drops the messages that this node has kept because it has missed the removal of their queue. */
+static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
+{
+	struct queue *q = frame_find(qs, f);
+	uint64_t age_ns;
+
+	if (f->name.length == 0)
+		return false;
+	age_ns = removal_on_frame(qs, f);
+	if (age_ns != RP_NEVER && q && q->roles && q->roles->state)
+		*(uint8_t *)publisher_submit(qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, NULL, 0) = 1;
+	return true;
 }
 
 static bool on_frame(struct rp_queues *qs, const struct frame *f)
@@ -190,6 +223,10 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	} else if (f->type == FRAME_DURABLE) {
 		return f->name.length > 0 &&
 		       (!qs->journal || qs->journal->on_frame(qs, frame_queue(qs, f), f));
+	} else if (f->type == FRAME_REMOVED) {
+		return on_removed(qs, f);
+	} else if (f->type == FRAME_EXHAUSTED) {
+		return on_exhausted(qs, f);
 	} else if (f->type == FRAME_NATS) {
 		return !qs->ops->nats_frame ||
 		       qs->ops->nats_frame(
@@ -328,6 +365,8 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 		state_free(r->state, RP_QUEUE_ABANDONED);
 		r->state = NULL;
 	}
+	if (r->merged && r->merged->quota)
+		quota_charge_messages(qs, q);
 }
 
 static void forget(struct rp_queues *qs, struct queue *q)
@@ -464,6 +503,7 @@ static void sweep(struct rp_queues *qs)
 	size_t queues = qs->by_name.count;
 
 	split_count_down(qs);
+	removals_step(qs);
 	consumers_expire_replay(qs);
 	streams_expire(qs);
 	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
@@ -663,6 +703,17 @@ void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *li
 	sweep_soon(qs);
 }
 
+/* Applies new settings to a queue that is in use. */
+static void queue_on_policy(struct rp_queues *qs, struct queue *q)
+{
+	/* A state that the engine does not have may point to the merged settings too. */
+	queue_policy(qs, q);
+	if (q->roles->state)
+		state_set_policy(q->roles->state);
+	transfer_set_policy(q);
+	queue_wake(qs, q);
+}
+
 void rp_queues_set_policies(
 	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count)
 {
@@ -670,13 +721,49 @@ void rp_queues_set_policies(
 
 	qs->policies = policies;
 	qs->policy_count = count;
-	qs->policy_version++;
-	rp_list_foreach (n, &qs->active) {
-		if (queue_of(n)->roles->state)
-			state_set_policy(queue_of(n)->roles->state);
-		transfer_set_policy(queue_of(n));
+	qs->policy_version = qs->policy_version + 1 ?: 1;
+	rp_list_foreach (n, &qs->active)
+		queue_on_policy(qs, queue_of(n));
+}
+
+static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
+{
+	struct rp_list *n;
+	struct queue *q;
+
+	if (key->kind == RP_DEFINITION_PATTERN) {
+		qs->policy_version = qs->policy_version + 1 ?: 1;
+		rp_list_foreach (n, &qs->active) {
+			q = queue_of(n);
+			if (rp_glob_match((const char *)key->path.data, q->name, q->name_bytes))
+				queue_on_policy(qs, q);
+		}
+	} else if (key->kind == RP_DEFINITION_QUEUE) {
+		q = directory_find(qs, key->name, rp_queue_hash(key->name.data, key->name.length));
+		if (!q || !q->roles)
+			return;
+		q->roles->policy_version = q->roles->memory_version = 0;
+		if (!q->roles->idle)
+			queue_on_policy(qs, q);
 	}
-	wake_active(qs);
+}
+
+void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
+{
+	const struct rp_catalog *old = qs->catalog;
+	bool quotas_change =
+		old && old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
+
+	qs->catalog = catalog;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		quotas_change |= catalog->changed[i]->key.kind == RP_DEFINITION_QUOTA;
+	if (quotas_change) {
+		quota_on_change(qs, old);
+		rp_queues_set_policies(qs, qs->policies, qs->policy_count);
+		return;
+	}
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		on_definition(qs, &catalog->changed[i]->key);
 }
 
 static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
@@ -840,16 +927,21 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 	if (!p || p->reachable == reachable)
 		return;
 	peer_update(qs, p, p->state, reachable);
-	if (!reachable)
+	if (reachable)
+		removals_step(qs);
+	else
 		rp_queues_peer_reset(qs, node, 0, UINT32_MAX, now_ns);
 }
 
 void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
 	uint32_t last_hash, uint64_t now_ns)
 {
+	struct peer *p = peer_find(qs, node);
 	struct rp_list *n;
 
 	qs->now_ns = now_ns;
+	if (p)
+		p->knows_removals = false;
 	rp_list_foreach (n, &qs->active) {
 		if (queue_hash(queue_of(n)) - first_hash <= last_hash - first_hash)
 			queue_reset(qs, queue_of(n), node);
@@ -924,6 +1016,22 @@ static void on_client_result(
 	qs->ops->result(qs->ctx, token, result);
 }
 
+static void on_removal_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	if (result->status == RP_Q_OK || result->status == RP_Q_NOT_FOUND)
+		removal_add(qs, queue_name(q));
+	qs->ops->result(qs->ctx, token, result);
+}
+
+/* The command removes whatever memory queue or new queue remains once the record is deleted. */
+static RP_COLD void submit_removal(struct rp_queues *qs, struct queue *q, uint64_t token)
+{
+	publisher_submit(qs, q, RP_QUEUE_REMOVE, 0, 0, on_removal_result, token);
+	if (q->durable)
+		qs->journal->remove(q);
+}
+
 static void refuse(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 {
 	qs->ops->result(qs->ctx, token, &(struct rp_queue_result){.status = status});
@@ -936,6 +1044,26 @@ static RP_COLD bool may_use_reserve(const struct rp_queues *qs, const struct rp_
 
 	return qs->pending_bytes < 3 * PENDING_BYTES_MAX &&
 	       (!q || !q->roles || publisher_pending_bytes(q) < PENDING_BYTES_FEW);
+}
+
+/* Returns true if the quota does not allow a client to create the queue. */
+static RP_COLD bool is_over_quota(const struct rp_queues *qs, struct rp_span name)
+{
+	return rp_quota_refuses(quota_of(qs, name), RP_QUOTA_queues, 1);
+}
+
+/* Creates the queue of a command. Returns NULL after storing the result in `status`. */
+static RP_NOINLINE struct queue *create_for(
+	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
+{
+	bool adds = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE ||
+		    request->type == RP_QUEUE_JOB_OPEN;
+
+	if (!is_over_quota(qs, request->name))
+		return directory_get(qs, request->name, request->hash);
+	qs->counters.refused_quota += adds;
+	*status = adds ? RP_Q_QUOTA_QUEUES : RP_Q_NOT_FOUND;
+	return NULL;
 }
 
 /* Executes or queues a command. Returns true if `result` has been filled. */
@@ -955,7 +1083,8 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 	/* Acks are accepted for longer than messages, because an ack frees memory. */
 	else if (qs->pending_bytes < (publish ? PENDING_BYTES_MAX : 2 * PENDING_BYTES_MAX) ||
 		 may_use_reserve(qs, request))
-		q = directory_get(qs, request->name, request->hash);
+		q = directory_find(qs, request->name, request->hash)
+			    ?: create_for(qs, request, &status);
 	if (!q) {
 		qs->counters.refused_limit += publish && status == RP_Q_LIMIT;
 		qs->counters.refused_stopping += status == RP_Q_STOPPING;
@@ -967,14 +1096,13 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 		*result = (struct rp_queue_result){.status = RP_Q_STOPPING};
 		return true;
 	}
-	if (request->storage.durability && !q->is_inbox) {
-		queue_wake(qs, q);
-		q->roles->asked = request->storage;
-		q->roles->memory_version = 0;
-	}
 	if (execute_at_once(qs, q, request, head, rest, result)) {
 		count_puts(qs, q, result);
 		return true;
+	}
+	if (request->type == RP_QUEUE_REMOVE) {
+		submit_removal(qs, q, request->token);
+		return false;
 	}
 	if (qs->memory.input) {
 		publisher_submit_shared(
@@ -1113,6 +1241,11 @@ void rp_queue_subscribe(
 	qs->now_ns = now_ns;
 	if (request->reconfigure) {
 		subscriber_configure(qs, request->handle, request->settings);
+		return;
+	}
+	if (!directory_find(qs, request->name, hash_of(request->name)) &&
+		is_over_quota(qs, request->name)) {
+		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
 		return;
 	}
 	q = directory_open(qs, request->name, hash_of(request->name));

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Counts, purges and cancels messages within the work budget. See scan.h. */
+/* Counts, finds, purges and cancels messages within the work budget. See scan.h. */
 
 #include <model/subject.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
+#include <queue/group.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/scan.h>
 
-/* The number of messages that one RP_QUEUE_PURGE visits. Other commands run between two purges. */
+/* The number of messages that one purge or search visits. Other commands run in between. */
 #define PURGE_MESSAGES_MAX 4096
 
 void scan_forget(struct state *s)
@@ -89,14 +90,33 @@ static bool is_selected(struct state *s, const struct log_ref *r, struct rp_span
 	return false;
 }
 
-RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
+/* Replaces the counts of the scan with those that a group keeps. `g` may be NULL. */
+static void stat_group(
+	const struct consumer_group *g, struct rp_span filter, struct rp_queue_stat *stat)
 {
+	uint32_t undelivered;
+	bool exact;
+
+	/* A group learns of a new filter from its next member. */
+	if (!g || !span_equal(g->settings.filter, filter))
+		return;
+	undelivered = group_undelivered(g, &exact);
+	if (exact)
+		stat->undelivered = undelivered;
+	/* Without a limit, a group on disk does not keep track of its delayed messages. */
+	if (g->settings.pending_max || !g->owner->backlog.log.pager)
+		stat->delivered = g->unacked + g->waiting;
+}
+
+RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
+{
+	struct rp_span group = body, filter = rp_subject_cut(&group, ';');
 	struct scan_progress p = scan_resume(s);
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
 
-	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
 	for (bool more = log_seek(&b->log, p.next_id, &r);
 		more && p.visited < RP_QUEUE_STAT_MESSAGES_MAX; more = log_next(&b->log, &r)) {
@@ -114,19 +134,90 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span filter)
 			stat->first_id = log_id(&r);
 			stat->first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
 		}
+		if (message_is_parked(&r)) {
+			p.count++;
+			continue;
+		}
 		stat->delivered += message_deliveries(&r) > 0;
 		stat->redelivered += message_deliveries(&r) > 1;
 	}
 	stat->next_id = s->queue->next_id;
 	stat->bytes = b->log.bytes - b->leaving_bytes;
 	stat->depth = backlog_depth(s) - b->entries[ENTRY_ENDING];
-	if (filter.length == 0)
+	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
+		p.count = backlog_parked(s);
+	}
 	/* Messages that were counted may have expired during an interruption. */
 	stat->delivered = RP_MIN(stat->delivered, stat->depth);
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
+	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	return RP_Q_OK;
+}
+
+/* Finds the first slot from `id` on whose sequence number a search allows. */
+static bool search_seek(
+	struct log *log, const struct rp_queue_search *search, uint64_t id, struct log_ref *r)
+{
+	/* Each epoch takes at most two rounds. */
+	while (search->sequence <= RP_SEQUENCE_MAX && log_seek(log, id, r)) {
+		uint32_t epoch = rp_route_idx_epoch(log_id(r));
+
+		id = rp_route_idx_pack(epoch, search->sequence);
+		if (log_id(r) == id || (log_id(r) > id && search->mode != RP_QUEUE_SEARCH_EXACT))
+			return true;
+		if (log_id(r) > id && epoch >= RP_EPOCH_MAX)
+			break;
+		if (log_id(r) > id)
+			id = rp_route_idx_pack(epoch + 1, search->sequence);
+	}
+	return false;
+}
+
+RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
+{
+	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
+	struct scan_progress p = scan_resume(s);
+	struct rp_queue_search out;
+	struct log_ref r;
+
+	/* Only its requester may read an inbox. */
+	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX || s->queue->is_inbox)
+		return RP_Q_INVALID;
+	out = *in;
+	out.next_id = 0;
+	p.next_id = RP_MAX(p.next_id, in->next_id);
+	while (search_seek(&s->backlog.log, in, p.next_id, &r)) {
+		if (p.visited == PURGE_MESSAGES_MAX) {
+			out.next_id = p.next_id;
+			break;
+		}
+		if (scan_pauses_at(s, &p, &r, body))
+			return RP_Q_OK;
+		p.visited++;
+		p.next_id = log_id(&r) + 1;
+		work_spend(s->qs, 1);
+		if (!is_stored(&r) || !is_selected(s, &r, body))
+			continue;
+		p.stat.first_id = log_id(&r);
+		p.stat.first_age_ns = s->qs->now_ns - log_slot(&r)->born_ns;
+		if (in->mode != RP_QUEUE_SEARCH_LAST)
+			break;
+	}
+	if (p.stat.first_id) {
+		out.found_id = p.stat.first_id;
+		out.age_ns = p.stat.first_age_ns;
+	}
+	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(out)), &out, sizeof(out));
+	return RP_Q_OK;
+}
+
+static bool purge_seek(struct state *s, const struct rp_queue_purge *range, struct log_ref *r)
+{
+	return (range->act == RP_QUEUE_REMOVE_ANY ? log_seek(&s->backlog.log, range->first_id, r)
+						  : backlog_seek_parked(s, range->first_id, r)) &&
+	       log_id(r) < range->end_id;
 }
 
 RP_NOINLINE enum rp_qstatus scan_purge(
@@ -137,13 +228,11 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct rp_queue_purge left;
 	struct log_ref r;
 
-	if (!in || body.length > RP_QUEUE_FILTER_BYTES_MAX)
+	if (!in || in->act > RP_QUEUE_REQUEUE_PARKED || body.length > RP_QUEUE_FILTER_BYTES_MAX)
 		return RP_Q_INVALID;
-	if (in->end_id == 0 && !dedup_expire(s, RP_NEVER) && scan_pauses(s, &p))
-		return RP_Q_OK;
 	left = (struct rp_queue_purge){
-		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id)};
-	while (log_seek(&s->backlog.log, left.first_id, &r) && log_id(&r) < left.end_id) {
+		RP_MAX(in->first_id, p.next_id), RP_MIN(in->end_id, s->queue->next_id), in->act};
+	while (purge_seek(s, &left, &r)) {
 		if (p.visited == PURGE_MESSAGES_MAX) {
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(left)), &left,
 				sizeof(left));
@@ -158,11 +247,37 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 			continue;
 		if (message_run(&r))
 			consumer_release(backlog_entry(s, &r), true);
-		backlog_discard(s, &r, RP_QUEUE_PURGED);
+		if (in->act == RP_QUEUE_REQUEUE_PARKED)
+			backlog_unpark(s, &r);
+		else
+			backlog_discard(s, &r, RP_QUEUE_PURGED);
 		p.count++;
 	}
 	result->count = p.count;
 	return RP_Q_OK;
+}
+
+RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
+{
+	struct scan_progress p = scan_resume(s);
+	struct log_ref r;
+
+	for (; log_seek(&s->backlog.log, p.next_id, &r) &&
+		s->qs->now_ns - log_slot(&r)->born_ns >= age_ns;
+		work_spend(s->qs, 1)) {
+		if (scan_pauses(s, &p))
+			return;
+		p.next_id = log_id(&r) + 1;
+		if (!is_stored(&r))
+			continue;
+		if (message_run(&r))
+			consumer_release(backlog_entry(s, &r), true);
+		backlog_discard(s, &r, RP_QUEUE_PURGED);
+		p.count++;
+	}
+	/* A queue without older messages is probably the new queue, which keeps its window. */
+	if ((age_ns == 0 || p.count > 0) && !dedup_expire(s, RP_NEVER))
+		scan_store(s, &p);
 }
 
 RP_NOINLINE enum rp_qstatus scan_cancel(

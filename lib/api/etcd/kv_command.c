@@ -51,10 +51,15 @@ static void submit(
 static void refuse(struct etcd_call *c, enum rp_qstatus status, const char *text)
 {
 	struct rp_span name = c->ops->key.name;
-	char buffer[512];
+	const struct rp_api_backend *b = c->e->backend;
+	const char *quota = rp_qstatus_is_quota(status) && b->quota_prefix
+				    ? b->quota_prefix(b->ctx, name)
+				    : NULL;
+	char buffer[800];
 
-	snprintf(buffer, sizeof(buffer), "queue \"%.*s\": %s", (int)name.length,
-		(const char *)name.data, rp_qstatus_text(status));
+	snprintf(buffer, sizeof(buffer), "queue \"%.*s\"%s%s%s: %s", (int)name.length,
+		(const char *)name.data, quota ? " with the prefix \"" : "", quota ?: "",
+		quota ? "\"" : "", rp_qstatus_text(status));
 	if (!text)
 		text = status == RP_Q_TOO_LARGE ? rp_qstatus_text(status) : buffer;
 	c->e->rpc->stats.queue_refused++;
@@ -93,22 +98,6 @@ bool etcd_command_check(
 }
 
 /* ---- Jobs ---- */
-
-/* Returns the default reply queue from a queue's dispatcher record, or an empty span. */
-static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span name)
-{
-	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
-	int length = rp_route_key_dispatcher(name, key, sizeof(key));
-	struct rp_dispatcher_record fields = {0};
-	struct rp_kv_record record;
-
-	if (length > 0 &&
-		rp_kv_record_get(rp_rpc_queue_store(e->rpc), (struct rp_span){key, (size_t)length},
-			&record) &&
-		!record.deleted)
-		rp_route_dispatcher_parse(&fields, record.value.data, record.value.length);
-	return fields.reply_to.length <= RP_NAME_BYTES_MAX ? fields.reply_to : (struct rp_span){0};
-}
 
 /* Fills the fields of a job, apart from the headers. Returns an error text or NULL. */
 static const char *fill_fields(
@@ -169,7 +158,7 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 		if (rp_envelope_parse(&e, c->ops[i].value, &error) == RP_ENVELOPE_NONE)
 			continue;
 		if (!e.has_reply_to)
-			e.reply_to = record_reply_to(c->e, queue);
+			e.reply_to = b->reply_to(b->ctx, queue);
 		if (!b->is_job(b->ctx, queue, e.has_reply_to || e.reply_to.length > 0))
 			continue;
 		c->submits_job = true;

@@ -9,13 +9,14 @@
 #include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/request_priv.h>
-#include <api/nats/schema_priv.h>
+#include <api/nats/route_priv.h>
+#include <api/nats/stream_priv.h>
+#include <base/util/glob.h>
 #include <model/key.h>
 
 #define REQUEST_BYTES_MAX 8192
-/* The subjects of all streams together. */
-#define ROUTES_MAX 8192
 #define NAMES_PAGE 1024
 #define LIST_PAGE 64
 /* How often a request starts again because another shard or node has changed the definitions. */
@@ -44,10 +45,12 @@ struct method {
 };
 
 struct nats_call {
-	struct rp_nats_conn *conn;
+	struct rp_nats *nats;
+	struct rp_nats_conn *conn; /* NULL for the deletion of an inactive consumer. */
 	const struct method *method;
 	struct nats_reply reply;
 	char stream[RP_NAME_BYTES_MAX + 1], consumer[RP_NAME_BYTES_MAX + 1];
+	struct nats_definition *found; /* The last result of find_stream(). */
 	json_t *request, *response;
 	struct nats_error error;
 	unsigned attempts;
@@ -55,8 +58,9 @@ struct nats_call {
 
 	/* The work that remains before the response is complete. */
 	struct rp_nats_write write;
+	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
 	bool purges;
-	bool forgets; /* The queue forgets its message ids after the purge. */
+	bool removes, has_removed; /* See stream_delete(). */
 	struct rp_queue_purge range;
 	uint64_t purged;
 	/* The parts of the response that need a count of messages, each as [queue, filter, part].
@@ -68,30 +72,7 @@ struct nats_call {
 
 static struct rp_nats *nats_of(const struct nats_call *call)
 {
-	return call->conn->nats;
-}
-
-static unsigned month_days(unsigned year, unsigned month)
-{
-	if (month == 2)
-		return 28 + (year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
-	return 30 + (month + month / 8) % 2;
-}
-
-/* Returns the wall-clock time `age_ns` ago, in the format of RFC 3339. */
-static json_t *time_json(const struct rp_nats *nats, uint64_t age_ns)
-{
-	uint64_t ns = nats->now_ns + (uint64_t)nats->settings.wall_offset_ns - age_ns;
-	uint64_t seconds = ns / RP_NS_PER_S;
-	unsigned day = (unsigned)(seconds / 86400), time = (unsigned)(seconds % 86400);
-	unsigned year = 1970, month = 1;
-
-	for (; day >= month_days(year, month); month = month % 12 + 1) {
-		day -= month_days(year, month);
-		year += month == 12;
-	}
-	return json_sprintf("%04u-%02u-%02uT%02u:%02u:%02u.%09uZ", year, month, day + 1,
-		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
+	return call->nats;
 }
 
 static void set_number(json_t *object, const char *name, uint64_t value)
@@ -122,14 +103,14 @@ static const char *check_access(struct rp_nats_conn *conn, struct rp_span queue,
 
 static struct nats_definition *find_stream(struct nats_call *call)
 {
-	struct nats_definition *d = nats_catalog_find(nats_of(call), nats_span(call->stream));
-
-	if (!d)
+	nats_definition_free(nats_of(call), call->found);
+	call->found = nats_catalog_stream(nats_of(call), nats_span(call->stream));
+	if (!call->found)
 		nats_fail(&call->error, ERROR_NO_STREAM);
-	return d;
+	return call->found;
 }
 
-#define KEY_SIZE (2 * RP_NAME_BYTES_MAX + 2)
+#define KEY_SIZE NATS_KEY_BYTES
 
 static struct nats_definition *find_consumer(struct nats_call *call, char key[KEY_SIZE])
 {
@@ -152,7 +133,7 @@ static void change_add(struct nats_call *call, const char *key, const json_t *re
 		w->changes = reallocarray(w->changes, 2 * w->count + 1, sizeof(w->changes[0]));
 	RP_ASSERT(w->changes != NULL);
 	w->changes[w->count++] = (struct rp_nats_change){
-		strcpy(nats_alloc(strlen(key) + 1), key),
+		nats_path_of(nats_span(key)),
 		record ? json_dumps(record, JSON_COMPACT) : NULL,
 	};
 }
@@ -160,7 +141,7 @@ static void change_add(struct nats_call *call, const char *key, const json_t *re
 static void changes_free(struct nats_call *call)
 {
 	for (uint32_t i = 0; i < call->write.count; i++) {
-		free(call->write.changes[i].key);
+		free(call->write.changes[i].path);
 		free(call->write.changes[i].value);
 	}
 	free(call->write.changes);
@@ -169,11 +150,10 @@ static void changes_free(struct nats_call *call)
 
 static void delete_consumers(struct nats_call *call)
 {
-	uint32_t count,
-		first = nats_catalog_consumers(nats_of(call), nats_span(call->stream), &count);
+	char all[KEY_SIZE];
 
-	for (uint32_t i = first; i < first + count; i++)
-		change_add(call, nats_of(call)->definitions[i]->key, NULL);
+	snprintf(all, sizeof(all), "%s.", call->stream);
+	change_add(call, all, NULL);
 }
 
 /* Returns a new record with `config`, and writes the record unless `old` has that configuration. */
@@ -182,7 +162,7 @@ static json_t *define(
 {
 	json_t *record = json_pack("{s:o,s:O}", "created",
 		old ? json_string(nats_string(old->record, "created"))
-		    : time_json(nats_of(call), 0),
+		    : nats_time_json(nats_of(call), 0),
 		"config", config);
 
 	if (!old || !json_equal(old->config, config))
@@ -208,11 +188,11 @@ static json_t *describe_stream(struct nats_call *call, const json_t *record, con
 	json_t *info = json_copy((json_t *)record), *state = json_object();
 	uint32_t consumers = 0;
 
-	if (nats_catalog_find(nats_of(call), nats_span(name)))
+	if (rp_catalog_find(nats_of(call)->catalog, nats_span(name)))
 		nats_catalog_consumers(nats_of(call), nats_span(name), &consumers);
 	set_number(state, "consumer_count", consumers);
 	json_object_set_new(info, "state", state);
-	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
 	json_array_append_new(call->uncounted, json_pack("[s,s,O]", name, "", info));
 	return info;
 }
@@ -223,19 +203,24 @@ static json_t *describe_consumer(
 {
 	const json_t *config = json_object_get(record, "config");
 	json_t *info = json_copy((json_t *)record);
-	char *filter = nats_consumer_filter(config);
+	char *filter = nats_consumer_filter(config), group[RP_NAME_BYTES_MAX + 1];
 	const struct rp_list *n;
 	uint64_t waiting = 0;
 
-	if (d) {
+	if (d && nats_is_push(d)) {
+		if (nats_is_present(nats_of(call), d))
+			json_object_set_new(info, "push_bound", json_true());
+	} else if (d) {
 		rp_list_foreach (n, &d->groups)
 			waiting += rp_list_entry(n, struct nats_group, by_definition)->pull_count;
 	}
 	json_object_set_new(info, "stream_name", json_string(call->stream));
 	json_object_set(info, "name", json_object_get(config, "name"));
-	json_object_set_new(info, "ts", time_json(nats_of(call), 0));
+	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
 	set_number(info, "num_waiting", waiting);
-	json_array_append_new(call->uncounted, json_pack("[s,s,O]", call->stream, filter, info));
+	nats_group_name(group, nats_span(nats_string(config, "name")));
+	json_array_append_new(
+		call->uncounted, json_pack("[s,s++,O]", call->stream, filter, ";", group, info));
 	free(filter);
 	return info;
 }
@@ -252,7 +237,7 @@ static void fill_counts(const struct rp_nats *nats, json_t *info, const struct r
 		set_number(state, "first_seq", first);
 		set_number(state, "last_seq", last);
 		json_object_set_new(state, "first_ts",
-			stat->first_id ? time_json(nats, stat->first_age_ns)
+			stat->first_id ? nats_time_json(nats, stat->first_age_ns)
 				       : json_string(TIME_UNKNOWN));
 		json_object_set_new(state, "last_ts", json_string(TIME_UNKNOWN));
 		return;
@@ -297,88 +282,124 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 	return false;
 }
 
-static bool check_routes(
-	struct nats_call *call, const struct nats_definition *old, json_t *subjects)
+/* `changes` is true if the call would change an option that has an effect. */
+static bool stream_is_acceptable(struct nats_call *call, const struct nats_definition *old,
+	json_t *config, bool update, bool changes)
 {
-	const struct rp_nats *nats = nats_of(call);
-	json_t *subject;
-	size_t k;
-
-	if (nats->route_count - (old ? old->subject_count : 0) + json_array_size(subjects) >
-		ROUTES_MAX)
-		return nats_fail(&call->error, 400, 10027,
-			"ringpost: all streams together have at most %d subjects; use wildcards",
-			ROUTES_MAX);
-	json_array_foreach(subjects, k, subject)
-	{
-		struct rp_span pattern = nats_span(json_string_value(subject));
-
-		for (uint32_t i = 0; i < nats->definition_count; i++) {
-			if (nats->definitions[i] != old &&
-				has_subject(nats->definitions[i], pattern))
-				return nats_fail(&call->error, 400, 10065,
-					"subjects overlap with an existing stream");
-		}
-	}
-	return true;
-}
-
-static bool stream_is_acceptable(
-	struct nats_call *call, const struct nats_definition *old, json_t *config, bool update)
-{
-	bool durable = strcmp(nats_string(config, "storage"), "file") == 0 ||
-		       nats_positive(config, "num_replicas") > 1;
+	bool is_file = strcmp(nats_string(config, "storage"), "file") == 0;
+	bool exists = old && old->subject_count > 0;
+	const struct rp_definition *own =
+		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
 	const char *why;
 
-	if (old && json_equal(old->config, config))
+	if (!changes)
 		return true;
-	if (durable && (why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
+	if ((is_file || nats_positive(config, "num_replicas") > 1) &&
+		(why = rp_rights_check_durable(call->conn->rights, nats_span(call->stream))))
 		return nats_fail(&call->error, 500, 10052, "%s", why);
-	if (old && !update)
+	if (exists && !update)
 		return nats_fail(&call->error, 400, 10058,
 			"stream name already in use with a different configuration");
-	if (old && strcmp(nats_string(old->config, "storage"), nats_string(config, "storage")) != 0)
+	/* A pattern or a policy may have put a stream on disk that asks for memory. */
+	if (update && (is_file ? exists && strcmp(nats_string(old->config, "storage"), "file") != 0
+			       : own->policy.durability == RP_QUEUE_DISK))
 		return nats_fail(&call->error, 500, 10052,
 			"stream configuration update can not change storage type");
 	if (old && json_is_true(json_object_get(old->config, "deny_purge")) &&
 		!json_is_true(json_object_get(config, "deny_purge")))
 		return nats_fail(&call->error, 500, 10052,
 			"stream configuration update can not cancel deny purge");
-	return (old || has_room(call, 10027)) &&
-	       check_routes(call, old, json_object_get(config, "subjects"));
+	return (exists || has_room(call, 10027)) &&
+	       nats_check_routes(nats_of(call)->catalog, nats_span(call->stream),
+		       json_object_get(config, "subjects"), &call->error);
+}
+
+static bool stream_describe(struct nats_call *call)
+{
+	const struct nats_definition *d = find_stream(call);
+
+	if (d)
+		call->response = describe_stream(call, d->record, d->key);
+	return d;
+}
+
+/* Returns true if the option nats.as_workqueue lists the call's stream. */
+static bool is_listed_as_workqueue(const struct nats_call *call)
+{
+	for (const char *p = nats_of(call)->settings.as_workqueue; *p; p += strlen(p) + 1) {
+		if (rp_glob_match(p, call->stream, strlen(call->stream)))
+			return true;
+	}
+	return false;
+}
+
+/* Applies nats.as_workqueue to the call's request. Returns true if the retention was changed. */
+static bool convert_retention(struct nats_call *call)
+{
+	const char *retention = nats_string(call->request, "retention");
+
+	if ((retention[0] && strcmp(retention, "limits") != 0 &&
+		    strcmp(retention, "interest") != 0) ||
+		!is_listed_as_workqueue(call))
+		return false;
+	json_object_set_new(call->request, "retention", json_string("workqueue"));
+	return true;
 }
 
 static bool stream_define(struct nats_call *call, bool update)
 {
+	struct rp_nats *nats = nats_of(call);
+	const struct rp_span queue = nats_span(call->stream);
 	const struct nats_definition *old = find_stream(call);
 	const char *name = nats_string(call->request, "name");
-	json_t *config, *record;
+	struct nats_stream_change change = {.replicas_max = nats->settings.replicas_max,
+		.in_force = nats->config.policy(nats->config.ctx, queue),
+		.old = old ? rp_catalog_find(nats->catalog, queue) : NULL,
+		.is_new = !old || (!update && old->subject_count == 0)};
+	enum nats_stream_difference difference;
+	json_t *value;
+	bool acceptable;
+	bool converted = convert_retention(call);
 
 	if (name[0] && strcmp(name, call->stream) != 0)
 		return nats_fail(
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (update && !old)
 		return false;
-	config = nats_stream_config(
-		call->request, call->stream, nats_of(call)->settings.replicas_max, &call->error);
-	if (!config || !stream_is_acceptable(call, old, config, update)) {
-		json_decref(config);
+	if (strchr(call->stream, '?'))
+		return nats_fail(&call->error, ERROR_BAD_REQUEST,
+			"ringpost: a '?' makes the name of a stream a pattern; use another name");
+	change.config = nats_stream_config(
+		call->request, call->stream, nats->settings.replicas_max, &call->error);
+	if (!change.config)
 		return false;
-	}
-	if (!old && nats_of(call)->settings.replicas_max == 0 &&
+	if (update && old->subject_count == 0 &&
+		nats_is_unset(json_object_get(call->request, "subjects")))
+		json_object_del(change.config, "subjects");
+	value = nats_stream_definition(&change, nats_time_json(nats, 0), &difference);
+	acceptable = stream_is_acceptable(
+		call, old, change.config, update, difference == NATS_STREAM_DIFFERS);
+	if (acceptable && !old && nats->settings.replicas_max == 0 &&
 		strcmp(nats_string(call->request, "storage"), "memory") != 0)
-		NATS_WARN(nats_of(call),
+		NATS_WARN(nats,
 			"%s did not ask for memory storage, but stream %s is kept in memory and loses its "
 			"messages if its node crashes; set data_dir, or set the stream's storage to memory",
 			call->conn->address, call->stream);
-	/* Consumers may be left over from a stream that was deleted during a partition. */
-	if (!old)
+	if (acceptable && change.is_new && converted)
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"nats: %s did not ask for work-queue retention, but nats.as_workqueue makes "
+			"stream %s a work queue, from which an ack removes a message",
+			call->conn->address, call->stream);
+	/* Consumers may be left over from a definition that an etcd client has deleted. */
+	if (acceptable && !old)
 		delete_consumers(call);
-	record = define(call, call->stream, old, config);
-	call->response = describe_stream(call, record, call->stream);
-	json_decref(record);
-	json_decref(config);
-	return true;
+	if (acceptable && difference != NATS_STREAM_SAME)
+		change_add(call, call->stream, value);
+	/* The response has the values in force, which are known after the write. */
+	call->then = stream_describe;
+	json_decref(value);
+	json_decref(change.config);
+	return acceptable;
 }
 
 static bool stream_create(struct nats_call *call)
@@ -393,24 +414,28 @@ static bool stream_update(struct nats_call *call)
 
 static bool stream_info(struct nats_call *call)
 {
-	const struct nats_definition *d = find_stream(call);
-
-	if (d && !nats_is_unset(json_object_get(call->request, "subjects_filter")))
+	if (!stream_describe(call))
+		return false;
+	if (!nats_is_unset(json_object_get(call->request, "subjects_filter")))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: counts by subject are not supported; leave subjects_filter unset");
-	if (d)
-		call->response = describe_stream(call, d->record, d->key);
-	return d;
+	return true;
 }
 
+/*
+ * The queue is removed before the definition, so that a failure leaves the stream in place. A
+ * second removal takes the messages that were published in between.
+ */
 static bool stream_delete(struct nats_call *call)
 {
 	if (!find_stream(call))
 		return false;
+	json_object_clear(call->request);
+	call->removes = true;
+	if (!call->has_removed)
+		return true;
 	delete_consumers(call);
 	change_add(call, call->stream, NULL);
-	json_object_clear(call->request);
-	call->purges = call->forgets = true;
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
 }
@@ -461,12 +486,16 @@ static bool list(struct nats_call *call, bool describe)
 			continue;
 		if (total++ < offset || json_array_size(items) == limit)
 			continue;
-		if (!describe)
+		if (!describe) {
 			json_array_append(items, json_object_get(d->config, "name"));
-		else if (streams)
-			json_array_append_new(items, describe_stream(call, d->record, d->key));
-		else
+		} else if (streams) {
+			struct nats_definition *now = nats_catalog_stream(nats_of(call), d->stream);
+
+			json_array_append_new(items, describe_stream(call, now->record, d->key));
+			nats_definition_free(nats_of(call), now);
+		} else {
 			json_array_append_new(items, describe_consumer(call, d->record, d));
+		}
 	}
 	call->response = json_pack("{s:I,s:I,s:I,s:o}", "total", (json_int_t)total, "offset",
 		(json_int_t)RP_MIN(offset, total), "limit", (json_int_t)limit,
@@ -486,21 +515,6 @@ static bool list_descriptions(struct nats_call *call)
 
 /* ---- Consumers ---- */
 
-static bool filters_overlap(struct rp_span a, struct rp_span b)
-{
-	if (a.length == 0 || b.length == 0)
-		return true;
-	while (a.data) {
-		struct rp_span pattern = rp_subject_cut(&a, ' ');
-
-		for (struct rp_span rest = b; rest.data;) {
-			if (rp_subject_overlaps(pattern, rp_subject_cut(&rest, ' ')))
-				return true;
-		}
-	}
-	return false;
-}
-
 /* On a work queue, no two consumers may be able to get the same message. */
 static bool check_siblings(struct nats_call *call, const struct nats_definition *stream,
 	const struct nats_definition *old, const json_t *config)
@@ -512,9 +526,9 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	bool filtered = filter[0], overlap = false;
 
 	for (uint32_t i = first; i < first + count && !overlap; i++)
-		overlap =
-			nats->definitions[i] != old &&
-			filters_overlap(nats_span(filter), nats_span(nats->definitions[i]->filter));
+		overlap = nats->definitions[i] != old &&
+			  nats_filters_overlap(
+				  nats_span(filter), nats_span(nats->definitions[i]->filter));
 	free(filter);
 	if (!old && max && count >= max)
 		return nats_fail(&call->error, 400, 10026, "maximum consumers limit reached");
@@ -525,6 +539,41 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 		return nats_fail(&call->error, 400, 10099,
 			"multiple non-filtered consumers not allowed on workqueue stream");
 	return old || has_room(call, 10026);
+}
+
+/* Checks the options of a consumer that depend on other definitions. */
+static bool check_delivery(struct nats_call *call, const struct nats_definition *stream,
+	const struct nats_definition *old, const json_t *config)
+{
+	static const char *const fixed[] = {"idle_heartbeat", "flow_control"};
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+	const struct nats_pattern *route =
+		subject.length > 0 ? nats_catalog_route(nats_of(call), subject) : NULL;
+
+	if (route && nats_equal(route->owner->stream, stream->stream))
+		return nats_fail(
+			&call->error, 400, 10081, "consumer deliver subject forms a cycle");
+	if (route)
+		return nats_fail(&call->error, 500, 10012,
+			"ringpost: a consumer cannot deliver into the stream %s; choose another deliver_subject",
+			route->owner->key);
+	if (!old)
+		return true;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(fixed); i++) {
+		json_t *a = json_object_get(old->config, fixed[i]),
+		       *b = json_object_get(config, fixed[i]);
+
+		if ((a || b) && !json_equal(a, b))
+			return nats_fail(
+				&call->error, 500, 10012, "%s can not be updated", fixed[i]);
+	}
+	if (nats_is_push(old) != (subject.length > 0))
+		return nats_fail(&call->error, 500, 10012, "can not update %s based",
+			nats_is_push(old) ? "push consumer to pull" : "pull consumer to push");
+	if (!nats_equal(old->presence.deliver_subject, subject) &&
+		nats_is_present(nats_of(call), old))
+		return nats_fail(&call->error, 400, 10013, "consumer name already in use");
+	return true;
 }
 
 static bool consumer_store(
@@ -550,12 +599,38 @@ static bool consumer_store(
 		return nats_fail(&call->error, 400, 10148, "consumer already exists");
 	if (!old && strcmp(action, "update") == 0)
 		return nats_fail(&call->error, 400, 10149, "consumer does not exist");
-	if (!same && !check_siblings(call, stream, old, config))
+	if (!same && (!check_delivery(call, stream, old, config) ||
+			     !check_siblings(call, stream, old, config)))
 		return false;
 	record = define(call, key, old, config);
 	call->response = describe_consumer(call, record, old);
 	json_decref(record);
 	return true;
+}
+
+/* Gives a consumer without a name the one in the subject, or a random one. */
+static void name_consumer(struct nats_call *call, json_t *requested)
+{
+	if (nats_string(requested, "name")[0] || nats_string(requested, "durable_name")[0])
+		return;
+	json_object_set_new(requested, "name",
+		call->consumer[0] ? json_string(call->consumer)
+				  : json_sprintf("%016" PRIx64, rp_rand_u64(&nats_of(call)->rand)));
+}
+
+/* Tells a client that did not ask for a work queue why the stream has the rules of one. */
+static void explain_conversion(struct nats_call *call)
+{
+	struct nats_error *e = &call->error, plain = *e;
+
+	/* These are the codes of nats-server's rules for work queues. */
+	if ((e->err_code == 10084 || (e->err_code >= 10098 && e->err_code <= 10101)) &&
+		is_listed_as_workqueue(call))
+		nats_fail(e, plain.code, plain.err_code,
+			"%s; ringpost: nats.as_workqueue makes this stream a work queue, which gives a "
+			"message to one consumer and cannot replay; let all workers share one consumer "
+			"with explicit acks",
+			plain.text);
 }
 
 static bool consumer_create(struct nats_call *call)
@@ -571,9 +646,12 @@ static bool consumer_create(struct nats_call *call)
 		return nats_fail(&call->error, 400, 10078, "consumer config required");
 	if (!stream)
 		return false;
+	name_consumer(call, requested);
 	config = nats_consumer_config(requested, nats_of(call)->settings.ack_wait_ms, &call->error);
 	stored = config && consumer_store(call, stream, config);
 	json_decref(config);
+	if (!stored)
+		explain_conversion(call);
 	return stored;
 }
 
@@ -596,6 +674,36 @@ static bool consumer_delete(struct nats_call *call)
 	change_add(call, key, NULL);
 	call->response = json_pack("{s:b}", "success", true);
 	return true;
+}
+
+/* ---- Advisories ---- */
+
+void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
+	uint64_t id, uint32_t deliveries)
+{
+	uint8_t name[RP_NAME_BYTES_MAX];
+	char subject[KEY_SIZE + 64], *text;
+	json_t *event;
+
+	for (size_t i = 0; i < consumer.length; i++)
+		name[i] = consumer.data[i] == '/' ? ';' : consumer.data[i];
+	consumer.data = name;
+	if (!nats_name_is_valid(stream) || !nats_name_is_valid(consumer))
+		return;
+	snprintf(subject, sizeof(subject), "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.%.*s.%.*s",
+		SPAN_ARGS(stream), SPAN_ARGS(consumer));
+	if (!nats_tree_may_match(&nats->interests.tree, nats_span(subject)))
+		return;
+	event = json_pack("{s:s,s:o,s:o,s:s%,s:s%,s:I,s:I}", "type",
+		"io.nats.jetstream.advisory.v1.max_deliver", "id",
+		json_sprintf("%022" PRIX64, rp_rand_u64(&nats->rand)), "timestamp",
+		nats_time_json(nats, 0), "stream", stream.data, stream.length, "consumer",
+		consumer.data, consumer.length, "stream_seq", (json_int_t)rp_route_idx_sequence(id),
+		"deliveries", (json_int_t)deliveries);
+	text = json_dumps(event, JSON_COMPACT);
+	nats_route_post(nats, nats_span(subject), nats_span(text));
+	free(text);
+	json_decref(event);
 }
 
 /* ---- The course of a call ---- */
@@ -624,6 +732,7 @@ void nats_api_free(struct rp_nats_conn *conn)
 	if (!call)
 		return;
 	changes_free(call);
+	nats_definition_free(conn->nats, call->found);
 	json_decref(call->request);
 	json_decref(call->response);
 	json_decref(call->uncounted);
@@ -647,6 +756,7 @@ static void finish(struct nats_call *call, bool success)
 }
 
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result);
+static void attempt(struct nats_call *call);
 
 static void submit(struct nats_call *call, enum rp_queue_command type, const char *queue,
 	struct rp_span head, const char *filter)
@@ -666,17 +776,33 @@ static json_t *last_uncounted(const struct nats_call *call)
 	return json_array_get(call->uncounted, json_array_size(call->uncounted) - 1);
 }
 
+static void start_write(struct nats_call *call)
+{
+	struct rp_nats *nats = nats_of(call);
+
+	call->write.version = nats->catalog->version;
+	/* Other requests wait for this change, so that they do not fail as out of date. */
+	nats->api.held = true;
+	nats->config.write(nats->config.ctx, &call->write);
+}
+
 /* Starts the next piece of the remaining work. The call may be freed. */
 static void advance(struct nats_call *call)
 {
-	struct rp_nats *nats = nats_of(call);
 	const json_t *part = last_uncounted(call);
 
 	if (call->write.count > 0) {
-		call->write.version = nats->version;
-		/* Other requests wait for this change, so that they do not fail as out of date. */
-		nats->api.held = true;
-		nats->config.write(nats->config.ctx, &call->write);
+		start_write(call);
+	} else if (call->then) {
+		bool success = call->then(call);
+
+		call->then = NULL;
+		if (success)
+			advance(call);
+		else
+			finish(call, false);
+	} else if (call->removes) {
+		submit(call, RP_QUEUE_REMOVE, call->stream, (struct rp_span){0}, "");
 	} else if (call->purges) {
 		submit(call, RP_QUEUE_PURGE, call->stream,
 			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
@@ -700,16 +826,18 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 				     SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status)));
 		return;
 	}
-	if (r->command.type == RP_QUEUE_PURGE) {
+	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
+		call->has_removed = true;
+		attempt(call);
+		return;
+	}
+	if (r->command.type == RP_QUEUE_REMOVE) {
+		call->removes = false;
+	} else if (r->command.type == RP_QUEUE_PURGE) {
 		call->purged += result->count;
 		call->purges = result->data.length == sizeof(call->range);
 		if (call->purges)
 			memcpy(&call->range, result->data.data, sizeof(call->range));
-		if (!call->purges && call->forgets) {
-			call->range = (struct rp_queue_purge){0};
-			call->purges = true;
-			call->forgets = false;
-		}
 		if (json_object_get(call->response, "purged"))
 			set_number(call->response, "purged", call->purged);
 	} else {
@@ -729,7 +857,7 @@ static void audit(const struct nats_call *call)
 	char actor[RP_AUDIT_ACTOR_BYTES];
 
 	rp_audit(rp_audit_actor(actor, user[0] ? user : NULL, call->conn->address),
-		"%s the NATS stream \"%s\"%s%s", call->forgets ? "delete" : "purge", call->stream,
+		"%s the NATS stream \"%s\"%s%s", call->removes ? "delete" : "purge", call->stream,
 		filter[0] ? " of the subjects " : "", filter);
 }
 
@@ -743,9 +871,30 @@ static void attempt(struct nats_call *call)
 		finish(call, false);
 		return;
 	}
-	if (call->purges && call->attempts == 0)
+	if (call->purges || (call->removes && !call->has_removed))
 		audit(call);
 	advance(call);
+}
+
+void nats_api_expire(struct rp_nats *nats)
+{
+	const struct nats_definition *d = nats_presence_next_expired(nats);
+	struct nats_call *call;
+
+	if (!d)
+		return;
+	call = nats->expiring = nats_alloc(sizeof(*call));
+	*call = (struct nats_call){.nats = nats};
+	change_add(call, d->key, NULL);
+	start_write(call);
+}
+
+void nats_api_expiry_free(struct rp_nats *nats)
+{
+	if (nats->expiring)
+		changes_free(nats->expiring);
+	free(nats->expiring);
+	nats->expiring = NULL;
 }
 
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
@@ -754,16 +903,23 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 
 	nats_of(call)->api.held = false;
 	changes_free(call);
-	if (rc == 0)
+	if (!call->conn)
+		nats_api_expiry_free(nats_of(call));
+	else if (rc == 0)
 		advance(call);
 	else if (rc == -ESTALE && ++call->attempts < ATTEMPTS_MAX)
 		attempt(call);
-	else
+	else if (rc == -ESTALE)
 		finish(call,
 			nats_fail(&call->error, ERROR_UNAVAILABLE,
-				"ringpost: the definition was not stored: %s",
-				rc == -ESTALE ? "other clients keep changing definitions; retry"
-					      : reason));
+				"ringpost: the definition was not stored: other clients keep changing "
+				"definitions; retry"));
+	else
+		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "%s%s",
+				     strstr(reason, "ringpost: ") == reason
+					     ? ""
+					     : "ringpost: the definition was not stored: ",
+				     reason));
 }
 
 /* Finds the method of a subject, and reads the names that follow the method. */
@@ -782,7 +938,7 @@ static bool parse_subject(struct nats_call *call, struct rp_span subject)
 	if (!call->method)
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: $JS.API.%.*s is not supported; Ringpost serves only work-queue streams "
-			"and durable pull consumers",
+			"and their consumers",
 			(int)RP_MIN(subject.length, 128u), subject.data);
 	/* A consumer's filter may follow its name. The request repeats that filter. */
 	for (; call->method->names > 0 && rest.data && count < RP_ARRAY_SIZE(names); count++) {
@@ -833,8 +989,10 @@ void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct na
 {
 	struct nats_call *call = nats_alloc(sizeof(*call));
 
-	*call = (struct nats_call){
-		.conn = conn, .uncounted = json_array(), .charged_bytes = sizeof(*call)};
+	*call = (struct nats_call){.nats = conn->nats,
+		.conn = conn,
+		.uncounted = json_array(),
+		.charged_bytes = sizeof(*call)};
 	conn->call = call;
 	conn->nats->counters.api_requests++;
 	nats_charge(conn, sizeof(*call));

@@ -3,7 +3,7 @@
 
 /*
  * The JetStream API, other than pull requests. A connection has one request in progress. A request
- * may write definitions, then purge a queue, and then count messages, in that order.
+ * may write definitions, then purge or remove a queue, and then count messages, in that order.
  */
 
 #include <api/nats/state_priv.h>
@@ -14,6 +14,18 @@
  * @param subject The part of the message's subject after "$JS.API.".
  */
 void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
+
+/** Returns true if nats_api_expire() has work. */
+static inline bool nats_api_may_expire(const struct rp_nats *nats)
+{
+	return !rp_list_empty(&nats->expired) && !nats->expiring;
+}
+
+/** Starts the deletion of the next consumer that has been inactive for its threshold. */
+void nats_api_expire(struct rp_nats *nats);
+
+/** Frees that deletion, if one is in progress, when the listener is destroyed. */
+void nats_api_expiry_free(struct rp_nats *nats);
 
 /** Frees the request in progress, if any, when the listener is destroyed. */
 void nats_api_free(struct rp_nats_conn *conn);

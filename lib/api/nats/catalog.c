@@ -5,7 +5,8 @@
 #include <stdio.h>
 
 #include <api/nats/catalog_priv.h>
-#include <api/nats/schema_priv.h>
+#include <api/nats/presence_priv.h>
+#include <api/nats/stream_priv.h>
 
 static bool is_below(const struct nats_definition *d, struct rp_span key)
 {
@@ -43,7 +44,11 @@ struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct
 {
 	struct nats_definition *d = nats_catalog_find(nats, key);
 
-	return d && d->consumer.length > 0 && nats_catalog_find(nats, d->stream) ? d : NULL;
+	return d && d->consumer.length > 0 &&
+			       (nats_catalog_find(nats, d->stream) ||
+				       rp_catalog_find(nats->catalog, d->stream))
+		       ? d
+		       : NULL;
 }
 
 uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count)
@@ -78,89 +83,98 @@ static uint32_t milliseconds(uint64_t ns)
 	return (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
 }
 
-static void load_stream(struct rp_nats *nats, struct nats_definition *d)
+static void load_stream(struct nats_definition *d)
 {
 	const json_t *subjects = json_object_get(d->config, "subjects");
 
-	d->storage.copies = (uint8_t)nats_positive(d->config, "num_replicas");
-	if (strcmp(nats_string(d->config, "storage"), "file") == 0)
-		d->storage.durability = RP_QUEUE_DISK;
-	else if (d->storage.copies > 1)
-		d->storage.durability = RP_QUEUE_REPLICATED;
 	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
 	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
 	d->subject_count = (uint32_t)json_array_size(subjects);
-	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]));
+	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]) + 1);
 	for (uint32_t i = 0; i < d->subject_count; i++) {
 		d->subjects[i] = (struct nats_pattern){
 			.text = nats_span(json_string_value(json_array_get(subjects, i))),
 			.owner = d,
 		};
-		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
-		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
 	}
-	nats->route_count += d->subject_count;
 }
 
 static void load_consumer(struct nats_definition *d)
 {
-	size_t size;
+	const json_t *backoff = json_object_get(d->config, "backoff");
+	unsigned pending_max = (unsigned)nats_positive(d->config, "max_ack_pending");
+	size_t size = d->consumer.length + 11 * json_array_size(backoff) + 160;
+	char group[RP_NAME_BYTES_MAX + 1];
+	int length;
 
 	d->waiting_max = nats_positive(d->config, "max_waiting");
 	d->batch_max = nats_positive(d->config, "max_batch");
 	d->expires_ns_max = nats_positive(d->config, "max_expires");
 	d->bytes_max = nats_positive(d->config, "max_bytes");
 	d->filter = nats_consumer_filter(d->config);
-	size = strlen(d->filter) + 128;
-	d->settings = nats_alloc(size);
-	snprintf(d->settings, size,
-		";fixed;pull;prefetch=%u;ack_timeout_ms=%u;deliveries_max=%u;filter=%s",
-		(unsigned)nats_positive(d->config, "max_ack_pending"),
+	nats_group_name(group, d->consumer);
+	d->settings = nats_alloc(size += strlen(d->filter));
+	length = snprintf(d->settings, size,
+		";fixed;pull;group=%s;prefetch=%u;pending_max=%u;ack_timeout_ms=%u;deliveries_max=%u;"
+		"filter=%s;backoff=",
+		group, pending_max ? pending_max : ACK_PENDING_MAX, pending_max,
 		milliseconds(nats_positive(d->config, "ack_wait")),
 		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
+	for (size_t i = 0; i < json_array_size(backoff); i++)
+		length += snprintf(d->settings + length, size - (size_t)length, "%u,",
+			milliseconds((uint64_t)json_integer_value(json_array_get(backoff, i))));
 }
 
-/* Returns NULL unless the record is valid. A record from a peer gets the checks of a request. */
+/* Returns NULL unless the options are valid. A value from a peer gets the checks of a request. */
 static struct nats_definition *definition_new(
-	struct rp_nats *nats, const struct rp_nats_change *change)
+	struct rp_nats *nats, const struct rp_definition *source, const char *key)
 {
-	json_t *record = change->value ? json_loads(change->value, 0, NULL) : NULL;
-	json_t *stored = json_object_get(record, "config");
-	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(change->key) + 1);
+	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(key) + 1);
+	struct rp_queue_policy policy;
 	struct nats_error error;
 
-	*d = (struct nats_definition){.record = record};
+	*d = (struct nats_definition){0};
 	rp_list_init(&d->groups);
-	d->consumer = nats_span(strcpy(d->key, change->key));
+	d->consumer = nats_span(strcpy(d->key, key));
 	d->stream = rp_subject_cut(&d->consumer, '.');
 	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
-	if (stored && nats_name_is_valid(d->stream) && !d->consumer.data)
-		d->config = nats_stream_config(stored, d->key, NATS_REPLICAS_MAX, &error);
-	else if (stored && nats_name_is_valid(d->stream) && nats_name_is_valid(d->consumer))
-		d->config = nats_consumer_config(stored, 0, &error);
-	if (!d->config) {
-		if (change->value)
-			NATS_WARN(nats, "the stored definition of %s is invalid and is ignored",
-				d->key);
-		json_decref(record);
+	if (d->consumer.data) {
+		d->record = nats_consumer_record(source, &error);
+	} else {
+		policy = nats->config.policy(nats->config.ctx, d->stream);
+		d->record =
+			nats_stream_record(source, &policy, nats->settings.replicas_max, &error);
+	}
+	if (!d->record) {
+		NATS_WARN(nats, "the stored definition of %s is ignored: %s", key, error.text);
 		free(d);
 		return NULL;
 	}
-	json_object_set_new(record, "config", d->config);
+	d->config = json_object_get(d->record, "config");
 	if (d->consumer.data)
 		load_consumer(d);
 	else
-		load_stream(nats, d);
+		load_stream(d);
 	return d;
 }
 
-static void definition_free(struct rp_nats *nats, struct nats_definition *d)
+struct nats_definition *nats_catalog_stream(struct rp_nats *nats, struct rp_span name)
 {
-	for (uint32_t i = 0; i < d->subject_count; i++) {
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, name);
+
+	return source && source->key.kind == RP_DEFINITION_QUEUE
+		       ? definition_new(nats, source, (const char *)source->key.path.data)
+		       : NULL;
+}
+
+void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
+{
+	if (!d)
+		return;
+	for (uint32_t i = 0; i < d->subject_count && d->subjects[i].branch; i++) {
 		rp_list_remove(&d->subjects[i].link);
 		nats_tree_prune(&nats->routes, d->subjects[i].branch);
 	}
-	nats->route_count -= d->subject_count;
 	free(d->subjects);
 	free(d->settings);
 	free(d->filter);
@@ -185,18 +199,29 @@ static void move_groups(struct nats_definition *from, struct nats_definition *to
 	}
 }
 
-void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change)
+/* Follows the catalog for one path. */
+static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 {
-	struct nats_definition *old = nats_catalog_find(nats, nats_span(change->key));
-	struct nats_definition *d = definition_new(nats, change);
-	uint32_t at = nats_catalog_seek(nats, nats_span(change->key));
-	uint32_t after = nats->definition_count - at - (old != NULL);
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, path->path);
+	struct nats_definition *old, *d = NULL;
+	char key[NATS_KEY_BYTES];
+	uint32_t at, after;
 
-	nats->version++;
-	nats->api.held = false;
+	if (!nats_key_of(key, path))
+		return;
+	old = nats_catalog_find(nats, nats_span(key));
+	if (source && (source->subjects || path->kind == RP_DEFINITION_GROUP))
+		d = definition_new(nats, source, key);
+	at = nats_catalog_seek(nats, nats_span(key));
+	after = nats->definition_count - at - (old != NULL);
+	for (uint32_t i = 0; d && i < d->subject_count; i++) {
+		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
+		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
+	}
+	nats_presence_replace(nats, old, d);
 	if (old) {
 		move_groups(old, d);
-		definition_free(nats, old);
+		nats_definition_free(nats, old);
 	} else if (d) {
 		nats->definitions =
 			reallocarray(nats->definitions, nats->definition_count + 1, sizeof(d));
@@ -211,10 +236,28 @@ void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change)
 		nats->definitions[at] = d;
 }
 
+void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
+{
+	nats->catalog = catalog;
+	nats->api.held = false;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		define(nats, &catalog->changed[i]->key);
+}
+
+void nats_catalog_init(struct rp_nats *nats)
+{
+	static const struct rp_catalog empty;
+
+	nats->catalog = &empty;
+}
+
 void nats_catalog_free(struct rp_nats *nats)
 {
-	for (uint32_t i = 0; i < nats->definition_count; i++)
-		definition_free(nats, nats->definitions[i]);
+	for (uint32_t i = 0; i < nats->definition_count; i++) {
+		nats_presence_replace(nats, nats->definitions[i], NULL);
+		nats_definition_free(nats, nats->definitions[i]);
+	}
+	rp_hmap_free(&nats->consumers_by_subject);
 	free(nats->definitions);
 	rp_hmap_free(&nats->routes.literals);
 }

@@ -6,9 +6,9 @@
  * need. docs/reference/nats.md describes what clients see.
  *
  * A stream is a queue with the same name, and a message's subject is its message key. Each pair of
- * a connection and a pull consumer is one consumer of that queue. The definitions of streams and
- * consumers are records in the key-value store. Every shard has a copy of the records, and asks its
- * owner to write changes.
+ * a connection and a pull consumer is one consumer of that queue. Streams and consumers are
+ * definitions (catalog/catalog.h). The listener reads snapshots of the catalog, and asks its owner
+ * to write changes.
  *
  * The listener is sans-I/O. socket.h and tcp.h connect the listener to kernel sockets and to the
  * userspace TCP stack. Only the shard's thread may call these functions while the shard runs.
@@ -35,6 +35,8 @@ struct rp_tls_session;
 #define RP_NATS_SOURCES 16384
 /** The size of a list of the addresses at which clients can reconnect. */
 #define RP_NATS_URLS_BYTES 2048
+/** The size of the list of patterns in the settings. */
+#define RP_NATS_PATTERNS_BYTES 4096
 /** The unanswered requests of the members of queue groups are counted in this many counters. */
 #define RP_NATS_LOADS (1u << 18)
 
@@ -68,23 +70,24 @@ struct rp_nats_settings {
 	uint32_t definitions_max;
 	uint32_t replicas_max; /**< The most copies of a stream, or 0 without durable queues. */
 	uint32_t ack_wait_ms;  /**< The ack_wait of a new consumer that sets none, or 0. */
+	/** The patterns of nats.as_workqueue. Each has a terminator, and an empty one ends the
+	 * list. */
+	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	bool auth_required;
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;
 	bool alone; /**< No other node serves, so a client cannot resume its jobs elsewhere. */
 };
 
-/** A change to one definition. The key is "STREAM" or "STREAM.CONSUMER". */
+/** A change to one definition. */
 struct rp_nats_change {
-	char *key;
+	char *path; /**< See rp_definition_key. A final slash selects all paths with that prefix. */
 	char *value; /**< NULL deletes the definition. */
 };
 
-/** Changes that the owner writes in one transaction. The listener owns the struct. */
+/** Changes of one stream that the owner writes in one transaction. The listener owns the struct. */
 struct rp_nats_write {
-	/** The number of rp_nats_define() calls that the shard had seen when checking the changes.
-	 */
-	uint64_t version;
+	uint64_t version; /**< The version of the catalog against which the shard has checked. */
 	uint32_t count;
 	struct rp_nats_change *changes;
 };
@@ -112,8 +115,8 @@ struct rp_nats_config {
 	 * That thread has allocated the session's memory, and freeing can take a millisecond.
 	 */
 	void (*release)(void *ctx, struct rp_tls_session *session);
-	/** Returns the policy job_ttl_ms of a queue, or 0. May be NULL. */
-	uint64_t (*job_ttl_ms)(void *ctx, struct rp_span queue);
+	/** Returns the settings in force for a queue; see rp_queues_policy(). */
+	struct rp_queue_policy (*policy)(void *ctx, struct rp_span queue);
 	void *ctx;
 };
 
@@ -162,12 +165,35 @@ void rp_nats_set_tls(struct rp_nats *nats, struct rp_tls_config *tls);
 /** Completes rp_nats_config.handshake(). `rc` is the result of rp_tls_handshake(). */
 void rp_nats_handshake_done(struct rp_nats *nats, int rc);
 
-/** Applies a change of the store to the shard's copy. A malformed value counts as a deletion. */
-void rp_nats_define(struct rp_nats *nats, const struct rp_nats_change *change);
+/**
+ * Replaces the definitions. A stream or a consumer with invalid options counts as deleted.
+ *
+ * @param catalog The next snapshot, which must live until the next call. rp_nats_config.policy()
+ *   must already follow the snapshot.
+ */
+void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog);
+
+/**
+ * Applies the checks of the JetStream API to the NATS options of a definition that `catalog` has.
+ * Any thread may call this function.
+ *
+ * @return False after writing the field, the cause and the remedy to `error`.
+ */
+bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *d,
+	char error[RP_DEFINITION_ERROR_BYTES]);
+
+/**
+ * Converts a stream or a consumer of version 0.2. Any thread may call this function.
+ *
+ * @param name "STREAM" or "STREAM.CONSUMER".
+ * @param out Receives two strings that the caller frees.
+ * @return False if the name or the value cannot be those of a definition.
+ */
+bool rp_nats_convert(struct rp_span name, struct rp_span value, struct rp_nats_change *out);
 
 /**
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
- * rp_nats_define().
+ * rp_nats_set_catalog().
  *
  * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; or -EIO.
  * @param reason For -EIO, the error text for the client.
@@ -191,6 +217,14 @@ void rp_nats_on_block(struct rp_nats *nats, struct rp_nats_block *block);
 
 /** Copies a frame from a peer. Returns false if the stream must be reset. */
 bool rp_nats_on_frame(struct rp_nats *nats, uint64_t node, struct rp_span frame);
+
+/**
+ * Sends the advisory MAX_DELIVERIES about the message `id`. The engine's callbacks may call.
+ *
+ * @param consumer The name of the consumer's group, which has '/' in place of ';'.
+ */
+void rp_nats_on_exhausted(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
+	uint64_t id, uint32_t deliveries);
 
 /** Reports that frames to or from a peer may be lost, for an inclusive range of hashes. */
 void rp_nats_on_reset(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);

@@ -7,6 +7,7 @@
 #include <api/nats/headers_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/output_priv.h>
+#include <api/nats/presence_priv.h>
 #include <api/nats/publish_priv.h>
 #include <api/nats/pull_priv.h>
 #include <api/nats/request_priv.h>
@@ -53,7 +54,6 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 				  .type = type,
 				  .queue = b->definition->stream,
 				  .hash = b->definition->hash,
-				  .storage = b->definition->storage,
 				  .head = nats_buffer_span(&b->body),
 				  .rest = rest,
 				  .done = done,
@@ -75,9 +75,16 @@ static json_t *publish_error_json(const struct nats_error *error, struct rp_span
 	return json;
 }
 
-static void describe_refusal(struct nats_error *error, enum rp_qstatus status)
+static void describe_refusal(
+	struct nats_error *error, const struct nats_request *r, enum rp_qstatus status)
 {
-	if (status == RP_Q_QUEUE_DEPTH)
+	const struct rp_quota *quota = rp_catalog_quota(r->conn->nats->catalog, r->command.queue);
+
+	if (quota && rp_qstatus_is_quota(status))
+		nats_fail(error, 400, 10002,
+			"resource limits exceeded for the prefix \"%.128s\": %s", quota->prefix,
+			rp_qstatus_text(status));
+	else if (status == RP_Q_QUEUE_DEPTH)
 		nats_fail(error, ERROR_FULL, "maximum messages exceeded: %s",
 			rp_qstatus_text(status));
 	else if (status == RP_Q_QUEUE_BYTES || status == RP_Q_QUEUE_BUFFERS)
@@ -102,7 +109,7 @@ static void on_refused(const struct nats_request *r, enum rp_qstatus status)
 	json_t *json;
 	char *text;
 
-	describe_refusal(&error, status);
+	describe_refusal(&error, r, status);
 	json = publish_error_json(&error, r->command.queue);
 	text = json_dumps(json, JSON_COMPACT);
 	for (struct rp_span replies = r->command.data; replies.length > 0;) {
@@ -366,8 +373,10 @@ static void acks_flush(struct rp_nats_conn *conn)
 
 	/* A worker publishes a result before acking the input, and expects that order. */
 	publishes_flush(conn, (struct rp_span){0});
-	if (b->count > 0)
-		batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
+	if (b->count == 0)
+		return;
+	b->presence->unacked -= RP_MIN(b->presence->unacked, b->count);
+	batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
 }
 
 /* Makes the open batch one for the consumer of an ack subject. Returns NULL, or the refusal. */
@@ -376,6 +385,7 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 	struct rp_span rest = subject, key, stream;
 	struct nats_batch *b = &conn->nats->acks;
 	const char *why = "ringpost: the consumer of this ack subject does not exist";
+	struct nats_definition *d;
 	uint64_t epoch;
 
 	if (b->count > 0)
@@ -393,7 +403,11 @@ static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 		conn->nats->counters.denials++;
 		return nats_check_consume(conn, stream);
 	}
-	b->definition = nats_catalog_consumer(conn->nats, key);
+	b->definition = d = nats_catalog_consumer(conn->nats, key);
+	if (d) {
+		nats_presence_touch(conn->nats, d);
+		b->presence = &d->presence;
+	}
 	b->epoch = epoch;
 	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
 	return b->definition ? NULL : why;
@@ -436,7 +450,8 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 /* Executes -NAK, +WPI or +TERM. Returns false for any other payload. */
 static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_message *m)
 {
-	struct rp_queue_message_ref ref = {.id = id, .flags = RP_QUEUE_ANY_CONSUMER};
+	struct rp_queue_message_ref ref = {
+		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
 	struct rp_span argument = m->payload, reason = {0};
 	struct nats_batch *b = &conn->nats->acks;
 	enum rp_queue_command type;
@@ -454,6 +469,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 		return false;
 	}
 	conn->unacked -= conn->unacked > 0 && type != RP_QUEUE_EXTEND;
+	b->presence->unacked -= b->presence->unacked > 0 && type != RP_QUEUE_EXTEND;
 	acks_flush(conn);
 	memcpy(nats_buffer_append(NULL, &b->body, sizeof(ref)), &ref, sizeof(ref));
 	batch_add_reply(conn, b, m->reply);

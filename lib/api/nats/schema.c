@@ -14,6 +14,8 @@
 #define WINDOW_NS_DEFAULT (120 * RP_NS_PER_S)
 /* The queue engine takes durations in 32 bits of milliseconds. */
 #define DURATION_NS_MAX (UINT32_MAX * RP_NS_PER_MS)
+#define INACTIVE_NS_DEFAULT (5 * RP_NS_PER_S)
+#define HEARTBEAT_NS_MIN (100 * RP_NS_PER_MS)
 #define WAITING_DEFAULT 512
 #define ACK_PENDING_DEFAULT 1000
 
@@ -24,6 +26,7 @@ struct option {
 	bool copied; /* The value is kept. Otherwise the code below handles or replaces the value.
 		      */
 	const char *refusal; /* If not NULL, the option is refused with this explanation. */
+	bool has_numbers;    /* The items of the array are not strings. */
 };
 
 static const struct option stream_options[] = {
@@ -33,17 +36,19 @@ static const struct option stream_options[] = {
 	{"subjects", JSON_ARRAY, true},
 	{"retention", JSON_STRING},
 	{"storage", JSON_STRING},
-	{"discard", JSON_STRING},
+	{"discard", JSON_STRING, true},
 	{"num_replicas", JSON_INTEGER},
 	{"max_consumers", JSON_INTEGER, true},
 	{"max_msg_size", JSON_INTEGER, true},
 	{"duplicate_window", JSON_INTEGER, true},
 	{"deny_purge", JSON_TRUE, true},
 	{"deny_delete", JSON_TRUE, true},
-	{"allow_direct", JSON_TRUE},
-	{"max_msgs", .refusal = "set depth_max in a queue policy of the server"},
-	{"max_bytes", .refusal = "set bytes_max in a queue policy of the server"},
-	{"max_age", .refusal = "set ttl_ms in a queue policy of the server"},
+	{"allow_direct", JSON_TRUE, true},
+	/* The stream does not report the option, and refuses the messages of an atomic batch. */
+	{"allow_atomic", JSON_TRUE},
+	{"max_msgs", JSON_INTEGER, true},
+	{"max_bytes", JSON_INTEGER, true},
+	{"max_age", JSON_INTEGER, true},
 	{"mirror", .refusal = "Ringpost has no mirrors"},
 	{"sources", .refusal = "Ringpost has no mirrors and sources"},
 	{0},
@@ -67,11 +72,13 @@ static const struct option consumer_options[] = {
 	{"max_expires", JSON_INTEGER, true},
 	{"max_bytes", JSON_INTEGER, true},
 	{"num_replicas", JSON_INTEGER},
-	{"mem_storage", JSON_TRUE},
-	{"inactive_threshold", JSON_INTEGER},
-	{"deliver_subject", .refusal = "Ringpost has no push consumers; use a pull consumer"},
-	{"deliver_group", .refusal = "Ringpost has no push consumers; use a pull consumer"},
-	{"backoff", .refusal = "nak the message with a delay instead"},
+	{"mem_storage", JSON_TRUE, true},
+	{"inactive_threshold", JSON_INTEGER, true},
+	{"deliver_subject", JSON_STRING, true},
+	{"deliver_group", JSON_STRING, true},
+	{"idle_heartbeat", JSON_INTEGER, true},
+	{"flow_control", JSON_TRUE, true},
+	{"backoff", JSON_ARRAY, true, .has_numbers = true},
 	{0},
 };
 
@@ -150,7 +157,7 @@ static bool copy_options(json_t *request, const struct option *options, json_t *
 			return nats_fail(error, 500, err_code,
 				"ringpost: %.64s is not supported; %s", name,
 				o->refusal ? o->refusal : "leave the option unset");
-		if (json_typeof(value) != o->type || !has_only_strings(value))
+		if (json_typeof(value) != o->type || !(o->has_numbers || has_only_strings(value)))
 			return nats_fail(
 				error, ERROR_JSON, "invalid JSON: %s has the wrong type", name);
 		if (json_object_size(value) > METADATA_ENTRIES_MAX)
@@ -229,10 +236,13 @@ static bool check_subjects(const json_t *subjects, struct nats_error *error)
 static bool check_stream(
 	json_t *request, json_t *config, unsigned replicas_max, struct nats_error *error)
 {
+	uint64_t age_ns = nats_positive(request, "max_age");
+
 	if (strcmp(nats_string(request, "retention"), "workqueue") != 0)
 		return nats_fail(error, ERROR_STREAM,
 			"ringpost: only work-queue retention is supported, and therefore no key-value or "
-			"object store; set retention to workqueue");
+			"object store; set retention to workqueue, or list the stream in the server's option "
+			"nats.as_workqueue");
 	if (!copy_options(request, stream_options, config, 10052, error))
 		return false;
 	if (nats_positive(request, "num_replicas") > RP_MAX(replicas_max, 1u))
@@ -246,6 +256,16 @@ static bool check_stream(
 		json_integer((json_int_t)RP_MAX(nats_positive(request, "num_replicas"), 1u)));
 	if (replicas_max > 0 && strcmp(nats_string(request, "storage"), "memory") != 0)
 		json_object_set_new(config, "storage", json_string("file"));
+	if (!is_one_of(config, "discard", "old", "new"))
+		return nats_fail(error, ERROR_JSON, "invalid JSON: discard must be old or new");
+	if (age_ns && age_ns < 100 * RP_NS_PER_MS)
+		return nats_fail(error, ERROR_STREAM, "max age needs to be >= 100ms");
+	/* A client that edits max_age sends back the default window. */
+	if (age_ns && nats_positive(request, "duplicate_window") > age_ns &&
+		nats_positive(request, "duplicate_window") != WINDOW_NS_DEFAULT)
+		return nats_fail(
+			error, ERROR_STREAM, "duplicates window can not be larger then max age");
+	clamp(config, "duplicate_window", age_ns ?: DURATION_NS_MAX);
 	clamp(config, "duplicate_window", DURATION_NS_MAX);
 	clamp(config, "max_msg_size", INT32_MAX);
 	return check_subjects(json_object_get(config, "subjects"), error);
@@ -257,7 +277,7 @@ json_t *nats_stream_config(
 	json_t *config = json_pack("{s:s,s:[s],s:s,s:s,s:s,s:s,s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:I,s:b,"
 				   "s:b,s:b,s:b,s:b,s:b,s:{}}",
 		"name", name, "subjects", name, "retention", "workqueue", "storage", "memory",
-		"discard", "new", "compression", "none", "num_replicas", 1, "max_consumers", -1,
+		"discard", "old", "compression", "none", "num_replicas", 1, "max_consumers", -1,
 		"max_msgs", -1, "max_bytes", -1, "max_age", 0, "max_msgs_per_subject", -1,
 		"max_msg_size", -1, "duplicate_window", (json_int_t)WINDOW_NS_DEFAULT, "sealed",
 		false, "deny_delete", false, "deny_purge", false, "allow_rollup_hdrs", false,
@@ -293,22 +313,84 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 	return true;
 }
 
+static bool check_backoff(json_t *config, struct nats_error *error)
+{
+	const json_t *backoff = json_object_get(config, "backoff");
+	uint64_t deliveries_max = nats_positive(config, "max_deliver");
+
+	for (size_t i = 0; i < json_array_size(backoff); i++) {
+		const json_t *item = json_array_get(backoff, i);
+
+		if (!json_is_integer(item))
+			return nats_fail(
+				error, ERROR_JSON, "invalid JSON: backoff has the wrong type");
+		if (json_integer_value(item) <= 0)
+			return nats_fail(
+				error, 400, 10184, "consumer backoff needs to be positive");
+		if (i == RP_BACKOFF_COUNT_MAX ||
+			(uint64_t)json_integer_value(item) > DURATION_NS_MAX)
+			return nats_fail(error, ERROR_CONSUMER,
+				"ringpost: backoff has at most %d values of at most 49 days; the last value "
+				"applies to all later deliveries",
+				RP_BACKOFF_COUNT_MAX);
+	}
+	if (deliveries_max && json_array_size(backoff) > deliveries_max)
+		return nats_fail(error, 400, 10116,
+			"max deliver is required to be > length of backoff values");
+	if (backoff)
+		json_object_set(config, "ack_wait", json_array_get(backoff, 0));
+	return true;
+}
+
+static bool check_push(json_t *request, json_t *config, struct nats_error *error)
+{
+	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
+	uint64_t heartbeat_ns = nats_positive(config, "idle_heartbeat");
+	bool controls_flow = json_object_get(config, "flow_control");
+
+	if (subject.length == 0 && heartbeat_ns)
+		return nats_fail(error, 400, 10088,
+			"consumer idle heartbeat requires a push based consumer");
+	if (subject.length == 0 && controls_flow)
+		return nats_fail(
+			error, 400, 10089, "consumer flow control requires a push based consumer");
+	if (subject.length == 0)
+		return true;
+	if (subject.length > SUBJECT_BYTES_MAX || !rp_subject_is_valid(subject, true) ||
+		strlen(nats_string(config, "deliver_group")) > SUBJECT_BYTES_MAX)
+		return nats_fail(error, 400, 10112,
+			"invalid push consumer deliver subject: the subject and the group have at most 255 bytes");
+	if (!rp_subject_is_valid(subject, false))
+		return nats_fail(error, 400, 10079, "consumer deliver subject has wildcards");
+	if (nats_positive(request, "max_waiting"))
+		return nats_fail(
+			error, 400, 10080, "consumer in push mode can not set max waiting");
+	if (heartbeat_ns && heartbeat_ns < HEARTBEAT_NS_MIN)
+		return nats_fail(error, 400, 10083, "consumer idle heartbeat needs to be >= 100ms");
+	if (controls_flow && !heartbeat_ns)
+		return nats_fail(
+			error, 400, 10108, "consumer with flow control also needs heartbeats");
+	json_object_del(config, "max_waiting");
+	return true;
+}
+
 static bool check_consumer(json_t *request, json_t *config, struct nats_error *error)
 {
-	const char *name = nats_string(request, "durable_name");
+	bool durable = nats_string(request, "durable_name")[0];
+	const char *name = nats_string(request, durable ? "durable_name" : "name");
 
-	if (!copy_options(request, consumer_options, config, 10012, error))
+	if (!copy_options(request, consumer_options, config, 10012, error) ||
+		!check_push(request, config, error))
 		return false;
-	if (!name[0])
-		return nats_fail(error, ERROR_CONSUMER,
-			"ringpost: ephemeral and ordered consumers are not supported; set durable_name");
 	if (!nats_name_is_valid(nats_span(name)))
 		return nats_fail(error, 400, 10103,
-			"durable name must have at most 255 ASCII characters, without white space and "
+			"consumer name must have at most 255 ASCII characters, without white space and "
 			"without . * > / \\ \"");
 	if (!is_one_of(request, "name", "", name))
 		return nats_fail(error, 400, 10132, "consumer durable and name have to be equal");
-	if (strcmp(nats_string(request, "ack_policy"), "all") == 0)
+	if (strcmp(nats_string(request, "ack_policy"), "all") == 0 ||
+		(json_object_get(config, "deliver_subject") &&
+			strcmp(nats_string(request, "ack_policy"), "explicit") != 0))
 		return nats_fail(error, 400, 10098, "workqueue stream requires explicit ack");
 	if (strcmp(nats_string(request, "ack_policy"), "explicit") != 0)
 		return nats_fail(error, 400, 10084,
@@ -322,14 +404,18 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 	if (nats_positive(request, "num_replicas") > 1)
 		return nats_fail(
 			error, 400, 10126, "consumer config replica count exceeds parent stream");
-	json_object_set_new(config, "durable_name", json_string(name));
+	if (durable)
+		json_object_set_new(config, "durable_name", json_string(name));
+	else if (!nats_positive(config, "inactive_threshold"))
+		json_object_set_new(
+			config, "inactive_threshold", json_integer(INACTIVE_NS_DEFAULT));
 	json_object_set_new(config, "name", json_string(name));
 	if (json_integer_value(json_object_get(request, "max_ack_pending")) < 0)
-		json_object_set_new(config, "max_ack_pending", json_integer(ACK_PENDING_MAX));
+		json_object_set_new(config, "max_ack_pending", json_integer(-1));
 	clamp(config, "max_ack_pending", ACK_PENDING_MAX);
 	clamp(config, "ack_wait", DURATION_NS_MAX);
 	clamp(config, "max_deliver", INT32_MAX);
-	return check_filters(config, error);
+	return check_backoff(config, error) && check_filters(config, error);
 }
 
 json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_error *error)
@@ -361,4 +447,11 @@ char *nats_consumer_filter(const json_t *config)
 	}
 	*end = '\0';
 	return (char *)text;
+}
+
+void nats_group_name(char out[RP_NAME_BYTES_MAX + 1], struct rp_span consumer)
+{
+	for (size_t i = 0; i < consumer.length; i++)
+		out[i] = (char)(consumer.data[i] == ';' ? '/' : consumer.data[i]);
+	out[consumer.length] = '\0';
 }

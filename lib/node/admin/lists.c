@@ -21,7 +21,7 @@
 uint64_t admin_refusals(const struct rp_queue_counters *c)
 {
 	return c->refused_too_large + c->refused_depth + c->refused_bytes + c->refused_memory +
-	       c->refused_no_consumer + c->refused_exists + c->refused_deadline;
+	       c->refused_quota + c->refused_no_consumer + c->refused_exists + c->refused_deadline;
 }
 
 void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard)
@@ -51,6 +51,7 @@ void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row
 	x->redeliveries = c->redeliveries;
 	x->refused = admin_refusals(c);
 	x->delayed = q->delayed;
+	x->parked = q->parked;
 	x->dead_lettering = q->ending;
 	x->discarded = c->outcomes[RP_QUEUE_EXPIRED] + c->outcomes[RP_QUEUE_OVERFLOWED] +
 		       c->outcomes[RP_QUEUE_EXHAUSTED] + c->outcomes[RP_QUEUE_REJECTED];

@@ -87,6 +87,10 @@ struct rp_broker_ops {
 	bool (*same_zone)(void *ctx, uint64_t node);
 	/** Returns true if the external backend serves the queue. NULL means false. */
 	bool (*is_external)(void *ctx, struct rp_span name);
+	/** Returns the reply_to of a queue's definition, for the queue's record. May be NULL. */
+	struct rp_span (*reply_to)(void *ctx, struct rp_span name);
+	/** Returns the quota of a queue, or NULL; see rp_broker_charge_records(). May be NULL. */
+	const struct rp_quota *(*quota)(void *ctx, struct rp_span name);
 
 	/* Events. */
 
@@ -173,8 +177,9 @@ struct rp_service *rp_broker_service(struct rp_broker *b);
  */
 void rp_broker_set_external_backend(struct rp_broker *b, struct rp_channel *backend);
 
-/** Returns the `envelope` policy of a queue. The external backend has no jobs. */
-enum rp_queue_envelope rp_broker_envelope_policy(const struct rp_broker *b, struct rp_span name);
+/** Returns the policy of the configuration that matches a queue, or NULL. Valid until a reload. */
+const struct rp_queue_policy *rp_broker_configured_policy(
+	const struct rp_broker *b, struct rp_span name);
 
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
@@ -207,9 +212,20 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
 
+/** Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
+ */
+void rp_broker_charge_records(struct rp_broker *b, const struct rp_quota *quota);
+
 /**
- * Makes `reply` the default reply queue of the queue `request`, and pins `reply` to this node. If
- * another node dispatches `reply`, that node transfers the queue.
+ * Copies the reply_to of a queue's definition to the queue's record, unless that is the task of
+ * another node because that node dispatches the queue. The function creates no record.
+ */
+void rp_broker_show_reply_to(
+	struct rp_broker *b, struct rp_span name, struct rp_span reply_to, struct rp_repl_now now);
+
+/**
+ * Writes `reply` to the record of the queue `request`, and pins `reply` to this node. If another
+ * node dispatches `reply`, that node transfers the queue.
  *
  * @return 0, or -EAGAIN before the first sync.
  */

@@ -17,6 +17,13 @@ void rp_engine_set_nats(
 	e->nats = nats;
 }
 
+void rp_engine_set_catalog(struct rp_engine *e, const struct rp_catalog *catalog)
+{
+	rp_queues_set_catalog(e->queues, catalog);
+	if (e->nats)
+		e->nats_ops->catalog(e->nats, catalog);
+}
+
 void engine_nats_block(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	if (e->nats)
@@ -30,6 +37,15 @@ bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents)
 	struct rp_engine *e = ctx;
 
 	return !e->nats || e->nats_ops->frame(e->nats, node, contents);
+}
+
+void engine_nats_exhausted(
+	void *ctx, struct rp_span name, struct rp_span group, uint64_t id, uint32_t deliveries)
+{
+	struct rp_engine *e = ctx;
+
+	if (e->nats)
+		e->nats_ops->exhausted(e->nats, name, group, id, deliveries);
 }
 
 static void mesh_post(void *ctx, unsigned shard, struct rp_nats_block *block)

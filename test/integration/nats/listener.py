@@ -169,10 +169,16 @@ def crashes():
             wait_until("the worker has left", WAIT_S, lambda: not json.loads(node.ctl("consumers", name, "-j"))["consumers"])
             return data_of(taken)
 
+        def parked(name):
+            return json.loads(node.ctl("parked", "list", name, "-j"))["messages"]
+
+        c.send(b"SUB $JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.s.* advisories\r\n")
         fill("s", 100, max_deliver=3)
         crash("s", 100)
-        for left in (100, 100, 99):
-            assert crash("s", 1) == ["0"] and c.depth("s") == left
+        for count in (0, 0, 1):
+            assert crash("s", 1) == ["0"] and len(parked("s")) == count
+        event = json.loads(c.take("advisories").data)
+        assert (event["stream"], event["consumer"], event["deliveries"]) == ("s", "w", 4)
         for i in range(1, 100):
             m, = c.fetch("s")
             assert (int(m.data), m.meta[0]) == (i, 2)
@@ -180,13 +186,53 @@ def crashes():
 
         fill("once", 3, max_deliver=1)
         crash("once", 3)
-        assert c.depth("once") == 0
+        assert c.depth("once") == 3 and not c.fetch("once", no_wait=True)
+        ids = [str(m["id"]) for m in parked("once")]
+        assert node.ctl("parked", "drop", "once", ids[1]) == "1 parked message removed\n"
+        assert node.ctl("parked", "requeue", "once") == "2 parked messages requeued\n"
+        assert data_of(c.fetch("once", 2)) == ["0", "2"]
+
+        # Requeueing many messages takes several commands.
+        c.add_queue("many", max_deliver=1, max_ack_pending=5000)
+        c.send(frame("many.k", "x") * 5000)
+        c.send(b"".join(frame(m.reply, "-NAK") for m in c.fetch("many", 5000)))
+        assert c.depth("many") == 5000 and not c.fetch("many", no_wait=True)
+        assert node.ctl("parked", "requeue", "many") == "5000 parked messages requeued\n"
 
         fill("deleted", 3, max_deliver=1)
         assert len(c.fetch("deleted", 3)) == 3
         c.must(f"{API}CONSUMER.DELETE.deleted.w")
         c.add_consumer("deleted")
         assert data_of(c.fetch("deleted", 3, expires=WAIT_S * 500 * MS)) == ["0", "1", "2"]
+
+
+def groups():
+    """The connections of a consumer share max_ack_pending and the advisory across nodes, also after a drain."""
+    with make_cluster(BINARIES, 3) as cluster:
+        clients = [connect(n.nats) for n in cluster.nodes]
+        wait_until("all nodes are online", WAIT_S, lambda: all(
+            [x["state"] for x in json.loads(n.ctl("nodes", "-j"))["nodes"]] == ["online"] * 3 for n in cluster.nodes))
+        clients[2].send(b"SUB $JS.EVENT.ADVISORY.> advisories\r\n")
+        clients[2].flush()
+        clients[0].add_queue("s", max_ack_pending=2, max_deliver=2, ack_wait=3600000 * MS)
+        for c in clients:
+            wait_until("the consumer is known", WAIT_S, lambda c=c: "config" in c.request(f"{API}CONSUMER.INFO.s.w"))
+        for text in "abcd":
+            clients[0].must("s.k", text)
+        a, b = clients[0].fetch("s", 2)
+        assert (a.meta[4], b.meta[4]) == (3, 2)
+        clients[0].ack(a, f'-NAK {{"delay": {3600000 * MS}}}')
+        clients[0].ack(b, "-NAK")
+        b, = clients[1].fetch("s")
+        assert not clients[2].fetch("s", no_wait=True)
+        clients[1].ack(b, "-NAK")
+        assert json.loads(clients[2].take("advisories").data)["stream_seq"] == b.meta[1]
+
+        clients[0].close()
+        cluster.nodes[0].ctl("drain")
+        assert data_of(clients[1].fetch("s")) == ["c"] and not clients[2].fetch("s", no_wait=True)
+        info = clients[2].must(f"{API}CONSUMER.INFO.s.w")
+        assert (info["num_ack_pending"], info["num_pending"], clients[2].depth("s")) == (2, 1, 4)
 
 
 def ack_wait():
@@ -213,14 +259,14 @@ def refusals():
     with one_node() as (node, c):
         c.add_queue("s")
         for config, text in (({"retention": "limits"}, "work-queue"), ({"mirror": {"name": "s"}}, "mirror"),
-                             ({"max_age": 1}, "ttl_ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
+                             ({"max_age": 1}, "100ms"), ({"subjects": ["a/b"]}, "slash"), ({"subjects": [">"]}, "API"),
                              ({"metadata": {str(i): "" for i in range(33)}}, "32 entries"),
                              ({"subjects": "a"}, "wrong type"), ({"republish": {"dest": "x"}}, "republish")):
             refused(c.add_stream("t", **config), text)
-        for config, text in (({"deliver_subject": "x"}, "push"), ({"durable_name": ""}, "ephemeral"),
-                             ({"backoff": [1]}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
+        for config, text in (({"headers_only": True}, "headers_only"), ({"rate_limit_bps": 1}, "rate_limit_bps"),
+                             ({"backoff": [1] * 65}, "backoff"), ({"filter_subject": "s.a;prefetch=0"}, "semicolon")):
             refused(c.add_consumer("s", "v", **config), text)
-        refused(c.request(f"{API}STREAM.MSG.GET.s", {"seq": 1}), "STREAM.MSG.GET")
+        refused(c.request(f"{API}STREAM.SNAPSHOT.s"), "STREAM.SNAPSHOT")
         refused(c.request("s.k", "x", {"Nats-Expected-Last-Sequence": 1}), "Nats-Expected-Last-Sequence")
         refused(c.request("s." + "k" * 254), "255 bytes")
         assert c.request("nowhere") == {"status": 503}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach name, suite : {'messages': ['core'], 'crashes': ['core'], 'refusals': ['core'], 'permissions': ['core'], 'tls': [], 'https': [], 'expiry': [], 'ack_wait': [], 'limits': [],
+foreach name, suite : {'messages': ['core'], 'crashes': ['core'], 'refusals': ['core'], 'permissions': ['core'], 'tls': [], 'https': [], 'expiry': [], 'ack_wait': [], 'groups': [], 'limits': [],
 	'consumers': [], 'headers': [], 'ids': [], 'cluster': [], 'handshake': [], 'raft': [], 'tap': [], 'timeouts': ['long']}
 	test('integration/nats/' + name, find_program('listener.py'), args: [meson.project_build_root() / 'app', name],
 		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], suite: ['integration'] + suite, timeout: 300)
@@ -7,6 +7,10 @@ endforeach
 foreach name : ['requests', 'disconnects', 'sessions', 'subscriptions', 'limits', 'stream', 'etcd', 'stop', 'permissions']
 	test('integration/nats/jobs/' + name, find_program('jobs.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
+foreach name : ['push', 'flow', 'inactive', 'messages', 'as_workqueue', 'permissions'] + (dep_libraft.found() ? ['restart'] : [])
+	test('integration/nats/consumers/' + name, find_program('consumers.py'), args: [meson.project_build_root() / 'app', name],
+		depends: [ringpostd, ringpostctl], suite: name == 'inactive' ? ['integration', 'long'] : 'integration', timeout: 300)
 endforeach
 test('integration/nats/default_address', find_program('default_address.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)

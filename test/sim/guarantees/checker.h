@@ -43,6 +43,8 @@ struct message {
 	unsigned node; /**< The node of the first put. */
 	uint64_t put_ns;
 	unsigned puts;
+	/** What the policy has promised to the put, or what a conversion has achieved since. */
+	struct rp_queue_storage promised;
 	bool put_open, confirmed;
 	bool maybe_stored; /**< A put has been confirmed, or has had an unknown outcome. */
 	uint64_t id;	   /**< The id in a durable queue, or 0 if unknown. */
@@ -55,6 +57,9 @@ struct message {
 	uint64_t settled_ns; /**< When an ack first returned OK, or 0. */
 	/** A crash has destroyed the only copy, or an ack has had an unknown outcome. */
 	bool may_be_gone;
+	bool park_sent;
+	uint64_t parked_ns; /**< When the parking was confirmed, or 0. */
+	bool unparked;	    /**< An operator has asked to requeue the parked message. */
 
 	struct job_history job;
 };
@@ -91,12 +96,16 @@ void checker_on_silent_loss(unsigned node);
 /** Reports that a node gets a zone of its own, or that the zone rules change in another way. */
 void checker_on_zone(unsigned node, bool isolated);
 
+/** Reports that the operator has changed the policy of a queue. */
+void checker_on_policy(const struct queue *q);
+
 /** Returns the id of a random confirmed message of a queue that no consumer has acked, or 0. */
 uint64_t checker_waiting_id(const struct queue *q);
 
 /* These functions implement the world_hooks of the same names. */
 void checker_on_started(unsigned node);
 void checker_on_exiting(unsigned node);
+void checker_on_recovery(const struct queue *q);
 void checker_on_record_changed(const char *queue, const struct rp_durable_record *old);
 
 /* ---- Reports of the clients ---- */
@@ -121,6 +130,15 @@ void checker_on_ack_result(struct message *m, const struct sim_result *result, b
 
 /** Reports that a consumer rejects or retries a message. */
 void checker_on_requeue(struct message *m, unsigned consumer);
+
+/** Reports that a consumer parks a message, which must not have been parked before. */
+void checker_on_park(struct message *m, unsigned consumer);
+
+/** Reports that a parking has been confirmed. */
+void checker_on_parked(struct message *m);
+
+/** Reports that an operator requeues a parked message, or all parked messages if `m` is NULL. */
+void checker_on_unpark(struct message *m);
 
 /** Reports that a dispatcher may take a consumer for dead, and give its messages to others. */
 void checker_on_consumer_lost(unsigned consumer);

@@ -71,6 +71,7 @@ static bool await_quiet(void)
 	while (least > 0) {
 		uint64_t left;
 
+		clients_unpark_all();
 		run_for(POLL_NS);
 		left = checker_work_left();
 		if (left < least) {
@@ -129,8 +130,8 @@ static void run_phases(void)
 /* Returns true if the seed has passed. `digest` depends on every random choice of the seed. */
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
-	static const struct world_hooks world_hooks = {
-		checker_on_started, checker_on_exiting, checker_on_record_changed};
+	static const struct world_hooks world_hooks = {checker_on_started, checker_on_exiting,
+		checker_on_record_changed, checker_on_recovery};
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 
