@@ -57,6 +57,17 @@ struct rp_span control_catalog_own_reply_to(void *ctx, struct rp_span queue)
 	return rp_span_of(d && d->policy.reply_to ? d->policy.reply_to : "");
 }
 
+struct rp_kv_compare control_catalog_unchanged(const struct rp_control *ctl, struct rp_span key)
+{
+	struct rp_kv_record r;
+
+	return (struct rp_kv_compare){.target = RP_KV_TARGET_MOD,
+		.key = key,
+		.number = rp_kv_record_get(control_keys(ctl), key, &r) && !r.deleted
+				  ? r.mod_revision
+				  : 0};
+}
+
 const struct rp_quota *control_catalog_quota(void *ctx, struct rp_span queue)
 {
 	return rp_catalog_quota(&((struct rp_control *)ctx)->catalog.current, queue);

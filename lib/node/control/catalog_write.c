@@ -337,17 +337,6 @@ static void prepare_put(struct write *w, struct rp_span path, const char *value)
 		.unchecked = true};
 }
 
-struct rp_kv_compare control_catalog_unchanged(const struct rp_control *ctl, struct rp_span key)
-{
-	struct rp_kv_record r;
-
-	return (struct rp_kv_compare){.target = RP_KV_TARGET_MOD,
-		.key = key,
-		.number = rp_kv_record_get(control_keys(ctl), key, &r) && !r.deleted
-				  ? r.mod_revision
-				  : 0};
-}
-
 static void reply_to_attempt(struct write *w);
 
 static void on_reply_to(void *ctx, int status, const char *message, const struct rp_kv_result *r)

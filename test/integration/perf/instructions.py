@@ -10,6 +10,7 @@ The counts depend on the compiler and on AVX2. Without a stored value or without
 """
 import argparse
 import json
+import os
 import re
 import subprocess
 import sys
@@ -49,6 +50,8 @@ def cost(program, mode, n):
 
 
 def main():
+    # With meson's MALLOC_PERTURB_, the counts would include the filling of every allocated and freed block.
+    os.environ.pop('MALLOC_PERTURB_', None)
     parser = argparse.ArgumentParser(description=__doc__.split('\n\n', maxsplit=1)[0])
     parser.add_argument('program', help='tcp_cost, or message_cost of test/integration/ringperf')
     parser.add_argument('compiler', help='name and version of the compiler')

@@ -7,6 +7,7 @@ Usage: scaling.py QUEUE_SCALING [SCENARIO...]
 The script counts the instructions of each scenario of scaling.c with callgrind, with a small and with a large count.
 For a scan, the script counts the instructions of the longest loop iteration.
 """
+import os
 import re
 import subprocess
 import sys
@@ -56,6 +57,8 @@ def costs(program, scenario):
 
 
 def main():
+    # With meson's MALLOC_PERTURB_, the counts would include the filling of every allocated and freed block.
+    os.environ.pop('MALLOC_PERTURB_', None)
     failed = False
     for scenario, (small, large, ratio_max) in SCENARIOS.items():
         if sys.argv[2:] and scenario not in sys.argv[2:]:
