@@ -718,7 +718,12 @@ int queue_purge(struct client *c, const struct options *o)
 
 int queue_remove(struct client *c, const struct options *o)
 {
-	return o->argc > 1 ? clear_run(c, "remove", "message", "removed", o) : queue_delete(c, o);
+	if (o->argc > 1)
+		return clear_run(c, "remove", "message", "removed", o);
+	if (!o->accept_loss)
+		return bad_usage(
+			"without a message id, the command removes the whole queue with its definition and all its messages; add an id from `ringpostctl queue peek`, or confirm with --accept-loss");
+	return queue_delete(c, o);
 }
 
 int parked_requeue(struct client *c, const struct options *o)

@@ -356,6 +356,7 @@ def check_remove(c):
     watch = second.watch(f"/q/picky/c/{who}")
     watch.wait("x", DEADLINE_S)
     before = ids()
+    fails(c, "confirm with --accept-loss", "queue", "remove", "picky", status=2)
     assert ask(c, "queue", "remove", "picky", before[2], schema="clear")["messages"] == 1
     assert c.run("queue", "remove", "picky", before[0]).stdout == "1 message removed\n"
     wait_until("the delivery is withdrawn", DEADLINE_S, lambda: "DELETE" in watch.lines())

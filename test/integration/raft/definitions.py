@@ -310,7 +310,7 @@ def durability():
         wait_until("a copy takes over", 60, lambda: Client(b.nats).request(f"{API}STREAM.INFO.kept").get("state"))
         assert depth(b, "kept") == 20
         assert Client(b.nats).must(f"{API}STREAM.DELETE.stream")["success"]
-        assert ctl_output(b, "queue", "remove", "removed") == "queue removed removed\n"
+        assert ctl_output(b, "queue", "remove", "removed", "--accept-loss") == "queue removed removed\n"
         assert definition(b, "removed") is None
         a.start()
         c.wait_ready()
