@@ -252,6 +252,11 @@ int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id)
 	return 0;
 }
 
+int sim_remove(struct sim *s, unsigned node, const char *queue, uint64_t token)
+{
+	return request_new(&s->nodes[node], RP_QUEUE_REMOVE, queue, 0, token) ? 0 : -ENOTCONN;
+}
+
 int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const char *reply_to,
 	uint64_t token)
 {

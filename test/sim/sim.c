@@ -581,14 +581,6 @@ void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits 
 	apply_limits(n);
 }
 
-void sim_reload_policies(struct sim *s, unsigned node)
-{
-	struct sim_node *n = &s->nodes[node];
-
-	rp_broker_set_policies(n->control, n->options.policies, n->options.policy_count);
-	sim_wake_control(n, s->now_ns);
-}
-
 void sim_drain(struct sim *s, unsigned node, bool on)
 {
 	struct sim_node *n = &s->nodes[node];

@@ -239,6 +239,9 @@ int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
 /** Requeues the parked message `id`, or the oldest parked messages if `id` is 0. */
 int sim_unpark(struct sim *s, unsigned node, const char *queue, uint64_t id);
 
+/** Removes a queue with all its messages. */
+int sim_remove(struct sim *s, unsigned node, const char *queue, uint64_t token);
+
 /** Submits a job whose chunks go to the queue `reply_to`. The job is copied. */
 int sim_put_job(struct sim *s, unsigned node, const struct sim_job *job, const char *reply_to,
 	uint64_t token);
@@ -375,9 +378,6 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns);
 
 /** Changes a node's limits, as a reload does. The field `draining` is ignored. */
 void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits);
-
-/** Makes a running node read sim_options.policies again, as a reload does. */
-void sim_reload_policies(struct sim *s, unsigned node);
 
 /** Returns the limits with which every node starts. */
 struct rp_broker_limits sim_limits(const struct sim *s);

@@ -32,10 +32,20 @@ static struct checker {
 	unsigned reloads;			  /* The nodes that have other limits now. */
 	uint64_t limits_until_ns;		  /* When a node last had other limits. */
 	uint64_t stopped_since_ns[CONSUMERS_MAX]; /* 0 for a worker that takes jobs. */
+	uint64_t stalled_until_ns[CONSUMERS_MAX];
 	unsigned lying; /* A bit for each node of checker_on_silent_loss(). */
 	uint64_t isolated_since_ns[NODES_MAX]; /* 0 for a node in the common zone. */
 	/* For each queue and each producer's node, the latest message with a first delivery. */
 	unsigned last_first[QUEUES_MAX][NODES_MAX];
+	struct queue_history {
+		bool may_park; /* The queue has had a deliveries_max. */
+		/* A removal may take the messages that are put before this time. */
+		uint64_t removing_until_ns;
+		uint32_t removed_epoch; /* The last epoch of a record that a removal has deleted. */
+	} queues[QUEUES_MAX];
+	const struct queue *removing; /* The queue whose removal has no result yet, or NULL. */
+	uint64_t removal_ns;	      /* When that removal began. */
+	uint64_t earlier_until_ns;    /* The queue's `removing_until_ns` before that removal. */
 	unsigned message_count;
 	unsigned first_probe; /* The first message that must succeed. */
 } checker;
@@ -82,7 +92,17 @@ static bool is_job(const struct message *m)
 
 static bool is_strict(const struct message *m)
 {
-	return checker_is_calm_since(m->put_ns);
+	return checker_is_calm_since(m->put_ns) && !m->meets_removal;
+}
+
+static struct queue_history *history_of(const struct queue *q)
+{
+	return &checker.queues[q - scenario.queues];
+}
+
+static void meet_removal(struct message *m)
+{
+	m->meets_removal = m->may_be_gone = true;
 }
 
 /* Returns the message with a key, or NULL. */
@@ -103,7 +123,7 @@ static void check_copies(const struct message *m)
 {
 	unsigned differ;
 
-	if (is_job(m) || !is_durable(m) || !m->id ||
+	if (is_job(m) || !is_durable(m) || !m->id || m->meets_removal ||
 		!(m->settled_ns || (m->confirmed && !m->ack_sent)))
 		return;
 	EXPECT(m->ack_sent ||
@@ -135,17 +155,31 @@ static void set_id(struct message *m, uint64_t id)
 {
 	if (id == 0)
 		return;
+	/* The dispatcher of a removed queue works until its Raft member learns of the removal. */
+	if (rp_route_idx_epoch(id) <= history_of(m->queue)->removed_epoch && !is_strict(m))
+		meet_removal(m);
 	EXPECT(!m->id || m->id == id || !is_durable(m),
 		"G3: message %u was stored twice despite dedup_s", m->number);
 	m->id = id;
 }
 
-/* ---- Changes of the durability ---- */
+/* ---- Changes of the definitions ---- */
+
+static uint32_t looser(uint32_t a, uint32_t b)
+{
+	return a && b ? RP_MAX(a, b) : 0;
+}
 
 static void limit_promise(struct message *m, struct rp_queue_policy policy)
 {
+	unsigned majority = rp_queue_policy_copies(&policy, scenario.founders) / 2 + 1;
+
+	m->deliveries_max = looser(m->deliveries_max, policy.deliveries_max);
+	if (m->confirmed)
+		return;
+	m->depth_max = looser(m->depth_max, policy.depth_max);
 	m->promised.durability = RP_MIN(m->promised.durability, policy.durability);
-	m->promised.min_copies = RP_MIN(m->promised.min_copies, policy.min_copies);
+	m->promised.min_copies = (uint8_t)RP_MIN((unsigned)m->promised.min_copies, majority);
 }
 
 /* A change is in force once every running node has the new policy. */
@@ -154,10 +188,12 @@ static void promise(struct message *m)
 	const struct queue *q = m->queue;
 
 	m->promised = (struct rp_queue_storage){q->durability};
-	if (q->changing)
-		m->promised = (struct rp_queue_storage){
-			q->changing->durability, .min_copies = q->changing->min_copies};
-	for (unsigned node = 0; q->changing && node < NODES_MAX; node++) {
+	if (!q->changing)
+		return;
+	m->promised.min_copies = UINT8_MAX;
+	m->depth_max = m->deliveries_max = 1;
+	limit_promise(m, *q->changing);
+	for (unsigned node = 0; node < NODES_MAX; node++) {
 		if (world_is_up(node))
 			limit_promise(m, rp_queues_policy(world_engine(node, q), span_of(q->name)));
 	}
@@ -165,10 +201,40 @@ static void promise(struct message *m)
 
 void checker_on_policy(const struct queue *q)
 {
+	history_of(q)->may_park |= q->changing->deliveries_max > 0;
 	FOR_MESSAGES (m) {
-		if (m->queue == q && !m->confirmed)
+		if (m->queue == q)
 			limit_promise(m, *q->changing);
 	}
+}
+
+void checker_on_policies_applied(unsigned node)
+{
+	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
+		q++) {
+		struct rp_queue_policy p =
+			rp_queues_policy(world_engine(node, q), span_of(q->name));
+		const struct rp_queue_policy *wanted = q->changing;
+
+		EXPECT(p.durability == wanted->durability && p.copies == wanted->copies &&
+				p.depth_max == wanted->depth_max &&
+				p.bytes_max == wanted->bytes_max &&
+				p.deliveries_max == wanted->deliveries_max,
+			"node %u resolves the definitions of %s to other settings", node, q->name);
+	}
+}
+
+/* Checks that a confirmed put has found space beside the messages that were surely waiting. */
+static void check_depth(const struct message *put)
+{
+	uint32_t waiting = 0;
+
+	if (!put->depth_max || !is_strict(put) || is_job(put))
+		return;
+	FOR_MESSAGES (m)
+		waiting += m->queue == put->queue && m->confirmed &&
+			   m->confirmed_ns < put->put_ns && !m->ack_sent && is_strict(m);
+	EXPECT(waiting < put->depth_max, "message %u was accepted beyond depth_max", put->number);
 }
 
 /* The record's durability covers the backlog. A failure can leave messages in a memory queue. */
@@ -209,6 +275,11 @@ void checker_on_record_changed(const char *queue, const struct rp_durable_record
 			(uint16_t)r->copy_set[i].incarnation);
 	counts.conversions_lost += !r->version && old->version && !world_durability(old);
 	counts.downgrades += !r->version && world_durability(old);
+	for (unsigned i = 0; old->version && r->uid != old->uid && i < scenario.queue_count; i++) {
+		if (strcmp(scenario.queues[i].name, queue) == 0 &&
+			checker.queues[i].removing_until_ns > now_ns())
+			checker.queues[i].removed_epoch = old->epoch;
+	}
 	if (!old->version || r->uid != old->uid)
 		return;
 	if (world_durability(r) > world_durability(old))
@@ -224,6 +295,76 @@ void checker_on_record_changed(const char *queue, const struct rp_durable_record
 	check_all_copies();
 }
 
+/* ---- Removals ---- */
+
+void checker_on_removal(const struct queue *q, unsigned node)
+{
+	bool is_copy_down = false;
+
+	NOTE("the operator removes %s at node %u", q->name, node);
+	for (unsigned i = 0; i < NODES_MAX; i++)
+		is_copy_down |= !world_is_up(i) && persist_is_member(q->name, i);
+	counts.removals_with_node_down += is_copy_down;
+	checker.removing = q;
+	checker.removal_ns = now_ns();
+	checker.earlier_until_ns = history_of(q)->removing_until_ns;
+	history_of(q)->removing_until_ns = RP_NEVER;
+	FOR_MESSAGES (m) {
+		if (m->queue == q)
+			meet_removal(m);
+	}
+}
+
+void checker_on_removal_result(const struct queue *q, unsigned node, bool succeeded)
+{
+	checker.removing = NULL;
+	if (!succeeded)
+		return;
+	counts.removals++;
+	history_of(q)->removing_until_ns = checker.earlier_until_ns;
+	FOR_MESSAGES (m) {
+		if (m->queue != q || !m->confirmed || m->confirmed_ns >= checker.removal_ns ||
+			m->removed_ns)
+			continue;
+		counts.messages_removed += !m->ack_sent && !is_job(m);
+		m->removed_ns = now_ns();
+		m->remover = node;
+		/* A node that is cut off learns of the removal only when the node returns. */
+		m->gone_ns = scenario.level < LEVEL_ALL || checker_is_calm_since(m->put_ns)
+				     ? now_ns() + IN_FLIGHT_NS
+				     : RP_NEVER;
+	}
+}
+
+static void settle_removals(void)
+{
+	for (unsigned i = 0; i < scenario.queue_count; i++) {
+		struct queue_history *h = &checker.queues[i];
+
+		if (h->removing_until_ns == RP_NEVER && checker.removing != &scenario.queues[i])
+			h->removing_until_ns = now_ns() + RECOVERY_NS;
+	}
+	FOR_MESSAGES (m) {
+		if (m->gone_ns == RP_NEVER)
+			m->gone_ns = now_ns() + SEC;
+	}
+}
+
+/* Only the memory of the nodes keeps the removal of a memory queue. */
+static void forget_removals(unsigned node)
+{
+	FOR_MESSAGES (m) {
+		if (m->gone_ns == RP_NEVER && m->remover == node && !is_durable(m))
+			m->removed_ns = m->gone_ns = 0;
+	}
+}
+
+static bool has_returned(const struct message *m, unsigned node, const struct sim_delivery *d)
+{
+	return m->removed_ns &&
+	       d->arrived_ns >= (node == m->remover ? m->removed_ns + IN_FLIGHT_NS : m->gone_ns);
+}
+
 /* ---- Failures ---- */
 
 void checker_on_failure(void)
@@ -236,6 +377,7 @@ void checker_on_health(void)
 	if (checker.calm_since_ns == RP_NEVER)
 		checker.calm_since_ns = now_ns() + RECOVERY_NS;
 	checker.lying = 0;
+	settle_removals();
 	check_all_copies();
 }
 
@@ -285,6 +427,7 @@ static void excuse_message(void *ctx, const struct rp_queue_message_info *info)
 /* Notes the messages that are lost with a node (G5). */
 static void excuse_messages(unsigned node)
 {
+	bool has_only_copy[QUEUES_MAX] = {false};
 	uint64_t listed = 0, stored = 0;
 
 	for (const struct queue *q = scenario.queues; q < scenario.queues + scenario.queue_count;
@@ -292,9 +435,13 @@ static void excuse_messages(unsigned node)
 		struct rp_queue_page page = {
 			.name = span_of(q->name), .exact = true, .rows_max = 256};
 
-		/* A crash loses no message on disk, and a listing would have to wait for reads. */
-		if (q->durability == RP_QUEUE_DISK || q->changing)
+		/* The record says what a copy survives, and a listing would wait for reads. */
+		if (has_raft() && persist_info(node, q->name).messages > 0) {
+			listed += persist_depth_in_memory(node, q->name);
+			has_only_copy[q - scenario.queues] =
+				world_durability(persist_record(q->name)) == RP_QUEUE_MEMORY;
 			continue;
+		}
 		do
 			page.cursor = rp_queue_list_messages(world_engine(node, q), &page,
 				RP_QUEUE_LIST_ALL, excuse_message, &listed);
@@ -306,7 +453,8 @@ static void excuse_messages(unsigned node)
 				  rp_engine_queues(sim_engine(scenario.sim, node, shard)));
 	/* The messages of a transfer, a merge or a conversion have no listing. */
 	FOR_MESSAGES (m)
-		m->may_be_gone |= (stored > listed || m->queue->changing) && !is_durable(m);
+		m->may_be_gone |= (stored > listed || has_only_copy[m->queue - scenario.queues]) &&
+				  !is_durable(m);
 }
 
 static void check_counters(unsigned node)
@@ -323,6 +471,9 @@ static void check_counters(unsigned node)
 			"G1: a message has left node %u without a counted outcome", node);
 		EXPECT(checker.calm_since_ns != 0 || t.counters.ownership_lost == 0,
 			"G3: node %u has lost a split brain without a failure", node);
+		EXPECT(!has_raft() ||
+				persist_index_bytes(node, shard) <= scenario.options.memory_bytes,
+			"node %u has miscounted the memory of its index", node);
 		EXPECT(streams->violations + streams->overflows == 0,
 			"node %u has reset a faulty stream", node);
 	}
@@ -331,6 +482,7 @@ static void check_counters(unsigned node)
 void checker_on_exiting(unsigned node)
 {
 	check_counters(node);
+	forget_removals(node);
 	if (!checker_is_calm_since(now_ns()))
 		excuse_messages(node);
 }
@@ -366,6 +518,8 @@ void checker_on_put(struct message *m, unsigned node)
 		m->put_ns = now_ns();
 		promise(m);
 	}
+	if (now_ns() < history_of(m->queue)->removing_until_ns)
+		meet_removal(m);
 	m->put_open = true;
 }
 
@@ -375,7 +529,12 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 
 	NOTE("message %u: the put returns %s", m->number, rp_qstatus_name(status));
 	m->put_open = false;
-	m->confirmed |= status == RP_Q_OK;
+	if (status == RP_Q_OK && !m->confirmed) {
+		check_depth(m);
+		m->confirmed = true;
+		m->confirmed_ns = now_ns();
+	}
+	counts.puts_over_limit += m->depth_max && status == RP_Q_DEPTH;
 	m->maybe_stored |= status == RP_Q_OK || status == RP_Q_UNREACHABLE;
 	counts.puts += status == RP_Q_OK;
 	counts.puts_unknown += status == RP_Q_UNREACHABLE;
@@ -387,8 +546,7 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 			checker.reset_ns + IN_FLIGHT_NS > m->put_ns,
 		"G3: the put of message %u has an unknown outcome without a failure", m->number);
 	EXPECT(status != RP_Q_DURABLE_LIMIT, "a put is refused with a wrong reason");
-	EXPECT(status != RP_Q_OK || !is_durable(m) || m->attempt > 0 || is_job(m) ||
-			!is_strict(m) ||
+	EXPECT(status != RP_Q_OK || !is_durable(m) || m->ack_sent || is_job(m) || !is_strict(m) ||
 			persist_record(m->queue->name)->count >= m->promised.min_copies,
 		"G1: message %u has fewer copies than were promised", m->number);
 	set_id(m, result->message_id);
@@ -411,7 +569,8 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	counts.puts_strict += m->attempt == 0;
 	EXPECT(m->attempt == 0 || m->released,
 		"G2, G3: message %u was delivered twice without a failure", m->number);
-	EXPECT(d->attempt > m->attempt || (m->park_sent && m->unparked),
+	EXPECT(d->attempt > m->attempt ||
+			((m->park_sent || history_of(m->queue)->may_park) && m->unparked),
 		"G2: message %u has delivery count %u after %u", m->number, d->attempt, m->attempt);
 	if (d->attempt > 1 || m->queue->consumers > 1 || m->puts > 1 || is_job(m))
 		return;
@@ -463,6 +622,10 @@ struct message *checker_on_delivery(
 		"G1: message %u was delivered while it was parked", m->number);
 	EXPECT(!is_too_late(m, d, m->settled_ns),
 		"G1, G3: message %u was delivered after its ack had been confirmed", m->number);
+	/* A consumer that has stalled first reads the deliveries that were on their way. */
+	EXPECT(!has_returned(m, node, d) ||
+			d->arrived_ns < checker.stalled_until_ns[consumer] + IN_FLIGHT_NS,
+		"message %u was delivered after the removal of its queue", m->number);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
 	if (is_strict(m))
@@ -507,6 +670,15 @@ void checker_on_requeue(struct message *m, unsigned consumer)
 	m->job.may_fail = true;
 }
 
+void checker_on_requeued(struct message *m)
+{
+	if (++m->refusals != m->deliveries_max || !is_strict(m) || is_job(m))
+		return;
+	NOTE("message %u has reached deliveries_max", m->number);
+	counts.exhausted++;
+	m->parked_ns = now_ns();
+}
+
 void checker_on_park(struct message *m, unsigned consumer)
 {
 	checker_on_requeue(m, consumer);
@@ -538,6 +710,12 @@ void checker_on_consumer_lost(unsigned consumer)
 		m->released |= m->attempt > 0 && m->consumer == consumer;
 		m->job.may_fail |= m->attempt > 0 && m->consumer == consumer;
 	}
+}
+
+void checker_on_consumer_stalled(unsigned consumer, uint64_t until_ns)
+{
+	NOTE("consumer %u stops reading", consumer);
+	checker.stalled_until_ns[consumer] = until_ns;
 }
 
 void checker_on_consumer_ended(unsigned consumer, enum sim_end reason)
@@ -733,7 +911,7 @@ static uint64_t jobs_without_reply_queue(void)
 
 uint64_t checker_work_left(void)
 {
-	uint64_t excused = jobs_without_reply_queue(), sum = 0;
+	uint64_t excused = jobs_without_reply_queue(), sum = checker.removing != NULL;
 
 	FOR_SHARDS (node, shard) {
 		struct rp_queues_totals t = world_totals(node, shard);

@@ -45,6 +45,9 @@ struct message {
 	unsigned puts;
 	/** What the policy has promised to the put, or what a conversion has achieved since. */
 	struct rp_queue_storage promised;
+	/** The loosest limits that any node may have applied to the message, or 0 for none. */
+	uint32_t depth_max, deliveries_max;
+	uint64_t confirmed_ns;
 	bool put_open, confirmed;
 	bool maybe_stored; /**< A put has been confirmed, or has had an unknown outcome. */
 	uint64_t id;	   /**< The id in a durable queue, or 0 if unknown. */
@@ -57,9 +60,15 @@ struct message {
 	uint64_t settled_ns; /**< When an ack first returned OK, or 0. */
 	/** A crash has destroyed the only copy, or an ack has had an unknown outcome. */
 	bool may_be_gone;
+	unsigned refusals; /**< The confirmed rejects and retries. */
 	bool park_sent;
 	uint64_t parked_ns; /**< When the parking was confirmed, or 0. */
 	bool unparked;	    /**< An operator has asked to requeue the parked message. */
+
+	bool meets_removal;  /**< A removal of the queue may have taken the message. */
+	uint64_t removed_ns; /**< When a removal that began after the put was confirmed, or 0. */
+	unsigned remover;    /**< The node that has confirmed that removal. */
+	uint64_t gone_ns;    /**< After the removal, the time from which no node may deliver. */
 
 	struct job_history job;
 };
@@ -99,6 +108,15 @@ void checker_on_zone(unsigned node, bool isolated);
 /** Reports that the operator has changed the policy of a queue. */
 void checker_on_policy(const struct queue *q);
 
+/** Reports that a node has applied the latest definitions. */
+void checker_on_policies_applied(unsigned node);
+
+/** Reports that the operator begins to remove a queue through a node. */
+void checker_on_removal(const struct queue *q, unsigned node);
+
+/** Reports the end of a removal. A removal that has failed may still take effect. */
+void checker_on_removal_result(const struct queue *q, unsigned node, bool succeeded);
+
 /** Returns the id of a random confirmed message of a queue that no consumer has acked, or 0. */
 uint64_t checker_waiting_id(const struct queue *q);
 
@@ -131,6 +149,9 @@ void checker_on_ack_result(struct message *m, const struct sim_result *result, b
 /** Reports that a consumer rejects or retries a message. */
 void checker_on_requeue(struct message *m, unsigned consumer);
 
+/** Reports that a reject or a retry has been confirmed. */
+void checker_on_requeued(struct message *m);
+
 /** Reports that a consumer parks a message, which must not have been parked before. */
 void checker_on_park(struct message *m, unsigned consumer);
 
@@ -142,6 +163,9 @@ void checker_on_unpark(struct message *m);
 
 /** Reports that a dispatcher may take a consumer for dead, and give its messages to others. */
 void checker_on_consumer_lost(unsigned consumer);
+
+/** Reports that a consumer does not read its events until `until_ns`. */
+void checker_on_consumer_stalled(unsigned consumer, uint64_t until_ns);
 
 /** Reports that a node has ended a consumer's connection. */
 void checker_on_consumer_ended(unsigned consumer, enum sim_end reason);

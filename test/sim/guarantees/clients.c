@@ -6,6 +6,7 @@
 
 #include "checker.h"
 #include "clients.h"
+#include "definitions.h"
 #include "world.h"
 
 #define TASKS_MAX (4 * MESSAGES_MAX)
@@ -27,7 +28,15 @@ struct consumer {
 /* The work for one message. A task has at most one open request. The request's token is the address
  * of the task. */
 struct task {
-	enum { TASK_PUT, TASK_ACK, TASK_REQUEUE, TASK_PARK, TASK_RESPOND, TASK_DONE } step;
+	enum {
+		TASK_PUT,
+		TASK_ACK,
+		TASK_REQUEUE,
+		TASK_PARK,
+		TASK_RESPOND,
+		TASK_REMOVE,
+		TASK_DONE
+	} step;
 	struct message *message;
 	struct consumer *consumer;
 	uint32_t generation;
@@ -46,6 +55,15 @@ static struct clients {
 	unsigned consumer_count, task_count;
 	uint64_t last_handle;
 	bool loaded, divided, stopped;
+	/* The removal that is in progress, if `queue` is not NULL. */
+	struct removal {
+		struct task task;
+		const struct queue *queue;
+		unsigned node;
+		bool is_redefined;
+		uint64_t raft_index; /* The node has applied this index when it has the new
+					definition. */
+	} removal;
 } clients;
 
 static struct task tasks[TASKS_MAX];
@@ -197,6 +215,10 @@ void clients_probe(void)
 
 /* ---- Connections ---- */
 
+/* Messages wait for their redelivery for up to a minute, and count as pending meanwhile. */
+static const char *const group_settings[] = {
+	";group=g;pending_max=16", ";group=g;pending_max=6", ";group=g"};
+
 static const char *settings_of(const struct consumer *k)
 {
 	return k->stopped ? ";prefetch=0" : k->settings;
@@ -248,7 +270,7 @@ void clients_connect(void)
 		bool has_group = q->content == CONTENT_MESSAGES && one_in(4);
 
 		for (unsigned i = 0; i < q->consumers; i++)
-			consumer_add(q, has_group ? ";group=g;pending_max=16"
+			consumer_add(q, has_group ? group_settings[0]
 					: q == scenario.replies
 						? ""
 						: settings[random_below(RP_ARRAY_SIZE(settings))]);
@@ -296,9 +318,10 @@ void clients_disturb(enum client_fault fault)
 	if (k->handle == 0 || k->deaf)
 		return;
 	if (fault == CLIENT_STALLS) {
-		NOTE("consumer %u stops reading", k->number);
-		sim_consumer_stall(
-			scenario.sim, k->node, k->handle, now_ns() + random_below(8 * SEC));
+		uint64_t until_ns = now_ns() + random_below(8 * SEC);
+
+		checker_on_consumer_stalled(k->number, until_ns);
+		sim_consumer_stall(scenario.sim, k->node, k->handle, until_ns);
 		return;
 	}
 	if (fault == CLIENT_CRASHES && k->queue != scenario.replies) {
@@ -328,6 +351,21 @@ bool clients_stop_worker(void)
 		return false;
 	set_stopped(k, true);
 	return true;
+}
+
+void clients_change_group(const struct queue *q)
+{
+	const char *settings = group_settings[random_below(RP_ARRAY_SIZE(group_settings))];
+
+	for (struct consumer *k = clients.consumers; k < clients.consumers + clients.consumer_count;
+		k++) {
+		if (k->queue != q || !strstr(k->settings, "group"))
+			continue;
+		NOTE("consumer %u gets the settings %s", k->number, settings);
+		counts.group_changes++;
+		k->settings = settings;
+		sim_consumer_configure(scenario.sim, k->node, k->handle, settings);
+	}
 }
 
 void clients_restart_workers(void)
@@ -378,6 +416,54 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, enum sim_end rea
 	reconnect_soon(k);
 }
 
+/* ---- The removal of a queue ---- */
+
+static void end_removal(bool succeeded)
+{
+	checker_on_removal_result(clients.removal.queue, clients.removal.node, succeeded);
+	clients.removal.queue = NULL;
+}
+
+static void submit_removal(void *unused)
+{
+	struct removal *r = &clients.removal;
+
+	if (r->is_redefined && world_is_up(r->node) &&
+		(!definitions_are_known(r->node) || harness.nodes[r->node].applied < r->raft_index))
+		after(5 * MS, submit_removal, NULL);
+	else if (sim_remove(scenario.sim, r->node, r->queue->name, (uintptr_t)&r->task) != 0)
+		end_removal(false);
+}
+
+/* The messages go before and after the change of the definition, as in `ringpostctl queue remove`.
+ */
+static void on_removal_result(enum rp_qstatus status)
+{
+	struct removal *r = &clients.removal;
+	bool succeeded = status == RP_Q_OK || status == RP_Q_NOT_FOUND;
+
+	NOTE("the removal of %s returns %s", r->queue->name, rp_qstatus_name(status));
+	if (!succeeded || r->is_redefined) {
+		end_removal(succeeded);
+		return;
+	}
+	r->is_redefined = true;
+	r->raft_index = persist.applied;
+	definitions_change(r->queue);
+	after(MS, submit_removal, NULL);
+}
+
+void clients_remove_queue(const struct queue *q)
+{
+	int node = world_serving_node(world_random_node());
+
+	if (node < 0 || clients.removal.queue)
+		return;
+	clients.removal = (struct removal){{TASK_REMOVE}, q, (unsigned)node};
+	checker_on_removal(q, (unsigned)node);
+	submit_removal(NULL);
+}
+
 /* ---- Consumers ---- */
 
 /* Returns the node for a consumer's next request, or -1. */
@@ -385,7 +471,7 @@ static int node_for_request(const struct consumer *k)
 {
 	int node = world_serving_node(one_in(4) ? world_random_node() : k->node);
 
-	if (!clients.divided || k->queue->durability != RP_QUEUE_MEMORY)
+	if (!clients.divided || (k->queue->durability != RP_QUEUE_MEMORY && !k->queue->changing))
 		return node;
 	/* A client sends requests only to the cluster in which the client consumes. */
 	return k->handle != 0 && node == (int)k->node ? node : -1;
@@ -519,6 +605,12 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 		on_chunks_result(t, result);
 		return;
 	}
+	if (t->step == TASK_REMOVE) {
+		on_removal_result(status);
+		return;
+	}
+	if (t->step == TASK_REQUEUE && status == RP_Q_OK)
+		checker_on_requeued(t->message);
 	if (t->step == TASK_ACK)
 		checker_on_ack_result(t->message, result, is_current(t));
 	if (t->step == TASK_PARK && status == RP_Q_OK) {

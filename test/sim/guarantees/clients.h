@@ -42,5 +42,11 @@ void clients_leave_node(unsigned node);
 /** Tells the clients whether the nodes form separate clusters, as after a member's removal. */
 void clients_set_divided(bool divided);
 
+/** Gives the consumer group of a queue, if the queue has a group, another `pending_max`. */
+void clients_change_group(const struct queue *q);
+
+/** Begins to remove a queue and to define the queue anew, unless a removal is in progress. */
+void clients_remove_queue(const struct queue *q);
+
 /** Requeues the parked messages of all queues, as an operator does. */
 void clients_unpark_all(void);

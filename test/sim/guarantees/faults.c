@@ -4,6 +4,7 @@
 
 #include "checker.h"
 #include "clients.h"
+#include "definitions.h"
 #include "faults.h"
 #include "world.h"
 
@@ -165,25 +166,22 @@ static void restore_limits(unsigned node)
 	sim_set_limits(scenario.sim, node, &l);
 }
 
-/* A queue gets another durability. A queue with a single copy may also get more copies. */
-static void change_durability(void)
+/* Changes a definition or a consumer group, or removes a queue. The first queue is the favourite.
+ */
+static void change_queue(void)
 {
-	const struct queue *q = &scenario.queues[random_below(scenario.queue_count)];
-	struct rp_queue_policy *policy;
+	const struct queue *q =
+		&scenario.queues[one_in(2) ? random_below(scenario.queue_count) : 0];
+	bool is_node_down = false;
 
-	q = q->changing ? q : scenario.queues;
-	policy = q->changing;
-	policy->durability = scenario_draw_durability();
-	if (policy->copies == 1 && scenario.founders > 1 && one_in(2)) {
-		policy->copies = 3;
-		policy->min_copies = 2;
-	}
-	NOTE("%s gets durability %d and copies %u", q->name, policy->durability, policy->copies);
-	checker_on_policy(q);
-	for (unsigned node = 0; node < NODES_MAX; node++) {
-		if (world_is_up(node))
-			sim_reload_policies(scenario.sim, node);
-	}
+	for (unsigned node = 0; node < scenario.founders; node++)
+		is_node_down |= !world_is_up(node);
+	if (q->content != CONTENT_REPLIES && one_in(is_node_down ? 2 : 6))
+		clients_remove_queue(q);
+	else
+		definitions_change(q);
+	if (one_in(3))
+		clients_change_group(q);
 }
 
 static void set_zones(unsigned a, unsigned b, bool isolated)
@@ -749,9 +747,9 @@ static void overlap_faults(void)
 {
 	for (uint64_t i = 1 + random_below(scenario.level == LEVEL_NO_FAILURES ? 8 : 6); i > 0;
 		i--) {
-		/* The next fault often strikes during the conversion. */
+		/* The next fault often strikes during the conversion or the removal. */
 		if (scenario.has_changes && !one_in(3)) {
-			change_durability();
+			change_queue();
 			run_for(random_below(100 * RP_NS_PER_US << random_below(12)));
 		}
 		begin_fault(choose_kind());
@@ -785,9 +783,10 @@ void faults_run_round(void)
 {
 	faults.in_round = true;
 	faults.losses_left =
-		scenario.has_changes ? scenario.founders > 1 && scenario.copies != 1
-		: has_raft() ? persist_record(scenario.queues[0].name)->storage.min_copies - 1u
-			     : 0;
+		!has_raft() ? 0
+		: scenario.has_changes
+			? scenario.founders > 1 && scenario.copies != 1
+			: persist_record(scenario.queues[0].name)->storage.min_copies - 1u;
 	harness.shrinking = false;
 	heal_network(0);
 	/* A slow Raft keeps the swaps of records open while other faults strike. */

@@ -12,6 +12,7 @@
  *   scenario.c    draws the cluster and the queues of a seed
  *   world.c       runs the nodes, and plays the operator
  *   checker.c     keeps the history, and checks the guarantees
+ *   definitions.c changes the definitions, and passes them to the nodes
  *   requesters.c  plays the requesters that have an inbox
  *   clients.c     plays the producers, the consumers, the workers and the other requesters
  *   faults.c      injects the faults
@@ -27,6 +28,7 @@
 
 #include "checker.h"
 #include "clients.h"
+#include "definitions.h"
 #include "faults.h"
 #include "world.h"
 
@@ -38,12 +40,21 @@
 
 static bool event_is_missing;
 
+static const char *find_problem(void)
+{
+	for (unsigned node = 0; node < NODES_MAX; node++) {
+		if (world_is_up(node) && !definitions_are_known(node))
+			return "a node lacks the latest definitions";
+	}
+	return world_problem();
+}
+
 /* Restarts the nodes that are down, and waits until the cluster is healthy. */
 static bool await_health(void)
 {
 	const char *problem;
 
-	for (uint64_t waited_ns = 0; (problem = world_problem()); waited_ns += POLL_NS) {
+	for (uint64_t waited_ns = 0; (problem = find_problem()); waited_ns += POLL_NS) {
 		if (waited_ns >= PATIENCE_NS) {
 			checker_fail("G8: %s", problem);
 			return false;
@@ -71,6 +82,7 @@ static bool await_quiet(void)
 	while (least > 0) {
 		uint64_t left;
 
+		definitions_lift_limits();
 		clients_unpark_all();
 		run_for(POLL_NS);
 		left = checker_work_left();
@@ -127,16 +139,23 @@ static void run_phases(void)
 	}
 }
 
+static void on_started(unsigned node)
+{
+	definitions_on_started(node);
+	checker_on_started(node);
+}
+
 /* Returns true if the seed has passed. `digest` depends on every random choice of the seed. */
 static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest)
 {
-	static const struct world_hooks world_hooks = {checker_on_started, checker_on_exiting,
-		checker_on_record_changed, checker_on_recovery};
+	static const struct world_hooks world_hooks = {
+		on_started, checker_on_exiting, checker_on_record_changed, checker_on_recovery};
 	struct sim_hooks hooks = clients_init();
 	const char *leak;
 
 	scenario_draw(seed, verbose, corrupt);
 	checker_init();
+	definitions_init();
 	faults_init();
 	hooks.tamper = corrupt ? faults_tamper : NULL;
 	world_create(&hooks, &world_hooks);
@@ -147,6 +166,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	*digest =
 		scenario.rand.state ^ harness.rand.state ^ sim_rand(scenario.sim)->state ^ now_ns();
 	leak = world_destroy();
+	definitions_fini();
 	if (leak)
 		printf("seed %" PRIu64 ", at the end: %s\n", seed, leak);
 	return !leak && !checker_has_failed();

@@ -15,7 +15,7 @@ from mutant import Simulator
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
 
-# (the guarantee, or None for any violation; the fault; the file below lib/; the original text; the replacement)
+# (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/; the original text; the replacement)
 MUTATIONS = [
     ("G1", "a transfer omits the log", "queue/replica.c",
      "!send_log(s, to) && ", ""),
@@ -90,7 +90,7 @@ MUTATIONS = [
     (None, "a copy from disk takes over without a second member", "durable/election.c",
      "(s->silent + s->unreachable > 0 ? 2u : 1u)", "1"),
     ("G6", "a durable job is not recorded as started", "durable/serve.c",
-     "add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, deliveries});", ""),
+     "add_range(s->queue->durable, PENDING_MARKS, (struct id_range){log_id(r), 1, mark});", ""),
     (None, "a failover forgets the deduplication window", "durable/serve.c",
      "if (left_ns > 0 && dedup_add(", "if (false && dedup_add("),
     ("G3", "a stopping dispatcher exits before it has passed on the delivery state", "queue/transfer.c",
@@ -107,6 +107,18 @@ MUTATIONS = [
      "missing->length == 0 && !is_compared(remote)", "false"),
     ("G1", "a put does not wait for a conversion", "durable/serve.c",
      "if (serve_is_converting(dq))", "if (false)"),
+    ("G1", "a replicated queue shrinks to one copy before it is on disk", "durable/leader.c",
+     "wanted.copies = RP_MAX(wanted.copies, (uint8_t)2);", ";"),
+    ("index", "a move to disk does not count the waiting jobs", "durable/copy.c",
+     "backlog_on_pager(copy->queue->leader->state);", ";"),
+    ("removal", "a removal leaves the messages of a memory queue", "queue/dispatcher.c",
+     "scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);", ""),
+    ("removal", "a node that was cut off ignores a removal", "queue/queue.c",
+     "age_ns = removal_on_frame(qs, f);", "age_ns = RP_NEVER;"),
+    (None, "a queue in use keeps its old definition", "queue/queue.c",
+     "q->roles->policy_version = q->roles->memory_version = 0;", ""),
+    ("parked", "a queue ignores deliveries_max", "queue/consumer.c",
+     "counts && limit && e->failures >= limit", "false"),
     (None, "a swap does not compare the version", "kv/mvcc/txn.c",
      "if (found == op->user && (v ||", "if ((v ||"),
     (None, "a shard does not learn the records of a Raft snapshot", "durable/registry.c",

@@ -65,14 +65,6 @@ static void draw_cluster(struct scenario *s)
 	o->work_max = one_in(4) ? 8 : 0;
 }
 
-enum rp_queue_durability scenario_draw_durability(void)
-{
-	enum rp_queue_durability d =
-		(enum rp_queue_durability)random_below(scenario.durability + 1);
-
-	return d == RP_QUEUE_REPLICATED && scenario.founders == 1 ? RP_QUEUE_MEMORY : d;
-}
-
 static const struct queue *add_queue(struct scenario *s, enum content content)
 {
 	struct queue *q = &s->queues[s->queue_count++];
@@ -85,12 +77,10 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	if (q->durability != RP_QUEUE_MEMORY)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
-			.durability = q->durability,
-			.copies = (uint8_t)s->copies};
-	if (q->durability != RP_QUEUE_MEMORY && s->has_changes) {
-		q->changing = &s->policies[s->options.policy_count - 1];
-		q->changing->durability = scenario_draw_durability();
-	}
+			.durability = s->has_changes ? RP_QUEUE_MEMORY : q->durability,
+			.copies = s->has_changes ? 0 : (uint8_t)s->copies};
+	if (s->has_changes)
+		q->changing = &s->defined[s->queue_count - 1];
 	return q;
 }
 
@@ -113,7 +103,7 @@ void scenario_draw(uint64_t seed, bool verbose, bool corrupt)
 	*s = (struct scenario){
 		.seed = seed, .verbose = verbose, .corrupt = corrupt, .rand = {~seed}};
 	draw_cluster(s);
-	s->has_changes = has_raft() && seed % 3 == 0;
+	s->has_changes = seed % 3 == 0;
 	draw_queues(s);
 	s->level = one_in(has_raft() ? 8 : 3) ? LEVEL_NO_FAILURES
 		   : one_in(6)		      ? LEVEL_CRASHES

@@ -33,7 +33,7 @@ struct queue {
 	char name[16];
 	enum content content;
 	enum rp_queue_durability durability; /**< The highest durability that the queue may have. */
-	struct rp_queue_policy *changing;    /**< The policy if the operator changes it, or NULL. */
+	struct rp_queue_policy *changing;    /**< What the definitions say, or NULL without any. */
 	unsigned consumers;
 };
 
@@ -51,10 +51,12 @@ extern struct scenario {
 	unsigned copies; /**< The policy `copies` of those queues, or 0 for the default. */
 	struct queue queues[QUEUES_MAX];
 	struct rp_queue_policy policies[QUEUES_MAX];
+	struct rp_queue_policy defined[QUEUES_MAX];
 	unsigned queue_count;
 	const struct queue *jobs;    /**< The queue of the jobs, or NULL. */
 	const struct queue *replies; /**< The reply queue of the jobs without an inbox, or NULL. */
-	bool has_changes; /**< The operator changes the durability of the durable queues. */
+	bool has_changes; /**< The operator changes the definitions of the queues, and removes
+			     queues. */
 	enum level level;
 	unsigned rounds;
 	/** The queues on disk get bursts of large messages, which their consumers retry or leave
@@ -66,50 +68,57 @@ extern struct scenario {
 } scenario;
 
 /** The events that a large run must have exercised: X(name, description). */
-#define EVENTS(X)                                                       \
-	X(seeds_single, "seeds with one node")                          \
-	X(seeds_five, "seeds with five nodes")                          \
-	X(seeds_memory, "seeds without Raft")                           \
-	X(seeds_replicated, "seeds with replicated queues")             \
-	X(seeds_disk, "seeds with queues on disk")                      \
-	X(puts, "confirmed puts")                                       \
-	X(puts_strict, "messages whose delivery followed no failure")   \
-	X(puts_unknown, "puts with an unknown outcome")                 \
-	X(puts_disk_full, "puts refused by a full disk")                \
-	X(acks, "confirmed acks")                                       \
-	X(parkings, "confirmed parkings")                               \
-	X(jobs_succeeded, "jobs that succeeded")                        \
-	X(jobs_failed, "jobs that their worker failed")                 \
-	X(jobs_ended, "jobs that the cluster failed")                   \
-	X(jobs_lost, "jobs whose inbox reported their loss")            \
-	X(jobs_redelivered, "jobs that went to a second worker")        \
-	X(jobs_resumed, "jobs that their requester resumed")            \
-	X(chunks, "chunks received")                                    \
-	X(gaps, "chunks refused because of a gap")                      \
-	X(transfers, "transfers of memory queues")                      \
-	X(split_brains, "merges after a split brain")                   \
-	X(resends, "events sent again after a resume")                  \
-	X(returns, "deliveries recalled from slow readers")             \
-	X(commands_duplicate, "resent commands that had been executed") \
-	X(partitions_one_way, "one-way partitions")                     \
-	X(bit_flips, "bit flips in message logs")                       \
-	X(queue_bit_flips, "bit flips in data files and indexes")       \
-	X(deleted_files, "deleted data files and indexes")              \
-	X(checkpoints, "checkpoints")                                   \
-	X(read_bytes, "bytes of messages read back from files")         \
-	X(scrubbed_bytes, "bytes scrubbed")                             \
-	X(repairs, "messages repaired from another copy")               \
-	X(zeroed_tails, "zeroed tails of message logs")                 \
-	X(old_images, "old images of message logs")                     \
-	X(deleted_logs, "deleted message logs")                         \
-	X(members_added, "members added")                               \
-	X(learners_added, "learners added")                             \
-	X(members_removed, "members removed")                           \
-	X(backlog_converted, "waiting messages that became durable")    \
-	X(backlog_moved, "waiting messages that moved to disk")         \
-	X(conversions_lost, "conversions that a crash ended")           \
-	X(downgrades, "empty queues that lost durability")              \
-	X(set_changes, "changes of a set of copies")                    \
+#define EVENTS(X)                                                           \
+	X(seeds_single, "seeds with one node")                              \
+	X(seeds_five, "seeds with five nodes")                              \
+	X(seeds_memory, "seeds without Raft")                               \
+	X(seeds_replicated, "seeds with replicated queues")                 \
+	X(seeds_disk, "seeds with queues on disk")                          \
+	X(puts, "confirmed puts")                                           \
+	X(puts_strict, "messages whose delivery followed no failure")       \
+	X(puts_unknown, "puts with an unknown outcome")                     \
+	X(puts_disk_full, "puts refused by a full disk")                    \
+	X(acks, "confirmed acks")                                           \
+	X(parkings, "confirmed parkings")                                   \
+	X(jobs_succeeded, "jobs that succeeded")                            \
+	X(jobs_failed, "jobs that their worker failed")                     \
+	X(jobs_ended, "jobs that the cluster failed")                       \
+	X(jobs_lost, "jobs whose inbox reported their loss")                \
+	X(jobs_redelivered, "jobs that went to a second worker")            \
+	X(jobs_resumed, "jobs that their requester resumed")                \
+	X(chunks, "chunks received")                                        \
+	X(gaps, "chunks refused because of a gap")                          \
+	X(transfers, "transfers of memory queues")                          \
+	X(split_brains, "merges after a split brain")                       \
+	X(resends, "events sent again after a resume")                      \
+	X(returns, "deliveries recalled from slow readers")                 \
+	X(commands_duplicate, "resent commands that had been executed")     \
+	X(partitions_one_way, "one-way partitions")                         \
+	X(bit_flips, "bit flips in message logs")                           \
+	X(queue_bit_flips, "bit flips in data files and indexes")           \
+	X(deleted_files, "deleted data files and indexes")                  \
+	X(checkpoints, "checkpoints")                                       \
+	X(read_bytes, "bytes of messages read back from files")             \
+	X(scrubbed_bytes, "bytes scrubbed")                                 \
+	X(repairs, "messages repaired from another copy")                   \
+	X(zeroed_tails, "zeroed tails of message logs")                     \
+	X(old_images, "old images of message logs")                         \
+	X(deleted_logs, "deleted message logs")                             \
+	X(members_added, "members added")                                   \
+	X(learners_added, "learners added")                                 \
+	X(members_removed, "members removed")                               \
+	X(backlog_converted, "waiting messages that became durable")        \
+	X(backlog_moved, "waiting messages that moved to disk")             \
+	X(conversions_lost, "conversions that a crash ended")               \
+	X(downgrades, "empty queues that lost durability")                  \
+	X(definitions_deleted, "definitions that a node deleted")           \
+	X(puts_over_limit, "puts refused by a definition's limit")          \
+	X(exhausted, "messages that reached deliveries_max")                \
+	X(group_changes, "changes of a consumer group")                     \
+	X(removals, "removals of a queue")                                  \
+	X(removals_with_node_down, "removals while a copy's node was down") \
+	X(messages_removed, "waiting messages that were removed")           \
+	X(set_changes, "changes of a set of copies")                        \
 	X(failovers, "failovers of durable queues")
 
 /** The counts of events, summed over all seeds. */
@@ -121,9 +130,6 @@ extern struct counts {
 
 /** Draws the scenario of a seed. */
 void scenario_draw(uint64_t seed, bool verbose, bool corrupt);
-
-/** Returns a random durability for a queue with `changing`. */
-enum rp_queue_durability scenario_draw_durability(void);
 
 /** Prints a line of the history, with the simulated time. Use NOTE(). */
 __attribute__((format(printf, 1, 2))) void scenario_print(const char *format, ...);

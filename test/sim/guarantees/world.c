@@ -414,7 +414,10 @@ void world_recover_queues(void)
 		const char *name = scenario.queues[q].name;
 		const struct rp_durable_record *r = persist_record(name);
 		unsigned node = world_random_node();
-		bool waits = r->version && world_durability(r) < scenario.durability;
+		/* In a scenario with disks, more nodes may crash than a replicated queue survives.
+		 */
+		bool waits = world_durability(r) == RP_QUEUE_REPLICATED &&
+			     scenario.durability == RP_QUEUE_DISK;
 
 		for (unsigned i = 0; i < r->count; i++)
 			waits |= !member_find(r->copy_set[i].node);

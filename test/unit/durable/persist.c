@@ -8,6 +8,7 @@
 
 #include <base/util/assert.h>
 #include <durable/durable_priv.h>
+#include <queue/backlog.h>
 #include <queue/frame.h>
 
 #include "persist.h"
@@ -414,6 +415,20 @@ static void agree(const struct rp_durable_mail *m)
 		persist.ops->record_changed(r->name, &old);
 }
 
+/* A member that starts can apply a deletion before its registry exists. */
+static void agree_on_deletions(const struct member *n)
+{
+	for (const struct persist_record *r = persist.records; r->name[0]; r++) {
+		struct rp_durable_mail *m = rp_durable_swap_mail(span_of_text(r->name), 0, NULL);
+		const struct rp_span key = {m->key, strlen(RP_DURABLE_KEY_PREFIX) + m->name.length};
+		struct rp_kv_record stored;
+
+		if (!rp_kv_record_get(rp_raft_machine(n->raft)->kv, key, &stored) || stored.deleted)
+			agree(m);
+		free(m);
+	}
+}
+
 unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 {
 	const struct rp_durable_record *r = persist_record(queue);
@@ -464,6 +479,8 @@ static void on_member_ran(struct member *n)
 			agree(record);
 		post(disk_of(index_of(n), record->name))->record = record;
 	}
+	if (n->applied > persist.applied && control->tick_ns == 0)
+		agree_on_deletions(n);
 	persist.applied = RP_MAX(persist.applied, n->applied);
 	if (!(status->ready || status->restored) || harness.now_ns < control->tick_ns)
 		return;
@@ -697,6 +714,21 @@ struct rp_durable_info persist_info(unsigned node, const char *queue)
 
 	rp_durable_list(persist_durable(node, queue), persist.ops->now(), keep_info, &info);
 	return info;
+}
+
+uint64_t persist_depth_in_memory(unsigned node, const char *queue)
+{
+	const struct rp_span name = span_of_text(queue);
+	const struct queue *q = directory_find(
+		persist_durable(node, queue)->qs, name, rp_queue_hash(name.data, name.length));
+	const struct leader *l = q && q->durable ? q->durable->leader : NULL;
+
+	return l && l->state && !q->durable->copy->on_disk ? backlog_depth(l->state) : 0;
+}
+
+uint64_t persist_index_bytes(unsigned node, unsigned shard)
+{
+	return persist.nodes[node].disks[shard].durable->cache.index_bytes;
 }
 
 bool persist_is_healthy(const char *queue)
