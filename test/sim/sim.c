@@ -515,6 +515,18 @@ void sim_cut(struct sim *s, unsigned from, unsigned to, bool frames, bool calls)
 	s->calls_cut_from[from][to] = calls;
 }
 
+void sim_claim(struct sim *s, unsigned node, struct rp_span queue, uint32_t epoch)
+{
+	struct sim_node *n = &s->nodes[node];
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_CLAIMED,
+		.name_length = (uint16_t)queue.length,
+		.bytes = rp_ring_bytes_join(&queue, 1),
+		.claimed = {epoch}};
+
+	rp_broker_on_message(n->control, 0, &m, sim_now_of(n));
+	sim_wake_control(n, s->now_ns);
+}
+
 void sim_reset_links(struct sim *s, unsigned node, unsigned other)
 {
 	struct sim_node *n = &s->nodes[node];

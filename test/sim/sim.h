@@ -368,6 +368,9 @@ void sim_reset_links(struct sim *s, unsigned node, unsigned other);
 /** Resets the streams on the links from a running node to another node, which stays reachable. */
 void sim_reset_streams(struct sim *s, unsigned node, unsigned other);
 
+/** Gives a node's broker a claim to a queue, as if the node's first shard had made the claim. */
+void sim_claim(struct sim *s, unsigned node, struct rp_span queue, uint32_t epoch);
+
 /** Sets the error of a node's wall clock, in microseconds. */
 void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us);
 

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Checks, in simulated time, how long a cluster keeps the settings of a disconnected consumer, and
- * which deletions of a consumer's record end the consumer.
+ * Checks, in simulated time, how long a cluster keeps the settings of a disconnected consumer,
+ * which deletions of a consumer's record end the consumer, and that no beaten claim goes
+ * unanswered.
  */
 
 #include <stdio.h>
@@ -124,6 +125,18 @@ static void check_cleanup_ends_no_consumer(void)
 	sim_consumer_close(sim, 1, 21);
 }
 
+/* A shard that has missed the record of a queue claims the queue at an older epoch. */
+static void check_beaten_claim_is_answered(void)
+{
+	const struct rp_span name = {(const uint8_t *)"jobs", 4};
+	struct rp_broker *broker = sim_broker(sim, 1);
+	uint64_t before = rp_broker_counters(broker)->records_published;
+
+	sim_claim(sim, 1, name, 1);
+	run_for(RP_NS_PER_MS);
+	RP_ASSERT(rp_broker_counters(broker)->records_published == before + 1);
+}
+
 int main(void)
 {
 	const struct sim_options options = {.nodes = NODES,
@@ -138,6 +151,8 @@ int main(void)
 	sim = sim_create(&options, &(struct sim_hooks){.ended = on_ended});
 	RP_ASSERT(sim_run_until(sim, sim_now(sim) + 60 * SEC, is_joined, NULL));
 	check_cleanup_ends_no_consumer();
+	run_for(10 * SEC);
+	check_beaten_claim_is_answered();
 	write_record(0, stays_away, ";prefetch=7");
 	write_record(0, returns, ";prefetch=7");
 	RP_ASSERT(sim_consumer_open(sim, 0, "jobs", stays_away, 1) == 0);

@@ -174,7 +174,10 @@ void rp_broker_on_message(
 	case RP_RING_MSG_CLAIMED:
 	case RP_RING_MSG_RELEASED:
 	case RP_RING_MSG_CONSUMER_PRESENCE:
-		broker_on_record_change(b, m);
+		/* A shard that has missed the newer claim would remain a second dispatcher. */
+		if (!broker_on_record_change(b, m))
+			broker_publish_dispatcher(b, rp_ring_msg_name(m));
+		rp_ring_bytes_free(m->bytes);
 		return;
 	case RP_RING_MSG_FALLBACK_OUT:
 		broker_on_fallback_out(b, shard, m);

@@ -135,8 +135,10 @@ struct rp_span broker_consumer_fields(
 
 /**
  * Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned.
+ *
+ * @return False for a claim that the stored record beats.
  */
-void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
+bool broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
 
 /* ---- consumer_settings.c: expiry of the records of absent consumers ---- */
 
@@ -170,6 +172,8 @@ void broker_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *e
 	uint32_t count, uint64_t origin);
 /** Queues a node's record for publishing, although the record has not changed. */
 void broker_publish_node(struct rp_broker *b, uint64_t node);
+/** Queues a queue's dispatcher record for publishing, although the record has not changed. */
+void broker_publish_dispatcher(struct rp_broker *b, struct rp_span name);
 /** Queues the records of all queues and consumers for publishing. */
 void broker_publish_registry(struct rp_broker *b);
 /** Sends the queued records as far as the rings allow. Returns true if some still wait. */

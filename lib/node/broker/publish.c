@@ -69,6 +69,15 @@ void broker_publish_node(struct rp_broker *b, uint64_t node)
 	publish_later(b, span_of(key));
 }
 
+void broker_publish_dispatcher(struct rp_broker *b, struct rp_span name)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_dispatcher(name, key, sizeof(key));
+
+	if (length > 0)
+		publish_later(b, (struct rp_span){key, (size_t)length});
+}
+
 /* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
 static int publish_record(struct rp_broker *b, const struct rp_route_key *k, struct rp_span key)
 {

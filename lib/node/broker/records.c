@@ -131,8 +131,8 @@ void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now)
 	broker_write_self(b);
 }
 
-/* Records this node as a queue's dispatcher for an epoch. */
-static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoch, bool pinned)
+/* Records this node as a queue's dispatcher for an epoch. Returns false if a newer claim exists. */
+static bool record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoch, bool pinned)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key)), n, newer;
@@ -140,19 +140,15 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	struct rp_span value;
 
 	if (key_length < 0)
-		return;
+		return true;
 	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
 	value.length = RP_MIN(value.length, sizeof(old));
 	if (value.length > 0)
 		memcpy(old, value.data, value.length);
 	rp_route_dispatcher_parse(&r, old, value.length);
 	newer = rp_route_dispatcher_compare(r.epoch, r.node, epoch, b->self.node);
-	/*
-	 * Skip the write if nothing changes, or if a newer claim exists. publish.c informs the
-	 * shard of a newer claim.
-	 */
 	if (newer > 0 || (newer == 0 && (r.pinned || !pinned)))
-		return;
+		return newer == 0;
 	r.node = b->self.node;
 	r.epoch = epoch;
 	r.pinned = pinned;
@@ -160,10 +156,11 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 		r.reply_to = b->ops->reply_to(b->ctx, name);
 	n = rp_route_dispatcher_format(&r, text, sizeof(text));
 	if (n < 0)
-		return;
+		return true;
 	write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){text, (size_t)n},
 		false);
 	b->counters.claims_written++;
+	return true;
 }
 
 /* Deletes a queue's dispatcher record, unless a later claim has replaced the record. */
@@ -252,18 +249,18 @@ void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
 	record_presence(b, name, uuid, presence, (struct rp_span){0});
 }
 
-void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
+bool broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 {
 	struct rp_span name = rp_ring_msg_name(m);
 
 	if (m->type == RP_RING_MSG_CLAIMED)
-		record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
-	else if (m->type == RP_RING_MSG_RELEASED)
+		return record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
+	if (m->type == RP_RING_MSG_RELEASED)
 		record_release(b, name, m->released.epoch);
 	else
 		record_presence(b, name, m->consumer_presence.consumer_uuid,
 			m->consumer_presence.presence, rp_ring_msg_body(m));
-	rp_ring_bytes_free(m->bytes);
+	return true;
 }
 
 /* ---- Writes by clients ---- */

@@ -534,7 +534,7 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 		m->confirmed = true;
 		m->confirmed_ns = now_ns();
 	}
-	counts.puts_over_limit += m->depth_max && status == RP_Q_DEPTH;
+	counts.puts_over_limit += m->depth_max && status == RP_Q_QUEUE_DEPTH;
 	m->maybe_stored |= status == RP_Q_OK || status == RP_Q_UNREACHABLE;
 	counts.puts += status == RP_Q_OK;
 	counts.puts_unknown += status == RP_Q_UNREACHABLE;
