@@ -11,6 +11,8 @@
 
 #include <errno.h>
 
+#include <queue/backlog.h>
+
 #include "durable_priv.h"
 
 /* The size of the changes that may wait for the disk. */
@@ -74,6 +76,8 @@ bool copy_move_to_disk(struct copy *copy)
 		log_set_pager(copy->logs[space], &d->qs->memory, &d->cache.pager);
 		blocks_on_insert(copy, space, 0, copy->logs[space]->bytes);
 	}
+	if (copy->queue->leader && copy->queue->leader->state)
+		backlog_on_pager(copy->queue->leader->state);
 	d->checkpoint.due_ns = d->qs->now_ns;
 	copy_describe(copy);
 	return true;

@@ -762,6 +762,11 @@ RP_COLD void backlog_give_log(struct state *s, struct log *lender)
 	}
 }
 
+RP_COLD void backlog_on_pager(struct state *s)
+{
+	s->backlog.log.pager->index_bytes += (uint64_t)s->backlog.job_count * ENTRY_BYTES;
+}
+
 /* The slots may still have the states and the owners of an earlier dispatcher on this node. */
 RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 {

@@ -39,6 +39,9 @@ void backlog_borrow(struct state *s, struct log *log);
  */
 void backlog_give_log(struct state *s, struct log *lender);
 
+/** Counts the entries of the jobs as part of the index, after the log has got its pager. */
+void backlog_on_pager(struct state *s);
+
 /**
  * Makes the borrowed messages ready, and gives the jobs their entries.
  *
