@@ -476,6 +476,12 @@ static struct rp_queue_storage storage_wanted(const struct durable_queue *dq)
 	struct rp_queue_storage wanted = dq->leader->wanted;
 	unsigned needed = 2, most = RP_MIN(dq->d->settings.node_count, RP_DURABLE_COPIES_MAX);
 
+	/* A replicated queue gives up its second copy only when the queue is on disk. */
+	if (dq->record.storage.durability == RP_QUEUE_REPLICATED && !record_is_memory(&dq->record))
+		wanted.copies = RP_MAX(wanted.copies, (uint8_t)2);
+	/* A hand-over that has begun needs its successor, even if the drain is cancelled. */
+	if (dq->leader->service == SERVICE_FROZEN)
+		wanted.copies = RP_MAX(wanted.copies, dq->record.storage.copies);
 	if (dq->d->qs->mode == RP_QUEUES_SERVING ||
 		(dq->d->qs->mode != RP_QUEUES_DRAINING && !record_is_memory(&dq->record)))
 		return wanted;
