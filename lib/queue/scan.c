@@ -238,6 +238,9 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 				sizeof(left));
 			break;
 		}
+		/* The search for a parked message can use up the budget, and must not be repeated.
+		 */
+		p.next_id = log_id(&r);
 		if (scan_pauses_at(s, &p, &r, body))
 			return RP_Q_OK;
 		p.visited++;

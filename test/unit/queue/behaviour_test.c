@@ -786,6 +786,25 @@ static void test_parked_messages_wait_for_an_operator(void **state)
 	assert_int_equal(info(0, "q").depth, 1);
 }
 
+/* The search from one parked message to the next takes more than the whole work budget. */
+static void test_distant_parked_messages_are_requeued(void **state)
+{
+	char keys[401] = "";
+
+	start(1, (struct rp_queue_policy){.deliveries_max = 1}, 0);
+	cluster_crash(c, 0);
+	c->work_max = 1;
+	cluster_start(c, 0);
+	cluster_run(c, 5 * SEC);
+	subscribe(0, "q", 1, ";match=x");
+	memset(keys, 'a', sizeof(keys) - 1);
+	keys[0] = keys[sizeof(keys) - 2] = 'x';
+	put(keys);
+	cluster_run(c, SEC);
+	fail_each(0, 2, "");
+	assert_int_equal(on_parked(0, RP_QUEUE_REQUEUE_PARKED), 2);
+}
+
 static void test_parked_messages_overflow_first_and_expire(void **state)
 {
 	start(1,
@@ -1394,6 +1413,7 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_late_retry_or_discard_applies_to_a_returned_message, stop),
 		cmocka_unit_test_teardown(test_parked_messages_wait_for_an_operator, stop),
+		cmocka_unit_test_teardown(test_distant_parked_messages_are_requeued, stop),
 		cmocka_unit_test_teardown(test_parked_messages_overflow_first_and_expire, stop),
 		cmocka_unit_test_teardown(
 			test_parked_and_requeued_messages_move_with_the_queue, stop),
