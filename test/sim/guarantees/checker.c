@@ -46,6 +46,7 @@ static struct checker {
 	const struct queue *removing; /* The queue whose removal has no result yet, or NULL. */
 	uint64_t removal_ns;	      /* When that removal began. */
 	uint64_t earlier_until_ns;    /* The queue's `removing_until_ns` before that removal. */
+	bool has_removal_barrier;
 	unsigned message_count;
 	unsigned first_probe; /* The first message that must succeed. */
 } checker;
@@ -323,8 +324,8 @@ void checker_on_removal_result(const struct queue *q, unsigned node, bool succee
 	counts.removals++;
 	history_of(q)->removing_until_ns = checker.earlier_until_ns;
 	FOR_MESSAGES (m) {
-		if (m->queue != q || !m->confirmed || m->confirmed_ns >= checker.removal_ns ||
-			m->removed_ns)
+		if (checker.has_removal_barrier || m->queue != q || !m->confirmed ||
+			m->confirmed_ns >= checker.removal_ns || m->removed_ns)
 			continue;
 		counts.messages_removed += !m->ack_sent && !is_job(m);
 		m->removed_ns = now_ns();
@@ -338,6 +339,7 @@ void checker_on_removal_result(const struct queue *q, unsigned node, bool succee
 
 static void settle_removals(void)
 {
+	checker.has_removal_barrier = false;
 	for (unsigned i = 0; i < scenario.queue_count; i++) {
 		struct queue_history *h = &checker.queues[i];
 
@@ -357,6 +359,13 @@ static void forget_removals(unsigned node)
 		if (m->gone_ns == RP_NEVER && m->remover == node && !is_durable(m))
 			m->removed_ns = m->gone_ns = 0;
 	}
+}
+
+void checker_on_removal_barrier(void)
+{
+	checker.has_removal_barrier = true;
+	for (unsigned node = 0; node < NODES_MAX; node++)
+		forget_removals(node);
 }
 
 static bool has_returned(const struct message *m, unsigned node, const struct sim_delivery *d)

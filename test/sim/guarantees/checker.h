@@ -105,6 +105,10 @@ void checker_on_silent_loss(unsigned node);
 /** Reports that a node gets a zone of its own, or that the zone rules change in another way. */
 void checker_on_zone(unsigned node, bool isolated);
 
+/** Reports zones, separate clusters or skewed clocks, which can keep a removal from a memory queue.
+ */
+void checker_on_removal_barrier(void);
+
 /** Reports that the operator has changed the policy of a queue. */
 void checker_on_policy(const struct queue *q);
 

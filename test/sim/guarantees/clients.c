@@ -46,6 +46,7 @@ struct task {
 	uint32_t attempt;
 	uint32_t confirmed; /* The number of chunks that the reply stream has. */
 	uint32_t sent;	    /* The number after the last chunk of the open request. */
+	uint32_t sent_max;  /* The stream cannot have more chunks than this. */
 	bool gap;	    /* The open request skips a chunk. */
 	uint32_t fails_at;  /* The chunk in whose place the worker reports an error. */
 };
@@ -489,10 +490,11 @@ static void respond(struct task *t, unsigned node)
 	uint32_t end = RP_MIN(m->job.chunk_count, t->fails_at + 1), first = t->confirmed;
 	struct sim_response *response;
 
-	t->gap = t->sent == first && t->fails_at == CHUNKS_MAX && first + 1 < end && one_in(30);
+	t->gap = t->sent_max == first && t->fails_at == CHUNKS_MAX && first + 1 < end && one_in(30);
 	first = t->gap ? first + 1 : first - (first > 0 && one_in(10));
 	t->sent = RP_MAX(first, t->confirmed) + 1 + (uint32_t)random_below(3);
 	t->sent = RP_MIN(t->sent, end);
+	t->sent_max = RP_MAX(t->sent_max, t->sent);
 	NOTE("message %u: consumer %u sends chunks %u to %u at node %u", m->number,
 		t->consumer->number, first, t->sent - 1, node);
 	response = sim_response_begin(t->id, first);
@@ -518,7 +520,7 @@ static void on_chunks_result(struct task *t, const struct sim_result *result)
 	if (status == RP_Q_OK)
 		t->confirmed = t->sent;
 	else if (status == RP_Q_GAP)
-		t->confirmed = t->sent = result->count;
+		t->confirmed = t->sent_max = result->count;
 	if (t->confirmed >= RP_MIN(t->message->job.chunk_count, t->fails_at + 1) ||
 		status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND)
 		return;

@@ -188,6 +188,8 @@ static void set_zones(unsigned a, unsigned b, bool isolated)
 {
 	if (a == b)
 		return;
+	if (isolated)
+		checker_on_removal_barrier();
 	sim_set_zone_isolated(scenario.sim, a, b, isolated);
 	sim_set_zone_isolated(scenario.sim, b, a, isolated);
 }
@@ -229,6 +231,7 @@ static void set_peers(unsigned node, bool is_peer)
 static bool remove_peer(unsigned node)
 {
 	clients_set_divided(true);
+	checker_on_removal_barrier();
 	set_peers(node, false);
 	return true;
 }
@@ -359,6 +362,7 @@ static bool stall_raft(unsigned node)
 
 static bool skew_clock(unsigned node)
 {
+	checker_on_removal_barrier();
 	sim_set_skew(scenario.sim, node, one_in(2) ? 300000000 : -300000000);
 	return true;
 }

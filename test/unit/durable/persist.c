@@ -420,7 +420,8 @@ static void agree_on_deletions(const struct member *n)
 {
 	for (const struct persist_record *r = persist.records; r->name[0]; r++) {
 		struct rp_durable_mail *m = rp_durable_swap_mail(span_of_text(r->name), 0, NULL);
-		const struct rp_span key = {m->key, strlen(RP_DURABLE_KEY_PREFIX) + m->name.length};
+		const struct rp_span key = {
+			m->key, sizeof(RP_DURABLE_KEY_PREFIX) - 1 + m->name.length};
 		struct rp_kv_record stored;
 
 		if (!rp_kv_record_get(rp_raft_machine(n->raft)->kv, key, &stored) || stored.deleted)
