@@ -320,7 +320,7 @@ static const struct perf_option table[] = {
 	{"node-config", "FILE", QUEUES, "Embed a node with this configuration, and run on its shard", TEXT(node_config)},
 	{"queue", "NAME", LIBRARY, "Name of the queue (default ringperf-messages)", TEXT(queue)},
 	{"queues", "NUMBER", " deliver publish consume ", "Number of queues, used in rotation (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
-	{"count", "NUMBER", " deliver publish redeliver job udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
+	{"count", "NUMBER", " deliver publish rr redeliver job udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
 	{"size", "BYTES", PACED TRANSPORT, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs both ends of tools/qualify-nic in a private network namespace.
 
-usage: qualify_nic.py BINARIES vhost|bad_switch|verdicts [OPTION...]
+usage: qualify_nic.py BINARIES vhost|slow_host|bad_switch|verdicts [OPTION...]
 
 The options go to the tool, for example `--seconds 5 --idle poll` for a report to publish.
 """
@@ -21,6 +21,7 @@ from cluster import need, skip
 
 TOOL = str(Path(__file__).resolve().parents[2] / "tools/qualify-nic")
 INSIDE = "RP_QUALIFY_INSIDE"
+VHOST = ("net_vhost0,iface={}/port.sock", "net_virtio_user0,path={}/port.sock")
 
 
 def sh(script):
@@ -49,12 +50,26 @@ def having(rows, result):
 
 
 def vhost():
-    status, rows = qualify(("net_vhost0,iface={}/port.sock", "net_virtio_user0,path={}/port.sock"))
+    status, rows = qualify(VHOST)
     assert status == 0 and not having(rows, "failed")
     assert {("RSS", "A"), ("RSS", "B")} <= having(rows, "not supported")
     assert having(rows, "passed") >= {
         ("link", "both"), ("VLAN 100", "both"), ("queue", "both"), ("TCP", "from A"), ("TCP", "from B"), ("frames", "both"),
         *((check, host) for check in ("transmit checksum", "receive checksum", "LRO", "TSO", "reset") for host in "AB")}
+
+
+def slow_host():
+    """Each server needs longer to start than a measurement takes, as on an emulated CPU."""
+    apps = Path(sys.argv[1]).resolve()
+    with tempfile.TemporaryDirectory() as programs:
+        for name in "ringpostd", "ringpostctl":
+            Path(programs, name).symlink_to(apps / name)
+        Path(programs, "ringperf").write_text(f"""#!/bin/sh
+            case "$*" in *--serve*|macswap*) sleep 2; esac
+            exec {apps}/ringperf/ringperf "$@"\n""", encoding="utf-8")
+        Path(programs, "ringperf").chmod(0o755)
+        status, rows = qualify(VHOST, "--programs", programs, "--only", "queue,tcp,frames")
+    assert status == 0 and len(having(rows, "passed")) == 5
 
 
 def bad_switch():
@@ -131,7 +146,7 @@ def main():
         os.execv(shutil.which("unshare"), ["unshare", "-n", sys.executable, *sys.argv])
     if INSIDE in os.environ:
         sh("ip link set lo up")
-    {s.__name__: s for s in (vhost, bad_switch, verdicts)}[sys.argv[2]]()
+    {s.__name__: s for s in (vhost, slow_host, bad_switch, verdicts)}[sys.argv[2]]()
     print("passed")
 
 
