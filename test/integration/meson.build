@@ -142,6 +142,11 @@ foreach name : ['advertise', 'broadcast']
 endforeach
 test('integration/half_open', find_program('half_open.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach scenario, suites : {'write': [], 'sync': ['long'], 'stopped_peer': ['long']}
+	test('integration/slow_link/' + scenario, find_program('slow_link.py'),
+		args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: ['integration'] + suites, timeout: 400)
+endforeach
 test('integration/route_cost', find_program('route_cost.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 test('integration/peer_trust', find_program('peer_trust.py'), args: [meson.project_build_root() / 'app'],
@@ -215,7 +220,7 @@ foreach scenario : ['no_route', 'many_hosts', 'many_hosts6', 'absent_hosts', 'st
 	test('integration/lan/' + scenario, find_program('lan.py'), args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endforeach
-foreach scenario, suites : {'verdicts': [], 'vhost': [], 'bad_switch': ['long']}
+foreach scenario, suites : {'verdicts': [], 'vhost': [], 'slow_host': ['long'], 'bad_switch': ['long']}
 	test('integration/qualify_nic/' + scenario, find_program('qualify_nic.py'),
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl, ringperf], suite: ['integration'] + suites, timeout: 900)

@@ -185,6 +185,8 @@ static int channel_on_frame_recv(nghttp2_session *session, const nghttp2_frame *
 	struct rp_grpc_channel *c = grpc_channel_of(user);
 	struct h2_stream *s = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
 
+	if (frame->hd.stream_id != 0)
+		c->progress_ns = rp_loop_now_ns(c->loop);
 	switch (frame->hd.type) {
 	case NGHTTP2_SETTINGS:
 		if (!(frame->hd.flags & NGHTTP2_FLAG_ACK))
@@ -550,6 +552,11 @@ enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c
 int rp_grpc_channel_socket(const struct rp_grpc_channel *c)
 {
 	return c->io.session ? c->io.socket.watch.fd : -1;
+}
+
+uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *c)
+{
+	return c->progress_ns;
 }
 
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *c)

@@ -133,6 +133,12 @@ enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c
 /** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
 int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 
+/**
+ * Returns the loop time at which the server last sent a part of a response, or reported that it had
+ * read a part of a request. The answer to a PING does not count. The result is 0 before any call.
+ */
+uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *channel);
+
 /** Returns the bytes that the calls have queued and the kernel has not accepted yet. */
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *channel);
 

@@ -33,6 +33,7 @@ struct rp_grpc_channel {
 	struct rp_loop_task start_task, lost_task;
 	struct rp_loop_task fail_task; /* Runs grpc_client_fail_task(). */
 	uint64_t ping_sent_ns;
+	uint64_t progress_ns; /**< See rp_grpc_channel_progress_ns(). */
 	bool alpn_checked, going_away, destroyed;
 	/** The socket from rp_grpc_channel_attach() until the attempt starts, or -1. */
 	int attach_fd;

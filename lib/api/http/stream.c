@@ -15,6 +15,9 @@
 #include <base/util/units.h>
 #include <api/http/stream.h>
 
+/* Half of the smallest timeout that a node applies to its peers. */
+#define STREAM_PROGRESS_NS (25 * RP_NS_PER_MS)
+
 static void stream_resume_task(void *ctx);
 
 void h2_stream_init(struct h2_stream *s, struct http_io *io, int32_t id)
@@ -467,11 +470,31 @@ static void stream_consume(struct h2_stream *s, size_t n)
 		(void)nghttp2_session_consume_stream(s->io->session, s->id, n);
 }
 
+/*
+ * Tells the sender of a message that arrives slowly that this process is reading. The sender's PING
+ * waits behind the message, and nghttp2 sends a WINDOW_UPDATE only after half a window.
+ */
+static void stream_report_progress(struct h2_stream *s)
+{
+	uint64_t now_ns = rp_loop_now_ns(s->io->loop);
+	int32_t consumed;
+
+	if (now_ns - s->reported_ns < STREAM_PROGRESS_NS)
+		return;
+	s->reported_ns = now_ns;
+	consumed = nghttp2_session_get_stream_effective_recv_data_length(s->io->session, s->id);
+	if (consumed > 0)
+		(void)nghttp2_submit_window_update(
+			s->io->session, NGHTTP2_FLAG_NONE, s->id, consumed);
+}
+
 void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 {
 	struct http_io *io = s->io;
 	size_t used = length;
 
+	if (s->prefix_have == 0)
+		s->reported_ns = rp_loop_now_ns(io->loop);
 	s->in_total += length;
 	/*
 	 * Once a whole window of input is buffered, paused streams stop renewing the connection's
@@ -494,6 +517,9 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 			used = length;
 	}
 	stream_consume(s, used);
+	if (s->prefix_have > 0 && !s->paused && !s->in_discard &&
+		s->buffered_tail == s->buffered_head)
+		stream_report_progress(s);
 }
 
 /* Reports the end of input to the owner, once. */

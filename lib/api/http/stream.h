@@ -55,7 +55,8 @@ struct h2_stream {
 	unsigned prefix_have;
 	uint8_t *body; /**< Reassembles a message that spans several DATA frames or reads. */
 	size_t body_have, body_size, body_length; /**< Received, allocated and announced bytes. */
-	uint8_t *buffered; /**< Unparsed input, kept while the stream is paused or postponed. */
+	uint64_t reported_ns; /**< When that message began, or its progress was last reported. */
+	uint8_t *buffered;    /**< Unparsed input, kept while the stream is paused or postponed. */
 	size_t buffered_head, buffered_tail, buffered_size;
 	uint64_t in_total; /**< All DATA bytes received, for the check of Content-Length. */
 	size_t owed;	   /**< Received bytes not yet returned to the connection's window. */

@@ -524,6 +524,18 @@ static uint64_t repl_first_deadline(const struct repl_peer *p)
 	return rp_list_entry(p->calls.next, struct repl_call, node)->deadline_ns;
 }
 
+/* Returns true if the oldest call has timed out. Progress of the peer postpones the deadline. */
+static bool repl_call_timed_out(struct rp_repl *r, struct repl_peer *p)
+{
+	const struct rp_repl_ops *ops = r->config.ops;
+
+	if (repl_first_deadline(p) <= r->now.ns && ops->progress_ns)
+		rp_list_entry(p->calls.next, struct repl_call, node)->deadline_ns =
+			ops->progress_ns(r->config.ctx, repl_peer_id(r, p)) +
+			r->config.timeout_ms * RP_NS_PER_MS;
+	return repl_first_deadline(p) <= r->now.ns;
+}
+
 static bool repl_should_dial(const struct rp_repl *r, const struct repl_peer *p)
 {
 	return r->started && !p->self && !p->connected && !p->dialing &&
@@ -540,7 +552,7 @@ static void repl_peer_tick(struct rp_repl *r, struct repl_peer *p)
 		repl_dial(r, p);
 	if (!p->connected || p->fault != REPL_FAULT_NONE)
 		return;
-	if (repl_first_deadline(p) <= now) {
+	if (repl_call_timed_out(r, p)) {
 		p->fault = REPL_FAULT_TIMEOUT;
 		return;
 	}

@@ -80,7 +80,7 @@ enum rp_repl_kind {
 typedef uint32_t rp_repl_peer_id;
 #define RP_REPL_NO_PEER UINT32_MAX
 
-/** The callbacks to the caller. Only `eligible` may be NULL. */
+/** The callbacks to the caller. Only `progress_ns` and `eligible` may be NULL. */
 struct rp_repl_ops {
 	/**
 	 * Starts a unary call to a connected peer.
@@ -91,6 +91,12 @@ struct rp_repl_ops {
 	 */
 	int (*send)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 		uint64_t token);
+	/**
+	 * Returns the monotonic time at which a connected peer last read a part of a request or
+	 * sent a part of a response, or 0. A call does not time out while the peer makes such
+	 * progress.
+	 */
+	uint64_t (*progress_ns)(void *ctx, rp_repl_peer_id peer);
 	/**
 	 * Starts to connect to a peer. The caller reports the outcome with rp_repl_peer_connected()
 	 * or rp_repl_peer_failed(). `address` is borrowed.
@@ -130,9 +136,9 @@ struct rp_repl_config {
 	uint32_t max_skew_s;	  /**< [3600] how far a timestamp may be in the future */
 	uint32_t boot_ms;	  /**< [3000] wait for peers before starting alone */
 	uint32_t redial_ms;	  /**< [1000] longest delay before redialing a peer */
-	uint32_t timeout_ms;	  /**< [3000] timeout of a dial or call; marks the peer down */
+	uint32_t timeout_ms;	  /**< [3000] timeout of a dial, or of a call without progress */
 	uint32_t hello_ms;	  /**< [500] idle time after which a peer gets a hello */
-	uint32_t queue_bytes;	  /**< [16 MiB] most unconfirmed bytes for a peer */
+	uint32_t queue_bytes;	  /**< [16 MiB] most unconfirmed bytes, beside one commit */
 	uint32_t queue_writes;	  /**< [16384] most unconfirmed commits for a peer */
 	uint32_t calls_max;	  /**< [8] most concurrent Apply calls to a peer */
 	/**

@@ -263,6 +263,7 @@ struct repl_peer {
 	uint64_t synced_ns, synced_wall_us;
 	struct rp_list queue;		      /**< items that have not been sent */
 	uint32_t queued_writes, queued_bytes; /**< items in the queue and in pending calls */
+	uint32_t exempt_bytes; /**< the size of the item that queue_bytes does not count, or 0 */
 	struct rp_list calls;
 	uint32_t apply_calls;
 	bool sync_again; /**< start another round when the current round ends */

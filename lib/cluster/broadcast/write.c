@@ -92,18 +92,21 @@ void repl_writes_free(struct rp_repl *r)
 /* Queues a blob for a peer. If the peer is ONLINE, the write being proposed waits for the item. */
 static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blob *b, bool for_sync)
 {
+	/*
+	 * The largest item does not count. Otherwise any write would disconnect a peer that is
+	 * receiving a large key, and would do so again when anti-entropy repeats that key.
+	 */
+	uint32_t exempt_bytes = RP_MAX(p->exempt_bytes, b->length);
 	struct repl_item *item;
 
 	if (p->fault != REPL_FAULT_NONE)
 		return;
 	if (p->queued_writes >= r->config.queue_writes ||
-		p->queued_bytes + (uint64_t)b->length > r->config.queue_bytes) {
-		/* An empty queue accepts a commit of any size. */
-		if (p->queued_writes > 0) {
-			p->fault = REPL_FAULT_OVERFLOW;
-			return;
-		}
+		p->queued_bytes + (uint64_t)b->length - exempt_bytes > r->config.queue_bytes) {
+		p->fault = REPL_FAULT_OVERFLOW;
+		return;
 	}
+	p->exempt_bytes = exempt_bytes;
 	item = calloc(1, sizeof(*item));
 	RP_ASSERT(item);
 	item->blob = b;
@@ -132,6 +135,8 @@ void repl_items_end(struct rp_repl *r, struct repl_peer *p, struct rp_list *item
 		RP_ASSERT(p->queued_writes > 0 && p->queued_bytes >= item->blob->length);
 		p->queued_writes--;
 		p->queued_bytes -= item->blob->length;
+		if (item->blob->length == p->exempt_bytes)
+			p->exempt_bytes = 0;
 		if (item->for_sync && p->round.items_open > 0)
 			p->round.items_open--;
 		repl_blob_unref(item->blob);

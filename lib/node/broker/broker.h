@@ -67,6 +67,8 @@ struct rp_broker_ops {
 	/** Sends a replication call. The result goes to rp_broker_peer_result(). */
 	int (*peer_call)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind,
 		struct rp_span bytes, uint64_t token);
+	/** Serves `progress_ns` of struct rp_repl_ops. May be NULL if calls arrive at once. */
+	uint64_t (*peer_progress_ns)(void *ctx, rp_repl_peer_id peer);
 	/** Connects to a peer. rp_broker_peer_connected() or rp_broker_peer_failed() follows. */
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
 	/** Closes the channel to a peer. */

@@ -28,6 +28,13 @@ static int repl_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, st
 	return b->ops->peer_call(b->ctx, peer, kind, bytes, token);
 }
 
+static uint64_t repl_progress_ns(void *ctx, rp_repl_peer_id peer)
+{
+	struct rp_broker *b = ctx;
+
+	return b->ops->peer_progress_ns ? b->ops->peer_progress_ns(b->ctx, peer) : 0;
+}
+
 static void repl_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 {
 	struct rp_broker *b = ctx;
@@ -76,6 +83,7 @@ static bool repl_eligible(void *ctx, uint64_t node, struct rp_span key)
 
 const struct rp_repl_ops broker_repl_ops = {
 	.send = repl_send,
+	.progress_ns = repl_progress_ns,
 	.dial = repl_dial,
 	.hangup = repl_hangup,
 	.node_state = repl_node_state,

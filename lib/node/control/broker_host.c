@@ -97,6 +97,7 @@ static const struct rp_broker_ops broker_ops = {
 	.tokens = ring_space,
 	.post = ring_post,
 	.peer_call = control_peer_call,
+	.peer_progress_ns = control_peer_progress_ns,
 	.dial = control_peer_dial,
 	.hangup = control_peer_hangup,
 	.writable = control_policy_writable,

@@ -29,7 +29,7 @@
 #include <node/control/auth.h>
 #include <node/control/zone.h>
 
-/** The timeout of calls to a peer. Replication applies its own, shorter timeout. */
+/** The timeout of calls to a peer, except for the calls of replication. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
 /** The timeout of a lease query is short, because a client is waiting and can retry. */
 #define LEASE_TIMEOUT_NS RP_NS_PER_S
@@ -46,17 +46,21 @@ struct control_call {
 
 /* ---- calling ---- */
 
-/* Starts a unary call to a peer. The header x-peer marks the caller as a node. */
+/*
+ * Starts a unary call to a peer. The header x-peer marks the caller as a node. `timeout_ns` may be
+ * RP_NEVER.
+ */
 static void call_unary(struct control_peer *p, const char *path, const void *data, size_t length,
 	uint64_t timeout_ns, rp_grpc_unary_fn done, void *ctx)
 {
 	char node[24];
 	struct rp_grpc_header header = {"x-peer", node};
+	uint64_t deadline_ns =
+		timeout_ns == RP_NEVER ? RP_NEVER : rp_loop_now_ns(p->ctl->loop) + timeout_ns;
 
 	snprintf(node, sizeof(node), "%" PRIu64, p->ctl->config.self.node);
-	RP_ASSERT(rp_grpc_channel_unary(p->channel, path, &header, 1,
-			  rp_loop_now_ns(p->ctl->loop) + timeout_ns, data, length, done,
-			  ctx) != NULL);
+	RP_ASSERT(rp_grpc_channel_unary(p->channel, path, &header, 1, deadline_ns, data, length,
+			  done, ctx) != NULL);
 }
 
 /* ---- announcing this node ---- */
@@ -495,7 +499,10 @@ static int start_call(struct control_peer *p, const char *path, struct rp_span b
 	RP_ASSERT(call != NULL);
 	*call = (struct control_call){.peer = p, .token = token, .deliver = deliver};
 	p->calls_open++;
-	call_unary(p, path, bytes.data, bytes.length, CALL_TIMEOUT_NS, on_call_done, call);
+	/* Replication hangs up when its calls make no progress, so a large key can take its time.
+	 */
+	call_unary(p, path, bytes.data, bytes.length, deliver ? CALL_TIMEOUT_NS : RP_NEVER,
+		on_call_done, call);
 	return 0;
 }
 
@@ -507,6 +514,14 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 	return start_call(ctl->peers.slots[peer],
 		kind == RP_REPL_APPLY ? RP_PEER_PATH_APPLY : RP_PEER_PATH_SYNC, bytes, token,
 		false);
+}
+
+uint64_t control_peer_progress_ns(void *ctx, rp_repl_peer_id peer)
+{
+	const struct rp_control *ctl = ctx;
+	const struct control_peer *p = ctl->peers.slots[peer];
+
+	return p && p->channel ? rp_grpc_channel_progress_ns(p->channel) : 0;
 }
 
 struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node)

@@ -76,6 +76,9 @@ void control_peer_hangup(void *ctx, rp_repl_peer_id peer);
 int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token);
 
+/** Returns rp_grpc_channel_progress_ns() of a peer's channel, or 0; a callback of the broker. */
+uint64_t control_peer_progress_ns(void *ctx, rp_repl_peer_id peer);
+
 /**
  * Sends a stream frame to a node over the gRPC fallback; a callback of the broker.
  *

@@ -310,6 +310,32 @@ static void full_queue_marks_a_peer_down(void **state)
 	value_is(1, "k29", "v");
 }
 
+static void one_large_commit_does_not_fill_the_queue(void **state)
+{
+	char large[4000] = "";
+
+	(void)state;
+	memset(large, 'v', sizeof(large) - 1);
+	cluster_init(&cl, 2, 1);
+	cl.config.queue_bytes = 1000;
+	cluster_up(&cl, 0);
+	cluster_up(&cl, 1);
+	cluster_run(&cl, 1000);
+	for (unsigned i = 0; i < 2; i++) {
+		cluster_put(&cl, 0, "before", "v");
+		cluster_put(&cl, 0, "large", large);
+		cluster_put(&cl, 0, "after", "v");
+		cluster_run(&cl, 10);
+		assert_true(cluster_equal(&cl, 0, 1));
+	}
+	assert_int_equal(stats(0)->peer_overflows, 0);
+	cluster_put(&cl, 0, "first", large);
+	cluster_put(&cl, 0, "second", large);
+	cluster_run(&cl, 10000);
+	assert_int_equal(stats(0)->peer_overflows, 1);
+	assert_true(cluster_equal(&cl, 0, 1));
+}
+
 /* ---- merging ---- */
 
 static void last_writer_wins(void **state)
@@ -793,6 +819,7 @@ int main(void)
 		RULE(write_waits_for_more_than_half),
 		RULE(hung_peer_never_hangs_a_put),
 		RULE(full_queue_marks_a_peer_down),
+		RULE(one_large_commit_does_not_fill_the_queue),
 		RULE(last_writer_wins),
 		RULE(stamp_too_far_ahead_is_refused),
 		RULE(corrected_clock_rewinds_stamps),
