@@ -5,13 +5,12 @@
  * unset` and `quotas`. A change reads the key and writes the key back by compare-and-swap.
  */
 
-#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
-#include <strings.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
 
+#include <base/util/size.h>
 #include <catalog/definition.h>
 
 #include "commands.h"
@@ -53,28 +52,12 @@ void settings_print(const Ringpost__V1__SettingsReply *settings)
 	table_print(&t);
 }
 
-/* Parses a number with an optional unit of size. */
-static bool number_read(const char *text, bool is_size, json_int_t *number)
-{
-	static const char *const units[] = {"B", "KiB", "MiB", "GiB", "TiB"};
-	char *end;
-
-	errno = 0;
-	*number = strtoll(text, &end, 10);
-	if (errno || end == text)
-		return false;
-	for (unsigned i = 0; is_size && i < RP_ARRAY_SIZE(units); i++) {
-		if (strcasecmp(end + (*end == ' '), units[i]) == 0)
-			return !__builtin_mul_overflow(*number, 1ll << 10 * i, number);
-	}
-	return *end == '\0';
-}
-
 /* Returns the JSON for the text of a field. The parser of definitions explains a wrong value. */
 static json_t *value_of(const char *name, const char *text)
 {
 	const struct rp_queue_field *f = rp_queue_field_find(name);
-	json_int_t number;
+	bool has_unit = text[strspn(text, "0123456789")] != '\0';
+	uint64_t number;
 	json_t *list;
 
 	if (strcmp(name, "subjects") == 0) {
@@ -88,8 +71,9 @@ static json_t *value_of(const char *name, const char *text)
 		return json_loads(text, 0, NULL) ?: json_null();
 	if (f && f->kind == RP_FIELD_BOOL && (!strcmp(text, "true") || !strcmp(text, "false")))
 		return json_boolean(text[0] == 't');
-	if (f && f->kind <= RP_FIELD_BYTES && number_read(text, f->kind == RP_FIELD_BYTES, &number))
-		return json_integer(number);
+	if (f && (f->kind == RP_FIELD_BYTES || (f->kind == RP_FIELD_NUMBER && !has_unit)) &&
+		rp_size_parse(text, &number))
+		return json_integer((json_int_t)RP_MIN(number, (uint64_t)INT64_MAX));
 	return json_string(text) ?: json_null();
 }
 

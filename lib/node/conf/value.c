@@ -12,6 +12,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/impair.h>
+#include <base/util/size.h>
 
 #define AUTO "auto"
 #define DIGITS "0123456789"
@@ -26,71 +27,6 @@ bool conf_bool_parse(const char *text, bool *value)
 			*value = strcasecmp(text, yes[i]) == 0;
 			return true;
 		}
-	}
-	return false;
-}
-
-/*
- * Parses an optional decimal fraction into millionths, so that "1.5 MiB" needs no floating point.
- */
-static bool fraction_parse(const char **text, uint64_t *millionths)
-{
-	uint64_t scale = 100000;
-
-	*millionths = 0;
-	if (**text != '.')
-		return true;
-	(*text)++;
-	if (!isdigit((unsigned char)**text))
-		return false;
-	for (; isdigit((unsigned char)**text); (*text)++, scale /= 10) {
-		if (scale == 0)
-			return false;
-		*millionths += (uint64_t)(**text - '0') * scale;
-	}
-	return true;
-}
-
-static bool bytes_parse(const char *text, uint64_t *value)
-{
-	static const struct {
-		const char *name;
-		uint64_t bytes;
-	} units[] = {
-		{"", 1},
-		{"B", 1},
-		{"KiB", 1ull << 10},
-		{"MiB", 1ull << 20},
-		{"GiB", 1ull << 30},
-		{"TiB", 1ull << 40},
-		{"kB", 1000},
-		{"MB", 1000000},
-		{"GB", 1000000000},
-		{"TB", 1000000000000},
-	};
-	uint64_t whole = 0, millionths, v;
-	__uint128_t bytes;
-
-	if (!isdigit((unsigned char)*text))
-		return false;
-	for (; isdigit((unsigned char)*text); text++) {
-		if (__builtin_mul_overflow(whole, 10, &whole) ||
-			__builtin_add_overflow(whole, (uint64_t)(*text - '0'), &whole))
-			return false;
-	}
-	if (!fraction_parse(&text, &millionths))
-		return false;
-	while (*text == ' ')
-		text++;
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(units); i++) {
-		if (strcasecmp(text, units[i].name) != 0)
-			continue;
-		bytes = ((__uint128_t)whole * 1000000 + millionths) * units[i].bytes;
-		v = (uint64_t)(bytes / 1000000);
-		if (bytes % 1000000 != 0 || bytes / 1000000 > UINT64_MAX)
-			return false;
-		*value = v;
-		return true;
 	}
 	return false;
 }
@@ -285,7 +221,7 @@ static bool text_ok(const struct conf_entry *e, const char *text, char *why, siz
 
 static bool number_parse(const struct conf_entry *e, const char *text, uint64_t *value)
 {
-	bool ok = e->type == CONF_T_BYTES      ? bytes_parse(text, value)
+	bool ok = e->type == CONF_T_BYTES      ? rp_size_parse(text, value)
 		  : e->type == CONF_T_DURATION ? duration_parse(text, value)
 					       : conf_u64_parse(text, value);
 

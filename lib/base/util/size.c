@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Parses sizes. See size.h. */
+
+#include <ctype.h>
+#include <strings.h>
+
+#include <base/util/size.h>
+#include <base/util/units.h>
+
+/*
+ * Parses an optional decimal fraction into millionths, so that "1.5 MiB" needs no floating point.
+ */
+static bool fraction_parse(const char **text, uint64_t *millionths)
+{
+	uint64_t scale = 100000;
+
+	*millionths = 0;
+	if (**text != '.')
+		return true;
+	(*text)++;
+	if (!isdigit((unsigned char)**text))
+		return false;
+	for (; isdigit((unsigned char)**text); (*text)++, scale /= 10) {
+		if (scale == 0)
+			return false;
+		*millionths += (uint64_t)(**text - '0') * scale;
+	}
+	return true;
+}
+
+bool rp_size_parse(const char *text, uint64_t *value)
+{
+	static const struct {
+		const char *name;
+		uint64_t bytes;
+	} units[] = {
+		{"", 1},
+		{"B", 1},
+		{"KiB", 1ull << 10},
+		{"MiB", 1ull << 20},
+		{"GiB", 1ull << 30},
+		{"TiB", 1ull << 40},
+		{"kB", 1000},
+		{"MB", 1000000},
+		{"GB", 1000000000},
+		{"TB", 1000000000000},
+	};
+	uint64_t whole = 0, millionths, v;
+	__uint128_t bytes;
+
+	if (!isdigit((unsigned char)*text))
+		return false;
+	for (; isdigit((unsigned char)*text); text++) {
+		if (__builtin_mul_overflow(whole, 10, &whole) ||
+			__builtin_add_overflow(whole, (uint64_t)(*text - '0'), &whole))
+			return false;
+	}
+	if (!fraction_parse(&text, &millionths))
+		return false;
+	while (*text == ' ')
+		text++;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(units); i++) {
+		if (strcasecmp(text, units[i].name) != 0)
+			continue;
+		bytes = ((__uint128_t)whole * 1000000 + millionths) * units[i].bytes;
+		v = (uint64_t)(bytes / 1000000);
+		if (bytes % 1000000 != 0 || bytes / 1000000 > UINT64_MAX)
+			return false;
+		*value = v;
+		return true;
+	}
+	return false;
+}
