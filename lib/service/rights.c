@@ -2,6 +2,7 @@
 
 /* The permission check of all protocols. See rights.h. */
 
+#include <jansson.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
@@ -197,13 +198,43 @@ const char *rp_rights_check_publish(
 	return rp_rights_check(r, true, (struct rp_span){first, (size_t)length}, end);
 }
 
+/* Returns the key that stands for a consumer group's deliver_subject, or NULL if none does. */
+static json_t *deliver_key(const struct rp_definition *d)
+{
+	json_t *value = d ? json_loads(d->value, 0, NULL) : NULL, *key = NULL;
+	const char *subject = json_string_value(
+		json_object_get(json_object_get(value, "config"), "deliver_subject"));
+
+	/* A subject with an underscore is private, and needs no permission. */
+	if (subject && subject[0] && subject[0] != '_')
+		key = json_sprintf("/nats/%s", subject);
+	json_decref(value);
+	return key;
+}
+
+static const char *check_deliver_subject(const struct rp_rights *r,
+	const struct rp_definition *before, const struct rp_definition *after)
+{
+	json_t *old = deliver_key(before), *key = deliver_key(after);
+	const char *why = key && !json_equal(old, key)
+				  ? rp_rights_check(r, true, rp_span_of(json_string_value(key)),
+					    (struct rp_span){0})
+				  : NULL;
+
+	json_decref(old);
+	json_decref(key);
+	return why;
+}
+
 const char *rp_rights_check_definition(
 	const struct rp_rights *r, struct rp_span key, struct rp_span old, struct rp_span value)
 {
 	char error[RP_DEFINITION_ERROR_BYTES];
 	struct rp_definition *before = rp_definition_parse(key, old, error);
 	struct rp_definition *after = rp_definition_parse(key, value, error);
-	const char *why = NULL;
+	const char *why = after && after->key.kind == RP_DEFINITION_GROUP
+				  ? check_deliver_subject(r, before, after)
+				  : NULL;
 
 	for (unsigned i = 0; after && !why && i < RP_FIELD_COUNT; i++) {
 		const struct rp_queue_field *f = &rp_queue_fields[i];

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include <api/auth/audit.h>
+#include <api/nats/access_priv.h>
 #include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
@@ -286,6 +287,7 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 static bool stream_is_acceptable(struct nats_call *call, const struct nats_definition *old,
 	json_t *config, bool update, bool changes)
 {
+	static const char *const denials[] = {"deny_purge", "deny_delete"};
 	bool is_file = strcmp(nats_string(config, "storage"), "file") == 0;
 	bool exists = old && old->subject_count > 0;
 	const struct rp_definition *own =
@@ -305,10 +307,12 @@ static bool stream_is_acceptable(struct nats_call *call, const struct nats_defin
 			       : own->policy.durability == RP_QUEUE_DISK))
 		return nats_fail(&call->error, 500, 10052,
 			"stream configuration update can not change storage type");
-	if (old && json_is_true(json_object_get(old->config, "deny_purge")) &&
-		!json_is_true(json_object_get(config, "deny_purge")))
-		return nats_fail(&call->error, 500, 10052,
-			"stream configuration update can not cancel deny purge");
+	for (size_t i = 0; old && i < RP_ARRAY_SIZE(denials); i++) {
+		if (json_is_true(json_object_get(old->config, denials[i])) &&
+			!json_is_true(json_object_get(config, denials[i])))
+			return nats_fail(&call->error, 500, 10052,
+				"stream configuration update can not cancel %s", denials[i]);
+	}
 	return (exists || has_room(call, 10027)) &&
 	       nats_check_routes(nats_of(call)->catalog, nats_span(call->stream),
 		       json_object_get(config, "subjects"), &call->error);
@@ -549,7 +553,15 @@ static bool check_delivery(struct nats_call *call, const struct nats_definition 
 	struct rp_span subject = nats_span(nats_string(config, "deliver_subject"));
 	const struct nats_pattern *route =
 		subject.length > 0 ? nats_catalog_route(nats_of(call), subject) : NULL;
+	const char *why;
 
+	/* A push consumer sends its messages, or refusals, to whoever subscribes to the subject. */
+	if (subject.length > 0 && !(old && nats_equal(old->presence.deliver_subject, subject)) &&
+		(why = nats_check_publish(call->conn, subject))) {
+		nats_of(call)->counters.denials++;
+		return nats_fail(&call->error, ERROR_DENIED, "deliver_subject %.*s: %s",
+			SPAN_ARGS(subject), why);
+	}
 	if (route && nats_equal(route->owner->stream, stream->stream))
 		return nats_fail(
 			&call->error, 400, 10081, "consumer deliver subject forms a cycle");

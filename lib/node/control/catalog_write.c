@@ -145,8 +145,7 @@ static bool check_quota(
 	return true;
 }
 
-/* A quota also limits the definitions of queues, and the consumer groups, which outlive their use.
- */
+/* A quota also limits the definitions and the consumer groups, which outlive their use. */
 static bool check_room(const struct rp_catalog *catalog, const struct rp_definition *d, char *error)
 {
 	const struct rp_quota *quota = rp_catalog_quota(catalog, d->key.name);
@@ -238,43 +237,52 @@ static bool op_touches(const struct rp_kv_op *op)
 		       memcmp(end.data, prefix.data, RP_MIN(end.length, prefix.length)) >= 0);
 }
 
-static bool check_txn(struct rp_control *ctl, struct rp_catalog *catalog, const struct rp_kv_txn *t,
-	bool *touches);
-
-/* Checks a branch on a copy of the catalog, so that each put sees the operations before it. */
-static bool check_branch(struct rp_control *ctl, struct rp_catalog *before,
-	const struct rp_kv_op *ops, uint32_t count, bool *touches)
+/*
+ * Applies operations to `catalog`, so that each put is checked against the operations before it.
+ * Either branch of a nested txn may run, so the puts of both branches count, and their deletes do
+ * not. Neither does the delete of a range, which may be empty.
+ */
+static bool check_ops(struct rp_control *ctl, struct rp_catalog *catalog,
+	const struct rp_kv_op *ops, uint32_t count, bool is_nested, bool *touches)
 {
-	struct rp_catalog catalog = rp_catalog_copy(before);
 	char error[RP_DEFINITION_ERROR_BYTES], name[RP_DEFINITION_ERROR_BYTES];
-	bool valid = true;
 
-	for (const struct rp_kv_op *op = ops; valid && op < ops + count; op++) {
-		if (op->type == RP_KV_OP_TXN)
-			valid = check_txn(ctl, &catalog, op->txn, touches);
+	for (const struct rp_kv_op *op = ops; op < ops + count; op++) {
+		const struct rp_kv_txn *t = op->type == RP_KV_OP_TXN ? op->txn : NULL;
+
+		if (t && !(check_ops(ctl, catalog, t->success, t->success_count, true, touches) &&
+				 check_ops(ctl, catalog, t->failure, t->failure_count, true,
+					 touches)))
+			return false;
 		if (!op_touches(op))
 			continue;
 		*touches = true;
-		if (op->type == RP_KV_OP_DELETE) {
-			rp_catalog_delete(&catalog, rp_definition_key_parse(op->del.key).path);
-		} else if (!(valid = check_put(ctl, &catalog, &op->put, error))) {
-			rp_definition_fail(name, "%.*s", (int)RP_MIN(op->put.key.length, 128u),
-				op->put.key.data);
-			snprintf(ctl->catalog.refusal, sizeof(ctl->catalog.refusal),
-				"ringpost: %.128s: %s", name, error);
-		}
+		if (op->type == RP_KV_OP_DELETE && !is_nested && op->del.end.length == 0)
+			rp_catalog_delete(catalog, rp_definition_key_parse(op->del.key).path);
+		if (op->type == RP_KV_OP_DELETE || check_put(ctl, catalog, &op->put, error))
+			continue;
+		rp_definition_fail(
+			name, "%.*s", (int)RP_MIN(op->put.key.length, 128u), op->put.key.data);
+		snprintf(ctl->catalog.refusal, sizeof(ctl->catalog.refusal), "ringpost: %.128s: %s",
+			name, error);
+		return false;
 	}
-	rp_catalog_fini(&catalog);
-	return valid;
+	return true;
 }
 
-static bool check_txn(struct rp_control *ctl, struct rp_catalog *catalog, const struct rp_kv_txn *t,
-	bool *touches)
+/* Checks a branch of a client's txn on a copy of the catalog. */
+static bool check_branch(
+	struct rp_control *ctl, const struct rp_kv_op *ops, uint32_t count, bool *touches)
 {
-	return (!t->success_count ||
-		       check_branch(ctl, catalog, t->success, t->success_count, touches)) &&
-	       (!t->failure_count ||
-		       check_branch(ctl, catalog, t->failure, t->failure_count, touches));
+	struct rp_catalog catalog;
+	bool valid;
+
+	if (count == 0)
+		return true;
+	catalog = rp_catalog_copy(&ctl->catalog.current);
+	valid = check_ops(ctl, &catalog, ops, count, false, touches);
+	rp_catalog_fini(&catalog);
+	return valid;
 }
 
 /* ---- The writes of clients ---- */
@@ -311,7 +319,8 @@ static void propose(void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done,
 	struct control_catalog *c = &ctl->catalog;
 	bool touches = false;
 
-	if (!check_txn(ctl, &c->current, txn, &touches))
+	if (!check_branch(ctl, txn->success, txn->success_count, &touches) ||
+		!check_branch(ctl, txn->failure, txn->failure_count, &touches))
 		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, c->refusal, NULL);
 	else if (touches)
 		c->inner.propose(ctx, txn, on_written, write_new(ctl, done, done_ctx));
@@ -491,8 +500,7 @@ static void convert(struct rp_control *ctl)
 	const struct rp_span end = {(const uint8_t *)OLD_END, sizeof(OLD_END) - 1};
 	struct write *w;
 
-	/* Raft applies a proposal in a later iteration, so the store does not change in this loop.
-	 */
+	/* Raft applies a proposal later, so the store does not change in this loop. */
 	while (rp_kv_record_page(ctl->raft.kv, r.key, true, end, &r, 1) == 1) {
 		if (r.deleted || !(w = conversion_new(ctl, &r)))
 			continue;

@@ -286,7 +286,8 @@ def permissions():
         etcdctl("user", "grant-role", "worker", "worker")
         worker, stranger = (connect(node.nats, **as_user(name)) for name in ("worker", "stranger"))
         root.add_stream("s", allow_direct=True)
-        root.add_consumer("s", deliver_subject="_INBOX.to")
+        assert worker.add_consumer("s", deliver_subject="theirs")["error"]["code"] == 403
+        assert "config" in worker.add_consumer("s", deliver_subject="_INBOX.to")
         request = {"seq": root.must("s.k", "secret")["seq"]}
         stolen = stranger.subscribe("_INBOX.to")
         assert "Permissions Violation for Subscription" in stranger.errors.pop()

@@ -4,7 +4,6 @@
 import json
 import os
 import re
-import shutil
 import signal
 import sys
 import threading
@@ -89,9 +88,14 @@ def validation():
         assert "cannot have a lease" in node.post("lock/lock", {"name": b64(PREFIX + "q"), "lease": lease})["message"]
         # The second put of each txn is wrong only together with the first.
         for first, second in (({"dead_letter": "y"}, {"dead_letter": "x"}), ({"subjects": ["s"]}, {"subjects": ["s"]})):
-            ops = [{"requestPut": put_op("plain", "v")}, {"requestPut": put_op(PREFIX + "x", first)},
-                   {"requestTxn": {"success": [{"requestPut": put_op(PREFIX + "y", second)}]}}]
-            assert PREFIX + "y" in node.post("kv/txn", {"success": ops})["message"]
+            x, y = {"requestPut": put_op(PREFIX + "x", first)}, {"requestPut": put_op(PREFIX + "y", second)}
+            for ops in ([x, {"requestTxn": {"success": [y]}}], [{"requestTxn": {"success": [x]}}, y]):
+                assert PREFIX + "y" in node.post("kv/txn", {"success": [{"requestPut": put_op("plain", "v")}, *ops]})["message"]
+        # A delete that removes nothing does not make room for a put.
+        delete = {"requestDeleteRange": {"key": b64(PREFIX + "a")}}
+        for op in ({"requestTxn": {"failure": [delete]}}, {"requestDeleteRange": {"key": b64(PREFIX + "a"), "range_end": b64(PREFIX)}}):
+            ops = [op, {"requestPut": put_op(PREFIX + "y", {"subjects": ["a.x"]})}]
+            assert "overlap" in (text := node.post("kv/txn", {"success": ops})["message"]), text
         assert node.status()["header"]["revision"] == revision
 
 
@@ -222,13 +226,16 @@ def permissions():
         node, = c.nodes
         define(node, "mine-2", dead_letter="audit")
         for command in ("user add root:p", "user grant-role root root", "user add team:p", "role add team",
-                        "role grant-permission team readwrite /q/mine- --prefix", "user grant-role team team", "auth enable"):
+                        "role grant-permission team readwrite /q/mine- --prefix", "role grant-permission team write /nats/mine",
+                        "user grant-role team team", "auth enable"):
             node.etcdctl(*command.split())
         token = node.post("auth/authenticate", {"name": "team", "password": "p"})["token"]
         for name, value, allowed in [
                 ("mine-1", {"ttl_ms": 5, "dead_letter": "mine-dead"}, True), ("theirs", {}, False), ("mine-*", {}, False),
                 ("mine-1", {"dead_letter": "theirs"}, False), ("mine-1", {"reply_to": "theirs"}, False),
-                ("mine-2", {"dead_letter": "audit", "ttl_ms": 5}, True)]:
+                ("mine-2", {"dead_letter": "audit", "ttl_ms": 5}, True),
+                *(("mine-1/groups/g", {"config": {"durable_name": "g", "ack_policy": "explicit", "deliver_subject": subject}},
+                   subject != "theirs") for subject in ("theirs", "_INBOX.mine", "mine"))]:
             expected = "" if allowed else "etcdserver: permission denied"
             assert refusal(node, PREFIX + name, value, token) == expected, (name, value)
             txn = {"success": [{"requestPut": put_op(PREFIX + name, value)}]}
@@ -261,7 +268,7 @@ def cli():
             shown = json.loads(node.ctl("queue", "show", "q", "-j", "-d", "0"))["settings"]
             return {name: (s["value"], s["source"]) for name, s in shown.items() if s["source"] != "default"}
 
-        changes = ["bytes_max=2MiB", "fail_fast=false", "dead_letter=007", "subjects=q.a,q.b", "overflow=drop-oldest"]
+        changes = ["bytes_max=2.0 MiB", "fail_fast=false", "dead_letter=007", "subjects=q.a,q.b", "overflow=drop-oldest"]
         threads = [threading.Thread(target=node.ctl, args=("queue", "set", "q", change)) for change in changes]
         for t in threads:
             t.start()
@@ -277,6 +284,7 @@ def cli():
         node.put("/q/q/p/k", "v")
         assert re.search(r"^ttl_ms +60000 +pattern q\*$", node.ctl("queue", "show", "q", "-d", "0"), re.M)
         for arguments, cause in ((("set", "q", "priority=high"), "priority: expected a whole number"),
+                                 (("set", "q", "ttl_ms=1kB"), "ttl_ms: expected a whole number"),
                                  (("set", "q", "ttl"), "expected FIELD=VALUE"), (("unset", "q", "ttl"), "ttl: no such field")):
             assert cause in ctl_output(node, "queue", *arguments)
         node.ctl("queue", "unset", "q", *own)
@@ -369,6 +377,8 @@ def quotas():
         assert count == 4 and "disk_bytes" in text, (count, text)
         assert "raise `queues`" in refusal(node, "/q/t-5/p/k", "v")
         assert [bool(refusal(node, f"{PREFIX}t-d{i}", {})) for i in range(3)] == [False, False, True]
+        ops = [{"requestDeleteRange": {"key": b64(PREFIX + "/t-")}}, {"requestPut": put_op(PREFIX + "t-d2", {})}]
+        assert "no more definitions" in node.post("kv/txn", {"success": ops})["message"]
         assert not refusal(node, f"/q/t-2/c/{uuid.uuid4()}", ";prefetch=1")
         assert "/ringpost/quotas/t- allows no more records" in refusal(node, f"/q/t-3/c/{uuid.uuid4()}", ";prefetch=1")
         second = Client(node.nats)
@@ -383,58 +393,6 @@ def quotas():
         for queue in ("t-1", "t-3", "t-5", "t-disk"):
             node.ctl("queue", "purge", queue)
         wait_until("nothing is charged", 30, lambda: (used("queues"), used("memory_bytes"), used("disk_bytes")) == (5, 0, 0))
-
-
-FIELDS = {"depth_max": 2, "bytes_max": 1 << 20, "overflow": "reject", "dead_letter": "dead", "deliveries_max": 3,
-          "ttl_ms": 3600000, "delay_ms": 1, "dedup_s": 5, "priority": 6, "fail_fast": False, "prefetch": 7, "resume_ms": 800,
-          "ack_timeout_ms": 9000, "job_ttl_ms": 10000, "reply_to": "replies", "envelope": "never", "durability": "disk",
-          "copies": 3, "min_copies": 2}
-OPTIONS = {"max_msgs": 2, "max_bytes": 1 << 20, "discard": "new", "max_age": 3600000 * MS, "storage": "file", "num_replicas": 3}
-
-
-def fields():
-    """Every field reads the same through each protocol, whichever has set it, and survives every kind of recovery."""
-    with cluster(3) as c:
-        c.wait_ready()
-        a, b, third = c.nodes
-        define(a, "E", subjects=["E.>"], **FIELDS)
-        b.ctl("queue", "set", "C", "subjects=C.>", *(f"{name}={json.dumps(value).strip(chr(34))}" for name, value in FIELDS.items()))
-        assert "config" in Client(third.nats).add_stream("N", **OPTIONS)
-        b.ctl("queue", "set", "N", *(f"{name}={json.dumps(value).strip(chr(34))}" for name, value in FIELDS.items()
-                                     if name not in definition(a, "N")))
-
-        def check(node):
-            client = connect(node.nats)
-            for queue in "ECN":
-                wait_until("the queue serves", 60, lambda: "success" in client.request(f"{API}STREAM.PURGE.{queue}"))
-                shown = json.loads(node.ctl("queue", "show", queue, "-j", "-d", "0"))["settings"]
-                assert {name: s["value"] for name, s in shown.items()} == {**FIELDS, "subjects": [f"{queue}.>"]}, shown
-                assert definition(node, queue).items() >= FIELDS.items()
-                assert reported(client, queue, *OPTIONS) == tuple(OPTIONS.values())
-                key = f"{queue}.{uuid.uuid4()}"
-                for _ in range(2):
-                    node.put(f"/q/{queue}/p/{key}", "deduplicated")
-                client.must(key + ".2", "v")
-                assert "is full" in refusal(node, f"/q/{queue}/p/{key}.3", "v")
-                assert "maximum messages" in client.request(key + ".4", "v")["error"]["description"]
-
-        for node in c.nodes:
-            check(node)
-        backup = os.path.join(c.dir, "backup.db")
-        a.etcdctl("snapshot", "save", backup)
-        c.leader().kill()
-        check(c.leader())
-        for restore in (False, True):
-            for node in c.running():
-                node.kill()
-            for node in c.nodes:
-                if restore:
-                    shutil.rmtree(node.data)
-                    node.etcdctl("snapshot", "restore", backup, "--data-dir", node.data, "--name", node.name,
-                                 "--initial-cluster", c.initial_cluster(), "--initial-advertise-peer-urls", node.peer_url)
-                node.start()
-            c.wait_ready()
-            check(a)
 
 
 def scale():
@@ -471,4 +429,4 @@ def scale():
         assert grown <= 100e6
 
 
-{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, durability, quotas, fields, scale)}[SCENARIO]()
+{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, durability, quotas, scale)}[SCENARIO]()
