@@ -194,7 +194,7 @@ class Test:
     def __init__(self, theirs, ours, rng):
         self.sides, self.rng, self.history = (theirs, ours), rng, collections.deque(maxlen=25)
         self.held = {}  # The consumer of each unsettled message, by (stream, payload).
-        self.serial, self.deletions, self.counts = 0, 0, collections.Counter()
+        self.serial, self.counts = 0, collections.Counter()
 
     def both(self, operation, *args):
         theirs, ours = (getattr(side, operation)(*args) for side in self.sides)
@@ -248,7 +248,6 @@ class Test:
     def delete_stream(self, stream):
         self.settle_all(stream)
         self.both("delete_stream", stream)
-        self.deletions += 1  # Ringpost remembers the message ids of a deleted stream.
 
     def purge(self, stream):
         self.settle_all(stream)
@@ -257,7 +256,7 @@ class Test:
     def publish(self, stream):
         self.serial += 1
         headers = self.rng.choice([{}, {}, {"Trace": self.serial}, {"Nats-Expected-Stream": stream},
-                                   {"Nats-Msg-Id": f"{self.deletions}-{self.rng.randrange(20)}"}])
+                                   {"Nats-Msg-Id": self.rng.randrange(20)}])
         payload = f"{self.serial} ".ljust(self.rng.choice([0, 20, 5000] if not headers else [0]), "x")
         self.both("publish", self.rng.choice(PUBLISHED), payload, headers)
 
@@ -305,7 +304,19 @@ class Test:
                 self.both("stream_info", "L")
             self.both("define_consumer", "L", "v", "", {})
             self.both("fetch", "L", "v", 20)
-            self.settle_all("L")
+            self.both("delete_stream", "L")
+
+            # The sizes leave room for the servers' different overheads.
+            config = {"subjects": ["l.>"], "max_bytes": 25000, "discard": discard, "duplicate_window": 100 * MS}
+            self.both("define_stream", "CREATE", "L", config)
+            for letter, size in zip("abcd", (10000, 10000, 10000, 100)):
+                self.both("publish", "l.x", letter * size, {})
+                self.both("stream_info", "L")
+            self.both("get", "L", {"next_by_subj": "l.x"})
+            # The response has a count that depends on the time.
+            for side in self.sides:
+                side.define_stream("UPDATE", "L", {**config, "max_age": 100 * MS})
+            wait_until("the messages have expired", WAIT_S, lambda: self.both("stream_info", "L")[1]["messages"] == 0)
             self.both("delete_stream", "L")
 
     def single_messages(self):
@@ -319,6 +330,7 @@ class Test:
                 self.both("get_direct", name, request)
             for sequence in (2, 2, 9):
                 self.both("delete_message", name, {"seq": sequence})
+            self.both("define_stream", "UPDATE", name, {"subjects": [f"{name}.>"]})
             self.both("delete_stream", name)
 
     def push(self):

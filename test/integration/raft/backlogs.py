@@ -199,7 +199,6 @@ class Backlog:
 
 
 def cluster(nodes=1, policies=()):
-    # A stream makes its queue durable only when a NATS client publishes.
     policies = [{**policy, **DURABILITY} for policy in ({"match": "dead"}, *(policies or [{"match": "Q"}]), {"match": "stuck"},
                                                         {"match": "due"}, {"match": "new"})]
     return bulk.make_cluster(APP, nodes, MEMORY if ON_DISK else 64 * MEMORY, stop={"grace_ms": 0},

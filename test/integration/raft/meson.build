@@ -8,11 +8,13 @@ foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_u
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
-foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'reply_to', 'permissions', 'broadcast', 'cli', 'durability', 'quotas', 'fields', 'scale']
+foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'reply_to', 'permissions', 'broadcast', 'cli', 'durability', 'quotas', 'scale']
 	test('integration/definitions/' + scenario, find_program('definitions.py'),
 		args: [meson.project_build_root() / 'app', scenario], depends: [ringpostd, ringpostctl],
-		suite: scenario in ['confirmation', 'fields', 'scale'] ? ['integration', 'long'] : 'integration', timeout: 240)
+		suite: scenario in ['confirmation', 'scale'] ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
+test('integration/definitions/fields', find_program('fields.py'), args: meson.project_build_root() / 'app', env: shm_test_env,
+	depends: [ringpostd, ringpostctl, shm_test_library], suite: ['integration', 'long'], timeout: 1800)
 test('integration/certificates/revoked_member', find_program('../certificates.py'),
 	args: [meson.project_build_root() / 'app', 'revoked_member'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
