@@ -6,6 +6,7 @@ nic_tests = {
 	'e1000': ['device.py', 'e1000', 'long'],
 	'e1000e': ['device.py', 'e1000e', 'long'],
 	'vmxnet3': ['device.py', 'vmxnet3', 'long'],
+	'qualify': ['qualify.py', 'virtio-net-pci', 'long'],
 	'bond/active-backup': ['bond.py', 'active-backup', 'long'],
 	'bond/lacp': ['bond.py', 'lacp', 'long'],
 	'faults/virtio': ['faults.py', 'virtio-net-pci', 'long'],
