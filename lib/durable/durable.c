@@ -289,7 +289,8 @@ static enum redirect_reason redirect_reason(const struct queue *q)
 static void on_close(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
 	/* The frame can arrive before the record of its epoch. */
-	if (!frame->session && (frame->uid != dq->ended_uid || frame->epoch > dq->ended_epoch)) {
+	if ((!frame->session || frame->session == SESSION_FROZEN) &&
+		(frame->uid != dq->ended_uid || frame->epoch > dq->ended_epoch)) {
 		dq->ended_uid = frame->uid;
 		dq->ended_epoch = frame->epoch;
 	}

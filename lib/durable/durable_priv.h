@@ -59,6 +59,9 @@ enum durable_frame_type {
 	DURABLE_TYPE_COUNT
 };
 
+/** In DURABLE_CLOSE: the epoch takes no further command, but the followers are still needed. */
+#define SESSION_FROZEN UINT64_MAX
+
 #define FLAG_IN_SET 0x01    /**< The follower's copy is in the copy set. */
 #define FLAG_SALVAGING 0x02 /**< The sender's copy is still collecting items; see repair.c. */
 #define FLAG_DRAINING 0x04  /**< The sender is draining, or cannot use its disk. */

@@ -776,9 +776,18 @@ void leader_free(struct durable_queue *dq)
 	dq->handover_frame.uid = 0;
 }
 
-void leader_stop(struct durable_queue *dq, uint8_t flags)
+static void close_all(struct durable_queue *dq, struct frame_durable frame)
 {
 	const struct rp_queues *qs = dq->d->qs;
+
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (reaches(dq, qs->peers[i].node))
+			durable_send(dq, qs->peers[i].node, DURABLE_CLOSE, frame, 0);
+	}
+}
+
+void leader_stop(struct durable_queue *dq, uint8_t flags)
+{
 	const struct frame_durable frame = {
 		.uid = dq->copy->by_uid.key, .epoch = dq->leader->epoch, .flags = flags};
 
@@ -788,10 +797,7 @@ void leader_stop(struct durable_queue *dq, uint8_t flags)
 	if (dq->d->changes.length + dq->leader->large_bytes > 0)
 		store_batch(dq);
 	serve_stop(dq);
-	for (uint32_t i = 0; i < qs->peer_count; i++) {
-		if (reaches(dq, qs->peers[i].node))
-			durable_send(dq, qs->peers[i].node, DURABLE_CLOSE, frame, 0);
-	}
+	close_all(dq, frame);
 	leader_free(dq);
 	dq->claim_after_ns = now_of(dq) + (flags & FLAG_SOON ? REJOIN_NS : 0);
 	serve_follow_record(dq);
@@ -832,8 +838,12 @@ static void hand_over(struct durable_queue *dq)
 		/* The delivery state has no place for the messages of a closed consumer. */
 		if (successor && !state_has_leavers(l->state) &&
 			((l->state->call_count == 0 && !l->state->clearing) ||
-				has_come(dq, l->quiesce_ns)))
+				has_come(dq, l->quiesce_ns))) {
 			serve_freeze(dq);
+			/* A redirected command would return in a session that the successor lacks.
+			 */
+			close_all(dq, (struct frame_durable){.session = SESSION_FROZEN});
+		}
 	} else if (l->service == SERVICE_FROZEN && is_settled(l)) {
 		if (!successor || serve_hand_over(dq, successor))
 			leader_stop(dq, successor ? FLAG_SOON : 0);
