@@ -178,6 +178,7 @@ static void limit_promise(struct message *m, struct rp_queue_policy policy)
 	m->deliveries_max = looser(m->deliveries_max, policy.deliveries_max);
 	if (m->confirmed)
 		return;
+	m->meets_limit |= policy.depth_max || policy.bytes_max;
 	m->depth_max = looser(m->depth_max, policy.depth_max);
 	m->promised.durability = RP_MIN(m->promised.durability, policy.durability);
 	m->promised.min_copies = (uint8_t)RP_MIN((unsigned)m->promised.min_copies, majority);
@@ -780,6 +781,9 @@ static bool is_same(struct rp_span a, struct rp_span b)
 /* Returns true if the cluster has a reason to fail a job. */
 static bool may_fail(const struct message *m)
 {
+	/* A requester that has resumed elsewhere learns of a refusal as a cancellation. */
+	if (m->meets_limit && m->job.resumed && m->attempt == 0)
+		return true;
 	/* A job without a known delivery may have been in the socket of a worker that was lost. */
 	return (m->attempt == 0 && checker.lost_ns + IN_FLIGHT_NS > m->put_ns) || m->job.may_fail ||
 	       !is_strict(m) || checker.limits_until_ns > m->put_ns;

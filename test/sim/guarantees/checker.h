@@ -47,6 +47,7 @@ struct message {
 	struct rp_queue_storage promised;
 	/** The loosest limits that any node may have applied to the message, or 0 for none. */
 	uint32_t depth_max, deliveries_max;
+	bool meets_limit; /**< Some node may have refused the put because of a definition. */
 	uint64_t confirmed_ns;
 	bool put_open, confirmed;
 	bool maybe_stored; /**< A put has been confirmed, or has had an unknown outcome. */
