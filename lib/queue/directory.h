@@ -207,7 +207,8 @@ struct rp_queues {
 	uint64_t untrimmed_bytes; /**< The most memory that a sweep has seen since the last trim. */
 
 	struct timer sweep;
-	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable. */
+	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable or not
+	 * online. */
 	uint64_t split_left_ns;
 	/** Until this time, the source of a transfer may know of a partition that this node does
 	 * not. */

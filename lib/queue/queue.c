@@ -883,7 +883,8 @@ static void split_update(struct rp_queues *qs)
 	if (qs->unidentified)
 		qs->split_left_ns = RP_NEVER;
 	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (p->state != RP_NODE_GONE && !p->reachable)
+		/* The records come over gRPC, which can be cut while the links work. */
+		if (p->state != RP_NODE_GONE && (!p->reachable || p->state != RP_NODE_ONLINE))
 			qs->split_left_ns = RP_NEVER;
 	}
 }
