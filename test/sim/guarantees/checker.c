@@ -244,11 +244,12 @@ static void on_converted(const char *queue, enum rp_queue_durability durability)
 {
 	FOR_MESSAGES (m) {
 		if (strcmp(m->queue->name, queue) != 0 || !m->confirmed || m->ack_sent ||
-			m->promised.durability >= durability || !(is_durable(m) || is_strict(m)))
+			m->promised.durability >= durability)
 			continue;
-		counts.backlog_converted += !is_durable(m);
+		counts.backlog_converted += !is_durable(m) && !m->may_be_gone;
 		counts.backlog_moved += is_durable(m);
-		m->promised.durability = durability;
+		if (is_durable(m) || is_strict(m))
+			m->promised.durability = durability;
 	}
 }
 

@@ -207,7 +207,8 @@ void definitions_init(void)
 			q->name);
 		snprintf(keys[SOURCE_PATTERN].name, sizeof(keys->name),
 			RP_DEFINITION_PREFIX "q%u-*", i + 1);
-		draw_storage(q);
+		if (!scenario.aims_at_changes)
+			draw_storage(q);
 		write_definitions(q);
 	}
 }

@@ -36,6 +36,7 @@ static struct faults {
 
 static void await_next_fault(void);
 static void overlap_faults(void);
+static void aim_crash(unsigned node);
 
 /* Returns a random node other than `node`, or `node` if that node is alone. */
 static unsigned other_node(unsigned node)
@@ -166,8 +167,24 @@ static void restore_limits(unsigned node)
 	sim_set_limits(scenario.sim, node, &l);
 }
 
-/* Changes a definition or a consumer group, or removes a queue. The first queue is the favourite.
- */
+static bool may_aim(const struct queue *q)
+{
+	return scenario.aims_at_changes && scenario.level > LEVEL_NO_FAILURES &&
+	       q->durability != RP_QUEUE_MEMORY && faults.active_count < ACTIVE_MAX / 2;
+}
+
+/* Crashes the dispatcher of a memory queue as soon as the queue has its first record. */
+static void interrupt_conversion(const struct queue *q)
+{
+	const struct rp_durable_record *r = persist_record(q->name);
+
+	for (unsigned i = 0; i < 4000 && !r->version; i++)
+		run_for(250 * RP_NS_PER_US);
+	if (r->version && world_durability(r) == RP_QUEUE_MEMORY)
+		aim_crash(persist_dispatcher(q->name));
+}
+
+/* Changes a definition or a consumer group, or removes a queue, most often for the first queue. */
 static void change_queue(void)
 {
 	const struct queue *q =
@@ -176,10 +193,15 @@ static void change_queue(void)
 
 	for (unsigned node = 0; node < scenario.founders; node++)
 		is_node_down |= !world_is_up(node);
-	if (q->content != CONTENT_REPLIES && one_in(is_node_down ? 2 : 6))
+	if (q->content != CONTENT_REPLIES && one_in(is_node_down ? 2 : 6)) {
+		if (may_aim(q) && !is_node_down && scenario.founders > 1)
+			aim_crash(persist_dispatcher(q->name));
 		clients_remove_queue(q);
-	else
+	} else {
 		definitions_change(q);
+		if (may_aim(q) && q->changing->durability && !persist_record(q->name)->version)
+			interrupt_conversion(q);
+	}
 	if (one_in(3))
 		clients_change_group(q);
 }
@@ -702,10 +724,9 @@ static size_t kind_of(bool (*begin)(unsigned node))
 	return i;
 }
 
-static void begin_fault(size_t i)
+static void begin_fault_at(size_t i, unsigned node)
 {
 	const struct kind *k = &kinds[i];
-	unsigned node = choose_victim();
 
 	NOTE("fault: %s, node %u", k->name, node);
 	if (!k->begin(node)) {
@@ -717,6 +738,17 @@ static void begin_fault(size_t i)
 		checker_on_failure();
 	if (k->end)
 		faults.active[faults.active_count++] = (struct active){k, node};
+}
+
+static void begin_fault(size_t i)
+{
+	begin_fault_at(i, choose_victim());
+}
+
+static void aim_crash(unsigned node)
+{
+	if (node < NODES_MAX)
+		begin_fault_at(kind_of(crash), node);
 }
 
 static void end_random_fault(void)

@@ -104,6 +104,7 @@ void scenario_draw(uint64_t seed, bool verbose, bool corrupt)
 		.seed = seed, .verbose = verbose, .corrupt = corrupt, .rand = {~seed}};
 	draw_cluster(s);
 	s->has_changes = seed % 3 == 0;
+	s->aims_at_changes = has_raft() && seed % 6 == 0;
 	draw_queues(s);
 	s->level = one_in(has_raft() ? 8 : 3) ? LEVEL_NO_FAILURES
 		   : one_in(6)		      ? LEVEL_CRASHES

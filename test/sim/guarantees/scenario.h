@@ -57,6 +57,8 @@ extern struct scenario {
 	const struct queue *replies; /**< The reply queue of the jobs without an inbox, or NULL. */
 	bool has_changes; /**< The operator changes the definitions of the queues, and removes
 			     queues. */
+	/** The queues start in memory, and crashes aim at their conversions and removals. */
+	bool aims_at_changes;
 	enum level level;
 	unsigned rounds;
 	/** The queues on disk get bursts of large messages, which their consumers retry or leave
