@@ -187,7 +187,7 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			by_bytes ? q->bytes : q->depth, by_bytes ? q->bytes_max : q->depth_max,
 			by_bytes ? "bytes" : "messages");
 		REMEDY(x,
-			"add consumers, raise depth_max or bytes_max with `ringpostctl queue set`, or remove "
+			"add consumers, raise depth_max or bytes_max in the queue's definition, or remove "
 			"messages with `ringpostctl queue purge %s`",
 			word);
 	} else if (row->score == RP_QUEUE_PROBLEM_POISON) {
