@@ -128,8 +128,12 @@ static bool may_delete(struct recovery *r, const struct found *f)
 	const struct copy *copy = copy_find(r->d, f->entry.file.uid);
 
 	/* A power failure can undo a deletion, or interrupt a checkpoint. */
-	if (f->entry.file.kind == RP_DURABLE_LOG)
-		return log_file_owner(read_start(r, f, UINT64_MAX)) == r->d->config.owner;
+	if (f->entry.file.kind == RP_DURABLE_LOG) {
+		uint64_t owner = log_file_owner(read_start(r, f, UINT64_MAX));
+
+		/* A file whose first write was torn names no owner. */
+		return owner ? owner == r->d->config.owner : r->is_intact && !r->is_foreign;
+	}
 	return r->is_intact && !(copy && copy->has_damaged_index) &&
 	       is_own(r, f, read_start(r, f, sizeof(struct file_header)));
 }

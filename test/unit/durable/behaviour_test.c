@@ -1022,6 +1022,24 @@ static void a_foreign_file_is_set_aside(void **state)
 	assert_int_equal(persist_files(0, "q")->files_set_aside, 1);
 }
 
+/* A power failure has undone the deletion of a file whose first write an earlier failure had torn.
+ */
+static void an_obsolete_log_file_with_a_torn_write_is_not_damage(void **state)
+{
+	const struct rp_durable_file id = {RP_DURABLE_LOG, .number = 1};
+
+	prepare_files(1, 10);
+	crash_all();
+	if (sim_disk_find(persist_files(0, "q"), id))
+		sim_disk_remove(persist_files(0, "q"), id);
+	sim_disk_write(persist_files(0, "q"), id, 0, rp_span_of("the start of a group"));
+	start_all();
+	assert_int_equal(consume(0), 10);
+	cluster_run(c, CHECKPOINT_NS);
+	assert_null(sim_disk_find(persist_files(0, "q"), id));
+	assert_int_equal(persist_files(0, "q")->files_set_aside, 0);
+}
+
 static void a_recovery_takes_the_union_of_damaged_copies(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
@@ -1482,6 +1500,7 @@ int main(int argc, char **argv)
 		TEST(other_copies_replace_a_damaged_index),
 		TEST(other_copies_replace_a_missing_data_file),
 		TEST(a_foreign_file_is_set_aside),
+		TEST(an_obsolete_log_file_with_a_torn_write_is_not_damage),
 		TEST(a_recovery_takes_the_union_of_damaged_copies),
 		TEST(an_operator_gives_up_a_message_that_no_copy_has),
 		TEST(a_log_of_version_0_2_may_exceed_the_memory),
