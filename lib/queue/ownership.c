@@ -214,12 +214,15 @@ enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim nee
 static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *seen = f->fixed;
+	/* The first node of an inbox has restarted. Claimants forget the epochs of that node. */
+	bool is_lost = q->is_inbox && q->owner == qs->config.node &&
+		       q->ownership == OWNERSHIP_UNKNOWN && !q->roles->follower;
 	uint32_t epoch;
 
 	/* The claimant has seen the end of its durable queue, and must not resume that epoch. */
 	if (queue_is_durable(q) && q->owner == f->node)
 		return (struct frame_owner){0};
-	if (queue_is_durable(q) || (q->owner && q->epoch > seen->epoch))
+	if (queue_is_durable(q) || (q->owner && q->epoch > seen->epoch && !is_lost))
 		return (struct frame_owner){q->owner, q->epoch};
 	epoch = epoch_after(qs, RP_MAX(q->epoch, seen->epoch));
 	/* An inbox's first epoch has no record, so a claim of another node skips that epoch. */
