@@ -1643,6 +1643,8 @@ bool consumers_dispatch(struct state *s)
 	/* Newer messages must not overtake those that are coming back. */
 	if (!rp_list_empty(&cs->leaving) && !requeue_leaving(s))
 		return false;
+	if (s->queue->roles->missed_removals > 0)
+		return false;
 	if (s->pools.filters || s->pass) {
 		matched_id = match_step(s);
 		work_allow(s->qs);

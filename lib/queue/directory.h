@@ -110,6 +110,8 @@ struct roles {
 	bool awaits_record;
 	/** The highest claim that was ignored because the queue is durable in this node's view. */
 	struct frame_owner ignored;
+	/** The missed removals that this node is now executing. Deliveries wait for them. */
+	uint32_t missed_removals;
 
 	struct follower *follower; /**< An incoming transfer, or NULL. */
 	struct rp_list subscriptions;

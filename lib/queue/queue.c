@@ -171,6 +171,13 @@ static RP_COLD bool on_exhausted(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
+static void on_missed_removal_result(
+	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+{
+	q->roles->missed_removals--;
+	queue_wake(qs, q);
+}
+
 /* Drops the messages that this node has kept because it has missed the removal of their queue. */
 static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 {
@@ -180,8 +187,11 @@ static RP_COLD bool on_removed(struct rp_queues *qs, const struct frame *f)
 	if (f->name.length == 0)
 		return false;
 	age_ns = removal_on_frame(qs, f);
-	if (age_ns != RP_NEVER && q && q->roles && q->roles->state)
-		*(uint8_t *)publisher_submit(qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, NULL, 0) = 1;
+	if (age_ns == RP_NEVER || !q || !q->roles || !q->roles->state)
+		return true;
+	q->roles->missed_removals++;
+	*(uint8_t *)publisher_submit(
+		qs, q, RP_QUEUE_REMOVE, 1, age_ns + 1, on_missed_removal_result, 0) = 1;
 	return true;
 }
 

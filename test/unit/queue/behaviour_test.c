@@ -12,6 +12,7 @@
 
 #include <base/util/log.h>
 #include <model/job_meta.h>
+#include <queue/frame.h>
 
 #include "cluster.h"
 
@@ -991,6 +992,29 @@ static void start_slow(unsigned nodes)
 	cluster_run(c, 5 * SEC);
 }
 
+static void test_a_returning_node_delivers_nothing_from_a_removed_queue(void **state)
+{
+	struct RP_PACKED {
+		struct frame_header header;
+		char name;
+		struct frame_removed when;
+	} frame = {{sizeof(frame), FRAME_REMOVED, 1}, 'q', {.wall_ns = INT64_MAX}};
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	put("a");
+	assert_int_equal(requeue(RP_QUEUE_RETRY, 1, 5000), RP_Q_OK);
+	clients[1].keys[0] = '\0';
+	/* The retry becomes due in the loop iteration that brings the news of the removal. */
+	cluster_run(c, 4 * SEC);
+	c->now_ns += SEC;
+	rp_queues_receive(cluster_engine(c, 0, "q"), node_id(1),
+		(struct rp_span){(uint8_t *)&frame, sizeof(frame)}, c->now_ns);
+	cluster_run(c, SEC);
+	RECEIVED(1, "");
+	assert_int_equal(cluster_totals(c, 0).messages, 0);
+}
+
 static void test_commands_keep_their_order_behind_an_interrupted_scan(void **state)
 {
 	struct rp_queue_purge all = {0, UINT64_MAX};
@@ -1428,6 +1452,8 @@ int main(void)
 		cmocka_unit_test_teardown(test_a_large_queue_moves_while_it_is_in_use, stop),
 		cmocka_unit_test_teardown(
 			test_a_zone_rule_splits_a_queue_and_its_removal_merges_it, stop),
+		cmocka_unit_test_teardown(
+			test_a_returning_node_delivers_nothing_from_a_removed_queue, stop),
 		cmocka_unit_test_teardown(
 			test_a_drain_does_not_wait_for_a_queue_that_cannot_leave, stop),
 		cmocka_unit_test_teardown(
