@@ -107,7 +107,9 @@ void election_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 static struct rp_durable_record next_record(struct durable_queue *dq)
 {
 	struct rp_durable_record next = dq->record;
-	uint32_t epoch = RP_MAX(next.epoch, dq->q->epoch);
+	/* The claim must also replace the queue's ownership record, which can be ahead. */
+	uint32_t seen = RP_MAX(dq->q->epoch, dq->q->roles->ignored.epoch);
+	uint32_t epoch = RP_MAX(next.epoch, seen);
 
 	/* Ids start with their epoch, and must exceed the ids in a copy from another cluster. */
 	next.epoch = epoch_after(dq->d->qs, RP_MAX(epoch, dq->copy ? dq->copy->position.epoch : 0));

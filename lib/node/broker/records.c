@@ -137,10 +137,15 @@ static bool record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key)), n, newer;
 	struct rp_dispatcher_record r;
+	struct rp_kv_record stored;
 	struct rp_span value;
 
 	if (key_length < 0)
 		return true;
+	/* The other nodes would prefer a tombstone to a record of the same or an earlier epoch. */
+	if (rp_kv_record_get(b->kv, (struct rp_span){key, (size_t)key_length}, &stored) &&
+		stored.deleted && stored.epoch >= epoch)
+		epoch = rp_route_epoch_next(stored.epoch, 0) ?: epoch;
 	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
 	value.length = RP_MIN(value.length, sizeof(old));
 	if (value.length > 0)
@@ -163,7 +168,7 @@ static bool record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	return true;
 }
 
-/* Deletes a queue's dispatcher record, unless a later claim has replaced the record. */
+/* Deletes a queue's dispatcher record, unless another node's claim has replaced the record. */
 static void record_release(struct rp_broker *b, struct rp_span name, uint32_t epoch)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
@@ -175,7 +180,7 @@ static void record_release(struct rp_broker *b, struct rp_span name, uint32_t ep
 		return;
 	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
 	if (rp_route_dispatcher_parse(&r, value.data, value.length) == 0 &&
-		r.node == b->self.node && r.epoch == epoch)
+		r.node == b->self.node && r.epoch >= epoch)
 		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 }
 

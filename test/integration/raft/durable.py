@@ -21,7 +21,7 @@ import threading
 import time
 import urllib.request
 
-from members import RaftCluster, wait_until
+from members import RaftCluster, b64, wait_until
 from bulk import limit_disk
 from ports import free_port
 from queue_client import PUT, Client, Consumer, grpc, pb
@@ -191,6 +191,30 @@ def first_put():
             n.stop()
             n.start()
         c.wait_ready()
+
+
+def deleted_record():
+    """The ownership record of a durable queue returns to all nodes after a deletion, and follows a failover."""
+    def wait_for_record(c):
+        owner = str(int(view(c, "disk")["dispatcher"], 16))
+        wait_until("all nodes have the dispatcher's record", 60,
+                   lambda: all((n.get("/q/disk") or "").split(";")[0] == owner for n in c.running()))
+
+    with cluster(3) as c:
+        c.wait_ready()
+        c.nodes[0].put("/q/disk/p/0", "v")
+        wait_state(c, "disk")
+        for n in c.nodes:
+            wait_for_record(c)
+            assert n.post("kv/deleterange", {"key": b64("/q/disk")})["deleted"] == "1"
+        wait_for_record(c)
+        wait_until("the queue has three copies", 60, lambda: len(view(c, "disk")["copies"]) == 3)
+        first = dispatcher(c, "disk")
+        first_id = first.id()
+        first.kill()
+        wait_until("another node dispatches", 60,
+                   lambda: int(view(c, "disk").get("dispatcher") or "0", 16) not in (0, int(first_id, 16)))
+        wait_for_record(c)
 
 
 def full_disk():
@@ -806,6 +830,6 @@ def disasters():
 
 
 SCENARIOS = (backlog, refill, first_put, full_disk, damaged, offline, old_files, kills, power, failed_sync, handover,
-             nats, disasters, single_copy, old_image)
+             nats, disasters, single_copy, old_image, deleted_record)
 if __name__ == "__main__":
     {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

@@ -37,7 +37,7 @@ test('integration/durable/recovery_status', find_program('recovery_status.py'), 
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
 foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
-		'single_copy': [], 'old_image': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
+		'deleted_record': [], 'single_copy': [], 'old_image': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
 	test('integration/durable/' + name, find_program('durable.py'),
 		args: [meson.project_build_root() / 'app', name, volatile_cache, args],
 		depends: [ringpostd, ringpostctl], timeout: 300,
