@@ -255,7 +255,9 @@ def damage():
         victim.start()
         c.wait_ready()
         c.check_equal()
-        os.truncate(os.path.join(victim.data, "log.mdb"), 0)
+        # A truncation in place could hit a write in progress, which then ends the process with SIGBUS.
+        with open(os.path.join(victim.data, "empty"), "wb") as empty:
+            os.replace(empty.name, os.path.join(victim.data, "log.mdb"))
         b.put("last", "x")
         assert victim.exit_status() == EXIT_SERVE and "truncated or deleted" in victim.log_text()
 

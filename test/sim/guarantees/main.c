@@ -96,6 +96,8 @@ static bool await_quiet(void)
 			return false;
 		}
 	}
+	/* A change that was scheduled under load may have set a limit in the last iteration. */
+	definitions_lift_limits();
 	return true;
 }
 
