@@ -245,6 +245,12 @@ struct rp_client_message {
 	size_t value_bytes;
 	const struct rp_client_header *headers;
 	size_t header_count;
+	bool has_priority;
+	uint8_t priority;  /**< From 0 to 9, higher first. */
+	uint32_t delay_ms; /**< The message is not delivered earlier. */
+	const char *group; /**< The message group, of up to 255 bytes. Groups take turns. */
+	/** A key of up to 255 bytes. The consumer that last had the key is preferred. */
+	const char *affinity;
 };
 
 /** Implements rp_client_publish_message(). */
@@ -252,9 +258,9 @@ int64_t rp_client_publish_message_sized(struct rp_client_queue *queue,
 	const struct rp_client_message *message, size_t message_size);
 
 /**
- * Publishes a message with headers. Returns as rp_client_publish() does, and -EMSGSIZE if the
- * headers are too large. The node refuses a batch that has an invalid header with
- * RP_CLIENT_INVALID.
+ * Publishes a message with headers or attributes. Returns as rp_client_publish() does, -EINVAL for
+ * an invalid attribute, and -EMSGSIZE if the headers are too large. The node refuses a batch that
+ * has an invalid header with RP_CLIENT_INVALID.
  */
 static inline int64_t rp_client_publish_message(
 	struct rp_client_queue *queue, const struct rp_client_message *message)
@@ -350,6 +356,9 @@ struct rp_client_job {
 	bool wait; /**< The job is accepted even if no worker has the capabilities in `need`. */
 	const struct rp_client_header *headers;
 	size_t header_count;
+	/** As in struct rp_client_message. `ttl_ms` includes the delay. */
+	uint32_t delay_ms;
+	const char *group, *affinity;
 };
 
 /** Implements rp_client_submit(). */

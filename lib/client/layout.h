@@ -176,10 +176,29 @@ struct shm_request {
 };
 
 /* The flags of a message have the values of the queue engine's flags. */
-#define SHM_MESSAGE_FINAL 0x02	 /**< The chunk ends its job. */
-#define SHM_MESSAGE_FAILED 0x04	 /**< The final chunk's key is a code, and its value a reason. */
-#define SHM_MESSAGE_RAW 0x08	 /**< Every chunk in a request has this flag. */
-#define SHM_MESSAGE_HEADERS 0x40 /**< The message has headers. */
+#define SHM_MESSAGE_FINAL 0x02	    /**< The chunk ends its job. */
+#define SHM_MESSAGE_FAILED 0x04	    /**< The final chunk's key is a code, and its value a reason. */
+#define SHM_MESSAGE_RAW 0x08	    /**< Every chunk in a request has this flag. */
+#define SHM_MESSAGE_ATTRIBUTES 0x20 /**< Only in a request: attributes precede the headers. */
+#define SHM_MESSAGE_HEADERS 0x40    /**< The message has headers. */
+
+#define SHM_PRIORITY_DEFAULT 0xff
+
+/**
+ * The same bytes as the queue engine's attributes. The group and the affinity key follow. All of
+ * these bytes count in `headers_bytes`.
+ */
+struct __attribute__((packed)) shm_attributes {
+	uint32_t delay_ms;
+	uint8_t priority, group_bytes, affinity_bytes;
+};
+
+/** Returns the limit of `headers_bytes` in a message or a job with these flags. */
+static inline size_t shm_fields_bytes_max(uint8_t flags)
+{
+	return SHM_HEADERS_BYTES_MAX +
+	       (flags & SHM_MESSAGE_ATTRIBUTES ? sizeof(struct shm_attributes) + 2 * UINT8_MAX : 0);
+}
 
 /** The start of a header. The name and the value follow. */
 struct __attribute__((packed)) shm_header {
@@ -198,12 +217,16 @@ struct __attribute__((packed)) shm_range {
 	uint32_t count;
 };
 
+#define SHM_JOB_PRIORITY 0x01 /**< shm_job.priority is set. */
+
 struct __attribute__((packed)) shm_job {
 	uint64_t ttl_ms;
 	uint32_t max_bytes;
 	uint16_t need_bytes; /**< The needs are separated by commas. */
 	uint16_t headers_bytes;
-	uint8_t queue_bytes, fail_fast, wait, has_priority, priority;
+	uint8_t queue_bytes, fail_fast, wait;
+	uint8_t flags; /**< SHM_JOB_PRIORITY and SHM_MESSAGE_ATTRIBUTES. */
+	uint8_t priority;
 };
 
 /* ---- Events ---- */

@@ -12,6 +12,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include <model/attributes.h>
 #include <model/job_meta.h>
 #include <model/key.h>
 #include <model/record.h>
@@ -56,6 +57,37 @@ static uint8_t *headers_write(uint8_t *at, const struct rp_client_header *header
 		at = append(at, h->value, h->value_bytes);
 	}
 	return at;
+}
+
+/* ---- Attributes ---- */
+
+static bool attributes_are_valid(const struct rp_attributes *a)
+{
+	return (!a->has_priority || a->priority <= RP_PROCESS_PRIORITY_MAX) &&
+	       a->group.length <= RP_ATTRIBUTE_BYTES_MAX &&
+	       a->affinity.length <= RP_ATTRIBUTE_BYTES_MAX;
+}
+
+/* Returns the encoded size of attributes, which is 0 if none is set. */
+static size_t attributes_size(const struct rp_attributes *a)
+{
+	size_t text_bytes = a->group.length + a->affinity.length;
+
+	return a->has_priority || a->delay_ms || text_bytes
+		       ? sizeof(struct shm_attributes) + text_bytes
+		       : 0;
+}
+
+static uint8_t *attributes_write(uint8_t *at, const struct rp_attributes *a)
+{
+	const struct shm_attributes head = {a->delay_ms,
+		a->has_priority ? a->priority : SHM_PRIORITY_DEFAULT, (uint8_t)a->group.length,
+		(uint8_t)a->affinity.length};
+
+	if (attributes_size(a) == 0)
+		return at;
+	at = append(append(at, &head, sizeof(head)), a->group.data, a->group.length);
+	return append(at, a->affinity.data, a->affinity.length);
 }
 
 /* ---- The jobs of workers ---- */
@@ -293,13 +325,14 @@ static RP_NOINLINE int batch_open(struct rp_client_queue *q, size_t bytes)
 	return 0;
 }
 
-/* Adds a message to the batch. `value` receives the place of the headers and the value. */
+/* Adds a message to the batch. `value` receives the place of the attributes, headers and value. */
 static RP_INLINE int64_t reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
-	size_t headers_bytes, size_t value_bytes, void **value)
+	size_t attributes_bytes, size_t headers_bytes, size_t value_bytes, void **value)
 {
 	struct rp_client *c = q->client;
 	struct client_batch *b = &c->batch;
-	size_t bytes = sizeof(struct shm_message) + key_bytes + headers_bytes + value_bytes;
+	size_t bytes = sizeof(struct shm_message) + key_bytes + attributes_bytes + headers_bytes +
+		       value_bytes;
 	uint8_t *at;
 
 	if (key_bytes - 1 >= RP_MESSAGE_KEY_BYTES_MAX || memchr(key, '/', key_bytes))
@@ -312,9 +345,10 @@ static RP_INLINE int64_t reserve(struct rp_client_queue *q, const char *key, siz
 	b->end += bytes;
 	b->count++;
 	*(struct shm_message *)at = (struct shm_message){.value_bytes = (uint32_t)value_bytes,
-		.headers_bytes = (uint16_t)headers_bytes,
+		.headers_bytes = (uint16_t)(attributes_bytes + headers_bytes),
 		.key_bytes = (uint8_t)key_bytes,
-		.flags = headers_bytes ? SHM_MESSAGE_HEADERS : 0};
+		.flags = (attributes_bytes ? SHM_MESSAGE_ATTRIBUTES : 0) |
+			 (headers_bytes ? SHM_MESSAGE_HEADERS : 0)};
 	*value = mempcpy(at + sizeof(struct shm_message), key, key_bytes);
 	return (int64_t)c->next_number++;
 }
@@ -322,14 +356,14 @@ static RP_INLINE int64_t reserve(struct rp_client_queue *q, const char *key, siz
 int64_t rp_client_reserve(struct rp_client_queue *q, const char *key, size_t key_bytes,
 	size_t value_bytes, void **value)
 {
-	return reserve(q, key, key_bytes, 0, value_bytes, value);
+	return reserve(q, key, key_bytes, 0, 0, value_bytes, value);
 }
 
 int64_t rp_client_publish(struct rp_client_queue *q, const char *key, size_t key_bytes,
 	const void *value, size_t value_bytes)
 {
 	void *at;
-	int64_t number = reserve(q, key, key_bytes, 0, value_bytes, &at);
+	int64_t number = reserve(q, key, key_bytes, 0, 0, value_bytes, &at);
 
 	if (number > 0)
 		append(at, value, value_bytes);
@@ -340,15 +374,21 @@ int64_t rp_client_publish_message_sized(
 	struct rp_client_queue *q, const struct rp_client_message *message, size_t message_size)
 {
 	struct rp_client_message m;
+	struct rp_attributes a;
 	int64_t number;
 	void *at;
 
 	if (!client_struct_read(&m, sizeof(m), message, message_size))
 		return -EINVAL;
-	number = reserve(
-		q, m.key, m.key_bytes, headers_size(m.headers, m.header_count), m.value_bytes, &at);
+	a = (struct rp_attributes){
+		m.has_priority, m.priority, m.delay_ms, span_of(m.group), span_of(m.affinity)};
+	if (!attributes_are_valid(&a))
+		return -EINVAL;
+	number = reserve(q, m.key, m.key_bytes, attributes_size(&a),
+		headers_size(m.headers, m.header_count), m.value_bytes, &at);
 	if (number > 0)
-		append(headers_write(at, m.headers, m.header_count), m.value, m.value_bytes);
+		append(headers_write(attributes_write(at, &a), m.headers, m.header_count), m.value,
+			m.value_bytes);
 	return number;
 }
 
@@ -629,20 +669,26 @@ int64_t rp_client_submit_sized(
 	bool known = client_struct_read(&job, sizeof(job), given, job_size);
 	struct rp_span queue = span_of(job.queue), need = span_of(job.need);
 	size_t headers_bytes = headers_size(job.headers, job.header_count);
+	const struct rp_attributes a = {.delay_ms = job.delay_ms,
+		.group = span_of(job.group),
+		.affinity = span_of(job.affinity)};
 	const struct shm_job head = {.ttl_ms = job.ttl_ms,
 		.max_bytes = job.max_bytes,
 		.need_bytes = (uint16_t)need.length,
-		.headers_bytes = (uint16_t)headers_bytes,
+		.headers_bytes = (uint16_t)(attributes_size(&a) + headers_bytes),
 		.queue_bytes = (uint8_t)queue.length,
 		.fail_fast = job.fail_fast,
 		.wait = job.wait,
-		.has_priority = job.has_priority,
+		.flags = (job.has_priority ? SHM_JOB_PRIORITY : 0) |
+			 (attributes_size(&a) ? SHM_MESSAGE_ATTRIBUTES : 0),
 		.priority = job.priority};
-	size_t bytes = sizeof(head) + queue.length + need.length + headers_bytes + job.data_bytes;
+	size_t bytes =
+		sizeof(head) + queue.length + need.length + head.headers_bytes + job.data_bytes;
 	struct shm_request request = {.type = SHM_SUBMIT};
 	uint8_t *at;
 
 	if (!known || !rp_queue_name_is_valid(queue) || job.ttl_ms == 0 ||
+		!attributes_are_valid(&a) ||
 		need.length > RP_PROCESS_NEED_BYTES_MAX + RP_PROCESS_NEEDS_MAX)
 		return -EINVAL;
 	if (job.data_bytes > c->value_bytes_max || headers_bytes > SHM_HEADERS_BYTES_MAX)
@@ -652,7 +698,8 @@ int64_t rp_client_submit_sized(
 	request.tag = slot_take(c, RP_CLIENT_JOB_DONE, 1);
 	at = append(ring_append(c, request, bytes), &head, sizeof(head));
 	at = append(append(at, queue.data, queue.length), need.data, need.length);
-	append(headers_write(at, job.headers, job.header_count), job.data, job.data_bytes);
+	append(headers_write(attributes_write(at, &a), job.headers, job.header_count), job.data,
+		job.data_bytes);
 	return (int64_t)c->next_number++;
 }
 

@@ -8,10 +8,26 @@
 #include <model/json.h>
 #include <model/key.h>
 
-enum member { V, TTL, REPLY_TO, MAX_BYTES, PRIORITY, FAIL_FAST, WAIT, NEED, HEADERS, DATA, BASE64 };
+enum member {
+	V,
+	TTL,
+	REPLY_TO,
+	MAX_BYTES,
+	PRIORITY,
+	DELAY,
+	GROUP,
+	AFFINITY,
+	FAIL_FAST,
+	WAIT,
+	NEED,
+	HEADERS,
+	DATA,
+	BASE64
+};
 
 static const char *const member_names[] = {"v", "ttl_ms", "reply_to", "max_bytes", "priority",
-	"fail_fast", "wait", "need", "headers", "data", "data_base64"};
+	"delay_ms", "group", "affinity", "fail_fast", "wait", "need", "headers", "data",
+	"data_base64"};
 
 static bool contains(struct rp_span value, const char *text)
 {
@@ -87,10 +103,18 @@ static const char *read_need(struct rp_envelope *e, struct rp_span list)
 	return NULL;
 }
 
+/* Returns false if a member is present and is not a valid group or affinity key. */
+static bool read_name(
+	struct rp_envelope *e, enum rp_attribute which, struct rp_span v, uint8_t *out)
+{
+	return v.length == 0 || !rp_attribute_set(&e->attributes, which,
+					read_string(v, out, RP_ATTRIBUTE_BYTES_MAX + 1));
+}
+
 /* Returns an error text or NULL. */
 static const char *read_members(struct rp_envelope *e, const struct rp_span *m)
 {
-	uint64_t version, priority = 0;
+	uint64_t version, priority = 0, delay_ms = 0;
 
 	if (!read_number(m[V], 1, UINT64_MAX, &version))
 		return "job envelope: v: expected a whole number, 1 or more";
@@ -105,12 +129,19 @@ static const char *read_members(struct rp_envelope *e, const struct rp_span *m)
 		return "job envelope: max_bytes: expected a whole number, 1 or more";
 	if (!read_number(m[PRIORITY], 0, RP_PROCESS_PRIORITY_MAX, &priority))
 		return "job envelope: priority: expected a whole number from 0 to 9";
+	if (!read_number(m[DELAY], 0, UINT32_MAX, &delay_ms))
+		return "job envelope: delay_ms: expected a whole number of milliseconds below 2^32";
+	if (!read_name(e, RP_ATTRIBUTE_GROUP, m[GROUP], e->group_bytes))
+		return "job envelope: group: expected a string of 1 to 255 bytes";
+	if (!read_name(e, RP_ATTRIBUTE_AFFINITY, m[AFFINITY], e->affinity_bytes))
+		return "job envelope: affinity: expected a string of 1 to 255 bytes";
 	if (!read_boolean(m[FAIL_FAST], &e->fail_fast))
 		return "job envelope: fail_fast: expected true or false";
 	if (!read_boolean(m[WAIT], &e->wait))
 		return "job envelope: wait: expected true or false";
-	e->priority = (uint8_t)priority;
-	e->has_priority = m[PRIORITY].length > 0;
+	e->attributes.delay_ms = (uint32_t)delay_ms;
+	e->attributes.priority = (uint8_t)priority;
+	e->attributes.has_priority = m[PRIORITY].length > 0;
 	e->headers = m[HEADERS];
 	e->data = rp_data_member_of(m[DATA], m[BASE64]);
 	return read_need(e, m[NEED]);

@@ -11,6 +11,7 @@
  * The functions have no state and do not allocate. Any thread may call them.
  */
 
+#include <model/attributes.h>
 #include <model/job_meta.h>
 #include <model/job_output.h>
 
@@ -29,9 +30,7 @@ enum rp_envelope_kind {
 struct rp_envelope {
 	uint64_t ttl_ms;    /**< The time from submission to the job's deadline, at least 1. */
 	uint64_t max_bytes; /**< The size limit of a response chunk, or 0 if not given. */
-	/** The priority level, 0 to RP_PROCESS_PRIORITY_MAX. Valid if `has_priority` is set. */
-	uint8_t priority;
-	bool has_priority;
+	struct rp_attributes attributes;
 	bool fail_fast;		 /**< The put fails if the queue has no worker. */
 	bool wait;		 /**< The put succeeds even if no worker has the capabilities. */
 	bool has_reply_to;	 /**< Also set for an invalid envelope. */
@@ -42,6 +41,7 @@ struct rp_envelope {
 	struct rp_span headers; /**< The JSON text of the member, which has not been checked. */
 	struct rp_data_member data;
 	uint8_t reply_to_bytes[RP_NAME_BYTES_MAX + 1], need_bytes[RP_PROCESS_NEED_BYTES_MAX + 1];
+	uint8_t group_bytes[RP_ATTRIBUTE_BYTES_MAX + 1], affinity_bytes[RP_ATTRIBUTE_BYTES_MAX + 1];
 };
 
 /** Returns false for most plain messages, without parsing the value. */

@@ -222,6 +222,8 @@ static void key_parts(
 			count = 2;
 		key_consumer(out, key, parts, count);
 	} else if (key_is_producer(parts[0])) {
+		if (count == 3 && span_starts(parts[2], ";"))
+			out->settings = parts[--count];
 		if (count > 2)
 			key_invalid(out, RP_KEY_REASON_DEEP);
 		else
@@ -260,7 +262,7 @@ void rp_route_key_parse(struct rp_route_key *out, const void *key, size_t length
 	if (out->kind == RP_KEY_INVALID) {
 		out->message_id = 0;
 		memset(out->uuid, 0, sizeof(out->uuid));
-		out->uuid_text = out->consumer = (struct rp_span){0};
+		out->uuid_text = out->consumer = out->settings = (struct rp_span){0};
 	}
 }
 
@@ -449,6 +451,8 @@ void rp_route_rule_target(
 		*key = (struct rp_span){buffer, length};
 		*end = (struct rp_span){buffer + length, length};
 	} else {
+		/* The attributes of a message need no permission of their own. */
+		key->length -= k.settings.length + (k.settings.length > 0);
 		*key = rp_route_rule_prefix(*key, buffer);
 	}
 }

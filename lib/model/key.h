@@ -39,7 +39,10 @@ enum rp_key_kind {
 	 * to the sink.
 	 */
 	RP_KEY_SINK,
-	/** /q/{name}/p/{key}: a put enqueues a message, and a delete cancels by message key. */
+	/**
+	 * /q/{name}/p/{key}: a put enqueues a message, and a delete cancels by message key. A
+	 * further segment that begins with a semicolon has the message's attributes.
+	 */
 	RP_KEY_PRODUCE,
 	/**
 	 * /q/{name}/c/{uuid}/{id}/{key}: a message that was delivered to the consumer {uuid}. With
@@ -84,6 +87,8 @@ struct rp_route_key {
 	struct rp_span name;
 	/** The message key, 1 to 255 bytes. Set for PRODUCE and both delivered forms. */
 	struct rp_span message_key;
+	/** The settings segment of PRODUCE, for rp_attributes_parse(). Empty if there is none. */
+	struct rp_span settings;
 	/** The consumer's UUID as the client wrote it. Set for CONSUMER, SINK and DELIVERED. */
 	struct rp_span uuid_text;
 	/**

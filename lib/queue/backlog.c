@@ -6,6 +6,7 @@
 #include <queue/backlog.h>
 #include <queue/group.h>
 #include <queue/journal.h>
+#include <queue/message_group.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
 #include <queue/trace.h>
@@ -48,7 +49,7 @@ bool message_is_valid(const struct rp_message *m)
 {
 	struct rp_fields fields;
 
-	return !(m->flags & RP_MESSAGE_JOB) || rp_fields_read(&fields, m);
+	return !(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || rp_fields_read(&fields, m);
 }
 
 /* ---- Entries ---- */
@@ -235,12 +236,29 @@ static void entry_leave_state(struct entry *e)
 	}
 	rp_list_init(&e->link);
 	b->entries[e->state]--;
+	if (e->message_group) {
+		e->message_group->unacked -= e->state == ENTRY_ASSIGNED;
+		e->message_group->retrying -= e->is_retrying;
+		e->is_retrying = false;
+	}
 	if (e->state == ENTRY_ENDING) {
 		struct log_ref r = entry_ref(e);
 
 		b->leaving_bytes -= log_size(&r, 1);
 	}
 	e->call = e->doubted_ms = 0;
+}
+
+/* Counts an entry's new state for its message group. */
+static void entry_count_for_group(struct entry *e)
+{
+	struct message_group *g = e->message_group;
+
+	e->is_retrying =
+		e->state == ENTRY_ASKING || (e->state == ENTRY_DELAYED && e->deliveries > 0);
+	g->retrying += e->is_retrying;
+	g->unacked += e->state == ENTRY_ASSIGNED;
+	ready_release(e->owner, g);
 }
 
 RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
@@ -253,6 +271,8 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 		entry_leave_group(e);
 	e->state = (uint8_t)state;
 	s->backlog.entries[state]++;
+	if (e->message_group)
+		entry_count_for_group(e);
 	at_ns = entry_expiry(e);
 	if (state == ENTRY_ENDING) {
 		struct log_ref r = entry_ref(e);
@@ -313,6 +333,23 @@ static void entry_read_fields(struct entry *e, const struct rp_message *m)
 		s->backlog.log.pager->index_bytes += ENTRY_BYTES;
 }
 
+/* Gives a new entry the priority and the group of its message. */
+static RP_NOINLINE void entry_read_schedule(struct entry *e, const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+	const struct ready_list *l = slot->state == SLOT_READY ? slot->owner : NULL;
+	struct rp_schedule schedule;
+
+	log_schedule(r, &schedule);
+	if (e->kind == ENTRY_PLAIN)
+		e->priority = schedule.priority;
+	e->message_group = l && l->group ? l->group : message_group_open(e->owner, &schedule);
+	if (!e->message_group)
+		return;
+	message_group_name(e->owner, e->message_group, schedule.group);
+	e->message_group->entries++;
+}
+
 /* Counts that a message leaves the state SLOT_READY, SLOT_DELAYED or SLOT_PARKED. */
 static void slot_leave_state(struct state *s, struct log_slot *slot)
 {
@@ -335,12 +372,17 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	if (slot->state == SLOT_ENTRY)
 		return slot->owner;
 	e = memory_alloc(&s->qs->memory, sizeof(*e));
-	*e = (struct entry){.owner = s, .id = log_id(r), .born_ns = slot->born_ns};
+	*e = (struct entry){.owner = s,
+		.id = log_id(r),
+		.born_ns = slot->born_ns,
+		.priority = RP_PRIORITY_DEFAULT};
 	rp_list_init(&e->link);
 	rp_list_push_back(&s->backlog.entry_list, &e->all);
 	queue_timer_init(&e->timer, TIMER_ENTRY);
 	m = log_summary(r);
 	entry_read_fields(e, &m);
+	if (slot->is_scheduled)
+		entry_read_schedule(e, r);
 	if (slot->state == SLOT_ASSIGNED) {
 		s->backlog.assigned--;
 		e->state = ENTRY_ASSIGNED;
@@ -365,6 +407,10 @@ static void entry_free(struct entry *e)
 
 	entry_leave_state(e);
 	entry_leave_group(e);
+	if (e->message_group) {
+		ready_release(s, e->message_group);
+		message_group_drop_entry(s, e->message_group);
+	}
 	rp_list_remove(&e->all);
 	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB) {
@@ -433,6 +479,26 @@ void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns)
 	delays_add(s, r, until_ns);
 }
 
+RP_NOINLINE void backlog_schedule(struct state *s, const struct log_ref *r)
+{
+	struct log_slot *slot = log_slot(r);
+	struct rp_schedule schedule;
+	uint8_t flags = log_schedule(r, &schedule);
+	uint64_t at_ns = time_at_age(s->qs, slot->born_ns,
+		RP_MAX(s->policy->delay_ns, schedule.delay_ms * RP_NS_PER_MS));
+
+	slot->is_scheduled = (flags & RP_MESSAGE_ATTRIBUTES) != 0;
+	if (flags & RP_MESSAGE_JOB)
+		entry_ready_at(backlog_entry(s, r), at_ns);
+	else if (!slot->is_scheduled || slot->parked)
+		return;
+	else if (at_ns > s->qs->now_ns)
+		backlog_delay(s, r, at_ns);
+	/* Otherwise match.c lists the message when the node has the memory. */
+	else if (ready_has_space(s, r))
+		ready_add(s, r, NULL);
+}
+
 static void slot_park(struct state *s, struct log_slot *slot)
 {
 	slot->state = SLOT_PARKED;
@@ -456,6 +522,9 @@ RP_COLD void entry_fold(struct entry *e)
 		slot_park(s, log_slot(&r));
 		return;
 	}
+	/* A retry holds back its message group through its entry, of which a group has only one. */
+	if (e->message_group && s->policy->group_limit == 1)
+		return;
 	/* A group's limit needs the entries of the pending messages, and also bounds their number.
 	 */
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
@@ -479,17 +548,21 @@ static bool delay_finish(struct state *s, const struct log_ref *r)
 
 	if (s->pools.filters && !state_fetch_summary(s, r, FETCH_ONE))
 		return false;
-	if (s->pools.filters && !ready_has_space(s, r)) {
+	if ((s->pools.filters || log_slot(r)->is_scheduled) && !ready_has_space(s, r)) {
 		queue_wake_by(s->qs, s->queue, s->qs->now_ns + READY_RETRY_NS);
 		return false;
 	}
 	slot_leave_state(s, log_slot(r));
 	log_set_ready(&b->log, r);
 	b->head_id = b->ready++ > 0 ? RP_MIN(b->head_id, id) : id;
-	b->unexpired_id = RP_MIN(b->unexpired_id, id);
-	if (id < s->ready.log.rank.id)
-		ready_announce(s, &s->ready.log, id, log_slot(r)->born_ns);
-	if (s->pools.filters)
+	/* If the cursor went back, it would have to pass all scheduled messages again. */
+	log_slot(r)->is_scheduled |= s->ready.scheduled_count > 0;
+	if (!log_slot(r)->is_scheduled) {
+		b->cursor_id = RP_MIN(b->cursor_id, id);
+		if (id < s->ready.log.rank.id)
+			ready_announce(s, &s->ready.log, id, log_slot(r)->born_ns);
+	}
+	if (s->pools.filters || log_slot(r)->is_scheduled)
 		ready_add(s, r, NULL);
 	return true;
 }
@@ -727,8 +800,9 @@ void backlog_on_policy(struct state *s)
 	struct rp_list *n;
 
 	/* A longer TTL brings back the expired messages that are still stored. */
-	s->backlog.matched_id = s->backlog.unexpired_id = 0;
+	s->backlog.matched_id = s->backlog.cursor_id = 0;
 	ready_announce(s, &s->ready.log, 0, s->ready.log.rank.born_ns);
+	ready_on_policy(s);
 	delays_on_policy(s);
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
@@ -787,9 +861,9 @@ RP_COLD bool backlog_restore(struct state *s, uint64_t *id)
 		log_set_ready(log, &r);
 		slot->keeps_summary = slot->backoffs = 0;
 		slot->forgiven = slot->deliveries > 0;
-		if (log_summary(&r).flags & RP_MESSAGE_JOB) {
-			entry_ready_at(backlog_entry(s, &r),
-				time_at_age(s->qs, slot->born_ns, s->policy->delay_ns));
+		backlog_schedule(s, &r);
+		if (slot->state == SLOT_ENTRY) {
+			work_spend(s->qs, 1);
 		} else if (slot->parked) {
 			slot_leave_state(s, slot);
 			slot_park(s, slot);

@@ -95,6 +95,12 @@ static inline bool has_dead_letter_queue(const struct state *s)
 void backlog_append(
 	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns);
 
+/**
+ * Applies the fields of a message that has just been appended: a job gets its entry, and a message
+ * with attributes is delayed or joins its ready list. Any other message stays as it is.
+ */
+void backlog_schedule(struct state *s, const struct log_ref *r);
+
 /** Returns how often the reply queue of an assigned job is asked whether it still wants the job. */
 static inline uint64_t job_check_interval_ns(const struct state *s)
 {

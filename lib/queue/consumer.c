@@ -5,12 +5,14 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
+#include <queue/affinity.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/group.h>
 #include <queue/journal.h>
 #include <queue/match.h>
 #include <queue/pool.h>
+#include <queue/rate.h>
 #include <queue/ready.h>
 #include <queue/subscriber.h>
 #include <queue/trace.h>
@@ -163,6 +165,8 @@ void consumers_on_policy(struct state *s)
 {
 	struct rp_list *n;
 
+	s->rate_ns =
+		s->policy->rate_limit ? RP_MIN(s->rate_ns, s->qs->now_ns + rate_interval_ns(s)) : 0;
 	rp_list_foreach (n, &s->consumers.all) {
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
@@ -731,7 +735,7 @@ void consumers_requeue(struct entry *e)
 	} else {
 		STATE_COUNT(s, rejected_by_all, 1);
 		e->rejectors.length = 0;
-		e->backoffs = RP_MIN(e->backoffs + 1, BACKOFFS_MAX);
+		e->backoffs = RP_MIN(e->backoffs + 1u, BACKOFFS_MAX);
 		entry_ready_at(e, s->qs->now_ns + RP_MIN(REJECTED_NS_MIN << (e->backoffs - 1),
 							  REJECTED_NS_MAX));
 	}
@@ -1371,7 +1375,8 @@ static RP_NOINLINE void deliver_entry(struct consumer *c, struct entry *e)
 
 	STATE_COUNT(c->owner, redeliveries, e->deliveries > 0);
 	e->deliveries++;
-	if (c->owner->journal)
+	/* As for any plain message, the first delivery is not recorded. */
+	if (c->owner->journal && (e->kind == ENTRY_JOB || e->deliveries > 1))
 		c->owner->qs->journal->mark(c->owner, &r, e->deliveries);
 	assign_entry(c, e);
 	send_messages(c, e->run->first_event, &r, 1, e->deliveries);
@@ -1399,9 +1404,9 @@ static RP_NOINLINE bool take_slot(
 
 /*
  * Delivers the message at `r` and up to `limit` - 1 messages of the same list that directly follow
- * that message.
+ * that message. Returns the number of messages.
  */
-static void deliver_plain(
+static uint32_t deliver_plain(
 	struct consumer *c, const struct ready_list *l, const struct log_ref *r, uint32_t limit)
 {
 	struct state *s = c->owner;
@@ -1432,6 +1437,7 @@ static void deliver_plain(
 		s->backlog.head_id += count;
 	send_messages(c, run->first_event, r, count, 1);
 	count_deliveries(c, r, count, 1);
+	return count;
 }
 
 /*
@@ -1461,14 +1467,32 @@ static uint32_t admit_deliveries(struct state *s, uint32_t count)
 	return 0;
 }
 
-/* Finds the oldest plain message of a queue without filters. */
+static bool has_own_list(const struct log_slot *slot)
+{
+	return slot->is_scheduled && slot->owner;
+}
+
+/* Moves the cursor past the messages that their own lists serve, within the work budget. */
+static RP_NOINLINE bool skip_scheduled(struct state *s, struct log_ref *r)
+{
+	while (s->backlog.ready > s->ready.scheduled_count && work_take(s->qs, 1)) {
+		s->backlog.cursor_id = log_id(r) + 1;
+		if (!backlog_seek_ready(s, s->backlog.cursor_id, r))
+			break;
+		if (!has_own_list(log_slot(r)))
+			return true;
+	}
+	return false;
+}
+
+/* Finds the oldest plain message without attributes of a queue without filters. */
 static bool log_head(struct state *s, struct log_ref *r)
 {
-	bool more = backlog_seek_ready(s, s->backlog.unexpired_id, r);
+	bool more = backlog_seek_ready(s, s->backlog.cursor_id, r);
 
-	if (more && s->backlog.unexpired_id > s->backlog.head_id)
-		s->backlog.unexpired_id = log_id(r);
-	return more && !s->pools.filters;
+	if (more && s->backlog.cursor_id > s->backlog.head_id)
+		s->backlog.cursor_id = log_id(r);
+	return more && !s->pools.filters && (!has_own_list(log_slot(r)) || skip_scheduled(s, r));
 }
 
 static uint32_t run_count_max(const struct state *s)
@@ -1511,7 +1535,7 @@ static uint32_t run_limit(struct consumer *c, const struct log_ref *r)
 static RP_COLD void skip_expired(struct state *s, struct ready_list *l, const struct log_ref *r)
 {
 	if (l == &s->ready.log)
-		s->backlog.unexpired_id = log_id(r) + 1;
+		s->backlog.cursor_id = log_id(r) + 1;
 	ready_remove_slot(s, log_slot(r));
 }
 
@@ -1527,6 +1551,64 @@ static bool is_congested_for(const struct consumer *c, const struct log_ref *r)
 }
 
 /*
+ * Returns the consumer that last had the affinity key of a message, if that consumer can take the
+ * message now, and otherwise `chosen`. The message must be in memory.
+ */
+static RP_NOINLINE struct consumer *apply_affinity(
+	struct ready_list *l, const struct log_ref *r, struct consumer *chosen)
+{
+	const struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	struct rp_message m = log_message(r);
+	struct state *s = chosen->owner;
+	struct affinity_key *key;
+	struct consumer *last;
+	struct rp_fields f;
+
+	if (!rp_fields_read(&f, &m) || f.attributes.affinity.length == 0)
+		return chosen;
+	key = affinity_open(s, f.attributes.affinity);
+	last = consumer_find(s, key->consumer);
+	work_spend(s->qs, 4);
+	if (last == chosen || (last && ready_accepts(s, l, last) && !is_congested_for(last, r) &&
+				      !(e && e->isolate && last->unacked > 0))) {
+		STATE_COUNT(s, affinity_hits, 1);
+		return last;
+	}
+	STATE_COUNT(s, affinity_misses, 1);
+	memcpy(key->consumer, chosen->uuid, RP_UUID_BYTES);
+	return chosen;
+}
+
+/* Delivers the message `r` of a list, in a run of at most `limit` messages if there is no entry. */
+static void deliver(
+	struct consumer *c, struct ready_list *l, const struct log_ref *r, uint32_t limit)
+{
+	const struct log_slot *slot = log_slot(r);
+	struct state *s = c->owner;
+	uint32_t count = 1;
+
+	if (slot->is_scheduled)
+		c = apply_affinity(l, r, c);
+	if (s->message_groups)
+		ready_end_turn(s, l, c->pool);
+	if (slot->word != SLOT_READY) {
+		deliver_entry(c, slot->state == SLOT_ENTRY ? slot->owner : backlog_entry(s, r));
+	} else {
+		/* A run would take the turns of named groups, or pass messages that have aged. */
+		if (s->message_groups || (s->policy->priority_aging_ns && s->ready.listed_count))
+			limit = 1;
+		if (s->policy->rate_limit)
+			limit = RP_MIN(limit, rate_allowance(s));
+		count = deliver_plain(c, l, r, limit);
+		if (s->backlog.ready == 0)
+			ready_deactivate(s, l);
+	}
+	if (s->policy->rate_limit)
+		rate_spend(s, count);
+	update_turn(c);
+}
+
+/*
  * Delivers the first message of a due list, or removes an obstacle to the next attempt. Returns
  * false while the message is being read. No other list is served meanwhile, which keeps the order.
  */
@@ -1539,6 +1621,9 @@ static bool serve_list(struct state *s, struct ready_list *l, const struct log_r
 
 	if (!e && is_expired(s, slot)) {
 		skip_expired(s, l, r);
+	} else if (slot->is_scheduled && l == &s->ready.log) {
+		/* The message has left its list under a shorter TTL, or had none under a filter. */
+		ready_add(s, r, NULL);
 	} else if (!e && slot_is_early(s, slot)) {
 		ready_postpone(s, l);
 	} else if (!(c = ready_choose(s, l))) {
@@ -1551,14 +1636,8 @@ static bool serve_list(struct state *s, struct ready_list *l, const struct log_r
 		ready_starve(s, l);
 	} else if (!state_fetch(s, r, FETCH_DELIVERY)) {
 		return false;
-	} else if (slot->word != SLOT_READY) {
-		deliver_entry(c, e ? e : backlog_entry(s, r));
-		update_turn(c);
 	} else {
-		deliver_plain(c, l, r, limit);
-		update_turn(c);
-		if (s->backlog.ready == 0)
-			ready_deactivate(s, l);
+		deliver(c, l, r, limit);
 	}
 	return true;
 }
@@ -1612,7 +1691,7 @@ static bool serve_only_consumer(struct state *s)
 	uint32_t limit;
 
 	if (s->consumers.by_uuid.count != 1 || s->ready.listed_count > 0 || s->policy->ttl_ns ||
-		s->policy->delay_ns || s->journal)
+		s->policy->delay_ns || s->policy->paused || s->policy->rate_limit || s->journal)
 		return false;
 	c = first_consumer(s);
 	if (c->credit > CREDIT_PLAIN || !log_head(s, &r) || log_slot(&r)->word != SLOT_READY ||
@@ -1654,7 +1733,7 @@ bool consumers_dispatch(struct state *s)
 	if (!rp_list_empty(&cs->congested))
 		check_congested(s);
 	ready_resume(s);
-	if (s->backlog.ready > 0 && !s->pools.filters)
+	if (s->backlog.ready > s->ready.scheduled_count && !s->pools.filters)
 		ready_activate(s, &s->ready.log);
 	while (ready_prepare(s)) {
 		struct ready_list *l;
@@ -1673,8 +1752,12 @@ bool consumers_dispatch(struct state *s)
 			review_next(s, l);
 			continue;
 		}
-		if (backlog_ready(s) == 0)
+		if (backlog_ready(s) == 0 || s->policy->paused)
 			return true;
+		if (s->rate_ns > s->qs->now_ns) {
+			queue_wake_by(s->qs, s->queue, s->rate_ns);
+			return true;
+		}
 		if (s->ready.starved && s->backlog.ready > 0 &&
 			admit_deliveries(s, run_count_max(s)) > 0) {
 			ready_feed(s);

@@ -3,6 +3,7 @@
 /* The execution of commands at a queue's dispatcher. See dispatcher.h. */
 
 #include <model/dead_letter.h>
+#include <queue/affinity.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
@@ -29,8 +30,12 @@
 #define REPLAY_OPEN_MAX 4096
 #define SWEEP_NS RP_NS_PER_S
 /* The flags that a client may set on a plain message and on a job. */
-#define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
-#define JOB_FLAGS (RP_MESSAGE_JOB | RP_MESSAGE_RAW | RP_MESSAGE_ENCODED | RP_MESSAGE_HEADERS)
+#define PLAIN_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)
+#define JOB_FLAGS                                                                    \
+	(RP_MESSAGE_JOB | RP_MESSAGE_RAW | RP_MESSAGE_ENCODED | RP_MESSAGE_HEADERS | \
+		RP_MESSAGE_ATTRIBUTES)
+/* The flags of a message that is enqueued without a look at its fields. */
+#define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
 /* A command that handles this many messages one by one runs even if the work budget is used up. */
 #define FEW_MESSAGES 16
 /* The work of enqueueing a job, or a message whose key is deduplicated. */
@@ -72,7 +77,7 @@ RP_COLD bool state_dismantle(struct state *s, enum rp_queue_outcome outcome)
 {
 	work_allow(s->qs);
 	return consumers_fini(s) && jobs_fini(s) && backlog_fini(s, outcome) && groups_fini(s) &&
-	       ready_fini(s) && dedup_fini(s);
+	       ready_fini(s) && dedup_fini(s) && affinity_expire(s);
 }
 
 RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
@@ -255,6 +260,8 @@ static RP_NOINLINE enum rp_qstatus check_each(
 
 		if (m.flags & ~(m.flags & RP_MESSAGE_JOB ? JOB_FLAGS : PLAIN_FLAGS))
 			return RP_Q_INVALID;
+		if (!(m.flags & RP_MESSAGE_JOB) && !message_is_valid(&m))
+			return RP_Q_INVALID;
 		*plain += !t && !(is_deduplicated(s, &m, flags) && dedup_find(s, m.key));
 		if (t)
 			status = stream_admit(t, m.value.length, m.value.length);
@@ -288,10 +295,9 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 			result->count++;
 		} else {
 			backlog_append(s, s->queue->next_id++, bytes, 1, born_ns);
-			if ((m.flags & RP_MESSAGE_JOB) &&
+			if ((m.flags & ~SIMPLE_FLAGS) &&
 				log_find(&s->backlog.log, s->queue->next_id - 1, &r))
-				entry_ready_at(backlog_entry(s, &r),
-					time_at_age(s->qs, born_ns, s->policy->delay_ns));
+				backlog_schedule(s, &r);
 		}
 		if (flags & RP_QUEUE_PUBLISH_WANT_IDS)
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(published)),
@@ -332,7 +338,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 		return RP_Q_INVALID;
 	plain = p->count;
 	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
-	special = (summary.flags & ~PLAIN_FLAGS) || s->queue->is_inbox ||
+	special = (summary.flags & ~SIMPLE_FLAGS) || s->queue->is_inbox ||
 		  s->streams.by_key.count > 0 || s->policy->dedup_ns;
 	if (special && p->count > FEW_MESSAGES &&
 		scan_pauses(s, &(struct scan_progress){.dropped_bytes = dropped_bytes}))
@@ -413,6 +419,12 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 	if (!records || !rp_batch_check(body, head->count, &summary) ||
 		(summary.flags & ~PLAIN_FLAGS))
 		return RP_Q_INVALID;
+	for (struct rp_span rest = body; rest.length > 0;) {
+		struct rp_message m = rp_batch_take(&rest);
+
+		if (!message_is_valid(&m))
+			return RP_Q_INVALID;
+	}
 	status = s->journal ? s->qs->journal->admit(s, body.length) : RP_Q_OK;
 	if (status == RP_Q_OK)
 		status = admit(s, head->count, body.length, true, NULL);
@@ -425,7 +437,10 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 		if (age_ns + records[i].age_ns >= removed_ns)
 			continue;
 		backlog_append(s, id, bytes, 1, s->qs->now_ns - age_ns - records[i].age_ns);
-		if (records[i].deliveries > 0 && log_find(&s->backlog.log, id, &r)) {
+		if (!log_find(&s->backlog.log, id, &r))
+			continue;
+		backlog_schedule(s, &r);
+		if (records[i].deliveries > 0) {
 			struct entry *e = backlog_entry(s, &r);
 
 			e->deliveries = records[i].deliveries & ~MARK_PARKED;
@@ -1426,7 +1441,7 @@ static RP_COLD bool sweep_state(struct state *s)
 {
 	struct rp_queues *qs = s->qs;
 
-	if (!dedup_expire(s, qs->now_ns) ||
+	if (!dedup_expire(s, qs->now_ns) || !affinity_expire(s) ||
 		!log_compact(&s->backlog.log, &qs->memory, &qs->work_left)) {
 		queue_wake(qs, s->queue);
 		return true;
@@ -1434,7 +1449,7 @@ static RP_COLD bool sweep_state(struct state *s)
 	sessions_expire(s);
 	streams_expire_chunks(s);
 	s->sweep_ns = qs->now_ns + SWEEP_NS;
-	return groups_expire(s) || s->backlog.log.shrinkable || s->dedup.oldest ||
+	return groups_expire(s) || s->backlog.log.shrinkable || s->dedup.oldest || s->affinity ||
 	       !rp_list_empty(&s->sessions) || !rp_list_empty(&s->streams.unrouted);
 }
 

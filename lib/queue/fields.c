@@ -2,6 +2,7 @@
 
 /* The encoding of a message's fields. See fields.h. */
 
+#include <base/util/hash.h>
 #include <queue/fields.h>
 #include <queue/frame.h>
 
@@ -26,7 +27,7 @@ static bool job_part_read(struct rp_fields *out, struct rp_span *rest)
 	       rp_meta_read(&out->meta, (struct rp_span){meta, job->meta_bytes});
 }
 
-static bool attributes_read(struct rp_attributes *a, struct rp_span *rest)
+bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 {
 	const struct rp_attributes_header *h = span_take(rest, sizeof(*h));
 
@@ -45,10 +46,29 @@ bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 	/* The array of needs is large, and only its first `need_count` items matter. */
 	memset(out, 0, offsetof(struct rp_fields, meta.need));
 	if (((m->flags & RP_MESSAGE_JOB) && !job_part_read(out, &rest)) ||
-		((m->flags & RP_MESSAGE_ATTRIBUTES) && !attributes_read(&out->attributes, &rest)))
+		((m->flags & RP_MESSAGE_ATTRIBUTES) &&
+			!rp_attributes_take(&out->attributes, &rest)))
 		return false;
 	*(m->flags & RP_MESSAGE_HEADERS ? &out->headers : &out->legacy_headers) = rest;
 	return true;
+}
+
+struct rp_schedule rp_schedule_of(const struct rp_message *m)
+{
+	/* A producer that finds a collision gains nothing, since it could name the other group. */
+	static const struct rp_hash_key key;
+	struct rp_schedule out = {.priority = RP_PRIORITY_DEFAULT};
+	struct rp_fields f;
+
+	if (!(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || !rp_fields_read(&f, m))
+		return out;
+	out.delay_ms = f.attributes.delay_ms;
+	if (f.attributes.has_priority)
+		out.priority = f.attributes.priority;
+	out.group = f.attributes.group;
+	if (out.group.length > 0)
+		out.group_digest = rp_hash(&key, out.group.data, out.group.length) | 1;
+	return out;
 }
 
 static bool needs_attributes(const struct rp_fields *f)

@@ -18,6 +18,7 @@
  * The functions are pure and may be called from any thread.
  */
 
+#include <model/attributes.h>
 #include <model/job_meta.h>
 #include <queue/batch.h>
 
@@ -42,15 +43,12 @@ struct RP_PACKED rp_attributes_header {
 	uint8_t group_bytes, affinity_bytes;
 };
 
-/**
- * The attributes by which a dispatcher schedules a message. A dispatcher honours the priority of a
- * job, and refuses a message with any other attribute.
- */
-struct rp_attributes {
-	bool has_priority;
-	uint8_t priority;		/**< From 0 to RP_PROCESS_PRIORITY_MAX, higher first. */
-	uint32_t delay_ms;		/**< The age before which the message is not delivered. */
-	struct rp_span group, affinity; /**< At most 255 bytes each. */
+/** The attributes that a dispatcher needs while a message waits. */
+struct rp_schedule {
+	uint32_t delay_ms;
+	uint8_t priority;      /**< May be RP_PRIORITY_DEFAULT. */
+	uint64_t group_digest; /**< Identifies the group, also in files. 0 without a group. */
+	struct rp_span group;  /**< Empty if only the digest is known. */
 };
 
 /** Decoded fields. The spans are borrowed. A zeroed struct stands for a message without fields. */
@@ -70,6 +68,12 @@ struct rp_fields {
  * @return False if the fields are malformed. The list of headers is not checked.
  */
 bool rp_fields_read(struct rp_fields *out, const struct rp_message *m);
+
+/** Removes encoded attributes from the front of untrusted bytes. Returns false if malformed. */
+bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest);
+
+/** Returns the schedule of a message, which points into the message. */
+struct rp_schedule rp_schedule_of(const struct rp_message *m);
 
 /** Returns the number of bytes that rp_fields_write() writes. */
 size_t rp_fields_size(const struct rp_fields *f);

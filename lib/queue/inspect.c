@@ -5,7 +5,10 @@
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/journal.h>
+#include <queue/message_group.h>
+#include <queue/pool.h>
 #include <queue/publisher.h>
+#include <queue/ready.h>
 #include <queue/subscriber.h>
 #include <queue/trace.h>
 
@@ -31,6 +34,64 @@ static struct queue *find_queue(const struct rp_queues *qs, struct rp_span name)
 static struct state *state_of(const struct queue *q)
 {
 	return q && q->roles ? q->roles->state : NULL;
+}
+
+/* ---- Why a message waits ---- */
+
+static const struct entry *entry_at(const struct log_ref *r)
+{
+	return log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+}
+
+static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
+{
+	return at_ns - RP_MIN(at_ns, qs->now_ns);
+}
+
+/* Returns the time until the end of a message's delay, or 0. */
+static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+	const struct entry *e = entry_at(r);
+
+	if (e)
+		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
+	if (slot->state == SLOT_DELAYED)
+		return time_until(s->qs, slot->until_ns);
+	return slot->state == SLOT_READY
+		       ? time_until(s->qs, time_at_age(s->qs, slot->born_ns, s->policy->delay_ns))
+		       : 0;
+}
+
+/* Returns the value of rp_queue_message_info.waits_for. */
+static const char *wait_cause(const struct state *s, const struct log_ref *r)
+{
+	const struct log_slot *slot = log_slot(r);
+	const struct entry *e = entry_at(r);
+	const struct ready_list *l = e ? e->list : slot->state == SLOT_READY ? slot->owner : NULL;
+
+	if (e ? e->state > ENTRY_DELAYED : slot->state != SLOT_READY && slot->state != SLOT_DELAYED)
+		return NULL;
+	if (s->policy->paused)
+		return "paused";
+	if (delay_left_ns(s, r) > 0)
+		return "delay";
+	if (s->consumers.active == 0 || (l && ready_lacks_pool(l)))
+		return "no capable consumer";
+	if (l && ready_is_held(s, l))
+		return "group limit";
+	return s->rate_ns > s->qs->now_ns ? "rate limit" : "free slot";
+}
+
+static const char *oldest_wait_cause(struct state *s)
+{
+	const struct entry *e = backlog_next_entry(s, 0);
+	struct log_ref r;
+	bool has_slot = backlog_seek_ready(s, 0, &r);
+
+	if (e && (!has_slot || e->id < log_id(&r)))
+		r = entry_ref(e);
+	return e || has_slot ? wait_cause(s, &r) : NULL;
 }
 
 /* ---- Queues ---- */
@@ -59,7 +120,8 @@ static uint32_t count_delayed_plain(const struct state *s)
 			count += segment_slot(segment, k)->state == SLOT_READY;
 		break;
 	}
-	return RP_MIN(count, s->backlog.ready);
+	/* The young messages with attributes are counted in the state SLOT_DELAYED. */
+	return RP_MIN(count - RP_MIN(count, s->backlog.delayed), s->backlog.ready);
 }
 
 static uint64_t oldest_ready_ns(struct state *s)
@@ -124,6 +186,9 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->consumers_local = s->consumers.local;
 	info->consumers_remote = s->consumers.by_uuid.count - s->consumers.local;
 	info->ready_oldest_ns = oldest_ready_ns(s);
+	info->group_count = s->message_groups ? s->message_groups->by_digest.count : 0;
+	info->paused = s->policy->paused;
+	info->waits_for = oldest_wait_cause(s);
 	info->oldest_deliveries = oldest_deliveries(s);
 	rp_list_foreach (n, &s->consumers.all)
 		info->unacked_oldest_ns = RP_MAX(info->unacked_oldest_ns,
@@ -259,6 +324,63 @@ void rp_queues_list_recent(
 	}
 }
 
+uint32_t rp_queue_largest_groups(const struct rp_queues *qs, struct rp_span name,
+	struct rp_queue_group_info *out, uint32_t count_max)
+{
+	const struct message_group *groups[RP_QUEUE_LARGEST_GROUPS_MAX];
+	const struct state *s = state_of(find_queue(qs, name));
+	uint32_t count = s ? message_groups_largest(
+				     s, groups, RP_MIN(count_max, RP_QUEUE_LARGEST_GROUPS_MAX))
+			   : 0;
+
+	for (uint32_t i = 0; i < count; i++)
+		out[i] = (struct rp_queue_group_info){{groups[i]->name, groups[i]->name_bytes},
+			groups[i]->ready, groups[i]->unacked};
+	return count;
+}
+
+/* Returns a bit for each of a job's needs that the job counts for. */
+static uint32_t missing_bits(const struct state *s, const struct rp_meta *needs)
+{
+	uint32_t missing = 0;
+
+	/* A worker with a filter takes only some keys, so that worker does not count. */
+	for (uint32_t i = 0; i < needs->need_count; i++)
+		missing |= (uint32_t)!pools_have_capability(s, needs->need[i]) << i;
+	return missing ?: UINT32_MAX;
+}
+
+uint32_t rp_queue_missing_needs(const struct rp_queues *qs, struct rp_span name,
+	struct rp_queue_need_info *out, uint32_t count_max)
+{
+	const struct state *s = state_of(find_queue(qs, name));
+	uint32_t count = 0, scanned = 0;
+
+	if (!s || s->backlog.job_count == 0)
+		return 0;
+	for (const struct rp_list *n = s->ready.all.next; n != &s->ready.all && scanned < SCAN_MAX;
+		n = n->next, scanned++) {
+		const struct ready_list *l = rp_list_entry(n, struct ready_list, link);
+		struct rp_meta needs;
+		uint32_t missing;
+
+		if (l->count == 0 || !ready_lacks_pool(l) || !ready_needs(l, &needs))
+			continue;
+		missing = missing_bits(s, &needs);
+		for (uint32_t i = 0, at; i < needs.need_count; i++) {
+			if (!(missing >> i & 1))
+				continue;
+			for (at = 0; at < count && !span_equal(out[at].name, needs.need[i]);)
+				at++;
+			if (at == count && count < count_max)
+				out[count++] = (struct rp_queue_need_info){needs.need[i]};
+			if (at < count)
+				out[at].jobs += l->count;
+		}
+	}
+	return count;
+}
+
 /* ---- Consumers ---- */
 
 static const char *consumer_state_word(const struct consumer *c, uint32_t prefetch)
@@ -360,16 +482,6 @@ uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_que
 
 /* ---- Messages ---- */
 
-static const struct entry *entry_at(const struct log_ref *r)
-{
-	return log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
-}
-
-static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
-{
-	return at_ns - RP_MIN(at_ns, qs->now_ns);
-}
-
 static void describe_message(
 	const struct state *s, const struct log_ref *r, struct rp_queue_message_info *info)
 {
@@ -388,7 +500,9 @@ static void describe_message(
 				 : message_is_parked(r) ? ENTRY_PARKED
 				 : is_delayed		? ENTRY_DELAYED
 							: ENTRY_READY;
+	struct rp_schedule schedule;
 
+	log_schedule(r, &schedule);
 	*info = (struct rp_queue_message_info){
 		.id = log_id(r),
 		.message = log_message(r),
@@ -396,6 +510,10 @@ static void describe_message(
 		.age_ns = age_ns,
 		.expires_in_ns = ttl_ns ? ttl_ns - RP_MIN(ttl_ns, age_ns) : RP_NEVER,
 		.deliveries = message_deliveries(r),
+		.priority = schedule.priority == RP_PRIORITY_DEFAULT ? s->policy->priority
+								     : schedule.priority,
+		.waits_for = wait_cause(s, r),
+		.ready_in_ns = delay_left_ns(s, r),
 	};
 	if (run) {
 		info->node = run->consumer->node;
@@ -447,9 +565,14 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 static void copy_trace(
 	const struct rp_queues *qs, const struct trace *t, struct rp_queue_trace *out)
 {
+	struct log_ref r;
+
 	*out = t->timeline;
-	if (!out->ended)
-		out->age_ns = qs->now_ns - t->born_ns;
+	if (out->ended)
+		return;
+	out->age_ns = qs->now_ns - t->born_ns;
+	if (t->state && log_find(&t->state->backlog.log, out->id, &r))
+		out->waits_for = wait_cause(t->state, &r);
 }
 
 /* Returns the queue's trace with the lowest serial above `above`, or NULL. */

@@ -34,6 +34,42 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 void rp_queues_list_recent(
 	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx);
 
+/** A named message group. */
+struct rp_queue_group_info {
+	struct rp_span name; /**< Empty while all messages of the group have only been on disk. */
+	uint32_t ready, unacked;
+};
+
+/** The most groups that rp_queue_largest_groups() returns. */
+#define RP_QUEUE_LARGEST_GROUPS_MAX 32u
+
+/**
+ * Finds the groups of a queue that have the most ready messages. Of several hundred groups whose
+ * sizes differ by less than a factor of two, any may be returned.
+ *
+ * @param out Receives the groups, largest first. The names are valid until the engine's next call.
+ * @return The number of groups, which is at most `count_max`.
+ */
+uint32_t rp_queue_largest_groups(const struct rp_queues *qs, struct rp_span name,
+	struct rp_queue_group_info *out, uint32_t count_max);
+
+/** A capability for which jobs wait. */
+struct rp_queue_need_info {
+	struct rp_span name;
+	uint32_t jobs;
+};
+
+/**
+ * Counts the ready jobs of a queue for which no worker is capable, by the capabilities that no
+ * worker has. If each need of a job has a worker, but no worker has all, the job counts for each.
+ * The call examines the queue's first 8,192 ready lists.
+ *
+ * @param out Receives the capabilities. The names are valid until the engine's next call.
+ * @return The number of capabilities, which is at most `count_max`.
+ */
+uint32_t rp_queue_missing_needs(const struct rp_queues *qs, struct rp_span name,
+	struct rp_queue_need_info *out, uint32_t count_max);
+
 /** A consumer that is connected to this node, or whose queue this node dispatches. */
 struct rp_queue_consumer_info {
 	struct rp_span name; /**< The queue. */
@@ -75,7 +111,13 @@ struct rp_queue_message_info {
 	uint8_t consumer[RP_UUID_BYTES];
 	uint64_t job_id;  /**< 0 unless the message is a job. */
 	uint64_t left_ns; /**< For a job, the time until the deadline. */
-	uint8_t priority; /**< For a job. */
+	uint8_t priority;
+	/**
+	 * Why a ready or delayed message is not delivered: "paused", "delay", "no capable
+	 * consumer", "group limit", "rate limit" or "free slot". NULL in any other state.
+	 */
+	const char *waits_for;
+	uint64_t ready_in_ns; /**< The time until a delay ends, or 0. */
 };
 
 /** The messages that a listing includes. */
@@ -117,6 +159,7 @@ struct rp_queue_trace {
 	uint64_t id;
 	uint64_t age_ns; /**< The time from the put until now, or until the last step if `ended`. */
 	bool ended;
+	const char *waits_for; /**< As in rp_queue_message_info. */
 	uint32_t value_bytes;
 	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	uint32_t omitted; /**< The number of steps that did not fit. */

@@ -6,7 +6,6 @@
 
 #include <base/util/assert.h>
 #include <model/name_hash.h>
-#include <queue/fields.h>
 #include <queue/log.h>
 
 /* The first segment is small, so that a queue with a few messages is cheap. */
@@ -527,15 +526,39 @@ void log_free(struct log *log, struct memory *m)
  * `value_bytes` is the size of the message apart from the body.
  */
 
-static struct rp_message summary_read(
-	const uint8_t *summaries, uint32_t count, uint32_t index, uint32_t message_bytes)
+/* Stands in for the summary of a plain message with attributes, and has the form of no message. */
+struct RP_PACKED kept_schedule {
+	uint32_t delay_ms;
+	uint16_t priority;
+	uint8_t key_bytes; /* Always 0. */
+	uint8_t flags;
+	uint64_t group_digest;
+};
+
+_Static_assert(
+	offsetof(struct kept_schedule, key_bytes) == offsetof(struct rp_message_header, key_bytes),
+	"the key's length tells a schedule from a summary");
+
+/* Returns the summary or the schedule of a slot, or NULL. */
+static const struct kept_schedule *summary_find(
+	const uint8_t *summaries, uint32_t count, uint32_t index)
 {
-	struct rp_message m = {0};
 	uint16_t position;
 
 	memcpy(&position, summaries + index * sizeof(position), sizeof(position));
-	if (position != NO_SUMMARY) {
-		m = rp_message_read(summaries + count * sizeof(position) + position);
+	return position == NO_SUMMARY
+		       ? NULL
+		       : (const void *)(summaries + count * sizeof(position) + position);
+}
+
+static struct rp_message summary_read(
+	const uint8_t *summaries, uint32_t count, uint32_t index, uint32_t message_bytes)
+{
+	const struct kept_schedule *kept = summary_find(summaries, count, index);
+	struct rp_message m = {0};
+
+	if (kept && kept->key_bytes > 0) {
+		m = rp_message_read((const uint8_t *)kept);
 		m.value = (struct rp_span){NULL, message_bytes - m.value.length};
 	}
 	return m;
@@ -544,6 +567,36 @@ static struct rp_message summary_read(
 RP_NOINLINE struct rp_message log_kept_summary(const struct log_ref *r)
 {
 	return summary_read(r->segment->bytes, r->segment->count, r->index, log_size(r, 1));
+}
+
+RP_NOINLINE uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out)
+{
+	const struct segment *s = r->segment;
+	const struct kept_schedule *kept =
+		s->data ? NULL : summary_find(s->bytes, s->count, r->index);
+	struct rp_message m;
+
+	if (kept && kept->key_bytes == 0) {
+		*out = (struct rp_schedule){
+			kept->delay_ms, (uint8_t)kept->priority, kept->group_digest};
+		return RP_MESSAGE_ATTRIBUTES;
+	}
+	m = log_summary(r);
+	*out = rp_schedule_of(&m);
+	return m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
+}
+
+/* Appends the schedule of a message. Returns false if the message has no attributes. */
+static bool schedule_append(struct memory *m, struct buffer *out, const struct log_ref *r)
+{
+	struct rp_schedule schedule;
+
+	if (log_slot(r)->state == SLOT_SETTLED || !log_schedule(r, &schedule))
+		return false;
+	*(struct kept_schedule *)buffer_append(m, out, sizeof(struct kept_schedule)) =
+		(struct kept_schedule){schedule.delay_ms, schedule.priority, 0,
+			RP_MESSAGE_ATTRIBUTES, schedule.group_digest};
+	return true;
 }
 
 static void summary_append(
@@ -568,7 +621,7 @@ static void summary_append(
 static bool summary_is_required(const struct log_slot *slot, const struct rp_message *summary)
 {
 	return slot->state == SLOT_ASSIGNED || slot->state == SLOT_ENTRY || slot->keeps_summary ||
-	       (summary->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES));
+	       (summary->flags & RP_MESSAGE_JOB);
 }
 
 /* Encodes the summaries of two parts. Returns false if the optional ones exceed their share. */
@@ -590,14 +643,17 @@ static bool summaries_try(
 			size_t at = out->length, bytes;
 			struct rp_message summary = {0};
 			uint16_t *position;
+			bool is_optional;
 
 			next += sizeof(*position);
 			if (log_slot(&r)->state != SLOT_SETTLED)
 				summary = log_summary(&r);
-			if (summary.key.length == 0 ||
-				!(with_optional || summary_is_required(log_slot(&r), &summary)))
+			is_optional = summary.key.length > 0 &&
+				      !summary_is_required(log_slot(&r), &summary);
+			if (summary.key.length > 0 && (with_optional || !is_optional))
+				summary_append(m, out, summary, log_size(&r, 1));
+			else if (!schedule_append(m, out, &r))
 				continue;
-			summary_append(m, out, summary, log_size(&r, 1));
 			bytes = out->length - at;
 			position =
 				&seen[rp_queue_hash(out->data + at, bytes) % RP_ARRAY_SIZE(seen)];
@@ -607,7 +663,7 @@ static bool summaries_try(
 			else
 				*position = (uint16_t)(at - start);
 			memcpy(out->data + next - sizeof(*position), position, sizeof(*position));
-			if (!summary_is_required(log_slot(&r), &summary) &&
+			if (with_optional && is_optional &&
 				(allowed -= (int64_t)(out->length - at)) < 0)
 				return false;
 		}
@@ -786,13 +842,20 @@ static bool summary_is_valid(struct rp_span summaries, uint32_t count, uint32_t 
 	if (position == NO_SUMMARY || at + sizeof(*h) > summaries.length)
 		return position == NO_SUMMARY;
 	h = (const void *)(summaries.data + at);
+	if (h->key_bytes == 0) {
+		const struct kept_schedule *kept = (const void *)h;
+
+		return at + sizeof(*kept) <= summaries.length &&
+		       kept->flags == RP_MESSAGE_ATTRIBUTES &&
+		       (kept->priority <= RP_PROCESS_PRIORITY_MAX ||
+			       kept->priority == RP_PRIORITY_DEFAULT);
+	}
 	at += sizeof(*h) + h->key_bytes + h->fields_bytes;
-	if (at > summaries.length || h->key_bytes == 0 || (h->flags & RP_MESSAGE_ENCODED) ||
-		h->value_bytes > bytes ||
+	if (at > summaries.length || (h->flags & RP_MESSAGE_ENCODED) || h->value_bytes > bytes ||
 		h->value_bytes < sizeof(*h) + h->key_bytes + h->fields_bytes)
 		return false;
 	m = summary_read(summaries.data, count, i, bytes);
-	return !(m.flags & RP_MESSAGE_JOB) || rp_fields_read(&f, &m);
+	return !(m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || rp_fields_read(&f, &m);
 }
 
 bool log_index_check(struct rp_span index)

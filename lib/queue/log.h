@@ -14,11 +14,13 @@
  * a file. Such a segment may keep the *summary* of a message, which is the message without its
  * value and its headers. The summaries of jobs, of unacked messages and of messages with a side
  * entry are always kept. The other summaries are kept if they are few, or small beside the values.
+ * A message with attributes whose summary is not kept keeps its schedule (fields.h) instead.
  *
  * Only the shard's thread may use a log.
  */
 
 #include <base/util/buffer.h>
+#include <queue/fields.h>
 #include <queue/memory.h>
 
 enum slot_state {
@@ -32,7 +34,7 @@ enum slot_state {
 	SLOT_SETTLED, /**< The message has left the queue. */
 };
 
-#define SLOT_DELIVERIES_MAX ((1u << 19) - 1)
+#define SLOT_DELIVERIES_MAX ((1u << 18) - 1)
 #define SLOT_FORGIVEN_MAX 15u
 /** A *mark* is what a durable queue records about a message: its delivery count and this flag. */
 #define MARK_PARKED (1u << 30)
@@ -50,7 +52,7 @@ struct log_slot {
 	uint16_t offset;   /**< The position of the encoded message in segment.data. */
 	uint16_t id_delta; /**< The message's id minus segment.first_id. */
 	union {
-		/** Equals the state, unless the slot keeps a history of deliveries. */
+		/** Equals the state, unless the message has a schedule or a history. */
 		uint32_t word;
 		struct {
 			uint32_t state : 3;	    /**< An enum slot_state. */
@@ -58,7 +60,9 @@ struct log_slot {
 			uint32_t backoffs : 4;	    /**< As entry.backoffs. */
 			uint32_t forgiven : 4; /**< The deliveries that do not count as failures. */
 			uint32_t parked : 1;   /**< Set with log_mark(). */
-			uint32_t deliveries : 19; /**< Set with log_mark(). */
+			/** When ready, the message is on a list even if the queue has no filter. */
+			uint32_t is_scheduled : 1;
+			uint32_t deliveries : 18; /**< Set with log_mark(). */
 		};
 	};
 };
@@ -167,6 +171,13 @@ static inline struct rp_message log_summary(const struct log_ref *r)
 {
 	return __builtin_expect(r->segment->data != NULL, 1) ? log_message(r) : log_kept_summary(r);
 }
+
+/**
+ * Reads the schedule of a message, which is always in memory.
+ *
+ * @return The message's flags RP_MESSAGE_JOB and RP_MESSAGE_ATTRIBUTES.
+ */
+uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out);
 
 /** Returns the mark in a slot. */
 static inline uint32_t slot_mark(const struct log_slot *slot)

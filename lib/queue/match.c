@@ -108,8 +108,11 @@ static void pass_step(struct state *s, int64_t reserve)
 
 	if (!pass) {
 		pass = s->pass = memory_alloc(&s->qs->memory, sizeof(*pass));
-		*pass = (struct pass){
-			.end_id = s->queue->next_id, .log_end_id = s->backlog.matched_id};
+		/* The newest message may have the highest priority, so the consumers wait for it.
+		 */
+		*pass = (struct pass){.end_id = s->queue->next_id,
+			.log_end_id = s->ready.scheduled_count > 0 ? s->queue->next_id
+								   : s->backlog.matched_id};
 		rp_list_init(&pass->filters);
 		rp_list_splice_back(&pass->filters, &s->pools.new_filters);
 	}
@@ -118,7 +121,8 @@ static void pass_step(struct state *s, int64_t reserve)
 	} else if (pass->stage == PASS_DONE) {
 		pass_release_filter(s, pass);
 	} else if (!pass_advance(s, pass, reserve)) {
-		pass->stage++;
+		if (pass->stage++ == PASS_LOG)
+			s->backlog.matched_id = RP_MAX(s->backlog.matched_id, pass->log_end_id);
 		pass->next_id = 0;
 	}
 }

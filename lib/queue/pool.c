@@ -318,6 +318,13 @@ RP_NOINLINE bool pools_find(struct state *s, const struct filter *f, const struc
 	return false;
 }
 
+bool pools_have_capability(const struct state *s, struct rp_span name)
+{
+	const struct trie *t = trie_find(s->pools.unfiltered.caps, without_blanks(name));
+
+	return t && !rp_list_empty(&t->exact);
+}
+
 bool consumer_is_among(const struct consumer *c, struct rp_span rejectors)
 {
 	for (size_t at = 0; at < rejectors.length; at += RP_UUID_BYTES) {

@@ -100,6 +100,9 @@ bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta
 bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
 	bool (*fn)(struct state *s, struct pool *p, void *ctx), void *ctx);
 
+/** Returns true if a pool without a filter has a capability. */
+bool pools_have_capability(const struct state *s, struct rp_span name);
+
 /** Returns true if a consumer's uuid is among `rejectors`. */
 bool consumer_is_among(const struct consumer *c, struct rp_span rejectors);
 

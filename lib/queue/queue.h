@@ -492,6 +492,9 @@ struct rp_queue_info {
 	uint64_t unacked_oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
 	uint32_t oldest_deliveries; /**< The most deliveries among the oldest messages, if repeated.
 				     */
+	uint32_t group_count; /**< The named message groups with a ready or unacked message. */
+	bool paused;
+	const char *waits_for; /**< As in rp_queue_message_info, for the oldest ready message. */
 	uint32_t consumers_remote;
 	uint32_t consumers_local; /**< This field and those below are set on every node. */
 	uint32_t pending;	  /**< The commands of this node that wait for a result. */

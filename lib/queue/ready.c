@@ -3,13 +3,12 @@
 /* Ready lists, their edges to pools, and the order in which they are served. See ready.h. */
 
 #include <queue/group.h>
+#include <queue/message_group.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
 
 /* The number of consumers that are compared for each delivery. */
 #define CHOICE_WIDTH 8
-/* Waiting this long counts as one level of priority, so that no level starves. */
-#define PRIORITY_AGE_NS RP_NS_PER_S
 /* A queue keeps this many empty lists for reuse, and two more for each pool. */
 #define EMPTY_LISTS_MIN 16
 /* A queue may have this many edges, and four more for each pool, however full the node is. */
@@ -34,11 +33,51 @@ struct edge {
 
 /* ---- Ranks ---- */
 
+static bool turn_before(struct turn a, struct turn b)
+{
+	return a.id != b.id ? a.id < b.id : (int32_t)(a.serial - b.serial) < 0;
+}
+
+/*
+ * Compares two messages of one priority. A message joins the line when the message arrives, or at
+ * the last delivery from its group if that is later.
+ */
+static bool line_before(uint64_t a_id, struct turn a, uint64_t b_id, struct turn b)
+{
+	uint64_t x = RP_MAX(a_id, (uint64_t)a.id), y = RP_MAX(b_id, (uint64_t)b.id);
+
+	if (x != y)
+		return x < y;
+	return a.id == b.id && a.serial == b.serial ? a_id < b_id : turn_before(a, b);
+}
+
+/* The ranks of one class have a total order that no delivery from another list changes. */
+static unsigned rank_class(const struct rank *r)
+{
+	return 2u * r->level + r->is_grouped;
+}
+
 static bool rank_before(const struct tree_node *n, const void *key)
 {
 	const struct rank *a = RP_CONTAINER_OF(n, struct rank, node), *b = key;
 
-	return a->level != b->level ? a->level < b->level : a->id < b->id;
+	if (rank_class(a) != rank_class(b))
+		return rank_class(a) < rank_class(b);
+	return a->is_grouped ? line_before(a->id, a->turn, b->id, b->turn) : a->id < b->id;
+}
+
+static bool class_before(const struct tree_node *n, const void *class)
+{
+	return rank_class(RP_CONTAINER_OF(n, struct rank, node)) < *(const unsigned *)class;
+}
+
+static unsigned rank_priority(const struct state *s, const struct rank *r)
+{
+	unsigned priority = r->level - (r->level >= LEVEL_RETURNED	 ? LEVEL_RETURNED
+					       : r->level >= LEVEL_PLAIN ? LEVEL_PLAIN
+									 : 0u);
+
+	return priority < PRIORITY_LEVELS ? priority : s->policy->priority;
 }
 
 static void rank_insert(struct tree_node **root, struct rank *r)
@@ -54,48 +93,73 @@ static void rank_remove(struct tree_node **root, struct rank *r)
 	r->inserted = false;
 }
 
-/* Returns true if a message of rank `a` must be delivered before one of rank `b`. */
-static bool rank_wins(const struct state *s, const struct rank *a, const struct rank *b)
+/*
+ * Returns true if a message of rank `a` is ahead of one of rank `b` and the same priority. The
+ * messages without a group may be on very many lists, so their turn is kept outside the ranks.
+ */
+static bool rank_is_ahead(const struct rank *a, const struct rank *b, struct turn ungrouped)
 {
-	unsigned x = a->level >= LEVEL_PLAIN ? s->policy->priority : a->level;
-	unsigned y = b->level >= LEVEL_PLAIN ? s->policy->priority : b->level;
-
-	if (x == y)
-		return a->id < b->id;
-	return (int64_t)(x * PRIORITY_AGE_NS - a->born_ns - (y * PRIORITY_AGE_NS - b->born_ns)) > 0;
+	return line_before(a->id, a->is_grouped ? a->turn : ungrouped, b->id,
+		b->is_grouped ? b->turn : ungrouped);
 }
 
-static RP_NOINLINE struct rank *rank_search(
-	const struct state *s, struct tree_node *root, unsigned level)
+/* Returns true if waiting has raised a message above one of a higher priority. */
+static bool rank_has_aged(const struct state *s, const struct rank *low, const struct rank *high)
 {
-	struct rank *best = NULL, key = {.level = (uint8_t)level};
+	uint64_t levels = rank_priority(s, high) - rank_priority(s, low);
 
-	for (struct tree_node *n; (n = tree_seek(root, rank_before, &key));) {
-		struct rank *first = RP_CONTAINER_OF(n, struct rank, node);
+	return (int64_t)(high->born_ns - low->born_ns - levels * s->policy->priority_aging_ns) > 0;
+}
 
-		if (!best || rank_wins(s, first, best))
-			best = first;
-		key.level = first->level + 1;
+/*
+ * Returns the best rank among `rival`, which may be NULL, and a tree from a level on. Ageing
+ * compares only the first message of each priority, so ageing never changes the order within a
+ * priority.
+ */
+static RP_NOINLINE struct rank *rank_search(const struct state *s, const struct turn *ungrouped,
+	struct tree_node *root, unsigned level, struct rank *rival)
+{
+	struct rank *firsts[PRIORITY_LEVELS], *best = NULL;
+	unsigned class = 2 * level, found = 0, p;
+
+	if (rival) {
+		firsts[p = rank_priority(s, rival)] = rival;
+		found = 1u << p;
+	}
+	for (struct tree_node *n; (n = tree_seek(root, class_before, &class));) {
+		struct rank *r = RP_CONTAINER_OF(n, struct rank, node);
+
+		p = rank_priority(s, r);
+		if (!(found >> p & 1) || rank_is_ahead(r, firsts[p], ungrouped[p]))
+			firsts[p] = r;
+		found |= 1u << p;
+		class = rank_class(r) + 1;
+	}
+	for (; found && (!best || s->policy->priority_aging_ns); found ^= 1u << p) {
+		p = 31 - (unsigned)__builtin_clz(found);
+		if (!best || rank_has_aged(s, firsts[p], best))
+			best = firsts[p];
 	}
 	return best;
 }
 
-/* Returns the best rank from a level on, or NULL. Ageing applies to the first of each level. */
-static struct rank *rank_best(const struct state *s, struct tree_node *root, unsigned level)
+/* Returns the best rank from a level on, or NULL. */
+static struct rank *rank_best(
+	const struct state *s, const struct turn *ungrouped, struct tree_node *root, unsigned level)
 {
 	struct rank *only;
 
 	if (!root)
 		return NULL;
 	if (root->child[0] || root->child[1])
-		return rank_search(s, root, level);
+		return rank_search(s, ungrouped, root, level, NULL);
 	only = RP_CONTAINER_OF(root, struct rank, node);
 	return only->level >= level ? only : NULL;
 }
 
 /* ---- A list's key ---- */
 
-/* The filters are followed by the encoded needs, and then by the rejectors. */
+/* The filters are followed by the encoded needs, the digest of a group, and the rejectors. */
 static const struct key_head *list_head(const struct ready_list *l)
 {
 	return (const struct key_head *)l->keyed.key.data;
@@ -111,7 +175,7 @@ static uint32_t list_filter_count(const struct ready_list *l)
 	return list_head(l) ? list_head(l)->filter_count : 0;
 }
 
-static const struct rp_meta *list_needs(const struct ready_list *l, struct rp_meta *needs)
+const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs)
 {
 	if (!list_head(l) || list_head(l)->text_bytes == 0)
 		return NULL;
@@ -136,7 +200,7 @@ static void list_init(struct state *s, struct ready_list *l, unsigned level)
 	rp_list_init(&l->active);
 	rp_list_init(&l->parked);
 	rp_list_init(&l->work);
-	rp_list_init(&l->empty);
+	rp_list_init(&l->place);
 	rp_list_push_back(&s->ready.all, &l->link);
 }
 
@@ -148,7 +212,7 @@ void ready_init(struct state *s)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
-	list_init(s, &d->log, LEVEL_PLAIN);
+	list_init(s, &d->log, LEVEL_PLAIN + PRIORITY_LEVELS);
 	d->log.serial = ++s->pools.serial;
 }
 
@@ -175,8 +239,13 @@ static bool references_are_scarce(const struct state *s)
 
 bool ready_has_space(struct state *s, const struct log_ref *r)
 {
+	struct rp_schedule schedule;
 	struct rp_message m;
 
+	if (log_slot(r)->state == SLOT_DELAYED && message_groups_are_scarce(s) &&
+		log_schedule(r, &schedule) && schedule.group_digest &&
+		!message_group_find(s, schedule.group_digest))
+		return false;
 	if (!references_are_scarce(s))
 		return true;
 	m = log_summary(r);
@@ -186,19 +255,21 @@ bool ready_has_space(struct state *s, const struct log_ref *r)
 
 /* Returns the list for a message. `e` is NULL for a message in state SLOT_READY. */
 static struct ready_list *list_open(struct state *s, const struct rp_message *m,
-	const struct entry *e, const struct rp_meta *needs)
+	const struct entry *e, const struct rp_meta *needs, unsigned priority,
+	const struct message_group *g)
 {
-	unsigned level = !e			? LEVEL_PLAIN
-			 : e->kind == ENTRY_JOB ? e->priority
-			 : e->group		? LEVEL_RETURNED
-						: LEVEL_PLAIN;
+	unsigned first_level = !e		      ? LEVEL_PLAIN
+			       : e->kind == ENTRY_JOB ? 0
+			       : e->group	      ? LEVEL_RETURNED
+						      : LEVEL_PLAIN;
+	unsigned level = first_level + RP_MIN(priority, (unsigned)PRIORITY_LEVELS);
 	uint32_t filter_count, need_bytes = 0;
 	struct ready_list *l;
 	struct key_head *head;
 	bool created;
 
 	/* A redelivery must not wait behind a first delivery, for which memory may be lacking. */
-	key_start(s, KEYED_LIST)->level = (uint8_t)(e ? level : LEVEL_COUNT);
+	key_start(s, KEYED_LIST)->level = (uint8_t)(e ? level : LEVEL_COUNT + level);
 	filter_count = filters_match(s, m);
 	if (needs) {
 		uint8_t bytes[RP_META_BYTES_MAX];
@@ -208,6 +279,8 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 		need_bytes = rp_meta_write(&only_needs, bytes);
 		key_append(s, bytes, need_bytes);
 	}
+	if (g)
+		key_append(s, &g->by_digest.key, sizeof(g->by_digest.key));
 	if (e)
 		key_append(s, e->rejectors.data, e->rejectors.length);
 	head = (struct key_head *)s->qs->key.data;
@@ -217,6 +290,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 	if (!created)
 		return l;
 	list_init(s, l, level);
+	l->rank.is_grouped = g != NULL;
 	l->rejector_bytes = e ? (uint32_t)e->rejectors.length : 0;
 	for (uint32_t i = 0; i < filter_count; i++)
 		list_filters(l)[i]->references++;
@@ -254,10 +328,12 @@ static void list_free(struct state *s, struct ready_list *l)
 	list_free_edges(s, l);
 	rp_list_remove(&l->link);
 	rp_list_remove(&l->work);
-	rp_list_remove(&l->empty);
+	rp_list_remove(&l->place);
 	if (l == &s->ready.log)
 		return;
 	s->ready.empty_count -= l->count == 0;
+	if (l->group)
+		message_group_count_ready(s, l->group, -(int)l->count);
 	buffer_free(&s->qs->memory, &l->ids);
 	keyed_hide(s, &l->keyed);
 	s->ready.reference_count -= list_filter_count(l);
@@ -288,8 +364,8 @@ RP_COLD void ready_starve(struct state *s, struct ready_list *l)
 
 RP_COLD void ready_feed(struct state *s)
 {
-	struct ready_list *l =
-		RP_CONTAINER_OF(rank_best(s, s->ready.starved, 0), struct ready_list, rank);
+	struct ready_list *l = RP_CONTAINER_OF(
+		rank_best(s, s->ready.ungrouped, s->ready.starved, 0), struct ready_list, rank);
 
 	ready_deactivate(s, l);
 	ready_activate(s, l);
@@ -321,6 +397,39 @@ void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t
 		l->rank.born_ns = born_ns;
 	}
 	ready_activate(s, l);
+}
+
+static struct ready_list *list_of_place(const struct rp_list *n)
+{
+	return rp_list_entry(n, struct ready_list, place);
+}
+
+void ready_release(struct state *s, struct message_group *g)
+{
+	const struct rp_list *n;
+
+	if (!g->is_held || message_group_is_full(s, g))
+		return;
+	g->is_held = false;
+	rp_list_foreach (n, &g->lists) {
+		ready_activate(s, list_of_place(n));
+		work_spend(s->qs, 1);
+	}
+}
+
+RP_COLD void ready_on_policy(struct state *s)
+{
+	const struct rp_list *n;
+
+	if (s->ready.group_limit == s->policy->group_limit)
+		return;
+	s->ready.group_limit = s->policy->group_limit;
+	rp_list_foreach (n, &s->ready.all) {
+		struct ready_list *l = rp_list_entry(n, struct ready_list, link);
+
+		if (l->group)
+			ready_release(s, l->group);
+	}
 }
 
 /* ---- The ids of a list ---- */
@@ -399,7 +508,7 @@ RP_NOINLINE bool ready_head(struct state *s, struct ready_list *l, struct log_re
 static void count_listed(struct state *s, const struct ready_list *l, int delta)
 {
 	s->ready.listed_count += (uint32_t)delta;
-	if (l->rank.level != LEVEL_PLAIN) {
+	if (l->rank.level < LEVEL_PLAIN || l->rank.level >= LEVEL_RETURNED) {
 		s->ready.other_count += (uint32_t)delta;
 		return;
 	}
@@ -407,48 +516,90 @@ static void count_listed(struct state *s, const struct ready_list *l, int delta)
 		list_filters(l)[i]->plain_count += (uint32_t)delta;
 }
 
-RP_NOINLINE void ready_list_shrink(struct state *s, struct ready_list *l)
+/* Counts that a message has left a list. */
+static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *l)
 {
+	struct message_group *g = l->group;
+
 	count_listed(s, l, -1);
-	if (--l->count > 0)
+	if (--l->count == 0) {
+		l->ids.length = 0;
+		if (l->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
+			buffer_free(&s->qs->memory, &l->ids);
+		ready_deactivate(s, l);
+		l->group = NULL;
+		rp_list_remove(&l->place);
+		rp_list_push_back(&s->ready.empty, &l->place);
+		s->ready.empty_count++;
+	}
+	if (!g)
 		return;
-	l->ids.length = 0;
-	if (l->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
-		buffer_free(&s->qs->memory, &l->ids);
-	ready_deactivate(s, l);
-	rp_list_push_back(&s->ready.empty, &l->empty);
-	s->ready.empty_count++;
+	/* Another list may have been held for this message. */
+	ready_release(s, g);
+	message_group_count_ready(s, g, -1);
+}
+
+RP_NOINLINE void ready_unlist_slot(struct state *s, struct log_slot *slot)
+{
+	s->ready.scheduled_count -= slot->is_scheduled;
+	list_shrink(s, slot->owner);
+	slot->owner = NULL;
 }
 
 void ready_remove_entry(struct entry *e)
 {
-	ready_list_shrink(e->owner, e->list);
+	list_shrink(e->owner, e->list);
 	e->list = NULL;
+}
+
+/* Prepares an empty list for a message of the group `g`, which may be NULL. */
+static void list_occupy(struct state *s, struct ready_list *l, struct message_group *g)
+{
+	rp_list_unlink(&l->place);
+	s->ready.empty_count--;
+	if (l->rejector_bytes > 0 && l->serial)
+		list_move(l, &s->ready.reviews);
+	if (!g)
+		return;
+	l->group = g;
+	rp_list_push_back(&g->lists, &l->place);
+	/* A message that comes back must not win its group another turn. */
+	ready_deactivate(s, l);
+	if (turn_before(l->rank.turn, g->turn))
+		l->rank.turn = g->turn;
 }
 
 RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs)
 {
 	struct log_slot *slot = log_slot(r);
 	struct entry *e = slot->state == SLOT_ENTRY ? slot->owner : NULL;
+	struct ready_list *l, *old = e ? e->list : slot->owner;
+	struct rp_schedule schedule = {.priority = e ? e->priority : RP_PRIORITY_DEFAULT};
+	struct message_group *g = e ? e->message_group : NULL;
 	struct rp_message m = log_summary(r);
-	struct ready_list *l = list_open(s, &m, e, needs), *old = e ? e->list : slot->owner;
 
+	if (!e && slot->is_scheduled) {
+		log_schedule(r, &schedule);
+		g = message_group_open(s, &schedule);
+		s->ready.scheduled_count += !old;
+		work_spend(s->qs, 4);
+	}
+	l = list_open(s, &m, e, needs, schedule.priority, g);
 	work_spend(s->qs, 3);
 	if (l == old)
 		return;
+	if (g)
+		message_group_count_ready(s, g, 1);
 	if (old)
-		ready_list_shrink(s, old);
+		list_shrink(s, old);
 	if (e)
 		e->list = l;
 	else
 		slot->owner = l;
+	if (l->count == 0)
+		list_occupy(s, l, g);
 	ready_announce(s, l, log_id(r), slot->born_ns);
-	if (l->count++ == 0) {
-		rp_list_unlink(&l->empty);
-		s->ready.empty_count--;
-		if (l->rejector_bytes > 0 && l->serial)
-			list_move(l, &s->ready.reviews);
-	}
+	l->count++;
 	count_listed(s, l, 1);
 	buffer_append(&s->qs->memory, &l->ids, sizeof(uint64_t));
 	ids_place(l, ids_length(l) - 1, log_id(r));
@@ -529,7 +680,7 @@ static struct edge *edge_at_pool(const struct rp_list *n)
 static RP_NOINLINE void list_link(struct state *s, struct ready_list *l)
 {
 	struct rp_meta meta;
-	const struct rp_meta *needs = list_needs(l, &meta);
+	const struct rp_meta *needs = ready_needs(l, &meta);
 
 	pools_find(s, NULL, needs, edge_new, l);
 	for (uint32_t i = 0; i < list_filter_count(l); i++)
@@ -541,20 +692,25 @@ static RP_NOINLINE void list_link(struct state *s, struct ready_list *l)
 	work_spend(s->qs, 2 + list_filter_count(l));
 }
 
+/* Returns true if a pool's filter and capabilities accept the messages of a list. */
+static bool pool_takes(struct state *s, const struct pool *p, const struct ready_list *l)
+{
+	bool accepted = !p->filter;
+	struct rp_meta meta;
+
+	for (uint32_t i = 0; !accepted && i < list_filter_count(l); i++)
+		accepted = list_filters(l)[i] == p->filter;
+	return accepted && pool_is_capable(s, p, ready_needs(l, &meta));
+}
+
 /* Connects a new pool to the next list, if that list was linked before the pool existed. */
 static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
 {
 	struct ready_list *l = rp_list_entry(p->unlinked, struct ready_list, link);
-	bool accepted = !p->filter;
-	struct rp_meta meta;
 
 	p->unlinked = l->link.next;
 	work_spend(s->qs, 1 + list_filter_count(l) / 16);
-	if (l->serial == 0 || l->serial > p->serial)
-		return;
-	for (uint32_t i = 0; !accepted && i < list_filter_count(l); i++)
-		accepted = list_filters(l)[i] == p->filter;
-	if (!accepted || !pool_is_capable(s, p, list_needs(l, &meta)))
+	if (l->serial == 0 || l->serial > p->serial || !pool_takes(s, p, l))
 		return;
 	if (l == &s->ready.log || !edges_are_scarce(s)) {
 		edge_new(s, p, l);
@@ -596,7 +752,7 @@ static unsigned pool_level(const struct pool *p)
 /* Returns the best parked edge for which a pool has credit, or NULL. */
 static struct edge *pool_best_edge(const struct state *s, const struct pool *p)
 {
-	struct rank *best = p->parked ? rank_best(s, p->parked, pool_level(p)) : NULL;
+	struct rank *best = p->parked ? rank_best(s, p->ungrouped, p->parked, pool_level(p)) : NULL;
 
 	return best ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }
@@ -635,7 +791,7 @@ static void pool_step(struct state *s, struct pool *p)
 
 static RP_NOINLINE void list_evict(struct state *s)
 {
-	list_free(s, rp_list_entry(s->ready.empty.next, struct ready_list, empty));
+	list_free(s, list_of_place(s->ready.empty.next));
 }
 
 /* The order matters: a pool that has lost its members must still meet the new lists. */
@@ -700,7 +856,7 @@ struct ready_list *ready_next(struct state *s)
 
 	while (!s->ready.due && !rp_list_empty(&s->pools.wanting))
 		pool_advance(s, pool_of_work(s->pools.wanting.next));
-	best = rank_best(s, s->ready.due, 0);
+	best = rank_best(s, s->ready.ungrouped, s->ready.due, 0);
 	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
 }
 
@@ -754,12 +910,141 @@ bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *
 	return stays;
 }
 
+/* ---- The lists of one message group ---- */
+
+static bool lists_are_siblings(
+	const struct state *s, const struct ready_list *a, const struct ready_list *b)
+{
+	return a != b && rank_priority(s, &a->rank) == rank_priority(s, &b->rank);
+}
+
+bool ready_is_held(const struct state *s, const struct ready_list *l)
+{
+	return l->group &&
+	       (message_group_is_full(s, l->group) ||
+		       (l->group->is_held && !l->rank.inserted && !rp_list_empty(&l->active)));
+}
+
+/*
+ * Holds a due list of a group if group_limit forbids a delivery from the list. Returns true if the
+ * list cannot be served now.
+ */
+static RP_NOINLINE bool list_hold(struct state *s, struct ready_list *l)
+{
+	struct message_group *g = l->group;
+	bool holds = message_group_is_full(s, g);
+
+	/* A strict order also makes a message wait for an older one that no consumer can take. */
+	for (const struct rp_list *n = g->lists.next;
+		!holds && s->policy->group_limit == 1 && n != &g->lists; n = n->next) {
+		struct ready_list *other = list_of_place(n);
+		struct log_ref r;
+
+		work_spend(s->qs, 1);
+		if (!lists_are_siblings(s, l, other) || other->rank.id > l->rank.id)
+			continue;
+		if (!ready_head(s, other, &r))
+			return true;
+		holds = log_id(&r) < l->rank.id;
+		/* The held lists would otherwise keep the edges for which that list waits. */
+		if (holds && !other->serial)
+			list_link(s, other);
+	}
+	if (holds) {
+		g->is_held = true;
+		ready_deactivate(s, l);
+	}
+	return holds;
+}
+
+/*
+ * Returns a list of the same group that may have an older message for the pool `p`, but a later
+ * turn than `l`, or NULL. Turns differ after a delivery to a pool that takes only some of the
+ * lists.
+ */
+static RP_NOINLINE struct ready_list *list_overtaken(
+	struct state *s, const struct ready_list *l, const struct pool *p)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &l->group->lists) {
+		struct ready_list *other = list_of_place(n);
+
+		work_spend(s->qs, 1);
+		if (other->rank.id < l->rank.id && lists_are_siblings(s, l, other) &&
+			turn_before(l->rank.turn, other->rank.turn) && pool_takes(s, p, other))
+			return other;
+	}
+	return NULL;
+}
+
+static void list_set_turn(struct state *s, struct ready_list *l, struct turn turn)
+{
+	bool was_due = l->rank.inserted, improves = turn_before(turn, l->rank.turn);
+
+	ready_deactivate(s, l);
+	l->rank.turn = turn;
+	/* The ranks of the parked edges would hide a better turn. */
+	if (improves)
+		rp_list_splice_back(&l->active, &l->parked);
+	if (was_due || improves)
+		ready_activate(s, l);
+}
+
+/*
+ * A list that the pool does not take keeps its turn. Otherwise a group whose jobs are served
+ * quickly by one pool would never get a turn at a slower pool.
+ */
+RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p)
+{
+	const struct turn turn = {s->queue->next_id - 1, ++s->ready.turn_serial};
+	unsigned priority = rank_priority(s, &l->rank);
+	const struct rp_list *n;
+
+	if (!l->group) {
+		s->ready.ungrouped[priority] = p->ungrouped[priority] = turn;
+		return;
+	}
+	l->group->turn = turn;
+	rp_list_foreach (n, &l->group->lists) {
+		struct ready_list *other = list_of_place(n);
+
+		work_spend(s->qs, 1);
+		if (other == l || (lists_are_siblings(s, l, other) && pool_takes(s, p, other)))
+			list_set_turn(s, other, turn);
+	}
+}
+
+/* ---- The consumer of a message ---- */
+
+/* Returns a parked edge of a pool that must be served before the list `l`, or NULL. */
+static struct edge *pool_better_edge(
+	const struct state *s, const struct pool *p, struct ready_list *l)
+{
+	struct rank *best =
+		p->parked ? rank_search(s, p->ungrouped, p->parked, pool_level(p), &l->rank)
+			  : &l->rank;
+
+	return best != &l->rank ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
+}
+
+RP_NOINLINE bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer *c)
+{
+	return c->credit <= (l->rank.level >= LEVEL_PLAIN ? CREDIT_PLAIN : CREDIT_ANY) &&
+	       pool_level(c->pool) <= l->rank.level && pool_takes(s, c->pool, l) &&
+	       !(l->rejector_bytes > 0 && consumer_is_among(c, list_rejectors(l))) &&
+	       !pool_better_edge(s, c->pool, l) && !(l->group && list_overtaken(s, l, c->pool));
+}
+
 struct consumer *ready_choose(struct state *s, struct ready_list *l)
 {
 	struct choice choice = {0};
+	struct ready_list *older;
 	struct rp_list *n, *next;
 	struct edge *better;
 
+	if (l->group && s->policy->group_limit && list_hold(s, l))
+		return NULL;
 	rp_list_foreach_safe (n, next, &l->active) {
 		struct edge *edge = edge_at_list(n);
 		unsigned before = choice.count;
@@ -780,9 +1065,12 @@ struct consumer *ready_choose(struct state *s, struct ready_list *l)
 			ready_deactivate(s, l);
 		return NULL;
 	}
-	better = pool_best_edge(s, choice.edge->pool);
-	if (better && rank_wins(s, &better->rank, &l->rank)) {
+	if ((better = pool_better_edge(s, choice.edge->pool, l))) {
 		edge_activate(s, better);
+		return NULL;
+	}
+	if (l->group && (older = list_overtaken(s, l, choice.edge->pool))) {
+		list_set_turn(s, older, l->rank.turn);
 		return NULL;
 	}
 	rp_list_remove(&choice.edge->at_list);

@@ -5,13 +5,17 @@
  * The ready lists, and the choice of the next message and of its consumer.
  *
  * A ready message is on one list, together with the messages that have the same level, the same
- * filters, the same needs and the same rejectors. An edge connects a list to each pool that may
- * take the list's messages. A list that finds a pool without credit parks the edge at the pool, and
- * does not look at the pool again. A pool that gains credit reactivates only its best parked edge.
- * The lists that have messages and an active edge are due, and the best due list is served first.
+ * message group, the same filters, the same needs and the same rejectors. An edge connects a list
+ * to each pool that may take the list's messages. A list that finds a pool without credit parks the
+ * edge at the pool, and does not look at the pool again. A pool that gains credit reactivates only
+ * its best parked edge. The lists that have messages and an active edge are due, and the best due
+ * list is served first.
  *
- * While a queue has no filter, its plain messages are on no list. The list `ready.log` then stands
- * for the log. docs/internals/queue-engine.md explains the costs.
+ * A delivery from a message group sends the group's lists to the back of their priority. A group at
+ * its group_limit has its lists *held*, which keeps them from being due.
+ *
+ * While a queue has no filter, its plain messages without attributes are on no list. The list
+ * `ready.log` then stands for the log. docs/internals/queue-engine.md explains the costs.
  *
  * Only the shard's thread may call these functions.
  */
@@ -42,17 +46,14 @@ bool ready_has_space(struct state *s, const struct log_ref *r);
 /** Takes a ready entry off its list. */
 void ready_remove_entry(struct entry *e);
 
-/** Counts that a message has left a list. */
-void ready_list_shrink(struct state *s, struct ready_list *l);
+/** Takes a message in state SLOT_READY off the list that the message is on. */
+void ready_unlist_slot(struct state *s, struct log_slot *slot);
 
 /** Takes a message in state SLOT_READY off its list, if the message is on a list. */
 static inline void ready_remove_slot(struct state *s, struct log_slot *slot)
 {
-	struct ready_list *l = slot->owner;
-
-	slot->owner = NULL;
-	if (l)
-		ready_list_shrink(s, l);
+	if (slot->owner)
+		ready_unlist_slot(s, slot);
 }
 
 /**
@@ -82,6 +83,12 @@ void ready_feed(struct state *s);
 /** Makes the postponed lists due again. */
 void ready_resume(struct state *s);
 
+/** Makes the held lists of a group due again, unless the group is at its limit. */
+void ready_release(struct state *s, struct message_group *g);
+
+/** Makes all held lists due again, because the policy has changed. */
+void ready_on_policy(struct state *s);
+
 /**
  * Connects new lists and pools, frees unused ones, and reactivates the edges of the pools that have
  * gained credit. Returns false if the work budget has run out first.
@@ -108,7 +115,28 @@ bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *
 /**
  * Chooses the consumer for the oldest message of the best due list, whose rank is confirmed.
  *
- * @return NULL if no consumer has credit, or if a pool has a better list. The caller then asks
- *   ready_next() again.
+ * @return NULL if no consumer has credit, if the list is held, or if another list must go first.
+ *   The caller then asks ready_next() again.
  */
 struct consumer *ready_choose(struct state *s, struct ready_list *l);
+
+/** Returns true if `c` may take the place of the consumer that ready_choose() has returned. */
+bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer *c);
+
+/**
+ * Sends a list's group to the back of its priority, before a delivery to a member of the pool `p`.
+ * The call is needed only while the queue has a named group.
+ */
+void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p);
+
+/** Returns true if group_limit keeps the messages of a list from being delivered. */
+bool ready_is_held(const struct state *s, const struct ready_list *l);
+
+/** Returns the capabilities that the jobs of a list need, in `needs`, or NULL if there are none. */
+const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs);
+
+/** Returns true if a list has got its edges, and no pool may take the list's messages. */
+static inline bool ready_lacks_pool(const struct ready_list *l)
+{
+	return l->serial && rp_list_empty(&l->active) && rp_list_empty(&l->parked);
+}

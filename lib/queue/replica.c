@@ -12,7 +12,7 @@
 #include <queue/session.h>
 
 #define ENCODE_BYTES 65536
-/* A message with a side entry, such as a job, costs the receiver far more than its bytes do. */
+/* A message with a side entry or with attributes costs the receiver far more than its bytes do. */
 #define ENCODE_ENTRIES 128
 #define ENTRY_WORK 8
 /* The amount that one step may send. */
@@ -78,7 +78,7 @@ uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
 		bytes = log_bytes(&r, 1);
 		rp_span_write(buffer_append(memory, batch, bytes.length), bytes);
 		count++;
-		entry_count += slot->state == SLOT_ENTRY;
+		entry_count += slot->state == SLOT_ENTRY || slot->is_scheduled;
 	}
 	work_spend(s->qs, entry_count * ENTRY_WORK);
 	((struct frame_records *)out->data)->count = count;
@@ -379,8 +379,9 @@ static bool apply_append(struct state *s, const struct frame_records *head, stru
 			return false;
 		s->last_id = records[i].id;
 		backlog_append(s, s->last_id, bytes, 1, s->qs->now_ns - records[i].age_ns);
-		if ((m.flags & RP_MESSAGE_JOB) && log_find(&s->backlog.log, s->last_id, &r))
-			entry_set_state(backlog_entry(s, &r), ENTRY_READY);
+		if ((m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
+			log_find(&s->backlog.log, s->last_id, &r))
+			backlog_schedule(s, &r);
 	}
 	return true;
 }

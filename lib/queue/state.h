@@ -23,6 +23,12 @@
  * budget. */
 #define RESERVE_SHARE 64
 
+/** The time of a group's last delivery, by which the groups of one priority take turns. */
+struct RP_PACKED turn {
+	uint64_t id;	 /**< The queue's newest message at that time. */
+	uint32_t serial; /**< Orders the deliveries with the same `id`. May have wrapped. */
+};
+
 /* ---- pool.c ---- */
 
 /** The first member of an object that rp_queues.keyed finds by its contents. */
@@ -46,7 +52,7 @@ struct filter {
 	uint64_t max_bytes;
 	uint64_t found_serial; /**< Identifies the last search that has found the filter. */
 	uint32_t references;   /**< One for each ready list, and one for all the pools. */
-	uint32_t plain_count;  /**< The messages on the filter's ready lists of LEVEL_PLAIN. */
+	uint32_t plain_count;  /**< The messages on the filter's ready lists of plain levels. */
 };
 
 /** What a consumer can take now. Each value includes the messages of the later values. */
@@ -75,6 +81,8 @@ struct pool {
 	uint16_t cap_bytes;
 	struct consumer_group
 		*group; /**< The group of the members, or NULL. Stale in an abandoned pool. */
+	/** For each priority, the pool's last delivery of a message without a group. */
+	struct turn ungrouped[PRIORITY_LEVELS];
 };
 
 struct pools {
@@ -104,24 +112,58 @@ struct consumer_group {
 	uint32_t shortest_ms; /**< The least of `backoff_ms`, or UINT32_MAX. */
 };
 
-/* ---- ready.c ---- */
+/* ---- message_group.c ---- */
 
-/** The levels below LEVEL_PLAIN are the priorities of jobs. */
-enum level {
-	LEVEL_PLAIN = PRIORITY_LEVELS, /**< These messages have the priority of the policy. */
-	LEVEL_RETURNED, /**< As LEVEL_PLAIN, for the messages that are pending for a group. */
-	LEVEL_COUNT
+/** The messages that have the same attribute `group`. */
+struct message_group {
+	struct rp_hmap_node by_digest;
+	struct rp_list by_size; /**< A place on message_groups.by_size. */
+	struct rp_list
+		lists;	  /**< The group's ready lists that have a message. ready.c sets this. */
+	uint8_t *name;	  /**< NULL until a message of the group has been in memory. */
+	struct turn turn; /**< ready.c sets this. */
+	uint32_t ready;	  /**< The messages on `lists`. */
+	/* backlog.c sets the next three fields. */
+	uint32_t entries;  /**< The entries that refer to the group. */
+	uint32_t unacked;  /**< Those among them that a consumer has. */
+	uint32_t retrying; /**< Those among them that have come back, and are not ready yet. */
+	uint8_t name_bytes;
+	bool is_held; /**< group_limit has taken one of `lists` out of the running. */
 };
 
-/** The place of a message in the order of delivery. A tree of ranks is sorted by level and id. */
+struct message_groups {
+	struct rp_hmap by_digest;
+	struct rp_list by_size[33]; /**< The groups by the number of bits in their `ready`. */
+};
+
+/* ---- ready.c ---- */
+
+/**
+ * A level is a kind of message together with a priority. The levels below LEVEL_PLAIN are the
+ * priorities of jobs. Each of the other kinds has one level for each priority, and then one for the
+ * messages that have the priority of the policy.
+ */
+enum level {
+	LEVEL_PLAIN = PRIORITY_LEVELS,
+	/** The plain messages that are pending for a consumer group. */
+	LEVEL_RETURNED = LEVEL_PLAIN + PRIORITY_LEVELS + 1,
+	LEVEL_COUNT = LEVEL_RETURNED + PRIORITY_LEVELS + 1,
+};
+
+/**
+ * The place of a message in the order of delivery. A tree of ranks is sorted by level. Within a
+ * level, the messages without a group come first, by id, and the others follow by their turns.
+ */
 struct rank {
 	struct tree_node node;
 	uint64_t id, born_ns;
+	struct turn turn; /**< Only if `is_grouped`. */
 	uint8_t level;
+	bool is_grouped;
 	bool inserted;
 };
 
-/** Ready messages of one level that the same consumers may take. */
+/** Ready messages of one level and one message group that the same consumers may take. */
 struct ready_list {
 	struct keyed keyed;
 	/** A place in ready.due or .starved. The rank is never worse than that of the list's first
@@ -135,16 +177,18 @@ struct ready_list {
 	/** A place on ready.unlinked, .reviews, .rejected or .postponed, or on none. */
 	struct rp_list work;
 	struct rp_list link;  /**< A place on ready.all. */
-	struct rp_list empty; /**< A place on ready.empty. */
-	uint64_t serial;      /**< 0 while the list is on ready.unlinked. */
-	bool starved;	      /**< `rank` is in ready.starved. */
-	uint32_t weeded;      /**< The position in `ids` that was last checked for a stale id. */
+	struct rp_list place; /**< A place on ready.empty or message_group.lists, or on none. */
+	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
+	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
+	bool starved;		     /**< `rank` is in ready.starved. */
+	uint32_t weeded; /**< The position in `ids` that was last checked for a stale id. */
 };
 
 struct ready {
-	struct tree_node *due; /**< The lists that may have a message and a consumer, by rank. */
-	uint32_t listed_count; /**< The number of messages on all lists. */
-	uint32_t other_count;  /**< Those among them whose level is not LEVEL_PLAIN. */
+	struct tree_node *due;	  /**< The lists that may have a message and a consumer, by rank. */
+	uint32_t listed_count;	  /**< The number of messages on all lists. */
+	uint32_t other_count;	  /**< The jobs among them, and the messages of LEVEL_RETURNED. */
+	uint32_t scheduled_count; /**< Those among them in state SLOT_READY with `is_scheduled`. */
 	uint32_t empty_count;
 	uint64_t edge_count;
 	uint64_t reference_count; /**< The number of filters in the keys of all lists. */
@@ -157,6 +201,10 @@ struct ready {
 	struct rp_list rejected; /**< The lists with rejectors that need no review. */
 	struct rp_list all;	 /**< All lists, oldest first. */
 	struct rp_list empty;	 /**< The lists that are kept for reuse, oldest first. */
+	uint32_t group_limit;	 /**< The limit under which the held lists were held. */
+	uint32_t turn_serial;
+	/** For each priority, the last delivery of a message without a group. */
+	struct turn ungrouped[PRIORITY_LEVELS];
 };
 
 /* ---- backlog.c ---- */
@@ -192,19 +240,22 @@ struct entry {
 	struct run *run; /**< Set in the state ENTRY_ASSIGNED. */
 	uint32_t deliveries;
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
-	uint32_t backoffs; /**< How often every consumer has rejected the message, up to a limit. */
 	/** For an assigned job: how long its reply queue will have been silent at the next timer.
 	 */
 	uint32_t doubted_ms;
-	uint8_t kind;	 /**< An enum entry_kind. */
-	uint8_t state;	 /**< An enum entry_state. */
-	uint8_t outcome; /**< In ENTRY_ENDING, and in ENTRY_ASKING if permission is refused. */
-	uint8_t priority;
-	bool isolate;		 /**< The message must be delivered alone. */
-	bool has_reply;		 /**< The job has a reply queue. */
-	bool is_indexed;	 /**< `by_key` is linked. */
-	bool cancelled : 1;	 /**< The job only occupies the slot of a worker with `basic`. */
-	bool has_needs : 1;	 /**< The job requires capabilities. */
+	uint8_t state : 3;    /**< An enum entry_state. */
+	uint8_t backoffs : 3; /**< How often every consumer has rejected the message, up to a limit.
+			       */
+	uint8_t outcome;      /**< In ENTRY_ENDING, and in ENTRY_ASKING if permission is refused. */
+	uint8_t priority;     /**< May be RP_PRIORITY_DEFAULT for a plain message. */
+	uint8_t kind : 1;     /**< An enum entry_kind. */
+	bool isolate : 1;     /**< The message must be delivered alone. */
+	bool has_reply : 1;   /**< The job has a reply queue. */
+	bool is_indexed : 1;  /**< `by_key` is linked. */
+	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
+	bool has_needs : 1;   /**< The job requires capabilities. */
+	bool is_retrying : 1; /**< message_group.retrying counts the entry. */
+	struct message_group *message_group; /**< May be NULL. */
 	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
 	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
@@ -227,9 +278,10 @@ struct backlog {
 	uint32_t entries[ENTRY_STATE_COUNT];
 	uint64_t leaving_bytes; /**< The size of the entries that are ending. */
 	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
-	uint64_t unexpired_id;	/**< Every message in state SLOT_READY below this id has expired. */
-	bool match_paused;	/**< The matching waits for the memory for a ready list. */
-	bool isolation_ended;	/**< An entry with `isolate` has left the state ENTRY_READY. */
+	/** Every message in state SLOT_READY below this id has expired, or has its own schedule. */
+	uint64_t cursor_id;
+	bool match_paused;	   /**< The matching waits for the memory for a ready list. */
+	bool isolation_ended;	   /**< An entry with `isolate` has left the state ENTRY_READY. */
 	struct rp_list entry_list; /**< All entries, in the order of their creation. */
 	struct tree_node *by_id;   /**< The ready entries. */
 	struct rp_list calls_due;  /**< The entries that need a call to another queue. */
@@ -506,6 +558,9 @@ struct state {
 	struct pass *pass; /**< The pass of match.c that is in progress, or NULL. */
 	struct ready ready;
 	struct rp_list groups;
+	struct message_groups *message_groups; /**< NULL while there is no named group. */
+	struct affinity *affinity;	       /**< NULL while affinity.c knows no key. */
+	uint64_t rate_ns; /**< rate_limit forbids a delivery before this time. See rate.h. */
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;

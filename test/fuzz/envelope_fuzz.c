@@ -94,7 +94,7 @@ static void check_envelope(struct rp_span value)
 		check_job(&m, &(struct rp_fields){0});
 		return;
 	}
-	RP_ASSERT(e.ttl_ms >= 1 && e.priority <= RP_PROCESS_PRIORITY_MAX &&
+	RP_ASSERT(e.ttl_ms >= 1 && e.attributes.priority <= RP_PROCESS_PRIORITY_MAX &&
 		  e.need_count <= RP_PROCESS_NEEDS_MAX && rp_headers_check(fields.headers));
 	check_reply_to(value, &e);
 	m.fields = fields.headers;

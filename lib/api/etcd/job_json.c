@@ -13,7 +13,7 @@
 #include <model/json.h>
 
 /** More than the names, the punctuation and the numbers of any object that this file writes. */
-#define FRAME_BYTES 256
+#define FRAME_BYTES 320
 /** Raw text is sent as base64 if escaping would more than double the size, plus this margin. */
 #define ESCAPE_BYTES_MAX 65536
 
@@ -347,6 +347,14 @@ void *rp_job_to_json(struct rp_span *text, const struct rp_message *m,
 		*at++ = ']';
 	if (fields->attributes.has_priority)
 		at = write_number(at, ",\"priority\":", fields->attributes.priority);
+	if (fields->attributes.delay_ms > 0)
+		at = write_number(at, ",\"delay_ms\":", fields->attributes.delay_ms);
+	if (fields->attributes.group.length > 0)
+		at = rp_json_string_write(
+			rp_span_write(at, LITERAL(",\"group\":")), fields->attributes.group);
+	if (fields->attributes.affinity.length > 0)
+		at = rp_json_string_write(
+			rp_span_write(at, LITERAL(",\"affinity\":")), fields->attributes.affinity);
 	if (fields->headers.length > 0)
 		at = write_headers(at, fields->headers);
 	*text = between(block, rp_span_write(write_member(at, data, m->value), LITERAL("}")));

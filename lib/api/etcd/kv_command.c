@@ -106,8 +106,7 @@ static const char *fill_fields(
 	struct rp_fields *f = &job->fields;
 
 	f->ttl_us = e->ttl_ms * 1000;
-	f->attributes.has_priority = e->has_priority;
-	f->attributes.priority = e->priority;
+	f->attributes = e->attributes;
 	f->meta.max_bytes = (uint32_t)RP_MIN(e->max_bytes ?: UINT64_MAX, (uint64_t)message_bytes);
 	f->meta.reply_to = e->reply_to;
 	f->meta.need_count = e->need_count;
@@ -164,6 +163,8 @@ static bool try_job(struct etcd_call *c, uint32_t message_bytes)
 		c->submits_job = true;
 		if (c->op_count > 1)
 			error = "job: a job cannot be part of a txn with several puts; put each job separately";
+		else if (c->ops->key.settings.length > 0)
+			error = "job: the key of a job cannot have a settings segment; set the attributes as members of the envelope";
 		if (error)
 			refuse(c, RP_Q_INVALID, error);
 		else
@@ -210,12 +211,21 @@ static void respond(struct etcd_call *c)
 
 /* ---- Plain messages ---- */
 
+/* Returns the fields of a plain message, whose settings segment has been checked. */
+static const struct rp_fields *fields_of(const struct etcd_queue_op *op, struct rp_fields *f)
+{
+	*f = (struct rp_fields){0};
+	rp_attributes_parse(&f->attributes, op->key.settings);
+	return f;
+}
+
 static void publish(struct etcd_call *c)
 {
 	uint32_t message_bytes = c->e->backend->message_bytes(c->e->backend->ctx);
 	const struct rp_span last_value = c->ops[c->op_count - 1].value;
 	size_t bytes = sizeof(struct rp_queue_publish);
 	struct rp_queue_publish *head;
+	struct rp_fields f;
 	uint8_t *at;
 
 	if (try_job(c, message_bytes))
@@ -227,6 +237,8 @@ static void publish(struct etcd_call *c)
 		}
 		bytes += sizeof(struct rp_message_header) + c->ops[i].key.message_key.length +
 			 c->ops[i].value.length;
+		if (c->ops[i].key.settings.length > 0)
+			bytes += rp_fields_size(fields_of(&c->ops[i], &f));
 	}
 	/* The last value is the second part of the body, so a single message needs no extra copy.
 	 */
@@ -235,12 +247,18 @@ static void publish(struct etcd_call *c)
 	at = (uint8_t *)(head + 1);
 	for (uint32_t i = 0; i < c->op_count; i++) {
 		const struct etcd_queue_op *op = &c->ops[i];
+		struct rp_message_header *h = (void *)at;
+
 		/* Only the dispatcher knows whether a message is a response chunk. */
-		const struct rp_message_header h = {.value_bytes = (uint32_t)op->value.length,
+		*h = (struct rp_message_header){.value_bytes = (uint32_t)op->value.length,
 			.key_bytes = (uint8_t)op->key.message_key.length,
 			.flags = rp_output_is_final(op->value) ? RP_MESSAGE_FINAL : 0};
-
-		at = rp_span_write(mempcpy(at, &h, sizeof(h)), op->key.message_key);
+		at = rp_span_write(at + sizeof(*h), op->key.message_key);
+		if (op->key.settings.length > 0) {
+			h->fields_bytes = (uint16_t)rp_fields_size(fields_of(op, &f));
+			h->flags |= rp_fields_write(at, &f);
+			at += h->fields_bytes;
+		}
 		if (i + 1 < c->op_count)
 			at = rp_span_write(at, op->value);
 	}

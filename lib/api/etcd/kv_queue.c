@@ -91,6 +91,18 @@ static int put_op_of(struct etcd_queue_op *out, const struct rp_kv_put *p, const
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
+/* Returns what is wrong with the settings segment of a producer key, or NULL. */
+static const char *settings_fault(const struct rp_kv_op *op, const struct rp_route_key *key)
+{
+	struct rp_attributes attributes;
+
+	if (op->type != RP_KV_OP_PUT || rp_inbox_home(key->name))
+		return "queue key: only the put of a message can have a settings segment";
+	if (!rp_attributes_parse(&attributes, key->settings))
+		return "queue key: invalid settings segment; expected ;priority=0 to 9, ;delay_ms=a number below 2^32, and ;group= or ;affinity= with 1 to 255 bytes, each at most once";
+	return NULL;
+}
+
 int etcd_queue_op_of(struct rp_etcd_service *e, struct etcd_queue_op *out,
 	const struct rp_kv_op *op, const struct rp_route_key *key,
 	const struct rp_api_caller *caller, const char **message)
@@ -98,6 +110,8 @@ int etcd_queue_op_of(struct rp_etcd_service *e, struct etcd_queue_op *out,
 	int code;
 
 	*out = (struct etcd_queue_op){.type = op->type, .key = *key};
+	if (key->settings.length > 0 && (*message = settings_fault(op, key)))
+		return RP_GRPC_INVALID_ARGUMENT;
 	switch (op->type) {
 	case RP_KV_OP_PUT:
 		code = put_op_of(out, &op->put, message);

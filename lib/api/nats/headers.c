@@ -2,6 +2,8 @@
 
 /* Converts between NATS header blocks and lists of headers. See headers_priv.h. */
 
+#include <strings.h>
+
 #include <api/nats/headers_priv.h>
 
 #define BLOCK_START SPAN("NATS/1.0\r\n")
@@ -121,6 +123,19 @@ bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct n
 				(int)RP_MIN(line.length, 64u), line.data);
 	}
 	return list->tail <= RP_FIELDS_BYTES_MAX || nats_fail(error, ERROR_TOO_LARGE);
+}
+
+enum rp_attribute nats_attribute_of(struct rp_span name)
+{
+	static const char *const names[RP_ATTRIBUTE_COUNT] = {
+		"Ringpost-Priority", "Ringpost-Delay-Ms", "Ringpost-Group", "Ringpost-Affinity"};
+
+	for (unsigned i = 0; (name.data[0] | 0x20) == 'r' && i < RP_ATTRIBUTE_COUNT; i++) {
+		if (name.length == strlen(names[i]) &&
+			strncasecmp((const char *)name.data, names[i], name.length) == 0)
+			return i;
+	}
+	return RP_ATTRIBUTE_COUNT;
 }
 
 struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block)

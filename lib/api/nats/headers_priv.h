@@ -18,6 +18,9 @@
  */
 bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct nats_error *error);
 
+/** Returns the attribute that a header name stands for, in any case, or RP_ATTRIBUTE_COUNT. */
+enum rp_attribute nats_attribute_of(struct rp_span name);
+
 /**
  * Returns the header block of a core NATS message as it may be delivered: unchanged, unless the
  * block has Nats-Request-Info. The result is valid until the listener's next conversion.

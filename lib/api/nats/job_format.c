@@ -220,11 +220,6 @@ static const char *attribute_read(struct rp_job_request *r, const struct rp_head
 		if (!read_range(h->value, 1, RP_PROCESS_LEFT_US_MAX / 1000, &number))
 			return "must be a number of milliseconds from 1 to 2^40";
 		r->fields.ttl_us = r->fields.ttl_us ? r->fields.ttl_us : number * 1000;
-	} else if (is_like(h->name, SPAN("Ringpost-Priority"))) {
-		if (!read_range(h->value, 0, RP_PROCESS_PRIORITY_MAX, &number))
-			return "must be a number from 0 to 9";
-		r->fields.attributes.has_priority = true;
-		r->fields.attributes.priority = (uint8_t)number;
 	} else if (is_like(h->name, SPAN("Ringpost-Max-Bytes"))) {
 		if (!read_range(h->value, 1, UINT32_MAX, &number))
 			return "must be a positive number of bytes";
@@ -256,6 +251,16 @@ static const char *key_read(struct rp_job_request *r, const struct rp_header *h)
 		       : "must have 1 to 255 bytes, and no slash";
 }
 
+/* Applies a header whose name begins with "Ringpost-". Returns as attribute_read() does. */
+static const char *reserved_read(struct rp_job_request *r, const struct rp_header *h, bool is_job)
+{
+	enum rp_attribute which = nats_attribute_of(h->name);
+
+	if (which != RP_ATTRIBUTE_COUNT)
+		return rp_attribute_set(&r->fields.attributes, which, h->value);
+	return is_job ? attribute_read(r, h) : key_read(r, h);
+}
+
 /* Applies the attributes, and appends the other headers to rp_nats.header_list as a second list. */
 static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job,
 	struct rp_job_request *r, struct job_error *error)
@@ -274,7 +279,7 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 
 		if (!starts_like(h.name, SPAN("Ringpost-")))
 			end = rp_header_write(end, &h);
-		else if ((why = is_job ? attribute_read(r, &h) : key_read(r, &h)))
+		else if ((why = reserved_read(r, &h, is_job)))
 			return job_fail_with(error, "INVALID_ARGUMENT", "the header %.*s %s",
 				(int)RP_MIN(h.name.length, 64u), h.name.data, why);
 	}

@@ -525,13 +525,15 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 	head->tail = 0;
 	p = nats_buffer_append(NULL, head,
 		sizeof(struct rp_queue_publish) + sizeof(struct rp_message_header) + r.key.length +
-			r.fields.headers.length);
+			rp_fields_size(&r.fields));
 	*(struct rp_queue_publish *)p = (struct rp_queue_publish){1, RP_QUEUE_PUBLISH_WANT_IDS};
 	p += sizeof(struct rp_queue_publish);
-	rp_message_write(p, &(struct rp_message){.key = r.key,
-				    .fields = r.fields.headers,
-				    .flags = r.fields.headers.length ? RP_MESSAGE_HEADERS : 0});
-	((struct rp_message_header *)p)->value_bytes = (uint32_t)r.value.length;
+	*(struct rp_message_header *)p = (struct rp_message_header){
+		.value_bytes = (uint32_t)r.value.length,
+		.fields_bytes = (uint16_t)rp_fields_size(&r.fields),
+		.key_bytes = (uint8_t)r.key.length,
+		.flags = rp_fields_write(
+			rp_span_write(p + sizeof(struct rp_message_header), r.key), &r.fields)};
 	nats_submit(conn, &(struct nats_command){.type = RP_QUEUE_PUBLISH,
 				  .queue = r.queue,
 				  .hash = rp_queue_hash(r.queue.data, r.queue.length),

@@ -241,12 +241,28 @@ static struct rp_span trim(struct rp_span s)
 	return s;
 }
 
+/* Applies a header of a message if the header is an attribute. Otherwise the header is kept. */
+static bool header_sort(struct rp_fields *f, const struct rp_header *h, struct nats_error *error)
+{
+	enum rp_attribute which = nats_attribute_of(h->name);
+	const char *why;
+
+	if (which == RP_ATTRIBUTE_COUNT) {
+		rp_header_write((uint8_t *)f->headers.data + f->headers.length, h);
+		f->headers.length += rp_header_size(h);
+		return true;
+	}
+	why = rp_attribute_set(&f->attributes, which, trim(h->value));
+	return !why || nats_fail(error, ERROR_BAD_REQUEST, "ringpost: the header %.*s %s",
+			       SPAN_ARGS(h->name), why);
+}
+
 /*
- * Converts a header block into rp_nats.header_list, finds the header Nats-Msg-Id, and refuses the
- * headers that ask for a missing feature.
+ * Converts a header block into fields that point into rp_nats.header_list, finds the header
+ * Nats-Msg-Id, and refuses the headers that ask for a missing feature.
  */
 static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_span stream,
-	struct rp_span *id, struct nats_error *error)
+	struct rp_span *id, struct rp_fields *f, struct nats_error *error)
 {
 	static const char *const unsupported[] = {
 		"Expected-Last-", "Rollup", "TTL", "Batch-", "Schedule", "Incr"};
@@ -255,8 +271,12 @@ static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_
 	nats->budget -= 2 * (int64_t)block.length;
 	if (!nats_headers_parse(&nats->header_list, block, error))
 		return false;
+	memset(f, 0, offsetof(struct rp_fields, meta));
+	f->headers.data = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.tail);
 	for (struct rp_span list = nats_buffer_span(&nats->header_list);
 		rp_headers_next(&list, &h);) {
+		if (!header_sort(f, &h, error))
+			return false;
 		if (!nats_skip(&h.name, SPAN("Nats-")))
 			continue;
 		if (nats_equal(h.name, SPAN("Msg-Id")))
@@ -278,7 +298,7 @@ static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_
 
 /* `p` is NULL if the message has the subject of the open batch. */
 static bool check_message(struct rp_nats_conn *conn, const struct nats_message *m,
-	const struct nats_pattern *p, struct rp_span *id)
+	const struct nats_pattern *p, struct rp_span *id, struct rp_fields *f)
 {
 	const struct nats_definition *d;
 	struct nats_error error;
@@ -296,7 +316,7 @@ static bool check_message(struct rp_nats_conn *conn, const struct nats_message *
 	else if ((why = rp_rights_check_value(conn->rights, m->subject, m->payload)))
 		nats_fail(&error, ERROR_DENIED, "%s", why);
 	else if (m->headers.length == 0 ||
-		 check_headers(conn->nats, m->headers, d->stream, id, &error))
+		 check_headers(conn->nats, m->headers, d->stream, id, f, &error))
 		return true;
 	return refuse(conn, m, &error, d->stream);
 }
@@ -307,12 +327,13 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	struct nats_batch *b = &conn->nats->publishes;
 	const struct nats_pattern *p = NULL;
 	struct rp_message_header *header;
+	struct rp_fields f;
 
 	conn->published_ns = conn->nats->now_ns;
 	if ((!b->definition || !nats_equal(m->subject, b->subject)) &&
 		!(p = find_route(conn, m->subject)))
 		return false;
-	if (!check_message(conn, m, p, &id))
+	if (!check_message(conn, m, p, &id, &f))
 		return true;
 	if (id.length > 0) {
 		struct rp_queue_once *once;
@@ -332,12 +353,14 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 		.key_bytes = (uint8_t)m->subject.length,
 	};
 	rp_span_write((uint8_t *)(header + 1), m->subject);
-	if (m->headers.length > 0 && conn->nats->header_list.tail > 0) {
-		struct rp_span list = nats_buffer_span(&conn->nats->header_list);
+	if (m->headers.length > 0) {
+		size_t at = (size_t)((uint8_t *)header - b->body.data), bytes = rp_fields_size(&f);
+		uint8_t flags = rp_fields_write(nats_buffer_append(NULL, &b->body, bytes), &f);
 
-		header->fields_bytes = (uint16_t)list.length;
-		header->flags = RP_MESSAGE_HEADERS;
-		rp_span_write(nats_buffer_append(NULL, &b->body, list.length), list);
+		/* The buffer may have moved. */
+		header = (struct rp_message_header *)(b->body.data + at);
+		header->fields_bytes = (uint16_t)bytes;
+		header->flags = flags;
 	}
 	batch_add_reply(conn, b, m->reply);
 	if (id.length > 0)

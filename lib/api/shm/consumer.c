@@ -27,8 +27,8 @@ static struct shm_consumer *consumer_of(struct rp_subscriber *sub)
 
 /* ---- Events ---- */
 
-/* Sends a job as a message that has only the job's key, headers and body. */
-static __attribute__((flatten)) RP_NOINLINE bool offer_job(
+/* Sends only the key, the headers and the body of a job or of a message with attributes. */
+static __attribute__((flatten)) RP_NOINLINE bool offer_stripped(
 	struct shm_consumer *c, struct shm_event event, const struct rp_queue_delivery *d)
 {
 	const struct rp_message m = rp_message_read(d->batch.data);
@@ -38,7 +38,7 @@ static __attribute__((flatten)) RP_NOINLINE bool offer_job(
 
 	if (rp_fields_read(&fields, &m)) {
 		parts[2] = fields.headers;
-		event.left_us = rp_job_left_us(&fields, d->age_ns);
+		event.left_us = fields.job_id ? rp_job_left_us(&fields, d->age_ns) : 0;
 	}
 	head = (struct shm_message){.value_bytes = (uint32_t)parts[3].length,
 		.headers_bytes = (uint16_t)parts[2].length,
@@ -57,10 +57,13 @@ static __attribute__((flatten)) uint32_t on_deliver(
 		.count = d->count,
 		.deliveries = d->deliveries,
 		.id = d->first_id};
-	bool is_job = rp_message_read(d->batch.data).flags & RP_MESSAGE_JOB;
+	/* Such a message is always delivered alone. */
+	bool has_fields =
+		rp_message_read(d->batch.data).flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
 
-	if (!(is_job ? offer_job(c, event, d)
-		     : shm_outbox_offer(c->session, &c->waiter, event, &d->batch, 1, d->buffer)))
+	if (!(has_fields ? offer_stripped(c, event, d)
+			 : shm_outbox_offer(
+				   c->session, &c->waiter, event, &d->batch, 1, d->buffer)))
 		return 0;
 	shm_count(&c->session->poller->delivered, d->count);
 	shm_outbox_written(c->session, &c->waiter, d->first_event + 2ull * (d->count - 1));

@@ -23,10 +23,13 @@
 #define LARGE_HEADROOM RP_CACHE_LINE
 
 _Static_assert(sizeof(struct shm_message) == sizeof(struct rp_message_header) &&
+		       sizeof(struct shm_attributes) == sizeof(struct rp_attributes_header) &&
 		       sizeof(struct shm_range) == sizeof(struct rp_queue_range),
 	"the client writes the engine's formats");
 _Static_assert(SHM_MESSAGE_FINAL == RP_MESSAGE_FINAL && SHM_MESSAGE_FAILED == RP_MESSAGE_FAILED &&
 		       SHM_MESSAGE_RAW == RP_MESSAGE_RAW &&
+		       SHM_MESSAGE_ATTRIBUTES == RP_MESSAGE_ATTRIBUTES &&
+		       SHM_PRIORITY_DEFAULT == RP_PRIORITY_DEFAULT &&
 		       SHM_MESSAGE_HEADERS == RP_MESSAGE_HEADERS,
 	"the client writes the engine's flags");
 _Static_assert(SHM_BATCH_MESSAGES_MAX <= RP_CHUNKS_MAX &&
@@ -72,8 +75,8 @@ static bool is_batch(const struct shm_request *r)
 
 /*
  * Checks that a batch has exactly `count` plain messages with valid keys, and notes whether the
- * batch has headers. Only the node may write the other fields, which make a message a job and name
- * its reply queue.
+ * batch has headers or attributes. Only the node may write the other fields, which make a message a
+ * job and name its reply queue.
  */
 static bool batch_is_plain(struct rp_span batch, uint32_t count, bool *has_headers)
 {
@@ -88,8 +91,9 @@ static bool batch_is_plain(struct rp_span batch, uint32_t count, bool *has_heade
 		m = *(const struct shm_message *)at;
 		at += sizeof(m);
 		if (m.flags || m.headers_bytes) {
-			if (m.flags != SHM_MESSAGE_HEADERS ||
-				m.headers_bytes > SHM_HEADERS_BYTES_MAX)
+			if (!m.flags ||
+				(m.flags & ~(SHM_MESSAGE_HEADERS | SHM_MESSAGE_ATTRIBUTES)) ||
+				m.headers_bytes > shm_fields_bytes_max(m.flags))
 				return false;
 			*has_headers = true;
 		}
@@ -104,7 +108,11 @@ static bool batch_is_plain(struct rp_span batch, uint32_t count, bool *has_heade
 static RP_NOINLINE bool headers_are_valid(struct rp_span batch)
 {
 	while (batch.length > 0) {
-		if (!rp_headers_check(rp_batch_take(&batch).fields))
+		struct rp_message m = rp_batch_take(&batch);
+		struct rp_fields f;
+
+		if (!rp_fields_read(&f, &m) || f.legacy_headers.length > 0 ||
+			!rp_headers_check(f.headers))
 			return false;
 	}
 	return true;

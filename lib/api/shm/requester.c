@@ -184,10 +184,13 @@ static const char *request_read(struct rp_job_request *r, struct rp_span body)
 		.publish_flags = (head->fail_fast ? RP_QUEUE_PUBLISH_FAIL_FAST : 0) |
 				 (head->wait ? RP_QUEUE_PUBLISH_WAIT : 0),
 		.fields = {.ttl_us = RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000) * 1000,
-			.attributes = {.has_priority = head->has_priority,
-				.priority = head->has_priority ? head->priority : 0},
 			.headers = {need + head->need_bytes, head->headers_bytes},
 			.meta.max_bytes = head->max_bytes}};
+	if ((head->flags & SHM_MESSAGE_ATTRIBUTES) &&
+		!rp_attributes_take(&r->fields.attributes, &r->fields.headers))
+		return "job: the attributes are malformed";
+	r->fields.attributes.has_priority = head->flags & SHM_JOB_PRIORITY;
+	r->fields.attributes.priority = head->flags & SHM_JOB_PRIORITY ? head->priority : 0;
 	if (r->fields.attributes.priority > RP_PROCESS_PRIORITY_MAX)
 		return "job: the priority must be from 0 to 9";
 	if (!rp_meta_add_needs(&r->fields.meta, shm_span(need, head->need_bytes)))
@@ -231,7 +234,7 @@ __attribute__((flatten)) RP_NOINLINE int shm_requester_submit(
 	const char *fault;
 
 	if (tag >= SHM_TAGS_MAX || s->jobs[tag] || body.length < sizeof(*head) ||
-		head->ttl_ms == 0 || head->headers_bytes > SHM_HEADERS_BYTES_MAX ||
+		head->ttl_ms == 0 || head->headers_bytes > shm_fields_bytes_max(head->flags) ||
 		body.length - sizeof(*head) <
 			(size_t)head->queue_bytes + head->need_bytes + head->headers_bytes)
 		return -EPROTO;

@@ -182,11 +182,12 @@ static bool replay_allowed(const struct rp_broker *b, struct rp_span queue, stru
 }
 
 /*
- * Turns a message into a plain message that keeps only its headers. The value of a job becomes its
- * envelope. A raw job whose envelope would be too large keeps its bare data. Returns a block that
- * the caller frees.
+ * Turns a message into a plain message that keeps its headers, and its attributes other than the
+ * delay. The value of a job becomes its envelope. A raw job whose envelope would be too large keeps
+ * its bare data. The fields are written to `buffer`. Returns a block that the caller frees.
  */
-static void *make_plain(const struct rp_broker *b, struct rp_message *m)
+static void *make_plain(
+	const struct rp_broker *b, struct rp_message *m, uint8_t buffer[RP_FIELDS_BYTES_MAX])
 {
 	const struct rp_message original = *m;
 	struct rp_fields fields;
@@ -198,8 +199,9 @@ static void *make_plain(const struct rp_broker *b, struct rp_message *m)
 		block = rp_job_to_json(&m->value, &original, &fields, fields.ttl_us);
 	if (!(m->flags & RP_MESSAGE_ENCODED) && m->value.length > b->message_bytes)
 		m->value = original.value;
-	m->flags = fields.headers.length > 0 ? RP_MESSAGE_HEADERS : 0;
-	m->fields = m->flags ? fields.headers : fields.legacy_headers;
+	fields.job_id = fields.attributes.delay_ms = 0;
+	m->flags = rp_fields_write(buffer, &fields);
+	m->fields = (struct rp_span){buffer, rp_fields_size(&fields)};
 	return block;
 }
 
@@ -210,7 +212,8 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 	struct rp_message message = rp_message_read(detail.data + detail.length);
 	char text[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
 	struct rp_span head = {(const uint8_t *)text, 0};
-	void *block = make_plain(b, &message);
+	uint8_t fields[RP_FIELDS_BYTES_MAX];
+	void *block = make_plain(b, &message, fields);
 	bool allowed = true;
 
 	if (m->dead_letter.outcome == RP_QUEUE_REPLAYED) {

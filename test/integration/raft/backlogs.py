@@ -368,7 +368,6 @@ def jobs():
     with cluster(policies=[{"match": "Q", "envelope": "always"}]) as c:
         n = started(c)
         queue, etcd, requester = Backlog(n, "Q"), queue_client.Client(n), libringpost.Client(n.socket)
-        # A priority rises with each second of waiting, so the jobs must not wait for long.
         for priority in (0, 9):
             etcd.put(f"/q/Q/p/job.{priority}", json.dumps({"v": 1, "ttl_ms": HOUR_MS, "priority": priority, "data": "x" * SIZE}))
         worker = queue_client.Consumer("Q", ";prefetch=1;match=job.").start(n)

@@ -50,10 +50,11 @@ class Etcd:
     def __init__(self, node, queue=None):
         self.client, self.consumer = queue_client.Client(node), queue and queue_client.Consumer(queue).start(node)
 
-    def publish(self, queue, key, value):
+    def publish(self, queue, key, value, **attributes):
         """Returns the text of the refusal, or ""."""
+        settings = "".join(f";{name}={text}" for name, text in attributes.items())
         try:
-            self.client.put(f"/q/{queue}/p/{key}", value)
+            self.client.put(f"/q/{queue}/p/{key}" + (settings and f"/{settings}"), value)
         except grpc.RpcError as error:
             return error.details()
         return ""
@@ -187,6 +188,11 @@ class Trial(contextlib.ExitStack):
         for value in values:
             assert not (refusal := self.try_publish(value, key)), refusal
 
+    def publish_with(self, value, **attributes):
+        """Puts a message with attributes through etcd."""
+        refusal = self.open(Etcd, self.other).publish(self.queue, f"{self.queue}.{next(serial)}", value, **attributes)
+        assert not refusal, refusal
+
     def submit(self, **envelope):
         """Puts an envelope through etcd."""
         value = json.dumps({"v": 1, "ttl_ms": HOUR_MS, "data": "job", **envelope})
@@ -291,6 +297,42 @@ def priority(t):
     t.submit(priority=8, reply_to="replies")
     t.consume(b"urgent", b"job", consumer=t.worker())
     replies.take()
+
+
+@field(priority_aging_ms=1)
+def priority_aging_ms(t):
+    t.publish(b"old")
+    time.sleep(0.02)
+    t.publish_with(b"urgent", priority=1)
+    t.consume(b"old", b"urgent")
+
+
+@field(group_limit=1)
+def group_limit(t):
+    t.publish_with(b"1", group="g")
+    t.publish_with(b"2", group="g")
+    t.publish(b"other")
+    consumer = t.consumer()
+    unacked = [consumer.take(), consumer.take()]
+    assert [d.value for d in unacked] == [b"1", b"other"], unacked
+    for delivery in unacked:
+        consumer.finish(delivery)
+    t.consume(b"2", consumer=consumer)
+
+
+@field(rate_limit=5)
+def rate_limit(t):
+    t.publish(b"1", b"2")
+    with lasts(200):
+        t.consume(b"1", b"2")
+
+
+@field(paused=True)
+def paused(t):
+    t.publish(b"kept")
+    t.nats.add_consumer(t.queue)
+    assert not t.nats.fetch(t.queue, no_wait=True) and t.depth() == 1
+    t.nats.must(f"{API}STREAM.PURGE.{t.queue}")
 
 
 @field(fail_fast=True)

@@ -36,7 +36,7 @@ MUTATIONS = [
     ("G3", "a resume requeues the consumer's messages", "queue/consumer.c",
      "if (from == 0 || from > c->next_event) {", "if (!same || from > c->next_event) {"),
     ("G4", "the newest ready message is delivered first", "queue/consumer.c",
-     "bool more = backlog_seek_ready(s, s->backlog.unexpired_id, r);",
+     "bool more = backlog_seek_ready(s, s->backlog.cursor_id, r);",
      "bool more = backlog_seek_ready(s, s->queue->next_id - 1, r) || backlog_seek_ready(s, 0, r);"),
     ("G5", "the survivors do not count the queues of a crashed node", "queue/queue.c",
      "qs->counters.dispatchers_lost += count;", ""),

@@ -40,8 +40,8 @@ static void test_all_fields(void **state)
 	assert_int_equal(rp_envelope_parse(&e, span(text), &why), RP_ENVELOPE_OK);
 	assert_int_equal(e.ttl_ms, 12000);
 	assert_int_equal(e.max_bytes, 65536);
-	assert_int_equal(e.priority, 4);
-	assert_true(e.has_priority && e.fail_fast);
+	assert_int_equal(e.attributes.priority, 4);
+	assert_true(e.attributes.has_priority && e.fail_fast);
 	assert_int_equal(e.reply_to.length, 11);
 	assert_memory_equal(e.reply_to.data, "rpc-reply-A", 11);
 	assert_int_equal(e.need_count, 2);
@@ -49,7 +49,7 @@ static void test_all_fields(void **state)
 	assert_int_equal(rp_envelope_parse(&e, span(" \n{\"ttl\\u005fms\":1,\"v\":2}"), &why),
 		RP_ENVELOPE_OK);
 	assert_int_equal(e.ttl_ms, 1);
-	assert_true(!e.has_priority && !e.fail_fast && e.reply_to.length == 0);
+	assert_true(!e.attributes.has_priority && !e.fail_fast && e.reply_to.length == 0);
 }
 
 static void test_plain_messages(void **state)
@@ -89,6 +89,9 @@ static void test_invalid_fields(void **state)
 		{"\"ttl_ms\":5,\"wait\":1", "wait"},
 		{"\"ttl_ms\":5,\"priority\":10", "priority"},
 		{"\"ttl_ms\":5,\"priority\":-1", "priority"},
+		{"\"ttl_ms\":5,\"delay_ms\":4294967296", "delay_ms"},
+		{"\"ttl_ms\":5,\"group\":\"\"", "group"},
+		{"\"ttl_ms\":5,\"affinity\":7", "affinity"},
 		{"\"ttl_ms\":5,\"priority\":\"high\"", "priority"},
 		{"\"ttl_ms\":5,\"max_bytes\":0", "max_bytes"},
 		{"\"ttl_ms\":5,\"max_bytes\":true", "max_bytes"},

@@ -1211,7 +1211,7 @@ static void test_the_least_busy_consumer_is_chosen(void **state)
 
 static void test_priorities_rise_with_waiting(void **state)
 {
-	start(1, (struct rp_queue_policy){.priority = 3}, 0);
+	start(1, (struct rp_queue_policy){.priority = 3, .priority_aging_ns = SEC}, 0);
 	put_job("old", 0, "");
 	cluster_run(c, 5 * SEC);
 	put_job("low", 1, "");
