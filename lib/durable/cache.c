@@ -134,6 +134,7 @@ static uint32_t read_block(struct segment *s, enum read_kind kind)
 		(struct read){.kind = kind,
 			.space = b->space,
 			.first_id = b->first_id,
+			.is_large = segment_is_large(s),
 			.io = {kind == READ_BLOCK ? RP_DURABLE_READ : RP_DURABLE_READ_UNCACHED,
 				b->file->id, record_offset(&first), .bytes = bytes}});
 	return bytes;
@@ -225,17 +226,24 @@ static struct read *reads_of(const struct buffer *b, size_t *count)
 static void submit_reads(struct rp_durable *d)
 {
 	struct cache *c = &d->cache;
-	size_t count, bytes = 0;
-	const struct read *reads = reads_of(&c->reads, &count);
-	uint8_t *data;
+	size_t count, bytes = 0, copied_bytes = 0;
+	struct read *reads = reads_of(&c->reads, &count);
 
 	for (; c->batch_count < RP_MIN(count, READ_BATCH_MAX) && bytes < BATCH_BYTES;
-		c->batch_count++)
+		c->batch_count++) {
 		bytes += reads[c->batch_count].io.bytes;
-	data = buffer_append(&d->io_memory, &c->data, bytes);
-	for (uint32_t i = 0; i < c->batch_count; data += c->batch[i++].bytes) {
-		c->batch[i] = reads[i].io;
-		c->batch[i].data = data;
+		copied_bytes += reads[c->batch_count].is_large ? 0 : reads[c->batch_count].io.bytes;
+	}
+	if (copied_bytes > c->data.capacity)
+		buffer_grow(&d->io_memory, &c->data, copied_bytes);
+	for (uint32_t i = 0; i < c->batch_count; i++) {
+		struct rp_durable_io *io = &c->batch[i];
+
+		*io = reads[i].io;
+		if (reads[i].is_large)
+			reads[i].buffer = rp_buffer_new(d->qs->memory.pool, io->bytes);
+		io->data = reads[i].is_large ? reads[i].buffer->data
+					     : buffer_append(&d->io_memory, &c->data, io->bytes);
 	}
 	d->ops->submit(d->ctx, RP_DURABLE_READER, c->batch, c->batch_count);
 }
@@ -243,7 +251,8 @@ static void submit_reads(struct rp_durable *d)
 /* ---- Completions ---- */
 
 /* Returns the item at `r` from the result of a read if the item is intact, or an empty span. */
-static struct rp_span record_check(const struct rp_durable_io *io, const struct log_ref *r)
+static struct rp_span record_check(
+	const struct read *request, const struct rp_durable_io *io, const struct log_ref *r)
 {
 	const struct block *b = r->segment->block;
 	uint64_t at = record_offset(r) - io->offset;
@@ -253,7 +262,7 @@ static struct rp_span record_check(const struct rp_durable_io *io, const struct 
 	if (at + RECORD_HEADER_BYTES + item.length > io->read_bytes)
 		return (struct rp_span){0};
 	memcpy(&crc, io->data + at, sizeof(crc));
-	return crc == record_checksum(io->file.uid, b->space, log_id(r), item) &&
+	return crc == record_checksum(io->file.uid, b->space, log_id(r), request->buffer, item) &&
 			       item_is_valid(b->space, item)
 		       ? item
 		       : (struct rp_span){0};
@@ -317,7 +326,7 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 			continue;
 		if (record_offset(&r) - io->offset >= io->bytes)
 			is_covered = false;
-		else if (!record_check(io, &r).data)
+		else if (!record_check(request, io, &r).data)
 			ranges_add(&copy->d->io_memory, &damaged, (struct id_range){log_id(&r), 1});
 	}
 	if (request->kind == READ_BLOCK)
@@ -325,6 +334,11 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 	if (damaged.length > 0) {
 		on_damage(r.segment, buffer_span(&damaged));
 		buffer_free(&copy->d->io_memory, &damaged);
+	} else if (request->kind == READ_BLOCK && is_covered && request->buffer &&
+		   segment_is_large(r.segment)) {
+		log_page_in_large(log, &copy->d->qs->memory, r.position,
+			rp_buffer_get(request->buffer), io->data + RECORD_HEADER_BYTES);
+		touch(log->segments[r.position]->block);
 	} else if (request->kind == READ_BLOCK && is_covered) {
 		log_page_in(log, &copy->d->qs->memory, r.position);
 		r.segment = log->segments[r.position];
@@ -371,6 +385,7 @@ static bool postpone(struct rp_durable *d, struct read request, const struct rp_
 	if (c->failed.length == 0)
 		c->retry_ns = d->qs->now_ns + RETRY_NS;
 	request.has_failed = true;
+	request.buffer = NULL;
 	memcpy(buffer_append(&d->io_memory, &c->failed, sizeof(request)), &request,
 		sizeof(request));
 	request.copy->unreadable_ns = RP_MIN(request.copy->unreadable_ns, d->qs->now_ns);
@@ -391,12 +406,26 @@ static uint64_t retry_reads(struct rp_durable *d)
 	return c->failed.length > 0 ? c->retry_ns : RP_NEVER;
 }
 
+static void drop_buffers(struct cache *c)
+{
+	for (uint32_t i = 0; i < c->batch_count; i++)
+		rp_buffer_put(((struct read *)c->reads.data)[i].buffer);
+}
+
 void cache_on_read(struct rp_durable *d)
 {
 	struct cache *c = &d->cache;
 	size_t count;
 	struct read *reads = reads_of(&c->reads, &count);
 
+	c->is_checking = true;
+	for (uint32_t i = 0; i < c->batch_count; i++) {
+		if (!checksum_prepare(reads[i].buffer,
+			    (struct rp_span){c->batch[i].data, c->batch[i].read_bytes},
+			    slice_bytes(d)))
+			return;
+	}
+	c->is_checking = false;
 	for (uint32_t i = 0; i < c->batch_count; i++) {
 		const struct read *request = &reads[i];
 		struct copy *copy = request->copy;
@@ -419,6 +448,7 @@ void cache_on_read(struct rp_durable *d)
 		copy->awaits_step = copy->queue != NULL;
 		copy_wake(copy);
 	}
+	drop_buffers(c);
 	c->reads.length -= c->batch_count * sizeof(*reads);
 	memmove(reads, reads + c->batch_count, c->reads.length);
 	c->batch_count = c->data.length = 0;
@@ -535,16 +565,22 @@ static uint64_t scrub_step(struct rp_durable *d)
 uint64_t cache_flush(struct rp_durable *d)
 {
 	struct cache *c = &d->cache;
-	uint64_t evict_ns = evict(d), scrub_ns = scrub_step(d), retry_ns = retry_reads(d);
-	uint64_t index_bytes = c->pager.index_bytes + c->block_count * BLOCK_MEMORY_BYTES;
+	uint64_t check_ns = c->is_checking ? d->qs->now_ns : RP_NEVER;
+	uint64_t evict_ns, scrub_ns, retry_ns, index_bytes;
 
+	if (c->is_checking)
+		cache_on_read(d);
+	evict_ns = evict(d);
+	scrub_ns = scrub_step(d);
+	retry_ns = retry_reads(d);
+	index_bytes = c->pager.index_bytes + c->block_count * BLOCK_MEMORY_BYTES;
 	if (c->batch_count == 0 && c->reads.length > 0)
 		submit_reads(d);
 	if (index_bytes != c->index_bytes)
 		__atomic_fetch_add(&d->qs->memory.budget->index_bytes, index_bytes - c->index_bytes,
 			__ATOMIC_RELAXED);
 	c->index_bytes = index_bytes;
-	return RP_MIN(RP_MIN(evict_ns, scrub_ns), retry_ns);
+	return RP_MIN(RP_MIN(evict_ns, scrub_ns), RP_MIN(retry_ns, check_ns));
 }
 
 static void reads_forget(const struct buffer *b, const struct copy *copy)
@@ -574,6 +610,7 @@ void cache_fini(struct rp_durable *d)
 	struct cache *c = &d->cache;
 
 	__atomic_fetch_sub(&d->qs->memory.budget->index_bytes, c->index_bytes, __ATOMIC_RELAXED);
+	drop_buffers(c);
 	buffer_free(&d->io_memory, &c->reads);
 	buffer_free(&d->io_memory, &c->failed);
 	buffer_free(&d->io_memory, &c->data);

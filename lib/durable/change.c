@@ -57,6 +57,74 @@ void changes_add_items(struct memory *m, struct change_list *list, struct change
 	}
 }
 
+static void add_large(struct memory *m, struct change_list *list, struct large_change c)
+{
+	memcpy(buffer_append(m, &list->large, sizeof(c)), &c, sizeof(c));
+	rp_buffer_get(c.buffer);
+	list->large_bytes += c.head.change.bytes;
+}
+
+void changes_add_large(struct memory *m, struct change_list *list, struct change header,
+	struct change_items items, struct rp_buffer *buffer, struct rp_span message)
+{
+	struct large_change c = {list->bytes.length, {header, items}, 0, buffer, message};
+
+	c.head.items.count = 1;
+	c.head.items.flags = rp_message_read(message.data).flags;
+	large_change_sign(&c);
+	add_large(m, list, c);
+}
+
+bool changes_are_large(struct rp_span changes)
+{
+	const struct change *c = span_take(&changes, sizeof(*c));
+	const struct change_items *items = span_take(&changes, sizeof(*items));
+
+	return changes.length >= RP_BUFFER_BYTES_MIN && c->type == CHANGE_ITEMS &&
+	       items->count == 1 && c->bytes == sizeof(*c) + sizeof(*items) + changes.length;
+}
+
+void changes_add_signed(struct memory *m, struct change_list *list, struct rp_buffer *buffer,
+	struct rp_span changes)
+{
+	struct large_change c = {list->bytes.length, .buffer = buffer, .message = changes};
+
+	if (rp_buffer_contains(buffer, changes) && changes_are_large(changes)) {
+		memcpy(&c.head, changes.data, sizeof(c.head));
+		span_take(&c.message, sizeof(c.head));
+		c.message_crc = checksum_add_shared(0, buffer, c.message);
+		add_large(m, list, c);
+	} else if (changes.length > 0) {
+		rp_span_write(buffer_append(m, &list->bytes, changes.length), changes);
+	}
+}
+
+void changes_add_list(struct memory *m, struct change_list *list, const struct change_list *other)
+{
+	foreach_large (c, other) {
+		struct large_change moved = *c;
+
+		moved.offset += list->bytes.length;
+		add_large(m, list, moved);
+	}
+	changes_add_signed(m, list, NULL, buffer_span(&other->bytes));
+}
+
+void changes_clear(struct change_list *list)
+{
+	foreach_large (c, list) {
+		rp_buffer_put(c->buffer);
+	}
+	list->bytes.length = list->large.length = list->large_bytes = 0;
+}
+
+void changes_free(struct memory *m, struct change_list *list)
+{
+	changes_clear(list);
+	buffer_free(m, &list->bytes);
+	buffer_free(m, &list->large);
+}
+
 /* Extends the range at the end of a buffer by `range`. Returns false if the two do not join. */
 static bool range_extend(struct buffer *b, struct id_range range)
 {

@@ -51,8 +51,15 @@ static void batch_add(struct rp_durable *d, struct rp_durable_io io)
 
 static bool batch_is_full(const struct checkpoint *k)
 {
-	return k->data.length >= BATCH_BYTES || k->visited >= BATCH_SEGMENTS ||
+	return k->data.length + k->shared_bytes >= BATCH_BYTES || k->visited >= BATCH_SEGMENTS ||
 	       k->batch.length >= BATCH_OPERATIONS * sizeof(struct rp_durable_io);
+}
+
+static void file_grow(struct rp_durable *d, struct file *f, size_t bytes)
+{
+	f->bytes += bytes;
+	d->disk.file_bytes += bytes;
+	d->stats.log_moved_bytes += bytes;
 }
 
 /* Appends `bytes` to a file, and returns the place for those bytes. */
@@ -62,16 +69,38 @@ static uint8_t *file_append(struct rp_durable *d, struct file *f, size_t bytes)
 	uint32_t count;
 	struct rp_durable_io *batch = batch_of(k, &count);
 
-	if (count > 0 && batch[count - 1].file.uid == f->id.uid &&
+	if (count > 0 && !batch[count - 1].data && batch[count - 1].file.uid == f->id.uid &&
 		batch[count - 1].file.number == f->id.number)
 		batch[count - 1].bytes += (uint32_t)bytes;
 	else
 		batch_add(d, (struct rp_durable_io){
 				     RP_DURABLE_WRITE, f->id, f->bytes, .bytes = (uint32_t)bytes});
-	f->bytes += bytes;
-	d->disk.file_bytes += bytes;
-	d->stats.log_moved_bytes += bytes;
+	file_grow(d, f, bytes);
 	return buffer_append(&d->io_memory, &k->data, bytes);
+}
+
+/* Appends a large message to a file straight from the message's buffer. */
+static void file_append_shared(
+	struct rp_durable *d, struct file *f, struct rp_buffer *buffer, struct rp_span message)
+{
+	struct checkpoint *k = &d->checkpoint;
+
+	batch_add(d, (struct rp_durable_io){RP_DURABLE_WRITE, f->id, f->bytes,
+			     (uint8_t *)message.data, (uint32_t)message.length});
+	file_grow(d, f, message.length);
+	*(struct rp_buffer **)buffer_append(&d->io_memory, &k->shared, sizeof(buffer)) =
+		rp_buffer_get(buffer);
+	k->shared_bytes += message.length;
+}
+
+static void drop_shared(struct rp_durable *d)
+{
+	struct checkpoint *k = &d->checkpoint;
+
+	for (size_t at = 0; at < k->shared.length; at += sizeof(struct rp_buffer *))
+		rp_buffer_put(*(struct rp_buffer **)(k->shared.data + at));
+	buffer_free(&d->io_memory, &k->shared);
+	k->shared_bytes = 0;
 }
 
 /* Gives the writes of the batch their data, which has stopped moving. */
@@ -80,9 +109,12 @@ static struct rp_durable_io *batch_finish(struct checkpoint *k, uint32_t *count)
 	struct rp_durable_io *batch = batch_of(k, count);
 	size_t offset = 0;
 
-	for (uint32_t i = 0; i < *count && batch[i].action == RP_DURABLE_WRITE;
-		offset += batch[i++].bytes)
+	for (uint32_t i = 0; i < *count && batch[i].action == RP_DURABLE_WRITE; i++) {
+		if (batch[i].data)
+			continue;
 		batch[i].data = k->data.data + offset;
+		offset += batch[i].bytes;
+	}
 	return batch;
 }
 
@@ -92,6 +124,7 @@ static void batch_done(struct rp_durable *d)
 
 	while (!rp_list_empty(&k->writing))
 		cache_on_stored(rp_list_entry(k->writing.next, struct block, link));
+	drop_shared(d);
 	k->batch.length = k->data.length = k->visited = 0;
 	if (k->state != CHECKPOINT_STORING) {
 		buffer_free(&d->io_memory, &k->data);
@@ -127,6 +160,7 @@ static struct segment *store(struct copy *copy, enum space space, uint32_t posit
 	struct rp_durable *d = copy->d;
 	struct log *log = copy->logs[space];
 	struct log_ref r = {log->segments[position]};
+	struct rp_buffer *buffer = log_buffer(&r);
 	struct file *f = copy->data_file;
 	uint64_t offset;
 	uint8_t *out;
@@ -138,13 +172,16 @@ static struct segment *store(struct copy *copy, enum space space, uint32_t posit
 	if (!f || f->bytes >= d->config.file_bytes)
 		f = copy->data_file = file_create(copy, RP_DURABLE_DATA);
 	offset = f->bytes;
-	out = file_append(d, f, segment_file_bytes(r.segment));
+	out = file_append(d, f, buffer ? RECORD_HEADER_BYTES : segment_file_bytes(r.segment));
 	for (; r.index < r.segment->count; r.index++) {
 		struct rp_span item = log_bytes(&r, 1);
-		uint32_t crc = record_checksum(copy->by_uid.key, space, log_id(&r), item);
+		uint32_t crc = record_checksum(copy->by_uid.key, space, log_id(&r), buffer, item);
 
 		memcpy(out, &crc, sizeof(crc));
-		out = rp_span_write(out + sizeof(crc), item);
+		if (buffer)
+			file_append_shared(d, f, buffer, item);
+		else
+			out = rp_span_write(out + sizeof(crc), item);
 	}
 	count_moved(copy, r.segment->live_bytes);
 	block_attach(copy, space, r.segment, f, (uint32_t)offset);
@@ -234,6 +271,12 @@ static void visit(struct checkpoint *k)
 			continue;
 		}
 		s = r.segment;
+		/* The checksum of a large message may take several batches. */
+		if (!s->block &&
+			!checksum_prepare(log_buffer(&r), log_bytes(&r, 1), slice_bytes(copy->d))) {
+			k->visited = BATCH_SEGMENTS;
+			break;
+		}
 		k->id[k->space] = segment_end_id(s);
 		if (!s->block)
 			index_add_block(copy, k->space, store(copy, k->space, r.position));
@@ -276,7 +319,7 @@ static void begin(struct rp_durable *d)
 void checkpoint_commit(struct rp_durable *d)
 {
 	struct checkpoint *k = &d->checkpoint;
-	size_t before = d->disk.filling.length;
+	size_t before = d->disk.filling.bytes.length;
 	struct rp_list *n;
 
 	rp_list_foreach (n, &d->copies) {
@@ -296,7 +339,7 @@ void checkpoint_commit(struct rp_durable *d)
 			(struct rp_span){(const uint8_t *)&copy->index, sizeof(copy->index)},
 			(struct rp_span){0});
 	}
-	k->commit_bytes = d->disk.filling.length - before;
+	k->commit_bytes = d->disk.filling.bytes.length - before;
 	k->state = CHECKPOINT_COMMITTING;
 	disk_cut(d, k->first_file);
 	d->stats.checkpoints++;
@@ -500,5 +543,6 @@ void checkpoint_fini(struct rp_durable *d)
 		file_free(d, rp_list_entry(k->unused.next, struct file, link));
 	buffer_free(&d->io_memory, &k->batch);
 	buffer_free(&d->io_memory, &k->data);
+	drop_shared(d);
 	RP_ASSERT(d->unstored_bytes == 0 && d->cache.block_count == 0);
 }

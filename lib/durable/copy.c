@@ -143,15 +143,15 @@ void copy_free(struct copy *copy)
 void copy_log(struct copy *copy, enum change_type type, struct rp_span fixed, struct rp_span rest)
 {
 	struct rp_durable *d = copy->d;
-	size_t offset = d->disk.filling.length;
+	size_t offset = d->disk.filling.bytes.length;
 	struct change *c;
 
 	if (!copy->on_disk || d->disk.failed)
 		return;
-	c = change_append(&d->io_memory, &d->disk.filling, copy_header(copy, type, 0),
+	c = change_append(&d->io_memory, &d->disk.filling.bytes, copy_header(copy, type, 0),
 		fixed.length + rest.length);
 	rp_span_write(rp_span_write(c->body, fixed), rest);
-	changes_sign(&d->disk.filling, offset);
+	changes_sign(&d->disk.filling.bytes, offset);
 }
 
 void copy_delete(struct copy *copy)
@@ -213,7 +213,7 @@ enum rp_qstatus copy_refusal(const struct rp_durable *d, bool on_disk, uint64_t 
 		return memory_fits(&d->qs->memory, bytes, false) ? RP_Q_OK : RP_Q_QUEUE_BUFFERS;
 	if (disk_is_full(d, bytes))
 		return RP_Q_DISK_FULL;
-	if (d->disk.failed || d->disk.filling.length > UNWRITTEN_BYTES_MAX ||
+	if (d->disk.failed || changes_size(&d->disk.filling) > UNWRITTEN_BYTES_MAX ||
 		!memory_fits(&d->qs->memory, 0, true))
 		return RP_Q_QUEUE_BUFFERS;
 	return copy_index_exceeds(d, 4) ? RP_Q_INDEX_FULL : RP_Q_OK;
@@ -277,15 +277,20 @@ int copy_read(
 	}
 	if (!cache_fetch(copy, space, &r, FETCH_SCAN, end_id))
 		return r.segment->block->state == BLOCK_DAMAGED ? -EIO : -EAGAIN;
+	if (log_buffer(&r) && !is_prepared(copy->queue, log_buffer(&r), log_bytes(&r, 1)))
+		return -EAGAIN;
 	for (; r.index < r.segment->count && log_id(&r) < end_id; r.index++) {
 		const struct log_slot *slot = log_slot(&r);
+		const struct change header = copy_header(copy, CHANGE_ITEMS, space);
+		const struct change_items items = {
+			log_id(&r), wall_ns(copy->d->qs, slot->born_ns), 0, slot_mark(slot)};
 
-		if (slot->state != SLOT_SETTLED)
-			changes_add_items(&copy->d->io_memory, out,
-				copy_header(copy, CHANGE_ITEMS, space),
-				(struct change_items){log_id(&r),
-					wall_ns(copy->d->qs, slot->born_ns), 0, slot_mark(slot)},
+		if (log_buffer(&r))
+			changes_add_large(&copy->d->io_memory, out, header, items, log_buffer(&r),
 				log_bytes(&r, 1));
+		else if (slot->state != SLOT_SETTLED)
+			changes_add_items(
+				&copy->d->io_memory, out, header, items, log_bytes(&r, 1));
 	}
 	*id = RP_MIN(segment_end_id(r.segment), end_id);
 	return 0;
@@ -354,7 +359,8 @@ static uint32_t repair_items(
 	struct copy *copy, enum space space, struct log_ref r, struct rp_span *batch)
 {
 	struct log *log = copy->logs[space];
-	const uint8_t *start = batch->data;
+	struct memory *m = &copy->d->qs->memory;
+	struct rp_span items = *batch;
 	uint64_t id = log_id(&r);
 	uint32_t count = 0;
 
@@ -370,8 +376,15 @@ static uint32_t repair_items(
 	blocks_cut(copy, space, id);
 	blocks_cut(copy, space, id + count);
 	log_seek(log, id, &r);
-	log_page_in(log, &copy->d->qs->memory, r.position);
-	memcpy(log->segments[r.position]->data, start, (size_t)(batch->data - start));
+	items.length = (size_t)(batch->data - items.data);
+	if (segment_is_large(r.segment)) {
+		struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &items);
+
+		log_page_in_large(log, m, r.position, buffer, items.data);
+	} else {
+		log_page_in(log, m, r.position);
+		rp_span_write(log->segments[r.position]->data, items);
+	}
 	block_detach(log->segments[r.position]);
 	copy->d->stats.messages_repaired += count;
 	return count;
@@ -431,16 +444,34 @@ void copy_apply(struct copy *copy, const struct change *c)
 	}
 }
 
-void copy_store(struct copy *copy, struct rp_span changes, bool is_from_engine)
+/* Notes that a copy has new changes. Returns true if the write-ahead log needs the changes. */
+static bool begin_store(struct copy *copy, bool has_changes)
 {
 	if (!copy->on_disk || is_partly_on_disk(copy))
 		copy->stored = copy->applied;
-	else if (changes.length > 0 && rp_list_empty(&copy->dirty))
+	else if (has_changes && rp_list_empty(&copy->dirty))
 		rp_list_push_back(&copy->d->disk.dirty, &copy->dirty);
-	if (copy->on_disk)
-		disk_append(copy->d, changes);
+	return copy->on_disk && !copy->d->disk.failed;
+}
+
+void copy_store(struct copy *copy, struct rp_span changes)
+{
+	struct rp_durable *d = copy->d;
+
+	if (begin_store(copy, changes.length > 0))
+		changes_add_signed(&d->io_memory, &d->disk.filling, d->qs->memory.input, changes);
+	for (const struct change *c; (c = change_next(&changes));)
+		copy_apply(copy, c);
+}
+
+void copy_store_batch(struct copy *copy, const struct change_list *batch)
+{
+	struct rp_span changes = buffer_span(&batch->bytes);
+
+	if (begin_store(copy, true))
+		changes_add_list(&copy->d->io_memory, &copy->d->disk.filling, batch);
 	for (const struct change *c; (c = change_next(&changes));) {
-		if (!is_from_engine || c->space != SPACE_MESSAGES || c->type == CHANGE_POSITION)
+		if (c->space != SPACE_MESSAGES || c->type == CHANGE_POSITION)
 			copy_apply(copy, c);
 	}
 }
@@ -461,7 +492,7 @@ void copy_remove_damaged(struct copy *copy)
 		}
 	}
 	changes_sign(&removals.bytes, 0);
-	copy_store(copy, buffer_span(&removals.bytes), false);
+	copy_store(copy, buffer_span(&removals.bytes));
 	buffer_free(&d->io_memory, &removals.bytes);
 }
 

@@ -40,7 +40,7 @@ void disk_close_file(struct rp_durable *d)
 
 	if (disk->last_bytes == 0)
 		return;
-	group_seal(&d->io_memory, &disk->filling, disk->last_file++, disk->last_bytes);
+	group_seal(&d->io_memory, &disk->filling.bytes, disk->last_file++, disk->last_bytes);
 	rp_list_push_back(&d->checkpoint.unused, &file_new(d, id, disk->last_bytes)->link);
 	disk->last_bytes = 0;
 }
@@ -52,16 +52,10 @@ void disk_cut(struct rp_durable *d, uint64_t first_file)
 	d->disk.cuts++;
 }
 
-void disk_append(struct rp_durable *d, struct rp_span changes)
-{
-	if (!d->disk.failed && changes.length > 0)
-		rp_span_write(
-			buffer_append(&d->io_memory, &d->disk.filling, changes.length), changes);
-}
-
 bool disk_is_full(const struct rp_durable *d, uint64_t bytes)
 {
-	uint64_t unwritten = d->disk.filling.length + d->disk.writing.length + d->unstored_bytes;
+	uint64_t unwritten =
+		changes_size(&d->disk.filling) + changes_size(&d->disk.writing) + d->unstored_bytes;
 	/* Acks and retries double an index, and the old index stays until the new one is complete.
 	 */
 	uint64_t for_indexes =
@@ -77,29 +71,43 @@ uint64_t disk_stuck_at(const struct rp_durable *d)
 					   : d->disk.busy_ns + d->qs->config.dead_after_ns;
 }
 
-static void add_write(
-	struct disk *disk, struct rp_durable_file file, uint64_t offset, void *data, size_t bytes)
+static void batch_add(struct rp_durable *d, struct rp_durable_io io)
 {
-	disk->batch[disk->batch_count++] =
-		(struct rp_durable_io){RP_DURABLE_WRITE, file, offset, data, (uint32_t)bytes};
-	disk->batch[disk->batch_count++] = (struct rp_durable_io){RP_DURABLE_SYNC};
+	memcpy(buffer_append(&d->io_memory, &d->disk.batch, sizeof(io)), &io, sizeof(io));
+}
+
+/* Writes the next part of a group. */
+static void add_part(struct rp_durable *d, struct rp_span bytes)
+{
+	if (bytes.length > 0)
+		batch_add(d,
+			(struct rp_durable_io){RP_DURABLE_WRITE,
+				{RP_DURABLE_LOG, .number = d->disk.last_file}, d->disk.last_bytes,
+				(uint8_t *)bytes.data, (uint32_t)bytes.length});
+	d->disk.last_bytes += bytes.length;
 }
 
 static void write_group(struct rp_durable *d)
 {
 	struct disk *disk = &d->disk;
-	struct buffer spare = disk->writing;
+	struct change_list spare = disk->writing, *group = &disk->writing;
 	struct rp_list *n;
+	size_t at = 0;
 
 	if (disk->last_bytes >= d->config.file_bytes)
 		disk_close_file(d);
-	group_commit(&d->io_memory, &disk->filling, d->config.owner, disk->last_bytes);
+	group_commit_list(&d->io_memory, &disk->filling, d->config.owner, disk->last_bytes);
 	disk->writing = disk->filling;
 	disk->filling = spare;
-	add_write(disk, (struct rp_durable_file){RP_DURABLE_LOG, .number = disk->last_file},
-		disk->last_bytes, disk->writing.data, disk->writing.length);
-	disk->last_bytes += disk->writing.length;
-	d->checkpoint.log_bytes += disk->writing.length;
+	foreach_large (c, group) {
+		add_part(d, changes_between(group, at, c->offset));
+		add_part(d, (struct rp_span){(const uint8_t *)&c->head, sizeof(c->head)});
+		add_part(d, c->message);
+		at = c->offset;
+	}
+	add_part(d, changes_between(group, at, group->bytes.length));
+	batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
+	d->checkpoint.log_bytes += changes_size(group);
 	while ((n = rp_list_pop_front(&disk->dirty))) {
 		struct copy *copy = rp_list_entry(n, struct copy, dirty);
 
@@ -114,20 +122,21 @@ uint64_t disk_flush(struct rp_durable *d, bool is_paused)
 	uint64_t now_ns = d->qs->now_ns;
 	bool has_head = now_ns >= disk->head_ns || disk->is_new;
 
-	if (disk->batch_count > 0 || disk->failed)
+	if (disk->batch.length > 0 || disk->failed)
 		return RP_NEVER;
-	if (disk->filling.length == 0 && now_ns < disk->head_ns)
+	if (changes_size(&disk->filling) == 0 && now_ns < disk->head_ns)
 		return disk->head_ns;
 	disk->busy_ns = RP_MIN(disk->busy_ns, now_ns);
 	if (is_paused)
 		return RP_NEVER;
 	/* A new log gets its head before its first file. */
-	if (disk->filling.length > 0 && !disk->is_new)
+	if (changes_size(&disk->filling) > 0 && !disk->is_new)
 		write_group(d);
 	if (has_head) {
 		disk->head = head_make(disk->first_file, disk->last_file, disk->last_bytes);
-		add_write(disk, (struct rp_durable_file){RP_DURABLE_HEAD}, 0, &disk->head,
-			sizeof(disk->head));
+		batch_add(d, (struct rp_durable_io){RP_DURABLE_WRITE, {RP_DURABLE_HEAD}, 0,
+				     (uint8_t *)&disk->head, sizeof(disk->head)});
+		batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});
 		if (!disk->is_new) {
 			disk->head_ns = RP_NEVER;
 			disk->written_cuts = disk->cuts;
@@ -136,7 +145,8 @@ uint64_t disk_flush(struct rp_durable *d, bool is_paused)
 		disk->head_ns = now_ns + HEAD_DELAY_NS;
 	}
 	disk->is_new = false;
-	d->ops->submit(d->ctx, RP_DURABLE_LOG_WRITER, disk->batch, disk->batch_count);
+	d->ops->submit(d->ctx, RP_DURABLE_LOG_WRITER, (struct rp_durable_io *)disk->batch.data,
+		(uint32_t)(disk->batch.length / sizeof(struct rp_durable_io)));
 	return RP_NEVER;
 }
 
@@ -147,13 +157,13 @@ void disk_written(struct rp_durable *d)
 
 	d->stats.log_writes++;
 	d->stats.log_writes_slow += d->qs->now_ns - disk->busy_ns > SLOW_WRITE_NS;
-	d->stats.log_written_bytes += disk->writing.length;
+	d->stats.log_written_bytes += changes_size(&disk->writing);
 	disk->synced_cuts = disk->written_cuts;
-	disk->batch_count = 0;
+	disk->batch.length = 0;
 	disk->busy_ns = RP_NEVER;
-	disk->writing.length = 0;
-	if (disk->writing.capacity > BUFFER_KEEP_BYTES)
-		buffer_free(&d->io_memory, &disk->writing);
+	changes_clear(&disk->writing);
+	if (disk->writing.bytes.capacity > BUFFER_KEEP_BYTES)
+		changes_free(&d->io_memory, &disk->writing);
 	while ((n = rp_list_pop_front(&disk->syncing))) {
 		struct copy *copy = rp_list_entry(n, struct copy, syncing);
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/node_name.h>
 #include <queue/backlog.h>
 #include <queue/publisher.h>
 #include <queue/transfer.h>
@@ -41,6 +42,7 @@ static struct durable_queue *adopt(struct rp_durable *d, struct queue *q)
 		.search_ns = RP_NEVER,
 		.surplus_ns = RP_NEVER,
 		.stall_ns = RP_NEVER};
+	rp_list_init(&dq->deferred);
 	rp_list_push_back(&d->queues, &dq->link);
 	d->queue_count++;
 	q->durable = dq;
@@ -104,6 +106,37 @@ static struct durable_queue *open_by_name(struct rp_durable *d, struct rp_span n
 	return q->durable ?: adopt(d, q);
 }
 
+/*
+ * A frame that waits as it might have waited in its stream: behind a large change whose checksum
+ * the shard prepares in slices.
+ */
+struct deferred_frame {
+	struct rp_list link;
+	uint64_t node;
+	enum durable_frame_type type;
+	struct rp_buffer *buffer;
+	struct rp_span bytes; /* The frame from its struct frame_durable on. */
+};
+
+static void deferred_free(struct rp_durable *d, struct deferred_frame *f)
+{
+	d->kept_bytes -= f->buffer->size;
+	rp_list_remove(&f->link);
+	rp_buffer_put(f->buffer);
+	memory_free(&d->io_memory, f, sizeof(*f));
+}
+
+/* Drops the deferred frames of a node, or of all nodes for node 0. */
+static void drop_deferred(struct durable_queue *dq, uint64_t node)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &dq->deferred) {
+		if (!node || rp_list_entry(n, struct deferred_frame, link)->node == node)
+			deferred_free(dq->d, rp_list_entry(n, struct deferred_frame, link));
+	}
+}
+
 static void queue_free(struct durable_queue *dq)
 {
 	struct rp_durable *d = dq->d;
@@ -113,6 +146,7 @@ static void queue_free(struct durable_queue *dq)
 	dq->q->roles->memory_version = 0;
 	d->queue_count--;
 	rp_list_remove(&dq->link);
+	drop_deferred(dq, 0);
 	follower_drop_parts(dq);
 	buffer_free(&d->io_memory, &dq->handover);
 	buffer_free(&d->io_memory, &dq->answers);
@@ -175,12 +209,16 @@ static bool removal_step(struct durable_queue *dq)
 	       has_come(dq, dq->removal.since_ns + dead_after_of(dq));
 }
 
+static void resume_deferred(struct durable_queue *dq);
+
 static void step(struct queue *q)
 {
 	struct durable_queue *dq = q->durable;
 	struct rp_queues *qs = dq->d->qs;
 	bool has_removed = false;
 
+	if (!rp_list_empty(&dq->deferred))
+		resume_deferred(dq);
 	if (!dq->session)
 		follower_drop_parts(dq);
 	if (dq->is_suspended)
@@ -304,6 +342,100 @@ static void on_close(struct durable_queue *dq, uint64_t node, const struct frame
 		dq->claim_after_ns = now_of(dq) + SUCCESSOR_NS;
 }
 
+static void on_reset(struct queue *q, uint64_t node)
+{
+	struct durable_queue *dq = q->durable;
+
+	drop_deferred(dq, node);
+	if (dq->leader) {
+		leader_on_reset(dq, node);
+	} else if (node == dq->record.dispatcher && (dq->session || dq->confirmed)) {
+		dq->session = 0;
+		election_restart(dq);
+	}
+}
+
+static bool handle_frame(
+	struct durable_queue *dq, uint64_t node, enum durable_frame_type type, struct rp_span rest)
+{
+	const struct frame_durable *frame = span_take(&rest, sizeof(*frame));
+
+	if (dq->is_suspended)
+		return true;
+	if (type == DURABLE_CONTENTS || type == DURABLE_STORED || type == DURABLE_REFUSE)
+		return leader_on_frame(dq, node, type, frame, rest);
+	if (type == DURABLE_OPEN || type == DURABLE_LIST || type == DURABLE_CHANGES ||
+		type == DURABLE_HANDOVER || type == DURABLE_TO_DISK)
+		return follower_on_frame(dq, node, type, frame, rest);
+	if (type == DURABLE_FETCH || type == DURABLE_ITEMS)
+		return repair_on_frame(dq, node, type, frame, rest);
+	if (type == DURABLE_CLOSE)
+		on_close(dq, node, frame);
+	else
+		election_on_frame(dq, node, type, frame);
+	return true;
+}
+
+/* Returns false while the checksum of a frame's large change is being prepared. */
+static bool is_ready(struct durable_queue *dq, enum durable_frame_type type,
+	struct rp_buffer *buffer, struct rp_span frame)
+{
+	return !buffer || (type != DURABLE_CHANGES && type != DURABLE_ITEMS) ||
+	       !span_take(
+		       &frame, sizeof(struct frame_durable) +
+				       (type == DURABLE_ITEMS ? sizeof(struct fetch_range) : 0)) ||
+	       !changes_are_large(frame) || is_prepared(dq, buffer, frame);
+}
+
+/* A frame cannot be dropped, so a shard with very many deferred frames gives up the work budget. */
+static void resume_deferred(struct durable_queue *dq)
+{
+	struct rp_queues *qs = dq->d->qs;
+	struct rp_buffer *input = qs->memory.input;
+
+	work_allow(qs);
+	while (!rp_list_empty(&dq->deferred)) {
+		struct deferred_frame *f =
+			rp_list_entry(dq->deferred.next, struct deferred_frame, link);
+		const struct frame_durable *frame = (const void *)f->bytes.data;
+
+		if (dq->d->kept_bytes <= KEPT_BYTES_MAX / 2 &&
+			(!work_is_left(qs) || !is_ready(dq, f->type, f->buffer, f->bytes))) {
+			queue_wake(qs, dq->q);
+			break;
+		}
+		work_spend(qs,
+			4 + RP_MIN(f->bytes.length, slice_bytes(dq->d)) / CHECKSUM_BYTES_PER_WORK);
+		rp_list_unlink(&f->link);
+		qs->memory.input = f->buffer;
+		/* The stream can no longer be reset for this frame, so only the session ends. */
+		if (!handle_frame(dq, f->node, f->type, f->bytes)) {
+			QUEUE_LOG(dq, RP_LOG_WARNING,
+				"dropped a damaged frame from node %s, whose data is sent again; if this repeats, check the network and the memory of both hosts",
+				RP_NODE_TEXT(f->node));
+			durable_send(dq, f->node, DURABLE_REFUSE,
+				(struct frame_durable){.session = frame->session}, 0);
+			on_reset(dq->q, f->node);
+		}
+		deferred_free(dq->d, f);
+	}
+	qs->memory.input = input;
+}
+
+static void defer(
+	struct durable_queue *dq, uint64_t node, enum durable_frame_type type, struct rp_span bytes)
+{
+	struct rp_durable *d = dq->d;
+	struct deferred_frame *f = memory_alloc(&d->io_memory, sizeof(*f));
+
+	*f = (struct deferred_frame){.node = node, .type = type, .bytes = bytes};
+	f->buffer = rp_buffer_share(NULL, d->qs->memory.input, &f->bytes);
+	d->kept_bytes += f->buffer->size;
+	rp_list_push_back(&dq->deferred, &f->link);
+	if (d->kept_bytes > KEPT_BYTES_MAX / 2)
+		resume_deferred(dq);
+}
+
 static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	enum durable_frame_type type = *(const uint8_t *)f->fixed;
@@ -326,32 +458,12 @@ static bool on_frame(struct rp_queues *qs, struct queue *q, const struct frame *
 		out[0] = type == DURABLE_OPEN ? DURABLE_REFUSE : DURABLE_STATUS;
 		memcpy(out + 1, &answer, sizeof(answer));
 	}
-	if (!dq || dq->is_suspended)
+	if (!dq)
 		return true;
-	if (type == DURABLE_CONTENTS || type == DURABLE_STORED || type == DURABLE_REFUSE)
-		return leader_on_frame(dq, f->node, type, frame, rest);
-	if (type == DURABLE_OPEN || type == DURABLE_LIST || type == DURABLE_CHANGES ||
-		type == DURABLE_HANDOVER || type == DURABLE_TO_DISK)
-		return follower_on_frame(dq, f->node, type, frame, rest);
-	if (type == DURABLE_FETCH || type == DURABLE_ITEMS)
-		return repair_on_frame(dq, f->node, type, frame, rest);
-	if (type == DURABLE_CLOSE)
-		on_close(dq, f->node, frame);
-	else
-		election_on_frame(dq, f->node, type, frame);
+	if (rp_list_empty(&dq->deferred) && is_ready(dq, type, qs->memory.input, f->rest))
+		return handle_frame(dq, f->node, type, f->rest);
+	defer(dq, f->node, type, f->rest);
 	return true;
-}
-
-static void on_reset(struct queue *q, uint64_t node)
-{
-	struct durable_queue *dq = q->durable;
-
-	if (dq->leader) {
-		leader_on_reset(dq, node);
-	} else if (node == dq->record.dispatcher && (dq->session || dq->confirmed)) {
-		dq->session = 0;
-		election_restart(dq);
-	}
 }
 
 static bool is_movable(const struct queue *q)
@@ -376,6 +488,7 @@ static const struct journal_ops journal_ops = {
 	.send = serve_send,
 	.deliver = serve_deliver,
 	.admit = admit,
+	.prepare = serve_prepare,
 	.append = serve_append,
 	.settle = serve_settle,
 	.mark = serve_mark,
@@ -413,8 +526,7 @@ struct rp_durable *rp_durable_create(struct rp_queues *qs, const struct rp_durab
 
 void rp_durable_destroy(struct rp_durable *d)
 {
-	struct buffer *buffers[] = {
-		&d->changes, &d->items.bytes, &d->disk.filling, &d->disk.writing};
+	struct change_list *lists[] = {&d->items, &d->disk.filling, &d->disk.writing};
 
 	while (!rp_list_empty(&d->queues)) {
 		struct durable_queue *dq = queue_of(d->queues.next);
@@ -438,8 +550,10 @@ void rp_durable_destroy(struct rp_durable *d)
 	copy_free_deleted(d, INT64_MAX);
 	checkpoint_fini(d);
 	cache_fini(d);
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
-		buffer_free(&d->io_memory, buffers[i]);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
+		changes_free(&d->io_memory, lists[i]);
+	buffer_free(&d->io_memory, &d->changes);
+	buffer_free(&d->io_memory, &d->disk.batch);
 	rp_hmap_free(&d->copies_by_uid);
 	RP_ASSERT(d->io_memory.used_bytes == 0);
 	memory_fini(&d->io_memory);

@@ -7,6 +7,8 @@
  * lists the *in-sync* copies. The dispatcher is the *leader*, and the nodes that it sends changes
  * to are its *followers*.
  *
+ *   crc32c.c      computes and joins CRCs
+ *   checksum.c    computes the checksum of a large message in slices
  *   format.c      encodes changes, and checks the files of the write-ahead log
  *   change.c      builds lists of changes
  *   record.c      evaluates and proposes the record of a queue
@@ -32,6 +34,9 @@
 
 /** The time after which a proposal is repeated. */
 #define PROPOSAL_RETRY_NS (250 * RP_NS_PER_MS)
+#define CHECKSUM_BYTES_PER_WORK 128
+/** The limit of rp_durable.kept_bytes. */
+#define KEPT_BYTES_MAX (512u << 20)
 
 /* ---- Frames: the type is the fixed part of FRAME_DURABLE, and struct frame_durable follows ----
  */
@@ -93,12 +98,6 @@ struct RP_PACKED fetch_range {
 /** A place in the comparison of two copies. The id UINT64_MAX means that a space is done. */
 struct RP_PACKED list_cursor {
 	uint64_t id[SPACE_COUNT];
-};
-
-/** Changes without checksums. A zeroed struct is an empty list. */
-struct change_list {
-	struct buffer bytes;
-	size_t last; /**< The offset of the last change, which may still grow. */
 };
 
 /* ---- Files and blocks ---- */
@@ -235,10 +234,10 @@ struct disk {
 	uint64_t file_bytes;		/**< The size of all other files of the shard. */
 	uint64_t free_bytes;
 	uint64_t full_until_ns; /**< Until this time, a refused put makes the disk count as full. */
-	struct buffer filling, writing; /**< The next group, and the group that is being written. */
-	struct rp_list dirty, syncing;	/**< The copies with changes in those two groups. */
-	struct rp_durable_io batch[4];
-	uint32_t batch_count; /**< 0 unless a write is open. */
+	/** The next group, and the group that is being written. */
+	struct change_list filling, writing;
+	struct rp_list dirty, syncing; /**< The copies with changes in those two groups. */
+	struct buffer batch; /**< An array of struct rp_durable_io. Empty unless a write is open. */
 	struct head_file head;
 	uint64_t head_ns; /**< The time at which the head is due. */
 	uint64_t busy_ns; /**< The time since which changes wait for the disk, or RP_NEVER. */
@@ -275,6 +274,8 @@ struct checkpoint {
 
 	/* The batch that is being built or written. */
 	struct buffer batch, data;
+	struct buffer shared;  /**< The references to the buffers of the batch's large messages. */
+	uint64_t shared_bytes; /**< The size of those messages. */
 	struct rp_list writing;
 	uint32_t visited; /**< The work that has gone into the batch, in segments. */
 
@@ -294,9 +295,10 @@ enum read_kind {
 struct read {
 	struct copy *copy; /**< NULL if the copy has been freed. */
 	struct rp_durable_io io;
+	struct rp_buffer *buffer; /**< Receives a large message while the read is in the batch. */
 	uint64_t first_id;
 	uint8_t space, kind;
-	bool has_failed;
+	bool has_failed, is_large;
 };
 
 /** A pass that reads all blocks and indexes, slowly. */
@@ -325,6 +327,7 @@ struct cache {
 	uint64_t reading_bytes;
 	struct rp_durable_io batch[READ_BATCH_MAX];
 	uint32_t batch_count;
+	bool is_checking; /**< The batch has been read, and its checksums are being prepared. */
 	struct buffer data;
 	struct scrub scrub;
 };
@@ -354,8 +357,8 @@ struct remote_copy {
 	bool is_listing;		    /**< The dispatcher waits for DURABLE_CONTENTS. */
 	uint64_t removed[SPACE_COUNT];	    /**< The surplus items that the comparison has found. */
 	struct buffer missing[SPACE_COUNT]; /**< Arrays of struct id_range. */
-	struct buffer collected; /**< Changes for an in-sync copy, which are sent when that copy is
-				    filled. */
+	/** Changes for an in-sync copy, which are sent when that copy is filled. */
+	struct change_list collected;
 	size_t missing_done;
 	uint64_t fill_id;
 };
@@ -378,17 +381,6 @@ enum {
 	PENDING_COUNT
 };
 
-/** The pending CHANGE_ITEMS of one large message, which stays in its buffer. */
-struct large_change {
-	size_t offset; /**< The change's place among the other changes of PENDING_MESSAGES. */
-	struct RP_PACKED {
-		struct change change;
-		struct change_items items;
-	} head;
-	struct rp_buffer *buffer;
-	struct rp_span message;
-};
-
 struct leader {
 	struct journal journal;
 	enum service service;
@@ -405,8 +397,6 @@ struct leader {
 	struct replica successor;
 	uint64_t retried_id, handed_bytes;
 	struct change_list pending[PENDING_COUNT];
-	struct buffer large;  /**< An array of struct large_change. */
-	uint64_t large_bytes; /**< The size of those changes. */
 	/** The dispatcher's frames, each after a struct held. */
 	struct buffer held;
 	size_t held_first, held_stamped;
@@ -453,6 +443,8 @@ struct durable_queue {
 	uint64_t stall_ns;
 
 	struct buffer requests; /**< The requests of other nodes that repair.c has yet to answer. */
+
+	struct rp_list deferred; /**< The frames that wait for a checksum; see durable.c. */
 
 	/** The record that this node is deleting. A uid of 0 means none. */
 	struct {
@@ -504,7 +496,8 @@ struct rp_durable {
 	struct memory io_memory;
 	struct rp_queue_budget io_budget;
 	struct buffer changes;	  /**< Scratch space. */
-	struct change_list items; /**< Scratch space. */
+	struct change_list items; /**< Scratch space, which is empty between two uses. */
+	uint64_t kept_bytes; /**< The size of the deferred frames and of the followers' parts. */
 	struct rp_durable_stats stats;
 };
 
@@ -544,6 +537,24 @@ static inline bool has_come(const struct durable_queue *dq, uint64_t at_ns)
 	if (now_of(dq) < at_ns && at_ns != RP_NEVER)
 		queue_wake_by(dq->d->qs, dq->q, at_ns);
 	return now_of(dq) >= at_ns;
+}
+
+/** Returns the size of a slice of a checksum, which takes a quarter of an iteration's work. */
+static inline size_t slice_bytes(const struct rp_durable *d)
+{
+	return (size_t)d->qs->config.work_max * CHECKSUM_BYTES_PER_WORK / 4;
+}
+
+/** Works as checksum_prepare(). If the function returns false, the queue gets another step. */
+static inline bool is_prepared(
+	const struct durable_queue *dq, struct rp_buffer *buffer, struct rp_span bytes)
+{
+	if (checksum_prepare(buffer, bytes, slice_bytes(dq->d)))
+		return true;
+	work_allow(dq->d->qs);
+	work_spend(dq->d->qs, slice_bytes(dq->d) / CHECKSUM_BYTES_PER_WORK);
+	queue_wake(dq->d->qs, dq->q);
+	return false;
 }
 
 /** Returns a random number above 1. */
@@ -649,6 +660,26 @@ void *changes_start(struct memory *m, struct change_list *list, struct change he
 void changes_add_items(struct memory *m, struct change_list *list, struct change header,
 	struct change_items first, struct rp_span batch);
 
+/** Adds and signs the change of one large message, and takes a reference to its buffer. */
+void changes_add_large(struct memory *m, struct change_list *list, struct change header,
+	struct change_items items, struct rp_buffer *buffer, struct rp_span message);
+
+/** Returns true if untrusted bytes look like the change of one large message. */
+bool changes_are_large(struct rp_span changes);
+
+/** Adds valid, signed changes. A large message stays in `buffer`, which may be NULL. */
+void changes_add_signed(struct memory *m, struct change_list *list, struct rp_buffer *buffer,
+	struct rp_span changes);
+
+/** Adds the changes of another list. */
+void changes_add_list(struct memory *m, struct change_list *list, const struct change_list *other);
+
+/** Empties a list, and keeps its memory. */
+void changes_clear(struct change_list *list);
+
+/** Empties a list, and frees its memory. */
+void changes_free(struct memory *m, struct change_list *list);
+
 /** Adds a range to a change of the type CHANGE_SETTLE or CHANGE_MARK. */
 void changes_add_range(
 	struct memory *m, struct change_list *list, struct change header, struct id_range range);
@@ -680,9 +711,9 @@ void record_propose(struct durable_queue *dq, struct rp_durable_record *next);
 void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
 	struct frame_durable frame, size_t extra);
 
-/** Sends DURABLE_CHANGES with one change, whose message travels by reference. */
-void durable_send_large(struct durable_queue *dq, uint64_t node, struct frame_durable frame,
-	const struct large_change *c);
+/** Works as durable_send() for a frame that ends with one change, which travels by reference. */
+void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
+	struct frame_durable frame, size_t extra, const struct large_change *c);
 
 /* ---- disk.c ---- */
 
@@ -697,9 +728,6 @@ void disk_close_file(struct rp_durable *d);
 
 /** Makes the head drop the files before `first_file`, once the next group is synced. */
 void disk_cut(struct rp_durable *d, uint64_t first_file);
-
-/** Adds signed changes to the next group. */
-void disk_append(struct rp_durable *d, struct rp_span changes);
 
 /** Returns true if the disk cannot take `bytes` of new messages. */
 bool disk_is_full(const struct rp_durable *d, uint64_t bytes);
@@ -769,7 +797,7 @@ void cache_on_stored(struct block *b);
 /** Notes the end of a step of a copy's queue. */
 void cache_on_step(struct copy *copy);
 
-/** Completes the reader's batch, and wakes the queues that have waited. */
+/** Notes the end of the reader's batch. cache_flush() may need several calls to check the batch. */
 void cache_on_read(struct rp_durable *d);
 
 /** Scrubs a copy next and at full speed. The queue is woken when `is_scrub_urgent` is cleared. */
@@ -843,7 +871,8 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buff
  * Adds the live items from *id on to `out`, up to the end of their segment or to `end_id`.
  *
  * @param id Receives the id at which to continue.
- * @return 0, -EAGAIN while the items are being read, or -EIO while they await a repair.
+ * @return 0, -EAGAIN while the items are being read or checksummed, or -EIO while they await a
+ * repair.
  */
 int copy_read(struct copy *copy, enum space space, uint64_t *id, uint64_t end_id,
 	struct change_list *out);
@@ -857,12 +886,11 @@ void copy_add_items(struct copy *copy, const struct change *c, bool only_damaged
 /** Applies a valid change to a log that is not borrowed, without writing the change. */
 void copy_apply(struct copy *copy, const struct change *c);
 
-/**
- * Applies and stores valid, signed changes. copy.stored then catches up with copy.applied.
- *
- * @param is_from_engine The engine has applied the changes of the messages already.
- */
-void copy_store(struct copy *copy, struct rp_span changes, bool is_from_engine);
+/** Applies and stores valid, signed changes. copy.stored then catches up with copy.applied. */
+void copy_store(struct copy *copy, struct rp_span changes);
+
+/** Works as copy_store() for the dispatcher, whose engine has applied the changes of messages. */
+void copy_store_batch(struct copy *copy, const struct change_list *batch);
 
 /** Removes the damaged items for good. The log must not be borrowed. */
 void copy_remove_damaged(struct copy *copy);
@@ -927,6 +955,7 @@ void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to
 struct frame_deliver *serve_deliver(const struct queue *q, uint64_t node, uint64_t to,
 	struct rp_buffer *buffer, struct rp_span batch);
 enum rp_qstatus serve_admit(struct state *s, uint64_t bytes);
+enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch);
 void serve_append(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 void serve_settle(struct state *s, const struct log_ref *r, uint32_t count);
 void serve_mark(struct state *s, const struct log_ref *r, uint32_t mark);
@@ -940,8 +969,8 @@ bool serve_is_converting(const struct durable_queue *dq);
 /** Continues to serve the state of a memory queue, with a new leader and an empty copy. */
 void serve_memory_state(struct durable_queue *dq);
 
-/** Moves the pending changes to the empty `out`, without checksums. leader.large remains. */
-void serve_take_changes(struct durable_queue *dq, struct buffer *out);
+/** Moves the pending changes to `out`. Only the large changes have checksums. */
+void serve_take_changes(struct durable_queue *dq, struct change_list *out);
 
 /** Builds the state from the copy step by step, and then starts to serve. */
 void serve_load(struct durable_queue *dq);

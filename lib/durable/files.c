@@ -66,8 +66,8 @@ struct worker {
 
 	struct open_file reading, written[OPEN_FILES_MAX];
 	uint32_t written_count;
-	uint64_t log_ns;		   /* No failed read is logged before this time. */
-	uint64_t small_groups, zeroed_end; /* See zero_ahead(). */
+	uint64_t log_ns; /* No failed read is logged before this time. */
+	uint64_t group_bytes, small_groups, zeroed_end; /* See zero_ahead(). */
 	bool has_closed_dirty_file, has_new_name[DIRECTORY_COUNT];
 	/* syncfs() reports each error once to each descriptor, so no two workers share one. */
 	int sync_fd;
@@ -492,7 +492,8 @@ static void zero_ahead(struct worker *w, int fd, const struct rp_durable_io *io)
 
 	if (io->offset == 0)
 		w->zeroed_end = 0;
-	w->small_groups = io->bytes < SMALL_GROUP_BYTES ? w->small_groups + 1 : 0;
+	w->group_bytes += io->bytes;
+	w->small_groups = w->group_bytes < SMALL_GROUP_BYTES ? w->small_groups + 1 : 0;
 	if (w->small_groups < SMALL_GROUPS || end <= w->zeroed_end || end >= w->files->file_bytes)
 		return;
 	w->zeroed_end = RP_MIN(end + ZEROED_BYTES, w->files->file_bytes);
@@ -546,6 +547,7 @@ static int do_sync(struct worker *w)
 		w->has_new_name[i] = false;
 	}
 	w->has_closed_dirty_file = false;
+	w->group_bytes = 0;
 	/* Only the present log file stays open, because a descriptor keeps a deleted file's space.
 	 */
 	for (uint32_t i = w->written_count; i-- > 0;) {

@@ -17,8 +17,12 @@ struct part {
 
 void follower_drop_parts(struct durable_queue *dq)
 {
-	for (size_t at = 0; at < dq->parts.length; at += sizeof(struct part))
-		memory_unshare(&dq->d->qs->memory, ((struct part *)(dq->parts.data + at))->buffer);
+	for (size_t at = 0; at < dq->parts.length; at += sizeof(struct part)) {
+		struct rp_buffer *buffer = ((struct part *)(dq->parts.data + at))->buffer;
+
+		dq->d->kept_bytes -= buffer->size;
+		rp_buffer_put(buffer);
+	}
 	buffer_free(&dq->d->io_memory, &dq->parts);
 }
 
@@ -118,8 +122,9 @@ static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 	struct part *part = buffer_append(&dq->d->io_memory, &dq->parts, sizeof(*part));
 
 	part->changes = changes;
-	part->buffer = memory_share(m, &part->changes);
-	return !memory_is_overdrawn(m);
+	part->buffer = rp_buffer_share(m->pool, m->input, &part->changes);
+	dq->d->kept_bytes += part->buffer->size;
+	return dq->d->kept_bytes <= KEPT_BYTES_MAX;
 }
 
 /* Stores the parts, whose large messages stay in their buffers. Returns the size of the parts. */
@@ -133,7 +138,7 @@ static uint64_t store_parts(struct durable_queue *dq)
 		const struct part *part = (const void *)(dq->parts.data + at);
 
 		m->input = part->buffer;
-		copy_store(dq->copy, part->changes, false);
+		copy_store(dq->copy, part->changes);
 		bytes += part->changes.length;
 	}
 	m->input = input;
@@ -147,10 +152,10 @@ static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool ha
 	struct progress applied = copy->applied;
 
 	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
-		const struct change *c = change_check(rest);
+		const struct change *c = change_check_shared(dq->d->qs->memory.input, rest);
 
 		if (!c || c->type > CHANGE_POSITION || c->uid != copy->by_uid.key ||
-			c->hash != copy->hash || (has_more && c->type != CHANGE_ITEMS))
+			c->hash != copy->hash || (has_more && c->type == CHANGE_POSITION))
 			return false;
 		if (c->type == CHANGE_POSITION)
 			applied.sequence = ((const struct position *)c->body)->sequence;
@@ -159,7 +164,7 @@ static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool ha
 		return keep_part(dq, changes);
 	applied.bytes += store_parts(dq) + changes.length;
 	copy->applied = applied;
-	copy_store(copy, changes, false);
+	copy_store(copy, changes);
 	if (applied.sequence > 0)
 		copy->recovered = false;
 	if (applied.sequence > 0 && copy->foreign) {

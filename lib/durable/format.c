@@ -33,34 +33,12 @@ struct RP_PACKED item_summary {
 
 /* ---- Checksums ---- */
 
-uint32_t checksum_add(uint32_t crc, struct rp_span bytes)
-{
-	uint64_t state = ~crc;
-	size_t at = 0;
-
-#ifdef __x86_64__
-#pragma GCC unroll 4
-	for (uint64_t word; at + sizeof(word) <= bytes.length; at += sizeof(word)) {
-		memcpy(&word, bytes.data + at, sizeof(word));
-		state = __builtin_ia32_crc32di(state, word);
-	}
-	for (; at < bytes.length; at++)
-		state = __builtin_ia32_crc32qi((uint32_t)state, bytes.data[at]);
-#else
-	for (; at < bytes.length; at++) {
-		state ^= bytes.data[at];
-		for (unsigned bit = 0; bit < 8; bit++)
-			state = (state >> 1) ^ (state & 1 ? 0x82f63b78u : 0);
-	}
-#endif
-	return ~(uint32_t)state;
-}
-
-uint32_t record_checksum(uint64_t uid, enum space space, uint64_t id, struct rp_span item)
+uint32_t record_checksum(uint64_t uid, enum space space, uint64_t id,
+	const struct rp_buffer *buffer, struct rp_span item)
 {
 	const uint64_t identity[] = {uid, space, id};
 
-	return checksum_add(rp_queue_hash(identity, sizeof(identity)), item);
+	return checksum_add_shared(rp_queue_hash(identity, sizeof(identity)), buffer, item);
 }
 
 /* Returns the checksum of a struct whose first field is that checksum. */
@@ -172,15 +150,20 @@ static bool body_is_valid(const struct change *c)
 	}
 }
 
-const struct change *change_check(struct rp_span bytes)
+const struct change *change_check_shared(const struct rp_buffer *buffer, struct rp_span bytes)
 {
 	const struct change *c = (const void *)bytes.data;
 
-	return bytes.length >= sizeof(*c) && c->bytes >= sizeof(*c) && c->bytes <= bytes.length &&
-			       c->space < SPACE_COUNT && c->crc == checksum(c, c->bytes) &&
-			       body_is_valid(c)
-		       ? c
-		       : NULL;
+	if (bytes.length < sizeof(*c) || c->bytes < sizeof(*c) || c->bytes > bytes.length ||
+		c->space >= SPACE_COUNT)
+		return NULL;
+	bytes = (struct rp_span){bytes.data + sizeof(c->crc), c->bytes - sizeof(c->crc)};
+	return c->crc == checksum_add_shared(0, buffer, bytes) && body_is_valid(c) ? c : NULL;
+}
+
+const struct change *change_check(struct rp_span bytes)
+{
+	return change_check_shared(NULL, bytes);
 }
 
 struct change *change_append(
@@ -193,9 +176,12 @@ struct change *change_append(
 	return c;
 }
 
-void change_sign_parts(struct change *c, size_t head_bytes, struct rp_span rest)
+void large_change_sign(struct large_change *c)
 {
-	c->crc = checksum_add(checksum(c, head_bytes), rest);
+	c->head.change.bytes = (uint32_t)(sizeof(c->head) + c->message.length);
+	c->message_crc = checksum_add_shared(0, c->buffer, c->message);
+	c->head.change.crc = checksum_join(
+		checksum(&c->head, sizeof(c->head)), c->message_crc, c->message.length);
 }
 
 void changes_sign(struct buffer *b, size_t offset)
@@ -236,18 +222,34 @@ static size_t repeated_bytes(const struct change *c)
 	return c->type == CHANGE_ITEMS ? ITEMS_PREFIX_BYTES : c->bytes;
 }
 
-/* Writes the manifest's entry for a change, and returns the address after the entry. */
-static uint8_t *manifest_add(uint8_t *out, const struct change *c)
+/* Returns the size of the manifest's entries for some changes. */
+static size_t manifest_bytes(struct rp_span changes)
 {
-	struct rp_span rest = {(const uint8_t *)c, c->bytes};
+	size_t bytes = 0;
 
-	memcpy(out, span_take(&rest, repeated_bytes(c)), repeated_bytes(c));
-	out += repeated_bytes(c);
-	for (; rest.length > 0; out += sizeof(struct item_summary)) {
-		uint32_t bytes = (uint32_t)rp_message_bytes(rest.data);
+	for (const struct change *c; (c = change_next(&changes));) {
+		bytes += repeated_bytes(c);
+		if (c->type == CHANGE_ITEMS)
+			bytes += item_count(c) * sizeof(struct item_summary);
+	}
+	return bytes;
+}
 
-		*(struct item_summary *)out =
-			(struct item_summary){bytes, rp_queue_hash(span_take(&rest, bytes), bytes)};
+/* Writes the manifest's entries for changes, extends `commit`, and returns the next address. */
+static uint8_t *manifest_add(uint8_t *out, struct rp_span changes, struct change_commit *commit)
+{
+	for (const struct change *c; (c = change_next(&changes));) {
+		struct rp_span rest = {(const uint8_t *)c, c->bytes};
+
+		commit->chain = chain_add(commit->chain, c);
+		memcpy(out, span_take(&rest, repeated_bytes(c)), repeated_bytes(c));
+		out += repeated_bytes(c);
+		for (; rest.length > 0; out += sizeof(struct item_summary)) {
+			uint32_t bytes = (uint32_t)rp_message_bytes(rest.data);
+
+			*(struct item_summary *)out = (struct item_summary){
+				bytes, rp_queue_hash(span_take(&rest, bytes), bytes)};
+		}
 	}
 	return out;
 }
@@ -258,36 +260,46 @@ static uint32_t manifest_checksum(const uint8_t *body, const struct change_commi
 		(size_t)((const uint8_t *)trailer - body) + offsetof(struct change_commit, chain));
 }
 
-void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start)
+void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start)
 {
-	struct change_commit commit = {owner, start, start + group->length, 0}, *trailer;
-	size_t length = group->length, body_bytes = sizeof(*trailer);
-	struct rp_span rest = buffer_span(group);
-	struct change *manifest;
-	const struct change *c;
-	uint8_t *out;
+	struct change_commit commit = {owner, start, start + changes_size(group), 0}, *trailer;
+	struct buffer *bytes = &group->bytes;
+	size_t length = bytes->length, at = 0;
+	size_t large_count = group->large.length / sizeof(struct large_change);
+	struct change *manifest = change_append(m, bytes, (struct change){.type = CHANGE_MANIFEST},
+		manifest_bytes(buffer_span(bytes)) + sizeof(*trailer) +
+			large_count * (ITEMS_PREFIX_BYTES + sizeof(struct item_summary)));
+	uint8_t *out = manifest->body;
 
-	while ((c = change_next(&rest))) {
-		commit.chain = chain_add(commit.chain, c);
-		body_bytes += repeated_bytes(c);
-		if (c->type == CHANGE_ITEMS)
-			body_bytes += item_count(c) * sizeof(struct item_summary);
+	foreach_large (c, group) {
+		out = manifest_add(out, changes_between(group, at, c->offset), &commit);
+		commit.chain = chain_add(commit.chain, &c->head.change);
+		memcpy(out, &c->head, ITEMS_PREFIX_BYTES);
+		*(struct item_summary *)(out + ITEMS_PREFIX_BYTES) =
+			(struct item_summary){(uint32_t)c->message.length, c->message_crc};
+		out += ITEMS_PREFIX_BYTES + sizeof(struct item_summary);
+		at = c->offset;
 	}
-	manifest = change_append(m, group, (struct change){.type = CHANGE_MANIFEST}, body_bytes);
-	rest = (struct rp_span){group->data, length};
-	for (out = manifest->body; (c = change_next(&rest));)
-		out = manifest_add(out, c);
+	out = manifest_add(out, changes_between(group, at, length), &commit);
 	trailer = memcpy(out, &commit, sizeof(commit));
 	trailer->chain = manifest_checksum(manifest->body, trailer);
-	changes_sign(group, length);
+	changes_sign(bytes, length);
 
-	length = group->length;
-	commit.offset = start + length;
+	length = bytes->length;
+	commit.offset = start + changes_size(group);
 	commit.chain = chain_add(commit.chain, manifest);
-	memcpy(change_append(m, group, (struct change){.type = CHANGE_COMMIT}, sizeof(commit))
+	memcpy(change_append(m, bytes, (struct change){.type = CHANGE_COMMIT}, sizeof(commit))
 			->body,
 		&commit, sizeof(commit));
-	changes_sign(group, length);
+	changes_sign(bytes, length);
+}
+
+void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start)
+{
+	struct change_list list = {*group};
+
+	group_commit_list(m, &list, owner, start);
+	*group = list.bytes;
 }
 
 /* ---- Headers ---- */

@@ -15,6 +15,7 @@
  * types CHANGE_BLOCK, CHANGE_SETTLE and CHANGE_MARK, up to the length that CHANGE_INDEX names.
  */
 
+#include <durable/checksum.h>
 #include <queue/frame.h>
 #include <queue/memory.h>
 
@@ -129,6 +130,42 @@ struct RP_PACKED log_head {
 	uint64_t synced_bytes; /**< At least this much of the last file has been synced. */
 };
 
+/** The signed CHANGE_ITEMS of one large message, which stays in its buffer. */
+struct large_change {
+	size_t offset; /**< The change's place among the bytes of its list. */
+	struct RP_PACKED {
+		struct change change;
+		struct change_items items;
+	} head;
+	uint32_t message_crc;
+	struct rp_buffer *buffer;
+	struct rp_span message;
+};
+
+/** A sequence of changes. A zeroed struct is an empty list. */
+struct change_list {
+	struct buffer bytes;  /**< All changes except the large ones. */
+	size_t last;	      /**< The offset of the last of those changes, which may still grow. */
+	struct buffer large;  /**< An array of struct large_change, each with a reference. */
+	uint64_t large_bytes; /**< The size of the large changes. */
+};
+
+#define foreach_large(c, list)                                                \
+	for (const struct large_change *c = (const void *)(list)->large.data; \
+		c && (const uint8_t *)c < (list)->large.data + (list)->large.length; c++)
+
+/** Returns the size of all changes of a list. */
+static inline uint64_t changes_size(const struct change_list *list)
+{
+	return list->bytes.length + list->large_bytes;
+}
+
+/** Returns the part of change_list.bytes between two offsets. */
+static inline struct rp_span changes_between(const struct change_list *list, size_t from, size_t to)
+{
+	return (struct rp_span){from < to ? list->bytes.data + from : NULL, to - from};
+}
+
 /** Returns true if position `a` is later than position `b`. */
 static inline bool position_after(struct position a, struct position b)
 {
@@ -156,6 +193,9 @@ static inline const struct change *change_next(struct rp_span *bytes)
 /** Returns the first change of untrusted bytes if the change is intact and valid, or NULL. */
 const struct change *change_check(struct rp_span bytes);
 
+/** Works as change_check(), and uses the prepared checksum of `buffer`, which may be NULL. */
+const struct change *change_check_shared(const struct rp_buffer *buffer, struct rp_span bytes);
+
 /** Appends a change without a checksum. The caller fills the `body_bytes` of the result's body. */
 struct change *change_append(
 	struct memory *m, struct buffer *out, struct change header, size_t body_bytes);
@@ -163,8 +203,8 @@ struct change *change_append(
 /** Sets the checksums of the changes in a buffer, from `offset` on. */
 void changes_sign(struct buffer *b, size_t offset);
 
-/** Sets the checksum of a change that consists of the `head_bytes` bytes at `c`, and `rest`. */
-void change_sign_parts(struct change *c, size_t head_bytes, struct rp_span rest);
+/** Sets the size and the checksums of a large change. */
+void large_change_sign(struct large_change *c);
 
 /** Appends CHANGE_SEAL. */
 void group_seal(struct memory *m, struct buffer *group, uint64_t file, uint64_t valid_bytes);
@@ -175,11 +215,12 @@ void group_seal(struct memory *m, struct buffer *group, uint64_t file, uint64_t 
  */
 void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start);
 
-/** Continues a CRC32C over further bytes. The result does not depend on how the bytes are cut. */
-uint32_t checksum_add(uint32_t crc, struct rp_span bytes);
+/** Works as group_commit() for a group that may have large changes. */
+void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start);
 
-/** Returns the checksum of an item, which also covers the item's identity. */
-uint32_t record_checksum(uint64_t uid, enum space space, uint64_t id, struct rp_span item);
+/** Returns the checksum of an item, which also covers its identity. `buffer` may be NULL. */
+uint32_t record_checksum(uint64_t uid, enum space space, uint64_t id,
+	const struct rp_buffer *buffer, struct rp_span item);
 
 /** Returns true if untrusted bytes are exactly one valid item of a space. */
 bool item_is_valid(enum space space, struct rp_span item);

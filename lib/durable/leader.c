@@ -26,6 +26,8 @@
 
 /* Filling pauses while this much is unconfirmed. */
 #define FILL_WINDOW_BYTES (2u << 20)
+/* One step of a refill encodes about this much. */
+#define FILL_STEP_BYTES (256u << 10)
 /* Beyond this amount, an in-sync copy causes puts to be refused, and any other is dropped. */
 #define LAG_BYTES_MAX (64u << 20)
 
@@ -35,10 +37,6 @@
 #define foreach_remote(remote, l)                                                                  \
 	for (struct remote_copy *remote = (l)->remotes; remote < (l)->remotes + (l)->remote_count; \
 		remote++)
-
-#define foreach_large(c, l)                                                \
-	for (const struct large_change *c = (const void *)(l)->large.data; \
-		c && (const uint8_t *)c < (l)->large.data + (l)->large.length; c++)
 
 static struct remote_copy *remote_find(struct leader *l, uint64_t node)
 {
@@ -78,7 +76,7 @@ static void remote_close(struct durable_queue *dq, struct remote_copy *remote, u
 		remote->progress_ns = now_of(dq);
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
 		buffer_free(&dq->d->io_memory, &remote->missing[space]);
-	buffer_free(&dq->d->io_memory, &remote->collected);
+	changes_free(&dq->d->io_memory, &remote->collected);
 	remote->state = REMOTE_CLOSED;
 	remote->session = remote->sequence = remote->sent_bytes = remote->stored_bytes =
 		remote->missing_done = remote->fill_id = 0;
@@ -95,14 +93,7 @@ static bool collects(const struct durable_queue *dq, const struct remote_copy *r
 {
 	return remote->state == REMOTE_FILLING &&
 	       is_required(dq, remote->node, remote->incarnation) &&
-	       remote->collected.length < LAG_BYTES_MAX / 2;
-}
-
-static void collect(struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes)
-{
-	if (changes.length > 0)
-		rp_span_write(buffer_append(&dq->d->io_memory, &remote->collected, changes.length),
-			changes);
+	       changes_size(&remote->collected) < LAG_BYTES_MAX / 2;
 }
 
 static void count_sent(const struct durable_queue *dq, struct remote_copy *remote, size_t bytes)
@@ -124,66 +115,35 @@ static void send_frame(
 		changes);
 }
 
+/*
+ * Sends a list of signed changes. Each large message takes a frame of its own, and the follower
+ * applies the frames together when the last frame arrives.
+ */
 static void send_changes(
-	struct durable_queue *dq, struct remote_copy *remote, struct rp_span changes)
+	struct durable_queue *dq, struct remote_copy *remote, const struct change_list *list)
 {
 	bool is_collecting = collects(dq, remote);
+	uint64_t end_bytes;
+	size_t at = 0;
 
-	if (is_collecting || remote->collected.length > 0) {
-		collect(dq, remote, changes);
-		changes = buffer_span(&remote->collected);
+	if (is_collecting || changes_size(&remote->collected) > 0) {
+		changes_add_list(&dq->d->io_memory, &remote->collected, list);
+		list = &remote->collected;
 	}
 	if (is_collecting)
 		return;
-	send_frame(dq, remote, changes, 0);
-	buffer_free(&dq->d->io_memory, &remote->collected);
-}
-
-static struct rp_span head_of(const struct large_change *c)
-{
-	return (struct rp_span){(const uint8_t *)&c->head, sizeof(c->head)};
-}
-
-/* Returns the bytes of rp_durable.changes between two offsets. */
-static struct rp_span changes_between(const struct durable_queue *dq, size_t from, size_t to)
-{
-	return (struct rp_span){dq->d->changes.data + from, to - from};
-}
-
-/*
- * Sends the batch in rp_durable.changes up to the offset `end`. Each large message takes a frame of
- * its own. A filled copy applies the frames together, when the frame with the position arrives.
- */
-static void send_batch(struct durable_queue *dq, struct remote_copy *remote, size_t end)
-{
-	bool is_collected = collects(dq, remote) || remote->collected.length > 0;
-	uint8_t flags = remote->state == REMOTE_FILLED ? FLAG_MORE : 0;
-	size_t at = 0;
-
-	foreach_large (c, dq->leader) {
-		if (is_collected) {
-			collect(dq, remote, changes_between(dq, at, c->offset));
-			collect(dq, remote, head_of(c));
-			collect(dq, remote, c->message);
-		} else {
-			send_frame(dq, remote, changes_between(dq, at, c->offset), flags);
-			count_sent(dq, remote, c->head.change.bytes);
-			durable_send_large(dq, remote->node,
-				(struct frame_durable){.session = remote->session, .flags = flags},
-				c);
-		}
+	end_bytes = remote->sent_bytes + changes_size(list);
+	foreach_large (c, list) {
+		send_frame(dq, remote, changes_between(list, at, c->offset), FLAG_MORE);
+		count_sent(dq, remote, c->head.change.bytes);
+		durable_send_large(dq, remote->node, DURABLE_CHANGES,
+			(struct frame_durable){.session = remote->session,
+				.flags = remote->sent_bytes < end_bytes ? FLAG_MORE : 0},
+			0, c);
 		at = c->offset;
 	}
-	send_changes(dq, remote, changes_between(dq, at, end));
-}
-
-static void drop_large(struct durable_queue *dq)
-{
-	foreach_large (c, dq->leader) {
-		rp_buffer_put(c->buffer);
-	}
-	buffer_free(&dq->d->io_memory, &dq->leader->large);
-	dq->leader->large_bytes = 0;
+	send_frame(dq, remote, changes_between(list, at, list->bytes.length), 0);
+	changes_free(&dq->d->io_memory, &remote->collected);
 }
 
 static void append_position(struct durable_queue *dq, struct buffer *out)
@@ -198,49 +158,40 @@ static void append_position(struct durable_queue *dq, struct buffer *out)
 		&position, sizeof(position));
 }
 
-/* Stores rp_durable.changes and leader.large as the next batch, and adds the position. */
+/* Stores rp_durable.items as the next batch, and adds the position. */
 static void store_batch(struct durable_queue *dq)
 {
-	struct buffer *out = &dq->d->changes;
+	struct change_list *out = &dq->d->items;
 	struct leader *l = dq->leader;
-	size_t at = 0;
 
 	l->sequence++;
-	append_position(dq, out);
-	changes_sign(out, 0);
-	l->sent_bytes += out->length + l->large_bytes;
+	append_position(dq, &out->bytes);
+	changes_sign(&out->bytes, 0);
+	l->sent_bytes += changes_size(out);
 	dq->copy->applied = (struct progress){l->claim, l->sent_bytes, l->sequence};
-	/* The engine has applied the changes of the messages, so only the disk needs them. */
-	foreach_large (c, l) {
-		if (dq->copy->on_disk) {
-			disk_append(dq->d, changes_between(dq, at, c->offset));
-			disk_append(dq->d, head_of(c));
-			disk_append(dq->d, c->message);
-		}
-		at = c->offset;
-	}
-	copy_store(dq->copy, changes_between(dq, at, out->length), true);
+	copy_store_batch(dq->copy, out);
 }
 
 /* An epoch starts with an empty batch. */
 void leader_flush(struct durable_queue *dq)
 {
-	struct buffer *out = &dq->d->changes;
+	struct change_list *out = &dq->d->items, without_position;
 	struct leader *l = dq->leader;
-	size_t without_position;
+	size_t length;
 
-	out->length = 0;
 	serve_take_changes(dq, out);
-	without_position = out->length;
-	if (out->length + l->large_bytes == 0 && l->sequence > 0 && !serve_has_denial(dq))
+	length = out->bytes.length;
+	if (changes_size(out) == 0 && l->sequence > 0 && !serve_has_denial(dq))
 		return;
 	store_batch(dq);
+	without_position = *out;
+	without_position.bytes.length = length;
 	foreach_remote (remote, l) {
 		if (remote->state >= REMOTE_FILLING)
-			send_batch(dq, remote,
-				remote->state == REMOTE_FILLED ? out->length : without_position);
+			send_changes(dq, remote,
+				remote->state == REMOTE_FILLED ? out : &without_position);
 	}
-	drop_large(dq);
+	changes_clear(out);
 }
 
 static void append_ranges(
@@ -347,7 +298,7 @@ static bool on_contents(struct durable_queue *dq, struct remote_copy *remote,
 			RP_NODE_TEXT(remote->node));
 	dq->d->stats.items_removed += removed[SPACE_MESSAGES] + removed[SPACE_KEYS] - before;
 	changes_sign(out, 0);
-	send_changes(dq, remote, buffer_span(out));
+	send_changes(dq, remote, &(struct change_list){*out});
 	return true;
 }
 
@@ -363,7 +314,7 @@ static void ask_for_contents(struct durable_queue *dq, struct remote_copy *remot
 /* Sends missing items. Messages go first, so that a key never arrives without its message. */
 static void fill(struct durable_queue *dq, struct remote_copy *remote)
 {
-	struct buffer *out = &dq->d->items.bytes;
+	struct change_list *out = &dq->d->items;
 	int rc = 0;
 
 	/* The windows of many queues would together exceed the buffers of the stream. */
@@ -374,9 +325,8 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 			remote->progress_ns = now_of(dq);
 		return;
 	}
-	out->length = 0;
-	while (rc == 0 && !remote->is_listing &&
-		remote->sent_bytes - remote->stored_bytes + out->length < FILL_WINDOW_BYTES) {
+	while (rc == 0 && !remote->is_listing && changes_size(out) < FILL_STEP_BYTES &&
+		remote->sent_bytes - remote->stored_bytes + changes_size(out) < FILL_WINDOW_BYTES) {
 		enum space space =
 			remote->missing[SPACE_MESSAGES].length > 0 ? SPACE_MESSAGES : SPACE_KEYS;
 		struct buffer *missing = &remote->missing[space];
@@ -387,7 +337,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 			break;
 		}
 		if (missing->length == 0) {
-			append_position(dq, out);
+			append_position(dq, &out->bytes);
 			remote->state = REMOTE_FILLED;
 			break;
 		}
@@ -401,11 +351,13 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 			remote->missing_done = remote->fill_id = 0;
 		}
 	}
-	changes_sign(out, 0);
-	dq->d->stats.refilled_bytes += out->length;
-	send_changes(dq, remote, buffer_span(out));
-	if (rc == 0 && !remote->is_listing && remote->collected.length > 0)
+	changes_sign(&out->bytes, 0);
+	dq->d->stats.refilled_bytes += changes_size(out);
+	send_changes(dq, remote, out);
+	if (rc == 0 && !remote->is_listing &&
+		(changes_size(&remote->collected) > 0 || changes_size(out) >= FILL_STEP_BYTES))
 		queue_wake(dq->d->qs, dq->q);
+	changes_clear(out);
 }
 
 bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
@@ -768,8 +720,7 @@ void leader_free(struct durable_queue *dq)
 		remote_close(dq, remote, 0);
 	}
 	for (unsigned i = 0; i < PENDING_COUNT; i++)
-		buffer_free(&dq->d->io_memory, &l->pending[i].bytes);
-	drop_large(dq);
+		changes_free(&dq->d->io_memory, &l->pending[i]);
 	memory_free(&dq->d->qs->memory, l, sizeof(*l));
 	dq->leader = NULL;
 	buffer_free(&dq->d->io_memory, &dq->handover);
@@ -792,10 +743,10 @@ void leader_stop(struct durable_queue *dq, uint8_t flags)
 		.uid = dq->copy->by_uid.key, .epoch = dq->leader->epoch, .flags = flags};
 
 	/* The copy in memory has the pending changes already, and the disk must agree. */
-	dq->d->changes.length = 0;
-	serve_take_changes(dq, &dq->d->changes);
-	if (dq->d->changes.length + dq->leader->large_bytes > 0)
+	serve_take_changes(dq, &dq->d->items);
+	if (changes_size(&dq->d->items) > 0)
 		store_batch(dq);
+	changes_clear(&dq->d->items);
 	serve_stop(dq);
 	close_all(dq, frame);
 	leader_free(dq);
@@ -816,11 +767,10 @@ uint64_t leader_successor(const struct durable_queue *dq)
 static bool is_settled(const struct leader *l)
 {
 	for (unsigned i = 0; i < PENDING_COUNT; i++) {
-		if (l->pending[i].bytes.length > 0)
+		if (changes_size(&l->pending[i]) > 0)
 			return false;
 	}
-	return l->large_bytes == 0 && l->committed == l->sequence && l->held.length == 0 &&
-	       !l->is_proposing;
+	return l->committed == l->sequence && l->held.length == 0 && !l->is_proposing;
 }
 
 /* Passes the queue and its delivery state to a follower, if the node drains or cannot read. */

@@ -82,11 +82,14 @@ void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_t
 	return head_write(dq, out, type, frame);
 }
 
-void durable_send_large(struct durable_queue *dq, uint64_t node, struct frame_durable frame,
-	const struct large_change *c)
+void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
+	struct frame_durable frame, size_t extra, const struct large_change *c)
 {
 	uint8_t *out = frame_send_shared(dq->d->qs, node, queue_hash(dq->q), FRAME_DURABLE, 0,
-		queue_name(dq->q), 1 + sizeof(frame) + sizeof(c->head), c->buffer, c->message);
+		queue_name(dq->q), 1 + sizeof(frame) + extra + sizeof(c->head), c->buffer,
+		c->message);
 
-	memcpy(head_write(dq, out, DURABLE_CHANGES, frame), &c->head, sizeof(c->head));
+	out = head_write(dq, out, type, frame);
+	memcpy(out + extra, &c->head, sizeof(c->head));
+	return out;
 }

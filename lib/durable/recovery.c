@@ -363,7 +363,7 @@ static void continue_log(struct recovery *r)
 			continue;
 		disk->first_file = disk->first_file ?: files[i].number;
 		if (files[i].sealed_bytes != files[i].valid_bytes)
-			group_seal(&r->d->io_memory, &disk->filling, files[i].number,
+			group_seal(&r->d->io_memory, &disk->filling.bytes, files[i].number,
 				files[i].valid_bytes);
 		if (f)
 			take(r, f, NULL)->is_damaged =

@@ -28,13 +28,21 @@ struct request {
 
 /* ---- Answering ---- */
 
-static void send_items(struct durable_queue *dq, const struct request *r, struct rp_span changes)
+/* Sends rp_durable.items, which has either one large change or other changes. */
+static void send_items(struct durable_queue *dq, const struct request *r)
 {
-	uint8_t *out = durable_send(dq, r->node, DURABLE_ITEMS,
-		(struct frame_durable){.session = r->token}, sizeof(r->range) + changes.length);
+	const struct frame_durable frame = {.session = r->token};
+	struct change_list *items = &dq->d->items;
+	uint8_t *out = items->large_bytes > 0
+			       ? durable_send_large(dq, r->node, DURABLE_ITEMS, frame,
+					 sizeof(r->range), (const void *)items->large.data)
+			       : durable_send(dq, r->node, DURABLE_ITEMS, frame,
+					 sizeof(r->range) + items->bytes.length);
 
 	memcpy(out, &r->range, sizeof(r->range));
-	rp_span_write(out + sizeof(r->range), changes);
+	changes_sign(&items->bytes, 0);
+	rp_span_write(out + sizeof(r->range), buffer_span(&items->bytes));
+	changes_clear(items);
 }
 
 /* Sends the first items of a request, and the id at which to continue. Returns false to wait. */
@@ -44,12 +52,15 @@ static bool answer(struct durable_queue *dq, struct request *r)
 	uint64_t id = r->range.first_id;
 	int rc = 0;
 
-	out->bytes.length = 0;
 	if (!dq->copy || dq->copy->by_uid.key != dq->record.uid)
 		id = r->range.end_id;
-	while (id < r->range.end_id && rc != -EAGAIN && out->bytes.length < REPLY_BYTES) {
+	while (id < r->range.end_id && rc != -EAGAIN && out->bytes.length < REPLY_BYTES &&
+		out->large_bytes == 0) {
 		struct log_ref ref;
 
+		if (out->bytes.length > 0 && copy_seek(dq->copy, r->range.space, id, &ref) &&
+			log_buffer(&ref))
+			break;
 		rc = copy_read(dq->copy, r->range.space, &id, r->range.end_id, out);
 		if (rc == -EIO && copy_seek(dq->copy, r->range.space, id, &ref))
 			id = segment_end_id(ref.segment);
@@ -57,8 +68,7 @@ static bool answer(struct durable_queue *dq, struct request *r)
 	r->range.first_id = id;
 	if (rc == -EAGAIN && out->bytes.length == 0)
 		return false;
-	changes_sign(&out->bytes, 0);
-	send_items(dq, r, buffer_span(&out->bytes));
+	send_items(dq, r);
 	return true;
 }
 
@@ -280,7 +290,7 @@ static bool on_items(struct durable_queue *dq, struct fetch_range range, struct 
 	uint64_t live = copy->logs[range.space]->live;
 
 	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
-		const struct change *c = change_check(rest);
+		const struct change *c = change_check_shared(dq->d->qs->memory.input, rest);
 
 		if (!c || c->type != CHANGE_ITEMS || c->uid != copy->by_uid.key ||
 			c->hash != copy->hash || c->space != range.space)
@@ -290,7 +300,7 @@ static bool on_items(struct durable_queue *dq, struct fetch_range range, struct 
 		return false;
 	/* A crash only repeats a repair, but a salvaged item must be as durable as any other. */
 	if (salvages)
-		copy_store(copy, changes, false);
+		copy_store(copy, changes);
 	for (const struct change *c; !salvages && (c = change_next(&changes));)
 		copy_add_items(copy, c, true);
 	dq->d->stats.messages_repaired += copy->logs[range.space]->live - live;

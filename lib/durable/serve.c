@@ -56,7 +56,7 @@ static struct change_list *pending(struct durable_queue *dq, unsigned kind)
 {
 	struct change_list *list = &dq->leader->pending[kind];
 
-	if (list->bytes.length == 0)
+	if (changes_size(list) == 0)
 		queue_wake(dq->d->qs, dq->q);
 	return list;
 }
@@ -82,16 +82,15 @@ static void add_range(struct durable_queue *dq, unsigned kind, struct id_range r
 }
 
 /* Items come before their marks and their removal, and ids are not reused, so the order is safe. */
-void serve_take_changes(struct durable_queue *dq, struct buffer *out)
+void serve_take_changes(struct durable_queue *dq, struct change_list *out)
 {
-	struct memory *m = &dq->d->io_memory;
-
 	for (unsigned i = 0; i < PENDING_COUNT; i++) {
-		struct buffer *b = &dq->leader->pending[i].bytes;
+		struct change_list *list = &dq->leader->pending[i];
 
-		if (b->length > 0)
-			rp_span_write(buffer_append(m, out, b->length), buffer_span(b));
-		buffer_free(m, b);
+		if (changes_size(list) == 0)
+			continue;
+		changes_add_list(&dq->d->io_memory, out, list);
+		changes_free(&dq->d->io_memory, list);
 	}
 }
 
@@ -116,7 +115,6 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 {
 	struct durable_queue *dq = s->queue->durable;
 	enum rp_qstatus status;
-	size_t pending_bytes;
 
 	if (!s->journal)
 		return dq ? await_conversion(dq) : RP_Q_DURABLE_LIMIT;
@@ -124,10 +122,8 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 		return dq->leader->refusal;
 	if (serve_is_converting(dq))
 		return await_conversion(dq);
-	pending_bytes =
-		dq->leader->pending[PENDING_MESSAGES].bytes.length + dq->leader->large_bytes;
 	/* The changes of one step are one batch, which must fit into a stream. */
-	if (pending_bytes > LOOPBACK_BYTES_MAX * 8)
+	if (changes_size(&dq->leader->pending[PENDING_MESSAGES]) > LOOPBACK_BYTES_MAX * 8)
 		return RP_Q_QUEUE_BUFFERS;
 	status = copy_refusal(dq->d, dq->copy->on_disk, bytes);
 	if (status == RP_Q_DISK_FULL)
@@ -135,20 +131,18 @@ enum rp_qstatus serve_admit(struct state *s, uint64_t bytes)
 	return status;
 }
 
-/* Adds a change that refers to a message in the engine's input buffer. */
-static void add_large(
-	struct durable_queue *dq, uint64_t id, struct rp_span message, uint64_t born_ns)
+/* A buffer keeps one checksum, so only a message that makes up most of its batch is prepared. */
+enum rp_qstatus serve_prepare(struct state *s, struct rp_span batch)
 {
-	struct large_change *c = buffer_append(&dq->d->io_memory, &dq->leader->large, sizeof(*c));
+	for (struct rp_span rest = batch; s->qs->memory.input && rest.length > 0;) {
+		struct rp_span message = {rest.data, rp_message_bytes(rest.data)};
 
-	*c = (struct large_change){.offset = pending(dq, PENDING_MESSAGES)->bytes.length,
-		.head = {copy_header(dq->copy, CHANGE_ITEMS, SPACE_MESSAGES),
-			{id, born_ns, .count = 1, .flags = rp_message_read(message.data).flags}},
-		.buffer = rp_buffer_get(dq->d->qs->memory.input),
-		.message = message};
-	c->head.change.bytes = (uint32_t)(sizeof(c->head) + message.length);
-	change_sign_parts(&c->head.change, sizeof(c->head), message);
-	dq->leader->large_bytes += c->head.change.bytes;
+		if (message.length > batch.length / 2 &&
+			!is_prepared(s->queue->durable, s->qs->memory.input, message))
+			return RP_Q_STALL;
+		span_take(&rest, message.length);
+	}
+	return RP_Q_OK;
 }
 
 /* Adds the messages of a batch that lies in the engine's input buffer. */
@@ -160,7 +154,10 @@ static void add_shared(
 
 		span_take(&batch, message.length);
 		if (message.length >= RP_BUFFER_BYTES_MIN)
-			add_large(dq, id, message, born_ns);
+			changes_add_large(&dq->d->io_memory, pending(dq, PENDING_MESSAGES),
+				copy_header(dq->copy, CHANGE_ITEMS, SPACE_MESSAGES),
+				(struct change_items){id, born_ns}, dq->d->qs->memory.input,
+				message);
 		else
 			add_items(dq, SPACE_MESSAGES, id, message, born_ns);
 	}

@@ -351,7 +351,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 					      (letter ? RP_LETTER_HEAD_BYTES_MAX : 0) &&
 		!(summary.flags & RP_MESSAGE_ENCODED && p->count == 1))
 		status = RP_Q_TOO_LARGE;
-	else if (s->asks_journal && (status = s->qs->journal->admit(s, body.length)))
+	else if (s->asks_journal && (status = s->qs->journal->admit(s, body.length)
+						      ?: s->qs->journal->prepare(s, body)))
 		on_journal_refusal(s, status);
 	/* The worker's backpressure, and not the queue's limits, bounds the chunks of a job. */
 	else if (plain == 0)
@@ -1184,10 +1185,11 @@ static bool run_command(struct rp_queues *qs, struct queue *q, const struct fram
 struct deferred {
 	struct rp_list link;
 	uint64_t node, since_ns;
-	size_t rest_bytes;
+	struct rp_buffer *buffer; /* Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
+	struct rp_span rest;
 	uint8_t type;
 	struct frame_command command;
-	uint8_t rest[];
+	uint8_t bytes[];
 };
 
 static bool awaits_read(const struct queue *q)
@@ -1197,16 +1199,27 @@ static bool awaits_read(const struct queue *q)
 	return s && s->progress && s->progress->awaits_read;
 }
 
+/* Returns the budget that a command's buffer takes, unless the publisher counts the buffer. */
+static int64_t deferred_shared_bytes(const struct rp_queues *qs, const struct deferred *d)
+{
+	return d->buffer && d->node != qs->config.node ? d->buffer->size : 0;
+}
+
 static RP_COLD void defer(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
-	struct deferred *d = memory_alloc(&qs->memory, sizeof(*d) + f->rest.length);
+	bool is_shared = rp_buffer_contains(qs->memory.input, f->rest);
+	struct deferred *d =
+		memory_alloc(&qs->memory, sizeof(*d) + (is_shared ? 0 : f->rest.length));
 
 	*d = (struct deferred){.node = f->node,
 		.since_ns = qs->now_ns,
-		.rest_bytes = f->rest.length,
+		.buffer = is_shared ? rp_buffer_get(qs->memory.input) : NULL,
+		.rest = {is_shared ? f->rest.data : d->bytes, f->rest.length},
 		.type = f->type,
 		.command = *(const struct frame_command *)f->fixed};
-	rp_span_write(d->rest, f->rest);
+	if (!is_shared)
+		rp_span_write(d->bytes, f->rest);
+	memory_charge(&qs->memory, deferred_shared_bytes(qs, d));
 	rp_list_push_back(&q->roles->deferred, &d->link);
 	queue_wake(qs, q);
 	/* A command cannot be dropped, so a node without memory gives up the work budget instead.
@@ -1319,7 +1332,25 @@ static void deferred_free(struct rp_queues *qs, struct queue *q, struct deferred
 	if (q->roles->state && q->roles->deferred.next == &d->link)
 		scan_forget(q->roles->state);
 	rp_list_remove(&d->link);
-	memory_free(&qs->memory, d, sizeof(*d) + d->rest_bytes);
+	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
+	rp_buffer_put(d->buffer);
+	memory_free(&qs->memory, d, sizeof(*d) + (d->buffer ? 0 : d->rest.length));
+}
+
+/* Works as run_command(). A large message must not count against its own admission. */
+static bool run_deferred(struct rp_queues *qs, struct queue *q, const struct deferred *d)
+{
+	struct rp_buffer *input = qs->memory.input;
+	bool is_done;
+
+	qs->memory.input = d->buffer;
+	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
+	is_done = run_command(qs, q,
+		&(struct frame){
+			.node = d->node, .type = d->type, .fixed = &d->command, .rest = d->rest});
+	memory_charge(&qs->memory, deferred_shared_bytes(qs, d));
+	qs->memory.input = input;
+	return is_done;
 }
 
 RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
@@ -1329,10 +1360,6 @@ RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 	work_allow(qs);
 	while (!rp_list_empty(&q->roles->deferred)) {
 		struct deferred *d = rp_list_entry(q->roles->deferred.next, struct deferred, link);
-		struct frame f = {.node = d->node,
-			.type = d->type,
-			.fixed = &d->command,
-			.rest = {d->rest, d->rest_bytes}};
 
 		d->command.age_ns += qs->now_ns - d->since_ns;
 		d->since_ns = qs->now_ns;
@@ -1342,12 +1369,12 @@ RP_COLD void dispatcher_resume(struct rp_queues *qs, struct queue *q)
 			queue_wake(qs, q);
 			return;
 		}
-		if (!run_command(qs, q, &f)) {
+		if (!run_deferred(qs, q, d)) {
 			if (!awaits_read(q))
 				queue_wake(qs, q);
 			return;
 		}
-		work_spend(qs, 4 + d->rest_bytes / 256);
+		work_spend(qs, 4 + d->rest.length / 256);
 		deferred_free(qs, q, d);
 	}
 }

@@ -61,6 +61,8 @@ struct journal_ops {
 	 * means that the command should be repeated in the queue's next step.
 	 */
 	enum rp_qstatus (*admit)(struct state *s, uint64_t bytes);
+	/** Works on the checksum of an admitted batch. Returns RP_Q_OK or RP_Q_STALL. */
+	enum rp_qstatus (*prepare)(struct state *s, struct rp_span batch);
 	/** Records new messages, which are about to enter the log. */
 	void (*append)(struct state *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns);
 	/** Records that `count` messages from `r` on are about to leave the log. */

@@ -747,19 +747,20 @@ void log_page_in(struct log *log, struct memory *m, uint32_t position)
 	struct segment *old = log->segments[position], *s;
 	uint32_t size = size_for(old->count, old->data_bytes);
 
-	if (old->count == 1 && old->data_bytes >= RP_BUFFER_BYTES_MIN) {
-		struct rp_buffer *buffer = rp_buffer_new(m->pool, old->data_bytes);
-
-		s = segment_new_shared(log, m, 0, buffer, buffer->data);
-	} else {
-		/* The allocator caches full-grown segments. */
-		s = segment_new(log, m,
-			size > MEMORY_SEGMENT_BYTES * 3 / 4
-				? RP_MAX(size, (uint32_t)MEMORY_SEGMENT_BYTES)
-				: size,
-			0);
-	}
+	/* The allocator caches full-grown segments. */
+	if (size > MEMORY_SEGMENT_BYTES * 3 / 4)
+		size = RP_MAX(size, (uint32_t)MEMORY_SEGMENT_BYTES);
+	s = segment_new(log, m, size, 0);
 	segment_add_part(s, whole(old), true);
+	segment_replace(log, m, position, s);
+}
+
+void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
+	struct rp_buffer *buffer, const uint8_t *message)
+{
+	struct segment *s = segment_new_shared(log, m, 0, buffer, message);
+
+	segment_add_part(s, whole(log->segments[position]), true);
 	segment_replace(log, m, position, s);
 }
 

@@ -295,6 +295,16 @@ void log_page_out(struct log *log, struct memory *m, uint32_t position);
 /** Gives a segment that is paged out new memory. The caller then writes each live message. */
 void log_page_in(struct log *log, struct memory *m, uint32_t position);
 
+/** Returns true if a segment consists of one message that needs a buffer of its own. */
+static inline bool segment_is_large(const struct segment *s)
+{
+	return s->count == 1 && s->data_bytes >= RP_BUFFER_BYTES_MIN;
+}
+
+/** Pages a large segment in with `message`, and takes over a reference to the message's buffer. */
+void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
+	struct rp_buffer *buffer, const uint8_t *message);
+
 /**
  * Joins a segment that is paged out with the next one, which must be paged out too. The result
  * keeps the first block. Returns false, and changes nothing, if the result would be too large.

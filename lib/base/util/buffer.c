@@ -268,6 +268,7 @@ struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes)
 	}
 	b->pool = pool;
 	atomic_init(&b->references, 1);
+	atomic_init(&b->checksum, 0);
 	atomic_init(&b->has_device_reader, false);
 	return b;
 }

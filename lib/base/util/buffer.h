@@ -29,7 +29,7 @@ struct rp_buffer_pool;
 struct rp_buffer {
 	_Atomic uint32_t references;
 	uint32_t size; /**< The memory that the buffer takes, including this header. */
-	/* The remaining fields, apart from `data`, belong to the pool. */
+	/* The following fields, up to `returned_ns`, belong to the pool. */
 	uint32_t resident_bytes;
 	bool in_region;
 	_Atomic bool has_device_reader;
@@ -37,7 +37,8 @@ struct rp_buffer {
 	struct rp_buffer *next_returned;
 	struct rp_list link;
 	uint64_t returned_ns;
-	uint64_t padding;
+	/** Starts as 0. lib/durable keeps a partial checksum of the data here. */
+	_Atomic uint64_t checksum;
 	uint8_t data[];
 };
 

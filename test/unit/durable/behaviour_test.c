@@ -17,6 +17,7 @@
 #include "world.h"
 
 #define VALUE_BYTES 1000
+#define LARGE_BYTES (1u << 20)
 /* An idle shard has made a checkpoint after this time. */
 #define CHECKPOINT_NS (62 * SEC)
 
@@ -44,7 +45,7 @@ static enum rp_qstatus await(void)
 
 static enum rp_qstatus put_bytes(unsigned node, const char *queue, size_t bytes)
 {
-	static const uint8_t value[32 * VALUE_BYTES];
+	static uint8_t value[LARGE_BYTES];
 	char key[16];
 
 	snprintf(key, sizeof(key), "%u", put_count + 1);
@@ -1450,6 +1451,57 @@ static void a_large_copy_is_freed_in_steps(void **state)
 	assert_in_range(steps, 3, 1000);
 }
 
+static size_t checksummed_bytes, checksummed_bytes_max;
+
+uint32_t __real_checksum_add(uint32_t crc, struct rp_span bytes);
+uint32_t __wrap_checksum_add(uint32_t crc, struct rp_span bytes);
+uint64_t __real_rp_durable_flush(struct rp_durable *d, uint64_t now_ns);
+uint64_t __wrap_rp_durable_flush(struct rp_durable *d, uint64_t now_ns);
+
+uint32_t __wrap_checksum_add(uint32_t crc, struct rp_span bytes)
+{
+	checksummed_bytes += bytes.length;
+	return __real_checksum_add(crc, bytes);
+}
+
+/* This call ends a loop iteration of a shard. */
+uint64_t __wrap_rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
+{
+	uint64_t at_ns = __real_rp_durable_flush(d, now_ns);
+
+	checksummed_bytes_max = RP_MAX(checksummed_bytes_max, checksummed_bytes);
+	checksummed_bytes = 0;
+	return at_ns;
+}
+
+static void large_messages_are_checksummed_in_slices(void **state)
+{
+	unsigned dispatcher, follower;
+	uint64_t first_id;
+
+	prepare(3, RP_QUEUE_DISK);
+	c->work_max = 256;
+	c->shares_frames = true;
+	start_all();
+	put_many(0, 1);
+	first_id = last.first_id;
+	dispatcher = persist_dispatcher("q");
+	follower = (dispatcher + 1) % 3;
+	cluster_crash(c, follower);
+	checksummed_bytes = checksummed_bytes_max = 0;
+	for (unsigned i = 0; i < 3; i++)
+		assert_int_equal(put_bytes(dispatcher, "q", LARGE_BYTES), RP_Q_OK);
+	/* The messages move to data files, and are read back for a refill and for a repair. */
+	cluster_run(c, CHECKPOINT_NS);
+	start_all();
+	cluster_run(c, CHECKPOINT_NS);
+	assert_true(persist_is_healthy("q"));
+	damage_message(dispatcher, first_id + 2);
+	assert_int_equal(consume(follower), 4);
+	assert_int_equal(stats_of(dispatcher).messages_repaired, 1);
+	assert_in_range(checksummed_bytes_max, 1, LARGE_BYTES / 8);
+}
+
 int main(int argc, char **argv)
 {
 #define TEST(name) cmocka_unit_test_teardown(name, finish)
@@ -1516,6 +1568,7 @@ int main(int argc, char **argv)
 		TEST(a_full_disk_has_space_for_the_next_index),
 		TEST(a_handover_sends_every_delay_in_small_parts),
 		TEST(a_large_copy_is_freed_in_steps),
+		TEST(large_messages_are_checksummed_in_slices),
 	};
 
 	/* An argument selects tests by a pattern, and shows the logs of those tests. */

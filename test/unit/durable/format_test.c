@@ -276,6 +276,25 @@ static void a_checksum_does_not_depend_on_the_cuts(void **state)
 			rp_queue_hash(text, sizeof(text)));
 }
 
+static void a_checksum_in_slices_equals_the_plain_checksum(void **state)
+{
+	const size_t size = 100000;
+	struct rp_buffer *b = rp_buffer_new(NULL, size);
+
+	for (size_t i = 0; i < size; i++)
+		b->data[i] = (uint8_t)(i * i >> 7);
+	for (bool is_done = false; !is_done;) {
+		is_done = checksum_prepare(b, (struct rp_span){b->data + 300, size - 400}, 8192);
+		/* Some of these parts contain the prepared bytes, and some do not. */
+		for (size_t from = 0; from < size / 2; from += 1531) {
+			const struct rp_span part = {b->data + from, size - 2 * from};
+
+			assert_int_equal(checksum_add_shared(7, b, part), checksum_add(7, part));
+		}
+	}
+	rp_buffer_put(b);
+}
+
 static void on_emit(void *ctx, uint32_t shard, uint64_t file, struct rp_span bytes)
 {
 	assert_int_equal(shard, 0);
@@ -322,6 +341,7 @@ int main(void)
 		TEST(a_message_cannot_forge_a_group),
 		TEST(a_log_of_version_0_2_is_read),
 		TEST(a_checksum_does_not_depend_on_the_cuts),
+		TEST(a_checksum_in_slices_equals_the_plain_checksum),
 		TEST(a_split_carries_a_lost_message),
 	};
 	int failed = cmocka_run_group_tests(tests, NULL, NULL);

@@ -19,5 +19,6 @@ durable_persist = declare_dependency(
 	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk])
 test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', 'world.c',
-		dependencies: [durable_persist, queue_cluster, dep_cmocka]),
+		dependencies: [durable_persist, queue_cluster, dep_cmocka],
+		link_args: ['-Wl,--wrap=checksum_add', '-Wl,--wrap=rp_durable_flush']),
 	suite: 'unit', timeout: 300)

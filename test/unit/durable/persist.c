@@ -324,7 +324,7 @@ static bool items_are_intact(const struct sim_disk *disk, const struct copy *cop
 				continue;
 			if (!record)
 				return false;
-			crc = record_checksum(copy->by_uid.key, space, log_id(&r),
+			crc = record_checksum(copy->by_uid.key, space, log_id(&r), NULL,
 				(struct rp_span){record + RECORD_HEADER_BYTES, log_size(&r, 1)});
 			if (memcmp(record, &crc, sizeof(crc)) != 0)
 				return false;

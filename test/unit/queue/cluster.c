@@ -625,6 +625,25 @@ static void stream_flush(struct shard *s, unsigned peer)
 		&c->nodes[peer].shards[s->index].ends[s->node->index].inbound, &chunk->link);
 }
 
+/* Passes frames to a shard. Returns false if the shard has refused a frame. */
+static bool frames_receive(struct shard *s, uint64_t node, struct rp_span frames)
+{
+	const struct cluster *c = s->node->cluster;
+
+	while (c->shares_frames && frames.length > 0) {
+		struct rp_span frame = {
+			frames.data, ((const struct frame_header *)frames.data)->bytes};
+		struct rp_buffer *buffer;
+
+		span_take(&frames, frame.length);
+		buffer = frame.length >= RP_BUFFER_BYTES_MIN ? rp_buffer_share(NULL, NULL, &frame)
+							     : NULL;
+		RP_ASSERT(rp_queues_receive_shared(s->qs, node, frame, buffer, c->now_ns) > 0);
+		rp_buffer_put(buffer);
+	}
+	return rp_queues_receive(s->qs, node, frames, c->now_ns) == (int64_t)frames.length;
+}
+
 /* Receives the chunks that are due from a peer. Returns the time of the next chunk. */
 static uint64_t stream_receive(struct shard *s, unsigned peer)
 {
@@ -647,9 +666,8 @@ static uint64_t stream_receive(struct shard *s, unsigned peer)
 			stream_reset(s, peer, chunk->generation);
 		if (chunk->generation < end->generation) {
 			end->announce = true;
-		} else if (rp_queues_receive(s->qs, c->nodes[peer].id,
-				   (struct rp_span){chunk->bytes, chunk->length},
-				   c->now_ns) != (int64_t)chunk->length) {
+		} else if (!frames_receive(s, c->nodes[peer].id,
+				   (struct rp_span){chunk->bytes, chunk->length})) {
 			RP_ASSERT(c->tamper != NULL);
 			stream_reset(s, peer, ++c->last_stamp);
 		}

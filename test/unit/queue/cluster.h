@@ -99,7 +99,8 @@ struct cluster {
 	uint64_t latency_ns;	 /**< The longest delay of a chunk. */
 	unsigned refuse_percent; /**< How often the owner answers -EAGAIN. */
 	uint64_t memory_bytes;	 /**< The message budget of a node that starts. */
-	uint32_t work_max; /**< The work budget of a node that starts, or 0 for the default. */
+	uint32_t work_max;  /**< The work budget of a node that starts, or 0 for the default. */
+	bool shares_frames; /**< A large frame arrives in a buffer, as from a real stream. */
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
 	const char *local_queue; /**< A queue that the zone policy keeps on each node, or NULL. */
