@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The commands `drain` and `undrain`. `drain` starts the drain and then polls the node until the
- * node is empty.
+ * The commands `safe-to-stop`, `drain` and `undrain`. `drain` repeats its request until the node
+ * accepts, and then polls the node until the node is empty.
  */
 
 #include <errno.h>
@@ -27,8 +27,27 @@
 /* The longest wait between the closing of a process's sockets and the end of that process. */
 #define REAP_MS 2000
 
+static bool is_empty(const Ringpost__V1__DrainReply *r)
+{
+	return strcmp(r->state, "drained") == 0;
+}
+
+static bool has_started(const Ringpost__V1__DrainReply *r)
+{
+	return is_empty(r) || strcmp(r->state, "draining") == 0;
+}
+
+static bool is_refused(const Ringpost__V1__DrainReply *r)
+{
+	return !r->asking && !has_started(r) && r->obstacle[0];
+}
+
 static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
 {
+	if (r->obstacle[0])
+		fprintf(stderr, "not safe to stop: %s\n", r->obstacle);
+	if (r->obstacle[0] && !has_started(r))
+		return;
 	fprintf(out, "%s: %u queues, %u messages, %u consumers left%s\n", r->state, r->dispatched,
 		r->messages, r->consumers,
 		r->targets == 0 && r->dispatched > 0 ? "; no other node is online to take them"
@@ -43,25 +62,26 @@ static int drain_end(Ringpost__V1__DrainReply *r, bool json, int rc)
 		rc = json_print_response("ringpost.drain", &r->base) != 0 ? 1 : rc;
 	else
 		drain_print(stdout, r);
+	if (!json && r->warning[0])
+		fprintf(stderr, "warning: %s\n", r->warning);
+	if (is_refused(r))
+		fprintf(stderr,
+			"ringpostctl: the drain is refused, and the node keeps serving; try again later, or use --force\n");
 	ringpost__v1__drain_reply__free_unpacked(r, NULL);
 	return rc;
 }
 
 static Ringpost__V1__DrainReply *drain_ask(
-	struct client *c, const char *act, bool exit, bool wait_for_exit)
+	struct client *c, const char *act, const struct options *o)
 {
 	Ringpost__V1__DrainRequest q = RINGPOST__V1__DRAIN_REQUEST__INIT;
 
 	q.act = (char *)act;
-	q.exit = exit;
-	q.wait_for_exit = wait_for_exit;
+	q.exit = o->exit;
+	q.force = o->force;
+	q.wait_for_exit = o->exit && o->seconds != 0;
 	return call_unpack(
 		c, "/ringpost.v1.Admin/Drain", &q.base, &ringpost__v1__drain_reply__descriptor);
-}
-
-static bool is_empty(const Ringpost__V1__DrainReply *r)
-{
-	return strcmp(r->state, "drained") == 0;
 }
 
 /* Discards what the node still sends. Returns false if the socket is open after `timeout_ns`. */
@@ -129,8 +149,8 @@ static bool wait_for_departure(struct client *c, uint64_t timeout_ns)
 }
 
 /*
- * Returns 0 when the node is empty and, with --exit, has exited. Returns 1 after a timeout or a
- * failure.
+ * Returns 0 when the node is empty and, with --exit, has exited. Returns 1 after a timeout, a
+ * refusal or a failure.
  */
 int drain(struct client *c, const struct options *o)
 {
@@ -140,8 +160,8 @@ int drain(struct client *c, const struct options *o)
 	bool done;
 
 	begin_ns = reported_ns = rp_loop_now_ns(c->loop);
-	r = drain_ask(c, "begin", o->exit, o->exit && wait_ns > 0);
-	while (r && !is_empty(r) && rp_loop_now_ns(c->loop) - begin_ns < wait_ns) {
+	r = drain_ask(c, "begin", o);
+	while (r && !is_empty(r) && (r->asking || rp_loop_now_ns(c->loop) - begin_ns < wait_ns)) {
 		Ringpost__V1__DrainReply *next;
 
 		pause_for(c, POLL_NS, NULL);
@@ -149,13 +169,13 @@ int drain(struct client *c, const struct options *o)
 			drain_print(stderr, r);
 			reported_ns = rp_loop_now_ns(c->loop);
 		}
-		next = drain_ask(c, "ask", false, false);
+		next = drain_ask(c, is_refused(r) ? "begin" : "ask", o);
 		ringpost__v1__drain_reply__free_unpacked(r, NULL);
 		r = next;
 	}
 	if (!r)
 		return 1;
-	done = wait_ns == 0 || is_empty(r);
+	done = (wait_ns == 0 && !is_refused(r)) || is_empty(r);
 	spent_ns = RP_MIN(rp_loop_now_ns(c->loop) - begin_ns, wait_ns);
 	if (done && o->exit && wait_ns > 0)
 		done = c->node ? wait_for_departure(c, wait_ns - spent_ns)
@@ -167,7 +187,7 @@ int undrain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__DrainReply *r;
 
-	r = drain_ask(c, "end", false, false);
+	r = drain_ask(c, "end", o);
 	if (!r)
 		return 1;
 	if (o->json)
@@ -175,4 +195,27 @@ int undrain(struct client *c, const struct options *o)
 	printf("%s: the node accepts queues and consumers again\n", r->state);
 	ringpost__v1__drain_reply__free_unpacked(r, NULL);
 	return 0;
+}
+
+/* Returns 0 if it is safe to stop the node, and otherwise 1. */
+int safe_to_stop(struct client *c, const struct options *o)
+{
+	Ringpost__V1__SafeToStopRequest q = RINGPOST__V1__SAFE_TO_STOP_REQUEST__INIT;
+	Ringpost__V1__SafeToStopReply *r = call_unpack(c, "/ringpost.v1.Admin/SafeToStop", &q.base,
+		&ringpost__v1__safe_to_stop_reply__descriptor);
+	int rc;
+
+	if (!r)
+		return 1;
+	rc = r->safe ? 0 : 1;
+	if (o->json)
+		rc = json_print_response("ringpost.safe_to_stop", &r->base) != 0 ? 1 : rc;
+	else if (r->safe)
+		puts("safe to stop");
+	else
+		printf("not safe to stop: %s\n", r->obstacle);
+	if (!o->json && r->warning[0])
+		printf("warning: %s\n", r->warning);
+	ringpost__v1__safe_to_stop_reply__free_unpacked(r, NULL);
+	return rc;
 }

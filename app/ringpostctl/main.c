@@ -40,13 +40,13 @@ static bool needs_own_connection(const struct options *o)
 	       fails_over(o);
 }
 
-/* Returns true for the commands that change one node. */
-static bool changes_one_node(const struct options *o)
+/* Returns true for the commands that change one node, or whose answer holds for one node. */
+static bool concerns_one_node(const struct options *o)
 {
 	int (*command)(struct client *, const struct options *) = commands[o->command];
 
-	return command == drain || command == undrain || command == reload ||
-	       (command == log_levels && (o->argc > 0 || o->reset));
+	return command == drain || command == undrain || command == safe_to_stop ||
+	       command == reload || (command == log_levels && (o->argc > 0 || o->reset));
 }
 
 static int command_run(const struct options *o)
@@ -58,10 +58,10 @@ static int command_run(const struct options *o)
 		return bad_usage(
 			"this command does not take --node; connect to the node with --endpoints");
 	/* The command would hit whichever endpoint happens to accept the connection first. */
-	if (changes_one_node(o) && !o->node && !o->local && o->endpoints &&
+	if (concerns_one_node(o) && !o->node && !o->local && o->endpoints &&
 		strchr(o->endpoints, ','))
 		return bad_usage(
-			"this command changes one node, but there are several endpoints; name the node with --node");
+			"this command is for one node, but there are several endpoints; name the node with --node");
 	rc = client_open(&c, o, fails_over(o));
 	if (rc == 0 && o->node)
 		rc = cluster_select_node(&c, o->node);

@@ -217,6 +217,7 @@ static int option_store(struct options *o, const char *name, char *value)
 		{"--reset", &o->reset},
 		{"--sum", &o->sum},
 		{"--exit", &o->exit},
+		{"--force", &o->force},
 		{"--create", &o->create},
 		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},

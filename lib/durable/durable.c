@@ -831,6 +831,43 @@ void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	}
 }
 
+static void describe_for_stop(const struct durable_queue *dq, struct rp_stop_queue *out)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	const struct rp_durable_record *r = &dq->record;
+
+	*out = (struct rp_stop_queue){.name = queue_name(dq->q),
+		.storage = r->storage,
+		.has_complete_copy = record_has_own_copy(dq),
+		.is_on_disk = dq->copy && copy_is_on_disk(dq->copy),
+		.messages = dq->copy ? dq->copy->logs[SPACE_MESSAGES]->live : 0,
+		.is_offline = dq->refusal == RP_Q_OFFLINE,
+		.is_candidate = follower_is_candidate(dq)};
+	for (uint32_t i = 0; i < settings->node_count; i++)
+		out->node_count += !queue_isolated(dq->d->qs, dq->q, settings->nodes[i]);
+	for (unsigned i = 0; i < r->count; i++) {
+		if (r->copy_set[i].node != self_of(dq))
+			out->others[out->other_count++] = (struct rp_stop_copy){r->copy_set[i].node,
+				dq->leader ? leader_standing(dq, r->copy_set[i])
+					   : election_standing(dq, r->copy_set[i])};
+	}
+}
+
+void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check)
+{
+	struct rp_stop_queue queue;
+	struct rp_list *n;
+
+	d->qs->now_ns = now_ns;
+	rp_list_foreach (n, &d->queues) {
+		/* A queue without a copy set has no messages. */
+		if (queue_of(n)->record.count == 0)
+			continue;
+		describe_for_stop(queue_of(n), &queue);
+		rp_stop_check_add(check, &queue);
+	}
+}
+
 void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats)
 {
 	struct rp_durable_info info;
@@ -868,7 +905,7 @@ uint64_t rp_durable_message_count(const struct rp_queues *qs)
 	rp_list_foreach (n, &qs->durable->queues) {
 		const struct leader *l = queue_of(n)->leader;
 
-		if (l && l->state && queue_of(n)->copy->on_disk)
+		if (l && l->state)
 			count += backlog_depth(l->state);
 	}
 	return count;

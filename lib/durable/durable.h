@@ -21,6 +21,7 @@
 
 /** The durable queues of one shard. */
 struct rp_durable;
+struct rp_stop_check;
 
 /** The largest number of copies of one queue. */
 #define RP_DURABLE_COPIES_MAX 5
@@ -254,6 +255,9 @@ struct rp_durable_info {
 void rp_durable_list(struct rp_durable *d, uint64_t now_ns,
 	void (*fn)(void *ctx, const struct rp_durable_info *info), void *ctx);
 
+/** Adds each durable queue of the shard to a check for a safe stop; see safety.h. */
+void rp_durable_check_stop(struct rp_durable *d, uint64_t now_ns, struct rp_stop_check *check);
+
 /** The counters of a shard: X(name, help text). */
 #define RP_DURABLE_COUNTERS(X)                                                                              \
 	X(takeovers, "Times that this node became the dispatcher of a durable queue")                       \
@@ -307,7 +311,7 @@ struct rp_durable_stats {
 void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_stats *stats);
 
 /**
- * Returns the number of an engine's messages that belong to queues on disk, which a stop does not
- * lose. The engine need not have durable queues.
+ * Returns the number of an engine's messages that belong to durable queues. The engine need not
+ * have durable queues.
  */
 uint64_t rp_durable_message_count(const struct rp_queues *qs);

@@ -29,6 +29,7 @@
 #include <base/util/log.h>
 #include <durable/durable.h>
 #include <durable/format.h>
+#include <durable/safety.h>
 #include <queue/journal.h>
 #include <queue/replica.h>
 
@@ -457,6 +458,7 @@ struct durable_queue {
 	struct frame_durable reported;
 	struct buffer parts; /**< The changes of the frames with FLAG_MORE; see follower.c. */
 	uint64_t disk_full_until_ns; /**< Until then, the follower reports no space for a move. */
+	bool was_full;		     /**< This node has given up a refill for lack of space. */
 	/** The delivery state of the previous dispatcher, and the frame with the last part. */
 	struct buffer handover;
 	struct frame_durable handover_frame;
@@ -1033,6 +1035,9 @@ uint64_t leader_successor(const struct durable_queue *dq);
 /** Fills the state and the copies of `info`. */
 void leader_describe(const struct durable_queue *dq, struct rp_durable_info *info);
 
+/** Returns what the dispatcher knows about another node's copy in the copy set. */
+enum rp_copy_standing leader_standing(const struct durable_queue *dq, struct rp_durable_copy_id m);
+
 /* ---- follower.c ---- */
 
 /** Handles a frame from the dispatcher. Returns false if the frame is malformed. */
@@ -1041,6 +1046,9 @@ bool follower_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 
 /** Reports the follower's progress, or ends a session that cannot continue. */
 void follower_step(struct durable_queue *dq);
+
+/** Returns true if this node can hold a copy, and the dispatcher would choose this node for one. */
+bool follower_is_candidate(const struct durable_queue *dq);
 
 /** Frees the changes of a batch that has not arrived completely. */
 void follower_drop_parts(struct durable_queue *dq);
@@ -1055,6 +1063,10 @@ uint8_t election_memory_flag(const struct queue *q);
 
 /** Returns true if the node of an in-sync copy is reachable, and is known to have that copy. */
 bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy_id m);
+
+/** Returns what a node that does not dispatch knows about another node's copy in the copy set. */
+enum rp_copy_standing election_standing(
+	const struct durable_queue *dq, struct rp_durable_copy_id m);
 
 /** Creates the record or looks for the dispatcher, on a node that neither leads nor follows. */
 void election_step(struct durable_queue *dq);

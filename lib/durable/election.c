@@ -213,6 +213,17 @@ bool election_is_complete(const struct durable_queue *dq, struct rp_durable_copy
 	return reaches(dq, m.node) && a && a->frame.incarnation == m.incarnation;
 }
 
+enum rp_copy_standing election_standing(const struct durable_queue *dq, struct rp_durable_copy_id m)
+{
+	const struct answer *a = answer_find(dq, m.node);
+
+	if (a && a->frame.incarnation != m.incarnation)
+		return RP_COPY_INCOMPLETE;
+	/* A live dispatcher removes an incomplete copy from the record at once. */
+	return reaches(dq, m.node) && (a || dq->session || dq->confirmed) ? RP_COPY_COMPLETE
+									  : RP_COPY_UNCONFIRMED;
+}
+
 /* The state of the copy set, including this node's copy. */
 struct survey {
 	unsigned silent, unreachable, complete;

@@ -48,6 +48,21 @@ static bool is_full(const struct durable_queue *dq)
 	return refusal == RP_Q_INDEX_FULL ? copy_index_exceeds(dq->d, 5) : refusal != RP_Q_OK;
 }
 
+bool follower_is_candidate(const struct durable_queue *dq)
+{
+	const struct rp_durable_settings *settings = &dq->d->settings;
+	bool is_member = false;
+
+	for (uint32_t i = 0; i < settings->node_count; i++)
+		is_member |= settings->nodes[i] == self_of(dq);
+	if (!is_member || dq->was_full || is_full(dq) ||
+		queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher))
+		return false;
+	if (dq->copy && dq->copy->foreign && dq->copy->by_uid.key != dq->record.uid)
+		return false;
+	return !dq->d->disk.failed || dq->record.storage.durability != RP_QUEUE_DISK;
+}
+
 /* Lists the next ids of the copy. The keys follow when all messages have been listed. */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
@@ -223,6 +238,7 @@ void follower_step(struct durable_queue *dq)
 	if (copy->incarnation != dq->session_incarnation ||
 		(is_full(dq) && dq->record.count > 0 && copy->applied.sequence == 0 &&
 			!record_has_own_copy(dq))) {
+		dq->was_full |= is_full(dq);
 		refuse(dq, dq->record.dispatcher, dq->session, 0);
 		dq->session = 0;
 		return;

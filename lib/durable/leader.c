@@ -918,3 +918,13 @@ void leader_describe(const struct durable_queue *dq, struct rp_durable_info *inf
 		: in_sync < dq->record.storage.copies ? RP_DURABLE_DEGRADED
 						      : RP_DURABLE_OK;
 }
+
+enum rp_copy_standing leader_standing(const struct durable_queue *dq, struct rp_durable_copy_id m)
+{
+	const struct remote_copy *remote = remote_find(dq->leader, m.node);
+
+	if (remote && remote->incarnation && remote->incarnation != m.incarnation)
+		return RP_COPY_INCOMPLETE;
+	return remote && remote->sequence > 0 && !is_slow(dq, remote) ? RP_COPY_COMPLETE
+								      : RP_COPY_UNCONFIRMED;
+}

@@ -22,6 +22,7 @@ from ports import free_port
 
 SKIP = 77
 EXIT_MESSAGES_LOST = 16
+WAITS_TO_STOP = "waiting for a safe stop"
 
 
 def skip(reason):
@@ -157,15 +158,32 @@ class Node:
             return f.read()
 
     def stop(self, sig=signal.SIGTERM, seconds=60):
-        """Signals the process, waits for it and returns its exit status. Returns None if it is not running."""
+        """Signals the process, waits for it and returns its exit status. Returns None if it is not running.
+
+        While another node is down, a stop may never become safe. A second signal then ends the node's wait.
+        """
         if not self.process:
             return None
         if self.process.poll() is None:
+            start = os.path.getsize(self.log.name)
             self.process.send_signal(sig)
+            if any(not n.process or n.process.poll() is not None for n in self.cluster.nodes if n is not self):
+                self.end_wait(start, seconds)
         status = self.process.wait(timeout=seconds)
         self.process = None
         self.log.close()
         return status
+
+    def end_wait(self, log_offset, seconds):
+        """Sends a second signal if the node logs, before it exits, that it waits for a safe stop."""
+        end = time.monotonic() + seconds
+        with open(self.log.name, "rb") as log:
+            while self.process.poll() is None and time.monotonic() < end:
+                log.seek(log_offset)
+                if WAITS_TO_STOP.encode() in log.read():
+                    self.process.terminate()
+                    return
+                time.sleep(0.01)
 
     def print_stacks(self):
         if shutil.which("gdb"):

@@ -24,7 +24,7 @@ from secure_cluster import DEADLINE_S, PASSWORD, SecureCluster, b64
 
 BINARIES, SCENARIO = sys.argv[1:3]
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History")
-OTHERS = ("Clear", "Cancel", "Drain", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats")
+OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats")
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
 
 

@@ -147,6 +147,9 @@ static void on_readyz(struct rp_http_request *request, void *ctx)
 						       : "etcdserver: no leader");
 	if (status.draining && !excluded(request, "drain"))
 		probe_add(&probe, "drain", "this node is draining");
+	if (status.refilling && !excluded(request, "refill"))
+		probe_add(&probe, "refill",
+			"this node does not have its copies of the durable queues yet");
 	for (uint32_t i = 0; i < status.condition_count; i++) {
 		const struct rp_api_condition *c = &status.conditions[i];
 

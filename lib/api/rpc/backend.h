@@ -121,6 +121,7 @@ struct rp_api_status {
 	uint32_t error_count;
 	const char *unhealthy; /**< NULL, or the reason why /health must report a failure. */
 	bool draining;	       /**< /readyz fails, so that load balancers send no new clients. */
+	bool refilling; /**< /readyz fails, so that an orchestrator restarts no other node. */
 	const struct rp_api_condition *conditions;
 	uint32_t condition_count;
 };

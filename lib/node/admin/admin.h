@@ -50,6 +50,16 @@ struct rp_admin_drain_progress {
 	uint32_t messages;     /**< messages that this node still stores */
 	uint32_t consumers;    /**< consumers and workers that are connected to this node */
 	uint32_t peers_online; /**< peers that could take over the queues */
+	bool is_asking; /**< the drain has not started, and awaits the check for a safe stop */
+	/** As in DrainReply. The strings are valid until the next loop iteration. */
+	const char *obstacle, *warning;
+};
+
+/** The options of a drain. */
+enum rp_drain_flag {
+	RP_DRAIN_EXIT = 1,  /**< the node stops when the drain is complete */
+	RP_DRAIN_FORCE = 2, /**< the drain goes ahead even if a stop is not safe */
+	RP_DRAIN_WAIT = 4,  /**< the node waits for a safe stop, instead of refusing the drain */
 };
 
 /** The outcome of a reload. Free `report` and `changes` with their own functions. */
@@ -83,10 +93,10 @@ struct rp_admin_ops {
 	/** Reloads the configuration. */
 	void (*reload)(void *ctx, struct rp_admin_reload *result);
 	/**
-	 * Starts a drain. With `exit`, the node stops when the drain is complete. `exit_fd` is -1,
+	 * Starts a drain. `flags` is a set of enum rp_drain_flag. `exit_fd` is -1,
 	 * or a socket that the callee takes over and keeps open until the node has exited.
 	 */
-	void (*drain_begin)(void *ctx, bool exit, int exit_fd);
+	void (*drain_begin)(void *ctx, unsigned flags, int exit_fd);
 	/** Cancels a drain. */
 	void (*drain_cancel)(void *ctx);
 	/** Returns the remaining work, which the service is about to report to a client. */

@@ -10,7 +10,7 @@
 #include <node/admin/endpoint_filter.h>
 #include <node/admin/method.h>
 
-#define ADMIN_METHODS_MAX 32
+#define ADMIN_METHODS_MAX 48
 
 /** A registered method: the entries that the gRPC server knows, and the handlers behind the check.
  */

@@ -24,6 +24,9 @@ static void drain_reply(struct rp_admin *admin, struct admin_request *a)
 	r.messages = left.messages;
 	r.consumers = left.consumers;
 	r.targets = left.peers_online;
+	r.asking = left.is_asking;
+	r.obstacle = (char *)left.obstacle;
+	r.warning = (char *)left.warning;
 	admin_reply(a->call, &r.base);
 }
 
@@ -48,7 +51,8 @@ static void on_drain(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 				"ringpost: the node has no free file descriptor; try again");
 			goto out;
 		}
-		admin->ops->drain_begin(admin->ctx, q->exit, fd);
+		admin->ops->drain_begin(admin->ctx,
+			(q->exit ? RP_DRAIN_EXIT : 0) | (q->force ? RP_DRAIN_FORCE : 0), fd);
 	} else if (strcmp(q->act, "end") == 0) {
 		admin->ops->drain_cancel(admin->ctx);
 	} else if (strcmp(q->act, "ask") != 0) {

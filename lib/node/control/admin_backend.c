@@ -76,9 +76,9 @@ static void reload(void *ctx, struct rp_admin_reload *result)
 	control_reload(ctx, result);
 }
 
-static void drain_begin(void *ctx, bool exit, int exit_fd)
+static void drain_begin(void *ctx, unsigned flags, int exit_fd)
 {
-	control_drain_begin(ctx, exit, exit_fd);
+	control_drain_begin(ctx, flags, exit_fd);
 }
 
 static void drain_cancel(void *ctx)
@@ -164,6 +164,8 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 
 	if (rc == 0)
 		rc = rp_admin_create(&config, &ctl->admin);
+	if (rc == 0)
+		rc = control_safety_admin_register(ctl->admin);
 	return rc == 0 ? control_redis_admin_register(ctl->admin) : rc;
 }
 

@@ -54,6 +54,7 @@ static const struct control_component *const components[] = {
 	&control_auth_component,
 	&control_admin_backend_component,
 	&control_durable_component,
+	&control_safety_component,
 	&control_prometheus_component,
 	&control_telemetry_component,
 	/*
@@ -197,9 +198,9 @@ void rp_control_destroy(struct rp_control *ctl)
 	free(ctl);
 }
 
-uint64_t rp_control_messages_in_memory(struct rp_control *ctl)
+uint64_t rp_control_messages_lost(struct rp_control *ctl)
 {
-	return control_redis_messages_in_memory(ctl);
+	return control_redis_messages_in_memory(ctl) + control_safety_messages_lost(ctl);
 }
 
 struct rp_loop *rp_control_loop(struct rp_control *ctl)

@@ -34,6 +34,7 @@
 #include <node/control/grpc_services.h>
 #include <node/control/raft.h>
 #include <node/control/redis.h>
+#include <node/control/safety.h>
 #include <node/control/stop.h>
 #include <node/control/tls.h>
 
@@ -84,6 +85,7 @@ struct rp_control {
 	struct control_raft raft;
 	struct control_durable durable;
 	struct control_redis redis;
+	struct control_safety safety;
 	struct rp_ring_secrets secrets;
 	struct control_services services;
 	struct rp_shm *shm;
@@ -193,7 +195,7 @@ static inline bool control_redis_serves(void *ctx, struct rp_span name)
 /** Returns true from the start of a drain until its cancellation. */
 static inline bool control_is_draining(const struct rp_control *ctl)
 {
-	return ctl->drain.state != CONTROL_DRAIN_OFF;
+	return ctl->drain.state > CONTROL_DRAIN_ASKING;
 }
 
 /** Returns true once a stop has closed the listeners. */

@@ -13,6 +13,7 @@
 #include <node/control/sinks.h>
 
 #define POLL_NS (100 * RP_NS_PER_MS)
+#define ASKING_POLL_NS (5 * RP_NS_PER_MS)
 /* A drained node waits this long before it exits, so that polling clients see "drained". */
 #define EXIT_DELAY_NS (1 * RP_NS_PER_S)
 /* The delay is longer while a client that waits for the exit has not seen "drained". */
@@ -24,8 +25,7 @@ static void set_state(struct rp_control *ctl, enum control_drain_state state)
 
 	if (state == d->state)
 		return;
-	d->state = state;
-	if (state == CONTROL_DRAIN_OFF) {
+	if (state == CONTROL_DRAIN_OFF && control_is_draining(ctl)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drain cancelled");
 	} else if (state == CONTROL_DRAIN_FLUSHING_SINKS) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining");
@@ -33,6 +33,7 @@ static void set_state(struct rp_control *ctl, enum control_drain_state state)
 		d->drained_ns = rp_loop_now_ns(ctl->loop);
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drained: no queue, message or consumer is left");
 	}
+	d->state = state;
 }
 
 static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
@@ -63,30 +64,19 @@ static void on_snapshot(void *arg)
 	struct control_drain *d = &ctl->drain;
 	struct rp_admin_drain_progress left = count_remaining(ctl);
 	bool empty = left.queues == 0 && left.messages == 0 && left.consumers == 0;
+	bool may_stop = ctl->safety.verdict == CONTROL_VERDICT_SAFE || (d->flags & RP_DRAIN_FORCE);
 	uint64_t delay_ns = d->exit_waiter_unaware ? EXIT_DELAY_UNAWARE_NS : EXIT_DELAY_NS;
 
-	if (d->state == CONTROL_DRAIN_OFF || control_is_stopping(ctl))
+	if (!control_is_draining(ctl) || control_is_stopping(ctl))
 		return;
 	if (d->state != CONTROL_DRAIN_FLUSHING_SINKS)
-		set_state(ctl, empty ? CONTROL_DRAIN_DRAINED : CONTROL_DRAIN_TRANSFERRING);
-	if (d->state == CONTROL_DRAIN_DRAINED && d->exit &&
+		set_state(ctl,
+			empty && may_stop ? CONTROL_DRAIN_DRAINED : CONTROL_DRAIN_TRANSFERRING);
+	if (d->state == CONTROL_DRAIN_DRAINED && (d->flags & RP_DRAIN_EXIT) &&
 		rp_loop_now_ns(ctl->loop) - d->drained_ns >= delay_ns)
 		rp_control_request_stop(ctl);
 	else
 		rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
-}
-
-static void on_timer(void *ctx)
-{
-	struct rp_control *ctl = ctx;
-
-	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_nats_busy(ctl) &&
-		!control_sinks_busy(ctl)) {
-		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
-		control_limits_update_shards(ctl, ctl->conf);
-		control_kick(ctl);
-	}
-	rp_snapshots_wait(&ctl->snapshots, on_snapshot, ctl);
 }
 
 static void exit_waiter_add(struct control_drain *d, int fd)
@@ -107,15 +97,48 @@ static void exit_waiters_close(struct control_drain *d)
 	d->exit_waiter_unaware = false;
 }
 
-void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd)
+void control_drain_cancel(struct rp_control *ctl)
 {
 	struct control_drain *d = &ctl->drain;
+	bool was_draining = control_is_draining(ctl);
 
-	d->exit |= exit;
-	if (exit_fd >= 0)
-		exit_waiter_add(d, exit_fd);
-	if (d->state != CONTROL_DRAIN_OFF)
+	d->flags = 0;
+	d->refusal[0] = '\0';
+	exit_waiters_close(d);
+	if (d->state == CONTROL_DRAIN_OFF)
 		return;
+	set_state(ctl, CONTROL_DRAIN_OFF);
+	rp_loop_timer_cancel(&d->timer);
+	control_safety_intend(ctl, RP_STOP_NONE, false);
+	if (!was_draining)
+		return;
+	control_components_drain(ctl, false);
+	control_limits_update_shards(ctl, ctl->conf);
+	control_kick(ctl);
+}
+
+/* Starts or refuses the drain once the answer is known. */
+static void await_answer(struct rp_control *ctl)
+{
+	struct control_drain *d = &ctl->drain;
+	enum control_verdict verdict = ctl->safety.verdict;
+
+	if (verdict == CONTROL_VERDICT_PENDING) {
+		rp_loop_timer_in(ctl->loop, &d->timer, ASKING_POLL_NS);
+		return;
+	}
+	if (verdict == CONTROL_VERDICT_UNSAFE && !(d->flags & RP_DRAIN_FORCE)) {
+		if (d->flags & RP_DRAIN_WAIT)
+			rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
+		else
+			control_drain_cancel(ctl);
+		memcpy(d->refusal, ctl->safety.reasons.obstacle, sizeof(d->refusal));
+		return;
+	}
+	if (verdict == CONTROL_VERDICT_UNSAFE)
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain is forced although %s",
+			ctl->safety.reasons.obstacle);
+	d->refusal[0] = '\0';
 	set_state(ctl, CONTROL_DRAIN_FLUSHING_SINKS);
 	control_components_drain(ctl, true);
 	if (!control_nats_busy(ctl) && !control_sinks_busy(ctl))
@@ -125,30 +148,52 @@ void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd)
 	control_kick(ctl);
 }
 
-void control_drain_cancel(struct rp_control *ctl)
+static void on_timer(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+
+	if (ctl->drain.state == CONTROL_DRAIN_ASKING) {
+		await_answer(ctl);
+		return;
+	}
+	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_nats_busy(ctl) &&
+		!control_sinks_busy(ctl)) {
+		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
+		control_limits_update_shards(ctl, ctl->conf);
+		control_kick(ctl);
+	}
+	rp_snapshots_wait(&ctl->snapshots, on_snapshot, ctl);
+}
+
+void control_drain_begin(struct rp_control *ctl, unsigned flags, int exit_fd)
 {
 	struct control_drain *d = &ctl->drain;
 
-	d->exit = false;
-	exit_waiters_close(d);
-	if (d->state == CONTROL_DRAIN_OFF)
+	if (d->state == CONTROL_DRAIN_OFF || (flags & ~d->flags & RP_DRAIN_FORCE))
+		control_safety_intend(ctl, RP_STOP_DRAIN, flags & RP_DRAIN_FORCE);
+	d->flags |= flags;
+	if (exit_fd >= 0)
+		exit_waiter_add(d, exit_fd);
+	if (d->state != CONTROL_DRAIN_OFF)
 		return;
-	set_state(ctl, CONTROL_DRAIN_OFF);
-	control_components_drain(ctl, false);
-	control_limits_update_shards(ctl, ctl->conf);
-	rp_loop_timer_cancel(&d->timer);
-	control_kick(ctl);
+	set_state(ctl, CONTROL_DRAIN_ASKING);
+	await_answer(ctl);
 }
 
 struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl)
 {
 	struct control_drain *d = &ctl->drain;
+	struct rp_admin_drain_progress left = count_remaining(ctl);
 
+	left.is_asking =
+		d->state == CONTROL_DRAIN_ASKING && !((d->flags & RP_DRAIN_WAIT) && d->refusal[0]);
+	left.obstacle = control_is_draining(ctl) ? ctl->safety.reasons.obstacle : d->refusal;
+	left.warning = control_is_draining(ctl) ? ctl->safety.reasons.warning : "";
 	if (d->state == CONTROL_DRAIN_DRAINED && d->exit_waiter_unaware) {
 		d->exit_waiter_unaware = false;
 		d->drained_ns = rp_loop_now_ns(ctl->loop);
 	}
-	return count_remaining(ctl);
+	return left;
 }
 
 static int drain_init(struct rp_control *ctl, struct control_error *error)

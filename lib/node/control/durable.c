@@ -119,8 +119,7 @@ static void shard_on_record(void *ctx, void *mail)
 	free(m);
 }
 
-/* Sends the present values of the records that have changed to their shards. */
-static void send_changed(void *ctx)
+void durable_send_changed(void *ctx)
 {
 	struct durable_host *h = ctx;
 	struct rp_durable_mail *m;
@@ -198,7 +197,7 @@ static void on_tick(void *ctx)
 	tick.free_bytes = rp_durable_files_free_bytes(h->files);
 	tick.becomes_ready = ctl->raft.ready && !h->ready;
 	h->ready = ctl->raft.ready;
-	send_changed(h);
+	durable_send_changed(h);
 	for (uint32_t i = 0; i < h->shard_count; i++) {
 		struct tick_mail *m = malloc(sizeof(*m));
 
@@ -274,7 +273,7 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 	RP_ASSERT(h != NULL);
 	h->ctl = ctl;
 	h->shard_count = ctl->config.self.shards;
-	rp_loop_task_setup(&h->task, send_changed, h);
+	rp_loop_task_setup(&h->task, durable_send_changed, h);
 	rp_loop_timer_setup(&h->timer, on_tick, h);
 	rp_durable_registry_init(&h->registry, ctl->raft.host->raft, on_change, h);
 	owner = rp_storage_identity(ctl->raft.host->data->storage)->disk;

@@ -35,3 +35,6 @@ static inline uint64_t durable_now(const struct durable_shard *s)
 {
 	return rp_engine_now(rp_shard_engine(s->shard));
 }
+
+/** Sends the records that have changed to their shards. `ctx` is the struct durable_host. */
+void durable_send_changed(void *ctx);

@@ -139,7 +139,8 @@ static void backend_status(void *ctx, struct rp_api_status *status)
 		.raft_index = revision,
 		.raft_applied_index = revision,
 		.unhealthy = ready ? NULL : "FIRST SYNC NOT DONE",
-		.draining = control_is_draining(ctl),
+		.draining = control_is_draining(ctl) || ctl->stop.state != CONTROL_STOP_NONE,
+		.refilling = ctl->safety.awaits_refill,
 	};
 	control_health_status(ctl, status);
 }

@@ -526,7 +526,8 @@ static void health_fini(struct rp_control *ctl)
 void control_health_publish(struct rp_control *ctl)
 {
 	rp_health_set(ctl->services.health, control_is_ready(ctl) && !control_is_draining(ctl) &&
-						    !control_is_stopping(ctl) &&
+						    ctl->stop.state == CONTROL_STOP_NONE &&
+						    !ctl->safety.awaits_refill &&
 						    !ctl->health->fails_readiness);
 }
 

@@ -72,7 +72,7 @@ void rp_control_pause(struct rp_control *ctl, uint64_t ns)
 void rp_control_drain(struct rp_control *ctl, bool on)
 {
 	if (on)
-		control_drain_begin(ctl, false, -1);
+		control_drain_begin(ctl, RP_DRAIN_WAIT, -1);
 	else
 		control_drain_cancel(ctl);
 }

@@ -155,6 +155,7 @@ static void on_run(void *ctx)
 	struct control_raft_host *h = ctx;
 	struct rp_control *ctl = h->ctl;
 	struct rp_repl_now now = control_now(ctl);
+	bool was_ready = ctl->raft.ready;
 	uint64_t next_ns;
 
 	/* A leader that stops spares the cluster an election timeout. */
@@ -186,6 +187,8 @@ static void on_run(void *ctx)
 		control_auth_review(ctl);
 		control_on_store_ready(ctl);
 	}
+	if (ctl->raft.ready && !was_ready)
+		control_safety_update(ctl);
 	end_handle(h, ctl->raft.status->end);
 }
 

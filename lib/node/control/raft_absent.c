@@ -20,6 +20,22 @@ void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }
 
+const struct control_component control_safety_component = {.name = "safe stop"};
+
+void control_safety_intend(struct rp_control *ctl, enum rp_stop_kind kind, bool is_firm)
+{
+}
+
+uint64_t control_safety_messages_lost(struct rp_control *ctl)
+{
+	return 0;
+}
+
+int control_safety_admin_register(struct rp_admin *admin)
+{
+	return 0;
+}
+
 bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
 {
 	return false;

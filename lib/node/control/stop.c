@@ -13,7 +13,7 @@
 
 /* The longest wait for the links to close. */
 #define LINK_CLOSE_NS (500 * RP_NS_PER_MS)
-#define SINK_POLL_NS (5 * RP_NS_PER_MS)
+#define WAIT_POLL_NS (5 * RP_NS_PER_MS)
 
 /* The phase numbers that rp_broker_stop() sends to the shards, and that the shards return. */
 #define SHARD_PHASE_TRANSFER 1
@@ -24,14 +24,17 @@ static void next_phase(struct rp_control *ctl)
 	struct control_stop *stop = &ctl->stop;
 
 	stop->shards_done = 0;
-	if (stop->state == CONTROL_STOP_FLUSHING_SINKS) {
+	if (stop->state == CONTROL_STOP_WAITING) {
 		stop->state = CONTROL_STOP_TRANSFERRING;
-		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "stopping");
+		if (ctl->safety.verdict == CONTROL_VERDICT_UNSAFE)
+			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "stopping although %s",
+				ctl->safety.reasons.obstacle);
+		else
+			RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "stopping");
 		if (ctl->config.events.stopping)
 			ctl->config.events.stopping(ctl->config.events.ctx);
 		rp_grpc_server_close_listeners(ctl->server);
 		control_shm_stop(ctl);
-		control_health_publish(ctl);
 		rp_redis_backend_evict_all(ctl->redis.backend);
 		rp_api_stop(ctl->api);
 		rp_broker_stop(ctl->broker, SHARD_PHASE_TRANSFER);
@@ -47,18 +50,36 @@ static void next_phase(struct rp_control *ctl)
 	control_kick(ctl);
 }
 
+/* Without a majority, the node can neither record its intent nor see a copy set change. */
+static bool awaits_safety(struct rp_control *ctl)
+{
+	if (ctl->safety.verdict == CONTROL_VERDICT_SAFE || !ctl->safety.has_majority ||
+		(control_is_draining(ctl) && (ctl->drain.flags & RP_DRAIN_FORCE)))
+		return false;
+	if (ctl->safety.verdict == CONTROL_VERDICT_UNSAFE && !ctl->stop.has_logged_wait) {
+		ctl->stop.has_logged_wait = true;
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"waiting for a safe stop, until stop.grace_ms has passed or a second signal arrives: %s",
+			ctl->safety.reasons.obstacle);
+	}
+	return true;
+}
+
 /*
- * Ends a phase that has timed out. Waits for busy sinks and for NATS clients, whose messages would
- * otherwise be processed twice.
+ * Ends a phase that has timed out. Waits for a safe stop, for busy sinks and for NATS clients,
+ * whose messages would otherwise be processed twice.
  */
 static void on_timer(void *ctx)
 {
 	struct rp_control *ctl = ctx;
+	bool is_waiting = ctl->stop.state == CONTROL_STOP_WAITING;
+	bool has_clients = is_waiting && control_nats_busy(ctl);
 
-	if (ctl->stop.state == CONTROL_STOP_FLUSHING_SINKS &&
-		(control_nats_busy(ctl) || control_sinks_busy(ctl) || ctl->raft.handing_over) &&
-		rp_loop_now_ns(ctl->loop) < ctl->stop.sinks_deadline_ns)
-		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, SINK_POLL_NS);
+	if (is_waiting &&
+		(awaits_safety(ctl) || has_clients || control_sinks_busy(ctl) ||
+			(ctl->raft.handing_over && ctl->safety.has_majority)) &&
+		rp_loop_now_ns(ctl->loop) < ctl->stop.wait_deadline_ns)
+		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, WAIT_POLL_NS);
 	else
 		next_phase(ctl);
 }
@@ -68,16 +89,18 @@ void control_stop_begin(struct rp_control *ctl)
 	struct control_stop *stop = &ctl->stop;
 
 	if (stop->state == CONTROL_STOP_NONE) {
-		stop->state = CONTROL_STOP_FLUSHING_SINKS;
+		stop->state = CONTROL_STOP_WAITING;
+		control_safety_intend(ctl, RP_STOP_EXIT, true);
+		control_health_publish(ctl);
 		control_sinks_pause(ctl, true);
 		ctl->raft.handing_over =
 			ctl->raft.kv && ctl->raft.status->leader == ctl->config.self.node;
 		if (ctl->raft.handing_over)
 			rp_loop_task_post(ctl->loop, &ctl->raft.task);
-		stop->sinks_deadline_ns =
+		stop->wait_deadline_ns =
 			rp_loop_now_ns(ctl->loop) + ctl->conf->stop.grace_ms * RP_NS_PER_MS;
 		on_timer(ctl);
-	} else if (stop->state == CONTROL_STOP_FLUSHING_SINKS) {
+	} else if (stop->state == CONTROL_STOP_WAITING) {
 		next_phase(ctl);
 	} else {
 		stop->state = CONTROL_STOP_DONE;

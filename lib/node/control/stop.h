@@ -15,8 +15,11 @@
 /** The phases of a stop, in order. */
 enum control_stop_state {
 	CONTROL_STOP_NONE,
-	/** The node still serves while the sinks finish their writes, for up to stop.grace_ms. */
-	CONTROL_STOP_FLUSHING_SINKS,
+	/**
+	 * The node still serves until the stop is safe and the sinks have finished their writes,
+	 * for up to stop.grace_ms.
+	 */
+	CONTROL_STOP_WAITING,
 	/**
 	 * The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
 	 */
@@ -30,14 +33,15 @@ enum control_stop_state {
 /** The state of the component. */
 struct control_stop {
 	enum control_stop_state state;
-	uint64_t sinks_deadline_ns; /**< loop time at which CONTROL_STOP_FLUSHING_SINKS times out */
-	uint32_t shards_done;	    /**< shards that have finished the current phase */
+	uint64_t wait_deadline_ns; /**< loop time at which CONTROL_STOP_WAITING times out */
+	bool has_logged_wait;
+	uint32_t shards_done; /**< shards that have finished the current phase */
 	struct rp_loop_timer timer;
 	/** set by any thread; the event loop clears the flag and begins the stop */
 	_Atomic bool requested;
 };
 
-/** Starts the stop. A repeated call skips the wait for the sinks, or else ends the loop at once. */
+/** Starts the stop. A repeated call ends CONTROL_STOP_WAITING, or else ends the loop at once. */
 void control_stop_begin(struct rp_control *ctl);
 
 /**

@@ -710,7 +710,7 @@ struct rp_node *rp_node_create(struct rp_conf *conf, const struct rp_conf_plan *
 /* Stops the shards, and returns the number of messages that are lost with this node. */
 static uint64_t stop_shards(struct rp_node *n)
 {
-	uint64_t lost = rp_control_messages_in_memory(n->ctl);
+	uint64_t lost = 0;
 
 	for (uint32_t s = 0; s < n->shards; s++)
 		rp_shard_request_stop(n->shard[s]);
@@ -718,7 +718,7 @@ static uint64_t stop_shards(struct rp_node *n)
 		rte_eal_wait_lcore(rp_eal_shard_lcore(s));
 		lost += rp_shard_message_count(n->shard[s]);
 	}
-	return lost;
+	return lost + rp_control_messages_lost(n->ctl);
 }
 
 int rp_node_run(struct rp_node *n)

@@ -188,7 +188,10 @@ void rp_ringpost_restart(struct rp_ringpost *rp);
  */
 void rp_ringpost_pause(struct rp_ringpost *rp, uint64_t ns);
 
-/** Starts a drain, as `ringpostctl drain` does, or cancels the drain if `on` is false. */
+/**
+ * Starts a drain as soon as it is safe to stop the node, as `ringpostctl drain` does. Cancels the
+ * drain if `on` is false.
+ */
 void rp_ringpost_drain(struct rp_ringpost *rp, bool on);
 
 /**

@@ -94,7 +94,7 @@ uint32_t rp_shard_iterations(const struct rp_shard *s);
 void rp_shard_request_stop(struct rp_shard *s);
 
 /**
- * Returns the number of messages that the shard has only in memory. Call this function only after
- * the loop has ended.
+ * Returns the number of messages in the shard's memory queues. Call this function only after the
+ * loop has ended.
  */
 uint64_t rp_shard_message_count(struct rp_shard *s);

@@ -53,6 +53,12 @@ foreach name : ['repair', 'scrub', 'lost', 'files', 'unreadable', 'old_version']
 		depends: [ringpostd, ringpostctl], timeout: 600,
 		suite: name in ['repair', 'unreadable', 'old_version'] ? 'integration' : ['integration', 'long'])
 endforeach
+foreach name, args : {'quorum': ['quorum'], 'copies': ['copies'], 'single_node': ['single_node'], 'rolling': ['rolling', '1'],
+		'rolling/full': ['rolling', '20']}
+	test('integration/safe_stop/' + name, find_program('safe_stop.py'), args: [meson.project_build_root() / 'app', args],
+		depends: [ringpostd, ringpostctl], suite: name == 'rolling/full' ? ['integration', 'long'] : 'integration',
+		timeout: name == 'rolling/full' ? 1800 : 300)
+endforeach
 # Each case is SCENARIO/PROTOCOL/SIZE.
 backlog_cases = ['filters/nats/2048', 'retries/libringpost/2048', 'unacked/etcd/2048', 'jobs/libringpost/2048', 'memory/nats/2048']
 long_backlog_cases = ['status_page/nats/2048', 'replay/nats/2048', 'jobs/etcd/200000', 'unacked/etcd/200000']

@@ -448,7 +448,6 @@ static void excuse_messages(unsigned node)
 
 		/* The record says what a copy survives, and a listing would wait for reads. */
 		if (has_raft() && persist_info(node, q->name).messages > 0) {
-			listed += persist_depth_in_memory(node, q->name);
 			has_only_copy[q - scenario.queues] =
 				world_durability(persist_record(q->name)) == RP_QUEUE_MEMORY;
 			continue;

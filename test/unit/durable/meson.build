@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach name : ['files', 'format']
+foreach name : ['files', 'format', 'safety']
 	test('unit/durable/' + name,
 		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable, dep_cmocka]), suite: 'unit')
 endforeach

@@ -717,16 +717,6 @@ struct rp_durable_info persist_info(unsigned node, const char *queue)
 	return info;
 }
 
-uint64_t persist_depth_in_memory(unsigned node, const char *queue)
-{
-	const struct rp_span name = span_of_text(queue);
-	const struct queue *q = directory_find(
-		persist_durable(node, queue)->qs, name, rp_queue_hash(name.data, name.length));
-	const struct leader *l = q && q->durable ? q->durable->leader : NULL;
-
-	return l && l->state && !q->durable->copy->on_disk ? backlog_depth(l->state) : 0;
-}
-
 uint64_t persist_index_bytes(unsigned node, unsigned shard)
 {
 	return persist.nodes[node].disks[shard].durable->cache.index_bytes;

@@ -193,9 +193,6 @@ struct rp_durable *persist_durable(unsigned node, const char *queue);
 /** Describes a queue as a running node sees the queue. The result is zero for an unknown queue. */
 struct rp_durable_info persist_info(unsigned node, const char *queue);
 
-/** Returns the number of messages that a running node dispatches from a copy in memory. */
-uint64_t persist_depth_in_memory(unsigned node, const char *queue);
-
 /** Returns the memory that a shard of a running node counts for the index of its queues on disk. */
 uint64_t persist_index_bytes(unsigned node, unsigned shard);
 

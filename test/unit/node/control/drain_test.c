@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 
 #include <node/control/local_client.h>
+#include <node/control/operations.h>
 
 #include "fixture.h"
 
@@ -23,7 +24,7 @@ static void drain_completes_when_the_shards_are_empty(void **state)
 	node_start("");
 	fixture.fill_snapshot = fill_queues;
 	queues_left = 3;
-	control_drain_begin(ctl, false, -1);
+	control_drain_begin(ctl, 0, -1);
 	run_until(ctl->snapshots.round >= 2);
 	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_TRANSFERRING);
 	assert_int_equal(control_drain_report(ctl).queues, 3);
@@ -41,7 +42,7 @@ static void draining_node_refuses_consumers(void **state)
 
 	node_start("");
 	run_until(rp_repl_ready(rp_broker_repl(ctl->broker)));
-	control_drain_begin(ctl, false, -1);
+	control_drain_begin(ctl, 0, -1);
 	assert_null(control_sink_host(ctl).consume(ctl, queue, 1, &ops, NULL));
 	assert_int_equal(errno, EBUSY);
 	control_drain_cancel(ctl);
@@ -49,11 +50,25 @@ static void draining_node_refuses_consumers(void **state)
 	assert_int_equal(control_drain_report(ctl).consumers, 1);
 }
 
+static void an_unsafe_drain_is_refused_or_waits(void **state)
+{
+	node_start("");
+	ctl->safety.verdict = CONTROL_VERDICT_UNSAFE;
+	strcpy(ctl->safety.reasons.obstacle, "obstacle");
+	control_drain_begin(ctl, 0, -1);
+	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_OFF);
+	assert_string_equal(control_drain_report(ctl).obstacle, "obstacle");
+	rp_control_drain(ctl, true);
+	assert_false(control_is_draining(ctl) || control_drain_report(ctl).is_asking);
+	ctl->safety.verdict = CONTROL_VERDICT_SAFE;
+	run_until(control_is_draining(ctl));
+}
+
 static void exit_survives_a_second_begin(void **state)
 {
 	node_start("");
-	control_drain_begin(ctl, true, -1);
-	control_drain_begin(ctl, false, -1);
+	control_drain_begin(ctl, RP_DRAIN_EXIT, -1);
+	control_drain_begin(ctl, 0, -1);
 	run_until(ctl->stop.requested);
 	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_DRAINED);
 }
@@ -65,11 +80,11 @@ static void cancel_releases_the_clients_that_wait_for_the_exit(void **state)
 
 	node_start("");
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
-	control_drain_begin(ctl, true, pair[0]);
+	control_drain_begin(ctl, RP_DRAIN_EXIT, pair[0]);
 	assert_int_equal(read(pair[1], &byte, 1), -1);
 	control_drain_cancel(ctl);
 	assert_int_equal(read(pair[1], &byte, 1), 0);
-	assert_false(control_is_draining(ctl) || ctl->drain.exit);
+	assert_false(control_is_draining(ctl) || ctl->drain.flags);
 	close(pair[1]);
 }
 
@@ -103,6 +118,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(drain_completes_when_the_shards_are_empty, node_stop),
 		cmocka_unit_test_teardown(draining_node_refuses_consumers, node_stop),
+		cmocka_unit_test_teardown(an_unsafe_drain_is_refused_or_waits, node_stop),
 		cmocka_unit_test_teardown(exit_survives_a_second_begin, node_stop),
 		cmocka_unit_test_teardown(
 			cancel_releases_the_clients_that_wait_for_the_exit, node_stop),

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Answers the question "is it safe to stop this node?" for a drain, SIGTERM, /readyz and
+ * `ringpostctl safe-to-stop`. docs/how-to/upgrade.md states the rules for operators.
+ *
+ * A stop is safe if Raft keeps its majority, and if every durable queue with a complete copy on
+ * this node keeps min_copies other complete copies. A node counts as stopped if the node is
+ * unreachable, or has recorded its intent (intent.h) before this node. The queues are spread over
+ * the shards, so a check takes three steps:
+ *
+ * 1. Zero a struct rp_stop_check, and fill its `cluster`.
+ * 2. Pass each durable queue to rp_stop_check_add(), or each shard to rp_durable_check_stop().
+ * 3. Call rp_stop_is_safe().
+ *
+ * The module is sans-I/O. One thread at a time may use a check.
+ */
+
+#include <durable/durable.h>
+#include <durable/intent.h>
+
+/** The size of an explanation, including the terminator. */
+#define RP_STOP_TEXT_BYTES (RP_NAME_BYTES_MAX + 385)
+
+/** The cluster as the node that asks sees it. */
+struct rp_stop_cluster {
+	uint64_t self;
+	uint64_t process; /**< As in this process's intent. */
+	struct rp_stop_intents intents;
+	uint32_t member_count;
+	/** The Raft members, including this node, which is reachable. */
+	struct rp_stop_member {
+		uint64_t node;
+		bool is_voter, is_reachable;
+	} members[RP_RAFT_MEMBERS_MAX];
+};
+
+/** What a node knows about a copy that the copy set names. */
+enum rp_copy_standing {
+	RP_COPY_INCOMPLETE,  /**< The copy has lost its data. */
+	RP_COPY_UNCONFIRMED, /**< The copy does not respond at present. */
+	RP_COPY_COMPLETE,
+};
+
+/** A durable queue as the node that asks sees it. */
+struct rp_stop_queue {
+	struct rp_span name;
+	struct rp_queue_storage storage;
+	/** The number of nodes that the membership and the zones allow to have a copy. */
+	uint32_t node_count;
+	bool has_complete_copy; /**< This node's copy is complete. */
+	bool is_on_disk;	/**< This node's copy outlasts a stop. */
+	uint64_t messages;	/**< The messages in this node's copy. */
+	bool is_offline;
+	/** This node can hold a copy, and is among the nodes that the dispatcher would fill. */
+	bool is_candidate;
+	uint32_t other_count;
+	/** The copy set without this node. */
+	struct rp_stop_copy {
+		uint64_t node;
+		enum rp_copy_standing standing;
+	} others[RP_DURABLE_COPIES_MAX];
+};
+
+/** A check in progress. */
+struct rp_stop_check {
+	struct rp_stop_cluster cluster;
+	/** The queues whose refill a restarted node must await before the node is ready. */
+	uint32_t refills;
+	/** The messages that exist only in this node's memory. */
+	uint64_t messages_lost;
+	/** Private: the queues that forbid the stop, and those that could never survive a stop. */
+	struct rp_stop_finding {
+		uint32_t count;
+		/* The first of those queues. */
+		char name[RP_NAME_BYTES_MAX + 1];
+		uint32_t remaining, needed;
+	} blocking, fragile;
+};
+
+/** The reasons for an answer. Each string is empty if there is nothing to report. */
+struct rp_stop_reasons {
+	char obstacle[RP_STOP_TEXT_BYTES]; /**< Why the stop is not safe, and the remedy. */
+	char warning[RP_STOP_TEXT_BYTES];  /**< What could never survive a stop. */
+};
+
+/** Adds a queue to a check. `queue` is borrowed for the call. */
+void rp_stop_check_add(struct rp_stop_check *check, const struct rp_stop_queue *queue);
+
+/**
+ * Decides whether it is safe to stop this node. A cluster or a queue that could never survive a
+ * stop causes only a warning, unless the stop would lose messages that another node could have.
+ *
+ * @param check Has all durable queues of the node.
+ * @param reasons Receives the explanation.
+ */
+bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *reasons);
+
+/** Returns true if a majority of the voters is reachable now, whatever their intents. */
+bool rp_stop_has_majority(const struct rp_stop_cluster *cluster);
