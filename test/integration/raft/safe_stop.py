@@ -81,15 +81,19 @@ def quorum():
     with bulk.make_cluster(APP, 3, 16 * MIB, stop=ENDLESS_GRACE) as c, concurrent.futures.ThreadPoolExecutor() as pool:
         first, second, third = c.nodes
         wait_readyz(c)
+        races_won = 0
         for _ in range(3):
             wait_safe(*c.nodes)
             results = list(pool.map(lambda n: ctl(n, "drain", "--seconds", "0"), c.nodes))
             started = [n for n, (status, _) in zip(c.nodes, results) if status == 0]
             assert len(started) <= 1, results
+            races_won += len(started)
             for n in started:
                 for other in set(c.nodes) - {n}:
                     assert obstacle(other) and ctl(other, "drain", "--seconds", "0")[0] == 1
                 n.ctl("undrain")
+        # A change of the Raft leader can make all drains of one round fail.
+        assert races_won > 0
 
         print("SIGTERM waits for a node that drains")
         assert ctl(first, "drain")[0] == 0
@@ -152,7 +156,7 @@ def copies():
         for n in c.nodes:
             n.start()
         wait_readyz(c)
-        assert bulk.durable_queues(first)["large"]["state"] == "offline"
+        bulk.wait_served(c, ["large"], ("offline",))
 
 
 def single_node():
@@ -225,8 +229,7 @@ def rolling():
     enter_own_network()
     rounds, backlog = int(sys.argv[3]), 256
     names = [f"q{i}" for i in range(14 if rounds > 1 else 2)]
-    # A node that stops does not wait for a refill, so only /readyz protects the queues.
-    with bulk.make_cluster(APP, 3, 64 * MIB, election_timeout=1000, stop={"grace_ms": 1000}) as c:
+    with bulk.make_cluster(APP, 3, 64 * MIB, election_timeout=1000) as c:
         wait_readyz(c)
         client = bulk.Client(c.nodes[0])
         client.create("backlog", "memory", 3)
@@ -254,7 +257,8 @@ def rolling():
         wait_until("all confirmed messages have arrived", 120, lambda: load.confirmed <= load.received)
         load.is_done = True
         load.join()
-        print(f"{len(load.confirmed)} messages were confirmed; refusals: {load.refusals}")
+        print(f"{len(load.confirmed)} messages were confirmed")
+        assert not any("copies" in refusal for refusal in load.refusals), load.refusals
         assert bulk.durable_queues(bulk.wait_served(c, ["backlog", *names]))["backlog"]["messages"] == backlog
         for n in c.nodes:
             assert "stopped, because" not in n.log_text() and "offline, because" not in n.log_text()
