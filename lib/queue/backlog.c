@@ -12,6 +12,8 @@
 #include <queue/trace.h>
 
 #define ENTRY_BYTES 256
+/* No message is older. */
+#define OLDEST_AGE_NS (1ull << 61)
 
 _Static_assert(sizeof(struct entry) <= ENTRY_BYTES, "a larger entry would take 512 bytes");
 
@@ -801,7 +803,7 @@ void backlog_on_policy(struct state *s)
 
 	/* A longer TTL brings back the expired messages that are still stored. */
 	s->backlog.matched_id = s->backlog.cursor_id = 0;
-	ready_announce(s, &s->ready.log, 0, s->ready.log.rank.born_ns);
+	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
 	delays_on_policy(s);
 	rp_list_foreach (n, &s->backlog.entry_list) {

@@ -992,26 +992,36 @@ static void list_set_turn(struct state *s, struct ready_list *l, struct turn tur
 }
 
 /*
- * A list that the pool does not take keeps its turn. Otherwise a group whose jobs are served
- * quickly by one pool would never get a turn at a slower pool.
+ * Moves a list and its siblings back to a later turn. A list that the pool does not take keeps its
+ * turn. Otherwise a group whose jobs are served quickly by one pool would never get a turn at a
+ * slower pool.
  */
-RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p)
+static RP_NOINLINE void siblings_move_back(
+	struct state *s, struct ready_list *l, const struct pool *p, struct turn turn)
 {
-	const struct turn turn = {s->queue->next_id - 1, ++s->ready.turn_serial};
-	unsigned priority = rank_priority(s, &l->rank);
 	const struct rp_list *n;
 
-	if (!l->group) {
-		s->ready.ungrouped[priority] = p->ungrouped[priority] = turn;
-		return;
-	}
-	l->group->turn = turn;
 	rp_list_foreach (n, &l->group->lists) {
 		struct ready_list *other = list_of_place(n);
 
 		work_spend(s->qs, 1);
-		if (other == l || (lists_are_siblings(s, l, other) && pool_takes(s, p, other)))
+		if (other == l ||
+			(lists_are_siblings(s, l, other) && turn_before(other->rank.turn, turn) &&
+				pool_takes(s, p, other)))
 			list_set_turn(s, other, turn);
+	}
+}
+
+RP_NOINLINE void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p)
+{
+	const struct turn turn = {s->queue->next_id - 1, ++s->ready.turn_serial};
+	unsigned priority = rank_priority(s, &l->rank);
+
+	if (l->group) {
+		l->group->turn = turn;
+		siblings_move_back(s, l, p, turn);
+	} else {
+		s->ready.ungrouped[priority] = p->ungrouped[priority] = turn;
 	}
 }
 
@@ -1070,7 +1080,11 @@ struct consumer *ready_choose(struct state *s, struct ready_list *l)
 		return NULL;
 	}
 	if (l->group && (older = list_overtaken(s, l, choice.edge->pool))) {
-		list_set_turn(s, older, l->rank.turn);
+		const struct turn turn = l->rank.turn;
+
+		/* The older message gets the group's turn at this pool. */
+		siblings_move_back(s, l, choice.edge->pool, older->rank.turn);
+		list_set_turn(s, older, turn);
 		return NULL;
 	}
 	rp_list_remove(&choice.edge->at_list);

@@ -2,7 +2,7 @@
 queue_cluster = declare_dependency(
 	link_with: static_library('queue_cluster', 'cluster.c', dependencies: dep_queue),
 	include_directories: include_directories('.'), dependencies: dep_queue)
-foreach t : ['behaviour', 'budget', 'dispatch', 'inspect', 'log', 'memory', 'peer', 'saturation', 'state']
+foreach t : ['behaviour', 'budget', 'dispatch', 'inspect', 'log', 'memory', 'peer', 'saturation', 'schedule', 'state']
 	test('unit/queue/' + t,
 		executable('queue_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
 		suite: 'unit', timeout: 120)
