@@ -67,7 +67,7 @@ struct rp_schedule rp_schedule_of(const struct rp_message *m)
 		out.priority = f.attributes.priority;
 	out.group = f.attributes.group;
 	if (out.group.length > 0)
-		out.group_digest = rp_hash(&key, out.group.data, out.group.length) | 1;
+		out.group_digest = rp_hash(&key, out.group.data, out.group.length) >> 16 ?: 1;
 	return out;
 }
 

@@ -47,7 +47,7 @@ struct RP_PACKED rp_attributes_header {
 struct rp_schedule {
 	uint32_t delay_ms;
 	uint8_t priority;      /**< May be RP_PRIORITY_DEFAULT. */
-	uint64_t group_digest; /**< Identifies the group, also in files. 0 without a group. */
+	uint64_t group_digest; /**< 48 bits that identify the group, also in files, or 0. */
 	struct rp_span group;  /**< Empty if only the digest is known. */
 };
 

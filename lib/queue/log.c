@@ -16,6 +16,8 @@
 /* A segment keeps the optional summaries if they take at most this share of its messages. */
 #define SUMMARY_SHARE 64
 #define SUMMARY_BYTES_MIN 32
+/* The memory of a message with attributes on its ready list or among the delays. */
+#define SCHEDULED_BYTES 20
 #define NO_SUMMARY UINT16_MAX
 
 _Static_assert(sizeof(struct log_slot) == 24, "every waiting message has a slot");
@@ -529,10 +531,10 @@ void log_free(struct log *log, struct memory *m)
 /* Stands in for the summary of a plain message with attributes, and has the form of no message. */
 struct RP_PACKED kept_schedule {
 	uint32_t delay_ms;
-	uint16_t priority;
+	uint16_t digest_high;
 	uint8_t key_bytes; /* Always 0. */
-	uint8_t flags;
-	uint64_t group_digest;
+	uint8_t priority;
+	uint32_t digest_low;
 };
 
 _Static_assert(
@@ -577,8 +579,8 @@ RP_NOINLINE uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *ou
 	struct rp_message m;
 
 	if (kept && kept->key_bytes == 0) {
-		*out = (struct rp_schedule){
-			kept->delay_ms, (uint8_t)kept->priority, kept->group_digest};
+		*out = (struct rp_schedule){kept->delay_ms, kept->priority,
+			(uint64_t)kept->digest_high << 32 | kept->digest_low};
 		return RP_MESSAGE_ATTRIBUTES;
 	}
 	m = log_summary(r);
@@ -594,8 +596,8 @@ static bool schedule_append(struct memory *m, struct buffer *out, const struct l
 	if (log_slot(r)->state == SLOT_SETTLED || !log_schedule(r, &schedule))
 		return false;
 	*(struct kept_schedule *)buffer_append(m, out, sizeof(struct kept_schedule)) =
-		(struct kept_schedule){schedule.delay_ms, schedule.priority, 0,
-			RP_MESSAGE_ATTRIBUTES, schedule.group_digest};
+		(struct kept_schedule){schedule.delay_ms, (uint16_t)(schedule.group_digest >> 32),
+			0, schedule.priority, (uint32_t)schedule.group_digest};
 	return true;
 }
 
@@ -663,8 +665,12 @@ static bool summaries_try(
 			else
 				*position = (uint16_t)(at - start);
 			memcpy(out->data + next - sizeof(*position), position, sizeof(*position));
-			if (with_optional && is_optional &&
-				(allowed -= (int64_t)(out->length - at)) < 0)
+			if (!with_optional || !is_optional)
+				continue;
+			allowed -= (int64_t)(out->length - at);
+			if (summary.flags & RP_MESSAGE_ATTRIBUTES && out->length > at)
+				allowed -= SCHEDULED_BYTES;
+			if (allowed < 0)
 				return false;
 		}
 	}
@@ -847,7 +853,6 @@ static bool summary_is_valid(struct rp_span summaries, uint32_t count, uint32_t 
 		const struct kept_schedule *kept = (const void *)h;
 
 		return at + sizeof(*kept) <= summaries.length &&
-		       kept->flags == RP_MESSAGE_ATTRIBUTES &&
 		       (kept->priority <= RP_PROCESS_PRIORITY_MAX ||
 			       kept->priority == RP_PRIORITY_DEFAULT);
 	}

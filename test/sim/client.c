@@ -187,7 +187,17 @@ static struct request *request_new(struct sim_node *n, enum rp_queue_command typ
 int sim_put(struct sim *s, unsigned node, const char *queue, const char *key, const void *value,
 	size_t length, uint64_t token)
 {
-	const struct rp_message m = {.key = text(key), .value = {value, length}};
+	return sim_put_with(s, node, queue, key, (struct rp_span){value, length},
+		(struct rp_attributes){0}, token);
+}
+
+int sim_put_with(struct sim *s, unsigned node, const char *queue, const char *key,
+	struct rp_span value, struct rp_attributes attributes, uint64_t token)
+{
+	const struct rp_fields f = {.attributes = attributes};
+	uint8_t fields[sizeof(struct rp_attributes_header) + 2 * RP_ATTRIBUTE_BYTES_MAX];
+	const struct rp_message m = {
+		text(key), {fields, rp_fields_size(&f)}, value, rp_fields_write(fields, &f)};
 	const struct rp_queue_publish head = {.count = 1};
 	struct request *r = request_new(&s->nodes[node], RP_QUEUE_PUBLISH, queue,
 		sizeof(head) + rp_message_size(&m), token);
@@ -337,6 +347,7 @@ static struct rp_job_request *job_request(const struct sim_job *job, const char 
 		.value = job->value,
 		.message_flags = RP_MESSAGE_RAW,
 		.fields = {.ttl_us = job->ttl_ns / RP_NS_PER_US,
+			.attributes = job->attributes,
 			.headers = {headers, rp_header_size(&key)},
 			.meta.reply_to = text(reply_to)}};
 	return &request;

@@ -102,6 +102,7 @@ struct sim_job {
 	char key[16]; /**< The key in the deliveries of the job and of its chunks. */
 	struct rp_span value;
 	uint64_t ttl_ns;
+	struct rp_attributes attributes; /**< The spans must outlive the job. */
 
 	/* The simulator maintains the fields below. */
 	struct rp_list link;
@@ -223,6 +224,10 @@ void sim_wake(struct sim *s, unsigned node, unsigned shard, uint64_t at_ns);
 /** Puts a message through a node. */
 int sim_put(struct sim *s, unsigned node, const char *queue, const char *key, const void *value,
 	size_t length, uint64_t token);
+
+/** Puts a message with attributes through a node. */
+int sim_put_with(struct sim *s, unsigned node, const char *queue, const char *key,
+	struct rp_span value, struct rp_attributes attributes, uint64_t token);
 
 /** Acks the message `id` as the consumer `uuid`. */
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,

@@ -21,6 +21,7 @@
  */
 #define ANTI_ENTROPY_NS (35 * SEC)
 #define REPORTS_MAX 4
+#define GROUPS 5
 
 #define EXPECT(condition, ...) ((condition) ? (void)0 : checker_fail(__VA_ARGS__))
 
@@ -35,8 +36,8 @@ static struct checker {
 	uint64_t stalled_until_ns[CONSUMERS_MAX];
 	unsigned lying; /* A bit for each node of checker_on_silent_loss(). */
 	uint64_t isolated_since_ns[NODES_MAX]; /* 0 for a node in the common zone. */
-	/* For each queue and each producer's node, the latest message with a first delivery. */
-	unsigned last_first[QUEUES_MAX][NODES_MAX];
+	/* By queue, producer's node and group: the latest message with a first delivery. */
+	unsigned last_first[QUEUES_MAX][NODES_MAX][GROUPS];
 	struct queue_history {
 		bool may_park; /* The queue has had a deliveries_max. */
 		/* A removal may take the messages that are put before this time. */
@@ -499,6 +500,19 @@ void checker_on_exiting(unsigned node)
 
 /* ---- Puts ---- */
 
+/* All messages of a group have one priority, so that the group has one order. */
+static void choose_attributes(struct message *m)
+{
+	static const char *const names[GROUPS] = {"", "a", "b", "c", "d"};
+
+	m->group = (unsigned)random_below(GROUPS);
+	m->attributes = (struct rp_attributes){.has_priority = m->group == 1,
+		.priority = m->group == 1 ? 5 : 0,
+		.delay_ms = one_in(10) ? 1 + (uint32_t)random_below(500) : 0,
+		.group = span_of(names[m->group]),
+		.affinity = span_of(one_in(2) ? "" : names[random_below(GROUPS)])};
+}
+
 struct message *checker_new_message(const struct queue *q, uint32_t length, unsigned reserve)
 {
 	unsigned number = checker.message_count;
@@ -507,6 +521,8 @@ struct message *checker_new_message(const struct queue *q, uint32_t length, unsi
 		return NULL;
 	checker.message_count++;
 	messages[number] = (struct message){.number = number, .queue = q, .length = length};
+	if (q->has_attributes)
+		choose_attributes(&messages[number]);
 	return &messages[number];
 }
 
@@ -574,7 +590,7 @@ static bool was_isolated(unsigned node, const struct message *m)
 
 static void check_strict_delivery(const struct message *m, const struct sim_delivery *d)
 {
-	unsigned *last = &checker.last_first[m->queue - scenario.queues][m->node];
+	unsigned *last = &checker.last_first[m->queue - scenario.queues][m->node][m->group];
 
 	counts.puts_strict += m->attempt == 0;
 	EXPECT(m->attempt == 0 || m->released,
@@ -582,11 +598,45 @@ static void check_strict_delivery(const struct message *m, const struct sim_deli
 	EXPECT(d->attempt > m->attempt ||
 			((m->park_sent || history_of(m->queue)->may_park) && m->unparked),
 		"G2: message %u has delivery count %u after %u", m->number, d->attempt, m->attempt);
-	if (d->attempt > 1 || m->queue->consumers > 1 || m->puts > 1 || is_job(m))
+	EXPECT(now_ns() + MS >= m->put_ns + m->attributes.delay_ms * MS,
+		"message %u was delivered before the end of its delay", m->number);
+	if (d->attempt > 1 || m->queue->consumers > 1 || m->puts > 1 || is_job(m) ||
+		m->attributes.delay_ms)
 		return;
 	EXPECT(m->number >= *last, "G4: message %u from node %u arrived after message %u",
 		m->number, m->node, *last);
 	*last = RP_MAX(*last, m->number);
+}
+
+/* Returns true if a message must have left its group before the later message `m` is delivered. */
+static bool must_precede(const struct message *earlier, const struct message *m)
+{
+	return earlier->confirmed && earlier->confirmed_ns < m->put_ns &&
+	       !earlier->attributes.delay_ms && !earlier->park_sent &&
+	       !history_of(m->queue)->may_park && !earlier->meets_removal && !m->meets_removal &&
+	       (is_strict(earlier) || (is_durable(earlier) && is_durable(m)));
+}
+
+/* The order of a durable queue's groups survives every failure, but their limit does not. */
+static void check_group(const struct message *m)
+{
+	uint32_t limit = m->queue->group_limit, unacked = 1;
+
+	if (!limit || !m->group || is_job(m) || m->ack_sent)
+		return;
+	FOR_MESSAGES (other) {
+		if (other == m || other->queue != m->queue || other->group != m->group ||
+			other->ack_sent)
+			continue;
+		unacked += other->attempt > 0 && !other->released && is_strict(other);
+		EXPECT(limit > 1 || !must_precede(other, m),
+			"G4: message %u has overtaken message %u of its group", m->number,
+			other->number);
+	}
+	EXPECT(unacked <= limit || !is_strict(m), "message %u was delivered beyond group_limit",
+		m->number);
+	counts.group_limits += limit > 1 && unacked == limit;
+	counts.group_failures += limit == 1 && is_durable(m) && !is_strict(m);
 }
 
 static void check_job_delivery(const struct message *m, unsigned consumer)
@@ -640,6 +690,7 @@ struct message *checker_on_delivery(
 		check_job_delivery(m, consumer);
 	if (is_strict(m))
 		check_strict_delivery(m, d);
+	check_group(m);
 	set_id(m, d->message_id);
 	m->attempt = d->attempt;
 	m->consumer = consumer;

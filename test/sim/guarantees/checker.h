@@ -40,6 +40,8 @@ struct message {
 	unsigned number; /**< The key of the message, and the seed of its value. */
 	const struct queue *queue;
 	uint32_t length;
+	unsigned group; /**< The number of the message group, or 0. */
+	struct rp_attributes attributes;
 	unsigned node; /**< The node of the first put. */
 	uint64_t put_ns;
 	unsigned puts;

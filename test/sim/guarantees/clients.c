@@ -88,7 +88,8 @@ static void put_at(struct task *t, unsigned node)
 
 	snprintf(key, sizeof(key), "%u", m->number);
 	checker_on_put(m, node);
-	sim_put(scenario.sim, node, m->queue->name, key, checker_value(m), m->length, (uintptr_t)t);
+	sim_put_with(scenario.sim, node, m->queue->name, key,
+		(struct rp_span){checker_value(m), m->length}, m->attributes, (uintptr_t)t);
 }
 
 static void put_again(void *ctx)
@@ -119,7 +120,8 @@ static void submit_job(struct task *t, unsigned node)
 	/* A job that is stuck must not simply run out of time. */
 	struct sim_job job = {.queue = m->queue->name,
 		.value = {checker_value(m), m->length},
-		.ttl_ns = 1000 * SEC};
+		.ttl_ns = 1000 * SEC,
+		.attributes = m->attributes};
 
 	history.chunk_count = 1 + (uint32_t)random_below(one_in(4) ? CHUNKS_MAX : 4);
 	history.chunk_bytes = one_in(60) ? VALUE_BYTES_MAX : 2 + (uint32_t)random_below(100);

@@ -67,6 +67,7 @@ static void draw_cluster(struct scenario *s)
 
 static const struct queue *add_queue(struct scenario *s, enum content content)
 {
+	static const uint32_t group_limits[] = {1, 0, 1, 2};
 	struct queue *q = &s->queues[s->queue_count++];
 
 	/* The name decides the shard of a queue, and the arbiter of its elections. */
@@ -74,11 +75,17 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	q->content = content;
 	q->durability = s->queue_count == 1 || one_in(2) ? s->durability : RP_QUEUE_MEMORY;
 	q->consumers = content == CONTENT_REPLIES ? 1 : 1 + (unsigned)random_below(3);
+	q->has_attributes = content != CONTENT_REPLIES && s->seed % 5 < 2;
+	q->group_limit = q->has_attributes ? group_limits[s->seed / 5 % 4] : 0;
 	if (q->durability != RP_QUEUE_MEMORY)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
+			.group_limit = q->group_limit,
 			.durability = s->has_changes ? RP_QUEUE_MEMORY : q->durability,
 			.copies = s->has_changes ? 0 : (uint8_t)s->copies};
+	else if (q->group_limit)
+		s->policies[s->options.policy_count++] =
+			(struct rp_queue_policy){.match = q->name, .group_limit = q->group_limit};
 	if (s->has_changes)
 		q->changing = &s->defined[s->queue_count - 1];
 	return q;

@@ -35,6 +35,8 @@ struct queue {
 	enum rp_queue_durability durability; /**< The highest durability that the queue may have. */
 	struct rp_queue_policy *changing;    /**< What the definitions say, or NULL without any. */
 	unsigned consumers;
+	bool has_attributes;  /**< Most messages have a group, and some have other attributes. */
+	uint32_t group_limit; /**< Only with attributes. */
 };
 
 extern struct scenario {
@@ -81,6 +83,8 @@ extern struct scenario {
 	X(puts_unknown, "puts with an unknown outcome")                     \
 	X(puts_disk_full, "puts refused by a full disk")                    \
 	X(acks, "confirmed acks")                                           \
+	X(group_limits, "deliveries that brought a group to its limit")     \
+	X(group_failures, "deliveries in a group's order after a failure")  \
 	X(parkings, "confirmed parkings")                                   \
 	X(jobs_succeeded, "jobs that succeeded")                            \
 	X(jobs_failed, "jobs that their worker failed")                     \

@@ -282,6 +282,49 @@ static void plain_round(void)
 	ack_last();
 }
 
+static void put_with(struct rp_attributes attributes)
+{
+	const struct rp_fields f = {.attributes = attributes};
+	uint8_t fields[64], flags = rp_fields_write(fields, &f);
+
+	cluster_publish(c, 0, "q",
+		&(struct rp_message){text("k"), {fields, rp_fields_size(&f)}, text("value"), flags},
+		expect_ok, NULL);
+	cluster_run(c, 4 * RP_NS_PER_US);
+}
+
+static void put_in_group(void)
+{
+	put_with((struct rp_attributes){.group = text(format("%06u", turn++ % count))});
+}
+
+static void groups_start(void)
+{
+	subscribe("q", 1, ";prefetch=1");
+	for (unsigned i = 0; i < 2 * count; i++)
+		put_in_group();
+}
+
+static void groups_round(void)
+{
+	put_in_group();
+	ack_last();
+}
+
+static void delays_start(void)
+{
+	subscribe("q", 1, "");
+	for (unsigned i = 0; i < count; i++)
+		put_with((struct rp_attributes){.delay_ms = 60000 + next_turn()});
+}
+
+static void delays_round(void)
+{
+	put_with((struct rp_attributes){.delay_ms = 1});
+	cluster_run(c, 2 * MS);
+	ack_last();
+}
+
 static void chunks_start(void)
 {
 	for (unsigned i = 0; i <= count; i++) {
@@ -495,6 +538,9 @@ static const struct scenario {
 	/* A consumer takes messages behind COUNT messages that it has rejected, or has delayed. */
 	{"rejected", rejected_start, plain_round},
 	{"delayed", delayed_start, plain_round},
+	/* COUNT groups take turns. A message has a short delay while COUNT have long delays. */
+	{"groups", groups_start, groups_round},
+	{"delays", delays_start, delays_round},
 	/* A requester gets chunks, or comes and goes, while COUNT other requesters wait. */
 	{"chunks", chunks_start, chunks_round},
 	{"leave", chunks_start, close_round},
