@@ -137,7 +137,7 @@ static void update_turn(struct consumer *c)
 	c->credit = credit_of(c);
 	if (c->credit != CREDIT_NONE)
 		rp_list_push_back(&p->turns[c->credit], &c->turn);
-	if (c->credit < before && (p->parked || !rp_list_empty(&p->refused)))
+	if (c->credit < before && (p->parked.root || !rp_list_empty(&p->refused)))
 		pool_wake(c->owner, p);
 }
 
@@ -1758,10 +1758,10 @@ bool consumers_dispatch(struct state *s)
 			queue_wake_by(s->qs, s->queue, s->rate_ns);
 			return true;
 		}
-		if (s->ready.starved && s->backlog.ready > 0 &&
+		if (s->ready.starved.root && s->backlog.ready > 0 &&
 			admit_deliveries(s, run_count_max(s)) > 0) {
 			ready_feed(s);
-			if (!s->ready.due)
+			if (!s->ready.due.root)
 				continue;
 		}
 		if (!(l = ready_next(s)))

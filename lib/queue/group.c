@@ -62,7 +62,7 @@ RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t 
 {
 	g->unacked += (uint32_t)unacked;
 	g->waiting += (uint32_t)waiting;
-	if (unacked + waiting < 0 && g->pool->parked)
+	if (unacked + waiting < 0 && g->pool->parked.root)
 		pool_wake(g->owner, g->pool);
 }
 

@@ -80,17 +80,64 @@ static unsigned rank_priority(const struct state *s, const struct rank *r)
 	return priority < PRIORITY_LEVELS ? priority : s->policy->priority;
 }
 
-static void rank_insert(struct tree_node **root, struct rank *r)
+static struct rank *rank_of(const struct tree_node *n)
 {
-	tree_insert(root, &r->node, rank_before, r);
-	r->inserted = true;
+	return RP_CONTAINER_OF(n, struct rank, node);
 }
 
-static void rank_remove(struct tree_node **root, struct rank *r)
+/* Groups leave a tree at the front and return at the back, so the two ends need no search. */
+static RP_NOINLINE void rank_join(struct ranks *t, struct rank *r)
 {
-	if (r->inserted)
-		tree_remove(root, &r->node);
+	if (rank_before(t->ends[1], r)) {
+		tree_attach(&t->root, t->ends[1], 1, &r->node);
+		t->ends[1] = &r->node;
+	} else if (!rank_before(t->ends[0], r)) {
+		tree_attach(&t->root, t->ends[0], 0, &r->node);
+		t->ends[0] = &r->node;
+	} else {
+		tree_insert(&t->root, &r->node, rank_before, r);
+	}
+}
+
+static void rank_insert(struct ranks *t, struct rank *r)
+{
+	r->inserted = true;
+	if (t->root) {
+		rank_join(t, r);
+		return;
+	}
+	r->node = (struct tree_node){0};
+	t->root = t->ends[0] = t->ends[1] = &r->node;
+}
+
+static RP_NOINLINE void rank_leave(struct ranks *t, struct rank *r)
+{
+	for (unsigned end = 0; end < 2; end++) {
+		if (t->ends[end] == &r->node)
+			t->ends[end] = tree_inward(&r->node, end);
+	}
+	tree_remove(&t->root, &r->node);
+}
+
+static void rank_remove(struct ranks *t, struct rank *r)
+{
+	if (!r->inserted)
+		return;
 	r->inserted = false;
+	if (t->ends[0] == t->ends[1])
+		t->root = NULL;
+	else
+		rank_leave(t, r);
+}
+
+/* Returns the first rank of a tree that is not empty, from a class on, or NULL. */
+static struct rank *rank_seek(const struct ranks *t, unsigned class)
+{
+	if (rank_class(rank_of(t->ends[1])) < class)
+		return NULL;
+	if (rank_class(rank_of(t->ends[0])) >= class)
+		return rank_of(t->ends[0]);
+	return rank_of(tree_seek(t->root, class_before, &class));
 }
 
 /*
@@ -117,7 +164,7 @@ static bool rank_has_aged(const struct state *s, const struct rank *low, const s
  * priority.
  */
 static RP_NOINLINE struct rank *rank_search(const struct state *s, const struct turn *ungrouped,
-	struct tree_node *root, unsigned level, struct rank *rival)
+	const struct ranks *t, unsigned level, struct rank *rival)
 {
 	struct rank *firsts[PRIORITY_LEVELS], *best = NULL;
 	unsigned class = 2 * level, found = 0, p;
@@ -126,9 +173,7 @@ static RP_NOINLINE struct rank *rank_search(const struct state *s, const struct 
 		firsts[p = rank_priority(s, rival)] = rival;
 		found = 1u << p;
 	}
-	for (struct tree_node *n; (n = tree_seek(root, class_before, &class));) {
-		struct rank *r = RP_CONTAINER_OF(n, struct rank, node);
-
+	for (struct rank *r; (r = rank_seek(t, class));) {
 		p = rank_priority(s, r);
 		if (!(found >> p & 1) || rank_is_ahead(r, firsts[p], ungrouped[p]))
 			firsts[p] = r;
@@ -145,16 +190,13 @@ static RP_NOINLINE struct rank *rank_search(const struct state *s, const struct 
 
 /* Returns the best rank from a level on, or NULL. */
 static struct rank *rank_best(
-	const struct state *s, const struct turn *ungrouped, struct tree_node *root, unsigned level)
+	const struct state *s, const struct turn *ungrouped, const struct ranks *t, unsigned level)
 {
-	struct rank *only;
-
-	if (!root)
+	if (!t->root)
 		return NULL;
-	if (root->child[0] || root->child[1])
-		return rank_search(s, ungrouped, root, level, NULL);
-	only = RP_CONTAINER_OF(root, struct rank, node);
-	return only->level >= level ? only : NULL;
+	if (t->ends[0] != t->ends[1])
+		return rank_search(s, ungrouped, t, level, NULL);
+	return rank_of(t->root)->level >= level ? rank_of(t->root) : NULL;
 }
 
 /* ---- A list's key ---- */
@@ -365,7 +407,7 @@ RP_COLD void ready_starve(struct state *s, struct ready_list *l)
 RP_COLD void ready_feed(struct state *s)
 {
 	struct ready_list *l = RP_CONTAINER_OF(
-		rank_best(s, s->ready.ungrouped, s->ready.starved, 0), struct ready_list, rank);
+		rank_best(s, s->ready.ungrouped, &s->ready.starved, 0), struct ready_list, rank);
 
 	ready_deactivate(s, l);
 	ready_activate(s, l);
@@ -752,7 +794,8 @@ static unsigned pool_level(const struct pool *p)
 /* Returns the best parked edge for which a pool has credit, or NULL. */
 static struct edge *pool_best_edge(const struct state *s, const struct pool *p)
 {
-	struct rank *best = p->parked ? rank_best(s, p->ungrouped, p->parked, pool_level(p)) : NULL;
+	struct rank *best =
+		p->parked.root ? rank_best(s, p->ungrouped, &p->parked, pool_level(p)) : NULL;
 
 	return best ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }
@@ -766,7 +809,7 @@ static void pool_advance(struct state *s, struct pool *p)
 	if (!edge)
 		return;
 	edge_activate(s, edge);
-	if (p->parked)
+	if (p->parked.root)
 		rp_list_push_back(&s->pools.wanting, &p->work);
 }
 
@@ -854,9 +897,9 @@ struct ready_list *ready_next(struct state *s)
 {
 	struct rank *best;
 
-	while (!s->ready.due && !rp_list_empty(&s->pools.wanting))
+	while (!s->ready.due.root && !rp_list_empty(&s->pools.wanting))
 		pool_advance(s, pool_of_work(s->pools.wanting.next));
-	best = rank_best(s, s->ready.ungrouped, s->ready.due, 0);
+	best = rank_best(s, s->ready.ungrouped, &s->ready.due, 0);
 	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
 }
 
@@ -1032,8 +1075,8 @@ static struct edge *pool_better_edge(
 	const struct state *s, const struct pool *p, struct ready_list *l)
 {
 	struct rank *best =
-		p->parked ? rank_search(s, p->ungrouped, p->parked, pool_level(p), &l->rank)
-			  : &l->rank;
+		p->parked.root ? rank_search(s, p->ungrouped, &p->parked, pool_level(p), &l->rank)
+			       : &l->rank;
 
 	return best != &l->rank ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }

@@ -29,6 +29,12 @@ struct RP_PACKED turn {
 	uint32_t serial; /**< Orders the deliveries with the same `id`. May have wrapped. */
 };
 
+/** A tree of struct rank, which ready.c keeps. A zeroed struct is an empty tree. */
+struct ranks {
+	struct tree_node *root;
+	struct tree_node *ends[2]; /**< The first and the last node, unless the tree is empty. */
+};
+
 /* ---- pool.c ---- */
 
 /** The first member of an object that rp_queues.keyed finds by its contents. */
@@ -67,7 +73,7 @@ struct pool {
 	struct keyed keyed;
 	struct rp_list turns[CREDIT_NONE]; /**< The members that have credit, in turn. */
 	struct filter *filter;		   /**< NULL if the members accept every key and size. */
-	struct tree_node *parked;	   /**< The edges that wait for credit, by rank. */
+	struct ranks parked;		   /**< The edges that wait for credit, by rank. */
 	struct rp_list work;		   /**< A place on pools.woken or pools.wanting. */
 	struct rp_list refused;	  /**< The edges whose rejectors are all the members with credit. */
 	struct rp_list *unlinked; /**< The next place on ready.all that a new pool must look at. */
@@ -185,7 +191,7 @@ struct ready_list {
 };
 
 struct ready {
-	struct tree_node *due;	  /**< The lists that may have a message and a consumer, by rank. */
+	struct ranks due;	  /**< The lists that may have a message and a consumer, by rank. */
 	uint32_t listed_count;	  /**< The number of messages on all lists. */
 	uint32_t other_count;	  /**< The jobs among them, and the messages of LEVEL_RETURNED. */
 	uint32_t scheduled_count; /**< Those among them in state SLOT_READY with `is_scheduled`. */
@@ -195,13 +201,12 @@ struct ready {
 	struct rp_list unlinked;  /**< The lists that have yet to get their edges. */
 	struct rp_list reviews;	  /**< The lists that may have lost their last consumer. */
 	struct rp_list postponed; /**< The lists that wait for the policy's delay. */
-	struct tree_node
-		*starved;	 /**< The lists whose first deliveries wait for memory, by rank. */
-	struct ready_list log;	 /**< Stands for the plain messages of a queue without filters. */
-	struct rp_list rejected; /**< The lists with rejectors that need no review. */
-	struct rp_list all;	 /**< All lists, oldest first. */
-	struct rp_list empty;	 /**< The lists that are kept for reuse, oldest first. */
-	uint32_t group_limit;	 /**< The limit under which the held lists were held. */
+	struct ranks starved;	  /**< The lists whose first deliveries wait for memory, by rank. */
+	struct ready_list log;	  /**< Stands for the plain messages of a queue without filters. */
+	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
+	struct rp_list all;	  /**< All lists, oldest first. */
+	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
+	uint32_t group_limit;	  /**< The limit under which the held lists were held. */
 	uint32_t turn_serial;
 	/** For each priority, the last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];

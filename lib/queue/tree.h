@@ -18,6 +18,25 @@ typedef bool tree_before_fn(const struct tree_node *n, const void *key);
 /** Restores the balance after tree_insert() has added a leaf. */
 void tree_balance(struct tree_node **root, struct tree_node *n);
 
+/** Inserts a node before a tree's first node if `end` is 0, or behind the last if 1. */
+static inline void tree_attach(
+	struct tree_node **root, struct tree_node *outermost, unsigned end, struct tree_node *n)
+{
+	*n = (struct tree_node){.parent = outermost};
+	outermost->child[end] = n;
+	tree_balance(root, n);
+}
+
+/** Returns the neighbour of a tree's first node if `end` is 0, or of the last if 1. May be NULL. */
+static inline struct tree_node *tree_inward(const struct tree_node *n, unsigned end)
+{
+	struct tree_node *found = n->parent;
+
+	for (struct tree_node *below = n->child[!end]; below; below = below->child[end])
+		found = below;
+	return found;
+}
+
 /** Inserts a node in front of the first node that does not come before `key`. */
 static RP_INLINE void tree_insert(
 	struct tree_node **root, struct tree_node *n, tree_before_fn *before, const void *key)

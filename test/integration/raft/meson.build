@@ -75,7 +75,8 @@ foreach name : backlog_cases + long_backlog_cases
 		depends: [ringpostd, ringpostctl, shm_test_library], timeout: 600,
 		suite: name in backlog_cases ? 'integration' : ['integration', 'long'])
 endforeach
-foreach name : ['protocols', 'backlog', 'many_groups']
+foreach name : ['protocols', 'backlog', 'many_groups', 'crashes', 'sizes']
 	test('integration/scheduling/' + name, find_program('scheduling.py'), args: [meson.project_build_root() / 'app', name],
-		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], suite: 'integration', timeout: 600)
+		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], timeout: 600,
+		suite: name in ['crashes', 'sizes'] ? ['integration', 'long'] : 'integration')
 endforeach

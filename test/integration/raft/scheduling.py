@@ -21,6 +21,8 @@ import libringpost  # noqa: E402
 
 APP, SCENARIO = sys.argv[1:]
 HOUR_MS = 3600000
+MEMORY, SIZE = 4 * MIB, 2 * KIB
+COUNT = 5 * MEMORY // SIZE
 serial = itertools.count()
 
 
@@ -104,8 +106,7 @@ def library_job(node, queue, messages):
     return []
 
 
-PLAIN = (jetstream, etcd_message, library_message)
-PRODUCERS = (*PLAIN, nats_message, nats_job, etcd_job, library_job)
+PRODUCERS = (jetstream, nats_message, nats_job, etcd_message, etcd_job, library_message, library_job)
 
 
 class Worker:
@@ -204,28 +205,22 @@ def check_dead_letter(node):
     assert [value.split()[-1] for value in Worker(node, dead).work(4)] == b"urgent a1 b1 a2".split()
 
 
-def protocols():
+def protocols(c):
     """Every producer sets every attribute. Meanwhile, jobs wait for ten seconds, and an urgent job still overtakes them."""
-    with bulk.make_cluster(APP, 1, 64 * MIB, stop={"grace_ms": 0}) as c:
-        c.wait_ready()
-        node = c.nodes[0]
-        waiting = new_queue(node)
-        nats_job(node, waiting, [(b"batch", {"priority": 0})] * 20)
-        urgent_at = time.monotonic() + 10
-        for produce in PRODUCERS:
-            print(produce.__name__, flush=True)
-            check_order(node, produce)
-            check_affinity(node, produce)
-        check_refusals(node)
-        check_dead_letter(node)
-        time.sleep(max(0, urgent_at - time.monotonic()))
-        nats_job(node, waiting, [(b"urgent", {"priority": 9, "group": "g"})])
-        envelope = json.loads(queue_client.Consumer(waiting, ";prefetch=1").start(node).take(PUT).value)
-        assert (envelope["data"], envelope["priority"], envelope["group"]) == ("urgent", 9, "g"), envelope
-
-
-MEMORY, SIZE = 4 * MIB, 2 * KIB
-COUNT = 5 * MEMORY // SIZE
+    node = c.nodes[0]
+    waiting = new_queue(node)
+    nats_job(node, waiting, [(b"batch", {"priority": 0})] * 20)
+    urgent_at = time.monotonic() + 10
+    for produce in PRODUCERS:
+        print(produce.__name__, flush=True)
+        check_order(node, produce)
+        check_affinity(node, produce)
+    check_refusals(node)
+    check_dead_letter(node)
+    time.sleep(max(0, urgent_at - time.monotonic()))
+    nats_job(node, waiting, [(b"urgent", {"priority": 9, "group": "g"})])
+    envelope = json.loads(queue_client.Consumer(waiting, ";prefetch=1").start(node).take(PUT).value)
+    assert (envelope["data"], envelope["priority"], envelope["group"]) == ("urgent", 9, "g"), envelope
 
 
 def padded(word):
@@ -244,6 +239,8 @@ def fill(node, queue, produce):
         yield padded("delayed"), {"delay_ms": 1, "priority": 8}
         yield padded("urgent"), {"priority": 9}
     assert not (refusals := produce(node, queue, messages())), refusals[0]
+    # The short delay must have ended.
+    time.sleep(0.05)
     turns = [f"{group}{i}" for i in range(10) for group in "ab"]
     return [word.encode() for word in ("urgent", "delayed", *turns[:2], "none", *turns[2:], *(f"a{i}" for i in range(10, COUNT)))]
 
@@ -253,49 +250,60 @@ def resident_bytes(node):
     return node.stats("ringpost_queue_memory")["queue_memory_bytes"]
 
 
-def backlog():
-    """The order behind a backlog on disk is that of a small queue, also after a crash, and a message needs at most 64 bytes."""
-    with bulk.make_cluster(APP, 1, MEMORY, stop={"grace_ms": 0}) as c:
-        c.wait_ready()
-        node = c.nodes[0]
-        for produce in PLAIN:
-            queue = new_queue(node, "file")
-            order = fill(node, queue, produce)
-            if produce is not jetstream:
-                node.kill()
-                node.start()
-                c.wait_ready()
-                wait_served(c, [queue])
-            # A filter makes the dispatcher read the keys back.
-            assert Worker(node, queue, 100, match="0" if produce is etcd_message else None).drain(len(order)) == order
-            assert bulk.Client(node).depth(queue) == 1
-
-        for attributes in (lambda i: {"group": f"g{i % 10}", "priority": i % 2}, lambda i: {"group": f"g{i}", "delay_ms": HOUR_MS + i}):
-            queue, sizes = new_queue(node, "file"), []
-            for _ in range(2):
-                assert not jetstream(node, queue, ((padded("x"), attributes(i)) for i in range(COUNT)))
-                node.kill()
-                node.start()
-                c.wait_ready()
-                wait_served(c, [queue])
-                sizes.append(resident_bytes(node))
-            print(f"{(sizes[1] - sizes[0]) / COUNT:.0f} bytes for a message with {attributes(0)}")
-            assert sizes[1] - sizes[0] <= 64 * COUNT
-            node.ctl("queue", "remove", queue, "--accept-loss")
+def crash(c, queue):
+    c.nodes[0].kill()
+    c.nodes[0].start()
+    c.wait_ready()
+    wait_served(c, [queue])
 
 
-def many_groups():
+def check_backlog(c, produce, crashes, **settings):
+    node = c.nodes[0]
+    order = fill(node, queue := new_queue(node, "file"), produce)
+    if crashes:
+        crash(c, queue)
+    assert Worker(node, queue, 100, **settings).drain(len(order)) == order
+    assert bulk.Client(node).depth(queue) == 1
+
+
+def backlog(c):
+    """The order behind a backlog on disk is that of a small queue."""
+    check_backlog(c, library_message, False)
+
+
+def crashes(c):
+    """The same holds after a crash, and for a filter that makes the dispatcher read the keys back."""
+    check_backlog(c, jetstream, True)
+    check_backlog(c, etcd_message, True, match="0")
+    check_backlog(c, etcd_message, False, match="0")
+
+
+def sizes(c):
+    """A message on disk needs at most 64 bytes of memory. A crash removes the buffers of the traffic from the measurement."""
+    node = c.nodes[0]
+    for attributes in (lambda i: {"group": f"g{i % 10}", "priority": i % 2}, lambda i: {"group": f"g{i}", "delay_ms": HOUR_MS + i}):
+        queue, used = new_queue(node, "file"), []
+        for _ in range(2):
+            assert not jetstream(node, queue, ((padded("x"), attributes(i)) for i in range(COUNT)))
+            crash(c, queue)
+            used.append(resident_bytes(node))
+        print(f"{(used[1] - used[0]) / COUNT:.0f} bytes for a message with {attributes(0)}")
+        assert used[1] - used[0] <= 64 * COUNT
+        node.ctl("queue", "remove", queue, "--accept-loss")
+
+
+def many_groups(c):
     """A queue on disk whose groups fill the memory refuses puts, and still delivers everything."""
-    with bulk.make_cluster(APP, 1, MEMORY, stop={"grace_ms": 0}) as c:
-        c.wait_ready()
-        node = c.nodes[0]
-        queue = new_queue(node, "file")
-        refusals = jetstream(node, queue, ((padded(f"{i}"), {"group": i}) for i in range(COUNT)))
-        assert refusals and all("queue_memory_bytes" in text for text in refusals), set(refusals)
-        print(f"{COUNT - len(refusals)} groups in {MEMORY} bytes")
-        numbers = [int(word) for word in Worker(node, queue, 100).drain(COUNT - len(refusals))]
-        assert numbers == sorted(numbers)
-        wait_until("the groups are freed", WAIT_S, lambda: resident_bytes(node) < MEMORY // 4)
+    node = c.nodes[0]
+    queue = new_queue(node, "file")
+    refusals = jetstream(node, queue, ((padded(f"{i}"), {"group": i}) for i in range(COUNT)))
+    assert refusals and all("queue_memory_bytes" in text for text in refusals), set(refusals)
+    print(f"{COUNT - len(refusals)} groups in {MEMORY} bytes")
+    numbers = [int(word) for word in Worker(node, queue, 100).drain(COUNT - len(refusals))]
+    assert numbers == sorted(numbers)
+    wait_until("the groups are freed", WAIT_S, lambda: resident_bytes(node) < MEMORY // 4)
 
 
-{f.__name__: f for f in (protocols, backlog, many_groups)}[SCENARIO]()
+with bulk.make_cluster(APP, 1, MEMORY, stop={"grace_ms": 0}) as cluster:
+    cluster.wait_ready()
+    {f.__name__: f for f in (protocols, backlog, crashes, sizes, many_groups)}[SCENARIO](cluster)

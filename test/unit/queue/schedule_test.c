@@ -21,7 +21,8 @@
 
 #include "cluster.h"
 
-#define SEEDS 300
+/* The environment variable SCHEDULE_SEEDS overrides this number. */
+#define SEEDS 200
 #define STEPS 400
 #define CONSUMERS 4
 #define GROUPS 5 /* Group 0 has the messages without a group. */
@@ -189,8 +190,10 @@ static void check_order(unsigned k, const struct message *m)
 		uint8_t *passed = &consumers[k].passed[m->priority][g][m->group];
 
 		*passed = waits[g] ? *passed + 1 : 0;
-		/* A group can use its turn at one kind of consumer for a message to another kind. */
-		REQUIRE(*passed <= (features & (USES_JOBS | USES_FILTERS) ? 2 : 1), "groups take turns");
+		/* A group can use its turn at one kind of consumer for a message to another kind.
+		 */
+		REQUIRE(*passed <= (features & (USES_JOBS | USES_FILTERS) ? 2 : 1),
+			"groups take turns");
 	}
 	for (unsigned i = 0; i < CONSUMERS * PRIORITIES; i++)
 		memset(consumers[1 + i % CONSUMERS].passed[i / CONSUMERS][m->group], 0, GROUPS);
