@@ -7,6 +7,7 @@
  * committed. In the other direction, the engine's state borrows the copy's log of messages.
  */
 
+#include <queue/rate.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
@@ -517,6 +518,7 @@ static void start_serving(struct durable_queue *dq)
 	dq->handover_frame.uid = 0;
 	l->service = SERVICE_SERVING;
 	s->phase = PHASE_SERVING;
+	rate_inherit(s);
 	dq->q->roles->state = s;
 	ownership_take(qs, dq->q, l->epoch, false);
 }

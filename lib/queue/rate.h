@@ -5,7 +5,8 @@
  * Enforces a queue's rate_limit with the generic cell rate algorithm: each delivery moves
  * `state.rate_ns` one interval ahead, and no delivery happens before that time.
  *
- * Only the shard's thread may call these functions, and only while the policy has a rate_limit.
+ * Only the shard's thread may call these functions. Apart from rate_inherit(), they require a
+ * policy that has a rate_limit.
  */
 
 #include <queue/state.h>
@@ -38,4 +39,12 @@ static inline uint32_t rate_allowance(const struct state *s)
 static inline void rate_spend(struct state *s, uint32_t count)
 {
 	s->rate_ns = rate_next_ns(s) + count * rate_interval_ns(s);
+}
+
+/** Makes a new dispatcher wait for one interval, because its predecessor may just have delivered.
+ */
+static inline void rate_inherit(struct state *s)
+{
+	if (s->policy->rate_limit)
+		s->rate_ns = s->qs->now_ns + rate_interval_ns(s);
 }

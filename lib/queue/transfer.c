@@ -12,6 +12,7 @@
 #include <queue/publisher.h>
 #include <queue/replica.h>
 #include <queue/subscriber.h>
+#include <queue/rate.h>
 #include <queue/transfer.h>
 
 #define TRANSFERS_MAX 256
@@ -144,6 +145,7 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 		return false;
 	q->roles->state = follower_take(qs, q);
 	s->phase = PHASE_SERVING;
+	rate_inherit(s);
 	s->pin_node = grant->pin_node;
 	q->first_id = grant->first_id;
 	q->next_id = grant->next_id;

@@ -540,6 +540,25 @@ static void test_the_rate_outlasts_an_empty_queue(void **state)
 	cluster_fini(c);
 }
 
+static void test_the_rate_outlasts_a_transfer(void **state)
+{
+	policy = (struct rp_queue_policy){.match = "q", .rate_limit = 1};
+	cluster_init(c, 1, 2);
+	start();
+	cluster_start(c, 1);
+	cluster_run(c, 5 * SEC);
+	c->hooks.event = ack_at_once;
+	received = 0;
+	publish_many(&(struct rp_fields){0}, 2);
+	cluster_run(c, SEC);
+	cluster_subscribe(c, 1, "q", 1, 1, 0, "");
+	cluster_run(c, 900 * MS);
+	assert_true(cluster_totals(c, 1).counters.transfers_in == 1 && received <= 1);
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(received, 2);
+	cluster_fini(c);
+}
+
 static enum rp_qstatus last_status;
 
 static void keep_status(void *ctx, const struct rp_queue_result *result)
@@ -592,6 +611,7 @@ int main(void)
 		cmocka_unit_test(test_scheduling_agrees_with_the_model),
 		cmocka_unit_test(test_the_rate_is_accurate),
 		cmocka_unit_test(test_the_rate_outlasts_an_empty_queue),
+		cmocka_unit_test(test_the_rate_outlasts_a_transfer),
 		cmocka_unit_test(test_groups_and_keys_stay_within_the_memory),
 	};
 
