@@ -171,7 +171,7 @@ static void on_version(struct rp_http_request *request, void *ctx)
 		rp_http_reply(request, 200, "application/json", body, sizeof(body) - 1);
 }
 
-int rp_etcd_service_add_http(struct rp_etcd_service *e)
+int rp_etcd_service_add_http(struct rp_etcd_service *e, struct rp_grpc_server *server)
 {
 	e->http[0] = (struct rp_http_handler){
 		.path = "/health", .on_request = on_health, .ctx = e, .any_host = true};
@@ -181,5 +181,5 @@ int rp_etcd_service_add_http(struct rp_etcd_service *e)
 		.path = "/livez", .on_request = on_livez, .ctx = e, .any_host = true};
 	e->http[3] = (struct rp_http_handler){
 		.path = "/readyz", .on_request = on_readyz, .ctx = e, .any_host = true};
-	return rp_grpc_server_add_http(e->rpc->config.server, e->http, RP_ARRAY_SIZE(e->http));
+	return rp_grpc_server_add_http(server, e->http, RP_ARRAY_SIZE(e->http));
 }

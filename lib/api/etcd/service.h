@@ -15,6 +15,8 @@
 
 #include <api/auth/auth.h>
 
+struct rp_grpc_server;
+
 struct rp_etcd_service;
 
 /**
@@ -38,11 +40,11 @@ void rp_etcd_service_destroy(struct rp_etcd_service *e);
 struct rp_rpc_service rp_etcd_service_methods(struct rp_etcd_service *e);
 
 /**
- * Registers /health, /livez, /readyz and /version with the server.
+ * Registers /health, /livez, /readyz and /version with a server. Several servers may share them.
  *
  * @return 0, or a negative errno from the server.
  */
-int rp_etcd_service_add_http(struct rp_etcd_service *e);
+int rp_etcd_service_add_http(struct rp_etcd_service *e, struct rp_grpc_server *server);
 
 /** Runs the timers and retries blocked work. Call this function once in every loop iteration. */
 void rp_etcd_service_run(struct rp_etcd_service *e);

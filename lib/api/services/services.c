@@ -31,6 +31,11 @@ static void recheck(void *ctx)
 	rp_etcd_service_recheck(api->etcd);
 }
 
+int rp_api_add_health(struct rp_api *api, struct rp_grpc_server *server)
+{
+	return rp_etcd_service_add_http(api->etcd, server);
+}
+
 /* Registers the gRPC methods and the HTTP handlers. Returns 0 or a negative errno. */
 static int register_services(struct rp_api *api)
 {
@@ -41,7 +46,7 @@ static int register_services(struct rp_api *api)
 	};
 
 	api->interceptor = rp_interceptor_create(api->auth, services, RP_ARRAY_SIZE(services));
-	return api->interceptor ? rp_etcd_service_add_http(api->etcd) : -errno;
+	return api->interceptor ? rp_api_add_health(api, api->rpc.config.server) : -errno;
 }
 
 struct rp_api *rp_api_create(const struct rp_api_config *config)

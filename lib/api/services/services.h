@@ -31,6 +31,15 @@ struct rp_api;
 struct rp_api *rp_api_create(const struct rp_api_config *config);
 
 /**
+ * Serves /health, /livez, /readyz and /version on a further server. rp_api_create() does the same
+ * for the server of its configuration.
+ *
+ * @param server Must be destroyed before `api`.
+ * @return 0, or a negative errno from the server.
+ */
+int rp_api_add_health(struct rp_api *api, struct rp_grpc_server *server);
+
+/**
  * Frees the services and the requests that still wait for the backend. `api` may be NULL. The gRPC
  * server must have been destroyed before, and the backend must not report any result afterwards.
  */

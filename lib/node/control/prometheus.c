@@ -91,6 +91,9 @@ int control_prometheus_listen(struct rp_control *ctl, char *error, size_t error_
 		return -errno;
 	control_limits_allow_browsers(ctl->prometheus.server, ctl->conf);
 	rc = rp_grpc_server_add_http(ctl->prometheus.server, &ctl->prometheus.handler, 1);
+	/* As in etcd, this port serves the probes that have no client certificate. */
+	if (rc == 0)
+		rc = rp_api_add_health(ctl->api, ctl->prometheus.server);
 	if (rc == 0)
 		rc = rp_grpc_server_listen(ctl->prometheus.server, address, NULL, NULL);
 	if (rc < 0)
