@@ -170,6 +170,28 @@ struct control_peer *control_peer_connected(struct rp_control *ctl, uint64_t nod
 }
 
 /*
+ * Returns true if the URL of one Raft member has led to another member. That happens while DNS
+ * still gives the former address of a restarted host, and another member has received that address.
+ */
+static bool is_misdirected(const struct control_peer *p)
+{
+	bool url_of_other = false, node_elsewhere = false;
+	struct rp_conf_endpoint dialed, listed;
+	struct rp_raft_server server;
+
+	if (!p->ctl->raft.kv || rp_conf_endpoint_parse(p->address, 2379, &dialed) != 0)
+		return false;
+	for (uint32_t i = 0; control_raft_server(p->ctl, i, &server); i++) {
+		bool same = rp_conf_member_endpoint(server.peer_urls, &listed) == 0 &&
+			    rp_conf_endpoint_equal(&listed, &dialed);
+
+		url_of_other |= same && server.id != p->node;
+		node_elsewhere |= !same && server.id == p->node;
+	}
+	return p->node == p->ctl->config.self.node || (url_of_other && node_elsewhere);
+}
+
+/*
  * Reports a completed dial to the broker. The broker may refuse the peer; the broker then logs the
  * reason once and dials less often.
  */
@@ -180,6 +202,13 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 	char why[sizeof(p->dial_error)];
 	int rc;
 
+	if (is_misdirected(p)) {
+		/* The next dial resolves the name again. */
+		snprintf(why, sizeof(why), "the URL leads to node %.80s, which is another member",
+			RP_NODE_TEXT(p->node));
+		peer_failed(p, why);
+		return;
+	}
 	if (other && p->boot != 0 && other->boot != 0 && other->boot != p->boot) {
 		snprintf(why, sizeof(why), "it has the same node id as %.100s", other->address);
 		peer_rejected(p, why);
@@ -292,9 +321,7 @@ static void on_hello(
 	}
 	p->boot = reply.boot;
 	if (p->node == c->self.node) {
-		/*
-		 * If the address leads to this very process, the broker stops dialing that address.
-		 */
+		/* In broadcast mode, the broker stops dialing an address of this very process. */
 		if (reply.boot == c->self.boot)
 			peer_connected(p, c->cluster_uuid);
 		else
