@@ -646,6 +646,15 @@ static bool session_has_address(const struct rp_tls_session *s, struct rp_span a
 	return cert && X509_check_ip(cert, address.data, address.length, 0) == 1;
 }
 
+static bool session_has_name(const struct rp_tls_session *s, const char *name)
+{
+	X509 *cert = SSL_get0_peer_certificate(session_of(s)->ssl);
+
+	/* OpenSSL takes a name with a leading dot as a pattern for a whole domain. */
+	return cert && name[0] != '\0' && name[0] != '.' &&
+	       X509_check_host(cert, name, 0, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, NULL) == 1;
+}
+
 static bool session_binding(const struct rp_tls_session *s, uint8_t out[RP_TLS_BINDING_BYTES])
 {
 	return SSL_export_keying_material(session_of(s)->ssl, out, RP_TLS_BINDING_BYTES,
@@ -684,6 +693,7 @@ const struct rp_tls_library rp_tls_openssl = {
 	.close = session_close,
 	.is_revoked = session_is_revoked,
 	.has_address = session_has_address,
+	.has_name = session_has_name,
 	.binding = session_binding,
 	.alpn = session_alpn,
 	.suite = session_suite,

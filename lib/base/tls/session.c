@@ -250,6 +250,13 @@ bool rp_tls_peer_has_address(const struct rp_tls_session *s, struct rp_span addr
 	return rp_tls_open(s) && s->config->library->has_address(s, address);
 }
 
+bool rp_tls_peer_has_name(const struct rp_tls_session *s, const char *name)
+{
+	const struct rp_tls_library *library = s->config->library;
+
+	return rp_tls_open(s) && library->has_name && library->has_name(s, name);
+}
+
 const char *rp_tls_suite(const struct rp_tls_session *s)
 {
 	for (unsigned i = 0; rp_tls_open(s) && i < s->config->suite_count; i++)

@@ -190,6 +190,11 @@ const char *rp_tls_alpn(const struct rp_tls_session *session);
 const char *rp_tls_peer_cn(const struct rp_tls_session *session);
 /** Returns true if the peer's certificate has this IP address (4 or 16 bytes) among its names. */
 bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_span address);
+/**
+ * Returns true if the peer's certificate is valid for a DNS name, by the rules for a server's name.
+ * Only rp_tls_openssl can make this check after the handshake; rp_tls_mbedtls returns false.
+ */
+bool rp_tls_peer_has_name(const struct rp_tls_session *session, const char *name);
 /** Returns the IANA name of the cipher suite, or NULL during the handshake. */
 const char *rp_tls_suite(const struct rp_tls_session *session);
 #define RP_TLS_BINDING_BYTES 32

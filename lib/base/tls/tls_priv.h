@@ -107,6 +107,7 @@ struct rp_tls_library {
 	 */
 	bool (*is_revoked)(const struct rp_tls_session *s, const struct rp_tls_config *config);
 	bool (*has_address)(const struct rp_tls_session *s, struct rp_span address);
+	bool (*has_name)(const struct rp_tls_session *s, const char *name); /**< may be NULL */
 	bool (*binding)(const struct rp_tls_session *s, uint8_t out[RP_TLS_BINDING_BYTES]);
 	const char *(*alpn)(const struct rp_tls_session *s);
 	uint16_t (*suite)(const struct rp_tls_session *s);

@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <mbedtls/platform_util.h>
 
@@ -248,6 +249,18 @@ int rp_links_add_peer(struct rp_links *l, uint64_t node, const struct rp_link_pa
 		link_arm_timer(l, now_ns);
 	}
 	return 0;
+}
+
+void rp_links_name_peer(struct rp_links *l, uint64_t node, const char *host)
+{
+	struct link_peer *p = link_peer_of(l, node);
+	size_t length;
+
+	if (!p)
+		return;
+	length = RP_MIN(strlen(host), sizeof(p->host) - 1);
+	memcpy(p->host, host, length);
+	p->host[length] = '\0';
 }
 
 void rp_links_size_bundle(struct rp_links *l, uint64_t node, uint32_t per_peer, bool is_auto)

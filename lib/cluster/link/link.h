@@ -98,7 +98,7 @@ enum rp_link_down {
 	X(GONE, 14, "closed before the handshake was over")                                              \
 	X(TLS, 15,                                                                                       \
 		"TLS: the handshake failed, or the certificate is revoked or not from tls.peer_ca_file") \
-	X(NAME, 16, "TLS: the certificate does not name the node's link address")                        \
+	X(NAME, 16, "TLS: the certificate does not name the node's host or link address")                \
 	X(PROBE, 17, "small packets arrive, but full-sized packets do not")
 
 enum rp_link_refusal {
@@ -355,6 +355,15 @@ int rp_links_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoin
  */
 int rp_links_add_peer(struct rp_links *l, uint64_t node, const struct rp_link_path *paths,
 	unsigned count, uint64_t now_ns);
+
+/**
+ * Records the DNS name that a peer's certificate may have in place of a link address. A host whose
+ * address changes with each start, such as a pod, cannot have the address in its certificate.
+ * Ignores an unknown peer.
+ *
+ * @param host The name, which is copied, or "" if the peer has none.
+ */
+void rp_links_name_peer(struct rp_links *l, uint64_t node, const char *host);
 
 /**
  * Records a peer's links.per_peer for the next dial. A fixed value takes precedence over an

@@ -277,6 +277,7 @@ struct link_peer {
 	struct link_line *lines[LINK_LINES_MAX];
 	struct link_lead lead;
 	struct link_path paths[RP_LINK_PATHS_MAX];
+	char host[256]; /* see rp_links_name_peer() */
 };
 
 /** The link state of a shard. `deadline_ns` is no later than the earliest timer. */

@@ -110,7 +110,8 @@ enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct
 			    c->tls, (struct rp_span){e->addr, e->family == 4 ? 4 : 16}))
 			return RP_LINK_REFUSAL_NONE;
 	}
-	return RP_LINK_REFUSAL_NAME;
+	return rp_tls_peer_has_name(c->tls, peer->host) ? RP_LINK_REFUSAL_NONE
+							: RP_LINK_REFUSAL_NAME;
 }
 
 void link_tls_end(struct link_conn *c)

@@ -157,6 +157,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "name", r->name);
 	append_text(out, size, &n, "zone", r->zone);
 	append_text(out, size, &n, "url", r->client_url);
+	append_text(out, size, &n, "host", r->host);
 	append_text(out, size, &n, "nats", r->nats);
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
 	append_text(out, size, &n, "version", RP_VERSION);
@@ -188,6 +189,8 @@ static void take_field(struct rp_node_record *r, const char *field, char *value)
 		snprintf(r->zone, sizeof(r->zone), "%s", value);
 	else if (!strcmp(field, "url"))
 		snprintf(r->client_url, sizeof(r->client_url), "%s", value);
+	else if (!strcmp(field, "host"))
+		snprintf(r->host, sizeof(r->host), "%s", value);
 	else if (!strcmp(field, "nats"))
 		snprintf(r->nats, sizeof(r->nats), "%s", value);
 	else if (!strcmp(field, "draining"))

@@ -9,7 +9,7 @@
  *
  *   1;boot=<n>[;tcp=<endpoint>[@<index>],...][;ktcp=<endpoint>];k=<n>[;kauto=1];shards=<n>
  *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
- *   [;nats=<host>:<port>][;draining=1];version=<text>
+ *   [;host=<name>][;nats=<host>:<port>][;draining=1];version=<text>
  *
  * An endpoint is <address>:<port>. The index is that of the node's DPDK port, and 0 if absent.
  * The leading 1 is the format version. The parser ignores unknown fields, so a newer node can add
@@ -51,11 +51,12 @@ struct rp_node_record {
 	char name[128];
 	char zone[64];	      /**< the configured zone, truncated to fit */
 	char client_url[256]; /**< "http://host:port"; several URLs are separated by commas */
+	char host[256];	      /**< the DNS name in the node's peer URL; empty for an IP address */
 	char nats[128];	      /**< the host:port of the NATS listener, or empty */
 	char version[32];     /**< set by parsing; formatting writes this build's version */
 };
 
-#define RP_NODE_RECORD_BYTES_MAX 2560
+#define RP_NODE_RECORD_BYTES_MAX 3072
 
 /**
  * Encodes a record as text. A semicolon inside a field is replaced with an underscore.

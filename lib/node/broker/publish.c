@@ -138,8 +138,8 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 	if (b->transport_ktcp)
 		peer.ktcp = r.ktcp;
 	for (uint32_t s = 0; s < b->shards; s++) {
-		struct rp_ring_msg m =
-			rp_ring_msg_set_peer(&peer, r.tcp, b->transport_tcp ? r.tcp_count : 0);
+		struct rp_ring_msg m = rp_ring_msg_set_peer(
+			&peer, r.tcp, b->transport_tcp ? r.tcp_count : 0, r.host);
 
 		broker_send(b, s, &m);
 	}

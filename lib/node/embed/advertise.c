@@ -277,6 +277,17 @@ static void choose_for_raft(const struct rp_conf *conf, struct node_advertise *o
 		out->link_listen.family = out->link.family;
 }
 
+static void choose_host(struct node_advertise *out)
+{
+	struct rp_conf_endpoint e;
+	struct in6_addr address;
+
+	if (rp_conf_endpoint_parse(out->peer_url, 2379, &e) == 0 &&
+		inet_pton(AF_INET, e.host, &address) != 1 &&
+		inet_pton(AF_INET6, e.host, &address) != 1)
+		snprintf(out->host, sizeof(out->host), "%s", e.host);
+}
+
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out)
 {
 	const struct rp_conf_list none = {0};
@@ -314,6 +325,7 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 	}
 	choose_nats(conf, out);
 	choose_for_raft(conf, out);
+	choose_host(out);
 	out->link.port = out->link_listen.port = conf->links.listen;
 	free(listeners.items);
 	free(advertised.items);

@@ -14,6 +14,8 @@ struct node_advertise {
 	char client_urls[RP_CONF_ADVERTISE_BYTES_MAX];
 	/** The URL that this node announces to peers that do not know it yet. */
 	char peer_url[RP_CONF_ADVERTISE_BYTES_MAX];
+	/** The DNS name in peer_url, or "" if that URL has an IP address. */
+	char host[256];
 	/** The host:port at which NATS clients reach this node; empty without a NATS listener. */
 	char nats[RP_CONF_NATS_HOST_BYTES_MAX + 10];
 	/** Where links over kernel sockets listen. This address may be a wildcard. */

@@ -563,6 +563,7 @@ static void fill_record(struct rp_node *n)
 	snprintf(n->record.zone, sizeof(n->record.zone), "%s", n->conf->zone);
 	snprintf(
 		n->record.client_url, sizeof(n->record.client_url), "%s", n->advertise.client_urls);
+	snprintf(n->record.host, sizeof(n->record.host), "%s", n->advertise.host);
 	snprintf(n->record.nats, sizeof(n->record.nats), "%s", n->advertise.nats);
 }
 

@@ -113,13 +113,18 @@ void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscrip
 }
 
 struct rp_ring_msg rp_ring_msg_set_peer(const struct rp_ring_set_peer *peer,
-	const struct rp_port_endpoint *addresses, unsigned count)
+	const struct rp_port_endpoint *addresses, unsigned count, const char *host)
 {
-	const struct rp_span body = {(const uint8_t *)addresses, count * sizeof(addresses[0])};
-
-	return (struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER,
-		.bytes = rp_ring_bytes_join(&body, 1),
+	const struct rp_span parts[] = {
+		{(const uint8_t *)addresses, count * sizeof(addresses[0])},
+		{(const uint8_t *)host, strlen(host) + 1},
+	};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_PEER,
+		.bytes = rp_ring_bytes_join(parts, RP_ARRAY_SIZE(parts)),
 		.set_peer = *peer};
+
+	m.set_peer.address_count = (uint8_t)count;
+	return m;
 }
 
 void rp_ring_msg_free(const struct rp_ring_msg *m)

@@ -148,7 +148,8 @@ struct rp_ring_set_node {
 
 /**
  * SET_PEER publishes where a peer accepts links, and how its NIC spreads flows over shards. The
- * message's bytes are an array of struct rp_port_endpoint: the addresses of the peer's ports.
+ * message's bytes are an array of struct rp_port_endpoint with the addresses of the peer's ports,
+ * followed by the peer's DNS name and a NUL.
  */
 struct rp_ring_set_peer {
 	uint64_t node;
@@ -159,6 +160,7 @@ struct rp_ring_set_peer {
 	uint16_t table_size; /**< Entries in the peer's RSS table (net/ip/place.h). 0 if unknown. */
 	uint32_t owners;     /**< Bit mask of the peer's shards that own links. */
 	uint8_t rss_key[40];
+	uint8_t address_count; /**< Set by rp_ring_msg_set_peer(). */
 };
 
 /** SET_FALLBACK reports whether the gRPC fallback to a peer is available. */
@@ -530,9 +532,12 @@ void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *r
 /** Builds the SUBSCRIBE for a subscription in `m`, which then owns new bytes. */
 void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request);
 
-/** Builds a SET_PEER with copies of `peer` and `count` addresses. The message owns new bytes. */
+/**
+ * Builds a SET_PEER with copies of `peer`, of `count` addresses and of the DNS name `host`, which
+ * may be "". The message owns new bytes.
+ */
 struct rp_ring_msg rp_ring_msg_set_peer(const struct rp_ring_set_peer *peer,
-	const struct rp_port_endpoint *addresses, unsigned count);
+	const struct rp_port_endpoint *addresses, unsigned count, const char *host);
 
 /**
  * Looks up the name of a message type, for use in log lines.

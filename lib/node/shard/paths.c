@@ -19,6 +19,7 @@ struct pairing {
 	struct rp_engine *e;
 	const struct rp_port_endpoint *addresses;
 	size_t address_count;
+	const char *host;
 	uint32_t ports, peer_ports; /* Bit masks of the ports that have a path. */
 	struct rp_link_path paths[RP_LINK_PATHS_MAX];
 	unsigned count;
@@ -90,6 +91,7 @@ static void add_peer(struct pairing *p, const struct rp_ring_set_peer *peer, uin
 	if (rp_links_add_peer(e->links, peer->node, p->paths, p->count, now_ns) == -ENOSPC)
 		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
 			"cannot add a link to a new peer: the node already has limits.peers peers; raise limits.peers");
+	rp_links_name_peer(e->links, peer->node, p->host);
 	rp_links_size_bundle(e->links, peer->node, peer->per_peer, peer->per_peer_auto);
 	place_peer(e, peer);
 	if (p->count == 0 && e->shard == e->link_shard)
@@ -103,8 +105,9 @@ void engine_on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	struct rp_span body = rp_ring_msg_body(m);
 	struct pairing p = {.e = e,
 		.addresses = (const void *)body.data,
-		.address_count = body.length / sizeof(p.addresses[0])};
+		.address_count = m->set_peer.address_count};
 
+	p.host = (const char *)(p.addresses + p.address_count);
 	if (e->links)
 		add_peer(&p, &m->set_peer, now_ns);
 	rp_ring_msg_free(m);

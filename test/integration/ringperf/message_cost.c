@@ -381,7 +381,7 @@ static void make_pair(void)
 				.port = LINK_PORT,
 				.addr = {10, 0, 0, (uint8_t)(2 - i)}}};
 		const struct rp_ring_msg m = rp_ring_msg_set_peer(
-			&(struct rp_ring_set_peer){.node = 2 - i, .shards = 1}, &address, 1);
+			&(struct rp_ring_set_peer){.node = 2 - i, .shards = 1}, &address, 1, "");
 
 		make_node(i, ports[i]);
 		rp_engine_on_message(nodes[i].engine, RP_ENGINE_CONTROL, &m, now_ns);

@@ -165,6 +165,28 @@ static void certificate_must_name_the_link_address(void **state)
 	}
 }
 
+/* A certificate without the link address must be valid for the peer's DNS name, at both ends. */
+static void certificate_may_name_the_host(void **state)
+{
+	static const char *const hosts[] = {
+		"a.pods.example", "", "a.other.example", "a.b.pods.example", ".pods.example"};
+	struct test_cert cert;
+
+	test_cert_make(&cert, &ca, "pods", "*.pods.example", NULL);
+	for (size_t k = 0; k < 2 * RP_ARRAY_SIZE(hosts); k++) {
+		struct rp_links_config a = secure_config(0, &cert), b = secure_config(1, &cert);
+
+		world_start(&a, &b);
+		for (size_t i = 0; i < 2; i++)
+			rp_links_name_peer(
+				nodes[i].links, nodes[i].peer, hosts[i == k % 2 ? k / 2 : 0]);
+		run_for(RP_NS_PER_S);
+		assert_int_equal(nodes[0].ups + nodes[1].ups, k < 2 ? 2 : 0);
+		assert_int_equal(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_NAME] > 0, k >= 2);
+		secure_end();
+	}
+}
+
 /* New certificates apply to new handshakes and leave established links up. */
 static void certificates_change_in_place(void **state)
 {
@@ -401,6 +423,7 @@ int main(void)
 		cmocka_unit_test(bad_certificates_are_refused),
 		cmocka_unit_test(dialer_learns_that_its_certificate_is_untrusted),
 		cmocka_unit_test(certificate_must_name_the_link_address),
+		cmocka_unit_test(certificate_may_name_the_host),
 		cmocka_unit_test(certificates_change_in_place),
 		cmocka_unit_test(revocation_ends_a_link),
 		cmocka_unit_test(mbedtls_peer_connects),

@@ -32,6 +32,7 @@ static void record_round_trip(void **state)
 			.draining = true,
 			.name = "a;b",
 			.zone = "east",
+			.host = "a.example",
 			.client_url = "http://10.0.0.1:2379"},
 		back = {.node = 7};
 	char text[RP_NODE_RECORD_BYTES_MAX];
@@ -52,6 +53,7 @@ static void record_round_trip(void **state)
 	assert_memory_equal(&back.ktcp, &r.ktcp, sizeof(r.ktcp));
 	assert_string_equal(back.name, "a_b");
 	assert_string_equal(back.zone, "east");
+	assert_string_equal(back.host, "a.example");
 	assert_string_equal(back.client_url, r.client_url);
 	assert_string_equal(back.version, RP_VERSION);
 	assert_int_equal(rp_node_record_format(&r, text, 20), -ENOSPC);

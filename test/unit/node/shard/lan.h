@@ -183,7 +183,7 @@ static inline struct rp_engine *lan_engine(
 							 .port = LAN_LINK_PORT,
 							 .addr = {10, 0, 0, (uint8_t)(2 - host)}}};
 	struct rp_ring_msg m =
-		rp_ring_msg_set_peer(&(struct rp_ring_set_peer){.node = 2 - host}, &address, 1);
+		rp_ring_msg_set_peer(&(struct rp_ring_set_peer){.node = 2 - host}, &address, 1, "");
 	struct rp_engine *e;
 
 	c.link_shards = c.stack_shards = c.port_count = 1;

@@ -158,8 +158,8 @@ static void add_peer(struct node *n)
 	const struct rp_port_endpoint address = {
 		.endpoint = {
 			.family = 4, .port = 7400, .addr = {10, 0, 0, (uint8_t)(2 - n->index)}}};
-	struct rp_ring_msg m =
-		rp_ring_msg_set_peer(&(struct rp_ring_set_peer){.node = 2 - n->index}, &address, 1);
+	struct rp_ring_msg m = rp_ring_msg_set_peer(
+		&(struct rp_ring_set_peer){.node = 2 - n->index}, &address, 1, "");
 
 	rp_engine_on_message(n->shard[LINK_SHARD].engine, RP_ENGINE_CONTROL, &m, now);
 }
