@@ -95,6 +95,19 @@ libraft_install() {
 	rm -rf "$folder"
 }
 
+# conda_install COMMAND PACKAGE: puts a test program that Debian lacks on the PATH. If the host has micromamba, the
+# program comes from conda-forge. A failure is not fatal, because the tests that need the program are then skipped.
+conda_install() {
+	local prefix=$state_dir/conda/$2
+	! command -v "$1" >/dev/null || return 0
+	if [ ! -x "$prefix/bin/$1" ] && command -v micromamba >/dev/null; then
+		say "installing $2 from conda-forge in $prefix"
+		timeout 300 micromamba create -y -q -p "$prefix" -c conda-forge "$2" >/dev/null </dev/null ||
+			say "$2 could not be installed; the tests that need $1 will be skipped"
+	fi
+	PATH=$PATH:$prefix/bin
+}
+
 debian_mirror() {
 	# shellcheck disable=SC2016
 	apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p

@@ -1,0 +1,120 @@
+{{/* SPDX-License-Identifier: Apache-2.0 */}}
+
+{{/* The name of the StatefulSet and of the Service for clients. */}}
+{{- define "ringpost.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-ringpost" .Release.Name) (contains "ringpost" .Release.Name) -}}
+{{- if gt (len $name) 52 -}}
+{{- fail (printf "the name %s is longer than the 52 characters that a StatefulSet allows; choose a shorter release name" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/* The DNS domain of the headless Service, in which each pod has a name. */}}
+{{- define "ringpost.domain" -}}
+{{ include "ringpost.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "ringpost.selector" -}}
+app.kubernetes.io/name: ringpost
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "ringpost.labels" -}}
+{{ include "ringpost.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* The DPDK device, or nothing. The SR-IOV device plugin names a variable after its resource. */}}
+{{- define "ringpost.device" -}}
+{{- with .Values.dpdk -}}
+{{- if .device -}}
+{{ .device }}
+{{- else if .resourceName -}}
+$(PCIDEVICE_{{ .resourceName | upper | replace "." "_" | replace "/" "_" }})
+{{- else if or .addresses .port -}}
+{{- fail "dpdk.addresses and dpdk.port have no effect without a device; set dpdk.resourceName or dpdk.device" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Fails if the dictionary `user` has an option of the dictionary `own`. `path` names `user` in the error. */}}
+{{- define "ringpost.refuseOverlap" -}}
+{{- range $key, $value := .user -}}
+{{- $own := get $.own (replace "-" "_" $key) -}}
+{{- if and (kindIs "map" $own) (kindIs "map" $value) -}}
+{{- include "ringpost.refuseOverlap" (dict "own" $own "user" $value "path" (printf "%s.%s" $.path $key)) -}}
+{{- else if hasKey $.own (replace "-" "_" $key) -}}
+{{- fail (printf "%s.%s: the chart sets this option from its other values; remove the option" $.path $key) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The configuration file of the pod with the number `ordinal`. `root` is the chart's context. */}}
+{{- define "ringpost.config" -}}
+{{- $values := .root.Values -}}
+{{- $name := include "ringpost.name" .root -}}
+{{- $domain := include "ringpost.domain" .root -}}
+{{- $host := printf "%s-%d.%s" $name .ordinal $domain -}}
+{{- $service := printf "%s.%s" $name .root.Release.Namespace -}}
+{{- $any := $values.listenAddress -}}
+{{- $clientScheme := ternary "http" "https" (empty $values.secrets.clientTLS) -}}
+{{- $peerScheme := ternary "http" "https" (empty $values.secrets.peerTLS) -}}
+
+{{- /* The founders derive the cluster's id from their list, so a pod that joins later is not in that list. */ -}}
+{{- $joining := toStrings $values.joining -}}
+{{- $joins := has (toString .ordinal) $joining -}}
+{{- $members := list -}}
+{{- range $i := until (int $values.replicas) -}}
+{{- if or $joins (not (has (toString $i) $joining)) -}}
+{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $i $peerScheme $name $i $domain) -}}
+{{- end -}}
+{{- end -}}
+
+{{- $own := dict
+  "name" (printf "%s-%d" $name .ordinal)
+  "data_dir" "/var/lib/ringpost/data"
+  "admin_socket" "/run/ringpost/admin.sock"
+  "listen_client_urls" (printf "%s://%s:2379" $clientScheme $any)
+  "advertise_client_urls" (printf "%s://%s:2379" $clientScheme $host)
+  "listen_peer_urls" (printf "%s://%s:2380" $peerScheme $any)
+  "initial_cluster" $members
+  "initial_cluster_state" (ternary "existing" "new" $joins)
+  "nats" (dict "listen" (printf "%s:4222" $any) "advertise" (printf "%s:4222" $host))
+  "metrics" (dict "listen" (printf "%s:2381" $any))
+  "links" (dict "listen" 7400 "secret_file" "/etc/ringpost/cluster/secret")
+  "stop" (dict "grace_ms" (mul $values.stopGraceSeconds 1000)) -}}
+{{- if $values.secrets.rootPassword -}}
+{{- $_ := set $own "auth" (dict "required" true "root_password_file" "/etc/ringpost/root-password/password") -}}
+{{- end -}}
+{{- if $values.secrets.clientTLS -}}
+{{- $_ := set $own "tls" (dict "cert_file" "/etc/ringpost/client-tls/tls.crt" "key_file" "/etc/ringpost/client-tls/tls.key") -}}
+{{- if $values.requireClientCertificates -}}
+{{- $_ := set $own.tls "ca_file" "/etc/ringpost/client-tls/ca.crt" -}}
+{{- end -}}
+{{- else if $values.requireClientCertificates -}}
+{{- fail "requireClientCertificates needs TLS for clients; set secrets.clientTLS" -}}
+{{- end -}}
+{{- if $values.secrets.peerTLS -}}
+{{- $_ := merge $own (dict "links" (dict "tls" true) "tls" (dict
+  "peer_cert_file" "/etc/ringpost/peer-tls/tls.crt"
+  "peer_key_file" "/etc/ringpost/peer-tls/tls.key"
+  "peer_ca_file" "/etc/ringpost/peer-tls/ca.crt")) -}}
+{{- end -}}
+{{- if include "ringpost.device" .root -}}
+{{- if lt (len $values.dpdk.addresses) (int $values.replicas) -}}
+{{- fail "dpdk.addresses has fewer entries than there are replicas; list an address for each pod" -}}
+{{- end -}}
+{{- $address := index $values.dpdk.addresses .ordinal -}}
+{{- /* The device is an argument of the container, because Kubernetes expands variables only there. */ -}}
+{{- $port := dict "device" (include "ringpost.device" .root) (ternary "ipv6" "ipv4" (contains ":" $address)) $address -}}
+{{- include "ringpost.refuseOverlap" (dict "own" $port "user" $values.dpdk.port "path" "dpdk.port") -}}
+{{- $_ := set $own "ports" (list (merge (omit $port "device") $values.dpdk.port)) -}}
+{{- $_ := set $own "dpdk" (dict "hugepages" (ternary "off" "on" (empty $values.dpdk.hugepages.amount))) -}}
+{{- end -}}
+
+{{- include "ringpost.refuseOverlap" (dict "own" $own "user" $values.config "path" "config") -}}
+{{- $defaults := dict "host_whitelist" (list $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service $values.clusterDomain)) -}}
+{{- /* JSON is valid YAML, and toYaml would write a large number with an exponent. */ -}}
+{{- mergeOverwrite $defaults (deepCopy $values.config) $own | toPrettyJson -}}
+{{- end -}}

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+# docs/how-to/kubernetes.md explains these values.
+
+image:
+  # Required: the repository to which you have pushed the image of tools/packaging/Containerfile.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets with credentials for the registry.
+  pullSecrets: []
+
+# The number of nodes. Three survive the loss of one, and five survive the loss of two.
+replicas: 3
+# The ordinals of the pods that join the running cluster when their volume is empty, such as [3, 4].
+# Each of them needs `etcdctl member add` first. The other pods found the cluster.
+joining: []
+
+# The DNS domain of the Kubernetes cluster. It is part of the peer URLs, so it cannot change after the installation.
+clusterDomain: cluster.local
+# The address on which the pods listen. Use "[::]" if the pods have only IPv6 addresses.
+listenAddress: 0.0.0.0
+
+# The names of Secrets that you have created in the release's namespace.
+secrets:
+  # Required. The key `secret` has at least 32 bytes, with which the nodes authenticate each other.
+  cluster: ""
+  # Turns authentication on. The key `password` has the password of the user root.
+  rootPassword: ""
+  # Turns TLS on for etcd clients and NATS clients. The keys are tls.crt and tls.key.
+  clientTLS: ""
+  # Turns TLS on for all traffic between the nodes. The keys are tls.crt, tls.key and ca.crt.
+  # The scheme is part of the peer URLs, so decide before the installation.
+  peerTLS: ""
+# Whether every client needs a certificate from the CA in the key ca.crt of secrets.clientTLS.
+requireClientCertificates: false
+
+# Further options of ringpostd, as in its configuration file. The chart refuses the options that it sets itself.
+config: {}
+
+# Each pod has one volume for the Raft log and the queues on disk.
+storage:
+  size: 10Gi
+  # The default is the cluster's default StorageClass.
+  className: ""
+
+# A node that exceeds a memory limit is killed, so a limit must allow for the node's own limits.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+
+# After SIGTERM, a node waits this long until a stop is safe, and as long again until its queues have moved.
+stopGraceSeconds: 60
+# A node may take this long to read its volume before Kubernetes restarts the node.
+startupSeconds: 600
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# A device that carries the messages between the nodes. Without a device, the nodes use the pod network.
+dpdk:
+  # The resource of a device plugin, such as example.com/sriov_vfio. Each pod gets one device.
+  resourceName: ""
+  # The device as in the option ports[].device. The default is the PCI address that the SR-IOV device plugin provides.
+  device: ""
+  # The address of each pod's device with the prefix length, in the order of the ordinals.
+  # After you change the address of a running pod, restart that pod.
+  addresses: []
+  # Further options of the port, such as {mtu: 9000}.
+  port: {}
+  # The hugepages of each pod. Without an amount, the node uses ordinary pages.
+  hugepages:
+    size: 2Mi
+    amount: 1Gi
+  # vfio-pci needs IPC_LOCK. Add NET_ADMIN and NET_RAW for mlx5 and af_packet.
+  capabilities: [IPC_LOCK]
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+# The default prefers a different Kubernetes node for each pod.
+affinity: {}
