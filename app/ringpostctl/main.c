@@ -35,9 +35,9 @@ static bool needs_own_connection(const struct options *o)
 	int (*command)(struct client *, const struct options *) = commands[o->command];
 
 	return command == capture || command == impair || command == reset_port ||
-	       command == restore || command == publish || command == consume ||
-	       command == consumer_remove || command == queue_set || command == queue_unset ||
-	       fails_over(o);
+	       command == backup || command == restore || command == publish ||
+	       command == consume || command == consumer_remove || command == queue_set ||
+	       command == queue_unset || fails_over(o);
 }
 
 /* Returns true for the commands that change one node, or whose answer holds for one node. */

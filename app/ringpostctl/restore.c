@@ -3,7 +3,8 @@
 /*
  * The command `restore`. The command reads an etcd snapshot, which is a bbolt file, and writes the
  * latest version of each key to an empty running node through the etcd API. History and revisions
- * are not restored. restore_auth.c handles users and roles.
+ * are not restored. restore_auth.c handles users and roles. A backup contains such a snapshot, and
+ * restore_queues.c handles the rest of that file.
  */
 
 #include <errno.h>
@@ -26,7 +27,9 @@
 #include <model/record.h>
 #include <mvccpb/kv.pb-c.h>
 
+#include "backup.h"
 #include "commands.h"
+#include "progress.h"
 #include "restore.h"
 
 /* The size of the SHA-256 checksum at the end of a snapshot. */
@@ -308,8 +311,7 @@ static int put_batch(struct client *c, const struct item *items, size_t count)
 	Etcdserverpb__TxnRequest q = ETCDSERVERPB__TXN_REQUEST__INIT;
 	Etcdserverpb__RequestOp ops[BATCH_OPS_MAX], *list[BATCH_OPS_MAX];
 	Etcdserverpb__PutRequest puts[BATCH_OPS_MAX];
-	struct response a;
-	int rc;
+	ProtobufCMessage *r;
 
 	for (size_t i = 0; i < count; i++) {
 		etcdserverpb__put_request__init(&puts[i]);
@@ -323,13 +325,20 @@ static int put_batch(struct client *c, const struct item *items, size_t count)
 	}
 	q.success = list;
 	q.n_success = count;
-	rc = call(c, "/etcdserverpb.KV/Txn", &q.base, &a);
-	free(a.data);
-	return rc;
+	r = backup_call(c, "/etcdserverpb.KV/Txn", &q.base, &etcdserverpb__txn_response__descriptor,
+		(struct rp_span){0});
+	if (!r)
+		return 1;
+	protobuf_c_message_free_unpacked(r, NULL);
+	return 0;
 }
 
 static int put_all(struct client *c, const struct keys *k)
 {
+	uint64_t done_bytes = 0, total_bytes = 0;
+
+	for (size_t i = 0; i < k->count; i++)
+		total_bytes += k->items[i].kv->key.len + k->items[i].kv->value.len;
 	for (size_t i = 0; i < k->count;) {
 		size_t n = 0, bytes = 0;
 
@@ -339,6 +348,7 @@ static int put_all(struct client *c, const struct keys *k)
 			bytes += kv->key.len + kv->value.len;
 			if (n > 0 && bytes > BATCH_BYTES_MAX)
 				break;
+			done_bytes += kv->key.len + kv->value.len;
 			n++;
 		}
 		if (put_batch(c, &k->items[i], n) != 0) {
@@ -347,19 +357,40 @@ static int put_all(struct client *c, const struct keys *k)
 			return 1;
 		}
 		i += n;
+		progress_show("restoring keys", done_bytes, total_bytes);
 	}
+	progress_clear();
 	return 0;
 }
 
 /*
- * Restores leases, then keys, then authentication. Authentication comes last because later calls
- * would need a login.
+ * Restores leases, keys, messages and authentication. The messages need their queues' definitions.
+ * Authentication comes last because later calls would need a login.
  */
+static int write_all(struct client *c, struct keys *k, struct rp_span parts)
+{
+	size_t lost = 0;
+
+	grant_all(c, k, &lost);
+	if (put_all(c, k) != 0)
+		return 1;
+	printf("restored %zu keys\n", k->count);
+	if (k->record_count > 0)
+		printf("skipped %zu records of queues and consumers\n", k->record_count);
+	if (k->lost_count > 0)
+		printf("%zu keys were not restored, such as %s\n", k->lost_count, k->first_lost);
+	if (lost > 0)
+		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
+			lost);
+	return (parts.data && restore_queues(c, parts)) || restore_auth(c, &k->auth);
+}
+
 static int restore_from(struct client *c, const char *path, struct rp_span file, bool accept_loss)
 {
+	struct rp_span parts;
+	const char *why = restore_queues_split(&file, &parts);
 	struct keys k = {0};
-	size_t lost = 0;
-	int rc = read_keys(path, file, &k);
+	int rc = why ? file_error(path, why) : read_keys(path, file, &k);
 
 	if (rc == 0)
 		keep_last(&k);
@@ -371,21 +402,11 @@ static int restore_from(struct client *c, const char *path, struct rp_span file,
 	}
 	if (rc == 0)
 		rc = is_empty(c) ? 0 : 1;
-	if (rc == 0) {
-		grant_all(c, &k, &lost);
-		rc = put_all(c, &k);
-	}
-	if (rc == 0)
-		printf("restored %zu keys\n", k.count);
-	if (rc == 0 && k.record_count > 0)
-		printf("skipped %zu records of queues and consumers\n", k.record_count);
-	if (rc == 0 && k.lost_count > 0)
-		printf("%zu keys were not restored, such as %s\n", k.lost_count, k.first_lost);
-	if (rc == 0 && lost > 0)
-		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
-			lost);
-	if (rc == 0)
-		rc = restore_auth(c, &k.auth);
+	if (rc == 0 && parts.data)
+		rc = restore_queues_check(c, parts) || restore_auth_check(c);
+	if (rc == 0 && (rc = write_all(c, &k, parts)) != 0)
+		fputs("ringpostctl: the restore is incomplete; remove the cause, and restore into a new cluster\n",
+			stderr);
 	keys_free(&k);
 	return rc;
 }

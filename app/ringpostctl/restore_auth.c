@@ -111,7 +111,7 @@ static int call_empty(struct client *c, const char *path, const ProtobufCMessage
  * Adds a role with its permissions. Permissions without a key, which etcd before 3.6 stores, grant
  * nothing and are skipped.
  */
-static int restore_role(struct client *c, const Authpb__Role *role)
+static int restore_role(struct client *c, const Authpb__Role *role, bool exists)
 {
 	Etcdserverpb__AuthRoleAddRequest add = ETCDSERVERPB__AUTH_ROLE_ADD_REQUEST__INIT;
 	Etcdserverpb__AuthRoleGrantPermissionRequest grant =
@@ -120,7 +120,7 @@ static int restore_role(struct client *c, const Authpb__Role *role)
 	int rc;
 
 	add.name = grant.name = name;
-	rc = call_empty(c, AUTH("RoleAdd"), &add.base);
+	rc = exists ? 0 : call_empty(c, AUTH("RoleAdd"), &add.base);
 	for (size_t i = 0; rc == 0 && i < role->n_keypermission; i++) {
 		if (role->keypermission[i]->key.len == 0)
 			continue;
@@ -181,9 +181,9 @@ static bool is_root(ProtobufCBinaryData name)
 
 /*
  * Returns 1 if the node has roles or users other than root, 0 if not, and -1 after a failure. A
- * node with auth.required always has the user root.
+ * node with auth on has the user root, and may have the role root.
  */
-static int has_auth(struct client *c, bool *has_root)
+static int has_auth(struct client *c, bool *has_root, bool *has_root_role)
 {
 	Etcdserverpb__AuthUserListRequest users = ETCDSERVERPB__AUTH_USER_LIST_REQUEST__INIT;
 	Etcdserverpb__AuthRoleListRequest roles = ETCDSERVERPB__AUTH_ROLE_LIST_REQUEST__INIT;
@@ -194,7 +194,8 @@ static int has_auth(struct client *c, bool *has_root)
 	int has;
 
 	*has_root = u && u->n_users == 1 && strcmp(u->users[0], "root") == 0;
-	has = u && r ? u->n_users + r->n_roles > (*has_root ? 1u : 0u) : -1;
+	*has_root_role = r && r->n_roles == 1 && strcmp(r->roles[0], "root") == 0;
+	has = u && r ? u->n_users > *has_root || r->n_roles > *has_root_role : -1;
 	if (u)
 		etcdserverpb__auth_user_list_response__free_unpacked(u, NULL);
 	if (r)
@@ -202,16 +203,27 @@ static int has_auth(struct client *c, bool *has_root)
 	return has;
 }
 
+int restore_auth_check(struct client *c)
+{
+	bool has_root, has_root_role;
+	int has = has_auth(c, &has_root, &has_root_role);
+
+	if (has > 0)
+		fputs("ringpostctl: the cluster has users or roles other than root; restore needs an empty cluster\n",
+			stderr);
+	return has != 0;
+}
+
 int restore_auth(struct client *c, const struct restore_auth *a)
 {
 	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
 	size_t users = 0;
 	int has, rc = 0;
-	bool has_root;
+	bool has_root, has_root_role;
 
 	if (a->user_count + a->role_count == 0)
 		return 0;
-	has = has_auth(c, &has_root);
+	has = has_auth(c, &has_root, &has_root_role);
 	if (has != 0) {
 		if (has > 0)
 			printf("skipped %zu users and %zu roles, because the node already has users or roles\n",
@@ -219,7 +231,7 @@ int restore_auth(struct client *c, const struct restore_auth *a)
 		return has > 0 ? 0 : 1;
 	}
 	for (size_t i = 0; rc == 0 && i < a->role_count; i++)
-		rc = restore_role(c, a->roles[i]);
+		rc = restore_role(c, a->roles[i], has_root_role && is_root(a->roles[i]->name));
 	for (size_t i = 0; rc == 0 && i < a->user_count; i++) {
 		if (has_root && is_root(a->users[i]->name)) {
 			puts("skipped the user root, because the node already has that user");

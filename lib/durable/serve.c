@@ -508,6 +508,7 @@ static void start_serving(struct durable_queue *dq)
 	struct state *s = l->state;
 	struct rp_queues *qs = s->qs;
 
+	l->journal.uid = dq->record.uid;
 	s->journal = &l->journal;
 	state_set_policy(s);
 	if (dq->handover_frame.uid)
@@ -551,6 +552,7 @@ void serve_memory_state(struct durable_queue *dq)
 		rp_route_idx_pack(l->epoch, rp_route_idx_sequence(q->next_id));
 	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
 	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
+	l->journal.uid = dq->record.uid;
 	s->journal = &l->journal;
 	s->asks_journal = true;
 	s->pin_node = 0;

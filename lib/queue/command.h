@@ -78,6 +78,18 @@ enum rp_queue_command {
 	RP_QUEUE_JOB_CONTINUE = 20,
 
 	/**
+	 * Copies the next messages of a durable queue, in any state. Body: struct rp_queue_export.
+	 * The result's data is struct rp_queue_exported and a *page*, which has a struct
+	 * rp_queue_saved before each message.
+	 */
+	RP_QUEUE_EXPORT = 21,
+	/**
+	 * Enqueues the messages of a page with new ids. Body: struct rp_queue_import, the page. The
+	 * result's `count` is the queue's durability.
+	 */
+	RP_QUEUE_IMPORT = 22,
+
+	/**
 	 * Adds chunks to a job's reply stream. Body: struct rp_queue_respond, the job's key, and a
 	 * batch that passes rp_chunks_check(). Chunks that the stream has already are dropped. The
 	 * result waits while the requester is behind. For RP_Q_GAP, and for a command without
@@ -260,6 +272,33 @@ struct RP_PACKED rp_queue_search {
 	uint8_t mode;		   /**< An enum rp_queue_search_mode. */
 };
 
+/** A position in a queue's messages. A command with another queue's `uid` copies no message. */
+struct RP_PACKED rp_queue_export {
+	uint64_t uid;
+	uint64_t next_id;
+	uint64_t end_id; /**< Excluded. 0 selects the id of the next message to arrive. */
+};
+
+struct RP_PACKED rp_queue_exported {
+	struct rp_queue_export range;	 /**< The messages that remain. */
+	uint64_t bytes;			 /**< The encoded size of all messages in the queue. */
+	uint32_t count;			 /**< The number of messages in the page. */
+	uint8_t durability;		 /**< An enum rp_queue_durability. */
+	char dead_letter[UINT8_MAX + 1]; /**< The queue's dead-letter queue, or "". */
+};
+
+/** The state of a message in a page. Backup files contain this struct, so it must not change. */
+struct RP_PACKED rp_queue_saved {
+	uint64_t put_ns, due_ns; /**< The wall clock at the put, and at the end of a delay or 0. */
+	uint32_t deliveries;
+	uint8_t parked;
+	uint8_t outcome; /**< The enum rp_queue_outcome of a message that is leaving, or 0. */
+};
+
+struct RP_PACKED rp_queue_import {
+	uint64_t token; /**< The queue ignores a command that repeats a recent token. */
+};
+
 /** The longest name of a message, and the number of names that a queue remembers. */
 #define RP_QUEUE_ONCE_BYTES_MAX 254
 #define RP_QUEUE_ONCE_COUNT_MAX (1u << 20)
@@ -303,7 +342,10 @@ struct RP_PACKED rp_queue_found {
 	uint32_t bytes;
 };
 
-/** The ways in which a message leaves a queue: X(constant, word in a dead letter). */
+/**
+ * The ways in which a message leaves a queue: X(constant, word in a dead letter). Backup files
+ * contain the numbers, so a new outcome goes at the end.
+ */
 #define RP_QUEUE_OUTCOMES(X)          \
 	X(ACKED, "acked")             \
 	X(EXPIRED, "expired")         \

@@ -5,6 +5,7 @@
 #include <model/dead_letter.h>
 #include <queue/affinity.h>
 #include <queue/backlog.h>
+#include <queue/backup.h>
 #include <queue/consumer.h>
 #include <queue/dedup.h>
 #include <queue/dispatcher.h>
@@ -1011,6 +1012,12 @@ static void execute(struct state *s, const struct frame *f, struct frame_result 
 		break;
 	case RP_QUEUE_REMOVE:
 		scan_remove(s, f->rest.length > 0 ? command->age_ns : 0);
+		break;
+	case RP_QUEUE_EXPORT:
+		result->status = (uint8_t)backup_export(s, f->rest, result);
+		break;
+	case RP_QUEUE_IMPORT:
+		result->status = (uint8_t)backup_import(s, f->rest, result);
 		break;
 	case RP_QUEUE_MERGE:
 		result->status = (uint8_t)merge(s, f->rest, command->age_ns);

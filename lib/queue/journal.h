@@ -19,6 +19,7 @@
 /** The part of a durable queue's state that the engine reads. lib/durable owns the struct. */
 struct journal {
 	uint64_t inherited_id; /**< An earlier dispatcher may have delivered the lower ids. */
+	uint64_t uid;	       /**< Differs from that of an earlier queue with the same name. */
 };
 
 /** Why the engine needs a message. The purpose decides which later messages are read ahead. */

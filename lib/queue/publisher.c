@@ -96,10 +96,11 @@ static enum claim claim_of(uint8_t type)
 	if (type == RP_QUEUE_MERGE)
 		return CLAIM_ALWAYS;
 	if (type == RP_QUEUE_STAT || type == RP_QUEUE_PURGE || type == RP_QUEUE_RESPOND ||
-		type == RP_QUEUE_SEARCH || type == RP_QUEUE_REMOVE)
+		type == RP_QUEUE_SEARCH || type == RP_QUEUE_REMOVE || type == RP_QUEUE_EXPORT)
 		return CLAIM_IF_LOST;
 	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
-			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE
+			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE ||
+			       type == RP_QUEUE_IMPORT
 		       ? CLAIM_IF_SERVING
 		       : CLAIM_NEVER;
 }
@@ -246,7 +247,8 @@ static void complete(struct rp_queues *qs, struct queue *q, struct command *c,
 /* The result of such a command can be far larger than the command, so credit does not bound it. */
 static bool returns_messages(const struct command *c)
 {
-	return (c->type == RP_QUEUE_GET && c->body_bytes >= sizeof(struct rp_queue_message_ref) &&
+	return c->type == RP_QUEUE_EXPORT ||
+	       (c->type == RP_QUEUE_GET && c->body_bytes >= sizeof(struct rp_queue_message_ref) &&
 		       !(((const struct rp_queue_message_ref *)body_of(c).data)->flags &
 			       RP_QUEUE_WITHOUT_VALUE)) ||
 	       (c->type == RP_QUEUE_ACK && c->body_bytes >= sizeof(struct rp_queue_ack) &&

@@ -109,8 +109,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 /* ---- Frames ---- */
 
 const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
-	[RP_QUEUE_PUBLISH... RP_QUEUE_JOB_CONTINUE] = sizeof(struct frame_command),
-	[RP_QUEUE_RESPOND... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
+	[RP_QUEUE_PUBLISH... RP_QUEUE_REMOVE] = sizeof(struct frame_command),
 	[FRAME_RESULT] = sizeof(struct frame_result),
 	[FRAME_REDIRECT] = sizeof(struct frame_redirect),
 	[FRAME_CLOSE] = sizeof(struct frame_close),
@@ -1068,7 +1067,7 @@ static RP_NOINLINE struct queue *create_for(
 	struct rp_queues *qs, const struct rp_queue_request *request, enum rp_qstatus *status)
 {
 	bool adds = request->type == RP_QUEUE_PUBLISH || request->type == RP_QUEUE_PUBLISH_ONCE ||
-		    request->type == RP_QUEUE_JOB_OPEN;
+		    request->type == RP_QUEUE_JOB_OPEN || request->type == RP_QUEUE_IMPORT;
 
 	if (!is_over_quota(qs, request->name))
 		return directory_get(qs, request->name, request->hash);

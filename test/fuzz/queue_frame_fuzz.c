@@ -113,7 +113,14 @@ static void client_action(struct side *s, enum action action, uint8_t value)
 	const struct rp_queue_message_ref ref = {.id = s->last_id};
 	uint8_t body[64] = {0}, *end;
 
-	if (action == PUT) {
+	if (action == PUT && value == UINT8_MAX) {
+		end = body + sizeof(struct rp_queue_import);
+		memcpy(body, &now_ns, sizeof(now_ns));
+		*(struct rp_queue_saved *)end = (struct rp_queue_saved){.deliveries = 1};
+		end = rp_message_write(end + sizeof(struct rp_queue_saved), &message);
+		submit(s, RP_QUEUE_IMPORT, body, (size_t)(end - body));
+		submit(s, RP_QUEUE_EXPORT, body, sizeof(struct rp_queue_export));
+	} else if (action == PUT) {
 		*(struct rp_queue_publish *)body = (struct rp_queue_publish){.count = 1};
 		end = rp_message_write(body + sizeof(struct rp_queue_publish), &message);
 		submit(s, RP_QUEUE_PUBLISH, body, (size_t)(end - body));

@@ -242,6 +242,7 @@ WRONG = {
     ("impair", "x"): '"x" is not a port',
     ("port", "reset", "x"): '"x" is not a port',
     ("impair",): "PORT is missing",
+    ("backup",): "FILE is missing",
     ("restore",): "FILE is missing",
     ("capture", "--packets", "few"): '"few" is not a number',
 }

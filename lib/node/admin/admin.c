@@ -14,6 +14,7 @@
 
 static int (*const register_functions[])(struct rp_admin *admin) = {
 	admin_scan_init,
+	admin_backup_register,
 	admin_capture_register,
 	admin_config_register,
 	admin_diagnose_register,

@@ -65,6 +65,8 @@ static inline struct rp_admin_node_state admin_node_state(struct rp_admin *admin
 	return admin->ops->node_state(admin->ctx);
 }
 
+/** Registers Admin.DurableQueues, Admin.Export and Admin.Import. Returns 0 or -errno. */
+int admin_backup_register(struct rp_admin *admin);
 /**
  * Allocates the capture state, which admin_capture_fini() frees, and registers Admin.Capture.
  * Returns 0, -ENOMEM or an error of admin_add_methods().

@@ -56,6 +56,17 @@ static void log_recover(const char *actor, const void *request)
 			q->queue);
 }
 
+/* Every pass over a queue's messages begins with a call that has no end. */
+static void log_export(const char *actor, const void *request)
+{
+	const Ringpost__V1__ExportRequest *q = request;
+
+	if (q->end_id == 0)
+		rp_audit(actor, "back up the messages of the queue \"%.*s\"",
+			(int)RP_MIN(q->queue.len, 255u),
+			q->queue.len ? (const char *)q->queue.data : "");
+}
+
 static void log_capture(const char *actor, const void *request)
 {
 	rp_audit(actor, "capture packets");
@@ -70,6 +81,7 @@ static const struct audited_method {
 	{"Clear", &ringpost__v1__clear_request__descriptor, log_clear},
 	{"Cancel", &ringpost__v1__cancel_request__descriptor, log_cancel},
 	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
+	{"Export", &ringpost__v1__export_request__descriptor, log_export},
 	{"Capture", &ringpost__v1__capture_request__descriptor, log_capture},
 };
 

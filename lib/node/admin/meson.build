@@ -7,6 +7,7 @@ status_page_files = custom_target('status_page_files', output: 'status_page_file
 lib_admin = static_library('rp_admin', status_page_files,
 	'admin.c',
 	'audit.c',
+	'backup.c',
 	'capture.c',
 	'config.c',
 	'diagnose.c',

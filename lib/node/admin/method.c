@@ -145,8 +145,11 @@ int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods
 		m->name = methods[i].name;
 		m->ops = &methods[i].ops;
 		snprintf(m->path, sizeof(m->path), "/ringpost.v1.Admin/%s", methods[i].name);
-		m->method = (struct rp_grpc_method){
-			.path = m->path, .kind = methods[i].kind, .ops = &intercept_ops, .ctx = m};
+		m->method = (struct rp_grpc_method){.path = m->path,
+			.kind = methods[i].kind,
+			.ops = &intercept_ops,
+			.ctx = m,
+			.message_bytes_max = methods[i].request_bytes_max};
 		rc = rp_grpc_server_add_methods(admin->config.server, &m->method, 1);
 		if (rc == 0 && admin_forward_allows(m->name))
 			rc = add_peer_method(m);

@@ -19,6 +19,7 @@ struct admin_method {
 	const char *name;	     /**< the name in admin.proto, such as "Status" */
 	struct rp_grpc_call_ops ops; /**< on_start and on_half_close are not used */
 	enum rp_grpc_kind kind;	     /**< unary unless set */
+	size_t request_bytes_max;    /**< max_request_bytes unless set */
 };
 
 /** The arguments of a request that a handler needs again when the snapshot arrives. */

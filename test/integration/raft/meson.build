@@ -35,6 +35,11 @@ test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 3600)
 test('integration/durable/recovery_status', find_program('recovery_status.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+foreach name : ['contents', 'backlog', 'failover', 'refusals', 'secure']
+	test('integration/backup/' + name, find_program('backup.py'), args: [meson.project_build_root() / 'app', name],
+		depends: [ringpostd, ringpostctl], suite: name == 'failover' ? ['integration', 'long'] : 'integration',
+		timeout: 400)
+endforeach
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
 foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
 		'deleted_record': [], 'single_copy': [], 'old_image': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}
