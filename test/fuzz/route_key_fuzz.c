@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <model/attributes.h>
 #include <model/key.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -113,6 +114,8 @@ static enum file file_queue_key(const struct segments *s)
 				       is_segment(s->at[6])
 			       ? TRAFFIC
 			       : INVALID;
+	if (producer && s->count == 6 && s->at[5].length > 0 && s->at[5].data[0] == ';')
+		return is_segment(s->at[4]) ? TRAFFIC : INVALID;
 	if (s->count != 5 || !is_segment(s->at[4]))
 		return INVALID;
 	return producer || is_decimal(s->at[3]) ? TRAFFIC : INVALID;
@@ -197,6 +200,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		check_canonical(&k);
 	if (k.kind == RP_KEY_DELIVERED)
 		check_delivered(&k, data, size);
+	if (k.settings.length > 0)
+		rp_attributes_parse(&(struct rp_attributes){0}, k.settings);
 	check_range(data, size);
 	return 0;
 }

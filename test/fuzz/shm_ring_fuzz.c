@@ -59,9 +59,14 @@ static int service_submit(struct rp_channel *s, const struct rp_queue_request *r
 		struct rp_span batch = {rest.data + skipped, rest.length - skipped};
 
 		RP_ASSERT(!p->flags && rp_batch_check(batch, p->count, &summary) &&
-			  !(summary.flags & ~RP_MESSAGE_HEADERS));
-		while (batch.length > 0)
-			RP_ASSERT(rp_headers_check(rp_batch_take(&batch).fields));
+			  !(summary.flags & ~(RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)));
+		while (batch.length > 0) {
+			struct rp_message m = rp_batch_take(&batch);
+			struct rp_fields f;
+
+			RP_ASSERT(rp_fields_read(&f, &m) && f.legacy_headers.length == 0 &&
+				  rp_headers_check(f.headers));
+		}
 	}
 	if (busy)
 		return -EAGAIN;

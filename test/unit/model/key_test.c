@@ -105,6 +105,8 @@ static const struct row rows[] = {
 	BAD("/q/jobs/p/x" X255, MESSAGE_KEY_LONG),
 	BAD("/q/jobs/p/x/", DEEP),
 	BAD("/q/jobs/p/x/y", DEEP),
+	TRAFFIC("/q/jobs/p/x/;group=a", PRODUCE, "jobs", "x", 0),
+	BAD("/q/jobs/p/x/;group=a/b", DEEP),
 	BAD("/q/jobs/p//x", DEEP),
 	BAD("/q/jobs/p/a/b/c/d/e/f/g", DEEP),
 	BAD("/q/jobs/P/x", SHAPE),
