@@ -95,7 +95,7 @@ lib_folders = [
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast', 'cluster/raft', 'cluster/storage',
 	'queue', 'service', 'durable',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/peer', 'api/services', 'api/nats', 'api/shm',
-	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
+	'connector/rmb', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]
 foreach f : lib_folders

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The command `bus`, which shows the state of the node's Redis backend.
- */
+/* The command `bus`, which shows the state of the node's rmb bus. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -15,30 +13,22 @@
 
 static void bus_print(const Ringpost__V1__BusReply *r)
 {
-	static const char *const heads[] = {
-		"QUEUE", "READY", "UNACKED", "REJECTED", "CONSUMERS", NULL};
-	char bytes[TABLE_CELL_SIZE];
-	struct table t;
-
-	printf("%s %s: %s%s%s\n", r->storage, r->address, r->connected ? "up" : "unreachable",
-		r->error[0] ? ": " : "", r->error);
-	printf("%" PRIu64 " puts, %" PRIu64 " fetched, %" PRIu64 " acknowledged, %" PRIu64
-	       " rejected, %" PRIu64 " returned\n",
-		r->puts, r->fetched, r->acks, r->rejects, r->returned);
-	printf("%" PRIu64 " unacked on this node, %s bytes, %" PRIu32 " calls pending\n",
-		r->unacked, text_bytes(bytes, r->bytes), r->calls);
-	table_init(&t, heads, 0x1e);
-	for (size_t i = 0; i < r->n_queues; i++) {
-		const Ringpost__V1__BusQueue *q = r->queues[i];
-		char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
-
-		snprintf(cells[0], TABLE_CELL_SIZE, "%s", q->name);
-		snprintf(cells[1], TABLE_CELL_SIZE, "%" PRIu64, q->ready);
-		snprintf(cells[2], TABLE_CELL_SIZE, "%" PRIu64, q->in_flight);
-		snprintf(cells[3], TABLE_CELL_SIZE, "%" PRIu64, q->rejected);
-		snprintf(cells[4], TABLE_CELL_SIZE, "%" PRIu32, q->consumers);
+	if (r->twin == 0) {
+		printf("this node has no rmb twin; set store.url and store.twin\n");
+		return;
 	}
-	table_print(&t);
+	printf("twin %" PRIu32 ": %s\n", r->twin, r->serving ? "serving" : "not serving");
+	printf("Redis at %s: %s\n", ESCAPED(r->address),
+		r->connected ? "connected" : "unreachable");
+	if (r->error[0])
+		printf("error: %s\n", ESCAPED(r->error));
+	printf("from this host: %" PRIu64 " requests, %" PRIu64 " waiting, %" PRIu32 " in flight\n",
+		r->requests, r->waiting, r->outgoing);
+	printf("for this host: %" PRIu64 " requests, %" PRIu32 " in flight, %" PRIu64 " dropped\n",
+		r->commands, r->incoming, r->commands_dropped);
+	printf("errors: %" PRIu64 " malformed, %" PRIu64 " expired, %" PRIu64
+	       " unknown twins, %" PRIu64 " other\n",
+		r->malformed, r->expired, r->unknown_twins, r->failed);
 }
 
 int bus(struct client *c, const struct options *o)

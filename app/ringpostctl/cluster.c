@@ -188,7 +188,7 @@ static uint64_t dispatcher_at(struct cluster *cluster, struct member *m, const c
 	r = cluster_call(cluster, m, "Route", &q.base);
 	if (!r)
 		return 0;
-	node = r->bus[0] || r->dispatching_here ? r->node : r->dispatcher;
+	node = r->dispatching_here ? r->node : r->dispatcher;
 	ringpost__v1__route_reply__free_unpacked(r, NULL);
 	return node;
 }

@@ -43,7 +43,7 @@ int cluster_select_node(struct client *c, const char *name);
 
 /**
  * Directs all further calls to the dispatcher of a queue, and loads the names of the nodes. With
- * --node or --local, and for a queue of the Redis backend, the function keeps the current node.
+ * --node or --local, the function keeps the current node.
  *
  * @return 0, or 1 after printing that the queue does not exist or that its dispatcher did not
  * answer.

@@ -39,8 +39,7 @@ static bool record_is_missing(struct client *c, const char *queue)
 	return missing;
 }
 
-/* Returns true if the node routes a queue. A queue of the Redis backend has a route but no record.
- */
+/* Returns true if the node routes a queue. Its record may not have arrived yet. */
 static bool has_route(struct client *c, const char *queue)
 {
 	Ringpost__V1__RouteRequest q = RINGPOST__V1__ROUTE_REQUEST__INIT;
@@ -52,7 +51,7 @@ static bool has_route(struct client *c, const char *queue)
 	call_silently(c, "/ringpost.v1.Admin/Route", &q.base, &a);
 	if (!a.failed)
 		r = ringpost__v1__route_reply__unpack(NULL, a.length, a.data);
-	found = r && (r->bus[0] || r->dispatcher);
+	found = r && r->dispatcher;
 	ringpost__v1__route_reply__free_unpacked(r, NULL);
 	free(a.data);
 	return found;

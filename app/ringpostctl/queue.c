@@ -670,6 +670,9 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 		rc = json_print_response("ringpost.clear", &r->base);
 	else
 		printf("%u %s%s %s\n", r->messages, noun, text_plural(r->messages), verb);
+	if (r->messages > 0 && (strcmp(act, "requeue") == 0 || strcmp(act, "replay") == 0))
+		fprintf(stderr,
+			"ringpostctl: warning: the messages come after newer ones; if a sink writes them, they may overwrite newer rows\n");
 	if (q.id && r->messages == 0) {
 		fprintf(stderr,
 			"ringpostctl: queue \"%s\" has no %s %s; see ringpostctl queue peek\n",

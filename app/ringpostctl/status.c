@@ -258,29 +258,8 @@ static void place_print(const Ringpost__V1__RoutePlace *p)
 	printf("\n");
 }
 
-/* Prints the route of a queue on the Redis backend. */
-static void bus_print(const Ringpost__V1__RouteReply *r)
-{
-	printf("queue %s uses the Redis backend (%s) and has no dispatcher\n", ESCAPED(r->queue),
-		r->bus);
-	printf("consumers: %u here, %u on other nodes\n", r->consumers_local, r->consumers_remote);
-	for (size_t i = 0; i < r->n_places; i++) {
-		const Ringpost__V1__RoutePlace *p = r->places[i];
-
-		printf("  node %s, %s: %u consumers\n", NODE_TEXT(p->node), p->state, p->consumers);
-		for (size_t k = 0; k < p->n_hops; k++)
-			printf("    %-8sat node %s, %s\n", p->hops[k]->step,
-				ESCAPED(RP_NODE_NAME(p->hops[k]->from)), p->hops[k]->path);
-	}
-	printf("messages: %u ready, %u unacked on this node\n", r->depth, r->in_flight);
-}
-
 static void route_print(const Ringpost__V1__RouteReply *r)
 {
-	if (r->bus[0]) {
-		bus_print(r);
-		return;
-	}
 	printf("queue %s, shard %u\n", ESCAPED(r->queue), r->shard);
 	if (r->dispatcher == 0)
 		printf("dispatcher: unknown\n");

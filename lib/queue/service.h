@@ -170,8 +170,7 @@ struct rp_subscriber {
  *
  * @param request The settings, the flags and the client. The function sets the handle, the name,
  * the uuid and the revision from the subscriber.
- * @return 0, -EAGAIN for backpressure, -EINVAL if the queue is an inbox, or -EPERM if the Redis
- * backend reserves the queue's name.
+ * @return 0, -EAGAIN for backpressure, or -EINVAL if the queue is an inbox.
  */
 int rp_subscriber_open(struct rp_service *service, struct rp_subscriber *sub,
 	struct rp_queue_subscription *request);

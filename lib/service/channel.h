@@ -6,7 +6,7 @@
  *
  * Each queue lives on the one shard that the hash of its name selects. A shard's channel passes a
  * request for one of its own queues straight to the queue engine, and any other request crosses a
- * ring. The control thread's channel uses the rings, or the Redis backend. Requests for one queue
+ * ring. The control thread's channel uses the rings. Requests for one queue
  * stay in order.
  *
  * Only the service's thread calls a channel, and the callbacks run on that thread. A callback may
@@ -64,7 +64,7 @@ struct rp_channel {
 		enum rp_queue_outcome outcome, uint32_t count_max);
 	/** See rp_queues_prefetch(). May be NULL. */
 	void (*prefetch)(struct rp_channel *channel, const struct rp_span *names, unsigned count);
-	/** Opens a subscription. Returns 0, -EAGAIN or -EPERM. ended() reports other refusals. */
+	/** Opens a subscription. Returns 0 or -EAGAIN. ended() reports a refusal. */
 	int (*subscribe)(struct rp_channel *channel, const struct rp_queue_subscription *request);
 	/** Closes a subscription. This call and the two below cannot fail. */
 	void (*unsubscribe)(struct rp_channel *channel, uint32_t hash, uint64_t handle,

@@ -6,7 +6,6 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <base/util/glob.h>
 #include <catalog/definition.h>
 #include <model/dead_letter.h>
 #include <model/inbox.h>
@@ -61,7 +60,6 @@ void rp_rights_set_policy(struct rp_rights *r, const struct rp_policy *policy)
 struct rp_rights *rp_rights_copy(struct rp_rights from, const char *user)
 {
 	struct rp_rights *r = calloc(1, sizeof(*r));
-	struct rp_rights_backend *backends;
 
 	RP_ASSERT(r != NULL);
 	r->root = from.root;
@@ -72,12 +70,6 @@ struct rp_rights *rp_rights_copy(struct rp_rights from, const char *user)
 	}
 	r->policy = from.policy ? rp_policy_ref(from.policy) : NULL;
 	r->placement = from.placement ? rp_policy_ref(from.placement) : NULL;
-	r->backends = backends =
-		rp_arena_alloc(&r->arena, from.backend_count * sizeof(backends[0]));
-	r->backend_count = from.backend_count;
-	for (uint32_t i = 0; i < from.backend_count; i++)
-		backends[i] = (struct rp_rights_backend){
-			text_copy(&r->arena, from.backends[i].match), from.backends[i].external};
 	r->user = text_copy(&r->arena, user);
 	r->references = 1;
 	return r;
@@ -161,13 +153,6 @@ const char *rp_rights_check_queue(const struct rp_rights *r, struct rp_span queu
 {
 	if (!rp_queue_name_is_valid(queue))
 		return "queue: the name must have 1 to 255 bytes, without a slash or a zero byte";
-	for (uint32_t i = 0; i < r->backend_count; i++) {
-		if (!rp_glob_match(r->backends[i].match, queue.data, queue.length))
-			continue;
-		if (!r->backends[i].external)
-			break;
-		return "queue: a policy keeps this queue in the Redis backend; use the etcd API";
-	}
 	return NULL;
 }
 

@@ -19,12 +19,6 @@ struct rp_policy;
 /** The error text of etcd. Clients compare the text, so the text must not change. */
 #define RP_RIGHTS_TEXT_DENIED "etcdserver: permission denied"
 
-/** Names the backend of the queues that match a glob pattern. The first match applies. */
-struct rp_rights_backend {
-	const char *match;
-	bool external; /**< Redis keeps the queues, so the protocols on the shards refuse them. */
-};
-
 /** Only api/auth fills this struct. A protocol uses the functions below. */
 struct rp_rights {
 	bool root;     /**< The roles permit every key, so the two sets are unused. */
@@ -32,8 +26,6 @@ struct rp_rights {
 	struct rp_key_set readable, writable;
 	struct rp_policy *policy;    /**< NULL if the prefix policy refuses nothing. */
 	struct rp_policy *placement; /**< The same policy, or NULL if it confines no key. */
-	const struct rp_rights_backend *backends;
-	uint32_t backend_count;
 
 	/* The fields below are set only by rp_rights_copy(). */
 	const char *user;
@@ -69,7 +61,7 @@ bool rp_rights_is_unrestricted(const struct rp_rights *rights);
 const char *rp_rights_check(
 	const struct rp_rights *rights, bool write, struct rp_span key, struct rp_span end);
 
-/** Checks that `queue` is a valid name, and that the shards keep the queue instead of Redis. */
+/** Checks that `queue` is a valid name. */
 const char *rp_rights_check_queue(const struct rp_rights *rights, struct rp_span queue);
 
 /** Checks that the client may make a queue durable, which local_prefix rules out. */

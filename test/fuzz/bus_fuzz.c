@@ -2,8 +2,8 @@
 
 /*
  * Fuzzes two parsers of the connectors. An input that starts with 'p' is a postgres.upsert option.
- * Any other input is a JSON message of the Redis backend. A valid message must survive a round
- * trip, and its TTL must never grow.
+ * Any other input is a JSON message of the rmb bus. Whatever the input, the message and its error
+ * reply must survive a round trip.
  */
 
 #include <stddef.h>
@@ -13,7 +13,7 @@
 
 #include <base/util/assert.h>
 #include <connector/postgres/postgres.h>
-#include <connector/redis/message.h>
+#include <connector/rmb/message.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -27,44 +27,31 @@ static void check_entries(const uint8_t *data, size_t size)
 	free(text);
 }
 
-static void check_life(const struct rp_msgbus_message *m)
+static void check_round_trip(json_t *m)
 {
-	uint64_t before = UINT64_MAX, ttl;
+	char *text = rp_rmb_format(m), error[RP_RMB_ERROR_BYTES];
+	json_t *again = rp_rmb_parse((struct rp_span){(const uint8_t *)text, strlen(text)}, error);
 
-	for (uint64_t wall_ms = 0; wall_ms < 1ull << 50; wall_ms = wall_ms * 3 + 1) {
-		if (!rp_msgbus_message_ttl(m, wall_ms, &ttl))
-			return;
-		RP_ASSERT(ttl <= before && ttl <= (uint64_t)m->expiration * 1000);
-		before = ttl;
-	}
+	RP_ASSERT(error[0] == '\0' && json_equal(m, again));
+	json_decref(again);
+	json_decref(m);
+	free(text);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	struct rp_msgbus_message *m, *again;
-	struct rp_span json;
-	char *text, *back;
-	size_t length;
+	char error[RP_RMB_ERROR_BYTES];
+	json_t *m;
 
 	if (size > 0 && data[0] == 'p') {
 		check_entries(data + 1, size - 1);
 		return 0;
 	}
-	m = rp_msgbus_message_parse((struct rp_span){data, size});
-	if (!m)
-		return 0;
-	check_life(m);
-	free(rp_msgbus_message_data(m, &length));
-	text = rp_msgbus_message_format(m, &json.length);
-	RP_ASSERT(text != NULL);
-	json.data = (const uint8_t *)text;
-	again = rp_msgbus_message_parse(json);
-	RP_ASSERT(again != NULL);
-	back = rp_msgbus_message_format(again, NULL);
-	RP_ASSERT(back != NULL && strcmp(text, back) == 0);
-	free(text);
-	free(back);
-	rp_msgbus_message_free(again);
-	rp_msgbus_message_free(m);
+	m = rp_rmb_parse((struct rp_span){data, size}, error);
+	if (!rp_rmb_admit(m, 1, 1ull << 41))
+		RP_ASSERT(rp_rmb_destination(m) != 0 && rp_rmb_expiry_ms(m) < 1ull << 42);
+	RP_ASSERT(strncmp(rp_rmb_text(m, "ret"), RP_RMB_PREFIX, strlen(RP_RMB_PREFIX)) != 0);
+	check_round_trip(rp_rmb_error(m, error));
+	check_round_trip(m);
 	return 0;
 }

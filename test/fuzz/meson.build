@@ -5,7 +5,7 @@
 fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
-	'bus': [dep_redis, dep_postgres],
+	'bus': [dep_rmb, dep_postgres],
 	'conf': [dep_conf],
 	'envelope': [dep_etcd],
 	'gateway_json': [dep_gateway],

@@ -748,7 +748,7 @@ def output():
 def redaction():
     """No password appears in a configuration dump, a reload, an error, a table or the log."""
     def urls(password):
-        return {"clickhouse_url": f"http://u:{password}@127.0.0.1:1", "store": f"{{url: 'redis://:{password}@127.0.0.1:1'}}",
+        return {"clickhouse_url": f"http://u:{password}@127.0.0.1:1", "store": f"{{url: 'redis://:{password}@127.0.0.1:1', twin: 1}}",
                 "postgres": f"{{url: 'postgres://u:{password}@127.0.0.1:1/db', upsert: 'jobs=public.jobs:id'}}"}
 
     with single_node(log_level="trace", **urls("SECRET1")) as (n, root):
@@ -767,7 +767,7 @@ def redaction():
     for url in ("postgres://u:SECRET@[x", "postgres://u:a@SECRET@h/db", "postgres://u:SECRET/x@h/db", "password=a SECRET"):
         texts.append(start_fails("postgres.url", f"--postgres-url={url}", "--postgres-upsert=jobs=public.jobs:id"))
     texts.append(start_fails("clickhouse_url", "--clickhouse-url=ftp://u:SECRET@h"))
-    texts.append(start_fails("store.url", "--store-url=ftp://:SECRET@h"))
+    texts.append(start_fails("store.url", "--store-url=ftp://:SECRET@h", "--store-twin=1"))
     texts.append(start_fails("store-ulr", "--store-ulr=redis://:SECRET@h"))
     texts.append(start_fails("store-ulr", "--store-ulr", "redis://:SECRET@h"))
     texts.append(start_fails("peer", "--initial-advertise-peer-urls=http://u:SECRET@h:1"))

@@ -192,8 +192,7 @@ def settings():
 
 
 def invalid_settings():
-    config = {"queues": "{policies: [{match: bus, backend: store}]}"}
-    with Cluster(BINARIES, nodes=1, config=config, resume_ms=None) as c:
+    with Cluster(BINARIES, nodes=1, resume_ms=None) as c:
         c.join()
         node, key = c.nodes[0], new_key("jobs")
         assert "resume_ms: 5000" in node.ctl("config")
@@ -207,7 +206,6 @@ def invalid_settings():
                 (key, ";match=a/b", 'setting "match" must be'),
                 (key, ";cap=" + "x" * 256, 'setting "cap" must be'),
                 (key, "prefetch=1", "begin the settings with ';'"),
-                (new_key("bus"), ";match=a", "supports only prefetch"),
                 ("/q/jobs", ";replyto=r", 'setting "replyto" is unknown'),
                 ("/q/jobs", ";reply_to=a/b", 'setting "reply_to" must be'),
                 ("/q/jobs", ";pinned=no", 'setting "pinned" must')):
@@ -218,15 +216,14 @@ def invalid_settings():
 
 def drain():
     """An unmodified client fails over by itself. The messages of a consumer that does not reconnect are redelivered."""
-    config = {"queues": "{policies: [{match: bus, backend: store}]}"}
-    with Cluster(BINARIES, nodes=2, config=config) as c:
+    with Cluster(BINARIES, nodes=2) as c:
         c.join()
         a, b = c.nodes
         # B refuses consumers at first, so the client that knows both nodes settles at A.
         b.ctl("drain")
-        keys = {queue: new_key(queue) for queue in ("roams", "stays", "bus")}
+        keys = {queue: new_key(queue) for queue in ("roams", "stays", "idle")}
         watches = {"roams": watch_at(a, f"{b.client},{a.client}", keys["roams"]),
-                   "stays": a.watch(keys["stays"]), "bus": a.watch(keys["bus"])}
+                   "stays": a.watch(keys["stays"]), "idle": a.watch(keys["idle"])}
         for key in keys.values():
             wait_hosted(a, key)
         b.ctl("undrain")
@@ -241,15 +238,15 @@ def drain():
         assert watches["roams"].lines().count("before") == 1
 
         a.ctl("undrain")
-        wait_hosted(a, keys["bus"])
-        a.etcdctl("put", "/q/bus/p/1", "after")
-        a.etcdctl("del", watches["bus"].wait("after", PATIENCE_S))
+        wait_hosted(a, keys["idle"])
+        a.etcdctl("put", "/q/idle/p/1", "after")
+        a.etcdctl("del", watches["idle"].wait("after", PATIENCE_S))
         wait_hosted(a, keys["stays"])
 
         # A stop does not cancel the watches either.
         assert a.stop() == 0
         a.start()
-        wait_hosted(a, keys["bus"])
+        wait_hosted(a, keys["idle"])
         assert all(w.process.poll() is None for w in watches.values())
 
 
@@ -271,7 +268,7 @@ def drain_exit():
 
 def stop_status():
     """Only a stop that loses messages exits with a status other than 0."""
-    config = {"queues": "{policies: [{match: bus, backend: store}, {match: late, delay_ms: 600000}]}"}
+    config = {"queues": "{policies: [{match: late, delay_ms: 600000}]}"}
     with Cluster(BINARIES, nodes=1, config=config) as c:
         node = c.nodes[0]
         c.join()
@@ -284,11 +281,11 @@ def stop_status():
         node.start()
         c.join()
         w = node.watch(new_key("unacked"))
-        for queue in ("ready", "late", "bus", "unacked"):
+        for queue in ("ready", "late", "unacked"):
             node.etcdctl("put", f"/q/{queue}/p/1", "lost")
         w.wait("lost", PATIENCE_S)
         w.stop()
-        assert node.stop() == EXIT_MESSAGES_LOST and "4 messages are lost" in node.log_text()
+        assert node.stop() == EXIT_MESSAGES_LOST and "3 messages are lost" in node.log_text()
 
         # A second signal cuts the stop short.
         node.start()
@@ -302,8 +299,7 @@ def stop_status():
 
 def replay():
     """A replay bypasses dedup_s at any dispatcher, and reports the dead letters that remain."""
-    config = {"queues": "{policies: [{match: orders, dead_letter: dead, dedup_s: 300, depth_max: 2},"
-                        " {match: bus, backend: store}]}"}
+    config = {"queues": "{policies: [{match: orders, dead_letter: dead, dedup_s: 300, depth_max: 2}]}"}
     with Cluster(BINARIES, nodes=2, config=config) as c:
         c.join()
         a, b = c.nodes
@@ -339,8 +335,6 @@ def replay():
         # A producer's repeated put is still a duplicate.
         b.etcdctl("put", "/q/orders/p/0", "order 0")
         assert depth(b, "orders") == 1
-        r = run_ctl(a, "queue", "purge", "bus")
-        assert r.returncode == 1 and "backend: store" in r.stderr, r
 
 
 def txn():

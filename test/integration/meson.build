@@ -235,8 +235,8 @@ foreach sink : ['clickhouse', 'postgres']
 		args: [files('sink_' + sink + '.py'), meson.project_build_root() / 'app', sink_load, 'long'],
 		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], is_parallel: false, timeout: 1200)
 endforeach
-test('integration/redis_backend', find_program('/usr/bin/python3', 'python3'),
-	args: [files('redis_backend.py'), meson.project_build_root() / 'app', meson.project_source_root(), store_bus],
+test('integration/rmb', find_program('/usr/bin/python3', 'python3'),
+	args: [files('rmb.py'), meson.project_build_root() / 'app', meson.project_source_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 
 foreach f : ['conf', 'perf', 'ringperf', 'build', 'package']

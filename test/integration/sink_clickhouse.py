@@ -174,6 +174,29 @@ def in_doubt(ch, binaries, program):
     proxy.close()
 
 
+def reloaded(ch, node, producer):
+    """A reload stops the sink, refuses a malformed URL, and starts the sink again at another address."""
+    def reload(url):
+        node.extra["clickhouse_url"] = f'"{url}"'
+        node.write_config()
+        node.ctl("reload")
+
+    ch.query("CREATE TABLE moved (id UInt32) ENGINE = MergeTree ORDER BY id")
+    first = node.extra["clickhouse_url"]
+    reload("")
+    producer.put("ch:moved", [("a", '{"id": 1}')])
+    try:
+        reload("ftp://host")
+        raise SystemExit("a malformed URL was accepted")
+    except AssertionError as e:
+        assert "clickhouse_url: expected" in str(e), e
+    assert depth(node, "ch:moved") == 1
+    reload("http://127.0.0.1:1")
+    wait_until("the sink has tried the wrong address", 60, lambda: "127.0.0.1 port 1" in node.log_text())
+    reload(first)
+    wait_until("the row is written", 60, lambda: ch.query("SELECT count() FROM moved") == "1" and depth(node, "ch:moved") == 0)
+
+
 def main():
     binaries, program, long = sys.argv[1], sys.argv[2], "long" in sys.argv[3:]
     with ClickHouse() as ch:
@@ -196,6 +219,7 @@ def main():
             no_table_yet(ch, node, producer)
             no_column_yet(ch, node, producer)
             lost_answer(ch, node, producer, proxy)
+            reloaded(ch, node, producer)
             ch.query("CREATE TABLE away (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
             total = away(node, producer, ch, "ch:away", rows_of(ch, "away"), *((60, 5000) if long else (2, 3000)))
             if long:

@@ -9,12 +9,14 @@ outage under load. `long` extends the outage to a minute at 5,000 messages/s, an
 queue.
 """
 import json
+import signal
 import subprocess
 import sys
 import time
 
 from cluster import Cluster, wait_until
 from servers import Postgres
+from raft.members import RaftCluster
 from sink_load import Producer, away, depth, other_queues
 
 TABLES = """
@@ -245,6 +247,76 @@ def in_order(pg, binaries):
         assert all(n.stats("ringpost_postgres_values")["postgres_values"] > 0 for n in c.nodes)
 
 
+def leader_writes(pg, binaries):
+    """In Raft mode, each row of a prefix ends with its key's last value, through outages, compactions and failovers."""
+    def configure(url):
+        for n in c.nodes:
+            n.extra["postgres"] = {"url": url, "upsert": "/conf/=public.conf:name"}
+            n.write_config()
+            n.ctl("reload")
+
+    def put_all(nodes, *versions):
+        for key in range(6):
+            for v in versions:
+                revision = nodes[(key + v) % len(nodes)].put(f"/conf/{key}", json.dumps({"name": str(key), "seen": v, "value": str(v)}))
+        return revision
+
+    def wait_all(version):
+        wait_until(f"all rows have version {version}", 90, lambda: pg.query(f"select count(*) from conf where seen = {version}") == "6")
+
+    def full_reads():
+        return sum(n.stats("ringpost_postgres_")["postgres_prefix_full_reads"] for n in c.running())
+
+    pg.query("truncate conf, trail")
+    nowhere = "host=127.0.0.1 port=1"
+    with RaftCluster(binaries, config={"postgres": {"upsert": "/conf/=public.conf:name"}, "nats": {"listen": ""}}) as c:
+        c.wait_ready()
+        put_all(c.nodes, 0)
+        configure(pg.url)
+        wait_all(0)
+        assert full_reads() >= 1
+
+        configure(nowhere)
+        put_all(c.nodes, 1, 2, 3)
+        configure(pg.url)
+        wait_all(3)
+
+        # The frozen leader has sent old values, which wait for a lock. They must not be written after the newer ones.
+        leader, others = c.leader(), c.followers()
+        with subprocess.Popen([f"{pg.bin}/psql", "-XqAt", "-h", pg.dir, "-U", "postgres"], stdin=subprocess.PIPE, text=True) as psql:
+            def waiting():
+                return pg.query("select pid from pg_locks where not granted and relation = 'conf'::regclass")
+
+            psql.stdin.write("begin; lock table conf in exclusive mode;\n")
+            psql.stdin.flush()
+            wait_until("the table is locked", 60, lambda: pg.query("select 1 from pg_locks where mode = 'ExclusiveLock' and relation = 'conf'::regclass"))
+            put_all(c.nodes, 4)
+            wait_until("the leader's write waits", 60, waiting)
+            session = waiting()
+            leader.process.send_signal(signal.SIGSTOP)
+            try:
+                ids = {n.status()["header"]["member_id"] for n in others}
+                wait_until("another member leads", 60, lambda: all(n.status().get("leader") in ids for n in others))
+                put_all(others, 5)
+                wait_until("the new leader has ended the old session", 60, lambda: waiting() not in ("", session))
+                psql.stdin.close()
+                wait_all(5)
+            finally:
+                leader.process.send_signal(signal.SIGCONT)
+        c.check_equal()
+
+        # The next leader finds the unwritten puts compacted.
+        configure(nowhere)
+        put_all(c.nodes, 6)
+        assert "header" in c.nodes[0].post("kv/compaction", {"revision": put_all(c.nodes, 7)})
+        c.leader().kill()
+        c.nodes = c.running()
+        c.leader()
+        configure(pg.url)
+        wait_all(7)
+        assert pg.query("select count(*) from conf") == "6"
+
+
 def main():
     binaries, program, long = sys.argv[1], sys.argv[2], "long" in sys.argv[3:]
     with Postgres() as pg:
@@ -283,6 +355,7 @@ def main():
             never(pg, node, Producer(node), False)
         node_ends(pg, binaries, program)
         in_order(pg, binaries)
+        leader_writes(pg, binaries)
     print("ok")
 
 

@@ -7,7 +7,7 @@ import sys
 
 import tree
 
-PAGES = ("cluster.md", "queues.md", "redis.md", "sinks.md")
+PAGES = ("cluster.md", "queues.md", "rmb.md", "sinks.md")
 ROOTS = ("unit/", "sim/", "integration/", "docs/", "lint/", "fuzz/", "jobs/", "queues/")
 
 

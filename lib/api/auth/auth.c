@@ -82,22 +82,6 @@ void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy)
 	auth_logins_refresh(auth);
 }
 
-void rp_auth_set_backends(
-	struct rp_auth *auth, const struct rp_rights_backend *backends, uint32_t count)
-{
-	struct rp_arena *a = &auth->backend_arena;
-
-	while (count > 0 && !backends[count - 1].external)
-		count--;
-	rp_arena_free(a);
-	auth->backends = rp_arena_alloc(a, count * sizeof(backends[0]));
-	auth->backend_count = count;
-	for (uint32_t i = 0; i < count; i++)
-		auth->backends[i] = (struct rp_rights_backend){
-			auth_name_copy(a, auth_text(backends[i].match)), backends[i].external};
-	auth_logins_refresh(auth);
-}
-
 void rp_auth_set_mailbox(struct rp_auth *auth, struct rp_mailbox *mailbox)
 {
 	auth->mailbox = mailbox;
@@ -151,6 +135,5 @@ void rp_auth_destroy(struct rp_auth *auth)
 	rp_hmap_free(&auth->held);
 	auth_store_free(auth);
 	auth_jwt_free(auth->jwt);
-	rp_arena_free(&auth->backend_arena);
 	free(auth);
 }

@@ -79,10 +79,6 @@ void rp_auth_warn_about_administrators(const struct rp_auth *auth);
  */
 void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy);
 
-/** Replaces the backends of the queues, which are copied, and updates the rights of all logins. */
-void rp_auth_set_backends(
-	struct rp_auth *auth, const struct rp_rights_backend *backends, uint32_t count);
-
 /**
  * Sets the control thread's mailbox, which login.h needs. Call rp_auth_run() after running the
  * mailbox. Every login must have ended, and all mail must have run, before rp_auth_destroy().
@@ -137,7 +133,7 @@ struct rp_api_caller rp_auth_login_caller(
 	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_api_login *login);
 
 /**
- * Checks access to a key or range against the caller's roles, the prefix policy and the backend.
+ * Checks access to a key or range against the caller's roles and the prefix policy.
  *
  * @param key,end A range in etcd's notation; an empty `end` means the single key.
  */

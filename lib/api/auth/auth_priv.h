@@ -139,10 +139,6 @@ struct rp_auth {
 	uint64_t logins_expiry_ns;  /**< The time to look for logins whose JWT has expired. */
 	/** The number of logins in the mailbox. Any thread may change this field. */
 	_Atomic uint32_t logins_posted;
-	/** From rp_auth_set_backends(), up to the last external entry. */
-	struct rp_rights_backend *backends;
-	uint32_t backend_count;
-	struct rp_arena backend_arena;
 };
 
 /** Returns true if `s` begins with the string `with`. */

@@ -268,9 +268,7 @@ void rp_login_end(struct rp_login *l)
 	rp_mailbox_post(l->auth->mailbox, on_end, l, NULL);
 }
 
-struct rp_rights *rp_login_trusted(struct rp_auth *auth)
+struct rp_rights *rp_login_trusted(void)
 {
-	struct rp_auth open = {.backends = auth->backends, .backend_count = auth->backend_count};
-
-	return rp_rights_copy(auth_rights_of(&open, NULL, true), "");
+	return rp_rights_copy((struct rp_rights){.root = true, .loopback = true}, "");
 }

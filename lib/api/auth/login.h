@@ -63,6 +63,5 @@ void rp_login_end(struct rp_login *login);
 
 /**
  * Returns unrestricted rights for a program that embeds the node. The caller owns the reference.
- * Call this function on the control thread.
  */
-struct rp_rights *rp_login_trusted(struct rp_auth *auth);
+struct rp_rights *rp_login_trusted(void);

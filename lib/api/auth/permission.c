@@ -91,10 +91,7 @@ void auth_user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 
 struct rp_rights auth_rights_of(struct rp_auth *auth, struct auth_user *u, bool loopback)
 {
-	struct rp_rights r = {.root = true,
-		.loopback = loopback,
-		.backends = auth->backends,
-		.backend_count = auth->backend_count};
+	struct rp_rights r = {.root = true, .loopback = loopback};
 
 	rp_rights_set_policy(&r, auth->policy);
 	if (!u)

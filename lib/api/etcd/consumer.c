@@ -144,8 +144,6 @@ static const char *consumer_open(
 	if (start_revision > RP_REVISION_START_MAX)
 		return "queue consumer: the start revision is too high; use 0, or the last event's mod_revision plus one";
 	rc = rp_subscriber_open(e->backend->service, &k->subscriber, &request);
-	if (rc == -EPERM)
-		return "queue consumer: the Redis backend reserves this queue name";
 	if (rc != 0)
 		return "queue consumer: the queue is the private inbox of a requester; use another name";
 	return NULL;

@@ -42,7 +42,7 @@ static void bridge_abort(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 
 	call->done = true;
 	call->server->stats.calls_cancelled++;
-	call->counts->handled[code]++;
+	grpc_call_ended(call, code);
 	if (m->ops->on_cancel)
 		m->ops->on_cancel(call, why, m->ctx);
 	call->bridge->finish(call->bridge_ctx, code, text);
@@ -153,7 +153,7 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 		return NULL;
 	}
 	server->stats.calls_started++;
-	call->counts->started++;
+	grpc_call_started(call);
 	call->dispatched = true;
 	if (method->ops->on_start)
 		method->ops->on_start(call, method->ctx);
@@ -231,7 +231,7 @@ void rp_grpc_bridge_cancel(struct rp_grpc_call *call)
 
 	call->done = true;
 	call->server->stats.calls_cancelled++;
-	call->counts->handled[RP_GRPC_CANCELLED]++;
+	grpc_call_ended(call, RP_GRPC_CANCELLED);
 	if (m->ops->on_cancel)
 		m->ops->on_cancel(call, grpc_call_cancel_reason(call), m->ctx);
 	bridge_free(call);
@@ -241,7 +241,7 @@ void grpc_bridge_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const
 {
 	call->done = true;
 	call->server->stats.calls_finished++;
-	call->counts->handled[code]++;
+	grpc_call_ended(call, code);
 	if (call->bridge_gone)
 		*call->bridge_gone = true;
 	call->bridge->finish(call->bridge_ctx, code, text ? text : "");

@@ -163,7 +163,7 @@ static void call_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const 
 	if (!call->dispatched)
 		return;
 	call->server->stats.calls_cancelled++;
-	call->counts->handled[code]++;
+	grpc_call_ended(call, code);
 	if (call->method->ops->on_cancel)
 		call->method->ops->on_cancel(call, why, call->method->ctx);
 }
@@ -298,7 +298,7 @@ static void call_start(struct rp_grpc_call *call)
 		call->exchange.stream.message_bytes_max = m->message_bytes_max;
 	call->gzip = call_wants_gzip(call);
 	call->server->stats.calls_started++;
-	call->counts->started++;
+	grpc_call_started(call);
 	call->dispatched = true;
 	/*
 	 * A streaming call sends HEADERS with the next flush, even if the service has sent no
@@ -533,7 +533,7 @@ static void call_on_close(struct http2_exchange *x)
 		call->done = true;
 		if (call->dispatched) {
 			call->server->stats.calls_cancelled++;
-			call->counts->handled[RP_GRPC_CANCELLED]++;
+			grpc_call_ended(call, RP_GRPC_CANCELLED);
 			if (call->method->ops->on_cancel)
 				call->method->ops->on_cancel(
 					call, grpc_call_cancel_reason(call), call->method->ctx);
@@ -654,7 +654,7 @@ void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 	}
 	call->done = true;
 	call->server->stats.calls_finished++;
-	call->counts->handled[code]++;
+	grpc_call_ended(call, code);
 	call_end_output(call, code, message);
 }
 

@@ -58,6 +58,12 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
 	return stats;
 }
 
+void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn *fn, void *ctx)
+{
+	server->trace = fn;
+	server->trace_ctx = ctx;
+}
+
 void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_http_limits *limits)
 {
 	http_server_set_limits(server->http, limits);

@@ -33,6 +33,8 @@ struct rp_grpc_server {
 	struct rp_hmap methods_by_path; /**< Keyed by a hash of the path. */
 	/** The gRPC layer's share only. rp_grpc_server_stats() adds the HTTP server's counts. */
 	struct rp_grpc_server_stats stats;
+	rp_grpc_trace_fn *trace; /**< May be NULL. */
+	void *trace_ctx;
 };
 
 struct rp_grpc_call {
@@ -45,7 +47,7 @@ struct rp_grpc_call {
 	const struct rp_grpc_method *method;
 	struct rp_grpc_method_stats *counts; /**< The statistics of `method`. */
 	struct rp_loop_timer deadline;
-	uint64_t deadline_ns;
+	uint64_t started_ns, deadline_ns;
 	void *user;
 	enum rp_grpc_code code; /**< The status for the trailers. */
 	char *message;		/**< The status message for the trailers, or NULL. */
@@ -72,6 +74,23 @@ extern const struct http_protocol grpc_protocol;
 static inline struct rp_http_conn *grpc_call_conn(const struct rp_grpc_call *call)
 {
 	return http2_exchange_conn(&call->exchange);
+}
+
+/** Records that a call has reached its service. */
+static inline void grpc_call_started(struct rp_grpc_call *call)
+{
+	call->counts->started++;
+	call->started_ns = rp_loop_now_ns(call->server->http->loop);
+}
+
+/** Records the end of a call that has reached its service. */
+static inline void grpc_call_ended(struct rp_grpc_call *call, enum rp_grpc_code code)
+{
+	const struct rp_grpc_server *server = call->server;
+
+	call->counts->handled[code]++;
+	if (server->trace)
+		server->trace(server->trace_ctx, call, call->method->path, code, call->started_ns);
 }
 
 /** Returns the reason to report to the service when the call's stream or request disappears. */

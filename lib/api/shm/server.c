@@ -370,7 +370,7 @@ int rp_shm_connect_local(struct rp_shm *shm, const char *main_queue)
 		return -errno;
 	c = connection_new(shm, ends[0]);
 	c->quota = shm_quota_take(shm->local, "", UINT32_MAX, UINT32_MAX);
-	c->rights = rp_login_trusted(shm->config.auth);
+	c->rights = rp_login_trusted();
 	choose_shard(c, main_queue);
 	rc = rp_loop_fd_add(shm->config.loop, &c->watch, c->socket, EPOLLRDHUP);
 	if (rc == 0)

@@ -659,6 +659,39 @@ struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *co
 	return c;
 }
 
+static void url_free(char *url, char *user, char *password)
+{
+	if (password)
+		explicit_bzero(password, strlen(password));
+	free(url);
+	free(user);
+	free(password);
+}
+
+bool rp_clickhouse_url_is_valid(const char *text)
+{
+	char *url, *user, *password;
+	int rc = ch_url_parse(text, &url, &user, &password);
+
+	url_free(url, user, password);
+	return rc == 0;
+}
+
+void rp_clickhouse_set_url(struct rp_clickhouse *c, const char *url)
+{
+	struct rp_list *n;
+
+	url_free(c->url, c->user, c->password);
+	RP_ASSERT(ch_url_parse(url, &c->url, &c->user, &c->password) == 0);
+	ch_http_cancel(c->probe);
+	c->probe = NULL;
+	c->probed = false;
+	c->probe_at_ns = c->probe_failures = 0;
+	rp_list_foreach (n, &c->queues)
+		rp_list_entry(n, struct ch_queue, node)->next_ns = 0;
+	schedule_run(c);
+}
+
 void rp_clickhouse_destroy(struct rp_clickhouse *c)
 {
 	if (!c)
@@ -672,11 +705,7 @@ void rp_clickhouse_destroy(struct rp_clickhouse *c)
 	ch_http_free(c->http);
 	rp_loop_timer_cancel(&c->timer);
 	rp_loop_task_cancel(&c->task);
-	if (c->password)
-		explicit_bzero(c->password, strlen(c->password));
-	free(c->url);
-	free(c->user);
-	free(c->password);
+	url_free(c->url, c->user, c->password);
 	free(c->database);
 	free(c);
 }

@@ -87,6 +87,15 @@ void rp_clickhouse_set_limits(struct rp_clickhouse *c, const struct rp_clickhous
  */
 void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on);
 
+/** Returns true if `url` has the form of rp_clickhouse_config.url. */
+bool rp_clickhouse_url_is_valid(const char *url);
+
+/**
+ * Replaces the server's URL with a valid one, which is copied, and ends every backoff. The inserts
+ * in progress finish at the old server.
+ */
+void rp_clickhouse_set_url(struct rp_clickhouse *c, const char *url);
+
 /**
  * Pauses or resumes the sink. A paused sink starts no insert and closes idle consumers. A drain
  * pauses the sink and then polls rp_clickhouse_busy().

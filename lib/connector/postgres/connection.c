@@ -16,6 +16,7 @@
 #include <libpq-fe.h>
 
 #include <base/util/assert.h>
+#include <base/util/fnv.h>
 #include <connector/postgres/connection_priv.h>
 #include <connector/postgres/value_priv.h>
 
@@ -26,6 +27,15 @@
  */
 #define RESPONSE_TIMEOUT_NS (60 * RP_NS_PER_S)
 #define SETTINGS "set statement_timeout = '50s'; set client_encoding = 'UTF8'"
+/**
+ * Takes the advisory lock of an entry, which ends the session that has the lock. The format takes
+ * the entry's number twice, and the first number of the lock spells "rpst".
+ */
+#define FENCE                                                                               \
+	"; select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and " \
+	"classid = 1919972212 and objid = %u and objsubid = 2 and "                         \
+	"database = (select oid from pg_database where datname = current_database()); "     \
+	"select pg_advisory_lock(1919972212, %u)"
 /**
  * Names of the prepared statements "begin" and "commit". The upsert is the unnamed prepared
  * statement.
@@ -67,7 +77,7 @@ void pg_conn_drop(struct pg_entry *e)
 	e->conn = NULL;
 	free(e->prepared);
 	e->prepared = NULL;
-	e->has_begin = e->has_commit = false;
+	e->has_begin = e->has_commit = e->outdated = false;
 	e->current = NULL;
 	e->state = PG_IDLE;
 	pg_statement_forget(e);
@@ -233,7 +243,12 @@ static void send_next(struct pg_entry *e)
 	unsigned count = 0, most = e->failures == 0 ? PG_GROUP_MAX : 1;
 	size_t bytes = 0;
 
-	if (e->state != PG_READY || e->p->paused || e->next_ns > rp_loop_now_ns(e->p->loop))
+	if (e->state == PG_READY && e->outdated) {
+		pg_conn_drop(e);
+		pg_schedule(e->p);
+	}
+	if (e->state != PG_READY || !pg_entry_may_write(e) ||
+		e->next_ns > rp_loop_now_ns(e->p->loop))
 		return;
 	while (count < most && bytes < PG_GROUP_BYTES && value_take(e, &out[count])) {
 		struct pg_value *v = out[count++].v;
@@ -278,7 +293,7 @@ static void result_take(struct pg_entry *e, const PGresult *r)
 {
 	ExecStatusType status = PQresultStatus(r);
 
-	if (status == PGRES_COMMAND_OK)
+	if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK)
 		e->changed = strtoull(PQcmdTuples((PGresult *)r), NULL, 10);
 	else
 		failure_note(e, r);
@@ -454,9 +469,20 @@ static void on_readable(struct pg_entry *e)
 
 static void connected(struct pg_entry *e)
 {
+	uint64_t hash = rp_fnv1a(RP_FNV1A_BASIS, e->spec.event, strlen(e->spec.event));
+	unsigned lock = rp_fnv1a(hash, e->spec.table, strlen(e->spec.table)) & INT32_MAX;
+	char *sql;
+
+	/* A former leader must not end the session of its successor. */
+	if (e->exclusive && !pg_entry_may_write(e)) {
+		pg_conn_drop(e);
+		return;
+	}
+	sql = e->exclusive ? pg_format(SETTINGS FENCE, lock, lock) : pg_format(SETTINGS);
 	e->p->counters.connects++;
 	PQsetnonblocking(e->conn, 1);
-	command_begin(e, PG_SETTING, PQsendQuery(e->conn, SETTINGS));
+	command_begin(e, PG_SETTING, PQsendQuery(e->conn, sql));
+	free(sql);
 }
 
 static void connect_step(struct pg_entry *e)

@@ -68,12 +68,36 @@ bool rp_postgres_has_space(struct rp_postgres *p, unsigned entry)
 	return false;
 }
 
-void rp_postgres_put(
-	struct rp_postgres *p, unsigned entry, struct rp_span key, struct rp_span value)
+void rp_postgres_put(struct rp_postgres *p, unsigned entry, int64_t revision, struct rp_span key,
+	struct rp_span value)
 {
 	RP_ASSERT(entry < p->entry_count && p->entries[entry].spec.is_prefix);
 	p->counters.prefix_puts++;
-	pg_value_add(&p->entries[entry], 0, key, value);
+	pg_value_add(&p->entries[entry], (uint64_t)revision, key, value);
+}
+
+int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry)
+{
+	const struct pg_entry *e = &p->entries[entry];
+	const struct rp_list *lists[3] = {&e->values, &e->group, &e->settling};
+	int64_t oldest = INT64_MAX;
+
+	for (unsigned i = 0; i < 3; i++)
+		for (struct rp_list *n = lists[i]->next; n != lists[i]; n = n->next)
+			oldest = RP_MIN(oldest,
+				(int64_t)rp_list_entry(n, struct pg_value, node)->message_id);
+	return oldest;
+}
+
+void rp_postgres_lead(struct rp_postgres *p, unsigned entry)
+{
+	struct pg_entry *e = &p->entries[entry];
+
+	pg_conn_drop(e);
+	while (!rp_list_empty(&e->values))
+		pg_value_free(rp_list_entry(e->values.next, struct pg_value, node));
+	e->exclusive = true;
+	e->next_ns = e->failures = 0;
 }
 
 void rp_postgres_deleted(struct rp_postgres *p, unsigned entry)
@@ -81,13 +105,26 @@ void rp_postgres_deleted(struct rp_postgres *p, unsigned entry)
 	p->counters.prefix_deletes++;
 }
 
-void rp_postgres_missed(struct rp_postgres *p, unsigned entry)
+void rp_postgres_full_read(struct rp_postgres *p, unsigned entry)
 {
-	p->counters.prefix_missed++;
-	RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
-		"PostgreSQL sink: prefix %s: compaction removed puts before they were written; "
-		"put the keys again and raise kv.auto_compaction_s",
+	p->counters.prefix_full_reads++;
+	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO,
+		"PostgreSQL sink: prefix %s: writing all keys, because the history of the unwritten puts is unknown or compacted",
 		p->entries[entry].spec.event);
+}
+
+void rp_postgres_set_url(struct rp_postgres *p, const char *url)
+{
+	explicit_bzero(p->url, strlen(p->url));
+	free(p->url);
+	p->url = pg_format("%s", url);
+	for (struct pg_entry *e = p->entries; e < p->entries + p->entry_count; e++) {
+		e->outdated = true;
+		e->next_ns = 0;
+		if (e->state < PG_PREPARE)
+			pg_conn_drop(e);
+	}
+	pg_schedule(p);
 }
 
 /* ---- Scheduling ---- */
@@ -129,7 +166,7 @@ static uint64_t entry_run(struct pg_entry *e)
 			entry_close(e);
 		return next_ns;
 	}
-	if (p->paused)
+	if (!pg_entry_may_write(e))
 		return next_ns;
 	if (e->next_ns > pg_now_ns(p))
 		return RP_MIN(next_ns, e->next_ns);
@@ -175,7 +212,7 @@ void rp_postgres_pause(struct rp_postgres *p, bool on)
 bool rp_postgres_busy(const struct rp_postgres *p)
 {
 	for (unsigned i = 0; i < p->entry_count; i++)
-		if (entry_busy(&p->entries[i]))
+		if (!p->entries[i].exclusive && entry_busy(&p->entries[i]))
 			return true;
 	return false;
 }
@@ -212,6 +249,7 @@ struct rp_postgres *rp_postgres_create(
 	p->url = pg_format("%s", config->url);
 	p->dead_letter = pg_format("%s", config->dead_letter ? config->dead_letter : "");
 	p->on_space = config->on_space;
+	p->leads = config->leads;
 	p->ctx = config->ctx;
 	rp_loop_timer_setup(&p->timer, on_run, p);
 	rp_loop_task_setup(&p->task, on_run, p);
@@ -253,6 +291,11 @@ struct rp_span rp_postgres_event(const struct rp_postgres *p, unsigned entry, bo
 
 	*is_prefix = s->is_prefix;
 	return (struct rp_span){(const uint8_t *)s->event, strlen(s->event)};
+}
+
+const char *rp_postgres_table(const struct rp_postgres *p, unsigned entry)
+{
+	return p->entries[entry].spec.table;
 }
 
 const struct rp_postgres_counters *rp_postgres_counters(const struct rp_postgres *p)

@@ -21,26 +21,26 @@
 
 struct rp_postgres;
 
-#define RP_POSTGRES_COUNTERS(X)                                                                                   \
-	X(values, "Values committed to PostgreSQL")                                                               \
-	X(rows, "PostgreSQL rows changed by committed values")                                                    \
-	X(values_empty, "Values for PostgreSQL skipped because they contain no object")                           \
-	X(retries, "PostgreSQL transactions that failed and will be retried")                                     \
-	X(refused, "Values that can never be written to PostgreSQL")                                              \
-	X(dead_letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                 \
-	X(dead_letter_retries,                                                                                    \
-		"Attempts of the PostgreSQL sink to enqueue a dead letter that failed and will be retried")       \
-	X(kept, "Values refused by the PostgreSQL sink that remain in their queue or in the key-value store")     \
-	X(prefix_puts, "Puts under a key prefix that the PostgreSQL sink watches")                                \
-	X(prefix_deletes,                                                                                         \
-		"Deletes under a key prefix that the PostgreSQL sink watches; deletes are not applied")           \
-	X(prefix_waits,                                                                                           \
-		"Times the PostgreSQL sink applied backpressure to the watch of a key prefix")                    \
-	X(prefix_missed,                                                                                          \
-		"Gaps in the watch of a key prefix: history was compacted before the PostgreSQL sink applied it") \
-	X(connects, "Connections established to PostgreSQL")                                                      \
-	X(connects_failed, "Connections to PostgreSQL that failed or were lost")                                  \
-	X(acks_late,                                                                                              \
+#define RP_POSTGRES_COUNTERS(X)                                                                                                           \
+	X(values, "Values committed to PostgreSQL")                                                                                       \
+	X(rows, "PostgreSQL rows changed by committed values")                                                                            \
+	X(values_empty, "Values for PostgreSQL skipped because they contain no object")                                                   \
+	X(retries, "PostgreSQL transactions that failed and will be retried")                                                             \
+	X(refused, "Values that can never be written to PostgreSQL")                                                                      \
+	X(dead_letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                                         \
+	X(dead_letter_retries,                                                                                                            \
+		"Attempts of the PostgreSQL sink to enqueue a dead letter that failed and will be retried")                               \
+	X(kept, "Values refused by the PostgreSQL sink that remain in their queue or in the key-value store")                             \
+	X(prefix_puts, "Puts under a key prefix that the PostgreSQL sink watches")                                                        \
+	X(prefix_deletes,                                                                                                                 \
+		"Deletes under a key prefix that the PostgreSQL sink watches; deletes are not applied")                                   \
+	X(prefix_waits,                                                                                                                   \
+		"Times the PostgreSQL sink applied backpressure to the watch of a key prefix")                                            \
+	X(prefix_full_reads,                                                                                                              \
+		"Times the PostgreSQL sink wrote all keys of a prefix, because it had no stored revision or that revision was compacted") \
+	X(connects, "Connections established to PostgreSQL")                                                                              \
+	X(connects_failed, "Connections to PostgreSQL that failed or were lost")                                                          \
+	X(acks_late,                                                                                                                      \
 		"Values committed to PostgreSQL that had meanwhile returned to their queue, and so are applied twice")
 
 /** Totals since the sink was created. */
@@ -62,6 +62,8 @@ struct rp_postgres_config {
 	 * be NULL.
 	 */
 	void (*on_space)(void *ctx, unsigned entry);
+	/** Returns true while this node may write the entries of rp_postgres_lead(). */
+	bool (*leads)(void *ctx);
 	void *ctx;
 };
 
@@ -102,6 +104,9 @@ unsigned rp_postgres_entry_count(const struct rp_postgres *p);
  */
 struct rp_span rp_postgres_event(const struct rp_postgres *p, unsigned entry, bool *is_prefix);
 
+/** Returns the quoted name of an entry's table. The string belongs to the sink. */
+const char *rp_postgres_table(const struct rp_postgres *p, unsigned entry);
+
 /**
  * Starts or stops consuming the queue of an entry. Stopping waits for the transactions and acks in
  * progress.
@@ -117,18 +122,34 @@ bool rp_postgres_has_space(struct rp_postgres *p, unsigned entry);
 /**
  * Adds a put to the backlog of a key-prefix entry. The key and the value are copied. Call
  * rp_postgres_has_space() first.
+ *
+ * @param revision For rp_postgres_oldest(): the revision of the put, or 0 in a full read.
  */
-void rp_postgres_put(
-	struct rp_postgres *p, unsigned entry, struct rp_span key, struct rp_span value);
+void rp_postgres_put(struct rp_postgres *p, unsigned entry, int64_t revision, struct rp_span key,
+	struct rp_span value);
+
+/** Returns the lowest revision among the unfinished puts of an entry, or INT64_MAX for none. */
+int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry);
+
+/**
+ * Empties the backlog of a key-prefix entry and closes its connection, because this node has
+ * become the only writer of the entry, or has ceased to be. From then on, each connection of the
+ * entry first ends the session of the previous writer, so that no older value follows a newer one.
+ * Such an entry ignores rp_postgres_pause(), because the next writer repeats what is unfinished.
+ */
+void rp_postgres_lead(struct rp_postgres *p, unsigned entry);
 
 /** Counts a delete under the entry's key prefix. The sink does not apply deletes. */
 void rp_postgres_deleted(struct rp_postgres *p, unsigned entry);
 
+/** Counts and logs that all keys of an entry's prefix are about to be put. */
+void rp_postgres_full_read(struct rp_postgres *p, unsigned entry);
+
 /**
- * Counts and logs that compaction removed puts under the entry's key prefix before the sink
- * received them.
+ * Replaces the connection string with a valid one, which is copied, and ends every backoff. Each
+ * entry finishes the transactions that it has sent, and then connects anew.
  */
-void rp_postgres_missed(struct rp_postgres *p, unsigned entry);
+void rp_postgres_set_url(struct rp_postgres *p, const char *url);
 
 /**
  * Pauses or resumes the sink. A paused sink starts no transaction and closes idle consumers. A

@@ -55,8 +55,9 @@ struct pg_value {
 	struct pg_entry *e;
 	enum pg_value_state state;
 	/** Incremented for each consumer, to recognise the values of earlier consumers. */
-	uint64_t generation, message_id, retry_ns;
-	bool in_progress; /**< A callback from the host is outstanding. */
+	uint64_t generation, retry_ns;
+	uint64_t message_id; /**< For the value of a key, the revision of rp_postgres_put(). */
+	bool in_progress;    /**< A callback from the host is outstanding. */
 	bool withdrawn;
 	uint64_t rows; /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
@@ -88,6 +89,8 @@ struct pg_entry {
 	struct pg_spec spec;
 	/** This node is responsible for the entry's queue. */
 	bool on;
+	bool exclusive; /**< See rp_postgres_lead(). */
+	bool outdated;	/**< The connection was made with an earlier URL. */
 	void *consumer;
 	uint64_t generation;
 	struct rp_list values; /**< The backlog, oldest first. */
@@ -124,6 +127,7 @@ struct rp_postgres {
 	const struct rp_sink_host *host;
 	char *url, *dead_letter;
 	void (*on_space)(void *ctx, unsigned entry);
+	bool (*leads)(void *ctx);
 	void *ctx;
 	bool paused;
 	struct pg_entry entries[RP_POSTGRES_ENTRIES_MAX];
@@ -132,6 +136,12 @@ struct rp_postgres {
 	struct rp_loop_task task;
 	struct rp_postgres_counters counters;
 };
+
+/** Returns true if an entry may connect and start transactions. */
+static inline bool pg_entry_may_write(const struct pg_entry *e)
+{
+	return e->exclusive ? e->p->leads(e->p->ctx) : !e->p->paused;
+}
 
 /**
  * Parses the option postgres.upsert. The caller frees each result with pg_spec_free().

@@ -101,12 +101,6 @@ struct rp_admin_ops {
 	void (*drain_cancel)(void *ctx);
 	/** Returns the remaining work, which the service is about to report to a client. */
 	struct rp_admin_drain_progress (*drain_report)(void *ctx);
-	/** Returns true if a queue uses the Redis backend. */
-	bool (*uses_store)(void *ctx, struct rp_span queue);
-	/** Responds to Admin.Route for a queue that uses the Redis backend. */
-	void (*store_route)(void *ctx, struct rp_grpc_call *call, const char *queue);
-	/** Abandons a call of store_route. Returns false if store_route never received the call. */
-	bool (*store_route_cancel)(void *ctx, const struct rp_grpc_call *call);
 };
 
 /** The node that the service describes. Every pointer is borrowed until rp_admin_destroy(). */

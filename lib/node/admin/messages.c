@@ -269,12 +269,6 @@ static void clear_ask(
 			"ringpost: id: expected a message id from `ringpostctl queue peek`");
 		return;
 	}
-	if (admin->ops->uses_store(admin->ctx, name)) {
-		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
-			"ringpost: a queue with backend: store cannot be purged or replayed; "
-			"change its list in Redis instead");
-		return;
-	}
 	x = clear_new(admin, call, q->queue);
 	x->act = act;
 	if (act->command == RP_QUEUE_REMOVE)

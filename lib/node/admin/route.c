@@ -49,15 +49,7 @@ static const char *path_to(struct rp_admin *admin, uint64_t node)
 	return "none";
 }
 
-struct admin_place *admin_places_new(void)
-{
-	struct admin_place *places = calloc(RP_PEERS_MAX, sizeof(*places));
-
-	RP_ASSERT(places != NULL);
-	return places;
-}
-
-Ringpost__V1__RoutePlace *admin_place_init(
+static Ringpost__V1__RoutePlace *place_init(
 	struct rp_admin *admin, struct admin_place *places, uint32_t i, uint64_t node)
 {
 	struct admin_place *x = &places[i];
@@ -72,7 +64,7 @@ Ringpost__V1__RoutePlace *admin_place_init(
 	return &x->p;
 }
 
-void admin_place_hop(Ringpost__V1__RoutePlace *place, const char *step, uint64_t from, uint64_t to,
+static void place_hop(Ringpost__V1__RoutePlace *place, const char *step, uint64_t from, uint64_t to,
 	const char *way)
 {
 	struct admin_place *x = RP_CONTAINER_OF(place, struct admin_place, p);
@@ -96,11 +88,11 @@ static void place_fill(struct rp_admin *admin, Ringpost__V1__RoutePlace *p,
 	p->consumers = place->consumers;
 	if (r->dispatcher == 0)
 		return;
-	admin_place_hop(p, "put", self, self, "local");
+	place_hop(p, "put", self, self, "local");
 	if (r->dispatcher != self)
-		admin_place_hop(p, "forward", self, r->dispatcher, path_to(admin, r->dispatcher));
+		place_hop(p, "forward", self, r->dispatcher, path_to(admin, r->dispatcher));
 	/* This node cannot see the path between two other nodes, and assumes a link. */
-	admin_place_hop(p, "deliver", r->dispatcher, there,
+	place_hop(p, "deliver", r->dispatcher, there,
 		r->dispatcher == there	? "local"
 		: r->dispatcher == self ? path_to(admin, there)
 					: "stream");
@@ -211,7 +203,7 @@ static void places_fill(
 		places_from_records(admin, r->queue);
 	for (uint32_t i = 0; i < admin->snapshots->view->place_count; i++) {
 		const struct rp_engine_place *place = &admin->snapshots->view->places[i];
-		Ringpost__V1__RoutePlace *p = admin_place_init(admin, items, i, place->node);
+		Ringpost__V1__RoutePlace *p = place_init(admin, items, i, place->node);
 
 		place_fill(admin, p, place, r);
 		r->places[r->n_places++] = p;
@@ -235,7 +227,8 @@ static void route_reply(struct rp_admin *admin, struct admin_request *a)
 	if (admin_reject_missing_page(admin, a->call)) {
 		return;
 	}
-	items = admin_places_new();
+	items = calloc(RP_PEERS_MAX, sizeof(*items));
+	RP_ASSERT(items != NULL);
 	r.places = calloc(RP_PEERS_MAX, sizeof(*r.places));
 	RP_ASSERT(r.places != NULL);
 	r.node = admin->config.self.node;
@@ -261,30 +254,17 @@ static void on_route(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (admin_reject_malformed(call, q))
 		return;
-	if (admin->ops->uses_store(
-		    admin->ctx, (struct rp_span){(uint8_t *)q->queue, strlen(q->queue)})) {
-		admin->ops->store_route(admin->ctx, call, q->queue);
-	} else {
-		snprintf(query.name, sizeof(query.name), "%s", q->queue);
-		query.shard = rp_hash_pick(
-			rp_queue_hash(query.name, strlen(query.name)), admin->config.self.shards);
-		admin_defer(admin, call, &(struct admin_args){.query = query}, route_reply);
-	}
+	snprintf(query.name, sizeof(query.name), "%s", q->queue);
+	query.shard = rp_hash_pick(
+		rp_queue_hash(query.name, strlen(query.name)), admin->config.self.shards);
+	admin_defer(admin, call, &(struct admin_args){.query = query}, route_reply);
 	ringpost__v1__route_request__free_unpacked(q, NULL);
-}
-
-static void on_route_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
-{
-	struct rp_admin *admin = ctx;
-
-	if (!admin->ops->store_route_cancel(admin->ctx, call))
-		admin_on_cancel(call, why, ctx);
 }
 
 int admin_route_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
-		{"Route", {.on_message = on_route, .on_cancel = on_route_cancel}},
+		{"Route", {.on_message = on_route, .on_cancel = admin_on_cancel}},
 	};
 
 	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));

@@ -44,9 +44,8 @@ static void setting_fill(struct setting *s, const struct rp_queue_field *f,
 
 static void settings_reply(struct rp_admin *admin, struct rp_grpc_call *call, struct rp_span queue)
 {
-	const struct rp_catalog *catalog =
-		admin->ops->uses_store(admin->ctx, queue) ? NULL : admin->config.catalog;
-	const struct rp_definition *own = catalog ? rp_catalog_find(catalog, queue) : NULL;
+	const struct rp_catalog *catalog = admin->config.catalog;
+	const struct rp_definition *own = rp_catalog_find(catalog, queue);
 	Ringpost__V1__QueueSetting subjects = RINGPOST__V1__QUEUE_SETTING__INIT;
 	Ringpost__V1__SettingsReply r = RINGPOST__V1__SETTINGS_REPLY__INIT;
 	Ringpost__V1__QueueSetting *list[RP_FIELD_COUNT + 1];

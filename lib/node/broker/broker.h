@@ -7,8 +7,7 @@
  * The broker connects the control thread to the shards. The broker has four tasks:
  *
  * - The broker owns the control thread's service (queue/service.h), and carries its requests to the
- *   backend of each queue. The backend is the shards, unless a policy selects an external
- *   one (Redis).
+ *   shard of each queue.
  * - The broker turns discarded messages into dead letters.
  * - The broker owns the key-value store and the replication state, and keeps the shards' view of
  *   the queue records, consumer records and peers up to date.
@@ -87,8 +86,6 @@ struct rp_broker_ops {
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
 	/** Returns true if the node is known to be in this node's zone. NULL means false. */
 	bool (*same_zone)(void *ctx, uint64_t node);
-	/** Returns true if the external backend serves the queue. NULL means false. */
-	bool (*is_external)(void *ctx, struct rp_span name);
 	/** Returns the reply_to of a queue's definition, for the queue's record. May be NULL. */
 	struct rp_span (*reply_to)(void *ctx, struct rp_span name);
 	/** Returns the quota of a queue, or NULL; see rp_broker_charge_records(). May be NULL. */
@@ -171,14 +168,6 @@ const struct rp_broker_counters *rp_broker_counters(const struct rp_broker *b);
  */
 struct rp_service *rp_broker_service(struct rp_broker *b);
 
-/**
- * Installs the backend for the queues that ops->is_external() selects.
- *
- * @param backend A channel with submit(), subscribe() and unsubscribe() that answers the broker's
- *   service, or NULL to remove the backend before it is destroyed.
- */
-void rp_broker_set_external_backend(struct rp_broker *b, struct rp_channel *backend);
-
 /** Returns the policy of the configuration that matches a queue, or NULL. Valid until a reload. */
 const struct rp_queue_policy *rp_broker_configured_policy(
 	const struct rp_broker *b, struct rp_span name);
@@ -209,10 +198,6 @@ int rp_broker_propose(
 int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now);
-
-/** Updates the record of a consumer of the external backend to match `presence`. */
-void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
 
 /** Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
  */

@@ -235,7 +235,6 @@ void broker_commands_free(struct rp_broker *b);
 struct broker_channel {
 	struct rp_channel calls;
 	struct rp_service *service;
-	struct rp_channel *external; /**< The external backend, or NULL. */
 	/** The size of the publishes and chunks that wait for a result, for each group of queues.
 	 */
 	uint64_t pending_bytes[BROKER_QUEUE_GROUPS];
@@ -294,9 +293,3 @@ struct rp_broker {
 	struct broker_relays relays;
 	struct broker_channel channel;
 };
-
-/** Returns true if a policy assigns the queue to the external backend instead of the shards. */
-static inline bool broker_is_external(const struct rp_broker *b, struct rp_span name)
-{
-	return b->ops->is_external && b->ops->is_external(b->ctx, name);
-}

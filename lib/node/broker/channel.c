@@ -3,9 +3,8 @@
 /*
  * The channel of the control thread's service (service/channel.h).
  *
- * A request travels as a ring message to the shard of its queue, or goes to the external backend
- * if a policy selects that backend. The channel accepts every request, and has_space() supplies the
- * backpressure.
+ * A request travels as a ring message to the shard of its queue. The channel accepts every request,
+ * and has_space() supplies the backpressure.
  */
 
 #include <node/broker/broker_priv.h>
@@ -25,12 +24,6 @@ struct charge {
 static struct rp_broker *broker_of(struct rp_channel *channel)
 {
 	return RP_CONTAINER_OF(channel, struct rp_broker, channel.calls);
-}
-
-/* Returns the external backend if that backend serves the queue, and otherwise NULL. */
-static struct rp_channel *external_of(const struct rp_broker *b, struct rp_span name)
-{
-	return broker_is_external(b, name) ? b->channel.external : NULL;
 }
 
 static void send_by_hash(struct rp_channel *channel, uint32_t hash, const struct rp_ring_msg *m)
@@ -79,8 +72,6 @@ static bool channel_has_space(struct rp_channel *channel, const struct rp_queue_
 		(!publishes || b->channel.pending_bytes[group_of(b, request->name)] <
 				       GROUP_PENDING_BYTES_MAX))
 		return true;
-	if (external_of(b, request->name))
-		return true;
 	b->counters.queue_waits++;
 	return false;
 }
@@ -118,11 +109,6 @@ static void channel_follow_up(struct rp_channel *channel, const struct rp_queue_
 static int channel_submit(struct rp_channel *channel, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
-	struct rp_channel *external = external_of(broker_of(channel), request->name);
-
-	/* The reply streams of jobs exist only on the shards. */
-	if (external && request->type != RP_QUEUE_JOB_OPEN && request->type != RP_QUEUE_RESPOND)
-		return external->submit(external, request, head, rest);
 	channel_follow_up(channel, request, head, rest);
 	return 0;
 }
@@ -143,31 +129,20 @@ static int channel_subscribe(
 	struct rp_channel *channel, const struct rp_queue_subscription *request)
 {
 	struct rp_broker *b = broker_of(channel);
-	struct rp_channel *external = external_of(b, request->name);
 	struct rp_queue_subscription own = *request;
 	struct rp_ring_msg m;
 
 	if (own.settings.length == 0)
 		own.settings = broker_consumer_fields(b, own.name, own.uuid);
-	if (external)
-		return external->subscribe(external, &own);
 	rp_ring_msg_subscribe(&m, &own);
 	send_by_hash(channel, rp_queue_hash(own.name.data, own.name.length), &m);
 	b->counters.consumers_opened++;
 	return 0;
 }
 
-/*
- * A subscription stays with the backend that opened it, even if a reload changes the queue's
- * policy. Both backends ignore an unknown handle.
- */
 static void channel_unsubscribe(
 	struct rp_channel *channel, uint32_t hash, uint64_t handle, enum rp_queue_close how)
 {
-	struct rp_channel *external = broker_of(channel)->channel.external;
-
-	if (external)
-		external->unsubscribe(external, hash, handle, how);
 	send_by_hash(channel, hash,
 		&(struct rp_ring_msg){
 			.type = RP_RING_MSG_UNSUBSCRIBE, .unsubscribe = {handle, how}});
@@ -256,9 +231,4 @@ void broker_channel_free(struct rp_broker *b)
 struct rp_service *rp_broker_service(struct rp_broker *b)
 {
 	return b->channel.service;
-}
-
-void rp_broker_set_external_backend(struct rp_broker *b, struct rp_channel *backend)
-{
-	b->channel.external = backend;
 }

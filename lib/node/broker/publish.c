@@ -90,8 +90,6 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 	struct rp_span parts[2] = {k->name, broker_key_value(b, key)};
 	struct rp_kv_record record;
 
-	if (broker_is_external(b, k->name))
-		return 0;
 	/* A shard takes a deletion as proof that the consumer has left, which a cleanup is not. */
 	if (rp_kv_record_get(b->kv, key, &record) && record.deleted &&
 		record.node == RP_REPL_WRITER_CLEANUP)

@@ -247,13 +247,6 @@ static void record_presence(struct rp_broker *b, struct rp_span name,
 			(struct rp_span){text, (size_t)n}, false);
 }
 
-void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now)
-{
-	b->now = now;
-	record_presence(b, name, uuid, presence, (struct rp_span){0});
-}
-
 bool broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 {
 	struct rp_span name = rp_ring_msg_name(m);
@@ -306,8 +299,8 @@ static int merge_dispatcher(struct rp_broker *b, struct rp_span old, struct rp_s
 }
 
 /* Merges a client's put into a consumer record, with the results of merge_dispatcher(). */
-static int merge_consumer(struct rp_broker *b, struct rp_span queue, struct rp_span old,
-	struct rp_span value, uint8_t *text, const char **message)
+static int merge_consumer(struct rp_broker *b, struct rp_span old, struct rp_span value,
+	uint8_t *text, const char **message)
 {
 	struct rp_consumer_record current, merged;
 	struct rp_record_fault fault;
@@ -315,11 +308,6 @@ static int merge_consumer(struct rp_broker *b, struct rp_span queue, struct rp_s
 
 	rp_route_consumer_parse(&current, old.data, old.length);
 	rc = rp_route_consumer_merge(&merged, &current, value.data, value.length, &fault);
-	if (rc == 0 && (merged.cap.length || merged.match.length || merged.max_bytes) &&
-		broker_is_external(b, queue)) {
-		*message = "consumer record: a queue with backend: store supports only prefetch";
-		return -EINVAL;
-	}
 	if (fault.reason)
 		*message = setting_error(b, "consumer", &fault);
 	else if (rc == -EPERM)
@@ -351,8 +339,7 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 	if (value.data) {
 		n = key->kind == RP_KEY_DISPATCHER
 			    ? merge_dispatcher(b, broker_key_value(b, at), value, text, message)
-			    : merge_consumer(
-				      b, key->name, broker_key_value(b, at), value, text, message);
+			    : merge_consumer(b, broker_key_value(b, at), value, text, message);
 		if (n < 0)
 			return n == -EPERM ? -EPERM : -EINVAL;
 		if (key->kind == RP_KEY_CONSUMER && !broker_key_value(b, at).data &&

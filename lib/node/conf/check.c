@@ -342,44 +342,6 @@ static void check_dead_letter_cycle(const struct checker *c, unsigned policy)
 	}
 }
 
-/* Returns the first policy that matches a queue, or NULL. */
-static const struct rp_conf_policy *policy_of(const struct rp_conf *conf, const char *queue)
-{
-	for (unsigned i = 0; i < conf->queues.policies_count; i++)
-		if (rp_glob_match(conf->queues.policies[i].match, queue, strlen(queue)))
-			return &conf->queues.policies[i];
-	return NULL;
-}
-
-/*
- * Refuses the policy options that the Redis backend lacks, and a dead-letter queue on that backend.
- */
-static void check_backend(const struct checker *c, unsigned policy)
-{
-	const struct rp_conf_policy *p = &c->conf->queues.policies[policy], *to;
-	const struct {
-		const char *name;
-		bool set;
-	} fields[] = {
-#define RP_FIELD(name, ...) {#name, p->name != 0},
-#define RP_QUEUE_FIELD(name, help) {#name, p->name[0] != '\0'},
-#include <catalog/fields.def>
-	};
-
-	/* check_durability() explains the fields from `durability` onwards. */
-	for (size_t i = 0; i < RP_FIELD_durability; i++)
-		if (p->backend == RP_CONF_BACKEND_STORE && fields[i].set && i != RP_FIELD_depth_max)
-			report_option(c, RP_CONF_ERROR,
-				at_item("queues", "policies", policy, fields[i].name),
-				"not supported with backend: store, which supports only depth_max; remove this option");
-	to = p->dead_letter[0] ? policy_of(c->conf, p->dead_letter) : NULL;
-	if (to && to->backend == RP_CONF_BACKEND_STORE)
-		report_option(c, RP_CONF_ERROR,
-			at_item("queues", "policies", policy, "dead_letter"),
-			"\"%.64s\" has backend: store, but a dead-letter queue needs backend: memory",
-			p->dead_letter);
-}
-
 static void check_durability(const struct checker *c, unsigned i)
 {
 	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
@@ -389,9 +351,6 @@ static void check_durability(const struct checker *c, unsigned i)
 	if (durable && c->conf->data_dir[0] == '\0')
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
 			"a durable queue needs Raft mode; set data_dir, or set this option to memory");
-	else if (durable && p->backend == RP_CONF_BACKEND_STORE)
-		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
-			"Redis keeps the messages of a queue with backend: store; remove one of the two options");
 	else if (durable && rp_conf_policy_has_local_queue(c->conf, i, name))
 		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
 			"the policy applies to the queue \"%.64s\" under local_prefix, but a durable queue belongs to the whole cluster; change local_prefix, or put a memory policy for the local queues before this policy",
@@ -432,8 +391,17 @@ static void check_policies(const struct checker *c)
 #include <catalog/fields.def>
 		check_durability(c, i);
 		check_dead_letter_cycle(c, i);
-		check_backend(c, i);
 	}
+}
+
+static void check_store(const struct checker *c)
+{
+	if (c->conf->store.url[0] && c->conf->store.twin == 0)
+		report_option(c, RP_CONF_ERROR, at_option("store", "url"),
+			"Redis serves only the rmb bus; set store.twin, or remove this option and use durable queues to keep messages across restarts");
+	if (c->conf->store.url[0] == '\0' && c->conf->store.twin != 0)
+		report_option(c, RP_CONF_ERROR, at_option("store", "twin"),
+			"an rmb twin needs the Redis server of this host's programs; set store.url");
 }
 
 static void check_routes(const struct checker *c)
@@ -816,6 +784,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_tls(&c);
 	check_auth(&c);
 	check_nats(&c);
+	check_store(&c);
 	if (stored_bytes > conf->limits.queue_bytes)
 		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
 			"%llu bytes, expected at least %llu bytes for one message with its key and headers; raise the option, or lower limits.message_bytes",

@@ -71,7 +71,6 @@ enum rp_exit {
 	X(ACK_AUTO, "auto") X(ACK_DELAYED, "delayed") X(ACK_QUICK, "quick") X(ACK_SECOND, "second")
 #define RP_CONF_COOKIES_NAMES(X) \
 	X(COOKIES_AUTO, "auto") X(COOKIES_OFF, "off") X(COOKIES_ALWAYS, "always")
-#define RP_CONF_BACKEND_NAMES(X) X(BACKEND_MEMORY, "memory") X(BACKEND_STORE, "store")
 #define RP_CONF_TOKEN_NAMES(X) \
 	X(TOKEN_SIMPLE, "simple") X(TOKEN_JWT_HS256, "jwt-hs256") X(TOKEN_JWT_RS256, "jwt-rs256")
 #define RP_CONF_LOG_FORMAT_NAMES(X) X(LOG_FORMAT_TEXT, "text") X(LOG_FORMAT_JSON, "json")

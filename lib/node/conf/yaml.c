@@ -161,6 +161,11 @@ static void report_unknown_key(struct reader *r, const yaml_node_t *key, const c
 	char path[256], nearest[128];
 
 	snprintf(path, sizeof(path), "%s%s%.64s", prefix, prefix[0] ? "." : "", scalar(key));
+	if (is_item && strcmp(scalar(key), "backend") == 0 && strncmp(prefix, "queues.", 7) == 0) {
+		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+			"the Redis backend for queues no longer exists; remove this option, and for a queue that must survive a restart, use a durable queue (durability: replicated or disk)");
+		return;
+	}
 	conf_nearest(section, is_item, scalar(key), nearest, sizeof(nearest));
 	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
 		"unknown key, expected a key of %s%s%s%s", prefix[0] ? prefix : "the configuration",

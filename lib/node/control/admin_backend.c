@@ -91,16 +91,6 @@ static struct rp_admin_drain_progress drain_report(void *ctx)
 	return control_drain_report(ctx);
 }
 
-static void store_route(void *ctx, struct rp_grpc_call *call, const char *queue)
-{
-	control_redis_route(ctx, call, queue);
-}
-
-static bool store_route_cancel(void *ctx, const struct rp_grpc_call *call)
-{
-	return control_redis_route_cancel(ctx, call);
-}
-
 static const struct rp_admin_ops admin_ops = {
 	.kick = kick,
 	.now = now,
@@ -115,9 +105,6 @@ static const struct rp_admin_ops admin_ops = {
 	.drain_begin = drain_begin,
 	.drain_cancel = drain_cancel,
 	.drain_report = drain_report,
-	.store_route = store_route,
-	.store_route_cancel = store_route_cancel,
-	.uses_store = control_redis_serves,
 };
 
 static void on_snapshot(void *ctx)
@@ -164,9 +151,7 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 
 	if (rc == 0)
 		rc = rp_admin_create(&config, &ctl->admin);
-	if (rc == 0)
-		rc = control_safety_admin_register(ctl->admin);
-	return rc == 0 ? control_redis_admin_register(ctl->admin) : rc;
+	return rc == 0 ? control_safety_admin_register(ctl->admin) : rc;
 }
 
 static void admin_reload(struct rp_control *ctl, const struct rp_conf *next)

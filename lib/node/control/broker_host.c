@@ -59,6 +59,7 @@ void control_broker_host_announce(struct rp_control *ctl)
 	control_health_publish(ctl);
 	control_broadcast_warn(ctl);
 	control_sinks_ready(ctl);
+	control_rmb_ready(ctl);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
 		ctl->raft.ready ? "ready: caught up with the Raft log"
 		: ctl->raft.kv	? "ready: no Raft leader was reachable, serving memory queues"
@@ -81,7 +82,9 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 	static const char *const names[] = {"gone", "down", "syncing", "online"};
 	struct rp_control *ctl = ctx;
 
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);
+	/* The replication logs the other changes of a peer, together with the peer's address. */
+	if (node == ctl->config.self.node || state == RP_NODE_GONE)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);
 	if (ctl->config.events.node_state)
 		ctl->config.events.node_state(ctl->config.events.ctx, node, state);
 }
@@ -103,7 +106,6 @@ static const struct rp_broker_ops broker_ops = {
 	.writable = control_policy_writable,
 	.eligible = control_policy_may_replicate,
 	.same_zone = control_policy_same_zone,
-	.is_external = control_redis_serves,
 	.reply_to = control_catalog_own_reply_to,
 	.quota = control_catalog_quota,
 	.fallback_call = control_peer_fallback_call,

@@ -44,8 +44,8 @@ struct rp_queue_policy control_queue_policy(const struct rp_control *ctl, struct
 {
 	struct rp_catalog_settings settings;
 
-	rp_catalog_resolve(control_redis_serves((void *)ctl, queue) ? NULL : &ctl->catalog.current,
-		rp_broker_configured_policy(ctl->broker, queue), queue, &settings);
+	rp_catalog_resolve(&ctl->catalog.current, rp_broker_configured_policy(ctl->broker, queue),
+		queue, &settings);
 	return settings.policy;
 }
 

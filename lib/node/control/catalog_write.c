@@ -101,10 +101,6 @@ static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *
 
 	if (rp_span_equal(at, d->key.name))
 		return rp_definition_fail(error, "dead_letter: name a queue other than this queue");
-	if (at.length > 0 && control_redis_serves(ctl, at))
-		return rp_definition_fail(error,
-			"dead_letter: \"%.64s\" has backend: store; name a queue with backend: memory",
-			d->policy.dead_letter);
 	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
 		if (at.length == 0)
 			return true;
@@ -181,10 +177,6 @@ static bool check_definition(struct rp_control *ctl, const struct rp_catalog *ca
 		return check_quota(catalog, d, error);
 	if (!rp_catalog_find(&ctl->catalog.current, d->key.path) && !check_room(catalog, d, error))
 		return false;
-	if (d->key.kind != RP_DEFINITION_PATTERN && control_redis_serves(ctl, d->key.name))
-		return rp_definition_fail(error,
-			"a policy keeps this queue in the Redis backend, which takes no definitions; use "
-			"queues.policies");
 	if (counts[RP_CATALOG_PATTERNS] >
 		RP_MAX(before[RP_CATALOG_PATTERNS], RP_CATALOG_PATTERNS_MAX))
 		return rp_definition_fail(error,
@@ -430,8 +422,7 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 	struct rp_span at = {text};
 	struct write *w;
 
-	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease &&
-		!control_redis_serves(ctl, key->name)) {
+	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease) {
 		at.length = (size_t)rp_route_key_dispatcher(key->name, text, sizeof(text));
 		rp_kv_record_get(rp_broker_kv(ctl->broker), at, &old);
 		rp_route_dispatcher_parse(&current, old.value.data, old.value.length);

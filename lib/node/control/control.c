@@ -66,7 +66,7 @@ static const struct control_component *const components[] = {
 	&control_shm_component,
 	&control_peers_component,
 	&control_local_client_component,
-	&control_redis_component,
+	&control_rmb_component,
 	&control_sinks_component,
 	&control_nats_component,
 	&control_housekeeping_component,
@@ -200,7 +200,7 @@ void rp_control_destroy(struct rp_control *ctl)
 
 uint64_t rp_control_messages_lost(struct rp_control *ctl)
 {
-	return control_redis_messages_in_memory(ctl) + control_safety_messages_lost(ctl);
+	return control_safety_messages_lost(ctl);
 }
 
 struct rp_loop *rp_control_loop(struct rp_control *ctl)

@@ -176,7 +176,7 @@ struct rp_loop *rp_control_loop(struct rp_control *ctl);
 struct rp_grpc_server *rp_control_server(struct rp_control *ctl);
 
 /**
- * Returns the number of messages that the Redis backend and the durable queues lose with this node.
+ * Returns the number of messages that the durable queues lose with this node.
  * Call this function after rp_control_run() has returned and the shards have stopped.
  */
 uint64_t rp_control_messages_lost(struct rp_control *ctl);

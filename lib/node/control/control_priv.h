@@ -33,7 +33,7 @@
 #include <node/control/proof.h>
 #include <node/control/grpc_services.h>
 #include <node/control/raft.h>
-#include <node/control/redis.h>
+#include <node/control/rmb.h>
 #include <node/control/safety.h>
 #include <node/control/stop.h>
 #include <node/control/tls.h>
@@ -84,7 +84,7 @@ struct rp_control {
 	struct control_proofs proofs;
 	struct control_raft raft;
 	struct control_durable durable;
-	struct control_redis redis;
+	struct rp_rmb *rmb; /**< NULL if store.twin is 0 */
 	struct control_safety safety;
 	struct rp_ring_secrets secrets;
 	struct control_services services;
@@ -179,17 +179,6 @@ static inline struct rp_kv *control_store(
 {
 	return ctl->raft.kv && !control_key_is_second(ctl, key, end) ? ctl->raft.kv
 								     : rp_broker_kv(ctl->broker);
-}
-
-/** Returns true if a policy keeps a queue in the Redis backend. `ctx` is the struct rp_control. */
-static inline bool control_redis_serves(void *ctx, struct rp_span name)
-{
-	const struct rp_conf *c = ((struct rp_control *)ctx)->conf;
-
-	for (unsigned i = 0; i < c->queues.policies_count; i++)
-		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length))
-			return c->queues.policies[i].backend == RP_CONF_BACKEND_STORE;
-	return false;
 }
 
 /** Returns true from the start of a drain until its cancellation. */

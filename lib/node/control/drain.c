@@ -48,7 +48,6 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 		left.queues += ctl->snapshots.shards[s].queue.local_queues;
 		left.messages += (uint32_t)ctl->snapshots.shards[s].queue.messages;
 	}
-	left.messages += (uint32_t)control_redis_messages_in_memory(ctl);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 

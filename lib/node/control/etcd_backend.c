@@ -209,8 +209,6 @@ static bool backend_is_job(void *ctx, struct rp_span queue, bool has_reply_queue
 	struct rp_control *ctl = ctx;
 	enum rp_queue_envelope policy = control_queue_policy(ctl, queue).envelope;
 
-	if (control_redis_serves(ctl, queue))
-		return false;
 	return policy == RP_QUEUE_ENVELOPE_AUTO ? has_reply_queue
 						: policy == RP_QUEUE_ENVELOPE_ALWAYS;
 }

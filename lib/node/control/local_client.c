@@ -515,6 +515,26 @@ static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 
 const uint8_t control_sink_uuid[RP_UUID_BYTES] = {[RP_UUID_BYTES - 1] = 1};
 
+uint64_t control_consumer_node(
+	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES])
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_consumer(queue, uuid, key, sizeof(key));
+	struct rp_consumer_record r;
+	struct rp_kv_record stored;
+
+	if (length < 0 ||
+		!rp_kv_record_get(rp_broker_kv(ctl->broker), (struct rp_span){key, (size_t)length},
+			&stored) ||
+		stored.deleted ||
+		rp_route_consumer_parse(&r, stored.value.data, stored.value.length) != 0)
+		return 0;
+	if (r.node != ctl->config.self.node &&
+		rp_repl_state_of(rp_broker_repl(ctl->broker), r.node) != RP_REPL_ONLINE)
+		return 0;
+	return r.node;
+}
+
 static struct local_consumer *consumer_of(struct rp_subscriber *sub)
 {
 	return RP_CONTAINER_OF(sub, struct local_consumer, subscriber);

@@ -87,6 +87,11 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 /** Cancels and frees a watch, which may be NULL. No callback follows. */
 void rp_control_unwatch(struct rp_control_watch *w);
 
+/** Returns the node that a consumer's record names, if that is this node or an online peer, or 0.
+ */
+uint64_t control_consumer_node(
+	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES]);
+
 /** The consumer UUID of every sink. */
 extern const uint8_t control_sink_uuid[RP_UUID_BYTES];
 

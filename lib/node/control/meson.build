@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_nats, dep_shm, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
-		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_redis, dep_storage, dep_snapshot]
+		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_rmb, dep_storage, dep_snapshot]
 raft_mode = dep_libraft.found() ? files('durable.c', 'durable_admin.c',
 	'raft.c', 'raft_backend.c', 'raft_data.c', 'raft_restore.c', 'raft_transport.c', 'safety.c') : files('raft_absent.c')
 lib_control = static_library('rp_control',
@@ -27,12 +27,12 @@ lib_control = static_library('rp_control',
 	'policy.c',
 	'prometheus.c',
 	'proof.c',
-	'redis.c',
-	'redis_admin.c',
 	'reload.c',
+	'rmb.c',
 	'secrets.c',
 	'grpc_services.c',
 	'shared_memory.c',
+	'sink_prefixes.c',
 	'sinks.c',
 	'stop.c',
 	'telemetry.c',

@@ -388,7 +388,7 @@ void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 	control_health_metrics(ctl, m);
 	control_raft_metrics(ctl, m);
 	control_durable_metrics(ctl, m);
-	control_redis_metrics(ctl, m);
+	control_rmb_metrics(ctl, m);
 	control_sinks_metrics(ctl, m);
 	control_catalog_metrics(ctl, m);
 	control_nats_metrics(ctl, m);

@@ -128,22 +128,10 @@ bool control_policy_writable(void *ctx, struct rp_span key)
 	       RP_POLICY_ALLOWED;
 }
 
-/* Tells the logins of the protocols on the shards which queues the Redis backend keeps. */
-static void backends_use(struct rp_control *ctl, const struct rp_conf *c)
-{
-	struct rp_rights_backend backends[RP_ARRAY_SIZE(c->queues.policies)];
-
-	for (unsigned i = 0; i < c->queues.policies_count; i++)
-		backends[i] = (struct rp_rights_backend){c->queues.policies[i].match,
-			c->queues.policies[i].backend == RP_CONF_BACKEND_STORE};
-	rp_auth_set_backends(rp_api_auth(ctl->api), backends, c->queues.policies_count);
-}
-
 static void policy_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	prefix_policy_use(ctl, next);
 	queue_policies_use(ctl, next);
-	backends_use(ctl, next);
 }
 
 static int policy_init(struct rp_control *ctl, struct control_error *error)

@@ -9,8 +9,7 @@
  *   consumer's record names the node that writes. If the record names no online node, the
  *   dispatcher's sink takes over at once, and any other sink at its next periodic scan. The queue
  *   then follows its consumer.
- * - PostgreSQL prefixes: a put below a configured prefix is written by the node that received the
- *   put from its client.
+ * - PostgreSQL prefixes: see sink_prefixes.h.
  */
 
 #include <errno.h>
@@ -22,11 +21,10 @@
 #include <base/util/glob.h>
 #include <base/util/log.h>
 #include <node/admin/route.h>
-#include <node/conf/prefixes.h>
 #include <node/control/control_priv.h>
+#include <node/control/sink_prefixes.h>
 #include <node/control/sinks.h>
 #include <node/control/local_client.h>
-#include <kv/mvcc/watch.h>
 #include <model/key.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
@@ -34,38 +32,23 @@
 #define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
 
-/** A key prefix whose puts are written to PostgreSQL. */
-struct sink_prefix {
-	struct rp_control *ctl;
-	unsigned entry;
-	struct rp_kv_watcher *watcher;
-};
-
 /* The state of the component. */
 struct control_sinks {
 	struct rp_control *ctl;
 	struct rp_sink_host host;
-	struct rp_clickhouse *clickhouse; /**< NULL if clickhouse_url is not set */
-	struct rp_postgres *postgres;	  /**< NULL if the postgres options are not set */
-	struct sink_prefix prefixes[RP_POSTGRES_ENTRIES_MAX];
+	struct rp_clickhouse *clickhouse; /**< NULL if clickhouse_url has never been set */
+	struct rp_postgres *postgres;	  /**< NULL if postgres.url has never been set */
+	struct sink_prefixes
+		*prefixes; /**< NULL until the PostgreSQL sink exists and the node is ready */
 	struct rp_control_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
 	unsigned watch_count;
 	struct rp_loop_timer timer;
 	struct rp_loop_task task;
-	bool ready;
+	bool ready, paused;
+	bool has_clickhouse_url, has_postgres_url; /**< A sink without a URL stays paused. */
 };
 
 /* ---- choosing the queues to consume ---- */
-
-static bool is_online(struct rp_control *ctl, uint64_t node)
-{
-	struct rp_repl *repl = rp_broker_repl(ctl->broker);
-	rp_repl_peer_id peer = rp_repl_peer_of_node(repl, node);
-	struct rp_repl_peer_info info;
-
-	return peer != RP_REPL_NO_PEER && rp_repl_peer_get(repl, peer, &info) &&
-	       info.state == RP_REPL_ONLINE;
-}
 
 /* The result of a scan of the registry. */
 struct names {
@@ -98,32 +81,18 @@ enum duty {
 			 */
 };
 
-static bool read_sink_node(void *ctx, const struct rp_kv_version *v)
-{
-	struct rp_span value = rp_kv_version_value(v);
-	struct rp_consumer_record r;
-
-	if (rp_route_consumer_parse(&r, value.data, value.length) == 0)
-		*(uint64_t *)ctx = r.node;
-	return false;
-}
-
 static enum duty duty_for(struct control_sinks *s, struct rp_span name, bool periodic)
 {
 	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
-	uint64_t self = s->ctl->config.self.node, sink_node = 0;
-	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
-	int length = rp_route_key_consumer(name, control_sink_uuid, key, sizeof(key));
+	uint64_t self = s->ctl->config.self.node;
+	uint64_t sink_node = control_consumer_node(s->ctl, name, control_sink_uuid);
 	struct rp_dispatcher_record r;
 
-	if (length < 0 || record.length == 0 ||
-		rp_route_dispatcher_parse(&r, record.data, record.length) != 0)
+	if (record.length == 0 || rp_route_dispatcher_parse(&r, record.data, record.length) != 0)
 		return DUTY_NONE;
-	rp_control_range(s->ctl, (struct rp_span){key, (size_t)length}, (struct rp_span){0}, 1,
-		read_sink_node, &sink_node);
 	if (sink_node == self)
 		return DUTY_CONSUME;
-	if (sink_node && is_online(s->ctl, sink_node))
+	if (sink_node != 0)
 		return DUTY_NONE;
 	return periodic || r.node == self ? DUTY_CONSUME : DUTY_UNCHANGED;
 }
@@ -180,6 +149,8 @@ static void scan(struct control_sinks *s, bool periodic)
 		scan_clickhouse(s, periodic);
 	if (s->postgres)
 		scan_postgres(s, periodic);
+	if (s->prefixes && periodic)
+		sink_prefixes_run(s->prefixes);
 }
 
 static void on_timer(void *ctx)
@@ -211,117 +182,28 @@ static void watch_records(struct control_sinks *s, const char *from, const char 
 			(struct rp_span){(const uint8_t *)to, strlen(to)}, 0, &ops, s);
 }
 
-/* ---- prefixes ---- */
-
-/*
- * Passes the puts that this node received to PostgreSQL. Returns false to apply backpressure to the
- * store.
- */
-static bool on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
-	const struct rp_kv_event *events, uint32_t count)
+/* Watches the records of the queues that the existing sinks write, and starts on the prefixes. */
+static void sinks_start(struct control_sinks *s)
 {
-	struct sink_prefix *x = ctx;
-	struct control_sinks *s = x->ctl->sinks;
-
-	if (!rp_postgres_has_space(s->postgres, x->entry))
-		return false;
-	for (uint32_t i = 0; i < count; i++) {
-		const struct rp_kv_version *v = events[i].kv;
-
-		if (v->node != x->ctl->config.self.node)
-			continue;
-		if (v->deleted)
-			rp_postgres_deleted(s->postgres, x->entry);
-		else
-			rp_postgres_put(s->postgres, x->entry, rp_kv_version_key(v),
-				rp_kv_version_value(v));
-	}
-	return true;
-}
-
-static void prefix_watch(struct sink_prefix *x);
-
-static void on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t compacted_revision)
-{
-	struct sink_prefix *x = ctx;
-
-	rp_postgres_missed(x->ctl->sinks->postgres, x->entry);
-	prefix_watch(x);
-}
-
-/* Returns the keys of a prefix entry as [*key, *end). The caller frees end->data. */
-static void prefix_range(
-	struct control_sinks *s, unsigned entry, struct rp_span *key, struct rp_span *end)
-{
-	bool is_prefix;
-	char *bytes;
-
-	*key = rp_postgres_event(s->postgres, entry, &is_prefix);
-	bytes = strndup((const char *)key->data, key->length);
-	RP_ASSERT(bytes != NULL);
-	*end = (struct rp_span){(const uint8_t *)bytes, key->length};
-	/* The prefix starts with '/', so the prefix contains a byte that can be incremented. */
-	while ((uint8_t)bytes[end->length - 1] == 0xff)
-		end->length--;
-	bytes[end->length - 1]++;
-}
-
-static void prefix_watch(struct sink_prefix *x)
-{
-	static const struct rp_kv_watch_ops ops = {
-		.on_events = on_events, .on_compacted = on_compacted};
-	struct rp_kv_watch_options o = {.ops = &ops, .ctx = x};
-
-	prefix_range(x->ctl->sinks, x->entry, &o.key, &o.end);
-	x->watcher = rp_kv_watch(control_store(x->ctl, o.key, o.end), &o);
-	free((void *)o.end.data);
-	RP_ASSERT(x->watcher != NULL);
-}
-
-int control_sinks_check(
-	struct rp_control *ctl, const struct rp_conf *conf, char *error, size_t error_size)
-{
-	struct control_sinks *s = ctl->sinks;
-	struct rp_policy *policy;
-	int rc = 0;
-
-	if (!ctl->raft.kv || !s->postgres)
-		return 0;
-	policy = rp_conf_prefix_policy(conf);
-	for (unsigned i = 0; rc == 0 && i < rp_postgres_entry_count(s->postgres); i++) {
-		struct rp_span key, end;
-		const char *divider;
+	while (s->watch_count > 0)
+		rp_control_unwatch(s->watches[--s->watch_count]);
+	if (s->clickhouse)
+		watch_records(s, "/q/c", "/q/d");
+	for (unsigned i = 0; s->postgres && i < rp_postgres_entry_count(s->postgres); i++) {
 		bool is_prefix;
+		struct rp_span event = rp_postgres_event(s->postgres, i, &is_prefix);
+		char from[RP_NAME_BYTES_MAX + 4], to[RP_NAME_BYTES_MAX + 5];
 
-		rp_postgres_event(s->postgres, i, &is_prefix);
-		if (!is_prefix)
+		if (is_prefix)
 			continue;
-		prefix_range(s, i, &key, &end);
-		if ((divider = rp_policy_dividing_prefix(policy, key, end))) {
-			snprintf(error, error_size,
-				"postgres.upsert: only some keys under %.48s are also under %.48s (local_prefix or zone_prefix); use a separate entry for each part",
-				(const char *)key.data, divider);
-			rc = -EINVAL;
-		} else if (s->prefixes[i].watcher &&
-			   rp_policy_is_confined(policy, key, end) !=
-				   rp_policy_is_confined(ctl->policy, key, end)) {
-			snprintf(error, error_size,
-				"postgres.upsert: the change of local_prefix or zone_prefix moves the keys under %.48s to another store; restart the node to apply the change",
-				(const char *)key.data);
-			rc = -EINVAL;
-		}
-		free((void *)end.data);
+		snprintf(
+			from, sizeof(from), "/q/%.*s", (int)event.length, (const char *)event.data);
+		snprintf(to, sizeof(to), "%s0", from);
+		watch_records(s, from, to);
 	}
-	rp_policy_destroy(policy);
-	return rc;
-}
-
-static void on_room(void *ctx, unsigned entry)
-{
-	struct control_sinks *s = ctx;
-
-	rp_kv_watcher_resume(s->prefixes[entry].watcher);
-	control_kick(s->ctl);
+	if (s->postgres && !s->prefixes)
+		s->prefixes = sink_prefixes_create(s->ctl, s->postgres);
+	on_timer(s);
 }
 
 void control_sinks_ready(struct rp_control *ctl)
@@ -331,24 +213,19 @@ void control_sinks_ready(struct rp_control *ctl)
 	if (!s || s->ready)
 		return;
 	s->ready = true;
-	if (s->clickhouse)
-		watch_records(s, "/q/c", "/q/d");
-	for (unsigned i = 0; s->postgres && i < rp_postgres_entry_count(s->postgres); i++) {
-		bool is_prefix;
-		struct rp_span event = rp_postgres_event(s->postgres, i, &is_prefix);
-		char from[RP_NAME_BYTES_MAX + 4], to[RP_NAME_BYTES_MAX + 5];
+	sinks_start(s);
+}
 
-		if (is_prefix) {
-			s->prefixes[i] = (struct sink_prefix){.ctl = ctl, .entry = i};
-			prefix_watch(&s->prefixes[i]);
-			continue;
-		}
-		snprintf(
-			from, sizeof(from), "/q/%.*s", (int)event.length, (const char *)event.data);
-		snprintf(to, sizeof(to), "%s0", from);
-		watch_records(s, from, to);
-	}
-	on_timer(s);
+static void on_space(void *ctx, unsigned entry)
+{
+	sink_prefixes_resume(((struct control_sinks *)ctx)->prefixes, entry);
+}
+
+static bool leads(void *ctx)
+{
+	struct control_sinks *s = ctx;
+
+	return s->has_postgres_url && s->prefixes && sink_prefixes_leads(s->prefixes);
 }
 
 /* ---- creation ---- */
@@ -363,57 +240,97 @@ static struct rp_clickhouse_limits limits_of(const struct rp_conf *c)
 	};
 }
 
-static int create_clickhouse(struct control_sinks *s, char *error, size_t error_size)
+static struct rp_postgres *postgres_create(
+	struct control_sinks *s, const struct rp_conf *c, char *error, size_t error_size)
 {
-	const struct rp_conf *c = s->ctl->conf;
-	struct rp_clickhouse_config config = {
-		.loop = s->ctl->loop,
-		.host = &s->host,
-		.url = c->clickhouse_url,
-		.database = c->clickhouse_db,
-		.node = s->ctl->config.self.node,
-		.limits = limits_of(c),
-	};
-
-	s->clickhouse = rp_clickhouse_create(&config);
-	if (s->clickhouse)
-		return 0;
-	snprintf(error, error_size, "clickhouse_url: expected http://[user[:password]@]host:port");
-	return -EINVAL;
-}
-
-static int create_postgres(struct control_sinks *s, char *error, size_t error_size)
-{
-	const struct rp_conf *c = s->ctl->conf;
-	struct rp_postgres_config config = {
+	const struct rp_postgres_config config = {
 		.loop = s->ctl->loop,
 		.host = &s->host,
 		.url = c->postgres.url,
 		.upsert = c->postgres.upsert,
 		.dead_letter = c->postgres.dead_letter,
-		.on_space = on_room,
+		.on_space = on_space,
+		.leads = leads,
 		.ctx = s,
 	};
-	char why[300];
+	char why[200];
+	struct rp_postgres *postgres = rp_postgres_create(&config, why, sizeof(why));
 
-	if (!rp_postgres_url_is_valid(c->postgres.url)) {
+	if (!postgres)
+		snprintf(error, error_size, "postgres.upsert: %s", why);
+	return postgres;
+}
+
+static bool wants_postgres(const struct rp_conf *c)
+{
+	return c->postgres.url[0] && c->postgres.upsert[0];
+}
+
+int control_sinks_check(
+	struct rp_control *ctl, const struct rp_conf *conf, char *error, size_t error_size)
+{
+	struct control_sinks *s = ctl->sinks;
+	struct rp_postgres *postgres = s->postgres;
+	int rc;
+
+	if (conf->clickhouse_url[0] && !rp_clickhouse_url_is_valid(conf->clickhouse_url)) {
+		snprintf(error, error_size,
+			"clickhouse_url: expected http://[user[:password]@]host:port");
+		return -EINVAL;
+	}
+	if (wants_postgres(conf) && !rp_postgres_url_is_valid(conf->postgres.url)) {
 		snprintf(error, error_size,
 			"postgres.url: not a connection string of libpq; in a URL, percent-encode "
 			"special characters of the password");
 		return -EINVAL;
 	}
-	s->postgres = rp_postgres_create(&config, why, sizeof(why));
-	if (s->postgres)
-		return 0;
-	snprintf(error, error_size, "postgres.upsert: %s", why);
-	return -EINVAL;
+	/* A sink connects only for its first value, so creating one is a harmless check. */
+	if (!postgres && wants_postgres(conf) &&
+		!(postgres = postgres_create(s, conf, error, error_size)))
+		return -EINVAL;
+	rc = postgres ? sink_prefixes_check(
+				ctl, postgres, conf, s->prefixes != NULL, error, error_size)
+		      : 0;
+	if (postgres != s->postgres)
+		rp_postgres_destroy(postgres);
+	return rc;
+}
+
+/* Applies a configuration that has passed control_sinks_check(). */
+static void sinks_reload(struct rp_control *ctl, const struct rp_conf *c)
+{
+	struct control_sinks *s = ctl->sinks;
+	const struct rp_clickhouse_config clickhouse = {
+		.loop = ctl->loop,
+		.host = &s->host,
+		.url = c->clickhouse_url,
+		.database = c->clickhouse_db,
+		.node = ctl->config.self.node,
+		.limits = limits_of(c),
+	};
+	char error[256];
+
+	s->has_clickhouse_url = c->clickhouse_url[0] != '\0';
+	s->has_postgres_url = wants_postgres(c);
+	if (s->has_clickhouse_url && !s->clickhouse)
+		s->clickhouse = rp_clickhouse_create(&clickhouse);
+	else if (s->has_clickhouse_url && strcmp(c->clickhouse_url, ctl->conf->clickhouse_url) != 0)
+		rp_clickhouse_set_url(s->clickhouse, c->clickhouse_url);
+	if (s->clickhouse)
+		rp_clickhouse_set_limits(s->clickhouse, &clickhouse.limits);
+	if (s->has_postgres_url && !s->postgres)
+		s->postgres = postgres_create(s, c, error, sizeof(error));
+	else if (s->has_postgres_url && strcmp(c->postgres.url, ctl->conf->postgres.url) != 0)
+		rp_postgres_set_url(s->postgres, c->postgres.url);
+	control_sinks_pause(ctl, s->paused);
+	if (s->ready)
+		sinks_start(s);
 }
 
 static int sinks_init(struct rp_control *ctl, struct control_error *error)
 {
-	const struct rp_conf *c = ctl->conf;
 	struct control_sinks *s = calloc(1, sizeof(*s));
-	int rc = 0;
+	int rc;
 
 	RP_ASSERT(s != NULL);
 	s->ctl = ctl;
@@ -421,11 +338,10 @@ static int sinks_init(struct rp_control *ctl, struct control_error *error)
 	rp_loop_timer_setup(&s->timer, on_timer, s);
 	rp_loop_task_setup(&s->task, on_records_changed, s);
 	ctl->sinks = s;
-	if (c->clickhouse_url[0])
-		rc = create_clickhouse(s, error->text, error->size);
-	if (rc == 0 && c->postgres.url[0] && c->postgres.upsert[0])
-		rc = create_postgres(s, error->text, error->size);
-	return rc != 0 ? rc : control_sinks_check(ctl, c, error->text, error->size);
+	rc = control_sinks_check(ctl, ctl->conf, error->text, error->size);
+	if (rc == 0)
+		sinks_reload(ctl, ctl->conf);
+	return rc;
 }
 
 static void sinks_fini(struct rp_control *ctl)
@@ -434,8 +350,7 @@ static void sinks_fini(struct rp_control *ctl)
 
 	if (!s)
 		return;
-	for (unsigned i = 0; i < RP_POSTGRES_ENTRIES_MAX; i++)
-		rp_kv_watcher_cancel(s->prefixes[i].watcher);
+	sink_prefixes_destroy(s->prefixes);
 	for (unsigned i = 0; i < s->watch_count; i++)
 		rp_control_unwatch(s->watches[i]);
 	rp_clickhouse_destroy(s->clickhouse);
@@ -446,22 +361,15 @@ static void sinks_fini(struct rp_control *ctl)
 	ctl->sinks = NULL;
 }
 
-static void sinks_reload(struct rp_control *ctl, const struct rp_conf *c)
-{
-	struct rp_clickhouse_limits limits = limits_of(c);
-
-	if (ctl->sinks && ctl->sinks->clickhouse)
-		rp_clickhouse_set_limits(ctl->sinks->clickhouse, &limits);
-}
-
 void control_sinks_pause(struct rp_control *ctl, bool on)
 {
 	struct control_sinks *s = ctl->sinks;
 
+	s->paused = on;
 	if (s->clickhouse)
-		rp_clickhouse_pause(s->clickhouse, on);
+		rp_clickhouse_pause(s->clickhouse, on || !s->has_clickhouse_url);
 	if (s->postgres)
-		rp_postgres_pause(s->postgres, on);
+		rp_postgres_pause(s->postgres, on || !s->has_postgres_url);
 }
 
 bool control_sinks_busy(struct rp_control *ctl)

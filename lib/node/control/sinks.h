@@ -29,8 +29,7 @@ void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m);
 extern const struct control_component control_sinks_component;
 
 /**
- * Checks that the PostgreSQL sink would see every put under its key prefixes, with the local_prefix
- * and zone_prefix of `conf`. Raft mode keeps such keys in a second store.
+ * Checks the options of the sinks in `conf`, before a start or a reload.
  *
  * @return 0, or -EINVAL with a message in `error`.
  */

@@ -35,7 +35,6 @@ static void next_phase(struct rp_control *ctl)
 			ctl->config.events.stopping(ctl->config.events.ctx);
 		rp_grpc_server_close_listeners(ctl->server);
 		control_shm_stop(ctl);
-		rp_redis_backend_evict_all(ctl->redis.backend);
 		rp_api_stop(ctl->api);
 		rp_broker_stop(ctl->broker, SHARD_PHASE_TRANSFER);
 		rp_loop_timer_in(ctl->loop, &stop->timer, ctl->conf->stop.grace_ms * RP_NS_PER_MS);

@@ -44,6 +44,8 @@ struct rp_ringpost {
 	struct rp_conf conf;
 	struct rp_conf_plan plan;
 	struct rp_ringpost_config config;
+	void (*tracer)(void *ctx, const struct rp_ringpost_span *span);
+	void *tracer_ctx;
 	char **argv; /**< the caller's flags, preceded by a program name */
 	struct rp_node *node;
 	struct rp_control *ctl;
@@ -376,6 +378,31 @@ uint16_t rp_ringpost_port(const struct rp_ringpost *rp)
 struct rp_grpc_server *rp_ringpost_server(struct rp_ringpost *rp)
 {
 	return rp_control_server(rp->ctl);
+}
+
+static void on_call_ended(void *ctx, const struct rp_grpc_call *call, const char *path,
+	enum rp_grpc_code code, uint64_t started_ns)
+{
+	struct rp_ringpost *rp = ctx;
+	struct rp_ringpost_span span = {.method = path,
+		.status = (int)code,
+		.duration_ns = rp_loop_now_ns(rp_control_loop(rp->ctl)) - started_ns,
+		.traceparent = rp_grpc_call_metadata(call, "traceparent", NULL),
+		.tracestate = rp_grpc_call_metadata(call, "tracestate", NULL)};
+	struct timespec now;
+
+	clock_gettime(CLOCK_REALTIME, &now);
+	span.start_ns =
+		(uint64_t)now.tv_sec * RP_NS_PER_S + (uint64_t)now.tv_nsec - span.duration_ns;
+	rp->tracer(rp->tracer_ctx, &span);
+}
+
+void rp_ringpost_set_tracer(struct rp_ringpost *rp,
+	void (*tracer)(void *ctx, const struct rp_ringpost_span *span), void *ctx)
+{
+	rp->tracer = tracer;
+	rp->tracer_ctx = ctx;
+	rp_grpc_server_set_tracer(rp_control_server(rp->ctl), tracer ? on_call_ended : NULL, rp);
 }
 
 struct rp_loop *rp_ringpost_loop(struct rp_ringpost *rp)

@@ -165,6 +165,29 @@ uint16_t rp_ringpost_port(const struct rp_ringpost *rp);
 /** Returns the node's gRPC server. Add your own services to the server before rp_ringpost_run(). */
 struct rp_grpc_server *rp_ringpost_server(struct rp_ringpost *rp);
 
+/** A gRPC call that the node has served. The strings are valid until the tracer returns. */
+struct rp_ringpost_span {
+	const char *method;   /**< such as "/etcdserverpb.KV/Put" */
+	int status;	      /**< the call's gRPC code */
+	uint64_t start_ns;    /**< the start, in nanoseconds since the Unix epoch */
+	uint64_t duration_ns; /**< until the status was set, which for a watch is its whole life */
+	/** The caller's headers of W3C Trace Context, unchecked, or NULL if the caller sent none.
+	 */
+	const char *traceparent, *tracestate;
+};
+
+/**
+ * Sets the tracer, which gets a span at the end of each gRPC call: those of etcd clients, of the
+ * JSON gateway, of peers, and of the program's own services. A tracer typically passes the span to
+ * an OpenTelemetry SDK. The NATS protocol and libringpost bypass the control thread, and have no
+ * spans.
+ *
+ * @param tracer Runs on the control thread, and must not call this library. NULL ends the tracing.
+ * @param ctx Passed to the tracer.
+ */
+void rp_ringpost_set_tracer(struct rp_ringpost *rp,
+	void (*tracer)(void *ctx, const struct rp_ringpost_span *span), void *ctx);
+
 /** Returns the node's event loop, to which the program can add timers and file descriptors. */
 struct rp_loop *rp_ringpost_loop(struct rp_ringpost *rp);
 

@@ -30,7 +30,7 @@
 #include <cluster/raft/raft.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
-#include <connector/redis/client.h>
+#include <connector/rmb/counters.h>
 #include <durable/durable.h>
 #include <node/ring/ring.h>
 

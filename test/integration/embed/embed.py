@@ -55,13 +55,15 @@ def whole(program, folder):
         until(p, "port ")
         channel = grpc.insecure_channel(client)
         echo = channel.unary_unary("/example.Echo/Hello")
-        assert echo(b"from a client", timeout=10) == b"from a client"
+        assert echo(b"from a client", timeout=10, metadata=[("traceparent", "00-trace-span-01")]) == b"from a client"
         channel.close()
         got = etcdctl(client, "get", "--print-value-only", "readonly/here").stdout.strip()
         assert got == "by the program", got
         assert etcdctl(client, "put", "readonly/here", "x", check=False).returncode != 0
         out, _ = p.communicate("go on\n", timeout=60)
         assert p.returncode == 0 and "passed" in out, (p.returncode, out)
+        for span in ("/example.Echo/Hello 0 00-trace-span-01", "/etcdserverpb.KV/Range 0 none", "/etcdserverpb.KV/Put 7 none"):
+            assert f"span {span}" in out, out
     finally:
         if p.poll() is None:
             p.kill()

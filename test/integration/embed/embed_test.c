@@ -401,6 +401,12 @@ static void on_stopping(void *ctx)
 	stops++;
 }
 
+static void on_span(void *ctx, const struct rp_ringpost_span *span)
+{
+	CHECK(span->start_ns / 1000000000 + 600 > (uint64_t)time(NULL));
+	printf("span %s %d %s\n", span->method, span->status, span->traceparent ?: "none");
+}
+
 static void *node_main(void *ctx)
 {
 	struct rp_ringpost_config config = {
@@ -419,6 +425,7 @@ static void *node_main(void *ctx)
 		return NULL;
 	}
 	CHECK(rp_grpc_server_add_methods(rp_ringpost_server(node), &hello, 1) == 0);
+	rp_ringpost_set_tracer(node, on_span, NULL);
 	connect_clients();
 	sem_post(&created);
 	run_status = rp_ringpost_run(node);

@@ -578,9 +578,9 @@ def permissions():
         alice.take("DISCONNECTED", "DENIED")
         refused(etcd.put("/q/part/p/a"), "token")
 
-    with nodes(queues="{policies: [{match: redis, backend: store}]}") as node:
+    with nodes() as node:
         anonymous = Client(node.socket)
-        assert "Redis" in anonymous.put("redis", "v", status="INVALID").reason
+        anonymous.put("open", "v")
         auth.Client(node).enable_auth()
         assert "auth is on" in anonymous.take("DISCONNECTED", "UNAVAILABLE").reason
 

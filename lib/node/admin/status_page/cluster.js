@@ -154,8 +154,6 @@ export class Cluster {
 	// Returns the id of a queue's dispatcher.
 	async dispatcher(queue) {
 		let route = await call("Route", {queue});
-		if (route.bus)
-			throw new CallError(`Queue "${queue}" is kept by the Redis backend; see ringpostctl bus.`, NOT_FOUND);
 		if (route.dispatcher === "0")
 			route = (await this.askAll("Route", {queue})).find(r => r.reply.dispatcher !== "0")?.reply ?? route;
 		for (let i = 0; i < REDIRECTS_MAX && !route.dispatching_here && route.dispatcher !== "0"; i++)

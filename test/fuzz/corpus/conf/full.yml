@@ -48,14 +48,14 @@ queues:
       priority: 4
       fail_fast: true
     - match: "*"
-      backend: store
+      depth_max: 10
       durability: disk
 limits:
   message_bytes: 1 MiB
   queue_bytes: 1GiB
 kv: {initial_revision: 1}
 metrics: {listen: "0.0.0.0:9090"}
-store: {url: "redis://localhost:6379"}
+store: {url: "redis://localhost:6379", twin: 7}
 postgres:
   url: "host=/run/postgresql dbname=x"
   upsert: |

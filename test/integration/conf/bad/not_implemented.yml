@@ -5,4 +5,3 @@ snapshot-count: 10000
 queues:
   policies:
     - {match: orders, durability: disk}
-    - {match: bus, backend: store, priority: 3}

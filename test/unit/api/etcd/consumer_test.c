@@ -187,10 +187,6 @@ static void test_refused(void **state)
 	answer = next(r, c);
 	assert_true(answer->created && answer->canceled);
 	assert_memory_equal(answer->cancel_reason, "queue key: the consumer is not a uuid", 37);
-	create(c, "/q/closed/c/" UUID, 0);
-	answer = next(r, c);
-	assert_string_equal(answer->cancel_reason,
-		"queue consumer: the Redis backend reserves this queue name");
 	create(c, CONSUMER, INT64_MAX);
 	assert_non_null(strstr(next(r, c)->cancel_reason, "the start revision is too high"));
 	assert_true(rp_list_empty(&r->node.consumers));

@@ -349,8 +349,6 @@ static int subscribe(struct rp_channel *channel, const struct rp_queue_subscript
 	struct fake_consumer *c;
 	struct rp_list *l;
 
-	if (name_is("closed", open->name))
-		return -EPERM;
 	c = calloc(1, sizeof(*c));
 	c->handle = open->handle;
 	name_copy(c->name, open->name);

@@ -2,8 +2,7 @@
 
 /*
  * Tests the channel of the control thread's service, and the broker's other commands. The test
- * plays both the shards and an external backend, which serves the queues with the name prefix
- * "ext".
+ * plays the shards.
  */
 
 #include <stdarg.h>
@@ -51,12 +50,8 @@ static struct fixture {
 	struct rp_broker *broker;
 	struct rp_service *service;
 	bool ring_full;
-	bool external_policy; /* the policy that selects the external backend is in force */
 	struct posted posted[POSTED_MAX];
 	unsigned posted_count;
-	/* Calls of the external backend. */
-	uint64_t external_token, external_opened, external_closed;
-	enum rp_queue_close external_reason;
 } f;
 
 static struct rp_span span(const char *text)
@@ -135,33 +130,6 @@ static void deliver(const struct client *c, char letter)
 			   .bytes = encode(span(""), (struct rp_span){(uint8_t *)&letter, 1})});
 }
 
-/* ---- The fake external backend ---- */
-
-static bool is_external(void *ctx, struct rp_span name)
-{
-	return f.external_policy && name.length >= 3 && memcmp(name.data, "ext", 3) == 0;
-}
-
-static int external_submit(struct rp_channel *channel, const struct rp_queue_request *request,
-	struct rp_span head, struct rp_span rest)
-{
-	f.external_token = request->token;
-	return 0;
-}
-
-static int external_open(struct rp_channel *channel, const struct rp_queue_subscription *request)
-{
-	f.external_opened = request->handle;
-	return 0;
-}
-
-static void external_close(
-	struct rp_channel *channel, uint32_t hash, uint64_t handle, enum rp_queue_close how)
-{
-	f.external_closed = handle;
-	f.external_reason = how;
-}
-
 /* ---- The fake protocol ---- */
 
 static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
@@ -238,11 +206,7 @@ static uint64_t open_consumer(struct client *c, const char *queue)
 
 static int setup(void **state)
 {
-	static const struct rp_broker_ops ops = {
-		.tokens = ring_space, .post = ring_post, .is_external = is_external};
-	static struct rp_channel external = {.submit = external_submit,
-		.subscribe = external_open,
-		.unsubscribe = external_close};
+	static const struct rp_broker_ops ops = {.tokens = ring_space, .post = ring_post};
 	const struct rp_broker_config config = {
 		.self = {.node = 1, .shards = SHARDS},
 		.cluster_uuid = "a cluster's uuid",
@@ -250,10 +214,9 @@ static int setup(void **state)
 		.kv = {.initial_revision = 1},
 	};
 
-	f = (struct fixture){.external_policy = true};
+	f = (struct fixture){0};
 	f.broker = rp_broker_create(&config, &ops, NULL);
 	assert_non_null(f.broker);
-	rp_broker_set_external_backend(f.broker, &external);
 	f.service = rp_broker_service(f.broker);
 	return 0;
 }
@@ -305,7 +268,6 @@ static void test_full_ring_applies_backpressure(void **state)
 
 	f.ring_full = true;
 	assert_false(has_space(RP_QUEUE_PUBLISH, "q"));
-	assert_true(has_space(RP_QUEUE_PUBLISH, "ext"));
 	put("q", 8, &o);
 	f.ring_full = false;
 	assert_false(has_space(RP_QUEUE_ACK, "q"));
@@ -474,36 +436,6 @@ static void test_recall_and_close_drop_the_backlog(void **state)
 	assert_string_equal(c.values, "");
 }
 
-/* ---- The choice of backend ---- */
-
-static void test_policy_selects_the_backend(void **state)
-{
-	struct outcome sharded, external;
-
-	put("orders", 8, &sharded);
-	assert_int_equal(f.external_token, 0);
-	put("ext.orders", 8, &external);
-	assert_int_equal(f.external_token, external.op.by_token.key);
-	assert_int_equal(f.posted_count, 1);
-}
-
-static void test_consumer_keeps_its_backend_after_a_reload(void **state)
-{
-	struct client external = {0}, sharded = {0};
-	uint64_t external_handle = open_consumer(&external, "ext.orders"), sharded_handle;
-
-	assert_int_equal(f.external_opened, external_handle);
-	assert_int_equal(f.posted_count, 0);
-	f.external_policy = false;
-	sharded_handle = open_consumer(&sharded, "ext.orders");
-	rp_subscriber_close(&external.sub, RP_QUEUE_CLOSE_LEFT);
-	assert_int_equal(f.external_closed, external_handle);
-	assert_int_equal(f.external_reason, RP_QUEUE_CLOSE_LEFT);
-	f.external_policy = true;
-	rp_subscriber_close(&sharded.sub, RP_QUEUE_CLOSE_LEFT);
-	assert_int_equal(last_posted()->m.unsubscribe.handle, sharded_handle);
-}
-
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -519,8 +451,6 @@ int main(void)
 		TEST(test_dead_letter_is_relayed),
 		TEST(test_deliveries_are_collected),
 		TEST(test_recall_and_close_drop_the_backlog),
-		TEST(test_policy_selects_the_backend),
-		TEST(test_consumer_keeps_its_backend_after_a_reload),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -214,6 +214,8 @@ static void test_policies(void **state)
 static const struct {
 	const char *section, *name, *was, *value, *same, *top;
 } wants[] = {
+	{"store", "url", "redis://127.0.0.1", "redis://127.0.0.2", "twin: 7", ""},
+	{"store", "twin", "7", "8", "url: redis://127.0.0.1", ""},
 	{"links", "previous_secret_file", "", "b", "secret_file: a", ""},
 	/* Without a port, `auto` resolves to 1. */
 	{"links", "per_peer", "", "2", "", "shards: {cpus: \"0,0\"}\n"},

@@ -17,8 +17,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <connector/redis/connection_priv.h>
-#include <connector/redis/util_priv.h>
+#include <connector/rmb/connection_priv.h>
 
 #define BACKOFF_NS (50 * RP_NS_PER_MS)
 #define BACKOFF_MAX_NS (2 * RP_NS_PER_S)
@@ -55,6 +54,14 @@ struct redis_io {
 };
 
 static void connection_down(struct redis_connection *l, const char *error);
+
+static void *redis_alloc(size_t size)
+{
+	void *p = calloc(1, size);
+
+	RP_ASSERT(p != NULL);
+	return p;
+}
 
 /* ---- addresses ---- */
 
@@ -245,8 +252,6 @@ static void arm_watchdog(struct redis_connection *l)
 
 	if (!rp_list_empty(&l->pending))
 		first_ns = rp_list_entry(l->pending.next, struct redis_command, node)->since_ns;
-	if (l->by_progress && first_ns != RP_NEVER)
-		first_ns = RP_MAX(first_ns, l->progress_ns);
 	if (!rp_list_empty(&l->waiting))
 		first_ns = RP_MIN(first_ns,
 			rp_list_entry(l->waiting.next, struct redis_command, node)->since_ns);
@@ -270,7 +275,6 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 	if (!reply)
 		return;
 	l = c->connection;
-	l->progress_ns = rp_loop_now_ns(l->loop);
 	rp_list_unlink(&c->node);
 	l->count--;
 	arm_watchdog(l);
@@ -365,13 +369,13 @@ static void connection_down(struct redis_connection *l, const char *error)
 {
 	bool was_up = l->state == REDIS_CONNECTION_UP;
 
-	if (was_up || !l->error[0])
+	if (l->counters && (was_up || !l->error[0]))
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "Redis at %s is unreachable, reconnecting: %s",
 			l->address->host, error);
 	snprintf(l->error, sizeof(l->error), "%s", error);
 	l->state = REDIS_CONNECTION_IDLE;
-	if (l->disconnects)
-		*l->disconnects += was_up;
+	if (l->counters)
+		l->counters->redis_disconnects += was_up;
 	l->backoff_ns = was_up ? BACKOFF_NS : RP_MIN(l->backoff_ns * 2, BACKOFF_MAX_NS);
 	rp_loop_timer_in(l->loop, &l->retry, l->backoff_ns);
 	rp_loop_timer_cancel(&l->watchdog);
@@ -379,10 +383,7 @@ static void connection_down(struct redis_connection *l, const char *error)
 	fail_list(l, &l->pending);
 	l->in_doubt = false;
 	fail_list(l, &l->waiting);
-	l->timed_out = false;
 	arm_watchdog(l);
-	if (l->down)
-		l->down(l->ctx);
 }
 
 /*
@@ -425,7 +426,6 @@ static void on_watchdog(void *ctx)
 	}
 	snprintf(text, sizeof(text), "no answer for %llu ms",
 		(unsigned long long)(l->timeout_ns / RP_NS_PER_MS));
-	l->timed_out = true;
 	connection_drop(l, text);
 }
 
@@ -435,18 +435,17 @@ static void connection_up(struct redis_connection *l)
 
 	l->state = REDIS_CONNECTION_UP;
 	l->backoff_ns = BACKOFF_NS;
-	if (l->error[0])
+	if (l->counters && l->error[0])
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "connected to Redis at %s", l->address->host);
 	l->error[0] = '\0';
-	if (l->connects)
-		++*l->connects;
+	if (l->counters)
+		l->counters->redis_connects++;
 	rp_loop_timer_cancel(&l->watchdog);
-	if (l->up)
-		l->up(l->ctx);
 	while (l->state == REDIS_CONNECTION_UP && (n = l->waiting.next) != &l->waiting)
 		if (command_send(l, rp_list_entry(n, struct redis_command, node)) != 0)
 			break;
 	arm_watchdog(l);
+	l->up(l->ctx);
 }
 
 /* Handles the replies to AUTH and SELECT. Only SELECT, the last one, has `privdata`. */

@@ -16,6 +16,7 @@
 #include <base/util/list.h>
 #include <base/util/units.h>
 #include <base/loop/loop.h>
+#include <connector/rmb/counters.h>
 
 struct redisReply;
 struct redis_io;
@@ -53,8 +54,8 @@ enum redis_connection_state {
 };
 
 /**
- * A connection. The owner zeroes the struct and sets `loop`, `address`, `timeout_ns` and any
- * optional fields before redis_connection_start().
+ * A connection. The owner zeroes the struct and sets `loop`, `address`, `timeout_ns`, `up`
+ * and optionally `counters` before redis_connection_start().
  */
 struct redis_connection {
 	struct rp_loop *loop;
@@ -65,17 +66,14 @@ struct redis_connection {
 	struct rp_list pending; /**< sent commands without a reply, oldest first */
 	uint32_t count;		/**< commands in both lists */
 	uint64_t timeout_ns;
-	bool by_progress; /**< every reply restarts the timeout, which suits blocking commands */
-	uint64_t progress_ns, backoff_ns;
+	uint64_t backoff_ns;
 	struct rp_loop_timer retry, watchdog;
-	bool timed_out; /**< during failure callbacks: the cause is a timeout */
-	bool in_doubt;	/**< during failure callbacks: the server may have executed the command */
+	bool in_doubt; /**< during failure callbacks: the server may have executed the command */
 	char error[200];
 	void (*up)(void *ctx);
-	/** called after the commands have failed; `up` and `down` may be NULL */
-	void (*down)(void *ctx);
 	void *ctx;
-	uint64_t *connects, *disconnects; /**< optional counters to increment */
+	/** NULL for a connection that neither counts nor logs its changes of state */
+	struct rp_rmb_counters *counters;
 };
 
 /**
@@ -100,9 +98,3 @@ void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, voi
 
 /** Returns the reason why commands currently fail. The connection owns the string. */
 const char *redis_connection_error(const struct redis_connection *l);
-
-/** Wraps a C string as an argument for redis_connection_command(). */
-static inline struct rp_span redis_arg(const char *text)
-{
-	return (struct rp_span){(const uint8_t *)text, strlen(text)};
-}

@@ -1,0 +1,4 @@
+# SPDX-License-Identifier: Apache-2.0
+test('unit/connector/rmb/message',
+	executable('rmb_message_test', 'message_test.c', dependencies: [dep_rmb, dep_cmocka]),
+	suite: 'unit', protocol: 'exitcode')
