@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The commands `copies` and `recover`, for durable queues. */
+/* The commands `copies`, `rebalance` and `recover`, for durable queues. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -13,6 +13,7 @@
 #include "json.h"
 #include "table.h"
 
+#define LEADER_TRIES 4
 #define RECOVER_TRIES 100
 #define RECOVER_PAUSE_NS (100 * RP_NS_PER_MS)
 
@@ -137,6 +138,58 @@ int copies(struct client *c, const struct options *o)
 	for (size_t i = 0; replies && i < cluster.count; i++)
 		ringpost__v1__copies_reply__free_unpacked(replies[i], NULL);
 	free(replies);
+	cluster_close(&cluster);
+	return rc;
+}
+
+static void print_plan(const Ringpost__V1__RebalanceReply *plan, bool dry_run)
+{
+	static const char *const heads[] = {"QUEUE", "MOVE", "FROM", "TO", "TO SPREAD", NULL};
+	struct table t;
+
+	if (plan->total == 0) {
+		printf("no move would improve the placement\n");
+		return;
+	}
+	table_init(&t, heads, 0);
+	for (size_t i = 0; i < plan->n_moves; i++) {
+		char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
+
+		snprintf(cells[0], TABLE_CELL_SIZE, "%s", plan->moves[i]->queue);
+		snprintf(cells[1], TABLE_CELL_SIZE, "%s", plan->moves[i]->what);
+		text_node(cells[2], plan->moves[i]->source);
+		text_node(cells[3], plan->moves[i]->target);
+		snprintf(cells[4], TABLE_CELL_SIZE, "%s", plan->moves[i]->reason);
+	}
+	table_print(&t);
+	if (plan->n_moves < plan->total)
+		printf("the list shows only the first %zu moves\n", plan->n_moves);
+	printf("%u move%s %s\n", plan->total, text_plural(plan->total),
+		dry_run ? "would be made" : "will be made, a few at a time");
+}
+
+/* A node that is not the Raft leader names the leader, which may change between two calls. */
+int rebalance(struct client *c, const struct options *o)
+{
+	Ringpost__V1__RebalanceRequest q = RINGPOST__V1__REBALANCE_REQUEST__INIT;
+	Ringpost__V1__RebalanceReply *plan = NULL;
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, o);
+
+	q.dry_run = o->dry_run;
+	for (unsigned i = 0; rc == 0 && i < LEADER_TRIES && (!plan || plan->leader); i++) {
+		c->node = plan ? plan->leader : c->node;
+		ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
+		plan = call_unpack(c, "/ringpost.v1.Admin/Rebalance", &q.base,
+			&ringpost__v1__rebalance_reply__descriptor);
+		rc = !plan;
+	}
+	if (rc == 0 && plan->leader)
+		fprintf(stderr, "ringpostctl: the Raft leader keeps changing; try again\n");
+	else if (rc == 0)
+		print_plan(plan, o->dry_run);
+	rc = rc || plan->leader;
+	ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
 	cluster_close(&cluster);
 	return rc;
 }

@@ -219,6 +219,7 @@ static int option_store(struct options *o, const char *name, char *value)
 		{"--exit", &o->exit},
 		{"--force", &o->force},
 		{"--create", &o->create},
+		{"--dry-run", &o->dry_run},
 		{"--accept-loss", &o->accept_loss},
 		{"--local", &o->local},
 		{"--wait", &o->wait},

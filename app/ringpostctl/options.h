@@ -30,7 +30,7 @@ struct options {
 	char *node;
 	bool local;
 
-	bool json, details, exact, reset, sum, exit, force, create,
+	bool json, details, exact, reset, sum, exit, force, create, dry_run,
 		accept_loss; /**< `details` is --long */
 	uint32_t count;
 	double delay, seconds; /**< in seconds; negative if the option was not given */

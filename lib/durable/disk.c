@@ -12,6 +12,8 @@
 /* The head follows the last write after this time, so that a busy log pays few extra syncs. */
 #define HEAD_DELAY_NS (100 * RP_NS_PER_MS)
 #define SLOW_WRITE_NS (100 * RP_NS_PER_MS)
+/* The duration of a write counts without the time that its bytes take at 50 MB/s. */
+#define WRITE_NS_PER_BYTE 20
 #define BUFFER_KEEP_BYTES (4u << 20)
 
 struct file *file_new(struct rp_durable *d, struct rp_durable_file id, uint64_t bytes)
@@ -145,9 +147,45 @@ uint64_t disk_flush(struct rp_durable *d, bool is_paused)
 		disk->head_ns = now_ns + HEAD_DELAY_NS;
 	}
 	disk->is_new = false;
+	disk->started_ns = now_ns;
 	d->ops->submit(d->ctx, RP_DURABLE_LOG_WRITER, (struct rp_durable_io *)disk->batch.data,
 		(uint32_t)(disk->batch.length / sizeof(struct rp_durable_io)));
 	return RP_NEVER;
+}
+
+static void sample_write(struct rp_durable *d)
+{
+	struct disk *disk = &d->disk;
+	const struct rp_durable_io *batch = (const void *)disk->batch.data;
+	uint64_t took_ns = d->qs->now_ns - disk->started_ns;
+	unsigned syncs = 0;
+
+	took_ns -= RP_MIN(took_ns, (uint64_t)changes_size(&disk->writing) * WRITE_NS_PER_BYTE);
+	/* A write of a group together with the head has two syncs. */
+	for (size_t i = 0; i < disk->batch.length / sizeof(*batch); i++)
+		syncs += batch[i].action == RP_DURABLE_SYNC;
+	took_ns /= RP_MAX(syncs, 1u);
+	disk->write_us[d->stats.log_writes++ % WRITE_SAMPLES] =
+		(uint32_t)RP_MIN(took_ns / RP_NS_PER_US + 1, (uint64_t)UINT32_MAX);
+}
+
+uint32_t disk_write_us(struct rp_durable *d)
+{
+	const uint32_t *samples = d->disk.write_us;
+	uint32_t median = 0;
+
+	if (d->disk.sampled_writes == d->stats.log_writes)
+		return 0;
+	d->disk.sampled_writes = d->stats.log_writes;
+	for (unsigned i = 0; i < WRITE_SAMPLES; i++) {
+		unsigned below = 0;
+
+		for (unsigned k = 0; k < WRITE_SAMPLES; k++)
+			below += samples[k] < samples[i];
+		if (below <= WRITE_SAMPLES / 2)
+			median = RP_MAX(median, samples[i]);
+	}
+	return median;
 }
 
 void disk_written(struct rp_durable *d)
@@ -155,7 +193,7 @@ void disk_written(struct rp_durable *d)
 	struct disk *disk = &d->disk;
 	struct rp_list *n;
 
-	d->stats.log_writes++;
+	sample_write(d);
 	d->stats.log_writes_slow += d->qs->now_ns - disk->busy_ns > SLOW_WRITE_NS;
 	d->stats.log_written_bytes += changes_size(&disk->writing);
 	disk->synced_cuts = disk->written_cuts;

@@ -473,7 +473,7 @@ static bool is_movable(const struct queue *q)
 	if (!dq->leader)
 		return has_memory_state(q);
 	return dq->leader->service != SERVICE_STOPPED &&
-	       (leader_successor(dq) || record_is_memory(&dq->record));
+	       (leader_successor(dq) || rp_durable_record_is_memory(&dq->record));
 }
 
 static const struct journal_ops journal_ops = {
@@ -594,7 +594,8 @@ int rp_durable_recover(
 
 void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings *settings)
 {
-	if (memcmp(&d->settings, settings, sizeof(*settings)) != 0)
+	/* No queue waits for a change of the loads. */
+	if (memcmp(&d->settings, settings, offsetof(struct rp_durable_settings, loads)) != 0)
 		wake_all(d);
 	memcpy(&d->settings, settings, sizeof(*settings));
 }
@@ -606,6 +607,19 @@ void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes)
 	d->disk.free_bytes = free_bytes;
 	if (was_full != disk_is_full(d, 0))
 		wake_all(d);
+}
+
+static bool refuses_puts(const struct rp_durable *d)
+{
+	return disk_is_full(d, 0) || d->qs->now_ns < d->disk.full_until_ns;
+}
+
+struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns)
+{
+	d->qs->now_ns = now_ns;
+	if (place_has(d, d->qs->config.node, RP_PLACE_SLOW))
+		d->disk.head_ns = RP_MIN(d->disk.head_ns, now_ns);
+	return (struct rp_durable_vitals){disk_write_us(d), refuses_puts(d) || d->disk.failed};
 }
 
 /* A malformed record must not pass for a missing one, which would delete this node's copy. */
@@ -631,13 +645,12 @@ void rp_durable_set_record(
 	struct durable_queue *dq;
 
 	d->qs->now_ns = now_ns;
-	if (record.length > 0 && !record_is_valid(record)) {
+	if (record.length > 0 && !rp_durable_record_read(record, &next)) {
 		suspend(open_by_name(d, name));
 		return;
 	}
 	if (record.length == 0 && (!q || !q->durable))
 		return;
-	rp_span_write((uint8_t *)&next, record);
 	dq = open_by_name(d, name);
 	old = dq->record;
 	if (dq->is_suspended) {
@@ -802,7 +815,7 @@ static void describe(const struct durable_queue *dq, struct rp_durable_info *inf
 		.storage = r->storage,
 		.messages = dq->copy ? dq->copy->logs[SPACE_MESSAGES]->live : 0,
 		.bytes = dq->copy ? dq->copy->logs[SPACE_MESSAGES]->bytes : 0};
-	if (record_is_memory(r))
+	if (rp_durable_record_is_memory(r))
 		info->storage.durability = RP_QUEUE_MEMORY;
 	if (dq->leader) {
 		leader_describe(dq, info);
@@ -878,7 +891,7 @@ void rp_durable_stats(struct rp_durable *d, uint64_t now_ns, struct rp_durable_s
 	stats->log_bytes = d->disk.file_bytes + d->disk.last_bytes;
 	stats->index_bytes = d->cache.index_bytes;
 	stats->cache_bytes = d->cache.pager.bodies.used_bytes;
-	stats->disk_full = disk_is_full(d, 0) || now_ns < d->disk.full_until_ns;
+	stats->disk_full = refuses_puts(d);
 	stats->disk_failed = d->disk.failed;
 	rp_list_foreach (n, &d->queues) {
 		describe(queue_of(n), &info);

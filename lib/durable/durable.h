@@ -44,11 +44,28 @@ struct RP_PACKED rp_durable_record {
 	struct rp_queue_storage storage; /**< The values in force. No field is 0. */
 	uint8_t unused[3];
 	uint8_t count; /**< The size of the copy set. 0 means that the queue has no messages. */
-	/** The in-sync copies, which have every committed change. */
+	/**
+	 * The in-sync copies, which have every committed change. Further entries up to
+	 * `storage.copies` may name the nodes of former copies, which are expected to return.
+	 */
 	struct RP_PACKED rp_durable_copy_id {
 		uint64_t node, incarnation;
 	} copy_set[RP_DURABLE_COPIES_MAX];
+	/**
+	 * The request of the placement controller, which the dispatcher carries out or gives up. If
+	 * `from` is the dispatcher, `to` becomes the dispatcher. If `to` has no copy, `to` replaces
+	 * `from` in the copy set. A record without a move is stored without this field.
+	 */
+	struct RP_PACKED rp_durable_move {
+		uint64_t from, to;
+	} move;
 };
+
+/** Decodes a stored record. Returns false if the bytes are not a usable record. */
+bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *out);
+
+/** Returns true if a record describes a memory queue whose conversion has only begun. */
+bool rp_durable_record_is_memory(const struct rp_durable_record *r);
 
 /** The kinds of files. format.h describes the contents. */
 enum rp_durable_file_kind {
@@ -140,14 +157,32 @@ struct rp_durable_config {
 	uint64_t owner;	     /**< Identifies the data directory; not 0. */
 	uint32_t file_bytes; /**< A file that has reached this size gets no further write. */
 	uint64_t scrub_ns; /**< The shortest pause before a pass that verifies the queues' files. */
+	/**
+	 * A zeroed variable that all shards of the node share, and in which they account for their
+	 * refills. May be NULL if refills have no limit.
+	 */
+	uint64_t *refill_clock_ns;
 };
+
+/* The flags of a node's place. */
+#define RP_PLACE_SLOW 0x1     /**< The node's disk is much slower than those of the others. */
+#define RP_PLACE_FULL 0x2     /**< The node's disk is full, or has failed. */
+#define RP_PLACE_STOPPING 0x4 /**< The node drains, or has stopped on purpose. */
+#define RP_PLACE_AWAITED 0x8  /**< The copies of the stopped node are not replaced yet. */
 
 /** The facts that change while the node runs. */
 struct rp_durable_settings {
-	uint32_t queues_max;	/**< The number of durable queues that the shard may create. */
-	uint64_t reserve_bytes; /**< Puts are refused when the disk has less free space. */
+	uint32_t queues_max;	     /**< The number of durable queues that the shard may create. */
+	uint64_t reserve_bytes;	     /**< Puts are refused when the disk has less free space. */
+	uint64_t refill_bytes_per_s; /**< The limit on the node's refills; 0 for none. */
+	bool has_leader;	     /**< Raft has a leader, so records can change. */
 	uint32_t node_count;
 	uint64_t nodes[RP_DURABLE_NODES_MAX]; /**< The nodes that may have copies. */
+	struct rp_durable_place {
+		uint32_t rack; /**< The hash of the rack's name, or 0. */
+		uint32_t flags;
+	} places[RP_DURABLE_NODES_MAX];
+	uint32_t loads[RP_DURABLE_NODES_MAX]; /**< The number of copies on each node. */
 };
 
 /**
@@ -186,6 +221,19 @@ void rp_durable_configure(struct rp_durable *d, const struct rp_durable_settings
 
 /** Reports the free space of the disk. */
 void rp_durable_set_free_bytes(struct rp_durable *d, uint64_t free_bytes);
+
+/** What a shard has found out about its disk. */
+struct rp_durable_vitals {
+	/** The median duration of the latest synced writes; 0 if the shard has been idle. */
+	uint32_t write_us;
+	bool is_full; /**< The disk takes no new messages. */
+};
+
+/**
+ * Describes the disk since the last call, which should be about a second ago. On a node that counts
+ * as slow, the call also causes a write, so that an idle node notices its recovery.
+ */
+struct rp_durable_vitals rp_durable_vitals(struct rp_durable *d, uint64_t now_ns);
 
 /** Applies the present record of a queue. An empty span means that no record exists. */
 void rp_durable_set_record(

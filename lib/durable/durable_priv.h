@@ -12,6 +12,7 @@
  *   format.c      encodes changes, and checks the files of the write-ahead log
  *   change.c      builds lists of changes
  *   record.c      evaluates and proposes the record of a queue
+ *   place.c       ranks the nodes for a new copy
  *   disk.c        appends to the write-ahead log
  *   block.c       keeps the places of a copy's segments in the copy's files
  *   cache.c       reads and caches blocks, and scrubs the files
@@ -84,7 +85,7 @@ struct RP_PACKED frame_durable {
 		uint64_t incarnation;
 		uint64_t safe_bytes; /**< In DURABLE_STORED: the result of copy_safe_bytes(). */
 	};
-	uint64_t bytes;
+	uint64_t bytes; /**< In DURABLE_OPEN: the size of the queue's messages. */
 	struct position position;
 	uint32_t epoch;
 	uint8_t flags;
@@ -228,6 +229,8 @@ struct copy {
 
 /* ---- The shard's storage ---- */
 
+#define WRITE_SAMPLES 15
+
 /** The shard's write-ahead log. */
 struct disk {
 	uint64_t first_file, last_file; /**< The last file receives the writes. */
@@ -245,6 +248,9 @@ struct disk {
 	/** The calls of disk_cut(): all, those whose head is being written, and the synced ones. */
 	uint64_t cuts, written_cuts, synced_cuts;
 	bool is_new, failed;
+	uint64_t started_ns;		  /**< The start of the open write. */
+	uint32_t write_us[WRITE_SAMPLES]; /**< The durations of the latest writes, or 0. */
+	uint64_t sampled_writes; /**< The counter log_writes at the last disk_write_us(). */
 };
 
 enum checkpoint_state {
@@ -362,6 +368,7 @@ struct remote_copy {
 	struct change_list collected;
 	size_t missing_done;
 	uint64_t fill_id;
+	bool has_refilled; /**< This session has used the node's allowance for refills. */
 };
 
 enum service {
@@ -409,7 +416,11 @@ struct leader {
 	uint64_t blocked_ns; /**< The time since which an in-sync copy prevents commits, or
 				RP_NEVER. */
 	uint64_t used_ns, quiesce_ns;
-	uint32_t recruit_turn, remote_count;
+	/** Enough healthy copies exist, so the copy set does without the slow and full ones. */
+	bool shuns_impaired;
+	uint64_t dropped;	/**< The latest node whose refill has failed. */
+	uint64_t failed_target; /**< The target of the record's move, if its refill has failed. */
+	uint32_t remote_count;
 	struct remote_copy remotes[2 * RP_DURABLE_COPIES_MAX];
 };
 
@@ -691,14 +702,8 @@ void ranges_add(struct memory *m, struct buffer *ranges, struct id_range range);
 
 /* ---- record.c ---- */
 
-/** Returns true if bytes from the store are a usable record. */
-bool record_is_valid(struct rp_span bytes);
-
 /** Returns true if a record has this copy in its copy set. An incarnation of 0 matches any copy. */
 bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incarnation);
-
-/** Returns true if a record describes a memory queue whose conversion has only begun. */
-bool record_is_memory(const struct rp_durable_record *r);
 
 /** Returns true if this node's copy has every committed change. */
 bool record_has_own_copy(const struct durable_queue *dq);
@@ -716,6 +721,35 @@ void *durable_send(struct durable_queue *dq, uint64_t node, enum durable_frame_t
 /** Works as durable_send() for a frame that ends with one change, which travels by reference. */
 void *durable_send_large(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
 	struct frame_durable frame, size_t extra, const struct large_change *c);
+
+/* ---- place.c ---- */
+
+/** Returns true if a node has one of these RP_PLACE_ flags. */
+bool place_has(const struct rp_durable *d, uint64_t node, uint32_t flags);
+
+/** Returns true if a queue is on disk, and a node reports that its disk is slow or full. */
+bool place_is_impaired(const struct durable_queue *dq, uint64_t node);
+
+/** Returns true if the record names a node for a present or a former copy. */
+bool place_is_former(const struct durable_queue *dq, uint64_t node);
+
+/** Names the former copies in `next`, which is a successor of the record with a new copy set. */
+void place_keep_former(const struct durable_queue *dq, struct rp_durable_record *next);
+
+/** Counts the present and former copies whose nodes are awaited, and are not in `nodes`. */
+unsigned place_count_awaited(const struct durable_queue *dq, const uint64_t *nodes, unsigned count);
+
+/** Returns true if every copy that the queue lacks is left to an awaited node other than this. */
+bool place_is_reserved(const struct durable_queue *dq);
+
+/**
+ * Rates a node for a further copy beside the copies on `nodes`. The lowest cost is the best, and
+ * every cost is below 2^63.
+ *
+ * @param index An index of rp_durable_settings.nodes.
+ */
+uint64_t place_cost(
+	const struct durable_queue *dq, uint32_t index, const uint64_t *nodes, unsigned count);
 
 /* ---- disk.c ---- */
 
@@ -742,6 +776,9 @@ uint64_t disk_flush(struct rp_durable *d, bool is_paused);
 
 /** Completes the write, and wakes the queues whose changes are now stored. */
 void disk_written(struct rp_durable *d);
+
+/** Returns rp_durable_vitals.write_us. */
+uint32_t disk_write_us(struct rp_durable *d);
 
 /* ---- block.c ---- */
 
@@ -1029,7 +1066,7 @@ bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame
 /** Ends the session with a node whose frames may have been lost. */
 void leader_on_reset(struct durable_queue *dq, uint64_t node);
 
-/** Returns a follower that could take the queue from a draining dispatcher, or 0. */
+/** Returns the best follower that could take the queue from the dispatcher, or 0. */
 uint64_t leader_successor(const struct durable_queue *dq);
 
 /** Fills the state and the copies of `info`. */

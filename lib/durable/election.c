@@ -114,6 +114,7 @@ static struct rp_durable_record next_record(struct durable_queue *dq)
 	/* Ids start with their epoch, and must exceed the ids in a copy from another cluster. */
 	next.epoch = epoch_after(dq->d->qs, RP_MAX(epoch, dq->copy ? dq->copy->position.epoch : 0));
 	next.dispatcher = self_of(dq);
+	next.move = (struct rp_durable_move){0};
 	next.claim = dq->claim = dq->claim ?: random_id(dq->d);
 	return next;
 }
@@ -171,6 +172,7 @@ static void take_over(struct durable_queue *dq)
 		next.count = r->count;
 		memcpy(next.copy_set, r->copy_set, sizeof(next.copy_set));
 	}
+	place_keep_former(dq, &next);
 	if (next.epoch)
 		record_propose(dq, &next);
 }
@@ -324,6 +326,17 @@ static bool dispatcher_is_gone(const struct durable_queue *dq)
 		       has_come(dq, dq->d->ready_ns + dead_after_of(dq)));
 }
 
+/* The move of an offline queue would keep the controller from starting other moves. */
+static void give_up_move(struct durable_queue *dq)
+{
+	struct rp_durable_record next = dq->record;
+
+	if (!next.move.to || next.dispatcher != self_of(dq) || !has_come(dq, dq->propose_ns))
+		return;
+	next.move = (struct rp_durable_move){0};
+	record_propose(dq, &next);
+}
+
 void election_step(struct durable_queue *dq)
 {
 	const struct rp_durable_record *r = &dq->record;
@@ -363,7 +376,7 @@ void election_step(struct durable_queue *dq)
 		dq->refusal = RP_Q_OK;
 		if (eligible && may_take_over(dq, &s))
 			take_over(dq);
-	} else if (record_is_memory(r) && s.silent + s.unreachable == 0) {
+	} else if (rp_durable_record_is_memory(r) && s.silent + s.unreachable == 0) {
 		/* A crash has lost the messages of what was still a memory queue. */
 		if (has_come(dq, dq->propose_ns))
 			record_propose(dq, NULL);
@@ -378,6 +391,8 @@ void election_step(struct durable_queue *dq)
 		dq->refusal = RP_Q_OFFLINE;
 		dq->probe_ns = 0;
 		probe(dq);
+	} else if (dq->refusal == RP_Q_OFFLINE) {
+		give_up_move(dq);
 	}
 }
 
@@ -420,6 +435,7 @@ int election_accept_loss(struct durable_queue *dq)
 	next.epoch = epoch_after(dq->d->qs, next.epoch);
 	next.dispatcher = best.node;
 	next.claim = 0;
+	next.move = (struct rp_durable_move){0};
 	next.count = best.frame.incarnation != 0;
 	next.copy_set[0] = (struct rp_durable_copy_id){best.node, best.frame.incarnation};
 	if (!next.epoch)

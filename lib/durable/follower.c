@@ -55,8 +55,8 @@ bool follower_is_candidate(const struct durable_queue *dq)
 
 	for (uint32_t i = 0; i < settings->node_count; i++)
 		is_member |= settings->nodes[i] == self_of(dq);
-	if (!is_member || dq->was_full || is_full(dq) ||
-		queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher))
+	if (!is_member || dq->was_full || is_full(dq) || place_is_impaired(dq, self_of(dq)) ||
+		place_is_reserved(dq) || queue_isolated(dq->d->qs, dq->q, dq->record.dispatcher))
 		return false;
 	if (dq->copy && dq->copy->foreign && dq->copy->by_uid.key != dq->record.uid)
 		return false;
@@ -101,6 +101,18 @@ static bool on_list(struct durable_queue *dq, struct rp_span rest)
 	return cursor != NULL;
 }
 
+static uint64_t own_bytes(const struct durable_queue *dq)
+{
+	return dq->copy ? dq->copy->logs[SPACE_MESSAGES]->bytes : 0;
+}
+
+/* Returns true if the disk has no space for what the copy lacks of `bytes` of messages. */
+static bool lacks_space(const struct durable_queue *dq, uint64_t bytes)
+{
+	return dq->record.storage.durability == RP_QUEUE_DISK && dq->record.count > 0 &&
+	       disk_is_full(dq->d, bytes - RP_MIN(bytes, own_bytes(dq)));
+}
+
 static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
 	const struct rp_durable_record *r = &dq->record;
@@ -112,12 +124,19 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 	}
 	dq->session = 0;
 	follower_drop_parts(dq);
-	/* An outdated copy may be the very thing that fills this node. */
-	if (!(frame->flags & FLAG_IN_SET) && is_full(dq) && dq->copy && !dq->copy->foreign)
+	/*
+	 * An outdated copy may be the very thing that fills this node. A copy on a full disk is
+	 * kept while a new copy would not be much smaller.
+	 */
+	if (!(frame->flags & FLAG_IN_SET) && is_full(dq) && dq->copy && !dq->copy->foreign &&
+		(!lacks_space(dq, 0) || own_bytes(dq) > 2 * frame->bytes))
 		copy_discard(dq->copy, "this node needs the space for a new copy");
-	if (dq->copy ? dq->copy->by_uid.key != r->uid || !dq->copy->incarnation
-		     : (is_full(dq) && r->count > 0) ||
-				(dq->d->disk.failed && r->storage.durability == RP_QUEUE_DISK)) {
+	if ((!(frame->flags & FLAG_IN_SET) && lacks_space(dq, frame->bytes)) ||
+		(dq->copy ? dq->copy->by_uid.key != r->uid || !dq->copy->incarnation
+			  : (is_full(dq) && r->count > 0) ||
+					(dq->d->disk.failed &&
+						r->storage.durability == RP_QUEUE_DISK))) {
+		dq->was_full |= lacks_space(dq, frame->bytes);
 		refuse(dq, node, frame->session, 0);
 		return;
 	}

@@ -28,6 +28,8 @@
 #define FILL_WINDOW_BYTES (2u << 20)
 /* One step of a refill encodes about this much. */
 #define FILL_STEP_BYTES (256u << 10)
+/* The limit on refills allows a burst of this duration. A waiting refill checks as often. */
+#define REFILL_BURST_NS (100 * RP_NS_PER_MS)
 /* Beyond this amount, an in-sync copy causes puts to be refused, and any other is dropped. */
 #define LAG_BYTES_MAX (64u << 20)
 
@@ -65,6 +67,39 @@ static bool is_slow(const struct durable_queue *dq, const struct remote_copy *re
 	       (is_awaited(remote) && has_come(dq, remote->progress_ns + SLOW_NS));
 }
 
+/* Returns true if a follower's copy is the one in the record, as far as the dispatcher knows. */
+static bool is_sound(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return record_has(&dq->record, remote->node, remote->incarnation) && !is_slow(dq, remote);
+}
+
+/* Returns true if the sound copies, with the dispatcher's, are at least min_copies. */
+static bool has_enough_copies(const struct durable_queue *dq)
+{
+	unsigned count = 1;
+
+	foreach_remote (remote, dq->leader) {
+		count += is_sound(dq, remote);
+	}
+	return count >= dq->leader->wanted.min_copies;
+}
+
+static bool is_full(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return dq->record.storage.durability == RP_QUEUE_DISK && remote->refusal == RP_Q_DISK_FULL;
+}
+
+static bool is_impaired(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return is_full(dq, remote) || place_is_impaired(dq, remote->node);
+}
+
+/* Returns true if a copy must leave the copy set, or stay outside. */
+static bool is_shunned(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return dq->leader->shuns_impaired && is_impaired(dq, remote);
+}
+
 /* ---- Sessions ---- */
 
 static void remote_close(struct durable_queue *dq, struct remote_copy *remote, uint64_t wait_ns)
@@ -82,6 +117,7 @@ static void remote_close(struct durable_queue *dq, struct remote_copy *remote, u
 		remote->missing_done = remote->fill_id = 0;
 	remote->flags = remote->safe_bytes = remote->ask_after_ns = 0;
 	remote->refusal = RP_Q_OK;
+	remote->has_refilled = false;
 	remote->open_after_ns = now_of(dq) + wait_ns;
 }
 
@@ -311,6 +347,44 @@ static void ask_for_contents(struct durable_queue *dq, struct remote_copy *remot
 		&remote->compared, sizeof(remote->compared));
 }
 
+/* Returns true if a refill counts against the limit. Publishes or commits wait for the others. */
+static bool is_limited(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return dq->d->settings.refill_bytes_per_s &&
+	       !is_required(dq, remote->node, remote->incarnation) && has_enough_copies(dq);
+}
+
+/*
+ * Returns true if a refill has to wait for the limit. The shared clock runs ahead of the time by
+ * what the node has sent. A session's first turn comes early, so a small refill passes a large one.
+ */
+static bool is_throttled(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	uint64_t at_ns;
+
+	if (!is_limited(dq, remote))
+		return false;
+	at_ns = __atomic_load_n(dq->d->config.refill_clock_ns, __ATOMIC_RELAXED);
+	at_ns -= remote->has_refilled ? 0 : RP_MIN(at_ns, REFILL_BURST_NS);
+	return !has_come(dq, RP_MIN(at_ns, now_of(dq) + REFILL_BURST_NS));
+}
+
+static void charge_refill(struct durable_queue *dq, struct remote_copy *remote, uint64_t bytes)
+{
+	uint64_t *clock_ns = dq->d->config.refill_clock_ns, old_ns, new_ns;
+
+	dq->d->stats.refilled_bytes += bytes;
+	if (!is_limited(dq, remote))
+		return;
+	remote->has_refilled |= bytes > 0;
+	old_ns = __atomic_load_n(clock_ns, __ATOMIC_RELAXED);
+	do
+		new_ns = RP_MAX(old_ns, now_of(dq) - RP_MIN(now_of(dq), REFILL_BURST_NS)) +
+			 bytes * RP_NS_PER_S / dq->d->settings.refill_bytes_per_s;
+	while (!__atomic_compare_exchange_n(
+		clock_ns, &old_ns, new_ns, false, __ATOMIC_RELAXED, __ATOMIC_RELAXED));
+}
+
 /* Sends missing items. Messages go first, so that a key never arrives without its message. */
 static void fill(struct durable_queue *dq, struct remote_copy *remote)
 {
@@ -320,7 +394,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	/* The windows of many queues would together exceed the buffers of the stream. */
 	if (remote->missing[SPACE_MESSAGES].length + remote->missing[SPACE_KEYS].length > 0 &&
 		!is_required(dq, remote->node, remote->incarnation) &&
-		queue_congested(dq->d->qs, dq->q, remote->node)) {
+		(is_throttled(dq, remote) || queue_congested(dq->d->qs, dq->q, remote->node))) {
 		if (remote->stored_bytes == remote->sent_bytes)
 			remote->progress_ns = now_of(dq);
 		return;
@@ -352,7 +426,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 		}
 	}
 	changes_sign(&out->bytes, 0);
-	dq->d->stats.refilled_bytes += changes_size(out);
+	charge_refill(dq, remote, changes_size(out));
 	send_changes(dq, remote, out);
 	if (rc == 0 && !remote->is_listing &&
 		(changes_size(&remote->collected) > 0 || changes_size(out) >= FILL_STEP_BYTES))
@@ -413,12 +487,6 @@ static void remote_add(struct durable_queue *dq, uint64_t node)
 			(struct remote_copy){.node = node, .progress_ns = now_of(dq)};
 }
 
-/* Returns true if a follower's copy is the one in the record, as far as the dispatcher knows. */
-static bool is_sound(const struct durable_queue *dq, const struct remote_copy *remote)
-{
-	return record_has(&dq->record, remote->node, remote->incarnation) && !is_slow(dq, remote);
-}
-
 /*
  * Returns the storage that the dispatcher aims for. A draining dispatcher needs a copy on a node
  * that is not draining, even if the policy asks for fewer copies. The successor drops the surplus.
@@ -429,13 +497,15 @@ static struct rp_queue_storage storage_wanted(const struct durable_queue *dq)
 	unsigned needed = 2, most = RP_MIN(dq->d->settings.node_count, RP_DURABLE_COPIES_MAX);
 
 	/* A replicated queue gives up its second copy only when the queue is on disk. */
-	if (dq->record.storage.durability == RP_QUEUE_REPLICATED && !record_is_memory(&dq->record))
+	if (dq->record.storage.durability == RP_QUEUE_REPLICATED &&
+		!rp_durable_record_is_memory(&dq->record))
 		wanted.copies = RP_MAX(wanted.copies, (uint8_t)2);
 	/* A hand-over that has begun needs its successor, even if the drain is cancelled. */
 	if (dq->leader->service == SERVICE_FROZEN)
 		wanted.copies = RP_MAX(wanted.copies, dq->record.storage.copies);
 	if (dq->d->qs->mode == RP_QUEUES_SERVING ||
-		(dq->d->qs->mode != RP_QUEUES_DRAINING && !record_is_memory(&dq->record)))
+		(dq->d->qs->mode != RP_QUEUES_DRAINING &&
+			!rp_durable_record_is_memory(&dq->record)))
 		return wanted;
 	foreach_remote (remote, dq->leader) {
 		needed += (remote->flags & FLAG_DRAINING) != 0;
@@ -444,38 +514,145 @@ static struct rp_queue_storage storage_wanted(const struct durable_queue *dq)
 	return wanted;
 }
 
-/* Adds followers while too few look promising, and drops useless followers. */
-static void choose_followers(struct durable_queue *dq, unsigned copies)
+/* Returns true if a follower has every committed change, and keeps up. */
+static bool has_caught_up(const struct durable_queue *dq, const struct remote_copy *remote)
 {
-	const struct rp_durable_settings *settings = &dq->d->settings;
+	return !(remote->sequence == 0 || remote->sequence < dq->leader->committed ||
+		 is_slow(dq, remote) ||
+		 (dq->record.storage.durability == RP_QUEUE_DISK &&
+			 (remote->flags & FLAG_IN_MEMORY)));
+}
+
+static bool is_fit(const struct durable_queue *dq, uint64_t node)
+{
+	return !place_is_impaired(dq, node) && !place_has(dq->d, node, RP_PLACE_STOPPING);
+}
+
+/* Counts the copies that could form the copy set without slow, full and stopping nodes. */
+static unsigned count_healthy(const struct durable_queue *dq)
+{
+	unsigned count = is_fit(dq, self_of(dq));
+
+	foreach_remote (remote, dq->leader) {
+		count += is_fit(dq, remote->node) && !is_full(dq, remote) &&
+			 (is_sound(dq, remote) || (has_caught_up(dq, remote) &&
+							  now_of(dq) >= remote->join_after_ns));
+	}
+	return count;
+}
+
+/* Returns the record's move, or a zeroed move if the dispatcher gives the move up. */
+static struct rp_durable_move move_of(const struct durable_queue *dq)
+{
+	const struct rp_durable_record *r = &dq->record;
 	struct leader *l = dq->leader;
-	unsigned sound = 1, promising = 1;
+	const struct remote_copy *target;
+
+	if (!r->move.to || l->service == SERVICE_FROZEN)
+		return r->move;
+	target = remote_find(l, r->move.to);
+	if (!record_has(r, r->move.from, 0) || r->move.to == self_of(dq) ||
+		r->move.to == l->failed_target || !reaches(dq, r->move.to) ||
+		!is_fit(dq, r->move.to) || dq->d->qs->mode != RP_QUEUES_SERVING ||
+		(target && (is_full(dq, target) || (target->flags & FLAG_DRAINING))) ||
+		(r->move.from == self_of(dq) && !record_has(r, r->move.to, 0) &&
+			(r->count > 1 || l->wanted.copies > 1)))
+		return (struct rp_durable_move){0};
+	return r->move;
+}
+
+/* Returns true if the session with a follower outside the copy set leads nowhere. */
+static bool has_failed(const struct durable_queue *dq, const struct remote_copy *remote)
+{
+	return !reaches(dq, remote->node) || (is_full(dq, remote) && is_shunned(dq, remote)) ||
+	       remote->sent_bytes - remote->stored_bytes >= LAG_BYTES_MAX ||
+	       (is_awaited(remote) && has_come(dq, remote->progress_ns + dead_after_of(dq)));
+}
+
+static void drop_followers(struct durable_queue *dq, unsigned copies, uint64_t target)
+{
+	struct leader *l = dq->leader;
+	unsigned sound = 1;
 
 	foreach_remote (remote, l) {
-		sound += is_sound(dq, remote);
-		promising += !is_slow(dq, remote);
+		sound += is_sound(dq, remote) && !is_impaired(dq, remote);
 	}
 	for (uint32_t i = l->remote_count; i-- > 0;) {
 		struct remote_copy *remote = &l->remotes[i];
 
-		if (is_required(dq, remote->node, 0) ||
-			(sound < copies && reaches(dq, remote->node) &&
-				remote->sent_bytes - remote->stored_bytes < LAG_BYTES_MAX &&
-				!(is_awaited(remote) &&
-					has_come(dq, remote->progress_ns + dead_after_of(dq)))))
+		if (is_required(dq, remote->node, 0))
 			continue;
+		if (has_failed(dq, remote)) {
+			l->dropped = reaches(dq, remote->node) ? remote->node : l->dropped;
+			l->failed_target = remote->node == target ? target : l->failed_target;
+		} else if (sound < copies || remote->node == target) {
+			continue;
+		}
 		remote_close(dq, remote, 0);
 		*remote = l->remotes[--l->remote_count];
 	}
-	for (uint32_t i = 0; promising < copies && i < settings->node_count; i++) {
-		uint64_t node = settings->nodes[(queue_hash(dq->q) + (uint64_t)l->recruit_turn++) %
-						settings->node_count];
-		uint32_t before = l->remote_count;
+}
 
-		if (reaches(dq, node))
-			remote_add(dq, node);
-		promising += l->remote_count - before;
+/*
+ * Adds the best node as a follower, and returns that node or 0.
+ *
+ * @param nodes The nodes of the promising copies.
+ * @param only_awaited Leaves out all nodes but the awaited ones that have had a copy.
+ */
+static uint64_t recruit(
+	struct durable_queue *dq, const uint64_t *nodes, unsigned count, bool only_awaited)
+{
+	struct rp_durable_settings *settings = &dq->d->settings;
+	struct leader *l = dq->leader;
+	uint64_t least = UINT64_MAX;
+	uint32_t best = 0;
+
+	for (uint32_t i = 0; i < settings->node_count; i++) {
+		uint64_t node = settings->nodes[i], cost;
+
+		if (node == self_of(dq) || remote_find(l, node) || !reaches(dq, node) ||
+			(only_awaited && !(place_is_former(dq, node) &&
+						 (settings->places[i].flags & RP_PLACE_AWAITED))))
+			continue;
+		cost = place_cost(dq, i, nodes, count) | (uint64_t)(node == l->dropped) << 63;
+		best = cost < least ? i : best;
+		least = RP_MIN(least, cost);
 	}
+	if (least == UINT64_MAX || l->remote_count == RP_ARRAY_SIZE(l->remotes))
+		return 0;
+	/* The next update of the loads comes too late for a burst of new queues. */
+	settings->loads[best]++;
+	remote_add(dq, settings->nodes[best]);
+	return settings->nodes[best];
+}
+
+/* Drops useless followers, and adds followers while too few look promising. */
+static void choose_followers(struct durable_queue *dq, struct rp_queue_storage wanted)
+{
+	struct leader *l = dq->leader;
+	uint64_t promising[1 + RP_ARRAY_SIZE(l->remotes)] = {self_of(dq)}, node;
+	unsigned count = 1;
+	bool waits;
+
+	if (l->failed_target != dq->record.move.to)
+		l->failed_target = 0;
+	drop_followers(dq, wanted.copies, move_of(dq).to);
+	if (move_of(dq).to)
+		remote_add(dq, dq->record.move.to);
+	foreach_remote (remote, l) {
+		if (!is_slow(dq, remote) && !is_impaired(dq, remote))
+			promising[count++] = remote->node;
+	}
+	if (count >= wanted.copies)
+		return;
+	/* A queue waits for a stopped node only while the queue works, and could be handed over. */
+	waits = has_enough_copies(dq) &&
+		(dq->d->qs->mode == RP_QUEUES_SERVING || leader_successor(dq));
+	while (count < wanted.copies &&
+		(node = recruit(dq, promising, count,
+			 waits && count + place_count_awaited(dq, promising, count) >=
+					  wanted.copies)))
+		promising[count++] = node;
 }
 
 static void open_sessions(struct durable_queue *dq)
@@ -495,6 +672,7 @@ static void open_sessions(struct durable_queue *dq)
 		memset(remote->removed, 0, sizeof(remote->removed));
 		durable_send(dq, remote->node, DURABLE_OPEN,
 			(struct frame_durable){.session = remote->session,
+				.bytes = dq->copy->logs[SPACE_MESSAGES]->bytes,
 				.flags = is_required(dq, remote->node, 0) ? FLAG_IN_SET : 0},
 			0);
 	}
@@ -561,7 +739,7 @@ static void commit(struct durable_queue *dq)
 	/* A follower that is about to join could never catch up unless commits wait for the
 	 * follower. */
 	foreach_remote (remote, l) {
-		if (remote->sequence > 0 && !is_slow(dq, remote) &&
+		if (remote->sequence > 0 && !is_slow(dq, remote) && !is_shunned(dq, remote) &&
 			now_of(dq) >= remote->join_after_ns)
 			sequence = RP_MIN(sequence, remote->sequence);
 	}
@@ -574,6 +752,28 @@ static void add_to_set(struct rp_durable_record *r, uint64_t node, uint64_t inca
 {
 	if (r->count < r->storage.copies && !record_has(r, node, 0))
 		r->copy_set[r->count++] = (struct rp_durable_copy_id){node, incarnation};
+}
+
+/* Adds the copies of the present set that may stay: only the one on `node`, or all but that one. */
+static void keep_copies(
+	struct durable_queue *dq, struct rp_durable_record *next, uint64_t node, bool only)
+{
+	const struct rp_durable_record *old = &dq->record;
+
+	for (unsigned i = 0; i < old->count; i++) {
+		struct remote_copy *remote = remote_find(dq->leader, old->copy_set[i].node);
+
+		if (!remote || (remote->node == node) != only || is_shunned(dq, remote))
+			continue;
+		/* A copy is not too slow while the dispatcher's own disk is no faster. */
+		if (is_sound(dq, remote) ||
+			(remote->sequence >= own_sequence(dq) &&
+				is_required(dq, remote->node, remote->incarnation)))
+			add_to_set(next, remote->node, old->copy_set[i].incarnation);
+		else if (reaches(dq, remote->node) &&
+			 record_has(old, remote->node, remote->incarnation))
+			remote->join_after_ns = now_of(dq) + REJOIN_NS;
+	}
 }
 
 /* Proposes the sound copies of the set and the copies that have caught up, if there are enough. */
@@ -591,43 +791,39 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 	}
 	if (own_sequence(dq) == 0)
 		return;
-	next.storage.copies = wanted.copies;
+	next.move = move_of(dq);
+	/* A single copy moves by way of a second one, whose node then drops the first. */
+	next.storage.copies =
+		RP_MAX(wanted.copies, (uint8_t)(next.move.from == self_of(dq) ? 2 : 1));
 	next.storage.min_copies = wanted.min_copies;
 	next.count = 0;
 	add_to_set(&next, self_of(dq), l->incarnation);
-	for (unsigned i = 0; i < old->count; i++) {
-		struct remote_copy *remote = remote_find(l, old->copy_set[i].node);
-
-		/* A copy is not too slow while the dispatcher's own disk is no faster. */
-		if (remote && (is_sound(dq, remote) ||
-				      (remote->sequence >= own_sequence(dq) &&
-					      is_required(dq, remote->node, remote->incarnation))))
-			add_to_set(&next, remote->node, old->copy_set[i].incarnation);
-		else if (remote && reaches(dq, remote->node) &&
-			 record_has(old, remote->node, remote->incarnation))
-			remote->join_after_ns = now_of(dq) + REJOIN_NS;
-	}
+	keep_copies(dq, &next, next.move.from, false);
 	for (unsigned pass = 0; pass < 2; pass++) {
 		foreach_remote (remote, l) {
-			if (remote->sequence == 0 || remote->sequence < l->committed ||
-				is_slow(dq, remote) ||
-				(old->storage.durability == RP_QUEUE_DISK &&
-					(remote->flags & FLAG_IN_MEMORY)))
+			if (is_shunned(dq, remote) || (pass == 0 && remote->node == next.move.from))
+				continue;
+			if (!has_caught_up(dq, remote))
 				waiting |= !is_slow(dq, remote);
 			else if (pass == 0 ? has_come(dq, remote->join_after_ns)
 					   : next.count < wanted.min_copies)
 				add_to_set(&next, remote->node, remote->incarnation);
 		}
+		/* The source of a move keeps its place until the target has taken that place. */
+		keep_copies(dq, &next, next.move.from, true);
 	}
+	next.storage.copies = RP_MAX(wanted.copies, next.count);
+	if (next.move.from != self_of(dq) && record_has(&next, next.move.to, 0))
+		next.move = (struct rp_durable_move){0};
 	if (wanted.durability == RP_QUEUE_DISK && is_set_on_disk(dq, &next))
 		next.storage.durability = RP_QUEUE_DISK;
-	same = next.count == old->count &&
+	same = next.count == old->count && next.move.to == old->move.to &&
 	       memcmp(&next.storage, &old->storage, sizeof(wanted)) == 0;
 	for (unsigned i = 0; i < next.count; i++)
 		same &= record_has(old, next.copy_set[i].node, next.copy_set[i].incarnation);
 	/* A new queue waits for all followers, which saves a proposal. */
 	if (same || next.count < wanted.min_copies ||
-		((old->count == 0 || record_is_memory(old)) && waiting &&
+		((old->count == 0 || rp_durable_record_is_memory(old)) && waiting &&
 			next.count < wanted.copies))
 		return;
 	if (next.storage.durability != old->storage.durability)
@@ -639,6 +835,7 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 			"changing the set of copies; %u of %u copies are in sync", next.count,
 			wanted.copies);
 	dq->d->stats.set_changes++;
+	place_keep_former(dq, &next);
 	l->proposal = next;
 	l->is_proposing = true;
 	record_propose(dq, &l->proposal);
@@ -756,12 +953,37 @@ void leader_stop(struct durable_queue *dq, uint8_t flags)
 
 uint64_t leader_successor(const struct durable_queue *dq)
 {
+	uint64_t best = 0;
+	unsigned best_rank = 0;
+
 	foreach_remote (remote, dq->leader) {
-		if (remote->sequence > 0 && is_sound(dq, remote) &&
-			!(remote->flags & FLAG_DRAINING))
-			return remote->node;
+		unsigned rank;
+
+		if (remote->sequence == 0 || !is_sound(dq, remote) ||
+			(remote->flags & FLAG_DRAINING))
+			continue;
+		rank = remote->node == dq->record.move.to		  ? 3
+		       : is_fit(dq, remote->node) && !is_full(dq, remote) ? 2
+									  : 1;
+		best = rank > best_rank ? remote->node : best;
+		best_rank = RP_MAX(best_rank, rank);
 	}
-	return 0;
+	return best;
+}
+
+/* Returns true if the dispatcher should pass the queue on, although this node could keep it. */
+static bool yields(const struct durable_queue *dq)
+{
+	const struct rp_durable_move move = move_of(dq);
+	uint64_t successor;
+
+	if (!dq->d->settings.has_leader ||
+		(move.from != self_of(dq) && !place_is_impaired(dq, self_of(dq))) ||
+		!(successor = leader_successor(dq)))
+		return false;
+	if (move.from == self_of(dq))
+		return successor == move.to;
+	return is_fit(dq, successor) && !is_full(dq, remote_find(dq->leader, successor));
 }
 
 static bool is_settled(const struct leader *l)
@@ -773,12 +995,12 @@ static bool is_settled(const struct leader *l)
 	return l->committed == l->sequence && l->held.length == 0 && !l->is_proposing;
 }
 
-/* Passes the queue and its delivery state to a follower, if the node drains or cannot read. */
+/* Passes the queue and its delivery state on, if the node drains, cannot read or yields. */
 static void hand_over(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
-	bool leaves =
-		dq->d->qs->mode != RP_QUEUES_SERVING || has_come(dq, copy_unreadable_at(dq->copy));
+	bool leaves = dq->d->qs->mode != RP_QUEUES_SERVING ||
+		      has_come(dq, copy_unreadable_at(dq->copy)) || yields(dq);
 	uint64_t successor = leaves || l->service == SERVICE_FROZEN ? leader_successor(dq) : 0;
 
 	if (l->service == SERVICE_SERVING) {
@@ -839,7 +1061,8 @@ void leader_step(struct durable_queue *dq)
 	if (l->state && l->service != SERVICE_SERVING)
 		l->state->policy = queue_policy(dq->d->qs, dq->q);
 	leader_flush(dq);
-	choose_followers(dq, wanted.copies);
+	l->shuns_impaired = count_healthy(dq) >= wanted.min_copies;
+	choose_followers(dq, wanted);
 	open_sessions(dq);
 	change_set(dq, wanted);
 	commit(dq);
@@ -904,8 +1127,10 @@ void leader_describe(const struct durable_queue *dq, struct rp_durable_info *inf
 			!reaches(dq, remote->node)   ? "unreachable"
 			: remote->refusal != RP_Q_OK ? "full"
 			: sound			     ? "in sync"
-			: is_slow(dq, remote)	     ? "slow"
-						     : "syncing",
+			: is_impaired(dq, remote) && place_has(dq->d, remote->node, RP_PLACE_FULL)
+				? "full"
+			: is_slow(dq, remote) || is_shunned(dq, remote) ? "slow"
+									: "syncing",
 			RP_MAX(remote->sent_bytes - remote->stored_bytes,
 				lacking_bytes(dq, remote)),
 			is_awaited(remote) ? now_of(dq) - remote->progress_ns : 0};

@@ -4,13 +4,14 @@
 
 #include "durable_priv.h"
 
-bool record_is_valid(struct rp_span bytes)
+bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *r)
 {
-	const struct rp_durable_record *r = (const void *)bytes.data;
-
-	return bytes.length == sizeof(*r) && r->version && r->dispatcher &&
-	       r->epoch <= RP_EPOCH_MAX && r->count <= RP_DURABLE_COPIES_MAX &&
-	       r->storage.durability >= RP_QUEUE_REPLICATED &&
+	*r = (struct rp_durable_record){0};
+	if (bytes.length != sizeof(*r) && bytes.length != sizeof(*r) - sizeof(r->move))
+		return false;
+	memcpy(r, bytes.data, bytes.length);
+	return r->version && r->dispatcher && r->epoch <= RP_EPOCH_MAX &&
+	       r->count <= RP_DURABLE_COPIES_MAX && r->storage.durability >= RP_QUEUE_REPLICATED &&
 	       r->storage.durability <= RP_QUEUE_DISK && r->storage.min_copies > 0 &&
 	       r->storage.copies <= RP_DURABLE_COPIES_MAX;
 }
@@ -25,7 +26,7 @@ bool record_has(const struct rp_durable_record *r, uint64_t node, uint64_t incar
 }
 
 /* A replicated queue has at least two copies. */
-bool record_is_memory(const struct rp_durable_record *r)
+bool rp_durable_record_is_memory(const struct rp_durable_record *r)
 {
 	return r->storage.durability == RP_QUEUE_REPLICATED && r->storage.copies == 1;
 }

@@ -48,6 +48,7 @@ static void note_key(struct rp_durable_registry *g, struct rp_span key)
 	rp_list_push_back(&g->changed,
 		&mail_new((struct rp_span){key.data + PREFIX_BYTES, key.length - PREFIX_BYTES})
 			 ->link);
+	g->changes++;
 	if (g->on_change)
 		g->on_change(g->ctx);
 }
@@ -98,6 +99,23 @@ struct rp_durable_mail *rp_durable_registry_next(struct rp_durable_registry *g)
 	return m;
 }
 
+bool rp_durable_registry_walk(
+	const struct rp_durable_registry *g, struct rp_span *name, struct rp_span *record)
+{
+	const struct rp_span end = {(const uint8_t *)PREFIX_END, PREFIX_BYTES};
+	struct rp_kv_record r = {.key = {name->data ? name->data - PREFIX_BYTES
+						    : (const uint8_t *)RP_DURABLE_KEY_PREFIX,
+					 PREFIX_BYTES + name->length}};
+
+	while (rp_kv_record_page(store_of(g), r.key, true, end, &r, 1) == 1) {
+		*name = (struct rp_span){r.key.data + PREFIX_BYTES, r.key.length - PREFIX_BYTES};
+		*record = r.value;
+		if (!r.deleted && name->length <= RP_NAME_BYTES_MAX)
+			return true;
+	}
+	return false;
+}
+
 void rp_durable_registry_nodes(
 	const struct rp_durable_registry *g, struct rp_durable_settings *settings)
 {
@@ -119,12 +137,25 @@ struct rp_durable_mail *rp_durable_swap_mail(
 
 	m->expected = expected;
 	if (record)
-		mail_set_record(m, (struct rp_span){(const uint8_t *)record, sizeof(*record)});
+		mail_set_record(
+			m, (struct rp_span){(const uint8_t *)record,
+				   sizeof(*record) - (record->move.to ? 0 : sizeof(record->move))});
 	return m;
 }
 
 static void ignore_result(void *ctx, const struct rp_raft_result *result)
 {
+}
+
+void rp_durable_registry_write(
+	struct rp_durable_registry *g, const struct rp_kv_system_op *op, rp_raft_done_fn done)
+{
+	const struct rp_kv_txn txn = {.system = op, .system_count = 1};
+
+	if (rp_raft_status(g->raft)->leader != 0)
+		rp_raft_propose(g->raft,
+			&(struct rp_raft_command){.type = RP_RAFT_TXN, .txn = &txn},
+			done ?: ignore_result, NULL);
 }
 
 void rp_durable_registry_propose(
@@ -134,10 +165,6 @@ void rp_durable_registry_propose(
 		.key = mail_key(swap),
 		.value = swap->record,
 		.user = swap->expected};
-	const struct rp_kv_txn txn = {.system = &op, .system_count = 1};
 
-	if (rp_raft_status(g->raft)->leader != 0)
-		rp_raft_propose(g->raft,
-			&(struct rp_raft_command){.type = RP_RAFT_TXN, .txn = &txn},
-			done ?: ignore_result, NULL);
+	rp_durable_registry_write(g, &op, done);
 }

@@ -27,11 +27,12 @@ struct rp_durable_mail {
 	uint8_t value[sizeof(struct rp_durable_record) + 1];
 };
 
-/** The records in the store of one Raft member. The fields are private. */
+/** The records in the store of one Raft member. Only lib/durable uses the fields. */
 struct rp_durable_registry {
 	struct rp_raft *raft;
 	struct rp_kv_hook hook;
 	struct rp_list changed; /**< The mail that rp_durable_registry_next() has not returned. */
+	uint64_t changes;	/**< Counts the changes of records. */
 	void (*on_change)(void *ctx);
 	void *ctx;
 };
@@ -58,6 +59,15 @@ void rp_durable_registry_fini(struct rp_durable_registry *g);
 struct rp_durable_mail *rp_durable_registry_next(struct rp_durable_registry *g);
 
 /**
+ * Finds the next record in the order of the names. The results are valid until the store changes.
+ *
+ * @param name Zeroed before the first call, and otherwise the last result.
+ * @return False after the last record.
+ */
+bool rp_durable_registry_walk(
+	const struct rp_durable_registry *g, struct rp_span *name, struct rp_span *record);
+
+/**
  * Lists the nodes that may have copies, which are the members of the cluster except the learners.
  *
  * @param settings Receives `nodes` and `node_count`.
@@ -68,6 +78,10 @@ void rp_durable_registry_nodes(
 /** Returns mail with the arguments of rp_durable_ops.swap. Any thread may call this function. */
 struct rp_durable_mail *rp_durable_swap_mail(
 	struct rp_span name, uint64_t expected, const struct rp_durable_record *record);
+
+/** Works as rp_durable_registry_propose() for any write of a hidden key. */
+void rp_durable_registry_write(
+	struct rp_durable_registry *g, const struct rp_kv_system_op *op, rp_raft_done_fn done);
 
 /**
  * Proposes a swap, unless the member knows no leader. The caller then runs the member. The shard

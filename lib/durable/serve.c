@@ -101,7 +101,7 @@ bool serve_is_converting(const struct durable_queue *dq)
 	const struct rp_queue_storage wanted = dq->leader->wanted;
 
 	return r->count < wanted.min_copies || r->storage.durability < wanted.durability ||
-	       (wanted.durability && record_is_memory(r)) ||
+	       (wanted.durability && rp_durable_record_is_memory(r)) ||
 	       (r->storage.durability == RP_QUEUE_DISK && !copy_is_on_disk(dq->copy));
 }
 

@@ -80,7 +80,7 @@ groups:
         expr: ringpost_health_condition{condition="slow_disk"} > 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "Writes to the Raft log of {{ $labels.instance }} take more than 500 ms; give data_dir a faster disk"}
+        annotations: {summary: "The disk of {{ $labels.instance }} is very slow, or much slower than those of the other nodes; give data_dir a faster disk"}
       - alert: RingpostIsolated
         expr: ringpost_health_condition{condition="isolated"} > 0
         for: 30s

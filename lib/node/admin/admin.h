@@ -81,6 +81,8 @@ struct rp_admin_ops {
 	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
 	/** Describes server `i` of the Raft configuration, or returns false after the last one. */
 	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
+	/** Counts this dispatcher's queues whose copies must share a rack, and names one. */
+	uint32_t (*shared_racks)(void *ctx, struct rp_span *example);
 	/** Writes the configuration mismatch that prevents a link to a node, or "". */
 	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
 	/** Returns the authenticated connection to a peer, or NULL. The caller must not keep it. */

@@ -67,6 +67,12 @@ static void log_export(const char *actor, const void *request)
 			q->queue.len ? (const char *)q->queue.data : "");
 }
 
+static void log_rebalance(const char *actor, const void *request)
+{
+	if (!((const Ringpost__V1__RebalanceRequest *)request)->dry_run)
+		rp_audit(actor, "rebalance the durable queues");
+}
+
 static void log_capture(const char *actor, const void *request)
 {
 	rp_audit(actor, "capture packets");
@@ -82,6 +88,7 @@ static const struct audited_method {
 	{"Cancel", &ringpost__v1__cancel_request__descriptor, log_cancel},
 	{"Recover", &ringpost__v1__recover_request__descriptor, log_recover},
 	{"Export", &ringpost__v1__export_request__descriptor, log_export},
+	{"Rebalance", &ringpost__v1__rebalance_request__descriptor, log_rebalance},
 	{"Capture", &ringpost__v1__capture_request__descriptor, log_capture},
 };
 

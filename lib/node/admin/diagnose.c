@@ -171,6 +171,23 @@ static const char *shell_word(const char *name)
 	rp_escape((char[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)]){0}, \
 		RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX), name, strlen(name))
 
+static void check_racks(struct rp_admin *admin, struct findings *all)
+{
+	char name[RP_ESCAPE_BYTES(RP_NAME_BYTES_MAX)];
+	struct rp_span example;
+	uint32_t count = admin->ops->shared_racks(admin->ctx, &example);
+	struct finding *x;
+
+	if (count == 0)
+		return;
+	x = report(all, false, "shared_rack",
+		"%u durable queue%s of this dispatcher, such as \"%s\", must keep several copies in one rack, because no node of another rack can take a copy",
+		count, count == 1 ? "" : "s",
+		rp_escape(name, sizeof(name), (const char *)example.data, example.length));
+	REMEDY(x,
+		"start or add nodes in further racks, lower `copies`, or correct the option rack");
+}
+
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -277,6 +294,7 @@ static void diagnose_reply(
 	all->count = 0;
 	check_resources(admin, all);
 	check_certificates(admin, all);
+	check_racks(admin, all);
 	for (uint32_t i = 0; i < queues->count; i++)
 		report_queue(all, queues->sorted[i]);
 	for (uint32_t i = 0; i < consumers->count; i++)

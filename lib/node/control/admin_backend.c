@@ -54,6 +54,11 @@ static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
 	return control_raft_server(ctx, i, out);
 }
 
+static uint32_t shared_racks(void *ctx, struct rp_span *example)
+{
+	return control_durable_shared_racks(ctx, example);
+}
+
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
 {
 	control_link_mismatch(ctx, node, text, text_size);
@@ -97,6 +102,7 @@ static const struct rp_admin_ops admin_ops = {
 	.node_state = node_state,
 	.next_condition = next_condition,
 	.raft_server = raft_server,
+	.shared_racks = shared_racks,
 	.link_mismatch = link_mismatch,
 	.peer_channel = control_peer_channel,
 	.tls_config = tls_config,

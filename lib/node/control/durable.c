@@ -22,6 +22,7 @@ struct tick_mail {
 	uint64_t free_bytes;
 	bool becomes_ready;
 	struct rp_durable_stats stats;
+	struct rp_durable_vitals vitals;
 };
 
 /* ---- Proposals ---- */
@@ -139,6 +140,44 @@ static void on_change(void *ctx)
 	rp_loop_task_post(h->ctl->loop, &h->task);
 }
 
+/* ---- Placement ---- */
+
+static bool reaches(void *ctx, uint64_t node)
+{
+	return control_peer_channel(ctx, node) != NULL;
+}
+
+static bool is_zoned(void *ctx, struct rp_span queue)
+{
+	const struct rp_policy *policy = ((struct rp_control *)ctx)->policy;
+
+	return rp_policy_has_zones(policy) && !rp_policy_queue_may_leave(policy, queue, false);
+}
+
+static const struct rp_placement_ops placement_ops = {.reaches = reaches, .is_zoned = is_zoned};
+
+static void place(struct durable_host *h, struct rp_durable_settings *settings)
+{
+	struct rp_control *ctl = h->ctl;
+	const struct rp_placement_options options = {.rack = ctl->conf->rack,
+		.zone = ctl->conf->zone,
+		.rebalance_ns = ctl->conf->queues.rebalance_s * RP_NS_PER_S,
+		.stop_wait_ns = ctl->conf->queues.stop_wait_s * RP_NS_PER_S};
+	const struct rp_placement *p = &h->placement;
+
+	rp_placement_tick(&h->placement, &options, settings, rp_loop_now_ns(ctl->loop));
+	raft_kick(ctl->raft.host);
+	ctl->durable.write_us = p->report.flags & RP_PLACE_SLOW ? p->report.write_us : 0;
+	ctl->durable.others_write_us = p->others_write_us;
+}
+
+uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *example)
+{
+	return ctl->durable.host
+		       ? rp_placement_count_shared_racks(&ctl->durable.host->placement, example)
+		       : 0;
+}
+
 /* ---- The periodic exchange ---- */
 
 static void on_stats(void *ctx, void *mail)
@@ -152,6 +191,7 @@ static void on_stats(void *ctx, void *mail)
 	RP_DURABLE_GAUGES(X)
 #undef X
 	s->stats = m->stats;
+	rp_placement_add_vitals(&s->host->placement, &m->vitals);
 	free(m);
 }
 
@@ -165,6 +205,7 @@ static void shard_on_tick(void *ctx, void *mail)
 	if (m->becomes_ready)
 		rp_durable_set_ready(s->durable, durable_now(s));
 	rp_durable_stats(s->durable, durable_now(s), &m->stats);
+	m->vitals = rp_durable_vitals(s->durable, durable_now(s));
 	rp_mailbox_post(&s->host->ctl->mailbox, on_stats, s, m);
 }
 
@@ -193,7 +234,8 @@ static void on_tick(void *ctx)
 	tick.settings.queues_max =
 		(ctl->conf->queues.durable_max + h->shard_count - 1) / h->shard_count;
 	tick.settings.reserve_bytes = ctl->conf->queues.disk_reserve_bytes;
-	rp_durable_registry_nodes(&h->registry, &tick.settings);
+	tick.settings.refill_bytes_per_s = ctl->conf->queues.refill_bytes_per_s;
+	place(h, &tick.settings);
 	tick.free_bytes = rp_durable_files_free_bytes(h->files);
 	tick.becomes_ready = ctl->raft.ready && !h->ready;
 	h->ready = ctl->raft.ready;
@@ -242,7 +284,8 @@ static int shard_init(
 {
 	const struct rp_durable_config config = {.owner = owner,
 		.file_bytes = rp_durable_files_file_bytes(h->files),
-		.scrub_ns = SCRUB_NS};
+		.scrub_ns = SCRUB_NS,
+		.refill_clock_ns = &h->refill_clock_ns};
 	struct durable_shard *s = &h->shards[index];
 	const struct rp_protocol protocol = {.receive = shard_receive,
 		.flush = shard_flush,
@@ -276,6 +319,7 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 	rp_loop_task_setup(&h->task, durable_send_changed, h);
 	rp_loop_timer_setup(&h->timer, on_tick, h);
 	rp_durable_registry_init(&h->registry, ctl->raft.host->raft, on_change, h);
+	rp_placement_init(&h->placement, &h->registry, ctl->config.self.node, &placement_ops, ctl);
 	owner = rp_storage_identity(ctl->raft.host->data->storage)->disk;
 	h->files = rp_durable_files_open(
 		&(struct rp_durable_files_config){.data_dir = ctl->conf->data_dir,
@@ -327,4 +371,5 @@ void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
 	RP_DURABLE_COUNTERS(X)
 	RP_DURABLE_GAUGES(X)
 #undef X
+	rp_metrics_add(m, RP_METRIC_durable_moves, "", ctl->durable.host->placement.moves_started);
 }

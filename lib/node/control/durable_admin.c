@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Admin.Copies and Admin.Recover. A request visits the shards in turn, through their mailboxes. */
+/*
+ * Admin.Copies, Admin.Recover and Admin.Rebalance. A request that needs the shards visits them in
+ * turn, through their mailboxes.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -11,8 +14,10 @@
 #include <base/util/assert.h>
 #include <node/admin/method.h>
 #include <node/control/durable_priv.h>
+#include <node/control/raft_priv.h>
 
 #define ROWS_MAX 16384
+#define MOVES_MAX 1000u
 
 struct row {
 	char name[RP_NAME_BYTES_MAX + 1];
@@ -219,11 +224,79 @@ static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	ringpost__v1__recover_request__free_unpacked(q, NULL);
 }
 
+/* ---- Admin.Rebalance ---- */
+
+struct plan_reply {
+	Ringpost__V1__RebalanceReply reply;
+	Ringpost__V1__MoveView moves[MOVES_MAX], *list[MOVES_MAX];
+	char names[MOVES_MAX][RP_NAME_BYTES_MAX + 1];
+};
+
+static void add_move(void *ctx, const struct rp_placement_move *m)
+{
+	static const char *const reasons[] = {[RP_PLAN_RACKS] = "racks",
+		[RP_PLAN_COPIES] = "copies",
+		[RP_PLAN_DISPATCHERS] = "dispatchers"};
+	struct plan_reply *p = ctx;
+	uint32_t i = p->reply.total++;
+	Ringpost__V1__MoveView *v;
+
+	if (i >= MOVES_MAX)
+		return;
+	v = p->list[p->reply.n_moves++] = &p->moves[i];
+	ringpost__v1__move_view__init(v);
+	v->queue = memcpy(p->names[i], m->queue.data, m->queue.length);
+	v->what = !m->moves_copy ? "dispatcher" : m->moves_dispatcher ? "both" : "copy";
+	v->source = m->move.from;
+	v->target = m->move.to;
+	v->reason = (char *)reasons[m->reason];
+}
+
+static void rebalance(struct rp_control *ctl, struct rp_grpc_call *call, bool dry_run)
+{
+	struct rp_placement *placement = &ctl->durable.host->placement;
+	struct plan_reply *p = calloc(1, sizeof(*p));
+
+	RP_ASSERT(p != NULL);
+	ringpost__v1__rebalance_reply__init(&p->reply);
+	p->reply.moves = p->list;
+	if (ctl->raft.status->leader != ctl->config.self.node) {
+		p->reply.leader = ctl->raft.status->leader;
+	} else {
+		rp_placement_plan(placement, add_move, p);
+		if (!dry_run)
+			rp_placement_rebalance(placement);
+		raft_kick(ctl->raft.host);
+	}
+	admin_reply(call, &p->reply.base);
+	free(p);
+}
+
+static void on_rebalance(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *admin)
+{
+	Ringpost__V1__RebalanceRequest *q =
+		ringpost__v1__rebalance_request__unpack(NULL, length, data);
+	struct rp_control *ctl = admin_owner(admin);
+
+	if (admin_reject_malformed(call, q))
+		return;
+	if (!ctl->durable.host)
+		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
+			"ringpost: only durable queues are rebalanced, and this node has none because it has no data_dir");
+	else if (!ctl->raft.ready || !ctl->raft.status->leader)
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"ringpost: queues cannot move while Raft has no leader; start a majority of the members");
+	else
+		rebalance(ctl, call, q->dry_run);
+	ringpost__v1__rebalance_request__free_unpacked(q, NULL);
+}
+
 int control_durable_admin_register(struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
 		{"Copies", {.on_message = on_copies, .on_cancel = on_cancel}},
 		{"Recover", {.on_message = on_recover, .on_cancel = on_cancel}},
+		{"Rebalance", {.on_message = on_rebalance}},
 	};
 
 	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));

@@ -4,7 +4,7 @@
 /* The state that the files of durable.h share. */
 
 #include <durable/files.h>
-#include <durable/registry.h>
+#include <durable/placement.h>
 #include <node/control/control_priv.h>
 #include <node/shard/shard.h>
 
@@ -24,6 +24,8 @@ struct durable_host {
 	uint32_t shard_count;
 	struct rp_durable_files *files;
 	struct rp_durable_registry registry;
+	struct rp_placement placement;
+	uint64_t refill_clock_ns; /**< The shards share this variable. */
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
 	bool ready;

@@ -332,9 +332,14 @@ static void check_durable(struct rp_control *ctl)
 
 	if (s->disk_full > 0 && s->queues > 0)
 		report(ctl, CONTROL_CONDITION_disk_full, 0,
-			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, so queues on disk refuse puts; consume messages or free space",
+			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, so queues on disk do without this node or refuse puts; consume messages or free space",
 			ctl->conf->data_dir);
-	if (ctl->durable.slow_ns != 0)
+	if (ctl->durable.write_us != 0)
+		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+			"synced writes have taken %u ms on this node and at most about %u ms on most others, so queues on disk do without this node where they can; give data_dir %.200s a faster disk",
+			ctl->durable.write_us / 1000, ctl->durable.others_write_us / 1000,
+			ctl->conf->data_dir);
+	else if (ctl->durable.slow_ns != 0)
 		report(ctl, CONTROL_CONDITION_slow_disk, 0,
 			"a write to the message log took %llu ms; give data_dir %.200s a faster disk",
 			ctl->durable.slow_ns / RP_NS_PER_MS, ctl->conf->data_dir);

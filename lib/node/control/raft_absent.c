@@ -16,6 +16,11 @@ int control_durable_admin_register(struct rp_admin *admin)
 	return 0;
 }
 
+uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *example)
+{
+	return 0;
+}
+
 void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 }

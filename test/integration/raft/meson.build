@@ -64,6 +64,15 @@ foreach name, args : {'quorum': ['quorum'], 'copies': ['copies'], 'single_node':
 		depends: [ringpostd, ringpostctl], suite: name == 'rolling/full' ? ['integration', 'long'] : 'integration',
 		timeout: name == 'rolling/full' ? 1800 : 300)
 endforeach
+slow_sync = shared_module('slow_sync', 'slow_sync.c')
+foreach name : ['rebalance', 'growth', 'racks', 'slow_follower', 'slow_dispatcher', 'full_follower', 'full_dispatcher']
+	test('integration/placement/' + name, find_program('placement.py'), args: [meson.project_build_root() / 'app', name, slow_sync],
+		depends: [ringpostd, ringpostctl], timeout: 600,
+		suite: name in ['rebalance', 'slow_follower'] ? 'integration' : ['integration', 'long'])
+endforeach
+# This test checks that the benchmark works. It does not judge the results.
+test('integration/bench/placement', find_program('../../../tools/bench'), args: ['placement', '--smoke', '--build', meson.project_build_root()],
+	depends: [ringpostd, ringpostctl, slow_sync], suite: ['integration', 'long'], timeout: 600)
 # Each case is SCENARIO/PROTOCOL/SIZE.
 backlog_cases = ['filters/nats/2048', 'retries/libringpost/2048', 'unacked/etcd/2048', 'jobs/libringpost/2048', 'memory/nats/2048']
 long_backlog_cases = ['status_page/nats/2048', 'replay/nats/2048', 'jobs/etcd/200000', 'unacked/etcd/200000']

@@ -167,6 +167,16 @@ static void restore_limits(unsigned node)
 	sim_set_limits(scenario.sim, node, &l);
 }
 
+/* The controller reacts to a node's new rack. Other moves come from an outdated view. */
+static bool move_queue(unsigned node)
+{
+	static const char *const racks[] = {"", "a", "a", "b"};
+
+	persist.nodes[node].rack = racks[random_below(RP_ARRAY_SIZE(racks))];
+	return world_move(&scenario.queues[one_in(2) ? random_below(scenario.queue_count) : 0],
+		world_random_node());
+}
+
 static bool may_aim(const struct queue *q)
 {
 	return scenario.aims_at_changes && scenario.level > LEVEL_NO_FAILURES &&
@@ -482,7 +492,10 @@ void faults_tamper(uint8_t *bytes, size_t length)
 
 static bool slow_down_disk(unsigned node)
 {
-	persist.nodes[node].disk_latency_ns = (one_in(2) ? 1 : 10) * SEC;
+	static const uint64_t latencies_ns[] = {200 * MS, SEC, 10 * SEC};
+
+	persist.nodes[node].disk_latency_ns =
+		latencies_ns[random_below(RP_ARRAY_SIZE(latencies_ns))];
 	return true;
 }
 
@@ -645,6 +658,7 @@ static const struct kind kinds[] = {
 	{"drains", LEVEL_NO_FAILURES, ANY, 3, drain, cancel_drain},
 	{"stops", LEVEL_NO_FAILURES, ANY, 2, stop, world_start},
 	{"reloads", LEVEL_NO_FAILURES, ANY, 1, reload, restore_limits},
+	{"moves and new racks", LEVEL_NO_FAILURES, RAFT, 4, move_queue},
 	{"slow nodes", LEVEL_NO_FAILURES, ANY, 1, slow_down, speed_up},
 	{"stream resets", LEVEL_NO_FAILURES, ANY, 3, reset_streams},
 	{"crashes of one node", LEVEL_CRASHES, ANY, 5, crash, world_start},

@@ -200,6 +200,8 @@ static void report_events(void)
 	report("damaged message logs found", persist_totals.damaged_logs);
 	report("swaps of records", persist_totals.swaps);
 	report("swaps with an unknown outcome", persist_totals.swaps_unknown);
+	report("moves of copies", persist_totals.copy_moves);
+	report("moves of dispatchers", persist_totals.dispatcher_moves);
 	report("writes of keys", totals.writes);
 	report("linearizable reads", totals.reads);
 	report("unsynced writes lost from Raft logs", totals.lost_writes);

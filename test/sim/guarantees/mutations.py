@@ -71,7 +71,7 @@ MUTATIONS = [
     (None, "a commit ignores the new set while a swap is open", "durable/leader.c",
      "sequence = RP_MIN(sequence, stored_by_all(dq, &l->proposal));", ";"),
     (None, "a follower joins the set before it has caught up", "durable/leader.c",
-     "remote->sequence == 0 || remote->sequence < l->committed ||",
+     "remote->sequence == 0 || remote->sequence < dq->leader->committed ||",
      "remote->state < REMOTE_FILLING ||"),
     (None, "the set shrinks below min_copies", "durable/leader.c",
      "if (same || next.count < wanted.min_copies ||", "if (same ||"),

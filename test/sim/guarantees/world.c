@@ -3,6 +3,7 @@
 /* Runs the cluster of a scenario, and acts as the cluster's operator. See world.h. */
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #include <queue/inspect.h>
 
@@ -432,6 +433,25 @@ void world_recover_queues(void)
 	}
 }
 
+bool world_move(const struct queue *q, unsigned node)
+{
+	struct rp_durable_record r = *persist_record(q->name);
+	struct member *via = random_member();
+	struct rp_durable_mail *swap;
+	uint64_t expected = r.version;
+
+	if (!via || r.count == 0 || r.move.to || rp_durable_record_is_memory(&r))
+		return false;
+	r.version = rp_rand_u64(&scenario.rand) | 2;
+	r.move.from = r.copy_set[random_below(r.count)].node;
+	r.move.to = harness.nodes[node].id;
+	swap = rp_durable_swap_mail(span_of(q->name), expected, &r);
+	rp_durable_registry_propose(&persist.nodes[via - harness.nodes].registry, swap, NULL);
+	via->run_ns = 0;
+	free(swap);
+	return true;
+}
+
 /* ---- Health ---- */
 
 static bool raft_is_healthy(void)
@@ -544,6 +564,9 @@ void world_create(const struct sim_hooks *clients, const struct world_hooks *hoo
 	persist_init(scenario.seed, has_raft() ? scenario.founders : 0, sim_node_id(0), &ops);
 	persist.file_bytes = scenario.file_bytes;
 	persist.interrupts_recovery = true;
+	persist.rebalance_ns = one_in(2) ? SEC : 0;
+	persist.stop_wait_ns = random_below(10 * SEC);
+	persist.refill_bytes_per_s = one_in(2) ? 1u << 20 : 0;
 	harness.hooks.failing = world_describe;
 	harness.snapshot_entries = 4 + (uint32_t)random_below(20);
 	/* The records must change even while the alarm NOSPACE refuses the keys of clients. */

@@ -81,6 +81,12 @@ void world_remove(unsigned node, bool replace);
  * was not on disk yet. */
 void world_recover_queues(void);
 
+/**
+ * Asks for the move of a random copy of a queue to a node, whether or not the move makes sense.
+ * Returns false if the queue's record takes no move now.
+ */
+bool world_move(const struct queue *q, unsigned node);
+
 /** Returns NULL if all nodes, Raft and all durable queues are healthy, or else the problem. */
 const char *world_problem(void);
 

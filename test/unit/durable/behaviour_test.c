@@ -863,6 +863,7 @@ static void a_refill_waits_for_a_congested_stream(void **state)
 static void a_refusal_names_what_a_follower_lacks(void **state)
 {
 	prepare(3, RP_QUEUE_DISK);
+	policy.min_copies = 3;
 	start_all();
 	put_many(0, 1);
 	cluster_run(c, SEC);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach name : ['files', 'format', 'safety']
+foreach name : ['files', 'format', 'plan', 'safety']
 	test('unit/durable/' + name,
 		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable, dep_cmocka]), suite: 'unit')
 endforeach
@@ -10,7 +10,9 @@ durable_sim_disk = declare_dependency(
 
 skip_without_libraft = ['-c', 'echo "skipped: the test needs libraft 0.22.1, and this build lacks it"; exit 77']
 if not dep_libraft.found()
-	test('unit/durable/behaviour', find_program('sh'), args: skip_without_libraft, suite: 'unit')
+	foreach name : ['behaviour', 'placement']
+		test('unit/durable/' + name, find_program('sh'), args: skip_without_libraft, suite: 'unit')
+	endforeach
 	subdir_done()
 endif
 
@@ -21,4 +23,7 @@ test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', 'world.c',
 		dependencies: [durable_persist, queue_cluster, dep_cmocka],
 		link_args: ['-Wl,--wrap=checksum_add', '-Wl,--wrap=rp_durable_flush']),
+	suite: 'unit', timeout: 300)
+test('unit/durable/placement',
+	executable('durable_placement_test', 'placement_test.c', 'world.c', dependencies: [durable_persist, queue_cluster, dep_cmocka]),
 	suite: 'unit', timeout: 300)

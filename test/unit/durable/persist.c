@@ -411,6 +411,10 @@ static void agree(const struct rp_durable_mail *m)
 
 	r->record = (struct rp_durable_record){0};
 	rp_span_write((uint8_t *)&r->record, m->record);
+	if (r->record.move.to && !old.move.to) {
+		persist_totals.dispatcher_moves += r->record.move.from == old.dispatcher;
+		persist_totals.copy_moves += r->record.move.from != old.dispatcher;
+	}
 	if (persist.ops->record_changed && r->record.version != old.version)
 		persist.ops->record_changed(r->name, &old);
 }
@@ -460,19 +464,37 @@ static struct mail *post(struct persist_disk *disk)
 	return m;
 }
 
+static bool is_connected(void *ctx, uint64_t node)
+{
+	const struct rp_durable *d = ((struct persist_node *)ctx)->disks[0].durable;
+	const struct peer *peer = d ? peer_find(d->qs, node) : NULL;
+
+	return peer && peer->reachable;
+}
+
+static bool is_zoned(void *ctx, struct rp_span queue)
+{
+	return false;
+}
+
 static void on_member_started(struct member *n)
 {
+	static const struct rp_placement_ops ops = {is_connected, is_zoned};
 	struct persist_node *control = &persist.nodes[index_of(n)];
 
 	control->tick_ns = 0;
 	control->ready = false;
 	rp_durable_registry_init(&control->registry, n->raft, NULL, NULL);
+	rp_placement_init(&control->placement, &control->registry, n->id, &ops, control);
 }
 
 static void on_member_ran(struct member *n)
 {
 	struct persist_node *control = &persist.nodes[index_of(n)];
 	const struct rp_raft_status *status = rp_raft_status(n->raft);
+	const struct rp_placement_options options = {
+		control->rack ?: "", "", persist.rebalance_ns, persist.stop_wait_ns};
+	struct rp_durable_settings settings = {0};
 	struct rp_durable_mail *record;
 
 	while ((record = rp_durable_registry_next(&control->registry))) {
@@ -485,12 +507,15 @@ static void on_member_ran(struct member *n)
 	persist.applied = RP_MAX(persist.applied, n->applied);
 	if (!(status->ready || status->restored) || harness.now_ns < control->tick_ns)
 		return;
+	rp_placement_tick(&control->placement, &options, &settings, harness.now_ns);
+	n->run_ns = harness.now_ns;
 	for (unsigned i = 0; i < control->shards; i++) {
 		struct mail *m = post(&control->disks[i]);
 
+		m->settings = settings;
+		m->settings.refill_bytes_per_s = persist.refill_bytes_per_s;
 		m->settings.queues_max = persist.queues_max;
 		m->settings.reserve_bytes = persist.capacity_bytes / 4 ?: RESERVE_BYTES;
-		rp_durable_registry_nodes(&control->registry, &m->settings);
 		m->free_bytes = free_bytes_of(index_of(n));
 		m->becomes_ready = status->ready && !control->ready;
 	}
@@ -557,8 +582,12 @@ static uint64_t read_mail(struct persist_disk *disk, uint64_t now_ns)
 			rp_durable_set_record(
 				disk->durable, m->record->name, m->record->record, now_ns);
 		} else {
+			struct rp_durable_vitals vitals;
+
 			rp_durable_configure(disk->durable, &m->settings);
 			rp_durable_set_free_bytes(disk->durable, m->free_bytes);
+			vitals = rp_durable_vitals(disk->durable, now_ns);
+			rp_placement_add_vitals(&persist.nodes[disk->node].placement, &vitals);
 		}
 		if (m->becomes_ready)
 			rp_durable_set_ready(disk->durable, now_ns);
@@ -570,8 +599,8 @@ static uint64_t read_mail(struct persist_disk *disk, uint64_t now_ns)
 static struct rp_durable *create(struct persist_disk *disk, struct rp_queues *qs)
 {
 	static const struct rp_durable_ops ops = {on_swap, on_submit, on_perform};
-	const struct rp_durable_config config = {
-		harness.nodes[disk->node].disk.id, persist.file_bytes, persist.scrub_ns};
+	const struct rp_durable_config config = {harness.nodes[disk->node].disk.id,
+		persist.file_bytes, persist.scrub_ns, &persist.nodes[disk->node].refill_clock_ns};
 
 	return rp_durable_create(qs, &config, &ops, disk);
 }
@@ -675,6 +704,7 @@ void persist_init(
 	persist = (struct persist){.ops = ops,
 		.file_bytes = 64u << 10,
 		.queues_max = PERSIST_RECORDS_MAX,
+		.stop_wait_ns = 300 * RP_NS_PER_S,
 		.scrub_ns = 5 * RP_NS_PER_S};
 	for (unsigned i = 0; i < PERSIST_NODES_MAX; i++)
 		persist.nodes[i].disk_latency_ns = PERSIST_DISK_LATENCY_NS;
@@ -728,6 +758,7 @@ bool persist_is_healthy(const char *queue)
 	unsigned node = persist_dispatcher(queue);
 
 	return node < PERSIST_NODES_MAX && persist_durable(node, queue) &&
-	       r->count == r->storage.copies && persist_info(node, queue).state == RP_DURABLE_OK &&
+	       r->count == r->storage.copies && !r->move.to &&
+	       persist_info(node, queue).state == RP_DURABLE_OK &&
 	       persist_info(node, queue).epoch == r->epoch;
 }

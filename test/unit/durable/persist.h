@@ -10,7 +10,7 @@
  * supplies the engines and the clock. The owners are world.c and test/sim/guarantees/world.c.
  */
 
-#include <durable/registry.h>
+#include <durable/placement.h>
 
 #include "harness.h"
 #include "sim_disk.h"
@@ -65,8 +65,11 @@ struct persist_node {
 	struct persist_disk disks[PERSIST_SHARDS_MAX];
 	uint64_t disk_latency_ns;
 	struct rp_durable_registry registry; /**< Valid while the node's Raft member runs. */
-	uint64_t tick_ns;		     /**< The next update of the settings. */
-	bool ready; /**< The shards have been told that the records are current. */
+	struct rp_placement placement;
+	const char *rack; /**< May be NULL. */
+	uint64_t refill_clock_ns;
+	uint64_t tick_ns; /**< The next update of the settings. */
+	bool ready;	  /**< The shards have been told that the records are current. */
 };
 
 extern struct persist {
@@ -78,6 +81,7 @@ extern struct persist {
 	uint64_t recovery_bytes_max; /**< The most memory that message bodies have had during a
 					start. */
 	uint64_t scrub_ns;
+	uint64_t rebalance_ns, stop_wait_ns, refill_bytes_per_s; /**< The options of all nodes. */
 	bool interrupts_recovery; /**< The power sometimes fails again during a start. */
 	uint64_t applied;	  /**< The highest Raft index that any member has applied. */
 	/** The records at that index. */
@@ -90,6 +94,7 @@ extern struct persist {
 /** The counts of events, summed over all simulations of the process. */
 extern struct persist_totals {
 	uint64_t swaps, swaps_unknown; /**< The second count has the swaps that have timed out. */
+	uint64_t copy_moves, dispatcher_moves; /**< The moves that the records have shown. */
 	uint64_t lost_writes, torn_writes, failed_writes, damaged_logs;
 	uint64_t undone_deletions, interrupted_recoveries, compactions;
 	uint64_t interrupted_steps[PERSIST_STEP_COUNT]; /**< Crashes during each step. */

@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The placement of durable queues. docs/internals/placement.md describes the design.
+ *
+ * Every node keeps a *report* in a hidden key of the Raft store: its rack, its zone, and the state
+ * of its disk. Every node passes the reports of all nodes to its shards, which choose replacements
+ * for lost copies. On the Raft leader, the *controller* also asks the planner (plan.h) for moves,
+ * and writes a few at a time into the records of the queues.
+ *
+ * The module is sans-I/O, runs on the thread of the Raft member, and exists only in a build with
+ * libraft. The caller runs the member after each call that may propose.
+ */
+
+#include <durable/plan.h>
+#include <durable/registry.h>
+
+/** The controller starts no move while this many are in progress. */
+#define RP_PLACEMENT_MOVES_MAX 8
+
+/** The questions that the owner answers. */
+struct rp_placement_ops {
+	/** Returns true if this node is connected to another node. */
+	bool (*reaches)(void *ctx, uint64_t node);
+	/** Returns true if the zone rules keep a queue within one zone. */
+	bool (*is_zoned)(void *ctx, struct rp_span queue);
+};
+
+/** The options of the node. */
+struct rp_placement_options {
+	const char *rack, *zone; /**< May be empty. */
+	uint64_t rebalance_ns; /**< The pause between two runs of the controller; 0 for no runs. */
+	uint64_t stop_wait_ns; /**< How long a node is awaited after a planned stop. */
+};
+
+/** The value of a node's hidden key. Integers are little-endian. */
+struct RP_PACKED rp_placement_report {
+	uint32_t rack, zone; /**< The hashes of the names, or 0. */
+	uint32_t write_us;   /**< The usual duration of a synced write, roughly; 0 if unknown. */
+	uint8_t flags;	     /**< RP_PLACE_SLOW and RP_PLACE_FULL. */
+};
+
+/** One node's part in the placement. Other modules only read the fields up to `moves_started`. */
+struct rp_placement {
+	struct rp_placement_report report; /**< What this node reports. */
+	uint32_t others_write_us; /**< The figure with which this node compares its disk. */
+	uint64_t moves_started;
+
+	struct rp_durable_registry *registry;
+	uint64_t node;
+	const struct rp_placement_ops *ops;
+	void *ctx;
+
+	/* This node's disk. */
+	bool has_report;
+	struct rp_durable_vitals vitals; /**< What the shards have found since the last tick. */
+	uint32_t write_us;		 /**< The latest measurement. */
+	/** The times since which the measurements contradict the parts of the report. */
+	uint64_t faster_ns, slow_ns, full_ns;
+
+	/** The nodes that have a stop intent, or have just returned. */
+	struct rp_placement_stop {
+		uint64_t node, since_ns, seen_ns;
+	} stops[RP_DURABLE_NODES_MAX];
+
+	/** The copies of each node, as of a value of rp_durable_registry.changes. */
+	struct rp_durable_settings counted;
+	uint64_t counted_changes;
+
+	/* The controller. */
+	bool is_running;
+	uint32_t available;  /**< A bit for each node that was available at the last tick. */
+	uint64_t waiting_ns; /**< The start of the pause before the next run. */
+	uint32_t first;	     /**< For rp_plan.first. */
+	/** The latest moves of this run. A move that a later version still needs has failed. */
+	struct rp_placement_attempt {
+		uint64_t uid, version;
+		struct rp_durable_move move;
+	} attempts[8 * RP_PLACEMENT_MOVES_MAX];
+};
+
+/** Prepares the module, which needs no cleanup. `registry`, `ops` and `ctx` must outlive `p`. */
+void rp_placement_init(struct rp_placement *p, struct rp_durable_registry *registry, uint64_t node,
+	const struct rp_placement_ops *ops, void *ctx);
+
+/** Takes the result of rp_durable_vitals() of one shard, for the next tick. */
+void rp_placement_add_vitals(struct rp_placement *p, const struct rp_durable_vitals *vitals);
+
+/**
+ * Updates this node's report, and runs the controller. Call this function about once a second.
+ *
+ * @param settings Receives the nodes with their places and loads, and `has_leader`.
+ * @param now_ns The monotonic time.
+ */
+void rp_placement_tick(struct rp_placement *p, const struct rp_placement_options *options,
+	struct rp_durable_settings *settings, uint64_t now_ns);
+
+/** A move of a plan. */
+struct rp_placement_move {
+	struct rp_span queue; /**< Valid until the store changes. */
+	struct rp_durable_move move;
+	bool moves_dispatcher, moves_copy;
+	enum rp_plan_reason reason;
+};
+
+/** Calls `fn` for each move that a run of the controller would start from now on, in order. */
+void rp_placement_plan(
+	struct rp_placement *p, void (*fn)(void *ctx, const struct rp_placement_move *), void *ctx);
+
+/** Starts a run of the controller at once. This node must be the Raft leader. */
+void rp_placement_rebalance(struct rp_placement *p);
+
+/**
+ * Counts the queues of this dispatcher that have two copies in one rack, which no move can change.
+ *
+ * @param example Receives the name of one such queue, which is valid until the store changes.
+ */
+uint32_t rp_placement_count_shared_racks(struct rp_placement *p, struct rp_span *example);

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures the publishes to a queue with three copies on disk, before and after one follower's disk becomes slow or full.
+
+One NATS client at the dispatcher publishes 100 bytes, waits for the confirmation, and pauses for 5 ms. The second
+measurement starts ten seconds after the fault, and the client keeps publishing meanwhile. A slow disk takes 100 ms longer
+for each sync. The files are in the folder that TMPDIR selects, except that each node has a tmpfs when a disk becomes full.
+"""
+import statistics
+import sys
+import time
+
+from . import ROOT, results
+from .results import Target
+
+sys.path.append(str(ROOT / 'test/integration/raft'))
+import bulk  # noqa: E402
+import disks  # noqa: E402
+
+FAULTS = {'slow': lambda node: disks.slow_down(node, 100), 'full': disks.fill}
+SETTLE_S = 10
+TARGETS = [Target(f'median publish ten seconds after a follower became {name} / before', name, 'ratio', '≤', 1.5) for name in FAULTS]
+
+
+def publish(client, seconds):
+    """Returns the median duration of a publish in microseconds, and the number of refusals."""
+    times, refused, end = [], 0, time.monotonic() + seconds
+    while (began := time.monotonic()) < end:
+        refused += len(client.try_publish([(b'Q.x', bytes(100))])[1])
+        times.append(time.monotonic() - began)
+        time.sleep(0.005)
+    return statistics.median(times) * 1e6, refused
+
+
+def measure(args, name):
+    library = args.build / 'test/integration/raft/libslow_sync.so'
+    with disks.make_cluster(args.build / 'app', library, name == 'full', election_timeout=1000, heartbeat_interval=100) as c:
+        c.join()
+        # The node of the first publish becomes the dispatcher.
+        client = bulk.Client(c.nodes[0])
+        client.create('Q', 'file', 3)
+        client.fill('Q', 1)
+        bulk.wait_served(c, ['Q'])
+        before, _ = publish(client, args.seconds)
+        FAULTS[name](c.nodes[2])
+        first, refused = publish(client, 2)
+        refused += publish(client, SETTLE_S - 2)[1]
+        after, refused_after = publish(client, args.seconds)
+        assert refused_after == 0, f'{refused_after} publishes were refused ten seconds after the fault'
+        return {'before': before, 'first': first, 'after': after, 'ratio': after / before, 'refused': refused}
+
+
+def add_arguments(parser):
+    results.add_arguments(parser, list(FAULTS), seconds=3)
+
+
+def run(args):
+    names, found = args.only or list(FAULTS), results.prepare(args)
+    for name in names * args.runs:
+        found.wait_until_quiet()
+        found.add(name, measure(args, name))
+    lines = [__doc__.split('\n\n')[1].strip(), '',
+             '| disk | median publish before, µs | in the first two seconds | after ten seconds | publishes refused |', '|---|---|---|---|---|']
+    lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |' for name in names]
+    return found.finish('placement', 'A slow or full follower', lines, [t for t in TARGETS if t.name in names])
