@@ -138,9 +138,6 @@ static void page_submit(struct rp_admin *admin, struct rp_grpc_call *call,
 	if (!rp_queue_name_is_valid(request.name)) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name must have 1 to 255 bytes and no slash");
-	} else if (admin->ops->uses_store(admin->ctx, request.name)) {
-		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
-			"ringpost: a policy keeps the queue in the Redis backend; change queues.policies");
 	} else if (!rp_service_has_space(service, &request)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"ringpost: the ring to the shard is full; try again");
