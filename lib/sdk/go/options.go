@@ -5,18 +5,21 @@
 package ringpost
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
 )
 
 const (
-	nameBytesMax    = 255 // of a queue's name, a message key, an error code or a list of capabilities
+	nameBytesMax    = 255 // of a queue's name, a message key, an attribute, an error code or a list of capabilities
 	needsMax        = 16
 	headerBytesMax  = 60000
 	slotsMax        = 65535
+	delayMax        = (1<<32 - 1) * time.Millisecond
 	attributePrefix = "Ringpost-"
 )
 
@@ -77,9 +80,34 @@ func WithHeaders(headers map[string][]string) HeaderOption {
 	})
 }
 
-// WithPriority sets the job's priority, from 0 to 9. Jobs with a higher priority run first.
-func WithPriority(priority int) JobOption {
+// WithPriority sets the priority of a job or a message, from 0 to 9. A higher priority is delivered first.
+func WithPriority(priority int) HeaderOption {
 	return attribute("Priority", strconv.Itoa(priority), checkRange("the priority", priority, 0, 9))
+}
+
+// WithDelay keeps a job or a message in its queue for at least this time, which may be up to 49 days. A negative delay,
+// such as [time.Until] gives for the past, is no delay. The deadline of a job includes the delay.
+func WithDelay(delay time.Duration) HeaderOption {
+	if delay <= 0 {
+		return WithHeaders(nil)
+	}
+	var err error
+	if delay > delayMax {
+		err = errorf(CodeInvalidArgument, "the delay is %v, but must be at most %v", delay, delayMax)
+	}
+	return attribute("Delay-Ms", strconv.FormatInt((delay-1).Milliseconds()+1, 10), err)
+}
+
+// WithGroup puts a job or a message into a message group, such as a tenant. Groups take turns, and each group keeps its
+// order. The name has 1 to 255 bytes.
+func WithGroup(name string) HeaderOption {
+	return attribute("Group", name, checkAttribute("group", name))
+}
+
+// WithAffinity prefers the worker that last had this key, such as a conversation, if that worker has a free slot. The key
+// has 1 to 255 bytes.
+func WithAffinity(key string) HeaderOption {
+	return attribute("Affinity", key, checkAttribute("affinity key", key))
 }
 
 // WithNeed gives the job only to a worker that has all these capabilities. The job is refused with [CodeNoWorker] if there
@@ -108,11 +136,7 @@ func WithMaxBytes(limit int) JobOption {
 
 // WithKey sets the message key, which the consumer finds in [Job.Key]. The default is a unique key.
 func WithKey(key string) PublishOption {
-	err := checkName("message key", key)
-	if err == nil && (strings.ContainsAny(key, "\r\n") || strings.Trim(key, " \t") != key) {
-		err = errorf(CodeInvalidArgument, "message key %q must not contain a line break, or start or end with white space", key)
-	}
-	return attribute("Key", key, err)
+	return attribute("Key", key, cmp.Or(checkName("message key", key), checkAttribute("message key", key)))
 }
 
 // WithSlots sets how many jobs and messages the worker handles at the same time. The default is 1.
@@ -159,6 +183,15 @@ func checkName(what, name string) error {
 	if name == "" || len(name) > nameBytesMax || strings.ContainsAny(name, "/\x00") || !utf8.ValidString(name) {
 		return errorf(CodeInvalidArgument, "%s %q must have 1 to %d bytes of UTF-8, without a slash or a zero byte",
 			what, name, nameBytesMax)
+	}
+	return nil
+}
+
+// checkAttribute refuses a text that a header would not carry without a change.
+func checkAttribute(what, text string) error {
+	if text == "" || len(text) > nameBytesMax || strings.ContainsAny(text, "\r\n\x00") || strings.Trim(text, " \t") != text {
+		return errorf(CodeInvalidArgument, "%s %q must have 1 to %d bytes, without a line break, a zero byte or white space at its ends",
+			what, text, nameBytesMax)
 	}
 	return nil
 }

@@ -197,8 +197,11 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
                 wrong = [{"queue": q} for q in ("", "a/b", "q" * 256, b"q", None, [])] + [
                     {"data": "text"}, {"data": 5}, {"data": None}, {"timeout": 0}, {"timeout": float("nan")},
                     {"timeout": "5"}, {"headers": {"a b": "c"}}, {"headers": {"a": "b\r\n"}}, {"headers": {"a": 1}},
-                    {"headers": {"ringpost-need": "x"}}, {"headers": ["a"]}, {"headers": {"a": "x" * 60000}}]
-                for_jobs = [{"priority": 10}, {"priority": 1.5}, {"need": ["a,b"]}, {"need": [1]}, {"need": 1},
+                    {"headers": {"ringpost-need": "x"}}, {"headers": ["a"]}, {"headers": {"a": "x" * 60000}},
+                    {"priority": 10}, {"priority": 1.5}, {"delay": -1}, {"delay": float("nan")}, {"delay": 1e7},
+                    {"delay": "5"}, {"group": ""}, {"group": 7}, {"group": "a "}, {"affinity": "\u20ac" * 86},
+                    {"affinity": "a\r\nb: c"}]
+                for_jobs = [{"need": ["a,b"]}, {"need": [1]}, {"need": 1},
                             {"need": list("abcdefghijklmnopq")}, {"wait": "yes"}]
                 for method, arguments in [*itertools.product((rp.call, rp.stream), wrong + for_jobs),
                                           *itertools.product([rp.publish], [*wrong, {"key": ""}, {"key": "a\nb"}])]:
@@ -259,6 +262,51 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
 
 
 class BlockingClient(unittest.TestCase):
+    """The blocking client passes its arguments to the client for asyncio, so these tests cover both."""
+
+    def test_priorities_groups_and_delays_order_messages(self):
+        order = []
+
+        def handle(job):
+            order.append((job.data, job.headers))
+            if len(order) == 6:
+                rp.stop()
+
+        with ringpost.connect_blocking(URL) as rp:
+            rp.publish("order", b"late", priority=9, delay=3600)
+            for data, group in ((b"a1", "a/\u20ac"), (b"a2", "a/\u20ac"), (b"a3", "a/\u20ac"), (b"b1", "b" * 255)):
+                rp.publish("order", data, group=group)
+            rp.publish("order", b"high", priority=8)
+            rp.publish("order", b"a4", group="a/\u20ac", delay=0.0001)
+            rp.work("order", handle)
+        self.assertEqual(order, [(data, {}) for data in (b"high", b"a1", b"b1", b"a2", b"a3", b"a4")])
+
+    def test_priorities_groups_and_delays_order_jobs(self):
+        order = []
+        with ringpost.connect_blocking(URL) as rp, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            streams = [rp.stream("turns", data, timeout=7200, **attributes) for data, attributes in (
+                (b"late", {"priority": 9, "delay": 3600}), (b"a1", {"group": "a"}), (b"a2", {"group": "a"}),
+                (b"b1", {"group": "b"}), (b"high", {"priority": 8}))]
+            # The refusal shows that the queue has the earlier jobs.
+            self.assertRaisesRegex(ringpost.JobError, "NO_WORKER", rp.call, "turns", fail_fast=True)
+            pool.submit(rp.work, "turns", lambda job: order.append(job.data))
+            for stream in streams[1:]:
+                list(stream)
+            self.assertEqual(order, [b"high", b"a1", b"b1", b"a2"])
+            start = time.monotonic()
+            rp.call("turns", delay=0.2, timeout=WAIT_S)
+            self.assertGreater(time.monotonic() - start, 0.19)
+            rp.stop()
+
+    def test_affinity_keeps_a_key_on_its_worker(self):
+        with ringpost.connect_blocking(URL) as rp, concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for name in "ab":
+                pool.submit(rp.work, "sticky", lambda _, name=name: name.encode(), slots=8, capabilities=name)
+                rp.call("sticky", need=name, wait=True, affinity=name, timeout=WAIT_S)
+            self.assertEqual(b"".join(rp.call("sticky", affinity=key) for key in "aaabbb"), b"aaabbb")
+            self.assertEqual([b"".join(rp.stream("sticky", affinity=key)) for key in "bbaa"], [b"b", b"b", b"a", b"a"])
+            rp.stop()
+
     def test_threads_share_a_client(self):
         cancelled, consumed = threading.Event(), threading.Event()
 

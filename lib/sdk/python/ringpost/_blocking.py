@@ -73,26 +73,30 @@ class BlockingClient:
             self._loop.close()
 
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
-               headers: Mapping[str, str] | None = None, priority: int | None = None, need: str | Iterable[str] = (),
+               headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+               group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
                wait: bool = False, fail_fast: bool = False) -> "BlockingStream":
         """Submits a job, and returns its chunks for `for`. See Client.stream()."""
         async def submit() -> Stream:
-            return self._client.stream(queue, data, timeout=timeout, headers=headers, priority=priority, need=need,
-                                       wait=wait, fail_fast=fail_fast)
+            return self._client.stream(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
+                                       group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast)
 
         return BlockingStream(self, self._run(submit()))
 
     def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
-             headers: Mapping[str, str] | None = None, priority: int | None = None, need: str | Iterable[str] = (),
+             headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+             group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
              wait: bool = False, fail_fast: bool = False) -> bytes:
         """Submits a job, and returns its chunks joined. See Client.call()."""
-        return self._run(self._client.call(queue, data, timeout=timeout, headers=headers, priority=priority, need=need,
-                                           wait=wait, fail_fast=fail_fast))
+        return self._run(self._client.call(queue, data, timeout=timeout, headers=headers, priority=priority, delay=delay,
+                                           group=group, affinity=affinity, need=need, wait=wait, fail_fast=fail_fast))
 
     def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
-                headers: Mapping[str, str] | None = None, timeout: float = 30) -> None:
+                headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+                group: str | None = None, affinity: str | None = None, timeout: float = 30) -> None:
         """Publishes a plain message, and returns when the queue has the message. See Client.publish()."""
-        self._run(self._client.publish(queue, data, key=key, headers=headers, timeout=timeout))
+        self._run(self._client.publish(queue, data, key=key, headers=headers, priority=priority, delay=delay,
+                                       group=group, affinity=affinity, timeout=timeout))
 
     def work(self, queue: str, handler: Handler, *, slots: int = 1, capabilities: str | Iterable[str] = ()) -> None:
         """Runs `handler` for each job and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""

@@ -79,7 +79,8 @@ class Client:
             await requester.connection.close()
 
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
-               headers: Mapping[str, str] | None = None, priority: int | None = None, need: str | Iterable[str] = (),
+               headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+               group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
                wait: bool = False, fail_fast: bool = False) -> Stream:
         """Submits a job, and returns its chunks for `async for`. Leaving the loop cancels the job.
 
@@ -90,6 +91,9 @@ class Client:
                 policy job_ttl_ms, which is 30 seconds unless configured.
             headers: Names and values for the worker.
             priority: From 0 to 9, higher first. The default is the queue's priority.
+            delay: The seconds before which no worker gets the job. `timeout` includes the delay.
+            group: The message group, such as a tenant. Groups take turns, and each group keeps its order.
+            affinity: A key, such as a conversation. The worker that last had the key is preferred if it has a free slot.
             need: The capabilities that the worker must have.
             wait: Accept the job even if no worker has those capabilities yet.
             fail_fast: Refuse the job if the queue has no worker.
@@ -97,11 +101,13 @@ class Client:
         Raises:
             JobError: The loop raises this exception if the job was refused or has failed.
         """
-        return Stream(self._submit(queue, data, timeout, _protocol.job_headers(headers, priority, need, wait, fail_fast)))
+        attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
+        return Stream(self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)))
 
     async def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
-                   headers: Mapping[str, str] | None = None, priority: int | None = None,
-                   need: str | Iterable[str] = (), wait: bool = False, fail_fast: bool = False) -> bytes:
+                   headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+                   group: str | None = None, affinity: str | None = None, need: str | Iterable[str] = (),
+                   wait: bool = False, fail_fast: bool = False) -> bytes:
         """Submits a job, and returns its chunks joined. Cancelling the task cancels the job.
 
         The arguments are those of stream().
@@ -109,11 +115,12 @@ class Client:
         Raises:
             JobError: The job was refused or has failed.
         """
-        attributes = _protocol.job_headers(headers, priority, need, wait, fail_fast)
-        return await self._submit(queue, data, timeout, attributes).join()
+        attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
+        return await self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)).join()
 
     async def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
-                      headers: Mapping[str, str] | None = None, timeout: float = 30) -> None:
+                      headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
+                      group: str | None = None, affinity: str | None = None, timeout: float = 30) -> None:
         """Publishes a plain message, and returns when the queue has the message.
 
         Args:
@@ -121,6 +128,7 @@ class Client:
             data: The message's body.
             key: The message key. The default is a unique key.
             headers: Names and values for the consumer.
+            priority, delay, group, affinity: As for stream().
             timeout: The seconds to wait for a node and for its confirmation.
 
         Raises:
@@ -128,11 +136,9 @@ class Client:
         """
         subject = f"$RP.PUB.{_protocol.escape(_protocol.check_name('queue', queue))}"
         body = _protocol.check_bytes("data", data)
-        attributes = _protocol.check_headers(headers)
+        attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
         if key is not None:
-            if _protocol.check_name("key", key) != key.strip() or "\r" in key or "\n" in key:
-                raise ValueError(f"key {key!r} must not contain a line break, or begin or end with white space")
-            attributes["Ringpost-Key"] = key
+            attributes["Ringpost-Key"] = _protocol.check_attribute("key", _protocol.check_name("key", key))
         deadline = time.monotonic() + _protocol.check_timeout(timeout)
         connection = self._connected().connection
         while True:

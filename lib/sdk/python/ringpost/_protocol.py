@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Encodes the values of docs/reference/nats-jobs.md, and checks the application's arguments."""
 import functools
+import math
 import re
 from collections.abc import Iterable, Mapping
 
@@ -14,6 +15,7 @@ _NAME_BYTES = 255
 _HEADER_BYTES = 60000
 _NEEDS = 16
 _TIMEOUT_S = (1 << 40) // 1000
+_DELAY_S = (1 << 32) // 1000
 _ESCAPED = re.compile(rb"[^A-Za-z0-9_:-]")
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _CAPABILITY = re.compile(r"[^,;/\x00-\x20\x7f]+")
@@ -140,12 +142,37 @@ def header_bytes(headers: Mapping[str, str]) -> int:
     return sum(len(name) + len(value.encode()) + 4 for name, value in headers.items())
 
 
-def job_headers(headers: Mapping[str, str] | None, priority: int | None, need: str | Iterable[str], wait: bool,
-                fail_fast: bool) -> dict[str, str]:
-    """Returns the application's headers together with those that carry a job's attributes."""
+def check_attribute(what: str, value: str) -> str:
+    """Returns a text that a header carries without a change."""
+    if not isinstance(value, str):
+        raise TypeError(f"{what} must be a str, not {type(value).__name__}")
+    if not 0 < len(value.encode()) <= _NAME_BYTES or value != value.strip() or any(c in value for c in "\r\n\0"):
+        raise ValueError(f"{what} must have 1 to {_NAME_BYTES} bytes, without a line break, a zero byte or white space "
+                         f"at its ends, but is {value!r}")
+    return value
+
+
+def message_headers(headers: Mapping[str, str] | None, priority: int | None, delay: float, group: str | None,
+                    affinity: str | None) -> dict[str, str]:
+    """Returns the application's headers together with those that carry the scheduling attributes."""
     result = check_headers(headers)
     if priority is not None:
         result["Ringpost-Priority"] = str(check_integer("priority", priority, 0, 9))
+    if not isinstance(delay, (int, float)) or isinstance(delay, bool):
+        raise TypeError(f"delay must be a number of seconds, not {type(delay).__name__}")
+    if delay:
+        if not 0 < delay <= _DELAY_S:
+            raise ValueError(f"delay must be from 0 to {_DELAY_S} seconds, but is {delay}")
+        result["Ringpost-Delay-Ms"] = str(math.ceil(delay * 1000))
+    if group is not None:
+        result["Ringpost-Group"] = check_attribute("group", group)
+    if affinity is not None:
+        result["Ringpost-Affinity"] = check_attribute("affinity", affinity)
+    return result
+
+
+def job_headers(result: dict[str, str], need: str | Iterable[str], wait: bool, fail_fast: bool) -> dict[str, str]:
+    """Adds the attributes that only a job has to a result of message_headers(), and returns that result."""
     if need != () and (names := check_capabilities("need", need)):
         if len(names) > _NEEDS:
             raise ValueError(f"need may have {_NEEDS} capabilities, but has {len(names)}")

@@ -115,6 +115,46 @@ func expectEcho(t *testing.T, client *ringpost.Client, queue string) {
 	}
 }
 
+func TestPrioritiesGroupsAndDelays(t *testing.T) {
+	client, ctx := connect(t, os.Getenv("RP_NATS")), t.Context()
+	must(t, client.Publish(ctx, "order", []byte("late"), ringpost.WithPriority(9), ringpost.WithDelay(time.Hour)))
+	for _, name := range []string{"a1", "a2", "b1"} {
+		must(t, client.Publish(ctx, "order", []byte(name), ringpost.WithGroup(name[:1]), ringpost.WithDelay(-time.Hour)))
+	}
+	must(t, client.Publish(ctx, "order", []byte("high"), ringpost.WithPriority(8)))
+	order := make(chan string, 8)
+	serve(t, client, "order", func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		order <- string(job.Data)
+		return nil, nil
+	})
+	for _, expected := range []string{"high", "a1", "b1", "a2"} {
+		if got := <-order; got != expected {
+			t.Fatalf("the worker got %s instead of %s", got, expected)
+		}
+	}
+	start := time.Now()
+	_, err := client.Call(ctx, "order", nil, ringpost.WithDelay(200*time.Millisecond))
+	must(t, err)
+	if waited := time.Since(start); waited < 190*time.Millisecond {
+		t.Errorf("the delayed job has ended after %v", waited)
+	}
+}
+
+func TestAffinityKeepsAKeyOnItsWorker(t *testing.T) {
+	client, ctx := connect(t, os.Getenv("RP_NATS")), t.Context()
+	for _, name := range []string{"a", "b"} {
+		serve(t, client, "sticky", func(context.Context, *ringpost.Job) ([]byte, error) { return []byte(name), nil },
+			ringpost.WithSlots(8), ringpost.WithCapabilities(name))
+		_, err := client.Call(ctx, "sticky", nil, ringpost.WithNeed(name), ringpost.WithWait(), ringpost.WithAffinity(name))
+		must(t, err)
+	}
+	for _, key := range strings.Split("aaabbb", "") {
+		if worker, err := client.Call(ctx, "sticky", nil, ringpost.WithAffinity(key)); string(worker) != key {
+			t.Errorf("the key %s went to the worker %q, %v", key, worker, err)
+		}
+	}
+}
+
 func TestWrongArgumentsSendNothing(t *testing.T) {
 	p := newProxy(t)
 	client, ctx := connect(t, p.url), t.Context()
@@ -128,6 +168,8 @@ func TestWrongArgumentsSendNothing(t *testing.T) {
 		nil, ringpost.WithPriority(10), ringpost.WithPriority(-1), ringpost.WithNeed("a,b"), ringpost.WithNeed(""),
 		ringpost.WithNeed(strings.Split("abcdefghijklmnopq", "")...), ringpost.WithMaxBytes(0), ringpost.WithHeader("a b", ""),
 		ringpost.WithHeader("ringpost-wait", "true"), ringpost.WithHeader("a", "\n"), ringpost.WithHeader("a", strings.Repeat("v", 60000)),
+		ringpost.WithDelay(50 * 24 * time.Hour), ringpost.WithGroup(""), ringpost.WithGroup("a "), ringpost.WithAffinity("a\r\nb: c"),
+		ringpost.WithAffinity(strings.Repeat("k", 256)),
 	} {
 		_, err := client.Call(ctx, "q", nil, option)
 		expect(t, err, ringpost.CodeInvalidArgument, "")
