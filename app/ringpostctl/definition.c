@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The commands for definitions and quotas (docs/reference/definitions.md): `queue set`, `queue
- * unset` and `quotas`. A change reads the key and writes the key back by compare-and-swap.
+ * The commands for definitions and quotas (docs/reference/definitions.md): `queue set`, `unset`,
+ * `pause` and `resume`, and `quotas`. A change reads the key and writes the key back by
+ * compare-and-swap.
  */
 
 #include <inttypes.h>
@@ -171,7 +172,8 @@ static int swap(struct client *c, const char *key, const Mvccpb__KeyValue *old, 
 }
 
 /* Returns an exit status, or -1 if somebody else has changed the definition meanwhile. */
-static int change_once(struct client *c, const struct options *o, const char *key, bool sets)
+static int change_once(
+	struct client *c, const struct options *o, const char *key, bool sets, bool prints)
 {
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	Etcdserverpb__RangeResponse *r;
@@ -196,7 +198,7 @@ static int change_once(struct client *c, const struct options *o, const char *ke
 	text = json_dumps(definition, JSON_COMPACT);
 	if (rc == 0)
 		rc = swap(c, key, old, json_object_size(definition) > 0 ? text : NULL);
-	if (rc == 0)
+	if (rc == 0 && prints)
 		puts(text);
 	free(text);
 	json_decref(definition);
@@ -204,7 +206,7 @@ static int change_once(struct client *c, const struct options *o, const char *ke
 	return rc;
 }
 
-static int change(struct client *c, const struct options *o, bool sets)
+static int change(struct client *c, const struct options *o, bool sets, bool prints)
 {
 	char key[RP_DEFINITION_KEY_BYTES];
 	int rc = queue_name_check(o->argv[0]);
@@ -214,7 +216,7 @@ static int change(struct client *c, const struct options *o, bool sets)
 	c->timeout_ns = CHANGE_TIMEOUT_NS;
 	rp_definition_key_format(key, rp_span_of(o->argv[0]));
 	for (unsigned i = 0; i < ATTEMPTS_MAX; i++) {
-		if ((rc = change_once(c, o, key, sets)) >= 0)
+		if ((rc = change_once(c, o, key, sets, prints)) >= 0)
 			return rc;
 	}
 	fprintf(stderr, "ringpostctl: other clients keep changing %s; try again\n", ESCAPED(key));
@@ -223,12 +225,12 @@ static int change(struct client *c, const struct options *o, bool sets)
 
 int queue_set(struct client *c, const struct options *o)
 {
-	return change(c, o, true);
+	return change(c, o, true, true);
 }
 
 int queue_unset(struct client *c, const struct options *o)
 {
-	return change(c, o, false);
+	return change(c, o, false, true);
 }
 
 int definition_delete(struct client *c, const char *queue)
@@ -251,6 +253,82 @@ int definition_delete(struct client *c, const char *queue)
 	failed = !r || key_delete(c, bytes_of(key)) < 0;
 	etcdserverpb__delete_range_response__free_unpacked(r, NULL);
 	return failed;
+}
+
+/* ---- pause and resume ---- */
+
+static bool is_pattern(const char *name)
+{
+	return strpbrk(name, "*?") != NULL;
+}
+
+/* Sets or removes the field `paused`. Returns the exit status. */
+static int paused_change(struct client *c, char *queue, bool pauses)
+{
+	char *words[] = {queue, pauses ? (char[]){"paused=true"} : (char[]){"paused"}};
+
+	return change(c, &(struct options){.argc = 2, .argv = words}, pauses, false);
+}
+
+/*
+ * Finds the source of a queue's field `paused`, which is "" if the queue is not paused. Returns
+ * false if the node does not say, for example to a user without the right to ask.
+ */
+static bool paused_source(struct client *c, char *queue, char source[KEY_BYTES])
+{
+	Ringpost__V1__SettingsRequest q = RINGPOST__V1__SETTINGS_REQUEST__INIT;
+	Ringpost__V1__SettingsReply *r = NULL;
+	struct response a;
+	bool known;
+
+	q.queue = queue;
+	source[0] = '\0';
+	call_silently(c, "/ringpost.v1.Admin/Settings", &q.base, &a);
+	if (!a.failed)
+		r = ringpost__v1__settings_reply__unpack(NULL, a.length, a.data);
+	known = r != NULL;
+	for (size_t i = 0; known && i < r->n_settings; i++) {
+		if (!strcmp(r->settings[i]->name, "paused") &&
+			!strcmp(r->settings[i]->value, "true"))
+			snprintf(source, KEY_BYTES, "%s", r->settings[i]->source);
+	}
+	ringpost__v1__settings_reply__free_unpacked(r, NULL);
+	free(a.data);
+	return known;
+}
+
+int queue_pause(struct client *c, const struct options *o)
+{
+	int rc = is_pattern(o->argv[0]) ? 0 : queue_check(c, o);
+
+	rc = rc ?: paused_change(c, o->argv[0], true);
+	if (rc == 0)
+		printf("paused %s\n", ESCAPED(o->argv[0]));
+	return rc;
+}
+
+/* The command does not set paused=false, which would hide a later pause of a pattern. */
+int queue_resume(struct client *c, const struct options *o)
+{
+	char *queue = o->argv[0], source[KEY_BYTES];
+	int rc = queue_name_check(queue) ?: client_connect(c);
+
+	if (rc != 0)
+		return rc;
+	if (!is_pattern(queue) && paused_source(c, queue, source) && !source[0]) {
+		printf("%s is not paused\n", ESCAPED(queue));
+		return 0;
+	}
+	if ((rc = paused_change(c, queue, false)) != 0)
+		return rc;
+	if (!is_pattern(queue) && paused_source(c, queue, source) && source[0]) {
+		fprintf(stderr,
+			"ringpostctl: queue \"%s\" is still paused by %s; end that pause, or exempt the queue with `queue set QUEUE paused=false`\n",
+			ESCAPED(queue), ESCAPED(source));
+		return 1;
+	}
+	printf("resumed %s\n", ESCAPED(queue));
+	return 0;
 }
 
 /* ---- quotas ---- */

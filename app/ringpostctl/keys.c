@@ -8,9 +8,11 @@
 #include <sys/random.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
+#include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/assert.h>
 #include <base/util/base64.h>
+#include <catalog/definition.h>
 #include <model/json.h>
 
 #include "keys.h"
@@ -114,4 +116,59 @@ ProtobufCBinaryData data_decode(struct rp_data_member member, struct rp_span oth
 		memcpy(data, otherwise.data, otherwise.length);
 	return (ProtobufCBinaryData){
 		.data = data, .len = length < 0 ? otherwise.length : (size_t)length};
+}
+
+/* Returns 1 if a key exists, 0 if not, and -1 if unknown. A user may lack the right to ask. */
+static int key_count(struct client *c, const char *key)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	Etcdserverpb__RangeResponse *r = NULL;
+	struct response a;
+	int count;
+
+	q.key = bytes_of(key);
+	call_silently(c, "/etcdserverpb.KV/Range", &q.base, &a);
+	if (!a.failed)
+		r = etcdserverpb__range_response__unpack(NULL, a.length, a.data);
+	count = r ? r->n_kvs > 0 : -1;
+	etcdserverpb__range_response__free_unpacked(r, NULL);
+	free(a.data);
+	return count;
+}
+
+/* Returns true if the node routes a queue. Its record may not have arrived yet. */
+static bool has_route(struct client *c, const char *queue)
+{
+	Ringpost__V1__RouteRequest q = RINGPOST__V1__ROUTE_REQUEST__INIT;
+	Ringpost__V1__RouteReply *r = NULL;
+	struct response a;
+	bool found;
+
+	q.queue = (char *)queue;
+	call_silently(c, "/ringpost.v1.Admin/Route", &q.base, &a);
+	if (!a.failed)
+		r = ringpost__v1__route_reply__unpack(NULL, a.length, a.data);
+	found = r && r->dispatcher;
+	ringpost__v1__route_reply__free_unpacked(r, NULL);
+	free(a.data);
+	return found;
+}
+
+int queue_check(struct client *c, const struct options *o)
+{
+	char record[KEY_BYTES], definition[RP_DEFINITION_KEY_BYTES];
+	const char *queue = o->argv[0];
+
+	if (queue_name_check(queue) != 0)
+		return 2;
+	if (client_connect(c) != 0)
+		return 1;
+	snprintf(record, sizeof(record), "/q/%s", queue);
+	rp_definition_key_format(definition, rp_span_of(queue));
+	if (o->create || key_count(c, record) != 0 || has_route(c, queue) ||
+		key_count(c, definition) > 0)
+		return 0;
+	fprintf(stderr, "ringpostctl: queue \"%s\" does not exist; give --create to create it\n",
+		ESCAPED(queue));
+	return 1;
 }

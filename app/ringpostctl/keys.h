@@ -30,6 +30,14 @@ static inline struct rp_span span_of(ProtobufCBinaryData bytes)
 /** Checks the name of a queue. Returns 0, or 2 after printing a usage error. */
 int queue_name_check(const char *queue);
 
+/**
+ * Checks that the queue of the command's first argument exists or has a definition, unless the
+ * command has --create. Using a name creates the queue, so a mistyped name must fail first.
+ *
+ * @return The exit status, after printing any failure.
+ */
+int queue_check(struct client *c, const struct options *o);
+
 /** Writes a random UUID as a terminated string. */
 void uuid_make(char text[RP_UUID_TEXT_BYTES + 1]);
 

@@ -10,86 +10,56 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include <ringpost/v1/admin.pb-c.h>
-
 #include <base/util/assert.h>
+#include <model/attributes.h>
 
 #include "commands.h"
 #include "consumer.h"
 #include "json.h"
 #include "table.h"
 
-/* Returns true if the node says that a queue has no record. A user may lack the right to ask. */
-static bool record_is_missing(struct client *c, const char *queue)
-{
-	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
-	Etcdserverpb__RangeResponse *r = NULL;
-	char key[KEY_BYTES];
-	struct response a;
-	bool missing;
-
-	snprintf(key, sizeof(key), "/q/%s", queue);
-	q.key = bytes_of(key);
-	call_silently(c, "/etcdserverpb.KV/Range", &q.base, &a);
-	if (!a.failed)
-		r = etcdserverpb__range_response__unpack(NULL, a.length, a.data);
-	missing = r && r->n_kvs == 0;
-	etcdserverpb__range_response__free_unpacked(r, NULL);
-	free(a.data);
-	return missing;
-}
-
-/* Returns true if the node routes a queue. Its record may not have arrived yet. */
-static bool has_route(struct client *c, const char *queue)
-{
-	Ringpost__V1__RouteRequest q = RINGPOST__V1__ROUTE_REQUEST__INIT;
-	Ringpost__V1__RouteReply *r = NULL;
-	struct response a;
-	bool found;
-
-	q.queue = (char *)queue;
-	call_silently(c, "/ringpost.v1.Admin/Route", &q.base, &a);
-	if (!a.failed)
-		r = ringpost__v1__route_reply__unpack(NULL, a.length, a.data);
-	found = r && r->dispatcher;
-	ringpost__v1__route_reply__free_unpacked(r, NULL);
-	free(a.data);
-	return found;
-}
-
-/* Using a name creates the queue, so a mistyped name must fail first. Returns the exit status. */
-static int queue_check(struct client *c, const struct options *o)
-{
-	const char *queue = o->argv[0];
-
-	if (queue_name_check(queue) != 0)
-		return 2;
-	if (client_connect(c) != 0)
-		return 1;
-	if (o->create || !record_is_missing(c, queue) || has_route(c, queue))
-		return 0;
-	fprintf(stderr, "ringpostctl: queue \"%s\" does not exist; give --create to create it\n",
-		ESCAPED(queue));
-	return 1;
-}
-
 /* ---- publish ---- */
+
+/** The size of a buffer for a settings segment with all attributes. */
+#define SETTINGS_BYTES (2 * RP_ATTRIBUTE_BYTES_MAX + 64)
+
+/* Writes the end of a producer key for the attributes among the options. Returns 0 or 2. */
+static int settings_format(char text[SETTINGS_BYTES], const struct options *o)
+{
+	char *at = stpcpy(text, "/");
+
+	if (strpbrk(o->group ?: "", "/;") || strpbrk(o->affinity ?: "", "/;"))
+		return bad_usage("--group and --affinity of a plain message cannot contain / or ;");
+	if (o->priority >= 0)
+		at += sprintf(at, ";priority=%d", o->priority);
+	if (o->delay_ms > 0)
+		at += sprintf(at, ";delay_ms=%u", o->delay_ms);
+	if (o->group)
+		at = stpcpy(stpcpy(at, ";group="), o->group);
+	if (o->affinity)
+		at = stpcpy(stpcpy(at, ";affinity="), o->affinity);
+	if (at == text + 1)
+		text[0] = '\0';
+	return 0;
+}
 
 int publish(struct client *c, const struct options *o)
 {
 	struct rp_gateway_bytes input = {0};
 	uint32_t count = RP_MAX(o->count, 1u), done = 0;
+	char settings[SETTINGS_BYTES];
 	int rc;
 
-	if (o->message_key && strlen(o->message_key) > RP_MESSAGE_KEY_BYTES_MAX)
+	if (o->message_key &&
+		(strlen(o->message_key) > RP_MESSAGE_KEY_BYTES_MAX || strchr(o->message_key, '/')))
 		return bad_usage("a message key must have 1 to 255 bytes and no slash");
-	rc = queue_check(c, o) ?: value_read(o, &input);
+	rc = settings_format(settings, o) ?: queue_check(c, o) ?: value_read(o, &input);
 	while (rc == 0 && done < count) {
-		char key[KEY_BYTES], uuid[RP_UUID_TEXT_BYTES + 1];
+		char key[KEY_BYTES + SETTINGS_BYTES], uuid[RP_UUID_TEXT_BYTES + 1];
 
 		uuid_make(uuid);
-		snprintf(key, sizeof(key), "/q/%s/p/%s", o->argv[0],
-			o->message_key ? o->message_key : uuid);
+		snprintf(key, sizeof(key), "/q/%s/p/%s%s", o->argv[0],
+			o->message_key ? o->message_key : uuid, settings);
 		rc = key_put(
 			c, key, (ProtobufCBinaryData){.data = input.data, .len = input.length});
 		done += rc == 0;

@@ -16,6 +16,7 @@
 #include <base/util/assert.h>
 #include <base/util/edit_distance.h>
 #include <base/util/units.h>
+#include <model/attributes.h>
 
 #include "options.h"
 
@@ -150,7 +151,7 @@ static int seconds_parse(const char *name, const char *text, double *seconds)
 }
 
 /* Parses a duration as etcdctl does, such as "5s" or "1m30s". Returns 0 or 2. */
-static int timeout_parse(const char *name, const char *text, uint64_t *timeout_ns)
+static int duration_parse(const char *name, const char *text, double min_ns, uint64_t *duration_ns)
 {
 	static const struct {
 		const char *name;
@@ -172,9 +173,27 @@ static int timeout_parse(const char *name, const char *text, uint64_t *timeout_n
 		ns += number * units[i].ns;
 		rest = unit + strlen(units[i].name);
 	}
-	if (*rest != '\0' || !(ns >= 1 && ns < 1e18))
+	if (rest == text || *rest != '\0' || !(ns >= min_ns && ns < 1e18))
 		return bad_usage("%s: \"%s\" is not a duration such as 5s or 500ms", name, text);
-	*timeout_ns = (uint64_t)ns;
+	*duration_ns = (uint64_t)ns;
+	return 0;
+}
+
+static int timeout_parse(const char *name, const char *text, uint64_t *timeout_ns)
+{
+	return duration_parse(name, text, 1, timeout_ns);
+}
+
+/* Parses the delay of a message, and rounds the delay up. Returns 0 or 2. */
+static int delay_parse(const char *name, const char *text, uint32_t *delay_ms)
+{
+	uint64_t ns = 0;
+
+	if (duration_parse(name, text, 0, &ns) != 0)
+		return 2;
+	if (ns > UINT32_MAX * RP_NS_PER_MS)
+		return bad_usage("%s: %s is too long; the limit is 49 days", name, text);
+	*delay_ms = (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
 	return 0;
 }
 
@@ -202,8 +221,9 @@ static void endpoints_add(struct options *o, const char *value)
 }
 
 /* Stores one option in its field. Returns 0 or 2. */
-static int option_store(struct options *o, const char *name, char *value)
+static int option_store(struct options *o, const struct entry *e, char *value)
 {
+	const char *name = option_name(e);
 	const struct {
 		const char *name;
 		bool *flag;
@@ -277,6 +297,14 @@ static int option_store(struct options *o, const char *name, char *value)
 		return u32_parse(name, value, 1, &o->slots);
 	if (!strcmp(name, "--count"))
 		return u32_parse(name, value, 1, &o->count);
+	if (!strcmp(name, "--group") || !strcmp(name, "--affinity")) {
+		*(strcmp(name, "--group") ? &o->affinity : &o->group) = value;
+		if (value[0] == '\0' || strlen(value) > RP_ATTRIBUTE_BYTES_MAX)
+			return bad_usage("%s: the value must have 1 to 255 bytes", name);
+		return 0;
+	}
+	if (!strcmp(name, "--delay") && !strcmp(e->arguments, "TIME"))
+		return delay_parse(name, value, &o->delay_ms);
 	if (!strcmp(name, "--delay"))
 		return seconds_parse(name, value, &o->delay);
 	if (!strcmp(name, "--seconds"))
@@ -483,7 +511,7 @@ int options_parse(struct options *o, int argc, char **argv)
 		else if (code == '?' || code == ':')
 			rc = option_error(&p, code, argv[optind - 1]);
 		else
-			rc = option_store(o, option_name(option_of(&p, code)), optarg);
+			rc = option_store(o, option_of(&p, code), optarg);
 	}
 	/* Everything after "--" is positional. */
 	for (int i = optind; rc == 0 && i < argc; i++)

@@ -40,7 +40,9 @@ struct options {
 	uint64_t packets;
 
 	uint64_t timeout_ns;
-	int priority; /**< negative if the option was not given */
+	int priority;	   /**< negative if the option was not given */
+	uint32_t delay_ms; /**< the --delay of a message or a job */
+	char *group, *affinity;
 	bool wait, fail_fast;
 	char *need, *capabilities;
 	char **headers; /**< the array is allocated */

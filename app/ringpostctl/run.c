@@ -64,6 +64,15 @@ static int envelope_fill(json_t *envelope, const struct options *o)
 		json_array_append_new(need, json_text(strsep(&list, ",")));
 	if (o->priority >= 0)
 		json_object_set_new(envelope, "priority", json_integer(o->priority));
+	if (o->delay_ms * RP_NS_PER_MS >= (o->timeout_ns ?: TIMEOUT_NS))
+		return bad_usage(
+			"--delay: the job would miss its deadline; give a --timeout above the delay");
+	if (o->delay_ms > 0)
+		json_object_set_new(envelope, "delay_ms", json_integer(o->delay_ms));
+	if ((o->group && json_object_set_new(envelope, "group", json_string(o->group))) ||
+		(o->affinity &&
+			json_object_set_new(envelope, "affinity", json_string(o->affinity))))
+		return bad_usage("the values of --group and --affinity must be UTF-8");
 	if (o->wait)
 		json_object_set_new(envelope, "wait", json_true());
 	if (o->fail_fast)

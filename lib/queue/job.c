@@ -811,6 +811,22 @@ static void entry_retry_call(struct entry *e)
 	queue_timer_set(e->owner->qs, &e->timer, e->owner->qs->now_ns + CALL_RETRY_NS);
 }
 
+/* Explains why a job has never been delivered, as the end of a sentence. */
+static const char *undelivered_advice(const struct entry *e, const struct rp_fields *f)
+{
+	const struct rp_queue_policy *policy = e->owner->policy;
+
+	if (RP_MAX(policy->delay_ns, f->attributes.delay_ms * RP_NS_PER_MS) / 1000 >= f->ttl_us)
+		return "the deadline must be later than the end of the delay";
+	if (policy->paused)
+		return "the queue is paused";
+	if (policy->rate_limit)
+		return "start more workers, or raise the queue's rate_limit";
+	if (policy->group_limit && f->attributes.group.length > 0)
+		return "start more workers, or raise the queue's group_limit";
+	return "start more workers";
+}
+
 /* Calls the reply queue of a job. The job must have a reply queue. */
 static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type)
 {
@@ -823,15 +839,14 @@ static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type
 	char text[RP_QUEUE_REASON_BYTES_MAX];
 	struct rp_fields f;
 
+	rp_fields_read(&f, &m);
 	if (type == RP_QUEUE_JOB_END && e->outcome == RP_QUEUE_DEADLINE && e->deliveries == 0) {
 		const struct rp_span name = queue_name(e->owner->queue);
 
-		snprintf(text, sizeof(text),
-			"no worker of queue \"%.*s\" took it; start more workers",
-			(int)RP_MIN(name.length, 128u), name.data);
+		snprintf(text, sizeof(text), "no worker of queue \"%.*s\" took it; %s",
+			(int)RP_MIN(name.length, 128u), name.data, undelivered_advice(e, &f));
 		reason = (struct rp_span){(const uint8_t *)text, strlen(text)};
 	}
-	rp_fields_read(&f, &m);
 	return call_about_job(e->owner, type, f.meta.reply_to,
 		(struct rp_queue_job_ref){
 			.job_id = e->job_id, .attempt = e->deliveries, .outcome = e->outcome},

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `ringpostctl run` and `ringpostctl work` against real nodes.
+"""Tests `ringpostctl run` and `work`, and the commands and options for scheduling, against real nodes.
 
 usage: ctl_jobs.py BINARIES SCENARIO
 """
@@ -11,6 +11,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import time
 import uuid
 
 from cluster import Cluster, need, wait_until
@@ -42,9 +43,12 @@ class Shell:
         return [x for n in self.cluster.nodes if n.process
                 for x in json.loads(n.ctl("consumers", queue, "-x", "-j"))["consumers"] if x["state"] == "ready"]
 
-    def run(self, *words, data=b"", status=0):
+    def run(self, *words, **more):
+        return self.ctl("run", *words, **more)
+
+    def ctl(self, *words, data=b"", status=0):
         """Returns standard output after a success, and standard error after a failure."""
-        p = self.start("run", *words, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+        p = self.start(*words, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
         output, errors = p.communicate(data, timeout=WAIT_S)
         assert p.returncode == status, (words, p.returncode, errors)
         return errors.decode() if status else output
@@ -182,6 +186,40 @@ def restarts(sh):
     assert sh.run("sh", "echo again") == b"again\n" and worker.poll() is None
 
 
+def scheduling(sh):
+    """The attributes reach the queue, and a pause holds until the same name is resumed. The guide to pools has more."""
+    assert "does not exist" in sh.ctl("queue", "pause", "a-1", status=1)
+    assert sh.ctl("queue", "pause", "a-1", "--create") == b"paused a-1\n"
+    sh.ctl("queue", "set", "a-1", "deliveries_max=7")
+    longest = ("-k", "k" * 255, "--group", "g" * 255, "--affinity", "a" * 255)
+    for words in (("late", "--priority", "9", "--delay", "1193h", *longest), ("a1", "--group", "a"), ("a2", "--group", "a"),
+                  ("b1", "--group", "b", "--delay", "0s"), ("high", "--priority", "1")):
+        sh.ctl("publish", "a-1", *words)
+    assert "only 0 of 1" in sh.ctl("consume", "a-1", "-n", "1", "--seconds", "0.3", status=1)
+    sh.ctl("queue", "pause", "a-*")
+    for queue, settings, advice in (("a-2", "priority=1", "is paused"), ("b", "delay_ms=60000", "end of the delay"),
+                                    ("c", "rate_limit=1", "rate_limit"), ("d", "group_limit=1", "group_limit")):
+        sh.ctl("queue", "set", queue, settings)
+        assert advice in sh.run(queue, "x", "-t", "100ms", "--group", "g", status=1)
+    assert "a-*" in sh.ctl("queue", "resume", "a-1", status=1)
+    assert sh.ctl("queue", "resume", "a-*") == b"resumed a-*\n"
+    assert sh.ctl("queue", "resume", "a-1") == b"a-1 is not paused\n"
+    assert sh.ctl("queue", "unset", "a-1", "ttl_ms") == b'{"deliveries_max":7}\n'
+    assert sh.ctl("consume", "a-1", "-n", "4").split() == [b"high", b"a1", b"b1", b"a2"]
+
+    sh.work("cat", "--", "cat")
+    sh.ctl("publish", "cat", "x", "--affinity", "k")
+    start = time.monotonic()
+    assert sh.run("cat", "x", "--delay", "200ms", "-t", "1m", "--group", "a/b;c", "--affinity", "k") == b"x"
+    assert time.monotonic() - start > 0.19
+    wait_until("the key has had a hit", WAIT_S, lambda: sh.cluster.nodes[0].stats("ringpost_queue")["queue_affinity_hits"] == 1)
+    for words, text in ((["run", "--delay", "30s"], "--timeout"), (["run", "--delay", "5"], "duration"),
+                        (["run", "--group", ""], "1 to 255"), (["run", "--affinity", b"\xff"], "UTF-8"),
+                        (["publish", "--delay", "1194h"], "49 days"), (["publish", "--affinity", "a" * 256], "1 to 255"),
+                        (["publish", "--group", "a;priority=9"], "cannot contain"), (["publish", "-k", "k/;priority=9"], "no slash")):
+        assert text in sh.ctl(*words, "cat", "x", status=2)
+
+
 def login(sh):
     """The documented permissions suffice, and the worker logs in again when its token becomes invalid."""
     node = sh.cluster.nodes[0]
@@ -205,7 +243,7 @@ def login(sh):
 
 def main():
     need("etcdctl")
-    scenario = {f.__name__: f for f in (data, failures, restarts, login)}[sys.argv[2]]
+    scenario = {f.__name__: f for f in (data, failures, restarts, scheduling, login)}[sys.argv[2]]
     with Cluster(sys.argv[1], nodes=2 if scenario is restarts else 1, resume_ms=30000,
                  config={"auth": "{bcrypt_cost: 4}"}) as cluster, contextlib.ExitStack() as stack:
         cluster.join()
