@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Draws the chart of `tools/bench clients` as SVG. The values span several powers of ten, so the chart has dots on
+"""Draws the charts of `tools/bench` as SVG. The values span several powers of ten, so a chart has dots on
 logarithmic axes instead of bars."""
 import math
 from xml.sax.saxutils import escape
@@ -20,7 +20,7 @@ def tick_label(power):
     return f'{10 ** (power - 3 * thousands):g}' + ('', ' k', ' M')[thousands]
 
 
-def panel(left, title, values, colours):
+def panel(left, title, values, colours, width=PANEL):
     """Returns the elements of one axis with a dot for each value. None leaves a row empty."""
     known = [v for v in values if v]
     if not known:
@@ -31,7 +31,7 @@ def panel(left, title, values, colours):
     bottom = TOP + ROW * len(values)
 
     def x_of(power):
-        return left + PANEL * (power - low) / (high - low)
+        return left + width * (power - low) / (high - low)
 
     out = [text(left, TOP - 16, title, weight='bold')]
     for power in range(low, math.floor(high) + 1):
@@ -46,14 +46,32 @@ def panel(left, title, values, colours):
     return out
 
 
+def labels(rows):
+    return [text(LABELS - 14, TOP + ROW * (i + 0.5) + 4.5, row[0], OURS if row[1] else INK, 'end') for i, row in enumerate(rows)]
+
+
+def document(height, elements, caption):
+    return '\n'.join([f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" '
+                      'font-family="Helvetica, Arial, sans-serif" font-size="13">',
+                      f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
+                      *elements, text(WIDTH / 2, height - 14, caption, FAINT, 'middle'), '</svg>']) + '\n'
+
+
 def draw(rows, caption):
     """Returns the SVG text for rows of (label, whether the server is Ringpost, messages per second, latency in us)."""
-    height = TOP + ROW * len(rows) + BOTTOM
     colours = [OURS if ours else OTHERS for _, ours, _, _ in rows]
-    out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" '
-           'font-family="Helvetica, Arial, sans-serif" font-size="13">',
-           f'<rect width="{WIDTH}" height="{height}" fill="white"/>']
-    out += [text(LABELS - 14, TOP + ROW * (i + 0.5) + 4.5, row[0], OURS if row[1] else INK, 'end') for i, row in enumerate(rows)]
+    out = labels(rows)
     out += panel(LABELS, 'Messages per second (higher is better)', [row[2] for row in rows], colours)
     out += panel(LABELS + PANEL + GAP, 'Median latency in µs (lower is better)', [row[3] for row in rows], colours)
-    return '\n'.join([*out, text(WIDTH / 2, height - 14, caption, FAINT, 'middle'), '</svg>']) + '\n'
+    return document(TOP + ROW * len(rows) + BOTTOM, out, caption)
+
+
+def draw_sections(sections, caption):
+    """Returns the SVG text for (title, rows) pairs, one below the other. A row is (label, whether to highlight it, value)."""
+    out, top = [], 0
+    for title, rows in sections:
+        colours = [OURS if highlighted else OTHERS for _, highlighted, _ in rows]
+        if dots := panel(LABELS, title, [row[2] for row in rows], colours, 2 * PANEL + GAP):
+            out += [f'<g transform="translate(0 {top})">', *labels(rows), *dots, '</g>']
+            top += TOP + ROW * (len(rows) + 1)
+    return document(top + BOTTOM - ROW, out, caption)

@@ -96,11 +96,11 @@ def tell_callgrind(node, *command):
     common.sh('vgdb', f'--pid={node.process.pid}', *command)
 
 
-def profile(args, node, name, count, duration_s=0):
-    """Runs a load, and counts for at least `duration_s`. Returns the duration, and the instructions of (shard, control thread)."""
+def profile(args, node, name, count, load, duration_s=0):
+    """Runs load(count), and counts for at least `duration_s`. Returns the duration, and the instructions of (shard, control thread)."""
     tell_callgrind(node, 'zero')
     start = time.monotonic()
-    run_load(args, node, *LOADS[name][2], '--count', count)
+    load(count)
     time.sleep(max(0, start + duration_s - time.monotonic()))
     duration_s = time.monotonic() - start
     tell_callgrind(node, 'dump')
@@ -121,21 +121,26 @@ def profile(args, node, name, count, duration_s=0):
     return duration_s, (shard, control)
 
 
-def count_instructions(args, found):
-    common.require_programs({'valgrind': 'valgrind', 'vgdb': 'valgrind'})
+def cost_of(args, node, name, count, load):
+    """Returns the instructions for one operation of load(count), from a long and a short run."""
     if args.profiles:
         Path(args.profiles).mkdir(parents=True, exist_ok=True)
+    # The first run creates the queues, and makes the daemon allocate its memory.
+    load(count)
+    duration_s, long = profile(args, node, name, 2 * count, load)
+    _, short = profile(args, node, name, count, load, duration_s)
+    shard, control = (max(0, a - b) / count for a, b in zip(long, short))
+    return {'daemon': shard + control, 'shard': shard, 'control': control}
+
+
+def count_instructions(args, found):
+    common.require_programs({'valgrind': 'valgrind', 'vgdb': 'valgrind'})
     cost = {}
     with served_node(args, {'shards': '{idle: adaptive, idle_spin_us: 0}'}, under_callgrind) as node:
         tell_callgrind(node, 'instrumentation', 'on')
         for name, (_, count, words) in LOADS.items():
-            count //= 4 if args.smoke else 1
-            # The first run creates the queues, and makes the daemon allocate its memory.
-            run_load(args, node, *words, '--count', count)
-            duration_s, long = profile(args, node, name, 2 * count)
-            _, short = profile(args, node, name, count, duration_s)
-            shard, control = (max(0, a - b) / count for a, b in zip(long, short))
-            cost[name] = {'daemon': shard + control, 'shard': shard, 'control': control}
+            cost[name] = cost_of(args, node, name, count // (4 if args.smoke else 1),
+                                 lambda n, words=words: run_load(args, node, *words, '--count', n))
     for name in ('consecutive', 'interleaved'):
         cost[name]['chunk'] = (cost[name]['daemon'] - cost['job']['daemon']) / (CHUNKS - 1)
     cost['large-job']['ratio'] = cost['large-job']['daemon'] / (2 * cost['large-message']['daemon'])

@@ -33,4 +33,9 @@ if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and 
 		args: ['jobs', '--smoke', '--only', 'instructions', '--build', meson.project_build_root()],
 		depends: [ringpostd, ringpostctl, ringperf], suite: ['integration', 'long'], timeout: 600,
 		env: ['MALLOC_PERTURB_=0'])
+	test('integration/bench/scheduling', find_program('../../../tools/bench'),
+		args: ['scheduling', '--smoke', '--build', meson.project_build_root(),
+			'--chart', meson.current_build_dir() / 'scheduling.svg'],
+		depends: [ringpostd, ringpostctl, scheduling_load], suite: ['integration', 'long'], timeout: 600,
+		env: ['MALLOC_PERTURB_=0'])
 endif
