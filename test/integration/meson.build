@@ -92,7 +92,7 @@ endforeach
 test('integration/ctl_commands', find_program('ctl_commands.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root(), ctl_bash],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-foreach name : ['data', 'failures', 'restarts', 'login']
+foreach name : ['data', 'failures', 'restarts', 'scheduling', 'login']
 	test('integration/ctl_jobs/' + name, find_program('ctl_jobs.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: name == 'data' ? ['integration', 'core'] : 'integration', timeout: 240)
 endforeach
@@ -180,6 +180,9 @@ foreach page : ['first-queue', 'cluster', 'etcd-job']
 		args: [meson.project_build_root() / 'app', meson.project_source_root() / 'docs/tutorial' / page + '.md'],
 		depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
 endforeach
+test('integration/tutorial/worker-pool', find_program('tutorial.py'),
+	args: [meson.project_build_root() / 'app', meson.project_source_root() / 'docs/how-to/worker-pool.md'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 # These pages need the Python SDK, whose dependencies are downloaded.
 foreach name, page : {'first-job': 'docs/tutorial/first-job.md', 'readme': 'README.md'}
 	test('integration/tutorial/' + name, find_program('tutorial.py'),

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands of the README or of a page in docs/tutorial, and compares their output with the page.
+"""Runs the commands of the README, a tutorial or a guide, and compares their output with the page.
 
 Usage: tutorial.py BINARIES PAGE [WORK]
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Serves OpenAI's chat completions API, and runs each request as a job of worker.py."""
 import argparse
+import hashlib
 import json
 import random
 import time
@@ -47,11 +48,21 @@ class ChatRequest(BaseModel, extra="forbid"):
     presence_penalty: float = Field(0, ge=0, le=0)
     user: str = ""
 
+    def opening(self):
+        """Returns the messages up to the user's first, which every request of a conversation repeats."""
+        first = next((i for i, m in enumerate(self.messages) if m.role == "user"), 0)
+        return [m.text() for m in self.messages[:first + 1]]
+
     def job_data(self):
         return json.dumps({"messages": [{"role": m.role, "content": m.text()} for m in self.messages],
                            "max_tokens": self.max_completion_tokens or self.max_tokens,
                            "stop": [self.stop] if isinstance(self.stop, str) else self.stop,
                            "sampling": {"temperature": self.temperature, "top_p": self.top_p, "seed": self.seed}}).encode()
+
+
+def digest(*values):
+    """Returns a short name for values. Operators can see groups and affinity keys, so those must not contain secrets."""
+    return hashlib.sha256(json.dumps(values).encode()).hexdigest()[:16]
 
 
 def error_body(status, message, code=None, param=None):
@@ -86,8 +97,12 @@ async def chat_completions(request):
     except (json.JSONDecodeError, UnicodeDecodeError, AttributeError):
         raise web.HTTPBadRequest(text="the request must be a JSON object") from None
     head = {"id": f"chatcmpl-{uuid.uuid4().hex}", "created": int(time.time()), "model": chat.model}
-    # Only a worker that has this model gets the job.
-    job = request.app[CLIENT].stream("chat", chat.job_data(), need=[chat.model.replace("/", ":")], timeout=args.timeout)
+    api_key = request.headers.get("Authorization", "").split()[1:]
+    job = request.app[CLIENT].stream(
+        "chat", chat.job_data(), timeout=args.timeout,
+        need=[chat.model.replace("/", ":")],                   # Only a worker that has this model gets the job.
+        group=digest(api_key),                                 # The API keys take turns.
+        affinity=digest(api_key, chat.model, chat.opening()))  # A conversation prefers the worker of its last request.
     try:
         if chat.stream:
             return await respond_with_events(request, chat, head, job)

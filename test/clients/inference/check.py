@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls the inference example with the stock openai client: check.py PORT MODEL WORKER_LOG real|fake"""
+"""Calls the inference example with the stock openai client: check.py PORT MODEL WORKER_LOG real|fake RINGPOSTCTL..."""
+import concurrent.futures
 import http.client
 import json
 import pathlib
 import re
+import subprocess
 import sys
 import time
 
 import openai
 
-port, model, log, kind = sys.argv[1:]
+port, model, log, kind, *ringpostctl = sys.argv[1:]
 client = openai.OpenAI(base_url=f"http://127.0.0.1:{port}/v1", api_key="unused", max_retries=0)
 
 
@@ -57,6 +59,31 @@ def check_disconnect(text, max_tokens):
     assert int(wait_for_log(r"cancelled after (\d+) tokens", 1)) < max_tokens
 
 
+def ctl(*words):
+    return subprocess.run([*ringpostctl, *words], stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def check_scheduling():
+    """API keys take turns, and only a later request of the same conversation is an affinity hit."""
+    def hits():
+        return int(ctl("--local", "stats", "--sum", "ringpost_queue_affinity_hits").split()[-1])
+
+    ctl("queue", "pause", "chat")
+    before, end = hits(), time.monotonic() + 120
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        for length, key in enumerate(("busy", "busy", "busy", "quiet"), 1):
+            pool.submit(ask, "x" * length, extra_headers={"Authorization": f"Bearer {key}"})
+            while len(json.loads(ctl("job", "list", "chat", "-j"))["jobs"]) < length and time.monotonic() < end:
+                time.sleep(0.05)
+        ctl("queue", "resume", "chat")
+    assert re.findall(r"prompt of (\d+)", pathlib.Path(log).read_text()) == ["1", "4", "2", "3"]
+    conversation = [{"role": "user", "content": "x"}, {"role": "assistant", "content": "x"}, {"role": "user", "content": "y"}]
+    for key in ("quiet", "busy"):
+        assert hits() == before
+        ask("", messages=conversation, extra_headers={"Authorization": f"Bearer {key}"})
+    assert hits() == before + 1
+
+
 assert [m.id for m in client.models.list()] == [model]
 assert refusal(openai.NotFoundError, "hello", model="other", stream=True).code == "model_not_found"
 assert refusal(openai.BadRequestError, "hello", n=2).param == "n"
@@ -67,6 +94,7 @@ if kind == "real":
     assert len({ask("Hello", seed=seed, max_tokens=8).choices[0].message.content for seed in (1, 1, 2)}) == 2
     assert refusal(openai.BadRequestError, "word " * 9000).code == "context_length_exceeded"
 else:
+    check_scheduling()
     assert check_streaming("crème brûlée for two") == "crème brûlée "
     answer = ask([{"type": "text", "text": "one, two, three"}], stop=["xyz", ", th"]).choices[0]
     assert (answer.message.content, answer.finish_reason) == ("one, two", "stop")

@@ -72,7 +72,8 @@ def main():
         assert programs[0].poll() is None, "the worker has exited"
         wait_until("the front end listens", 120, lambda: socket.create_connection(("127.0.0.1", port)).close() is None)
         cluster.nodes[1].wait_dispatcher("chat", 60)
-        subprocess.run([python, HERE / "check.py", str(port), name, log, "real" if model else "fake"], check=True, timeout=900)
+        subprocess.run([python, HERE / "check.py", str(port), name, log, "real" if model else "fake",
+                        f"{binaries}/ringpostctl/ringpostctl", "--endpoints", cluster.nodes[0].client], check=True, timeout=900)
         for p in programs:
             p.terminate()
             assert p.wait(120) == 0
