@@ -151,6 +151,8 @@ json_t *listing_json(const ProtobufCMessage *row, uint64_t node)
 
 	json_object_del(o, "counters");
 	json_object_del(o, "wait_times");
+	json_object_del(o, "first_chunk_times");
+	json_object_del(o, "run_times");
 	if (row->descriptor == &ringpost__v1__queue_view__descriptor)
 		json_object_set_new(
 			o, "here", json_boolean(queue->here && queue->dispatcher == node));

@@ -78,6 +78,38 @@ static void line_times(const char *name, Ringpost__V1__TimesBucket *const *list,
 	puts(all > 0 ? "" : "-");
 }
 
+static void line_tallies(const char *name, Ringpost__V1__Tally *const *list, size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		printf("%-22s %s: %" PRIu64 "\n", i == 0 ? name : "",
+			list[i]->name[0] ? ESCAPED(list[i]->name) : "(on disk)", list[i]->count);
+}
+
+static void show_jobs(const Ringpost__V1__QueueView *q)
+{
+	line_times("time to first chunk", q->first_chunk_times, q->n_first_chunk_times);
+	line_times("run time", q->run_times, q->n_run_times);
+	printf("%-22s %u ended, %u failed\n", "jobs in 5 minutes", q->recent_jobs,
+		q->recent_failures);
+	line_tallies("jobs by code", q->job_codes, q->n_job_codes);
+	line_tallies("missing capabilities", q->missing_capabilities, q->n_missing_capabilities);
+}
+
+static void show_scheduling(const Ringpost__V1__QueueView *q)
+{
+	uint64_t keyed = q->affinity_hits + q->affinity_misses;
+
+	line_count("free slots", q->slots_free);
+	if (q->waits_for[0])
+		printf("%-22s %s\n", "why waiting", ESCAPED(q->waits_for));
+	if (q->groups > 0)
+		line_count("message groups", q->groups);
+	line_tallies("  largest, by ready", q->largest_groups, q->n_largest_groups);
+	if (keyed > 0)
+		printf("%-22s %.0f%% of %" PRIu64 " deliveries\n", "affinity hits",
+			100.0 * (double)q->affinity_hits / (double)keyed, keyed);
+}
+
 static void show_print(const Ringpost__V1__QueueView *q)
 {
 	char text[TABLE_CELL_SIZE];
@@ -107,6 +139,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_count("in transit", q->forwards);
 	printf("%-22s %u on the dispatcher, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
+	show_scheduling(q);
 	line_count("enqueued", q->enqueued);
 	line_count("acknowledged", q->acks);
 	line_count("redelivered", q->redeliveries);
@@ -116,6 +149,8 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_ns("wait time, mean", q->wait_mean_ns);
 	line_ns("wait time, max", q->wait_max_ns);
 	line_times("wait time", q->wait_times, q->n_wait_times);
+	if (q->n_run_times > 0)
+		show_jobs(q);
 }
 
 /** The state of a queue and its consumers at one moment. */
@@ -402,17 +437,31 @@ static void text_cell(char *cell, const char *text)
 	snprintf(cell, TABLE_CELL_SIZE, strlen(text) < TABLE_CELL_SIZE ? "%s" : "%.60s...", text);
 }
 
+/* Writes why a message is not delivered, with the rest of its delay or with its group. */
+static void text_waiting(char *cell, const Ringpost__V1__QueueMessage *m)
+{
+	char text[TABLE_CELL_SIZE];
+
+	if (strcmp(m->waits_for, "delay") == 0)
+		snprintf(cell, TABLE_CELL_SIZE, "delay: %.20s left", text_ns(text, m->ready_in_ns));
+	else if (strcmp(m->waits_for, "group limit") == 0)
+		snprintf(cell, TABLE_CELL_SIZE, "group limit: %.40s", m->group);
+	else
+		text_cell(cell, m->waits_for[0] ? m->waits_for : "-");
+}
+
 static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m)
 {
 	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->id);
 	text_cell(cells[1], m->key);
 	text_cell(cells[2], m->state);
-	text_ns(cells[3], m->age_ns);
-	snprintf(cells[4], TABLE_CELL_SIZE, "%u", m->attempt);
-	text_bytes(cells[5], m->size);
-	text_value(cells[6], m->value.data, m->value.len, m->value.len == m->size);
-	text_cell(cells[7], m->consumer[0] ? m->consumer : "-");
-	text_cell(cells[8], m->reason);
+	text_waiting(cells[3], m);
+	text_ns(cells[4], m->age_ns);
+	snprintf(cells[5], TABLE_CELL_SIZE, "%u", m->attempt);
+	text_bytes(cells[6], m->size);
+	text_value(cells[7], m->value.data, m->value.len, m->value.len == m->size);
+	text_cell(cells[8], m->consumer[0] ? m->consumer : "-");
+	text_cell(cells[9], m->reason);
 }
 
 /*
@@ -565,12 +614,12 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, cons
 	return json_print(root);
 }
 
-static const char *const peek_heads[] = {
-	"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES", "VALUE", "CONSUMER", "REASON", NULL};
+static const char *const peek_heads[] = {"ID", "KEY", "STATE", "WHY WAITING", "AGE", "DELIVERIES",
+	"BYTES", "VALUE", "CONSUMER", "REASON", NULL};
 
 int queue_peek(struct client *c, const struct options *o)
 {
-	static const struct peek p = {.heads = peek_heads, .right = 0x39, .row = peek_row};
+	static const struct peek p = {.heads = peek_heads, .right = 0x71, .row = peek_row};
 
 	return peek_run(c, &p, PEEK_COUNT, o);
 }
@@ -578,7 +627,7 @@ int queue_peek(struct client *c, const struct options *o)
 int parked_list(struct client *c, const struct options *o)
 {
 	static const struct peek p = {
-		.heads = peek_heads, .right = 0x39, .row = peek_row, .parked = true};
+		.heads = peek_heads, .right = 0x71, .row = peek_row, .parked = true};
 
 	return peek_run(c, &p, LIST_COUNT, o);
 }

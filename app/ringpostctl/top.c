@@ -130,6 +130,8 @@ static void rates_fill(struct top_sample *l, const struct top_sample *before)
 		x->puts = rate(top_puts(x->v), top_puts(was->v), ns);
 		x->written = rate(x->v->deliveries, was->v->deliveries, ns);
 		x->acks = rate(x->v->acks, was->v->acks, ns);
+		x->failures = rate(x->v->jobs_unsuccessful, was->v->jobs_unsuccessful, ns);
+		l->sum.failures += x->failures;
 		l->sum.puts += x->puts;
 		l->sum.written += x->written;
 		l->sum.acks += x->acks;
@@ -182,6 +184,7 @@ static json_t *queue_json(const struct top_queue *x, uint64_t node)
 	json_object_set_new(o, "puts_per_s", json_real(x->puts));
 	json_object_set_new(o, "deliveries_per_s", json_real(x->written));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));
+	json_object_set_new(o, "failures_per_s", json_real(x->failures));
 	return o;
 }
 

@@ -20,7 +20,7 @@ struct top_queue {
 	const Ringpost__V1__QueueView *v;
 	/** The node's clock when the row was read. */
 	uint64_t at_ns;
-	double puts, written, acks;
+	double puts, written, acks, failures;
 };
 
 /** A consumer in a sample, with its rates per second since the previous sample. */
@@ -73,7 +73,7 @@ struct top_choice {
 /** Sorts the rows of a sample in the selected order. */
 void top_sort(struct top_sample *l, const struct top_choice *choice);
 
-/** Prints a sample as plain text, with at most `rows` rows in the table. */
+/** Prints a sample as plain text, with at most `rows` lines below the first table's heading. */
 void top_write(FILE *out, const struct top_sample *l, const struct top_choice *choice, size_t rows);
 
 /** The state of the interactive screen. */

@@ -144,6 +144,15 @@ static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)
 	return text;
 }
 
+/* Formats a part of a whole as a percentage, or as "-" if the whole is 0. */
+static const char *text_share(char text[TABLE_CELL_SIZE], double part, double whole)
+{
+	if (whole == 0)
+		return "-";
+	snprintf(text, TABLE_CELL_SIZE, "%.0f%%", 100 * part / whole);
+	return text;
+}
+
 /* Escapes a name, and shortens or pads the result to the width of its column. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {
@@ -180,10 +189,10 @@ static void head_write(const struct page *p, const struct top_sample *l)
 		l->totals.consumers, text_bytes(t[2], l->totals.memory_bytes),
 		text_bytes(t[3], l->totals.memory_limit_bytes));
 	if (l->interval_s > 0)
-		line(p, "puts/s %s, deliveries/s %s, acks/s %s, over %.1f s%s",
+		line(p, "puts/s %s, deliveries/s %s, acks/s %s, failed jobs/s %s, over %.1f s%s",
 			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.written),
-			text_rate(t[2], l->sum.acks), l->interval_s,
-			l->more ? "; some queues are not included" : "");
+			text_rate(t[2], l->sum.acks), text_rate(t[3], l->sum.failures),
+			l->interval_s, l->more ? "; some queues are not included" : "");
 	else
 		line(p, "measuring rates...");
 }
@@ -208,6 +217,75 @@ static void queues_write(const struct page *p, const struct top_sample *l, size_
 	}
 }
 
+/* The states of a worker pool, from the most to the least urgent. */
+enum pool_state {
+	POOL_FAILING,
+	POOL_UNMATCHED, /* Jobs wait for a capability that no worker has. */
+	POOL_SATURATED,
+	POOL_PAUSED,
+	POOL_OK,
+	POOL_NONE, /* The queue is not in the table of pools. */
+};
+
+static enum pool_state pool_state(const Ringpost__V1__QueueView *v)
+{
+	if (v->failing)
+		return POOL_FAILING;
+	if (v->n_missing_capabilities > 0)
+		return POOL_UNMATCHED;
+	if (v->saturated)
+		return POOL_SATURATED;
+	if (v->paused)
+		return POOL_PAUSED;
+	return v->n_job_codes > 0 || v->groups > 0 || v->affinity_misses > 0 ? POOL_OK : POOL_NONE;
+}
+
+static void pool_write(const struct page *p, const struct top_queue *x)
+{
+	static const char *const states[] = {"failing", "no worker", "saturated", "paused", "ok"};
+	const Ringpost__V1__QueueView *v = x->v;
+	char t[5][TABLE_CELL_SIZE];
+
+	if (v->n_largest_groups > 0)
+		snprintf(t[4], TABLE_CELL_SIZE, "%" PRIu64 " %.30s", v->largest_groups[0]->count,
+			ESCAPED(v->largest_groups[0]->name));
+	line(p, "%s %-9s %6u %7s %6s %8s %s", text_name(t[0], v->name), states[pool_state(v)],
+		v->slots_free, text_rate(t[1], x->failures),
+		text_share(t[2], v->recent_failures, v->recent_jobs),
+		text_share(t[3], (double)v->affinity_hits,
+			(double)(v->affinity_hits + v->affinity_misses)),
+		v->n_largest_groups > 0 ? t[4] : "-");
+}
+
+/* Prints the first `rows` pools, those with problems first. */
+static void pools_write(const struct page *p, const struct top_sample *l, size_t rows)
+{
+	line(p, "%s", "");
+	line(p, "%-*s %-9s %6s %7s %6s %8s %s", NAME_WIDTH, "POOL", "STATE", "FREE", "FAIL/s",
+		"FAILED", "AFFINITY", "LARGEST GROUP");
+	for (enum pool_state state = 0; state < POOL_NONE; state++) {
+		for (size_t i = 0; i < l->queue_count && rows > 0; i++) {
+			if (pool_state(l->queues[i].v) != state)
+				continue;
+			pool_write(p, &l->queues[i]);
+			rows--;
+		}
+	}
+}
+
+/* Divides `rows` lines between the queues and the pools. The pools need two more lines. */
+static void tables_write(const struct page *p, const struct top_sample *l, size_t rows)
+{
+	size_t pools = 0;
+
+	for (size_t i = 0; i < l->queue_count; i++)
+		pools += pool_state(l->queues[i].v) != POOL_NONE;
+	pools = rows < 4 ? 0 : RP_MIN(pools, (rows - 2) / 2);
+	queues_write(p, l, pools > 0 ? rows - pools - 2 : rows);
+	if (pools > 0)
+		pools_write(p, l, pools);
+}
+
 static void consumers_write(const struct page *p, const struct top_sample *l, size_t rows)
 {
 	char t[8][TABLE_CELL_SIZE];
@@ -230,6 +308,8 @@ static void help_write(const struct page *p)
 	line(p, "sort by:  p puts/s   d deliveries/s   a acks/s   m messages   b bytes");
 	line(p, "          w oldest ready   f oldest unacked   n name   r reverse order");
 	line(p, "c switch between queues and consumers   space refresh   h help   q quit");
+	line(p, "pools: FREE is free slots; FAILED covers the jobs of the last five minutes;");
+	line(p, "       AFFINITY is the hit rate; LARGEST GROUP is its ready messages and name");
 }
 
 static void page_write(const struct page *p, const struct top_sample *l,
@@ -242,7 +322,7 @@ static void page_write(const struct page *p, const struct top_sample *l,
 	else if (choice->consumers)
 		consumers_write(p, l, rows);
 	else
-		queues_write(p, l, rows);
+		tables_write(p, l, rows);
 }
 
 void top_write(FILE *out, const struct top_sample *l, const struct top_choice *choice, size_t rows)

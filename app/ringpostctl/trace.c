@@ -41,6 +41,8 @@ static void trace_print(const Ringpost__V1__Trace *t)
 
 	printf("message %" PRIu64 ", key %s, %" PRIu64 " bytes: ", t->id, ESCAPED(t->key), t->size);
 	printf(t->ended ? "finished %s after the put\n" : "put %s ago\n", text_ns(age, t->age_ns));
+	if (t->waits_for[0])
+		printf("  why waiting: %s\n", ESCAPED(t->waits_for));
 	if (t->omitted)
 		puts("  earlier deliveries are omitted");
 	table_init(&table, heads, 0x0b);

@@ -9,6 +9,7 @@
 #include <queue/message_group.h>
 #include <queue/pool.h>
 #include <queue/ready.h>
+#include <queue/stats.h>
 #include <queue/trace.h>
 
 #define ENTRY_BYTES 256
@@ -329,6 +330,8 @@ static void entry_read_fields(struct entry *e, const struct rp_message *m)
 	e->has_needs = f.meta.need_count > 0;
 	job_link(e, m->key);
 	s->backlog.job_count++;
+	if (!s->queue->roles->jobs)
+		s->queue->roles->jobs = job_stats_new(&s->qs->memory);
 	/* A waiting job keeps its entry, which is therefore part of the index of a queue on disk.
 	 */
 	if (s->backlog.log.pager)
@@ -693,17 +696,26 @@ void backlog_remove_plain(
 	settle(s, r, count);
 }
 
-void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
+	struct rp_span code)
 {
-	struct entry *e = log_slot(r)->owner;
+	struct state *s = e->owner;
 
-	if (log_slot(r)->state != SLOT_ENTRY) {
-		backlog_remove_plain(s, r, 1, outcome);
-		return;
-	}
+	if (e->kind == ENTRY_JOB && outcome != RP_QUEUE_TRANSFERRED && outcome != RP_QUEUE_MERGED &&
+		job_stats_count(
+			s->queue->roles->jobs, &s->qs->memory, outcome, code, s->qs->now_ns))
+		STATE_COUNT(s, jobs_unsuccessful, 1);
 	count_outcome(s, e->id, 1, outcome);
 	entry_free(e);
 	settle(s, r, 1);
+}
+
+void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome)
+{
+	if (log_slot(r)->state == SLOT_ENTRY)
+		backlog_remove_entry(log_slot(r)->owner, r, outcome, (struct rp_span){0});
+	else
+		backlog_remove_plain(s, r, 1, outcome);
 }
 
 static bool is_dead_lettered(const struct state *s, enum rp_queue_outcome outcome)

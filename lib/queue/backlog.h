@@ -200,6 +200,10 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
 void backlog_remove_plain(
 	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome);
 
+/** Removes an entry as backlog_remove() does. `code` is the worker's code for a failed job. */
+void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
+	struct rp_span code);
+
 /** Removes a message that no consumer has, without notifying another queue. */
 void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 

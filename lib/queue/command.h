@@ -53,7 +53,7 @@ enum rp_queue_command {
 	RP_QUEUE_JOB_END = 10,
 	/** Asks a reply queue whether a job may go to another worker. Same body. */
 	RP_QUEUE_JOB_REDELIVER = 11,
-	/** Tells a job's queue that the job has ended. Same body. */
+	/** Tells a job's queue that the job has ended. Same body, with the worker's code. */
 	RP_QUEUE_JOB_SETTLE = 12,
 	/** Asks a reply queue whether a job's requester is still behind. Same body. */
 	RP_QUEUE_JOB_PROBE = 13,
@@ -65,7 +65,11 @@ enum rp_queue_command {
 	RP_QUEUE_RETURN = 16,
 	/** Enqueues the messages of a split brain's loser. Body: struct frame_records. */
 	RP_QUEUE_MERGE = 17,
-	/** Asks a reply queue whether it still has a job's stream. Body: as for RP_QUEUE_CANCEL. */
+	/**
+	 * Asks a reply queue whether it still has a job's stream. The result is RP_Q_EXISTS instead
+	 * of RP_Q_OK if the job has had a chunk since the last check, or waits for its requester.
+	 * Body: as for RP_QUEUE_CANCEL.
+	 */
 	RP_QUEUE_JOB_CHECK = 18,
 
 	/* Clients submit the commands below. */
@@ -309,8 +313,9 @@ struct RP_PACKED rp_queue_once {
 };
 
 struct RP_PACKED rp_queue_job_ref {
-	uint64_t job_id;    /**< For RP_QUEUE_CANCEL, 0 selects every job with the key. */
-	uint64_t ttl_us;    /**< For RP_QUEUE_JOB_OPEN. */
+	uint64_t job_id; /**< For RP_QUEUE_CANCEL, 0 selects every job with the key. */
+	/** For RP_QUEUE_JOB_OPEN. For _SETTLE: the time to the first chunk, rounded up, or 0. */
+	uint64_t ttl_us;
 	uint32_t max_bytes; /**< For RP_QUEUE_JOB_OPEN: the largest chunk, or 0 for no limit. */
 	/** For RP_QUEUE_JOB_REDELIVER: the delivery that has failed. For _OPEN: 1 if resent. */
 	uint32_t attempt;

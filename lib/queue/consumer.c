@@ -14,6 +14,7 @@
 #include <queue/pool.h>
 #include <queue/rate.h>
 #include <queue/ready.h>
+#include <queue/stats.h>
 #include <queue/subscriber.h>
 #include <queue/trace.h>
 
@@ -116,6 +117,20 @@ static enum credit credit_of(const struct consumer *c)
 		c->settings.stopped || c->drain >= DRAIN_WAITING)
 		return CREDIT_NONE;
 	return (prefetch || c->jobs == 0) && !c->settings.pull ? CREDIT_ANY : CREDIT_PLAIN;
+}
+
+uint32_t consumer_free_slots(const struct consumer *c)
+{
+	uint32_t prefetch = prefetch_of(c), limit;
+
+	if (c->state != CONSUMER_ACTIVE || credit_of(c) == CREDIT_NONE)
+		return 0;
+	/* Without a prefetch, a worker gets one job at a time. */
+	if (!prefetch && !c->settings.pull && (c->settings.basic || c->owner->queue->roles->jobs))
+		return c->jobs == 0;
+	limit = (prefetch ? prefetch : PREFETCH_DEFAULT) - c->unacked;
+	return c->settings.pull ? (uint32_t)RP_MIN(limit, (c->end_event - c->next_event + 1) / 2)
+				: limit;
 }
 
 /* Moves a consumer to the end of the line that fits its credit. Without credit, there is none. */
@@ -445,6 +460,7 @@ static bool run_seek(const struct run *run, uint64_t id, struct log_ref *r)
 static void assign_entry(struct consumer *c, struct entry *e)
 {
 	e->run = run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0});
+	e->run->is_checked = e->has_reply;
 	add_unacked(c, 1);
 	c->jobs += e->kind == ENTRY_JOB;
 	c->isolating |= e->isolate;
@@ -686,6 +702,9 @@ void consumer_release(struct entry *e, bool revoke)
 	struct run *run = e->run;
 	struct consumer *c = run->consumer;
 
+	if (e->kind == ENTRY_JOB)
+		times_record(
+			&e->owner->queue->roles->jobs->run, e->owner->qs->now_ns - run->since_ns);
 	e->run = NULL;
 	if (--run->unacked == 0)
 		run_free(run);
@@ -933,6 +952,10 @@ static bool fail_all(struct consumer *c)
 
 void consumer_extend(struct run *run)
 {
+	run->silent_ms = 0;
+	/* A job has no ack timeout, and its run time counts from `since_ns`. */
+	if (run->is_checked)
+		return;
 	run->since_ns = run->consumer->owner->qs->now_ns;
 	run->extended = true;
 }
@@ -1309,23 +1332,6 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 }
 
 /* ---- Dispatch ---- */
-
-/* Returns the bucket of struct rp_queue_times for a duration. */
-static unsigned times_bucket(uint64_t ns)
-{
-	uint64_t below_us = (ns - (ns > 0)) / RP_NS_PER_US;
-
-	return RP_MIN((64u - (unsigned)__builtin_clzll(2 * below_us + 1)) / 2,
-		RP_QUEUE_TIMES_BUCKETS - 1u);
-}
-
-static void times_add(struct rp_queue_times *t, unsigned bucket, uint32_t count, uint64_t mean_ns,
-	uint64_t max_ns)
-{
-	t->buckets[bucket] += count;
-	t->sum_ns += mean_ns * count;
-	t->max_ns = RP_MAX(t->max_ns, max_ns);
-}
 
 /*
  * Records how long `count` messages from the slot `first` on have waited. Their ages decrease, so a

@@ -64,6 +64,9 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
  */
 bool consumer_pull(struct consumer *c, uint64_t end_event);
 
+/** Returns the number of further messages that a consumer could take now. */
+uint32_t consumer_free_slots(const struct consumer *c);
+
 /** Executes RP_QUEUE_EXTEND: restarts the ack timeout of the messages in a run. */
 void consumer_extend(struct run *run);
 

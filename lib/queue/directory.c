@@ -8,6 +8,7 @@
 #include <base/util/glob.h>
 #include <model/inbox.h>
 #include <queue/directory.h>
+#include <queue/stats.h>
 
 /* This many idle queues keep their roles, which hold the counters. */
 #define IDLE_MAX 4096
@@ -236,6 +237,7 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 	}
 	if (r->merged)
 		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
+	job_stats_free(&qs->memory, r->jobs);
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
 	rp_list_unlink(&q->link);

@@ -92,6 +92,7 @@ struct roles {
 	struct timer timer;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
+	struct job_stats *jobs; /**< NULL until the queue has a job on this node. */
 
 	/* An election. */
 	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */

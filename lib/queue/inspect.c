@@ -8,7 +8,9 @@
 #include <queue/message_group.h>
 #include <queue/pool.h>
 #include <queue/publisher.h>
+#include <queue/rate.h>
 #include <queue/ready.h>
+#include <queue/stats.h>
 #include <queue/subscriber.h>
 #include <queue/trace.h>
 
@@ -18,6 +20,11 @@
 #define RUNS_SCAN_MAX 64
 /* The number of log slots that are examined to find a message that keeps returning. */
 #define OLDEST_SCAN_MAX 16
+/* A queue is saturated once a message has waited this long for a slot. */
+#define SATURATED_NS RP_NS_PER_S
+/* A queue is failing if this many of its recent jobs, and one in FAILING_SHARE, have failed. */
+#define FAILING_COUNT 3
+#define FAILING_SHARE 10
 #define TRACE_NS_MAX (3600 * RP_NS_PER_S)
 
 void rp_queues_set_time(struct rp_queues *qs, uint64_t now_ns)
@@ -37,6 +44,8 @@ static struct state *state_of(const struct queue *q)
 }
 
 /* ---- Why a message waits ---- */
+
+static const char lacks_consumer[] = "no capable consumer", lacks_slot[] = "free slot";
 
 static const struct entry *entry_at(const struct log_ref *r)
 {
@@ -77,10 +86,13 @@ static const char *wait_cause(const struct state *s, const struct log_ref *r)
 	if (delay_left_ns(s, r) > 0)
 		return "delay";
 	if (s->consumers.active == 0 || (l && ready_lacks_pool(l)))
-		return "no capable consumer";
+		return lacks_consumer;
 	if (l && ready_is_held(s, l))
 		return "group limit";
-	return s->rate_ns > s->qs->now_ns ? "rate limit" : "free slot";
+	/* At a high rate, the next delivery is usually due already, and waits for its timer. */
+	if (s->policy->rate_limit && s->rate_ns + RATE_SLACK_NS / 2 > s->qs->now_ns)
+		return "rate limit";
+	return lacks_slot;
 }
 
 static const char *oldest_wait_cause(struct state *s)
@@ -138,19 +150,31 @@ static uint64_t oldest_ready_ns(struct state *s)
 	return oldest_ns;
 }
 
-static uint64_t oldest_unacked_ns(const struct consumer *c)
+/* See rp_queue_consumer_info. */
+struct unacked_times {
+	uint64_t oldest_ns, silent_ns;
+};
+
+static struct unacked_times unacked_times(const struct consumer *c)
 {
 	const struct rp_list *n = c->runs.next;
+	struct unacked_times t = {0};
 
 	for (unsigned i = 0; c->unacked > 0 && n != &c->runs && i < RUNS_SCAN_MAX;
 		i++, n = n->next) {
 		const struct run *run = rp_list_entry(n, struct run, link);
+		uint64_t age_ns = c->owner->qs->now_ns - run->since_ns;
 
 		/* Chunks and revocations, which need no ack, are on a second list. */
-		if (rp_list_empty(&run->replay))
-			return c->owner->qs->now_ns - run->since_ns;
+		if (!rp_list_empty(&run->replay))
+			continue;
+		t.oldest_ns = RP_MAX(t.oldest_ns, age_ns);
+		t.silent_ns = RP_MAX(
+			t.silent_ns, run->is_checked ? run->silent_ms * RP_NS_PER_MS : age_ns);
+		if (!run->is_checked && !run->extended)
+			break;
 	}
-	return 0;
+	return t;
 }
 
 /* A message that is never acked soon becomes the oldest. A first delivery has no side entry. */
@@ -190,9 +214,19 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->paused = s->policy->paused;
 	info->waits_for = oldest_wait_cause(s);
 	info->oldest_deliveries = oldest_deliveries(s);
-	rp_list_foreach (n, &s->consumers.all)
-		info->unacked_oldest_ns = RP_MAX(info->unacked_oldest_ns,
-			oldest_unacked_ns(rp_list_entry(n, struct consumer, link)));
+	rp_list_foreach (n, &s->consumers.all) {
+		const struct consumer *c = rp_list_entry(n, struct consumer, link);
+		struct unacked_times t = unacked_times(c);
+
+		info->unacked_oldest_ns = RP_MAX(info->unacked_oldest_ns, t.oldest_ns);
+		info->silent_ns = RP_MAX(info->silent_ns, t.silent_ns);
+		info->slots_free += consumer_free_slots(c);
+	}
+	info->unmatched = info->waits_for == lacks_consumer;
+	/* The oldest message may wait for its group while the other groups wait for a slot. */
+	info->saturated = info->ready_oldest_ns >= SATURATED_NS && !info->paused &&
+			  s->consumers.active > 0 &&
+			  (info->slots_free == 0 || info->waits_for == lacks_slot);
 }
 
 static void describe_queue(
@@ -212,6 +246,12 @@ static void describe_queue(
 	info->pending = publisher_pending(q);
 	info->counters = q->roles->counters;
 	info->wait = q->roles->wait;
+	if (q->roles->jobs) {
+		info->has_jobs = true;
+		info->recent = job_stats_recent(q->roles->jobs, qs->now_ns);
+		info->failing = info->recent.failed >= FAILING_COUNT &&
+				(uint64_t)info->recent.failed * FAILING_SHARE >= info->recent.ended;
+	}
 	if (q->roles->state) {
 		describe_state(q->roles->state, info);
 		return;
@@ -324,19 +364,25 @@ void rp_queues_list_recent(
 	}
 }
 
-uint32_t rp_queue_largest_groups(const struct rp_queues *qs, struct rp_span name,
-	struct rp_queue_group_info *out, uint32_t count_max)
-{
-	const struct message_group *groups[RP_QUEUE_LARGEST_GROUPS_MAX];
-	const struct state *s = state_of(find_queue(qs, name));
-	uint32_t count = s ? message_groups_largest(
-				     s, groups, RP_MIN(count_max, RP_QUEUE_LARGEST_GROUPS_MAX))
-			   : 0;
+/* ---- Details of a queue ---- */
 
-	for (uint32_t i = 0; i < count; i++)
-		out[i] = (struct rp_queue_group_info){{groups[i]->name, groups[i]->name_bytes},
-			groups[i]->ready, groups[i]->unacked};
-	return count;
+static struct rp_queue_tally tally_of(struct rp_span name, uint64_t count)
+{
+	struct rp_queue_tally t = {.count = count};
+
+	name.length = RP_MIN(name.length, sizeof(t.name) - 1);
+	rp_span_write((uint8_t *)t.name, name);
+	return t;
+}
+
+static void describe_groups(const struct state *s, struct rp_queue_details *d)
+{
+	const struct message_group *groups[RP_QUEUE_GROUPS_MAX];
+	uint32_t count = message_groups_largest(s, groups, RP_QUEUE_GROUPS_MAX);
+
+	for (uint32_t i = 0; i < count && groups[i]->ready > 0; i++)
+		d->groups[d->group_count++] = tally_of(
+			(struct rp_span){groups[i]->name, groups[i]->name_bytes}, groups[i]->ready);
 }
 
 /* Returns a bit for each of a job's needs that the job counts for. */
@@ -350,14 +396,22 @@ static uint32_t missing_bits(const struct state *s, const struct rp_meta *needs)
 	return missing ?: UINT32_MAX;
 }
 
-uint32_t rp_queue_missing_needs(const struct rp_queues *qs, struct rp_span name,
-	struct rp_queue_need_info *out, uint32_t count_max)
+static void add_need(struct rp_queue_details *d, struct rp_queue_tally need)
 {
-	const struct state *s = state_of(find_queue(qs, name));
-	uint32_t count = 0, scanned = 0;
+	for (uint32_t i = 0; i < d->need_count; i++) {
+		if (strcmp(d->needs[i].name, need.name) == 0) {
+			d->needs[i].count += need.count;
+			return;
+		}
+	}
+	if (d->need_count < RP_QUEUE_NEEDS_MAX)
+		d->needs[d->need_count++] = need;
+}
 
-	if (!s || s->backlog.job_count == 0)
-		return 0;
+static void describe_needs(const struct state *s, struct rp_queue_details *d)
+{
+	uint32_t scanned = 0;
+
 	for (const struct rp_list *n = s->ready.all.next; n != &s->ready.all && scanned < SCAN_MAX;
 		n = n->next, scanned++) {
 		const struct ready_list *l = rp_list_entry(n, struct ready_list, link);
@@ -367,18 +421,26 @@ uint32_t rp_queue_missing_needs(const struct rp_queues *qs, struct rp_span name,
 		if (l->count == 0 || !ready_lacks_pool(l) || !ready_needs(l, &needs))
 			continue;
 		missing = missing_bits(s, &needs);
-		for (uint32_t i = 0, at; i < needs.need_count; i++) {
-			if (!(missing >> i & 1))
-				continue;
-			for (at = 0; at < count && !span_equal(out[at].name, needs.need[i]);)
-				at++;
-			if (at == count && count < count_max)
-				out[count++] = (struct rp_queue_need_info){needs.need[i]};
-			if (at < count)
-				out[at].jobs += l->count;
+		for (uint32_t i = 0; i < needs.need_count; i++) {
+			if (missing >> i & 1)
+				add_need(d, tally_of(needs.need[i], l->count));
 		}
 	}
-	return count;
+}
+
+void rp_queue_details(
+	const struct rp_queues *qs, struct rp_span name, struct rp_queue_details *details)
+{
+	const struct queue *q = find_queue(qs, name);
+	const struct state *s = state_of(q);
+
+	memset(details, 0, offsetof(struct rp_queue_details, codes));
+	if (q && q->roles && q->roles->jobs)
+		job_stats_describe(q->roles->jobs, details);
+	if (s)
+		describe_groups(s, details);
+	if (s && s->backlog.job_count > 0)
+		describe_needs(s, details);
 }
 
 /* ---- Consumers ---- */
@@ -414,6 +476,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	const struct state *s = c->owner;
 	const struct rp_list *subscription =
 		c->node == s->qs->config.node ? subscriber_by_attach(s->qs, c->attach_id) : NULL;
+	struct unacked_times times = unacked_times(c);
 
 	if (!subscription || !subscriber_describe(subscription, info))
 		*info = (struct rp_queue_consumer_info){0};
@@ -426,7 +489,8 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	info->unacked = c->unacked;
 	info->recalls = consumer_recalls(c);
 	info->acks = c->acks;
-	info->oldest_ns = oldest_unacked_ns(c);
+	info->oldest_ns = times.oldest_ns;
+	info->silent_ns = times.silent_ns;
 }
 
 static bool describe_subscription(const struct rp_queues *qs, const struct queue *q,

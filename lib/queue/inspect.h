@@ -34,41 +34,50 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 void rp_queues_list_recent(
 	const struct rp_queues *qs, uint32_t count_max, rp_queue_info_fn *fn, void *ctx);
 
-/** A named message group. */
-struct rp_queue_group_info {
-	struct rp_span name; /**< Empty while all messages of the group have only been on disk. */
-	uint32_t ready, unacked;
+/** The longest name in a struct rp_queue_tally. Longer names of groups and needs are cut. */
+#define RP_QUEUE_TALLY_NAME_BYTES 63
+/** The most codes that a queue counts. Workers choose the last eight. */
+#define RP_QUEUE_CODES_MAX 17
+/** The most groups, and the most missing capabilities, in a struct rp_queue_details. */
+#define RP_QUEUE_GROUPS_MAX 5
+#define RP_QUEUE_NEEDS_MAX 8
+
+/** A name with a number of messages. */
+struct rp_queue_tally {
+	char name[RP_QUEUE_TALLY_NAME_BYTES + 1];
+	uint64_t count;
 };
 
-/** The most groups that rp_queue_largest_groups() returns. */
-#define RP_QUEUE_LARGEST_GROUPS_MAX 32u
-
-/**
- * Finds the groups of a queue that have the most ready messages. Of several hundred groups whose
- * sizes differ by less than a factor of two, any may be returned.
- *
- * @param out Receives the groups, largest first. The names are valid until the engine's next call.
- * @return The number of groups, which is at most `count_max`.
- */
-uint32_t rp_queue_largest_groups(const struct rp_queues *qs, struct rp_span name,
-	struct rp_queue_group_info *out, uint32_t count_max);
-
-/** A capability for which jobs wait. */
-struct rp_queue_need_info {
-	struct rp_span name;
-	uint32_t jobs;
+/** The figures of a queue that are too costly to compute for every queue of a scan. */
+struct rp_queue_details {
+	/** For the jobs that have ended, the times from the submission to the first chunk. */
+	struct rp_queue_times first_chunk;
+	struct rp_queue_times run; /**< The times for which deliveries of jobs occupied a slot. */
+	uint32_t code_count;	   /**< 0 unless rp_queue_info.has_jobs is set. */
+	uint32_t group_count, need_count;
+	char last_failure[RP_QUEUE_TALLY_NAME_BYTES + 1]; /**< A code, or empty. */
+	/** The jobs that have ended with each code. The code of a success is "OK". */
+	struct rp_queue_tally codes[RP_QUEUE_CODES_MAX];
+	/**
+	 * The named groups with the most ready messages, largest first. Of several hundred groups
+	 * whose sizes differ by less than a factor of two, any may appear. A name is empty while
+	 * all messages of the group have only been on disk.
+	 */
+	struct rp_queue_tally groups[RP_QUEUE_GROUPS_MAX];
+	/**
+	 * The ready jobs for which no worker is capable, by the capabilities that no worker has. If
+	 * each need of a job has a worker, but no worker has all, the job counts for each. Only the
+	 * queue's first 8,192 ready lists are examined.
+	 */
+	struct rp_queue_tally needs[RP_QUEUE_NEEDS_MAX];
 };
 
 /**
- * Counts the ready jobs of a queue for which no worker is capable, by the capabilities that no
- * worker has. If each need of a job has a worker, but no worker has all, the job counts for each.
- * The call examines the queue's first 8,192 ready lists.
- *
- * @param out Receives the capabilities. The names are valid until the engine's next call.
- * @return The number of capabilities, which is at most `count_max`.
+ * Fills `details` for the named queue, at a bounded cost. The figures of an unknown queue are zero.
+ * The callback of a listing may call this function.
  */
-uint32_t rp_queue_missing_needs(const struct rp_queues *qs, struct rp_span name,
-	struct rp_queue_need_info *out, uint32_t count_max);
+void rp_queue_details(
+	const struct rp_queues *qs, struct rp_span name, struct rp_queue_details *details);
 
 /** A consumer that is connected to this node, or whose queue this node dispatches. */
 struct rp_queue_consumer_info {
@@ -90,6 +99,8 @@ struct rp_queue_consumer_info {
 	uint32_t recalls; /**< Recent recalls in a row, or 0 if the consumer has caught up. */
 	uint64_t acks;
 	uint64_t oldest_ns; /**< The age of the oldest unacked delivery, or 0. */
+	/** The longest time for which an unacked delivery has had no chunk or extension. */
+	uint64_t silent_ns;
 };
 
 typedef void rp_queue_consumer_fn(void *ctx, const struct rp_queue_consumer_info *info);

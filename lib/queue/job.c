@@ -5,11 +5,13 @@
 #include <stdio.h>
 
 #include <model/job_output.h>
+#include <model/json.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
 #include <queue/job.h>
 #include <queue/journal.h>
 #include <queue/pool.h>
+#include <queue/stats.h>
 #include <queue/subscriber.h>
 
 #define CALLS_MAX 256
@@ -204,19 +206,25 @@ void streams_expire(struct rp_queues *qs)
 	}
 }
 
-/* Tells the job's queue to settle the job. */
-static RP_NOINLINE void stream_settle(struct stream *t)
+/* Tells the job's queue to settle the job. A repeated call lacks `code`, which is only counted. */
+static RP_NOINLINE void stream_settle_with(struct stream *t, struct rp_span code)
 {
 	struct state *s = t->owner;
+	struct rp_queue_job_ref ref = {.job_id = t->job_id, .outcome = t->outcome};
 
+	if (t->opened_ns && t->first_chunk_ns)
+		ref.ttl_us = (t->first_chunk_ns - t->opened_ns) / RP_NS_PER_US + 1;
 	t->state = STREAM_SETTLING;
 	queue_timer_set(s->qs, &t->timer,
 		s->phase == PHASE_SERVING ? RP_NEVER : s->qs->now_ns + CALL_RETRY_NS);
 	if (s->phase == PHASE_SERVING)
-		call_about_job(s, RP_QUEUE_JOB_SETTLE, stream_queue(t),
-			(struct rp_queue_job_ref){.job_id = t->job_id, .outcome = t->outcome},
-			stream_key(t), (struct rp_span){0})
+		call_about_job(s, RP_QUEUE_JOB_SETTLE, stream_queue(t), ref, stream_key(t), code)
 			->stream = t;
+}
+
+static void stream_settle(struct stream *t)
+{
+	stream_settle_with(t, (struct rp_span){0});
 }
 
 /*
@@ -309,35 +317,18 @@ static RP_NOINLINE void add_chunk(struct stream *t, const struct rp_message *m)
 	memory_free(memory, batch, bytes);
 }
 
-static enum rp_process_code code_of(enum rp_queue_outcome outcome)
-{
-	static const uint8_t codes[RP_QUEUE_OUTCOME_COUNT] = {
-		[RP_QUEUE_EXPIRED] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
-		[RP_QUEUE_DEADLINE] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
-		[RP_QUEUE_OVERFLOWED] = 1 + RP_PROCESS_OVERLOADED,
-		[RP_QUEUE_EXHAUSTED] = 1 + RP_PROCESS_WORKER_LOST,
-		[RP_QUEUE_WORKER_LOST] = 1 + RP_PROCESS_WORKER_LOST,
-		[RP_QUEUE_REJECTED] = 1 + RP_PROCESS_REJECTED,
-		[RP_QUEUE_CANCELLED] = 1 + RP_PROCESS_CANCELLED,
-		[RP_QUEUE_PURGED] = 1 + RP_PROCESS_CANCELLED,
-		[RP_QUEUE_TOO_LARGE] = 1 + RP_PROCESS_TOO_LARGE,
-	};
-
-	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
-}
-
 /* Adds the final chunk of a job that has ended without the worker's final chunk. `why` may be
  * empty. */
 static RP_NOINLINE void add_ending(
 	struct stream *t, enum rp_queue_outcome outcome, struct rp_span why)
 {
-	const char *code = rp_process_code_name(code_of(outcome));
+	const char *code = rp_process_code_name(outcome_code(outcome));
 	char text[2 * RP_QUEUE_REASON_BYTES_MAX];
 	struct rp_message m = {.flags = RP_MESSAGE_FINAL | RP_MESSAGE_RAW};
 
 	if (outcome != RP_QUEUE_COMPLETED) {
-		snprintf(text, sizeof(text), "%s%s%.*s", rp_process_code_text(code_of(outcome)),
-			why.length > 0 ? ": " : "",
+		snprintf(text, sizeof(text), "%s%s%.*s",
+			rp_process_code_text(outcome_code(outcome)), why.length > 0 ? ": " : "",
 			(int)RP_MIN(why.length, RP_QUEUE_REASON_BYTES_MAX),
 			why.length > 0 ? (const char *)why.data : "");
 		m.flags |= RP_MESSAGE_FAILED;
@@ -386,14 +377,32 @@ enum rp_qstatus stream_admit(struct stream *t, size_t body_bytes_max, size_t byt
 	return status;
 }
 
-/* Notes that `count` chunks of the worker have been added. Returns true if the worker must wait. */
-static bool stream_advance(struct stream *t, uint32_t count, uint8_t last_flags)
+/* Returns the code in the last chunk of a batch that fails its job. */
+static RP_COLD struct rp_span failure_code(struct rp_span batch)
 {
+	struct rp_message last = {0};
+
+	while (batch.length > 0)
+		last = rp_batch_take(&batch);
+	return last.key;
+}
+
+/*
+ * Notes that `count` chunks of the worker have been added. Returns true if the worker must wait.
+ * `code` is the worker's code if the last chunk fails the job.
+ */
+static bool stream_advance(
+	struct stream *t, uint32_t count, uint8_t last_flags, struct rp_span code)
+{
+	/* An immediate failure is no response, and must not improve the time to the first chunk. */
+	if (t->state == STREAM_OPEN && !(count == 1 && (last_flags & RP_MESSAGE_FAILED)))
+		t->first_chunk_ns = t->owner->qs->now_ns;
 	t->chunk_count += count;
+	t->progressed = true;
 	t->state = STREAM_STREAMING;
 	if (last_flags & RP_MESSAGE_FINAL) {
 		t->outcome = last_flags & RP_MESSAGE_FAILED ? RP_QUEUE_FAILED : RP_QUEUE_COMPLETED;
-		stream_settle(t);
+		stream_settle_with(t, code);
 	}
 	STATE_COUNT(t->owner, outputs, count);
 	STATE_COUNT(t->owner, outputs_throttled, is_throttled(t));
@@ -403,6 +412,9 @@ static bool stream_advance(struct stream *t, uint32_t count, uint8_t last_flags)
 bool stream_add_message(struct stream *t, const struct rp_message *m)
 {
 	const struct rp_message chunk = {.value = m->value, .flags = m->flags & RP_MESSAGE_FINAL};
+	uint8_t text[UINT8_MAX];
+	struct rp_span code = {text, 0};
+	struct rp_output output = {0};
 
 	/* An earlier message of the same batch may have ended the job. */
 	if (!stream_is_live(t)) {
@@ -410,7 +422,12 @@ bool stream_add_message(struct stream *t, const struct rp_message *m)
 		return false;
 	}
 	add_chunk(t, &chunk);
-	return stream_advance(t, 1, chunk.flags);
+	/* A worker that answers on the reply queue reports a failure only in the chunk's text. */
+	if (chunk.flags && chunk.value.length <= 2 * RP_CHUNK_REASON_BYTES_MAX)
+		rp_output_read(&output, chunk.value);
+	if (output.failed && rp_json_is(output.code, '"'))
+		code.length = rp_json_string_read(text, sizeof(text), output.code);
+	return stream_advance(t, 1, chunk.flags | (output.failed ? RP_MESSAGE_FAILED : 0), code);
 }
 
 /* Adds the chunks of a valid command that the stream lacks. */
@@ -420,6 +437,7 @@ static enum rp_qstatus add_numbered(struct stream *t, const struct rp_queue_resp
 	uint32_t number = in->number == RP_CHUNK_NEXT ? t->chunk_count : in->number;
 	bool has_gap = number > t->chunk_count;
 	uint32_t skip = has_gap ? in->count : RP_MIN(in->count, t->chunk_count - number);
+	struct rp_span code = {0};
 	enum rp_qstatus status;
 
 	/* A worker can always fail a job, whichever chunks have arrived. */
@@ -440,8 +458,11 @@ static enum rp_qstatus add_numbered(struct stream *t, const struct rp_queue_resp
 	if ((status = stream_admit(t, summary->value_bytes_max, batch.length)) != RP_Q_OK)
 		return status;
 	add_chunks(t, batch, in->count - skip, summary->flags & RP_MESSAGE_FINAL);
-	result->flags =
-		stream_advance(t, in->count - skip, summary->flags) ? FRAME_RESULT_THROTTLED : 0;
+	if (summary->flags & RP_MESSAGE_FAILED)
+		code = failure_code(batch);
+	result->flags = stream_advance(t, in->count - skip, summary->flags, code)
+				? FRAME_RESULT_THROTTLED
+				: 0;
 	return RP_Q_OK;
 }
 
@@ -622,6 +643,7 @@ static enum rp_qstatus open_stream(struct state *s, const struct rp_queue_job_re
 	struct rp_span key, struct rp_span queue, uint64_t age_ns)
 {
 	const struct stream *old;
+	struct stream *t;
 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX || ref->job_id == 0 ||
 		ref->ttl_us > RP_PROCESS_LEFT_US_MAX)
@@ -635,8 +657,9 @@ static enum rp_qstatus open_stream(struct state *s, const struct rp_queue_job_re
 		return RP_Q_DEADLINE;
 	if (!memory_fits(&s->qs->memory, sizeof(struct stream), s->streams.by_key.count < 256))
 		return RP_Q_QUEUE_BUFFERS;
-	stream_new(s, ref->job_id, key, queue, ref->ttl_us * RP_NS_PER_US - age_ns)->max_bytes =
-		ref->max_bytes;
+	t = stream_new(s, ref->job_id, key, queue, ref->ttl_us * RP_NS_PER_US - age_ns);
+	t->max_bytes = ref->max_bytes;
+	t->opened_ns = s->qs->now_ns - age_ns;
 	STATE_COUNT(s, reply_streams, 1);
 	return RP_Q_OK;
 }
@@ -675,7 +698,8 @@ void job_fail(struct entry *e, enum rp_queue_outcome outcome)
 	backlog_discard(e->owner, &r, outcome);
 }
 
-static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref)
+static void settle_job(struct state *s, struct rp_span key, const struct rp_queue_job_ref *ref,
+	struct rp_span code)
 {
 	struct entry *e = ref->job_id ? backlog_find_job(s, key, ref->job_id) : NULL;
 	struct log_ref r;
@@ -690,8 +714,22 @@ static void settle_job(struct state *s, struct rp_span key, const struct rp_queu
 		e->run->consumer->acks += by_worker;
 		consumer_release(e, !by_worker);
 	}
+	if (ref->ttl_us)
+		times_record(&s->queue->roles->jobs->first_chunk, ref->ttl_us * RP_NS_PER_US);
 	r = entry_ref(e);
-	backlog_remove(s, &r, ref->outcome);
+	backlog_remove_entry(e, &r, ref->outcome, code);
+}
+
+/* Executes RP_QUEUE_JOB_CHECK. `t` may be NULL. */
+static enum rp_qstatus check_stream(struct stream *t)
+{
+	bool progressed;
+
+	if (!t || t->state == STREAM_FINISHED)
+		return RP_Q_NOT_LIVE;
+	progressed = t->progressed || is_throttled(t);
+	t->progressed = false;
+	return progressed ? RP_Q_EXISTS : RP_Q_OK;
 }
 
 const struct rp_queue_job_ref *job_ref_read(struct rp_span *body, struct rp_span *key)
@@ -719,7 +757,7 @@ RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct
 		    ? stream_find(s, key, ref->job_id)
 		    : NULL;
 	if (type == RP_QUEUE_JOB_CHECK) {
-		result->status = t && t->state != STREAM_FINISHED ? RP_Q_OK : RP_Q_NOT_LIVE;
+		result->status = (uint8_t)check_stream(t);
 		return;
 	}
 	if (!stream_is_live(t))
@@ -730,7 +768,7 @@ RP_NOINLINE void job_execute(struct state *s, enum rp_queue_command type, struct
 		STATE_COUNT(s, refused_exists, result->status == RP_Q_EXISTS);
 		STATE_COUNT(s, refused_deadline, result->status == RP_Q_DEADLINE);
 	} else if (type == RP_QUEUE_JOB_SETTLE) {
-		settle_job(s, key, ref);
+		settle_job(s, key, ref, body);
 	} else if (type == RP_QUEUE_JOB_REDELIVER) {
 		result->status = t && t->state == STREAM_OPEN ? RP_Q_OK : RP_Q_NOT_LIVE;
 		/* A chunk of the earlier worker may still be in flight. */
@@ -878,10 +916,12 @@ RP_NOINLINE void job_check(struct entry *e)
 static void on_check_done(struct entry *e, enum rp_qstatus status)
 {
 	e->call = 0;
-	if (status == RP_Q_OK)
+	if (status == RP_Q_OK || status == RP_Q_EXISTS) {
+		e->run->silent_ms = status == RP_Q_OK ? e->run->silent_ms + e->doubted_ms : 0;
 		e->doubted_ms = 0;
-	else if (status == RP_Q_NOT_LIVE && state_is_served(e->owner))
+	} else if (status == RP_Q_NOT_LIVE && state_is_served(e->owner)) {
 		job_fail(e, RP_QUEUE_CANCELLED);
+	}
 }
 
 static void entry_call(struct entry *e)

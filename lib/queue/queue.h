@@ -469,12 +469,28 @@ struct rp_queue_counters {
 	uint64_t outcomes[RP_QUEUE_OUTCOME_COUNT];
 };
 
+/** Returns the number of refused publishes, for all reasons together. */
+static inline uint64_t rp_queue_refusals(const struct rp_queue_counters *c)
+{
+	return c->refused_too_large + c->refused_depth + c->refused_bytes + c->refused_memory +
+	       c->refused_quota + c->refused_durable + c->refused_no_consumer + c->refused_exists +
+	       c->refused_deadline;
+}
+
 #define RP_QUEUE_TIMES_BUCKETS 16
 
 /** A histogram of durations. Bucket i ends at 4^i microseconds, and the last has no end. */
 struct rp_queue_times {
 	uint64_t sum_ns, max_ns;
 	uint64_t buckets[RP_QUEUE_TIMES_BUCKETS];
+};
+
+/** The number of minutes that struct rp_queue_recent covers, including the present minute. */
+#define RP_QUEUE_RECENT_MINUTES 5
+
+/** The jobs that have ended recently, apart from cancelled jobs. */
+struct rp_queue_recent {
+	uint32_t ended, failed;
 };
 
 /** The state of one queue on this node. */
@@ -495,6 +511,13 @@ struct rp_queue_info {
 	uint32_t group_count; /**< The named message groups with a ready or unacked message. */
 	bool paused;
 	const char *waits_for; /**< As in rp_queue_message_info, for the oldest ready message. */
+	uint64_t silent_ns;    /**< The largest rp_queue_consumer_info.silent_ns. */
+	uint32_t slots_free;   /**< The messages or jobs that the consumers could take now. */
+	bool saturated; /**< A ready message has waited for a second, and lacks a free slot. */
+	bool unmatched; /**< No consumer accepts the oldest ready message. */
+	bool has_jobs;	/**< The queue has had a job on this node. */
+	bool failing;	/**< At least three of the recent jobs, and a tenth, have failed. */
+	struct rp_queue_recent recent;
 	uint32_t consumers_remote;
 	uint32_t consumers_local; /**< This field and those below are set on every node. */
 	uint32_t pending;	  /**< The commands of this node that wait for a result. */

@@ -344,6 +344,8 @@ struct run {
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
 	uint8_t kind;	       /**< An enum run_kind. */
 	bool extended;	       /**< `since_ns` was moved, so later runs may time out earlier. */
+	bool is_checked;       /**< The run is a job whose reply queue reports the progress. */
+	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
 	uint32_t data_bytes;
 	uint8_t data[]; /**< The variable part of the run's FRAME_REVOKE or FRAME_CHUNKS. */
 };
@@ -463,7 +465,10 @@ struct stream {
 	enum stream_state state;
 	enum rp_queue_outcome outcome;
 	bool superseded;
-	bool paused; /**< See RP_QUEUE_JOB_PAUSE. */
+	bool paused;		 /**< See RP_QUEUE_JOB_PAUSE. */
+	bool progressed;	 /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
+	uint64_t opened_ns;	 /**< The time of the submission, or 0 after a transfer. */
+	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
 	uint64_t job_id;
 	uint64_t until_ns; /**< The job's deadline, or the time at which a finished stream expires.
 			    */

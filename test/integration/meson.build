@@ -105,6 +105,11 @@ foreach name : ['access', 'many_queues', 'browser']
 	test('integration/status_page/' + name, find_program('status_page.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: name == 'browser' ? ['integration', 'long'] : 'integration', timeout: 600)
 endforeach
+foreach name : ['jobs', 'waiting', 'bound', 'browser']
+	test('integration/pools/' + name, find_program('pools.py'),
+		args: [meson.project_build_root() / 'app', meson.project_source_root(), name],
+		depends: [ringpostd, ringpostctl], suite: name == 'browser' ? ['integration', 'long'] : 'integration', timeout: 400)
+endforeach
 test('integration/ctl_trace', find_program('ctl_trace.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)

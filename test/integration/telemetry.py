@@ -6,7 +6,7 @@ usage: telemetry.py BINARIES SOURCE LOAD_CLIENT
 
 - `show drops` accounts for every message at every check.
 - /metrics passes prometheus_client's OpenMetrics parser and promtool, and matches docs/reference/metrics.md.
-- Every metric that the dashboard and the alerts of tools/grafana use exists, and promtool accepts the rules.
+- Every metric that the dashboard and the alerts of tools/grafana use exists, and the rules pass alerts_test.yml.
 - A real Prometheus scrapes both nodes and evaluates every expression of the dashboard and the alerts.
 - DPDK's telemetry socket serves the /ringpost/ commands, including the TCP connections.
 """
@@ -127,6 +127,9 @@ def promtool(node, folder):
     r = subprocess.run(["promtool", "check", "rules", str(GRAFANA / "alerts.yml")],
                        capture_output=True, text=True, check=False)
     assert r.returncode == 0, r.stdout + r.stderr
+    r = subprocess.run(["promtool", "test", "rules", str(SOURCE / "test/integration/alerts_test.yml")],
+                       capture_output=True, text=True, check=False)
+    assert r.returncode == 0, r.stdout + r.stderr
     print("  promtool accepts the metrics and the rules")
 
 
@@ -154,7 +157,9 @@ def names_exist(samples, names):
             known.add(name + "_total" if kind == "counter" else name)
     assert used <= known, f"no such metrics: {sorted(used - known)}"
     # These nodes have no data_dir. raft/scenarios.py looks for the dashboard's metrics of Raft mode.
-    missing = sorted(n for n in used - set(samples) if not n.startswith(("ringpost_raft_", "ringpost_durable_", "etcd_disk_")))
+    # The nodes also run no jobs. pools.py looks for the metrics of jobs.
+    elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_")
+    missing = sorted(n for n in used - set(samples) if not n.startswith(elsewhere))
     assert len(missing) < 6, f"not in the output: {missing}"
     print(f"  the dashboard and the alerts use {len(used)} metrics, which all exist")
 
@@ -186,7 +191,7 @@ scrape_configs:
             wait_until("both nodes are up", 120,
                        lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"])
             for e in expressions():
-                query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*"))
+                query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*").replace("$queue", ".*"))
             alerts = 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostNotAcceptingWrites"}'
             assert not query(port, alerts), query(port, alerts)
             wait_until("no node is reported down", 60, lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))

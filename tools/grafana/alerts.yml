@@ -156,10 +156,42 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "A message in {{ $labels.queue }} has been waiting for a consumer for {{ $value | humanizeDuration }}"}
       - alert: RingpostMessageUnacked
-        expr: max by (instance, queue) (ringpost_queue_in_flight_oldest_seconds) > 900
+        expr: max by (instance, queue) (ringpost_queue_silent_seconds) > 900
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A delivery from {{ $labels.queue }} has been unacknowledged for {{ $value | humanizeDuration }}"}
+        annotations: {summary: "A delivery from {{ $labels.queue }} has had no ack and no response chunk for {{ $value | humanizeDuration }}"}
+      - alert: RingpostJobsFailing
+        expr: |
+          sum by (queue) (increase(ringpost_by_queue_jobs_total{code!~"OK|CANCELLED"}[5m]))
+            / sum by (queue) (increase(ringpost_by_queue_jobs_total{code!="CANCELLED"}[5m])) >= 0.1
+          and sum by (queue) (increase(ringpost_by_queue_jobs_total{code!~"OK|CANCELLED"}[5m])) >= 3
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value | humanizePercentage }} of the jobs of {{ $labels.queue }} fail; ringpostctl queue show lists the codes"}
+      - alert: RingpostPoolSaturated
+        expr: max by (queue) (ringpost_by_queue_saturated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Messages of {{ $labels.queue }} have been waiting for a free slot for 10 minutes; add consumers"}
+      - alert: RingpostCapabilityMissing
+        expr: max by (queue, capability) (ringpost_by_queue_jobs_without_worker) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Jobs of {{ $labels.queue }} have been waiting for a worker with the capability {{ $labels.capability }} for 5 minutes"}
+      - alert: RingpostGroupFloods
+        expr: |
+          (max by (queue) (ringpost_by_queue_group_ready{rank="1"}) >= 1000) / sum by (queue) (ringpost_queue_ready) > 0.8
+          and max by (queue) (ringpost_by_queue_groups) > 1
+        for: 15m
+        labels: {severity: info}
+        annotations: {summary: "One group has {{ $value | humanizePercentage }} of the ready messages of {{ $labels.queue }}; ringpostctl queue show names the group"}
+      - alert: RingpostAffinityLow
+        expr: |
+          sum by (queue) (rate(ringpost_by_queue_affinity_hits_total[10m]))
+            / (sum by (queue) (rate(ringpost_by_queue_affinity_hits_total[10m]) + rate(ringpost_by_queue_affinity_misses_total[10m])) > 0.1) < 0.5
+        for: 30m
+        labels: {severity: info}
+        annotations: {summary: "The affinity hit rate of {{ $labels.queue }} is {{ $value | humanizePercentage }}; the workers lack free slots, or few keys repeat"}
       - alert: RingpostPutsRefused
         expr: |
           sum by (instance) (rate(ringpost_queue_refused_depth_total[5m]) + rate(ringpost_queue_refused_bytes_total[5m])

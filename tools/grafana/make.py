@@ -16,6 +16,9 @@ FATES = HERE.parent.parent / 'lib/base/stats/message_outcome.def'
 
 R = '[$__rate_interval]'
 I = 'instance=~"$instance"'
+Q = I + ',queue=~"$queue"'
+NOT_CANCELLED = ',code!="CANCELLED"'
+FAILED = ',code!~"OK|CANCELLED"'
 
 
 def rate(name, by='instance', labels=I):
@@ -28,6 +31,23 @@ def total(name, by='instance'):
 
 def quantile(q, name):
     return f'histogram_quantile({q}, sum by (instance, le) (rate({name}_bucket{{{I}}}{R})))'
+
+
+def top(expression):
+    return f'topk(10, {expression})'
+
+
+def queue_rate(name, labels='', by='queue'):
+    return rate(f'ringpost_by_queue_{name}_total', by, Q + labels)
+
+
+def queue_gauge(name, by='queue'):
+    return f'sum by ({by}) (ringpost_by_queue_{name}{{{Q}}})'
+
+
+def queue_quantiles(name):
+    buckets = rate(f'ringpost_by_queue_{name}_seconds_bucket', 'queue, le', Q)
+    return [(top(f'histogram_quantile({q / 100}, {buckets})'), f'{{{{queue}}}} p{q}') for q in (50, 99)]
 
 
 def fates(which):
@@ -61,6 +81,30 @@ ROWS = [
          [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{I}}}{R}))', '{{instance}} ' + name)
           for name in ('transfers_out', 'failovers', 'dispatchers_lost', 'ownership_lost')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
+    ]),
+    ('Queues and worker pools', [
+        ('Enqueued, by queue', 'ops', [(top(queue_rate('enqueued')), '{{queue}}')]),
+        ('Delivered, by queue', 'ops', [(top(queue_rate('deliveries')), '{{queue}}')]),
+        ('Refused, by queue', 'ops', [(top(queue_rate('refused') + ' > 0'), '{{queue}}')]),
+        ('Outcomes, by queue', 'ops', [(top(queue_rate('outcomes', by='queue, outcome')), '{{queue}} {{outcome}}')]),
+        ('Share of jobs that fail', 'percentunit',
+         [(top(f'{queue_rate("jobs", FAILED)} / ({queue_rate("jobs", NOT_CANCELLED)} > 0)'), '{{queue}}')]),
+        ('Failed jobs, by code', 'ops', [(top(queue_rate('jobs', FAILED, 'queue, code') + ' > 0'), '{{queue}} {{code}}')]),
+        ('Wait for a consumer', 's', queue_quantiles('wait')),
+        ('Time to the first chunk', 's', queue_quantiles('first_chunk')),
+        ('Run time of jobs', 's', queue_quantiles('run')),
+        ('Consumers', 'short', [(top(queue_gauge('consumers')), '{{queue}}')]),
+        ('Free slots of the fullest pools', 'short',
+         [(f'bottomk(10, {queue_gauge("slots_free")} and {queue_gauge("consumers")} > 0)', '{{queue}}')]),
+        ('Ready messages of saturated pools', 'short',
+         [(top(f'sum by (queue) (ringpost_queue_ready{{{Q}}}) and {queue_gauge("saturated")} > 0'), '{{queue}}')]),
+        ('Jobs without a capable worker', 'short',
+         [(top(queue_gauge('jobs_without_worker', 'queue, capability')), '{{queue}} {{capability}}')]),
+        ('Ready messages of the largest groups', 'short',
+         [(top(queue_gauge('group_ready', 'queue, rank')), '{{queue}} #{{rank}}')]),
+        ('Affinity hit rate', 'percentunit',
+         [(f'bottomk(10, {queue_rate("affinity_hits")} / ({queue_rate("affinity_hits")} + {queue_rate("affinity_misses")} > 0))',
+           '{{queue}}')]),
     ]),
     ('Raft and durable queues', [
         ('Raft leader', 'short', [(f'etcd_server_is_leader{{{I}}} and on (instance) ringpost_raft_term', '{{instance}}')]),
@@ -140,7 +184,10 @@ def dashboard():
             {'name': 'datasource', 'type': 'datasource', 'query': 'prometheus', 'label': 'Data source'},
             {'name': 'instance', 'type': 'query', 'label': 'Node', 'multi': True, 'includeAll': True,
              'allValue': '.*', 'datasource': {'type': 'prometheus', 'uid': '${datasource}'}, 'refresh': 2,
-             'query': {'query': 'label_values(ringpost_shard_loops_total, instance)', 'refId': 'instance'}}]},
+             'query': {'query': 'label_values(ringpost_shard_loops_total, instance)', 'refId': 'instance'}},
+            {'name': 'queue', 'type': 'query', 'label': 'Queue', 'multi': True, 'includeAll': True,
+             'allValue': '.*', 'datasource': {'type': 'prometheus', 'uid': '${datasource}'}, 'refresh': 2,
+             'query': {'query': 'label_values(ringpost_by_queue_consumers, queue)', 'refId': 'queue'}}]},
     }
 
 

@@ -188,6 +188,75 @@ static void check_racks(struct rp_admin *admin, struct findings *all)
 		"start or add nodes in further racks, lower `copies`, or correct the option rack");
 }
 
+static struct finding *report_failing(struct findings *all, const struct rp_engine_view_row *row)
+{
+	const struct rp_queue_recent *recent = &row->queue.recent;
+	const char *code = row->details.last_failure;
+	struct finding *x = report(all, recent->failed * 2ull >= recent->ended, "jobs_failing",
+		"%u of the %u jobs that ended in queue \"%s\" during the last %u minutes have failed, "
+		"the latest with the code %s",
+		recent->failed, recent->ended, ESCAPED(row->name), RP_QUEUE_RECENT_MINUTES,
+		ESCAPED(code));
+
+	REMEDY(x, "%s; `ringpostctl queue show %s` counts the jobs with each code",
+		strcmp(code, "DEADLINE_EXCEEDED") == 0
+			? "add workers, or give the jobs a longer deadline"
+			: "look for the cause in the logs of the workers",
+		shell_word(row->name));
+	return x;
+}
+
+static struct finding *report_saturated(struct findings *all, const struct rp_engine_view_row *row)
+{
+	const struct rp_queue_info *q = &row->queue;
+	const struct rp_queue_tally *largest = &row->details.groups[0];
+	uint64_t keyed = q->counters.affinity_hits + q->counters.affinity_misses;
+	char group[RP_ESCAPE_BYTES(RP_QUEUE_TALLY_NAME_BYTES) + 64] = "", affinity[64] = "";
+	char name[RP_ESCAPE_BYTES(RP_QUEUE_TALLY_NAME_BYTES)];
+	struct finding *x;
+
+	if (row->details.group_count > 0)
+		snprintf(group, sizeof(group), "; the largest group, \"%s\", has %" PRIu64,
+			rp_escape(name, sizeof(name), largest->name, strlen(largest->name)),
+			largest->count);
+	if (keyed > 0)
+		snprintf(affinity, sizeof(affinity), "; the affinity hit rate is %u %%",
+			(unsigned)(q->counters.affinity_hits * 100 / keyed));
+	x = report(all, false, "pool_saturated",
+		"the consumers of queue \"%s\" have no free slot for %u ready message%s, and the oldest "
+		"has waited for %" PRIu64 " s%s%s",
+		ESCAPED(row->name), q->ready, q->ready == 1 ? "" : "s",
+		(uint64_t)(q->ready_oldest_ns / RP_NS_PER_S), group, affinity);
+	REMEDY(x,
+		"add consumers, or give the consumers more slots; `ringpostctl consumers %s -x` shows "
+		"their prefetch",
+		shell_word(row->name));
+	return x;
+}
+
+static struct finding *report_unmatched(struct findings *all, const struct rp_engine_view_row *row)
+{
+	const struct rp_queue_tally *need = &row->details.needs[0];
+	struct finding *x;
+
+	if (row->details.need_count > 0)
+		x = report(all, false, "no_capable_consumer",
+			"queue \"%s\" has no capable worker for %" PRIu64
+			" job%s with the need \"%s\"",
+			ESCAPED(row->name), need->count, need->count == 1 ? "" : "s",
+			ESCAPED(need->name));
+	else
+		x = report(all, false, "no_capable_consumer",
+			"no consumer of queue \"%s\" accepts the oldest message, which has waited for "
+			"%" PRIu64 " s",
+			ESCAPED(row->name), (uint64_t)(row->queue.ready_oldest_ns / RP_NS_PER_S));
+	REMEDY(x,
+		"start a consumer with a suitable filter and capabilities; `ringpostctl queue peek "
+		"%s` shows the waiting messages",
+		shell_word(row->name));
+	return x;
+}
+
 static void report_queue(struct findings *all, struct rp_ranking_row *row)
 {
 	const char *name = ESCAPED(row->row.name), *word = shell_word(row->row.name);
@@ -207,6 +276,12 @@ static void report_queue(struct findings *all, struct rp_ranking_row *row)
 			"add consumers, raise depth_max or bytes_max in the queue's definition, or remove "
 			"messages with `ringpostctl queue purge %s`",
 			word);
+	} else if (row->score == RP_QUEUE_PROBLEM_FAILING) {
+		x = report_failing(all, &row->row);
+	} else if (row->score == RP_QUEUE_PROBLEM_SATURATED) {
+		x = report_saturated(all, &row->row);
+	} else if (row->score == RP_QUEUE_PROBLEM_UNMATCHED) {
+		x = report_unmatched(all, &row->row);
 	} else if (row->score == RP_QUEUE_PROBLEM_POISON) {
 		x = report(all, false, "poison_message",
 			"a message of queue \"%s\" has been delivered %u times without an ack",
@@ -269,12 +344,12 @@ static void report_consumer(struct findings *all, struct rp_ranking_row *row, ui
 			word);
 		name_consumer(x, row, uuid);
 	}
-	if (c->oldest_ns < stuck_ns)
+	if (c->silent_ns < stuck_ns)
 		return;
 	x = report(all, false, "consumer_stuck",
-		"consumer %s of queue \"%s\", on node %s, has not acknowledged a message that it "
-		"received %" PRIu64 " s ago; it has %u unacked",
-		uuid, name, RP_NODE_NAME(c->node), (uint64_t)(c->oldest_ns / RP_NS_PER_S),
+		"consumer %s of queue \"%s\", on node %s, has sent neither an ack nor a response "
+		"chunk for one of its messages in %" PRIu64 " s; it has %u unacked",
+		uuid, name, RP_NODE_NAME(c->node), (uint64_t)(c->silent_ns / RP_NS_PER_S),
 		c->unacked);
 	REMEDY(x,
 		"restart the client, or return its messages to the queue with `ringpostctl consumer "

@@ -11,7 +11,6 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <node/admin/admin_priv.h>
-#include <node/admin/lists.h>
 
 #define INTERVAL_NS (2 * RP_NS_PER_S)
 #define SAMPLES_MAX 301
@@ -34,7 +33,8 @@ static void totals_add(Ringpost__V1__HistorySample *sum, const struct rp_queues_
 	sum->published += c->puts;
 	sum->delivered += c->deliveries_local + c->deliveries_remote;
 	sum->acked += c->outcomes[RP_QUEUE_ACKED] + c->outcomes[RP_QUEUE_COMPLETED];
-	sum->refused += admin_refusals(c);
+	sum->refused += rp_queue_refusals(c);
+	sum->failed += c->jobs_unsuccessful;
 	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++)
 		sum->waits += t->wait.buckets[i];
 	sum->wait_sum_us += t->wait.sum_ns / RP_NS_PER_US;

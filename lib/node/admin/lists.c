@@ -11,6 +11,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/lists.h>
 #include <node/admin/page.h>
@@ -18,14 +19,29 @@
 
 /* ---- queues ---- */
 
-uint64_t admin_refusals(const struct rp_queue_counters *c)
+/* Appends the tallies that are not 0 to an item. Returns their list, of `*length` elements. */
+static Ringpost__V1__Tally **tallies_add(
+	struct admin_queue_item *item, struct rp_queue_tally *from, uint32_t count, size_t *length)
 {
-	return c->refused_too_large + c->refused_depth + c->refused_bytes + c->refused_memory +
-	       c->refused_quota + c->refused_no_consumer + c->refused_exists + c->refused_deadline;
+	Ringpost__V1__Tally **list = &item->tally_list[item->tally_count];
+
+	for (uint32_t i = 0; i < count; i++) {
+		Ringpost__V1__Tally *t;
+
+		if (from[i].count == 0)
+			continue;
+		t = list[(*length)++] = &item->tallies[item->tally_count++];
+		ringpost__v1__tally__init(t);
+		t->name = from[i].name;
+		t->count = from[i].count;
+	}
+	return list;
 }
 
-void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard)
+void admin_queue_fill(struct admin_queue_item *item, struct rp_engine_view_row *row, uint32_t shard)
 {
+	Ringpost__V1__QueueView *x = &item->q;
+	struct rp_queue_details *d = &row->details;
 	const struct rp_queue_info *q = &row->queue;
 	const struct rp_queue_counters *c = &q->counters;
 
@@ -49,7 +65,7 @@ void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row
 	x->enqueued = c->enqueued;
 	x->acks = c->outcomes[RP_QUEUE_ACKED] + c->outcomes[RP_QUEUE_COMPLETED];
 	x->redeliveries = c->redeliveries;
-	x->refused = admin_refusals(c);
+	x->refused = rp_queue_refusals(c);
 	x->delayed = q->delayed;
 	x->parked = q->parked;
 	x->dead_lettering = q->ending;
@@ -63,15 +79,36 @@ void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row
 	x->wait_mean_ns = x->wait_count ? q->wait.sum_ns / x->wait_count : 0;
 	x->wait_sum_ns = q->wait.sum_ns;
 	x->wait_max_ns = q->wait.max_ns;
+	x->slots_free = q->slots_free;
+	x->saturated = q->saturated;
+	x->silent_ns = q->silent_ns;
+	x->jobs_unsuccessful = c->jobs_unsuccessful;
+	x->recent_jobs = q->recent.ended;
+	x->recent_failures = q->recent.failed;
+	x->failing = q->failing;
+	x->last_failure = d->last_failure;
+	x->paused = q->paused;
+	x->waits_for = (char *)(q->waits_for ?: "");
+	x->groups = q->group_count;
+	x->affinity_hits = c->affinity_hits;
+	x->affinity_misses = c->affinity_misses;
+	item->tally_count = 0;
+	x->largest_groups = tallies_add(item, d->groups, d->group_count, &x->n_largest_groups);
+	x->missing_capabilities =
+		tallies_add(item, d->needs, d->need_count, &x->n_missing_capabilities);
+	x->job_codes = tallies_add(item, d->codes, d->code_count, &x->n_job_codes);
 }
 
 #define COUNTER_COUNT (sizeof(struct rp_queue_counters) / sizeof(uint64_t))
 
+struct histogram {
+	Ringpost__V1__TimesBucket buckets[RP_QUEUE_TIMES_BUCKETS], *list[RP_QUEUE_TIMES_BUCKETS];
+};
+
 /* The parts of a response that only a request for one queue gets. */
 struct queue_details {
 	Ringpost__V1__QueueCounter counters[COUNTER_COUNT], *counter_list[COUNTER_COUNT];
-	Ringpost__V1__TimesBucket buckets[RP_QUEUE_TIMES_BUCKETS],
-		*bucket_list[RP_QUEUE_TIMES_BUCKETS];
+	struct histogram wait, first_chunk, run;
 };
 
 static void counter_add(Ringpost__V1__QueueView *x, struct queue_details *d, const char *name,
@@ -86,10 +123,26 @@ static void counter_add(Ringpost__V1__QueueView *x, struct queue_details *d, con
 	x->counters[x->n_counters++] = c;
 }
 
-/* Adds all counters and the histogram of a queue. The response then points into `d`. */
-static void details_fill(
-	Ringpost__V1__QueueView *x, struct queue_details *d, const struct rp_queue_info *q)
+/* Fills a histogram, and returns its list of `*length` buckets. */
+static Ringpost__V1__TimesBucket **histogram_fill(
+	struct histogram *h, const struct rp_queue_times *times, size_t *length)
 {
+	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++) {
+		ringpost__v1__times_bucket__init(&h->buckets[i]);
+		h->buckets[i].le_us = i + 1 < RP_QUEUE_TIMES_BUCKETS ? 1ull << 2 * i : 0;
+		h->buckets[i].count = times->buckets[i];
+		h->list[i] = &h->buckets[i];
+	}
+	*length = RP_QUEUE_TIMES_BUCKETS;
+	return h->list;
+}
+
+/* Adds all counters and the histograms of a queue. The response then points into `d`. */
+static void details_fill(
+	Ringpost__V1__QueueView *x, struct queue_details *d, const struct rp_engine_view_row *row)
+{
+	const struct rp_queue_info *q = &row->queue;
+
 	x->counters = d->counter_list;
 #define X(field, help) counter_add(x, d, #field, help, q->counters.field);
 #include <queue/counters.def>
@@ -98,39 +151,41 @@ static void details_fill(
 	counter_add(x, d, #name, help, q->counters.outcomes[RP_QUEUE_##outcome]);
 #include <queue/outcomes.def>
 #undef X
-	x->wait_times = d->bucket_list;
-	x->n_wait_times = RP_QUEUE_TIMES_BUCKETS;
-	for (unsigned i = 0; i < RP_QUEUE_TIMES_BUCKETS; i++) {
-		ringpost__v1__times_bucket__init(&d->buckets[i]);
-		d->buckets[i].le_us = i + 1 < RP_QUEUE_TIMES_BUCKETS ? 1ull << 2 * i : 0;
-		d->buckets[i].count = q->wait.buckets[i];
-		d->bucket_list[i] = &d->buckets[i];
-	}
+	x->wait_times = histogram_fill(&d->wait, &q->wait, &x->n_wait_times);
+	if (!q->has_jobs)
+		return;
+	x->first_chunk_times =
+		histogram_fill(&d->first_chunk, &row->details.first_chunk, &x->n_first_chunk_times);
+	x->run_times = histogram_fill(&d->run, &row->details.run, &x->n_run_times);
 }
 
 static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 {
 	Ringpost__V1__QueuesReply r = RINGPOST__V1__QUEUES_REPLY__INIT;
-	Ringpost__V1__QueueView items[RP_ENGINE_VIEW_ROWS], *list[RP_ENGINE_VIEW_ROWS];
+	Ringpost__V1__QueueView *list[RP_ENGINE_VIEW_ROWS];
+	struct rp_engine_view *v = admin->snapshots->view;
+	struct admin_queue_item *items;
 	struct queue_details details;
 	Ringpost__V1__Page page;
 
-	if (!admin_reject_missing_page(admin, a->call)) {
-		for (uint32_t i = 0; i < admin->snapshots->view->row_count; i++) {
-			admin_queue_fill(
-				&items[i], &admin->snapshots->view->rows[i], a->args.query.shard);
-			list[i] = &items[i];
-		}
-		if (a->args.query.exact && admin->snapshots->view->row_count > 0)
-			details_fill(&items[0], &details, &admin->snapshots->view->rows[0].queue);
-		r.node = admin->config.self.node;
-		r.at_ns = admin->snapshots->view->now_ns;
-		r.queues = list;
-		r.n_queues = admin->snapshots->view->row_count;
-		r.page = &page;
-		admin_page_fill(admin, &page, &a->args.query);
-		admin_reply(a->call, &r.base);
+	if (admin_reject_missing_page(admin, a->call))
+		return;
+	items = malloc((v->row_count + 1) * sizeof(*items));
+	RP_ASSERT(items != NULL);
+	for (uint32_t i = 0; i < v->row_count; i++) {
+		admin_queue_fill(&items[i], &v->rows[i], a->args.query.shard);
+		list[i] = &items[i].q;
 	}
+	if (a->args.query.exact && v->row_count > 0)
+		details_fill(&items[0].q, &details, &v->rows[0]);
+	r.node = admin->config.self.node;
+	r.at_ns = v->now_ns;
+	r.queues = list;
+	r.n_queues = v->row_count;
+	r.page = &page;
+	admin_page_fill(admin, &page, &a->args.query);
+	admin_reply(a->call, &r.base);
+	free(items);
 }
 
 static void on_queues(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -166,6 +221,7 @@ void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,
 	x->c.client = row->consumer.client.address;
 	x->c.user = row->consumer.client.user;
 	x->c.oldest_ns = c->oldest_ns;
+	x->c.silent_ns = c->silent_ns;
 }
 
 static void consumers_reply(struct rp_admin *admin, struct admin_request *a)

@@ -17,11 +17,18 @@ struct admin_consumer_item {
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 };
 
-/** Returns the number of refused publishes, for all reasons together. */
-uint64_t admin_refusals(const struct rp_queue_counters *c);
+#define ADMIN_TALLIES_MAX (RP_QUEUE_CODES_MAX + RP_QUEUE_GROUPS_MAX + RP_QUEUE_NEEDS_MAX)
 
-/** Fills `x` from the row of a queue on the given shard, without the counters and the histogram. */
-void admin_queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *row, uint32_t shard);
+/** The message for a queue, with the lists that the message points to. */
+struct admin_queue_item {
+	Ringpost__V1__QueueView q;
+	Ringpost__V1__Tally tallies[ADMIN_TALLIES_MAX], *tally_list[ADMIN_TALLIES_MAX];
+	uint32_t tally_count;
+};
+
+/** Fills `item` from the row of a queue on the given shard, without counters and histograms. */
+void admin_queue_fill(
+	struct admin_queue_item *item, struct rp_engine_view_row *row, uint32_t shard);
 
 /** Fills `x` from the row of a consumer on the given shard. */
 void admin_consumer_fill(struct rp_admin *admin, struct admin_consumer_item *x,

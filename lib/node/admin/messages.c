@@ -67,6 +67,9 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	x->m.job = i->job_id;
 	x->m.left_us = i->left_ns / RP_NS_PER_US;
 	x->m.priority = i->priority;
+	x->m.waits_for = (char *)(i->waits_for ?: "");
+	x->m.ready_in_ns = i->ready_in_ns;
+	x->m.group = v->group;
 	x->m.value.data = v->value;
 	x->m.value.len = RP_MIN(length, RP_ENGINE_VIEW_VALUE_BYTES);
 }

@@ -21,6 +21,8 @@ static const struct {
 	{"name", RP_RANKING_NAME, true},
 	{"unacked", RP_RANKING_UNACKED, true},
 	{"oldest", RP_RANKING_OLDEST, true},
+	{"silent", RP_RANKING_SILENT, true},
+	{"failures", RP_RANKING_FAILURES, false},
 	{"messages", RP_RANKING_MESSAGES, false},
 	{"bytes", RP_RANKING_BYTES, false},
 	{"consumers", RP_RANKING_CONSUMERS, false},
@@ -33,7 +35,7 @@ static void rank_reply(struct rp_admin *admin, struct admin_scan *scan, struct r
 	Ringpost__V1__ConsumerView *consumers[RP_RANKING_ROWS_MAX];
 	Ringpost__V1__QueueView *queues[RP_RANKING_ROWS_MAX];
 	union {
-		Ringpost__V1__QueueView queue;
+		struct admin_queue_item queue;
 		struct admin_consumer_item consumer;
 	} *items = calloc(ranking->count + 1, sizeof(*items));
 
@@ -46,7 +48,7 @@ static void rank_reply(struct rp_admin *admin, struct admin_scan *scan, struct r
 			consumers[r.n_consumers++] = &items[i].consumer.c;
 		} else {
 			admin_queue_fill(&items[i].queue, &row->row, row->shard);
-			queues[r.n_queues++] = &items[i].queue;
+			queues[r.n_queues++] = &items[i].queue.q;
 		}
 	}
 	r.node = admin->config.self.node;
@@ -66,7 +68,7 @@ static const char *query_fill(struct rp_ranking_query *query, const Ringpost__V1
 	while (i < RP_ARRAY_SIZE(orders) && strcmp(orders[i].name, q->order) != 0)
 		i++;
 	if (i == RP_ARRAY_SIZE(orders) || (q->consumers && !orders[i].for_consumers))
-		return "ringpost: order: expected name, unacked or oldest, or for queues also messages, bytes, consumers or enqueued";
+		return "ringpost: order: expected name, unacked, oldest or silent, or for queues also messages, bytes, consumers, enqueued or failures";
 	if (q->limit == 0 || q->limit > RP_RANKING_ROWS_MAX)
 		return "ringpost: limit: expected a number from 1 to 500";
 	if (strlen(q->contains) > RP_NAME_BYTES_MAX || strlen(q->after) > RP_NAME_BYTES_MAX)

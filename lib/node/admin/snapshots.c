@@ -13,6 +13,7 @@
 
 /* The most entries that one shard reports. */
 #define QUEUES_SHOWN_MAX 4096
+#define QUEUES_DETAILED_MAX 256
 #define CONNECTIONS_SHOWN_MAX 512
 #define NEIGHBOURS_SHOWN_MAX 1024
 
@@ -124,16 +125,18 @@ int rp_snapshots_init(
 		struct rp_engine_snapshot *snap = &s->shards[i];
 
 		snap->queues_max = QUEUES_SHOWN_MAX;
+		snap->details_max = QUEUES_DETAILED_MAX;
 		snap->connections_max = CONNECTIONS_SHOWN_MAX;
 		snap->neighbours_max = NEIGHBOURS_SHOWN_MAX;
 		snap->queues = calloc(QUEUES_SHOWN_MAX, sizeof(*snap->queues));
+		snap->details = calloc(QUEUES_DETAILED_MAX, sizeof(*snap->details));
 		snap->connections = calloc(CONNECTIONS_SHOWN_MAX, sizeof(*snap->connections));
 		snap->neighbours = calloc(NEIGHBOURS_SHOWN_MAX, sizeof(*snap->neighbours));
 		snap->addresses = calloc(RP_ENGINE_ADDRESSES_MAX, sizeof(*snap->addresses));
 		snap->links_known = calloc(RP_PEERS_MAX, sizeof(*snap->links_known));
 		snap->lines = calloc(RP_PEERS_MAX, sizeof(*snap->lines));
-		if (!snap->queues || !snap->connections || !snap->neighbours || !snap->addresses ||
-			!snap->links_known || !snap->lines)
+		if (!snap->queues || !snap->details || !snap->connections || !snap->neighbours ||
+			!snap->addresses || !snap->links_known || !snap->lines)
 			return -ENOMEM;
 	}
 	s->view = calloc(1, sizeof(*s->view));
@@ -150,6 +153,7 @@ void rp_snapshots_fini(struct rp_snapshots *s)
 		rp_snapshots_cancel(first_waiter(&s->next));
 	for (uint32_t i = 0; i < s->shard_count; i++) {
 		free(s->shards[i].queues);
+		free(s->shards[i].details);
 		free(s->shards[i].connections);
 		free(s->shards[i].neighbours);
 		free(s->shards[i].addresses);

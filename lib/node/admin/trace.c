@@ -52,6 +52,7 @@ static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
 	x->t.size = t->value_bytes;
 	x->t.age_ns = t->age_ns;
 	x->t.ended = t->ended;
+	x->t.waits_for = (char *)(t->waits_for ?: "");
 	x->t.omitted = t->omitted;
 	for (uint32_t i = 0; i < t->step_count; i++) {
 		step_fill(&x->steps[i], &t->steps[i]);

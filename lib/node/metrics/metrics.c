@@ -159,7 +159,63 @@ static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_
 	add_times(m, RP_METRIC_queue_wait, labels, &q->wait);
 }
 
-/* Adds the gauges that have the label `queue`. */
+/* Adds a sample with the label `label` before the queue's. `queue` is escaped already. */
+static void add_named(struct rp_metrics *m, enum rp_metric_id id, const char *queue,
+	const char *label, const char *name, uint64_t value)
+{
+	char text[RP_METRICS_LABEL_BYTES(RP_QUEUE_TALLY_NAME_BYTES)];
+	char labels[sizeof(text) + RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 64];
+
+	rp_metrics_label(text, sizeof(text), name);
+	snprintf(labels, sizeof(labels), "%s=\"%s\",queue=\"%s\"", label, text, queue);
+	rp_metrics_add(m, id, labels, value);
+}
+
+/* Adds the metrics of a queue that has details. `queue` is the escaped name. */
+static void add_details(struct rp_metrics *m, const char *queue, const struct rp_queue_info *i,
+	const struct rp_queue_details *d)
+{
+	char labels[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 16];
+	const struct rp_queue_counters *c = &i->counters;
+
+	snprintf(labels, sizeof(labels), "queue=\"%s\"", queue);
+	rp_metrics_add(m, RP_METRIC_by_queue_enqueued, labels, c->enqueued);
+	rp_metrics_add(m, RP_METRIC_by_queue_deliveries, labels,
+		c->deliveries_local + c->deliveries_remote);
+	rp_metrics_add(m, RP_METRIC_by_queue_redeliveries, labels, c->redeliveries);
+	rp_metrics_add(m, RP_METRIC_by_queue_refused, labels, rp_queue_refusals(c));
+#define X(outcome, name, text)                                                           \
+	if (c->outcomes[RP_QUEUE_##outcome] > 0 || RP_QUEUE_##outcome == RP_QUEUE_ACKED) \
+		add_named(m, RP_METRIC_by_queue_outcomes, queue, "outcome", #name,       \
+			c->outcomes[RP_QUEUE_##outcome]);
+#include <queue/outcomes.def>
+#undef X
+	rp_metrics_add(
+		m, RP_METRIC_by_queue_consumers, labels, i->consumers_local + i->consumers_remote);
+	rp_metrics_add(m, RP_METRIC_by_queue_slots_free, labels, i->slots_free);
+	rp_metrics_add(m, RP_METRIC_by_queue_saturated, labels, i->saturated);
+	rp_metrics_add(m, RP_METRIC_by_queue_paused, labels, i->paused);
+	rp_metrics_add(m, RP_METRIC_by_queue_affinity_hits, labels, c->affinity_hits);
+	rp_metrics_add(m, RP_METRIC_by_queue_affinity_misses, labels, c->affinity_misses);
+	rp_metrics_add(m, RP_METRIC_by_queue_groups, labels, i->group_count);
+	/* The names of groups are unbounded and may be secret, and /metrics needs no login. */
+	for (uint32_t k = 0; k < d->group_count; k++)
+		add_named(m, RP_METRIC_by_queue_group_ready, queue, "rank",
+			(const char[]){(char)('1' + k), '\0'}, d->groups[k].count);
+	add_times(m, RP_METRIC_by_queue_wait, labels, &i->wait);
+	if (!i->has_jobs)
+		return;
+	add_times(m, RP_METRIC_by_queue_first_chunk, labels, &d->first_chunk);
+	add_times(m, RP_METRIC_by_queue_run, labels, &d->run);
+	for (uint32_t k = 0; k < d->need_count; k++)
+		add_named(m, RP_METRIC_by_queue_unmatched, queue, "capability", d->needs[k].name,
+			d->needs[k].count);
+	for (uint32_t k = 0; k < d->code_count; k++)
+		add_named(m, RP_METRIC_by_queue_jobs, queue, "code", d->codes[k].name,
+			d->codes[k].count);
+}
+
+/* Adds the metrics that have the label `queue`. */
 static void add_one_queue(
 	struct rp_metrics *m, unsigned shard, const struct rp_engine_queue_view *v)
 {
@@ -175,6 +231,9 @@ static void add_one_queue(
 	rp_metrics_add(m, RP_METRIC_queue_dispatching, labels, i->local);
 	rp_metrics_add(m, RP_METRIC_queue_ready_oldest, labels, i->ready_oldest_ns);
 	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->unacked_oldest_ns);
+	rp_metrics_add(m, RP_METRIC_queue_silent, labels, i->silent_ns);
+	if (v->details)
+		add_details(m, name, i, v->details);
 }
 
 /** The values of the label `reason`, one table for each metric that has the label. */
@@ -314,6 +373,7 @@ void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engi
 		rp_metrics_add(m, RP_METRIC_queue_memory_limit, "", s->queue.budget.limit_bytes);
 	for (uint32_t i = 0; i < s->queue_count; i++)
 		add_one_queue(m, shard, &s->queues[i]);
+	rp_metrics_add(m, RP_METRIC_queue_details_omitted, labels, s->details_omitted);
 	add_streams(m, labels, s);
 	if (s->has_links)
 		add_links(m, shard, labels, s);

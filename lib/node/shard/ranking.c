@@ -86,11 +86,13 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 	bool refuses = q->counters.outcomes[RP_QUEUE_OVERFLOWED] == 0;
 
 	if (q->depth == 0)
-		return RP_QUEUE_PROBLEM_NONE;
+		return q->failing ? RP_QUEUE_PROBLEM_FAILING : RP_QUEUE_PROBLEM_NONE;
 	/* The bytes never reach their limit exactly, so a refusal shows that the queue is full. */
 	if (refuses && (q->depth >= q->depth_max || (q->bytes * 10 >= q->bytes_max * 9 &&
 							    q->counters.refused_bytes > 0)))
 		return RP_QUEUE_PROBLEM_FULL;
+	if (q->failing)
+		return RP_QUEUE_PROBLEM_FAILING;
 	if (refuses &&
 		(q->depth * 10ull >= q->depth_max * 9ull || q->bytes * 10 >= q->bytes_max * 9))
 		return RP_QUEUE_PROBLEM_NEARLY_FULL;
@@ -102,7 +104,12 @@ static enum rp_queue_problem problem_of(const struct step *s, const struct rp_qu
 		return RP_QUEUE_PROBLEM_DEAD_LETTERS;
 	if (unattended && q->ready > 0 && q->ready_oldest_ns >= s->r->query.stuck_ns)
 		return RP_QUEUE_PROBLEM_NO_CONSUMER;
-	return RP_QUEUE_PROBLEM_NONE;
+	/* With the default deadline, a job would fail before it has waited for `stuck_ns`. */
+	if (q->ready_oldest_ns < s->r->query.stuck_ns / 3)
+		return RP_QUEUE_PROBLEM_NONE;
+	if (q->unmatched && !unattended)
+		return RP_QUEUE_PROBLEM_UNMATCHED;
+	return q->saturated ? RP_QUEUE_PROBLEM_SATURATED : RP_QUEUE_PROBLEM_NONE;
 }
 
 static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
@@ -116,6 +123,10 @@ static uint64_t queue_score(const struct step *s, const struct rp_queue_info *q)
 		return RP_MAX(q->ready_oldest_ns, q->unacked_oldest_ns);
 	case RP_RANKING_PROBLEMS:
 		return problem_of(s, q);
+	case RP_RANKING_SILENT:
+		return q->silent_ns;
+	case RP_RANKING_FAILURES:
+		return q->recent.failed;
 	case RP_RANKING_MESSAGES:
 		return q->depth;
 	case RP_RANKING_BYTES:
@@ -140,8 +151,10 @@ static void on_queue(void *ctx, const struct rp_queue_info *info)
 	if (s->r->query.order == RP_RANKING_PROBLEMS && score == RP_QUEUE_PROBLEM_NONE)
 		return;
 	row = offer(s, score, info->name);
-	if (row)
-		row->queue = *info;
+	if (!row)
+		return;
+	row->queue = *info;
+	rp_queue_details(s->queues, info->name, &row->details);
 }
 
 static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
@@ -152,13 +165,14 @@ static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)
 	struct rp_engine_view_row *row;
 
 	if (!info->dispatched || !name_selected(s, info->name) ||
-		(order == RP_RANKING_PROBLEMS && info->oldest_ns < s->r->query.stuck_ns &&
+		(order == RP_RANKING_PROBLEMS && info->silent_ns < s->r->query.stuck_ns &&
 			info->recalls < RP_RANKING_RECALLS))
 		return;
 	row = offer(s,
 		order == RP_RANKING_NAME      ? 0
 		: order == RP_RANKING_UNACKED ? info->unacked
-					      : info->oldest_ns,
+		: order == RP_RANKING_OLDEST  ? info->oldest_ns
+					      : info->silent_ns,
 		info->name);
 	if (!row)
 		return;

@@ -25,25 +25,32 @@ enum rp_ranking_order {
 	RP_RANKING_OLDEST, /**< The age of the oldest ready or unacked message. */
 	/**
 	 * Selects the rows with a problem. A queue's score is an enum rp_queue_problem. A
-	 * consumer's score is the age of its oldest unacked message.
+	 * consumer's score is that of RP_RANKING_SILENT.
 	 */
 	RP_RANKING_PROBLEMS,
+	RP_RANKING_SILENT, /**< The longest time for which a delivery has shown no progress. */
 	/* The remaining orders apply only to queues. */
 	RP_RANKING_MESSAGES,
 	RP_RANKING_BYTES,
 	RP_RANKING_CONSUMERS,
 	RP_RANKING_ENQUEUED,
+	RP_RANKING_FAILURES, /**< The jobs that have failed recently. */
 };
 
 /** The problems of a queue, from the least to the most urgent. A queue reports its most urgent. */
 enum rp_queue_problem {
 	RP_QUEUE_PROBLEM_NONE,
-	RP_QUEUE_PROBLEM_NO_CONSUMER,  /**< A message has waited for `stuck_ns` without a consumer.
-					*/
+	/** A message has waited for a free slot for a third of `stuck_ns`. */
+	RP_QUEUE_PROBLEM_SATURATED,
+	/** A message has waited equally long, and none of the queue's consumers accepts it. */
+	RP_QUEUE_PROBLEM_UNMATCHED,
+	/** A message has waited for `stuck_ns` without a consumer. */
+	RP_QUEUE_PROBLEM_NO_CONSUMER,
 	RP_QUEUE_PROBLEM_DEAD_LETTERS, /**< A dead-letter queue has messages and no consumer. */
 	RP_QUEUE_PROBLEM_PARKED,       /**< The queue has parked messages. */
 	RP_QUEUE_PROBLEM_POISON,       /**< A message keeps returning to the queue. */
 	RP_QUEUE_PROBLEM_NEARLY_FULL,  /**< The queue has reached nine tenths of a limit. */
+	RP_QUEUE_PROBLEM_FAILING,      /**< See rp_queue_info.failing. */
 	RP_QUEUE_PROBLEM_FULL,
 };
 

@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include <model/inbox.h>
 #include <node/shard/engine_priv.h>
 #include <node/shard/ranking.h>
 
@@ -131,6 +132,52 @@ static void add_queue(void *ctx, const struct rp_queue_info *info)
 	*rp_span_write((uint8_t *)v->name, info->name) = '\0';
 	v->info = *info;
 	v->info.name = (struct rp_span){0};
+	v->details = NULL;
+}
+
+#define DETAIL_CLASSES 128
+
+/* Returns true for a queue that carries only responses. Such queues come and go with their clients.
+ */
+static bool is_reply_queue(const struct rp_engine_queue_view *v)
+{
+	return strncmp(v->name, RP_INBOX_PREFIX, strlen(RP_INBOX_PREFIX)) == 0 ||
+	       (v->info.counters.reply_streams > 0 && v->info.counters.enqueued == 0);
+}
+
+/* Ranks a queue for details. The classes are coarse, so that the choice rarely changes. */
+static unsigned detail_class(const struct rp_queue_info *q)
+{
+	return (q->has_jobs ? 64 : 0) + 63u - (unsigned)__builtin_clzll(q->counters.enqueued | 1);
+}
+
+/* Gives details to those of the shard's own queues that are in the highest classes. */
+static void snapshot_details(struct rp_engine *e, struct rp_engine_snapshot *s)
+{
+	uint32_t places[DETAIL_CLASSES] = {0}, left = s->details_max;
+
+	s->details_omitted = s->queue.local_queues;
+	for (uint32_t i = 0; i < s->queue_count; i++) {
+		const struct rp_engine_queue_view *v = &s->queues[i];
+
+		if (is_reply_queue(v))
+			s->details_omitted -= v->info.local;
+		else
+			places[detail_class(&v->info)] += v->info.local;
+	}
+	for (unsigned i = DETAIL_CLASSES; i-- > 0; left -= places[i])
+		places[i] = RP_MIN(places[i], left);
+	for (uint32_t i = 0, count = 0; i < s->queue_count; i++) {
+		struct rp_engine_queue_view *v = &s->queues[i];
+
+		if (!v->info.local || is_reply_queue(v) || places[detail_class(&v->info)] == 0)
+			continue;
+		places[detail_class(&v->info)]--;
+		s->details_omitted--;
+		v->details = &s->details[count++];
+		rp_queue_details(e->queues,
+			(struct rp_span){(const uint8_t *)v->name, strlen(v->name)}, v->details);
+	}
 }
 
 void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint64_t now_ns)
@@ -142,6 +189,7 @@ void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint6
 	rp_queues_list_recent(e->queues, s->queues_max, add_queue, s);
 	s->engine = e->counters;
 	rp_queues_totals(e->queues, &s->queue);
+	snapshot_details(e, s);
 	s->streams = *rp_streams_counters(e->streams);
 	rp_streams_info(e->streams, 0, &s->streams_info);
 	if (e->buffers)

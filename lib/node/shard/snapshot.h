@@ -18,6 +18,7 @@
 #include <base/util/units.h>
 #include <cluster/link/link.h>
 #include <cluster/stream/stream.h>
+#include <model/attributes.h>
 #include <net/tcp/tcp.h>
 #include <queue/inspect.h>
 
@@ -51,6 +52,8 @@ struct rp_engine_counters {
 struct rp_engine_queue_view {
 	char name[RP_NAME_BYTES_MAX + 1];
 	struct rp_queue_info info; /**< info.name is not valid. */
+	/** An element of rp_engine_snapshot.details, or NULL if the queue was not chosen. */
+	struct rp_queue_details *details;
 };
 
 /** A TCP connection and the index of its port. */
@@ -112,7 +115,10 @@ struct rp_engine_view_row {
 	char name[RP_NAME_BYTES_MAX + 1];
 	char match[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	union {
-		struct rp_queue_info queue;
+		struct {
+			struct rp_queue_info queue;
+			struct rp_queue_details details;
+		};
 		struct rp_queue_consumer_info consumer;
 		struct rp_stream_info stream;
 	};
@@ -130,6 +136,7 @@ struct rp_engine_view_message {
 	size_t omitted_bytes; /**< The part of the body that was not copied. */
 	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	char reason[RP_QUEUE_REASON_BYTES_MAX + 1];
+	char group[RP_ATTRIBUTE_BYTES_MAX + 1];
 	uint8_t fields[RP_ENGINE_VIEW_VALUE_BYTES];
 	uint8_t value[2 * RP_ENGINE_VIEW_VALUE_BYTES]; /**< The body's start, and the encoding. */
 };
@@ -213,6 +220,9 @@ struct rp_engine_loop {
 struct rp_engine_snapshot {
 	uint32_t queues_max;
 	uint32_t queue_count;
+	/** The most queues that get details: first those with jobs, then the busiest. */
+	uint32_t details_max;
+	uint32_t details_omitted; /**< The other queues that the shard dispatches. */
 	uint32_t connections_max;
 	uint32_t connection_count;
 	uint32_t neighbours_max;
@@ -234,6 +244,7 @@ struct rp_engine_snapshot {
 	struct rp_net_counters net;
 	struct rp_tcp_usage tcp_usage;
 	struct rp_engine_queue_view *queues;	       /**< queues_max entries. */
+	struct rp_queue_details *details;	       /**< details_max entries. */
 	struct rp_engine_connection_view *connections; /**< connections_max entries. */
 	struct rp_engine_neighbour_view *neighbours;   /**< neighbours_max entries. */
 	struct rp_engine_address_view *addresses; /**< RP_ENGINE_ADDRESSES_MAX entries, or NULL. */

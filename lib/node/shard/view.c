@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <node/shard/engine_priv.h>
+#include <queue/fields.h>
 
 /* Copies as much of a span as fits to the array `out`, and appends a NUL. */
 #define COPY_TEXT(out, span) copy_text(out, sizeof(out), span)
@@ -69,6 +70,7 @@ static void add_message(void *ctx, const struct rp_queue_message_info *info)
 	m->info = *info;
 	COPY_TEXT(m->key, in->key);
 	COPY_TEXT(m->reason, info->reason);
+	COPY_TEXT(m->group, rp_schedule_of(in).group);
 	m->omitted_bytes = body.length - start.length;
 	if (encoding.length > RP_ENGINE_VIEW_VALUE_BYTES) {
 		m->info.message.flags &= ~RP_MESSAGE_ENCODED;
@@ -116,6 +118,8 @@ void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t no
 	switch (v->kind) {
 	case RP_ENGINE_VIEW_QUEUES:
 		v->next = rp_queues_list(e->queues, &page, add_queue, v);
+		for (uint32_t i = 0; i < v->row_count; i++)
+			rp_queue_details(e->queues, v->rows[i].queue.name, &v->rows[i].details);
 		if (v->exact)
 			rp_queue_list_consumers(e->queues, &one, add_place, v);
 		break;

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <cmocka.h>
 
+#include <queue/fields.h>
 #include <queue/inspect.h>
 
 #include "cluster.h"
@@ -273,6 +274,218 @@ static void test_totals_follow_a_transfer_and_outlive_the_queue(void **state)
 	assert_int_equal(t.counters.outcomes[RP_QUEUE_ACKED], 3);
 }
 
+/* Sends a chunk of job `id`, whose key is "j". A `code` fails the job. */
+static void respond(uint64_t id, uint8_t flags, const char *code)
+{
+	struct rp_queue_respond head = {id, 0, RP_CHUNK_NEXT, 1, 1};
+	const struct rp_message m = {.key = text(code),
+		.value = text("x"),
+		.flags = flags | RP_MESSAGE_RAW | (code[0] ? RP_MESSAGE_FAILED : 0)};
+	uint8_t rest[256] = "j";
+
+	cluster_submit(c, 0, "replies", RP_QUEUE_RESPOND,
+		(struct rp_span){(uint8_t *)&head, sizeof(head)},
+		(struct rp_span){rest, (size_t)(rp_message_write(rest + 1, &m) - rest)}, NULL,
+		NULL);
+	cluster_run(c, 10 * MS);
+}
+
+/* Starts a worker of "q" on node 0, and a requester on node 1. */
+static void start_jobs(void)
+{
+	start(2, (struct rp_queue_policy){0});
+	subscribe(0, 1, "");
+	cluster_subscribe(c, 1, "replies", 2, 2, 0, "");
+	cluster_run(c, SEC);
+}
+
+static void submit_job(uint64_t id, uint64_t ttl_ns)
+{
+	cluster_submit_job(c, 1, "q", "replies", id, "j", ttl_ns, NULL, NULL);
+	cluster_run(c, 100 * MS);
+}
+
+static struct rp_queue_details details(void)
+{
+	struct rp_queue_details d;
+
+	rp_queue_details(engine(0), text("q"), &d);
+	return d;
+}
+
+static const char *tallies(const struct rp_queue_tally *list, uint32_t count)
+{
+	rows[0] = '\0';
+	for (uint32_t i = 0; i < count; i++)
+		if (list[i].count > 0)
+			ADD_ROW("%s:%u", list[i].name, (unsigned)list[i].count);
+	return rows;
+}
+
+static void test_jobs_are_counted_by_a_bounded_set_of_codes(void **state)
+{
+	static const char *const codes[] = {"", "", "OK", "CANCELLED", "REJECTED", "a", "a", "b",
+		"c", "d", "e", "f", "g", "h", "ninth", "b"};
+	struct rp_queue_details d;
+
+	start_jobs();
+	assert_false(info(0).has_jobs);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(codes); i++) {
+		assert_int_equal(info(0).failing, i >= 5);
+		submit_job(i + 1, 60 * SEC);
+		respond(i + 1, RP_MESSAGE_FINAL, codes[i]);
+	}
+	submit_job(100, SEC);
+	cluster_run(c, 2 * SEC);
+	d = details();
+	assert_string_equal(tallies(d.codes, d.code_count),
+		"DEADLINE_EXCEEDED:1 REJECTED:1 OK:2 WORKER_ERROR:3 a:2 b:2 c:1 d:1 e:1 f:1 g:1 h:1");
+	assert_string_equal(d.last_failure, "DEADLINE_EXCEEDED");
+	assert_int_equal(info(0).counters.jobs_unsuccessful, 15);
+
+	cluster_run(c, 200 * SEC);
+	assert_int_equal(info(0).recent.ended, 17);
+	assert_int_equal(info(0).recent.failed, 15);
+	cluster_run(c, 100 * SEC);
+	assert_false(info(0).failing);
+	submit_job(101, 60 * SEC);
+	respond(101, RP_MESSAGE_FINAL, "");
+	assert_int_equal(info(0).recent.ended, 1);
+	assert_int_equal(info(0).recent.failed, 0);
+}
+
+static void test_a_streaming_job_is_not_silent(void **state)
+{
+	struct rp_queue_details d;
+
+	start_jobs();
+	submit_job(1, 600 * SEC);
+	cluster_run(c, 10 * SEC);
+	assert_in_range(info(0).silent_ns, 7 * SEC, 11 * SEC);
+	for (unsigned i = 0; i < 80; i++) {
+		respond(1, 0, "");
+		cluster_run(c, 500 * MS);
+	}
+	assert_int_equal(info(0).silent_ns, 0);
+	assert_true(info(0).unacked_oldest_ns > 50 * SEC);
+	cluster_run(c, 40 * SEC);
+	assert_in_range(info(0).silent_ns, 35 * SEC, 41 * SEC);
+	respond(1, RP_MESSAGE_FINAL, "");
+	d = details();
+	assert_in_range(d.first_chunk.sum_ns, 10 * SEC, 10200 * MS);
+	assert_in_range(d.run.sum_ns, 90 * SEC, 92 * SEC);
+}
+
+static void test_free_slots_and_saturation(void **state)
+{
+	start(1, (struct rp_queue_policy){0});
+	subscribe(0, 1, ";prefetch=3");
+	subscribe(0, 2, ";prefetch=0");
+	put(0, "q", "a");
+	assert_int_equal(info(0).slots_free, 2);
+	put(0, "q", "bcd");
+	assert_int_equal(info(0).slots_free, 0);
+	assert_false(info(0).saturated);
+	cluster_run(c, SEC);
+	assert_true(info(0).saturated);
+	subscribe(0, 3, "");
+	assert_int_equal(info(0).slots_free, 255);
+	assert_false(info(0).saturated);
+	/* A worker without a prefetch takes one job at a time. */
+	cluster_submit_job(c, 0, "q", "replies", 7, "j", 60 * SEC, NULL, NULL);
+	cluster_run(c, 10 * MS);
+	assert_int_equal(info(0).slots_free, 0);
+}
+
+static void put_fields(unsigned count, const struct rp_fields *f)
+{
+	uint8_t bytes[512];
+	const struct rp_message m = {.key = text("k"),
+		.value = text("value"),
+		.flags = rp_fields_write(bytes, f) | (f->job_id ? RP_MESSAGE_RAW : 0),
+		.fields = {bytes, rp_fields_size(f)}};
+
+	while (count-- > 0)
+		cluster_publish(c, 0, "q", &m, NULL, NULL);
+	cluster_run(c, 10 * MS);
+}
+
+static void put_group(unsigned count, const char *group)
+{
+	put_fields(count, &(struct rp_fields){.attributes.group = text(group)});
+}
+
+static void test_largest_groups_and_a_pool_behind_a_group_limit(void **state)
+{
+	static const char *const groups[] = {"a", "b", "c", "d", "e", "f", "g"};
+	struct rp_queue_details d;
+
+	start(1, (struct rp_queue_policy){.group_limit = 1});
+	subscribe(0, 1, ";prefetch=3");
+	put_group(40, "flood");
+	cluster_run(c, 2 * SEC);
+	assert_string_equal(info(0).waits_for, "group limit");
+	assert_false(info(0).saturated);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(groups); i++)
+		put_group(i + 1, groups[i]);
+	assert_string_equal(info(0).waits_for, "group limit");
+	assert_true(info(0).saturated);
+	d = details();
+	assert_int_equal(info(0).group_count, 8);
+	assert_string_equal(tallies(d.groups, d.group_count), "flood:39 g:7 f:6 e:5 d:4");
+}
+
+static void put_job_with_needs(const char *first, const char *second)
+{
+	static uint64_t id;
+
+	put_fields(1, &(struct rp_fields){.job_id = ++id,
+			      .ttl_us = 60000000,
+			      .meta = {.need_count = 2, .need = {text(first), text(second)}}});
+}
+
+static void test_missing_capabilities_are_counted_up_to_a_limit(void **state)
+{
+	char name[128] = "";
+	struct rp_queue_details d;
+
+	start(1, (struct rp_queue_policy){0});
+	put_job_with_needs("cpu", "gpu");
+	put_job_with_needs("cpu", "tpu");
+	d = details();
+	assert_string_equal(tallies(d.needs, d.need_count), "cpu:2 gpu:1 tpu:1");
+	subscribe(0, 1, ";cap=cpu");
+	cluster_run(c, 2 * SEC);
+	d = details();
+	assert_string_equal(tallies(d.needs, d.need_count), "gpu:1 tpu:1");
+	assert_true(info(0).unmatched);
+	assert_false(info(0).saturated);
+
+	/* Names that are equal after the cut share one tally, because a label must be unique. */
+	for (unsigned i = 0; i < 2; i++) {
+		snprintf(name, sizeof(name), "%0100u", i);
+		put_job_with_needs("cpu", name);
+	}
+	assert_int_equal(details().need_count, 3);
+	assert_int_equal(details().needs[2].count, 2);
+	for (unsigned i = 0; i < 20; i++) {
+		snprintf(name, sizeof(name), "model-%u", i);
+		put_job_with_needs("cpu", name);
+	}
+	assert_int_equal(details().need_count, RP_QUEUE_NEEDS_MAX);
+}
+
+static void test_a_high_rate_limit_is_the_cause_between_two_timers(void **state)
+{
+	start(1, (struct rp_queue_policy){.rate_limit = 10000});
+	subscribe(0, 1, ";prefetch=5000");
+	put_fields(2000, &(struct rp_fields){0});
+	for (unsigned i = 0; i < 100; i++) {
+		cluster_run(c, MS / 3);
+		assert_string_equal(info(0).waits_for, "rate limit");
+	}
+}
+
 static void test_trace_of_the_next_messages(void **state)
 {
 	uint64_t above;
@@ -344,6 +557,12 @@ int main(void)
 		TEST(test_consumers_at_the_dispatcher_and_at_their_node),
 		TEST(test_one_delivery_spans_several_wait_buckets),
 		TEST(test_totals_follow_a_transfer_and_outlive_the_queue),
+		TEST(test_jobs_are_counted_by_a_bounded_set_of_codes),
+		TEST(test_a_streaming_job_is_not_silent),
+		TEST(test_free_slots_and_saturation),
+		TEST(test_largest_groups_and_a_pool_behind_a_group_limit),
+		TEST(test_missing_capabilities_are_counted_up_to_a_limit),
+		TEST(test_a_high_rate_limit_is_the_cause_between_two_timers),
 		TEST(test_trace_of_the_next_messages),
 		TEST(test_trace_of_a_stored_message_keeps_the_latest_steps),
 		TEST(test_new_traces_replace_the_oldest),

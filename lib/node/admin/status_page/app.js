@@ -6,7 +6,7 @@
 // view has two functions: load() fetches the data, and draw() turns the data into elements.
 
 import {CallError, Cluster, CONSUMER_SCORES, QUEUE_SCORES, call, firstMessages, hex, logIn, logOut, trackConsumers, trackQueues, user} from "/ui/cluster.js";
-import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
+import {DASH, age, banner, bar, bytes, card, chart, compact, count, duration, el, meter, moveCursor, note, patch, percent, pill, rate, stateColour, table, tiles} from "/ui/widgets.js";
 
 const REFRESH_MS = 2000;
 const ROW_LIMITS = [25, 100, 500];
@@ -14,7 +14,7 @@ const OVERVIEW_QUEUES = 8;
 const OVERVIEW_FINDINGS = 5;
 const DEAD_LETTER_QUEUES_SHOWN = 5;
 const DURABLE_QUEUES_SHOWN = 100;
-// The age at which the nodes report an unacked message as a finding.
+// The nodes report a delivery without progress as a finding after this time.
 const STUCK_NS = 30e9;
 const TRACE_WAIT_S = 60;
 
@@ -33,7 +33,9 @@ const latest = (row, key) => rate(row.points.at(-1)[key]);
 function charts(points, arrivals) {
 	const rates = [[arrivals, "published", "blue"], ["Delivered", "delivered", "violet"], ["Acked", "acked", "green"]];
 	if (points.some(p => p.refused > 0))
-		rates.push(["Refused", "refused", "red"]);
+		rates.push(["Refused", "refused", "amber"]);
+	if (points.some(p => p.failed > 0))
+		rates.push(["Failed", "failed", "red"]);
 	return el("div.charts",
 		chart("Messages per second", points, rates, compact, compact),
 		chart("Queued messages", points, [["Ready and unacked", "messages", "amber"]], count, compact),
@@ -42,13 +44,24 @@ function charts(points, arrivals) {
 
 const fillOf = q => q.depth_max ? Math.max(q.messages / q.depth_max, q.bytes / q.bytes_max) : 0;
 
+const keyed = q => q.affinity_hits + q.affinity_misses;
+const failedShare = q => q.recent_failures / q.recent_jobs;
+
 function queueState(q) {
 	if (fillOf(q) >= 1)
 		return pill("full", "red");
+	if (q.failing)
+		return pill("failing");
 	if (fillOf(q) >= 0.9)
 		return pill("nearly full");
-	if (q.in_flight_oldest_ns >= STUCK_NS)
+	if (q.paused)
+		return pill("paused");
+	if (q.silent_ns >= STUCK_NS)
 		return pill("ack overdue");
+	if (QUEUE_SCORES.consumers(q) > 0 && (q.missing_capabilities.length > 0 || q.waits_for === "no capable consumer"))
+		return pill("no capable consumer");
+	if (q.saturated)
+		return pill("saturated");
 	if (QUEUE_SCORES.consumers(q) > 0)
 		return pill("active");
 	return pill(q.messages > 0 ? "no consumer" : "idle");
@@ -58,17 +71,19 @@ function queueState(q) {
 function queueTable(cluster, rows, empty, sort = () => null) {
 	return table([
 		["Queue", "clip", q => queueLink(q.name), sort("name")],
-		["State", "", queueState],
-		["Dispatcher", "", q => cluster.label(q.dispatcher)],
-		["Of limit", "", q => meter(fillOf(q))],
+		["State", "state", queueState],
+		["Dispatcher", "minor", q => cluster.label(q.dispatcher)],
+		["Of limit", "minor", q => meter(fillOf(q))],
 		["Messages", "number", q => count(q.messages), sort("messages")],
-		["Unacked", "number", q => count(q.in_flight), sort("unacked")],
-		["Size", "number", q => bytes(q.bytes), sort("bytes")],
+		["Unacked", "number.minor", q => count(q.in_flight), sort("unacked")],
+		["Size", "number.minor", q => bytes(q.bytes), sort("bytes")],
 		["Oldest", "number", q => age(QUEUE_SCORES.oldest(q)), sort("oldest")],
 		["Consumers", "number", q => count(QUEUE_SCORES.consumers(q)), sort("consumers")],
-		["In/s", "number", q => latest(q, "published")],
+		["Free slots", "number", q => count(q.slots_free)],
+		["In/s", "number.minor", q => latest(q, "published")],
 		["Acks/s", "number", q => latest(q, "acked")],
-		["Enqueued", "number", q => count(q.enqueued), sort("enqueued")],
+		["Failed", "number", q => el(q.failing ? "b.red" : "span", percent(failedShare(q))), sort("failures")],
+		["Enqueued", "number.minor", q => count(q.enqueued), sort("enqueued")],
 	], rows, empty);
 }
 
@@ -79,9 +94,48 @@ const consumerColumns = (cluster, sort = () => null) => [
 	["Unacked", "number", c => count(c.unacked), sort("unacked")],
 	["Prefetch", "number", c => count(c.prefetch)],
 	["Oldest unacked", "number", c => age(c.oldest_ns), sort("oldest")],
+	["Silent for", "number", c => age(c.silent_ns), sort("silent")],
 	["Deliveries/s", "number", c => latest(c, "delivered")],
 	["Acks/s", "number", c => latest(c, "acked")],
 ];
+
+// Describes a quantile of a histogram by the upper bound of its bucket.
+function quantile(buckets, share) {
+	let left = share * buckets.reduce((sum, b) => sum + b.count, 0);
+	const bucket = left > 0 && buckets.find(b => (left -= b.count) <= 0);
+	return !bucket ? DASH : bucket.le_us ? `\u2264 ${duration(bucket.le_us * 1000)}` : `> ${duration(buckets.at(-2).le_us * 1000)}`;
+}
+
+// Shows names with their counts, the largest first, and each count's share of `whole`.
+const tallyTable = ([name, unit], list, whole, colour) => table([
+	[name, "clip", t => t.name || el("span.muted", "name still on disk")],
+	[unit, "number", t => count(t.count)],
+	["Share", "number.span", t => [bar(0, t.count / whole, colour(t)), el("span.share", percent(t.count / whole))]],
+], list.toSorted((a, b) => b.count - a.count), "None so far.");
+
+const jobCards = q => [
+	card("Jobs by code", el("span.muted", `${count(q.recent_failures)} of ${count(q.recent_jobs)} failed in 5 min`),
+		tallyTable(["Code", "Jobs"], q.job_codes, q.job_codes.reduce((sum, t) => sum + t.count, 0),
+			t => t.name === "OK" ? "green" : t.name === "CANCELLED" ? "muted" : "red")),
+	card("Times of jobs", null, table([
+		["Time", "", ([name]) => name],
+		...[["Median", 0.5], ["p90", 0.9], ["p99", 0.99]].map(([heading, share]) => [heading, "number", ([, buckets]) => quantile(buckets, share)]),
+	], [["Wait", q.wait_times], ["To the first chunk", q.first_chunk_times], ["Run", q.run_times]])),
+];
+
+// The cards about a queue's jobs, groups and missing workers, as far as the queue has any.
+function poolCards(q) {
+	const cards = [
+		q.missing_capabilities.length > 0 && card("Jobs without a capable worker", null,
+			tallyTable(["Missing capability", "Ready"], q.missing_capabilities, q.ready, () => "amber")),
+		q.largest_groups.length > 0 && card("Largest groups", el("span.muted", `of ${plural(q.groups, "group")}`),
+			tallyTable(["Group", "Ready"], q.largest_groups, q.ready, () => "blue")),
+		...(q.run_times.length > 0 ? jobCards(q) : []),
+	].filter(Boolean);
+	return cards.length > 0 && el("div.charts", cards);
+}
+
+const whyWaiting = m => m.waits_for === "delay" ? `delay: ${duration(m.ready_in_ns)} left` : m.waits_for || DASH;
 
 // Splits a message into its dead-letter header, if there is one, and the start of its value.
 function decode(message) {
@@ -106,6 +160,8 @@ function messageTable(queue, reply) {
 		["Deliveries", "number", m => member(m, "deliveries")],
 	] : [
 		["State", "", m => pill(m.state)],
+		["Why waiting", "", whyWaiting],
+		...(rows.some(m => m.group) ? [["Group", "clip", m => m.group || DASH]] : []),
 		["Deliveries", "number", m => count(m.attempt)],
 		["Last reason", "clip", m => m.reason || DASH],
 	];
@@ -126,12 +182,12 @@ function nodeTable(cluster) {
 	const raft = fn => m => members.filter(r => r.node === m.node).map(fn)[0] ?? "?";
 	return table([
 		["Node", "clip", m => el("b", m.label)],
-		["State", "", m => pill(m.status?.state ?? "no answer")],
+		["State", "state", m => pill(m.status?.state ?? "no answer")],
 		...(cluster.usesRaft ? [
 			["Raft", "", raft(r => pill(r.role, r.role === "leader" ? "blue" : "muted"))],
 			["Entries behind", "number", raft(r => count(r.lag_entries))],
 		] : []),
-		["Message memory", "", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
+		["Message memory", "span", figure(s => [meter(s.memory_bytes / s.memory_limit_bytes), `${bytes(s.memory_bytes)} of ${bytes(s.memory_limit_bytes)}`])],
 		["Links up", "number", figure(s => el(s.links_up < s.peers ? "b.red" : "span", s.peers ? `${s.links_up} of ${s.peers}` : DASH))],
 		["Queues", "number", figure(s => count(s.dispatched))],
 		["Messages", "number", figure(s => count(s.messages))],
@@ -231,7 +287,7 @@ const queues = {
 const consumers = {
 	tab: "Consumers",
 	async load(cluster, settings) {
-		const request = {...rankRequest(settings, CONSUMER_SCORES, "oldest"), consumers: true};
+		const request = {...rankRequest(settings, CONSUMER_SCORES, "silent"), consumers: true};
 		return {request, ...await cluster.rank(request)};
 	},
 	draw: (cluster, data, settings) => rankedList("consumers", "Consumers", settings, data, sort => table(
@@ -263,11 +319,14 @@ const queue = {
 			["Messages", count(q.messages), q.depth_max >= 2 ** 32 - 1 ? "no limit" : q.depth_max ? `limit ${count(q.depth_max)}` : "empty"],
 			["Ready", count(q.ready), `oldest ${age(q.ready_oldest_ns)}`],
 			["Unacked", count(q.in_flight), `oldest ${age(q.in_flight_oldest_ns)}`],
+			["Free slots", count(q.slots_free), plural(QUEUE_SCORES.consumers(q), "consumer")],
+			...(keyed(q) > 0 ? [["Affinity hits", percent(q.affinity_hits / keyed(q)), `of ${count(keyed(q))} with a key`]] : []),
 			["Size", bytes(q.bytes), q.bytes_max >= 2 ** 60 ? "no limit" : q.bytes_max ? `limit ${bytes(q.bytes_max)}` : "empty"],
 			["Redelivered", count(q.redeliveries), `${count(q.dead_letters)} dead-lettered`],
 			["Refused", count(q.refused), `${count(q.discarded)} discarded`],
 		]),
 		charts(q.points, "Enqueued"),
+		poolCards(q),
 		...(durable ? [card("Copies", el("span.muted", `${durable.durability}, ${durable.state}, ${durable.copies_wanted} wanted, at least ${durable.min_copies}`), table([
 			["Node", "clip", c => cluster.label(c.node)],
 			["State", "", c => pill(c.state)],
@@ -362,7 +421,7 @@ function timeline(cluster, t) {
 	const steps = t.steps.map((s, i) => ({...s, until_ns: t.steps[i + 1]?.at_ns ?? end_ns, last: i === t.steps.length - 1}));
 	return [
 		tiles([
-			["State", t.ended ? "finished" : "in the queue", t.steps.at(-1)?.step],
+			["State", t.ended ? "finished" : "in the queue", t.waits_for ? `waiting: ${t.waits_for}` : t.steps.at(-1)?.step],
 			[t.ended ? "Total time" : "Age", duration(t.age_ns), "since the put"],
 			["Deliveries", count(Math.max(0, ...t.steps.map(s => s.attempt))), t.omitted ? `${t.omitted} steps are omitted` : t.ended ? "in total" : "so far"],
 			["Size", bytes(t.size), "of the value"],

@@ -203,8 +203,9 @@ export const QUEUE_SCORES = {
 	oldest: q => Math.max(q.ready_oldest_ns, q.in_flight_oldest_ns),
 	consumers: q => q.consumers_local + q.consumers_remote,
 	enqueued: q => q.enqueued,
+	failures: q => q.recent_failures,
 };
-export const CONSUMER_SCORES = {name: () => 0, unacked: c => c.unacked, oldest: c => c.oldest_ns};
+export const CONSUMER_SCORES = {name: () => 0, unacked: c => c.unacked, oldest: c => c.oldest_ns, silent: c => c.silent_ns};
 
 // Compares by code point, which is the order of the UTF-8 bytes.
 function compareNames(a, b) {
@@ -225,7 +226,7 @@ const tracked = new Map();
 function pointBetween(before, now, seconds) {
 	const increase = key => now[key] >= before?.[key] ? now[key] - before[key] : NaN;
 	const point = {messages: now.messages, waits: increase("waits"), wait_sum_us: increase("wait_sum_us")};
-	for (const key of ["published", "delivered", "acked", "refused"])
+	for (const key of ["published", "delivered", "acked", "refused", "failed"])
 		point[key] = increase(key) / seconds;
 	return point;
 }
@@ -271,7 +272,7 @@ function track(key, reply, counters) {
 
 // Returns the queues of a reply, each with its `points`.
 export const trackQueues = reply => reply.queues.map(q => ({...q, points: track(`q/${q.name}`, reply, {
-	messages: q.messages, published: q.enqueued, delivered: q.deliveries, acked: q.acks, refused: q.refused,
+	messages: q.messages, published: q.enqueued, delivered: q.deliveries, acked: q.acks, refused: q.refused, failed: q.jobs_unsuccessful,
 	waits: q.wait_count, wait_sum_us: q.wait_sum_ns / 1000,
 })}));
 

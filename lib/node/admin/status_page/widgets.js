@@ -70,6 +70,7 @@ const compactFormat = new Intl.NumberFormat("en", {notation: "compact", maximumS
 
 export const count = format(n => digits(n, 0));
 export const rate = format(rounded);
+export const percent = format(share => `${rounded(share * 100)} %`);
 export const compact = format(n => n < 1000 ? rounded(n) : compactFormat.format(n));
 
 export const bytes = format(n => {
@@ -92,7 +93,7 @@ const STATE_COLOURS = {
 	green: ["ready", "online", "up", "open", "active", "acknowledged", "completed", "ok", "dispatcher", "in sync"],
 	blue: ["unacked", "delivered", "full", "replayed", "transferred", "merged"],
 	muted: ["idle", "delayed", "put", "enqueued", "waiting"],
-	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "parked", "dead-lettering", "offline", "too few copies"],
+	red: ["unhealthy", "down", "no answer", "discarded", "rejected", "parked", "dead-lettering", "offline", "too few copies", "failing"],
 };
 
 // Returns the colour of a state. A state that the table above lacks is a warning.
@@ -120,16 +121,17 @@ export const tiles = list => el("div.tiles", list.map(([label, value, detail]) =
 	el("div.card.tile", el("span", label), el("b", value), el("span", detail))));
 
 // Shows a table, or the text `empty` if there are no rows. A column is [heading, class, cell, sort].
-// `cell` maps a row to the cell's content. `sort` is optional, and is {href, direction}.
+// `cell` maps a row to the cell's content. `sort` is optional, and is {href, direction}. On a narrow screen,
+// each row becomes a block whose cells carry their headings, and the cells of the class `minor` are hidden.
 export function table(columns, rows, empty) {
 	if (rows.length === 0)
 		return note(empty);
 	const cell = (tag, kind, ...rest) => el(kind ? `${tag}.${kind}` : tag, ...rest);
 	return el("div.scroll", el("table",
 		el("thead", el("tr", columns.map(([heading, kind, , sort]) =>
-			cell("th", kind === "number" && kind, {scope: "col", "aria-sort": sort?.direction},
+			cell("th", kind.startsWith("number") && "number", {scope: "col", "aria-sort": sort?.direction},
 				sort ? el("a", {href: sort.href}, heading) : heading)))),
-		el("tbody", rows.map(row => el("tr", columns.map(([, kind, content]) => cell("td", kind, {}, content(row))))))));
+		el("tbody", rows.map(row => el("tr", columns.map(([heading, kind, content]) => cell("td", kind, {"data-heading": heading}, content(row))))))));
 }
 
 // ---- charts ----

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: Apache-2.0
+#
+# Tests the alert rules for queues and worker pools: promtool test rules alerts_test.yml
+rule_files: [../../tools/grafana/alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: failing jobs
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_by_queue_jobs_total{queue="half",code="OK"}', values: 0+10x20}
+      - {series: 'ringpost_by_queue_jobs_total{queue="half",code="NO_GPU"}', values: 0+10x10 100x10}
+      - {series: 'ringpost_by_queue_jobs_total{queue="mostly-fine",code="OK"}', values: 0+100x20}
+      - {series: 'ringpost_by_queue_jobs_total{queue="mostly-fine",code="WORKER_ERROR"}', values: 0+5x20}
+      - {series: 'ringpost_by_queue_jobs_total{queue="one-failure",code="WORKER_ERROR"}', values: 0x6 1x14}
+      - {series: 'ringpost_by_queue_jobs_total{queue="cancelled",code="CANCELLED"}', values: 0+10x20}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RingpostJobsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: half}
+            exp_annotations: {summary: 50% of the jobs of half fail; ringpostctl queue show lists the codes}
+      - {eval_time: 16m, alertname: RingpostJobsFailing, exp_alerts: []}
+  - name: saturated pools
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_by_queue_saturated{queue="full"}', values: 1x20}
+      - {series: 'ringpost_by_queue_saturated{queue="bursts"}', values: 1x5 0 1x8 0x5}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: RingpostPoolSaturated
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: full}
+            exp_annotations: {summary: Messages of full have been waiting for a free slot for 10 minutes; add consumers}
+  - name: a streaming worker is not stuck
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_queue_in_flight_oldest_seconds{instance="a",queue="streaming"}', values: 0+60x30}
+      - {series: 'ringpost_queue_silent_seconds{instance="a",queue="streaming"}', values: 0x30}
+      - {series: 'ringpost_queue_silent_seconds{instance="a",queue="hung"}', values: 0+60x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: RingpostMessageUnacked
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, queue: hung}
+            exp_annotations: {summary: A delivery from hung has had no ack and no response chunk for 30m 0s}
+  - name: capabilities, groups and affinity
+    interval: 1m
+    input_series:
+      - {series: 'ringpost_by_queue_jobs_without_worker{queue="llm",capability="h100"}', values: 3x45}
+      - {series: 'ringpost_by_queue_jobs_without_worker{queue="llm",capability="starting"}', values: _x42 3x3}
+      - {series: 'ringpost_by_queue_group_ready{queue="flooded",rank="1"}', values: 9000x45}
+      - {series: 'ringpost_by_queue_group_ready{queue="even",rank="1"}', values: 2000x45}
+      - {series: 'ringpost_by_queue_groups{queue="flooded"}', values: 9x45}
+      - {series: 'ringpost_by_queue_groups{queue="even"}', values: 9x45}
+      - {series: 'ringpost_queue_ready{queue="flooded"}', values: 10000x45}
+      - {series: 'ringpost_queue_ready{queue="even"}', values: 10000x45}
+      - {series: 'ringpost_by_queue_affinity_hits_total{queue="cold"}', values: 0+25x45}
+      - {series: 'ringpost_by_queue_affinity_misses_total{queue="cold"}', values: 0+75x45}
+      - {series: 'ringpost_by_queue_affinity_hits_total{queue="warm"}', values: 0+90x45}
+      - {series: 'ringpost_by_queue_affinity_misses_total{queue="warm"}', values: 0+10x45}
+      - {series: 'ringpost_by_queue_affinity_hits_total{queue="no-keys"}', values: 0x45}
+      - {series: 'ringpost_by_queue_affinity_misses_total{queue="no-keys"}', values: 0x45}
+    alert_rule_test:
+      - eval_time: 45m
+        alertname: RingpostCapabilityMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: llm, capability: h100}
+            exp_annotations: {summary: Jobs of llm have been waiting for a worker with the capability h100 for 5 minutes}
+      - eval_time: 45m
+        alertname: RingpostGroupFloods
+        exp_alerts:
+          - exp_labels: {severity: info, queue: flooded}
+            exp_annotations: {summary: One group has 90% of the ready messages of flooded; ringpostctl queue show names the group}
+      - eval_time: 45m
+        alertname: RingpostAffinityLow
+        exp_alerts:
+          - exp_labels: {severity: info, queue: cold}
+            exp_annotations: {summary: "The affinity hit rate of cold is 25%; the workers lack free slots, or few keys repeat"}
