@@ -18,6 +18,7 @@ import urllib.error
 import urllib.request
 
 import bulk
+import placement
 from bulk import KIB, MIB, nats_wire, wait_until
 from cluster import EXIT_MESSAGES_LOST, WAITS_TO_STOP, need, skip
 
@@ -225,11 +226,14 @@ def count_refills(c, name):
 
 
 def rolling():
-    """Rolling restarts that wait only for /readyz lose nothing and stop no queue, although a refill is slow."""
+    """Rolling restarts that wait only for /readyz lose nothing and stop no queue, although a refill is slow.
+
+    With several rounds, the balancing runs between the restarts, and must leave even shares.
+    """
     enter_own_network()
     rounds, backlog = int(sys.argv[3]), 256
     names = [f"q{i}" for i in range(14 if rounds > 1 else 2)]
-    with bulk.make_cluster(APP, 3, 64 * MIB, election_timeout=1000) as c:
+    with bulk.make_cluster(APP, 3, 64 * MIB, election_timeout=1000, queues={"rebalance_s": int(rounds > 1)}) as c:
         wait_readyz(c)
         client = bulk.Client(c.nodes[0])
         client.create("backlog", "memory", 3)
@@ -253,6 +257,8 @@ def rolling():
             wait_readyz(c)
             assert count_refills(c, "backlog") > refills, f"{n.name} is ready before its refill"
 
+        if rounds > 1:
+            placement.wait_even(c, ["backlog", *names])
         load.is_publishing = False
         wait_until("all confirmed messages have arrived", 120, lambda: load.confirmed <= load.received)
         load.is_done = True
