@@ -175,7 +175,7 @@ def poison_message(c):
 
     finding = wait_finding(c, "poison_message", text="6 times")
     on_page(c, third, "poison_message")
-    assert re.search(r"bad-1 +unacked +\S+ +6 ", follow_remedy(c, finding))
+    assert re.search(r"bad-1 +unacked +- +\S+ +6 ", follow_remedy(c, finding))
     for n in c.nodes:
         n.extra["queues"] = f"{{policies: [{POLICIES}, {{match: mail, deliveries_max: 3, dead_letter: mail-dead}}]}}"
         n.write_config()
