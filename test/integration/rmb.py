@@ -17,7 +17,7 @@ import uuid
 import jsonschema
 import redis
 
-from cluster import Cluster, wait_until
+from cluster import Cluster, free_port, wait_until
 from servers import Redis
 
 SOURCES = pathlib.Path(sys.argv[2])
@@ -195,14 +195,46 @@ def expiry(a, b):
 
 
 def drain(a, b):
-    ret = a.send("drain", b)
-    request = b.pop("msgbus.drain")
-    waiting = subprocess.Popen([pathlib.Path(b.node.cluster.bin, "ringpostctl/ringpostctl"), "--endpoints", f"unix:{b.node.admin}", "drain"])
-    wait_until("the drain has begun", PATIENCE_S, lambda: "draining" in b.node.log_text())
-    b.answer(request)
-    assert not a.pop(ret)["err"] and waiting.wait(PATIENCE_S) == 0
-    b.node.ctl("undrain")
-    wait_serving(a, b)
+    for node in (b.node, a.node):
+        ret = a.send("drain", b)
+        request = b.pop("msgbus.drain")
+        waiting = subprocess.Popen([pathlib.Path(node.cluster.bin, "ringpostctl/ringpostctl"), "--endpoints", f"unix:{node.admin}", "drain"])
+        wait_until("the drain has begun", PATIENCE_S, lambda: "draining" in node.log_text())
+        time.sleep(1)
+        assert waiting.poll() is None and "drained" not in node.log_text()
+        b.answer(request)
+        assert not a.pop(ret)["err"] and waiting.wait(PATIENCE_S) == 0
+        node.ctl("undrain")
+        wait_serving(a, b)
+        assert "is draining, watch" not in node.log_text()
+
+
+def frozen(a, b):
+    """A Redis that is frozen for longer than store.timeout_ms loses nothing that the node has sent."""
+    data = "x" * 1000000
+    # The request does not fit into the socket, so closing the connection would lose it.
+    b.server.send(signal.SIGSTOP)
+    try:
+        ret = a.send("frozen", b, dat=data)
+        wait_until("the request has arrived", PATIENCE_S, lambda: b.state()["incoming"] == 1)
+        b.reload(timeout_ms=100)
+        wait_until("the node has noticed", PATIENCE_S, lambda: "no answer" in b.state()["error"])
+        assert "Redis has not taken" in a.pop(a.send("frozen", b))["err"]
+        b.reload()
+    finally:
+        b.server.send(signal.SIGCONT)
+    b.answer(b.pop("msgbus.frozen"))
+    assert a.pop(ret)["dat"] == data and b.count("redis_disconnects") == 0
+
+
+def login(a, b):
+    port = free_port()
+    b.redis.execute_command("ACL", "SETUSER", "twin", "on", ">a/b@c%", "~*", "+@all")
+    b.redis.config_set("port", port)
+    b.node.stop()
+    b.configure(url=f"redis://twin:a%2Fb%40c%25@127.0.0.1:{port}")
+    b.node.start()
+    wait_until("the node has logged in", PATIENCE_S, lambda: any(c["user"] == "twin" for c in b.redis.client_list()))
 
 
 def restarts(a, b):
@@ -260,7 +292,7 @@ def same_twin(a, b):
 
 class VolatileRedis(Redis):
     def command(self):
-        return [*super().command(), "--appendonly", "no"]
+        return [*super().command(), "--appendonly", "no", "--bind", "127.0.0.1"]
 
 
 def main():
@@ -270,7 +302,8 @@ def main():
         with cluster:
             cluster.join()
             wait_serving(*twins)
-            for scenario in (documented, members, large, burst, trimmed, refused, expiry, drain, restarts, nothing_is_left, shown, same_twin):
+            for scenario in (documented, members, large, burst, trimmed, refused, expiry, drain, frozen, restarts, nothing_is_left, shown,
+                             login, same_twin):
                 start = time.monotonic()
                 scenario(*twins)
                 print(f"{scenario.__name__}: {time.monotonic() - start:.1f} s", flush=True)

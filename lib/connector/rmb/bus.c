@@ -57,6 +57,8 @@ struct rp_rmb {
 	struct rp_list outgoing;
 	uint32_t outgoing_count;
 	json_t *blocked; /**< The request that has met backpressure, or NULL. */
+	char *blocked_json;
+	size_t blocked_bytes;
 
 	struct rp_subscriber worker;
 	char queue[QUEUE_NAME_BYTES];
@@ -236,25 +238,26 @@ static void blocked_submit(void *ctx)
 {
 	struct rp_rmb *bus = ctx;
 	uint64_t expiry_ms = rp_rmb_expiry_ms(bus->blocked), wall_ms = rmb_wall_ms();
-	char *json = rp_rmb_format(bus->blocked);
+	const struct rp_span json = {(const uint8_t *)bus->blocked_json, bus->blocked_bytes};
 	bool done = true;
 
 	if (expiry_ms <= wall_ms)
 		rmb_storage_fail_expired(bus->storage, bus->blocked);
-	else if (strlen(json) > bus->config.limits.message_bytes)
+	else if (json.length > bus->config.limits.message_bytes)
 		fail_at_twin(bus, bus->blocked,
 			rp_span_of(
 				"the request's JSON exceeds limits.message_bytes; send less data, or raise the limit"));
-	else if ((done = outgoing_submit(bus, bus->blocked, rp_span_of(json), expiry_ms - wall_ms)))
+	else if ((done = outgoing_submit(bus, bus->blocked, json, expiry_ms - wall_ms)))
 		bus->counters.forwards++;
-	free(json);
 	if (!done) {
 		rp_loop_timer_in(bus->config.loop, &bus->retry, RETRY_NS);
 		return;
 	}
 	rp_loop_timer_cancel(&bus->retry);
 	json_decref(bus->blocked);
+	free(bus->blocked_json);
 	bus->blocked = NULL;
+	bus->blocked_json = NULL;
 	on_idle(bus);
 }
 
@@ -263,6 +266,8 @@ static void on_forward(void *ctx, json_t *request)
 	struct rp_rmb *bus = ctx;
 
 	bus->blocked = json_incref(request);
+	bus->blocked_json = rp_rmb_format(request);
+	bus->blocked_bytes = strlen(bus->blocked_json);
 	blocked_submit(bus);
 }
 
@@ -462,7 +467,14 @@ static void worker_fail(struct rp_rmb *bus, const char *reason)
 
 static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
-	worker_fail(RP_CONTAINER_OF(sub, struct rp_rmb, worker), rp_queue_end_text(reason));
+	struct rp_rmb *bus = RP_CONTAINER_OF(sub, struct rp_rmb, worker);
+
+	/* A shard can still report a drain that has just been cancelled. The next tick tries again.
+	 */
+	if (reason == RP_QUEUE_END_DRAINING)
+		snprintf(bus->worker_error, sizeof(bus->worker_error), "the node is draining");
+	else
+		worker_fail(bus, rp_queue_end_text(reason));
 }
 
 /* Opens the worker's subscription, which resumes with its jobs if it was open before. */
@@ -585,6 +597,7 @@ void rp_rmb_destroy(struct rp_rmb *bus)
 	rp_hmap_free(&bus->by_id);
 	rp_hmap_free(&bus->by_message);
 	json_decref(bus->blocked);
+	free(bus->blocked_json);
 	free(bus);
 }
 

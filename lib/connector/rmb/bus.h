@@ -23,7 +23,7 @@ struct rp_service;
 
 /** The limits that can change while the bus runs. */
 struct rp_rmb_limits {
-	uint32_t timeout_ms;	/**< How long a command waits for Redis. */
+	uint32_t timeout_ms;	/**< How long Redis may be silent before new commands fail. */
 	uint32_t commands_max;	/**< The number of requests in the list of one command. */
 	uint32_t cache_entries; /**< The number of requests in the cache. */
 	uint64_t message_bytes; /**< The size of a request or a reply as JSON. */
@@ -42,7 +42,7 @@ struct rp_rmb_config {
 	struct rp_service *service;
 	const struct rp_rmb_host *host;
 	void *ctx;
-	/** redis://[:password@]address[:port][/database] or unix:///path[?db=N]. Copied. */
+	/** redis://[[user]:password@]address[:port][/database] or unix:///path[?db=N]. Copied. */
 	const char *url;
 	uint32_t twin; /**< Not 0. */
 	struct rp_rmb_limits limits;

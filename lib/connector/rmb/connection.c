@@ -6,6 +6,7 @@
  */
 
 #include <arpa/inet.h>
+#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -54,6 +55,7 @@ struct redis_io {
 };
 
 static void connection_down(struct redis_connection *l, const char *error);
+static void connection_up(struct redis_connection *l);
 
 static void *redis_alloc(size_t size)
 {
@@ -118,6 +120,22 @@ static int parse_host(struct redis_address *a, const char *text, size_t length)
 	return host_ok(a->host) ? 0 : -EINVAL;
 }
 
+/* Returns the percent-decoded text from `from` to `to` in a string that the caller frees. */
+static char *decoded_new(const char *from, const char *to)
+{
+	char *text = redis_alloc((size_t)(to - from) + 1);
+
+	for (char *out = text; from < to; out++) {
+		bool is_escape = to - from >= 3 && from[0] == '%' && isxdigit((uint8_t)from[1]) &&
+				 isxdigit((uint8_t)from[2]);
+
+		*out = is_escape ? (char)strtoul((char[]){from[1], from[2], '\0'}, NULL, 16)
+				 : *from;
+		from += is_escape ? 3 : 1;
+	}
+	return text;
+}
+
 static int parse_tcp(struct redis_address *a, const char *text)
 {
 	const char *slash = strchr(text, '/'), *at;
@@ -129,7 +147,8 @@ static int parse_tcp(struct redis_address *a, const char *text)
 
 		if (!colon)
 			return -EINVAL;
-		a->password = strndup(colon + 1, (size_t)(at - colon - 1));
+		a->user = colon > text ? decoded_new(text, colon) : NULL;
+		a->password = decoded_new(colon + 1, at);
 		n -= (size_t)(at + 1 - text);
 		text = at + 1;
 	}
@@ -164,7 +183,8 @@ void redis_address_free(struct redis_address *a)
 	if (a->password)
 		explicit_bzero(a->password, strlen(a->password));
 	free(a->password);
-	a->password = NULL;
+	free(a->user);
+	a->password = a->user = NULL;
 }
 
 /* ---- hiredis on the loop ---- */
@@ -246,19 +266,22 @@ static void command_free(struct redis_command *c)
 	free(c);
 }
 
+/* Returns when the connection stalls unless a reply arrives, or RP_NEVER. */
+static uint64_t stall_ns(const struct redis_connection *l)
+{
+	if (l->state != REDIS_CONNECTION_UP || rp_list_empty(&l->pending))
+		return RP_NEVER;
+	return RP_MAX(rp_list_entry(l->pending.next, struct redis_command, node)->since_ns,
+		       l->replied_ns) +
+	       l->timeout_ns;
+}
+
+/* A command that could not be sent fails in the watchdog, and so never inside its own call. */
 static void arm_watchdog(struct redis_connection *l)
 {
-	uint64_t first_ns = RP_NEVER;
-
-	if (!rp_list_empty(&l->pending))
-		first_ns = rp_list_entry(l->pending.next, struct redis_command, node)->since_ns;
-	if (!rp_list_empty(&l->waiting))
-		first_ns = RP_MIN(first_ns,
-			rp_list_entry(l->waiting.next, struct redis_command, node)->since_ns);
-	if (first_ns == RP_NEVER)
-		rp_loop_timer_cancel(&l->watchdog);
-	else
-		rp_loop_timer_at(l->loop, &l->watchdog, first_ns + l->timeout_ns);
+	if (l->state != REDIS_CONNECTION_CONNECTING)
+		rp_loop_timer_at(
+			l->loop, &l->watchdog, rp_list_empty(&l->waiting) ? stall_ns(l) : 0);
 }
 
 static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
@@ -277,6 +300,9 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 	l = c->connection;
 	rp_list_unlink(&c->node);
 	l->count--;
+	l->replied_ns = rp_loop_now_ns(l->loop);
+	if (l->state == REDIS_CONNECTION_STALLED)
+		connection_up(l);
 	arm_watchdog(l);
 	c->fn(c->ctx, reply);
 	command_free(c);
@@ -331,14 +357,10 @@ void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, voi
 	}
 	rp_list_push_back(&l->waiting, &c->node);
 	l->count++;
-	if (l->state == REDIS_CONNECTION_UP && l->count <= COMMANDS_MAX)
+	/* The command must not overtake one that is about to fail. */
+	if (l->state == REDIS_CONNECTION_UP && l->count <= COMMANDS_MAX &&
+		l->waiting.next == &c->node)
 		(void)command_send(l, c);
-	/*
-	 * The command must fail, but not inside this call. An expired start time makes the watchdog
-	 * fail the command.
-	 */
-	if (l->state == REDIS_CONNECTION_IDLE || l->count > COMMANDS_MAX)
-		c->since_ns = 0;
 	arm_watchdog(l);
 }
 
@@ -367,7 +389,7 @@ static void on_retry(void *ctx)
 
 static void connection_down(struct redis_connection *l, const char *error)
 {
-	bool was_up = l->state == REDIS_CONNECTION_UP;
+	bool was_up = l->state == REDIS_CONNECTION_UP || l->state == REDIS_CONNECTION_STALLED;
 
 	if (l->counters && (was_up || !l->error[0]))
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "Redis at %s is unreachable, reconnecting: %s",
@@ -416,31 +438,35 @@ static void on_watchdog(void *ctx)
 	struct redis_connection *l = ctx;
 	char text[80];
 
-	if (l->state == REDIS_CONNECTION_IDLE) {
-		fail_list(l, &l->waiting);
-		return;
-	}
-	if (rp_list_empty(&l->pending) && l->state == REDIS_CONNECTION_UP) {
-		fail_list(l, &l->waiting); /* beyond COMMANDS_MAX */
-		return;
-	}
 	snprintf(text, sizeof(text), "no answer for %llu ms",
 		(unsigned long long)(l->timeout_ns / RP_NS_PER_MS));
-	connection_drop(l, text);
+	if (l->state == REDIS_CONNECTION_CONNECTING) {
+		connection_drop(l, text);
+		return;
+	}
+	if (stall_ns(l) <= rp_loop_now_ns(l->loop)) {
+		l->state = REDIS_CONNECTION_STALLED;
+		snprintf(l->error, sizeof(l->error), "%s", text);
+		if (l->counters)
+			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "Redis at %s has stalled: %s",
+				l->address->host, text);
+	}
+	fail_list(l, &l->waiting);
+	arm_watchdog(l);
 }
 
 static void connection_up(struct redis_connection *l)
 {
 	struct rp_list *n;
 
+	if (l->counters)
+		l->counters->redis_connects += l->state == REDIS_CONNECTION_CONNECTING;
 	l->state = REDIS_CONNECTION_UP;
 	l->backoff_ns = BACKOFF_NS;
+	l->replied_ns = rp_loop_now_ns(l->loop);
 	if (l->counters && l->error[0])
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "connected to Redis at %s", l->address->host);
 	l->error[0] = '\0';
-	if (l->counters)
-		l->counters->redis_connects++;
-	rp_loop_timer_cancel(&l->watchdog);
 	while (l->state == REDIS_CONNECTION_UP && (n = l->waiting.next) != &l->waiting)
 		if (command_send(l, rp_list_entry(n, struct redis_command, node)) != 0)
 			break;
@@ -474,9 +500,9 @@ static void on_connect(const redisAsyncContext *ac, int status)
 		return; /* hiredis calls cleanup() next */
 	password = l->address->password;
 	if (password) {
-		const char *argv[2] = {"AUTH", password};
+		const char *user = l->address->user, *argv[] = {"AUTH", user ?: password, password};
 
-		redisAsyncCommandArgv(io->ac, on_greeting, NULL, 2, argv, NULL);
+		redisAsyncCommandArgv(io->ac, on_greeting, NULL, user ? 3 : 2, argv, NULL);
 	}
 	snprintf(database, sizeof(database), "%u", l->address->database);
 	redisAsyncCommandArgv(io->ac, on_greeting, io, 2, (const char *[]){select, database}, NULL);

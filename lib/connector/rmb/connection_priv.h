@@ -5,8 +5,12 @@
  * One connection to a Redis server that reconnects after every failure. hiredis implements the
  * protocol, and the event loop drives the socket.
  *
- * A command that is issued during a connection attempt waits for that attempt. The command fails if
- * the attempt fails or if no reply arrives in time. Commands are never resent.
+ * A command that is issued during a connection attempt waits for that attempt, and fails with it.
+ * Commands are never resent.
+ *
+ * A server that stops answering may still execute what it has been sent, such as a pop. The socket
+ * therefore stays open and the sent commands keep waiting, while new commands fail. The kernel
+ * closes the socket if the server has really gone.
  *
  * All functions run on the thread of the event loop.
  */
@@ -25,6 +29,7 @@ struct redis_io;
 struct redis_address {
 	char host[256]; /**< an IP address, "localhost" or the path of a Unix socket */
 	uint16_t port;	/**< 0 for a Unix socket */
+	char *user;	/**< NULL for the default user */
 	char *password; /**< NULL if the URL has none */
 	unsigned database;
 };
@@ -37,7 +42,7 @@ struct redis_address {
  */
 int redis_address_parse(struct redis_address *a, const char *url);
 
-/** Wipes and frees the password of a parsed address. */
+/** Frees the user of a parsed address, and wipes and frees the password. */
 void redis_address_free(struct redis_address *a);
 
 /**
@@ -51,6 +56,7 @@ enum redis_connection_state {
 	/** connecting, or waiting for the replies to AUTH and SELECT */
 	REDIS_CONNECTION_CONNECTING,
 	REDIS_CONNECTION_UP,
+	REDIS_CONNECTION_STALLED, /**< without a reply for `timeout_ns`, until the next reply */
 };
 
 /**
@@ -67,6 +73,7 @@ struct redis_connection {
 	uint32_t count;		/**< commands in both lists */
 	uint64_t timeout_ns;
 	uint64_t backoff_ns;
+	uint64_t replied_ns; /**< the time of the last reply */
 	struct rp_loop_timer retry, watchdog;
 	bool in_doubt; /**< during failure callbacks: the server may have executed the command */
 	char error[200];

@@ -589,7 +589,7 @@ static void on_popped(void *ctx, const redisReply *reply)
 		forward_take(s, reply->element[1]->str);
 }
 
-/* A pop blocks for one second at most, so that a silent server is noticed. */
+/* A pop blocks for one second at most, so that the bus can stop taking entries. */
 static void pop(struct rmb_storage *s, enum list list)
 {
 	struct reader *r = &s->readers[list];

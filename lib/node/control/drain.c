@@ -10,6 +10,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/nats.h>
 #include <node/control/resource_limits.h>
+#include <node/control/rmb.h>
 #include <node/control/sinks.h>
 
 #define POLL_NS (100 * RP_NS_PER_MS)
@@ -43,7 +44,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 
 	rp_api_stats_get(ctl->api, &etcd);
 	left.consumers = (uint32_t)(etcd.consumers + ctl->client.consumer_count);
-	left.consumers += control_nats_consumers(ctl);
+	left.consumers += control_nats_consumers(ctl) + control_rmb_busy(ctl);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		left.queues += ctl->snapshots.shards[s].queue.local_queues;
 		left.messages += (uint32_t)ctl->snapshots.shards[s].queue.messages;

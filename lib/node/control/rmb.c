@@ -40,6 +40,15 @@ void control_rmb_ready(struct rp_control *ctl)
 		rp_rmb_wake(ctl->rmb);
 }
 
+bool control_rmb_busy(struct rp_control *ctl)
+{
+	struct rp_rmb_state state = {0};
+
+	if (ctl->rmb)
+		rp_rmb_state_get(ctl->rmb, &state);
+	return state.incoming > 0 || state.outgoing > 0;
+}
+
 void control_rmb_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 	struct rp_rmb_state state;
@@ -107,7 +116,7 @@ static int rmb_init(struct rp_control *ctl, struct control_error *error)
 
 	if (config.twin != 0 && !(ctl->rmb = rp_rmb_create(&config))) {
 		snprintf(error->text, error->size,
-			"store.url: expected redis://[:password@]address[:port][/database] or "
+			"store.url: expected redis://[[user]:password@]address[:port][/database] or "
 			"unix:///path[?db=N]");
 		return -EINVAL;
 	}
