@@ -573,7 +573,8 @@ uint64_t cache_flush(struct rp_durable *d)
 	evict_ns = evict(d);
 	scrub_ns = scrub_step(d);
 	retry_ns = retry_reads(d);
-	index_bytes = c->pager.index_bytes + c->block_count * BLOCK_MEMORY_BYTES;
+	index_bytes = c->pager.index_bytes + d->qs->group_index_bytes +
+		      c->block_count * BLOCK_MEMORY_BYTES;
 	if (c->batch_count == 0 && c->reads.length > 0)
 		submit_reads(d);
 	if (index_bytes != c->index_bytes)

@@ -8,6 +8,10 @@
 #define AFFINITY_KEYS_MIN 256
 #define AFFINITY_KEYS_MAX 65536
 #define AFFINITY_IDLE_NS (600 * RP_NS_PER_S)
+/* The keys outlive their messages, so all tables together get only this part of the memory. */
+#define AFFINITY_MEMORY_SHARE 8
+/* The approximate memory of a key, with its part of the table. */
+#define AFFINITY_KEY_BYTES 80
 
 struct affinity {
 	struct rp_hmap by_hash;
@@ -26,6 +30,21 @@ static void affinity_forget_oldest(struct state *s)
 	rp_hmap_remove(&s->affinity->by_hash, &k->by_hash);
 	rp_list_remove(&k->link);
 	memory_free(&s->qs->memory, k, sizeof(*k));
+	s->qs->affinity_key_count--;
+}
+
+/* Returns true if a new key of a queue must replace the oldest one. */
+static bool affinity_is_full(const struct state *s)
+{
+	const struct rp_queues *qs = s->qs;
+	uint64_t share = __atomic_load_n(&qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) /
+			 AFFINITY_MEMORY_SHARE;
+
+	if (s->affinity->by_hash.count < AFFINITY_KEYS_MIN)
+		return false;
+	return s->affinity->by_hash.count == AFFINITY_KEYS_MAX ||
+	       qs->affinity_key_count * AFFINITY_KEY_BYTES * qs->config.shards >= share ||
+	       !memory_fits(&qs->memory, 0, false);
 }
 
 struct affinity_key *affinity_open(struct state *s, struct rp_span key)
@@ -45,11 +64,11 @@ struct affinity_key *affinity_open(struct state *s, struct rp_span key)
 		k = RP_CONTAINER_OF(n, struct affinity_key, by_hash);
 		rp_list_remove(&k->link);
 	} else {
-		if (a->by_hash.count == AFFINITY_KEYS_MAX ||
-			(a->by_hash.count >= AFFINITY_KEYS_MIN && !memory_fits(memory, 0, false)))
+		if (affinity_is_full(s))
 			affinity_forget_oldest(s);
 		k = memset(memory_alloc(memory, sizeof(*k)), 0, sizeof(*k));
 		rp_hmap_add(&a->by_hash, &k->by_hash, hash);
+		s->qs->affinity_key_count++;
 	}
 	k->used_ns = s->qs->now_ns;
 	rp_list_push_back(&a->keys, &k->link);

@@ -201,6 +201,10 @@ struct rp_queues {
 	 */
 	uint64_t message_count, message_bytes;
 	uint64_t unacked_count;
+	uint64_t affinity_key_count;
+	/** The memory of the message groups of queues on disk, which counts as part of their index.
+	 */
+	uint64_t group_index_bytes;
 	struct rp_queue_counters counters;
 	struct rp_queue_times wait;
 	struct trace *traces; /**< NULL until the first trace starts. */

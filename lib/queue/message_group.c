@@ -98,8 +98,18 @@ void message_group_drop_entry(struct state *s, struct message_group *g)
 
 bool message_groups_are_scarce(const struct state *s)
 {
-	return s->message_groups && s->message_groups->by_digest.count >= GROUPS_MIN &&
-	       !memory_fits(&s->qs->memory, 0, true);
+	const struct memory *m = &s->qs->memory;
+	uint64_t sixteenth = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED) / 16;
+
+	if (!s->message_groups || s->message_groups->by_digest.count < GROUPS_MIN)
+		return false;
+	/* Beyond ten sixteenths, the node would count as too full for the copies of other queues.
+	 */
+	if (s->backlog.log.pager &&
+		__atomic_load_n(&m->budget->index_bytes, __ATOMIC_RELAXED) > 9 * sixteenth)
+		return true;
+	/* Half of the reserve is left, so that the node's small queues keep working. */
+	return !memory_fits(m, sixteenth, true);
 }
 
 RP_COLD uint32_t message_groups_largest(

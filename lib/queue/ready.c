@@ -20,6 +20,8 @@
 #define FEW_FILTERS 16
 /* A heap of ids is weeded when the heap is this much longer than twice its messages. */
 #define STALE_IDS_MIN 16
+/* The approximate memory of a list together with its message group and one edge. */
+#define GROUPED_LIST_BYTES 512
 
 /* Says that a pool may take the messages of a list. */
 struct edge {
@@ -365,8 +367,19 @@ static void list_free_edges(struct state *s, struct ready_list *l)
 	ready_deactivate(s, l);
 }
 
+/*
+ * A queue on disk may use the node's reserve, because lib/durable limits its index. The groups need
+ * far more memory than the index entries do, and so must count towards that limit.
+ */
+static void list_set_indexed(struct state *s, struct ready_list *l, bool is_indexed)
+{
+	s->qs->group_index_bytes += (uint64_t)(is_indexed - l->is_indexed) * GROUPED_LIST_BYTES;
+	l->is_indexed = is_indexed;
+}
+
 static void list_free(struct state *s, struct ready_list *l)
 {
+	list_set_indexed(s, l, false);
 	list_free_edges(s, l);
 	rp_list_remove(&l->link);
 	rp_list_remove(&l->work);
@@ -569,6 +582,7 @@ static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *l)
 		if (l->ids.capacity > STALE_IDS_MIN * sizeof(uint64_t))
 			buffer_free(&s->qs->memory, &l->ids);
 		ready_deactivate(s, l);
+		list_set_indexed(s, l, false);
 		l->group = NULL;
 		rp_list_remove(&l->place);
 		rp_list_push_back(&s->ready.empty, &l->place);
@@ -603,6 +617,7 @@ static void list_occupy(struct state *s, struct ready_list *l, struct message_gr
 		list_move(l, &s->ready.reviews);
 	if (!g)
 		return;
+	list_set_indexed(s, l, s->backlog.log.pager != NULL);
 	l->group = g;
 	rp_list_push_back(&g->lists, &l->place);
 	/* A message that comes back must not win its group another turn. */

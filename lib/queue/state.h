@@ -187,6 +187,7 @@ struct ready_list {
 	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
 	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
 	bool starved;		     /**< `rank` is in ready.starved. */
+	bool is_indexed;	     /**< The list counts in rp_queues.group_index_bytes. */
 	uint32_t weeded; /**< The position in `ids` that was last checked for a stale id. */
 };
 

@@ -293,15 +293,23 @@ def sizes(c):
 
 
 def many_groups(c):
-    """A queue on disk whose groups fill the memory refuses puts, and still delivers everything."""
+    """A queue on disk with too many groups refuses puts, leaves memory to other queues, and still delivers everything."""
     node = c.nodes[0]
     queue = new_queue(node, "file")
     refusals = jetstream(node, queue, ((padded(f"{i}"), {"group": i}) for i in range(COUNT)))
     assert refusals and all("queue_memory_bytes" in text for text in refusals), set(refusals)
     print(f"{COUNT - len(refusals)} groups in {MEMORY} bytes")
+    assert not (denied := jetstream(node, other := new_queue(node), [(padded("x"), {})] * 200)), denied[0]
+    Worker(node, other, 100).drain(200)
     numbers = [int(word) for word in Worker(node, queue, 100).drain(COUNT - len(refusals))]
     assert numbers == sorted(numbers)
     wait_until("the groups are freed", WAIT_S, lambda: resident_bytes(node) < MEMORY // 4)
+    # A delayed message gets its group only after its admission.
+    count = COUNT - len(jetstream(node, queue := new_queue(node, "file"), ((b"x", {"group": i, "delay_ms": 1000}) for i in range(COUNT))))
+    time.sleep(1.5)
+    print(f"{count} delayed groups in {(used := resident_bytes(node))} bytes")
+    assert used < MEMORY * 7 // 8
+    Worker(node, queue, 100).drain(count)
 
 
 with bulk.make_cluster(APP, 1, MEMORY, stop={"grace_ms": 0}) as cluster:

@@ -570,7 +570,7 @@ static void keep_status(void *ctx, const struct rp_queue_result *result)
 static void test_groups_and_keys_stay_within_the_memory(void **state)
 {
 	const uint64_t limit = 4u << 20;
-	uint64_t idle_bytes, peak_bytes = 0;
+	uint64_t idle_bytes, due_bytes = 0, peak_bytes = 0;
 	unsigned count = 0;
 
 	policy = (struct rp_queue_policy){.match = "q"};
@@ -592,13 +592,18 @@ static void test_groups_and_keys_stay_within_the_memory(void **state)
 	}
 	assert_int_equal(last_status, RP_Q_QUEUE_BUFFERS);
 	for (unsigned i = 0; i < 3000; i++) {
-		if (i == 200)
+		if (i == 200) {
+			due_bytes = cluster_totals(c, 0).memory_bytes;
 			cluster_subscribe(c, 0, "q", 1, 1, 0, "");
+		}
 		cluster_run(c, 10 * MS);
 		peak_bytes = RP_MAX(peak_bytes, c->nodes[0].budget.used_bytes);
 	}
 	assert_int_equal(received, count - 1);
+	/* A part of the reserve is left for other queues, and the keys keep only their share. */
+	assert_true(due_bytes < limit - limit / 32);
 	assert_true(peak_bytes < limit + limit / 8);
+	assert_true(cluster_totals(c, 0).memory_bytes < idle_bytes + limit / 4);
 	/* The consumer stays, so only their age frees the affinity keys. */
 	cluster_run(c, 700 * SEC);
 	assert_true(cluster_totals(c, 0).memory_bytes < idle_bytes + 65536);
