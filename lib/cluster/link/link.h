@@ -503,7 +503,7 @@ struct rp_link_info {
 /**
  * Describes the bundle to a peer in `info`.
  *
- * @return 0, or -ENOENT if the peer is unknown.
+ * @return 0, or -ENOENT if the peer is unknown or has been removed.
  */
 int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *info);
 

@@ -72,7 +72,7 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 {
 	const struct link_peer *p = link_peer_of(l, node);
 
-	if (!p)
+	if (!p || !(p->added || p->up))
 		return -ENOENT;
 	*info = (struct rp_link_info){
 		.node = node,

@@ -238,6 +238,15 @@ void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_n
 /** Writes this node's record again, in case another node with the same id has replaced it. */
 void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now);
 
+/**
+ * Deletes the records of the nodes for which `is_member` returns false. The deletions reach the
+ * peers, whose shards then stop dialing those nodes.
+ *
+ * @return true if a record was deleted.
+ */
+bool rp_broker_prune_nodes(struct rp_broker *b, bool (*is_member)(void *ctx, uint64_t node),
+	void *ctx, struct rp_repl_now now);
+
 /* ---- Peers (peers.c, fallback.c) ---- */
 
 /**

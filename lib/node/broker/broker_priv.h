@@ -129,6 +129,9 @@ uint64_t broker_leases_run(struct rp_broker *b);
 struct rp_span broker_key_value(struct rp_broker *b, struct rp_span key);
 /** Writes this node's record to the store. */
 void broker_write_self(struct rp_broker *b);
+
+/** Returns the id in a key that begins with RP_BROKER_NODE_PREFIX, or 0 if the key has none. */
+uint64_t broker_node_of_key(struct rp_span key);
 /** Returns the ";field=..." part of a consumer's record, valid until the store changes. */
 struct rp_span broker_consumer_fields(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);

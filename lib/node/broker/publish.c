@@ -111,6 +111,20 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 	return 0;
 }
 
+/* Makes the shards forget a node. Replication does that for the nodes that it has reached. */
+static void forget_node(struct rp_broker *b, uint64_t node)
+{
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = RP_NODE_GONE}};
+	struct rp_repl_peer_info info;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (rp_repl_peer_get(b->repl, i, &info) && info.node == node)
+			return;
+	for (uint32_t s = 0; s < b->shards; s++)
+		broker_send(b, s, &m);
+}
+
 /* Sends a peer's link addresses and RSS configuration to all shards. */
 static int publish_node(struct rp_broker *b, uint64_t node)
 {
@@ -122,6 +136,8 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 	/* This node's own record has been deleted, so restore the record. */
 	if (node == b->self.node && !known)
 		broker_write_self(b);
+	else if (node != 0 && !known)
+		forget_node(b, node);
 	if (node == b->self.node || !known)
 		return 0;
 	rp_node_name_set(node, r.name);
@@ -148,15 +164,8 @@ static int publish_one(struct rp_broker *b, struct rp_span key)
 {
 	struct rp_route_key k;
 
-	if (has_prefix(key, RP_BROKER_NODE_PREFIX)) {
-		char digits[24] = "";
-		size_t n = strlen(RP_BROKER_NODE_PREFIX);
-
-		if (key.length - n >= sizeof(digits))
-			return 0;
-		memcpy(digits, key.data + n, key.length - n);
-		return publish_node(b, strtoull(digits, NULL, 10));
-	}
+	if (has_prefix(key, RP_BROKER_NODE_PREFIX))
+		return publish_node(b, broker_node_of_key(key));
 	rp_route_key_parse(&k, key.data, key.length);
 	return publish_record(b, &k, key);
 }

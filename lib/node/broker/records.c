@@ -16,6 +16,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
@@ -129,6 +130,37 @@ void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now)
 {
 	b->now = now;
 	broker_write_self(b);
+}
+
+uint64_t broker_node_of_key(struct rp_span key)
+{
+	size_t n = strlen(RP_BROKER_NODE_PREFIX);
+	char digits[24] = "";
+
+	if (key.length - n >= sizeof(digits))
+		return 0;
+	memcpy(digits, key.data + n, key.length - n);
+	return strtoull(digits, NULL, 10);
+}
+
+bool rp_broker_prune_nodes(struct rp_broker *b, bool (*is_member)(void *ctx, uint64_t node),
+	void *ctx, struct rp_repl_now now)
+{
+	struct rp_kv_record r = {.key = span_of(RP_BROKER_NODE_PREFIX)};
+	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_DELETE};
+	char key[64];
+
+	b->now = now;
+	while (rp_kv_record_page(b->kv, r.key, true, span_of(RP_BROKER_PREFIX "node0"), &r, 1)) {
+		uint64_t node = broker_node_of_key(r.key);
+
+		if (r.deleted || node == 0 || node == b->self.node || is_member(ctx, node))
+			continue;
+		op.key = (struct rp_span){memcpy(key, r.key.data, r.key.length), r.key.length};
+		write_txn(b, &(struct rp_kv_txn){.system = &op, .system_count = 1});
+		r.key = op.key;
+	}
+	return op.key.length > 0;
 }
 
 /* Records this node as a queue's dispatcher for an epoch. Returns false if a newer claim exists. */

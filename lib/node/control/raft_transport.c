@@ -331,6 +331,13 @@ static void peer_want(
 	control_kick(ctl);
 }
 
+static bool is_member(void *ctx, uint64_t node)
+{
+	struct control_raft_host *h = ctx;
+
+	return rp_raft_member_find(rp_raft_machine(h->raft), node) != NULL;
+}
+
 /* Makes the peers follow the members. Configured peers stay until the member list is current. */
 static void on_peers_timer(void *ctx)
 {
@@ -351,6 +358,10 @@ static void on_peers_timer(void *ctx)
 		rp_broker_peer_remove(ctl->broker, i, control_now(ctl));
 		control_kick(ctl);
 	}
+	/* Only the leader knows a new member before that member can write its record. */
+	if (ctl->raft.status->ready && ctl->raft.status->leader == ctl->config.self.node &&
+		rp_broker_prune_nodes(ctl->broker, is_member, h, control_now(ctl)))
+		control_kick(ctl);
 	rp_loop_timer_in(ctl->loop, &h->peers_timer, PEERS_NS);
 }
 

@@ -124,6 +124,8 @@ def members():
         assert len(c.leader().post("cluster/member/list", {})["members"]) == 3
         for n in c.running():
             wait_until(f"{n.name} has a link to each member", 30, lambda n=n: n.stats()["link_bundles_up"] == 2)
+            wait_until(f"{n.name} has forgotten the removed members", 30,
+                       lambda n=n: len(json.loads(n.ctl("links", "-j"))["links"]) == 2)
 
 
 def recovery():
