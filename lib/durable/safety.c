@@ -131,13 +131,28 @@ static void explain(char *text, const struct rp_stop_finding *f, const char *rem
 		length > 0 ? ", and " : "", f->name, more, f->remaining, f->needed, remedy);
 }
 
+/* No refill replaces the copies of a node that drains, so a wait for one would never end. */
+static void explain_blocking(const struct rp_stop_check *check, char *text)
+{
+	const struct rp_stop_cluster *c = &check->cluster;
+	char remedy[RP_STOP_TEXT_BYTES / 2] = "wait for the refill or start the missing nodes";
+
+	for (const struct rp_stop_member *m = c->members; m < c->members + c->member_count; m++) {
+		if (m->node != c->self && earlier_intent(c, m->node) == RP_STOP_DRAIN)
+			snprintf(remedy, sizeof(remedy),
+				"node %.80s is draining, so its copies do not count; restart, undrain or remove that node",
+				RP_NODE_TEXT(m->node));
+	}
+	strcat(remedy, ", and see `ringpostctl copies`");
+	explain(text, &check->blocking, remedy);
+}
+
 bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *reasons)
 {
 	reasons->obstacle[0] = reasons->warning[0] = '\0';
 	check_raft(&check->cluster, reasons);
 	if (check->blocking.count > 0 && !reasons->obstacle[0])
-		explain(reasons->obstacle, &check->blocking,
-			"wait for the refill or start the missing nodes, and see `ringpostctl copies`");
+		explain_blocking(check, reasons->obstacle);
 	if (check->fragile.count > 0)
 		explain(reasons->warning, &check->fragile,
 			"a queue keeps working during a stop only with more copies than min_copies");

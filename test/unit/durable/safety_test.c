@@ -141,6 +141,7 @@ static void a_queue_must_keep_min_copies(void **state)
 	intend(3, 1, RP_STOP_DRAIN);
 	assert_true(is_safe());
 	assert_false(is_safe_with(queue_with(3, 2)));
+	assert_non_null(strstr(reasons.obstacle, "is draining, so its copies do not count"));
 }
 
 static void a_queue_without_a_spare_copy_blocks_only_to_prevent_a_loss(void **state)
