@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <durable/intent.h>
 #include <node/control/durable_priv.h>
 #include <node/control/raft_priv.h>
 
@@ -251,6 +252,22 @@ static void on_tick(void *ctx)
 	watch_writes(h);
 }
 
+/*
+ * A node can exit within milliseconds of recording its intent to stop. The shards must know the
+ * intent by then, or they replace the node's copies as after a crash.
+ */
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	const struct rp_span key = {
+		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
+	struct durable_host *h = ctx;
+
+	/* An intent is the only change of its transaction. */
+	if (h->ready && count == 1 && rp_span_equal(rp_kv_version_key(events[0].kv), key))
+		rp_loop_timer_in(h->ctl->loop, &h->timer, 0);
+}
+
 void control_durable_update(struct rp_control *ctl)
 {
 	if (ctl->durable.host)
@@ -319,6 +336,8 @@ static int durable_init(struct rp_control *ctl, struct control_error *error)
 	rp_loop_task_setup(&h->task, durable_send_changed, h);
 	rp_loop_timer_setup(&h->timer, on_tick, h);
 	rp_durable_registry_init(&h->registry, ctl->raft.host->raft, on_change, h);
+	h->intents_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = h};
+	rp_kv_hook_add(ctl->raft.kv, &h->intents_hook);
 	rp_placement_init(&h->placement, &h->registry, ctl->config.self.node, &placement_ops, ctl);
 	owner = rp_storage_identity(ctl->raft.host->data->storage)->disk;
 	h->files = rp_durable_files_open(
@@ -351,6 +370,7 @@ static void durable_fini(struct rp_control *ctl)
 	}
 	ctl->durable.host = NULL;
 	control_components_run_mail(ctl);
+	rp_kv_hook_remove(ctl->raft.kv, &h->intents_hook);
 	rp_durable_registry_fini(&h->registry);
 	rp_loop_task_cancel(&h->task);
 	rp_loop_timer_cancel(&h->timer);

@@ -26,6 +26,7 @@ struct durable_host {
 	struct rp_durable_registry registry;
 	struct rp_placement placement;
 	uint64_t refill_clock_ns; /**< The shards share this variable. */
+	struct rp_kv_hook intents_hook;
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
 	bool ready;

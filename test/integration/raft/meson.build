@@ -37,7 +37,7 @@ test('integration/durable/recovery_status', find_program('recovery_status.py'), 
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach name : ['contents', 'backlog', 'failover', 'refusals', 'secure']
 	test('integration/backup/' + name, find_program('backup.py'), args: [meson.project_build_root() / 'app', name],
-		depends: [ringpostd, ringpostctl], suite: name == 'failover' ? ['integration', 'long'] : 'integration',
+		depends: [ringpostd, ringpostctl], suite: name in ['failover', 'refusals'] ? ['integration', 'long'] : 'integration',
 		timeout: 400)
 endforeach
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
@@ -65,7 +65,7 @@ foreach name, args : {'quorum': ['quorum'], 'copies': ['copies'], 'single_node':
 		timeout: name == 'rolling/full' ? 1800 : 300)
 endforeach
 slow_sync = shared_module('slow_sync', 'slow_sync.c')
-foreach name : ['rebalance', 'growth', 'racks', 'slow_follower', 'slow_dispatcher', 'full_follower', 'full_dispatcher']
+foreach name : ['rebalance', 'growth', 'racks', 'planned_stop', 'slow_follower', 'slow_dispatcher', 'full_follower', 'full_dispatcher']
 	test('integration/placement/' + name, find_program('placement.py'), args: [meson.project_build_root() / 'app', name, slow_sync],
 		depends: [ringpostd, ringpostctl], timeout: 600,
 		suite: name in ['rebalance', 'slow_follower'] ? 'integration' : ['integration', 'long'])

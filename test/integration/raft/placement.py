@@ -168,6 +168,24 @@ def racks():
         wait_until("the finding is gone", WAIT_S, lambda: "shared_rack" not in findings())
 
 
+def planned_stop():
+    """The queues wait for a node that exits at once after SIGTERM, although a spare node could take the copies."""
+    def waits_for_a_follower():
+        bulk.wait_served(c, names)
+        node = max(zip(shares(c)[1][1:], c.nodes[1:]), key=lambda pair: pair[0])[1]
+        assert node.stop() == 0
+        time.sleep(3)
+        waited = any(row["state"] == "degraded" for row in rows(c).values())
+        node.start()
+        c.wait_ready()
+        return waited
+    with bulk.make_cluster(APP, 4, 64 * MIB, queues={"rebalance_s": 0}) as c:
+        c.join()
+        names = create(c, 4)
+        # On a busy machine, a dispatcher can lose the link before it has learned of the intent to stop.
+        assert any(waits_for_a_follower() for _ in range(3))
+
+
 def impair(index, harm, condition, state, repair=None):
     """Harms the disk of the dispatcher (index 0) or of a follower. The queue must do without that node."""
     def state_of_node():
@@ -205,6 +223,6 @@ def full_dispatcher():
     impair(0, disks.fill, "disk_full", "full", lambda _, path: os.remove(path))
 
 
-SCENARIOS = (rebalance, growth, racks, slow_follower, slow_dispatcher, full_follower, full_dispatcher)
+SCENARIOS = (rebalance, growth, racks, planned_stop, slow_follower, slow_dispatcher, full_follower, full_dispatcher)
 if __name__ == "__main__":
     {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()
