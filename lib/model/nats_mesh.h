@@ -6,11 +6,30 @@
  * records to the other shards and nodes. Both sides run on the shard's thread.
  */
 
-#include <base/util/units.h>
+#include <stdlib.h>
+
+#include <base/util/buffer.h>
 
 struct rp_catalog;
 struct rp_nats;
-struct rp_nats_block;
+
+/** Consecutive records for one shard of this node. Only the listeners read a block. */
+struct rp_nats_block {
+	struct rp_list link;
+	size_t head, tail;
+	size_t capacity; /**< Includes `payload`. */
+	/** If not NULL, the block has one record, whose payload stays in this buffer. */
+	struct rp_buffer *buffer;
+	const uint8_t *payload;
+	uint8_t data[];
+};
+
+/** Frees a block, on any thread. */
+static inline void rp_nats_block_free(struct rp_nats_block *block)
+{
+	rp_buffer_put(block->buffer);
+	free(block);
+}
 
 /**
  * The paths to the listeners of the other shards and nodes. The functions receive
@@ -19,7 +38,7 @@ struct rp_nats_block;
 struct rp_nats_mesh {
 	/**
 	 * Passes a block to rp_nats_on_block() of another shard of this node, in order and without
-	 * loss. free() releases a block that can no longer be passed on.
+	 * loss. A block that can no longer be passed on is freed.
 	 */
 	void (*post)(void *ctx, unsigned shard, struct rp_nats_block *block);
 	/**
@@ -32,13 +51,20 @@ struct rp_nats_mesh {
 	bool (*congested)(void *ctx, uint64_t node, uint32_t hash);
 	/** Returns true if the zone policy keeps a key from a node. */
 	bool (*isolated)(void *ctx, struct rp_span key, uint64_t node);
+	/**
+	 * Works as send() for a frame that consists of `head_bytes` bytes and of `rest`, which lies
+	 * in `buffer`. May be NULL, so that the listener copies the bytes.
+	 */
+	uint8_t *(*send_shared)(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
+		struct rp_buffer *buffer, struct rp_span rest);
 };
 
 /** The functions of api/nats/nats.h through which the engine reaches a NATS listener. */
 struct rp_engine_nats_ops {
 	void (*catalog)(struct rp_nats *nats, const struct rp_catalog *catalog);
 	void (*block)(struct rp_nats *nats, struct rp_nats_block *block);
-	bool (*frame)(struct rp_nats *nats, uint64_t node, struct rp_span frame);
+	bool (*frame)(struct rp_nats *nats, uint64_t node, struct rp_span frame,
+		struct rp_buffer *buffer);
 	void (*exhausted)(struct rp_nats *nats, struct rp_span stream, struct rp_span consumer,
 		uint64_t id, uint32_t deliveries);
 	void (*reset)(struct rp_nats *nats, uint64_t node, uint32_t first, uint32_t last);

@@ -395,26 +395,86 @@ static void run_unlink(struct run *run)
 	rp_list_remove(&run->replay);
 }
 
+/* Follows the key in the data of a run that has `is_shared`. */
+struct RP_PACKED shared_batch {
+	struct rp_buffer *buffer;
+	const uint8_t *data;
+};
+
+static struct shared_batch *shared_batch_of(const struct run *run)
+{
+	const struct frame_chunks *head = (const void *)run->data;
+
+	return (struct shared_batch *)((uintptr_t)(head + 1) + head->key_bytes);
+}
+
+static void run_memory_free(struct memory *m, struct run *run)
+{
+	size_t bytes = sizeof(*run) + run->data_bytes;
+
+	if (__builtin_expect(run->is_shared, 0)) {
+		memory_unshare(m, shared_batch_of(run)->buffer);
+		bytes = sizeof(*run) + (size_t)((uint8_t *)(shared_batch_of(run) + 1) - run->data);
+	}
+	memory_free(m, run, bytes);
+}
+
 static void run_free(struct run *run)
 {
 	struct rp_queues *qs = run->consumer->owner->qs;
 
 	run_unlink(run);
 	qs->replay_bytes -= run->replay_bytes;
-	memory_free(&qs->memory, run, sizeof(*run) + run->data_bytes);
+	run_memory_free(&qs->memory, run);
 }
 
-struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count, size_t data_bytes)
+struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
+	const struct frame_chunks *head, struct rp_span key, struct rp_span batch)
 {
-	s->streams.unwritten_bytes += data_bytes;
-	return run_alloc(s->qs, RUN_CHUNKS, first_id, count, data_bytes);
+	struct memory *m = &s->qs->memory;
+	bool is_shared = batch.length >= RP_BUFFER_BYTES_MIN && rp_buffer_contains(m->input, batch);
+	size_t head_bytes = sizeof(*head) + key.length;
+	struct run *run = run_alloc(s->qs, RUN_CHUNKS, first_id, count,
+		head_bytes + (is_shared ? sizeof(struct shared_batch) : batch.length));
+
+	run->is_shared = is_shared;
+	run->data_bytes = (uint32_t)(head_bytes + batch.length);
+	s->streams.unwritten_bytes += run->data_bytes;
+	memcpy(run->data, head, sizeof(*head));
+	rp_span_write(run->data + sizeof(*head), key);
+	if (is_shared) {
+		shared_batch_of(run)->buffer = memory_share(m, &batch);
+		shared_batch_of(run)->data = batch.data;
+	} else {
+		rp_span_write(run->data + head_bytes, batch);
+	}
+	return run;
+}
+
+struct run *chunks_restore(struct state *s, const struct frame_run *in, struct rp_span data)
+{
+	struct rp_span key, batch;
+	const struct frame_chunks *head = chunks_read(data, &key, &batch);
+
+	return chunks_new(s, in->first_id, in->count, head, key, batch);
+}
+
+const struct frame_chunks *run_chunks(
+	const struct run *run, struct rp_span *key, struct rp_span *batch)
+{
+	const struct frame_chunks *head =
+		chunks_read((struct rp_span){run->data, run->data_bytes}, key, batch);
+
+	if (run->is_shared)
+		batch->data = shared_batch_of(run)->data;
+	return head;
 }
 
 /* Notes that chunks no longer wait for their requester, which returns credit to their job. */
 static void chunks_leave(struct state *s, const struct run *run)
 {
 	struct rp_span key, batch;
-	const struct frame_chunks *head = chunks_read(run_data(run), &key, &batch);
+	const struct frame_chunks *head = run_chunks(run, &key, &batch);
 	bool matters = !head->ends_job || (s->queue->is_inbox && inbox_remembers_jobs(s));
 	struct stream *t = matters ? stream_find(s, key, head->job_id) : NULL;
 
@@ -431,7 +491,7 @@ void chunks_discard(struct state *s, struct run *run)
 {
 	chunks_leave(s, run);
 	STATE_COUNT(s, outputs_discarded, run->count);
-	memory_free(&s->qs->memory, run, sizeof(*run) + run->data_bytes);
+	run_memory_free(&s->qs->memory, run);
 }
 
 /* Returns the entry of a run of kind RUN_ENTRY. */
@@ -586,27 +646,44 @@ static void count_chunks(struct consumer *c, size_t bytes)
 	work_spend(c->owner->qs, DELIVERY_WORK + bytes / COPY_BYTES_PER_WORK);
 }
 
-/* Sends the chunks of a run in a frame, except the first `skip`. */
-static RP_NOINLINE void send_chunks(const struct run *run, uint32_t skip)
+void *chunks_send(struct state *s, uint64_t node, uint8_t type, uint64_t to, size_t *bytes,
+	const struct run *run, uint32_t skip)
 {
-	struct consumer *c = run->consumer;
 	struct rp_span key, batch;
-	struct frame_chunks head = *chunks_read(run_data(run), &key, &batch);
-	struct frame_deliver *out;
-	size_t bytes;
+	struct frame_chunks head = *run_chunks(run, &key, &batch);
+	size_t fixed_bytes = *bytes, head_bytes = fixed_bytes + sizeof(head) + key.length;
+	uint8_t *out;
 
 	for (uint32_t i = 0; i < skip; i++)
 		rp_batch_take(&batch);
 	head.number += skip;
-	bytes = sizeof(head) + key.length + batch.length;
-	count_chunks(c, bytes);
-	out = state_send(c->owner, c->node, FRAME_CHUNKS, c->attach_id, sizeof(*out) + bytes);
+	*bytes = sizeof(head) + key.length + batch.length;
+	/* The journal holds frames back, and therefore needs a copy. */
+	if (run->is_shared && !s->journal) {
+		out = frame_send_shared(s->qs, node, queue_hash(s->queue), type, to,
+			(struct rp_span){0}, head_bytes, shared_batch_of(run)->buffer, batch);
+	} else {
+		out = state_send(s, node, type, to, head_bytes + batch.length);
+		rp_span_write(out + head_bytes, batch);
+	}
+	memcpy(out + fixed_bytes, &head, sizeof(head));
+	rp_span_write(out + fixed_bytes + sizeof(head), key);
+	return out;
+}
+
+/* Sends the chunks of a run to its consumer, except the first `skip`. */
+static RP_NOINLINE void send_chunks(const struct run *run, uint32_t skip)
+{
+	struct consumer *c = run->consumer;
+	size_t bytes = sizeof(struct frame_deliver);
+	struct frame_deliver *out =
+		chunks_send(c->owner, c->node, FRAME_CHUNKS, c->attach_id, &bytes, run, skip);
+
 	*out = (struct frame_deliver){.first_event = run->first_event + 2ull * skip,
 		.first_id = run->first_id + skip,
 		.count = run->count - skip,
 		.deliveries = 1};
-	memcpy(out + 1, &head, sizeof(head));
-	rp_span_write(rp_span_write((uint8_t *)(out + 1) + sizeof(head), key), batch);
+	count_chunks(c, bytes);
 }
 
 RP_NOINLINE void consumer_add_chunks(struct consumer *c, struct run *run, bool is_passed)
@@ -918,7 +995,7 @@ static void chunks_return(struct run *run, enum failure why)
 	struct rp_span key, batch;
 
 	run_unlink(run);
-	chunks_read(run_data(run), &key, &batch);
+	run_chunks(run, &key, &batch);
 	if ((why == FAILURE_LEFT || s->queue->is_inbox) && !pools_find_requester(s, key)) {
 		chunks_discard(s, run);
 		return;
@@ -1298,8 +1375,7 @@ bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct
 	if (in->kind == RUN_REVOKE && data.length <= RP_MESSAGE_KEY_BYTES_MAX) {
 		run = run_new(c, RUN_REVOKE, in->first_id, 1, data);
 	} else if (in->kind == RUN_CHUNKS && chunks_are_valid(data, in->count)) {
-		run = chunks_new(s, in->first_id, in->count, data.length);
-		rp_span_write(run->data, data);
+		run = chunks_restore(s, in, data);
 		run_append(c, run);
 	} else if (in->kind == RUN_ENTRY && log_find(&s->backlog.log, in->first_id, &r) &&
 		   log_slot(&r)->state == SLOT_ENTRY && !message_run(&r)) {

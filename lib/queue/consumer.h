@@ -123,14 +123,25 @@ bool consumer_has_jobs(const struct consumer *c);
 /** Ends the subscription of a consumer for which a drain waits, once its jobs have ended. */
 void consumer_check_drain(struct consumer *c);
 
-/** Returns the variable part of a run's frame. */
-static inline struct rp_span run_data(const struct run *run)
-{
-	return (struct rp_span){run->data, run->data_bytes};
-}
+/** Works as chunks_read() for a run of chunks. */
+const struct frame_chunks *run_chunks(
+	const struct run *run, struct rp_span *key, struct rp_span *batch);
 
-/** Allocates a run of `count` chunks that is on no list. The caller fills the run's data. */
-struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count, size_t data_bytes);
+/** Creates a run of `count` chunks that is on no list. A large batch stays in memory.input. */
+struct run *chunks_new(struct state *s, uint64_t first_id, uint32_t count,
+	const struct frame_chunks *head, struct rp_span key, struct rp_span batch);
+
+/** Works as chunks_new() for a FRAME_RUN whose data is valid. */
+struct run *chunks_restore(struct state *s, const struct frame_run *in, struct rp_span data);
+
+/**
+ * Sends a frame whose variable part has the chunks of a run, except the first `skip`.
+ *
+ * @param bytes The size of the fixed part. Receives the size of the variable part.
+ * @return The fixed part, which the caller fills.
+ */
+void *chunks_send(struct state *s, uint64_t node, uint8_t type, uint64_t to, size_t *bytes,
+	const struct run *run, uint32_t skip);
 
 /** Frees and counts a run of unwritten chunks that is on no list. */
 void chunks_discard(struct state *s, struct run *run);

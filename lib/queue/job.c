@@ -253,14 +253,13 @@ static bool is_throttled(const struct stream *t)
 
 /* ---- Chunks ---- */
 
-/* Copies chunks of a stream to a new run, which is on no list. */
+/* Stores chunks of a stream in a new run, which is on no list. */
 static RP_NOINLINE struct run *chunks_store(struct stream *t, const struct rp_queue_delivery *d)
 {
-	struct run *run = chunks_new(t->owner, d->first_id, d->count, chunks_bytes(d));
+	struct run *run = chunks_new(t->owner, d->first_id, d->count,
+		&(struct frame_chunks){t->job_id, d->number, t->key_bytes, d->ends_job}, d->job_key,
+		d->batch);
 
-	*(struct frame_chunks *)run->data =
-		(struct frame_chunks){t->job_id, d->number, t->key_bytes, d->ends_job};
-	rp_span_write(rp_span_write(run->data + sizeof(struct frame_chunks), d->job_key), d->batch);
 	t->unwritten_bytes += run->data_bytes;
 	return run;
 }
@@ -296,6 +295,8 @@ static void add_chunks(struct stream *t, struct rp_span batch, uint32_t count, b
 		.ends_job = ends_job};
 	int rc;
 
+	if (rp_buffer_contains(s->qs->memory.input, batch))
+		d.buffer = s->qs->memory.input;
 	s->queue->next_id += count;
 	if (!c) {
 		rp_list_push_back(&s->streams.unrouted, &chunks_store(t, &d)->link);
@@ -541,7 +542,7 @@ static void route_waiting(struct state *s)
 			return;
 		}
 		streams->routing = run->link.next;
-		chunks_read(run_data(run), &key, &batch);
+		run_chunks(run, &key, &batch);
 		if ((c = requester_of(s, key))) {
 			rp_list_remove(&run->link);
 			consumer_add_chunks(c, run, false);
@@ -556,7 +557,7 @@ RP_COLD void streams_expire_chunks(struct state *s)
 		work_is_left(s->qs)) {
 		struct run *run = rp_list_entry(s->streams.unrouted.next, struct run, link);
 		struct rp_span key, batch;
-		uint64_t job_id = chunks_read(run_data(run), &key, &batch)->job_id;
+		uint64_t job_id = run_chunks(run, &key, &batch)->job_id;
 		struct stream *t;
 
 		if (s->qs->now_ns - run->since_ns < JOB_MEMORY_NS)

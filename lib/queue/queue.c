@@ -238,8 +238,8 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 		return on_exhausted(qs, f);
 	} else if (f->type == FRAME_NATS) {
 		return !qs->ops->nats_frame ||
-		       qs->ops->nats_frame(
-			       qs->ctx, f->node, (struct rp_span){f->fixed, 1 + f->rest.length});
+		       qs->ops->nats_frame(qs->ctx, f->node,
+			       (struct rp_span){f->fixed, 1 + f->rest.length}, qs->memory.input);
 	} else {
 		return transfer_on_frame(qs, f);
 	}
@@ -1115,8 +1115,7 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 		return false;
 	}
 	if (qs->memory.input) {
-		publisher_submit_shared(
-			qs, q, request, head.length ? head : rest, on_client_result);
+		publisher_submit_shared(qs, q, request, rest, on_client_result);
 		return false;
 	}
 	body = publisher_submit(qs, q, request->type, request->body_bytes, request->age_ns,
@@ -1125,7 +1124,39 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues
 	return false;
 }
 
-/* Works as submit_command() for chunks, which usually go straight to their requester. */
+/* Returns true if a command has a large message, and not just many small ones. */
+static bool is_large(const struct rp_queue_request *request, struct rp_span start)
+{
+	const struct rp_queue_publish *publish = (const void *)start.data;
+	const struct rp_queue_respond *respond = (const void *)start.data;
+
+	if (request->body_bytes > RP_BUFFER_COPY_BYTES_MAX)
+		return request->body_bytes <= RP_QUEUE_FRAME_BYTES_MAX / 2;
+	if (request->body_bytes < RP_BUFFER_BYTES_MIN)
+		return false;
+	if (request->type == RP_QUEUE_RESPOND)
+		return start.length >= sizeof(*respond) && respond->count == 1;
+	return request->type == RP_QUEUE_PUBLISH && start.length >= sizeof(*publish) &&
+	       publish->count == 1;
+}
+
+/* Works as submit_command(), from a buffer if the command is large. */
+static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queue_request *request,
+	struct rp_span head, struct rp_span rest, struct rp_queue_result *result)
+{
+	struct rp_buffer *buffer;
+	bool is_done;
+
+	if (!is_large(request, head.length ? head : rest))
+		return submit_command(qs, request, head, rest, result);
+	qs->memory.input = buffer = rp_buffer_join(qs->memory.pool, request->buffer, head, &rest);
+	is_done = submit_command(qs, request, (struct rp_span){0}, rest, result);
+	qs->memory.input = NULL;
+	rp_buffer_put(buffer);
+	return is_done;
+}
+
+/* Works as submit_shared() for chunks, which usually go straight to their requester. */
 static __attribute__((flatten)) RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
@@ -1135,7 +1166,7 @@ static __attribute__((flatten)) RP_NOINLINE bool submit_chunks(struct rp_queues 
 
 	if (!q || !may_execute_at_once(qs, q) ||
 		!stream_respond_at_once(q->roles->state, head, rest, &out))
-		return submit_command(qs, request, head, rest, result);
+		return submit_shared(qs, request, head, rest, result);
 	/* Only the end of a job leaves a call for the next poll to submit. */
 	if (!rp_list_empty(&qs->calls_due) || !transfer_is_settled(qs, q))
 		queue_wake(qs, q);
@@ -1160,42 +1191,17 @@ static RP_NOINLINE void submit_with_callback(struct rp_queues *qs,
 		qs->ops->result(qs->ctx, request->token, &result);
 }
 
-/* Returns true if a command has a large message, and not just many small ones. */
-static bool is_large(
-	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
-{
-	struct rp_span start = head.length ? head : rest;
-	const struct rp_queue_publish *publish = span_take(&start, sizeof(*publish));
-
-	/* Chunks usually go straight to their requester, so a buffer would only add a copy. */
-	return request->type != RP_QUEUE_RESPOND &&
-	       request->body_bytes <= RP_QUEUE_FRAME_BYTES_MAX / 2 &&
-	       (request->body_bytes > 2 * MEMORY_SEGMENT_BYTES ||
-		       (request->type == RP_QUEUE_PUBLISH && publish && publish->count == 1));
-}
-
-/* Submits a command of at least RP_BUFFER_BYTES_MIN bytes, from a buffer if the command is large.
- */
+/* Submits a command of at least RP_BUFFER_BYTES_MIN bytes. */
 static RP_NOINLINE void submit_long(struct rp_queues *qs, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
-	struct rp_buffer *buffer = NULL;
+	struct rp_queue_result own, *result = request->result ?: &own;
+	bool is_done = request->type == RP_QUEUE_RESPOND
+			       ? submit_chunks(qs, request, head, rest, result)
+			       : submit_shared(qs, request, head, rest, result);
 
-	if (request->buffer && is_large(request, head, rest)) {
-		buffer = rp_buffer_get(request->buffer);
-	} else if (is_large(request, head, rest)) {
-		buffer = rp_buffer_new(qs->memory.pool, request->body_bytes);
-		rp_span_write(rp_span_write(buffer->data, head), rest);
-		head = (struct rp_span){0};
-		rest = (struct rp_span){buffer->data, request->body_bytes};
-	}
-	qs->memory.input = buffer;
-	if (request->result)
-		submit_any(qs, request, head, rest, request->result);
-	else
-		submit_with_callback(qs, request, head, rest);
-	qs->memory.input = NULL;
-	rp_buffer_put(buffer);
+	if (is_done && !request->result)
+		qs->ops->result(qs->ctx, request->token, result);
 }
 
 void rp_queue_submit(struct rp_queues *qs, const struct rp_queue_request *request,

@@ -91,8 +91,9 @@ struct rp_queue_request {
 	 */
 	struct rp_queue_result *result;
 	/**
-	 * If not NULL, the body is in one piece, and lies in this buffer. The engine then takes a
-	 * reference instead of a copy.
+	 * NULL, or the buffer in which the last part of the body lies. The engine then takes a
+	 * reference instead of a copy, and may overwrite the bytes before that part; see
+	 * rp_buffer_join().
 	 */
 	struct rp_buffer *buffer;
 };
@@ -204,9 +205,12 @@ struct rp_queue_ops {
 	bool (*congested_large)(void *ctx, uint64_t node, uint32_t hash);
 	/** Returns true if the zone policy keeps a queue from a node. See rp_queues_set_zones(). */
 	bool (*isolated)(void *ctx, struct rp_span name, uint64_t node);
-	/** Passes on the contents of a FRAME_NATS. Returns false to reset the stream. May be NULL.
+	/**
+	 * Passes on the contents of a FRAME_NATS, which lie in `buffer` unless that is NULL.
+	 * Returns false to reset the stream. May be NULL.
 	 */
-	bool (*nats_frame)(void *ctx, uint64_t node, struct rp_span contents);
+	bool (*nats_frame)(
+		void *ctx, uint64_t node, struct rp_span contents, struct rp_buffer *buffer);
 	/**
 	 * Reports that a consumer group's message has reached its limit of failed deliveries. The
 	 * call is made on the consumer's node if that node is reachable. May be NULL.

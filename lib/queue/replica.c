@@ -248,11 +248,17 @@ static bool send_slots(struct state *s, struct replica *to, bool all)
 
 static void send_run(struct state *s, const struct replica *to, const struct run *run)
 {
-	struct frame_run *out = replica_frame(s, to, FRAME_RUN, sizeof(*out) + run->data_bytes);
+	size_t bytes = sizeof(struct frame_run);
+	struct frame_run *out;
 
+	if (run->kind == RUN_CHUNKS) {
+		out = chunks_send(s, to->node, FRAME_RUN, to->id, &bytes, run, 0);
+	} else {
+		out = replica_frame(s, to, FRAME_RUN, bytes + run->data_bytes);
+		memcpy(out + 1, run->data, run->data_bytes);
+	}
 	*out = (struct frame_run){run->first_event, run->first_id, s->qs->now_ns - run->since_ns,
 		run->count, run->kind, run->replay_bytes > 0, run->consumer == NULL};
-	memcpy(out + 1, run->data, run->data_bytes);
 	work_spend(s->qs, run->data_bytes / 256);
 }
 
@@ -478,8 +484,7 @@ static bool apply_run(struct state *s, const struct frame_run *in, struct rp_spa
 			       data);
 	if (!chunks_are_valid(data, in->count))
 		return false;
-	run = chunks_new(s, in->first_id, in->count, data.length);
-	rp_span_write(run->data, data);
+	run = chunks_restore(s, in, data);
 	run->since_ns -= in->age_ns;
 	rp_list_push_back(&s->streams.unrouted, &run->link);
 	s->streams.reroute = true;

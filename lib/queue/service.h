@@ -44,7 +44,8 @@ struct rp_operation {
 #define RP_SERVICE_DONE 1
 
 /**
- * Submits a command (queue/command.h) whose body is `head` followed by `rest`. Both are copied.
+ * Submits a command (queue/command.h) whose body is `head` followed by `rest`. Both are copied,
+ * unless the request names the buffer of `rest`.
  *
  * @param op Receives the result exactly once. NULL discards the result.
  * @param request The command's type, queue and hash. The function sets `token` and `body_bytes`.
@@ -227,6 +228,8 @@ struct rp_response {
 	struct rp_span batch; /**< The chunks, which must pass rp_chunks_check(). Copied. */
 	/** For rp_subscriber_respond(): NULL, or as request->result of rp_service_submit(). */
 	struct rp_queue_result *result;
+	struct rp_buffer
+		*buffer; /**< NULL, or the buffer of `batch`; see rp_queue_request.buffer. */
 };
 
 /**
@@ -259,7 +262,7 @@ void rp_subscriber_release(struct rp_subscriber *sub, uint64_t first_id, uint32_
 
 /* ---- Requesters ---- */
 
-/** A job that is being submitted. All bytes are copied. */
+/** A job that is being submitted. All bytes are copied, except a value in `buffer`. */
 struct rp_job_request {
 	struct rp_span queue;
 	struct rp_span key, value;
@@ -267,6 +270,11 @@ struct rp_job_request {
 	uint8_t publish_flags; /**< RP_QUEUE_PUBLISH_FAIL_FAST and RP_QUEUE_PUBLISH_WAIT. */
 	/** Within the limits of queue/fields.h and model/job_meta.h. The service sets `job_id`. */
 	struct rp_fields fields;
+	/**
+	 * NULL, or the buffer of `value`; see rp_queue_request.buffer. For a job with a reply
+	 * queue, the service overwrites no byte before the next rp_service_flush().
+	 */
+	struct rp_buffer *buffer;
 };
 
 /**

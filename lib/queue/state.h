@@ -345,8 +345,9 @@ struct run {
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
 	uint8_t kind;	       /**< An enum run_kind. */
 	bool extended;	       /**< `since_ns` was moved, so later runs may time out earlier. */
-	bool is_checked;       /**< The run is a job whose reply queue reports the progress. */
-	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
+	bool is_shared;	    /**< In `data`, a reference to a buffer replaces the batch of chunks. */
+	bool is_checked;    /**< The run is a job whose reply queue reports the progress. */
+	uint32_t silent_ms; /**< The time for which those reports have shown no progress. */
 	uint32_t data_bytes;
 	uint8_t data[]; /**< The variable part of the run's FRAME_REVOKE or FRAME_CHUNKS. */
 };

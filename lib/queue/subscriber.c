@@ -25,9 +25,9 @@ struct held_event {
 	struct rp_list link;
 	struct rp_buffer *buffer; /* Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
 	struct rp_span rest;
+	uint32_t size;
 	uint8_t type;
-	struct frame_deliver fixed; /* Or a struct frame_revoke, which is smaller. */
-	uint8_t bytes[];
+	uint8_t bytes[]; /* Begins with the frame's bytes before `rest`; see pass(). */
 };
 
 struct subscription {
@@ -96,11 +96,9 @@ static struct subscription *find_by_uuid(const struct queue *q, const uint8_t uu
 
 static void held_free(struct rp_queues *qs, struct held_event *e)
 {
-	size_t copied_bytes = e->buffer ? 0 : e->rest.length;
-
 	if (e->buffer)
 		memory_unshare(&qs->memory, e->buffer);
-	memory_free(&qs->memory, e, sizeof(*e) + copied_bytes);
+	memory_free(&qs->memory, e, e->size);
 }
 
 static void drop_held(struct rp_queues *qs, struct subscription *sub)
@@ -436,18 +434,20 @@ static void on_chunks_passed(struct subscription *sub, const struct rp_queue_del
 }
 
 static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
-	const struct frame_deliver *d, struct rp_span data, struct rp_buffer *buffer)
+	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
 {
-	struct rp_queue_delivery delivery = {.buffer = buffer,
+	const struct frame_chunks *head = (const void *)(d + 1);
+	const struct rp_queue_delivery delivery = {.buffer = buffer,
 		.first_event = d->first_event,
 		.first_id = d->first_id,
 		.count = d->count,
-		.deliveries = 1};
-	const struct frame_chunks *head = chunks_read(data, &delivery.job_key, &delivery.batch);
+		.deliveries = 1,
+		.batch = batch,
+		.number = head->number,
+		.job_id = head->job_id,
+		.job_key = {(const uint8_t *)(head + 1), head->key_bytes},
+		.ends_job = head->ends_job};
 
-	delivery.job_id = head->job_id;
-	delivery.number = head->number;
-	delivery.ends_job = head->ends_job;
 	if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) < 0)
 		return false;
 	on_chunks_passed(sub, &delivery);
@@ -465,8 +465,9 @@ static void on_passed(struct rp_queues *qs, struct subscription *sub, bool was_c
 }
 
 /*
- * Passes an event to the owner. `buffer` contains `rest`, or is NULL. Returns false if the owner
- * cannot take the event now.
+ * Passes an event to the owner. `buffer` contains `rest`, or is NULL. For FRAME_CHUNKS, `rest` is
+ * only the batch, and the head and the key follow `fixed`. Returns false if the owner cannot take
+ * the event now.
  */
 static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, const void *fixed,
 	struct rp_span rest, struct rp_buffer *buffer)
@@ -537,18 +538,29 @@ int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 	return RP_QUEUE_WRITTEN;
 }
 
-static RP_COLD void hold(struct rp_queues *qs, struct subscription *sub, const struct frame *f)
+/* Returns the size of the head and the key that follow the fixed part of a FRAME_CHUNKS. */
+static size_t chunks_head_bytes(const struct frame *f)
 {
-	bool is_shared = qs->memory.input && f->rest.length >= RP_BUFFER_BYTES_MIN;
-	struct held_event *e =
-		memory_alloc(&qs->memory, sizeof(*e) + (is_shared ? 0 : f->rest.length));
+	const struct frame_chunks *head =
+		(const void *)((const struct frame_deliver *)f->fixed + 1);
 
-	*e = (struct held_event){.rest = f->rest, .type = f->type};
-	memcpy(&e->fixed, f->fixed, frame_fixed_bytes[f->type]);
+	return f->type == FRAME_CHUNKS ? sizeof(*head) + head->key_bytes : 0;
+}
+
+static RP_COLD void hold(
+	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
+{
+	bool is_shared = qs->memory.input && rest.length >= RP_BUFFER_BYTES_MIN;
+	size_t head_bytes = frame_fixed_bytes[f->type] + chunks_head_bytes(f);
+	size_t size = sizeof(struct held_event) + head_bytes + (is_shared ? 0 : rest.length);
+	struct held_event *e = memory_alloc(&qs->memory, size);
+
+	*e = (struct held_event){.rest = rest, .size = (uint32_t)size, .type = f->type};
+	memcpy(e->bytes, f->fixed, head_bytes);
 	if (is_shared)
 		e->buffer = memory_share(&qs->memory, &e->rest);
 	else
-		e->rest.data = memcpy(e->bytes, f->rest.data, f->rest.length);
+		e->rest.data = memcpy(e->bytes + head_bytes, rest.data, rest.length);
 	rp_list_push_back(&sub->held, &e->link);
 	if (rp_list_empty(&sub->stalled) && sub->state == SUBSCRIPTION_ATTACHED)
 		rp_list_push_back(&qs->stalled, &sub->stalled);
@@ -561,7 +573,7 @@ RP_COLD void subscribers_retry(struct rp_queues *qs)
 			rp_list_entry(qs->stalled.next, struct subscription, stalled);
 		struct held_event *e = rp_list_entry(sub->held.next, struct held_event, link);
 
-		if (!pass(qs, sub, e->type, &e->fixed, e->rest, e->buffer))
+		if (!pass(qs, sub, e->type, e->bytes, e->rest, e->buffer))
 			return;
 		rp_list_remove(&e->link);
 		held_free(qs, e);
@@ -571,15 +583,18 @@ RP_COLD void subscribers_retry(struct rp_queues *qs)
 	}
 }
 
-static bool is_valid_event(const struct frame *f)
+/* Checks an event, and reduces `rest`, the variable part of its frame, to what pass() takes. */
+static bool event_read(const struct frame *f, struct rp_span *rest)
 {
 	const struct frame_deliver *d = f->fixed;
 	struct rp_batch_summary summary;
 
 	if (f->type == FRAME_REVOKE)
 		return f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
+	/* This shard's own frame with a batch in a buffer has that form already. */
 	if (f->type == FRAME_CHUNKS)
-		return chunks_are_valid(f->rest, d->count);
+		return rest->data != (const uint8_t *)(d + 1) ||
+		       (chunks_are_valid(*rest, d->count) && span_take(rest, chunks_head_bytes(f)));
 	return d->count > 0 && rp_batch_check(f->rest, d->count, &summary);
 }
 
@@ -588,6 +603,7 @@ bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 	struct subscription *sub = find_by_attach(qs, f->to);
 	const struct frame_ended *ended = f->fixed;
 	const struct frame_owner *owner = f->fixed;
+	struct rp_span rest = f->rest;
 
 	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
 		return true;
@@ -601,12 +617,12 @@ bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 			ownership_learn(qs, sub->queue, owner->epoch, owner->node);
 		if (sub->attach_id == f->to)
 			attach_again(qs, sub);
-	} else if (!is_valid_event(f)) {
+	} else if (!event_read(f, &rest)) {
 		return false;
 	} else if (sub->attach_id == f->to && sub->state == SUBSCRIPTION_ATTACHED) {
 		if (!rp_list_empty(&qs->stalled) ||
-			!pass(qs, sub, f->type, f->fixed, f->rest, qs->memory.input))
-			hold(qs, sub, f);
+			!pass(qs, sub, f->type, f->fixed, rest, qs->memory.input))
+			hold(qs, sub, f, rest);
 	}
 	return true;
 }

@@ -47,7 +47,7 @@ struct rp_channel_client {
 struct rp_channel {
 	/**
 	 * Submits a command whose body is `head` followed by `rest`. Their lengths add up to
-	 * request->body_bytes. Both are copied, unless the request names their buffer.
+	 * request->body_bytes. Both are copied, unless the request names a buffer.
 	 *
 	 * @return 0 if result() will be called exactly once. -EAGAIN applies backpressure: the
 	 *   protocol stops reading from that client and submits again in a later loop iteration.

@@ -146,6 +146,7 @@ void *step_new(struct rp_service *service, size_t bytes)
 	step->service = service;
 	step->op = (struct rp_operation){0};
 	step->client_token = 0;
+	step->buffer = NULL;
 	step->started_ns = service_now(service);
 	rp_list_push_back(&service->pending_steps, &step->link);
 	return step;
@@ -155,6 +156,8 @@ void step_free(struct step *step)
 {
 	rp_service_abandon(step->service, &step->op);
 	rp_list_remove(&step->link);
+	if (step->buffer)
+		rp_buffer_put(step->buffer);
 	rp_slab_free(step);
 }
 
@@ -214,6 +217,7 @@ void steps_flush(struct rp_service *service)
 		rp_list_push_back(&service->pending_steps, n);
 		request.token = operation_add(service, waits ? &step->op : NULL);
 		request.body_bytes = (uint32_t)(step->head.length + step->rest.length);
+		request.buffer = step->buffer;
 		request.age_ns = service_now(service) - step->started_ns;
 		service->channel->follow_up(service->channel, &request, step->head, step->rest);
 		if (!waits)

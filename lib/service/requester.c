@@ -133,7 +133,7 @@ struct rp_job *rp_inbox_find(const struct rp_inbox *inbox, uint64_t job_id)
 
 static uint64_t submission_bytes(const struct submission *s)
 {
-	return sizeof(*s) + s->step.head.length;
+	return sizeof(*s) + s->step.head.length + s->step.rest.length;
 }
 
 static void submission_end(struct submission *s, const struct rp_queue_result *result)
@@ -202,7 +202,9 @@ static struct submission *submission_new(struct rp_service *service, const struc
 		.fields_bytes = (uint16_t)rp_fields_size(&r->fields),
 		.key_bytes = (uint8_t)r->key.length};
 	const struct rp_queue_publish head = {.count = 1, .flags = r->publish_flags};
-	size_t body_bytes = sizeof(head) + rp_message_bytes((const uint8_t *)&message);
+	const struct rp_span shared = r->buffer ? r->value : (struct rp_span){0};
+	size_t body_bytes =
+		sizeof(head) + rp_message_bytes((const uint8_t *)&message) - shared.length;
 	struct submission *s =
 		step_new(service, sizeof(*s) + r->queue.length + reply_to.length + body_bytes);
 	uint8_t *body = rp_span_write(rp_span_write(s->bytes, r->queue), reply_to);
@@ -210,7 +212,8 @@ static struct submission *submission_new(struct rp_service *service, const struc
 
 	message.flags = r->message_flags | rp_fields_write(fields, &r->fields);
 	rp_span_write(rp_span_write(body, SPAN_OF(head)), SPAN_OF(message));
-	rp_span_write(fields + message.fields_bytes, r->value);
+	if (!r->buffer)
+		rp_span_write(fields + message.fields_bytes, r->value);
 	s->job = NULL;
 	s->inbox_handle = 0;
 	s->cancelled = s->resent = false;
@@ -221,7 +224,7 @@ static struct submission *submission_new(struct rp_service *service, const struc
 		.name = {s->bytes, r->queue.length},
 		.hash = rp_queue_hash(r->queue.data, r->queue.length)};
 	s->step.head = (struct rp_span){body, body_bytes};
-	s->step.rest = (struct rp_span){0};
+	s->step.rest = shared;
 	return s;
 }
 
@@ -236,8 +239,12 @@ static int submission_start(
 	} head;
 
 	s->step.op.done = s->reply_to.length > 0 ? on_opened : on_published;
-	if (s->reply_to.length == 0)
+	if (s->reply_to.length == 0) {
+		request.buffer = r->buffer;
 		return step_start(&s->step, client, &request, s->step.head, s->step.rest);
+	}
+	if (r->buffer)
+		s->step.buffer = rp_buffer_get(r->buffer);
 	head.ref = (struct rp_queue_job_ref){.job_id = s->job_id,
 		.ttl_us = r->fields.ttl_us,
 		.max_bytes = r->fields.meta.max_bytes,

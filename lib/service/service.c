@@ -62,8 +62,10 @@ void rp_service_destroy(struct rp_service *service)
 	if (!service)
 		return;
 	rp_list_splice_back(&service->pending_steps, &service->due_steps);
-	for (struct rp_list *n; (n = rp_list_pop_front(&service->pending_steps));)
+	for (struct rp_list *n; (n = rp_list_pop_front(&service->pending_steps));) {
+		rp_buffer_put(rp_list_entry(n, struct step, link)->buffer);
 		rp_slab_free(rp_list_entry(n, struct step, link));
+	}
 	rp_slab_destroy(&service->slab);
 	table_drop(&service->operations);
 	table_drop(&service->subscribers);

@@ -59,6 +59,7 @@ struct step {
 	uint64_t started_ns;
 	struct rp_queue_request request;
 	struct rp_span head, rest; /**< The command's body, which is stored after the step. */
+	struct rp_buffer *buffer;  /**< If not NULL, `rest` lies in this buffer instead. */
 };
 
 /** Returns `bytes` uninitialised bytes from malloc(). Aborts if the process is out of memory. */

@@ -132,8 +132,10 @@ static bool response_command(const struct holder *h, const struct address *to,
 	buffer->respond.fixed = (struct rp_queue_respond){to->job_id, to->attempt, response->number,
 		response->count, (uint8_t)to->key.length};
 	rp_span_write(buffer->respond.key, to->key);
-	out->request = (struct rp_queue_request){
-		.type = RP_QUEUE_RESPOND, .name = to->reply_to, .hash = to->reply_hash};
+	out->request = (struct rp_queue_request){.type = RP_QUEUE_RESPOND,
+		.name = to->reply_to,
+		.hash = to->reply_hash,
+		.buffer = response->buffer};
 	out->head = (struct rp_span){
 		(const uint8_t *)buffer, sizeof(buffer->respond.fixed) + to->key.length};
 	out->rest = response->batch;
@@ -383,17 +385,20 @@ static void on_located(struct rp_operation *op, const struct rp_queue_result *re
 int rp_service_respond(struct rp_service *service, struct rp_operation *op, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], const struct rp_response *response)
 {
-	struct response_step *r =
-		step_new(service, sizeof(*r) + name.length + response->batch.length);
+	const struct rp_span copied = response->buffer ? (struct rp_span){0} : response->batch;
+	struct response_step *r = step_new(service, sizeof(*r) + name.length + copied.length);
 	struct rp_queue_request request = {
 		.type = RP_QUEUE_GET, .name = name, .hash = rp_queue_hash(name.data, name.length)};
 	struct rp_queue_message_ref ref;
 
 	memcpy(r->uuid, uuid, RP_UUID_BYTES);
-	rp_span_write(rp_span_write(r->text, name), response->batch);
+	rp_span_write(rp_span_write(r->text, name), copied);
 	r->holder = (struct holder){{r->text, name.length}, request.hash, r->uuid};
 	r->response = *response;
-	r->response.batch.data = r->text + name.length;
+	if (response->buffer)
+		r->step.buffer = rp_buffer_get(response->buffer);
+	else
+		r->response.batch.data = r->text + name.length;
 	r->step.op.done = on_located;
 	ref = message_ref(&r->holder, response->message_id, RP_QUEUE_WITHOUT_VALUE);
 	return step_start(&r->step, op, &request, SPAN_OF(ref), (struct rp_span){0});

@@ -244,7 +244,8 @@ static bool mirror(void)
 
 		if (damage)
 			f->data[damage[0] % f->bytes] = damage[1];
-		if (linked && !rp_nats_on_frame(nats, PEER, (struct rp_span){f->data, f->bytes})) {
+		if (linked &&
+			!rp_nats_on_frame(nats, PEER, (struct rp_span){f->data, f->bytes}, NULL)) {
 			RP_ASSERT(damage != NULL);
 			rp_nats_on_reset(nats, PEER, 0, UINT32_MAX);
 		}

@@ -52,11 +52,8 @@ static int service_submit(struct rp_channel *s, const struct rp_queue_request *r
 	struct rp_batch_summary summary;
 
 	if (request->type == RP_QUEUE_PUBLISH) {
-		/* A body in a buffer is in one piece. */
-		const struct rp_queue_publish *p =
-			(const void *)(request->buffer ? rest : head).data;
-		size_t skipped = request->buffer ? sizeof(*p) : 0;
-		struct rp_span batch = {rest.data + skipped, rest.length - skipped};
+		const struct rp_queue_publish *p = (const void *)head.data;
+		struct rp_span batch = rest;
 
 		RP_ASSERT(!p->flags && rp_batch_check(batch, p->count, &summary) &&
 			  !(summary.flags & ~(RP_MESSAGE_HEADERS | RP_MESSAGE_ATTRIBUTES)));

@@ -18,6 +18,8 @@ fallback is off, and the nodes' counters must show that the link carried every m
   because they copy headers and records.
 * **TLS logins.** 1,000 clients with P-256 certificates log in at the NATS listener of one shard, 500 at a time, and then
   disconnect together. The figure is the longest iteration of the shard's loop, in the CPU time of the shard's thread.
+* **Pauses.** Messages of almost 32 MiB take each path between two daemons in Raft mode that are linked by kernel sockets. The
+  figure is the longest iteration of either shard's loop, in the CPU time of the shard's thread.
 """
 import collections
 import contextlib
@@ -32,7 +34,7 @@ from cluster import wait_until
 import instructions
 import peer_trust
 
-from . import ROOT, common, copies, engine, results, small_delay, systems, tls_logins
+from . import ROOT, common, copies, engine, pauses, results, small_delay, systems, tls_logins
 from .common import Failed
 from .results import Target
 
@@ -61,6 +63,8 @@ ROWS = {
     'cpu-dpdk': ('64 KiB messages over DPDK', 'Gbit for each CPU second'),
     'cpu-kernel': ('64 KiB messages over kernel sockets', 'Gbit for each CPU second'),
     'logins': ('longest pause of a shard during 1,000 TLS logins', 'ms of CPU time'),
+    **{f'pause-{name}': (f'longest pause of a shard with 32 MiB messages: {text}', 'ms of CPU time')
+       for name, text in pauses.PATHS.items()},
     'batched': ('engine only: a batched 64-byte message, both nodes', 'instructions'),
 }
 TARGETS = [
@@ -71,6 +75,7 @@ TARGETS = [
     Target('Gbit for each CPU second with 64 KiB messages, DPDK / kernel sockets', 'cpu-dpdk', 'value', '≥', 1.5, 'cpu-kernel'),
     Target('Gbit/s with `links.tls` / without', 'tls', 'value', '≥', 0.4, '64k'),
     Target('longest pause of a shard during 1,000 TLS logins with a P-256 certificate, ms of CPU time', 'logins', 'value', '≤', 1),
+    *(Target(f'{ROWS[name][0]}, ms of CPU time', name, 'value', '≤', 1) for name in ROWS if name.startswith('pause-')),
     Target(f'instructions for a batched 64-byte message / the earlier {BATCHED_BEFORE}', 'batched', 'ratio', '≤', 1.03),
 ]
 
@@ -231,7 +236,7 @@ def count_batched(args, found):
 
 
 PARTS = {'rates': measure_rates, 'cpu': measure_cpu, 'delay': small_delay.measure, 'copies': count_copies,
-         'logins': tls_logins.measure, 'batched': count_batched}
+         'logins': tls_logins.measure, 'pauses': pauses.measure, 'batched': count_batched}
 
 
 def describe_cores(found):

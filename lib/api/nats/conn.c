@@ -225,8 +225,8 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 
 static void fill(struct rp_nats_conn *conn)
 {
-	struct nats_buffer *b = &conn->input;
-	uint8_t *out = nats_buffer_reserve(conn, b, BUFFER_BYTES_MIN / 2);
+	struct nats_buffer *b = conn->large.buffer ? &conn->large.bytes : &conn->input;
+	uint8_t *out = nats_buffer_reserve(conn, b, conn->large.buffer ? 0 : BUFFER_BYTES_MIN / 2);
 	size_t size = RP_MIN(b->capacity - b->tail, READ_BYTES_MAX);
 	bool secure = conn->tls && conn->state < CONN_FAILING;
 	ssize_t n = secure ? read_tls(conn, out, size) : read_stream(conn, out, size);

@@ -90,7 +90,7 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 	} else if (nats_equal(verb, SPAN("close"))) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 	} else {
-		rc = s->role->is_worker ? job_worker_execute(s, verb, rest, m->payload)
+		rc = s->role->is_worker ? job_worker_execute(s, verb, rest, m)
 					: job_requester_execute(s, verb, rest, m);
 		if (rc == -EINVAL)
 			job_session_end(s, "INVALID_ARGUMENT",

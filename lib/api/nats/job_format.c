@@ -295,6 +295,7 @@ bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, b
 	const char *why;
 
 	r->value = m->payload;
+	r->buffer = m->buffer;
 	r->message_flags = is_job ? RP_MESSAGE_RAW : 0;
 	if (m->headers.length > 0 && !headers_read(conn->nats, m->headers, is_job, r, error))
 		return false;
@@ -339,10 +340,9 @@ bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_
 /* ---- Messages ---- */
 
 uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
-	struct rp_span headers, size_t payload_bytes)
+	struct rp_span headers, size_t payload_bytes, size_t copied_bytes)
 {
-	uint8_t *p =
-		nats_output_reserve(conn, address.length + headers.length + payload_bytes + 64);
+	uint8_t *p = nats_output_reserve(conn, address.length + headers.length + copied_bytes + 64);
 
 	headers.length = conn->wants_headers ? headers.length : 0;
 	if (headers.length > 0)
@@ -382,6 +382,6 @@ void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct j
 	p = put_line(
 		p, error->reason.length ? error->reason : error->code, RP_CHUNK_REASON_BYTES_MAX);
 	p = rp_span_write(p, SPAN("\r\n"));
-	job_message_end(
-		conn, job_message_begin(conn, to, (struct rp_span){block, (size_t)(p - block)}, 0));
+	job_message_end(conn,
+		job_message_begin(conn, to, (struct rp_span){block, (size_t)(p - block)}, 0, 0));
 }

@@ -76,9 +76,10 @@ bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_
  *
  * @param address "SUBJECT SID" or "SUBJECT SID REPLY".
  * @param headers A header block, which is left out for a client without headers. May be empty.
+ * @param copied_bytes The part of `payload_bytes` that needs room; see nats_output_put().
  */
 uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
-	struct rp_span headers, size_t payload_bytes);
+	struct rp_span headers, size_t payload_bytes, size_t copied_bytes);
 
 /** Sends the message that job_message_begin() has started. */
 static inline void job_message_end(struct rp_nats_conn *conn, uint8_t *end)

@@ -27,10 +27,10 @@ struct requester {
 
 struct submitted {
 	struct rp_job job;
-	uint64_t number;	     /* 0 in a basic session. */
-	bool answered;		     /* An error has been sent, so later chunks are dropped. */
-	struct nats_buffer response; /* The chunks for a basic requester. */
-	uint8_t queue_bytes;	     /* 0 for a job that the requester has resumed. */
+	uint64_t number;	    /* 0 in a basic session. */
+	bool answered;		    /* An error has been sent, so later chunks are dropped. */
+	struct nats_parts response; /* The chunks for a basic requester. */
+	uint8_t queue_bytes;	    /* 0 for a job that the requester has resumed. */
 	uint16_t reply_bytes;
 	uint8_t reply[]; /* The address of a basic requester's reply, and the queue's name. */
 };
@@ -54,6 +54,7 @@ static struct submitted *submitted_new(
 	*j = (struct submitted){.number = number,
 		.queue_bytes = (uint8_t)queue.length,
 		.reply_bytes = (uint16_t)reply.length};
+	rp_list_init(&j->response.older);
 	rp_span_write(rp_span_write(j->reply, reply), queue);
 	nats_charge(r->session.conn, (int64_t)bytes);
 	r->job_count++;
@@ -62,8 +63,8 @@ static struct submitted *submitted_new(
 
 static void submitted_free(struct requester *r, struct submitted *j)
 {
-	if (j->response.data)
-		nats_buffer_free(r->session.conn, &j->response);
+	if (j->response.bytes > 0)
+		nats_parts_free(r->session.conn, &j->response);
 	nats_charge(r->session.conn, -(int64_t)(sizeof(*j) + j->reply_bytes + j->queue_bytes));
 	r->job_count--;
 	free(j);
@@ -80,8 +81,8 @@ static void send_error_event(struct requester *r, uint64_t number, const struct 
 {
 	const struct job_event e = {.verb = SPAN("error"), .count = 1, .numbers = {number}};
 	struct rp_nats_conn *conn = r->session.conn;
-	uint8_t *p = job_event_begin(
-		conn, r->session.by_key.key, &e, error->code.length + 1 + error->reason.length);
+	size_t bytes = error->code.length + 1 + error->reason.length;
+	uint8_t *p = job_event_begin(conn, r->session.by_key.key, &e, bytes, bytes);
 
 	for (size_t i = 0; i < error->code.length; i++)
 		*p++ = error->code.data[i] == '\n' ? ' ' : error->code.data[i];
@@ -110,28 +111,30 @@ static void send_failure(struct submitted *j, const struct rp_message *chunk)
 	send_error(j, &error);
 }
 
-/* Sends the first `count` chunks of a delivery as an event. `bytes` is the size of the bodies. */
+/*
+ * Sends the first `count` chunks of a delivery as an event. `bytes` is the size of their bodies,
+ * and `last` is the last of those bodies.
+ */
 static void send_chunks(struct submitted *j, const struct rp_queue_delivery *d, uint32_t count,
-	size_t bytes, bool is_final)
+	size_t bytes, struct rp_span last, bool is_final)
 {
 	const struct job_event e = {.verb = is_final ? SPAN("final") : SPAN("chunks"),
 		.count = 3,
 		.numbers = {j->number, d->number, count}};
 	const struct job_session *s = &requester_of(&j->job)->session;
-	uint8_t *p =
-		job_event_begin(s->conn, s->by_key.key, &e, bytes + (count - 1) * sizeof(uint32_t));
+	size_t earlier_bytes = bytes - last.length + (count - 1) * sizeof(uint32_t);
+	uint8_t *p = job_event_begin(s->conn, s->by_key.key, &e, earlier_bytes + last.length,
+		earlier_bytes + nats_copied_bytes(d->buffer, last));
 
-	for (struct rp_span batch = d->batch; count > 0; count--) {
+	for (struct rp_span batch = d->batch; count > 1; count--) {
 		const struct rp_message m = rp_batch_take(&batch);
 		const struct rp_span body = rp_message_body(&m);
 		const uint32_t length = htobe32((uint32_t)body.length);
 
-		if (count > 1)
-			p = rp_span_write(
-				p, (struct rp_span){(const uint8_t *)&length, sizeof(length)});
+		p = rp_span_write(p, (struct rp_span){(const uint8_t *)&length, sizeof(length)});
 		p = rp_span_write(p, body);
 	}
-	job_message_end(s->conn, p);
+	job_message_end(s->conn, nats_output_put(s->conn, p, d->buffer, last));
 }
 
 static void send_mark(struct requester *r)
@@ -148,7 +151,7 @@ static void send_mark(struct requester *r)
 static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 {
 	struct requester *r = requester_of(job);
-	struct rp_span batch = d->batch;
+	struct rp_span batch = d->batch, body = {0};
 	struct rp_message last = {0};
 	uint32_t count = 0;
 	size_t bytes = 0;
@@ -156,11 +159,13 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 	if (!job_session_has_space(&r->session))
 		return 0;
 	while (count < d->count && !((last = rp_batch_take(&batch)).flags & RP_MESSAGE_FAILED)) {
-		bytes += rp_message_body(&last).length;
+		body = rp_message_body(&last);
+		bytes += body.length;
 		count++;
 	}
 	if (count > 0)
-		send_chunks(submitted_of(job), d, count, bytes, count == d->count && d->ends_job);
+		send_chunks(
+			submitted_of(job), d, count, bytes, body, count == d->count && d->ends_job);
 	if (count < d->count)
 		send_failure(submitted_of(job), &last);
 	r->taken_event = d->first_event + 2ull * (d->count - 1);
@@ -173,28 +178,33 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 }
 
 /* Adds a chunk to the joined response of a basic requester, and sends a complete response. */
-static void join(struct submitted *j, const struct rp_message *m)
+static void join(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
 {
 	struct rp_nats_conn *conn = requester_of(&j->job)->session.conn;
-	const struct rp_span body = rp_message_body(m), earlier = nats_buffer_span(&j->response);
+	const struct rp_span body = rp_message_body(m), to = {j->reply, j->reply_bytes};
+	struct nats_parts *parts = &j->response;
 	uint32_t bytes_max = conn->nats->settings.payload_bytes_max;
 	struct job_error error;
 	uint8_t *p;
 
 	if (m->flags & RP_MESSAGE_FAILED) {
 		send_failure(j, m);
-	} else if (earlier.length + body.length > bytes_max) {
+	} else if (parts->bytes + body.length > bytes_max) {
 		job_fail_with(&error, "TOO_LARGE",
 			"the joined response exceeds limits.message_bytes (%u); stream the job with an SDK",
 			bytes_max);
 		send_error(j, &error);
 		rp_job_cancel(&j->job);
-	} else if (m->flags & RP_MESSAGE_FINAL) {
-		p = job_message_begin(conn, (struct rp_span){j->reply, j->reply_bytes}, SPAN(""),
-			earlier.length + body.length);
-		job_message_end(conn, rp_span_write(rp_span_write(p, earlier), body));
+	} else if ((m->flags & RP_MESSAGE_FINAL) && parts->bytes == 0) {
+		p = job_message_begin(
+			conn, to, SPAN(""), body.length, nats_copied_bytes(buffer, body));
+		job_message_end(conn, nats_output_put(conn, p, buffer, body));
 	} else {
-		rp_span_write(nats_buffer_append(conn, &j->response, body.length), body);
+		nats_parts_add(conn, parts, buffer, body);
+		if (!(m->flags & RP_MESSAGE_FINAL))
+			return;
+		p = job_message_begin(conn, to, SPAN(""), parts->bytes, parts->newest.tail);
+		job_message_end(conn, nats_parts_put(conn, p, parts));
 	}
 }
 
@@ -208,7 +218,7 @@ static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delive
 	for (uint32_t i = 0; i < d->count && !j->answered; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
 
-		join(j, &m);
+		join(j, &m, d->buffer);
 	}
 	rp_subscriber_written(&job->inbox->subscriber, d->first_event + 2ull * (d->count - 1));
 	return d->count;
@@ -539,6 +549,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 				  .hash = rp_queue_hash(r.queue.data, r.queue.length),
 				  .head = nats_buffer_span(head),
 				  .rest = r.value,
+				  .buffer = r.buffer,
 				  .done = on_published,
 				  .data = nats_reply_span(&reply)});
 }

@@ -12,7 +12,7 @@
 /* ---- Events ---- */
 
 uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
-	size_t payload_bytes)
+	size_t payload_bytes, size_t copied_bytes)
 {
 	uint8_t address[256 + JOB_ESCAPED_BYTES_MAX], *p;
 
@@ -29,14 +29,16 @@ uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const stru
 	}
 	*p++ = ' ';
 	p = rp_span_write(p, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes});
-	return job_message_begin(
-		conn, (struct rp_span){address, (size_t)(p - address)}, e->headers, payload_bytes);
+	return job_message_begin(conn, (struct rp_span){address, (size_t)(p - address)}, e->headers,
+		payload_bytes, copied_bytes);
 }
 
 void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload)
 {
-	job_message_end(s->conn,
-		rp_span_write(job_event_begin(s->conn, s->by_key.key, e, payload.length), payload));
+	uint8_t *p = job_event_begin(
+		s->conn, s->by_key.key, e, payload.length, nats_copied_bytes(e->buffer, payload));
+
+	job_message_end(s->conn, nats_output_put(s->conn, p, e->buffer, payload));
 }
 
 void job_send_open(const struct job_session *s, struct rp_span inbox)
@@ -57,9 +59,9 @@ void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_
 
 	snprintf(verb, sizeof(verb), "closed.%.*s", SPAN_ARGS(error->code));
 	e.verb = nats_span(verb);
-	job_message_end(
-		conn, rp_span_write(job_event_begin(conn, session, &e, error->reason.length),
-			      error->reason));
+	job_message_end(conn, rp_span_write(job_event_begin(conn, session, &e, error->reason.length,
+						    error->reason.length),
+				      error->reason));
 }
 
 /* ---- The life of a session ---- */

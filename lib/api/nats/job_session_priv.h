@@ -117,11 +117,12 @@ struct job_event {
 	uint64_t numbers[4];
 	struct rp_span key; /**< Follows the numbers with escapes, unless empty. */
 	struct rp_span headers;
+	struct rp_buffer *buffer; /**< Contains the payload of job_event_send(), or is NULL. */
 };
 
 /** Starts an event for the session with this number, as job_message_begin() does. */
 uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
-	size_t payload_bytes);
+	size_t payload_bytes, size_t copied_bytes);
 
 /** Sends an event with a payload. */
 void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload);

@@ -186,6 +186,23 @@ static void chunk_append(
 	rp_message_write(nats_buffer_append(NULL, batch, rp_message_size(&m)), &m);
 }
 
+/*
+ * Works as chunk_append(), and returns the batch. If the body lies in `*buffer`, the batch moves
+ * there, in front of the body. Otherwise `*buffer` becomes NULL.
+ */
+static struct rp_span chunk_finish(
+	struct nats_buffer *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
+{
+	struct rp_message_header *h = nats_buffer_append(NULL, batch, sizeof(*h));
+
+	*h = (struct rp_message_header){(uint32_t)body.length, .flags = flags | RP_MESSAGE_RAW};
+	if (*buffer && rp_buffer_prepend(*buffer, nats_buffer_span(batch), &body))
+		return body;
+	*buffer = NULL;
+	rp_span_write(nats_buffer_append(NULL, batch, body.length), body);
+	return nats_buffer_span(batch);
+}
+
 static void failure_append(struct nats_buffer *batch, struct rp_span code, struct rp_span reason)
 {
 	code.length = RP_MIN(code.length, (size_t)UINT8_MAX);
@@ -248,7 +265,7 @@ static void unsubscribe(struct worker *w)
 
 /* `left_ms` is 0 for a plain message. */
 static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, uint64_t left_ms,
-	struct rp_span body)
+	struct rp_buffer *buffer, struct rp_span body)
 {
 	uint8_t address[LINE_BYTES_MAX + JOB_ESCAPED_BYTES_MAX + 128], *p;
 	struct rp_nats_conn *conn = w->session.conn;
@@ -262,8 +279,9 @@ static void send_basic(struct worker *w, uint64_t id, struct rp_span headers, ui
 	p = job_escape(p, w->subscriber.name);
 	if (left_ms)
 		headers = with_time_left(conn->nats, headers, left_ms);
-	p = job_message_begin(conn, span_between(address, p), headers, body.length);
-	job_message_end(conn, rp_span_write(p, body));
+	p = job_message_begin(conn, span_between(address, p), headers, body.length,
+		nats_copied_bytes(buffer, body));
+	job_message_end(conn, nats_output_put(conn, p, buffer, body));
 	w->unacked += left_ms == 0;
 	if (++w->deliveries == w->deliveries_max)
 		unsubscribe(w);
@@ -277,7 +295,8 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	struct job_event e = {.verb = SPAN("message"),
 		.count = 3,
 		.numbers = {d->first_id + index, d->first_event + 2ull * index, d->deliveries},
-		.key = m->key};
+		.key = m->key,
+		.buffer = d->buffer};
 	struct rp_fields f;
 
 	if (m->fields.length > 0 && rp_fields_read(&f, m)) {
@@ -295,7 +314,7 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	}
 	nats->counters.deliveries++;
 	if (job_session_is_basic(&w->session))
-		send_basic(w, e.numbers[0], e.headers, e.numbers[3], rp_message_body(m));
+		send_basic(w, e.numbers[0], e.headers, e.numbers[3], d->buffer, rp_message_body(m));
 	else
 		job_event_send(&w->session, &e, rp_message_body(m));
 }
@@ -525,10 +544,11 @@ void job_chunks_flush(struct rp_nats *nats)
 	if (!w)
 		return;
 	b->session = NULL;
-	b->response.batch = nats_buffer_span(&b->batch);
+	if (!b->response.buffer)
+		b->response.batch = nats_buffer_span(&b->batch);
 	c = command_new(w, b->response.message_id,
 		b->is_final ? COUNT_END : (uint64_t)b->response.number + b->response.count,
-		b->batch.tail);
+		b->response.batch.length);
 	c->is_sync = b->is_sync;
 	c->is_query = b->response.count == 0;
 	if (respond(c, &b->response) != 0)
@@ -554,11 +574,13 @@ static struct nats_chunks *chunks_open(
 	return b;
 }
 
-/* Adds the chunks in a payload to a batch. Returns false, without a change, if they are malformed.
+/* Adds the chunks of a message to a batch. Returns false, without a change, for malformed chunks.
  */
 static bool chunks_append(
-	struct nats_buffer *batch, struct rp_span payload, uint32_t count, bool is_final)
+	struct nats_chunks *b, const struct nats_message *m, uint32_t count, bool is_final)
 {
+	struct nats_buffer *batch = &b->batch;
+	struct rp_span payload = m->payload;
 	size_t before = batch->tail;
 
 	for (; count > 1; count--) {
@@ -575,14 +597,18 @@ static bool chunks_append(
 		payload.data += sizeof(length) + length;
 		payload.length -= sizeof(length) + length;
 	}
-	if (count > 0)
-		chunk_append(batch, SPAN(""), payload, is_final ? RP_MESSAGE_FINAL : 0);
-	return count > 0 || payload.length == 0;
+	if (count == 0)
+		return payload.length == 0;
+	b->response.buffer = m->buffer;
+	b->response.batch =
+		chunk_finish(batch, &b->response.buffer, payload, is_final ? RP_MESSAGE_FINAL : 0);
+	return true;
 }
 
 static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
-	struct rp_span arguments, struct rp_span payload)
+	struct rp_span arguments, const struct nats_message *m)
 {
+	struct rp_span payload = m->payload;
 	bool is_error = nats_equal(verb, SPAN("error")), is_sync = nats_equal(verb, SPAN("sync"));
 	bool is_final = is_error || nats_equal(verb, SPAN("final"));
 	struct rp_span code = is_error ? rp_subject_cut(&payload, '\n') : SPAN("");
@@ -596,23 +622,26 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 		count > RP_CHUNKS_MAX || (count == 0 && !is_sync))
 		return -EINVAL;
 	nats->budget -= 8 * (int64_t)count;
+	/* A buffer has no headroom for the chunks of earlier messages. */
+	if (m->buffer)
+		job_chunks_flush(nats);
 	b = chunks_open(w, id, (uint32_t)number, (uint32_t)count);
 	if (is_error) {
 		failure_append(&b->batch, code, payload);
-	} else if (!chunks_append(&b->batch, payload, (uint32_t)count, is_final)) {
+	} else if (!chunks_append(b, m, (uint32_t)count, is_final)) {
 		job_chunks_flush(nats);
 		return -EINVAL;
 	}
 	b->response.count += (uint32_t)count;
 	b->is_sync |= is_sync;
 	b->is_final = is_final;
-	if (is_final || count == 0 || b->batch.tail >= BATCH_BYTES_MAX)
+	if (is_final || count == 0 || m->buffer || b->batch.tail >= BATCH_BYTES_MAX)
 		job_chunks_flush(nats);
 	return 0;
 }
 
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
-	struct rp_span payload)
+	const struct nats_message *m)
 {
 	bool is_ack = nats_equal(verb, SPAN("ack"));
 	struct worker *w = (struct worker *)s;
@@ -627,7 +656,7 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
 	if (!is_ack && !nats_equal(verb, SPAN("retry")))
-		return execute_chunks(w, id, verb, arguments, payload);
+		return execute_chunks(w, id, verb, arguments, m);
 	if (!is_ack && !job_take_number(&arguments, &delay_ms))
 		return -EINVAL;
 	job_chunks_flush(s->conn->nats);
@@ -637,7 +666,7 @@ int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_spa
 	rp_subscriber_release(&w->subscriber, id, 1);
 	c = command_new(w, id, COUNT_END, 0);
 	if (settle(s->conn->nats->config.service, &c->op, w->subscriber.name, &ref, is_ack,
-		    payload) != 0)
+		    m->payload) != 0)
 		refuse_for_now(c);
 	return 0;
 }
@@ -700,11 +729,14 @@ static int reply(struct rp_nats_conn *conn, struct worker *w, struct rp_span que
 		rc = settle(nats->config.service, op, queue, ref, !failed,
 			failed ? error.reason : SPAN(""));
 	} else {
-		if (failed)
+		if (failed) {
 			failure_append(batch, error.code, error.reason);
-		else
-			chunk_append(batch, SPAN(""), m->payload, RP_MESSAGE_FINAL);
-		response.batch = nats_buffer_span(batch);
+			response.batch = nats_buffer_span(batch);
+		} else {
+			response.buffer = m->buffer;
+			response.batch =
+				chunk_finish(batch, &response.buffer, m->payload, RP_MESSAGE_FINAL);
+		}
 		rc = c ? respond(c, &response)
 		       : rp_service_respond(
 				 nats->config.service, op, queue, ref->consumer, &response);

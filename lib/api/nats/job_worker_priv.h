@@ -17,7 +17,7 @@ int job_worker_open(
  * @return 0, or -EINVAL if the command is malformed.
  */
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
-	struct rp_span payload);
+	const struct nats_message *m);
 
 /** Submits the collected chunks. Must be called before the parser returns. */
 void job_chunks_flush(struct rp_nats *nats);

@@ -215,8 +215,13 @@ void rp_nats_conn_ready(struct rp_nats_conn *conn, bool readable, bool writable)
 /** Takes over a block that another shard has posted. */
 void rp_nats_on_block(struct rp_nats *nats, struct rp_nats_block *block);
 
-/** Copies a frame from a peer. Returns false if the stream must be reset. */
-bool rp_nats_on_frame(struct rp_nats *nats, uint64_t node, struct rp_span frame);
+/**
+ * Takes a frame from a peer. Returns false if the stream must be reset.
+ *
+ * @param buffer NULL, or the buffer that contains the frame. A large payload is then not copied.
+ */
+bool rp_nats_on_frame(
+	struct rp_nats *nats, uint64_t node, struct rp_span frame, struct rp_buffer *buffer);
 
 /**
  * Sends the advisory MAX_DELIVERIES about the message `id`. The engine's callbacks may call.

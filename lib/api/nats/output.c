@@ -13,10 +13,11 @@
 /* An output buffer with this many bytes no longer grows, because moving it would take too long. */
 #define CHUNK_BYTES (256u << 10)
 
-/* A full output buffer. */
+/* A full output buffer, or a large payload. */
 struct nats_chunk {
 	struct rp_list link;
 	struct nats_buffer buffer;
+	struct rp_buffer *shared; /* If not NULL, `buffer` describes a part of this buffer. */
 };
 
 /* Replaces the bytes that could break a line of the protocol or a JSON string. */
@@ -102,19 +103,103 @@ void nats_buffer_free(struct rp_nats_conn *conn, struct nats_buffer *b)
 	*b = (struct nats_buffer){0};
 }
 
+void nats_large_free(struct rp_nats_conn *conn)
+{
+	nats_charge(conn, -(int64_t)conn->large.bytes.capacity);
+	rp_buffer_put(conn->large.buffer);
+	memset(&conn->large, 0, sizeof(conn->large));
+}
+
+/* Moves the contents of a buffer to a new chunk at the end of a list. Returns their size. */
+static size_t chunk_add(struct rp_list *list, struct nats_buffer *b, struct rp_buffer *shared)
+{
+	struct nats_chunk *chunk;
+
+	if (b->tail == b->head)
+		return 0;
+	chunk = nats_alloc(sizeof(*chunk));
+	*chunk = (struct nats_chunk){.buffer = *b, .shared = shared};
+	rp_list_push_back(list, &chunk->link);
+	*b = (struct nats_buffer){0};
+	return chunk->buffer.tail - chunk->buffer.head;
+}
+
+static size_t chunk_share(struct rp_nats_conn *conn, struct rp_list *list, struct rp_buffer *buffer,
+	struct rp_span payload)
+{
+	struct nats_buffer part = {
+		(uint8_t *)(uintptr_t)payload.data, 0, payload.length, payload.length};
+
+	nats_charge(conn, (int64_t)payload.length);
+	return chunk_add(list, &part, rp_buffer_get(buffer));
+}
+
+static void chunk_free(struct rp_nats_conn *conn, struct nats_chunk *chunk)
+{
+	rp_list_remove(&chunk->link);
+	if (chunk->shared)
+		chunk->buffer.data = NULL;
+	rp_buffer_put(chunk->shared);
+	nats_buffer_free(conn, &chunk->buffer);
+	free(chunk);
+}
+
+/* Commits the output before `end`, and moves all output to the backlog. */
+static void output_retire(struct rp_nats_conn *conn, const uint8_t *end)
+{
+	nats_output_commit(conn, end);
+	conn->backlog_bytes += chunk_add(&conn->backlog, &conn->output, NULL);
+}
+
+uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct rp_buffer *buffer,
+	struct rp_span payload)
+{
+	if (!conn->output_ended) {
+		output_retire(conn, end);
+		conn->backlog_bytes += chunk_share(conn, &conn->backlog, buffer, payload);
+	}
+	return nats_output_reserve(conn, FRAMING_BYTES);
+}
+
+void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct rp_buffer *buffer,
+	struct rp_span payload)
+{
+	parts->bytes += payload.length;
+	if (nats_shares(buffer, payload) || parts->newest.tail >= RP_BUFFER_COPY_BYTES_MAX)
+		chunk_add(&parts->older, &parts->newest, NULL);
+	if (nats_shares(buffer, payload))
+		chunk_share(conn, &parts->older, buffer, payload);
+	else if (payload.length > 0)
+		rp_span_write(nats_buffer_append(conn, &parts->newest, payload.length), payload);
+}
+
+uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts *parts)
+{
+	if (!rp_list_empty(&parts->older) && !conn->output_ended) {
+		output_retire(conn, p);
+		conn->backlog_bytes += parts->bytes - parts->newest.tail;
+		rp_list_splice_back(&conn->backlog, &parts->older);
+		p = nats_output_reserve(conn, parts->newest.tail + FRAMING_BYTES);
+	}
+	return rp_span_write(p, nats_buffer_span(&parts->newest));
+}
+
+void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts)
+{
+	while (!rp_list_empty(&parts->older))
+		chunk_free(conn, rp_list_entry(parts->older.next, struct nats_chunk, link));
+	nats_buffer_free(conn, &parts->newest);
+}
+
 void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_buffer *b = &conn->output;
-	struct nats_chunk *chunk;
 
 	if (b->tail - b->head < CHUNK_BYTES) {
 		nats_buffer_grow(conn, b, bytes);
 		return;
 	}
-	chunk = nats_alloc(sizeof(*chunk));
-	chunk->buffer = *b;
-	rp_list_push_back(&conn->backlog, &chunk->link);
-	conn->backlog_bytes += b->tail - b->head;
+	conn->backlog_bytes += chunk_add(&conn->backlog, b, NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
 	*b = (struct nats_buffer){.data = nats_alloc(bytes), .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);
@@ -138,11 +223,8 @@ void nats_output_consume(struct rp_nats_conn *conn, size_t bytes)
 	conn->backlog_bytes -= chunk ? bytes : 0;
 	conn->sent_bytes += bytes;
 	conn->routed_bytes = RP_MIN(conn->routed_bytes, nats_output_bytes(conn));
-	if (chunk && chunk->buffer.tail == 0) {
-		rp_list_remove(&chunk->link);
-		nats_buffer_free(conn, &chunk->buffer);
-		free(chunk);
-	}
+	if (chunk && chunk->buffer.tail == 0)
+		chunk_free(conn, chunk);
 }
 
 bool nats_output_discard(struct rp_nats_conn *conn)

@@ -106,6 +106,43 @@ static inline void nats_output_commit(struct rp_nats_conn *conn, const uint8_t *
 	nats_wake_output(conn);
 }
 
+/** Does the work of nats_output_put() for a payload that stays in its buffer. */
+uint8_t *nats_output_share(struct rp_nats_conn *conn, const uint8_t *end, struct rp_buffer *buffer,
+	struct rp_span payload);
+
+/**
+ * Writes a payload at `p`, within reserved room for nats_copied_bytes() and a line break.
+ *
+ * @param buffer Contains the payload, or is NULL.
+ * @return The address for the line break.
+ */
+static inline uint8_t *nats_output_put(
+	struct rp_nats_conn *conn, uint8_t *p, struct rp_buffer *buffer, struct rp_span payload)
+{
+	return nats_shares(buffer, payload) ? nats_output_share(conn, p, buffer, payload)
+					    : rp_span_write(p, payload);
+}
+
+/** Bytes that are collected for later output. Set up the list, and zero the rest. */
+struct nats_parts {
+	struct rp_list older;
+	struct nats_buffer newest;
+	size_t bytes;
+};
+
+/** Adds a payload, which may stay in `buffer`, to collected bytes. `conn` pays for the memory. */
+void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct rp_buffer *buffer,
+	struct rp_span payload);
+
+/** Works as nats_output_put() for collected bytes, of which only `newest` is copied. */
+uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts *parts);
+
+/** Frees collected bytes. */
+void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts);
+
+/** Drops the large payload that a connection is receiving, if any. */
+void nats_large_free(struct rp_nats_conn *conn);
+
 /** Sends bytes as they are. */
 void nats_send(struct rp_nats_conn *conn, struct rp_span bytes);
 

@@ -96,6 +96,24 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 	return true;
 }
 
+/*
+ * Starts to receive a large payload into a buffer of its own, and moves the payload's first bytes
+ * from the end of the input. The stored form of the headers will precede the payload.
+ */
+static RP_NOINLINE void large_begin(
+	struct rp_nats_conn *conn, struct rp_span first, size_t header_bytes, size_t bytes)
+{
+	size_t headroom = RP_BUFFER_HEADROOM_BYTES + RP_MIN(2 * header_bytes, RP_FIELDS_BYTES_MAX);
+	struct rp_buffer *b =
+		rp_buffer_new(rp_service_buffers(conn->nats->config.service), headroom + bytes);
+
+	conn->large.buffer = b;
+	conn->large.bytes = (struct nats_buffer){b->data + headroom, 0, first.length, bytes};
+	nats_charge(conn, (int64_t)bytes);
+	rp_span_write(conn->large.bytes.data, first);
+	conn->input.tail -= first.length;
+}
+
 /* Parses "PUB SUBJECT [REPLY] BYTES" or "HPUB SUBJECT [REPLY] HEADER_BYTES BYTES", and the data. */
 static enum parse_result parse_message(
 	struct rp_nats_conn *conn, struct rp_span input, struct line *l, bool has_headers)
@@ -115,22 +133,34 @@ static enum parse_result parse_message(
 		(!nats_is_job_subject(l->words[1]) || header_bytes > RP_FIELDS_BYTES_MAX ||
 			bytes - header_bytes > conn->nats->settings.payload_bytes_max))
 		return fail(conn, "Maximum Payload Violation");
-	if (input.length < l->bytes + bytes + 2) {
-		conn->needed_bytes = l->bytes + bytes + 2;
+	if (!conn->large.buffer && input.length < l->bytes + bytes + 2) {
+		if (bytes - header_bytes <= RP_BUFFER_COPY_BYTES_MAX)
+			conn->needed_bytes = l->bytes + bytes + 2;
+		else if (input.length >= l->bytes + header_bytes)
+			large_begin(conn,
+				(struct rp_span){data + header_bytes,
+					input.length - l->bytes - header_bytes},
+				header_bytes, bytes - header_bytes + 2);
 		return PARSE_STARVED;
 	}
 	m = (struct nats_message){
 		.subject = l->words[1],
 		.reply = l->count > plain ? l->words[2] : (struct rp_span){0},
 		.headers = {data, header_bytes},
-		.payload = {data + header_bytes, bytes - header_bytes},
+		.payload = {conn->large.buffer ? conn->large.bytes.data : data + header_bytes,
+			bytes - header_bytes},
+		.buffer = conn->large.buffer,
 	};
-	if (data[bytes] != '\r' || data[bytes + 1] != '\n')
+	if (memcmp(m.payload.data + m.payload.length, "\r\n", 2) != 0)
 		return fail(conn, "Parser Error: the payload does not have the announced size");
 	if (m.reply.length > SUBJECT_BYTES_MAX)
 		return fail(conn, "Parser Error: a reply subject has at most 255 bytes");
-	l->bytes += bytes + 2;
-	return dispatch(conn, &m) ? PARSE_DONE : PARSE_PAUSED;
+	l->bytes += m.buffer ? header_bytes : bytes + 2;
+	if (!dispatch(conn, &m))
+		return PARSE_PAUSED;
+	if (m.buffer)
+		nats_large_free(conn);
+	return PARSE_DONE;
 }
 
 static enum parse_result parse_other(struct rp_nats_conn *conn, const struct line *l)
@@ -210,13 +240,15 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 
 	if (conn->state >= CONN_FAILING) {
 		nats_buffer_consume(&conn->input, input.length);
+		nats_large_free(conn);
 		conn->needed_bytes = 0;
 		return PARSE_STARVED;
 	}
 	if (conn->state == CONN_LOGGING_IN || conn->request_bytes > REQUEST_BYTES_MAX ||
 		nats_output_bytes(conn) > conn->routed_bytes + OUTPUT_BYTES_MAX)
 		return PARSE_PAUSED;
-	if (input.length == 0 || input.length < conn->needed_bytes)
+	if (input.length == 0 || input.length < conn->needed_bytes ||
+		conn->large.bytes.tail < conn->large.bytes.capacity)
 		return PARSE_STARVED;
 	if (conn->nats->budget <= 0)
 		return PARSE_YIELDED;

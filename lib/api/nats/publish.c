@@ -56,11 +56,13 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 				  .hash = b->definition->hash,
 				  .head = nats_buffer_span(&b->body),
 				  .rest = rest,
+				  .buffer = b->buffer,
 				  .done = done,
 				  .argument = b->count,
 				  .data = nats_buffer_span(&b->replies),
 			  });
 	b->count = 0;
+	b->buffer = NULL;
 	b->body.tail = b->replies.tail = 0;
 }
 
@@ -335,10 +337,13 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 		return false;
 	if (!check_message(conn, m, p, &id, &f))
 		return true;
+	if (id.length > 0 || m->buffer) {
+		publishes_flush(conn, (struct rp_span){0});
+		b->buffer = m->buffer;
+	}
 	if (id.length > 0) {
 		struct rp_queue_once *once;
 
-		publishes_flush(conn, (struct rp_span){0});
 		once = nats_buffer_append(NULL, &b->body, sizeof(*once) + id.length);
 		*once = (struct rp_queue_once){b->definition->window_ms, (uint8_t)id.length};
 		rp_span_write((uint8_t *)(once + 1), id);

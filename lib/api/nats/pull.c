@@ -635,7 +635,7 @@ static void ack_subject_init(
 
 /* Sends a message, unless the message exceeds the bytes that the request has left. */
 static bool send_message(struct nats_pull *pull, const struct ack_subject *a, uint64_t id,
-	uint64_t pending, const struct rp_message *m)
+	uint64_t pending, const struct rp_message *m, struct rp_buffer *buffer)
 {
 	struct nats_group *g = pull->group;
 	struct rp_span headers = m->fields.length > 0 && g->conn->wants_headers
@@ -643,7 +643,8 @@ static bool send_message(struct nats_pull *pull, const struct ack_subject *a, ui
 					 : (struct rp_span){0};
 	size_t bytes = headers.length + m->value.length;
 	uint8_t *p = nats_output_reserve(
-		g->conn, m->key.length + SID_BYTES_MAX + a->start.length + bytes + 160);
+		g->conn, m->key.length + SID_BYTES_MAX + a->start.length + headers.length +
+				 nats_copied_bytes(buffer, m->value) + 160);
 	const uint8_t *ack;
 
 	p = headers.length ? rp_span_write(p, SPAN("HMSG ")) : rp_span_write(p, SPAN("MSG "));
@@ -666,7 +667,7 @@ static bool send_message(struct nats_pull *pull, const struct ack_subject *a, ui
 	}
 	*p++ = ' ';
 	p = rp_span_write(nats_put_number(p, bytes), SPAN("\r\n"));
-	p = rp_span_write(rp_span_write(p, headers), m->value);
+	p = nats_output_put(g->conn, rp_span_write(p, headers), buffer, m->value);
 	nats_output_commit(g->conn, rp_span_write(p, SPAN("\r\n")));
 	return true;
 }
@@ -691,12 +692,12 @@ static void pull_on_sent(struct nats_pull *pull)
 
 /* Gives a message to the oldest request that can take it. Returns false if there is none. */
 static bool deliver(struct nats_group *g, const struct ack_subject *a, uint64_t id,
-	uint64_t pending, const struct rp_message *m)
+	uint64_t pending, const struct rp_message *m, struct rp_buffer *buffer)
 {
 	while (!rp_list_empty(&g->pulls)) {
 		struct nats_pull *pull = pull_of(g->pulls.next);
 
-		if (pull->inbox && send_message(pull, a, id, pending, m)) {
+		if (pull->inbox && send_message(pull, a, id, pending, m, buffer)) {
 			g->sequence++;
 			g->last_id = id;
 			g->conn->unacked++;
@@ -764,7 +765,7 @@ static uint32_t on_deliver(
 		struct rp_message m = rp_batch_take(&batch);
 		uint64_t pending = (uint64_t)d->remaining + d->count - 1 - i;
 
-		if (!deliver(g, &subject, d->first_id + i, pending, &m))
+		if (!deliver(g, &subject, d->first_id + i, pending, &m, d->buffer))
 			give_back(g, d->first_id + i);
 	}
 	nats->in_callback = false;

@@ -11,13 +11,6 @@
 /* At this backlog, which few publishers cannot cause, announcements and large messages wait. */
 #define JAMMED_BYTES (16u << 20)
 
-/* Consecutive records for one shard of this node. */
-struct rp_nats_block {
-	struct rp_list link;
-	size_t head, tail, capacity;
-	uint8_t data[];
-};
-
 static uint32_t first_hash(uint32_t shard, uint32_t shards)
 {
 	return (uint32_t)((((uint64_t)shard << 32) + shards - 1) / shards);
@@ -33,7 +26,7 @@ static _Atomic uint64_t *backlog_of(const struct rp_nats *nats, unsigned shard)
 static void block_free(struct rp_nats *nats, unsigned shard, struct rp_nats_block *b)
 {
 	*backlog_of(nats, shard) -= b->capacity;
-	free(b);
+	rp_nats_block_free(b);
 }
 
 void rp_nats_on_block(struct rp_nats *nats, struct rp_nats_block *block)
@@ -75,6 +68,24 @@ static uint8_t *block_append(struct rp_nats *nats, unsigned shard, size_t bytes)
 	return b->data + b->tail - bytes;
 }
 
+/* Opens a block for one record whose payload stays in its buffer. Returns space for the rest. */
+static uint8_t *block_share(
+	struct rp_nats *nats, unsigned shard, size_t bytes, const struct nats_message *m)
+{
+	struct rp_nats_block *b = nats_alloc(sizeof(*b) + bytes - m->payload.length);
+
+	if (nats->relay.open[shard])
+		block_post(nats, shard);
+	*b = (struct rp_nats_block){.tail = bytes,
+		.capacity = bytes,
+		.buffer = rp_buffer_get(m->buffer),
+		.payload = m->payload.data};
+	nats->relay.open[shard] = b;
+	nats->relay.open_shards |= 1u << shard;
+	*backlog_of(nats, shard) += bytes;
+	return b->data;
+}
+
 bool nats_relay_flush(struct rp_nats *nats)
 {
 	bool any = nats->relay.open_shards != 0;
@@ -103,13 +114,21 @@ static void record_prepare(
 	nats->budget -= 32 + r->bytes / 4;
 }
 
-static void record_write(uint8_t *p, const struct nats_record *r, const struct nats_message *m)
+static bool is_shared(const struct nats_message *m)
+{
+	return m && nats_shares(m->buffer, m->payload);
+}
+
+static void record_write(
+	uint8_t *p, const struct nats_record *r, const struct nats_message *m, bool with_payload)
 {
 	memcpy(p, r, sizeof(*r));
 	if (!m)
 		return;
 	p = rp_span_write(rp_span_write(p + sizeof(*r), m->subject), m->reply);
-	rp_span_write(rp_span_write(rp_span_write(p, m->queue), m->headers), m->payload);
+	p = rp_span_write(rp_span_write(p, m->queue), m->headers);
+	if (with_payload)
+		rp_span_write(p, m->payload);
 }
 
 static size_t header_bytes_of(const struct nats_record *r)
@@ -125,7 +144,7 @@ static struct nats_message parts_of(const struct nats_record *r)
 	m.queue = (struct rp_span){m.reply.data + m.reply.length, r->queue_bytes};
 	m.headers = (struct rp_span){m.queue.data + m.queue.length, header_bytes_of(r)};
 	m.payload.data = m.headers.data + m.headers.length;
-	m.payload.length = (size_t)((const uint8_t *)r + r->bytes - m.payload.data);
+	m.payload.length = r->bytes - (size_t)(m.payload.data - (const uint8_t *)r);
 	return m;
 }
 
@@ -136,8 +155,10 @@ static void to_shard(struct rp_nats *nats, unsigned shard, const struct nats_rec
 {
 	if (r->type == RECORD_MESSAGE && *backlog_of(nats, shard) > nats_backlog_bytes_max(nats))
 		nats->counters.core_dropped++;
+	else if (is_shared(m))
+		record_write(block_share(nats, shard, r->bytes, m), r, m, false);
 	else
-		record_write(block_append(nats, shard, r->bytes), r, m);
+		record_write(block_append(nats, shard, r->bytes), r, m, true);
 }
 
 static void to_all_shards(
@@ -159,17 +180,20 @@ static uint64_t peer_backlog(struct rp_nats *nats, struct nats_peer *peer)
 static void stream_append(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
 	const struct nats_message *m)
 {
+	const struct rp_nats_mesh *mesh = nats->config.mesh;
+	bool shares = is_shared(m) && mesh->send_shared;
 	uint8_t *p = NULL;
 
 	record_prepare(nats, r, m);
 	if (peer_backlog(nats, peer) <= nats_backlog_bytes_max(nats) || r->type != RECORD_MESSAGE)
-		p = nats->config.mesh->send(
-			nats->config.mesh_ctx, peer->node.key, r->from, r->bytes);
+		p = shares ? mesh->send_shared(nats->config.mesh_ctx, peer->node.key, r->from,
+				     r->bytes - (uint32_t)m->payload.length, m->buffer, m->payload)
+			   : mesh->send(nats->config.mesh_ctx, peer->node.key, r->from, r->bytes);
 	if (!p) {
 		nats->counters.core_dropped += r->type == RECORD_MESSAGE;
 		return;
 	}
-	record_write(p, r, m);
+	record_write(p, r, m, !shares);
 	peer->backlog_bytes += r->bytes;
 }
 
@@ -288,6 +312,8 @@ const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_mess
 		if (b->head < b->tail) {
 			b->head += r->bytes;
 			*m = parts_of(r);
+			m->buffer = b->buffer;
+			m->payload.data = b->buffer ? b->payload : m->payload.data;
 			return r;
 		}
 		rp_list_remove(&b->link);
@@ -338,7 +364,8 @@ static void relay_message(
 			&(struct nats_record){.type = RECORD_SLOW, .id = r->message.conn}, NULL);
 }
 
-bool rp_nats_on_frame(struct rp_nats *nats, uint64_t node, struct rp_span frame)
+bool rp_nats_on_frame(
+	struct rp_nats *nats, uint64_t node, struct rp_span frame, struct rp_buffer *buffer)
 {
 	const struct nats_record *received = (const void *)frame.data;
 	struct nats_message m;
@@ -349,6 +376,7 @@ bool rp_nats_on_frame(struct rp_nats *nats, uint64_t node, struct rp_span frame)
 	r = *received;
 	r.node = node;
 	m = parts_of(received);
+	m.buffer = buffer;
 	if (r.type == RECORD_MESSAGE) {
 		relay_message(nats, &r, &m);
 		return true;

@@ -9,6 +9,15 @@ static struct nats_request *request_of(struct rp_operation *op)
 	return RP_CONTAINER_OF(op, struct nats_request, op);
 }
 
+/* Frees a request with the body that a deferred request has kept. */
+static void request_release(struct nats_request *r)
+{
+	if (r->body)
+		rp_buffer_put(r->command.buffer);
+	free(r->body);
+	free(r);
+}
+
 static void request_free(struct nats_request *r)
 {
 	struct rp_nats_conn *conn = r->conn;
@@ -17,8 +26,7 @@ static void request_free(struct nats_request *r)
 	conn->requests--;
 	conn->request_bytes -= r->charged_bytes;
 	nats_charge(conn, -(int64_t)r->charged_bytes);
-	free(r->body);
-	free(r);
+	request_release(r);
 	nats_resume(conn);
 }
 
@@ -45,6 +53,7 @@ static bool offer(struct nats_request *r)
 		.type = c->type,
 		.name = c->queue,
 		.hash = c->hash,
+		.buffer = c->buffer,
 	};
 
 	rp_list_push_back(&nats->requests, &r->link);
@@ -96,10 +105,16 @@ void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 
 	if (!nats->in_callback && rp_list_empty(&nats->deferred) && offer(r))
 		return;
+	body_bytes -= c->buffer ? c->rest.length : 0;
 	r->body = nats_alloc(body_bytes + 1);
-	rp_span_write(rp_span_write(r->body, c->head), c->rest);
 	r->command.head = (struct rp_span){r->body, body_bytes};
-	r->command.rest = (struct rp_span){0};
+	rp_span_write(r->body, c->head);
+	if (c->buffer) {
+		rp_buffer_get(c->buffer);
+	} else {
+		rp_span_write(r->body + c->head.length, c->rest);
+		r->command.rest = (struct rp_span){0};
+	}
 	conn->deferred++;
 	rp_list_push_back(&nats->deferred, &r->link);
 }
@@ -143,7 +158,6 @@ void nats_requests_free(struct rp_nats *nats)
 		rp_service_abandon(nats->config.service, &r->op);
 		if (r->command.slot)
 			*r->command.slot = NULL;
-		free(r->body);
-		free(r);
+		request_release(r);
 	}
 }

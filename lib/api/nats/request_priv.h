@@ -13,12 +13,13 @@ struct nats_request;
 /** Receives a command's result, possibly within nats_submit(). The connection may have closed. */
 typedef void nats_done_fn(const struct nats_request *request, const struct rp_queue_result *result);
 
-/** A command. The spans are copied. */
+/** A command. The spans are copied, except a `rest` that lies in `buffer`. */
 struct nats_command {
 	enum rp_queue_command type;
 	struct rp_span queue;
 	uint32_t hash;
 	struct rp_span head, rest; /**< The two parts of the body. */
+	struct rp_buffer *buffer;  /**< See rp_queue_request.buffer. */
 	nats_done_fn *done;	   /**< May be NULL. */
 	/** If set, `*slot` points to the request until its result or nats_request_disown(). */
 	struct nats_request **slot;

@@ -122,12 +122,14 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	struct rp_span reply = m->reply;
 	size_t header_bytes = conn->wants_headers ? m->headers.length : 0;
 	size_t bytes = header_bytes + m->payload.length;
+	size_t copied_bytes = header_bytes + nats_copied_bytes(m->buffer, m->payload);
+	size_t earlier_bytes = nats_output_bytes(conn);
 	uint8_t grant[GRANT_BYTES_MAX], *start, *p;
 
 	if (reply.length > 0 && conn->user != f->from.user)
 		reply = nats_grant_make(conn, &f->from, reply, grant);
-	start = nats_output_reserve(
-		conn, m->subject.length + inbox->sid.length + reply.length + bytes + FRAMING_BYTES);
+	start = nats_output_reserve(conn, m->subject.length + inbox->sid.length + reply.length +
+						  copied_bytes + FRAMING_BYTES);
 	p = header_bytes ? rp_span_write(start, SPAN("HMSG ")) : rp_span_write(start, SPAN("MSG "));
 	p = rp_span_write(p, m->subject);
 	*p++ = ' ';
@@ -143,10 +145,10 @@ static void write_message(struct nats_inbox *inbox, const struct nats_fanout *f)
 	}
 	p = rp_span_write(nats_put_number(p, bytes), SPAN("\r\n"));
 	p = rp_span_write(p, (struct rp_span){m->headers.data, header_bytes});
-	p = rp_span_write(rp_span_write(p, m->payload), SPAN("\r\n"));
-	nats_output_commit(conn, p);
-	conn->routed_bytes += (size_t)(p - start);
-	conn->nats->budget -= 64 + (p - start) / 4;
+	conn->nats->budget -= 64 + (int64_t)((size_t)(p - start) + copied_bytes - header_bytes) / 4;
+	p = nats_output_put(conn, p, m->buffer, m->payload);
+	nats_output_commit(conn, rp_span_write(p, SPAN("\r\n")));
+	conn->routed_bytes += nats_output_bytes(conn) - earlier_bytes;
 }
 
 /* Gives a subscriber that is far behind, but still reads, a chance to catch up. */
@@ -392,19 +394,30 @@ static void report_no_responders(struct rp_nats_conn *conn, const struct nats_me
 		conn, nats_reply_span(&reply), "503\r\nNats-Subject: %.*s", SPAN_ARGS(m->subject));
 }
 
-/* Copies the message of a fan-out that outlasts the publisher's input buffer. */
+/* Keeps the message of a fan-out that outlasts the publisher's input buffer. */
 static void fanout_keep(struct nats_fanout *f)
 {
 	struct nats_message *m = &f->message;
 	struct rp_span *parts[] = {&m->subject, &m->reply, &m->headers, &m->payload};
-	uint8_t *p = f->copy = nats_alloc(
-		m->subject.length + m->reply.length + m->headers.length + m->payload.length);
+	uint8_t *p = f->copy = nats_alloc(m->subject.length + m->reply.length + m->headers.length +
+					  (m->buffer ? 0 : m->payload.length));
 
-	for (size_t i = 0; i < RP_ARRAY_SIZE(parts); i++) {
+	if (m->buffer)
+		rp_buffer_get(m->buffer);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(parts) - (m->buffer != NULL); i++) {
 		p = rp_span_write(p, *parts[i]);
 		parts[i]->data = p - parts[i]->length;
 	}
 	f->walk.subject = m->subject;
+}
+
+static void fanout_release(struct nats_fanout *f)
+{
+	if (!f->copy)
+		return;
+	rp_buffer_put(f->message.buffer);
+	free(f->copy);
+	f->copy = NULL;
 }
 
 /* Continues the fan-out. A small fan-out is always completed, which saves the copy. */
@@ -435,8 +448,7 @@ static void fanout_run(struct rp_nats *nats)
 		nats->counters.core_dropped++;
 	if (f->publisher)
 		nats_route_account(f->publisher);
-	free(f->copy);
-	f->copy = NULL;
+	fanout_release(f);
 	f->publisher = NULL;
 	f->inboxes = f->interests = f->sets = (struct nats_cursor){0};
 	f->open = false;
@@ -674,7 +686,7 @@ void nats_route_free(struct rp_nats *nats)
 	for (; f->groups; f->groups = f->groups->next_group)
 		rp_hmap_remove(&f->groups_by_name, &f->groups->by_name);
 	rp_hmap_free(&f->groups_by_name);
-	free(f->copy);
+	fanout_release(f);
 	while (nats->router.posted_count > 0)
 		free(posted_take(nats));
 	nats_load_free(nats);

@@ -84,6 +84,7 @@ void nats_session_close(struct rp_nats_conn *conn)
 		conn->nats->config.release(conn->nats->config.ctx, conn->tls);
 	conn->tls = NULL;
 	nats_buffer_free(conn, &conn->input);
+	nats_large_free(conn);
 	if (conn->backlog_bytes == 0)
 		nats_buffer_free(conn, &conn->output);
 	rp_list_unlink(&conn->input_work);

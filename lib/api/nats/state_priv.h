@@ -199,7 +199,8 @@ struct nats_reply {
 /** The arguments of PUB or HPUB. */
 struct nats_message {
 	struct rp_span subject, reply, headers, payload;
-	struct rp_span queue; /**< In a record, the name of a queue group. */
+	struct rp_span queue;	  /**< In a record, the name of a queue group. */
+	struct rp_buffer *buffer; /**< Contains a large payload, or is NULL; see nats_shares(). */
 };
 
 /** Names a shard whose backlog a sender has to wait for. */
@@ -313,6 +314,12 @@ struct rp_nats_conn {
 	void *io;
 	struct rp_tls_session *tls;
 	struct nats_buffer input;
+	/** Receives the large payload of the last operation in `input`, and the final line break.
+	 */
+	struct {
+		struct rp_buffer *buffer;
+		struct nats_buffer bytes; /**< The part of the buffer after its headroom. */
+	} large;
 	struct nats_buffer output; /**< The newest output. See nats_output_bytes(). */
 	struct rp_list backlog;	   /**< The older output, in parts of type struct nats_chunk. */
 	size_t backlog_bytes;
@@ -395,6 +402,7 @@ struct nats_batch {
 	struct nats_presence *presence;	  /**< For acks, that of `definition`. */
 	uint32_t count;
 	struct nats_buffer body;
+	struct rp_buffer *buffer;   /**< Contains the payload of a batch of one large message. */
 	struct nats_buffer replies; /**< The used part of each struct nats_reply. */
 };
 
@@ -613,6 +621,18 @@ static inline void nats_charge(struct rp_nats_conn *conn, int64_t bytes)
 {
 	conn->memory_bytes += (uint64_t)bytes;
 	conn->nats->memory_bytes += (uint64_t)bytes;
+}
+
+/** Returns true if a payload travels as a reference to `buffer`, which contains it or is NULL. */
+static inline bool nats_shares(const struct rp_buffer *buffer, struct rp_span payload)
+{
+	return buffer && payload.length > RP_BUFFER_COPY_BYTES_MAX;
+}
+
+/** Returns the number of bytes of a payload that have to be copied. */
+static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp_span payload)
+{
+	return nats_shares(buffer, payload) ? 0 : payload.length;
 }
 
 /** Returns true for a push consumer. */

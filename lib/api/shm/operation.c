@@ -133,8 +133,11 @@ int shm_operation_respond(struct shm_consumer *c, const struct shm_request *requ
 {
 	struct operation *op = operation_next(c->session->poller);
 	struct rp_queue_result result;
-	const struct rp_response response = {
-		.message_id = request->id, .count = count, .batch = batch, .result = &result};
+	const struct rp_response response = {.message_id = request->id,
+		.count = count,
+		.batch = batch,
+		.result = &result,
+		.buffer = denial ? NULL : c->session->large};
 	int rc = rp_subscriber_respond(&c->subscriber, &op->base, &response);
 
 	if (rc < 0 || (!denial && finish_at_once(c->session, request, rc, &result)))

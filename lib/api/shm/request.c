@@ -19,8 +19,6 @@
 #define SUBSCRIBE_INTERVAL_NS RP_NS_PER_MS
 /* The most bytes of a large request that one turn copies, which takes about 30 microseconds. */
 #define LARGE_TURN_BYTES (256u << 10)
-/* A large request's buffer has this space before the body, for the head of the command. */
-#define LARGE_HEADROOM RP_CACHE_LINE
 
 _Static_assert(sizeof(struct shm_message) == sizeof(struct rp_message_header) &&
 		       sizeof(struct shm_attributes) == sizeof(struct rp_attributes_header) &&
@@ -136,18 +134,6 @@ static RP_NOINLINE const char *batch_fault(
 	return fault;
 }
 
-/* Publishes a message from the session's buffer, in which the command's head precedes the batch. */
-static RP_NOINLINE int publish_large(struct shm_session *s, struct shm_command command)
-{
-	uint8_t *body = s->large->data + LARGE_HEADROOM - command.head.length;
-
-	rp_span_write(body, command.head);
-	command.rest = shm_span(body, command.head.length + command.rest.length);
-	command.head = (struct rp_span){0};
-	command.buffer = s->large;
-	return shm_operation_start(s, &command);
-}
-
 static int on_publish(struct shm_session *s, const struct shm_request *r, struct rp_span batch)
 {
 	struct shm_queue *q = r->target < SHM_QUEUES_MAX ? s->queues[r->target] : NULL;
@@ -176,8 +162,9 @@ static int on_publish(struct shm_session *s, const struct shm_request *r, struct
 		.name = name,
 		.hash = q->hash,
 		.head = shm_span(&head, sizeof(head)),
-		.rest = batch};
-	return s->large ? publish_large(s, command) : shm_operation_start(s, &command);
+		.rest = batch,
+		.buffer = s->large};
+	return shm_operation_start(s, &command);
 }
 
 /* ---- Consumers ---- */
@@ -372,12 +359,12 @@ static RP_NOINLINE bool copy_large(
 
 	if (!s->large) {
 		s->large = rp_buffer_new(
-			rp_service_buffers(s->poller->service), LARGE_HEADROOM + bytes);
+			rp_service_buffers(s->poller->service), RP_BUFFER_HEADROOM_BYTES + bytes);
 		s->large_request = *r;
 		s->large_copied_bytes = 0;
 	}
 	part = RP_MIN(bytes - s->large_copied_bytes, LARGE_TURN_BYTES);
-	rp_buffer_fill(s->large, LARGE_HEADROOM + s->large_copied_bytes,
+	rp_buffer_fill(s->large, RP_BUFFER_HEADROOM_BYTES + s->large_copied_bytes,
 		shm_span(body + s->large_copied_bytes, part));
 	s->large_copied_bytes += part;
 	*work += part;
@@ -436,7 +423,7 @@ __attribute__((flatten)) int64_t shm_requests_run(struct shm_session *s, uint64_
 		if (!is_large(&r))
 			body.data = memcpy(s->poller->scratch, at + sizeof(r), body.length);
 		else if (copy_large(s, &r, at + sizeof(r), &work))
-			body.data = s->large->data + LARGE_HEADROOM;
+			body.data = s->large->data + RP_BUFFER_HEADROOM_BYTES;
 		else
 			break;
 		__asm__ volatile("" : : : "memory");

@@ -31,7 +31,7 @@ static struct shm_submitted *submitted_of(struct rp_job *job)
 
 /* Sends a final chunk as the job's result. */
 static __attribute__((flatten)) RP_NOINLINE bool offer_final(
-	struct shm_session *s, uint16_t tag, const uint8_t *chunk)
+	struct shm_session *s, uint16_t tag, const uint8_t *chunk, struct rp_buffer *buffer)
 {
 	const struct rp_message m = rp_message_read(chunk);
 	const struct rp_span nul = shm_span("", 1),
@@ -43,18 +43,19 @@ static __attribute__((flatten)) RP_NOINLINE bool offer_final(
 		.count = (uint32_t)parts[0].length + 1};
 
 	return shm_outbox_offer(
-		s, &s->inbox_waiter, event, parts, failed ? RP_ARRAY_SIZE(parts) : 1, NULL);
+		s, &s->inbox_waiter, event, parts, failed ? RP_ARRAY_SIZE(parts) : 1, buffer);
 }
 
 /* Sends a chunk from the etcd API, without the bytes that follow the body. */
-static RP_NOINLINE bool offer_encoded(struct shm_session *s, uint16_t tag, const uint8_t *chunk)
+static RP_NOINLINE bool offer_encoded(
+	struct shm_session *s, uint16_t tag, const uint8_t *chunk, struct rp_buffer *buffer)
 {
 	const struct rp_message m = rp_message_read(chunk);
 	const struct shm_message head = {.value_bytes = (uint32_t)rp_message_body(&m).length};
 	const struct rp_span parts[] = {shm_span(&head, sizeof(head)), rp_message_body(&m)};
 
 	return shm_outbox_offer(s, &s->inbox_waiter,
-		(struct shm_event){.type = SHM_OUTPUT, .tag = tag, .count = 1}, parts, 2, NULL);
+		(struct shm_event){.type = SHM_OUTPUT, .tag = tag, .count = 1}, parts, 2, buffer);
 }
 
 /* Sends one event with chunks from the start of a delivery. Returns the number of chunks sent. */
@@ -71,11 +72,12 @@ static uint32_t offer_chunks(struct shm_session *s, uint16_t tag, const struct r
 		part.length += rp_message_bytes(at);
 	}
 	if (event.count > 0)
-		return shm_outbox_offer(s, &s->inbox_waiter, event, &part, 1, NULL) ? event.count
-										    : 0;
+		return shm_outbox_offer(s, &s->inbox_waiter, event, &part, 1, d->buffer)
+			       ? event.count
+			       : 0;
 	return rp_message_read(part.data).flags & RP_MESSAGE_FINAL
-		       ? offer_final(s, tag, part.data)
-		       : offer_encoded(s, tag, part.data);
+		       ? offer_final(s, tag, part.data, d->buffer)
+		       : offer_encoded(s, tag, part.data, d->buffer);
 }
 
 /* Offers the chunks of a delivery that follow the first `taken`. Returns the new number taken. */
@@ -220,6 +222,7 @@ static int submit(struct shm_session *s, uint16_t tag, struct rp_job_request *r)
 	memcpy(j->queue, r->queue.data, r->queue.length);
 	s->jobs[tag] = j;
 	s->job_count++;
+	r->buffer = s->large;
 	if (rp_inbox_submit(&s->inbox, &j->job, r) == 0)
 		return 0;
 	submitted_free(s, j);

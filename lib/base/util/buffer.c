@@ -311,3 +311,49 @@ struct rp_buffer *rp_buffer_share(
 	bytes->data = memcpy(b->data, bytes->data, bytes->length);
 	return b;
 }
+
+static bool is_exclusive(const struct rp_buffer *b)
+{
+	return atomic_load_explicit(&b->references, memory_order_acquire) == 1;
+}
+
+bool rp_buffer_prepend(struct rp_buffer *b, struct rp_span head, struct rp_span *rest)
+{
+	if (!rp_buffer_contains(b, *rest) || (size_t)(rest->data - b->data) < head.length ||
+		!is_exclusive(b))
+		return false;
+	*rest = (struct rp_span){
+		memmove(b->data + (rest->data - b->data) - head.length, head.data, head.length),
+		head.length + rest->length};
+	atomic_store_explicit(&b->checksum, 0, memory_order_relaxed);
+	return true;
+}
+
+struct rp_buffer *rp_buffer_join(struct rp_buffer_pool *pool, struct rp_buffer *source,
+	struct rp_span head, struct rp_span *rest)
+{
+	struct rp_buffer *b;
+
+	if (rest->length == 0) {
+		*rest = head;
+		head.length = 0;
+	}
+	if (head.length > 0 ? rp_buffer_prepend(source, head, rest)
+			    : rp_buffer_contains(source, *rest))
+		return rp_buffer_get(source);
+	b = rp_buffer_new(pool, head.length + rest->length);
+	if (head.length > 0)
+		memcpy(b->data, head.data, head.length);
+	memcpy(b->data + head.length, rest->data, rest->length);
+	*rest = (struct rp_span){b->data, head.length + rest->length};
+	return b;
+}
+
+void rp_buffer_adopt(struct rp_buffer_pool *pool, struct rp_buffer *b)
+{
+	if (!pool || !b || b->pool || !is_exclusive(b))
+		return;
+	b->pool = pool;
+	pool->stats.in_use++;
+	pool->stats.in_use_bytes += b->size;
+}

@@ -21,6 +21,10 @@
 
 /** A message of at least this size travels in a buffer. Smaller messages are copied. */
 #define RP_BUFFER_BYTES_MIN 16384u
+/** A shard copies at most this much of one message at once, which takes a few microseconds. */
+#define RP_BUFFER_COPY_BYTES_MAX (128u << 10)
+/** The space that a protocol leaves before a payload, for rp_buffer_prepend(). */
+#define RP_BUFFER_HEADROOM_BYTES 1024u
 /** A region is contiguous for devices between the addresses that are multiples of this size. */
 #define RP_BUFFER_DEVICE_PAGE_BYTES (2u << 20)
 
@@ -130,6 +134,31 @@ static inline bool rp_buffer_contains(const struct rp_buffer *b, struct rp_span 
  */
 struct rp_buffer *rp_buffer_share(
 	struct rp_buffer_pool *pool, struct rp_buffer *source, struct rp_span *bytes);
+
+/**
+ * Overwrites the bytes before `*rest` with `head`, and extends `*rest` to include them.
+ *
+ * @param b The buffer in which `*rest` may lie, or NULL. The bytes before `*rest` must be unused.
+ * @return False, without a change, if the space is lacking or the buffer has a second reference.
+ */
+bool rp_buffer_prepend(struct rp_buffer *b, struct rp_span head, struct rp_span *rest);
+
+/**
+ * Returns a reference to a buffer in which `head` and `*rest` are one piece. That buffer is
+ * `source` if one part is empty or rp_buffer_prepend() succeeds, and otherwise a copy.
+ *
+ * @param pool Supplies the buffer for a copy; see rp_buffer_new().
+ * @param rest Updated to the whole piece.
+ */
+struct rp_buffer *rp_buffer_join(struct rp_buffer_pool *pool, struct rp_buffer *source,
+	struct rp_span head, struct rp_span *rest);
+
+/**
+ * Makes a pool the owner of a buffer that has no pool and one reference. The pool gives the memory
+ * back in small steps, whereas free() takes milliseconds for a very large block. Any other buffer
+ * is ignored. Only the pool's thread may call this function, and both arguments may be NULL.
+ */
+void rp_buffer_adopt(struct rp_buffer_pool *pool, struct rp_buffer *b);
 
 /**
  * Finds the address at which a device can read a part of a buffer, and notes that a device will.

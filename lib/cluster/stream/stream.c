@@ -61,7 +61,8 @@ struct byte_queue {
 struct large_record {
 	struct rp_list link;
 	uint32_t hash;
-	uint32_t head_bytes;	  /* The size of `head`, or 0 once the head has been sent. */
+	uint32_t head_bytes;	  /* The number of bytes of `head` that have not been sent. */
+	uint32_t head_offset;	  /* The position of those bytes. */
 	uint32_t memory_bytes;	  /* The record's part of stream_peer.buffer_bytes. */
 	struct rp_buffer *buffer; /* Contains `rest`. */
 	struct rp_span rest;	  /* The bytes that have not been sent. */
@@ -678,7 +679,6 @@ uint8_t *rp_stream_send_shared(struct rp_streams *ss, uint64_t node, uint32_t ha
 {
 	struct stream *s = stream_for_send(ss, node, hash);
 
-	RP_ASSERT(head_bytes <= RP_STREAM_HEAD_BYTES_MAX);
 	return s ? large_add(s, hash, head_bytes, buffer, rest) : NULL;
 }
 
@@ -976,18 +976,21 @@ static void large_finish(struct stream *s, struct large_record *r)
 static bool send_large(struct stream *s)
 {
 	struct large_record *r = large_of(s->large.records.next);
-	size_t wanted = r->head_bytes + r->rest.length;
-	uint32_t bytes = payload_bytes(s, wanted), rest_bytes = bytes - r->head_bytes;
+	bool is_head_alone = r->head_bytes > SIZE_BYTES + RP_STREAM_HEAD_BYTES_MAX;
+	size_t wanted = r->head_bytes + (is_head_alone ? 0 : r->rest.length);
+	uint32_t bytes = payload_bytes(s, wanted);
+	uint32_t head_bytes = RP_MIN(bytes, r->head_bytes), rest_bytes = bytes - head_bytes;
 
 	if (bytes < RP_MIN(wanted, (size_t)RP_FRAME_CHUNK_BYTES) ||
 		!send_payload(s, RP_FRAME_LARGE,
-			(struct payload){
-				{r->head, r->head_bytes}, {r->rest.data, rest_bytes}, r->buffer}))
+			(struct payload){{r->head + r->head_offset, head_bytes},
+				{r->rest.data, rest_bytes}, is_head_alone ? NULL : r->buffer}))
 		return false;
 	s->large.bytes -= bytes;
-	r->head_bytes = 0;
+	r->head_bytes -= head_bytes;
+	r->head_offset += head_bytes;
 	r->rest = (struct rp_span){r->rest.data + rest_bytes, r->rest.length - rest_bytes};
-	if (r->rest.length == 0)
+	if (r->head_bytes + r->rest.length == 0)
 		large_finish(s, r);
 	return true;
 }

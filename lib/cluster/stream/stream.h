@@ -38,7 +38,7 @@ struct rp_streams;
 #define RP_STREAM_VERSION_MAX 3
 /** rp_stream_send() treats a record of this size as large. No batch of small messages is. */
 #define RP_STREAM_LARGE_BYTES (80u << 10)
-/** The largest head of a record in rp_stream_send_shared(). */
+/** A larger head of a record in rp_stream_send_shared() takes frames of its own. */
 #define RP_STREAM_HEAD_BYTES_MAX 400
 
 /** The smallest window. A receiver returns credit long before a sender has used this much. */

@@ -7,6 +7,7 @@
 #include <rte_mbuf.h>
 
 #include <base/util/assert.h>
+#include <model/nats_mesh.h>
 #include <node/ring/message.h>
 
 const char *rp_ring_msg_type_name(enum rp_ring_msg_type type)
@@ -74,6 +75,16 @@ void rp_ring_bytes_free(struct rp_ring_bytes *bytes)
 	free(bytes);
 }
 
+static RP_NOINLINE struct rp_ring_bytes *large_command_bytes(
+	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
+{
+	struct rp_buffer *buffer = rp_buffer_join(NULL, request->buffer, head, &rest);
+	struct rp_ring_bytes *bytes = rp_ring_bytes_share(request->name, buffer, rest);
+
+	rp_buffer_put(buffer);
+	return bytes;
+}
+
 void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *request,
 	struct rp_span head, struct rp_span rest)
 {
@@ -83,9 +94,8 @@ void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *r
 				: RP_RING_MSG_COMMAND,
 		.name_length = (uint16_t)request->name.length,
 		.hash = request->hash,
-		.bytes = request->buffer
-				 ? rp_ring_bytes_share(request->name, request->buffer,
-					   head.length ? head : rest)
+		.bytes = request->buffer || head.length + rest.length > RP_BUFFER_COPY_BYTES_MAX
+				 ? large_command_bytes(request, head, rest)
 				 : rp_ring_bytes_join(
 					   (struct rp_span[]){request->name, head, rest}, 3),
 		.command = {.token = request->token,
@@ -131,7 +141,7 @@ void rp_ring_msg_free(const struct rp_ring_msg *m)
 {
 	rp_ring_bytes_free(m->bytes);
 	if (m->type == RP_RING_MSG_NATS)
-		free(m->nats);
+		rp_nats_block_free(m->nats);
 	if (m->type != RP_RING_MSG_PACKETS_IN && m->type != RP_RING_MSG_PACKETS_OUT) {
 		if (m->mbuf)
 			rte_pktmbuf_free(m->mbuf);

@@ -301,6 +301,7 @@ static void on_command(struct rp_engine *e, uint64_t sender, const struct rp_rin
 		.buffer = m->bytes->buffer,
 	};
 
+	rp_buffer_adopt(e->buffers, request.buffer);
 	rp_queue_submit(e->queues, &request, body, (struct rp_span){0}, e->now_ns);
 }
 

@@ -258,7 +258,7 @@ void engine_on_fallback_out_done(struct rp_engine *e, const struct rp_ring_msg *
 void engine_nats_block(struct rp_engine *e, const struct rp_ring_msg *m);
 
 /** Implements rp_queue_ops.nats_frame. `ctx` is the engine. */
-bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents);
+bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents, struct rp_buffer *buffer);
 
 /** Implements rp_queue_ops.exhausted. `ctx` is the engine. */
 void engine_nats_exhausted(

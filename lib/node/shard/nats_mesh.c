@@ -32,11 +32,11 @@ void engine_nats_block(struct rp_engine *e, const struct rp_ring_msg *m)
 		rp_ring_msg_free(m);
 }
 
-bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents)
+bool engine_nats_frame(void *ctx, uint64_t node, struct rp_span contents, struct rp_buffer *buffer)
 {
 	struct rp_engine *e = ctx;
 
-	return !e->nats || e->nats_ops->frame(e->nats, node, contents);
+	return !e->nats || e->nats_ops->frame(e->nats, node, contents, buffer);
 }
 
 void engine_nats_exhausted(
@@ -61,6 +61,17 @@ static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t byte
 	return p ? (uint8_t *)memcpy(p, &header, sizeof(header)) + sizeof(header) : NULL;
 }
 
+static uint8_t *mesh_send_shared(void *ctx, uint64_t node, uint32_t hash, uint32_t head_bytes,
+	struct rp_buffer *buffer, struct rp_span rest)
+{
+	const struct frame_header header = {
+		(uint32_t)(sizeof(header) + head_bytes + rest.length), FRAME_NATS};
+	uint8_t *p = engine_stream_send_shared(
+		ctx, node, hash, (uint32_t)sizeof(header) + head_bytes, buffer, rest);
+
+	return p ? (uint8_t *)memcpy(p, &header, sizeof(header)) + sizeof(header) : NULL;
+}
+
 static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 {
 	const struct engine_rules *rules = ((struct rp_engine *)ctx)->rules;
@@ -77,4 +88,5 @@ const struct rp_nats_mesh rp_engine_nats_mesh = {
 	.send = mesh_send,
 	.congested = engine_stream_congested,
 	.isolated = mesh_isolated,
+	.send_shared = mesh_send_shared,
 };

@@ -12,6 +12,14 @@ foreach mode : dep_libraft.found() ? ['broadcast', 'raft'] : ['broadcast']
 		args: [files('slices.py'), meson.project_build_root() / 'app', mode, longest_iteration],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
 endforeach
+# The sanitizers replace memcpy() too.
+if dep_libraft.found() and get_option('b_sanitize') == 'none'
+	counted_copies = shared_module('counted_copies', 'longest_iteration.c',
+		c_args: ['-DCOUNT_COPIES', '-fno-builtin', '-U_FORTIFY_SOURCE'])
+	test('integration/limits/large_pauses', find_program('/usr/bin/python3', 'python3'),
+		args: [files('large_pauses.py'), meson.project_build_root() / 'app', counted_copies],
+		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], suite: 'integration', timeout: 600)
+endif
 test('integration/limits/collisions', find_program('/usr/bin/python3', 'python3'),
 	args: [files('collisions.py'), meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)

@@ -571,10 +571,10 @@ def limits():
             sock.close()
 
         # Unfinished messages exhaust the memory, and so does output that nobody reads.
-        held = [Client(node.nats, source=f"127.0.0.{6 + i % 2}") for i in range(10)]
+        held = [Client(node.nats, source=f"127.0.0.{6 + i % 2}") for i in range(11)]
         for client in held:
             with contextlib.suppress(OSError):
-                client.send(b"PUB s.k 1500000\r\n" + bytes(1400000))
+                client.send(b"PUB s.k 1570000\r\n" + bytes(1400000))
         wait_until("a connection is closed for its memory", WAIT_S, lambda: stat(node, "nats_slow_clients") > 0)
         for client in held:
             client.close()

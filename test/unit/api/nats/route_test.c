@@ -13,6 +13,7 @@
 
 #include <api/nats/output_priv.h>
 #include <base/util/log.h>
+#include <service/channel.h>
 
 #include <cmocka.h>
 
@@ -102,7 +103,7 @@ static void pass_frames(struct shard *s, unsigned node)
 		struct rp_span frame = nats_buffer_span(b);
 
 		frame.length = ((const struct nats_record *)frame.data)->bytes;
-		assert_true(rp_nats_on_frame(entry_of(s, node)->nats, s->node + 1, frame));
+		assert_true(rp_nats_on_frame(entry_of(s, node)->nats, s->node + 1, frame, NULL));
 		nats_buffer_consume(b, frame.length);
 	}
 }
@@ -144,6 +145,9 @@ static void set_reachable(unsigned a, unsigned b, bool reachable)
 	}
 }
 
+/* The listeners only ask this service for buffers. */
+static struct rp_service *service;
+
 static int setup(void **state)
 {
 	static const struct rp_nats_mesh mesh = {
@@ -153,6 +157,7 @@ static int setup(void **state)
 		.connections_max = CLIENTS,
 		.connections_per_address_max = CLIENTS};
 
+	service = rp_service_create(&(struct rp_service_config){0});
 	rights = rp_rights_copy((struct rp_rights){.root = true, .loopback = true}, "");
 	for (unsigned i = 0; i < SHARDS; i++) {
 		unsigned node = (i >= first_shard[1]) + (i >= first_shard[2]);
@@ -165,6 +170,7 @@ static int setup(void **state)
 							.mesh = &mesh,
 							.mesh_ctx = &shards[i],
 							.node = &nodes[node],
+							.service = service,
 							.uuid_seed = i},
 			now_ns);
 		rp_nats_configure(shards[i].nats, &settings);
@@ -198,6 +204,7 @@ static int teardown(void **state)
 		assert_memory_equal((void *)n->loads, (const void *)no_loads, sizeof(no_loads));
 	}
 	rp_rights_unref(rights);
+	rp_service_destroy(service);
 	return 0;
 }
 
@@ -549,10 +556,10 @@ static void a_malformed_record_is_refused(void **state)
 	bad[6].text[3] = '\n';
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++)
 		assert_false(rp_nats_on_frame(
-			shards[0].nats, 2, (struct rp_span){(void *)&bad[i], sizeof(good)}));
-	assert_false(rp_nats_on_frame(shards[0].nats, 2, (struct rp_span){(void *)&good, 1}));
-	assert_true(
-		rp_nats_on_frame(shards[0].nats, 2, (struct rp_span){(void *)&good, sizeof(good)}));
+			shards[0].nats, 2, (struct rp_span){(void *)&bad[i], sizeof(good)}, NULL));
+	assert_false(rp_nats_on_frame(shards[0].nats, 2, (struct rp_span){(void *)&good, 1}, NULL));
+	assert_true(rp_nats_on_frame(
+		shards[0].nats, 2, (struct rp_span){(void *)&good, sizeof(good)}, NULL));
 	settle();
 }
 

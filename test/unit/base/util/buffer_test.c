@@ -180,9 +180,42 @@ static void a_fill_copies_every_length_to_every_offset(void **state)
 	rp_buffer_pool_destroy(pool);
 }
 
+static void only_an_exclusive_buffer_gets_a_head(void **state)
+{
+	struct rp_buffer *b = rp_buffer_new(NULL, 8), *first, *second;
+	const struct rp_span body = {memcpy(b->data + 4, "body", 4), 4};
+	struct rp_span one = body, other = body;
+
+	assert_false(rp_buffer_prepend(b, (struct rp_span){(const uint8_t *)"large", 5}, &one));
+	first = rp_buffer_join(NULL, b, (struct rp_span){(const uint8_t *)"one ", 4}, &one);
+	second = rp_buffer_join(NULL, b, (struct rp_span){(const uint8_t *)"two ", 4}, &other);
+	assert_true(first == b && second != b && one.length == 8 && other.length == 8);
+	assert_memory_equal(one.data, "one body", 8);
+	assert_memory_equal(other.data, "two body", 8);
+	rp_buffer_put(first);
+	rp_buffer_put(second);
+	rp_buffer_put(b);
+}
+
+static void an_adopted_buffer_returns_to_its_pool(void **state)
+{
+	struct rp_buffer_pool *owner = rp_buffer_pool_create(NULL);
+	struct rp_buffer *b = rp_buffer_new(NULL, 1u << 20);
+	struct rp_buffer_stats stats;
+
+	rp_buffer_adopt(owner, b);
+	rp_buffer_adopt(owner, b);
+	rp_buffer_put(b);
+	rp_buffer_pool_stats(owner, &stats);
+	assert_true(stats.in_use == 0 && stats.in_use_bytes == 0 && stats.cached_bytes > 1u << 20);
+	rp_buffer_pool_destroy(owner);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(only_an_exclusive_buffer_gets_a_head),
+		cmocka_unit_test(an_adopted_buffer_returns_to_its_pool),
 		cmocka_unit_test(the_last_reference_returns_a_buffer_for_reuse),
 		cmocka_unit_test(unused_memory_leaves_in_bounded_steps),
 		cmocka_unit_test(a_small_part_does_not_pin_its_buffer),
