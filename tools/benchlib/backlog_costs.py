@@ -90,7 +90,8 @@ def interleaved(args):
     """Publishes to all queues in turn while one node is down, refills that node, and consumes from all queues in turn."""
     names, rounds, batch = [f'Q{i}' for i in range(QUEUES)], 200 if args.smoke else 1000, 20
     sent = QUEUES * rounds * KIB
-    with bulk.make_cluster(args.build / 'app', 3, max(sent // 6, 8 * MIB), election_timeout=1000, stop={'grace_ms': 0}) as c:
+    with bulk.make_cluster(args.build / 'app', 3, max(sent // 6, 8 * MIB), election_timeout=1000, stop={'grace_ms': 0},
+                           queues={'rebalance_s': 0}) as c:
         c.join()
         client = bulk.Client(c.nodes[0])
         for name in names:
