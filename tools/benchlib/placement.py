@@ -5,6 +5,7 @@ One NATS client at the dispatcher publishes 100 bytes, waits for the confirmatio
 measurement starts ten seconds after the fault, and the client keeps publishing meanwhile. A slow disk takes 100 ms longer
 for each sync. The files are in the folder that TMPDIR selects, except that each node has a tmpfs when a disk becomes full.
 """
+import json
 import statistics
 import sys
 import time
@@ -61,4 +62,6 @@ def run(args):
     lines = [__doc__.split('\n\n')[1].strip(), '',
              '| disk | median publish before, µs | in the first two seconds | after ten seconds | publishes refused |', '|---|---|---|---|---|']
     lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |' for name in names]
-    return found.finish('placement', 'A slow or full follower', lines, [t for t in TARGETS if t.name in names])
+    options = {o['name']: o['value'] for o in json.loads((args.build / 'meson-info/intro-buildoptions.json').read_text())}
+    return found.finish('placement', 'A slow or full follower', lines, [t for t in TARGETS if t.name in names],
+                        [('optimization', f"-O{options['optimization']}")])
