@@ -111,7 +111,7 @@ def main():
         folder = pathlib.Path(name)
         for file, text in programs:
             (folder / file).write_text(text)
-        # The tutorial has fixed node ids, so parallel runs need separate DPDK runtime directories.
+        # The tutorial's node ids are the same in every run, so parallel runs need separate DPDK runtime directories.
         env["RUNTIME_DIRECTORY"] = name
         shell = subprocess.Popen(["unshare", "-n", "bash"], stdin=subprocess.PIPE, text=True, cwd=folder, env=env,
                                  start_new_session=True)
