@@ -96,7 +96,7 @@ static void check_raft(const struct rp_stop_cluster *c, struct rp_stop_reasons *
 		voters += m->is_voter;
 		if (m->node == c->self)
 			votes = m->is_voter;
-		else if (m->is_voter && stays(c, m->node))
+		else if (m->is_voter && !m->is_log_full && stays(c, m->node))
 			remaining++;
 		else if (m->is_voter)
 			missing = m;
@@ -109,6 +109,7 @@ static void check_raft(const struct rp_stop_cluster *c, struct rp_stop_reasons *
 			remaining, voters, RP_NODE_TEXT(missing->node),
 			!missing->is_reachable
 				? "is unreachable; start that node, or remove the member"
+			: missing->is_log_full ? "has a full disk; free space on that node"
 			: earlier_intent(c, missing->node) == RP_STOP_DRAIN
 				? "is draining; restart or undrain that node first"
 				: "is stopping; wait until that node has restarted");

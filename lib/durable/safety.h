@@ -33,6 +33,7 @@ struct rp_stop_cluster {
 	struct rp_stop_member {
 		uint64_t node;
 		bool is_voter, is_reachable;
+		bool is_log_full; /**< The member cannot store entries, and so helps no commit. */
 	} members[RP_RAFT_MEMBERS_MAX];
 };
 

@@ -160,6 +160,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	append_text(out, size, &n, "host", r->host);
 	append_text(out, size, &n, "nats", r->nats);
 	append_text(out, size, &n, "draining", r->draining ? "1" : "");
+	append_text(out, size, &n, "log_full", r->log_full ? "1" : "");
 	append_text(out, size, &n, "version", RP_VERSION);
 	return n < (int)size ? n : -ENOSPC;
 }
@@ -195,6 +196,8 @@ static void take_field(struct rp_node_record *r, const char *field, char *value)
 		snprintf(r->nats, sizeof(r->nats), "%s", value);
 	else if (!strcmp(field, "draining"))
 		r->draining = value[0] == '1';
+	else if (!strcmp(field, "log_full"))
+		r->log_full = value[0] == '1';
 	else if (!strcmp(field, "version"))
 		snprintf(r->version, sizeof(r->version), "%s", value);
 }

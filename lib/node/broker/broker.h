@@ -235,6 +235,9 @@ void rp_broker_set_names(
 /** Sets the draining flag in this node's record, from which the peers display the state. */
 void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_now now);
 
+/** Sets the flag log_full in this node's record, which reaches the peers without Raft. */
+void rp_broker_set_log_full(struct rp_broker *b, bool is_full, struct rp_repl_now now);
+
 /** Writes this node's record again, in case another node with the same id has replaced it. */
 void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now);
 

@@ -126,6 +126,13 @@ void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_n
 	broker_write_self(b);
 }
 
+void rp_broker_set_log_full(struct rp_broker *b, bool is_full, struct rp_repl_now now)
+{
+	b->now = now;
+	b->self.log_full = is_full;
+	broker_write_self(b);
+}
+
 void rp_broker_restore_self(struct rp_broker *b, struct rp_repl_now now)
 {
 	b->now = now;

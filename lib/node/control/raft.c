@@ -82,7 +82,11 @@ static void on_disk(void *ctx, uint32_t events)
 			failure_log(h, "log", log.status);
 		else if (log.status == 0 && h->disk_full)
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the disk has space again");
-		h->disk_full = log.status == -ENOSPC;
+		if (h->disk_full != (log.status == -ENOSPC)) {
+			h->disk_full = !h->disk_full;
+			rp_broker_set_log_full(h->ctl->broker, h->disk_full, control_now(h->ctl));
+			control_kick(h->ctl);
+		}
 		rp_raft_written(h->raft, log.status, now_ns);
 	}
 	if (snapshot.done && snapshot.status != 0 &&

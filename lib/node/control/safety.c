@@ -61,6 +61,7 @@ static void observe(struct safety_host *h)
 	struct rp_stop_cluster *c = &h->cluster;
 	struct rp_raft *raft = ctl->raft.host->raft;
 	struct rp_raft_server server;
+	struct rp_node_record record;
 
 	if (ctl->stop.state >= CONTROL_STOP_CLOSING)
 		return;
@@ -68,7 +69,8 @@ static void observe(struct safety_host *h)
 	c->member_count = 0;
 	for (uint32_t i = 0; i < RP_RAFT_MEMBERS_MAX && rp_raft_server_get(raft, i, &server); i++)
 		c->members[c->member_count++] = (struct rp_stop_member){server.id, server.voter,
-			server.id == c->self || control_peer_connected(ctl, server.id)};
+			server.id == c->self || control_peer_connected(ctl, server.id),
+			rp_broker_node_get(ctl->broker, server.id, &record) && record.log_full};
 	ctl->safety.has_majority =
 		rp_stop_has_majority(c) && ctl->raft.status->end == RP_RAFT_END_NONE;
 }

@@ -59,9 +59,9 @@ foreach name : ['repair', 'scrub', 'lost', 'files', 'unreadable', 'old_version']
 		suite: name in ['repair', 'unreadable', 'old_version'] ? 'integration' : ['integration', 'long'])
 endforeach
 foreach name, args : {'quorum': ['quorum'], 'copies': ['copies'], 'single_node': ['single_node'], 'rolling': ['rolling', '1'],
-		'rolling/full': ['rolling', '20']}
+		'rolling/full': ['rolling', '20'], 'full_voter': ['full_voter']}
 	test('integration/safe_stop/' + name, find_program('safe_stop.py'), args: [meson.project_build_root() / 'app', args],
-		depends: [ringpostd, ringpostctl], suite: name == 'rolling/full' ? ['integration', 'long'] : 'integration',
+		depends: [ringpostd, ringpostctl], suite: name in ['rolling/full', 'full_voter'] ? ['integration', 'long'] : 'integration',
 		timeout: name == 'rolling/full' ? 1800 : 300)
 endforeach
 slow_sync = shared_module('slow_sync', 'slow_sync.c')

@@ -5,6 +5,7 @@
 Usage: safe_stop.py APP_DIR SCENARIO [ROUNDS]
 """
 import concurrent.futures
+import contextlib
 import itertools
 import json
 import os
@@ -158,6 +159,23 @@ def copies():
             n.start()
         wait_readyz(c)
         bulk.wait_served(c, ["large"], ("offline",))
+
+
+def full_voter():
+    """A voter that cannot write its log does not count towards the majority, until its disk has space again."""
+    c = bulk.make_cluster(APP, 3, 16 * MIB)
+    first, _, full = c.nodes
+    bulk.limit_disk(full, 8 * MIB)
+    with c:
+        wait_readyz(c)
+        ballast = pathlib.Path(f"/proc/{full.process.pid}/root{full.data}/ballast")
+        with contextlib.suppress(OSError):
+            ballast.write_bytes(bytes(8 * MIB))
+        wait_until("a large key is written", 60, lambda: first.put("large", "v" * 500000))
+        wait_obstacle(first, "has a full disk")
+        assert ctl(first, "drain", "--seconds", "0")[0] == 1
+        ballast.unlink()
+        wait_safe(first)
 
 
 def single_node():

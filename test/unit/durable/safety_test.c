@@ -81,6 +81,14 @@ static void raft_must_keep_its_majority(void **state)
 	assert_true(rp_stop_has_majority(&check.cluster));
 }
 
+static void a_voter_with_a_full_log_does_not_count(void **state)
+{
+	cluster_of(3);
+	check.cluster.members[2].is_log_full = true;
+	assert_false(is_safe());
+	assert_non_null(strstr(reasons.obstacle, "has a full disk"));
+}
+
 static void a_learner_does_not_count(void **state)
 {
 	cluster_of(4);
@@ -196,6 +204,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(raft_must_keep_its_majority),
+		cmocka_unit_test(a_voter_with_a_full_log_does_not_count),
 		cmocka_unit_test(a_learner_does_not_count),
 		cmocka_unit_test(a_small_cluster_causes_only_a_warning),
 		cmocka_unit_test(the_earlier_intent_wins),
