@@ -193,6 +193,15 @@ def expiry(a, b):
     b.answer(b.pop("msgbus.idle"))
     assert not a.pop(kept)["err"]
 
+    # More requests expire at once than the node ends in one loop iteration.
+    b.reload(commands_max=2000)
+    now = int(time.time())
+    for i in range(600):
+        a.send("idle", b, ret="many", tag=str(i), now=now, exp=SHORT_S)
+    assert sorted(int(a.pop("many")["tag"]) for _ in range(600)) == list(range(600))
+    wait_until("the requests have ended", PATIENCE_S, lambda: a.state()["outgoing"] == b.state()["incoming"] == 0)
+    assert not a.redis.exists("many")
+
 
 def drain(a, b):
     for node in (b.node, a.node):

@@ -21,6 +21,9 @@
 #define QUEUE_NAME_BYTES sizeof("rmb.4294967295")
 /** The most jobs that each role has at a time. Further requests wait in Redis or in their queue. */
 #define JOBS_MAX 65536
+/** The most requests that expire in one loop iteration, so that Raft's heartbeats go out in time.
+ */
+#define EXPIRIES_MAX 256
 #define WORKER_SETTINGS ";prefetch=65536;fixed"
 
 /** A request of a program on this host, on its way to one destination. */
@@ -509,31 +512,47 @@ static void on_task(void *ctx)
 		bus->storage, is_serving && !bus->blocked && bus->outgoing_count < JOBS_MAX);
 }
 
-/* Ends the expired requests whose end no node has reported, before their records expire in Redis.
- */
-static void on_tick(void *ctx)
+/* Ends the expired requests whose end no node has reported. Returns false if some are left. */
+static bool requests_expire(struct rp_rmb *bus, uint64_t wall_ms)
 {
-	struct rp_rmb *bus = ctx;
-	uint64_t wall_ms = rmb_wall_ms();
+	unsigned count = 0;
 	struct rp_list *n, *next;
 
-	if (bus->blocked)
-		blocked_submit(bus);
 	rp_list_foreach_safe (n, next, &bus->outgoing) {
 		struct outgoing *o = rp_list_entry(n, struct outgoing, link);
 
 		if (rp_rmb_expiry_ms(o->request) > wall_ms)
 			continue;
+		if (count++ == EXPIRIES_MAX)
+			return false;
 		rmb_storage_fail_expired(bus->storage, o->request);
 		rp_job_drop(&o->job);
 	}
-	rmb_storage_expire(bus->storage, wall_ms);
 	rp_list_foreach_safe (n, next, &bus->incoming) {
 		struct incoming *x = rp_list_entry(n, struct incoming, link);
 
-		if (x->deadline_ns <= rp_loop_now_ns(bus->config.loop))
-			incoming_withdraw(bus, x);
+		if (x->deadline_ns > rp_loop_now_ns(bus->config.loop))
+			continue;
+		if (count++ == EXPIRIES_MAX)
+			return false;
+		incoming_withdraw(bus, x);
 	}
+	return true;
+}
+
+/* The requests in memory must end before their records expire in Redis. */
+static void on_tick(void *ctx)
+{
+	struct rp_rmb *bus = ctx;
+	uint64_t wall_ms = rmb_wall_ms();
+
+	if (bus->blocked)
+		blocked_submit(bus);
+	if (!requests_expire(bus, wall_ms)) {
+		rp_loop_timer_in(bus->config.loop, &bus->tick, RETRY_NS);
+		return;
+	}
+	rmb_storage_expire(bus->storage, wall_ms);
 	rp_rmb_wake(bus);
 	rp_loop_timer_in(bus->config.loop, &bus->tick, TICK_NS);
 }

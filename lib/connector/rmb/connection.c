@@ -52,6 +52,7 @@ struct redis_io {
 	struct rp_loop *loop;
 	struct rp_loop_fd watch;
 	uint32_t events;
+	bool wrote; /**< The last event went to the write handler. */
 };
 
 static void connection_down(struct redis_connection *l, const char *error);
@@ -194,8 +195,15 @@ static void on_event(void *ctx, uint32_t events)
 	struct redis_io *io = ctx;
 	bool hangup = events & (EPOLLERR | EPOLLHUP);
 
-	/* Either handler may free `io`, so only one handler runs for each event. */
-	if ((events & EPOLLOUT || (hangup && !(events & EPOLLIN))) && io->events & EPOLLOUT)
+	/*
+	 * Either handler may free `io`, so only one handler runs for each event. The handlers take
+	 * turns, so that a steady flow of commands does not keep the replies from being read.
+	 */
+	if (events & EPOLLIN)
+		io->wrote = events & EPOLLOUT && !io->wrote;
+	else
+		io->wrote = events & EPOLLOUT || hangup;
+	if (io->wrote && io->events & EPOLLOUT)
 		redisAsyncHandleWrite(io->ac);
 	else
 		redisAsyncHandleRead(io->ac);
