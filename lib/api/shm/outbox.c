@@ -14,7 +14,7 @@
 
 #include <api/shm/session.h>
 
-/* The most bytes that are written at once. A flush writes about twice as many for a session. */
+/* The most bytes that are written at once. A flush writes up to twice as many for a session. */
 #define STEP_BYTES (256u << 10)
 
 enum rp_client_status shm_status_of(enum rp_qstatus status)
@@ -266,7 +266,12 @@ bool shm_outbox_flush(struct shm_session *s)
 		uint64_t head = s->event_head;
 
 		if (!rp_list_empty(&s->backlog)) {
-			written += advance(s);
+			uint32_t bytes = advance(s);
+
+			written += bytes;
+			/* With its page faults, a full step can take half a millisecond. */
+			if (bytes == STEP_BYTES)
+				break;
 			continue;
 		}
 		waiter_resume(
