@@ -51,15 +51,6 @@ bool rp_subject_matches(struct rp_span pattern, struct rp_span subject)
 	return !pattern.data && !subject.data;
 }
 
-bool rp_subject_matches_any(struct rp_span patterns, struct rp_span subject)
-{
-	while (patterns.data) {
-		if (rp_subject_matches(rp_subject_cut(&patterns, ' '), subject))
-			return true;
-	}
-	return false;
-}
-
 bool rp_subject_overlaps(struct rp_span a, struct rp_span b)
 {
 	while (a.data && b.data) {

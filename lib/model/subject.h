@@ -23,9 +23,6 @@ bool rp_subject_is_valid(struct rp_span subject, bool wildcards);
 /** Returns true if a valid pattern matches `subject`, which may be any byte string. */
 bool rp_subject_matches(struct rp_span pattern, struct rp_span subject);
 
-/** Returns true if one of `patterns`, which are separated by single spaces, matches `subject`. */
-bool rp_subject_matches_any(struct rp_span patterns, struct rp_span subject);
-
 /** Returns true if some subject matches both valid patterns. */
 bool rp_subject_overlaps(struct rp_span a, struct rp_span b);
 

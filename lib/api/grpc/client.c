@@ -271,7 +271,6 @@ static const struct http_io_ops channel_ops = {
 	.message = grpc_client_on_message,
 	.half_closed = grpc_client_on_half_closed,
 	.bad_input = grpc_client_on_bad_input,
-	.space = grpc_client_on_space,
 	.written = grpc_client_on_written,
 	.stream_closed = grpc_client_on_closed,
 	.before_flush = channel_before_flush,

@@ -76,11 +76,6 @@ struct rp_grpc_client_ops {
 	void (*on_message)(
 		struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx);
 	/**
-	 * Reports that the message for which rp_grpc_client_call_fits() returned false fits now.
-	 * May be NULL.
-	 */
-	void (*on_space)(struct rp_grpc_client_call *call, void *ctx);
-	/**
 	 * Receives the final status. `message` is valid during the callback. No callback follows.
 	 */
 	void (*on_finish)(struct rp_grpc_client_call *call, enum rp_grpc_code code,
@@ -186,12 +181,6 @@ void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call);
 
 /** Cancels the call with RST_STREAM. The handle becomes invalid, and no callback follows. */
 void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call);
-
-/**
- * Returns whether a message of `length` bytes can be sent now. After false, on_space() follows
- * once.
- */
-bool rp_grpc_client_call_fits(struct rp_grpc_client_call *call, size_t length);
 
 /** Stops on_message(). The server sees backpressure when the stream's window is full. */
 void rp_grpc_client_call_pause_reading(struct rp_grpc_client_call *call);

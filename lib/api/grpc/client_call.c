@@ -41,7 +41,6 @@ static void call_finish(
 		return;
 	call->done = true;
 	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&call->stream.space_node);
 	h2_stream_discard_input(&call->stream);
 	if (call->unary && code == RP_GRPC_OK && !call->responded) {
 		code = RP_GRPC_INTERNAL;
@@ -281,14 +280,6 @@ void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size
 	}
 }
 
-void grpc_client_on_space(struct h2_stream *s)
-{
-	struct rp_grpc_client_call *call = call_of(s);
-
-	if (!call->done && call->ops && call->ops->on_space)
-		call->ops->on_space(call, call->ctx);
-}
-
 void grpc_client_on_written(struct h2_stream *s, uint64_t cookie)
 {
 }
@@ -456,14 +447,8 @@ void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call)
 		return;
 	call->done = true;
 	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&call->stream.space_node);
 	h2_stream_discard_input(&call->stream);
 	call_reset(call, NGHTTP2_CANCEL);
-}
-
-bool rp_grpc_client_call_fits(struct rp_grpc_client_call *call, size_t length)
-{
-	return !call->done && h2_stream_fits(&call->stream, length);
 }
 
 void rp_grpc_client_call_pause_reading(struct rp_grpc_client_call *call)

@@ -87,9 +87,6 @@ void grpc_client_on_half_closed(struct h2_stream *s);
 /** Fails a call whose response has invalid framing or is too large. */
 void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size_t length);
 
-/** Reports free output space to the caller's on_space(), unless the call has finished. */
-void grpc_client_on_space(struct h2_stream *s);
-
 /** Does nothing, because the client sends no cookies. */
 void grpc_client_on_written(struct h2_stream *s, uint64_t cookie);
 

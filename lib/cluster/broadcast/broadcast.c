@@ -667,14 +667,6 @@ bool rp_repl_has_peers(const struct rp_repl *r)
 	return false;
 }
 
-rp_repl_peer_id rp_repl_peer_of_node(const struct rp_repl *r, uint64_t node)
-{
-	for (const struct repl_peer *p = r->peers; node != 0 && p < r->peers + r->slots; p++)
-		if (p->used && !p->self && p->node == node)
-			return repl_peer_id(r, p);
-	return RP_REPL_NO_PEER;
-}
-
 const struct rp_repl_stats *rp_repl_get_stats(const struct rp_repl *r)
 {
 	return &r->stats;

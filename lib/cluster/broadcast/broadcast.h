@@ -363,8 +363,5 @@ bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_r
 /** Returns true if the peer table has an address that does not lead to this node. */
 bool rp_repl_has_peers(const struct rp_repl *r);
 
-/** Returns the slot of a node, or RP_REPL_NO_PEER for an unknown node and for this node. */
-rp_repl_peer_id rp_repl_peer_of_node(const struct rp_repl *r, uint64_t node);
-
 /** Returns the module's live counters. The pointer is valid as long as the object is. */
 const struct rp_repl_stats *rp_repl_get_stats(const struct rp_repl *r);

@@ -134,8 +134,8 @@ struct rp_kv_config {
 	uint32_t txn_ops_max; /**< most operations in a txn; 0 selects 128 */
 	uint64_t node;	      /**< this node's id, recorded in local writes */
 	/**
-	 * Keep the timestamp of a deleted key, even past compaction, until rp_kv_tombstone_drop()
-	 * or rp_kv_tombstone_purge(). Replication needs the timestamp to reject older puts.
+	 * Keep the timestamp of a deleted key, even past compaction, until rp_kv_tombstone_purge().
+	 * Replication needs the timestamp to reject older puts.
 	 */
 	bool keep_tombstones;
 	/**
@@ -756,13 +756,6 @@ uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool aft
  * @param deleted The tombstone version from the delete's event.
  */
 void rp_kv_tombstone_set_epoch(const struct rp_kv_version *deleted, uint32_t epoch);
-
-/**
- * Removes the tombstone of a key, provided that the tombstone's timestamp equals `stamp`.
- *
- * @return True if a tombstone was removed.
- */
-bool rp_kv_tombstone_drop(struct rp_kv *kv, struct rp_span key, uint64_t stamp);
 
 /**
  * Removes old tombstones. Repeated calls cycle through all tombstones.

@@ -160,17 +160,6 @@ void rp_kv_tombstone_set_epoch(const struct rp_kv_version *deleted, uint32_t epo
 	deleted->key->epoch = epoch;
 }
 
-bool rp_kv_tombstone_drop(struct rp_kv *kv, struct rp_span key, uint64_t stamp)
-{
-	struct rp_kv_key *k = kv_any_find(kv, key);
-
-	if (!k || !k->tombstone || k->stamp != stamp)
-		return false;
-	kv_key_set_tombstone(kv, k, false);
-	kv_index_reap(kv, k);
-	return true;
-}
-
 uint32_t rp_kv_tombstone_purge(struct rp_kv *kv, uint64_t stamp_end, uint32_t budget)
 {
 	uint32_t purged = 0;

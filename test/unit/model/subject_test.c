@@ -35,8 +35,6 @@ static void test_matching(void **state)
 	assert_false(rp_subject_matches(S("a.>"), S("a")));
 	assert_false(rp_subject_matches(S("a.*"), S("a.b.c")));
 	assert_false(rp_subject_matches(S("a.new"), S("a.newer")));
-	assert_true(rp_subject_matches_any(S("x y.* z"), S("y.1")));
-	assert_false(rp_subject_matches_any(S("x y.* z"), S("y")));
 }
 
 static void test_overlap(void **state)

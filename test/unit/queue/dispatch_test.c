@@ -51,13 +51,22 @@ static uint16_t last_uuid;
 	((const char *[]){__VA_ARGS__}[cluster_random( \
 		c, sizeof((const char *[]){__VA_ARGS__}) / sizeof(char *))])
 
+static bool matches_any(struct rp_span patterns, struct rp_span subject)
+{
+	while (patterns.data) {
+		if (rp_subject_matches(rp_subject_cut(&patterns, ' '), subject))
+			return true;
+	}
+	return false;
+}
+
 static bool accepts(unsigned k, const struct message *m)
 {
 	const struct rp_consumer_record *s = &consumers[k].settings;
 
 	return consumers[k].uuid && strlen(m->key) >= s->match.length &&
 	       (s->match.length == 0 || memcmp(m->key, s->match.data, s->match.length) == 0) &&
-	       (s->filter.length == 0 || rp_subject_matches_any(s->filter, text(m->key))) &&
+	       (s->filter.length == 0 || matches_any(s->filter, text(m->key))) &&
 	       (s->max_bytes == 0 || m->bytes <= s->max_bytes) && rp_meta_is_met(&m->needs, s->cap);
 }
 

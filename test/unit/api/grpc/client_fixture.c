@@ -155,19 +155,13 @@ static void on_message(
 	got.bytes += length;
 }
 
-static void on_client_space(struct rp_grpc_client_call *call, void *ctx)
-{
-	got.spaces++;
-}
-
 void on_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
 	keep(code, message);
 }
 
-const struct rp_grpc_client_ops client_ops = {
-	.on_message = on_message, .on_space = on_client_space, .on_finish = on_finish};
+const struct rp_grpc_client_ops client_ops = {.on_message = on_message, .on_finish = on_finish};
 
 /* ---- setup ---- */
 

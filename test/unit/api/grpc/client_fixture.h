@@ -46,7 +46,7 @@ struct got {
 	enum rp_grpc_channel_state state;
 	unsigned states;
 	char reason[200];
-	unsigned finished, messages, spaces;
+	unsigned finished, messages;
 	enum rp_grpc_code code;
 	char message[256];
 	uint8_t *data;

@@ -316,7 +316,6 @@ static void test_pause(void **state)
 	assert_true(n >= 19 && n <= 22);
 	assert_int_equal(seen.messages, 0);
 	assert_true(rp_grpc_server_stats(server).request_buffer_bytes <= 1u << 20);
-	assert_false(rp_grpc_client_call_fits(call, 1));
 	unary("/t.S/Echo", "others", 6);
 	rp_grpc_client_call_half_close(call);
 	rp_grpc_call_resume_reading(seen.call);
@@ -324,8 +323,6 @@ static void test_pause(void **state)
 	assert_int_equal(seen.messages, n);
 	assert_int_equal(seen.bytes, n * sizeof(data));
 	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
-	run_iterations(3);
-	assert_int_equal(got.spaces, 0); /* A half-closed call receives no on_space(). */
 }
 
 /* Pauses after every message, and resumes at once after every odd message. */

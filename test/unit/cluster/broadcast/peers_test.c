@@ -120,8 +120,7 @@ static void foreign_and_duplicate_peers_are_refused(void **state)
 	assert_int_equal(stub_states[2], RP_REPL_SYNCING);
 	assert_int_equal(rp_repl_peer_connected(f->r, 3, 2, 3, 4, f->now), -EEXIST);
 	assert_true(rp_repl_peer_get(f->r, 1, &info) && info.self);
-	assert_int_equal(rp_repl_peer_of_node(f->r, 2), 2);
-	assert_int_equal(rp_repl_peer_of_node(f->r, 1), RP_REPL_NO_PEER);
+	assert_true(rp_repl_peer_get(f->r, 2, &info) && info.node == 2);
 }
 
 static void another_node_behind_an_address(void **state)

@@ -376,11 +376,15 @@ static void do_tombstones(struct test *t)
 			r.deleted != !model_at(t->m, k, INT64_MAX))
 			fail(t, "record: stamp, node or deleted");
 		if (r.deleted && below(t, 3) == 0) {
-			if (!rp_kv_tombstone_drop(t->kv, r.key, r.stamp))
-				fail(t, "tombstone: drop");
+			struct rp_kv_stats stats;
+
+			rp_kv_stats_get(t->kv, &stats);
+			rp_kv_tombstone_purge(t->kv, r.stamp + 1, (uint32_t)stats.tombstones);
+			for (int i = 0; i < MODEL_KEYS; i++)
+				if (t->m->stamp[i] <= r.stamp && !model_at(t->m, i, INT64_MAX))
+					t->m->known[i] = false;
 			if (rp_kv_record_get(t->kv, letter((char)('a' + k)), &r))
 				fail(t, "tombstone: still there");
-			t->m->known[k] = false;
 		}
 	}
 }

@@ -88,8 +88,8 @@ static void test_tombstones_outlive_compaction(void **state)
 	assert_true(r.deleted);
 	assert_int_equal(r.mod_revision, 0);
 	assert_int_equal(take(kv, rec("k", "old", r.stamp - 1, 3)), 0);
-	assert_false(rp_kv_tombstone_drop(kv, S("k"), r.stamp + 1));
-	assert_true(rp_kv_tombstone_drop(kv, S("k"), r.stamp));
+	assert_int_equal(rp_kv_tombstone_purge(kv, r.stamp, 1), 0);
+	assert_int_equal(rp_kv_tombstone_purge(kv, r.stamp + 1, 1), 1);
 	assert_false(rp_kv_record_get(kv, S("k"), &r));
 	rp_kv_destroy(kv);
 }
