@@ -12,14 +12,6 @@
 #include <base/util/assert.h>
 #include <service/service_priv.h>
 
-void *service_alloc(size_t bytes)
-{
-	void *block = malloc(bytes);
-
-	RP_ASSERT(block != NULL);
-	return block;
-}
-
 static void operation_insert(struct rp_service *service, struct rp_operation *op, uint64_t token)
 {
 	if (service->newest)

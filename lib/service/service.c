@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <service/service_priv.h>
 
 static __attribute__((flatten)) void on_result(
@@ -28,7 +29,7 @@ const struct rp_channel_client rp_service_callbacks = {
 
 struct rp_service *rp_service_create(const struct rp_service_config *config)
 {
-	struct rp_service *service = service_alloc(sizeof(*service));
+	struct rp_service *service = rp_malloc(sizeof(*service));
 
 	*service = (struct rp_service){.config = *config, .channel = config->channel};
 	job_id_take(service);

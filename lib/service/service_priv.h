@@ -62,9 +62,6 @@ struct step {
 	struct rp_buffer *buffer;  /**< If not NULL, `rest` lies in this buffer instead. */
 };
 
-/** Returns `bytes` uninitialised bytes from malloc(). Aborts if the process is out of memory. */
-void *service_alloc(size_t bytes);
-
 /** Adds an operation, which may be NULL, to the table. Returns the token for its command. */
 uint64_t operation_add(struct rp_service *service, struct rp_operation *op);
 

@@ -12,6 +12,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <service/service_priv.h>
 
 /* The largest number of deliveries that a protocol is offered in one call. */
@@ -318,7 +319,7 @@ void rp_subscriber_writable(struct rp_subscriber *sub)
 static RP_NOINLINE void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 {
 	size_t size = sizeof(struct event) + d->job_key.length + d->batch.length;
-	struct event *e = service_alloc(d->buffer ? size - d->batch.length : size);
+	struct event *e = rp_malloc(d->buffer ? size - d->batch.length : size);
 
 	e->size = size;
 	e->account = sub->backlog_bytes;

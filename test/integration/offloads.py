@@ -53,7 +53,7 @@ def send(sender, receiver, queue, large):
 
 def main():
     need("etcdctl")
-    c = Cluster(sys.argv[1], port="vhost", config={"stop": "{grace_ms: 0}", "deliver": "{unary_fallback: false}"}, resume_ms=100)
+    c = Cluster(sys.argv[1], port="vhost", config={"stop": "{grace_ms: 0}", "deliver": "{grpc_fallback: false}"}, resume_ms=100)
     try:
         # The dialing end starts without a peer, so its device cannot tell the stack which offloads exist.
         c.nodes[VIRTIO].start()

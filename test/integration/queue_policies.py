@@ -54,7 +54,7 @@ def life(a, b, dead):
     wait_until("the dead letter arrives", 10, lambda: len(letters(dead)) == 1)
     head, value = letters(dead)[0]
     assert value == "too late", value
-    assert (head["queue"], head["tail"], head["reason"], head["deliveries"]) == ("short", "job-1", "expired", 0), head
+    assert (head["queue"], head["key"], head["reason"], head["deliveries"]) == ("short", "job-1", "expired", 0), head
     assert 700 <= head["age_ms"] < 5000, head
     w = b.watch(consumer("short"))
     wait_until("A knows the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())

@@ -41,7 +41,7 @@ struct rp_broker_limits sim_limits(const struct sim *s)
 		.replay_bytes = (s->options.memory_bytes ?: 256u << 20) / 16,
 		.resume_ns = 2 * RP_NS_PER_S,
 		.idle_ns = 600 * RP_NS_PER_S,
-		.unary_fallback = s->options.unary_fallback,
+		.grpc_fallback = s->options.grpc_fallback,
 	};
 }
 
@@ -433,7 +433,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 		.streams = {.window_bytes = RP_STREAM_WINDOW_BYTES_MIN,
 			.dead_after_ns = 3 * RP_NS_PER_S,
 			.pool = n->queue_pool},
-		.fallback_disabled = !o->unary_fallback,
+		.fallback_disabled = !o->grpc_fallback,
 		.queue = {.node = n->id,
 			.seed = rp_rand_u64(&n->sim->rand),
 			.queues_max = 4096,

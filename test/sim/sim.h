@@ -57,7 +57,7 @@ struct sim_options {
 	uint64_t seed;
 	struct rp_impair_spec network; /**< Loss, delay and reordering of Ethernet frames. */
 	uint64_t call_delay_ns;	       /**< The one-way delay of a gRPC call between nodes. */
-	bool unary_fallback;
+	bool grpc_fallback;
 	unsigned shard_ring_slots; /**< The capacity of a ring between shards. 0 means no limit. */
 	uint32_t message_bytes_max;
 	uint64_t memory_bytes; /**< The message memory of each node. 0 means 512 MiB. */

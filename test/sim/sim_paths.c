@@ -165,7 +165,7 @@ static void create(const char *scenario, struct sim_options options)
 	options.seed = run.seed = seed;
 	options.nodes = options.ports = 2;
 	options.shards = options.shards ? options.shards : 1 + seed % 3;
-	options.links_auto = options.unary_fallback = true;
+	options.links_auto = options.grpc_fallback = true;
 	options.stacks = seed % 2 ? SIM_STACKS_RSS : SIM_STACKS_REDIRECT;
 	options.network.delay_ns = 50000;
 	options.call_delay_ns = 200000;

@@ -342,7 +342,7 @@ static bool run_seed(uint64_t seed, const struct parameters *p)
 			.delay_ns = 5000,
 			.jitter_ns = 2000},
 		.call_delay_ns = 200000,
-		.unary_fallback = p->fallback,
+		.grpc_fallback = p->fallback,
 		.shard_ring_slots = seed % 2 ? 4 : 0,
 		.message_bytes_max = 1 << 16,
 		.verbose = p->verbose,

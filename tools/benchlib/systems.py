@@ -32,7 +32,7 @@ def configure(build, nodes, port, config):
 
     The gRPC fallback is off, so that only the intended links can carry messages.
     """
-    defaults = {'dpdk': '{hugepages: auto}', 'deliver': '{unary_fallback: false}', 'stop': '{grace_ms: 0}'}
+    defaults = {'dpdk': '{hugepages: auto}', 'deliver': '{grpc_fallback: false}', 'stop': '{grace_ms: 0}'}
     return Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
 
 

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 
 #include "kv_priv.h"
@@ -19,14 +20,6 @@
 static struct rp_span span_of(const void *first, const void *end)
 {
 	return (struct rp_span){first, (size_t)((const uint8_t *)end - (const uint8_t *)first)};
-}
-
-static void *allocate(size_t bytes)
-{
-	void *block = malloc(bytes);
-
-	RP_ASSERT(block != NULL);
-	return block;
 }
 
 static struct rp_queue_request request_of(const struct etcd_call *c, enum rp_queue_command type)
@@ -242,7 +235,7 @@ static void publish(struct etcd_call *c)
 	}
 	/* The last value is the second part of the body, so a single message needs no extra copy.
 	 */
-	head = allocate(bytes - last_value.length);
+	head = rp_malloc(bytes - last_value.length);
 	*head = (struct rp_queue_publish){.count = c->op_count};
 	at = (uint8_t *)(head + 1);
 	for (uint32_t i = 0; i < c->op_count; i++) {
@@ -274,7 +267,7 @@ static uint8_t flags_of(const struct etcd_queue_op *op)
 
 static void ack(struct etcd_call *c)
 {
-	struct rp_queue_range *ranges = allocate(c->op_count * sizeof(*ranges));
+	struct rp_queue_range *ranges = rp_malloc(c->op_count * sizeof(*ranges));
 	struct rp_queue_ack head = {0};
 	uint32_t count = 0;
 

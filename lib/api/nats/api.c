@@ -14,6 +14,7 @@
 #include <api/nats/request_priv.h>
 #include <api/nats/route_priv.h>
 #include <api/nats/stream_priv.h>
+#include <base/util/alloc.h>
 #include <base/util/glob.h>
 #include <model/key.h>
 
@@ -895,7 +896,7 @@ void nats_api_expire(struct rp_nats *nats)
 
 	if (!d)
 		return;
-	call = nats->expiring = nats_alloc(sizeof(*call));
+	call = nats->expiring = rp_malloc(sizeof(*call));
 	*call = (struct nats_call){.nats = nats};
 	change_add(call, d->key, NULL);
 	start_write(call);
@@ -999,7 +1000,7 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 
 void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
 {
-	struct nats_call *call = nats_alloc(sizeof(*call));
+	struct nats_call *call = rp_malloc(sizeof(*call));
 
 	*call = (struct nats_call){.nats = conn->nats,
 		.conn = conn,

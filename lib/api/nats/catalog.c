@@ -6,6 +6,7 @@
 
 #include <api/nats/catalog_priv.h>
 #include <api/nats/presence_priv.h>
+#include <base/util/alloc.h>
 #include <api/nats/stream_priv.h>
 
 static bool is_below(const struct nats_definition *d, struct rp_span key)
@@ -90,7 +91,7 @@ static void load_stream(struct nats_definition *d)
 	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
 	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
 	d->subject_count = (uint32_t)json_array_size(subjects);
-	d->subjects = nats_alloc(d->subject_count * sizeof(d->subjects[0]) + 1);
+	d->subjects = rp_malloc(d->subject_count * sizeof(d->subjects[0]) + 1);
 	for (uint32_t i = 0; i < d->subject_count; i++) {
 		d->subjects[i] = (struct nats_pattern){
 			.text = nats_span(json_string_value(json_array_get(subjects, i))),
@@ -113,7 +114,7 @@ static void load_consumer(struct nats_definition *d)
 	d->bytes_max = nats_positive(d->config, "max_bytes");
 	d->filter = nats_consumer_filter(d->config);
 	nats_group_name(group, d->consumer);
-	d->settings = nats_alloc(size += strlen(d->filter));
+	d->settings = rp_malloc(size += strlen(d->filter));
 	length = snprintf(d->settings, size,
 		";fixed;pull;group=%s;prefetch=%u;pending_max=%u;ack_timeout_ms=%u;deliveries_max=%u;"
 		"filter=%s;backoff=",
@@ -129,7 +130,7 @@ static void load_consumer(struct nats_definition *d)
 static struct nats_definition *definition_new(
 	struct rp_nats *nats, const struct rp_definition *source, const char *key)
 {
-	struct nats_definition *d = nats_alloc(sizeof(*d) + strlen(key) + 1);
+	struct nats_definition *d = rp_malloc(sizeof(*d) + strlen(key) + 1);
 	struct rp_queue_policy policy;
 	struct nats_error error;
 

@@ -15,6 +15,7 @@
 #include <api/nats/relay_priv.h>
 #include <api/nats/session_priv.h>
 #include <base/tls/tls.h>
+#include <base/util/alloc.h>
 #include <base/util/hash.h>
 #include <cluster/membership/node_record.h>
 
@@ -87,7 +88,7 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 		nats->counters.refusals++;
 		return NULL;
 	}
-	conn = nats_alloc(sizeof(*conn));
+	conn = rp_malloc(sizeof(*conn));
 	*conn = (struct rp_nats_conn){
 		.nats = nats,
 		.id = ++nats->serial,

@@ -6,6 +6,7 @@
 #include <api/nats/inbox_priv.h>
 #include <api/nats/interest_priv.h>
 #include <api/nats/output_priv.h>
+#include <base/util/alloc.h>
 #include <base/util/hash.h>
 
 /* The most branches and subscriptions that the search for a reply's inbox looks at. */
@@ -74,7 +75,7 @@ bool nats_subscribe(
 		nats_send_violation(conn, "Subscription", subject, why);
 		return false;
 	}
-	inbox = nats_alloc(own_bytes);
+	inbox = rp_malloc(own_bytes);
 	*inbox = (struct nats_inbox){
 		.conn = conn,
 		.interest = nats_interest_open(conn, subject, queue),

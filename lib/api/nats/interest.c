@@ -3,6 +3,7 @@
 /* Keeps and announces the interests of the shards. See interest_priv.h. */
 
 #include <api/nats/interest_priv.h>
+#include <base/util/alloc.h>
 #include <base/util/node_name.h>
 
 /* The interests of peers may take this multiple of the limit for the node's own subscriptions. */
@@ -30,7 +31,7 @@ static struct nats_origin *shard_open(struct rp_nats *nats, struct nats_address 
 
 	if (s || t->shards_by_id.count == SHARDS_MAX)
 		return s;
-	s = nats_alloc(sizeof(*s));
+	s = rp_malloc(sizeof(*s));
 	*s = (struct nats_origin){
 		.address = address,
 		.salt = rp_hash_u64(key_of(nats), ++t->serial),
@@ -83,7 +84,7 @@ static struct nats_set *set_open(struct rp_nats *nats, struct nats_branch *branc
 
 	if (n)
 		return RP_CONTAINER_OF(n, struct nats_set, by_key);
-	set = nats_alloc(sizeof(*set) + pattern.length + queue.length);
+	set = rp_malloc(sizeof(*set) + pattern.length + queue.length);
 	*set = (struct nats_set){
 		.branch = branch,
 		.by_name.key = name,
@@ -111,7 +112,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 	struct record_interest ids, struct nats_branch *branch, struct rp_span pattern,
 	struct rp_span queue)
 {
-	struct nats_interest *i = nats_alloc(sizeof(*i));
+	struct nats_interest *i = rp_malloc(sizeof(*i));
 
 	*i = (struct nats_interest){
 		.set = set_open(nats, branch, pattern, queue, ids.user),

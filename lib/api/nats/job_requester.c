@@ -7,6 +7,7 @@
 
 #include <api/nats/inbox_priv.h>
 #include <api/nats/job_requester_priv.h>
+#include <base/util/alloc.h>
 #include <api/nats/request_priv.h>
 
 #define TTL_MS_DEFAULT 30000
@@ -49,7 +50,7 @@ static struct submitted *submitted_new(
 	struct requester *r, uint64_t number, struct rp_span queue, struct rp_span reply)
 {
 	size_t bytes = sizeof(struct submitted) + reply.length + queue.length;
-	struct submitted *j = nats_alloc(bytes);
+	struct submitted *j = rp_malloc(bytes);
 
 	*j = (struct submitted){.number = number,
 		.queue_bytes = (uint8_t)queue.length,

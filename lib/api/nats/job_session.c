@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include <base/util/alloc.h>
 #include <api/nats/job_session_priv.h>
 
 #define SESSIONS_PER_CONNECTION_MAX 16384
@@ -94,7 +95,7 @@ void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, ui
 			SESSIONS_PER_CONNECTION_MAX, SESSIONS_PER_NODE_MAX);
 		return NULL;
 	}
-	s = memset(nats_alloc(bytes), 0, bytes);
+	s = memset(rp_malloc(bytes), 0, bytes);
 	*s = (struct job_session){.conn = conn, .role = role, .bytes = bytes};
 	rp_hmap_add(&conn->jobs.by_key, &s->by_key, key);
 	rp_list_push_back(&conn->jobs.all, &s->link);

@@ -8,6 +8,7 @@
 #include <api/nats/headers_priv.h>
 #include <api/nats/job_worker_priv.h>
 #include <api/nats/request_priv.h>
+#include <base/util/alloc.h>
 #include <model/record.h>
 
 #define SLOTS_MAX 1000000
@@ -135,7 +136,7 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 
 static struct command *command_new(struct worker *w, uint64_t id, uint64_t count, size_t body_bytes)
 {
-	struct command *c = nats_alloc(sizeof(*c));
+	struct command *c = rp_malloc(sizeof(*c));
 
 	*c = (struct command){.op.done = on_result,
 		.worker = w,

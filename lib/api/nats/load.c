@@ -2,6 +2,7 @@
 
 /* Counts the unanswered requests of the members of queue groups. See load_priv.h. */
 
+#include <base/util/alloc.h>
 #include <api/nats/load_priv.h>
 
 /* A further request of a shard displaces the oldest one. */
@@ -72,10 +73,10 @@ void nats_load_add(struct rp_nats *nats, const struct nats_interest *member, str
 {
 	uint64_t hash = hash_of(nats, reply);
 	struct reply_subject *s = subject_find(nats, hash);
-	struct unanswered *u = nats_alloc(sizeof(*u));
+	struct unanswered *u = rp_malloc(sizeof(*u));
 
 	if (!s) {
-		s = nats_alloc(sizeof(*s));
+		s = rp_malloc(sizeof(*s));
 		rp_list_init(&s->requests);
 		rp_hmap_add(&nats->load.subjects, &s->node, hash);
 	}

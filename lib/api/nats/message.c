@@ -10,6 +10,7 @@
 #include <api/nats/message_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/schema_priv.h>
+#include <base/util/alloc.h>
 #include <base/util/base64.h>
 
 #define REQUEST_BYTES_MAX 1024
@@ -71,7 +72,7 @@ static void refuse_status(
 
 static json_t *base64_json(struct rp_span data)
 {
-	uint8_t *text = nats_alloc(rp_base64_size(data.length) + 1);
+	uint8_t *text = rp_malloc(rp_base64_size(data.length) + 1);
 	json_t *json =
 		json_stringn_nocheck((char *)text, (size_t)(rp_base64_encode(text, data) - text));
 

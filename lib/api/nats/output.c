@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include <api/nats/output_priv.h>
+#include <base/util/alloc.h>
 #include <base/util/node_name.h>
 
 /* Clients choose API subjects and features by the server's version. */
@@ -117,7 +118,7 @@ static size_t chunk_add(struct rp_list *list, struct nats_buffer *b, struct rp_b
 
 	if (b->tail == b->head)
 		return 0;
-	chunk = nats_alloc(sizeof(*chunk));
+	chunk = rp_malloc(sizeof(*chunk));
 	*chunk = (struct nats_chunk){.buffer = *b, .shared = shared};
 	rp_list_push_back(list, &chunk->link);
 	*b = (struct nats_buffer){0};
@@ -201,7 +202,7 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 	}
 	conn->backlog_bytes += chunk_add(&conn->backlog, b, NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
-	*b = (struct nats_buffer){.data = nats_alloc(bytes), .capacity = bytes};
+	*b = (struct nats_buffer){.data = rp_malloc(bytes), .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);
 }
 

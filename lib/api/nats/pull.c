@@ -11,6 +11,7 @@
 #include <api/nats/presence_priv.h>
 #include <api/nats/pull_priv.h>
 #include <api/nats/request_priv.h>
+#include <base/util/alloc.h>
 #include <api/nats/schema_priv.h>
 
 #define GROUPS_PER_CONNECTION_MAX 256
@@ -149,7 +150,7 @@ static struct nats_group *group_open(struct rp_nats_conn *conn, struct nats_defi
 	if (conn->group_count >= GROUPS_PER_CONNECTION_MAX ||
 		nats->config.node->consumers >= GROUPS_PER_NODE_MAX)
 		return NULL;
-	g = nats_alloc(sizeof(*g) + key.length);
+	g = rp_malloc(sizeof(*g) + key.length);
 	*g = (struct nats_group){
 		.conn = conn,
 		.definition = d,
@@ -443,7 +444,7 @@ static bool pull_fits(
 
 static void pull_add(struct nats_group *g, const struct nats_pull *parsed)
 {
-	struct nats_pull *pull = nats_alloc(sizeof(*pull));
+	struct nats_pull *pull = rp_malloc(sizeof(*pull));
 	struct rp_nats *nats = g->conn->nats;
 	uint64_t wait_ns = parsed->expires_ns ? parsed->expires_ns
 			   : parsed->no_wait  ? NO_WAIT_NS

@@ -2,6 +2,7 @@
 
 /* Carries records between the listeners of different shards. See relay_priv.h. */
 
+#include <base/util/alloc.h>
 #include <api/nats/relay_priv.h>
 
 #define BLOCK_BYTES_MIN 4096
@@ -59,7 +60,7 @@ static uint8_t *block_append(struct rp_nats *nats, unsigned shard, size_t bytes)
 		capacity = RP_MAX(capacity, RP_MAX(bytes, BLOCK_BYTES_MIN));
 		if (b)
 			block_post(nats, shard);
-		b = nats->relay.open[shard] = nats_alloc(sizeof(*b) + capacity);
+		b = nats->relay.open[shard] = rp_malloc(sizeof(*b) + capacity);
 		*b = (struct rp_nats_block){.capacity = capacity};
 		nats->relay.open_shards |= 1u << shard;
 		*backlog_of(nats, shard) += capacity;
@@ -72,7 +73,7 @@ static uint8_t *block_append(struct rp_nats *nats, unsigned shard, size_t bytes)
 static uint8_t *block_share(
 	struct rp_nats *nats, unsigned shard, size_t bytes, const struct nats_message *m)
 {
-	struct rp_nats_block *b = nats_alloc(sizeof(*b) + bytes - m->payload.length);
+	struct rp_nats_block *b = rp_malloc(sizeof(*b) + bytes - m->payload.length);
 
 	if (nats->relay.open[shard])
 		block_post(nats, shard);
@@ -426,7 +427,7 @@ void rp_nats_on_reachable(struct rp_nats *nats, uint64_t node, bool reachable)
 	if (reachable && !peer) {
 		nats->relay.changed_ns = nats->now_ns;
 		nats->relay.had_peers = true;
-		peer = nats_alloc(sizeof(*peer));
+		peer = rp_malloc(sizeof(*peer));
 		*peer = (struct nats_peer){.unannounced = nats->interests.own->interests.next};
 		rp_list_push_back(&nats->relay.peers, &peer->link);
 		rp_hmap_add(&nats->relay.peers_by_node, &peer->node, node);

@@ -2,6 +2,7 @@
 
 /* Submits commands and passes their results on. See request_priv.h. */
 
+#include <base/util/alloc.h>
 #include <api/nats/request_priv.h>
 
 static struct nats_request *request_of(struct rp_operation *op)
@@ -67,7 +68,7 @@ static struct nats_request *request_new(
 	struct rp_nats_conn *conn, const struct nats_command *c, size_t body_bytes)
 {
 	size_t bytes = sizeof(struct nats_request) + c->queue.length + c->data.length;
-	struct nats_request *r = nats_alloc(bytes);
+	struct nats_request *r = rp_malloc(bytes);
 
 	*r = (struct nats_request){.op.done = on_result,
 		.conn = conn,
@@ -106,7 +107,7 @@ void nats_submit(struct rp_nats_conn *conn, const struct nats_command *c)
 	if (!nats->in_callback && rp_list_empty(&nats->deferred) && offer(r))
 		return;
 	body_bytes -= c->buffer ? c->rest.length : 0;
-	r->body = nats_alloc(body_bytes + 1);
+	r->body = rp_malloc(body_bytes + 1);
 	r->command.head = (struct rp_span){r->body, body_bytes};
 	rp_span_write(r->body, c->head);
 	if (c->buffer) {

@@ -8,6 +8,7 @@
 #include <api/nats/interest_priv.h>
 #include <api/nats/load_priv.h>
 #include <api/nats/relay_priv.h>
+#include <base/util/alloc.h>
 #include <api/nats/route_priv.h>
 
 /* A subscriber that is far behind but still reads pauses its publishers once in this many bytes. */
@@ -399,8 +400,8 @@ static void fanout_keep(struct nats_fanout *f)
 {
 	struct nats_message *m = &f->message;
 	struct rp_span *parts[] = {&m->subject, &m->reply, &m->headers, &m->payload};
-	uint8_t *p = f->copy = nats_alloc(m->subject.length + m->reply.length + m->headers.length +
-					  (m->buffer ? 0 : m->payload.length));
+	uint8_t *p = f->copy = rp_malloc(m->subject.length + m->reply.length + m->headers.length +
+					 (m->buffer ? 0 : m->payload.length));
 
 	if (m->buffer)
 		rp_buffer_get(m->buffer);
@@ -553,7 +554,7 @@ void nats_route_post(struct rp_nats *nats, struct rp_span subject, struct rp_spa
 		nats->counters.core_dropped++;
 		return;
 	}
-	p = nats_alloc(sizeof(*p) + subject.length + payload.length);
+	p = rp_malloc(sizeof(*p) + subject.length + payload.length);
 	p->message = (struct nats_message){.subject = {p->text, subject.length},
 		.payload = {p->text + subject.length, payload.length}};
 	rp_span_write(rp_span_write(p->text, subject), payload);

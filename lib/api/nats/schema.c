@@ -2,6 +2,7 @@
 
 /* Validates and converts the configurations of streams and consumers. See schema_priv.h. */
 
+#include <base/util/alloc.h>
 #include <api/nats/schema_priv.h>
 
 #define ERROR_JSON 400, 10025
@@ -437,7 +438,7 @@ json_t *nats_consumer_config(json_t *request, uint32_t ack_wait_ms, struct nats_
 char *nats_consumer_filter(const json_t *config)
 {
 	const json_t *filters = json_object_get(config, "filter_subjects");
-	uint8_t *text = nats_alloc(RP_QUEUE_FILTER_BYTES_MAX + 1);
+	uint8_t *text = rp_malloc(RP_QUEUE_FILTER_BYTES_MAX + 1);
 	uint8_t *end = rp_span_write(text, nats_span(nats_string(config, "filter_subject")));
 
 	for (size_t i = 0; i < json_array_size(filters); i++) {

@@ -607,15 +607,6 @@ static inline const char *nats_string(const json_t *object, const char *name)
 	return text ? text : "";
 }
 
-/** Allocates memory, and aborts the process if there is none. */
-static inline void *nats_alloc(size_t bytes)
-{
-	void *p = malloc(bytes);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 /** Adds `bytes`, which may be negative, to the memory account of a connection. */
 static inline void nats_charge(struct rp_nats_conn *conn, int64_t bytes)
 {

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include <base/util/alloc.h>
 #include <api/nats/stream_priv.h>
 
 /* The subjects of all streams together. */
@@ -31,7 +32,7 @@ char *nats_path_of(struct rp_span key)
 {
 	size_t size = key.length + sizeof(RP_DEFINITION_GROUPS);
 	struct rp_span stream = rp_subject_cut(&key, '.');
-	char *path = nats_alloc(size);
+	char *path = rp_malloc(size);
 
 	snprintf(path, size, "%.*s%s%.*s", SPAN_ARGS(stream), key.data ? RP_DEFINITION_GROUPS : "",
 		(int)key.length, key.data ?: stream.data);

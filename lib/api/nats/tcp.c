@@ -4,6 +4,7 @@
 
 #include <api/nats/output_priv.h>
 #include <api/nats/tcp.h>
+#include <base/util/alloc.h>
 #include <base/util/mbuf.h>
 #include <net/tcp/tcp.h>
 
@@ -174,7 +175,7 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 	if (local.family != tcp->address.family ||
 		memcmp(local.addr, tcp->address.addr, local.family == 4 ? 4 : 16) != 0)
 		return -EADDRNOTAVAIL;
-	s = nats_alloc(sizeof(*s));
+	s = rp_malloc(sizeof(*s));
 	*s = (struct nats_stream){.tcp = tcp, .c = c};
 	s->conn = rp_nats_accept(tcp->nats, peer, &stream_io, s);
 	if (!s->conn) {

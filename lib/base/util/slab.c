@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/slab.h>
 
@@ -38,14 +39,6 @@ union head {
 	union head *next;    /**< while on the block's free list */
 };
 
-static void *allocate(size_t bytes)
-{
-	void *p = malloc(bytes);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 static struct block *block_with_space(struct rp_list *class, size_t item_size)
 {
 	struct block *b =
@@ -56,7 +49,7 @@ static struct block *block_with_space(struct rp_list *class, size_t item_size)
 		return b;
 	if (b)
 		bytes = class->next == class->prev ? 2 * BLOCK_BYTES_MIN : BLOCK_BYTES_MAX;
-	b = allocate(bytes);
+	b = rp_malloc(bytes);
 	*b = (struct block){
 		.class = class, .capacity = (uint32_t)((bytes - sizeof(*b)) / item_size)};
 	rp_list_push_front(class, &b->link);
@@ -71,7 +64,7 @@ void *rp_slab_alloc(struct rp_slab *slab, size_t bytes)
 	union head *h;
 
 	if (!USES_BLOCKS || words >= RP_SLAB_CLASSES) {
-		h = allocate(sizeof(*h) + bytes);
+		h = rp_malloc(sizeof(*h) + bytes);
 		h->block = NULL;
 		return h + 1;
 	}

@@ -7,14 +7,6 @@
 #include <base/util/assert.h>
 #include <cluster/raft/buffer.h>
 
-void *rp_raft_alloc(size_t bytes)
-{
-	void *p = calloc(1, RP_MAX(bytes, (size_t)1));
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 uint8_t *rp_raft_buffer_extend(struct rp_raft_buffer *b, size_t length)
 {
 	if (!b->data || b->size - b->length < length) {

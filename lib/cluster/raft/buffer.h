@@ -14,9 +14,6 @@ struct rp_raft_buffer {
 	size_t length, size;
 };
 
-/** Allocates `bytes` zeroed bytes, which the caller frees. Never returns NULL. */
-void *rp_raft_alloc(size_t bytes);
-
 /** Appends `length` uninitialised bytes, and returns their address. */
 uint8_t *rp_raft_buffer_extend(struct rp_raft_buffer *b, size_t length);
 

@@ -7,6 +7,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "machine_priv.h"
 
 /* The API allows 128 nested txns, and the split of a ranged delete adds one. */
@@ -110,7 +112,7 @@ void raft_command_encode(struct rp_raft_buffer *b, const struct rp_raft_command 
 
 static void *block_new(struct raft_decoded *d, size_t bytes)
 {
-	void **block = rp_raft_alloc(sizeof(void *) + bytes);
+	void **block = rp_zalloc(sizeof(void *) + bytes);
 
 	*block = d->blocks;
 	d->blocks = block;

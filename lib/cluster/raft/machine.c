@@ -8,6 +8,8 @@
 #include <kv/mvcc/image.h>
 #include <kv/mvcc/lease.h>
 
+#include <base/util/alloc.h>
+
 #include "machine_priv.h"
 
 /*
@@ -370,7 +372,7 @@ static uint64_t tables_read(struct rp_raft_machine *m, struct rp_reader *r)
 
 bool raft_machine_is_valid(struct rp_span bytes)
 {
-	struct rp_raft_machine *scratch = rp_raft_alloc(sizeof(*scratch));
+	struct rp_raft_machine *scratch = rp_zalloc(sizeof(*scratch));
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
 
 	tables_read(scratch, &r);

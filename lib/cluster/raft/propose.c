@@ -11,6 +11,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "raft_priv.h"
 
 /* A member sends no further proposal while this many bytes of its proposals are open. */
@@ -89,7 +91,7 @@ static struct raft_proposal *proposal_new(struct rp_raft *r, struct rp_list *lis
 	r->message.length = 0;
 	if (command)
 		raft_put_command(r, &r->message, r->tag, ++r->sequence_last, command);
-	p = rp_raft_alloc(sizeof(*p) + r->message.length);
+	p = rp_zalloc(sizeof(*p) + r->message.length);
 	if (command) {
 		p->sequence = r->sequence_last;
 		p->type = command->type;

@@ -12,6 +12,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "raft_priv.h"
 
 struct raft_read {
@@ -34,7 +36,7 @@ bool rp_raft_barrier(struct rp_raft *r, rp_raft_done_fn done, void *ctx)
 	if (raft_leads_fully(r) && r->applied == r->lib.commit_index &&
 		raft_voter_count(&r->lib.configuration) == 1)
 		return true;
-	read = rp_raft_alloc(sizeof(*read));
+	read = rp_zalloc(sizeof(*read));
 	*read = (struct raft_read){.sequence = r->read_sequence + 1,
 		.deadline_ns = raft_deadline_ns(r),
 		.done = done,

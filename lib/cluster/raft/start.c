@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <cluster/raft/crc32c.h>
 
@@ -174,7 +175,7 @@ static void library_start(struct rp_raft *r, const struct rp_raft_config *config
 	}
 	event.start.start_index = r->log.first;
 	event.start.n_entries = (unsigned)(r->log.last + 1 - r->log.first);
-	event.start.entries = rp_raft_alloc(event.start.n_entries * sizeof(struct raft_entry));
+	event.start.entries = rp_zalloc(event.start.n_entries * sizeof(struct raft_entry));
 	for (unsigned i = 0; i < event.start.n_entries; i++) {
 		struct raft_record e = raft_log_get(&r->log, r->log.first + i);
 
@@ -188,7 +189,7 @@ static void library_start(struct rp_raft *r, const struct rp_raft_config *config
 
 static struct rp_raft *member_new(const struct rp_raft_config *config, uint64_t now_ns)
 {
-	struct rp_raft *r = rp_raft_alloc(sizeof(*r));
+	struct rp_raft *r = rp_zalloc(sizeof(*r));
 
 	r->ops = config->ops;
 	r->ctx = config->ctx;

@@ -10,6 +10,8 @@
 
 #include <cluster/raft/crc32c.h>
 
+#include <base/util/alloc.h>
+
 #include "raft_priv.h"
 
 #define WRITE_RETRY_NS (250 * RP_NS_PER_MS)
@@ -164,7 +166,7 @@ void raft_write_start(struct rp_raft *r)
 		.first = r->log.first,
 		.from = r->written + 1,
 		.count = (uint32_t)(r->log.last - r->written)};
-	w->entries = rp_raft_alloc(w->count * sizeof(w->entries[0]));
+	w->entries = rp_zalloc(w->count * sizeof(w->entries[0]));
 	for (uint32_t i = 0; i < w->count; i++) {
 		w->entries[i] = raft_log_entry(&r->log, w->from + i);
 		w->entries[i]->references++;

@@ -18,6 +18,8 @@
 
 #include <cluster/raft/crc32c.h>
 
+#include <base/util/alloc.h>
+
 #include "storage_priv.h"
 
 #define LOCK "lock"
@@ -162,9 +164,9 @@ static bool contents_open(struct rp_storage *s, char *error)
 
 struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES])
 {
-	struct rp_storage *s = rp_raft_alloc(sizeof(*s));
+	struct rp_storage *s = rp_zalloc(sizeof(*s));
 
-	s->path = strcpy(rp_raft_alloc(strlen(path) + 1), path);
+	s->path = strcpy(rp_zalloc(strlen(path) + 1), path);
 	s->directory_fd = s->lock_fd = s->event_fd = s->snapshot_fd = s->saved_fd = -1;
 	if (lock(s, error) && identity_read(s, error) && contents_open(s, error))
 		return s;

@@ -19,6 +19,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <base/util/alloc.h>
+
 #include "storage_priv.h"
 
 #define MAP_BYTES_MIN (256ull << 20)
@@ -137,7 +139,7 @@ static void touch(struct rp_span record)
 /* Returns true if the lists of free pages name only pages of the file, and none of them twice. */
 static bool free_pages_are_valid(struct rp_storage *s, size_t last_page)
 {
-	uint8_t *seen = rp_raft_alloc(last_page + 1);
+	uint8_t *seen = rp_zalloc(last_page + 1);
 	MDB_cursor *cursor;
 	MDB_val key, value;
 	int status = mdb_cursor_open(s->reading, FREE_DBI, &cursor);

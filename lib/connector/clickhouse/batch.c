@@ -10,17 +10,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <connector/clickhouse/clickhouse_priv.h>
-
-void *ch_alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
 
 static void *grow(void *p, size_t size)
 {
@@ -43,7 +36,7 @@ void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes)
 
 struct ch_batch *ch_batch_new(struct ch_queue *q)
 {
-	struct ch_batch *b = ch_alloc(sizeof(*b));
+	struct ch_batch *b = rp_zalloc(sizeof(*b));
 
 	b->q = q;
 	b->generation = q->generation;

@@ -19,6 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <connector/clickhouse/clickhouse_priv.h>
@@ -107,7 +108,7 @@ static void batch_ack(const struct ch_batch *b)
 			continue;
 		}
 		if (!a) {
-			a = ch_alloc(sizeof(*a));
+			a = rp_zalloc(sizeof(*a));
 			a->q = b->q;
 			a->generation = b->q->generation;
 			rp_list_init(&a->node);
@@ -606,7 +607,7 @@ void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on)
 	if (!q && (!on || name.length > sizeof(q->name)))
 		return;
 	if (!q) {
-		q = ch_alloc(sizeof(*q));
+		q = rp_zalloc(sizeof(*q));
 		q->c = c;
 		rp_list_init(&q->batches);
 		rp_list_init(&q->acks);
@@ -637,7 +638,7 @@ static const struct rp_clickhouse_limits *limits_ok(const struct rp_clickhouse_l
 
 struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *config)
 {
-	struct rp_clickhouse *c = ch_alloc(sizeof(*c));
+	struct rp_clickhouse *c = rp_zalloc(sizeof(*c));
 
 	if (ch_url_parse(config->url, &c->url, &c->user, &c->password) != 0) {
 		free(c);

@@ -170,8 +170,3 @@ void ch_batch_remove_withdrawn(struct ch_batch *b);
  * the queue and the rows, so a retry has the same token.
  */
 void ch_batch_token(const struct ch_batch *b, char *token, size_t size);
-
-/**
- * Allocates `size` zeroed bytes, which the caller releases with free(). Aborts if memory runs out.
- */
-void *ch_alloc(size_t size);

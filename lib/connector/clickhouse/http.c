@@ -13,6 +13,7 @@
 
 #include <curl/curl.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/list.h>
 
@@ -41,14 +42,6 @@ struct ch_http {
 	struct rp_loop_timer timer;
 	struct rp_list requests, sockets;
 };
-
-static void *alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
 
 static void request_free(struct ch_http_request *r)
 {
@@ -152,7 +145,7 @@ static int socket_wanted(CURL *easy, curl_socket_t fd, int what, void *ctx, void
 	if (what & CURL_POLL_OUT)
 		events |= EPOLLOUT;
 	if (!s) {
-		s = alloc(sizeof(*s));
+		s = rp_zalloc(sizeof(*s));
 		s->h = h;
 		rp_loop_fd_setup(&s->watch, on_socket, s);
 		rp_list_push_back(&h->sockets, &s->node);
@@ -182,7 +175,7 @@ struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const c
 	const char *password, struct rp_span body, uint64_t timeout_ms, ch_http_response_fn done,
 	void *ctx)
 {
-	struct ch_http_request *r = alloc(sizeof(*r));
+	struct ch_http_request *r = rp_zalloc(sizeof(*r));
 
 	r->h = h;
 	r->done = done;
@@ -227,7 +220,7 @@ void ch_http_cancel(struct ch_http_request *r)
 
 struct ch_http *ch_http_new(struct rp_loop *loop)
 {
-	struct ch_http *h = alloc(sizeof(*h));
+	struct ch_http *h = rp_zalloc(sizeof(*h));
 
 	curl_global_init(CURL_GLOBAL_DEFAULT);
 	h->loop = loop;

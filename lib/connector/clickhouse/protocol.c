@@ -12,6 +12,7 @@
 
 #include <curl/curl.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <connector/clickhouse/clickhouse_priv.h>
 
@@ -59,7 +60,7 @@ char *ch_table_of(struct rp_span name, const char *database)
 	if (db.length == 0 || table.length == 0 || memchr(db.data, 0, db.length) ||
 		memchr(table.data, 0, table.length))
 		return NULL;
-	at = text = ch_alloc(2 * (db.length + table.length) + 6);
+	at = text = rp_zalloc(2 * (db.length + table.length) + 6);
 	at = quote(at, db);
 	*at++ = '.';
 	quote(at, table);

@@ -15,6 +15,7 @@
 
 #include <libpq-fe.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <connector/postgres/connection_priv.h>
@@ -146,7 +147,7 @@ static void value_send(struct pg_entry *e, const char *sql, const char *json)
 		return;
 	}
 	free(e->prepared);
-	e->prepared = pg_format("%s", sql);
+	e->prepared = rp_format("%s", sql);
 	command_begin(e, PG_PREPARE, PQsendPrepare(e->conn, "", sql, 1, NULL));
 }
 
@@ -199,7 +200,7 @@ static bool value_steps(struct pg_entry *e, const struct outgoing *o)
 
 	if (!e->prepared || strcmp(e->prepared, o->sql) != 0) {
 		free(e->prepared);
-		e->prepared = pg_format("%s", o->sql);
+		e->prepared = rp_format("%s", o->sql);
 		ok = step_add(
 			e, PG_STEP_PREPARE, o->v, PQsendPrepare(e->conn, "", o->sql, 1, NULL));
 	}
@@ -478,7 +479,7 @@ static void connected(struct pg_entry *e)
 		pg_conn_drop(e);
 		return;
 	}
-	sql = e->exclusive ? pg_format(SETTINGS FENCE, lock, lock) : pg_format(SETTINGS);
+	sql = e->exclusive ? rp_format(SETTINGS FENCE, lock, lock) : rp_format(SETTINGS);
 	e->p->counters.connects++;
 	PQsetnonblocking(e->conn, 1);
 	command_begin(e, PG_SETTING, PQsendQuery(e->conn, sql));

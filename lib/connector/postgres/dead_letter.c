@@ -11,6 +11,7 @@
 
 #include <jansson.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <connector/postgres/postgres_priv.h>
 
@@ -24,7 +25,7 @@ static json_t *json_text(const uint8_t *data, size_t length)
 
 	if (text)
 		return text;
-	copy = pg_alloc(length + 1);
+	copy = rp_zalloc(length + 1);
 	for (size_t i = 0; i < length; i++)
 		copy[i] = data[i] < 0x80 ? (char)data[i] : '?';
 	text = json_stringn(copy, length);
@@ -37,10 +38,10 @@ char *pg_dead_letter_format(const struct pg_value *v, size_t *length)
 	const struct pg_spec *s = &v->e->spec;
 	json_t *o = json_pack("{s:i, s:{s:o, s:o, s:s, s:o, s:I}}", "v", 1, "dead_letter",
 		s->is_prefix ? "prefix" : "queue",
-		json_text((const uint8_t *)s->event, strlen(s->event)),
-		s->is_prefix ? "key" : "tail", json_text(v->name, v->name_length), "reason",
-		"refused", "error", json_text((const uint8_t *)v->error, strlen(v->error)),
-		"deliveries", (json_int_t)v->attempt);
+		json_text((const uint8_t *)s->event, strlen(s->event)), "key",
+		json_text(v->name, v->name_length), "reason", "refused", "error",
+		json_text((const uint8_t *)v->error, strlen(v->error)), "deliveries",
+		(json_int_t)v->attempt);
 	char *head = o ? json_dumps(o, JSON_COMPACT) : NULL, *text;
 	size_t n;
 
@@ -48,7 +49,7 @@ char *pg_dead_letter_format(const struct pg_value *v, size_t *length)
 	json_decref(o);
 	n = strlen(head);
 	*length = n + 1 + v->length;
-	text = pg_alloc(*length + 1);
+	text = rp_zalloc(*length + 1);
 	memcpy(text, head, n);
 	text[n] = '\n';
 	memcpy(text + n + 1, v->value, v->length);

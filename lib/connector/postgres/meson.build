@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_postgres = static_library('rp_postgres',
-	'alloc.c', 'connection.c', 'dead_letter.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
+	'connection.c', 'dead_letter.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
 	include_directories: inc_lib,
 	dependencies: [dep_model, dep_sink, dep_jansson, dep_pq],
 )

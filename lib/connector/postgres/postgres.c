@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <connector/postgres/connection_priv.h>
@@ -117,7 +118,7 @@ void rp_postgres_set_url(struct rp_postgres *p, const char *url)
 {
 	explicit_bzero(p->url, strlen(p->url));
 	free(p->url);
-	p->url = pg_format("%s", url);
+	p->url = rp_format("%s", url);
 	for (struct pg_entry *e = p->entries; e < p->entries + p->entry_count; e++) {
 		e->outdated = true;
 		e->next_ns = 0;
@@ -222,8 +223,8 @@ bool rp_postgres_busy(const struct rp_postgres *p)
 struct rp_postgres *rp_postgres_create(
 	const struct rp_postgres_config *config, char *error, size_t error_size)
 {
-	struct rp_postgres *p = pg_alloc(sizeof(*p));
-	struct pg_spec *specs = pg_alloc(RP_POSTGRES_ENTRIES_MAX * sizeof(*specs));
+	struct rp_postgres *p = rp_zalloc(sizeof(*p));
+	struct pg_spec *specs = rp_zalloc(RP_POSTGRES_ENTRIES_MAX * sizeof(*specs));
 	int count = pg_specs_parse(config->upsert, config->dead_letter ? config->dead_letter : "",
 		specs, error, error_size);
 
@@ -246,8 +247,8 @@ struct rp_postgres *rp_postgres_create(
 	p->entry_count = (unsigned)count;
 	p->loop = config->loop;
 	p->host = config->host;
-	p->url = pg_format("%s", config->url);
-	p->dead_letter = pg_format("%s", config->dead_letter ? config->dead_letter : "");
+	p->url = rp_format("%s", config->url);
+	p->dead_letter = rp_format("%s", config->dead_letter ? config->dead_letter : "");
 	p->on_space = config->on_space;
 	p->leads = config->leads;
 	p->ctx = config->ctx;

@@ -196,11 +196,3 @@ char *pg_dead_letter_format(const struct pg_value *v, size_t *length);
  * truncating to 255 bytes.
  */
 void pg_message_key_of(struct rp_span key, char message_key[RP_MESSAGE_KEY_BYTES_MAX + 1]);
-
-/**
- * Allocates `size` zeroed bytes, which the caller releases with free(). Aborts if memory runs out.
- */
-void *pg_alloc(size_t size);
-
-/** Formats a string that the caller frees, and aborts if there is no memory. */
-char *pg_format(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include <connector/postgres/postgres_priv.h>
+#include <base/util/alloc.h>
 #include <model/key.h>
 
 static struct rp_span trim(const char *from, const char *to)
@@ -45,7 +46,7 @@ static const char *event_parse(struct pg_spec *s, struct rp_span event)
 	}
 	if (!s->is_prefix && !rp_queue_name_is_valid(event))
 		return "the queue name is invalid; expected 1 to 255 bytes without '/' or a zero byte";
-	s->event = pg_format("%.*s", (int)event.length, (const char *)event.data);
+	s->event = rp_format("%.*s", (int)event.length, (const char *)event.data);
 	return NULL;
 }
 
@@ -61,7 +62,7 @@ static const char *table_parse(struct pg_spec *s, struct rp_span table)
 		return "expected schema.table";
 	a = pg_quote(schema);
 	b = pg_quote(rest);
-	s->table = pg_format("%s.%s", a, b);
+	s->table = rp_format("%s.%s", a, b);
 	free(a);
 	free(b);
 	return NULL;
@@ -78,7 +79,7 @@ static const char *columns_parse(struct pg_spec *s, const char *from, const char
 		if (s->key_count == PG_COLUMNS_MAX)
 			return "an entry can have at most 16 key columns";
 		s->key[s->key_count++] =
-			pg_format("%.*s", (int)name.length, (const char *)name.data);
+			rp_format("%.*s", (int)name.length, (const char *)name.data);
 		if (!comma)
 			return NULL;
 		from = comma + 1;
@@ -146,7 +147,7 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 
 int rp_postgres_check(const char *upsert, const char *dead_letter, char *error, size_t error_size)
 {
-	struct pg_spec *specs = pg_alloc(RP_POSTGRES_ENTRIES_MAX * sizeof(*specs));
+	struct pg_spec *specs = rp_zalloc(RP_POSTGRES_ENTRIES_MAX * sizeof(*specs));
 	int count = pg_specs_parse(upsert, dead_letter, specs, error, error_size);
 
 	for (int i = 0; i < count; i++)

@@ -14,6 +14,7 @@
 
 #include <jansson.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <connector/postgres/postgres_priv.h>
 
@@ -22,7 +23,7 @@
 
 char *pg_quote(struct rp_span name)
 {
-	char *text = pg_alloc(2 * name.length + 3), *at = text;
+	char *text = rp_zalloc(2 * name.length + 3), *at = text;
 
 	*at++ = '"';
 	for (size_t i = 0; i < name.length; i++) {
@@ -104,7 +105,7 @@ static char *statement(const struct pg_entry *e, json_t *fields)
 	json_object_foreach(fields, name, unused)
 	{
 		char *quoted = quote_text(name);
-		char *set = pg_format("%s=excluded.%s", quoted, quoted);
+		char *set = rp_format("%s=excluded.%s", quoted, quoted);
 
 		append(fc, ",", &c, quoted);
 		if (!is_key(&e->spec, name))
@@ -121,7 +122,7 @@ static char *statement(const struct pg_entry *e, json_t *fields)
 	fclose(fc);
 	fclose(fs);
 	fclose(fk);
-	sql = pg_format("insert into %s (%s) select %s "
+	sql = rp_format("insert into %s (%s) select %s "
 			"from jsonb_populate_recordset(row((null::%s).*)::%s, $1::jsonb) "
 			"on conflict (%s) do %s%s",
 		table, columns, columns, table, table, keys, s ? "nothing" : "update set ", sets);
@@ -186,8 +187,8 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 			snprintf(error, PG_ERROR_SIZE, "expected an object or an array of objects");
 	}
 	if (shape == PG_SHAPE_OK) {
-		*sql = pg_format("%s", statement_of(e, fields));
-		*json = pg_format(list == root ? "%.*s" : "[%.*s]", (int)value.length,
+		*sql = rp_format("%s", statement_of(e, fields));
+		*json = rp_format(list == root ? "%.*s" : "[%.*s]", (int)value.length,
 			(const char *)value.data);
 	}
 	if (list != root)

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <connector/postgres/value_priv.h>
 
@@ -24,7 +25,7 @@ void pg_value_free(struct pg_value *v)
 struct pg_value *pg_value_add(
 	struct pg_entry *e, uint64_t message_id, struct rp_span name, struct rp_span value)
 {
-	struct pg_value *v = pg_alloc(sizeof(*v) + name.length + value.length + 2);
+	struct pg_value *v = rp_zalloc(sizeof(*v) + name.length + value.length + 2);
 
 	v->e = e;
 	v->message_id = message_id;

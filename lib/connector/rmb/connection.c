@@ -16,6 +16,7 @@
 #include <hiredis/async.h>
 #include <hiredis/hiredis.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <connector/rmb/connection_priv.h>
@@ -57,14 +58,6 @@ struct redis_io {
 
 static void connection_down(struct redis_connection *l, const char *error);
 static void connection_up(struct redis_connection *l);
-
-static void *redis_alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
 
 /* ---- addresses ---- */
 
@@ -124,7 +117,7 @@ static int parse_host(struct redis_address *a, const char *text, size_t length)
 /* Returns the percent-decoded text from `from` to `to` in a string that the caller frees. */
 static char *decoded_new(const char *from, const char *to)
 {
-	char *text = redis_alloc((size_t)(to - from) + 1);
+	char *text = rp_zalloc((size_t)(to - from) + 1);
 
 	for (char *out = text; from < to; out++) {
 		bool is_escape = to - from >= 3 && from[0] == '%' && isxdigit((uint8_t)from[1]) &&
@@ -318,9 +311,9 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 
 static int command_send(struct redis_connection *l, struct redis_command *c)
 {
-	struct redis_sent *sent = redis_alloc(sizeof(*sent));
-	const char **argv = redis_alloc(c->count * sizeof(*argv));
-	size_t *lengths = redis_alloc(c->count * sizeof(*lengths));
+	struct redis_sent *sent = rp_zalloc(sizeof(*sent));
+	const char **argv = rp_zalloc(c->count * sizeof(*argv));
+	size_t *lengths = rp_zalloc(c->count * sizeof(*lengths));
 	int rc;
 
 	sent->command = c;
@@ -348,16 +341,16 @@ static int command_send(struct redis_connection *l, struct redis_command *c)
 void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, void *ctx,
 	unsigned count, const struct rp_span *arguments)
 {
-	struct redis_command *c = redis_alloc(sizeof(*c));
+	struct redis_command *c = rp_zalloc(sizeof(*c));
 
 	c->connection = l;
 	c->fn = fn;
 	c->ctx = ctx;
 	c->since_ns = rp_loop_now_ns(l->loop);
 	c->count = count;
-	c->arguments = redis_alloc(count * sizeof(*arguments));
+	c->arguments = rp_zalloc(count * sizeof(*arguments));
 	for (unsigned i = 0; i < count; i++) {
-		uint8_t *copy = redis_alloc(arguments[i].length + 1);
+		uint8_t *copy = rp_zalloc(arguments[i].length + 1);
 
 		if (arguments[i].length > 0)
 			memcpy(copy, arguments[i].data, arguments[i].length);
@@ -540,7 +533,7 @@ void redis_connection_start(struct redis_connection *l)
 		connection_down(l, error);
 		return;
 	}
-	io = redis_alloc(sizeof(*io));
+	io = rp_zalloc(sizeof(*io));
 	io->connection = l;
 	io->ac = ac;
 	io->loop = l->loop;

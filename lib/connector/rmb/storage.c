@@ -15,6 +15,7 @@
 
 #include <hiredis/hiredis.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/log_limit.h>
@@ -134,17 +135,6 @@ uint64_t rmb_wall_ms(void)
 }
 
 /* ---- Commands ---- */
-
-__attribute__((format(printf, 1, 2))) static char *text_new(const char *format, ...)
-{
-	va_list args;
-	char *text;
-
-	va_start(args, format);
-	RP_ASSERT(vasprintf(&text, format, args) >= 0);
-	va_end(args);
-	return text;
-}
 
 static struct call *call_new(struct rmb_storage *s, json_t *message)
 {
@@ -293,8 +283,9 @@ static void on_replied(void *ctx, const redisReply *reply)
 
 static void reply_send(struct call *c)
 {
-	char *arguments[] = {text_new("%s", rp_rmb_text(c->message, "ret")),
-		rp_rmb_format(c->message), text_new("%s", c->record), text_new("%d", c->in_doubt)};
+	char *arguments[] = {rp_format("%s", rp_rmb_text(c->message, "ret")),
+		rp_rmb_format(c->message), rp_format("%s", c->record),
+		rp_format("%d", c->in_doubt)};
 
 	script_call(
 		c->storage, on_replied, c, script_reply, 1, arguments, RP_ARRAY_SIZE(arguments));
@@ -364,8 +355,8 @@ static void expire_send(struct rmb_storage *s)
 {
 	if (rp_list_empty(&s->unsent))
 		script_call(s, on_expired, s, script_expire, 0,
-			(char *[]){
-				text_new("%" PRIu64, s->expired_ms), text_new("%d", EXPIRE_BATCH)},
+			(char *[]){rp_format("%" PRIu64, s->expired_ms),
+				rp_format("%d", EXPIRE_BATCH)},
 			2);
 }
 
@@ -420,15 +411,15 @@ void rmb_storage_forward(struct rmb_storage *s, json_t *request)
 	size_t count = 0;
 
 	RP_ASSERT(arguments != NULL);
-	arguments[count++] = text_new(BACKLOG "%s", id);
+	arguments[count++] = rp_format(BACKLOG "%s", id);
 	arguments[count++] = rp_rmb_format(request);
-	arguments[count++] = text_new("%" PRIu64, expiry_ms - RP_MIN(wall_ms, expiry_ms - 1));
-	arguments[count++] = text_new("%" PRIu64, expiry_ms);
+	arguments[count++] = rp_format("%" PRIu64, expiry_ms - RP_MIN(wall_ms, expiry_ms - 1));
+	arguments[count++] = rp_format("%" PRIu64, expiry_ms);
 	for (size_t i = 0; i < destination_count(request); i++) {
 		json_t *copy = copy_for(request, i);
 
-		arguments[count++] = text_new("%s.%" PRIu32, id, rp_rmb_destination(copy));
-		arguments[count++] = has_ret(copy) ? record_new(copy) : text_new("%s", "");
+		arguments[count++] = rp_format("%s.%" PRIu32, id, rp_rmb_destination(copy));
+		arguments[count++] = has_ret(copy) ? record_new(copy) : rp_format("%s", "");
 		json_decref(copy);
 	}
 	cache_add(s, request, strlen(arguments[1]));
@@ -462,11 +453,11 @@ static void on_run(void *ctx, const redisReply *reply)
 
 void rmb_storage_run(struct rmb_storage *s, json_t *request, uint64_t ttl_ms)
 {
-	char *arguments[] = {text_new(RP_RMB_PREFIX "%s", rp_rmb_text(request, "cmd")),
-		text_new(BACKLOG "%s.%" PRIu32, rp_rmb_text(request, "uid"),
+	char *arguments[] = {rp_format(RP_RMB_PREFIX "%s", rp_rmb_text(request, "cmd")),
+		rp_format(BACKLOG "%s.%" PRIu32, rp_rmb_text(request, "uid"),
 			rp_rmb_destination(request)),
-		rp_rmb_format(request), text_new("%" PRIu64, ttl_ms),
-		text_new("%" PRIu32, s->limits->commands_max)};
+		rp_rmb_format(request), rp_format("%" PRIu64, ttl_ms),
+		rp_format("%" PRIu32, s->limits->commands_max)};
 
 	script_call(s, on_run, call_new(s, request), script_run, 2, arguments,
 		RP_ARRAY_SIZE(arguments));
@@ -481,7 +472,7 @@ static void on_withdrawn(void *ctx, const redisReply *reply)
 
 void rmb_storage_withdraw(struct rmb_storage *s, const json_t *request)
 {
-	char *key = text_new(RP_RMB_PREFIX "%s", rp_rmb_text(request, "cmd"));
+	char *key = rp_format(RP_RMB_PREFIX "%s", rp_rmb_text(request, "cmd"));
 	char *entry = rp_rmb_format(request);
 
 	redis_connection_command(&s->main, on_withdrawn, s, 4,
@@ -538,7 +529,7 @@ static void on_got(void *ctx, const redisReply *reply)
  */
 static void get(struct rmb_storage *s, struct rp_span id, uint32_t twin)
 {
-	char *key = text_new(BACKLOG "%.*s", (int)id.length, (const char *)id.data);
+	char *key = rp_format(BACKLOG "%.*s", (int)id.length, (const char *)id.data);
 
 	s->readers[LIST_FORWARD].busy = true;
 	s->lookup_twin = twin;

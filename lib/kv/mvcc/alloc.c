@@ -1,18 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The store's helpers around malloc(). */
+/* Grows the store's arrays. */
 
 #include <stdlib.h>
 
 #include "kv_priv.h"
-
-void *kv_alloc(size_t bytes)
-{
-	void *p = malloc(bytes);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
 
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item)
 {

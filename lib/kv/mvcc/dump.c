@@ -8,6 +8,8 @@
 #include <stdlib.h>
 
 #include "scan_priv.h"
+#include <base/util/alloc.h>
+
 #include "sort_priv.h"
 
 /* A dump collects its versions in key order, sorts them by revision, and then numbers them. */
@@ -38,7 +40,7 @@ static void dump_finish(struct rp_kv_dump *d)
 
 void rp_kv_dump_begin(struct rp_kv *kv, struct rp_kv_dump *out)
 {
-	struct kv_dump_state *s = kv_alloc(sizeof(*s));
+	struct kv_dump_state *s = rp_malloc(sizeof(*s));
 
 	*s = (struct kv_dump_state){0};
 	kv_scan_init(&s->scan, kv, &kv->index, KV_SCAN_DUMP, &(struct kv_selector){.endless = true},
@@ -64,7 +66,7 @@ bool rp_kv_dump_step(struct rp_kv_dump *d, int64_t *work)
 		!kv_sort_step(&s->sort, &d->versions, d->count, dump_order, NULL, work))
 		return false;
 	if (!d->subs)
-		d->subs = kv_alloc(((size_t)d->count + 1) * sizeof(d->subs[0]));
+		d->subs = rp_malloc(((size_t)d->count + 1) * sizeof(d->subs[0]));
 	for (; s->numbered < d->count; s->numbered++, *work -= RP_KV_VISIT_WORK) {
 		uint32_t i = s->numbered;
 

@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/fnv.h>
 
 #include "scan_priv.h"
@@ -29,7 +30,7 @@ enum rp_kv_error rp_kv_hash_begin(struct rp_kv *kv, int64_t revision, struct rp_
 		revision = kv->revision;
 	if (revision < kv->log.compacted)
 		return RP_KV_COMPACTED;
-	*out = h = kv_alloc(sizeof(*h));
+	*out = h = rp_malloc(sizeof(*h));
 	h->sum = RP_FNV1A_BASIS;
 	kv_scan_init(&h->scan, kv, &kv->index, KV_SCAN_HASH, &(struct kv_selector){.endless = true},
 		revision);

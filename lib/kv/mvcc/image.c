@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/bytes.h>
 #include <kv/mvcc/image.h>
 
@@ -40,15 +41,15 @@ static void take_charge(void *ctx, int64_t id, uint64_t user)
 
 struct rp_kv_image *rp_kv_image_take(struct rp_kv *kv)
 {
-	struct rp_kv_image *image = kv_alloc(sizeof(*image));
+	struct rp_kv_image *image = rp_malloc(sizeof(*image));
 	const struct rp_span first = {0};
 	const struct kv_commit *c;
 
 	*image = (struct rp_kv_image){
 		.revision = kv->revision,
 		.compacted = kv->log.compacted,
-		.versions = kv_alloc((kv->stats.versions + 1) * sizeof(image->versions[0])),
-		.charges = kv_alloc((kv->lease_charges.count + 1) * sizeof(image->charges[0])),
+		.versions = rp_malloc((kv->stats.versions + 1) * sizeof(image->versions[0])),
+		.charges = rp_malloc((kv->lease_charges.count + 1) * sizeof(image->charges[0])),
 	};
 	for (struct rp_kv_key *k = kv_hidden_lower(kv, first, false); k; k = kv_index_next(k))
 		if (k->live)

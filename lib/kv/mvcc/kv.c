@@ -8,6 +8,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "scan_priv.h"
 
 const char *rp_kv_error_text(enum rp_kv_error error)
@@ -29,7 +31,7 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 		errno = EINVAL;
 		return NULL;
 	}
-	kv = kv_alloc(sizeof(*kv));
+	kv = rp_malloc(sizeof(*kv));
 	memset(kv, 0, sizeof(*kv));
 	kv->config = *config;
 	if (kv->config.txn_ops_max == 0)

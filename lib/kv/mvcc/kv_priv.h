@@ -179,9 +179,6 @@ struct rp_kv {
 	struct rp_kv_stats stats;
 };
 
-/** Allocates with malloc(), and aborts the process if no memory is left. */
-void *kv_alloc(size_t bytes);
-
 /**
  * Grows a malloc'ed array to a capacity of at least `want` items, and returns the array.
  *

@@ -11,6 +11,8 @@
 #include <endian.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 #define LEASE_BITS_MIN 4
@@ -48,7 +50,7 @@ static struct rp_hmap table_new(const struct rp_kv *kv, unsigned bits)
 {
 	size_t bytes = sizeof(struct rp_hmap_node *) << bits;
 	struct rp_hmap h = {
-		.chains = kv_alloc(bytes), .bits = bits, .secret = &kv->config.hash_key};
+		.chains = rp_malloc(bytes), .bits = bits, .secret = &kv->config.hash_key};
 
 	memset(h.chains, 0, bytes);
 	return h;
@@ -164,7 +166,7 @@ static struct kv_lease *lease_get_or_add(struct rp_kv *kv, int64_t id)
 
 	if (l)
 		return l;
-	l = kv_alloc(sizeof(*l));
+	l = rp_malloc(sizeof(*l));
 	memset(l, 0, sizeof(*l));
 	l->expiry_ns = RP_NEVER;
 	rp_list_init(&l->keys);
@@ -243,7 +245,7 @@ static int key_order(const void *a, const void *b)
 
 struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l)
 {
-	struct rp_kv_key **keys = kv_alloc((l->key_count + 1) * sizeof(keys[0]));
+	struct rp_kv_key **keys = rp_malloc((l->key_count + 1) * sizeof(keys[0]));
 	struct rp_list *n;
 	uint32_t i = 0;
 
@@ -380,8 +382,8 @@ static int expiry_order(const void *a, const void *b)
 
 int64_t *rp_kv_lease_list(const struct rp_kv *kv, uint32_t *count)
 {
-	const struct kv_lease **all = kv_alloc((kv->leases.count + 1) * sizeof(all[0]));
-	int64_t *ids = kv_alloc((kv->leases.count + 1) * sizeof(ids[0]));
+	const struct kv_lease **all = rp_malloc((kv->leases.count + 1) * sizeof(all[0]));
+	int64_t *ids = rp_malloc((kv->leases.count + 1) * sizeof(ids[0]));
 	uint32_t n = 0;
 
 	for (size_t i = 0; i < (size_t)1 << kv->leases.bits; i++)

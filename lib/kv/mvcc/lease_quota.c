@@ -13,6 +13,8 @@
 #include <endian.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 /* The bytes that a lease's record counts against the quota, rounded up. */
@@ -82,12 +84,12 @@ void kv_lease_quota_charge(struct rp_kv *kv, int64_t id, uint64_t user)
 		return;
 	u = user_find(kv, user);
 	if (!u) {
-		u = kv_alloc(sizeof(*u));
+		u = rp_malloc(sizeof(*u));
 		u->count = 0;
 		rp_hmap_add(&kv->lease_users, &u->node, user);
 	}
 	u->count++;
-	charge = kv_alloc(sizeof(*charge));
+	charge = rp_malloc(sizeof(*charge));
 	charge->user = u;
 	rp_hmap_add(&kv->lease_charges, &charge->node, (uint64_t)id);
 }

@@ -8,6 +8,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 static size_t commit_cost(const struct kv_commit *c)
@@ -60,7 +62,7 @@ int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s)
 
 static void log_resize(struct kv_log *log, uint64_t size)
 {
-	struct kv_commit **ring = kv_alloc(size * sizeof(struct kv_commit *));
+	struct kv_commit **ring = rp_malloc(size * sizeof(struct kv_commit *));
 
 	for (uint64_t i = 0; i < log->count; i++)
 		ring[i] = log->ring[(log->head + i) & (log->size - 1)];

@@ -9,6 +9,8 @@
 #include <stdlib.h>
 
 #include "scan_priv.h"
+#include <base/util/alloc.h>
+
 #include "sort_priv.h"
 
 /* The progress of a read. */
@@ -287,7 +289,7 @@ bool kv_range_step(struct rp_kv_range_result *out, struct rp_kv_read_budget *bud
 
 static struct kv_read *read_new(const struct rp_kv_range *r, struct rp_kv_range_result *out)
 {
-	out->unfinished = kv_alloc(sizeof(*out->unfinished));
+	out->unfinished = rp_malloc(sizeof(*out->unfinished));
 	*out->unfinished = (struct kv_read){.r = *r};
 	return out->unfinished;
 }
@@ -335,7 +337,7 @@ enum rp_kv_error rp_kv_range(
 void rp_kv_range_begin(
 	struct rp_kv *kv, const struct rp_kv_range *r, uint64_t bytes_max, struct rp_kv_result *out)
 {
-	struct rp_kv_op_result *op = kv_alloc(sizeof(*op));
+	struct rp_kv_op_result *op = rp_malloc(sizeof(*op));
 
 	*op = (struct rp_kv_op_result){.type = RP_KV_OP_RANGE, .revision = kv->revision};
 	*out = (struct rp_kv_result){.revision = kv->revision,
@@ -354,7 +356,7 @@ void rp_kv_lease_read(const struct rp_kv *kv, int64_t id, struct rp_kv_result *o
 
 	if (out->txn.op_count == 0) {
 		out->txn = (struct rp_kv_txn_result){
-			.op_count = 1, .ops = kv_alloc(sizeof(out->txn.ops[0]))};
+			.op_count = 1, .ops = rp_malloc(sizeof(out->txn.ops[0]))};
 		out->txn.ops[0] = (struct rp_kv_op_result){.type = RP_KV_OP_RANGE};
 		read_new(&(struct rp_kv_range){0}, &out->txn.ops[0].range)->stage = READ_SORT;
 	}

@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "scan_priv.h"
 
 /* A version that has left the store before the scan listed it. */
@@ -30,7 +32,7 @@ static int key_compare(const struct rp_kv_key *a, const struct rp_kv_key *b)
 /* Adds a version behind the older versions of its key. */
 static void rescued_add(struct kv_scan *s, struct rp_kv_version *v)
 {
-	struct rescued *r = kv_alloc(sizeof(*r));
+	struct rescued *r = rp_malloc(sizeof(*r));
 	struct kv_node *parent = NULL;
 	bool left = false;
 
@@ -111,7 +113,7 @@ void kv_scan_keep(struct kv_scan *s)
 
 	RP_ASSERT(!s->selector.single && s->tree == &s->kv->index);
 	if (!s->selector.endless) {
-		s->end_copy = kv_alloc(end->length);
+		s->end_copy = rp_malloc(end->length);
 		end->data = memcpy(s->end_copy, end->data, end->length);
 	}
 	rp_list_push_back(&s->kv->scans, &s->link);

@@ -3,6 +3,8 @@
 /* A bottom-up merge sort that can pause, which qsort() cannot. See sort_priv.h. */
 
 #include "sort_priv.h"
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 /* The work of moving one item, without the bytes that its comparison reads. */
@@ -15,7 +17,7 @@ bool kv_sort_step(struct kv_sort *s, struct rp_kv_version ***items, uint32_t cou
 		return true;
 	if (!s->merged)
 		*s = (struct kv_sort){
-			.merged = kv_alloc(count * sizeof(s->merged[0])), .width = 1, .right = 1};
+			.merged = rp_malloc(count * sizeof(s->merged[0])), .width = 1, .right = 1};
 	while (s->width < count) {
 		struct rp_kv_version **in = *items;
 		uint64_t middle = RP_MIN(s->start + s->width, (uint64_t)count);

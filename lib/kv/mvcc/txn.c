@@ -13,6 +13,8 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 /* A txn with read limits may visit twice as many keys as the store has versions, plus this many. */
@@ -294,7 +296,7 @@ static void apply_run(struct apply *a, const struct rp_kv_txn *t, struct rp_kv_t
 	ops = out->succeeded ? t->success : t->failure;
 	out->op_count = out->succeeded ? t->success_count : t->failure_count;
 	if (out->op_count > 0) {
-		out->ops = kv_alloc(out->op_count * sizeof(out->ops[0]));
+		out->ops = rp_malloc(out->op_count * sizeof(out->ops[0]));
 		memset(out->ops, 0, out->op_count * sizeof(out->ops[0]));
 	}
 	for (uint32_t i = 0; i < out->op_count; i++) {
@@ -318,7 +320,7 @@ static void apply_run(struct apply *a, const struct rp_kv_txn *t, struct rp_kv_t
 			apply_delete(a, &ops[i].del, r);
 			break;
 		case RP_KV_OP_TXN:
-			r->txn = kv_alloc(sizeof(*r->txn));
+			r->txn = rp_malloc(sizeof(*r->txn));
 			memset(r->txn, 0, sizeof(*r->txn));
 			apply_run(a, ops[i].txn, r->txn);
 			break;
@@ -637,7 +639,7 @@ struct rp_kv_result rp_kv_result_take(const struct rp_kv_result *from)
 
 	r.txn.ops = NULL;
 	if (bytes > 0) {
-		r.txn.ops = memcpy(kv_alloc(bytes), from->txn.ops, bytes);
+		r.txn.ops = memcpy(rp_malloc(bytes), from->txn.ops, bytes);
 		memset(from->txn.ops, 0, bytes);
 	}
 	return r;

@@ -12,6 +12,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
+
 #include "kv_priv.h"
 
 /* Bounds the memory of a commit's hits. Watchers beyond the bound catch up from the log. */
@@ -148,7 +150,7 @@ struct rp_kv_watcher *rp_kv_watch(struct rp_kv *kv, const struct rp_kv_watch_opt
 		return NULL;
 	}
 	end_length = s.single ? key.length + 1 : s.endless ? 0 : s.end.length;
-	w = kv_alloc(sizeof(*w) + key.length + end_length);
+	w = rp_malloc(sizeof(*w) + key.length + end_length);
 	memset(w, 0, sizeof(*w) + key.length + end_length);
 	rp_list_init(&w->link);
 	w->kv = kv;

@@ -8,6 +8,7 @@
 
 #include <errno.h>
 
+#include <base/util/alloc.h>
 #include <base/util/bytes.h>
 #include <node/broker/broker_priv.h>
 
@@ -70,7 +71,7 @@ struct rp_broker *rp_broker_create(
 		errno = EINVAL;
 		return NULL;
 	}
-	b = broker_alloc(sizeof(*b));
+	b = rp_zalloc(sizeof(*b));
 	b->ops = ops;
 	b->ctx = ctx;
 	b->self = config->self;

@@ -318,7 +318,7 @@ struct rp_broker_limits {
 	uint64_t resume_ns;    /**< How long a disconnected consumer keeps its messages. */
 	uint64_t idle_ns;      /**< How long an unused queue continues to exist. */
 	uint64_t spin_ns;      /**< How long an idle shard polls before it sleeps. */
-	bool unary_fallback;   /**< Frames may use the gRPC fallback. */
+	bool grpc_fallback;    /**< Frames may use the gRPC fallback. */
 	bool draining;	       /**< See RP_QUEUES_DRAINING. */
 	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
 };

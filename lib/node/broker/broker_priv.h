@@ -20,15 +20,6 @@
 #include <queue/service.h>
 #include <service/channel.h>
 
-/** Allocates zeroed memory. The process aborts if none is left, as in the store. */
-static inline void *broker_alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 /** Returns true if two spans contain the same bytes. */
 static inline bool span_equal(struct rp_span a, struct rp_span b)
 {

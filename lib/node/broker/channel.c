@@ -7,6 +7,7 @@
  * and has_space() supplies the backpressure.
  */
 
+#include <base/util/alloc.h>
 #include <node/broker/broker_priv.h>
 
 /**
@@ -43,7 +44,7 @@ static unsigned group_of(const struct rp_broker *b, struct rp_span name)
 
 static void charge_add(struct rp_broker *b, const struct rp_queue_request *request)
 {
-	struct charge *c = broker_alloc(sizeof(*c));
+	struct charge *c = rp_zalloc(sizeof(*c));
 
 	c->group = group_of(b, request->name);
 	c->bytes = request->body_bytes;

@@ -7,6 +7,7 @@
 
 #include <errno.h>
 
+#include <base/util/alloc.h>
 #include <node/broker/broker_priv.h>
 
 void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *limits)
@@ -20,7 +21,7 @@ void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *li
 				       .resume_ns = limits->resume_ns,
 				       .idle_ns = limits->idle_ns},
 			.idle_spin_ns = limits->spin_ns,
-			.fallback_enabled = limits->unary_fallback,
+			.fallback_enabled = limits->grpc_fallback,
 			.draining = limits->draining},
 	};
 
@@ -78,7 +79,7 @@ struct command {
 /* Returns the token for a new command. */
 static uint64_t command_add(struct rp_broker *b, rp_broker_command_fn done, void *ctx)
 {
-	struct command *c = broker_alloc(sizeof(*c));
+	struct command *c = rp_zalloc(sizeof(*c));
 
 	*c = (struct command){.done = done, .ctx = ctx};
 	rp_hmap_add(&b->commands, &c->by_token, ++b->token_last);

@@ -11,6 +11,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include <base/util/alloc.h>
 #include <base/util/hash.h>
 #include <model/key.h>
 #include <node/broker/broker_priv.h>
@@ -60,7 +61,7 @@ static struct queue_records *queue_find(struct rp_broker *b, struct rp_span name
 	}
 	if (!create)
 		return NULL;
-	q = broker_alloc(sizeof(*q) + name.length);
+	q = rp_zalloc(sizeof(*q) + name.length);
 	q->name = (struct rp_span){memcpy(q + 1, name.data, name.length), name.length};
 	rp_hmap_add(&b->settings.queues, &q->by_name, hash);
 	return q;
@@ -136,7 +137,7 @@ void broker_settings_track(
 	if (version->deleted ||
 		rp_route_consumer_parse(&r, version->value, version->value_length) == 0)
 		return;
-	s = broker_alloc(sizeof(*s) + key.length);
+	s = rp_zalloc(sizeof(*s) + key.length);
 	rp_route_key_parse(&parsed, key.data, key.length);
 	s->queue = queue_find(b, parsed.name, true);
 	s->queue->count++;

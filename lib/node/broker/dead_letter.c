@@ -18,6 +18,7 @@
 #include <jansson.h>
 
 #include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <model/key.h>
 #include <model/dead_letter.h>
@@ -97,7 +98,7 @@ static size_t write_header(struct rp_broker *b, const struct rp_ring_msg *m, str
 
 	snprintf(node, sizeof(node), "%" PRIu64, b->self.node);
 	o = json_pack("{s:i, s:{s:o, s:o, s:s, s:I, s:I, s:s}}", "v", 1, "dead_letter", "queue",
-		text_of(name), "tail", text_of(key), "reason", reasons[m->dead_letter.outcome],
+		text_of(name), "key", text_of(key), "reason", reasons[m->dead_letter.outcome],
 		"age_ms", (json_int_t)(m->dead_letter.age_ns / RP_NS_PER_MS), "deliveries",
 		(json_int_t)m->dead_letter.deliveries, "node", node);
 	RP_ASSERT(o != NULL);
@@ -144,7 +145,7 @@ static void on_dead_letter_result(struct rp_operation *op, const struct rp_queue
 static void publish(struct rp_broker *b, unsigned shard, uint64_t token, struct rp_span to,
 	const struct rp_message *message, struct rp_span head)
 {
-	struct broker_relay *relay = broker_alloc(sizeof(*relay));
+	struct broker_relay *relay = rp_zalloc(sizeof(*relay));
 	struct rp_message start = {.key = message->key,
 		.fields = message->fields,
 		.value = head,
@@ -152,7 +153,7 @@ static void publish(struct rp_broker *b, unsigned shard, uint64_t token, struct 
 	struct rp_queue_request request = {
 		.type = RP_QUEUE_PUBLISH, .name = to, .hash = rp_queue_hash(to.data, to.length)};
 	size_t bytes = sizeof(struct rp_queue_publish) + rp_message_size(&start);
-	struct rp_queue_publish *out = broker_alloc(bytes);
+	struct rp_queue_publish *out = rp_zalloc(bytes);
 
 	/*
 	 * The flag exempts the message from dedup_s. A replayed message needs the flag too: the

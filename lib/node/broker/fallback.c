@@ -13,6 +13,7 @@
 
 #include <rte_mbuf.h>
 
+#include <base/util/alloc.h>
 #include <base/util/mbuf.h>
 #include <cluster/stream/stream.h>
 #include <model/name_hash.h>
@@ -30,9 +31,9 @@ struct fallback_call {
 
 void broker_on_fallback_out(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
 {
-	struct fallback_call *call = broker_alloc(sizeof(*call));
+	struct fallback_call *call = rp_zalloc(sizeof(*call));
 	size_t length = m->mbuf->pkt_len;
-	uint8_t *frame = broker_alloc(length);
+	uint8_t *frame = rp_zalloc(length);
 	uint64_t token = ++b->token_last;
 
 	call->shard = shard;

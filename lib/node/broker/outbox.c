@@ -11,6 +11,7 @@
 
 #include <rte_mbuf.h>
 
+#include <base/util/alloc.h>
 #include <node/broker/broker_priv.h>
 
 /** A message that waits for space in a ring. */
@@ -25,7 +26,7 @@ void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *
 
 	if (rp_list_empty(&b->outbox.backlog[shard]) && b->ops->post(b->ctx, shard, m) == 0)
 		return;
-	p = broker_alloc(sizeof(*p));
+	p = rp_zalloc(sizeof(*p));
 	p->m = *m;
 	rp_list_push_back(&b->outbox.backlog[shard], &p->node);
 }

@@ -8,6 +8,7 @@
  * the changes to the shards and notifies the caller.
  */
 
+#include <base/util/alloc.h>
 #include <base/util/bytes.h>
 #include <node/broker/broker_priv.h>
 
@@ -58,7 +59,7 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 		[RP_REPL_ONLINE] = RP_NODE_ONLINE,
 	};
 	struct rp_broker *b = ctx;
-	struct state_change *s = broker_alloc(sizeof(*s));
+	struct state_change *s = rp_zalloc(sizeof(*s));
 
 	s->id = node;
 	s->state = states[state];

@@ -53,7 +53,7 @@ static size_t text_bytes(const char *text)
  */
 static struct engine_rules *rules_of(struct rp_broker *b)
 {
-	struct engine_rules *r = b->zone_policy ? broker_alloc(sizeof(*r)) : NULL;
+	struct engine_rules *r = b->zone_policy ? rp_zalloc(sizeof(*r)) : NULL;
 
 	if (!r)
 		return NULL;
@@ -71,7 +71,7 @@ static struct engine_rules *rules_of(struct rp_broker *b)
 void rp_broker_set_policies(
 	struct rp_broker *b, const struct rp_queue_policy *policies, uint32_t count)
 {
-	struct policy_set *p = broker_alloc(sizeof(*p) + count * sizeof(p->items[0]));
+	struct policy_set *p = rp_zalloc(sizeof(*p) + count * sizeof(p->items[0]));
 	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_POLICIES,
 		.set_policies = {.policies = p->items, .count = count}};
 	size_t bytes = 1;
@@ -83,7 +83,7 @@ void rp_broker_set_policies(
 #define RP_QUEUE_FIELD(name, help) bytes += text_bytes(policies[i].name);
 #include <catalog/fields.def>
 	}
-	p->texts = at = broker_alloc(bytes);
+	p->texts = at = rp_zalloc(bytes);
 	p->count = count;
 	p->unconfirmed = b->shards;
 	m.set_policies.zone_rules = p->rules = rules_of(b);
@@ -93,6 +93,8 @@ void rp_broker_set_policies(
 #define RP_FIELD(...)
 #define RP_QUEUE_FIELD(name, help) p->items[i].name = copy_text(&at, policies[i].name);
 #include <catalog/fields.def>
+
+#include <base/util/alloc.h>
 	}
 	rp_list_push_back(&b->policy_sets, &p->node);
 	for (uint32_t s = 0; s < b->shards; s++)

@@ -13,6 +13,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include <base/util/alloc.h>
 #include <base/util/node_name.h>
 #include <model/key.h>
 #include <node/broker/broker_priv.h>
@@ -33,7 +34,7 @@ static bool has_prefix(struct rp_span key, const char *prefix)
 
 static void publish_later(struct rp_broker *b, struct rp_span key)
 {
-	struct unpublished_key *p = broker_alloc(sizeof(*p) + key.length);
+	struct unpublished_key *p = rp_zalloc(sizeof(*p) + key.length);
 
 	p->length = (uint16_t)key.length;
 	memcpy(p->key, key.data, key.length);

@@ -9,6 +9,7 @@
 
 #include <errno.h>
 
+#include <base/util/alloc.h>
 #include <node/broker/broker_priv.h>
 
 /** The history kept for queue and consumer records: enough to list them and then watch them. */
@@ -25,7 +26,7 @@ struct broker_write {
 int rp_broker_propose(
 	struct rp_broker *b, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now)
 {
-	struct broker_write *w = broker_alloc(sizeof(*w));
+	struct broker_write *w = rp_zalloc(sizeof(*w));
 
 	b->now = now;
 	w->token = token;

@@ -269,8 +269,8 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 			"no link to node %s at %s, although it is online%s; %s; check the "
 			"network path to that address and links.listen, and see `ringpostctl links`",
 			RP_NODE_TEXT(p->node), address, refusal,
-			ctl->conf->deliver.unary_fallback ? "messages use the slower gRPC fallback"
-							  : "messages cannot reach it");
+			ctl->conf->deliver.grpc_fallback ? "messages use the slower gRPC fallback"
+							 : "messages cannot reach it");
 }
 
 /*

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <node/control/control_priv.h>
 #include <node/control/local_client.h>
@@ -75,14 +76,6 @@ struct rp_control_watch {
 	struct rp_loop_task task;
 };
 
-static void *alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 /* ---- completion ---- */
 
 static void finish(struct client_call *x, int status, const char *message, int64_t result)
@@ -117,7 +110,7 @@ static void on_finished(void *ctx)
 static struct client_call *call_new(
 	struct rp_control *ctl, size_t bytes, rp_control_done_fn done, void *ctx)
 {
-	struct client_call *x = alloc(sizeof(*x) + bytes);
+	struct client_call *x = rp_zalloc(sizeof(*x) + bytes);
 
 	x->ctl = ctl;
 	x->done = done;
@@ -298,7 +291,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 		return false;
 	}
 	for (uint32_t i = 0; i < count; i++) {
-		struct watch_event *v = alloc(sizeof(*v));
+		struct watch_event *v = rp_zalloc(sizeof(*v));
 
 		/* Take a reference, so that the version outlives a compaction. */
 		v->version = rp_kv_version_ref((struct rp_kv_version *)events[i].kv);
@@ -324,7 +317,7 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 {
 	static const struct rp_kv_watch_ops kv_ops = {
 		.on_events = on_events, .on_compacted = on_compacted};
-	struct rp_control_watch *w = alloc(sizeof(*w));
+	struct rp_control_watch *w = rp_zalloc(sizeof(*w));
 	struct rp_kv_watch_options o = {
 		.key = key, .end = end, .start_revision = start_revision, .ops = &kv_ops, .ctx = w};
 
@@ -633,7 +626,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 		errno = control_is_draining(ctl) ? EBUSY : EAGAIN;
 		return NULL;
 	}
-	k = alloc(sizeof(*k));
+	k = rp_zalloc(sizeof(*k));
 	k->subscriber = (struct rp_subscriber){
 		.ops = &subscriber_ops, .name = {k->name, queue.length}, .collects = true};
 	k->ctl = ctl;

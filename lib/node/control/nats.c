@@ -17,6 +17,7 @@
 #include <api/nats/socket.h>
 #include <api/nats/tcp.h>
 #include <base/tls/tls.h>
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <model/subject.h>
 #include <node/control/control_priv.h>
@@ -93,14 +94,6 @@ struct nats_proposal {
 	int rc;
 	char reason[RP_DEFINITION_ERROR_BYTES];
 };
-
-static void *allocate(size_t bytes)
-{
-	void *p = calloc(1, bytes);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
 
 static uint64_t random_u64(void)
 {
@@ -359,7 +352,7 @@ static void propose(struct nats_proposal *p)
 
 static void on_write(void *shard, void *write)
 {
-	struct nats_proposal *p = allocate(sizeof(*p));
+	struct nats_proposal *p = rp_zalloc(sizeof(*p));
 
 	*p = (struct nats_proposal){.shard = shard, .write = write};
 	propose(p);
@@ -499,7 +492,7 @@ static void update(void *ctx)
 		memcpy(&n->settings, &s, sizeof(s));
 		for (uint32_t i = 0; i < n->shard_count; i++)
 			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
-				memcpy(allocate(sizeof(s)), &s, sizeof(s)));
+				memcpy(rp_zalloc(sizeof(s)), &s, sizeof(s)));
 	}
 	if (conf->nats.tls && n->tls_stamp != ctl->tls.stamp &&
 		send_tls(n, error, sizeof(error)) != 0)
@@ -851,7 +844,7 @@ static int default_init(struct rp_control *ctl, struct control_error *error)
 
 	if (ctl->conf->nats.listen[0] == '\0' || !ctl->config.shards)
 		return 0;
-	ctl->nats = n = allocate(sizeof(*n));
+	ctl->nats = n = rp_zalloc(sizeof(*n));
 	n->ctl = ctl;
 	n->node.hash_key = rp_hash_key_random();
 	rp_list_init(&n->writes);

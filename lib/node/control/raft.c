@@ -8,6 +8,7 @@
 #include <sys/epoll.h>
 #include <sys/random.h>
 
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <node/control/auth.h>
@@ -255,7 +256,7 @@ static int member_init(struct rp_control *ctl, struct control_error *error)
 
 	if (!ctl->config.data)
 		return 0;
-	h = ctl->raft.host = rp_raft_alloc(sizeof(*h));
+	h = ctl->raft.host = rp_zalloc(sizeof(*h));
 	h->ctl = ctl;
 	h->data = ctl->config.data;
 	rp_list_init(&h->streams);

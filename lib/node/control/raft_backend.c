@@ -14,6 +14,8 @@
 #include <kv/mvcc/lease.h>
 #include <node/control/auth.h>
 
+#include <base/util/alloc.h>
+
 #include "raft_priv.h"
 
 #define SHADOW_CHECK_NS (200 * RP_NS_PER_MS)
@@ -34,7 +36,7 @@ static struct control_raft_host *host_of(void *ctx)
 
 static struct request *request_new(struct control_raft_host *h, rp_api_done_fn done, void *ctx)
 {
-	struct request *q = rp_raft_alloc(sizeof(*q));
+	struct request *q = rp_zalloc(sizeof(*q));
 
 	*q = (struct request){.h = h, .done = done, .ctx = ctx};
 	rp_list_push_back(&h->requests, &q->link);

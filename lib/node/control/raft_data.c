@@ -13,6 +13,7 @@
 
 #include <mbedtls/md.h>
 
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 
 #include "raft_priv.h"
@@ -275,7 +276,7 @@ static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
 {
-	struct rp_control_data *d = rp_raft_alloc(sizeof(*d));
+	struct rp_control_data *d = rp_zalloc(sizeof(*d));
 	char text[RP_STORAGE_ERROR_BYTES];
 
 	RP_ASSERT(rp_conf_members(conf, &d->members) == NULL);

@@ -12,6 +12,7 @@
 
 #include <stdio.h>
 
+#include <base/util/alloc.h>
 #include <base/util/log.h>
 
 #include "raft_priv.h"
@@ -38,7 +39,7 @@ struct stream {
 
 static struct stream *stream_new(struct control_raft_host *h, uint64_t node)
 {
-	struct stream *s = rp_raft_alloc(sizeof(*s));
+	struct stream *s = rp_zalloc(sizeof(*s));
 
 	s->h = h;
 	s->node = node;
@@ -282,7 +283,7 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 			"the request is malformed or was not sent to a peer URL, or too many are open");
 		return;
 	}
-	j = rp_raft_alloc(sizeof(*j));
+	j = rp_zalloc(sizeof(*j));
 	j->h = h;
 	j->call = call;
 	snprintf(j->urls, sizeof(j->urls), "%.*s", (int)urls.length, urls.data);

@@ -105,7 +105,7 @@ void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *
 		.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,
 		.idle_ns = c->queues.idle_s * RP_NS_PER_S,
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
-		.unary_fallback = c->deliver.unary_fallback,
+		.grpc_fallback = c->deliver.grpc_fallback,
 		/* The queues stay here until the sinks have acked their written rows. */
 		.draining = ctl->drain.state >= CONTROL_DRAIN_TRANSFERRING,
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,

@@ -455,7 +455,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS,
 			.pool = n->queue_pool,
 			.without_devices = n->port_count == 0 || c->links.tls},
-		.fallback_disabled = !c->deliver.unary_fallback,
+		.fallback_disabled = !c->deliver.grpc_fallback,
 		.queue = {.node = n->id,
 			.queues_max = c->limits.queues / n->shards + 1,
 			.consumers_max = CONSUMERS_MAX,

@@ -13,6 +13,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/list.h>
 #include <base/util/log.h>
@@ -94,14 +95,6 @@ static struct rp_ringpost_bytes bytes_of(struct rp_span s)
 	return (struct rp_ringpost_bytes){s.data, s.length};
 }
 
-static void *alloc(size_t size)
-{
-	void *p = calloc(1, size);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
 /* ---- log ---- */
 
 /* The program's log function. The pointer is global because the log is global to the process. */
@@ -179,7 +172,7 @@ static int conf_load(struct rp_ringpost *rp, char *error, size_t error_size)
 	struct rp_conf_source source;
 	int rc;
 
-	rp->argv = alloc(((size_t)rp->config.argc + 2) * sizeof(*rp->argv));
+	rp->argv = rp_zalloc(((size_t)rp->config.argc + 2) * sizeof(*rp->argv));
 	rp->argv[0] = (char *)"ringpost";
 	for (int i = 0; i < rp->config.argc; i++)
 		rp->argv[i + 1] = (char *)rp->config.argv[i];
@@ -211,7 +204,7 @@ static void on_wake(void *ctx);
 struct rp_ringpost *rp_ringpost_create(
 	const struct rp_ringpost_config *config, int *status, char *error, size_t error_size)
 {
-	struct rp_ringpost *rp = alloc(sizeof(*rp));
+	struct rp_ringpost *rp = rp_zalloc(sizeof(*rp));
 	struct rp_node_process process = {0};
 
 	error[0] = '\0';
@@ -313,7 +306,7 @@ void rp_ringpost_destroy(struct rp_ringpost *rp)
 
 void rp_ringpost_post(struct rp_ringpost *rp, rp_ringpost_fn fn, void *ctx)
 {
-	struct posted *p = alloc(sizeof(*p));
+	struct posted *p = rp_zalloc(sizeof(*p));
 
 	p->fn = fn;
 	p->ctx = ctx;
@@ -353,7 +346,7 @@ static void on_due(void *ctx)
 
 void rp_ringpost_after(struct rp_ringpost *rp, uint64_t ns, rp_ringpost_fn fn, void *ctx)
 {
-	struct posted *p = alloc(sizeof(*p));
+	struct posted *p = rp_zalloc(sizeof(*p));
 
 	p->rp = rp;
 	p->fn = fn;
@@ -451,7 +444,7 @@ static void on_metrics(void *ctx, const struct rp_metrics *m)
 void rp_ringpost_metrics(
 	struct rp_ringpost *rp, rp_ringpost_metric_fn fn, rp_ringpost_fn done, void *ctx)
 {
-	struct metrics_call *call = alloc(sizeof(*call));
+	struct metrics_call *call = rp_zalloc(sizeof(*call));
 
 	*call = (struct metrics_call){.fn = fn, .done = done, .ctx = ctx};
 	rp_control_metrics(rp->ctl, on_metrics, call);
@@ -509,7 +502,7 @@ static struct rp_span prefix_end(struct rp_ringpost_bytes prefix, uint8_t **buff
 {
 	size_t n = prefix.length;
 
-	*buffer = alloc(n + 1);
+	*buffer = rp_zalloc(n + 1);
 	if (n > 0)
 		memcpy(*buffer, prefix.data, n);
 	while (n > 0 && (*buffer)[n - 1] == 0xff)
@@ -576,7 +569,7 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 {
 	static const struct rp_control_watch_ops ops = {
 		.event = on_watch_event, .end = on_watch_end};
-	struct rp_ringpost_watch *w = alloc(sizeof(*w));
+	struct rp_ringpost_watch *w = rp_zalloc(sizeof(*w));
 	uint8_t *buffer = NULL;
 	struct rp_span last = exact ? (struct rp_span){0} : prefix_end(prefix, &buffer);
 
@@ -634,7 +627,7 @@ struct rp_client *rp_ringpost_connect(struct rp_ringpost *rp, const char *main_q
 		errno = -rc;
 	if (!client || !on_event)
 		return client;
-	p = alloc(sizeof(*p));
+	p = rp_zalloc(sizeof(*p));
 	*p = (struct polled_client){.loop = rp_control_loop(rp->ctl),
 		.client = client,
 		.on_event = on_event,
@@ -661,7 +654,7 @@ static bool run_hook(void *ctx, uint64_t now_ns)
 int rp_ringpost_on_shard(
 	struct rp_ringpost *rp, const char *main_queue, bool (*poll)(void *ctx), void *ctx)
 {
-	struct shard_hook *hook = alloc(sizeof(*hook));
+	struct shard_hook *hook = rp_zalloc(sizeof(*hook));
 
 	*hook = (struct shard_hook){.poll = poll, .ctx = ctx};
 	rp_list_push_back(&rp->hooks, &hook->node);

@@ -72,7 +72,7 @@ struct rp_engine {
 	 */
 	struct rp_place *peer_places;
 	uint32_t peer_count;
-	bool fallback_disabled;		    /**< The option deliver.unary_fallback is off. */
+	bool fallback_disabled;		    /**< The option deliver.grpc_fallback is off. */
 	enum rp_ring_stop_phase stop_phase; /**< The phase of the STOP that awaits its response. */
 	struct rp_engine_counters counters;
 	uint64_t stop_confirm_ns;  /**< The end of the wait for the peers' confirmation, or 0. */

@@ -168,7 +168,7 @@ def measure(binaries, library, size, idle_s=0):
     """Yields the name of each path, the longest iteration of a shard in nanoseconds, and the most bytes that one copied."""
     cluster = RaftCluster(binaries, 2, {"max_request_bytes": size, "election_timeout": 2000, "heartbeat_interval": 100,
                                         "limits": {"message_bytes": size, "queue_memory_bytes": 12 * size},
-                                        "deliver": {"unary_fallback": False}, "stop": {"grace_ms": 100}})
+                                        "deliver": {"grpc_fallback": False}, "stop": {"grace_ms": 100}})
     with contextlib.ExitStack() as stack:
         files = []
         for n in cluster.nodes:

@@ -61,7 +61,7 @@ def same(received, sent):
 
 def make_cluster():
     options = {"max_request_bytes": REQUEST_BYTES, "limits": {"message_bytes": SIZE}, "shm": {}, "nats": {},
-               "shards": {"idle": "adaptive", "cpus": "0,1"}, "deliver": {"unary_fallback": "fallback" in SETUP},
+               "shards": {"idle": "adaptive", "cpus": "0,1"}, "deliver": {"grpc_fallback": "fallback" in SETUP},
                "stop": {"grace_ms": 100}}
     if "tight" in SETUP:
         options["limits"] |= {"queue_bytes": SIZE + 128 * 1024, "queue_memory_bytes": 2 * SIZE, "replay_bytes": 4096,

@@ -156,7 +156,7 @@ def cut(nodes, load, o, fallback):
 
 def one_run(o, fallback):
     print(f"port {o.port}, gRPC fallback {'on' if fallback else 'off'}, {o.messages} messages, seed {o.seed}", flush=True)
-    config = {"deliver": f"{{unary_fallback: {'true' if fallback else 'false'}}}",
+    config = {"deliver": f"{{grpc_fallback: {'true' if fallback else 'false'}}}",
               "dpdk": f"{{hugepages: off, memory_mib: {o.memory}}}", "links": {"dead_after_ms": o.dead_after}}
     with Cluster(o.binaries, nodes=2, port=o.port, impair=IMPAIR, config=config) as c:
         c.join(90)

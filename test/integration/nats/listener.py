@@ -385,7 +385,7 @@ def permissions():
                       worker.request(f"{API}STREAM.DELETE.s"), worker.request(f"{API}STREAM.INFO.other"),
                       worker.add_consumer("other"), producer.add_consumer("s"), producer.request("s.us.1"),
                       producer.request(f"{API}CONSUMER.DELETE.s.w"),
-                      producer.request("s.eu.1", '{"v":1,"dead_letter":{"queue":"other","tail":"k"}}\nx')):
+                      producer.request("s.eu.1", '{"v":1,"dead_letter":{"queue":"other","key":"k"}}\nx')):
             refused(reply, "permission denied", 403)
         assert not producer.fetch("s") and producer.ended == 403
         assert etcdctl("producer", "put", "/q/s/p/s.us.1", "x", check=False).returncode != 0

@@ -706,7 +706,7 @@ def buffers():
             wait_stat(n, "buffer_in_use", 0)
 
     with nodes(2, port="vhost", shards='{idle: adaptive, cpus: "0,1"}', dpdk="{hugepages: off}", max_request_bytes="4 MiB",
-               limits="{message_bytes: 4 MiB}", deliver="{unary_fallback: false}") as (near, far):
+               limits="{message_bytes: 4 MiB}", deliver="{grpc_fallback: false}") as (near, far):
         wait_stat(far, "link_bundles_up", 1)
         local, remote = Client(near.socket), Client(far.socket)
         local.subscribe("flow")

@@ -148,7 +148,7 @@ static bool reload(unsigned node)
 {
 	struct rp_broker_limits l = sim_limits(scenario.sim);
 
-	l.unary_fallback = scenario.corrupt || one_in(2);
+	l.grpc_fallback = scenario.corrupt || one_in(2);
 	l.message_bytes = 1u << random_below(17);
 	l.queue_depth = 1u << random_below(17);
 	l.queue_bytes = 1ull << random_below(29);

@@ -163,7 +163,7 @@ static bool run_seed(uint64_t seed, bool verbose, bool corrupt, uint64_t *digest
 	world_create(&hooks, &world_hooks);
 	NOTE("%u nodes, %u shards, durability %d, copies %u, fault level %d, fallback %d",
 		scenario.founders, scenario.options.shards, scenario.durability, scenario.copies,
-		scenario.level, scenario.options.unary_fallback);
+		scenario.level, scenario.options.grpc_fallback);
 	run_phases();
 	*digest =
 		scenario.rand.state ^ harness.rand.state ^ sim_rand(scenario.sim)->state ^ now_ns();

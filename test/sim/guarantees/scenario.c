@@ -53,7 +53,7 @@ static void draw_cluster(struct scenario *s)
 		    : one_in(2)	  ? SIM_STACKS_RSS
 				  : SIM_STACKS_REDIRECT;
 	o->shard_ring_slots = one_in(3) ? 4 : 0;
-	o->unary_fallback = s->corrupt || !one_in(5);
+	o->grpc_fallback = s->corrupt || !one_in(5);
 	o->network = (struct rp_impair_spec){.drop = 0.002, .reorder = 0.002, .reorder_ns = 50000};
 	o->network.delay_ns = one_in(3) ? 2 * MS : 20 * RP_NS_PER_US;
 	o->client_shard_offset = (unsigned)random_below(2);

@@ -1,4 +1,4 @@
-# flags: --links-heartbeat-ms 250 --ports-1-mtu=9000 --readonly-prefix /a,/b --readonly-prefix /c --deliver-unary-fallback=off --ports-2-device net_ring0 --ports-2-ipv4 10.9.0.1/24 --links-tls --term 5 --dpdk-extra-args=--vdev=net_null0,size=64
+# flags: --links-heartbeat-ms 250 --ports-1-mtu=9000 --readonly-prefix /a,/b --readonly-prefix /c --deliver-grpc-fallback=off --ports-2-device net_ring0 --ports-2-ipv4 10.9.0.1/24 --links-tls --term 5 --dpdk-extra-args=--vdev=net_null0,size=64
 node: 0123456789abcdef0123456789abcdee
 cluster: 11111111-2222-3333-4444-555555555555
 name: "Köln \"eins\"\n"

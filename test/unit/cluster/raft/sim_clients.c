@@ -15,6 +15,8 @@
 
 #include <kv/mvcc/lease.h>
 
+#include <base/util/alloc.h>
+
 #include "harness.h"
 
 #define KEYS 12
@@ -154,7 +156,7 @@ void clients_check(struct member *n)
 
 static struct request *request_new(struct member *n)
 {
-	struct request *q = rp_raft_alloc(sizeof(*q));
+	struct request *q = rp_zalloc(sizeof(*q));
 
 	*q = (struct request){.node = n, .floor = harness.acknowledged};
 	rp_list_push_back(&harness.requests, &q->link);

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include <base/util/alloc.h>
 #include <base/util/rand.h>
 #include <cluster/storage/storage.h>
 
@@ -76,7 +77,7 @@ static int entries_write(struct rp_storage *s, uint64_t first, uint64_t from, ui
 	int status;
 
 	for (uint32_t i = 0; i < count; i++) {
-		entries[i] = rp_raft_alloc(sizeof(**entries) + ENTRY_BYTES);
+		entries[i] = rp_zalloc(sizeof(**entries) + ENTRY_BYTES);
 		entries[i]->length = ENTRY_BYTES;
 		memset(entries[i]->record, (int)(from + i), ENTRY_BYTES);
 	}

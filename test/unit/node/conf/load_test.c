@@ -130,9 +130,9 @@ static void test_requests(void **state)
 
 static void test_switches(void **state)
 {
-	file_is("config.yml", "deliver: {unary_fallback: true}\ntcp: {pmtu_blackhole: true}\n");
-	assert_int_equal(LOAD("--deliver-unary-fallback", "off", "--tcp-pmtu-blackhole=no"), 0);
-	assert_false(conf.deliver.unary_fallback);
+	file_is("config.yml", "deliver: {grpc_fallback: true}\ntcp: {pmtu_blackhole: true}\n");
+	assert_int_equal(LOAD("--deliver-grpc-fallback", "off", "--tcp-pmtu-blackhole=no"), 0);
+	assert_false(conf.deliver.grpc_fallback);
 	assert_false(conf.tcp.pmtu_blackhole);
 	/* A boolean flag without a value does not consume the next argument. */
 	assert_int_equal(LOAD("--tcp-pmtu-blackhole", "--term", "3"), 0);

@@ -135,7 +135,7 @@ static void test_defaults(void **state)
 	assert_int_equal(conf_a.listen_client_urls.count, 1);
 	assert_string_equal(conf_a.listen_client_urls.items[0], "localhost:2379");
 	assert_int_equal(conf_a.log_level, RP_LOG_INFO);
-	assert_true(conf_a.deliver.unary_fallback);
+	assert_true(conf_a.deliver.grpc_fallback);
 	assert_int_equal(conf_a.ports_count, 0);
 	rp_conf_free(&conf_a);
 	rp_conf_report_free(&r);

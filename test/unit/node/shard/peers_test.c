@@ -74,7 +74,7 @@ static void slots_of_removed_peers_are_reused(void **state)
 	rte_mempool_free(pool);
 }
 
-/* The option deliver.unary_fallback decides whether a gRPC connection is a path. */
+/* The option deliver.grpc_fallback decides whether a gRPC connection is a path. */
 static void the_fallback_can_be_turned_off(void **state)
 {
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
