@@ -9,6 +9,7 @@
  */
 
 #include <model/zone_rules.h>
+#include <base/util/alloc.h>
 #include <node/broker/broker_priv.h>
 
 /** One version of the queue policies and the zone rules. */
@@ -94,7 +95,6 @@ void rp_broker_set_policies(
 #define RP_QUEUE_FIELD(name, help) p->items[i].name = copy_text(&at, policies[i].name);
 #include <catalog/fields.def>
 
-#include <base/util/alloc.h>
 	}
 	rp_list_push_back(&b->policy_sets, &p->node);
 	for (uint32_t s = 0; s < b->shards; s++)

@@ -685,17 +685,20 @@ static bool is_set(const struct checker *c, struct conf_at at)
 /* Reports the options of Raft mode that a node without data_dir would ignore. */
 static void check_without_data_dir(const struct checker *c)
 {
-	static const char *const names[] = {"listen_peer_urls", "initial_cluster_state",
-		"initial_cluster_token", "force_new_cluster", "restore_accept_loss",
-		"heartbeat_interval", "snapshot_count"};
+	static const char *const names[][2] = {{"", "listen_peer_urls"},
+		{"", "initial_cluster_state"}, {"", "initial_cluster_token"},
+		{"", "force_new_cluster"}, {"", "restore_accept_loss"}, {"", "heartbeat_interval"},
+		{"", "snapshot_count"}, {"", "rack"}, {"queues", "durable_max"},
+		{"queues", "disk_reserve_bytes"}, {"queues", "rebalance_s"},
+		{"queues", "stop_wait_s"}, {"queues", "refill_bytes_per_s"}};
 
 	/* Ignoring this option would start several unrelated nodes that all look healthy. */
 	if (c->conf->initial_cluster.count > 0)
 		report_option(c, RP_CONF_ERROR, at_option("", "initial_cluster"),
 			"a Raft cluster needs a directory for its log; set data_dir");
 	for (size_t i = 0; i < RP_ARRAY_SIZE(names); i++)
-		if (is_set(c, at_option("", names[i])))
-			report_option(c, RP_CONF_WARNING, at_option("", names[i]),
+		if (is_set(c, at_option(names[i][0], names[i][1])))
+			report_option(c, RP_CONF_WARNING, at_option(names[i][0], names[i][1]),
 				"ignored, because only Raft mode uses this option; set data_dir, or remove the option");
 }
 

@@ -5,3 +5,5 @@ snapshot-count: 10000
 queues:
   policies:
     - {match: orders, durability: disk}
+  rebalance_s: 10
+rack: a
