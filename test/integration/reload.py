@@ -156,6 +156,7 @@ ELSEWHERE = {
     "links.tls": "unit/node/conf/reload: it wants certificates", "auth.token": "unit/node/conf/reload: it wants keys",
     "auth.required": "unit/node/conf/reload", "auth.root_password_file": "integration/auth/required",
     "nats.tls": "integration/nats/tls", "nats.advertise": "it needs nats.listen",
+    **{n: "unit/node/conf/reload: each needs the other" for n in ("store.url", "store.twin")},
 }
 
 

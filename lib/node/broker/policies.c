@@ -94,7 +94,6 @@ void rp_broker_set_policies(
 #define RP_FIELD(...)
 #define RP_QUEUE_FIELD(name, help) p->items[i].name = copy_text(&at, policies[i].name);
 #include <catalog/fields.def>
-
 	}
 	rp_list_push_back(&b->policy_sets, &p->node);
 	for (uint32_t s = 0; s < b->shards; s++)
