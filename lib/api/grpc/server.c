@@ -58,7 +58,7 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
 	return stats;
 }
 
-void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn *fn, void *ctx)
+void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn fn, void *ctx)
 {
 	server->trace = fn;
 	server->trace_ctx = ctx;

@@ -199,14 +199,14 @@ int rp_grpc_server_allow_browsers(struct rp_grpc_server *server, const char *con
 	size_t origin_count, const char *const *hosts, size_t host_count);
 
 /** Receives a call that has reached its service and has now ended. `started_ns` is a loop time. */
-typedef void rp_grpc_trace_fn(void *ctx, const struct rp_grpc_call *call, const char *path,
+typedef void (*rp_grpc_trace_fn)(void *ctx, const struct rp_grpc_call *call, const char *path,
 	enum rp_grpc_code code, uint64_t started_ns);
 
 /**
  * Sets the function that learns of the end of every call, or with NULL removes that function. The
  * function may read the call's headers, and must not change the call or the server.
  */
-void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn *fn, void *ctx);
+void rp_grpc_server_set_tracer(struct rp_grpc_server *server, rp_grpc_trace_fn fn, void *ctx);
 
 /**
  * Creates a server without listeners. `loop` must outlive the server, and `config` is copied.

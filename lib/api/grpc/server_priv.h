@@ -33,7 +33,7 @@ struct rp_grpc_server {
 	struct rp_hmap methods_by_path; /**< Keyed by a hash of the path. */
 	/** The gRPC layer's share only. rp_grpc_server_stats() adds the HTTP server's counts. */
 	struct rp_grpc_server_stats stats;
-	rp_grpc_trace_fn *trace; /**< May be NULL. */
+	rp_grpc_trace_fn trace; /**< May be NULL. */
 	void *trace_ctx;
 };
 
