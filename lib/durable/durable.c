@@ -107,15 +107,15 @@ static struct durable_queue *open_by_name(struct rp_durable *d, struct rp_span n
 }
 
 /*
- * A frame that waits as it might have waited in its stream: behind a large change whose checksum
- * the shard prepares in slices.
+ * A received frame whose handling is postponed. The shard computes the checksum of a large change
+ * over several loop iterations, and later frames must not overtake that change.
  */
 struct deferred_frame {
 	struct rp_list link;
 	uint64_t node;
 	enum durable_frame_type type;
 	struct rp_buffer *buffer;
-	struct rp_span bytes; /* The frame from its struct frame_durable on. */
+	struct rp_span bytes; /* The bytes of the frame, which start with struct frame_durable. */
 };
 
 static void deferred_free(struct rp_durable *d, struct deferred_frame *f)
@@ -288,7 +288,8 @@ static enum route route(struct rp_queues *qs, struct queue *q, enum claim need, 
 		return ROUTE_UNAVAILABLE;
 	}
 	*node = dq->record.dispatcher;
-	/* A node that has ended its epoch may exit, and leave a command's outcome unknown. */
+	/* A former dispatcher may exit after the end of the epoch, and leave a command's outcome
+	 * unknown. */
 	if (dq->ended_uid == dq->record.uid && dq->ended_epoch == dq->record.epoch)
 		return ROUTE_WAIT;
 	return dq->record.version ? ROUTE_FOUND : ROUTE_WAIT;
@@ -672,7 +673,7 @@ void rp_durable_set_record(
 		d->qs->ops->released(d->qs->ctx, name, dq->q->epoch);
 	dq->session = dq->claim_after_ns = 0;
 	dq->surplus_ns = RP_NEVER;
-	/* A claim is for one successor of one record. */
+	/* A claim applies only to the version of the record on which the claim is based. */
 	if (next.claim != dq->claim || dq->handover_frame.uid != next.uid) {
 		buffer_free(&d->io_memory, &dq->handover);
 		dq->handover_frame.uid = 0;

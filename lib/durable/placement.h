@@ -4,10 +4,10 @@
 /*
  * The placement of durable queues. docs/internals/placement.md describes the design.
  *
- * Every node keeps a *report* in a hidden key of the Raft store: its rack, its zone, and the state
- * of its disk. Every node passes the reports of all nodes to its shards, which choose replacements
- * for lost copies. On the Raft leader, the *controller* also asks the planner (plan.h) for moves,
- * and writes a few at a time into the records of the queues.
+ * Every node keeps a *report* in a hidden key of the Raft store: the node's rack and zone, and the
+ * state of the node's disk. Every node passes all reports to the local shards, which choose
+ * replacements for lost copies. On the Raft leader, the *controller* also asks the planner (plan.h)
+ * for moves, and writes a few at a time into the records of the queues.
  *
  * The module is sans-I/O, runs on the thread of the Raft member, and exists only in a build with
  * libraft. The caller runs the member after each call that may propose.
@@ -19,7 +19,7 @@
 /** The controller starts no move while this many are in progress. */
 #define RP_PLACEMENT_MOVES_MAX 8
 
-/** The questions that the owner answers. */
+/** The callbacks through which the module queries the node. */
 struct rp_placement_ops {
 	/** Returns true if this node is connected to another node. */
 	bool (*reaches)(void *ctx, uint64_t node);
@@ -31,7 +31,7 @@ struct rp_placement_ops {
 struct rp_placement_options {
 	const char *rack, *zone; /**< May be empty. */
 	uint64_t rebalance_ns; /**< The pause between two runs of the controller; 0 for no runs. */
-	uint64_t stop_wait_ns; /**< How long a node is awaited after a planned stop. */
+	uint64_t stop_wait_ns; /**< The time to wait for a node after a planned stop. */
 };
 
 /** The value of a node's hidden key. Integers are little-endian. */
@@ -43,8 +43,8 @@ struct RP_PACKED rp_placement_report {
 
 /** One node's part in the placement. Other modules only read the fields up to `moves_started`. */
 struct rp_placement {
-	struct rp_placement_report report; /**< What this node reports. */
-	uint32_t others_write_us; /**< The figure with which this node compares its disk. */
+	struct rp_placement_report report; /**< This node's current report. */
+	uint32_t others_write_us; /**< The sync time against which this node's disk is compared. */
 	uint64_t moves_started;
 
 	struct rp_durable_registry *registry;
@@ -54,7 +54,7 @@ struct rp_placement {
 
 	/* This node's disk. */
 	bool has_report;
-	struct rp_durable_vitals vitals; /**< What the shards have found since the last tick. */
+	struct rp_durable_vitals vitals; /**< The shards' measurements since the last tick. */
 	uint32_t write_us;		 /**< The latest measurement. */
 	/** The times since which the measurements contradict the parts of the report. */
 	uint64_t faster_ns, slow_ns, full_ns;
@@ -72,8 +72,9 @@ struct rp_placement {
 	bool is_running;
 	uint32_t available;  /**< A bit for each node that was available at the last tick. */
 	uint64_t waiting_ns; /**< The start of the pause before the next run. */
-	uint32_t first;	     /**< For rp_plan.first. */
-	/** The latest moves of this run. A move that a later version still needs has failed. */
+	uint32_t first;	     /**< The value for rp_plan.first. */
+	/** The latest moves of this run. If the planner proposes the same move for a later version
+	 * of the record, the move has failed. */
 	struct rp_placement_attempt {
 		uint64_t uid, version;
 		struct rp_durable_move move;

@@ -7,10 +7,10 @@
  *
  * A stop is safe if Raft keeps its majority, and if every durable queue with a complete copy on
  * this node keeps min_copies other complete copies. A node counts as stopped if the node is
- * unreachable, or has recorded its intent (intent.h) before this node. The queues are spread over
- * the shards, so a check takes three steps:
+ * unreachable, or has recorded a stop intent (intent.h) earlier than this node. The queues are
+ * spread over the shards, so a check takes three steps:
  *
- * 1. Zero a struct rp_stop_check, and fill its `cluster`.
+ * 1. Zero a struct rp_stop_check, and fill the field `cluster`.
  * 2. Pass each durable queue to rp_stop_check_add(), or each shard to rp_durable_check_stop().
  * 3. Call rp_stop_is_safe().
  *
@@ -23,28 +23,29 @@
 /** The size of an explanation, including the terminator. */
 #define RP_STOP_TEXT_BYTES (RP_NAME_BYTES_MAX + 385)
 
-/** The cluster as the node that asks sees it. */
+/** This node's view of the cluster. */
 struct rp_stop_cluster {
 	uint64_t self;
-	uint64_t process; /**< As in this process's intent. */
+	uint64_t process; /**< Identifies this process; see rp_stop_intent. */
 	struct rp_stop_intents intents;
 	uint32_t member_count;
 	/** The Raft members, including this node, which is reachable. */
 	struct rp_stop_member {
 		uint64_t node;
 		bool is_voter, is_reachable;
-		bool is_log_full; /**< The member cannot store entries, and so helps no commit. */
+		bool is_log_full; /**< The member cannot store entries, and so does not count for
+				     the majority. */
 	} members[RP_RAFT_MEMBERS_MAX];
 };
 
-/** What a node knows about a copy that the copy set names. */
+/** The state of a member of the copy set, as far as this node knows. */
 enum rp_copy_standing {
-	RP_COPY_INCOMPLETE,  /**< The copy has lost its data. */
+	RP_COPY_INCOMPLETE,  /**< The copy's data is lost. */
 	RP_COPY_UNCONFIRMED, /**< The copy does not respond at present. */
 	RP_COPY_COMPLETE,
 };
 
-/** A durable queue as the node that asks sees it. */
+/** This node's view of a durable queue. */
 struct rp_stop_queue {
 	struct rp_span name;
 	struct rp_queue_storage storage;
@@ -83,7 +84,8 @@ struct rp_stop_check {
 /** The reasons for an answer. Each string is empty if there is nothing to report. */
 struct rp_stop_reasons {
 	char obstacle[RP_STOP_TEXT_BYTES]; /**< Why the stop is not safe, and the remedy. */
-	char warning[RP_STOP_TEXT_BYTES];  /**< What could never survive a stop. */
+	char warning[RP_STOP_TEXT_BYTES];  /**< Names a cluster or a queue that cannot survive any
+					      stop. */
 };
 
 /** Adds a queue to a check. `queue` is borrowed for the call. */
@@ -98,5 +100,5 @@ void rp_stop_check_add(struct rp_stop_check *check, const struct rp_stop_queue *
  */
 bool rp_stop_is_safe(const struct rp_stop_check *check, struct rp_stop_reasons *reasons);
 
-/** Returns true if a majority of the voters is reachable now, whatever their intents. */
+/** Returns true if a majority of the voters is reachable now, regardless of stop intents. */
 bool rp_stop_has_majority(const struct rp_stop_cluster *cluster);

@@ -19,19 +19,20 @@
 #define TICK_NS RP_NS_PER_S
 #define RETRY_NS RP_NS_PER_MS
 #define QUEUE_NAME_BYTES sizeof("rmb.4294967295")
-/** The most jobs that each role has at a time. Further requests wait in Redis or in their queue. */
+/** The limit for outgoing jobs, and for incoming jobs. Further requests wait in Redis or in the
+ * twin's queue. */
 #define JOBS_MAX 65536
 /** The most requests that expire in one loop iteration, so that Raft's heartbeats go out in time.
  */
 #define EXPIRIES_MAX 256
 #define WORKER_SETTINGS ";prefetch=65536;fixed"
 
-/** A request of a program on this host, on its way to one destination. */
+/** A request of a program on this host that awaits the reply of one destination. */
 struct outgoing {
 	struct rp_job job;
 	struct rp_list link;
 	struct rp_rmb *bus;
-	json_t *request; /**< The request without its data. */
+	json_t *request; /**< The request without the member `dat`. */
 };
 
 /** A job that waits for the reply of a program on this host. */
@@ -43,7 +44,7 @@ struct incoming {
 	json_t *request;
 };
 
-/** The final chunk of a job, until the chunk has its result. */
+/** The submission of a final chunk whose result is outstanding. */
 struct response {
 	struct rp_operation op;
 	struct rp_list link;
@@ -236,7 +237,7 @@ static bool outgoing_submit(
 	return false;
 }
 
-/* Submits or answers the request in `blocked`, which stays there if it meets backpressure. */
+/* Submits or answers the request in `blocked`, unless backpressure makes the request wait there. */
 static void blocked_submit(void *ctx)
 {
 	struct rp_rmb *bus = ctx;
@@ -326,7 +327,7 @@ static void incoming_free(struct rp_rmb *bus, struct incoming *x)
 	free(x);
 }
 
-/* Forgets a job that has ended without a reply, so that no program starts on its request. */
+/* Forgets a job that has ended without a reply, and removes the request from the command's list. */
 static void incoming_withdraw(struct rp_rmb *bus, struct incoming *x)
 {
 	rmb_storage_withdraw(bus->storage, x->request);
@@ -341,7 +342,7 @@ static void incoming_end(struct rp_rmb *bus, struct incoming *x, struct rp_span 
 	respond(bus, message_id, value, failed);
 }
 
-/* Passes a request to its command's list. Takes over the reference to `request`. */
+/* Pushes a request to the command's list. The function takes over the reference to `request`. */
 static void incoming_start(
 	struct rp_rmb *bus, json_t *request, uint64_t message_id, uint64_t left_us)
 {
@@ -375,7 +376,7 @@ static void job_take(struct rp_rmb *bus, const struct rp_queue_delivery *d,
 				     : "uid: the id is empty";
 	bool is_known = incoming_find(bus, id) != NULL;
 
-	/* The subscription was reopened, and the request still waits for its reply. */
+	/* The subscription was reopened, and the request still waits for a program's reply. */
 	if (rp_hmap_find(&bus->by_message, d->first_id)) {
 		json_decref(request);
 		return;
@@ -480,7 +481,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 		worker_fail(bus, rp_queue_end_text(reason));
 }
 
-/* Opens the worker's subscription, which resumes with its jobs if it was open before. */
+/* Opens the worker's subscription. A reopened subscription keeps the unfinished jobs. */
 static void worker_open(struct rp_rmb *bus)
 {
 	struct rp_queue_subscription request = {.settings = rp_span_of(WORKER_SETTINGS),
@@ -540,7 +541,8 @@ static bool requests_expire(struct rp_rmb *bus, uint64_t wall_ms)
 	return true;
 }
 
-/* The requests in memory must end before their records expire in Redis. */
+/* The bus answers the requests in memory first, so that the pending records in Redis cause no
+ * second reply. */
 static void on_tick(void *ctx)
 {
 	struct rp_rmb *bus = ctx;

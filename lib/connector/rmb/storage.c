@@ -35,8 +35,9 @@
 #define EXPIRE_BATCH 1000
 
 /*
- * The arguments are the request, its lifetime in ms, its expiry, and an entry and a pending record
- * for each destination. Redis does not roll back a failed script, so the types are checked first.
+ * Implements forward. The arguments are the request, the lifetime in ms, the expiry time, and a
+ * list entry and a pending record for each destination. Redis does not roll back a failed script,
+ * so the types are checked first.
  */
 static const char script_forward[] =
 	"redis.call('llen','" FORWARD "') redis.call('zcard','" PENDING "') "
@@ -47,8 +48,9 @@ static const char script_forward[] =
 	"redis.call('pexpire','" FORWARD "',ARGV[2]) end return 0";
 
 /*
- * The keys are the command's list and the marker of the request. The arguments are the request, its
- * lifetime in ms and the list's limit. The result has the ids of the dropped requests.
+ * Implements run. The keys are the command's list and the marker that prevents a second run of the
+ * request. The arguments are the request, the lifetime in ms and the list's limit. The result has
+ * the ids of the dropped requests.
  */
 static const char script_run[] =
 	"redis.call('llen',KEYS[1]) "
@@ -61,9 +63,10 @@ static const char script_run[] =
 	"redis.call('pexpire',KEYS[1],ARGV[2]) end return ids";
 
 /*
- * The arguments are the reply, its pending record, and '1' if an earlier attempt may have been
- * executed. The result is the number of replies pushed, or -1 if the key is not a list. Because the
- * script removes something first, a Redis that has reached maxmemory still takes the reply.
+ * Implements reply. The arguments are the reply, the pending record to remove, and '1' if an
+ * earlier attempt may have been executed. The result is the number of replies pushed, or -1 if the
+ * key is not a list. Redis accepts further writes of a script that has already written, even at
+ * maxmemory. The ZREM therefore lets a reply into a full Redis.
  */
 static const char script_reply[] =
 	"if redis.pcall('zrem','" PENDING "',ARGV[2])==0 and ARGV[3]=='1' then return 0 end "
@@ -88,7 +91,7 @@ struct reader {
 	bool refused; /**< Redis has refused a pop, so the reader waits for the next second. */
 };
 
-/** A command that waits for its result, or a reply that waits for Redis. */
+/** A command whose result is outstanding, or a reply that Redis has not accepted yet. */
 struct call {
 	struct rp_list link; /**< In rmb_storage.calls or rmb_storage.unsent. */
 	struct rmb_storage *storage;
@@ -350,7 +353,8 @@ static void on_expired(void *ctx, const redisReply *reply)
 		expire_send(s);
 }
 
-/* A reply that still waits would arrive in addition to the error of its pending record. */
+/* Expires pending records, unless a reply is unsent. The requester would otherwise get both that
+ * reply and an expiry error. */
 static void expire_send(struct rmb_storage *s)
 {
 	if (rp_list_empty(&s->unsent))
@@ -434,7 +438,7 @@ static void on_run(void *ctx, const redisReply *reply)
 	const char *error = error_of(s, &s->main, reply);
 	char text[RP_RMB_ERROR_BYTES];
 
-	/* A request that may have been pushed waits for its reply or for its expiry. */
+	/* A request that may have been pushed is not failed, because a program may still reply. */
 	if (error && (reply || !s->main.in_doubt)) {
 		snprintf(text, sizeof(text), "Redis has not taken the request: %s", error);
 		s->ops->dropped(s->ctx, rp_rmb_text(c->message, "uid"), text);
@@ -484,7 +488,8 @@ void rmb_storage_withdraw(struct rmb_storage *s, const json_t *request)
 
 /* ---- local, queued and get ---- */
 
-/* Passes a request on for one of its destinations. The pending record reports an expired request.
+/* Passes a request to the bus for the destination `twin`. An expired request is dropped here, and
+ * the pending record later supplies the error reply.
  */
 static void forward_pass(struct rmb_storage *s, json_t *request, uint32_t twin)
 {
@@ -525,7 +530,8 @@ static void on_got(void *ctx, const redisReply *reply)
 	json_decref(request);
 }
 
-/* Reads a request from its backlog key. The forward list waits, so that requests keep their order.
+/* Reads a request from the backlog. No forward entry is popped meanwhile, which preserves the order
+ * of the requests.
  */
 static void get(struct rmb_storage *s, struct rp_span id, uint32_t twin)
 {

@@ -7,9 +7,10 @@
  * a step of queued, and has no other caller.
  *
  * No operation that could make a request run twice is ever repeated. Each destination of a
- * forwarded request instead has its error reply ready in the sorted set msgbus.system.pending. A
- * reply removes that record, and rmb_storage_expire() pushes the records that remain. A requester
- * therefore gets one reply from each destination, whatever happens to the node.
+ * forwarded request instead has a *pending record*, which is a ready-made error reply in the sorted
+ * set msgbus.system.pending. A reply removes that record, and rmb_storage_expire() pushes the
+ * records that remain. Once Redis has stored a request, the requester therefore gets one reply from
+ * each destination, even if the node restarts.
  *
  * All functions run on the thread of the event loop. No callback runs inside one of the functions,
  * and the messages in arguments are borrowed.
@@ -47,7 +48,7 @@ struct rmb_storage *rmb_storage_create(struct rp_loop *loop, const char *url,
 /** Frees the storage without a callback. */
 void rmb_storage_destroy(struct rmb_storage *s);
 
-/** Applies the limits after their owner has changed them. */
+/** Applies the current values of the `limits` that rmb_storage_create() has received. */
 void rmb_storage_reload(struct rmb_storage *s);
 
 /** Asks for the next request of a program, unless Redis is unreachable or behind. */
@@ -55,23 +56,24 @@ void rmb_storage_local(struct rmb_storage *s);
 
 /**
  * Asks for the next reply of a program, and with `forwards` also for the next request to forward.
- * Each list has its own connection, so that neither can starve the other.
+ * Each list has a separate connection, so that neither list can starve the other.
  */
 void rmb_storage_queued(struct rmb_storage *s, bool forwards);
 
 /**
- * Stores an admitted request under its backlog key until the request expires, and pushes one entry
+ * Stores an admitted request under a backlog key until the request expires, and pushes one entry
  * for each destination to the forward list. If Redis refuses, each destination's reply is an error.
  */
 void rmb_storage_forward(struct rmb_storage *s, json_t *request);
 
 /**
- * Pushes a request to the list of its command, unless the same request has been pushed before, and
- * trims the list. Redis removes the list when its last request has expired.
+ * Pushes a request to the command's list, unless the same request has been pushed before, and
+ * trims the list. Redis removes the list when the last request in the list has expired.
  */
 void rmb_storage_run(struct rmb_storage *s, json_t *request, uint64_t ttl_ms);
 
-/** Removes a request of rmb_storage_run() from its list, unless a program has taken the request. */
+/** Removes a request of rmb_storage_run() from the command's list, unless a program has taken the
+ * request. */
 void rmb_storage_withdraw(struct rmb_storage *s, const json_t *request);
 
 /**
@@ -84,16 +86,19 @@ void rmb_storage_reply(struct rmb_storage *s, const json_t *request, json_t *rep
 __attribute__((format(printf, 3, 4))) void rmb_storage_fail(
 	struct rmb_storage *s, const json_t *request, const char *format, ...);
 
-/** Works as rmb_storage_reply() for the error that reports a request's expiry, and counts it. */
+/** Works as rmb_storage_reply() for the error that reports a request's expiry, and counts the
+ * expiry. */
 void rmb_storage_fail_expired(struct rmb_storage *s, const json_t *request);
 
 /**
  * Repeats the replies that wait, and pushes an error for each request that has expired by `wall_ms`
- * without a reply. The caller must have replied to the expired requests that it has in memory.
+ * without a reply. The caller must have replied to the expired requests that the caller has in
+ * memory.
  */
 void rmb_storage_expire(struct rmb_storage *s, uint64_t wall_ms);
 
-/** Logs a warning about an error that reaches no requester, unless there are too many of them. */
+/** Logs a warning about an error that reaches no requester. The rate of these warnings is limited.
+ */
 void rmb_storage_warn(struct rmb_storage *s, const char *event, const char *cause);
 
 /** Fills the fields of `state` that describe Redis. */

@@ -5,7 +5,8 @@
  *
  * The node's own checks run in rounds. A round reads the intents, asks the shards, and then swaps
  * the list if the node's intent has to change. A swap fails if another node has changed the list
- * since the round began. An answer counts only in a round that finds the node's intent recorded.
+ * since the round began. A stop is approved only by a round that finds the node's intent in the
+ * list.
  */
 
 #include <stdio.h>
@@ -20,17 +21,18 @@
 #include <node/control/raft_priv.h>
 
 #define POLL_NS (100 * RP_NS_PER_MS)
-/* A delayed proposal can record an intent that the node has given up, so idle nodes look too. */
+/* A delayed proposal can record an intent that the node has given up, so a node that is not
+ * stopping also checks the list, at this interval. */
 #define IDLE_POLL_NS RP_NS_PER_S
 
-/* One check on its way through the shards. */
+/* A check that is visiting the shards, one after the other. */
 struct survey {
 	struct safety_host *host;
 	struct rp_stop_check check;
 	void (*done)(void *host, void *survey);
-	/* For Admin.SafeToStop. Only the control thread uses these fields. */
+	/* The next fields serve Admin.SafeToStop. Only the control thread uses these fields. */
 	struct rp_list link;
-	struct rp_grpc_call *call; /* NULL after a cancellation. */
+	struct rp_grpc_call *call; /* The call is NULL after a cancellation. */
 	enum rp_raft_error error;
 };
 
@@ -42,7 +44,8 @@ enum round_state {
 
 struct safety_host {
 	struct rp_control *ctl;
-	/* The latest view. The view no longer changes once the node closes its connections. */
+	/* The latest view of the cluster is kept unchanged after the node has closed the
+	 * connections to the peers. */
 	struct rp_stop_cluster cluster;
 	enum rp_stop_kind kind;
 	bool is_firm;
@@ -162,7 +165,7 @@ static void on_surveyed(void *ctx, void *survey)
 	if (!h->is_firm && !(old && old->process == c->process) &&
 		!rp_stop_is_safe(&h->round.check, &reasons))
 		intent.kind = RP_STOP_NONE;
-	/* A single member has nobody to inform. */
+	/* A cluster with a single member needs no intents. */
 	if (c->member_count == 1)
 		intent.kind = RP_STOP_NONE;
 	if (h->state == ROUND_OUTDATED || !rp_stop_has_majority(c) ||

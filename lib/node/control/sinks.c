@@ -5,7 +5,7 @@
  * client. This file decides which queues the sinks of this node consume:
  *
  * - Queues: one sink in the cluster consumes a queue, which keeps the rows in order. The sinks of
- *   all nodes use the same consumer UUID, so the dispatcher never serves two of them, and the
+ *   all nodes use the same consumer UUID, so the dispatcher never serves two sinks at once, and the
  *   consumer's record names the node that writes. If the record names no online node, the
  *   dispatcher's sink takes over at once, and any other sink at its next periodic scan. The queue
  *   then follows its consumer.
@@ -284,7 +284,8 @@ int control_sinks_check(
 			"special characters of the password");
 		return -EINVAL;
 	}
-	/* A sink connects only for its first value, so creating one is a harmless check. */
+	/* A temporary sink validates the options. A sink opens no connection until a value arrives.
+	 */
 	if (!postgres && wants_postgres(conf) &&
 		!(postgres = postgres_create(s, conf, error, error_size)))
 		return -EINVAL;

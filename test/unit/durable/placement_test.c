@@ -72,7 +72,7 @@ static void prepare(unsigned nodes, enum rp_queue_durability durability)
 	queue_count = 0;
 }
 
-/* Starts those of the first `count` nodes that are down. */
+/* Starts each stopped node among the first `count` nodes. */
 static void start(unsigned count)
 {
 	for (unsigned i = 0; i < count; i++) {
