@@ -19,7 +19,7 @@ import sys
 
 import run
 
-sys.path += [str(run.HERE.parent / "integration"), str(run.HERE.parent / "integration/nats")]
+sys.path.append(str(run.HERE.parent / "integration/harness"))
 from cluster import Cluster, need, wait_until
 from nats_wire import with_listeners
 

@@ -24,7 +24,7 @@ import threading
 
 import run
 
-sys.path.append(str(run.HERE.parent / "integration/nats"))
+sys.path.append(str(run.HERE.parent / "integration/harness"))
 from nats_wire import API, WAIT_S, connect, make_cluster  # noqa: E402
 from cluster import skip, wait_until  # noqa: E402
 

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import run
 
-sys.path += [str(run.HERE.parent / "integration" / folder) for folder in ("nats", "shm")]
+sys.path.append(str(run.HERE.parent / "integration/harness"))
 from nats_wire import API, WAIT_S, connect, make_cluster  # noqa: E402
 from cluster import need, skip, wait_until  # noqa: E402
 from libringpost import Client  # noqa: E402

@@ -35,8 +35,8 @@ def cases_of(test):
 
 def functions_of(test):
     """Returns the functions that an integration test's script defines or imports."""
-    path = tree.ROOT / "test/integration" / (test.removeprefix("integration/").replace("/", "_") + ".py")
-    text = path.read_text() if path.exists() else ""
+    script = test.removeprefix("integration/").replace("/", "_") + ".py"
+    text = "".join(path.read_text() for path in sorted((tree.ROOT / "test/integration").glob(f"*/{script}")))
     return set(re.findall(r"^def (\w+)", text, re.M)) | set(
         re.findall(r"\w+", " ".join(re.findall(r"^from \w+ import (.*)$", text, re.M))))
 

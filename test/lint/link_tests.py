@@ -16,12 +16,12 @@ ELSEWHERE = {
 }
 # The texts that each integration test must look for.
 NODES = {
-    "links.py": ["links.per_peer differs", "TLS", "the secret is wrong"],
-    "links_cut.py": ["timeout", "no heartbeat within links.dead_after_ms",
+    "links/links.py": ["links.per_peer differs", "TLS", "the secret is wrong"],
+    "links/links_cut.py": ["timeout", "no heartbeat within links.dead_after_ms",
                      "handshake_limit", "malformed", "unknown_version",
                      "tls_mismatch", "closed_early"],
     "load/rotate.py": ["the secret is wrong", "link_secret_previous"],
-    "peer_trust.py": ["another cluster"],
+    "security/peer_trust.py": ["another cluster"],
 }
 
 

@@ -13,7 +13,7 @@ import sys
 
 from rig import DEADLINE_S, Nic, exchange, say, sh, testbed, wait_for, wait_linked
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "integration/nats"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "integration/harness"))
 import nats_wire  # noqa: E402
 
 NATS = "10.91.0.11:4222"

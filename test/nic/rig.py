@@ -28,7 +28,7 @@ import time
 import urllib.request
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "integration"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "integration/harness"))
 from cluster import need, skip  # noqa: E402
 
 # Emulation on a loaded machine is very slow. A test only ever waits this long when it fails.

@@ -5,4 +5,4 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 # The benchmarks start nodes and servers with the helpers of the integration tests.
-sys.path += [str(ROOT / 'test/integration'), str(ROOT / 'test/integration/perf')]
+sys.path += [str(ROOT / 'test/integration/harness'), str(ROOT / 'test/integration/perf')]

@@ -5,14 +5,12 @@ Messages have 1 KiB and use the NATS listener. Memory is the growth of the daemo
 are `rchar` and `wchar` of the whole process, so they include the Raft log and do not depend on the page cache.
 """
 import os
-import sys
 import time
 
-from . import ROOT, common
+from . import common
 
-sys.path.append(str(ROOT / 'test/integration/raft'))
-import bulk  # noqa: E402
-from bulk import KIB, MIB  # noqa: E402
+import bulk
+from bulk import KIB, MIB
 
 QUEUES = 100
 WAIT_S = 600

@@ -7,18 +7,16 @@ their files in the same temporary folder, which TMPDIR selects. Clients and serv
 The largest backlog needs 5 GiB in that folder.
 """
 import contextlib
-import sys
 import time
 from pathlib import Path
 
 from cluster import wait_until
 from ports import free_port
 
-from . import ROOT, backlog_costs, common, results, systems
+from . import backlog_costs, common, results, systems
 from .results import Target
 
-sys.path.append(str(ROOT / 'test/integration/raft'))
-from members import RaftCluster  # noqa: E402
+from members import RaftCluster
 
 # The description, the number of nodes, the client's options, and the configuration of nats-server or None for Ringpost.
 RATES = {

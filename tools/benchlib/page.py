@@ -10,14 +10,12 @@ import glob
 import json
 import os
 import socket
-import sys
 import time
 
-from . import ROOT, common
+from . import common
 
-sys.path.insert(0, str(ROOT / 'test/integration'))
-from browser import Browser  # noqa: E402
-from cluster import Cluster  # noqa: E402
+from browser import Browser
+from cluster import Cluster
 
 TARGET_PERCENT = 2
 BATCH = 200

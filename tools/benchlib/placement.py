@@ -7,15 +7,13 @@ for each sync. The files are in the folder that TMPDIR selects, except that each
 """
 import json
 import statistics
-import sys
 import time
 
-from . import ROOT, results
+from . import results
 from .results import Target
 
-sys.path.append(str(ROOT / 'test/integration/raft'))
-import bulk  # noqa: E402
-import disks  # noqa: E402
+import bulk
+import disks
 
 FAULTS = {'slow': lambda node: disks.slow_down(node, 100), 'full': disks.fill}
 SETTLE_S = 10
@@ -33,7 +31,7 @@ def publish(client, seconds):
 
 
 def measure(args, name):
-    library = args.build / 'test/integration/raft/libslow_sync.so'
+    library = args.build / 'test/integration/placement/libslow_sync.so'
     with disks.make_cluster(args.build / 'app', library, name == 'full', election_timeout=1000, heartbeat_interval=100) as c:
         c.join()
         # The node of the first publish becomes the dispatcher.

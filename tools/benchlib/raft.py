@@ -15,7 +15,7 @@ import time
 
 from . import ROOT, common
 
-sys.path += [str(ROOT / 'test/integration'), str(ROOT / 'test/integration/raft')]
+sys.path.append(str(ROOT / 'test/integration/raft'))
 import go_client  # noqa: E402
 from ports import free_port  # noqa: E402
 

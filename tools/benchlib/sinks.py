@@ -50,7 +50,7 @@ def confine(a, node):
 
 
 def fill(a, node, queue, first, messages, rows, size):
-    subprocess.run([os.path.join(a.build, "test/integration/sink_load"), node.client, queue,
+    subprocess.run([os.path.join(a.build, "test/integration/sinks/sink_load"), node.client, queue,
                     *map(str, (first, messages, 0, rows, size))], check=True, stdout=subprocess.DEVNULL)
 
 

@@ -32,7 +32,7 @@ from pathlib import Path
 
 from cluster import wait_until
 import instructions
-import peer_trust
+import peer_certificates
 
 from . import ROOT, common, copies, engine, pauses, results, small_delay, systems, tls_logins
 from .common import Failed
@@ -140,8 +140,8 @@ def queue_rate(args, size, tls):
     with contextlib.ExitStack() as stack:
         stack.push(cluster)
         if tls:
-            peer_trust.make_certificates(cluster.dir)
-            peer_trust.secure_links(cluster, cluster.dir)
+            peer_certificates.make_certificates(cluster.dir)
+            peer_certificates.secure_links(cluster, cluster.dir)
         process = embed(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
                         '--connect-s', PATIENCE_S, '--json')
         consumer.wait_dispatcher(QUEUE, PATIENCE_S)

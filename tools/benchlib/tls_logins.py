@@ -15,14 +15,11 @@ import ssl
 import sys
 from pathlib import Path
 
+import nats_wire
+from authority import Authority
 from cluster import Cluster, wait_until
 
-from . import ROOT
 from .common import Failed
-
-sys.path.append(str(ROOT / 'test/integration/nats'))
-import nats_wire  # noqa: E402
-from authority import Authority  # noqa: E402
 
 LOGINS, SMOKE_LOGINS, WAVE, WAIT_S = 1000, 20, 500, 60
 LIBRARY = 'test/integration/limits/liblongest_iteration.so'

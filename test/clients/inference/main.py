@@ -16,7 +16,7 @@ import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
-sys.path += [str(HERE.parent), str(ROOT / "test/integration"), str(ROOT / "test/integration/nats")]
+sys.path += [str(HERE.parent), str(ROOT / "test/integration/harness")]
 import run  # noqa: E402
 from cluster import Cluster, free_port, skip, wait_until  # noqa: E402
 from nats_wire import with_listeners  # noqa: E402

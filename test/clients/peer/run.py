@@ -17,7 +17,7 @@ import time
 import uuid
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "integration")]
+sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "integration", "harness")]
 from cluster import Cluster, need, skip, wait_until  # noqa: E402
 
 try:

@@ -39,7 +39,7 @@ import zlib
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
-sys.path += [str(HERE.parent), str(ROOT / "test/integration/nats")]
+sys.path += [str(HERE.parent), str(ROOT / "test/integration/harness")]
 import run  # noqa: E402
 from nats_wire import WAIT_S  # noqa: E402
 from cluster import skip  # noqa: E402

@@ -16,8 +16,8 @@ import tempfile
 import urllib.request
 
 SOURCE = pathlib.Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(SOURCE / "test/integration"))
-from cluster import Cluster, free_port, need, wait_until  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from cluster import Cluster, free_port, need, wait_until
 
 C_EXAMPLE = SOURCE / "app" / "embed" / "embed.c"
 CPP_EXAMPLE = SOURCE / "test/integration/build/embed.cpp"

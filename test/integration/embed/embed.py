@@ -12,8 +12,8 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-from cluster import free_port, need, skip  # noqa: E402
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
+from cluster import free_port, need, skip
 
 ENV = {k: v for k, v in os.environ.items() if k != "MALLOC_PERTURB_"}
 

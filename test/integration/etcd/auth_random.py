@@ -15,7 +15,6 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import etcd_basic as basic
 from etcd_basic import ask, check
 from etcd3.etcdrpc import rpc_pb2 as pb, rpc_pb2_grpc as stubs

@@ -17,7 +17,6 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import etcd_basic as basic
 from etcd_basic import ask, check, equal
 import grpc

@@ -18,7 +18,6 @@ import sys
 import threading
 import time
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import etcd_basic as basic
 from etcd_basic import check, equal, wait_for
 import differential

@@ -22,8 +22,8 @@ import subprocess
 import sys
 import time
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / 'perf'))
-import page  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "perf"))
+import page
 
 PORT = 9000
 SENDER, RECEIVER = '192.0.2.1', '192.0.2.2'

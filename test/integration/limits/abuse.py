@@ -19,6 +19,7 @@ import sys
 import threading
 import time
 
+sys.path[:0] = [os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", f) for f in ("harness", "etcd", "shm")]
 import attacks
 import floods
 import nats_attacks
@@ -26,7 +27,6 @@ import nats_wire
 from attacks import MIB, PASSWORD, WAIT_S, b64, connect, login, must, send
 from cluster import Cluster, wait_until
 
-sys.path.append(os.path.join(attacks.HERE, "..", "shm"))
 import hostile
 import libringpost
 

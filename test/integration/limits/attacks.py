@@ -14,11 +14,10 @@ import struct
 import sys
 import time
 
-HERE = os.path.dirname(os.path.realpath(__file__))
-sys.path += [os.path.join(HERE, ".."), os.path.join(HERE, "..", "etcd")]
-import floods  # noqa: E402
-from floods import AUTHENTICATE, DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, WATCH  # noqa: E402
-from floods import block, frame, streams, text  # noqa: E402
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "etcd"))
+import floods
+from floods import AUTHENTICATE, DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, WATCH
+from floods import block, frame, streams, text
 
 TXN = "/etcdserverpb.KV/Txn"
 MIB = 1 << 20

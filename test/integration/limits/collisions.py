@@ -12,12 +12,12 @@ import queue
 import struct
 import sys
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 from attacks import TXN, WAIT_S, field
 from cluster import Cluster
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "nats"))
-import grpc  # noqa: E402
-from nats_wire import connect, frame, header_block, with_listeners  # noqa: E402
+import grpc
+from nats_wire import connect, frame, header_block, with_listeners
 
 ENTRIES = 6000
 SLOWDOWN_MAX = 4

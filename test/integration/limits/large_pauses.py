@@ -16,14 +16,13 @@ import sys
 import time
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / folder) for folder in (".", "nats", "raft", "shm")]
-import libringpost  # noqa: E402
-import nats_wire  # noqa: E402
-import queue_client as etcd  # noqa: E402
-from cluster import wait_until  # noqa: E402
-from members import RaftCluster  # noqa: E402
-from ports import free_port  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "harness"))
+import libringpost
+import nats_wire
+import queue_client as etcd
+from cluster import wait_until
+from members import RaftCluster
+from ports import free_port
 
 MIB = 1 << 20
 WAIT_S = 120

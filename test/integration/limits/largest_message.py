@@ -24,14 +24,14 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / folder) for folder in (".", "nats", "raft", "shm")]
-import libringpost  # noqa: E402
-import nats_wire  # noqa: E402
-import peer_trust  # noqa: E402
-import queue_client as etcd  # noqa: E402
-from cluster import Cluster, need, wait_until  # noqa: E402
-from members import RaftCluster  # noqa: E402
-from ports import free_port  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "harness"))
+import libringpost
+import nats_wire
+import peer_certificates
+import queue_client as etcd
+from cluster import Cluster, need, wait_until
+from members import RaftCluster
+from ports import free_port
 
 BINARIES, SETUP = sys.argv[1], set(sys.argv[2].split("-"))
 MIB = 1 << 20
@@ -93,9 +93,9 @@ def make_cluster():
 
 def secure(cluster):
     need("openssl")
-    peer_trust.make_certificates(cluster.dir)
+    peer_certificates.make_certificates(cluster.dir)
     if "disk" not in SETUP:
-        peer_trust.secure_links(cluster, cluster.dir)
+        peer_certificates.secure_links(cluster, cluster.dir)
         return
     for n in cluster.nodes:
         n.extra["links"]["tls"] = "on"

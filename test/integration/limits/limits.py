@@ -8,12 +8,14 @@ import concurrent.futures
 import contextlib
 import itertools
 import json
+import os
 import resource
 import select
 import socket
 import sys
 import uuid
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 import attacks
 from attacks import MIB, PASSWORD, TXN, WAIT_S, api, b64, connect, field, login, must, request, send
 from cluster import Cluster, wait_until

@@ -38,3 +38,20 @@ foreach setup : largest_setups
 		env: shm_test_env, depends: [ringpostd, ringpostctl, shm_test_library], is_parallel: false,
 		suite: setup == largest_setups[0] ? 'integration' : ['integration', 'long'], timeout: 600)
 endforeach
+foreach scenario : ['windows', 'recalls']
+	test('integration/flow_control/' + scenario, find_program('/usr/bin/python3', 'python3'),
+		args: [files('flow_control.py'), meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: ['integration'] + (scenario == 'windows' ? ['core'] : []), timeout: 400)
+endforeach
+test('integration/queue_abuse', find_program('/usr/bin/python3', 'python3'),
+	args: [files('queue_abuse.py'), meson.project_build_root() / 'app'], depends: [ringpostd, ringpostctl],
+	suite: 'integration', timeout: 300)
+test('integration/memory_full', find_program('memory_full.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
+# Debian's own interpreter has python3-etcd3.
+test('integration/bad_input', find_program('/usr/bin/python3', 'python3'),
+	args: [files('bad_input.py'), meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
+test('integration/port_noise', find_program('/usr/bin/python3', 'python3'),
+	args: [files('port_noise.py'), meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)

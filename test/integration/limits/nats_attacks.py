@@ -4,10 +4,10 @@ import os
 import random
 import sys
 
-from attacks import HERE, MIB, PASSWORD
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
+from attacks import MIB, PASSWORD
 
-sys.path.append(os.path.join(HERE, "..", "nats"))
-from nats_wire import API, frame, hello  # noqa: E402
+from nats_wire import API, frame, hello
 
 STREAM = "hostile-nats"
 LOGIN = hello(**{"user": "tenant", "pass": PASSWORD}) + b"SUB _r.> 1\r\n"

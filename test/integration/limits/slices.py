@@ -20,6 +20,7 @@ import subprocess
 import sys
 import threading
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 import attacks
 from attacks import MIB, RANGE, TXN, api, b64, field, must
 from cluster import Cluster, wait_until
@@ -28,8 +29,7 @@ from ports import free_port
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb, rpc_pb2_grpc as stubs
 
-sys.path.append(os.path.join(attacks.HERE, "..", "raft"))
-from members import RaftCluster  # noqa: E402
+from members import RaftCluster
 
 KEYS, BATCH, LEASE, WAIT_S = 60000, 125, 7, 240
 ALL = {"key": b"k/", "range_end": b"k0"}

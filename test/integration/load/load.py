@@ -1,12 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the load client (load_client.c) against two or three nodes, and follows its progress reports."""
-import os
 import subprocess
-import sys
 import threading
 import time
-
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 
 def fields(line):

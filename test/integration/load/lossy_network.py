@@ -10,8 +10,10 @@ been delivered once, all buffers must be free, and the packet and message counte
 """
 import argparse
 import os
+import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from load import Load
 from cluster import Cluster, need, wait_until
 

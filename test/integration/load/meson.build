@@ -2,11 +2,6 @@
 load_client = executable('load_client', 'load_client.c', 'producer.c', 'consumer.c',
 	dependencies: [dep_grpc, dep_proto, dep_mbedtls, cc.find_library('m')])
 
-# Debian's own interpreter has prometheus_client.
-test('integration/telemetry', find_program('/usr/bin/python3', 'python3'),
-	args: [files('../telemetry.py'), meson.project_build_root() / 'app', meson.project_source_root(), load_client],
-	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
-
 test('integration/rolling', find_program('rolling.py'), args: [meson.project_build_root() / 'app', load_client],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach port : ['none', 'vhost']

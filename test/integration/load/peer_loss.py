@@ -12,8 +12,10 @@ import argparse
 import os
 import random
 import signal
+import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from load import Load
 from cluster import Cluster, need, wait_until
 

@@ -9,8 +9,10 @@ No message may be lost or duplicated.
 import argparse
 import json
 import os
+import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from load import Load
 from cluster import Cluster, need, wait_until
 

@@ -16,8 +16,10 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from load import Load
 from cluster import Cluster, need, wait_until
 

@@ -14,6 +14,7 @@ import signal
 import sys
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import API, MS, PASSWORD, WAIT_S, as_user, connect, frame, make_cluster, with_auth
 from cluster import need, wait_until
 

@@ -17,6 +17,7 @@ import sys
 import threading
 import time
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import WAIT_S, Client, Closed, connect, frame, header_block, make_cluster
 from cluster import need, wait_until
 

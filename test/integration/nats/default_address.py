@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import THREE_SHARDS, WAIT_S, connect
 from cluster import Cluster, need, skip, wait_until
 

@@ -15,6 +15,7 @@ import struct
 import sys
 import uuid
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import PASSWORD, WAIT_S, Client, as_user, connect, frame, header_block, make_cluster, with_auth
 from cluster import need, wait_until
 

@@ -23,6 +23,7 @@ import time
 import urllib.request
 import uuid
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import (API, MS, PASSWORD, THREE_SHARDS, WAIT_S, Client, Closed, as_user, connect, exchange, frame, header_block,
                        hello, make_cluster, with_auth)
 from cluster import Cluster, free_port, need, skip, wait_until
@@ -357,7 +358,6 @@ def ids():
 def permissions():
     """One set of permissions covers NATS, the etcd API and libringpost, and messages cross between the protocols."""
     need("etcdctl")
-    sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "shm"))
     import libringpost
     cluster = with_auth(make_cluster(BINARIES))
     node, socket_path = cluster.nodes[0], os.path.join(cluster.dir, "client.sock")
@@ -430,7 +430,6 @@ def permissions():
 
 def expiry():
     """NATS and shared-memory connections end when their JWT expires. Other logins and etcd streams continue."""
-    sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "shm"))
     import libringpost
     cluster, key = with_auth(make_cluster(BINARIES)), b"k" * 32
     node, socket_path, key_path = cluster.nodes[0], os.path.join(cluster.dir, "client.sock"), os.path.join(cluster.dir, "jwt")

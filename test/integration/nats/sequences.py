@@ -12,11 +12,11 @@ import signal
 import socket
 import sys
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from nats_wire import API, WAIT_S, connect, frame, header_block
 from cluster import free_port, skip, wait_until
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "raft"))
-from members import RaftCluster  # noqa: E402
+from members import RaftCluster
 
 SYS_PIDFD_GETFD = 438
 # The policy dedup_s applies to the streams whose name starts with "keyed".

@@ -22,7 +22,8 @@ import urllib.request
 
 import yaml
 
-from pods import DEADLINE_S, Kube, find, isolate  # also puts test/integration on the path
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from pods import DEADLINE_S, Kube, find, isolate
 from cluster import need, skip, wait_until
 from namespaces import ip
 

@@ -20,9 +20,9 @@ import threading
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from cluster import need, skip, wait_until  # noqa: E402
-from namespaces import ip  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from cluster import need, skip, wait_until
+from namespaces import ip
 
 DEADLINE_S = 180
 DNS_ADDRESS = "10.97.0.1"

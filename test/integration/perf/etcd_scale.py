@@ -24,7 +24,7 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), os.pardir, "etcd"))
+sys.path[:0] = [os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", f) for f in ("harness", "etcd")]
 from gateway_server import Server, free_port, ringpost
 from stalls import Stalls
 

@@ -15,8 +15,8 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), '..'))
-from ports import free_port  # noqa: E402
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
+from ports import free_port
 
 DEVICES = {
     'memif': ('net_memif0,role=server,socket={}', 'net_memif0,role=client,socket={}'),

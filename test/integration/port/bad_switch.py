@@ -5,9 +5,11 @@
 usage: bad_switch.py APP_DIR SCENARIO
 """
 import json
+import os
 import subprocess
 import sys
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from wiring import DEADLINE_S, cable, enter, exchange, exchange_on_link, make_cluster, nats_wire, switch_drops
 from cluster import wait_until
 

@@ -14,8 +14,8 @@ import pathlib
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from cluster import Cluster, need, skip, wait_until  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from cluster import Cluster, need, skip, wait_until
 
 MAC = "02:00:00:00:92:02"
 DRIVER = """driver: shared

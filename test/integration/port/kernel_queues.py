@@ -6,11 +6,13 @@ The test also covers the lifetime of an AF_XDP socket: a reset of its port, and 
 
 usage: kernel_queues.py APP_DIR
 """
+import os
 import signal
 import sys
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from wiring import DEADLINE_S, cable, enter, make_cluster, nats_wire, sh, skip
-from cluster import wait_until  # Importing wiring has extended the search path.
+from cluster import wait_until
 
 XDP = "net_af_xdp0,iface=nic"
 NATS = "10.91.0.11:4222"

@@ -63,3 +63,11 @@ endforeach
 benchmark('integration/port/two_switches/durable-60', find_program('two_switches.py'),
 	args: [meson.project_build_root() / 'app', 'durable', '60'],
 	depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)
+foreach kind : ['vhost', 'tap']
+	test('integration/idle/' + kind, find_program('idle.py'), args: [meson.project_build_root() / 'app', kind],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
+foreach scenario : ['no_route', 'many_hosts', 'many_hosts6', 'absent_hosts', 'stalled_shard', 'duplicate_address', 'address_taken']
+	test('integration/lan/' + scenario, find_program('lan.py'), args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach

@@ -15,12 +15,12 @@ import subprocess
 import sys
 import threading
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 from wiring import DEADLINE_S, cable, enter, exchange, make_cluster, nats_wire, sh
 from cluster import need, wait_until
 from ports import free_port
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "raft"))
-from members import RaftCluster  # noqa: E402
+from members import RaftCluster
 
 # The long timeout keeps a slow machine from looking like the loss of both switches.
 LINKS = {"heartbeat_ms": 100, "dead_after_ms": 4500}

@@ -10,9 +10,9 @@ import pathlib
 import subprocess
 import sys
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in (".", "nats")]
-import nats_wire  # noqa: E402
-from cluster import Cluster, need, skip  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+import nats_wire
+from cluster import Cluster, need, skip
 
 DEADLINE_S = 120
 # af_packet derives its fanout group from the pid and the interface index. Distant indexes keep the groups distinct.

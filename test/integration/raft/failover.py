@@ -7,10 +7,12 @@ all members. Each round has a crash, a graceful restart, a frozen leader, a tran
 partitions, and a crash of all members.
 """
 import contextlib
+import os
 import signal
 import subprocess
 import sys
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 import go_client
 from members import RaftCluster, wait_until
 from cluster import need, skip

@@ -12,6 +12,7 @@ import sys
 import urllib.error
 import urllib.request
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from members import RaftCluster, wait_until
 from cluster import need
 from ports import free_port

@@ -14,6 +14,7 @@ import sys
 import urllib.request
 import uuid
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 from members import Member, RaftCluster, b64, wait_until
 from cluster import Cluster, need, skip
 from ports import free_port

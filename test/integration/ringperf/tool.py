@@ -30,9 +30,9 @@ import tempfile
 import threading
 import time
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), ".."))
-from cluster import Cluster, need, wait_until  # noqa: E402
-from ports import free_port  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from cluster import Cluster, need, wait_until
+from ports import free_port
 
 RINGPERF, SOURCE, BINARIES = [os.path.abspath(a) for a in sys.argv[1:4]]
 PART = sys.argv[4]

@@ -24,13 +24,14 @@ import sys
 import time
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-import auth  # noqa: E402
-import hostile  # noqa: E402
-from auth import PASSWORD, b64, fields, passed, refused  # noqa: E402
-from cluster import wait_until  # noqa: E402
-from libringpost import WAIT_S, Client, Job, RawEvent, api, filled  # noqa: E402
-from ports import free_port  # noqa: E402
+sys.path[:0] = [os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", f) for f in ("harness", "security")]
+import auth
+import hostile
+import libringpost
+from auth import PASSWORD, b64, fields, passed, refused
+from cluster import wait_until
+from libringpost import WAIT_S, Client, Job, RawEvent, api, filled
+from ports import free_port
 
 EXAMPLES, SCENARIO = sys.argv[2:4]
 MIB = 1 << 20
@@ -823,7 +824,7 @@ def redelivery_ms(node, survivor, queue):
                "c.take('MESSAGE'); print(flush=True); time.sleep(600)")
     survivor.put(queue, "work")
     with subprocess.Popen([sys.executable, "-c", program, node.socket, queue], stdout=subprocess.PIPE,
-                          cwd=os.path.dirname(os.path.abspath(__file__))) as victim:
+                          cwd=os.path.dirname(libringpost.__file__)) as victim:
         try:
             assert victim.stdout.readline()
             consumer = survivor.subscribe(queue)

@@ -16,13 +16,12 @@ import os
 import sys
 import uuid
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, ".."), os.path.join(HERE, "../nats")]
-import auth  # noqa: E402
-import nats_wire  # noqa: E402
-from cluster import wait_until  # noqa: E402
-from libringpost import WAIT_S, Client, api  # noqa: E402
-from queue_client import connect, pb, stubs  # noqa: E402
+sys.path[:0] = [os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", f) for f in ("harness", "security")]
+import auth
+import nats_wire
+from cluster import wait_until
+from libringpost import WAIT_S, Client, api
+from queue_client import connect, pb, stubs
 
 WAIT_NS_MAX = 10_000_000
 ATTEMPTS = 4

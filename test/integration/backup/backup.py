@@ -1,0 +1,462 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `ringpostctl backup` and `restore` with real processes. Usage: backup.py APP_DIR SCENARIO"""
+import contextlib
+import glob
+import hashlib
+import json
+import os
+import pathlib
+import pty
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from members import RaftCluster, wait_until
+from cluster import Cluster, need
+from ports import free_port
+from queue_client import DELETE, Client, Consumer
+
+HERE = pathlib.Path(__file__).resolve().parent
+import nats_wire
+
+APP = os.path.abspath(sys.argv[1])
+CTL = os.path.join(APP, "ringpostctl", "ringpostctl")
+DEADLINE_S = 120
+HOUR_MS = 3600000
+DISK = {"durability": "disk"}
+
+
+@contextlib.contextmanager
+def cluster(nodes, **config):
+    c = RaftCluster(APP, nodes, {"queues": {"disk_reserve_bytes": "4 MiB"},
+                                 "dpdk": {"hugepages": "off", "memory_mib": 80}, **config})
+    for n in c.nodes:
+        n.nats = f"127.0.0.1:{free_port()}"
+        n.extra["nats"] = {"listen": n.nats}
+    with c:
+        c.wait_ready()
+        yield c
+        # The messages do not matter any more, and a drain would only take time.
+        for n in c.running():
+            assert n.process.poll() is None, f"{n.name} has exited"
+            n.kill()
+
+
+def start(endpoint, *words, stderr=subprocess.PIPE):
+    return subprocess.Popen([CTL, "--endpoints", endpoint, *words], stdout=subprocess.PIPE, stderr=stderr, text=True)
+
+
+def finish(process, status=0):
+    """Waits for ringpostctl, and returns all its output."""
+    out, err = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == status, (process.args, process.returncode, out, err)
+    return out + (err or "")
+
+
+def ctl(node, *words, status=0):
+    return finish(start(node.client, *words), status)
+
+
+def on_terminal(node, *words):
+    """Runs ringpostctl, and returns what it has written to a terminal on standard error."""
+    master, slave = pty.openpty()
+    process, text = start(node.client, *words, stderr=slave), b""
+    os.close(slave)
+    with contextlib.suppress(OSError):
+        while data := os.read(master, 65536):
+            text += data
+    os.close(master)
+    finish(process)
+    return text.decode()
+
+
+def define(node, name, **fields):
+    node.put(f"/ringpost/queues/{name}", json.dumps(fields))
+
+
+def body(number, size):
+    return (b"%d," % number * size)[:size]
+
+
+def fill(node, name, count, size=10):
+    client, step = Client(node), max(1, min(100, 500000 // size))
+    for first in range(0, count, step):
+        client.put_batch([(f"/q/{name}/p/{i}", body(i, size)) for i in range(first, min(first + step, count))])
+
+
+def view(node, name):
+    return next((row for row in json.loads(ctl(node, "copies", name, "-j"))["queues"] if row["name"] == name), {})
+
+
+def dispatcher(c, name):
+    node = c.running()[0]
+    wait_until(f"queue {name} has all its copies", DEADLINE_S, lambda: view(node, name).get("state") == "ok")
+    return next(n for n in c.running() if int(n.id(), 16) == int(view(node, name)["dispatcher"], 16))
+
+
+def peek(node, name):
+    return json.loads(ctl(node, "queue", "peek", name, "-n", "100", "-j"))["messages"]
+
+
+def number_of(kv):
+    return int(kv.key.rsplit(b"/", 1)[1])
+
+
+def drain(node, name, size=10):
+    """Consumes a queue, checks each body, and returns the numbers of the messages."""
+    wait_until(f"queue {name} is served", DEADLINE_S, lambda: view(node, name).get("state") in ("ok", "degraded"))
+    count = view(node, name)["messages"]
+    consumer, client, keys, numbers = Consumer(name, ";prefetch=100").start(node), Client(node), [], []
+    while len(numbers) < count:
+        kv = consumer.take()
+        numbers.append(number_of(kv))
+        assert kv.value == body(numbers[-1], size), (name, kv.key)
+        keys.append(kv.key)
+        if len(keys) == 100 or consumer.events.empty():
+            client.delete_batch(keys)
+            keys = []
+    client.delete(consumer.key)
+    return numbers
+
+
+class Gate:
+    """Relays one connection to a node, and stops after `limit` bytes until open() is called."""
+
+    def __init__(self, node, limit):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        self.left, self.reached, self.opened = limit, threading.Event(), threading.Event()
+        self.open = self.opened.set
+        threading.Thread(target=self.serve, args=(node,), daemon=True).start()
+
+    def serve(self, node):
+        host, port = node.client.split(":")
+        near, far = self.listener.accept()[0], socket.create_connection((host, int(port)))
+        for s in (near, far):
+            s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        threading.Thread(target=self.relay, args=(near, far), daemon=True).start()
+        self.relay(far, near)
+
+    def relay(self, source, target):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                self.left -= len(data)
+                if self.left < 0:
+                    self.reached.set()
+                    self.opened.wait()
+                target.sendall(data)
+        with contextlib.suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
+
+
+@contextlib.contextmanager
+def interrupted(node, limit, *words, status=0):
+    """Runs the block while ringpostctl is stopped after `limit` bytes. The yielded list then receives the output."""
+    gate, output = Gate(node, limit), []
+    process = start(gate.address, *words)
+    try:
+        assert gate.reached.wait(DEADLINE_S), "ringpostctl has not come that far"
+        yield output
+        gate.open()
+        output.append(finish(process, status))
+    finally:
+        process.kill()
+
+
+def follow_guide(node, command):
+    """Runs the block of docs/how-to/backup.md that has the command."""
+    blocks = re.findall(r"^```sh\n(.*?)^```", (HERE.parents[2] / "docs/how-to/backup.md").read_text(), re.M | re.S)
+    script = next(block for block in blocks if f"ringpostctl {command} " in block)
+    env = dict(os.environ, PATH=f"{os.path.dirname(CTL)}:{os.environ['PATH']}", RINGPOSTCTL_ENDPOINTS=node.client)
+    subprocess.run(["sh", "-ec", script], env=env, check=True, timeout=DEADLINE_S)
+
+
+class Load:
+    """Publishes numbered messages to a queue, and acks them more slowly."""
+
+    def __init__(self, node, name):
+        self.confirmed, self.acked, self.tried, self.stopping = 0, set(), set(), False
+        self.thread = threading.Thread(target=self.run, args=(node, name), daemon=True)
+        self.thread.start()
+
+    def run(self, node, name):
+        client, consumer = Client(node), Consumer(name, ";prefetch=20").start(node)
+        while not self.stopping:
+            client.put_batch([(f"/q/{name}/p/{i}", body(i, 10)) for i in range(self.confirmed, self.confirmed + 10)])
+            self.confirmed += 10
+            kvs = [consumer.take() for _ in range(5)]
+            self.tried.update(map(number_of, kvs))
+            client.delete_batch([kv.key for kv in kvs])
+            self.acked.update(map(number_of, kvs))
+
+    def stop(self):
+        assert self.thread.is_alive()
+        self.stopping = True
+        self.thread.join()
+
+
+def prepare_states(node):
+    """Gives the queue "states" a parked, a delayed, an unacked and two ready messages."""
+    define(node, "states", **DISK, deliveries_max=2, dedup_s=3600, ttl_ms=HOUR_MS)
+    client, consumer = Client(node), Consumer("states", ";prefetch=1").start(node)
+    client.put("/q/states/p/parked")
+    for _ in range(2):
+        client.put(consumer.take().key, "retry:1")
+    wait_until("the message is parked", DEADLINE_S, lambda: peek(node, "states")[0]["state"] == "parked")
+    client.put_batch([(f"/q/states/p/{key}", "") for key in ("acked", "delayed", "unacked", "ready", "last")])
+    client.delete(consumer.take().key)
+    client.put(consumer.take().key, f"retry:{HOUR_MS}")
+    consumer.take()
+    # A restore must not apply a limit that the backlog exceeds.
+    ctl(node, "queue", "set", "states", "depth_max=2", "overflow=drop-oldest")
+
+
+def prepare_jobs(node):
+    """Gives the queue "jobs" a running job, and two waiting jobs of which the later is more urgent."""
+    define(node, "jobs", **DISK, envelope="always")
+    client, worker = Client(node), Consumer("jobs", ";prefetch=1").start(node)
+    for key, priority in (("running", 1), ("waiting", 1), ("urgent", 9)):
+        client.put(f"/q/jobs/p/{key}", json.dumps({"v": 1, "ttl_ms": HOUR_MS, "priority": priority, "data": key}))
+        if key == "running":
+            worker.take()
+
+
+def prepare_answered(node):
+    """Gives the queue "answered" a job with a reply queue."""
+    define(node, "answered", **DISK)
+    Consumer("replies").start(node)
+    Client(node).put("/q/answered/p/job", json.dumps({"v": 1, "ttl_ms": HOUR_MS, "reply_to": "replies"}))
+
+
+def prepare_attributes(node):
+    """Gives the queue "attributes" messages with a priority and a delay, and a group that a retry holds back."""
+    define(node, "attributes", **DISK, group_limit=1)
+    client, consumer = Client(node), Consumer("attributes", ";prefetch=1").start(node)
+    client.put_batch([(f"/q/attributes/p/{key}/;group=g", "") for key in ("retried", "behind")])
+    client.put(consumer.take().key, f"retry:{HOUR_MS}")
+    client.delete(consumer.key)
+    for key in (f"late/;priority=9;delay_ms={HOUR_MS}", "plain", "low/;priority=1", "high/;priority=9"):
+        client.put(f"/q/attributes/p/{key}")
+
+
+def prepare_stream(node):
+    """Creates a stream with two consumer groups, one of which has acked two messages and has a third."""
+    js = nats_wire.Client(node.nats)
+    assert "config" in js.add_stream("S", storage="file", num_replicas=3)
+    for group in "ab":
+        assert "config" in js.add_consumer("S", group, filter_subject=f"S.{group}")
+    for i in range(5):
+        for group in "ab":
+            js.must(f"S.{group}", f"{group}{i}", {"Number": i})
+    for message in js.fetch("S", 3, "a")[:2]:
+        js.ack(message)
+    return js
+
+
+def contents():
+    """A backup under load has the messages in every state, and the restored queues survive a restart."""
+    with cluster(3) as c:
+        a, b, last = c.nodes
+        a.put("key", "value")
+        define(a, "busy-*", durability="replicated")
+        define(a, "large", **DISK)
+        define(a, "empty", **DISK)
+        fill(a, "large", 5, 1 << 20)
+        fill(a, "memory", 1)
+        prepare_states(b)
+        prepare_jobs(a)
+        prepare_answered(a)
+        prepare_attributes(a)
+        js = prepare_stream(b)
+        load = Load(last, "busy-1")
+        wait_until("the load has a backlog", DEADLINE_S, lambda: load.confirmed >= 3000)
+        node = next(n for n in c.nodes if n is not dispatcher(c, "large"))
+        age_ns = int(peek(node, "states")[0]["age_ns"])
+        confirmed, acked = load.confirmed, set(load.acked)
+        follow_guide(node, "backup")
+        load.stop()
+        js.close()
+        assert os.listdir() == ["ringpost.backup"] and os.stat("ringpost.backup").st_mode & 0o077 == 0
+        assert 'asked to back up the messages of the queue "large"' in node.log_text()
+    with cluster(3, limits={"message_bytes": "64 KiB"}) as c:
+        node = c.nodes[0]
+        follow_guide(node, "restore")
+        numbers = drain(node, "busy-1")
+        assert numbers == sorted(set(numbers)) and not acked & set(numbers)
+        assert set(range(confirmed)) - load.tried <= set(numbers)
+        messages = peek(node, "states")
+        assert [(m["key"], m["state"], m["attempt"]) for m in messages] == [
+            ("parked", "parked", 2), ("delayed", "delayed", 1), ("unacked", "ready", 1), ("ready", "ready", 0),
+            ("last", "ready", 0)], messages
+        assert int(messages[0]["age_ns"]) >= age_ns
+        consumer = Consumer("attributes", ";prefetch=1").start(node)
+        for key in (b"/high", b"/low", b"/plain"):
+            kv = consumer.take()
+            assert kv.key.endswith(key), kv
+            Client(node).delete(kv.key)
+        worker = Consumer("answered").start(node)
+        assert worker.take().key == worker.take(DELETE).key
+        for n in c.nodes:
+            n.kill()
+        for n in c.nodes:
+            n.start()
+        c.wait_ready()
+        for name in ("large", "states", "jobs", "S"):
+            dispatcher(c, name)
+        assert node.get("key") == "value" and json.loads(node.get("/ringpost/queues/empty")) == DISK
+        assert node.get("/q/memory") is None
+        assert drain(node, "large", 1 << 20) == list(range(5))
+        assert [m["state"] == "parked" for m in peek(node, "states")] == [True] + 4 * [False]
+        worker = Consumer("jobs", ";prefetch=1").start(node)
+        for data in ("urgent", "running", "waiting"):
+            job = worker.take()
+            assert json.loads(job.value)["data"] == data, job
+            Client(node).delete(job.key)
+        js = nats_wire.Client(node.nats)
+        for group, first in (("a", 2), ("b", 0)):
+            assert [(m.data.decode(), m.headers) for m in js.fetch("S", 5 - first, group)] == [
+                (f"{group}{i}", nats_wire.header_block({"Number": i})) for i in range(first, 5)]
+        assert js.depth("S") == 8
+
+
+def backlog():
+    """A backlog of ten times the memory is restored, also the messages that became dead letters meanwhile."""
+    limits = {"queue_memory_bytes": "4 MiB"}
+    with cluster(1, limits=limits) as c:
+        node = c.nodes[0]
+        # The backup visits the queues in the order of their names, and "a-new" does not exist at the start.
+        define(node, "a-*", **DISK)
+        define(node, "disk", **DISK)
+        for name, dead_letter in (("y", "a-old"), ("z", "a-new")):
+            define(node, name, **DISK, dead_letter=dead_letter)
+            fill(node, name, 1)
+        fill(node, "a-old", 1)
+        fill(node, "disk", 5300, 8000)
+        with interrupted(node, 1 << 20, "backup", "file") as output:
+            for name in "yz":
+                Client(node).put(Consumer(name).start(node).take().key, "reject")
+                wait_until("the dead letter has left", DEADLINE_S, lambda name=name: not peek(node, name))
+        assert "5303 messages of 3 queues" in output[0], output
+    with cluster(1, limits=limits, max_request_bytes="16 KiB") as c:
+        node = c.nodes[0]
+        assert re.search(r"restoring messages +\[#* *\] +\d+% ", on_terminal(node, "restore", "file"))
+        assert drain(node, "disk", 8000) == list(range(5300))
+        assert (len(peek(node, "a-old")), len(peek(node, "a-new"))) == (2, 1)
+
+
+def failover():
+    """Both commands continue when a dispatcher dies. A backup that cannot be complete fails, and keeps the old file."""
+    with cluster(3) as c:
+        define(c.nodes[0], "q", **DISK)
+        fill(c.nodes[0], "q", 2000, 2000)
+        victim = dispatcher(c, "q")
+        node, other = (n for n in c.nodes if n is not victim)
+        with interrupted(node, 1 << 20, "backup", "file"):
+            victim.kill()
+        saved = pathlib.Path("file").read_bytes()
+        define(other, "single", **DISK, copies=1)
+        fill(other, "single", 1)
+        if dispatcher(c, "single") is node:
+            node, other = other, node
+        victim.start()
+        c.wait_ready()
+        with interrupted(other, 1 << 20, "backup", "file", status=1) as output:
+            other.kill()
+        assert 'queue "q": ' in output[0] and "no backup was saved" in output[0], output
+        wait_until("the backup names the offline queue", DEADLINE_S, lambda: re.search(
+            'queue "single": .*offline', ctl(node, "backup", "file", "--command-timeout", "1s", status=1)))
+        assert glob.glob("file*") == ["file"] and pathlib.Path("file").read_bytes() == saved
+    with cluster(3) as c:
+        node = c.nodes[0]
+        with interrupted(node, 1 << 20, "restore", "file"):
+            # The node that creates a queue is usually its dispatcher, and must stay up for the command.
+            if dispatcher(c, "q") is node:
+                node.ctl("drain")
+                node.ctl("undrain")
+            dispatcher(c, "q").kill()
+        assert drain(node, "q", 2000) == list(range(2000))
+
+
+def refusals():
+    """A damaged file, and a cluster that is not empty or has no Raft, are refused before anything is changed."""
+    policies = {"policies": [{"match": "q*", **DISK}]}
+    with cluster(1, queues=policies) as c:
+        node = c.nodes[0]
+        node.put("key", "value")
+        # The list of the queues has several pages.
+        client = Client(node)
+        for i in range(300):
+            client.put(f"/q/q{i}/p/0")
+        assert "saving messages" in on_terminal(node, "backup", "file")
+        assert "cannot create" in ctl(node, "backup", "absent/file", status=1)
+        assert "not a regular file" in ctl(node, "backup", ".", status=2)
+        assert "restore needs an empty" in ctl(node, "restore", "file", status=1)
+        Client(node).delete("key")
+        assert "restore needs an empty" in ctl(node, "restore", "file", status=1)
+        assert view(node, "q0")["messages"] == 1
+    good = pathlib.Path("file").read_bytes()
+    with Cluster(APP, nodes=1) as c:
+        c.join()
+        assert "need Raft mode" in ctl(c.nodes[0], "restore", "file", status=1)
+        assert Client(c.nodes[0]).get("key") is None
+    with cluster(1) as c:
+        node, size = c.nodes[0], len(good)
+        files = [good[:length] for length in (8, 16, 40, size // 2, size - 33, size - 32, size - 1)] + [good + b"\0"]
+        files += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1:] for at in (0, 16, 24, 5000, size - 40, size - 1)]
+        # These files have a valid checksum: a cut part, a snapshot beyond the end, and another version.
+        files += [data + hashlib.sha256(data).digest() for data in (
+            good[:-33], good[:24] + b"\xff" * 8 + good[32:-32], good[:16] + b"\2" + good[17:-32])]
+        revision = node.status()["header"]["revision"]
+        for data in files:
+            pathlib.Path("bad").write_bytes(data)
+            assert "ringpostctl: bad: " in ctl(node, "restore", "bad", status=1)
+        assert node.status()["header"]["revision"] == revision and not view(node, "q0")
+        node.post("auth/role/add", {"name": "other"})
+        assert "users or roles" in ctl(node, "restore", "file", status=1)
+        node.post("auth/role/delete", {"role": "other"})
+        output = ctl(node, "restore", "file")
+        assert "restored 300 messages" in output and '"q0" had the durability disk, but is restored with memory' in output
+
+
+def secure():
+    """Both commands work over TLS, need the role root, and keep the users."""
+    need("openssl", "etcdctl")
+    cert, key = os.path.abspath("cert.pem"), os.path.abspath("key.pem")
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                    "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert],
+                   check=True, capture_output=True)
+
+    @contextlib.contextmanager
+    def secured():
+        c, url = RaftCluster(APP, 1, {"tls": {"cert_file": cert, "key_file": key}}), f"https://127.0.0.1:{free_port()}"
+        node = c.nodes[0]
+        node.extra["listen_client_urls"] = f"http://{node.client},{url}"
+        with c:
+            c.wait_ready()
+            for command in ("user add root:pw", "role add root", "user grant-role root root", "auth enable"):
+                node.etcdctl(*command.split())
+            yield node, lambda user, *words, status=0: finish(start(url, "--cacert", cert, "--user", user, *words), status)
+
+    with secured() as (node, run):
+        for command in ("user add app:secret", "role add app", "user grant-role app app",
+                        "role grant-permission app --prefix readwrite /"):
+            node.etcdctl("--user", "root:pw", *command.split())
+        run("app:secret", "queue", "set", "q", "durability=disk")
+        run("app:secret", "publish", "q", "payload", "--create")
+        assert "permission denied" in run("app:secret", "backup", "file", status=1)
+        assert not glob.glob("file*")
+        run("root:pw", "backup", "file")
+    with secured() as (node, run):
+        assert "give --user" in ctl(node, "restore", "file", status=1)
+        run("root:pw", "restore", "file")
+        assert run("app:secret", "consume", "q", "-n", "1") == "payload\n"
+
+
+with tempfile.TemporaryDirectory() as folder:
+    os.chdir(folder)
+    {f.__name__: f for f in (contents, backlog, failover, refusals, secure)}[sys.argv[2]]()

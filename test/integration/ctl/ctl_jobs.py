@@ -1,0 +1,254 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `ringpostctl run` and `work`, and the commands and options for scheduling, against real nodes.
+
+usage: ctl_jobs.py BINARIES SCENARIO
+"""
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+import uuid
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from cluster import Cluster, need, wait_until
+
+CTL = os.path.abspath(os.path.join(sys.argv[1], "ringpostctl", "ringpostctl"))
+WAIT_S = 60
+
+
+class Shell:
+    """Starts ringpostctl in the cluster's folder. A worker runs the data of each job as a shell script."""
+
+    def __init__(self, cluster, stack):
+        self.cluster, self.stack, self.folder = cluster, stack, pathlib.Path(cluster.dir)
+        self.options = ["--endpoints", ",".join(n.client for n in cluster.nodes)]
+
+    def start(self, *words, **more):
+        p = subprocess.Popen([CTL, *self.options, *words], cwd=self.folder,
+                             **{"stdout": subprocess.PIPE, "stdin": subprocess.DEVNULL, **more})
+        self.stack.callback(p.wait)
+        self.stack.callback(p.kill)
+        return p
+
+    def work(self, queue, *words):
+        p = self.start("work", queue, *words)
+        wait_until(f"{queue} has a worker", WAIT_S, lambda: self.consumers(queue))
+        return p
+
+    def consumers(self, queue):
+        return [x for n in self.cluster.nodes if n.process
+                for x in json.loads(n.ctl("consumers", queue, "-x", "-j"))["consumers"] if x["state"] == "ready"]
+
+    def run(self, *words, **more):
+        return self.ctl("run", *words, **more)
+
+    def ctl(self, *words, data=b"", status=0):
+        """Returns standard output after a success, and standard error after a failure."""
+        p = self.start(*words, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+        output, errors = p.communicate(data, timeout=WAIT_S)
+        assert p.returncode == status, (words, p.returncode, errors)
+        return errors.decode() if status else output
+
+    def hold(self, queue, name):
+        """Starts a job that prints "begin", waits for release(name), and prints "end"."""
+        p = self.start("run", queue, "-t", "5m", f"echo begin; until [ -e {name} ]; do sleep 0.05; done; echo end")
+        assert p.stdout.readline() == b"begin\n"
+        return p
+
+    def release(self, name, *jobs):
+        (self.folder / name).touch()
+        for p in jobs:
+            assert (p.stdout.read(), p.wait(WAIT_S)) == (b"end\n", 0)
+
+
+def wait_for_exit(pid):
+    stat = pathlib.Path(f"/proc/{int(pid)}/stat")
+    wait_until(f"process {int(pid)} has exited", WAIT_S, lambda: not stat.exists() or ") Z " in stat.read_text())
+
+
+def data(sh):
+    """Any bytes travel in both directions, and the options reach the node and the command."""
+    sh.work("cat", "--", "cat")
+    for value in (b"", b"two pizzas\n", b'{"v":1,"final":true}', os.urandom(1 << 20), bytes(1 << 20), "é\n".encode() * 350000):
+        assert sh.run("cat", data=value) == value
+    assert sh.run("cat", "argument", data=b"ignored") == b"argument"
+    assert "too large" in sh.run("cat", data=bytes(5 << 18), status=1)
+
+    sh.work("sh", "--capabilities", "gpu,big", "--", "sh")
+    assert sh.run("sh", "head -c 20000000 /dev/zero") == bytes(20000000)
+    script = 'echo $RINGPOST_QUEUE $RINGPOST_ATTEMPT $RINGPOST_TIMEOUT_MS "$RINGPOST_HEADERS"'
+    queue, attempt, left_ms, headers = sh.run("sh", script, "-t", "1h", "--need", "gpu", "-H", "a: 1", "-H", "b:2",
+                                              "-H", "b:x y").split(maxsplit=3)
+    assert (queue, attempt, json.loads(headers)) == (b"sh", b"1", {"a": "1", "b": ["2", "x y"]})
+    assert 3000000 < int(left_ms) <= 3600000
+    assert "capabilities" in sh.run("sh", "true", "--need", "tpu", status=1)
+    assert "DEADLINE_EXCEEDED" in sh.run("sh", "true", "--need", "tpu", "--wait", "-t", "100ms", status=1)
+    assert "no consumer" in sh.run("nobody", "x", "--fail-fast", status=1)
+
+    first = sh.hold("sh", "go")
+    waiting = [sh.start("run", "sh", "--priority", level, f"echo {level} >>order") for level in "29"]
+    wait_until("both jobs wait", WAIT_S, lambda: len(json.loads(sh.cluster.nodes[0].ctl("job", "list", "sh", "-j"))["jobs"]) == 3)
+    sh.release("go", first)
+    assert [p.wait(WAIT_S) for p in waiting] == [0, 0] and (sh.folder / "order").read_text() == "9\n2\n"
+
+    # An etcd requester can send any JSON value, and can limit the size of a chunk.
+    node = sh.cluster.nodes[0]
+    replies = node.watch(f"/q/replies/c/{uuid.uuid4()}")
+    node.etcdctl("put", "/q/cat/p/k", '{"v":1,"ttl_ms":60000,"reply_to":"replies","max_bytes":3,"data":[1, 2]}')
+    for value in ('{"v":1,"data":"[1,"}', '{"v":1,"data":"2]"}', '{"v":1,"final":true}'):
+        replies.wait(value, WAIT_S)
+
+    for words, text in ((["run", "a/b", "x"], "no slash"), (["run", "q", "x", "-H", "x"], "NAME:VALUE"),
+                        (["run", "q", "x", "--priority", "10"], "from 0 to 9"), (["work", "q"], "COMMAND is missing"),
+                        (["work", "q", "--", "no-such-program"], "not a program")):
+        p = sh.start(*words, stderr=subprocess.PIPE)
+        assert text in p.stderr.read().decode() and p.wait() == 2, words
+
+
+def failures(sh):
+    """A failed command fails its job or retries its message, and an ended job stops its command."""
+    worker = sh.work("sh", "--slots", "2", "--", "sh")
+    errors = sh.run("sh", "seq 1000 >&2; echo out of pizza >&2; exit 3", status=1)
+    assert "WORKER_ERROR: the command exited with status 3" in errors and errors.endswith("1000\nout of pizza\n"), errors
+    assert "killed by signal 9" in sh.run("sh", "kill -9 $$", status=1)
+
+    stubborn = "trap '' TERM; sleep 600 & echo $!; wait"
+    p = sh.start("run", "sh", "-t", "10m", stubborn)
+    pid = p.stdout.readline()
+    p.send_signal(signal.SIGINT)
+    assert p.wait(WAIT_S) == -signal.SIGINT
+    wait_for_exit(pid)
+
+    assert "DEADLINE_EXCEEDED" in sh.run("sh", "-t", "1s", "sleep 600 & echo $! >pid; wait", status=1)
+    if (sh.folder / "pid").exists():  # on a busy machine, the deadline can pass before the command starts
+        wait_for_exit((sh.folder / "pid").read_text() or pid)
+
+    # A requester that does not read holds up only its own job, and closing its output cancels the job.
+    p = sh.start("run", "sh", "-t", "10m", "echo $$; exec yes")
+    pid = p.stdout.readline()
+    assert sh.run("sh", "echo other") == b"other\n"
+    p.stdout.close()
+    assert p.wait(WAIT_S) == -signal.SIGPIPE
+    wait_for_exit(pid)
+
+    node = sh.cluster.nodes[0]
+    node.ctl("publish", "sh", "echo attempt $RINGPOST_ATTEMPT; [ $RINGPOST_ATTEMPT = 2 ]")
+    assert [worker.stdout.readline() for _ in range(2)] == [b"attempt 1\n", b"attempt 2\n"]
+    wait_until("the message is acked", WAIT_S, lambda: node.stats("ringpost_queue_messages")["queue_messages"] == 0)
+
+    # After SIGTERM, the worker finishes its job and takes no other.
+    held = sh.hold("sh", "go")
+    worker.terminate()
+    wait_until("the worker has stopped taking jobs", WAIT_S, lambda: not any(x["prefetch"] == 2 for x in sh.consumers("sh")))
+    assert "DEADLINE_EXCEEDED" in sh.run("sh", "true", "-t", "300ms", status=1)
+    sh.release("go", held)
+    assert worker.wait(WAIT_S) == 0
+
+    worker = sh.work("sh", "--", "sh")
+    held = sh.hold("sh", "never")
+    worker.send_signal(signal.SIGINT)
+    worker.terminate()
+    assert (worker.wait(WAIT_S), held.wait(WAIT_S)) == (1, 1)
+
+
+def restarts(sh):
+    """Jobs keep streaming while each node is drained or stopped, and restarted."""
+    worker = sh.work("sh", "--slots", "2", "--", "sh")
+    held = sh.hold("sh", "go")
+    counting = sh.start("run", "sh", "-t", "5m", "i=0; until [ -e go ]; do echo $((i += 1)); sleep 0.01; done; echo $i")
+    lines = [counting.stdout.readline()]
+    for node in sh.cluster.nodes:
+        if node.index == 0:
+            node.ctl("drain")
+        assert node.stop() == 0
+        node.start()
+        sh.cluster.join()
+    sh.release("go", held)
+    numbers = [int(line) for line in lines + counting.stdout.readlines()]
+    assert counting.wait(WAIT_S) == 0 and numbers == [*range(1, len(numbers)), len(numbers) - 1], numbers
+
+    # A crash of all nodes fails the job and stops its command. The worker then serves the new cluster.
+    p = sh.start("run", "sh", "-t", "10m", "echo $$; exec sleep 600", stderr=subprocess.PIPE)
+    pid = p.stdout.readline()
+    for node in sh.cluster.nodes:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in sh.cluster.nodes:
+        node.stop(signal.SIGKILL)
+    for node in sh.cluster.nodes:
+        node.start()
+    sh.cluster.join()
+    assert p.wait(WAIT_S) == 1 and b"OUTCOME_UNKNOWN" in p.stderr.read()
+    wait_for_exit(pid)
+    assert sh.run("sh", "echo again") == b"again\n" and worker.poll() is None
+
+
+def scheduling(sh):
+    """The attributes reach the queue, and a pause holds until the same name is resumed. The guide to pools has more."""
+    assert "does not exist" in sh.ctl("queue", "pause", "a-1", status=1)
+    assert sh.ctl("queue", "pause", "a-1", "--create") == b"paused a-1\n"
+    sh.ctl("queue", "set", "a-1", "deliveries_max=7")
+    longest = ("-k", "k" * 255, "--group", "g" * 255, "--affinity", "a" * 255)
+    for words in (("late", "--priority", "9", "--delay", "1193h", *longest), ("a1", "--group", "a"), ("a2", "--group", "a"),
+                  ("b1", "--group", "b", "--delay", "0s"), ("high", "--priority", "1")):
+        sh.ctl("publish", "a-1", *words)
+    assert "only 0 of 1" in sh.ctl("consume", "a-1", "-n", "1", "--seconds", "0.3", status=1)
+    sh.ctl("queue", "pause", "a-*")
+    for queue, settings, advice in (("a-2", "priority=1", "is paused"), ("b", "delay_ms=60000", "end of the delay"),
+                                    ("c", "rate_limit=1", "rate_limit"), ("d", "group_limit=1", "group_limit")):
+        sh.ctl("queue", "set", queue, settings)
+        assert advice in sh.run(queue, "x", "-t", "100ms", "--group", "g", status=1)
+    assert "a-*" in sh.ctl("queue", "resume", "a-1", status=1)
+    assert sh.ctl("queue", "resume", "a-*") == b"resumed a-*\n"
+    assert sh.ctl("queue", "resume", "a-1") == b"a-1 is not paused\n"
+    assert sh.ctl("queue", "unset", "a-1", "ttl_ms") == b'{"deliveries_max":7}\n'
+    assert sh.ctl("consume", "a-1", "-n", "4").split() == [b"high", b"a1", b"b1", b"a2"]
+
+    sh.work("cat", "--", "cat")
+    sh.ctl("publish", "cat", "x", "--affinity", "k")
+    start = time.monotonic()
+    assert sh.run("cat", "x", "--delay", "200ms", "-t", "1m", "--group", "a/b;c", "--affinity", "k") == b"x"
+    assert time.monotonic() - start > 0.19
+    wait_until("the key has had a hit", WAIT_S, lambda: sh.cluster.nodes[0].stats("ringpost_queue")["queue_affinity_hits"] == 1)
+    for words, text in ((["run", "--delay", "30s"], "--timeout"), (["run", "--delay", "5"], "duration"),
+                        (["run", "--group", ""], "1 to 255"), (["run", "--affinity", b"\xff"], "UTF-8"),
+                        (["publish", "--delay", "1194h"], "49 days"), (["publish", "--affinity", "a" * 256], "1 to 255"),
+                        (["publish", "--group", "a;priority=9"], "cannot contain"), (["publish", "-k", "k/;priority=9"], "no slash")):
+        assert text in sh.ctl(*words, "cat", "x", status=2)
+
+
+def login(sh):
+    """The documented permissions suffice, and the worker logs in again when its token becomes invalid."""
+    node = sh.cluster.nodes[0]
+    grants = {"root": [], "alice": [("write", "/q/sh/p/"), ("readwrite", "/q/reply.alice.")], "bob": [("readwrite", "/q/sh/c/")]}
+    for user, permissions in grants.items():
+        node.etcdctl("user", "add", f"{user}:secret")
+        node.etcdctl("role", "add", user)
+        node.etcdctl("user", "grant-role", user, user)
+        for kind, prefix in permissions:
+            node.etcdctl("role", "grant-permission", user, "--prefix", kind, prefix)
+    node.etcdctl("auth", "enable")
+    sh.work("sh", "--user", "bob:secret", "--", "sh")
+    assert "give --user" in sh.run("sh", "true", status=1)
+    assert "denied" in sh.run("sh", "true", "--user", "bob:secret", status=1)
+    assert sh.start("work", "sh", "--user", "alice:secret", "--", "sh").wait(WAIT_S) == 1
+    sh.options += ["--user", "alice:secret"]
+    assert sh.run("sh", "echo hello") == b"hello\n"
+    node.etcdctl("--user", "root:secret", "user", "passwd", "bob", "--interactive=false", data=b"secret\n")
+    assert sh.run("sh", "echo again") == b"again\n"
+
+
+def main():
+    need("etcdctl")
+    scenario = {f.__name__: f for f in (data, failures, restarts, scheduling, login)}[sys.argv[2]]
+    with Cluster(sys.argv[1], nodes=2 if scenario is restarts else 1, resume_ms=30000,
+                 config={"auth": "{bcrypt_cost: 4}"}) as cluster, contextlib.ExitStack() as stack:
+        cluster.join()
+        scenario(Shell(cluster, stack))
+
+
+main()

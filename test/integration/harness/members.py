@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs ringpostd processes in Raft mode. The classes extend those of cluster.py."""
+import base64
+import json
+import os
+import signal
+import urllib.error
+import urllib.request
+
+from cluster import Cluster, Node, wait_until
+from ports import free_port
+
+
+def b64(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+class Member(Node):
+    def __init__(self, cluster, index, config):
+        super().__init__(cluster, index, config)
+        self.name = f"n{index}"
+        self.peer_url = f"{cluster.peer_scheme}://127.0.0.1:{free_port()}"
+        self.data = os.path.join(self.dir, "data")
+
+    def write_config(self):
+        c = self.cluster
+        options = {
+            "name": self.name, "data_dir": self.data, "admin_socket": self.admin,
+            "listen_client_urls": f"http://{self.client}", "initial_cluster": c.initial_cluster(),
+            "election_timeout": 500, "heartbeat_interval": 50, "health": {"grace_ms": 0},
+            "shards": {"idle": "adaptive"}, "dpdk": {"hugepages": "off", "memory_mib": 224},
+            "links": {"listen": self.link_port, "secret_file": c.secret}, "auth": {"bcrypt_cost": 4},
+            **self.extra}
+        with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:
+            json.dump(options, f)
+
+    def kill(self):
+        self.stop(signal.SIGKILL)
+
+    def exit_status(self):
+        """Waits until the process ends by itself."""
+        self.process.wait(timeout=60)
+        return self.stop()
+
+    def post(self, path, body, **headers):
+        """Calls the JSON gateway. Returns the response, or the error as {"code": ..., "message": ...}."""
+        request = urllib.request.Request(f"http://{self.client}/v3/{path}", json.dumps(body).encode(), headers)
+        try:
+            return json.load(urllib.request.urlopen(request, timeout=30))
+        except urllib.error.HTTPError as e:
+            return json.load(e)
+
+    def put(self, key, value, **fields):
+        r = self.post("kv/put", {"key": b64(key), "value": b64(value), **fields})
+        assert "header" in r, r
+        return int(r["header"]["revision"])
+
+    def get(self, key, **fields):
+        r = self.post("kv/range", {"key": b64(key), **fields})
+        assert "header" in r, r
+        return base64.b64decode(r["kvs"][0].get("value", "")).decode() if "kvs" in r else None
+
+    def status(self):
+        return self.post("maintenance/status", {})
+
+    def id(self):
+        return f"{int(self.status()['header']['member_id']):x}"
+
+    def ready(self):
+        status = self.status()
+        # With auth on, a member asks for a user. Unlike a range, Status does so before the member is ready.
+        if "user name is empty" in status.get("message", ""):
+            return "user name is empty" in self.post("kv/range", {"key": b64("k")})["message"]
+        return "leader" in status
+
+    def conditions(self):
+        try:
+            return json.load(urllib.request.urlopen(f"http://{self.client}/health")).get("degraded", {})
+        except urllib.error.HTTPError as e:
+            return json.load(e).get("degraded", {})
+
+
+class RaftCluster(Cluster):
+    def __init__(self, binary_dir, nodes=3, config=None, peer_scheme="http"):
+        super().__init__(binary_dir, nodes=0)
+        self.config, self.peer_scheme, self.created = config or {}, peer_scheme, 0
+        for _ in range(nodes):
+            self.create()
+
+    def create(self, **config):
+        """Adds a member to the list, without starting it."""
+        self.nodes.append(Member(self, self.created, {**self.config, **config}))
+        self.created += 1
+        return self.nodes[-1]
+
+    def initial_cluster(self):
+        return ",".join(f"{n.name}={n.peer_url}" for n in self.nodes)
+
+    def running(self):
+        return [n for n in self.nodes if n.process]
+
+    def endpoints(self):
+        return ",".join(n.client for n in self.nodes)
+
+    def wait_ready(self):
+        for n in self.running():
+            wait_until(f"{n.name} is ready", 60, n.ready)
+
+    def leader(self):
+        """Waits until all running members name the same running leader, and returns that member."""
+        found = []
+
+        def agreed():
+            states = [(n, n.status()) for n in self.running()]
+            found[:] = [n for n, s in states if all(t["leader"] == s["header"]["member_id"] for _, t in states)]
+            return found
+        wait_until("the members agree on a leader", 60, agreed)
+        return found[0]
+
+    def followers(self):
+        leader = self.leader()
+        return [n for n in self.running() if n is not leader]
+
+    def check_equal(self):
+        def equal():
+            hashes = [n.post("maintenance/hashkv", {}) for n in self.running()]
+            return len({(h["hash"], h["header"]["revision"], h.get("compact_revision")) for h in hashes}) == 1
+        wait_until("all members have the same keys", 30, equal)

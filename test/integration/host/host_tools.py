@@ -1,0 +1,250 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests tools/check-host and tools/bind-nic with the real ringpostd on a simulated host.
+
+usage: host_tools.py RINGPOSTD
+
+The test runs in its own mount and network namespaces. /sys and /dev/vfio are plain folders there, and the routes are
+real. A script stands in for driverctl, because no kernel reacts to these folders. test/nic/host.py uses the real
+driverctl.
+"""
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+TOOLS = Path(__file__).resolve().parents[3] / "tools"
+PCI, NET = Path("/sys/bus/pci/devices"), Path("/sys/class/net")
+NIC, OTHER = "0000:83:00.0", "0000:83:00.1"
+DRIVERCTL = """#!/bin/sh
+echo "$*" >> /sys/driverctl.log
+[ "$1" = --nosave ] && shift
+rm -f /sys/bus/pci/devices/$2/driver
+[ -e /sys/reject ] && [ $1 = set-override ] && echo "failed to bind device" >&2 && exit 1
+ln -s /sys/bus/pci/drivers/${3:-ixgbe} /sys/bus/pci/devices/$2/driver
+"""
+
+
+def sh(command):
+    subprocess.run(command, shell=True, check=True)
+
+
+def put(path, text):
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(f"{text}\n")
+
+
+def link(path, target):
+    for folder in (Path(path).parent, Path(target)):
+        folder.mkdir(parents=True, exist_ok=True)
+    Path(path).unlink(missing_ok=True)
+    Path(path).symlink_to(target)
+
+
+def hugepages(node, kib, count):
+    put(f"/sys/kernel/mm/hugepages/hugepages-{kib}kB/nr_hugepages", count)
+    for counter in ("nr", "free"):
+        put(f"/sys/devices/system/node/node{node}/hugepages/hugepages-{kib}kB/{counter}_hugepages", count)
+
+
+def set_driver(address, driver):
+    link(PCI / address / "driver", f"/sys/bus/pci/drivers/{driver}")
+
+
+def add_nic(address, driver, group):
+    link(PCI / address, f"/sys/devices/pci0000:80/{address}")
+    for name, text in {"class": "0x020000", "vendor": "0x8086", "numa_node": 1}.items():
+        put(PCI / address / name, text)
+    set_driver(address, driver)
+    link(PCI / address / "iommu_group", f"/sys/kernel/iommu_groups/{group}")
+    link(f"/sys/kernel/iommu_groups/{group}/devices/{address}", PCI / address)
+
+
+class Host(unittest.TestCase):
+    """The host has two NUMA nodes. The NICs and all usable CPUs are on node 1."""
+
+    def setUp(self):
+        sh("mount -t tmpfs fake /sys && mount -t tmpfs fake /dev/vfio")
+        self.addCleanup(sh, "umount /sys /dev/vfio")
+        put("/sys/devices/system/node/node1/cpulist", ",".join(map(str, sorted(os.sched_getaffinity(0)))))
+        hugepages(0, 2048, 1024)
+        hugepages(1, 2048, 1024)
+        add_nic(NIC, "vfio-pci", 7)
+        add_nic(OTHER, "ixgbe", 8)
+        put("/dev/vfio/7", "")
+        put("/sys/config.yml", "ports: [{device: '83:00.0', ipv4: 10.0.0.1/24}]")
+        put("/sys/bin/driverctl", DRIVERCTL)
+        os.chmod("/sys/bin/driverctl", 0o755)
+
+    def tool(self, name, words, status, *texts, prefix=()):
+        done = subprocess.run([*prefix, sys.executable, TOOLS / name, *words], stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, text=True, check=False, timeout=120,
+                              env={**os.environ, "PATH": "/sys/bin:" + os.environ["PATH"]})
+        self.assertEqual(done.returncode, status, done.stdout)
+        for text in texts:
+            self.assertIn(text, done.stdout)
+        return done.stdout
+
+
+class CheckHost(Host):
+    def check(self, status, *texts, flags=(), prefix=(), direct=True):
+        words = ["--ringpostd", RINGPOSTD, "--config", "/sys/config.yml", *["--direct"] * direct, "--", *flags]
+        lines = self.tool("check-host", words, status, *texts, prefix=prefix).splitlines()
+        for line, following in zip(lines, lines[1:]):
+            if line.startswith(("warning ", "error ")):
+                self.assertRegex(following, r"^ +remedy: \w")
+
+    def test_prepared_host(self):
+        self.check(0, "2048 MiB free on NUMA node 1", "IOMMU group 7", "is bound to vfio-pci", "errors: 0")
+
+    def test_hugepages_on_the_wrong_node(self):
+        hugepages(1, 2048, 0)
+        self.check(1, "error   hugepages: 600 MiB wanted, 0 MiB free on NUMA node 1",
+                   "echo 300 > /sys/devices/system/node/node1/hugepages/hugepages-2048kB/nr_hugepages",
+                   flags=["--dpdk-memory-mib=600"])
+        hugepages(1, 1048576, 1)
+        self.check(0, "1024 MiB free on NUMA node 1", "the 1024 MiB that the NICs use")
+
+    def test_binding_and_iommu(self):
+        link(f"/sys/kernel/iommu_groups/7/devices/{OTHER}", PCI / OTHER)
+        self.check(1, f"shares IOMMU group 7 with {OTHER} (ixgbe)")
+        put("/sys/kernel/iommu_groups/7/name", "vfio-noiommu")
+        put("/dev/vfio/noiommu-7", "")
+        self.check(0, "runs without an IOMMU")
+        (PCI / NIC / "iommu_group").unlink()
+        set_driver(NIC, "ixgbe")
+        self.check(1, "not behind an IOMMU", "intel_iommu=on", "bound to ixgbe, not to vfio-pci", f"bind-nic {NIC}")
+        (PCI / NIC).unlink()
+        self.check(1, f"{NIC} of ports[0] does not exist")
+
+    def test_mellanox_keeps_its_driver(self):
+        put(PCI / NIC / "vendor", "0x15b3")
+        self.check(1, f"--restore {NIC}")
+        set_driver(NIC, "mlx5_core")
+        self.check(1, "ib_uverbs")
+        (PCI / NIC / "infiniband_verbs").mkdir()
+        self.check(0, "is bound to mlx5_core")
+
+    def test_uio_driver_must_suit_the_nic(self):
+        set_driver(NIC, "uio_pci_generic")
+        self.check(0, "is bound to uio_pci_generic")
+        for name, unsuitable, suitable in (("irq", 0, 11), ("vendor", "0x1ae0", "0x8086")):
+            put(PCI / NIC / name, unsuitable)
+            self.check(1, f"set-override {NIC} igb_uio")
+            put(PCI / NIC / name, suitable)
+        link(PCI / NIC / "physfn", PCI / OTHER)
+        self.check(1, f"set-override {NIC} igb_uio")
+        put(PCI / NIC / "vendor", "0x1d0f")
+        self.check(0, "warning binding", "control_path_poll_interval")
+        set_driver(NIC, "igb_uio")
+        self.check(0, "is bound to igb_uio")
+
+    def test_memlock_and_access(self):
+        self.check(1, "this shell may lock 1 MiB", "limits.conf",
+                   prefix=["prlimit", "--memlock=1048576", "setpriv", "--bounding-set=-ipc_lock", "--inh-caps=-ipc_lock"])
+        put("/sys/bin/systemctl", "#!/bin/sh\nprintf 'LoadState=loaded\\nUser=nobody\\nLimitMEMLOCKSoft=8388608\\n'")
+        os.chmod("/sys/bin/systemctl", 0o755)
+        self.check(1, "ringpost.service may lock 8 MiB", "LimitMEMLOCK=infinity", "cannot open /dev/vfio/7", direct=False)
+
+    def test_cores_and_governor(self):
+        cpu = min(os.sched_getaffinity(0))
+        put(f"/sys/devices/system/cpu/cpu{cpu}/cpufreq/scaling_governor", "powersave")
+        self.check(0, f"shares CPU {cpu} with a polling shard", f"isolcpus={cpu}", "governor powersave",
+                   flags=[f"--shards-cpus={cpu}", f"--shards-control-cpu={cpu}"])
+        self.check(1, "error   shards.cpus: CPU 1023", flags=["--shards-cpus=1023"])
+
+    def test_other_configurations(self):
+        put("/sys/config.yml", "{}")
+        self.check(0, "names no NIC")
+        put("/sys/config.yml", "colour: red")
+        self.check(2, "colour")
+
+
+class BindNic(Host):
+    def setUp(self):
+        super().setUp()
+        sh("ip link add eth1 up type veth peer name peer && ip link set peer up && ip link add top up type bridge")
+        self.addCleanup(sh, "ip link del eth1 && ip link del top")
+        link(NET / "eth1/device", PCI / OTHER)
+
+    def bind(self, words, status, *texts):
+        self.tool("bind-nic", words.split(), status, *texts)
+
+    def refused(self, words, *texts):
+        self.bind(words, 1, *texts)
+        self.assertFalse(os.path.exists("/sys/driverctl.log"))
+
+    def test_bind_and_restore(self):
+        self.bind("eth1", 0, f"{OTHER} is bound to vfio-pci, also after a reboot")
+        self.bind("--restore 83:00.1", 0, f"{OTHER} is bound to ixgbe")
+        self.bind(f"--temporary {OTHER}", 0, "until the next reboot")
+        self.assertEqual(Path("/sys/driverctl.log").read_text().splitlines(), [
+            f"set-override {OTHER} vfio-pci", f"unset-override {OTHER}", f"--nosave set-override {OTHER} vfio-pci"])
+
+    def test_restore_from_uio(self):
+        for driver in ("igb_uio", "uio_pci_generic"):
+            set_driver(NIC, driver)
+            self.bind(f"--restore {NIC}", 0, f"{NIC} is bound to ixgbe")
+
+    def test_failed_bind_is_undone(self):
+        put("/sys/reject", "")
+        self.bind(OTHER, 1, "failed to bind device", "is bound to ixgbe again")
+
+    def test_default_routes(self):
+        for route in ("default dev eth1", "default dev eth1 table 100", "default nexthop dev top nexthop dev eth1"):
+            sh(f"ip route add {route}")
+            self.refused(f"--force {NIC} {OTHER}", "(eth1) carries the IPv4 default route")
+            sh(f"ip route del {route}")
+        sh("ip -6 route add default dev eth1")
+        self.refused("--force eth1", "IPv6 default route")
+        self.bind("", 0, "eth1 (default route)")
+
+    def test_default_route_through_stacked_interfaces(self):
+        link(NET / "top/lower_bond0", NET / "bond0")
+        link(NET / "bond0/lower_eth1", NET / "eth1")
+        sh("ip route add default dev top")
+        self.refused(f"--force {OTHER}", "default route (through top)")
+        link(PCI / NIC / "virtfn0", PCI / OTHER)
+        self.refused(f"--force {NIC}", "default route (through top)")
+
+    def test_nic_in_use(self):
+        sh("ip address add 192.0.2.1/24 dev eth1")
+        self.refused("eth1", "has the address 192.0.2.1", "--force")
+        with open("/dev/vfio/7", encoding="ascii"):
+            self.refused(f"--restore {NIC}", f"(pid {os.getpid()})")
+        self.bind("--force eth1", 0, "is bound to vfio-pci")
+
+    def test_unsuitable_devices(self):
+        self.refused("0000:99:00.0", "is not a PCI device")
+        self.refused("top", "is not a PCI device")
+        (PCI / OTHER / "iommu_group").unlink()
+        self.refused(OTHER, "not behind an IOMMU")
+        put(PCI / OTHER / "vendor", "0x15b3")
+        self.refused(OTHER, "Mellanox")
+        put(PCI / OTHER / "vendor", "0x1414")
+        self.refused(OTHER, "MANA")
+        put(PCI / OTHER / "class", "0x010802")
+        self.refused(OTHER, "not a network controller")
+
+
+def private_dev():
+    """Replaces /dev with a folder in which /dev/vfio can be created without touching the host."""
+    folder = tempfile.mkdtemp()
+    sh(f"mount -t tmpfs fake {folder} && cd {folder} && mkdir vfio && touch null urandom && "
+       f"mount --bind /dev/null null && mount --bind /dev/urandom urandom && mount --move {folder} /dev")
+    os.rmdir(folder)
+
+
+if __name__ == "__main__":
+    RINGPOSTD = os.path.abspath(sys.argv[1])
+    if sys.argv[2:3] != ["--inside"]:
+        unshare = ["unshare", "--mount", "--net", *["--map-root-user"] * (os.geteuid() != 0)]
+        if not shutil.which("ip") or subprocess.run([*unshare, "true"], check=False).returncode != 0:
+            print("skipped: the test needs iproute2, and mount and network namespaces")
+            sys.exit(77)
+        os.execvp("unshare", [*unshare, sys.executable, __file__, RINGPOSTD, "--inside", *sys.argv[2:]])
+    private_dev()
+    unittest.main(argv=[sys.argv[0], *sys.argv[3:]])

@@ -1,0 +1,293 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that drains, SIGTERM and /readyz let a node stop only when that is safe.
+
+Usage: safe_stop.py APP_DIR SCENARIO [ROUNDS]
+"""
+import concurrent.futures
+import contextlib
+import itertools
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import threading
+import time
+import urllib.error
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+import bulk
+import placement
+from bulk import KIB, MIB, nats_wire, wait_until
+from cluster import EXIT_MESSAGES_LOST, WAITS_TO_STOP, need, skip
+
+try:
+    import jsonschema
+except ImportError:
+    skip("python3-jsonschema is not installed")
+
+APP = sys.argv[1]
+SCHEMAS = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/schema"
+# No test waits this long, so a node that exits has not run into its timeout.
+ENDLESS_GRACE = {"grace_ms": 600000}
+
+
+def ctl(node, *args):
+    """Runs a command with -j. Returns the exit status and the output, which must follow the command's schema."""
+    result = subprocess.run([os.path.join(APP, "ringpostctl", "ringpostctl"), "--endpoints", f"unix:{node.admin}",
+                             *args, "-j"], capture_output=True, text=True, timeout=120, check=False)
+    assert result.stdout, result
+    value = json.loads(result.stdout)
+    jsonschema.validate(value, json.loads((SCHEMAS / f"{value['kind'].split('.')[1]}.schema.json").read_text()))
+    return result.returncode, value
+
+
+def obstacle(node, *options):
+    status, answer = ctl(node, *options, "safe-to-stop")
+    assert (status == 0) == answer["safe"] == (not answer["obstacle"]), answer
+    return answer["obstacle"]
+
+
+def wait_safe(*nodes):
+    for n in nodes:
+        wait_until(f"it is safe to stop {n.name}", 60, lambda n=n: not obstacle(n))
+
+
+def wait_obstacle(node, text):
+    wait_until(f"the stop of {node.name} is unsafe, because of {text!r}", 60, lambda: text in obstacle(node))
+
+
+def readyz(node):
+    """Returns the empty string if the node is ready, and otherwise the checks."""
+    try:
+        urllib.request.urlopen(f"http://{node.client}/readyz?verbose", timeout=30).close()
+        return ""
+    except urllib.error.HTTPError as e:
+        return e.read().decode()
+
+
+def wait_readyz(c):
+    wait_until("/readyz succeeds on all nodes", 120, lambda: not any(readyz(n) for n in c.running()))
+
+
+def terminate(node):
+    """Stops a node with a single SIGTERM, as an orchestrator does, and returns the exit status."""
+    node.process.send_signal(signal.SIGTERM)
+    return node.exit_status()
+
+
+def quorum():
+    """Neither a drain nor SIGTERM ends Raft's majority, and only one of several simultaneous drains starts."""
+    with bulk.make_cluster(APP, 3, 16 * MIB, stop=ENDLESS_GRACE) as c, concurrent.futures.ThreadPoolExecutor() as pool:
+        first, second, third = c.nodes
+        wait_readyz(c)
+        races_won = 0
+        for _ in range(3):
+            wait_safe(*c.nodes)
+            results = list(pool.map(lambda n: ctl(n, "drain", "--seconds", "0"), c.nodes))
+            started = [n for n, (status, _) in zip(c.nodes, results) if status == 0]
+            assert len(started) <= 1, results
+            races_won += len(started)
+            for n in started:
+                for other in set(c.nodes) - {n}:
+                    assert obstacle(other) and ctl(other, "drain", "--seconds", "0")[0] == 1
+                n.ctl("undrain")
+        # A change of the Raft leader can make all drains of one round fail.
+        assert races_won > 0
+
+        print("SIGTERM waits for a node that drains")
+        assert ctl(first, "drain")[0] == 0
+        second.process.send_signal(signal.SIGTERM)
+        wait_until("the node waits", 60, lambda: WAITS_TO_STOP in second.log_text())
+        assert "drain" in readyz(second) and second.process.poll() is None
+        wait_until("the waiting node serves", 60, lambda: second.put("key", "value"))
+        first.ctl("undrain")
+        assert second.exit_status() == 0
+
+        print("a drain is refused while a member is down, unless the drain is forced")
+        wait_obstacle(first, "is unreachable")
+        wait_until("another node passes the question on", 60, lambda: "no majority" in obstacle(third, "--node", first.name))
+        status, answer = ctl(first, "drain", "--exit", "--seconds", "0.3")
+        assert status == 1 and "drain" not in answer["state"] and "no majority" in answer["obstacle"], answer
+        assert ctl(first, "drain", "--force")[0] == 0 and "the drain is forced" in first.log_text()
+        first.ctl("undrain")
+
+        print("a drain waits for the member's return")
+        drain = pool.submit(ctl, first, "drain", "--exit", "--seconds", "100")
+        second.start()
+        assert drain.result()[0] == 0 and first.exit_status() == 0
+
+        print("SIGTERM does not wait without a majority")
+        second.kill()
+        assert terminate(third) == 0
+
+
+def copies():
+    """A queue that would stop forbids a stop. Copies that cannot be made do not delay readiness."""
+    with bulk.make_cluster(APP, 3, 64 * MIB, stop=ENDLESS_GRACE) as c:
+        first, second, small = c.nodes
+        wait_readyz(c)
+        client = bulk.Client(first)
+        client.create("single")
+        client.create("large", "memory", 3)
+        client.fill("single", 1)
+        client.fill("large", 512, 16 * KIB)
+        client.close()
+        bulk.wait_served(c, ["large"])
+        owner = bulk.wait_served(c, ["single"])
+        wait_safe(owner)
+        assert '"single"' in ctl(owner, "safe-to-stop")[1]["warning"]
+
+        print("a node returns with too little memory for its copy")
+        assert terminate(small) == 0
+        small.extra["limits"] = {**bulk.UNLIMITED, "queue_memory_bytes": 4 * MIB}
+        small.start()
+        wait_readyz(c)
+        wait_obstacle(first, 'queue "large" would keep 1 of the 2')
+        assert ctl(second, "drain", "--seconds", "0")[0] == 1
+
+        print("only the node with the last copy reports a loss")
+        wait_safe(small)
+        assert terminate(small) == 0
+        bulk.wait_served(c, ["large"], ("degraded",))
+        assert first.stop() == 0 and terminate(second) == EXIT_MESSAGES_LOST
+
+        print("the cluster becomes ready although the queue is offline")
+        for n in c.nodes:
+            n.start()
+        wait_readyz(c)
+        bulk.wait_served(c, ["large"], ("offline",))
+
+
+def full_voter():
+    """A voter that cannot write its log does not count towards the majority, until its disk has space again."""
+    c = bulk.make_cluster(APP, 3, 16 * MIB)
+    first, _, full = c.nodes
+    bulk.limit_disk(full, 8 * MIB)
+    with c:
+        wait_readyz(c)
+        ballast = pathlib.Path(f"/proc/{full.process.pid}/root{full.data}/ballast")
+        with contextlib.suppress(OSError):
+            ballast.write_bytes(bytes(8 * MIB))
+        wait_until("a large key is written", 60, lambda: first.put("large", "v" * 500000))
+        wait_obstacle(first, "has a full disk")
+        assert ctl(first, "drain", "--seconds", "0")[0] == 1
+        ballast.unlink()
+        wait_safe(first)
+
+
+def single_node():
+    """A single node could never survive its stop, so the node reports that and does not wait."""
+    with bulk.make_cluster(APP, 1, 16 * MIB, stop=ENDLESS_GRACE) as c:
+        wait_readyz(c)
+        status, answer = ctl(c.nodes[0], "safe-to-stop")
+        assert status == 0 and "1 voter" in answer["warning"], answer
+        assert terminate(c.nodes[0]) == 0
+
+
+class Load(threading.Thread):
+    """Publishes to and consumes from the queues in turn, and moves to another node when its node stops."""
+
+    def __init__(self, c, names):
+        super().__init__(daemon=True)
+        self.nodes, self.names = itertools.cycle(c.nodes), names
+        self.numbers, self.confirmed, self.received, self.refusals = itertools.count(), set(), set(), set()
+        self.is_publishing, self.is_done = True, False
+
+    def exchange(self, client, name):
+        if self.is_publishing:
+            value = str(next(self.numbers)).encode()
+            reply = client.request(f"{name}.x", value)
+            if "seq" in reply and "error" not in reply:
+                self.confirmed.add(value)
+            else:
+                self.refusals.add(str(reply))
+        for m in client.fetch(name, 8, no_wait=True):
+            self.received.add(m.data)
+            client.send(nats_wire.frame(m.reply, "+ACK"))
+
+    def run(self):
+        names = itertools.cycle(self.names)
+        while not self.is_done:
+            client = None
+            try:
+                client = nats_wire.Client(next(self.nodes).nats, wait_s=5)
+                while not self.is_done and not client.infos[-1].get("ldm"):
+                    self.exchange(client, next(names))
+            except (OSError, nats_wire.Closed):
+                time.sleep(0.05)
+            if client:
+                client.close()
+
+
+def enter_own_network():
+    need("unshare", "ip", "tc")
+    if "RP_OWN_NETWORK" not in os.environ:
+        if subprocess.run("unshare -n tc qdisc add dev lo root htb".split(), check=False).returncode != 0:
+            skip("this account cannot limit the bandwidth in a network namespace")
+        os.execvpe("unshare", ["unshare", "-n", sys.executable, *sys.argv], {**os.environ, "RP_OWN_NETWORK": "1"})
+    subprocess.run("ip link set lo up".split(), check=True)
+
+
+def slow_links(c, rate):
+    """Makes all links share one rate."""
+    lines = ["qdisc add dev lo root handle 1: htb", f"class add dev lo parent 1: classid 1:1 htb rate {rate} quantum 65536"]
+    lines += [f"filter add dev lo parent 1: u32 match ip {end} {n.link_port} 0xffff classid 1:1"
+              for n in c.nodes for end in ("sport", "dport")]
+    subprocess.run(["tc", "-batch", "-"], input="\n".join(lines) + "\n", text=True, check=True)
+
+
+def count_refills(c, name):
+    return sum(n.log_text().count(f"queue {name}: changing the set of copies; 3 of 3") for n in c.nodes)
+
+
+def rolling():
+    """Rolling restarts that wait only for /readyz lose nothing and stop no queue, although a refill is slow.
+
+    With several rounds, the balancing runs between the restarts, and must leave even shares.
+    """
+    enter_own_network()
+    rounds, backlog = int(sys.argv[3]), 256
+    names = [f"q{i}" for i in range(14 if rounds > 1 else 2)]
+    with bulk.make_cluster(APP, 3, 64 * MIB, election_timeout=1000, queues={"rebalance_s": int(rounds > 1)}) as c:
+        wait_readyz(c)
+        client = bulk.Client(c.nodes[0])
+        client.create("backlog", "memory", 3)
+        client.fill("backlog", backlog, 16 * KIB)
+        for i, name in enumerate(names):
+            client.create(name, ("memory", "file")[i % 2], 3)
+            assert "config" in client.add_consumer(name, ack_wait=2000 * nats_wire.MS)
+            client.fill(name, 1)
+        client.close()
+        bulk.wait_served(c, ["backlog", *names])
+        slow_links(c, "16mbit")
+        load = Load(c, names)
+        load.start()
+
+        for n in c.nodes * rounds:
+            confirmed = len(load.confirmed)
+            assert terminate(n) == 0
+            wait_until(f"publishes succeed without {n.name}", 60, lambda: len(load.confirmed) > confirmed + 2 * len(names))
+            refills = count_refills(c, "backlog")
+            n.start()
+            wait_readyz(c)
+            assert count_refills(c, "backlog") > refills, f"{n.name} is ready before its refill"
+
+        if rounds > 1:
+            placement.wait_even(c, ["backlog", *names])
+        load.is_publishing = False
+        wait_until("all confirmed messages have arrived", 120, lambda: load.confirmed <= load.received)
+        load.is_done = True
+        load.join()
+        print(f"{len(load.confirmed)} messages were confirmed")
+        assert not any("copies" in refusal for refusal in load.refusals), load.refusals
+        assert bulk.durable_queues(bulk.wait_served(c, ["backlog", *names]))["backlog"]["messages"] == backlog
+        for n in c.nodes:
+            assert "stopped, because" not in n.log_text() and "offline, because" not in n.log_text()
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[2]]()
