@@ -14,7 +14,7 @@
  * The member `version` of every document. The version changes when a member is removed or changes
  * its meaning, but not when a member is added.
  */
-#define JSON_VERSION 2
+#define JSON_VERSION 3
 
 /**
  * Creates the root object of a document, with the members kind, version and node.

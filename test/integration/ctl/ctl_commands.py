@@ -37,7 +37,7 @@ def ask(node, *words):
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.Draft202012Validator(schema).validate(value)
     assert value["kind"] == f"ringpost.{name}" and value["node"] == node_id(node), value
-    assert value["version"] == 2, value
+    assert value["version"] == 3, value
     return value
 
 

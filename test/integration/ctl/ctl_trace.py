@@ -40,7 +40,7 @@ def valid(name, text):
     schema = json.loads((SOURCE / "docs/reference/schema" / f"{name}.schema.json").read_text())
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.Draft202012Validator(schema).validate(value)
-    assert value["kind"] == f"ringpost.{name}" and value["version"] == 2, value
+    assert value["kind"] == f"ringpost.{name}" and value["version"] == 3, value
     return value
 
 
