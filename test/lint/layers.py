@@ -35,7 +35,7 @@ def check_private(path, quote, target, where):
     if not target.endswith("_priv.h"):
         return
     owner = (tree.LIB / target if quote == "<" else path.parent / target).resolve()
-    mine = path.parent == owner.parent or (
+    mine = owner.parent in path.parents or (
         tree.ROOT / "test" in path.parents and path.parent.name == owner.parent.name)
     if not mine:
         faults.append(f"{where}: private header of another folder: {target}")
@@ -77,8 +77,8 @@ for folder in sorted(str(p.parent.relative_to(tree.LIB)) for p in tree.LIB.rglob
             check_dpdk(path, folder, target, where)
             if is_sans_io(path, folder) and target in IO_HEADERS:
                 faults.append(f"{where}: <{target}> in a sans-I/O folder")
-            other = target.rpartition("/")[0]
-            if other in table:
+            other = next((name for name in table if target.startswith(name + "/")), None)
+            if other:
                 used.add(other)
                 if table[other].position > table[folder].position:
                     faults.append(f"{where}: {folder} may not include {other}, which is a higher layer")

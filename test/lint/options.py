@@ -17,7 +17,7 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
 # Search only the folders that use the configuration, because other structs have fields of the same names.
 HOLDERS = ("embed", "control", "admin", "ringpostd")
 text = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", "*.h", under=["lib", "app"])
-                 if p.parts[-2] in HOLDERS)
+                 if set(p.relative_to(tree.ROOT).parts) & set(HOLDERS))
 faults, checked = [], 0
 if "rp_conf_load" not in text:
     # Without a program that loads the configuration, there is nothing to check.

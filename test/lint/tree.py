@@ -18,8 +18,8 @@ def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
 
 
 def folder_files(folder, *patterns):
-    """Returns the matching files of one folder of lib/, without those of its subfolders."""
-    return [p for p in files(*patterns, under=[f"lib/{folder}"]) if p.parent == LIB / folder]
+    """Returns the matching files of one folder of lib/, including those of its subfolders."""
+    return files(*patterns, under=[f"lib/{folder}"])
 
 
 def name(path):

@@ -2,7 +2,7 @@
 
 /*
  * Admin.Drain: starts or cancels a drain, and reports its progress. The drain itself is implemented
- * in node/control/drain.c.
+ * in node/control/lifecycle/drain.c.
  */
 
 #include <string.h>

@@ -15,18 +15,18 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <model/policy.h>
-#include <node/control/admin_backend.h>
-#include <node/control/auth.h>
+#include <node/control/lifecycle/admin_backend.h>
+#include <node/control/security/auth.h>
 #include <node/control/control_priv.h>
-#include <node/control/health.h>
-#include <node/control/nats.h>
-#include <node/control/resource_limits.h>
-#include <node/control/policy.h>
-#include <node/control/reload.h>
-#include <node/control/secrets.h>
-#include <node/control/shared_memory.h>
-#include <node/control/sinks.h>
-#include <node/control/telemetry.h>
+#include <node/control/monitor/health.h>
+#include <node/control/clients/nats.h>
+#include <node/control/core/resource_limits.h>
+#include <node/control/cluster/policy.h>
+#include <node/control/lifecycle/reload.h>
+#include <node/control/security/secrets.h>
+#include <node/control/clients/shared_memory.h>
+#include <node/control/clients/sinks.h>
+#include <node/control/monitor/telemetry.h>
 
 /*
  * The init, reload and drain hooks run from top to bottom. The fini hooks run from bottom to top.

@@ -18,25 +18,25 @@
 #include <base/util/list.h>
 #include <base/util/mailbox.h>
 #include <node/admin/admin.h>
-#include <node/control/broker_host.h>
-#include <node/control/catalog.h>
+#include <node/control/core/broker_host.h>
+#include <node/control/catalog/catalog.h>
 #include <node/control/control.h>
-#include <node/control/drain.h>
-#include <node/control/durable.h>
-#include <node/control/etcd_backend.h>
-#include <node/control/housekeeping.h>
-#include <node/control/listeners.h>
-#include <node/control/local_client.h>
-#include <node/control/members.h>
-#include <node/control/peers.h>
-#include <node/control/prometheus.h>
-#include <node/control/proof.h>
-#include <node/control/grpc_services.h>
-#include <node/control/raft.h>
-#include <node/control/rmb.h>
-#include <node/control/safety.h>
-#include <node/control/stop.h>
-#include <node/control/tls.h>
+#include <node/control/lifecycle/drain.h>
+#include <node/control/raft/durable.h>
+#include <node/control/clients/etcd_backend.h>
+#include <node/control/lifecycle/housekeeping.h>
+#include <node/control/clients/listeners.h>
+#include <node/control/clients/local_client.h>
+#include <node/control/cluster/members.h>
+#include <node/control/cluster/peers.h>
+#include <node/control/monitor/prometheus.h>
+#include <node/control/security/proof.h>
+#include <node/control/core/grpc_services.h>
+#include <node/control/raft/raft.h>
+#include <node/control/clients/rmb.h>
+#include <node/control/raft/safety.h>
+#include <node/control/lifecycle/stop.h>
+#include <node/control/security/tls.h>
 
 /** The hash maps of pending operations have 2^CONTROL_PENDING_BITS chains. */
 #define CONTROL_PENDING_BITS 12

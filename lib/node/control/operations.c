@@ -14,8 +14,8 @@
 #include <base/util/log.h>
 #include <node/admin/route.h>
 #include <node/control/control_priv.h>
-#include <node/control/metrics.h>
-#include <node/control/reload.h>
+#include <node/control/monitor/metrics.h>
+#include <node/control/lifecycle/reload.h>
 #include <node/control/operations.h>
 #include <model/key.h>
 

@@ -18,9 +18,9 @@
 #include <base/util/list.h>
 #include <base/util/log.h>
 #include <node/conf/conf.h>
-#include <node/control/local_client.h>
+#include <node/control/clients/local_client.h>
 #include <node/control/operations.h>
-#include <node/control/shared_memory.h>
+#include <node/control/clients/shared_memory.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
 #include <node/embed/node.h>

@@ -56,7 +56,7 @@ static void follow_key(struct rp_catalog *catalog, const struct key *key)
 		checker_fail("the definition %s is refused: %s", value, error);
 }
 
-/* Does what lib/node/control/catalog.c does after a commit. */
+/* Does what lib/node/control/catalog/catalog.c does after a commit. */
 static void apply(unsigned node)
 {
 	struct view *v = &definitions.views[node];

@@ -79,7 +79,8 @@ void world_use_keys(void)
 		clients_request(n);
 }
 
-/* Makes a node's peers follow the list of Raft members, as lib/node/control/raft_transport.c does.
+/* Makes a node's peers follow the list of Raft members, as lib/node/control/raft/raft_transport.c
+ * does.
  */
 static void follow_members(unsigned node)
 {
@@ -270,7 +271,7 @@ static void ignore_result(void *ctx, const struct rp_raft_result *result)
 {
 }
 
-/* A Raft leader first transfers the leadership, as in lib/node/control/stop.c. */
+/* A Raft leader first transfers the leadership, as in lib/node/control/lifecycle/stop.c. */
 void world_stop(unsigned node)
 {
 	struct member *n = &harness.nodes[node];

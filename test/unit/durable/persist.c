@@ -452,7 +452,7 @@ unsigned persist_copies_differ(const char *queue, uint64_t id, bool expected)
 	return mask;
 }
 
-/* ---- Control threads, which do what lib/node/control/durable.c does ---- */
+/* ---- Control threads, which do what lib/node/control/raft/durable.c does ---- */
 
 static struct mail *post(struct persist_disk *disk)
 {

@@ -7,7 +7,7 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-#include <node/control/local_client.h>
+#include <node/control/clients/local_client.h>
 #include <node/control/operations.h>
 
 #include "fixture.h"

@@ -4,7 +4,7 @@
  * Tests when a fault becomes a health condition, and when the condition ends.
  */
 
-#include <node/control/health.h>
+#include <node/control/monitor/health.h>
 #include <node/control/operations.h>
 
 #include "fixture.h"

@@ -7,7 +7,7 @@
 #include <string.h>
 #include <cmocka.h>
 
-#include <node/control/proof.h>
+#include <node/control/security/proof.h>
 
 /* Changing the secret, the sender or any part of the input changes the MAC. */
 static void mac_covers_everything(void **state)

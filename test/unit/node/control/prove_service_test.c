@@ -4,7 +4,7 @@
  * Tests the server side of Prove. The test plays a peer that authenticates itself.
  */
 
-#include <node/control/proof.h>
+#include <node/control/security/proof.h>
 
 #include "fixture.h"
 

@@ -5,8 +5,8 @@
  */
 
 #include <node/control/operations.h>
-#include <node/control/policy.h>
-#include <node/control/reload.h>
+#include <node/control/cluster/policy.h>
+#include <node/control/lifecycle/reload.h>
 
 #include "fixture.h"
 

@@ -1,0 +1,706 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Implements the local client; see local_client.h.
+ *
+ * Each operation becomes a struct client_call that owns copies of the arguments. A finished call
+ * moves to a list, and a task invokes the call's callback. A callback therefore never runs inside
+ * the function that started the operation.
+ */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
+#include <base/util/assert.h>
+#include <node/control/control_priv.h>
+#include <node/control/clients/local_client.h>
+#include <kv/mvcc/watch.h>
+#include <model/key.h>
+
+#define RETRY_NS (1 * RP_NS_PER_MS)
+/**
+ * The most events that wait for one watch's callback. Beyond that, the store keeps the events until
+ * the watch resumes.
+ */
+#define WATCH_PENDING_MAX 1024
+
+/** An operation in progress. The copies of the arguments follow in `bytes`. */
+struct client_call {
+	struct rp_list node; /**< in the client's list `calls` or `finished` */
+	/** in the client's list `waiting` while the shard's ring is full */
+	struct rp_list waiting;
+	struct rp_control *ctl;
+	rp_control_done_fn done; /**< may be NULL */
+	void *ctx;
+	int status;
+	int64_t result;
+	char message[200];
+	struct rp_kv_op kv_op;
+	struct rp_kv_txn txn;
+	struct rp_operation op;
+	struct rp_queue_request request;
+	struct rp_span body; /**< The body of the queue command. */
+	uint8_t bytes[];
+};
+
+/** A consumer that a sink has opened. */
+struct local_consumer {
+	struct rp_list node; /**< in the client's list `consumers` */
+	struct rp_subscriber subscriber;
+	struct rp_control *ctl;
+	struct rp_sink_consumer_ops ops;
+	void *ctx;
+	uint8_t name[RP_NAME_BYTES_MAX];
+};
+
+struct watch_event {
+	struct rp_list node;
+	struct rp_kv_version *version;
+};
+
+struct rp_control_watch {
+	struct rp_list node; /**< in the client's list `watches` */
+	struct rp_control *ctl;
+	struct rp_kv *kv;
+	struct rp_kv_watcher *watcher; /**< NULL after a compaction has ended the watch */
+	struct rp_control_watch_ops ops;
+	void *ctx;
+	struct rp_list pending; /**< struct watch_event */
+	uint32_t pending_count;
+	int64_t compacted; /**< if not 0, the watch ends after the pending events */
+	bool starved;	   /**< the store is holding back events until the watch resumes */
+	struct rp_loop_task task;
+};
+
+/* ---- completion ---- */
+
+static void finish(struct client_call *x, int status, const char *message, int64_t result)
+{
+	struct control_local_client *e = &x->ctl->client;
+
+	x->status = status;
+	x->result = result;
+	snprintf(x->message, sizeof(x->message), "%s", message);
+	rp_list_unlink(&x->node);
+	rp_list_push_back(&e->finished, &x->node);
+	rp_loop_task_post(x->ctl->loop, &e->task);
+}
+
+static void on_finished(void *ctx)
+{
+	struct control_local_client *e = ctx;
+	struct rp_list batch, *n;
+
+	/* Calls that these callbacks start will complete in a later run of this task. */
+	rp_list_init(&batch);
+	rp_list_splice_back(&batch, &e->finished);
+	while ((n = rp_list_pop_front(&batch))) {
+		struct client_call *x = rp_list_entry(n, struct client_call, node);
+
+		if (x->done)
+			x->done(x->ctx, x->status, x->message, x->result);
+		free(x);
+	}
+}
+
+static struct client_call *call_new(
+	struct rp_control *ctl, size_t bytes, rp_control_done_fn done, void *ctx)
+{
+	struct client_call *x = rp_zalloc(sizeof(*x) + bytes);
+
+	x->ctl = ctl;
+	x->done = done;
+	x->ctx = ctx;
+	rp_list_init(&x->waiting);
+	rp_list_push_back(&ctl->client.calls, &x->node);
+	return x;
+}
+
+static struct rp_span copy(uint8_t **at, struct rp_span s)
+{
+	struct rp_span out = {*at, s.length};
+
+	if (s.length > 0)
+		memcpy(*at, s.data, s.length);
+	*at += s.length;
+	return out;
+}
+
+/* ---- keys ---- */
+
+static void on_written(
+	void *ctx, int grpc_status, const char *message, const struct rp_kv_result *r)
+{
+	struct client_call *x = ctx;
+
+	if (grpc_status != RP_GRPC_OK)
+		finish(x, grpc_status, message, 0);
+	else if (r->error != RP_KV_OK)
+		finish(x, RP_GRPC_FAILED_PRECONDITION, rp_kv_error_text(r->error), 0);
+	else if (x->kv_op.type == RP_KV_OP_DELETE)
+		finish(x, RP_GRPC_OK, "", r->txn.op_count ? r->txn.ops[0].del.deleted : 0);
+	else
+		finish(x, RP_GRPC_OK, "", r->revision);
+}
+
+/*
+ * Validates the key of a put or a delete, and submits the write. Queue records go to the registry,
+ * and other keys go to the store.
+ */
+static void write_key(struct client_call *x)
+{
+	struct rp_control *ctl = x->ctl;
+	struct rp_span key = x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.key : x->kv_op.del.key;
+	struct rp_route_key k;
+	enum rp_kv_error error;
+
+	rp_route_key_parse(&k, key.data, key.length);
+	if (k.kind == RP_KEY_INVALID || k.kind == RP_KEY_SINK || rp_route_key_is_traffic(&k)) {
+		finish(x, RP_GRPC_INVALID_ARGUMENT,
+			k.kind == RP_KEY_SINK
+				? rp_key_reason_text(RP_KEY_REASON_CLICKHOUSE_CONSUMER)
+			: k.kind == RP_KEY_INVALID
+				? rp_key_reason_text(k.reason)
+				: "queue key: this key names a message; send and ack messages with the queue functions",
+			0);
+		return;
+	}
+	if (control_key_is_reserved(key)) {
+		finish(x, RP_GRPC_PERMISSION_DENIED, CONTROL_TEXT_RESERVED, 0);
+		return;
+	}
+	if (rp_route_key_is_registry(&k)) {
+		ctl->etcd_backend.ops.record_write(ctl, &k,
+			x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.value : (struct rp_span){0}, 0,
+			false, NULL, on_written, x);
+		return;
+	}
+	x->txn = (struct rp_kv_txn){
+		.success = &x->kv_op, .success_count = 1, .single = true, .unchecked = true};
+	error = rp_kv_txn_check(&x->txn, 1);
+	if (error != RP_KV_OK)
+		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_kv_error_text(error), 0);
+	else
+		ctl->etcd_backend.ops.propose(ctl, &x->txn, on_written, x);
+}
+
+void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
+	rp_control_done_fn done, void *ctx)
+{
+	struct client_call *x = call_new(ctl, key.length + value.length, done, ctx);
+	uint8_t *at = x->bytes;
+
+	x->kv_op.type = RP_KV_OP_PUT;
+	x->kv_op.put.key = copy(&at, key);
+	x->kv_op.put.value = copy(&at, value);
+	write_key(x);
+}
+
+void rp_control_delete(
+	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx)
+{
+	struct client_call *x = call_new(ctl, key.length, done, ctx);
+	uint8_t *at = x->bytes;
+
+	x->kv_op.type = RP_KV_OP_DELETE;
+	x->kv_op.del.key = copy(&at, key);
+	write_key(x);
+}
+
+ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
+	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx)
+{
+	struct rp_kv_range range = {.key = key, .end = end, .limit = limit};
+	struct rp_kv_range_result r;
+	size_t n = 0;
+	bool more = true;
+
+	if (control_dividing_prefix(ctl, key, end))
+		return -EINVAL;
+	if (rp_kv_range(control_store(ctl, key, end), &range, &r) != RP_KV_OK)
+		return 0;
+	while (more && n < r.item_count)
+		more = fn(ctx, r.items[n++]);
+	rp_kv_range_result_clear(&r);
+	return (ssize_t)n;
+}
+
+/* ---- watches ---- */
+
+static void event_free(struct watch_event *v)
+{
+	rp_kv_version_unref(v->version);
+	free(v);
+}
+
+static void watch_free(struct rp_control_watch *w)
+{
+	struct rp_list *n;
+
+	rp_kv_watcher_cancel(w->watcher);
+	rp_loop_task_cancel(&w->task);
+	while ((n = rp_list_pop_front(&w->pending)))
+		event_free(rp_list_entry(n, struct watch_event, node));
+	rp_list_unlink(&w->node);
+	free(w);
+}
+
+/* Delivers one event in each run of the task, because the callback may free the watch. */
+static void on_watch_task(void *ctx)
+{
+	struct rp_control_watch *w = ctx;
+	struct rp_list *n = rp_list_pop_front(&w->pending);
+	struct rp_control_watch_ops ops = w->ops;
+	void *user = w->ctx;
+
+	if (n) {
+		struct watch_event *v = rp_list_entry(n, struct watch_event, node);
+
+		w->pending_count--;
+		if (w->starved && w->pending_count < WATCH_PENDING_MAX / 2) {
+			w->starved = false;
+			rp_kv_watcher_resume(w->watcher);
+			control_kick(w->ctl);
+		}
+		if (w->pending_count > 0 || w->compacted)
+			rp_loop_task_post(w->ctl->loop, &w->task);
+		ops.event(user, v->version);
+		event_free(v);
+		return;
+	}
+	if (w->compacted) {
+		int64_t compacted = w->compacted;
+
+		watch_free(w);
+		if (ops.end)
+			ops.end(user, compacted);
+	}
+}
+
+static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision,
+	const struct rp_kv_event *events, uint32_t count)
+{
+	struct rp_control_watch *w = ctx;
+
+	if (w->pending_count >= WATCH_PENDING_MAX) {
+		w->starved = true;
+		return false;
+	}
+	for (uint32_t i = 0; i < count; i++) {
+		struct watch_event *v = rp_zalloc(sizeof(*v));
+
+		/* Take a reference, so that the version outlives a compaction. */
+		v->version = rp_kv_version_ref((struct rp_kv_version *)events[i].kv);
+		rp_list_push_back(&w->pending, &v->node);
+		w->pending_count++;
+	}
+	rp_loop_task_post(w->ctl->loop, &w->task);
+	return true;
+}
+
+static void on_compacted(void *ctx, struct rp_kv_watcher *watcher, int64_t compacted_revision)
+{
+	struct rp_control_watch *w = ctx;
+
+	w->watcher = NULL;
+	w->compacted = compacted_revision;
+	rp_loop_task_post(w->ctl->loop, &w->task);
+}
+
+struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
+	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
+	void *ctx)
+{
+	static const struct rp_kv_watch_ops kv_ops = {
+		.on_events = on_events, .on_compacted = on_compacted};
+	struct rp_control_watch *w = rp_zalloc(sizeof(*w));
+	struct rp_kv_watch_options o = {
+		.key = key, .end = end, .start_revision = start_revision, .ops = &kv_ops, .ctx = w};
+
+	w->ctl = ctl;
+	w->ops = *ops;
+	w->ctx = ctx;
+	rp_list_init(&w->pending);
+	rp_loop_task_setup(&w->task, on_watch_task, w);
+	rp_list_push_back(&ctl->client.watches, &w->node);
+	w->kv = control_store(ctl, key, end);
+	if (!control_dividing_prefix(ctl, key, end))
+		w->watcher = rp_kv_watch(w->kv, &o);
+	if (w->watcher) {
+		control_kick(ctl);
+		return w;
+	}
+	watch_free(w);
+	return NULL;
+}
+
+/* Ends the watches whose keys a change of local_prefix or zone_prefix has moved. */
+static void client_reload(struct rp_control *ctl, const struct rp_conf *next)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &ctl->client.watches) {
+		struct rp_control_watch *w = rp_list_entry(n, struct rp_control_watch, node);
+		struct rp_span key, end;
+
+		if (!w->watcher)
+			continue;
+		rp_kv_watcher_range(w->watcher, &key, &end);
+		if (w->kv == control_store(ctl, key, end) &&
+			!control_dividing_prefix(ctl, key, end))
+			continue;
+		rp_kv_watcher_cancel(w->watcher);
+		w->starved = false;
+		on_compacted(w, NULL, rp_kv_revision(w->kv));
+	}
+}
+
+void rp_control_unwatch(struct rp_control_watch *w)
+{
+	if (w)
+		watch_free(w);
+}
+
+/* ---- queues: operations ---- */
+
+static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct client_call *x = RP_CONTAINER_OF(op, struct client_call, op);
+	struct control_local_client *e = &x->ctl->client;
+
+	/* The shard is making progress, so the shard's ring may have space for the waiting calls.
+	 */
+	if (!rp_list_empty(&e->waiting))
+		rp_loop_task_post(x->ctl->loop, &e->again);
+	/* The count of an ack starts at the number of ids, and the result reports the missing
+	 * messages. */
+	if (result->status == RP_Q_OK)
+		finish(x, RP_GRPC_OK, "", x->result - RP_MIN((int64_t)result->count, x->result));
+	else
+		finish(x, rp_rpc_queue_status_code(result->status), rp_qstatus_text(result->status),
+			0);
+}
+
+static void op_start(struct client_call *x)
+{
+	struct rp_control *ctl = x->ctl;
+	struct rp_service *service = rp_broker_service(ctl->broker);
+	struct control_local_client *e = &ctl->client;
+
+	if (!control_is_ready(ctl)) {
+		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
+	} else if (rp_service_has_space(service, &x->request)) {
+		rp_service_submit(service, &x->op, &x->request, x->body, (struct rp_span){0});
+	} else {
+		rp_list_push_back(&e->waiting, &x->waiting);
+		if (!rp_loop_timer_armed(&e->retry))
+			rp_loop_timer_in(ctl->loop, &e->retry, RETRY_NS);
+	}
+}
+
+static void on_retry(void *ctx)
+{
+	struct control_local_client *e = ctx;
+	struct rp_list batch, *n;
+
+	rp_list_init(&batch);
+	rp_list_splice_back(&batch, &e->waiting);
+	/*
+	 * The calls are retried in order. Once a call finds a full ring, the remaining calls wait
+	 * behind that call.
+	 */
+	while (rp_list_empty(&e->waiting) && (n = rp_list_pop_front(&batch)))
+		op_start(rp_list_entry(n, struct client_call, waiting));
+	rp_list_splice_back(&e->waiting, &batch);
+}
+
+/* Creates the call for a command. The caller writes the body to the start of `bytes`. */
+static struct client_call *command_new(struct rp_control *ctl, enum rp_queue_command type,
+	struct rp_span queue, size_t body_bytes, rp_control_done_fn done, void *ctx)
+{
+	struct client_call *x = call_new(ctl, body_bytes + queue.length, done, ctx);
+	uint8_t *at = x->bytes + body_bytes;
+
+	x->op.done = on_result;
+	x->request = (struct rp_queue_request){.type = type,
+		.name = copy(&at, queue),
+		.hash = rp_queue_hash(queue.data, queue.length)};
+	x->body = (struct rp_span){x->bytes, body_bytes};
+	return x;
+}
+
+static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
+	rp_sink_done_fn done, void *done_ctx)
+{
+	const struct rp_message m = {.key = key, .value = value};
+	const struct rp_queue_publish head = {.count = 1};
+	struct client_call *x = command_new(
+		ctx, RP_QUEUE_PUBLISH, queue, sizeof(head) + rp_message_size(&m), done, done_ctx);
+
+	rp_message_write(mempcpy(x->bytes, &head, sizeof(head)), &m);
+	if (!rp_queue_name_is_valid(queue))
+		finish(x, RP_GRPC_INVALID_ARGUMENT,
+			"queue key: the queue name must have 1 to 255 bytes and no slash or zero byte",
+			0);
+	else if (key.length == 0 || key.length > RP_MESSAGE_KEY_BYTES_MAX ||
+		 memchr(key.data, '/', key.length))
+		finish(x, RP_GRPC_INVALID_ARGUMENT,
+			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
+	else if (value.length > rp_conf_message_bytes(x->ctl->conf))
+		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
+	else
+		op_start(x);
+}
+
+static void send_acks(struct local_consumer *k, const uint64_t *message_ids, unsigned count,
+	uint8_t flags, rp_sink_done_fn done, void *done_ctx)
+{
+	struct rp_queue_range ranges[RP_SINK_ACKS_MAX];
+	struct rp_queue_ack head = {.flags = flags};
+	uint32_t range_count = 0;
+	struct client_call *x;
+
+	RP_ASSERT(count <= RP_SINK_ACKS_MAX);
+	for (unsigned i = 0; i < count; i++)
+		range_count = rp_ranges_add(ranges, range_count, message_ids[i]);
+	x = command_new(k->ctl, RP_QUEUE_ACK, k->subscriber.name,
+		sizeof(head) + range_count * sizeof(ranges[0]), done, done_ctx);
+	memcpy(head.consumer, control_sink_uuid, RP_UUID_BYTES);
+	memcpy(mempcpy(x->bytes, &head, sizeof(head)), ranges, range_count * sizeof(ranges[0]));
+	x->result = count;
+	op_start(x);
+}
+
+static void host_ack(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
+{
+	send_acks(consumer, &message_id, 1, 0, done, done_ctx);
+}
+
+/* A message that another consumer has by now must not fail the acks of the others. */
+static void host_acks(void *consumer, const uint64_t *message_ids, unsigned count,
+	rp_sink_done_fn done, void *done_ctx)
+{
+	send_acks(consumer, message_ids, count, RP_QUEUE_ANY_CONSUMER, done, done_ctx);
+}
+
+/*
+ * Without a dead-letter queue, a rejected message would soon come back, and might then overwrite a
+ * newer row. The queue parks the message instead.
+ */
+static void host_reject(void *consumer, uint64_t message_id, const char *reason)
+{
+	struct local_consumer *k = consumer;
+	struct rp_queue_message_ref ref = {.id = message_id, .flags = RP_QUEUE_MAY_PARK};
+	size_t length = strnlen(reason, RP_QUEUE_REASON_BYTES_MAX);
+	struct client_call *x = command_new(
+		k->ctl, RP_QUEUE_REJECT, k->subscriber.name, sizeof(ref) + length, NULL, NULL);
+
+	memcpy(ref.consumer, control_sink_uuid, RP_UUID_BYTES);
+	memcpy(mempcpy(x->bytes, &ref, sizeof(ref)), reason, length);
+	op_start(x);
+}
+
+/* ---- queues: consumers ---- */
+
+const uint8_t control_sink_uuid[RP_UUID_BYTES] = {[RP_UUID_BYTES - 1] = 1};
+
+uint64_t control_consumer_node(
+	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES])
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_consumer(queue, uuid, key, sizeof(key));
+	struct rp_consumer_record r;
+	struct rp_kv_record stored;
+
+	if (length < 0 ||
+		!rp_kv_record_get(rp_broker_kv(ctl->broker), (struct rp_span){key, (size_t)length},
+			&stored) ||
+		stored.deleted ||
+		rp_route_consumer_parse(&r, stored.value.data, stored.value.length) != 0)
+		return 0;
+	if (r.node != ctl->config.self.node &&
+		rp_repl_state_of(rp_broker_repl(ctl->broker), r.node) != RP_REPL_ONLINE)
+		return 0;
+	return r.node;
+}
+
+static struct local_consumer *consumer_of(struct rp_subscriber *sub)
+{
+	return RP_CONTAINER_OF(sub, struct local_consumer, subscriber);
+}
+
+static void host_close(void *consumer)
+{
+	struct local_consumer *k = consumer;
+
+	if (k->ctl->client.delivering == k)
+		k->ctl->client.delivering = NULL;
+	rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_LEFT);
+	k->ctl->client.consumer_count--;
+	rp_list_unlink(&k->node);
+	free(k);
+}
+
+/* A sink receives jobs and chunks in the same form as an etcd consumer. */
+static uint32_t on_deliver(
+	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
+{
+	struct local_consumer *k = consumer_of(sub);
+	struct control_local_client *e = &k->ctl->client;
+	struct rp_queue_delivery d = deliveries[0];
+
+	rp_subscriber_written(sub, d.first_event + 2ull * (d.count - 1));
+	for (e->delivering = k; e->delivering && d.count > 0; rp_delivery_skip(&d, 1)) {
+		struct rp_message m;
+		uint64_t job_id;
+		void *block = rp_delivery_to_json(&m, &job_id, &d);
+
+		k->ops.message(k->ctx, &(struct rp_sink_message){.message_id = d.first_id,
+					       .key = m.key,
+					       .value = m.value,
+					       .attempt = d.deliveries});
+		free(block);
+	}
+	e->delivering = NULL;
+	return deliveries[0].count;
+}
+
+static bool on_revoke(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
+{
+	struct local_consumer *k = consumer_of(sub);
+
+	if (id != 0)
+		k->ops.withdrawn(k->ctx, id);
+	return true;
+}
+
+static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
+{
+	struct local_consumer *k = consumer_of(sub);
+
+	k->ops.end(k->ctx, rp_queue_end_text(reason));
+	host_close(k);
+}
+
+/* Writes a consumer's prefetch to the consumer's record before the consumer opens, as an etcd
+ * client does. */
+static int prefetch_put(struct rp_control *ctl, struct rp_span queue, uint32_t prefetch)
+{
+	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_consumer(queue, control_sink_uuid, bytes, sizeof(bytes));
+	struct rp_route_key key;
+	const char *message;
+	char fields[32];
+	int rc;
+
+	rp_route_key_parse(&key, bytes, (size_t)length);
+	if (!rp_route_key_is_registry(&key))
+		return -EINVAL;
+	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
+	/* Nothing waits for the peers to confirm this write. */
+	rc = rp_broker_record_write(ctl->broker, &key,
+		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
+		control_now(ctl));
+	control_kick(ctl);
+	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
+}
+
+static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
+	const struct rp_sink_consumer_ops *ops, void *ops_ctx)
+{
+	static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, on_ended};
+	struct rp_queue_subscription request = {.client.address = "internal"};
+	struct rp_control *ctl = ctx;
+	struct local_consumer *k;
+	int rc;
+
+	if (!rp_queue_name_is_valid(queue)) {
+		errno = EINVAL;
+		return NULL;
+	}
+	if (control_is_draining(ctl) || !control_is_ready(ctl)) {
+		errno = control_is_draining(ctl) ? EBUSY : EAGAIN;
+		return NULL;
+	}
+	k = rp_zalloc(sizeof(*k));
+	k->subscriber = (struct rp_subscriber){
+		.ops = &subscriber_ops, .name = {k->name, queue.length}, .collects = true};
+	k->ctl = ctl;
+	k->ops = *ops;
+	k->ctx = ops_ctx;
+	memcpy(k->name, queue.data, queue.length);
+	memcpy(k->subscriber.uuid, control_sink_uuid, RP_UUID_BYTES);
+	rp_list_push_back(&ctl->client.consumers, &k->node);
+	ctl->client.consumer_count++;
+	rc = prefetch_put(ctl, queue, prefetch);
+	if (rc == 0)
+		rc = rp_subscriber_open(rp_broker_service(ctl->broker), &k->subscriber, &request);
+	if (rc == 0)
+		return k;
+	host_close(k);
+	errno = -rc;
+	return NULL;
+}
+
+struct rp_sink_host control_sink_host(struct rp_control *ctl)
+{
+	return (struct rp_sink_host){.ctx = ctl,
+		.consume = host_consume,
+		.close = host_close,
+		.ack = host_ack,
+		.acks = host_acks,
+		.reject = host_reject,
+		.send = host_send};
+}
+
+/* ---- creation ---- */
+
+static int client_init(struct rp_control *ctl, struct control_error *error)
+{
+	struct control_local_client *e = &ctl->client;
+
+	rp_list_init(&e->calls);
+	rp_list_init(&e->finished);
+	rp_list_init(&e->waiting);
+	rp_list_init(&e->watches);
+	rp_list_init(&e->consumers);
+	rp_loop_task_setup(&e->task, on_finished, e);
+	rp_loop_task_setup(&e->again, on_retry, e);
+	rp_loop_timer_setup(&e->retry, on_retry, e);
+	return 0;
+}
+
+static void client_fini(struct rp_control *ctl)
+{
+	struct control_local_client *e = &ctl->client;
+	struct rp_list *lists[2] = {&e->calls, &e->finished}, *n;
+
+	if (!e->calls.next)
+		return;
+	rp_loop_task_cancel(&e->task);
+	rp_loop_task_cancel(&e->again);
+	rp_loop_timer_cancel(&e->retry);
+	while (!rp_list_empty(&e->watches))
+		watch_free(rp_list_entry(e->watches.next, struct rp_control_watch, node));
+	while (!rp_list_empty(&e->consumers))
+		host_close(rp_list_entry(e->consumers.next, struct local_consumer, node));
+	for (unsigned i = 0; i < 2; i++) {
+		while ((n = rp_list_pop_front(lists[i]))) {
+			struct client_call *x = rp_list_entry(n, struct client_call, node);
+
+			rp_service_abandon(rp_broker_service(ctl->broker), &x->op);
+			free(x);
+		}
+	}
+}
+
+const struct control_component control_local_client_component = {
+	.name = "local client",
+	.init = client_init,
+	.reload = client_reload,
+	.fini = client_fini,
+};

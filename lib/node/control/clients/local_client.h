@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * A client inside the process, which uses keys and queues without gRPC. The sinks and the keys of
+ * the embedding API are built on this client, and node/embed/ringpost.h describes the semantics in
+ * more detail.
+ *
+ * All functions run on the control thread. Spans are borrowed only during the call. Every `done`
+ * callback may be NULL.
+ */
+
+#include <base/loop/loop.h>
+#include <base/util/list.h>
+#include <base/util/units.h>
+#include <connector/sink/sink.h>
+#include <node/control/core/component.h>
+#include <node/control/control.h>
+
+struct rp_control_watch;
+struct rp_kv_version;
+
+/** The state of the local client. */
+struct control_local_client {
+	/**
+	 * The operations in progress, those whose callback is due, and those that wait for ring
+	 * space; then all watches and consumers.
+	 */
+	struct rp_list calls, finished, waiting, watches, consumers;
+	uint32_t consumer_count;
+	/** The consumer whose messages are being passed on. Closing that consumer clears the field.
+	 */
+	struct local_consumer *delivering;
+	/**
+	 * `task` runs the callbacks that are due. `again` and `retry` resubmit the waiting
+	 * operations.
+	 */
+	struct rp_loop_task task, again;
+	struct rp_loop_timer retry;
+};
+
+/**
+ * Reports the outcome of an operation. The callback runs once, and never from inside the function
+ * that started the operation. `status` is a gRPC code.
+ */
+typedef void (*rp_control_done_fn)(void *ctx, int status, const char *message, int64_t result);
+
+/** Writes a key. The result is the new revision. Message keys and reserved keys are refused. */
+void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
+	rp_control_done_fn done, void *ctx);
+
+/**
+ * Starts to delete a single key.
+ *
+ * @param key The key, which is copied.
+ * @param done Called once, after this function has returned. The result is the number of keys
+ *   deleted.
+ */
+void rp_control_delete(
+	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx);
+
+/**
+ * Iterates in order over the keys in [key, end), as rp_kv_range() selects them.
+ *
+ * @param limit The most keys to visit; 0 for all.
+ * @param fn Returns false to stop the iteration.
+ * @return The number of calls of `fn`, or -EINVAL if the range spans both stores of Raft mode.
+ */
+ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
+	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx);
+
+/** The callbacks of a watch. `event` receives each put and delete. */
+struct rp_control_watch_ops {
+	void (*event)(void *ctx, const struct rp_kv_version *v);
+	/** Reports that a compaction or a reload has ended and freed the watch. May be NULL. */
+	void (*end)(void *ctx, int64_t compacted_revision);
+};
+
+/**
+ * Watches the keys in [key, end), from `start_revision` on, or from now on if that is 0. Returns
+ * NULL if the range is empty, or spans both stores of Raft mode.
+ */
+struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
+	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
+	void *ctx);
+
+/** Cancels and frees a watch, which may be NULL. No callback follows. */
+void rp_control_unwatch(struct rp_control_watch *w);
+
+/** Returns the node that a consumer's record names, if that is this node or an online peer, or 0.
+ */
+uint64_t control_consumer_node(
+	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES]);
+
+/** The consumer UUID of every sink. */
+extern const uint8_t control_sink_uuid[RP_UUID_BYTES];
+
+/**
+ * Returns the queue operations for the sinks. Their consume() fails with EINVAL for an invalid
+ * name, EBUSY during a drain, and EAGAIN if the node is not ready.
+ */
+struct rp_sink_host control_sink_host(struct rp_control *ctl);
+
+/**
+ * Sets up the local client. At shutdown, frees its consumers, watches and calls without invoking
+ * callbacks.
+ */
+extern const struct control_component control_local_client_component;

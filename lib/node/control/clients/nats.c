@@ -1,0 +1,878 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Connects the NATS listeners of the shards to the node; see nats.h. */
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <pthread.h>
+#include <semaphore.h>
+#include <sys/epoll.h>
+#include <sys/random.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <api/auth/auth.h>
+#include <api/http/addr.h>
+#include <api/nats/socket.h>
+#include <api/nats/tcp.h>
+#include <base/tls/tls.h>
+#include <base/util/alloc.h>
+#include <base/util/log.h>
+#include <model/subject.h>
+#include <node/control/control_priv.h>
+#include <node/control/cluster/members.h>
+#include <node/control/clients/nats.h>
+#include <node/metrics/metrics.h>
+#include <node/shard/shard.h>
+#include <service/channel.h>
+
+#define UPDATE_NS (250 * RP_NS_PER_MS)
+#define ACCEPTS_MAX 32
+/* The accepted sockets that may wait in the shards' mailboxes. */
+#define DEALT_MAX 128
+/* A shard greets this many new clients in a loop iteration, each with three system calls. */
+#define GREETINGS_MAX 4
+#define ACCEPT_PAUSE_NS (2 * RP_NS_PER_MS)
+
+/* The listener of one shard. After the start, only the shard uses `nats` and the later fields. */
+struct nats_shard {
+	const struct rp_queues *queues;
+	struct control_nats *owner;
+	struct rp_mailbox *mailbox;
+	struct rp_nats *nats;
+	struct rp_nats_tcp tcp;
+	int epoll_fd; /* -1 unless the listener uses kernel sockets. */
+	/* The sockets that wait for their greeting. The two counters only grow. */
+	int arrivals[DEALT_MAX];
+	uint32_t arrived, greeted;
+};
+
+struct nats_acceptor {
+	struct control_nats *owner;
+	struct rp_loop_fd watch;
+};
+
+/* The thread that computes the TLS handshakes. Each shard has at most one step in the mailbox. */
+struct nats_handshaker {
+	pthread_t thread;
+	struct rp_mailbox mailbox;
+	sem_t has_mail;
+	bool started;
+	bool stopping; /* Only the thread uses this field. */
+};
+
+struct control_nats {
+	struct rp_control *ctl;
+	struct rp_nats_node node;
+	struct nats_shard shards[RP_SHARDS_MAX];
+	uint32_t shard_count, next_shard;
+	struct nats_acceptor acceptors[HTTP_ADDR_MAX];
+	uint32_t acceptor_count;
+	struct rp_loop_timer accept_timer;
+	_Atomic uint32_t dealt;
+	struct nats_handshaker handshaker;
+
+	struct rp_kv_hook hook, raft_hook;
+	struct rp_list writes;	   /* The proposals without a result. */
+	uint64_t proposed_version; /* The catalog's version when the last proposal was made. */
+	struct rp_list parked; /* The proposals that wait until that proposal has been applied. */
+
+	struct rp_nats_settings settings; /* The value that was last sent. */
+	uint64_t tls_stamp;		  /* The certificates that the shards have. */
+	struct rp_loop_timer update_timer;
+};
+
+/* A write of definitions, which travels from a shard to the store and back. */
+struct nats_proposal {
+	struct rp_list link;
+	struct nats_shard *shard;
+	struct rp_nats_write *write;
+	struct rp_kv_txn txn;
+	struct rp_kv_compare compare;
+	struct rp_arena arena;
+	int rc;
+	char reason[RP_DEFINITION_ERROR_BYTES];
+};
+
+static uint64_t random_u64(void)
+{
+	uint64_t value = 0;
+
+	RP_ASSERT(getrandom(&value, sizeof(value), 0) == sizeof(value));
+	return value;
+}
+
+/* ---- On a shard ---- */
+
+static bool shard_receive(void *ctx, uint64_t now_ns)
+{
+	struct nats_shard *s = ctx;
+
+	for (unsigned i = 0; i < GREETINGS_MAX && s->greeted != s->arrived; i++) {
+		rp_nats_socket_add(s->nats, s->epoll_fd, s->arrivals[s->greeted++ % DEALT_MAX]);
+		atomic_fetch_sub(&s->owner->dealt, 1);
+	}
+	/* A shard without connections makes no system call. */
+	if (s->epoll_fd >= 0 && atomic_load_explicit(&s->owner->node.sockets, memory_order_relaxed))
+		rp_nats_socket_poll(s->epoll_fd);
+	return rp_nats_receive(s->nats, now_ns);
+}
+
+static bool shard_flush(void *ctx, uint64_t now_ns)
+{
+	return rp_nats_flush(((struct nats_shard *)ctx)->nats, now_ns);
+}
+
+static uint64_t shard_sleep_begin(void *ctx, uint64_t now_ns)
+{
+	const struct nats_shard *s = ctx;
+
+	return s->greeted != s->arrived ? 0 : rp_nats_next_deadline(s->nats);
+}
+
+static void shard_sleep_end(void *ctx, bool readable)
+{
+	rp_nats_set_time(((struct nats_shard *)ctx)->nats, rp_loop_clock_ns());
+}
+
+static void shard_on_socket(void *ctx, void *fd)
+{
+	struct nats_shard *s = ctx;
+
+	s->arrivals[s->arrived++ % DEALT_MAX] = (int)(intptr_t)fd;
+}
+
+static void shard_on_settings(void *nats, void *settings)
+{
+	rp_nats_configure(nats, settings);
+	free(settings);
+}
+
+static void shard_on_tls(void *nats, void *tls)
+{
+	rp_nats_set_tls(nats, tls);
+}
+
+static void shard_on_written(void *ctx, void *unused)
+{
+	struct nats_proposal *p = ctx;
+
+	rp_nats_write_done(p->write, p->rc, p->reason);
+	free(p);
+}
+
+static void shard_on_handshake(void *nats, void *rc)
+{
+	rp_nats_handshake_done(nats, (int)(intptr_t)rc);
+}
+
+/* ---- The thread for TLS handshakes ---- */
+
+static void handshaker_on_session(void *ctx, void *session)
+{
+	struct nats_shard *s = ctx;
+
+	rp_mailbox_post(s->mailbox, shard_on_handshake, s->nats,
+		(void *)(intptr_t)rp_tls_handshake(session));
+}
+
+static void handshaker_on_release(void *unused, void *session)
+{
+	rp_tls_session_destroy(session);
+}
+
+static void handshaker_on_stop(void *ctx, void *unused)
+{
+	((struct nats_handshaker *)ctx)->stopping = true;
+}
+
+static void handshaker_wake(void *has_mail)
+{
+	sem_post(has_mail);
+}
+
+static void *handshaker_main(void *ctx)
+{
+	struct nats_handshaker *h = ctx;
+
+	while (!h->stopping) {
+		sem_wait(&h->has_mail);
+		rp_mailbox_run(&h->mailbox);
+	}
+	return NULL;
+}
+
+/* Starts the thread on the CPUs of the control thread. Returns 0 or -errno. */
+static int handshaker_start(struct nats_handshaker *h, struct control_error *error)
+{
+	int rc;
+
+	sem_init(&h->has_mail, 0, 0);
+	h->mailbox = (struct rp_mailbox){.wake = handshaker_wake, .ctx = &h->has_mail};
+	rc = pthread_create(&h->thread, NULL, handshaker_main, h);
+	h->started = rc == 0;
+	if (h->started)
+		pthread_setname_np(h->thread, "ringpost-tls");
+	else
+		snprintf(error->text, error->size,
+			"nats.tls: cannot start the thread for handshakes: %s; raise the limit on tasks",
+			strerror(rc));
+	return -rc;
+}
+
+/* Ends the thread after the shards have stopped, and returns the lent sessions to the listeners. */
+static void handshaker_stop(struct control_nats *n)
+{
+	struct nats_handshaker *h = &n->handshaker;
+
+	if (!h->started)
+		return;
+	rp_mailbox_post(&h->mailbox, handshaker_on_stop, h, NULL);
+	pthread_join(h->thread, NULL);
+	sem_destroy(&h->has_mail);
+	h->started = false;
+	control_components_run_mail(n->ctl);
+}
+
+/* Runs on a shard. */
+static void shard_handshake(void *ctx, struct rp_tls_session *session)
+{
+	struct nats_shard *s = ctx;
+
+	rp_mailbox_post(&s->owner->handshaker.mailbox, handshaker_on_session, s, session);
+}
+
+/* Runs on a shard, or on the control thread after the shards have stopped. */
+static void shard_release(void *ctx, struct rp_tls_session *session)
+{
+	struct nats_handshaker *h = &((struct nats_shard *)ctx)->owner->handshaker;
+
+	if (h->started)
+		rp_mailbox_post(&h->mailbox, handshaker_on_release, NULL, session);
+	else
+		rp_tls_session_destroy(session);
+}
+
+/* ---- Definitions ---- */
+
+/* A hidden key can hold a node's record or the state of auth, on which the settings depend. */
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	struct control_nats *n = ctx;
+
+	if (count > 0 && rp_kv_is_hidden(rp_kv_version_key(events[0].kv)))
+		rp_loop_timer_in(n->ctl->loop, &n->update_timer, 0);
+}
+
+/* Reports the outcome of a write to its shard, after the definitions that the outcome rests on. */
+static void proposal_finish(struct nats_proposal *p)
+{
+	control_catalog_publish(p->shard->owner->ctl);
+	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
+}
+
+static void propose(struct nats_proposal *p);
+
+static void on_proposed(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct nats_proposal *p = ctx;
+	struct rp_list parked, *link;
+
+	rp_list_init(&parked);
+	rp_list_splice_back(&parked, &p->shard->owner->parked);
+	if (status != RP_GRPC_OK || r->error) {
+		p->rc = -EIO;
+		snprintf(p->reason, sizeof(p->reason), "%s",
+			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
+	} else if (!r->txn.succeeded) {
+		p->rc = -ESTALE;
+	}
+	rp_list_remove(&p->link);
+	rp_arena_free(&p->arena);
+	proposal_finish(p);
+	while ((link = rp_list_pop_front(&parked)))
+		propose(rp_list_entry(link, struct nats_proposal, link));
+}
+
+static struct rp_span proposal_key(struct nats_proposal *p, struct rp_span path)
+{
+	return rp_definition_key_format(rp_arena_alloc(&p->arena, RP_DEFINITION_KEY_BYTES), path);
+}
+
+static struct rp_kv_op op_of(struct nats_proposal *p, const struct rp_nats_change *change)
+{
+	struct rp_span key = proposal_key(p, rp_span_of(change->path)), end = {0};
+
+	if (change->value)
+		return (struct rp_kv_op){
+			.type = RP_KV_OP_PUT, .put = {key, rp_span_of(change->value)}};
+	if (key.data[key.length - 1] == '/') {
+		end = proposal_key(p, rp_span_of(change->path));
+		((uint8_t *)end.data)[end.length - 1]++;
+	}
+	return (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {key, end}};
+}
+
+/* Writes a shard's changes, unless the shard has checked the changes against outdated definitions.
+ */
+static void propose(struct nats_proposal *p)
+{
+	struct control_nats *n = p->shard->owner;
+	const struct rp_catalog *catalog = &n->ctl->catalog.current;
+	const struct rp_nats_write *w = p->write;
+	struct rp_span rest = rp_span_of(w->changes[0].path), queue = rp_subject_cut(&rest, '/');
+	const struct rp_definition *d = rp_catalog_find(catalog, queue);
+	struct rp_kv_op *ops;
+
+	/* Raft applies a proposal later, and the two proposals may conflict. */
+	if (!rp_list_empty(&n->writes) && n->proposed_version == catalog->stream_version) {
+		rp_list_push_back(&n->parked, &p->link);
+		return;
+	}
+	if (w->version < RP_MAX(catalog->stream_version, d ? d->version : 0)) {
+		p->rc = -ESTALE;
+		proposal_finish(p);
+		return;
+	}
+	ops = rp_arena_alloc(&p->arena, w->count * sizeof(*ops));
+	for (uint32_t i = 0; i < w->count; i++)
+		ops[i] = op_of(p, &w->changes[i]);
+	p->compare = control_catalog_unchanged(n->ctl, proposal_key(p, queue));
+	p->txn = (struct rp_kv_txn){.compares = &p->compare,
+		.compare_count = 1,
+		.success = ops,
+		.success_count = w->count,
+		.unchecked = true};
+	rp_list_push_back(&n->writes, &p->link);
+	n->proposed_version = catalog->stream_version;
+	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
+}
+
+static void on_write(void *shard, void *write)
+{
+	struct nats_proposal *p = rp_zalloc(sizeof(*p));
+
+	*p = (struct nats_proposal){.shard = shard, .write = write};
+	propose(p);
+}
+
+/* Runs on a shard. */
+static void shard_write(void *ctx, struct rp_nats_write *write)
+{
+	struct nats_shard *s = ctx;
+
+	rp_mailbox_post(&s->owner->ctl->mailbox, on_write, s, write);
+}
+
+/* ---- Settings ---- */
+
+/* Returns nats.connections, lowered to a quarter of the limit on open files. */
+static uint32_t connections_max(const struct rp_conf *conf)
+{
+	struct rlimit files = {.rlim_cur = RLIM_INFINITY};
+
+	if (rp_conf_nats_port(conf) < 0)
+		getrlimit(RLIMIT_NOFILE, &files);
+	return (uint32_t)RP_MIN(conf->nats.connections, files.rlim_cur / 4);
+}
+
+uint64_t control_nats_descriptors(const struct rp_conf *conf)
+{
+	return conf->nats.listen[0] && rp_conf_nats_port(conf) < 0
+		       ? connections_max(conf) + RP_NATS_ANONYMOUS_MAX + DEALT_MAX
+		       : 0;
+}
+
+static bool is_loopback(const char *address)
+{
+	struct rp_conf_endpoint e;
+
+	return rp_conf_endpoint_parse(address, 2379, &e) == 0 && rp_conf_endpoint_is_loopback(&e);
+}
+
+static void list_append(char list[RP_NATS_URLS_BYTES], const char *address)
+{
+	size_t used = strlen(list);
+
+	if (address[0] && used + strlen(address) + 2 <= RP_NATS_URLS_BYTES)
+		snprintf(list + used, RP_NATS_URLS_BYTES - used, "%s%s", used ? "," : "", address);
+}
+
+static void advertise(struct rp_nats_settings *s, const char *address)
+{
+	list_append(s->local_urls, address);
+	if (!is_loopback(address))
+		list_append(s->remote_urls, address);
+}
+
+/* Lists the NATS addresses of the peers that serve. Returns true if any peer serves at all. */
+static bool list_peers(struct rp_control *ctl, struct rp_nats_settings *s)
+{
+	/* Peers that reach this node at a loopback address are on this host. */
+	bool one_host = is_loopback(control_own_peer_url(ctl)), any = false;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+		struct rp_node_record record;
+
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) || info.self ||
+			info.state != RP_REPL_ONLINE ||
+			!rp_broker_node_get(ctl->broker, info.node, &record) || record.draining)
+			continue;
+		any = true;
+		if (one_host || !is_loopback(record.nats))
+			advertise(s, record.nats);
+	}
+	return any;
+}
+
+/* Gives each shard its own TLS configuration, because two shards must not share one. */
+static int send_tls(struct control_nats *n, char *error, size_t error_size)
+{
+	n->tls_stamp = n->ctl->tls.stamp;
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		struct rp_tls_config *tls =
+			control_tls_server(n->ctl->conf, &rp_tls_openssl, error, error_size);
+
+		if (!tls)
+			return -EINVAL;
+		rp_mailbox_post(n->shards[i].mailbox, shard_on_tls, n->shards[i].nats, tls);
+	}
+	return 0;
+}
+
+_Static_assert(RP_CONF_NATS_PATTERNS_BYTES <= RP_NATS_PATTERNS_BYTES, "valid patterns must fit");
+
+static void list_patterns(char *out, const struct rp_conf_list *patterns)
+{
+	for (unsigned i = 0; i < patterns->count; i++)
+		out = stpcpy(out, patterns->items[i]) + 1;
+}
+
+/* Sends the settings to the shards if the settings have changed. */
+static void update(void *ctx)
+{
+	struct control_nats *n = ctx;
+	struct rp_control *ctl = n->ctl;
+	const struct rp_conf *conf = ctl->conf;
+	struct rp_nats_settings s;
+	char error[256];
+	bool has_successor;
+
+	/* The padding takes part in the comparison below. */
+	memset(&s, 0, sizeof(s));
+	s.node = ctl->config.self.node;
+	if (ctl->raft.kv)
+		s.replicas_max = RP_MAX(ctl->raft.status->voters, 1u);
+	snprintf(s.name, sizeof(s.name), "%s", conf->name);
+	has_successor = list_peers(ctl, &s);
+	s.wall_offset_ns = ctl->config.clock->wall_offset_ns / 1000000 * 1000000;
+	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
+	/* The largest message must fit, even while the buffers double. */
+	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
+	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
+	s.connections_max = connections_max(conf);
+	s.connections_per_address_max = conf->nats.connections_per_address;
+	s.definitions_max = conf->nats.definitions;
+	s.ack_wait_ms = conf->nats.ack_wait_ms;
+	list_patterns(s.as_workqueue, &conf->nats.as_workqueue);
+	s.auth_required = rp_auth_is_enabled(rp_api_auth(ctl->api));
+	/* The queues of a draining node without peers stay, and only clients can empty the queues.
+	 */
+	s.alone = !has_successor;
+	s.lame_duck =
+		ctl->stop.state != CONTROL_STOP_NONE || (control_is_draining(ctl) && has_successor);
+	/* Clients forget the addresses that are missing from the list, so this node is listed too.
+	 */
+	if (s.local_urls[0] && !s.lame_duck)
+		advertise(&s, ctl->config.self.nats);
+	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {
+		memcpy(&n->settings, &s, sizeof(s));
+		for (uint32_t i = 0; i < n->shard_count; i++)
+			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
+				memcpy(rp_zalloc(sizeof(s)), &s, sizeof(s)));
+	}
+	if (conf->nats.tls && n->tls_stamp != ctl->tls.stamp &&
+		send_tls(n, error, sizeof(error)) != 0)
+		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "nats: the old certificates stay in use: %s",
+			error);
+	rp_loop_timer_in(ctl->loop, &n->update_timer, UPDATE_NS);
+}
+
+bool control_nats_busy(struct rp_control *ctl)
+{
+	if (!ctl->nats)
+		return false;
+	update(ctl->nats);
+	return ctl->nats->settings.lame_duck && ctl->nats->node.connections > 0;
+}
+
+uint32_t control_nats_consumers(const struct rp_control *ctl)
+{
+	return ctl->nats ? ctl->nats->node.consumers : 0;
+}
+
+void control_nats_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+	if (!ctl->nats)
+		return;
+	rp_metrics_add(m, RP_METRIC_nats_connections, "", ctl->nats->node.connections);
+	rp_metrics_add(m, RP_METRIC_nats_subscriptions, "", ctl->nats->node.subscriptions);
+	for (uint32_t i = 0; i < ctl->nats->shard_count; i++) {
+		const struct rp_nats_counters *c = rp_nats_counters(ctl->nats->shards[i].nats);
+		char labels[32];
+
+		snprintf(labels, sizeof(labels), "shard=\"%u\"", i);
+#define X(field, help)  \
+	rp_metrics_add( \
+		m, RP_METRIC_nats_##field, labels, __atomic_load_n(&c->field, __ATOMIC_RELAXED));
+		RP_NATS_COUNTERS(X)
+#undef X
+	}
+}
+
+/* ---- Listening ---- */
+
+static void acceptors_watch(struct control_nats *n, uint32_t events)
+{
+	for (uint32_t i = 0; i < n->acceptor_count; i++)
+		rp_loop_fd_modify(&n->acceptors[i].watch, events);
+}
+
+static void on_accept_timer(void *ctx)
+{
+	acceptors_watch(ctx, EPOLLIN);
+}
+
+static void on_acceptable(void *ctx, uint32_t events)
+{
+	struct nats_acceptor *a = ctx;
+	struct control_nats *n = a->owner;
+
+	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
+		struct nats_shard *s = &n->shards[n->next_shard];
+		bool room = n->dealt < DEALT_MAX;
+		int fd = room ? accept4(a->watch.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
+
+		if (fd < 0 && room && (errno == EAGAIN || errno == ECONNABORTED))
+			return;
+		/* The shards are behind, or the process has no descriptor left. */
+		if (fd < 0) {
+			acceptors_watch(n, 0);
+			rp_loop_timer_in(n->ctl->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
+			return;
+		}
+		n->next_shard = (n->next_shard + 1) % n->shard_count;
+		atomic_fetch_add(&n->dealt, 1);
+		rp_mailbox_post(s->mailbox, shard_on_socket, s, (void *)(intptr_t)fd);
+	}
+}
+
+/* Returns the options that find a client whose host has vanished, as on the etcd API. */
+static struct rp_conn_options client_options(const struct rp_conf *conf)
+{
+	uint32_t idle_s = conf->keepalive.idle_s, timeout_s = conf->keepalive.timeout_s;
+
+	return (struct rp_conn_options){
+		.user_timeout_ns = timeout_s * RP_NS_PER_S,
+		.keepalive_idle_ns = timeout_s ? idle_s * RP_NS_PER_S : 0,
+		.keepalive_interval_ns = RP_NS_PER_S,
+		.keepalive_probes = timeout_s ? RP_MIN(timeout_s - idle_s, 127u) : 1,
+		/* Unlike a peer, a client may be far away and may delay its ACKs as Linux does. */
+		.rto_min_ns = 200 * RP_NS_PER_MS,
+		.peer_ack_delay_ns = 40 * RP_NS_PER_MS,
+		.congestion = RP_CONGESTION_CUBIC,
+		.ecn = RP_ECN_ACCEPT,
+	};
+}
+
+static void set_option(int fd, int level, int name, uint64_t value)
+{
+	setsockopt(fd, level, name, &(int){(int)value}, sizeof(int));
+}
+
+/* Accepted sockets inherit the options of the listening socket. */
+static int acceptor_open(struct control_nats *n, const struct http_addr *address)
+{
+	int fd = socket(address->sa.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), rc;
+	struct rp_conn_options o = client_options(n->ctl->conf);
+	struct nats_acceptor *a = &n->acceptors[n->acceptor_count];
+
+	if (fd < 0)
+		return -errno;
+	set_option(fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+	set_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, o.user_timeout_ns / RP_NS_PER_MS);
+	set_option(fd, SOL_SOCKET, SO_KEEPALIVE, o.keepalive_idle_ns > 0);
+	set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, RP_MAX(o.keepalive_idle_ns / RP_NS_PER_S, 1u));
+	set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, 1);
+	set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, o.keepalive_probes);
+	/* The kernel's memory is outside nats.memory_bytes, so unsent output stays in the listener.
+	 */
+	set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 128 << 10);
+	a->owner = n;
+	rp_loop_fd_setup(&a->watch, on_acceptable, a);
+	rc = bind(fd, (const struct sockaddr *)&address->sa, address->length) < 0 ||
+			     listen(fd, 4096) < 0
+		     ? -errno
+		     : rp_loop_fd_add(n->ctl->loop, &a->watch, fd, EPOLLIN);
+	if (rc == 0)
+		n->acceptor_count++;
+	else
+		close(fd);
+	return rc;
+}
+
+static int listen_on_kernel(struct control_nats *n)
+{
+	struct http_addr addresses[HTTP_ADDR_MAX];
+	struct rp_conf_endpoint e;
+	struct http_target target;
+	char text[300];
+	int count, rc = -EADDRNOTAVAIL;
+
+	rp_conf_endpoint_parse(n->ctl->conf->nats.listen, 0, &e);
+	rp_conf_endpoint_format(&e, text, sizeof(text));
+	if (http_target_parse(&target, text) != 0)
+		return -EINVAL;
+	count = http_target_addresses(&target, addresses);
+	if (count < 0)
+		count = http_target_resolve(&target, addresses);
+	/* A name may also have addresses of a family that the host lacks. */
+	for (int i = 0; i < count; i++) {
+		rc = acceptor_open(n, &addresses[i]);
+		if (rc != 0 && rc != -EAFNOSUPPORT && rc != -EADDRNOTAVAIL)
+			return rc;
+	}
+	return n->acceptor_count > 0 ? 0 : rc;
+}
+
+static int listen_on_port(struct control_nats *n, uint32_t port)
+{
+	struct rp_conn_options options = client_options(n->ctl->conf);
+	struct rp_endpoint address = {0};
+	struct rp_conf_endpoint e;
+	bool six;
+	int rc = 0;
+
+	rp_conf_endpoint_parse(n->ctl->conf->nats.listen, 0, &e);
+	rp_conf_ip_parse(e.host, address.addr, &six);
+	address.port = e.port;
+	address.family = six ? 6 : 4;
+	for (uint32_t i = 0; i < n->shard_count && rc == 0; i++) {
+		struct rp_tcp_stack *stack =
+			rp_engine_tcp(rp_shard_engine(n->ctl->config.shards[i]), port);
+		struct nats_shard *s = &n->shards[i];
+
+		s->tcp = (struct rp_nats_tcp){s->nats, n->ctl->config.nats_pool, address};
+		rc = stack ? rp_nats_tcp_listen(&s->tcp, stack, &options) : 0;
+	}
+	return rc;
+}
+
+int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
+{
+	const struct rp_conf *conf = ctl->conf;
+	int port = rp_conf_nats_port(conf), rc = 0;
+
+	if (!ctl->nats)
+		return 0;
+	if (port >= 0)
+		rc = listen_on_port(ctl->nats, (uint32_t)port);
+	else if (!rp_conf_nats_is_default(conf))
+		rc = listen_on_kernel(ctl->nats);
+	if (rc != 0) {
+		snprintf(error, error_size, "nats.listen: cannot listen on %s: %s",
+			conf->nats.listen, strerror(-rc));
+		return rc;
+	}
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", conf->nats.listen,
+		port < 0 ? "kernel sockets" : "the userspace TCP stack",
+		conf->nats.tls ? " with TLS" : "");
+	if (connections_max(conf) < conf->nats.connections)
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"nats.connections is lowered to %u, a quarter of the files that the process may "
+			"open; raise the limit with 'ulimit -n' or LimitNOFILE",
+			connections_max(conf));
+	return 0;
+}
+
+/* ---- The component ---- */
+
+static const struct rp_engine_nats_ops engine_ops = {
+	.catalog = rp_nats_set_catalog,
+	.block = rp_nats_on_block,
+	.frame = rp_nats_on_frame,
+	.exhausted = rp_nats_on_exhausted,
+	.reset = rp_nats_on_reset,
+	.reachable = rp_nats_on_reachable,
+};
+
+/* Runs on the shard. */
+static struct rp_queue_policy shard_policy(void *ctx, struct rp_span queue)
+{
+	return rp_queues_policy(((const struct nats_shard *)ctx)->queues, queue);
+}
+
+static int shard_open(struct control_nats *n, struct rp_shard *shard)
+{
+	struct nats_shard *s = &n->shards[n->shard_count++];
+	struct rp_nats_config config = {
+		.node_id = n->ctl->config.self.node,
+		.shard = n->shard_count - 1,
+		.shards = n->ctl->config.self.shards,
+		.mesh = &rp_engine_nats_mesh,
+		.mesh_ctx = rp_shard_engine(shard),
+		.node = &n->node,
+		.service = rp_engine_service(rp_shard_engine(shard)),
+		.auth = rp_api_auth(n->ctl->api),
+		.mailbox = rp_shard_mailbox(shard),
+		.uuid_seed = random_u64(),
+		.write = shard_write,
+		.handshake = shard_handshake,
+		.release = shard_release,
+		.policy = shard_policy,
+		.ctx = s,
+	};
+
+	*s = (struct nats_shard){
+		.owner = n,
+		.queues = rp_engine_queues(rp_shard_engine(shard)),
+		.mailbox = config.mailbox,
+		.nats = rp_nats_create(&config, rp_loop_clock_ns()),
+		.epoll_fd = -1,
+	};
+	rp_engine_set_nats(rp_shard_engine(shard), &engine_ops, s->nats);
+	if (rp_conf_nats_port(n->ctl->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
+		return -errno;
+	return rp_shard_add_protocol(shard, &(struct rp_protocol){
+						    .receive = shard_receive,
+						    .flush = shard_flush,
+						    .sleep_begin = shard_sleep_begin,
+						    .sleep_end = shard_sleep_end,
+						    .fd = s->epoll_fd,
+						    .ctx = s,
+					    });
+}
+
+static int nats_init(struct rp_control *ctl, struct control_error *error)
+{
+	struct control_nats *n = ctl->nats;
+	int rc = 0;
+
+	if (!n)
+		return 0;
+	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
+	rp_kv_hook_add(rp_broker_kv(ctl->broker), &n->hook);
+	for (uint32_t i = 0; i < ctl->config.self.shards && rc == 0; i++)
+		rc = shard_open(n, ctl->config.shards[i]);
+	if (rc == 0 && ctl->raft.kv) {
+		n->raft_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
+		rp_kv_hook_add(ctl->raft.kv, &n->raft_hook);
+	}
+	if (rc == 0 && ctl->conf->nats.tls)
+		rc = handshaker_start(&n->handshaker, error);
+	if (rc == 0 && ctl->conf->nats.tls)
+		rc = send_tls(n, error->text, error->size);
+	if (rc == 0)
+		update(n);
+	return rc;
+}
+
+static void nats_drain(struct rp_control *ctl, bool on)
+{
+	if (ctl->nats)
+		update(ctl->nats);
+}
+
+static void nats_reload(struct rp_control *ctl, const struct rp_conf *next)
+{
+	if (!ctl->nats)
+		return;
+	/* The cipher suites may have changed although the files have not. */
+	ctl->nats->tls_stamp = 0;
+	rp_loop_timer_in(ctl->loop, &ctl->nats->update_timer, 0);
+}
+
+static void nats_fini(struct rp_control *ctl)
+{
+	struct control_nats *n = ctl->nats;
+	struct rp_list *link;
+
+	if (!n)
+		return;
+	handshaker_stop(n);
+	if (n->hook.on_commit)
+		rp_kv_hook_remove(rp_broker_kv(ctl->broker), &n->hook);
+	if (n->raft_hook.on_commit)
+		rp_kv_hook_remove(ctl->raft.kv, &n->raft_hook);
+	rp_loop_timer_cancel(&n->accept_timer);
+	rp_loop_timer_cancel(&n->update_timer);
+	for (uint32_t i = 0; i < n->acceptor_count; i++) {
+		int fd = n->acceptors[i].watch.fd;
+
+		rp_loop_fd_remove(&n->acceptors[i].watch);
+		close(fd);
+	}
+	rp_list_splice_back(&n->writes, &n->parked);
+	while ((link = rp_list_pop_front(&n->writes))) {
+		struct nats_proposal *p = rp_list_entry(link, struct nats_proposal, link);
+
+		rp_arena_free(&p->arena);
+		free(p);
+	}
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		/* The shards have stopped, so the queues must not get further commands. */
+		rp_service_disconnect(rp_engine_service(rp_shard_engine(ctl->config.shards[i])));
+		rp_engine_set_nats(rp_shard_engine(ctl->config.shards[i]), NULL, NULL);
+		rp_nats_destroy(n->shards[i].nats);
+		while (n->shards[i].greeted != n->shards[i].arrived)
+			close(n->shards[i].arrivals[n->shards[i].greeted++ % DEALT_MAX]);
+		if (n->shards[i].epoll_fd >= 0)
+			close(n->shards[i].epoll_fd);
+	}
+	free(n);
+	ctl->nats = NULL;
+}
+
+static int default_init(struct rp_control *ctl, struct control_error *error)
+{
+	struct control_nats *n;
+	int rc;
+
+	if (ctl->conf->nats.listen[0] == '\0' || !ctl->config.shards)
+		return 0;
+	ctl->nats = n = rp_zalloc(sizeof(*n));
+	n->ctl = ctl;
+	n->node.hash_key = rp_hash_key_random();
+	rp_list_init(&n->writes);
+	rp_list_init(&n->parked);
+	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
+	rp_loop_timer_setup(&n->update_timer, update, n);
+	if (!rp_conf_nats_is_default(ctl->conf) || (rc = listen_on_kernel(n)) == 0)
+		return 0;
+	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+		"nats.listen: cannot listen on the default address %s: %s; continuing without the "
+		"NATS listener; set nats.listen to a free address, or to \"\" for no listener",
+		ctl->conf->nats.listen, strerror(-rc));
+	/* With only one of the addresses of localhost, clients would reach different servers. */
+	nats_fini(ctl);
+	rp_conf_nats_withdraw(ctl->config.conf);
+	ctl->config.self.nats[0] = '\0';
+	return 0;
+}
+
+const struct control_component control_nats_default_component = {
+	.name = "nats default",
+	.init = default_init,
+};
+
+const struct control_component control_nats_component = {
+	.name = "nats",
+	.init = nats_init,
+	.reload = nats_reload,
+	.drain = nats_drain,
+	.fini = nats_fini,
+};

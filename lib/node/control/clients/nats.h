@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Runs the NATS listener (api/nats) on every shard, unless nats.listen is empty.
+ *
+ * The control thread accepts kernel connections and deals them out to the shards. Connections on a
+ * DPDK port start on the shard whose TCP stack receives them. The control thread also keeps the
+ * definitions of streams and consumers in hidden keys of the store, and sends every change and the
+ * current settings to the shards' mailboxes. All functions run on the control thread.
+ */
+
+#include <stdint.h>
+
+#include <node/control/core/component.h>
+
+struct rp_metrics;
+
+/** Listens on nats.listen, unless it is empty. Returns 0, or -errno with a message in `error`. */
+int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size);
+
+/**
+ * Returns true while NATS clients are leaving a node that drains or stops. The queues stay until
+ * then, so that the clients can ack their messages. The function also starts lame-duck mode.
+ */
+bool control_nats_busy(struct rp_control *ctl);
+
+/** Returns the number of the clients' subscriptions to queues. */
+uint32_t control_nats_consumers(const struct rp_control *ctl);
+
+/** Returns the number of file descriptors that NATS connections may use. */
+uint64_t control_nats_descriptors(const struct rp_conf *conf);
+
+/** Adds the metrics of the listener. */
+void control_nats_metrics(struct rp_control *ctl, struct rp_metrics *m);
+
+/**
+ * Binds the default of nats.listen, or turns the listener off if that fails. This component must
+ * precede those that publish the node's record or divide the file descriptors.
+ */
+extern const struct control_component control_nats_default_component;
+extern const struct control_component control_nats_component;

@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Connects the server for libringpost (api/shm) to the shards and to the configuration. The server
+ * exists even without shm.socket, because an embedding program needs no socket. All functions run
+ * on the control thread.
+ */
+
+#include <node/control/core/component.h>
+
+struct rp_metrics;
+
+/** Listens on shm.socket, if the option is set. Returns 0, or -errno with a message in `error`. */
+int control_shm_listen(struct rp_control *ctl, char *error, size_t error_size);
+
+/** Closes the listener at the start of a stop. */
+void control_shm_stop(struct rp_control *ctl);
+
+/** Adds the server's metrics to `m`. */
+void control_shm_metrics(struct rp_control *ctl, struct rp_metrics *m);
+
+/**
+ * Connects a client of this process, as rp_shm_connect_local() does.
+ *
+ * @return A socket for rp_client_adopt(), or -errno.
+ */
+int rp_control_connect_local(struct rp_control *ctl, const char *main_queue);
+
+/** Creates the server, applies its limits, and follows drains. */
+extern const struct control_component control_shm_component;

@@ -1,0 +1,694 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Dials the peers and makes calls to them; see peers.h.
+ *
+ * A dial has four steps:
+ *
+ *   1. Connect.
+ *   2. Call Maintenance.Status to learn the peer's node id and cluster id.
+ *   3. Call Prove to exchange nonces (see proof.h).
+ *   4. Call Prove again to exchange MACs. Nodes without a secret skip this step.
+ *
+ * The broker then learns that the peer is connected. If the peer has not dialed back a few seconds
+ * later, the peer does not know this node, and this node announces itself with MemberAdd.
+ */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <node/control/control_priv.h>
+#include <node/control/security/auth.h>
+#include <node/control/cluster/zone.h>
+
+/** The timeout of calls to a peer, except for the calls of replication. */
+#define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
+/** The timeout of a lease query is short, because a client is waiting and can retry. */
+#define LEASE_TIMEOUT_NS RP_NS_PER_S
+#define ANNOUNCE_DELAY_NS (5 * RP_NS_PER_S)
+#define PATH_MEMBER_ADD "/etcdserverpb.Cluster/MemberAdd"
+#define PATH_STATUS "/etcdserverpb.Maintenance/Status"
+
+/** A unary call to a peer on behalf of the broker. */
+struct control_call {
+	struct control_peer *peer;
+	uint64_t token; /**< identifies the call to the broker */
+	bool deliver;	/**< true for DeliverOne, false for a replication call */
+};
+
+/* ---- calling ---- */
+
+/*
+ * Starts a unary call to a peer. The header x-peer marks the caller as a node. `timeout_ns` may be
+ * RP_NEVER.
+ */
+static void call_unary(struct control_peer *p, const char *path, const void *data, size_t length,
+	uint64_t timeout_ns, rp_grpc_unary_fn done, void *ctx)
+{
+	char node[24];
+	struct rp_grpc_header header = {"x-peer", node};
+	uint64_t deadline_ns =
+		timeout_ns == RP_NEVER ? RP_NEVER : rp_loop_now_ns(p->ctl->loop) + timeout_ns;
+
+	snprintf(node, sizeof(node), "%" PRIu64, p->ctl->config.self.node);
+	RP_ASSERT(rp_grpc_channel_unary(p->channel, path, &header, 1, deadline_ns, data, length,
+			  done, ctx) != NULL);
+}
+
+/* ---- announcing this node ---- */
+
+static bool is_loopback(const struct rp_conf_endpoint *e)
+{
+	return strcmp(e->host, "localhost") == 0 || strncmp(e->host, "127.", 4) == 0 ||
+	       strcmp(e->host, "::1") == 0;
+}
+
+/* Returns true if the peer can dial this node at `url`. */
+static bool is_usable_by(const struct control_peer *p, const char *url)
+{
+	struct rp_conf_endpoint own, peer;
+
+	return rp_conf_endpoint_parse(url, 2379, &own) == 0 && !own.is_unix &&
+	       !rp_conf_endpoint_is_wildcard(&own) &&
+	       rp_conf_endpoint_parse(p->address, 2379, &peer) == 0 &&
+	       (!is_loopback(&own) || is_loopback(&peer));
+}
+
+static void on_added(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct control_peer *p = ctx;
+
+	p->calls_open--;
+	if (code == RP_GRPC_OK)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "announced to %s", p->address);
+	else
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "%s refused to add this node as a member: %s",
+			p->address, message);
+}
+
+/* Announces this node with MemberAdd, unless the peer has dialed this node in the meantime. */
+static void on_announce(void *ctx)
+{
+	struct control_peer *p = ctx;
+	Etcdserverpb__MemberAddRequest q = ETCDSERVERPB__MEMBER_ADD_REQUEST__INIT;
+	const char *url = control_own_peer_url(p->ctl);
+	uint8_t packed[400];
+
+	if (p->state != CONTROL_PEER_CONNECTED || control_proof_has_node(p->ctl, p->node) ||
+		!is_usable_by(p, url))
+		return;
+	q.n_peerurls = 1;
+	q.peerurls = (char **)&url;
+	RP_ASSERT(etcdserverpb__member_add_request__get_packed_size(&q) <= sizeof(packed));
+	p->calls_open++;
+	call_unary(p, PATH_MEMBER_ADD, packed, etcdserverpb__member_add_request__pack(&q, packed),
+		CALL_TIMEOUT_NS, on_added, p);
+}
+
+static void announce_later(struct control_peer *p)
+{
+	rp_loop_timer_cancel(&p->announce_timer);
+	rp_loop_timer_setup(&p->announce_timer, on_announce, p);
+	rp_loop_timer_in(p->ctl->loop, &p->announce_timer, ANNOUNCE_DELAY_NS);
+}
+
+/* ---- the result of a dial ---- */
+
+/* Ends a dial or a connection, records the cause for the health check, and notifies the broker. */
+static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
+{
+	struct rp_control *ctl = p->ctl;
+	/*
+	 * Only a refused connection proves that the peer is not running. After any other error, the
+	 * peer may merely be busy.
+	 */
+	bool absent = strcmp(why, strerror(ECONNREFUSED)) == 0;
+
+	if (p->state == CONTROL_PEER_IDLE)
+		return;
+	if (p->state == CONTROL_PEER_CONNECTED)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost the connection to %s: %s", p->address,
+			why);
+	else
+		RP_LOG(RP_LOG_REPL, RP_LOG_DEBUG, "no connection to %s: %s", p->address, why);
+	p->dial_result = result;
+	snprintf(p->dial_error, sizeof(p->dial_error), "%s", why);
+	p->state = CONTROL_PEER_IDLE;
+	p->want_hangup = true;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+	rp_broker_peer_failed(ctl->broker, p->id, absent, control_now(ctl));
+	control_kick(ctl);
+}
+
+static void peer_failed(struct control_peer *p, const char *why)
+{
+	peer_end(p, CONTROL_DIAL_UNREACHABLE, why);
+}
+
+static void peer_rejected(struct control_peer *p, const char *why)
+{
+	peer_end(p, CONTROL_DIAL_REJECTED, why);
+}
+
+struct control_peer *control_peer_connected(struct rp_control *ctl, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node &&
+			ctl->peers.slots[i]->state == CONTROL_PEER_CONNECTED &&
+			ctl->peers.slots[i]->channel)
+			return ctl->peers.slots[i];
+	return NULL;
+}
+
+/*
+ * Returns true if the URL of one Raft member has led to another member. That happens while DNS
+ * still gives the former address of a restarted host, and another member has received that address.
+ */
+static bool is_misdirected(const struct control_peer *p)
+{
+	bool url_of_other = false, node_elsewhere = false;
+	struct rp_conf_endpoint dialed, listed;
+	struct rp_raft_server server;
+
+	if (!p->ctl->raft.kv || rp_conf_endpoint_parse(p->address, 2379, &dialed) != 0)
+		return false;
+	for (uint32_t i = 0; control_raft_server(p->ctl, i, &server); i++) {
+		bool same = rp_conf_member_endpoint(server.peer_urls, &listed) == 0 &&
+			    rp_conf_endpoint_equal(&listed, &dialed);
+
+		url_of_other |= same && server.id != p->node;
+		node_elsewhere |= !same && server.id == p->node;
+	}
+	return p->node == p->ctl->config.self.node || (url_of_other && node_elsewhere);
+}
+
+/*
+ * Reports a completed dial to the broker. The broker may refuse the peer; the broker then logs the
+ * reason once and dials less often.
+ */
+static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
+{
+	struct rp_control *ctl = p->ctl;
+	const struct control_peer *other = control_peer_connected(ctl, p->node);
+	char why[sizeof(p->dial_error)];
+	int rc;
+
+	if (is_misdirected(p)) {
+		/* The next dial resolves the name again. */
+		snprintf(why, sizeof(why), "the URL leads to node %.80s, which is another member",
+			RP_NODE_TEXT(p->node));
+		peer_failed(p, why);
+		return;
+	}
+	if (other && p->boot != 0 && other->boot != 0 && other->boot != p->boot) {
+		snprintf(why, sizeof(why), "it has the same node id as %.100s", other->address);
+		peer_rejected(p, why);
+		return;
+	}
+	p->state = CONTROL_PEER_CONNECTED;
+	rc = rp_broker_peer_connected(ctl->broker, p->id, p->node, cluster_uuid, control_now(ctl));
+	p->dial_result = rc == -EPERM ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_OK;
+	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
+		rc == -EPERM ? "the cluster UUIDs differ" : "");
+	if (rc == 0) {
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
+			RP_NODE_TEXT(p->node));
+		if (!ctl->raft.kv)
+			announce_later(p);
+	} else {
+		p->state = CONTROL_PEER_IDLE;
+		p->want_hangup = true;
+		rp_loop_task_post(ctl->loop, &ctl->peers.task);
+		if (rc == -EEXIST)
+			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+				"%s is node %s, which has another address already", p->address,
+				RP_NODE_TEXT(p->node));
+	}
+	control_kick(ctl);
+}
+
+/* ---- a dial ---- */
+
+static struct control_proof_input proof_input(struct control_peer *p)
+{
+	return (struct control_proof_input){
+		.cluster_uuid = p->ctl->config.cluster_uuid,
+		.client_node = p->ctl->config.self.node,
+		.server_node = p->node,
+		.client_nonce = p->nonce,
+		.server_nonce = p->peer_nonce,
+	};
+}
+
+static enum control_dial_result dial_result_of(enum rp_grpc_code code)
+{
+	return code == RP_GRPC_PERMISSION_DENIED ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_UNREACHABLE;
+}
+
+static void on_proof(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct control_peer *p = ctx;
+	const struct rp_control_config *c = &p->ctl->config;
+	struct control_proof_input in = proof_input(p);
+	struct rp_peer_prove_reply reply;
+	uint8_t mac[CONTROL_MAC_BYTES];
+
+	p->calls_open--;
+	if (p->state != CONTROL_PEER_PROOF)
+		return;
+	if (code != RP_GRPC_OK) {
+		peer_end(p, dial_result_of(code), message);
+		return;
+	}
+	/* A reload may have removed the secret during the exchange. */
+	if (!c->secret) {
+		peer_rejected(p, "only one of the two nodes has a secret");
+		return;
+	}
+	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_SERVER, mac);
+	if (rp_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
+		!reply.proved || reply.frame.length != CONTROL_MAC_BYTES ||
+		!control_proof_equal(reply.frame.data, mac)) {
+		peer_rejected(p, "the secret is wrong");
+		return;
+	}
+	peer_connected(p, p->ctl->config.cluster_uuid);
+}
+
+static void send_prove(
+	struct control_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
+{
+	struct rp_peer_prove prove = {
+		.node = p->ctl->config.self.node,
+		.cluster = {p->ctl->config.cluster_uuid, RP_UUID_BYTES},
+		.frame = {frame, frame_length},
+		.auth_required = p->ctl->conf->auth.required,
+	};
+	size_t length;
+	void *data = rp_peer_encode_prove(&prove, &length);
+
+	p->calls_open++;
+	call_unary(p, RP_PEER_PATH_PROVE, data, length, CALL_TIMEOUT_NS, done, p);
+	free(data);
+}
+
+static void on_hello(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct control_peer *p = ctx;
+	const struct rp_control_config *c = &p->ctl->config;
+	struct rp_peer_prove_reply reply;
+	struct control_proof_input in;
+	uint8_t mac[CONTROL_MAC_BYTES];
+
+	p->calls_open--;
+	if (p->state != CONTROL_PEER_HELLO)
+		return;
+	if (code != RP_GRPC_OK ||
+		rp_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0) {
+		peer_end(p, dial_result_of(code), message);
+		return;
+	}
+	p->boot = reply.boot;
+	if (p->node == c->self.node) {
+		/* In broadcast mode, the broker stops dialing an address of this very process. */
+		if (reply.boot == c->self.boot)
+			peer_connected(p, c->cluster_uuid);
+		else
+			peer_end(p, CONTROL_DIAL_OWN_ID, "it has the id of this node");
+		return;
+	}
+	if (reply.proved && !c->secret) {
+		peer_connected(p, p->ctl->config.cluster_uuid);
+		return;
+	}
+	if (reply.proved || !c->secret || reply.frame.length != CONTROL_NONCE_BYTES) {
+		peer_rejected(p, "only one of the two nodes has a secret");
+		return;
+	}
+	memcpy(p->peer_nonce, reply.frame.data, CONTROL_NONCE_BYTES);
+	in = proof_input(p);
+	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	p->state = CONTROL_PEER_PROOF;
+	send_prove(p, mac, sizeof(mac), on_proof);
+}
+
+static void on_status(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct control_peer *p = ctx;
+	struct rp_control *ctl = p->ctl;
+	uint64_t cluster_id;
+
+	p->calls_open--;
+	if (p->state != CONTROL_PEER_STATUS)
+		return;
+	if (code != RP_GRPC_OK ||
+		rp_peer_decode_status((struct rp_span){data, length}, &p->node, &cluster_id) != 0) {
+		peer_failed(p, message);
+		return;
+	}
+	if (cluster_id != ctl->cluster_id) {
+		static const uint8_t another[RP_UUID_BYTES];
+
+		p->node = p->node == ctl->config.self.node ? 0 : p->node;
+		p->boot = 0;
+		peer_connected(p, another);
+		return;
+	}
+	control_proof_nonce(p->nonce);
+	p->state = CONTROL_PEER_HELLO;
+	send_prove(p, p->nonce, sizeof(p->nonce), on_hello);
+}
+
+static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
+	const char *reason, void *ctx)
+{
+	struct control_peer *p = ctx;
+
+	if (state == RP_GRPC_CHANNEL_READY && p->state == CONTROL_PEER_CONNECTING) {
+		p->state = CONTROL_PEER_STATUS;
+		p->calls_open++;
+		call_unary(p, PATH_STATUS, "", 0, CALL_TIMEOUT_NS, on_status, p);
+	} else if (state == RP_GRPC_CHANNEL_LOST) {
+		peer_failed(p, reason);
+	}
+}
+
+static void dial_now(struct control_peer *p)
+{
+	struct rp_control *ctl = p->ctl;
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	struct rp_conf_endpoint e;
+	const char *refusal;
+	char address[280];
+
+	RP_ASSERT(!p->channel);
+	if (rp_conf_endpoint_parse(p->address, 2379, &e) != 0) {
+		p->state = CONTROL_PEER_CONNECTING;
+		peer_failed(p, "the URL is invalid");
+		return;
+	}
+	/* Check on every dial, because a reload can make a member's URL unacceptable. */
+	refusal = control_auth_dial_refusal(ctl, &e);
+	if (refusal) {
+		if (refusal != p->dial_refusal)
+			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "not dialing %s: %s", p->address,
+				refusal);
+		p->dial_refusal = refusal;
+		p->state = CONTROL_PEER_CONNECTING;
+		peer_failed(p, refusal);
+		return;
+	}
+	p->dial_refusal = NULL;
+	rp_conf_endpoint_format(&e, address, sizeof(address));
+	config.tls = e.tls ? ctl->tls.peer : NULL;
+	config.connect_timeout_ns = ctl->conf->election_timeout * RP_NS_PER_MS;
+	config.ping_interval_ns = ctl->conf->links.heartbeat_ms * RP_NS_PER_MS;
+	config.ping_timeout_ns = ctl->conf->links.dead_after_ms * RP_NS_PER_MS;
+	/* A sync response carries whole keys, so the limit must allow for the largest key. */
+	config.message_bytes_max = (64u << 20) + ctl->conf->max_request_bytes;
+	config.out_bytes_max = config.message_bytes_max;
+	config.on_state = on_channel;
+	config.ctx = p;
+	p->channel = rp_grpc_channel_new(ctl->loop, address, &config);
+	p->state = CONTROL_PEER_CONNECTING;
+	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
+		peer_failed(p, "the address cannot be dialed");
+}
+
+/*
+ * Carries out the requested dials and hangups. The work is deferred to this task because the broker
+ * makes the requests from inside its own calls, and must not be reentered.
+ */
+static void on_peer_task(void *ctx)
+{
+	struct rp_control *ctl = ctx;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct control_peer *p = ctl->peers.slots[i];
+
+		if (!p)
+			continue;
+		if (p->want_hangup) {
+			struct rp_grpc_channel *channel = p->channel;
+
+			p->want_hangup = false;
+			p->state = CONTROL_PEER_IDLE;
+			p->channel = NULL;
+			rp_loop_timer_cancel(&p->announce_timer);
+			rp_grpc_channel_destroy(channel);
+		}
+		if (p->want_dial && !p->channel) {
+			p->want_dial = false;
+			dial_now(p);
+		}
+	}
+}
+
+void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
+{
+	struct rp_control *ctl = ctx;
+	struct control_peer *p = ctl->peers.slots[peer];
+
+	if (!p) {
+		p = calloc(1, sizeof(*p));
+		RP_ASSERT(p != NULL);
+		p->ctl = ctl;
+		p->id = peer;
+		ctl->peers.slots[peer] = p;
+	}
+	/* The slot may have belonged to another peer. */
+	if (strcmp(p->address, address) != 0) {
+		p->dial_result = CONTROL_DIAL_UNREACHABLE;
+		p->dial_error[0] = '\0';
+	}
+	snprintf(p->address, sizeof(p->address), "%s", address);
+	control_zone_update(p, ctl->conf);
+	p->want_dial = true;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+}
+
+void control_peer_hangup(void *ctx, rp_repl_peer_id peer)
+{
+	struct rp_control *ctl = ctx;
+	struct control_peer *p = ctl->peers.slots[peer];
+
+	if (!p)
+		return;
+	/* Replication has given up on a dial or on a connection that has not failed by itself. */
+	if (p->state != CONTROL_PEER_IDLE) {
+		p->dial_result = CONTROL_DIAL_UNREACHABLE;
+		p->dial_error[0] = '\0';
+	}
+	p->want_hangup = true;
+	p->want_dial = false;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+}
+
+/* ---- calls to peers ---- */
+
+static void on_call_done(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct control_call *call = ctx;
+	struct rp_control *ctl = call->peer->ctl;
+	struct rp_span answer = {data, length};
+	bool failed = code != RP_GRPC_OK;
+
+	call->peer->calls_open--;
+	if (call->deliver)
+		rp_broker_fallback_result(ctl->broker, call->token, failed);
+	else
+		rp_broker_peer_result(ctl->broker, call->token, failed, answer, control_now(ctl));
+	free(call);
+	control_kick(ctl);
+}
+
+static int start_call(struct control_peer *p, const char *path, struct rp_span bytes,
+	uint64_t token, bool deliver)
+{
+	struct control_call *call;
+
+	if (!p || p->state != CONTROL_PEER_CONNECTED || !p->channel)
+		return -ENOTCONN;
+	call = calloc(1, sizeof(*call));
+	RP_ASSERT(call != NULL);
+	*call = (struct control_call){.peer = p, .token = token, .deliver = deliver};
+	p->calls_open++;
+	/* Replication hangs up when its calls make no progress, so a large key can take its time.
+	 */
+	call_unary(p, path, bytes.data, bytes.length, deliver ? CALL_TIMEOUT_NS : RP_NEVER,
+		on_call_done, call);
+	return 0;
+}
+
+int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+	uint64_t token)
+{
+	struct rp_control *ctl = ctx;
+
+	return start_call(ctl->peers.slots[peer],
+		kind == RP_REPL_APPLY ? RP_PEER_PATH_APPLY : RP_PEER_PATH_SYNC, bytes, token,
+		false);
+}
+
+uint64_t control_peer_progress_ns(void *ctx, rp_repl_peer_id peer)
+{
+	const struct rp_control *ctl = ctx;
+	const struct control_peer *p = ctl->peers.slots[peer];
+
+	return p && p->channel ? rp_grpc_channel_progress_ns(p->channel) : 0;
+}
+
+struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node)
+{
+	struct control_peer *p = control_peer_connected(ctx, node);
+
+	return p ? p->channel : NULL;
+}
+
+struct lease_call {
+	struct control_peer *peer;
+	rp_api_lease_fn done;
+	void *done_ctx;
+};
+
+static void on_lease_time(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct lease_call *call = ctx;
+	struct rp_api_lease_time t;
+
+	call->peer->calls_open--;
+	if (code != RP_GRPC_OK ||
+		rp_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
+		t = (struct rp_api_lease_time){.state = RP_API_LEASE_NO_RESPONSE};
+	call->done(call->done_ctx, &t);
+	control_kick(call->peer->ctl);
+	free(call);
+}
+
+void control_peer_lease_query(
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
+{
+	static const struct rp_api_lease_time nobody = {.state = RP_API_LEASE_NO_RESPONSE};
+	struct control_peer *p = control_peer_connected(ctx, node);
+	struct lease_call *call;
+	size_t length;
+	void *message;
+
+	if (!p) {
+		done(done_ctx, &nobody);
+		return;
+	}
+	call = malloc(sizeof(*call));
+	RP_ASSERT(call != NULL);
+	*call = (struct lease_call){.peer = p, .done = done, .done_ctx = done_ctx};
+	message = rp_peer_encode_lease_request(lease, renew, &length);
+	p->calls_open++;
+	call_unary(p, RP_PEER_PATH_LEASE, message, length, LEASE_TIMEOUT_NS, on_lease_time, call);
+	free(message);
+}
+
+struct definitions_call {
+	struct control_peer *peer;
+	void (*done)(void *ctx, enum rp_grpc_code code);
+	void *done_ctx;
+};
+
+static void on_definitions(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct definitions_call *call = ctx;
+
+	call->peer->calls_open--;
+	call->done(call->done_ctx, code);
+	free(call);
+}
+
+void control_peer_await_definitions(struct control_peer *p, int64_t revision, uint64_t timeout_ns,
+	void (*done)(void *ctx, enum rp_grpc_code code), void *done_ctx)
+{
+	struct definitions_call *call = malloc(sizeof(*call));
+	size_t length;
+	void *message = rp_peer_encode_definitions_request(revision, &length);
+
+	RP_ASSERT(call != NULL);
+	*call = (struct definitions_call){p, done, done_ctx};
+	p->calls_open++;
+	call_unary(p, RP_PEER_PATH_DEFINITIONS, message, length, timeout_ns, on_definitions, call);
+	free(message);
+}
+
+bool control_peer_offers_no_links(struct control_peer *p)
+{
+	struct rp_node_record r;
+
+	return rp_broker_node_get(p->ctl->broker, p->node, &r) && r.tcp_count == 0 &&
+	       r.ktcp.family == 0;
+}
+
+int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
+{
+	struct control_peer *p = control_peer_connected(ctx, node);
+	size_t length;
+	void *message;
+	int rc;
+
+	if (!p)
+		return -ENOTCONN;
+	message = rp_peer_encode_frame(frame, &length);
+	rc = start_call(
+		p, RP_PEER_PATH_DELIVER_ONE, (struct rp_span){message, length}, token, true);
+	free(message);
+	return rc;
+}
+
+/* ---- the component ---- */
+
+void control_peers_restart(struct rp_control *ctl)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i])
+			peer_failed(ctl->peers.slots[i], "a restart was requested");
+}
+
+static int peers_init(struct rp_control *ctl, struct control_error *error)
+{
+	rp_loop_task_setup(&ctl->peers.task, on_peer_task, ctl);
+	control_members_add_configured(ctl);
+	return 0;
+}
+
+static void peers_fini(struct rp_control *ctl)
+{
+	rp_loop_task_cancel(&ctl->peers.task);
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct control_peer *p = ctl->peers.slots[i];
+
+		if (!p)
+			continue;
+		p->state = CONTROL_PEER_IDLE;
+		rp_loop_timer_cancel(&p->announce_timer);
+		rp_grpc_channel_destroy(p->channel);
+		free(p);
+		ctl->peers.slots[i] = NULL;
+	}
+}
+
+const struct control_component control_peers_component = {
+	.name = "peers",
+	.init = peers_init,
+	.fini = peers_fini,
+};

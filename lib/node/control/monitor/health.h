@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Health conditions: faults that last, and that an operator has to fix.
+ *
+ * Once a second the control thread checks the ports, the peers and the memory. A fault that has
+ * lasted for health.grace_ms becomes an active condition. The log, `ringpostctl status`, /health,
+ * /readyz, the gRPC health service and the metric ringpost_health_condition all report the active
+ * conditions. To add a condition, add a row below, detect the fault in health.c, and add an alert
+ * to tools/grafana/alerts.yml. All functions run on the control thread.
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <node/control/core/component.h>
+
+struct rp_admin_condition;
+struct rp_api_status;
+struct rp_metrics;
+
+/*
+ * X(name, fails readiness, description). A condition that does not fail readiness makes the node
+ * degraded. Anyone can read the description, so the description names no address.
+ */
+/* clang-format off */
+#define CONTROL_CONDITIONS(X) \
+	X(duplicate_node_id, true,  "another running node has the id of this node") \
+	X(isolated,          true,  "this node is cut off from all of its peers") \
+	X(no_leader,         true,  "this member knows no Raft leader") \
+	X(disk_full,         false, "the disk of data_dir is full") \
+	X(slow_disk,         false, "writes to data_dir are slow") \
+	X(disk_failed,       false, "the files of the durable queues cannot be written or read") \
+	X(data_damaged,      false, "this node has found damage in the files of its durable queues") \
+	X(few_copies,        false, "a durable queue has fewer copies than its policy asks for") \
+	X(queue_offline,     false, "a durable queue has no copy that may take over") \
+	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
+	X(peer_unreachable,  false, "a peer is unreachable") \
+	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
+	X(path_degraded,     false, "one of several paths to a peer is down or loses packets") \
+	X(link_flapping,     false, "the link to a peer fails repeatedly") \
+	X(mtu_black_hole,    false, "the path to a peer drops full-sized packets") \
+	X(port_down,         false, "the link of a port is down") \
+	X(duplicate_address, false, "another host uses an IP address of a port") \
+	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s") \
+	X(memory_low,        false, "the message memory is nearly full")
+/* clang-format on */
+
+enum control_condition_kind {
+#define X(name, fails, description) CONTROL_CONDITION_##name,
+	CONTROL_CONDITIONS(X)
+#undef X
+		CONTROL_CONDITION_COUNT
+};
+
+/** Checks the ports, the peers and the memory, and logs what has changed. Call this function once a
+ * second. */
+void control_health_check(struct rp_control *ctl);
+
+/** Returns the memory that the queues of all shards used at the last check. */
+uint64_t control_health_queue_bytes(const struct rp_control *ctl);
+
+/**
+ * Updates the gRPC health service. Call this function when the node becomes ready, drains or stops.
+ */
+void control_health_publish(struct rp_control *ctl);
+
+/**
+ * Iterates over the active conditions.
+ *
+ * @param cursor 0 before the first call.
+ * @param out Receives a condition, whose strings are valid until the next check.
+ * @return False after the last condition.
+ */
+bool control_health_next(
+	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out);
+/** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
+const char *control_health_state(const struct rp_control *ctl);
+/** Adds the active kinds of conditions to `status`. The entries are valid until the next check. */
+void control_health_status(const struct rp_control *ctl, struct rp_api_status *status);
+/** Adds one sample of ringpost_health_condition for each kind of condition. */
+void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m);
+
+/** Allocates the state, and updates the gRPC health service when a drain starts or is cancelled. */
+extern const struct control_component control_health_component;

@@ -1,0 +1,359 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Runs the Raft member on the event loop, and connects the member to its disk; see raft.h. */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <sys/epoll.h>
+#include <sys/random.h>
+
+#include <base/util/alloc.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <node/control/security/auth.h>
+#include <node/control/monitor/health.h>
+
+#include "raft_priv.h"
+
+/* A write to the log that takes this long makes the disk count as slow for SLOW_FOR_NS. */
+#define SLOW_WRITE_NS (500 * RP_NS_PER_MS)
+#define SLOW_FOR_NS (30 * RP_NS_PER_S)
+/* As in etcd, streams that require a leader end after this many election timeouts without one. */
+#define LEADERLESS_ELECTIONS 3
+/* The work for watchers that have fallen behind, in versions per run. */
+#define STEP_BUDGET 4096
+
+/* ---- the disk ---- */
+
+static void on_write(void *ctx, const struct rp_raft_write *w)
+{
+	struct control_raft_host *h = ctx;
+
+	h->write_ns = rp_loop_now_ns(h->ctl->loop);
+	rp_storage_write(h->data->storage, w);
+}
+
+static void on_snapshot_save(void *ctx, const struct rp_raft_snapshot *s)
+{
+	rp_storage_snapshot_save(((struct control_raft_host *)ctx)->data->storage, s);
+}
+
+static bool on_snapshot_read(void *ctx, uint64_t offset, void *out, size_t length)
+{
+	struct control_raft_host *h = ctx;
+
+	return rp_storage_snapshot_read(h->data->storage, offset, out, length);
+}
+
+static void duration_note(struct control_raft_host *h, uint64_t duration_ns, uint64_t now_ns)
+{
+	if (duration_ns >= SLOW_WRITE_NS) {
+		h->ctl->raft.slow_ns = RP_MAX(h->ctl->raft.slow_ns, duration_ns);
+		h->slow_until_ns = now_ns + SLOW_FOR_NS;
+	} else if (now_ns >= h->slow_until_ns) {
+		h->ctl->raft.slow_ns = 0;
+	}
+}
+
+static void failure_log(struct control_raft_host *h, const char *what, int status)
+{
+	RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "raft: cannot write the %s in data_dir %s: %s", what,
+		h->ctl->conf->data_dir,
+		status == -ESTALE ? "the file has been truncated or deleted" : strerror(-status));
+}
+
+static void on_disk(void *ctx, uint32_t events)
+{
+	struct control_raft_host *h = ctx;
+	uint64_t now_ns = rp_loop_now_ns(h->ctl->loop);
+	struct rp_storage_result log, snapshot;
+	unsigned bucket = 0;
+
+	rp_storage_poll(h->data->storage, &log, &snapshot);
+	if (log.done) {
+		while (bucket < RAFT_WRITE_BUCKETS && log.duration_ns > RP_NS_PER_MS << bucket)
+			bucket++;
+		h->writes[bucket]++;
+		h->write_sum_ns += log.duration_ns;
+		h->log_bytes = log.bytes;
+		h->write_ns = 0;
+		duration_note(h, log.duration_ns, now_ns);
+		if (log.status != 0 && (log.status != -ENOSPC || !h->disk_full))
+			failure_log(h, "log", log.status);
+		else if (log.status == 0 && h->disk_full)
+			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the disk has space again");
+		if (h->disk_full != (log.status == -ENOSPC)) {
+			h->disk_full = !h->disk_full;
+			rp_broker_set_log_full(h->ctl->broker, h->disk_full, control_now(h->ctl));
+			control_kick(h->ctl);
+		}
+		rp_raft_written(h->raft, log.status, now_ns);
+	}
+	if (snapshot.done && snapshot.status != 0 &&
+		(snapshot.status != -ENOSPC || !h->ctl->raft.snapshot_failed))
+		failure_log(h, "snapshot", snapshot.status);
+	if (snapshot.done) {
+		h->ctl->raft.snapshot_failed = snapshot.status != 0;
+		rp_raft_snapshot_saved(h->raft, snapshot.status, snapshot.bytes, now_ns);
+	}
+	raft_kick(h);
+}
+
+/* ---- running ---- */
+
+static void leader_follow(struct control_raft_host *h, uint64_t now_ns)
+{
+	const struct rp_raft_status *s = h->ctl->raft.status;
+
+	if (s->leader != 0 && (s->leader != h->leader || s->term != h->term))
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: node %s is the leader in term %" PRIu64,
+			RP_NODE_TEXT(s->leader), s->term);
+	else if (s->leader == 0 && h->leader != 0)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: no leader is known");
+	h->leader = s->leader;
+	h->term = s->term;
+	rp_api_set_term(h->ctl->api, RP_MAX(s->term, 1u));
+	if (s->leader != 0) {
+		h->leader_ns = now_ns;
+		h->loss_seen = false;
+	} else if (!h->loss_seen && now_ns - h->leader_ns > LEADERLESS_ELECTIONS *
+								    h->ctl->conf->election_timeout *
+								    RP_NS_PER_MS) {
+		h->leader_lost = h->loss_seen = true;
+		control_kick(h->ctl);
+	}
+}
+
+static void end_handle(struct control_raft_host *h, enum rp_raft_end end)
+{
+	static const char *const texts[] = {
+		[RP_RAFT_END_REMOVED] =
+			"this member has been removed from the cluster; delete data_dir before adding the node again",
+		[RP_RAFT_END_DISK_LOST] =
+			"the cluster knows this member with another data_dir, so the member has lost its votes and its log; remove the member, delete data_dir, and add the member again",
+		[RP_RAFT_END_IO] =
+			"the disk of data_dir has failed; repair the disk, or replace this member",
+		[RP_RAFT_END_DIVERGED] =
+			"the log of this member cannot be applied; run the same version on all members, or replace this member",
+		[RP_RAFT_END_OLD_COPY] =
+			"data_dir lacks log entries that this member has acknowledged, so the directory is an old copy or the disk has lost writes; remove the member, delete data_dir, and add the member again",
+	};
+
+	if (end == RP_RAFT_END_NONE || h->ended)
+		return;
+	h->ended = true;
+	RP_LOG(RP_LOG_REPL, end == RP_RAFT_END_REMOVED ? RP_LOG_WARNING : RP_LOG_CRIT, "raft: %s",
+		texts[end]);
+	h->ctl->raft.exit_status = end == RP_RAFT_END_REMOVED ? RP_EXIT_OK : RP_EXIT_SERVE;
+	if (h->ctl->stop.state == CONTROL_STOP_NONE)
+		rp_control_request_stop(h->ctl);
+}
+
+static void on_handed_over(void *ctx, const struct rp_raft_result *result)
+{
+	((struct control_raft_host *)ctx)->ctl->raft.handing_over = false;
+}
+
+static void on_run(void *ctx)
+{
+	struct control_raft_host *h = ctx;
+	struct rp_control *ctl = h->ctl;
+	struct rp_repl_now now = control_now(ctl);
+	bool was_ready = ctl->raft.ready;
+	uint64_t next_ns;
+
+	/* A leader that stops spares the cluster an election timeout. */
+	if (ctl->raft.handing_over && !h->stop_seen) {
+		h->stop_seen = true;
+		rp_raft_move_leader(h->raft, 0, on_handed_over, h);
+	}
+	next_ns = rp_raft_run(h->raft, now.ns, now.wall_us);
+	if (rp_kv_step_wanted(ctl->raft.kv) && rp_kv_step(ctl->raft.kv, STEP_BUDGET))
+		next_ns = now.ns;
+	rp_loop_timer_at(ctl->loop, &h->timer, next_ns);
+	duration_note(h, h->write_ns ? now.ns - h->write_ns : 0, now.ns);
+	leader_follow(h, now.ns);
+	if (ctl->raft.status->ready && !ctl->raft.ready) {
+		ctl->raft.ready = true;
+		if (ctl->raft.status->voters == 2)
+			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+				"raft: a cluster of two voters stops if either fails; add a third member");
+		if (ctl->raft.serving) {
+			control_durable_update(ctl);
+			control_auth_review(ctl);
+			control_on_store_ready(ctl);
+			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
+		}
+	}
+	if (!ctl->raft.serving && (ctl->raft.ready || ctl->raft.status->restored)) {
+		ctl->raft.serving = true;
+		control_durable_update(ctl);
+		control_auth_review(ctl);
+		control_on_store_ready(ctl);
+	}
+	if (ctl->raft.ready && !was_ready)
+		control_safety_update(ctl);
+	end_handle(h, ctl->raft.status->end);
+}
+
+/* ---- the component ---- */
+
+static struct rp_raft_settings settings_of(const struct rp_conf *c)
+{
+	struct rp_raft_settings s = {c->quota_backend_bytes, c->kv.auto_compaction_s * RP_NS_PER_S};
+
+	snprintf(s.name, sizeof(s.name), "%s", c->name);
+	return s;
+}
+
+static struct rp_raft *member_create(struct control_raft_host *h, const char **why)
+{
+	static const struct rp_raft_ops ops = {
+		raft_transport_send, on_write, on_snapshot_save, on_snapshot_read};
+	const struct rp_conf *c = h->ctl->conf;
+	struct rp_control_data *d = h->data;
+	struct rp_raft_config config = {.node = h->ctl->config.self.node,
+		.disk = rp_storage_identity(d->storage)->disk,
+		.election_ms = c->election_timeout,
+		.heartbeat_ms = c->heartbeat_interval,
+		.snapshot_entries = c->snapshot_count,
+		.peer_urls = d->members.at[d->members.own].urls,
+		.client_urls = h->ctl->config.self.client_url,
+		.settings = settings_of(c),
+		.founders = d->founders,
+		.founder_count = d->founder_count,
+		.import = rp_raft_buffer_span(&d->import),
+		.force_new_cluster = c->force_new_cluster,
+		.hash_key = rp_hash_key_random(),
+		.ops = &ops,
+		.ctx = h};
+
+	RP_ASSERT(getrandom(&config.seed, sizeof(config.seed), 0) == sizeof(config.seed));
+	if (c->force_new_cluster)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: force_new_cluster removes all other members; remove the option before the next start");
+	return rp_raft_create(&config, &d->stored, rp_loop_now_ns(h->ctl->loop), why);
+}
+
+static void member_reload(struct rp_control *ctl, const struct rp_conf *next)
+{
+	struct rp_raft_settings settings = settings_of(next);
+
+	if (!ctl->raft.host)
+		return;
+	rp_raft_configure(ctl->raft.host->raft, &settings);
+	/* The quota comes from the log. The limit of operations is checked before a proposal. */
+	rp_kv_set_limits(ctl->raft.kv, rp_kv_quota_bytes(ctl->raft.kv), next->max_txn_ops);
+}
+
+static int member_init(struct rp_control *ctl, struct control_error *error)
+{
+	char text[RP_STORAGE_ERROR_BYTES];
+	struct control_raft_host *h;
+	const char *why;
+	int status;
+
+	if (!ctl->config.data)
+		return 0;
+	h = ctl->raft.host = rp_zalloc(sizeof(*h));
+	h->ctl = ctl;
+	h->data = ctl->config.data;
+	rp_list_init(&h->streams);
+	rp_list_init(&h->joins);
+	rp_list_init(&h->requests);
+	rp_loop_task_setup(&ctl->raft.task, on_run, h);
+	rp_loop_timer_setup(&h->timer, on_run, h);
+	rp_loop_fd_setup(&h->disk_watch, on_disk, h);
+	h->raft = member_create(h, &why);
+	rp_raft_buffer_free(&h->data->import);
+	if (!h->raft) {
+		rp_storage_damage_text(h->data->storage, why, text);
+		snprintf(error->text, error->size, "%s", text);
+		return -EUCLEAN;
+	}
+	if (h->data->members.count > 1 &&
+		rp_storage_identity(h->data->storage)->origin == RP_STORAGE_FOUNDED &&
+		rp_raft_was_always_alone(h->raft)) {
+		snprintf(error->text, error->size,
+			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
+			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
+			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
+			ctl->conf->data_dir);
+		return -EINVAL;
+	}
+	ctl->raft.kv = rp_raft_machine(h->raft)->kv;
+	ctl->raft.status = rp_raft_status(h->raft);
+	member_reload(ctl, ctl->conf);
+	if (ctl->config.has_cluster && !ctl->config.secret)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+			"raft: without links.secret_file, whoever reaches listen_peer_urls can act as a member");
+	if ((status = rp_storage_start(h->data->storage)) != 0)
+		return status;
+	raft_kick(h);
+	return rp_loop_fd_add(ctl->loop, &h->disk_watch, rp_storage_fd(h->data->storage), EPOLLIN);
+}
+
+static void member_fini(struct rp_control *ctl)
+{
+	struct control_raft_host *h = ctl->raft.host;
+
+	if (!h)
+		return;
+	rp_loop_task_cancel(&ctl->raft.task);
+	rp_loop_timer_cancel(&h->timer);
+	rp_loop_fd_remove(&h->disk_watch);
+	raft_transport_free(h);
+	/* The threads of the storage read the member's memory, so they end first. */
+	rp_storage_close(h->data->storage);
+	h->data->storage = NULL;
+	rp_raft_destroy(h->raft);
+	free(h);
+	ctl->raft = (struct control_raft){0};
+}
+
+const struct control_component control_raft_component = {
+	.name = "raft",
+	.init = member_init,
+	.reload = member_reload,
+	.fini = member_fini,
+};
+
+/* ---- status and metrics ---- */
+
+bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
+{
+	return ctl->raft.host && rp_raft_server_get(ctl->raft.host->raft, i, out);
+}
+
+void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
+{
+	const struct rp_raft_status *s = ctl->raft.status;
+	struct control_raft_host *h = ctl->raft.host;
+	struct rp_metric_histogram writes = {RAFT_WRITE_BUCKETS + 1};
+	struct rp_raft_server server;
+	char labels[64];
+
+	if (!h)
+		return;
+#define X(field, text) rp_metrics_add(m, RP_METRIC_raft_##field, "", s->field);
+	RP_RAFT_COUNTERS(X)
+#undef X
+	rp_metrics_add(m, RP_METRIC_raft_term, "", s->term);
+	rp_metrics_add(m, RP_METRIC_raft_voters, "", s->voters);
+	rp_metrics_add(m, RP_METRIC_raft_log_bytes, "", h->log_bytes);
+	rp_metrics_add(m, RP_METRIC_raft_disk_free, "", rp_storage_free_bytes(h->data->storage));
+	for (uint32_t i = 0;
+		s->leader == ctl->config.self.node && rp_raft_server_get(h->raft, i, &server);
+		i++) {
+		snprintf(labels, sizeof(labels), "member=\"%" RP_PRI_NODE "\"", server.id);
+		rp_metrics_add(m, RP_METRIC_raft_lag, labels, server.lag);
+	}
+	writes.sum = h->write_sum_ns;
+	_Static_assert(RAFT_WRITE_BUCKETS < RP_METRIC_BUCKETS_MAX, "the buckets fit");
+	for (unsigned i = 0; i <= RAFT_WRITE_BUCKETS; i++) {
+		writes.bounds[i] = RP_NS_PER_MS << i;
+		writes.counts[i] = h->writes[i];
+	}
+	rp_metrics_add_histogram(m, RP_METRIC_raft_write_duration, "", &writes);
+}

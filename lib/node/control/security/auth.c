@@ -1,0 +1,140 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements the authentication rules that auth.h describes. */
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/security/auth.h>
+#include <node/control/security/secrets.h>
+
+#define PASSWORD_OPTION "auth.root_password_file"
+
+/* ---- administrators from before auth.required ---- */
+
+/* Names the empty file whose presence says that the node has warned about its administrators. */
+static const char *warned_path(const struct rp_control *ctl, char path[PATH_MAX])
+{
+	snprintf(path, PATH_MAX, "%s/auth-required", ctl->conf->data_dir);
+	return path;
+}
+
+void control_auth_review(struct rp_control *ctl)
+{
+	char path[PATH_MAX];
+	int fd;
+
+	if (!ctl->conf->auth.required || access(warned_path(ctl, path), F_OK) == 0)
+		return;
+	rp_auth_warn_about_administrators(rp_api_auth(ctl->api));
+	/*
+	 * Without the file, the warnings are repeated. A member that is behind may lack some users.
+	 */
+	if (ctl->raft.ready &&
+		(fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600)) >= 0)
+		close(fd);
+}
+
+/* ---- root's password ---- */
+
+static int auth_init(struct rp_control *ctl, struct control_error *error)
+{
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], why[300] = "the password cannot be hashed";
+	char path[PATH_MAX];
+	int rc;
+
+	if (!ctl->conf->auth.required) {
+		if (ctl->conf->data_dir[0] != '\0')
+			unlink(warned_path(ctl, path));
+		return 0;
+	}
+	rc = rp_conf_password_read(ctl->conf->auth.root_password_file, password, why, sizeof(why));
+	if (rc == 0)
+		rc = rp_auth_enforce(rp_api_auth(ctl->api), password);
+	explicit_bzero(password, sizeof(password));
+	if (rc < 0) {
+		snprintf(error->text, error->size, PASSWORD_OPTION ": %s", why);
+		return rc;
+	}
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: auth is on, because auth.required is set");
+	return 0;
+}
+
+int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct rp_conf_report *report)
+{
+	char why[300];
+
+	password[0] = '\0';
+	if (!c->auth.required ||
+		rp_conf_password_read(c->auth.root_password_file, password, why, sizeof(why)) == 0)
+		return 0;
+	rp_conf_report_error(report, PASSWORD_OPTION, why);
+	return -EINVAL;
+}
+
+void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
+	struct rp_conf_changes *changes)
+{
+	int rc = password[0] != '\0' ? rp_auth_enforce(rp_api_auth(ctl->api), password) : 0;
+
+	if (rc < 0)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+			"auth: root keeps its password, because the new one cannot be hashed; reload again");
+	if (rc <= 0)
+		return;
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO,
+		"auth: a reload changed the password of the user \"root\"");
+	control_secrets_note_change(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
+		next->auth.root_password_file);
+}
+
+/* ---- peers ---- */
+
+/*
+ * Refuses all peers if authentication was enabled at run time only. A peer without authentication
+ * would replicate any user that an attacker adds there.
+ */
+static const char *standalone_refusal(const struct rp_control *ctl)
+{
+	if (!rp_auth_is_enabled(rp_api_auth(ctl->api)) || ctl->conf->auth.required)
+		return NULL;
+	/* Raft replicates the setting, so only strangers must be kept out. */
+	if (ctl->raft.kv)
+		return ctl->config.secret
+			       ? NULL
+			       : "ringpost: with auth on, members must authenticate each other; set links.secret_file on every node";
+	return "ringpost: a node whose auth was enabled at run time cannot have peers; set "
+	       "auth.required and auth.root_password_file on every node";
+}
+
+const char *control_auth_dial_refusal(
+	const struct rp_control *ctl, const struct rp_conf_endpoint *peer)
+{
+	const char *refusal = standalone_refusal(ctl);
+
+	return refusal ? refusal : rp_conf_peer_fault(ctl->conf, peer);
+}
+
+const char *control_auth_prove_refusal(
+	const struct rp_control *ctl, const struct rp_peer_prove *prove)
+{
+	if (prove->auth_required != ctl->conf->auth.required)
+		return "ringpost: auth.required differs between the two nodes; set it alike on every node";
+	if (ctl->raft.kv && !prove->peer_port)
+		return "ringpost: with data_dir, members must connect to listen_peer_urls; use this node's peer URL";
+	if (ctl->conf->links.tls && !prove->tls)
+		return "ringpost: links.tls is on, so peers must connect with TLS; use this node's https URL";
+	return standalone_refusal(ctl);
+}
+
+const struct control_component control_auth_component = {
+	.name = "auth",
+	.init = auth_init,
+};

@@ -1,0 +1,278 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Computes the MACs of the Prove method and implements the method's server side; see proof.h. */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+#include <mbedtls/md.h>
+
+#include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <node/control/control_priv.h>
+#include <node/control/security/auth.h>
+
+/** An exchange that has completed its first step on one connection. */
+struct control_proof {
+	struct rp_hmap_node by_connection;
+	uint64_t node;
+	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
+};
+
+void control_proof_nonce(uint8_t nonce[CONTROL_NONCE_BYTES])
+{
+	uint8_t *out = nonce;
+	size_t length = CONTROL_NONCE_BYTES;
+
+	while (length > 0) {
+		ssize_t n = getrandom(out, length, 0);
+
+		if (n > 0) {
+			out += n;
+			length -= (size_t)n;
+		}
+	}
+}
+
+void control_proof_mac(const void *secret, size_t secret_length,
+	const struct control_proof_input *in, enum control_proof_sender sender,
+	uint8_t mac[CONTROL_MAC_BYTES])
+{
+	static const char tag[] = "ringpost prove 1";
+	uint8_t text[sizeof(tag) + 1 + RP_UUID_BYTES + 16 + 2 * CONTROL_NONCE_BYTES];
+	struct rp_writer w = rp_writer_of(text, sizeof(text));
+
+	rp_write_bytes(&w, tag, sizeof(tag));
+	rp_write_u8(&w, (uint8_t)sender);
+	rp_write_bytes(&w, in->cluster_uuid, RP_UUID_BYTES);
+	rp_write_be64(&w, in->client_node);
+	rp_write_be64(&w, in->server_node);
+	rp_write_bytes(&w, in->client_nonce, CONTROL_NONCE_BYTES);
+	rp_write_bytes(&w, in->server_nonce, CONTROL_NONCE_BYTES);
+	RP_ASSERT(!w.bad && w.pos == w.end);
+	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret,
+			  secret_length, text, sizeof(text), mac) == 0);
+}
+
+bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES])
+{
+	volatile uint8_t differ = 0;
+
+	for (unsigned i = 0; i < CONTROL_MAC_BYTES; i++)
+		differ = differ | (a[i] ^ b[i]);
+	return differ == 0;
+}
+
+/* ---- the server side ---- */
+
+bool control_proof_has_node(const struct rp_control *ctl, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->proofs.nodes[i] == node)
+			return true;
+	return false;
+}
+
+static void remember_node(struct rp_control *ctl, uint64_t node)
+{
+	if (!control_proof_has_node(ctl, node))
+		ctl->proofs.nodes[ctl->proofs.node_count++ % RP_PEERS_MAX] = node;
+}
+
+static struct control_proof *proof_find(struct rp_control *ctl, uint64_t connection)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&ctl->proofs.pending, connection);
+
+	return n ? RP_CONTAINER_OF(n, struct control_proof, by_connection) : NULL;
+}
+
+static void proof_free(struct rp_control *ctl, struct control_proof *f)
+{
+	rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
+	free(f);
+}
+
+/* Handles the first step: stores the client's nonce, and responds with a new nonce. */
+static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connection,
+	const struct rp_peer_prove *prove)
+{
+	struct rp_peer_prove_reply reply = {
+		.node = ctl->config.self.node, .boot = ctl->config.self.boot};
+	struct control_proof *f = proof_find(ctl, connection);
+
+	if (!f) {
+		f = calloc(1, sizeof(*f));
+		RP_ASSERT(f != NULL);
+		rp_hmap_insert(&ctl->proofs.pending, &f->by_connection, connection);
+	}
+	f->node = prove->node;
+	memcpy(f->peer_nonce, prove->frame.data, CONTROL_NONCE_BYTES);
+	control_proof_nonce(f->nonce);
+	reply.frame = (struct rp_span){f->nonce, sizeof(f->nonce)};
+	rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
+}
+
+/*
+ * Returns true if the client's MAC matches `secret`, and then computes the server's MAC into
+ * `answer`.
+ */
+static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
+	const struct rp_peer_prove *prove, const void *secret, size_t secret_length,
+	uint8_t answer[CONTROL_MAC_BYTES])
+{
+	struct control_proof_input in = {
+		.cluster_uuid = ctl->config.cluster_uuid,
+		.client_node = f->node,
+		.server_node = ctl->config.self.node,
+		.client_nonce = f->peer_nonce,
+		.server_nonce = f->nonce,
+	};
+	uint8_t mac[CONTROL_MAC_BYTES];
+
+	if (!secret)
+		return false;
+	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	if (!control_proof_equal(mac, prove->frame.data))
+		return false;
+	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_SERVER, answer);
+	return true;
+}
+
+/*
+ * Handles the second step: accepts a MAC made with the current or the previous secret. Each pair of
+ * nonces allows one attempt.
+ */
+static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connection,
+	const struct rp_peer_prove *prove)
+{
+	const struct rp_control_config *c = &ctl->config;
+	struct control_proof *f = proof_find(ctl, connection);
+	struct rp_peer_prove_reply reply = {.node = c->self.node, .proved = true};
+	uint8_t answer[CONTROL_MAC_BYTES];
+	uint64_t node = prove->node;
+
+	if (!f || f->node != node ||
+		(!prove_check(ctl, f, prove, c->secret, c->secret_length, answer) &&
+			!prove_check(ctl, f, prove, c->secret_previous, c->secret_previous_length,
+				answer))) {
+		if (rp_log_limit_allow(&ctl->proofs.failure_log, RP_LOG_REPL,
+			    "wrong proofs of the secret", rp_loop_now_ns(ctl->loop)))
+			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+				"a caller at %s that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
+				prove->address, RP_NODE_TEXT(node));
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+			"ringpost: the secret is wrong");
+	} else {
+		reply.frame = (struct rp_span){answer, sizeof(answer)};
+		remember_node(ctl, node);
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, node, &reply);
+	}
+	if (f)
+		proof_free(ctl, f);
+}
+
+/*
+ * Returns true if `address` is the host of a member. Without a secret, this is the only check of a
+ * caller.
+ */
+static bool is_peer_address(struct rp_control *ctl, const char *address)
+{
+	struct rp_conf_endpoint caller, peer;
+
+	if (rp_conf_endpoint_parse(address, 1, &caller) != 0)
+		return false;
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) ||
+			rp_conf_endpoint_parse(info.address, 1, &peer) != 0)
+			continue;
+		peer.port = caller.port; /* the caller's source port is arbitrary */
+		if (rp_conf_endpoint_equal(&peer, &caller))
+			return true;
+	}
+	return false;
+}
+
+void control_proof_on_prove(
+	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove)
+{
+	struct rp_control *ctl = ctx;
+	struct rp_peer_prove_reply reply = {
+		.node = ctl->config.self.node, .boot = ctl->config.self.boot, .proved = true};
+	struct control_proof *f = proof_find(ctl, connection);
+	const char *refusal = control_auth_prove_refusal(ctl, prove);
+
+	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
+		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+			"ringpost: the caller belongs to another cluster");
+		return;
+	}
+	if (prove->node == ctl->config.self.node) {
+		/*
+		 * The incarnation in the reply tells the caller whether it has dialed itself or a
+		 * duplicate.
+		 */
+		reply.proved = false;
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
+		return;
+	}
+	if (prove->node == 0 || prove->frame.length != CONTROL_NONCE_BYTES) {
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: the Prove request is malformed");
+		return;
+	}
+	if (refusal) {
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED, refusal);
+	} else if (!ctl->config.secret && (ctl->raft.kv || is_peer_address(ctl, prove->address))) {
+		remember_node(ctl, prove->node);
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, prove->node, &reply);
+	} else if (!ctl->config.secret) {
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+			"ringpost: without links.secret_file only configured peer addresses are trusted, and the caller's address is not one of them");
+	} else if (!f) {
+		prove_hello(ctl, token, connection, prove);
+	} else {
+		prove_proof(ctl, token, connection, prove);
+	}
+}
+
+void control_proof_on_closed(void *ctx, uint64_t connection)
+{
+	struct rp_control *ctl = ctx;
+	struct control_proof *f = proof_find(ctl, connection);
+
+	if (f)
+		proof_free(ctl, f);
+}
+
+static int proof_init(struct rp_control *ctl, struct control_error *error)
+{
+	ctl->proofs.pending = control_map_new();
+	return 0;
+}
+
+static void proof_fini(struct rp_control *ctl)
+{
+	for (size_t i = 0; ctl->proofs.pending.chains && i < 1u << CONTROL_PENDING_BITS; i++)
+		while (ctl->proofs.pending.chains[i]) {
+			struct control_proof *f = RP_CONTAINER_OF(
+				ctl->proofs.pending.chains[i], struct control_proof, by_connection);
+
+			rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
+			free(f);
+		}
+	free(ctl->proofs.pending.chains);
+}
+
+const struct control_component control_proof_component = {
+	.name = "proof",
+	.init = proof_init,
+	.fini = proof_fini,
+};

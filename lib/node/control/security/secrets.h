@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The cluster secret, with which nodes authenticate each other.
+ *
+ * The control thread uses the secret on gRPC connections, and the shards use the secret on links.
+ * During a rotation a node also accepts the previous secret. A reload reads both files again.
+ * Connections that are already authenticated stay open. All functions run on the control thread.
+ */
+
+#include <node/conf/conf.h>
+#include <node/ring/message.h>
+#include <node/control/core/component.h>
+
+/**
+ * Reads links.secret_file and links.previous_secret_file. An option that is not set gives length 0.
+ *
+ * @return 0, or -EINVAL with an error in `report`.
+ */
+int control_secrets_load(
+	const struct rp_conf *conf, struct rp_ring_secrets *secrets, struct rp_conf_report *report);
+
+/**
+ * Puts loaded secrets into force on the control thread and on the shards.
+ *
+ * @param next The configuration that is being reloaded.
+ * @param changes Receives an entry for each file whose contents have changed.
+ * @return 0, or -ENOBUFS if there is no buffer to notify the shards; nothing has changed then.
+ */
+int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
+	const struct rp_ring_secrets *secrets, struct rp_conf_changes *changes);
+
+/**
+ * Records that the file named by an option has new contents. Does nothing if the path has changed,
+ * because `changes` then lists the option already.
+ */
+void control_secrets_note_change(struct rp_conf_changes *changes, const char *option,
+	const char *old_path, const char *new_path);
+
+/** Copies the secrets at startup and erases them at shutdown. */
+extern const struct control_component control_secrets_component;

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The TLS certificates of the client listeners, the connections to peers, and the links.
+ *
+ * The node loads the certificates again on a reload, and whenever one of the files changes. New
+ * connections use the new certificates, and open connections keep the old ones. An open
+ * connection is closed if the other end's certificate has been revoked. All functions run
+ * on the control thread.
+ */
+
+#include <base/tls/tls.h>
+#include <node/control/control.h>
+#include <node/control/core/component.h>
+
+/** One loaded set of certificates, keys and certificate authorities. */
+struct control_tls {
+	struct rp_tls_config *server; /**< for client listeners; NULL if none of them uses TLS */
+	struct rp_tls_config *peer_server; /**< for listen_peer_urls; NULL unless a URL is https */
+	struct rp_tls_config *peer; /**< for dialing peers; NULL without a CA file for peers */
+	struct rp_control_link_tls
+		links;	/**< for the shards; empty once the shards own the references */
+	uint64_t stamp; /**< a hash of the files' metadata, to detect changes */
+};
+
+/**
+ * Loads the certificates that the node presents to clients.
+ *
+ * @param library rp_tls_openssl for a shard, or rp_tls_mbedtls for the control thread.
+ * @return A configuration that the caller releases, or NULL with a message in `error`.
+ */
+struct rp_tls_config *control_tls_server(const struct rp_conf *conf,
+	const struct rp_tls_library *library, char *error, size_t error_size);
+
+/**
+ * Loads the files that a configuration names.
+ *
+ * @param link_shards The number of shards that need a TLS configuration for links.
+ * @return 0, or -EINVAL with a message in `error`. A failure leaves nothing to free.
+ */
+int control_tls_load(const struct rp_conf *conf, uint32_t link_shards, struct control_tls *tls,
+	char *error, size_t error_size);
+
+/**
+ * Releases the server, peer and link configurations in `tls`, and sets the pointers to NULL. A
+ * second call does nothing.
+ */
+void control_tls_free(struct control_tls *tls);
+
+/**
+ * Installs a loaded set on the TLS listeners and the shards' links, and releases the previous set.
+ * The function takes over the references in `tls`, so the caller must not free the set.
+ */
+void control_tls_use(struct rp_control *ctl, const struct control_tls *tls);
+
+/** Reloads the certificates if a file has changed. Logs invalid files and keeps the old set. */
+void control_tls_check(struct rp_control *ctl);
+
+/** Loads the certificates at startup. */
+extern const struct control_component control_tls_component;
