@@ -9,6 +9,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include <base/util/assert.h>
 #include <base/util/buffer.h>
@@ -33,13 +34,19 @@
 /* The kernel needs about 0.1 ms to take this much memory back. */
 #define TRIM_BYTES (1u << 20)
 #define TRIM_NS (100 * RP_NS_PER_MS)
+/* Fills of this size are timed. One in FILL_PROBE_PERIOD of them tries the other kind of store. */
+#define FILL_TIMED_BYTES (8u << 10)
+#define FILL_PROBE_PERIOD 32
 
 struct rp_buffer_pool {
 	struct rp_buffer_region region;
 	struct rp_list cache; /* The unused heap buffers, the most recently returned first. */
 	uint32_t cached;
 	bool feeds_device; /* A device has read the buffer that returned last. */
-	uint64_t now_ns;   /* The time of the last trim. */
+	uint32_t timed_fills;
+	/* The duration of the last timed fill with each kind of store, in nanoseconds per KiB. */
+	uint64_t cached_fill_ns, uncached_fill_ns;
+	uint64_t now_ns; /* The time of the last trim. */
 	struct rp_buffer_stats stats;
 	_Atomic(struct rp_buffer *) returned;
 	size_t blocks, free_blocks;
@@ -273,12 +280,35 @@ struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes)
 	return b;
 }
 
+static uint64_t monotonic_ns(void)
+{
+	struct timespec ts;
+
+	clock_gettime(CLOCK_MONOTONIC, &ts);
+	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
+}
+
 void rp_buffer_fill(struct rp_buffer *b, size_t offset, struct rp_span bytes)
 {
-	if (b->in_region && b->pool->feeds_device)
+	struct rp_buffer_pool *pool = b->pool;
+	uint64_t began_ns;
+	bool uncached;
+
+	if (!b->in_region || !pool->feeds_device || bytes.length < FILL_TIMED_BYTES) {
+		memcpy(b->data + offset, bytes.data, bytes.length);
+		return;
+	}
+	/* Uncached stores make the reader wait for memory, so they must be clearly faster. */
+	uncached = 2 * pool->cached_fill_ns > 3 * pool->uncached_fill_ns;
+	if (++pool->timed_fills % FILL_PROBE_PERIOD == 0)
+		uncached = !uncached;
+	began_ns = monotonic_ns();
+	if (uncached)
 		rp_copy_uncached(b->data + offset, bytes.data, bytes.length);
 	else
 		memcpy(b->data + offset, bytes.data, bytes.length);
+	*(uncached ? &pool->uncached_fill_ns : &pool->cached_fill_ns) =
+		(monotonic_ns() - began_ns) * 1024 / bytes.length;
 }
 
 void rp_buffer_put(struct rp_buffer *b)

@@ -102,8 +102,9 @@ struct rp_buffer *rp_buffer_new(struct rp_buffer_pool *pool, size_t bytes);
  * Copies `bytes` into a new buffer, from `offset` of its data on. Only the thread that has
  * allocated the buffer may call this function.
  *
- * If the pool's buffers have lately been read by a device, the copy bypasses the CPU's caches. An
- * ordinary store would first have to fetch each cache line back from that reader.
+ * If a device reads the pool's buffers, an ordinary store must first fetch its cache line back from
+ * that reader. The cost depends on the reader's distance, so the pool times its copies, and
+ * bypasses the CPU's caches while that is faster.
  */
 void rp_buffer_fill(struct rp_buffer *b, size_t offset, struct rp_span bytes);
 

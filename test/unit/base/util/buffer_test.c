@@ -158,12 +158,13 @@ static void a_fill_copies_every_length_to_every_offset(void **state)
 	static _Alignas(64) uint8_t memory[64 * KIB];
 	struct rp_buffer_pool *pool = rp_buffer_pool_create(
 		&(struct rp_buffer_region){memory, sizeof(memory), addresses});
-	uint8_t source[400], expected[512];
+	/* The lengths include the shortest ones for which both kinds of store are used. */
+	uint8_t source[8 * KIB + 200], expected[sizeof(source) + 64];
 
 	for (size_t i = 0; i < sizeof(source); i++)
 		source[i] = (uint8_t)(i % 251 + 1);
 	for (size_t offset = 0; offset <= 64; offset++) {
-		for (size_t length = 1; length < sizeof(source); length++) {
+		for (size_t length = 8 * KIB - 2; length < sizeof(source); length++) {
 			struct rp_buffer *b = rp_buffer_new(pool, sizeof(expected));
 			uint64_t address;
 
