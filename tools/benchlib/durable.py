@@ -7,6 +7,7 @@ their files in the same temporary folder, which TMPDIR selects. Clients and serv
 The largest backlog needs 5 GiB in that folder.
 """
 import contextlib
+import re
 import time
 from pathlib import Path
 
@@ -67,6 +68,9 @@ def ringpost(build, nodes, **config):
     with c:
         c.join()
         yield c
+        # A planned stop would first move the benchmark's queues.
+        for node in c.nodes:
+            node.kill()
 
 
 def rates(args, name):
@@ -112,7 +116,10 @@ def run(args):
     timed, facts = [name for name in names if name not in COSTS], []
     if any(name.startswith('jetstream') for name in names):
         common.require_programs({args.nats_server: 'nats-server'})
-        facts.append((Path(args.nats_server).name, common.output_of(args.nats_server, '--version')))
+        version = common.output_of(args.nats_server, '--version')
+        if [int(part) for part in re.findall(r'\d+', version)[:2]] < [2, 10]:
+            raise common.Failed(f'{version} lacks the option sync_interval; name version 2.10 or later with --nats-server')
+        facts.append((Path(args.nats_server).name, version))
     found = results.prepare(args)
     if set(names) & set(RATES):
         args.workqueue = common.build_go('workqueue', args.build)
