@@ -22,6 +22,10 @@ lint_tests = {
 	'text': [],
 	'threat_model': [meson.project_build_root()],
 }
+# Without libraft, the build omits some tests on purpose.
+if dep_libraft.found()
+	lint_tests += {'unit_tests': [meson.project_build_root()]}
+endif
 test('lint/dashboard', find_program('../../tools/grafana/make.py'), args: '--check', suite: 'lint')
 foreach t, args : lint_tests
 	test('lint/' + t, find_program(t + '.py'), args: args, suite: 'lint', timeout: 300)

@@ -42,7 +42,7 @@ def layers():
 
 
 def counter_module(path):
-    """Returns C text with comments and string contents replaced by spaces. Line numbers are preserved."""
+    """Returns the prefix of the metrics that the counters of a file become."""
     prefixes = {"ip": "net", "broadcast": "repl", "broker": "control"}
     if path.parent.name == "sink":
         return path.stem
@@ -50,7 +50,7 @@ def counter_module(path):
 
 
 def without_comments(text):
-    """Returns (name, first line, last line) for each function definition in a C text."""
+    """Returns C text with comments and string contents replaced by spaces. Line numbers are preserved."""
     def blank(m):
         s = m.group(0)
         if s.startswith("/"):
@@ -60,7 +60,7 @@ def without_comments(text):
 
 
 def functions(text):
-    """(name, first line, last line) of each function definition of a C text."""
+    """Returns (name, first line, last line) for each function definition in a C text."""
     lines = without_comments(text).splitlines()
     start, found = None, []
     for i, line in enumerate(lines):

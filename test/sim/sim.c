@@ -172,7 +172,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 	uint64_t from = n->sim->nodes[e->peer].id;
 	int rc;
 
-	if (n->sim->calls_cut || from == 0) {
+	if (from == 0) {
 		sim_call_respond(n, e->peer, e->kind, answer, e->token, true);
 		return;
 	}
@@ -220,13 +220,13 @@ static void on_dialed(struct sim_node *n, const struct event *e)
 
 	if (n->peers[e->peer] == RP_REPL_NO_PEER)
 		return; /* The peer was removed during the dial. */
-	if (n->sim->calls_cut || is_disconnected(n->sim, n->index, e->peer)) {
+	if (is_disconnected(n->sim, n->index, e->peer)) {
 		/*
 		 * The third argument tells the broker that the peer is absent, and not merely
 		 * unreachable.
 		 */
-		rp_broker_peer_failed(n->control, n->peers[e->peer],
-			n->sim->calls_cut || n->sim->nodes[e->peer].down, sim_now_of(n));
+		rp_broker_peer_failed(
+			n->control, n->peers[e->peer], n->sim->nodes[e->peer].down, sim_now_of(n));
 	} else {
 		n->peer_open[e->peer] = true;
 		if (rp_broker_peer_connected(n->control, n->peers[e->peer],
@@ -683,11 +683,6 @@ void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, dou
 {
 	s->nodes[node].loss_sent[port] = sent;
 	s->nodes[node].loss_received[port] = received;
-}
-
-void sim_calls_cut(struct sim *s, bool cut)
-{
-	s->calls_cut = cut;
 }
 
 struct rp_broker *sim_broker(struct sim *s, unsigned node)

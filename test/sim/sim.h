@@ -318,9 +318,6 @@ void sim_network(struct sim *s, const struct rp_impair_spec *spec);
 /** Makes a port of a node lose a fraction of the frames that it sends and that it receives. */
 void sim_port_loss(struct sim *s, unsigned node, unsigned port, double sent, double received);
 
-/** Makes all gRPC calls between nodes fail while `cut` is true. */
-void sim_calls_cut(struct sim *s, bool cut);
-
 /**
  * Crashes a running node. The node loses all its state, and the gRPC connections to the node are
  * reset.

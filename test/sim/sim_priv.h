@@ -142,7 +142,6 @@ struct sim {
 	struct event *spare;   /* A list of executed events, whose memory is reused. */
 	struct sim_node nodes[SIM_NODES_MAX];
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];
-	bool calls_cut;
 	/* The paths that are cut, indexed by source and destination. */
 	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], calls_cut_from[SIM_NODES_MAX][SIM_NODES_MAX];
 	char fault[256];

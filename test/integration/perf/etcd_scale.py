@@ -9,8 +9,8 @@
   churn   Memory does not grow while connections open and close.
   perf    `etcdctl check perf` passes at each load at which etcd passes (only with --full).
 
-The default is a short version of about 15 seconds. --full uses larger loads, and also measures etcd if it is
-installed. --page writes the results to a Markdown file.
+The default is a short version of about 15 seconds. --full uses larger loads. --page writes the results to a Markdown
+file. With --full, the page and `perf` also measure etcd if it is installed.
 """
 import argparse
 import datetime
@@ -79,7 +79,7 @@ class Run:
     def __init__(self, args):
         self.args, self.faults, self.rows = args, [], []
         self.starts = {"ringpostd": lambda: ringpost(args.binaries)}
-        if args.full and shutil.which("etcd"):
+        if args.full and (args.page or "perf" in args.only) and shutil.which("etcd"):
             self.starts["etcd"] = etcd
 
     def load(self, server, mode, **options):

@@ -4,7 +4,6 @@ foreach kind : ['memif', 'vhost', 'vhost-offloads', 'ktcp']
 		args: ['--ringperf', ringperf, '--kind', kind],
 		suite: kind == 'vhost-offloads' ? ['integration', 'long'] : 'integration', timeout: 120)
 endforeach
-tcp_loop = executable('tcp_loop', 'tcp_loop.c', dependencies: [dep_util, dep_tcp])
 tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_util, dep_tcp, dep_port])
 tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_util, dep_tcp])
 foreach t : [['stream', ['stream', '20000']], ['rr', ['rr', '20000']], ['many', ['many', '2000', '40000']],
@@ -18,7 +17,7 @@ if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and 
 		args: [tcp_cost, cc.get_id() + ' ' + cc.version()], suite: 'unit', timeout: 300, is_parallel: false)
 endif
 
-# Many etcd clients on one node. The full version takes about 15 minutes.
+# Many etcd clients on one node.
 etcd_load = executable('etcd_load', 'etcd_load.c',
 	dependencies: [dep_util, dep_stats, dep_grpc, dep_proto, dep_nghttp2])
 foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full', '--only', 'scale,stuck,churn']}

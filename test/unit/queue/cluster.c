@@ -827,32 +827,6 @@ void cluster_crash(struct cluster *c, unsigned node)
 			&(struct rp_queue_result){.status = RP_Q_UNREACHABLE});
 }
 
-void cluster_remove(struct cluster *c, unsigned node)
-{
-	for (struct node *n = c->nodes; n < c->nodes + c->node_count; n++) {
-		if (!n->up)
-			continue;
-		set_reachable(n, node, false);
-		for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++)
-			rp_queues_set_node(s->qs, c->nodes[node].id, RP_NODE_GONE, c->now_ns);
-	}
-}
-
-void cluster_replace(struct cluster *c, unsigned node, uint64_t id)
-{
-	if (c->nodes[node].id != 0)
-		cluster_remove(c, node);
-	c->nodes[node].id = id;
-	c->node_count = RP_MAX(c->node_count, node + 1);
-	for (unsigned i = 0; i < c->node_count * CLUSTER_SHARDS; i++) {
-		struct shard *s = &c->nodes[i / CLUSTER_SHARDS].shards[i % CLUSTER_SHARDS];
-
-		free_list(&s->ends[node].inbound);
-		if (s->qs && id != 0)
-			rp_queues_set_node(s->qs, id, RP_NODE_DOWN, c->now_ns);
-	}
-}
-
 void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone)
 {
 	for (unsigned pass = 0; pass < 2; pass++) {

@@ -143,12 +143,6 @@ void cluster_start(struct cluster *c, unsigned node);
 /** Crashes a node. Open commands fail with RP_Q_UNREACHABLE, and subscriptions vanish. */
 void cluster_crash(struct cluster *c, unsigned node);
 
-/** Removes a node that is down from the membership of the running nodes, until the node starts. */
-void cluster_remove(struct cluster *c, unsigned node);
-
-/** Replaces a node that is down by a new node with another id, or with the id 0 by no node. */
-void cluster_replace(struct cluster *c, unsigned node, uint64_t id);
-
 /** Moves a node to a zone, and tells all nodes. */
 void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone);
 

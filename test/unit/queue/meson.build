@@ -8,8 +8,6 @@ foreach t : ['behaviour', 'budget', 'dispatch', 'inspect', 'log', 'memory', 'pee
 		suite: 'unit', timeout: 120)
 endforeach
 
-executable('queue_cost', 'cost.c', dependencies: dep_queue)
-
 if get_option('b_sanitize') == 'none' and find_program('valgrind', required: false).found() and cc.has_header('valgrind/callgrind.h')
 	test('unit/queue/scaling', find_program('scaling.py'),
 		args: executable('queue_scaling', 'scaling.c', dependencies: queue_cluster), suite: 'unit', timeout: 300)

@@ -5,3 +5,5 @@ test('unit/api/nats/route', executable('nats_route_test', 'route_test.c', depend
 test('unit/api/nats/tls',
 	executable('nats_tls_test', 'tls_test.c', '../../base/tls/test_certs.c', dependencies: [dep_nats, dep_tls, dep_grpc, dep_cmocka]),
 	suite: 'unit', protocol: 'exitcode')
+test('unit/api/nats/old_messages',
+	executable('nats_old_messages_test', 'old_messages_test.c', dependencies: [dep_nats, dep_cmocka]), suite: 'unit')
