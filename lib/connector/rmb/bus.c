@@ -32,7 +32,7 @@ struct outgoing {
 	struct rp_job job;
 	struct rp_list link;
 	struct rp_rmb *bus;
-	json_t *request; /**< The request without the member `dat`. */
+	json_t *request; /**< The result of rp_rmb_head(). */
 };
 
 /** A job that waits for the reply of a program on this host. */
@@ -99,28 +99,13 @@ static void on_local(void *ctx, struct rp_span entry)
 	uint64_t wall_ms = rmb_wall_ms();
 	const char *fault = rp_rmb_admit(request, bus->config.twin, wall_ms);
 
-	bus->counters.requests++;
-	if (error[0] || fault) {
-		bus->counters.malformed++;
-		if (rp_rmb_text(request, "ret")[0] == '\0')
-			rmb_storage_warn(bus->storage, "dropped a request",
-				error[0] ? "its JSON is malformed" : fault);
-		rmb_storage_fail(bus->storage, request, "%s", error[0] ? error : fault);
-	} else if (rp_rmb_expiry_ms(request) > wall_ms) {
-		rmb_storage_forward(bus->storage, request);
-	} else {
-		const json_t *list = json_object_get(request, "dst");
-
-		for (size_t i = 0; i < json_array_size(list); i++) {
-			json_t *copy = rp_rmb_copy_for(
-				request, (uint32_t)json_integer_value(json_array_get(list, i)));
-
-			bus->counters.expired++;
-			rmb_storage_fail(bus->storage, copy,
-				"the request had expired when the node took it, and has not run; check now and exp");
-			json_decref(copy);
-		}
-	}
+	if ((error[0] || fault) && rp_rmb_text(request, "ret")[0] == '\0')
+		rmb_storage_warn(bus->storage, "dropped a request",
+			error[0] ? "its JSON is malformed" : fault);
+	if (error[0] || fault || rp_rmb_expiry_ms(request) <= wall_ms)
+		rmb_storage_refuse(bus->storage, entry, request, error[0] ? error : fault);
+	else
+		rmb_storage_forward(bus->storage, entry, request);
 	json_decref(request);
 }
 
@@ -184,6 +169,8 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 	struct rp_span batch = d->batch;
 	struct rp_message chunk = {0};
 
+	if (!rmb_storage_has_space(o->bus->storage))
+		return 0;
 	for (uint32_t i = 0; i < d->count; i++)
 		chunk = rp_batch_take(&batch);
 	if (d->ends_job)
@@ -223,8 +210,7 @@ static bool outgoing_submit(
 	o = calloc(1, sizeof(*o));
 	RP_ASSERT(o != NULL);
 	o->bus = bus;
-	o->request = json_copy(request);
-	json_object_del(o->request, "dat");
+	o->request = rp_rmb_head(request);
 	rp_list_push_back(&bus->outgoing, &o->link);
 	bus->outgoing_count++;
 	if (rp_inbox_submit(&bus->inbox, &o->job, &job) == 0)
@@ -414,6 +400,8 @@ static uint32_t on_deliver(
 	const struct rp_message m = rp_message_read(d->batch.data);
 	struct rp_fields fields;
 
+	if (!rmb_storage_has_space(bus->storage))
+		return 0;
 	rp_subscriber_written(sub, d->first_event);
 	if (d->job_id)
 		return 1; /* A chunk needs no ack. */
@@ -507,6 +495,10 @@ static void on_task(void *ctx)
 	struct rp_rmb *bus = ctx;
 	bool is_serving = bus->config.host->is_serving(bus->config.ctx);
 
+	if (bus->inbox.subscriber.blocked && rmb_storage_has_space(bus->storage))
+		rp_subscriber_writable(&bus->inbox.subscriber);
+	if (bus->worker.blocked && rmb_storage_has_space(bus->storage))
+		rp_subscriber_writable(&bus->worker);
 	if (is_serving)
 		rmb_storage_local(bus->storage);
 	rmb_storage_queued(

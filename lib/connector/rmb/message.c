@@ -182,6 +182,17 @@ json_t *rp_rmb_copy_for(json_t *m, uint32_t twin)
 	return copy;
 }
 
+json_t *rp_rmb_head(const json_t *request)
+{
+	static const char *const kept[] = {"uid", "cmd", "tag", "ret", "src", "dst", "exp", "now"};
+	json_t *head = json_object();
+
+	RP_ASSERT(head != NULL);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(kept); i++)
+		json_object_set(head, kept[i], json_object_get(request, kept[i]));
+	return head;
+}
+
 void rp_rmb_address_reply(json_t *reply, const json_t *request)
 {
 	static const char *const kept[] = {"uid", "cmd", "tag", "ret"};

@@ -64,6 +64,9 @@ uint32_t rp_rmb_destination(const json_t *m);
 /** Returns a copy of a message that has the single destination `twin`. The copy shares the data. */
 json_t *rp_rmb_copy_for(json_t *m, uint32_t twin);
 
+/** Returns the members of a request that address a reply or an error. Their size is bounded. */
+json_t *rp_rmb_head(const json_t *request);
+
 /** Makes `reply` the reply to `request` from that request's first destination. */
 void rp_rmb_address_reply(json_t *reply, const json_t *request);
 

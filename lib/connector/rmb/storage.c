@@ -22,62 +22,109 @@
 #include <base/util/span.h>
 #include <connector/rmb/connection_priv.h>
 
+#define TAKEN RP_RMB_PREFIX "system.taken"
+#define COMMANDS RP_RMB_PREFIX "system.commands"
 #define FORWARD RP_RMB_PREFIX "system.forward"
 #define PENDING RP_RMB_PREFIX "system.pending"
 #define BACKLOG RP_RMB_PREFIX "backlog."
 
 #define TEXT_EXPIRED \
 	"the request expired without a reply, and may have run; check that a program serves the command, or raise exp"
+#define TEXT_STALE \
+	"the request had expired when the node took it, and has not run; check now and exp"
 
 /** No request is taken while this many commands wait for Redis. */
 #define COMMANDS_BUSY 64
+/** No reply and no job is taken while the requests and replies for Redis have this size. */
+#define WAITING_BYTES_MAX (16u << 20)
 #define CACHE_BYTES_MAX (64u << 20)
 #define EXPIRE_BATCH 1000
 
 /*
- * Implements forward. The arguments are the request, the lifetime in ms, the expiry time, and a
- * list entry and a pending record for each destination. Redis does not roll back a failed script,
- * so the types are checked first.
+ * Removes the last argument from the taken list, or ends the script with -1. Only the oldest entry
+ * may leave, so the requests keep their order when script_expire returns some to the local list.
+ */
+#define LUA_UNTAKE                                                                \
+	"if redis.call('lindex','" TAKEN "',-1)~=ARGV[#ARGV] then return -1 end " \
+	"redis.call('rpop','" TAKEN "') "
+
+/* Defines keep(key, ms), which makes a key live for at least that long. */
+#define LUA_KEEP                                                               \
+	"local function keep(k,ms) if redis.call('pttl',k)<tonumber(ms) then " \
+	"redis.call('pexpire',k,ms) end end "
+
+/*
+ * Takes a request from a full Redis, which refuses BRPOPLPUSH. Redis accepts further writes of a
+ * script that has already written, even at maxmemory.
+ */
+static const char script_take[] =
+	"redis.call('llen','" TAKEN "') local e=redis.call('rpop','" RP_RMB_LOCAL "') "
+	"if e then redis.call('lpush','" TAKEN "',e) end return e";
+
+/*
+ * Implements forward. The arguments are the request, the lifetime in ms, the expiry time, a list
+ * entry and a pending record for each destination, and the taken entry. Redis does not roll back a
+ * failed script, so the types are checked first.
  */
 static const char script_forward[] =
-	"redis.call('llen','" FORWARD "') redis.call('zcard','" PENDING "') "
-	"redis.call('set',KEYS[1],ARGV[1],'px',ARGV[2]) "
-	"for i=4,#ARGV,2 do redis.call('lpush','" FORWARD "',ARGV[i]) "
-	"if ARGV[i+1]~='' then redis.call('zadd','" PENDING "',ARGV[3],ARGV[i+1]) end end "
-	"if redis.call('pttl','" FORWARD "')<tonumber(ARGV[2]) then "
-	"redis.call('pexpire','" FORWARD "',ARGV[2]) end return 0";
+	LUA_KEEP "redis.call('llen','" FORWARD "') redis.call('zcard','" PENDING "') " LUA_UNTAKE
+		 "redis.call('set',KEYS[1],ARGV[1],'px',ARGV[2]) "
+		 "for i=4,#ARGV-1,2 do redis.call('lpush','" FORWARD "',ARGV[i]) "
+		 "if ARGV[i+1]~='' then redis.call('zadd','" PENDING "',ARGV[3],ARGV[i+1]) end end "
+		 "keep('" FORWARD "',ARGV[2]) return 0";
+
+/* The arguments are the error replies and the taken entry. The result counts the pushed replies. */
+static const char script_refuse[] =
+	LUA_UNTAKE "for i=1,#ARGV-1 do "
+		   "if type(redis.pcall('lpush',KEYS[1],ARGV[i]))~='number' then return 0 end end "
+		   "return #ARGV-1";
 
 /*
  * Implements run. The keys are the command's list and the marker that prevents a second run of the
- * request. The arguments are the request, the lifetime in ms and the list's limit. The result has
- * the ids of the dropped requests.
+ * request. The arguments are the request, the lifetime in ms, the list's limit and the time of the
+ * list's sweep. The result has the ids of the dropped requests.
  */
 static const char script_run[] =
-	"redis.call('llen',KEYS[1]) "
-	"if not redis.call('set',KEYS[2],'','nx','px',ARGV[2]) then "
-	"return redis.error_reply('the request has arrived before') end "
-	"local ids={} for i=tonumber(ARGV[3])+1,redis.call('lpush',KEYS[1],ARGV[1]) do "
-	"local ok,m=pcall(cjson.decode,redis.call('rpop',KEYS[1])) "
-	"ids[#ids+1]=ok and type(m)=='table' and tostring(m.uid) or '' end "
-	"if redis.call('pttl',KEYS[1])<tonumber(ARGV[2]) then "
-	"redis.call('pexpire',KEYS[1],ARGV[2]) end return ids";
+	LUA_KEEP "redis.call('llen',KEYS[1]) local due=redis.call('zscore','" COMMANDS "',KEYS[1]) "
+		 "if not redis.call('set',KEYS[2],'','nx','px',ARGV[2]) then "
+		 "return redis.error_reply('the request has arrived before') end "
+		 "local ids={} for i=tonumber(ARGV[3])+1,redis.call('lpush',KEYS[1],ARGV[1]) do "
+		 "local ok,m=pcall(cjson.decode,redis.call('rpop',KEYS[1])) "
+		 "ids[#ids+1]=ok and type(m)=='table' and tostring(m.uid) or '' end "
+		 "if not due or tonumber(due)>tonumber(ARGV[4]) then "
+		 "redis.call('zadd','" COMMANDS "',ARGV[4],KEYS[1]) end "
+		 "keep(KEYS[1],ARGV[2]) keep('" COMMANDS "',ARGV[2]) return ids";
 
 /*
  * Implements reply. The arguments are the reply, the pending record to remove, and '1' if an
  * earlier attempt may have been executed. The result is the number of replies pushed, or -1 if the
- * key is not a list. Redis accepts further writes of a script that has already written, even at
- * maxmemory. The ZREM therefore lets a reply into a full Redis.
+ * key is not a list. As in script_take, the ZREM lets a reply into a full Redis.
  */
 static const char script_reply[] =
 	"if redis.pcall('zrem','" PENDING "',ARGV[2])==0 and ARGV[3]=='1' then return 0 end "
 	"return type(redis.pcall('lpush',KEYS[1],ARGV[1]))=='number' and 1 or -1";
 
-/* The arguments are the time and a limit. The result is the count, and the lengths of two lists. */
+/*
+ * Returns the taken entries to the local list, removes the expired requests from the lists of the
+ * commands, and pushes the pending records that are due. The arguments are the time and a limit.
+ * The result is the number of those records, the lengths of two lists, and the number of removals.
+ */
 static const char script_expire[] =
+	"redis.call('llen','" RP_RMB_LOCAL "') for i=1,redis.call('llen','" TAKEN "') do "
+	"redis.call('rpush','" RP_RMB_LOCAL "',redis.call('lpop','" TAKEN "')) end "
+	"local swept=0 for _,k in ipairs(redis.call('zrangebyscore','" COMMANDS
+	"','-inf',ARGV[1])) do "
+	"local first for _,e in ipairs(redis.pcall('lrange',k,0,-1)) do pcall(function() "
+	"local m=cjson.decode(e) local at=(m.now+m.exp+1)*1000 "
+	"if at<=tonumber(ARGV[1]) then swept=swept+redis.call('lrem',k,-1,e) "
+	"else first=math.min(first or at,at) end end) end "
+	"if first then redis.pcall('zadd','" COMMANDS "',first,k) "
+	"else redis.call('zrem','" COMMANDS "',k) end end "
 	"local due=redis.call('zrangebyscore','" PENDING "','-inf',ARGV[1],'limit',0,ARGV[2]) "
 	"for _,e in ipairs(due) do redis.call('zrem','" PENDING "',e) "
 	"pcall(function() redis.call('lpush',cjson.decode(e).ret,e) end) end "
-	"return {#due,redis.call('llen','" RP_RMB_LOCAL "'),redis.call('llen','" FORWARD "')}";
+	"return {#due,redis.call('llen','" RP_RMB_LOCAL "'),redis.call('llen','" FORWARD
+	"'),swept}";
 
 enum list { LIST_LOCAL, LIST_FORWARD, LIST_REPLY, LIST_COUNT };
 
@@ -88,6 +135,7 @@ struct reader {
 	struct rmb_storage *storage;
 	struct redis_connection connection;
 	bool busy;
+	bool is_full; /**< For the local list: the next pop uses script_take. */
 	bool refused; /**< Redis has refused a pop, so the reader waits for the next second. */
 };
 
@@ -96,8 +144,11 @@ struct call {
 	struct rp_list link; /**< In rmb_storage.calls or rmb_storage.unsent. */
 	struct rmb_storage *storage;
 	json_t *message;
-	char *record;  /**< For a reply: the pending record that the reply replaces. */
-	bool in_doubt; /**< For a reply: an earlier attempt may have been executed. */
+	size_t bytes;	   /**< The call's share of rmb_storage.waiting_bytes. */
+	uint64_t *counter; /**< For a refused request: the counter of the cause. */
+	size_t count;	   /**< For a refused request: the amount to add to `counter`. */
+	char *record;	   /**< For a reply: the pending record that the reply replaces. */
+	bool in_doubt;	   /**< For a reply: an earlier attempt may have been executed. */
 };
 
 /** A request in the cache. */
@@ -117,6 +168,7 @@ struct rmb_storage {
 	struct redis_connection main;
 	struct reader readers[LIST_COUNT];
 	struct rp_list calls, unsent;
+	size_t waiting_bytes;
 	uint32_t lookup_twin; /**< The destination of the entry whose request is being read. */
 	uint64_t expired_ms;  /**< The argument of the last rmb_storage_expire(). */
 	uint64_t local_length, forward_length;
@@ -139,13 +191,14 @@ uint64_t rmb_wall_ms(void)
 
 /* ---- Commands ---- */
 
-static struct call *call_new(struct rmb_storage *s, json_t *message)
+static struct call *call_new(struct rmb_storage *s, json_t *message, size_t bytes)
 {
 	struct call *c = calloc(1, sizeof(*c));
 
 	RP_ASSERT(c != NULL);
 	c->storage = s;
 	c->message = json_incref(message);
+	s->waiting_bytes += c->bytes = bytes;
 	rp_list_push_back(&s->calls, &c->link);
 	return c;
 }
@@ -153,16 +206,20 @@ static struct call *call_new(struct rmb_storage *s, json_t *message)
 static void call_free(struct call *c)
 {
 	rp_list_unlink(&c->link);
+	c->storage->waiting_bytes -= c->bytes;
 	json_decref(c->message);
 	free(c->record);
 	free(c);
 }
 
-/* Runs a script whose first `keys` arguments are keys. The function frees the arguments. */
+/*
+ * Runs a script whose first `keys` arguments are keys. The function frees the arguments. `entry` is
+ * a further argument, unless it is NULL.
+ */
 static void script_call(struct rmb_storage *s, redis_reply_fn fn, void *ctx, const char *script,
-	unsigned keys, char **arguments, size_t count)
+	unsigned keys, char **arguments, size_t count, const struct rp_span *entry)
 {
-	struct rp_span *argv = calloc(3 + count, sizeof(*argv));
+	struct rp_span *argv = calloc(4 + count, sizeof(*argv));
 	char key_count[] = {(char)('0' + keys), '\0'};
 
 	RP_ASSERT(argv != NULL);
@@ -171,7 +228,9 @@ static void script_call(struct rmb_storage *s, redis_reply_fn fn, void *ctx, con
 	argv[2] = rp_span_of(key_count);
 	for (size_t i = 0; i < count; i++)
 		argv[3 + i] = rp_span_of(arguments[i]);
-	redis_connection_command(&s->main, fn, ctx, 3 + (unsigned)count, argv);
+	if (entry)
+		argv[3 + count] = *entry;
+	redis_connection_command(&s->main, fn, ctx, 3 + (unsigned)count + (entry != NULL), argv);
 	while (count > 0)
 		free(arguments[--count]);
 	free(argv);
@@ -290,8 +349,10 @@ static void reply_send(struct call *c)
 		rp_rmb_format(c->message), rp_format("%s", c->record),
 		rp_format("%d", c->in_doubt)};
 
-	script_call(
-		c->storage, on_replied, c, script_reply, 1, arguments, RP_ARRAY_SIZE(arguments));
+	if (c->bytes == 0)
+		c->storage->waiting_bytes += c->bytes = strlen(arguments[1]);
+	script_call(c->storage, on_replied, c, script_reply, 1, arguments, RP_ARRAY_SIZE(arguments),
+		NULL);
 }
 
 static void replies_resend(struct rmb_storage *s)
@@ -308,7 +369,7 @@ void rmb_storage_reply(struct rmb_storage *s, const json_t *request, json_t *rep
 
 	if (!has_ret(request))
 		return;
-	c = call_new(s, reply);
+	c = call_new(s, reply, 0);
 	c->record = record_new(request);
 	reply_send(c);
 }
@@ -342,11 +403,12 @@ static void on_expired(void *ctx, const redisReply *reply)
 
 	if (error && reply)
 		refusal_set(s, error);
-	if (error || reply->type != REDIS_REPLY_ARRAY || reply->elements != 3)
+	if (error || reply->type != REDIS_REPLY_ARRAY || reply->elements != 4)
 		return;
 	s->refusal[0] = '\0';
 	s->counters->expired += (uint64_t)reply->element[0]->integer;
 	s->counters->replies += (uint64_t)reply->element[0]->integer;
+	s->counters->commands_expired += (uint64_t)reply->element[3]->integer;
 	s->local_length = (uint64_t)reply->element[1]->integer;
 	s->forward_length = (uint64_t)reply->element[2]->integer;
 	if (reply->element[0]->integer == EXPIRE_BATCH)
@@ -361,7 +423,7 @@ static void expire_send(struct rmb_storage *s)
 		script_call(s, on_expired, s, script_expire, 0,
 			(char *[]){rp_format("%" PRIu64, s->expired_ms),
 				rp_format("%d", EXPIRE_BATCH)},
-			2);
+			2, NULL);
 }
 
 void rmb_storage_expire(struct rmb_storage *s, uint64_t wall_ms)
@@ -389,25 +451,52 @@ static size_t destination_count(const json_t *request)
 	return json_array_size(json_object_get(request, "dst"));
 }
 
-static void on_forwarded(void *ctx, const redisReply *reply)
+/* An entry that the script has not removed comes back from the local list, and is counted then. */
+static void on_untaken(void *ctx, const redisReply *reply)
 {
 	struct call *c = ctx;
 	struct rmb_storage *s = c->storage;
 	const char *error = error_of(s, &s->main, reply);
-	bool is_refused = error && (reply || !s->main.in_doubt);
+	struct cached *cached;
 
-	for (size_t i = 0; is_refused && i < destination_count(c->message); i++) {
-		json_t *copy = copy_for(c->message, i);
-
-		s->counters->failed++;
-		rmb_storage_fail(s, copy,
-			"the request has not run, because Redis could not store it: %s", error);
-		json_decref(copy);
+	if (error && reply)
+		refusal_set(s, error);
+	if (!error && reply->integer >= 0) {
+		s->counters->requests++;
+		s->counters->replies += (uint64_t)reply->integer;
+		if (c->counter)
+			*c->counter += c->count;
+	} else if ((cached = cache_find(s, rp_span_of(rp_rmb_text(c->message, "uid"))))) {
+		cache_remove(s, cached);
 	}
 	call_free(c);
 }
 
-void rmb_storage_forward(struct rmb_storage *s, json_t *request)
+void rmb_storage_refuse(
+	struct rmb_storage *s, struct rp_span entry, json_t *request, const char *fault)
+{
+	struct call *c = call_new(s, request, entry.length);
+	size_t count = 0;
+	char **arguments;
+
+	c->counter = fault ? &s->counters->malformed : &s->counters->expired;
+	c->count = fault ? 1 : destination_count(request);
+	arguments = calloc(1 + c->count, sizeof(*arguments));
+	RP_ASSERT(arguments != NULL);
+	arguments[count++] = rp_format("%s", rp_rmb_text(request, "ret"));
+	for (size_t i = 0; has_ret(request) && i < c->count; i++) {
+		json_t *copy = fault ? json_incref(request) : copy_for(request, i);
+		json_t *error = rp_rmb_error(copy, fault ?: TEXT_STALE);
+
+		arguments[count++] = rp_rmb_format(error);
+		json_decref(error);
+		json_decref(copy);
+	}
+	script_call(s, on_untaken, c, script_refuse, 1, arguments, count, &entry);
+	free(arguments);
+}
+
+void rmb_storage_forward(struct rmb_storage *s, struct rp_span entry, json_t *request)
 {
 	const char *id = rp_rmb_text(request, "uid");
 	uint64_t expiry_ms = rp_rmb_expiry_ms(request), wall_ms = rmb_wall_ms();
@@ -427,7 +516,8 @@ void rmb_storage_forward(struct rmb_storage *s, json_t *request)
 		json_decref(copy);
 	}
 	cache_add(s, request, strlen(arguments[1]));
-	script_call(s, on_forwarded, call_new(s, request), script_forward, 1, arguments, count);
+	script_call(s, on_untaken, call_new(s, request, entry.length), script_forward, 1, arguments,
+		count, &entry);
 	free(arguments);
 }
 
@@ -461,10 +551,12 @@ void rmb_storage_run(struct rmb_storage *s, json_t *request, uint64_t ttl_ms)
 		rp_format(BACKLOG "%s.%" PRIu32, rp_rmb_text(request, "uid"),
 			rp_rmb_destination(request)),
 		rp_rmb_format(request), rp_format("%" PRIu64, ttl_ms),
-		rp_format("%" PRIu32, s->limits->commands_max)};
+		rp_format("%" PRIu32, s->limits->commands_max),
+		/* `now` has been rounded down. */
+		rp_format("%" PRIu64, rp_rmb_expiry_ms(request) + 1000)};
 
-	script_call(s, on_run, call_new(s, request), script_run, 2, arguments,
-		RP_ARRAY_SIZE(arguments));
+	script_call(s, on_run, call_new(s, request, strlen(arguments[2])), script_run, 2, arguments,
+		RP_ARRAY_SIZE(arguments), NULL);
 }
 
 static void on_withdrawn(void *ctx, const redisReply *reply)
@@ -569,40 +661,65 @@ static void on_popped(void *ctx, const redisReply *reply)
 	struct reader *r = ctx;
 	struct rmb_storage *s = r->storage;
 	const char *error = error_of(s, &r->connection, reply);
+	bool was_full = r->is_full;
 	struct rp_span entry;
 
 	r->busy = false;
-	r->refused = error && reply;
+	r->is_full = error && reply && strncmp(error, "OOM", 3) == 0 && !was_full;
+	r->refused = error && reply && !r->is_full;
 	if (r->refused)
 		refusal_set(s, error);
-	if (error || reply->elements != 2 || reply->element[1]->type != REDIS_REPLY_STRING)
+	if (!error && reply->elements == 2)
+		reply = reply->element[1];
+	if (error || reply->type != REDIS_REPLY_STRING) {
+		/* A full Redis cannot block, so the reader would spin on an empty list. */
+		r->refused |= was_full;
 		return;
-	entry = (struct rp_span){(const uint8_t *)reply->element[1]->str, reply->element[1]->len};
+	}
+	entry = (struct rp_span){(const uint8_t *)reply->str, reply->len};
 	if (r == &s->readers[LIST_LOCAL])
 		s->ops->local(s->ctx, entry);
 	else if (r == &s->readers[LIST_REPLY])
 		s->ops->reply(s->ctx, entry);
 	else
-		forward_take(s, reply->element[1]->str);
+		forward_take(s, reply->str);
 }
 
-/* A pop blocks for one second at most, so that the bus can stop taking entries. */
+/*
+ * A pop blocks for one second at most, so that the bus can stop taking entries. A program's request
+ * has no pending record yet, and therefore stays in the taken list until it is stored or refused.
+ */
 static void pop(struct rmb_storage *s, enum list list)
 {
 	struct reader *r = &s->readers[list];
+	struct rp_span argv[4] = {
+		rp_span_of("BRPOP"), rp_span_of(list_keys[list]), rp_span_of("1")};
+	unsigned count = 3;
 
 	if (r->busy || r->refused || r->connection.state != REDIS_CONNECTION_UP)
 		return;
+	if (r->is_full) {
+		argv[0] = rp_span_of("EVAL");
+		argv[1] = rp_span_of(script_take);
+		argv[2] = rp_span_of("0");
+	} else if (list == LIST_LOCAL) {
+		argv[0] = rp_span_of("BRPOPLPUSH");
+		argv[2] = rp_span_of(TAKEN);
+		argv[count++] = rp_span_of("1");
+	}
 	r->busy = true;
-	redis_connection_command(&r->connection, on_popped, r, 3,
-		(struct rp_span[]){
-			rp_span_of("BRPOP"), rp_span_of(list_keys[list]), rp_span_of("1")});
+	redis_connection_command(&r->connection, on_popped, r, count, argv);
+}
+
+bool rmb_storage_has_space(const struct rmb_storage *s)
+{
+	return s->waiting_bytes < WAITING_BYTES_MAX;
 }
 
 static bool keeps_up(const struct rmb_storage *s)
 {
 	return s->main.state == REDIS_CONNECTION_UP && s->main.count < COMMANDS_BUSY &&
-	       rp_list_empty(&s->unsent);
+	       rp_list_empty(&s->unsent) && rmb_storage_has_space(s);
 }
 
 void rmb_storage_local(struct rmb_storage *s)

@@ -9,8 +9,9 @@
  * No operation that could make a request run twice is ever repeated. Each destination of a
  * forwarded request instead has a *pending record*, which is a ready-made error reply in the sorted
  * set msgbus.system.pending. A reply removes that record, and rmb_storage_expire() pushes the
- * records that remain. Once Redis has stored a request, the requester therefore gets one reply from
- * each destination, even if the node restarts.
+ * records that remain. Until a request is stored, its entry stays in the list msgbus.system.taken,
+ * from which rmb_storage_expire() returns the entry to the local list. The requester therefore gets
+ * one reply from each destination, even if the node restarts.
  *
  * All functions run on the thread of the event loop. No callback runs inside one of the functions,
  * and the messages in arguments are borrowed.
@@ -22,7 +23,8 @@
 struct rmb_storage;
 
 struct rmb_storage_ops {
-	/** Receives an entry of msgbus.system.local. */
+	/** Receives an entry of the local list, for rmb_storage_forward() or rmb_storage_refuse().
+	 */
 	void (*local)(void *ctx, struct rp_span entry);
 	/** Receives a request from the forward list. The request has a single destination. */
 	void (*forward)(void *ctx, json_t *request);
@@ -62,13 +64,25 @@ void rmb_storage_queued(struct rmb_storage *s, bool forwards);
 
 /**
  * Stores an admitted request under a backlog key until the request expires, and pushes one entry
- * for each destination to the forward list. If Redis refuses, each destination's reply is an error.
+ * for each destination to the forward list. If that fails, ops->local() gets `entry` again.
  */
-void rmb_storage_forward(struct rmb_storage *s, json_t *request);
+void rmb_storage_forward(struct rmb_storage *s, struct rp_span entry, json_t *request);
+
+/**
+ * Answers a request with an error instead of storing the request. If that fails, ops->local() gets
+ * `entry` again.
+ *
+ * @param fault Why the request is invalid, or NULL for a valid request that has expired.
+ */
+void rmb_storage_refuse(
+	struct rmb_storage *s, struct rp_span entry, json_t *request, const char *fault);
+
+/** Returns false while too many bytes wait for Redis. ops->idle() follows each change. */
+bool rmb_storage_has_space(const struct rmb_storage *s);
 
 /**
  * Pushes a request to the command's list, unless the same request has been pushed before, and
- * trims the list. Redis removes the list when the last request in the list has expired.
+ * trims the list. rmb_storage_expire() removes the request from the list after its expiry.
  */
 void rmb_storage_run(struct rmb_storage *s, json_t *request, uint64_t ttl_ms);
 

@@ -63,8 +63,8 @@ class Twin:
         self.redis.lpush(request["ret"], json.dumps({**request, **members}))
 
 
-def wait_serving(*twins):
-    """Waits until each twin can reach each twin, itself included."""
+def wait_serving(*twins, sources=None):
+    """Waits until each twin, or each of `sources`, can reach each twin, itself included."""
     def reaches(source, target):
         ret = source.send("ping", target)
         while not source.redis.llen(ret):
@@ -74,7 +74,7 @@ def wait_serving(*twins):
         return not source.pop(ret)["err"]
 
     end = time.monotonic() + PATIENCE_S
-    for source in twins:
+    for source in sources or twins:
         for target in twins:
             wait_until(f"twin {source.number} reaches twin {target.number}", PATIENCE_S, lambda: reaches(source, target))
 
@@ -177,10 +177,12 @@ def refused(a, b):
     wait_until("the plain message is discarded", PATIENCE_S, lambda: b.count("malformed") == 2)
     for twin in (a, b):
         twin.redis.config_set("maxmemory", 1)
+    for _ in range(2):
         # A full Redis refuses LPUSH, except from a script that has written already.
         a.redis.eval("redis.call('del', 'none') redis.call('lpush', 'msgbus.system.local', ARGV[1])", 0,
                      json.dumps({"cmd": "x", "dst": [8], "ret": "full", "exp": LONG_S}))
-        assert "OOM" in a.pop("full")["err"]
+        assert "Redis has not taken the request: OOM" in a.pop("full")["err"]
+    for twin in (a, b):
         twin.redis.config_set("maxmemory", 0)
     assert not b.redis.exists("msgbus.x")
 
@@ -190,6 +192,8 @@ def expiry(a, b):
     assert "had expired" in a.pop(a.send("idle", b, now=int(time.time()) - 10, exp=5))["err"]
     kept, ret = a.send("idle", b), a.send("idle", b, exp=1)
     assert "expired" in a.pop(ret)["err"] and a.count("expired") == before + 2
+    a.send("idle", b, exp=SHORT_S, ret="")
+    wait_until("the request without ret has expired", PATIENCE_S, lambda: b.count("commands_expired") + a.count("expired") >= before + 3)
     wait_until("the expired request has left the list", PATIENCE_S, lambda: b.redis.llen("msgbus.idle") == 1)
     b.answer(b.pop("msgbus.idle"))
     assert not a.pop(kept)["err"]
@@ -235,6 +239,43 @@ def frozen(a, b):
         b.server.send(signal.SIGCONT)
     b.answer(b.pop("msgbus.frozen"))
     assert a.pop(ret)["dat"] == data and b.count("redis_disconnects") == 0
+
+
+def replies_wait(a, b):
+    """The bus takes only a part of the replies for a frozen Redis, and the others wait in their queue."""
+    data = "x" * 1000000
+    rets = [a.send("wait", b) for _ in range(24)]
+    requests = [b.pop("msgbus.wait") for _ in rets]
+    a.server.send(signal.SIGSTOP)
+    try:
+        for request in requests:
+            b.answer(request, dat=data)
+        wait_until("all replies are sent", PATIENCE_S, lambda: b.state()["incoming"] == 0)
+        wait_until("the bus has 16 MiB of replies", PATIENCE_S, lambda: a.state()["outgoing"] <= 7)
+        time.sleep(0.5)
+        assert a.state()["outgoing"] == 7
+    finally:
+        a.server.send(signal.SIGCONT)
+    assert all(a.pop(ret)["dat"] == data for ret in rets)
+
+
+def taken(a, b):
+    """The node is killed between popping requests and storing them. Each request runs once, in order."""
+    # Redis refuses the store while this key has the wrong type.
+    a.redis.set("msgbus.system.pending", "")
+    rets = [a.send("taken", b, tag=str(i)) for i in range(3)]
+    wait_until("the node has popped the requests", PATIENCE_S, lambda: a.redis.llen("msgbus.system.local") == 0)
+    a.node.stop(signal.SIGKILL)
+    a.node.start()
+    wait_serving(a, b, sources=[b])
+    a.redis.delete("msgbus.system.pending")
+    for i, ret in enumerate(rets):
+        request = b.pop("msgbus.taken")
+        assert request["tag"] == str(i), request
+        b.answer(request)
+        assert not a.pop(ret)["err"]
+    wait_serving(a, b)
+    assert not b.redis.exists("msgbus.taken") and not a.redis.exists("msgbus.system.taken", *rets)
 
 
 def login(a, b):
@@ -312,8 +353,8 @@ def main():
         with cluster:
             cluster.join()
             wait_serving(*twins)
-            for scenario in (documented, members, large, burst, trimmed, refused, expiry, drain, frozen, restarts, nothing_is_left, shown,
-                             login, same_twin):
+            for scenario in (documented, members, large, burst, trimmed, refused, expiry, drain, frozen, replies_wait, restarts, taken,
+                             nothing_is_left, shown, login, same_twin):
                 start = time.monotonic()
                 scenario(*twins)
                 print(f"{scenario.__name__}: {time.monotonic() - start:.1f} s", flush=True)
