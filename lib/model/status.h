@@ -48,7 +48,9 @@
 	X(QUOTA_DISK,                                                                                                                                        \
 		"a quota in /ringpost/quotas/ allows no more disk space for this prefix; consume messages or raise `disk_bytes`")                            \
 	X(CONVERTING,                                                                                                                                        \
-		"the queue's backlog does not have the new durability or copies yet; see `ringpostctl copies`, and try again")
+		"the queue's backlog does not have the new durability or copies yet; see `ringpostctl copies`, and try again")                               \
+	X(CHUNK_ATTRIBUTES,                                                                                                                                  \
+		"the message is a response chunk of a running job, and chunks are not scheduled; omit the priority, the delay, the group and the affinity")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

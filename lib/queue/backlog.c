@@ -3,6 +3,7 @@
 /* The ready lists, entries and outcomes of a queue's messages. See backlog.h. */
 
 #include <base/util/assert.h>
+#include <base/util/rand.h>
 #include <queue/backlog.h>
 #include <queue/group.h>
 #include <queue/journal.h>
@@ -294,8 +295,10 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	}
 	if (state == ENTRY_ASSIGNED && e->has_reply)
 		at_ns = RP_MIN(at_ns, s->qs->now_ns + job_check_interval_ns(s));
-	if (state == ENTRY_DELAYED)
+	if (state == ENTRY_DELAYED) {
 		at_ns = RP_MIN(at_ns, e->until_ns);
+		s->backlog.delayed_id = RP_MIN(s->backlog.delayed_id, e->id);
+	}
 	if (state == ENTRY_ASKING || state == ENTRY_ENDING)
 		rp_list_push_back(&s->backlog.calls_due, &e->link);
 	queue_timer_set(s->qs, &e->timer, at_ns);
@@ -462,15 +465,36 @@ static uint64_t delay_end(struct state *s, uint64_t id, struct log_ref *r)
 		ttl_ns ? time_at_age(s->qs, log_slot(r)->born_ns, ttl_ns) : RP_NEVER);
 }
 
+/*
+ * Removes stale elements faster than new elements arrive, because a message can leave long before
+ * its time. Returns the number of elements that remain.
+ */
+static size_t delays_weed(struct state *s, uint64_t seed)
+{
+	struct delay *heap = (struct delay *)s->backlog.delays.data;
+	size_t count = s->backlog.delays.length / sizeof(*heap);
+	struct rp_rand rand = {seed};
+
+	for (unsigned i = 0; i < 4 && count > 2ull * s->backlog.delayed; i++) {
+		size_t at = rp_rand_below(&rand, count);
+
+		if (!delay_end(s, heap[at].id, &(struct log_ref){0}) && at < --count)
+			delays_place(heap, count, at, heap[count]);
+	}
+	s->backlog.delays.length = count * sizeof(*heap);
+	return count;
+}
+
 static void delays_add(struct state *s, const struct log_ref *r, uint64_t until_ns)
 {
 	struct buffer *delays = &s->backlog.delays;
-	size_t count = delays->length / sizeof(struct delay);
+	size_t count = delays_weed(s, log_id(r));
 	struct delay d = {.id = log_id(r)};
 
 	log_slot(r)->state = SLOT_DELAYED;
 	log_slot(r)->until_ns = until_ns;
 	s->backlog.delayed++;
+	s->backlog.delayed_id = RP_MIN(s->backlog.delayed_id, d.id);
 	d.at_ns = delay_end(s, d.id, &(struct log_ref){0});
 	buffer_append(&s->qs->memory, delays, sizeof(d));
 	delays_place((struct delay *)delays->data, count + 1, count, d);
@@ -604,8 +628,6 @@ static void delays_on_policy(struct state *s)
 {
 	struct delay *heap = (struct delay *)s->backlog.delays.data;
 
-	if (s->backlog.delays_ttl_ns == s->policy->ttl_ns)
-		return;
 	s->backlog.delays_ttl_ns = s->policy->ttl_ns;
 	for (size_t i = 0; i < s->backlog.delays.length / sizeof(*heap); i++)
 		delays_place(heap, i + 1, i,
@@ -761,6 +783,28 @@ bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
 	return true;
 }
 
+/* Returns the id of the oldest delayed message below `end_id`, or else `end_id`. */
+static uint64_t oldest_delayed(struct state *s, uint64_t end_id)
+{
+	struct backlog *b = &s->backlog;
+	struct log_ref r;
+
+	if (b->delayed + b->entries[ENTRY_DELAYED] == 0)
+		return end_id;
+	for (bool more = log_seek(&b->log, b->delayed_id, &r); more && log_id(&r) < end_id;
+		more = log_next(&b->log, &r)) {
+		const struct log_slot *slot = log_slot(&r);
+
+		b->delayed_id = log_id(&r);
+		work_spend(s->qs, r.index % 16 == 0);
+		if (slot->state == SLOT_ENTRY
+				? ((const struct entry *)slot->owner)->state == ENTRY_DELAYED
+				: slot->state == SLOT_DELAYED)
+			return log_id(&r);
+	}
+	return end_id;
+}
+
 RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 {
 	struct backlog *b = &s->backlog;
@@ -770,8 +814,7 @@ RP_NOINLINE uint64_t backlog_drop_oldest(struct state *s)
 
 	if (e)
 		oldest = RP_MIN(oldest, e->id);
-	if (backlog_seek_parked(s, 0, &r))
-		oldest = log_id(&r);
+	oldest = backlog_seek_parked(s, 0, &r) ? log_id(&r) : oldest_delayed(s, oldest);
 	if (oldest == UINT64_MAX || !log_find(&b->log, oldest, &r))
 		return 0;
 	bytes = log_size(&r, 1) + sizeof(struct log_slot);
@@ -817,6 +860,8 @@ void backlog_on_policy(struct state *s)
 	s->backlog.matched_id = s->backlog.cursor_id = 0;
 	ready_announce(s, &s->ready.log, 0, s->qs->now_ns - OLDEST_AGE_NS);
 	ready_on_policy(s);
+	if (s->backlog.delays_ttl_ns == s->policy->ttl_ns)
+		return;
 	delays_on_policy(s);
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);

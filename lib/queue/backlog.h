@@ -214,8 +214,8 @@ void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outc
 void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
 
 /**
- * Discards the oldest parked message, or else the oldest ready message or job. Returns the memory
- * that the message uses, or 0 if there is no such message.
+ * Discards the oldest parked message, or else the oldest ready or delayed message or job. Returns
+ * the memory that the message uses, or 0 if there is no such message.
  */
 uint64_t backlog_drop_oldest(struct state *s);
 

@@ -159,6 +159,8 @@ enum rp_queue_command {
  * each message.
  */
 #define RP_QUEUE_PUBLISH_WANT_IDS 0x04
+/** Each plain message is parked on arrival. The value of its first header is the reason. */
+#define RP_QUEUE_PUBLISH_PARKED 0x10
 
 struct RP_PACKED rp_queue_published {
 	uint64_t id; /**< For a duplicate, the id of the original. */

@@ -264,7 +264,9 @@ static RP_NOINLINE enum rp_qstatus check_each(
 		if (!(m.flags & RP_MESSAGE_JOB) && !message_is_valid(&m))
 			return RP_Q_INVALID;
 		*plain += !t && !(is_deduplicated(s, &m, flags) && dedup_find(s, m.key));
-		if (t)
+		if (t && (m.flags & RP_MESSAGE_ATTRIBUTES))
+			status = RP_Q_CHUNK_ATTRIBUTES;
+		else if (t)
 			status = stream_admit(t, m.value.length, m.value.length);
 		else if (s->queue->is_inbox)
 			status = RP_Q_NOT_LIVE;
@@ -275,6 +277,29 @@ static RP_NOINLINE enum rp_qstatus check_each(
 			status = check_job(s, &m, flags, age_ns);
 	}
 	return status;
+}
+
+static void set_reason(struct entry *e, struct rp_span text)
+{
+	struct memory *memory = &e->owner->qs->memory;
+
+	buffer_free(memory, &e->reason);
+	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
+	if (text.length > 0)
+		*rp_span_write(buffer_append(memory, &e->reason, text.length + 1), text) = '\0';
+}
+
+static RP_COLD void park_on_arrival(
+	struct state *s, const struct log_ref *r, const struct rp_message *m)
+{
+	struct entry *e = backlog_entry(s, r);
+	struct rp_header reason;
+	struct rp_fields f;
+
+	if (rp_fields_read(&f, m) && rp_headers_next(&f.headers, &reason))
+		set_reason(e, reason.value);
+	e->deliveries = 1;
+	entry_park(e);
 }
 
 static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint8_t flags,
@@ -299,6 +324,9 @@ static RP_NOINLINE void enqueue_each(struct state *s, struct rp_span batch, uint
 			if ((m.flags & ~SIMPLE_FLAGS) &&
 				log_find(&s->backlog.log, s->queue->next_id - 1, &r))
 				backlog_schedule(s, &r);
+			if ((flags & RP_QUEUE_PUBLISH_PARKED) && !(m.flags & RP_MESSAGE_JOB) &&
+				log_find(&s->backlog.log, s->queue->next_id - 1, &r))
+				park_on_arrival(s, &r, &m);
 		}
 		if (flags & RP_QUEUE_PUBLISH_WANT_IDS)
 			memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(published)),
@@ -340,7 +368,8 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 	plain = p->count;
 	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	special = (summary.flags & ~SIMPLE_FLAGS) || s->queue->is_inbox ||
-		  s->streams.by_key.count > 0 || s->policy->dedup_ns;
+		  s->streams.by_key.count > 0 || s->policy->dedup_ns ||
+		  (p->flags & RP_QUEUE_PUBLISH_PARKED);
 	if (special && p->count > FEW_MESSAGES &&
 		scan_pauses(s, &(struct scan_progress){.dropped_bytes = dropped_bytes}))
 		return RP_Q_STALL;
@@ -729,16 +758,6 @@ static void report_without_value(struct state *s, const struct log_ref *r)
 	report_found(s, r, false);
 	rp_message_write(buffer_append(&s->qs->memory, &s->qs->found, rp_message_size(&m)), &m);
 	((struct rp_queue_found *)s->qs->found.data)->bytes = (uint32_t)rp_message_size(&m);
-}
-
-static void set_reason(struct entry *e, struct rp_span text)
-{
-	struct memory *memory = &e->owner->qs->memory;
-
-	buffer_free(memory, &e->reason);
-	text.length = RP_MIN(text.length, RP_QUEUE_REASON_BYTES_MAX);
-	if (text.length > 0)
-		*rp_span_write(buffer_append(memory, &e->reason, text.length + 1), text) = '\0';
 }
 
 /* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */

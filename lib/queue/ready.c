@@ -256,6 +256,7 @@ void ready_init(struct state *s)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
+	d->unreleased = &d->all;
 	list_init(s, &d->log, LEVEL_PLAIN + PRIORITY_LEVELS);
 	d->log.serial = ++s->pools.serial;
 }
@@ -474,17 +475,19 @@ void ready_release(struct state *s, struct message_group *g)
 
 RP_COLD void ready_on_policy(struct state *s)
 {
-	const struct rp_list *n;
-
-	if (s->ready.group_limit == s->policy->group_limit)
-		return;
+	if (s->ready.group_limit != s->policy->group_limit)
+		s->ready.unreleased = s->ready.all.next;
 	s->ready.group_limit = s->policy->group_limit;
-	rp_list_foreach (n, &s->ready.all) {
-		struct ready_list *l = rp_list_entry(n, struct ready_list, link);
+}
 
-		if (l->group)
-			ready_release(s, l->group);
-	}
+static RP_COLD void list_release_next(struct state *s)
+{
+	struct ready_list *l = rp_list_entry(s->ready.unreleased, struct ready_list, link);
+
+	s->ready.unreleased = l->link.next;
+	work_spend(s->qs, 1);
+	if (l->group)
+		ready_release(s, l->group);
 }
 
 /* ---- The ids of a list ---- */
@@ -852,7 +855,10 @@ static RP_NOINLINE void list_evict(struct state *s)
 	list_free(s, list_of_place(s->ready.empty.next));
 }
 
-/* The order matters: a pool that has lost its members must still meet the new lists. */
+/*
+ * The order matters: a pool that has lost its members must still meet the new lists, and no list
+ * may be evicted during a pass over all lists.
+ */
 bool ready_prepare(struct state *s)
 {
 	struct ready *d = &s->ready;
@@ -864,6 +870,8 @@ bool ready_prepare(struct state *s)
 			list_link(s, list_of_work(d->unlinked.next));
 		} else if (!rp_list_empty(&s->pools.woken)) {
 			pool_step(s, pool_of_work(s->pools.woken.next));
+		} else if (d->unreleased != &d->all) {
+			list_release_next(s);
 		} else if (d->empty_count > EMPTY_LISTS_MIN + 2 * s->pools.count ||
 			   (d->empty_count > 0 && (waiting || references_are_scarce(s)))) {
 			list_evict(s);

@@ -86,7 +86,7 @@ void ready_resume(struct state *s);
 /** Makes the held lists of a group due again, unless the group is at its limit. */
 void ready_release(struct state *s, struct message_group *g);
 
-/** Makes all held lists due again, because the policy has changed. */
+/** Has ready_prepare() make the held lists due again if group_limit has changed. */
 void ready_on_policy(struct state *s);
 
 /**

@@ -207,7 +207,8 @@ struct ready {
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
 	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
-	uint32_t group_limit;	  /**< The limit under which the held lists were held. */
+	struct rp_list *unreleased; /**< The next of `all` that a new group_limit may release. */
+	uint32_t group_limit;	    /**< The limit under which the held lists were held. */
 	uint32_t turn_serial;
 	/** For each priority, the last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
@@ -298,6 +299,7 @@ struct backlog {
 	uint64_t copied_id;
 	struct buffer delays;	/**< A heap with the times of the messages in state SLOT_DELAYED. */
 	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
+	uint64_t delayed_id;	/**< No message below this id is delayed. */
 	uint64_t parked_id;	/**< No message below this id is parked. */
 	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
 };

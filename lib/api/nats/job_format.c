@@ -45,6 +45,7 @@ bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_q
 		[RP_Q_INCAPABLE] = "NO_WORKER",
 		[RP_Q_UNREACHABLE] = "OUTCOME_UNKNOWN",
 		[RP_Q_INVALID] = "INVALID_ARGUMENT",
+		[RP_Q_CHUNK_ATTRIBUTES] = "INVALID_ARGUMENT",
 		[RP_Q_DEADLINE] = "DEADLINE_EXCEEDED",
 	};
 	const char *code = codes[status] ? codes[status] : "UNAVAILABLE";

@@ -15,6 +15,7 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 		return RP_GRPC_DEADLINE_EXCEEDED;
 	case RP_Q_TOO_LARGE:
 	case RP_Q_INVALID:
+	case RP_Q_CHUNK_ATTRIBUTES:
 		return RP_GRPC_INVALID_ARGUMENT;
 	case RP_Q_QUEUE_DEPTH:
 	case RP_Q_QUEUE_BYTES:

@@ -104,6 +104,7 @@ def stream(a, b, answers, jobs):
     job = json.loads(value)
     assert 0 < job["ttl_ms"] <= 10000 and event.lease != 0, (job, event.lease)
     assert {**job, "ttl_ms": 10000} == json.loads(text) and key.endswith("/r1"), (key, value)
+    assert "INVALID_ARGUMENT" in (error := error_of(b.put, "/q/replies/p/r1/;delay_ms=5", "x")) and "not scheduled" in error
     for i in range(50):
         (a, b)[i % 2].put("/q/replies/p/r1", json.dumps({"v": 1, "data": i}))
     b.put("/q/replies/p/r1", json.dumps({"v": 1, "data": "end", "final": True}))

@@ -9,14 +9,15 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
+#include <queue/directory.h>
 
 #include "cluster.h"
 
-#define COUNT 2000
+#define MESSAGES 2000
 
 static struct cluster cluster, *const c = &cluster;
 static struct rp_queue_result last;
-static uint64_t ids[COUNT], events[COUNT];
+static uint64_t ids[MESSAGES], events[MESSAGES];
 static unsigned delivered, revoked;
 
 static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
@@ -24,8 +25,8 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 {
 	revoked += id && !deliveries;
 	if (id && deliveries) {
-		ids[delivered % COUNT] = id;
-		events[delivered++ % COUNT] = event;
+		ids[delivered % MESSAGES] = id;
+		events[delivered++ % MESSAGES] = event;
 	}
 }
 
@@ -53,7 +54,8 @@ static void put(size_t bytes)
 	cluster_run(c, RP_NS_PER_MS / 10);
 }
 
-/* Starts a node with COUNT messages. With settings, a consumer gets each message in its own run. */
+/* Starts a node with MESSAGES messages. With settings, a consumer gets each message in its own run.
+ */
 static void start(const struct rp_queue_policy *policy, const char *settings)
 {
 	cluster_init(c, 1, 1);
@@ -66,10 +68,10 @@ static void start(const struct rp_queue_policy *policy, const char *settings)
 	if (settings)
 		cluster_subscribe(c, 0, "q", 1, 1, 0, settings);
 	cluster_run(c, SEC);
-	for (unsigned i = 0; i < COUNT; i++)
+	for (unsigned i = 0; i < MESSAGES; i++)
 		put(0);
 	cluster_run(c, SEC);
-	assert_int_equal(delivered, settings ? COUNT : 0);
+	assert_int_equal(delivered, settings ? MESSAGES : 0);
 }
 
 static int stop(void **state)
@@ -84,8 +86,8 @@ static void test_an_interrupted_ack_counts_each_id_once(void **state)
 	struct rp_queue_range ranges[2];
 
 	start(NULL, ";prefetch=5000");
-	ranges[0] = (struct rp_queue_range){ids[0], COUNT - 500};
-	ranges[1] = (struct rp_queue_range){ids[1000], COUNT - 1001};
+	ranges[0] = (struct rp_queue_range){ids[0], MESSAGES - 500};
+	ranges[1] = (struct rp_queue_range){ids[1000], MESSAGES - 1001};
 	cluster_submit(c, 0, "q", RP_QUEUE_ACK,
 		(struct rp_span){(const uint8_t *)&ack, sizeof(ack)},
 		(struct rp_span){(const uint8_t *)ranges, sizeof(ranges)}, on_done, NULL);
@@ -100,13 +102,46 @@ static void test_an_interrupted_publish_displaces_only_what_it_needs(void **stat
 	const size_t empty_bytes = rp_message_size(&(struct rp_message){.key = text("k")});
 	static struct rp_queue_policy policy = {.match = "q", .drop_oldest = true};
 
-	policy.bytes_max = COUNT * empty_bytes;
+	policy.bytes_max = MESSAGES * empty_bytes;
 	start(&policy, NULL);
 	put(999 * empty_bytes);
 	put(0);
 	cluster_run(c, SEC);
 	assert_int_equal(last.status, RP_Q_OK);
-	assert_int_equal(cluster_totals(c, 0).messages, COUNT - 999);
+	assert_int_equal(cluster_totals(c, 0).messages, MESSAGES - 999);
+}
+
+static void test_a_higher_group_limit_releases_the_groups_within_the_budget(void **state)
+{
+	static struct rp_queue_policy one = {.match = "q", .group_limit = 1}, two;
+	struct rp_queues *qs;
+	int64_t work_left;
+
+	start(&one, ";prefetch=10000");
+	for (uint32_t i = 0; i < 2 * MESSAGES; i++) {
+		const uint32_t group = i / 2;
+		const struct rp_fields f = {
+			.attributes.group = {(const uint8_t *)&group, sizeof(group)}};
+		uint8_t fields[64];
+
+		cluster_publish(c, 0, "q",
+			&(struct rp_message){.key = text("k"),
+				.flags = rp_fields_write(fields, &f),
+				.fields = {fields, rp_fields_size(&f)}},
+			on_done, NULL);
+		cluster_run(c, RP_NS_PER_MS / 10);
+	}
+	cluster_run(c, SEC);
+	assert_int_equal(delivered, 2 * MESSAGES);
+	two = (struct rp_queue_policy){.match = "q", .group_limit = 2};
+	qs = cluster_engine(c, 0, "q");
+	work_left = qs->work_left;
+	rp_queues_set_policies(qs, &two, 1);
+	assert_true(work_left - qs->work_left < 100);
+	rp_queues_poll(qs, c->now_ns);
+	assert_true(qs->work_left > -100);
+	cluster_run(c, SEC);
+	assert_int_equal(delivered, 3 * MESSAGES);
 }
 
 static void test_a_purge_includes_the_messages_of_a_consumer_that_has_just_left(void **state)
@@ -122,7 +157,7 @@ static void test_a_purge_includes_the_messages_of_a_consumer_that_has_just_left(
 	assert_true(totals.unacked > 0);
 	cluster_clear(c, 0, "q", RP_QUEUE_PURGED, on_done, NULL);
 	cluster_run(c, SEC);
-	assert_int_equal(last.count, COUNT);
+	assert_int_equal(last.count, MESSAGES);
 }
 
 static void test_a_resume_far_from_the_end_repeats_only_the_later_events(void **state)
@@ -135,7 +170,7 @@ static void test_a_resume_far_from_the_end_repeats_only_the_later_events(void **
 	cluster_unsubscribe(c, 0, "q", 1, RP_QUEUE_CLOSE_LOST);
 	cluster_subscribe(c, 0, "q", 1, 2, events[700], ";prefetch=5000");
 	cluster_run(c, SEC);
-	assert_int_equal(delivered, COUNT - 700);
+	assert_int_equal(delivered, MESSAGES - 700);
 	assert_int_equal(ids[0], id);
 }
 
@@ -146,7 +181,7 @@ static void test_ack_timeouts_are_found_behind_many_extended_deliveries(void **s
 
 	start(&policy, ";prefetch=5000");
 	cluster_run(c, 4 * SEC);
-	for (unsigned i = 0; i < COUNT - 1; i++) {
+	for (unsigned i = 0; i < MESSAGES - 1; i++) {
 		const struct rp_queue_message_ref ref = {.consumer = {1}, .id = ids[i]};
 
 		cluster_submit(c, 0, "q", RP_QUEUE_EXTEND,
@@ -156,12 +191,14 @@ static void test_ack_timeouts_are_found_behind_many_extended_deliveries(void **s
 	cluster_run(c, 7 * SEC);
 	assert_int_equal(revoked, 1);
 	cluster_run(c, 5 * SEC);
-	assert_int_equal(revoked, COUNT);
+	assert_int_equal(revoked, MESSAGES);
 }
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_teardown(
+			test_a_higher_group_limit_releases_the_groups_within_the_budget, stop),
 		cmocka_unit_test_teardown(test_an_interrupted_ack_counts_each_id_once, stop),
 		cmocka_unit_test_teardown(
 			test_an_interrupted_publish_displaces_only_what_it_needs, stop),

@@ -74,24 +74,45 @@ static void test_the_view_keeps_the_highest_epoch_and_node(void **state)
 	assert_int_equal(queue_dispatcher(qs, q), 0);
 }
 
-static void test_the_oldest_ready_message_is_dropped_first(void **state)
+static void test_the_oldest_waiting_message_is_dropped_first(void **state)
 {
 	uint8_t bytes[16], *end = rp_message_write(bytes, &(struct rp_message){.key = text("k")});
 	struct log_ref r;
 
-	for (uint64_t id = 1; id <= 3; id++)
+	for (uint64_t id = 1; id <= 4; id++)
 		backlog_append(
 			s, id, (struct rp_span){bytes, (size_t)(end - bytes)}, 1, qs->now_ns);
 	assert_true(log_find(&s->backlog.log, 1, &r));
 	entry_ready_at(backlog_entry(s, &r), qs->now_ns + SEC);
 	assert_true(log_find(&s->backlog.log, 2, &r));
 	entry_ready_at(backlog_entry(s, &r), 0);
-	for (uint64_t id = 2; id <= 3; id++) {
+	assert_true(log_find(&s->backlog.log, 3, &r));
+	backlog_delay(s, &r, qs->now_ns + SEC);
+	for (uint64_t id = 1; id <= 4; id++) {
 		assert_true(backlog_drop_oldest(s) > 0);
 		assert_false(log_find(&s->backlog.log, id, &r));
 	}
 	assert_int_equal(backlog_drop_oldest(s), 0);
-	assert_int_equal(backlog_depth(s), 1);
+	assert_int_equal(backlog_depth(s), 0);
+}
+
+static void test_dropped_delays_leave_the_heap(void **state)
+{
+	uint8_t bytes[16], *end = rp_message_write(bytes, &(struct rp_message){.key = text("k")});
+	struct log_ref r;
+
+	for (uint64_t id = 1; id <= 20000; id++) {
+		backlog_append(
+			s, id, (struct rp_span){bytes, (size_t)(end - bytes)}, 1, qs->now_ns);
+		assert_true(log_find(&s->backlog.log, id, &r));
+		backlog_delay(s, &r, qs->now_ns + SEC + id * 7919 % 1000);
+		assert_true(id <= 100 || backlog_drop_oldest(s) > 0);
+	}
+	assert_true(s->backlog.delays.length < 300 * 2 * sizeof(uint64_t));
+	qs->now_ns += 2 * SEC;
+	qs->work_left = INT32_MAX;
+	backlog_end_delays(s);
+	assert_int_equal(backlog_ready(s), 100);
 }
 
 static void test_a_duplicate_does_not_extend_the_window(void **state)
@@ -149,7 +170,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(test_a_queue_id_is_stale_after_its_slot_is_reused),
 		TEST(test_the_view_keeps_the_highest_epoch_and_node),
-		TEST(test_the_oldest_ready_message_is_dropped_first),
+		TEST(test_the_oldest_waiting_message_is_dropped_first),
+		TEST(test_dropped_delays_leave_the_heap),
 		TEST(test_a_duplicate_does_not_extend_the_window),
 		TEST(test_a_session_repeats_message_ids_in_any_order),
 		TEST(test_a_session_keeps_a_refusal_until_it_is_seen),
