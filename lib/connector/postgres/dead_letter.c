@@ -36,9 +36,11 @@ static json_t *json_text(const uint8_t *data, size_t length)
 char *pg_dead_letter_format(const struct pg_value *v, size_t *length)
 {
 	const struct pg_spec *s = &v->e->spec;
-	json_t *o = json_pack("{s:i, s:{s:o, s:o, s:s, s:o, s:I}}", "v", 1, "dead_letter",
-		s->is_prefix ? "prefix" : "queue",
-		json_text((const uint8_t *)s->event, strlen(s->event)), "key",
+	/* A replay sends the value of a key to the parking queue, from which the sink writes it. */
+	const char *queue = s->parking ?: s->event;
+	json_t *o = json_pack("{s:i, s:{s:o, s:o*, s:o, s:s, s:o, s:I}}", "v", 1, "dead_letter",
+		"queue", json_text((const uint8_t *)queue, strlen(queue)), "prefix",
+		s->is_prefix ? json_text((const uint8_t *)s->event, strlen(s->event)) : NULL, "key",
 		json_text(v->name, v->name_length), "reason", "refused", "error",
 		json_text((const uint8_t *)v->error, strlen(v->error)), "deliveries",
 		(json_int_t)v->attempt);

@@ -70,11 +70,11 @@ bool rp_postgres_has_space(struct rp_postgres *p, unsigned entry)
 }
 
 void rp_postgres_put(struct rp_postgres *p, unsigned entry, int64_t revision, struct rp_span key,
-	struct rp_span value)
+	struct rp_span value, bool is_confined)
 {
 	RP_ASSERT(entry < p->entry_count && p->entries[entry].spec.is_prefix);
 	p->counters.prefix_puts++;
-	pg_value_add(&p->entries[entry], (uint64_t)revision, key, value);
+	pg_value_add(&p->entries[entry], (uint64_t)revision, key, value)->is_confined = is_confined;
 }
 
 int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry)

@@ -13,6 +13,9 @@
  * /q/<name> and /queue/<name>. Any other event is a queue name. The columns are those of a unique
  * index. Each entry has its own connection and writes its values in order.
  *
+ * The sink adds an entry for the *parking queue* of each prefix. A refused value of the prefix is
+ * parked in that queue, so the added entry gets the value only when an operator requeues it.
+ *
  * Functions identify an entry by its position in the list. All functions run on the thread of the
  * event loop.
  */
@@ -29,8 +32,8 @@ struct rp_postgres;
 	X(refused, "Values that can never be written to PostgreSQL")                                                                      \
 	X(dead_letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                                         \
 	X(dead_letter_retries,                                                                                                            \
-		"Attempts of the PostgreSQL sink to enqueue a dead letter that failed and will be retried")                               \
-	X(kept, "Values refused by the PostgreSQL sink that remain in their queue or in the key-value store")                             \
+		"Attempts of the PostgreSQL sink to enqueue a refused value that failed and will be retried")                             \
+	X(kept, "Values refused by the PostgreSQL sink that were parked, or remain only in the key-value store")                          \
 	X(prefix_puts, "Puts under a key prefix that the PostgreSQL sink watches")                                                        \
 	X(prefix_deletes,                                                                                                                 \
 		"Deletes under a key prefix that the PostgreSQL sink watches; deletes are not applied")                                   \
@@ -67,8 +70,8 @@ struct rp_postgres_config {
 	void *ctx;
 };
 
-/** The largest number of entries in postgres.upsert. */
-#define RP_POSTGRES_ENTRIES_MAX 64
+/** The largest number of entries: 64 from postgres.upsert, and their parking queues. */
+#define RP_POSTGRES_ENTRIES_MAX 128
 
 /**
  * Validates a list of entries without creating a sink.
@@ -94,7 +97,7 @@ struct rp_postgres *rp_postgres_create(
  */
 void rp_postgres_destroy(struct rp_postgres *p);
 
-/** Returns the number of configured entries. */
+/** Returns the number of entries, including those of the parking queues. */
 unsigned rp_postgres_entry_count(const struct rp_postgres *p);
 
 /**
@@ -124,9 +127,10 @@ bool rp_postgres_has_space(struct rp_postgres *p, unsigned entry);
  * rp_postgres_has_space() first.
  *
  * @param revision For rp_postgres_oldest(): the revision of the put, or 0 in a full read.
+ * @param is_confined The key must not reach every node, so a refused value is not parked.
  */
 void rp_postgres_put(struct rp_postgres *p, unsigned entry, int64_t revision, struct rp_span key,
-	struct rp_span value);
+	struct rp_span value, bool is_confined);
 
 /** Returns the lowest revision among the unfinished puts of an entry, or INT64_MAX for none. */
 int64_t rp_postgres_oldest(const struct rp_postgres *p, unsigned entry);

@@ -24,6 +24,7 @@ struct pg_conn; /* libpq's PGconn */
 struct pg_spec {
 	bool is_prefix;
 	char *event, *table; /**< The queue name or key prefix, and the quoted "schema"."table". */
+	char *parking;	     /**< For a key prefix: the name of the parking queue. */
 	char *key[PG_COLUMNS_MAX];
 	unsigned key_count;
 };
@@ -45,8 +46,8 @@ enum pg_state {
 
 enum pg_value_state {
 	PG_VALUE_PENDING,
-	PG_VALUE_ACKED,	      /**< Committed or dead-lettered; the ack is outstanding. */
-	PG_VALUE_DEAD_LETTER, /**< The put to the dead-letter queue is outstanding. */
+	PG_VALUE_ACKED,	  /**< Committed or dead-lettered; the ack is outstanding. */
+	PG_VALUE_REFUSED, /**< The put to the dead-letter or parking queue is outstanding. */
 };
 
 /** A queue's message or a key's value that the sink has to write. */
@@ -59,7 +60,8 @@ struct pg_value {
 	uint64_t message_id; /**< For the value of a key, the revision of rp_postgres_put(). */
 	bool in_progress;    /**< A callback from the host is outstanding. */
 	bool withdrawn;
-	uint64_t rows; /**< Rows changed, kept until the commit in a group. */
+	bool is_confined; /**< See rp_postgres_put(). */
+	uint64_t rows;	  /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];
 	size_t name_length, length;
@@ -144,7 +146,8 @@ static inline bool pg_entry_may_write(const struct pg_entry *e)
 }
 
 /**
- * Parses the option postgres.upsert. The caller frees each result with pg_spec_free().
+ * Parses the option postgres.upsert, and appends the entries of the parking queues. The caller
+ * frees each result with pg_spec_free().
  *
  * @return The number of entries, or -EINVAL with a message in `error`.
  */

@@ -86,6 +86,38 @@ static const char *columns_parse(struct pg_spec *s, const char *from, const char
 	}
 }
 
+/* Names the parking queue after the table and the key columns, such as pg:public.config:name. */
+static const char *parking_parse(struct pg_spec *s, struct rp_span table)
+{
+	s->parking = rp_format("pg:%.*s", (int)table.length, (const char *)table.data);
+	for (unsigned i = 0; i < s->key_count; i++) {
+		char *longer = rp_format("%s%c%s", s->parking, i ? ',' : ':', s->key[i]);
+
+		free(s->parking);
+		s->parking = longer;
+	}
+	for (char *c = s->parking; (c = strpbrk(c, "/*?"));)
+		*c = '_';
+	return strlen(s->parking) > RP_NAME_BYTES_MAX
+		       ? "the table and the key columns of a prefix name its parking queue; use at most 252 bytes for them"
+		       : NULL;
+}
+
+/* Appends the entry of a prefix's parking queue, unless the queue has one. Returns the new count.
+ */
+static int parking_add(struct pg_spec *specs, int count, const struct pg_spec *prefix)
+{
+	for (int i = 0; i < count; i++)
+		if (strcmp(specs[i].event, prefix->parking) == 0)
+			return count;
+	specs[count] = (struct pg_spec){.event = rp_format("%s", prefix->parking),
+		.table = rp_format("%s", prefix->table),
+		.key_count = prefix->key_count};
+	for (unsigned i = 0; i < prefix->key_count; i++)
+		specs[count].key[i] = rp_format("%s", prefix->key[i]);
+	return count + 1;
+}
+
 /* Parses one entry. Returns NULL, or the error message. */
 static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char *dead_letter)
 {
@@ -100,7 +132,9 @@ static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char
 		problem = table_parse(s, trim(equal + 1, colon));
 	if (!problem)
 		problem = columns_parse(s, colon + 1, end);
-	if (!problem && !s->is_prefix && strcmp(s->event, dead_letter) == 0)
+	if (!problem && s->is_prefix)
+		problem = parking_parse(s, trim(equal + 1, colon));
+	if (!problem && strcmp(s->parking ?: s->event, dead_letter) == 0)
 		problem = "an entry cannot consume the queue of postgres.dead_letter";
 	return problem;
 }
@@ -109,6 +143,7 @@ void pg_spec_free(struct pg_spec *s)
 {
 	free(s->event);
 	free(s->table);
+	free(s->parking);
 	for (unsigned i = 0; i < s->key_count; i++)
 		free(s->key[i]);
 	*s = (struct pg_spec){0};
@@ -127,7 +162,7 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 		text += n + (text[n] != '\0');
 		if (entry.length == 0)
 			continue;
-		if (count == RP_POSTGRES_ENTRIES_MAX) {
+		if (count == RP_POSTGRES_ENTRIES_MAX / 2) {
 			problem = "at most 64 entries are allowed";
 		} else {
 			specs[count] = (struct pg_spec){0};
@@ -142,6 +177,9 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 			pg_spec_free(&specs[--count]);
 		return -EINVAL;
 	}
+	for (int i = 0; i < count; i++)
+		if (specs[i].is_prefix)
+			count = parking_add(specs, count, &specs[i]);
 	return count;
 }
 

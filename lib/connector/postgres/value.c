@@ -13,6 +13,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/log.h>
+#include <base/util/span.h>
 #include <connector/postgres/value_priv.h>
 
 void pg_value_free(struct pg_value *v)
@@ -93,42 +94,60 @@ static void value_ack(struct pg_value *v)
 	e->p->host->ack(e->consumer, v->message_id, on_acked, v);
 }
 
-/* ---- Dead letters ---- */
+/* ---- Refused values ---- */
 
-static void on_dead_letter_sent(void *ctx, int status, const char *message, int64_t result)
+/* Leaves a refused value at its source. A queue parks or dead-letters the message by itself. */
+static void value_keep(struct pg_value *v)
+{
+	struct pg_entry *e = v->e;
+
+	e->p->counters.kept++;
+	if (!e->spec.is_prefix && is_ours(v))
+		e->p->host->reject(e->consumer, v->message_id, v->error);
+	pg_value_free(v);
+	notify_space(e);
+}
+
+static void on_refused_sent(void *ctx, int status, const char *message, int64_t result)
 {
 	struct pg_value *v = ctx;
 	struct pg_entry *e = v->e;
 
 	v->in_progress = false;
 	if (status == 0) {
-		e->p->counters.dead_letters++;
+		*(e->p->dead_letter[0] ? &e->p->counters.dead_letters : &e->p->counters.kept) += 1;
 		value_ack(v);
+	} else if (status == RP_SINK_STATUS_INVALID) {
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"PostgreSQL sink: %s: the refused value of %.*s stays at its source, because no queue takes the value: %s",
+			e->spec.event, (int)v->name_length, (const char *)v->name, message);
+		value_keep(v);
 	} else {
 		e->p->counters.dead_letter_retries++;
 		v->retry_ns = pg_now_ns(e->p) + PG_RETRY_NS;
-		snprintf(e->error, sizeof(e->error), "cannot enqueue a dead letter: %s", message);
+		snprintf(e->error, sizeof(e->error), "cannot enqueue a refused value: %s", message);
 	}
 	pg_schedule(e->p);
 }
 
-static void dead_letter_send(struct pg_value *v)
+/* Sends a value to the dead-letter queue, or else to the parking queue of the value's prefix. */
+static void refused_send(struct pg_value *v)
 {
 	struct rp_postgres *p = v->e->p;
 	char message_key[RP_MESSAGE_KEY_BYTES_MAX + 1];
-	struct rp_span name = {v->name, v->name_length}, letter;
-	char *text = pg_dead_letter_format(v, &letter.length);
+	struct rp_span name = {v->name, v->name_length}, value = {v->value, v->length};
+	char *letter = p->dead_letter[0] ? pg_dead_letter_format(v, &value.length) : NULL;
 
 	if (v->e->spec.is_prefix) {
 		pg_message_key_of(name, message_key);
-		name = (struct rp_span){(const uint8_t *)message_key, strlen(message_key)};
+		name = rp_span_of(message_key);
 	}
-	letter.data = (const uint8_t *)text;
+	if (letter)
+		value.data = (const uint8_t *)letter;
 	v->in_progress = true;
-	p->host->send(p->host->ctx,
-		(struct rp_span){(const uint8_t *)p->dead_letter, strlen(p->dead_letter)}, name,
-		letter, on_dead_letter_sent, v);
-	free(text);
+	p->host->send(p->host->ctx, rp_span_of(letter ? p->dead_letter : v->e->spec.parking), name,
+		value, letter ? NULL : v->error, on_refused_sent, v);
+	free(letter);
 }
 
 void pg_value_refuse(struct pg_value *v, const char *why)
@@ -142,22 +161,14 @@ void pg_value_refuse(struct pg_value *v, const char *why)
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 		"PostgreSQL sink: %s: cannot write the value of %.*s and will not retry: %s",
 		e->spec.event, (int)v->name_length, (const char *)v->name, why);
-	if (p->dead_letter[0] && is_ours(v)) {
-		v->state = PG_VALUE_DEAD_LETTER;
-		rp_list_unlink(&v->node);
-		rp_list_push_back(&e->settling, &v->node);
-		dead_letter_send(v);
+	if (!is_ours(v) || !(p->dead_letter[0] || (e->spec.is_prefix && !v->is_confined))) {
+		value_keep(v);
 		return;
 	}
-	p->counters.kept++;
-	/*
-	 * The queue keeps the message or moves it to its own dead-letter queue. A key simply stays
-	 * in the store.
-	 */
-	if (!e->spec.is_prefix && is_ours(v))
-		p->host->reject(e->consumer, v->message_id, why);
-	pg_value_free(v);
-	notify_space(e);
+	v->state = PG_VALUE_REFUSED;
+	rp_list_unlink(&v->node);
+	rp_list_push_back(&e->settling, &v->node);
+	pg_schedule(p);
 }
 
 void pg_value_done(struct pg_value *v, uint64_t rows)
@@ -211,14 +222,16 @@ uint64_t pg_entry_retry_settling(struct pg_entry *e)
 	rp_list_foreach_safe (n, t, &e->settling) {
 		struct pg_value *v = rp_list_entry(n, struct pg_value, node);
 
-		if (v->in_progress)
+		/* The values of a prefix go one at a time, so that a requeue repeats their order.
+		 */
+		if (v->in_progress || (e->spec.is_prefix && n != e->settling.next))
 			continue;
 		if (!is_ours(v)) {
 			pg_value_free(v);
 		} else if (v->retry_ns > pg_now_ns(e->p)) {
 			next_ns = RP_MIN(next_ns, v->retry_ns);
-		} else if (v->state == PG_VALUE_DEAD_LETTER) {
-			dead_letter_send(v);
+		} else if (v->state == PG_VALUE_REFUSED) {
+			refused_send(v);
 		} else {
 			v->in_progress = true;
 			e->p->host->ack(e->consumer, v->message_id, on_acked, v);

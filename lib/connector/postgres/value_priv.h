@@ -37,7 +37,7 @@ struct pg_value *pg_value_add(
 /** Unlinks and frees a value without acking it. */
 void pg_value_free(struct pg_value *v);
 /**
- * Retries the failed acks and dead letters that are due.
+ * Sends the refused values, and retries the failed acks, that are due.
  *
  * @return The next retry time, or RP_NEVER.
  */
@@ -59,7 +59,7 @@ void pg_value_empty(struct pg_value *v);
 
 /**
  * Handles a value with the permanent error `why`: sends the value to the dead-letter queue, or
- * rejects the message if there is none. The value may be freed.
+ * has the value parked if there is none. The value may be freed.
  */
 void pg_value_refuse(struct pg_value *v, const char *why);
 

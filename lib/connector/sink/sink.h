@@ -55,6 +55,8 @@ struct rp_sink_consumer_ops {
  */
 typedef void (*rp_sink_done_fn)(void *ctx, int status, const char *message, int64_t result);
 
+/** The gRPC status INVALID_ARGUMENT: the operation can never succeed. */
+#define RP_SINK_STATUS_INVALID 3
 /** The gRPC status UNAVAILABLE: the operation failed for now and can be retried. */
 #define RP_SINK_STATUS_UNAVAILABLE 14
 /** The largest number of message ids in one call of rp_sink_host.acks. */
@@ -89,9 +91,15 @@ struct rp_sink_host {
 	 * @param reason The database's error, which the node copies.
 	 */
 	void (*reject)(void *consumer, uint64_t message_id, const char *reason);
-	/** Puts a message on a queue. The node copies the spans. */
+	/**
+	 * Puts a refused value on a queue, whatever the queue's dedup_s and fail_fast are. The node
+	 * copies the arguments.
+	 *
+	 * @param reason NULL for a dead letter. Otherwise the value is parked with this error, and
+	 * in Raft mode a queue without a definition is first defined to be on disk.
+	 */
 	void (*send)(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
-		rp_sink_done_fn done, void *done_ctx);
+		const char *reason, rp_sink_done_fn done, void *done_ctx);
 };
 
 /**

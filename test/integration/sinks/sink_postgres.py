@@ -157,6 +157,12 @@ def prefix(pg, node, producer):
     wait_until("the invalid value is a dead letter", 10, lambda: depth(node, "pg-dead") == 1)
     assert "%2Fconf%2Fbad" in node.ctl("queue", "peek", "pg-dead", "-j")
     node.ctl("dead-letters", "drop", "pg-dead")
+    pg.query("alter table conf add constraint small check (seen < 100)")
+    node.etcdctl("put", "/conf/last", '{"name": "last", "seen": 100}')
+    wait_until("the refused value is a dead letter", 10, lambda: depth(node, "pg-dead") == 1)
+    pg.query("alter table conf drop constraint small")
+    node.ctl("dead-letters", "replay", "pg-dead")
+    wait_until("the replayed value is written", 20, lambda: pg.query("select seen from conf where name = 'last'") == "100")
 
 
 def held_back(pg, node, producer, table, items):
@@ -319,6 +325,46 @@ def leader_writes(pg, binaries):
         assert pg.query("select count(*) from conf") == "6"
 
 
+def parked_values(pg, binaries):
+    """A refused value of a prefix is parked on disk. A restart does not retry the value, and a requeue does."""
+    def parked():
+        return json.loads(node.ctl("parked", "list", queue, "-j"))["messages"] if depth(node, queue) else []
+
+    def seen(name):
+        return pg.query(f"select seen from conf where name = '{name}'")
+
+    queue = "pg:public.conf:name"
+    pg.query("truncate conf, trail; alter table conf add constraint small check (seen < 100)")
+    config = {"postgres": {"url": pg.url, "upsert": "/conf/=public.conf:name; /here/=public.conf:name"}, "nats": {"listen": ""},
+              "local_prefix": ["/here/"], "limits": {"message_bytes": "64 KiB"}}
+    with RaftCluster(binaries, nodes=1, config=config) as c:
+        c.wait_ready()
+        node, = c.nodes
+        node.put("/conf/a", '{"name": "a", "seen": 0}')
+        wait_until("the sink runs", 60, lambda: seen("a") == "0")
+        for value in (100, 101, 1):
+            node.put("/conf/a", json.dumps({"name": "a", "seen": value}))
+        node.put("/here/local", "no json")
+        node.put("/conf/large", "x" * 100000)
+        wait_until("the refused values have their outcome", 60, lambda: node.stats("ringpost_postgres_")["postgres_kept"] == 4)
+        assert [m["key"] for m in parked()] == 2 * ["%2Fconf%2Fa"], parked()
+        assert "23514" in node.ctl("parked", "list", queue) and seen("a") == "1"
+        node.etcdctl("del", "/conf/large")
+
+        node.kill()
+        node.start()
+        c.wait_ready()
+        node.put("/conf/b", '{"name": "b", "seen": 2}')
+        wait_until("the sink runs again", 60, lambda: seen("b") == "2")
+        # The puts after the stored revision have been repeated.
+        wait_until("nothing is pending", 60, lambda: node.stats("ringpost_postgres_")["postgres_pending"] == 0)
+        wait_until("the values are still parked", 60, lambda: len(parked()) >= 2)
+        pg.query("alter table conf drop constraint small")
+        assert seen("a") == "1"
+        node.ctl("parked", "requeue", queue)
+        wait_until("the requeued values are written in order", 60, lambda: seen("a") == "101" and depth(node, queue) == 0)
+
+
 def main():
     binaries, program, long = sys.argv[1], sys.argv[2], "long" in sys.argv[3:]
     with Postgres() as pg:
@@ -358,6 +404,7 @@ def main():
         node_ends(pg, binaries, program)
         in_order(pg, binaries)
         leader_writes(pg, binaries)
+        parked_values(pg, binaries)
     print("ok")
 
 

@@ -19,6 +19,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/clients/local_client.h>
 #include <kv/mvcc/watch.h>
+#include <model/dead_letter.h>
 #include <model/key.h>
 
 #define RETRY_NS (1 * RP_NS_PER_MS)
@@ -433,13 +434,32 @@ static struct client_call *command_new(struct rp_control *ctl, enum rp_queue_com
 	return x;
 }
 
-static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
-	rp_sink_done_fn done, void *done_ctx)
+/* Parks a value after its queue has been defined. A refused definition leaves a memory queue. */
+static void on_defined(void *ctx, int status, const char *message, int64_t result)
 {
-	const struct rp_message m = {.key = key, .value = value};
-	const struct rp_queue_publish head = {.count = 1};
+	if (status == RP_GRPC_UNAVAILABLE)
+		finish(ctx, status, message, 0);
+	else
+		op_start(ctx);
+}
+
+static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
+	const char *reason, rp_sink_done_fn done, void *done_ctx)
+{
+	const struct rp_header error = {rp_span_of("Error"),
+		{(const uint8_t *)reason,
+			RP_MIN(strcspn(reason ?: "", "\r\n"), RP_QUEUE_REASON_BYTES_MAX)}};
+	uint8_t headers[16 + RP_QUEUE_REASON_BYTES_MAX];
+	const struct rp_message m = {.key = key,
+		.value = value,
+		.fields = {headers,
+			reason ? (size_t)(rp_header_write(headers, &error) - headers) : 0},
+		.flags = reason ? RP_MESSAGE_HEADERS : 0};
+	const struct rp_queue_publish head = {
+		1, RP_QUEUE_PUBLISH_DEAD_LETTER | (reason ? RP_QUEUE_PUBLISH_PARKED : 0)};
 	struct client_call *x = command_new(
 		ctx, RP_QUEUE_PUBLISH, queue, sizeof(head) + rp_message_size(&m), done, done_ctx);
+	char text[RP_DEFINITION_KEY_BYTES];
 
 	rp_message_write(mempcpy(x->bytes, &head, sizeof(head)), &m);
 	if (!rp_queue_name_is_valid(queue))
@@ -450,8 +470,11 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struc
 		 memchr(key.data, '/', key.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
-	else if (value.length > rp_conf_message_bytes(x->ctl->conf))
+	else if (value.length > rp_conf_message_bytes(x->ctl->conf) + RP_LETTER_HEAD_BYTES_MAX)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
+	else if (reason && x->ctl->raft.kv && !rp_catalog_find(&x->ctl->catalog.current, queue))
+		rp_control_put(ctx, rp_definition_key_format(text, queue),
+			rp_span_of("{\"durability\":\"disk\"}"), on_defined, x);
 	else
 		op_start(x);
 }

@@ -104,7 +104,9 @@ static void version_pass(struct prefix *x, const struct rp_kv_version *v, int64_
 		rp_postgres_deleted(s->postgres, x->entry);
 	else
 		rp_postgres_put(s->postgres, x->entry, revision, rp_kv_version_key(v),
-			rp_kv_version_value(v));
+			rp_kv_version_value(v),
+			!is_replicated(x) && rp_policy_is_confined(s->ctl->policy,
+						     rp_kv_version_key(v), (struct rp_span){0}));
 }
 
 static bool on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,

@@ -25,7 +25,7 @@ static void entries(void **state)
 			       "/queue/other=s.with.dots:id;;",
 		"dead", s, error, sizeof(error));
 
-	assert_int_equal(n, 3);
+	assert_int_equal(n, 4);
 	assert_string_equal(s[0].event, "jobs");
 	assert_false(s[0].is_prefix);
 	assert_string_equal(s[0].table, "\"public\".\"jobs\"");
@@ -36,6 +36,10 @@ static void entries(void **state)
 	assert_string_equal(s[1].key[1], "b");
 	assert_string_equal(s[2].event, "other");
 	assert_string_equal(s[2].table, "\"s\".\"with.dots\"");
+	assert_string_equal(s[1].parking, "pg:s.t\"x:a,b");
+	assert_string_equal(s[3].event, s[1].parking);
+	assert_string_equal(s[3].table, s[1].table);
+	assert_string_equal(s[3].key[1], "b");
 	for (int i = 0; i < n; i++)
 		pg_spec_free(&s[i]);
 	free(s);
