@@ -32,7 +32,7 @@ struct rp_admin_node_state {
 	const char *name;
 	bool draining, stopping;
 	uint64_t started_ns;		   /**< loop time at which the node began to serve */
-	const char *peer_url;		   /**< the URL that MemberUpdate gave this node, or "" */
+	const char *peer_url;		   /**< the URL at which peers dial this node, or "" */
 	const struct rp_raft_status *raft; /**< NULL in broadcast mode */
 };
 

@@ -98,6 +98,19 @@ def quorum():
         # A change of the Raft leader can make all drains of one round fail.
         assert races_won > 0
 
+        assert {n["address"] for n in ctl(first, "nodes")[1]["nodes"]} == {n.peer_url for n in c.nodes}
+
+        print("a frozen member counts as stopped, although its connections are still open")
+        wait_safe(*c.nodes)
+        leader, frozen = c.leader(), c.followers()[0]
+        frozen.process.send_signal(signal.SIGSTOP)
+        try:
+            drain = pool.submit(ctl, leader, "drain", "--seconds", "0", "--command-timeout", "60s")
+            assert frozen.name in obstacle(leader, "--command-timeout", "60s") and drain.result()[0] == 1
+        finally:
+            frozen.process.send_signal(signal.SIGCONT)
+        wait_safe(*c.nodes)
+
         print("SIGTERM waits for a node that drains")
         assert ctl(first, "drain")[0] == 0
         second.process.send_signal(signal.SIGTERM)

@@ -39,7 +39,7 @@ static struct rp_admin_node_state node_state(void *ctx)
 		.draining = control_is_draining(ctl),
 		.stopping = control_is_stopping(ctl),
 		.started_ns = ctl->started_ns,
-		.peer_url = ctl->members.own_url,
+		.peer_url = control_own_peer_url(ctl),
 		.raft = ctl->raft.status,
 	};
 }

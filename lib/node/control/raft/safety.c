@@ -90,16 +90,36 @@ static void shard_survey(void *ctx, void *survey)
 		rp_mailbox_post(&shard->host->ctl->mailbox, s->done, s->host, s);
 }
 
-static void survey_start(struct survey *s)
+/* `silent` is 0, or a peer that is connected but has not answered. */
+static void survey_visit(void *survey, uint64_t silent)
 {
+	struct survey *s = survey;
 	struct durable_host *durable = s->host->ctl->durable.host;
+	struct rp_stop_cluster *c = &s->check.cluster;
 
 	observe(s->host);
 	s->check = (struct rp_stop_check){.cluster = s->host->cluster};
+	for (uint32_t i = 0; i < c->member_count; i++)
+		c->members[i].is_reachable &= c->members[i].node != silent;
 	/* The shards must know the records that precede the intents in Raft's log. */
 	durable_send_changed(durable);
 	rp_mailbox_post(
 		rp_shard_mailbox(durable->shards[0].shard), shard_survey, durable->shards, s);
+}
+
+/*
+ * A frozen peer stays connected for some seconds. A survey that can approve a stop therefore first
+ * waits until each peer has answered a call or has been disconnected.
+ */
+static void survey_start(struct survey *s)
+{
+	struct rp_control *ctl = s->host->ctl;
+
+	if (s->call ||
+		(s->host->kind != RP_STOP_NONE && ctl->safety.verdict != CONTROL_VERDICT_SAFE))
+		control_catalog_confirm(ctl, survey_visit, s);
+	else
+		survey_visit(s, 0);
 }
 
 /* ---- The node's own rounds ---- */
