@@ -235,8 +235,12 @@ static bool parse_member(
 }
 
 /* Refuses the values that contradict each other. Another definition may supply the durability. */
-static bool check_copies(const struct rp_queue_policy *p, char *error)
+static bool check_combination(const struct rp_queue_policy *p, char *error)
 {
+	if (p->ttl_ns && p->delay_ns >= p->ttl_ns)
+		return rp_definition_fail(error, "delay_ms: " RP_POLICY_TEXT_DELAY);
+	if (p->envelope == RP_QUEUE_ENVELOPE_NEVER && p->reply_to && p->reply_to[0])
+		return rp_definition_fail(error, "reply_to: " RP_POLICY_TEXT_REPLY_TO);
 	if (p->copies && p->min_copies > p->copies)
 		return rp_definition_fail(error,
 			"min_copies: got %u, expected at most copies, which is %u", p->min_copies,
@@ -262,7 +266,7 @@ static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, 
 		valid = valid && parse_member(d, name, value, &at, error);
 	}
 	json_decref(object);
-	return valid && check_copies(&d->policy, error);
+	return valid && check_combination(&d->policy, error);
 }
 
 /* Returns a bound on the size of the strings that parse_value() copies, with their NULs. */

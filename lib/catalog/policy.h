@@ -48,6 +48,12 @@ struct rp_queue_policy {
 	const struct rp_quota *quota; /**< The quota that covers the queue, or NULL. */
 };
 
+/** Why a definition or a configured policy is refused whose fields defeat each other. */
+#define RP_POLICY_TEXT_DELAY \
+	"every message would expire during its delay; lower delay_ms, or raise ttl_ms"
+#define RP_POLICY_TEXT_REPLY_TO \
+	"no value is a job while envelope is never; remove reply_to or envelope"
+
 /** The index of each field in rp_queue_fields. */
 enum rp_queue_field_index {
 #define RP_FIELD(name, ...) RP_FIELD_##name,

@@ -255,6 +255,8 @@ static bool check_stream(
 							   : "a queue has at most 5 copies");
 	json_object_set_new(config, "num_replicas",
 		json_integer((json_int_t)RP_MAX(nats_positive(request, "num_replicas"), 1u)));
+	if (nats_string(request, "storage")[0] && !is_one_of(request, "storage", "file", "memory"))
+		return nats_fail(error, ERROR_JSON, "invalid JSON: storage must be file or memory");
 	if (replicas_max > 0 && strcmp(nats_string(request, "storage"), "memory") != 0)
 		json_object_set_new(config, "storage", json_string("file"));
 	if (!is_one_of(config, "discard", "old", "new"))

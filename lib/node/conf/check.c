@@ -367,6 +367,18 @@ static void check_durability(const struct checker *c, unsigned i)
 			"got 1, expected at least 2 for a replicated queue; use durability: disk on a single node");
 }
 
+static void check_combination(const struct checker *c, unsigned i)
+{
+	const struct rp_conf_policy *p = &c->conf->queues.policies[i];
+
+	if (p->ttl_ms && p->delay_ms >= p->ttl_ms)
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "delay_ms"),
+			RP_POLICY_TEXT_DELAY);
+	if (p->envelope == RP_CONF_ENVELOPE_NEVER && p->reply_to[0])
+		report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "reply_to"),
+			RP_POLICY_TEXT_REPLY_TO);
+}
+
 static void check_queue_name(
 	const struct checker *c, unsigned policy, const char *option, const char *name)
 {
@@ -390,6 +402,7 @@ static void check_policies(const struct checker *c)
 #define RP_QUEUE_FIELD(name, help) check_queue_name(c, i, #name, p->name);
 #include <catalog/fields.def>
 		check_durability(c, i);
+		check_combination(c, i);
 		check_dead_letter_cycle(c, i);
 	}
 }

@@ -332,7 +332,8 @@ int rp_ringpost_on_shard(
  * The record of `request` gets `reply` as its reply_to. This node becomes the dispatcher of `reply`
  * shortly after the call. If the current dispatcher has consumers of `reply`, the move waits until
  * the last such consumer has left. A pinned queue later follows its only consumer, once that
- * consumer has been on another node for 30 seconds.
+ * consumer has been on another node for 30 seconds. A durable `reply` is not pinned, because the
+ * cluster places durable queues.
  *
  * @return 0, -EINVAL if a name is invalid, or -EAGAIN if the node is not ready.
  */

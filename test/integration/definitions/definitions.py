@@ -67,6 +67,10 @@ def validation():
                 ("q", {"ttl": 5}, "ttl: no such field"),
                 ("q", {"priority": 10}, "priority: expected a whole number from 0 to 9"),
                 ("q", {"dead_letter": "q"}, "dead_letter: name a queue other"),
+                ("q", {"delay_ms": 5, "ttl_ms": 5}, "delay_ms: every message would expire"),
+                ("q", {"envelope": "never", "reply_to": "r"}, "reply_to: no value is a job"),
+                ("q", {"copies": 3}, "copies: a memory queue has no copies"),
+                ("q", {"min_copies": 2, "durability": "memory"}, "min_copies: a memory queue has no copies"),
                 ("q", {"reply_to": "q"}, "reply_to: name a queue other"),
                 ("b", {"dead_letter": "a"}, "dead_letter: the dead-letter queues form a cycle"),
                 ("b*", {"dead_letter": "a"}, "dead_letter: the dead-letter queues form a cycle"),
@@ -217,6 +221,12 @@ def reply_to():
         wait_until("the record shows the reply queue", 30, lambda: "reply_to=others" in (node.get("/q/work") or ""))
         node.put("/q/work", ";reply_to=")
         assert definition(node, "work") is None and "reply_to" not in node.get("/q/work")
+        define(node, "kept", durability="disk")
+        assert "cannot be pinned" in node.post("kv/put", {"key": b64("/q/kept"), "value": b64(";pinned;reply_to=r")})["message"]
+        assert definition(node, "kept") == {"durability": "disk"}
+        node.put("/q/kept", ";pinned=0")
+        assert "storage must be" in Client(node.nats).request(
+            f"{API}STREAM.CREATE.S", {"name": "S", "retention": "workqueue", "storage": "disk"})["error"]["description"]
 
 
 def permissions():
@@ -251,6 +261,7 @@ def broadcast():
         c.join()
         a, b = c.nodes
         assert "needs Raft mode" in a.etcdctl("put", PREFIX + "q", '{"durability":"disk"}', check=False).stderr
+        assert "has no copies" in a.etcdctl("put", PREFIX + "q*", '{"copies":2}', check=False).stderr
         for i in range(1, 6):
             a.etcdctl("put", PREFIX + "q", json.dumps({"subjects": ["q"], "depth_max": i}))
             assert reported(connect(b.nats), "q", "max_msgs") == (i,)

@@ -45,6 +45,8 @@ struct control_catalog {
 	struct rp_list writes;
 	struct rp_loop_task start_task; /**< Runs when a store has become ready. */
 	bool starting;			/**< A wait is under way that will set `ready`. */
+	/** The txn that is being checked may come from a restore, which writes patterns later. */
+	bool is_bulk;
 	bool converted;	      /**< The conversion has been started, and no retry is due. */
 	uint32_t conversions; /**< The open writes that convert the keys of version 0.2. */
 	struct rp_loop_timer conversion_timer;

@@ -92,6 +92,25 @@ static bool check_durability(struct rp_control *ctl, const struct rp_definition 
 	return true;
 }
 
+/* Refuses to raise the copies of a queue that stays in memory. */
+static bool check_copies(struct rp_control *ctl, const struct rp_catalog *catalog,
+	const struct rp_definition *d, char *error)
+{
+	const struct rp_definition *old = rp_catalog_find(&ctl->catalog.current, d->key.path);
+	unsigned before = old ? RP_MAX(old->policy.copies, old->policy.min_copies) : 0;
+	struct rp_catalog_settings s;
+
+	if (RP_MAX(d->policy.copies, d->policy.min_copies) <= RP_MAX(before, 1u) ||
+		(ctl->raft.kv && (d->key.kind == RP_DEFINITION_PATTERN || ctl->catalog.is_bulk)))
+		return true;
+	rp_catalog_resolve(
+		catalog, rp_broker_configured_policy(ctl->broker, d->key.name), d->key.name, &s);
+	return s.policy.durability ||
+	       rp_definition_fail(error,
+		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
+		       d->policy.copies > 1 ? "copies" : "min_copies");
+}
+
 /* Follows the dead-letter queues. A queue that names itself through a pattern ends the chain. */
 static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *catalog,
 	const struct rp_definition *d, char *error)
@@ -190,7 +209,8 @@ static bool check_definition(struct rp_control *ctl, const struct rp_catalog *ca
 			ctl->conf->nats.definitions);
 	if (rp_span_equal(rp_span_of(d->policy.reply_to ?: ""), d->key.name))
 		return rp_definition_fail(error, "reply_to: name a queue other than this queue");
-	return check_durability(ctl, d, error) && check_dead_letters(ctl, catalog, d, error) &&
+	return check_durability(ctl, d, error) && check_copies(ctl, catalog, d, error) &&
+	       check_dead_letters(ctl, catalog, d, error) &&
 	       rp_nats_check_definition(catalog, d, error);
 }
 
@@ -311,6 +331,7 @@ static void propose(void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done,
 	struct control_catalog *c = &ctl->catalog;
 	bool touches = false;
 
+	c->is_bulk = !txn->single && txn->compare_count == 0;
 	if (!check_branch(ctl, txn->success, txn->success_count, &touches) ||
 		!check_branch(ctl, txn->failure, txn->failure_count, &touches))
 		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, c->refusal, NULL);
@@ -423,6 +444,14 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 	struct write *w;
 
 	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease) {
+		rp_route_dispatcher_parse(&merged, value.data, value.length);
+		if (merged.pinned && control_queue_policy(ctl, key->name).durability) {
+			done(done_ctx, RP_GRPC_INVALID_ARGUMENT,
+				"dispatcher record: a durable queue cannot be pinned, because the cluster places it; "
+				"omit pinned, and set queues.rebalance_s to 0 to keep dispatchers where they are",
+				NULL);
+			return;
+		}
 		at.length = (size_t)rp_route_key_dispatcher(key->name, text, sizeof(text));
 		rp_kv_record_get(rp_broker_kv(ctl->broker), at, &old);
 		rp_route_dispatcher_parse(&current, old.value.data, old.value.length);
