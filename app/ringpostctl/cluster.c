@@ -255,3 +255,26 @@ int cluster_select_dispatcher(struct client *c, const struct options *o, const c
 	cluster_close(&cluster);
 	return rc;
 }
+
+/* ---- the Raft leader ---- */
+
+#define LEADER_TRIES 4
+
+/* A node that is not the Raft leader names the leader, which may change between two calls. */
+Ringpost__V1__RebalanceReply *rebalance_call(struct client *c, bool dry_run)
+{
+	Ringpost__V1__RebalanceRequest q = RINGPOST__V1__REBALANCE_REQUEST__INIT;
+
+	q.dry_run = dry_run;
+	for (unsigned i = 0; i < LEADER_TRIES; i++) {
+		Ringpost__V1__RebalanceReply *plan = call_unpack(c, "/ringpost.v1.Admin/Rebalance",
+			&q.base, &ringpost__v1__rebalance_reply__descriptor);
+
+		if (!plan || !plan->leader)
+			return plan;
+		c->node = plan->leader;
+		ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
+	}
+	fprintf(stderr, "ringpostctl: the Raft leader keeps changing; try again\n");
+	return NULL;
+}

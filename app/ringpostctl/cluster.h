@@ -88,3 +88,12 @@ void cluster_warn(const struct cluster *cluster);
 
 /** Adds the members that have not answered to a JSON document, as the array `unanswered`. */
 void cluster_add_unanswered(const struct cluster *cluster, json_t *root);
+
+/**
+ * Asks the Raft leader for the moves that spread the durable queues, and leaves the leader
+ * selected.
+ *
+ * @param dry_run False to also start the moves.
+ * @return The plan, which the caller frees, or NULL after printing an error.
+ */
+Ringpost__V1__RebalanceReply *rebalance_call(struct client *c, bool dry_run);

@@ -13,7 +13,6 @@
 #include "json.h"
 #include "table.h"
 
-#define LEADER_TRIES 4
 #define RECOVER_TRIES 100
 #define RECOVER_PAUSE_NS (100 * RP_NS_PER_MS)
 
@@ -168,27 +167,36 @@ static void print_plan(const Ringpost__V1__RebalanceReply *plan, bool dry_run)
 		dry_run ? "would be made" : "will be made, a few at a time");
 }
 
-/* A node that is not the Raft leader names the leader, which may change between two calls. */
+static int print_plan_json(const Ringpost__V1__RebalanceReply *plan, bool dry_run, uint64_t node)
+{
+	json_t *root = json_head("ringpost.rebalance", node), *moves = json_array();
+
+	for (size_t i = 0; i < plan->n_moves; i++) {
+		const Ringpost__V1__MoveView *m = plan->moves[i];
+
+		json_array_append_new(
+			moves, json_pack("{s:o, s:s, s:o, s:o, s:s}", "queue", json_text(m->queue),
+				       "what", m->what, "from", json_node_id(m->source), "to",
+				       json_node_id(m->target), "reason", m->reason));
+	}
+	json_object_update_new(root, json_pack("{s:b, s:I, s:o}", "dry_run", dry_run, "total",
+					     (json_int_t)plan->total, "moves", moves));
+	return json_print(root);
+}
+
 int rebalance(struct client *c, const struct options *o)
 {
-	Ringpost__V1__RebalanceRequest q = RINGPOST__V1__REBALANCE_REQUEST__INIT;
 	Ringpost__V1__RebalanceReply *plan = NULL;
 	struct cluster cluster;
-	int rc = cluster_open(&cluster, c, o);
+	int rc;
 
-	q.dry_run = o->dry_run;
-	for (unsigned i = 0; rc == 0 && i < LEADER_TRIES && (!plan || plan->leader); i++) {
-		c->node = plan ? plan->leader : c->node;
-		ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
-		plan = call_unpack(c, "/ringpost.v1.Admin/Rebalance", &q.base,
-			&ringpost__v1__rebalance_reply__descriptor);
-		rc = !plan;
-	}
-	if (rc == 0 && plan->leader)
-		fprintf(stderr, "ringpostctl: the Raft leader keeps changing; try again\n");
+	if (o->node || o->local)
+		return bad_usage("a rebalance concerns the whole cluster; omit --node and --local");
+	rc = cluster_open(&cluster, c, o) || !(plan = rebalance_call(c, o->dry_run));
+	if (rc == 0 && o->json)
+		rc = print_plan_json(plan, o->dry_run, c->node ?: cluster.nodes->node);
 	else if (rc == 0)
 		print_plan(plan, o->dry_run);
-	rc = rc || plan->leader;
 	ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
 	cluster_close(&cluster);
 	return rc;

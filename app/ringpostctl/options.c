@@ -528,6 +528,13 @@ int options_parse(struct options *o, int argc, char **argv)
 	}
 	if (o->node && o->local)
 		return bad_usage("--node and --local exclude each other");
+	if (o->wait && !o->need)
+		return bad_usage(
+			"--wait concerns the capabilities of a job; add --need, or omit --wait");
+	if (o->password && !o->user && !environment_get("USER"))
+		return bad_usage("--password needs --user");
+	if (o->cacert && o->skip_verify)
+		return bad_usage("--cacert and " SKIP_VERIFY " exclude each other");
 	rc = environment_read(o);
 	return rc != 0 ? rc : arguments_check(o, p.command->arguments);
 }

@@ -16,6 +16,7 @@
 #include <queue/frame.h>
 
 #include "backup.h"
+#include "cluster.h"
 #include "progress.h"
 #include "restore.h"
 #include "table.h"
@@ -117,6 +118,21 @@ static void warn_of_durability(struct rp_span name, uint32_t saved, uint32_t res
 		saved == RP_QUEUE_DISK ? "disk" : "replicated", restored ? "replicated" : "memory");
 }
 
+/* The connected node has become the dispatcher of every queue. A failure loses nothing. */
+static void spread(struct client *c)
+{
+	Ringpost__V1__RebalanceReply *plan = rebalance_call(c, false);
+
+	c->node = 0;
+	if (!plan)
+		fputs("ringpostctl: warning: one node dispatches all queues; run `ringpostctl rebalance`\n",
+			stderr);
+	else if (plan->total > 0)
+		printf("spreading the queues over the nodes in %u move%s\n", plan->total,
+			text_plural(plan->total));
+	ringpost__v1__rebalance_reply__free_unpacked(plan, NULL);
+}
+
 int restore_queues(struct client *c, struct rp_span parts)
 {
 	Ringpost__V1__ImportRequest q = RINGPOST__V1__IMPORT_REQUEST__INIT;
@@ -143,5 +159,7 @@ int restore_queues(struct client *c, struct rp_span parts)
 	}
 	progress_clear();
 	printf("restored %" PRIu64 " message%s\n", count, text_plural(count));
+	if (count > 0)
+		spread(c);
 	return 0;
 }

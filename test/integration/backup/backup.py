@@ -286,6 +286,9 @@ def contents():
     with cluster(3, limits={"message_bytes": "64 KiB"}) as c:
         node = c.nodes[0]
         follow_guide(node, "restore")
+        wait_until("the restore has spread the dispatchers", DEADLINE_S,
+                   lambda: len({row["dispatcher"] for row in json.loads(ctl(node, "copies", "-j"))["queues"]}) == 3)
+        assert sum(n.stats("ringpost_durable_moves").get("durable_moves", 0) for n in c.nodes) > 0
         numbers = drain(node, "busy-1")
         assert numbers == sorted(set(numbers)) and not acked & set(numbers)
         assert set(range(confirmed)) - load.tried <= set(numbers)

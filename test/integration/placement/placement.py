@@ -16,10 +16,17 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 import bulk
 import disks
 from bulk import MIB
+from cluster import skip
 from members import wait_until
 from ports import free_port
 
+try:
+    import jsonschema
+except ImportError:
+    skip("python3-jsonschema is not installed")
+
 APP = sys.argv[1]
+SCHEMA = os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../../docs/reference/schema/rebalance.schema.json")
 WAIT_S = 120
 
 
@@ -108,7 +115,10 @@ def rebalance():
         assert shares(c)[0][0] == 0
         wait_until("the plan has a move to the first node", WAIT_S,
                    lambda: f" {c.nodes[0].name} " in ctl(c.followers()[0], "rebalance", "--dry-run"))
-        assert moves(c) == 0
+        plan = json.loads(ctl(c.followers()[0], "rebalance", "--dry-run", "-j"))
+        with open(SCHEMA, encoding="utf-8") as schema:
+            jsonschema.validate(plan, json.load(schema))
+        assert plan["total"] == len(plan["moves"]) and moves(c) == 0
         with load(c.nodes[1], names, 100, confirmed):
             wait_until("the dispatchers are spread", WAIT_S,
                        lambda: "no move" in ctl(c.followers()[0], "rebalance") and shares(c)[0] == [4, 4, 4])
