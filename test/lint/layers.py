@@ -35,7 +35,7 @@ def check_private(path, quote, target, where):
     if not target.endswith("_priv.h"):
         return
     owner = (tree.LIB / target if quote == "<" else path.parent / target).resolve()
-    mine = owner.parent in path.parents or (
+    mine = path.parent == owner.parent or (
         tree.ROOT / "test" in path.parents and path.parent.name == owner.parent.name)
     if not mine:
         faults.append(f"{where}: private header of another folder: {target}")

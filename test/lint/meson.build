@@ -8,6 +8,7 @@ lint_dpdk_flags = run_command('pkg-config', '--cflags', 'libdpdk', check: true).
 lint_tests = {
 	'cluster_tests': [],
 	'comments': [],
+	'components': [],
 	'counters': [],
 	'cycles': [],
 	'docs': [],

@@ -181,7 +181,7 @@ bool auth_barrier_holds(struct rp_auth *auth, enum auth_wait rule, struct rp_grp
 	h = rp_call_new(auth->rpc, call, &held_type, NULL);
 	if (!h)
 		return true;
-	if (b->consensus->barrier(b->ctx, on_current, h)) {
+	if (b->consensus->barrier(b->consensus->ctx, on_current, h)) {
 		rp_grpc_call_set_user(call, NULL);
 		rp_call_free(&h->base);
 		return false;

@@ -18,7 +18,7 @@ AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 {
 	const struct rp_api_backend *b = auth->rpc->backend;
 	struct auth_user *root = auth_user_find(auth, AUTH_ROOT);
-	const char *refusal = b->consensus ? b->consensus->auth_refusal(b->ctx)
+	const char *refusal = b->consensus ? b->consensus->auth_refusal(b->consensus->ctx)
 			      : b->has_peers && b->has_peers(b->ctx) ? AUTH_TEXT_CLUSTER
 								     : NULL;
 	struct auth_change d;

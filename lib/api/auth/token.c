@@ -134,7 +134,7 @@ static struct rp_span cluster_secret(const struct rp_auth *auth)
 {
 	const struct rp_api_backend *b = auth->rpc->backend;
 
-	return b->consensus ? b->consensus->secret(b->ctx) : (struct rp_span){0};
+	return b->consensus ? b->consensus->secret(b->consensus->ctx) : (struct rp_span){0};
 }
 
 static size_t hex_append(char *text, size_t length, const uint8_t *bytes, size_t count)

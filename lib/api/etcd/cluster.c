@@ -187,7 +187,7 @@ static void change_propose(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		return;
 	c->e = e;
 	c->command = command;
-	e->backend->consensus->command(e->backend->ctx, &command, change_done, c);
+	e->backend->consensus->command(e->backend->consensus->ctx, &command, change_done, c);
 }
 
 static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,

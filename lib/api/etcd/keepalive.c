@@ -227,7 +227,7 @@ static void keepalive_begin(struct etcd_keepalive *k)
 {
 	const struct rp_api_backend *b = k->e->backend;
 
-	if (!b->consensus || b->consensus->barrier(b->ctx, keepalive_on_current, k)) {
+	if (!b->consensus || b->consensus->barrier(b->consensus->ctx, keepalive_on_current, k)) {
 		keepalive_run(k);
 		return;
 	}

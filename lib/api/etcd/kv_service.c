@@ -381,7 +381,8 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 		c = etcd_call_new(e, call, ETCD_CALL_COMPACT_PROPOSED, &m->base);
 		if (c)
-			e->backend->consensus->command(e->backend->ctx, &command, compact_done, c);
+			e->backend->consensus->command(
+				e->backend->consensus->ctx, &command, compact_done, c);
 		return;
 	}
 	error = rp_kv_alarm_active(e->kv, RP_KV_ALARM_CORRUPT) ? RP_KV_CORRUPT

@@ -391,7 +391,7 @@ static bool txn_is_held(struct etcd_call *c, const struct rp_kv_txn *t, bool rea
 		return false;
 	}
 	return !c->current && (use.messages || (read_only && !use.serializable)) &&
-	       !b->consensus->barrier(b->ctx, on_current, c);
+	       !b->consensus->barrier(b->consensus->ctx, on_current, c);
 }
 
 /*

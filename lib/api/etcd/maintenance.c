@@ -103,8 +103,9 @@ static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 		enum rp_kv_alarm type;
 		uint64_t member;
 
-		for (uint32_t i = 0;
-			e->backend->consensus->alarm_get(e->backend->ctx, i, &member, &type); i++)
+		for (uint32_t i = 0; e->backend->consensus->alarm_get(
+			     e->backend->consensus->ctx, i, &member, &type);
+			i++)
 			if (kind == RP_KV_ALARM_NONE || kind == type)
 				alarm_add(a, m, member, type);
 		return;
@@ -241,7 +242,8 @@ static void command_propose(struct rp_etcd_service *e, struct rp_grpc_call *call
 	struct rp_call *c = rp_call_new(e->rpc, call, &rp_call_plain, request);
 
 	if (c)
-		e->backend->consensus->command(e->backend->ctx, &command, command_done, c);
+		e->backend->consensus->command(
+			e->backend->consensus->ctx, &command, command_done, c);
 }
 
 static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

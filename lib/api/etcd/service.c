@@ -133,7 +133,8 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 		etcd_streams_retry(e);
 		etcd_keepalives_run(e);
 	}
-	if (e->backend->consensus && e->backend->consensus->leader_lost(e->backend->ctx)) {
+	if (e->backend->consensus &&
+		e->backend->consensus->leader_lost(e->backend->consensus->ctx)) {
 		etcd_streams_leader_lost(e);
 		etcd_keepalives_leader_lost(e);
 	}

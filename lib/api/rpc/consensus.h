@@ -38,8 +38,9 @@ struct rp_api_command {
 	size_t url_count;
 };
 
-/** The callbacks of Raft mode, all of which are required. They take rp_api_backend.ctx. */
+/** The callbacks of Raft mode, all of which are required. */
 struct rp_api_consensus {
+	void *ctx; /**< the first argument of each callback */
 	struct rp_kv *second;
 	/** Returns true if all keys of the range belong to the second store. */
 	bool (*is_second)(void *ctx, struct rp_span key, struct rp_span end);
@@ -67,7 +68,7 @@ struct rp_api_consensus {
 static inline bool rp_api_is_second(
 	const struct rp_api_backend *b, struct rp_span key, struct rp_span end)
 {
-	return b->consensus && b->consensus->is_second(b->ctx, key, end);
+	return b->consensus && b->consensus->is_second(b->consensus->ctx, key, end);
 }
 
 /** What a txn refers to, in any branch at any depth. */

@@ -54,7 +54,7 @@ int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
 	rp_list_init(&admin->clears);
 	rp_list_init(&admin->forwards);
 	if (config->register_more)
-		rc = config->register_more(admin);
+		rc = config->register_more(config->ctx, admin);
 	for (size_t i = 0; rc == 0 && i < RP_ARRAY_SIZE(register_functions); i++)
 		rc = register_functions[i](admin);
 	return rc;

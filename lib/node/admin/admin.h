@@ -111,7 +111,7 @@ struct rp_admin_config {
 	struct rp_kv *keys;	/**< the store that Raft replicates; NULL in broadcast mode */
 	const bool *keys_ready; /**< true once that store says whether auth is on */
 	/** Registers the methods of other folders that the status page calls. May be NULL. */
-	int (*register_more)(struct rp_admin *admin);
+	int (*register_more)(void *ctx, struct rp_admin *admin);
 	const struct rp_admin_ops *ops;
 	void *ctx;
 	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() is called */

@@ -18,6 +18,7 @@ struct admin_interceptor {
 	struct rp_admin *admin;
 	const char *name;
 	const struct rp_grpc_call_ops *ops;
+	void *ctx; /**< the context of `ops` */
 	struct rp_grpc_method method;
 	struct rp_grpc_method peer_method; /**< the same method in ringpost.v1.PeerAdmin */
 	char path[48], peer_path[48];

@@ -67,7 +67,7 @@ static void intercept_message(
 		return;
 	admin_audit(method->admin, call, method->name, (struct rp_span){data, length});
 	if (!admin_forward(method->admin, call, method->name, data, length))
-		method->ops->on_message(call, data, length, method->admin);
+		method->ops->on_message(call, data, length, method->ctx);
 }
 
 static void intercept_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -75,7 +75,7 @@ static void intercept_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why,
 	const struct admin_interceptor *method = ctx;
 
 	if (!admin_forward_cancel(method->admin, call) && method->ops->on_cancel)
-		method->ops->on_cancel(call, why, method->admin);
+		method->ops->on_cancel(call, why, method->ctx);
 }
 
 static void intercept_room(struct rp_grpc_call *call, void *ctx)
@@ -83,7 +83,7 @@ static void intercept_room(struct rp_grpc_call *call, void *ctx)
 	const struct admin_interceptor *method = ctx;
 
 	if (method->ops->on_space)
-		method->ops->on_space(call, method->admin);
+		method->ops->on_space(call, method->ctx);
 }
 
 static const struct rp_grpc_call_ops intercept_ops = {
@@ -113,7 +113,7 @@ static void intercept_peer_message(
 	const struct admin_interceptor *method = ctx;
 
 	admin_audit(method->admin, call, method->name, (struct rp_span){data, length});
-	method->ops->on_message(call, data, length, method->admin);
+	method->ops->on_message(call, data, length, method->ctx);
 }
 
 static const struct rp_grpc_call_ops intercept_peer_ops = {
@@ -132,7 +132,8 @@ static int add_peer_method(struct admin_interceptor *m)
 	return rp_grpc_server_add_methods(m->admin->config.server, &m->peer_method, 1);
 }
 
-int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count)
+int admin_add_methods_for(
+	struct rp_admin *admin, const struct admin_method *methods, size_t count, void *ctx)
 {
 	int rc = 0;
 
@@ -142,6 +143,7 @@ int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods
 		struct admin_interceptor *m = &admin->methods[admin->method_count++];
 
 		m->admin = admin;
+		m->ctx = ctx;
 		m->name = methods[i].name;
 		m->ops = &methods[i].ops;
 		snprintf(m->path, sizeof(m->path), "/ringpost.v1.Admin/%s", methods[i].name);
@@ -157,9 +159,9 @@ int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods
 	return rc;
 }
 
-void *admin_owner(const struct rp_admin *admin)
+int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count)
 {
-	return admin->ctx;
+	return admin_add_methods_for(admin, methods, count, admin);
 }
 
 /* ---- responses ---- */

@@ -52,11 +52,12 @@ struct admin_request {
  */
 int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count);
 
+/** Works as admin_add_methods(), but the handlers receive `ctx` instead of the service. */
+int admin_add_methods_for(
+	struct rp_admin *admin, const struct admin_method *methods, size_t count, void *ctx);
+
 /** Returns true if a call arrived on the connection of a peer, which has forwarded the call. */
 bool admin_call_is_from_peer(const struct rp_grpc_call *call);
-
-/** Returns rp_admin_config.ctx, for methods that are implemented outside this folder. */
-void *admin_owner(const struct rp_admin *admin);
 
 /**
  * Checks that a caller may use the service (docs/reference/threat-model.md). Callers on

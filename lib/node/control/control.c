@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The control thread's event loop, and the table of its components (see component.h).
- */
+/* Creates the control thread, and runs its event loop. */
 
 #include <errno.h>
 #include <signal.h>
@@ -14,63 +12,7 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
-#include <model/policy.h>
-#include <node/control/lifecycle/admin_backend.h>
-#include <node/control/security/auth.h>
 #include <node/control/control_priv.h>
-#include <node/control/monitor/health.h>
-#include <node/control/clients/nats.h>
-#include <node/control/core/resource_limits.h>
-#include <node/control/cluster/policy.h>
-#include <node/control/lifecycle/reload.h>
-#include <node/control/security/secrets.h>
-#include <node/control/clients/shared_memory.h>
-#include <node/control/clients/sinks.h>
-#include <node/control/monitor/telemetry.h>
-
-/*
- * The init, reload and drain hooks run from top to bottom. The fini hooks run from bottom to top.
- */
-static const struct control_component *const components[] = {
-	/* Passive state, which the components below use until they have been freed. */
-	&control_secrets_component,
-	&control_reload_component,
-	&control_drain_component,
-	&control_stop_component,
-	&control_tls_component,
-	&control_proof_component,
-	&control_health_component,
-	&control_nats_default_component,
-	/* The broker, and the services on top of the broker. */
-	&control_broker_host_component,
-	&control_raft_component,
-	&control_services_component,
-	&control_raft_backend_component,
-	&control_members_component,
-	&control_policy_component,
-	&control_catalog_component,
-	&control_catalog_write_component,
-	&control_limits_component,
-	&control_auth_component,
-	&control_admin_backend_component,
-	&control_durable_component,
-	&control_safety_component,
-	&control_prometheus_component,
-	&control_telemetry_component,
-	/*
-	 * The listeners follow the services, so that open calls are cancelled before a service is
-	 * freed.
-	 */
-	&control_listeners_component,
-	/* Users of the broker and the services. */
-	&control_shm_component,
-	&control_peers_component,
-	&control_local_client_component,
-	&control_rmb_component,
-	&control_sinks_component,
-	&control_nats_component,
-	&control_housekeeping_component,
-};
 
 static void on_ring(void *ctx, uint32_t events)
 {
@@ -90,10 +32,10 @@ static void on_signal(void *ctx, int signo)
 	if (signo == SIGHUP) {
 		struct rp_admin_reload r;
 
-		control_reload(ctl, &r);
+		control_reload(ctl->reload, &r);
 		control_reload_free(&r);
 	} else {
-		control_stop_begin(ctl);
+		control_stop_begin(ctl->stop);
 	}
 }
 
@@ -103,33 +45,35 @@ static void on_signal(void *ctx, int signo)
  */
 int rp_control_run(struct rp_control *ctl)
 {
-	ctl->started_ns = rp_loop_now_ns(ctl->loop);
-	rp_broker_start(ctl->broker, control_now(ctl));
-	control_kick(ctl);
-	while (ctl->stop.state != CONTROL_STOP_DONE) {
-		bool busy = control_broker_host_receive(ctl), sleeping;
+	ctl->env.started_ns = rp_loop_now_ns(ctl->env.loop);
+	rp_broker_start(control_broker(ctl->host), control_now(&ctl->env));
+	control_kick(ctl->host);
+	while (control_phase_stop(ctl->phase) != CONTROL_STOP_DONE) {
+		bool busy = control_broker_host_receive(ctl->host), sleeping;
 		int rc;
 
-		if (atomic_exchange(&ctl->stop.requested, false))
-			control_stop_begin(ctl);
+		if (control_phase_take_stop_request(ctl->phase))
+			control_stop_begin(ctl->stop);
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
-		if (rp_mailbox_run(&ctl->mailbox))
-			control_kick(ctl);
-		control_telemetry_poll(ctl);
-		rp_ring_flush(ctl->end);
-		sleeping = !busy && rp_ring_sleep_begin(ctl->end);
-		rc = rp_loop_run_once(ctl->loop, sleeping ? RP_NEVER : 0);
-		rp_ring_sleep_end(ctl->end);
+		if (rp_mailbox_run(&ctl->env.mailbox))
+			control_kick(ctl->host);
+		control_telemetry_poll(ctl->telemetry);
+		rp_ring_flush(ctl->env.end);
+		sleeping = !busy && rp_ring_sleep_begin(ctl->env.end);
+		rc = rp_loop_run_once(ctl->env.loop, sleeping ? RP_NEVER : 0);
+		rp_ring_sleep_end(ctl->env.end);
 		if (rc < 0) {
 			RP_LOG(RP_LOG_NODE, RP_LOG_CRIT, "epoll: %s", strerror(-rc));
 			return RP_EXIT_SERVE;
 		}
-		if (rc > 0)
-			control_broker_host_after_events(ctl);
-		rp_ring_flush(ctl->end);
+		if (rc > 0) {
+			control_broker_host_after_events(ctl->host);
+			control_raft_after_events(ctl->member);
+		}
+		rp_ring_flush(ctl->env.end);
 	}
-	return ctl->raft.exit_status;
+	return control_raft_view(ctl->member)->exit_status;
 }
 
 /* Creates the event loop, and makes the loop wake for ring messages and for signals. */
@@ -138,21 +82,21 @@ static int create_loop(struct rp_control *ctl)
 	sigset_t set;
 	int rc;
 
-	ctl->loop = rp_loop_new();
-	if (!ctl->loop)
+	ctl->env.loop = rp_loop_new();
+	if (!ctl->env.loop)
 		return -errno;
-	ctl->mailbox = (struct rp_mailbox){.wake = wake_loop, .ctx = ctl->loop};
+	ctl->env.mailbox = (struct rp_mailbox){.wake = wake_loop, .ctx = ctl->env.loop};
 	rp_loop_fd_setup(&ctl->ring_watch, on_ring, ctl);
-	rc = rp_loop_fd_add(ctl->loop, &ctl->ring_watch, rp_ring_fd(ctl->end), EPOLLIN);
+	rc = rp_loop_fd_add(ctl->env.loop, &ctl->ring_watch, rp_ring_fd(ctl->env.end), EPOLLIN);
 	if (rc)
 		return rc;
 	sigemptyset(&set);
 	sigaddset(&set, SIGTERM);
 	sigaddset(&set, SIGINT);
 	sigaddset(&set, SIGHUP);
-	rc = ctl->config.no_signals
+	rc = ctl->env.config.no_signals
 		     ? 0
-		     : rp_loop_signals_add(ctl->loop, &ctl->signals, &set, on_signal, ctl);
+		     : rp_loop_signals_add(ctl->env.loop, &ctl->signals, &set, on_signal, ctl);
 	return rc;
 }
 
@@ -164,19 +108,20 @@ struct rp_control *rp_control_create(
 	int rc;
 
 	RP_ASSERT(ctl != NULL);
-	ctl->config = *config;
-	ctl->conf = config->conf;
-	ctl->cluster_id = rp_read_be64(&uuid);
-	ctl->cluster_id ^= rp_read_be64(&uuid);
-	ctl->end = rp_ring_endpoint(config->rings, RP_RING_CONTROL);
-	ctl->components = components;
-	ctl->component_count = RP_ARRAY_SIZE(components);
+	ctl->env.config = *config;
+	ctl->env.config.secret = ctl->env.config.secret_previous = NULL;
+	ctl->env.conf = config->conf;
+	ctl->env.cluster_id = rp_read_be64(&uuid);
+	ctl->env.cluster_id ^= rp_read_be64(&uuid);
+	ctl->env.end = rp_ring_endpoint(config->rings, RP_RING_CONTROL);
+	control_assemble(ctl, config);
 	rc = create_loop(ctl);
 	if (rc != 0)
 		snprintf(error, error_size, "control thread: cannot create the event loop: %s",
 			strerror(-rc));
 	else
-		rc = control_components_init(ctl, &(struct control_error){error, error_size});
+		rc = control_components_init(
+			&ctl->components, &(struct control_error){error, error_size});
 	if (rc == 0)
 		return ctl;
 	rp_control_destroy(ctl);
@@ -187,28 +132,52 @@ void rp_control_destroy(struct rp_control *ctl)
 {
 	if (!ctl)
 		return;
-	control_components_fini(ctl);
-	/* The etcd services and the broker use the policy until they are destroyed. */
-	rp_policy_destroy(ctl->policy);
-	if (ctl->loop) {
+	control_components_fini(&ctl->components, &ctl->env);
+	if (ctl->env.loop) {
 		rp_loop_fd_remove(&ctl->ring_watch);
 		rp_loop_signals_remove(&ctl->signals);
 	}
-	rp_loop_destroy(ctl->loop);
+	rp_loop_destroy(ctl->env.loop);
+	control_disassemble(ctl);
 	free(ctl);
+}
+
+int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
+{
+	int rc = control_listeners_open(
+		ctl->listeners, control_admin(ctl->admin_backend), error, error_size);
+
+	if (rc != 0)
+		return rc;
+	if (control_shm_listen(ctl->shm, error, error_size) != 0)
+		return -EADDRNOTAVAIL;
+	rc = control_listeners_open_for_peers(ctl->listeners, error, error_size);
+	if (rc == 0)
+		rc = control_nats_listen(ctl->nats, error, error_size);
+	return rc != 0 ? rc : control_prometheus_listen(ctl->prometheus, error, error_size);
+}
+
+uint16_t rp_control_client_port(const struct rp_control *ctl)
+{
+	return control_listeners_client_port(ctl->listeners);
+}
+
+void rp_control_request_stop(struct rp_control *ctl)
+{
+	control_phase_request_stop(ctl->phase);
 }
 
 uint64_t rp_control_messages_lost(struct rp_control *ctl)
 {
-	return control_safety_messages_lost(ctl);
+	return control_safety_messages_lost(ctl->safety);
 }
 
 struct rp_loop *rp_control_loop(struct rp_control *ctl)
 {
-	return ctl->loop;
+	return ctl->env.loop;
 }
 
 struct rp_grpc_server *rp_control_server(struct rp_control *ctl)
 {
-	return ctl->server;
+	return control_server(ctl->services);
 }

@@ -3,8 +3,8 @@
 
 /*
  * The control thread. The thread runs the event loop that serves gRPC clients, talks to peers, and
- * runs the broker. The thread exchanges messages with the shards through rings. component.h
- * describes its parts.
+ * runs the broker. The thread exchanges messages with the shards through rings.
+ * docs/internals/control-thread.md describes its parts.
  *
  *   1. Create the rings, the pools, the ports and the shards, then call rp_control_create().
  *   2. Call rp_control_listen(), start the shards, and call rp_control_run(), which returns when
@@ -14,128 +14,11 @@
  * All functions run on the control thread unless their comment says otherwise.
  */
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
-
-#include <node/conf/conf.h>
-#include <cluster/membership/node_record.h>
-#include <node/shard/engine.h>
-#include <net/port/port.h>
-#include <model/record.h>
-#include <node/ring/clock.h>
-#include <node/ring/ring.h>
+#include <node/control/core/config.h>
 
 struct rp_control;
-struct rp_control_data;
 struct rp_loop;
-struct rp_shard;
 struct rp_grpc_server;
-
-#define RP_CONTROL_ERROR_SIZE 512
-
-/** Notifications for the process that contains the node. Each callback may be NULL. */
-struct rp_control_events {
-	/** The start is recovering durable queues, and has read or written `bytes` so far. */
-	void (*recovering)(void *ctx, uint64_t bytes);
-	/**
-	 * The node accepts writes. `alone` is true if the node found no peer to synchronize with.
-	 */
-	void (*ready)(void *ctx, bool alone);
-	void (*node_state)(void *ctx, uint64_t node, enum rp_node_state state);
-	void (*reconfigured)(void *ctx);
-	void (*reloading)(void *ctx); /**< a reload begins */
-	/** a reload has ended; `applied` is false if the reload failed */
-	void (*reloaded)(void *ctx, bool applied);
-	void (*stopping)(void *ctx);
-	void *ctx;
-};
-
-/**
- * The arguments of rp_control_create(). Pointers are borrowed until rp_control_destroy(), except
- * for the secrets.
- */
-struct rp_control_config {
-	/** The configuration at startup. An unavailable default of nats.listen is removed from it.
-	 */
-	struct rp_conf *conf;
-	/** The command line from which a reload reads the configuration again. */
-	struct rp_conf_source source;
-	/**
-	 * Called after a reload, so that the process can apply its own options, such as logging.
-	 * May be NULL.
-	 */
-	void (*reconfigured)(const struct rp_conf *conf);
-	bool process_exits; /**< the process exits as soon as the node is destroyed */
-	bool no_signals;    /**< do not handle SIGTERM, SIGINT and SIGHUP */
-	struct rp_control_events events;
-	struct rp_node_record self; /**< the record that this node publishes to its peers */
-	uint8_t cluster_uuid[RP_UUID_BYTES];
-	bool has_cluster;		      /**< false for a standalone node */
-	struct rp_control_data *data;	      /**< the data directory; NULL in broadcast mode */
-	const void *secret, *secret_previous; /**< copied; NULL if not configured */
-	size_t secret_length, secret_previous_length;
-	/**
-	 * How packets reach the shard of their link, as text for `ringpostctl links`: over all
-	 * ports, and for each port.
-	 */
-	const char *placement, *port_placement[RP_ENGINE_PORTS_MAX];
-	bool transport_tcp, transport_ktcp;
-	struct rp_ring_set *rings;
-	/**
-	 * The node's self.shards shards, to which components add protocols. The shards must start
-	 * after rp_control_listen(). NULL in tests without shards.
-	 */
-	struct rp_shard *const *shards;
-	/** the shards' clock, which the control thread keeps up to date */
-	struct rp_clock *clock;
-	struct rte_mempool *pool;	/**< message buffers */
-	struct rte_mempool *frame_pool; /**< frame buffers; used only for metrics */
-	struct rte_mempool *tap_pool;	/**< blocks of captured packets; NULL without ports */
-	struct rte_mempool *nats_pool;	/**< send buffers for NATS clients on a port, or NULL */
-	struct rp_port *const *ports;
-	uint32_t port_count;
-	uint64_t port_shards; /**< bit mask of the shards that poll a port */
-	uint32_t link_shard;  /**< the shard that knows the state of every link */
-	const char *peer_url; /**< the URL at which peers should dial this node, or "" */
-};
-
-/** The TLS configurations of each shard's links. All pointers are NULL if links.tls is off. */
-struct rp_control_link_tls {
-	struct rp_tls_config *client[RP_SHARDS_MAX], *server[RP_SHARDS_MAX];
-};
-
-/**
- * Loads the peer certificates for the links. Each shard gets its own configurations, because only
- * one thread may use a configuration.
- *
- * @param shards The number of shards.
- * @param tls Receives the configurations. Release the configurations with
- * rp_control_link_tls_free().
- * @return 0, or -errno with a message in `error`. A failure leaves nothing to free.
- */
-int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
-	struct rp_control_link_tls *tls, char *error, size_t error_size);
-
-/**
- * Releases every shard's client and server configuration in `tls`, and zeroes the struct. The
- * caller keeps the struct itself.
- */
-void rp_control_link_tls_free(struct rp_control_link_tls *tls);
-
-/**
- * Opens and locks data_dir, and finds the identity of the node. A node that joins an existing
- * cluster asks the other members, which can take 30 s. Any thread may call this function.
- *
- * @param node,cluster Receive the UUIDs.
- * @return The value for rp_control_config.data, or NULL with a message in `error`.
- */
-struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
-	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error,
-	size_t error_size);
-
-/** Releases the data directory after rp_control_destroy(). Accepts NULL. */
-void rp_control_data_close(struct rp_control_data *data);
 
 /**
  * Creates the event loop and all components.

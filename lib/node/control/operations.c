@@ -14,12 +14,20 @@
 #include <base/util/log.h>
 #include <node/admin/route.h>
 #include <node/control/control_priv.h>
-#include <node/control/monitor/metrics.h>
-#include <node/control/lifecycle/reload.h>
 #include <node/control/operations.h>
 #include <model/key.h>
 
 #define PAUSE_STEP_MS 10
+
+struct control_local_client *rp_control_client(struct rp_control *ctl)
+{
+	return ctl->client;
+}
+
+int rp_control_connect_local(struct rp_control *ctl, const char *main_queue)
+{
+	return control_shm_connect_local(ctl->shm, main_queue);
+}
 
 void rp_control_on_wake(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx)
 {
@@ -30,7 +38,7 @@ void rp_control_on_wake(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx
 void rp_control_wake(struct rp_control *ctl)
 {
 	atomic_store(&ctl->woken, true);
-	rp_loop_wake(ctl->loop);
+	rp_loop_wake(ctl->env.loop);
 }
 
 bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size)
@@ -39,7 +47,7 @@ bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size)
 	size_t at = 0;
 	bool done;
 
-	control_reload(ctl, &r);
+	control_reload(ctl->reload, &r);
 	error[0] = '\0';
 	for (unsigned i = 0; !r.done && i < r.report.count && at < error_size; i++) {
 		char line[1024];
@@ -54,27 +62,27 @@ bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size)
 
 void rp_control_restart(struct rp_control *ctl)
 {
-	uint64_t term = control_services_next_term(ctl);
+	uint64_t term = control_services_next_term(ctl->services);
 
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
 		"restart: the term is now %" PRIu64 "; reconnecting to all peers", term);
-	control_peers_restart(ctl);
+	control_peers_restart(ctl->peers);
 }
 
 void rp_control_pause(struct rp_control *ctl, uint64_t ns)
 {
 	uint64_t end_ns = rp_loop_clock_ns() + ns;
 
-	while (rp_loop_clock_ns() < end_ns && !atomic_load(&ctl->stop.requested))
+	while (rp_loop_clock_ns() < end_ns && !control_phase_is_stop_requested(ctl->phase))
 		poll(NULL, 0, PAUSE_STEP_MS);
 }
 
 void rp_control_drain(struct rp_control *ctl, bool on)
 {
 	if (on)
-		control_drain_begin(ctl, RP_DRAIN_WAIT, -1);
+		control_drain_begin(ctl->drain, RP_DRAIN_WAIT, -1);
 	else
-		control_drain_cancel(ctl);
+		control_drain_cancel(ctl->drain);
 }
 
 /* ---- metrics ---- */
@@ -92,7 +100,7 @@ static void on_metrics_snapshot(void *who)
 
 	free(who);
 	rp_metrics_init(&m);
-	control_metrics_collect(w.ctl, &m);
+	control_metrics_collect(w.ctl->metrics, &m);
 	w.fn(w.ctx, &m);
 	rp_metrics_free(&m);
 }
@@ -106,7 +114,7 @@ void rp_control_metrics(
 	w->ctl = ctl;
 	w->fn = fn;
 	w->ctx = ctx;
-	rp_snapshots_wait(&ctl->snapshots, on_metrics_snapshot, w);
+	rp_snapshots_wait(control_snapshots_get(ctl->snapshots), on_metrics_snapshot, w);
 }
 
 /* ---- request and reply queues ---- */
@@ -122,17 +130,19 @@ int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct
 
 	if (!name_ok(request) || !name_ok(reply))
 		return -EINVAL;
-	rc = rp_broker_queue_link(ctl->broker, request, reply, control_now(ctl));
+	rc = rp_broker_queue_link(
+		control_broker(ctl->host), request, reply, control_now(&ctl->env));
 	if (rc == 0)
-		control_catalog_set_reply_to(ctl, request, reply);
-	control_kick(ctl);
+		control_writer_set_reply_to(ctl->writer, request, reply);
+	control_kick(ctl->host);
 	return rc;
 }
 
 uint64_t rp_control_queue_dispatcher(struct rp_control *ctl, struct rp_span queue)
 {
 	struct rp_dispatcher_record r;
-	struct rp_span value = admin_dispatcher_record(rp_broker_kv(ctl->broker), queue);
+	struct rp_span value =
+		admin_dispatcher_record(rp_broker_kv(control_broker(ctl->host)), queue);
 
 	return rp_route_dispatcher_parse(&r, value.data, value.length) == 0 ? r.node : 0;
 }

@@ -10,6 +10,7 @@
 #include <base/util/units.h>
 #include <node/control/control.h>
 
+struct control_local_client;
 struct rp_metrics;
 
 /**
@@ -57,3 +58,13 @@ void rp_control_drain(struct rp_control *ctl, bool on);
  */
 void rp_control_metrics(
 	struct rp_control *ctl, void (*fn)(void *ctx, const struct rp_metrics *m), void *ctx);
+
+/** Returns the client for keys and watches; see clients/local_client.h. */
+struct control_local_client *rp_control_client(struct rp_control *ctl);
+
+/**
+ * Connects a client of this process, as rp_shm_connect_local() does.
+ *
+ * @return A socket for rp_client_adopt(), or -errno.
+ */
+int rp_control_connect_local(struct rp_control *ctl, const char *main_queue);

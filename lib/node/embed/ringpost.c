@@ -20,7 +20,6 @@
 #include <node/conf/conf.h>
 #include <node/control/clients/local_client.h>
 #include <node/control/operations.h>
-#include <node/control/clients/shared_memory.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
 #include <node/embed/node.h>
@@ -61,7 +60,7 @@ struct rp_ringpost {
 
 struct rp_ringpost_watch {
 	struct rp_list node;
-	struct rp_control_watch *watch;
+	struct rp_local_client_watch *watch;
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv);
 	void (*end)(void *ctx, int64_t compacted_revision);
 	void *ctx;
@@ -455,13 +454,13 @@ void rp_ringpost_metrics(
 void rp_ringpost_put(struct rp_ringpost *rp, struct rp_ringpost_bytes key,
 	struct rp_ringpost_bytes value, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_control_put(rp->ctl, span_of(key), span_of(value), done, ctx);
+	rp_local_client_put(rp_control_client(rp->ctl), span_of(key), span_of(value), done, ctx);
 }
 
 void rp_ringpost_delete(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes key, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_control_delete(rp->ctl, span_of(key), done, ctx);
+	rp_local_client_delete(rp_control_client(rp->ctl), span_of(key), done, ctx);
 }
 
 static struct rp_ringpost_kv kv_of(const struct rp_kv_version *v)
@@ -491,7 +490,8 @@ bool rp_ringpost_get(
 	if (rp->last_get)
 		rp_kv_version_unref(rp->last_get);
 	rp->last_get = NULL;
-	rp_control_range(rp->ctl, span_of(key), (struct rp_span){0}, 1, keep_version, rp);
+	rp_local_client_range(
+		rp_control_client(rp->ctl), span_of(key), (struct rp_span){0}, 1, keep_version, rp);
 	if (rp->last_get)
 		*out = kv_of(rp->last_get);
 	return rp->last_get != NULL;
@@ -538,7 +538,8 @@ ssize_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes pref
 	struct prefix_call call = {fn, ctx};
 	uint8_t *buffer;
 	struct rp_span end = prefix_end(prefix, &buffer);
-	ssize_t n = rp_control_range(rp->ctl, prefix_start(prefix), end, 0, on_prefix, &call);
+	ssize_t n = rp_local_client_range(
+		rp_control_client(rp->ctl), prefix_start(prefix), end, 0, on_prefix, &call);
 
 	free(buffer);
 	return n;
@@ -567,7 +568,7 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv),
 	void (*end)(void *ctx, int64_t compacted_revision), void *ctx)
 {
-	static const struct rp_control_watch_ops ops = {
+	static const struct rp_local_client_watch_ops ops = {
 		.event = on_watch_event, .end = on_watch_end};
 	struct rp_ringpost_watch *w = rp_zalloc(sizeof(*w));
 	uint8_t *buffer = NULL;
@@ -575,7 +576,8 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 
 	*w = (struct rp_ringpost_watch){.event = event, .end = end, .ctx = ctx};
 	rp_list_push_back(&rp->watches, &w->node);
-	w->watch = rp_control_watch(rp->ctl, prefix_start(prefix), last, start_revision, &ops, w);
+	w->watch = rp_local_client_watch(
+		rp_control_client(rp->ctl), prefix_start(prefix), last, start_revision, &ops, w);
 	free(buffer);
 	if (w->watch)
 		return w;
@@ -588,7 +590,7 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w)
 {
 	if (!w)
 		return;
-	rp_control_unwatch(w->watch);
+	rp_local_client_unwatch(w->watch);
 	rp_list_unlink(&w->node);
 	free(w);
 }

@@ -6,7 +6,7 @@
 
 #include <api/peer/service.h>
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
+#include <node/control/catalog/catalog.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
 
@@ -14,9 +14,34 @@
 #define REVIEW_NS (50 * RP_NS_PER_MS)
 #define PEER_CALL_NS RP_NS_PER_S
 
+/** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
+struct control_catalog_peer {
+	struct control_catalog *owner;
+	uint64_t confirmed, asked; /**< `asked` is 0 unless a call is open. */
+};
+
+struct control_catalog {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+	struct control_services *services;
+	struct control_peers *peers;
+
+	struct rp_catalog current; /**< Has every valid definition in the store. */
+	struct rp_kv_hook hook;
+	struct rp_list snapshots; /**< Those that a shard may still read, oldest first. */
+	uint64_t sent_version, applied_version; /**< What the shards have been sent, and have. */
+	struct rp_list waits;
+	uint64_t write_serial;
+	struct control_catalog_peer confirmations[RP_PEERS_MAX];
+	struct rp_loop_task task;
+	struct rp_loop_timer timer;
+};
+
 struct snapshot {
 	struct rp_list link;
-	struct rp_control *ctl;
+	struct control_catalog *owner;
 	uint32_t unapplied; /* The shards that still use an older snapshot. */
 	struct rp_catalog catalog;
 };
@@ -33,53 +58,61 @@ struct wait {
 	void *ctx;
 };
 
-static void review_soon(struct rp_control *ctl)
+static void review_soon(struct control_catalog *c)
 {
-	rp_loop_task_post(ctl->loop, &ctl->catalog.task);
+	rp_loop_task_post(c->env->loop, &c->task);
 }
 
 /* ---- Reading ---- */
 
-struct rp_queue_policy control_queue_policy(const struct rp_control *ctl, struct rp_span queue)
+struct rp_catalog control_catalog_copy(struct control_catalog *c)
+{
+	return rp_catalog_copy(&c->current);
+}
+
+const struct rp_catalog *control_catalog_current(const struct control_catalog *c)
+{
+	return &c->current;
+}
+
+struct rp_queue_policy control_queue_policy(const struct control_catalog *c, struct rp_span queue)
 {
 	struct rp_catalog_settings settings;
 
-	rp_catalog_resolve(&ctl->catalog.current, rp_broker_configured_policy(ctl->broker, queue),
+	rp_catalog_resolve(&c->current, rp_broker_configured_policy(control_broker(c->host), queue),
 		queue, &settings);
 	return settings.policy;
 }
 
-struct rp_span control_catalog_own_reply_to(void *ctx, struct rp_span queue)
+struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue)
 {
-	const struct rp_definition *d =
-		rp_catalog_find(&((struct rp_control *)ctx)->catalog.current, queue);
+	const struct rp_definition *d = rp_catalog_find(&c->current, queue);
 
 	return rp_span_of(d && d->policy.reply_to ? d->policy.reply_to : "");
 }
 
-struct rp_kv_compare control_catalog_unchanged(const struct rp_control *ctl, struct rp_span key)
+struct rp_kv_compare control_catalog_unchanged(const struct control_catalog *c, struct rp_span key)
 {
 	struct rp_kv_record r;
 
 	return (struct rp_kv_compare){.target = RP_KV_TARGET_MOD,
 		.key = key,
-		.number = rp_kv_record_get(control_keys(ctl), key, &r) && !r.deleted
+		.number = rp_kv_record_get(control_keys(c->stores), key, &r) && !r.deleted
 				  ? r.mod_revision
 				  : 0};
 }
 
-const struct rp_quota *control_catalog_quota(void *ctx, struct rp_span queue)
+const struct rp_quota *control_catalog_quota(struct control_catalog *c, struct rp_span queue)
 {
-	return rp_catalog_quota(&((struct rp_control *)ctx)->catalog.current, queue);
+	return rp_catalog_quota(&c->current, queue);
 }
 
-void control_catalog_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_catalog_metrics(struct control_catalog *c, struct rp_metrics *m)
 {
 	char prefix[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)], labels[sizeof(prefix) + 64];
 	const struct rp_definition *d;
 
-	for (struct rp_span path = {0};
-		(d = rp_catalog_next(&ctl->catalog.current, RP_CATALOG_QUOTAS, path));
+	for (struct rp_span path = {0}; (d = rp_catalog_next(&c->current, RP_CATALOG_QUOTAS, path));
 		path = d->key.path) {
 		const struct rp_quota *quota = d->policy.quota;
 
@@ -102,10 +135,10 @@ void control_catalog_metrics(struct rp_control *ctl, struct rp_metrics *m)
 
 /* A restored snapshot, or a peer with a newer version, can supply a value that is not valid here.
  */
-static void follow_key(struct rp_control *ctl, const struct rp_kv_record *r)
+static void follow_key(struct control_catalog *c, const struct rp_kv_record *r)
 {
 	struct rp_span path = rp_definition_key_parse(r->key).path;
-	const struct rp_definition *old = rp_catalog_find(&ctl->catalog.current, path);
+	const struct rp_definition *old = rp_catalog_find(&c->current, path);
 	char error[RP_DEFINITION_ERROR_BYTES], text[RP_DEFINITION_ERROR_BYTES];
 	struct rp_definition *d = NULL;
 
@@ -117,51 +150,52 @@ static void follow_key(struct rp_control *ctl, const struct rp_kv_record *r)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", text);
 	}
 	if (d)
-		rp_catalog_put(&ctl->catalog.current, d);
+		rp_catalog_put(&c->current, d);
 	else
-		rp_catalog_delete(&ctl->catalog.current, path);
+		rp_catalog_delete(&c->current, path);
 	if (d && d->policy.quota && !old)
-		rp_broker_charge_records(ctl->broker, d->policy.quota);
+		rp_broker_charge_records(control_broker(c->host), d->policy.quota);
 }
 
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin)
 {
-	struct rp_control *ctl = ctx;
-	struct control_catalog *c = &ctl->catalog;
+	struct control_catalog *c = ctx;
 
 	for (uint32_t i = 0; i < count; i++) {
 		const struct rp_kv_version *v = events[i].kv;
 
 		if (rp_catalog_has_key(rp_kv_version_key(v)))
-			follow_key(ctl, &(struct rp_kv_record){.key = rp_kv_version_key(v),
-						.value = rp_kv_version_value(v),
-						.deleted = v->deleted});
+			follow_key(c, &(struct rp_kv_record){.key = rp_kv_version_key(v),
+					      .value = rp_kv_version_value(v),
+					      .deleted = v->deleted});
 	}
 	if (c->current.version != c->sent_version || !rp_list_empty(&c->waits))
-		review_soon(ctl);
+		review_soon(c);
 }
 
 /* Compares the catalog with the whole store, after a start or after a snapshot from the leader. */
 static void on_load(void *ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct rp_catalog before = rp_catalog_copy(&ctl->catalog.current);
+	struct control_catalog *c = ctx;
+	struct rp_catalog before = rp_catalog_copy(&c->current);
 	struct rp_kv_record r = {.key = rp_span_of(RP_CATALOG_PREFIX)};
 	const struct rp_definition *d;
 
-	while (rp_kv_record_page(control_keys(ctl), r.key, true, rp_span_of(RP_CATALOG_END), &r, 1))
-		follow_key(ctl, &r);
+	while (rp_kv_record_page(
+		control_keys(c->stores), r.key, true, rp_span_of(RP_CATALOG_END), &r, 1))
+		follow_key(c, &r);
 	for (struct rp_span path = {0}; (d = rp_catalog_next(&before, RP_CATALOG_ALL, path));) {
 		char key[RP_DEFINITION_KEY_BYTES];
 
 		path = d->key.path;
-		if (!rp_kv_record_get(control_keys(ctl), rp_definition_key_format(key, path), &r) ||
+		if (!rp_kv_record_get(
+			    control_keys(c->stores), rp_definition_key_format(key, path), &r) ||
 			r.deleted)
-			rp_catalog_delete(&ctl->catalog.current, path);
+			rp_catalog_delete(&c->current, path);
 	}
 	rp_catalog_fini(&before);
-	review_soon(ctl);
+	review_soon(c);
 }
 
 /* ---- The shards ---- */
@@ -178,14 +212,14 @@ static void snapshot_free(struct rp_list *link)
 static void on_applied(void *snapshot, void *unused)
 {
 	struct snapshot *s = snapshot;
-	struct control_catalog *c = &s->ctl->catalog;
+	struct control_catalog *c = s->owner;
 
 	if (--s->unapplied > 0)
 		return;
 	while (c->snapshots.next != &s->link)
 		snapshot_free(c->snapshots.next);
 	c->applied_version = s->catalog.version;
-	review_soon(s->ctl);
+	review_soon(s->owner);
 }
 
 /* Runs on a shard. */
@@ -194,13 +228,12 @@ static void shard_on_snapshot(void *shard, void *snapshot)
 	struct snapshot *s = snapshot;
 
 	rp_engine_set_catalog(rp_shard_engine(shard), &s->catalog);
-	rp_mailbox_post(&s->ctl->mailbox, on_applied, s, NULL);
+	rp_mailbox_post(&s->owner->env->mailbox, on_applied, s, NULL);
 }
 
-void control_catalog_publish(struct rp_control *ctl)
+void control_catalog_publish(struct control_catalog *c)
 {
-	uint32_t shards = ctl->config.shards ? ctl->config.self.shards : 0;
-	struct control_catalog *c = &ctl->catalog;
+	uint32_t shards = c->env->config.shards ? c->env->config.self.shards : 0;
 	struct snapshot *s;
 
 	if (c->current.version == c->sent_version)
@@ -208,34 +241,34 @@ void control_catalog_publish(struct rp_control *ctl)
 	s = malloc(sizeof(*s));
 	RP_ASSERT(s != NULL);
 	*s = (struct snapshot){
-		.ctl = ctl, .unapplied = shards + 1, .catalog = rp_catalog_snapshot(&c->current)};
+		.owner = c, .unapplied = shards + 1, .catalog = rp_catalog_snapshot(&c->current)};
 	rp_list_push_back(&c->snapshots, &s->link);
 	c->sent_version = s->catalog.version;
 	for (uint32_t i = 0; i < shards; i++)
-		rp_mailbox_post(rp_shard_mailbox(ctl->config.shards[i]), shard_on_snapshot,
-			ctl->config.shards[i], s);
+		rp_mailbox_post(rp_shard_mailbox(c->env->config.shards[i]), shard_on_snapshot,
+			c->env->config.shards[i], s);
 	for (uint32_t i = 0; i < s->catalog.changed_count; i++) {
 		const struct rp_definition_key *key = &s->catalog.changed[i]->key;
 
 		if (key->kind == RP_DEFINITION_QUEUE)
-			rp_broker_show_reply_to(ctl->broker, key->name,
-				control_catalog_own_reply_to(ctl, key->name), control_now(ctl));
+			rp_broker_show_reply_to(control_broker(c->host), key->name,
+				control_catalog_own_reply_to(c, key->name), control_now(c->env));
 	}
-	control_kick(ctl);
+	control_kick(c->host);
 	on_applied(s, NULL);
 }
 
 /* ---- Waiting ---- */
 
-static void wait_add(struct rp_control *ctl, struct wait wait)
+static void wait_add(struct control_catalog *c, struct wait wait)
 {
 	struct wait *w = malloc(sizeof(*w));
 
 	RP_ASSERT(w != NULL);
 	*w = wait;
-	w->version = ctl->catalog.current.version;
-	rp_list_push_back(&ctl->catalog.waits, &w->link);
-	review_soon(ctl);
+	w->version = c->current.version;
+	rp_list_push_back(&c->waits, &w->link);
+	review_soon(c);
 }
 
 static void on_peer_response(void *ctx, enum rp_grpc_code code)
@@ -245,7 +278,7 @@ static void on_peer_response(void *ctx, enum rp_grpc_code code)
 	/* A peer without the method has no definitions to apply. */
 	if (code == RP_GRPC_OK || code == RP_GRPC_UNIMPLEMENTED) {
 		p->confirmed = p->asked;
-		review_soon(p->ctl);
+		review_soon(p->owner);
 	}
 	p->asked = 0;
 }
@@ -254,132 +287,138 @@ static void on_peer_response(void *ctx, enum rp_grpc_code code)
  * Asks the connected peers that have not confirmed `serial`. Returns one of those peers, or 0. A
  * call covers all writes so far.
  */
-static uint64_t ask_peers(struct rp_control *ctl, uint64_t serial)
+static uint64_t ask_peers(struct control_catalog *c, uint64_t serial)
 {
 	uint64_t missing = 0;
 
 	for (unsigned i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_catalog_peer *p = &ctl->catalog.peers[i];
-		struct control_peer *peer = ctl->peers.slots[i];
+		struct control_catalog_peer *p = &c->confirmations[i];
+		struct control_peer_info peer;
 
-		if (!peer || peer->state != CONTROL_PEER_CONNECTED || p->confirmed >= serial)
+		if (!control_peer_get(c->peers, i, &peer) || !peer.is_connected ||
+			p->confirmed >= serial)
 			continue;
-		missing = peer->node;
+		missing = peer.node;
 		if (p->asked)
 			continue;
-		p->ctl = ctl;
-		p->asked = ctl->catalog.write_serial;
-		control_peer_await_definitions(peer,
-			ctl->raft.kv ? rp_kv_revision(ctl->raft.kv) : 0, PEER_CALL_NS,
+		p->owner = c;
+		p->asked = c->write_serial;
+		control_peer_await_definitions(c->peers, i,
+			c->raft->kv ? rp_kv_revision(c->raft->kv) : 0, PEER_CALL_NS,
 			on_peer_response, p);
 	}
 	return missing;
 }
 
 /* Returns true if the wait is over, after reporting the outcome. */
-static bool wait_review(struct rp_control *ctl, struct wait *w)
+static bool wait_review(struct control_catalog *c, struct wait *w)
 {
-	bool late = rp_loop_now_ns(ctl->loop) >= w->deadline_ns, applied;
-	uint64_t missing = w->serial ? ask_peers(ctl, w->serial) : 0;
+	bool late = rp_loop_now_ns(c->env->loop) >= w->deadline_ns, applied;
+	uint64_t missing = w->serial ? ask_peers(c, w->serial) : 0;
 
-	if (w->revision && w->revision <= rp_kv_revision(control_keys(ctl))) {
+	if (w->revision && w->revision <= rp_kv_revision(control_keys(c->stores))) {
 		w->revision = 0;
-		w->version = ctl->catalog.current.version;
+		w->version = c->current.version;
 	}
-	applied = !w->revision && w->version <= ctl->catalog.applied_version;
+	applied = !w->revision && w->version <= c->applied_version;
 	if (w->done ? !applied || (missing && !late) : !applied && !late)
 		return false;
 	if (w->done)
-		w->done(w->ctx, ctl->raft.kv ? missing : 0);
+		w->done(w->ctx, c->raft->kv ? missing : 0);
 	else if (applied)
-		rp_peer_reply(rp_api_peer(ctl->api), w->token, rp_span_of(""));
+		rp_peer_reply(rp_api_peer(control_api(c->services)), w->token, rp_span_of(""));
 	else
-		rp_peer_fail(rp_api_peer(ctl->api), w->token, RP_GRPC_UNAVAILABLE,
+		rp_peer_fail(rp_api_peer(control_api(c->services)), w->token, RP_GRPC_UNAVAILABLE,
 			"ringpost: this node has not applied the definitions yet");
 	return true;
 }
 
 static void review(void *ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct control_catalog *c = &ctl->catalog;
+	struct control_catalog *c = ctx;
 	struct rp_list *n, *next;
 
-	control_catalog_publish(ctl);
+	control_catalog_publish(c);
 	rp_list_foreach_safe (n, next, &c->waits) {
 		struct wait *w = rp_list_entry(n, struct wait, link);
 
-		if (wait_review(ctl, w)) {
+		if (wait_review(c, w)) {
 			rp_list_unlink(n);
 			free(w);
 		}
 	}
 	if (!rp_list_empty(&c->waits))
-		rp_loop_timer_in(ctl->loop, &c->timer, REVIEW_NS);
+		rp_loop_timer_in(c->env->loop, &c->timer, REVIEW_NS);
 }
 
 void control_catalog_confirm(
-	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx)
+	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx)
 {
 	/* A silent peer is disconnected after links.dead_after_ms. */
-	wait_add(ctl, (struct wait){.serial = ++ctl->catalog.write_serial,
-			      .deadline_ns = rp_loop_now_ns(ctl->loop) + 2 * PEER_CALL_NS +
-					     2 * RP_NS_PER_MS * ctl->conf->links.dead_after_ms,
-			      .done = done,
-			      .ctx = ctx});
+	wait_add(c, (struct wait){.serial = ++c->write_serial,
+			    .deadline_ns = rp_loop_now_ns(c->env->loop) + 2 * PEER_CALL_NS +
+					   2 * RP_NS_PER_MS * c->env->conf->links.dead_after_ms,
+			    .done = done,
+			    .ctx = ctx});
 }
 
 void control_catalog_await(
-	struct rp_control *ctl, void (*done)(void *ctx, uint64_t node), void *ctx)
+	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx)
 {
-	wait_add(ctl, (struct wait){.done = done, .ctx = ctx});
+	wait_add(c, (struct wait){.done = done, .ctx = ctx});
 }
 
-void control_catalog_on_peer_request(void *ctx, uint64_t token, int64_t revision)
+void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, int64_t revision)
 {
-	struct rp_control *ctl = ctx;
-
 	/* A member that is still starting catches up before it serves anybody. */
-	wait_add(ctl, (struct wait){.revision = ctl->raft.serving ? RP_MAX(revision, 0) : 0,
-			      .deadline_ns = rp_loop_now_ns(ctl->loop) + PEER_CALL_NS,
-			      .token = token});
+	wait_add(c, (struct wait){.revision = c->raft->serving ? RP_MAX(revision, 0) : 0,
+			    .deadline_ns = rp_loop_now_ns(c->env->loop) + PEER_CALL_NS,
+			    .token = token});
 }
 
 /* ---- The component ---- */
 
-static int catalog_init(struct rp_control *ctl, struct control_error *error)
+static int catalog_init(void *ctx, struct control_error *error)
 {
-	struct control_catalog *c = &ctl->catalog;
+	struct control_catalog *c = ctx;
 
 	c->current.hash_key = rp_hash_key_random();
 	rp_list_init(&c->snapshots);
 	rp_list_init(&c->waits);
-	rp_loop_task_setup(&c->task, review, ctl);
-	rp_loop_timer_setup(&c->timer, review, ctl);
-	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = ctl};
-	rp_kv_hook_add(control_keys(ctl), &c->hook);
-	on_load(ctl);
+	rp_loop_task_setup(&c->task, review, c);
+	rp_loop_timer_setup(&c->timer, review, c);
+	c->hook = (struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = c};
+	rp_kv_hook_add(control_keys(c->stores), &c->hook);
+	on_load(c);
 	return 0;
 }
 
-static void catalog_fini(struct rp_control *ctl)
+static void catalog_fini(void *ctx)
 {
-	struct control_catalog *c = &ctl->catalog;
+	struct control_catalog *c = ctx;
 	static const struct rp_catalog empty;
 	struct rp_list *n;
 
 	if (!c->hook.on_commit)
 		return;
-	rp_kv_hook_remove(control_keys(ctl), &c->hook);
+	rp_kv_hook_remove(control_keys(c->stores), &c->hook);
 	rp_loop_task_cancel(&c->task);
 	rp_loop_timer_cancel(&c->timer);
-	for (uint32_t i = 0; ctl->config.shards && i < ctl->config.self.shards; i++)
-		rp_engine_set_catalog(rp_shard_engine(ctl->config.shards[i]), &empty);
+	for (uint32_t i = 0; c->env->config.shards && i < c->env->config.self.shards; i++)
+		rp_engine_set_catalog(rp_shard_engine(c->env->config.shards[i]), &empty);
 	while ((n = rp_list_pop_front(&c->waits)))
 		free(rp_list_entry(n, struct wait, link));
 	while (!rp_list_empty(&c->snapshots))
 		snapshot_free(c->snapshots.next);
 	rp_catalog_fini(&c->current);
+}
+
+struct control_catalog *control_catalog_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_services *services,
+	struct control_peers *peers)
+{
+	return CONTROL_NEW(struct control_catalog, env, host, raft, stores, services, peers);
 }
 
 const struct control_component control_catalog_component = {

@@ -3,7 +3,7 @@
 /*
  * Validates and confirms the writes of definitions, whichever protocol makes them. The node also
  * writes definitions itself: for a put of reply_to on a queue's record, and to convert the NATS
- * streams of version 0.2. See catalog.h.
+ * streams of version 0.2. See catalog_write.h.
  */
 
 #include <jansson.h>
@@ -14,7 +14,7 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <node/conf/prefixes.h>
-#include <node/control/control_priv.h>
+#include <node/control/catalog/catalog_write.h>
 
 /* Version 0.2 has kept each NATS stream and consumer in a hidden key with this prefix. */
 #define OLD_PREFIX RP_KV_HIDDEN_PREFIX "nats/"
@@ -25,10 +25,32 @@
 /* How often a change of reply_to starts again because somebody else has changed the definition. */
 #define ATTEMPTS_MAX 16
 
+struct control_writer {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+	struct control_phase *phase;
+	struct control_catalog *catalog;
+	const struct rp_api_backend *inner;
+	void (*on_ready)(void *ctx);
+	void *ctx;
+
+	struct rp_list writes;
+	struct rp_loop_task start_task; /**< Runs when a store has become ready. */
+	bool starting;			/**< A wait is under way that will set `ready`. */
+	/** The txn that is being checked may come from a restore, which writes patterns later. */
+	bool is_bulk;
+	bool converted;	      /**< The conversion has been started, and no retry is due. */
+	uint32_t conversions; /**< The open writes that convert the keys of version 0.2. */
+	struct rp_loop_timer conversion_timer;
+	char refusal[RP_DEFINITION_ERROR_BYTES + 160];
+};
+
 /* A write that is under way. */
 struct write {
 	struct rp_list link;
-	struct rp_control *ctl;
+	struct control_writer *owner;
 	rp_api_done_fn done; /* May be NULL for a change of reply_to. */
 	void *done_ctx;
 	struct rp_kv_result result;
@@ -46,13 +68,13 @@ struct write {
 	struct rp_kv_put record;
 };
 
-static struct write *write_new(struct rp_control *ctl, rp_api_done_fn done, void *done_ctx)
+static struct write *write_new(struct control_writer *writer, rp_api_done_fn done, void *done_ctx)
 {
 	struct write *w = calloc(1, sizeof(*w));
 
 	RP_ASSERT(w != NULL);
-	*w = (struct write){.ctl = ctl, .done = done, .done_ctx = done_ctx};
-	rp_list_push_back(&ctl->catalog.writes, &w->link);
+	*w = (struct write){.owner = writer, .done = done, .done_ctx = done_ctx};
+	rp_list_push_back(&writer->writes, &w->link);
 	return w;
 }
 
@@ -74,17 +96,19 @@ static struct rp_span write_copy(struct write *w, struct rp_span bytes)
 
 /* ---- Validation ---- */
 
-static bool check_durability(struct rp_control *ctl, const struct rp_definition *d, char *error)
+static bool check_durability(
+	struct control_writer *writer, const struct rp_definition *d, char *error)
 {
 	char local[RP_NAME_BYTES_MAX + 1];
 
 	if (!d->policy.durability)
 		return true;
-	if (!ctl->raft.kv)
+	if (!writer->raft->kv)
 		return rp_definition_fail(error,
 			"durability: a durable queue needs Raft mode; set data_dir on every node, or "
 			"use \"memory\"");
-	if (rp_conf_pattern_has_local_queue(ctl->conf, (const char *)d->key.path.data, local))
+	if (rp_conf_pattern_has_local_queue(
+		    writer->env->conf, (const char *)d->key.path.data, local))
 		return rp_definition_fail(error,
 			"durability: the queue \"%.64s\" is under local_prefix, but a durable queue "
 			"belongs to the whole cluster; use another name, or \"memory\"",
@@ -93,18 +117,20 @@ static bool check_durability(struct rp_control *ctl, const struct rp_definition 
 }
 
 /* Refuses to raise the copies of a queue that stays in memory. */
-static bool check_copies(struct rp_control *ctl, const struct rp_catalog *catalog,
+static bool check_copies(struct control_writer *writer, const struct rp_catalog *catalog,
 	const struct rp_definition *d, char *error)
 {
-	const struct rp_definition *old = rp_catalog_find(&ctl->catalog.current, d->key.path);
+	const struct rp_definition *old =
+		rp_catalog_find(control_catalog_current(writer->catalog), d->key.path);
 	unsigned before = old ? RP_MAX(old->policy.copies, old->policy.min_copies) : 0;
 	struct rp_catalog_settings s;
 
 	if (RP_MAX(d->policy.copies, d->policy.min_copies) <= RP_MAX(before, 1u) ||
-		(ctl->raft.kv && (d->key.kind == RP_DEFINITION_PATTERN || ctl->catalog.is_bulk)))
+		(writer->raft->kv && (d->key.kind == RP_DEFINITION_PATTERN || writer->is_bulk)))
 		return true;
-	rp_catalog_resolve(
-		catalog, rp_broker_configured_policy(ctl->broker, d->key.name), d->key.name, &s);
+	rp_catalog_resolve(catalog,
+		rp_broker_configured_policy(control_broker(writer->host), d->key.name), d->key.name,
+		&s);
 	return s.policy.durability ||
 	       rp_definition_fail(error,
 		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
@@ -112,7 +138,7 @@ static bool check_copies(struct rp_control *ctl, const struct rp_catalog *catalo
 }
 
 /* Follows the dead-letter queues. A queue that names itself through a pattern ends the chain. */
-static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *catalog,
+static bool check_dead_letters(struct control_writer *writer, const struct rp_catalog *catalog,
 	const struct rp_definition *d, char *error)
 {
 	struct rp_span at = rp_span_of(d->policy.dead_letter ?: "");
@@ -123,7 +149,8 @@ static bool check_dead_letters(struct rp_control *ctl, const struct rp_catalog *
 	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
 		if (at.length == 0)
 			return true;
-		rp_catalog_resolve(catalog, rp_broker_configured_policy(ctl->broker, at), at, &s);
+		rp_catalog_resolve(catalog,
+			rp_broker_configured_policy(control_broker(writer->host), at), at, &s);
 		if (rp_span_equal(at, rp_span_of(s.policy.dead_letter ?: "")))
 			return true;
 		at = rp_span_of(s.policy.dead_letter ?: "");
@@ -187,14 +214,16 @@ static bool check_room(const struct rp_catalog *catalog, const struct rp_definit
 }
 
 /* Checks a definition that `catalog` has just received. */
-static bool check_definition(struct rp_control *ctl, const struct rp_catalog *catalog,
+static bool check_definition(struct control_writer *writer, const struct rp_catalog *catalog,
 	const struct rp_definition *d, char *error)
 {
-	const uint32_t *counts = catalog->counts, *before = ctl->catalog.current.counts;
+	const uint32_t *counts = catalog->counts,
+		       *before = control_catalog_current(writer->catalog)->counts;
 
 	if (d->key.kind == RP_DEFINITION_QUOTA)
 		return check_quota(catalog, d, error);
-	if (!rp_catalog_find(&ctl->catalog.current, d->key.path) && !check_room(catalog, d, error))
+	if (!rp_catalog_find(control_catalog_current(writer->catalog), d->key.path) &&
+		!check_room(catalog, d, error))
 		return false;
 	if (counts[RP_CATALOG_PATTERNS] >
 		RP_MAX(before[RP_CATALOG_PATTERNS], RP_CATALOG_PATTERNS_MAX))
@@ -202,19 +231,19 @@ static bool check_definition(struct rp_control *ctl, const struct rp_catalog *ca
 			"the maximum of %u patterns is reached; delete some, or name single queues",
 			RP_CATALOG_PATTERNS_MAX);
 	if (counts[RP_CATALOG_STREAMS] >
-		RP_MAX(before[RP_CATALOG_STREAMS], ctl->conf->nats.definitions))
+		RP_MAX(before[RP_CATALOG_STREAMS], writer->env->conf->nats.definitions))
 		return rp_definition_fail(error,
 			"the maximum of %u NATS streams and consumers is reached; delete some or raise "
 			"nats.definitions",
-			ctl->conf->nats.definitions);
+			writer->env->conf->nats.definitions);
 	if (rp_span_equal(rp_span_of(d->policy.reply_to ?: ""), d->key.name))
 		return rp_definition_fail(error, "reply_to: name a queue other than this queue");
-	return check_durability(ctl, d, error) && check_copies(ctl, catalog, d, error) &&
-	       check_dead_letters(ctl, catalog, d, error) &&
+	return check_durability(writer, d, error) && check_copies(writer, catalog, d, error) &&
+	       check_dead_letters(writer, catalog, d, error) &&
 	       rp_nats_check_definition(catalog, d, error);
 }
 
-static bool check_put(struct rp_control *ctl, struct rp_catalog *catalog,
+static bool check_put(struct control_writer *writer, struct rp_catalog *catalog,
 	const struct rp_kv_put *put, char *error)
 {
 	struct rp_definition *d;
@@ -222,7 +251,8 @@ static bool check_put(struct rp_control *ctl, struct rp_catalog *catalog,
 	if (put->lease)
 		return rp_definition_fail(
 			error, "a definition cannot have a lease; omit the lease");
-	if (ctl->raft.kv && control_key_is_second(ctl, put->key, (struct rp_span){0}))
+	if (writer->raft->kv &&
+		control_key_is_second(writer->stores, put->key, (struct rp_span){0}))
 		return rp_definition_fail(error,
 			"local_prefix or zone_prefix covers the key, but definitions belong to the whole "
 			"cluster; change that option");
@@ -231,7 +261,7 @@ static bool check_put(struct rp_control *ctl, struct rp_catalog *catalog,
 	if (!(d = rp_definition_parse(put->key, put->value, error)))
 		return false;
 	rp_catalog_put(catalog, d);
-	return check_definition(ctl, catalog, d, error);
+	return check_definition(writer, catalog, d, error);
 }
 
 /* Returns true if a put or a delete can change a key below RP_CATALOG_PREFIX. */
@@ -254,7 +284,7 @@ static bool op_touches(const struct rp_kv_op *op)
  * Either branch of a nested txn may run, so the puts of both branches count, and their deletes do
  * not. Neither does the delete of a range, which may be empty.
  */
-static bool check_ops(struct rp_control *ctl, struct rp_catalog *catalog,
+static bool check_ops(struct control_writer *writer, struct rp_catalog *catalog,
 	const struct rp_kv_op *ops, uint32_t count, bool is_nested, bool *touches)
 {
 	char error[RP_DEFINITION_ERROR_BYTES], name[RP_DEFINITION_ERROR_BYTES];
@@ -262,21 +292,22 @@ static bool check_ops(struct rp_control *ctl, struct rp_catalog *catalog,
 	for (const struct rp_kv_op *op = ops; op < ops + count; op++) {
 		const struct rp_kv_txn *t = op->type == RP_KV_OP_TXN ? op->txn : NULL;
 
-		if (t && !(check_ops(ctl, catalog, t->success, t->success_count, true, touches) &&
-				 check_ops(ctl, catalog, t->failure, t->failure_count, true,
-					 touches)))
+		if (t &&
+			!(check_ops(writer, catalog, t->success, t->success_count, true, touches) &&
+				check_ops(writer, catalog, t->failure, t->failure_count, true,
+					touches)))
 			return false;
 		if (!op_touches(op))
 			continue;
 		*touches = true;
 		if (op->type == RP_KV_OP_DELETE && !is_nested && op->del.end.length == 0)
 			rp_catalog_delete(catalog, rp_definition_key_parse(op->del.key).path);
-		if (op->type == RP_KV_OP_DELETE || check_put(ctl, catalog, &op->put, error))
+		if (op->type == RP_KV_OP_DELETE || check_put(writer, catalog, &op->put, error))
 			continue;
 		rp_definition_fail(
 			name, "%.*s", (int)RP_MIN(op->put.key.length, 128u), op->put.key.data);
-		snprintf(ctl->catalog.refusal, sizeof(ctl->catalog.refusal), "ringpost: %.128s: %s",
-			name, error);
+		snprintf(writer->refusal, sizeof(writer->refusal), "ringpost: %.128s: %s", name,
+			error);
 		return false;
 	}
 	return true;
@@ -284,15 +315,15 @@ static bool check_ops(struct rp_control *ctl, struct rp_catalog *catalog,
 
 /* Checks a branch of a client's txn on a copy of the catalog. */
 static bool check_branch(
-	struct rp_control *ctl, const struct rp_kv_op *ops, uint32_t count, bool *touches)
+	struct control_writer *writer, const struct rp_kv_op *ops, uint32_t count, bool *touches)
 {
 	struct rp_catalog catalog;
 	bool valid;
 
 	if (count == 0)
 		return true;
-	catalog = rp_catalog_copy(&ctl->catalog.current);
-	valid = check_ops(ctl, &catalog, ops, count, false, touches);
+	catalog = control_catalog_copy(writer->catalog);
+	valid = check_ops(writer, &catalog, ops, count, false, touches);
 	rp_catalog_fini(&catalog);
 	return valid;
 }
@@ -322,23 +353,23 @@ static void on_written(void *ctx, int status, const char *message, const struct 
 		return;
 	}
 	w->result = rp_kv_result_take(r);
-	control_catalog_confirm(w->ctl, on_confirmed, w);
+	control_catalog_confirm(w->owner->catalog, on_confirmed, w);
 }
 
-static void propose(void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
+void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
+	rp_api_done_fn done, void *done_ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct control_catalog *c = &ctl->catalog;
 	bool touches = false;
 
-	c->is_bulk = !txn->single && txn->compare_count == 0;
-	if (!check_branch(ctl, txn->success, txn->success_count, &touches) ||
-		!check_branch(ctl, txn->failure, txn->failure_count, &touches))
-		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, c->refusal, NULL);
+	writer->is_bulk = !txn->single && txn->compare_count == 0;
+	if (!check_branch(writer, txn->success, txn->success_count, &touches) ||
+		!check_branch(writer, txn->failure, txn->failure_count, &touches))
+		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, writer->refusal, NULL);
 	else if (touches)
-		c->inner.propose(ctx, txn, on_written, write_new(ctl, done, done_ctx));
+		writer->inner->propose(
+			writer->inner->ctx, txn, on_written, write_new(writer, done, done_ctx));
 	else
-		c->inner.propose(ctx, txn, done, done_ctx);
+		writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
 }
 
 /* ---- The node's own writes ---- */
@@ -349,7 +380,7 @@ static void prepare_put(struct write *w, struct rp_span path, const char *value)
 	char text[RP_DEFINITION_KEY_BYTES];
 	struct rp_span key = write_copy(w, rp_definition_key_format(text, path));
 
-	w->compare = control_catalog_unchanged(w->ctl, key);
+	w->compare = control_catalog_unchanged(w->owner->catalog, key);
 	w->op = (struct rp_kv_op){
 		.type = RP_KV_OP_PUT, .put = {key, write_copy(w, rp_span_of(value))}};
 	w->txn = (struct rp_kv_txn){.compares = &w->compare,
@@ -376,7 +407,7 @@ static void on_reply_to(void *ctx, int status, const char *message, const struct
 	}
 	if (status == RP_GRPC_OK && !r->error && w->done) {
 		rp_route_key_parse(&key, w->record.key.data, w->record.key.length);
-		w->ctl->catalog.inner.record_write(w->ctl, &key, w->record.value, 0,
+		w->owner->inner->record_write(w->owner->inner->ctx, &key, w->record.value, 0,
 			w->record.prev_kv, NULL, w->done, w->done_ctx);
 	} else if (w->done) {
 		w->done(w->done_ctx, status, message, r);
@@ -389,7 +420,8 @@ static void on_reply_to(void *ctx, int status, const char *message, const struct
 
 static void reply_to_attempt(struct write *w)
 {
-	const struct rp_definition *d = rp_catalog_find(&w->ctl->catalog.current, w->queue);
+	const struct rp_definition *d =
+		rp_catalog_find(control_catalog_current(w->owner->catalog), w->queue);
 	json_t *object = json_loads(d ? d->value : "{}", 0, NULL);
 	json_t *name = json_stringn((const char *)w->reply_to.data, w->reply_to.length);
 	char *value;
@@ -413,7 +445,7 @@ static void reply_to_attempt(struct write *w)
 		w->op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del.key = w->compare.key};
 	json_decref(object);
 	free(value);
-	propose(w->ctl, &w->txn, on_reply_to, w);
+	control_writer_propose(w->owner, &w->txn, on_reply_to, w);
 }
 
 static void reply_to_start(struct write *w, struct rp_span queue, struct rp_span reply_to)
@@ -423,19 +455,18 @@ static void reply_to_start(struct write *w, struct rp_span queue, struct rp_span
 	reply_to_attempt(w);
 }
 
-void control_catalog_set_reply_to(
-	struct rp_control *ctl, struct rp_span queue, struct rp_span reply_to)
+void control_writer_set_reply_to(
+	struct control_writer *writer, struct rp_span queue, struct rp_span reply_to)
 {
-	if (!rp_span_equal(control_catalog_own_reply_to(ctl, queue), reply_to))
-		reply_to_start(write_new(ctl, NULL, NULL), queue, reply_to);
+	if (!rp_span_equal(control_catalog_own_reply_to(writer->catalog, queue), reply_to))
+		reply_to_start(write_new(writer, NULL, NULL), queue, reply_to);
 }
 
 /* Changes the definition first if a put on a queue's record changes reply_to. */
-static void record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
-	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
-	void *done_ctx)
+void control_writer_record_write(struct control_writer *writer, const struct rp_route_key *key,
+	struct rp_span value, int64_t lease, bool prev_kv, const struct rp_api_caller *caller,
+	rp_api_done_fn done, void *done_ctx)
 {
-	struct rp_control *ctl = ctx;
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_dispatcher_record current, merged;
 	struct rp_record_fault fault;
@@ -445,7 +476,7 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 
 	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease) {
 		rp_route_dispatcher_parse(&merged, value.data, value.length);
-		if (merged.pinned && control_queue_policy(ctl, key->name).durability) {
+		if (merged.pinned && control_queue_policy(writer->catalog, key->name).durability) {
 			done(done_ctx, RP_GRPC_INVALID_ARGUMENT,
 				"dispatcher record: a durable queue cannot be pinned, because the cluster places it; "
 				"omit pinned, and set queues.rebalance_s to 0 to keep dispatchers where they are",
@@ -453,20 +484,21 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 			return;
 		}
 		at.length = (size_t)rp_route_key_dispatcher(key->name, text, sizeof(text));
-		rp_kv_record_get(rp_broker_kv(ctl->broker), at, &old);
+		rp_kv_record_get(rp_broker_kv(control_broker(writer->host)), at, &old);
 		rp_route_dispatcher_parse(&current, old.value.data, old.value.length);
-		current.reply_to = control_catalog_own_reply_to(ctl, key->name);
+		current.reply_to = control_catalog_own_reply_to(writer->catalog, key->name);
 		if (rp_route_dispatcher_merge(
 			    &merged, &current, value.data, value.length, &fault) == 0 &&
 			!rp_span_equal(merged.reply_to, current.reply_to)) {
-			w = write_new(ctl, done, done_ctx);
+			w = write_new(writer, done, done_ctx);
 			w->record = (struct rp_kv_put){
 				write_copy(w, at), write_copy(w, value), .prev_kv = prev_kv};
 			reply_to_start(w, key->name, merged.reply_to);
 			return;
 		}
 	}
-	ctl->catalog.inner.record_write(ctx, key, value, lease, prev_kv, caller, done, done_ctx);
+	writer->inner->record_write(
+		writer->inner->ctx, key, value, lease, prev_kv, caller, done, done_ctx);
 }
 
 /* ---- The streams of version 0.2 ---- */
@@ -474,21 +506,21 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 static void on_converted(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct write *w = ctx;
-	struct rp_control *ctl = w->ctl;
+	struct control_writer *writer = w->owner;
 
 	if (status != RP_GRPC_OK || r->error) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 			"cannot convert a NATS stream of version 0.2 yet, and will try again: %s",
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
-		rp_loop_timer_in(ctl->loop, &ctl->catalog.conversion_timer, CONVERSION_RETRY_NS);
+		rp_loop_timer_in(writer->env->loop, &writer->conversion_timer, CONVERSION_RETRY_NS);
 	}
 	write_free(w);
-	if (--ctl->catalog.conversions == 0)
-		control_on_store_ready(ctl);
+	if (--writer->conversions == 0)
+		control_writer_on_store_ready(writer);
 }
 
 /* Returns a write that replaces an old key with a definition, or NULL after a warning. */
-static struct write *conversion_new(struct rp_control *ctl, const struct rp_kv_record *old)
+static struct write *conversion_new(struct control_writer *writer, const struct rp_kv_record *old)
 {
 	struct rp_span name = {
 		old->key.data + OLD_PREFIX_BYTES, old->key.length - OLD_PREFIX_BYTES};
@@ -502,7 +534,7 @@ static struct write *conversion_new(struct rp_control *ctl, const struct rp_kv_r
 			(int)name.length, name.data);
 		return NULL;
 	}
-	w = write_new(ctl, NULL, NULL);
+	w = write_new(writer, NULL, NULL);
 	prepare_put(w, rp_span_of(change.path), change.value);
 	/* Another member may have converted the key, and a client may have changed the result. */
 	w->compare.number = 0;
@@ -514,18 +546,18 @@ static struct write *conversion_new(struct rp_control *ctl, const struct rp_kv_r
 	return w;
 }
 
-static void convert(struct rp_control *ctl)
+static void convert(struct control_writer *writer)
 {
 	struct rp_kv_record r = {.key = {(const uint8_t *)OLD_PREFIX, OLD_PREFIX_BYTES}};
 	const struct rp_span end = {(const uint8_t *)OLD_END, sizeof(OLD_END) - 1};
 	struct write *w;
 
 	/* Raft applies a proposal later, so the store does not change in this loop. */
-	while (rp_kv_record_page(ctl->raft.kv, r.key, true, end, &r, 1) == 1) {
-		if (r.deleted || !(w = conversion_new(ctl, &r)))
+	while (rp_kv_record_page(writer->raft->kv, r.key, true, end, &r, 1) == 1) {
+		if (r.deleted || !(w = conversion_new(writer, &r)))
 			continue;
-		ctl->catalog.conversions++;
-		ctl->catalog.inner.propose(ctl, &w->txn, on_converted, w);
+		writer->conversions++;
+		writer->inner->propose(writer->inner->ctx, &w->txn, on_converted, w);
 	}
 }
 
@@ -533,63 +565,67 @@ static void convert(struct rp_control *ctl)
 
 static void on_started(void *ctx, uint64_t node)
 {
-	struct rp_control *ctl = ctx;
+	struct control_writer *writer = ctx;
 
-	ctl->catalog.ready = true;
-	control_broker_host_announce(ctl);
+	control_phase_set_ready(writer->phase);
+	writer->on_ready(writer->ctx);
 }
 
 /* Makes the node ready once the stores are ready and the shards have the stores' definitions. */
 static void start(void *ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct control_catalog *c = &ctl->catalog;
+	struct control_writer *writer = ctx;
 
-	if (!control_stores_are_ready(ctl) || c->conversions > 0)
+	if (!control_stores_are_ready(writer->phase) || writer->conversions > 0)
 		return;
-	if (ctl->raft.ready && !c->converted) {
-		c->converted = true;
-		convert(ctl);
+	if (writer->raft->ready && !writer->converted) {
+		writer->converted = true;
+		convert(writer);
 	}
-	if (!c->starting && c->conversions == 0) {
-		c->starting = true;
-		control_catalog_await(ctl, on_started, ctl);
+	if (!writer->starting && writer->conversions == 0) {
+		writer->starting = true;
+		control_catalog_await(writer->catalog, on_started, writer);
 	}
 }
 
 static void on_conversion_timer(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_writer *writer = ctx;
 
-	ctl->catalog.converted = false;
-	start(ctl);
+	writer->converted = false;
+	start(writer);
 }
 
-static int write_init(struct rp_control *ctl, struct control_error *error)
+void control_writer_on_store_ready(struct control_writer *writer)
 {
-	struct rp_api_backend *ops = &ctl->etcd_backend.ops;
-
-	rp_list_init(&ctl->catalog.writes);
-	rp_loop_task_setup(&ctl->catalog.start_task, start, ctl);
-	rp_loop_timer_setup(&ctl->catalog.conversion_timer, on_conversion_timer, ctl);
-	ctl->catalog.inner = *ops;
-	ops->propose = propose;
-	ops->record_write = record_write;
-	return 0;
+	rp_loop_task_post(writer->env->loop, &writer->start_task);
 }
 
-static void write_fini(struct rp_control *ctl)
+static void write_fini(void *ctx)
 {
-	if (!ctl->catalog.inner.propose)
-		return;
-	rp_loop_task_cancel(&ctl->catalog.start_task);
-	rp_loop_timer_cancel(&ctl->catalog.conversion_timer);
-	while (!rp_list_empty(&ctl->catalog.writes))
-		write_free(rp_list_entry(ctl->catalog.writes.next, struct write, link));
+	struct control_writer *writer = ctx;
+
+	rp_loop_task_cancel(&writer->start_task);
+	rp_loop_timer_cancel(&writer->conversion_timer);
+	while (!rp_list_empty(&writer->writes))
+		write_free(rp_list_entry(writer->writes.next, struct write, link));
 }
 
-const struct control_component control_catalog_write_component = {
+struct control_writer *control_writer_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
+	const struct rp_api_backend *inner, void (*on_ready)(void *ctx), void *ctx)
+{
+	struct control_writer *writer = CONTROL_NEW(struct control_writer, env, host, raft, stores,
+		phase, catalog, inner, on_ready, ctx);
+
+	rp_list_init(&writer->writes);
+	rp_loop_task_setup(&writer->start_task, start, writer);
+	rp_loop_timer_setup(&writer->conversion_timer, on_conversion_timer, writer);
+	return writer;
+}
+
+const struct control_component control_writer_component = {
 	.name = "catalog writes",
-	.init = write_init,
 	.fini = write_fini,
 };

@@ -9,140 +9,135 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <node/control/monitor/health.h>
-#include <node/control/control_priv.h>
 #include <model/key.h>
+#include <node/control/clients/etcd_backend.h>
 
-/* ---- writes ---- */
+struct control_etcd_backend {
+	struct control_env *env;
+	struct control_broker_host *host;
+	struct control_stores *stores;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct control_proofs *proofs;
+	struct control_members *members;
+	struct control_peers *peers;
+	struct control_safety *safety;
+	struct control_catalog *catalog;
+	struct control_writer *writer;
+	const struct rp_api_backend *raft_ops;
+	const struct rp_peer_backend *peer_backend;
+	void (*add_conditions)(void *ctx, struct rp_api_status *status);
+	void *conditions_ctx;
 
-/** A write that waits for the broker's result. */
-struct control_write {
-	struct rp_hmap_node by_token;
-	rp_api_done_fn done;
-	void *done_ctx;
+	struct rp_api_backend ops;
 };
 
-static struct control_write *write_new(struct rp_control *ctl, rp_api_done_fn done, void *done_ctx)
-{
-	struct control_write *w = calloc(1, sizeof(*w));
-
-	RP_ASSERT(w != NULL);
-	w->done = done;
-	w->done_ctx = done_ctx;
-	rp_hmap_insert(
-		&ctl->etcd_backend.writes, &w->by_token, ++ctl->etcd_backend.write_token_last);
-	return w;
-}
-
-static void write_fail(
-	struct rp_control *ctl, struct control_write *w, int code, const char *message)
-{
-	rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
-	w->done(w->done_ctx, code, message, NULL);
-	free(w);
-}
-
-/*
- * Only the first key of a range is checked. A wider range delete may remove node records, but each
- * node then writes its record again.
- */
-bool control_key_is_reserved(struct rp_span key)
-{
-	size_t n = strlen(RP_BROKER_PREFIX);
-
-	return key.length >= n && memcmp(key.data, RP_BROKER_PREFIX, n) == 0;
-}
+/* ---- writes ---- */
 
 static void backend_propose(
 	void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct control_write *w = write_new(ctl, done, done_ctx);
+	struct control_etcd_backend *b = ctx;
 
-	if (rp_broker_propose(ctl->broker, txn, w->by_token.key, control_now(ctl)) != 0)
-		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY);
-	control_kick(ctl);
+	control_writer_propose(b->writer, txn, done, done_ctx);
 }
 
 static void backend_record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
 	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
 	void *done_ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct control_write *w = write_new(ctl, done, done_ctx);
-	const char *message = "";
-	int rc = rp_broker_record_write(ctl->broker, key, value, lease, prev_kv, w->by_token.key,
-		&message, control_now(ctl));
+	struct control_etcd_backend *b = ctx;
 
-	if (rc == -EAGAIN)
-		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY);
-	else if (rc == -EPERM)
-		write_fail(ctl, w, RP_GRPC_PERMISSION_DENIED, message);
-	else if (rc == -ENOSPC)
-		write_fail(ctl, w, RP_GRPC_RESOURCE_EXHAUSTED, message);
-	else if (rc != 0)
-		write_fail(ctl, w, RP_GRPC_INVALID_ARGUMENT, message);
-	control_kick(ctl);
+	control_writer_record_write(b->writer, key, value, lease, prev_kv, caller, done, done_ctx);
 }
 
-void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
+static void backend_lease_query(
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
 {
-	struct rp_control *ctl = ctx;
-	struct rp_hmap_node *n = rp_hmap_find(&ctl->etcd_backend.writes, token);
-	struct control_write *w;
+	struct control_etcd_backend *b = ctx;
 
-	if (!n)
-		return;
-	w = RP_CONTAINER_OF(n, struct control_write, by_token);
-	rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
-	w->done(w->done_ctx, RP_GRPC_OK, "", result);
-	free(w);
-}
-
-void control_writes_free(struct rp_control *ctl)
-{
-	for (size_t i = 0; ctl->etcd_backend.writes.chains && i < 1u << CONTROL_PENDING_BITS; i++)
-		while (ctl->etcd_backend.writes.chains[i]) {
-			struct control_write *w = RP_CONTAINER_OF(
-				ctl->etcd_backend.writes.chains[i], struct control_write, by_token);
-
-			rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
-			free(w);
-		}
+	if (b->raft_ops)
+		b->raft_ops->lease_query(b->raft_ops->ctx, node, lease, renew, done, done_ctx);
+	else
+		control_peer_lease_query(b->peers, node, lease, renew, done, done_ctx);
 }
 
 static int backend_check(void *ctx, enum rp_api_access access, struct rp_span key,
 	struct rp_span end, const struct rp_api_caller *caller, const char **message)
 {
-	if (access == RP_API_WRITE && control_key_is_reserved(key)) {
+	struct control_etcd_backend *b = ctx;
+	int code = b->raft_ops
+			   ? b->raft_ops->check(b->raft_ops->ctx, access, key, end, caller, message)
+			   : 0;
+
+	if (code == 0 && access == RP_API_WRITE && control_key_is_reserved(key)) {
 		*message = CONTROL_TEXT_RESERVED;
 		return RP_GRPC_PERMISSION_DENIED;
 	}
-	return 0;
+	return code;
+}
+
+/* ---- members ---- */
+
+static uint32_t backend_members(void *ctx, const struct rp_api_member **members)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return b->raft_ops ? b->raft_ops->members(b->raft_ops->ctx, members)
+			   : control_members_list(b->members, members);
+}
+
+static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t count,
+	bool is_learner, const struct rp_api_caller *caller, struct rp_api_member *member,
+	const char **message)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return control_members_add(
+		b->members, peer_urls, count, is_learner, caller, member, message);
+}
+
+static int backend_member_remove(
+	void *ctx, uint64_t id, const struct rp_api_caller *caller, const char **message)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return control_members_remove(b->members, id, caller, message);
+}
+
+static int backend_member_update(void *ctx, uint64_t id, const char *const *peer_urls,
+	uint32_t count, const struct rp_api_caller *caller, const char **message)
+{
+	struct control_etcd_backend *b = ctx;
+
+	return control_members_update(b->members, id, peer_urls, count, caller, message);
 }
 
 /* ---- status ---- */
 
 static void backend_status(void *ctx, struct rp_api_status *status)
 {
-	struct rp_control *ctl = ctx;
-	bool ready = control_is_ready(ctl);
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
+	struct control_etcd_backend *b = ctx;
+	bool ready = control_is_ready(b->phase);
+	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(control_broker(b->host)));
 
 	*status = (struct rp_api_status){
 		/*
 		 * Every ready node accepts writes, so every ready node reports itself as the
 		 * leader.
 		 */
-		.leader = ready ? ctl->config.self.node : 0,
+		.leader = ready ? b->env->config.self.node : 0,
 		.starting = !ready,
 		.raft_index = revision,
 		.raft_applied_index = revision,
 		.unhealthy = ready ? NULL : "FIRST SYNC NOT DONE",
-		.draining = control_is_draining(ctl) || ctl->stop.state != CONTROL_STOP_NONE,
-		.refilling = ctl->safety.awaits_refill,
+		.draining = control_is_draining(b->phase) ||
+			    control_phase_stop(b->phase) != CONTROL_STOP_NONE,
+		.refilling = control_safety_report(b->safety)->awaits_refill,
 	};
-	control_health_status(ctl, status);
+	b->add_conditions(b->conditions_ctx, status);
+	if (b->raft_ops)
+		b->raft_ops->status(b->raft_ops->ctx, status);
 }
 
 /* ---- broadcast mode ---- */
@@ -153,61 +148,49 @@ static void backend_status(void *ctx, struct rp_api_status *status)
  */
 static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp_span end)
 {
-	struct rp_control *ctl = ctx;
+	struct control_etcd_backend *b = ctx;
 
-	if (ctl->conf->repl.single_endpoint || !control_has_peers(ctl))
+	if (b->raft_ops && (key.length == 0 || !control_key_is_second(b->stores, key, end)))
 		return false;
-	return key.length == 0 || !ctl->policy || !rp_policy_is_local(ctl->policy, key, end);
-}
-
-void control_broadcast_warn(struct rp_control *ctl)
-{
-	/* Before the first sync, an address of this node may still count as a peer. */
-	if (ctl->etcd_backend.broadcast_warned || ctl->raft.kv ||
-		!rp_repl_ready(rp_broker_repl(ctl->broker)) || !control_has_peers(ctl))
-		return;
-	ctl->etcd_backend.broadcast_warned = true;
-	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-		"this cluster replicates keys by broadcast, not by consensus as etcd does: the last "
-		"write wins, each node has its own revisions, and a Txn is atomic on one node only; %s",
-		ctl->conf->repl.single_endpoint
-			? "repl.single_endpoint is set, so clients that use locks, elections or "
-			  "revision compares must all connect to the same node"
-			: "locks, elections and revision compares are refused (see "
-			  "repl.single_endpoint)");
+	if (b->env->conf->repl.single_endpoint || !control_has_peers(b->host))
+		return false;
+	return key.length == 0 || !control_prefix_policy(b->stores) ||
+	       !rp_policy_is_local(control_prefix_policy(b->stores), key, end);
 }
 
 static bool backend_has_peers(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_etcd_backend *b = ctx;
 
 	/* A node that has connected to this one can replicate before it becomes a member. */
-	return control_has_peers(ctl) || ctl->proofs.node_count > 0;
+	return control_has_peers(b->host) || control_proof_has_any_node(b->proofs);
 }
 
 static bool backend_synced(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_etcd_backend *b = ctx;
 
-	return control_is_ready(ctl);
+	return control_is_ready(b->phase);
 }
 
 static bool backend_draining(void *ctx)
 {
-	return control_is_draining(ctx);
+	struct control_etcd_backend *b = ctx;
+
+	return control_is_draining(b->phase);
 }
 
 static uint32_t backend_message_bytes(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_etcd_backend *b = ctx;
 
-	return rp_conf_message_bytes(ctl->conf);
+	return rp_conf_message_bytes(b->env->conf);
 }
 
 static bool backend_is_job(void *ctx, struct rp_span queue, bool has_reply_queue)
 {
-	struct rp_control *ctl = ctx;
-	enum rp_queue_envelope policy = control_queue_policy(ctl, queue).envelope;
+	struct control_etcd_backend *b = ctx;
+	enum rp_queue_envelope policy = control_queue_policy(b->catalog, queue).envelope;
 
 	return policy == RP_QUEUE_ENVELOPE_AUTO ? has_reply_queue
 						: policy == RP_QUEUE_ENVELOPE_ALWAYS;
@@ -215,7 +198,8 @@ static bool backend_is_job(void *ctx, struct rp_span queue, bool has_reply_queue
 
 static struct rp_span backend_reply_to(void *ctx, struct rp_span queue)
 {
-	struct rp_span name = rp_span_of(control_queue_policy(ctx, queue).reply_to ?: "");
+	struct control_etcd_backend *b = ctx;
+	struct rp_span name = rp_span_of(control_queue_policy(b->catalog, queue).reply_to ?: "");
 
 	/* A pattern may match the reply queue itself. */
 	return rp_span_equal(name, queue) ? (struct rp_span){0} : name;
@@ -223,38 +207,66 @@ static struct rp_span backend_reply_to(void *ctx, struct rp_span queue)
 
 static const char *backend_quota_prefix(void *ctx, struct rp_span queue)
 {
-	const struct rp_quota *quota = control_catalog_quota(ctx, queue);
+	struct control_etcd_backend *b = ctx;
+	const struct rp_quota *quota = control_catalog_quota(b->catalog, queue);
 
 	return quota ? quota->prefix : NULL;
 }
 
 static uint64_t backend_now_ns(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_etcd_backend *b = ctx;
 
-	return rp_loop_now_ns(ctl->loop);
+	return rp_loop_now_ns(b->env->loop);
 }
 
-void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend)
+static int backend_init(void *ctx, struct control_error *error)
 {
-	*backend = (struct rp_api_backend){
-		.ctx = ctl,
+	struct control_etcd_backend *b = ctx;
+
+	b->ops = (struct rp_api_backend){
+		.ctx = b,
 		.propose = backend_propose,
 		.check = backend_check,
-		.service = rp_broker_service(ctl->broker),
+		.service = rp_broker_service(control_broker(b->host)),
 		.message_bytes = backend_message_bytes,
 		.is_job = backend_is_job,
 		.reply_to = backend_reply_to,
 		.quota_prefix = backend_quota_prefix,
 		.draining = backend_draining,
 		.record_write = backend_record_write,
-		.lease_query = control_peer_lease_query,
+		.lease_query = backend_lease_query,
+		.members = backend_members,
+		.member_add = backend_member_add,
+		.member_remove = backend_member_remove,
+		.member_update = backend_member_update,
 		.status = backend_status,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
 		.synced = backend_synced,
 		.now_ns = backend_now_ns,
-		.peer = &ctl->services.peer_backend,
+		.peer = b->peer_backend,
+		.consensus = b->raft_ops ? b->raft_ops->consensus : NULL,
 	};
-	control_members_backend(backend);
+	control_services_set_backend(b->services, &b->ops);
+	return 0;
 }
+
+struct control_etcd_backend *control_etcd_backend_create(struct control_env *env,
+	struct control_broker_host *host, struct control_stores *stores,
+	struct control_phase *phase, struct control_services *services,
+	struct control_proofs *proofs, struct control_members *members, struct control_peers *peers,
+	struct control_safety *safety, struct control_catalog *catalog,
+	struct control_writer *writer, const struct rp_api_backend *raft_ops,
+	const struct rp_peer_backend *peer_backend,
+	void (*add_conditions)(void *ctx, struct rp_api_status *status), void *conditions_ctx)
+{
+	return CONTROL_NEW(struct control_etcd_backend, env, host, stores, phase, services, proofs,
+		members, peers, safety, catalog, writer, raft_ops, peer_backend, add_conditions,
+		conditions_ctx);
+}
+
+const struct control_component control_etcd_backend_component = {
+	.name = "etcd backend",
+	.init = backend_init,
+};

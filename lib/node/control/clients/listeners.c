@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Opens the listeners of listen_client_urls, admin_socket, shm.socket, nats.listen and
- * metrics.listen.
- */
+/* Opens the listeners of listen_client_urls, admin_socket and listen_peer_urls. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -11,38 +8,48 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include <node/control/control_priv.h>
-#include <node/control/clients/nats.h>
-#include <node/control/clients/shared_memory.h>
+#include <node/control/clients/listeners.h>
 
-/* Opens the listeners of Raft mode, which serve only the other members. */
-static int listen_for_peers(struct rp_control *ctl, char *error, size_t error_size)
+struct control_listeners {
+	struct control_env *env;
+	struct control_services *services;
+	struct control_tls *tls;
+
+	/** the numbers of the https listeners, which need new certificates on a change */
+	int *client_tls;
+	unsigned client_tls_count;
+	uint64_t peer_tls;    /**< bit mask of the https listeners for other members */
+	uint16_t client_port; /**< the port of the first client listener */
+};
+
+int control_listeners_open_for_peers(struct control_listeners *l, char *error, size_t error_size)
 {
 	struct rp_conf_endpoint e;
 	char address[300];
 
-	for (unsigned i = 0; rp_conf_peer_listener(ctl->conf, i, &e); i++) {
+	for (unsigned i = 0; rp_conf_peer_listener(l->env->conf, i, &e); i++) {
 		int listener, rc;
 
 		rp_conf_endpoint_format(&e, address, sizeof(address));
-		listener = rp_grpc_server_listen(
-			ctl->server, address, e.tls ? ctl->tls.peer_server : NULL, NULL);
+		listener = rp_grpc_server_listen(control_server(l->services), address,
+			e.tls ? control_tls_current(l->tls)->peer_server : NULL, NULL);
 		rc = listener < 0 ? listener
-				  : rp_grpc_server_reserve_for_peers(ctl->server, listener);
+				  : rp_grpc_server_reserve_for_peers(
+					    control_server(l->services), listener);
 		if (rc < 0) {
 			snprintf(error, error_size, "listen_peer_urls: cannot listen on %s: %s",
 				address, strerror(-rc));
 			return rc;
 		}
-		ctl->listeners.peer_tls |= (uint64_t)e.tls << listener;
+		l->peer_tls |= (uint64_t)e.tls << listener;
 	}
 	return 0;
 }
 
-int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
+int control_listeners_open(
+	struct control_listeners *l, struct rp_admin *admin, char *error, size_t error_size)
 {
-	const struct rp_conf_list *urls = &ctl->conf->listen_client_urls;
-	int status;
+	const struct rp_conf_list *urls = &l->env->conf->listen_client_urls;
 
 	for (unsigned i = 0; i < urls->count; i++) {
 		struct rp_conf_endpoint e;
@@ -55,60 +62,74 @@ int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 			snprintf(address, sizeof(address), "unix:%s", e.host);
 		else
 			rp_conf_endpoint_format(&e, address, sizeof(address));
-		rc = rp_grpc_server_listen(
-			ctl->server, address, e.tls ? ctl->tls.server : NULL, &port);
+		rc = rp_grpc_server_listen(control_server(l->services), address,
+			e.tls ? control_tls_current(l->tls)->server : NULL, &port);
 		if (rc < 0) {
 			snprintf(error, error_size, "listen_client_urls: cannot listen on %s: %s",
 				address, strerror(-rc));
 			return rc;
 		}
 		if (e.tls)
-			ctl->listeners.tls[ctl->listeners.tls_count++] = rc;
+			l->client_tls[l->client_tls_count++] = rc;
 		if (i == 0)
-			ctl->listeners.client_port = port;
+			l->client_port = port;
 	}
-	if (ctl->conf->admin_socket[0] != '\0') {
+	if (l->env->conf->admin_socket[0] != '\0') {
 		char address[300];
 		mode_t mask;
 		int rc;
 
-		snprintf(address, sizeof(address), "unix:%s", ctl->conf->admin_socket);
+		snprintf(address, sizeof(address), "unix:%s", l->env->conf->admin_socket);
 		/* Whoever can connect is an administrator, so other accounts never get access. */
 		mask = umask(0007);
 		umask(mask | 0007);
-		rc = rp_grpc_server_listen(ctl->server, address, NULL, NULL);
+		rc = rp_grpc_server_listen(control_server(l->services), address, NULL, NULL);
 		umask(mask);
 		if (rc < 0) {
 			snprintf(error, error_size, "admin_socket: cannot listen on %s: %s",
 				address, strerror(-rc));
 			return rc;
 		}
-		rp_admin_trust_listener(ctl->admin, rc);
-		rp_grpc_server_trust_listener(ctl->server, rc);
+		rp_admin_trust_listener(admin, rc);
+		rp_grpc_server_trust_listener(control_server(l->services), rc);
 	}
-	if (control_shm_listen(ctl, error, error_size) != 0)
-		return -EADDRNOTAVAIL;
-	status = listen_for_peers(ctl, error, error_size);
-	if (status == 0)
-		status = control_nats_listen(ctl, error, error_size);
-	return status != 0 ? status : control_prometheus_listen(ctl, error, error_size);
+	return 0;
 }
 
-uint16_t rp_control_client_port(const struct rp_control *ctl)
+uint16_t control_listeners_client_port(const struct control_listeners *l)
 {
-	return ctl->listeners.client_port;
+	return l->client_port;
 }
 
-static int listeners_init(struct rp_control *ctl, struct control_error *error)
+void control_listeners_set_tls(struct control_listeners *l, const struct control_tls_set *set)
 {
-	ctl->listeners.tls = calloc(ctl->conf->listen_client_urls.count + 1, sizeof(int));
-	return ctl->listeners.tls ? 0 : -ENOMEM;
+	for (unsigned i = 0; i < l->client_tls_count; i++)
+		rp_grpc_server_set_tls(control_server(l->services), l->client_tls[i], set->server);
+	for (int i = 0; i < 64; i++)
+		if (l->peer_tls >> i & 1)
+			rp_grpc_server_set_tls(control_server(l->services), i, set->peer_server);
 }
 
-static void listeners_fini(struct rp_control *ctl)
+static int listeners_init(void *ctx, struct control_error *error)
 {
-	rp_grpc_server_destroy(ctl->server);
-	free(ctl->listeners.tls);
+	struct control_listeners *l = ctx;
+
+	l->client_tls = calloc(l->env->conf->listen_client_urls.count + 1, sizeof(int));
+	return l->client_tls ? 0 : -ENOMEM;
+}
+
+static void listeners_fini(void *ctx)
+{
+	struct control_listeners *l = ctx;
+
+	rp_grpc_server_destroy(control_server(l->services));
+	free(l->client_tls);
+}
+
+struct control_listeners *control_listeners_create(
+	struct control_env *env, struct control_services *services, struct control_tls *tls)
+{
+	return CONTROL_NEW(struct control_listeners, env, services, tls);
 }
 
 const struct control_component control_listeners_component = {

@@ -2,22 +2,40 @@
 #pragma once
 
 /*
- * The sockets on which the gRPC server accepts clients, peers and administrators.
- * rp_control_listen() opens the sockets. All functions run on the control thread.
+ * The sockets on which the gRPC server accepts clients, peers and administrators. All functions run
+ * on the control thread.
  */
 
-#include <stdint.h>
+#include <node/admin/admin.h>
+#include <node/control/core/grpc_services.h>
+#include <node/control/security/tls.h>
 
-#include <node/control/core/component.h>
+struct control_listeners;
 
-/** The state of the component. */
-struct control_listeners {
-	/** the numbers of the https listeners, which need new certificates on a change */
-	int *tls;
-	unsigned tls_count;
-	uint64_t peer_tls;    /**< bit mask of the https listeners for other members */
-	uint16_t client_port; /**< the port of the first client listener */
-};
+/** Creates the component, as component.h describes. */
+struct control_listeners *control_listeners_create(
+	struct control_env *env, struct control_services *services, struct control_tls *tls);
+
+/**
+ * Listens on listen_client_urls and on admin_socket, whose callers `admin` then trusts.
+ *
+ * @return 0, or -errno with a message in `error`.
+ */
+int control_listeners_open(
+	struct control_listeners *l, struct rp_admin *admin, char *error, size_t error_size);
+
+/**
+ * Opens the listeners of Raft mode, which serve only the other members.
+ *
+ * @return 0, or -errno with a message in `error`.
+ */
+int control_listeners_open_for_peers(struct control_listeners *l, char *error, size_t error_size);
+
+/** Returns the port of the first client listener. */
+uint16_t control_listeners_client_port(const struct control_listeners *l);
 
 /** At shutdown, destroys the gRPC server, which cancels every open call. */
 extern const struct control_component control_listeners_component;
+
+/** Installs new certificates on the https listeners. */
+void control_listeners_set_tls(struct control_listeners *l, const struct control_tls_set *set);

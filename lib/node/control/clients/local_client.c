@@ -16,11 +16,11 @@
 #include <api/etcd/job_json.h>
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <node/control/control_priv.h>
 #include <node/control/clients/local_client.h>
 #include <kv/mvcc/watch.h>
 #include <model/dead_letter.h>
 #include <model/key.h>
+#include <node/control/core/broker_writes.h>
 
 #define RETRY_NS (1 * RP_NS_PER_MS)
 /**
@@ -29,13 +29,39 @@
  */
 #define WATCH_PENDING_MAX 1024
 
+struct control_local_client {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+	struct control_phase *phase;
+	struct control_catalog *catalog;
+	struct control_writer *writer;
+
+	/**
+	 * The operations in progress, those whose callback is due, and those that wait for ring
+	 * space; then all watches and consumers.
+	 */
+	struct rp_list calls, finished, waiting, watches, consumers;
+	uint32_t consumer_count;
+	/** The consumer whose messages are being passed on. Closing that consumer clears the field.
+	 */
+	struct local_consumer *delivering;
+	/**
+	 * `task` runs the callbacks that are due. `again` and `retry` resubmit the waiting
+	 * operations.
+	 */
+	struct rp_loop_task task, again;
+	struct rp_loop_timer retry;
+};
+
 /** An operation in progress. The copies of the arguments follow in `bytes`. */
 struct client_call {
 	struct rp_list node; /**< in the client's list `calls` or `finished` */
 	/** in the client's list `waiting` while the shard's ring is full */
 	struct rp_list waiting;
-	struct rp_control *ctl;
-	rp_control_done_fn done; /**< may be NULL */
+	struct control_local_client *owner;
+	rp_local_client_done_fn done; /**< may be NULL */
 	void *ctx;
 	int status;
 	int64_t result;
@@ -52,7 +78,7 @@ struct client_call {
 struct local_consumer {
 	struct rp_list node; /**< in the client's list `consumers` */
 	struct rp_subscriber subscriber;
-	struct rp_control *ctl;
+	struct control_local_client *owner;
 	struct rp_sink_consumer_ops ops;
 	void *ctx;
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -63,12 +89,12 @@ struct watch_event {
 	struct rp_kv_version *version;
 };
 
-struct rp_control_watch {
+struct rp_local_client_watch {
 	struct rp_list node; /**< in the client's list `watches` */
-	struct rp_control *ctl;
+	struct control_local_client *owner;
 	struct rp_kv *kv;
 	struct rp_kv_watcher *watcher; /**< NULL after a compaction has ended the watch */
-	struct rp_control_watch_ops ops;
+	struct rp_local_client_watch_ops ops;
 	void *ctx;
 	struct rp_list pending; /**< struct watch_event */
 	uint32_t pending_count;
@@ -81,24 +107,24 @@ struct rp_control_watch {
 
 static void finish(struct client_call *x, int status, const char *message, int64_t result)
 {
-	struct control_local_client *e = &x->ctl->client;
+	struct control_local_client *client = x->owner;
 
 	x->status = status;
 	x->result = result;
 	snprintf(x->message, sizeof(x->message), "%s", message);
 	rp_list_unlink(&x->node);
-	rp_list_push_back(&e->finished, &x->node);
-	rp_loop_task_post(x->ctl->loop, &e->task);
+	rp_list_push_back(&client->finished, &x->node);
+	rp_loop_task_post(x->owner->env->loop, &client->task);
 }
 
 static void on_finished(void *ctx)
 {
-	struct control_local_client *e = ctx;
+	struct control_local_client *client = ctx;
 	struct rp_list batch, *n;
 
 	/* Calls that these callbacks start will complete in a later run of this task. */
 	rp_list_init(&batch);
-	rp_list_splice_back(&batch, &e->finished);
+	rp_list_splice_back(&batch, &client->finished);
 	while ((n = rp_list_pop_front(&batch))) {
 		struct client_call *x = rp_list_entry(n, struct client_call, node);
 
@@ -109,15 +135,15 @@ static void on_finished(void *ctx)
 }
 
 static struct client_call *call_new(
-	struct rp_control *ctl, size_t bytes, rp_control_done_fn done, void *ctx)
+	struct control_local_client *client, size_t bytes, rp_local_client_done_fn done, void *ctx)
 {
 	struct client_call *x = rp_zalloc(sizeof(*x) + bytes);
 
-	x->ctl = ctl;
+	x->owner = client;
 	x->done = done;
 	x->ctx = ctx;
 	rp_list_init(&x->waiting);
-	rp_list_push_back(&ctl->client.calls, &x->node);
+	rp_list_push_back(&client->calls, &x->node);
 	return x;
 }
 
@@ -154,7 +180,7 @@ static void on_written(
  */
 static void write_key(struct client_call *x)
 {
-	struct rp_control *ctl = x->ctl;
+	struct control_local_client *client = x->owner;
 	struct rp_span key = x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.key : x->kv_op.del.key;
 	struct rp_route_key k;
 	enum rp_kv_error error;
@@ -175,7 +201,7 @@ static void write_key(struct client_call *x)
 		return;
 	}
 	if (rp_route_key_is_registry(&k)) {
-		ctl->etcd_backend.ops.record_write(ctl, &k,
+		control_writer_record_write(client->writer, &k,
 			x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.value : (struct rp_span){0}, 0,
 			false, NULL, on_written, x);
 		return;
@@ -186,13 +212,13 @@ static void write_key(struct client_call *x)
 	if (error != RP_KV_OK)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_kv_error_text(error), 0);
 	else
-		ctl->etcd_backend.ops.propose(ctl, &x->txn, on_written, x);
+		control_writer_propose(client->writer, &x->txn, on_written, x);
 }
 
-void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
-	rp_control_done_fn done, void *ctx)
+void rp_local_client_put(struct control_local_client *client, struct rp_span key,
+	struct rp_span value, rp_local_client_done_fn done, void *ctx)
 {
-	struct client_call *x = call_new(ctl, key.length + value.length, done, ctx);
+	struct client_call *x = call_new(client, key.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->kv_op.type = RP_KV_OP_PUT;
@@ -201,10 +227,10 @@ void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span v
 	write_key(x);
 }
 
-void rp_control_delete(
-	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx)
+void rp_local_client_delete(struct control_local_client *client, struct rp_span key,
+	rp_local_client_done_fn done, void *ctx)
 {
-	struct client_call *x = call_new(ctl, key.length, done, ctx);
+	struct client_call *x = call_new(client, key.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->kv_op.type = RP_KV_OP_DELETE;
@@ -212,17 +238,18 @@ void rp_control_delete(
 	write_key(x);
 }
 
-ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
-	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx)
+ssize_t rp_local_client_range(struct control_local_client *client, struct rp_span key,
+	struct rp_span end, int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v),
+	void *ctx)
 {
 	struct rp_kv_range range = {.key = key, .end = end, .limit = limit};
 	struct rp_kv_range_result r;
 	size_t n = 0;
 	bool more = true;
 
-	if (control_dividing_prefix(ctl, key, end))
+	if (control_dividing_prefix(client->stores, key, end))
 		return -EINVAL;
-	if (rp_kv_range(control_store(ctl, key, end), &range, &r) != RP_KV_OK)
+	if (rp_kv_range(control_store(client->stores, key, end), &range, &r) != RP_KV_OK)
 		return 0;
 	while (more && n < r.item_count)
 		more = fn(ctx, r.items[n++]);
@@ -238,7 +265,7 @@ static void event_free(struct watch_event *v)
 	free(v);
 }
 
-static void watch_free(struct rp_control_watch *w)
+static void watch_free(struct rp_local_client_watch *w)
 {
 	struct rp_list *n;
 
@@ -253,9 +280,9 @@ static void watch_free(struct rp_control_watch *w)
 /* Delivers one event in each run of the task, because the callback may free the watch. */
 static void on_watch_task(void *ctx)
 {
-	struct rp_control_watch *w = ctx;
+	struct rp_local_client_watch *w = ctx;
 	struct rp_list *n = rp_list_pop_front(&w->pending);
-	struct rp_control_watch_ops ops = w->ops;
+	struct rp_local_client_watch_ops ops = w->ops;
 	void *user = w->ctx;
 
 	if (n) {
@@ -265,10 +292,10 @@ static void on_watch_task(void *ctx)
 		if (w->starved && w->pending_count < WATCH_PENDING_MAX / 2) {
 			w->starved = false;
 			rp_kv_watcher_resume(w->watcher);
-			control_kick(w->ctl);
+			control_kick(w->owner->host);
 		}
 		if (w->pending_count > 0 || w->compacted)
-			rp_loop_task_post(w->ctl->loop, &w->task);
+			rp_loop_task_post(w->owner->env->loop, &w->task);
 		ops.event(user, v->version);
 		event_free(v);
 		return;
@@ -285,7 +312,7 @@ static void on_watch_task(void *ctx)
 static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
-	struct rp_control_watch *w = ctx;
+	struct rp_local_client_watch *w = ctx;
 
 	if (w->pending_count >= WATCH_PENDING_MAX) {
 		w->starved = true;
@@ -299,40 +326,40 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 		rp_list_push_back(&w->pending, &v->node);
 		w->pending_count++;
 	}
-	rp_loop_task_post(w->ctl->loop, &w->task);
+	rp_loop_task_post(w->owner->env->loop, &w->task);
 	return true;
 }
 
 static void on_compacted(void *ctx, struct rp_kv_watcher *watcher, int64_t compacted_revision)
 {
-	struct rp_control_watch *w = ctx;
+	struct rp_local_client_watch *w = ctx;
 
 	w->watcher = NULL;
 	w->compacted = compacted_revision;
-	rp_loop_task_post(w->ctl->loop, &w->task);
+	rp_loop_task_post(w->owner->env->loop, &w->task);
 }
 
-struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
-	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
-	void *ctx)
+struct rp_local_client_watch *rp_local_client_watch(struct control_local_client *client,
+	struct rp_span key, struct rp_span end, int64_t start_revision,
+	const struct rp_local_client_watch_ops *ops, void *ctx)
 {
 	static const struct rp_kv_watch_ops kv_ops = {
 		.on_events = on_events, .on_compacted = on_compacted};
-	struct rp_control_watch *w = rp_zalloc(sizeof(*w));
+	struct rp_local_client_watch *w = rp_zalloc(sizeof(*w));
 	struct rp_kv_watch_options o = {
 		.key = key, .end = end, .start_revision = start_revision, .ops = &kv_ops, .ctx = w};
 
-	w->ctl = ctl;
+	w->owner = client;
 	w->ops = *ops;
 	w->ctx = ctx;
 	rp_list_init(&w->pending);
 	rp_loop_task_setup(&w->task, on_watch_task, w);
-	rp_list_push_back(&ctl->client.watches, &w->node);
-	w->kv = control_store(ctl, key, end);
-	if (!control_dividing_prefix(ctl, key, end))
+	rp_list_push_back(&client->watches, &w->node);
+	w->kv = control_store(client->stores, key, end);
+	if (!control_dividing_prefix(client->stores, key, end))
 		w->watcher = rp_kv_watch(w->kv, &o);
 	if (w->watcher) {
-		control_kick(ctl);
+		control_kick(client->host);
 		return w;
 	}
 	watch_free(w);
@@ -340,19 +367,21 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 }
 
 /* Ends the watches whose keys a change of local_prefix or zone_prefix has moved. */
-static void client_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void client_reload(void *ctx, const struct rp_conf *next)
 {
+	struct control_local_client *client = ctx;
 	struct rp_list *n;
 
-	rp_list_foreach (n, &ctl->client.watches) {
-		struct rp_control_watch *w = rp_list_entry(n, struct rp_control_watch, node);
+	rp_list_foreach (n, &client->watches) {
+		struct rp_local_client_watch *w =
+			rp_list_entry(n, struct rp_local_client_watch, node);
 		struct rp_span key, end;
 
 		if (!w->watcher)
 			continue;
 		rp_kv_watcher_range(w->watcher, &key, &end);
-		if (w->kv == control_store(ctl, key, end) &&
-			!control_dividing_prefix(ctl, key, end))
+		if (w->kv == control_store(client->stores, key, end) &&
+			!control_dividing_prefix(client->stores, key, end))
 			continue;
 		rp_kv_watcher_cancel(w->watcher);
 		w->starved = false;
@@ -360,7 +389,7 @@ static void client_reload(struct rp_control *ctl, const struct rp_conf *next)
 	}
 }
 
-void rp_control_unwatch(struct rp_control_watch *w)
+void rp_local_client_unwatch(struct rp_local_client_watch *w)
 {
 	if (w)
 		watch_free(w);
@@ -371,12 +400,12 @@ void rp_control_unwatch(struct rp_control_watch *w)
 static void on_result(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct client_call *x = RP_CONTAINER_OF(op, struct client_call, op);
-	struct control_local_client *e = &x->ctl->client;
+	struct control_local_client *client = x->owner;
 
 	/* The shard is making progress, so the shard's ring may have space for the waiting calls.
 	 */
-	if (!rp_list_empty(&e->waiting))
-		rp_loop_task_post(x->ctl->loop, &e->again);
+	if (!rp_list_empty(&client->waiting))
+		rp_loop_task_post(x->owner->env->loop, &client->again);
 	/* The count of an ack starts at the number of ids, and the result reports the missing
 	 * messages. */
 	if (result->status == RP_Q_OK)
@@ -388,42 +417,42 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 
 static void op_start(struct client_call *x)
 {
-	struct rp_control *ctl = x->ctl;
-	struct rp_service *service = rp_broker_service(ctl->broker);
-	struct control_local_client *e = &ctl->client;
+	struct control_local_client *client = x->owner;
+	struct rp_service *service = rp_broker_service(control_broker(client->host));
 
-	if (!control_is_ready(ctl)) {
+	if (!control_is_ready(client->phase)) {
 		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
 	} else if (rp_service_has_space(service, &x->request)) {
 		rp_service_submit(service, &x->op, &x->request, x->body, (struct rp_span){0});
 	} else {
-		rp_list_push_back(&e->waiting, &x->waiting);
-		if (!rp_loop_timer_armed(&e->retry))
-			rp_loop_timer_in(ctl->loop, &e->retry, RETRY_NS);
+		rp_list_push_back(&client->waiting, &x->waiting);
+		if (!rp_loop_timer_armed(&client->retry))
+			rp_loop_timer_in(client->env->loop, &client->retry, RETRY_NS);
 	}
 }
 
 static void on_retry(void *ctx)
 {
-	struct control_local_client *e = ctx;
+	struct control_local_client *client = ctx;
 	struct rp_list batch, *n;
 
 	rp_list_init(&batch);
-	rp_list_splice_back(&batch, &e->waiting);
+	rp_list_splice_back(&batch, &client->waiting);
 	/*
 	 * The calls are retried in order. Once a call finds a full ring, the remaining calls wait
 	 * behind that call.
 	 */
-	while (rp_list_empty(&e->waiting) && (n = rp_list_pop_front(&batch)))
+	while (rp_list_empty(&client->waiting) && (n = rp_list_pop_front(&batch)))
 		op_start(rp_list_entry(n, struct client_call, waiting));
-	rp_list_splice_back(&e->waiting, &batch);
+	rp_list_splice_back(&client->waiting, &batch);
 }
 
 /* Creates the call for a command. The caller writes the body to the start of `bytes`. */
-static struct client_call *command_new(struct rp_control *ctl, enum rp_queue_command type,
-	struct rp_span queue, size_t body_bytes, rp_control_done_fn done, void *ctx)
+static struct client_call *command_new(struct control_local_client *client,
+	enum rp_queue_command type, struct rp_span queue, size_t body_bytes,
+	rp_local_client_done_fn done, void *ctx)
 {
-	struct client_call *x = call_new(ctl, body_bytes + queue.length, done, ctx);
+	struct client_call *x = call_new(client, body_bytes + queue.length, done, ctx);
 	uint8_t *at = x->bytes + body_bytes;
 
 	x->op.done = on_result;
@@ -470,10 +499,12 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struc
 		 memchr(key.data, '/', key.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
-	else if (value.length > rp_conf_message_bytes(x->ctl->conf) + RP_LETTER_HEAD_BYTES_MAX)
+	else if (value.length >
+		 rp_conf_message_bytes(x->owner->env->conf) + RP_LETTER_HEAD_BYTES_MAX)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
-	else if (reason && x->ctl->raft.kv && !rp_catalog_find(&x->ctl->catalog.current, queue))
-		rp_control_put(ctx, rp_definition_key_format(text, queue),
+	else if (reason && x->owner->raft->kv &&
+		 !rp_catalog_find(control_catalog_current(x->owner->catalog), queue))
+		rp_local_client_put(ctx, rp_definition_key_format(text, queue),
 			rp_span_of("{\"durability\":\"disk\"}"), on_defined, x);
 	else
 		op_start(x);
@@ -490,7 +521,7 @@ static void send_acks(struct local_consumer *k, const uint64_t *message_ids, uns
 	RP_ASSERT(count <= RP_SINK_ACKS_MAX);
 	for (unsigned i = 0; i < count; i++)
 		range_count = rp_ranges_add(ranges, range_count, message_ids[i]);
-	x = command_new(k->ctl, RP_QUEUE_ACK, k->subscriber.name,
+	x = command_new(k->owner, RP_QUEUE_ACK, k->subscriber.name,
 		sizeof(head) + range_count * sizeof(ranges[0]), done, done_ctx);
 	memcpy(head.consumer, control_sink_uuid, RP_UUID_BYTES);
 	memcpy(mempcpy(x->bytes, &head, sizeof(head)), ranges, range_count * sizeof(ranges[0]));
@@ -520,7 +551,7 @@ static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 	struct rp_queue_message_ref ref = {.id = message_id, .flags = RP_QUEUE_MAY_PARK};
 	size_t length = strnlen(reason, RP_QUEUE_REASON_BYTES_MAX);
 	struct client_call *x = command_new(
-		k->ctl, RP_QUEUE_REJECT, k->subscriber.name, sizeof(ref) + length, NULL, NULL);
+		k->owner, RP_QUEUE_REJECT, k->subscriber.name, sizeof(ref) + length, NULL, NULL);
 
 	memcpy(ref.consumer, control_sink_uuid, RP_UUID_BYTES);
 	memcpy(mempcpy(x->bytes, &ref, sizeof(ref)), reason, length);
@@ -531,8 +562,8 @@ static void host_reject(void *consumer, uint64_t message_id, const char *reason)
 
 const uint8_t control_sink_uuid[RP_UUID_BYTES] = {[RP_UUID_BYTES - 1] = 1};
 
-uint64_t control_consumer_node(
-	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES])
+uint64_t control_consumer_node(struct control_local_client *client, struct rp_span queue,
+	const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(queue, uuid, key, sizeof(key));
@@ -540,13 +571,14 @@ uint64_t control_consumer_node(
 	struct rp_kv_record stored;
 
 	if (length < 0 ||
-		!rp_kv_record_get(rp_broker_kv(ctl->broker), (struct rp_span){key, (size_t)length},
-			&stored) ||
+		!rp_kv_record_get(rp_broker_kv(control_broker(client->host)),
+			(struct rp_span){key, (size_t)length}, &stored) ||
 		stored.deleted ||
 		rp_route_consumer_parse(&r, stored.value.data, stored.value.length) != 0)
 		return 0;
-	if (r.node != ctl->config.self.node &&
-		rp_repl_state_of(rp_broker_repl(ctl->broker), r.node) != RP_REPL_ONLINE)
+	if (r.node != client->env->config.self.node &&
+		rp_repl_state_of(rp_broker_repl(control_broker(client->host)), r.node) !=
+			RP_REPL_ONLINE)
 		return 0;
 	return r.node;
 }
@@ -560,10 +592,10 @@ static void host_close(void *consumer)
 {
 	struct local_consumer *k = consumer;
 
-	if (k->ctl->client.delivering == k)
-		k->ctl->client.delivering = NULL;
+	if (k->owner->delivering == k)
+		k->owner->delivering = NULL;
 	rp_subscriber_close(&k->subscriber, RP_QUEUE_CLOSE_LEFT);
-	k->ctl->client.consumer_count--;
+	k->owner->consumer_count--;
 	rp_list_unlink(&k->node);
 	free(k);
 }
@@ -573,11 +605,11 @@ static uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *deliveries, uint32_t count)
 {
 	struct local_consumer *k = consumer_of(sub);
-	struct control_local_client *e = &k->ctl->client;
+	struct control_local_client *client = k->owner;
 	struct rp_queue_delivery d = deliveries[0];
 
 	rp_subscriber_written(sub, d.first_event + 2ull * (d.count - 1));
-	for (e->delivering = k; e->delivering && d.count > 0; rp_delivery_skip(&d, 1)) {
+	for (client->delivering = k; client->delivering && d.count > 0; rp_delivery_skip(&d, 1)) {
 		struct rp_message m;
 		uint64_t job_id;
 		void *block = rp_delivery_to_json(&m, &job_id, &d);
@@ -588,7 +620,7 @@ static uint32_t on_deliver(
 					       .attempt = d.deliveries});
 		free(block);
 	}
-	e->delivering = NULL;
+	client->delivering = NULL;
 	return deliveries[0].count;
 }
 
@@ -611,7 +643,8 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 
 /* Writes a consumer's prefetch to the consumer's record before the consumer opens, as an etcd
  * client does. */
-static int prefetch_put(struct rp_control *ctl, struct rp_span queue, uint32_t prefetch)
+static int prefetch_put(
+	struct control_local_client *client, struct rp_span queue, uint32_t prefetch)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(queue, control_sink_uuid, bytes, sizeof(bytes));
@@ -625,10 +658,10 @@ static int prefetch_put(struct rp_control *ctl, struct rp_span queue, uint32_t p
 		return -EINVAL;
 	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
 	/* Nothing waits for the peers to confirm this write. */
-	rc = rp_broker_record_write(ctl->broker, &key,
+	rc = rp_broker_record_write(control_broker(client->host), &key,
 		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
-		control_now(ctl));
-	control_kick(ctl);
+		control_now(client->env));
+	control_kick(client->host);
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }
 
@@ -637,7 +670,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 {
 	static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, on_ended};
 	struct rp_queue_subscription request = {.client.address = "internal"};
-	struct rp_control *ctl = ctx;
+	struct control_local_client *client = ctx;
 	struct local_consumer *k;
 	int rc;
 
@@ -645,23 +678,24 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 		errno = EINVAL;
 		return NULL;
 	}
-	if (control_is_draining(ctl) || !control_is_ready(ctl)) {
-		errno = control_is_draining(ctl) ? EBUSY : EAGAIN;
+	if (control_is_draining(client->phase) || !control_is_ready(client->phase)) {
+		errno = control_is_draining(client->phase) ? EBUSY : EAGAIN;
 		return NULL;
 	}
 	k = rp_zalloc(sizeof(*k));
 	k->subscriber = (struct rp_subscriber){
 		.ops = &subscriber_ops, .name = {k->name, queue.length}, .collects = true};
-	k->ctl = ctl;
+	k->owner = client;
 	k->ops = *ops;
 	k->ctx = ops_ctx;
 	memcpy(k->name, queue.data, queue.length);
 	memcpy(k->subscriber.uuid, control_sink_uuid, RP_UUID_BYTES);
-	rp_list_push_back(&ctl->client.consumers, &k->node);
-	ctl->client.consumer_count++;
-	rc = prefetch_put(ctl, queue, prefetch);
+	rp_list_push_back(&client->consumers, &k->node);
+	client->consumer_count++;
+	rc = prefetch_put(client, queue, prefetch);
 	if (rc == 0)
-		rc = rp_subscriber_open(rp_broker_service(ctl->broker), &k->subscriber, &request);
+		rc = rp_subscriber_open(
+			rp_broker_service(control_broker(client->host)), &k->subscriber, &request);
 	if (rc == 0)
 		return k;
 	host_close(k);
@@ -669,9 +703,14 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	return NULL;
 }
 
-struct rp_sink_host control_sink_host(struct rp_control *ctl)
+uint32_t control_local_client_consumers(const struct control_local_client *client)
 {
-	return (struct rp_sink_host){.ctx = ctl,
+	return client->consumer_count;
+}
+
+struct rp_sink_host control_sink_host(struct control_local_client *client)
+{
+	return (struct rp_sink_host){.ctx = client,
 		.consume = host_consume,
 		.close = host_close,
 		.ack = host_ack,
@@ -682,43 +721,52 @@ struct rp_sink_host control_sink_host(struct rp_control *ctl)
 
 /* ---- creation ---- */
 
-static int client_init(struct rp_control *ctl, struct control_error *error)
+static int client_init(void *ctx, struct control_error *error)
 {
-	struct control_local_client *e = &ctl->client;
+	struct control_local_client *client = ctx;
 
-	rp_list_init(&e->calls);
-	rp_list_init(&e->finished);
-	rp_list_init(&e->waiting);
-	rp_list_init(&e->watches);
-	rp_list_init(&e->consumers);
-	rp_loop_task_setup(&e->task, on_finished, e);
-	rp_loop_task_setup(&e->again, on_retry, e);
-	rp_loop_timer_setup(&e->retry, on_retry, e);
+	rp_list_init(&client->calls);
+	rp_list_init(&client->finished);
+	rp_list_init(&client->waiting);
+	rp_list_init(&client->watches);
+	rp_list_init(&client->consumers);
+	rp_loop_task_setup(&client->task, on_finished, client);
+	rp_loop_task_setup(&client->again, on_retry, client);
+	rp_loop_timer_setup(&client->retry, on_retry, client);
 	return 0;
 }
 
-static void client_fini(struct rp_control *ctl)
+static void client_fini(void *ctx)
 {
-	struct control_local_client *e = &ctl->client;
-	struct rp_list *lists[2] = {&e->calls, &e->finished}, *n;
+	struct control_local_client *client = ctx;
+	struct rp_list *lists[2] = {&client->calls, &client->finished}, *n;
 
-	if (!e->calls.next)
+	if (!client->calls.next)
 		return;
-	rp_loop_task_cancel(&e->task);
-	rp_loop_task_cancel(&e->again);
-	rp_loop_timer_cancel(&e->retry);
-	while (!rp_list_empty(&e->watches))
-		watch_free(rp_list_entry(e->watches.next, struct rp_control_watch, node));
-	while (!rp_list_empty(&e->consumers))
-		host_close(rp_list_entry(e->consumers.next, struct local_consumer, node));
+	rp_loop_task_cancel(&client->task);
+	rp_loop_task_cancel(&client->again);
+	rp_loop_timer_cancel(&client->retry);
+	while (!rp_list_empty(&client->watches))
+		watch_free(rp_list_entry(client->watches.next, struct rp_local_client_watch, node));
+	while (!rp_list_empty(&client->consumers))
+		host_close(rp_list_entry(client->consumers.next, struct local_consumer, node));
 	for (unsigned i = 0; i < 2; i++) {
 		while ((n = rp_list_pop_front(lists[i]))) {
 			struct client_call *x = rp_list_entry(n, struct client_call, node);
 
-			rp_service_abandon(rp_broker_service(ctl->broker), &x->op);
+			rp_service_abandon(rp_broker_service(control_broker(client->host)), &x->op);
 			free(x);
 		}
 	}
+}
+
+struct control_local_client *control_local_client_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
+	struct control_writer *writer)
+{
+	return CONTROL_NEW(
+		struct control_local_client, env, host, raft, stores, phase, catalog, writer);
 }
 
 const struct control_component control_local_client_component = {

@@ -10,44 +10,29 @@
  * callback may be NULL.
  */
 
-#include <base/loop/loop.h>
-#include <base/util/list.h>
-#include <base/util/units.h>
 #include <connector/sink/sink.h>
-#include <node/control/core/component.h>
-#include <node/control/control.h>
+#include <node/control/catalog/catalog_write.h>
 
-struct rp_control_watch;
+struct rp_local_client_watch;
 struct rp_kv_version;
-
-/** The state of the local client. */
-struct control_local_client {
-	/**
-	 * The operations in progress, those whose callback is due, and those that wait for ring
-	 * space; then all watches and consumers.
-	 */
-	struct rp_list calls, finished, waiting, watches, consumers;
-	uint32_t consumer_count;
-	/** The consumer whose messages are being passed on. Closing that consumer clears the field.
-	 */
-	struct local_consumer *delivering;
-	/**
-	 * `task` runs the callbacks that are due. `again` and `retry` resubmit the waiting
-	 * operations.
-	 */
-	struct rp_loop_task task, again;
-	struct rp_loop_timer retry;
-};
 
 /**
  * Reports the outcome of an operation. The callback runs once, and never from inside the function
  * that started the operation. `status` is a gRPC code.
  */
-typedef void (*rp_control_done_fn)(void *ctx, int status, const char *message, int64_t result);
+typedef void (*rp_local_client_done_fn)(void *ctx, int status, const char *message, int64_t result);
+
+struct control_local_client;
+
+/** Creates the component, as component.h describes. */
+struct control_local_client *control_local_client_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
+	struct control_writer *writer);
 
 /** Writes a key. The result is the new revision. Message keys and reserved keys are refused. */
-void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
-	rp_control_done_fn done, void *ctx);
+void rp_local_client_put(struct control_local_client *client, struct rp_span key,
+	struct rp_span value, rp_local_client_done_fn done, void *ctx);
 
 /**
  * Starts to delete a single key.
@@ -56,8 +41,8 @@ void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span v
  * @param done Called once, after this function has returned. The result is the number of keys
  *   deleted.
  */
-void rp_control_delete(
-	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx);
+void rp_local_client_delete(struct control_local_client *client, struct rp_span key,
+	rp_local_client_done_fn done, void *ctx);
 
 /**
  * Iterates in order over the keys in [key, end), as rp_kv_range() selects them.
@@ -66,11 +51,12 @@ void rp_control_delete(
  * @param fn Returns false to stop the iteration.
  * @return The number of calls of `fn`, or -EINVAL if the range spans both stores of Raft mode.
  */
-ssize_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
-	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx);
+ssize_t rp_local_client_range(struct control_local_client *client, struct rp_span key,
+	struct rp_span end, int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v),
+	void *ctx);
 
 /** The callbacks of a watch. `event` receives each put and delete. */
-struct rp_control_watch_ops {
+struct rp_local_client_watch_ops {
 	void (*event)(void *ctx, const struct rp_kv_version *v);
 	/** Reports that a compaction or a reload has ended and freed the watch. May be NULL. */
 	void (*end)(void *ctx, int64_t compacted_revision);
@@ -80,17 +66,17 @@ struct rp_control_watch_ops {
  * Watches the keys in [key, end), from `start_revision` on, or from now on if that is 0. Returns
  * NULL if the range is empty, or spans both stores of Raft mode.
  */
-struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
-	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
-	void *ctx);
+struct rp_local_client_watch *rp_local_client_watch(struct control_local_client *client,
+	struct rp_span key, struct rp_span end, int64_t start_revision,
+	const struct rp_local_client_watch_ops *ops, void *ctx);
 
 /** Cancels and frees a watch, which may be NULL. No callback follows. */
-void rp_control_unwatch(struct rp_control_watch *w);
+void rp_local_client_unwatch(struct rp_local_client_watch *w);
 
 /** Returns the node that a consumer's record names, if that is this node or an online peer, or 0.
  */
-uint64_t control_consumer_node(
-	struct rp_control *ctl, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES]);
+uint64_t control_consumer_node(struct control_local_client *client, struct rp_span queue,
+	const uint8_t uuid[RP_UUID_BYTES]);
 
 /** The consumer UUID of every sink. */
 extern const uint8_t control_sink_uuid[RP_UUID_BYTES];
@@ -99,10 +85,13 @@ extern const uint8_t control_sink_uuid[RP_UUID_BYTES];
  * Returns the queue operations for the sinks. Their consume() fails with EINVAL for an invalid
  * name, EBUSY during a drain, and EAGAIN if the node is not ready.
  */
-struct rp_sink_host control_sink_host(struct rp_control *ctl);
+struct rp_sink_host control_sink_host(struct control_local_client *client);
 
 /**
  * Sets up the local client. At shutdown, frees its consumers, watches and calls without invoking
  * callbacks.
  */
 extern const struct control_component control_local_client_component;
+
+/** Returns the number of open consumers. */
+uint32_t control_local_client_consumers(const struct control_local_client *client);

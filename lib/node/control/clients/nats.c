@@ -20,17 +20,14 @@
 #include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <model/subject.h>
-#include <node/control/control_priv.h>
-#include <node/control/cluster/members.h>
 #include <node/control/clients/nats.h>
+#include <node/control/core/server_limits.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
 #include <service/channel.h>
 
 #define UPDATE_NS (250 * RP_NS_PER_MS)
 #define ACCEPTS_MAX 32
-/* The accepted sockets that may wait in the shards' mailboxes. */
-#define DEALT_MAX 128
 /* A shard greets this many new clients in a loop iteration, each with three system calls. */
 #define GREETINGS_MAX 4
 #define ACCEPT_PAUSE_NS (2 * RP_NS_PER_MS)
@@ -44,7 +41,7 @@ struct nats_shard {
 	struct rp_nats_tcp tcp;
 	int epoll_fd; /* -1 unless the listener uses kernel sockets. */
 	/* The sockets that wait for their greeting. The two counters only grow. */
-	int arrivals[DEALT_MAX];
+	int arrivals[CONTROL_NATS_DEALT_MAX];
 	uint32_t arrived, greeted;
 };
 
@@ -63,7 +60,17 @@ struct nats_handshaker {
 };
 
 struct control_nats {
-	struct rp_control *ctl;
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct control_tls *tls;
+	struct control_members *members;
+	struct control_catalog *catalog;
+	struct control_writer *writer;
+
+	bool is_enabled; /* The other fields are unused without a listener. */
 	struct rp_nats_node node;
 	struct nats_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count, next_shard;
@@ -110,7 +117,8 @@ static bool shard_receive(void *ctx, uint64_t now_ns)
 	struct nats_shard *s = ctx;
 
 	for (unsigned i = 0; i < GREETINGS_MAX && s->greeted != s->arrived; i++) {
-		rp_nats_socket_add(s->nats, s->epoll_fd, s->arrivals[s->greeted++ % DEALT_MAX]);
+		rp_nats_socket_add(
+			s->nats, s->epoll_fd, s->arrivals[s->greeted++ % CONTROL_NATS_DEALT_MAX]);
 		atomic_fetch_sub(&s->owner->dealt, 1);
 	}
 	/* A shard without connections makes no system call. */
@@ -140,7 +148,7 @@ static void shard_on_socket(void *ctx, void *fd)
 {
 	struct nats_shard *s = ctx;
 
-	s->arrivals[s->arrived++ % DEALT_MAX] = (int)(intptr_t)fd;
+	s->arrivals[s->arrived++ % CONTROL_NATS_DEALT_MAX] = (int)(intptr_t)fd;
 }
 
 static void shard_on_settings(void *nats, void *settings)
@@ -232,7 +240,7 @@ static void handshaker_stop(struct control_nats *n)
 	pthread_join(h->thread, NULL);
 	sem_destroy(&h->has_mail);
 	h->started = false;
-	control_components_run_mail(n->ctl);
+	control_env_run_mail(n->env);
 }
 
 /* Runs on a shard. */
@@ -263,13 +271,13 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	struct control_nats *n = ctx;
 
 	if (count > 0 && rp_kv_is_hidden(rp_kv_version_key(events[0].kv)))
-		rp_loop_timer_in(n->ctl->loop, &n->update_timer, 0);
+		rp_loop_timer_in(n->env->loop, &n->update_timer, 0);
 }
 
 /* Reports the outcome of a write to its shard, after the definitions that the outcome rests on. */
 static void proposal_finish(struct nats_proposal *p)
 {
-	control_catalog_publish(p->shard->owner->ctl);
+	control_catalog_publish(p->shard->owner->catalog);
 	rp_mailbox_post(p->shard->mailbox, shard_on_written, p, NULL);
 }
 
@@ -320,7 +328,7 @@ static struct rp_kv_op op_of(struct nats_proposal *p, const struct rp_nats_chang
 static void propose(struct nats_proposal *p)
 {
 	struct control_nats *n = p->shard->owner;
-	const struct rp_catalog *catalog = &n->ctl->catalog.current;
+	const struct rp_catalog *catalog = control_catalog_current(n->catalog);
 	const struct rp_nats_write *w = p->write;
 	struct rp_span rest = rp_span_of(w->changes[0].path), queue = rp_subject_cut(&rest, '/');
 	const struct rp_definition *d = rp_catalog_find(catalog, queue);
@@ -339,7 +347,7 @@ static void propose(struct nats_proposal *p)
 	ops = rp_arena_alloc(&p->arena, w->count * sizeof(*ops));
 	for (uint32_t i = 0; i < w->count; i++)
 		ops[i] = op_of(p, &w->changes[i]);
-	p->compare = control_catalog_unchanged(n->ctl, proposal_key(p, queue));
+	p->compare = control_catalog_unchanged(n->catalog, proposal_key(p, queue));
 	p->txn = (struct rp_kv_txn){.compares = &p->compare,
 		.compare_count = 1,
 		.success = ops,
@@ -347,7 +355,7 @@ static void propose(struct nats_proposal *p)
 		.unchecked = true};
 	rp_list_push_back(&n->writes, &p->link);
 	n->proposed_version = catalog->stream_version;
-	n->ctl->etcd_backend.ops.propose(n->ctl, &p->txn, on_proposed, p);
+	control_writer_propose(n->writer, &p->txn, on_proposed, p);
 }
 
 static void on_write(void *shard, void *write)
@@ -363,27 +371,10 @@ static void shard_write(void *ctx, struct rp_nats_write *write)
 {
 	struct nats_shard *s = ctx;
 
-	rp_mailbox_post(&s->owner->ctl->mailbox, on_write, s, write);
+	rp_mailbox_post(&s->owner->env->mailbox, on_write, s, write);
 }
 
 /* ---- Settings ---- */
-
-/* Returns nats.connections, lowered to a quarter of the limit on open files. */
-static uint32_t connections_max(const struct rp_conf *conf)
-{
-	struct rlimit files = {.rlim_cur = RLIM_INFINITY};
-
-	if (rp_conf_nats_port(conf) < 0)
-		getrlimit(RLIMIT_NOFILE, &files);
-	return (uint32_t)RP_MIN(conf->nats.connections, files.rlim_cur / 4);
-}
-
-uint64_t control_nats_descriptors(const struct rp_conf *conf)
-{
-	return conf->nats.listen[0] && rp_conf_nats_port(conf) < 0
-		       ? connections_max(conf) + RP_NATS_ANONYMOUS_MAX + DEALT_MAX
-		       : 0;
-}
 
 static bool is_loopback(const char *address)
 {
@@ -408,18 +399,19 @@ static void advertise(struct rp_nats_settings *s, const char *address)
 }
 
 /* Lists the NATS addresses of the peers that serve. Returns true if any peer serves at all. */
-static bool list_peers(struct rp_control *ctl, struct rp_nats_settings *s)
+static bool list_peers(struct control_nats *n, struct rp_nats_settings *s)
 {
 	/* Peers that reach this node at a loopback address are on this host. */
-	bool one_host = is_loopback(control_own_peer_url(ctl)), any = false;
+	bool one_host = is_loopback(control_own_peer_url(n->members)), any = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 		struct rp_node_record record;
 
-		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) || info.self ||
-			info.state != RP_REPL_ONLINE ||
-			!rp_broker_node_get(ctl->broker, info.node, &record) || record.draining)
+		if (!rp_repl_peer_get(rp_broker_repl(control_broker(n->host)), i, &info) ||
+			info.self || info.state != RP_REPL_ONLINE ||
+			!rp_broker_node_get(control_broker(n->host), info.node, &record) ||
+			record.draining)
 			continue;
 		any = true;
 		if (one_host || !is_loopback(record.nats))
@@ -431,10 +423,10 @@ static bool list_peers(struct rp_control *ctl, struct rp_nats_settings *s)
 /* Gives each shard its own TLS configuration, because two shards must not share one. */
 static int send_tls(struct control_nats *n, char *error, size_t error_size)
 {
-	n->tls_stamp = n->ctl->tls.stamp;
+	n->tls_stamp = control_tls_current(n->tls)->stamp;
 	for (uint32_t i = 0; i < n->shard_count; i++) {
 		struct rp_tls_config *tls =
-			control_tls_server(n->ctl->conf, &rp_tls_openssl, error, error_size);
+			control_tls_server(n->env->conf, &rp_tls_openssl, error, error_size);
 
 		if (!tls)
 			return -EINVAL;
@@ -455,73 +447,72 @@ static void list_patterns(char *out, const struct rp_conf_list *patterns)
 static void update(void *ctx)
 {
 	struct control_nats *n = ctx;
-	struct rp_control *ctl = n->ctl;
-	const struct rp_conf *conf = ctl->conf;
+	const struct rp_conf *conf = n->env->conf;
 	struct rp_nats_settings s;
 	char error[256];
 	bool has_successor;
 
 	/* The padding takes part in the comparison below. */
 	memset(&s, 0, sizeof(s));
-	s.node = ctl->config.self.node;
-	if (ctl->raft.kv)
-		s.replicas_max = RP_MAX(ctl->raft.status->voters, 1u);
+	s.node = n->env->config.self.node;
+	if (n->raft->kv)
+		s.replicas_max = RP_MAX(n->raft->status->voters, 1u);
 	snprintf(s.name, sizeof(s.name), "%s", conf->name);
-	has_successor = list_peers(ctl, &s);
-	s.wall_offset_ns = ctl->config.clock->wall_offset_ns / 1000000 * 1000000;
+	has_successor = list_peers(n, &s);
+	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
 	/* The largest message must fit, even while the buffers double. */
 	s.memory_bytes = RP_MAX(s.memory_bytes, 8 * rp_conf_message_bytes(conf));
 	s.payload_bytes_max = (uint32_t)rp_conf_message_bytes(conf);
-	s.connections_max = connections_max(conf);
+	s.connections_max = control_limits_nats_connections(conf);
 	s.connections_per_address_max = conf->nats.connections_per_address;
 	s.definitions_max = conf->nats.definitions;
 	s.ack_wait_ms = conf->nats.ack_wait_ms;
 	list_patterns(s.as_workqueue, &conf->nats.as_workqueue);
-	s.auth_required = rp_auth_is_enabled(rp_api_auth(ctl->api));
+	s.auth_required = rp_auth_is_enabled(rp_api_auth(control_api(n->services)));
 	/* The queues of a draining node without peers stay, and only clients can empty the queues.
 	 */
 	s.alone = !has_successor;
-	s.lame_duck =
-		ctl->stop.state != CONTROL_STOP_NONE || (control_is_draining(ctl) && has_successor);
+	s.lame_duck = control_phase_stop(n->phase) != CONTROL_STOP_NONE ||
+		      (control_is_draining(n->phase) && has_successor);
 	/* Clients forget the addresses that are missing from the list, so this node is listed too.
 	 */
 	if (s.local_urls[0] && !s.lame_duck)
-		advertise(&s, ctl->config.self.nats);
+		advertise(&s, n->env->config.self.nats);
 	if (memcmp(&s, &n->settings, sizeof(s)) != 0) {
 		memcpy(&n->settings, &s, sizeof(s));
 		for (uint32_t i = 0; i < n->shard_count; i++)
 			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
 				memcpy(rp_zalloc(sizeof(s)), &s, sizeof(s)));
 	}
-	if (conf->nats.tls && n->tls_stamp != ctl->tls.stamp &&
+	if (conf->nats.tls && n->tls_stamp != control_tls_current(n->tls)->stamp &&
 		send_tls(n, error, sizeof(error)) != 0)
 		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "nats: the old certificates stay in use: %s",
 			error);
-	rp_loop_timer_in(ctl->loop, &n->update_timer, UPDATE_NS);
+	rp_loop_timer_in(n->env->loop, &n->update_timer, UPDATE_NS);
 }
 
-bool control_nats_busy(struct rp_control *ctl)
+bool control_nats_busy(struct control_nats *n)
 {
-	if (!ctl->nats)
+	if (!n->is_enabled)
 		return false;
-	update(ctl->nats);
-	return ctl->nats->settings.lame_duck && ctl->nats->node.connections > 0;
+	update(n);
+	return n->settings.lame_duck && n->node.connections > 0;
 }
 
-uint32_t control_nats_consumers(const struct rp_control *ctl)
+uint32_t control_nats_consumers(const struct control_nats *n)
 {
-	return ctl->nats ? ctl->nats->node.consumers : 0;
+	return n->is_enabled ? n->node.consumers : 0;
 }
 
-void control_nats_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_nats_metrics(struct control_nats *n, struct rp_metrics *m)
 {
-	if (!ctl->nats)
+	if (!n->is_enabled)
 		return;
-	rp_metrics_add(m, RP_METRIC_nats_connections, "", ctl->nats->node.connections);
-	rp_metrics_add(m, RP_METRIC_nats_subscriptions, "", ctl->nats->node.subscriptions);
-	for (uint32_t i = 0; i < ctl->nats->shard_count; i++) {
-		const struct rp_nats_counters *c = rp_nats_counters(ctl->nats->shards[i].nats);
+	rp_metrics_add(m, RP_METRIC_nats_connections, "", n->node.connections);
+	rp_metrics_add(m, RP_METRIC_nats_subscriptions, "", n->node.subscriptions);
+	for (uint32_t i = 0; i < n->shard_count; i++) {
+		const struct rp_nats_counters *c = rp_nats_counters(n->shards[i].nats);
 		char labels[32];
 
 		snprintf(labels, sizeof(labels), "shard=\"%u\"", i);
@@ -553,7 +544,7 @@ static void on_acceptable(void *ctx, uint32_t events)
 
 	for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
 		struct nats_shard *s = &n->shards[n->next_shard];
-		bool room = n->dealt < DEALT_MAX;
+		bool room = n->dealt < CONTROL_NATS_DEALT_MAX;
 		int fd = room ? accept4(a->watch.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
 
 		if (fd < 0 && room && (errno == EAGAIN || errno == ECONNABORTED))
@@ -561,7 +552,7 @@ static void on_acceptable(void *ctx, uint32_t events)
 		/* The shards are behind, or the process has no descriptor left. */
 		if (fd < 0) {
 			acceptors_watch(n, 0);
-			rp_loop_timer_in(n->ctl->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
+			rp_loop_timer_in(n->env->loop, &n->accept_timer, ACCEPT_PAUSE_NS);
 			return;
 		}
 		n->next_shard = (n->next_shard + 1) % n->shard_count;
@@ -597,7 +588,7 @@ static void set_option(int fd, int level, int name, uint64_t value)
 static int acceptor_open(struct control_nats *n, const struct http_addr *address)
 {
 	int fd = socket(address->sa.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), rc;
-	struct rp_conn_options o = client_options(n->ctl->conf);
+	struct rp_conn_options o = client_options(n->env->conf);
 	struct nats_acceptor *a = &n->acceptors[n->acceptor_count];
 
 	if (fd < 0)
@@ -617,7 +608,7 @@ static int acceptor_open(struct control_nats *n, const struct http_addr *address
 	rc = bind(fd, (const struct sockaddr *)&address->sa, address->length) < 0 ||
 			     listen(fd, 4096) < 0
 		     ? -errno
-		     : rp_loop_fd_add(n->ctl->loop, &a->watch, fd, EPOLLIN);
+		     : rp_loop_fd_add(n->env->loop, &a->watch, fd, EPOLLIN);
 	if (rc == 0)
 		n->acceptor_count++;
 	else
@@ -633,7 +624,7 @@ static int listen_on_kernel(struct control_nats *n)
 	char text[300];
 	int count, rc = -EADDRNOTAVAIL;
 
-	rp_conf_endpoint_parse(n->ctl->conf->nats.listen, 0, &e);
+	rp_conf_endpoint_parse(n->env->conf->nats.listen, 0, &e);
 	rp_conf_endpoint_format(&e, text, sizeof(text));
 	if (http_target_parse(&target, text) != 0)
 		return -EINVAL;
@@ -651,38 +642,38 @@ static int listen_on_kernel(struct control_nats *n)
 
 static int listen_on_port(struct control_nats *n, uint32_t port)
 {
-	struct rp_conn_options options = client_options(n->ctl->conf);
+	struct rp_conn_options options = client_options(n->env->conf);
 	struct rp_endpoint address = {0};
 	struct rp_conf_endpoint e;
 	bool six;
 	int rc = 0;
 
-	rp_conf_endpoint_parse(n->ctl->conf->nats.listen, 0, &e);
+	rp_conf_endpoint_parse(n->env->conf->nats.listen, 0, &e);
 	rp_conf_ip_parse(e.host, address.addr, &six);
 	address.port = e.port;
 	address.family = six ? 6 : 4;
 	for (uint32_t i = 0; i < n->shard_count && rc == 0; i++) {
 		struct rp_tcp_stack *stack =
-			rp_engine_tcp(rp_shard_engine(n->ctl->config.shards[i]), port);
+			rp_engine_tcp(rp_shard_engine(n->env->config.shards[i]), port);
 		struct nats_shard *s = &n->shards[i];
 
-		s->tcp = (struct rp_nats_tcp){s->nats, n->ctl->config.nats_pool, address};
+		s->tcp = (struct rp_nats_tcp){s->nats, n->env->config.nats_pool, address};
 		rc = stack ? rp_nats_tcp_listen(&s->tcp, stack, &options) : 0;
 	}
 	return rc;
 }
 
-int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
+int control_nats_listen(struct control_nats *n, char *error, size_t error_size)
 {
-	const struct rp_conf *conf = ctl->conf;
+	const struct rp_conf *conf = n->env->conf;
 	int port = rp_conf_nats_port(conf), rc = 0;
 
-	if (!ctl->nats)
+	if (!n->is_enabled)
 		return 0;
 	if (port >= 0)
-		rc = listen_on_port(ctl->nats, (uint32_t)port);
+		rc = listen_on_port(n, (uint32_t)port);
 	else if (!rp_conf_nats_is_default(conf))
-		rc = listen_on_kernel(ctl->nats);
+		rc = listen_on_kernel(n);
 	if (rc != 0) {
 		snprintf(error, error_size, "nats.listen: cannot listen on %s: %s",
 			conf->nats.listen, strerror(-rc));
@@ -691,11 +682,11 @@ int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size)
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "nats: listening on %s over %s%s", conf->nats.listen,
 		port < 0 ? "kernel sockets" : "the userspace TCP stack",
 		conf->nats.tls ? " with TLS" : "");
-	if (connections_max(conf) < conf->nats.connections)
+	if (control_limits_nats_connections(conf) < conf->nats.connections)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 			"nats.connections is lowered to %u, a quarter of the files that the process may "
 			"open; raise the limit with 'ulimit -n' or LimitNOFILE",
-			connections_max(conf));
+			control_limits_nats_connections(conf));
 	return 0;
 }
 
@@ -720,14 +711,14 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 {
 	struct nats_shard *s = &n->shards[n->shard_count++];
 	struct rp_nats_config config = {
-		.node_id = n->ctl->config.self.node,
+		.node_id = n->env->config.self.node,
 		.shard = n->shard_count - 1,
-		.shards = n->ctl->config.self.shards,
+		.shards = n->env->config.self.shards,
 		.mesh = &rp_engine_nats_mesh,
 		.mesh_ctx = rp_shard_engine(shard),
 		.node = &n->node,
 		.service = rp_engine_service(rp_shard_engine(shard)),
-		.auth = rp_api_auth(n->ctl->api),
+		.auth = rp_api_auth(control_api(n->services)),
 		.mailbox = rp_shard_mailbox(shard),
 		.uuid_seed = random_u64(),
 		.write = shard_write,
@@ -745,7 +736,7 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 		.epoll_fd = -1,
 	};
 	rp_engine_set_nats(rp_shard_engine(shard), &engine_ops, s->nats);
-	if (rp_conf_nats_port(n->ctl->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
+	if (rp_conf_nats_port(n->env->conf) < 0 && (s->epoll_fd = epoll_create1(EPOLL_CLOEXEC)) < 0)
 		return -errno;
 	return rp_shard_add_protocol(shard, &(struct rp_protocol){
 						    .receive = shard_receive,
@@ -757,57 +748,61 @@ static int shard_open(struct control_nats *n, struct rp_shard *shard)
 					    });
 }
 
-static int nats_init(struct rp_control *ctl, struct control_error *error)
+static int nats_init(void *ctx, struct control_error *error)
 {
-	struct control_nats *n = ctl->nats;
+	struct control_nats *n = ctx;
 	int rc = 0;
 
-	if (!n)
+	if (!n->is_enabled)
 		return 0;
 	n->hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
-	rp_kv_hook_add(rp_broker_kv(ctl->broker), &n->hook);
-	for (uint32_t i = 0; i < ctl->config.self.shards && rc == 0; i++)
-		rc = shard_open(n, ctl->config.shards[i]);
-	if (rc == 0 && ctl->raft.kv) {
+	rp_kv_hook_add(rp_broker_kv(control_broker(n->host)), &n->hook);
+	for (uint32_t i = 0; i < n->env->config.self.shards && rc == 0; i++)
+		rc = shard_open(n, n->env->config.shards[i]);
+	if (rc == 0 && n->raft->kv) {
 		n->raft_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = n};
-		rp_kv_hook_add(ctl->raft.kv, &n->raft_hook);
+		rp_kv_hook_add(n->raft->kv, &n->raft_hook);
 	}
-	if (rc == 0 && ctl->conf->nats.tls)
+	if (rc == 0 && n->env->conf->nats.tls)
 		rc = handshaker_start(&n->handshaker, error);
-	if (rc == 0 && ctl->conf->nats.tls)
+	if (rc == 0 && n->env->conf->nats.tls)
 		rc = send_tls(n, error->text, error->size);
 	if (rc == 0)
 		update(n);
 	return rc;
 }
 
-static void nats_drain(struct rp_control *ctl, bool on)
+static void nats_drain(void *ctx, bool on)
 {
-	if (ctl->nats)
-		update(ctl->nats);
+	struct control_nats *n = ctx;
+
+	if (n->is_enabled)
+		update(n);
 }
 
-static void nats_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void nats_reload(void *ctx, const struct rp_conf *next)
 {
-	if (!ctl->nats)
+	struct control_nats *n = ctx;
+
+	if (!n->is_enabled)
 		return;
 	/* The cipher suites may have changed although the files have not. */
-	ctl->nats->tls_stamp = 0;
-	rp_loop_timer_in(ctl->loop, &ctl->nats->update_timer, 0);
+	n->tls_stamp = 0;
+	rp_loop_timer_in(n->env->loop, &n->update_timer, 0);
 }
 
-static void nats_fini(struct rp_control *ctl)
+static void nats_fini(void *ctx)
 {
-	struct control_nats *n = ctl->nats;
+	struct control_nats *n = ctx;
 	struct rp_list *link;
 
-	if (!n)
+	if (!n->is_enabled)
 		return;
 	handshaker_stop(n);
 	if (n->hook.on_commit)
-		rp_kv_hook_remove(rp_broker_kv(ctl->broker), &n->hook);
+		rp_kv_hook_remove(rp_broker_kv(control_broker(n->host)), &n->hook);
 	if (n->raft_hook.on_commit)
-		rp_kv_hook_remove(ctl->raft.kv, &n->raft_hook);
+		rp_kv_hook_remove(n->raft->kv, &n->raft_hook);
 	rp_loop_timer_cancel(&n->accept_timer);
 	rp_loop_timer_cancel(&n->update_timer);
 	for (uint32_t i = 0; i < n->acceptor_count; i++) {
@@ -825,43 +820,51 @@ static void nats_fini(struct rp_control *ctl)
 	}
 	for (uint32_t i = 0; i < n->shard_count; i++) {
 		/* The shards have stopped, so the queues must not get further commands. */
-		rp_service_disconnect(rp_engine_service(rp_shard_engine(ctl->config.shards[i])));
-		rp_engine_set_nats(rp_shard_engine(ctl->config.shards[i]), NULL, NULL);
+		rp_service_disconnect(rp_engine_service(rp_shard_engine(n->env->config.shards[i])));
+		rp_engine_set_nats(rp_shard_engine(n->env->config.shards[i]), NULL, NULL);
 		rp_nats_destroy(n->shards[i].nats);
 		while (n->shards[i].greeted != n->shards[i].arrived)
-			close(n->shards[i].arrivals[n->shards[i].greeted++ % DEALT_MAX]);
+			close(n->shards[i]
+					.arrivals[n->shards[i].greeted++ % CONTROL_NATS_DEALT_MAX]);
 		if (n->shards[i].epoll_fd >= 0)
 			close(n->shards[i].epoll_fd);
 	}
-	free(n);
-	ctl->nats = NULL;
+	n->is_enabled = false;
 }
 
-static int default_init(struct rp_control *ctl, struct control_error *error)
+static int default_init(void *ctx, struct control_error *error)
 {
-	struct control_nats *n;
+	struct control_nats *n = ctx;
 	int rc;
 
-	if (ctl->conf->nats.listen[0] == '\0' || !ctl->config.shards)
+	if (n->env->conf->nats.listen[0] == '\0' || !n->env->config.shards)
 		return 0;
-	ctl->nats = n = rp_zalloc(sizeof(*n));
-	n->ctl = ctl;
+	n->is_enabled = true;
 	n->node.hash_key = rp_hash_key_random();
 	rp_list_init(&n->writes);
 	rp_list_init(&n->parked);
 	rp_loop_timer_setup(&n->accept_timer, on_accept_timer, n);
 	rp_loop_timer_setup(&n->update_timer, update, n);
-	if (!rp_conf_nats_is_default(ctl->conf) || (rc = listen_on_kernel(n)) == 0)
+	if (!rp_conf_nats_is_default(n->env->conf) || (rc = listen_on_kernel(n)) == 0)
 		return 0;
 	RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 		"nats.listen: cannot listen on the default address %s: %s; continuing without the "
 		"NATS listener; set nats.listen to a free address, or to \"\" for no listener",
-		ctl->conf->nats.listen, strerror(-rc));
+		n->env->conf->nats.listen, strerror(-rc));
 	/* With only one of the addresses of localhost, clients would reach different servers. */
-	nats_fini(ctl);
-	rp_conf_nats_withdraw(ctl->config.conf);
-	ctl->config.self.nats[0] = '\0';
+	nats_fini(n);
+	rp_conf_nats_withdraw(n->env->config.conf);
+	n->env->config.self.nats[0] = '\0';
 	return 0;
+}
+
+struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
+	const struct control_raft_view *raft, struct control_phase *phase,
+	struct control_services *services, struct control_tls *tls, struct control_members *members,
+	struct control_catalog *catalog, struct control_writer *writer)
+{
+	return CONTROL_NEW(struct control_nats, env, host, raft, phase, services, tls, members,
+		catalog, writer);
 }
 
 const struct control_component control_nats_default_component = {

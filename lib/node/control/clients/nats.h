@@ -10,29 +10,32 @@
  * current settings to the shards' mailboxes. All functions run on the control thread.
  */
 
-#include <stdint.h>
-
-#include <node/control/core/component.h>
+#include <node/control/catalog/catalog_write.h>
 
 struct rp_metrics;
 
+struct control_nats;
+
+/** Creates the component, as component.h describes. */
+struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
+	const struct control_raft_view *raft, struct control_phase *phase,
+	struct control_services *services, struct control_tls *tls, struct control_members *members,
+	struct control_catalog *catalog, struct control_writer *writer);
+
 /** Listens on nats.listen, unless it is empty. Returns 0, or -errno with a message in `error`. */
-int control_nats_listen(struct rp_control *ctl, char *error, size_t error_size);
+int control_nats_listen(struct control_nats *n, char *error, size_t error_size);
 
 /**
  * Returns true while NATS clients are leaving a node that drains or stops. The queues stay until
  * then, so that the clients can ack their messages. The function also starts lame-duck mode.
  */
-bool control_nats_busy(struct rp_control *ctl);
+bool control_nats_busy(struct control_nats *n);
 
 /** Returns the number of the clients' subscriptions to queues. */
-uint32_t control_nats_consumers(const struct rp_control *ctl);
-
-/** Returns the number of file descriptors that NATS connections may use. */
-uint64_t control_nats_descriptors(const struct rp_conf *conf);
+uint32_t control_nats_consumers(const struct control_nats *n);
 
 /** Adds the metrics of the listener. */
-void control_nats_metrics(struct rp_control *ctl, struct rp_metrics *m);
+void control_nats_metrics(struct control_nats *n, struct rp_metrics *m);
 
 /**
  * Binds the default of nats.listen, or turns the listener off if that fails. This component must

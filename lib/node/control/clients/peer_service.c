@@ -7,24 +7,35 @@
 
 #include <errno.h>
 
-#include <node/control/control_priv.h>
 #include <node/control/clients/peer_service.h>
 
-static void on_repl_request(struct rp_control *ctl, uint64_t token, uint64_t node,
+struct control_peer_service {
+	struct control_env *env;
+	struct control_broker_host *host;
+	struct control_services *services;
+	struct control_proofs *proofs;
+	struct control_catalog *catalog;
+
+	struct rp_peer_backend backend;
+};
+
+static void on_repl_request(struct control_peer_service *service, uint64_t token, uint64_t node,
 	enum rp_repl_kind kind, struct rp_span message)
 {
 	struct rp_span answer;
-	int rc = rp_broker_on_request(ctl->broker, node, kind, message, &answer, control_now(ctl));
+	int rc = rp_broker_on_request(control_broker(service->host), node, kind, message, &answer,
+		control_now(service->env));
 
 	if (rc == 0)
-		rp_peer_reply(rp_api_peer(ctl->api), token, answer);
+		rp_peer_reply(rp_api_peer(control_api(service->services)), token, answer);
 	else if (rc == -EPERM)
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(control_api(service->services)), token,
+			RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the caller belongs to another cluster");
 	else
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: malformed message");
-	control_kick(ctl);
+		rp_peer_fail(rp_api_peer(control_api(service->services)), token,
+			RP_GRPC_INVALID_ARGUMENT, "ringpost: malformed message");
+	control_kick(service->host);
 }
 
 static void on_apply(void *ctx, uint64_t token, uint64_t node, struct rp_span message)
@@ -39,38 +50,68 @@ static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span mes
 
 static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
 {
-	struct rp_control *ctl = ctx;
-	int rc = rp_broker_fallback_receive(ctl->broker, node, frame, token);
+	struct control_peer_service *service = ctx;
+	int rc = rp_broker_fallback_receive(control_broker(service->host), node, frame, token);
 
 	if (rc == -EINVAL)
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: the request is not a valid frame");
+		rp_peer_fail(rp_api_peer(control_api(service->services)), token,
+			RP_GRPC_INVALID_ARGUMENT, "ringpost: the request is not a valid frame");
 	else if (rc != 0)
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_UNAVAILABLE,
-			"ringpost: the node has no buffer for the frame");
+		rp_peer_fail(rp_api_peer(control_api(service->services)), token,
+			RP_GRPC_UNAVAILABLE, "ringpost: the node has no buffer for the frame");
 }
 
-void control_peer_service_respond(void *ctx, uint64_t token, bool failed)
+void control_peer_service_respond(struct control_peer_service *service, uint64_t token, bool failed)
 {
-	struct rp_control *ctl = ctx;
-
 	if (failed)
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_ABORTED,
+		rp_peer_fail(rp_api_peer(control_api(service->services)), token, RP_GRPC_ABORTED,
 			"ringpost: the frame is malformed, or its stream has been reset");
 	else
-		rp_peer_reply(
-			rp_api_peer(ctl->api), token, (struct rp_span){(const uint8_t *)"", 0});
+		rp_peer_reply(rp_api_peer(control_api(service->services)), token,
+			(struct rp_span){(const uint8_t *)"", 0});
 }
 
-struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl)
+static void on_prove(
+	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove)
 {
-	return (struct rp_peer_backend){
-		.ctx = ctl,
-		.prove = control_proof_on_prove,
-		.connection_closed = control_proof_on_closed,
+	struct control_peer_service *service = ctx;
+
+	control_proof_on_prove(service->proofs, token, connection, prove);
+}
+
+static void on_closed(void *ctx, uint64_t connection)
+{
+	struct control_peer_service *service = ctx;
+
+	control_proof_on_closed(service->proofs, connection);
+}
+
+static void on_definitions(void *ctx, uint64_t token, int64_t revision)
+{
+	struct control_peer_service *service = ctx;
+
+	control_catalog_on_peer_request(service->catalog, token, revision);
+}
+
+const struct rp_peer_backend *control_peer_service_backend(
+	const struct control_peer_service *service)
+{
+	return &service->backend;
+}
+
+struct control_peer_service *control_peer_service_create(struct control_env *env,
+	struct control_broker_host *host, struct control_services *services,
+	struct control_proofs *proofs, struct control_catalog *catalog)
+{
+	struct control_peer_service *service =
+		CONTROL_NEW(struct control_peer_service, env, host, services, proofs, catalog);
+
+	service->backend = (struct rp_peer_backend){.ctx = service,
+		.prove = on_prove,
+		.connection_closed = on_closed,
 		.apply = on_apply,
 		.sync = on_sync,
 		.deliver_one = on_deliver_one,
-		.definitions = control_catalog_on_peer_request,
-	};
+		.definitions = on_definitions};
+	return service;
 }

@@ -7,18 +7,23 @@
  */
 
 #include <api/peer/peer.h>
-#include <node/control/core/component.h>
+#include <node/control/catalog/catalog.h>
 
-/**
- * Returns the callbacks that connect the peer service to this node. The result borrows `ctl` as the
- * callbacks' context.
- */
-struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl);
+struct control_peer_service;
+
+/** Creates the component, as component.h describes. */
+struct control_peer_service *control_peer_service_create(struct control_env *env,
+	struct control_broker_host *host, struct control_services *services,
+	struct control_proofs *proofs, struct control_catalog *catalog);
+
+/** Returns the callbacks that connect the peer service to this node. */
+const struct rp_peer_backend *control_peer_service_backend(
+	const struct control_peer_service *service);
 
 /**
  * Completes a peer's DeliverOne call; a callback of the broker.
  *
- * @param ctx The struct rp_control.
  * @param failed The shard has refused the frame.
  */
-void control_peer_service_respond(void *ctx, uint64_t token, bool failed);
+void control_peer_service_respond(
+	struct control_peer_service *service, uint64_t token, bool failed);

@@ -9,21 +9,32 @@
 
 #include <connector/rmb/bus.h>
 #include <node/admin/method.h>
-#include <node/control/control_priv.h>
 #include <node/control/clients/rmb.h>
 #include <node/metrics/metrics.h>
 
+struct control_rmb {
+	struct control_env *env;
+	struct control_broker_host *host;
+	struct control_phase *phase;
+	struct control_local_client *client;
+
+	struct rp_rmb *bus; /**< NULL if store.twin is 0 */
+};
+
 static bool is_serving(void *ctx)
 {
-	return control_is_ready(ctx) && !control_is_draining(ctx) && !control_is_stopping(ctx);
+	struct control_rmb *rmb = ctx;
+
+	return control_is_ready(rmb->phase) && !control_is_draining(rmb->phase) &&
+	       !control_is_stopping(rmb->phase);
 }
 
 static bool is_elsewhere(void *ctx, struct rp_span queue, const uint8_t uuid[RP_UUID_BYTES])
 {
-	struct rp_control *ctl = ctx;
-	uint64_t node = control_consumer_node(ctl, queue, uuid);
+	struct control_rmb *rmb = ctx;
+	uint64_t node = control_consumer_node(rmb->client, queue, uuid);
 
-	return node != 0 && node != ctl->config.self.node;
+	return node != 0 && node != rmb->env->config.self.node;
 }
 
 static struct rp_rmb_limits limits_of(const struct rp_conf *c)
@@ -34,28 +45,28 @@ static struct rp_rmb_limits limits_of(const struct rp_conf *c)
 		.message_bytes = rp_conf_message_bytes(c)};
 }
 
-void control_rmb_ready(struct rp_control *ctl)
+void control_rmb_ready(struct control_rmb *rmb)
 {
-	if (ctl->rmb)
-		rp_rmb_wake(ctl->rmb);
+	if (rmb->bus)
+		rp_rmb_wake(rmb->bus);
 }
 
-bool control_rmb_busy(struct rp_control *ctl)
+bool control_rmb_busy(struct control_rmb *rmb)
 {
 	struct rp_rmb_state state = {0};
 
-	if (ctl->rmb)
-		rp_rmb_state_get(ctl->rmb, &state);
+	if (rmb->bus)
+		rp_rmb_state_get(rmb->bus, &state);
 	return state.incoming > 0 || state.outgoing > 0;
 }
 
-void control_rmb_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_rmb_metrics(struct control_rmb *rmb, struct rp_metrics *m)
 {
 	struct rp_rmb_state state;
 
-	if (!ctl->rmb)
+	if (!rmb->bus)
 		return;
-	rp_rmb_state_get(ctl->rmb, &state);
+	rp_rmb_state_get(rmb->bus, &state);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_rmb_##field, "", state.counters.field);
 	RP_RMB_COUNTERS(X)
 #undef X
@@ -66,15 +77,15 @@ void control_rmb_metrics(struct rp_control *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_rmb_incoming, "", state.incoming);
 }
 
-static void bus_reply(struct rp_control *ctl, struct rp_grpc_call *call)
+static void bus_reply(struct control_rmb *rmb, struct rp_grpc_call *call)
 {
 	Ringpost__V1__BusReply r = RINGPOST__V1__BUS_REPLY__INIT;
 	struct rp_rmb_state state = {0};
 
-	if (ctl->rmb)
-		rp_rmb_state_get(ctl->rmb, &state);
-	r.node = ctl->config.self.node;
-	r.twin = ctl->conf->store.twin;
+	if (rmb->bus)
+		rp_rmb_state_get(rmb->bus, &state);
+	r.node = rmb->env->config.self.node;
+	r.twin = rmb->env->conf->store.twin;
 	r.address = state.address;
 	r.connected = state.connected;
 	r.serving = state.serving;
@@ -99,47 +110,65 @@ static void on_bus(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	if (admin_reject_malformed(call, q))
 		return;
 	ringpost__v1__bus_request__free_unpacked(q, NULL);
-	bus_reply(admin_owner(ctx), call);
+	bus_reply(ctx, call);
 }
 
-static int rmb_init(struct rp_control *ctl, struct control_error *error)
+int control_rmb_admin_register(struct control_rmb *rmb, struct rp_admin *admin)
 {
 	static const struct admin_method method = {"Bus", {.on_message = on_bus}};
-	static const struct rp_rmb_host host = {is_serving, is_elsewhere};
-	const struct rp_rmb_config config = {.loop = ctl->loop,
-		.service = rp_broker_service(ctl->broker),
-		.host = &host,
-		.ctx = ctl,
-		.url = ctl->conf->store.url,
-		.twin = ctl->conf->store.twin,
-		.limits = limits_of(ctl->conf)};
 
-	if (config.twin != 0 && !(ctl->rmb = rp_rmb_create(&config))) {
+	return admin_add_methods_for(admin, &method, 1, rmb);
+}
+
+static int rmb_init(void *ctx, struct control_error *error)
+{
+	struct control_rmb *rmb = ctx;
+	static const struct rp_rmb_host host = {is_serving, is_elsewhere};
+	const struct rp_rmb_config config = {.loop = rmb->env->loop,
+		.service = rp_broker_service(control_broker(rmb->host)),
+		.host = &host,
+		.ctx = rmb,
+		.url = rmb->env->conf->store.url,
+		.twin = rmb->env->conf->store.twin,
+		.limits = limits_of(rmb->env->conf)};
+
+	if (config.twin != 0 && !(rmb->bus = rp_rmb_create(&config))) {
 		snprintf(error->text, error->size,
 			"store.url: expected redis://[[user]:password@]address[:port][/database] or "
 			"unix:///path[?db=N]");
 		return -EINVAL;
 	}
-	return admin_add_methods(ctl->admin, &method, 1);
+	return 0;
 }
 
-static void rmb_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void rmb_reload(void *ctx, const struct rp_conf *next)
 {
+	struct control_rmb *rmb = ctx;
 	const struct rp_rmb_limits limits = limits_of(next);
 
-	if (ctl->rmb)
-		rp_rmb_set_limits(ctl->rmb, &limits);
+	if (rmb->bus)
+		rp_rmb_set_limits(rmb->bus, &limits);
 }
 
-static void rmb_drain(struct rp_control *ctl, bool on)
+static void rmb_drain(void *ctx, bool on)
 {
-	control_rmb_ready(ctl);
+	struct control_rmb *rmb = ctx;
+
+	control_rmb_ready(rmb);
 }
 
-static void rmb_fini(struct rp_control *ctl)
+static void rmb_fini(void *ctx)
 {
-	rp_rmb_destroy(ctl->rmb);
-	ctl->rmb = NULL;
+	struct control_rmb *rmb = ctx;
+
+	rp_rmb_destroy(rmb->bus);
+	rmb->bus = NULL;
+}
+
+struct control_rmb *control_rmb_create(struct control_env *env, struct control_broker_host *host,
+	struct control_phase *phase, struct control_local_client *client)
+{
+	return CONTROL_NEW(struct control_rmb, env, host, phase, client);
 }
 
 const struct control_component control_rmb_component = {

@@ -6,10 +6,17 @@
 #include <stdio.h>
 
 #include <api/shm/shm.h>
-#include <node/control/control_priv.h>
 #include <node/control/clients/shared_memory.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
+
+struct control_shm {
+	struct control_env *env;
+	struct control_phase *phase;
+	struct control_services *services;
+
+	struct rp_shm *server;
+};
 
 static struct rp_shm_limits limits_of(const struct rp_conf *c)
 {
@@ -21,21 +28,22 @@ static struct rp_shm_limits limits_of(const struct rp_conf *c)
 	};
 }
 
-static int shm_init(struct rp_control *ctl, struct control_error *error)
+static int shm_init(void *ctx, struct control_error *error)
 {
+	struct control_shm *shm = ctx;
 	const struct rp_shm_config config = {
-		.loop = ctl->loop,
-		.mailbox = &ctl->mailbox,
-		.auth = rp_api_auth(ctl->api),
-		.shards = ctl->config.self.shards,
-		.limits = limits_of(ctl->conf),
+		.loop = shm->env->loop,
+		.mailbox = &shm->env->mailbox,
+		.auth = rp_api_auth(control_api(shm->services)),
+		.shards = shm->env->config.self.shards,
+		.limits = limits_of(shm->env->conf),
 	};
 
-	ctl->shm = rp_shm_create(&config);
-	for (uint32_t i = 0; ctl->config.shards && i < config.shards; i++) {
-		struct rp_shard *shard = ctl->config.shards[i];
+	shm->server = rp_shm_create(&config);
+	for (uint32_t i = 0; shm->env->config.shards && i < config.shards; i++) {
+		struct rp_shard *shard = shm->env->config.shards[i];
 		struct rp_protocol protocol;
-		int rc = rp_shm_add_shard(ctl->shm, rp_engine_service(rp_shard_engine(shard)),
+		int rc = rp_shm_add_shard(shm->server, rp_engine_service(rp_shard_engine(shard)),
 			rp_shard_mailbox(shard), &protocol);
 
 		if (rc != 0)
@@ -46,21 +54,32 @@ static int shm_init(struct rp_control *ctl, struct control_error *error)
 	return 0;
 }
 
-static void shm_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void shm_reload(void *ctx, const struct rp_conf *next)
 {
+	struct control_shm *shm = ctx;
 	const struct rp_shm_limits limits = limits_of(next);
 
-	rp_shm_set_limits(ctl->shm, &limits);
+	rp_shm_set_limits(shm->server, &limits);
 }
 
-static void shm_drain(struct rp_control *ctl, bool on)
+static void shm_drain(void *ctx, bool on)
 {
-	rp_shm_set_draining(ctl->shm, on || control_is_stopping(ctl));
+	struct control_shm *shm = ctx;
+
+	rp_shm_set_draining(shm->server, on || control_is_stopping(shm->phase));
 }
 
-static void shm_fini(struct rp_control *ctl)
+static void shm_fini(void *ctx)
 {
-	rp_shm_destroy(ctl->shm);
+	struct control_shm *shm = ctx;
+
+	rp_shm_destroy(shm->server);
+}
+
+struct control_shm *control_shm_create(
+	struct control_env *env, struct control_phase *phase, struct control_services *services)
+{
+	return CONTROL_NEW(struct control_shm, env, phase, services);
 }
 
 const struct control_component control_shm_component = {
@@ -71,10 +90,10 @@ const struct control_component control_shm_component = {
 	.fini = shm_fini,
 };
 
-int control_shm_listen(struct rp_control *ctl, char *error, size_t error_size)
+int control_shm_listen(struct control_shm *shm, char *error, size_t error_size)
 {
-	const char *path = ctl->conf->shm.socket;
-	int rc = path[0] != '\0' ? rp_shm_listen(ctl->shm, path) : 0;
+	const char *path = shm->env->conf->shm.socket;
+	int rc = path[0] != '\0' ? rp_shm_listen(shm->server, path) : 0;
 
 	if (rc != 0)
 		snprintf(error, error_size, "shm.socket: cannot listen on %s: %s", path,
@@ -82,16 +101,16 @@ int control_shm_listen(struct rp_control *ctl, char *error, size_t error_size)
 	return rc;
 }
 
-void control_shm_stop(struct rp_control *ctl)
+void control_shm_stop(struct control_shm *shm)
 {
-	rp_shm_stop(ctl->shm);
+	rp_shm_stop(shm->server);
 }
 
-void control_shm_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_shm_metrics(struct control_shm *shm, struct rp_metrics *m)
 {
 	struct rp_shm_stats stats;
 
-	rp_shm_get_stats(ctl->shm, &stats);
+	rp_shm_get_stats(shm->server, &stats);
 #define X(field, help) rp_metrics_add(m, RP_METRIC_shm_##field, "", stats.field);
 	RP_SHM_COUNTERS(X)
 #undef X
@@ -99,7 +118,7 @@ void control_shm_metrics(struct rp_control *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_shm_backlog_bytes, "", stats.backlog_bytes);
 }
 
-int rp_control_connect_local(struct rp_control *ctl, const char *main_queue)
+int control_shm_connect_local(struct control_shm *shm, const char *main_queue)
 {
-	return rp_shm_connect_local(ctl->shm, main_queue);
+	return rp_shm_connect_local(shm->server, main_queue);
 }

@@ -7,25 +7,32 @@
  * on the control thread.
  */
 
-#include <node/control/core/component.h>
+#include <node/control/core/grpc_services.h>
+#include <node/control/core/phase.h>
 
 struct rp_metrics;
 
+struct control_shm;
+
+/** Creates the component, as component.h describes. */
+struct control_shm *control_shm_create(
+	struct control_env *env, struct control_phase *phase, struct control_services *services);
+
 /** Listens on shm.socket, if the option is set. Returns 0, or -errno with a message in `error`. */
-int control_shm_listen(struct rp_control *ctl, char *error, size_t error_size);
+int control_shm_listen(struct control_shm *shm, char *error, size_t error_size);
 
 /** Closes the listener at the start of a stop. */
-void control_shm_stop(struct rp_control *ctl);
+void control_shm_stop(struct control_shm *shm);
 
 /** Adds the server's metrics to `m`. */
-void control_shm_metrics(struct rp_control *ctl, struct rp_metrics *m);
+void control_shm_metrics(struct control_shm *shm, struct rp_metrics *m);
 
 /**
  * Connects a client of this process, as rp_shm_connect_local() does.
  *
  * @return A socket for rp_client_adopt(), or -errno.
  */
-int rp_control_connect_local(struct rp_control *ctl, const char *main_queue);
+int control_shm_connect_local(struct control_shm *shm, const char *main_queue);
 
 /** Creates the server, applies its limits, and follows drains. */
 extern const struct control_component control_shm_component;

@@ -11,7 +11,6 @@
 #include <base/util/span.h>
 #include <kv/mvcc/watch.h>
 #include <node/conf/prefixes.h>
-#include <node/control/control_priv.h>
 #include <node/control/clients/sink_prefixes.h>
 
 /** The start of the hidden key of a prefix. The prefix, a NUL and the table follow. */
@@ -31,7 +30,11 @@ struct prefix {
 };
 
 struct sink_prefixes {
-	struct rp_control *ctl;
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	const struct control_stores *stores;
+	struct control_writer *writer;
 	struct rp_postgres *postgres;
 	uint64_t term;		  /**< The term in which this node writes as the leader, or 0. */
 	struct rp_loop_task task; /**< Continues the full reads. */
@@ -52,13 +55,14 @@ static struct rp_span end_of(struct rp_span prefix)
 	return (struct rp_span){(const uint8_t *)bytes, length};
 }
 
-int sink_prefixes_check(struct rp_control *ctl, const struct rp_postgres *postgres,
-	const struct rp_conf *conf, bool is_running, char *error, size_t error_size)
+int sink_prefixes_check(const struct control_raft_view *raft, const struct control_stores *stores,
+	const struct rp_postgres *postgres, const struct rp_conf *conf, bool is_running,
+	char *error, size_t error_size)
 {
 	struct rp_policy *policy;
 	int rc = 0;
 
-	if (!ctl->raft.kv)
+	if (!raft->kv)
 		return 0;
 	policy = rp_conf_prefix_policy(conf);
 	for (unsigned i = 0; rc == 0 && i < rp_postgres_entry_count(postgres); i++) {
@@ -74,8 +78,9 @@ int sink_prefixes_check(struct rp_control *ctl, const struct rp_postgres *postgr
 				"postgres.upsert: only some keys under %.48s are also under %.48s (local_prefix or zone_prefix); use a separate entry for each part",
 				(const char *)key.data, divider);
 			rc = -EINVAL;
-		} else if (is_running && rp_policy_is_confined(policy, key, end) !=
-						 rp_policy_is_confined(ctl->policy, key, end)) {
+		} else if (is_running &&
+			   rp_policy_is_confined(policy, key, end) !=
+				   rp_policy_is_confined(control_prefix_policy(stores), key, end)) {
 			snprintf(error, error_size,
 				"postgres.upsert: the change of local_prefix or zone_prefix moves the keys under %.48s to another store; restart the node to apply the change",
 				(const char *)key.data);
@@ -91,21 +96,21 @@ int sink_prefixes_check(struct rp_control *ctl, const struct rp_postgres *postgr
 
 static bool is_replicated(const struct prefix *x)
 {
-	return x->kv && x->kv == x->owner->ctl->raft.kv;
+	return x->kv && x->kv == x->owner->raft->kv;
 }
 
 static void version_pass(struct prefix *x, const struct rp_kv_version *v, int64_t revision)
 {
 	struct sink_prefixes *s = x->owner;
 
-	if (!is_replicated(x) && v->node != s->ctl->config.self.node)
+	if (!is_replicated(x) && v->node != s->env->config.self.node)
 		return;
 	if (v->deleted)
 		rp_postgres_deleted(s->postgres, x->entry);
 	else
 		rp_postgres_put(s->postgres, x->entry, revision, rp_kv_version_key(v),
 			rp_kv_version_value(v),
-			!is_replicated(x) && rp_policy_is_confined(s->ctl->policy,
+			!is_replicated(x) && rp_policy_is_confined(control_prefix_policy(s->stores),
 						     rp_kv_version_key(v), (struct rp_span){0}));
 }
 
@@ -134,7 +139,7 @@ static void read_begin(struct prefix *x)
 	RP_ASSERT(rp_kv_range(x->kv, &range, &x->read) == RP_KV_OK);
 	x->read_next = 0;
 	x->read_revision = rp_kv_revision(x->kv);
-	rp_loop_task_post(x->owner->ctl->loop, &x->owner->task);
+	rp_loop_task_post(x->owner->env->loop, &x->owner->task);
 }
 
 static void on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t compacted_revision)
@@ -167,7 +172,7 @@ static void watch_after(struct prefix *x, int64_t revision)
 						.ops = &ops,
 						.ctx = x});
 	RP_ASSERT(x->watcher != NULL);
-	control_kick(x->owner->ctl);
+	control_kick(x->owner->host);
 }
 
 static void on_task(void *ctx)
@@ -189,8 +194,8 @@ void sink_prefixes_resume(struct sink_prefixes *s, unsigned entry)
 {
 	if (s->at[entry].watcher)
 		rp_kv_watcher_resume(s->at[entry].watcher);
-	rp_loop_task_post(s->ctl->loop, &s->task);
-	control_kick(s->ctl);
+	rp_loop_task_post(s->env->loop, &s->task);
+	control_kick(s->host);
 }
 
 /* ---- The leader's progress ---- */
@@ -214,7 +219,7 @@ static void on_stored(void *ctx, int status, const char *message, const struct r
 /* Stores the progress if it has grown. A write that fails is made up for in the next second. */
 static void progress_store(struct prefix *x)
 {
-	struct rp_control *ctl = x->owner->ctl;
+	struct sink_prefixes *s = x->owner;
 	int64_t passed = RP_MAX(x->passed, x->watcher ? rp_kv_watcher_progress(x->watcher) : 0);
 	int64_t written = RP_MIN(passed, rp_postgres_oldest(x->owner->postgres, x->entry) - 1);
 	const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,
@@ -223,29 +228,29 @@ static void progress_store(struct prefix *x)
 
 	/* Raft copies the txn. */
 	if (written > progress_read(x))
-		ctl->etcd_backend.ops.propose(ctl,
+		control_writer_propose(s->writer,
 			&(struct rp_kv_txn){.system = &op, .system_count = 1, .unchecked = true},
 			on_stored, NULL);
 }
 
 /* Returns the current term if this node is the leader, and otherwise 0. */
-static uint64_t term_as_leader(const struct rp_control *ctl)
+static uint64_t term_as_leader(const struct sink_prefixes *s)
 {
-	const struct rp_raft_status *raft = ctl->raft.status;
+	const struct rp_raft_status *raft = s->raft->status;
 
-	return ctl->raft.ready && raft->leader == ctl->config.self.node ? raft->term : 0;
+	return s->raft->ready && raft->leader == s->env->config.self.node ? raft->term : 0;
 }
 
 bool sink_prefixes_leads(const struct sink_prefixes *s)
 {
-	return s->term != 0 && s->term == term_as_leader(s->ctl);
+	return s->term != 0 && s->term == term_as_leader(s);
 }
 
 void sink_prefixes_run(struct sink_prefixes *s)
 {
-	bool has_changed = s->term != term_as_leader(s->ctl);
+	bool has_changed = s->term != term_as_leader(s);
 
-	s->term = term_as_leader(s->ctl);
+	s->term = term_as_leader(s);
 	for (struct prefix *x = s->at; x < s->at + RP_ARRAY_SIZE(s->at); x++) {
 		if (!is_replicated(x))
 			continue;
@@ -278,13 +283,20 @@ static struct rp_span progress_key_new(struct rp_span prefix, const char *table)
 	return (struct rp_span){key, length};
 }
 
-struct sink_prefixes *sink_prefixes_create(struct rp_control *ctl, struct rp_postgres *postgres)
+struct sink_prefixes *sink_prefixes_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	const struct control_stores *stores, struct control_writer *writer,
+	struct rp_postgres *postgres)
 {
 	struct sink_prefixes *s = calloc(1, sizeof(*s));
 
 	RP_ASSERT(s != NULL);
-	s->ctl = ctl;
-	s->postgres = postgres;
+	*s = (struct sink_prefixes){.env = env,
+		.host = host,
+		.raft = raft,
+		.stores = stores,
+		.writer = writer,
+		.postgres = postgres};
 	rp_loop_task_setup(&s->task, on_task, s);
 	for (unsigned i = 0; i < rp_postgres_entry_count(postgres); i++) {
 		struct prefix *x = &s->at[i];
@@ -298,7 +310,7 @@ struct sink_prefixes *sink_prefixes_create(struct rp_control *ctl, struct rp_pos
 			.key = key,
 			.end = end_of(key),
 			.progress_key = progress_key_new(key, rp_postgres_table(postgres, i))};
-		x->kv = control_store(ctl, x->key, x->end);
+		x->kv = control_store(stores, x->key, x->end);
 		if (!is_replicated(x))
 			watch_after(x, rp_kv_revision(x->kv));
 	}

@@ -12,7 +12,7 @@
  */
 
 #include <connector/postgres/postgres.h>
-#include <node/control/core/component.h>
+#include <node/control/catalog/catalog_write.h>
 
 struct sink_prefixes;
 
@@ -23,11 +23,15 @@ struct sink_prefixes;
  * @param is_running The prefixes are being written, so none of them may move to the other store.
  * @return 0, or -EINVAL with a message in `error`.
  */
-int sink_prefixes_check(struct rp_control *ctl, const struct rp_postgres *postgres,
-	const struct rp_conf *conf, bool is_running, char *error, size_t error_size);
+int sink_prefixes_check(const struct control_raft_view *raft, const struct control_stores *stores,
+	const struct rp_postgres *postgres, const struct rp_conf *conf, bool is_running,
+	char *error, size_t error_size);
 
 /** Starts to feed a sink, which must outlive the result. The node must be ready. Never fails. */
-struct sink_prefixes *sink_prefixes_create(struct rp_control *ctl, struct rp_postgres *postgres);
+struct sink_prefixes *sink_prefixes_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	const struct control_stores *stores, struct control_writer *writer,
+	struct rp_postgres *postgres);
 
 /** Stops the watches and frees `s`, which may be NULL. */
 void sink_prefixes_destroy(struct sink_prefixes *s);

@@ -21,10 +21,8 @@
 #include <base/util/glob.h>
 #include <base/util/log.h>
 #include <node/admin/route.h>
-#include <node/control/control_priv.h>
 #include <node/control/clients/sink_prefixes.h>
 #include <node/control/clients/sinks.h>
-#include <node/control/clients/local_client.h>
 #include <model/key.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
@@ -32,15 +30,20 @@
 #define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
 
-/* The state of the component. */
 struct control_sinks {
-	struct rp_control *ctl;
-	struct rp_sink_host host;
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+	struct control_writer *writer;
+	struct control_local_client *client;
+
+	struct rp_sink_host sink_host;
 	struct rp_clickhouse *clickhouse; /**< NULL if clickhouse_url has never been set */
 	struct rp_postgres *postgres;	  /**< NULL if postgres.url has never been set */
 	struct sink_prefixes
 		*prefixes; /**< NULL until the PostgreSQL sink exists and the node is ready */
-	struct rp_control_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
+	struct rp_local_client_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
 	unsigned watch_count;
 	struct rp_loop_timer timer;
 	struct rp_loop_task task;
@@ -83,9 +86,10 @@ enum duty {
 
 static enum duty duty_for(struct control_sinks *s, struct rp_span name, bool periodic)
 {
-	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
-	uint64_t self = s->ctl->config.self.node;
-	uint64_t sink_node = control_consumer_node(s->ctl, name, control_sink_uuid);
+	struct rp_span record =
+		admin_dispatcher_record(rp_broker_kv(control_broker(s->host)), name);
+	uint64_t self = s->env->config.self.node;
+	uint64_t sink_node = control_consumer_node(s->client, name, control_sink_uuid);
 	struct rp_dispatcher_record r;
 
 	if (record.length == 0 || rp_route_dispatcher_parse(&r, record.data, record.length) != 0)
@@ -102,7 +106,8 @@ static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 	struct control_sinks *s = ctx;
 
 	/* Stop consuming a queue whose dispatcher record has been deleted. */
-	if (admin_dispatcher_record(rp_broker_kv(s->ctl->broker), state->queue).length == 0)
+	if (admin_dispatcher_record(rp_broker_kv(control_broker(s->host)), state->queue).length ==
+		0)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }
 
@@ -115,7 +120,7 @@ static void scan_clickhouse(struct control_sinks *s, bool periodic)
 	RP_ASSERT(names != NULL);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(roots); i++)
 		if (names->count < QUEUES_MAX)
-			rp_control_range(s->ctl,
+			rp_local_client_range(s->client,
 				(struct rp_span){(const uint8_t *)roots[i][0], strlen(roots[i][0])},
 				(struct rp_span){(const uint8_t *)roots[i][1], strlen(roots[i][1])},
 				0, collect_name, names);
@@ -158,7 +163,7 @@ static void on_timer(void *ctx)
 	struct control_sinks *s = ctx;
 
 	scan(s, true);
-	rp_loop_timer_in(s->ctl->loop, &s->timer, SCAN_NS);
+	rp_loop_timer_in(s->env->loop, &s->timer, SCAN_NS);
 }
 
 static void on_records_changed(void *ctx)
@@ -170,23 +175,23 @@ static void on_record(void *ctx, const struct rp_kv_version *v)
 {
 	struct control_sinks *s = ctx;
 
-	rp_loop_task_post(s->ctl->loop, &s->task);
+	rp_loop_task_post(s->env->loop, &s->task);
 }
 
 static void watch_records(struct control_sinks *s, const char *from, const char *to)
 {
-	static const struct rp_control_watch_ops ops = {.event = on_record};
+	static const struct rp_local_client_watch_ops ops = {.event = on_record};
 
-	s->watches[s->watch_count++] =
-		rp_control_watch(s->ctl, (struct rp_span){(const uint8_t *)from, strlen(from)},
-			(struct rp_span){(const uint8_t *)to, strlen(to)}, 0, &ops, s);
+	s->watches[s->watch_count++] = rp_local_client_watch(s->client,
+		(struct rp_span){(const uint8_t *)from, strlen(from)},
+		(struct rp_span){(const uint8_t *)to, strlen(to)}, 0, &ops, s);
 }
 
 /* Watches the records of the queues that the existing sinks write, and starts on the prefixes. */
 static void sinks_start(struct control_sinks *s)
 {
 	while (s->watch_count > 0)
-		rp_control_unwatch(s->watches[--s->watch_count]);
+		rp_local_client_unwatch(s->watches[--s->watch_count]);
 	if (s->clickhouse)
 		watch_records(s, "/q/c", "/q/d");
 	for (unsigned i = 0; s->postgres && i < rp_postgres_entry_count(s->postgres); i++) {
@@ -202,15 +207,14 @@ static void sinks_start(struct control_sinks *s)
 		watch_records(s, from, to);
 	}
 	if (s->postgres && !s->prefixes)
-		s->prefixes = sink_prefixes_create(s->ctl, s->postgres);
+		s->prefixes = sink_prefixes_create(
+			s->env, s->host, s->raft, s->stores, s->writer, s->postgres);
 	on_timer(s);
 }
 
-void control_sinks_ready(struct rp_control *ctl)
+void control_sinks_ready(struct control_sinks *s)
 {
-	struct control_sinks *s = ctl->sinks;
-
-	if (!s || s->ready)
+	if (s->ready)
 		return;
 	s->ready = true;
 	sinks_start(s);
@@ -244,8 +248,8 @@ static struct rp_postgres *postgres_create(
 	struct control_sinks *s, const struct rp_conf *c, char *error, size_t error_size)
 {
 	const struct rp_postgres_config config = {
-		.loop = s->ctl->loop,
-		.host = &s->host,
+		.loop = s->env->loop,
+		.host = &s->sink_host,
 		.url = c->postgres.url,
 		.upsert = c->postgres.upsert,
 		.dead_letter = c->postgres.dead_letter,
@@ -267,9 +271,8 @@ static bool wants_postgres(const struct rp_conf *c)
 }
 
 int control_sinks_check(
-	struct rp_control *ctl, const struct rp_conf *conf, char *error, size_t error_size)
+	struct control_sinks *s, const struct rp_conf *conf, char *error, size_t error_size)
 {
-	struct control_sinks *s = ctl->sinks;
 	struct rp_postgres *postgres = s->postgres;
 	int rc;
 
@@ -289,8 +292,8 @@ int control_sinks_check(
 	if (!postgres && wants_postgres(conf) &&
 		!(postgres = postgres_create(s, conf, error, error_size)))
 		return -EINVAL;
-	rc = postgres ? sink_prefixes_check(
-				ctl, postgres, conf, s->prefixes != NULL, error, error_size)
+	rc = postgres ? sink_prefixes_check(s->raft, s->stores, postgres, conf, s->prefixes != NULL,
+				error, error_size)
 		      : 0;
 	if (postgres != s->postgres)
 		rp_postgres_destroy(postgres);
@@ -298,15 +301,15 @@ int control_sinks_check(
 }
 
 /* Applies a configuration that has passed control_sinks_check(). */
-static void sinks_reload(struct rp_control *ctl, const struct rp_conf *c)
+static void sinks_reload(void *ctx, const struct rp_conf *c)
 {
-	struct control_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctx;
 	const struct rp_clickhouse_config clickhouse = {
-		.loop = ctl->loop,
-		.host = &s->host,
+		.loop = s->env->loop,
+		.host = &s->sink_host,
 		.url = c->clickhouse_url,
 		.database = c->clickhouse_db,
-		.node = ctl->config.self.node,
+		.node = s->env->config.self.node,
 		.limits = limits_of(c),
 	};
 	char error[256];
@@ -315,57 +318,49 @@ static void sinks_reload(struct rp_control *ctl, const struct rp_conf *c)
 	s->has_postgres_url = wants_postgres(c);
 	if (s->has_clickhouse_url && !s->clickhouse)
 		s->clickhouse = rp_clickhouse_create(&clickhouse);
-	else if (s->has_clickhouse_url && strcmp(c->clickhouse_url, ctl->conf->clickhouse_url) != 0)
+	else if (s->has_clickhouse_url &&
+		 strcmp(c->clickhouse_url, s->env->conf->clickhouse_url) != 0)
 		rp_clickhouse_set_url(s->clickhouse, c->clickhouse_url);
 	if (s->clickhouse)
 		rp_clickhouse_set_limits(s->clickhouse, &clickhouse.limits);
 	if (s->has_postgres_url && !s->postgres)
 		s->postgres = postgres_create(s, c, error, sizeof(error));
-	else if (s->has_postgres_url && strcmp(c->postgres.url, ctl->conf->postgres.url) != 0)
+	else if (s->has_postgres_url && strcmp(c->postgres.url, s->env->conf->postgres.url) != 0)
 		rp_postgres_set_url(s->postgres, c->postgres.url);
-	control_sinks_pause(ctl, s->paused);
+	control_sinks_pause(s, s->paused);
 	if (s->ready)
 		sinks_start(s);
 }
 
-static int sinks_init(struct rp_control *ctl, struct control_error *error)
+static int sinks_init(void *ctx, struct control_error *error)
 {
-	struct control_sinks *s = calloc(1, sizeof(*s));
+	struct control_sinks *s = ctx;
 	int rc;
 
-	RP_ASSERT(s != NULL);
-	s->ctl = ctl;
-	s->host = control_sink_host(ctl);
+	s->sink_host = control_sink_host(s->client);
 	rp_loop_timer_setup(&s->timer, on_timer, s);
 	rp_loop_task_setup(&s->task, on_records_changed, s);
-	ctl->sinks = s;
-	rc = control_sinks_check(ctl, ctl->conf, error->text, error->size);
+	rc = control_sinks_check(s, s->env->conf, error->text, error->size);
 	if (rc == 0)
-		sinks_reload(ctl, ctl->conf);
+		sinks_reload(s, s->env->conf);
 	return rc;
 }
 
-static void sinks_fini(struct rp_control *ctl)
+static void sinks_fini(void *ctx)
 {
-	struct control_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctx;
 
-	if (!s)
-		return;
 	sink_prefixes_destroy(s->prefixes);
 	for (unsigned i = 0; i < s->watch_count; i++)
-		rp_control_unwatch(s->watches[i]);
+		rp_local_client_unwatch(s->watches[i]);
 	rp_clickhouse_destroy(s->clickhouse);
 	rp_postgres_destroy(s->postgres);
 	rp_loop_timer_cancel(&s->timer);
 	rp_loop_task_cancel(&s->task);
-	free(s);
-	ctl->sinks = NULL;
 }
 
-void control_sinks_pause(struct rp_control *ctl, bool on)
+void control_sinks_pause(struct control_sinks *s, bool on)
 {
-	struct control_sinks *s = ctl->sinks;
-
 	s->paused = on;
 	if (s->clickhouse)
 		rp_clickhouse_pause(s->clickhouse, on || !s->has_clickhouse_url);
@@ -373,10 +368,13 @@ void control_sinks_pause(struct rp_control *ctl, bool on)
 		rp_postgres_pause(s->postgres, on || !s->has_postgres_url);
 }
 
-bool control_sinks_busy(struct rp_control *ctl)
+static void sinks_drain(void *ctx, bool on)
 {
-	struct control_sinks *s = ctl->sinks;
+	control_sinks_pause(ctx, on);
+}
 
+bool control_sinks_busy(struct control_sinks *s)
+{
 	return (s->clickhouse && rp_clickhouse_busy(s->clickhouse)) ||
 	       (s->postgres && rp_postgres_busy(s->postgres));
 }
@@ -411,10 +409,8 @@ static void metrics_postgres(void *ctx, const struct rp_postgres_state *state)
 	rp_metrics_add(ctx, RP_METRIC_postgres_failures, label, state->failures);
 }
 
-void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_sinks_metrics(struct control_sinks *s, struct rp_metrics *m)
 {
-	struct control_sinks *s = ctl->sinks;
-
 	if (s->clickhouse) {
 		const struct rp_clickhouse_counters *c = rp_clickhouse_counters(s->clickhouse);
 
@@ -435,10 +431,18 @@ void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m)
 	}
 }
 
+struct control_sinks *control_sinks_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_writer *writer,
+	struct control_local_client *client)
+{
+	return CONTROL_NEW(struct control_sinks, env, host, raft, stores, writer, client);
+}
+
 const struct control_component control_sinks_component = {
 	.name = "sinks",
 	.init = sinks_init,
 	.reload = sinks_reload,
-	.drain = control_sinks_pause,
+	.drain = sinks_drain,
 	.fini = sinks_fini,
 };

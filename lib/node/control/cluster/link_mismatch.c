@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <node/control/control_priv.h>
 #include <node/control/cluster/link_mismatch.h>
 
 static bool bits_equal(const uint8_t *a, const uint8_t *b, unsigned bits)
@@ -39,13 +38,13 @@ static bool reaches(const struct rp_conf_list *nets, const struct rp_endpoint *e
  * the driver does not report why.
  */
 static bool rings_differ(
-	struct rp_control *ctl, const struct rp_node_record *r, char *text, size_t text_size)
+	const struct control_env *env, const struct rp_node_record *r, char *text, size_t text_size)
 {
-	for (uint32_t i = 0; r->tcp_count > 0 && r->rings != 0 && i < ctl->config.port_count; i++) {
-		const struct rp_conf_port *conf = &ctl->conf->ports[i];
+	for (uint32_t i = 0; r->tcp_count > 0 && r->rings != 0 && i < env->config.port_count; i++) {
+		const struct rp_conf_port *conf = &env->conf->ports[i];
 		struct rp_port_info info;
 
-		rp_port_info(ctl->config.ports[i], &info);
+		rp_port_info(env->config.ports[i], &info);
 		if (strcmp(info.driver, "net_memif") != 0 || info.link_up ||
 			info.queues == r->rings ||
 			!(reaches(&conf->ipv4, &r->tcp[0].endpoint) ||
@@ -59,18 +58,19 @@ static bool rings_differ(
 	return false;
 }
 
-void control_link_mismatch(struct rp_control *ctl, uint64_t node, char *text, size_t text_size)
+void control_link_mismatch(const struct control_env *env, struct control_broker_host *host,
+	uint64_t node, char *text, size_t text_size)
 {
 	struct rp_node_record r;
 
 	text[0] = '\0';
-	if (node == 0 || !rp_broker_node_get(ctl->broker, node, &r))
+	if (node == 0 || !rp_broker_node_get(control_broker(host), node, &r))
 		return;
-	if (rings_differ(ctl, &r, text, text_size))
+	if (rings_differ(env, &r, text, text_size))
 		return;
 	/* The value of links.per_peer matters only if the peer offers links. */
 	if ((r.tcp_count > 0 || r.ktcp.family != 0) && r.per_peer != 0 && !r.per_peer_auto &&
-		!ctl->config.self.per_peer_auto && r.per_peer != ctl->config.self.per_peer)
+		!env->config.self.per_peer_auto && r.per_peer != env->config.self.per_peer)
 		snprintf(text, text_size, "links.per_peer: %u here, %u there",
-			ctl->config.self.per_peer, r.per_peer);
+			env->config.self.per_peer, r.per_peer);
 }

@@ -10,48 +10,40 @@
  */
 
 #include <api/rpc/backend.h>
+#include <node/control/security/auth.h>
 #include <node/shard/engine.h>
-#include <node/control/core/component.h>
 
-/** The number of removed members that the node remembers. */
-#define CONTROL_REMOVED_MAX 64
-/** A node record has no space for more client URLs than this. */
-#define CONTROL_MEMBER_URLS_MAX 24
+struct control_members;
 
-/** The strings that one struct rp_api_member points to. */
-struct control_member {
-	char name[128], peer_url[300], client_url[300];
-	const char *peer, *clients[CONTROL_MEMBER_URLS_MAX];
-};
-
-/** The state of the component. The broker's replication module owns the list of peers itself. */
-struct control_members {
-	/* The response to the latest call, rebuilt by every call. */
-	struct control_member strings[RP_PEERS_MAX + 1];
-	struct rp_api_member list[RP_PEERS_MAX + 1];
-	/**
-	 * By peer slot, the id that an updated member keeps until it responds at its new URL, or 0.
-	 */
-	uint64_t ids[RP_PEERS_MAX];
-	char own_url[300]; /**< the peer URL that MemberUpdate gave this node, or "" */
-	char removed[CONTROL_REMOVED_MAX][280]; /**< URLs of removed members; a circular buffer */
-	uint32_t removed_next;
-};
+/** Creates the component, as component.h describes. */
+struct control_members *control_members_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_auth *auth);
 
 /** Adds the peers that the configuration names. Call this function once, at startup. */
-void control_members_add_configured(struct rp_control *ctl);
+void control_members_add_configured(struct control_members *m);
 
-/**
- * Sets the callbacks of the Cluster service in `backend`, whose context must be the struct
- * rp_control.
- */
-void control_members_backend(struct rp_api_backend *backend);
+/** Lists the members; see rp_api_backend.members. */
+uint32_t control_members_list(struct control_members *m, const struct rp_api_member **members);
 
-/** Returns true if the member list contains a node besides this one. */
-bool control_has_peers(struct rp_control *ctl);
+/** Adds a member; see rp_api_backend.member_add. */
+int control_members_add(struct control_members *m, const char *const *peer_urls, uint32_t count,
+	bool is_learner, const struct rp_api_caller *caller, struct rp_api_member *member,
+	const char **message);
+
+/** Removes a member; see rp_api_backend.member_remove. */
+int control_members_remove(struct control_members *m, uint64_t id,
+	const struct rp_api_caller *caller, const char **message);
+
+/** Changes the URL of a member; see rp_api_backend.member_update. */
+int control_members_update(struct control_members *m, uint64_t id, const char *const *peer_urls,
+	uint32_t count, const struct rp_api_caller *caller, const char **message);
+
+/** Logs once how a cluster differs from etcd, as soon as the node is ready and has peers. */
+void control_broadcast_warn(struct control_members *m);
 
 /** Returns the URL at which peers should dial this node, or "" if there is none. */
-const char *control_own_peer_url(const struct rp_control *ctl);
+const char *control_own_peer_url(const struct control_members *m);
 
 /** Adds and removes members on a reload, as the configured peers have changed. */
 extern const struct control_component control_members_component;

@@ -20,14 +20,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <cluster/raft/raft.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <node/control/control_priv.h>
-#include <node/control/security/auth.h>
-#include <node/control/cluster/zone.h>
+#include <node/control/cluster/peers.h>
+#include <node/control/cluster/peers_priv.h>
 
 /** The timeout of calls to a peer, except for the calls of replication. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
@@ -55,10 +55,11 @@ static void call_unary(struct control_peer *p, const char *path, const void *dat
 {
 	char node[24];
 	struct rp_grpc_header header = {"x-peer", node};
-	uint64_t deadline_ns =
-		timeout_ns == RP_NEVER ? RP_NEVER : rp_loop_now_ns(p->ctl->loop) + timeout_ns;
+	uint64_t deadline_ns = timeout_ns == RP_NEVER
+				       ? RP_NEVER
+				       : rp_loop_now_ns(p->owner->env->loop) + timeout_ns;
 
-	snprintf(node, sizeof(node), "%" PRIu64, p->ctl->config.self.node);
+	snprintf(node, sizeof(node), "%" PRIu64, p->owner->env->config.self.node);
 	RP_ASSERT(rp_grpc_channel_unary(p->channel, path, &header, 1, deadline_ns, data, length,
 			  done, ctx) != NULL);
 }
@@ -100,11 +101,11 @@ static void on_announce(void *ctx)
 {
 	struct control_peer *p = ctx;
 	Etcdserverpb__MemberAddRequest q = ETCDSERVERPB__MEMBER_ADD_REQUEST__INIT;
-	const char *url = control_own_peer_url(p->ctl);
+	const char *url = control_own_peer_url(p->owner->members);
 	uint8_t packed[400];
 
-	if (p->state != CONTROL_PEER_CONNECTED || control_proof_has_node(p->ctl, p->node) ||
-		!is_usable_by(p, url))
+	if (p->state != CONTROL_PEER_CONNECTED ||
+		control_proof_has_node(p->owner->proofs, p->node) || !is_usable_by(p, url))
 		return;
 	q.n_peerurls = 1;
 	q.peerurls = (char **)&url;
@@ -118,7 +119,7 @@ static void announce_later(struct control_peer *p)
 {
 	rp_loop_timer_cancel(&p->announce_timer);
 	rp_loop_timer_setup(&p->announce_timer, on_announce, p);
-	rp_loop_timer_in(p->ctl->loop, &p->announce_timer, ANNOUNCE_DELAY_NS);
+	rp_loop_timer_in(p->owner->env->loop, &p->announce_timer, ANNOUNCE_DELAY_NS);
 }
 
 /* ---- the result of a dial ---- */
@@ -126,7 +127,7 @@ static void announce_later(struct control_peer *p)
 /* Ends a dial or a connection, records the cause for the health check, and notifies the broker. */
 static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
 {
-	struct rp_control *ctl = p->ctl;
+	struct control_peers *peers = p->owner;
 	/*
 	 * Only a refused connection proves that the peer is not running. After any other error, the
 	 * peer may merely be busy.
@@ -144,9 +145,9 @@ static void peer_end(struct control_peer *p, enum control_dial_result result, co
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s", why);
 	p->state = CONTROL_PEER_IDLE;
 	p->want_hangup = true;
-	rp_loop_task_post(ctl->loop, &ctl->peers.task);
-	rp_broker_peer_failed(ctl->broker, p->id, absent, control_now(ctl));
-	control_kick(ctl);
+	rp_loop_task_post(peers->env->loop, &peers->task);
+	rp_broker_peer_failed(control_broker(peers->host), p->id, absent, control_now(peers->env));
+	control_kick(peers->host);
 }
 
 static void peer_failed(struct control_peer *p, const char *why)
@@ -159,13 +160,13 @@ static void peer_rejected(struct control_peer *p, const char *why)
 	peer_end(p, CONTROL_DIAL_REJECTED, why);
 }
 
-struct control_peer *control_peer_connected(struct rp_control *ctl, uint64_t node)
+static struct control_peer *find_connected(struct control_peers *peers, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node &&
-			ctl->peers.slots[i]->state == CONTROL_PEER_CONNECTED &&
-			ctl->peers.slots[i]->channel)
-			return ctl->peers.slots[i];
+		if (peers->slots[i] && peers->slots[i]->node == node &&
+			peers->slots[i]->state == CONTROL_PEER_CONNECTED &&
+			peers->slots[i]->channel)
+			return peers->slots[i];
 	return NULL;
 }
 
@@ -179,16 +180,16 @@ static bool is_misdirected(const struct control_peer *p)
 	struct rp_conf_endpoint dialed, listed;
 	struct rp_raft_server server;
 
-	if (!p->ctl->raft.kv || rp_conf_endpoint_parse(p->address, 2379, &dialed) != 0)
+	if (!p->owner->raft->kv || rp_conf_endpoint_parse(p->address, 2379, &dialed) != 0)
 		return false;
-	for (uint32_t i = 0; control_raft_server(p->ctl, i, &server); i++) {
+	for (uint32_t i = 0; p->owner->raft_server(p->owner->raft_ctx, i, &server); i++) {
 		bool same = rp_conf_member_endpoint(server.peer_urls, &listed) == 0 &&
 			    rp_conf_endpoint_equal(&listed, &dialed);
 
 		url_of_other |= same && server.id != p->node;
 		node_elsewhere |= !same && server.id == p->node;
 	}
-	return p->node == p->ctl->config.self.node || (url_of_other && node_elsewhere);
+	return p->node == p->owner->env->config.self.node || (url_of_other && node_elsewhere);
 }
 
 /*
@@ -197,8 +198,8 @@ static bool is_misdirected(const struct control_peer *p)
  */
 static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
-	struct rp_control *ctl = p->ctl;
-	const struct control_peer *other = control_peer_connected(ctl, p->node);
+	struct control_peers *peers = p->owner;
+	const struct control_peer *other = find_connected(peers, p->node);
 	char why[sizeof(p->dial_error)];
 	int rc;
 
@@ -215,25 +216,26 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 		return;
 	}
 	p->state = CONTROL_PEER_CONNECTED;
-	rc = rp_broker_peer_connected(ctl->broker, p->id, p->node, cluster_uuid, control_now(ctl));
+	rc = rp_broker_peer_connected(
+		control_broker(peers->host), p->id, p->node, cluster_uuid, control_now(peers->env));
 	p->dial_result = rc == -EPERM ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_OK;
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
 		rc == -EPERM ? "the cluster UUIDs differ" : "");
 	if (rc == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
 			RP_NODE_TEXT(p->node));
-		if (!ctl->raft.kv)
+		if (!peers->raft->kv)
 			announce_later(p);
 	} else {
 		p->state = CONTROL_PEER_IDLE;
 		p->want_hangup = true;
-		rp_loop_task_post(ctl->loop, &ctl->peers.task);
+		rp_loop_task_post(peers->env->loop, &peers->task);
 		if (rc == -EEXIST)
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 				"%s is node %s, which has another address already", p->address,
 				RP_NODE_TEXT(p->node));
 	}
-	control_kick(ctl);
+	control_kick(peers->host);
 }
 
 /* ---- a dial ---- */
@@ -241,8 +243,8 @@ static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP
 static struct control_proof_input proof_input(struct control_peer *p)
 {
 	return (struct control_proof_input){
-		.cluster_uuid = p->ctl->config.cluster_uuid,
-		.client_node = p->ctl->config.self.node,
+		.cluster_uuid = p->owner->env->config.cluster_uuid,
+		.client_node = p->owner->env->config.self.node,
 		.server_node = p->node,
 		.client_nonce = p->nonce,
 		.server_nonce = p->peer_nonce,
@@ -258,7 +260,7 @@ static void on_proof(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
 	struct control_peer *p = ctx;
-	const struct rp_control_config *c = &p->ctl->config;
+	struct rp_span secret = control_secret(p->owner->secrets);
 	struct control_proof_input in = proof_input(p);
 	struct rp_peer_prove_reply reply;
 	uint8_t mac[CONTROL_MAC_BYTES];
@@ -271,28 +273,28 @@ static void on_proof(
 		return;
 	}
 	/* A reload may have removed the secret during the exchange. */
-	if (!c->secret) {
+	if (!secret.data) {
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
 	}
-	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_SERVER, mac);
+	control_proof_mac(secret.data, secret.length, &in, CONTROL_PROOF_SERVER, mac);
 	if (rp_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
 		!reply.proved || reply.frame.length != CONTROL_MAC_BYTES ||
 		!control_proof_equal(reply.frame.data, mac)) {
 		peer_rejected(p, "the secret is wrong");
 		return;
 	}
-	peer_connected(p, p->ctl->config.cluster_uuid);
+	peer_connected(p, p->owner->env->config.cluster_uuid);
 }
 
 static void send_prove(
 	struct control_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
 {
 	struct rp_peer_prove prove = {
-		.node = p->ctl->config.self.node,
-		.cluster = {p->ctl->config.cluster_uuid, RP_UUID_BYTES},
+		.node = p->owner->env->config.self.node,
+		.cluster = {p->owner->env->config.cluster_uuid, RP_UUID_BYTES},
 		.frame = {frame, frame_length},
-		.auth_required = p->ctl->conf->auth.required,
+		.auth_required = p->owner->env->conf->auth.required,
 	};
 	size_t length;
 	void *data = rp_peer_encode_prove(&prove, &length);
@@ -306,7 +308,8 @@ static void on_hello(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
 	struct control_peer *p = ctx;
-	const struct rp_control_config *c = &p->ctl->config;
+	const struct rp_control_config *c = &p->owner->env->config;
+	struct rp_span secret = control_secret(p->owner->secrets);
 	struct rp_peer_prove_reply reply;
 	struct control_proof_input in;
 	uint8_t mac[CONTROL_MAC_BYTES];
@@ -328,17 +331,17 @@ static void on_hello(
 			peer_end(p, CONTROL_DIAL_OWN_ID, "it has the id of this node");
 		return;
 	}
-	if (reply.proved && !c->secret) {
-		peer_connected(p, p->ctl->config.cluster_uuid);
+	if (reply.proved && !secret.data) {
+		peer_connected(p, p->owner->env->config.cluster_uuid);
 		return;
 	}
-	if (reply.proved || !c->secret || reply.frame.length != CONTROL_NONCE_BYTES) {
+	if (reply.proved || !secret.data || reply.frame.length != CONTROL_NONCE_BYTES) {
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
 	}
 	memcpy(p->peer_nonce, reply.frame.data, CONTROL_NONCE_BYTES);
 	in = proof_input(p);
-	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	control_proof_mac(secret.data, secret.length, &in, CONTROL_PROOF_CLIENT, mac);
 	p->state = CONTROL_PEER_PROOF;
 	send_prove(p, mac, sizeof(mac), on_proof);
 }
@@ -347,7 +350,7 @@ static void on_status(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
 	struct control_peer *p = ctx;
-	struct rp_control *ctl = p->ctl;
+	struct control_peers *peers = p->owner;
 	uint64_t cluster_id;
 
 	p->calls_open--;
@@ -358,10 +361,10 @@ static void on_status(
 		peer_failed(p, message);
 		return;
 	}
-	if (cluster_id != ctl->cluster_id) {
+	if (cluster_id != peers->env->cluster_id) {
 		static const uint8_t another[RP_UUID_BYTES];
 
-		p->node = p->node == ctl->config.self.node ? 0 : p->node;
+		p->node = p->node == peers->env->config.self.node ? 0 : p->node;
 		p->boot = 0;
 		peer_connected(p, another);
 		return;
@@ -387,7 +390,7 @@ static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_sta
 
 static void dial_now(struct control_peer *p)
 {
-	struct rp_control *ctl = p->ctl;
+	struct control_peers *peers = p->owner;
 	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 	struct rp_conf_endpoint e;
 	const char *refusal;
@@ -400,7 +403,7 @@ static void dial_now(struct control_peer *p)
 		return;
 	}
 	/* Check on every dial, because a reload can make a member's URL unacceptable. */
-	refusal = control_auth_dial_refusal(ctl, &e);
+	refusal = control_auth_dial_refusal(peers->auth, &e);
 	if (refusal) {
 		if (refusal != p->dial_refusal)
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "not dialing %s: %s", p->address,
@@ -412,16 +415,16 @@ static void dial_now(struct control_peer *p)
 	}
 	p->dial_refusal = NULL;
 	rp_conf_endpoint_format(&e, address, sizeof(address));
-	config.tls = e.tls ? ctl->tls.peer : NULL;
-	config.connect_timeout_ns = ctl->conf->election_timeout * RP_NS_PER_MS;
-	config.ping_interval_ns = ctl->conf->links.heartbeat_ms * RP_NS_PER_MS;
-	config.ping_timeout_ns = ctl->conf->links.dead_after_ms * RP_NS_PER_MS;
+	config.tls = e.tls ? control_tls_current(peers->tls)->peer : NULL;
+	config.connect_timeout_ns = peers->env->conf->election_timeout * RP_NS_PER_MS;
+	config.ping_interval_ns = peers->env->conf->links.heartbeat_ms * RP_NS_PER_MS;
+	config.ping_timeout_ns = peers->env->conf->links.dead_after_ms * RP_NS_PER_MS;
 	/* A sync response carries whole keys, so the limit must allow for the largest key. */
-	config.message_bytes_max = (64u << 20) + ctl->conf->max_request_bytes;
+	config.message_bytes_max = (64u << 20) + peers->env->conf->max_request_bytes;
 	config.out_bytes_max = config.message_bytes_max;
 	config.on_state = on_channel;
 	config.ctx = p;
-	p->channel = rp_grpc_channel_new(ctl->loop, address, &config);
+	p->channel = rp_grpc_channel_new(peers->env->loop, address, &config);
 	p->state = CONTROL_PEER_CONNECTING;
 	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
 		peer_failed(p, "the address cannot be dialed");
@@ -433,10 +436,10 @@ static void dial_now(struct control_peer *p)
  */
 static void on_peer_task(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_peers *peers = ctx;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_peer *p = ctl->peers.slots[i];
+		struct control_peer *p = peers->slots[i];
 
 		if (!p)
 			continue;
@@ -456,17 +459,16 @@ static void on_peer_task(void *ctx)
 	}
 }
 
-void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
+void control_peer_dial(struct control_peers *peers, rp_repl_peer_id peer, const char *address)
 {
-	struct rp_control *ctl = ctx;
-	struct control_peer *p = ctl->peers.slots[peer];
+	struct control_peer *p = peers->slots[peer];
 
 	if (!p) {
 		p = calloc(1, sizeof(*p));
 		RP_ASSERT(p != NULL);
-		p->ctl = ctl;
+		p->owner = peers;
 		p->id = peer;
-		ctl->peers.slots[peer] = p;
+		peers->slots[peer] = p;
 	}
 	/* The slot may have belonged to another peer. */
 	if (strcmp(p->address, address) != 0) {
@@ -474,15 +476,14 @@ void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 		p->dial_error[0] = '\0';
 	}
 	snprintf(p->address, sizeof(p->address), "%s", address);
-	control_zone_update(p, ctl->conf);
+	control_zone_update(p, peers->env->conf);
 	p->want_dial = true;
-	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+	rp_loop_task_post(peers->env->loop, &peers->task);
 }
 
-void control_peer_hangup(void *ctx, rp_repl_peer_id peer)
+void control_peer_hangup(struct control_peers *peers, rp_repl_peer_id peer)
 {
-	struct rp_control *ctl = ctx;
-	struct control_peer *p = ctl->peers.slots[peer];
+	struct control_peer *p = peers->slots[peer];
 
 	if (!p)
 		return;
@@ -493,7 +494,7 @@ void control_peer_hangup(void *ctx, rp_repl_peer_id peer)
 	}
 	p->want_hangup = true;
 	p->want_dial = false;
-	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+	rp_loop_task_post(peers->env->loop, &peers->task);
 }
 
 /* ---- calls to peers ---- */
@@ -502,17 +503,18 @@ static void on_call_done(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
 	struct control_call *call = ctx;
-	struct rp_control *ctl = call->peer->ctl;
+	struct control_peers *peers = call->peer->owner;
 	struct rp_span answer = {data, length};
 	bool failed = code != RP_GRPC_OK;
 
 	call->peer->calls_open--;
 	if (call->deliver)
-		rp_broker_fallback_result(ctl->broker, call->token, failed);
+		rp_broker_fallback_result(control_broker(peers->host), call->token, failed);
 	else
-		rp_broker_peer_result(ctl->broker, call->token, failed, answer, control_now(ctl));
+		rp_broker_peer_result(control_broker(peers->host), call->token, failed, answer,
+			control_now(peers->env));
 	free(call);
-	control_kick(ctl);
+	control_kick(peers->host);
 }
 
 static int start_call(struct control_peer *p, const char *path, struct rp_span bytes,
@@ -533,27 +535,24 @@ static int start_call(struct control_peer *p, const char *path, struct rp_span b
 	return 0;
 }
 
-int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
-	uint64_t token)
+int control_peer_call(struct control_peers *peers, rp_repl_peer_id peer, enum rp_repl_kind kind,
+	struct rp_span bytes, uint64_t token)
 {
-	struct rp_control *ctl = ctx;
-
-	return start_call(ctl->peers.slots[peer],
+	return start_call(peers->slots[peer],
 		kind == RP_REPL_APPLY ? RP_PEER_PATH_APPLY : RP_PEER_PATH_SYNC, bytes, token,
 		false);
 }
 
-uint64_t control_peer_progress_ns(void *ctx, rp_repl_peer_id peer)
+uint64_t control_peer_progress_ns(struct control_peers *peers, rp_repl_peer_id peer)
 {
-	const struct rp_control *ctl = ctx;
-	const struct control_peer *p = ctl->peers.slots[peer];
+	const struct control_peer *p = peers->slots[peer];
 
 	return p && p->channel ? rp_grpc_channel_progress_ns(p->channel) : 0;
 }
 
-struct rp_grpc_channel *control_peer_channel(void *ctx, uint64_t node)
+struct rp_grpc_channel *control_peer_channel(struct control_peers *peers, uint64_t node)
 {
-	struct control_peer *p = control_peer_connected(ctx, node);
+	struct control_peer *p = find_connected(peers, node);
 
 	return p ? p->channel : NULL;
 }
@@ -575,15 +574,15 @@ static void on_lease_time(
 		rp_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
 		t = (struct rp_api_lease_time){.state = RP_API_LEASE_NO_RESPONSE};
 	call->done(call->done_ctx, &t);
-	control_kick(call->peer->ctl);
+	control_kick(call->peer->owner->host);
 	free(call);
 }
 
-void control_peer_lease_query(
-	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
+void control_peer_lease_query(struct control_peers *peers, uint64_t node, int64_t lease, bool renew,
+	rp_api_lease_fn done, void *done_ctx)
 {
 	static const struct rp_api_lease_time nobody = {.state = RP_API_LEASE_NO_RESPONSE};
-	struct control_peer *p = control_peer_connected(ctx, node);
+	struct control_peer *p = find_connected(peers, node);
 	struct lease_call *call;
 	size_t length;
 	void *message;
@@ -617,9 +616,11 @@ static void on_definitions(
 	free(call);
 }
 
-void control_peer_await_definitions(struct control_peer *p, int64_t revision, uint64_t timeout_ns,
-	void (*done)(void *ctx, enum rp_grpc_code code), void *done_ctx)
+void control_peer_await_definitions(struct control_peers *peers, rp_repl_peer_id peer,
+	int64_t revision, uint64_t timeout_ns, void (*done)(void *ctx, enum rp_grpc_code code),
+	void *done_ctx)
 {
+	struct control_peer *p = peers->slots[peer];
 	struct definitions_call *call = malloc(sizeof(*call));
 	size_t length;
 	void *message = rp_peer_encode_definitions_request(revision, &length);
@@ -631,17 +632,10 @@ void control_peer_await_definitions(struct control_peer *p, int64_t revision, ui
 	free(message);
 }
 
-bool control_peer_offers_no_links(struct control_peer *p)
+int control_peer_fallback_call(
+	struct control_peers *peers, uint64_t node, struct rp_span frame, uint64_t token)
 {
-	struct rp_node_record r;
-
-	return rp_broker_node_get(p->ctl->broker, p->node, &r) && r.tcp_count == 0 &&
-	       r.ktcp.family == 0;
-}
-
-int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
-{
-	struct control_peer *p = control_peer_connected(ctx, node);
+	struct control_peer *p = find_connected(peers, node);
 	size_t length;
 	void *message;
 	int rc;
@@ -657,25 +651,47 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 
 /* ---- the component ---- */
 
-void control_peers_restart(struct rp_control *ctl)
+bool control_peer_get(
+	const struct control_peers *peers, rp_repl_peer_id peer, struct control_peer_info *info)
 {
-	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (ctl->peers.slots[i])
-			peer_failed(ctl->peers.slots[i], "a restart was requested");
+	const struct control_peer *p = peers->slots[peer];
+
+	if (p)
+		*info = (struct control_peer_info){p->id, p->node, p->address,
+			p->state == CONTROL_PEER_CONNECTED, p->dial_result, p->dial_error};
+	return p != NULL;
 }
 
-static int peers_init(struct rp_control *ctl, struct control_error *error)
+void control_peers_set_tls(struct control_peers *peers, struct rp_tls_config *tls)
 {
-	rp_loop_task_setup(&ctl->peers.task, on_peer_task, ctl);
-	control_members_add_configured(ctl);
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (peers->slots[i] && peers->slots[i]->channel)
+			rp_grpc_channel_set_tls(peers->slots[i]->channel, tls);
+}
+
+void control_peers_restart(struct control_peers *peers)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (peers->slots[i])
+			peer_failed(peers->slots[i], "a restart was requested");
+}
+
+static int peers_init(void *ctx, struct control_error *error)
+{
+	struct control_peers *peers = ctx;
+
+	rp_loop_task_setup(&peers->task, on_peer_task, peers);
+	control_members_add_configured(peers->members);
 	return 0;
 }
 
-static void peers_fini(struct rp_control *ctl)
+static void peers_fini(void *ctx)
 {
-	rp_loop_task_cancel(&ctl->peers.task);
+	struct control_peers *peers = ctx;
+
+	rp_loop_task_cancel(&peers->task);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_peer *p = ctl->peers.slots[i];
+		struct control_peer *p = peers->slots[i];
 
 		if (!p)
 			continue;
@@ -683,8 +699,18 @@ static void peers_fini(struct rp_control *ctl)
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
 		free(p);
-		ctl->peers.slots[i] = NULL;
+		peers->slots[i] = NULL;
 	}
+}
+
+struct control_peers *control_peers_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
+	struct control_proofs *proofs, struct control_members *members,
+	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out), void *raft_ctx)
+{
+	return CONTROL_NEW(struct control_peers, env, host, raft, secrets, tls, auth, proofs,
+		members, raft_server, raft_ctx);
 }
 
 const struct control_component control_peers_component = {

@@ -7,29 +7,33 @@
  * name. All functions run on the control thread.
  */
 
-#include <base/util/units.h>
 #include <base/util/bytes.h>
-#include <node/control/core/component.h>
+#include <node/control/cluster/peers.h>
+
+struct control_policy;
+
+/** Creates the component, as component.h describes. */
+struct control_policy *control_policy_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_services *services,
+	struct control_peers *peers);
 
 /**
  * Checks the zone of every peer again, and notifies the broker of a change. Call this function once
  * a second.
  */
-void control_policy_check_zones(struct rp_control *ctl);
+void control_policy_check_zones(struct control_policy *policy);
 
-/* The next three functions are callbacks of the broker. `ctx` is the struct rp_control. */
+/* The next two functions are callbacks of the broker. */
 
 /** Returns true if `key` may be replicated to `node` and accepted from `node`. */
-bool control_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key);
-
-/** Returns true if `node` is known to be in the zone of this node. */
-bool control_policy_same_zone(void *ctx, uint64_t node);
+bool control_policy_may_replicate(struct control_policy *policy, uint64_t node, struct rp_span key);
 
 /**
  * Returns whether a local client may write `key`, which is false if the option readonly_prefix
- * covers the key. `ctx` is the struct rp_control.
+ * covers the key.
  */
-bool control_policy_writable(void *ctx, struct rp_span key);
+bool control_policy_writable(struct control_policy *policy, struct rp_span key);
 
 /** Applies the policies at startup and on a reload. */
 extern const struct control_component control_policy_component;

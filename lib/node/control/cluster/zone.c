@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Finds the zone of a peer; see zone.h.
+ * Decides whether a peer is in the zone of this node. Keys below zone_prefix are replicated only
+ * inside a zone. This file is a part of the peers component.
  */
 
 #include <stdio.h>
 #include <string.h>
 
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
-#include <node/control/cluster/zone.h>
+#include <node/control/cluster/peers_priv.h>
 
 /*
  * Matches an entry of peer_zones, "host[:port]=zone", against a peer. Returns 2 if host and port
@@ -69,7 +69,8 @@ static bool zone_of_peer(
 	struct rp_node_record r;
 
 	text[0] = '\0';
-	if (p->node == 0 || !rp_broker_node_get(p->ctl->broker, p->node, &r) || r.zone[0] == '\0')
+	if (p->node == 0 || !rp_broker_node_get(control_broker(p->owner->host), p->node, &r) ||
+		r.zone[0] == '\0')
 		return inside;
 	/* A record truncates a long zone name, so compare only the part that fits. */
 	agrees = strncmp(c->zone, r.zone, sizeof(r.zone) - 1) == 0;
@@ -95,4 +96,25 @@ bool control_zone_update(struct control_peer *p, const struct rp_conf *c)
 				c->zone, text);
 	}
 	return p->in_zone != was;
+}
+
+bool control_peers_update_zones(struct control_peers *peers, const struct rp_conf *conf)
+{
+	bool changed = false;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (peers->slots[i])
+			changed |= control_zone_update(peers->slots[i], conf);
+	return changed;
+}
+
+/*
+ * A node that calls before this node has dialed that node has no zone yet, and counts as outside.
+ */
+bool control_peers_same_zone(const struct control_peers *peers, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (peers->slots[i] && peers->slots[i]->node == node)
+			return peers->slots[i]->in_zone;
+	return false;
 }

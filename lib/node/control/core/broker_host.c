@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Connects the broker to the rings, the event loop and the other components; see broker_host.h.
- */
+/* Connects the broker to the rings and the event loop; see broker_host.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -12,110 +10,65 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/revision.h>
-#include <node/control/control_priv.h>
-#include <node/control/monitor/health.h>
-#include <node/control/clients/peer_service.h>
-#include <node/control/cluster/policy.h>
-#include <node/control/clients/sinks.h>
+#include <node/control/core/broker_host.h>
 #include <service/channel.h>
 
 #define RING_BUDGET 256
 
-/* Makes the broker and the etcd services run no later than `at_ns`. */
-static void run_by(struct rp_control *ctl, uint64_t at_ns)
+struct control_broker_host {
+	struct control_env *env;
+	const struct rp_broker_ops *ops;
+	uint64_t (*run_services)(void *ctx);
+	void *ctx;
+
+	struct rp_broker *broker;
+	struct rp_loop_task task; /**< runs the broker and the etcd services; see control_kick() */
+	struct rp_loop_timer timer; /**< triggers the next run at the earliest deadline */
+	uint64_t timer_ns;	    /**< the loop time for which `timer` is set */
+};
+
+struct rp_broker *control_broker(const struct control_broker_host *host)
 {
-	if (at_ns >= ctl->broker_host.timer_ns)
+	return host->broker;
+}
+
+void control_kick(struct control_broker_host *host)
+{
+	rp_loop_task_post(host->env->loop, &host->task);
+}
+
+bool control_has_peers(struct control_broker_host *host)
+{
+	return rp_repl_has_peers(rp_broker_repl(host->broker));
+}
+
+/* Makes the broker and the etcd services run no later than `at_ns`. */
+static void run_by(struct control_broker_host *host, uint64_t at_ns)
+{
+	if (at_ns >= host->timer_ns)
 		return;
-	ctl->broker_host.timer_ns = at_ns;
-	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, at_ns);
+	host->timer_ns = at_ns;
+	rp_loop_timer_at(host->env->loop, &host->timer, at_ns);
 }
 
 /* ---- the broker's callbacks ---- */
 
-static uint32_t ring_space(void *ctx, unsigned shard, enum rp_ring_msg_type type)
+uint32_t control_broker_host_ring_space(
+	struct control_broker_host *host, unsigned shard, enum rp_ring_msg_type type)
 {
-	struct rp_control *ctl = ctx;
-
-	return rp_ring_space(ctl->end, shard, rp_ring_msg_send_flags(type));
+	return rp_ring_space(host->env->end, shard, rp_ring_msg_send_flags(type));
 }
 
-static int ring_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
+int control_broker_host_ring_post(
+	struct control_broker_host *host, unsigned shard, const struct rp_ring_msg *m)
 {
-	struct rp_control *ctl = ctx;
-	int rc = rp_ring_post(ctl->end, shard, m);
+	int rc = rp_ring_post(host->env->end, shard, m);
 
 	/* The service's callers do not run the broker, whose backlog now needs a retry. */
 	if (rc != 0)
-		run_by(ctl, rp_loop_now_ns(ctl->loop) + RP_NS_PER_MS);
+		run_by(host, rp_loop_now_ns(host->env->loop) + RP_NS_PER_MS);
 	return rc;
 }
-
-void control_broker_host_announce(struct rp_control *ctl)
-{
-	bool alone = ctl->broker_host.alone && !ctl->raft.kv;
-
-	if (!control_is_ready(ctl))
-		return;
-	control_health_publish(ctl);
-	control_broadcast_warn(ctl);
-	control_sinks_ready(ctl);
-	control_rmb_ready(ctl);
-	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
-		ctl->raft.ready ? "ready: caught up with the Raft log"
-		: ctl->raft.kv	? "ready: no Raft leader was reachable, serving memory queues"
-		: alone		? "ready: no peer was reachable, serving alone"
-				: "ready: synced with the peers");
-	if (ctl->config.events.ready)
-		ctl->config.events.ready(ctl->config.events.ctx, alone);
-}
-
-static void on_ready(void *ctx, bool alone)
-{
-	struct rp_control *ctl = ctx;
-
-	ctl->broker_host.alone = alone;
-	control_on_store_ready(ctl);
-}
-
-static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
-{
-	static const char *const names[] = {"gone", "down", "syncing", "online"};
-	struct rp_control *ctl = ctx;
-
-	/* The replication logs the other changes of a peer, together with the peer's address. */
-	if (node == ctl->config.self.node || state == RP_NODE_GONE)
-		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);
-	if (ctl->config.events.node_state)
-		ctl->config.events.node_state(ctl->config.events.ctx, node, state);
-}
-
-static void on_captured(void *ctx, unsigned shard, struct rte_mbuf *block)
-{
-	struct rp_control *ctl = ctx;
-
-	rp_admin_on_captured(ctl->admin, block);
-}
-
-static const struct rp_broker_ops broker_ops = {
-	.tokens = ring_space,
-	.post = ring_post,
-	.peer_call = control_peer_call,
-	.peer_progress_ns = control_peer_progress_ns,
-	.dial = control_peer_dial,
-	.hangup = control_peer_hangup,
-	.writable = control_policy_writable,
-	.eligible = control_policy_may_replicate,
-	.same_zone = control_policy_same_zone,
-	.reply_to = control_catalog_own_reply_to,
-	.quota = control_catalog_quota,
-	.fallback_call = control_peer_fallback_call,
-	.fallback_respond = control_peer_service_respond,
-	.write_done = control_write_done,
-	.ready = on_ready,
-	.node_state = on_node_state,
-	.stopped = control_stop_on_shard_done,
-	.tapped = on_captured,
-};
 
 /* ---- running the broker ---- */
 
@@ -125,50 +78,49 @@ static const struct rp_broker_ops broker_ops = {
  */
 static void on_run(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_broker_host *host = ctx;
 
-	ctl->broker_host.timer_ns = rp_broker_run(ctl->broker, control_now(ctl));
-	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, ctl->broker_host.timer_ns);
-	run_by(ctl, rp_api_run(ctl->api, rp_loop_now_ns(ctl->loop)));
+	host->timer_ns = rp_broker_run(host->broker, control_now(host->env));
+	rp_loop_timer_at(host->env->loop, &host->timer, host->timer_ns);
+	run_by(host, host->run_services(host->ctx));
 }
 
-void control_broker_host_after_events(struct rp_control *ctl)
+void control_broker_host_after_events(struct control_broker_host *host)
 {
-	uint64_t etcd_ns = rp_api_run(ctl->api, rp_loop_now_ns(ctl->loop));
+	uint64_t etcd_ns = host->run_services(host->ctx);
 
-	if (rp_kv_step_wanted(rp_broker_kv(ctl->broker)))
-		control_kick(ctl);
-	if (ctl->raft.kv && rp_kv_step_wanted(ctl->raft.kv))
-		rp_loop_task_post(ctl->loop, &ctl->raft.task);
-	run_by(ctl, etcd_ns);
+	if (rp_kv_step_wanted(rp_broker_kv(host->broker)))
+		control_kick(host);
+	run_by(host, etcd_ns);
 }
 
-bool control_broker_host_receive(struct rp_control *ctl)
+bool control_broker_host_receive(struct control_broker_host *host)
 {
 	struct rp_ring_msg m[RING_BUDGET];
 	uint8_t from[RING_BUDGET];
-	unsigned n = rp_ring_recv_any(ctl->end, m, from, RING_BUDGET);
-	struct rp_repl_now now = n > 0 ? control_now(ctl) : (struct rp_repl_now){0};
+	unsigned n = rp_ring_recv_any(host->env->end, m, from, RING_BUDGET);
+	struct rp_repl_now now = n > 0 ? control_now(host->env) : (struct rp_repl_now){0};
 
 	for (unsigned i = 0; i < n; i++)
-		rp_broker_on_message(ctl->broker, from[i], &m[i], now);
-	if (!rp_service_flush(rp_broker_service(ctl->broker)) && n == 0)
+		rp_broker_on_message(host->broker, from[i], &m[i], now);
+	if (!rp_service_flush(rp_broker_service(host->broker)) && n == 0)
 		return false;
-	control_kick(ctl);
+	control_kick(host);
 	return true;
 }
 
 /* ---- the component ---- */
 
-static int broker_init(struct rp_control *ctl, struct control_error *error)
+static int broker_init(void *ctx, struct control_error *error)
 {
-	const struct rp_conf *c = ctl->conf;
+	struct control_broker_host *host = ctx;
+	const struct rp_conf *c = host->env->conf;
 	struct rp_broker_config config = {
-		.self = ctl->config.self,
-		.transport_tcp = ctl->config.transport_tcp,
-		.transport_ktcp = ctl->config.transport_ktcp,
-		.shards = ctl->config.self.shards,
-		.pool = ctl->config.pool,
+		.self = host->env->config.self,
+		.transport_tcp = host->env->config.transport_tcp,
+		.transport_ktcp = host->env->config.transport_ktcp,
+		.shards = host->env->config.self.shards,
+		.pool = host->env->config.pool,
 		.message_bytes = rp_conf_message_bytes(c),
 		.kv = {.initial_revision = (int64_t)c->kv.initial_revision,
 			.quota_bytes = c->quota_backend_bytes,
@@ -180,52 +132,59 @@ static int broker_init(struct rp_control *ctl, struct control_error *error)
 			.max_skew_s = c->repl.max_skew_s,
 			.timeout_ms = c->links.dead_after_ms,
 			.hello_ms = c->links.heartbeat_ms,
-			.seed = ctl->config.self.boot},
+			.seed = host->env->config.self.boot},
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
-		.now_ns = rp_loop_now_address(ctl->loop),
+		.now_ns = rp_loop_now_address(host->env->loop),
 		.hash_key = rp_hash_key_random(),
 	};
 
-	ctl->etcd_backend.writes = control_map_new();
-	rp_loop_task_setup(&ctl->broker_host.task, on_run, ctl);
-	rp_loop_timer_setup(&ctl->broker_host.timer, on_run, ctl);
-	memcpy(config.cluster_uuid, ctl->config.cluster_uuid, sizeof(config.cluster_uuid));
+	rp_loop_task_setup(&host->task, on_run, host);
+	rp_loop_timer_setup(&host->timer, on_run, host);
+	memcpy(config.cluster_uuid, host->env->config.cluster_uuid, sizeof(config.cluster_uuid));
 	if (c->kv.initial_revision == RP_CONF_AUTO_U64)
-		config.kv.initial_revision = rp_revision_at(control_now(ctl).wall_us);
-	ctl->broker = rp_broker_create(&config, &broker_ops, ctl);
-	return ctl->broker ? 0 : -errno;
+		config.kv.initial_revision = rp_revision_at(control_now(host->env).wall_us);
+	host->broker = rp_broker_create(&config, host->ops, host->ctx);
+	return host->broker ? 0 : -errno;
 }
 
 /* Publishes a changed name or zone in this node's record. */
-static void broker_reload(struct rp_control *ctl, const struct rp_conf *c)
+static void broker_reload(void *ctx, const struct rp_conf *c)
 {
-	struct rp_node_record *own = &ctl->config.self;
+	struct control_broker_host *host = ctx;
+	struct rp_node_record *own = &host->env->config.self;
 
 	if (strncmp(own->name, c->name, sizeof(own->name) - 1) == 0 &&
 		strncmp(own->zone, c->zone, sizeof(own->zone) - 1) == 0)
 		return;
 	snprintf(own->name, sizeof(own->name), "%s", c->name);
 	snprintf(own->zone, sizeof(own->zone), "%s", c->zone);
-	rp_broker_set_names(ctl->broker, own->name, own->zone, control_now(ctl));
+	rp_broker_set_names(host->broker, own->name, own->zone, control_now(host->env));
 }
 
-static void broker_drain(struct rp_control *ctl, bool on)
+static void broker_drain(void *ctx, bool on)
 {
-	rp_broker_set_draining(ctl->broker, on, control_now(ctl));
+	struct control_broker_host *host = ctx;
+
+	rp_broker_set_draining(host->broker, on, control_now(host->env));
 }
 
-static void broker_fini(struct rp_control *ctl)
+static void broker_fini(void *ctx)
 {
+	struct control_broker_host *host = ctx;
 	struct rp_ring_msg m;
 
 	/* Messages that remain in the rings still own buffers. */
-	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
+	while (rp_ring_recv_any(host->env->end, &m, NULL, 1) == 1)
 		rp_ring_msg_free(&m);
-	rp_broker_destroy(ctl->broker);
-	control_writes_free(ctl);
-	free(ctl->etcd_backend.writes.chains);
-	rp_loop_task_cancel(&ctl->broker_host.task);
-	rp_loop_timer_cancel(&ctl->broker_host.timer);
+	rp_broker_destroy(host->broker);
+	rp_loop_task_cancel(&host->task);
+	rp_loop_timer_cancel(&host->timer);
+}
+
+struct control_broker_host *control_broker_host_create(struct control_env *env,
+	const struct rp_broker_ops *ops, uint64_t (*run_services)(void *ctx), void *ctx)
+{
+	return CONTROL_NEW(struct control_broker_host, env, ops, run_services, ctx);
 }
 
 const struct control_component control_broker_host_component = {

@@ -7,15 +7,14 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <node/control/control_priv.h>
-#include <node/shard/shard.h>
+#include <node/control/core/env.h>
 
-int control_components_init(struct rp_control *ctl, struct control_error *error)
+int control_components_init(const struct control_components *all, struct control_error *error)
 {
 	error->text[0] = '\0';
-	for (size_t i = 0; i < ctl->component_count; i++) {
-		const struct control_component *c = ctl->components[i];
-		int rc = c->init ? c->init(ctl, error) : 0;
+	for (size_t i = 0; i < all->count; i++) {
+		const struct control_component *c = all->at[i].hooks;
+		int rc = c->init ? c->init(all->at[i].state, error) : 0;
 
 		if (rc == 0)
 			continue;
@@ -28,36 +27,25 @@ int control_components_init(struct rp_control *ctl, struct control_error *error)
 	return 0;
 }
 
-void control_components_reload(struct rp_control *ctl, const struct rp_conf *next)
+void control_components_reload(const struct control_components *all, const struct rp_conf *next)
 {
-	for (size_t i = 0; i < ctl->component_count; i++)
-		if (ctl->components[i]->reload)
-			ctl->components[i]->reload(ctl, next);
+	for (size_t i = 0; i < all->count; i++)
+		if (all->at[i].hooks->reload)
+			all->at[i].hooks->reload(all->at[i].state, next);
 }
 
-void control_components_drain(struct rp_control *ctl, bool on)
+void control_components_drain(const struct control_components *all, bool on)
 {
-	for (size_t i = 0; i < ctl->component_count; i++)
-		if (ctl->components[i]->drain)
-			ctl->components[i]->drain(ctl, on);
+	for (size_t i = 0; i < all->count; i++)
+		if (all->at[i].hooks->drain)
+			all->at[i].hooks->drain(all->at[i].state, on);
 }
 
-void control_components_run_mail(struct rp_control *ctl)
+void control_components_fini(const struct control_components *all, struct control_env *env)
 {
-	bool more;
-
-	do {
-		more = rp_mailbox_run(&ctl->mailbox);
-		for (uint32_t i = 0; ctl->config.shards && i < ctl->config.self.shards; i++)
-			more |= rp_mailbox_run(rp_shard_mailbox(ctl->config.shards[i]));
-	} while (more);
-}
-
-void control_components_fini(struct rp_control *ctl)
-{
-	for (size_t i = ctl->component_count; i-- > 0;) {
-		control_components_run_mail(ctl);
-		if (ctl->components[i]->fini)
-			ctl->components[i]->fini(ctl);
+	for (size_t i = all->count; i-- > 0;) {
+		control_env_run_mail(env);
+		if (all->at[i].hooks->fini)
+			all->at[i].hooks->fini(all->at[i].state);
 	}
 }

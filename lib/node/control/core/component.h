@@ -4,18 +4,21 @@
 /*
  * The interface of the control thread's components.
  *
- * The control thread consists of components such as the peers, the health check and the sinks. Each
- * component has a source file, a header, and usually a state struct inside struct rp_control. One
- * table in control.c lists the components, and the functions below walk that table. To add a
- * component, define a struct control_component and add it to the table after the components that it
- * uses. All functions run on the control thread.
+ * A component owns a struct that only its own files can see. Its life has three steps:
+ *
+ *   1. Its create function allocates the struct, and stores the components and callbacks that the
+ *      component uses. The function borrows its arguments, starts nothing and cannot fail.
+ *   2. The hooks below start, reconfigure and stop the component, in the order of one table.
+ *   3. After the last fini hook, the assembly passes the struct to free().
+ *
+ * See docs/internals/control-thread.md. All functions run on the control thread.
  */
 
 #include <stdbool.h>
 #include <stddef.h>
 
+struct control_env;
 struct rp_conf;
-struct rp_control;
 
 /** The caller's buffer for an error message. */
 struct control_error {
@@ -23,19 +26,31 @@ struct control_error {
 	size_t size;
 };
 
-/** The hooks of one component. Each hook may be NULL. */
+/** The hooks of one component. Each hook may be NULL, and `ctx` is the component's struct. */
 struct control_component {
 	const char *name; /**< for error messages */
 	/** Starts the component. Returns 0, or -errno with an optional message in `error`. */
-	int (*init)(struct rp_control *ctl, struct control_error *error);
+	int (*init)(void *ctx, struct control_error *error);
 	/**
-	 * Applies a validated configuration, and cannot fail. ctl->conf is still the previous one.
+	 * Applies a validated configuration, and cannot fail. env->conf is still the previous one.
 	 */
-	void (*reload)(struct rp_control *ctl, const struct rp_conf *next);
+	void (*reload)(void *ctx, const struct rp_conf *next);
 	/** Reacts to the start of a drain (`on` is true) or to its cancellation. */
-	void (*drain)(struct rp_control *ctl, bool on);
-	/** Frees the component. After a failed start, this hook runs even if `init` has not run. */
-	void (*fini)(struct rp_control *ctl);
+	void (*drain)(void *ctx, bool on);
+	/** Stops the component. After a failed start, this hook runs even if `init` has not run. */
+	void (*fini)(void *ctx);
+};
+
+/** One row of the table of components. */
+struct control_component_entry {
+	const struct control_component *hooks;
+	void *state;
+};
+
+/** The components, in the order in which they start. */
+struct control_components {
+	const struct control_component_entry *at;
+	size_t count;
 };
 
 /**
@@ -43,25 +58,19 @@ struct control_component {
  *
  * @return 0, or -errno with a message in `error`. Call control_components_fini() in either case.
  */
-int control_components_init(struct rp_control *ctl, struct control_error *error);
+int control_components_init(const struct control_components *all, struct control_error *error);
 
 /**
  * Passes the configuration `next` to the reload() callback of each component that has one, in table
  * order.
  */
-void control_components_reload(struct rp_control *ctl, const struct rp_conf *next);
+void control_components_reload(const struct control_components *all, const struct rp_conf *next);
 
 /** Notifies the components in table order that a drain has started or has been cancelled. */
-void control_components_drain(struct rp_control *ctl, bool on);
-
-/**
- * Runs the mailboxes of the control thread and of all shards until the mailboxes are empty. The
- * shards must have stopped.
- */
-void control_components_run_mail(struct rp_control *ctl);
+void control_components_drain(const struct control_components *all, bool on);
 
 /**
  * Calls the fini() callback of each component that has one, in reverse table order. The mailboxes
  * are empty at the start of each call.
  */
-void control_components_fini(struct rp_control *ctl);
+void control_components_fini(const struct control_components *all, struct control_env *env);

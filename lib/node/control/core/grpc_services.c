@@ -11,9 +11,23 @@
 #include <api/gateway/gateway.h>
 #include <api/gateway/health.h>
 #include <api/gateway/reflection.h>
-#include <node/control/control_priv.h>
-#include <node/control/core/resource_limits.h>
-#include <node/control/clients/peer_service.h>
+#include <node/control/core/grpc_services.h>
+#include <node/control/core/server_limits.h>
+
+struct control_services {
+	struct control_env *env;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+
+	const struct rp_api_backend *backend;
+	struct rp_grpc_server *server;
+	struct rp_api *api;
+	struct rp_gateway *gateway;
+	struct rp_health *health;
+	struct rp_reflection *reflection;
+	/** calls of rp_control_restart(), each of which raises the reported term */
+	uint64_t restarts;
+};
 
 static uint64_t progress_interval_ns(const struct rp_conf *conf)
 {
@@ -22,78 +36,108 @@ static uint64_t progress_interval_ns(const struct rp_conf *conf)
 	return ns > 0 ? RP_MAX(ns, RP_CONF_PROGRESS_MIN_NS) : 0;
 }
 
-static int services_init(struct rp_control *ctl, struct control_error *error)
+static int services_init(void *ctx, struct control_error *error)
 {
+	struct control_services *services = ctx;
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
 	struct rp_api_config etcd = {
-		.kv = control_keys(ctl),
-		.backend = &ctl->etcd_backend.ops,
-		.cluster_id = ctl->cluster_id,
-		.member_id = ctl->config.self.node,
-		.raft_term = ctl->conf->term,
-		.request_bytes_max = (uint32_t)ctl->conf->max_request_bytes,
-		.progress_interval_ns = progress_interval_ns(ctl->conf),
+		.kv = control_keys(services->stores),
+		.backend = services->backend,
+		.cluster_id = services->env->cluster_id,
+		.member_id = services->env->config.self.node,
+		.raft_term = services->env->conf->term,
+		.request_bytes_max = (uint32_t)services->env->conf->max_request_bytes,
+		.progress_interval_ns = progress_interval_ns(services->env->conf),
 	};
 
-	etcd.token = (enum rp_api_token)ctl->conf->auth.token;
-	etcd.token_ttl_ns = ctl->conf->auth.token_ttl_s * RP_NS_PER_S;
-	etcd.bcrypt_cost = ctl->conf->auth.bcrypt_cost;
-	etcd.jwt_private_key = ctl->conf->auth.jwt_private_key;
-	etcd.jwt_public_key = ctl->conf->auth.jwt_public_key;
-	etcd.client_cert_auth = ctl->conf->tls.client_cert_auth;
+	etcd.token = (enum rp_api_token)services->env->conf->auth.token;
+	etcd.token_ttl_ns = services->env->conf->auth.token_ttl_s * RP_NS_PER_S;
+	etcd.bcrypt_cost = services->env->conf->auth.bcrypt_cost;
+	etcd.jwt_private_key = services->env->conf->auth.jwt_private_key;
+	etcd.jwt_public_key = services->env->conf->auth.jwt_public_key;
+	etcd.client_cert_auth = services->env->conf->tls.client_cert_auth;
 	/* Do not limit the rate of pings, because peers send one every links.heartbeat_ms. */
 	server.http.client_ping_min_ns = 0;
-	server.http.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
-	server.http.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
-	server.http.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
-	server.http.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
+	server.http.keepalive_idle_ns = services->env->conf->keepalive.idle_s * RP_NS_PER_S;
+	server.http.keepalive_timeout_ns = services->env->conf->keepalive.timeout_s * RP_NS_PER_S;
+	server.http.ping_interval_ns = services->env->conf->keepalive.ping_interval_s * RP_NS_PER_S;
+	server.http.ping_timeout_ns = services->env->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
 	server.accept_gzip = true;
-	server.http.limits = control_limits_of(ctl->conf);
-	ctl->server = rp_grpc_server_new(ctl->loop, &server);
-	if (!ctl->server)
+	server.http.limits = control_limits_of(services->env->conf);
+	services->server = rp_grpc_server_new(services->env->loop, &server);
+	if (!services->server)
 		return -errno;
-	control_limits_allow_browsers(ctl->server, ctl->conf);
-	etcd.server = ctl->server;
-	ctl->services.peer_backend = control_peer_service_backend(ctl);
-	control_etcd_backend(ctl, &ctl->etcd_backend.ops);
-	ctl->api = rp_api_create(&etcd);
-	if (!ctl->api)
+	control_limits_allow_browsers(services->server, services->env->conf);
+	etcd.server = services->server;
+	services->api = rp_api_create(&etcd);
+	if (!services->api)
 		return -errno;
-	rp_auth_set_mailbox(rp_api_auth(ctl->api), &ctl->mailbox);
-	ctl->services.health = rp_health_new(ctl->server);
-	ctl->services.reflection = rp_reflection_new(ctl->server);
-	ctl->services.gateway = rp_gateway_new(ctl->server, rp_proto_services);
-	if (!ctl->services.health || !ctl->services.reflection || !ctl->services.gateway)
+	rp_auth_set_mailbox(rp_api_auth(services->api), &services->env->mailbox);
+	services->health = rp_health_new(services->server);
+	services->reflection = rp_reflection_new(services->server);
+	services->gateway = rp_gateway_new(services->server, rp_proto_services);
+	if (!services->health || !services->reflection || !services->gateway)
 		return -errno;
 	return 0;
 }
 
-uint64_t control_services_next_term(struct rp_control *ctl)
+void control_services_set_backend(
+	struct control_services *services, const struct rp_api_backend *backend)
 {
-	uint64_t term = ctl->conf->term + ++ctl->services.restarts;
+	services->backend = backend;
+}
+
+struct rp_grpc_server *control_server(const struct control_services *services)
+{
+	return services->server;
+}
+
+struct rp_api *control_api(const struct control_services *services)
+{
+	return services->api;
+}
+
+void control_services_set_serving(struct control_services *services, bool is_serving)
+{
+	rp_health_set(services->health, is_serving);
+}
+
+uint64_t control_services_next_term(struct control_services *services)
+{
+	uint64_t term = services->env->conf->term + ++services->restarts;
 
 	/* In Raft mode, responses carry the real term. */
-	if (ctl->raft.kv)
-		return ctl->raft.status->term;
-	rp_api_set_term(ctl->api, term);
+	if (services->raft->kv)
+		return services->raft->status->term;
+	rp_api_set_term(services->api, term);
 	return term;
 }
 
-static void services_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void services_reload(void *ctx, const struct rp_conf *next)
 {
-	if (!ctl->raft.kv)
-		rp_api_set_term(ctl->api, next->term + ctl->services.restarts);
-	rp_api_set_progress_interval(ctl->api, progress_interval_ns(next));
-	rp_api_set_token_ttl(ctl->api, next->auth.token_ttl_s * RP_NS_PER_S);
+	struct control_services *services = ctx;
+
+	if (!services->raft->kv)
+		rp_api_set_term(services->api, next->term + services->restarts);
+	rp_api_set_progress_interval(services->api, progress_interval_ns(next));
+	rp_api_set_token_ttl(services->api, next->auth.token_ttl_s * RP_NS_PER_S);
 }
 
 /* The listeners component has already destroyed the server, because open calls use the services. */
-static void services_fini(struct rp_control *ctl)
+static void services_fini(void *ctx)
 {
-	rp_gateway_destroy(ctl->services.gateway);
-	rp_health_destroy(ctl->services.health);
-	rp_reflection_destroy(ctl->services.reflection);
-	rp_api_destroy(ctl->api);
+	struct control_services *services = ctx;
+
+	rp_gateway_destroy(services->gateway);
+	rp_health_destroy(services->health);
+	rp_reflection_destroy(services->reflection);
+	rp_api_destroy(services->api);
+}
+
+struct control_services *control_services_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_stores *stores)
+{
+	return CONTROL_NEW(struct control_services, env, raft, stores);
 }
 
 const struct control_component control_services_component = {

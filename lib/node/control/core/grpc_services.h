@@ -7,24 +7,36 @@
  * thread.
  */
 
-#include <api/peer/peer.h>
-#include <node/control/core/component.h>
+#include <api/grpc/server.h>
+#include <api/services/services.h>
+#include <node/control/core/stores.h>
 
-/** The state of the component. The server and the etcd services are in struct rp_control. */
-struct control_services {
-	struct rp_gateway *gateway;
-	struct rp_health *health;
-	struct rp_reflection *reflection;
-	struct rp_peer_backend peer_backend;
-	/** calls of rp_control_restart(), each of which raises the reported term */
-	uint64_t restarts;
-};
+struct control_services;
+
+/** Creates the component, as component.h describes. */
+struct control_services *control_services_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_stores *stores);
 
 /**
  * Reports a Raft term that is one higher from now on, as etcd does after an election. Returns the
  * new term.
  */
-uint64_t control_services_next_term(struct rp_control *ctl);
+uint64_t control_services_next_term(struct control_services *services);
 
 /** Creates and destroys the services. */
 extern const struct control_component control_services_component;
+
+/**
+ * Sets the backend of the etcd services, which is borrowed. Call this function before the start.
+ */
+void control_services_set_backend(
+	struct control_services *services, const struct rp_api_backend *backend);
+
+/** Returns the gRPC server, which exists from the start of this component. */
+struct rp_grpc_server *control_server(const struct control_services *services);
+
+/** Returns the etcd services, which exist from the start of this component. */
+struct rp_api *control_api(const struct control_services *services);
+
+/** Sets the status that the gRPC health service reports. */
+void control_services_set_serving(struct control_services *services, bool is_serving);

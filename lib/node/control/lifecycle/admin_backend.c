@@ -4,96 +4,145 @@
  * Implements struct rp_admin_ops by calling the components.
  */
 
-#include <node/control/control_priv.h>
 #include <node/control/lifecycle/admin_backend.h>
-#include <node/control/monitor/health.h>
 #include <node/control/cluster/link_mismatch.h>
-#include <node/control/monitor/metrics.h>
-#include <node/control/lifecycle/reload.h>
+
+struct control_admin_backend {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct rp_snapshots *snapshots;
+	struct control_tls *tls;
+	struct control_members *members;
+	struct control_peers *peers;
+	struct control_raft *member;
+	struct control_durable *durable;
+	struct control_safety *safety;
+	struct control_catalog *catalog;
+	struct control_rmb *rmb;
+	struct control_health *health;
+	struct control_metrics *metrics;
+	struct control_drain *drain;
+	struct control_reload *reload;
+
+	struct rp_admin *admin;
+};
 
 static void kick(void *ctx)
 {
-	control_kick(ctx);
+	struct control_admin_backend *b = ctx;
+
+	control_kick(b->host);
 }
 
 static struct rp_repl_now now(void *ctx)
 {
-	return control_now(ctx);
+	struct control_admin_backend *b = ctx;
+
+	return control_now(b->env);
 }
 
-static const char *state_name(struct rp_control *ctl)
+static const char *state_name(struct control_admin_backend *b)
 {
-	if (control_is_stopping(ctl))
+	if (control_is_stopping(b->phase))
 		return "stopping";
-	if (control_is_draining(ctl))
-		return ctl->drain.state == CONTROL_DRAIN_DRAINED ? "drained" : "draining";
-	return control_is_ready(ctl) ? control_health_state(ctl) : "not ready";
+	if (control_is_draining(b->phase))
+		return control_phase_drain(b->phase) == CONTROL_DRAIN_DRAINED ? "drained"
+									      : "draining";
+	return control_is_ready(b->phase) ? control_health_state(b->health) : "not ready";
 }
 
 static struct rp_admin_node_state node_state(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_admin_backend *b = ctx;
 
 	return (struct rp_admin_node_state){
-		.name = state_name(ctl),
-		.draining = control_is_draining(ctl),
-		.stopping = control_is_stopping(ctl),
-		.started_ns = ctl->started_ns,
-		.peer_url = control_own_peer_url(ctl),
-		.raft = ctl->raft.status,
+		.name = state_name(b),
+		.draining = control_is_draining(b->phase),
+		.stopping = control_is_stopping(b->phase),
+		.started_ns = b->env->started_ns,
+		.peer_url = control_own_peer_url(b->members),
+		.raft = b->raft->status,
 	};
 }
 
 static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_condition *out)
 {
-	return control_health_next(ctx, cursor, out);
+	struct control_admin_backend *b = ctx;
+
+	return control_health_next(b->health, cursor, out);
 }
 
 static bool raft_server(void *ctx, uint32_t i, struct rp_raft_server *out)
 {
-	return control_raft_server(ctx, i, out);
+	struct control_admin_backend *b = ctx;
+
+	return control_raft_server(b->member, i, out);
 }
 
 static uint32_t shared_racks(void *ctx, struct rp_span *example)
 {
-	return control_durable_shared_racks(ctx, example);
+	struct control_admin_backend *b = ctx;
+
+	return control_durable_shared_racks(b->durable, example);
 }
 
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
 {
-	control_link_mismatch(ctx, node, text, text_size);
+	struct control_admin_backend *b = ctx;
+
+	control_link_mismatch(b->env, b->host, node, text, text_size);
+}
+
+static struct rp_grpc_channel *peer_channel(void *ctx, uint64_t node)
+{
+	struct control_admin_backend *b = ctx;
+
+	return control_peer_channel(b->peers, node);
 }
 
 static const struct rp_tls_config *tls_config(void *ctx, bool peers)
 {
-	struct rp_control *ctl = ctx;
+	struct control_admin_backend *b = ctx;
 
-	return peers ? ctl->tls.peer : ctl->tls.server;
+	return peers ? control_tls_current(b->tls)->peer : control_tls_current(b->tls)->server;
 }
 
 static void collect_metrics(void *ctx, struct rp_metrics *m)
 {
-	control_metrics_collect(ctx, m);
+	struct control_admin_backend *b = ctx;
+
+	control_metrics_collect(b->metrics, m);
 }
 
-static void reload(void *ctx, struct rp_admin_reload *result)
+static void reload_now(void *ctx, struct rp_admin_reload *result)
 {
-	control_reload(ctx, result);
+	struct control_admin_backend *b = ctx;
+
+	control_reload(b->reload, result);
 }
 
 static void drain_begin(void *ctx, unsigned flags, int exit_fd)
 {
-	control_drain_begin(ctx, flags, exit_fd);
+	struct control_admin_backend *b = ctx;
+
+	control_drain_begin(b->drain, flags, exit_fd);
 }
 
 static void drain_cancel(void *ctx)
 {
-	control_drain_cancel(ctx);
+	struct control_admin_backend *b = ctx;
+
+	control_drain_cancel(b->drain);
 }
 
 static struct rp_admin_drain_progress drain_report(void *ctx)
 {
-	return control_drain_report(ctx);
+	struct control_admin_backend *b = ctx;
+
+	return control_drain_report(b->drain);
 }
 
 static const struct rp_admin_ops admin_ops = {
@@ -104,44 +153,44 @@ static const struct rp_admin_ops admin_ops = {
 	.raft_server = raft_server,
 	.shared_racks = shared_racks,
 	.link_mismatch = link_mismatch,
-	.peer_channel = control_peer_channel,
+	.peer_channel = peer_channel,
 	.tls_config = tls_config,
 	.collect_metrics = collect_metrics,
-	.reload = reload,
+	.reload = reload_now,
 	.drain_begin = drain_begin,
 	.drain_cancel = drain_cancel,
 	.drain_report = drain_report,
 };
 
-static void on_snapshot(void *ctx)
+struct rp_admin *control_admin(const struct control_admin_backend *b)
 {
-	rp_snapshots_shard_done(ctx);
+	return b->admin;
 }
 
-static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
+static int register_more(void *ctx, struct rp_admin *admin)
 {
-	struct rp_control *ctl = ctx;
+	struct control_admin_backend *b = ctx;
 
-	control_kick(ctl);
-	return rp_broker_snapshot(ctl->broker, shard, buffer, on_snapshot, &ctl->snapshots);
+	return control_durable_admin_register(b->durable, admin);
 }
 
-static int admin_init(struct rp_control *ctl, struct control_error *error)
+static int admin_init(void *ctx, struct control_error *error)
 {
-	const struct rp_control_config *c = &ctl->config;
+	struct control_admin_backend *b = ctx;
+	const struct rp_control_config *c = &b->env->config;
 	const struct rp_admin_config config = {
-		.register_more = control_durable_admin_register,
+		.register_more = register_more,
 		.ops = &admin_ops,
-		.ctx = ctl,
-		.conf = ctl->conf,
-		.loop = ctl->loop,
-		.server = ctl->server,
-		.api = ctl->api,
-		.broker = ctl->broker,
-		.snapshots = &ctl->snapshots,
-		.catalog = &ctl->catalog.current,
-		.keys = ctl->raft.kv,
-		.keys_ready = &ctl->raft.serving,
+		.ctx = b,
+		.conf = b->env->conf,
+		.loop = b->env->loop,
+		.server = control_server(b->services),
+		.api = control_api(b->services),
+		.broker = control_broker(b->host),
+		.snapshots = b->snapshots,
+		.catalog = control_catalog_current(b->catalog),
+		.keys = b->raft->kv,
+		.keys_ready = &b->raft->serving,
 		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,
 		.self = c->self,
 		.transport_tcp = c->transport_tcp,
@@ -153,23 +202,37 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 		.pool = c->pool,
 		.tap_pool = c->tap_pool,
 	};
-	int rc = rp_snapshots_init(&ctl->snapshots, c->self.shards, request_snapshot, ctl);
 
-	if (rc == 0)
-		rc = rp_admin_create(&config, &ctl->admin);
-	return rc == 0 ? control_safety_admin_register(ctl->admin) : rc;
+	return rp_admin_create(&config, &b->admin) ?: control_safety_admin_register(b->safety, b->admin) ?: control_rmb_admin_register(b->rmb, b->admin);
 }
 
-static void admin_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void admin_reload(void *ctx, const struct rp_conf *next)
 {
-	rp_admin_set_conf(ctl->admin, next);
+	struct control_admin_backend *b = ctx;
+
+	rp_admin_set_conf(b->admin, next);
 }
 
-static void admin_fini(struct rp_control *ctl)
+static void admin_fini(void *ctx)
 {
-	rp_admin_destroy(ctl->admin);
-	ctl->admin = NULL;
-	rp_snapshots_fini(&ctl->snapshots);
+	struct control_admin_backend *b = ctx;
+
+	rp_admin_destroy(b->admin);
+	b->admin = NULL;
+}
+
+struct control_admin_backend *control_admin_backend_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services,
+	struct rp_snapshots *snapshots, struct control_tls *tls, struct control_members *members,
+	struct control_peers *peers, struct control_raft *member, struct control_durable *durable,
+	struct control_safety *safety, struct control_catalog *catalog, struct control_rmb *rmb,
+	struct control_health *health, struct control_metrics *metrics, struct control_drain *drain,
+	struct control_reload *reload)
+{
+	return CONTROL_NEW(struct control_admin_backend, env, host, raft, phase, services,
+		snapshots, tls, members, peers, member, durable, safety, catalog, rmb, health,
+		metrics, drain, reload);
 }
 
 const struct control_component control_admin_backend_component = {

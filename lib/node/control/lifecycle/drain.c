@@ -7,11 +7,7 @@
 #include <unistd.h>
 
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
-#include <node/control/clients/nats.h>
-#include <node/control/core/resource_limits.h>
-#include <node/control/clients/rmb.h>
-#include <node/control/clients/sinks.h>
+#include <node/control/lifecycle/drain.h>
 
 #define POLL_NS (100 * RP_NS_PER_MS)
 #define ASKING_POLL_NS (5 * RP_NS_PER_MS)
@@ -20,39 +16,65 @@
 /* The delay is longer while a client that waits for the exit has not seen "drained". */
 #define EXIT_DELAY_UNAWARE_NS (5 * RP_NS_PER_S)
 
-static void set_state(struct rp_control *ctl, enum control_drain_state state)
-{
-	struct control_drain *d = &ctl->drain;
+/** The most clients that can wait for the node to exit. One more replaces the oldest. */
+#define CONTROL_EXIT_WAITERS_MAX 16u
 
-	if (state == d->state)
+struct control_drain {
+	struct control_env *env;
+	struct control_broker_host *host;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct control_limits *limits;
+	struct rp_snapshots *snapshots;
+	const struct control_components *components;
+	struct control_safety *safety;
+	struct control_local_client *client;
+	struct control_nats *nats;
+	struct control_rmb *rmb;
+	struct control_sinks *sinks;
+
+	unsigned flags;			  /**< a set of enum rp_drain_flag */
+	char refusal[RP_STOP_TEXT_BYTES]; /**< why the last drain has not started, or "" */
+	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
+	struct rp_loop_timer timer;
+	/** sockets of `drain --exit`; a circular buffer */
+	int exit_waiters[CONTROL_EXIT_WAITERS_MAX];
+	uint32_t exit_waiter_count; /**< the number of sockets ever added */
+	bool exit_waiter_unaware; /**< no response has said "drained" since the last waiter came */
+};
+
+static void set_state(struct control_drain *d, enum control_drain_state state)
+{
+	if (state == control_phase_drain(d->phase))
 		return;
-	if (state == CONTROL_DRAIN_OFF && control_is_draining(ctl)) {
+	if (state == CONTROL_DRAIN_OFF && control_is_draining(d->phase)) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drain cancelled");
 	} else if (state == CONTROL_DRAIN_FLUSHING_SINKS) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining");
 	} else if (state == CONTROL_DRAIN_DRAINED) {
-		d->drained_ns = rp_loop_now_ns(ctl->loop);
+		d->drained_ns = rp_loop_now_ns(d->env->loop);
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drained: no queue, message or consumer is left");
 	}
-	d->state = state;
+	control_phase_set_drain(d->phase, state);
 }
 
-static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
+static struct rp_admin_drain_progress count_remaining(struct control_drain *d)
 {
 	struct rp_admin_drain_progress left = {0};
 	struct rp_api_stats etcd;
 
-	rp_api_stats_get(ctl->api, &etcd);
-	left.consumers = (uint32_t)(etcd.consumers + ctl->client.consumer_count);
-	left.consumers += control_nats_consumers(ctl) + control_rmb_busy(ctl);
-	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
-		left.queues += ctl->snapshots.shards[s].queue.local_queues;
-		left.messages += (uint32_t)ctl->snapshots.shards[s].queue.messages;
+	rp_api_stats_get(control_api(d->services), &etcd);
+	left.consumers = (uint32_t)(etcd.consumers + control_local_client_consumers(d->client));
+	left.consumers += control_nats_consumers(d->nats) + control_rmb_busy(d->rmb);
+	for (uint32_t s = 0; s < d->env->config.self.shards; s++) {
+		left.queues += d->snapshots->shards[s].queue.local_queues;
+		left.messages += (uint32_t)d->snapshots->shards[s].queue.messages;
 	}
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) && !info.self)
+		if (rp_repl_peer_get(rp_broker_repl(control_broker(d->host)), i, &info) &&
+			!info.self)
 			left.peers_online += info.state == RP_REPL_ONLINE;
 	}
 	return left;
@@ -60,23 +82,23 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 
 static void on_snapshot(void *arg)
 {
-	struct rp_control *ctl = arg;
-	struct control_drain *d = &ctl->drain;
-	struct rp_admin_drain_progress left = count_remaining(ctl);
+	struct control_drain *d = arg;
+	struct rp_admin_drain_progress left = count_remaining(d);
 	bool empty = left.queues == 0 && left.messages == 0 && left.consumers == 0;
-	bool may_stop = ctl->safety.verdict == CONTROL_VERDICT_SAFE || (d->flags & RP_DRAIN_FORCE);
+	bool may_stop = control_safety_report(d->safety)->verdict == CONTROL_VERDICT_SAFE ||
+			(d->flags & RP_DRAIN_FORCE);
 	uint64_t delay_ns = d->exit_waiter_unaware ? EXIT_DELAY_UNAWARE_NS : EXIT_DELAY_NS;
 
-	if (!control_is_draining(ctl) || control_is_stopping(ctl))
+	if (!control_is_draining(d->phase) || control_is_stopping(d->phase))
 		return;
-	if (d->state != CONTROL_DRAIN_FLUSHING_SINKS)
-		set_state(ctl,
-			empty && may_stop ? CONTROL_DRAIN_DRAINED : CONTROL_DRAIN_TRANSFERRING);
-	if (d->state == CONTROL_DRAIN_DRAINED && (d->flags & RP_DRAIN_EXIT) &&
-		rp_loop_now_ns(ctl->loop) - d->drained_ns >= delay_ns)
-		rp_control_request_stop(ctl);
+	if (control_phase_drain(d->phase) != CONTROL_DRAIN_FLUSHING_SINKS)
+		set_state(
+			d, empty && may_stop ? CONTROL_DRAIN_DRAINED : CONTROL_DRAIN_TRANSFERRING);
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_DRAINED && (d->flags & RP_DRAIN_EXIT) &&
+		rp_loop_now_ns(d->env->loop) - d->drained_ns >= delay_ns)
+		control_phase_request_stop(d->phase);
 	else
-		rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
+		rp_loop_timer_in(d->env->loop, &d->timer, POLL_NS);
 }
 
 static void exit_waiter_add(struct control_drain *d, int fd)
@@ -97,120 +119,141 @@ static void exit_waiters_close(struct control_drain *d)
 	d->exit_waiter_unaware = false;
 }
 
-void control_drain_cancel(struct rp_control *ctl)
+void control_drain_cancel(struct control_drain *d)
 {
-	struct control_drain *d = &ctl->drain;
-	bool was_draining = control_is_draining(ctl);
+	bool was_draining = control_is_draining(d->phase);
 
 	d->flags = 0;
 	d->refusal[0] = '\0';
 	exit_waiters_close(d);
-	if (d->state == CONTROL_DRAIN_OFF)
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_OFF)
 		return;
-	set_state(ctl, CONTROL_DRAIN_OFF);
+	set_state(d, CONTROL_DRAIN_OFF);
 	rp_loop_timer_cancel(&d->timer);
-	control_safety_intend(ctl, RP_STOP_NONE, false);
+	control_safety_intend(d->safety, RP_STOP_NONE, false);
 	if (!was_draining)
 		return;
-	control_components_drain(ctl, false);
-	control_limits_update_shards(ctl, ctl->conf);
-	control_kick(ctl);
+	control_components_drain(d->components, false);
+	control_limits_update_shards(d->limits, d->env->conf);
+	control_kick(d->host);
 }
 
 /* Starts or refuses the drain once the answer is known. */
-static void await_answer(struct rp_control *ctl)
+static void await_answer(struct control_drain *d)
 {
-	struct control_drain *d = &ctl->drain;
-	enum control_verdict verdict = ctl->safety.verdict;
+	enum control_verdict verdict = control_safety_report(d->safety)->verdict;
 
 	if (verdict == CONTROL_VERDICT_PENDING) {
-		rp_loop_timer_in(ctl->loop, &d->timer, ASKING_POLL_NS);
+		rp_loop_timer_in(d->env->loop, &d->timer, ASKING_POLL_NS);
 		return;
 	}
 	if (verdict == CONTROL_VERDICT_UNSAFE && !(d->flags & RP_DRAIN_FORCE)) {
 		if (d->flags & RP_DRAIN_WAIT)
-			rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
+			rp_loop_timer_in(d->env->loop, &d->timer, POLL_NS);
 		else
-			control_drain_cancel(ctl);
-		memcpy(d->refusal, ctl->safety.reasons.obstacle, sizeof(d->refusal));
+			control_drain_cancel(d);
+		memcpy(d->refusal, control_safety_report(d->safety)->reasons.obstacle,
+			sizeof(d->refusal));
 		return;
 	}
 	if (verdict == CONTROL_VERDICT_UNSAFE)
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "the drain is forced although %s",
-			ctl->safety.reasons.obstacle);
+			control_safety_report(d->safety)->reasons.obstacle);
 	d->refusal[0] = '\0';
-	set_state(ctl, CONTROL_DRAIN_FLUSHING_SINKS);
-	control_components_drain(ctl, true);
-	if (!control_nats_busy(ctl) && !control_sinks_busy(ctl))
-		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
-	control_limits_update_shards(ctl, ctl->conf);
-	rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
-	control_kick(ctl);
+	set_state(d, CONTROL_DRAIN_FLUSHING_SINKS);
+	control_components_drain(d->components, true);
+	if (!control_nats_busy(d->nats) && !control_sinks_busy(d->sinks))
+		set_state(d, CONTROL_DRAIN_TRANSFERRING);
+	control_limits_update_shards(d->limits, d->env->conf);
+	rp_loop_timer_in(d->env->loop, &d->timer, POLL_NS);
+	control_kick(d->host);
 }
 
 static void on_timer(void *ctx)
 {
-	struct rp_control *ctl = ctx;
+	struct control_drain *d = ctx;
 
-	if (ctl->drain.state == CONTROL_DRAIN_ASKING) {
-		await_answer(ctl);
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_ASKING) {
+		await_answer(d);
 		return;
 	}
-	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_nats_busy(ctl) &&
-		!control_sinks_busy(ctl)) {
-		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
-		control_limits_update_shards(ctl, ctl->conf);
-		control_kick(ctl);
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_FLUSHING_SINKS &&
+		!control_nats_busy(d->nats) && !control_sinks_busy(d->sinks)) {
+		set_state(d, CONTROL_DRAIN_TRANSFERRING);
+		control_limits_update_shards(d->limits, d->env->conf);
+		control_kick(d->host);
 	}
-	rp_snapshots_wait(&ctl->snapshots, on_snapshot, ctl);
+	rp_snapshots_wait(d->snapshots, on_snapshot, d);
 }
 
-void control_drain_begin(struct rp_control *ctl, unsigned flags, int exit_fd)
+void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd)
 {
-	struct control_drain *d = &ctl->drain;
-
-	if (d->state == CONTROL_DRAIN_OFF || (flags & ~d->flags & RP_DRAIN_FORCE))
-		control_safety_intend(ctl, RP_STOP_DRAIN, flags & RP_DRAIN_FORCE);
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_OFF ||
+		(flags & ~d->flags & RP_DRAIN_FORCE))
+		control_safety_intend(d->safety, RP_STOP_DRAIN, flags & RP_DRAIN_FORCE);
 	d->flags |= flags;
 	if (exit_fd >= 0)
 		exit_waiter_add(d, exit_fd);
-	if (d->state != CONTROL_DRAIN_OFF)
+	if (control_phase_drain(d->phase) != CONTROL_DRAIN_OFF)
 		return;
-	set_state(ctl, CONTROL_DRAIN_ASKING);
-	await_answer(ctl);
+	set_state(d, CONTROL_DRAIN_ASKING);
+	await_answer(d);
 }
 
-struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl)
+struct rp_admin_drain_progress control_drain_report(struct control_drain *d)
 {
-	struct control_drain *d = &ctl->drain;
-	struct rp_admin_drain_progress left = count_remaining(ctl);
+	struct rp_admin_drain_progress left = count_remaining(d);
 
-	left.is_asking =
-		d->state == CONTROL_DRAIN_ASKING && !((d->flags & RP_DRAIN_WAIT) && d->refusal[0]);
-	left.obstacle = control_is_draining(ctl) ? ctl->safety.reasons.obstacle : d->refusal;
-	left.warning = control_is_draining(ctl) ? ctl->safety.reasons.warning : "";
-	if (d->state == CONTROL_DRAIN_DRAINED && d->exit_waiter_unaware) {
+	left.is_asking = control_phase_drain(d->phase) == CONTROL_DRAIN_ASKING &&
+			 !((d->flags & RP_DRAIN_WAIT) && d->refusal[0]);
+	left.obstacle = control_is_draining(d->phase)
+				? control_safety_report(d->safety)->reasons.obstacle
+				: d->refusal;
+	left.warning = control_is_draining(d->phase)
+			       ? control_safety_report(d->safety)->reasons.warning
+			       : "";
+	if (control_phase_drain(d->phase) == CONTROL_DRAIN_DRAINED && d->exit_waiter_unaware) {
 		d->exit_waiter_unaware = false;
-		d->drained_ns = rp_loop_now_ns(ctl->loop);
+		d->drained_ns = rp_loop_now_ns(d->env->loop);
 	}
 	return left;
 }
 
-static int drain_init(struct rp_control *ctl, struct control_error *error)
+bool control_drain_is_forced(const struct control_drain *d)
 {
-	rp_loop_timer_setup(&ctl->drain.timer, on_timer, ctl);
+	return control_is_draining(d->phase) && (d->flags & RP_DRAIN_FORCE);
+}
+
+static int drain_init(void *ctx, struct control_error *error)
+{
+	struct control_drain *d = ctx;
+
+	rp_loop_timer_setup(&d->timer, on_timer, d);
 	return 0;
 }
 
-static void drain_fini(struct rp_control *ctl)
+static void drain_fini(void *ctx)
 {
-	rp_loop_timer_cancel(&ctl->drain.timer);
+	struct control_drain *d = ctx;
+
+	rp_loop_timer_cancel(&d->timer);
 	/*
 	 * If the process is about to exit, the kernel closes the sockets at the true moment of
 	 * exit.
 	 */
-	if (!ctl->config.process_exits)
-		exit_waiters_close(&ctl->drain);
+	if (!d->env->config.process_exits)
+		exit_waiters_close(d);
+}
+
+struct control_drain *control_drain_create(struct control_env *env,
+	struct control_broker_host *host, struct control_phase *phase,
+	struct control_services *services, struct control_limits *limits,
+	struct rp_snapshots *snapshots, const struct control_components *components,
+	struct control_safety *safety, struct control_local_client *client,
+	struct control_nats *nats, struct control_rmb *rmb, struct control_sinks *sinks)
+{
+	return CONTROL_NEW(struct control_drain, env, host, phase, services, limits, snapshots,
+		components, safety, client, nats, rmb, sinks);
 }
 
 const struct control_component control_drain_component = {

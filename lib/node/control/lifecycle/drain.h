@@ -10,44 +10,24 @@
  * then stops the node if the operator has asked for that. All functions run on the control thread.
  */
 
-#include <base/loop/loop.h>
 #include <durable/safety.h>
 #include <node/admin/admin.h>
-#include <node/control/core/component.h>
+#include <node/admin/snapshots.h>
+#include <node/control/clients/nats.h>
+#include <node/control/clients/rmb.h>
+#include <node/control/clients/sinks.h>
+#include <node/control/core/resource_limits.h>
+#include <node/control/raft/safety.h>
 
-/** The most clients that can wait for the node to exit. One more replaces the oldest. */
-#define CONTROL_EXIT_WAITERS_MAX 16u
+struct control_drain;
 
-/** The stages of a drain, in order. A cancellation returns from any stage to CONTROL_DRAIN_OFF. */
-enum control_drain_state {
-	CONTROL_DRAIN_OFF,
-	/** The node serves as usual until the answer. A refusal returns to CONTROL_DRAIN_OFF. */
-	CONTROL_DRAIN_ASKING,
-	/**
-	 * The sinks finish their writes. The queues stay, so that the sinks can send their acks.
-	 */
-	CONTROL_DRAIN_FLUSHING_SINKS,
-	/** The shards transfer their queues and evict their consumers. */
-	CONTROL_DRAIN_TRANSFERRING,
-	/**
-	 * Nothing is left, and a stop is safe. If either changes, the state returns to
-	 * CONTROL_DRAIN_TRANSFERRING.
-	 */
-	CONTROL_DRAIN_DRAINED,
-};
-
-/** The state of the component. */
-struct control_drain {
-	enum control_drain_state state;
-	unsigned flags;			  /**< a set of enum rp_drain_flag */
-	char refusal[RP_STOP_TEXT_BYTES]; /**< why the last drain has not started, or "" */
-	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
-	struct rp_loop_timer timer;
-	/** sockets of `drain --exit`; a circular buffer */
-	int exit_waiters[CONTROL_EXIT_WAITERS_MAX];
-	uint32_t exit_waiter_count; /**< the number of sockets ever added */
-	bool exit_waiter_unaware; /**< no response has said "drained" since the last waiter came */
-};
+/** Creates the component, as component.h describes. */
+struct control_drain *control_drain_create(struct control_env *env,
+	struct control_broker_host *host, struct control_phase *phase,
+	struct control_services *services, struct control_limits *limits,
+	struct rp_snapshots *snapshots, const struct control_components *components,
+	struct control_safety *safety, struct control_local_client *client,
+	struct control_nats *nats, struct control_rmb *rmb, struct control_sinks *sinks);
 
 /**
  * Asks for a drain, unless one is in progress.
@@ -57,15 +37,18 @@ struct control_drain {
  * the socket and keeps the socket open, so the client sees the connection close when the node has
  * gone.
  */
-void control_drain_begin(struct rp_control *ctl, unsigned flags, int exit_fd);
+void control_drain_begin(struct control_drain *d, unsigned flags, int exit_fd);
 
 /** Cancels a drain, if one is in progress, and closes the sockets of the waiting clients. */
-void control_drain_cancel(struct rp_control *ctl);
+void control_drain_cancel(struct control_drain *d);
 
 /**
  * Returns the remaining work from the latest snapshots, and notes that a client is being informed.
  */
-struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl);
+struct rp_admin_drain_progress control_drain_report(struct control_drain *d);
 
 /** Sets up the timer, and releases the waiting clients at shutdown. */
 extern const struct control_component control_drain_component;
+
+/** Returns true if the node drains, and the operator has forced the drain. */
+bool control_drain_is_forced(const struct control_drain *d);

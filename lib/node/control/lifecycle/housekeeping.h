@@ -6,23 +6,15 @@
  * and the ports' link state. All functions run on the control thread.
  */
 
-#include <stdint.h>
+#include <node/control/cluster/policy.h>
+#include <node/control/monitor/health.h>
 
-#include <base/loop/loop.h>
-#include <node/control/core/component.h>
+struct control_housekeeping;
 
-/** The recent sizes of something that lives on the heap. */
-struct control_heap_use {
-	uint64_t bytes;	     /**< the size a second ago */
-	uint64_t peak_bytes; /**< the largest size since the heap was last trimmed */
-};
-
-/** The state of the component. */
-struct control_housekeeping {
-	struct rp_loop_timer second_timer, port_timer;
-	struct control_heap_use store, queues;
-	unsigned settled_s; /**< how long the store and the queues have not shrunk */
-};
+/** Creates the component, as component.h describes. */
+struct control_housekeeping *control_housekeeping_create(struct control_env *env,
+	struct control_stores *stores, struct control_tls *tls, struct control_members *members,
+	struct control_policy *policy, struct control_health *health);
 
 /** Starts and cancels the timers. */
 extern const struct control_component control_housekeeping_component;

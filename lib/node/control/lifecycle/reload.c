@@ -8,33 +8,43 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
-#include <node/control/security/auth.h>
 #include <node/control/lifecycle/reload.h>
-#include <node/control/security/secrets.h>
-#include <node/control/clients/sinks.h>
 
-static void free_loaded_conf(struct rp_control *ctl)
+struct control_reload {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_components *components;
+	struct control_secrets *secrets;
+	struct control_tls *tls;
+	struct control_auth *auth;
+	struct control_sinks *sinks;
+
+	struct rp_conf *conf_loaded; /**< owns env->conf after the first reload */
+};
+
+static void free_loaded_conf(void *ctx)
 {
-	if (!ctl->conf_loaded)
+	struct control_reload *reload = ctx;
+
+	if (!reload->conf_loaded)
 		return;
-	rp_conf_free(ctl->conf_loaded);
-	free(ctl->conf_loaded);
-	ctl->conf_loaded = NULL;
+	rp_conf_free(reload->conf_loaded);
+	free(reload->conf_loaded);
+	reload->conf_loaded = NULL;
 }
 
 /* Puts a validated configuration into force, and takes ownership of it. */
-static void apply(struct rp_control *ctl, struct rp_conf *next)
+static void apply(struct control_reload *reload, struct rp_conf *next)
 {
-	control_components_reload(ctl, next);
-	ctl->conf = next;
-	free_loaded_conf(ctl);
-	ctl->conf_loaded = next;
-	if (ctl->config.reconfigured)
-		ctl->config.reconfigured(next);
-	if (ctl->config.events.reconfigured)
-		ctl->config.events.reconfigured(ctl->config.events.ctx);
-	control_kick(ctl);
+	control_components_reload(reload->components, next);
+	reload->env->conf = next;
+	free_loaded_conf(reload);
+	reload->conf_loaded = next;
+	if (reload->env->config.reconfigured)
+		reload->env->config.reconfigured(next);
+	if (reload->env->config.events.reconfigured)
+		reload->env->config.events.reconfigured(reload->env->config.events.ctx);
+	control_kick(reload->host);
 }
 
 /*
@@ -42,28 +52,29 @@ static void apply(struct rp_control *ctl, struct rp_conf *next)
  * `next`, `tls` and `password` loaded and with the new secrets in force. On failure, returns -errno
  * with an error in the report.
  */
-static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control_tls *tls,
-	struct rp_ring_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
-	struct rp_admin_reload *r)
+static int read_all(struct control_reload *reload, struct rp_conf *next,
+	struct control_tls_set *tls, struct rp_ring_secrets *secrets,
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], struct rp_admin_reload *r)
 {
 	char error[256] = "";
 	int rc;
 
-	if (!ctl->config.source.argv) {
+	if (!reload->env->config.source.argv) {
 		rp_conf_report_error(&r->report, "",
 			"cannot reload, because this node was not started from a file or flags");
 		return -EINVAL;
 	}
-	rc = rp_conf_reload(ctl->conf, &ctl->config.source, next, &r->report, &r->changes);
+	rc = rp_conf_reload(
+		reload->env->conf, &reload->env->config.source, next, &r->report, &r->changes);
 	if (rc == -ENOMEM)
 		rp_conf_report_error(&r->report, "", "out of memory");
-	if (rc == 0 && (rc = control_sinks_check(ctl, next, error, sizeof(error))) != 0)
+	if (rc == 0 && (rc = control_sinks_check(reload->sinks, next, error, sizeof(error))) != 0)
 		rp_conf_report_error(&r->report, "", error);
 	if (rc == 0)
 		rc = control_auth_load(next, password, &r->report);
 	if (rc != 0)
 		return rc;
-	rc = control_tls_load(next, ctl->config.self.shards, tls, error, sizeof(error));
+	rc = control_tls_load(next, reload->env->config.self.shards, tls, error, sizeof(error));
 	if (rc != 0)
 		rp_conf_report_error(&r->report, "tls", error[0] ? error : strerror(-rc));
 	if (control_secrets_load(next, secrets, &r->report) != 0 && rc == 0) {
@@ -73,7 +84,7 @@ static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control
 	if (rc != 0)
 		return rc;
 	/* This step must be the last one that can fail, because the secrets take effect at once. */
-	rc = control_secrets_use(ctl, next, secrets, &r->changes);
+	rc = control_secrets_use(reload->secrets, next, secrets, &r->changes);
 	if (rc != 0) {
 		rp_conf_report_error(&r->report, "links.secret_file",
 			"no buffer is free to send the new secret to the shards; reload again");
@@ -116,39 +127,47 @@ static void log_outcome(const struct rp_admin_reload *r)
 			r->report.errors);
 }
 
-void control_reload(struct rp_control *ctl, struct rp_admin_reload *r)
+void control_reload(struct control_reload *reload, struct rp_admin_reload *r)
 {
 	struct rp_conf *next = calloc(1, sizeof(*next));
 	struct rp_ring_secrets secrets = {0};
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1];
-	struct control_tls tls = {0};
+	struct control_tls_set tls = {0};
 
 	RP_ASSERT(next != NULL);
-	if (ctl->config.events.reloading)
-		ctl->config.events.reloading(ctl->config.events.ctx);
+	if (reload->env->config.events.reloading)
+		reload->env->config.events.reloading(reload->env->config.events.ctx);
 	*r = (struct rp_admin_reload){0};
-	r->done = read_all(ctl, next, &tls, &secrets, password, r) == 0;
+	r->done = read_all(reload, next, &tls, &secrets, password, r) == 0;
 	if (r->done)
-		control_auth_use(ctl, next, password, &r->changes);
+		control_auth_use(reload->auth, next, password, &r->changes);
 	explicit_bzero(password, sizeof(password));
 	explicit_bzero(&secrets, sizeof(secrets));
 	log_messages(&r->report);
 	if (r->done) {
-		control_tls_use(ctl, &tls);
-		apply(ctl, next);
+		control_tls_use(reload->tls, &tls);
+		apply(reload, next);
 	} else {
 		rp_conf_free(next);
 		free(next);
 	}
 	log_outcome(r);
-	if (ctl->config.events.reloaded)
-		ctl->config.events.reloaded(ctl->config.events.ctx, r->done);
+	if (reload->env->config.events.reloaded)
+		reload->env->config.events.reloaded(reload->env->config.events.ctx, r->done);
 }
 
 void control_reload_free(struct rp_admin_reload *r)
 {
 	rp_conf_report_free(&r->report);
 	rp_conf_changes_free(&r->changes);
+}
+
+struct control_reload *control_reload_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_components *components,
+	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
+	struct control_sinks *sinks)
+{
+	return CONTROL_NEW(struct control_reload, env, host, components, secrets, tls, auth, sinks);
 }
 
 const struct control_component control_reload_component = {

@@ -10,14 +10,22 @@
  */
 
 #include <node/admin/admin.h>
-#include <node/control/core/component.h>
+#include <node/control/clients/sinks.h>
+
+struct control_reload;
+
+/** Creates the component, as component.h describes. */
+struct control_reload *control_reload_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_components *components,
+	struct control_secrets *secrets, struct control_tls *tls, struct control_auth *auth,
+	struct control_sinks *sinks);
 
 /**
  * Reloads the configuration and logs the outcome.
  *
  * @param result Receives the outcome. Free the result with control_reload_free().
  */
-void control_reload(struct rp_control *ctl, struct rp_admin_reload *result);
+void control_reload(struct control_reload *reload, struct rp_admin_reload *result);
 
 /**
  * Frees the report and the list of changes in the result of a reload. The caller keeps the struct

@@ -5,11 +5,7 @@
  */
 
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
-#include <node/control/clients/nats.h>
-#include <node/control/monitor/health.h>
-#include <node/control/clients/shared_memory.h>
-#include <node/control/clients/sinks.h>
+#include <node/control/lifecycle/stop.h>
 
 /* The longest wait for the links to close. */
 #define LINK_CLOSE_NS (500 * RP_NS_PER_MS)
@@ -19,47 +15,69 @@
 #define SHARD_PHASE_TRANSFER 1
 #define SHARD_PHASE_CLOSE 2
 
-static void next_phase(struct rp_control *ctl)
-{
-	struct control_stop *stop = &ctl->stop;
+struct control_stop {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct control_raft *member;
+	struct control_safety *safety;
+	struct control_nats *nats;
+	struct control_shm *shm;
+	struct control_sinks *sinks;
+	struct control_health *health;
+	struct control_drain *drain;
 
+	uint64_t wait_deadline_ns; /**< loop time at which CONTROL_STOP_WAITING times out */
+	bool has_logged_wait;
+	uint32_t shards_done; /**< shards that have finished the current phase */
+	struct rp_loop_timer timer;
+};
+
+static void next_phase(struct control_stop *stop)
+{
 	stop->shards_done = 0;
-	if (stop->state == CONTROL_STOP_WAITING) {
-		stop->state = CONTROL_STOP_TRANSFERRING;
-		if (ctl->safety.verdict == CONTROL_VERDICT_UNSAFE)
+	if (control_phase_stop(stop->phase) == CONTROL_STOP_WAITING) {
+		control_phase_set_stop(stop->phase, CONTROL_STOP_TRANSFERRING);
+		if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_UNSAFE)
 			RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "stopping although %s",
-				ctl->safety.reasons.obstacle);
+				control_safety_report(stop->safety)->reasons.obstacle);
 		else
 			RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "stopping");
-		if (ctl->config.events.stopping)
-			ctl->config.events.stopping(ctl->config.events.ctx);
-		rp_grpc_server_close_listeners(ctl->server);
-		control_shm_stop(ctl);
-		rp_api_stop(ctl->api);
-		rp_broker_stop(ctl->broker, SHARD_PHASE_TRANSFER);
-		rp_loop_timer_in(ctl->loop, &stop->timer, ctl->conf->stop.grace_ms * RP_NS_PER_MS);
-	} else if (stop->state == CONTROL_STOP_TRANSFERRING) {
-		stop->state = CONTROL_STOP_CLOSING;
-		rp_grpc_server_drain(ctl->server, 0, "etcdserver: server stopped", NULL, NULL);
-		rp_broker_stop(ctl->broker, SHARD_PHASE_CLOSE);
-		rp_loop_timer_in(ctl->loop, &stop->timer, LINK_CLOSE_NS);
+		if (stop->env->config.events.stopping)
+			stop->env->config.events.stopping(stop->env->config.events.ctx);
+		rp_grpc_server_close_listeners(control_server(stop->services));
+		control_shm_stop(stop->shm);
+		rp_api_stop(control_api(stop->services));
+		rp_broker_stop(control_broker(stop->host), SHARD_PHASE_TRANSFER);
+		rp_loop_timer_in(stop->env->loop, &stop->timer,
+			stop->env->conf->stop.grace_ms * RP_NS_PER_MS);
+	} else if (control_phase_stop(stop->phase) == CONTROL_STOP_TRANSFERRING) {
+		control_phase_set_stop(stop->phase, CONTROL_STOP_CLOSING);
+		rp_grpc_server_drain(control_server(stop->services), 0,
+			"etcdserver: server stopped", NULL, NULL);
+		rp_broker_stop(control_broker(stop->host), SHARD_PHASE_CLOSE);
+		rp_loop_timer_in(stop->env->loop, &stop->timer, LINK_CLOSE_NS);
 	} else {
-		stop->state = CONTROL_STOP_DONE;
+		control_phase_set_stop(stop->phase, CONTROL_STOP_DONE);
 	}
-	control_kick(ctl);
+	control_kick(stop->host);
 }
 
 /* Without a majority, the node can neither record its intent nor see a copy set change. */
-static bool awaits_safety(struct rp_control *ctl)
+static bool awaits_safety(struct control_stop *stop)
 {
-	if (ctl->safety.verdict == CONTROL_VERDICT_SAFE || !ctl->safety.has_majority ||
-		(control_is_draining(ctl) && (ctl->drain.flags & RP_DRAIN_FORCE)))
+	if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_SAFE ||
+		!control_safety_report(stop->safety)->has_majority ||
+		control_drain_is_forced(stop->drain))
 		return false;
-	if (ctl->safety.verdict == CONTROL_VERDICT_UNSAFE && !ctl->stop.has_logged_wait) {
-		ctl->stop.has_logged_wait = true;
+	if (control_safety_report(stop->safety)->verdict == CONTROL_VERDICT_UNSAFE &&
+		!stop->has_logged_wait) {
+		stop->has_logged_wait = true;
 		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
 			"waiting for a safe stop, until stop.grace_ms has passed or a second signal arrives: %s",
-			ctl->safety.reasons.obstacle);
+			control_safety_report(stop->safety)->reasons.obstacle);
 	}
 	return true;
 }
@@ -70,68 +88,72 @@ static bool awaits_safety(struct rp_control *ctl)
  */
 static void on_timer(void *ctx)
 {
-	struct rp_control *ctl = ctx;
-	bool is_waiting = ctl->stop.state == CONTROL_STOP_WAITING;
-	bool has_clients = is_waiting && control_nats_busy(ctl);
+	struct control_stop *stop = ctx;
+	bool is_waiting = control_phase_stop(stop->phase) == CONTROL_STOP_WAITING;
+	bool has_clients = is_waiting && control_nats_busy(stop->nats);
 
 	if (is_waiting &&
-		(awaits_safety(ctl) || has_clients || control_sinks_busy(ctl) ||
-			(ctl->raft.handing_over && ctl->safety.has_majority)) &&
-		rp_loop_now_ns(ctl->loop) < ctl->stop.wait_deadline_ns)
-		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, WAIT_POLL_NS);
+		(awaits_safety(stop) || has_clients || control_sinks_busy(stop->sinks) ||
+			(stop->raft->handing_over &&
+				control_safety_report(stop->safety)->has_majority)) &&
+		rp_loop_now_ns(stop->env->loop) < stop->wait_deadline_ns)
+		rp_loop_timer_in(stop->env->loop, &stop->timer, WAIT_POLL_NS);
 	else
-		next_phase(ctl);
+		next_phase(stop);
 }
 
-void control_stop_begin(struct rp_control *ctl)
+void control_stop_begin(struct control_stop *stop)
 {
-	struct control_stop *stop = &ctl->stop;
-
-	if (stop->state == CONTROL_STOP_NONE) {
-		stop->state = CONTROL_STOP_WAITING;
-		control_safety_intend(ctl, RP_STOP_EXIT, true);
-		control_health_publish(ctl);
-		control_sinks_pause(ctl, true);
-		ctl->raft.handing_over =
-			ctl->raft.kv && ctl->raft.status->leader == ctl->config.self.node;
-		if (ctl->raft.handing_over)
-			rp_loop_task_post(ctl->loop, &ctl->raft.task);
-		stop->wait_deadline_ns =
-			rp_loop_now_ns(ctl->loop) + ctl->conf->stop.grace_ms * RP_NS_PER_MS;
-		on_timer(ctl);
-	} else if (stop->state == CONTROL_STOP_WAITING) {
-		next_phase(ctl);
+	if (control_phase_stop(stop->phase) == CONTROL_STOP_NONE) {
+		control_phase_set_stop(stop->phase, CONTROL_STOP_WAITING);
+		control_safety_intend(stop->safety, RP_STOP_EXIT, true);
+		control_health_publish(stop->health);
+		control_sinks_pause(stop->sinks, true);
+		control_raft_hand_over(stop->member);
+		stop->wait_deadline_ns = rp_loop_now_ns(stop->env->loop) +
+					 stop->env->conf->stop.grace_ms * RP_NS_PER_MS;
+		on_timer(stop);
+	} else if (control_phase_stop(stop->phase) == CONTROL_STOP_WAITING) {
+		next_phase(stop);
 	} else {
-		stop->state = CONTROL_STOP_DONE;
+		control_phase_set_stop(stop->phase, CONTROL_STOP_DONE);
 	}
 }
 
-void control_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase)
+void control_stop_on_shard_done(struct control_stop *stop, unsigned shard, uint32_t phase)
 {
-	struct rp_control *ctl = ctx;
 	enum control_stop_state finished =
 		phase == SHARD_PHASE_TRANSFER ? CONTROL_STOP_TRANSFERRING : CONTROL_STOP_CLOSING;
 
 	/* A slow shard may report a phase that has already timed out. */
-	if (finished == ctl->stop.state && ++ctl->stop.shards_done == ctl->config.self.shards)
-		next_phase(ctl);
+	if (finished == control_phase_stop(stop->phase) &&
+		++stop->shards_done == stop->env->config.self.shards)
+		next_phase(stop);
 }
 
-void rp_control_request_stop(struct rp_control *ctl)
+static int stop_init(void *ctx, struct control_error *error)
 {
-	atomic_store(&ctl->stop.requested, true);
-	rp_loop_wake(ctl->loop);
-}
+	struct control_stop *stop = ctx;
 
-static int stop_init(struct rp_control *ctl, struct control_error *error)
-{
-	rp_loop_timer_setup(&ctl->stop.timer, on_timer, ctl);
+	rp_loop_timer_setup(&stop->timer, on_timer, stop);
 	return 0;
 }
 
-static void stop_fini(struct rp_control *ctl)
+static void stop_fini(void *ctx)
 {
-	rp_loop_timer_cancel(&ctl->stop.timer);
+	struct control_stop *stop = ctx;
+
+	rp_loop_timer_cancel(&stop->timer);
+}
+
+struct control_stop *control_stop_create(struct control_env *env, struct control_broker_host *host,
+	const struct control_raft_view *raft, struct control_phase *phase,
+	struct control_services *services, struct control_raft *member,
+	struct control_safety *safety, struct control_nats *nats, struct control_shm *shm,
+	struct control_sinks *sinks, struct control_health *health, struct control_drain *drain)
+{
+	return CONTROL_NEW(struct control_stop, env, host, raft, phase, services, member, safety,
+		nats, shm, sinks, health, drain);
 }
 
 const struct control_component control_stop_component = {

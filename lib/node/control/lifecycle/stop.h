@@ -6,49 +6,24 @@
  * phase ends when its work is done or its timeout expires. All functions run on the control thread.
  */
 
-#include <stdatomic.h>
-#include <stdint.h>
+#include <node/control/clients/shared_memory.h>
+#include <node/control/lifecycle/drain.h>
+#include <node/control/monitor/health.h>
 
-#include <base/loop/loop.h>
-#include <node/control/core/component.h>
+struct control_stop;
 
-/** The phases of a stop, in order. */
-enum control_stop_state {
-	CONTROL_STOP_NONE,
-	/**
-	 * The node still serves until the stop is safe and the sinks have finished their writes,
-	 * for up to stop.grace_ms.
-	 */
-	CONTROL_STOP_WAITING,
-	/**
-	 * The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
-	 */
-	CONTROL_STOP_TRANSFERRING,
-	/** The client connections and the links close. */
-	CONTROL_STOP_CLOSING,
-	/** The event loop ends. */
-	CONTROL_STOP_DONE,
-};
-
-/** The state of the component. */
-struct control_stop {
-	enum control_stop_state state;
-	uint64_t wait_deadline_ns; /**< loop time at which CONTROL_STOP_WAITING times out */
-	bool has_logged_wait;
-	uint32_t shards_done; /**< shards that have finished the current phase */
-	struct rp_loop_timer timer;
-	/** set by any thread; the event loop clears the flag and begins the stop */
-	_Atomic bool requested;
-};
+/** Creates the component, as component.h describes. */
+struct control_stop *control_stop_create(struct control_env *env, struct control_broker_host *host,
+	const struct control_raft_view *raft, struct control_phase *phase,
+	struct control_services *services, struct control_raft *member,
+	struct control_safety *safety, struct control_nats *nats, struct control_shm *shm,
+	struct control_sinks *sinks, struct control_health *health, struct control_drain *drain);
 
 /** Starts the stop. A repeated call ends CONTROL_STOP_WAITING, or else ends the loop at once. */
-void control_stop_begin(struct rp_control *ctl);
+void control_stop_begin(struct control_stop *stop);
 
-/**
- * Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct
- * rp_control.
- */
-void control_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase);
+/** Records that a shard has finished a phase; a callback of the broker. */
+void control_stop_on_shard_done(struct control_stop *stop, unsigned shard, uint32_t phase);
 
 /** Sets up and cancels the timer. */
 extern const struct control_component control_stop_component;

@@ -16,8 +16,8 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
+#include <node/admin/admin.h>
 #include <node/control/monitor/health.h>
-#include <node/control/control_priv.h>
 #include <node/control/cluster/link_mismatch.h>
 #include <api/gateway/health.h>
 
@@ -60,8 +60,16 @@ struct address_check {
 	uint32_t address_count;
 };
 
-/* The state of the component. */
 struct control_health {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_phase *phase;
+	struct control_services *services;
+	struct control_peers *peers;
+	struct control_durable *durable;
+	struct control_safety *safety;
+
 	struct rp_list faults;
 	uint32_t active[CONTROL_CONDITION_COUNT];
 	struct rp_api_condition active_kinds[CONTROL_CONDITION_COUNT];
@@ -85,10 +93,9 @@ struct control_health {
 /* ---- detection ---- */
 
 /* Records that a fault exists now. */
-__attribute__((format(printf, 4, 5))) static void report(struct rp_control *ctl,
+__attribute__((format(printf, 4, 5))) static void report(struct control_health *h,
 	enum control_condition_kind kind, uint32_t object, const char *format, ...)
 {
-	struct control_health *h = ctl->health;
 	struct fault *f = NULL;
 	struct rp_list *n;
 	va_list args;
@@ -105,7 +112,7 @@ __attribute__((format(printf, 4, 5))) static void report(struct rp_control *ctl,
 			return;
 		f->kind = kind;
 		f->object = object;
-		f->since_ns = rp_loop_now_ns(ctl->loop);
+		f->since_ns = rp_loop_now_ns(h->env->loop);
 		rp_list_push_back(&h->faults, &f->link);
 	}
 	f->seen = true;
@@ -118,38 +125,38 @@ __attribute__((format(printf, 4, 5))) static void report(struct rp_control *ctl,
 			*c = '?';
 }
 
-static void check_ports(struct rp_control *ctl)
+static void check_ports(struct control_health *h)
 {
-	for (uint32_t i = 0; i < ctl->config.port_count; i++) {
+	for (uint32_t i = 0; i < h->env->config.port_count; i++) {
 		struct rp_port_info info;
 
-		rp_port_info(ctl->config.ports[i], &info);
+		rp_port_info(h->env->config.ports[i], &info);
 		if (!info.link_up)
-			report(ctl, CONTROL_CONDITION_port_down, i,
+			report(h, CONTROL_CONDITION_port_down, i,
 				"the link of port %u (%.100s) is down; check the cable, the switch "
 				"and the other end",
-				i, ctl->conf->ports[i].device);
+				i, h->env->conf->ports[i].device);
 		else if (info.members_up < info.members)
-			report(ctl, CONTROL_CONDITION_port_down, i,
+			report(h, CONTROL_CONDITION_port_down, i,
 				"only %u of the %u members of port %u (%.100s) are up; check their "
 				"cables and the switch",
-				info.members_up, info.members, i, ctl->conf->ports[i].device);
+				info.members_up, info.members, i, h->env->conf->ports[i].device);
 	}
 }
 
 static void report_address(
-	struct rp_control *ctl, uint32_t index, const struct rp_engine_address_view *v)
+	struct control_health *h, uint32_t index, const struct rp_engine_address_view *v)
 {
 	const uint8_t *mac = v->info.conflict_mac;
 	bool four = rp_ip_is4(&v->info.ip);
 	char ip[INET6_ADDRSTRLEN];
 
 	inet_ntop(four ? AF_INET : AF_INET6, v->info.ip.b + (four ? 12 : 0), ip, sizeof(ip));
-	report(ctl, CONTROL_CONDITION_duplicate_address, index,
+	report(h, CONTROL_CONDITION_duplicate_address, index,
 		"the host with MAC address %02x:%02x:%02x:%02x:%02x:%02x also uses the address %s of "
 		"port %u (%.100s), so %s; give that host or this port another address%s",
 		mac[0], mac[1], mac[2], mac[3], mac[4], mac[5], ip, v->port,
-		ctl->conf->ports[v->port].device,
+		h->env->conf->ports[v->port].device,
 		v->info.disabled ? "the port has disabled the address"
 				 : "traffic for this node may go to that host",
 		v->info.disabled ? ", and restart the node" : "");
@@ -164,43 +171,44 @@ static void on_address_snapshot(void *ctx)
 	memcpy(c->addresses, c->filling, c->address_count * sizeof(c->addresses[0]));
 }
 
-static void check_addresses(struct rp_control *ctl)
+static void check_addresses(struct control_health *h)
 {
-	struct address_check *c = ctl->health->address_checks;
+	struct address_check *c = h->address_checks;
 
-	for (uint64_t left = ctl->config.port_shards; left; left &= left - 1, c++) {
+	for (uint64_t left = h->env->config.port_shards; left; left &= left - 1, c++) {
 		for (uint32_t i = 0; i < c->address_count; i++)
 			if (c->addresses[i].info.conflict)
-				report_address(ctl, i, &c->addresses[i]);
+				report_address(h, i, &c->addresses[i]);
 		if (c->snapshot_open)
 			continue;
 		c->snapshot.addresses = c->filling;
-		c->snapshot_open = rp_broker_snapshot(ctl->broker, (unsigned)__builtin_ctzll(left),
-					   &c->snapshot, on_address_snapshot, c) == 0;
-		control_kick(ctl);
+		c->snapshot_open =
+			rp_broker_snapshot(control_broker(h->host), (unsigned)__builtin_ctzll(left),
+				&c->snapshot, on_address_snapshot, c) == 0;
+		control_kick(h->host);
 	}
 }
 
 /* Reports a link that fails repeatedly, or whose path drops large packets. */
-static void check_link_quality(
-	struct rp_control *ctl, const struct control_peer *p, const struct rp_link_info *bundle)
+static void check_link_quality(struct control_health *h, const struct control_peer_info *p,
+	const struct rp_link_info *bundle)
 {
 	/* Two nodes with one id replace each other's links, which is no fault of the network. */
-	if (bundle->flaps > 0 && bundle->flap_ns > ctl->health->duplicate_ns)
-		report(ctl, CONTROL_CONDITION_link_flapping, p->id,
+	if (bundle->flaps > 0 && bundle->flap_ns > h->duplicate_ns)
+		report(h, CONTROL_CONDITION_link_flapping, p->id,
 			"the link to node %s is flapping: it has failed %u times in a row (%s)%s; "
 			"check the cables, the switches and their MTU, and that neither node is short "
 			"of CPU time",
 			RP_NODE_TEXT(p->node), bundle->flaps, rp_link_down_text(bundle->last_down),
 			bundle->held_until_ns != 0 ? ", and is held down" : "");
 	if (bundle->black_hole_mtu != 0)
-		report(ctl, CONTROL_CONDITION_mtu_black_hole, p->id,
+		report(h, CONTROL_CONDITION_mtu_black_hole, p->id,
 			"the path to node %s silently drops full-sized packets, so the link sends "
 			"packets of %u bytes; raise the MTU of the switches on the path, or lower "
 			"links.mtu on both nodes",
 			RP_NODE_TEXT(p->node), bundle->black_hole_mtu);
 	else if (bundle->last_refusal == RP_LINK_REFUSAL_PROBE)
-		report(ctl, CONTROL_CONDITION_mtu_black_hole, p->id,
+		report(h, CONTROL_CONDITION_mtu_black_hole, p->id,
 			"the path to node %s silently drops full-sized packets, so the link stays "
 			"down; raise the MTU of the switches on the path, or lower the MTU of both "
 			"nodes (links.mtu, or the interface's MTU for kernel sockets)",
@@ -208,8 +216,8 @@ static void check_link_quality(
 }
 
 /* Reports the worst of several paths to a peer. check_link() reports a peer that has none left. */
-static void check_paths(
-	struct rp_control *ctl, const struct control_peer *p, const struct rp_link_info *bundle)
+static void check_paths(struct control_health *h, const struct control_peer_info *p,
+	const struct rp_link_info *bundle)
 {
 	const struct rp_link_path_info *worst = bundle->paths;
 	char address[64] = "an unknown address", loss[32] = "";
@@ -226,16 +234,24 @@ static void check_paths(
 		rp_endpoint_format(&worst->peer, address, sizeof(address));
 	if (worst->state == RP_LINK_PATH_LOSSY)
 		snprintf(loss, sizeof(loss), " (%u %% of the packets)", worst->loss_percent);
-	report(ctl, CONTROL_CONDITION_path_degraded, p->id,
+	report(h, CONTROL_CONDITION_path_degraded, p->id,
 		"the path from ports[%u] to node %s at %s is %s%s, and %u of %u paths are up; check "
 		"the cables and switches of that path, and see `ringpostctl links`",
 		worst->port, RP_NODE_TEXT(p->node), address, rp_link_path_state_text(worst->state),
 		loss, up, bundle->path_count);
 }
 
-static void check_link(struct rp_control *ctl, struct control_peer *p)
+/* Returns true if a node's record offers no links, so that all of its frames use gRPC. */
+static bool offers_no_links(struct control_health *h, uint64_t node)
 {
-	const struct control_health *h = ctl->health;
+	struct rp_node_record r;
+
+	return rp_broker_node_get(control_broker(h->host), node, &r) && r.tcp_count == 0 &&
+	       r.ktcp.family == 0;
+}
+
+static void check_link(struct control_health *h, const struct control_peer_info *p)
+{
 	char obstacle[128], refusal[160] = "", address[64] = "an unknown address";
 	struct rp_link_info bundle = {0};
 	struct rp_node_record r;
@@ -243,158 +259,162 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 	for (uint32_t i = 0; i < h->bundle_count; i++)
 		if (h->bundles[i].node == p->node)
 			bundle = h->bundles[i];
-	check_link_quality(ctl, p, &bundle);
-	check_paths(ctl, p, &bundle);
+	check_link_quality(h, p, &bundle);
+	check_paths(h, p, &bundle);
 	/* A peer that offers no links is meant to use gRPC. */
-	if (bundle.up || control_peer_offers_no_links(p))
+	if (bundle.up || offers_no_links(h, p->node))
 		return;
 	if (bundle.last_refusal != RP_LINK_REFUSAL_NONE)
 		snprintf(refusal, sizeof(refusal), " (link refused: %s)",
 			rp_link_refusal_text(bundle.last_refusal));
 	if (bundle.path_count > 0)
 		rp_endpoint_format(&bundle.paths[0].peer, address, sizeof(address));
-	else if (rp_broker_node_get(ctl->broker, p->node, &r))
-		rp_endpoint_format(r.tcp_count > 0 && (ctl->config.transport_tcp || !r.ktcp.family)
-					   ? &r.tcp[0].endpoint
-					   : &r.ktcp,
+	else if (rp_broker_node_get(control_broker(h->host), p->node, &r))
+		rp_endpoint_format(
+			r.tcp_count > 0 && (h->env->config.transport_tcp || !r.ktcp.family)
+				? &r.tcp[0].endpoint
+				: &r.ktcp,
 			address, sizeof(address));
-	control_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
+	control_link_mismatch(h->env, h->host, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
-		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
+		report(h, CONTROL_CONDITION_peer_without_link, p->id,
 			"no link to node %s: %s; give both nodes the same links.per_peer "
 			"and shards, or the same ports[].rings",
 			RP_NODE_TEXT(p->node), obstacle);
 	else
-		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
+		report(h, CONTROL_CONDITION_peer_without_link, p->id,
 			"no link to node %s at %s, although it is online%s; %s; check the "
 			"network path to that address and links.listen, and see `ringpostctl links`",
 			RP_NODE_TEXT(p->node), address, refusal,
-			ctl->conf->deliver.grpc_fallback ? "messages use the slower gRPC fallback"
-							 : "messages cannot reach it");
+			h->env->conf->deliver.grpc_fallback
+				? "messages use the slower gRPC fallback"
+				: "messages cannot reach it");
 }
 
 /*
  * Reports why a peer is not connected. `alias` means that the address leads to a node that is known
  * under another address.
  */
-static void check_disconnected(struct rp_control *ctl, const struct control_peer *p, bool alias)
+static void check_disconnected(
+	struct control_health *h, const struct control_peer_info *p, bool alias)
 {
 	if (p->dial_result == CONTROL_DIAL_OWN_ID)
-		report(ctl, CONTROL_CONDITION_duplicate_node_id, p->id,
+		report(h, CONTROL_CONDITION_duplicate_node_id, p->id,
 			"the node at %.200s has the same node id as this node; give each node its "
 			"own UUID in the option node",
 			p->address);
 	else if (p->dial_result == CONTROL_DIAL_REJECTED)
-		report(ctl, CONTROL_CONDITION_peer_rejected, p->id,
+		report(h, CONTROL_CONDITION_peer_rejected, p->id,
 			"cannot join peer %.200s: %s; all nodes need the same cluster and "
 			"links.secret_file, and different node UUIDs",
 			p->address, p->dial_error);
 	else if (!alias)
-		report(ctl, CONTROL_CONDITION_peer_unreachable, p->id,
+		report(h, CONTROL_CONDITION_peer_unreachable, p->id,
 			"peer %.200s is unreachable: %s; start it, check the network, or remove "
 			"the member",
 			p->address, p->dial_error[0] ? p->dial_error : "no response");
 }
 
-static void check_peers(struct rp_control *ctl)
+static void check_peers(struct control_health *h)
 {
-	struct rp_repl *repl = rp_broker_repl(ctl->broker);
+	struct rp_repl *repl = rp_broker_repl(control_broker(h->host));
 	bool connected = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct control_peer *p = ctl->peers.slots[i];
+		struct control_peer_info peer, *p = &peer;
 		struct rp_repl_peer_info info;
 
-		if (!p || !rp_repl_peer_get(repl, i, &info) || info.self)
+		if (!control_peer_get(h->peers, i, p) || !rp_repl_peer_get(repl, i, &info) ||
+			info.self)
 			continue;
 		connected |= info.connected;
 		if (!info.connected)
 			check_disconnected(
-				ctl, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
+				h, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
 		if (info.state == RP_REPL_ONLINE)
-			check_link(ctl, p);
+			check_link(h, p);
 		if (info.clock_skew_s != 0)
-			report(ctl, CONTROL_CONDITION_clock_skew, i,
+			report(h, CONTROL_CONDITION_clock_skew, i,
 				"the clock of peer %.200s is %lld s %s this node's clock, so keys "
 				"and consumers do not replicate; correct the wrong clock",
 				p->address, llabs(info.clock_skew_s),
 				info.clock_skew_s > 0 ? "ahead of" : "behind");
 	}
-	if (!connected && control_has_peers(ctl) && !ctl->raft.kv)
-		report(ctl, CONTROL_CONDITION_isolated, 0,
+	if (!connected && control_has_peers(h->host) && !h->raft->kv)
+		report(h, CONTROL_CONDITION_isolated, 0,
 			"this node is cut off from all of its peers; it still accepts writes, but "
 			"no peer confirms them; see the conditions of the peers for the cause");
 }
 
-static void check_durable(struct rp_control *ctl)
+static void check_durable(struct control_health *h)
 {
-	const struct rp_durable_stats *s = &ctl->durable.stats;
+	const struct control_durable_report *d = control_durable_report(h->durable);
+	const struct rp_durable_stats *s = &d->stats;
 
 	if (s->disk_full > 0 && s->queues > 0)
-		report(ctl, CONTROL_CONDITION_disk_full, 0,
+		report(h, CONTROL_CONDITION_disk_full, 0,
 			"the disk of data_dir %.200s has no free space beyond queues.disk_reserve_bytes, so queues on disk do without this node or refuse puts; consume messages or free space",
-			ctl->conf->data_dir);
-	if (ctl->durable.write_us != 0)
-		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+			h->env->conf->data_dir);
+	if (d->write_us != 0)
+		report(h, CONTROL_CONDITION_slow_disk, 0,
 			"synced writes have taken %u ms on this node and at most about %u ms on most others, so queues on disk do without this node where they can; give data_dir %.200s a faster disk",
-			ctl->durable.write_us / 1000, ctl->durable.others_write_us / 1000,
-			ctl->conf->data_dir);
-	else if (ctl->durable.slow_ns != 0)
-		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+			d->write_us / 1000, d->others_write_us / 1000, h->env->conf->data_dir);
+	else if (d->slow_ns != 0)
+		report(h, CONTROL_CONDITION_slow_disk, 0,
 			"a write to the message log took %llu ms; give data_dir %.200s a faster disk",
-			ctl->durable.slow_ns / RP_NS_PER_MS, ctl->conf->data_dir);
+			d->slow_ns / RP_NS_PER_MS, h->env->conf->data_dir);
 	if (s->disk_failed > 0)
-		report(ctl, CONTROL_CONDITION_disk_failed, 0,
+		report(h, CONTROL_CONDITION_disk_failed, 0,
 			"a write to the message log in %.200s has failed; repair the disk and restart the node",
-			ctl->conf->data_dir);
+			h->env->conf->data_dir);
 	else if (s->copies_unreadable > 0)
-		report(ctl, CONTROL_CONDITION_disk_failed, 0,
+		report(h, CONTROL_CONDITION_disk_failed, 0,
 			"the files of %ju durable queues in %.200s cannot be read, and the log says why; check the disk and the permissions",
-			(uintmax_t)s->copies_unreadable, ctl->conf->data_dir);
+			(uintmax_t)s->copies_unreadable, h->env->conf->data_dir);
 	if (s->messages_damaged + s->messages_missing + s->copies_damaged + s->files_set_aside >
 			0 &&
 		s->disk_failed == 0)
-		report(ctl, CONTROL_CONDITION_data_damaged, 0,
+		report(h, CONTROL_CONDITION_data_damaged, 0,
 			"since its start, this node has found %ju damaged messages and %ju incomplete copies in %.200s, and has set %ju files aside; %ju messages await a repair; check the disk, and restart the node when `ringpostctl copies` shows that all queues are ok",
 			(uintmax_t)s->messages_damaged, (uintmax_t)s->copies_damaged,
-			ctl->conf->data_dir, (uintmax_t)s->files_set_aside,
+			h->env->conf->data_dir, (uintmax_t)s->files_set_aside,
 			(uintmax_t)s->messages_missing);
 	if (s->queues_degraded + s->queues_few_copies > 0)
-		report(ctl, CONTROL_CONDITION_few_copies, 0,
+		report(h, CONTROL_CONDITION_few_copies, 0,
 			"%ju durable queues lack copies, and %ju of those have stopped; see `ringpostctl copies`, and start the missing nodes",
 			(uintmax_t)(s->queues_degraded + s->queues_few_copies),
 			(uintmax_t)s->queues_few_copies);
 	if (s->queues_offline > 0)
-		report(ctl, CONTROL_CONDITION_queue_offline, 0,
+		report(h, CONTROL_CONDITION_queue_offline, 0,
 			"%ju durable queues are offline; see `ringpostctl copies`, and start the missing nodes or run `ringpostctl recover`",
 			(uintmax_t)s->queues_offline);
 }
 
-static void check_raft(struct rp_control *ctl)
+static void check_raft(struct control_health *h)
 {
-	const struct control_raft *r = &ctl->raft;
+	const struct control_raft_view *r = h->raft;
 
 	if (r->kv && r->status->leader == 0)
-		report(ctl, CONTROL_CONDITION_no_leader, 0,
+		report(h, CONTROL_CONDITION_no_leader, 0,
 			"this member knows no Raft leader, so writes and linearizable reads of keys fail, "
 			"and queues keep their last definitions; "
 			"start or reconnect a majority of the members");
 	if (r->kv && (r->status->disk_full || r->snapshot_failed))
-		report(ctl, CONTROL_CONDITION_disk_full, 0,
+		report(h, CONTROL_CONDITION_disk_full, 0,
 			"the disk of data_dir %.200s is full; free space there",
-			ctl->conf->data_dir);
+			h->env->conf->data_dir);
 	if (r->slow_ns != 0)
-		report(ctl, CONTROL_CONDITION_slow_disk, 0,
+		report(h, CONTROL_CONDITION_slow_disk, 0,
 			"a write to the Raft log took %llu ms; give data_dir %.200s a faster disk, or one of its own",
-			r->slow_ns / RP_NS_PER_MS, ctl->conf->data_dir);
+			r->slow_ns / RP_NS_PER_MS, h->env->conf->data_dir);
 }
 
-static void check_memory(struct rp_control *ctl)
+static void check_memory(struct control_health *h)
 {
-	const struct rp_queue_budget *memory = &ctl->health->memory;
+	const struct rp_queue_budget *memory = &h->memory;
 
 	if (memory->used_bytes > memory->limit_bytes / 100 * MEMORY_LOW_PERCENT)
-		report(ctl, CONTROL_CONDITION_memory_low, 0,
+		report(h, CONTROL_CONDITION_memory_low, 0,
 			"messages use %" PRIu64 " of %" PRIu64
 			" MiB, and large queues refuse puts at "
 			"seven eighths of that limit; find the deep queues with `ringpostctl queues`, "
@@ -440,22 +460,21 @@ static void set_state(
  * Activates the faults that have outlasted the grace period, and drops those that the check no
  * longer found.
  */
-static void update_states(struct rp_control *ctl)
+static void update_states(struct control_health *h)
 {
-	struct control_health *h = ctl->health;
-	uint64_t now_ns = rp_loop_now_ns(ctl->loop);
+	uint64_t now_ns = rp_loop_now_ns(h->env->loop);
 	struct rp_list *n, *next;
 
 	rp_list_foreach_safe (n, next, &h->faults) {
 		struct fault *f = rp_list_entry(n, struct fault, link);
-		bool due = now_ns - f->since_ns >= ctl->conf->health.grace_ms * RP_NS_PER_MS;
+		bool due = now_ns - f->since_ns >= h->env->conf->health.grace_ms * RP_NS_PER_MS;
 
 		if (f->kind == CONTROL_CONDITION_duplicate_node_id)
 			h->duplicate_ns = now_ns;
 		/* The peers may still have the other node's link address under this node's id. */
 		if (f->kind == CONTROL_CONDITION_duplicate_node_id && !f->seen) {
-			rp_broker_restore_self(ctl->broker, control_now(ctl));
-			control_kick(ctl);
+			rp_broker_restore_self(control_broker(h->host), control_now(h->env));
+			control_kick(h->host);
 		}
 		set_state(h, f, !f->seen ? FAULT_NONE : due ? FAULT_ACTIVE : FAULT_PENDING, now_ns);
 		f->seen = false;
@@ -474,75 +493,69 @@ static void update_states(struct rp_control *ctl)
 	}
 }
 
-void control_health_check(struct rp_control *ctl)
+void control_health_check(struct control_health *h)
 {
-	struct control_health *h = ctl->health;
-
 	/* A node that stops closes its links on purpose. */
-	if (control_is_stopping(ctl))
+	if (control_is_stopping(h->phase))
 		return;
-	check_ports(ctl);
-	check_addresses(ctl);
-	check_peers(ctl);
-	check_durable(ctl);
-	check_raft(ctl);
-	check_memory(ctl);
+	check_ports(h);
+	check_addresses(h);
+	check_peers(h);
+	check_durable(h);
+	check_raft(h);
+	check_memory(h);
 	if (!h->snapshot_open) {
-		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
-					   &h->snapshot, on_link_snapshot, h) == 0;
-		control_kick(ctl);
+		h->snapshot_open =
+			rp_broker_snapshot(control_broker(h->host), h->env->config.link_shard,
+				&h->snapshot, on_link_snapshot, h) == 0;
+		control_kick(h->host);
 	}
-	update_states(ctl);
-	control_health_publish(ctl);
+	update_states(h);
+	control_health_publish(h);
 }
 
-uint64_t control_health_queue_bytes(const struct rp_control *ctl)
+uint64_t control_health_queue_bytes(const struct control_health *h)
 {
-	return ctl->health->memory.used_bytes;
+	return h->memory.used_bytes;
 }
 
-static int health_init(struct rp_control *ctl, struct control_error *error)
+static int health_init(void *ctx, struct control_error *error)
 {
-	size_t port_shards = (size_t)__builtin_popcountll(ctl->config.port_shards);
-	struct control_health *h = calloc(1, sizeof(*h));
+	struct control_health *h = ctx;
+	size_t port_shards = (size_t)__builtin_popcountll(h->env->config.port_shards);
 
-	if (!h)
-		return -ENOMEM;
-	rp_list_init(&h->faults);
 	h->snapshot.links_known = h->links;
 	h->address_checks = calloc(port_shards, sizeof(*h->address_checks));
-	ctl->health = h;
 	return h->address_checks || port_shards == 0 ? 0 : -ENOMEM;
 }
 
-static void health_fini(struct rp_control *ctl)
+static void health_fini(void *ctx)
 {
+	struct control_health *h = ctx;
 	struct rp_list *n;
 
-	while (ctl->health && (n = rp_list_pop_front(&ctl->health->faults)))
+	while ((n = rp_list_pop_front(&h->faults)))
 		free(rp_list_entry(n, struct fault, link));
-	if (ctl->health)
-		free(ctl->health->address_checks);
-	free(ctl->health);
+	free(h->address_checks);
 }
 
 /* ---- reporting ---- */
 
-void control_health_publish(struct rp_control *ctl)
+void control_health_publish(struct control_health *h)
 {
-	rp_health_set(ctl->services.health, control_is_ready(ctl) && !control_is_draining(ctl) &&
-						    ctl->stop.state == CONTROL_STOP_NONE &&
-						    !ctl->safety.awaits_refill &&
-						    !ctl->health->fails_readiness);
+	control_services_set_serving(h->services,
+		control_is_ready(h->phase) && !control_is_draining(h->phase) &&
+			control_phase_stop(h->phase) == CONTROL_STOP_NONE &&
+			!control_safety_report(h->safety)->awaits_refill && !h->fails_readiness);
 }
 
 bool control_health_next(
-	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out)
+	const struct control_health *h, uint32_t *cursor, struct rp_admin_condition *out)
 {
 	uint32_t skip = (*cursor)++;
 	struct rp_list *n;
 
-	rp_list_foreach (n, &ctl->health->faults) {
+	rp_list_foreach (n, &h->faults) {
 		const struct fault *f = rp_list_entry(n, struct fault, link);
 
 		if (f->state != FAULT_ACTIVE || skip-- > 0)
@@ -556,32 +569,48 @@ bool control_health_next(
 	return false;
 }
 
-const char *control_health_state(const struct rp_control *ctl)
+const char *control_health_state(const struct control_health *h)
 {
-	if (ctl->health->fails_readiness)
+	if (h->fails_readiness)
 		return "unhealthy";
-	return ctl->health->active_kind_count > 0 ? "degraded" : "ready";
+	return h->active_kind_count > 0 ? "degraded" : "ready";
 }
 
-void control_health_status(const struct rp_control *ctl, struct rp_api_status *status)
+void control_health_status(void *health, struct rp_api_status *status)
 {
-	status->conditions = ctl->health->active_kinds;
-	status->condition_count = ctl->health->active_kind_count;
+	const struct control_health *h = health;
+
+	status->conditions = h->active_kinds;
+	status->condition_count = h->active_kind_count;
 }
 
-void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m)
+void control_health_metrics(const struct control_health *h, struct rp_metrics *m)
 {
 	char labels[64];
 
 	for (unsigned k = 0; k < CONTROL_CONDITION_COUNT; k++) {
 		snprintf(labels, sizeof(labels), "condition=\"%s\"", kinds[k].name);
-		rp_metrics_add(m, RP_METRIC_health_condition, labels, ctl->health->active[k]);
+		rp_metrics_add(m, RP_METRIC_health_condition, labels, h->active[k]);
 	}
 }
 
-static void health_drain(struct rp_control *ctl, bool on)
+static void health_drain(void *ctx, bool on)
 {
-	control_health_publish(ctl);
+	struct control_health *h = ctx;
+
+	control_health_publish(h);
+}
+
+struct control_health *control_health_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
+	struct control_durable *durable, struct control_safety *safety)
+{
+	struct control_health *h = CONTROL_NEW(
+		struct control_health, env, host, raft, phase, services, peers, durable, safety);
+
+	rp_list_init(&h->faults);
+	return h;
 }
 
 const struct control_component control_health_component = {

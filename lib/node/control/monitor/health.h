@@ -11,10 +11,7 @@
  * to tools/grafana/alerts.yml. All functions run on the control thread.
  */
 
-#include <stdbool.h>
-#include <stdint.h>
-
-#include <node/control/core/component.h>
+#include <node/control/raft/safety.h>
 
 struct rp_admin_condition;
 struct rp_api_status;
@@ -54,17 +51,25 @@ enum control_condition_kind {
 		CONTROL_CONDITION_COUNT
 };
 
+struct control_health;
+
+/** Creates the component, as component.h describes. */
+struct control_health *control_health_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
+	struct control_durable *durable, struct control_safety *safety);
+
 /** Checks the ports, the peers and the memory, and logs what has changed. Call this function once a
  * second. */
-void control_health_check(struct rp_control *ctl);
+void control_health_check(struct control_health *h);
 
 /** Returns the memory that the queues of all shards used at the last check. */
-uint64_t control_health_queue_bytes(const struct rp_control *ctl);
+uint64_t control_health_queue_bytes(const struct control_health *h);
 
 /**
  * Updates the gRPC health service. Call this function when the node becomes ready, drains or stops.
  */
-void control_health_publish(struct rp_control *ctl);
+void control_health_publish(struct control_health *h);
 
 /**
  * Iterates over the active conditions.
@@ -74,13 +79,16 @@ void control_health_publish(struct rp_control *ctl);
  * @return False after the last condition.
  */
 bool control_health_next(
-	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out);
+	const struct control_health *h, uint32_t *cursor, struct rp_admin_condition *out);
 /** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
-const char *control_health_state(const struct rp_control *ctl);
-/** Adds the active kinds of conditions to `status`. The entries are valid until the next check. */
-void control_health_status(const struct rp_control *ctl, struct rp_api_status *status);
+const char *control_health_state(const struct control_health *h);
+/**
+ * Adds the active kinds of conditions of a struct control_health to `status`. The entries are valid
+ * until the next check.
+ */
+void control_health_status(void *health, struct rp_api_status *status);
 /** Adds one sample of ringpost_health_condition for each kind of condition. */
-void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m);
+void control_health_metrics(const struct control_health *h, struct rp_metrics *m);
 
 /** Allocates the state, and updates the gRPC health service when a drain starts or is cancelled. */
 extern const struct control_component control_health_component;

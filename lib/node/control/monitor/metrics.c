@@ -18,12 +18,25 @@
 
 #include <base/util/node_name.h>
 #include <base/util/assert.h>
-#include <node/control/monitor/health.h>
-#include <node/control/control_priv.h>
-#include <node/control/clients/nats.h>
 #include <node/control/monitor/metrics.h>
-#include <node/control/clients/shared_memory.h>
-#include <node/control/clients/sinks.h>
+
+struct control_metrics {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_stores *stores;
+	struct control_services *services;
+	struct control_broker_writes *writes;
+	struct rp_snapshots *snapshots;
+	struct control_raft *member;
+	struct control_durable *durable;
+	struct control_catalog *catalog;
+	struct control_nats *nats;
+	struct control_rmb *rmb;
+	struct control_shm *shm;
+	struct control_sinks *sinks;
+	struct control_health *health;
+};
 
 static uint64_t resident_bytes(void)
 {
@@ -96,15 +109,15 @@ static void metrics_process(struct rp_metrics *m)
 }
 
 /* Adds the metrics of the key-value store, under the names that etcd uses. */
-static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
+static void metrics_mvcc(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	struct rp_kv *kv = control_keys(ctl);
+	struct rp_kv *kv = control_keys(metrics->stores);
 	int64_t compacted = rp_kv_compacted_revision(kv);
 	struct rp_kv_stats s;
 	struct rp_api_stats e;
 
 	rp_kv_stats_get(kv, &s);
-	rp_api_stats_get(ctl->api, &e);
+	rp_api_stats_get(control_api(metrics->services), &e);
 #define ADD(name, value) rp_metrics_add(m, RP_METRIC_##name, "", value)
 	ADD(mvcc_put, s.puts);
 	ADD(mvcc_delete, s.deletes);
@@ -123,7 +136,7 @@ static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 	ADD(lease_granted, s.leases_granted);
 	ADD(lease_revoked, s.leases_revoked);
 	ADD(lease_renewed, s.leases_renewed);
-	ADD(lease_expired, rp_broker_counters(ctl->broker)->leases_expired);
+	ADD(lease_expired, rp_broker_counters(control_broker(metrics->host))->leases_expired);
 	ADD(leases, s.leases);
 	ADD(locks_waiting, e.mutexes);
 	ADD(auth_tokens, e.auth_tokens);
@@ -177,34 +190,36 @@ static void metrics_client(void *ctx, const char *version, bool stream, uint64_t
 	rp_metrics_add(ctx, RP_METRIC_client_requests, labels, requests);
 }
 
-static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
+static void metrics_etcd(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
-	const struct rp_raft_status *raft = ctl->raft.status;
-	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
+	struct rp_grpc_server_stats g = rp_grpc_server_stats(control_server(metrics->services));
+	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(control_broker(metrics->host)));
+	const struct rp_raft_status *raft = metrics->raft->status;
+	bool ready = rp_repl_ready(rp_broker_repl(control_broker(metrics->host)));
 	char labels[64];
 
 	metrics_process(m);
-	metrics_mvcc(ctl, m);
+	metrics_mvcc(metrics, m);
 	ADD(server_has_leader, raft ? raft->leader != 0 : ready);
-	ADD(server_is_leader, raft ? raft->leader == ctl->config.self.node : ready);
+	ADD(server_is_leader, raft ? raft->leader == metrics->env->config.self.node : ready);
 	ADD(server_leader_changes, raft ? raft->leader_changes : 0);
 	ADD(server_committed, raft ? raft->commit_index : revision);
 	ADD(server_applied, raft ? raft->applied_index : revision);
-	ADD(server_pending, raft ? raft->proposals_pending : ctl->etcd_backend.writes.count);
+	ADD(server_pending,
+		raft ? raft->proposals_pending : control_broker_writes_pending(metrics->writes));
 	ADD(server_failed, raft ? raft->proposals_failed : 0);
-	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(ctl->broker)));
+	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(control_broker(metrics->host))));
 	ADD(network_received, g.received_bytes);
 	ADD(network_sent, g.sent_bytes);
 	snprintf(labels, sizeof(labels), "server_version=\"%s\"", RP_ETCD_VERSION);
 	rp_metrics_add(m, RP_METRIC_server_version, labels, 1);
 	snprintf(labels, sizeof(labels), "cluster_version=\"%.3s\"", RP_ETCD_VERSION);
 	rp_metrics_add(m, RP_METRIC_cluster_version, labels, 1);
-	snprintf(labels, sizeof(labels), "server_id=\"%" RP_PRI_NODE "\"", ctl->config.self.node);
+	snprintf(labels, sizeof(labels), "server_id=\"%" RP_PRI_NODE "\"",
+		metrics->env->config.self.node);
 	rp_metrics_add(m, RP_METRIC_server_id, labels, 1);
-	rp_api_each_client(ctl->api, metrics_client, m);
-	rp_grpc_server_each_method(ctl->server, metrics_method, m);
+	rp_api_each_client(control_api(metrics->services), metrics_client, m);
+	rp_grpc_server_each_method(control_server(metrics->services), metrics_method, m);
 }
 
 /* ---- ports ---- */
@@ -255,10 +270,10 @@ static void metrics_offloads(struct rp_metrics *m, uint32_t port, const struct r
 	}
 }
 
-static void metrics_ports(struct rp_control *ctl, struct rp_metrics *m)
+static void metrics_ports(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	for (uint32_t i = 0; i < ctl->config.port_count; i++) {
-		struct rp_port *port = ctl->config.ports[i];
+	for (uint32_t i = 0; i < metrics->env->config.port_count; i++) {
+		struct rp_port *port = metrics->env->config.ports[i];
 		const struct rp_port_counters *p = rp_port_counters(port);
 		struct rp_port_info info;
 		char labels[32];
@@ -279,9 +294,9 @@ static void metrics_ports(struct rp_control *ctl, struct rp_metrics *m)
 	}
 }
 
-static uint64_t peers_online(struct rp_control *ctl)
+static uint64_t peers_online(struct control_metrics *metrics)
 {
-	struct rp_repl *repl = rp_broker_repl(ctl->broker);
+	struct rp_repl *repl = rp_broker_repl(control_broker(metrics->host));
 	uint64_t n = 0;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -293,16 +308,17 @@ static uint64_t peers_online(struct rp_control *ctl)
 	return n;
 }
 
-static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
+static void metrics_control(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	const struct rp_broker_counters *c = rp_broker_counters(ctl->broker);
-	const struct rp_repl_stats *r = rp_repl_get_stats(rp_broker_repl(ctl->broker));
-	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
+	const struct rp_broker_counters *c = rp_broker_counters(control_broker(metrics->host));
+	const struct rp_repl_stats *r =
+		rp_repl_get_stats(rp_broker_repl(control_broker(metrics->host)));
+	struct rp_grpc_server_stats g = rp_grpc_server_stats(control_server(metrics->services));
 	struct rp_kv_stats kv;
 	struct rp_api_stats e;
 
-	rp_kv_stats_get(control_keys(ctl), &kv);
-	rp_api_stats_get(ctl->api, &e);
+	rp_kv_stats_get(control_keys(metrics->stores), &kv);
+	rp_api_stats_get(control_api(metrics->services), &e);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_control_##field, "", c->field);
 	RP_CONTROL_COUNTERS(X)
 #undef X
@@ -312,7 +328,7 @@ static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 #define X(field, text) rp_metrics_add(m, RP_METRIC_grpc_##field, "", g.field);
 	RP_GRPC_SERVER_STATS(X)
 #undef X
-	ADD(repl_peers_online, peers_online(ctl));
+	ADD(repl_peers_online, peers_online(metrics));
 	ADD(kv_keys, kv.keys);
 	ADD(kv_bytes, kv.bytes);
 	ADD(kv_watchers, kv.watchers);
@@ -343,12 +359,13 @@ static const char *end_name(unsigned end, char text[16])
 	return text;
 }
 
-static void metrics_ring(struct rp_control *ctl, struct rp_metrics *m, unsigned from, unsigned to)
+static void metrics_ring(
+	struct control_metrics *metrics, struct rp_metrics *m, unsigned from, unsigned to)
 {
 	char a[16], b[16], labels[64];
 	uint32_t used, size;
 
-	rp_ring_usage(ctl->config.rings, from, to, &used, &size);
+	rp_ring_usage(metrics->env->config.rings, from, to, &used, &size);
 	if (size == 0)
 		return;
 	snprintf(labels, sizeof(labels), "from=\"%s\",to=\"%s\"", end_name(from, a),
@@ -358,9 +375,9 @@ static void metrics_ring(struct rp_control *ctl, struct rp_metrics *m, unsigned 
 }
 
 /* Adds the fill level of every ring, and the counters of every thread that uses the rings. */
-static void metrics_rings(struct rp_control *ctl, struct rp_metrics *m)
+static void metrics_rings(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	unsigned ends = ctl->config.self.shards + 1;
+	unsigned ends = metrics->env->config.self.shards + 1;
 
 	for (unsigned i = 0; i < ends; i++) {
 		unsigned from = i + 1 < ends ? i : RP_RING_CONTROL;
@@ -368,8 +385,8 @@ static void metrics_rings(struct rp_control *ctl, struct rp_metrics *m)
 		char text[16], labels[32];
 
 		for (unsigned k = 0; k < ends; k++)
-			metrics_ring(ctl, m, from, k + 1 < ends ? k : RP_RING_CONTROL);
-		rp_ring_get_stats(rp_ring_endpoint(ctl->config.rings, from), &s);
+			metrics_ring(metrics, m, from, k + 1 < ends ? k : RP_RING_CONTROL);
+		rp_ring_get_stats(rp_ring_endpoint(metrics->env->config.rings, from), &s);
 		snprintf(labels, sizeof(labels), "thread=\"%s\"", end_name(from, text));
 #define X(field, help) rp_metrics_add(m, RP_METRIC_ring_end_##field, labels, s.field);
 		RP_RING_COUNTERS(X)
@@ -378,24 +395,36 @@ static void metrics_rings(struct rp_control *ctl, struct rp_metrics *m)
 }
 #undef ADD
 
-void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
+void control_metrics_collect(struct control_metrics *metrics, struct rp_metrics *m)
 {
-	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
-		rp_metrics_shard(m, s, &ctl->snapshots.shards[s]);
-	metrics_ports(ctl, m);
-	metrics_control(ctl, m);
-	metrics_etcd(ctl, m);
-	control_health_metrics(ctl, m);
-	control_raft_metrics(ctl, m);
-	control_durable_metrics(ctl, m);
-	control_rmb_metrics(ctl, m);
-	control_sinks_metrics(ctl, m);
-	control_catalog_metrics(ctl, m);
-	control_nats_metrics(ctl, m);
-	control_shm_metrics(ctl, m);
-	metrics_rings(ctl, m);
-	metrics_pool(m, ctl->config.pool, "pool=\"queue\"");
-	metrics_pool(m, ctl->config.frame_pool, "pool=\"frame\"");
-	if (ctl->config.tap_pool)
-		metrics_pool(m, ctl->config.tap_pool, "pool=\"tap\"");
+	for (uint32_t s = 0; s < metrics->env->config.self.shards; s++)
+		rp_metrics_shard(m, s, &metrics->snapshots->shards[s]);
+	metrics_ports(metrics, m);
+	metrics_control(metrics, m);
+	metrics_etcd(metrics, m);
+	control_health_metrics(metrics->health, m);
+	control_raft_metrics(metrics->member, m);
+	control_durable_metrics(metrics->durable, m);
+	control_rmb_metrics(metrics->rmb, m);
+	control_sinks_metrics(metrics->sinks, m);
+	control_catalog_metrics(metrics->catalog, m);
+	control_nats_metrics(metrics->nats, m);
+	control_shm_metrics(metrics->shm, m);
+	metrics_rings(metrics, m);
+	metrics_pool(m, metrics->env->config.pool, "pool=\"queue\"");
+	metrics_pool(m, metrics->env->config.frame_pool, "pool=\"frame\"");
+	if (metrics->env->config.tap_pool)
+		metrics_pool(m, metrics->env->config.tap_pool, "pool=\"tap\"");
+}
+
+struct control_metrics *control_metrics_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_services *services,
+	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
+	struct control_raft *member, struct control_durable *durable,
+	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
+	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health)
+{
+	return CONTROL_NEW(struct control_metrics, env, host, raft, stores, services, writes,
+		snapshots, member, durable, catalog, nats, rmb, shm, sinks, health);
 }

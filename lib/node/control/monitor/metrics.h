@@ -6,11 +6,28 @@
  * programs. All functions run on the control thread.
  */
 
+#include <node/admin/snapshots.h>
+#include <node/control/clients/nats.h>
+#include <node/control/clients/rmb.h>
+#include <node/control/clients/shared_memory.h>
+#include <node/control/clients/sinks.h>
+#include <node/control/core/broker_writes.h>
+#include <node/control/monitor/health.h>
 #include <node/metrics/metrics.h>
-#include <node/control/core/component.h>
+
+struct control_metrics;
+
+/** Creates the component, as component.h describes. */
+struct control_metrics *control_metrics_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_stores *stores, struct control_services *services,
+	struct control_broker_writes *writes, struct rp_snapshots *snapshots,
+	struct control_raft *member, struct control_durable *durable,
+	struct control_catalog *catalog, struct control_nats *nats, struct control_rmb *rmb,
+	struct control_shm *shm, struct control_sinks *sinks, struct control_health *health);
 
 /**
  * Adds every metric of the node to `m`. Call this function from a snapshot callback; see
  * rp_snapshots_wait().
  */
-void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m);
+void control_metrics_collect(struct control_metrics *metrics, struct rp_metrics *m);

@@ -22,8 +22,6 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <node/admin/endpoint_filter.h>
-#include <node/control/control_priv.h>
-#include <node/control/monitor/metrics.h>
 #include <node/control/monitor/telemetry.h>
 #include <node/metrics/dpdk.h>
 
@@ -31,6 +29,12 @@
 #define WAIT_S 3
 /** DPDK silently truncates a response at 16 KiB. This many names of up to 60 bytes always fit. */
 #define NAMES_PER_RESPONSE 250
+
+struct control_telemetry {
+	struct control_env *env;
+	struct rp_snapshots *snapshots;
+	struct control_metrics *metrics;
+};
 
 enum wanted { WANTED_NONE, WANTED_METRICS, WANTED_CONNECTIONS };
 
@@ -46,7 +50,7 @@ static struct {
 	pthread_mutex_t lock;
 	pthread_cond_t there;
 	/* `lock` protects the next three fields. */
-	struct rp_control *ctl; /* NULL while no node exists */
+	struct control_telemetry *node; /* NULL while no node exists */
 	enum wanted answered;
 	struct answer answer;
 	/* An enum wanted. The command sets the value, and the control thread clears the value. */
@@ -82,27 +86,27 @@ static void telemetry_answer(enum wanted what, const struct answer *a)
 
 static void on_metrics_snapshot(void *arg)
 {
-	struct rp_control *ctl = arg;
+	struct control_telemetry *t = arg;
 	struct answer a = {.connections = NULL};
 
 	rp_metrics_init(&a.metrics);
-	control_metrics_collect(ctl, &a.metrics);
+	control_metrics_collect(t->metrics, &a.metrics);
 	telemetry_answer(WANTED_METRICS, &a);
 }
 
 static void on_connections_snapshot(void *arg)
 {
-	struct rp_control *ctl = arg;
+	struct control_telemetry *t = arg;
 	struct answer a = {.connections = NULL};
 	uint32_t most = 0;
 
 	rp_metrics_init(&a.metrics);
-	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
-		most += ctl->snapshots.shards[s].connection_count;
+	for (uint32_t s = 0; s < t->env->config.self.shards; s++)
+		most += t->snapshots->shards[s].connection_count;
 	a.connections = calloc(most + 1, sizeof(*a.connections));
 	RP_ASSERT(a.connections);
-	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
-		const struct rp_engine_snapshot *snap = &ctl->snapshots.shards[s];
+	for (uint32_t s = 0; s < t->env->config.self.shards; s++) {
+		const struct rp_engine_snapshot *snap = &t->snapshots->shards[s];
 
 		for (uint32_t i = 0; i < snap->connection_count; i++)
 			a.connections[a.connection_count++] = (struct rp_telem_connection){
@@ -115,7 +119,7 @@ static void on_connections_snapshot(void *arg)
 	telemetry_answer(WANTED_CONNECTIONS, &a);
 }
 
-void control_telemetry_poll(struct rp_control *ctl)
+void control_telemetry_poll(struct control_telemetry *t)
 {
 	if (atomic_load_explicit(&telemetry.wanted, memory_order_relaxed) == WANTED_NONE)
 		return;
@@ -123,10 +127,10 @@ void control_telemetry_poll(struct rp_control *ctl)
 	case WANTED_NONE:
 		break;
 	case WANTED_METRICS:
-		rp_snapshots_wait(&ctl->snapshots, on_metrics_snapshot, ctl);
+		rp_snapshots_wait(t->snapshots, on_metrics_snapshot, t);
 		break;
 	case WANTED_CONNECTIONS:
-		rp_snapshots_wait(&ctl->snapshots, on_connections_snapshot, ctl);
+		rp_snapshots_wait(t->snapshots, on_connections_snapshot, t);
 		break;
 	}
 }
@@ -147,12 +151,12 @@ static int answer_take(enum wanted what, struct answer *a)
 	until.tv_sec += WAIT_S;
 	pthread_mutex_lock(&telemetry.lock);
 	telemetry.answered = WANTED_NONE;
-	if (telemetry.ctl) {
+	if (telemetry.node) {
 		atomic_store(&telemetry.wanted, (int)what);
-		rp_loop_wake(telemetry.ctl->loop);
+		rp_loop_wake(telemetry.node->env->loop);
 	}
 	/* Data of the other kind may still arrive for an earlier command that timed out. */
-	while (rc == 0 && telemetry.ctl && telemetry.answered != what)
+	while (rc == 0 && telemetry.node && telemetry.answered != what)
 		rc = pthread_cond_timedwait(&telemetry.there, &telemetry.lock, &until);
 	*a = telemetry.answer;
 	telemetry.answer = (struct answer){.connections = NULL};
@@ -274,9 +278,10 @@ static int on_info(const char *cmd, const char *params, struct rte_tel_data *d)
 	unsigned shards = 0;
 
 	pthread_mutex_lock(&telemetry.lock);
-	if (telemetry.ctl) {
-		snprintf(node, sizeof(node), "%" RP_PRI_NODE, telemetry.ctl->config.self.node);
-		shards = telemetry.ctl->config.self.shards;
+	if (telemetry.node) {
+		snprintf(
+			node, sizeof(node), "%" RP_PRI_NODE, telemetry.node->env->config.self.node);
+		shards = telemetry.node->env->config.self.shards;
 	}
 	pthread_mutex_unlock(&telemetry.lock);
 	rte_tel_data_start_dict(d);
@@ -285,8 +290,10 @@ static int on_info(const char *cmd, const char *params, struct rte_tel_data *d)
 	return rte_tel_data_add_dict_uint(d, "shards", shards);
 }
 
-static int telemetry_init(struct rp_control *ctl, struct control_error *error)
+static int telemetry_init(void *ctx, struct control_error *error)
 {
+	struct control_telemetry *t = ctx;
+
 	static const struct {
 		const char *command;
 		telemetry_cb fn;
@@ -307,7 +314,7 @@ static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 	};
 
 	pthread_mutex_lock(&telemetry.lock);
-	telemetry.ctl = ctl;
+	telemetry.node = t;
 	pthread_mutex_unlock(&telemetry.lock);
 	for (size_t i = 0; !telemetry.registered && i < RP_ARRAY_SIZE(commands); i++)
 		if (rte_telemetry_register_cmd(
@@ -319,14 +326,22 @@ static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 	return 0;
 }
 
-static void telemetry_fini(struct rp_control *ctl)
+static void telemetry_fini(void *ctx)
 {
+	struct control_telemetry *t = ctx;
+
 	pthread_mutex_lock(&telemetry.lock);
-	if (telemetry.ctl == ctl)
-		telemetry.ctl = NULL;
+	if (telemetry.node == t)
+		telemetry.node = NULL;
 	answer_free(&telemetry.answer);
 	pthread_cond_signal(&telemetry.there);
 	pthread_mutex_unlock(&telemetry.lock);
+}
+
+struct control_telemetry *control_telemetry_create(
+	struct control_env *env, struct rp_snapshots *snapshots, struct control_metrics *metrics)
+{
+	return CONTROL_NEW(struct control_telemetry, env, snapshots, metrics);
 }
 
 const struct control_component control_telemetry_component = {

@@ -10,8 +10,9 @@
 
 #include <base/util/assert.h>
 #include <durable/intent.h>
+#include <node/control/raft/durable.h>
 #include <node/control/raft/durable_priv.h>
-#include <node/control/raft/raft_priv.h>
+#include <node/metrics/metrics.h>
 
 #define SCRUB_NS (30 * RP_NS_PER_S)
 #define SLOW_WRITE_NS RP_NS_PER_S
@@ -30,11 +31,11 @@ struct tick_mail {
 
 static void propose(void *ctx, void *mail)
 {
-	struct rp_control *ctl = ctx;
+	struct control_durable *d = ctx;
 
-	if (ctl->durable.host) {
-		rp_durable_registry_propose(&ctl->durable.host->registry, mail, NULL);
-		raft_kick(ctl->raft.host);
+	if (d->is_running) {
+		rp_durable_registry_propose(&d->registry, mail, NULL);
+		control_raft_kick(d->member);
 	}
 	free(mail);
 }
@@ -42,9 +43,9 @@ static void propose(void *ctx, void *mail)
 static void shard_swap(
 	void *ctx, struct rp_span name, uint64_t expected, const struct rp_durable_record *record)
 {
-	struct rp_control *ctl = ((struct durable_shard *)ctx)->host->ctl;
+	struct control_durable *d = ((struct durable_shard *)ctx)->host;
 
-	rp_mailbox_post(&ctl->mailbox, propose, ctl, rp_durable_swap_mail(name, expected, record));
+	rp_mailbox_post(&d->env->mailbox, propose, d, rp_durable_swap_mail(name, expected, record));
 }
 
 /* ---- Files ---- */
@@ -81,7 +82,7 @@ static void shard_on_io(void *ctx, void *worker)
 
 static void on_io(void *ctx, uint32_t shard, enum rp_durable_worker worker)
 {
-	struct durable_shard *s = &((struct durable_host *)ctx)->shards[shard];
+	struct durable_shard *s = &((struct control_durable *)ctx)->shards[shard];
 
 	rp_mailbox_post(rp_shard_mailbox(s->shard), shard_on_io, s, (void *)(uintptr_t)worker);
 }
@@ -96,14 +97,15 @@ static void shard_on_no_space(void *ctx, void *unused)
 
 static void on_no_space(void *ctx, uint32_t shard)
 {
-	struct durable_shard *s = &((struct durable_host *)ctx)->shards[shard];
+	struct durable_shard *s = &((struct control_durable *)ctx)->shards[shard];
 
 	rp_mailbox_post(rp_shard_mailbox(s->shard), shard_on_no_space, s, NULL);
 }
 
 static void on_recovering(void *ctx, uint64_t bytes)
 {
-	const struct rp_control_events *events = &((struct durable_host *)ctx)->ctl->config.events;
+	const struct rp_control_events *events =
+		&((struct control_durable *)ctx)->env->config.events;
 
 	if (events->recovering)
 		events->recovering(events->ctx, bytes);
@@ -121,14 +123,15 @@ static void shard_on_record(void *ctx, void *mail)
 	free(m);
 }
 
-void durable_send_changed(void *ctx)
+/* Sends the records that have changed to their shards. */
+static void durable_send_changed(void *ctx)
 {
-	struct durable_host *h = ctx;
+	struct control_durable *d = ctx;
 	struct rp_durable_mail *m;
 
-	while ((m = rp_durable_registry_next(&h->registry))) {
+	while ((m = rp_durable_registry_next(&d->registry))) {
 		uint32_t hash = rp_queue_hash(m->name.data, m->name.length);
-		struct durable_shard *s = &h->shards[rp_hash_pick(hash, h->shard_count)];
+		struct durable_shard *s = &d->shards[rp_hash_pick(hash, d->shard_count)];
 
 		rp_mailbox_post(rp_shard_mailbox(s->shard), shard_on_record, s, m);
 	}
@@ -136,47 +139,47 @@ void durable_send_changed(void *ctx)
 
 static void on_change(void *ctx)
 {
-	struct durable_host *h = ctx;
+	struct control_durable *d = ctx;
 
-	rp_loop_task_post(h->ctl->loop, &h->task);
+	rp_loop_task_post(d->env->loop, &d->task);
 }
 
 /* ---- Placement ---- */
 
 static bool reaches(void *ctx, uint64_t node)
 {
-	return control_peer_channel(ctx, node) != NULL;
+	struct control_durable *d = ctx;
+
+	return control_peer_channel(d->peers, node) != NULL;
 }
 
 static bool is_zoned(void *ctx, struct rp_span queue)
 {
-	const struct rp_policy *policy = ((struct rp_control *)ctx)->policy;
+	struct control_durable *d = ctx;
+	const struct rp_policy *policy = control_prefix_policy(d->stores);
 
 	return rp_policy_has_zones(policy) && !rp_policy_queue_may_leave(policy, queue, false);
 }
 
 static const struct rp_placement_ops placement_ops = {.reaches = reaches, .is_zoned = is_zoned};
 
-static void place(struct durable_host *h, struct rp_durable_settings *settings)
+static void place(struct control_durable *d, struct rp_durable_settings *settings)
 {
-	struct rp_control *ctl = h->ctl;
-	const struct rp_placement_options options = {.rack = ctl->conf->rack,
-		.zone = ctl->conf->zone,
-		.rebalance_ns = ctl->conf->queues.rebalance_s * RP_NS_PER_S,
-		.stop_wait_ns = ctl->conf->queues.stop_wait_s * RP_NS_PER_S};
-	const struct rp_placement *p = &h->placement;
+	const struct rp_placement_options options = {.rack = d->env->conf->rack,
+		.zone = d->env->conf->zone,
+		.rebalance_ns = d->env->conf->queues.rebalance_s * RP_NS_PER_S,
+		.stop_wait_ns = d->env->conf->queues.stop_wait_s * RP_NS_PER_S};
+	const struct rp_placement *p = &d->placement;
 
-	rp_placement_tick(&h->placement, &options, settings, rp_loop_now_ns(ctl->loop));
-	raft_kick(ctl->raft.host);
-	ctl->durable.write_us = p->report.flags & RP_PLACE_SLOW ? p->report.write_us : 0;
-	ctl->durable.others_write_us = p->others_write_us;
+	rp_placement_tick(&d->placement, &options, settings, rp_loop_now_ns(d->env->loop));
+	control_raft_kick(d->member);
+	d->report.write_us = p->report.flags & RP_PLACE_SLOW ? p->report.write_us : 0;
+	d->report.others_write_us = p->others_write_us;
 }
 
-uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *example)
+uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example)
 {
-	return ctl->durable.host
-		       ? rp_placement_count_shared_racks(&ctl->durable.host->placement, example)
-		       : 0;
+	return d->is_running ? rp_placement_count_shared_racks(&d->placement, example) : 0;
 }
 
 /* ---- The periodic exchange ---- */
@@ -184,7 +187,7 @@ uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *ex
 static void on_stats(void *ctx, void *mail)
 {
 	struct durable_shard *s = ctx;
-	struct rp_durable_stats *sum = &s->host->ctl->durable.stats;
+	struct rp_durable_stats *sum = &s->host->report.stats;
 	struct tick_mail *m = mail;
 
 #define X(name, help) sum->name += m->stats.name - s->stats.name;
@@ -207,49 +210,48 @@ static void shard_on_tick(void *ctx, void *mail)
 		rp_durable_set_ready(s->durable, durable_now(s));
 	rp_durable_stats(s->durable, durable_now(s), &m->stats);
 	m->vitals = rp_durable_vitals(s->durable, durable_now(s));
-	rp_mailbox_post(&s->host->ctl->mailbox, on_stats, s, m);
+	rp_mailbox_post(&s->host->env->mailbox, on_stats, s, m);
 }
 
-static void watch_writes(struct durable_host *h)
+static void watch_writes(struct control_durable *d)
 {
-	uint64_t now_ns = rp_loop_clock_ns(), *slow_ns = &h->ctl->durable.slow_ns;
-	uint64_t took_ns = rp_durable_files_longest_write_ns(h->files);
+	uint64_t now_ns = rp_loop_clock_ns(), *slow_ns = &d->report.slow_ns;
+	uint64_t took_ns = rp_durable_files_longest_write_ns(d->files);
 
 	if (took_ns >= SLOW_WRITE_NS) {
 		*slow_ns = took_ns;
-		h->slow_until_ns = now_ns + SLOW_MEMORY_NS;
-	} else if (now_ns >= h->slow_until_ns) {
+		d->slow_until_ns = now_ns + SLOW_MEMORY_NS;
+	} else if (now_ns >= d->slow_until_ns) {
 		*slow_ns = 0;
 	}
 }
 
 static void on_tick(void *ctx)
 {
-	struct durable_host *h = ctx;
-	struct rp_control *ctl = h->ctl;
+	struct control_durable *d = ctx;
 	struct tick_mail tick;
 
-	rp_loop_timer_in(ctl->loop, &h->timer, RP_NS_PER_S);
+	rp_loop_timer_in(d->env->loop, &d->timer, RP_NS_PER_S);
 	/* The shards compare settings together with their padding. */
 	memset(&tick, 0, sizeof(tick));
 	tick.settings.queues_max =
-		(ctl->conf->queues.durable_max + h->shard_count - 1) / h->shard_count;
-	tick.settings.reserve_bytes = ctl->conf->queues.disk_reserve_bytes;
-	tick.settings.refill_bytes_per_s = ctl->conf->queues.refill_bytes_per_s;
-	place(h, &tick.settings);
-	tick.free_bytes = rp_durable_files_free_bytes(h->files);
-	tick.becomes_ready = ctl->raft.ready && !h->ready;
-	h->ready = ctl->raft.ready;
-	durable_send_changed(h);
-	for (uint32_t i = 0; i < h->shard_count; i++) {
+		(d->env->conf->queues.durable_max + d->shard_count - 1) / d->shard_count;
+	tick.settings.reserve_bytes = d->env->conf->queues.disk_reserve_bytes;
+	tick.settings.refill_bytes_per_s = d->env->conf->queues.refill_bytes_per_s;
+	place(d, &tick.settings);
+	tick.free_bytes = rp_durable_files_free_bytes(d->files);
+	tick.becomes_ready = d->raft->ready && !d->ready;
+	d->ready = d->raft->ready;
+	durable_send_changed(d);
+	for (uint32_t i = 0; i < d->shard_count; i++) {
 		struct tick_mail *m = malloc(sizeof(*m));
 
 		RP_ASSERT(m != NULL);
 		memcpy(m, &tick, sizeof(tick));
 		rp_mailbox_post(
-			rp_shard_mailbox(h->shards[i].shard), shard_on_tick, &h->shards[i], m);
+			rp_shard_mailbox(d->shards[i].shard), shard_on_tick, &d->shards[i], m);
 	}
-	watch_writes(h);
+	watch_writes(d);
 }
 
 /*
@@ -261,17 +263,44 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 {
 	const struct rp_span key = {
 		(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};
-	struct durable_host *h = ctx;
+	struct control_durable *d = ctx;
 
 	/* An intent is the only change of its transaction. */
-	if (h->ready && count == 1 && rp_span_equal(rp_kv_version_key(events[0].kv), key))
-		rp_loop_timer_in(h->ctl->loop, &h->timer, 0);
+	if (d->ready && count == 1 && rp_span_equal(rp_kv_version_key(events[0].kv), key))
+		rp_loop_timer_in(d->env->loop, &d->timer, 0);
 }
 
-void control_durable_update(struct rp_control *ctl)
+void control_durable_update(struct control_durable *d)
 {
-	if (ctl->durable.host)
-		on_tick(ctl->durable.host);
+	if (d->is_running)
+		on_tick(d);
+}
+
+/* ---- The check for a safe stop ---- */
+
+static void shard_survey(void *ctx, void *survey)
+{
+	struct durable_shard *shard = ctx;
+	struct control_durable_survey *s = survey;
+
+	rp_durable_check_stop(shard->durable, durable_now(shard), &s->check);
+	if (shard->index + 1 < shard->host->shard_count)
+		rp_mailbox_post(rp_shard_mailbox(shard[1].shard), shard_survey, shard + 1, s);
+	else
+		rp_mailbox_post(&shard->host->env->mailbox, s->done, s->ctx, s);
+}
+
+void control_durable_survey(struct control_durable *d, struct control_durable_survey *survey)
+{
+	/* The shards must know the records that precede the intents in Raft's log. */
+	durable_send_changed(d);
+	rp_mailbox_post(rp_shard_mailbox(d->shards[0].shard), shard_survey, d->shards, survey);
+}
+
+void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check)
+{
+	for (struct durable_shard *s = d->shards; s < d->shards + d->shard_count; s++)
+		rp_durable_check_stop(s->durable, durable_now(s), check);
 }
 
 /* ---- The shards' loops ---- */
@@ -297,84 +326,88 @@ static uint64_t shard_sleep_begin(void *ctx, uint64_t now_ns)
 /* ---- The component ---- */
 
 static int shard_init(
-	struct durable_host *h, uint32_t index, uint64_t owner, struct control_error *error)
+	struct control_durable *d, uint32_t index, uint64_t owner, struct control_error *error)
 {
 	const struct rp_durable_config config = {.owner = owner,
-		.file_bytes = rp_durable_files_file_bytes(h->files),
+		.file_bytes = rp_durable_files_file_bytes(d->files),
 		.scrub_ns = SCRUB_NS,
-		.refill_clock_ns = &h->refill_clock_ns};
-	struct durable_shard *s = &h->shards[index];
+		.refill_clock_ns = &d->refill_clock_ns};
+	struct durable_shard *s = &d->shards[index];
 	const struct rp_protocol protocol = {.receive = shard_receive,
 		.flush = shard_flush,
 		.sleep_begin = shard_sleep_begin,
 		.fd = -1,
 		.ctx = s};
 
-	s->host = h;
+	s->host = d;
 	s->index = index;
-	s->shard = h->ctl->config.shards[index];
+	s->shard = d->env->config.shards[index];
 	s->durable = rp_durable_create(
 		rp_engine_queues(rp_shard_engine(s->shard)), &config, &durable_ops, s);
-	rp_engine_set_wall_offset(rp_shard_engine(s->shard), h->ctl->config.clock->wall_offset_ns);
+	rp_engine_set_wall_offset(rp_shard_engine(s->shard), d->env->config.clock->wall_offset_ns);
 	return rp_durable_files_recover(
-		       h->files, index, s->durable, durable_now(s), error->text, error->size)
+		       d->files, index, s->durable, durable_now(s), error->text, error->size)
 		       ?: rp_shard_add_protocol(s->shard, &protocol);
 }
 
-static int durable_init(struct rp_control *ctl, struct control_error *error)
+static int durable_init(void *ctx, struct control_error *error)
 {
-	struct durable_host *h;
+	struct control_durable *d = ctx;
 	uint64_t owner;
 	int rc;
 
-	if (!ctl->raft.host || !ctl->config.shards)
+	if (!d->raft->kv || !d->env->config.shards)
 		return 0;
-	h = ctl->durable.host = calloc(1, sizeof(*h));
-	RP_ASSERT(h != NULL);
-	h->ctl = ctl;
-	h->shard_count = ctl->config.self.shards;
-	rp_loop_task_setup(&h->task, durable_send_changed, h);
-	rp_loop_timer_setup(&h->timer, on_tick, h);
-	rp_durable_registry_init(&h->registry, ctl->raft.host->raft, on_change, h);
-	h->intents_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = h};
-	rp_kv_hook_add(ctl->raft.kv, &h->intents_hook);
-	rp_placement_init(&h->placement, &h->registry, ctl->config.self.node, &placement_ops, ctl);
-	owner = rp_storage_identity(ctl->raft.host->data->storage)->disk;
-	h->files = rp_durable_files_open(
-		&(struct rp_durable_files_config){.data_dir = ctl->conf->data_dir,
-			.shards = h->shard_count,
+	d->is_running = true;
+	d->shard_count = d->env->config.self.shards;
+	rp_loop_task_setup(&d->task, durable_send_changed, d);
+	rp_loop_timer_setup(&d->timer, on_tick, d);
+	rp_durable_registry_init(&d->registry, control_raft_core(d->member), on_change, d);
+	d->intents_hook = (struct rp_kv_hook){.on_commit = on_commit, .ctx = d};
+	rp_kv_hook_add(d->raft->kv, &d->intents_hook);
+	rp_placement_init(&d->placement, &d->registry, d->env->config.self.node, &placement_ops, d);
+	owner = control_raft_disk(d->member);
+	d->files = rp_durable_files_open(
+		&(struct rp_durable_files_config){.data_dir = d->env->conf->data_dir,
+			.shards = d->shard_count,
 			.owner = owner,
-			.reserve_bytes = ctl->conf->queues.disk_reserve_bytes,
+			.reserve_bytes = d->env->conf->queues.disk_reserve_bytes,
 			.done = on_io,
 			.no_space = on_no_space,
 			.recovering = on_recovering,
-			.ctx = h},
+			.ctx = d},
 		error->text, error->size);
-	rc = h->files ? 0 : -errno;
-	for (uint32_t i = 0; rc == 0 && i < h->shard_count; i++)
-		rc = shard_init(h, i, owner, error);
+	rc = d->files ? 0 : -errno;
+	for (uint32_t i = 0; rc == 0 && i < d->shard_count; i++)
+		rc = shard_init(d, i, owner, error);
 	return rc;
 }
 
-static void durable_fini(struct rp_control *ctl)
+static void durable_fini(void *ctx)
 {
-	struct durable_host *h = ctl->durable.host;
+	struct control_durable *d = ctx;
 
-	if (!h)
+	if (!d->is_running)
 		return;
-	rp_durable_files_close(h->files);
-	for (uint32_t i = 0; i < h->shard_count; i++) {
-		if (h->shards[i].durable)
-			rp_durable_destroy(h->shards[i].durable);
-		h->shards[i].durable = NULL;
+	rp_durable_files_close(d->files);
+	for (uint32_t i = 0; i < d->shard_count; i++) {
+		if (d->shards[i].durable)
+			rp_durable_destroy(d->shards[i].durable);
+		d->shards[i].durable = NULL;
 	}
-	ctl->durable.host = NULL;
-	control_components_run_mail(ctl);
-	rp_kv_hook_remove(ctl->raft.kv, &h->intents_hook);
-	rp_durable_registry_fini(&h->registry);
-	rp_loop_task_cancel(&h->task);
-	rp_loop_timer_cancel(&h->timer);
-	free(h);
+	d->is_running = false;
+	control_env_run_mail(d->env);
+	rp_kv_hook_remove(d->raft->kv, &d->intents_hook);
+	rp_durable_registry_fini(&d->registry);
+	rp_loop_task_cancel(&d->task);
+	rp_loop_timer_cancel(&d->timer);
+}
+
+struct control_durable *control_durable_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_raft *member,
+	struct control_stores *stores, struct control_peers *peers)
+{
+	return CONTROL_NEW(struct control_durable, env, raft, member, stores, peers);
 }
 
 const struct control_component control_durable_component = {
@@ -383,13 +416,23 @@ const struct control_component control_durable_component = {
 	.fini = durable_fini,
 };
 
-void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
+bool control_durable_is_running(const struct control_durable *d)
 {
-	if (!ctl->durable.host)
+	return d->is_running;
+}
+
+const struct control_durable_report *control_durable_report(const struct control_durable *d)
+{
+	return &d->report;
+}
+
+void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
+{
+	if (!d->is_running)
 		return;
-#define X(name, help) rp_metrics_add(m, RP_METRIC_durable_##name, "", ctl->durable.stats.name);
+#define X(name, help) rp_metrics_add(m, RP_METRIC_durable_##name, "", d->report.stats.name);
 	RP_DURABLE_COUNTERS(X)
 	RP_DURABLE_GAUGES(X)
 #undef X
-	rp_metrics_add(m, RP_METRIC_durable_moves, "", ctl->durable.host->placement.moves_started);
+	rp_metrics_add(m, RP_METRIC_durable_moves, "", d->placement.moves_started);
 }

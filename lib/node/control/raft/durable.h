@@ -11,19 +11,34 @@
  */
 
 #include <durable/durable.h>
-#include <node/control/core/component.h>
+#include <durable/safety.h>
+#include <node/control/cluster/peers.h>
+#include <node/control/raft/raft.h>
 
 struct rp_admin;
 struct rp_metrics;
 
-/** What the other components need to know. All fields are 0 without data_dir. */
-struct control_durable {
-	struct durable_host *host;
+/** What control_durable_report() returns. All fields are 0 without data_dir. */
+struct control_durable_report {
 	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
 	uint64_t slow_ns; /**< The duration of a recent or open write that was slow, or else 0. */
 	/** While this node counts as slow: the usual duration of its writes, and of the others'. */
 	uint32_t write_us, others_write_us;
 };
+
+/** A check for a safe stop that visits the shards, one after the other. */
+struct control_durable_survey {
+	struct rp_stop_check check;
+	void (*done)(void *ctx, void *survey); /**< runs on the control thread */
+	void *ctx;
+};
+
+struct control_durable;
+
+/** Creates the component, as component.h describes. */
+struct control_durable *control_durable_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_raft *member,
+	struct control_stores *stores, struct control_peers *peers);
 
 /** Recovers the message logs. The component follows the Raft member. */
 extern const struct control_component control_durable_component;
@@ -33,13 +48,25 @@ extern const struct control_component control_durable_component;
  * this function when the member starts to serve or has caught up, before the node announces that,
  * so that the shards know before a client's first request arrives.
  */
-void control_durable_update(struct rp_control *ctl);
+void control_durable_update(struct control_durable *d);
 
 /** Registers the methods of durable_admin.c. Returns 0 or -errno. */
-int control_durable_admin_register(struct rp_admin *admin);
+int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);
 
 /** Works as rp_placement_count_shared_racks(), and returns 0 without data_dir. */
-uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *example);
+uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example);
 
 /** Adds the metrics of the durable queues, if the node has data_dir. */
-void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m);
+void control_durable_metrics(struct control_durable *d, struct rp_metrics *m);
+
+/** Starts a survey, which is borrowed until its `done` runs. The durable queues must be running. */
+void control_durable_survey(struct control_durable *d, struct control_durable_survey *survey);
+
+/** Adds the queues of all shards to `check` at once. The shards must have stopped. */
+void control_durable_check_stopped(struct control_durable *d, struct rp_stop_check *check);
+
+/** Returns true if this node hosts durable queues. */
+bool control_durable_is_running(const struct control_durable *d);
+
+/** Returns the latest statistics of the shards and of the disk. */
+const struct control_durable_report *control_durable_report(const struct control_durable *d);

@@ -14,7 +14,6 @@
 #include <base/util/assert.h>
 #include <node/admin/method.h>
 #include <node/control/raft/durable_priv.h>
-#include <node/control/raft/raft_priv.h>
 
 #define ROWS_MAX 16384
 #define MOVES_MAX 1000u
@@ -28,7 +27,7 @@ struct row {
 };
 
 struct request {
-	struct durable_host *host;
+	struct control_durable *host;
 	struct rp_grpc_call
 		*call; /* NULL after a cancellation. Only the control thread uses this. */
 	char name[RP_NAME_BYTES_MAX + 1];
@@ -47,12 +46,12 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 }
 
 static struct request *request_new(
-	struct rp_control *ctl, struct rp_grpc_call *call, const char *name)
+	struct control_durable *d, struct rp_grpc_call *call, const char *name)
 {
 	struct request *r = calloc(1, sizeof(*r));
 
 	RP_ASSERT(r != NULL);
-	r->host = ctl->durable.host;
+	r->host = d;
 	r->call = call;
 	snprintf(r->name, sizeof(r->name), "%s", name);
 	rp_grpc_call_set_user(call, r);
@@ -117,10 +116,10 @@ static Ringpost__V1__DurableQueueView *view_of(struct row *row)
 static void list_reply(void *ctx, void *request)
 {
 	Ringpost__V1__CopiesReply reply = RINGPOST__V1__COPIES_REPLY__INIT;
-	struct rp_control *ctl = ctx;
+	struct control_durable *d = ctx;
 	struct request *r = request;
 
-	reply.node = ctl->config.self.node;
+	reply.node = d->env->config.self.node;
 	reply.more = r->more;
 	reply.queues = calloc(r->count + 1, sizeof(reply.queues[0]));
 	RP_ASSERT(reply.queues != NULL);
@@ -138,31 +137,31 @@ static void list_reply(void *ctx, void *request)
 static void shard_list(void *ctx, void *request)
 {
 	struct durable_shard *s = ctx;
-	struct durable_host *h = s->host;
+	struct control_durable *d = s->host;
 
 	rp_durable_list(s->durable, durable_now(s), add_row, request);
-	if (s->index + 1 < h->shard_count)
+	if (s->index + 1 < d->shard_count)
 		rp_mailbox_post(rp_shard_mailbox(s[1].shard), shard_list, s + 1, request);
 	else
-		rp_mailbox_post(&h->ctl->mailbox, list_reply, h->ctl, request);
+		rp_mailbox_post(&d->env->mailbox, list_reply, d, request);
 }
 
-static void on_copies(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *admin)
+static void on_copies(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__ListRequest *q = ringpost__v1__list_request__unpack(NULL, length, data);
-	struct rp_control *ctl = admin_owner(admin);
+	struct control_durable *d = ctx;
 	struct request *r;
 
 	if (admin_reject_malformed(call, q))
 		return;
-	r = request_new(ctl, call, q->queue);
+	r = request_new(d, call, q->queue);
 	r->exact = q->exact;
 	ringpost__v1__list_request__free_unpacked(q, NULL);
-	if (r->host)
+	if (d->is_running)
 		rp_mailbox_post(
 			rp_shard_mailbox(r->host->shards[0].shard), shard_list, r->host->shards, r);
 	else
-		list_reply(ctl, r);
+		list_reply(d, r);
 }
 
 /* ---- Admin.Recover ---- */
@@ -198,13 +197,13 @@ static void shard_recover(void *ctx, void *request)
 
 	r->rc = rp_durable_accept_loss(s->durable,
 		(struct rp_span){(const uint8_t *)r->name, strlen(r->name)}, durable_now(s));
-	rp_mailbox_post(&s->host->ctl->mailbox, recover_reply, NULL, r);
+	rp_mailbox_post(&s->host->env->mailbox, recover_reply, NULL, r);
 }
 
-static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *admin)
+static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__RecoverRequest *q = ringpost__v1__recover_request__unpack(NULL, length, data);
-	struct rp_control *ctl = admin_owner(admin);
+	struct control_durable *d = ctx;
 	struct durable_shard *s;
 	struct request *r;
 
@@ -213,7 +212,7 @@ static void on_recover(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	if (!q->accept_loss) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: a recovery can lose confirmed messages and repeat acked ones; confirm with accept_loss");
-	} else if (!(r = request_new(ctl, call, q->queue))->host) {
+	} else if (!(r = request_new(d, call, q->queue))->host->is_running) {
 		r->rc = -ENOENT;
 		recover_reply(NULL, r);
 	} else {
@@ -252,46 +251,46 @@ static void add_move(void *ctx, const struct rp_placement_move *m)
 	v->reason = (char *)reasons[m->reason];
 }
 
-static void rebalance(struct rp_control *ctl, struct rp_grpc_call *call, bool dry_run)
+static void rebalance(struct control_durable *d, struct rp_grpc_call *call, bool dry_run)
 {
-	struct rp_placement *placement = &ctl->durable.host->placement;
+	struct rp_placement *placement = &d->placement;
 	struct plan_reply *p = calloc(1, sizeof(*p));
 
 	RP_ASSERT(p != NULL);
 	ringpost__v1__rebalance_reply__init(&p->reply);
 	p->reply.moves = p->list;
-	if (ctl->raft.status->leader != ctl->config.self.node) {
-		p->reply.leader = ctl->raft.status->leader;
+	if (d->raft->status->leader != d->env->config.self.node) {
+		p->reply.leader = d->raft->status->leader;
 	} else {
 		rp_placement_plan(placement, add_move, p);
 		if (!dry_run)
 			rp_placement_rebalance(placement);
-		raft_kick(ctl->raft.host);
+		control_raft_kick(d->member);
 	}
 	admin_reply(call, &p->reply.base);
 	free(p);
 }
 
-static void on_rebalance(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *admin)
+static void on_rebalance(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Ringpost__V1__RebalanceRequest *q =
 		ringpost__v1__rebalance_request__unpack(NULL, length, data);
-	struct rp_control *ctl = admin_owner(admin);
+	struct control_durable *d = ctx;
 
 	if (admin_reject_malformed(call, q))
 		return;
-	if (!ctl->durable.host)
+	if (!d->is_running)
 		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
 			"ringpost: only durable queues are rebalanced, and this node has none because it has no data_dir");
-	else if (!ctl->raft.ready || !ctl->raft.status->leader)
+	else if (!d->raft->ready || !d->raft->status->leader)
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"ringpost: queues cannot move while Raft has no leader; start a majority of the members");
 	else
-		rebalance(ctl, call, q->dry_run);
+		rebalance(d, call, q->dry_run);
 	ringpost__v1__rebalance_request__free_unpacked(q, NULL);
 }
 
-int control_durable_admin_register(struct rp_admin *admin)
+int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin)
 {
 	static const struct admin_method methods[] = {
 		{"Copies", {.on_message = on_copies, .on_cancel = on_cancel}},
@@ -299,5 +298,5 @@ int control_durable_admin_register(struct rp_admin *admin)
 		{"Rebalance", {.on_message = on_rebalance}},
 	};
 
-	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
+	return admin_add_methods_for(admin, methods, RP_ARRAY_SIZE(methods), d);
 }

@@ -5,12 +5,12 @@
 
 #include <durable/files.h>
 #include <durable/placement.h>
-#include <node/control/control_priv.h>
+#include <node/control/raft/durable.h>
 #include <node/shard/shard.h>
 
 /** The shard's thread owns `durable` while the shard runs. */
 struct durable_shard {
-	struct durable_host *host;
+	struct control_durable *host;
 	uint32_t index;
 	struct rp_shard *shard;
 	struct rp_durable *durable;
@@ -18,8 +18,15 @@ struct durable_shard {
 	struct rp_durable_stats stats; /**< The control thread's copy. */
 };
 
-struct durable_host {
-	struct rp_control *ctl;
+struct control_durable {
+	struct control_env *env;
+	const struct control_raft_view *raft;
+	struct control_raft *member;
+	struct control_stores *stores;
+	struct control_peers *peers;
+
+	bool is_running;
+	struct control_durable_report report;
 	struct durable_shard shards[RP_SHARDS_MAX];
 	uint32_t shard_count;
 	struct rp_durable_files *files;
@@ -38,6 +45,3 @@ static inline uint64_t durable_now(const struct durable_shard *s)
 {
 	return rp_engine_now(rp_shard_engine(s->shard));
 }
-
-/** Sends the records that have changed to their shards. `ctx` is the struct durable_host. */
-void durable_send_changed(void *ctx);

@@ -11,8 +11,7 @@
 #include <base/util/alloc.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <node/control/security/auth.h>
-#include <node/control/monitor/health.h>
+#include <node/control/raft/raft.h>
 
 #include "raft_priv.h"
 
@@ -24,49 +23,76 @@
 /* The work for watchers that have fallen behind, in versions per run. */
 #define STEP_BUDGET 4096
 
+/** The number of buckets for the duration of log writes. The bounds double from 1 ms. */
+#define RAFT_WRITE_BUCKETS 14
+
+struct control_raft {
+	struct control_env *env;
+	struct control_broker_host *host;
+	struct control_secrets *secrets;
+	const struct control_raft_events *events;
+	void *ctx;
+
+	bool (*send)(void *ctx, uint64_t node, struct rp_span message);
+	void *send_ctx;
+	struct rp_control_data *data; /**< NULL in broadcast mode, and before the start */
+	struct rp_raft *raft;
+	struct control_raft_view view;
+	struct rp_loop_task task; /**< runs the member */
+	struct rp_loop_fd disk_watch;
+	struct rp_loop_timer timer;
+	uint64_t leader, term;	     /**< as last logged */
+	uint64_t leader_ns;	     /**< when a leader was last known */
+	bool leader_lost, loss_seen; /**< the loss is yet to be, or has been, reported to clients */
+	bool disk_full, stop_seen, ended;
+	uint64_t write_ns; /**< when the open write began; 0 if none is open */
+	uint64_t slow_until_ns;
+	uint64_t log_bytes, write_sum_ns, writes[RAFT_WRITE_BUCKETS + 1];
+};
+
 /* ---- the disk ---- */
 
 static void on_write(void *ctx, const struct rp_raft_write *w)
 {
-	struct control_raft_host *h = ctx;
+	struct control_raft *h = ctx;
 
-	h->write_ns = rp_loop_now_ns(h->ctl->loop);
+	h->write_ns = rp_loop_now_ns(h->env->loop);
 	rp_storage_write(h->data->storage, w);
 }
 
 static void on_snapshot_save(void *ctx, const struct rp_raft_snapshot *s)
 {
-	rp_storage_snapshot_save(((struct control_raft_host *)ctx)->data->storage, s);
+	rp_storage_snapshot_save(((struct control_raft *)ctx)->data->storage, s);
 }
 
 static bool on_snapshot_read(void *ctx, uint64_t offset, void *out, size_t length)
 {
-	struct control_raft_host *h = ctx;
+	struct control_raft *h = ctx;
 
 	return rp_storage_snapshot_read(h->data->storage, offset, out, length);
 }
 
-static void duration_note(struct control_raft_host *h, uint64_t duration_ns, uint64_t now_ns)
+static void duration_note(struct control_raft *h, uint64_t duration_ns, uint64_t now_ns)
 {
 	if (duration_ns >= SLOW_WRITE_NS) {
-		h->ctl->raft.slow_ns = RP_MAX(h->ctl->raft.slow_ns, duration_ns);
+		h->view.slow_ns = RP_MAX(h->view.slow_ns, duration_ns);
 		h->slow_until_ns = now_ns + SLOW_FOR_NS;
 	} else if (now_ns >= h->slow_until_ns) {
-		h->ctl->raft.slow_ns = 0;
+		h->view.slow_ns = 0;
 	}
 }
 
-static void failure_log(struct control_raft_host *h, const char *what, int status)
+static void failure_log(struct control_raft *h, const char *what, int status)
 {
 	RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "raft: cannot write the %s in data_dir %s: %s", what,
-		h->ctl->conf->data_dir,
+		h->env->conf->data_dir,
 		status == -ESTALE ? "the file has been truncated or deleted" : strerror(-status));
 }
 
 static void on_disk(void *ctx, uint32_t events)
 {
-	struct control_raft_host *h = ctx;
-	uint64_t now_ns = rp_loop_now_ns(h->ctl->loop);
+	struct control_raft *h = ctx;
+	uint64_t now_ns = rp_loop_now_ns(h->env->loop);
 	struct rp_storage_result log, snapshot;
 	unsigned bucket = 0;
 
@@ -85,26 +111,27 @@ static void on_disk(void *ctx, uint32_t events)
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: the disk has space again");
 		if (h->disk_full != (log.status == -ENOSPC)) {
 			h->disk_full = !h->disk_full;
-			rp_broker_set_log_full(h->ctl->broker, h->disk_full, control_now(h->ctl));
-			control_kick(h->ctl);
+			rp_broker_set_log_full(
+				control_broker(h->host), h->disk_full, control_now(h->env));
+			control_kick(h->host);
 		}
 		rp_raft_written(h->raft, log.status, now_ns);
 	}
 	if (snapshot.done && snapshot.status != 0 &&
-		(snapshot.status != -ENOSPC || !h->ctl->raft.snapshot_failed))
+		(snapshot.status != -ENOSPC || !h->view.snapshot_failed))
 		failure_log(h, "snapshot", snapshot.status);
 	if (snapshot.done) {
-		h->ctl->raft.snapshot_failed = snapshot.status != 0;
+		h->view.snapshot_failed = snapshot.status != 0;
 		rp_raft_snapshot_saved(h->raft, snapshot.status, snapshot.bytes, now_ns);
 	}
-	raft_kick(h);
+	control_raft_kick(h);
 }
 
 /* ---- running ---- */
 
-static void leader_follow(struct control_raft_host *h, uint64_t now_ns)
+static void leader_follow(struct control_raft *h, uint64_t now_ns)
 {
-	const struct rp_raft_status *s = h->ctl->raft.status;
+	const struct rp_raft_status *s = h->view.status;
 
 	if (s->leader != 0 && (s->leader != h->leader || s->term != h->term))
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: node %s is the leader in term %" PRIu64,
@@ -113,19 +140,19 @@ static void leader_follow(struct control_raft_host *h, uint64_t now_ns)
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: no leader is known");
 	h->leader = s->leader;
 	h->term = s->term;
-	rp_api_set_term(h->ctl->api, RP_MAX(s->term, 1u));
+	h->events->term(h->ctx, RP_MAX(s->term, 1u));
 	if (s->leader != 0) {
 		h->leader_ns = now_ns;
 		h->loss_seen = false;
 	} else if (!h->loss_seen && now_ns - h->leader_ns > LEADERLESS_ELECTIONS *
-								    h->ctl->conf->election_timeout *
+								    h->env->conf->election_timeout *
 								    RP_NS_PER_MS) {
 		h->leader_lost = h->loss_seen = true;
-		control_kick(h->ctl);
+		control_kick(h->host);
 	}
 }
 
-static void end_handle(struct control_raft_host *h, enum rp_raft_end end)
+static void end_handle(struct control_raft *h, enum rp_raft_end end)
 {
 	static const char *const texts[] = {
 		[RP_RAFT_END_REMOVED] =
@@ -145,59 +172,60 @@ static void end_handle(struct control_raft_host *h, enum rp_raft_end end)
 	h->ended = true;
 	RP_LOG(RP_LOG_REPL, end == RP_RAFT_END_REMOVED ? RP_LOG_WARNING : RP_LOG_CRIT, "raft: %s",
 		texts[end]);
-	h->ctl->raft.exit_status = end == RP_RAFT_END_REMOVED ? RP_EXIT_OK : RP_EXIT_SERVE;
-	if (h->ctl->stop.state == CONTROL_STOP_NONE)
-		rp_control_request_stop(h->ctl);
+	h->view.exit_status = end == RP_RAFT_END_REMOVED ? RP_EXIT_OK : RP_EXIT_SERVE;
+	h->events->ended(h->ctx);
 }
 
 static void on_handed_over(void *ctx, const struct rp_raft_result *result)
 {
-	((struct control_raft_host *)ctx)->ctl->raft.handing_over = false;
+	((struct control_raft *)ctx)->view.handing_over = false;
 }
 
 static void on_run(void *ctx)
 {
-	struct control_raft_host *h = ctx;
-	struct rp_control *ctl = h->ctl;
-	struct rp_repl_now now = control_now(ctl);
-	bool was_ready = ctl->raft.ready;
+	struct control_raft *h = ctx;
+	struct rp_repl_now now = control_now(h->env);
+	bool was_ready = h->view.ready;
 	uint64_t next_ns;
 
 	/* A leader that stops spares the cluster an election timeout. */
-	if (ctl->raft.handing_over && !h->stop_seen) {
+	if (h->view.handing_over && !h->stop_seen) {
 		h->stop_seen = true;
 		rp_raft_move_leader(h->raft, 0, on_handed_over, h);
 	}
 	next_ns = rp_raft_run(h->raft, now.ns, now.wall_us);
-	if (rp_kv_step_wanted(ctl->raft.kv) && rp_kv_step(ctl->raft.kv, STEP_BUDGET))
+	if (rp_kv_step_wanted(h->view.kv) && rp_kv_step(h->view.kv, STEP_BUDGET))
 		next_ns = now.ns;
-	rp_loop_timer_at(ctl->loop, &h->timer, next_ns);
+	rp_loop_timer_at(h->env->loop, &h->timer, next_ns);
 	duration_note(h, h->write_ns ? now.ns - h->write_ns : 0, now.ns);
 	leader_follow(h, now.ns);
-	if (ctl->raft.status->ready && !ctl->raft.ready) {
-		ctl->raft.ready = true;
-		if (ctl->raft.status->voters == 2)
+	if (h->view.status->ready && !h->view.ready) {
+		h->view.ready = true;
+		if (h->view.status->voters == 2)
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 				"raft: a cluster of two voters stops if either fails; add a third member");
-		if (ctl->raft.serving) {
-			control_durable_update(ctl);
-			control_auth_review(ctl);
-			control_on_store_ready(ctl);
+		if (h->view.serving) {
+			h->events->progressed(h->ctx);
 			RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: caught up with the log");
 		}
 	}
-	if (!ctl->raft.serving && (ctl->raft.ready || ctl->raft.status->restored)) {
-		ctl->raft.serving = true;
-		control_durable_update(ctl);
-		control_auth_review(ctl);
-		control_on_store_ready(ctl);
+	if (!h->view.serving && (h->view.ready || h->view.status->restored)) {
+		h->view.serving = true;
+		h->events->progressed(h->ctx);
 	}
-	if (ctl->raft.ready && !was_ready)
-		control_safety_update(ctl);
-	end_handle(h, ctl->raft.status->end);
+	if (h->view.ready && !was_ready)
+		h->events->caught_up(h->ctx);
+	end_handle(h, h->view.status->end);
 }
 
 /* ---- the component ---- */
+
+static bool on_send(void *ctx, uint64_t node, struct rp_span message)
+{
+	struct control_raft *h = ctx;
+
+	return h->send(h->send_ctx, node, message);
+}
 
 static struct rp_raft_settings settings_of(const struct rp_conf *c)
 {
@@ -207,19 +235,19 @@ static struct rp_raft_settings settings_of(const struct rp_conf *c)
 	return s;
 }
 
-static struct rp_raft *member_create(struct control_raft_host *h, const char **why)
+static struct rp_raft *member_create(struct control_raft *h, const char **why)
 {
 	static const struct rp_raft_ops ops = {
-		raft_transport_send, on_write, on_snapshot_save, on_snapshot_read};
-	const struct rp_conf *c = h->ctl->conf;
+		on_send, on_write, on_snapshot_save, on_snapshot_read};
+	const struct rp_conf *c = h->env->conf;
 	struct rp_control_data *d = h->data;
-	struct rp_raft_config config = {.node = h->ctl->config.self.node,
+	struct rp_raft_config config = {.node = h->env->config.self.node,
 		.disk = rp_storage_identity(d->storage)->disk,
 		.election_ms = c->election_timeout,
 		.heartbeat_ms = c->heartbeat_interval,
 		.snapshot_entries = c->snapshot_count,
 		.peer_urls = d->members.at[d->members.own].urls,
-		.client_urls = h->ctl->config.self.client_url,
+		.client_urls = h->env->config.self.client_url,
 		.settings = settings_of(c),
 		.founders = d->founders,
 		.founder_count = d->founder_count,
@@ -233,36 +261,32 @@ static struct rp_raft *member_create(struct control_raft_host *h, const char **w
 	if (c->force_new_cluster)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"raft: force_new_cluster removes all other members; remove the option before the next start");
-	return rp_raft_create(&config, &d->stored, rp_loop_now_ns(h->ctl->loop), why);
+	return rp_raft_create(&config, &d->stored, rp_loop_now_ns(h->env->loop), why);
 }
 
-static void member_reload(struct rp_control *ctl, const struct rp_conf *next)
+static void member_reload(void *ctx, const struct rp_conf *next)
 {
+	struct control_raft *h = ctx;
 	struct rp_raft_settings settings = settings_of(next);
 
-	if (!ctl->raft.host)
+	if (!h->raft)
 		return;
-	rp_raft_configure(ctl->raft.host->raft, &settings);
+	rp_raft_configure(h->raft, &settings);
 	/* The quota comes from the log. The limit of operations is checked before a proposal. */
-	rp_kv_set_limits(ctl->raft.kv, rp_kv_quota_bytes(ctl->raft.kv), next->max_txn_ops);
+	rp_kv_set_limits(h->view.kv, rp_kv_quota_bytes(h->view.kv), next->max_txn_ops);
 }
 
-static int member_init(struct rp_control *ctl, struct control_error *error)
+static int member_init(void *ctx, struct control_error *error)
 {
+	struct control_raft *h = ctx;
 	char text[RP_STORAGE_ERROR_BYTES];
-	struct control_raft_host *h;
 	const char *why;
 	int status;
 
-	if (!ctl->config.data)
+	if (!h->env->config.data)
 		return 0;
-	h = ctl->raft.host = rp_zalloc(sizeof(*h));
-	h->ctl = ctl;
-	h->data = ctl->config.data;
-	rp_list_init(&h->streams);
-	rp_list_init(&h->joins);
-	rp_list_init(&h->requests);
-	rp_loop_task_setup(&ctl->raft.task, on_run, h);
+	h->data = h->env->config.data;
+	rp_loop_task_setup(&h->task, on_run, h);
 	rp_loop_timer_setup(&h->timer, on_run, h);
 	rp_loop_fd_setup(&h->disk_watch, on_disk, h);
 	h->raft = member_create(h, &why);
@@ -279,37 +303,43 @@ static int member_init(struct rp_control *ctl, struct control_error *error)
 			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
 			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
 			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
-			ctl->conf->data_dir);
+			h->env->conf->data_dir);
 		return -EINVAL;
 	}
-	ctl->raft.kv = rp_raft_machine(h->raft)->kv;
-	ctl->raft.status = rp_raft_status(h->raft);
-	member_reload(ctl, ctl->conf);
-	if (ctl->config.has_cluster && !ctl->config.secret)
+	h->view.kv = rp_raft_machine(h->raft)->kv;
+	h->view.status = rp_raft_status(h->raft);
+	member_reload(h, h->env->conf);
+	if (h->env->config.has_cluster && !control_secret(h->secrets).data)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"raft: without links.secret_file, whoever reaches listen_peer_urls can act as a member");
 	if ((status = rp_storage_start(h->data->storage)) != 0)
 		return status;
-	raft_kick(h);
-	return rp_loop_fd_add(ctl->loop, &h->disk_watch, rp_storage_fd(h->data->storage), EPOLLIN);
+	control_raft_kick(h);
+	return rp_loop_fd_add(
+		h->env->loop, &h->disk_watch, rp_storage_fd(h->data->storage), EPOLLIN);
 }
 
-static void member_fini(struct rp_control *ctl)
+static void member_fini(void *ctx)
 {
-	struct control_raft_host *h = ctl->raft.host;
+	struct control_raft *h = ctx;
 
-	if (!h)
+	if (!h->data)
 		return;
-	rp_loop_task_cancel(&ctl->raft.task);
+	rp_loop_task_cancel(&h->task);
 	rp_loop_timer_cancel(&h->timer);
 	rp_loop_fd_remove(&h->disk_watch);
-	raft_transport_free(h);
 	/* The threads of the storage read the member's memory, so they end first. */
 	rp_storage_close(h->data->storage);
 	h->data->storage = NULL;
 	rp_raft_destroy(h->raft);
-	free(h);
-	ctl->raft = (struct control_raft){0};
+	h->raft = NULL;
+	h->view = (struct control_raft_view){0};
+}
+
+struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
+	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx)
+{
+	return CONTROL_NEW(struct control_raft, env, host, secrets, events, ctx);
 }
 
 const struct control_component control_raft_component = {
@@ -321,20 +351,69 @@ const struct control_component control_raft_component = {
 
 /* ---- status and metrics ---- */
 
-bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
+const struct control_raft_view *control_raft_view(const struct control_raft *h)
 {
-	return ctl->raft.host && rp_raft_server_get(ctl->raft.host->raft, i, out);
+	return &h->view;
 }
 
-void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_raft_after_events(struct control_raft *h)
 {
-	const struct rp_raft_status *s = ctl->raft.status;
-	struct control_raft_host *h = ctl->raft.host;
+	if (h->view.kv && rp_kv_step_wanted(h->view.kv))
+		control_raft_kick(h);
+}
+
+void control_raft_hand_over(struct control_raft *h)
+{
+	h->view.handing_over = h->view.kv && h->view.status->leader == h->env->config.self.node;
+	if (h->view.handing_over)
+		control_raft_kick(h);
+}
+
+struct rp_raft *control_raft_core(const struct control_raft *h)
+{
+	return h->raft;
+}
+
+void control_raft_kick(struct control_raft *h)
+{
+	rp_loop_task_post(h->env->loop, &h->task);
+}
+
+uint64_t control_raft_disk(const struct control_raft *h)
+{
+	return rp_storage_identity(h->data->storage)->disk;
+}
+
+bool control_raft_take_leader_lost(struct control_raft *h)
+{
+	bool lost = h->leader_lost;
+
+	h->leader_lost = false;
+	return lost;
+}
+
+void control_raft_set_sender(struct control_raft *h,
+	bool (*send)(void *ctx, uint64_t node, struct rp_span message), void *ctx)
+{
+	h->send = send;
+	h->send_ctx = ctx;
+}
+
+bool control_raft_server(void *member, uint32_t i, struct rp_raft_server *out)
+{
+	struct control_raft *h = member;
+
+	return h->raft && rp_raft_server_get(h->raft, i, out);
+}
+
+void control_raft_metrics(struct control_raft *h, struct rp_metrics *m)
+{
+	const struct rp_raft_status *s = h->view.status;
 	struct rp_metric_histogram writes = {RAFT_WRITE_BUCKETS + 1};
 	struct rp_raft_server server;
 	char labels[64];
 
-	if (!h)
+	if (!h->data)
 		return;
 #define X(field, text) rp_metrics_add(m, RP_METRIC_raft_##field, "", s->field);
 	RP_RAFT_COUNTERS(X)
@@ -344,7 +423,7 @@ void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_raft_log_bytes, "", h->log_bytes);
 	rp_metrics_add(m, RP_METRIC_raft_disk_free, "", rp_storage_free_bytes(h->data->storage));
 	for (uint32_t i = 0;
-		s->leader == ctl->config.self.node && rp_raft_server_get(h->raft, i, &server);
+		s->leader == h->env->config.self.node && rp_raft_server_get(h->raft, i, &server);
 		i++) {
 		snprintf(labels, sizeof(labels), "member=\"%" RP_PRI_NODE "\"", server.id);
 		rp_metrics_add(m, RP_METRIC_raft_lag, labels, server.lag);

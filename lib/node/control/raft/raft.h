@@ -7,42 +7,71 @@
  *   raft_data.c       opens the data directory and finds the node's identity, before EAL starts
  *   raft_restore.c    converts a snapshot that etcdctl has restored
  *   raft.c            runs the member (cluster/raft) on the event loop
- *   raft_transport.c  carries Raft's messages over the connections to the peers
- *   raft_backend.c    redirects the etcd services to the member
- *   raft_absent.c     replaces these files in a build without libraft
+ *   raft_absent.c     replaces this folder in a build without libraft
  *
- * Other components read struct control_raft and call nothing, so they work alike in both modes.
+ * raft_transport.h and raft_backend.h connect the member to the peers and to the etcd services.
  * All functions run on the control thread.
  */
 
-#include <base/loop/loop.h>
 #include <cluster/raft/raft.h>
-#include <node/control/core/component.h>
+#include <node/control/core/raft_view.h>
+#include <node/control/security/secrets.h>
 
 struct rp_metrics;
 
-/** What the other components need to know about the member. All fields are 0 in broadcast mode. */
-struct control_raft {
-	struct control_raft_host *host;
-	struct rp_kv *kv; /**< the replicated store */
-	const struct rp_raft_status *status;
-	bool ready;	      /**< the store has been current at some time since the start */
-	bool serving;	      /**< the node is ready, or has restored its users without a leader */
-	bool handing_over;    /**< the node is stopping, and waits for another member to lead */
-	bool snapshot_failed; /**< the last snapshot could not be saved */
-	uint64_t slow_ns; /**< the longest recent write to the log if that was slow, or else 0 */
-	int exit_status;  /**< an enum rp_exit; set when the member can no longer take part */
-	struct rp_loop_task task; /**< runs the member */
+/** The notifications of the member. */
+struct control_raft_events {
+	/** Reports the term that responses must carry, after every run of the member. */
+	void (*term)(void *ctx, uint64_t term);
+	/** The member has begun to serve, or has caught up while serving. */
+	void (*progressed)(void *ctx);
+	/** The member has caught up with the log for the first time. Follows `progressed`. */
+	void (*caught_up)(void *ctx);
+	/** The member can no longer take part, so the node must stop. */
+	void (*ended)(void *ctx);
 };
+
+struct control_raft;
+
+/** Creates the component, as component.h describes. */
+struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
+	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx);
 
 /** Creates the member. The component precedes the services, which use the member's store. */
 extern const struct control_component control_raft_component;
 
-/** Connects the member to the services and to the peers. */
-extern const struct control_component control_raft_backend_component;
-
-/** Describes server `i` in `out`; see rp_raft_server_get(). Returns false in broadcast mode. */
-bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out);
+/**
+ * Describes server `i` of a struct control_raft; see rp_raft_server_get(). Returns false in
+ * broadcast mode.
+ */
+bool control_raft_server(void *member, uint32_t i, struct rp_raft_server *out);
 
 /** Adds the metrics of the member, if there is one. */
-void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m);
+void control_raft_metrics(struct control_raft *member, struct rp_metrics *m);
+
+/** Returns the member's status, whose address never changes. */
+const struct control_raft_view *control_raft_view(const struct control_raft *member);
+
+/** Schedules a run of the member if event handlers have left work for its store. */
+void control_raft_after_events(struct control_raft *member);
+
+/** Starts to transfer the leadership, if this member is the leader. */
+void control_raft_hand_over(struct control_raft *member);
+
+/* The remaining functions serve the other components of this folder. */
+
+/** Returns the member of cluster/raft, or NULL in broadcast mode. */
+struct rp_raft *control_raft_core(const struct control_raft *member);
+
+/** Schedules a run of the member. Call this function after giving the member work. */
+void control_raft_kick(struct control_raft *member);
+
+/** Returns the identity of the data directory. */
+uint64_t control_raft_disk(const struct control_raft *member);
+
+/** Returns true once for each lasting loss of the leader. */
+bool control_raft_take_leader_lost(struct control_raft *member);
+
+/** Sets the function that carries the member's messages; see rp_raft_ops.send. */
+void control_raft_set_sender(struct control_raft *member,
+	bool (*send)(void *ctx, uint64_t node, struct rp_span message), void *ctx);

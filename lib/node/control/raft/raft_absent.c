@@ -1,53 +1,133 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Stands in for Raft mode in a build without libraft; see raft.h. */
+/* Stands in for this folder in a build without libraft. The components have no state. */
 
 #include <stdio.h>
 
-#include <node/control/control_priv.h>
+#include <node/control/raft/raft_backend.h>
+#include <node/control/raft/raft_transport.h>
+#include <node/control/raft/safety.h>
 
 const struct control_component control_raft_component = {.name = "raft"};
+const struct control_component control_raft_transport_component = {.name = "raft transport"};
 const struct control_component control_raft_backend_component = {.name = "raft backend"};
-
 const struct control_component control_durable_component = {.name = "durable queues"};
-
-int control_durable_admin_register(struct rp_admin *admin)
-{
-	return 0;
-}
-
-uint32_t control_durable_shared_racks(struct rp_control *ctl, struct rp_span *example)
-{
-	return 0;
-}
-
-void control_durable_metrics(struct rp_control *ctl, struct rp_metrics *m)
-{
-}
-
 const struct control_component control_safety_component = {.name = "safe stop"};
 
-void control_safety_intend(struct rp_control *ctl, enum rp_stop_kind kind, bool is_firm)
+struct control_raft *control_raft_create(struct control_env *env, struct control_broker_host *host,
+	struct control_secrets *secrets, const struct control_raft_events *events, void *ctx)
+{
+	return NULL;
+}
+
+const struct control_raft_view *control_raft_view(const struct control_raft *member)
+{
+	static const struct control_raft_view none;
+
+	return &none;
+}
+
+void control_raft_after_events(struct control_raft *member)
 {
 }
 
-uint64_t control_safety_messages_lost(struct rp_control *ctl)
+void control_raft_hand_over(struct control_raft *member)
 {
-	return 0;
 }
 
-int control_safety_admin_register(struct rp_admin *admin)
-{
-	return 0;
-}
-
-bool control_raft_server(struct rp_control *ctl, uint32_t i, struct rp_raft_server *out)
+bool control_raft_server(void *member, uint32_t i, struct rp_raft_server *out)
 {
 	return false;
 }
 
-void control_raft_metrics(struct rp_control *ctl, struct rp_metrics *m)
+void control_raft_metrics(struct control_raft *member, struct rp_metrics *m)
 {
+}
+
+struct control_raft_transport *control_raft_transport_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_services *services, struct control_peers *peers)
+{
+	return NULL;
+}
+
+struct control_raft_backend *control_raft_backend_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_stores *stores, struct control_secrets *secrets,
+	struct control_auth *auth, struct control_peers *peers, const struct rp_api_backend *second)
+{
+	return NULL;
+}
+
+const struct rp_api_backend *control_raft_backend_ops(const struct control_raft_backend *b)
+{
+	return NULL;
+}
+
+struct control_durable *control_durable_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_raft *member,
+	struct control_stores *stores, struct control_peers *peers)
+{
+	return NULL;
+}
+
+const struct control_durable_report *control_durable_report(const struct control_durable *d)
+{
+	static const struct control_durable_report none;
+
+	return &none;
+}
+
+void control_durable_update(struct control_durable *d)
+{
+}
+
+int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin)
+{
+	return 0;
+}
+
+uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example)
+{
+	return 0;
+}
+
+void control_durable_metrics(struct control_durable *d, struct rp_metrics *m)
+{
+}
+
+struct control_safety *control_safety_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_phase *phase, struct control_peers *peers,
+	struct control_catalog *catalog, struct control_durable *durable,
+	void (*on_refill)(void *ctx), void *ctx)
+{
+	return NULL;
+}
+
+const struct control_safety_report *control_safety_report(const struct control_safety *safety)
+{
+	static const struct control_safety_report none;
+
+	return &none;
+}
+
+void control_safety_intend(struct control_safety *safety, enum rp_stop_kind kind, bool is_firm)
+{
+}
+
+void control_safety_update(struct control_safety *safety)
+{
+}
+
+uint64_t control_safety_messages_lost(struct control_safety *safety)
+{
+	return 0;
+}
+
+int control_safety_admin_register(struct control_safety *safety, struct rp_admin *admin)
+{
+	return 0;
 }
 
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,

@@ -13,8 +13,10 @@
 
 #include <mbedtls/md.h>
 
+#include <api/peer/peer.h>
 #include <base/util/alloc.h>
 #include <base/util/log.h>
+#include <node/control/raft/raft_transport.h>
 
 #include "raft_priv.h"
 
@@ -205,7 +207,7 @@ static bool join(struct rp_control_data *d, const struct rp_conf *conf,
 	struct join j = {identity, .code = RP_GRPC_UNAVAILABLE,
 		.message = "initial_cluster names no other member"};
 	const struct rp_conf_members *m = &d->members;
-	struct control_tls tls;
+	struct control_tls_set tls;
 	struct rp_loop *loop;
 	uint64_t end_ns;
 

@@ -14,11 +14,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <base/util/arena.h>
 #include <base/util/escape.h>
 #include <base/util/protobuf.h>
 #include <kv/snapshot/bolt.h>
 #include <model/record.h>
 #include <node/conf/prefixes.h>
+#include <node/control/core/stores.h>
 
 #include "raft_priv.h"
 

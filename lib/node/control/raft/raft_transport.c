@@ -14,8 +14,8 @@
 
 #include <base/util/alloc.h>
 #include <base/util/log.h>
-
-#include "raft_priv.h"
+#include <cluster/raft/raft.h>
+#include <node/control/raft/raft_transport.h>
 
 #define FRAME_BYTES (256u << 10)
 /* Further messages to a member are dropped while this much is queued. Raft retransmits later. */
@@ -26,10 +26,24 @@
 #define TEXT_REMOVED "ringpost: the member has been removed from the cluster"
 #define TEXT_DISK_LOST "ringpost: the cluster knows the member with another data directory"
 
+struct control_raft_transport {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_raft *member;
+	struct control_services *services;
+	struct control_peers *peers;
+
+	struct rp_list streams, joins;
+	uint32_t join_count;
+	struct rp_grpc_method methods[2];
+	struct rp_loop_timer peers_timer;
+};
+
 /* A call of Raft.Stream. Exactly one of `out` and `in` is set. */
 struct stream {
 	struct rp_list link;
-	struct control_raft_host *h;
+	struct control_raft_transport *t;
 	uint64_t node;
 	struct rp_grpc_channel *channel;
 	struct rp_grpc_client_call *out;
@@ -37,13 +51,13 @@ struct stream {
 	struct rp_raft_buffer partial;
 };
 
-static struct stream *stream_new(struct control_raft_host *h, uint64_t node)
+static struct stream *stream_new(struct control_raft_transport *t, uint64_t node)
 {
 	struct stream *s = rp_zalloc(sizeof(*s));
 
-	s->h = h;
+	s->t = t;
 	s->node = node;
-	rp_list_push_back(&h->streams, &s->link);
+	rp_list_push_back(&t->streams, &s->link);
 	return s;
 }
 
@@ -55,9 +69,9 @@ static void stream_free(struct stream *s)
 }
 
 /* Returns the newest stream to or from a node, or NULL. */
-static struct stream *stream_find(struct control_raft_host *h, uint64_t node, bool out)
+static struct stream *stream_find(struct control_raft_transport *t, uint64_t node, bool out)
 {
-	for (struct rp_list *n = h->streams.prev; n != &h->streams; n = n->prev) {
+	for (struct rp_list *n = t->streams.prev; n != &t->streams; n = n->prev) {
 		struct stream *s = rp_list_entry(n, struct stream, link);
 
 		if (s->node == node && (s->out != NULL) == out)
@@ -88,9 +102,10 @@ static enum rp_raft_end frame_receive(struct stream *s, const uint8_t *data, siz
 	}
 	if (more)
 		return RP_RAFT_END_NONE;
-	refusal = rp_raft_receive(s->h->raft, s->node, part, rp_loop_now_ns(s->h->ctl->loop));
+	refusal = rp_raft_receive(
+		control_raft_core(s->t->member), s->node, part, rp_loop_now_ns(s->t->env->loop));
 	rp_raft_buffer_free(&s->partial);
-	raft_kick(s->h);
+	control_raft_kick(s->t->member);
 	return refusal;
 }
 
@@ -146,27 +161,28 @@ static void on_finish(
 	struct stream *s = ctx;
 
 	if (code == RP_GRPC_FAILED_PRECONDITION) {
-		rp_raft_end(s->h->raft, strcmp(message, TEXT_REMOVED) == 0 ? RP_RAFT_END_REMOVED
-									   : RP_RAFT_END_DISK_LOST);
-		raft_kick(s->h);
+		rp_raft_end(control_raft_core(s->t->member), strcmp(message, TEXT_REMOVED) == 0
+								     ? RP_RAFT_END_REMOVED
+								     : RP_RAFT_END_DISK_LOST);
+		control_raft_kick(s->t->member);
 	}
 	stream_free(s);
 }
 
 /* ---- sending ---- */
 
-static struct stream *outbound_get(struct control_raft_host *h, uint64_t node)
+static struct stream *outbound_get(struct control_raft_transport *t, uint64_t node)
 {
 	static const struct rp_grpc_client_ops ops = {
 		.on_message = on_response, .on_finish = on_finish};
-	struct stream *s = stream_find(h, node, true);
-	struct control_peer *p = s ? NULL : control_peer_connected(h->ctl, node);
+	struct stream *s = stream_find(t, node, true);
+	struct rp_grpc_channel *channel = s ? NULL : control_peer_channel(t->peers, node);
 
-	if (!p)
+	if (!channel)
 		return s;
-	s = stream_new(h, node);
-	s->channel = p->channel;
-	s->out = rp_grpc_channel_call(p->channel, RAFT_PATH_STREAM, NULL, 0, RP_NEVER, &ops, s);
+	s = stream_new(t, node);
+	s->channel = channel;
+	s->out = rp_grpc_channel_call(channel, RAFT_PATH_STREAM, NULL, 0, RP_NEVER, &ops, s);
 	if (s->out)
 		return s;
 	stream_free(s);
@@ -193,7 +209,7 @@ static bool frame_send(struct stream *s, struct rp_span part, bool more)
 	return status == 0;
 }
 
-bool raft_transport_send(void *ctx, uint64_t node, struct rp_span message)
+static bool on_send(void *ctx, uint64_t node, struct rp_span message)
 {
 	struct stream *s = outbound_get(ctx, node);
 
@@ -224,15 +240,15 @@ bool raft_transport_send(void *ctx, uint64_t node, struct rp_span message)
 
 /* A call of Raft.Join that waits for a barrier. */
 struct join {
-	struct rp_list link; /* in control_raft_host.joins */
-	struct control_raft_host *h;
+	struct rp_list link; /* in control_raft_transport.joins */
+	struct control_raft_transport *t;
 	struct rp_grpc_call *call; /* NULL once the caller has gone */
 	char urls[RP_RAFT_URLS_BYTES];
 };
 
 static void join_answer(struct join *j)
 {
-	const struct rp_raft_machine *m = rp_raft_machine(j->h->raft);
+	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(j->t->member));
 	const struct rp_raft_member *member = m->members;
 	uint8_t answer[sizeof(uint64_t) + RP_UUID_BYTES];
 	size_t length;
@@ -249,7 +265,7 @@ static void join_answer(struct join *j)
 		return;
 	}
 	memcpy(answer, &member->id, sizeof(member->id));
-	memcpy(answer + sizeof(member->id), j->h->ctl->config.cluster_uuid, RP_UUID_BYTES);
+	memcpy(answer + sizeof(member->id), j->t->env->config.cluster_uuid, RP_UUID_BYTES);
 	frame = rp_peer_encode_frame((struct rp_span){answer, sizeof(answer)}, &length);
 	rp_grpc_call_reply_take(j->call, frame, length);
 }
@@ -263,7 +279,7 @@ static void on_join_current(void *ctx, const struct rp_raft_result *result)
 	else if (j->call)
 		rp_grpc_call_finish(
 			j->call, RP_GRPC_UNAVAILABLE, rp_raft_error_text(result->error));
-	j->h->join_count--;
+	j->t->join_count--;
 	rp_list_unlink(&j->link);
 	free(j);
 }
@@ -271,12 +287,12 @@ static void on_join_current(void *ctx, const struct rp_raft_result *result)
 /* A new member cannot prove the secret without the ids, so the ids need no authentication. */
 static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct control_raft_host *h = ctx;
+	struct control_raft_transport *t = ctx;
 	struct rp_span urls;
 	struct join *j;
 
 	if (!rp_http_conn_is_on_peer_port(rp_grpc_call_conn(call)) ||
-		h->join_count == RP_RAFT_MEMBERS_MAX ||
+		t->join_count == RP_RAFT_MEMBERS_MAX ||
 		rp_peer_decode_frame((struct rp_span){data, length}, &urls) != 0 ||
 		urls.length == 0) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
@@ -284,14 +300,14 @@ static void on_join(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 		return;
 	}
 	j = rp_zalloc(sizeof(*j));
-	j->h = h;
+	j->t = t;
 	j->call = call;
 	snprintf(j->urls, sizeof(j->urls), "%.*s", (int)urls.length, urls.data);
-	h->join_count++;
-	rp_list_push_back(&h->joins, &j->link);
+	t->join_count++;
+	rp_list_push_back(&t->joins, &j->link);
 	rp_grpc_call_set_user(call, j);
-	raft_kick(h);
-	if (rp_raft_barrier(h->raft, on_join_current, j))
+	control_raft_kick(t->member);
+	if (rp_raft_barrier(control_raft_core(t->member), on_join_current, j))
 		on_join_current(j, &(struct rp_raft_result){0});
 }
 
@@ -307,67 +323,68 @@ static void on_join_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, v
 
 /* Adds the address of a member to the peers if necessary, and marks the slot in `wanted`. */
 static void peer_want(
-	struct rp_control *ctl, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
+	struct control_raft_transport *t, uint64_t id, const char *urls, bool wanted[RP_PEERS_MAX])
 {
 	struct rp_conf_endpoint e;
 	char address[280], url[300];
 	rp_repl_peer_id slot;
 
-	if (id == ctl->config.self.node || rp_conf_member_endpoint(urls, &e) != 0)
+	if (id == t->env->config.self.node || rp_conf_member_endpoint(urls, &e) != 0)
 		return;
 	rp_conf_endpoint_format(&e, address, sizeof(address));
 	snprintf(url, sizeof(url), "%s%s", e.tls ? "https://" : "http://", address);
 	for (slot = 0; slot < RP_PEERS_MAX; slot++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_broker_repl(ctl->broker), slot, &info) &&
+		if (rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), slot, &info) &&
 			strcmp(info.address, url) == 0) {
 			wanted[slot] = true;
 			return;
 		}
 	}
-	slot = rp_broker_peer_add(ctl->broker, url, control_now(ctl));
+	slot = rp_broker_peer_add(control_broker(t->host), url, control_now(t->env));
 	if (slot != RP_REPL_NO_PEER)
 		wanted[slot] = true;
-	control_kick(ctl);
+	control_kick(t->host);
 }
 
 static bool is_member(void *ctx, uint64_t node)
 {
-	struct control_raft_host *h = ctx;
+	struct control_raft_transport *t = ctx;
 
-	return rp_raft_member_find(rp_raft_machine(h->raft), node) != NULL;
+	return rp_raft_member_find(rp_raft_machine(control_raft_core(t->member)), node) != NULL;
 }
 
 /* Makes the peers follow the members. Configured peers stay until the member list is current. */
 static void on_peers_timer(void *ctx)
 {
-	struct control_raft_host *h = ctx;
-	const struct rp_raft_machine *m = rp_raft_machine(h->raft);
-	struct rp_control *ctl = h->ctl;
+	struct control_raft_transport *t = ctx;
+	const struct rp_raft_machine *m = rp_raft_machine(control_raft_core(t->member));
 	bool wanted[RP_PEERS_MAX] = {0};
 	struct rp_repl_peer_info info;
 	struct rp_raft_server server;
 
-	for (uint32_t i = 0; rp_raft_server_get(h->raft, i, &server); i++)
-		peer_want(ctl, server.id, server.peer_urls, wanted);
-	for (uint32_t i = 0; ctl->raft.ready && i < m->member_count; i++)
-		peer_want(ctl, m->members[i].id, m->members[i].peer_urls, wanted);
-	for (uint32_t i = 0; ctl->raft.ready && i < RP_PEERS_MAX; i++) {
-		if (wanted[i] || !rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info))
+	for (uint32_t i = 0; rp_raft_server_get(control_raft_core(t->member), i, &server); i++)
+		peer_want(t, server.id, server.peer_urls, wanted);
+	for (uint32_t i = 0; t->raft->ready && i < m->member_count; i++)
+		peer_want(t, m->members[i].id, m->members[i].peer_urls, wanted);
+	for (uint32_t i = 0; t->raft->ready && i < RP_PEERS_MAX; i++) {
+		if (wanted[i] ||
+			!rp_repl_peer_get(rp_broker_repl(control_broker(t->host)), i, &info))
 			continue;
-		rp_broker_peer_remove(ctl->broker, i, control_now(ctl));
-		control_kick(ctl);
+		rp_broker_peer_remove(control_broker(t->host), i, control_now(t->env));
+		control_kick(t->host);
 	}
 	/* Only the leader knows a new member before that member can write its record. */
-	if (ctl->raft.status->ready && ctl->raft.status->leader == ctl->config.self.node &&
-		rp_broker_prune_nodes(ctl->broker, is_member, h, control_now(ctl)))
-		control_kick(ctl);
-	rp_loop_timer_in(ctl->loop, &h->peers_timer, PEERS_NS);
+	if (t->raft->status->ready && t->raft->status->leader == t->env->config.self.node &&
+		rp_broker_prune_nodes(control_broker(t->host), is_member, t, control_now(t->env)))
+		control_kick(t->host);
+	rp_loop_timer_in(t->env->loop, &t->peers_timer, PEERS_NS);
 }
 
-int raft_transport_start(struct control_raft_host *h)
+static int transport_init(void *ctx, struct control_error *error)
 {
+	struct control_raft_transport *t = ctx;
 	static const struct rp_grpc_call_ops stream_ops = {.on_start = on_start,
 		.on_message = on_request,
 		.on_half_close = on_half_close,
@@ -375,22 +392,43 @@ int raft_transport_start(struct control_raft_host *h)
 	static const struct rp_grpc_call_ops join_ops = {
 		.on_message = on_join, .on_cancel = on_join_cancel};
 
-	if (!h->ctl->config.has_cluster)
+	if (!t->raft->kv || !t->env->config.has_cluster)
 		return 0;
-	h->methods[0] = (struct rp_grpc_method){
-		RAFT_PATH_STREAM, RP_GRPC_BIDI, &stream_ops, h, FRAME_BYTES + 16};
-	h->methods[1] = (struct rp_grpc_method){
-		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, h, RP_RAFT_URLS_BYTES + 16};
-	rp_loop_timer_setup(&h->peers_timer, on_peers_timer, h);
-	rp_loop_timer_in(h->ctl->loop, &h->peers_timer, 0);
-	return rp_grpc_server_add_methods(h->ctl->server, h->methods, RP_ARRAY_SIZE(h->methods));
+	t->methods[0] = (struct rp_grpc_method){
+		RAFT_PATH_STREAM, RP_GRPC_BIDI, &stream_ops, t, FRAME_BYTES + 16};
+	t->methods[1] = (struct rp_grpc_method){
+		RAFT_PATH_JOIN, RP_GRPC_UNARY, &join_ops, t, RP_RAFT_URLS_BYTES + 16};
+	rp_loop_timer_setup(&t->peers_timer, on_peers_timer, t);
+	rp_loop_timer_in(t->env->loop, &t->peers_timer, 0);
+	return rp_grpc_server_add_methods(
+		control_server(t->services), t->methods, RP_ARRAY_SIZE(t->methods));
 }
 
-void raft_transport_free(struct control_raft_host *h)
+static void transport_fini(void *ctx)
 {
+	struct control_raft_transport *t = ctx;
 	struct rp_list *n;
 
-	rp_loop_timer_cancel(&h->peers_timer);
-	while ((n = rp_list_pop_front(&h->joins)))
+	rp_loop_timer_cancel(&t->peers_timer);
+	while ((n = rp_list_pop_front(&t->joins)))
 		free(rp_list_entry(n, struct join, link));
 }
+
+struct control_raft_transport *control_raft_transport_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_raft *member, struct control_services *services, struct control_peers *peers)
+{
+	struct control_raft_transport *t = CONTROL_NEW(
+		struct control_raft_transport, env, host, raft, member, services, peers);
+
+	rp_list_init(&t->streams);
+	rp_list_init(&t->joins);
+	control_raft_set_sender(member, on_send, t);
+	return t;
+}
+
+const struct control_component control_raft_transport_component = {
+	.name = "raft transport",
+	.init = transport_init,
+	.fini = transport_fini,
+};

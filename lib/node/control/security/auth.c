@@ -10,53 +10,60 @@
 #include <unistd.h>
 
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
 #include <node/control/security/auth.h>
-#include <node/control/security/secrets.h>
 
 #define PASSWORD_OPTION "auth.root_password_file"
+
+struct control_auth {
+	struct control_env *env;
+	const struct control_raft_view *raft;
+	struct control_services *services;
+	struct control_secrets *secrets;
+};
 
 /* ---- administrators from before auth.required ---- */
 
 /* Names the empty file whose presence says that the node has warned about its administrators. */
-static const char *warned_path(const struct rp_control *ctl, char path[PATH_MAX])
+static const char *warned_path(const struct control_auth *auth, char path[PATH_MAX])
 {
-	snprintf(path, PATH_MAX, "%s/auth-required", ctl->conf->data_dir);
+	snprintf(path, PATH_MAX, "%s/auth-required", auth->env->conf->data_dir);
 	return path;
 }
 
-void control_auth_review(struct rp_control *ctl)
+void control_auth_review(struct control_auth *auth)
 {
 	char path[PATH_MAX];
 	int fd;
 
-	if (!ctl->conf->auth.required || access(warned_path(ctl, path), F_OK) == 0)
+	if (!auth->env->conf->auth.required || access(warned_path(auth, path), F_OK) == 0)
 		return;
-	rp_auth_warn_about_administrators(rp_api_auth(ctl->api));
+	rp_auth_warn_about_administrators(rp_api_auth(control_api(auth->services)));
 	/*
 	 * Without the file, the warnings are repeated. A member that is behind may lack some users.
 	 */
-	if (ctl->raft.ready &&
+	if (auth->raft->ready &&
 		(fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600)) >= 0)
 		close(fd);
 }
 
 /* ---- root's password ---- */
 
-static int auth_init(struct rp_control *ctl, struct control_error *error)
+static int auth_init(void *ctx, struct control_error *error)
 {
+	struct control_auth *auth = ctx;
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], why[300] = "the password cannot be hashed";
 	char path[PATH_MAX];
 	int rc;
 
-	if (!ctl->conf->auth.required) {
-		if (ctl->conf->data_dir[0] != '\0')
-			unlink(warned_path(ctl, path));
+	if (!auth->env->conf->auth.required) {
+		if (auth->env->conf->data_dir[0] != '\0')
+			unlink(warned_path(auth, path));
 		return 0;
 	}
-	rc = rp_conf_password_read(ctl->conf->auth.root_password_file, password, why, sizeof(why));
+	rc = rp_conf_password_read(
+		auth->env->conf->auth.root_password_file, password, why, sizeof(why));
 	if (rc == 0)
-		rc = rp_auth_enforce(rp_api_auth(ctl->api), password);
+		rc = rp_auth_enforce(rp_api_auth(control_api(auth->services)), password);
 	explicit_bzero(password, sizeof(password));
 	if (rc < 0) {
 		snprintf(error->text, error->size, PASSWORD_OPTION ": %s", why);
@@ -79,10 +86,12 @@ int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BY
 	return -EINVAL;
 }
 
-void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
+void control_auth_use(struct control_auth *auth, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes)
 {
-	int rc = password[0] != '\0' ? rp_auth_enforce(rp_api_auth(ctl->api), password) : 0;
+	int rc = password[0] != '\0'
+			 ? rp_auth_enforce(rp_api_auth(control_api(auth->services)), password)
+			 : 0;
 
 	if (rc < 0)
 		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
@@ -91,8 +100,8 @@ void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const 
 		return;
 	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO,
 		"auth: a reload changed the password of the user \"root\"");
-	control_secrets_note_change(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
-		next->auth.root_password_file);
+	control_secrets_note_change(changes, PASSWORD_OPTION,
+		auth->env->conf->auth.root_password_file, next->auth.root_password_file);
 }
 
 /* ---- peers ---- */
@@ -101,13 +110,14 @@ void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const 
  * Refuses all peers if authentication was enabled at run time only. A peer without authentication
  * would replicate any user that an attacker adds there.
  */
-static const char *standalone_refusal(const struct rp_control *ctl)
+static const char *standalone_refusal(const struct control_auth *auth)
 {
-	if (!rp_auth_is_enabled(rp_api_auth(ctl->api)) || ctl->conf->auth.required)
+	if (!rp_auth_is_enabled(rp_api_auth(control_api(auth->services))) ||
+		auth->env->conf->auth.required)
 		return NULL;
 	/* Raft replicates the setting, so only strangers must be kept out. */
-	if (ctl->raft.kv)
-		return ctl->config.secret
+	if (auth->raft->kv)
+		return control_secret(auth->secrets).data
 			       ? NULL
 			       : "ringpost: with auth on, members must authenticate each other; set links.secret_file on every node";
 	return "ringpost: a node whose auth was enabled at run time cannot have peers; set "
@@ -115,23 +125,30 @@ static const char *standalone_refusal(const struct rp_control *ctl)
 }
 
 const char *control_auth_dial_refusal(
-	const struct rp_control *ctl, const struct rp_conf_endpoint *peer)
+	const struct control_auth *auth, const struct rp_conf_endpoint *peer)
 {
-	const char *refusal = standalone_refusal(ctl);
+	const char *refusal = standalone_refusal(auth);
 
-	return refusal ? refusal : rp_conf_peer_fault(ctl->conf, peer);
+	return refusal ? refusal : rp_conf_peer_fault(auth->env->conf, peer);
 }
 
 const char *control_auth_prove_refusal(
-	const struct rp_control *ctl, const struct rp_peer_prove *prove)
+	const struct control_auth *auth, const struct rp_peer_prove *prove)
 {
-	if (prove->auth_required != ctl->conf->auth.required)
+	if (prove->auth_required != auth->env->conf->auth.required)
 		return "ringpost: auth.required differs between the two nodes; set it alike on every node";
-	if (ctl->raft.kv && !prove->peer_port)
+	if (auth->raft->kv && !prove->peer_port)
 		return "ringpost: with data_dir, members must connect to listen_peer_urls; use this node's peer URL";
-	if (ctl->conf->links.tls && !prove->tls)
+	if (auth->env->conf->links.tls && !prove->tls)
 		return "ringpost: links.tls is on, so peers must connect with TLS; use this node's https URL";
-	return standalone_refusal(ctl);
+	return standalone_refusal(auth);
+}
+
+struct control_auth *control_auth_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_services *services,
+	struct control_secrets *secrets)
+{
+	return CONTROL_NEW(struct control_auth, env, raft, services, secrets);
 }
 
 const struct control_component control_auth_component = {

@@ -7,14 +7,21 @@
  */
 
 #include <api/peer/peer.h>
-#include <node/conf/conf.h>
-#include <node/control/core/component.h>
+#include <node/control/core/grpc_services.h>
+#include <node/control/security/secrets.h>
+
+struct control_auth;
+
+/** Creates the component, as component.h describes. */
+struct control_auth *control_auth_create(struct control_env *env,
+	const struct control_raft_view *raft, struct control_services *services,
+	struct control_secrets *secrets);
 
 /**
  * Warns about the existing administrators if auth.required is new on this node. Call this function
  * in Raft mode, when the member begins to serve and when the member has caught up with the log.
  */
-void control_auth_review(struct rp_control *ctl);
+void control_auth_review(struct control_auth *auth);
 
 /**
  * Reads root's password for a reload.
@@ -28,7 +35,7 @@ int control_auth_load(const struct rp_conf *conf, char password[RP_CONF_PASSWORD
 /**
  * Sets root's password to the result of control_auth_load(), and records a new one in `changes`.
  */
-void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
+void control_auth_use(struct control_auth *auth, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes);
 
 /**
@@ -36,14 +43,14 @@ void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const 
  * allowed.
  */
 const char *control_auth_dial_refusal(
-	const struct rp_control *ctl, const struct rp_conf_endpoint *peer);
+	const struct control_auth *auth, const struct rp_conf_endpoint *peer);
 
 /**
  * Returns a static text that explains why the node must not accept a peer, or NULL if that is
  * allowed.
  */
 const char *control_auth_prove_refusal(
-	const struct rp_control *ctl, const struct rp_peer_prove *prove);
+	const struct control_auth *auth, const struct rp_peer_prove *prove);
 
 /** Enables authentication at startup if auth.required is set. */
 extern const struct control_component control_auth_component;

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <node/control/control.h>
+#include <node/control/core/config.h>
 #include <base/tls/tls.h>
 
 static int read_text(const char *path, char **text, size_t *length)

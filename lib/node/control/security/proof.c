@@ -13,9 +13,23 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
+#include <base/util/log_limit.h>
 #include <base/util/node_name.h>
-#include <node/control/control_priv.h>
-#include <node/control/security/auth.h>
+#include <node/control/security/proof.h>
+
+struct control_proofs {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_services *services;
+	struct control_secrets *secrets;
+	struct control_auth *auth;
+
+	struct rp_hmap pending; /**< exchanges that await the client's MAC, by connection id */
+	uint64_t nodes[RP_PEERS_MAX]; /**< the latest nodes that authenticated; a circular buffer */
+	uint32_t node_count;	      /**< the number of entries ever added to `nodes` */
+	struct rp_log_limit failure_log; /**< limits the warnings about wrong proofs */
+};
 
 /** An exchange that has completed its first step on one connection. */
 struct control_proof {
@@ -70,76 +84,85 @@ bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CON
 
 /* ---- the server side ---- */
 
-bool control_proof_has_node(const struct rp_control *ctl, uint64_t node)
+bool control_proof_has_node(const struct control_proofs *proofs, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (ctl->proofs.nodes[i] == node)
+		if (proofs->nodes[i] == node)
 			return true;
 	return false;
 }
 
-static void remember_node(struct rp_control *ctl, uint64_t node)
+bool control_proof_has_any_node(const struct control_proofs *proofs)
 {
-	if (!control_proof_has_node(ctl, node))
-		ctl->proofs.nodes[ctl->proofs.node_count++ % RP_PEERS_MAX] = node;
+	return proofs->node_count > 0;
 }
 
-static struct control_proof *proof_find(struct rp_control *ctl, uint64_t connection)
+uint64_t control_proof_pending(const struct control_proofs *proofs)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&ctl->proofs.pending, connection);
+	return proofs->pending.count;
+}
+
+static void remember_node(struct control_proofs *proofs, uint64_t node)
+{
+	if (!control_proof_has_node(proofs, node))
+		proofs->nodes[proofs->node_count++ % RP_PEERS_MAX] = node;
+}
+
+static struct control_proof *proof_find(struct control_proofs *proofs, uint64_t connection)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&proofs->pending, connection);
 
 	return n ? RP_CONTAINER_OF(n, struct control_proof, by_connection) : NULL;
 }
 
-static void proof_free(struct rp_control *ctl, struct control_proof *f)
+static void proof_free(struct control_proofs *proofs, struct control_proof *f)
 {
-	rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
+	rp_hmap_remove(&proofs->pending, &f->by_connection);
 	free(f);
 }
 
 /* Handles the first step: stores the client's nonce, and responds with a new nonce. */
-static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connection,
+static void prove_hello(struct control_proofs *proofs, uint64_t token, uint64_t connection,
 	const struct rp_peer_prove *prove)
 {
 	struct rp_peer_prove_reply reply = {
-		.node = ctl->config.self.node, .boot = ctl->config.self.boot};
-	struct control_proof *f = proof_find(ctl, connection);
+		.node = proofs->env->config.self.node, .boot = proofs->env->config.self.boot};
+	struct control_proof *f = proof_find(proofs, connection);
 
 	if (!f) {
 		f = calloc(1, sizeof(*f));
 		RP_ASSERT(f != NULL);
-		rp_hmap_insert(&ctl->proofs.pending, &f->by_connection, connection);
+		rp_hmap_insert(&proofs->pending, &f->by_connection, connection);
 	}
 	f->node = prove->node;
 	memcpy(f->peer_nonce, prove->frame.data, CONTROL_NONCE_BYTES);
 	control_proof_nonce(f->nonce);
 	reply.frame = (struct rp_span){f->nonce, sizeof(f->nonce)};
-	rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
+	rp_peer_reply_prove(rp_api_peer(control_api(proofs->services)), token, 0, &reply);
 }
 
 /*
  * Returns true if the client's MAC matches `secret`, and then computes the server's MAC into
  * `answer`.
  */
-static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
-	const struct rp_peer_prove *prove, const void *secret, size_t secret_length,
-	uint8_t answer[CONTROL_MAC_BYTES])
+static bool prove_check(struct control_proofs *proofs, const struct control_proof *f,
+	const struct rp_peer_prove *prove, struct rp_span secret, uint8_t answer[CONTROL_MAC_BYTES])
 {
 	struct control_proof_input in = {
-		.cluster_uuid = ctl->config.cluster_uuid,
+		.cluster_uuid = proofs->env->config.cluster_uuid,
 		.client_node = f->node,
-		.server_node = ctl->config.self.node,
+		.server_node = proofs->env->config.self.node,
 		.client_nonce = f->peer_nonce,
 		.server_nonce = f->nonce,
 	};
 	uint8_t mac[CONTROL_MAC_BYTES];
 
-	if (!secret)
+	if (!secret.data)
 		return false;
-	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	control_proof_mac(secret.data, secret.length, &in, CONTROL_PROOF_CLIENT, mac);
 	if (!control_proof_equal(mac, prove->frame.data))
 		return false;
-	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_SERVER, answer);
+	control_proof_mac(secret.data, secret.length, &in, CONTROL_PROOF_SERVER, answer);
 	return true;
 }
 
@@ -147,40 +170,41 @@ static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
  * Handles the second step: accepts a MAC made with the current or the previous secret. Each pair of
  * nonces allows one attempt.
  */
-static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connection,
+static void prove_proof(struct control_proofs *proofs, uint64_t token, uint64_t connection,
 	const struct rp_peer_prove *prove)
 {
-	const struct rp_control_config *c = &ctl->config;
-	struct control_proof *f = proof_find(ctl, connection);
+	const struct rp_control_config *c = &proofs->env->config;
+	struct control_proof *f = proof_find(proofs, connection);
 	struct rp_peer_prove_reply reply = {.node = c->self.node, .proved = true};
 	uint8_t answer[CONTROL_MAC_BYTES];
 	uint64_t node = prove->node;
 
 	if (!f || f->node != node ||
-		(!prove_check(ctl, f, prove, c->secret, c->secret_length, answer) &&
-			!prove_check(ctl, f, prove, c->secret_previous, c->secret_previous_length,
+		(!prove_check(proofs, f, prove, control_secret(proofs->secrets), answer) &&
+			!prove_check(proofs, f, prove, control_secret_previous(proofs->secrets),
 				answer))) {
-		if (rp_log_limit_allow(&ctl->proofs.failure_log, RP_LOG_REPL,
-			    "wrong proofs of the secret", rp_loop_now_ns(ctl->loop)))
+		if (rp_log_limit_allow(&proofs->failure_log, RP_LOG_REPL,
+			    "wrong proofs of the secret", rp_loop_now_ns(proofs->env->loop)))
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 				"a caller at %s that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
 				prove->address, RP_NODE_TEXT(node));
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
-			"ringpost: the secret is wrong");
+		rp_peer_fail(rp_api_peer(control_api(proofs->services)), token,
+			RP_GRPC_PERMISSION_DENIED, "ringpost: the secret is wrong");
 	} else {
 		reply.frame = (struct rp_span){answer, sizeof(answer)};
-		remember_node(ctl, node);
-		rp_peer_reply_prove(rp_api_peer(ctl->api), token, node, &reply);
+		remember_node(proofs, node);
+		rp_peer_reply_prove(
+			rp_api_peer(control_api(proofs->services)), token, node, &reply);
 	}
 	if (f)
-		proof_free(ctl, f);
+		proof_free(proofs, f);
 }
 
 /*
  * Returns true if `address` is the host of a member. Without a secret, this is the only check of a
  * caller.
  */
-static bool is_peer_address(struct rp_control *ctl, const char *address)
+static bool is_peer_address(struct control_proofs *proofs, const char *address)
 {
 	struct rp_conf_endpoint caller, peer;
 
@@ -189,7 +213,7 @@ static bool is_peer_address(struct rp_control *ctl, const char *address)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) ||
+		if (!rp_repl_peer_get(rp_broker_repl(control_broker(proofs->host)), i, &info) ||
 			rp_conf_endpoint_parse(info.address, 1, &peer) != 0)
 			continue;
 		peer.port = caller.port; /* the caller's source port is arbitrary */
@@ -199,76 +223,92 @@ static bool is_peer_address(struct rp_control *ctl, const char *address)
 	return false;
 }
 
-void control_proof_on_prove(
-	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove)
+void control_proof_on_prove(struct control_proofs *proofs, uint64_t token, uint64_t connection,
+	const struct rp_peer_prove *prove)
 {
-	struct rp_control *ctl = ctx;
-	struct rp_peer_prove_reply reply = {
-		.node = ctl->config.self.node, .boot = ctl->config.self.boot, .proved = true};
-	struct control_proof *f = proof_find(ctl, connection);
-	const char *refusal = control_auth_prove_refusal(ctl, prove);
+	struct rp_peer_prove_reply reply = {.node = proofs->env->config.self.node,
+		.boot = proofs->env->config.self.boot,
+		.proved = true};
+	struct control_proof *f = proof_find(proofs, connection);
+	const char *refusal = control_auth_prove_refusal(proofs->auth, prove);
 
-	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
-		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+	if (!proofs->env->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
+		memcmp(prove->cluster.data, proofs->env->config.cluster_uuid, RP_UUID_BYTES) != 0) {
+		rp_peer_fail(rp_api_peer(control_api(proofs->services)), token,
+			RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the caller belongs to another cluster");
 		return;
 	}
-	if (prove->node == ctl->config.self.node) {
+	if (prove->node == proofs->env->config.self.node) {
 		/*
 		 * The incarnation in the reply tells the caller whether it has dialed itself or a
 		 * duplicate.
 		 */
 		reply.proved = false;
-		rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
+		rp_peer_reply_prove(rp_api_peer(control_api(proofs->services)), token, 0, &reply);
 		return;
 	}
 	if (prove->node == 0 || prove->frame.length != CONTROL_NONCE_BYTES) {
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
-			"ringpost: the Prove request is malformed");
+		rp_peer_fail(rp_api_peer(control_api(proofs->services)), token,
+			RP_GRPC_INVALID_ARGUMENT, "ringpost: the Prove request is malformed");
 		return;
 	}
 	if (refusal) {
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED, refusal);
-	} else if (!ctl->config.secret && (ctl->raft.kv || is_peer_address(ctl, prove->address))) {
-		remember_node(ctl, prove->node);
-		rp_peer_reply_prove(rp_api_peer(ctl->api), token, prove->node, &reply);
-	} else if (!ctl->config.secret) {
-		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(control_api(proofs->services)), token,
+			RP_GRPC_PERMISSION_DENIED, refusal);
+	} else if (!control_secret(proofs->secrets).data &&
+		   (proofs->raft->kv || is_peer_address(proofs, prove->address))) {
+		remember_node(proofs, prove->node);
+		rp_peer_reply_prove(
+			rp_api_peer(control_api(proofs->services)), token, prove->node, &reply);
+	} else if (!control_secret(proofs->secrets).data) {
+		rp_peer_fail(rp_api_peer(control_api(proofs->services)), token,
+			RP_GRPC_PERMISSION_DENIED,
 			"ringpost: without links.secret_file only configured peer addresses are trusted, and the caller's address is not one of them");
 	} else if (!f) {
-		prove_hello(ctl, token, connection, prove);
+		prove_hello(proofs, token, connection, prove);
 	} else {
-		prove_proof(ctl, token, connection, prove);
+		prove_proof(proofs, token, connection, prove);
 	}
 }
 
-void control_proof_on_closed(void *ctx, uint64_t connection)
+void control_proof_on_closed(struct control_proofs *proofs, uint64_t connection)
 {
-	struct rp_control *ctl = ctx;
-	struct control_proof *f = proof_find(ctl, connection);
+	struct control_proof *f = proof_find(proofs, connection);
 
 	if (f)
-		proof_free(ctl, f);
+		proof_free(proofs, f);
 }
 
-static int proof_init(struct rp_control *ctl, struct control_error *error)
+static int proof_init(void *ctx, struct control_error *error)
 {
-	ctl->proofs.pending = control_map_new();
+	struct control_proofs *proofs = ctx;
+
+	proofs->pending = control_map_new();
 	return 0;
 }
 
-static void proof_fini(struct rp_control *ctl)
+static void proof_fini(void *ctx)
 {
-	for (size_t i = 0; ctl->proofs.pending.chains && i < 1u << CONTROL_PENDING_BITS; i++)
-		while (ctl->proofs.pending.chains[i]) {
-			struct control_proof *f = RP_CONTAINER_OF(
-				ctl->proofs.pending.chains[i], struct control_proof, by_connection);
+	struct control_proofs *proofs = ctx;
 
-			rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
+	for (size_t i = 0; proofs->pending.chains && i < 1u << CONTROL_PENDING_BITS; i++)
+		while (proofs->pending.chains[i]) {
+			struct control_proof *f = RP_CONTAINER_OF(
+				proofs->pending.chains[i], struct control_proof, by_connection);
+
+			rp_hmap_remove(&proofs->pending, &f->by_connection);
 			free(f);
 		}
-	free(ctl->proofs.pending.chains);
+	free(proofs->pending.chains);
+}
+
+struct control_proofs *control_proofs_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_services *services, struct control_secrets *secrets,
+	struct control_auth *auth)
+{
+	return CONTROL_NEW(struct control_proofs, env, host, raft, services, secrets, auth);
 }
 
 const struct control_component control_proof_component = {

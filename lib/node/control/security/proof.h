@@ -11,10 +11,8 @@
  */
 
 #include <api/peer/peer.h>
-#include <base/util/hmap.h>
-#include <base/util/log_limit.h>
+#include <node/control/security/auth.h>
 #include <node/shard/engine.h>
-#include <node/control/core/component.h>
 
 #define CONTROL_NONCE_BYTES 32
 #define CONTROL_MAC_BYTES 32
@@ -32,13 +30,13 @@ struct control_proof_input {
 	const uint8_t *client_nonce, *server_nonce; /**< CONTROL_NONCE_BYTES bytes each */
 };
 
-/** The state of the server side. */
-struct control_proofs {
-	struct rp_hmap pending; /**< exchanges that await the client's MAC, by connection id */
-	uint64_t nodes[RP_PEERS_MAX]; /**< the latest nodes that authenticated; a circular buffer */
-	uint32_t node_count;	      /**< the number of entries ever added to `nodes` */
-	struct rp_log_limit failure_log; /**< limits the warnings about wrong proofs */
-};
+struct control_proofs;
+
+/** Creates the component, as component.h describes. */
+struct control_proofs *control_proofs_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft,
+	struct control_services *services, struct control_secrets *secrets,
+	struct control_auth *auth);
 
 /**
  * Fills `nonce` with random bytes from the kernel. The function retries until getrandom() has
@@ -62,17 +60,20 @@ void control_proof_mac(const void *secret, size_t secret_length,
 bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES]);
 
 /** Returns true if `node` has dialed this node and authenticated itself. */
-bool control_proof_has_node(const struct rp_control *ctl, uint64_t node);
+bool control_proof_has_node(const struct control_proofs *proofs, uint64_t node);
 
-/**
- * Handles either step of a Prove call; see rp_peer_backend.prove. `ctx` is the struct
- * rp_control.
- */
-void control_proof_on_prove(
-	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove);
+/** Handles either step of a Prove call; see rp_peer_backend.prove. */
+void control_proof_on_prove(struct control_proofs *proofs, uint64_t token, uint64_t connection,
+	const struct rp_peer_prove *prove);
 
-/** Discards the unfinished exchange of a closed connection. `ctx` is the struct rp_control. */
-void control_proof_on_closed(void *ctx, uint64_t connection);
+/** Discards the unfinished exchange of a closed connection. */
+void control_proof_on_closed(struct control_proofs *proofs, uint64_t connection);
 
 /** Allocates and frees the table of unfinished exchanges. */
 extern const struct control_component control_proof_component;
+
+/** Returns true if any node has dialed this node and authenticated itself. */
+bool control_proof_has_any_node(const struct control_proofs *proofs);
+
+/** Returns the number of exchanges that await their second step. */
+uint64_t control_proof_pending(const struct control_proofs *proofs);

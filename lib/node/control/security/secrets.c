@@ -8,10 +8,16 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
 #include <node/control/security/secrets.h>
 
 _Static_assert(RP_RING_SECRET_BYTES_MAX == RP_CONF_SECRET_BYTES_MAX, "one bound");
+
+struct control_secrets {
+	struct control_env *env;
+	struct control_broker_host *host;
+
+	struct rp_ring_secrets current;
+};
 
 static int file_load(const char *path, const char *option, uint8_t *secret, uint16_t *length,
 	struct rp_conf_report *report)
@@ -42,37 +48,26 @@ int control_secrets_load(
 	return rc ? rc : rc_previous;
 }
 
-/* Copies the secrets, and points ctl->config at the copies. */
-static void store_secrets(struct rp_control *ctl, const struct rp_ring_secrets *s)
+struct rp_span control_secret(const struct control_secrets *secrets)
 {
-	struct rp_ring_secrets *own = &ctl->secrets;
-	struct rp_control_config *config = &ctl->config;
-
-	*own = *s;
-	config->secret = own->length ? own->secret : NULL;
-	config->secret_length = own->length;
-	config->secret_previous = own->previous_length ? own->previous : NULL;
-	config->secret_previous_length = own->previous_length;
+	return (struct rp_span){
+		secrets->current.length ? secrets->current.secret : NULL, secrets->current.length};
 }
 
-static int secrets_init(struct rp_control *ctl, struct control_error *error)
+struct rp_span control_secret_previous(const struct control_secrets *secrets)
 {
-	const struct rp_control_config *config = &ctl->config;
-	struct rp_ring_secrets s = {0};
+	const struct rp_ring_secrets *s = &secrets->current;
 
-	RP_ASSERT(config->secret_length <= sizeof(s.secret) &&
-		  config->secret_previous_length <= sizeof(s.previous));
-	if (config->secret) {
-		s.length = (uint16_t)config->secret_length;
-		memcpy(s.secret, config->secret, s.length);
-	}
-	if (config->secret_previous) {
-		s.previous_length = (uint16_t)config->secret_previous_length;
-		memcpy(s.previous, config->secret_previous, s.previous_length);
-	}
-	store_secrets(ctl, &s);
-	explicit_bzero(&s, sizeof(s));
-	return 0;
+	return (struct rp_span){s->previous_length ? s->previous : NULL, s->previous_length};
+}
+
+static uint16_t secret_copy(uint8_t to[RP_RING_SECRET_BYTES_MAX], const void *from, size_t length)
+{
+	RP_ASSERT(length <= RP_RING_SECRET_BYTES_MAX);
+	if (!from)
+		return 0;
+	memcpy(to, from, length);
+	return (uint16_t)length;
 }
 
 void control_secrets_note_change(
@@ -88,35 +83,49 @@ void control_secrets_note_change(
 	rp_conf_changes_note(changes, option, before, after);
 }
 
-int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
+int control_secrets_use(struct control_secrets *secrets, const struct rp_conf *next,
 	const struct rp_ring_secrets *s, struct rp_conf_changes *changes)
 {
-	const struct rp_ring_secrets *own = &ctl->secrets;
+	const struct rp_ring_secrets *own = &secrets->current;
 	bool secret = own->length != s->length || memcmp(own->secret, s->secret, s->length) != 0;
 	bool previous = own->previous_length != s->previous_length ||
 			memcmp(own->previous, s->previous, s->previous_length) != 0;
 
 	if (!secret && !previous)
 		return 0;
-	if (rp_broker_set_secrets(ctl->broker, s) != 0)
+	if (rp_broker_set_secrets(control_broker(secrets->host), s) != 0)
 		return -ENOBUFS;
 	if (secret)
 		control_secrets_note_change(changes, "links.secret_file",
-			ctl->conf->links.secret_file, next->links.secret_file);
+			secrets->env->conf->links.secret_file, next->links.secret_file);
 	if (previous)
 		control_secrets_note_change(changes, "links.previous_secret_file",
-			ctl->conf->links.previous_secret_file, next->links.previous_secret_file);
-	store_secrets(ctl, s);
+			secrets->env->conf->links.previous_secret_file,
+			next->links.previous_secret_file);
+	secrets->current = *s;
 	return 0;
 }
 
-static void secrets_fini(struct rp_control *ctl)
+static void secrets_fini(void *ctx)
 {
-	explicit_bzero(&ctl->secrets, sizeof(ctl->secrets));
+	struct control_secrets *secrets = ctx;
+
+	explicit_bzero(&secrets->current, sizeof(secrets->current));
+}
+
+struct control_secrets *control_secrets_create(struct control_env *env,
+	struct control_broker_host *host, const struct rp_control_config *config)
+{
+	struct control_secrets *secrets = CONTROL_NEW(struct control_secrets, env, host);
+
+	secrets->current.length =
+		secret_copy(secrets->current.secret, config->secret, config->secret_length);
+	secrets->current.previous_length = secret_copy(
+		secrets->current.previous, config->secret_previous, config->secret_previous_length);
+	return secrets;
 }
 
 const struct control_component control_secrets_component = {
 	.name = "secrets",
-	.init = secrets_init,
 	.fini = secrets_fini,
 };

@@ -9,9 +9,24 @@
  * Connections that are already authenticated stay open. All functions run on the control thread.
  */
 
-#include <node/conf/conf.h>
+#include <node/control/core/broker_host.h>
 #include <node/ring/message.h>
-#include <node/control/core/component.h>
+
+struct control_secrets;
+
+/**
+ * Creates the component, as component.h describes.
+ *
+ * @param config Supplies the secrets, which are copied.
+ */
+struct control_secrets *control_secrets_create(struct control_env *env,
+	struct control_broker_host *host, const struct rp_control_config *config);
+
+/** Returns the secret, which is valid until the next reload. `data` is NULL if there is none. */
+struct rp_span control_secret(const struct control_secrets *secrets);
+
+/** Works as control_secret() for the previous secret. */
+struct rp_span control_secret_previous(const struct control_secrets *secrets);
 
 /**
  * Reads links.secret_file and links.previous_secret_file. An option that is not set gives length 0.
@@ -28,8 +43,8 @@ int control_secrets_load(
  * @param changes Receives an entry for each file whose contents have changed.
  * @return 0, or -ENOBUFS if there is no buffer to notify the shards; nothing has changed then.
  */
-int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
-	const struct rp_ring_secrets *secrets, struct rp_conf_changes *changes);
+int control_secrets_use(struct control_secrets *secrets, const struct rp_conf *next,
+	const struct rp_ring_secrets *loaded, struct rp_conf_changes *changes);
 
 /**
  * Records that the file named by an option has new contents. Does nothing if the path has changed,
@@ -38,5 +53,5 @@ int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
 void control_secrets_note_change(struct rp_conf_changes *changes, const char *option,
 	const char *old_path, const char *new_path);
 
-/** Copies the secrets at startup and erases them at shutdown. */
+/** Erases the secrets at shutdown. */
 extern const struct control_component control_secrets_component;

@@ -8,8 +8,17 @@
 
 #include <base/util/fnv.h>
 #include <base/util/log.h>
-#include <node/control/control_priv.h>
 #include <api/http/credentials.h>
+#include <node/control/security/tls.h>
+
+struct control_tls {
+	struct control_env *env;
+	struct control_broker_host *host;
+	void (*on_change)(void *ctx, const struct control_tls_set *set);
+	void *ctx;
+
+	struct control_tls_set current;
+};
 
 /*
  * Returns a hash of the modification time, size and inode of each file. Replacing a file changes
@@ -61,7 +70,7 @@ struct rp_tls_config *control_tls_server(const struct rp_conf *c,
 	return config;
 }
 
-int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct control_tls *tls,
+int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct control_tls_set *set,
 	char *error, size_t error_size)
 {
 	struct rp_http_tls_files peer_files = {
@@ -73,89 +82,99 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 	};
 	struct rp_conf_endpoint e;
 
-	*tls = (struct control_tls){.stamp = stamp_of(c)};
+	*set = (struct control_tls_set){.stamp = stamp_of(c)};
 	if (rp_conf_has_https_client_url(c) || c->nats.tls) {
-		tls->server = control_tls_server(c, &rp_tls_mbedtls, error, error_size);
-		if (!tls->server)
+		set->server = control_tls_server(c, &rp_tls_mbedtls, error, error_size);
+		if (!set->server)
 			return -EINVAL;
 	}
 	if (c->tls.peer_ca_file[0] != '\0') {
-		tls->peer = rp_http_tls_client(&peer_files, error, error_size);
-		if (!tls->peer) {
-			control_tls_free(tls);
+		set->peer = rp_http_tls_client(&peer_files, error, error_size);
+		if (!set->peer) {
+			control_tls_free(set);
 			return -EINVAL;
 		}
 	}
-	for (unsigned i = 0; !tls->peer_server && rp_conf_peer_listener(c, i, &e); i++) {
+	for (unsigned i = 0; !set->peer_server && rp_conf_peer_listener(c, i, &e); i++) {
 		peer_files.require_client_cert = true;
 		if (e.tls &&
-			!(tls->peer_server = rp_http_tls_server(&peer_files, error, error_size))) {
-			control_tls_free(tls);
+			!(set->peer_server = rp_http_tls_server(&peer_files, error, error_size))) {
+			control_tls_free(set);
 			return -EINVAL;
 		}
 	}
-	if (rp_control_link_tls_load(c, link_shards, &tls->links, error, error_size) != 0) {
-		control_tls_free(tls);
+	if (rp_control_link_tls_load(c, link_shards, &set->links, error, error_size) != 0) {
+		control_tls_free(set);
 		return -EINVAL;
 	}
 	return 0;
 }
 
-void control_tls_free(struct control_tls *tls)
+void control_tls_free(struct control_tls_set *set)
 {
-	rp_tls_config_unref(tls->server);
-	rp_tls_config_unref(tls->peer);
-	rp_tls_config_unref(tls->peer_server);
-	rp_control_link_tls_free(&tls->links);
-	tls->server = tls->peer = tls->peer_server = NULL;
+	rp_tls_config_unref(set->server);
+	rp_tls_config_unref(set->peer);
+	rp_tls_config_unref(set->peer_server);
+	rp_control_link_tls_free(&set->links);
+	set->server = set->peer = set->peer_server = NULL;
 }
 
-void control_tls_use(struct rp_control *ctl, const struct control_tls *tls)
+const struct control_tls_set *control_tls_current(const struct control_tls *tls)
 {
-	for (unsigned i = 0; i < ctl->listeners.tls_count; i++)
-		rp_grpc_server_set_tls(ctl->server, ctl->listeners.tls[i], tls->server);
-	for (int i = 0; i < 64; i++)
-		if (ctl->listeners.peer_tls >> i & 1)
-			rp_grpc_server_set_tls(ctl->server, i, tls->peer_server);
-	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (ctl->peers.slots[i] && ctl->peers.slots[i]->channel)
-			rp_grpc_channel_set_tls(ctl->peers.slots[i]->channel, tls->peer);
-	control_tls_free(&ctl->tls);
-	ctl->tls = *tls;
-	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
-		if (tls->links.client[s])
-			rp_broker_set_link_tls(
-				ctl->broker, s, tls->links.client[s], tls->links.server[s]);
-	ctl->tls.links = (struct rp_control_link_tls){0};
+	return &tls->current;
 }
 
-void control_tls_check(struct rp_control *ctl)
+void control_tls_use(struct control_tls *tls, const struct control_tls_set *set)
 {
-	struct control_tls tls;
+	tls->on_change(tls->ctx, set);
+	control_tls_free(&tls->current);
+	tls->current = *set;
+	for (uint32_t s = 0; s < tls->env->config.self.shards; s++)
+		if (set->links.client[s])
+			rp_broker_set_link_tls(control_broker(tls->host), s, set->links.client[s],
+				set->links.server[s]);
+	tls->current.links = (struct rp_control_link_tls){0};
+}
+
+void control_tls_check(struct control_tls *tls)
+{
+	struct control_tls_set set;
 	char error[256] = "";
 
-	if ((!ctl->tls.server && !ctl->tls.peer) || stamp_of(ctl->conf) == ctl->tls.stamp)
+	if ((!tls->current.server && !tls->current.peer) ||
+		stamp_of(tls->env->conf) == tls->current.stamp)
 		return;
-	if (control_tls_load(ctl->conf, ctl->config.self.shards, &tls, error, sizeof(error)) == 0) {
-		control_tls_use(ctl, &tls);
+	if (control_tls_load(tls->env->conf, tls->env->config.self.shards, &set, error,
+		    sizeof(error)) == 0) {
+		control_tls_use(tls, &set);
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "certificates reloaded");
 		return;
 	}
 	/* Remember the stamp, so that the error is not logged again until the files change. */
-	ctl->tls.stamp = tls.stamp;
+	tls->current.stamp = set.stamp;
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
 		"cannot reload the certificates, so the old ones stay in use: %s", error);
 }
 
-static int tls_init(struct rp_control *ctl, struct control_error *error)
+static int tls_init(void *ctx, struct control_error *error)
 {
+	struct control_tls *tls = ctx;
+
 	/* The shards received the certificates for links when they were created. */
-	return control_tls_load(ctl->conf, 0, &ctl->tls, error->text, error->size);
+	return control_tls_load(tls->env->conf, 0, &tls->current, error->text, error->size);
 }
 
-static void tls_fini(struct rp_control *ctl)
+static void tls_fini(void *ctx)
 {
-	control_tls_free(&ctl->tls);
+	struct control_tls *tls = ctx;
+
+	control_tls_free(&tls->current);
+}
+
+struct control_tls *control_tls_create(struct control_env *env, struct control_broker_host *host,
+	void (*on_change)(void *ctx, const struct control_tls_set *set), void *ctx)
+{
+	return CONTROL_NEW(struct control_tls, env, host, on_change, ctx);
 }
 
 const struct control_component control_tls_component = {

@@ -15,29 +15,29 @@
 #include <cmocka.h>
 
 #include <errno.h>
-#include <node/control/control_priv.h>
+#include <node/control/core/env.h>
 
 static char trace[32];
 static int second_result;
 
-static int first_init(struct rp_control *ctl, struct control_error *error)
+static int first_init(void *ctx, struct control_error *error)
 {
 	strcat(trace, "A");
 	return 0;
 }
 
-static void first_fini(struct rp_control *ctl)
+static void first_fini(void *ctx)
 {
 	strcat(trace, "a");
 }
 
-static int second_init(struct rp_control *ctl, struct control_error *error)
+static int second_init(void *ctx, struct control_error *error)
 {
 	strcat(trace, "B");
 	return second_result;
 }
 
-static void second_fini(struct rp_control *ctl)
+static void second_fini(void *ctx)
 {
 	strcat(trace, "b");
 }
@@ -50,16 +50,17 @@ static int start_and_free(char *text, size_t size)
 	static const struct control_component second = {
 		.name = "second", .init = second_init, .fini = second_fini};
 	static const struct control_component no_hooks = {.name = "empty"};
-	static const struct control_component *const table[] = {&first, &no_hooks, &second, &first};
-	static struct rp_control ctl = {
-		.components = table, .component_count = RP_ARRAY_SIZE(table)};
+	static const struct control_component_entry table[] = {
+		{&first}, {&no_hooks}, {&second}, {&first}};
+	const struct control_components all = {table, RP_ARRAY_SIZE(table)};
+	static struct control_env env;
 	int rc;
 
 	trace[0] = '\0';
-	rc = control_components_init(&ctl, &(struct control_error){text, size});
-	control_components_reload(&ctl, NULL);
-	control_components_drain(&ctl, true);
-	control_components_fini(&ctl);
+	rc = control_components_init(&all, &(struct control_error){text, size});
+	control_components_reload(&all, NULL);
+	control_components_drain(&all, true);
+	control_components_fini(&all, &env);
 	return rc;
 }
 

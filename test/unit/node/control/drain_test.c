@@ -24,15 +24,15 @@ static void drain_completes_when_the_shards_are_empty(void **state)
 	node_start("");
 	fixture.fill_snapshot = fill_queues;
 	queues_left = 3;
-	control_drain_begin(ctl, 0, -1);
-	run_until(ctl->snapshots.round >= 2);
-	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_TRANSFERRING);
-	assert_int_equal(control_drain_report(ctl).queues, 3);
+	control_drain_begin(ctl->drain, 0, -1);
+	run_until(control_snapshots_get(ctl->snapshots)->round >= 2);
+	assert_int_equal(control_phase_drain(ctl->phase), CONTROL_DRAIN_TRANSFERRING);
+	assert_int_equal(control_drain_report(ctl->drain).queues, 3);
 	queues_left = 0;
-	run_until(ctl->drain.state == CONTROL_DRAIN_DRAINED);
+	run_until(control_phase_drain(ctl->phase) == CONTROL_DRAIN_DRAINED);
 	queues_left = 1;
-	run_until(ctl->drain.state == CONTROL_DRAIN_TRANSFERRING);
-	assert_false(ctl->stop.requested);
+	run_until(control_phase_drain(ctl->phase) == CONTROL_DRAIN_TRANSFERRING);
+	assert_false(control_phase_is_stop_requested(ctl->phase));
 }
 
 static void draining_node_refuses_consumers(void **state)
@@ -41,36 +41,40 @@ static void draining_node_refuses_consumers(void **state)
 	const struct rp_span queue = {(const uint8_t *)"jobs", 4};
 
 	node_start("");
-	run_until(rp_repl_ready(rp_broker_repl(ctl->broker)));
-	control_drain_begin(ctl, 0, -1);
-	assert_null(control_sink_host(ctl).consume(ctl, queue, 1, &ops, NULL));
+	run_until(rp_repl_ready(rp_broker_repl(control_broker(ctl->host))));
+	control_drain_begin(ctl->drain, 0, -1);
+	assert_null(control_sink_host(ctl->client).consume(ctl->client, queue, 1, &ops, NULL));
 	assert_int_equal(errno, EBUSY);
-	control_drain_cancel(ctl);
-	assert_non_null(control_sink_host(ctl).consume(ctl, queue, 1, &ops, NULL));
-	assert_int_equal(control_drain_report(ctl).consumers, 1);
+	control_drain_cancel(ctl->drain);
+	assert_non_null(control_sink_host(ctl->client).consume(ctl->client, queue, 1, &ops, NULL));
+	assert_int_equal(control_drain_report(ctl->drain).consumers, 1);
 }
 
 static void an_unsafe_drain_is_refused_or_waits(void **state)
 {
+	struct control_safety_report *safety;
+
 	node_start("");
-	ctl->safety.verdict = CONTROL_VERDICT_UNSAFE;
-	strcpy(ctl->safety.reasons.obstacle, "obstacle");
-	control_drain_begin(ctl, 0, -1);
-	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_OFF);
-	assert_string_equal(control_drain_report(ctl).obstacle, "obstacle");
+	/* Without data_dir, nothing else writes the report. */
+	safety = (struct control_safety_report *)control_safety_report(ctl->safety);
+	safety->verdict = CONTROL_VERDICT_UNSAFE;
+	strcpy(safety->reasons.obstacle, "obstacle");
+	control_drain_begin(ctl->drain, 0, -1);
+	assert_int_equal(control_phase_drain(ctl->phase), CONTROL_DRAIN_OFF);
+	assert_string_equal(control_drain_report(ctl->drain).obstacle, "obstacle");
 	rp_control_drain(ctl, true);
-	assert_false(control_is_draining(ctl) || control_drain_report(ctl).is_asking);
-	ctl->safety.verdict = CONTROL_VERDICT_SAFE;
-	run_until(control_is_draining(ctl));
+	assert_false(control_is_draining(ctl->phase) || control_drain_report(ctl->drain).is_asking);
+	safety->verdict = CONTROL_VERDICT_SAFE;
+	run_until(control_is_draining(ctl->phase));
 }
 
 static void exit_survives_a_second_begin(void **state)
 {
 	node_start("");
-	control_drain_begin(ctl, RP_DRAIN_EXIT, -1);
-	control_drain_begin(ctl, 0, -1);
-	run_until(ctl->stop.requested);
-	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_DRAINED);
+	control_drain_begin(ctl->drain, RP_DRAIN_EXIT, -1);
+	control_drain_begin(ctl->drain, 0, -1);
+	run_until(control_phase_is_stop_requested(ctl->phase));
+	assert_int_equal(control_phase_drain(ctl->phase), CONTROL_DRAIN_DRAINED);
 }
 
 static void cancel_releases_the_clients_that_wait_for_the_exit(void **state)
@@ -80,37 +84,37 @@ static void cancel_releases_the_clients_that_wait_for_the_exit(void **state)
 
 	node_start("");
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
-	control_drain_begin(ctl, RP_DRAIN_EXIT, pair[0]);
+	control_drain_begin(ctl->drain, RP_DRAIN_EXIT, pair[0]);
 	assert_int_equal(read(pair[1], &byte, 1), -1);
-	control_drain_cancel(ctl);
+	control_drain_cancel(ctl->drain);
 	assert_int_equal(read(pair[1], &byte, 1), 0);
-	assert_false(control_is_draining(ctl) || ctl->drain.flags);
+	assert_false(control_is_draining(ctl->phase));
 	close(pair[1]);
 }
 
 static void stop_advances_when_every_shard_has_finished_the_phase(void **state)
 {
 	node_start("");
-	control_stop_begin(ctl);
-	control_stop_on_shard_done(ctl, 0, 1);
-	assert_int_equal(ctl->stop.state, CONTROL_STOP_TRANSFERRING);
-	control_stop_on_shard_done(ctl, 1, 1);
-	assert_int_equal(ctl->stop.state, CONTROL_STOP_CLOSING);
+	control_stop_begin(ctl->stop);
+	control_stop_on_shard_done(ctl->stop, 0, 1);
+	assert_int_equal(control_phase_stop(ctl->phase), CONTROL_STOP_TRANSFERRING);
+	control_stop_on_shard_done(ctl->stop, 1, 1);
+	assert_int_equal(control_phase_stop(ctl->phase), CONTROL_STOP_CLOSING);
 	/* A late report of the first phase does not count for the second. */
-	control_stop_on_shard_done(ctl, 0, 1);
-	control_stop_on_shard_done(ctl, 0, 2);
-	assert_int_equal(ctl->stop.state, CONTROL_STOP_CLOSING);
-	control_stop_on_shard_done(ctl, 1, 2);
-	assert_int_equal(ctl->stop.state, CONTROL_STOP_DONE);
+	control_stop_on_shard_done(ctl->stop, 0, 1);
+	control_stop_on_shard_done(ctl->stop, 0, 2);
+	assert_int_equal(control_phase_stop(ctl->phase), CONTROL_STOP_CLOSING);
+	control_stop_on_shard_done(ctl->stop, 1, 2);
+	assert_int_equal(control_phase_stop(ctl->phase), CONTROL_STOP_DONE);
 }
 
 static void second_stop_request_ends_the_loop_at_once(void **state)
 {
 	node_start("");
-	control_stop_begin(ctl);
-	assert_true(control_is_stopping(ctl));
-	control_stop_begin(ctl);
-	assert_int_equal(ctl->stop.state, CONTROL_STOP_DONE);
+	control_stop_begin(ctl->stop);
+	assert_true(control_is_stopping(ctl->phase));
+	control_stop_begin(ctl->stop);
+	assert_int_equal(control_phase_stop(ctl->phase), CONTROL_STOP_DONE);
 }
 
 int main(void)

@@ -109,11 +109,11 @@ static inline void step(void)
 {
 	while (fixture.snapshots_due > 0) {
 		fixture.snapshots_due--;
-		rp_snapshots_shard_done(&ctl->snapshots);
+		rp_snapshots_shard_done(control_snapshots_get(ctl->snapshots));
 	}
-	assert_true(rp_loop_run_once(ctl->loop, RP_NS_PER_MS) >= 0);
-	control_broker_host_after_events(ctl);
-	rp_ring_flush(ctl->end);
+	assert_true(rp_loop_run_once(ctl->env.loop, RP_NS_PER_MS) >= 0);
+	control_broker_host_after_events(ctl->host);
+	rp_ring_flush(ctl->env.end);
 	empty_shard_rings();
 }
 
@@ -132,7 +132,7 @@ static inline struct rp_grpc_channel *connect_to(const char *name)
 	char address[128];
 
 	snprintf(address, sizeof(address), "unix:%s/%s", fixture.directory, name);
-	channel = rp_grpc_channel_new(ctl->loop, address, &config);
+	channel = rp_grpc_channel_new(ctl->env.loop, address, &config);
 	assert_non_null(channel);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	run_until(rp_grpc_channel_state(channel) == RP_GRPC_CHANNEL_READY);
@@ -174,9 +174,9 @@ static inline void node_start(const char *options)
 	ctl = rp_control_create(&config, error, sizeof(error));
 	if (!ctl || rp_control_listen(ctl, error, sizeof(error)) != 0)
 		fail_msg("%s", error);
-	ctl->snapshots.request = request_snapshot;
-	rp_broker_start(ctl->broker, control_now(ctl));
-	control_kick(ctl);
+	control_snapshots_get(ctl->snapshots)->request = request_snapshot;
+	rp_broker_start(control_broker(ctl->host), control_now(&ctl->env));
+	control_kick(ctl->host);
 	fixture.client = connect_to("client");
 	fixture.admin = connect_to("admin");
 }
@@ -187,7 +187,7 @@ static inline int node_stop(void **state)
 	rp_grpc_channel_destroy(fixture.client);
 	rp_grpc_channel_destroy(fixture.admin);
 	if (ctl)
-		rp_ring_flush(ctl->end);
+		rp_ring_flush(ctl->env.end);
 	rp_control_destroy(ctl);
 	if (fixture.rings)
 		empty_shard_rings();

@@ -16,8 +16,8 @@ static bool is_active(const char *name)
 {
 	struct rp_admin_condition condition;
 
-	control_health_check(ctl);
-	for (uint32_t cursor = 0; control_health_next(ctl, &cursor, &condition);)
+	control_health_check(ctl->health);
+	for (uint32_t cursor = 0; control_health_next(ctl->health, &cursor, &condition);)
 		if (strcmp(condition.name, name) == 0)
 			return true;
 	return false;
@@ -27,15 +27,17 @@ static void standalone_node_has_no_conditions(void **state)
 {
 	node_start("health: {grace_ms: 0}\n");
 	assert_false(is_active("isolated"));
-	assert_string_equal(control_health_state(ctl), "ready");
+	assert_string_equal(control_health_state(ctl->health), "ready");
 }
 
 static void fault_is_hidden_during_the_grace_period(void **state)
 {
+	struct control_peer_info peer;
+
 	node_start(DEAD_PEER "health: {grace_ms: 600000}\n");
-	run_until(ctl->peers.slots[0] && ctl->peers.slots[0]->dial_error[0]);
+	run_until(control_peer_get(ctl->peers, 0, &peer) && peer.dial_error[0]);
 	assert_false(is_active("peer_unreachable"));
-	assert_string_equal(control_health_state(ctl), "ready");
+	assert_string_equal(control_health_state(ctl->health), "ready");
 }
 
 static void node_without_reachable_peers_is_unhealthy_until_they_are_removed(void **state)
@@ -44,11 +46,11 @@ static void node_without_reachable_peers_is_unhealthy_until_they_are_removed(voi
 
 	node_start(DEAD_PEER "health: {grace_ms: 0}\n");
 	run_until(is_active("peer_unreachable") && is_active("isolated"));
-	assert_string_equal(control_health_state(ctl), "unhealthy");
+	assert_string_equal(control_health_state(ctl->health), "unhealthy");
 	write_conf(CLUSTER "health: {grace_ms: 0}\n");
 	assert_true(rp_control_reload(ctl, error, sizeof(error)));
 	run_until(!is_active("peer_unreachable") && !is_active("isolated"));
-	assert_string_equal(control_health_state(ctl), "ready");
+	assert_string_equal(control_health_state(ctl->health), "ready");
 }
 
 int main(void)

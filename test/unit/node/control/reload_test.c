@@ -14,7 +14,8 @@ static char error[1024];
 
 static bool writable(const char *key)
 {
-	return control_policy_writable(ctl, (struct rp_span){(const uint8_t *)key, strlen(key)});
+	return control_policy_writable(
+		ctl->policy, (struct rp_span){(const uint8_t *)key, strlen(key)});
 }
 
 static void valid_configuration_reaches_the_components(void **state)
@@ -23,8 +24,8 @@ static void valid_configuration_reaches_the_components(void **state)
 	assert_true(writable("/fixed/a"));
 	write_conf("name: after\nreadonly_prefix: [/fixed/]\n");
 	assert_true(rp_control_reload(ctl, error, sizeof(error)));
-	assert_string_equal(ctl->conf->name, "after");
-	assert_string_equal(ctl->config.self.name, "after");
+	assert_string_equal(ctl->env.conf->name, "after");
+	assert_string_equal(ctl->env.config.self.name, "after");
 	assert_false(writable("/fixed/a"));
 }
 
@@ -34,7 +35,7 @@ static void one_error_rejects_the_whole_configuration(void **state)
 	write_conf("name: after\nreadonly_prefix: [/fixed/]\nlinks: {secret_file: /nonexistent}\n");
 	assert_false(rp_control_reload(ctl, error, sizeof(error)));
 	assert_non_null(strstr(error, "links.secret_file"));
-	assert_string_equal(ctl->conf->name, "before");
+	assert_string_equal(ctl->env.conf->name, "before");
 	assert_true(writable("/fixed/a"));
 }
 
@@ -44,10 +45,10 @@ static void fixed_option_keeps_its_value(void **state)
 
 	node_start("links: {heartbeat_ms: 500}\n");
 	write_conf("links: {heartbeat_ms: 600}\n");
-	control_reload(ctl, &result);
+	control_reload(ctl->reload, &result);
 	assert_true(result.done);
 	assert_int_equal(result.changes.fixed, 1);
-	assert_int_equal(ctl->conf->links.heartbeat_ms, 500);
+	assert_int_equal(ctl->env.conf->links.heartbeat_ms, 500);
 	control_reload_free(&result);
 }
 
@@ -61,11 +62,11 @@ static void new_contents_of_the_secret_file_count_as_a_change(void **state)
 		write_file("secret", SECRET));
 	node_start(options);
 	write_file("secret", next);
-	control_reload(ctl, &result);
+	control_reload(ctl->reload, &result);
 	assert_true(result.done);
 	assert_int_equal(result.changes.count, 1);
 	assert_string_equal(result.changes.items[0].path, "links.secret_file");
-	assert_memory_equal(ctl->config.secret, next, strlen(next));
+	assert_memory_equal(control_secret(ctl->secrets).data, next, strlen(next));
 	control_reload_free(&result);
 }
 

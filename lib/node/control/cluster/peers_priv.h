@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The state that peers.c and zone.c share. */
+
+#include <node/control/cluster/peers.h>
+
+/** The steps of a dial, in order. */
+enum control_peer_state {
+	CONTROL_PEER_IDLE,
+	CONTROL_PEER_CONNECTING,
+	CONTROL_PEER_STATUS, /**< waiting for the response to Maintenance.Status */
+	CONTROL_PEER_HELLO,  /**< waiting for the peer's nonce */
+	CONTROL_PEER_PROOF,  /**< waiting for the peer's MAC */
+	CONTROL_PEER_CONNECTED,
+};
+
+/** The connection to one peer. `id` is the peer's slot in the broker's replication module. */
+struct control_peer {
+	struct control_peers *owner;
+	rp_repl_peer_id id;
+	enum control_peer_state state;
+	char address[280];
+	struct rp_grpc_channel *channel;
+	uint64_t node, boot;
+	enum control_dial_result dial_result;
+	char dial_error[160]; /**< the cause, unless dial_result is CONTROL_DIAL_OK */
+	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
+	bool in_zone;		     /**< the peer is known to be in the zone of this node */
+	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
+	uint32_t calls_open;
+	struct rp_loop_timer announce_timer;
+	const char *dial_refusal; /**< why the node does not dial the peer, as last logged */
+	/** the last logged disagreement between peer_zones and the peer's record */
+	char zones[480];
+};
+
+struct control_peers {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+	struct control_secrets *secrets;
+	struct control_tls *tls;
+	struct control_auth *auth;
+	struct control_proofs *proofs;
+	struct control_members *members;
+	bool (*raft_server)(void *ctx, uint32_t i, struct rp_raft_server *out);
+	void *raft_ctx;
+
+	struct control_peer *slots[RP_PEERS_MAX]; /**< by peer id; NULL until the first dial */
+	struct rp_loop_task task;		  /**< carries out want_dial and want_hangup */
+};
+
+/**
+ * Updates peer->in_zone from the option peer_zones and from the peer's node record. Logs an error
+ * if the two disagree.
+ *
+ * @return True if peer->in_zone has changed.
+ */
+bool control_zone_update(struct control_peer *peer, const struct rp_conf *conf);

@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements phase.h. */
+
+#include <stdatomic.h>
+
+#include <node/control/core/phase.h>
+
+struct control_phase {
+	struct control_env *env;
+	struct control_broker_host *host;
+	const struct control_raft_view *raft;
+
+	bool ready;
+	enum control_drain_state drain;
+	enum control_stop_state stop;
+	_Atomic bool stop_requested;
+};
+
+bool control_stores_are_ready(const struct control_phase *phase)
+{
+	return rp_repl_ready(rp_broker_repl(control_broker(phase->host))) &&
+	       (!phase->raft->kv || phase->raft->serving);
+}
+
+bool control_is_ready(const struct control_phase *phase)
+{
+	return phase->ready && control_stores_are_ready(phase);
+}
+
+bool control_is_draining(const struct control_phase *phase)
+{
+	return phase->drain > CONTROL_DRAIN_ASKING;
+}
+
+bool control_is_stopping(const struct control_phase *phase)
+{
+	return phase->stop >= CONTROL_STOP_TRANSFERRING;
+}
+
+void control_phase_set_ready(struct control_phase *phase)
+{
+	phase->ready = true;
+}
+
+enum control_drain_state control_phase_drain(const struct control_phase *phase)
+{
+	return phase->drain;
+}
+
+void control_phase_set_drain(struct control_phase *phase, enum control_drain_state state)
+{
+	phase->drain = state;
+}
+
+enum control_stop_state control_phase_stop(const struct control_phase *phase)
+{
+	return phase->stop;
+}
+
+void control_phase_set_stop(struct control_phase *phase, enum control_stop_state state)
+{
+	phase->stop = state;
+}
+
+void control_phase_request_stop(struct control_phase *phase)
+{
+	atomic_store(&phase->stop_requested, true);
+	rp_loop_wake(phase->env->loop);
+}
+
+bool control_phase_is_stop_requested(const struct control_phase *phase)
+{
+	return atomic_load(&phase->stop_requested);
+}
+
+bool control_phase_take_stop_request(struct control_phase *phase)
+{
+	return atomic_exchange(&phase->stop_requested, false);
+}
+
+struct control_phase *control_phase_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft)
+{
+	return CONTROL_NEW(struct control_phase, env, host, raft);
+}

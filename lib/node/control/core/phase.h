@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Where the node is in its life: starting, ready, draining or stopping. The components that drive
+ * these changes use most other components, so they record the result here, where any component can
+ * ask for it. All functions run on the control thread unless their comment says otherwise.
+ */
+
+#include <node/control/core/broker_host.h>
+#include <node/control/core/raft_view.h>
+
+/** The stages of a drain, in order. A cancellation returns from any stage to CONTROL_DRAIN_OFF. */
+enum control_drain_state {
+	CONTROL_DRAIN_OFF,
+	/** The node serves as usual until the answer. A refusal returns to CONTROL_DRAIN_OFF. */
+	CONTROL_DRAIN_ASKING,
+	/**
+	 * The sinks finish their writes. The queues stay, so that the sinks can send their acks.
+	 */
+	CONTROL_DRAIN_FLUSHING_SINKS,
+	/** The shards transfer their queues and evict their consumers. */
+	CONTROL_DRAIN_TRANSFERRING,
+	/**
+	 * Nothing is left, and a stop is safe. If either changes, the state returns to
+	 * CONTROL_DRAIN_TRANSFERRING.
+	 */
+	CONTROL_DRAIN_DRAINED,
+};
+
+/** The phases of a stop, in order. */
+enum control_stop_state {
+	CONTROL_STOP_NONE,
+	/**
+	 * The node still serves until the stop is safe and the sinks have finished their writes,
+	 * for up to stop.grace_ms.
+	 */
+	CONTROL_STOP_WAITING,
+	/**
+	 * The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
+	 */
+	CONTROL_STOP_TRANSFERRING,
+	/** The client connections and the links close. */
+	CONTROL_STOP_CLOSING,
+	/** The event loop ends. */
+	CONTROL_STOP_DONE,
+};
+
+struct control_phase;
+
+/** Creates the component, as component.h describes. */
+struct control_phase *control_phase_create(struct control_env *env,
+	struct control_broker_host *host, const struct control_raft_view *raft);
+
+/** Returns true once the stores can serve clients. Raft mode has two stores. */
+bool control_stores_are_ready(const struct control_phase *phase);
+
+/** Returns true once the node serves clients. */
+bool control_is_ready(const struct control_phase *phase);
+
+/** Returns true from the start of a drain until its cancellation. */
+bool control_is_draining(const struct control_phase *phase);
+
+/** Returns true once a stop has closed the listeners. */
+bool control_is_stopping(const struct control_phase *phase);
+
+/** Records that the shards have the definitions of the ready stores. */
+void control_phase_set_ready(struct control_phase *phase);
+
+/** Returns the stage of the drain. */
+enum control_drain_state control_phase_drain(const struct control_phase *phase);
+
+/** Sets the stage of the drain. Only the drain component calls this function. */
+void control_phase_set_drain(struct control_phase *phase, enum control_drain_state state);
+
+/** Returns the phase of the stop. */
+enum control_stop_state control_phase_stop(const struct control_phase *phase);
+
+/** Sets the phase of the stop. Only the stop component calls this function. */
+void control_phase_set_stop(struct control_phase *phase, enum control_stop_state state);
+
+/** Asks the event loop to begin a stop. Any thread or signal handler may call this function. */
+void control_phase_request_stop(struct control_phase *phase);
+
+/** Returns true if a request to stop awaits the event loop. */
+bool control_phase_is_stop_requested(const struct control_phase *phase);
+
+/** Works as control_phase_is_stop_requested(), and clears the request. */
+bool control_phase_take_stop_request(struct control_phase *phase);
