@@ -863,8 +863,18 @@ struct control_nats *control_nats_create(struct control_env *env, struct control
 	struct control_services *services, struct control_tls *tls, struct control_members *members,
 	struct control_catalog *catalog, struct control_writer *writer)
 {
-	return CONTROL_NEW(struct control_nats, env, host, raft, phase, services, tls, members,
-		catalog, writer);
+	struct control_nats *n = rp_zalloc(sizeof(*n));
+
+	n->env = env;
+	n->host = host;
+	n->raft = raft;
+	n->phase = phase;
+	n->services = services;
+	n->tls = tls;
+	n->members = members;
+	n->catalog = catalog;
+	n->writer = writer;
+	return n;
 }
 
 const struct control_component control_nats_default_component = {

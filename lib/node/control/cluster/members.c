@@ -406,7 +406,13 @@ struct control_members *control_members_create(struct control_env *env,
 	struct control_broker_host *host, const struct control_raft_view *raft,
 	struct control_auth *auth)
 {
-	return CONTROL_NEW(struct control_members, env, host, raft, auth);
+	struct control_members *m = rp_zalloc(sizeof(*m));
+
+	m->env = env;
+	m->host = host;
+	m->raft = raft;
+	m->auth = auth;
+	return m;
 }
 
 const struct control_component control_members_component = {

@@ -65,9 +65,11 @@ static void warn_of_hidden_keys(
 static void prefix_policy_use(struct control_policy *policy, const struct rp_conf *c)
 {
 	struct rp_policy *next = rp_conf_prefix_policy(c);
+	struct rp_policy *old = control_stores_swap_policy(policy->stores, next);
 
+	/* This call ends the watches whose keys have moved, so the stores must have changed. */
 	rp_auth_set_policy(rp_api_auth(control_api(policy->services)), next);
-	control_stores_set_policy(policy->stores, next);
+	rp_policy_destroy(old);
 	warn_of_hidden_keys(policy, "local_prefix", &c->local_prefix);
 	warn_of_hidden_keys(policy, "zone_prefix", &c->zone_prefix);
 	control_peers_update_zones(policy->peers, c);

@@ -20,7 +20,10 @@
 /** The hash maps of pending operations have 2^CONTROL_PENDING_BITS chains. */
 #define CONTROL_PENDING_BITS 12
 
-/** Allocates a component's struct. The arguments fill the first fields, and the rest is zeroed. */
+/**
+ * Allocates a component's struct. The arguments fill the first fields, and the rest is zeroed. An
+ * unoptimized build makes a copy on the stack, so the macro does not suit a large struct.
+ */
 #define CONTROL_NEW(type, ...) \
 	((type *)memcpy(rp_zalloc(sizeof(type)), &(type){__VA_ARGS__}, sizeof(type)))
 

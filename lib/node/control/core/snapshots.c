@@ -46,7 +46,11 @@ static void snapshots_fini(void *ctx)
 struct control_snapshots *control_snapshots_create(
 	struct control_env *env, struct control_broker_host *host)
 {
-	return CONTROL_NEW(struct control_snapshots, env, host);
+	struct control_snapshots *s = rp_zalloc(sizeof(*s));
+
+	s->env = env;
+	s->host = host;
+	return s;
 }
 
 const struct control_component control_snapshots_component = {

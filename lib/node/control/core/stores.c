@@ -73,10 +73,13 @@ struct rp_policy *control_prefix_policy(const struct control_stores *stores)
 	return stores->policy;
 }
 
-void control_stores_set_policy(struct control_stores *stores, struct rp_policy *policy)
+struct rp_policy *control_stores_swap_policy(
+	struct control_stores *stores, struct rp_policy *policy)
 {
-	rp_policy_destroy(stores->policy);
+	struct rp_policy *old = stores->policy;
+
 	stores->policy = policy;
+	return old;
 }
 
 static void stores_fini(void *ctx)

@@ -46,8 +46,9 @@ struct rp_kv *control_store(
 /** Returns the prefix policy in force, or NULL before the policy component has started. */
 struct rp_policy *control_prefix_policy(const struct control_stores *stores);
 
-/** Takes ownership of a new prefix policy, and releases the previous one. */
-void control_stores_set_policy(struct control_stores *stores, struct rp_policy *policy);
+/** Takes ownership of a new prefix policy, and returns the previous one to the caller. */
+struct rp_policy *control_stores_swap_policy(
+	struct control_stores *stores, struct rp_policy *policy);
 
 /** Releases the prefix policy. The etcd services and the broker must have been destroyed. */
 extern const struct control_component control_stores_component;

@@ -606,9 +606,16 @@ struct control_health *control_health_create(struct control_env *env,
 	struct control_phase *phase, struct control_services *services, struct control_peers *peers,
 	struct control_durable *durable, struct control_safety *safety)
 {
-	struct control_health *h = CONTROL_NEW(
-		struct control_health, env, host, raft, phase, services, peers, durable, safety);
+	struct control_health *h = rp_zalloc(sizeof(*h));
 
+	h->env = env;
+	h->host = host;
+	h->raft = raft;
+	h->phase = phase;
+	h->services = services;
+	h->peers = peers;
+	h->durable = durable;
+	h->safety = safety;
 	rp_list_init(&h->faults);
 	return h;
 }
