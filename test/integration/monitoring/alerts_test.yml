@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 #
 # Tests the alert rules for queues and worker pools: promtool test rules alerts_test.yml
-rule_files: [../../tools/grafana/alerts.yml]
+rule_files: [../../../tools/grafana/alerts.yml]
 evaluation_interval: 1m
 tests:
   - name: failing jobs
