@@ -78,7 +78,7 @@ json_t *json_message(const ProtobufCMessage *message)
 	static const struct rp_gateway_json_style style = {
 		.defaults = true, .uint64_as_number = true, .escape_invalid = true, .omit = "page"};
 	uint8_t *packed = malloc(protobuf_c_message_get_packed_size(message) + 1);
-	struct rp_gateway_bytes text = {0};
+	struct rp_bytebuf text = {0};
 	json_t *value = NULL;
 	size_t length;
 
@@ -88,7 +88,7 @@ json_t *json_message(const ProtobufCMessage *message)
 		value = json_loadb((const char *)text.data, text.length, 0, NULL);
 	RP_ASSERT(value != NULL);
 	json_format_node_ids(value);
-	rp_gateway_bytes_free(&text);
+	rp_bytebuf_free(&text);
 	free(packed);
 	return value;
 }

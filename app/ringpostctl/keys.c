@@ -68,16 +68,16 @@ int64_t key_delete(struct client *c, ProtobufCBinaryData key)
 	return deleted;
 }
 
-int value_read(const struct options *o, struct rp_gateway_bytes *value)
+int value_read(const struct options *o, struct rp_bytebuf *value)
 {
 	char chunk[65536];
 	size_t length;
 
 	if (o->argc > 1)
-		rp_gateway_bytes_add(value, o->argv[1], strlen(o->argv[1]));
+		rp_gateway_append(value, o->argv[1], strlen(o->argv[1]));
 	while (o->argc == 1 && value->length <= VALUE_BYTES_MAX &&
 		(length = fread(chunk, 1, sizeof(chunk), stdin)))
-		rp_gateway_bytes_add(value, chunk, length);
+		rp_gateway_append(value, chunk, length);
 	if (!ferror(stdin) && !value->bad && value->length <= VALUE_BYTES_MAX)
 		return 0;
 	fprintf(stderr, "ringpostctl: cannot read the value from standard input: %s\n",

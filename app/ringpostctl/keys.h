@@ -52,7 +52,7 @@ int64_t key_delete(struct client *c, ProtobufCBinaryData key);
  *
  * @return 0, or 1 after printing the failure.
  */
-int value_read(const struct options *o, struct rp_gateway_bytes *value);
+int value_read(const struct options *o, struct rp_bytebuf *value);
 
 /**
  * Encodes the data of an envelope or a chunk as the member "data" or "data_base64".

@@ -45,7 +45,7 @@ static int settings_format(char text[SETTINGS_BYTES], const struct options *o)
 
 int publish(struct client *c, const struct options *o)
 {
-	struct rp_gateway_bytes input = {0};
+	struct rp_bytebuf input = {0};
 	uint32_t count = RP_MAX(o->count, 1u), done = 0;
 	char settings[SETTINGS_BYTES];
 	int rc;
@@ -66,7 +66,7 @@ int publish(struct client *c, const struct options *o)
 	}
 	if (done > 0)
 		printf("%u message%s published\n", done, text_plural(done));
-	rp_gateway_bytes_free(&input);
+	rp_bytebuf_free(&input);
 	return rc;
 }
 

@@ -247,7 +247,7 @@ int run(struct client *c, const struct options *o)
 {
 	struct request r = {.envelope = json_pack("{s:i}", "v", 1), .status = RUNNING};
 	char uuid[RP_UUID_TEXT_BYTES + 1], reply_queue[RP_NAME_BYTES_MAX + 1];
-	struct rp_gateway_bytes input = {0};
+	struct rp_bytebuf input = {0};
 	int rc = queue_name_check(o->argv[0]) ?: envelope_fill(r.envelope, o);
 
 	rc = rc ?: client_connect(c) ?: value_read(o, &input);
@@ -272,6 +272,6 @@ int run(struct client *c, const struct options *o)
 	}
 	free(r.data_member);
 	json_decref(r.envelope);
-	rp_gateway_bytes_free(&input);
+	rp_bytebuf_free(&input);
 	return rc == RUNNING ? signal_raise(r.replies.last_signal) : rc;
 }

@@ -12,6 +12,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <model/envelope.h>
 #include <model/json.h>
@@ -100,8 +101,7 @@ static void event_handle(struct worker *w, const Mvccpb__Event *event)
 		free(key);
 		return;
 	}
-	t = calloc(1, sizeof(*t));
-	RP_ASSERT(t != NULL);
+	t = rp_zalloc(sizeof(*t));
 	t->worker = w;
 	t->key = key;
 	t->attempt = RP_MAX(event->kv->version, (int64_t)1);

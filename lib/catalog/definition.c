@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/edit_distance.h>
 #include <catalog/definition.h>
@@ -307,8 +308,7 @@ struct rp_definition *rp_definition_parse(
 			RP_DEFINITION_VALUE_BYTES_MAX);
 		return NULL;
 	}
-	d = calloc(1, sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value));
-	RP_ASSERT(d != NULL);
+	d = rp_zalloc(sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value));
 	at = d->text;
 	d->references = 1;
 	d->key = k;

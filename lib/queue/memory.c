@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/pages.h>
 #include <queue/memory.h>
@@ -62,8 +63,7 @@ void *memory_alloc(struct memory *m, size_t bytes)
 		cache->bytes -= (uint32_t)bytes;
 		return block;
 	}
-	block = malloc(bytes);
-	RP_ASSERT(block != NULL);
+	block = rp_malloc(bytes);
 	return block;
 }
 

@@ -88,7 +88,10 @@ static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
 	__asm__ volatile("");
 }
 
-/** A byte array that grows on demand. A zeroed struct is an empty buffer. */
+/**
+ * An array that grows on demand. Unlike struct rp_bytebuf, it takes its blocks from a struct
+ * memory, which caches them and counts them against the budget. A zeroed struct is an empty buffer.
+ */
 struct buffer {
 	uint8_t *data;
 	size_t length, capacity;

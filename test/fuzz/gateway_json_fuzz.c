@@ -24,7 +24,7 @@ static const ProtobufCMessageDescriptor *const messages[] = {
 /* Returns the JSON of a message as a tree, or NULL if the bytes are not such a message. */
 static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
 {
-	struct rp_gateway_bytes text = {0};
+	struct rp_bytebuf text = {0};
 	json_t *json = NULL;
 
 	if (rp_gateway_json_out(&text, d, data, length, NULL, SIZE_MAX) == 0) {
@@ -32,16 +32,16 @@ static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data,
 		if (!json)
 			abort();
 	}
-	rp_gateway_bytes_free(&text);
+	rp_bytebuf_free(&text);
 	return json;
 }
 
 /* Checks that the bytes converted from JSON are a valid message and survive a round trip. */
-static void check(const ProtobufCMessageDescriptor *d, const struct rp_gateway_bytes *bytes)
+static void check(const ProtobufCMessageDescriptor *d, const struct rp_bytebuf *bytes)
 {
 	json_t *json = json_of(d, bytes->data, bytes->length);
 	ProtobufCMessage *m = protobuf_c_message_unpack(d, NULL, bytes->length, bytes->data);
-	struct rp_gateway_bytes again = {0};
+	struct rp_bytebuf again = {0};
 	const char *why;
 	json_t *second;
 
@@ -52,14 +52,14 @@ static void check(const ProtobufCMessageDescriptor *d, const struct rp_gateway_b
 		abort();
 	json_decref(second);
 	json_decref(json);
-	rp_gateway_bytes_free(&again);
+	rp_bytebuf_free(&again);
 	protobuf_c_message_free_unpacked(m, NULL);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	const ProtobufCMessageDescriptor *d;
-	struct rp_gateway_bytes bytes = {0};
+	struct rp_bytebuf bytes = {0};
 	json_error_t error;
 	const char *why;
 	json_t *json;
@@ -74,6 +74,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	else if (rp_gateway_json_in(&bytes, d, json, &why))
 		check(d, &bytes);
 	json_decref(json);
-	rp_gateway_bytes_free(&bytes);
+	rp_bytebuf_free(&bytes);
 	return 0;
 }

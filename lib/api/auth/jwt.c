@@ -16,6 +16,7 @@
 #include <mbedtls/pk.h>
 #include <mbedtls/x509_crt.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/secret_file.h>
@@ -57,8 +58,7 @@ static uint8_t *file_read(const char *path, size_t *length)
 
 	*length = 0;
 	if (f) {
-		data = calloc(1, KEY_BYTES_MAX + 1);
-		RP_ASSERT(data != NULL);
+		data = rp_zalloc(KEY_BYTES_MAX + 1);
 		*length = fread(data, 1, KEY_BYTES_MAX, f);
 		fclose(f);
 	}
@@ -273,8 +273,7 @@ char *auth_jwt_sign(struct auth_jwt *j, const char *user, uint64_t revision, uin
 	snprintf(header, sizeof(header), "{\"alg\":\"%s\",\"typ\":\"JWT\"}", j->alg);
 	url_encode(head64, sizeof(head64), (const uint8_t *)header, strlen(header));
 	size = strlen(head64) + strlen(claims) * 2 + 2 * SIGNATURE_BYTES_MAX + 16;
-	token = calloc(1, size);
-	RP_ASSERT(token != NULL);
+	token = rp_zalloc(size);
 	n = (size_t)snprintf(token, size, "%s.", head64);
 	url_encode(token + n, size - n, (const uint8_t *)claims, strlen(claims));
 	n = strlen(token);
@@ -333,8 +332,7 @@ bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint6
 	 * The JSON is parsed only after the signature has been verified. The header must still name
 	 * the configured algorithm.
 	 */
-	text = calloc(1, length + 1);
-	RP_ASSERT(text != NULL);
+	text = rp_zalloc(length + 1);
 	n = url_decode(text, length, token, (size_t)(dot - token));
 	o = json_loadb((char *)text, n, 0, NULL);
 	good = o && json_is_string(json_object_get(o, "alg")) &&

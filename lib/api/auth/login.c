@@ -14,7 +14,7 @@
 #include <api/auth/audit.h>
 #include <api/auth/login.h>
 #include <authpb/auth.pb-c.h>
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 #include "service_priv.h"
 
@@ -241,8 +241,7 @@ struct rp_login *rp_login_begin(struct rp_auth *auth, const struct rp_login_requ
 		*texts[i] = *texts[i] ? *texts[i] : "";
 		bytes += strlen(*texts[i]) + 1;
 	}
-	l = malloc(sizeof(*l) + bytes);
-	RP_ASSERT(l != NULL);
+	l = rp_malloc(sizeof(*l) + bytes);
 	*l = (struct rp_login){.auth = auth,
 		.home = home,
 		.fn = fn,

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include <authpb/auth.pb-c.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <base/util/log.h>
@@ -143,8 +144,7 @@ static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 		sizeof(auth->users[0]));
 	memmove(auth->users + i + 1, auth->users + i,
 		(auth->user_count - i) * sizeof(auth->users[0]));
-	auth->users[i] = calloc(1, sizeof(struct auth_user));
-	RP_ASSERT(auth->users[i] != NULL);
+	auth->users[i] = rp_zalloc(sizeof(struct auth_user));
 	auth->users[i]->m = m;
 	auth->users[i]->password_id = password_id_of(m);
 	auth->user_count++;
@@ -172,8 +172,7 @@ static void role_set(struct rp_auth *auth, struct rp_span name, Authpb__Role *m)
 		sizeof(auth->roles[0]));
 	memmove(auth->roles + i + 1, auth->roles + i,
 		(auth->role_count - i) * sizeof(auth->roles[0]));
-	auth->roles[i] = calloc(1, sizeof(struct auth_role));
-	RP_ASSERT(auth->roles[i] != NULL);
+	auth->roles[i] = rp_zalloc(sizeof(struct auth_role));
 	auth->roles[i]->m = m;
 	auth->role_count++;
 }
@@ -201,8 +200,7 @@ static Authpb__User *required_root(const struct rp_auth *auth, const Authpb__Use
 	if (!has_root)
 		roles[m.n_roles++] = (char *)AUTH_ROOT;
 	/* Packing and unpacking makes a copy that user_free() can free. */
-	packed = malloc(authpb__user__get_packed_size(&m));
-	RP_ASSERT(packed != NULL);
+	packed = rp_malloc(authpb__user__get_packed_size(&m));
 	length = authpb__user__pack(&m, packed);
 	copy = authpb__user__unpack(NULL, length, packed);
 	RP_ASSERT(copy != NULL);

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 #include <mvccpb/kv.pb-c.h>
 #include <v3electionpb/v3election.pb-c.h>
@@ -280,8 +280,7 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 
 	leader_fill(&m, &h, &kv, o->leader);
 	length = v3electionpb__leader_response__get_packed_size(&m);
-	data = malloc(length);
-	RP_ASSERT(data != NULL);
+	data = rp_malloc(length);
 	v3electionpb__leader_response__pack(&m, data);
 	o->unsent = rp_grpc_call_send_take(o->call, data, length, 0) != 0;
 	if (!o->unsent)
@@ -432,8 +431,7 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	m = rp_rpc_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
 	if (!m)
 		return;
-	o = calloc(1, sizeof(*o));
-	RP_ASSERT(o != NULL);
+	o = rp_zalloc(sizeof(*o));
 	rp_list_init(&o->stale_link);
 	o->e = e;
 	o->call = call;

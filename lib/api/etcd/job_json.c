@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include <api/etcd/job_json.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/base64.h>
 #include <model/json.h>
@@ -21,10 +22,7 @@
 
 static void *allocate(size_t bytes)
 {
-	void *block = malloc(bytes + RP_JSON_SLACK_BYTES);
-
-	RP_ASSERT(block != NULL);
-	return block;
+	return rp_malloc(bytes + RP_JSON_SLACK_BYTES);
 }
 
 static struct rp_span between(const uint8_t *first, const uint8_t *end)

@@ -11,6 +11,7 @@
  */
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 
 #include <etcdserverpb/lease.pb-c.h>
@@ -246,8 +247,7 @@ static void keepalive_start(struct rp_grpc_call *call, void *ctx)
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
-	k = calloc(1, sizeof(*k));
-	RP_ASSERT(k != NULL);
+	k = rp_zalloc(sizeof(*k));
 	k->e = e;
 	k->call = call;
 	rp_list_init(&k->unsent_link);

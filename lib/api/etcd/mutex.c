@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <kv/mvcc/lease.h>
 
@@ -431,8 +432,7 @@ void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		return;
 	if (rp_call_refuse_if_full(e->rpc, call, e->rpc->stats.mutexes))
 		return;
-	c = calloc(1, sizeof(*c));
-	RP_ASSERT(c != NULL);
+	c = rp_zalloc(sizeof(*c));
 	rp_list_init(&c->ready_link);
 	rp_list_push_back(&e->mutexes, &c->link);
 	e->rpc->stats.mutexes++;

@@ -44,24 +44,6 @@ struct etcd_gap {
 
 /* ---- fields ---- */
 
-/* Returns the end of the buffer, after making space for `bytes` more. */
-static uint8_t *fields_reserve(struct etcd_fields *f, size_t bytes)
-{
-	if (!f->data || f->length + bytes > f->size) {
-		f->size = RP_MAX(2 * f->size, f->length + bytes + 64);
-		f->data = realloc(f->data, f->size);
-		RP_ASSERT(f->data != NULL);
-	}
-	return f->data + f->length;
-}
-
-static void fields_copy(struct etcd_fields *f, const uint8_t *data, size_t length)
-{
-	if (length > 0)
-		memcpy(fields_reserve(f, length), data, length);
-	f->length += length;
-}
-
 /* Returns the size of a tag that is followed by the varint `value`. Every tag has one byte. */
 static size_t prefix_bytes(uint64_t value)
 {
@@ -69,40 +51,31 @@ static size_t prefix_bytes(uint64_t value)
 }
 
 static void fields_prefix(
-	struct etcd_fields *f, enum etcd_field field, enum rp_pb_type type, uint64_t value)
+	struct rp_bytebuf *f, enum etcd_field field, enum rp_pb_type type, uint64_t value)
 {
-	uint8_t *out = fields_reserve(f, prefix_bytes(value));
+	uint8_t *out = rp_bytebuf_extend(f, prefix_bytes(value));
 
-	*out++ = (uint8_t)((unsigned)field << 3 | type);
-	for (; value >= 0x80; value >>= 7)
-		*out++ = (uint8_t)(value | 0x80);
-	*out++ = (uint8_t)value;
-	f->length = (size_t)(out - f->data);
+	*out = (uint8_t)((unsigned)field << 3 | type);
+	rp_pb_write_varint(out + 1, value);
 }
 
-void etcd_fields_number(struct etcd_fields *f, enum etcd_field field, uint64_t value)
+void etcd_fields_number(struct rp_bytebuf *f, enum etcd_field field, uint64_t value)
 {
 	if (value != 0)
 		fields_prefix(f, field, RP_PB_VARINT, value);
 }
 
-static void fields_pack(struct etcd_fields *f, const ProtobufCMessage *m, size_t length)
-{
-	protobuf_c_message_pack(m, fields_reserve(f, length));
-	f->length += length;
-}
-
-void etcd_fields_message(struct etcd_fields *f, enum etcd_field field, const ProtobufCMessage *m)
+void etcd_fields_message(struct rp_bytebuf *f, enum etcd_field field, const ProtobufCMessage *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
 
 	fields_prefix(f, field, RP_PB_BYTES, length);
-	fields_pack(f, m, length);
+	protobuf_c_message_pack(m, rp_bytebuf_extend(f, length));
 }
 
-void etcd_fields_merge(struct etcd_fields *f, const ProtobufCMessage *m)
+void etcd_fields_merge(struct rp_bytebuf *f, const ProtobufCMessage *m)
 {
-	fields_pack(f, m, protobuf_c_message_get_packed_size(m));
+	protobuf_c_message_pack(m, rp_bytebuf_extend(f, protobuf_c_message_get_packed_size(m)));
 }
 
 /* ---- building an outline ---- */
@@ -247,9 +220,9 @@ static void item_encode(struct etcd_outline *o, struct etcd_gap *g, int64_t *wor
 		*work -= (int64_t)length;
 		fields_prefix(&o->out, g->field, RP_PB_BYTES, length);
 		if (g->kind == GAP_KEYS)
-			fields_copy(&o->out, kv.key.data, length);
+			rp_bytebuf_append(&o->out, kv.key.data, length);
 		else
-			fields_pack(&o->out, &kv.base, length);
+			protobuf_c_message_pack(&kv.base, rp_bytebuf_extend(&o->out, length));
 	}
 	rp_arena_free(&a);
 }
@@ -258,7 +231,7 @@ static void item_encode(struct etcd_outline *o, struct etcd_gap *g, int64_t *wor
 static void fields_flush(struct etcd_outline *o, size_t at)
 {
 	if (at > o->copied)
-		fields_copy(&o->out, o->fields.data + o->copied, at - o->copied);
+		rp_bytebuf_append(&o->out, o->fields.data + o->copied, at - o->copied);
 	o->copied = at;
 }
 
@@ -313,25 +286,24 @@ int etcd_outline_encode(
 	if (!o->out.data) {
 		if (!pass_step(o, work))
 			return -EAGAIN;
-		o->out.size = lengths_compute(o);
-		if (o->out.size <= bytes_max)
-			o->out.data = malloc(o->out.size + 1);
+		o->out.capacity = lengths_compute(o);
+		if (o->out.capacity <= bytes_max)
+			o->out.data = malloc(o->out.capacity + 1);
 		if (!o->out.data)
 			return -E2BIG;
 	}
 	if (!pass_step(o, work))
 		return -EAGAIN;
 	fields_flush(o, o->fields.length);
-	RP_ASSERT(o->out.length == o->out.size);
+	RP_ASSERT(o->out.length == o->out.capacity);
 	*response = (struct rp_grpc_response){.data = o->out.data, .length = o->out.length};
-	o->out = (struct etcd_fields){0};
+	o->out = (struct rp_bytebuf){0};
 	return 0;
 }
 
 void etcd_outline_rewind(struct etcd_outline *o)
 {
-	free(o->out.data);
-	o->out = (struct etcd_fields){0};
+	rp_bytebuf_free(&o->out);
 	o->gap = o->item = 0;
 	o->copied = 0;
 	for (uint32_t i = 0; i < o->gap_count; i++)
@@ -340,7 +312,7 @@ void etcd_outline_rewind(struct etcd_outline *o)
 
 size_t etcd_outline_held_bytes(const struct etcd_outline *o)
 {
-	size_t bytes = o->fields.size + o->gap_size * sizeof(o->gaps[0]);
+	size_t bytes = o->fields.capacity + o->gap_size * sizeof(o->gaps[0]);
 
 	/* An array of references may be half empty. */
 	for (uint32_t i = 0; i < o->gap_count; i++)

@@ -12,6 +12,7 @@
  * All functions run on the control thread, and abort the process if memory runs out.
  */
 
+#include <base/util/bytebuf.h>
 #include <api/grpc/response.h>
 #include <api/rpc/rpc.h>
 
@@ -36,26 +37,19 @@ enum etcd_field {
 	ETCD_FIELD_WATCH_EVENTS = 11,
 };
 
-/** A growing buffer of encoded fields. A zeroed struct is empty. The owner frees `data`. */
-struct etcd_fields {
-	uint8_t *data;
-	size_t length, size;
-};
-
 /** Appends a number or a boolean, unless the value is 0. */
-void etcd_fields_number(struct etcd_fields *f, enum etcd_field field, uint64_t value);
+void etcd_fields_number(struct rp_bytebuf *f, enum etcd_field field, uint64_t value);
 
 /** Appends a nested message. */
-void etcd_fields_message(struct etcd_fields *f, enum etcd_field field, const ProtobufCMessage *m);
+void etcd_fields_message(struct rp_bytebuf *f, enum etcd_field field, const ProtobufCMessage *m);
 
 /** Appends all fields of a message. */
-void etcd_fields_merge(struct etcd_fields *f, const ProtobufCMessage *m);
+void etcd_fields_merge(struct rp_bytebuf *f, const ProtobufCMessage *m);
 
 /** A response whose lists are not encoded yet. A zeroed struct is an empty message. */
 struct etcd_outline {
-	struct etcd_fields
-		fields;	       /**< Everything but the gaps. The caller appends to this buffer. */
-	struct etcd_gap *gaps; /**< The lists, and the prefixes of the messages around them. */
+	struct rp_bytebuf fields; /**< Everything but the gaps. The caller appends here. */
+	struct etcd_gap *gaps;	  /**< The lists, and the prefixes of the messages around them. */
 	uint32_t gap_count, gap_size;
 	/** If not empty, this key replaces the stored one, because the client used another
 	 * spelling. */
@@ -63,7 +57,7 @@ struct etcd_outline {
 	bool alias; /**< The keys are translated from /q/ to /queue/. */
 
 	/** The progress of etcd_outline_encode(). `out` is empty while the lists are measured. */
-	struct etcd_fields out;
+	struct rp_bytebuf out;
 	uint32_t gap, item;
 	size_t copied; /**< The bytes of `fields` that are in `out`. */
 };

@@ -15,6 +15,7 @@
 #include <mbedtls/md.h>
 
 #include <api/auth/audit.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <kv/snapshot/bolt.h>
@@ -308,8 +309,7 @@ static int snapshot_send(struct etcd_snapshot *s, uint8_t *blob, size_t length)
 	m.blob = (ProtobufCBinaryData){.data = blob, .len = length};
 	m.version = (char *)ETCD_VERSION_CLUSTER;
 	size = protobuf_c_message_get_packed_size(&m.base);
-	data = malloc(size);
-	RP_ASSERT(data != NULL);
+	data = rp_malloc(size);
 	protobuf_c_message_pack(&m.base, data);
 	return rp_grpc_call_send_take(s->sliced.call, data, size, 0);
 }
@@ -407,8 +407,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	}
 	rp_audit(rp_audit_actor(actor, caller.user, rp_http_conn_peer(rp_grpc_call_conn(call))),
 		"save a snapshot of all keys, users and roles");
-	s = calloc(1, sizeof(*s));
-	RP_ASSERT(s != NULL);
+	s = rp_zalloc(sizeof(*s));
 	e->snapshots++;
 	etcd_sliced_init(&s->sliced, &snapshot_ops, e, call);
 	mbedtls_md_init(&s->sha);

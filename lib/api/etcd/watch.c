@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
@@ -557,8 +558,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
-	s = calloc(1, sizeof(*s));
-	RP_ASSERT(s != NULL);
+	s = rp_zalloc(sizeof(*s));
 	s->e = e;
 	s->watches.secret = &e->hash_key;
 	s->call = call;

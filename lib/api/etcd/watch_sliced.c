@@ -11,7 +11,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "outline_priv.h"
@@ -29,7 +29,7 @@ struct batch {
 	int64_t watch_id, revision;
 	size_t fragment_bytes;
 	bool alias;
-	struct etcd_fields fields;	  /* The response that is being encoded. */
+	struct rp_bytebuf fields;	  /* The response that is being encoded. */
 	struct rp_grpc_response response; /* The response that is being converted. */
 	uint32_t next, count;		  /* The events from `next` on are still referenced. */
 	struct rp_kv_event events[];
@@ -110,7 +110,7 @@ static bool response_encode(struct batch *b, int64_t *work)
 	etcd_fields_number(&b->fields, ETCD_FIELD_WATCH_FRAGMENT, b->next < b->count);
 	rp_grpc_response_replace(
 		&b->response, RP_GRPC_UNCONVERTED, b->fields.data, b->fields.length);
-	b->fields = (struct etcd_fields){0};
+	b->fields = (struct rp_bytebuf){0};
 	return true;
 }
 
@@ -166,8 +166,7 @@ int etcd_watch_send_sliced(struct etcd_watch *w, int64_t revision, const struct 
 
 	if (!rp_list_empty(&s->backlog) || !rp_grpc_call_fits(s->call, events_bytes))
 		return -EAGAIN;
-	b = malloc(bytes);
-	RP_ASSERT(b != NULL);
+	b = rp_malloc(bytes);
 	*b = (struct batch){.stream = s,
 		.place = etcd_stream_defer(s, (struct rp_grpc_response){.length = bytes}, NULL),
 		.watch_id = etcd_watch_id(w),

@@ -171,7 +171,7 @@ static void call_free(struct gateway_call *g)
 /* A response message whose conversion to JSON is in progress. */
 struct converter {
 	struct rp_gateway_json_writer *writer;
-	struct rp_gateway_bytes text;
+	struct rp_bytebuf text;
 };
 
 static void converter_free(void *ctx)
@@ -179,7 +179,7 @@ static void converter_free(void *ctx)
 	struct converter *c = ctx;
 
 	rp_gateway_json_writer_free(c->writer);
-	rp_gateway_bytes_free(&c->text);
+	rp_bytebuf_free(&c->text);
 	free(c);
 }
 
@@ -197,7 +197,7 @@ static bool converter_start(const struct gateway_call *g, struct rp_grpc_respons
 	if (!c)
 		return false;
 	if (g->streams)
-		rp_gateway_bytes_add(&c->text, result, strlen(result));
+		rp_gateway_append(&c->text, result, strlen(result));
 	c->writer = rp_gateway_json_writer_new(
 		&c->text, g->route->output, r->data, r->length, g->route->style, bytes_max);
 	if (!c->writer) {
@@ -213,7 +213,7 @@ static bool converter_start(const struct gateway_call *g, struct rp_grpc_respons
 static int on_convert(void *ctx, struct rp_grpc_response *r, int64_t *work)
 {
 	struct gateway_call *g = ctx;
-	struct rp_gateway_bytes text;
+	struct rp_bytebuf text;
 	struct converter *c;
 	int error;
 
@@ -224,11 +224,11 @@ static int on_convert(void *ctx, struct rp_grpc_response *r, int64_t *work)
 	if (error < 0)
 		return error;
 	if (g->streams)
-		rp_gateway_bytes_add(&c->text, "}\n", 2);
+		rp_gateway_append(&c->text, "}\n", 2);
 	if (c->text.bad)
 		return -ENOMEM;
 	text = c->text;
-	c->text = (struct rp_gateway_bytes){0};
+	c->text = (struct rp_bytebuf){0};
 	rp_grpc_response_replace(r, RP_GRPC_JSON, text.data, text.length);
 	return 0;
 }
@@ -262,7 +262,7 @@ static int on_response(void *ctx, struct rp_grpc_response *r, uint64_t cookie)
 static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const char *text)
 {
 	struct rp_http_request *request = g->request;
-	struct rp_gateway_bytes line = {0};
+	struct rp_bytebuf line = {0};
 	char *error = NULL;
 
 	if (code != RP_GRPC_OK && !g->begun) {
@@ -273,12 +273,12 @@ static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const 
 	if (code != RP_GRPC_OK)
 		error = error_text(true, code, text);
 	if (error) {
-		rp_gateway_bytes_add(&line, error, strlen(error));
-		rp_gateway_bytes_add(&line, "\n", 1);
+		rp_gateway_append(&line, error, strlen(error));
+		rp_gateway_append(&line, "\n", 1);
 	}
 	if (!line.bad)
 		(void)rp_http_write(request, line.data, line.length, 0);
-	rp_gateway_bytes_free(&line);
+	rp_bytebuf_free(&line);
 	free(error);
 	rp_http_end(request);
 }
@@ -365,7 +365,7 @@ static json_t *next_value(struct gateway_call *g, const char **why)
 /* Passes the next request message to the service. Returns false if no further message follows. */
 static bool send_next_request(struct gateway_call *g)
 {
-	struct rp_gateway_bytes bytes = {0};
+	struct rp_bytebuf bytes = {0};
 	const char *why;
 	json_t *json = next_value(g, &why);
 	bool good = true;
@@ -388,7 +388,7 @@ static bool send_next_request(struct gateway_call *g)
 		rp_grpc_bridge_message(g->call, bytes.data, bytes.length);
 	else
 		call_refuse(g, why);
-	rp_gateway_bytes_free(&bytes);
+	rp_bytebuf_free(&bytes);
 	return good && g->call && g->route->method->kind == RP_GRPC_BIDI;
 }
 

@@ -17,33 +17,16 @@
 #include <jansson.h>
 #include <protobuf-c/protobuf-c.h>
 
+#include <base/util/bytebuf.h>
+
 /** The deepest nesting of messages that is converted. */
 #define RP_GATEWAY_DEPTH_MAX 512
 
-/**
- * A growing byte buffer. A zeroed struct is empty. After a failed allocation, `bad` is set and
- * further data is dropped.
- */
-struct rp_gateway_bytes {
-	uint8_t *data;
-	size_t length, size;
-	bool bad;
-};
-
-/**
- * Appends a copy of `length` bytes to the buffer. A failed allocation sets `b->bad`. The buffer may
- * move, which invalidates pointers into `b->data`.
- */
-void rp_gateway_bytes_add(struct rp_gateway_bytes *b, const void *data, size_t length);
-
-/**
- * Appends `value` to the buffer as a protobuf varint of 1 to 10 bytes. A failed allocation sets
- * `b->bad`.
- */
-void rp_gateway_bytes_varint(struct rp_gateway_bytes *b, uint64_t value);
-
-/** Frees the buffer's memory and clears `bad`. The struct is then empty and can be used again. */
-void rp_gateway_bytes_free(struct rp_gateway_bytes *b);
+/** Appends a copy of `length` bytes to a buffer. A failed allocation sets `b->bad`. */
+static inline void rp_gateway_append(struct rp_bytebuf *b, const void *data, size_t length)
+{
+	(void)rp_bytebuf_try_append(b, data, length, SIZE_MAX);
+}
 
 /**
  * Encodes bytes as standard, padded base64. Returns a string that the caller frees, or NULL if
@@ -56,7 +39,7 @@ char *rp_gateway_base64(const uint8_t *data, size_t length);
  * padding is optional, and line breaks are ignored.
  * @return False if the text is not base64. A failed allocation sets `out->bad`.
  */
-bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t length);
+bool rp_gateway_unbase64(struct rp_bytebuf *out, const char *text, size_t length);
 
 /**
  * Encodes a JSON object as a protobuf message of type `d`, and appends the bytes to `out`. Unknown
@@ -64,7 +47,7 @@ bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t 
  * @param why Receives a static error message on failure.
  * @return True on success. The caller frees `out` in either case.
  */
-bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why);
 
 /** Deviations from the proto3 JSON mapping. A zeroed struct selects the mapping that etcd uses. */
@@ -87,7 +70,7 @@ struct rp_gateway_json_style {
  * @return 0, -EINVAL if `data` is not such a message, -E2BIG above `bytes_max`, or -ENOMEM. The
  *         caller frees `out` in every case.
  */
-int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+int rp_gateway_json_out(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
 	size_t bytes_max);
 
@@ -99,7 +82,7 @@ struct rp_gateway_json_writer;
  * the writer.
  * @return The writer, or NULL if memory runs out.
  */
-struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_gateway_bytes *out,
+struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_bytebuf *out,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length,
 	const struct rp_gateway_json_style *style, size_t bytes_max);
 

@@ -25,10 +25,16 @@ static bool in_fail(struct json_in *in, const char *why)
 	return false;
 }
 
-static void in_tag(
-	struct rp_gateway_bytes *out, const ProtobufCFieldDescriptor *f, enum rp_pb_type t)
+static void put_varint(struct rp_bytebuf *out, uint64_t value)
 {
-	rp_gateway_bytes_varint(out, (uint64_t)f->id << 3 | t);
+	uint8_t bytes[RP_PB_VARINT_BYTES_MAX];
+
+	rp_gateway_append(out, bytes, rp_pb_write_varint(bytes, value));
+}
+
+static void in_tag(struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f, enum rp_pb_type t)
+{
+	put_varint(out, (uint64_t)f->id << 3 | t);
 }
 
 /*
@@ -112,14 +118,14 @@ static bool in_enum(
 	return in_fail(in, "json: unknown value of an enum");
 }
 
-static bool in_message(struct json_in *in, struct rp_gateway_bytes *out,
+static bool in_message(struct json_in *in, struct rp_bytebuf *out,
 	const ProtobufCMessageDescriptor *d, const json_t *json);
 
 /* Encodes a length-delimited field: a nested message, a string or base64 bytes. */
-static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
-	const ProtobufCFieldDescriptor *f, const json_t *v)
+static bool in_bytes(struct json_in *in, struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f,
+	const json_t *v)
 {
-	struct rp_gateway_bytes inner = {0};
+	struct rp_bytebuf inner = {0};
 	bool good;
 
 	if (f->type == PROTOBUF_C_TYPE_MESSAGE) {
@@ -127,7 +133,7 @@ static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 	} else if (!json_is_string(v)) {
 		good = in_fail(in, "json: a string is expected");
 	} else if (f->type == PROTOBUF_C_TYPE_STRING) {
-		rp_gateway_bytes_add(&inner, json_string_value(v), json_string_length(v));
+		rp_gateway_append(&inner, json_string_value(v), json_string_length(v));
 		/* protobuf-c uses C strings, so a zero byte would silently truncate the value. */
 		good = strlen(json_string_value(v)) == json_string_length(v);
 		if (!good)
@@ -139,11 +145,11 @@ static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 	}
 	if (good) {
 		in_tag(out, f, RP_PB_BYTES);
-		rp_gateway_bytes_varint(out, inner.length);
-		rp_gateway_bytes_add(out, inner.data, inner.length);
+		put_varint(out, inner.length);
+		rp_gateway_append(out, inner.data, inner.length);
 		out->bad |= inner.bad;
 	}
-	rp_gateway_bytes_free(&inner);
+	rp_bytebuf_free(&inner);
 	return good;
 }
 
@@ -198,8 +204,8 @@ static bool in_varint(
 }
 
 /* Encodes a fixed-size integer or a floating-point field. */
-static bool in_fixed(struct json_in *in, struct rp_gateway_bytes *out,
-	const ProtobufCFieldDescriptor *f, const json_t *v)
+static bool in_fixed(struct json_in *in, struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f,
+	const json_t *v)
 {
 	bool wide = f->type == PROTOBUF_C_TYPE_FIXED64 || f->type == PROTOBUF_C_TYPE_SFIXED64 ||
 		    f->type == PROTOBUF_C_TYPE_DOUBLE;
@@ -216,12 +222,12 @@ static bool in_fixed(struct json_in *in, struct rp_gateway_bytes *out,
 		return false;
 	}
 	in_tag(out, f, wide ? RP_PB_FIXED64 : RP_PB_FIXED32);
-	rp_gateway_bytes_add(out, &bits, wide ? 8 : 4);
+	rp_gateway_append(out, &bits, wide ? 8 : 4);
 	return true;
 }
 
-static bool in_value(struct json_in *in, struct rp_gateway_bytes *out,
-	const ProtobufCFieldDescriptor *f, const json_t *v)
+static bool in_value(struct json_in *in, struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f,
+	const json_t *v)
 {
 	uint64_t number;
 
@@ -250,12 +256,12 @@ static bool in_value(struct json_in *in, struct rp_gateway_bytes *out,
 	if (!in_varint(in, f, v, &number))
 		return false;
 	in_tag(out, f, RP_PB_VARINT);
-	rp_gateway_bytes_varint(out, number);
+	put_varint(out, number);
 	return true;
 }
 
-static bool in_list(struct json_in *in, struct rp_gateway_bytes *out,
-	const ProtobufCFieldDescriptor *f, const json_t *v)
+static bool in_list(struct json_in *in, struct rp_bytebuf *out, const ProtobufCFieldDescriptor *f,
+	const json_t *v)
 {
 	size_t i;
 	json_t *item;
@@ -271,7 +277,7 @@ static bool in_list(struct json_in *in, struct rp_gateway_bytes *out,
 	return true;
 }
 
-static bool in_message(struct json_in *in, struct rp_gateway_bytes *out,
+static bool in_message(struct json_in *in, struct rp_bytebuf *out,
 	const ProtobufCMessageDescriptor *d, const json_t *json)
 {
 	const char *name;
@@ -296,7 +302,7 @@ static bool in_message(struct json_in *in, struct rp_gateway_bytes *out,
 	return true;
 }
 
-bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+bool rp_gateway_json_in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why)
 {
 	struct json_in in = {0};

@@ -31,20 +31,20 @@ struct out_level {
 
 /* The output buffer, the options and the position of one conversion. */
 struct rp_gateway_json_writer {
-	struct rp_gateway_bytes *text;
+	struct rp_bytebuf *text;
 	struct rp_gateway_json_style style;
 	size_t bytes_max;
-	struct rp_gateway_bytes levels; /* A stack of struct out_level. */
+	struct rp_bytebuf levels; /* A stack of struct out_level. */
 };
 
 static void out_add(const struct rp_gateway_json_writer *out, const char *text)
 {
-	rp_gateway_bytes_add(out->text, text, strlen(text));
+	rp_gateway_append(out->text, text, strlen(text));
 }
 
 static int out_dump(const char *text, size_t length, void *bytes)
 {
-	rp_gateway_bytes_add(bytes, text, length);
+	rp_gateway_append(bytes, text, length);
 	return 0;
 }
 
@@ -163,7 +163,7 @@ static int out_open(struct rp_gateway_json_writer *out, const ProtobufCMessageDe
 	if (out->levels.length == RP_GATEWAY_DEPTH_MAX * sizeof(level))
 		return -EINVAL;
 	out_add(out, "{");
-	rp_gateway_bytes_add(&out->levels, &level, sizeof(level));
+	rp_gateway_append(&out->levels, &level, sizeof(level));
 	return out->levels.bad ? -ENOMEM : 0;
 }
 
@@ -219,7 +219,7 @@ static enum rp_pb_type packed_type(const ProtobufCFieldDescriptor *d)
 /* Writes a comma, unless the next value is the first one of its object or list. */
 static void out_separate(const struct rp_gateway_json_writer *out)
 {
-	const struct rp_gateway_bytes *text = out->text;
+	const struct rp_bytebuf *text = out->text;
 
 	if (text->length > 0 && !strchr("{[:", text->data[text->length - 1]))
 		out_add(out, ",");
@@ -326,7 +326,7 @@ static int out_next(struct rp_gateway_json_writer *out, int64_t *work)
 	return out->text->length > out->bytes_max ? -E2BIG : error;
 }
 
-struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_gateway_bytes *text,
+struct rp_gateway_json_writer *rp_gateway_json_writer_new(struct rp_bytebuf *text,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length,
 	const struct rp_gateway_json_style *style, size_t bytes_max)
 {
@@ -355,11 +355,11 @@ int rp_gateway_json_writer_step(struct rp_gateway_json_writer *out, int64_t *wor
 void rp_gateway_json_writer_free(struct rp_gateway_json_writer *out)
 {
 	if (out)
-		rp_gateway_bytes_free(&out->levels);
+		rp_bytebuf_free(&out->levels);
 	free(out);
 }
 
-int rp_gateway_json_out(struct rp_gateway_bytes *text, const ProtobufCMessageDescriptor *d,
+int rp_gateway_json_out(struct rp_bytebuf *text, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
 	size_t bytes_max)
 {

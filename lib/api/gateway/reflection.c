@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/protobuf.h>
 #include <api/gateway/reflection.h>
@@ -180,8 +181,7 @@ static void send_response(struct rp_grpc_call *call, const Request *q, Response 
 	a->valid_host = q->host;
 	a->original_request = (Request *)q;
 	length = protobuf_c_message_get_packed_size(&a->base);
-	data = malloc(length + 1);
-	RP_ASSERT(data != NULL);
+	data = rp_malloc(length + 1);
 	protobuf_c_message_pack(&a->base, data);
 	if (rp_grpc_call_send_take(call, data, length, 0) < 0)
 		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,

@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/bytebuf.h>
+
 /** Returns the heap bytes that the block `p` occupies, with the allocator's header. NULL is 0. */
 static inline size_t http_heap_size(void *p)
 {
@@ -50,4 +52,26 @@ static inline void http_heap_free(size_t *count, void *p)
 {
 	*count -= http_heap_size(p);
 	free(p);
+}
+
+/** Works as rp_bytebuf_try_append(), and updates `*count`. */
+static inline bool http_heap_append(
+	size_t *count, struct rp_bytebuf *b, const void *data, size_t length, size_t capacity_max)
+{
+	size_t before;
+	bool appended;
+
+	if (length <= rp_bytebuf_spare(b))
+		return rp_bytebuf_try_append(b, data, length, capacity_max);
+	before = http_heap_size(b->data);
+	appended = rp_bytebuf_try_append(b, data, length, capacity_max);
+	*count += http_heap_size(b->data) - before;
+	return appended;
+}
+
+/** Works as rp_bytebuf_free(), and subtracts the buffer's memory from `*count`. */
+static inline void http_heap_free_buffer(size_t *count, struct rp_bytebuf *b)
+{
+	*count -= http_heap_size(b->data);
+	rp_bytebuf_free(b);
 }

@@ -46,23 +46,17 @@ struct http1_mark {
 	uint64_t cookie, position;
 };
 
-/* A queue of bytes. The bytes from `head` up to `tail` are valid. */
-struct http1_buffer {
-	uint8_t *data;
-	size_t head, tail, size;
-};
-
 /* A part of the output. A large body is a part of its own, so that the body is not copied. */
 struct http1_part {
 	struct rp_list node;
-	struct http1_buffer bytes;
+	struct rp_bytebuf bytes;
 	bool sealed; /* Further output goes to a new part. */
 };
 
 /* The parser and the output buffer of one connection. */
 struct http1_conn {
 	enum http1_state state;
-	struct http1_buffer in;
+	struct rp_bytebuf in;
 	struct rp_list out; /* The struct http1_part entries that the socket has not taken yet. */
 	size_t scanned;	    /* The bytes at the start of the input that contain no line end. */
 	size_t field_bytes; /* The size of the request's head and trailers so far. */
@@ -76,39 +70,6 @@ struct http1_conn {
 	struct rp_list marks; /* The struct http1_mark entries of the current response. */
 	struct http_space_wait space_wait;
 };
-
-static size_t buffer_length(const struct http1_buffer *b)
-{
-	return b->tail - b->head;
-}
-
-static void buffer_free(struct rp_http_conn *conn, struct http1_buffer *b)
-{
-	http_heap_free(&conn->io.heap_bytes, b->data);
-	*b = (struct http1_buffer){0};
-}
-
-/* Appends bytes to a buffer. Returns 0 or -ENOMEM. */
-static int buffer_add(
-	struct rp_http_conn *conn, struct http1_buffer *b, const void *data, size_t length)
-{
-	size_t have = buffer_length(b);
-
-	if (b->tail + length > b->size) {
-		size_t size = have + RP_MAX(length, have) + 256;
-		uint8_t *grown = http_heap_alloc(&conn->io.heap_bytes, size);
-
-		if (!grown)
-			return -ENOMEM;
-		if (have > 0)
-			memcpy(grown, b->data + b->head, have);
-		buffer_free(conn, b);
-		*b = (struct http1_buffer){.data = grown, .tail = have, .size = size};
-	}
-	memcpy(b->data + b->tail, data, length);
-	b->tail += length;
-	return 0;
-}
 
 int http1_open(struct rp_http_conn *conn)
 {
@@ -140,7 +101,7 @@ void http1_close(struct rp_http_conn *conn)
 	http_request_free(h->request);
 	http_headers_free(&h->headers);
 	http1_forget_marks(conn);
-	buffer_free(conn, &h->in);
+	http_heap_free_buffer(&conn->io.heap_bytes, &h->in);
 	http1_drop_output(conn);
 	http_heap_free(&conn->io.heap_bytes, h);
 	conn->http1 = NULL;
@@ -162,9 +123,9 @@ static struct http1_part *part_add(struct rp_http_conn *conn)
 
 static void part_free(struct rp_http_conn *conn, struct http1_part *p)
 {
-	conn->io.out_bytes -= buffer_length(&p->bytes);
+	conn->io.out_bytes -= rp_bytebuf_used(&p->bytes);
 	rp_list_unlink(&p->node);
-	buffer_free(conn, &p->bytes);
+	http_heap_free_buffer(&conn->io.heap_bytes, &p->bytes);
 	http_heap_free(&conn->io.heap_bytes, p);
 }
 
@@ -176,7 +137,7 @@ static int http1_out(struct rp_http_conn *conn, const void *data, size_t length)
 
 	if (!p || p->sealed)
 		p = part_add(conn);
-	if (!p || buffer_add(conn, &p->bytes, data, length) < 0)
+	if (!p || !http_heap_append(&conn->io.heap_bytes, &p->bytes, data, length, SIZE_MAX))
 		return -ENOMEM;
 	conn->io.out_bytes += length;
 	http_io_post_flush(&conn->io);
@@ -194,7 +155,7 @@ static int http1_out_take(struct rp_http_conn *conn, void *data, size_t length)
 		free(data);
 		return error;
 	}
-	p->bytes = (struct http1_buffer){.data = data, .tail = length, .size = length};
+	p->bytes = (struct rp_bytebuf){.data = data, .length = length, .capacity = length};
 	p->sealed = true;
 	conn->io.heap_bytes += http_heap_size(data);
 	conn->io.out_bytes += length;
@@ -220,7 +181,7 @@ void http1_flush(struct rp_http_conn *conn)
 	 */
 	for (int i = 0; !rp_list_empty(out) && !conn->io.socket.blocked; i++) {
 		struct http1_part *p = rp_list_entry(out->next, struct http1_part, node);
-		size_t n = RP_MIN(buffer_length(&p->bytes), (size_t)HTTP_WRITE_BYTES);
+		size_t n = RP_MIN(rp_bytebuf_used(&p->bytes), (size_t)HTTP_WRITE_BYTES);
 		int error = 0;
 
 		if (i == HTTP_WRITES_MAX) {
@@ -230,10 +191,10 @@ void http1_flush(struct rp_http_conn *conn)
 		}
 		if (n > 0)
 			error = http_socket_write(
-				&conn->io.socket, p->bytes.data + p->bytes.head, n);
-		p->bytes.head += n;
+				&conn->io.socket, p->bytes.data + p->bytes.consumed, n);
+		rp_bytebuf_consume(&p->bytes, n);
 		conn->io.out_bytes -= n;
-		if (buffer_length(&p->bytes) == 0)
+		if (rp_bytebuf_used(&p->bytes) == 0)
 			part_free(conn, p);
 		if (error < 0) {
 			http_io_lost(&conn->io, error, strerror(-error));
@@ -251,7 +212,7 @@ bool http1_idle(const struct rp_http_conn *conn)
 {
 	const struct http1_conn *h = conn->http1;
 
-	return !h->request && buffer_length(&h->in) == 0;
+	return !h->request && rp_bytebuf_used(&h->in) == 0;
 }
 
 void http1_begin(struct rp_http_request *r, int status, const char *content_type, ssize_t length)
@@ -391,7 +352,7 @@ void http1_end(struct rp_http_request *r)
 	h->state = h->keep_alive ? HTTP1_REQUEST_LINE : HTTP1_CLOSE;
 	if (h->state == HTTP1_CLOSE)
 		http_conn_finish(conn);
-	else if (!h->parsing && (h->ended || buffer_length(&h->in) > 0))
+	else if (!h->parsing && (h->ended || rp_bytebuf_used(&h->in) > 0))
 		http_io_post_work(&conn->io);
 }
 
@@ -424,11 +385,11 @@ static void http1_refuse(struct rp_http_conn *conn, int status)
  */
 static int http1_take_line(struct http1_conn *h, size_t bytes_max, char **line)
 {
-	size_t have = buffer_length(&h->in);
+	size_t have = rp_bytebuf_used(&h->in);
 
 	*line = NULL;
 	for (; h->scanned < have; h->scanned++) {
-		uint8_t *start = h->in.data + h->in.head, c = start[h->scanned];
+		uint8_t *start = h->in.data + h->in.consumed, c = start[h->scanned];
 
 		if (h->scanned + 2 > bytes_max)
 			return -E2BIG;
@@ -440,7 +401,7 @@ static int http1_take_line(struct http1_conn *h, size_t bytes_max, char **line)
 			return -EINVAL;
 		start[h->scanned] = '\0';
 		*line = (char *)start;
-		h->in.head += h->scanned + 2;
+		rp_bytebuf_consume(&h->in, h->scanned + 2);
 		h->scanned = 0;
 		break;
 	}
@@ -579,13 +540,13 @@ static int http1_body_kind(struct rp_http_conn *conn)
 static bool http1_take_body(struct rp_http_conn *conn)
 {
 	struct http1_conn *h = conn->http1;
-	size_t n = RP_MIN(h->body_left, buffer_length(&h->in));
+	size_t n = RP_MIN(h->body_left, rp_bytebuf_used(&h->in));
 
-	if (n > 0 && http_request_add_body(h->request, h->in.data + h->in.head, n) < 0) {
+	if (n > 0 && http_request_add_body(h->request, h->in.data + h->in.consumed, n) < 0) {
 		http1_refuse(conn, 413);
 		return false;
 	}
-	h->in.head += n;
+	rp_bytebuf_consume(&h->in, n);
 	h->body_left -= n;
 	return h->body_left == 0;
 }
@@ -674,13 +635,13 @@ static bool http1_step(struct rp_http_conn *conn)
 
 	switch (h->state) {
 	case HTTP1_REQUEST_LINE:
-		if (buffer_length(&h->in) == 0)
+		if (rp_bytebuf_used(&h->in) == 0)
 			return false;
 		h->backlogged = http_io_queued_bytes(&conn->io) > HTTP1_UNREAD_BYTES;
 		if (h->backlogged)
 			return false;
 		/* Input that cannot start a method is another protocol, and is refused at once. */
-		first = h->in.data[h->in.head];
+		first = h->in.data[h->in.consumed];
 		if (first != '\r' && !isupper(first)) {
 			http1_refuse(conn, 400);
 			return false;
@@ -720,21 +681,21 @@ void http1_resume(struct rp_http_conn *conn)
 	while (!io->dead && !io->closing && !io->out_of_time && http1_step(conn))
 		;
 	h->parsing = false;
-	if (buffer_length(&h->in) == 0)
-		buffer_free(conn, &h->in);
+	if (rp_bytebuf_used(&h->in) == 0)
+		http_heap_free_buffer(&conn->io.heap_bytes, &h->in);
 	if (io->dead || io->closing)
 		return;
 	/* A stalled parser waits for something other than input, so the socket need not be read. */
 	stalled = h->state == HTTP1_RESPONDING || h->backlogged || io->out_of_time;
 	http_socket_pause_input(
-		&io->socket, h->ended || (stalled && buffer_length(&h->in) > HTTP1_AHEAD_BYTES));
+		&io->socket, h->ended || (stalled && rp_bytebuf_used(&h->in) > HTTP1_AHEAD_BYTES));
 	if (h->ended && !stalled)
 		http_conn_finish(conn);
 }
 
 void http1_input(struct rp_http_conn *conn, const uint8_t *data, size_t length)
 {
-	if (buffer_add(conn, &conn->http1->in, data, length) < 0)
+	if (!http_heap_append(&conn->io.heap_bytes, &conn->http1->in, data, length, SIZE_MAX))
 		http_io_lost(&conn->io, -ENOMEM, strerror(ENOMEM));
 	else
 		http1_resume(conn);

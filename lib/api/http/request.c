@@ -103,7 +103,7 @@ void http_request_free(struct rp_http_request *r)
 			r->handler->on_cancel(r, r->handler->ctx);
 	}
 	http_heap_free(&r->conn->io.heap_bytes, r->path);
-	http_heap_free(&r->conn->io.heap_bytes, r->body);
+	http_heap_free_buffer(&r->conn->io.heap_bytes, &r->body);
 	http_heap_free(&r->conn->io.heap_bytes, r);
 }
 
@@ -111,19 +111,10 @@ int http_request_add_body(struct rp_http_request *r, const uint8_t *data, size_t
 {
 	struct http_server *server = r->conn->server;
 
-	if (r->body_length + length > server->config.limits.http_body_bytes)
+	if (r->body.length + length > server->config.limits.http_body_bytes)
 		return -E2BIG;
-	if (r->body_length + length > r->body_size) {
-		size_t size = RP_MAX(r->body_size * 2, r->body_length + length);
-		uint8_t *body = http_heap_realloc(&r->conn->io.heap_bytes, r->body, size);
-
-		if (!body)
-			return -ENOMEM;
-		r->body = body;
-		r->body_size = size;
-	}
-	memcpy(r->body + r->body_length, data, length);
-	r->body_length += length;
+	if (!http_heap_append(&r->conn->io.heap_bytes, &r->body, data, length, SIZE_MAX))
+		return -ENOMEM;
 	return 0;
 }
 
@@ -355,8 +346,8 @@ const char *rp_http_header(const struct rp_http_request *r, const char *name)
 
 const uint8_t *rp_http_body(const struct rp_http_request *r, size_t *length)
 {
-	*length = r->body_length;
-	return r->body;
+	*length = r->body.length;
+	return r->body.data;
 }
 
 void rp_http_set_user(struct rp_http_request *r, void *user)

@@ -21,6 +21,7 @@
  * All functions run on the thread of the event loop.
  */
 
+#include <base/util/bytebuf.h>
 #include <base/util/list.h>
 #include <api/http/account.h>
 #include <api/http/addr.h>
@@ -193,8 +194,7 @@ struct rp_http_request {
 	struct http_headers *headers; /**< Owned by the exchange or by the HTTP/1.1 parser. */
 	char *path, *query;	      /**< `query` points into the allocation of `path`. */
 	const char *method;
-	uint8_t *body;
-	size_t body_length, body_size;
+	struct rp_bytebuf body;
 	void *user;
 	bool dispatched; /**< The handler has received the request. */
 	bool begun;	 /**< The response's headers have been queued. */

@@ -57,20 +57,10 @@ static void stream_drop_listed(struct h2_stream *s, struct rp_list *list)
 	}
 }
 
-static void stream_free_buffered(struct h2_stream *s)
+static void stream_free_input(struct h2_stream *s, struct rp_bytebuf *b)
 {
-	s->io->in_bytes -= s->buffered_tail - s->buffered_head;
-	http_heap_free(&s->io->heap_bytes, s->buffered);
-	s->buffered = NULL;
-	s->buffered_head = s->buffered_tail = s->buffered_size = 0;
-}
-
-static void stream_free_body(struct h2_stream *s)
-{
-	s->io->in_bytes -= s->body_have;
-	http_heap_free(&s->io->heap_bytes, s->body);
-	s->body = NULL;
-	s->body_have = s->body_size = 0;
+	s->io->in_bytes -= rp_bytebuf_used(b);
+	http_heap_free_buffer(&s->io->heap_bytes, b);
 }
 
 /* Returns the withheld bytes to the connection's receive window. */
@@ -94,8 +84,8 @@ void h2_stream_release(struct h2_stream *s)
 		stream_drop_listed(s, &io->unmarked);
 		stream_drop_listed(s, &io->written);
 	}
-	stream_free_buffered(s);
-	stream_free_body(s);
+	stream_free_input(s, &s->buffered);
+	stream_free_input(s, &s->body);
 	stream_return_window(s);
 	rp_loop_task_cancel(&s->resume_task);
 	rp_list_unlink(&s->space_node);
@@ -328,10 +318,21 @@ static void stream_reject(struct h2_stream *s, enum h2_input_error why, size_t l
 	s->io->ops->bad_input(s, why, length);
 }
 
-/* Returns whether the connection may buffer `more` additional bytes of input. */
-static bool stream_admit(struct h2_stream *s, size_t more)
+/*
+ * Appends to one of the stream's input buffers. Returns false if memory runs out, or if the buffer
+ * would have to grow beyond the connection's limit for input.
+ */
+static bool stream_keep(struct h2_stream *s, struct rp_bytebuf *b, const uint8_t *data,
+	size_t length, size_t capacity_max)
 {
-	return s->io->in_bytes + more <= s->io->in_bytes_max;
+	struct http_io *io = s->io;
+
+	if (rp_bytebuf_used(b) + length > b->capacity && io->in_bytes + length > io->in_bytes_max)
+		return false;
+	if (!http_heap_append(&io->heap_bytes, b, data, length, capacity_max))
+		return false;
+	io->in_bytes += length;
+	return true;
 }
 
 static void stream_deliver(struct h2_stream *s, const uint8_t *data, size_t length)
@@ -373,33 +374,15 @@ static bool stream_read_prefix(
  */
 static void stream_add_body(struct h2_stream *s, const uint8_t *data, size_t length)
 {
-	if (s->body_have + length > s->body_size) {
-		size_t size = RP_MAX(s->body_size * 2, s->body_have + length);
-		uint8_t *body;
+	if (!stream_keep(s, &s->body, data, length, s->body_length)) {
+		stream_reject(s, H2_INPUT_NO_MEMORY, s->body_length);
+	} else if (s->body.length == s->body_length) {
+		struct rp_bytebuf body = s->body;
 
-		size = RP_MIN(RP_MAX(size, 1024u), s->body_length);
-		body = stream_admit(s, length)
-			       ? http_heap_realloc(&s->io->heap_bytes, s->body, size)
-			       : NULL;
-		if (!body) {
-			stream_reject(s, H2_INPUT_NO_MEMORY, s->body_length);
-			return;
-		}
-		s->body = body;
-		s->body_size = size;
-	}
-	memcpy(s->body + s->body_have, data, length);
-	s->body_have += length;
-	s->io->in_bytes += length;
-	if (s->body_have == s->body_length) {
-		uint8_t *body = s->body;
-		size_t have = s->body_have;
-
-		s->io->in_bytes -= have;
-		s->body = NULL;
-		s->body_have = s->body_size = 0;
-		stream_deliver(s, body, have);
-		http_heap_free(&s->io->heap_bytes, body);
+		s->io->in_bytes -= body.length;
+		s->body = (struct rp_bytebuf){0};
+		stream_deliver(s, body.data, body.length);
+		http_heap_free_buffer(&s->io->heap_bytes, &body);
 	}
 }
 
@@ -422,9 +405,9 @@ static size_t stream_deframe(struct h2_stream *s, const uint8_t *data, size_t le
 			(void)stream_read_prefix(s, data + used, length - used, &used);
 			continue;
 		}
-		n = RP_MIN(length - used, s->body_length - s->body_have);
+		n = RP_MIN(length - used, s->body_length - s->body.length);
 		used += n;
-		if (s->body_have == 0 && n == s->body_length)
+		if (s->body.length == 0 && n == s->body_length)
 			stream_deliver(s, data + used - n, n);
 		else
 			stream_add_body(s, data + used - n, n);
@@ -435,32 +418,8 @@ static size_t stream_deframe(struct h2_stream *s, const uint8_t *data, size_t le
 /* Keeps unparsed input for stream_continue(). */
 static void stream_buffer(struct h2_stream *s, const uint8_t *data, size_t length)
 {
-	size_t have = s->buffered_tail - s->buffered_head;
-
-	if (have + length > s->buffered_size) {
-		size_t size = RP_MAX(s->buffered_size * 2, have + length);
-		uint8_t *buffered =
-			stream_admit(s, length) ? http_heap_alloc(&s->io->heap_bytes, size) : NULL;
-
-		if (!buffered) {
-			stream_reject(s, H2_INPUT_NO_MEMORY, length);
-			return;
-		}
-		if (have > 0)
-			memcpy(buffered, s->buffered + s->buffered_head, have);
-		http_heap_free(&s->io->heap_bytes, s->buffered);
-		s->buffered = buffered;
-		s->buffered_size = size;
-		s->buffered_head = 0;
-		s->buffered_tail = have;
-	} else if (s->buffered_tail + length > s->buffered_size) {
-		memmove(s->buffered, s->buffered + s->buffered_head, have);
-		s->buffered_head = 0;
-		s->buffered_tail = have;
-	}
-	memcpy(s->buffered + s->buffered_tail, data, length);
-	s->buffered_tail += length;
-	s->io->in_bytes += length;
+	if (!stream_keep(s, &s->buffered, data, length, SIZE_MAX))
+		stream_reject(s, H2_INPUT_NO_MEMORY, length);
 }
 
 /* Returns `n` bytes to the stream's receive window. */
@@ -507,7 +466,7 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 	if (!s->in_discard && s->raw) {
 		io->ops->body(s, data, length);
 	} else if (!s->in_discard) {
-		if (s->buffered_tail == s->buffered_head)
+		if (rp_bytebuf_used(&s->buffered) == 0)
 			used = stream_deframe(s, data, length);
 		else
 			used = 0;
@@ -518,7 +477,7 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 	}
 	stream_consume(s, used);
 	if (s->prefix_have > 0 && !s->paused && !s->in_discard &&
-		s->buffered_tail == s->buffered_head)
+		rp_bytebuf_used(&s->buffered) == 0)
 		stream_report_progress(s);
 }
 
@@ -548,13 +507,13 @@ static void stream_finish_input(struct h2_stream *s)
 void h2_stream_input_end(struct h2_stream *s)
 {
 	s->in_eof = true;
-	if (!s->paused && s->buffered_tail == s->buffered_head)
+	if (!s->paused && rp_bytebuf_used(&s->buffered) == 0)
 		stream_finish_input(s);
 }
 
 void h2_stream_discard_input(struct h2_stream *s)
 {
-	size_t buffered = s->buffered_tail - s->buffered_head;
+	size_t buffered = rp_bytebuf_used(&s->buffered);
 
 	s->in_discard = true;
 	if (buffered > 0 && s->io->session)
@@ -584,31 +543,31 @@ void h2_stream_resume(struct h2_stream *s)
 static void stream_continue(struct h2_stream *s)
 {
 	struct http_io *io = s->io;
-	size_t have = s->buffered_tail - s->buffered_head, used;
+	size_t have = rp_bytebuf_used(&s->buffered), used;
 
 	if (io->dead || s->paused)
 		return;
 	if (s->in_discard) {
-		stream_free_buffered(s);
-		stream_free_body(s);
+		stream_free_input(s, &s->buffered);
+		stream_free_input(s, &s->body);
 		return;
 	}
 	if (have > 0) {
-		used = stream_deframe(s, s->buffered + s->buffered_head, have);
+		used = stream_deframe(s, rp_bytebuf_span(&s->buffered).data, have);
 		/*
 		 * If a callback discarded the input, the bytes have already been returned to the
 		 * window.
 		 */
 		if (!s->in_discard) {
-			s->buffered_head += used;
+			rp_bytebuf_consume(&s->buffered, used);
 			io->in_bytes -= used;
 			stream_consume(s, used);
 		}
-		if (s->buffered_head == s->buffered_tail || s->in_discard)
-			stream_free_buffered(s);
+		if (rp_bytebuf_used(&s->buffered) == 0 || s->in_discard)
+			stream_free_input(s, &s->buffered);
 		stream_return_window(s);
 	}
-	if (s->in_eof && !s->paused && s->buffered_tail == s->buffered_head)
+	if (s->in_eof && !s->paused && rp_bytebuf_used(&s->buffered) == 0)
 		stream_finish_input(s);
 	http_io_post_flush(io);
 }

@@ -13,6 +13,7 @@
  * of the event loop.
  */
 
+#include <base/util/bytebuf.h>
 #include <api/http/io.h>
 #include <api/http/space.h>
 
@@ -53,11 +54,12 @@ struct h2_stream {
 	size_t message_bytes_max; /**< The largest acceptable message. The owner sets this. */
 	uint8_t prefix[H2_PREFIX_BYTES]; /**< The prefix of the message being received. */
 	unsigned prefix_have;
-	uint8_t *body; /**< Reassembles a message that spans several DATA frames or reads. */
-	size_t body_have, body_size, body_length; /**< Received, allocated and announced bytes. */
+	size_t body_length; /**< The size that the prefix announces. */
+	/** Reassembles a message that spans several DATA frames or reads. */
+	struct rp_bytebuf body;
 	uint64_t reported_ns; /**< When that message began, or its progress was last reported. */
-	uint8_t *buffered;    /**< Unparsed input, kept while the stream is paused or postponed. */
-	size_t buffered_head, buffered_tail, buffered_size;
+	/** Unparsed input, kept while the stream is paused or postponed. */
+	struct rp_bytebuf buffered;
 	uint64_t in_total; /**< All DATA bytes received, for the check of Content-Length. */
 	size_t owed;	   /**< Received bytes not yet returned to the connection's window. */
 	bool paused;	   /**< The owner has paused the delivery of messages. */

@@ -31,9 +31,9 @@
 
 /* ---- Creation ---- */
 
-static void shrink(struct rp_nats_conn *conn, struct nats_buffer *b)
+static void shrink(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 {
-	if (b->capacity > BUFFER_BYTES_MIN && b->head == b->tail)
+	if (b->capacity > BUFFER_BYTES_MIN && rp_bytebuf_used(b) == 0)
 		nats_buffer_free(conn, b);
 	else if (b->capacity > BUFFER_BYTES_MIN)
 		nats_conn_check_in(conn, RP_NS_PER_S);
@@ -117,7 +117,7 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 	nats_charge(conn, (int64_t)sizeof(*conn) + (tls ? TLS_SESSION_BYTES : 0));
 	nats->counters.accepts++;
 	nats_session_start(conn);
-	conn->greeting_bytes = tls ? nats_buffer_span(&conn->output).length : 0;
+	conn->greeting_bytes = tls ? rp_bytebuf_span(&conn->output).length : 0;
 	return conn;
 }
 
@@ -226,9 +226,9 @@ static ssize_t read_tls(struct rp_nats_conn *conn, uint8_t *out, size_t size)
 
 static void fill(struct rp_nats_conn *conn)
 {
-	struct nats_buffer *b = conn->large.buffer ? &conn->large.bytes : &conn->input;
+	struct rp_bytebuf *b = conn->large.buffer ? &conn->large.bytes : &conn->input;
 	uint8_t *out = nats_buffer_reserve(conn, b, conn->large.buffer ? 0 : BUFFER_BYTES_MIN / 2);
-	size_t size = RP_MIN(b->capacity - b->tail, READ_BYTES_MAX);
+	size_t size = RP_MIN(rp_bytebuf_spare(b), READ_BYTES_MAX);
 	bool secure = conn->tls && conn->state < CONN_FAILING;
 	ssize_t n = secure ? read_tls(conn, out, size) : read_stream(conn, out, size);
 
@@ -238,7 +238,7 @@ static void fill(struct rp_nats_conn *conn)
 		conn->input_ended = true;
 	if (n <= 0)
 		return;
-	b->tail += (size_t)n;
+	b->length += (size_t)n;
 	conn->nats->budget -= n / 8;
 	/* A client that fills the buffer gets a larger one, so that its batches grow. */
 	if ((size_t)n == size && b->capacity < READ_BYTES_MAX && conn->state == CONN_OPEN)

@@ -67,23 +67,23 @@ static bool skip_blanks(struct rp_span *text)
 }
 
 /* Adds a line to the value of the last header of a list, which starts at the offset `last`. */
-static struct rp_header unfold(struct nats_buffer *list, size_t last, struct rp_span line)
+static struct rp_header unfold(struct rp_bytebuf *list, size_t last, struct rp_span line)
 {
-	struct rp_span rest = {list->data + last, list->tail - last};
+	struct rp_span rest = {list->data + last, list->length - last};
 	struct rp_header h = {0};
 	uint16_t value_bytes;
 
 	rp_headers_next(&rest, &h);
 	if (h.value.length > 0 && line.length > 0)
-		list->data[list->tail++] = ' ';
-	list->tail = (size_t)(rp_span_write(list->data + list->tail, line) - list->data);
-	value_bytes = (uint16_t)(list->data + list->tail - h.value.data);
+		list->data[list->length++] = ' ';
+	list->length = (size_t)(rp_span_write(list->data + list->length, line) - list->data);
+	value_bytes = (uint16_t)(list->data + list->length - h.value.data);
 	memcpy(list->data + last + sizeof(uint16_t), &value_bytes, sizeof(value_bytes));
 	/* Only the new part has to be checked, and one character stands for the name. */
 	return (struct rp_header){{h.name.data, 1}, line};
 }
 
-bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct nats_error *error)
+bool nats_headers_parse(struct rp_bytebuf *list, struct rp_span block, struct nats_error *error)
 {
 	bool dropping = false, ended = false;
 	size_t last = 0;
@@ -93,7 +93,7 @@ bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct n
 	if (!is_block(block))
 		return nats_fail(error, ERROR_BAD_REQUEST,
 			"ringpost: headers must start with the line NATS/1.0 and end with an empty line");
-	list->tail = 0;
+	list->length = 0;
 	/* A line of at least three bytes grows by at most one byte. */
 	nats_buffer_reserve(NULL, list, 2 * block.length);
 	nats_skip(&block, BLOCK_START);
@@ -106,14 +106,15 @@ bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct n
 		ended |= line.length == 0;
 		if (dropping || line.length == 0)
 			continue;
-		if (continued && list->tail > 0) {
+		if (continued && list->length > 0) {
 			h = unfold(list, last, text);
 		} else if (memchr(line.data, ':', line.length)) {
 			h.value = line;
 			h.name = rp_subject_cut(&h.value, ':');
 			skip_blanks(&h.value);
-			last = list->tail;
-			list->tail = (size_t)(rp_header_write(list->data + last, &h) - list->data);
+			last = list->length;
+			list->length =
+				(size_t)(rp_header_write(list->data + last, &h) - list->data);
 		}
 		if (ended || !rp_header_is_valid(&h))
 			return nats_fail(error, ERROR_BAD_REQUEST,
@@ -122,7 +123,7 @@ bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct n
 				"or LF in the value",
 				(int)RP_MIN(line.length, 64u), line.data);
 	}
-	return list->tail <= RP_FIELDS_BYTES_MAX || nats_fail(error, ERROR_TOO_LARGE);
+	return list->length <= RP_FIELDS_BYTES_MAX || nats_fail(error, ERROR_TOO_LARGE);
 }
 
 enum rp_attribute nats_attribute_of(struct rp_span name)
@@ -146,7 +147,7 @@ struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block)
 	nats->budget -= (int64_t)block.length;
 	if (!has_request_info(block))
 		return block;
-	nats->header_block.tail = 0;
+	nats->header_block.length = 0;
 	start = p = nats_buffer_reserve(NULL, &nats->header_block, block.length);
 	while (block.length > 0) {
 		const uint8_t *end = memmem(block.data, block.length, "\r\n", 2);
@@ -161,7 +162,7 @@ struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block)
 	return (struct rp_span){start, (size_t)(p - start)};
 }
 
-struct rp_span nats_headers_format(struct nats_buffer *scratch, const struct rp_message *m)
+struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_message *m)
 {
 	struct rp_fields fields;
 	struct rp_header h;
@@ -171,7 +172,7 @@ struct rp_span nats_headers_format(struct nats_buffer *scratch, const struct rp_
 		return (struct rp_span){0};
 	if (is_block(fields.legacy_headers))
 		return fields.legacy_headers;
-	scratch->tail = 0;
+	scratch->length = 0;
 	/* A line has as many bytes as its header has in the list. */
 	start = nats_buffer_reserve(
 		NULL, scratch, BLOCK_START.length + fields.headers.length + LINE_END.length);

@@ -16,7 +16,7 @@
  * @param list Receives the list in place of its earlier contents. The list may be empty.
  * @return False, with an error, if the block is malformed or too large.
  */
-bool nats_headers_parse(struct nats_buffer *list, struct rp_span block, struct nats_error *error);
+bool nats_headers_parse(struct rp_bytebuf *list, struct rp_span block, struct nats_error *error);
 
 /** Returns the attribute that a header name stands for, in any case, or RP_ATTRIBUTE_COUNT. */
 enum rp_attribute nats_attribute_of(struct rp_span name);
@@ -33,4 +33,4 @@ struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block);
  * @param scratch Holds the block until the next use of the buffer.
  * @return The block, which is empty if the message has no headers.
  */
-struct rp_span nats_headers_format(struct nats_buffer *scratch, const struct rp_message *m);
+struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_message *m);

@@ -273,8 +273,8 @@ static bool headers_read(struct rp_nats *nats, struct rp_span block, bool is_job
 	nats->budget -= 3 * (int64_t)block.length;
 	if (!nats_headers_parse(&nats->header_list, block, &fault))
 		return job_fail_with(error, "INVALID_ARGUMENT", "%s", fault.text);
-	start = end = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.tail);
-	for (struct rp_span list = nats_buffer_span(&nats->header_list);
+	start = end = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.length);
+	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
 		rp_headers_next(&list, &h);) {
 		const char *why;
 
@@ -325,7 +325,7 @@ bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_
 	if (!nats_headers_parse(&nats->header_list, block, &fault))
 		return !job_fail_with(error, "WORKER_ERROR", "%s", fault.text);
 	*error = (struct job_error){.code = SPAN("WORKER_ERROR")};
-	for (struct rp_span list = nats_buffer_span(&nats->header_list);
+	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
 		rp_headers_next(&list, &h);) {
 		bool is_code = is_like(h.name, SPAN(ERROR_CODE_HEADER));
 

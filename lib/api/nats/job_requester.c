@@ -204,7 +204,7 @@ static void join(struct submitted *j, const struct rp_message *m, struct rp_buff
 		nats_parts_add(conn, parts, buffer, body);
 		if (!(m->flags & RP_MESSAGE_FINAL))
 			return;
-		p = job_message_begin(conn, to, SPAN(""), parts->bytes, parts->newest.tail);
+		p = job_message_begin(conn, to, SPAN(""), parts->bytes, parts->newest.length);
 		job_message_end(conn, nats_parts_put(conn, p, parts));
 	}
 }
@@ -516,7 +516,7 @@ static void on_published(const struct nats_request *r, const struct rp_queue_res
 
 void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
 {
-	struct nats_buffer *head = &conn->nats->header_block;
+	struct rp_bytebuf *head = &conn->nats->header_block;
 	uint8_t name[RP_NAME_BYTES_MAX], key[JOB_TOKEN_BYTES], *p;
 	struct rp_job_request r = {0};
 	struct nats_reply reply;
@@ -533,7 +533,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 		job_token_new(conn->nats, key);
 		r.key = (struct rp_span){key, sizeof(key)};
 	}
-	head->tail = 0;
+	head->length = 0;
 	p = nats_buffer_append(NULL, head,
 		sizeof(struct rp_queue_publish) + sizeof(struct rp_message_header) + r.key.length +
 			rp_fields_size(&r.fields));
@@ -548,7 +548,7 @@ void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct n
 	nats_submit(conn, &(struct nats_command){.type = RP_QUEUE_PUBLISH,
 				  .queue = r.queue,
 				  .hash = rp_queue_hash(r.queue.data, r.queue.length),
-				  .head = nats_buffer_span(head),
+				  .head = rp_bytebuf_span(head),
 				  .rest = r.value,
 				  .buffer = r.buffer,
 				  .done = on_published,

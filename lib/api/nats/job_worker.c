@@ -23,10 +23,10 @@ struct worker {
 	struct job_session session;
 	struct rp_subscriber subscriber;
 	struct rp_list commands;
-	struct nats_buffer confirmations; /* The payload of the next event `confirmed`. */
-	int64_t slots;			  /* 0 after a stop, or -1 for the queue's prefetch. */
-	bool must_configure;		  /* The subscription does not have `slots` yet. */
-	uint64_t last_deadline_ns;	  /* No delivered job has a later deadline. */
+	struct rp_bytebuf confirmations; /* The payload of the next event `confirmed`. */
+	int64_t slots;			 /* 0 after a stop, or -1 for the queue's prefetch. */
+	bool must_configure;		 /* The subscription does not have `slots` yet. */
+	uint64_t last_deadline_ns;	 /* No delivered job has a later deadline. */
 	char capabilities[RP_CAP_BYTES_MAX + 1];
 
 	/* For a basic worker. */
@@ -66,26 +66,26 @@ static struct rp_span span_between(const uint8_t *start, const uint8_t *end)
 
 static void confirmations_flush(struct worker *w)
 {
-	struct rp_span text = nats_buffer_span(&w->confirmations);
+	struct rp_span text = rp_bytebuf_span(&w->confirmations);
 
 	if (text.length == 0)
 		return;
 	text.length--;
 	job_event_send(&w->session, &(struct job_event){.verb = SPAN("confirmed")}, text);
-	w->confirmations.tail = 0;
+	w->confirmations.length = 0;
 }
 
 static void confirm(struct worker *w, uint64_t id, uint64_t count)
 {
-	struct nats_buffer *b = &w->confirmations;
+	struct rp_bytebuf *b = &w->confirmations;
 	uint8_t *p = nats_put_number(nats_buffer_reserve(w->session.conn, b, 48), id);
 
 	*p++ = ' ';
 	p = count == COUNT_END ? rp_span_write(p, SPAN("end")) : nats_put_number(p, count);
 	*p++ = ' ';
-	b->tail = (size_t)(p - b->data);
+	b->length = (size_t)(p - b->data);
 	/* A worker waits for credit, and for the end of its last jobs when it stops. */
-	if (count != COUNT_END || w->slots == 0 || b->tail >= CONFIRMATIONS_BYTES_MAX)
+	if (count != COUNT_END || w->slots == 0 || b->length >= CONFIRMATIONS_BYTES_MAX)
 		confirmations_flush(w);
 	else
 		job_session_tick_in(&w->session, JOB_LINGER_NS);
@@ -180,7 +180,7 @@ static int settle(struct rp_service *service, struct rp_operation *op, struct rp
 }
 
 static void chunk_append(
-	struct nats_buffer *batch, struct rp_span key, struct rp_span body, uint8_t flags)
+	struct rp_bytebuf *batch, struct rp_span key, struct rp_span body, uint8_t flags)
 {
 	const struct rp_message m = {.key = key, .value = body, .flags = flags | RP_MESSAGE_RAW};
 
@@ -192,19 +192,19 @@ static void chunk_append(
  * there, in front of the body. Otherwise `*buffer` becomes NULL.
  */
 static struct rp_span chunk_finish(
-	struct nats_buffer *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
+	struct rp_bytebuf *batch, struct rp_buffer **buffer, struct rp_span body, uint8_t flags)
 {
 	struct rp_message_header *h = nats_buffer_append(NULL, batch, sizeof(*h));
 
 	*h = (struct rp_message_header){(uint32_t)body.length, .flags = flags | RP_MESSAGE_RAW};
-	if (*buffer && rp_buffer_prepend(*buffer, nats_buffer_span(batch), &body))
+	if (*buffer && rp_buffer_prepend(*buffer, rp_bytebuf_span(batch), &body))
 		return body;
 	*buffer = NULL;
 	rp_span_write(nats_buffer_append(NULL, batch, body.length), body);
-	return nats_buffer_span(batch);
+	return rp_bytebuf_span(batch);
 }
 
-static void failure_append(struct nats_buffer *batch, struct rp_span code, struct rp_span reason)
+static void failure_append(struct rp_bytebuf *batch, struct rp_span code, struct rp_span reason)
 {
 	code.length = RP_MIN(code.length, (size_t)UINT8_MAX);
 	reason.length = RP_MIN(reason.length, (size_t)RP_CHUNK_REASON_BYTES_MAX);
@@ -218,7 +218,7 @@ static struct rp_span with_time_left(struct rp_nats *nats, struct rp_span block,
 {
 	uint8_t *start, *p;
 
-	nats->delivery_headers.tail = 0;
+	nats->delivery_headers.length = 0;
 	start = nats_buffer_reserve(NULL, &nats->delivery_headers, block.length + 64);
 	p = rp_span_write(start, SPAN("NATS/1.0\r\n" JOB_TIMEOUT_HEADER ": "));
 	p = rp_span_write(nats_put_number(p, left_ms), SPAN("\r\n"));
@@ -546,7 +546,7 @@ void job_chunks_flush(struct rp_nats *nats)
 		return;
 	b->session = NULL;
 	if (!b->response.buffer)
-		b->response.batch = nats_buffer_span(&b->batch);
+		b->response.batch = rp_bytebuf_span(&b->batch);
 	c = command_new(w, b->response.message_id,
 		b->is_final ? COUNT_END : (uint64_t)b->response.number + b->response.count,
 		b->response.batch.length);
@@ -554,7 +554,7 @@ void job_chunks_flush(struct rp_nats *nats)
 	c->is_query = b->response.count == 0;
 	if (respond(c, &b->response) != 0)
 		refuse_for_now(c);
-	b->batch.tail = 0;
+	b->batch.length = 0;
 }
 
 /* Makes the open batch one that `count` chunks from `number` on can join, and returns the batch. */
@@ -580,9 +580,9 @@ static struct nats_chunks *chunks_open(
 static bool chunks_append(
 	struct nats_chunks *b, const struct nats_message *m, uint32_t count, bool is_final)
 {
-	struct nats_buffer *batch = &b->batch;
+	struct rp_bytebuf *batch = &b->batch;
 	struct rp_span payload = m->payload;
-	size_t before = batch->tail;
+	size_t before = batch->length;
 
 	for (; count > 1; count--) {
 		uint32_t length = 0;
@@ -590,7 +590,7 @@ static bool chunks_append(
 		memcpy(&length, payload.data, RP_MIN(sizeof(length), payload.length));
 		length = be32toh(length);
 		if (payload.length < sizeof(length) + (size_t)length) {
-			batch->tail = before;
+			batch->length = before;
 			return false;
 		}
 		chunk_append(batch, SPAN(""),
@@ -636,7 +636,7 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	b->response.count += (uint32_t)count;
 	b->is_sync |= is_sync;
 	b->is_final = is_final;
-	if (is_final || count == 0 || m->buffer || b->batch.tail >= BATCH_BYTES_MAX)
+	if (is_final || count == 0 || m->buffer || b->batch.length >= BATCH_BYTES_MAX)
 		job_chunks_flush(nats);
 	return 0;
 }
@@ -721,7 +721,7 @@ static int reply(struct rp_nats_conn *conn, struct worker *w, struct rp_span que
 	struct rp_operation *op = c ? &c->op : nats_operation_new(conn, m->payload.length, NULL);
 	struct rp_response response = {.message_id = ref->id, .count = 1};
 	struct rp_nats *nats = conn->nats;
-	struct nats_buffer *batch = &nats->chunks.batch;
+	struct rp_bytebuf *batch = &nats->chunks.batch;
 	struct job_error error;
 	bool failed = job_reply_has_error(nats, m->headers, &error);
 	int rc;
@@ -732,7 +732,7 @@ static int reply(struct rp_nats_conn *conn, struct worker *w, struct rp_span que
 	} else {
 		if (failed) {
 			failure_append(batch, error.code, error.reason);
-			response.batch = nats_buffer_span(batch);
+			response.batch = rp_bytebuf_span(batch);
 		} else {
 			response.buffer = m->buffer;
 			response.batch =
@@ -741,7 +741,7 @@ static int reply(struct rp_nats_conn *conn, struct worker *w, struct rp_span que
 		rc = c ? respond(c, &response)
 		       : rp_service_respond(
 				 nats->config.service, op, queue, ref->consumer, &response);
-		batch->tail = 0;
+		batch->length = 0;
 	}
 	if (rc != 0 && c)
 		command_free(c);

@@ -17,7 +17,7 @@
 /* A full output buffer, or a large payload. */
 struct nats_chunk {
 	struct rp_list link;
-	struct nats_buffer buffer;
+	struct rp_bytebuf buffer;
 	struct rp_buffer *shared; /* If not NULL, `buffer` describes a part of this buffer. */
 };
 
@@ -71,37 +71,32 @@ json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns)
 		time / 3600, time / 60 % 60, time % 60, (unsigned)(ns % RP_NS_PER_S));
 }
 
-void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
-	size_t length = b->tail - b->head, capacity = RP_MAX(b->capacity, BUFFER_BYTES_MIN);
+	size_t used = rp_bytebuf_used(b), before = b->capacity;
+	size_t capacity = RP_MAX(before, BUFFER_BYTES_MIN);
+	bool resized;
 
 	/* Moving the contents must free at least as much as it copies, or else the buffer doubles.
 	 */
-	if (b->head < length)
+	if (b->consumed < used)
 		capacity *= 2;
-	while (capacity < length + bytes)
+	while (capacity < used + bytes)
 		capacity *= 2;
-	if (b->head > 0)
-		memmove(b->data, b->data + b->head, length);
-	b->head = 0;
-	b->tail = length;
-	if (capacity == b->capacity)
+	resized = rp_bytebuf_resize(b, capacity);
+	RP_ASSERT(resized);
+	if (!conn || capacity == before)
 		return;
-	b->data = realloc(b->data, capacity);
-	RP_ASSERT(b->data != NULL);
-	if (conn)
-		nats_charge(conn, (int64_t)(capacity - b->capacity));
-	if (conn && conn->state != CONN_CLOSED && capacity > BUFFER_BYTES_MIN)
+	nats_charge(conn, (int64_t)(capacity - before));
+	if (conn->state != CONN_CLOSED && capacity > BUFFER_BYTES_MIN)
 		nats_conn_check_in(conn, RP_NS_PER_S);
-	b->capacity = capacity;
 }
 
-void nats_buffer_free(struct rp_nats_conn *conn, struct nats_buffer *b)
+void nats_buffer_free(struct rp_nats_conn *conn, struct rp_bytebuf *b)
 {
 	if (conn)
 		nats_charge(conn, -(int64_t)b->capacity);
-	free(b->data);
-	*b = (struct nats_buffer){0};
+	rp_bytebuf_free(b);
 }
 
 void nats_large_free(struct rp_nats_conn *conn)
@@ -112,24 +107,25 @@ void nats_large_free(struct rp_nats_conn *conn)
 }
 
 /* Moves the contents of a buffer to a new chunk at the end of a list. Returns their size. */
-static size_t chunk_add(struct rp_list *list, struct nats_buffer *b, struct rp_buffer *shared)
+static size_t chunk_add(struct rp_list *list, struct rp_bytebuf *b, struct rp_buffer *shared)
 {
 	struct nats_chunk *chunk;
 
-	if (b->tail == b->head)
+	if (rp_bytebuf_used(b) == 0)
 		return 0;
 	chunk = rp_malloc(sizeof(*chunk));
 	*chunk = (struct nats_chunk){.buffer = *b, .shared = shared};
 	rp_list_push_back(list, &chunk->link);
-	*b = (struct nats_buffer){0};
-	return chunk->buffer.tail - chunk->buffer.head;
+	*b = (struct rp_bytebuf){0};
+	return rp_bytebuf_used(&chunk->buffer);
 }
 
 static size_t chunk_share(struct rp_nats_conn *conn, struct rp_list *list, struct rp_buffer *buffer,
 	struct rp_span payload)
 {
-	struct nats_buffer part = {
-		(uint8_t *)(uintptr_t)payload.data, 0, payload.length, payload.length};
+	struct rp_bytebuf part = {.data = (uint8_t *)(uintptr_t)payload.data,
+		.length = payload.length,
+		.capacity = payload.length};
 
 	nats_charge(conn, (int64_t)payload.length);
 	return chunk_add(list, &part, rp_buffer_get(buffer));
@@ -166,7 +162,7 @@ void nats_parts_add(struct rp_nats_conn *conn, struct nats_parts *parts, struct 
 	struct rp_span payload)
 {
 	parts->bytes += payload.length;
-	if (nats_shares(buffer, payload) || parts->newest.tail >= RP_BUFFER_COPY_BYTES_MAX)
+	if (nats_shares(buffer, payload) || parts->newest.length >= RP_BUFFER_COPY_BYTES_MAX)
 		chunk_add(&parts->older, &parts->newest, NULL);
 	if (nats_shares(buffer, payload))
 		chunk_share(conn, &parts->older, buffer, payload);
@@ -178,11 +174,11 @@ uint8_t *nats_parts_put(struct rp_nats_conn *conn, uint8_t *p, struct nats_parts
 {
 	if (!rp_list_empty(&parts->older) && !conn->output_ended) {
 		output_retire(conn, p);
-		conn->backlog_bytes += parts->bytes - parts->newest.tail;
+		conn->backlog_bytes += parts->bytes - parts->newest.length;
 		rp_list_splice_back(&conn->backlog, &parts->older);
-		p = nats_output_reserve(conn, parts->newest.tail + FRAMING_BYTES);
+		p = nats_output_reserve(conn, parts->newest.length + FRAMING_BYTES);
 	}
-	return rp_span_write(p, nats_buffer_span(&parts->newest));
+	return rp_span_write(p, rp_bytebuf_span(&parts->newest));
 }
 
 void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts)
@@ -194,15 +190,15 @@ void nats_parts_free(struct rp_nats_conn *conn, struct nats_parts *parts)
 
 void nats_output_grow(struct rp_nats_conn *conn, size_t bytes)
 {
-	struct nats_buffer *b = &conn->output;
+	struct rp_bytebuf *b = &conn->output;
 
-	if (b->tail - b->head < CHUNK_BYTES) {
+	if (rp_bytebuf_used(b) < CHUNK_BYTES) {
 		nats_buffer_grow(conn, b, bytes);
 		return;
 	}
 	conn->backlog_bytes += chunk_add(&conn->backlog, b, NULL);
 	bytes = RP_MAX(bytes, (size_t)2 * CHUNK_BYTES);
-	*b = (struct nats_buffer){.data = rp_malloc(bytes), .capacity = bytes};
+	*b = (struct rp_bytebuf){.data = rp_malloc(bytes), .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);
 }
 
@@ -213,18 +209,18 @@ static struct nats_chunk *oldest_chunk(const struct rp_nats_conn *conn)
 
 struct rp_span nats_output_front(const struct rp_nats_conn *conn)
 {
-	return nats_buffer_span(conn->backlog_bytes ? &oldest_chunk(conn)->buffer : &conn->output);
+	return rp_bytebuf_span(conn->backlog_bytes ? &oldest_chunk(conn)->buffer : &conn->output);
 }
 
 void nats_output_consume(struct rp_nats_conn *conn, size_t bytes)
 {
 	struct nats_chunk *chunk = conn->backlog_bytes ? oldest_chunk(conn) : NULL;
 
-	nats_buffer_consume(chunk ? &chunk->buffer : &conn->output, bytes);
+	rp_bytebuf_consume(chunk ? &chunk->buffer : &conn->output, bytes);
 	conn->backlog_bytes -= chunk ? bytes : 0;
 	conn->sent_bytes += bytes;
 	conn->routed_bytes = RP_MIN(conn->routed_bytes, nats_output_bytes(conn));
-	if (chunk && chunk->buffer.tail == 0)
+	if (chunk && chunk->buffer.length == 0)
 		chunk_free(conn, chunk);
 }
 

@@ -31,42 +31,28 @@ json_t *nats_error_json(const struct nats_error *error);
 json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns);
 
 /** Makes room for `bytes` more bytes. `conn` pays for the memory, and may be NULL. */
-void nats_buffer_grow(struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes);
+void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes);
 
 /** Frees a buffer's memory, and leaves the buffer empty. */
-void nats_buffer_free(struct rp_nats_conn *conn, struct nats_buffer *b);
+void nats_buffer_free(struct rp_nats_conn *conn, struct rp_bytebuf *b);
 
-/** Returns the address of room for `bytes` bytes. The caller then advances `tail`. */
+/** Returns the address of room for `bytes` bytes. The caller then advances `length`. */
 static inline uint8_t *nats_buffer_reserve(
-	struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+	struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
-	if (!b->data || b->capacity - b->tail < bytes)
+	if (!b->data || rp_bytebuf_spare(b) < bytes)
 		nats_buffer_grow(conn, b, bytes);
-	return b->data + b->tail;
+	return b->data + b->length;
 }
 
 /** Adds `bytes` bytes to a buffer, and returns their address. */
 static inline void *nats_buffer_append(
-	struct rp_nats_conn *conn, struct nats_buffer *b, size_t bytes)
+	struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes)
 {
 	uint8_t *p = nats_buffer_reserve(conn, b, bytes);
 
-	b->tail += bytes;
+	b->length += bytes;
 	return p;
-}
-
-/** Returns the contents of a buffer. */
-static inline struct rp_span nats_buffer_span(const struct nats_buffer *b)
-{
-	return (struct rp_span){b->data ? b->data + b->head : NULL, b->tail - b->head};
-}
-
-/** Removes `bytes` bytes from the front of a buffer. */
-static inline void nats_buffer_consume(struct nats_buffer *b, size_t bytes)
-{
-	b->head += bytes;
-	if (b->head == b->tail)
-		b->head = b->tail = 0;
 }
 
 /** Writes a number of at most 20 decimal digits, and returns the address after the number. */
@@ -75,7 +61,7 @@ uint8_t *nats_put_number(uint8_t *out, uint64_t value);
 /** Returns the size of a connection's unsent output. */
 static inline size_t nats_output_bytes(const struct rp_nats_conn *conn)
 {
-	return conn->backlog_bytes + conn->output.tail - conn->output.head;
+	return conn->backlog_bytes + rp_bytebuf_used(&conn->output);
 }
 
 /** Returns the oldest contiguous part of the unsent output. */
@@ -93,16 +79,16 @@ void nats_output_grow(struct rp_nats_conn *conn, size_t bytes);
 /** Returns room for `bytes` bytes of output. nats_output_commit() must follow. */
 static inline uint8_t *nats_output_reserve(struct rp_nats_conn *conn, size_t bytes)
 {
-	if (!conn->output.data || conn->output.capacity - conn->output.tail < bytes)
+	if (!conn->output.data || rp_bytebuf_spare(&conn->output) < bytes)
 		nats_output_grow(conn, bytes);
-	return conn->output.data + conn->output.tail;
+	return conn->output.data + conn->output.length;
 }
 
 /** Sends the reserved bytes before `end`, unless the connection's output has ended. */
 static inline void nats_output_commit(struct rp_nats_conn *conn, const uint8_t *end)
 {
 	if (!conn->output_ended)
-		conn->output.tail = (size_t)(end - conn->output.data);
+		conn->output.length = (size_t)(end - conn->output.data);
 	nats_wake_output(conn);
 }
 
@@ -126,7 +112,7 @@ static inline uint8_t *nats_output_put(
 /** Bytes that are collected for later output. Set up the list, and zero the rest. */
 struct nats_parts {
 	struct rp_list older;
-	struct nats_buffer newest;
+	struct rp_bytebuf newest;
 	size_t bytes;
 };
 

@@ -108,10 +108,11 @@ static RP_NOINLINE void large_begin(
 		rp_buffer_new(rp_service_buffers(conn->nats->config.service), headroom + bytes);
 
 	conn->large.buffer = b;
-	conn->large.bytes = (struct nats_buffer){b->data + headroom, 0, first.length, bytes};
+	conn->large.bytes = (struct rp_bytebuf){
+		.data = b->data + headroom, .length = first.length, .capacity = bytes};
 	nats_charge(conn, (int64_t)bytes);
 	rp_span_write(conn->large.bytes.data, first);
-	conn->input.tail -= first.length;
+	conn->input.length -= first.length;
 }
 
 /* Parses "PUB SUBJECT [REPLY] BYTES" or "HPUB SUBJECT [REPLY] HEADER_BYTES BYTES", and the data. */
@@ -233,13 +234,13 @@ static enum parse_result parse_operation(
 
 static enum parse_result parse_next(struct rp_nats_conn *conn)
 {
-	struct rp_span input = nats_buffer_span(&conn->input);
+	struct rp_span input = rp_bytebuf_span(&conn->input);
 	enum parse_result result;
 	const uint8_t *end;
 	struct line l;
 
 	if (conn->state >= CONN_FAILING) {
-		nats_buffer_consume(&conn->input, input.length);
+		rp_bytebuf_consume(&conn->input, input.length);
 		nats_large_free(conn);
 		conn->needed_bytes = 0;
 		return PARSE_STARVED;
@@ -248,7 +249,7 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 		nats_output_bytes(conn) > conn->routed_bytes + OUTPUT_BYTES_MAX)
 		return PARSE_PAUSED;
 	if (input.length == 0 || input.length < conn->needed_bytes ||
-		conn->large.bytes.tail < conn->large.bytes.capacity)
+		conn->large.bytes.length < conn->large.bytes.capacity)
 		return PARSE_STARVED;
 	if (conn->nats->budget <= 0)
 		return PARSE_YIELDED;
@@ -263,7 +264,7 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 	result = l.count > 0 ? parse_operation(conn, input, &l) : PARSE_DONE;
 	if (result == PARSE_DONE) {
 		conn->nats->budget -= (int64_t)l.bytes + 16;
-		nats_buffer_consume(&conn->input, l.bytes);
+		rp_bytebuf_consume(&conn->input, l.bytes);
 	}
 	return result;
 }

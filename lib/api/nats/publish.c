@@ -29,7 +29,7 @@ static void batch_add_reply(struct rp_nats_conn *conn, struct nats_batch *b, str
 
 	/* Each reply takes an even number of bytes, which keeps the next one aligned. */
 	nats_inbox_reserve(conn, subject, (struct nats_reply *)p);
-	b->replies.tail += sizeof(uint16_t) + (((struct nats_reply *)p)->length + 1u) / 2 * 2;
+	b->replies.length += sizeof(uint16_t) + (((struct nats_reply *)p)->length + 1u) / 2 * 2;
 }
 
 /* Removes the next address from the replies of a batch. */
@@ -54,16 +54,16 @@ static void batch_submit(struct rp_nats_conn *conn, struct nats_batch *b,
 				  .type = type,
 				  .queue = b->definition->stream,
 				  .hash = b->definition->hash,
-				  .head = nats_buffer_span(&b->body),
+				  .head = rp_bytebuf_span(&b->body),
 				  .rest = rest,
 				  .buffer = b->buffer,
 				  .done = done,
 				  .argument = b->count,
-				  .data = nats_buffer_span(&b->replies),
+				  .data = rp_bytebuf_span(&b->replies),
 			  });
 	b->count = 0;
 	b->buffer = NULL;
-	b->body.tail = b->replies.tail = 0;
+	b->body.length = b->replies.length = 0;
 }
 
 /* ---- The results of publishes ---- */
@@ -274,8 +274,8 @@ static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_
 	if (!nats_headers_parse(&nats->header_list, block, error))
 		return false;
 	memset(f, 0, offsetof(struct rp_fields, meta));
-	f->headers.data = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.tail);
-	for (struct rp_span list = nats_buffer_span(&nats->header_list);
+	f->headers.data = nats_buffer_reserve(NULL, &nats->header_list, nats->header_list.length);
+	for (struct rp_span list = rp_bytebuf_span(&nats->header_list);
 		rp_headers_next(&list, &h);) {
 		if (!header_sort(f, &h, error))
 			return false;
@@ -371,7 +371,7 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	if (id.length > 0)
 		batch_submit(conn, b, RP_QUEUE_PUBLISH_ONCE, m->payload, on_published);
 	else if (m->payload.length > COPY_BYTES_MAX || b->count == BATCH_COUNT_MAX ||
-		 b->body.tail >= BATCH_BYTES_MAX || conn->published_ns < conn->single_until_ns)
+		 b->body.length >= BATCH_BYTES_MAX || conn->published_ns < conn->single_until_ns)
 		publishes_flush(conn, m->payload);
 	else
 		rp_span_write(nats_buffer_append(NULL, &b->body, m->payload.length), m->payload);
@@ -451,7 +451,7 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 		*(struct rp_queue_ack *)nats_buffer_append(
 			NULL, &b->body, sizeof(struct rp_queue_ack)) =
 			(struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER};
-	range = (struct rp_queue_range *)(b->body.data + b->body.tail) - 1;
+	range = (struct rp_queue_range *)(b->body.data + b->body.length) - 1;
 	if (b->count++ == 0 || range->first_id + range->count != id) {
 		range = nats_buffer_append(NULL, &b->body, sizeof(*range));
 		*range = (struct rp_queue_range){.first_id = id};

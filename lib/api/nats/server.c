@@ -80,15 +80,15 @@ void rp_nats_destroy(struct rp_nats *nats)
 	nats_api_expiry_free(nats);
 	nats_catalog_free(nats);
 	nats_route_free(nats);
-	nats_buffer_free(NULL, &nats->publishes.body);
-	nats_buffer_free(NULL, &nats->publishes.replies);
-	nats_buffer_free(NULL, &nats->acks.body);
-	nats_buffer_free(NULL, &nats->acks.replies);
-	nats_buffer_free(NULL, &nats->header_list);
-	nats_buffer_free(NULL, &nats->header_block);
-	nats_buffer_free(NULL, &nats->chunks.batch);
-	nats_buffer_free(NULL, &nats->delivery_block);
-	nats_buffer_free(NULL, &nats->delivery_headers);
+	rp_bytebuf_free(&nats->publishes.body);
+	rp_bytebuf_free(&nats->publishes.replies);
+	rp_bytebuf_free(&nats->acks.body);
+	rp_bytebuf_free(&nats->acks.replies);
+	rp_bytebuf_free(&nats->header_list);
+	rp_bytebuf_free(&nats->header_block);
+	rp_bytebuf_free(&nats->chunks.batch);
+	rp_bytebuf_free(&nats->delivery_block);
+	rp_bytebuf_free(&nats->delivery_headers);
 	rp_tls_config_unref(nats->tls);
 	free(nats);
 }

@@ -41,6 +41,7 @@
 #include <api/nats/record_priv.h>
 #include <api/nats/tree_priv.h>
 #include <base/util/assert.h>
+#include <base/util/bytebuf.h>
 #include <base/util/hmap.h>
 #include <base/util/log_limit.h>
 #include <base/util/rand.h>
@@ -67,12 +68,6 @@
 #define nats_foreach_key(n, table, wanted)                            \
 	for ((n) = rp_hmap_find(table, wanted); (n); (n) = (n)->next) \
 		if ((n)->key == (wanted))
-
-/** A growing queue of bytes. A zeroed struct is empty. */
-struct nats_buffer {
-	uint8_t *data;
-	size_t head, tail, capacity;
-};
 
 struct nats_timer {
 	struct rp_wheel_node node;
@@ -278,7 +273,7 @@ struct nats_chunks {
 	struct job_session *session; /**< NULL while no batch is open. */
 	struct rp_response response;
 	bool is_sync, is_final;
-	struct nats_buffer batch;
+	struct rp_bytebuf batch;
 };
 
 /** A connection moves through these states in order, and may skip some. */
@@ -313,15 +308,15 @@ struct rp_nats_conn {
 	const struct rp_nats_io *ops;
 	void *io;
 	struct rp_tls_session *tls;
-	struct nats_buffer input;
+	struct rp_bytebuf input;
 	/** Receives the large payload of the last operation in `input`, and the final line break.
 	 */
 	struct {
 		struct rp_buffer *buffer;
-		struct nats_buffer bytes; /**< The part of the buffer after its headroom. */
+		struct rp_bytebuf bytes; /**< The part of the buffer after its headroom. */
 	} large;
-	struct nats_buffer output; /**< The newest output. See nats_output_bytes(). */
-	struct rp_list backlog;	   /**< The older output, in parts of type struct nats_chunk. */
+	struct rp_bytebuf output; /**< The newest output. See nats_output_bytes(). */
+	struct rp_list backlog;	  /**< The older output, in parts of type struct nats_chunk. */
 	size_t backlog_bytes;
 	size_t needed_bytes;   /**< The size of the incomplete operation in `input`, if known. */
 	size_t greeting_bytes; /**< The bytes at the start of `output` that TLS does not cover. */
@@ -401,9 +396,9 @@ struct nats_batch {
 	uint64_t epoch;			  /**< The epoch in the ack subjects. */
 	struct nats_presence *presence;	  /**< For acks, that of `definition`. */
 	uint32_t count;
-	struct nats_buffer body;
-	struct rp_buffer *buffer;   /**< Contains the payload of a batch of one large message. */
-	struct nats_buffer replies; /**< The used part of each struct nats_reply. */
+	struct rp_bytebuf body;
+	struct rp_buffer *buffer;  /**< Contains the payload of a batch of one large message. */
+	struct rp_bytebuf replies; /**< The used part of each struct nats_reply. */
 };
 
 /** A node that this shard can reach. */
@@ -529,10 +524,10 @@ struct rp_nats {
 
 	struct nats_batch publishes, acks;
 	/** The converted headers of the message that is being published, and being delivered. */
-	struct nats_buffer header_list, header_block;
+	struct rp_bytebuf header_list, header_block;
 	struct nats_chunks chunks;
 	/** The headers of a job that is being delivered, without and with the time that is left. */
-	struct nats_buffer delivery_block, delivery_headers;
+	struct rp_bytebuf delivery_block, delivery_headers;
 
 	struct rp_log_limit log_limit;
 	struct rp_nats_counters counters;

@@ -13,22 +13,22 @@
 struct nats_stream {
 	const struct rp_nats_tcp *tcp;
 	struct rp_nats_conn *conn;
-	struct rp_conn *c;	     /* NULL after the connection has ended. */
-	struct nats_buffer received; /* The receive window limits this buffer. */
+	struct rp_conn *c;	    /* NULL after the connection has ended. */
+	struct rp_bytebuf received; /* The receive window limits this buffer. */
 	bool ended;
 };
 
 static ssize_t stream_read(void *io, uint8_t *out, size_t size)
 {
 	struct nats_stream *s = io;
-	struct rp_span bytes = nats_buffer_span(&s->received);
+	struct rp_span bytes = rp_bytebuf_span(&s->received);
 
 	if (bytes.length == 0)
 		return s->ended ? 0 : -EAGAIN;
 	bytes.length = RP_MIN(bytes.length, size);
 	rp_span_write(out, bytes);
-	nats_buffer_consume(&s->received, bytes.length);
-	if (s->received.tail == 0 && s->received.capacity > BUFFER_BYTES_MIN)
+	rp_bytebuf_consume(&s->received, bytes.length);
+	if (s->received.length == 0 && s->received.capacity > BUFFER_BYTES_MIN)
 		nats_buffer_free(s->conn, &s->received);
 	if (s->c)
 		s->c->transport->ops->consume(s->c, (uint32_t)bytes.length, s->tcp->nats->now_ns);

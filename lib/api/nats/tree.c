@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include <api/nats/tree_priv.h>
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <model/subject.h>
 
 void nats_tree_init(struct nats_tree *tree, const struct rp_hash_key *key)
@@ -42,8 +42,7 @@ static struct nats_branch *child_open(
 
 	if (child)
 		return child;
-	child = malloc(sizeof(*child));
-	RP_ASSERT(child != NULL);
+	child = rp_malloc(sizeof(*child));
 	*child = (struct nats_branch){.node.key = hash, .parent = parent, .initial = token.data[0]};
 	rp_list_init(&child->entries);
 	if (wildcard)

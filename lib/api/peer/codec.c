@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <base/util/protobuf.h>
 
 #include <ringpost/v1/peer.pb-c.h>
@@ -22,8 +22,7 @@ static void *encode(const ProtobufCMessage *m, size_t *length)
 	uint8_t *data;
 
 	*length = protobuf_c_message_get_packed_size(m);
-	data = malloc(*length > 0 ? *length : 1);
-	RP_ASSERT(data != NULL);
+	data = rp_malloc(*length > 0 ? *length : 1);
 	protobuf_c_message_pack(m, data);
 	return data;
 }

@@ -7,7 +7,7 @@
 
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 #include "peer_priv.h"
 
@@ -28,8 +28,7 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
 
 	if (c)
 		return c;
-	c = calloc(1, sizeof(*c));
-	RP_ASSERT(c != NULL);
+	c = rp_zalloc(sizeof(*c));
 	c->rpc = service->rpc;
 	c->id = ++service->connection_last;
 	rp_http_conn_set_user(conn, c, on_conn_close);

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include <api/rpc/call.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 
 /* A caller with less than this fraction of a pool is admitted even when the pool is full. */
@@ -32,8 +33,7 @@ void *rp_call_new(struct rp_rpc *rpc, struct rp_grpc_call *call, const struct rp
 		rp_rpc_message_free(request);
 		return NULL;
 	}
-	c = calloc(1, type->bytes);
-	RP_ASSERT(c != NULL);
+	c = rp_zalloc(type->bytes);
 	c->rpc = rpc;
 	c->type = type;
 	c->call = call;

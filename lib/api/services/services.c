@@ -9,7 +9,7 @@
 #include <api/etcd/service.h>
 #include <api/rpc/call.h>
 #include <api/services/services.h>
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 struct rp_api {
 	struct rp_rpc rpc;
@@ -58,8 +58,7 @@ struct rp_api *rp_api_create(const struct rp_api_config *config)
 		errno = EINVAL;
 		return NULL;
 	}
-	api = calloc(1, sizeof(*api));
-	RP_ASSERT(api != NULL);
+	api = rp_zalloc(sizeof(*api));
 	rp_rpc_init(&api->rpc, config);
 	api->auth = rp_auth_create(&api->rpc, recheck, api);
 	if (api->auth) {

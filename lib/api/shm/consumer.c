@@ -11,7 +11,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 #include <api/shm/session.h>
 
@@ -179,8 +179,7 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 			"consumer: this user already has 16384 consumers on shared memory");
 		return;
 	}
-	c = malloc(sizeof(*c) + name.length + settings.length + sizeof(suffix));
-	RP_ASSERT(c != NULL);
+	c = rp_malloc(sizeof(*c) + name.length + settings.length + sizeof(suffix));
 	*c = (struct shm_consumer){.subscriber = {.ops = &ops,
 					   .name = {c->text, name.length},
 					   .holds_jobs = true,

@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 
 #include <api/shm/session.h>
 
@@ -52,8 +52,7 @@ static struct operation *operation_next(struct shm_poller *p)
 
 	if (!rp_list_empty(&p->spares))
 		return rp_list_entry(p->spares.next, struct operation, link);
-	op = malloc(sizeof(*op));
-	RP_ASSERT(op != NULL);
+	op = rp_malloc(sizeof(*op));
 	op->base = (struct rp_operation){.done = on_result};
 	rp_list_push_front(&p->spares, &op->link);
 	p->spare_count++;

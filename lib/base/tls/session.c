@@ -45,39 +45,20 @@ void tls_session_set_cn(struct rp_tls_session *s, const uint8_t *name, size_t le
 
 /* ---- The session's own buffers ---- */
 
-/* Appends to a buffer, which grows as needed up to `size_max`. Returns false without memory. */
-static bool buffer_append(struct tls_buffer *b, const void *data, size_t length, size_t size_max)
-{
-	if (b->head == b->tail)
-		b->head = b->tail = 0;
-	if (b->size - b->tail < length) {
-		size_t size = RP_MIN(RP_MAX(b->size * 2, b->tail + length + 1024), size_max);
-		uint8_t *grown = realloc(b->data, size);
-
-		if (!grown)
-			return false;
-		b->data = grown;
-		b->size = size;
-	}
-	if (length > 0)
-		memcpy(b->data + b->tail, data, length);
-	b->tail += length;
-	return true;
-}
-
 static bool buffers_send(void *session, const void *data, size_t length)
 {
-	return buffer_append(&((struct rp_tls_session *)session)->out, data, length, SIZE_MAX);
+	return rp_bytebuf_try_append(
+		&((struct rp_tls_session *)session)->out, data, length, SIZE_MAX);
 }
 
 static size_t buffers_receive(void *session, void *out, size_t size)
 {
-	struct tls_buffer *in = &((struct rp_tls_session *)session)->in;
-	size_t n = RP_MIN(size, in->tail - in->head);
+	struct rp_bytebuf *in = &((struct rp_tls_session *)session)->in;
+	size_t n = RP_MIN(size, rp_bytebuf_used(in));
 
 	if (n > 0)
-		memcpy(out, in->data + in->head, n);
-	in->head += n;
+		memcpy(out, in->data + in->consumed, n);
+	rp_bytebuf_consume(in, n);
 	return n;
 }
 
@@ -85,36 +66,26 @@ static const struct rp_tls_io buffers_io = {.receive = buffers_receive, .send = 
 
 size_t rp_tls_feed(struct rp_tls_session *s, const void *data, size_t length)
 {
-	struct tls_buffer *in = &s->in;
-	size_t n;
+	struct rp_bytebuf *in = &s->in;
+	size_t n = RP_MIN(length, RP_TLS_IN_BYTES - rp_bytebuf_used(in));
 
-	if (in->head > 0) {
-		memmove(in->data, in->data + in->head, in->tail - in->head);
-		in->tail -= in->head;
-		in->head = 0;
-	}
-	n = RP_MIN(length, RP_TLS_IN_BYTES - in->tail);
-	if (!buffer_append(in, data, n, RP_TLS_IN_BYTES))
+	if (!rp_bytebuf_try_append(in, data, n, RP_TLS_IN_BYTES))
 		tls_session_fail(s, -ENOMEM, SESSION_NO_MEMORY);
 	return n;
 }
 
 struct rp_span rp_tls_pending(const struct rp_tls_session *s)
 {
-	if (s->out.head == s->out.tail)
-		return (struct rp_span){0};
-	return (struct rp_span){s->out.data + s->out.head, s->out.tail - s->out.head};
+	return rp_bytebuf_used(&s->out) > 0 ? rp_bytebuf_span(&s->out) : (struct rp_span){0};
 }
 
 void rp_tls_sent(struct rp_tls_session *s, size_t length)
 {
-	struct tls_buffer *out = &s->out;
+	struct rp_bytebuf *out = &s->out;
 
-	out->head += RP_MIN(length, out->tail - out->head);
-	if (out->head == out->tail && out->size > SESSION_OUT_KEEP_BYTES) {
-		free(out->data);
-		*out = (struct tls_buffer){0};
-	}
+	rp_bytebuf_consume(out, RP_MIN(length, rp_bytebuf_used(out)));
+	if (rp_bytebuf_used(out) == 0 && out->capacity > SESSION_OUT_KEEP_BYTES)
+		rp_bytebuf_free(out);
 }
 
 /* ---- The session ---- */

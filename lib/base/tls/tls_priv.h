@@ -14,6 +14,7 @@
 
 #include <string.h>
 
+#include <base/util/bytebuf.h>
 #include <base/tls/expiry.h>
 #include <base/tls/tls.h>
 
@@ -46,12 +47,6 @@ struct rp_tls_config {
 
 enum tls_state { TLS_HANDSHAKING, TLS_OPEN, TLS_PEER_CLOSED };
 
-/** Ciphertext that waits in a session. The bytes from `head` to `tail` are in use. */
-struct tls_buffer {
-	uint8_t *data;
-	size_t head, tail, size;
-};
-
 struct rp_tls_session {
 	struct rp_tls_config *config;
 	/* A configuration that has replaced `config` during the handshake, or NULL. */
@@ -61,7 +56,7 @@ struct rp_tls_session {
 	uint64_t key_records; /* The records written with the current key. */
 	const struct rp_tls_io *io;
 	void *io_ctx;
-	struct tls_buffer in, out; /* Unused after rp_tls_session_set_io(). */
+	struct rp_bytebuf in, out; /* Unused after rp_tls_session_set_io(). */
 	uint8_t address[16];
 	/* The size of the IP address that the peer's certificate must contain, or 0. */
 	size_t address_length;

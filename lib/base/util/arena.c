@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/units.h>
@@ -25,8 +26,7 @@ void *rp_arena_alloc(struct rp_arena *a, size_t bytes)
 	if (!b || b->size - b->used < bytes) {
 		size_t size = RP_MAX(bytes, (size_t)RP_ARENA_BLOCK_BYTES);
 
-		b = malloc(sizeof(*b) + size);
-		RP_ASSERT(b != NULL);
+		b = rp_malloc(sizeof(*b) + size);
 		b->used = 0;
 		b->size = size;
 		b->next = a->blocks;

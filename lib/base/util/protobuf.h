@@ -8,7 +8,7 @@
  * allocating or copying. Use it to read a few fields cheaply, or to check the size and nesting of
  * an untrusted message before protobuf-c unpacks that message recursively.
  *
- * All functions work on a struct rp_reader and may be called from any thread. Malformed input sets
+ * The readers work on a struct rp_reader and may be called from any thread. Malformed input sets
  * the reader's `bad` flag, which the caller must check after the last field.
  */
 
@@ -100,4 +100,18 @@ static inline bool rp_pb_next(struct rp_reader *r, struct rp_pb_field *field)
 	if (tag >> 3 == 0 || tag >> 32 != 0)
 		r->bad = true;
 	return rp_pb_read_value(r, field);
+}
+
+/** The longest encoding of a varint. */
+#define RP_PB_VARINT_BYTES_MAX 10
+
+/** Encodes a varint at `out`, and returns its size, which is at most RP_PB_VARINT_BYTES_MAX. */
+static inline size_t rp_pb_write_varint(uint8_t *out, uint64_t value)
+{
+	size_t n = 0;
+
+	for (; value >= 0x80; value >>= 7)
+		out[n++] = (uint8_t)(value | 0x80);
+	out[n++] = (uint8_t)value;
+	return n;
 }

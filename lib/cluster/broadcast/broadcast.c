@@ -123,10 +123,10 @@ void rp_repl_destroy(struct rp_repl *r)
 		free(p->address);
 	}
 	repl_writes_free(r);
-	repl_buf_free(&r->out);
-	repl_buf_free(&r->response);
-	repl_buf_free(&r->scratch[0]);
-	repl_buf_free(&r->scratch[1]);
+	rp_bytebuf_free(&r->out);
+	rp_bytebuf_free(&r->response);
+	rp_bytebuf_free(&r->scratch[0]);
+	rp_bytebuf_free(&r->scratch[1]);
 	free(r);
 }
 
@@ -329,7 +329,7 @@ int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
 	}
 	if (error == -EINVAL)
 		REPL_COUNT(r, bad_messages, 1);
-	*response = error ? (struct rp_span){0} : repl_buf_span(&r->response);
+	*response = error ? (struct rp_span){0} : rp_bytebuf_span(&r->response);
 	/* The caller is alive, so dial now instead of waiting for the redial timer. */
 	if (!error && p && !p->connected && !p->dialing && r->started)
 		p->dial_at_ns = RP_MIN(p->dial_at_ns, now.ns);
@@ -564,7 +564,7 @@ static void repl_peer_tick(struct rp_repl *r, struct repl_peer *p)
 		r->out.length = 0;
 		repl_hello_make(r, &hello);
 		repl_put_hello(&r->out, REPL_F_HELLO, &hello);
-		repl_call(r, p, REPL_FOR_HELLO, repl_buf_span(&r->out), NULL);
+		repl_call(r, p, REPL_FOR_HELLO, rp_bytebuf_span(&r->out), NULL);
 	}
 }
 

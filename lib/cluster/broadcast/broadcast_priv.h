@@ -19,6 +19,7 @@
  * All functions run on the thread that owns the store.
  */
 
+#include <base/util/bytebuf.h>
 #include <base/util/bytes.h>
 #include <base/util/protobuf.h>
 #include <base/util/list.h>
@@ -39,52 +40,32 @@
 
 /* ---- wire.c ---- */
 
-/** A growable byte buffer; a zeroed struct is empty. A failed allocation aborts the process. */
-struct repl_buf {
-	uint8_t *data;
-	size_t length, size;
-};
-
-/** Returns the contents of a buffer, valid until the buffer changes. */
-static inline struct rp_span repl_buf_span(const struct repl_buf *b)
-{
-	return (struct rp_span){.data = b->data, .length = b->length};
-}
-/**
- * Appends a copy of `length` bytes to a buffer. The buffer grows as needed, which invalidates
- * pointers into the buffer.
- */
-void repl_buf_append(struct repl_buf *b, const void *data, size_t length);
-
 /** Replaces the contents of a buffer with a copy of `s`. */
-void repl_buf_set(struct repl_buf *b, struct rp_span s);
-
-/** Frees a buffer's memory and leaves the buffer empty and usable. */
-void repl_buf_free(struct repl_buf *b);
+void repl_buf_set(struct rp_bytebuf *b, struct rp_span s);
 
 /** Appends a bare varint, without a field tag. */
-void repl_put_varint(struct repl_buf *b, uint64_t v);
+void repl_put_varint(struct rp_bytebuf *b, uint64_t v);
 
 /** Appends a varint field. As in proto3, a value of 0 is omitted. */
-void repl_put_uint(struct repl_buf *b, uint32_t field, uint64_t v);
+void repl_put_uint(struct rp_bytebuf *b, uint32_t field, uint64_t v);
 
 /** Appends a fixed64 field. As in proto3, a value of 0 is omitted. */
-void repl_put_fixed64(struct repl_buf *b, uint32_t field, uint64_t v);
+void repl_put_fixed64(struct rp_bytebuf *b, uint32_t field, uint64_t v);
 
 /** Appends a bytes field. As in proto3, an empty value is omitted. */
-void repl_put_bytes(struct repl_buf *b, uint32_t field, struct rp_span s);
+void repl_put_bytes(struct rp_bytebuf *b, uint32_t field, struct rp_span s);
 
 /**
  * Starts the nested message with the protobuf field number `field`. Returns a mark, which the
  * caller passes to repl_put_end() after appending the contents.
  */
-size_t repl_put_begin(struct repl_buf *b, uint32_t field);
+size_t repl_put_begin(struct rp_bytebuf *b, uint32_t field);
 
 /**
  * Ends a nested message by inserting its length at `mark`, which repl_put_begin() has returned. The
  * contents move, so inner messages must be ended first.
  */
-void repl_put_end(struct repl_buf *b, size_t mark);
+void repl_put_end(struct rp_bytebuf *b, size_t mark);
 
 /** The sender's identity, wall clock and readiness, which every request and response carries. */
 struct repl_hello {
@@ -117,16 +98,16 @@ struct repl_meta {
 /**
  * Appends a key's record as the nested message `field`. The value of a deleted record is omitted.
  */
-void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record);
+void repl_put_record(struct rp_bytebuf *b, uint32_t field, const struct rp_kv_record *record);
 
 /** Appends a hello as the nested message `field`. */
-void repl_put_hello(struct repl_buf *b, uint32_t field, const struct repl_hello *hello);
+void repl_put_hello(struct rp_bytebuf *b, uint32_t field, const struct repl_hello *hello);
 
 /** Appends a range with its digest as the nested message `field`. */
-void repl_put_range(struct repl_buf *b, uint32_t field, const struct repl_range *range);
+void repl_put_range(struct rp_bytebuf *b, uint32_t field, const struct repl_range *range);
 
 /** Appends a key list entry as the nested message `field`. */
-void repl_put_meta(struct repl_buf *b, uint32_t field, const struct repl_meta *meta);
+void repl_put_meta(struct rp_bytebuf *b, uint32_t field, const struct repl_meta *meta);
 
 /** Decodes a record, whose spans then point into `bytes`. Returns false if malformed. */
 bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record);
@@ -207,7 +188,7 @@ struct repl_call {
 };
 
 struct repl_key_range {
-	struct repl_buf begin, end; /**< an empty end means no upper bound */
+	struct rp_bytebuf begin, end; /**< an empty end means no upper bound */
 };
 
 /** The progress of an anti-entropy round that this node drives (see sync.c). */
@@ -219,19 +200,19 @@ struct repl_round {
 	/** The round is part of a full resync; see repl_resync_drop(). */
 	bool resync;
 	uint64_t started_ns, started_wall_us, resync_since_us;
-	struct repl_buf cursor;			   /**< first key of the next digests */
+	struct rp_bytebuf cursor;		   /**< first key of the next digests */
 	struct repl_key_range ranges[REPL_RANGES]; /**< the ranges of the latest digests */
 	uint32_t range_count;
-	uint32_t differ;	/**< bitmap of the ranges that must still be listed */
-	struct repl_buf resume; /**< first key of the next list in the current range */
+	uint32_t differ;	  /**< bitmap of the ranges that must still be listed */
+	struct rp_bytebuf resume; /**< first key of the next list in the current range */
 	uint32_t listing;
-	struct repl_buf list_end; /**< the pending list covers [resume, list_end) */
-	bool list_end_is_range;	  /**< the pending list reaches the end of its range */
+	struct rp_bytebuf list_end; /**< the pending list covers [resume, list_end) */
+	bool list_end_is_range;	    /**< the pending list reaches the end of its range */
 	/**
 	 * The keys of the pending list, and the keys that the peer has requested. Each key is
 	 * preceded by its length as a varint.
 	 */
-	struct repl_buf list_keys, wanted;
+	struct rp_bytebuf list_keys, wanted;
 	size_t wanted_at;
 	uint32_t items_open; /**< the round's items that are not yet confirmed */
 };
@@ -291,9 +272,9 @@ struct rp_repl {
 	/** A full resync is in progress. Local records up to resync_since_us may be obsolete. */
 	bool resyncing;
 	uint64_t resync_since_us;
-	struct repl_buf out;	  /**< the request that is being built */
-	struct repl_buf response; /**< the response that rp_repl_on_request() returns */
-	struct repl_buf scratch[2];
+	struct rp_bytebuf out;	    /**< the request that is being built */
+	struct rp_bytebuf response; /**< the response that rp_repl_on_request() returns */
+	struct rp_bytebuf scratch[2];
 };
 
 #define REPL_COUNT(r, name, n) ((r)->stats.name += (n))

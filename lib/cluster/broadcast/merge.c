@@ -110,12 +110,12 @@ static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record
 	bool hosted = here && repl_names_this_node(r, here);
 
 	if (hosted && (kv->node == r->config.node || kv->node == RP_REPL_WRITER_CLEANUP)) {
-		struct repl_buf *value = &r->scratch[1];
+		struct rp_bytebuf *value = &r->scratch[1];
 		struct rp_kv_record again = *here;
 
 		/* Copy the value, because the write can free the version that holds the bytes. */
 		repl_buf_set(value, here->value);
-		again.value = repl_buf_span(value);
+		again.value = rp_bytebuf_span(value);
 		again.key = kv->key;
 		repl_overrule(r, again,
 			RP_MAX(rp_kv_stamp(r->kv), RP_MAX(kv->stamp, r->now.wall_us)),

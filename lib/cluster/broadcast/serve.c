@@ -104,7 +104,7 @@ static int repl_serve_digests(struct rp_repl *r, uint64_t from, struct rp_span b
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	uint32_t number = 0, budget = REPL_SERVE_KEYS_MAX;
-	struct repl_buf *differ = &r->scratch[0];
+	struct rp_bytebuf *differ = &r->scratch[0];
 	struct rp_pb_field f;
 
 	differ->length = 0;
@@ -121,7 +121,7 @@ static int repl_serve_digests(struct rp_repl *r, uint64_t from, struct rp_span b
 			repl_put_varint(differ, number);
 		number++;
 	}
-	repl_put_bytes(&r->response, REPL_F_REPLY_DIFFER, repl_buf_span(differ));
+	repl_put_bytes(&r->response, REPL_F_REPLY_DIFFER, rp_bytebuf_span(differ));
 	return 0;
 }
 
@@ -263,7 +263,7 @@ static bool repl_should_request(struct rp_repl *r, uint64_t from, const struct r
 struct repl_list_work {
 	struct repl_store_reader store;
 	struct repl_list_reader list;
-	struct repl_buf *wanted, *unknown;
+	struct rp_bytebuf *wanted, *unknown;
 	bool sent_any;
 };
 
@@ -343,8 +343,8 @@ static void repl_serve_list(
 	repl_store_next(&w.store);
 	while (!more && (w.store.valid || w.list.valid))
 		more = !repl_list_step(&w) || repl_list_over_budget(&w);
-	repl_put_bytes(&r->response, REPL_F_REPLY_WANTED, repl_buf_span(w.wanted));
-	repl_put_bytes(&r->response, REPL_F_REPLY_UNKNOWN, repl_buf_span(w.unknown));
+	repl_put_bytes(&r->response, REPL_F_REPLY_WANTED, rp_bytebuf_span(w.wanted));
+	repl_put_bytes(&r->response, REPL_F_REPLY_UNKNOWN, rp_bytebuf_span(w.unknown));
 	if (more) {
 		repl_put_uint(&r->response, REPL_F_REPLY_MORE, 1);
 		repl_put_bytes(&r->response, REPL_F_REPLY_RESUME, w.store.record.key);

@@ -22,14 +22,14 @@
 
 void repl_round_free(struct repl_round *round)
 {
-	repl_buf_free(&round->cursor);
-	repl_buf_free(&round->resume);
-	repl_buf_free(&round->list_end);
-	repl_buf_free(&round->list_keys);
-	repl_buf_free(&round->wanted);
+	rp_bytebuf_free(&round->cursor);
+	rp_bytebuf_free(&round->resume);
+	rp_bytebuf_free(&round->list_end);
+	rp_bytebuf_free(&round->list_keys);
+	rp_bytebuf_free(&round->wanted);
 	for (uint32_t i = 0; i < REPL_RANGES; i++) {
-		repl_buf_free(&round->ranges[i].begin);
-		repl_buf_free(&round->ranges[i].end);
+		rp_bytebuf_free(&round->ranges[i].begin);
+		rp_bytebuf_free(&round->ranges[i].end);
 	}
 	*round = (struct repl_round){0};
 }
@@ -77,11 +77,11 @@ static void repl_send_digests(struct rp_repl *r, struct repl_peer *p)
 	round->range_count = 0;
 	while (round->range_count < REPL_RANGES && !round->last) {
 		struct repl_key_range *kept = &round->ranges[round->range_count++];
-		uint32_t n = rp_kv_record_page(r->kv, repl_buf_span(&round->cursor), false,
+		uint32_t n = rp_kv_record_page(r->kv, rp_bytebuf_span(&round->cursor), false,
 			(struct rp_span){0}, page, REPL_RANGE_KEYS + 1);
 		struct repl_range range = {0};
 
-		repl_buf_set(&kept->begin, repl_buf_span(&round->cursor));
+		repl_buf_set(&kept->begin, rp_bytebuf_span(&round->cursor));
 		kept->end.length = 0;
 		if (n > REPL_RANGE_KEYS)
 			repl_buf_set(&kept->end, page[--n].key);
@@ -93,12 +93,12 @@ static void repl_send_digests(struct rp_repl *r, struct repl_peer *p)
 			range.count++;
 			range.digest += repl_digest(&page[i]);
 		}
-		range.begin = repl_buf_span(&kept->begin);
-		range.end = repl_buf_span(&kept->end);
+		range.begin = rp_bytebuf_span(&kept->begin);
+		range.end = rp_bytebuf_span(&kept->end);
 		repl_put_range(&r->out, REPL_F_SYNC_RANGES, &range);
 		repl_buf_set(&round->cursor, range.end);
 	}
-	round->digests_open = repl_call(r, p, REPL_FOR_DIGESTS, repl_buf_span(&r->out), NULL);
+	round->digests_open = repl_call(r, p, REPL_FOR_DIGESTS, rp_bytebuf_span(&r->out), NULL);
 }
 
 /* Sends the key list of the first differing range, or the next part of a long list. */
@@ -114,13 +114,13 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 
 	round->listing = (uint32_t)__builtin_ctz(round->differ);
 	if (round->resume.length == 0)
-		repl_buf_set(&round->resume, repl_buf_span(&round->ranges[round->listing].begin));
-	end = repl_buf_span(&round->ranges[round->listing].end);
+		repl_buf_set(&round->resume, rp_bytebuf_span(&round->ranges[round->listing].begin));
+	end = rp_bytebuf_span(&round->ranges[round->listing].end);
 	repl_buf_set(&round->list_end, end);
 	round->list_end_is_range = true;
 	round->list_keys.length = 0;
 	repl_sync_begin(r);
-	from = repl_buf_span(&round->resume);
+	from = rp_bytebuf_span(&round->resume);
 	for (uint32_t n = 1; n > 0 && round->list_end_is_range;) {
 		n = rp_kv_record_page(r->kv, from, after, end, page, RP_ARRAY_SIZE(page));
 		for (uint32_t i = 0; i < n; i++) {
@@ -137,23 +137,23 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 			repl_rank_of(r, &page[i], &meta.rank);
 			repl_put_meta(&r->out, REPL_F_SYNC_LIST, &meta);
 			repl_put_varint(&round->list_keys, meta.key.length);
-			repl_buf_append(&round->list_keys, meta.key.data, meta.key.length);
+			rp_bytebuf_append(&round->list_keys, meta.key.data, meta.key.length);
 			total++;
 		}
 		after = true;
 	}
-	listed = (struct repl_range){.begin = repl_buf_span(&round->resume),
-		.end = repl_buf_span(&round->list_end),
+	listed = (struct repl_range){.begin = rp_bytebuf_span(&round->resume),
+		.end = rp_bytebuf_span(&round->list_end),
 		.count = total};
 	mark = r->out.length;
 	repl_put_range(&r->out, REPL_F_SYNC_LISTED, &listed);
 	RP_ASSERT(r->out.length > mark);
 	REPL_COUNT(r, ranges_differ, 1);
-	round->list_open = repl_call(r, p, REPL_FOR_LIST, repl_buf_span(&r->out), NULL);
+	round->list_open = repl_call(r, p, REPL_FOR_LIST, rp_bytebuf_span(&r->out), NULL);
 }
 
 /** Reads the length-prefixed key at offset `*at`, and advances. Returns false at the end. */
-static bool repl_key_next(const struct repl_buf *b, size_t *at, struct rp_span *key)
+static bool repl_key_next(const struct rp_bytebuf *b, size_t *at, struct rp_span *key)
 {
 	struct rp_reader r;
 
@@ -342,7 +342,7 @@ static void repl_list_wanted(
 		if ((a->unknown[i / 64] & bit) && repl_resync_drop(r, round, key))
 			continue;
 		repl_put_varint(&round->wanted, key.length);
-		repl_buf_append(&round->wanted, key.data, key.length);
+		rp_bytebuf_append(&round->wanted, key.data, key.length);
 	}
 }
 
@@ -351,14 +351,14 @@ static int repl_on_list_response(struct rp_repl *r, struct repl_peer *p, struct 
 	struct repl_round *round = &p->round;
 	struct repl_list_response a;
 	struct rp_reader reader = rp_reader_of(response.data, response.length);
-	struct rp_span end = repl_buf_span(&round->list_end);
+	struct rp_span end = rp_bytebuf_span(&round->list_end);
 	struct repl_merge m;
 	struct rp_pb_field f;
 
 	if (!repl_list_check(response, &a))
 		return -EINVAL;
 	/* The resume key must advance and stay inside the range, or the round would never end. */
-	if (a.more && (repl_span_compare(a.resume, repl_buf_span(&round->resume)) <= 0 ||
+	if (a.more && (repl_span_compare(a.resume, rp_bytebuf_span(&round->resume)) <= 0 ||
 			      (end.length > 0 && repl_span_compare(a.resume, end) >= 0)))
 		return -EINVAL;
 	repl_merge_begin(&m, r, p->node);

@@ -8,68 +8,27 @@
  * both directions against protobuf-c.
  */
 
-#include <stdlib.h>
-
-#include <base/util/assert.h>
 #include <cluster/broadcast/broadcast_priv.h>
 
-static void repl_buf_reserve(struct repl_buf *b, size_t more)
-{
-	size_t size = RP_MAX(b->size, (size_t)256);
-
-	if (b->size - b->length >= more)
-		return;
-	while (size - b->length < more)
-		size *= 2;
-	b->data = realloc(b->data, size);
-	RP_ASSERT(b->data);
-	b->size = size;
-}
-
-void repl_buf_append(struct repl_buf *b, const void *data, size_t length)
-{
-	if (length == 0)
-		return;
-	repl_buf_reserve(b, length);
-	memcpy(b->data + b->length, data, length);
-	b->length += length;
-}
-
-void repl_buf_set(struct repl_buf *b, struct rp_span s)
+void repl_buf_set(struct rp_bytebuf *b, struct rp_span s)
 {
 	b->length = 0;
-	repl_buf_append(b, s.data, s.length);
+	rp_bytebuf_append(b, s.data, s.length);
 }
 
-void repl_buf_free(struct repl_buf *b)
+void repl_put_varint(struct rp_bytebuf *b, uint64_t v)
 {
-	free(b->data);
-	*b = (struct repl_buf){0};
+	uint8_t *end = rp_bytebuf_reserve(b, RP_PB_VARINT_BYTES_MAX);
+
+	b->length += rp_pb_write_varint(end, v);
 }
 
-static size_t repl_varint_encode(uint8_t out[10], uint64_t v)
-{
-	size_t n = 0;
-
-	for (; v >= 0x80; v >>= 7)
-		out[n++] = (uint8_t)(v | 0x80);
-	out[n++] = (uint8_t)v;
-	return n;
-}
-
-void repl_put_varint(struct repl_buf *b, uint64_t v)
-{
-	uint8_t bytes[10];
-
-	repl_buf_append(b, bytes, repl_varint_encode(bytes, v));
-}
-
-static void repl_put_tag(struct repl_buf *b, uint32_t field, uint32_t type)
+static void repl_put_tag(struct rp_bytebuf *b, uint32_t field, uint32_t type)
 {
 	repl_put_varint(b, (uint64_t)field << 3 | type);
 }
 
-void repl_put_uint(struct repl_buf *b, uint32_t field, uint64_t v)
+void repl_put_uint(struct rp_bytebuf *b, uint32_t field, uint64_t v)
 {
 	if (v == 0)
 		return;
@@ -77,7 +36,7 @@ void repl_put_uint(struct repl_buf *b, uint32_t field, uint64_t v)
 	repl_put_varint(b, v);
 }
 
-void repl_put_fixed64(struct repl_buf *b, uint32_t field, uint64_t v)
+void repl_put_fixed64(struct rp_bytebuf *b, uint32_t field, uint64_t v)
 {
 	uint8_t bytes[8];
 	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
@@ -86,37 +45,37 @@ void repl_put_fixed64(struct repl_buf *b, uint32_t field, uint64_t v)
 		return;
 	rp_write_le64(&w, v);
 	repl_put_tag(b, field, RP_PB_FIXED64);
-	repl_buf_append(b, bytes, sizeof(bytes));
+	rp_bytebuf_append(b, bytes, sizeof(bytes));
 }
 
-void repl_put_bytes(struct repl_buf *b, uint32_t field, struct rp_span s)
+void repl_put_bytes(struct rp_bytebuf *b, uint32_t field, struct rp_span s)
 {
 	if (s.length == 0)
 		return;
 	repl_put_tag(b, field, RP_PB_BYTES);
 	repl_put_varint(b, s.length);
-	repl_buf_append(b, s.data, s.length);
+	rp_bytebuf_append(b, s.data, s.length);
 }
 
-size_t repl_put_begin(struct repl_buf *b, uint32_t field)
+size_t repl_put_begin(struct rp_bytebuf *b, uint32_t field)
 {
 	repl_put_tag(b, field, RP_PB_BYTES);
 	return b->length;
 }
 
-void repl_put_end(struct repl_buf *b, size_t mark)
+void repl_put_end(struct rp_bytebuf *b, size_t mark)
 {
 	size_t length = b->length - mark;
-	uint8_t bytes[10];
-	size_t n = repl_varint_encode(bytes, length);
+	uint8_t bytes[RP_PB_VARINT_BYTES_MAX];
+	size_t n = rp_pb_write_varint(bytes, length);
 
-	repl_buf_reserve(b, n);
+	rp_bytebuf_reserve(b, n);
 	memmove(b->data + mark + n, b->data + mark, length);
 	memcpy(b->data + mark, bytes, n);
 	b->length += n;
 }
 
-void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record)
+void repl_put_record(struct rp_bytebuf *b, uint32_t field, const struct rp_kv_record *record)
 {
 	size_t mark = repl_put_begin(b, field);
 
@@ -175,7 +134,7 @@ bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record)
 	return !r.bad;
 }
 
-void repl_put_hello(struct repl_buf *b, uint32_t field, const struct repl_hello *hello)
+void repl_put_hello(struct rp_bytebuf *b, uint32_t field, const struct repl_hello *hello)
 {
 	size_t mark = repl_put_begin(b, field);
 
@@ -217,7 +176,7 @@ bool repl_get_hello(struct rp_span bytes, struct repl_hello *hello)
 	return !r.bad;
 }
 
-void repl_put_range(struct repl_buf *b, uint32_t field, const struct repl_range *range)
+void repl_put_range(struct rp_bytebuf *b, uint32_t field, const struct repl_range *range)
 {
 	size_t mark = repl_put_begin(b, field);
 
@@ -255,7 +214,7 @@ bool repl_get_range(struct rp_span bytes, struct repl_range *range)
 	return !r.bad;
 }
 
-void repl_put_meta(struct repl_buf *b, uint32_t field, const struct repl_meta *meta)
+void repl_put_meta(struct rp_bytebuf *b, uint32_t field, const struct repl_meta *meta)
 {
 	size_t mark = repl_put_begin(b, field);
 

@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <cluster/broadcast/broadcast_priv.h>
 #include <model/record.h>
@@ -107,8 +108,7 @@ static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blo
 		return;
 	}
 	p->exempt_bytes = exempt_bytes;
-	item = calloc(1, sizeof(*item));
-	RP_ASSERT(item);
+	item = rp_zalloc(sizeof(*item));
 	item->blob = b;
 	b->references++;
 	item->for_sync = for_sync;
@@ -174,12 +174,12 @@ void repl_send_queued(struct rp_repl *r, struct repl_peer *p)
 				r->out.length + item->blob->length > r->config.message_bytes)
 				break;
 			/* Concatenated protobuf fields form a valid message. */
-			repl_buf_append(&r->out, item->blob->bytes, item->blob->length);
+			rp_bytebuf_append(&r->out, item->blob->bytes, item->blob->length);
 			rp_list_unlink(&item->node);
 			rp_list_push_back(&items, &item->node);
 		}
 		REPL_COUNT(r, applies_sent, 1);
-		if (!repl_call(r, p, REPL_FOR_APPLY, repl_buf_span(&r->out), &items))
+		if (!repl_call(r, p, REPL_FOR_APPLY, rp_bytebuf_span(&r->out), &items))
 			return;
 	}
 }
@@ -225,7 +225,7 @@ static bool repl_event_record(
  * Encodes the events that `node` is eligible for, or all events for node 0. Returns their number.
  */
 static uint32_t repl_commit_encode(struct rp_repl *r, const struct rp_kv_event *events,
-	uint32_t count, uint64_t node, struct repl_buf *out)
+	uint32_t count, uint64_t node, struct rp_bytebuf *out)
 {
 	uint32_t n = 0;
 
@@ -261,7 +261,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 	uint64_t origin)
 {
 	struct rp_repl *r = ctx;
-	struct repl_buf *encoded = &r->scratch[0];
+	struct rp_bytebuf *encoded = &r->scratch[0];
 	struct repl_blob *all;
 	uint32_t total;
 
@@ -277,7 +277,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 	if (total == 0)
 		return;
 	REPL_COUNT(r, writes, 1);
-	all = repl_blob_make(repl_buf_span(encoded));
+	all = repl_blob_make(rp_bytebuf_span(encoded));
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
 		uint32_t n = total;
 
@@ -288,7 +288,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 		if (n == total) {
 			repl_enqueue(r, p, all, false);
 		} else if (n > 0) {
-			struct repl_blob *part = repl_blob_make(repl_buf_span(encoded));
+			struct repl_blob *part = repl_blob_make(rp_bytebuf_span(encoded));
 
 			repl_enqueue(r, p, part, false);
 			repl_blob_unref(part);
@@ -302,7 +302,7 @@ static struct repl_blob *repl_record_blob(struct rp_repl *r, const struct rp_kv_
 {
 	r->scratch[0].length = 0;
 	repl_put_record(&r->scratch[0], REPL_F_APPLY_RECORDS, record);
-	return repl_blob_make(repl_buf_span(&r->scratch[0]));
+	return repl_blob_make(rp_bytebuf_span(&r->scratch[0]));
 }
 
 void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record)
@@ -337,8 +337,7 @@ enum rp_repl_outcome rp_repl_propose(struct rp_repl *r, const struct rp_kv_txn *
 		REPL_COUNT(r, refused_not_ready, 1);
 		return RP_REPL_REFUSED;
 	}
-	w = calloc(1, sizeof(*w));
-	RP_ASSERT(w);
+	w = rp_zalloc(sizeof(*w));
 	w->references = 1;
 	w->token = token;
 	w->deadline_ns = now.ns + r->config.ack_ms * RP_NS_PER_MS;

@@ -8,7 +8,7 @@ void raft_config_applied(struct rp_raft *r, uint64_t index, struct rp_span confi
 {
 	r->applied_config_index = index;
 	r->applied_config.length = 0;
-	rp_raft_put(&r->applied_config, config.data, config.length);
+	rp_bytebuf_append(&r->applied_config, config.data, config.length);
 	raft_configuration_close(&r->applied_servers);
 	r->applied_servers = raft_config_decode(config);
 }

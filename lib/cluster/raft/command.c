@@ -16,9 +16,9 @@
 
 /* ---- encoding ---- */
 
-static void txn_encode(struct rp_raft_buffer *b, const struct rp_kv_txn *t);
+static void txn_encode(struct rp_bytebuf *b, const struct rp_kv_txn *t);
 
-static void op_encode(struct rp_raft_buffer *b, const struct rp_kv_op *op)
+static void op_encode(struct rp_bytebuf *b, const struct rp_kv_op *op)
 {
 	const struct rp_kv_range *r = &op->range;
 
@@ -57,7 +57,7 @@ static void op_encode(struct rp_raft_buffer *b, const struct rp_kv_op *op)
 	}
 }
 
-static void txn_encode(struct rp_raft_buffer *b, const struct rp_kv_txn *t)
+static void txn_encode(struct rp_bytebuf *b, const struct rp_kv_txn *t)
 {
 	rp_raft_put32(b, t->compare_count);
 	for (uint32_t i = 0; i < t->compare_count; i++) {
@@ -78,7 +78,7 @@ static void txn_encode(struct rp_raft_buffer *b, const struct rp_kv_txn *t)
 		op_encode(b, &t->failure[i]);
 }
 
-void raft_command_encode(struct rp_raft_buffer *b, const struct rp_raft_command *c, uint64_t origin,
+void raft_command_encode(struct rp_bytebuf *b, const struct rp_raft_command *c, uint64_t origin,
 	uint64_t auth_version)
 {
 	const struct rp_kv_txn *t = c->txn;

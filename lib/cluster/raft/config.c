@@ -70,13 +70,13 @@ void raft_config_add(struct raft_configuration *c, uint64_t id, const char *urls
 	RP_ASSERT(status == 0);
 }
 
-void raft_config_encode(struct raft_configuration *c, struct rp_raft_buffer *b)
+void raft_config_encode(struct raft_configuration *c, struct rp_bytebuf *b)
 {
 	struct raft_buffer encoded;
 	int status = raft_configuration_encode(c, &encoded);
 
 	RP_ASSERT(status == 0);
-	rp_raft_put(b, encoded.base, encoded.len);
+	rp_bytebuf_append(b, encoded.base, encoded.len);
 	raft_free(encoded.base);
 	raft_configuration_close(c);
 }
@@ -156,7 +156,7 @@ static void transfer_run(struct rp_raft *r)
 static bool change(struct rp_raft *r, uint64_t id, const char *urls, int role)
 {
 	const struct raft_configuration *old = &r->lib.configuration;
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 	struct raft_configuration c;
 	uint32_t active = 0;
 
@@ -177,8 +177,8 @@ static bool change(struct rp_raft *r, uint64_t id, const char *urls, int role)
 		return false;
 	}
 	raft_config_encode(&c, &b);
-	raft_submit(r, RAFT_CHANGE, rp_raft_buffer_span(&b));
-	rp_raft_buffer_free(&b);
+	raft_submit(r, RAFT_CHANGE, rp_bytebuf_span(&b));
+	rp_bytebuf_free(&b);
 	return true;
 }
 

@@ -7,7 +7,7 @@
  * rp_raft_create() verifies.
  */
 
-#include <cluster/raft/buffer.h>
+#include <cluster/raft/codec.h>
 #include <kv/mvcc/image.h>
 
 /** An immutable log entry. The record holds the index, term, type, payload and checksum. */
@@ -29,7 +29,7 @@ struct rp_raft_write {
 /** A snapshot that is being saved. */
 struct rp_raft_snapshot {
 	/** The bytes before the image, or the whole snapshot if `image` is NULL. */
-	struct rp_raft_buffer bytes;
+	struct rp_bytebuf bytes;
 	struct rp_kv_image *image;
 };
 

@@ -315,7 +315,7 @@ bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 
 /* ---- snapshots ---- */
 
-void raft_machine_save(const struct rp_raft_machine *m, struct rp_raft_buffer *b)
+void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b)
 {
 	rp_raft_put64(b, m->auth_version);
 	rp_raft_put64(b, rp_kv_quota_bytes(m->kv));

@@ -3,7 +3,7 @@
 
 /* The encoding of commands (command.c), and the functions that change the machine (machine.c). */
 
-#include <cluster/raft/buffer.h>
+#include <cluster/raft/codec.h>
 #include <cluster/raft/machine.h>
 
 /** A decoded command, which points into the encoded bytes and into `blocks`. */
@@ -17,7 +17,7 @@ struct raft_decoded {
 };
 
 /** Appends the encoding of a command to `b`. */
-void raft_command_encode(struct rp_raft_buffer *b, const struct rp_raft_command *c, uint64_t origin,
+void raft_command_encode(struct rp_bytebuf *b, const struct rp_raft_command *c, uint64_t origin,
 	uint64_t auth_version);
 
 /** Decodes a command. Returns false if it is malformed. Call raft_decoded_free() in either case. */
@@ -48,7 +48,7 @@ bool raft_machine_apply(struct rp_raft_machine *m, struct rp_span bytes,
 	const struct raft_apply_context *context, struct rp_raft_result *out);
 
 /** Appends the state without the store to `b`. The store's image must follow. */
-void raft_machine_save(const struct rp_raft_machine *m, struct rp_raft_buffer *b);
+void raft_machine_save(const struct rp_raft_machine *m, struct rp_bytebuf *b);
 
 /** Returns true if `bytes` is the output of raft_machine_save() followed by an image. */
 bool raft_machine_is_valid(struct rp_span bytes);

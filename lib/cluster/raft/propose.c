@@ -67,7 +67,7 @@ bool raft_disks_are_full(struct rp_raft *r)
 	return usable <= raft_voter_count(c) / 2;
 }
 
-void raft_put_command(struct rp_raft *r, struct rp_raft_buffer *b, uint64_t tag, uint64_t sequence,
+void raft_put_command(struct rp_raft *r, struct rp_bytebuf *b, uint64_t tag, uint64_t sequence,
 	const struct rp_raft_command *command)
 {
 	size_t start;
@@ -135,10 +135,10 @@ void rp_raft_move_leader(struct rp_raft *r, uint64_t target, rp_raft_done_fn don
 /* ---- the leader's batch ---- */
 
 /* Returns the batch of the current term. Commands of an earlier term must never be appended. */
-static struct rp_raft_buffer *batch_get(struct rp_raft *r)
+static struct rp_bytebuf *batch_get(struct rp_raft *r)
 {
 	if (r->batch_term != r->lib.current_term)
-		rp_raft_buffer_free(&r->batch);
+		rp_bytebuf_free(&r->batch);
 	r->batch_term = r->lib.current_term;
 	return &r->batch;
 }
@@ -158,14 +158,14 @@ bool raft_propose_receive(struct rp_raft *r, struct rp_span commands)
 		if (!raft_machine_may_propose(raft_command_next(&check)))
 			return false;
 	if (!check.bad && batch_get(r)->length < BATCH_BYTES_MAX)
-		rp_raft_put(&r->batch, commands.data, commands.length);
+		rp_bytebuf_append(&r->batch, commands.data, commands.length);
 	return !check.bad;
 }
 
 /* Appends the batch as entries, each of which starts with the leader's time and quota. */
 static void batch_submit(struct rp_raft *r)
 {
-	struct rp_raft_buffer *batch = batch_get(r), entry = {0};
+	struct rp_bytebuf *batch = batch_get(r), entry = {0};
 	size_t done = 0;
 
 	while (done < batch->length && r->log.last - r->lib.commit_index < UNCOMMITTED_MAX &&
@@ -180,14 +180,14 @@ static void batch_submit(struct rp_raft *r)
 		entry.length = 0;
 		rp_raft_put64(&entry, r->wall_us);
 		rp_raft_put64(&entry, r->settings.quota_bytes);
-		rp_raft_put(&entry, batch->data + done, length);
-		if (!raft_submit(r, RAFT_COMMAND, rp_raft_buffer_span(&entry)))
+		rp_bytebuf_append(&entry, batch->data + done, length);
+		if (!raft_submit(r, RAFT_COMMAND, rp_bytebuf_span(&entry)))
 			break;
 		done += length;
 	}
-	rp_raft_buffer_free(&entry);
+	rp_bytebuf_free(&entry);
 	if (done == batch->length) {
-		rp_raft_buffer_free(batch);
+		rp_bytebuf_free(batch);
 	} else if (done > 0) {
 		batch->length -= done;
 		memmove(batch->data, batch->data + done, batch->length);
@@ -205,9 +205,9 @@ static bool is_for_leader_only(const struct raft_proposal *p)
  */
 static bool send_some(struct rp_raft *r, uint64_t leader)
 {
-	struct rp_raft_buffer *b =
-		leader == r->id ? batch_get(r)
-				: raft_message_begin(r, WIRE_PROPOSE, r->lib.current_term);
+	struct rp_bytebuf *b = leader == r->id
+				       ? batch_get(r)
+				       : raft_message_begin(r, WIRE_PROPOSE, r->lib.current_term);
 	size_t start = b->length;
 	struct rp_list *n;
 	uint32_t count = 0;
@@ -218,7 +218,7 @@ static bool send_some(struct rp_raft *r, uint64_t leader)
 
 		/* An expiry of an earlier term is void, because leases have restarted since. */
 		if (!is_for_leader_only(p) || (leader == r->id && p->term == r->lib.current_term))
-			rp_raft_put(b, p->bytes, p->length);
+			rp_bytebuf_append(b, p->bytes, p->length);
 		count++;
 	}
 	if (leader != r->id && !raft_message_send(r, leader))
@@ -352,7 +352,7 @@ void raft_proposals_run(struct rp_raft *r)
 		send_some(r, leader))
 		;
 	if (!raft_leads(r)) {
-		rp_raft_buffer_free(&r->batch);
+		rp_bytebuf_free(&r->batch);
 	} else if (raft_term_of(r, r->log.last) != r->lib.current_term) {
 		/* Reads and changes of the configuration need a committed entry of this term. */
 		raft_submit(r, RAFT_BARRIER, (struct rp_span){0});
@@ -371,5 +371,5 @@ void raft_proposals_free(struct rp_raft *r)
 		free(proposal_of(n));
 	r->by_sequence.count = 0;
 	rp_hmap_free(&r->by_sequence);
-	rp_raft_buffer_free(&r->batch);
+	rp_bytebuf_free(&r->batch);
 }

@@ -125,8 +125,8 @@ struct rp_raft {
 	/* send.c */
 	struct raft_peer peers[RAFT_PEERS_MAX];
 	uint32_t peer_count;
-	struct rp_raft_buffer message; /**< the message that is being built */
-	struct rp_raft_buffer held; /**< messages that wait until the term and vote are durable */
+	struct rp_bytebuf message; /**< the message that is being built */
+	struct rp_bytebuf held;	   /**< messages that wait until the term and vote are durable */
 
 	/* step.c */
 	struct raft_entries log;
@@ -139,7 +139,7 @@ struct rp_raft {
 	struct {
 		bool open;
 		struct rp_raft_write request;
-		struct rp_raft_buffer state;
+		struct rp_bytebuf state;
 		uint64_t term, vote, last; /**< `last` drops when the log is truncated */
 		uint64_t began_ns, retry_ns;
 	} write;
@@ -155,7 +155,7 @@ struct rp_raft {
 	struct rp_hmap by_sequence;
 	uint64_t sequence_last;
 	size_t sent_bytes;
-	struct rp_raft_buffer batch; /**< the commands that this leader has yet to append */
+	struct rp_bytebuf batch; /**< the commands that this leader has yet to append */
 	uint64_t batch_term;
 
 	/* read.c */
@@ -167,7 +167,7 @@ struct rp_raft {
 
 	/* apply.c */
 	uint64_t applied, applied_term, applied_config_index;
-	struct rp_raft_buffer applied_config;
+	struct rp_bytebuf applied_config;
 	struct raft_configuration applied_servers; /**< `applied_config`, decoded */
 	uint64_t applied_bytes;			   /**< since the last snapshot was taken */
 
@@ -183,7 +183,7 @@ struct rp_raft {
 		uint64_t retry_ns;
 	} save;
 	struct {
-		struct rp_raft_buffer bytes;
+		struct rp_bytebuf bytes;
 		uint64_t from, term, index, total, heard_ns;
 	} incoming;
 
@@ -244,8 +244,7 @@ uint64_t raft_term_of(const struct rp_raft *r, uint64_t index);
 uint64_t raft_known_leader(const struct rp_raft *r);
 
 /** Starts a message, and returns the buffer to which the caller appends the body. */
-struct rp_raft_buffer *raft_message_begin(
-	struct rp_raft *r, enum raft_wire_type type, uint64_t term);
+struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type type, uint64_t term);
 
 /** Sends the message that has been built. Returns false if it has certainly not been sent. */
 bool raft_message_send(struct rp_raft *r, uint64_t node);
@@ -298,7 +297,7 @@ struct raft_configuration raft_config_decode(struct rp_span bytes);
 void raft_config_add(struct raft_configuration *c, uint64_t id, const char *urls, int role);
 
 /** Appends the encoding of `c` to `b`, and closes `c`. */
-void raft_config_encode(struct raft_configuration *c, struct rp_raft_buffer *b);
+void raft_config_encode(struct raft_configuration *c, struct rp_bytebuf *b);
 
 /** Starts a transfer of the leadership to `target`, or to the best voter for 0. */
 bool raft_transfer_begin(struct rp_raft *r, uint64_t target);
@@ -316,7 +315,7 @@ void raft_propose_as_leader(
 	struct rp_raft *r, const struct rp_raft_command *command, rp_raft_done_fn done);
 
 /** Appends a command in the form that an entry holds it. The tag 0 belongs to no member. */
-void raft_put_command(struct rp_raft *r, struct rp_raft_buffer *b, uint64_t tag, uint64_t sequence,
+void raft_put_command(struct rp_raft *r, struct rp_bytebuf *b, uint64_t tag, uint64_t sequence,
 	const struct rp_raft_command *command);
 
 /** Reads what raft_put_command() wrote, and returns the encoded command alone. */

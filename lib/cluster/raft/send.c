@@ -68,8 +68,7 @@ static bool vote_is_durable(const struct rp_raft *r)
 	return r->durable_term == r->lib.current_term && r->durable_vote == r->lib.voted_for;
 }
 
-struct rp_raft_buffer *raft_message_begin(
-	struct rp_raft *r, enum raft_wire_type type, uint64_t term)
+struct rp_bytebuf *raft_message_begin(struct rp_raft *r, enum raft_wire_type type, uint64_t term)
 {
 	r->message.length = 0;
 	rp_raft_put8(&r->message, type);
@@ -92,11 +91,11 @@ bool raft_message_send(struct rp_raft *r, uint64_t node)
 	if (node == 0 || r->status.end != RP_RAFT_END_NONE)
 		return false;
 	if (vote_is_durable(r))
-		return transmit(r, node, rp_raft_buffer_span(&r->message));
+		return transmit(r, node, rp_bytebuf_span(&r->message));
 	if (r->held.length >= HELD_BYTES_MAX)
 		return false;
 	rp_raft_put64(&r->held, node);
-	rp_raft_put_span(&r->held, rp_raft_buffer_span(&r->message));
+	rp_raft_put_span(&r->held, rp_bytebuf_span(&r->message));
 	return true;
 }
 
@@ -112,13 +111,13 @@ void raft_send_held(struct rp_raft *r)
 
 		transmit(r, node, rp_raft_read_span(&held));
 	}
-	rp_raft_buffer_free(&r->held);
+	rp_bytebuf_free(&r->held);
 }
 
 static bool send_numbers_in(struct rp_raft *r, uint64_t node, enum raft_wire_type type,
 	uint64_t term, const uint64_t *numbers, unsigned count)
 {
-	rp_raft_put(raft_message_begin(r, type, term), numbers, count * sizeof(numbers[0]));
+	rp_bytebuf_append(raft_message_begin(r, type, term), numbers, count * sizeof(numbers[0]));
 	return raft_message_send(r, node);
 }
 
@@ -135,7 +134,7 @@ static void send_entries(struct rp_raft *r, uint64_t node, const struct raft_app
 	uint64_t at = a->prev_log_index, term = a->prev_log_term, last = at + a->n_entries;
 
 	do {
-		struct rp_raft_buffer *b = raft_message_begin(r, WIRE_APPEND, a->term);
+		struct rp_bytebuf *b = raft_message_begin(r, WIRE_APPEND, a->term);
 
 		rp_raft_put64(b, at);
 		rp_raft_put64(b, term);

@@ -91,13 +91,13 @@ static bool take_is_due(const struct rp_raft *r)
 
 static void take(struct rp_raft *r)
 {
-	struct rp_raft_buffer *b = &r->save.request.bytes;
+	struct rp_bytebuf *b = &r->save.request.bytes;
 
 	rp_raft_put8(b, RAFT_FORMAT);
 	rp_raft_put64(b, r->applied);
 	rp_raft_put64(b, r->applied_term);
 	rp_raft_put64(b, r->applied_config_index);
-	rp_raft_put_span(b, rp_raft_buffer_span(&r->applied_config));
+	rp_raft_put_span(b, rp_bytebuf_span(&r->applied_config));
 	raft_machine_save(&r->machine, b);
 	r->save.request.image = rp_kv_image_take(r->machine.kv);
 	r->save.state = SAVE_OWN;
@@ -133,14 +133,13 @@ static void chunk_send(struct rp_raft *r, struct raft_peer *p)
 {
 	struct raft_follower *f = &p->follower;
 	size_t length = RP_MIN(r->snapshot.bytes - f->snapshot_offset, (uint64_t)r->chunk_bytes);
-	struct rp_raft_buffer *b = raft_message_begin(r, WIRE_CHUNK, r->lib.current_term);
+	struct rp_bytebuf *b = raft_message_begin(r, WIRE_CHUNK, r->lib.current_term);
 
 	rp_raft_put64(b, r->snapshot.index);
 	rp_raft_put64(b, r->snapshot.bytes);
 	rp_raft_put64(b, f->snapshot_offset);
 	f->chunk_ns = r->now_ns;
-	if (r->ops->snapshot_read(
-		    r->ctx, f->snapshot_offset, rp_raft_buffer_extend(b, length), length))
+	if (r->ops->snapshot_read(r->ctx, f->snapshot_offset, rp_bytebuf_extend(b, length), length))
 		raft_message_send(r, p->id);
 	else
 		r->snapshot.damaged = true;
@@ -191,14 +190,14 @@ static bool incoming_is_complete(const struct rp_raft *r)
 static uint64_t chunk_store(struct rp_raft *r, uint64_t from, uint64_t index, uint64_t total,
 	uint64_t offset, struct rp_span chunk)
 {
-	struct rp_raft_buffer *b = &r->incoming.bytes;
+	struct rp_bytebuf *b = &r->incoming.bytes;
 	struct raft_snapshot_head head;
 
 	if (raft_is_installing(r) || index <= r->snapshot.index)
 		return total;
 	if (r->incoming.term != r->lib.current_term || r->incoming.index != index ||
 		r->incoming.total != total)
-		rp_raft_buffer_free(b);
+		rp_bytebuf_free(b);
 	r->incoming.from = from;
 	r->incoming.term = r->lib.current_term;
 	r->incoming.index = index;
@@ -206,12 +205,12 @@ static uint64_t chunk_store(struct rp_raft *r, uint64_t from, uint64_t index, ui
 	r->incoming.heard_ns = r->now_ns;
 	if (offset != b->length || chunk.length == 0 || chunk.length > total - offset)
 		return b->length;
-	rp_raft_put(b, chunk.data, chunk.length);
-	if (b->length < total || (raft_snapshot_parse(rp_raft_buffer_span(b), &head) &&
+	rp_bytebuf_append(b, chunk.data, chunk.length);
+	if (b->length < total || (raft_snapshot_parse(rp_bytebuf_span(b), &head) &&
 					 head.index == index && head.term <= r->lib.current_term))
 		return b->length;
 	r->status.snapshots_failed++;
-	rp_raft_buffer_free(b);
+	rp_bytebuf_free(b);
 	return RAFT_OFFSET_DAMAGED;
 }
 
@@ -234,8 +233,7 @@ static void install_begin(struct rp_raft *r)
 
 	/* For an old term, libraft would acknowledge an uninitialised index. */
 	if (r->incoming.term == r->lib.current_term &&
-		head_parse(rp_raft_buffer_span(&r->incoming.bytes), &head) &&
-		head.index > r->applied)
+		head_parse(rp_bytebuf_span(&r->incoming.bytes), &head) && head.index > r->applied)
 		raft_step_message(r, &(struct raft_message){.type = RAFT_INSTALL_SNAPSHOT,
 					     .server_id = r->incoming.from,
 					     .install_snapshot = {.term = r->incoming.term,
@@ -244,11 +242,11 @@ static void install_begin(struct rp_raft *r)
 						     .conf = raft_config_decode(head.config),
 						     .conf_index = head.config_index}});
 	if (!r->lib.snapshot.installing) {
-		rp_raft_buffer_free(&r->incoming.bytes);
+		rp_bytebuf_free(&r->incoming.bytes);
 		return;
 	}
 	r->save.request.bytes = r->incoming.bytes;
-	r->incoming.bytes = (struct rp_raft_buffer){0};
+	r->incoming.bytes = (struct rp_bytebuf){0};
 	r->save.state = SAVE_RECEIVED;
 	r->ops->snapshot_save(r->ctx, &r->save.request);
 }
@@ -284,13 +282,13 @@ void rp_raft_snapshot_saved(struct rp_raft *r, int status, uint64_t bytes, uint6
 			r->save.state = SAVE_RECEIVED_WAIT;
 			return;
 		}
-	} else if (head_parse(rp_raft_buffer_span(&r->save.request.bytes), &head)) {
+	} else if (head_parse(rp_bytebuf_span(&r->save.request.bytes), &head)) {
 		if (received)
 			install_finish(r, &head, bytes);
 		else
 			own_saved(r, &head, bytes);
 	}
-	rp_raft_buffer_free(&r->save.request.bytes);
+	rp_bytebuf_free(&r->save.request.bytes);
 	rp_kv_image_free(r->save.request.image);
 	r->save.request.image = NULL;
 }
@@ -308,6 +306,6 @@ void raft_snapshot_run(struct rp_raft *r)
 		take(r);
 	}
 	if (!incoming_is_complete(r) && r->now_ns - r->incoming.heard_ns > 10 * r->election_ns)
-		rp_raft_buffer_free(&r->incoming.bytes);
+		rp_bytebuf_free(&r->incoming.bytes);
 	sends_run(r);
 }

@@ -83,7 +83,7 @@ static const char *snapshot_load(
 static void append_config(
 	struct rp_raft *r, uint64_t term, const struct rp_raft_member *members, uint32_t count)
 {
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 	struct raft_configuration c;
 
 	raft_configuration_init(&c);
@@ -91,20 +91,20 @@ static void append_config(
 		raft_config_add(&c, members[i].id, members[i].peer_urls,
 			i < RP_RAFT_VOTERS_MAX ? RAFT_VOTER : RAFT_STANDBY);
 	raft_config_encode(&c, &b);
-	raft_log_append(&r->log, term, RAFT_CHANGE, rp_raft_buffer_span(&b));
-	rp_raft_buffer_free(&b);
+	raft_log_append(&r->log, term, RAFT_CHANGE, rp_bytebuf_span(&b));
+	rp_bytebuf_free(&b);
 }
 
 /* Appends an entry with one command. The entry has no time and no quota. */
 static void append_command(struct rp_raft *r, uint64_t term, const struct rp_raft_command *command)
 {
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 
 	rp_raft_put64(&b, 0);
 	rp_raft_put64(&b, 0);
 	raft_put_command(r, &b, 0, 0, command);
-	raft_log_append(&r->log, term, RAFT_COMMAND, rp_raft_buffer_span(&b));
-	rp_raft_buffer_free(&b);
+	raft_log_append(&r->log, term, RAFT_COMMAND, rp_bytebuf_span(&b));
+	rp_bytebuf_free(&b);
 }
 
 /* Writes the first entries, which are identical on all founders. */
@@ -124,7 +124,7 @@ static void bootstrap(struct rp_raft *r, const struct rp_raft_config *config)
 /* Returns true if the newest configuration has this member as its only voter. */
 static bool votes_alone(const struct rp_raft *r)
 {
-	struct rp_span bytes = rp_raft_buffer_span(&r->applied_config);
+	struct rp_span bytes = rp_bytebuf_span(&r->applied_config);
 	const struct raft_server *self;
 	struct raft_configuration c;
 	bool alone;
@@ -265,12 +265,12 @@ void rp_raft_destroy(struct rp_raft *r)
 	raft_close(&r->lib, NULL);
 	raft_configuration_close(&r->applied_servers);
 	rp_kv_image_free(r->save.request.image);
-	rp_raft_buffer_free(&r->save.request.bytes);
-	rp_raft_buffer_free(&r->incoming.bytes);
-	rp_raft_buffer_free(&r->applied_config);
-	rp_raft_buffer_free(&r->write.state);
-	rp_raft_buffer_free(&r->message);
-	rp_raft_buffer_free(&r->held);
+	rp_bytebuf_free(&r->save.request.bytes);
+	rp_bytebuf_free(&r->incoming.bytes);
+	rp_bytebuf_free(&r->applied_config);
+	rp_bytebuf_free(&r->write.state);
+	rp_bytebuf_free(&r->message);
+	rp_bytebuf_free(&r->held);
 	rp_kv_destroy(r->machine.kv);
 	free(r);
 }

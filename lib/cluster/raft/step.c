@@ -134,7 +134,7 @@ void raft_step_timeout(struct rp_raft *r)
 /* ---- the disk ---- */
 
 /* Encodes the state record. start.c decodes the record. */
-static void state_encode(const struct rp_raft *r, struct rp_raft_buffer *b)
+static void state_encode(const struct rp_raft *r, struct rp_bytebuf *b)
 {
 	b->length = 0;
 	rp_raft_put8(b, RAFT_FORMAT);
@@ -162,7 +162,7 @@ void raft_write_start(struct rp_raft *r)
 			r->durable_vote == r->lib.voted_for))
 		return;
 	state_encode(r, &r->write.state);
-	*w = (struct rp_raft_write){.state = rp_raft_buffer_span(&r->write.state),
+	*w = (struct rp_raft_write){.state = rp_bytebuf_span(&r->write.state),
 		.first = r->log.first,
 		.from = r->written + 1,
 		.count = (uint32_t)(r->log.last - r->written)};

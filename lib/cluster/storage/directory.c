@@ -54,13 +54,13 @@ static bool failed(const struct rp_storage *s, const char *action, int status, c
 }
 
 /* Appends the rest of a file to `b`. Returns 0 or an errno value. */
-static int read_all(int fd, struct rp_raft_buffer *b)
+static int read_all(int fd, struct rp_bytebuf *b)
 {
 	struct stat st;
 
 	if (fstat(fd, &st) != 0)
 		return errno;
-	rp_raft_buffer_extend(b, (size_t)st.st_size);
+	rp_bytebuf_extend(b, (size_t)st.st_size);
 	for (size_t done = 0; done < b->length;) {
 		ssize_t n = read(fd, b->data + done, b->length - done);
 
@@ -202,20 +202,20 @@ static int identity_write(struct rp_storage *s, const struct rp_storage_identity
 {
 	int status, fd = openat(s->directory_fd, IDENTITY_NEW,
 			    O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600);
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 
 	if (fd < 0)
 		return -errno;
 	rp_raft_put8(&b, IDENTITY_FORMAT);
-	rp_raft_put(&b, identity->node, RP_UUID_BYTES);
-	rp_raft_put(&b, identity->cluster, RP_UUID_BYTES);
+	rp_bytebuf_append(&b, identity->node, RP_UUID_BYTES);
+	rp_bytebuf_append(&b, identity->cluster, RP_UUID_BYTES);
 	rp_raft_put64(&b, identity->disk);
 	rp_raft_put8(&b, identity->origin);
 	rp_raft_put32(&b, rp_crc32c(0, b.data, b.length));
 	status = storage_write_all(fd, b.data, b.length);
 	if (status == 0)
 		status = storage_publish(s, fd, IDENTITY_NEW, IDENTITY);
-	rp_raft_buffer_free(&b);
+	rp_bytebuf_free(&b);
 	close(fd);
 	return status;
 }
@@ -288,7 +288,7 @@ bool rp_storage_load(
 		       failed(s, "open the file " STORAGE_SNAPSHOT, errno, error);
 	if ((status = read_all(s->snapshot_fd, &s->snapshot)) != 0)
 		return failed(s, "read the file " STORAGE_SNAPSHOT, status, error);
-	out->snapshot = rp_raft_buffer_span(&s->snapshot);
+	out->snapshot = rp_bytebuf_span(&s->snapshot);
 	return out->snapshot.length > 0 ||
 	       damaged(s, "the file " STORAGE_SNAPSHOT " is empty", error);
 }

@@ -77,7 +77,7 @@ int storage_log_open(struct rp_storage *s)
 
 int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out)
 {
-	struct rp_raft_buffer list = {0};
+	struct rp_bytebuf list = {0};
 	MDB_cursor *cursor;
 	MDB_val key, value;
 	uint64_t index, previous = 0;
@@ -97,7 +97,7 @@ int storage_log_load(struct rp_storage *s, struct rp_raft_stored *out)
 		if (index == 0)
 			out->state = record;
 		else
-			rp_raft_put(&list, &record, sizeof(record));
+			rp_bytebuf_append(&list, &record, sizeof(record));
 		previous = index;
 	}
 	mdb_cursor_close(cursor);
@@ -113,7 +113,7 @@ void storage_unload(struct rp_storage *s)
 	s->reading = NULL;
 	free(s->entries);
 	s->entries = NULL;
-	rp_raft_buffer_free(&s->snapshot);
+	rp_bytebuf_free(&s->snapshot);
 }
 
 /* ---- verifying ---- */

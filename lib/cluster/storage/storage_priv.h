@@ -38,7 +38,7 @@ struct rp_storage {
 	/* The loaded contents. */
 	MDB_txn *reading;
 	struct rp_span *entries;
-	struct rp_raft_buffer snapshot;
+	struct rp_bytebuf snapshot;
 	struct storage_worker log_worker, snapshot_worker;
 };
 

@@ -44,7 +44,7 @@ int storage_publish(struct rp_storage *s, int fd, const char *from, const char *
 struct output {
 	int fd, status;
 	uint64_t bytes, synced;
-	struct rp_raft_buffer pending;
+	struct rp_bytebuf pending;
 };
 
 static void output_flush(struct output *o)
@@ -65,7 +65,7 @@ static void output_put(void *ctx, const void *data, size_t length)
 
 	for (size_t done = 0, n; done < length && o->status == 0; done += n) {
 		n = RP_MIN(length - done, (size_t)SNAPSHOT_BUFFER_BYTES);
-		rp_raft_put(&o->pending, (const uint8_t *)data + done, n);
+		rp_bytebuf_append(&o->pending, (const uint8_t *)data + done, n);
 		if (o->pending.length >= SNAPSHOT_BUFFER_BYTES)
 			output_flush(o);
 	}
@@ -80,7 +80,7 @@ static int snapshot_write(struct rp_storage *s, const void *request, uint64_t *b
 		return errno == EDQUOT ? -ENOSPC : -errno;
 	rp_raft_snapshot_write(request, output_put, &o);
 	output_flush(&o);
-	rp_raft_buffer_free(&o.pending);
+	rp_bytebuf_free(&o.pending);
 	*bytes = o.bytes;
 	if (o.status == 0)
 		o.status = storage_publish(s, o.fd, STORAGE_SNAPSHOT_NEW, STORAGE_SNAPSHOT);

@@ -21,6 +21,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/bytebuf.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <base/util/log_limit.h>
@@ -51,12 +52,6 @@
 /* The peer's shards and the links of both nodes each add at most RP_SHARDS_MAX - 1 boundaries. */
 #define PEER_STREAMS_MAX (3 * RP_SHARDS_MAX)
 
-/* The bytes from `head` up to `tail` are in use. */
-struct byte_queue {
-	uint8_t *data;
-	size_t head, tail, capacity;
-};
-
 /* A record of the large lane. The lane carries `head`, which starts with the size, and `rest`. */
 struct large_record {
 	struct rp_list link;
@@ -66,7 +61,7 @@ struct large_record {
 	uint32_t memory_bytes;	  /* The record's part of stream_peer.buffer_bytes. */
 	struct rp_buffer *buffer; /* Contains `rest`. */
 	struct rp_span rest;	  /* The bytes that have not been sent. */
-	struct byte_queue followers;
+	struct rp_bytebuf followers;
 	uint8_t head[];
 };
 
@@ -96,7 +91,7 @@ struct stream {
 	struct stream_peer *peer;
 	uint32_t first_hash, last_hash;
 	enum stream_state state;
-	struct byte_queue out, in;
+	struct rp_bytebuf out, in;
 	struct large_lane large;
 	struct rp_list due; /* The entry in rp_streams.due. */
 	uint32_t id, remote_id;
@@ -154,42 +149,26 @@ struct handshake {
 
 /* ---- Buffers ---- */
 
-static size_t used(const struct byte_queue *b)
-{
-	return b->tail - b->head;
-}
-
-static void byte_queue_free(struct stream_peer *p, struct byte_queue *b)
+static void peer_buffer_free(struct stream_peer *p, struct rp_bytebuf *b)
 {
 	p->buffer_bytes -= b->capacity;
-	free(b->data);
-	*b = (struct byte_queue){0};
+	rp_bytebuf_free(b);
 }
 
 /* Makes space for `bytes` more bytes. Returns false if the peer's buffers have reached the limit.
  */
-static RP_COLD bool byte_queue_grow(struct stream_peer *p, struct byte_queue *b, size_t bytes)
+static RP_COLD bool peer_buffer_grow(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
 	struct rp_streams *ss = p->ss;
-	size_t wanted = used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
-	uint8_t *data;
+	size_t wanted = rp_bytebuf_used(b) + bytes, capacity = wanted + wanted / 4 + 4096;
+	size_t others_bytes = p->buffer_bytes - b->capacity;
 
-	if (b->head > 0) {
-		memmove(b->data, b->data + b->head, used(b));
-		b->tail -= b->head;
-		b->head = 0;
-	}
 	/* The spare eighth keeps a nearly full buffer from being moved for every append. */
 	if (wanted + wanted / 8 <= b->capacity)
-		return true;
-	if (p->buffer_bytes - b->capacity + capacity > ss->config.peer_bytes_max)
+		return rp_bytebuf_resize(b, b->capacity);
+	if (others_bytes + capacity > ss->config.peer_bytes_max || !rp_bytebuf_resize(b, capacity))
 		return false;
-	data = realloc(b->data, capacity);
-	if (!data)
-		return false;
-	p->buffer_bytes += capacity - b->capacity;
-	b->data = data;
-	b->capacity = capacity;
+	p->buffer_bytes = others_bytes + capacity;
 	if (capacity > BUFFER_KEEP_BYTES && ss->trim_ns == RP_NEVER) {
 		ss->trim_ns = ss->now_ns + TRIM_NS;
 		ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
@@ -197,19 +176,12 @@ static RP_COLD bool byte_queue_grow(struct stream_peer *p, struct byte_queue *b,
 	return true;
 }
 
-static inline uint8_t *byte_queue_push(struct stream_peer *p, struct byte_queue *b, size_t bytes)
+static inline uint8_t *peer_buffer_push(struct stream_peer *p, struct rp_bytebuf *b, size_t bytes)
 {
-	if (unlikely(b->capacity - b->tail < bytes) && !byte_queue_grow(p, b, bytes))
+	if (unlikely(rp_bytebuf_spare(b) < bytes) && !peer_buffer_grow(p, b, bytes))
 		return NULL;
-	b->tail += bytes;
-	return b->data + b->tail - bytes;
-}
-
-static void byte_queue_pop(struct byte_queue *b, size_t bytes)
-{
-	b->head += bytes;
-	if (b->head == b->tail)
-		b->head = b->tail = 0;
+	b->length += bytes;
+	return b->data + b->length - bytes;
 }
 
 static bool has_large(const struct stream *s)
@@ -224,7 +196,7 @@ static struct large_record *large_of(const struct rp_list *n)
 
 static size_t unsent_bytes(const struct stream *s)
 {
-	return used(&s->out) + s->large.bytes;
+	return rp_bytebuf_used(&s->out) + s->large.bytes;
 }
 
 /* Counts the memory of a large record. Returns false if the peer's buffers would exceed the limit.
@@ -239,9 +211,9 @@ static bool large_charge(struct stream_peer *p, uint64_t bytes)
 
 static void large_free(struct stream *s, struct large_record *r)
 {
-	s->large.bytes -= r->head_bytes + r->rest.length + used(&r->followers);
+	s->large.bytes -= r->head_bytes + r->rest.length + rp_bytebuf_used(&r->followers);
 	s->peer->buffer_bytes -= r->memory_bytes;
-	byte_queue_free(s->peer, &r->followers);
+	peer_buffer_free(s->peer, &r->followers);
 	rp_buffer_put(r->buffer);
 	rp_list_remove(&r->link);
 	free(r);
@@ -258,8 +230,8 @@ static void large_drop_received(struct stream *s)
 /* Frees the bytes that a stream has not sent or not passed on. */
 static void stream_free_bytes(struct stream *s)
 {
-	byte_queue_free(s->peer, &s->out);
-	byte_queue_free(s->peer, &s->in);
+	peer_buffer_free(s->peer, &s->out);
+	peer_buffer_free(s->peer, &s->in);
 	while (has_large(s))
 		large_free(s, large_of(s->large.records.next));
 	large_drop_received(s);
@@ -315,7 +287,8 @@ static void stream_retry_in(struct stream *s, uint64_t delay_ns)
 
 static void stream_unblock(struct stream *s)
 {
-	if (likely(!s->blocked && !s->large.blocked) || used(&s->out) > BACKLOG_BYTES / 2 ||
+	if (likely(!s->blocked && !s->large.blocked) ||
+		rp_bytebuf_used(&s->out) > BACKLOG_BYTES / 2 ||
 		(!s->blocked && s->large.bytes > BACKLOG_BYTES / 2))
 		return;
 	s->blocked = s->large.blocked = false;
@@ -623,7 +596,7 @@ static uint8_t *large_add(struct stream *s, uint32_t hash, uint32_t head_bytes,
 	w = rp_writer_of(r->head, SIZE_BYTES);
 	rp_write_le32(&w, bytes);
 	if (!has_large(s))
-		s->large.ahead_bytes = used(&s->out);
+		s->large.ahead_bytes = rp_bytebuf_used(&s->out);
 	rp_list_push_back(&s->large.records, &r->link);
 	s->large.bytes += SIZE_BYTES + bytes;
 	return r->head + SIZE_BYTES;
@@ -643,7 +616,7 @@ static RP_NOINLINE uint8_t *send_slowly(struct stream *s, uint32_t hash, uint32_
 		return at;
 	}
 	before = large_find(s, hash);
-	at = byte_queue_push(s->peer, before ? &before->followers : &s->out, bytes);
+	at = peer_buffer_push(s->peer, before ? &before->followers : &s->out, bytes);
 	if (!at)
 		stream_overflow(s);
 	else if (before)
@@ -668,10 +641,10 @@ uint8_t *rp_stream_send(struct rp_streams *ss, uint64_t node, uint32_t hash, uin
 
 	if (unlikely(!s))
 		return NULL;
-	if (unlikely(s->out.capacity - s->out.tail < bytes || s->large.bytes > 0 ||
+	if (unlikely(rp_bytebuf_spare(&s->out) < bytes || s->large.bytes > 0 ||
 		     bytes >= RP_STREAM_LARGE_BYTES))
 		return send_slowly(s, hash, bytes);
-	return byte_queue_push(s->peer, &s->out, bytes);
+	return peer_buffer_push(s->peer, &s->out, bytes);
 }
 
 uint8_t *rp_stream_send_shared(struct rp_streams *ss, uint64_t node, uint32_t hash,
@@ -704,7 +677,7 @@ bool rp_stream_congested(struct rp_streams *ss, uint64_t node, uint32_t hash)
 
 	if (likely(!s || unsent_bytes(s) < BACKLOG_BYTES))
 		return false;
-	if (used(&s->out) >= BACKLOG_BYTES)
+	if (rp_bytebuf_used(&s->out) >= BACKLOG_BYTES)
 		return block(s, &s->blocked);
 	return s->large.bytes >= BACKLOG_BYTES && is_behind_large(s, hash);
 }
@@ -945,29 +918,29 @@ static RP_INLINE bool send_payload(struct stream *s, enum rp_frame_type type, st
 /* Sends bytes of stream.out, credit or both. Returns the number of bytes that have left. */
 static uint32_t send_data(struct stream *s)
 {
-	uint32_t bytes = payload_bytes(s, used(&s->out));
+	uint32_t bytes = payload_bytes(s, rp_bytebuf_used(&s->out));
 
 	if ((bytes == 0 && !credit_is_due(s)) ||
 		!send_payload(s, RP_FRAME_DATA,
 			(struct payload){
-				.copied = {bytes ? s->out.data + s->out.head : NULL, bytes}}))
+				.copied = {bytes ? s->out.data + s->out.consumed : NULL, bytes}}))
 		return 0;
-	byte_queue_pop(&s->out, bytes);
+	rp_bytebuf_consume(&s->out, bytes);
 	return bytes;
 }
 
 /* Frees the first large record, which has been sent, and releases the bytes that follow it. */
 static void large_finish(struct stream *s, struct large_record *r)
 {
-	size_t bytes = used(&r->followers);
-	uint8_t *at = bytes > 0 ? byte_queue_push(s->peer, &s->out, bytes) : NULL;
+	size_t bytes = rp_bytebuf_used(&r->followers);
+	uint8_t *at = bytes > 0 ? peer_buffer_push(s->peer, &s->out, bytes) : NULL;
 
 	if (at)
-		memcpy(at, r->followers.data + r->followers.head, bytes);
+		memcpy(at, r->followers.data + r->followers.consumed, bytes);
 	else if (bytes > 0)
 		stream_overflow(s);
 	large_free(s, r);
-	s->large.ahead_bytes = used(&s->out);
+	s->large.ahead_bytes = rp_bytebuf_used(&s->out);
 	/* The record's hash may have been waiting only for this record. */
 	s->blocked |= s->large.blocked;
 }
@@ -1005,18 +978,19 @@ static RP_NOINLINE bool send_both_lanes(struct stream *s)
 	struct large_lane *lane = &s->large;
 
 	while (s->state == STREAM_OPEN && !s->call && has_large(s)) {
-		if (used(&s->out) > 0 && (lane->ahead_bytes > 0 || !lane->has_turn)) {
+		if (rp_bytebuf_used(&s->out) > 0 && (lane->ahead_bytes > 0 || !lane->has_turn)) {
 			uint32_t bytes = send_data(s);
 
 			if (bytes == 0)
 				break;
 			lane->ahead_bytes -= RP_MIN(lane->ahead_bytes, (size_t)bytes);
 			lane->has_turn = true;
-		} else if ((used(&s->out) > 0 || credit_bytes(s) > s->window_bytes / 2) &&
+		} else if ((rp_bytebuf_used(&s->out) > 0 ||
+				   credit_bytes(s) > s->window_bytes / 2) &&
 			   send_large(s)) {
 			lane->has_turn = false;
 		} else {
-			lane->has_turn &= used(&s->out) > 0;
+			lane->has_turn &= rp_bytebuf_used(&s->out) > 0;
 			if (credit_is_due(s))
 				send_payload(s, RP_FRAME_DATA, (struct payload){0});
 			break;
@@ -1033,7 +1007,8 @@ static void stream_flush(struct stream *s)
 	if (unlikely(s->handshake_due) && (s->call || !send_handshake(s)))
 		return;
 	if (likely(s->large.bytes == 0) || send_both_lanes(s)) {
-		while (s->state == STREAM_OPEN && !s->call && send_data(s) && used(&s->out) > 0)
+		while (s->state == STREAM_OPEN && !s->call && send_data(s) &&
+			rp_bytebuf_used(&s->out) > 0)
 			continue;
 	}
 	stream_unblock(s);
@@ -1136,7 +1111,7 @@ static RP_COLD void on_handshake(
 static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t bytes)
 {
 	struct rp_streams *ss = s->peer->ss;
-	bool in_place = used(&s->in) == 0 && !frame->next;
+	bool in_place = rp_bytebuf_used(&s->in) == 0 && !frame->next;
 	uint32_t offset = HEAD_BYTES;
 	int64_t taken = 0;
 	uint8_t *at;
@@ -1148,7 +1123,7 @@ static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t byt
 		offset += (uint32_t)RP_MAX(taken, (int64_t)0);
 	}
 	if (taken >= 0 && offset < frame->pkt_len) {
-		at = byte_queue_push(s->peer, &s->in, frame->pkt_len - offset);
+		at = peer_buffer_push(s->peer, &s->in, frame->pkt_len - offset);
 		if (!at) {
 			stream_overflow(s);
 			return;
@@ -1157,8 +1132,9 @@ static void deliver(struct stream *s, const struct rte_mbuf *frame, uint32_t byt
 	}
 	if (!in_place) {
 		taken = ss->ops->receive(ss->ctx, node_of(s),
-			(struct rp_span){s->in.data + s->in.head, used(&s->in)}, NULL, ss->now_ns);
-		byte_queue_pop(&s->in, (size_t)RP_MAX(taken, (int64_t)0));
+			(struct rp_span){s->in.data + s->in.consumed, rp_bytebuf_used(&s->in)},
+			NULL, ss->now_ns);
+		rp_bytebuf_consume(&s->in, (size_t)RP_MAX(taken, (int64_t)0));
 	}
 	if (taken < 0)
 		violation(ss, node_of(s), s, "a queue frame is malformed; resetting the stream");
@@ -1320,10 +1296,10 @@ static void stream_timer(struct stream *s)
 }
 
 /* Frees a large buffer that is empty, or schedules another attempt. */
-static void trim(struct stream_peer *p, struct byte_queue *b)
+static void trim(struct stream_peer *p, struct rp_bytebuf *b)
 {
-	if (b->capacity > BUFFER_KEEP_BYTES && used(b) == 0)
-		byte_queue_free(p, b);
+	if (b->capacity > BUFFER_KEEP_BYTES && rp_bytebuf_used(b) == 0)
+		peer_buffer_free(p, b);
 	else if (b->capacity > BUFFER_KEEP_BYTES)
 		p->ss->trim_ns = p->ss->now_ns + TRIM_NS;
 }

@@ -11,28 +11,10 @@
 #include <string.h>
 
 #include <base/util/alloc.h>
+#include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <connector/clickhouse/clickhouse_priv.h>
-
-static void *grow(void *p, size_t size)
-{
-	p = realloc(p, size);
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
-void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes)
-{
-	if (rows > b->size) {
-		b->size = RP_MAX(rows, 2 * b->size);
-		b->rows = grow(b->rows, b->size * sizeof(*b->rows));
-	}
-	if (bytes > b->body_size) {
-		b->body_size = RP_MAX(bytes, 2 * b->body_size);
-		b->body = grow(b->body, b->body_size);
-	}
-}
 
 struct ch_batch *ch_batch_new(struct ch_queue *q)
 {
@@ -49,20 +31,17 @@ void ch_batch_free(struct ch_batch *b)
 	rp_list_unlink(&b->node);
 	ch_http_cancel(b->request);
 	free(b->rows);
-	free(b->body);
+	rp_bytebuf_free(&b->body);
 	free(b);
 }
 
 void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value)
 {
-	size_t need = b->length + value.length + 1;
-
-	ch_batch_reserve(b, b->count + 1, need);
+	b->rows = rp_array_grow(b->rows, &b->size, b->count + 1, sizeof(*b->rows));
 	b->rows[b->count++] = (struct ch_row){
-		.message_id = message_id, .offset = b->length, .length = value.length + 1};
-	memcpy(b->body + b->length, value.data, value.length);
-	b->body[need - 1] = '\n';
-	b->length = need;
+		.message_id = message_id, .offset = b->body.length, .length = value.length + 1};
+	rp_bytebuf_append(&b->body, value.data, value.length);
+	rp_bytebuf_append(&b->body, "\n", 1);
 }
 
 /*
@@ -74,8 +53,8 @@ static void copy_rows(struct ch_batch *to, const struct ch_batch *from, uint32_t
 	for (uint32_t i = first; i < from->count; i++) {
 		const struct ch_row *r = &from->rows[i];
 
-		ch_batch_add(
-			to, r->message_id, (struct rp_span){from->body + r->offset, r->length - 1});
+		ch_batch_add(to, r->message_id,
+			(struct rp_span){from->body.data + r->offset, r->length - 1});
 		to->rows[to->count - 1].withdrawn = r->withdrawn;
 		to->withdrawn += r->withdrawn;
 	}
@@ -93,7 +72,7 @@ void ch_batch_halve(struct ch_batch *b)
 	copy_rows(half, b, first);
 	b->withdrawn -= half->withdrawn;
 	b->count = first;
-	b->length = b->rows[first].offset;
+	b->body.length = b->rows[first].offset;
 	b->sent = false;
 	rp_list_insert_between(&half->node, &b->node, b->node.next);
 }
@@ -107,19 +86,19 @@ void ch_batch_remove_withdrawn(struct ch_batch *b)
 	if (b->withdrawn == 0)
 		return;
 	b->q->pending -= b->withdrawn;
-	b->q->pending_bytes -= b->length;
+	b->q->pending_bytes -= b->body.length;
 	for (uint32_t i = 0; i < b->count; i++) {
 		struct ch_row r = b->rows[i];
 
 		if (r.withdrawn)
 			continue;
-		memmove(b->body + length, b->body + r.offset, r.length);
+		memmove(b->body.data + length, b->body.data + r.offset, r.length);
 		r.offset = length;
 		length += r.length;
 		b->rows[kept++] = r;
 	}
 	b->count = kept;
-	b->length = length;
+	b->body.length = length;
 	b->withdrawn = 0;
 	b->q->pending_bytes += length;
 }

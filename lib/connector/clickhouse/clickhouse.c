@@ -20,6 +20,7 @@
 #include <string.h>
 
 #include <base/util/alloc.h>
+#include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <connector/clickhouse/clickhouse_priv.h>
@@ -185,7 +186,8 @@ static struct ch_batch *open_batch(struct ch_queue *q)
 			return b;
 	}
 	b = ch_batch_new(q);
-	ch_batch_reserve(b, q->last_count, q->last_length + q->last_length / 8);
+	b->rows = rp_array_grow(b->rows, &b->size, q->last_count, sizeof(*b->rows));
+	rp_bytebuf_reserve(&b->body, q->last_length + q->last_length / 8);
 	b->first_ns = now_ns(q->c);
 	rp_list_push_back(&q->batches, &b->node);
 	return b;
@@ -211,14 +213,14 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 	if (m->attempt > 1 && is_written(q, m->message_id))
 		return;
 	b = open_batch(q);
-	if (b->count > 0 && b->length + m->value.length + 1 > c->limits.batch_bytes) {
+	if (b->count > 0 && b->body.length + m->value.length + 1 > c->limits.batch_bytes) {
 		b->state = CH_BATCH_READY;
 		b = open_batch(q);
 	}
 	ch_batch_add(b, m->message_id, m->value);
 	q->pending++;
 	q->pending_bytes += m->value.length + 1;
-	if (b->count >= c->limits.batch_rows || b->length >= c->limits.batch_bytes)
+	if (b->count >= c->limits.batch_rows || b->body.length >= c->limits.batch_bytes)
 		b->state = CH_BATCH_READY;
 	schedule_run(c);
 }
@@ -312,7 +314,7 @@ static void batch_done(struct ch_batch *b)
 
 	c->counters.inserts++;
 	c->counters.rows += b->count;
-	c->counters.bytes += b->length;
+	c->counters.bytes += b->body.length;
 	q->failures = 0;
 	if (q->refused == 0)
 		q->error[0] = '\0';
@@ -390,12 +392,12 @@ static void batch_send(struct ch_batch *b)
 	b->state = CH_BATCH_SENDING;
 	b->sent = true;
 	b->q->last_count = b->count;
-	b->q->last_length = b->length;
+	b->q->last_length = b->body.length;
 	if (c->has_token)
 		ch_batch_token(b, token, sizeof(token));
 	url = ch_insert_url(c, b->q->table, c->has_token ? token : NULL);
-	b->request = ch_http_post(c->http, url, c->user, c->password,
-		(struct rp_span){b->body, b->length}, c->timeout_ns / RP_NS_PER_MS, on_inserted, b);
+	b->request = ch_http_post(c->http, url, c->user, c->password, rp_bytebuf_span(&b->body),
+		c->timeout_ns / RP_NS_PER_MS, on_inserted, b);
 	free(url);
 	RP_ASSERT(b->request != NULL);
 	c->sending++;

@@ -8,6 +8,7 @@
  * All functions run on the thread of the event loop.
  */
 
+#include <base/util/bytebuf.h>
 #include <base/util/list.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/clickhouse/http_priv.h>
@@ -39,8 +40,7 @@ struct ch_batch {
 	struct ch_row *rows;
 	/** Rows used, rows allocated, and rows that are marked as withdrawn. */
 	uint32_t count, size, withdrawn;
-	uint8_t *body;
-	size_t length, body_size;
+	struct rp_bytebuf body;
 	/** The batch was sent at least once, so retries must send the identical body. */
 	bool sent;
 	/** The HTTP request while the state is CH_BATCH_SENDING. */
@@ -143,9 +143,6 @@ char *ch_probe_url(const struct rp_clickhouse *c);
  * list.
  */
 struct ch_batch *ch_batch_new(struct ch_queue *q);
-
-/** Grows the batch's buffers to hold at least `rows` rows and `bytes` bytes in total. */
-void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes);
 
 /** Unlinks a batch, cancels its request and frees the batch. */
 void ch_batch_free(struct ch_batch *b);

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include <base/loop/loop.h>
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/span.h>
@@ -207,8 +208,7 @@ static bool outgoing_submit(
 			    .name = job.queue,
 			    .hash = rp_queue_hash(job.queue.data, job.queue.length)}))
 		return false;
-	o = calloc(1, sizeof(*o));
-	RP_ASSERT(o != NULL);
+	o = rp_zalloc(sizeof(*o));
 	o->bus = bus;
 	o->request = rp_rmb_head(request);
 	rp_list_push_back(&bus->outgoing, &o->link);

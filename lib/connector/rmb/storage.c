@@ -293,8 +293,7 @@ static void cache_add(struct rmb_storage *s, json_t *request, size_t bytes)
 
 	if (cache_find(s, id))
 		return;
-	c = calloc(1, sizeof(*c));
-	RP_ASSERT(c != NULL);
+	c = rp_zalloc(sizeof(*c));
 	c->request = json_incref(request);
 	c->bytes = bytes;
 	rp_hmap_add(&s->cache, &c->by_id, rp_hash(&s->hash_key, id.data, id.length));

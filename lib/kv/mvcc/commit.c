@@ -28,7 +28,7 @@ int64_t kv_write_revision(struct rp_kv *kv)
 
 void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev)
 {
-	kv->events = kv_grow(
+	kv->events = rp_array_grow(
 		kv->events, &kv->event_size, (uint64_t)kv->event_count + 1, sizeof(kv->events[0]));
 	kv->events[kv->event_count++] = (struct rp_kv_event){.kv = v, .prev = prev};
 }

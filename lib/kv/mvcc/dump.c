@@ -58,7 +58,7 @@ bool rp_kv_dump_step(struct rp_kv_dump *d, int64_t *work)
 	if (!s)
 		return true;
 	while ((v = kv_scan_next(&s->scan, work))) {
-		d->versions = kv_grow(
+		d->versions = rp_array_grow(
 			d->versions, &s->size, (uint64_t)d->count + 1, sizeof(d->versions[0]));
 		d->versions[d->count++] = v;
 	}

@@ -23,9 +23,9 @@ void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value
 	v->stamp = stamp;
 	v->node = node;
 	kv_key_append(kv, k, v);
-	kv->hidden_events = kv_grow(kv->hidden_events, &kv->hidden_event_size,
+	kv->hidden_events = rp_array_grow(kv->hidden_events, &kv->hidden_event_size,
 		(uint64_t)kv->hidden_event_count + 1, sizeof(kv->hidden_events[0]));
-	kv->hidden_keys = kv_grow(kv->hidden_keys, &kv->hidden_key_size,
+	kv->hidden_keys = rp_array_grow(kv->hidden_keys, &kv->hidden_key_size,
 		(uint64_t)kv->hidden_event_count + 1, sizeof(kv->hidden_keys[0]));
 	kv->hidden_keys[kv->hidden_event_count] = k;
 	k->references++;

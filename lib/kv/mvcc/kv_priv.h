@@ -20,6 +20,7 @@
 
 #include <string.h>
 
+#include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
@@ -178,14 +179,6 @@ struct rp_kv {
 	struct rp_slab slab; /**< holds the keys, versions and commits */
 	struct rp_kv_stats stats;
 };
-
-/**
- * Grows a malloc'ed array to a capacity of at least `want` items, and returns the array.
- *
- * @param size The capacity in items, which is updated.
- * @param item The size of an item in bytes.
- */
-void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
 
 /** Compares two byte strings in key order, and returns a result as memcmp() does. */
 static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size_t bn)

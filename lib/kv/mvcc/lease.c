@@ -148,7 +148,7 @@ static void lease_expire_at(struct rp_kv *kv, struct kv_lease *l, uint64_t expir
 	l->expiry_ns = expiry_ns;
 	if (expiry_ns == RP_NEVER)
 		return;
-	kv->lease_heap = kv_grow(kv->lease_heap, &kv->lease_heap_size,
+	kv->lease_heap = rp_array_grow(kv->lease_heap, &kv->lease_heap_size,
 		(uint64_t)kv->lease_heap_count + 1, sizeof(kv->lease_heap[0]));
 	heap_up(kv, kv->lease_heap_count++, l);
 }

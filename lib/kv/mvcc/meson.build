@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_mvcc = static_library('rp_mvcc',
-	'alloc.c',
 	'commit.c',
 	'compact.c',
 	'dump.c',

@@ -192,7 +192,7 @@ static void read_take(struct kv_read *read, struct rp_kv_version *v, struct rp_k
 		/* Which items pass the limit of a sorted range is not known yet. */
 		if (!sorts || r->limit <= 0)
 			budget->bytes -= (int64_t)rp_kv_result_bytes(v, r->keys_only);
-		out->items = kv_grow(out->items, &read->size, (uint64_t)out->item_count + 1,
+		out->items = rp_array_grow(out->items, &read->size, (uint64_t)out->item_count + 1,
 			sizeof(out->items[0]));
 		out->items[out->item_count++] = v;
 		return;
@@ -363,7 +363,7 @@ void rp_kv_lease_read(const struct rp_kv *kv, int64_t id, struct rp_kv_result *o
 	if (!l)
 		return;
 	range = &out->txn.ops[0].range;
-	range->items = kv_grow(range->items, &range->unfinished->size,
+	range->items = rp_array_grow(range->items, &range->unfinished->size,
 		(uint64_t)range->item_count + l->key_count, sizeof(range->items[0]));
 	rp_list_foreach (n, &l->keys) {
 		const struct rp_kv_key *k = rp_list_entry(n, struct rp_kv_key, lease_link);

@@ -112,7 +112,7 @@ static void apply_choose(struct apply *a, const struct rp_kv_txn *t)
 
 	for (uint32_t i = 0; success && i < t->compare_count; i++)
 		success = compare_eval(a, &t->compares[i]);
-	a->paths = kv_grow(a->paths, &a->path_size, (uint64_t)a->path_count + 1, 1);
+	a->paths = rp_array_grow(a->paths, &a->path_size, (uint64_t)a->path_count + 1, 1);
 	a->paths[a->path_count++] = success;
 	ops = success ? t->success : t->failure;
 	count = success ? t->success_count : t->failure_count;
@@ -277,7 +277,7 @@ static void apply_delete(struct apply *a, const struct rp_kv_delete *d, struct r
 		k = kv_index_next_live(k);
 	for (; k && kv_selector_below_end(&s, k); k = kv_index_next_live(k)) {
 		if (d->prev_kv) {
-			out->del.prevs = kv_grow(out->del.prevs, &size,
+			out->del.prevs = rp_array_grow(out->del.prevs, &size,
 				(uint64_t)out->del.prev_count + 1, sizeof(out->del.prevs[0]));
 			out->del.prevs[out->del.prev_count++] = rp_kv_version_ref(key_newest(k));
 		}

@@ -122,7 +122,7 @@ static int interval_order(const void *a, const void *b)
 
 static void key_set_add(struct key_set *s, struct rp_span key)
 {
-	s->at = kv_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
+	s->at = rp_array_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
 	s->at[s->count++] = key;
 }
 
@@ -185,7 +185,7 @@ static void key_set_join(struct key_set *to, const struct key_set *from)
 
 static void interval_set_add(struct interval_set *s, struct interval v)
 {
-	s->at = kv_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
+	s->at = rp_array_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
 	s->at[s->count++] = v;
 }
 

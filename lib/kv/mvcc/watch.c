@@ -262,12 +262,12 @@ static void hit_add(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t event)
 {
 	uint32_t i = kv->hit_count;
 
-	kv->hits = kv_grow(kv->hits, &kv->hit_size, (uint64_t)i + 1, sizeof(kv->hits[0]));
+	kv->hits = rp_array_grow(kv->hits, &kv->hit_size, (uint64_t)i + 1, sizeof(kv->hits[0]));
 	kv->hits[i] = (struct kv_hit){.watcher = w, .event = event, .next = KV_HIT_NONE};
 	kv->hit_count++;
 	if (w->hit_first == KV_HIT_NONE) {
 		w->hit_first = i;
-		kv->touched = kv_grow(kv->touched, &kv->touched_size,
+		kv->touched = rp_array_grow(kv->touched, &kv->touched_size,
 			(uint64_t)kv->touched_count + 1, sizeof(kv->touched[0]));
 		kv->touched[kv->touched_count++] = w;
 	} else {
@@ -300,7 +300,7 @@ static void intervals_stab(struct rp_kv *kv, struct kv_node *n, uint32_t event, 
 static void outgoing_add(struct rp_kv *kv, uint32_t at, const struct rp_kv_watcher *w,
 	const struct rp_kv_version *v, const struct rp_kv_version *prev)
 {
-	kv->outgoing = kv_grow(
+	kv->outgoing = rp_array_grow(
 		kv->outgoing, &kv->outgoing_size, (uint64_t)at + 1, sizeof(kv->outgoing[0]));
 	kv->outgoing[at] = (struct rp_kv_event){.kv = v, .prev = w->prev_kv ? prev : NULL};
 }

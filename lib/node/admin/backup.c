@@ -11,7 +11,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <durable/registry.h>
 #include <node/admin/admin_priv.h>
 
@@ -142,8 +142,7 @@ static void page_submit(struct rp_admin *admin, struct rp_grpc_call *call,
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
 			"ringpost: the ring to the shard is full; try again");
 	} else {
-		x = malloc(sizeof(*x));
-		RP_ASSERT(x != NULL);
+		x = rp_malloc(sizeof(*x));
 		*x = (struct page_call){.admin = admin,
 			.call = call,
 			.op.done = type == RP_QUEUE_EXPORT ? on_exported : on_imported};

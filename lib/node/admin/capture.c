@@ -19,6 +19,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <net/port/tap.h>
@@ -99,8 +100,7 @@ static void send_bytes(struct rp_admin *admin, uint8_t *data, size_t length)
 	r.data = (ProtobufCBinaryData){.data = data, .len = length};
 	r.packets = c->packets;
 	r.dropped = dropped_sum(admin);
-	packed = malloc(protobuf_c_message_get_packed_size(&r.base) + 1);
-	RP_ASSERT(packed != NULL);
+	packed = rp_malloc(protobuf_c_message_get_packed_size(&r.base) + 1);
 	length = protobuf_c_message_pack(&r.base, packed);
 	/* The caller has checked for space, so the send can fail only if memory runs out. */
 	rp_grpc_call_send_take(c->call, packed, length, 0);

@@ -10,7 +10,7 @@
 
 #include <ringpost/v1/peer_admin.pb-c.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <base/util/escape.h>
 #include <base/util/node_name.h>
 #include <node/admin/admin_priv.h>
@@ -94,8 +94,7 @@ static void forward_start(struct rp_admin *admin, struct rp_grpc_call *call, uin
 		fail_unanswered(call, node, "there is no connection to the node");
 		return;
 	}
-	f = calloc(1, sizeof(*f));
-	RP_ASSERT(f != NULL);
+	f = rp_zalloc(sizeof(*f));
 	*f = (struct forward){.admin = admin, .call = call, .node = node};
 	rp_list_push_back(&admin->forwards, &f->link);
 	admin->forward_count++;

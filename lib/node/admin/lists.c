@@ -11,7 +11,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/lists.h>
 #include <node/admin/page.h>
@@ -170,8 +170,7 @@ static void queues_reply(struct rp_admin *admin, struct admin_request *a)
 
 	if (admin_reject_missing_page(admin, a->call))
 		return;
-	items = malloc((v->row_count + 1) * sizeof(*items));
-	RP_ASSERT(items != NULL);
+	items = rp_malloc((v->row_count + 1) * sizeof(*items));
 	for (uint32_t i = 0; i < v->row_count; i++) {
 		admin_queue_fill(&items[i], &v->rows[i], a->args.query.shard);
 		list[i] = &items[i].q;

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 #include <node/admin/scan.h>
@@ -81,8 +82,7 @@ void admin_scan_reply(
 		if (admin->scans->kept[i].until_ns < k->until_ns)
 			k = &admin->scans->kept[i];
 	free(k->data);
-	k->data = malloc(protobuf_c_message_get_packed_size(message) + 1);
-	RP_ASSERT(k->data != NULL);
+	k->data = rp_malloc(protobuf_c_message_get_packed_size(message) + 1);
 	k->length = protobuf_c_message_pack(message, k->data);
 	k->until_ns = rp_loop_now_ns(admin->loop) + scan->keep_ns;
 	memcpy(&k->request, &scan->request, sizeof(k->request));
@@ -157,8 +157,7 @@ void admin_scan_begin(
 			"ringpost: too many scans of the queues are waiting; try again");
 		return;
 	}
-	scan = calloc(1, sizeof(*scan));
-	RP_ASSERT(scan != NULL);
+	scan = rp_zalloc(sizeof(*scan));
 	scan->call = call;
 	memcpy(&scan->request, request, sizeof(*request));
 	rp_list_push_back(&s->waiting, &scan->link);

@@ -20,6 +20,7 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
+#include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
@@ -114,8 +115,7 @@ static int read_secret(const char *path, uint8_t **secret, size_t *length, const
 	n = rp_conf_secret_read(path, buffer, f->error, f->error_size);
 	if (n < 0)
 		return fail(f, RP_EXIT_START, NULL);
-	*secret = malloc((size_t)n);
-	RP_ASSERT(*secret != NULL);
+	*secret = rp_malloc((size_t)n);
 	memcpy(*secret, buffer, (size_t)n);
 	explicit_bzero(buffer, sizeof(buffer));
 	*length = (size_t)n;

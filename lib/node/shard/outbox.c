@@ -13,7 +13,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/assert.h>
+#include <base/util/alloc.h>
 #include <node/shard/engine_priv.h>
 
 /** A message that waits for space in a ring. */
@@ -38,8 +38,7 @@ void engine_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 
 	if (engine_try_send(e, to, m) == 0)
 		return;
-	w = malloc(sizeof(*w));
-	RP_ASSERT(w != NULL);
+	w = rp_malloc(sizeof(*w));
 	w->m = *m;
 	if (!(e->outbox_threads >> to & 1))
 		rp_list_init(&e->outbox[to]);

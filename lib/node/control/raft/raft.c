@@ -251,7 +251,7 @@ static struct rp_raft *member_create(struct control_raft *h, const char **why)
 		.settings = settings_of(c),
 		.founders = d->founders,
 		.founder_count = d->founder_count,
-		.import = rp_raft_buffer_span(&d->import),
+		.import = rp_bytebuf_span(&d->import),
 		.force_new_cluster = c->force_new_cluster,
 		.hash_key = rp_hash_key_random(),
 		.ops = &ops,
@@ -290,7 +290,7 @@ static int member_init(void *ctx, struct control_error *error)
 	rp_loop_timer_setup(&h->timer, on_run, h);
 	rp_loop_fd_setup(&h->disk_watch, on_disk, h);
 	h->raft = member_create(h, &why);
-	rp_raft_buffer_free(&h->data->import);
+	rp_bytebuf_free(&h->data->import);
 	if (!h->raft) {
 		rp_storage_damage_text(h->data->storage, why, text);
 		snprintf(error->text, error->size, "%s", text);

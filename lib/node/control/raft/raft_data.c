@@ -26,14 +26,14 @@
 #define JOIN_PAUSE_NS (200 * RP_NS_PER_MS)
 
 /* Returns the first 8 bytes of the SHA-1 hash of a buffer, and frees the buffer. */
-static uint64_t id_of(struct rp_raft_buffer *b)
+static uint64_t id_of(struct rp_bytebuf *b)
 {
 	uint8_t hash[20] = {0};
 	struct rp_reader r = rp_reader_of(hash, sizeof(hash));
 
 	RP_ASSERT(mbedtls_md(mbedtls_md_info_from_type(MBEDTLS_MD_SHA1), b->data, b->length,
 			  hash) == 0);
-	rp_raft_buffer_free(b);
+	rp_bytebuf_free(b);
 	return rp_read_be64(&r);
 }
 
@@ -62,7 +62,7 @@ static int text_order(const void *a, const void *b)
 static uint64_t founder_id(const struct rp_conf *conf, const char *urls)
 {
 	char copy[RP_CONF_MEMBER_URLS_BYTES], *rest = strcpy(copy, urls), *sorted[sizeof(copy) / 8];
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 	uint8_t uuid[RP_UUID_BYTES];
 	size_t count = 0;
 
@@ -72,8 +72,8 @@ static uint64_t founder_id(const struct rp_conf *conf, const char *urls)
 		sorted[count++] = strsep(&rest, ",");
 	qsort(sorted, count, sizeof(sorted[0]), text_order);
 	for (size_t i = 0; i < count; i++)
-		rp_raft_put(&b, sorted[i], strlen(sorted[i]));
-	rp_raft_put(&b, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
+		rp_bytebuf_append(&b, sorted[i], strlen(sorted[i]));
+	rp_bytebuf_append(&b, conf->initial_cluster_token, strlen(conf->initial_cluster_token));
 	return id_of(&b);
 }
 
@@ -90,7 +90,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	struct rp_storage_identity *identity, char *error)
 {
 	const struct rp_conf_members *m = &d->members;
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 	struct raft_restored restored = {0};
 	const char *damage = raft_restore_read(conf, &d->import, &restored);
 	uint64_t cluster;
@@ -124,7 +124,7 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	for (unsigned i = 0; i < m->count; i++)
 		rp_raft_put64(&b, htobe64(d->founders[i].id));
 	/* Founders with different snapshots must not take each other for one cluster. */
-	rp_raft_put(&b, d->import.data, d->import.length);
+	rp_bytebuf_append(&b, d->import.data, d->import.length);
 	cluster = id_of(&b);
 	uuid_make(identity->cluster, cluster * 0x9e3779b97f4a7c15, cluster);
 	if (d->import.length > 0)
@@ -297,6 +297,6 @@ void rp_control_data_close(struct rp_control_data *data)
 	if (!data)
 		return;
 	rp_storage_close(data->storage);
-	rp_raft_buffer_free(&data->import);
+	rp_bytebuf_free(&data->import);
 	free(data);
 }

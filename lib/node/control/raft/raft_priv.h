@@ -17,7 +17,7 @@ struct rp_control_data {
 	struct rp_conf_members members;
 	struct rp_raft_member founders[RP_RAFT_MEMBERS_MAX];
 	uint32_t founder_count;
-	struct rp_raft_buffer import;
+	struct rp_bytebuf import;
 };
 
 /** What raft_restore_read() has found besides the image. */
@@ -36,4 +36,4 @@ struct raft_restored {
  * @return NULL, or a static description of the damage.
  */
 const char *raft_restore_read(
-	const struct rp_conf *conf, struct rp_raft_buffer *image, struct raft_restored *out);
+	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out);

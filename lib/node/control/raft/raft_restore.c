@@ -38,7 +38,7 @@ struct restore {
 	struct rp_policy *policy;
 	struct unserved *unserved;
 	uint32_t unserved_count, unserved_size;
-	struct rp_raft_buffer items;
+	struct rp_bytebuf items;
 	int64_t revision, compacted;
 	uint32_t members;
 	const char *kind; /* the part of a hidden key that precedes the name of a user or a role */
@@ -113,17 +113,17 @@ static bool on_lease(void *ctx, struct rp_span key, struct rp_span value)
 static bool on_auth_record(void *ctx, struct rp_span name, struct rp_span value)
 {
 	static const char prefix[] = RP_KV_HIDDEN_PREFIX "auth/";
-	struct rp_raft_buffer key = {0};
+	struct rp_bytebuf key = {0};
 	struct restore *x = ctx;
 
-	rp_raft_put(&key, prefix, sizeof(prefix) - 1);
-	rp_raft_put(&key, x->kind, strlen(x->kind));
-	rp_raft_put(&key, name.data, name.length);
+	rp_bytebuf_append(&key, prefix, sizeof(prefix) - 1);
+	rp_bytebuf_append(&key, x->kind, strlen(x->kind));
+	rp_bytebuf_append(&key, name.data, name.length);
 	rp_kv_image_write_item(
 		&(struct rp_kv_image_item){
-			.key = rp_raft_buffer_span(&key), .value = value, .version = 1},
+			.key = rp_bytebuf_span(&key), .value = value, .version = 1},
 		rp_raft_put, &x->items);
-	rp_raft_buffer_free(&key);
+	rp_bytebuf_free(&key);
 	return true;
 }
 
@@ -216,7 +216,7 @@ static void losses_count(struct restore *x, struct raft_restored *out)
 }
 
 const char *raft_restore_read(
-	const struct rp_conf *conf, struct rp_raft_buffer *image, struct raft_restored *out)
+	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out)
 {
 	struct restore x = {.revision = 1, .compacted = -1};
 	const char *why = "the file cannot be read";
@@ -241,12 +241,12 @@ const char *raft_restore_read(
 	rp_policy_destroy(x.policy);
 	munmap(bytes, (size_t)st.st_size);
 	rp_kv_image_write_head(RP_MAX(x.revision, x.compacted), x.compacted, rp_raft_put, image);
-	rp_raft_put(image, x.items.data, x.items.length);
-	rp_raft_buffer_free(&x.items);
+	rp_bytebuf_append(image, x.items.data, x.items.length);
+	rp_bytebuf_free(&x.items);
 	out->members = x.members;
 	if (!why && image->length > UINT32_MAX / 2)
 		return "the keys are larger than 2 GiB";
-	return why || rp_kv_image_is_valid(rp_raft_buffer_span(image))
+	return why || rp_kv_image_is_valid(rp_bytebuf_span(image))
 		       ? why
 		       : "the revisions are out of order";
 }

@@ -48,7 +48,7 @@ struct stream {
 	struct rp_grpc_channel *channel;
 	struct rp_grpc_client_call *out;
 	struct rp_grpc_call *in;
-	struct rp_raft_buffer partial;
+	struct rp_bytebuf partial;
 };
 
 static struct stream *stream_new(struct control_raft_transport *t, uint64_t node)
@@ -64,7 +64,7 @@ static struct stream *stream_new(struct control_raft_transport *t, uint64_t node
 static void stream_free(struct stream *s)
 {
 	rp_list_unlink(&s->link);
-	rp_raft_buffer_free(&s->partial);
+	rp_bytebuf_free(&s->partial);
 	free(s);
 }
 
@@ -91,20 +91,20 @@ static enum rp_raft_end frame_receive(struct stream *s, const uint8_t *data, siz
 
 	if (rp_peer_decode_frame((struct rp_span){data, length}, &part) != 0 || part.length == 0 ||
 		s->partial.length > MESSAGE_BYTES_MAX) {
-		rp_raft_buffer_free(&s->partial);
+		rp_bytebuf_free(&s->partial);
 		return RP_RAFT_END_NONE;
 	}
 	more = part.data[0];
 	part = (struct rp_span){part.data + 1, part.length - 1};
 	if (more || s->partial.length > 0) {
-		rp_raft_put(&s->partial, part.data, part.length);
-		part = rp_raft_buffer_span(&s->partial);
+		rp_bytebuf_append(&s->partial, part.data, part.length);
+		part = rp_bytebuf_span(&s->partial);
 	}
 	if (more)
 		return RP_RAFT_END_NONE;
 	refusal = rp_raft_receive(
 		control_raft_core(s->t->member), s->node, part, rp_loop_now_ns(s->t->env->loop));
-	rp_raft_buffer_free(&s->partial);
+	rp_bytebuf_free(&s->partial);
 	control_raft_kick(s->t->member);
 	return refusal;
 }
@@ -191,7 +191,7 @@ static struct stream *outbound_get(struct control_raft_transport *t, uint64_t no
 
 static bool frame_send(struct stream *s, struct rp_span part, bool more)
 {
-	struct rp_raft_buffer b = {0};
+	struct rp_bytebuf b = {0};
 	size_t length = part.length + 1;
 	int status;
 
@@ -201,11 +201,11 @@ static bool frame_send(struct stream *s, struct rp_span part, bool more)
 		rp_raft_put8(&b, (uint8_t)(length | 0x80));
 	rp_raft_put8(&b, (uint8_t)length);
 	rp_raft_put8(&b, more);
-	rp_raft_put(&b, part.data, part.length);
+	rp_bytebuf_append(&b, part.data, part.length);
 	if (!s->out)
 		return rp_grpc_call_send_take(s->in, b.data, b.length, 0) == 0;
 	status = rp_grpc_client_call_send(s->out, b.data, b.length);
-	rp_raft_buffer_free(&b);
+	rp_bytebuf_free(&b);
 	return status == 0;
 }
 

@@ -17,7 +17,7 @@
 /* Returns the JSON of a message as a tree, or NULL if the bytes are not such a message. */
 static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
 {
-	struct rp_gateway_bytes text = {0};
+	struct rp_bytebuf text = {0};
 	json_t *json = NULL;
 
 	if (rp_gateway_json_out(&text, d, data, length, NULL, SIZE_MAX) == 0) {
@@ -25,11 +25,11 @@ static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data,
 		if (!json)
 			abort();
 	}
-	rp_gateway_bytes_free(&text);
+	rp_bytebuf_free(&text);
 	return json;
 }
 
-static bool in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d, const char *text,
+static bool in(struct rp_bytebuf *out, const ProtobufCMessageDescriptor *d, const char *text,
 	const char **why)
 {
 	json_t *json = json_loads(text, JSON_DECODE_ANY, NULL);
@@ -43,7 +43,7 @@ static bool in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d
 
 static void *unpacked(const ProtobufCMessageDescriptor *d, const char *text)
 {
-	struct rp_gateway_bytes bytes = {0};
+	struct rp_bytebuf bytes = {0};
 	const char *why = NULL;
 	void *m;
 
@@ -51,19 +51,19 @@ static void *unpacked(const ProtobufCMessageDescriptor *d, const char *text)
 		fail_msg("%s: %s", text, why);
 	m = protobuf_c_message_unpack(d, NULL, bytes.length, bytes.data);
 	assert_non_null(m);
-	rp_gateway_bytes_free(&bytes);
+	rp_bytebuf_free(&bytes);
 	return m;
 }
 
 static void refused(const char *text, const char *reason)
 {
-	struct rp_gateway_bytes bytes = {0};
+	struct rp_bytebuf bytes = {0};
 	const char *why = NULL;
 
 	if (in(&bytes, &etcdserverpb__range_request__descriptor, text, &why))
 		fail_msg("%s is taken", text);
 	assert_string_equal(why, reason);
-	rp_gateway_bytes_free(&bytes);
+	rp_bytebuf_free(&bytes);
 }
 
 static void requests(void **state)
@@ -143,7 +143,7 @@ static void depth(void **state)
 {
 	size_t levels = RP_GATEWAY_DEPTH_MAX, n = 0;
 	char *text = malloc(64 * levels);
-	struct rp_gateway_bytes bytes = {0};
+	struct rp_bytebuf bytes = {0};
 	const char *why = NULL;
 
 	/* Each repetition nests two messages: an operation and a transaction. */
@@ -154,7 +154,7 @@ static void depth(void **state)
 		n += (size_t)sprintf(text + n, "}]}");
 	assert_false(in(&bytes, &etcdserverpb__txn_request__descriptor, text, &why));
 	assert_string_equal(why, "json: exceeded max depth");
-	rp_gateway_bytes_free(&bytes);
+	rp_bytebuf_free(&bytes);
 	free(text);
 }
 
@@ -230,7 +230,7 @@ static void style_with_defaults(void **state)
 		.escape_invalid = true,
 		.omit = "clientURLs"};
 	Etcdserverpb__Member m = ETCDSERVERPB__MEMBER__INIT;
-	struct rp_gateway_bytes text = {0};
+	struct rp_bytebuf text = {0};
 	uint8_t data[64];
 	size_t length;
 
@@ -238,16 +238,16 @@ static void style_with_defaults(void **state)
 	length = protobuf_c_message_pack(&m.base, data);
 	assert_int_equal(
 		rp_gateway_json_out(&text, m.base.descriptor, data, length, &style, SIZE_MAX), 0);
-	rp_gateway_bytes_add(&text, "", 1);
+	rp_gateway_append(&text, "", 1);
 	assert_string_equal((const char *)text.data,
 		"{\"ID\":0,\"name\":\"a\\\\xff\",\"peerURLs\":[],\"isLearner\":false}");
-	rp_gateway_bytes_free(&text);
+	rp_bytebuf_free(&text);
 }
 
 static void base64(void **state)
 {
 	for (size_t n = 0; n < 40; n++) {
-		struct rp_gateway_bytes back = {0};
+		struct rp_bytebuf back = {0};
 		uint8_t data[40] = {0};
 		char *text;
 
@@ -258,7 +258,7 @@ static void base64(void **state)
 		assert_true(rp_gateway_unbase64(&back, text, strlen(text)));
 		assert_int_equal(back.length, n);
 		assert_memory_equal(back.data ? back.data : data, data, n);
-		rp_gateway_bytes_free(&back);
+		rp_bytebuf_free(&back);
 		free(text);
 	}
 }

@@ -50,7 +50,7 @@ static struct rp_message read_stored(const char *bytes, size_t length)
 static void a_message_keeps_its_nats_headers(void **state)
 {
 	const struct rp_message m = read_stored(message, sizeof(message) - 1);
-	struct nats_buffer scratch = {0};
+	struct rp_bytebuf scratch = {0};
 
 	assert_span(m.key, "k");
 	assert_span(rp_message_body(&m), "body");

@@ -24,14 +24,14 @@
 static struct shard {
 	struct rp_nats *nats;
 	unsigned node;
-	struct nats_buffer blocks[SHARDS]; /* Pointers to the blocks for each shard. */
-	struct nats_buffer streams[NODES]; /* The records for each node. */
+	struct rp_bytebuf blocks[SHARDS]; /* Pointers to the blocks for each shard. */
+	struct rp_bytebuf streams[NODES]; /* The records for each node. */
 	bool stopped;
 } shards[SHARDS];
 
 static struct client {
 	struct rp_nats_conn *conn;
-	struct nats_buffer in, out;
+	struct rp_bytebuf in, out;
 	bool ended;
 } clients[CLIENTS];
 
@@ -76,7 +76,7 @@ static uint8_t *mesh_send(void *ctx, uint64_t node, uint32_t hash, uint32_t byte
 
 static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
 {
-	return nats_buffer_span(&((struct shard *)ctx)->streams[node - 1]).length > 256 << 10;
+	return rp_bytebuf_span(&((struct shard *)ctx)->streams[node - 1]).length > 256 << 10;
 }
 
 static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
@@ -92,19 +92,19 @@ static struct shard *entry_of(const struct shard *s, unsigned node)
 
 static void pass_blocks(struct shard *s, unsigned to)
 {
-	for (struct nats_buffer *b = &s->blocks[to]; b->tail;
-		nats_buffer_consume(b, sizeof(void *)))
-		rp_nats_on_block(shards[to].nats, *(void **)(b->data + b->head));
+	for (struct rp_bytebuf *b = &s->blocks[to]; b->length;
+		rp_bytebuf_consume(b, sizeof(void *)))
+		rp_nats_on_block(shards[to].nats, *(void **)(b->data + b->consumed));
 }
 
 static void pass_frames(struct shard *s, unsigned node)
 {
-	for (struct nats_buffer *b = &s->streams[node]; b->tail && !entry_of(s, node)->stopped;) {
-		struct rp_span frame = nats_buffer_span(b);
+	for (struct rp_bytebuf *b = &s->streams[node]; b->length && !entry_of(s, node)->stopped;) {
+		struct rp_span frame = rp_bytebuf_span(b);
 
 		frame.length = ((const struct nats_record *)frame.data)->bytes;
 		assert_true(rp_nats_on_frame(entry_of(s, node)->nats, s->node + 1, frame, NULL));
-		nats_buffer_consume(b, frame.length);
+		rp_bytebuf_consume(b, frame.length);
 	}
 }
 
@@ -140,7 +140,7 @@ static void set_reachable(unsigned a, unsigned b, bool reachable)
 	for (struct shard *s = shards; s < shards + SHARDS; s++) {
 		if (s->node != a && s->node != b)
 			continue;
-		nats_buffer_free(NULL, &s->streams[a + b - s->node]);
+		rp_bytebuf_free(&s->streams[a + b - s->node]);
 		rp_nats_on_reachable(s->nats, a + b - s->node + 1, reachable);
 	}
 }
@@ -190,12 +190,11 @@ static int teardown(void **state)
 	for (struct shard *s = shards; s < shards + SHARDS; s++) {
 		rp_nats_destroy(s->nats);
 		for (unsigned i = 0; i < SHARDS + NODES; i++)
-			nats_buffer_free(
-				NULL, i < SHARDS ? &s->blocks[i] : &s->streams[i - SHARDS]);
+			rp_bytebuf_free(i < SHARDS ? &s->blocks[i] : &s->streams[i - SHARDS]);
 	}
 	for (; client_count > 0; client_count--) {
-		nats_buffer_free(NULL, &clients[client_count - 1].in);
-		nats_buffer_free(NULL, &clients[client_count - 1].out);
+		rp_bytebuf_free(&clients[client_count - 1].in);
+		rp_bytebuf_free(&clients[client_count - 1].out);
 	}
 	for (struct rp_nats_node *n = nodes; n < nodes + NODES; n++) {
 		assert_int_equal(n->subscriptions + n->subscription_bytes, 0);
@@ -213,11 +212,11 @@ static int teardown(void **state)
 static ssize_t client_read(void *io, uint8_t *out, size_t size)
 {
 	struct client *c = io;
-	struct rp_span data = nats_buffer_span(&c->in);
+	struct rp_span data = rp_bytebuf_span(&c->in);
 
 	data.length = RP_MIN(data.length, size);
 	rp_span_write(out, data);
-	nats_buffer_consume(&c->in, data.length);
+	rp_bytebuf_consume(&c->in, data.length);
 	return data.length > 0 || c->ended ? (ssize_t)data.length : -EAGAIN;
 }
 
@@ -237,7 +236,7 @@ static __attribute__((format(printf, 2, 3))) void say(struct client *c, const ch
 	va_list args;
 
 	va_start(args, format);
-	c->in.tail += (size_t)vsprintf(text, format, args);
+	c->in.length += (size_t)vsprintf(text, format, args);
 	va_end(args);
 	rp_nats_conn_ready(c->conn, true, false);
 }
@@ -252,13 +251,13 @@ static void publish_large(struct client *c, const char *subject)
 /* Returns how often a text occurs in a client's output, and clears the output. */
 static unsigned heard(struct client *c, const char *text)
 {
-	struct rp_span rest = nats_buffer_span(&c->out);
+	struct rp_span rest = rp_bytebuf_span(&c->out);
 	unsigned count = 0;
 
 	for (; rest.length > 0; rest.data++, rest.length--)
 		count +=
 			rest.data[0] == (uint8_t)text[0] && nats_starts_with(rest, nats_span(text));
-	c->out.head = c->out.tail = 0;
+	c->out.consumed = c->out.length = 0;
 	return count;
 }
 
@@ -456,7 +455,7 @@ static void a_backlog_pauses_the_publisher_and_loses_nothing(void **state)
 		for (unsigned count = 0; count < 16; count++)
 			publish_large(publisher, "large");
 		run(1200);
-		assert_true(nats_buffer_span(&publisher->in).length > 0);
+		assert_true(rp_bytebuf_span(&publisher->in).length > 0);
 		shards[cases[i].stopped].stopped = false;
 		run(3000);
 		assert_int_equal(heard(subscriber, "MSG large"), 16);
@@ -483,7 +482,7 @@ static void many_publishers_of_large_messages_lose_nothing(void **state)
 	for (unsigned i = 0; counters(3)->core_deliveries < CLIENTS - 2; i++) {
 		assert_true(i < 100000);
 		run(1);
-		subscriber->out.tail = 0;
+		subscriber->out.length = 0;
 	}
 }
 

@@ -67,15 +67,15 @@ static int send_record(unsigned from, unsigned to, const struct rp_kv_record *re
 		.cluster_high = cl.config.cluster_high,
 		.cluster_low = cl.config.cluster_low,
 		.ready = true};
-	struct repl_buf b = {0};
+	struct rp_bytebuf b = {0};
 	struct rp_span answer;
 	int error;
 
 	repl_put_hello(&b, REPL_F_HELLO, &hello);
 	repl_put_record(&b, REPL_F_APPLY_RECORDS, record);
-	error = rp_repl_on_request(repl(to), hello.node, RP_REPL_APPLY, repl_buf_span(&b), &answer,
-		cluster_now(&cl, to));
-	repl_buf_free(&b);
+	error = rp_repl_on_request(repl(to), hello.node, RP_REPL_APPLY, rp_bytebuf_span(&b),
+		&answer, cluster_now(&cl, to));
+	rp_bytebuf_free(&b);
 	return error;
 }
 

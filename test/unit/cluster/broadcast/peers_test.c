@@ -153,22 +153,22 @@ static void calls_with_a_wrong_identity_are_refused(void **state)
 	struct fixture *f = *state;
 	struct repl_hello hello = {.node = 2, .cluster_high = 3, .cluster_low = 5};
 	struct rp_span none = {0}, answer;
-	struct repl_buf b = {0};
+	struct rp_bytebuf b = {0};
 
 	repl_put_hello(&b, REPL_F_HELLO, &hello);
 	assert_int_equal(
-		rp_repl_on_request(f->r, 2, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
+		rp_repl_on_request(f->r, 2, RP_REPL_SYNC, rp_bytebuf_span(&b), &answer, f->now),
 		-EPERM);
 	/* The hello names a different node than the authenticated caller. */
 	assert_int_equal(
-		rp_repl_on_request(f->r, 3, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
+		rp_repl_on_request(f->r, 3, RP_REPL_SYNC, rp_bytebuf_span(&b), &answer, f->now),
 		-EINVAL);
 	assert_int_equal(
 		rp_repl_on_request(f->r, 3, RP_REPL_APPLY, none, &answer, f->now), -EINVAL);
 	assert_int_equal(rp_repl_get_stats(f->r)->bad_messages, 2);
 	rp_repl_result(f->r, 12345, false, none, f->now);
 	assert_int_equal(rp_repl_get_stats(f->r)->unknown_results, 1);
-	repl_buf_free(&b);
+	rp_bytebuf_free(&b);
 }
 
 static void failed_send_marks_the_peer_down(void **state)
@@ -184,7 +184,7 @@ static void failed_send_marks_the_peer_down(void **state)
 
 /* ---- the contents of calls ---- */
 
-static void hello_of(struct repl_buf *b, struct fixture *f, uint64_t node)
+static void hello_of(struct rp_bytebuf *b, struct fixture *f, uint64_t node)
 {
 	struct repl_hello hello = {.node = node,
 		.cluster_high = 3,
@@ -213,15 +213,16 @@ static struct rp_kv_record record_of(const char *key, const char *value, uint64_
 
 static void applied(struct fixture *f, const struct rp_kv_record *records, unsigned count)
 {
-	struct repl_buf b = {0};
+	struct rp_bytebuf b = {0};
 	struct rp_span answer;
 
 	hello_of(&b, f, 2);
 	for (unsigned i = 0; i < count; i++)
 		repl_put_record(&b, REPL_F_APPLY_RECORDS, &records[i]);
 	assert_int_equal(
-		rp_repl_on_request(f->r, 2, RP_REPL_APPLY, repl_buf_span(&b), &answer, f->now), 0);
-	repl_buf_free(&b);
+		rp_repl_on_request(f->r, 2, RP_REPL_APPLY, rp_bytebuf_span(&b), &answer, f->now),
+		0);
+	rp_bytebuf_free(&b);
 }
 
 static void is_stored(struct fixture *f, const char *key, const char *value)
@@ -289,7 +290,7 @@ static void future_record_is_not_requested(void **state)
 		const struct repl_meta meta = {
 			.key = text("k"), .rank = {.stamp = edge + ahead, .node = 2}};
 		const struct repl_range all = {.count = 1};
-		struct repl_buf b = {0};
+		struct rp_bytebuf b = {0};
 		struct rp_reader reader;
 		struct rp_pb_field field;
 		struct rp_span answer;
@@ -298,15 +299,15 @@ static void future_record_is_not_requested(void **state)
 		hello_of(&b, f, 2);
 		repl_put_meta(&b, REPL_F_SYNC_LIST, &meta);
 		repl_put_range(&b, REPL_F_SYNC_LISTED, &all);
-		assert_int_equal(rp_repl_on_request(
-					 f->r, 2, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
+		assert_int_equal(rp_repl_on_request(f->r, 2, RP_REPL_SYNC, rp_bytebuf_span(&b),
+					 &answer, f->now),
 			0);
 		reader = rp_reader_of(answer.data, answer.length);
 		while (rp_pb_next(&reader, &field))
 			if (field.number == REPL_F_REPLY_WANTED)
 				wanted = field.bytes.length;
 		assert_int_equal(wanted, !ahead);
-		repl_buf_free(&b);
+		rp_bytebuf_free(&b);
 	}
 	assert_int_equal(rp_repl_get_stats(f->r)->records_skew, 1);
 }
@@ -315,22 +316,22 @@ static void future_record_is_not_requested(void **state)
 static void resume_key_must_advance(void **state)
 {
 	struct fixture *f = *state;
-	struct repl_buf b = {0};
+	struct rp_bytebuf b = {0};
 
 	applied(f, (const struct rp_kv_record[]){record_of("k", "v", f->now.wall_us)}, 1);
 	assert_int_equal(rp_repl_peer_connected(f->r, 0, 2, 3, 4, f->now), 0);
 	hello_of(&b, f, 2);
 	repl_put_bytes(&b, REPL_F_REPLY_DIFFER, (struct rp_span){(const uint8_t *)"", 1});
-	rp_repl_result(f->r, stub_token, false, repl_buf_span(&b), f->now);
+	rp_repl_result(f->r, stub_token, false, rp_bytebuf_span(&b), f->now);
 	assert_int_equal(rp_repl_get_stats(f->r)->bad_messages, 0);
 	assert_int_equal(rp_repl_get_stats(f->r)->ranges_differ, 1);
 	hello_of(&b, f, 2);
 	repl_put_uint(&b, REPL_F_REPLY_MORE, 1);
 	repl_put_bytes(&b, REPL_F_REPLY_RESUME, (struct rp_span){0});
-	rp_repl_result(f->r, stub_token, false, repl_buf_span(&b), f->now);
+	rp_repl_result(f->r, stub_token, false, rp_bytebuf_span(&b), f->now);
 	assert_int_equal(rp_repl_get_stats(f->r)->bad_messages, 1);
 	assert_int_equal(stub_states[2], RP_REPL_DOWN);
-	repl_buf_free(&b);
+	rp_bytebuf_free(&b);
 }
 
 static void bad_configurations_are_refused(void **state)

@@ -58,7 +58,7 @@ static void messages_read_by_protobuf(void **state)
 			.wall_us = some_number(),
 			.ready = rp_rand_below(&rnd, 2)};
 		struct rp_kv_record record = {.epoch = (uint32_t)some_number()};
-		struct repl_buf b = {0};
+		struct rp_bytebuf b = {0};
 		Ringpost__V1__ReplApply *apply;
 
 		record.key = some_bytes();
@@ -97,7 +97,7 @@ static void messages_read_by_protobuf(void **state)
 			free(packed);
 		}
 		ringpost__v1__repl_apply__free_unpacked(apply, NULL);
-		repl_buf_free(&b);
+		rp_bytebuf_free(&b);
 	}
 }
 

@@ -96,16 +96,16 @@ static void test_appends_do_not_leak(void)
 static void test_old_copy(void)
 {
 	struct member_disk *d = &follower->disk;
-	struct rp_raft_buffer state = {0};
+	struct rp_bytebuf state = {0};
 	uint64_t end = d->end;
 
-	rp_raft_put(&state, d->state.data, d->state.length);
+	rp_bytebuf_append(&state, d->state.data, d->state.length);
 	CHECK(put_succeeds(leader), "a write fails");
 	member_crash(follower);
-	rp_raft_buffer_free(&d->state);
+	rp_bytebuf_free(&d->state);
 	d->state = state;
 	while (d->end > end)
-		rp_raft_buffer_free(&d->entries[--d->end]);
+		rp_bytebuf_free(&d->entries[--d->end]);
 	follower->lost = true;
 	CHECK(member_start(follower), "the copy is not intact");
 	harness_run(SETTLE_NS);

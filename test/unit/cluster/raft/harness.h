@@ -20,7 +20,7 @@
 
 struct member_disk {
 	uint64_t id;
-	struct rp_raft_buffer state, snapshot, entries[HARNESS_LOG_MAX];
+	struct rp_bytebuf state, snapshot, entries[HARNESS_LOG_MAX];
 	uint64_t first, end; /**< the range of `entries` that may be in use */
 };
 
@@ -40,7 +40,7 @@ struct member {
 
 struct packet {
 	uint64_t due_ns, from, to, from_disk;
-	struct rp_raft_buffer bytes;
+	struct rp_bytebuf bytes;
 };
 
 /** Lets a test add modules to the members. Any function may be NULL. */

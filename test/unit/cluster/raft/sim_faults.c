@@ -34,19 +34,19 @@ bool may_lose(const struct member *n)
 /* Stores the first half of a write without its state, as a disk that breaks its promises would. */
 static void write_tear(struct member *n)
 {
-	struct rp_raft_buffer *last = &n->disk.entries[n->disk.end - 1];
+	struct rp_bytebuf *last = &n->disk.entries[n->disk.end - 1];
 
 	if (pick(2))
 		last->length /= 2;
 	else
-		rp_raft_put(&n->disk.entries[n->disk.end++], last->data, last->length / 2);
+		rp_bytebuf_append(&n->disk.entries[n->disk.end++], last->data, last->length / 2);
 	totals.torn_writes++;
 }
 
 bool disk_lose(struct member *n)
 {
 	struct member_disk *d = &n->disk;
-	struct rp_raft_buffer *victim = &d->state;
+	struct rp_bytebuf *victim = &d->state;
 	uint64_t kind = pick(6);
 
 	member_crash(n);

@@ -48,7 +48,7 @@ static bool on_send(void *ctx, uint64_t to, struct rp_span message)
 	}
 	p = &harness.packets[harness.packet_count++];
 	*p = (struct packet){harness.now_ns + delay(harness.delay_ms), n->id, to, n->disk.id, {0}};
-	rp_raft_put(&p->bytes, message.data, message.length);
+	rp_bytebuf_append(&p->bytes, message.data, message.length);
 	return true;
 }
 
@@ -85,13 +85,14 @@ static void disk_write(struct member_disk *d, const struct rp_raft_write *w)
 {
 	CHECK(w->from + w->count <= HARNESS_LOG_MAX, "the log is too long for the simulation");
 	d->state.length = 0;
-	rp_raft_put(&d->state, w->state.data, w->state.length);
+	rp_bytebuf_append(&d->state, w->state.data, w->state.length);
 	for (uint64_t i = d->first; i < RP_MIN(w->first, d->end); i++)
-		rp_raft_buffer_free(&d->entries[i]);
+		rp_bytebuf_free(&d->entries[i]);
 	for (uint64_t i = w->from; i < d->end; i++)
-		rp_raft_buffer_free(&d->entries[i]);
+		rp_bytebuf_free(&d->entries[i]);
 	for (uint32_t i = 0; i < w->count; i++)
-		rp_raft_put(&d->entries[w->from + i], w->entries[i]->record, w->entries[i]->length);
+		rp_bytebuf_append(
+			&d->entries[w->from + i], w->entries[i]->record, w->entries[i]->length);
 	d->first = RP_MIN(w->first, w->from);
 	d->end = w->from + w->count;
 }
@@ -104,10 +105,10 @@ static void disk_save(struct member_disk *d, const struct rp_raft_snapshot *s)
 
 void disk_wipe(struct member_disk *d)
 {
-	rp_raft_buffer_free(&d->state);
-	rp_raft_buffer_free(&d->snapshot);
+	rp_bytebuf_free(&d->state);
+	rp_bytebuf_free(&d->snapshot);
 	for (uint64_t i = d->first; i < d->end; i++)
-		rp_raft_buffer_free(&d->entries[i]);
+		rp_bytebuf_free(&d->entries[i]);
 	d->first = d->end = 0;
 	d->id = rp_rand_u64(&harness.rand) | 1;
 }
@@ -116,8 +117,8 @@ bool member_start(struct member *n)
 {
 	static const struct rp_raft_ops ops = {on_send, on_write, on_save, on_read};
 	static struct rp_span entries[HARNESS_LOG_MAX];
-	struct rp_raft_stored stored = {rp_raft_buffer_span(&n->disk.state),
-		rp_raft_buffer_span(&n->disk.snapshot), entries, 0};
+	struct rp_raft_stored stored = {
+		rp_bytebuf_span(&n->disk.state), rp_bytebuf_span(&n->disk.snapshot), entries, 0};
 	char urls[32];
 	const char *why;
 	struct rp_raft_config config = {.node = n->id,
@@ -140,7 +141,7 @@ bool member_start(struct member *n)
 	snprintf(urls, sizeof(urls), "http://%" PRIu64, n->id);
 	for (uint64_t i = n->disk.first; i < n->disk.end; i++)
 		if (n->disk.entries[i].length > 0)
-			entries[stored.count++] = rp_raft_buffer_span(&n->disk.entries[i]);
+			entries[stored.count++] = rp_bytebuf_span(&n->disk.entries[i]);
 	n->raft = rp_raft_create(&config, &stored, harness.now_ns, &why);
 	CHECK(n->raft || n->lost, "node %" PRIu64 " refuses an intact disk: %s", n->id, why);
 	n->run_ns = n->paused_ns = 0;
@@ -184,8 +185,7 @@ static void deliver(struct packet *p)
 
 	if (!to || !to->raft)
 		return;
-	refusal =
-		rp_raft_receive(to->raft, p->from, rp_raft_buffer_span(&p->bytes), harness.now_ns);
+	refusal = rp_raft_receive(to->raft, p->from, rp_bytebuf_span(&p->bytes), harness.now_ns);
 	to->run_ns = RP_MIN(to->run_ns, harness.now_ns + pick(MS / 4));
 	if (refusal && from && from->raft && from->disk.id == p->from_disk) {
 		rp_raft_end(from->raft, refusal);
@@ -262,7 +262,7 @@ uint64_t harness_run(uint64_t duration_ns)
 			taken = *packet;
 			*packet = harness.packets[--harness.packet_count];
 			deliver(&taken);
-			rp_raft_buffer_free(&taken.bytes);
+			rp_bytebuf_free(&taken.bytes);
 		} else {
 			member_step(node);
 		}
@@ -299,6 +299,6 @@ void harness_free(void)
 		disk_wipe(&n->disk);
 	}
 	while (harness.packet_count > 0)
-		rp_raft_buffer_free(&harness.packets[--harness.packet_count].bytes);
+		rp_bytebuf_free(&harness.packets[--harness.packet_count].bytes);
 	free(harness.packets);
 }

@@ -117,11 +117,11 @@ static void batches_halve_down_to_the_row(void **state)
 		ch_batch_add(b, i, text(value));
 	}
 	q.pending = 7;
-	q.pending_bytes = b->length;
-	assert_int_equal(b->length, 7 * 9);
+	q.pending_bytes = b->body.length;
+	assert_int_equal(b->body.length, 7 * 9);
 	ch_batch_halve(b);
 	assert_int_equal(b->count, 3);
-	assert_memory_equal(b->body, "{\"id\":0}\n{\"id\":1}\n{\"id\":2}\n", b->length);
+	assert_memory_equal(b->body.data, "{\"id\":0}\n{\"id\":1}\n{\"id\":2}\n", b->body.length);
 	half = rp_list_entry(b->node.next, struct ch_batch, node);
 	assert_int_equal(half->count, 4);
 	assert_int_equal(half->rows[0].message_id, 3);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The growing byte buffer and the base64 conversions that the JSON converter uses. */
+/* The base64 conversions that the JSON converter uses. */
 
 #include <stdlib.h>
 #include <string.h>
@@ -10,46 +10,6 @@
 
 #include <base/util/base64.h>
 #include <api/gateway/json.h>
-
-void rp_gateway_bytes_add(struct rp_gateway_bytes *b, const void *data, size_t length)
-{
-	if (b->bad || length == 0)
-		return;
-	if (b->length + length > b->size) {
-		size_t size = RP_MAX(b->size * 2, b->length + length);
-		uint8_t *grown;
-
-		size = RP_MAX(size, (size_t)64);
-		grown = realloc(b->data, size);
-		if (!grown) {
-			b->bad = true;
-			return;
-		}
-		b->data = grown;
-		b->size = size;
-	}
-	memcpy(b->data + b->length, data, length);
-	b->length += length;
-}
-
-void rp_gateway_bytes_varint(struct rp_gateway_bytes *b, uint64_t value)
-{
-	uint8_t text[10];
-	size_t n = 0;
-
-	do {
-		text[n] = (uint8_t)(value & 0x7f);
-		value >>= 7;
-		text[n++] |= value ? 0x80 : 0;
-	} while (value);
-	rp_gateway_bytes_add(b, text, n);
-}
-
-void rp_gateway_bytes_free(struct rp_gateway_bytes *b)
-{
-	free(b->data);
-	*b = (struct rp_gateway_bytes){0};
-}
 
 char *rp_gateway_base64(const uint8_t *data, size_t length)
 {
@@ -86,7 +46,7 @@ static ssize_t base64_normalize(unsigned char *out, const char *text, size_t len
 	return (ssize_t)n;
 }
 
-bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t length)
+bool rp_gateway_unbase64(struct rp_bytebuf *out, const char *text, size_t length)
 {
 	/* One allocation holds the normalized text and, behind that text, the decoded bytes. */
 	size_t size = length + 2, decoded = 0;
@@ -102,7 +62,7 @@ bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t 
 	valid = n >= 0 &&
 		mbedtls_base64_decode(scratch + size, size, &decoded, scratch, (size_t)n) == 0;
 	if (valid)
-		rp_gateway_bytes_add(out, scratch + size, decoded);
+		rp_gateway_append(out, scratch + size, decoded);
 	free(scratch);
 	return valid;
 }
