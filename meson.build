@@ -112,6 +112,7 @@ if not build_tests
 endif
 
 dep_cmocka = dependency('cmocka')
+subdir('test/tcp')
 subdir('test/unit/api/rig')
 foreach f : lib_folders
 	subdir('test/unit' / f)

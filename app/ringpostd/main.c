@@ -133,7 +133,7 @@ static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int 
 		return report->exit_code;
 	rp_node_plan(conf, &plan, report);
 	if (report->request == RP_CONF_DUMP) {
-		rp_conf_dump_hidden(conf, stdout);
+		rp_conf_dump(conf, stdout, true);
 		return RP_EXIT_OK;
 	}
 	for (unsigned i = printed; i < report->count; i++)

@@ -192,7 +192,6 @@ static void key_consumer(
 		key_invalid(out, RP_KEY_REASON_CLICKHOUSE_CONSUMER);
 		return;
 	}
-	out->uuid_text = uuid;
 	out->consumer = (struct rp_span){key, (size_t)(uuid.data + uuid.length - key)};
 	if (count == 2) {
 		out->kind = out->clickhouse ? RP_KEY_SINK : RP_KEY_CONSUMER;
@@ -262,7 +261,7 @@ void rp_route_key_parse(struct rp_route_key *out, const void *key, size_t length
 	if (out->kind == RP_KEY_INVALID) {
 		out->message_id = 0;
 		memset(out->uuid, 0, sizeof(out->uuid));
-		out->uuid_text = out->consumer = out->settings = (struct rp_span){0};
+		out->consumer = out->settings = (struct rp_span){0};
 	}
 }
 

@@ -89,14 +89,12 @@ struct rp_route_key {
 	struct rp_span message_key;
 	/** The settings segment of PRODUCE, for rp_attributes_parse(). Empty if there is none. */
 	struct rp_span settings;
-	/** The consumer's UUID as the client wrote it. Set for CONSUMER, SINK and DELIVERED. */
-	struct rp_span uuid_text;
 	/**
 	 * The consumer key as the client wrote it, without a trailing '/'. Set for CONSUMER, SINK
 	 * and DELIVERED.
 	 */
 	struct rp_span consumer;
-	uint8_t uuid[RP_UUID_BYTES]; /**< `uuid_text` in binary, or zeros. */
+	uint8_t uuid[RP_UUID_BYTES]; /**< The consumer's UUID, or zeros. */
 	uint64_t message_id;	     /**< The message id. Set for both delivered forms. */
 	bool has_chunk;		     /**< A DELIVERED key ends with the number `chunk`. */
 	uint32_t chunk;

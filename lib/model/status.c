@@ -1,19 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The names and error texts of the status codes that status.h defines. */
+/* The error texts of the status codes that status.h defines. */
 
 #include <model/status.h>
-
-const char *rp_qstatus_name(enum rp_qstatus status)
-{
-	static const char *const names[] = {
-#define X(name, text) [RP_Q_##name] = #name,
-		RP_QSTATUSES(X)
-#undef X
-	};
-
-	return (unsigned)status < RP_QSTATUS_COUNT ? names[status] : "?";
-}
 
 const char *rp_qstatus_text(enum rp_qstatus status)
 {

@@ -59,9 +59,6 @@ enum rp_qstatus {
 		RP_QSTATUS_COUNT,
 };
 
-/** Returns the static name of a status, such as "NOT_FOUND", or "?" for an unknown value. */
-const char *rp_qstatus_name(enum rp_qstatus status);
-
 /**
  * Returns the static error text of a status, such as "no such message", or "?" for an unknown
  * value.

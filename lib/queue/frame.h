@@ -117,7 +117,6 @@ enum redirect_reason {
 	REDIRECT_NO_SESSION, /**< The dispatcher did not inherit the session. */
 	REDIRECT_ISOLATED,   /**< This node's zone policy keeps the queue from the publisher. */
 	REDIRECT_FEW_COPIES, /**< The durable queue has fewer than min_copies copies. */
-	REDIRECT_REASON_COUNT
 };
 
 struct RP_PACKED frame_redirect {

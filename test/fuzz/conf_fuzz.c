@@ -19,7 +19,7 @@ static void dump(const struct rp_conf *conf, char **text, size_t *length)
 	FILE *f = open_memstream(text, length);
 
 	RP_ASSERT(f);
-	rp_conf_dump(conf, f);
+	rp_conf_dump(conf, f, false);
 	fclose(f);
 }
 

@@ -22,10 +22,10 @@ fuzz_targets = {
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],
 	'route_record': [dep_model],
-	'shard': [dep_shard],
+	'shard': [dep_shard, dep_tcp_support],
 	'shm_ring': [dep_shm, dep_grpc],
 	'stream': [dep_stream],
-	'tcp': [dep_tcp],
+	'tcp': [dep_tcp_support],
 }
 
 foreach name, deps : fuzz_targets

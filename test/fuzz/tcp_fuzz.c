@@ -21,6 +21,7 @@
 #include <net/tcp/tcp.h>
 
 #include "../eal.h"
+#include "tcp_support.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -59,11 +59,17 @@ void sim_apply_zone_rules(struct sim_node *n)
 
 /* ---- rings ---- */
 
+/* Returns true for the messages that a ring refuses first when it fills up. */
+static bool is_new_work(enum rp_ring_msg_type type)
+{
+	return (rp_ring_msg_send_flags(type) & RP_RING_CLASS_MASK) == RP_RING_NORMAL;
+}
+
 static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct shard_ctx *c = ctx;
 	struct sim_node *n = c->node;
-	bool reserve = !rp_ring_msg_is_new_work(m->type);
+	bool reserve = !is_new_work(m->type);
 
 	if (to == RP_ENGINE_CONTROL) {
 		if (!reserve && n->to_control[c->shard] >= RING_SLOTS - RING_RESERVE)
@@ -98,7 +104,7 @@ static const struct rp_engine_ops engine_ops = {.post = shard_post, .random = sh
 static uint32_t control_tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
 	struct sim_node *n = ctx;
-	uint32_t slots = rp_ring_msg_is_new_work(type) ? RING_SLOTS - RING_RESERVE : RING_SLOTS;
+	uint32_t slots = is_new_work(type) ? RING_SLOTS - RING_RESERVE : RING_SLOTS;
 
 	return n->to_shard[shard] < slots ? slots - n->to_shard[shard] : 0;
 }

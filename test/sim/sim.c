@@ -700,6 +700,17 @@ struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard)
 	return s->nodes[node].shards[shard].engine;
 }
 
+const char *sim_status_name(enum rp_qstatus status)
+{
+	static const char *const names[] = {
+#define X(name, text) [RP_Q_##name] = #name,
+		RP_QSTATUSES(X)
+#undef X
+	};
+
+	return (unsigned)status < RP_QSTATUS_COUNT ? names[status] : "?";
+}
+
 unsigned sim_bundles(const struct sim *s, unsigned node)
 {
 	const struct sim_node *n = &s->nodes[node];

@@ -418,6 +418,9 @@ unsigned sim_shards(const struct sim *s, unsigned node);
 /** Returns the engine of a shard of a running node. A crash invalidates the pointer. */
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
 
+/** Returns the static name of a status, such as "NOT_FOUND", or "?" for an unknown value. */
+const char *sim_status_name(enum rp_qstatus status);
+
 /** Converts a node's index to the id with which the node begins. */
 uint64_t sim_node_id(unsigned node);
 

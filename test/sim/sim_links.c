@@ -81,7 +81,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	struct run *r = ctx;
 
 	if (a->status != RP_Q_OK)
-		r->fault = rp_qstatus_name(a->status);
+		r->fault = sim_status_name(a->status);
 	if (token & TOKEN_ACK)
 		return;
 	r->open--;

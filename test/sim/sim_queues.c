@@ -136,7 +136,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	if (!(token & TOKEN_ACK)) {
 		if (a->status != RP_Q_OK)
 			fail(r, "put of message %u at node %u: %s", i, node,
-				rp_qstatus_name(a->status));
+				sim_status_name(a->status));
 		if (m->answered)
 			fail(r, "put of message %u completed twice", i);
 		m->answered = true;
@@ -149,7 +149,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	}
 	if (a->status != RP_Q_OK || (a->deleted != 1 && !m->ack_retried))
 		fail(r, "ack of message %u at node %u: %s, deleted %u", i, node,
-			rp_qstatus_name(a->status), a->deleted);
+			sim_status_name(a->status), a->deleted);
 	if (m->acked)
 		fail(r, "message %u was acked twice", i);
 	m->acked = true;

@@ -44,7 +44,6 @@ static void on_campaign(struct rp_grpc_call *call, const uint8_t *data, size_t l
 
 	if (!m)
 		return;
-	e->rpc->stats.campaigns++;
 	etcd_mutex_begin(
 		e, call, &campaign_ops, rp_rpc_span(m->name), rp_rpc_span(m->value), m->lease);
 	rp_rpc_message_free(&m->base);

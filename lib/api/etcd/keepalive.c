@@ -274,7 +274,6 @@ static void keepalive_message(
 			"grpc: error unmarshalling request: LeaseKeepAliveRequest does not decode");
 		return;
 	}
-	e->rpc->stats.lease_keepalives++;
 	k->id = m->id;
 	k->deadline_ns = rp_rpc_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
 	rp_rpc_message_free(&m->base);

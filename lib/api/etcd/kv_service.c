@@ -167,7 +167,6 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (!m)
 		return;
-	e->rpc->stats.ranges++;
 	r = etcd_range_of(m);
 	error = rp_kv_range_check(&r);
 	if (error)
@@ -281,7 +280,6 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 
 	if (!m)
 		return;
-	e->rpc->stats.puts++;
 	p = etcd_put_of(m);
 	error = rp_kv_put_check(&p);
 	if (error) {
@@ -309,7 +307,6 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (!m)
 		return;
-	e->rpc->stats.deletes++;
 	d = etcd_delete_of(m);
 	error = rp_kv_delete_check(&d);
 	if (error) {
@@ -375,7 +372,6 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 	if (!m)
 		return;
-	e->rpc->stats.compactions++;
 	if (e->backend->consensus) {
 		struct rp_api_command command = {RP_API_COMPACT, .number = (uint64_t)m->revision};
 

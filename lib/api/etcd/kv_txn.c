@@ -469,7 +469,6 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	Etcdserverpb__TxnRequest *m;
 	struct etcd_call *c;
 
-	e->rpc->stats.txns++;
 	if (txn_needs_login(e, call, length))
 		return;
 	switch (etcd_txn_shape_check(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {

@@ -75,7 +75,6 @@ static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (!m)
 		return;
-	e->rpc->stats.lease_grants++;
 	if (rp_rpc_refuse_if_stopped(e->rpc, call)) {
 		rp_rpc_message_free(&m->base);
 		return;
@@ -131,7 +130,6 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (!m)
 		return;
-	e->rpc->stats.lease_revokes++;
 	if (rp_rpc_refuse_if_stopped(e->rpc, call)) {
 		rp_rpc_message_free(&m->base);
 		return;

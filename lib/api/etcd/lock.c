@@ -27,7 +27,6 @@ static void on_lock(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 
 	if (!m)
 		return;
-	e->rpc->stats.locks++;
 	etcd_mutex_begin(e, call, &lock_ops, rp_rpc_span(m->name), (struct rp_span){0}, m->lease);
 	rp_rpc_message_free(&m->base);
 }

@@ -454,7 +454,6 @@ static void on_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequ
 	char text[512];
 	int64_t id;
 
-	s->e->rpc->stats.watch_creates++;
 	if (!rp_api_is_second(s->e->backend, rp_rpc_span(r->key), rp_rpc_span(r->range_end)) &&
 		ends_without_leader(s))
 		return;

@@ -168,7 +168,6 @@ void etcd_stream_refuse(struct etcd_stream *s, const char *reason)
 {
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
-	s->e->rpc->stats.watch_refusals++;
 	m.created = m.canceled = 1;
 	m.cancel_reason = (char *)reason;
 	etcd_stream_respond(s, &m, -1, rp_kv_revision(s->e->kv));

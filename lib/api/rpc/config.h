@@ -53,13 +53,10 @@ struct rp_api_stats {
 	/** Gauges. */
 	uint64_t watch_streams, watches, consumers;
 	uint64_t calls_waiting; /**< Gauge: the pending unary calls. */
-	uint64_t ranges, puts, deletes, txns, compactions, watch_creates, watch_refusals;
-	/** `lease_streams` is a gauge of the open LeaseKeepAlive streams. */
-	uint64_t lease_grants, lease_revokes, lease_keepalives, lease_streams;
-	uint64_t auth_tokens; /**< Gauge: the tokens in the token table. */
+	uint64_t lease_streams; /**< Gauge: the open LeaseKeepAlive streams. */
+	uint64_t auth_tokens;	/**< Gauge: the tokens in the token table. */
 	uint64_t authenticated, auth_failed, auth_denied, auth_bad_tokens;
-	/** `mutexes` is a gauge of the Lock and Campaign calls in progress. */
-	uint64_t locks, campaigns, mutexes;
+	uint64_t mutexes;	     /**< Gauge: the Lock and Campaign calls in progress. */
 	uint64_t jobs, jobs_refused; /**< Submissions that were accepted and refused. */
 	uint64_t queue_refused;	     /**< Queue operations that failed. */
 	/** Deliveries that were refused because the client's stream had no space. */

@@ -21,11 +21,6 @@ static const struct tls_suite config_suites[TLS_SUITES_MAX] = {
 	{0xcca8, "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"},
 };
 
-bool rp_tls_has_1_3(const struct rp_tls_library *library)
-{
-	return library->has_1_3;
-}
-
 static bool config_suite_is(const struct tls_suite *suite, const char *name)
 {
 	const char *ours = suite->name;

@@ -228,14 +228,6 @@ bool rp_tls_peer_has_name(const struct rp_tls_session *s, const char *name)
 	return rp_tls_open(s) && library->has_name && library->has_name(s, name);
 }
 
-const char *rp_tls_suite(const struct rp_tls_session *s)
-{
-	for (unsigned i = 0; rp_tls_open(s) && i < s->config->suite_count; i++)
-		if (s->config->suites[i]->id == s->config->library->suite(s))
-			return s->config->suites[i]->name;
-	return NULL;
-}
-
 bool rp_tls_binding(const struct rp_tls_session *s, uint8_t out[RP_TLS_BINDING_BYTES])
 {
 	return rp_tls_open(s) && s->config->library->binding(s, out);

@@ -16,7 +16,7 @@
  * reference to its own configuration. Pass the new one to rp_tls_session_recheck() for each open
  * session, to find the certificates that have been revoked meanwhile.
  *
- * Sessions use TLS 1.3 where rp_tls_has_1_3() is true and the peer supports that version, and TLS
+ * Sessions use TLS 1.3 where the library and the peer support that version, and TLS
  * 1.2 otherwise. All suites use ECDHE with AES-GCM or CHACHA20-POLY1305, and renegotiation is off
  * (RFC 9113, 9.2). Only one thread at a time may use a configuration and its sessions, apart from
  * the exception of rp_tls_handshake().
@@ -71,9 +71,6 @@ struct rp_tls_params {
 	 */
 	const char *const *suites;
 };
-
-/** Returns whether this build of a library supports TLS 1.3. Any thread may call the function. */
-bool rp_tls_has_1_3(const struct rp_tls_library *library);
 
 /**
  * Creates a configuration with one reference.
@@ -195,8 +192,6 @@ bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_spa
  * Only rp_tls_openssl can make this check after the handshake; rp_tls_mbedtls returns false.
  */
 bool rp_tls_peer_has_name(const struct rp_tls_session *session, const char *name);
-/** Returns the IANA name of the cipher suite, or NULL during the handshake. */
-const char *rp_tls_suite(const struct rp_tls_session *session);
 #define RP_TLS_BINDING_BYTES 32
 /**
  * Copies the channel binding of RFC 9266, a secret that only the two ends of this session share.

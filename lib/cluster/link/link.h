@@ -494,7 +494,7 @@ struct rp_link_info {
 	uint64_t flap_ns;	 /**< the time of the last of those failures */
 	uint64_t held_until_ns;	 /**< the end of the current hold-down, or 0 */
 	uint32_t black_hole_mtu; /**< a link's packet size if its path drops larger packets, or 0 */
-	uint8_t per_peer, links_here;
+	uint8_t per_peer;
 	uint8_t path_count; /**< 0 except on the lead */
 	struct rp_link_path_info paths[RP_LINK_PATHS_MAX];
 	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link; valid while up */

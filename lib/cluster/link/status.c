@@ -98,7 +98,6 @@ int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *
 
 		if (!line || !line->conn || line->conn->state != LINK_UP)
 			continue;
-		info->links_here++;
 		info->queued_frames += line->waiting;
 		info->rtt_ns = RP_MAX(info->rtt_ns, line->rtt_ns);
 		info->answered_ns = RP_MAX(info->answered_ns, line->answered_ns);

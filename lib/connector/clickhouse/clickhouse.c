@@ -750,7 +750,6 @@ void rp_clickhouse_each(struct rp_clickhouse *c,
 		const struct rp_clickhouse_state state = {
 			.queue = {q->name, q->name_length},
 			.table = q->table ? q->table : "",
-			.consuming = q->consumer != NULL,
 			.pending = q->pending,
 			.pending_bytes = q->pending_bytes,
 			.refused = q->refused,

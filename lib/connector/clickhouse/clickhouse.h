@@ -112,8 +112,7 @@ const struct rp_clickhouse_counters *rp_clickhouse_counters(const struct rp_clic
 struct rp_clickhouse_state {
 	struct rp_span queue;
 	const char *table; /**< Quoted `db`.`table`; "" if the queue's name has no table. */
-	bool consuming;
-	uint64_t pending; /**< Messages that wait in batches or are being inserted. */
+	uint64_t pending;  /**< Messages that wait in batches or are being inserted. */
 	uint64_t pending_bytes;
 	uint64_t refused;  /**< Messages rejected since the consumer was opened. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */

@@ -312,7 +312,6 @@ void rp_postgres_each(struct rp_postgres *p,
 		const struct rp_postgres_state state = {
 			.event = {(const uint8_t *)e->spec.event, strlen(e->spec.event)},
 			.is_prefix = e->spec.is_prefix,
-			.consuming = e->consumer != NULL,
 			.connected = e->state >= PG_READY,
 			.table = e->spec.table,
 			.pending = e->value_count,

@@ -169,7 +169,7 @@ const struct rp_postgres_counters *rp_postgres_counters(const struct rp_postgres
 /** The status of one entry, as reported by rp_postgres_each(). */
 struct rp_postgres_state {
 	struct rp_span event;
-	bool is_prefix, consuming, connected;
+	bool is_prefix, connected;
 	const char *table;
 	uint64_t pending;  /**< Values that the sink has received and not finished. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */

@@ -202,7 +202,6 @@ struct rp_kv_stats {
 	uint64_t leases_granted, leases_revoked, leases_renewed; /**< on this node */
 	uint64_t watchers, watchers_unsynced, watchers_blocked;
 	uint64_t puts, deletes, ranges, txns, events, events_sent; /**< running totals */
-	uint64_t replicated_applied, replicated_stale;
 };
 
 /** Copies the store's current gauges and counters into `stats`. */

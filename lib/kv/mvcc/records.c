@@ -79,10 +79,8 @@ uint32_t rp_kv_apply_replicated(
 		struct rp_kv_key *k = kv_any_find(kv, r->key);
 
 		kv->stamp = RP_MAX(kv->stamp, r->stamp);
-		if (r->key.length == 0 || !record_wins(r, k)) {
-			kv->stats.replicated_stale++;
+		if (r->key.length == 0 || !record_wins(r, k))
 			continue;
-		}
 		if (!k)
 			k = kv_any_find_or_add(kv, r->key);
 		k->epoch = r->epoch;
@@ -94,7 +92,6 @@ uint32_t rp_kv_apply_replicated(
 			record_put(kv, k, r);
 		applied++;
 	}
-	kv->stats.replicated_applied += applied;
 	kv_commit_finish(kv, origin);
 	return applied;
 }

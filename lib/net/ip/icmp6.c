@@ -10,7 +10,6 @@
 /* Message types and codes. */
 #define ICMP6_UNREACHABLE 1
 #define ICMP6_TOO_BIG 2
-#define ICMP6_TIME_EXCEEDED 3
 #define ICMP6_PARAMETER 4
 #define ICMP6_ECHO_REQUEST 128
 #define ICMP6_ECHO_REPLY 129

@@ -323,10 +323,10 @@ bool rp_net_rx_redirected(struct rp_net *net, struct rte_mbuf *m, struct rp_net_
 
 /**
  * Bytes that the caller leaves in front of the TCP header for the Ethernet and IPv4 headers. IPv6
- * and a VLAN tag take up to RP_NET_HEADROOM_MORE further bytes from the mbuf's headroom.
+ * and a VLAN tag take rp_net_headroom_more() further bytes from the mbuf's headroom.
  */
 #define RP_NET_HEADROOM (14 + 20)
-#define RP_NET_HEADROOM_MORE (20 + 4)
+
 /** Returns the bytes of mbuf headroom that a packet to `remote` needs beyond RP_NET_HEADROOM. */
 static inline uint16_t rp_net_headroom_more(
 	const struct rp_net_interface *iface, const union rp_ip *remote)

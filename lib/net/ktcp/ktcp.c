@@ -64,10 +64,10 @@ static int seconds_of(uint64_t ns, int if_zero)
 	return ns ? (int)RP_MIN((ns + RP_NS_PER_S - 1) / RP_NS_PER_S, 32767u) : if_zero;
 }
 
-static void socket_options(const struct rp_ktcp *k, int fd, const struct rp_conn_options *options)
+static void socket_options(int fd, const struct rp_conn_options *options)
 {
 	unsigned int timeout_ms = (unsigned int)(options->user_timeout_ns / RP_NS_PER_MS);
-	const int on = 1, bytes = k->config.socket_buffer_bytes;
+	const int on = 1;
 
 	setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 	if (timeout_ms > 0)
@@ -81,10 +81,6 @@ static void socket_options(const struct rp_ktcp *k, int fd, const struct rp_conn
 		setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &idle, sizeof(idle));
 		setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval, sizeof(interval));
 		setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &probes, sizeof(probes));
-	}
-	if (bytes > 0) {
-		setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &bytes, sizeof(bytes));
-		setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes));
 	}
 }
 
@@ -131,7 +127,7 @@ static struct rp_conn *ktcp_dial(struct rp_transport *t, const struct rp_endpoin
 	fd = socket(address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	if (fd < 0)
 		return NULL;
-	socket_options(k, fd, options);
+	socket_options(fd, options);
 	c = conn_new(k, fd);
 	if (!c) {
 		close(fd);
@@ -291,7 +287,7 @@ static void accept_one(struct rp_ktcp *k, struct ktcp_listener *l, int fd,
 		close(fd);
 		return;
 	}
-	socket_options(k, fd, &l->options);
+	socket_options(fd, &l->options);
 	c->state = KTCP_OPEN;
 	c->peer = *peer;
 	local_learn(c);
@@ -418,9 +414,4 @@ uint16_t rp_ktcp_port(const struct rp_ktcp *k, uint16_t port)
 const struct rp_ktcp_counters *rp_ktcp_counters(const struct rp_ktcp *k)
 {
 	return &k->counters;
-}
-
-uint32_t rp_ktcp_connections(const struct rp_ktcp *k)
-{
-	return k->conn_count;
 }

@@ -51,7 +51,6 @@ struct rp_ktcp_config {
 	uint32_t
 		/** Bytes per connection that may be delivered but not consumed; 0 = 1 MiB. */
 		receive_bytes_max;
-	int socket_buffer_bytes; /**< SO_SNDBUF and SO_RCVBUF; 0 = the kernel's default */
 };
 
 /**
@@ -101,6 +100,3 @@ uint16_t rp_ktcp_port(const struct rp_ktcp *k, uint16_t port);
 
 /** Returns the transport's live counters. The pointer is valid until rp_ktcp_destroy(). */
 const struct rp_ktcp_counters *rp_ktcp_counters(const struct rp_ktcp *k);
-
-/** Returns the number of connections in use, including connections that are opening or closing. */
-uint32_t rp_ktcp_connections(const struct rp_ktcp *k);

@@ -10,10 +10,4 @@ lib_tcp = static_library('rp_tcp',
 	gnu_symbol_visibility: 'hidden',
 	override_options: ['unity=on', 'unity_size=100'],
 )
-# Only tests call these files. They are outside the unity object so that the daemon does not link them.
-lib_tcp_testing = static_library('rp_tcp_testing', 'check.c', 'socket.c',
-	include_directories: inc_lib,
-	dependencies: [dep_util, dep_ip, dep_dpdk],
-	gnu_symbol_visibility: 'hidden',
-)
-dep_tcp = declare_dependency(link_with: [lib_tcp_testing, lib_tcp], dependencies: [dep_util, dep_ip, dep_dpdk])
+dep_tcp = declare_dependency(link_with: lib_tcp, dependencies: [dep_util, dep_ip, dep_dpdk])

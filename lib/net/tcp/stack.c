@@ -607,22 +607,3 @@ void rp_tcp_set_rto_floor(struct rp_tcp_stack *s, uint64_t rto_min_ns)
 			tcp_arm(c, s->now_ns);
 	}
 }
-
-int rp_tcp_unlisten(struct rp_tcp_stack *s, uint16_t port, uint64_t now_ns)
-{
-	struct tcp_listener *l = tcp_listener_find(s, port);
-
-	if (!l)
-		return -ENOENT;
-	for (uint32_t i = 0; l->half_open > 0 && i < s->conn_top; i++) {
-		struct tcp_conn *c = &s->conns[i];
-
-		if (!c->base.transport || c->flags & TCPF_DEAD || c->listener != l)
-			continue;
-		if (tcp_synchronized(c))
-			tcp_send_control(c, c->snd_nxt, TCP_RST | TCP_ACK, now_ns);
-		tcp_conn_kill(c);
-	}
-	l->port = 0;
-	return 0;
-}

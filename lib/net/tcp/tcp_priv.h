@@ -326,7 +326,7 @@ struct tcp_conn {
 	uint64_t stat_rtx, stat_rto, stat_tlp, stat_undo;
 	uint32_t stat_gaps; /* see rp_transport_ops.receive_gaps */
 	enum rp_close_reason close_reason;
-	bool half_closed; /* rp_tcp_shutdown() was called, so FIN-WAIT-2 has no timeout */
+	bool half_closed; /* set by tests that emulate shutdown(): FIN-WAIT-2 has no timeout */
 	uint32_t next_free;
 	struct tseg fin_seg; /* embedded segment for SYN or FIN, so that neither needs allocation */
 	/*
@@ -661,7 +661,7 @@ extern const struct rp_transport_ops *const rp_tcp_ops;
  */
 bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes);
 
-/** Starts an active open. The parameters and errors are those of rp_tcp_dial_from(). */
+/** Works as the transport's dial(). `local_port` is 0 for an ephemeral port, and must be unused. */
 struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	uint16_t local_port, const struct rp_conn_options *options,
 	const struct rp_conn_events *events, void *ctx, uint64_t now_ns);

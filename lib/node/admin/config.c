@@ -93,7 +93,7 @@ static void on_config(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	f = open_memstream(&m.yaml, &size);
 	RP_ASSERT(f != NULL);
-	rp_conf_dump_hidden(admin->conf, f);
+	rp_conf_dump(admin->conf, f, true);
 	fclose(f);
 	admin_reply(call, &m.base);
 	free(m.yaml);

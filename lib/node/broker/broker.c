@@ -186,8 +186,6 @@ void rp_broker_on_message(
 	case RP_RING_MSG_FALLBACK_IN_DONE:
 		broker_on_fallback_in_done(b, m);
 		return;
-	case RP_RING_MSG_LINK_STATE:
-		return; /* the control thread monitors the peers through its own gRPC channels */
 	case RP_RING_MSG_COMMAND_DONE:
 		broker_on_command_done(b, m);
 		return;

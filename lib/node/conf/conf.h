@@ -136,7 +136,7 @@ enum rp_conf_request {
 	RP_CONF_RUN,
 	/** --check-config: print the report and exit with its status. */
 	RP_CONF_CHECK,
-	/** --dump-config: call rp_conf_dump_hidden(). */
+	/** --dump-config: call rp_conf_dump(). */
 	RP_CONF_DUMP,
 	/** --dry-run: print the host plan (plan.h). */
 	RP_CONF_DRY_RUN,
@@ -245,15 +245,11 @@ void rp_conf_report_print(const struct rp_conf_report *report, FILE *out);
 
 /**
  * Prints the whole configuration as YAML that loads to the same values. A comment after each value
- * gives the value's origin. Passwords are included.
+ * gives the value's origin.
+ *
+ * @param hides Whether to replace the values that may contain a password.
  */
-void rp_conf_dump(const struct rp_conf *conf, FILE *out);
-
-/**
- * Prints the configuration as rp_conf_dump() does, but hides values that may contain a password. A
- * running node uses this form for `ringpostctl config`.
- */
-void rp_conf_dump_hidden(const struct rp_conf *conf, FILE *out);
+void rp_conf_dump(const struct rp_conf *conf, FILE *out, bool hides);
 
 /** Prints the text of `ringpostd --help`: the usage, every option and the exit statuses. */
 void rp_conf_help(FILE *out);

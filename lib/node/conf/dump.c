@@ -81,7 +81,7 @@ static void print_list(const struct dump *d, const struct conf_entry *list)
 	}
 }
 
-static void dump(const struct rp_conf *conf, FILE *out, bool hides)
+void rp_conf_dump(const struct rp_conf *conf, FILE *out, bool hides)
 {
 	/* conf_field() takes a pointer that is not const, but the dump only reads. */
 	const struct dump d = {(struct rp_conf *)(uintptr_t)conf, out, hides};
@@ -96,14 +96,4 @@ static void dump(const struct rp_conf *conf, FILE *out, bool hides)
 		else
 			print_value(&d, (struct conf_at){.entry = e}, e->section[0] ? "  " : "");
 	}
-}
-
-void rp_conf_dump(const struct rp_conf *conf, FILE *out)
-{
-	dump(conf, out, false);
-}
-
-void rp_conf_dump_hidden(const struct rp_conf *conf, FILE *out)
-{
-	dump(conf, out, true);
 }

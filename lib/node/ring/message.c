@@ -10,17 +10,6 @@
 #include <model/nats_mesh.h>
 #include <node/ring/message.h>
 
-const char *rp_ring_msg_type_name(enum rp_ring_msg_type type)
-{
-	static const char *const names[] = {
-#define X(name, flags) [RP_RING_MSG_##name] = #name,
-		RP_RING_MSG_TYPES(X)
-#undef X
-	};
-
-	return (unsigned)type < RP_RING_MSG_TYPE_COUNT ? names[type] : "?";
-}
-
 unsigned rp_ring_msg_send_flags(enum rp_ring_msg_type type)
 {
 	static const uint8_t send_flags[] = {

@@ -294,12 +294,6 @@ struct rp_ring_policies_applied {
 	const struct rp_queue_policy *policies;
 };
 
-/** LINK_STATE reports that the bundle to a peer came up or went down. */
-struct rp_ring_link_state {
-	uint64_t node;
-	bool up;
-};
-
 /** COMMAND_DONE completes a SNAPSHOT, IMPAIR or TAP. */
 struct rp_ring_command_done {
 	uint64_t token;
@@ -410,7 +404,6 @@ enum rp_ring_send_flags {
 	X(FALLBACK_OUT,      RP_RING_NORMAL | RP_RING_REQUEST)  /* fallback_out ->                 \
 	                                                           FALLBACK_OUT_DONE */            \
 	X(FALLBACK_IN_DONE,  RP_RING_RESPONSE)                  /* fallback_in_done */             \
-	X(LINK_STATE,        RP_RING_RESERVE)                   /* link_state */                   \
 	X(COMMAND_DONE,      RP_RING_RESPONSE)                  /* command_done */                 \
 	/* Captured packets. mbuf: a block in the format of net/port/tap.h. */                     \
 	X(CAPTURE,           RP_RING_NORMAL)                                                       \
@@ -475,7 +468,6 @@ struct rp_ring_msg {
 		struct rp_ring_released released;
 		struct rp_ring_dead_letter dead_letter;
 		struct rp_ring_policies_applied policies_applied;
-		struct rp_ring_link_state link_state;
 		struct rp_ring_command_done command_done;
 
 		struct rp_ring_frame frame_out, frame_in;
@@ -540,30 +532,12 @@ struct rp_ring_msg rp_ring_msg_set_peer(const struct rp_ring_set_peer *peer,
 	const struct rp_port_endpoint *addresses, unsigned count, const char *host);
 
 /**
- * Looks up the name of a message type, for use in log lines.
- *
- * @return A static string such as "PUT", or "?" for an invalid type.
- */
-const char *rp_ring_msg_type_name(enum rp_ring_msg_type type);
-
-/**
  * Looks up the flags with which a type is sent between the control thread and a shard.
  *
  * @param type A valid type. An invalid type fails an assertion.
  * @return A combination of enum rp_ring_send_flags.
  */
 unsigned rp_ring_msg_send_flags(enum rp_ring_msg_type type);
-
-/**
- * Checks whether a type is new work, which a ring refuses first when it fills up. Programs that
- * emulate the rings, such as the simulator, use this function to apply the same backpressure.
- *
- * @return True for the class RP_RING_NORMAL, and false for the other classes.
- */
-static inline bool rp_ring_msg_is_new_work(enum rp_ring_msg_type type)
-{
-	return (rp_ring_msg_send_flags(type) & RP_RING_CLASS_MASK) == RP_RING_NORMAL;
-}
 
 /**
  * Frees the mbufs and the bytes of a message.

@@ -44,29 +44,14 @@ static void links_random(void *ctx, void *out, size_t length)
 	e->ops->random(e->ctx, out, length);
 }
 
-/*
- * Reports a bundle's state to the control thread. Every shard sees the event, but only the lead
- * reports.
- */
-static void send_link_state(struct rp_engine *e, uint64_t node, bool up)
-{
-	struct rp_ring_msg m = {
-		.type = RP_RING_MSG_LINK_STATE, .link_state = {.node = node, .up = up}};
-
-	if (e->shard == e->link_shard)
-		engine_send(e, ENGINE_THREAD_CONTROL, &m);
-}
-
 static void links_on_up(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t now_ns)
 {
 	engine_peer_set_bundle(ctx, node, bundle, now_ns);
-	send_link_state(ctx, node, true);
 }
 
 static void links_on_down(void *ctx, uint64_t node, enum rp_link_down why, uint64_t now_ns)
 {
 	engine_peer_set_bundle(ctx, node, 0, now_ns);
-	send_link_state(ctx, node, false);
 }
 
 static void links_on_moving(void *ctx, uint64_t node, uint64_t now_ns)

@@ -105,8 +105,6 @@ enum rp_engine_view_kind {
 
 /** The maximum number of rows in a page. */
 #define RP_ENGINE_VIEW_ROWS 512
-/** The maximum number of stream slots scanned for a page, which bounds the shard's pause. */
-#define RP_ENGINE_VIEW_SLOTS 8192
 
 /**
  * A row of a view. The view's kind selects the union member. `match` is a consumer's key filter.

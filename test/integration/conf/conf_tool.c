@@ -19,7 +19,7 @@ int main(int argc, char *argv[])
 	rp_conf_load(argc, argv, &conf, &report);
 	rp_conf_report_print(&report, stderr);
 	if (report.errors == 0 && report.request == RP_CONF_DUMP)
-		rp_conf_dump(&conf, stdout);
+		rp_conf_dump(&conf, stdout, false);
 	if (report.errors == 0 && report.request == RP_CONF_HELP)
 		rp_conf_help(stdout);
 	status = report.exit_code;

@@ -13,6 +13,8 @@
 #include <base/util/mbuf.h>
 #include <base/util/units.h>
 
+#include "tcp_support.h"
+
 #define AT_ONCE_MAX 64
 #define PIECE 1024
 

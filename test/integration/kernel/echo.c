@@ -42,6 +42,7 @@
 
 #include "dial.h"
 #include "raw.h"
+#include "tcp_support.h"
 
 #define BURST 32
 #define CONNECTIONS_MAX 64

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 kernel_echo = executable('kernel_echo', 'dial.c', 'echo.c', 'raw.c',
-	dependencies: [dep_util, dep_ip, dep_tcp, dep_port])
+	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port])
 
 kernel_links = executable('kernel_links', 'links.c',
-	dependencies: [dep_util, dep_ip, dep_tcp, dep_port, dep_embed])
+	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port, dep_embed])
 
 # The tests transfer a few megabytes. `meson test --benchmark --suite long` runs the larger transfers.
 args = [files('echo.py'), '--echo', kernel_echo]

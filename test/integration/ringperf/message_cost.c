@@ -62,7 +62,6 @@ struct node {
 	struct rp_service *service;
 	struct rp_queue_budget budget;
 	struct rp_port_queue *port;
-	bool link_up;
 	unsigned delivery_count;
 	struct delivery deliveries[WINDOW];
 };
@@ -95,12 +94,7 @@ static uint64_t clock_ns(void)
 /* Stands in for the control thread, which needs to do nothing here. */
 static int on_post(void *ctx, unsigned to, const struct rp_ring_msg *message)
 {
-	struct rp_ring_msg m = *message;
-	struct node *n = ctx;
-
-	if (m.type == RP_RING_MSG_LINK_STATE)
-		n->link_up = m.link_state.up;
-	rp_ring_msg_free(&m);
+	rp_ring_msg_free(message);
 	return 0;
 }
 
@@ -257,7 +251,8 @@ static bool all_are_settled(void)
 
 static bool links_are_up(void)
 {
-	return nodes[0].link_up && nodes[1].link_up;
+	return rp_links_up_count(rp_engine_links(nodes[0].engine)) > 0 &&
+	       rp_links_up_count(rp_engine_links(nodes[1].engine)) > 0;
 }
 
 /* Returns true when each node dispatches the queues that the node consumes. */

@@ -553,7 +553,7 @@ void checker_on_put_result(struct message *m, const struct sim_result *result)
 {
 	enum rp_qstatus status = result->status;
 
-	NOTE("message %u: the put returns %s", m->number, rp_qstatus_name(status));
+	NOTE("message %u: the put returns %s", m->number, sim_status_name(status));
 	m->put_open = false;
 	if (status == RP_Q_OK && !m->confirmed) {
 		check_depth(m);
@@ -710,7 +710,7 @@ void checker_on_ack_result(struct message *m, const struct sim_result *result, b
 	bool denied = status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND ||
 		      (status == RP_Q_OK && result->deleted == 0);
 
-	NOTE("message %u: the ack returns %s, deleted %u", m->number, rp_qstatus_name(status),
+	NOTE("message %u: the ack returns %s, deleted %u", m->number, sim_status_name(status),
 		result->deleted);
 	m->acks_open--;
 	/* An ack from before the crash of a consumer can overtake the ack of the redelivery. */
@@ -815,7 +815,7 @@ void checker_on_worker_error(struct message *m)
 void checker_on_chunks_result(struct message *m, const struct sim_result *result, bool gap)
 {
 	NOTE("message %u: the chunks return %s, count %u", m->number,
-		rp_qstatus_name(result->status), result->count);
+		sim_status_name(result->status), result->count);
 	counts.gaps += result->status == RP_Q_GAP;
 	m->job.started |= result->status == RP_Q_OK;
 	EXPECT(!gap || result->status != RP_Q_OK, "G9: job %u has accepted a chunk after a gap",
@@ -899,7 +899,7 @@ void checker_on_chunk(const struct sim_delivery *d)
 
 void checker_on_job_lost(struct message *m, enum rp_qstatus status)
 {
-	NOTE("message %u: the inbox reports %s", m->number, rp_qstatus_name(status));
+	NOTE("message %u: the inbox reports %s", m->number, sim_status_name(status));
 	counts.jobs_lost++;
 	EXPECT(m->job.state == JOB_OPEN, "G7: job %u has an event after its end", m->number);
 	m->job.state = JOB_FAILED;

@@ -445,7 +445,7 @@ static void on_removal_result(enum rp_qstatus status)
 	struct removal *r = &clients.removal;
 	bool succeeded = status == RP_Q_OK || status == RP_Q_NOT_FOUND;
 
-	NOTE("the removal of %s returns %s", r->queue->name, rp_qstatus_name(status));
+	NOTE("the removal of %s returns %s", r->queue->name, sim_status_name(status));
 	if (!succeeded || r->is_redefined) {
 		end_removal(succeeded);
 		return;

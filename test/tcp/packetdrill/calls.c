@@ -11,6 +11,7 @@
 #include <base/util/units.h>
 
 #include "pd.h"
+#include "tcp_support.h"
 
 static uint64_t deadline_in(uint64_t ns)
 {

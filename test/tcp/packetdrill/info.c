@@ -8,6 +8,7 @@
 #include <base/util/units.h>
 
 #include "pd.h"
+#include "tcp_support.h"
 
 /* Linux's values of tcpi_ca_state and tcpi_state. */
 enum { CA_OPEN, CA_DISORDER, CA_CWR, CA_RECOVERY, CA_LOSS };

@@ -19,6 +19,7 @@
 #include <base/util/units.h>
 
 #include "pd.h"
+#include "tcp_support.h"
 
 /* An integer socket option, stored at `offset` in struct pd_options. */
 struct number {

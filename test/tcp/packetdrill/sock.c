@@ -18,6 +18,7 @@
 #include <base/util/units.h>
 
 #include "pd.h"
+#include "tcp_support.h"
 
 #define PD_CHUNK (128u << 10) /* most bytes in a single send to the stack */
 

@@ -15,6 +15,7 @@
 #include <base/util/units.h>
 
 #include "script.h"
+#include "tcp_support.h"
 
 #define SCRIPT_PORT 80
 

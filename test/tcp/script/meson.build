@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 
 # Scripts for the TCP stack on a virtual clock (test/tcp/README.md). Each folder is a test.
-lib_tcp_rig = static_library('tcp_rig', 'rig.c', dependencies: [dep_util, dep_tcp, dep_dpdk])
+lib_tcp_rig = static_library('tcp_rig', 'rig.c', dependencies: [dep_util, dep_tcp_support, dep_dpdk])
 dep_tcp_rig = declare_dependency(
 	link_with: lib_tcp_rig,
 	include_directories: include_directories('.'),
-	dependencies: [dep_util, dep_tcp, dep_dpdk],
+	dependencies: [dep_util, dep_tcp_support, dep_dpdk],
 )
 script_runner = executable('script_runner', 'main.c', 'text.c', 'packet.c', 'outgoing.c', 'app.c', 'script.c',
 	dependencies: [dep_tcp_rig])

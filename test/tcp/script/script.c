@@ -11,6 +11,7 @@
 #include <base/util/units.h>
 
 #include "script.h"
+#include "tcp_support.h"
 
 #define NEST_MAX 4
 #define STEPS_MAX 1000000

@@ -204,7 +204,6 @@ static void test_parts(void **state)
 	int length;
 
 	rp_route_key_parse(&k, key, strlen(key));
-	span_is(k.uuid_text, UUID, key);
 	span_is(k.consumer, "/queue/jobs/consumer/" UUID, key);
 	assert_memory_equal(k.uuid, uuid, sizeof(uuid));
 	length = rp_route_key_delivered(k.consumer, k.message_id, k.message_key, out, sizeof(out));

@@ -14,6 +14,7 @@
 #include <cmocka.h>
 
 #include <base/tls/expiry.h>
+#include <base/tls/tls_priv.h>
 
 #include "pair.h"
 
@@ -323,7 +324,7 @@ int main(void)
 	for (int i = 0; i < 4; i++) {
 		library = i < 2 ? &rp_tls_openssl : &rp_tls_mbedtls;
 		suites = i % 2 ? NULL : suites_1_2;
-		if (!suites && !rp_tls_has_1_3(library))
+		if (!suites && !library->has_1_3)
 			continue;
 		print_message(
 			"%s, TLS %s\n", i < 2 ? "OpenSSL" : "mbedtls", suites ? "1.2" : "1.3");

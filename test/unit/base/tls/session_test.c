@@ -17,6 +17,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
+#include <base/tls/tls_priv.h>
 
 #include "pair.h"
 
@@ -28,9 +29,18 @@ static const char *const alpn_old[] = {"http/1.1", NULL};
 /* The libraries of the client and of the server. */
 static const struct rp_tls_library *libraries[2];
 
+/* Returns the IANA name of the negotiated cipher suite, or NULL. */
+static const char *suite_of(const struct rp_tls_session *s)
+{
+	for (unsigned i = 0; rp_tls_open(s) && i < s->config->suite_count; i++)
+		if (s->config->suites[i]->id == s->config->library->suite(s))
+			return s->config->suites[i]->name;
+	return NULL;
+}
+
 static bool both_have_1_3(void)
 {
-	return rp_tls_has_1_3(libraries[0]) && rp_tls_has_1_3(libraries[1]);
+	return libraries[0]->has_1_3 && libraries[1]->has_1_3;
 }
 
 static int setup(void **state)
@@ -74,8 +84,7 @@ static void test_handshake(void **state)
 		assert_string_equal(rp_tls_alpn(p.server), "h2");
 		assert_string_equal(rp_tls_peer_cn(p.server), "root");
 		assert_string_equal(rp_tls_peer_cn(p.client), "server");
-		assert_non_null(
-			strstr(rp_tls_suite(p.client), both_have_1_3() ? "TLS_AES" : "ECDHE"));
+		assert_non_null(strstr(suite_of(p.client), both_have_1_3() ? "TLS_AES" : "ECDHE"));
 		assert_string_equal(rp_tls_error(p.client), "");
 		pair_close(&p);
 	}
@@ -114,7 +123,7 @@ static void test_versions(void **state)
 		   *v13 = "TLS_AES_256_GCM_SHA384";
 	struct pair p;
 
-	if (!rp_tls_has_1_3(libraries[1]))
+	if (!libraries[1]->has_1_3)
 		assert_null(make_with_suite(true, v13));
 	for (int i = 0; i < (both_have_1_3() ? 4 : 2); i++) {
 		const char *suite = i < 2 ? v12 : v13;
@@ -122,7 +131,7 @@ static void test_versions(void **state)
 		pair_open(&p, make_with_suite(false, i % 2 ? suite : NULL),
 			make_with_suite(true, i % 2 ? NULL : suite), NULL, NULL, 4096);
 		assert_true(bindings_agree(p.client, p.server));
-		assert_string_equal(rp_tls_suite(p.server), suite);
+		assert_string_equal(suite_of(p.server), suite);
 		pair_close(&p);
 	}
 	if (both_have_1_3()) {
@@ -145,7 +154,7 @@ static void test_suites(void **state)
 		pair_open(&p, make_with_suite(false, NULL), make_with_suite(true, names[i]), NULL,
 			NULL, 4096);
 		assert_true(bindings_agree(p.client, p.server));
-		assert_non_null(strstr(rp_tls_suite(p.client), names[i]));
+		assert_non_null(strstr(suite_of(p.client), names[i]));
 		pair_close(&p);
 	}
 }

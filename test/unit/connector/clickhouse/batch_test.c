@@ -125,12 +125,13 @@ static void batches_halve_down_to_the_row(void **state)
 	half = rp_list_entry(b->node.next, struct ch_batch, node);
 	assert_int_equal(half->count, 4);
 	assert_int_equal(half->rows[0].message_id, 3);
-	assert_memory_equal(half->body, "{\"id\":3}\n", 9);
+	assert_memory_equal(half->body.data, "{\"id\":3}\n", 9);
 	half->rows[1].withdrawn = true;
 	half->withdrawn = 1;
 	ch_batch_remove_withdrawn(half);
 	assert_int_equal(half->count, 3);
-	assert_memory_equal(half->body, "{\"id\":3}\n{\"id\":5}\n{\"id\":6}\n", half->length);
+	assert_memory_equal(
+		half->body.data, "{\"id\":3}\n{\"id\":5}\n{\"id\":6}\n", half->body.length);
 	assert_int_equal(q.pending, 6);
 	assert_int_equal(q.pending_bytes, 6 * 9);
 	ch_batch_free(half);

@@ -15,7 +15,7 @@
 
 #include <base/util/mbuf.h>
 #include <base/util/rand.h>
-#include <net/ktcp/ktcp.h>
+#include <net/ktcp/ktcp_priv.h>
 #include <cluster/link/frame.h>
 #include <cluster/link/link.h>
 
@@ -307,7 +307,7 @@ static void close_sends_the_rest(void **state)
 	RUN_UNTIL(s_side.closed && c_side.closed);
 	assert_int_equal(c_side.why, RP_CLOSE_FIN);
 	assert_int_equal(s_side.why, RP_CLOSE_FIN);
-	assert_int_equal(rp_ktcp_connections(client) + rp_ktcp_connections(server), 0);
+	assert_int_equal(client->conn_count + server->conn_count, 0);
 	assert_int_equal(rp_ktcp_counters(client)->closes, 1);
 	assert_int_equal(rp_ktcp_counters(server)->closes, 1);
 	finish();
@@ -323,7 +323,7 @@ static void abort_resets(void **state)
 	RUN_UNTIL(s_side.closed);
 	assert_int_equal(s_side.why, RP_CLOSE_RESET);
 	assert_false(c_side.closed);
-	assert_int_equal(rp_ktcp_connections(client), 0);
+	assert_int_equal(client->conn_count, 0);
 	/* A reused connection slot receives no events of its previous connection. */
 	s_side = c_side = (struct side){.consume = true};
 	dial();
@@ -633,7 +633,7 @@ static void links_over_sockets(void **state)
 	assert_int_equal(a.downs + b.downs, 0);
 	assert_int_equal(noise, 20);
 	rp_links_stop(a.links, clock_ns());
-	while (rp_ktcp_connections(client) + rp_ktcp_connections(server) > 0 && clock_ns() < end)
+	while (client->conn_count + server->conn_count > 0 && clock_ns() < end)
 		nodes_poll(&a, &b);
 	assert_int_equal(rp_links_counters(b.links)->downs[RP_LINK_DOWN_CLOSED], 1);
 	rp_links_destroy(a.links);

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-lib_tcp_sim = static_library('tcp_sim', 'sim.c', 'wire.c', dependencies: [dep_util, dep_tcp, dep_dpdk])
+lib_tcp_sim = static_library('tcp_sim', 'sim.c', 'wire.c', dependencies: [dep_util, dep_tcp_support, dep_dpdk])
 dep_tcp_sim = declare_dependency(
 	link_with: lib_tcp_sim,
 	include_directories: include_directories('.'),
-	dependencies: [dep_util, dep_tcp, dep_dpdk],
+	dependencies: [dep_util, dep_tcp_support, dep_dpdk],
 )
 foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'identity', 'liveness', 'options', 'place', 'pmtu', 'recovery', 'route', 'segment', 'socket', 'transfer', 'tso', 'undo', 'window']
 	tcp_test = executable('tcp_' + t + '_test', t + '_test.c', dependencies: [dep_tcp_sim, dep_cmocka])

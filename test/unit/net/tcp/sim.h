@@ -20,6 +20,8 @@
 #include <base/util/units.h>
 #include <net/tcp/tcp.h>
 
+#include "tcp_support.h"
+
 struct sim;
 
 struct sim_frame_info {

@@ -10,7 +10,7 @@
 
 #include "wire.h"
 
-/* Tests the functions of lib/net/tcp/socket.c, which a socket layer needs. */
+/* Tests the functions of test/tcp/socket.c, which a socket layer needs. */
 
 static const struct sim_config plain = {.seed = 5, .rtt_ns = 1000};
 

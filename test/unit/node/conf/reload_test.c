@@ -503,7 +503,7 @@ static void test_hidden(void **state)
 
 	start_with("clickhouse_url: http://u:hush@h:1\nname: seen\n", no_flags);
 	f = open_memstream(&text, &size);
-	rp_conf_dump_hidden(&running, f);
+	rp_conf_dump(&running, f, true);
 	fclose(f);
 	assert_null(strstr(text, "hush"));
 	assert_non_null(strstr(text, "clickhouse_url: \"(hidden)\" # config.yml:1"));

@@ -64,7 +64,7 @@ static char *dump_of(const struct rp_conf *conf)
 	size_t length;
 	FILE *f = open_memstream(&text, &length);
 
-	rp_conf_dump(conf, f);
+	rp_conf_dump(conf, f, false);
 	fclose(f);
 	return text;
 }

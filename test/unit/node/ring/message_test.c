@@ -15,12 +15,6 @@
 
 #include "../../../eal.h"
 
-static void types_have_names(void **state)
-{
-	assert_string_equal(rp_ring_msg_type_name(RP_RING_MSG_DEAD_LETTER), "DEAD_LETTER");
-	assert_string_equal(rp_ring_msg_type_name(RP_RING_MSG_TYPE_COUNT), "?");
-}
-
 static void free_releases_every_mbuf(void **state)
 {
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
@@ -41,7 +35,6 @@ static void free_releases_every_mbuf(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(types_have_names),
 		cmocka_unit_test(free_releases_every_mbuf),
 	};
 

@@ -300,7 +300,6 @@ static void every_type_has_consistent_flags(void **state)
 	for (unsigned t = 0; t < RP_RING_MSG_TYPE_COUNT; t++) {
 		unsigned flags = rp_ring_msg_send_flags(t), class = flags & RP_RING_CLASS_MASK;
 
-		assert_int_equal(rp_ring_msg_is_new_work(t), class == RP_RING_NORMAL);
 		assert_int_not_equal(flags, RP_RING_RESPONSE | RP_RING_REQUEST);
 		requests += (flags & RP_RING_REQUEST) != 0;
 		responses += class == RP_RING_RESPONSE;

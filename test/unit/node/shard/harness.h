@@ -90,7 +90,7 @@ static inline const struct rp_ring_msg *harness_last(enum rp_ring_msg_type type)
 	for (unsigned i = h.count; i-- > 0;)
 		if (h.sent[i].type == type)
 			return &h.sent[i];
-	fail_msg("the engine sent no %s", rp_ring_msg_type_name(type));
+	fail_msg("the engine sent no message of type %d", (int)type);
 	return NULL;
 }
 

@@ -23,6 +23,7 @@
 #include "../../../eal.h"
 #include "../../../failing_pool.h"
 #include "fixture.h"
+#include "tcp_support.h"
 
 #define LAN_LINK_PORT 7400
 #define LAN_ECHO_PORT 7

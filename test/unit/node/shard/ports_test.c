@@ -48,7 +48,6 @@ struct node {
 	struct rp_place *place;
 	struct shard shard[SHARDS];
 	struct rte_mempool *pool;
-	unsigned links_up;
 };
 
 static struct node nodes[2];
@@ -61,13 +60,11 @@ static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 	struct shard *s = ctx, *target;
 
 	if (to == RP_ENGINE_CONTROL) {
-		if (m->type == RP_RING_MSG_LINK_STATE)
-			s->node->links_up = m->link_state.up;
 		rp_ring_msg_free(m);
 		return 0;
 	}
 	target = &s->node->shard[to];
-	if (rp_ring_msg_is_new_work(m->type) &&
+	if ((rp_ring_msg_send_flags(m->type) & RP_RING_CLASS_MASK) == RP_RING_NORMAL &&
 		(target->tail - target->head == RING || rp_rand_below(&chance, 100) < lose_percent))
 		return -ENOBUFS;
 	assert_true(target->tail - target->head < RING);
@@ -235,7 +232,8 @@ static void link_works_on_a_shard_without_a_port_queue(void **state)
 	add_peer(&nodes[1]);
 	run(3000 * MS);
 	for (unsigned i = 0; i < 2; i++) {
-		assert_int_equal(nodes[i].links_up, 1);
+		snapshot(&nodes[i].shard[LINK_SHARD], &snap);
+		assert_int_equal(snap.links_up, 1);
 		snapshot(&nodes[i].shard[0], &snap);
 		assert_true(snap.engine.packets_redirected > 8);
 		assert_int_equal(snap.tcp.rx_segments, 0);
@@ -261,7 +259,8 @@ static void full_rings_leak_no_mbufs(void **state)
 	add_peer(&nodes[1]);
 	run(5000 * MS);
 	for (unsigned i = 0; i < 2; i++) {
-		assert_int_equal(nodes[i].links_up, 1);
+		snapshot(&nodes[i].shard[LINK_SHARD], &snap);
+		assert_int_equal(snap.links_up, 1);
 		snapshot(&nodes[i].shard[0], &snap);
 		assert_true(snap.engine.packets_dropped > 0);
 	}

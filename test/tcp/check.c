@@ -2,10 +2,12 @@
 
 /*
  * The invariant checker for tests and fuzzers. rp_tcp_check() recomputes every running total from
- * the queues and compares the results. The daemon does not link this file.
+ * the queues and compares the results.
  */
 
 #include <net/tcp/tcp_priv.h>
+
+#include "tcp_support.h"
 
 #define CHECK(cond)                   \
 	do {                          \

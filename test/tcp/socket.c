@@ -1,10 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The operations with which the conformance tests emulate the socket API. */
+
+#include <errno.h>
+
 #include <net/tcp/tcp_priv.h>
 
-/*
- * Socket-style operations beyond the transport interface. The conformance tests use these functions
- * to emulate the socket API; the daemon does not link this file.
- */
+#include "tcp_support.h"
+
+int rp_tcp_unlisten(struct rp_tcp_stack *s, uint16_t port, uint64_t now_ns)
+{
+	struct tcp_listener *l = tcp_listener_find(s, port);
+
+	if (!l)
+		return -ENOENT;
+	for (uint32_t i = 0; l->half_open > 0 && i < s->conn_top; i++) {
+		struct tcp_conn *c = &s->conns[i];
+
+		if (!c->base.transport || c->flags & TCPF_DEAD || c->listener != l)
+			continue;
+		if (tcp_synchronized(c))
+			tcp_send_control(c, c->snd_nxt, TCP_RST | TCP_ACK, now_ns);
+		tcp_conn_kill(c);
+	}
+	l->port = 0;
+	return 0;
+}
 
 struct rp_conn *rp_tcp_dial_from(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	uint16_t local_port, const struct rp_conn_options *options,
