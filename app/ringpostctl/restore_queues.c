@@ -69,7 +69,7 @@ const char *restore_queues_split(struct rp_span *file, struct rp_span *parts)
 	struct rp_span name, page;
 
 	*parts = (struct rp_span){0};
-	if (!span_has_prefix(*file, rp_span_of(BACKUP_MAGIC)))
+	if (!rp_span_has_prefix(*file, rp_span_of(BACKUP_MAGIC)))
 		return NULL;
 	if (rest.length < sizeof(*head) || !hash_follows(rest))
 		return damaged;
@@ -151,7 +151,7 @@ int restore_queues(struct client *c, struct rp_span parts)
 			&ringpost__v1__import_reply__descriptor, name);
 		if (!r)
 			return 1;
-		if (r->durability < part->durability && !span_equal(name, warned))
+		if (r->durability < part->durability && !rp_span_equal(name, warned))
 			warn_of_durability(warned = name, part->durability, r->durability);
 		ringpost__v1__import_reply__free_unpacked(r, NULL);
 		count += part->count;

@@ -11,9 +11,13 @@
  */
 
 #include <base/util/buffer.h>
+#include <base/util/crc32c.h>
 
 /** Continues a CRC32C over further bytes. The result does not depend on how the bytes are cut. */
-uint32_t checksum_add(uint32_t crc, struct rp_span bytes);
+static inline uint32_t checksum_add(uint32_t crc, struct rp_span bytes)
+{
+	return rp_crc32c(crc, bytes.data, bytes.length);
+}
 
 /** Returns the CRC32C of two parts from the CRC32C of each part. */
 uint32_t checksum_join(uint32_t first, uint32_t second, size_t second_bytes);

@@ -345,7 +345,7 @@ static int load_version(const struct directory *dir, uint32_t shard, bool *is_pr
 	int rc = load_file(dir, version_name(name, shard), &bytes);
 
 	*is_present =
-		span_equal(bytes, (struct rp_span){(const uint8_t *)&version, sizeof(version)});
+		rp_span_equal(bytes, (struct rp_span){(const uint8_t *)&version, sizeof(version)});
 	if (head_has_other_format(bytes))
 		rc = -EPROTO;
 	else if (head_check(bytes))

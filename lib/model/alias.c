@@ -4,16 +4,12 @@
 
 #include <string.h>
 
+#include <base/util/span.h>
 #include <model/alias.h>
 #include <model/key.h>
 
 #define STORED "/q/"
 #define SPELLED "/queue/"
-
-static bool starts_with(struct rp_span s, const char *text)
-{
-	return s.length >= strlen(text) && memcmp(s.data, text, strlen(text)) == 0;
-}
 
 /* Returns a copy of `s`, in the arena, in which `head` replaces the first `cut` bytes. */
 static struct rp_span respell(struct rp_arena *a, struct rp_span s, size_t cut, const char *head)
@@ -28,12 +24,13 @@ static struct rp_span respell(struct rp_arena *a, struct rp_span s, size_t cut, 
 
 bool rp_alias_range(struct rp_arena *a, struct rp_span *key, struct rp_span *end)
 {
-	if (!starts_with(*key, SPELLED) || rp_route_range_classify(key->data, key->length,
-						   end->data, end->length) != RP_RANGE_INSIDE)
+	if (!rp_span_starts_with(*key, SPELLED) ||
+		rp_route_range_classify(key->data, key->length, end->data, end->length) !=
+			RP_RANGE_INSIDE)
 		return false;
 	*key = respell(a, *key, strlen(SPELLED), STORED);
 	/* The end of such a range either begins with /queue/, or is the end of the whole prefix. */
-	if (starts_with(*end, SPELLED))
+	if (rp_span_starts_with(*end, SPELLED))
 		*end = respell(a, *end, strlen(SPELLED), STORED);
 	else
 		*end = (struct rp_span){.data = (const uint8_t *)"/q0", .length = 3};
@@ -42,5 +39,5 @@ bool rp_alias_range(struct rp_arena *a, struct rp_span *key, struct rp_span *end
 
 struct rp_span rp_alias_key(struct rp_arena *a, struct rp_span key)
 {
-	return starts_with(key, STORED) ? respell(a, key, strlen(STORED), SPELLED) : key;
+	return rp_span_starts_with(key, STORED) ? respell(a, key, strlen(STORED), SPELLED) : key;
 }

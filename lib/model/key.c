@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
+#include <base/util/span.h>
 #include <model/key.h>
 
 /*
@@ -28,16 +29,6 @@ const char *rp_key_reason_text(enum rp_key_reason reason)
 	return (unsigned)reason < RP_KEY_REASON_COUNT ? texts[reason] : "?";
 }
 
-static bool span_is(struct rp_span s, const char *text)
-{
-	return s.length == strlen(text) && memcmp(s.data, text, s.length) == 0;
-}
-
-static bool span_starts(struct rp_span s, const char *text)
-{
-	return s.length >= strlen(text) && memcmp(s.data, text, strlen(text)) == 0;
-}
-
 static void key_invalid(struct rp_route_key *out, enum rp_key_reason reason)
 {
 	out->kind = RP_KEY_INVALID;
@@ -47,21 +38,22 @@ static void key_invalid(struct rp_route_key *out, enum rp_key_reason reason)
 /* Returns the length of the key's "/q/" or "/queue/" prefix, or 0 for an ordinary key. */
 static size_t key_namespace(struct rp_span key)
 {
-	if (span_starts(key, "/q/"))
+	if (rp_span_starts_with(key, "/q/"))
 		return 3;
-	if (span_starts(key, "/queue/"))
+	if (rp_span_starts_with(key, "/queue/"))
 		return 7;
 	return 0;
 }
 
 static bool key_is_producer(struct rp_span s)
 {
-	return span_is(s, "p") || span_is(s, "producer") || span_is(s, "i") || span_is(s, "input");
+	return rp_span_is(s, "p") || rp_span_is(s, "producer") || rp_span_is(s, "i") ||
+	       rp_span_is(s, "input");
 }
 
 static bool key_is_consumer(struct rp_span s)
 {
-	return span_is(s, "c") || span_is(s, "consumer");
+	return rp_span_is(s, "c") || rp_span_is(s, "consumer");
 }
 
 /*
@@ -136,9 +128,9 @@ static bool key_name(struct rp_route_key *out, struct rp_span name)
 		return false;
 	}
 	out->name = name;
-	if (span_starts(name, "ch:"))
+	if (rp_span_starts_with(name, "ch:"))
 		prefix = 3;
-	else if (span_starts(name, "clickhouse:"))
+	else if (rp_span_starts_with(name, "clickhouse:"))
 		prefix = 11;
 	if (!prefix)
 		return true;
@@ -221,7 +213,7 @@ static void key_parts(
 			count = 2;
 		key_consumer(out, key, parts, count);
 	} else if (key_is_producer(parts[0])) {
-		if (count == 3 && span_starts(parts[2], ";"))
+		if (count == 3 && rp_span_starts_with(parts[2], ";"))
 			out->settings = parts[--count];
 		if (count > 2)
 			key_invalid(out, RP_KEY_REASON_DEEP);
@@ -408,7 +400,7 @@ struct rp_span rp_route_rule_twin(struct rp_span prefix, uint8_t buffer[RP_CANON
 	struct rp_writer w = rp_writer_of(buffer, RP_CANONICAL_BYTES_MAX);
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(heads); i++) {
-		if (!span_starts(prefix, heads[i]))
+		if (!rp_span_starts_with(prefix, heads[i]))
 			continue;
 		rp_write_bytes(&w, heads[!i], strlen(heads[!i]));
 		rp_write_bytes(

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
+#include <base/util/span.h>
 #include <model/key.h>
 #include <model/record.h>
 
@@ -72,16 +73,6 @@ static bool record_next(struct rp_span *rest, struct record_field *field)
 	return true;
 }
 
-static bool span_is(struct rp_span s, const char *text)
-{
-	return s.length == strlen(text) && memcmp(s.data, text, s.length) == 0;
-}
-
-static bool span_same(struct rp_span a, struct rp_span b)
-{
-	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
-}
-
 static int record_u64(struct rp_span s, uint64_t max, uint64_t *out)
 {
 	uint64_t value = 0;
@@ -120,21 +111,22 @@ static struct rp_span record_text(const void *text, size_t length)
 
 static bool dispatcher_known(struct rp_span name)
 {
-	return span_is(name, "reply_to") || span_is(name, "pinned") || span_is(name, "epoch");
+	return rp_span_is(name, "reply_to") || rp_span_is(name, "pinned") ||
+	       rp_span_is(name, "epoch");
 }
 
 static void dispatcher_field(struct rp_dispatcher_record *r, const struct record_field *f)
 {
 	uint64_t value = 0;
 
-	if (span_is(f->name, "reply_to")) {
+	if (rp_span_is(f->name, "reply_to")) {
 		/* A value that is not a valid queue name counts as absent. */
 		if (f->value.length == 0 || rp_queue_name_is_valid(f->value))
 			r->reply_to = f->value;
-	} else if (span_is(f->name, "pinned")) {
-		r->pinned =
-			!f->has_value || !(span_is(f->value, "0") || span_is(f->value, "false"));
-	} else if (span_is(f->name, "epoch")) {
+	} else if (rp_span_is(f->name, "pinned")) {
+		r->pinned = !f->has_value ||
+			    !(rp_span_is(f->value, "0") || rp_span_is(f->value, "false"));
+	} else if (rp_span_is(f->name, "epoch")) {
 		if (record_u64(f->value, RP_EPOCH_MAX, &value) == 0)
 			r->epoch = (uint32_t)value;
 	}
@@ -156,8 +148,8 @@ int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text
 
 static bool consumer_known(struct rp_span name)
 {
-	return span_is(name, "cap") || span_is(name, "max_bytes") || span_is(name, "prefetch") ||
-	       span_is(name, "match");
+	return rp_span_is(name, "cap") || rp_span_is(name, "max_bytes") ||
+	       rp_span_is(name, "prefetch") || rp_span_is(name, "match");
 }
 
 /* Applies one field to the record. A value that does not parse leaves the record unchanged. */
@@ -165,39 +157,39 @@ static void consumer_field(struct rp_consumer_record *r, const struct record_fie
 {
 	uint64_t value = 0;
 
-	if (span_is(f->name, "cap")) {
+	if (rp_span_is(f->name, "cap")) {
 		r->cap = f->value;
-	} else if (span_is(f->name, "match")) {
+	} else if (rp_span_is(f->name, "match")) {
 		if (f->value.length <= RP_MESSAGE_KEY_BYTES_MAX)
 			r->match = f->value;
-	} else if (span_is(f->name, "max_bytes")) {
+	} else if (rp_span_is(f->name, "max_bytes")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
 			r->max_bytes = value;
-	} else if (span_is(f->name, "prefetch")) {
+	} else if (rp_span_is(f->name, "prefetch")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0) {
 			r->prefetch = (uint32_t)value;
 			r->stopped = f->value.length > 0 && value == 0;
 		}
-	} else if (span_is(f->name, "fixed")) {
+	} else if (rp_span_is(f->name, "fixed")) {
 		r->fixed = true;
-	} else if (span_is(f->name, "pull")) {
+	} else if (rp_span_is(f->name, "pull")) {
 		r->pull = true;
-	} else if (span_is(f->name, "basic")) {
+	} else if (rp_span_is(f->name, "basic")) {
 		r->basic = true;
-	} else if (span_is(f->name, "filter")) {
+	} else if (rp_span_is(f->name, "filter")) {
 		r->filter = f->value;
-	} else if (span_is(f->name, "group")) {
+	} else if (rp_span_is(f->name, "group")) {
 		if (f->value.length <= RP_NAME_BYTES_MAX)
 			r->group = f->value;
-	} else if (span_is(f->name, "pending_max")) {
+	} else if (rp_span_is(f->name, "pending_max")) {
 		if (record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->pending_max = (uint32_t)value;
-	} else if (span_is(f->name, "backoff")) {
+	} else if (rp_span_is(f->name, "backoff")) {
 		r->backoff = f->value;
-	} else if (span_is(f->name, "ack_timeout_ms")) {
+	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
 		if (record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->ack_timeout_ms = (uint32_t)value;
-	} else if (span_is(f->name, "deliveries_max")) {
+	} else if (rp_span_is(f->name, "deliveries_max")) {
 		if (record_u64(f->value, UINT32_MAX, &value) == 0)
 			r->deliveries_max = (uint32_t)value;
 	}
@@ -244,7 +236,7 @@ static bool record_names(struct rp_span text, struct rp_span name)
 	if (text.length == 0 || !record_cut(&text, ';', &first))
 		return false;
 	while (record_next(&text, &field)) {
-		if (span_same(field.name, name))
+		if (rp_span_equal(field.name, name))
 			return true;
 	}
 	return false;
@@ -284,14 +276,14 @@ static const char *consumer_field_fault(const struct record_field *f)
 		return "is unknown; the settings are cap, match, max_bytes and prefetch";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
-	if (span_is(f->name, "cap") && !cap_is_valid(f->value))
+	if (rp_span_is(f->name, "cap") && !cap_is_valid(f->value))
 		return "must be a comma-separated list of words, at most 255 bytes in all";
-	if (span_is(f->name, "match") &&
+	if (rp_span_is(f->name, "match") &&
 		(f->value.length > RP_MESSAGE_KEY_BYTES_MAX || span_has(f->value, '/')))
 		return "must be a prefix of a message key: at most 255 bytes, without '/'";
-	if (span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
+	if (rp_span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
 		return "must be a positive number of bytes, or empty for no limit";
-	if (span_is(f->name, "prefetch") && !span_is(f->value, "0") &&
+	if (rp_span_is(f->name, "prefetch") && !rp_span_is(f->value, "0") &&
 		!number_is_valid(f->value, UINT32_MAX))
 		return "must be a number from 0 to 4294967295, or empty for the default";
 	return NULL;
@@ -302,17 +294,17 @@ static const char *dispatcher_field_fault(const struct record_field *f)
 {
 	if (!dispatcher_known(f->name))
 		return "is unknown; the settings are reply_to and pinned";
-	if (span_is(f->name, "pinned"))
-		return !f->has_value || span_is(f->value, "1") || span_is(f->value, "true") ||
-				       span_is(f->value, "0") || span_is(f->value, "false")
+	if (rp_span_is(f->name, "pinned"))
+		return !f->has_value || rp_span_is(f->value, "1") || rp_span_is(f->value, "true") ||
+				       rp_span_is(f->value, "0") || rp_span_is(f->value, "false")
 			       ? NULL
 			       : "must stand alone, or be 1, true, 0 or false";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
-	if (span_is(f->name, "reply_to") && f->value.length > 0 &&
+	if (rp_span_is(f->name, "reply_to") && f->value.length > 0 &&
 		!rp_queue_name_is_valid(f->value))
 		return "must be a valid queue name: at most 255 bytes, without '/' or a zero byte";
-	if (span_is(f->name, "epoch") && !number_is_valid(f->value, RP_EPOCH_MAX))
+	if (rp_span_is(f->name, "epoch") && !number_is_valid(f->value, RP_EPOCH_MAX))
 		return "must be the queue's current epoch";
 	return NULL;
 }
@@ -372,7 +364,7 @@ int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
 		return -EPERM;
 	record_cut(&rest, ';', &first);
 	while (record_next(&rest, &field)) {
-		if (!span_is(field.name, "epoch"))
+		if (!rp_span_is(field.name, "epoch"))
 			dispatcher_field(out, &field);
 	}
 	return 0;
@@ -523,7 +515,7 @@ bool rp_route_cap_has(struct rp_span cap, struct rp_span need)
 	if (cap.length == 0)
 		return false;
 	while (record_cut(&cap, ',', &part)) {
-		if (span_same(part, need))
+		if (rp_span_equal(part, need))
 			return true;
 	}
 	return false;

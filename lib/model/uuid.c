@@ -8,22 +8,8 @@
 #include <errno.h>
 #include <string.h>
 
+#include <base/util/hex.h>
 #include <model/key.h>
-
-/* Returns the value of a hexadecimal digit, or a negative number for any other character. */
-static int uuid_digit(uint8_t c)
-{
-	/* Random digits defeat branch prediction. The table holds each value plus one. */
-	/* clang-format off */
-	static const int8_t table[256] = {
-		['0'] = 1, 2, 3, 4, 5, 6, 7, 8, 9, 10,
-		['A'] = 11, 12, 13, 14, 15, 16,
-		['a'] = 11, 12, 13, 14, 15, 16,
-	};
-	/* clang-format on */
-
-	return table[c] - 1;
-}
 
 /* Returns true if the 8-4-4-4-12 form has a dash before this hexadecimal digit, counted from 0. */
 static bool uuid_dash_before(unsigned digit)
@@ -45,8 +31,8 @@ int rp_uuid_parse(const void *text, size_t length, uint8_t uuid[RP_UUID_BYTES])
 
 		if (dashed && uuid_dash_before(2 * i) && *p++ != '-')
 			return -EINVAL;
-		high = uuid_digit(*p++);
-		low = uuid_digit(*p++);
+		high = rp_hex_digit(*p++);
+		low = rp_hex_digit(*p++);
 		if ((high | low) < 0)
 			return -EINVAL;
 		bytes[i] = (uint8_t)(high << 4 | low);

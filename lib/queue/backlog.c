@@ -135,7 +135,7 @@ static struct entry *first_job(struct state *s, struct rp_span key, uint64_t has
 		if (n->key != hash)
 			continue;
 		r = entry_ref(e);
-		if (span_equal(log_summary(&r).key, key))
+		if (rp_span_equal(log_summary(&r).key, key))
 			return e;
 	}
 	return NULL;

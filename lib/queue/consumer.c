@@ -1261,7 +1261,7 @@ void consumer_configure(struct consumer *c, struct rp_span settings)
 {
 	struct buffer *text = &c->settings_text;
 
-	if (c->pool && span_equal((struct rp_span){text->data, text->length}, settings))
+	if (c->pool && rp_span_equal((struct rp_span){text->data, text->length}, settings))
 		return;
 	text->length = 0;
 	if (settings.length > 0)

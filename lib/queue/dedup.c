@@ -62,7 +62,7 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 		const struct dedup_key *k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
 
 		if (k->expires_ns > s->qs->now_ns &&
-			span_equal((struct rp_span){k->key, k->length}, key))
+			rp_span_equal((struct rp_span){k->key, k->length}, key))
 			return k;
 	}
 	return NULL;

@@ -9,6 +9,7 @@
  * Times are durations, because the nodes have no common clock.
  */
 
+#include <base/util/span.h>
 #include <queue/command.h>
 
 struct RP_PACKED frame_header {
@@ -298,19 +299,6 @@ static inline const void *span_take(struct rp_span *span, uint64_t bytes)
 		return NULL;
 	*span = (struct rp_span){start + bytes, span->length - bytes};
 	return start;
-}
-
-/** Returns true if two spans have the same contents. */
-static inline bool span_equal(struct rp_span a, struct rp_span b)
-{
-	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
-}
-
-/** Returns true if a span begins with `prefix`. */
-static inline bool span_has_prefix(struct rp_span span, struct rp_span prefix)
-{
-	return span.length >= prefix.length &&
-	       span_equal((struct rp_span){span.data, prefix.length}, prefix);
 }
 
 /** Splits the variable part of FRAME_CHUNKS, which must be valid, and returns its header. */

@@ -43,7 +43,7 @@ RP_COLD bool group_configure(struct consumer_group *g, struct rp_span settings)
 	struct buffer *text = &g->settings_text;
 	const struct pool *before = g->pool;
 
-	if (before && span_equal((struct rp_span){text->data, text->length}, settings))
+	if (before && rp_span_equal((struct rp_span){text->data, text->length}, settings))
 		return false;
 	text->length = 0;
 	rp_span_write(buffer_append(&g->owner->qs->memory, text, settings.length), settings);

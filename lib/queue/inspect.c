@@ -324,7 +324,7 @@ static const struct queue *scan_next(struct scan *scan)
 		const struct queue *q = ((struct queue **)scan->qs->slots.data)[scan->slot++];
 
 		if (q && (!q->is_inbox || scan->page->exact) && q->name_bytes >= prefix.length &&
-			span_equal((struct rp_span){q->name, prefix.length}, prefix))
+			rp_span_equal((struct rp_span){q->name, prefix.length}, prefix))
 			return q;
 	}
 	return NULL;

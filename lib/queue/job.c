@@ -797,7 +797,7 @@ static void cancel_orphans(struct state *s)
 		struct tree_node *n = tree_seek(s->streams.running, stream_before, &key);
 		struct stream *t = n ? RP_CONTAINER_OF(n, struct stream, running) : NULL;
 
-		if (!t || !span_has_prefix(
+		if (!t || !rp_span_has_prefix(
 				  stream_key(t), (struct rp_span){d->key, d->prefix_bytes})) {
 			departure_free(s);
 			continue;

@@ -31,7 +31,7 @@ RP_NOINLINE void *keyed_find(struct state *s)
 	for (struct rp_hmap_node *n = rp_hmap_find(&s->qs->keyed, hash); n; n = n->next) {
 		struct keyed *k = RP_CONTAINER_OF(n, struct keyed, by_key);
 
-		if (n->key == hash && span_equal(k->key, key))
+		if (n->key == hash && rp_span_equal(k->key, key))
 			return k;
 	}
 	return NULL;
@@ -172,7 +172,7 @@ static void on_filter_found(void *owner, void *ctx)
 	if (f->found_serial == s->pools.serial)
 		return;
 	f->found_serial = s->pools.serial;
-	if (!span_has_prefix(m->key, f->prefix) ||
+	if (!rp_span_has_prefix(m->key, f->prefix) ||
 		(f->max_bytes && rp_message_body(m).length > f->max_bytes))
 		return;
 	key_append(s, &f, sizeof(f));

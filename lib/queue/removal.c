@@ -24,7 +24,7 @@ static struct removal *removal_find(const struct rp_queues *qs, struct rp_span n
 	struct rp_hmap_node *n = rp_hmap_find(&qs->removals_by_name, key);
 	struct removal *r = n ? RP_CONTAINER_OF(n, struct removal, by_name) : NULL;
 
-	return r && span_equal((struct rp_span){r->name, r->name_bytes}, name) ? r : NULL;
+	return r && rp_span_equal((struct rp_span){r->name, r->name_bytes}, name) ? r : NULL;
 }
 
 static struct removal *removal_oldest(const struct rp_queues *qs)

@@ -98,7 +98,7 @@ static void stat_group(
 	bool exact;
 
 	/* A group learns of a new filter from its next member. */
-	if (!g || !span_equal(g->settings.filter, filter))
+	if (!g || !rp_span_equal(g->settings.filter, filter))
 		return;
 	undelivered = group_undelivered(g, &exact);
 	if (exact)

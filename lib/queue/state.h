@@ -635,7 +635,7 @@ static inline struct stream *stream_find(const struct state *s, struct rp_span k
 
 		/* The key of an inbox's job is only another form of the id. */
 		if (job_id && s->queue->is_inbox ? t->job_id == job_id
-						 : span_equal(stream_key(t), key))
+						 : rp_span_equal(stream_key(t), key))
 			return !job_id || t->job_id == job_id ? t : NULL;
 	}
 	return NULL;

@@ -74,7 +74,7 @@ static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, str
 		const char *known = code_name(stats, code);
 
 		/* A worker's failure stays a failure, whatever the worker calls it. */
-		if (span_equal(name, (struct rp_span){(const uint8_t *)known, strlen(known)}))
+		if (rp_span_equal(name, (struct rp_span){(const uint8_t *)known, strlen(known)}))
 			return code == JOB_CODE_OK || code == RP_PROCESS_CANCELLED
 				       ? JOB_CODE_WORKER_ERROR
 				       : code;

@@ -282,7 +282,7 @@ static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct 
 {
 	while (text.length > 0 && text.data[0] != ';')
 		span_take(&text, 1);
-	if (span_equal(text, (struct rp_span){sub->settings.data, sub->settings.length}))
+	if (rp_span_equal(text, (struct rp_span){sub->settings.data, sub->settings.length}))
 		return false;
 	buffer_free(&qs->memory, &sub->settings);
 	if (text.length > 0)

@@ -28,6 +28,7 @@
 
 #include <string.h>
 
+#include <base/util/span.h>
 #include <api/auth/auth.h>
 #include <api/rpc/call.h>
 
@@ -140,14 +141,6 @@ struct rp_auth {
 	/** The number of logins in the mailbox. Any thread may change this field. */
 	_Atomic uint32_t logins_posted;
 };
-
-/** Returns true if `s` begins with the string `with`. */
-static inline bool span_starts_with(struct rp_span s, const char *with)
-{
-	size_t n = strlen(with);
-
-	return s.length >= n && memcmp(s.data, with, n) == 0;
-}
 
 /**
  * Frees both cached lists of a user's permitted key intervals, and the user's arena. The user

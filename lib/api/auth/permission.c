@@ -55,7 +55,7 @@ static void intervals_add(
 	struct rp_span canonical, twin;
 
 	rp_key_set_add(&u->intervals[access], &u->arena, key, end);
-	if (!span_starts_with(key, "/q/") && !span_starts_with(key, "/queue/"))
+	if (!rp_span_starts_with(key, "/q/") && !rp_span_starts_with(key, "/queue/"))
 		return;
 	if (end.length > 0 && rp_key_compare(end, prefix_end(&u->arena, key)) != 0)
 		return;

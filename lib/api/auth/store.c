@@ -16,6 +16,7 @@
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <base/util/log.h>
+#include <base/util/span.h>
 
 #include "auth_priv.h"
 
@@ -23,11 +24,6 @@
 #define ROLE_PREFIX "role/"
 /* The number of records that are read from the store at a time. */
 #define PAGE 64
-
-static struct rp_span span_of(const char *text)
-{
-	return (struct rp_span){.data = (const uint8_t *)text, .length = strlen(text)};
-}
 
 /* ---- users and roles, sorted by name ---- */
 
@@ -70,7 +66,7 @@ static uint32_t role_search(const struct rp_auth *auth, struct rp_span name, boo
 struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name)
 {
 	bool found;
-	uint32_t i = user_search(auth, span_of(name), &found);
+	uint32_t i = user_search(auth, rp_span_of(name), &found);
 
 	return found ? auth->users[i] : NULL;
 }
@@ -78,7 +74,7 @@ struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name)
 struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name)
 {
 	bool found;
-	uint32_t i = role_search(auth, span_of(name), &found);
+	uint32_t i = role_search(auth, rp_span_of(name), &found);
 
 	return found ? auth->roles[i] : NULL;
 }
@@ -190,8 +186,8 @@ static Authpb__User *required_root(const struct rp_auth *auth, const Authpb__Use
 	uint8_t *packed;
 
 	RP_ASSERT(roles != NULL);
-	m.name = rp_rpc_bytes(span_of(AUTH_ROOT));
-	m.password = rp_rpc_bytes(span_of(auth->root_hash));
+	m.name = rp_rpc_bytes(rp_span_of(AUTH_ROOT));
+	m.password = rp_rpc_bytes(rp_span_of(auth->root_hash));
 	m.roles = roles;
 	for (; m.n_roles < count; m.n_roles++) {
 		roles[m.n_roles] = stored->roles[m.n_roles];
@@ -214,7 +210,7 @@ static void root_require(struct rp_auth *auth)
 {
 	const struct auth_user *u = auth_user_find(auth, AUTH_ROOT);
 
-	user_set(auth, span_of(AUTH_ROOT), required_root(auth, u ? u->m : NULL));
+	user_set(auth, rp_span_of(AUTH_ROOT), required_root(auth, u ? u->m : NULL));
 }
 
 void auth_store_enforce(struct rp_auth *auth, const char *hash)
@@ -242,7 +238,7 @@ void rp_auth_warn_about_administrators(const struct rp_auth *auth)
 		struct rp_span name = rp_rpc_span(auth->users[i]->m->name);
 
 		if (auth_user_has_role(auth->users[i], AUTH_ROOT) &&
-			rp_key_compare(name, span_of(AUTH_ROOT)) != 0)
+			rp_key_compare(name, rp_span_of(AUTH_ROOT)) != 0)
 			RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
 				"auth: the administrator \"%.*s\" existed before auth.required was set on this node, "
 				"and keeps the role root; any client can add a user while auth is off, so run "
@@ -274,19 +270,19 @@ static void record_apply(
 	struct rp_span what = span_skip(key, AUTH_PREFIX_BYTES);
 
 	auth->recheck_due = true;
-	if (rp_key_compare(what, span_of("enabled")) == 0) {
+	if (rp_key_compare(what, rp_span_of("enabled")) == 0) {
 		auth->enabled = !deleted || auth->root_hash;
 		if (!auth->enabled)
 			auth->on_disabled(auth);
-	} else if (rp_key_compare(what, span_of("revision")) == 0) {
+	} else if (rp_key_compare(what, rp_span_of("revision")) == 0) {
 		auth->revision = RP_MAX(deleted ? 0 : parse_decimal(value), (uint64_t)1);
-	} else if (span_starts_with(what, USER_PREFIX)) {
+	} else if (rp_span_starts_with(what, USER_PREFIX)) {
 		user_set(auth, span_skip(what, strlen(USER_PREFIX)),
 			deleted ? NULL : authpb__user__unpack(NULL, value.length, value.data));
-		if (auth->root_hash && rp_key_compare(what, span_of(USER_PREFIX AUTH_ROOT)) == 0)
+		if (auth->root_hash && rp_key_compare(what, rp_span_of(USER_PREFIX AUTH_ROOT)) == 0)
 			root_require(auth);
 		auth->changes++;
-	} else if (span_starts_with(what, ROLE_PREFIX)) {
+	} else if (rp_span_starts_with(what, ROLE_PREFIX)) {
 		role_set(auth, span_skip(what, strlen(ROLE_PREFIX)),
 			deleted ? NULL : authpb__role__unpack(NULL, value.length, value.data));
 		auth->changes++;
@@ -315,7 +311,7 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 
 void auth_store_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *))
 {
-	struct rp_span at = span_of(""), end;
+	struct rp_span at = rp_span_of(""), end;
 	struct rp_kv_record records[PAGE];
 	uint8_t last[AUTH_PREFIX_BYTES];
 	uint32_t n;

@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 
+#include <base/util/hex.h>
 #include <base/util/units.h>
 
 struct status_code {
@@ -89,17 +90,6 @@ size_t rp_grpc_message_encode(char *out, size_t size, const char *text, size_t l
 	return n;
 }
 
-static int status_hex(char c)
-{
-	if (c >= '0' && c <= '9')
-		return c - '0';
-	if (c >= 'a' && c <= 'f')
-		return c - 'a' + 10;
-	if (c >= 'A' && c <= 'F')
-		return c - 'A' + 10;
-	return -1;
-}
-
 size_t rp_grpc_message_decode(char *out, size_t size, const char *text, size_t length)
 {
 	size_t n = 0;
@@ -107,8 +97,8 @@ size_t rp_grpc_message_decode(char *out, size_t size, const char *text, size_t l
 	for (size_t i = 0; i < length && n < size; i++) {
 		int high, low;
 
-		if (text[i] == '%' && length - i > 2 && (high = status_hex(text[i + 1])) >= 0 &&
-			(low = status_hex(text[i + 2])) >= 0) {
+		if (text[i] == '%' && length - i > 2 && (high = rp_hex_digit(text[i + 1])) >= 0 &&
+			(low = rp_hex_digit(text[i + 2])) >= 0) {
 			out[n++] = (char)(high << 4 | low);
 			i += 2;
 		} else {

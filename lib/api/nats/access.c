@@ -33,7 +33,8 @@ const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span
 /* The subjects of JetStream and of jobs have permissions of their own. */
 static bool is_command(struct rp_span subject)
 {
-	return nats_starts_with(subject, SPAN("$JS.")) || nats_starts_with(subject, SPAN("$RP."));
+	return rp_span_has_prefix(subject, SPAN("$JS.")) ||
+	       rp_span_has_prefix(subject, SPAN("$RP."));
 }
 
 bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply)

@@ -557,13 +557,13 @@ static bool check_delivery(struct nats_call *call, const struct nats_definition 
 	const char *why;
 
 	/* A push consumer sends its messages, or refusals, to whoever subscribes to the subject. */
-	if (subject.length > 0 && !(old && nats_equal(old->presence.deliver_subject, subject)) &&
+	if (subject.length > 0 && !(old && rp_span_equal(old->presence.deliver_subject, subject)) &&
 		(why = nats_check_publish(call->conn, subject))) {
 		nats_of(call)->counters.denials++;
 		return nats_fail(&call->error, ERROR_DENIED, "deliver_subject %.*s: %s",
 			SPAN_ARGS(subject), why);
 	}
-	if (route && nats_equal(route->owner->stream, stream->stream))
+	if (route && rp_span_equal(route->owner->stream, stream->stream))
 		return nats_fail(
 			&call->error, 400, 10081, "consumer deliver subject forms a cycle");
 	if (route)
@@ -583,7 +583,7 @@ static bool check_delivery(struct nats_call *call, const struct nats_definition 
 	if (nats_is_push(old) != (subject.length > 0))
 		return nats_fail(&call->error, 500, 10012, "can not update %s based",
 			nats_is_push(old) ? "push consumer to pull" : "pull consumer to push");
-	if (!nats_equal(old->presence.deliver_subject, subject) &&
+	if (!rp_span_equal(old->presence.deliver_subject, subject) &&
 		nats_is_present(nats_of(call), old))
 		return nats_fail(&call->error, 400, 10013, "consumer name already in use");
 	return true;
@@ -988,7 +988,7 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: an API request has at most %d bytes; shorten the description and metadata",
 			REQUEST_BYTES_MAX);
-	if (body.length == 0 || nats_equal(body, SPAN("null")))
+	if (body.length == 0 || rp_span_equal(body, SPAN("null")))
 		body = SPAN("{}");
 	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
 	/* Parsed JSON can take far more memory than its text. */

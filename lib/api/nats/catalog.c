@@ -36,7 +36,8 @@ struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_
 {
 	uint32_t at = nats_catalog_seek(nats, key);
 
-	return at < nats->definition_count && nats_equal(nats_span(nats->definitions[at]->key), key)
+	return at < nats->definition_count &&
+			       rp_span_equal(nats_span(nats->definitions[at]->key), key)
 		       ? nats->definitions[at]
 		       : NULL;
 }

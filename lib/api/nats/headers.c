@@ -12,7 +12,7 @@
 
 static bool is_block(struct rp_span block)
 {
-	return nats_starts_with(block, BLOCK_START) &&
+	return rp_span_has_prefix(block, BLOCK_START) &&
 	       memcmp(block.data + block.length - 4, "\r\n\r\n", 4) == 0;
 }
 

@@ -23,7 +23,7 @@ static struct nats_inbox *find_by_sid(const struct rp_nats_conn *conn, struct rp
 		n = n->next) {
 		struct nats_inbox *inbox = RP_CONTAINER_OF(n, struct nats_inbox, by_sid);
 
-		if (nats_equal(inbox->sid, sid))
+		if (rp_span_equal(inbox->sid, sid))
 			return inbox;
 	}
 	return NULL;

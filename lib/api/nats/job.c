@@ -49,9 +49,9 @@ static int open_session(
 	open.slots = v[5];
 	open.capabilities = v[6];
 	open.revision = v[7];
-	if (nats_equal(role, SPAN("requester")))
+	if (rp_span_equal(role, SPAN("requester")))
 		rc = job_requester_open(conn, &open, error);
-	else if (nats_equal(role, SPAN("worker")))
+	else if (rp_span_equal(role, SPAN("worker")))
 		rc = job_worker_open(conn, &open, error);
 	else
 		job_fail_with(
@@ -75,7 +75,7 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 	}
 	verb = rp_subject_cut(&rest, '.');
 	s = job_session_find(conn, number);
-	if (!s && nats_equal(verb, SPAN("open"))) {
+	if (!s && rp_span_equal(verb, SPAN("open"))) {
 		job_chunks_flush(conn->nats);
 		if (!conn->jobs.subscribed)
 			nats_send_violation(
@@ -87,7 +87,7 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 			job_send_closed(conn, number, 0, &error);
 	} else if (!s || s->why) {
 		return true;
-	} else if (nats_equal(verb, SPAN("close"))) {
+	} else if (rp_span_equal(verb, SPAN("close"))) {
 		job_session_end(s, "left", "", RP_QUEUE_CLOSE_LEFT);
 	} else {
 		rc = s->role->is_worker ? job_worker_execute(s, verb, rest, m)
@@ -139,7 +139,7 @@ void nats_job_subscribe(
 	struct rp_span queue = subject;
 
 	job_chunks_flush(conn->nats);
-	if (nats_equal(subject, SPAN(JOB_PREFIX "E.>"))) {
+	if (rp_span_equal(subject, SPAN(JOB_PREFIX "E.>"))) {
 		rp_span_write(conn->jobs.sid, sid);
 		conn->jobs.sid_bytes = (uint8_t)sid.length;
 		conn->jobs.subscribed = true;
@@ -162,7 +162,7 @@ static void end_sessions(struct rp_nats_conn *conn, bool basic_too, enum rp_queu
 bool nats_job_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)
 {
 	if (conn->jobs.subscribed &&
-		nats_equal(sid, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes})) {
+		rp_span_equal(sid, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes})) {
 		conn->jobs.subscribed = false;
 		conn->nats->budget -= 16 * (int64_t)conn->jobs.by_key.count;
 		end_sessions(conn, false, RP_QUEUE_CLOSE_LOST);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <strings.h>
 
+#include <base/util/hex.h>
 #include <api/nats/headers_priv.h>
 #include <api/nats/job_format_priv.h>
 #include <model/key.h>
@@ -114,15 +115,6 @@ uint8_t *job_escape(uint8_t *out, struct rp_span name)
 	return out;
 }
 
-static int hex_digit(uint8_t c)
-{
-	uint8_t lower = c | 0x20;
-
-	return c >= '0' && c <= '9'	      ? c - '0'
-	       : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10
-					      : -1;
-}
-
 static bool unescape(struct rp_span tokens, uint8_t buffer[RP_NAME_BYTES_MAX], struct rp_span *name)
 {
 	*name = (struct rp_span){buffer, 0};
@@ -130,10 +122,11 @@ static bool unescape(struct rp_span tokens, uint8_t buffer[RP_NAME_BYTES_MAX], s
 		int c = tokens.data[i];
 
 		if (c == '%') {
-			if (tokens.length - i < 3 || hex_digit(tokens.data[i + 1]) < 0 ||
-				hex_digit(tokens.data[i + 2]) < 0)
+			if (tokens.length - i < 3 || rp_hex_digit(tokens.data[i + 1]) < 0 ||
+				rp_hex_digit(tokens.data[i + 2]) < 0)
 				return false;
-			c = 16 * hex_digit(tokens.data[i + 1]) + hex_digit(tokens.data[i + 2]);
+			c = 16 * rp_hex_digit(tokens.data[i + 1]) +
+			    rp_hex_digit(tokens.data[i + 2]);
 			i += 2;
 		}
 		if (name->length == RP_NAME_BYTES_MAX)

@@ -11,7 +11,7 @@
 /** Returns true if a subject or a pattern belongs to jobs, and not to core NATS. */
 static inline bool nats_is_job_subject(struct rp_span subject)
 {
-	return nats_starts_with(subject, SPAN(JOB_PREFIX));
+	return rp_span_has_prefix(subject, SPAN(JOB_PREFIX));
 }
 
 /** Executes PUB or HPUB. Returns false if the message has to wait, and has been scheduled again. */

@@ -407,25 +407,25 @@ int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_
 	const struct nats_message *m)
 {
 	struct requester *r = (struct requester *)s;
-	bool is_pause = nats_equal(verb, SPAN("pause"));
+	bool is_pause = rp_span_equal(verb, SPAN("pause"));
 	struct job_error error;
 	struct rp_job *job;
 	uint64_t number;
 
 	if (!job_take_number(&arguments, &number) || number == 0)
 		return -EINVAL;
-	if (nats_equal(verb, SPAN("submit")))
+	if (rp_span_equal(verb, SPAN("submit")))
 		return execute_submit(r, number, arguments, m);
-	if (nats_equal(verb, SPAN("mark"))) {
+	if (rp_span_equal(verb, SPAN("mark"))) {
 		rp_subscriber_written(s->subscriber, RP_MIN(number, r->marked_event));
 		return 0;
 	}
 	s->conn->nats->budget -= JOB_COMMAND_COST;
 	job = rp_inbox_find(&r->inbox, id_of(r, number));
-	if (is_pause || nats_equal(verb, SPAN("continue"))) {
+	if (is_pause || rp_span_equal(verb, SPAN("continue"))) {
 		if (job)
 			rp_job_pause(job, is_pause);
-	} else if (!nats_equal(verb, SPAN("cancel"))) {
+	} else if (!rp_span_equal(verb, SPAN("cancel"))) {
 		return -EINVAL;
 	} else if (job) {
 		job_fail_with(&error, "CANCELLED", "the requester has cancelled the job");

@@ -610,14 +610,15 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 	struct rp_span arguments, const struct nats_message *m)
 {
 	struct rp_span payload = m->payload;
-	bool is_error = nats_equal(verb, SPAN("error")), is_sync = nats_equal(verb, SPAN("sync"));
-	bool is_final = is_error || nats_equal(verb, SPAN("final"));
+	bool is_error = rp_span_equal(verb, SPAN("error")),
+	     is_sync = rp_span_equal(verb, SPAN("sync"));
+	bool is_final = is_error || rp_span_equal(verb, SPAN("final"));
 	struct rp_span code = is_error ? rp_subject_cut(&payload, '\n') : SPAN("");
 	struct rp_nats *nats = w->session.conn->nats;
 	uint64_t number, count = 1;
 	struct nats_chunks *b;
 
-	if ((!is_final && !is_sync && !nats_equal(verb, SPAN("chunks"))) ||
+	if ((!is_final && !is_sync && !rp_span_equal(verb, SPAN("chunks"))) ||
 		!job_take_number(&arguments, &number) || number >= UINT32_MAX - RP_CHUNKS_MAX ||
 		(is_error ? code.length == 0 : !job_take_number(&arguments, &count)) ||
 		count > RP_CHUNKS_MAX || (count == 0 && !is_sync))
@@ -644,19 +645,19 @@ static int execute_chunks(struct worker *w, uint64_t id, struct rp_span verb,
 int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
 	const struct nats_message *m)
 {
-	bool is_ack = nats_equal(verb, SPAN("ack"));
+	bool is_ack = rp_span_equal(verb, SPAN("ack"));
 	struct worker *w = (struct worker *)s;
 	struct rp_queue_message_ref ref = {0};
 	uint64_t id, delay_ms = 0;
 	struct command *c;
 
-	if (nats_equal(verb, SPAN("stop"))) {
+	if (rp_span_equal(verb, SPAN("stop"))) {
 		job_worker_stop(s);
 		return 0;
 	}
 	if (!job_take_number(&arguments, &id))
 		return -EINVAL;
-	if (!is_ack && !nats_equal(verb, SPAN("retry")))
+	if (!is_ack && !rp_span_equal(verb, SPAN("retry")))
 		return execute_chunks(w, id, verb, arguments, m);
 	if (!is_ack && !job_take_number(&arguments, &delay_ms))
 		return -EINVAL;

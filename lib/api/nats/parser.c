@@ -72,7 +72,7 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 		nats_batches_flush(conn);
 		return nats_job_publish(conn, m);
 	}
-	if (nats_starts_with(rest, SPAN("$JS.ACK."))) {
+	if (rp_span_has_prefix(rest, SPAN("$JS.ACK."))) {
 		nats_ack(conn, m);
 	} else if (nats_skip(&rest, SPAN(FLOW_PREFIX))) {
 		nats_flow_confirm(conn, rest);

@@ -281,13 +281,13 @@ static bool check_headers(struct rp_nats *nats, struct rp_span block, struct rp_
 			return false;
 		if (!nats_skip(&h.name, SPAN("Nats-")))
 			continue;
-		if (nats_equal(h.name, SPAN("Msg-Id")))
+		if (rp_span_equal(h.name, SPAN("Msg-Id")))
 			*id = trim(h.value);
-		if (nats_equal(h.name, SPAN("Expected-Stream")) &&
-			!nats_equal(trim(h.value), stream))
+		if (rp_span_equal(h.name, SPAN("Expected-Stream")) &&
+			!rp_span_equal(trim(h.value), stream))
 			return nats_fail(error, 400, 10060, "expected stream does not match");
 		for (size_t i = 0; i < RP_ARRAY_SIZE(unsupported); i++) {
-			if (nats_starts_with(h.name, nats_span(unsupported[i])))
+			if (rp_span_has_prefix(h.name, nats_span(unsupported[i])))
 				return nats_fail(error, ERROR_BAD_REQUEST,
 					"ringpost: the header Nats-%.*s is not supported",
 					SPAN_ARGS(h.name));
@@ -332,7 +332,7 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 	struct rp_fields f;
 
 	conn->published_ns = conn->nats->now_ns;
-	if ((!b->definition || !nats_equal(m->subject, b->subject)) &&
+	if ((!b->definition || !rp_span_equal(m->subject, b->subject)) &&
 		!(p = find_route(conn, m->subject)))
 		return false;
 	if (!check_message(conn, m, p, &id, &f))
@@ -491,7 +491,7 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 		type = RP_QUEUE_DISCARD;
 		reason = trim(argument);
 		reason.length = RP_MIN(reason.length, 256u);
-	} else if (nats_equal(argument, SPAN("+WPI"))) {
+	} else if (rp_span_equal(argument, SPAN("+WPI"))) {
 		type = RP_QUEUE_EXTEND;
 	} else {
 		return false;
@@ -513,7 +513,7 @@ static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 	const char *why;
 	uint64_t id;
 
-	if ((!b->definition || !nats_starts_with(rest, b->subject)) &&
+	if ((!b->definition || !rp_span_has_prefix(rest, b->subject)) &&
 		(why = acks_open(conn, rest)))
 		return why;
 	nats_skip(&rest, b->subject);
@@ -521,7 +521,8 @@ static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 	if (!nats_number(rp_subject_cut(&rest, '.'), &id) || id > RP_SEQUENCE_MAX)
 		return "ringpost: the ack subject has no valid sequence number";
 	id = rp_route_idx_pack((uint32_t)b->epoch, id);
-	if (next.length == 0 || nats_equal(next, SPAN("+ACK")) || nats_equal(next, SPAN("+OK"))) {
+	if (next.length == 0 || rp_span_equal(next, SPAN("+ACK")) ||
+		rp_span_equal(next, SPAN("+OK"))) {
 		acks_add(conn, id, m->reply);
 	} else if (nats_skip(&next, SPAN("+NXT"))) {
 		acks_add(conn, id, (struct rp_span){0});

@@ -580,7 +580,7 @@ void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
 	rp_list_foreach (n, &conn->groups) {
 		struct nats_group *g = group_of(n);
 
-		if (!g->flow_asked_bytes || !nats_equal(g->key, key))
+		if (!g->flow_asked_bytes || !rp_span_equal(g->key, key))
 			continue;
 		g->flow_bytes -= g->flow_asked_bytes;
 		g->flow_asked_bytes = 0;
@@ -864,7 +864,7 @@ void nats_groups_restart(struct rp_nats_conn *conn, struct rp_span queue)
 	struct rp_list *n;
 
 	rp_list_foreach (n, &conn->groups) {
-		if (!nats_equal(group_of(n)->subscriber.name, queue))
+		if (!rp_span_equal(group_of(n)->subscriber.name, queue))
 			continue;
 		group_of(n)->afresh = true;
 		/* The pause lets one restart cover a series of failed acks. */

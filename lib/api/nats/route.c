@@ -353,7 +353,7 @@ static void visit_set(struct rp_nats *nats, struct nats_fanout *f, struct nats_s
 	if (set->queue.length == 0 && f->scope != FANOUT_GROUP)
 		cursor_start(&f->interests, &set->interests);
 	else if (set->queue.length > 0 &&
-		 (f->scope == FANOUT_ALL || nats_equal(set->queue, f->message.queue)))
+		 (f->scope == FANOUT_ALL || rp_span_equal(set->queue, f->message.queue)))
 		choose_member(nats, f, set);
 }
 
@@ -594,7 +594,7 @@ static void on_message(
 	}
 	member = nats_interest_find(nats, nats->interests.own, f->from.member);
 	/* A member that has just left must not take a message with it. */
-	if (member && nats_equal(member->set->queue, m->queue) &&
+	if (member && rp_span_equal(member->set->queue, m->queue) &&
 		rp_subject_matches(member->set->pattern, m->subject) &&
 		member_may_receive(nats, f, member) &&
 		(!is_leaving(nats, member) || f->from.passes >= PASSES_MAX))

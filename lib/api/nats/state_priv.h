@@ -45,6 +45,7 @@
 #include <base/util/hmap.h>
 #include <base/util/log_limit.h>
 #include <base/util/rand.h>
+#include <base/util/span.h>
 #include <base/util/wheel.h>
 #include <model/subject.h>
 
@@ -548,23 +549,10 @@ static inline struct rp_span nats_span(const char *text)
 	return (struct rp_span){(const uint8_t *)(text ? text : ""), text ? strlen(text) : 0};
 }
 
-/** Returns true if `span` begins with `prefix`. */
-static inline bool nats_starts_with(struct rp_span span, struct rp_span prefix)
-{
-	return span.length >= prefix.length &&
-	       (prefix.length == 0 || memcmp(span.data, prefix.data, prefix.length) == 0);
-}
-
-/** Returns true if two spans have the same contents. */
-static inline bool nats_equal(struct rp_span a, struct rp_span b)
-{
-	return a.length == b.length && nats_starts_with(a, b);
-}
-
 /** Removes `prefix` from the front of a span. Returns false if the span starts otherwise. */
 static inline bool nats_skip(struct rp_span *span, struct rp_span prefix)
 {
-	if (!nats_starts_with(*span, prefix))
+	if (!rp_span_has_prefix(*span, prefix))
 		return false;
 	*span = (struct rp_span){span->data + prefix.length, span->length - prefix.length};
 	return true;

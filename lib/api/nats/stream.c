@@ -287,7 +287,7 @@ bool nats_check_routes(const struct rp_catalog *catalog, struct rp_span name,
 
 	for (struct rp_span path = {0}; (d = rp_catalog_next(catalog, RP_CATALOG_STREAMS, path));) {
 		path = d->key.path;
-		if (!d->subjects || nats_equal(path, name))
+		if (!d->subjects || rp_span_equal(path, name))
 			continue;
 		for (const char *at = d->subjects; at; at = strchr(at + 1, ' '))
 			count++;
@@ -353,7 +353,7 @@ static bool check_group(const struct rp_catalog *catalog, const struct rp_defini
 	bool valid = filter || rp_definition_fail(text, "config: %s", error.text);
 
 	while (valid && (sibling = rp_catalog_next(catalog, RP_CATALOG_STREAMS, path)) &&
-		nats_equal(sibling->key.name, d->key.name)) {
+		rp_span_equal(sibling->key.name, d->key.name)) {
 		path = sibling->key.path;
 		if (sibling == d || !(other = group_filter(sibling, &error)))
 			continue;

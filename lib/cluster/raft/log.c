@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <cluster/raft/crc32c.h>
+#include <base/util/crc32c.h>
 
 #include "log_priv.h"
 

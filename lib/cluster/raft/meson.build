@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-raft_sources = files('codec.c', 'command.c', 'crc32c.c', 'log.c', 'machine.c')
+raft_sources = files('codec.c', 'command.c', 'log.c', 'machine.c')
 if dep_libraft.found()
 	raft_sources += files('apply.c', 'config.c', 'duties.c', 'propose.c', 'raft.c', 'read.c', 'receive.c',
 		'send.c', 'snapshot.c', 'start.c', 'step.c')

@@ -10,7 +10,7 @@
 
 #include <errno.h>
 
-#include <cluster/raft/crc32c.h>
+#include <base/util/crc32c.h>
 
 #include "raft_priv.h"
 

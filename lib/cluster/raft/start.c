@@ -7,7 +7,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <cluster/raft/crc32c.h>
+#include <base/util/crc32c.h>
 
 #include "raft_priv.h"
 

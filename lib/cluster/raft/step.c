@@ -8,9 +8,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <cluster/raft/crc32c.h>
-
 #include <base/util/alloc.h>
+#include <base/util/crc32c.h>
 
 #include "raft_priv.h"
 

@@ -16,9 +16,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <cluster/raft/crc32c.h>
-
 #include <base/util/alloc.h>
+#include <base/util/crc32c.h>
 
 #include "storage_priv.h"
 

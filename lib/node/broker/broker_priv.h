@@ -16,21 +16,10 @@
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/span.h>
 #include <node/broker/broker.h>
 #include <queue/service.h>
 #include <service/channel.h>
-
-/** Returns true if two spans contain the same bytes. */
-static inline bool span_equal(struct rp_span a, struct rp_span b)
-{
-	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
-}
-
-/** Returns the span of a C string, without the terminating NUL. */
-static inline struct rp_span span_of(const char *text)
-{
-	return (struct rp_span){(const uint8_t *)text, strlen(text)};
-}
 
 /* ---- outbox.c: sending to the shards ---- */
 

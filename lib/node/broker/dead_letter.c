@@ -220,7 +220,7 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 	if (m->dead_letter.outcome == RP_QUEUE_REPLAYED) {
 		size_t skip = rp_letter_head_read(message.value, queue);
 
-		to = span_of(queue);
+		to = rp_span_of(queue);
 		message.value =
 			(struct rp_span){message.value.data + skip, message.value.length - skip};
 		allowed = skip > 0 && replay_allowed(b, to, message.key);

@@ -15,6 +15,7 @@
 
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
+#include <base/util/span.h>
 #include <model/key.h>
 #include <node/broker/broker_priv.h>
 
@@ -24,13 +25,6 @@ struct unpublished_key {
 	uint16_t length;
 	uint8_t key[];
 };
-
-static bool has_prefix(struct rp_span key, const char *prefix)
-{
-	size_t n = strlen(prefix);
-
-	return key.length >= n && memcmp(key.data, prefix, n) == 0;
-}
 
 static void publish_later(struct rp_broker *b, struct rp_span key)
 {
@@ -54,7 +48,7 @@ void broker_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *e
 			continue;
 		rp_route_key_parse(&k, key.data, key.length);
 		if (k.kind != RP_KEY_DISPATCHER && k.kind != RP_KEY_CONSUMER &&
-			!has_prefix(key, RP_BROKER_NODE_PREFIX))
+			!rp_span_starts_with(key, RP_BROKER_NODE_PREFIX))
 			continue;
 		if (k.kind == RP_KEY_CONSUMER)
 			broker_settings_track(b, key, events[i].kv);
@@ -67,7 +61,7 @@ void broker_publish_node(struct rp_broker *b, uint64_t node)
 	char key[64];
 
 	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
-	publish_later(b, span_of(key));
+	publish_later(b, rp_span_of(key));
 }
 
 void broker_publish_dispatcher(struct rp_broker *b, struct rp_span name)
@@ -165,7 +159,7 @@ static int publish_one(struct rp_broker *b, struct rp_span key)
 {
 	struct rp_route_key k;
 
-	if (has_prefix(key, RP_BROKER_NODE_PREFIX))
+	if (rp_span_starts_with(key, RP_BROKER_NODE_PREFIX))
 		return publish_node(b, broker_node_of_key(key));
 	rp_route_key_parse(&k, key.data, key.length);
 	return publish_record(b, &k, key);
@@ -174,7 +168,7 @@ static int publish_one(struct rp_broker *b, struct rp_span key)
 void broker_publish_registry(struct rp_broker *b)
 {
 	struct rp_kv_record page[64];
-	struct rp_span at = span_of("/q/"), end = span_of("/q0");
+	struct rp_span at = rp_span_of("/q/"), end = rp_span_of("/q0");
 	bool after = false;
 	uint32_t n;
 

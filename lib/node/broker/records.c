@@ -45,7 +45,7 @@ bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_recor
 	struct rp_span value;
 
 	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
-	value = broker_key_value(b, span_of(key));
+	value = broker_key_value(b, rp_span_of(key));
 	out->node = node;
 	return value.length > 0 && rp_node_record_parse(out, value.data, value.length) == 0;
 }
@@ -103,7 +103,7 @@ void broker_write_self(struct rp_broker *b)
 	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, b->self.node);
 	if (n > 0) {
 		const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,
-			.key = span_of(key),
+			.key = rp_span_of(key),
 			.value = {(uint8_t *)value, (size_t)n}};
 
 		write_txn(b, &(struct rp_kv_txn){.system = &op, .system_count = 1});
@@ -153,12 +153,12 @@ uint64_t broker_node_of_key(struct rp_span key)
 bool rp_broker_prune_nodes(struct rp_broker *b, bool (*is_member)(void *ctx, uint64_t node),
 	void *ctx, struct rp_repl_now now)
 {
-	struct rp_kv_record r = {.key = span_of(RP_BROKER_NODE_PREFIX)};
+	struct rp_kv_record r = {.key = rp_span_of(RP_BROKER_NODE_PREFIX)};
 	struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_DELETE};
 	char key[64];
 
 	b->now = now;
-	while (rp_kv_record_page(b->kv, r.key, true, span_of(RP_BROKER_PREFIX "node0"), &r, 1)) {
+	while (rp_kv_record_page(b->kv, r.key, true, rp_span_of(RP_BROKER_PREFIX "node0"), &r, 1)) {
 		uint64_t node = broker_node_of_key(r.key);
 
 		if (r.deleted || node == 0 || node == b->self.node || is_member(ctx, node))

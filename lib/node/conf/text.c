@@ -14,39 +14,11 @@
 #include <string.h>
 #include <strings.h>
 
-static int hex_digit(char c)
-{
-	if (c >= '0' && c <= '9')
-		return c - '0';
-	if (c >= 'a' && c <= 'f')
-		return c - 'a' + 10;
-	if (c >= 'A' && c <= 'F')
-		return c - 'A' + 10;
-	return -1;
-}
+#include <model/key.h>
 
 int rp_conf_uuid_parse(const char *text, uint8_t uuid[RP_UUID_BYTES])
 {
-	uint8_t bytes[RP_UUID_BYTES];
-	bool hyphens = strlen(text) == 36;
-
-	if (!hyphens && strlen(text) != 32)
-		return -EINVAL;
-	for (unsigned i = 0; i < RP_UUID_BYTES; i++) {
-		int high, low;
-
-		if (hyphens && (i == 4 || i == 6 || i == 8 || i == 10)) {
-			if (*text++ != '-')
-				return -EINVAL;
-		}
-		high = hex_digit(*text++);
-		low = high < 0 ? -1 : hex_digit(*text++);
-		if (low < 0)
-			return -EINVAL;
-		bytes[i] = (uint8_t)(high << 4 | low);
-	}
-	memcpy(uuid, bytes, sizeof(bytes));
-	return 0;
+	return rp_uuid_parse(text, strlen(text), uuid);
 }
 
 uint64_t rp_conf_uuid_id(const uint8_t uuid[RP_UUID_BYTES])

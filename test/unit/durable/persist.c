@@ -380,7 +380,7 @@ static struct persist_record *record_of(struct rp_span name)
 {
 	struct persist_record *r = persist.records;
 
-	while (r->name[0] && !span_equal(span_of_text(r->name), name))
+	while (r->name[0] && !rp_span_equal(span_of_text(r->name), name))
 		RP_ASSERT(++r < persist.records + PERSIST_RECORDS_MAX);
 	if (!r->name[0])
 		snprintf(r->name, sizeof(r->name), "%.*s", (int)name.length, name.data);
@@ -735,7 +735,7 @@ static void keep_info(void *ctx, const struct rp_durable_info *info)
 {
 	struct rp_durable_info *wanted = ctx;
 
-	if (span_equal(info->name, wanted->name))
+	if (rp_span_equal(info->name, wanted->name))
 		*wanted = *info;
 }
 

@@ -571,7 +571,7 @@ static bool on_isolated(void *ctx, struct rp_span name, uint64_t node)
 	const struct cluster *c = n->cluster;
 
 	return n->zone != c->nodes[node % CLUSTER_NODES_MAX].zone ||
-	       (c->local_queue && span_equal(name, text(c->local_queue)));
+	       (c->local_queue && rp_span_equal(name, text(c->local_queue)));
 }
 
 static unsigned count_frames_with_messages(struct rp_span frames)

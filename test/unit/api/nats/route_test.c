@@ -81,7 +81,7 @@ static bool mesh_congested(void *ctx, uint64_t node, uint32_t hash)
 
 static bool mesh_isolated(void *ctx, struct rp_span key, uint64_t node)
 {
-	return nats_starts_with(key, SPAN("/nats/zone.")) && node == 3;
+	return rp_span_has_prefix(key, SPAN("/nats/zone.")) && node == 3;
 }
 
 /* Returns the shard of a node at which the stream from `s` ends. */
@@ -255,8 +255,8 @@ static unsigned heard(struct client *c, const char *text)
 	unsigned count = 0;
 
 	for (; rest.length > 0; rest.data++, rest.length--)
-		count +=
-			rest.data[0] == (uint8_t)text[0] && nats_starts_with(rest, nats_span(text));
+		count += rest.data[0] == (uint8_t)text[0] &&
+			 rp_span_has_prefix(rest, nats_span(text));
 	c->out.consumed = c->out.length = 0;
 	return count;
 }

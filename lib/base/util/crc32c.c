@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-#include <cluster/raft/crc32c.h>
+#include <base/util/crc32c.h>
 
 #ifdef __x86_64__
 __attribute__((target("sse4.2")))
@@ -13,20 +13,25 @@ uint32_t
 rp_crc32c(uint32_t crc, const void *data, size_t length)
 {
 	const uint8_t *p = data;
+	uint64_t state = ~crc;
+	size_t at = 0;
 
-	crc = ~crc;
 #ifdef __x86_64__
-	for (uint64_t word; length >= sizeof(word); p += sizeof(word), length -= sizeof(word)) {
-		memcpy(&word, p, sizeof(word));
-		crc = (uint32_t)__builtin_ia32_crc32di(crc, word);
+#pragma GCC unroll 4
+	for (uint64_t word; at + sizeof(word) <= length; at += sizeof(word)) {
+		memcpy(&word, p + at, sizeof(word));
+		state = __builtin_ia32_crc32di(state, word);
+	}
+	for (; at < length; at++)
+		state = __builtin_ia32_crc32qi((uint32_t)state, p[at]);
+#else
+	for (; at < length; at++) {
+		state ^= p[at];
+		for (unsigned bit = 0; bit < 8; bit++)
+			state = (state >> 1) ^ (state & 1 ? RP_CRC32C_POLYNOMIAL : 0);
 	}
 #endif
-	for (; length > 0; length--) {
-		crc ^= *p++;
-		for (int bit = 0; bit < 8; bit++)
-			crc = crc >> 1 ^ (0x82f63b78u & -(crc & 1));
-	}
-	return ~crc;
+	return ~(uint32_t)state;
 }
 
 bool rp_crc32c_matches(struct rp_span bytes)

@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The checksum of Raft's entries, state and snapshots: CRC-32C (RFC 3720, appendix B.4). */
+/* CRC-32C (RFC 3720, appendix B.4), the checksum of everything that a node stores on disk. */
 
 #include <base/util/units.h>
+
+/** The highest bit is the coefficient of x^0. */
+#define RP_CRC32C_POLYNOMIAL 0x82f63b78u
 
 /**
  * Extends a checksum by `length` bytes. Any thread may call this function.
