@@ -195,6 +195,9 @@ static void random_items(struct rp_rand *r, struct args *a, const struct conf_en
 			if (strstr(e->name, "copies") || strcmp(e->name, "members") == 0 ||
 				strcmp(e->name, "bond_mode") == 0)
 				continue;
+			/* A random ttl_ms or envelope could contradict these options. */
+			if (strcmp(e->name, "delay_ms") == 0 || strcmp(e->name, "reply_to") == 0)
+				continue;
 			if (crossed(e))
 				snprintf(value, sizeof(value),
 					strcmp(e->name, "gateway") == 0 ||
