@@ -8,8 +8,13 @@ connections, or to PostgreSQL with pgbench over one connection, one upsert in ea
 The database gets half of the CPUs, and the node or the client gets the other half, as if the database had its own
 host. ClickHouse is measured with twenty 35-byte rows in a message, one 300-byte row, and one 35-byte row.
 
-The last line is JSON with the median rates and ratios. The exit status is 1 if a ratio is below 0.8.
+The `outage` measurements put 5,000 rows/s into a sink's queue. They compare the p99 latency of puts to another queue
+while the database is down with the latency while the database is up.
+
+The last line is JSON with the median rates and ratios. The exit status is 1 if the ratio of the rates is below 0.8,
+or the ratio of the latencies is above 1.2.
 """
+import concurrent.futures
 import http.client
 import json
 import os
@@ -33,6 +38,8 @@ KINDS = {
     "clickhouse 300 bytes": (1, 300, 600000),
     "clickhouse one by one": (1, 0, 900000),
 }
+OUTAGES = ["clickhouse outage", "postgres outage"]
+OUTAGE_RATE, BYSTANDER_RATE, OUTAGE_S = 5000, 200, 4
 CPUS = sorted(os.sched_getaffinity(0))
 
 
@@ -49,9 +56,10 @@ def confine(a, node):
         os.sched_setaffinity(int(thread), a.client_cpus)
 
 
-def fill(a, node, queue, first, messages, rows, size):
-    subprocess.run([os.path.join(a.build, "test/integration/sinks/sink_load"), node.client, queue,
-                    *map(str, (first, messages, 0, rows, size))], check=True, stdout=subprocess.DEVNULL)
+def fill(a, node, queue, first, messages, rows=1, size=0, rate=0):
+    """Puts messages at `rate` per second, or as fast as possible, and returns the statistics of the puts."""
+    return json.loads(subprocess.check_output([os.path.join(a.build, "test/integration/sinks/sink_load"), node.client,
+                                               queue, *map(str, (first, messages, rate, rows, size))]))
 
 
 def counted(node, counter):
@@ -165,12 +173,54 @@ def bench_postgres(a):
             confine(a, node)
             for i in range(a.runs):
                 pg.kill()
-                fill(a, node, "pa", i * values, values, 1, 0)
+                fill(a, node, "pa", i * values, values)
                 sink.append(timed(a, pg, node, "postgres_values", values))
                 plain.append(plain_postgres(pg, values))
                 print(f"postgres: sink {sink[-1]:.0f} values/s, plain client {plain[-1]:.0f}", flush=True)
             wait_until("all values", 60, lambda: pg.query("select count(*) from a") == str(a.runs * values))
     return sink, plain
+
+
+def bystander_p99_us(a, node, queue, first, messages):
+    """Returns the p99 latency of puts to a plain queue, while `messages` rows arrive at the sink's queue."""
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        load = pool.submit(fill, a, node, queue, first, messages, rate=OUTAGE_RATE)
+        time.sleep(0.5)
+        p99_us = fill(a, node, "bystander", 0, BYSTANDER_RATE * OUTAGE_S, rate=BYSTANDER_RATE)["p99_us"]
+        if load.result()["seconds"] > 1.02 * messages / OUTAGE_RATE + 2:
+            raise common.Failed(f"queue {queue} accepted fewer than {OUTAGE_RATE} messages/s: {load.result()}")
+    node.ctl("queue", "purge", "bystander")
+    return p99_us
+
+
+def bench_outage(a, name):
+    """Returns the latencies of another queue with the database down, and with the database up."""
+    p99_us, messages, total = {"down": [], "up": []}, OUTAGE_RATE * (OUTAGE_S + 1), 0
+    with Postgres() if name == "postgres outage" else ClickHouse() as server:
+        if name == "postgres outage":
+            server.query("create table a (id int primary key, text text)")
+            queue, config = "pa", {"postgres": json.dumps({"url": server.url, "upsert": "pa=public.a:id"})}
+        else:
+            server.query("CREATE TABLE a (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
+            queue, config = "ch:a", {"clickhouse_url": server.url}
+        config |= {"limits": "{queue_depth: 1000000, queue_bytes: 1 GiB}", "dpdk": "{hugepages: off, memory_mib: 1024}"}
+        with Cluster(os.path.join(a.build, "app"), nodes=1, config=config) as c:
+            node = c.nodes[0]
+            wait_until("the node is ready", 30, node.ready)
+            confine(a, node)
+            server.kill()
+            for _ in range(a.runs):
+                p99_us["down"].append(bystander_p99_us(a, node, queue, total, messages))
+                total += messages
+                start_server(a, server)
+                wait_until("the sink has caught up", 120, lambda: server.query("select count(*) from a") == str(total))
+                p99_us["up"].append(bystander_p99_us(a, node, queue, total, messages))
+                total += messages
+                wait_until("all rows are written", 120, lambda: server.query("select count(*) from a") == str(total))
+                server.kill()
+                print(f"{name}: p99 {p99_us['down'][-1]:.0f} us with the database down, {p99_us['up'][-1]:.0f} us with it up",
+                      flush=True)
+    return p99_us["down"], p99_us["up"]
 
 
 def median(figures):
@@ -181,7 +231,7 @@ def add_arguments(parser):
     parser.add_argument("--build", metavar="DIR", help="use this build folder instead of building a release")
     parser.add_argument("--runs", type=int, default=5, help="runs of each measurement (default 5)")
     parser.add_argument("--scale", type=float, default=1, help="factor for the number of messages (default 1)")
-    parser.add_argument("--only", choices=[*KINDS, "postgres"], help="run only this measurement")
+    parser.add_argument("--only", choices=[*KINDS, "postgres", *OUTAGES], help="run only this measurement")
     parser.add_argument("--shared", action="store_true", help="let the database, the node and the client share all CPUs")
 
 
@@ -189,11 +239,17 @@ def run(a):
     a.build = a.build or common.build()
     half = len(CPUS) // 2
     a.client_cpus, a.server_cpus = (CPUS, CPUS) if a.shared or half == 0 else (CPUS[:half], CPUS[half:])
-    result, low = {}, False
-    for name in [a.only] if a.only else [*KINDS, "postgres"]:
+    result, missed = {}, False
+    for name in [a.only] if a.only else [*KINDS, "postgres", *OUTAGES]:
+        if name in OUTAGES:
+            down, up = bench_outage(a, name)
+            ratio = median([d / u for d, u in zip(down, up)])
+            result[name] = {"down_p99_us": round(median(down)), "up_p99_us": round(median(up)), "ratio": round(ratio, 2)}
+            missed |= ratio > 1.2
+            continue
         sink, plain = bench_postgres(a) if name == "postgres" else bench_clickhouse(a, name)
         ratio = median([s / p for s, p in zip(sink, plain)])
         result[name] = {"sink": round(median(sink)), "plain": round(median(plain)), "ratio": round(ratio, 2)}
-        low |= ratio < 0.8
+        missed |= ratio < 0.8
     common.report(a, json.dumps(result) + "\n")
-    return int(low)
+    return int(missed)

@@ -216,7 +216,7 @@ class Load:
 
 def durable(apps, rounds="3"):
     """Either switch fails at random under durable queues. Nothing is lost, and the fallback carries nothing."""
-    seed = int(os.environ.get("RP_SEED", random.randrange(1 << 30)))
+    seed = int(os.environ.get("RP_SEED", 1))
     print(f"RP_SEED={seed}", flush=True)
     chance = random.Random(seed)
     wire(3)

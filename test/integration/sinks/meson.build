@@ -7,5 +7,5 @@ foreach sink : ['clickhouse', 'postgres']
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 	test('integration/sink/' + sink + '_minute', find_program('/usr/bin/python3', 'python3'),
 		args: [files('sink_' + sink + '.py'), meson.project_build_root() / 'app', sink_load, 'long'],
-		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], is_parallel: false, timeout: 1200)
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 1200)
 endforeach

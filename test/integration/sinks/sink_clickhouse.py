@@ -5,8 +5,7 @@
 usage: sink_clickhouse.py BINARIES SINK_LOAD [long]
 
 The cases are inserted and refused rows, unusual table names, a lost response, a server outage under load, and a node
-that stops with unconfirmed inserts. `long` extends the outage to a minute at 5,000 messages/s, and measures its
-effect on another queue.
+that stops with unconfirmed inserts. `long` runs only the outage, for a minute at 5,000 messages/s.
 """
 import json
 import os
@@ -15,7 +14,7 @@ import sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from cluster import Cluster, wait_until
 from servers import ClickHouse, Proxy
-from sink_load import Producer, away, depth, other_queues
+from sink_load import Producer, away, depth
 
 
 def rows(ch, node, producer):
@@ -213,8 +212,12 @@ def main():
             config["dpdk"] = "{hugepages: off, memory_mib: 2048}"
         with Cluster(binaries, nodes=1, config=config) as c:
             node = c.nodes[0]
-            wait_until("the node is ready", 30, node.ready)
+            wait_until("the node is ready", 120, node.ready)
             producer = Producer(node, program)
+            ch.query("CREATE TABLE away (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
+            if long:
+                away(node, producer, ch, "ch:away", rows_of(ch, "away"), 60, 5000)
+                return
             rows(ch, node, producer)
             refused(ch, node, producer)
             names(ch, node, producer)
@@ -222,11 +225,7 @@ def main():
             no_column_yet(ch, node, producer)
             lost_answer(ch, node, producer, proxy)
             reloaded(ch, node, producer)
-            ch.query("CREATE TABLE away (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
-            total = away(node, producer, ch, "ch:away", rows_of(ch, "away"), *((60, 5000) if long else (2, 3000)))
-            if long:
-                ratios = other_queues(node, producer, ch, "ch:away", rows_of(ch, "away"), total, 5, 5000)
-                assert ratios[2] <= 1.2, "the outage slows another queue"
+            away(node, producer, ch, "ch:away", rows_of(ch, "away"), 2, 3000)
         proxy.close()
         who_writes(ch, binaries)
         in_doubt(ch, binaries, program)

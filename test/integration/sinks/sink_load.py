@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The producer, the measurements and the outage scenarios that the ClickHouse and PostgreSQL sink tests share."""
+"""The producer and the outage scenario that the ClickHouse and PostgreSQL sink tests share."""
 import json
 import os
 import subprocess
@@ -74,7 +74,6 @@ def away(node, producer, server, queue, rows, seconds, rate):
     limit = 64 + 2.5 * count * 1024 / (1 << 20)
     print(f"outage of {took['seconds']:.1f} s: {count} messages, {count / took['seconds']:.0f}/s, put p99 "
           f"{took['p99_us']:.0f} us, {grown:.0f} MiB more (limit {limit:.0f})", flush=True)
-    assert took["seconds"] < 1.02 * seconds + 2, took
     assert grown < limit
     server.start()
     begin, total = time.monotonic(), rate + count
@@ -82,41 +81,3 @@ def away(node, producer, server, queue, rows, seconds, rate):
     wait_until("all messages are acked", 60, lambda: depth(node, queue) == 0)
     print(f"{total} rows were written {time.monotonic() - begin:.1f} s after the server returned", flush=True)
     assert rows() == (total, total), "rows are doubled"
-    return total
-
-
-def other_queues(node, producer, server, queue, rows, first, pairs, rate, seconds=4):
-    """Measures how a sink's outage affects the p99 latency of puts to another queue.
-
-    Returns the sorted ratios of the latency with the server down to the latency with the server up. A comparison
-    with the same load on a queue without a sink is only printed.
-    """
-    ratios, idle = [], []
-    for pair in range(pairs):
-        figures = {}
-        for how in ("there", "away", "no sink") if pair % 2 == 0 else ("no sink", "away", "there"):
-            wait_until("the queue is empty", 120, lambda: depth(node, queue) == 0)
-            if how == "away":
-                server.kill()
-            load = producer.begin("nobodys" if how == "no sink" else queue, first, rate * (seconds + 1), rate)
-            if how != "no sink":
-                first += rate * (seconds + 1)
-            time.sleep(0.5)
-            figures[how] = producer.flood("bystander", 0, 200 * seconds, 200)["p99_us"]
-            producer.end(load)
-            node.ctl("queue", "purge", "bystander")
-            if how == "no sink":
-                node.ctl("queue", "purge", "nobodys")
-            if how == "away":
-                server.start()
-        ratios.append(figures["away"] / figures["there"])
-        idle.append(figures["away"] / figures["no sink"])
-        print("p99 of another queue: " + ", ".join(f"{how} {us:.0f} us" for how, us in sorted(figures.items())),
-              flush=True)
-    wait_until("every row is written", 120, lambda: rows() == (first, first))
-    ratios.sort()
-    idle.sort()
-    print(f"p99 of another queue, away to there: {[round(r, 2) for r in ratios]}, median "
-          f"{ratios[len(ratios) // 2]:.2f}; away to no sink: {[round(r, 2) for r in idle]}, median "
-          f"{idle[len(idle) // 2]:.2f}", flush=True)
-    return ratios

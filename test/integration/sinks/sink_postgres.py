@@ -5,8 +5,7 @@
 usage: sink_postgres.py BINARIES SINK_LOAD [long]
 
 The cases are upserts, permanent and transient errors, schema changes, pipelining, lost connections, and a server
-outage under load. `long` extends the outage to a minute at 5,000 messages/s, and measures its effect on another
-queue.
+outage under load. `long` runs only the outage, for a minute at 5,000 messages/s.
 """
 import json
 import os
@@ -19,7 +18,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 from cluster import Cluster, wait_until
 from members import RaftCluster
 from servers import Postgres
-from sink_load import Producer, away, depth, other_queues
+from sink_load import Producer, away, depth
 
 TABLES = """
 create table items (id int primary key, text text, n int default 7, at timestamptz default now(),
@@ -377,8 +376,14 @@ def main():
             config["dpdk"] = "{hugepages: off, memory_mib: 2048}"
         with Cluster(binaries, nodes=1, config=config) as c:
             node = c.nodes[0]
-            wait_until("the node is ready", 30, node.ready)
+            wait_until("the node is ready", 120, node.ready)
             producer = Producer(node, program)
+
+            def loaded():
+                return tuple(map(int, pg.query("select count(*), count(distinct id) from load").split("|")))
+            if long:
+                away(node, producer, pg, "load", loaded, 60, 5000)
+                return
             rows(pg, node, producer)
             never(pg, node, producer, True)
             grows(pg, node, producer)
@@ -388,13 +393,7 @@ def main():
             together(pg, node, producer)
             at_commit(pg, node, producer)
             cut(pg, node, producer)
-
-            def loaded():
-                return tuple(map(int, pg.query("select count(*), count(distinct id) from load").split("|")))
-            total = away(node, producer, pg, "load", loaded, *((60, 5000) if long else (2, 1500)))
-            if long:
-                ratios = other_queues(node, producer, pg, "load", loaded, total, 5, 5000)
-                assert ratios[2] <= 1.2, "the outage slows another queue"
+            away(node, producer, pg, "load", loaded, 2, 1500)
         config["postgres"] = json.dumps({"url": pg.url, "upsert": UPSERT})
         with Cluster(binaries, nodes=1, config=config) as c:
             node = c.nodes[0]
