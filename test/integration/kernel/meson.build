@@ -5,7 +5,7 @@ kernel_echo = executable('kernel_echo', 'dial.c', 'echo.c', 'raw.c',
 kernel_links = executable('kernel_links', 'links.c',
 	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port, dep_embed])
 
-# The tests transfer a few megabytes. `meson test --benchmark --suite long` runs the larger transfers.
+# The tests transfer a few megabytes. Suite `long` has the larger transfers.
 args = [files('echo.py'), '--echo', kernel_echo]
 foreach c : [
 	['clean', ['--mib', '20']],
@@ -31,9 +31,9 @@ foreach c : [
 	['stopped', ['--stop-seconds', '60']],
 	['stopped-loss', ['--stop-seconds', '60', '--impair', 'drop=0.02']],
 ]
-	benchmark('integration/kernel/long/' + c[0], find_program('python3'),
+	test('integration/kernel/long/' + c[0], find_program('python3'),
 		args: args + ['--mib', '100', '--limit', '1500'] + c[1],
-		suite: 'long', timeout: 1800)
+		suite: ['integration', 'long'], timeout: 1800)
 endforeach
 foreach c : [
 	['tap', ['--device', 'tap']],

@@ -3,7 +3,7 @@
 # The tests of a release share the packages, which the first of them builds into this directory.
 foreach release : ['bookworm', 'trixie']
 	test('package/install' / release, find_program('install.py'), args: [release, meson.current_build_dir()],
-		suite: 'long', timeout: 7200)
+		suite: 'long', priority: 1, timeout: 7200)
 endforeach
 test('package/how-to/trixie', find_program('how_to.py'), args: ['trixie', meson.current_build_dir()],
 	suite: 'long', is_parallel: false, timeout: 7200)
