@@ -62,7 +62,7 @@ foreach scenario, tier : {'lossy': [], 'durable': [], 'dead': ['long'], 'low_mtu
 endforeach
 test('integration/port/two_switches/durable-60', find_program('two_switches.py'),
 	args: [meson.project_build_root() / 'app', 'durable', '60'],
-	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 3600)
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], priority: 1, timeout: 3600)
 foreach kind : ['vhost', 'tap']
 	test('integration/idle/' + kind, find_program('idle.py'), args: [meson.project_build_root() / 'app', kind],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
