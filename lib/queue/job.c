@@ -15,6 +15,9 @@
 #include <queue/subscriber.h>
 
 #define CALLS_MAX 256
+/* Dead letters in transit are copies, which must not use up the shard's limit on pending commands.
+ */
+#define LETTER_BYTES_MAX (8u << 20)
 #define CALL_RETRY_NS (100 * RP_NS_PER_MS)
 /* The reply queue fails a job by itself this long after the deadline, if the job's queue has not.
  */
@@ -87,6 +90,7 @@ static struct call *call_about_job(struct state *s, enum rp_queue_command type,
 static void call_orphan(struct call *call)
 {
 	call->owner->call_count -= call_is_counted(call);
+	call->owner->letter_bytes -= call->letter_bytes;
 	call->owner = NULL;
 	rp_list_unlink(&call->link);
 }
@@ -950,8 +954,11 @@ static void entry_call(struct entry *e)
 			backlog_remove(s, &r, e->outcome);
 		return;
 	} else {
-		letter.message = log_message(&r);
+		letter.message = log_bytes(&r, 1);
+		letter.buffer = log_buffer(&r);
 		call = call_new(s, (struct rp_queue_request){0});
+		call->letter_bytes = (uint32_t)letter.message.length;
+		s->letter_bytes += call->letter_bytes;
 		if (s->qs->ops->dead_letter(s->qs->ctx, call->request.token, &letter) != 0) {
 			call_free(s->qs, call);
 			entry_retry_call(e);
@@ -964,7 +971,8 @@ static void entry_call(struct entry *e)
 
 RP_NOINLINE void calls_start(struct state *s)
 {
-	while (s->call_count < CALLS_MAX && !rp_list_empty(&s->backlog.calls_due)) {
+	while (s->call_count < CALLS_MAX && s->letter_bytes < LETTER_BYTES_MAX &&
+		!rp_list_empty(&s->backlog.calls_due)) {
 		struct entry *e = rp_list_entry(s->backlog.calls_due.next, struct entry, link);
 		struct log_ref r = entry_ref(e);
 

@@ -23,6 +23,7 @@ struct call {
 	struct state *owner;   /**< NULL once the state is gone. */
 	struct stream *stream; /**< The stream that is settling, or NULL. */
 	uint64_t message_id;   /**< Otherwise, the message that the call is about. */
+	uint32_t letter_bytes; /**< The size of that message if it travels as a dead letter. */
 	struct rp_queue_request request;
 	uint8_t body[]; /**< The body of the command, and then the name of the queue. */
 };

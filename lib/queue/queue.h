@@ -178,7 +178,8 @@ struct rp_queue_dead_letter {
 	const char *reason; /**< The text of the last reject or retry, or NULL. */
 	uint64_t age_ns;
 	uint32_t deliveries;
-	struct rp_message message;
+	struct rp_span message;	  /**< The encoded message; see rp_message_read(). */
+	struct rp_buffer *buffer; /**< Contains `message`, or is NULL. */
 };
 
 /** A result of rp_queue_ops.deliver(): the client already has this and all earlier events. */

@@ -578,6 +578,7 @@ struct state {
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;
+	uint32_t letter_bytes; /**< The size of the dead letters among the calls. */
 	struct clearing *clearing;
 	struct scan_progress *progress; /**< NULL unless a command has been interrupted. */
 	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */

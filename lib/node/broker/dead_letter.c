@@ -208,9 +208,10 @@ static void *make_plain(
 
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
 {
-	struct rp_span to = {rp_ring_msg_body(m).data, m->dead_letter.target_length};
+	struct rp_span to = {m->bytes->data + m->name_length, m->dead_letter.target_length};
 	struct rp_span detail = {to.data + to.length, m->dead_letter.reason_length};
-	struct rp_message message = rp_message_read(detail.data + detail.length);
+	struct rp_message message = rp_message_read(
+		m->bytes->buffer ? m->bytes->shared.data : detail.data + detail.length);
 	char text[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
 	struct rp_span head = {(const uint8_t *)text, 0};
 	uint8_t fields[RP_FIELDS_BYTES_MAX];

@@ -278,7 +278,7 @@ struct rp_ring_released {
 
 /**
  * DEAD_LETTER asks the control thread to publish a discarded message to another queue. bytes: name,
- * the target queue's name, the reason, and the encoded message.
+ * the target queue's name, the reason, and the encoded message unless that message is shared.
  */
 struct rp_ring_dead_letter {
 	uint64_t token;

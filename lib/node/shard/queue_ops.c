@@ -29,11 +29,11 @@ static struct rp_span text_span(const char *text)
 static int queue_dead_letter(void *ctx, uint64_t token, const struct rp_queue_dead_letter *letter)
 {
 	struct rp_span to = text_span(letter->to), reason = text_span(letter->reason);
+	const struct rp_span parts[] = {letter->from, to, reason, letter->message};
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_DEAD_LETTER,
 		.name_length = (uint16_t)letter->from.length,
-		.bytes = rp_ring_bytes_new(letter->from.length + to.length + reason.length +
-					   rp_message_size(&letter->message)),
+		.bytes = rp_ring_bytes_join(parts, RP_ARRAY_SIZE(parts) - (letter->buffer != NULL)),
 		.dead_letter = {.token = token,
 			.age_ns = letter->age_ns,
 			.outcome = letter->outcome,
@@ -41,9 +41,9 @@ static int queue_dead_letter(void *ctx, uint64_t token, const struct rp_queue_de
 			.target_length = (uint16_t)to.length,
 			.reason_length = (uint16_t)reason.length},
 	};
-	uint8_t *at = rp_span_write(rp_span_write(m.bytes->data, letter->from), to);
 
-	rp_message_write(rp_span_write(at, reason), &letter->message);
+	m.bytes->buffer = letter->buffer ? rp_buffer_get(letter->buffer) : NULL;
+	m.bytes->shared = letter->message;
 	if (engine_try_send(ctx, ENGINE_THREAD_CONTROL, &m) == 0)
 		return 0;
 	rp_ring_bytes_free(m.bytes);

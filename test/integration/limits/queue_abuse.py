@@ -102,6 +102,25 @@ def zero_byte(binaries):
         assert kv.key.endswith(b"/a\0b") and kv.value == b"value", kv
 
 
+def large_replay(binaries):
+    """A replay to another node succeeds although its messages exceed the 64 MiB of a shard's pending commands."""
+    count = 100
+    config = policies({"match": "source", "dead_letter": "dead", "ttl_ms": 1, "bytes_max": 1 << 30},
+                      {"match": "dead", "bytes_max": 1 << 30})
+    # The small window makes the link slower than the replay.
+    with Cluster(binaries, nodes=2, config=config | {"deliver": "{window_kib: 64}"}) as c:
+        c.join()
+        near, far = c.nodes
+        for queue, home, other in (("source", far, near), ("dead", near, far)):
+            Consumer(queue, ";prefetch=0").start(home)
+            other.wait_dispatcher(queue, PATIENCE_S)
+        client = Client(far)
+        for i in range(count):
+            client.put(f"/q/source/p/{i}", bytes(1400000))
+        wait_until("the dead letters are stored", PATIENCE_S, lambda: counter(far, "queue_dead_letters") == count)
+        assert f"{count} messages replayed" in near.ctl("dead-letters", "replay", "dead")
+
+
 need("etcdctl")
-for name in sys.argv[2:] or ("unacked", "chunks", "reads", "full_dead_letter_queue", "zero_byte"):
+for name in sys.argv[2:] or ("unacked", "chunks", "reads", "full_dead_letter_queue", "zero_byte", "large_replay"):
     globals()[name](sys.argv[1])

@@ -314,8 +314,9 @@ static int on_call(void *ctx, const struct rp_queue_request *request, const uint
 static int on_dead_letter(void *ctx, uint64_t token, const struct rp_queue_dead_letter *letter)
 {
 	struct rp_queue_publish head = {1, RP_QUEUE_PUBLISH_DEAD_LETTER};
-	struct rp_message message = {.value = letter->message.value};
-	struct rp_span to = letter->message.key;
+	const struct rp_message original = rp_message_read(letter->message.data);
+	struct rp_message message = {.value = original.value};
+	struct rp_span to = original.key;
 	struct internal *m;
 	char key[128];
 
