@@ -15,6 +15,8 @@ PATHS = {
     'etcd': 'a queue in memory with etcd clients',
     'disk': 'a queue on disk, with checkpoints and reads',
     'refill': 'the refill of a copy',
+    'dead_letter': 'a dead letter and its replay',
+    'crowd': '24 simultaneous deliveries of 1 MiB',
     'job': 'a job and its response chunks',
     'nats_core': 'core NATS',
     'nats_stream': 'a NATS stream',

@@ -15,7 +15,7 @@
 #include <api/shm/session.h>
 
 /* The most bytes that are written at once. A flush writes up to twice as many for a session. */
-#define STEP_BYTES (256u << 10)
+#define STEP_BYTES RP_BUFFER_COPY_BYTES_MAX
 
 enum rp_client_status shm_status_of(enum rp_qstatus status)
 {
@@ -257,7 +257,7 @@ static uint32_t advance(struct shm_session *s)
 	return bytes;
 }
 
-bool shm_outbox_flush(struct shm_session *s)
+bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
 {
 	struct shm_shared *shared = s->map.shared;
 	uint64_t written = 0;
@@ -267,12 +267,14 @@ bool shm_outbox_flush(struct shm_session *s)
 		uint64_t head = s->event_head;
 
 		if (!rp_list_empty(&s->backlog)) {
-			uint32_t bytes = advance(s);
+			bool is_large = first_parcel(s)->event.bytes > STEP_BYTES;
+			uint32_t bytes;
 
-			written += bytes;
-			/* With its page faults, a full step can take half a millisecond. */
-			if (bytes == STEP_BYTES)
+			if (is_large && *large_bytes >= STEP_BYTES)
 				break;
+			bytes = advance(s);
+			written += bytes;
+			*large_bytes += is_large ? bytes : 0;
 			continue;
 		}
 		waiter_resume(

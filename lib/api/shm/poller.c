@@ -203,15 +203,26 @@ static bool limit_backlogs(struct shm_poller *p)
 static bool flush(void *ctx, uint64_t now_ns)
 {
 	struct shm_poller *p = ctx;
-	struct rp_list *n, *next;
+	struct rp_list *n, *next, *served = NULL;
+	uint64_t large_bytes = 0;
 	bool busy = false;
 
 	if (rp_list_empty(&p->sessions)) {
 		atomic_store_explicit(&p->backlog_bytes, 0, memory_order_relaxed);
 		return false;
 	}
-	rp_list_foreach_safe (n, next, &p->unflushed)
-		busy |= shm_outbox_flush(rp_list_entry(n, struct shm_session, unflushed));
+	rp_list_foreach_safe (n, next, &p->unflushed) {
+		uint64_t before = large_bytes;
+
+		busy |= shm_outbox_flush(
+			rp_list_entry(n, struct shm_session, unflushed), &large_bytes);
+		served = large_bytes > before ? n : served;
+	}
+	/* The sessions take turns with their large deliveries. */
+	if (served && !rp_list_empty(served)) {
+		rp_list_remove(served);
+		rp_list_push_back(&p->unflushed, served);
+	}
 	busy |= shm_consumers_resume(p);
 	return limit_backlogs(p) || busy;
 }

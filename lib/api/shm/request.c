@@ -17,8 +17,6 @@
 #define ACK_COST 16
 /* Each subscription makes the cluster write a record, so a session's rate is limited. */
 #define SUBSCRIBE_INTERVAL_NS RP_NS_PER_MS
-/* The most bytes of a large request that one turn copies, which takes about 30 microseconds. */
-#define LARGE_TURN_BYTES (256u << 10)
 
 _Static_assert(sizeof(struct shm_message) == sizeof(struct rp_message_header) &&
 		       sizeof(struct shm_attributes) == sizeof(struct rp_attributes_header) &&
@@ -363,7 +361,7 @@ static RP_NOINLINE bool copy_large(
 		s->large_request = *r;
 		s->large_copied_bytes = 0;
 	}
-	part = RP_MIN(bytes - s->large_copied_bytes, LARGE_TURN_BYTES);
+	part = RP_MIN(bytes - s->large_copied_bytes, RP_BUFFER_COPY_BYTES_MAX);
 	rp_buffer_fill(s->large, RP_BUFFER_HEADROOM_BYTES + s->large_copied_bytes,
 		shm_span(body + s->large_copied_bytes, part));
 	s->large_copied_bytes += part;

@@ -216,9 +216,11 @@ bool shm_outbox_can_advance(struct shm_session *s);
  * Moves the waiting events to the ring as far as possible, stores the positions, and wakes the
  * client.
  *
+ * @param large_bytes The bytes of large deliveries that the sessions have written in this loop
+ *   iteration. The function adds to the number, and continues no large delivery after a full step.
  * @return True if a position has moved.
  */
-bool shm_outbox_flush(struct shm_session *s);
+bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes);
 
 /* ---- consumer.c ---- */
 

@@ -18,7 +18,7 @@ struct rte_mbuf;
 #define KTCP_LISTENERS 8
 #define KTCP_ACCEPTS 16
 /* Maximum bytes read from a socket in a poll. */
-#define KTCP_READ_BYTES (256u << 10)
+#define KTCP_READ_BYTES (128u << 10)
 #define KTCP_BUFFER_BYTES (1u << 20)
 
 enum ktcp_state {

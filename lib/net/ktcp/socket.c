@@ -322,7 +322,8 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 	while (total < KTCP_READ_BYTES && c->unconsumed < k->config.receive_bytes_max &&
 		!c->fin_received && c->error == 0) {
 		struct iovec iov[KTCP_IOVECS];
-		uint32_t want = RP_MIN(65536u, k->config.receive_bytes_max - c->unconsumed);
+		uint32_t want = RP_MIN(RP_MIN(65536u, KTCP_READ_BYTES - total),
+			k->config.receive_bytes_max - c->unconsumed);
 		struct rte_mbuf *m;
 		ssize_t n;
 		int count;

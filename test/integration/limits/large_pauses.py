@@ -28,7 +28,8 @@ MIB = 1 << 20
 WAIT_S = 120
 TEST_BYTES = 12 * MIB
 # One iteration may fill the window of a link, a client's ring and a socket.
-COPIED_BYTES_MAX = 3 * MIB
+COPIED_BYTES_MAX = 2 * MIB
+CROWD = 24
 # These headers need frames of their own on the link.
 HEADERS = {"Long": "h" * 20000}
 FIGURES = struct.Struct("QQ")
@@ -92,6 +93,35 @@ class Paths:
 
         refilled = self._total("durable_refilled_bytes") + 2 * len(self.body)
         self._store(self._claim("refill", durability="disk", copies=1), 2, add_copy)
+
+    def dead_letter(self):
+        self._claim("dead")
+        with contextlib.closing(libringpost.Client(self.node.socket)) as client:
+            client.put(self._claim("failing", dead_letter="dead", deliveries_max=1), self.body)
+            client.subscribe("failing")
+            message = client.take("MESSAGE")
+            libringpost.api.retry(message.consumer, message.id, 0, b"why")
+            client.take("SETTLED")
+            wait_until("the dead letter has arrived", WAIT_S, lambda: self._total("queue_dead_letters"))
+            self.far.ctl("dead-letters", "replay", "dead")
+            message = client.take("MESSAGE")
+            same(message.value, self.body)
+            client.ack(message)
+
+    def crowd(self):
+        """The deliveries to many clients of one shard begin together."""
+        body = self.body[:MIB]
+        with contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(contextlib.closing(libringpost.Client(self.far.socket))) for _ in range(CROWD)]
+            self.far.ctl("queue", "pause", "crowd-*", "--create")
+            for i, client in enumerate(clients):
+                client.subscribe(self._claim(f"crowd-{i}"))
+                client.put(f"crowd-{i}", body)
+            self.far.ctl("queue", "resume", "crowd-*")
+            for client in clients:
+                message = client.take("MESSAGE")
+                same(message.value, body)
+                client.ack(message)
 
     def job(self):
         requester, worker = libringpost.Client(self.node.socket), libringpost.Client(self.far.socket)
