@@ -1454,15 +1454,15 @@ static void a_large_copy_is_freed_in_steps(void **state)
 
 static size_t checksummed_bytes, checksummed_bytes_max;
 
-uint32_t __real_checksum_add(uint32_t crc, struct rp_span bytes);
-uint32_t __wrap_checksum_add(uint32_t crc, struct rp_span bytes);
+uint32_t __real_rp_crc32c(uint32_t crc, const void *data, size_t length);
+uint32_t __wrap_rp_crc32c(uint32_t crc, const void *data, size_t length);
 uint64_t __real_rp_durable_flush(struct rp_durable *d, uint64_t now_ns);
 uint64_t __wrap_rp_durable_flush(struct rp_durable *d, uint64_t now_ns);
 
-uint32_t __wrap_checksum_add(uint32_t crc, struct rp_span bytes)
+uint32_t __wrap_rp_crc32c(uint32_t crc, const void *data, size_t length)
 {
-	checksummed_bytes += bytes.length;
-	return __real_checksum_add(crc, bytes);
+	checksummed_bytes += length;
+	return __real_rp_crc32c(crc, data, length);
 }
 
 /* This call ends a loop iteration of a shard. */

@@ -22,7 +22,7 @@ durable_persist = declare_dependency(
 test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', 'world.c',
 		dependencies: [durable_persist, queue_cluster, dep_cmocka],
-		link_args: ['-Wl,--wrap=checksum_add', '-Wl,--wrap=rp_durable_flush']),
+		link_args: ['-Wl,--wrap=rp_crc32c', '-Wl,--wrap=rp_durable_flush']),
 	suite: 'unit', timeout: 300)
 test('unit/durable/placement',
 	executable('durable_placement_test', 'placement_test.c', 'world.c', dependencies: [durable_persist, queue_cluster, dep_cmocka]),
