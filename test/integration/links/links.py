@@ -26,7 +26,9 @@ MESSAGES = 4 if SHORT else 10
 
 
 def config(k):
-    return {"shards": '{idle: adaptive, cpus: "0,1,0,1"}', "links": {"per_peer": k}}
+    # The rings of a memif port with four links need more memory than a test's node has by default.
+    return {"shards": '{idle: adaptive, cpus: "0,1,0,1"}', "links": {"per_peer": k},
+            "dpdk": "{hugepages: off, memory_mib: 256}"}
 
 
 def links_of(node):
