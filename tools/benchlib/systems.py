@@ -32,7 +32,10 @@ def configure(build, nodes, port, config):
 
     The gRPC fallback is off, so that only the intended links can carry messages.
     """
-    defaults = {'dpdk': '{hugepages: auto}', 'deliver': '{grpc_fallback: false}', 'stop': '{grace_ms: 0}'}
+    defaults = {'dpdk': '{hugepages: auto}', 'stop': '{grace_ms: 0}'}
+    # A single node may be an earlier version, in which the option had another name.
+    if nodes > 1:
+        defaults['deliver'] = '{grpc_fallback: false}'
     return Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
 
 
