@@ -43,10 +43,13 @@
 /*
  * Removes the last argument from the taken list, or ends the script with -1. Only the oldest entry
  * may leave, so the requests keep their order when script_expire returns some to the local list.
+ * A returned entry leaves the local list instead. An entry that takes longer to read than the
+ * interval of script_expire would otherwise be returned and read again for ever.
  */
-#define LUA_UNTAKE                                                                \
-	"if redis.call('lindex','" TAKEN "',-1)~=ARGV[#ARGV] then return -1 end " \
-	"redis.call('rpop','" TAKEN "') "
+#define LUA_UNTAKE                                                                           \
+	"local from=redis.call('llen','" TAKEN "')>0 and '" TAKEN "' or '" RP_RMB_LOCAL "' " \
+	"if redis.call('lindex',from,-1)~=ARGV[#ARGV] then return -1 end "                   \
+	"redis.call('rpop',from) "
 
 /* Defines keep(key, ms), which makes a key live for at least that long. */
 #define LUA_KEEP                                                               \
