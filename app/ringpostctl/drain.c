@@ -26,6 +26,8 @@
 #define PROGRESS_NS (2 * RP_NS_PER_S)
 /* The longest wait between the closing of a process's sockets and the end of that process. */
 #define REAP_MS 2000
+/* The node may wait for a silent peer before it says whether a stop is safe. */
+#define SAFETY_TIMEOUT_NS (30 * RP_NS_PER_S)
 
 static bool is_empty(const Ringpost__V1__DrainReply *r)
 {
@@ -201,10 +203,12 @@ int undrain(struct client *c, const struct options *o)
 int safe_to_stop(struct client *c, const struct options *o)
 {
 	Ringpost__V1__SafeToStopRequest q = RINGPOST__V1__SAFE_TO_STOP_REQUEST__INIT;
-	Ringpost__V1__SafeToStopReply *r = call_unpack(c, "/ringpost.v1.Admin/SafeToStop", &q.base,
-		&ringpost__v1__safe_to_stop_reply__descriptor);
+	Ringpost__V1__SafeToStopReply *r;
 	int rc;
 
+	c->timeout_ns = SAFETY_TIMEOUT_NS;
+	r = call_unpack(c, "/ringpost.v1.Admin/SafeToStop", &q.base,
+		&ringpost__v1__safe_to_stop_reply__descriptor);
 	if (!r)
 		return 1;
 	rc = r->safe ? 0 : 1;
