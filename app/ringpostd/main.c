@@ -112,7 +112,13 @@ static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int 
 	const struct rp_conf_source source = {.argc = argc, .argv = argv};
 	struct rp_conf_plan plan;
 	unsigned printed = report->count;
+	char error[256];
 
+	if ((report->request == RP_CONF_CHECK || report->request == RP_CONF_DRY_RUN) &&
+		report->exit_code == RP_EXIT_OK && rp_node_check(conf, error, sizeof(error)) != 0) {
+		fprintf(stderr, "ringpostd: %s\n", error);
+		return RP_EXIT_CONF;
+	}
 	switch (report->request) {
 	case RP_CONF_VERSION:
 		printf("ringpostd " RP_VERSION "\n");

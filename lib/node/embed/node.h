@@ -89,6 +89,13 @@ void rp_node_destroy(struct rp_node *node);
  */
 int rp_node_plan(struct rp_conf *conf, struct rp_conf_plan *plan, struct rp_conf_report *report);
 
+/**
+ * Checks the options that rp_conf_load() cannot parse, because their syntax belongs to a sink.
+ *
+ * @return 0, or -EINVAL with a message in `error`.
+ */
+int rp_node_check(const struct rp_conf *conf, char *error, size_t error_size);
+
 /** Prints the plan for --dry-run. tools/check-host parses these lines. */
 void rp_node_plan_print(const struct rp_conf *conf, const struct rp_conf_plan *plan, FILE *out);
 

@@ -69,6 +69,8 @@ def configuration(case):
               "config.yml:3:23: error: limits.queue_depth"]
     case("--check-config of a bad file", 11, wanted, "--check-config", config=bad)
     case("a start with a bad file", 11, wanted, config=bad)
+    case("--check-config of a bad sink entry", 11, ["postgres.upsert"], "--check-config",
+         config="postgres: {url: 'host=localhost', upsert: 'events=table'}\n")
     case("no YAML", 11, ["config.yml:2:1: error: invalid YAML"], config="links: [\n")
     case("a port without an address", 11, ["ports[0].ipv4"],
          config="ports: [{device: net_memif0}]\n")

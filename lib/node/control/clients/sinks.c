@@ -270,11 +270,9 @@ static bool wants_postgres(const struct rp_conf *c)
 	return c->postgres.url[0] && c->postgres.upsert[0];
 }
 
-int control_sinks_check(
-	struct control_sinks *s, const struct rp_conf *conf, char *error, size_t error_size)
+int control_sinks_check_syntax(const struct rp_conf *conf, char *error, size_t error_size)
 {
-	struct rp_postgres *postgres = s->postgres;
-	int rc;
+	char why[200];
 
 	if (conf->clickhouse_url[0] && !rp_clickhouse_url_is_valid(conf->clickhouse_url)) {
 		snprintf(error, error_size,
@@ -287,8 +285,23 @@ int control_sinks_check(
 			"special characters of the password");
 		return -EINVAL;
 	}
-	/* A temporary sink validates the options. A sink opens no connection until a value arrives.
-	 */
+	if (wants_postgres(conf) && rp_postgres_check(conf->postgres.upsert,
+					    conf->postgres.dead_letter, why, sizeof(why)) != 0) {
+		snprintf(error, error_size, "postgres.upsert: %s", why);
+		return -EINVAL;
+	}
+	return 0;
+}
+
+int control_sinks_check(
+	struct control_sinks *s, const struct rp_conf *conf, char *error, size_t error_size)
+{
+	struct rp_postgres *postgres = s->postgres;
+	int rc = control_sinks_check_syntax(conf, error, error_size);
+
+	if (rc != 0)
+		return rc;
+	/* A temporary sink lists the prefixes. A sink opens no connection until a value arrives. */
 	if (!postgres && wants_postgres(conf) &&
 		!(postgres = postgres_create(s, conf, error, error_size)))
 		return -EINVAL;
