@@ -16,6 +16,11 @@
 
 /* The most bytes that are written at once. A flush writes up to twice as many for a session. */
 #define STEP_BYTES RP_BUFFER_COPY_BYTES_MAX
+/*
+ * The steps of large deliveries in one loop iteration. A link brings as much in an iteration, and a
+ * slower delivery would build up a backlog.
+ */
+#define LARGE_STEPS 4
 
 enum rp_client_status shm_status_of(enum rp_qstatus status)
 {
@@ -260,21 +265,22 @@ static uint32_t advance(struct shm_session *s)
 bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
 {
 	struct shm_shared *shared = s->map.shared;
-	uint64_t written = 0;
+	uint64_t written = 0, large_before = *large_bytes;
 	uint32_t moved;
 
 	while (written < 2 * STEP_BYTES && shm_outbox_can_advance(s)) {
 		uint64_t head = s->event_head;
 
 		if (!rp_list_empty(&s->backlog)) {
-			bool is_large = first_parcel(s)->event.bytes > STEP_BYTES;
-			uint32_t bytes;
+			/* The first pass over the ring has page faults, so its steps cost more. */
+			uint64_t weight = head < SHM_EVENT_RING_BYTES ? LARGE_STEPS : 1;
 
-			if (is_large && *large_bytes >= STEP_BYTES)
+			if (first_parcel(s)->event.bytes <= STEP_BYTES)
+				written += advance(s);
+			else if (*large_bytes < LARGE_STEPS * STEP_BYTES)
+				*large_bytes += weight * advance(s);
+			else
 				break;
-			bytes = advance(s);
-			written += bytes;
-			*large_bytes += is_large ? bytes : 0;
 			continue;
 		}
 		waiter_resume(
@@ -286,7 +292,7 @@ bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes)
 	if (!shm_outbox_waits(s))
 		rp_list_unlink(&s->unflushed);
 	if (!moved)
-		return written > 0;
+		return written > 0 || *large_bytes > large_before;
 	if (moved & SHM_WAKE_RECORDS)
 		atomic_store_explicit(&shared->event_head, s->event_head, memory_order_release);
 	if (moved & SHM_WAKE_SPACE)

@@ -217,7 +217,7 @@ bool shm_outbox_can_advance(struct shm_session *s);
  * client.
  *
  * @param large_bytes The bytes of large deliveries that the sessions have written in this loop
- *   iteration. The function adds to the number, and continues no large delivery after a full step.
+ *   iteration. The function adds to the number, and continues no large delivery beyond a limit.
  * @return True if a position has moved.
  */
 bool shm_outbox_flush(struct shm_session *s, uint64_t *large_bytes);
