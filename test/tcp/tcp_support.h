@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * What tests need from the TCP stack beyond the transport interface: a check of its invariants, and
+ * Test access to the TCP stack beyond the transport interface: a check of the invariants, and
  * the operations with which the conformance tests emulate the socket API.
  */
 

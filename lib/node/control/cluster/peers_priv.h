@@ -30,7 +30,7 @@ struct control_peer {
 	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
 	uint32_t calls_open;
 	struct rp_loop_timer announce_timer;
-	const char *dial_refusal; /**< why the node does not dial the peer, as last logged */
+	const char *dial_refusal; /**< the last logged reason for not dialing the peer */
 	/** the last logged disagreement between peer_zones and the peer's record */
 	char zones[480];
 };

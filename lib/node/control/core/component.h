@@ -4,9 +4,9 @@
 /*
  * The interface of the control thread's components.
  *
- * A component owns a struct that only its own files can see. Its life has three steps:
+ * A component owns a struct that is private to the component's files. There are three steps:
  *
- *   1. Its create function allocates the struct, and stores the components and callbacks that the
+ *   1. The create function allocates the struct, and stores the components and callbacks that the
  *      component uses. The function borrows its arguments, starts nothing and cannot fail.
  *   2. The hooks below start, reconfigure and stop the component, in the order of one table.
  *   3. After the last fini hook, the assembly passes the struct to free().
@@ -32,10 +32,11 @@ struct control_component {
 	/** Starts the component. Returns 0, or -errno with an optional message in `error`. */
 	int (*init)(void *ctx, struct control_error *error);
 	/**
-	 * Applies a validated configuration, and cannot fail. env->conf is still the previous one.
+	 * Applies a validated configuration, and cannot fail. env->conf still holds the old
+	 * options.
 	 */
 	void (*reload)(void *ctx, const struct rp_conf *next);
-	/** Reacts to the start of a drain (`on` is true) or to its cancellation. */
+	/** Reacts to the start of a drain (`on` is true) or to the drain's cancellation. */
 	void (*drain)(void *ctx, bool on);
 	/** Stops the component. After a failed start, this hook runs even if `init` has not run. */
 	void (*fini)(void *ctx);
@@ -47,7 +48,7 @@ struct control_component_entry {
 	void *state;
 };
 
-/** The components, in the order in which they start. */
+/** The components, in starting order. */
 struct control_components {
 	const struct control_component_entry *at;
 	size_t count;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What all components of the control thread share. The environment leads to no component. */
+/* The state that all components of the control thread share. No field points to a component. */
 
 #include <stdlib.h>
 #include <string.h>
@@ -31,8 +31,9 @@ struct control_env {
 	const struct rp_conf
 		*conf; /**< the configuration in force; a reload replaces the pointer */
 	/**
-	 * Has no secrets; see secrets.h. In `self`, the broker host updates the name and the zone,
-	 * and the NATS component removes a default address that is unavailable.
+	 * The node's settings without the secrets, which secrets.h holds. In `self`, the broker
+	 * host updates the name and the zone, and the NATS component removes a default address that
+	 * is unavailable.
 	 */
 	struct rp_control_config config;
 	uint64_t cluster_id; /**< the cluster UUID, folded to etcd's 64 bits */

@@ -18,7 +18,7 @@
 struct rp_admin;
 struct rp_metrics;
 
-/** What control_durable_report() returns. All fields are 0 without data_dir. */
+/** The result of control_durable_report(). All fields are 0 without data_dir. */
 struct control_durable_report {
 	struct rp_durable_stats stats; /**< The sum over the shards, at most a second old. */
 	uint64_t slow_ns; /**< The duration of a recent or open write that was slow, or else 0. */
@@ -40,7 +40,7 @@ struct control_durable *control_durable_create(struct control_env *env,
 	const struct control_raft_view *raft, struct control_raft *member,
 	struct control_stores *stores, struct control_peers *peers);
 
-/** Recovers the message logs. The component follows the Raft member. */
+/** Recovers the message logs. The component starts after the Raft member. */
 extern const struct control_component control_durable_component;
 
 /**
@@ -53,7 +53,7 @@ void control_durable_update(struct control_durable *d);
 /** Registers the methods of durable_admin.c. Returns 0 or -errno. */
 int control_durable_admin_register(struct control_durable *d, struct rp_admin *admin);
 
-/** Works as rp_placement_count_shared_racks(), and returns 0 without data_dir. */
+/** Returns the result of rp_placement_count_shared_racks(), or 0 without data_dir. */
 uint32_t control_durable_shared_racks(struct control_durable *d, struct rp_span *example);
 
 /** Adds the metrics of the durable queues, if the node has data_dir. */
