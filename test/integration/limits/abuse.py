@@ -37,6 +37,7 @@ BUDGET = 128 * MIB
 NATS_BUDGET = 32 * MIB
 CONNECTIONS = 500
 CALL_S = 20
+STORED_MAX = 10000
 
 
 def repeat(attack, port, source, keep, end):
@@ -105,7 +106,9 @@ def use(node, peer, token, peer_token, attacker):
         local.subscribe("steady")
         remote = nats_wire.Client(node.nats, **{"user": "root", "pass": PASSWORD})
         remote.add_queue("steady-nats")
-        remote.add_queue(nats_attacks.STREAM)
+        # Stored messages count against limits.queue_memory_bytes, and their number would depend on the machine's speed.
+        assert "config" in remote.add_stream(nats_attacks.STREAM, max_msgs=STORED_MAX, discard="old")
+        assert "config" in remote.add_consumer(nats_attacks.STREAM)
         process = attacker()
         try:
             while process.poll() is None:
@@ -166,11 +169,13 @@ def main(binaries, seconds):
         print(f"{len(took)} rounds; put median {took[len(took) // 2] * 1e3:.0f} ms, worst {took[-1] * 1e3:.0f} ms; "
               f"RSS grew by {grown / MIB:.0f} of {(BUDGET + NATS_BUDGET) // MIB} MiB; {stats['grpc_received_bytes'] / MIB:.0f} MiB read on "
               f"{stats['grpc_conns_accepted']} connections, of which {stats['grpc_conns_evicted_memory']} were evicted "
-              f"for memory and {stats['grpc_conns_evicted_limit']} for the connection limit")
+              f"for memory and {stats['grpc_conns_evicted_limit']} for the connection limit; "
+              f"{stats['nats_publishes']} NATS publishes, {stats['queue_messages']} stored messages")
         assert stats["grpc_conns_evicted_memory"] > 0, "the floods never reached the budget"
         assert stats["shm_refused"] > 0, "the floods never reached shm.socket"
         assert stats["nats_protocol_errors"] > 0, "the floods never reached the NATS listener"
-        assert grown <= BUDGET + NATS_BUDGET or attacks.has_sanitizer(binaries)
+        assert grown <= BUDGET + NATS_BUDGET or attacks.has_sanitizer(binaries), (
+            f"RSS grew by {grown / MIB:.0f} MiB, with {stats['queue_messages']} stored messages")
         for n, offset in zip(cluster.nodes, logs):
             # Replication and the links log every change of a peer's state.
             news = [line for line in n.log_text()[offset:].splitlines()
