@@ -23,11 +23,8 @@ void key_append(struct state *s, const void *bytes, size_t length)
 		memcpy(buffer_append(&s->qs->memory, &s->qs->key, length), bytes, length);
 }
 
-RP_NOINLINE void *keyed_find(struct state *s)
+static struct keyed *keyed_lookup(struct state *s, struct rp_span key, uint64_t hash)
 {
-	struct rp_span key = {s->qs->key.data, s->qs->key.length};
-	uint64_t hash = state_hash(s, key);
-
 	for (struct rp_hmap_node *n = rp_hmap_find(&s->qs->keyed, hash); n; n = n->next) {
 		struct keyed *k = RP_CONTAINER_OF(n, struct keyed, by_key);
 
@@ -37,17 +34,25 @@ RP_NOINLINE void *keyed_find(struct state *s)
 	return NULL;
 }
 
+RP_NOINLINE void *keyed_find(struct state *s)
+{
+	struct rp_span key = {s->qs->key.data, s->qs->key.length};
+
+	return keyed_lookup(s, key, state_hash(s, key));
+}
+
 RP_NOINLINE void *keyed_open(struct state *s, size_t size, bool *created)
 {
 	struct rp_span key = {s->qs->key.data, s->qs->key.length};
-	struct keyed *k = keyed_find(s);
+	uint64_t hash = state_hash(s, key);
+	struct keyed *k = keyed_lookup(s, key, hash);
 
 	*created = !k;
 	if (k)
 		return k;
 	k = memset(memory_alloc(&s->qs->memory, size + key.length), 0, size);
 	k->key = (struct rp_span){memcpy((uint8_t *)k + size, key.data, key.length), key.length};
-	rp_hmap_add(&s->qs->keyed, &k->by_key, state_hash(s, key));
+	rp_hmap_add(&s->qs->keyed, &k->by_key, hash);
 	return k;
 }
 

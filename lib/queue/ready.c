@@ -495,6 +495,9 @@ static RP_COLD void list_release_next(struct state *s)
 /*
  * The ids form a binary heap. The id of a message that leaves the list stays in the heap as a stale
  * id, so that a message needs no position.
+ *
+ * Many lists never have two messages at once. The heap therefore stays empty until a second message
+ * arrives, and until then the list's rank has the only id.
  */
 
 static uint64_t *ids_of(const struct ready_list *l)
@@ -521,6 +524,16 @@ static void ids_place(struct ready_list *l, size_t at, uint64_t id)
 		ids[at] = ids[child];
 	}
 	ids[at] = id;
+}
+
+/* Adds an id to a list that has a message. The list's rank must not reflect the new id yet. */
+static void ids_push(struct state *s, struct ready_list *l, uint64_t id)
+{
+	if (ids_length(l) == 0)
+		*(uint64_t *)buffer_append(&s->qs->memory, &l->ids, sizeof(id)) = l->rank.id;
+	buffer_append(&s->qs->memory, &l->ids, sizeof(id));
+	ids_place(l, ids_length(l) - 1, id);
+	buffer_trim(&s->qs->memory, &l->ids);
 }
 
 /* Finds the message at a position of the heap. A stale id is removed instead. */
@@ -553,6 +566,8 @@ static void ids_weed(struct state *s, struct ready_list *l)
 
 RP_NOINLINE bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r)
 {
+	if (ids_length(l) == 0)
+		return l->count > 0 && log_find(&s->backlog.log, l->rank.id, r);
 	while (l->count > 0) {
 		if (ids_check(s, l, 0, r))
 			return true;
@@ -658,12 +673,11 @@ RP_NOINLINE void ready_add(struct state *s, const struct log_ref *r, const struc
 		slot->owner = l;
 	if (l->count == 0)
 		list_occupy(s, l, g);
+	else
+		ids_push(s, l, log_id(r));
 	ready_announce(s, l, log_id(r), slot->born_ns);
 	l->count++;
 	count_listed(s, l, 1);
-	buffer_append(&s->qs->memory, &l->ids, sizeof(uint64_t));
-	ids_place(l, ids_length(l) - 1, log_id(r));
-	buffer_trim(&s->qs->memory, &l->ids);
 	ids_weed(s, l);
 }
 
