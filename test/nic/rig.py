@@ -318,10 +318,21 @@ def wait_linked(*nodes):
         node.wait_metric("repl_peers_online", lambda n: n == 1)
 
 
+def etcd_client(node):
+    """Returns a client, which the caller must close.
+
+    The watch thread of an open client reconnects to a stopped node in a loop. Each attempt starts a thread, which can
+    crash Python while the test exits. After a close, the watch thread ends with a ValueError.
+    """
+    import etcd3
+    threading.excepthook = lambda e: (
+        e.exc_type is ValueError and e.thread.name.startswith("etcd3_watch") or threading.__excepthook__(e))
+    return etcd3.client(node.host, node.port, timeout=DEADLINE_S)
+
+
 def deliver(producer, consumer, sizes):
     """Puts random messages at one node, and receives and acknowledges each of them at the other."""
     import etcd3
-    put, get = (etcd3.client(n.host, n.port, timeout=DEADLINE_S) for n in (producer, consumer))
     queue, values = f"/q/{uuid.uuid4().hex}", [os.urandom(size) for size in sizes]
     missing, complete = set(values), threading.Event()
 
@@ -333,13 +344,12 @@ def deliver(producer, consumer, sizes):
         if not missing:
             complete.set()
 
-    with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        watch = get.add_watch_callback(f"{queue}/consumer/{uuid.uuid4()}", receive)
+    with etcd_client(producer) as put, etcd_client(consumer) as get, concurrent.futures.ThreadPoolExecutor(4) as pool:
+        get.add_watch_callback(f"{queue}/consumer/{uuid.uuid4()}", receive)
         wait_for("the producer's node knows the queue", lambda: put.get(queue)[0])
         for i, value in enumerate(values):
             put.put(f"{queue}/producer/m{i}", value)
         assert complete.wait(DEADLINE_S), f"messages of {sorted(map(len, missing))} bytes did not arrive intact"
-    get.cancel_watch(watch)
 
 
 def exchange(inside, outside, sizes):
