@@ -36,6 +36,7 @@ for page in man8/ringpostd.8 man1/ringpostctl.1 man1/ringperf.1; do zgrep -q '^.
 complete -p ringpostctl
 for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic ringpost-qualify-nic; do $program --help >/dev/null; done
 test -s /usr/share/doc/ringpost/how-to/nics.md
+(cd /usr/share/doc/ringpost/examples/go; test -s "$(sed -n 's/^replace ringpost => //p' go.mod)/worker.go")
 test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
 # The sample is also valid with all its examples enabled.
 install -m 600 <(head -c 32 /dev/urandom | base64) /etc/ringpost/secret
