@@ -3,7 +3,7 @@
 """Lists the tests that `tools/check --long` still has to run: meson test --list | remaining.py BUILD [NAME=LOG...]
 
 Tests that have passed according to meson's JSON logs are omitted. Each output line holds the names for one run of
-meson. The tests that may run in parallel share the first line. Every other test has a line of its own, because meson
+meson. The tests that may run in parallel share the last line. Every other test has a line of its own, because meson
 buffers its log, and a killed run would otherwise lose the results of hours.
 """
 import json
@@ -22,6 +22,6 @@ remaining = [name for name in listed if name not in passed]
 if len(remaining) < len(listed):
     print(f"== skipping {len(listed) - len(remaining)} of {len(listed)} tests, which passed before the interruption",
           file=sys.stderr)
-for batch in [[name for name in remaining if name in parallel], *([name] for name in remaining if name not in parallel)]:
+for batch in [*([name] for name in remaining if name not in parallel), [name for name in remaining if name in parallel]]:
     if batch:
         print(*batch)

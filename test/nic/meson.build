@@ -14,7 +14,7 @@ nic_tests = {
 }
 foreach name, t : nic_tests
 	test('nic/' + name, find_program(t[0]), args: [meson.project_build_root() / 'app', t[1]],
-		depends: [ringpostd, ringpostctl, ringperf], suite: t[2], is_parallel: false, timeout: 1800)
+		depends: [ringpostd, ringpostctl, ringperf], suite: t[2], is_parallel: t[2] == 'long', timeout: 1800)
 endforeach
 test('nic/host', find_program('host.py'), args: meson.project_build_root() / 'app',
-	depends: [ringpostd], suite: 'long', is_parallel: false, timeout: 1800)
+	depends: [ringpostd], suite: 'long', timeout: 1800)

@@ -7,7 +7,8 @@ foreach release : ['bookworm', 'trixie']
 endforeach
 test('package/how-to/trixie', find_program('how_to.py'), args: ['trixie', meson.current_build_dir()],
 	suite: 'long', is_parallel: false, timeout: 7200)
-test('package/image', find_program('image.py'), args: ['trixie', meson.current_build_dir()], suite: 'long', timeout: 7200)
+test('package/image', find_program('image.py'), args: ['trixie', meson.current_build_dir()], suite: 'long',
+	priority: 1, timeout: 7200)
 # This test does not fit into the long tier. Run it before a release, with `meson test --benchmark NAME`.
 benchmark('package/how-to/bookworm', find_program('how_to.py'), args: ['bookworm', meson.current_build_dir()],
 	timeout: 7200)

@@ -14,6 +14,17 @@ from mutant import Simulator
 
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
+# The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
+LIKELY_SEEDS = {
+    "a follower reports changes before their sync": 991,
+    "a commit ignores the new set while a swap is open": 5843,
+    "a replaced dispatcher answers an ack without a commit": 763,
+    "a copy outside the set takes over": 910,
+    "a stopping dispatcher exits before it has passed on the delivery state": 2953,
+    "a checkpoint deletes files before its commit is synced": 892,
+    "a replicated queue shrinks to one copy before it is on disk": 897,
+    "a node that was cut off ignores a removal": 6720,
+}
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/; the original text; the replacement)
 MUTATIONS = [
@@ -138,9 +149,9 @@ MUTATIONS = [
 ]
 
 
-def first_violation(simulator, mutant, guarantee):
+def first_violation(simulator, mutant, guarantee, first, count):
     """Returns the mutant's first report about a guarantee in a seed that the simulator passes, or None."""
-    with subprocess.Popen([mutant, "0", str(SEEDS)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
+    with subprocess.Popen([mutant, str(first), str(count)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
         try:
             for line in run.stdout:
                 found = re.match(rf"seed (\d+), .*{guarantee or ''}.*", line)
@@ -158,7 +169,9 @@ def main():
         if sys.argv[2:] and str(number) not in sys.argv[2:]:
             continue
         with simulator.mutant("lib/" + name, original, replacement) as mutant:
-            found = first_violation(sys.argv[1], mutant, guarantee)
+            # A run of a single seed would print that seed's history.
+            found = (first_violation(sys.argv[1], mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or
+                     first_violation(sys.argv[1], mutant, guarantee, 0, SEEDS))
         print(f"{'ok' if found else 'MISSED'} {number}, {fault}: {found}", flush=True)
         missed += not found
     return 1 if missed else 0
