@@ -178,8 +178,10 @@ struct ready_list {
 	struct rp_list active; /**< The edges to the pools that may have credit. */
 	struct rp_list parked; /**< The other edges. */
 	uint32_t rejector_bytes;
-	uint32_t count;	   /**< The number of messages. */
-	struct buffer ids; /**< A heap with the messages' ids, and with some stale ids. */
+	uint32_t count; /**< The number of messages. */
+	/** A heap with the messages' ids, and with some stale ids. The heap is empty until the list
+	 * gets a second message, and until then `rank.id` is the only message's id. */
+	struct buffer ids;
 	/** A place on ready.unlinked, .reviews, .rejected or .postponed, or on none. */
 	struct rp_list work;
 	struct rp_list link;  /**< A place on ready.all. */
