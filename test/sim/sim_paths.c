@@ -24,6 +24,12 @@
 #define TOKEN_ACK (1ull << 40)
 #define TIMER_PUT UINT64_MAX
 #define ACKS 16384
+/*
+ * A monitor samples 32 packets in a second, so the time to detect a loss of 5 % is random. The
+ * median is 3.5 s, and one run in 300 takes more than 10 s.
+ */
+#define LIGHT_LOSS_MEAN_MS 4500
+#define LIGHT_LOSS_MAX_MS 20000
 
 #define CHECK(condition) check(condition, #condition, __LINE__)
 
@@ -227,16 +233,24 @@ static void path_dies_and_recovers(const char *scenario, struct sim_options opti
 	end(false);
 }
 
-/* The bundle leaves a path that loses frames in either direction, and stays away. */
-static void path_loses(const char *scenario, double sent, double received)
+/*
+ * The bundle leaves a path that loses frames in either direction within `limit_ms`, and stays away.
+ * Returns the time until the move, in milliseconds.
+ */
+static uint64_t path_loses(const char *scenario, double sent, double received, unsigned limit_ms)
 {
+	uint64_t start_ns, took_ms;
+
 	begin(scenario, (struct sim_options){0});
 	sim_port_loss(run.sim, 1, 0, sent, received);
-	CHECK(moves_within(1, 10000));
+	start_ns = sim_now(run.sim);
+	CHECK(moves_within(1, limit_ms));
+	took_ms = (sim_now(run.sim) - start_ns) / RP_NS_PER_MS;
 	CHECK(!moves_within(0, 30000));
 	switch_loses(0, 0);
 	CHECK(moves_within(0, 60000));
 	end(false);
+	return took_ms;
 }
 
 static void standby_fails(void)
@@ -341,6 +355,7 @@ static void switches_fail_at_random(void)
 int main(int argc, char **argv)
 {
 	uint64_t seeds = argc > 1 ? strtoull(argv[1], NULL, 10) : 1;
+	uint64_t light_ms = 0;
 
 	rp_log_set_level(RP_LOG_CRIT);
 	sim_eal_start();
@@ -354,10 +369,10 @@ int main(int argc, char **argv)
 			(struct sim_options){.one_subnet = true, .single_port = 1});
 		path_dies_and_recovers("the acceptor has one port",
 			(struct sim_options){.one_subnet = true, .single_port = 2});
-		path_loses("loss towards the dialer", 0.05, 0);
-		path_loses("loss towards the acceptor", 0, 0.05);
-		path_loses("heavy loss", 0.4, 0.4);
-		path_loses("one direction is dead", 1, 0);
+		light_ms += path_loses("loss towards the dialer", 0.05, 0, LIGHT_LOSS_MAX_MS);
+		light_ms += path_loses("loss towards the acceptor", 0, 0.05, LIGHT_LOSS_MAX_MS);
+		path_loses("heavy loss", 0.4, 0.4, 5000);
+		path_loses("one direction is dead", 1, 0, 2000);
 		standby_fails();
 		only_a_lossy_path_is_left();
 		first_path_is_dead_at_the_start();
@@ -367,5 +382,7 @@ int main(int argc, char **argv)
 		bundle_is_reset();
 		switches_fail_at_random();
 	}
+	/* The mean has room for one unlucky run, which matters with few seeds. */
+	RP_ASSERT(light_ms <= (2 * seeds - 1) * LIGHT_LOSS_MEAN_MS + LIGHT_LOSS_MAX_MS);
 	return 0;
 }
