@@ -85,6 +85,8 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 {
 	int64_t work_left = s->qs->work_left;
 
+	/* rp_queues_destroy() withdraws the policies without state_set_policy(). */
+	s->policy = queue_policy(s->qs, s->queue);
 	s->qs->work_left = INT64_MAX / 2;
 	state_dismantle(s, outcome);
 	s->qs->work_left = work_left;

@@ -84,6 +84,9 @@ void rp_queues_destroy(struct rp_queues *qs)
 
 	if (!qs)
 		return;
+	/* The owner of the policies may have freed them, so no queue may use its cached policy. */
+	qs->policy_count = 0;
+	qs->policy_version = qs->policy_version + 1 ?: 1;
 	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
 		struct queue *q = *(struct queue **)(qs->slots.data + at);
 

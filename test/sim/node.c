@@ -558,12 +558,12 @@ void sim_node_free(struct sim_node *n)
 		sim_call_respond(n, w->caller, -1, (struct rp_span){0}, w->token, true);
 		free(w);
 	}
+	/* This is the daemon's order: the durable queues, the broker, and then the engines. */
+	for (unsigned k = 0; n->sim->hooks.shard_crashing && k < n->options.shards; k++)
+		n->sim->hooks.shard_crashing(n->index, k);
 	rp_broker_destroy(n->control);
-	for (unsigned k = 0; k < n->options.shards; k++) {
-		if (n->sim->hooks.shard_crashing)
-			n->sim->hooks.shard_crashing(n->index, k);
+	for (unsigned k = 0; k < n->options.shards; k++)
 		rp_engine_destroy(n->shards[k].engine);
-	}
 	RP_ASSERT(n->budget.used_bytes == 0);
 	memset(n->between_shards, 0, sizeof(n->between_shards));
 	memset(n->to_shard, 0, sizeof(n->to_shard));
