@@ -52,6 +52,9 @@ def basics():
         for name in set(re.findall(r"\b(?:ringpost_raft|ringpost_durable|etcd_disk)_\w+", dashboard)):
             assert name in exported, f"the dashboard or an alert uses {name}, which the leader does not export"
         watch = a.watch("w", "--rev", "1")
+        # A member refuses a new watch during an election, so the watch must exist before the leader changes.
+        b.put("w", "before")
+        watch.wait("before")
         kept, lost = (a.post("lease/grant", {"TTL": ttl})["ID"] for ttl in (600, 2))
         b.put("kept", "x", lease=kept)
         b.put("lost", "x", lease=lost)
