@@ -108,10 +108,15 @@ def members():
         a.etcdctl("member", "promote", new.id())
         assert a.stats()["raft_voters"] == 4 and new.get("k59")
         wiped_id = wiped.id()
-        wiped.kill()
-        shutil.rmtree(wiped.data)
-        wiped.start()
-        assert wiped.exit_status() == EXIT_SERVE and "with another data_dir" in wiped.log_text()
+        # The wiped member knows only the founders' addresses, so it answers the new member on that member's call.
+        # An election would reach the founders instead.
+        wiped.extra["election_timeout"] = 20000
+        for count, leader in enumerate((new, a), 1):
+            c.leader().etcdctl("move-leader", leader.id())
+            wiped.kill()
+            shutil.rmtree(wiped.data)
+            wiped.start()
+            assert wiped.exit_status() == EXIT_SERVE and wiped.log_text().count("with another data_dir") == count
         a.etcdctl("member", "remove", wiped_id)
         # The replacement has the same URL.
         shutil.rmtree(wiped.data)

@@ -7,7 +7,7 @@
  * member that has no connection to a node sends responses on that node's call instead. A member
  * that lags needs this path to answer a leader at an address that is still unknown.
  *
- * A frame is one byte that says whether more frames follow, and a part of a message.
+ * A frame is one byte of enum frame_kind, and a part of a message.
  */
 
 #include <stdio.h>
@@ -23,8 +23,13 @@
 #define MESSAGE_BYTES_MAX (UINT32_MAX / 2 + FRAME_BYTES)
 #define PEERS_NS (100 * RP_NS_PER_MS)
 
-#define TEXT_REMOVED "ringpost: the member has been removed from the cluster"
-#define TEXT_DISK_LOST "ringpost: the cluster knows the member with another data directory"
+/* A refusal is a frame and not the call's status, because a caller cannot send a status. */
+enum frame_kind {
+	FRAME_LAST,	 /* the last part of a message */
+	FRAME_MORE,	 /* any other part */
+	FRAME_REMOVED,	 /* the receiver has been removed from the cluster */
+	FRAME_DISK_LOST, /* the sender knows the receiver with another data directory */
+};
 
 struct control_raft_transport {
 	struct control_env *env;
@@ -49,6 +54,7 @@ struct stream {
 	struct rp_grpc_client_call *out;
 	struct rp_grpc_call *in;
 	struct rp_bytebuf partial;
+	bool refusal_sent;
 };
 
 static struct stream *stream_new(struct control_raft_transport *t, uint64_t node)
@@ -80,33 +86,71 @@ static struct stream *stream_find(struct control_raft_transport *t, uint64_t nod
 	return NULL;
 }
 
+static bool frame_send(struct stream *s, enum frame_kind kind, struct rp_span part)
+{
+	struct rp_bytebuf b = {0};
+	size_t length = part.length + 1;
+	int status;
+
+	/* A Frame message has one field of bytes, whose length is a varint. */
+	rp_raft_put8(&b, 1 << 3 | 2);
+	for (; length >= 0x80; length >>= 7)
+		rp_raft_put8(&b, (uint8_t)(length | 0x80));
+	rp_raft_put8(&b, (uint8_t)length);
+	rp_raft_put8(&b, kind);
+	rp_bytebuf_append(&b, part.data, part.length);
+	if (!s->out)
+		return rp_grpc_call_send_take(s->in, b.data, b.length, 0) == 0;
+	status = rp_grpc_client_call_send(s->out, b.data, b.length);
+	rp_bytebuf_free(&b);
+	return status == 0;
+}
+
 /* ---- receiving ---- */
 
-/* Handles a frame. Returns the reason why the sender is refused, if any. */
-static enum rp_raft_end frame_receive(struct stream *s, const uint8_t *data, size_t length)
+/* Passes a whole message to the member, and tells a sender that is refused why. */
+static void message_receive(struct stream *s, struct rp_span message)
 {
-	enum rp_raft_end refusal;
+	enum rp_raft_end refusal = rp_raft_receive(
+		control_raft_core(s->t->member), s->node, message, rp_loop_now_ns(s->t->env->loop));
+
+	if (refusal != RP_RAFT_END_NONE && !s->refusal_sent)
+		s->refusal_sent = frame_send(s,
+			refusal == RP_RAFT_END_REMOVED ? FRAME_REMOVED : FRAME_DISK_LOST,
+			rp_span_of(""));
+}
+
+static void frame_receive(struct stream *s, const uint8_t *data, size_t length)
+{
+	enum frame_kind kind;
 	struct rp_span part;
-	bool more;
 
 	if (rp_peer_decode_frame((struct rp_span){data, length}, &part) != 0 || part.length == 0 ||
 		s->partial.length > MESSAGE_BYTES_MAX) {
 		rp_bytebuf_free(&s->partial);
-		return RP_RAFT_END_NONE;
+		return;
 	}
-	more = part.data[0];
+	kind = part.data[0];
 	part = (struct rp_span){part.data + 1, part.length - 1};
-	if (more || s->partial.length > 0) {
+	if (kind == FRAME_MORE || s->partial.length > 0) {
 		rp_bytebuf_append(&s->partial, part.data, part.length);
 		part = rp_bytebuf_span(&s->partial);
 	}
-	if (more)
-		return RP_RAFT_END_NONE;
-	refusal = rp_raft_receive(
-		control_raft_core(s->t->member), s->node, part, rp_loop_now_ns(s->t->env->loop));
+	switch (kind) {
+	case FRAME_MORE:
+		return;
+	case FRAME_LAST:
+		message_receive(s, part);
+		break;
+	case FRAME_REMOVED:
+		rp_raft_end(control_raft_core(s->t->member), RP_RAFT_END_REMOVED);
+		break;
+	case FRAME_DISK_LOST:
+		rp_raft_end(control_raft_core(s->t->member), RP_RAFT_END_DISK_LOST);
+		break;
+	}
 	rp_bytebuf_free(&s->partial);
 	control_raft_kick(s->t->member);
-	return refusal;
 }
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
@@ -123,24 +167,15 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	rp_grpc_call_set_user(call, s);
 }
 
-static void inbound_end(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
-{
-	stream_free(rp_grpc_call_user(call));
-	rp_grpc_call_finish(call, code, message);
-}
-
 static void on_request(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	enum rp_raft_end refusal = frame_receive(rp_grpc_call_user(call), data, length);
-
-	if (refusal != RP_RAFT_END_NONE)
-		inbound_end(call, RP_GRPC_FAILED_PRECONDITION,
-			refusal == RP_RAFT_END_REMOVED ? TEXT_REMOVED : TEXT_DISK_LOST);
+	frame_receive(rp_grpc_call_user(call), data, length);
 }
 
 static void on_half_close(struct rp_grpc_call *call, void *ctx)
 {
-	inbound_end(call, RP_GRPC_OK, NULL);
+	stream_free(rp_grpc_call_user(call));
+	rp_grpc_call_finish(call, RP_GRPC_OK, NULL);
 }
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -158,15 +193,7 @@ static void on_response(
 static void on_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
-	struct stream *s = ctx;
-
-	if (code == RP_GRPC_FAILED_PRECONDITION) {
-		rp_raft_end(control_raft_core(s->t->member), strcmp(message, TEXT_REMOVED) == 0
-								     ? RP_RAFT_END_REMOVED
-								     : RP_RAFT_END_DISK_LOST);
-		control_raft_kick(s->t->member);
-	}
-	stream_free(s);
+	stream_free(ctx);
 }
 
 /* ---- sending ---- */
@@ -189,42 +216,21 @@ static struct stream *outbound_get(struct control_raft_transport *t, uint64_t no
 	return NULL;
 }
 
-static bool frame_send(struct stream *s, struct rp_span part, bool more)
-{
-	struct rp_bytebuf b = {0};
-	size_t length = part.length + 1;
-	int status;
-
-	/* A Frame message has one field of bytes, whose length is a varint. */
-	rp_raft_put8(&b, 1 << 3 | 2);
-	for (; length >= 0x80; length >>= 7)
-		rp_raft_put8(&b, (uint8_t)(length | 0x80));
-	rp_raft_put8(&b, (uint8_t)length);
-	rp_raft_put8(&b, more);
-	rp_bytebuf_append(&b, part.data, part.length);
-	if (!s->out)
-		return rp_grpc_call_send_take(s->in, b.data, b.length, 0) == 0;
-	status = rp_grpc_client_call_send(s->out, b.data, b.length);
-	rp_bytebuf_free(&b);
-	return status == 0;
-}
-
 static bool on_send(void *ctx, uint64_t node, struct rp_span message)
 {
 	struct stream *s = outbound_get(ctx, node);
 
 	if (!s) {
 		s = stream_find(ctx, node, false);
-		return s && message.length <= FRAME_BYTES && frame_send(s, message, false);
+		return s && message.length <= FRAME_BYTES && frame_send(s, FRAME_LAST, message);
 	}
 	if (rp_grpc_channel_queued_bytes(s->channel) > QUEUED_BYTES_MAX)
 		return false;
 	for (size_t at = 0; at < message.length; at += FRAME_BYTES) {
 		size_t left = message.length - at;
 
-		if (frame_send(s,
-			    (struct rp_span){message.data + at, RP_MIN(left, (size_t)FRAME_BYTES)},
-			    left > FRAME_BYTES))
+		if (frame_send(s, left > FRAME_BYTES ? FRAME_MORE : FRAME_LAST,
+			    (struct rp_span){message.data + at, RP_MIN(left, (size_t)FRAME_BYTES)}))
 			continue;
 		/* The receiver discards the incomplete message with the call. */
 		if (at > 0) {
