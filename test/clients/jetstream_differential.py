@@ -198,7 +198,10 @@ class Test:
 
     def both(self, operation, *args):
         theirs, ours = (getattr(side, operation)(*args) for side in self.sides)
-        self.history.append(f"{operation}{args} -> {ours}")
+        line = f"{operation}{args} -> {ours}"
+        # The retries of eventually() must not displace the operations that led to a difference.
+        if not self.history or self.history[-1] != line:
+            self.history.append(line)
         self.counts[operation] += 1
         assert theirs == ours, "\n".join([*self.history, f"nats-server responded {theirs}"])
         return ours
@@ -220,7 +223,9 @@ class Test:
         self.sync(stream)
 
     def define_stream(self, stream):
-        config = {"subjects": self.rng.choice(SUBJECTS[stream]), "duplicate_window": 3600000 * MS}
+        # nats-server disregards a filter that equals the stream's subjects, and all filters of a stream with one literal
+        # subject. After an update, that server would keep acked messages of earlier subjects. An unused subject avoids both.
+        config = {"subjects": [*self.rng.choice(SUBJECTS[stream]), f"unused.{stream}"], "duplicate_window": 3600000 * MS}
         for field, value in (("max_msg_size", 80), ("description", "text")):
             config.update({field: value} if self.rng.random() < 0.2 else {})
         self.both("define_stream", self.rng.choice(["CREATE", "CREATE", "UPDATE"]), stream, config)
