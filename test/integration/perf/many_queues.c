@@ -11,10 +11,18 @@
  * Before the first sample, one queue carries enough messages to touch every page of the node's
  * rings, whose size does not depend on the number of queues. The exit status is 1 if a limit is
  * exceeded.
+ *
+ * The latency with one queue comes from a reference node in a child process. Both nodes are probed
+ * during the same seconds and on the same CPU, so that other load on the machine affects both.
  */
 
+#include <sched.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -40,9 +48,16 @@ static struct {
 	struct rp_client *client;
 	bool probing;
 	rp_ringpost_fn after_probes;
-	uint64_t put_ns, took_ns[PROBES], one_ns, start_bytes;
+	pid_t reference_pid; /* 0 in the reference process */
+	uint64_t put_ns, took_ns[PROBES], start_bytes;
 	bool failed;
 } run = {.file = "/tmp/many_queues.XXXXXX", .count = 1000000};
+
+/* Memory that both processes share. */
+static struct {
+	_Atomic bool started;
+	_Atomic uint64_t median_ns;
+} * reference;
 
 static uint64_t now_ns(void)
 {
@@ -182,9 +197,11 @@ static void on_all_ended(void *ctx)
 static void on_probed_many(void *ctx)
 {
 	char error[256];
+	int status;
 
+	RP_ASSERT(waitpid(run.reference_pid, &status, 0) > 0 && status == 0);
 	judge("ratio of latency with all queues to latency with one",
-		(double)probes_median_ns() / (double)run.one_ns, SLOWER_MAX);
+		(double)probes_median_ns() / (double)reference->median_ns, SLOWER_MAX);
 	configure(1);
 	RP_ASSERT(rp_ringpost_reload(run.node, error, sizeof(error)));
 	rp_ringpost_after(run.node, QUIET_NS + 10 * RP_NS_PER_S, on_all_ended, NULL);
@@ -199,6 +216,7 @@ static void on_all_idle(void *ctx)
 		(double)(bytes - run.start_bytes) / run.count, IDLE_BYTES_MAX);
 	RP_ASSERT(
 		rp_ringpost_prefix(run.node, rp_ringpost_text("/q/"), count_on, NULL) == run.count);
+	reference->started = true;
 	probes_begin(on_probed_many);
 }
 
@@ -210,9 +228,22 @@ static void use_next(void)
 	}
 }
 
+static void on_reference_probed(void *ctx)
+{
+	reference->median_ns = probes_median_ns();
+	rp_ringpost_stop(run.node);
+}
+
+static void reference_wait(void *ctx)
+{
+	if (reference->started)
+		probes_begin(on_reference_probed);
+	else
+		rp_ringpost_after(run.node, 10 * RP_NS_PER_MS, reference_wait, NULL);
+}
+
 static void on_probed_one(void *ctx)
 {
-	run.one_ns = probes_median_ns();
 	run.start_bytes = resident();
 	printf("resident: %.1f MiB at the start, with one queue\n",
 		(double)run.start_bytes / 1048576);
@@ -221,7 +252,7 @@ static void on_probed_one(void *ctx)
 
 static void on_warm(void *ctx)
 {
-	probes_begin(on_probed_one);
+	probes_begin(run.reference_pid ? on_probed_one : reference_wait);
 }
 
 static void warm_next(void)
@@ -263,6 +294,21 @@ static void on_ready(void *ctx, bool alone)
 	warm_next();
 }
 
+static void reference_fork(void)
+{
+	cpu_set_t cpus;
+
+	CPU_ZERO(&cpus);
+	CPU_SET((size_t)sched_getcpu(), &cpus);
+	RP_ASSERT(sched_setaffinity(0, sizeof(cpus), &cpus) == 0);
+	reference = mmap(NULL, sizeof(*reference), PROT_READ | PROT_WRITE,
+		MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+	run.reference_pid = fork();
+	RP_ASSERT(reference != MAP_FAILED && run.reference_pid >= 0);
+	if (run.reference_pid == 0)
+		prctl(PR_SET_PDEATHSIG, SIGTERM);
+}
+
 int main(int argc, char **argv)
 {
 	const char *flags[] = {"--config", run.file};
@@ -277,6 +323,7 @@ int main(int argc, char **argv)
 		return fprintf(stderr, "usage: many_queues [COUNT]; COUNT must be at least %u\n",
 			       PROBES),
 		       2;
+	reference_fork();
 	close(mkstemp(run.file));
 	configure(86400);
 	run.node = rp_ringpost_create(&config, &status, error, sizeof(error));
