@@ -54,6 +54,8 @@ PATIENT = [
       for limit in ("2 * time.Second", "time.Second")),
     ("v3_curl_maxstream_test.go", "time.Sleep(3 * time.Second)", "waitForWatchers(cx, number)"),
     ("v3_curl_maxstream_test.go", "timeout: 5}", "timeout: 60}"),
+    # The suite looks for its own leaked goroutines only once, and can catch a finalizer that is about to end.
+    ("main_test.go", "testutil.CheckLeakedGoroutine()", "staysTrue(testutil.CheckLeakedGoroutine)"),
 ]
 # Unless a test asks for a quorum, the suite starts one member and reads serializably. These patches give three members
 # to all tests except those that expect the counters or the ids of a single member. etcdctl saves from one endpoint only,
@@ -100,6 +102,15 @@ func waitForWatchers(cx ctlCtx, number int) {
 			cx.t.Fatal("the watches have not started")
 		}
 	}
+}
+
+func staysTrue(condition func() bool) bool {
+	for end := time.Now().Add(2 * time.Second); condition(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			return true
+		}
+	}
+	return false
 }
 
 func init() {
