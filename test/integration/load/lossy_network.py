@@ -9,6 +9,7 @@ With the fallback, messages use gRPC during the cut and then return to the link.
 been delivered once, all buffers must be free, and the packet and message counters must balance.
 """
 import argparse
+import itertools
 import os
 import sys
 import time
@@ -19,6 +20,7 @@ from cluster import Cluster, need, wait_until
 
 IMPAIR = "drop=0.01,reorder=0.02,reorder_us=200"
 PORT_DROPS = ("impair_rx_drops", "impair_full_drops")
+LOADS = itertools.count()
 
 
 # The number of sent buffers that a driver may keep until it needs their descriptors again.
@@ -42,7 +44,7 @@ def pools_at_rest(o, c):
 
     Heartbeats briefly use buffers, so the result is the maximum of several samples.
     """
-    short_load(o, c, "first")
+    short_load(o, c, f"rest{next(LOADS)}")
     most = [0, 0]
     for _ in range(20):
         time.sleep(0.1)
@@ -62,14 +64,21 @@ def check_streams(o, c):
     assert now["link_sent_bytes"] > 0 and now["fallback_sent_bytes"] == 0, now
 
 
-def check_pools(c, before, held):
+def check_pools(o, c, before, held):
+    """Waits until each node has had as many free buffers as `before`, less those that its driver may hold.
+
+    TCP allocates its header buffers in batches, so a node's count rises and falls in a cycle. Heartbeats alone
+    can skip the top of that cycle for ever, but each short load ends at another point of it.
+    """
+    most = [0, 0]
+
     def back():
-        now = pools_free(c)
-        if all(a >= b - held for a, b in zip(now, before)):
+        most[:] = map(max, most, pools_at_rest(o, c))
+        if all(a >= b - held for a, b in zip(most, before)):
             return True
-        raise AssertionError(f"{now} are free; " + "".join(
+        raise AssertionError(f"at most {most} were free; " + "".join(
             n.ctl("stats", "ringpost_pool_free") for n in c.nodes))
-    wait_until(f"the pools are back at {before}", 20, back)
+    wait_until(f"the pools are back at {before}", 60, back)
 
 
 def total(stats, name):
@@ -188,7 +197,7 @@ def one_run(o, fallback):
             [n.stats("ringpost_queue") for n in c.nodes], "queue_messages") == 0)
         after = [n.stats() for n in c.nodes]
         check_messages(before, after, result)
-        check_pools(c, pools, TX_HELD[o.port])
+        check_pools(o, c, pools, TX_HELD[o.port])
         check_streams(o, c)
         print(f"  buffers free: {pools_free(c)}, before {pools}")
         check_frames(c.nodes)
