@@ -167,11 +167,9 @@ build_in() {
 	exec {lock}>"$root/$dir/.lock"
 	flock -w 3600 "$lock"
 	log=$(mktemp)
-	if [ -e "$root/$dir/build.ninja" ]; then
-		meson configure "$root/$dir" "${options[@]}" >"$log" 2>&1 || status=$?
-	else
-		meson setup "$root/$dir" "$root" "${options[@]}" >"$log" 2>&1 || status=$?
-	fi
+	# Reconfiguring finds the programs and libraries that were installed since the last build.
+	[ ! -e "$root/$dir/build.ninja" ] || options+=(--reconfigure)
+	meson setup "$root/$dir" "$root" "${options[@]}" >"$log" 2>&1 || status=$?
 	[ $status -ne 0 ] || ninja -C "$root/$dir" "$@" >>"$log" 2>&1 || status=$?
 	exec {lock}>&-
 	if [ $status -ne 0 ]; then
