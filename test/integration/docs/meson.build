@@ -12,7 +12,7 @@ foreach name, page : {'first-job': 'docs/tutorial/first-job.md', 'readme': 'READ
 	test('integration/tutorial/' + name, find_program('tutorial.py'),
 		args: [meson.project_build_root() / 'app', meson.project_source_root() / page,
 			meson.current_build_dir() / 'work-' + name],
-		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 900)
+		depends: [ringpostd, ringpostctl, ringperf], suite: 'integration', timeout: 900)
 endforeach
 test('integration/quickstart', find_program('quickstart.py'),
 	args: [meson.project_source_root(), meson.project_build_root()],

@@ -104,7 +104,7 @@ def main():
         skip("ringpostctl would talk to this host's ringpost service")
     # MALLOC_PERTURB_, which meson sets, makes a node touch all the memory that it reserves.
     env = {k: v for k, v in os.environ.items() if k != "MALLOC_PERTURB_" and not k.startswith("ETCDCTL_")}
-    env["PATH"] = f"{binaries}/ringpostd:{binaries}/ringpostctl:{env['PATH']}"
+    env["PATH"] = f"{binaries}/ringpostd:{binaries}/ringpostctl:{binaries}/ringperf:{env['PATH']}"
     programs = re.findall(r"^```python\n# (\w+\.py)\n(.*?)^```", page, re.M | re.S)
     if programs:
         env["PATH"] = f"{install_sdk(sys.argv[3])}:{env['PATH']}"
