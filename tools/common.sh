@@ -19,10 +19,21 @@ packages_of() {
 	done | awk -v release="$release" 'NF == 1 || $2 == release { print $1 }'
 }
 
-# packages_install SECTION...: installs the missing packages. A temporary /usr/sbin/policy-rc.d keeps their
-# services from starting, unless the host already has that file.
+# as_root FUNCTION ARGUMENT...: calls a function of this file as root, through sudo if the caller is another user.
+# Returns 1 if that is not possible.
+as_root() {
+	if [ "$(id -u)" = 0 ]; then
+		"$@"
+		return
+	fi
+	command -v sudo >/dev/null || return 1
+	say "installing packages needs root, so this step runs with sudo"
+	sudo bash -c '. "$1" && "${@:2}"' "$0" "$root/tools/common.sh" "$@"
+}
+
+# packages_install SECTION...: installs the missing packages of those sections, or exits with the remedy.
 packages_install() {
-	local missing=() name policy=/usr/sbin/policy-rc.d made_policy=
+	local missing=() name
 	for name in $(packages_of "$@"); do
 		[ "$(dpkg-query -W -f='${db:Status-Status}' "$name" 2>/dev/null)" = installed ] || missing+=("$name")
 	done
@@ -30,25 +41,30 @@ packages_install() {
 	if ! command -v apt-get >/dev/null; then
 		die "these Debian packages are missing and there is no apt-get: ${missing[*]}"
 	fi
-	if [ "$(id -u)" != 0 ]; then
+	as_root apt_install "${missing[@]}" ||
 		die "packages are missing. Install them as root: apt-get install -y --no-install-recommends ${missing[*]}"
-	fi
-	say "installing ${missing[*]}"
+}
+
+# apt_install PACKAGE...: installs packages, and needs root. A temporary /usr/sbin/policy-rc.d keeps their services from
+# starting, unless the host already has that file.
+apt_install() {
+	local policy=/usr/sbin/policy-rc.d made_policy= log status=0
+	say "installing $*"
 	if [ ! -e $policy ]; then
 		printf '#!/bin/sh\nexit 101\n' >$policy
 		chmod +x $policy
 		made_policy=yes
 	fi
-	local log status=0
 	log=$(mktemp)
 	export DEBIAN_FRONTEND=noninteractive
 	{
-		apt-get update -q && apt-get install -y -q --no-install-recommends "${missing[@]}"
+		apt-get update -q && apt-get install -y -q --no-install-recommends "$@"
 	} >"$log" 2>&1 </dev/null || status=$?
 	[ -z "$made_policy" ] || rm -f $policy
 	if [ $status -ne 0 ]; then
 		tail -n 20 "$log" >&2
-		die "apt-get failed with status $status; the full output is in $log"
+		printf 'apt-get failed with status %s; the full output is in %s\n' $status "$log" >&2
+		return $status
 	fi
 	rm -f "$log"
 }
@@ -58,42 +74,55 @@ packages_install() {
 # stable update of this revision. tools/packaging/debian/control has the same pin.
 libraft_version=0.22.1-1
 
-# libraft_install: installs that revision of libraft. On Debian 12, the package comes from bookworm-backports at the
-# mirror that apt already uses, and apt's configuration does not change. A failure is not fatal, because Ringpost also
-# builds without Raft mode.
-libraft_install() {
-	local mirror folder options suite suites
-	local without='Raft mode and data_dir need that version, and no other version is supported'
+libraft_is_installed() {
 	case $(dpkg-query -W -f='${db:Status-Status} ${Version}' libraft-dev 2>/dev/null) in
 	"installed $libraft_version" | "installed $libraft_version"[~+]*) return 0 ;;
+	*) return 1 ;;
 	esac
-	case $(id -u).$(. /etc/os-release && echo "${VERSION_CODENAME:-}") in
-	0.bookworm) suites=(bookworm bookworm-backports) ;;
-	0.trixie) suites=(trixie) ;;
-	*)
-		say "libraft-dev $libraft_version is missing (Debian 13 and bookworm-backports have the package); $without"
-		return 0
-		;;
+}
+
+# libraft_require [ALTERNATIVE]: exits with the remedy unless that revision of libraft is installed. ALTERNATIVE is a
+# further sentence for the error.
+libraft_require() {
+	libraft_is_installed && return 0
+	die "libraft-dev $libraft_version is not installed. Raft mode and durable queues need exactly that version." \
+		"Install it as root: apt-get install 'libraft-dev=$libraft_version*' 'libraft0=$libraft_version*'." \
+		"On Debian 12, first add bookworm-backports to apt's sources. ${1:-}"
+}
+
+# libraft_install: tries to install that revision of libraft. The caller checks the result with libraft_require.
+libraft_install() {
+	libraft_is_installed && return 0
+	case $(. /etc/os-release && echo "${VERSION_CODENAME:-}") in
+	bookworm) as_root libraft_install_from bookworm bookworm-backports || true ;;
+	trixie) as_root libraft_install_from trixie || true ;;
 	esac
+}
+
+# libraft_install_from SUITE...: installs libraft from the last suite, and its dependencies from any of them. The
+# function needs root. It uses the mirror that apt already uses, and does not change apt's configuration.
+libraft_install_from() {
+	local mirror folder options suite
 	mirror=$(debian_mirror)
 	[ -n "$mirror" ] || { apt-get update -q >/dev/null 2>&1 && mirror=$(debian_mirror); } || true
 	folder=$(mktemp -d)
 	chmod 755 "$folder"
 	mkdir -p "$folder/lists/partial" "$folder/none"
-	# The release itself supplies the packages that libraft depends on.
-	for suite in "${suites[@]}"; do
+	for suite; do
 		echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main"
 	done >"$folder/sources.list"
 	options=(-q -o "Dir::Etc::sourcelist=$folder/sources.list" -o "Dir::Etc::sourceparts=$folder/none"
 		-o "Dir::State::lists=$folder/lists")
-	say "installing libraft-dev and libraft0 $libraft_version from ${suites[-1]} at ${mirror:-no known mirror}"
+	say "installing libraft-dev and libraft0 $libraft_version from $suite at ${mirror:-no known mirror}"
 	if ! { apt-get "${options[@]}" update && DEBIAN_FRONTEND=noninteractive apt-get "${options[@]}" install -y \
 		--no-install-recommends "libraft-dev=$libraft_version*" "libraft0=$libraft_version*"; } >"$folder/log" 2>&1 </dev/null; then
 		tail -n 5 "$folder/log" >&2
-		say "libraft $libraft_version could not be installed; $without"
 	fi
 	rm -rf "$folder"
 }
+
+# The alternative for libraft_require in the tools that have this option.
+without_raft_hint='To build without Raft mode and durable queues, add the option --without-raft.'
 
 # conda_install COMMAND PACKAGE: puts a test program that Debian lacks on the PATH. If the host has micromamba, the
 # program comes from conda-forge. A failure is not fatal, because the tests that need the program are then skipped.
@@ -153,8 +182,29 @@ hugepages_undo() {
 # The tools use the same release options, so that they can share one build folder without rebuilding.
 release_options=(--buildtype=release -Dwerror=true)
 
+# show_progress DIR: reads ninja's output, and reports the finished steps. A terminal gets one line that is updated,
+# and any other reader gets a line for each tenth of the build.
+show_progress() {
+	local line finished total tenth shown=0 start=$SECONDS report=
+	while IFS= read -r line; do
+		[[ $line =~ ^\[([0-9]+)/([0-9]+)\] ]] || continue
+		finished=${BASH_REMATCH[1]} total=${BASH_REMATCH[2]}
+		tenth=$((finished * 10 / total))
+		report="   $1: $finished of $total steps after $((SECONDS - start)) s"
+		if [ -t 1 ]; then
+			printf '\r%s\e[K' "$report"
+		elif [ "$tenth" != "$shown" ]; then
+			printf '%s\n' "$report"
+		fi
+		shown=$tenth
+	done
+	if [ -t 1 ] && [ -n "$report" ]; then
+		echo
+	fi
+}
+
 # build_in DIR OPTION... [-- TARGET...]: configures a build folder and builds the targets. A lock serialises
-# concurrent callers. Output appears only on failure.
+# concurrent callers. The function shows the progress, and the compiler's output only on failure.
 build_in() {
 	local dir=$1 log status=0 options=() lock
 	shift
@@ -170,7 +220,12 @@ build_in() {
 	# Reconfiguring finds the programs and libraries that were installed since the last build.
 	[ ! -e "$root/$dir/build.ninja" ] || options+=(--reconfigure)
 	meson setup "$root/$dir" "$root" "${options[@]}" >"$log" 2>&1 || status=$?
-	[ $status -ne 0 ] || ninja -C "$root/$dir" "$@" >>"$log" 2>&1 || status=$?
+	if [ $status -eq 0 ]; then
+		(
+			set -o pipefail
+			NINJA_STATUS='[%f/%t] ' ninja -C "$root/$dir" "$@" 2>&1 | tee -a "$log" | show_progress "$dir"
+		) || status=$?
+	fi
 	exec {lock}>&-
 	if [ $status -ne 0 ]; then
 		grep -E 'error|warning|ERROR|FAILED' "$log" | head -n 40 >&2

@@ -1,59 +1,83 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that tools/quickstart works twice in a row and next to another instance, and that --stop cleans up.
+"""Tests tools/quickstart: its demonstrations, the nodes that it leaves running, a second run, and --stop.
 
 usage: quickstart.py SOURCE BUILD
 """
+import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
+import urllib.request
+import uuid
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import free_port, need
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "clients/sdk"))
+import cluster
+import drivers
+import nats_wire
+from cluster import free_port, need, wait_until
 
-source, build = map(pathlib.Path, sys.argv[1:3])
-script = source / "tools/quickstart"
+SOURCE, BUILD = (pathlib.Path(argument).resolve() for argument in sys.argv[1:3])
+NOBODY = 65534
+WAIT_S = 60
+
+
+class Node(cluster.Node):
+    """A node that the quickstart has started."""
+
+    def __init__(self, quickstart, name):
+        self.cluster, self.index, self.prefix, self.watches = quickstart, name, [], []
+        self.dir = quickstart.here / name
+        self.admin = self.dir / "admin.sock"
+        config = (self.dir / "config.yml").read_text()
+        self.client = re.search(r"listen_client_urls: http://(\S+)", config)[1]
+        self.nats = re.search(r"  listen: (\S+)", config)[1]
 
 
 class Quickstart:
-    def __init__(self, folder, port_a, port_b):
-        self.here = pathlib.Path(folder) / "quickstart"
-        # With meson's MALLOC_PERTURB_, a shard would touch all its preallocated tables: over a gigabyte.
-        os.environ.pop("MALLOC_PERTURB_", None)
-        self.env = dict(os.environ, RP_STATE_DIR=str(folder), RP_PORT_A=str(port_a),
-                        RP_PORT_B=str(port_b), RP_PORT_NATS=str(free_port(2)))
+    """A copy of the tools and the programs, which a user without privileges runs."""
 
-    def run(self, *args, status=0):
-        r = subprocess.run([script, *args], env=self.env, capture_output=True, text=True, timeout=240,
-                           check=False)
-        assert r.returncode == status, f"{args}: status {r.returncode}\n{r.stdout}{r.stderr}"
-        return r.stdout + r.stderr
+    def __init__(self, folder, port_a):
+        self.folder, self.here, self.bin = folder, folder / "state/quickstart", folder / "build/app"
+        (folder / "tools").mkdir(parents=True)
+        for name in "quickstart", "common.sh", "packages.txt", "check":
+            shutil.copy(SOURCE / "tools" / name, folder / "tools")
+        for name in "ringpostd", "ringpostctl":
+            (self.bin / name).mkdir(parents=True)
+            shutil.copy(BUILD / "app" / name / name, self.bin / name)
+        self.user = {}
+        if os.geteuid() == 0:
+            os.chown(folder, NOBODY, NOBODY)
+            self.user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
+        # The login stands for the user's settings for another cluster.
+        self.env = {"PATH": os.environ["PATH"], "HOME": str(folder), "XDG_RUNTIME_DIR": str(folder),
+                    "ETCDCTL_USER": "someone:elsewhere", "RP_STATE_DIR": str(folder / "state"),
+                    "RP_PORT_A": str(port_a), "RP_PORT_B": str(free_port()), "RP_PORT_NATS": str(free_port(2))}
 
-    def play(self, *args):
-        out = self.run("--build", build, "--no-install", "--no-hugepages", *args)
-        rows = [line for line in out.splitlines() if line.endswith("ok")]
-        assert len(rows) == 16 and "WRONG" not in out, out
-        return out
+    def run(self, *args, status=0, tool="quickstart"):
+        r = subprocess.run([self.folder / "tools" / tool, *args], env=self.env, cwd=self.folder, text=True, timeout=240,
+                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False, **self.user)
+        assert r.returncode == status, f"{args}: status {r.returncode}\n{r.stdout}"
+        return r.stdout
+
+    def start(self):
+        return self.run("--build", self.folder / "build", "--no-install")
 
     def started(self):
-        return [line.split() for line in (self.here / "started").read_text().splitlines()]
+        return [line.split()[:2] for line in (self.here / "started").read_text().splitlines()]
 
-    def left(self, started):
+    def leftovers(self, started):
         """Returns the processes, sockets and runtime folders that still exist."""
-        base = os.environ.get("RUNTIME_DIRECTORY") or (
-            "/var/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", "/tmp"))
-        left = [f"process {entry}" for entry in started if running(*entry[:2])]
-        left += [str(p) for p in self.here.rglob("*") if p.is_socket() or "port.sock" in p.name]
-        for node in "ab":
-            uuid = (self.here / node / "node").read_text().strip()
-            runtime = pathlib.Path(base) / "dpdk" / f"ringpost-{uuid}"
-            left += [str(runtime)] if runtime.exists() else []
-        return left
+        processes = [pid for pid, start in started if running(pid, start)]
+        sockets = [path for path in self.here.rglob("*") if path.is_socket()]
+        return processes + sockets + list(self.folder.glob("dpdk/*"))
 
 
 def running(pid, start):
@@ -64,42 +88,154 @@ def running(pid, start):
     return fields[0] != "Z" and fields[19] == start
 
 
+def output_of(*command):
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=WAIT_S, check=True).stdout
+
+
+def counter(node, name):
+    return node.stats(f"ringpost_{name}")[name]
+
+
+def output_is_brief_and_ends_with_what_works(output):
+    lines = [line.strip() for line in output.splitlines()]
+    assert len(lines) <= 35, output
+    assert "TWO LARGE PIZZAS" in " ".join(lines) and "one salad" in lines, output
+    page = re.search(r"http://\S+/ui", lines[-4])[0]
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(page, timeout=WAIT_S) as response:
+        assert b"<html" in response.read().lower()
+    assert output_of("bash", "-c", lines[-2]).split() == ["GOOD", "MORNING"]
+    assert output_of("bash", "-c", lines[-1]).split() == ["OK"]
+
+
+def sdk_streams_a_job_across_the_link(a, b):
+    try:
+        python = drivers.install_python(BUILD / "test/integration/docs/work-quickstart")
+    except drivers.run.Skip as reason:
+        print(f"the job with the Python SDK is left out: {reason}")
+        return
+    examples = SOURCE / "docs/examples/python"
+    forwarded = counter(a, "queue_puts_forwarded")
+    with subprocess.Popen([python, examples / "worker.py", f"nats://{b.nats}"]) as worker:
+        try:
+            response = output_of(python, examples / "requester.py", f"nats://{a.nats}", "two large pizzas")
+        finally:
+            worker.kill()
+    assert response.split() == ["TWO", "LARGE", "PIZZAS"]
+    assert counter(a, "queue_puts_forwarded") == forwarded + 1
+
+
+def put_is_forwarded_to_the_consumers_node(a, b):
+    forwarded, delivered = counter(a, "queue_puts_forwarded"), counter(b, "queue_deliveries_local")
+    consumer = b.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
+    a.wait_dispatcher("jobs", WAIT_S)
+    a.etcdctl("put", "/q/jobs/producer/job-1", "hello")
+    assert b.etcdctl("del", consumer.wait("hello", WAIT_S)).stdout.strip() == "1"
+    assert counter(a, "queue_puts_forwarded") == forwarded + 1
+    assert counter(b, "queue_deliveries_local") == delivered + 1
+
+
+def full_local_consumer_leaves_the_message_to_a_remote_one(a, b):
+    local_id, remote_id = uuid.uuid4(), uuid.uuid4()
+    a.etcdctl("put", f"/q/work/consumer/{local_id}", ";prefetch=1")
+    local = a.watch(f"/q/work/consumer/{local_id}")
+    b.wait_dispatcher("work", WAIT_S)
+    a.etcdctl("put", "/q/work/producer/first", "one")
+    first = local.wait("one", WAIT_S)
+    remote = b.watch(f"/q/work/consumer/{remote_id}")
+    a.wait_consumer("work", remote_id, WAIT_S)
+    sent, acks = counter(a, "queue_deliveries_remote"), counter(a, "queue_acks")
+    a.etcdctl("put", "/q/work/producer/second", "two")
+    b.etcdctl("del", remote.wait("two", WAIT_S))
+    assert counter(a, "queue_deliveries_remote") == sent + 1
+    assert counter(a, "queue_acks") == acks + 1
+    a.etcdctl("del", first)
+
+
+def nats_publish_reaches_an_etcd_consumer(a, b):
+    consumer = b.watch(f"/q/pizzas/consumer/{uuid.uuid4()}")
+    a.wait_dispatcher("pizzas", WAIT_S)
+    client = nats_wire.Client(a.nats)
+    assert "error" not in client.add_stream("pizzas")
+    client.must("pizzas.eu", b"margherita")
+    client.close()
+    b.etcdctl("del", consumer.wait("margherita", WAIT_S))
+    assert counter(a, "nats_publishes") == 1
+
+
+def nodes_carry_other_traffic_over_the_dpdk_link(quickstart):
+    a, b = Node(quickstart, "a"), Node(quickstart, "b")
+    # Stop the quickstart's worker, so that the SDK's worker gets the next job.
+    worker = quickstart.started()[2]
+    os.kill(int(worker[0]), signal.SIGTERM)
+    wait_until("the worker has stopped", WAIT_S, lambda: not running(*worker))
+    assert json.loads(a.etcdctl("get", "--print-value-only", "/ringpost/queues/orders").stdout)["depth_max"] == 1000
+    try:
+        sdk_streams_a_job_across_the_link(a, b)
+        put_is_forwarded_to_the_consumers_node(a, b)
+        full_local_consumer_leaves_the_message_to_a_remote_one(a, b)
+        nats_publish_reaches_an_etcd_consumer(a, b)
+    finally:
+        for watch in a.watches + b.watches:
+            watch.stop()
+    # The suggested command has left one message in the queue "orders".
+    wait_until("all other messages are gone", WAIT_S,
+               lambda: counter(a, "queue_messages") + counter(b, "queue_messages") == 1)
+    assert counter(a, "stream_fallback_sent_bytes") == counter(b, "stream_fallback_sent_bytes") == 0
+
+
+def tools_stop_without_the_pinned_libraft(quickstart):
+    """Plays a host that has another revision of libraft, and on which no installation succeeds."""
+    host = quickstart.folder / "host"
+    host.mkdir()
+    programs = {"dpkg-query": 'case $* in *libraft-dev) echo "installed 0.15.0-1" ;; *) echo installed ;; esac',
+                "sudo": "exit 1", "meson": 'echo "error: meson got $*"; exit 1'}
+    for name, script in programs.items():
+        (host / name).write_text(f"#!/bin/sh\n{script}\n")
+        (host / name).chmod(0o755)
+    quickstart.env["PATH"] = f"{host}:{quickstart.env['PATH']}"
+    quickstart.env["TMPDIR"] = str(quickstart.folder)
+    for tool in "quickstart", "check":
+        for options in [], ["--no-install"]:
+            output = quickstart.run(*options, tool=tool, status=1)
+            assert "apt-get install 'libraft-dev=" in output and "--without-raft" in output, output
+            assert "meson got" not in output, output
+    assert "-Draft=disabled" in quickstart.run("--without-raft", status=1)
+
+
 def main():
     need("etcdctl", "bash", "awk", "flock")
-    root = tempfile.mkdtemp(prefix="ringpost-quickstart-")
-    with socket.socket() as busy:
+    with tempfile.TemporaryDirectory(prefix="quickstart-") as name, socket.socket() as busy:
+        os.chmod(name, 0o755)
         # The script moves on to the port after the busy one, so the test reserves both.
         taken = free_port(2)
         busy.bind(("127.0.0.1", taken))
         busy.listen()
-        one = Quickstart(os.path.join(root, "one"), taken, free_port())
-        two = Quickstart(os.path.join(root, "two"), free_port(), free_port())
+        one, two = Quickstart(pathlib.Path(name, "one"), taken), Quickstart(pathlib.Path(name, "two"), free_port())
         try:
-            out = one.play("--port", "memif")
-            assert f"(127.0.0.1:{taken})" not in out, "a port that is in use was taken"
-            first = one.started()
-            assert len(first) == 7 and all(running(*e[:2]) for e in first), first
-            pip_log = (one.here / "pip.log").read_text()
-            assert "both use the Python SDK" in out or "No matching distribution" in pip_log, out + pip_log
-            two.env.update(PIP_NO_INDEX="1", PIP_FIND_LINKS="")
-            assert "ringpostctl replaces the missing Python SDK" in two.play("--port=vhost")
-            assert all(running(*e[:2]) for e in first), "the second instance stopped processes of the first"
-            one.play()
-            assert not any(running(*e[:2]) for e in first), "the second run did not stop the processes of the first run"
-            second = one.started()
+            output = one.start()
+            assert f"(127.0.0.1:{taken})" not in output, "a port that is in use was taken"
+            output_is_brief_and_ends_with_what_works(output)
+            nodes_carry_other_traffic_over_the_dpdk_link(one)
+
+            first_nodes = one.started()[:2]
+            two.start()
+            assert all(running(*node) for node in first_nodes), "the second instance stopped the nodes of the first"
+            one.start()
+            assert not any(running(*node) for node in first_nodes), "the second run did not stop the first run's nodes"
+
             # A killed node cannot remove its files, so --stop must.
             os.kill(int(two.started()[0][0]), signal.SIGKILL)
-            others = two.started()
-            for q, started in ((one, second), (two, others)):
-                q.run("--stop")
-                assert not q.left(started), q.left(started)
-                q.run("--stop")
+            for quickstart in one, two:
+                started = quickstart.started()
+                quickstart.run("--stop")
+                assert not quickstart.leftovers(started), quickstart.leftovers(started)
+                quickstart.run("--undo")
+                assert not quickstart.here.exists()
             assert "unknown argument" in one.run("--no-such", status=1)
+            tools_stop_without_the_pinned_libraft(two)
         finally:
-            for q in (one, two):
-                subprocess.run([script, "--stop"], env=q.env, capture_output=True, check=False)
-            shutil.rmtree(root)
-    print("quickstart passed and left nothing behind")
+            for quickstart in one, two:
+                quickstart.run("--stop")
 
 
 main()
