@@ -11,14 +11,9 @@
 package ringpost
 
 import (
-	"cmp"
 	"context"
-	"crypto/tls"
-	"fmt"
 	"maps"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -46,6 +41,7 @@ type Client struct {
 	mu           sync.Mutex
 	conn         *nats.Conn
 	state        connectionState
+	outage       outage
 	maxPayload   int
 	lastNumber   uint64 // of a session, a job or a publication
 	outbox       outbox
@@ -63,69 +59,6 @@ const (
 	draining // The node is about to close the connection.
 	closed
 )
-
-// A ConnectOption configures [Connect]. The options of nats.go also work, except for those that set the handlers of
-// connection events or that limit reconnecting.
-type ConnectOption = nats.Option
-
-// WithLogin logs in with the name and the password of an etcd user.
-func WithLogin(user, password string) ConnectOption { return nats.UserInfo(user, password) }
-
-// WithToken logs in with a token from etcd's Authenticate.
-func WithToken(token string) ConnectOption { return nats.Token(token) }
-
-// WithTLS requires TLS. The configuration can name certificate authorities and a client certificate. With nil, the client
-// trusts the system's authorities.
-func WithTLS(config *tls.Config) ConnectOption {
-	if config == nil {
-		return nats.Secure()
-	}
-	return nats.Secure(config)
-}
-
-// Connect connects to one of the servers, which are URLs separated by commas. The empty string means [DefaultServer].
-// Connect fails if no server accepts the connection. The client learns the addresses of the other nodes from the cluster.
-func Connect(servers string, options ...ConnectOption) (*Client, error) {
-	servers = cmp.Or(servers, DefaultServer)
-	withoutLogins := regexp.MustCompile(`[^/,]*@`).ReplaceAllString(servers, "")
-	for url := range strings.SplitSeq(withoutLogins, ",") {
-		if scheme, _, ok := strings.Cut(strings.TrimSpace(url), "://"); ok && scheme != "nats" && scheme != "tls" {
-			return nil, errorf(CodeInvalidArgument, "server URL %q is invalid; use nats://HOST:PORT or tls://HOST:PORT", url)
-		}
-	}
-	c := &Client{
-		replyPrefix:  nats.NewInbox() + ".",
-		done:         make(chan struct{}),
-		outbox:       outbox{wake: make(chan struct{}, 1)},
-		sessions:     map[uint64]*session{},
-		publications: map[uint64]chan<- error{},
-	}
-	defaults := []nats.Option{
-		nats.ReconnectWait(retryDelay), nats.ReconnectJitter(retryDelay, retryDelay),
-		// These options detect a node that is frozen or cut off.
-		nats.PingInterval(time.Second), nats.MaxPingsOutstanding(3),
-		nats.FlusherTimeout(10 * time.Second), nats.ReconnectOnFlusherError(),
-		// The default handler prints the errors of a connection that is about to be replaced.
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}),
-	}
-	required := []nats.Option{
-		nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort(), nats.SkipSubjectValidation(),
-		// A session sends again what a disconnect has lost, so nats.go need not buffer anything.
-		nats.ReconnectBufSize(-1),
-		nats.DisconnectErrHandler(func(conn *nats.Conn, _ error) { c.notice(conn, offline) }),
-		nats.ReconnectHandler(func(conn *nats.Conn) { c.notice(conn, online) }),
-		nats.LameDuckModeHandler(func(conn *nats.Conn) { c.notice(conn, draining) }),
-		nats.ClosedHandler(func(conn *nats.Conn) { go c.redial(conn) }),
-	}
-	conn, err := nats.Connect(servers, slices.Concat(defaults, options, required)...)
-	if err != nil {
-		return nil, fmt.Errorf("ringpost: cannot connect to %s: %w; check that ringpostd listens there (nats.listen), "+
-			"and check the login and TLS options", withoutLogins, err)
-	}
-	c.adopt(conn)
-	go c.write()
-	return c, nil
-}
 
 // Close cancels the client's jobs and disconnects. The handlers of [Client.Work] are cancelled too, and their jobs return
 // to the queue. To stop a worker gracefully, cancel its context and wait for Work to return before you call Close.
@@ -181,20 +114,25 @@ func (c *Client) adopt(conn *nats.Conn) {
 	}
 }
 
-// redial replaces a connection that nats.go has given up, as nats.go does after an error that it does not know.
+// redial replaces a closed connection. nats.go closes a connection after an error that it does not know, and the client
+// does so when its login is refused for good.
 func (c *Client) redial(old *nats.Conn) {
 	c.notice(old, offline)
 	options := old.Opts
 	options.Servers = slices.Concat(options.Servers, old.DiscoveredServers())
-	for {
+	for delay := retryDelay; ; {
 		select {
 		case <-c.done:
 			return
-		case <-time.After(retryDelay):
+		case <-time.After(delay):
 		}
-		if conn, err := options.Connect(); err == nil {
+		conn, err := options.Connect()
+		if err == nil {
 			c.adopt(conn)
 			return
+		}
+		if c.onDialError(err) {
+			delay = refusedDelay
 		}
 	}
 }
@@ -222,6 +160,7 @@ func (c *Client) setState(state connectionState) {
 	c.state = state
 	switch state {
 	case online:
+		c.outage = outage{}
 		for _, s := range slices.Collect(maps.Values(c.sessions)) {
 			s.start()
 		}
@@ -233,7 +172,7 @@ func (c *Client) setState(state connectionState) {
 		fallthrough
 	case closed:
 		for number := range c.publications {
-			c.confirm(number, &JobError{CodeOutcomeUnknown, "the connection closed before the node confirmed the message"})
+			c.confirm(number, errorf(CodeOutcomeUnknown, "the connection closed before the node confirmed the message"))
 		}
 	}
 }

@@ -18,7 +18,7 @@ const (
 	CodeNoWorker         = "NO_WORKER"         // No worker has the needed capabilities, or WithFailFast found no worker.
 	CodeOutcomeUnknown   = "OUTCOME_UNKNOWN"   // A node has failed. The job may have run, or the message may be enqueued.
 	CodeOverloaded       = "OVERLOADED"        // The queue is full, or the node has reached a limit.
-	CodePermissionDenied = "PERMISSION_DENIED" // The user lacks the permission for the queue.
+	CodePermissionDenied = "PERMISSION_DENIED" // The user lacks the permission for the queue, or the login is refused.
 	CodeRejected         = "REJECTED"          // Every capable worker rejected the job.
 	CodeTooLarge         = "TOO_LARGE"         // The data or a chunk exceeds the size limit.
 	CodeUnavailable      = "UNAVAILABLE"       // No node could take the request. Nothing was enqueued.
@@ -27,10 +27,13 @@ const (
 )
 
 // A JobError tells why a job, a publication or a worker has failed. Every method of [Client] reports its errors with this
-// type. A [Handler] can return a JobError to choose the code that the requester gets.
+// type. A [Handler] can return a JobError of its own to choose the code that the requester gets.
 type JobError struct {
 	Code   string // one of the Code constants, or a worker's own code
 	Reason string // a text for people
+
+	// isFromClient marks the errors that a Client has returned. Such an error is not about the job whose handler passes it on.
+	isFromClient bool
 }
 
 // Error returns the code and the reason.
@@ -38,30 +41,37 @@ func (e *JobError) Error() string { return "ringpost: " + e.Code + ": " + e.Reas
 
 // Is lets errors.Is match [context.DeadlineExceeded] and [context.Canceled] with the corresponding codes.
 func (e *JobError) Is(target error) bool {
+	if e == nil {
+		return false
+	}
 	return target == context.DeadlineExceeded && e.Code == CodeDeadlineExceeded ||
 		target == context.Canceled && e.Code == CodeCancelled
 }
 
 func errorf(code, format string, args ...any) error {
-	return &JobError{code, fmt.Sprintf(format, args...)}
+	return clientError(code, fmt.Sprintf(format, args...))
 }
 
-func errClosed() error { return &JobError{CodeCancelled, "the client is closed"} }
+func clientError(code, reason string) *JobError {
+	return &JobError{Code: code, Reason: reason, isFromClient: true}
+}
+
+func errClosed() error { return clientError(CodeCancelled, "the client is closed") }
 
 func errNilContext() error {
-	return &JobError{CodeInvalidArgument, "the context is nil; pass context.Background()"}
+	return clientError(CodeInvalidArgument, "the context is nil; pass context.Background()")
 }
 
-func errDeadline() error { return &JobError{CodeDeadlineExceeded, "the deadline has passed"} }
+func errDeadline() error { return clientError(CodeDeadlineExceeded, "the deadline has passed") }
 
 // contextError describes a context that has ended.
 func contextError(ctx context.Context) error {
 	if ctx.Err() == context.DeadlineExceeded {
 		return errDeadline()
 	}
-	return &JobError{CodeCancelled, context.Cause(ctx).Error()}
+	return clientError(CodeCancelled, context.Cause(ctx).Error())
 }
 
 func errNoNode() error {
-	return &JobError{CodeUnavailable, "no node has taken the request; check that a Ringpost node runs and is reachable"}
+	return clientError(CodeUnavailable, "no node has taken the request; check that a Ringpost node runs and is reachable")
 }

@@ -43,6 +43,19 @@ func ExampleConnect() {
 	defer client.Close()
 }
 
+func ExampleConnectWhenReady() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	client, err := ringpost.ConnectWhenReady(ctx, "nats://a:4222", ringpost.WithTokenFunc(func(context.Context) (string, error) {
+		token, err := os.ReadFile("/run/secrets/ringpost-token")
+		return string(bytes.TrimSpace(token)), err
+	}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+}
+
 func ExampleClient_Work() {
 	client := connect()
 	defer client.Close()

@@ -6,14 +6,18 @@ package ringpost
 
 import (
 	"bytes"
-	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 const (
@@ -21,6 +25,9 @@ const (
 	creditBytes, creditChunks = 256 << 10, 1024
 	// A message has at most this much, unless it has only one chunk. The worker asks for a confirmation after this much.
 	batchBytes, batchChunks = 32 << 10, 128
+
+	// pieceBytes is the size of the chunks that carry a result which is too large for one chunk.
+	pieceBytes = 256 << 10
 
 	// The node's timer for a deadline can be ahead of the worker's by this much.
 	deadlineSkew = 20 * time.Millisecond
@@ -54,6 +61,8 @@ func (s *spareBuffers) put(b *bytes.Buffer) {
 }
 
 // A Job is a job or a plain message that a [Handler] receives. The handler may keep and change Data and Header.
+//
+// A test needs no node to run a handler: it passes a Job of its own, and then reads the chunks with [Job.Sent].
 type Job struct {
 	Data      []byte
 	Header    Header // nil if there are no headers
@@ -61,7 +70,9 @@ type Job struct {
 	IsMessage bool   // true for a plain message, which has no response and no deadline
 	Key       string // the key of a plain message
 
-	worker *worker
+	recording recording
+
+	worker *worker // nil for a test's job
 	id     uint64
 	ctx    jobContext
 
@@ -81,6 +92,12 @@ type Job struct {
 	hasCredit   chan struct{} // exists while Send waits, and is closed by a confirmation
 }
 
+// A recording has the chunks of a test's job.
+type recording struct {
+	mu     sync.Mutex
+	chunks [][]byte
+}
+
 type jobState int
 
 const (
@@ -97,11 +114,29 @@ const (
 // are dropped.
 func (job *Job) Send(chunk []byte) error {
 	if job.worker == nil {
-		return errorf(CodeInvalidArgument, "the job has not come from Work, so it has no requester")
+		job.record(chunk)
+		return nil
 	}
 	job.worker.client.mu.Lock()
 	defer job.worker.client.mu.Unlock()
 	return job.add(chunk)
+}
+
+// Sent returns the chunks that [Job.Send] has taken for a Job that a test has created. A job from [Client.Work] keeps no
+// chunks, so the result is then nil.
+func (job *Job) Sent() [][]byte {
+	job.recording.mu.Lock()
+	defer job.recording.mu.Unlock()
+	return slices.Clone(job.recording.chunks)
+}
+
+func (job *Job) record(chunk []byte) {
+	if job.IsMessage {
+		return
+	}
+	job.recording.mu.Lock()
+	defer job.recording.mu.Unlock()
+	job.recording.chunks = append(job.recording.chunks, bytes.Clone(chunk))
 }
 
 // check returns an error if the job has ended.
@@ -112,7 +147,7 @@ func (job *Job) check() error {
 	case job.ctx.expiresWithin(deadlineSkew):
 		return errDeadline()
 	default:
-		return &JobError{CodeCancelled, "the job has ended"}
+		return clientError(CodeCancelled, "the job has ended")
 	}
 }
 
@@ -148,50 +183,100 @@ func (job *Job) add(chunk []byte) error {
 	return nil
 }
 
+// addResult adds the bytes that the handler has returned. The last of their chunks is the final one.
+func (job *Job) addResult(result []byte) error {
+	for !job.IsMessage && len(result) > job.worker.messageBytes {
+		size := min(pieceBytes, job.worker.messageBytes)
+		if err := job.add(result[:size]); err != nil {
+			return err
+		}
+		result = result[size:]
+	}
+	return job.add(result)
+}
+
 // run calls the handler with the lock released, and ends the job.
 func (job *Job) run() {
 	w := job.worker
-	var response []byte
+	if err := job.check(); err != nil {
+		job.end(err)
+		return
+	}
+	var result []byte
+	var failure error
 	hasReturned := false
-	err := job.check()
 	w.client.mu.Unlock()
 	defer func() {
 		cause := recover()
-		if cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
+		if !hasReturned {
+			failure = job.reportAbort(cause)
 		}
 		w.client.mu.Lock()
 		if cause == nil && !hasReturned { // The handler has called runtime.Goexit, which also ends the slot's goroutine.
-			err = errors.New("the handler has ended its goroutine")
 			w.live, w.busy = w.live-1, w.busy-1
 			w.wakeRunner()
 		}
-		if err == nil {
-			err = job.add(response)
+		if failure == nil {
+			failure = job.addResult(result)
 		}
-		job.end(err)
+		job.end(failure)
 	}()
-	if err == nil {
-		response, err = w.handler(&job.ctx, job)
-	}
+	result, err := w.handler(&job.ctx, job)
 	if err != nil {
-		err = asJobError(err)
+		failure = failureOf(err)
+		job.logIfUnseen(err)
 	}
 	hasReturned = true
 }
 
-func asJobError(err error) *JobError {
-	switch failure, ok := errors.AsType[*JobError](err); {
-	case !ok:
-		return &JobError{CodeWorkerError, err.Error()}
-	case failure == nil:
-		return &JobError{CodeWorkerError, "the handler returned a nil *JobError as its error; return a plain nil for success"}
-	default:
-		return failure
+// reportAbort logs the stack of a handler that has panicked with `cause` or has called runtime.Goexit, and returns the job's
+// error. The caller must be a deferred function, because the stack is gone afterwards.
+func (job *Job) reportAbort(cause any) error {
+	reason := "the handler has ended its goroutine"
+	if cause != nil {
+		reason = fmt.Sprintf("panic: %v", cause)
+	}
+	slog.Error("ringpost: a handler has not returned", "queue", job.worker.queue, "error", reason, "stack", string(debug.Stack()))
+	return &JobError{Code: CodeWorkerError, Reason: reason}
+}
+
+// logIfUnseen logs a handler's error if no requester will receive the error.
+func (job *Job) logIfUnseen(err error) {
+	job.worker.client.mu.Lock()
+	hasEnded := job.check() != nil
+	job.worker.client.mu.Unlock()
+	isCancellation := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	if hasEnded && isCancellation {
+		return
+	}
+	if hasEnded || job.IsMessage {
+		slog.Warn("ringpost: a handler has failed", "queue", job.worker.queue, "error", err)
 	}
 }
 
-// end records the job's outcome, unless the job has one. Without an error, the last chunk is the final one.
+// failureOf returns what the requester learns about a handler's error.
+func failureOf(err error) *JobError {
+	own, ok := errors.AsType[*JobError](err)
+	switch {
+	case ok && own == nil:
+		return &JobError{Code: CodeWorkerError, Reason: "the handler returned a nil *JobError as its error; return a plain nil for success"}
+	case !ok || !isValidCode(own.Code):
+		return &JobError{Code: CodeWorkerError, Reason: err.Error()}
+	case own.isFromClient:
+		// With the code of a nested call, such as UNAVAILABLE, the requester would conclude that its own job has not run.
+		return &JobError{Code: CodeWorkerError, Reason: "a call of the handler has failed: " + err.Error()}
+	default:
+		// The reason keeps the text that the handler has wrapped around the error.
+		return &JobError{Code: own.Code, Reason: strings.Replace(err.Error(), own.Error(), own.Reason, 1)}
+	}
+}
+
+func isValidCode(code string) bool {
+	return code != "" && len(code) <= nameBytesMax && !strings.Contains(code, "\n") && utf8.ValidString(code)
+}
+
+// end records the job's outcome, unless the job has one. err is nil or a *JobError. Without an error, the last chunk is the
+// final one.
 func (job *Job) end(err error) {
 	if job.state != running {
 		return
@@ -201,11 +286,10 @@ func (job *Job) end(err error) {
 		if job.ctx.expiresWithin(0) {
 			err = errDeadline()
 		}
-		failure := asJobError(err)
+		failure := err.(*JobError)
 		job.state, job.reason = failed, []byte(truncate(failure.Reason, reasonBytesMax))
 		if !job.IsMessage {
-			code := truncate(strings.ReplaceAll(failure.Code, "\n", " "), nameBytesMax)
-			job.reason = append([]byte(cmp.Or(code, CodeWorkerError)+"\n"), job.reason...)
+			job.reason = append([]byte(failure.Code+"\n"), job.reason...)
 		}
 		job.reason = job.reason[:min(len(job.reason), job.worker.messageBytes)]
 	}

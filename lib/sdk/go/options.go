@@ -21,6 +21,9 @@ const (
 	slotsMax        = 65535
 	delayMax        = (1<<32 - 1) * time.Millisecond
 	attributePrefix = "Ringpost-"
+	delayAttribute  = "Delay-Ms"
+	// nats.go does not send a header whose name has one of these characters.
+	headerDelimiters = `"(),/:;<=>?@[\]{}`
 )
 
 // A Header maps names to values, and has the methods Get, Values, Set, Add and Del. Names are case-sensitive.
@@ -55,7 +58,7 @@ func attribute(name, value string, err error) setter {
 	}
 }
 
-// WithHeader adds a header, which the worker finds in [Job.Header]. The name is visible ASCII without a colon, and does not
+// WithHeader adds a header, which the worker finds in [Job.Header]. The name has the characters of an HTTP header name, and does not
 // start with "Ringpost-". The value has no line break.
 func WithHeader(name, value string) HeaderOption { return WithHeaders(Header{name: {value}}) }
 
@@ -63,8 +66,9 @@ func WithHeader(name, value string) HeaderOption { return WithHeaders(Header{nam
 func WithHeaders(headers map[string][]string) HeaderOption {
 	return setter(func(h Header) error {
 		for name, values := range headers {
-			if name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == ':' }) {
-				return errorf(CodeInvalidArgument, "header name %q must be visible ASCII without a colon", name)
+			if name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) ||
+				strings.ContainsAny(name, headerDelimiters) {
+				return errorf(CodeInvalidArgument, "header name %q is invalid; use the characters of an HTTP header name", name)
 			}
 			if strings.EqualFold(name[:min(len(name), len(attributePrefix))], attributePrefix) {
 				return errorf(CodeInvalidArgument, "header name %q is reserved; use an option to set an attribute", name)
@@ -95,7 +99,7 @@ func WithDelay(delay time.Duration) HeaderOption {
 	if delay > delayMax {
 		err = errorf(CodeInvalidArgument, "the delay is %v, but must be at most %v", delay, delayMax)
 	}
-	return attribute("Delay-Ms", strconv.FormatInt((delay-1).Milliseconds()+1, 10), err)
+	return attribute(delayAttribute, strconv.FormatInt((delay-1).Milliseconds()+1, 10), err)
 }
 
 // WithGroup puts a job or a message into a message group, such as a tenant. Groups take turns, and each group keeps its
@@ -170,6 +174,21 @@ func headerOf[Option any](queue string, options []Option, apply func(Option, Hea
 		}
 	}
 	return header, checkRange("the size of the headers in bytes", headerBytes(header), 0, headerBytesMax)
+}
+
+// checkDelay refuses a job whose deadline passes before its delay ends.
+func checkDelay(header Header, deadline time.Time) error {
+	text := header.Get(attributePrefix + delayAttribute)
+	if text == "" || deadline.IsZero() {
+		return nil
+	}
+	delayMs, _ := strconv.ParseInt(text, 10, 64)
+	delay, left := time.Duration(delayMs)*time.Millisecond, time.Until(deadline)
+	if delay >= left {
+		return errorf(CodeInvalidArgument, "the delay is %v, but the context ends in %v; the deadline must include the delay",
+			delay, left.Round(time.Millisecond))
+	}
+	return nil
 }
 
 func checkRange(what string, value, low, high int) error {

@@ -54,6 +54,8 @@ func (c *Client) publishOnce(ctx context.Context, queue string, data []byte, hea
 		c.confirm(number, err)
 	case c.state == closed:
 		c.confirm(number, errClosed())
+	case c.outage.err != nil:
+		c.confirm(number, c.outage.err)
 	case c.state != online:
 		// A draining node gets no message, because the confirmation could be lost when the node closes the connection.
 		c.confirm(number, errNoNode())
@@ -85,7 +87,7 @@ func (c *Client) confirm(number uint64, err error) {
 func (c *Client) onReply(m *nats.Msg) {
 	var err error
 	if code := m.Header.Get("Nats-Service-Error-Code"); code != "" {
-		err = &JobError{code, m.Header.Get("Nats-Service-Error")}
+		err = clientError(code, m.Header.Get("Nats-Service-Error"))
 	} else if m.Header.Get("Status") != "" { // "no responders"
 		err = errNoNode()
 	}

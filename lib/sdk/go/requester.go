@@ -72,6 +72,9 @@ func (c *Client) run(ctx context.Context, queue string, data []byte, options []J
 	job := &request{queue: queue, data: data, header: header, wake: make(chan struct{}, 1)}
 	job.unread = job.firstChunk[:0]
 	job.deadline, _ = ctx.Deadline()
+	if err := checkDelay(header, job.deadline); err != nil {
+		return err
+	}
 	r, err := c.add(job)
 	if err != nil {
 		return err
@@ -280,7 +283,7 @@ func (r *requester) event(verb string, args tokens, m *nats.Msg) {
 	switch verb {
 	case "error":
 		code, reason, _ := bytes.Cut(m.Data, []byte("\n"))
-		r.finish(job, &JobError{string(code), string(reason)})
+		r.finish(job, clientError(string(code), string(reason)))
 	case "chunks", "final":
 		if first, count := args.number(), args.number(); first != job.received || !job.receive(m.Data, count, verb == "final") {
 			r.command("cancel").number(number).send()
@@ -325,7 +328,7 @@ func (r *requester) interrupted(isLost bool, reason string, lastJob uint64) {
 			job.sentIn = 0
 		}
 		if job.sentIn == 0 && job.state == abandoned || job.sentIn != 0 && isLost {
-			r.finish(job, &JobError{CodeOutcomeUnknown, reason})
+			r.finish(job, clientError(CodeOutcomeUnknown, reason))
 		}
 	}
 }

@@ -126,6 +126,11 @@ func (s *session) watch() {
 	if s.state >= open {
 		return
 	}
+	if err := s.client.outage.err; err != nil {
+		s.role.fail(err)
+		s.leave()
+		return
+	}
 	s.watchdog.Reset(watchInterval)
 	s.role.waiting()
 	if s.state == suspended {
@@ -180,7 +185,7 @@ func (s *session) onClosed(why, reason string, lastJob uint64) {
 		s.token = newToken()
 		s.start()
 	default:
-		s.role.fail(&JobError{why, reason})
+		s.role.fail(clientError(why, reason))
 		s.setState(ended)
 	}
 }

@@ -22,18 +22,21 @@ const stopPatience = 10 * time.Second
 // A Handler runs one job or consumes one plain message.
 //
 // For a job, ctx has the job's deadline, and ends when the job is cancelled. The response consists of the chunks of
-// [Job.Send], followed by the returned bytes if there are any. An error or a panic fails the job with [CodeWorkerError] and
-// the error's text. A [*JobError] fails the job with its own code and reason.
+// [Job.Send], followed by the returned bytes if there are any. Returned bytes above the size limit of a chunk arrive as
+// several chunks. An error or a panic fails the job with [CodeWorkerError] and the error's text. A [*JobError] that the
+// handler has created fails the job with its own code and reason.
 //
 // For a plain message, a nil error acks the message. An error or a panic returns the message to the queue, for another
 // attempt after a delay that starts at one second and doubles up to one minute.
+//
+// The default logger of log/slog gets each panic with its stack, and the errors that no requester receives.
 type Handler func(ctx context.Context, job *Job) ([]byte, error)
 
 // Work passes the jobs and plain messages of a queue to the handler, until ctx ends. Work then takes no further jobs,
 // finishes those that it has, and returns nil. The handlers' contexts have the values of ctx, but do not end with ctx.
 //
-// Work survives the loss of any node. It returns a [*JobError] if an argument is wrong, if a node refuses the worker, if the
-// client is closed, or if no node confirms the last outcomes. No handler runs after Work has returned.
+// Work survives the loss of any node. It returns a [*JobError] if an argument is wrong, if the nodes refuse the worker or its
+// login, if the client is closed, or if no node confirms the last outcomes. No handler runs after Work has returned.
 func (c *Client) Work(ctx context.Context, queue string, handler Handler, options ...WorkOption) error {
 	w := &worker{queue: queue, handler: handler, slots: 1, jobs: map[uint64]*Job{}, done: make(chan struct{})}
 	if ctx == nil {

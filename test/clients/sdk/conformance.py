@@ -5,18 +5,23 @@
     conformance.py BINARIES WORK [DRIVER...]
 
 The drivers are python, go and c, and RP_C_DRIVER names the program for c. Each pairing runs every case across two
-nodes, and each driver does so on one node. Each SDK also runs through cut connections, and with TLS and logins.
+nodes, and each driver does so on one node. Each SDK also runs through cut connections, and with TLS, logins and tokens.
 """
+import base64
 import contextlib
+import hmac
 import itertools
 import json
 import os
+import pathlib
+import socket
 import sys
 import time
+import urllib.request
 
 from drivers import Gate, Requester, Worker, body, chunks, digest, prepare, unique
 from proxy import DOWN, UP, Proxy
-from nats_wire import PASSWORD, THREE_SHARDS, WAIT_S, connect, with_auth, with_listeners
+from nats_wire import PASSWORD, THREE_SHARDS, WAIT_S, as_user, connect, with_auth, with_listeners
 from cluster import Cluster, free_port, wait_until
 from authority import Authority
 
@@ -304,8 +309,97 @@ def security(binaries, commands):
             refused(Worker(command, url, name, **login("guest")), "PERMISSION_DENIED")
             refused(Requester(command, url, **login("root", "wrong")), "authorization")
             refused(Requester(command, url, **{**certificate("root"), "ca": ca.path("nobody.pem")}), "certificate")
+            # Waiting for a node does not hide these faults.
+            refused(Requester(command, url, **login("root", "wrong"), wait="1"), "authorization")
+            refused(Requester(command, url, **{**certificate("root"), "ca": ca.path("nobody.pem")}, wait="1"), "certificate")
+            refused(Requester(command, url, ca=ca.path("ca.pem"), wait="1"), "certificate")
             refused(Requester(command, f"nats://127.0.0.1:{free_port()}"), "connect")
             print(f"{name}: TLS and logins")
+
+
+def late_node(binaries, commands):
+    """A worker that starts before its node serves as soon as the node is up."""
+    cluster = with_listeners(Cluster(binaries, nodes=1))
+    node = cluster.nodes[0]
+    host, port = node.nats.split(":")
+    with contextlib.ExitStack() as stack:
+        for name, command in commands.items():
+            # A server that hangs up shows that attempts have failed.
+            with socket.create_server((host, int(port))) as absent:
+                absent.settimeout(WAIT_S)
+                stack.enter_context(Worker(command, node.nats, name, wait="1"))
+                for _ in range(4):
+                    absent.accept()[0].close()
+        with cluster:
+            for name, command in commands.items():
+                with Requester(command, node.nats, wait="1") as requester:
+                    requester.expect(requester.start(name, "chunks:1:1:0"), chunks(1))
+                print(f"{name}: a late node")
+
+
+def with_expiry(token, key, expiry):
+    """Returns a copy of a JWT with another expiry."""
+    head, claims, _ = token.encode().split(b".")
+    claims = {**json.loads(base64.urlsafe_b64decode(claims + b"==")), "exp": expiry}
+    text = head + b"." + base64.urlsafe_b64encode(json.dumps(claims).encode()).rstrip(b"=")
+    return (text + b"." + base64.urlsafe_b64encode(hmac.digest(key, text, "sha256")).rstrip(b"=")).decode()
+
+
+def replace_text(path, text):
+    """Writes a file so that no reader sees a part of it."""
+    draft = path.with_suffix(".new")
+    draft.write_text(text)
+    draft.replace(path)
+
+
+def tokens(binaries, commands):
+    """A renewed token keeps a job running. Without one, a worker exits, and a requester fails until it gets one."""
+    cluster, key = with_auth(with_listeners(Cluster(binaries, nodes=1, resume_ms=RESUME_MS))), b"k" * 32
+    node = cluster.nodes[0]
+    key_file, renewed, stale = (pathlib.Path(cluster.dir, name) for name in ("jwt", "renewed", "stale"))
+    key_file.touch(0o600)
+    key_file.write_bytes(key)
+    node.extra["auth"] = node.extra["auth"][:-1] + f", token: jwt-hs256, jwt_private_key: {key_file}}}"
+
+    def start_drivers(token):
+        """Returns the drivers of each SDK, or None if the token has expired before all have logged in."""
+        renewed.write_text(token)
+        stale.write_text(token)
+        sets = []
+        for name, command in commands.items():
+            sets.append([])
+            for path in (renewed, stale):
+                sets[-1].append(stack.enter_context(Worker(command, node.nats, unique(name), token_file=path)))
+                sets[-1].append(stack.enter_context(Requester(command, node.nats, token_file=path)))
+        drivers = list(itertools.chain(*sets))
+        for driver in drivers:
+            driver.wait_until("its first line", lambda driver=driver: driver.lines)
+        return sets if all(driver.lines[0] == ["ready"] for driver in drivers) else None
+
+    with cluster, contextlib.ExitStack() as stack:
+        connect(node.nats, **as_user("root")).close()
+        credentials = json.dumps({"name": "root", "password": PASSWORD}).encode()
+        with urllib.request.urlopen(f"http://{node.client}/v3/auth/authenticate", credentials, WAIT_S) as response:
+            lasting = json.load(response)["token"]
+        attempts = (start_drivers(with_expiry(lasting, key, int(time.time()) + seconds)) for seconds in (3, 12, 48))
+        sets = next(filter(None, attempts))
+        replace_text(renewed, lasting)
+        stale.unlink()  # The token function now fails.
+        gate = Gate(cluster)
+        jobs = [requester.start(worker.queue, f"chunks:1:1:0 {gate.step} chunks:1:2:0", "timeout=500000")
+                for worker, requester, _, _ in sets]
+        for worker, _, stale_worker, stale_requester in sets:
+            assert stale_worker.finish() == 1 and "PERMISSION_DENIED:" in stale_worker.lines[-1], stale_worker.lines
+            for verb in ("call", "publish"):
+                stale_requester.expect(stale_requester.start(worker.queue, "echo", verb=verb), [], "error", "PERMISSION_DENIED")
+        gate.open()
+        replace_text(stale, lasting)
+        for job, (worker, requester, _, late) in zip(jobs, sets):
+            requester.expect(job, chunks(1, 2))
+            assert worker.runs(job) == 1
+            wait_until("the refused requester has recovered", WAIT_S,
+                       lambda late=late, queue=worker.queue: late.outcome(late.start(queue, "echo")) == ["done"])
+        print("expiring tokens")
 
 
 def main(binaries, work, *names):
@@ -314,6 +408,8 @@ def main(binaries, work, *names):
     commands.pop("c", None)
     cuts(binaries, commands)
     security(binaries, commands)
+    late_node(binaries, commands)
+    tokens(binaries, commands)
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import math
 import os
+import pathlib
 import sys
 import zlib
 
@@ -98,6 +99,10 @@ async def request(rp):
 
 async def main(role, urls, queue="", slots="", capabilities=""):
     login = {name: os.environ.get(f"RP_{name.upper()}") for name in ("user", "password", "ca", "cert", "key")}
+    if "RP_TOKEN_FILE" in os.environ:
+        login["token"] = pathlib.Path(os.environ["RP_TOKEN_FILE"]).read_text
+    if "RP_WAIT" in os.environ:
+        login["wait_for_node"] = math.inf
     try:
         async with ringpost.connect(urls.split(","), **login) as rp:
             asyncio.get_running_loop().call_soon(say, "ready")  # work() handles SIGTERM by then.

@@ -5,7 +5,8 @@
     DRIVER request SERVERS
 
 Lists are separated by commas. The SDKs take a login and TLS files from RP_USER, RP_PASSWORD, RP_CA, RP_CERT and
-RP_KEY. A driver prints `ready` when it is connected, or prints `fatal TEXT` and exits with 1. CRC is a CRC-32.
+RP_KEY. They read the token for each login from the file RP_TOKEN_FILE, and wait for a node if RP_WAIT is set.
+A driver prints `ready` when it is connected, or prints `fatal TEXT` and exits with 1. CRC is a CRC-32.
 
 A worker runs until SIGTERM. The first line of a job or message is `NAME STEP...`, and empty data means `- echo`.
 The worker prints `start NAME ATTEMPT LEFT_MS SIZE CRC HEADERS`, runs the steps, and prints `end NAME` or

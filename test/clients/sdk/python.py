@@ -17,7 +17,7 @@ from cluster import free_port, skip
 def main(binaries, work):
     work = pathlib.Path(work).resolve()
     try:
-        python = install_python(work, "mypy==2.5.0")
+        python = install_python(work, "mypy==2.5.0", "gevent==26.9.0")
     except run.Skip as e:
         skip(e)
     subprocess.run([python, "-m", "mypy", "--strict", "--python-version", "3.10", "--cache-dir", work / "cache/mypy",

@@ -7,6 +7,8 @@ import contextvars
 import functools
 import itertools
 import logging
+import math
+import multiprocessing
 import os
 import pathlib
 import re
@@ -17,12 +19,14 @@ import sys
 import threading
 import time
 import unittest
+import unittest.mock
 
 import ringpost
 from proxy import UP, WAIT_S, Proxy
 
 URL = os.environ["RP_URL"]
 README = pathlib.Path(__file__).resolve().parents[3] / "lib/sdk/python/README.md"
+PROGRAMS = pathlib.Path(__file__).with_name("python_programs.py")
 logging.getLogger("ringpost").setLevel(logging.ERROR)
 
 
@@ -78,16 +82,102 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         def long_text(_):
             raise ValueError("\u20ac" * 5000)
 
+        class Unprintable(ringpost.JobError):
+            def __init__(self):
+                pass
+
+            def __str__(self):
+                raise ValueError
+
+        def unprintable(_):
+            raise Unprintable
+
         for handler, code, text in (
                 (lambda _: "text", "WORKER_ERROR", "must be bytes"), (lambda _: iter([1]), "WORKER_ERROR", "must be bytes"),
                 (lambda _: next(iter(())), "WORKER_ERROR", "StopIteration"), (cancelled, "WORKER_ERROR", "CancelledError"),
                 (invalid_code, "WORKER_ERROR", "two words: why"), (long_text, "WORKER_ERROR", "\u20ac" * 1365),
-                (lambda _: sys.exit("gone"), "WORKER_ERROR", "gone"), (lambda _: bytes(2 << 20), "TOO_LARGE", "smaller chunks")):
+                (unprintable, "WORKER_ERROR", "Unprintable"), (lambda _: iter([bytes(2 << 20)]), "TOO_LARGE", "smaller chunks")):
             async with self.working(handler):
                 with self.assertRaises(ringpost.JobError) as caught:
                     await self.rp.call(self.queue)
                 self.assertEqual(caught.exception.code, code)
                 self.assertIn(text, caught.exception.reason)
+
+    async def test_a_result_has_no_size_limit(self):
+        data = os.urandom(5 << 20)
+        async with self.working(lambda job: data[:int(job.data)]):
+            limit = self.rp._requester.connection.max_payload
+            for size in (limit, limit + 1, len(data)):
+                self.assertTrue(await self.rp.call(self.queue, b"%d" % size, timeout=WAIT_S) == data[:size])
+
+    async def test_the_code_of_a_nested_call_is_not_the_code_of_the_job(self):
+        async def nested(job):
+            if job.data == b"publish":
+                await self.rp.publish("nobody", bytes(2 << 20))
+            await self.rp.call("nobody", fail_fast=True)
+
+        async with self.working(nested):
+            for data, inner_code in ((b"call", "NO_WORKER"), (b"publish", "TOO_LARGE")):
+                with self.assertRaisesRegex(ringpost.JobError, f"^WORKER_ERROR: .*{inner_code}"):
+                    await self.rp.call(self.queue, data)
+
+    @unittest.skipIf(sys.version_info < (3, 11), "task groups need Python 3.11")
+    async def test_a_task_group_does_not_hide_its_error(self):
+        async def refuse():
+            raise ringpost.JobError("BAD_INPUT", "empty")
+
+        async def handle(_):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(refuse())
+
+        async with self.working(handle):
+            with self.assertRaisesRegex(ringpost.JobError, "^BAD_INPUT: empty"):
+                await self.rp.call(self.queue)
+
+    async def test_errors_without_a_requester_are_logged(self):
+        logged = asyncio.Queue()
+
+        def handle(job):
+            if job.key:
+                raise ringpost.JobError("BAD_MESSAGE")
+            try:
+                yield from itertools.repeat(b"x")
+            finally:
+                raise ValueError("bad cleanup")
+
+        with unittest.mock.patch.object(logging.getLogger("ringpost"), "warning",
+                                        lambda *_, exc_info: logged.put_nowait(str(exc_info))):
+            async with self.working(handle):
+                async for _ in self.rp.stream(self.queue):
+                    break
+                self.assertEqual(await asyncio.wait_for(logged.get(), WAIT_S), "bad cleanup")
+                await self.rp.publish(self.queue)
+                self.assertEqual(await asyncio.wait_for(logged.get(), WAIT_S), "BAD_MESSAGE")
+
+    async def test_every_kind_of_token_function(self):
+        async def coroutine():
+            return "token"
+
+        for function in (coroutine, lambda: "token", lambda: coroutine()):
+            async with ringpost.connect(URL, token=function) as rp:
+                self.assertEqual(rp._requester.connection._socket.options["token"], "token")
+        for function, text in ((lambda: None, "NoneType"), (lambda: 1 / 0, "ZeroDivisionError")):
+            with self.assertRaisesRegex(ConnectionError, f"token function.*{text}"):
+                await ringpost.connect(URL, token=function)
+
+    async def test_a_worker_raises_if_the_server_never_answers(self):
+        self.rp._requester.connection.send = lambda *_: None
+        with unittest.mock.patch("ringpost._connection._UNANSWERED_S", 0):
+            with self.assertRaisesRegex(ringpost.JobError, "UNAVAILABLE.*Ringpost node"):
+                await asyncio.wait_for(self.rp.work(self.queue, print), WAIT_S)
+
+    async def test_a_worker_raises_if_the_client_cannot_reconnect(self):
+        with Proxy(URL.removeprefix("nats://")) as proxy:
+            rp = await ringpost.connect(proxy.url)
+            self.addAsyncCleanup(rp.close)
+            rp._dialer.dial = unittest.mock.Mock(side_effect=RuntimeError("no thread"))
+        with self.assertRaisesRegex(ringpost.JobError, "INTERNAL.*no thread"):
+            await asyncio.wait_for(rp.work(self.queue, print), WAIT_S)
 
     async def test_blocking_handlers_have_a_thread_for_each_slot(self):
         barrier, variable = threading.Barrier(40), contextvars.ContextVar("variable")
@@ -202,7 +292,7 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
                     {"delay": "5"}, {"group": ""}, {"group": 7}, {"group": "a "}, {"affinity": "\u20ac" * 86},
                     {"affinity": "a\r\nb: c"}]
                 for_jobs = [{"need": ["a,b"]}, {"need": [1]}, {"need": 1},
-                            {"need": list("abcdefghijklmnopq")}, {"wait": "yes"}]
+                            {"need": list("abcdefghijklmnopq")}, {"wait": "yes"}, {"delay": 5, "timeout": 5}]
                 for method, arguments in [*itertools.product((rp.call, rp.stream), wrong + for_jobs),
                                           *itertools.product([rp.publish], [*wrong, {"key": ""}, {"key": "a\nb"}])]:
                     with self.assertRaisesRegex((TypeError, ValueError), next(iter(arguments)).rstrip("s")):
@@ -212,7 +302,8 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
                         await rp.work(**{"queue": "q", "handler": print, **arguments})
             self.assertFalse(sent.is_set())
         for arguments in ({"servers": []}, {"servers": "http://a"}, {"servers": "a:b"}, {"servers": 1}, {"user": "u"},
-                          {"ca": "/missing"}, {"key": "k"}, {"tls": True}):
+                          {"ca": "/missing"}, {"key": "k"}, {"tls": True}, {"token": 1}, {"wait_for_node": -1},
+                          {"wait_for_node": True}, {"wait_for_node": math.nan}, {"user": "u", "password": "p", "token": str}):
             with self.assertRaises((TypeError, ValueError)):
                 ringpost.connect(**arguments)
         with self.assertRaisesRegex(RuntimeError, "not connected"):
@@ -358,11 +449,105 @@ class BlockingClient(unittest.TestCase):
             self.assertEqual(os.waitpid(child, 0)[1], 0)
             rp.publish("forked")
 
+    def test_an_exit_of_a_handler_ends_the_worker_after_its_other_jobs(self):
+        started, failed = threading.Event(), threading.Event()
+
+        def handle(job):
+            if job.data == b"exit":
+                assert started.wait(WAIT_S)
+                sys.exit("gone")
+            started.set()
+            assert failed.wait(WAIT_S)
+            return b"finished"
+
+        with ringpost.connect_blocking(URL) as rp, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            worker = pool.submit(rp.work, "exits", handle, slots=2)
+            other = rp.stream("exits", timeout=WAIT_S)
+            self.assertRaisesRegex(ringpost.JobError, "WORKER_ERROR.*gone", rp.call, "exits", b"exit")
+            failed.set()
+            self.assertEqual(list(other), [b"finished"])
+            self.assertRaisesRegex(SystemExit, "gone", worker.result, WAIT_S)
+
+    def test_no_handler_freezes_the_client(self):
+        def interrupt(_):
+            raise KeyboardInterrupt
+
+        async def leave():
+            sys.exit(3)
+
+        async def leave_in_a_task(_):
+            await asyncio.create_task(leave())
+
+        async def close(_):
+            rp.stop()
+            rp.close()
+
+        with ringpost.connect_blocking(URL) as rp:
+            for handler, expectation in ((interrupt, self.assertRaises(KeyboardInterrupt)),
+                                         (leave_in_a_task, self.assertRaises(SystemExit)), (close, contextlib.nullcontext())):
+                stream = rp.stream("freezes")
+                with expectation:
+                    rp.work("freezes", handler)
+                self.assertRaisesRegex(ringpost.JobError, "WORKER_ERROR", list, stream)
+
+    def test_the_children_of_a_handler_behave_as_elsewhere(self):
+        def handle(_):
+            rp.stop()
+            for _ in range(5):
+                child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(WAIT_S,))
+                child.start()
+                child.terminate()
+                child.join()
+                yield b"%d" % child.exitcode
+            pid = os.fork()
+            if pid == 0:
+                sys.exit(7)
+            yield b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+        with ringpost.connect_blocking(URL) as rp:
+            stream = rp.stream("children", timeout=WAIT_S)
+            rp.work("children", handle)
+            self.assertEqual(list(stream), [b"-15"] * 5 + [b"7"])
+
     def test_no_server(self):
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             address = f"127.0.0.1:{closed.getsockname()[1]}"
             self.assertRaisesRegex(ConnectionError, address, ringpost.connect_blocking, address)
+            start = time.monotonic()
+            self.assertRaisesRegex(ConnectionError, address, ringpost.connect_blocking, address, wait_for_node=0.3)
+            self.assertGreaterEqual(time.monotonic() - start, 0.3)
+
+
+class Programs(unittest.TestCase):
+    def setUp(self):
+        self.rp = ringpost.connect_blocking(URL)
+        self.addCleanup(self.rp.close)
+
+    def run_program(self, name):
+        return subprocess.run([sys.executable, PROGRAMS, name], stderr=subprocess.PIPE, text=True, timeout=WAIT_S)
+
+    def test_gevent(self):
+        result = self.run_program("under_gevent")
+        self.assertEqual((result.returncode, result.stderr), (0, ""))
+
+    def test_an_async_handler_exits_with_its_status(self):
+        stream = self.rp.stream("exiting_async_handler", timeout=WAIT_S)
+        self.assertEqual(self.run_program("exiting_async_handler").returncode, 3)
+        self.assertRaisesRegex(ringpost.JobError, r"WORKER_ERROR.*sys.exit\(3\)", list, stream)
+
+    def test_a_worker_without_threads_returns_its_job(self):
+        stream = self.rp.stream("without_main_thread", timeout=WAIT_S)
+        self.assertIn("keep the main thread alive", self.run_program("without_main_thread").stderr)
+        self.rp.work("without_main_thread", lambda _: self.rp.stop() or b"served")
+        self.assertEqual(list(stream), [b"served"])
+
+    def test_a_child_does_not_keep_the_connection_of_a_dead_worker(self):
+        stream = self.rp.stream("leaving_a_child", timeout=WAIT_S)
+        with subprocess.Popen([sys.executable, PROGRAMS, "leaving_a_child"], stdin=subprocess.PIPE) as worker:
+            worker.wait(WAIT_S)
+            self.rp.work("leaving_a_child", lambda _: self.rp.stop() or b"served")
+        self.assertEqual(list(stream), [b"served"])
 
 
 class Readme(unittest.TestCase):

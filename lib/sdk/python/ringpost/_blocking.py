@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The client for programs without asyncio, which runs a Client in a background thread."""
 import asyncio
+import concurrent.futures
 import os
 import ssl
 import threading
@@ -8,21 +9,23 @@ from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from ._client import Client, connect
-from ._dialer import DEFAULT_SERVER, Path
+from ._dialer import DEFAULT_SERVER, Path, Token
+from ._loop_thread import LoopThread
 from ._protocol import Bytes
 from ._requester import Stream
 from ._signals import stop_on_signal
-from ._worker import Handler
+from ._worker import Handler, Worker
 
 T = TypeVar("T")
 
 
 def connect_blocking(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None = None,
-                     password: str | None = None, token: str | None = None, ca: Path | None = None,
-                     cert: Path | None = None, key: Path | None = None,
-                     tls: ssl.SSLContext | None = None) -> "BlockingClient":
+                     password: str | None = None, token: Token | None = None, ca: Path | None = None,
+                     cert: Path | None = None, key: Path | None = None, tls: ssl.SSLContext | None = None,
+                     wait_for_node: float = 0) -> "BlockingClient":
     """Connects, and returns a client for `with`. The arguments and exceptions are those of connect()."""
-    return BlockingClient(connect(servers, user=user, password=password, token=token, ca=ca, cert=cert, key=key, tls=tls))
+    return BlockingClient(connect(servers, user=user, password=password, token=token, ca=ca, cert=cert, key=key, tls=tls,
+                                  wait_for_node=wait_for_node))
 
 
 class BlockingClient:
@@ -36,9 +39,7 @@ class BlockingClient:
         self._lock = threading.Lock()
         self._closed = False
         self._pid = os.getpid()
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="ringpost", daemon=True)
-        self._thread.start()
+        self._thread = LoopThread()
         try:
             self._run(client.__aenter__())
         except BaseException:
@@ -64,13 +65,12 @@ class BlockingClient:
 
         if os.getpid() != self._pid:
             return  # The connection belongs to the parent process.
+        self._check_thread()
         with self._lock:
             closed, self._closed = self._closed, True
         if not closed:
-            asyncio.run_coroutine_threadsafe(finish(), self._loop).result()
-            self._loop.call_soon_threadsafe(self._loop.stop)
-            self._thread.join()
-            self._loop.close()
+            asyncio.run_coroutine_threadsafe(finish(), self._thread.loop).result()
+            self._thread.close()
 
     def stream(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
                headers: Mapping[str, str] | None = None, priority: int | None = None, delay: float = 0,
@@ -100,27 +100,41 @@ class BlockingClient:
 
     def work(self, queue: str, handler: Handler, *, slots: int = 1, capabilities: str | Iterable[str] = ()) -> None:
         """Runs `handler` for each job and plain message, until SIGTERM, SIGINT or stop(). See Client.work()."""
+        async def add() -> Worker:
+            return self._client._add_worker(queue, handler, slots, capabilities)
+
+        # The worker exists before the signals are handled, so that no signal finds nothing to stop.
+        worker = self._run(add())
         with stop_on_signal(self.stop):
-            self._run(self._client.work(queue, handler, slots=slots, capabilities=capabilities))
+            self._run(self._client._run_worker(worker))
 
     def stop(self) -> None:
         """Makes each running work() of this client finish its jobs and return."""
         self._client.stop()
 
+    def _check_thread(self) -> None:
+        if self._thread.is_current():
+            raise RuntimeError("an async handler cannot call its blocking client; use a blocking handler")
+
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        if os.getpid() != self._pid:
+        try:
+            future = self._start(coroutine)
+        except RuntimeError:
             coroutine.close()
-            raise RuntimeError("the client belongs to the parent process; call ringpost.connect_blocking() after the fork")
-        with self._lock:
-            if self._closed or threading.current_thread() is self._thread:
-                coroutine.close()
-                raise RuntimeError("the client is closed" if self._closed else
-                                   "an async handler cannot call its blocking client; use a blocking handler")
-            future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+            raise
         try:
             return future.result()
         finally:
             future.cancel()  # KeyboardInterrupt cancels the job.
+
+    def _start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+        if os.getpid() != self._pid:
+            raise RuntimeError("the client belongs to the parent process; call ringpost.connect_blocking() after the fork")
+        self._check_thread()
+        with self._lock:
+            if self._closed:
+                raise RuntimeError("the client is closed")
+            return asyncio.run_coroutine_threadsafe(coroutine, self._thread.loop)
 
 
 class BlockingStream:

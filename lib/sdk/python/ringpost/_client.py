@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from . import _protocol
 from ._connection import Connection
-from ._dialer import DEFAULT_SERVER, Dialer, Path
-from ._protocol import Bytes, JobError
+from ._dialer import DEFAULT_SERVER, Dialer, Path, Token
+from ._protocol import Bytes
 from ._requester import Call, Requester, Stream
 from ._signals import stop_on_signal
 from ._worker import Handler, Worker
@@ -20,26 +20,30 @@ _PUBLISH_RETRY_S = 0.1
 
 
 def connect(servers: str | Iterable[str] = DEFAULT_SERVER, *, user: str | None = None, password: str | None = None,
-            token: str | None = None, ca: Path | None = None, cert: Path | None = None, key: Path | None = None,
-            tls: ssl.SSLContext | None = None) -> "Client":
+            token: Token | None = None, ca: Path | None = None, cert: Path | None = None, key: Path | None = None,
+            tls: ssl.SSLContext | None = None, wait_for_node: float = 0) -> "Client":
     """Returns a client, which connects in `async with` or when it is awaited.
 
-    The first connection tries each server once. Afterwards the client reconnects by itself, for as long as it takes,
-    to these servers and to the nodes that the cluster has announced.
+    After its first connection, the client reconnects by itself to these servers and to the nodes that the cluster has
+    announced. If the nodes refuse the login for 10 seconds, the client's workers and calls raise JobError with the
+    code PERMISSION_DENIED, until a node accepts the login again.
 
     Args:
         servers: One or more URLs of the form nats://HOST:PORT, or tls://HOST:PORT to insist on TLS.
         user, password: The login. A URL can also contain USER:PASSWORD@.
-        token: A token of the etcd API, in place of a password.
+        token: A token of the etcd API, in place of a password. To renew a token that expires, pass a function that
+            returns a valid token. The function is called before each attempt to connect, and may be async.
         ca: A PEM file with the authorities that sign the nodes' certificates. The default is the system's list.
         cert, key: The PEM files of a client certificate.
         tls: A complete TLS configuration, in place of `ca`, `cert` and `key`.
+        wait_for_node: The seconds for which the first connection waits for a node, or math.inf. By default, each
+            server is tried once. A refused login or certificate ends the wait.
 
     Raises:
         TypeError, ValueError: An argument is wrong.
         ConnectionError: No server has accepted the first connection. The text has the cause for each server.
     """
-    return Client(Dialer(servers, user, password, token, ca, cert, key, tls))
+    return Client(Dialer(servers, user, password, token, ca, cert, key, tls, wait_for_node))
 
 
 class Client:
@@ -56,7 +60,7 @@ class Client:
 
     async def __aenter__(self) -> "Client":
         if not self._requester:
-            self._requester = Requester(Connection(self._dialer, await self._dialer.dial()))
+            self._requester = Requester(Connection(self._dialer, await self._dialer.dial_first()))
             await asyncio.sleep(0)  # The connection's task takes over the socket.
         return self
 
@@ -102,6 +106,7 @@ class Client:
             JobError: The loop raises this exception if the job was refused or has failed.
         """
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
+        timeout = _protocol.check_job_timeout(timeout, delay)
         return Stream(self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)))
 
     async def call(self, queue: str, data: Bytes = b"", *, timeout: float | None = None,
@@ -116,6 +121,7 @@ class Client:
             JobError: The job was refused or has failed.
         """
         attributes = _protocol.message_headers(headers, priority, delay, group, affinity)
+        timeout = _protocol.check_job_timeout(timeout, delay)
         return await self._submit(queue, data, timeout, _protocol.job_headers(attributes, need, wait, fail_fast)).join()
 
     async def publish(self, queue: str, data: Bytes = b"", *, key: str | None = None,
@@ -147,7 +153,8 @@ class Client:
             if code is None:
                 return
             if code != "UNAVAILABLE" or time.monotonic() + 2 * _PUBLISH_RETRY_S > deadline:
-                raise JobError(code, reply.get("Nats-Service-Error", "the server does not accept messages for queues"))
+                reason = reply.get("Nats-Service-Error", "the server does not accept messages for queues")
+                raise _protocol.client_error(code, reason)
             await asyncio.sleep(_PUBLISH_RETRY_S)
 
     async def work(self, queue: str, handler: Handler, *, slots: int = 1,
@@ -165,23 +172,32 @@ class Client:
             capabilities: What this worker offers to jobs with `need`.
 
         Raises:
-            JobError: The node has refused the worker, for example with the code PERMISSION_DENIED.
+            JobError: The nodes have refused the worker or its login, for example with the code PERMISSION_DENIED.
+            SystemExit: A handler has called sys.exit(). The worker has finished its other jobs.
+            RuntimeError: Python cannot start a thread for a blocking handler.
         """
-        _check_handler(handler)
-        worker = Worker(self._connected().connection, _protocol.check_name("queue", queue), handler,
-                        _protocol.check_integer("slots", slots, 1, _SLOTS_MAX),
-                        _protocol.check_capabilities("capabilities", capabilities))
-        self._workers.add(worker)
-        try:
-            with stop_on_signal(self.stop):
-                await worker.run()
-        finally:
-            self._workers.remove(worker)
+        worker = self._add_worker(queue, handler, slots, capabilities)
+        with stop_on_signal(self.stop):
+            await self._run_worker(worker)
 
     def stop(self) -> None:
         """Makes each running work() of this client finish its jobs and return. Any thread may call this method."""
         if requester := self._requester:
             requester.connection.loop.call_soon_threadsafe(self._stop_workers)
+
+    def _add_worker(self, queue: str, handler: Handler, slots: int, capabilities: str | Iterable[str]) -> Worker:
+        _check_handler(handler)
+        worker = Worker(self._connected().connection, _protocol.check_name("queue", queue), handler,
+                        _protocol.check_integer("slots", slots, 1, _SLOTS_MAX),
+                        _protocol.check_capabilities("capabilities", capabilities))
+        self._workers.add(worker)
+        return worker
+
+    async def _run_worker(self, worker: Worker) -> None:
+        try:
+            await worker.run()
+        finally:
+            self._workers.remove(worker)
 
     def _stop_workers(self) -> None:
         for worker in self._workers:
@@ -200,8 +216,7 @@ class Client:
 
     def _submit(self, queue: str, data: Bytes, timeout: float | None, headers: dict[str, str]) -> Call:
         return self._connected().submit(
-            _protocol.escape(_protocol.check_name("queue", queue)), _protocol.check_bytes("data", data), headers,
-            None if timeout is None else _protocol.check_timeout(timeout))
+            _protocol.escape(_protocol.check_name("queue", queue)), _protocol.check_bytes("data", data), headers, timeout)
 
 
 def _check_handler(handler: Handler) -> None:

@@ -6,14 +6,15 @@ import collections
 import contextlib
 import json
 import logging
+import math
 import secrets
 import time
 from collections.abc import Callable
 
 from nats.aio.msg import Msg
 
-from ._dialer import Dialer, Socket, log
-from ._protocol import JobError, header_bytes
+from ._dialer import Dialer, DialError, Socket, log
+from ._protocol import JobError, client_error, header_bytes
 
 # The period of Session.tick().
 TICK_S = 0.2
@@ -23,6 +24,12 @@ _FLUSH_S = 2
 _MOVE_S = 1
 _BACKOFF_MIN_S = 0.02
 _BACKOFF_MAX_S = 0.5
+# How long the nodes may refuse the login before the refusal counts as final.
+_REFUSED_S = 10
+# The pause between attempts after that, because each refusal costs a node a password hash and a log line.
+_REFUSED_BACKOFF_S = 2
+# How long a server may take to answer the first `open` of a session.
+_UNANSWERED_S = 30
 _HEADER_FRAME_BYTES = len(b"NATS/1.0\r\n\r\n")
 
 
@@ -38,6 +45,9 @@ class Session(abc.ABC):
         self.is_open = False
         # When the session last ceased to be open, on the monotonic clock.
         self.closed_at = time.monotonic()
+        # When the session last sent `open`.
+        self.asked_at = 0.0
+        # The size limit of a job or a chunk, or 0 until a node has answered.
         self.message_bytes = 0
 
     def command(self, verb: str, payload: bytes = b"", headers: dict[str, str] | None = None) -> None:
@@ -59,7 +69,7 @@ class Session(abc.ABC):
 
     @abc.abstractmethod
     def on_closed(self, why: str, last: int, reason: str) -> None:
-        """Handles the event `closed`."""
+        """Handles the event `closed`, or a failure of the connection with the same meaning."""
 
     @abc.abstractmethod
     def tick(self, now: float) -> None:
@@ -91,6 +101,9 @@ class Connection:
         self._has_output = asyncio.Event()
         self._reconnected = asyncio.Event()
         self._closed = False
+        # The code and the reason with which all work fails until the next connection, if waiting is futile.
+        self._failure: tuple[str, str] | None = None
+        self._backoff_s = 0.0
         self._discarding: set[asyncio.Task[None]] = set()
         self._timer = self.loop.call_later(TICK_S, self._tick)
         self._task = self.loop.create_task(self._run(socket))
@@ -102,6 +115,7 @@ class Connection:
         if self._socket:
             self._last_number += 1
             session.number = str(self._last_number)
+            session.asked_at = time.monotonic()
             self._numbered[session.number] = session
             self.send(f"$RP.C.{session.number}.open", json.dumps(session.describe()).encode())
 
@@ -128,14 +142,16 @@ class Connection:
         size = len(data) + (header_bytes(headers) + _HEADER_FRAME_BYTES if headers else 0)
         if size <= self.max_payload:
             return None
-        return JobError("TOO_LARGE", f"the message has {size} bytes, and the node accepts {self.max_payload}; "
-                                     "send less data or raise limits.message_bytes")
+        return client_error("TOO_LARGE", f"the message has {size} bytes, and the node accepts {self.max_payload}; "
+                                         "send less data or raise limits.message_bytes")
 
     async def request(self, subject: str, data: bytes, headers: dict[str, str], deadline: float) -> Msg:
         """Sends a request once, to a node that is not draining, and returns the reply. Raises JobError."""
         while not self._socket or self._socket.draining:
+            if self._failure:
+                raise client_error(*self._failure)
             if self._closed or time.monotonic() >= deadline:
-                raise JobError("UNAVAILABLE", "no node was reachable, so the message was not sent")
+                raise client_error("UNAVAILABLE", "no node was reachable, so the message was not sent")
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(self._reconnected.wait(), TICK_S)
         if error := self.size_error(data, headers):
@@ -152,8 +168,8 @@ class Connection:
             timer.cancel()
             self._requests.pop(inbox, None)
         if reply is None:
-            raise JobError("OUTCOME_UNKNOWN", "the connection or the timeout ended before the node confirmed the "
-                                              "message, which may have been enqueued")
+            raise client_error("OUTCOME_UNKNOWN", "the connection or the timeout ended before the node confirmed the "
+                                                  "message, which may have been enqueued")
         return reply
 
     async def close(self) -> None:
@@ -178,7 +194,6 @@ class Connection:
         await socket.flush()
 
     async def _run(self, socket: Socket) -> None:
-        backoff = 0.0
         while True:
             await self._serve(socket)
             if self._closed:
@@ -186,21 +201,40 @@ class Connection:
             log.info("the connection to %s:%d has ended; reconnecting", *socket.address)
             self._dialer.learn(socket)
             if time.monotonic() - socket.created_at > _BACKOFF_MAX_S:
-                backoff = 0.0
-            warned = False
-            while not self._closed:
-                await asyncio.sleep(backoff)
-                backoff = min(2 * backoff or _BACKOFF_MIN_S, _BACKOFF_MAX_S)
-                try:
-                    socket = await self._dialer.dial()
-                    break
-                except ConnectionError as error:
-                    log.log(logging.DEBUG if warned else logging.WARNING, "%s; still trying", error)
-                    warned = True
+                self._backoff_s = 0.0
+            successor = await self._redial()
+            if successor is None:
+                return
+            socket = successor
+
+    async def _redial(self) -> Socket | None:
+        """Returns the next connection, or None after close(). A final failure does not end the attempts."""
+        level = logging.WARNING
+        refused_since = math.inf
+        while not self._closed:
+            await asyncio.sleep(_REFUSED_BACKOFF_S if self._failure else self._backoff_s)
+            self._backoff_s = min(2 * self._backoff_s or _BACKOFF_MIN_S, _BACKOFF_MAX_S)
+            try:
+                socket = await self._dialer.dial()
+                if not self._closed:  # asyncio.wait_for() can swallow the cancellation by close().
+                    return socket
+                await socket.discard()
+            except DialError as error:
+                log.log(level, "%s; still trying", error)
+                now = time.monotonic()
+                refused_since = min(refused_since, now) if error.is_refusal else math.inf
+                if now - refused_since >= _REFUSED_S:
+                    self._failure = ("PERMISSION_DENIED", f"the login has been refused for {_REFUSED_S} s: {error}")
+            except Exception as error:
+                log.log(level, "the client cannot reconnect", exc_info=error)
+                self._failure = ("INTERNAL", f"the client cannot reconnect: {error!r}")
+            level = logging.DEBUG
+        return None
 
     async def _serve(self, socket: Socket) -> None:
         """Uses one connection until the connection ends."""
         self._socket = socket
+        self._failure = None
         self.max_payload = socket.max_payload
         self._outbox.clear()
         for session in self._sessions:
@@ -281,4 +315,11 @@ class Connection:
         self._timer = self.loop.call_later(TICK_S, self._tick)
         now = time.monotonic()
         for session in list(self._sessions):
-            session.tick(now)
+            is_unanswered = session.number and not session.message_bytes and now - session.asked_at > _UNANSWERED_S
+            if self._failure:
+                code, reason = self._failure
+                session.on_closed(code, 0, reason)
+            elif is_unanswered:
+                session.on_closed("UNAVAILABLE", 0, "the server does not answer; check that the server is a Ringpost node")
+            else:
+                session.tick(now)

@@ -24,12 +24,17 @@ _CAPABILITY = re.compile(r"[^,;/\x00-\x20\x7f]+")
 class JobError(Exception):
     """Reports that a job or a message was refused or has failed.
 
-    A handler can raise this exception to fail its job with a code of its own.
+    A handler can raise this exception to fail its job with a code of its own. An exception that a client has raised
+    is about another job, so it fails the handler's job with WORKER_ERROR.
 
     Attributes:
         code: The kind of failure, such as "DEADLINE_EXCEEDED". A code has 1 to 255 visible ASCII characters.
         reason: An explanation for people.
     """
+
+    code = ""
+    reason = ""
+    _from_client = False
 
     def __init__(self, code: str, reason: str = "") -> None:
         super().__init__(code, reason)
@@ -38,6 +43,13 @@ class JobError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.reason}" if self.reason else str(self.code)
+
+
+def client_error(code: str, reason: str) -> JobError:
+    """Returns an error for a method of a client to raise."""
+    error = JobError(code, reason)
+    error._from_client = True
+    return error
 
 
 def join_chunks(chunks: list[bytes]) -> bytes:
@@ -100,6 +112,15 @@ def check_timeout(timeout: float) -> float:
         raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
     if not 0 < timeout <= _TIMEOUT_S:
         raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_S} seconds, but is {timeout}")
+    return timeout
+
+
+def check_job_timeout(timeout: float | None, delay: float) -> float | None:
+    """Returns a timeout within which a job with this delay can start."""
+    if timeout is None:
+        return None
+    if check_timeout(timeout) <= delay:
+        raise ValueError(f"timeout includes the delay, so it must be above {delay} seconds, but is {timeout}")
     return timeout
 
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from nats.aio.msg import Msg
 
 from ._connection import Connection, Session
-from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, JobError, split_chunks
+from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, JobError, client_error, split_chunks
 
 # How long a job without a timeout waits for a node. The value is the default of the policy job_ttl_ms.
 _UNREACHABLE_S = 30
@@ -71,7 +71,7 @@ class Call:
         """Cancels the job unless it has ended."""
         if not self.ended:
             self.unread.clear()
-            self.requester.withdraw(self, JobError("CANCELLED", "the requester has cancelled the job"))
+            self.requester.withdraw(self, client_error("CANCELLED", "the requester has cancelled the job"))
 
     def end(self, error: JobError | None) -> None:
         """Records the outcome. Only the first outcome counts."""
@@ -197,7 +197,7 @@ class Requester(Session):
                 self._receive(call, int(words[5]), int(words[6]), message.data, verb == "final")
         elif verb == "error" and (call := self._calls.get(int(words[4]))):
             code, _, reason = message.data.decode(errors="replace").partition("\n")
-            self._finish(call, JobError(code, reason))
+            self._finish(call, client_error(code, reason))
 
     def on_closed(self, why: str, last: int, reason: str) -> None:
         resumable = why in ("retry", "lost")
@@ -206,9 +206,9 @@ class Requester(Session):
             if resumable and call.number > last and call.first_session == self._session:
                 call.first_session = ""
             if not resumable:
-                self._finish(call, JobError(why, reason))
+                self._finish(call, client_error(why, reason))
             elif call.first_session and why == "lost":
-                self._finish(call, JobError("OUTCOME_UNKNOWN", reason))
+                self._finish(call, client_error("OUTCOME_UNKNOWN", reason))
             elif call.ended and not call.first_session:
                 del self._calls[call.number]
         if why == "lost":
@@ -222,14 +222,14 @@ class Requester(Session):
             if call.overdue:
                 self.command(f"cancel.{call.number}")
                 cause = "" if self.is_open else " while no node was reachable"
-                self._finish(call, JobError("DEADLINE_EXCEEDED", f"the job's deadline passed{cause}"))
+                self._finish(call, client_error("DEADLINE_EXCEEDED", f"the job's deadline passed{cause}"))
             # The next tick ends the job, so that the events which have already arrived come first.
             call.overdue = now >= call.deadline or (
                 unreachable and call.deadline == math.inf and now - call.submitted_at > _UNREACHABLE_S)
 
     def abort(self) -> None:
         for call in list(self._calls.values()):
-            self._finish(call, JobError("CANCELLED", "the client was closed"))
+            self._finish(call, client_error("CANCELLED", "the client was closed"))
         self._attached = False
         self.connection.detach(self)
 
@@ -243,7 +243,7 @@ class Requester(Session):
 
     def _receive(self, call: Call, number: int, count: int, payload: bytes, final: bool) -> None:
         if number != call.received and not call.ended:
-            self.withdraw(call, JobError("INTERNAL", f"the node sent chunk {number} in place of {call.received}"))
+            self.withdraw(call, client_error("INTERNAL", f"the node sent chunk {number} in place of {call.received}"))
         call.received = number + count
         call.data = b""
         if not call.ended:

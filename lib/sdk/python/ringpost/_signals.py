@@ -1,15 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """Turns SIGTERM and SIGINT into a graceful stop while workers run in the main thread."""
 import contextlib
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import Any
 
+_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
 _stops: list[Callable[[], None]] = []
 _previous: dict[int, Any] = {}
 _interrupted = threading.Event()
+# `mask` has the signal mask that a thread had before its fork.
+_forking = threading.local()
 
 
 @contextlib.contextmanager
@@ -20,15 +25,21 @@ def stop_on_signal(stop: Callable[[], None]) -> Iterator[None]:
         return
     if not _stops:
         _interrupted.clear()
-        _previous.update({number: signal.signal(number, _on_signal) for number in (signal.SIGTERM, signal.SIGINT)})
+        _previous.update({number: signal.signal(number, _on_signal) for number in _SIGNALS})
     _stops.append(stop)
     try:
         yield
     finally:
-        _stops.remove(stop)
-        for number, handler in _previous.items():
-            if not _stops and signal.getsignal(number) is _on_signal:
-                signal.signal(number, signal.SIG_DFL if handler is None else handler)
+        if stop in _stops:  # A forked child has none.
+            _stops.remove(stop)
+        if not _stops:
+            _restore_handlers()
+
+
+def _restore_handlers() -> None:
+    for number, handler in _previous.items():
+        if signal.getsignal(number) is _on_signal:
+            signal.signal(number, signal.SIG_DFL if handler is None else handler)
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
@@ -44,3 +55,25 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
         _interrupted.set()
     if callable(previous) and (repeated or not aborts):
         previous(number, frame)
+
+
+def _block_signals() -> None:
+    # Python discards a signal that a child has caught before _reset_in_child(), so the signal must stay pending.
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+
+
+def _unblock_signals() -> None:
+    mask = vars(_forking).pop("mask", None)  # A server that embeds Python may run only the child's hooks.
+    if mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _reset_in_child() -> None:
+    """Gives a forked child, which has no worker to stop, the application's own signal handlers."""
+    _stops.clear()
+    _restore_handlers()
+    _unblock_signals()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_reset_in_child)

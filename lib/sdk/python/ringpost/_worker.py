@@ -2,26 +2,34 @@
 """Runs a handler for each job and plain message of a queue, as docs/reference/nats-jobs.md describes."""
 import asyncio
 import concurrent.futures
+import contextlib
 import contextvars
 import enum
 import inspect
 import math
+import os
 import re
 import secrets
+import sys
+import threading
 import time
+import traceback
 import urllib.parse
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
-from typing import Any
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NoReturn, TypeGuard
 
 from nats.aio.msg import Msg
 
 from ._connection import Connection, Session
 from ._dialer import log
-from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, Bytes, JobError, check_bytes, join_chunks
+from ._protocol import WINDOW_BYTES, WINDOW_CHUNKS, Bytes, JobError, check_bytes, client_error, join_chunks
 
 # The limits of one message, which are also the distance between two requests for a confirmation.
 _BATCH_BYTES = 64 << 10
 _BATCH_CHUNKS = 256
+# The size of the chunks that carry a result which is too large for one chunk.
+_PIECE_BYTES = 256 << 10
 _REASON_BYTES = 4096
 _CODE = re.compile(r"[!-~]{1,255}")
 _RESEND_S = 0.1
@@ -33,6 +41,8 @@ _LATE_S = 1
 _LEAVE_S = 5
 _RETRY_MIN_MS = 1000
 _RETRY_MAX_MS = 60000
+_CANCELLATIONS = (asyncio.CancelledError, concurrent.futures.CancelledError)
+_NO_RESULT = object()
 
 
 class Job:
@@ -62,6 +72,10 @@ class Job:
 
 
 Handler = Callable[[Job], AsyncIterable[Bytes] | Awaitable[Bytes | None] | Iterator[Bytes] | Bytes | None]
+
+
+class ChunkTooLarge(JobError):
+    """Fails a job with its code like a handler's own JobError, but is logged as a fault of the handler."""
 
 
 class Response:
@@ -97,8 +111,8 @@ class Response:
             return False
         chunk = check_bytes("a chunk or result of the handler", value)
         if len(chunk) > self.session.message_bytes:
-            raise JobError("TOO_LARGE", f"a chunk has {len(chunk)} bytes, and the node accepts "
-                                        f"{self.session.message_bytes}; yield smaller chunks")
+            raise ChunkTooLarge("TOO_LARGE", f"a chunk has {len(chunk)} bytes, and the node accepts "
+                                             f"{self.session.message_bytes}; yield smaller chunks")
         self.chunks.append(chunk)
         self.unconfirmed_bytes += len(chunk)
         if not self.flush_due:
@@ -111,18 +125,25 @@ class Response:
             self.credit = self.session.connection.loop.create_future()
             await self.credit
 
-    def succeed(self, result: object) -> None:
+    async def succeed(self, result: object) -> None:
         """Ends the job with the handler's result, or acks the message."""
-        self.add(b"" if result is None else result)
-        if self.job.key is None:
-            self.final = True
-        else:
+        if self.job.key is not None:
             self._end(f"ack.{self.id}", b"")
+            return
+        data = b"" if result is None else check_bytes("a chunk or result of the handler", result)
+        start = 0
+        while len(data) - start > self.session.message_bytes:
+            end = start + min(_PIECE_BYTES, self.session.message_bytes)
+            self.add(data[start:end])
+            await self.wait_for_credit()
+            start = end
+        self.add(data[start:])
+        self.final = True
 
     def fail(self, error: BaseException) -> None:
         """Fails the job, or returns the message for a later attempt."""
-        code, text = "WORKER_ERROR", str(error) or type(error).__name__
-        if isinstance(error, JobError) and isinstance(error.code, str) and _CODE.fullmatch(error.code):
+        code, text = "WORKER_ERROR", _text_of(error)
+        if _has_own_code(error):
             code, text = error.code, str(error.reason)
         reason = text.encode(errors="replace")[:_REASON_BYTES].decode(errors="ignore").encode()
         if self.job.key is None:
@@ -210,7 +231,7 @@ class Worker(Session):
         self._capabilities = capabilities
         self._blocking = not any(inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
                                  for function in (handler, type(handler).__call__))
-        self._threads = concurrent.futures.ThreadPoolExecutor(slots, "ringpost-handler")
+        self._threads = ThreadPoolExecutor(slots, "ringpost-handler")
         # The node reuses the slot of a cancelled job at once, although the handler may still be cleaning up.
         self._free_slots = asyncio.Semaphore(slots)
         self._context = contextvars.copy_context()
@@ -219,10 +240,13 @@ class Worker(Session):
         self._responses: dict[str, Response] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._busy_at = 0.0
+        self._pid = os.getpid()
+        # What run() raises when the worker has ended.
+        self._error: BaseException | None = None
         self._done: asyncio.Future[None] = connection.loop.create_future()
 
     async def run(self) -> None:
-        """Works until stop() has taken effect. Raises JobError if the node refuses the worker."""
+        """Works until stop() has taken effect. Raises the exceptions of Client.work()."""
         self.connection.attach(self)
         try:
             await self._done
@@ -231,6 +255,8 @@ class Worker(Session):
             if self._tasks:
                 await asyncio.wait(self._tasks)
             self._threads.shutdown(wait=False, cancel_futures=True)
+        if self._error is not None:
+            raise self._error
 
     def stop(self) -> None:
         """Takes no further jobs, and leaves when the current ones have ended."""
@@ -284,8 +310,8 @@ class Worker(Session):
             self.token, self._revision = secrets.token_hex(16), 0
             self.connection.attach(self)
         elif why != "retry":
-            if why not in ("left", "lost") and not self._done.done():
-                self._done.set_exception(JobError(why, reason))
+            if why not in ("left", "lost") and self._error is None:
+                self._error = client_error(why, reason)
             self.abort()
 
     def tick(self, now: float) -> None:
@@ -307,6 +333,12 @@ class Worker(Session):
         self.connection.detach(self)
         if not self._done.done():
             self._done.set_result(None)
+
+    def _stop_with(self, error: BaseException) -> None:
+        log.warning("the worker of queue %s stops because of %r", self._queue, error)
+        if self._error is None:
+            self._error = error
+        self.stop()
 
     def _leave_if_idle(self) -> None:
         if self._state is State.STOPPING and not self._responses:
@@ -335,23 +367,44 @@ class Worker(Session):
         try:
             async with self._free_slots:
                 if self._blocking:
-                    result = await self.connection.loop.run_in_executor(
-                        self._threads, contextvars.copy_context().run, self._call_blocking, response)
+                    result = await self._start_thread(response)
                 else:
                     result = self._handler(response.job)
+                if result is _NO_RESULT:
+                    return
                 if inspect.isawaitable(result):
                     result = await result
                 if hasattr(result, "__aiter__"):
                     await self._stream(response, aiter(result))
                     result = None
-                response.succeed(result)
-        except (KeyboardInterrupt, GeneratorExit):
+                self._exit_if_forked(None)
+                await response.succeed(result)
+        except GeneratorExit:
             raise
         except BaseException as error:
-            if not response.job.cancelled:
-                if not isinstance(error, JobError):
-                    log.warning("the handler of queue %s has failed", self._queue, exc_info=error)
-                response.fail(error)
+            self._exit_if_forked(error)
+            if isinstance(error, KeyboardInterrupt) and threading.current_thread() is threading.main_thread():
+                raise  # A repeated SIGINT has interrupted the handler.
+            self._on_failure(response, error)
+
+    def _on_failure(self, response: Response, error: BaseException) -> None:
+        cause = _only_cause(error)
+        is_exit = isinstance(cause, (SystemExit, KeyboardInterrupt))
+        is_cancellation = response.job.cancelled and isinstance(cause, _CANCELLATIONS)
+        # Nobody but the log learns why a plain message or a cancelled job has failed.
+        has_requester = response.job.key is None and not response.job.cancelled
+        is_answer = has_requester and _has_own_code(cause) and not isinstance(cause, ChunkTooLarge)
+        if is_exit:
+            self._stop_with(cause)
+        elif not is_cancellation and not is_answer:
+            log.warning("the handler of queue %s has failed", self._queue, exc_info=error)
+        if not response.job.cancelled:
+            response.fail(cause)
+
+    def _exit_if_forked(self, error: BaseException | None) -> None:
+        """Ends a child that a handler has forked, when that child leaves the handler."""
+        if os.getpid() != self._pid and not isinstance(error, _CANCELLATIONS):
+            _exit_child(error)
 
     async def _stream(self, response: Response, chunks: Any) -> None:
         slice_end = 0.0
@@ -368,16 +421,38 @@ class Worker(Session):
             if hasattr(chunks, "aclose"):
                 await chunks.aclose()
 
+    def _start_thread(self, response: Response) -> asyncio.Future[Any]:
+        try:
+            return self.connection.loop.run_in_executor(
+                self._threads, contextvars.copy_context().run, self._run_thread, response)
+        except RuntimeError as error:
+            # Every further job would fail too. This job has not started, and returns to the queue when the worker leaves.
+            self._drop(response.id)
+            self._stop_with(RuntimeError(f"cannot start a thread for the handler of queue {self._queue}: {error}; "
+                                         "keep the main thread alive while work() runs, or use fewer slots"))
+            raise asyncio.CancelledError from error
+
+    def _run_thread(self, response: Response) -> Any:
+        """Returns the handler's result, or _NO_RESULT. Runs in a thread of the pool."""
+        if response.job.cancelled:
+            return _NO_RESULT
+        try:
+            result = self._call_blocking(response)
+        except BaseException as error:
+            self._exit_if_forked(error)
+            # The exception bypasses the job's task, which a cancellation may have ended.
+            self.connection.loop.call_soon_threadsafe(self._on_failure, response, error)
+            return _NO_RESULT
+        self._exit_if_forked(None)
+        return result
+
     def _call_blocking(self, response: Response) -> Any:
-        """Calls the handler in a thread of the pool. A generator stays in that thread until its end."""
+        """Calls the handler. A generator stays in the calling thread until its end."""
         async def send(chunk: object) -> None:
             if response.add(chunk):
                 await response.wait_for_credit()
 
-        try:
-            result = self._handler(response.job)
-        except StopIteration as error:  # asyncio cannot store this exception in a future.
-            raise RuntimeError("the handler raised StopIteration") from error
+        result = self._handler(response.job)
         if not isinstance(result, Iterator):
             return result
         try:
@@ -392,3 +467,46 @@ class Worker(Session):
         finally:
             if inspect.isgenerator(result):
                 result.close()
+
+
+def _only_cause(error: BaseException) -> BaseException:
+    """Returns the exception that a task group has wrapped, if there is only one."""
+    if sys.version_info >= (3, 11):
+        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+            error = error.exceptions[0]
+    return error
+
+
+def _has_own_code(error: BaseException) -> TypeGuard[JobError]:
+    """Returns true if the handler has chosen a valid code for its job."""
+    if not isinstance(error, JobError) or error._from_client:
+        return False
+    return isinstance(error.code, str) and _CODE.fullmatch(error.code) is not None
+
+
+def _text_of(error: BaseException) -> str:
+    if isinstance(error, SystemExit):
+        return f"the handler has called sys.exit({error.code!r})"
+    if isinstance(error, JobError) and error._from_client:
+        return f"a call of the handler has failed with {error}"
+    with contextlib.suppress(Exception):
+        return str(error) or type(error).__name__
+    return type(error).__name__
+
+
+def _exit_child(error: BaseException | None) -> NoReturn:
+    """Ends a forked process with the status and the output that Python gives to a script with this outcome."""
+    status = 1
+    try:
+        if error is None:
+            status = 0
+        elif not isinstance(error, SystemExit):
+            traceback.print_exception(error)
+        elif isinstance(error.code, int | None):
+            status = error.code or 0
+        else:
+            print(error.code, file=sys.stderr)
+        sys.stdout.flush()
+        sys.stderr.flush()
+    finally:
+        os._exit(status)

@@ -252,6 +252,13 @@ func request(client *ringpost.Client) {
 	running.Wait()
 }
 
+func dial(servers string, options []ringpost.ConnectOption) (*ringpost.Client, error) {
+	if os.Getenv("RP_WAIT") != "" {
+		return ringpost.ConnectWhenReady(context.Background(), servers, options...)
+	}
+	return ringpost.Connect(servers, options...)
+}
+
 func main() {
 	var options []ringpost.ConnectOption
 	if user := os.Getenv("RP_USER"); user != "" {
@@ -260,7 +267,13 @@ func main() {
 	if authority := os.Getenv("RP_CA"); authority != "" {
 		options = append(options, ringpost.WithTLS(tlsConfig(authority, os.Getenv("RP_CERT"), os.Getenv("RP_KEY"))))
 	}
-	client, err := ringpost.Connect(os.Args[2], options...)
+	if path := os.Getenv("RP_TOKEN_FILE"); path != "" {
+		options = append(options, ringpost.WithTokenFunc(func(context.Context) (string, error) {
+			token, err := os.ReadFile(path)
+			return string(token), err
+		}))
+	}
+	client, err := dial(os.Args[2], options)
 	check(err)
 	defer client.Close()
 	if os.Args[1] == "request" {

@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -169,7 +171,7 @@ func TestWrongArgumentsSendNothing(t *testing.T) {
 		ringpost.WithNeed(strings.Split("abcdefghijklmnopq", "")...), ringpost.WithMaxBytes(0), ringpost.WithHeader("a b", ""),
 		ringpost.WithHeader("ringpost-wait", "true"), ringpost.WithHeader("a", "\n"), ringpost.WithHeader("a", strings.Repeat("v", 60000)),
 		ringpost.WithDelay(50 * 24 * time.Hour), ringpost.WithGroup(""), ringpost.WithGroup("a "), ringpost.WithAffinity("a\r\nb: c"),
-		ringpost.WithAffinity(strings.Repeat("k", 256)),
+		ringpost.WithAffinity(strings.Repeat("k", 256)), ringpost.WithHeader("a/b", ""), ringpost.WithHeader("a:b", ""),
 	} {
 		_, err := client.Call(ctx, "q", nil, option)
 		expect(t, err, ringpost.CodeInvalidArgument, "")
@@ -182,6 +184,10 @@ func TestWrongArgumentsSendNothing(t *testing.T) {
 	expect(t, client.Publish(ctx, "q", make([]byte, 2<<20)), ringpost.CodeTooLarge, "")
 	_, err := client.Call(ctx, "q", make([]byte, 2<<20))
 	expect(t, err, ringpost.CodeTooLarge, "")
+	short, cancelShort := context.WithTimeout(ctx, time.Hour)
+	defer cancelShort()
+	_, err = client.Call(short, "q", nil, ringpost.WithDelay(time.Hour))
+	expect(t, err, ringpost.CodeInvalidArgument, "must include the delay")
 	expired, cancel := context.WithTimeout(ctx, 0)
 	defer cancel()
 	if _, err := client.Call(expired, "q", nil); !errors.Is(err, context.DeadlineExceeded) {
@@ -207,6 +213,27 @@ func TestConnectErrorsHaveRemedies(t *testing.T) {
 	expect(t, err, ringpost.CodeInvalidArgument, `"http://localhost:2379" is invalid; use nats://`)
 	_, err = ringpost.Connect("127.0.0.1:1")
 	if !errors.Is(err, nats.ErrNoServers) || !strings.Contains(err.Error(), "nats.listen") {
+		t.Errorf("got the error %v without a node", err)
+	}
+}
+
+func TestConnectRefusesOptionsThatCannotWork(t *testing.T) {
+	for _, options := range [][]nats.Option{
+		{nats.RetryOnFailedConnect(true)}, {nats.NoReconnect()}, {nats.MaxReconnects(5)}, {nats.ClosedHandler(func(*nats.Conn) {})},
+		{ringpost.WithTokenFunc(nil)}, {ringpost.WithLogin("u", "p"), ringpost.WithToken("t")},
+	} {
+		_, err := ringpost.Connect(os.Getenv("RP_NATS"), options...)
+		expect(t, err, ringpost.CodeInvalidArgument, "")
+	}
+	_, err := ringpost.ConnectWhenReady(t.Context(), "nats://host:port")
+	expect(t, err, ringpost.CodeInvalidArgument, "server URL")
+}
+
+func TestWaitingForANodeEndsWithTheContext(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	_, err := ringpost.ConnectWhenReady(ctx, "127.0.0.1:1")
+	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, nats.ErrNoServers) {
 		t.Errorf("got the error %v without a node", err)
 	}
 }
@@ -241,6 +268,10 @@ func TestFailingHandlers(t *testing.T) {
 			runtime.Goexit()
 		case "wrap":
 			return nil, fmt.Errorf("wrapped: %w", &ringpost.JobError{Code: "NO_GPU", Reason: "none left"})
+		case "nested":
+			return client.Call(t.Context(), "nobody", nil, ringpost.WithFailFast())
+		case "code":
+			return nil, &ringpost.JobError{Code: "two\nlines", Reason: "why"}
 		case "verbose":
 			return nil, errors.New(strings.Repeat("é", 5000))
 		case "ignore":
@@ -251,11 +282,70 @@ func TestFailingHandlers(t *testing.T) {
 	for data, want := range map[string][2]string{
 		"nil":   {ringpost.CodeWorkerError, "nil *JobError"},
 		"panic": {ringpost.CodeWorkerError, "out of pizza"}, "exit": {ringpost.CodeWorkerError, "goroutine"},
-		"wrap": {"NO_GPU", "none left"}, "verbose": {ringpost.CodeWorkerError, "éé"}, "ignore": {ringpost.CodeTooLarge, "a chunk"},
+		"nested": {ringpost.CodeWorkerError, ringpost.CodeNoWorker}, "code": {ringpost.CodeWorkerError, "two\nlines: why"},
+		"wrap": {"NO_GPU", "wrapped: none left"}, "verbose": {ringpost.CodeWorkerError, "éé"}, "ignore": {ringpost.CodeTooLarge, "a chunk"},
 	} {
 		_, err := client.Call(t.Context(), t.Name(), []byte(data))
 		expect(t, err, want[0], want[1])
 		expectEcho(t, client, t.Name())
+	}
+}
+
+// logLines receives the output of the default logger.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	select {
+	case l <- string(line):
+	default:
+	}
+	return len(line), nil
+}
+
+func explode() { panic("out of pizza") }
+
+func TestPanicsAndUnseenErrorsAreLogged(t *testing.T) {
+	lines := make(logLines, 16)
+	log.SetOutput(lines)
+	defer log.SetOutput(os.Stderr)
+	client := connect(t, os.Getenv("RP_NATS"))
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		if !job.IsMessage {
+			explode()
+		}
+		return nil, errors.New("bad message")
+	})
+	_, err := client.Call(t.Context(), t.Name(), nil)
+	expect(t, err, ringpost.CodeWorkerError, "out of pizza")
+	must(t, client.Publish(t.Context(), t.Name(), nil))
+	for _, expected := range []string{".explode(", "bad message"} {
+		if line := <-lines; !strings.Contains(line, expected) {
+			t.Errorf("the log has %q instead of %q", line, expected)
+		}
+	}
+}
+
+func TestAResultHasNoSizeLimit(t *testing.T) {
+	client, data := connect(t, os.Getenv("RP_NATS")), bytes.Repeat([]byte("pizza"), 1<<20)
+	serve(t, client, t.Name(), func(_ context.Context, job *ringpost.Job) ([]byte, error) {
+		return data[:number(string(job.Data))], nil
+	})
+	const limit = 3 << 19 // the default of limits.message_bytes
+	for _, size := range []int{limit, limit + 1, len(data)} {
+		response, err := client.Call(t.Context(), t.Name(), fmt.Append(nil, size))
+		if !bytes.Equal(response, data[:size]) {
+			t.Errorf("a result of %d bytes has arrived with %d bytes, %v", size, len(response), err)
+		}
+	}
+}
+
+func TestAJobOfATestRecordsItsChunks(t *testing.T) {
+	job, buffer := &ringpost.Job{}, []byte("a")
+	must(t, job.Send(buffer))
+	buffer[0] = 'b'
+	must(t, job.Send(buffer))
+	if !slices.EqualFunc(job.Sent(), [][]byte{[]byte("a"), []byte("b")}, bytes.Equal) {
+		t.Errorf("the job has the chunks %q", job.Sent())
 	}
 }
 
