@@ -486,6 +486,7 @@ static const struct journal_ops journal_ops = {
 	.on_frame = on_frame,
 	.on_reset = on_reset,
 	.is_movable = is_movable,
+	.report_copies = leader_report_copies,
 	.send = serve_send,
 	.deliver = serve_deliver,
 	.admit = admit,

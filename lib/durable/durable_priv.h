@@ -1069,6 +1069,9 @@ void leader_on_reset(struct durable_queue *dq, uint64_t node);
 /** Returns the best follower that could take the queue from the dispatcher, or 0. */
 uint64_t leader_successor(const struct durable_queue *dq);
 
+/** Implements journal_ops.report_copies. */
+void leader_report_copies(const struct state *s);
+
 /** Fills the state and the copies of `info`. */
 void leader_describe(const struct durable_queue *dq, struct rp_durable_info *info);
 

@@ -1144,6 +1144,27 @@ void leader_describe(const struct durable_queue *dq, struct rp_durable_info *inf
 						      : RP_DURABLE_OK;
 }
 
+void leader_report_copies(const struct state *s)
+{
+	const struct durable_queue *dq = s->queue->durable;
+	struct leader *l = dq->leader;
+
+	foreach_remote (remote, l) {
+		bool is_reachable = reaches(dq, remote->node);
+		bool is_silent = !is_reachable || is_awaited(remote);
+		const struct rp_queue_copy copy = {
+			.node = remote->node,
+			.lag = l->sequence - RP_MIN(l->sequence, remote->sequence),
+			.silent_ns = is_silent ? now_of(dq) - remote->progress_ns : 0,
+			.is_reachable = is_reachable,
+			.is_in_sync = is_sound(dq, remote) && remote->sequence > 0,
+		};
+
+		memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(copy)), &copy,
+			sizeof(copy));
+	}
+}
+
 enum rp_copy_standing leader_standing(const struct durable_queue *dq, struct rp_durable_copy_id m)
 {
 	const struct remote_copy *remote = remote_find(dq->leader, m.node);

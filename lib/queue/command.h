@@ -115,8 +115,9 @@ enum rp_queue_command {
 	/** Discards an unacked message as rejected. Body: as for RP_QUEUE_REJECT. */
 	RP_QUEUE_DISCARD = 26,
 	/**
-	 * Counts messages. Body: a filter or nothing, and optionally a semicolon and the name of a
-	 * consumer group. The result's data is struct rp_queue_stat.
+	 * Counts messages. Body: a filter or nothing, optionally a semicolon and the name of a
+	 * consumer group or nothing, and after that optionally RP_QUEUE_STAT_COPIES. The result's
+	 * data is struct rp_queue_stat.
 	 */
 	RP_QUEUE_STAT = 27,
 	/**
@@ -198,6 +199,12 @@ struct RP_PACKED rp_queue_publish {
  */
 #define RP_QUEUE_ACK_EACH 0x04
 
+/**
+ * For RP_QUEUE_ACK, _RETRY, _EXTEND and _DISCARD: an id with the epoch 0 stands for the message
+ * with that sequence number, in any epoch.
+ */
+#define RP_QUEUE_ANY_EPOCH 0x10
+
 /** The largest number of messages in one ack. */
 #define RP_QUEUE_ACK_COUNT_MAX 65536
 
@@ -251,6 +258,20 @@ struct RP_PACKED rp_queue_stat {
 	uint32_t redelivered; /**< Those among them that have been delivered more than once. */
 	uint64_t first_id;    /**< The oldest message, or 0. */
 	uint64_t first_age_ns;
+};
+
+/**
+ * Asks RP_QUEUE_STAT to append a struct rp_queue_copy for each copy of a durable queue, apart from
+ * the dispatcher's. A dispatcher of version 0.3.0 appends nothing.
+ */
+#define RP_QUEUE_STAT_COPIES ";copies"
+
+struct RP_PACKED rp_queue_copy {
+	uint64_t node;
+	uint64_t lag;	    /**< The batches of changes that the copy has not confirmed. */
+	uint64_t silent_ns; /**< How long the dispatcher has been waiting for the copy. */
+	uint8_t is_reachable;
+	uint8_t is_in_sync;
 };
 
 enum rp_queue_purge_act {

@@ -499,6 +499,14 @@ static bool find_live(struct state *s, uint64_t id, struct log_ref *r)
 	return log_slot(r)->state != SLOT_ENTRY || e->state != ENTRY_ENDING;
 }
 
+/* Returns the id that a command with these flags refers to; see RP_QUEUE_ANY_EPOCH. */
+static uint64_t resolve_id(struct state *s, uint64_t id, uint8_t flags)
+{
+	if (!(flags & RP_QUEUE_ANY_EPOCH) || rp_route_idx_epoch(id) != 0)
+		return id;
+	return scan_id_of_sequence(s, id);
+}
+
 /*
  * Returns true if a client may have got message `id` on the other side of a split brain. The client
  * must then repeat its request. If the client were told that the message is gone, and that side
@@ -607,7 +615,7 @@ static bool ack_each(struct state *s, const struct consumer *c, struct rp_span b
 				return false;
 			work_spend(s->qs, 2);
 			count = 1;
-			if (!find_live(s, range->first_id + done, &r) ||
+			if (!find_live(s, resolve_id(s, range->first_id + done, flags), &r) ||
 				((flags & RP_QUEUE_ACK_EACH) && !may_ack(s, &r, c))) {
 				p->count++;
 				continue;
@@ -708,7 +716,8 @@ static __attribute__((flatten)) RP_NOINLINE enum rp_qstatus ack_ranges(struct st
 	for (size_t i = 0; i < range_count && p.visited == 0; i++) {
 		for (uint32_t done = 0; done < ranges[i].count;) {
 			struct log_ref r;
-			bool found = find_live(s, ranges[i].first_id + done, &r);
+			uint64_t id = resolve_id(s, ranges[i].first_id + done, a->flags);
+			bool found = find_live(s, id, &r);
 
 			if (found && !(a->flags & (RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ACK_EACH)) &&
 				!may_ack(s, &r, c)) {
@@ -716,7 +725,7 @@ static __attribute__((flatten)) RP_NOINLINE enum rp_qstatus ack_ranges(struct st
 				return RP_Q_NOT_HOLDER;
 			}
 			if (!found && !(a->flags & RP_QUEUE_ANY_CONSUMER) &&
-				may_be_elsewhere(s, ranges[i].first_id + done, c, node))
+				may_be_elsewhere(s, id, c, node))
 				return RP_Q_NO_DISPATCHER;
 			missing += !found;
 			done += found ? assigned_stretch(&r, ranges[i].count - done) : 1;
@@ -802,19 +811,21 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	const struct rp_queue_message_ref *ref = span_take(&body, sizeof(*ref));
 	struct entry *e;
 	struct log_ref r;
+	uint64_t id;
 
 	if (!ref)
 		return RP_Q_INVALID;
 	scan_forget(s);
+	id = type == RP_QUEUE_GET ? ref->id : resolve_id(s, ref->id, ref->flags);
 	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE))
-		return find_live(s, ref->id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
-	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, ref->id, &r) && !message_run(&r) &&
+		return find_live(s, id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
+	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, id, &r) && !message_run(&r) &&
 		may_ack(s, &r, NULL)) {
 		settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
 		return RP_Q_OK;
 	}
-	if (!find_live(s, ref->id, &r) || !message_run(&r))
-		return may_be_elsewhere(s, ref->id, consumer_find(s, ref->consumer), node)
+	if (!find_live(s, id, &r) || !message_run(&r))
+		return may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node)
 			       ? RP_Q_NO_DISPATCHER
 			       : RP_Q_NOT_FOUND;
 	if (!(ref->flags & RP_QUEUE_ANY_CONSUMER) &&

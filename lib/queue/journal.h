@@ -51,6 +51,8 @@ struct journal_ops {
 	void (*on_reset)(struct queue *q, uint64_t node);
 	/** Returns true if a draining node can still pass the queue to another node. */
 	bool (*is_movable)(const struct queue *q);
+	/** Appends a struct rp_queue_copy to rp_queues.found for each other node's copy. */
+	void (*report_copies)(const struct state *s);
 	/** Works as frame_send(), after the commit. Node 0 completes the state's clearing. */
 	void *(*send)(
 		const struct queue *q, uint64_t node, uint8_t type, uint64_t to, size_t bytes);

@@ -760,6 +760,11 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 	}
 }
 
+uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
+{
+	return __atomic_load_n(&qs->config.budget->used_bytes, __ATOMIC_RELAXED);
+}
+
 void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
 {
 	const struct rp_catalog *old = qs->catalog;

@@ -313,6 +313,9 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 /** Returns true if a definition or a policy names this queue as its dead-letter queue. */
 bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name);
 
+/** Returns the message memory that the whole node uses. Any thread may call this function. */
+uint64_t rp_queues_memory_bytes(const struct rp_queues *qs);
+
 /** Returns the settings of a queue. Their strings are valid until one of the two calls above. */
 struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name);
 

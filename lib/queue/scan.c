@@ -110,7 +110,9 @@ static void stat_group(
 
 RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 {
-	struct rp_span group = body, filter = rp_subject_cut(&group, ';');
+	struct rp_span filter = rp_subject_cut(&body, ';');
+	struct rp_span group = rp_subject_cut(&body, ';');
+	bool wants_copies = body.length > 0;
 	struct scan_progress p = scan_resume(s);
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
@@ -153,6 +155,8 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
 	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
+	if (wants_copies && s->journal)
+		s->qs->journal->report_copies(s);
 	return RP_Q_OK;
 }
 
@@ -173,6 +177,15 @@ static bool search_seek(
 			id = rp_route_idx_pack(epoch + 1, search->sequence);
 	}
 	return false;
+}
+
+RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
+{
+	const struct rp_queue_search search = {.sequence = sequence, .mode = RP_QUEUE_SEARCH_EXACT};
+	struct log_ref r;
+
+	work_spend(s->qs, 4);
+	return search_seek(&s->backlog.log, &search, 0, &r) ? log_id(&r) : 0;
 }
 
 RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)

@@ -16,6 +16,9 @@
 /** Executes RP_QUEUE_STAT, and appends the result's data to rp_queues.found. */
 enum rp_qstatus scan_stat(struct state *s, struct rp_span body);
 
+/** Returns the id of the message with a sequence number, in any epoch, or 0. */
+uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence);
+
 /** Executes RP_QUEUE_SEARCH, and appends the result's data to rp_queues.found. */
 enum rp_qstatus scan_search(struct state *s, struct rp_span body);
 

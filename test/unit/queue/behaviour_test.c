@@ -868,6 +868,27 @@ static void settle_late(enum rp_queue_command type, uint64_t id, uint32_t delay_
 	assert_int_equal(submit(0, type, &ref, sizeof(ref), ""), RP_Q_OK);
 }
 
+static void test_a_sequence_number_names_a_message_only_with_any_epoch(void **state)
+{
+	struct RP_PACKED {
+		struct rp_queue_ack head;
+		struct rp_queue_range range;
+	} body = {.head.flags = RP_QUEUE_ANY_CONSUMER, .range.count = 1};
+
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, ";prefetch=2");
+	put("ab");
+	RECEIVED(1, "a b");
+	body.range.first_id = rp_route_idx_sequence(last_id(1));
+	assert_int_equal(submit(0, RP_QUEUE_ACK, &body, sizeof(body), ""), RP_Q_OK);
+	assert_int_equal(stat_of(0, "").depth, 2);
+
+	body.head.flags |= RP_QUEUE_ANY_EPOCH;
+	assert_int_equal(submit(0, RP_QUEUE_ACK, &body, sizeof(body), ""), RP_Q_OK);
+	assert_int_equal(stat_of(0, "").depth, 1);
+	assert_int_equal(stat_of(0, "a").delivered, 1);
+}
+
 static void test_a_group_limits_the_pending_messages_of_all_members(void **state)
 {
 	start(1, (struct rp_queue_policy){0}, 0);
@@ -1428,6 +1449,8 @@ int main(void)
 		cmocka_unit_test_teardown(test_retry_waits_and_reject_backs_off, stop),
 		cmocka_unit_test_teardown(test_dead_letters_keep_the_reason_and_replay, stop),
 		cmocka_unit_test_teardown(test_a_poison_message_takes_no_others_with_it, stop),
+		cmocka_unit_test_teardown(
+			test_a_sequence_number_names_a_message_only_with_any_epoch, stop),
 		cmocka_unit_test_teardown(
 			test_a_group_limits_the_pending_messages_of_all_members, stop),
 		cmocka_unit_test_teardown(test_a_group_without_members_moves_with_the_queue, stop),
