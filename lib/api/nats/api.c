@@ -11,6 +11,7 @@
 #include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/presence_priv.h>
+#include <api/nats/report_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/route_priv.h>
 #include <api/nats/stream_priv.h>
@@ -65,9 +66,9 @@ struct nats_call {
 	bool removes, has_removed; /* See stream_delete(). */
 	struct rp_queue_purge range;
 	uint64_t purged;
-	/* The parts of the response that need a count of messages, each as [queue, filter, part].
-	 */
+	/* The parts of the response that need a count of messages; see count_later(). */
 	json_t *uncounted;
+	bool starts_queues; /* See start_queue(). */
 };
 
 /* ---- Helpers ---- */
@@ -185,6 +186,31 @@ static bool has_room(struct nats_call *call, int err_code)
 
 /* ---- Descriptions ---- */
 
+/* The items of an entry in nats_call.uncounted. */
+enum uncounted_item {
+	UNCOUNTED_QUEUE,
+	UNCOUNTED_SELECTION, /* The body of RP_QUEUE_STAT. */
+	UNCOUNTED_INFO,
+	UNCOUNTED_MAY_START, /* True for a replicated stream, until start_queue() has been tried. */
+};
+
+static bool is_replicated(const json_t *stream_config)
+{
+	return nats_positive(stream_config, "num_replicas") > 1;
+}
+
+/* Leaves the counts and the copies in `info` to the queue's dispatcher. */
+static void count_later(struct nats_call *call, const char *queue, const char *filter,
+	const char *group, const json_t *stream_config, json_t *info)
+{
+	bool replicated = is_replicated(stream_config);
+	json_t *selection =
+		json_sprintf("%s;%s%s", filter, group, replicated ? RP_QUEUE_STAT_COPIES : "");
+
+	json_array_append_new(
+		call->uncounted, json_pack("[s,o,O,b]", queue, selection, info, replicated));
+}
+
 static json_t *describe_stream(struct nats_call *call, const json_t *record, const char *name)
 {
 	json_t *info = json_copy((json_t *)record), *state = json_object();
@@ -195,11 +221,11 @@ static json_t *describe_stream(struct nats_call *call, const json_t *record, con
 	set_number(state, "consumer_count", consumers);
 	json_object_set_new(info, "state", state);
 	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
-	json_array_append_new(call->uncounted, json_pack("[s,s,O]", name, "", info));
+	count_later(call, name, "", "", json_object_get(record, "config"), info);
 	return info;
 }
 
-/* `d` is the consumer's present definition, or NULL for a new consumer. */
+/* `d` is the consumer's present definition, or NULL for a new one. find_stream() has succeeded. */
 static json_t *describe_consumer(
 	struct nats_call *call, const json_t *record, const struct nats_definition *d)
 {
@@ -221,8 +247,7 @@ static json_t *describe_consumer(
 	json_object_set_new(info, "ts", nats_time_json(nats_of(call), 0));
 	set_number(info, "num_waiting", waiting);
 	nats_group_name(group, nats_span(nats_string(config, "name")));
-	json_array_append_new(
-		call->uncounted, json_pack("[s,s++,O]", call->stream, filter, ";", group, info));
+	count_later(call, call->stream, filter, group, call->found->config, info);
 	free(filter);
 	return info;
 }
@@ -259,19 +284,7 @@ static void fill_counts(const struct rp_nats *nats, json_t *info, const struct r
 
 static bool account_info(struct nats_call *call)
 {
-	const struct rp_nats *nats = nats_of(call);
-	int streams = 0, max = (int)nats->settings.definitions_max;
-
-	for (uint32_t i = 0; i < nats->definition_count; i++)
-		streams += nats->definitions[i]->consumer.length == 0;
-	call->response = json_pack(
-		"{s:i,s:i,s:i,s:i,s:i,s:i,s:{s:i,s:i,s:i,s:i,s:i,s:i,s:i,s:b},s:{s:I,s:i}}",
-		"memory", 0, "storage", 0, "reserved_memory", 0, "reserved_storage", 0, "streams",
-		streams, "consumers", (int)nats->definition_count - streams, "limits", "max_memory",
-		-1, "max_storage", 0, "max_streams", max, "max_consumers", max, "max_ack_pending",
-		ACK_PENDING_MAX, "memory_max_stream_bytes", -1, "storage_max_stream_bytes", -1,
-		"max_bytes_required", false, "api", "total",
-		(json_int_t)nats->counters.api_requests, "errors", 0);
+	call->response = nats_report_account(nats_of(call));
 	return true;
 }
 
@@ -419,6 +432,7 @@ static bool stream_update(struct nats_call *call)
 
 static bool stream_info(struct nats_call *call)
 {
+	call->starts_queues = true;
 	if (!stream_describe(call))
 		return false;
 	if (!nats_is_unset(json_object_get(call->request, "subjects_filter")))
@@ -515,6 +529,7 @@ static bool list_names(struct nats_call *call)
 
 static bool list_descriptions(struct nats_call *call)
 {
+	call->starts_queues = true;
 	return list(call, true);
 }
 
@@ -607,7 +622,14 @@ static bool consumer_store(
 	if (old && strcmp(action, "create") == 0 && !nats_positive(old->config, "ack_wait") &&
 		!nats_positive(json_object_get(call->request, "config"), "ack_wait"))
 		json_object_del(config, "ack_wait");
+	/* Version 0.3.0 has stored a num_replicas of 1 as 0. */
+	if (old && strcmp(action, "create") == 0 && !nats_positive(old->config, "num_replicas") &&
+		nats_positive(config, "num_replicas") == 1)
+		set_number(config, "num_replicas", 0);
 	same = old && json_equal(old->config, config);
+	if (!same && nats_positive(config, "num_replicas") >
+			     nats_positive(stream->config, "num_replicas"))
+		return nats_fail(&call->error, ERROR_CONSUMER_REPLICAS);
 	if (old && !same && strcmp(action, "create") == 0)
 		return nats_fail(&call->error, 400, 10148, "consumer already exists");
 	if (!old && strcmp(action, "update") == 0)
@@ -759,6 +781,8 @@ static void finish(struct nats_call *call, bool success)
 	json_t *response = success ? json_incref(call->response) : nats_error_json(&call->error);
 	struct rp_nats_conn *conn = call->conn;
 
+	if (!success)
+		conn->nats->config.node->api_errors++;
 	if (call->method)
 		json_object_set_new(response, "type",
 			json_sprintf(
@@ -821,22 +845,75 @@ static void advance(struct nats_call *call)
 			(struct rp_span){(const uint8_t *)&call->range, sizeof(call->range)},
 			nats_string(call->request, "filter"));
 	} else if (part && call->conn->state != CONN_CLOSED) {
-		submit(call, RP_QUEUE_STAT, json_string_value(json_array_get(part, 0)),
-			(struct rp_span){0}, json_string_value(json_array_get(part, 1)));
+		submit(call, RP_QUEUE_STAT,
+			json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
+			(struct rp_span){0},
+			json_string_value(json_array_get(part, UNCOUNTED_SELECTION)));
 	} else {
 		finish(call, true);
 	}
 }
 
+/*
+ * A replicated queue that nobody uses has neither a dispatcher nor copies, which a monitoring tool
+ * would report as an outage. An import without messages makes the cluster create the queue.
+ */
+static void start_queue(struct nats_call *call, json_t *part)
+{
+	static const struct rp_queue_import nothing;
+
+	json_array_set_new(part, UNCOUNTED_MAY_START, json_false());
+	submit(call, RP_QUEUE_IMPORT, json_string_value(json_array_get(part, UNCOUNTED_QUEUE)),
+		(struct rp_span){(const uint8_t *)&nothing, sizeof(nothing)}, "");
+}
+
+/* Completes the last uncounted part of the response with the result of RP_QUEUE_STAT. */
+static void on_counted(struct nats_call *call, const struct rp_queue_result *result)
+{
+	const struct rp_nats *nats = nats_of(call);
+	json_t *part = last_uncounted(call);
+	json_t *info = json_array_get(part, UNCOUNTED_INFO);
+	bool may_start = json_is_true(json_array_get(part, UNCOUNTED_MAY_START));
+	bool exists = result->data.length >= sizeof(struct rp_queue_stat);
+	bool has_copies = nats->settings.replicas_max > 0;
+	struct rp_queue_stat stat = {0};
+	struct rp_span copies = {0};
+
+	if (!exists && may_start && call->starts_queues) {
+		start_queue(call, part);
+		return;
+	}
+	if (exists) {
+		memcpy(&stat, result->data.data, sizeof(stat));
+		copies.data = result->data.data + sizeof(stat);
+		copies.length = result->data.length - sizeof(stat);
+	}
+	fill_counts(nats, info, &stat);
+	if (has_copies)
+		json_object_set_new(info, "cluster",
+			nats_report_cluster(nats, exists ? result->node : 0, copies));
+	json_array_remove(call->uncounted, json_array_size(call->uncounted) - 1);
+	advance(call);
+}
+
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct nats_call *call = r->conn->call;
-	struct rp_queue_stat stat = {0};
 
+	/* A queue that cannot start is reported without a leader, and so are the later ones. */
+	if (r->command.type == RP_QUEUE_IMPORT) {
+		call->starts_queues = result->status == RP_Q_OK;
+		advance(call);
+		return;
+	}
 	/* A queue that nobody has used yet does not exist, and counts as empty. */
 	if (result->status != RP_Q_OK && result->status != RP_Q_NOT_FOUND) {
 		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "ringpost: queue %.*s: %s",
 				     SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status)));
+		return;
+	}
+	if (r->command.type == RP_QUEUE_STAT) {
+		on_counted(call, result);
 		return;
 	}
 	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
@@ -846,18 +923,13 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 	}
 	if (r->command.type == RP_QUEUE_REMOVE) {
 		call->removes = false;
-	} else if (r->command.type == RP_QUEUE_PURGE) {
+	} else {
 		call->purged += result->count;
 		call->purges = result->data.length == sizeof(call->range);
 		if (call->purges)
 			memcpy(&call->range, result->data.data, sizeof(call->range));
 		if (json_object_get(call->response, "purged"))
 			set_number(call->response, "purged", call->purged);
-	} else {
-		if (result->data.length == sizeof(stat))
-			memcpy(&stat, result->data.data, sizeof(stat));
-		fill_counts(nats_of(call), json_array_get(last_uncounted(call), 2), &stat);
-		json_array_remove(call->uncounted, json_array_size(call->uncounted) - 1);
 	}
 	advance(call);
 }
@@ -988,7 +1060,9 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: an API request has at most %d bytes; shorten the description and metadata",
 			REQUEST_BYTES_MAX);
-	if (body.length == 0 || rp_span_equal(body, SPAN("null")))
+	/* nats-server ignores the body of a request for the account, and async-nats sends "[]". */
+	if (body.length == 0 || rp_span_equal(body, SPAN("null")) ||
+		call->method->run == account_info)
 		body = SPAN("{}");
 	call->request = json_loadb((const char *)body.data, body.length, 0, &error);
 	/* Parsed JSON can take far more memory than its text. */
@@ -1008,6 +1082,7 @@ void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct na
 		.charged_bytes = sizeof(*call)};
 	conn->call = call;
 	conn->nats->counters.api_requests++;
+	conn->nats->config.node->api_requests++;
 	nats_charge(conn, sizeof(*call));
 	nats_inbox_reserve(conn, m->reply, &call->reply);
 	if (parse_subject(call, subject) && parse_request(call, m->payload))

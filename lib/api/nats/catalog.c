@@ -201,6 +201,12 @@ static void move_groups(struct nats_definition *from, struct nats_definition *to
 	}
 }
 
+/* Returns false if the object was deleted and created again between two definitions. */
+static bool is_same_object(const struct nats_definition *a, const struct nats_definition *b)
+{
+	return strcmp(nats_string(a->record, "created"), nats_string(b->record, "created")) == 0;
+}
+
 /* Follows the catalog for one path. */
 static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 {
@@ -221,6 +227,8 @@ static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
 	}
 	nats_presence_replace(nats, old, d);
+	if (old && d && is_same_object(old, d))
+		d->position = old->position;
 	if (old) {
 		move_groups(old, d);
 		nats_definition_free(nats, old);

@@ -4,7 +4,7 @@ lib_nats = static_library('rp_nats',
 	'access.c', 'interest.c', 'load.c', 'relay.c', 'route.c', 'tree.c',
 	'api.c', 'catalog.c', 'conn.c', 'headers.c', 'inbox.c', 'output.c', 'parser.c', 'publish.c',
 	'job.c', 'job_format.c', 'job_requester.c', 'job_session.c', 'job_worker.c',
-	'message.c', 'presence.c', 'push.c',
+	'message.c', 'position.c', 'presence.c', 'push.c', 'report.c',
 	'pull.c', 'request.c', 'schema.c', 'server.c', 'session.c', 'socket.c', 'stream.c', 'tcp.c',
 	dependencies: nats_deps,
 )

@@ -47,6 +47,7 @@ static void refuse(
 	struct rp_nats_conn *conn, const struct lookup *l, const struct nats_error *error)
 {
 	conn->looking_up = false;
+	conn->nats->config.node->api_errors++;
 	if (l->verb != VERB_DIRECT)
 		respond(conn, l, nats_error_json(error));
 	else
@@ -346,6 +347,7 @@ void nats_message_request(
 	struct nats_error error;
 
 	conn->nats->counters.api_requests++;
+	conn->nats->config.node->api_requests++;
 	conn->nats->budget -= 32768;
 	nats_inbox_reserve(conn, m->reply, &l.reply);
 	if (l.verb == VERB_DIRECT &&

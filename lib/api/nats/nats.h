@@ -53,12 +53,18 @@ struct rp_nats_node {
 	_Atomic uint64_t subscription_bytes;
 	_Atomic uint32_t loads[RP_NATS_LOADS];
 	_Atomic uint64_t backlog_bytes[RP_SHARDS_MAX]; /**< The blocks that wait for each shard. */
+	_Atomic uint64_t api_requests, api_errors;
+	/** The owner updates the sizes of the node's message memory and message logs. */
+	_Atomic uint64_t memory_bytes, storage_bytes;
 };
 
 /** The settings that can change while the node runs. */
 struct rp_nats_settings {
 	uint64_t node;
 	char name[128];
+	uint64_t cluster; /**< The id of the cluster, or 0 for a standalone node. */
+	char host[256];	  /**< The address at which the node listens. */
+	uint16_t port;
 	/** The addresses of the serving nodes for a client on this host, separated by commas. */
 	char local_urls[RP_NATS_URLS_BYTES];
 	/** The same list for other clients, without loopback addresses. */
@@ -74,6 +80,7 @@ struct rp_nats_settings {
 	 * list. */
 	char as_workqueue[RP_NATS_PATTERNS_BYTES];
 	bool auth_required;
+	bool verifies_certificates; /**< With TLS, a client must present a certificate. */
 	/** The listener refuses new connections, and closes the others when they are quiet. */
 	bool lame_duck;
 	bool alone; /**< No other node serves, so a client cannot resume its jobs elsewhere. */

@@ -270,23 +270,84 @@ static void add_url(json_t *urls, struct rp_span address)
 			urls, json_stringn((const char *)address.data, address.length));
 }
 
-void nats_send_info(struct rp_nats_conn *conn)
+json_t *nats_node_name_json(const struct rp_nats *nats, uint64_t node)
 {
-	const struct rp_nats_settings *s = &conn->nats->settings;
-	json_t *urls = json_array(), *info;
-	char name[sizeof(s->name)], *text;
+	const struct rp_nats_settings *s = &nats->settings;
+	char name[sizeof(s->name)];
+
+	snprintf(name, sizeof(name), "%.127s", node == s->node ? s->name : RP_NODE_NAME(node));
+	make_printable(name);
+	return json_string(name);
+}
+
+json_t *nats_cluster_name_json(const struct rp_nats *nats)
+{
+	return json_sprintf("%" PRIx64, nats->settings.cluster);
+}
+
+/* Returns the IP address of a client, whose `address` is "HOST:PORT" or "[HOST]:PORT". */
+static json_t *client_ip_json(const struct rp_nats_conn *conn)
+{
+	const char *start = conn->address;
+	const char *end = strrchr(start, ':');
+
+	if (!end)
+		return json_string(start);
+	if (start[0] == '[') {
+		start++;
+		end--;
+	}
+	return json_stringn(start, (size_t)(end - start));
+}
+
+static void describe_server(json_t *info, const struct rp_nats *nats)
+{
+	const struct rp_nats_settings *s = &nats->settings;
+
+	json_object_set_new(info, "server_id", json_sprintf("%" RP_PRI_NODE, s->node));
+	json_object_set_new(info, "server_name", nats_node_name_json(nats, s->node));
+	json_object_set_new(info, "version", json_string(COMPATIBLE_VERSION));
+	json_object_set_new(info, "ringpost", json_string(RP_VERSION));
+	/* Clients require the version of Go with which the server was built. */
+	json_object_set_new(info, "go", json_string(""));
+	json_object_set_new(info, "host", json_string(s->host));
+	json_object_set_new(info, "port", json_integer(s->port));
+	json_object_set_new(info, "proto", json_integer(1));
+	json_object_set_new(info, "headers", json_true());
+	json_object_set_new(info, "jetstream", json_true());
+	json_object_set_new(info, "max_payload", json_integer(s->payload_bytes_max));
+	json_object_set_new(info, "auth_required", json_boolean(s->auth_required));
+	json_object_set_new(info, "ldm", json_boolean(s->lame_duck));
+	if (s->cluster)
+		json_object_set_new(info, "cluster", nats_cluster_name_json(nats));
+}
+
+static void describe_connection(json_t *info, const struct rp_nats_conn *conn)
+{
+	const struct rp_nats *nats = conn->nats;
+	const struct rp_nats_settings *s = &nats->settings;
+	/* Each shard counts its own connections, but a client's id is unique on the node. */
+	uint64_t id = (conn->id - 1) * nats->config.shards + nats->config.shard + 1;
+	json_t *urls = json_array();
 
 	for (struct rp_span rest = nats_span(conn->loopback ? s->local_urls : s->remote_urls);
 		rest.data;)
 		add_url(urls, rp_subject_cut(&rest, ','));
-	snprintf(name, sizeof(name), "%s", s->name);
-	make_printable(name);
-	info = json_pack("{s:o,s:s,s:s,s:s,s:i,s:b,s:b,s:I,s:I,s:b,s:b,s:b,s:o}", "server_id",
-		json_sprintf("%" RP_PRI_NODE, s->node), "server_name", name, "version",
-		COMPATIBLE_VERSION, "ringpost", RP_VERSION, "proto", 1, "headers", true,
-		"jetstream", true, "max_payload", (json_int_t)s->payload_bytes_max, "client_id",
-		(json_int_t)conn->id, "auth_required", s->auth_required, "tls_required",
-		conn->tls != NULL, "ldm", s->lame_duck, "connect_urls", urls);
+	json_object_set_new(info, "client_id", json_integer((json_int_t)id));
+	json_object_set_new(info, "client_ip", client_ip_json(conn));
+	json_object_set_new(info, "tls_required", json_boolean(conn->tls));
+	json_object_set_new(
+		info, "tls_verify", json_boolean(conn->tls && s->verifies_certificates));
+	json_object_set_new(info, "connect_urls", urls);
+}
+
+void nats_send_info(struct rp_nats_conn *conn)
+{
+	json_t *info = json_object();
+	char *text;
+
+	describe_server(info, conn->nats);
+	describe_connection(info, conn);
 	text = json_dumps(info, JSON_COMPACT);
 	RP_ASSERT(text != NULL);
 	nats_send(conn, SPAN("INFO "));

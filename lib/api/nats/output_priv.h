@@ -30,6 +30,12 @@ json_t *nats_error_json(const struct nats_error *error);
 /** Returns a new string with the wall-clock time `age_ns` ago, in the format of RFC 3339. */
 json_t *nats_time_json(const struct rp_nats *nats, uint64_t age_ns);
 
+/** Returns a new string with the name under which clients know a node. */
+json_t *nats_node_name_json(const struct rp_nats *nats, uint64_t node);
+
+/** Returns a new string with the name of the cluster, which is its id in hexadecimal. */
+json_t *nats_cluster_name_json(const struct rp_nats *nats);
+
 /** Makes room for `bytes` more bytes. `conn` pays for the memory, and may be NULL. */
 void nats_buffer_grow(struct rp_nats_conn *conn, struct rp_bytebuf *b, size_t bytes);
 

@@ -19,6 +19,8 @@
 /* The cost of a command, in the units of rp_nats.budget. */
 #define COMMAND_COST 256
 
+#define ACK_SUBJECT_TOKENS 9
+
 #define ERROR_FULL 503, 10077
 
 /* ---- Batches ---- */
@@ -407,38 +409,76 @@ static void acks_flush(struct rp_nats_conn *conn)
 	batch_submit(conn, b, RP_QUEUE_ACK, (struct rp_span){0}, on_acked);
 }
 
-/* Makes the open batch one for the consumer of an ack subject. Returns NULL, or the refusal. */
+/*
+ * Returns the part of an ack subject that starts with the stream. A client that comes from a node
+ * of version 0.3.0 has subjects with two more tokens, "_" and an epoch, before the stream.
+ */
+static struct rp_span ack_subject_tail(struct rp_span subject)
+{
+	struct rp_span rest = subject;
+	unsigned tokens = 0;
+
+	nats_skip(&rest, SPAN("$JS.ACK."));
+	if (!rp_span_has_prefix(rest, SPAN("_.")))
+		return rest;
+	for (; subject.data; rp_subject_cut(&subject, '.'))
+		tokens++;
+	if (tokens > ACK_SUBJECT_TOKENS) {
+		rp_subject_cut(&rest, '.');
+		rp_subject_cut(&rest, '.');
+	}
+	return rest;
+}
+
+/*
+ * Makes the open batch one for the consumer of an ack subject. Returns NULL, or the refusal. If the
+ * consumer does not exist, the result is NULL and no batch is open.
+ */
 static const char *acks_open(struct rp_nats_conn *conn, struct rp_span subject)
 {
-	struct rp_span rest = subject, key, stream;
+	struct rp_span rest = ack_subject_tail(subject);
 	struct nats_batch *b = &conn->nats->acks;
-	const char *why = "ringpost: the consumer of this ack subject does not exist";
+	struct rp_span key, stream;
 	struct nats_definition *d;
-	uint64_t epoch;
+	const char *why;
 
 	if (b->count > 0)
 		acks_flush(conn);
 	b->definition = NULL;
-	if (!nats_skip(&rest, SPAN("$JS.ACK._.")) ||
-		!nats_number(rp_subject_cut(&rest, '.'), &epoch) || epoch > RP_EPOCH_MAX ||
-		!rest.data)
-		return why;
 	key = stream = rp_subject_cut(&rest, '.');
 	key.length += 1 + rp_subject_cut(&rest, '.').length;
 	if (!rest.data)
-		return why;
-	if (nats_check_consume(conn, stream)) {
+		return "ringpost: the ack subject names no consumer";
+	why = nats_check_consume(conn, stream);
+	if (why) {
 		conn->nats->counters.denials++;
-		return nats_check_consume(conn, stream);
+		return why;
 	}
-	b->definition = d = nats_catalog_consumer(conn->nats, key);
-	if (d) {
-		nats_presence_touch(conn->nats, d);
-		b->presence = &d->presence;
-	}
-	b->epoch = epoch;
+	d = nats_catalog_consumer(conn->nats, key);
+	if (!d)
+		return NULL;
+	nats_presence_touch(conn->nats, d);
+	nats_delivered_ids(conn, d, b->known);
+	b->definition = d;
+	b->presence = &d->presence;
 	b->subject = (struct rp_span){subject.data, subject.length - rest.length};
-	return b->definition ? NULL : why;
+	return NULL;
+}
+
+/*
+ * Completes a sequence number to a message id. If another connection has got the message, the epoch
+ * stays 0, and the dispatcher has to search the epochs.
+ */
+static uint64_t id_of_sequence(const struct nats_batch *b, uint64_t sequence)
+{
+	for (size_t i = 0; i < RP_ARRAY_SIZE(b->known); i++) {
+		const struct nats_id_range *range = &b->known[i];
+		uint64_t id = (range->first & ~RP_SEQUENCE_MAX) | sequence;
+
+		if (id >= range->first && id <= range->last)
+			return id;
+	}
+	return sequence;
 }
 
 static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span reply)
@@ -450,7 +490,7 @@ static void acks_add(struct rp_nats_conn *conn, uint64_t id, struct rp_span repl
 	if (b->count == 0)
 		*(struct rp_queue_ack *)nats_buffer_append(
 			NULL, &b->body, sizeof(struct rp_queue_ack)) =
-			(struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER};
+			(struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH};
 	range = (struct rp_queue_range *)(b->body.data + b->body.length) - 1;
 	if (b->count++ == 0 || range->first_id + range->count != id) {
 		range = nats_buffer_append(NULL, &b->body, sizeof(*range));
@@ -479,7 +519,7 @@ static uint32_t nak_delay_ms(struct rp_span argument)
 static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_message *m)
 {
 	struct rp_queue_message_ref ref = {
-		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+		.id = id, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_ANY_EPOCH | RP_QUEUE_LATE};
 	struct rp_span argument = m->payload, reason = {0};
 	struct nats_batch *b = &conn->nats->acks;
 	enum rp_queue_command type;
@@ -505,6 +545,17 @@ static bool settle(struct rp_nats_conn *conn, uint64_t id, const struct nats_mes
 	return true;
 }
 
+/* Sends "no responders" to the sender of an ack. Returns false if nobody waits for a reply. */
+static bool answer_unapplied(struct rp_nats_conn *conn, const struct nats_message *m)
+{
+	struct nats_reply reply;
+
+	conn->nats->budget -= COMMAND_COST;
+	nats_inbox_reserve(conn, m->reply, &reply);
+	nats_send_no_responders(conn, nats_reply_span(&reply));
+	return reply.length > 0;
+}
+
 /* Returns NULL, or the reason for which the ack is refused. */
 static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 {
@@ -513,14 +564,21 @@ static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 	const char *why;
 	uint64_t id;
 
-	if ((!b->definition || !rp_span_has_prefix(rest, b->subject)) &&
-		(why = acks_open(conn, rest)))
-		return why;
+	if (!b->definition || !rp_span_has_prefix(rest, b->subject)) {
+		why = acks_open(conn, rest);
+		if (why)
+			return why;
+		/* A worker cannot know that its consumer was deleted, so the ack is no error. */
+		if (!b->definition) {
+			answer_unapplied(conn, m);
+			return NULL;
+		}
+	}
 	nats_skip(&rest, b->subject);
 	rp_subject_cut(&rest, '.');
 	if (!nats_number(rp_subject_cut(&rest, '.'), &id) || id > RP_SEQUENCE_MAX)
 		return "ringpost: the ack subject has no valid sequence number";
-	id = rp_route_idx_pack((uint32_t)b->epoch, id);
+	id = id_of_sequence(b, id);
 	if (next.length == 0 || rp_span_equal(next, SPAN("+ACK")) ||
 		rp_span_equal(next, SPAN("+OK"))) {
 		acks_add(conn, id, m->reply);
@@ -539,16 +597,13 @@ static const char *ack(struct rp_nats_conn *conn, const struct nats_message *m)
 void nats_ack(struct rp_nats_conn *conn, const struct nats_message *m)
 {
 	const char *why = ack(conn, m);
-	struct nats_reply reply;
+	bool answered;
 
 	conn->nats->counters.acks++;
 	if (!why)
 		return;
-	conn->nats->budget -= COMMAND_COST;
-	nats_inbox_reserve(conn, m->reply, &reply);
-	if (reply.length > 0)
-		nats_send_no_responders(conn, nats_reply_span(&reply));
-	else
+	answered = answer_unapplied(conn, m);
+	if (!answered)
 		nats_send_violation(conn, "Publish", m->subject, why);
 }
 

@@ -8,6 +8,7 @@
 #include <api/nats/catalog_priv.h>
 #include <api/nats/headers_priv.h>
 #include <api/nats/inbox_priv.h>
+#include <api/nats/position_priv.h>
 #include <api/nats/presence_priv.h>
 #include <api/nats/pull_priv.h>
 #include <api/nats/request_priv.h>
@@ -44,6 +45,8 @@ static void pull_free(struct nats_pull *pull)
 {
 	struct nats_group *g = pull->group;
 
+	if (pull->push)
+		nats_position_announce(g);
 	nats_timer_set(g->conn->nats, &pull->timer, RP_NEVER);
 	rp_list_remove(&pull->link);
 	rp_list_remove(&pull->by_inbox);
@@ -94,10 +97,13 @@ static void on_pull_timer(struct nats_timer *timer)
 		nats_send_status(g->conn, nats_reply_span(&pull->reply),
 			"100 Idle Heartbeat\r\nNats-Last-Consumer: %" PRIu64
 			"\r\nNats-Last-Stream: %" PRIu64 "%s%.*s",
-			g->sequence, rp_route_idx_sequence(g->last_id),
+			g->position.sequence, rp_route_idx_sequence(g->position.id),
 			g->flow_asked_bytes ? "\r\nNats-Consumer-Stalled: " FLOW_PREFIX : "",
 			g->flow_asked_bytes ? (int)g->key.length : 0, (const char *)g->key.data);
 		nats_inbox_count(g->conn, pull->inbox);
+		/* The client may reconnect without this node noticing, or this node may crash. */
+		if (pull->push && g->position.sequence != g->announced_sequence)
+			nats_position_announce(g);
 	}
 	if (pull->inbox)
 		nats_timer_set(nats, timer, RP_MIN(pull->expires_ns, pull->heartbeat_at_ns));
@@ -133,20 +139,29 @@ static void group_pause(struct nats_group *g)
 	nats_timer_set(g->conn->nats, &g->retry, g->conn->nats->now_ns + RETRY_NS);
 }
 
+/* Returns the connection's group for a consumer, or NULL. */
+static struct nats_group *group_find(struct rp_nats_conn *conn, const struct nats_definition *d)
+{
+	struct rp_list *n;
+
+	conn->nats->budget -= 4 * conn->group_count;
+	rp_list_foreach (n, &conn->groups) {
+		if (group_of(n)->definition == d)
+			return group_of(n);
+	}
+	return NULL;
+}
+
 /* Returns the connection's group for a consumer, or NULL if a limit forbids a new group. */
 static struct nats_group *group_open(struct rp_nats_conn *conn, struct nats_definition *d)
 {
 	struct rp_span key = nats_span(d->key);
 	struct rp_nats *nats = conn->nats;
 	uint64_t random = rp_rand_u64(&nats->rand);
-	struct nats_group *g;
-	struct rp_list *n;
+	struct nats_group *g = group_find(conn, d);
 
-	nats->budget -= 4 * conn->group_count;
-	rp_list_foreach (n, &conn->groups) {
-		if (group_of(n)->definition == d)
-			return group_of(n);
-	}
+	if (g)
+		return g;
 	if (conn->group_count >= GROUPS_PER_CONNECTION_MAX ||
 		nats->config.node->consumers >= GROUPS_PER_NODE_MAX)
 		return NULL;
@@ -155,6 +170,8 @@ static struct nats_group *group_open(struct rp_nats_conn *conn, struct nats_defi
 		.conn = conn,
 		.definition = d,
 		.subscriber = {.ops = &subscriber_ops, .name = {g->text, d->stream.length}},
+		.position = d->position,
+		.announced_sequence = d->position.sequence,
 		.key = {g->text, key.length},
 	};
 	rp_span_write(g->text, key);
@@ -588,7 +605,6 @@ void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key)
 	}
 }
 
-/* The subscriptions of one connection take turns. */
 static void push_on_sent(struct nats_pull *pull)
 {
 	struct nats_group *g = pull->group;
@@ -596,8 +612,6 @@ static void push_on_sent(struct nats_pull *pull)
 	/* Refilling in large steps saves commands for credit. */
 	if (pull->left < CREDIT_MAX / 2)
 		pull->left = CREDIT_MAX;
-	rp_list_remove(&pull->link);
-	rp_list_push_back(&g->pulls, &pull->link);
 	if (g->controls_flow)
 		g->flow_bytes += g->message_bytes;
 }
@@ -606,8 +620,9 @@ static void push_on_sent(struct nats_pull *pull)
 
 /*
  * The parts of a delivery's ack subjects that its messages share. An ack subject has the form
- * $JS.ACK._.EPOCH.STREAM.CONSUMER.DELIVERIES.SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING. The epoch
- * stands where nats-server has a hash of the account, and completes the sequence to a message id.
+ * $JS.ACK.STREAM.CONSUMER.DELIVERIES.SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING, which is the only
+ * form that all client libraries can parse. The subject has no place for the epoch of the message
+ * id.
  */
 struct ack_subject {
 	struct rp_span start, time;
@@ -618,10 +633,8 @@ static void ack_subject_init(
 	struct ack_subject *a, const struct nats_group *g, const struct rp_queue_delivery *d)
 {
 	const struct rp_nats *nats = g->conn->nats;
-	uint8_t *p = rp_span_write(a->text, SPAN("$JS.ACK._."));
+	uint8_t *p = rp_span_write(a->text, SPAN("$JS.ACK."));
 
-	p = nats_put_number(p, rp_route_idx_epoch(d->first_id));
-	*p++ = '.';
 	p = rp_span_write(p, g->key);
 	*p++ = '.';
 	p = nats_put_number(p, d->deliveries);
@@ -658,7 +671,8 @@ static bool send_message(struct nats_pull *pull, const struct ack_subject *a, ui
 	ack = p;
 	p = nats_put_number(rp_span_write(p, a->start), rp_route_idx_sequence(id));
 	*p++ = '.';
-	p = nats_put_number(rp_span_write(nats_put_number(p, g->sequence + 1), a->time), pending);
+	p = nats_put_number(p, g->position.sequence + 1);
+	p = nats_put_number(rp_span_write(p, a->time), pending);
 	g->message_bytes = m->key.length + (size_t)(p - ack) + bytes;
 	if (pull->limits_bytes && g->message_bytes > pull->bytes_left)
 		return false;
@@ -683,6 +697,11 @@ static void pull_on_sent(struct nats_pull *pull)
 	if (pull->heartbeat_ns)
 		pull->heartbeat_at_ns = g->conn->nats->now_ns + pull->heartbeat_ns;
 	nats_inbox_count(g->conn, pull->inbox);
+	/* The requests take turns, because each may belong to another worker of the client. */
+	if (g->pull_count > 1) {
+		rp_list_remove(&pull->link);
+		rp_list_push_back(&g->pulls, &pull->link);
+	}
 	if (pull->push)
 		push_on_sent(pull);
 	else if (pull->left == 0 && pull->bytes_left > 0)
@@ -691,7 +710,7 @@ static void pull_on_sent(struct nats_pull *pull)
 		pull_free(pull);
 }
 
-/* Gives a message to the oldest request that can take it. Returns false if there is none. */
+/* Gives a message to the next request that can take it. Returns false if there is none. */
 static bool deliver(struct nats_group *g, const struct ack_subject *a, uint64_t id,
 	uint64_t pending, const struct rp_message *m, struct rp_buffer *buffer)
 {
@@ -699,8 +718,8 @@ static bool deliver(struct nats_group *g, const struct ack_subject *a, uint64_t 
 		struct nats_pull *pull = pull_of(g->pulls.next);
 
 		if (pull->inbox && send_message(pull, a, id, pending, m, buffer)) {
-			g->sequence++;
-			g->last_id = id;
+			g->position.sequence++;
+			g->position.id = id;
 			g->conn->unacked++;
 			g->conn->nats->counters.deliveries++;
 			pull_on_sent(pull);
@@ -742,6 +761,36 @@ static void mark_unwritten(struct nats_group *g)
 	rp_list_push_back(&conn->unwritten, &g->unwritten);
 }
 
+/* Notes the ids of a delivery, for the acks that will follow. */
+static void remember_ids(struct nats_group *g, const struct rp_queue_delivery *d)
+{
+	const struct nats_id_range ids = {d->first_id, d->first_id + d->count - 1};
+	uint32_t epoch = rp_route_idx_epoch(ids.first);
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(g->delivered); i++) {
+		struct nats_id_range *range = &g->delivered[i];
+
+		if (rp_route_idx_epoch(range->first) != epoch)
+			continue;
+		range->first = RP_MIN(range->first, ids.first);
+		range->last = RP_MAX(range->last, ids.last);
+		return;
+	}
+	g->delivered[1] = g->delivered[0];
+	g->delivered[0] = ids;
+}
+
+void nats_delivered_ids(
+	struct rp_nats_conn *conn, const struct nats_definition *d, struct nats_id_range out[2])
+{
+	const struct nats_group *g = group_find(conn, d);
+
+	if (g)
+		memcpy(out, g->delivered, sizeof(g->delivered));
+	else
+		memset(out, 0, sizeof(g->delivered));
+}
+
 static struct nats_group *group_of_subscriber(struct rp_subscriber *sub)
 {
 	return RP_CONTAINER_OF(sub, struct nats_group, subscriber);
@@ -754,7 +803,7 @@ static uint32_t on_deliver(
 	struct nats_group *g = group_of_subscriber(sub);
 	struct rp_nats *nats = g->conn->nats;
 	struct rp_span batch = d->batch;
-	uint64_t sequence = g->sequence;
+	uint64_t sequence = g->position.sequence;
 	struct ack_subject subject;
 
 	/* A detached group subscribes again, and then gets these messages anew. */
@@ -770,8 +819,10 @@ static uint32_t on_deliver(
 			give_back(g, d->first_id + i);
 	}
 	nats->in_callback = false;
+	if (g->position.sequence > sequence)
+		remember_ids(g, d);
 	if (g->definition)
-		g->definition->presence.unacked += g->sequence - sequence;
+		g->definition->presence.unacked += g->position.sequence - sequence;
 	g->last_event = d->first_event + 2ull * (d->count - 1);
 	if (rp_list_empty(&g->unwritten))
 		mark_unwritten(g);

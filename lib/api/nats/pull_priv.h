@@ -32,6 +32,10 @@ void nats_pull_forever(struct nats_inbox *inbox, struct nats_definition *d);
 /** Executes such a response. `key` is the rest of the subject, "STREAM.CONSUMER". */
 void nats_flow_confirm(struct rp_nats_conn *conn, struct rp_span key);
 
+/** Copies the ranges of ids that a connection has lately got from a consumer, or zeros. */
+void nats_delivered_ids(
+	struct rp_nats_conn *conn, const struct nats_definition *d, struct nats_id_range out[2]);
+
 /** Does the work for which a group was woken. The group may be freed. */
 void nats_group_step(struct nats_group *group);
 

@@ -11,7 +11,9 @@
 enum record_type {
 	RECORD_HELLO = 1, /**< `key`. Precedes the sender's other records. */
 	RECORD_ADD,	  /**< `interest`, the pattern, and the name of the queue group. */
-	RECORD_REMOVE,	  /**< `id`, which is that of an interest. */
+	/** `id`, which is that of an interest. With the id 0: `position`, a stream and a consumer.
+	 */
+	RECORD_REMOVE,
 	/** `message`, the subject, the reply subject, the queue group, headers and payload. */
 	RECORD_MESSAGE,
 	RECORD_SLOW, /**< `id`, which is that of a publisher whom a subscriber cannot follow. */
@@ -25,6 +27,13 @@ enum record_type {
 struct RP_PACKED record_interest {
 	uint64_t id, user;
 	uint64_t conn; /**< The connection of a member of a queue group, or 0. */
+};
+
+/** A node of version 0.3.0 reads this record as the end of an unknown interest, and ignores it. */
+struct RP_PACKED record_position {
+	uint64_t zero;
+	uint64_t created; /**< A hash of the consumer's time of creation. */
+	uint64_t sequence, message_id;
 };
 
 /** The publisher's own subscriptions receive the message too. */
@@ -53,6 +62,7 @@ struct RP_PACKED nats_record {
 		uint64_t id;
 		struct record_interest interest;
 		struct record_message message;
+		struct record_position position;
 		struct RP_PACKED {
 			uint32_t first, last;
 		} hashes;

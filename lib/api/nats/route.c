@@ -7,6 +7,7 @@
 #include <api/nats/inbox_priv.h>
 #include <api/nats/interest_priv.h>
 #include <api/nats/load_priv.h>
+#include <api/nats/position_priv.h>
 #include <api/nats/relay_priv.h>
 #include <base/util/alloc.h>
 #include <api/nats/route_priv.h>
@@ -612,6 +613,12 @@ static void on_record(
 	switch (r->type) {
 	case RECORD_MESSAGE:
 		on_message(nats, r, m);
+		break;
+	case RECORD_REMOVE:
+		if (r->id == 0)
+			nats_position_apply(nats, r, m);
+		else
+			nats_interests_apply(nats, r, m);
 		break;
 	case RECORD_SLOW:
 		*pause_of(nats, r->id) = nats->now_ns + SLOW_PAUSE_NS;

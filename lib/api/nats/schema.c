@@ -72,7 +72,7 @@ static const struct option consumer_options[] = {
 	{"max_batch", JSON_INTEGER, true},
 	{"max_expires", JSON_INTEGER, true},
 	{"max_bytes", JSON_INTEGER, true},
-	{"num_replicas", JSON_INTEGER},
+	{"num_replicas", JSON_INTEGER, true},
 	{"mem_storage", JSON_TRUE, true},
 	{"inactive_threshold", JSON_INTEGER, true},
 	{"deliver_subject", JSON_STRING, true},
@@ -404,9 +404,8 @@ static bool check_consumer(json_t *request, json_t *config, struct nats_error *e
 	if (!is_one_of(request, "replay_policy", "", "instant"))
 		return nats_fail(error, ERROR_CONSUMER,
 			"ringpost: replay at the original rate is not supported; leave replay_policy unset");
-	if (nats_positive(request, "num_replicas") > 1)
-		return nats_fail(
-			error, 400, 10126, "consumer config replica count exceeds parent stream");
+	if (nats_positive(request, "num_replicas") > NATS_REPLICAS_MAX)
+		return nats_fail(error, ERROR_CONSUMER_REPLICAS);
 	if (durable)
 		json_object_set_new(config, "durable_name", json_string(name));
 	else if (!nats_positive(config, "inactive_threshold"))

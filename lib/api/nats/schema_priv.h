@@ -23,6 +23,7 @@ json_t *nats_stream_config(
 
 /** The largest replica count. A `replicas_max` of 0 means that the node has no durable queues. */
 #define NATS_REPLICAS_MAX 5
+#define ERROR_CONSUMER_REPLICAS 400, 10126, "consumer config replica count exceeds parent stream"
 
 /**
  * Converts the configuration of a consumer, in the same way.

@@ -16,6 +16,7 @@
  *   interest   keeps the shard's copy of what every shard subscribes to
  *   presence   tells which consumers are in use in the cluster
  *   catalog    keeps the shard's copy of the definitions
+ *   position   tells all shards how far the subscriber of a push consumer has got
  *   access     checks the permissions for subjects
  *   load       counts the unanswered requests of the members of queue groups
  *   inbox      keeps a connection's subscriptions
@@ -25,6 +26,7 @@
  *   publish    collects publishes and acks into batches
  *   job_*      serve the requesters and workers of jobs; job.c is their entry point
  *   message    reads and deletes single messages
+ *   report     describes the account and the copies of a stream
  *   api        answers JetStream API requests
  *   session    moves a connection through its states: login, lame-duck mode and closing
  *   parser     splits the input into operations
@@ -98,6 +100,12 @@ struct nats_presence {
 	struct rp_list by_marker;     /**< Stands for a subscription in the marker's `inboxes`. */
 };
 
+/** The last delivery of a consumer, or zeros. */
+struct nats_position {
+	uint64_t sequence; /**< The consumer sequence, which counts the deliveries. */
+	uint64_t id;
+};
+
 /** A stream or a consumer. */
 struct nats_definition {
 	struct rp_span stream;	 /**< The start of `key`, and the name of the queue. */
@@ -118,6 +126,7 @@ struct nats_definition {
 	uint64_t waiting_max, batch_max, expires_ns_max, bytes_max;
 	struct rp_list groups;
 	struct nats_presence presence;
+	struct nats_position position; /**< The last one announced; see position_priv.h. */
 
 	char key[];
 };
@@ -231,6 +240,11 @@ enum group_state {
 	GROUP_CLOSING,
 };
 
+/** The lowest and the highest id that a group has delivered from one epoch, or zeros. */
+struct nats_id_range {
+	uint64_t first, last;
+};
+
 /** The pull requests of one connection for one consumer, and their subscription to the queue. */
 struct nats_group {
 	struct rp_list link, by_definition, work, unwritten, pulls;
@@ -248,8 +262,11 @@ struct nats_group {
 	uint64_t settled_event; /**< The dispatcher's next event when it executed that credit. */
 	/** `mark_event` is written once the connection has sent `mark_offset` bytes. */
 	uint64_t mark_event, mark_offset;
-	uint64_t sequence, last_id; /**< The number of deliveries, and the last delivery. */
-	uint64_t message_bytes;	    /**< The size of the last message, or 0. */
+	struct nats_position position;
+	uint64_t announced_sequence; /**< The last `position.sequence` that other shards got. */
+	/** The latest two epochs, newest first, which complete the sequence number of an ack. */
+	struct nats_id_range delivered[2];
+	uint64_t message_bytes; /**< The size of the last message, or 0. */
 	/** For flow control: the bytes that the client has not confirmed, and those among them that
 	 * precede the open request for a confirmation, or 0. */
 	uint64_t flow_bytes, flow_asked_bytes;
@@ -394,7 +411,7 @@ struct nats_batch {
 	struct rp_span subject;
 	const struct nats_pattern *route; /**< The pattern that the last subject matched. */
 	bool permitted;			  /**< The client may publish every key to the queue. */
-	uint64_t epoch;			  /**< The epoch in the ack subjects. */
+	struct nats_id_range known[2];	  /**< For acks, the ids that the connection has got. */
 	struct nats_presence *presence;	  /**< For acks, that of `definition`. */
 	uint32_t count;
 	struct rp_bytebuf body;
@@ -613,6 +630,12 @@ static inline size_t nats_copied_bytes(const struct rp_buffer *buffer, struct rp
 static inline bool nats_is_push(const struct nats_definition *d)
 {
 	return d->presence.deliver_subject.length > 0;
+}
+
+/** Returns true if a group has sent a message to its client. */
+static inline bool nats_group_has_delivered(const struct nats_group *g)
+{
+	return g->delivered[0].first != 0;
 }
 
 /** Returns the number by which all nodes know a shard. */

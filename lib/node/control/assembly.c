@@ -266,7 +266,7 @@ static void create_components(struct rp_control *ctl, const struct rp_control_co
 	ctl->client = control_local_client_create(
 		env, ctl->host, raft, ctl->stores, ctl->phase, ctl->catalog, ctl->writer);
 	ctl->nats = control_nats_create(env, ctl->host, raft, ctl->phase, ctl->services, ctl->tls,
-		ctl->members, ctl->catalog, ctl->writer);
+		ctl->members, ctl->catalog, ctl->writer, ctl->durable);
 	ctl->rmb = control_rmb_create(env, ctl->host, ctl->phase, ctl->client);
 	ctl->shm = control_shm_create(env, ctl->phase, ctl->services);
 	ctl->sinks =

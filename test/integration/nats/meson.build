@@ -12,6 +12,10 @@ foreach name : ['push', 'flow', 'inactive', 'messages', 'as_workqueue', 'permiss
 	test('integration/nats/consumers/' + name, find_program('consumers.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: name == 'inactive' ? ['integration', 'long'] : 'integration', timeout: 300)
 endforeach
+foreach name : ['standalone', 'acks', 'sequence'] + (dep_libraft.found() ? ['replicas'] : [])
+	test('integration/nats/clients/' + name, find_program('clients.py'), args: [meson.project_build_root() / 'app', name],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
 test('integration/nats/default_address', find_program('default_address.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach name, suite : {'shards': ['core'], 'crowds': [], 'nodes': [], 'permissions': []}

@@ -22,6 +22,7 @@
 #include <model/subject.h>
 #include <node/control/clients/nats.h>
 #include <node/control/core/server_limits.h>
+#include <node/control/raft/durable.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
 #include <service/channel.h>
@@ -63,6 +64,7 @@ struct control_nats {
 	struct control_env *env;
 	struct control_broker_host *host;
 	const struct control_raft_view *raft;
+	const struct control_durable *durable;
 	struct control_phase *phase;
 	struct control_services *services;
 	struct control_tls *tls;
@@ -443,6 +445,22 @@ static void list_patterns(char *out, const struct rp_conf_list *patterns)
 		out = stpcpy(out, patterns->items[i]) + 1;
 }
 
+/* Fills in the settings that only describe the node to its clients. */
+static void describe_node(const struct control_nats *n, struct rp_nats_settings *s)
+{
+	const struct rp_conf *conf = n->env->conf;
+	struct rp_conf_endpoint e;
+
+	snprintf(s->name, sizeof(s->name), "%s", conf->name);
+	if (n->env->config.has_cluster || n->raft->kv)
+		s->cluster = n->env->cluster_id;
+	if (rp_conf_endpoint_parse(conf->nats.listen, 0, &e) == 0) {
+		snprintf(s->host, sizeof(s->host), "%s", e.host);
+		s->port = e.port;
+	}
+	s->verifies_certificates = conf->tls.client_cert_auth || conf->tls.ca_file[0] != '\0';
+}
+
 /* Sends the settings to the shards if the settings have changed. */
 static void update(void *ctx)
 {
@@ -457,7 +475,7 @@ static void update(void *ctx)
 	s.node = n->env->config.self.node;
 	if (n->raft->kv)
 		s.replicas_max = RP_MAX(n->raft->status->voters, 1u);
-	snprintf(s.name, sizeof(s.name), "%s", conf->name);
+	describe_node(n, &s);
 	has_successor = list_peers(n, &s);
 	s.wall_offset_ns = n->env->config.clock->wall_offset_ns / 1000000 * 1000000;
 	s.memory_bytes = conf->nats.memory_bytes / n->shard_count;
@@ -485,6 +503,8 @@ static void update(void *ctx)
 			rp_mailbox_post(n->shards[i].mailbox, shard_on_settings, n->shards[i].nats,
 				memcpy(rp_zalloc(sizeof(s)), &s, sizeof(s)));
 	}
+	n->node.memory_bytes = rp_queues_memory_bytes(n->shards[0].queues);
+	n->node.storage_bytes = control_durable_report(n->durable)->stats.log_bytes;
 	if (conf->nats.tls && n->tls_stamp != control_tls_current(n->tls)->stamp &&
 		send_tls(n, error, sizeof(error)) != 0)
 		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "nats: the old certificates stay in use: %s",
@@ -861,7 +881,8 @@ static int default_init(void *ctx, struct control_error *error)
 struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
 	const struct control_raft_view *raft, struct control_phase *phase,
 	struct control_services *services, struct control_tls *tls, struct control_members *members,
-	struct control_catalog *catalog, struct control_writer *writer)
+	struct control_catalog *catalog, struct control_writer *writer,
+	const struct control_durable *durable)
 {
 	struct control_nats *n = rp_zalloc(sizeof(*n));
 
@@ -874,6 +895,7 @@ struct control_nats *control_nats_create(struct control_env *env, struct control
 	n->members = members;
 	n->catalog = catalog;
 	n->writer = writer;
+	n->durable = durable;
 	return n;
 }
 

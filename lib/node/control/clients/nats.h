@@ -12,6 +12,7 @@
 
 #include <node/control/catalog/catalog_write.h>
 
+struct control_durable;
 struct rp_metrics;
 
 struct control_nats;
@@ -20,7 +21,8 @@ struct control_nats;
 struct control_nats *control_nats_create(struct control_env *env, struct control_broker_host *host,
 	const struct control_raft_view *raft, struct control_phase *phase,
 	struct control_services *services, struct control_tls *tls, struct control_members *members,
-	struct control_catalog *catalog, struct control_writer *writer);
+	struct control_catalog *catalog, struct control_writer *writer,
+	const struct control_durable *durable);
 
 /** Listens on nats.listen, unless it is empty. Returns 0, or -errno with a message in `error`. */
 int control_nats_listen(struct control_nats *n, char *error, size_t error_size);
