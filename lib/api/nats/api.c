@@ -9,7 +9,6 @@
 #include <api/nats/access_priv.h>
 #include <api/nats/api_priv.h>
 #include <api/nats/catalog_priv.h>
-#include <api/nats/inbox_priv.h>
 #include <api/nats/presence_priv.h>
 #include <api/nats/report_priv.h>
 #include <api/nats/request_priv.h>
@@ -818,8 +817,8 @@ static void start_write(struct nats_call *call)
 	struct rp_nats *nats = nats_of(call);
 
 	call->write.version = nats->catalog->version;
-	/* Other requests wait for this change, so that they do not fail as out of date. */
-	nats->api.held = true;
+	/* Other changes wait for this one, so that they do not fail as out of date. */
+	nats->lanes[LANE_WRITES].held = true;
 	nats->config.write(nats->config.ctx, &call->write);
 }
 
@@ -946,19 +945,29 @@ static void audit(const struct nats_call *call)
 		filter[0] ? " of the subjects " : "", filter);
 }
 
-static void attempt(struct nats_call *call)
+/* Works out the response and the remaining work, without any effect outside the call. */
+static bool plan(struct nats_call *call)
 {
 	json_decref(call->response);
 	call->response = NULL;
 	json_array_clear(call->uncounted);
 	call->range = (struct rp_queue_purge){0, UINT64_MAX};
-	if (!call->method->run(call)) {
-		finish(call, false);
-		return;
-	}
+	return call->method->run(call);
+}
+
+static void carry_out(struct nats_call *call)
+{
 	if (call->purges || (call->removes && !call->has_removed))
 		audit(call);
 	advance(call);
+}
+
+static void attempt(struct nats_call *call)
+{
+	if (plan(call))
+		carry_out(call);
+	else
+		finish(call, false);
 }
 
 void nats_api_expire(struct rp_nats *nats)
@@ -986,7 +995,7 @@ void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
 
-	nats_of(call)->api.held = false;
+	nats_of(call)->lanes[LANE_WRITES].held = false;
 	changes_free(call);
 	if (!call->conn)
 		nats_api_expiry_free(nats_of(call));
@@ -1072,21 +1081,29 @@ static bool parse_request(struct nats_call *call, struct rp_span body)
 	       nats_fail(&call->error, 400, 10025, "invalid JSON: %s", error.text);
 }
 
-void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
+bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request, bool may_write)
 {
 	struct nats_call *call = rp_malloc(sizeof(*call));
+	bool is_planned;
 
 	*call = (struct nats_call){.nats = conn->nats,
 		.conn = conn,
+		.reply = request->reply,
 		.uncounted = json_array(),
 		.charged_bytes = sizeof(*call)};
 	conn->call = call;
-	conn->nats->counters.api_requests++;
-	conn->nats->config.node->api_requests++;
 	nats_charge(conn, sizeof(*call));
-	nats_inbox_reserve(conn, m->reply, &call->reply);
-	if (parse_subject(call, subject) && parse_request(call, m->payload))
-		attempt(call);
-	else
+	is_planned = parse_subject(call, request->subject) && parse_request(call, request->body) &&
+		     plan(call);
+	if (!is_planned) {
 		finish(call, false);
+		return true;
+	}
+	/* The removal of a queue is followed by the deletion of its definition. */
+	if (!may_write && (call->write.count > 0 || call->removes)) {
+		nats_api_free(conn);
+		return false;
+	}
+	carry_out(call);
+	return true;
 }

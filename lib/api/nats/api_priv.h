@@ -11,9 +11,10 @@
 /**
  * Starts a request. The connection must have no request in progress.
  *
- * @param subject The part of the message's subject after "$JS.API.".
+ * @param may_write False while the request must leave changes of the definitions to others.
+ * @return False if the request needs such a change. Nothing has happened then.
  */
-void nats_api(struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
+bool nats_api(struct rp_nats_conn *conn, const struct nats_api_request *request, bool may_write);
 
 /** Returns true if nats_api_expire() has work. */
 static inline bool nats_api_may_expire(const struct rp_nats *nats)

@@ -249,7 +249,7 @@ static void define(struct rp_nats *nats, const struct rp_definition_key *path)
 void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
 {
 	nats->catalog = catalog;
-	nats->api.held = false;
+	nats->lanes[LANE_WRITES].held = false;
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		define(nats, &catalog->changed[i]->key);
 }

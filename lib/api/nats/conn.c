@@ -104,7 +104,12 @@ struct rp_nats_conn *rp_nats_accept(struct rp_nats *nats, const struct rp_endpoi
 	rp_endpoint_format(&peer, conn->address, sizeof(conn->address));
 	rp_list_init(&conn->input_work);
 	rp_list_init(&conn->output_work);
-	rp_list_init(&conn->lane);
+	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
+		rp_list_init(&conn->places[kind].link);
+		conn->places[kind].conn = conn;
+	}
+	rp_list_init(&conn->api_queue.calls);
+	rp_list_init(&conn->api_queue.lookups);
 	rp_list_init(&conn->backlog);
 	rp_list_init(&conn->waiting);
 	rp_list_init(&conn->inboxes);
@@ -171,8 +176,8 @@ static void lend_tls(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
 
-	nats->handshakes.held = true;
-	nats->handshakes.used_ns = 0;
+	nats->lanes[LANE_HANDSHAKES].held = true;
+	nats->lanes[LANE_HANDSHAKES].used_ns = 0;
 	nats->lender = conn;
 	nats->config.handshake(nats->config.ctx, conn->tls);
 }
@@ -181,7 +186,7 @@ void rp_nats_handshake_done(struct rp_nats *nats, int rc)
 {
 	struct rp_nats_conn *conn = nats->lender;
 
-	nats->handshakes.held = false;
+	nats->lanes[LANE_HANDSHAKES].held = false;
 	nats->lender = NULL;
 	if (!conn)
 		return;
@@ -253,7 +258,7 @@ void nats_conn_read(struct rp_nats_conn *conn)
 		conn->nats->budget -= 1024;
 		if (conn == conn->nats->lender ||
 			(conn->tls && !rp_tls_open(conn->tls) && conn->state == CONN_GREETED &&
-				!nats_lane_enter(&conn->nats->handshakes, conn))) {
+				!nats_lane_enter(conn, LANE_HANDSHAKES))) {
 			conn->paused = true;
 			return;
 		}

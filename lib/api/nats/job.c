@@ -8,7 +8,7 @@
 #include <api/nats/job_priv.h>
 #include <api/nats/job_requester_priv.h>
 
-/* A longer `open` has many jobs to resume, and waits for its turn among the slow requests. */
+/* A longer `open` has many jobs to resume, and waits for its turn in a lane. */
 #define OPEN_QUICK_BYTES 4096
 #define TEXT_MOVE "the node is draining or cannot serve the session; resume at another node"
 
@@ -81,7 +81,7 @@ static bool execute(struct rp_nats_conn *conn, struct rp_span rest, const struct
 			nats_send_violation(
 				conn, "Publish", m->subject, "subscribe to $RP.E.> first");
 		else if (m->payload.length > OPEN_QUICK_BYTES &&
-			 !nats_lane_enter(&conn->nats->api, conn))
+			 !nats_lane_enter(conn, LANE_RESUMES))
 			return false;
 		else if ((rc = open_session(conn, number, m->payload, &error)) == -EINVAL)
 			job_send_closed(conn, number, 0, &error);

@@ -6,8 +6,8 @@
 
 #include <api/nats/catalog_priv.h>
 #include <api/nats/headers_priv.h>
-#include <api/nats/inbox_priv.h>
 #include <api/nats/message_priv.h>
+#include <api/nats/output_priv.h>
 #include <api/nats/request_priv.h>
 #include <api/nats/schema_priv.h>
 #include <base/util/alloc.h>
@@ -336,25 +336,22 @@ bool nats_is_message_request(struct rp_span subject)
 	return take_verb(&subject) != VERB_COUNT;
 }
 
-void nats_message_request(
-	struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
+void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_request *request)
 {
-	struct lookup l = {.verb = take_verb(&subject)};
+	struct rp_span subject = request->subject;
+	struct lookup l = {.verb = take_verb(&subject), .reply = request->reply};
 	struct rp_span last = l.verb == VERB_DIRECT ? subject : (struct rp_span){0};
 	struct rp_span name = l.verb == VERB_DIRECT ? rp_subject_cut(&last, '.') : subject;
 	struct nats_definition *d =
 		nats_name_is_valid(name) ? nats_catalog_stream(conn->nats, name) : NULL;
 	struct nats_error error;
 
-	conn->nats->counters.api_requests++;
-	conn->nats->config.node->api_requests++;
 	conn->nats->budget -= 32768;
-	nats_inbox_reserve(conn, m->reply, &l.reply);
 	if (l.verb == VERB_DIRECT &&
 		!(d && json_is_true(json_object_get(d->config, "allow_direct")))) {
 		nats_send_no_responders(conn, nats_reply_span(&l.reply));
 	} else if (check_stream(conn, l.verb, d, name, &error) &&
-		   parse_request(&l, m->payload, last, &error)) {
+		   parse_request(&l, request->body, last, &error)) {
 		conn->looking_up = true;
 		search(conn, name, &l);
 	} else {

@@ -13,5 +13,4 @@
 bool nats_is_message_request(struct rp_span subject);
 
 /** Starts such a request. rp_nats_conn.looking_up must be false. */
-void nats_message_request(
-	struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m);
+void nats_message_request(struct rp_nats_conn *conn, const struct nats_api_request *request);

@@ -2,10 +2,10 @@
 
 /* Splits a connection's input into operations, and passes each operation to its module. */
 
-#include <api/nats/api_priv.h>
+#include <api/nats/api_queue_priv.h>
+#include <api/nats/catalog_priv.h>
 #include <api/nats/inbox_priv.h>
 #include <api/nats/job_priv.h>
-#include <api/nats/message_priv.h>
 #include <api/nats/output_priv.h>
 #include <api/nats/parser_priv.h>
 #include <api/nats/publish_priv.h>
@@ -63,6 +63,12 @@ static inline bool is_verb(struct rp_span word, struct rp_span verb)
 	return word.length == verb.length;
 }
 
+/* A purge must not remove a message that the same connection has published afterwards. */
+static bool would_overtake_purge(struct rp_nats_conn *conn, struct rp_span subject)
+{
+	return conn->api_queue.purges > 0 && nats_catalog_route(conn->nats, subject);
+}
+
 /* Executes a message. Returns false if the message has to wait for its turn. */
 static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 {
@@ -77,21 +83,16 @@ static bool dispatch(struct rp_nats_conn *conn, const struct nats_message *m)
 	} else if (nats_skip(&rest, SPAN(FLOW_PREFIX))) {
 		nats_flow_confirm(conn, rest);
 	} else if (!nats_skip(&rest, SPAN("$JS.API."))) {
+		if (would_overtake_purge(conn, m->subject))
+			return false;
 		if (!nats_route_admit(conn, m->headers.length + m->payload.length))
 			return false;
 		nats_route_publish(conn, m, nats_publish(conn, m));
 	} else if (nats_skip(&rest, SPAN("CONSUMER.MSG.NEXT."))) {
 		nats_pull(conn, rest, m->reply, m->payload);
-	} else if (nats_is_message_request(rest)) {
-		if (conn->looking_up)
-			return false;
-		nats_batches_flush(conn);
-		nats_message_request(conn, rest, m);
 	} else {
-		if (conn->call || !nats_lane_enter(&conn->nats->api, conn))
-			return false;
 		nats_batches_flush(conn);
-		nats_api(conn, rest, m);
+		nats_api_queue_add(conn, rest, m);
 	}
 	return true;
 }
@@ -232,6 +233,11 @@ static enum parse_result parse_operation(
 	return result;
 }
 
+static bool has_too_many_responses(const struct rp_nats_conn *conn)
+{
+	return nats_output_bytes(conn) > conn->routed_bytes + OUTPUT_BYTES_MAX;
+}
+
 static enum parse_result parse_next(struct rp_nats_conn *conn)
 {
 	struct rp_span input = rp_bytebuf_span(&conn->input);
@@ -246,7 +252,7 @@ static enum parse_result parse_next(struct rp_nats_conn *conn)
 		return PARSE_STARVED;
 	}
 	if (conn->state == CONN_LOGGING_IN || conn->request_bytes > REQUEST_BYTES_MAX ||
-		nats_output_bytes(conn) > conn->routed_bytes + OUTPUT_BYTES_MAX)
+		has_too_many_responses(conn))
 		return PARSE_PAUSED;
 	if (input.length == 0 || input.length < conn->needed_bytes ||
 		conn->large.bytes.length < conn->large.bytes.capacity)
@@ -273,6 +279,8 @@ enum parse_result nats_parse(struct rp_nats_conn *conn)
 {
 	enum parse_result result;
 
+	if (conn->api_queue.count > 0 && !has_too_many_responses(conn))
+		nats_api_queue_step(conn);
 	while ((result = parse_next(conn)) == PARSE_DONE)
 		;
 	nats_batches_flush(conn);

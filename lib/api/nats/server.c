@@ -49,8 +49,8 @@ struct rp_nats *rp_nats_create(const struct rp_nats_config *config, uint64_t now
 	rp_list_init(&nats->group_work);
 	rp_list_init(&nats->unbound);
 	rp_list_init(&nats->expired);
-	rp_list_init(&nats->handshakes.waiting);
-	rp_list_init(&nats->api.waiting);
+	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
+		rp_list_init(&nats->lanes[kind].waiting);
 	rp_list_init(&nats->requests);
 	rp_list_init(&nats->deferred);
 	rp_wheel_init(&nats->wheel, now_ns);
@@ -128,9 +128,10 @@ const struct rp_nats_counters *rp_nats_counters(const struct rp_nats *nats)
 }
 
 /* Gives the next turn to the oldest connection of an address with the fewest anonymous ones. */
-static void lane_step(struct rp_nats *nats, struct nats_lane *lane)
+static void lane_step(struct rp_nats *nats, enum lane_kind kind)
 {
 	const uint16_t *anonymous = nats->anonymous_by_source;
+	struct nats_lane *lane = &nats->lanes[kind];
 	struct rp_list *n;
 
 	if (lane->used_ns) {
@@ -145,16 +146,16 @@ static void lane_step(struct rp_nats *nats, struct nats_lane *lane)
 		return;
 	/* A connection that could not use its turn enters the lane again when it is ready. */
 	if (lane->turn) {
-		rp_list_unlink(&lane->turn->lane);
+		rp_list_unlink(&lane->turn->places[kind].link);
 		nats_wake_input(lane->turn);
 	}
 	lane->turn = NULL;
 	rp_list_foreach (n, &lane->waiting) {
-		struct rp_nats_conn *conn = rp_list_entry(n, struct rp_nats_conn, lane);
+		struct rp_nats_conn *conn = rp_list_entry(n, struct nats_place, link)->conn;
 
 		if (!lane->turn || anonymous[conn->source] < anonymous[lane->turn->source])
 			lane->turn = conn;
-		if (lane != &nats->handshakes)
+		if (kind != LANE_HANDSHAKES)
 			break;
 	}
 	if (lane->turn) {
@@ -256,8 +257,8 @@ bool rp_nats_receive(struct rp_nats *nats, uint64_t now_ns)
 		nats_push_step(nats);
 	if (nats_api_may_expire(nats))
 		nats_api_expire(nats);
-	lane_step(nats, &nats->api);
-	lane_step(nats, &nats->handshakes);
+	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
+		lane_step(nats, kind);
 	busy |= !rp_list_empty(&nats->input_work);
 	take(&due, &nats->input_work);
 	while (nats->budget > 0 && (n = rp_list_pop_front(&due)))
@@ -301,6 +302,7 @@ uint64_t rp_nats_next_deadline(const struct rp_nats *nats)
 		nats->must_announce || nats_route_has_work(nats) ||
 		!rp_list_empty(&nats->unbound) || nats_api_may_expire(nats))
 		return 0;
-	at_ns = RP_MIN(at_ns, lane_deadline(&nats->api));
-	return RP_MIN(at_ns, lane_deadline(&nats->handshakes));
+	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++)
+		at_ns = RP_MIN(at_ns, lane_deadline(&nats->lanes[kind]));
+	return at_ns;
 }

@@ -2,6 +2,7 @@
 
 /* Moves a connection through its states. See session_priv.h. */
 
+#include <api/nats/api_queue_priv.h>
 #include <api/nats/job_priv.h>
 #include <api/nats/output_priv.h>
 #include <api/nats/pull_priv.h>
@@ -42,17 +43,18 @@ static void anonymous_remove(struct rp_nats_conn *conn)
 
 static void leave_lanes(struct rp_nats_conn *conn)
 {
-	rp_list_unlink(&conn->lane);
-	if (conn->nats->api.turn == conn)
-		conn->nats->api.turn = NULL;
-	if (conn->nats->handshakes.turn == conn)
-		conn->nats->handshakes.turn = NULL;
+	for (enum lane_kind kind = 0; kind < LANE_COUNT; kind++) {
+		rp_list_unlink(&conn->places[kind].link);
+		if (conn->nats->lanes[kind].turn == conn)
+			conn->nats->lanes[kind].turn = NULL;
+	}
 }
 
 static void log_out(struct rp_nats_conn *conn)
 {
 	nats_groups_close(conn, RP_QUEUE_CLOSE_CRASHED);
 	nats_jobs_end(conn, RP_QUEUE_CLOSE_LOST);
+	nats_api_queue_clear(conn);
 	leave_lanes(conn);
 	rp_login_end(conn->login);
 	conn->login = NULL;
@@ -190,6 +192,9 @@ void nats_session_check(struct rp_nats_conn *conn)
 		set_state(conn, CONN_REFUSING, REFUSING_NS);
 	} else if (conn->state <= CONN_REFUSING) {
 		send_away(conn);
+	} else if (conn->api_queue.count > 0 && conn->input_ended && !nats->settings.lame_duck) {
+		/* A client may send requests and hang up without waiting for the responses. */
+		set_state(conn, CONN_PARTING, CLOSING_NS);
 	} else {
 		nats_session_close(conn);
 	}

@@ -28,6 +28,7 @@
  *   message    reads and deletes single messages
  *   report     describes the account and the copies of a stream
  *   api        answers JetStream API requests
+ *   api_queue  keeps the API requests that cannot start yet
  *   session    moves a connection through its states: login, lame-duck mode and closing
  *   parser     splits the input into operations
  *   conn       reads and writes a connection, with or without TLS
@@ -208,6 +209,20 @@ struct nats_message {
 	struct rp_buffer *buffer; /**< Contains a large payload, or is NULL; see nats_shares(). */
 };
 
+/** A request to the JetStream API, other than a pull request. */
+struct nats_api_request {
+	struct rp_span subject; /**< The part after "$JS.API.". */
+	struct rp_span body;
+	struct nats_reply reply;
+};
+
+/** The API requests of a connection that have yet to start; see api_queue_priv.h. */
+struct nats_api_queue {
+	struct rp_list calls, lookups; /**< For api.c and for message.c, oldest first. */
+	uint32_t count;
+	uint32_t purges; /**< The purges among the calls. */
+};
+
 /** Names a shard whose backlog a sender has to wait for. */
 struct nats_congestion {
 	bool is_set;
@@ -294,6 +309,22 @@ struct nats_chunks {
 	struct rp_bytebuf batch;
 };
 
+/** The kinds of work that wait in a struct nats_lane. */
+enum lane_kind {
+	LANE_API,
+	/** API requests that change definitions. The lane is held while a change is under way. */
+	LANE_WRITES,
+	LANE_RESUMES, /**< Job sessions that have many jobs to resume. */
+	LANE_HANDSHAKES,
+	LANE_COUNT,
+};
+
+/** A connection's place among those that wait in a lane. */
+struct nats_place {
+	struct rp_list link;
+	struct rp_nats_conn *conn;
+};
+
 /** A connection moves through these states in order, and may skip some. */
 enum conn_state {
 	CONN_GREETED,	 /**< The client has to send CONNECT, after the TLS handshake if any. */
@@ -311,7 +342,7 @@ struct rp_nats_conn {
 	struct rp_list link;
 	struct rp_list anonymous;		/**< A place on rp_nats.anonymous. */
 	struct rp_list input_work, output_work; /**< Places on the work lists of struct rp_nats. */
-	struct rp_list lane;			/**< A place in a struct nats_lane. */
+	struct nats_place places[LANE_COUNT];
 	struct nats_timer timer;
 	enum conn_state state;
 	uint64_t id;
@@ -373,7 +404,7 @@ struct rp_nats_conn {
 	bool overflowed; /**< The client is a slow consumer, and the next flush closes it. */
 
 	/* request.c */
-	uint32_t requests; /**< The commands without a result. */
+	uint32_t requests; /**< The commands without a result, and the queued API requests. */
 	uint32_t deferred; /**< The commands among them that the service has not accepted. */
 	uint64_t request_bytes;
 
@@ -388,6 +419,7 @@ struct rp_nats_conn {
 	uint64_t single_until_ns; /**< Until this time, a full queue gets one message at a time. */
 
 	struct nats_jobs jobs;
+	struct nats_api_queue api_queue;
 	bool looking_up;	/**< message.c: a request is in progress. */
 	struct nats_call *call; /**< api.c: the request in progress. */
 };
@@ -519,7 +551,7 @@ struct rp_nats {
 	struct rp_list conns, anonymous, input_work, output_work, group_work;
 	uint32_t anonymous_count;
 	uint16_t anonymous_by_source[RP_NATS_SOURCES];
-	struct nats_lane handshakes, api;
+	struct nats_lane lanes[LANE_COUNT];
 	struct rp_nats_conn *lender; /**< Another thread uses the TLS session of this connection. */
 	uint64_t memory_bytes, memory_check_ns;
 
@@ -716,10 +748,10 @@ static inline void nats_wake_output(struct rp_nats_conn *conn)
 		rp_list_push_back(&conn->nats->output_work, &conn->output_work);
 }
 
-/** Reports that something has finished for which a connection's parser or closing may wait. */
+/** Reports that something has finished for which a connection's input or closing may wait. */
 static inline void nats_resume(struct rp_nats_conn *conn)
 {
-	if (conn->paused)
+	if (conn->paused || conn->api_queue.count > 0)
 		nats_wake_input(conn);
 	if (conn->state >= CONN_PARTING)
 		nats_wake_output(conn);
@@ -744,19 +776,35 @@ static inline bool nats_lane_is_open(const struct rp_nats *nats, const struct na
 	return !lane->held && !lane->used_ns && nats->now_ns >= lane->open_ns;
 }
 
-/** Takes the lane's turn. Otherwise returns false, and wakes the connection for a later turn. */
-static inline bool nats_lane_enter(struct nats_lane *lane, struct rp_nats_conn *conn)
+/** Returns true if a lane can give a turn now, and no connection waits for one. */
+static inline bool nats_lane_is_free(const struct rp_nats *nats, enum lane_kind kind)
 {
-	if (nats_lane_is_open(conn->nats, lane) &&
-		(lane->turn == conn || rp_list_empty(&lane->waiting))) {
-		rp_list_unlink(&conn->lane);
-		lane->turn = NULL;
-		lane->used_ns = conn->nats->now_ns;
-		return true;
+	const struct nats_lane *lane = &nats->lanes[kind];
+
+	return nats_lane_is_open(nats, lane) && rp_list_empty(&lane->waiting);
+}
+
+/** Makes a connection wait in a lane, which wakes the connection's input for its turn. */
+static inline void nats_lane_join(struct rp_nats_conn *conn, enum lane_kind kind)
+{
+	if (rp_list_empty(&conn->places[kind].link))
+		rp_list_push_back(&conn->nats->lanes[kind].waiting, &conn->places[kind].link);
+}
+
+/** Takes a lane's turn. Otherwise returns false, and wakes the connection for a later turn. */
+static inline bool nats_lane_enter(struct rp_nats_conn *conn, enum lane_kind kind)
+{
+	struct nats_lane *lane = &conn->nats->lanes[kind];
+	bool is_next = lane->turn == conn || rp_list_empty(&lane->waiting);
+
+	if (!is_next || !nats_lane_is_open(conn->nats, lane)) {
+		nats_lane_join(conn, kind);
+		return false;
 	}
-	if (rp_list_empty(&conn->lane))
-		rp_list_push_back(&lane->waiting, &conn->lane);
-	return false;
+	rp_list_unlink(&conn->places[kind].link);
+	lane->turn = NULL;
+	lane->used_ns = conn->nats->now_ns;
+	return true;
 }
 
 /** Returns NULL if the client may consume from a queue and settle its messages, or the reason. */
