@@ -4,6 +4,7 @@
 
 #include <api/nats/access_priv.h>
 #include <api/nats/interest_priv.h>
+#include <api/nats/keyring_priv.h>
 
 const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span subject)
 {
@@ -45,13 +46,12 @@ bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply)
 				 : !nats_check_publish(conn, reply);
 }
 
-static uint64_t sign(const struct nats_origin *shard, uint64_t requester, uint64_t responder,
-	struct rp_span reply)
+static uint64_t sign(
+	const struct rp_hash_key *key, uint64_t requester, uint64_t responder, struct rp_span reply)
 {
 	const uint64_t users[] = {requester, responder};
 
-	return rp_hash_more(
-		&shard->key, rp_hash(&shard->key, users, sizeof(users)), reply.data, reply.length);
+	return rp_hash_more(key, rp_hash(key, users, sizeof(users)), reply.data, reply.length);
 }
 
 static uint8_t *put_hex(uint8_t *p, uint64_t value)
@@ -80,28 +80,48 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
 	if ((from->flags & MESSAGE_REDIRECT) &&
 		(is_command(reply) || !nats_check_publish(conn, reply)))
 		return reply;
+	/* The requester's shard may have gone while the request was passed on. */
 	if (!shard)
-		return (struct rp_span){0};
+		shard = conn->nats->interests.own;
 	conn->nats->budget -= 256;
-	p = put_hex(put_hex(rp_span_write(text, SPAN(GRANT_PREFIX)), from->shard), from->user);
-	p = put_hex(p, sign(shard, from->user, conn->user, reply));
+	p = put_hex(put_hex(rp_span_write(text, SPAN(GRANT_PREFIX)), shard->by_id.key), from->user);
+	p = put_hex(p, sign(&shard->key, from->user, conn->user, reply));
 	*p++ = '.';
 	return (struct rp_span){text, (size_t)(rp_span_write(p, reply) - text)};
 }
 
-uint64_t nats_grant_redeem(const struct rp_nats *nats, uint64_t user, struct rp_span *subject)
+/* Returns true if the 48 digits of a grant carry the signature of a present or a former shard. */
+static bool is_signed(
+	struct rp_nats *nats, const uint8_t *digits, uint64_t responder, struct rp_span reply)
+{
+	uint64_t shard_id = get_hex(digits);
+	uint64_t requester = get_hex(digits + 16);
+	uint64_t signature = get_hex(digits + 32);
+	const struct nats_origin *shard = nats_origin_find(nats, shard_id);
+	uint32_t position = 0;
+
+	if (shard && sign(&shard->key, requester, responder, reply) == signature)
+		return true;
+	nats->budget -= nats->keyring.count;
+	for (const struct rp_hash_key *key = nats_keyring_next(nats, shard_id, &position); key;
+		key = nats_keyring_next(nats, shard_id, &position)) {
+		nats->budget -= 256;
+		if (sign(key, requester, responder, reply) == signature)
+			return true;
+	}
+	return false;
+}
+
+uint64_t nats_grant_redeem(struct rp_nats *nats, uint64_t user, struct rp_span *subject)
 {
 	struct rp_span rest = *subject;
 
 	/* A responder may pass a grant on as the reply subject of its own request. */
 	while (nats_skip(&rest, SPAN(GRANT_PREFIX))) {
 		struct rp_span digits = rp_subject_cut(&rest, '.');
-		const struct nats_origin *shard;
 
 		if (digits.length != 48 || rest.length == 0 ||
-			!(shard = nats_origin_find(nats, get_hex(digits.data))) ||
-			get_hex(digits.data + 32) !=
-				sign(shard, get_hex(digits.data + 16), user, rest))
+			!is_signed(nats, digits.data, user, rest))
 			break;
 		user = get_hex(digits.data + 16);
 		*subject = rest;

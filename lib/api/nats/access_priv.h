@@ -10,7 +10,7 @@
  * "_INBOX.GRANT.", 48 hexadecimal digits, a dot, and the reply subject. The digits are the
  * requester's shard, the requester's user, and a signature over both users and the reply subject.
  * Every shard knows the signing keys of the others, so any connection of the responder can use a
- * grant, and no shard has to remember one.
+ * grant, and no shard has to remember one. A key outlasts its shard; see keyring_priv.h.
  */
 
 #include <api/nats/record_priv.h>
@@ -35,8 +35,7 @@ const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span
 bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply);
 
 /**
- * Returns the subject with which a connection can answer a request of another user. The result is
- * empty if a grant is needed and the requester's shard has gone.
+ * Returns the subject with which a connection can answer a request of another user.
  *
  * @param text Holds the result if a grant is needed.
  */
@@ -48,4 +47,4 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
  *
  * @return The user to whom the answer goes, which is `user` if the subject is no such grant.
  */
-uint64_t nats_grant_redeem(const struct rp_nats *nats, uint64_t user, struct rp_span *subject);
+uint64_t nats_grant_redeem(struct rp_nats *nats, uint64_t user, struct rp_span *subject);

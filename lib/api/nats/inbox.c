@@ -119,6 +119,11 @@ static void inbox_free(struct rp_nats_conn *conn, struct nats_inbox *inbox)
 	free(inbox);
 }
 
+void nats_inbox_end(struct nats_inbox *inbox)
+{
+	inbox_free(inbox->conn, inbox);
+}
+
 void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count)
 {
 	struct nats_inbox *inbox = find_by_sid(conn, sid);

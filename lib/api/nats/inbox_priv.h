@@ -18,6 +18,9 @@
 bool nats_subscribe(struct rp_nats_conn *conn, struct rp_span subject, struct rp_span queue,
 	struct rp_span sid);
 
+/** Ends a subscription, and withdraws its interest unless another subscription shares that. */
+void nats_inbox_end(struct nats_inbox *inbox);
+
 /** Executes UNSUB. A `count` other than 0 ends the subscription after that many messages. */
 void nats_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count);
 

@@ -3,6 +3,7 @@
 /* Keeps and announces the interests of the shards. See interest_priv.h. */
 
 #include <api/nats/interest_priv.h>
+#include <api/nats/keyring_priv.h>
 #include <base/util/alloc.h>
 #include <base/util/node_name.h>
 
@@ -120,6 +121,7 @@ static struct nats_interest *interest_new(struct rp_nats *nats, struct nats_orig
 		.id = ids.id,
 		.user = ids.user,
 		.conn = ids.conn,
+		.age_serial = ++nats->interests.age_serial,
 		.bytes = (uint32_t)nats_interest_bytes(pattern, queue),
 	};
 	rp_list_init(&i->inboxes);
@@ -281,9 +283,18 @@ static void on_forget(struct rp_nats *nats, const struct nats_record *r)
 
 		nats->budget -= 8;
 		if (s->address.node == r->node && s->address.hash >= r->hashes.first &&
-			s->address.hash <= r->hashes.last)
+			s->address.hash <= r->hashes.last) {
+			nats_keyring_keep(nats, s);
 			shard_forget(nats, s);
+		}
 	}
+}
+
+static void on_hello(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
+	const struct nats_message *m)
+{
+	shard->key = (struct rp_hash_key){{r->key[0], r->key[1]}};
+	nats_keyring_import(nats, m->payload);
 }
 
 static void on_add(struct rp_nats *nats, struct nats_origin *shard, const struct nats_record *r,
@@ -318,7 +329,7 @@ void nats_interests_apply(
 	else if (!shard || shard->address.node != r->node)
 		return;
 	else if (r->type == RECORD_HELLO)
-		shard->key = (struct rp_hash_key){{r->key[0], r->key[1]}};
+		on_hello(nats, shard, r, m);
 	else if (r->type == RECORD_ADD && !i)
 		on_add(nats, shard, r, m);
 	else if (r->type == RECORD_REMOVE && i)
@@ -333,6 +344,7 @@ void nats_interests_init(struct rp_nats *nats)
 	rp_list_init(&t->shards);
 	rp_list_init(&t->retired);
 	t->own = shard_open(nats, nats->relay.self);
+	t->own->key = nats->relay.key;
 }
 
 void nats_interests_free(struct rp_nats *nats)

@@ -9,7 +9,7 @@
 #include <queue/command.h>
 
 enum record_type {
-	RECORD_HELLO = 1, /**< `key`. Precedes the sender's other records. */
+	RECORD_HELLO = 1, /**< `key`, and record_keys. Precedes the sender's other records. */
 	RECORD_ADD,	  /**< `interest`, the pattern, and the name of the queue group. */
 	/** `id`, which is that of an interest. With the id 0: `position`, a stream and a consumer.
 	 */
@@ -22,6 +22,13 @@ enum record_type {
 	RECORD_FORGET, /**< `hashes`: the records of those shards of `node` may have been lost. */
 	RECORD_SYNC,   /**< `id`: asks for RECORD_SYNCED with that number. */
 	RECORD_SYNCED, /**< `id`: the sender has executed the records before that RECORD_SYNC. */
+};
+
+/** The key with which a former shard has signed grants; see keyring_priv.h. */
+struct RP_PACKED record_key {
+	uint64_t shard;
+	uint64_t key[2];
+	uint64_t left_ns; /**< The time for which the key stays valid. */
 };
 
 struct RP_PACKED record_interest {
@@ -40,13 +47,15 @@ struct RP_PACKED record_position {
 #define MESSAGE_ECHO 1
 /** The publisher could publish to the reply subject; see nats_may_redirect(). */
 #define MESSAGE_REDIRECT 2
+/** The sender returns the message because its node is in lame-duck mode. */
+#define MESSAGE_LEAVING 4
 
 struct RP_PACKED record_message {
 	uint64_t shard, conn, user; /**< The ids of the publisher. */
 	uint64_t audience;	    /**< The only user who may receive the message, or 0. */
-	uint64_t member;	    /**< With a queue group, the interest that was chosen. */
+	uint64_t member; /**< With a queue group, the chosen interest, or 0 for a return. */
 	uint32_t header_bytes;
-	uint8_t flags;	/**< MESSAGE_ECHO and MESSAGE_REDIRECT. */
+	uint8_t flags;	/**< MESSAGE_ECHO, MESSAGE_REDIRECT and MESSAGE_LEAVING. */
 	uint8_t passes; /**< How often the chosen member had gone, so that another was chosen. */
 };
 

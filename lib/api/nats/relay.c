@@ -3,6 +3,7 @@
 /* Carries records between the listeners of different shards. See relay_priv.h. */
 
 #include <base/util/alloc.h>
+#include <api/nats/keyring_priv.h>
 #include <api/nats/relay_priv.h>
 
 #define BLOCK_BYTES_MIN 4096
@@ -205,15 +206,21 @@ static struct nats_record hello(const struct rp_nats *nats)
 	return (struct nats_record){.type = RECORD_HELLO, .key = {key->words[0], key->words[1]}};
 }
 
+static RP_NOINLINE void greet(struct rp_nats *nats, struct nats_peer *peer)
+{
+	struct record_key keys[FORMER_KEYS_MAX];
+	struct nats_message m = {.payload = nats_keyring_export(nats, peer->node.key, keys)};
+	struct nats_record r = hello(nats);
+
+	peer->greeted = true;
+	stream_append(nats, peer, &r, &m);
+}
+
 void nats_relay_to_peer(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
 	const struct nats_message *m)
 {
-	if (!peer->greeted) {
-		struct nats_record first = hello(nats);
-
-		peer->greeted = true;
-		stream_append(nats, peer, &first, NULL);
-	}
+	if (!peer->greeted)
+		greet(nats, peer);
 	stream_append(nats, peer, r, m);
 }
 

@@ -22,8 +22,28 @@
 #define LARGE_BYTES 16384
 /* The most members of a set that are compared for one request. */
 #define MEMBERS_SCAN_MAX 4096
-#define PASSES_MAX 3
+/* A message that has missed this many members goes to the member that is most certain to exist. */
+#define FAIR_PASSES_MAX 3
+/* Only peers that disagree about their interests can pass a message on this often. */
+#define PASSES_MAX UINT8_MAX
+#define RANK_LEAVING UINT64_MAX
 #define POSTED_MAX 8192
+
+static void cursor_start(struct nats_cursor *c, struct rp_list *list)
+{
+	*c = (struct nats_cursor){list->next, list};
+}
+
+/* Returns the next item of a list, or NULL at the end. */
+static struct rp_list *cursor_next(struct nats_cursor *c)
+{
+	struct rp_list *n = c->next;
+
+	if (n == c->end)
+		return NULL;
+	c->next = n->next;
+	return n;
+}
 
 /* ---- Waiting connections ---- */
 
@@ -100,9 +120,14 @@ bool nats_route_is_settled(struct rp_nats_conn *conn)
 
 /* ---- Deliveries ---- */
 
+static bool is_receiving(const struct rp_nats_conn *conn)
+{
+	return conn->state < CONN_PARTING && !conn->output_ended && !conn->overflowed;
+}
+
 static bool may_receive(const struct nats_fanout *f, const struct rp_nats_conn *conn)
 {
-	return conn->state < CONN_PARTING && !conn->output_ended && !conn->overflowed &&
+	return is_receiving(conn) &&
 	       ((f->from.flags & MESSAGE_ECHO) || f->from.conn != nats_conn_id(conn));
 }
 
@@ -245,18 +270,37 @@ static bool member_may_receive(
 	return !rp_list_empty(&i->inboxes) && may_receive(f, inbox_of(i)->conn);
 }
 
-/* Returns true for a member on this node that lame-duck mode is about to close. */
+/* Returns true for a member that lame-duck mode is about to close, as far as this shard knows. */
 static bool is_leaving(const struct rp_nats *nats, const struct nats_interest *i)
 {
+	const struct nats_fanout *f = &nats->router.fanout;
+
 	if (i->shard == nats->interests.own)
 		return inbox_of(i)->conn->state != CONN_OPEN;
-	return nats->settings.lame_duck && i->shard->address.node == nats->relay.self.node;
+	if (i->shard->address.node == nats->relay.self.node)
+		return nats->settings.lame_duck;
+	return f->scope == FANOUT_GROUP && i->shard->address.node == f->leaving_node;
+}
+
+/* Returns a number that is lower for a better member. No member is better than one with 0. */
+static uint64_t rank_of(
+	struct rp_nats *nats, const struct nats_fanout *f, const struct nats_interest *i)
+{
+	if (is_leaving(nats, i))
+		return RANK_LEAVING;
+	/*
+	 * New members may keep leaving before the message reaches them. A member of this shard
+	 * cannot be missed, and each miss of the oldest member brings one that stays nearer.
+	 */
+	if (f->from.passes >= FAIR_PASSES_MAX)
+		return i->shard == nats->interests.own ? 0 : i->age_serial;
+	return f->message.reply.length > 0 ? *nats_load_of(nats, i) : 0;
 }
 
 /*
  * Looks in a set for a better member than the best one so far. Sets with different patterns and the
  * same name are one group, for which the first such set keeps the choice. Among the members with
- * the fewest unanswered requests, the member that was chosen longest ago wins.
+ * the lowest rank, the member that was chosen longest ago wins.
  */
 static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *set)
 {
@@ -268,50 +312,100 @@ static void choose_member(struct rp_nats *nats, struct nats_fanout *f, struct na
 	nats->budget -= 128;
 	if (!known) {
 		set->choice = NULL;
+		set->next_set = NULL;
 		set->next_group = f->groups;
 		f->groups = set;
 		rp_hmap_add(&f->groups_by_name, &set->by_name, set->by_name.key);
+	} else {
+		set->next_set = group->next_set;
+		group->next_set = set;
 	}
 	for (n = set->interests.next; n != &set->interests && scanned++ < MEMBERS_SCAN_MAX;
 		n = n->next) {
 		struct nats_interest *i = rp_list_entry(n, struct nats_interest, by_set);
-		uint32_t load;
+		uint64_t rank;
 
 		nats->budget -= 16;
 		if (!member_may_receive(nats, f, i))
 			continue;
-		load = f->message.reply.length > 0 ? *nats_load_of(nats, i) : 0;
-		load = is_leaving(nats, i) ? UINT32_MAX : load;
-		if (!group->choice || load < group->choice_load ||
-			(load == group->choice_load &&
+		rank = rank_of(nats, f, i);
+		if (!group->choice || rank < group->choice_rank ||
+			(rank == group->choice_rank &&
 				i->chosen_serial < group->choice->chosen_serial)) {
 			group->choice = i;
-			group->choice_load = load;
+			group->choice_rank = rank;
 		}
-		if (load == 0)
+		if (rank == 0)
 			break;
 	}
 }
 
-static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
+/*
+ * Takes a step in the search for any member that can receive the message. The group's choice may
+ * have gone during a long fan-out, or all the members that were compared may have gone before.
+ * Returns true when the search has ended, with a new choice or with NULL.
+ */
+static bool search_substitute(struct rp_nats *nats, struct nats_fanout *f, struct nats_set *group)
 {
-	struct nats_set *group = f->groups;
-	struct nats_interest *i = group->choice;
+	struct nats_interest *i;
+	struct rp_list *n;
 
-	nats->budget -= 64;
-	f->groups = group->next_group;
-	rp_hmap_remove(&f->groups_by_name, &group->by_name);
-	if (!i)
-		return;
-	/* The member may have gone during a long fan-out. */
-	if (!member_may_receive(nats, f, i)) {
-		nats->counters.core_dropped++;
-		return;
+	if (!f->searched) {
+		group->choice = NULL;
+		f->searched = group;
+		cursor_start(&f->members, &group->interests);
 	}
+	n = cursor_next(&f->members);
+	if (!n) {
+		f->searched = f->searched->next_set;
+		if (f->searched)
+			cursor_start(&f->members, &f->searched->interests);
+		return !f->searched;
+	}
+	i = rp_list_entry(n, struct nats_interest, by_set);
+	if (!member_may_receive(nats, f, i))
+		return false;
+	group->choice = i;
+	f->searched = NULL;
+	return true;
+}
+
+/*
+ * Returns the publisher's shard if a message that has missed its member can go back there, or NULL.
+ * That shard gets the withdrawal of the member first, so it never makes the same choice again. Its
+ * next copy also stays behind the announcement of the requester's inbox.
+ */
+static const struct nats_origin *return_address(struct rp_nats *nats, const struct nats_fanout *f)
+{
+	const struct nats_origin *origin = nats_origin_find(nats, f->from.shard);
+
+	if (!origin || origin == nats->interests.own)
+		return NULL;
+	if (origin->address.node == nats->relay.self.node)
+		return origin;
+	return nats_relay_peer(nats, origin->address.node) ? origin : NULL;
+}
+
+static void send_back(struct rp_nats *nats, struct nats_fanout *f, const struct nats_origin *origin)
+{
+	struct nats_record r = {.type = RECORD_MESSAGE, .message = f->from};
+
+	r.message.member = 0;
+	r.message.flags |= nats->settings.lame_duck ? MESSAGE_LEAVING : 0;
+	nats_relay_send(nats, origin->address, &r, &f->message);
+	nats->counters.core_forwarded++;
+}
+
+/* Passes the message to the chosen member of a group. */
+static void serve_member(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *i)
+{
+	/* The message goes to another shard only by way of its publisher's shard. */
+	if (f->scope == FANOUT_GROUP && i->shard != nats->interests.own && return_address(nats, f))
+		return;
 	i->chosen_serial = f->serial;
 	rp_list_remove(&i->by_set);
 	rp_list_push_back(&i->set->interests, &i->by_set);
-	if (f->message.reply.length > 0 && f->scope == FANOUT_ALL)
+	if (f->message.reply.length > 0 && f->from.shard == nats->interests.own->by_id.key)
 		nats_load_add(nats, i, f->message.reply);
 	if (i->shard == nats->interests.own)
 		deliver(inbox_of(i), f);
@@ -319,23 +413,25 @@ static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
 		forward(nats, f, i);
 }
 
+static void serve_group(struct rp_nats *nats, struct nats_fanout *f)
+{
+	struct nats_set *group = f->groups;
+	bool has_member = group->choice && member_may_receive(nats, f, group->choice);
+
+	if (!has_member) {
+		bool has_ended = search_substitute(nats, f, group);
+
+		if (!has_ended)
+			return;
+	}
+	nats->budget -= 64;
+	f->groups = group->next_group;
+	rp_hmap_remove(&f->groups_by_name, &group->by_name);
+	if (group->choice)
+		serve_member(nats, f, group->choice);
+}
+
 /* ---- The fan-out ---- */
-
-static void cursor_start(struct nats_cursor *c, struct rp_list *list)
-{
-	*c = (struct nats_cursor){list->next, list};
-}
-
-/* Returns the next item of a list, or NULL at the end. */
-static struct rp_list *cursor_next(struct nats_cursor *c)
-{
-	struct rp_list *n = c->next;
-
-	if (n == c->end)
-		return NULL;
-	c->next = n->next;
-	return n;
-}
 
 static void visit_interest(struct rp_nats *nats, struct nats_fanout *f, struct nats_interest *i)
 {
@@ -422,6 +518,17 @@ static void fanout_release(struct nats_fanout *f)
 	f->copy = NULL;
 }
 
+/* Handles a message that has missed its member, and that this shard has given to no other. */
+static void on_no_substitute(struct rp_nats *nats, struct nats_fanout *f)
+{
+	const struct nats_origin *origin = return_address(nats, f);
+
+	if (origin)
+		send_back(nats, f, origin);
+	else
+		nats->counters.core_dropped++;
+}
+
 /* Continues the fan-out. A small fan-out is always completed, which saves the copy. */
 static void fanout_run(struct rp_nats *nats)
 {
@@ -447,7 +554,7 @@ static void fanout_run(struct rp_nats *nats)
 	else if (f->publisher && !f->captured)
 		report_no_responders(f->publisher, &f->message);
 	else if (!f->wanted && f->scope == FANOUT_GROUP)
-		nats->counters.core_dropped++;
+		on_no_substitute(nats, f);
 	if (f->publisher)
 		nats_route_account(f->publisher);
 	fanout_release(f);
@@ -582,28 +689,64 @@ static void publish_posted(struct rp_nats *nats)
 
 /* ---- Records from other shards ---- */
 
+/* Looks for another member for a message that has missed its member. */
+static void pass_on(struct rp_nats *nats, struct nats_fanout *f)
+{
+	/* The request no longer counts for the member that it has missed. */
+	if (f->message.reply.length > 0 && f->from.shard == nats->interests.own->by_id.key)
+		nats_load_answer(nats, f->message.reply, 0);
+	fanout_start(nats, FANOUT_GROUP);
+}
+
+/* Returns the member of this shard that a message is for, or NULL if that member has gone. */
+static struct nats_interest *addressee(struct rp_nats *nats, struct nats_fanout *f)
+{
+	struct nats_interest *i = nats_interest_find(nats, nats->interests.own, f->from.member);
+
+	if (!i || rp_list_empty(&i->inboxes) || !rp_span_equal(i->set->queue, f->message.queue) ||
+		!rp_subject_matches(i->set->pattern, f->message.subject))
+		return NULL;
+	return i;
+}
+
+static void on_group_message(struct rp_nats *nats, struct nats_fanout *f)
+{
+	struct nats_interest *member = addressee(nats, f);
+
+	if (member && member_may_receive(nats, f, member) &&
+		(!is_leaving(nats, member) || f->from.passes >= FAIR_PASSES_MAX)) {
+		deliver(inbox_of(member), f);
+		return;
+	}
+	/* A connection can take a second to close, and its members must not be chosen again. */
+	if (member && !is_receiving(inbox_of(member)->conn))
+		nats_inbox_end(inbox_of(member));
+	if (f->from.passes == PASSES_MAX) {
+		nats->counters.core_dropped++;
+		return;
+	}
+	f->from.passes++;
+	pass_on(nats, f);
+}
+
 static void on_message(
 	struct rp_nats *nats, const struct nats_record *r, const struct nats_message *m)
 {
 	struct nats_fanout *f = fanout_prepare(nats, &r->message, m);
-	const struct nats_interest *member;
+	bool has_returned;
 
 	if (m->queue.length == 0) {
 		nats_load_answer(nats, m->subject, f->from.conn);
 		fanout_start(nats, FANOUT_SHARD);
 		return;
 	}
-	member = nats_interest_find(nats, nats->interests.own, f->from.member);
-	/* A member that has just left must not take a message with it. */
-	if (member && rp_span_equal(member->set->queue, m->queue) &&
-		rp_subject_matches(member->set->pattern, m->subject) &&
-		member_may_receive(nats, f, member) &&
-		(!is_leaving(nats, member) || f->from.passes >= PASSES_MAX))
-		deliver(inbox_of(member), f);
-	else if (f->from.passes++ < PASSES_MAX)
-		fanout_start(nats, FANOUT_GROUP);
+	f->leaving_node = (f->from.flags & MESSAGE_LEAVING) ? r->node : 0;
+	f->from.flags &= ~MESSAGE_LEAVING;
+	has_returned = f->from.member == 0 && f->from.shard == nats->interests.own->by_id.key;
+	if (has_returned)
+		pass_on(nats, f);
 	else
-		nats->counters.core_dropped++;
+		on_group_message(nats, f);
 }
 
 static void on_record(

@@ -12,6 +12,7 @@
  *   headers    converts between header blocks and the stored form of headers
  *   request    submits commands to the queues
  *   schema     validates the configuration of a stream or a consumer
+ *   keyring    keeps the keys with which former shards have signed grants
  *   relay      carries records to the listeners of other shards and nodes
  *   interest   keeps the shard's copy of what every shard subscribes to
  *   presence   tells which consumers are in use in the cluster
@@ -164,8 +165,9 @@ struct nats_set {
 	/* The choice of the present fan-out for the queue group. */
 	struct rp_hmap_node by_name;
 	struct nats_set *next_group;
+	struct nats_set *next_set; /**< The group's next set that matches the message. */
 	struct nats_interest *choice;
-	uint32_t choice_load;
+	uint64_t choice_rank;
 
 	uint8_t text[];
 };
@@ -180,6 +182,7 @@ struct nats_interest {
 	struct nats_origin *shard;
 	uint64_t id, user, conn; /**< As in struct record_interest. */
 	uint64_t chosen_serial;	 /**< The last fan-out that has chosen this member. */
+	uint64_t age_serial;	 /**< Lower for an interest that this shard has known for longer. */
 	uint32_t bytes;		 /**< The result of nats_interest_bytes(). */
 };
 
@@ -480,6 +483,21 @@ struct nats_relay {
 		jammed; /**< The last backlog that was too large for large messages. */
 };
 
+/** A further key displaces the one that expires first. */
+#define FORMER_KEYS_MAX 512
+
+struct nats_former_key {
+	uint64_t shard; /**< The result of nats_address_id(). */
+	struct rp_hash_key key;
+	uint64_t expires_ns;
+};
+
+/** See keyring_priv.h. The unused entries are zero. */
+struct nats_keyring {
+	uint32_t count;
+	struct nats_former_key keys[FORMER_KEYS_MAX];
+};
+
 struct nats_interests {
 	struct nats_tree tree;
 	struct rp_hmap sets, sets_by_subject, by_id, shards_by_id;
@@ -487,6 +505,7 @@ struct nats_interests {
 	struct rp_list retired; /**< These interests have ended, and are still in the tree. */
 	struct nats_origin *own;
 	uint64_t serial, members; /**< Count the known shards, and this shard's members. */
+	uint64_t age_serial;	  /**< Counts the known interests. */
 	uint64_t peer_bytes;	  /**< The memory for the interests of other nodes. */
 };
 
@@ -505,7 +524,7 @@ struct nats_cursor {
 enum fanout_scope {
 	FANOUT_ALL,   /**< The message was published on this shard. */
 	FANOUT_SHARD, /**< The message is for this shard's subscriptions outside of queue groups. */
-	FANOUT_GROUP, /**< The message needs another member of the group in `message.queue`. */
+	FANOUT_GROUP, /**< The message has missed its member of the group in `message.queue`. */
 };
 
 /** The message that is being passed to its subscriptions. */
@@ -519,7 +538,12 @@ struct nats_fanout {
 	struct nats_message message;
 	uint8_t *copy;			/**< Holds the message of an open fan-out, or is NULL. */
 	struct rp_nats_conn *publisher; /**< NULL if that connection is elsewhere or has closed. */
+	uint64_t leaving_node; /**< The node that has returned the message in lame-duck mode, or 0.
+				*/
 	struct nats_cursor sets, interests, inboxes;
+	/** The position of a search for a substitute in the first of `groups`, or NULL. */
+	struct nats_set *searched;
+	struct nats_cursor members;
 	struct nats_set *groups; /**< The queue groups that have yet to get the message. */
 	struct rp_hmap groups_by_name;
 	struct nats_walk walk;
@@ -582,6 +606,7 @@ struct rp_nats {
 	struct rp_log_limit log_limit;
 	struct rp_nats_counters counters;
 	struct rp_wheel wheel;
+	struct nats_keyring keyring;
 };
 
 /** Logs a warning that a client can cause, at a limited rate. */

@@ -8,18 +8,22 @@ SCENARIO is the name of a function in this file. A node deals its connections ou
 that connect one after the other are on different shards.
 """
 import collections
+import concurrent.futures
 import contextlib
 import itertools
 import os
 import select
 import signal
+import socket
 import sys
 import threading
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from nats_wire import WAIT_S, Client, Closed, connect, frame, header_block, make_cluster
+from nats_wire import (API, WAIT_S, Client, Closed, as_user, connect, frame, header_block, make_cluster, with_auth,
+                       with_listeners)
 from cluster import need, wait_until
+from members import RaftCluster
 
 BINARIES, SCENARIO = sys.argv[1:3]
 MIB = 1 << 20
@@ -367,6 +371,122 @@ def permissions():
         wait_until("the subscription has ended", WAIT_S, lambda: bob.flush() or bob.errors)
         spy.end(everything)
         wait_until("the worker is gone", WAIT_S, lambda: not has_responders(alice, "svc.a"))
+
+
+# The ways in which a member joins a queue group and leaves it again. Closing the connection ends what is left.
+VISITS = [
+    [b"SUB work g 1\r\n", b"UNSUB 1\r\n"] * 10,
+    [b"SUB work g 1\r\nPING\r\n", b"UNSUB 1\r\nPING\r\n"] * 10,
+    [b"SUB work g %d\r\nUNSUB %d 1\r\n" % (sid, sid) for sid in range(20)],
+    [b"SUB work g 1\r\nPING\r\n"],
+]
+
+
+def visit_group(node, done):
+    """Joins and leaves a queue group until `done` is set, and returns the payloads that have arrived."""
+    payloads = []
+    for visit in itertools.takewhile(lambda _: not done.is_set(), itertools.cycle(VISITS)):
+        client = Client(node.nats)
+        for lines in visit:
+            client.send(lines)
+            while b"PING" in lines and client.read() != "PONG":
+                pass
+        client.sock.shutdown(socket.SHUT_WR)
+        client.wait_closed()
+        client.close()
+        payloads += [m.data for box in client.mail.values() for m in box]
+    return payloads
+
+
+def check_churn(publisher, staying, nodes_of_visitors):
+    payloads = [b"%d" % i for i in range(20000)]
+    done = threading.Event()
+    with concurrent.futures.ThreadPoolExecutor(len(nodes_of_visitors)) as pool:
+        visitors = [pool.submit(visit_group, node, done) for node in nodes_of_visitors]
+        try:
+            for first in range(0, len(payloads), 100):
+                publisher.send(b"".join(frame("work", p) for p in payloads[first:first + 100]))
+                publisher.flush()
+                staying.flush()
+        finally:
+            done.set()
+        got = [p for visitor in visitors for p in visitor.result()]
+
+    def has_all():
+        got.extend(m.data for m in received(staying, "stays"))
+        return len(got) >= len(payloads)
+
+    wait_until("all messages have arrived", WAIT_S, has_all)
+    assert sorted(got) == sorted(payloads)
+
+
+def churn():
+    """A queue group gets each message once while one member stays, and the others come and go."""
+    with make_cluster(BINARIES, 2) as cluster:
+        cluster.join()
+        one, two = cluster.nodes
+        staying, near, far = connect(one.nats), Client(one.nats), connect(two.nats)
+        staying.subscribe("work", "g", "stays")
+        catch_up(far, staying)
+        check_churn(near, staying, [one] * 6)
+        check_churn(far, staying, [one, two] * 3)
+        assert stat(one, "nats_core_dropped") == stat(two, "nats_core_dropped") == 0
+
+
+def moved_requester():
+    """The reply of another user reaches a requester that has moved because its node has stopped."""
+    need("etcdctl")
+    with with_auth(make_cluster(BINARIES, 2)) as cluster:
+        one, two = cluster.nodes
+        caller = connect(one.nats, **as_user("root"))
+        connect(two.nats, **as_user("root"))
+        for command in (["user", "add", f"bob:{PASSWORD}"], ["user", "grant-role", "bob", "root"]):
+            two.etcdctl("--user", f"root:{PASSWORD}", *command)
+        service = connect(two.nats, **as_user("bob"))
+        sid = subscribe(service, "svc")
+        catch_up(caller, service)
+        publish(caller, "svc", reply="_INBOX.mine")
+        grant = service.take(sid).reply
+        caller.close()
+        one.stop()
+
+        caller = Client(two.nats, **as_user("root"))
+        inbox = subscribe(caller, "_INBOX.mine")
+        publish(service, grant, "from the same node")
+        assert caller.take(inbox).data == b"from the same node"
+
+        # In a rolling restart, the responder moves too, to a node that has never seen the request.
+        one.start()
+        service = connect(one.nats, **as_user("bob"))
+        catch_up(service, caller)
+        publish(service, grant, "from the new node")
+        assert caller.take(inbox).data == b"from the new node"
+
+
+def no_quorum():
+    """A change of a definition that waits for a quorum holds up neither core messages nor other API requests."""
+    one_shard = {"idle": "adaptive", "cpus": str(min(os.sched_getaffinity(0)))}
+    with with_listeners(RaftCluster(BINARIES, 2, {"shards": one_shard})) as cluster:
+        cluster.wait_ready()
+        node, peer = cluster.nodes
+        first, second, service = connect(node.nats), Client(node.nats), Client(node.nats)
+        wait_until("the stream exists", WAIT_S, lambda: "config" in first.add_stream("s"))
+        sid = subscribe(service, "echo")
+        peer.process.send_signal(signal.SIGSTOP)
+        try:
+            config = {"retention": "workqueue", "storage": "memory"}
+            first_write = first.start(f"{API}STREAM.CREATE.a", config)
+            first.flush()
+            assert second.must(f"{API}STREAM.NAMES")["streams"] == ["s"]
+            second_write = second.start(f"{API}STREAM.CREATE.b", config)
+            names = second.start(f"{API}STREAM.NAMES")
+            inbox = ask(second, "echo")
+            service.send(frame(service.take(sid).reply, "here"))
+            assert second.take(inbox).data == b"here"
+            assert not received(first, first_write)
+        finally:
+            peer.process.send_signal(signal.SIGCONT)
+        assert first.take(first_write) and second.take(second_write) and second.take(names)
 
 
 globals()[SCENARIO]()

@@ -18,11 +18,13 @@ foreach name : ['standalone', 'acks', 'sequence'] + (dep_libraft.found() ? ['rep
 endforeach
 test('integration/nats/default_address', find_program('default_address.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
-foreach name, suite : {'shards': ['core'], 'crowds': [], 'nodes': [], 'permissions': []}
+foreach name, suite : {'shards': ['core'], 'crowds': [], 'nodes': [], 'permissions': [], 'churn': [], 'moved_requester': []}
 	test('integration/nats/core_' + name, find_program('core.py'), args: [meson.project_build_root() / 'app', name],
 		depends: [ringpostd, ringpostctl], suite: ['integration'] + suite, timeout: 300)
 endforeach
 if dep_libraft.found()
+	test('integration/nats/core_no_quorum', find_program('core.py'), args: [meson.project_build_root() / 'app', 'no_quorum'],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 	test('integration/nats/sequences', find_program('sequences.py'), args: meson.project_build_root() / 'app',
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endif

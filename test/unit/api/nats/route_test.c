@@ -43,7 +43,8 @@ struct rp_login {
 static const unsigned first_shard[NODES] = {0, 1, 3};
 static struct rp_nats_node nodes[NODES];
 static struct rp_login login;
-static struct rp_rights *rights;
+static struct rp_rights *rights, *other_rights;
+static struct rp_nats_write *open_write;
 static struct rp_rand chance;
 static unsigned client_count;
 static uint64_t now_ns;
@@ -148,32 +149,60 @@ static void set_reachable(unsigned a, unsigned b, bool reachable)
 /* The listeners only ask this service for buffers. */
 static struct rp_service *service;
 
-static int setup(void **state)
+static void on_write(void *ctx, struct rp_nats_write *write)
+{
+	assert_null(open_write);
+	open_write = write;
+}
+
+static struct rp_queue_policy policy_of(void *ctx, struct rp_span queue)
+{
+	return (struct rp_queue_policy){0};
+}
+
+static void start_shard(unsigned i, unsigned node)
 {
 	static const struct rp_nats_mesh mesh = {
 		mesh_post, mesh_send, mesh_congested, mesh_isolated};
 	static const struct rp_nats_settings settings = {.memory_bytes = 256u << 20,
 		.payload_bytes_max = 1u << 20,
 		.connections_max = CLIENTS,
-		.connections_per_address_max = CLIENTS};
+		.connections_per_address_max = CLIENTS,
+		.definitions_max = 10};
 
+	shards[i] = (struct shard){.node = node};
+	shards[i].nats = rp_nats_create(&(struct rp_nats_config){.node_id = node + 1,
+						.shard = i - first_shard[node],
+						.shards = node + 1,
+						.mesh = &mesh,
+						.mesh_ctx = &shards[i],
+						.node = &nodes[node],
+						.service = service,
+						.uuid_seed = i,
+						.write = on_write,
+						.policy = policy_of},
+		now_ns);
+	rp_nats_configure(shards[i].nats, &settings);
+}
+
+static void stop_shard(struct shard *s)
+{
+	rp_nats_destroy(s->nats);
+	for (unsigned i = 0; i < SHARDS + NODES; i++)
+		rp_bytebuf_free(i < SHARDS ? &s->blocks[i] : &s->streams[i - SHARDS]);
+}
+
+static int setup(void **state)
+{
 	service = rp_service_create(&(struct rp_service_config){0});
 	rights = rp_rights_copy((struct rp_rights){.root = true, .loopback = true}, "");
+	other_rights = rp_rights_copy((struct rp_rights){.root = true, .loopback = true}, "other");
+	open_write = NULL;
 	for (unsigned i = 0; i < SHARDS; i++) {
 		unsigned node = (i >= first_shard[1]) + (i >= first_shard[2]);
 
 		nodes[node].hash_key.words[0] = node + 1;
-		shards[i] = (struct shard){.node = node};
-		shards[i].nats = rp_nats_create(&(struct rp_nats_config){.node_id = node + 1,
-							.shard = i - first_shard[node],
-							.shards = node + 1,
-							.mesh = &mesh,
-							.mesh_ctx = &shards[i],
-							.node = &nodes[node],
-							.service = service,
-							.uuid_seed = i},
-			now_ns);
-		rp_nats_configure(shards[i].nats, &settings);
+		start_shard(i, node);
 	}
 	for (unsigned node = 0; node < NODES; node++)
 		set_reachable(node, (node + 1) % NODES, true);
@@ -187,11 +216,8 @@ static int teardown(void **state)
 
 	for (unsigned i = 0; i < SHARDS * SHARDS; i++)
 		pass_blocks(&shards[i / SHARDS], i % SHARDS);
-	for (struct shard *s = shards; s < shards + SHARDS; s++) {
-		rp_nats_destroy(s->nats);
-		for (unsigned i = 0; i < SHARDS + NODES; i++)
-			rp_bytebuf_free(i < SHARDS ? &s->blocks[i] : &s->streams[i - SHARDS]);
-	}
+	for (struct shard *s = shards; s < shards + SHARDS; s++)
+		stop_shard(s);
 	for (; client_count > 0; client_count--) {
 		rp_bytebuf_free(&clients[client_count - 1].in);
 		rp_bytebuf_free(&clients[client_count - 1].out);
@@ -203,6 +229,7 @@ static int teardown(void **state)
 		assert_memory_equal((void *)n->loads, (const void *)no_loads, sizeof(no_loads));
 	}
 	rp_rights_unref(rights);
+	rp_rights_unref(other_rights);
 	rp_service_destroy(service);
 	return 0;
 }
@@ -270,7 +297,7 @@ static void await(struct client *c, const char *text)
 	}
 }
 
-static struct client *connect_to(unsigned shard)
+static struct client *connect_as(unsigned shard, struct rp_rights *user)
 {
 	static const struct rp_nats_io io = {client_read, client_write, client_end, client_end};
 	struct client *c = &clients[client_count++];
@@ -279,8 +306,19 @@ static struct client *connect_to(unsigned shard)
 	c->conn = rp_nats_accept(shards[shard].nats, &(struct rp_endpoint){.family = 4}, &io, c);
 	say(c, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n");
 	iterate(&shards[shard]);
-	login.fn(login.ctx, RP_LOGIN_OK, rights, NULL);
+	login.fn(login.ctx, RP_LOGIN_OK, user, NULL);
 	return c;
+}
+
+static struct client *connect_to(unsigned shard)
+{
+	return connect_as(shard, rights);
+}
+
+static void hang_up(struct client *c)
+{
+	c->ended = true;
+	rp_nats_conn_ready(c->conn, true, false);
 }
 
 static const struct rp_nats_counters *counters(unsigned shard)
@@ -417,6 +455,252 @@ static void a_message_for_a_member_that_has_left_goes_to_another(void **state)
 	assert_int_equal(heard(staying, "MSG work"), 2);
 }
 
+enum departure { BY_UNSUB, BY_DRAIN, BY_COUNT, BY_CLOSE, DEPARTURE_COUNT };
+
+/* Ends the subscription `sid` of a member, and subscribes again. Returns the new member. */
+static struct client *rejoin(struct client *c, unsigned shard, unsigned sid, enum departure how)
+{
+	if (how == BY_CLOSE) {
+		hang_up(c);
+		c = connect_to(shard);
+	} else if (how != BY_COUNT) {
+		say(c, "UNSUB %u\r\n%s", sid, how == BY_DRAIN ? "PING\r\n" : "");
+	}
+	say(c, "SUB work g %u\r\n", sid + 1);
+	if (how == BY_COUNT)
+		say(c, "UNSUB %u 1\r\n", sid + 1);
+	return c;
+}
+
+/* One member stays on the last shard. Those on the shards from `first` onwards come and go. */
+static void check_churn(unsigned first)
+{
+	enum { ROUNDS = 300, BURST = 5 };
+	struct client *publisher = connect_to(first), *members[SHARDS];
+
+	say(connect_to(SHARDS - 1), "SUB work g 1\r\n");
+	for (unsigned shard = first; shard < SHARDS; shard++)
+		members[shard] = connect_to(shard);
+	settle();
+	for (unsigned round = 0; round < DEPARTURE_COUNT * ROUNDS; round++) {
+		enum departure how = round / ROUNDS;
+		unsigned received = 0;
+
+		for (unsigned shard = first; shard < SHARDS; shard++) {
+			if (how != BY_CLOSE || client_count < CLIENTS)
+				members[shard] = rejoin(members[shard], shard, round, how);
+		}
+		for (unsigned i = 0; i < BURST; i++)
+			say(publisher, "PUB work %s 0\r\n\r\n", i % 2 ? "_r" : "");
+		run(2);
+		if ((round + 1) % ROUNDS != 0)
+			continue;
+		run(1000);
+		for (unsigned i = 0; i < client_count; i++)
+			received += heard(&clients[i], "MSG work");
+		assert_int_equal(received, ROUNDS * BURST);
+	}
+}
+
+static void a_group_loses_nothing_while_members_of_one_node_come_and_go(void **state)
+{
+	check_churn(first_shard[2]);
+}
+
+static void a_group_loses_nothing_while_members_of_all_nodes_come_and_go(void **state)
+{
+	check_churn(0);
+}
+
+static void a_member_that_leaves_during_a_long_fanout_is_replaced(void **state)
+{
+	struct client *crowd = connect_to(0), *publisher = connect_to(0);
+	struct client *leaving = connect_to(0), *staying = connect_to(0);
+
+	say(leaving, "SUB work g 1\r\n");
+	say(staying, "SUB * g 1\r\n");
+	settle();
+	for (unsigned i = 0; i < 5000; i++)
+		say(crowd, "SUB work %u\r\nSUB * %u\r\n", 2 * i, 2 * i + 1);
+	run(2000);
+	say(publisher, "PUB work 0\r\n\r\n");
+	settle();
+	/* Whichever member has not got that message is the choice for the next one. */
+	if (heard(leaving, "MSG work") > 0) {
+		say(publisher, "PUB work 0\r\n\r\n");
+		settle();
+	}
+	assert_int_equal(heard(staying, "MSG work"), 1);
+	say(publisher, "PUB work 0\r\n\r\n");
+	do {
+		iterate(&shards[0]);
+		assert_true(shards[0].nats->router.fanout.open);
+	} while (!shards[0].nats->router.fanout.groups ||
+		 shards[0].nats->router.fanout.groups->choice->conn != nats_conn_id(leaving->conn));
+	say(leaving, "UNSUB 1\r\n");
+	settle();
+	assert_int_equal(heard(leaving, "MSG work"), 0);
+	assert_int_equal(heard(staying, "MSG work"), 1);
+}
+
+static void a_crowd_of_departed_members_does_not_hide_the_last_one(void **state)
+{
+	struct client *crowd = connect_to(0), *publisher = connect_to(0), *staying = connect_to(0);
+
+	say(staying, "SUB work g 1\r\n");
+	settle();
+	for (unsigned i = 0; i < 10000; i++)
+		say(crowd, "SUB work g %u\r\n", i);
+	run(2000);
+	hang_up(crowd);
+	iterate(&shards[0]);
+	say(publisher, "PUB work 0\r\n\r\n");
+	run(2000);
+	assert_int_equal(heard(staying, "MSG work"), 1);
+}
+
+static void a_request_for_a_member_that_has_left_does_not_overtake_its_inbox(void **state)
+{
+	struct client *requester = connect_to(0), *leaving = connect_to(1),
+		      *staying = connect_to(3);
+
+	say(staying, "SUB work g 1\r\n");
+	for (unsigned i = 0; i < 5; i++) {
+		say(leaving, "SUB work g 1\r\n");
+		settle();
+		say(leaving, "UNSUB 1\r\n");
+		iterate(&shards[1]);
+		say(requester, "SUB _r.%u 2\r\nUNSUB 2 1\r\nPUB work _r.%u 0\r\n\r\n", i, i);
+		iterate(&shards[0]);
+		/* Only the path from the requester to the second member is slow. */
+		pass_frames(&shards[0], 1);
+		for (unsigned step = 0; step < 3; step++) {
+			iterate(&shards[1]);
+			pass_frames(&shards[1], 2);
+			iterate(&shards[3]);
+		}
+		if (heard(staying, "MSG work") == 0)
+			await(staying, "MSG work");
+		say(staying, "PUB _r.%u 0\r\n\r\n", i);
+		iterate(&shards[3]);
+		await(requester, "MSG _r.");
+	}
+}
+
+/* Returns true if an answer from a new connection to a shard reaches the caller. */
+static bool grant_works(const char *grant, unsigned shard, struct client *caller)
+{
+	say(connect_as(shard, other_rights), "PUB %s 0\r\n\r\n", grant);
+	settle();
+	return heard(caller, "MSG _r") == 1;
+}
+
+static void a_grant_outlasts_the_node_of_the_requester(void **state)
+{
+	struct client *caller = connect_to(0), *responder = connect_as(1, other_rights);
+	char grant[128];
+
+	say(responder, "SUB ask 1\r\n");
+	settle();
+	responder->out.length = 0;
+	say(caller, "PUB ask _r 0\r\n\r\n");
+	settle();
+	*(char *)nats_buffer_append(NULL, &responder->out, 1) = '\0';
+	assert_int_equal(sscanf((char *)responder->out.data, "MSG ask 1 %127s", grant), 1);
+
+	set_reachable(0, 1, false);
+	set_reachable(0, 2, false);
+	caller = connect_to(5);
+	say(caller, "SUB _r 1\r\n");
+	settle();
+	assert_true(grant_works(grant, 1, caller));
+
+	/* The node starts again with another key, and learns the old key from its peers. */
+	stop_shard(&shards[0]);
+	nodes[0].hash_key.words[0] = 99;
+	start_shard(0, 0);
+	set_reachable(0, 1, true);
+	set_reachable(0, 2, true);
+	say(connect_to(0), "SUB news 1\r\n");
+	settle();
+	assert_true(grant_works(grant, 1, caller));
+	assert_true(grant_works(grant, 0, caller));
+
+	now_ns += 3600 * RP_NS_PER_S;
+	assert_false(grant_works(grant, 1, caller));
+	assert_false(grant_works(grant, 0, caller));
+}
+
+static void create_stream(struct client *c, const char *name)
+{
+	static const char config[] = "{\"retention\":\"workqueue\",\"storage\":\"memory\"}";
+
+	say(c, "PUB $JS.API.STREAM.CREATE.%s _r %zu\r\n%s\r\n", name, strlen(config), config);
+}
+
+static void fail_write(void)
+{
+	struct rp_nats_write *write = open_write;
+
+	assert_non_null(write);
+	open_write = NULL;
+	rp_nats_write_done(write, -EIO, "no leader");
+	settle();
+}
+
+static void a_write_without_a_result_delays_only_other_writes(void **state)
+{
+	struct client *first = connect_to(0), *second = connect_to(0), *reader = connect_to(0);
+
+	say(first, "SUB _r 1\r\n");
+	create_stream(first, "a");
+	settle();
+	say(reader, "SUB _r 1\r\nPUB $JS.API.STREAM.NAMES _r 0\r\n\r\n");
+	await(reader, "stream_names_response");
+
+	/* The requests of one connection stay in order, and its other input overtakes them. */
+	say(second, "SUB _r 1\r\nSUB news 2\r\n");
+	create_stream(second, "b");
+	say(second, "PUB $JS.API.STREAM.NAMES _r 0\r\n\r\nPUB news 0\r\n\r\n");
+	await(second, "MSG news");
+	fail_write();
+	assert_int_equal(heard(first, "no leader"), 1);
+	assert_int_equal(heard(second, "_response"), 0);
+	fail_write();
+	assert_int_equal(heard(second, "_response"), 2);
+	assert_int_equal(counters(0)->api_requests, 4);
+}
+
+static void a_crowd_of_api_requests_does_not_delay_other_input(void **state)
+{
+	struct client *last;
+
+	while (client_count < CLIENTS)
+		last = connect_to(0);
+	settle();
+	for (unsigned i = 0; i < CLIENTS; i++)
+		say(&clients[i], "SUB _r 1\r\nPUB $JS.API.INFO _r 0\r\n\r\nPING\r\n");
+	for (unsigned i = 0; i < CLIENTS / 4; i++)
+		iterate(&shards[0]);
+	assert_int_equal(heard(last, "PONG"), 1);
+	await(last, "account_info_response");
+}
+
+static void the_requests_of_a_client_that_has_hung_up_are_executed(void **state)
+{
+	struct client *c = connect_to(0);
+
+	create_stream(c, "a");
+	create_stream(c, "b");
+	hang_up(c);
+	settle();
+	now_ns += 5 * RP_NS_PER_S;
+	settle();
+	fail_write();
+	fail_write();
+	assert_int_equal(nodes[0].sockets, 0);
+}
+
 static void a_group_avoids_the_members_on_all_shards_of_a_leaving_node(void **state)
 {
 	struct client *requester = connect_to(3), *staying = connect_to(0);
@@ -530,8 +814,7 @@ static void large_work_is_spread_over_iterations(void **state)
 	say(publisher, "PUB s 0\r\n\r\n");
 	iterate(&shards[0]);
 	assert_true(shards[0].nats->router.fanout.open);
-	crowd->ended = true;
-	rp_nats_conn_ready(crowd->conn, true, false);
+	hang_up(crowd);
 	check_gradual(0, subscriptions, 0);
 	check_gradual(0, interests, 0);
 	assert_int_equal(shards[0].nats->interests.tree.literals.count, 0);
@@ -572,6 +855,15 @@ int main(void)
 		TEST(interest_ends_with_a_path_and_returns_with_it),
 		TEST(an_unanswered_request_counts_for_ten_seconds),
 		TEST(a_message_for_a_member_that_has_left_goes_to_another),
+		TEST(a_group_loses_nothing_while_members_of_one_node_come_and_go),
+		TEST(a_group_loses_nothing_while_members_of_all_nodes_come_and_go),
+		TEST(a_member_that_leaves_during_a_long_fanout_is_replaced),
+		TEST(a_crowd_of_departed_members_does_not_hide_the_last_one),
+		TEST(a_request_for_a_member_that_has_left_does_not_overtake_its_inbox),
+		TEST(a_grant_outlasts_the_node_of_the_requester),
+		TEST(a_write_without_a_result_delays_only_other_writes),
+		TEST(a_crowd_of_api_requests_does_not_delay_other_input),
+		TEST(the_requests_of_a_client_that_has_hung_up_are_executed),
 		TEST(a_group_avoids_the_members_on_all_shards_of_a_leaving_node),
 		TEST(a_backlog_pauses_the_publisher_and_loses_nothing),
 		TEST(many_publishers_of_large_messages_lose_nothing),
