@@ -945,7 +945,7 @@ static void audit(const struct nats_call *call)
 		filter[0] ? " of the subjects " : "", filter);
 }
 
-/* Works out the response and the remaining work, without any effect outside the call. */
+/* Works out the response and the remaining work, without changing a queue or a definition. */
 static bool plan(struct nats_call *call)
 {
 	json_decref(call->response);

@@ -20,10 +20,10 @@ import threading
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from nats_wire import (API, WAIT_S, Client, Closed, as_user, connect, frame, header_block, make_cluster, with_auth,
-                       with_listeners)
+from nats_wire import API, WAIT_S, Client, Closed, as_user, connect, frame, header_block, make_cluster, with_auth
 from cluster import need, wait_until
 from members import RaftCluster
+from ports import free_port
 
 BINARIES, SCENARIO = sys.argv[1:3]
 MIB = 1 << 20
@@ -185,6 +185,11 @@ def shards():
         assert a.must("s.k", "both", {"A": "1"})["stream"] == "s"
         m = b.take(sid)
         assert (m.headers, m.data) == (header_block({"A": "1"}), b"both") and c.fetch("s")[0].data == b"both"
+
+        # A purge that waits behind other API requests spares a later message of the same connection.
+        a.add_queue("purged")
+        a.send(frame(f"{API}STREAM.INFO.purged") * 20 + frame(f"{API}STREAM.PURGE.purged") + frame("purged.k", "later"))
+        assert a.depth("purged") == 1
 
         check_large_messages(a, b)
         check_least_loaded([a, b, c], [Client(node.nats) for _ in range(4)])
@@ -466,7 +471,11 @@ def moved_requester():
 def no_quorum():
     """A change of a definition that waits for a quorum holds up neither core messages nor other API requests."""
     one_shard = {"idle": "adaptive", "cpus": str(min(os.sched_getaffinity(0)))}
-    with with_listeners(RaftCluster(BINARIES, 2, {"shards": one_shard})) as cluster:
+    cluster = RaftCluster(BINARIES, 2, {"shards": one_shard})
+    for n in cluster.nodes:
+        n.nats = f"127.0.0.1:{free_port()}"
+        n.extra["nats"] = {"listen": n.nats}
+    with cluster:
         cluster.wait_ready()
         node, peer = cluster.nodes
         first, second, service = connect(node.nats), Client(node.nats), Client(node.nats)
