@@ -991,17 +991,24 @@ void nats_api_expiry_free(struct rp_nats *nats)
 	nats->expiring = NULL;
 }
 
+/* An attempt checks permissions, which a closed connection lacks. A deletion is past its checks. */
+static bool may_attempt_again(const struct nats_call *call)
+{
+	return call->attempts < ATTEMPTS_MAX && (call->conn->rights || call->has_removed);
+}
+
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
 
 	nats_of(call)->lanes[LANE_WRITES].held = false;
 	changes_free(call);
+	call->attempts += rc == -ESTALE;
 	if (!call->conn)
 		nats_api_expiry_free(nats_of(call));
 	else if (rc == 0)
 		advance(call);
-	else if (rc == -ESTALE && ++call->attempts < ATTEMPTS_MAX)
+	else if (rc == -ESTALE && may_attempt_again(call))
 		attempt(call);
 	else if (rc == -ESTALE)
 		finish(call,

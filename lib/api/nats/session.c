@@ -165,6 +165,14 @@ void nats_session_announce(struct rp_nats_conn *conn)
 	}
 }
 
+/* A client may send API requests and hang up without waiting for the responses. */
+static bool has_left_api_requests(const struct rp_nats_conn *conn)
+{
+	bool has_requests = conn->call || conn->api_queue.count > 0;
+
+	return has_requests && conn->state == CONN_PARTING && conn->input_ended;
+}
+
 void nats_session_check(struct rp_nats_conn *conn)
 {
 	struct rp_nats *nats = conn->nats;
@@ -192,8 +200,7 @@ void nats_session_check(struct rp_nats_conn *conn)
 		set_state(conn, CONN_REFUSING, REFUSING_NS);
 	} else if (conn->state <= CONN_REFUSING) {
 		send_away(conn);
-	} else if (conn->api_queue.count > 0 && conn->input_ended && !nats->settings.lame_duck) {
-		/* A client may send requests and hang up without waiting for the responses. */
+	} else if (has_left_api_requests(conn) && !nats->settings.lame_duck) {
 		set_state(conn, CONN_PARTING, CLOSING_NS);
 	} else {
 		nats_session_close(conn);

@@ -701,6 +701,20 @@ static void the_requests_of_a_client_that_has_hung_up_are_executed(void **state)
 	assert_int_equal(nodes[0].sockets, 0);
 }
 
+static void an_outdated_write_of_a_failed_connection_is_not_repeated(void **state)
+{
+	struct client *c = connect_to(0);
+	struct rp_nats_write *write;
+
+	create_stream(c, "a");
+	say(c, "NONSENSE\r\n");
+	await(c, "-ERR");
+	write = open_write;
+	open_write = NULL;
+	rp_nats_write_done(write, -ESTALE, NULL);
+	assert_null(open_write);
+}
+
 static void a_group_avoids_the_members_on_all_shards_of_a_leaving_node(void **state)
 {
 	struct client *requester = connect_to(3), *staying = connect_to(0);
@@ -864,6 +878,7 @@ int main(void)
 		TEST(a_write_without_a_result_delays_only_other_writes),
 		TEST(a_crowd_of_api_requests_does_not_delay_other_input),
 		TEST(the_requests_of_a_client_that_has_hung_up_are_executed),
+		TEST(an_outdated_write_of_a_failed_connection_is_not_repeated),
 		TEST(a_group_avoids_the_members_on_all_shards_of_a_leaving_node),
 		TEST(a_backlog_pauses_the_publisher_and_loses_nothing),
 		TEST(many_publishers_of_large_messages_lose_nothing),
