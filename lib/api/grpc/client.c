@@ -364,6 +364,7 @@ static void channel_try_next(struct rp_grpc_channel *c, int error)
 			error = errno;
 			continue;
 		}
+		rp_loop_timer_in(c->loop, &c->timer, c->config.connect_timeout_ns);
 		if (connect(fd, (const struct sockaddr *)&a->sa, a->length) == 0) {
 			channel_open(c, fd);
 			return;
@@ -382,6 +383,7 @@ static void channel_on_resolved(void *ctx, const struct http_addr *addrs, int co
 	struct rp_grpc_channel *c = ctx;
 
 	c->resolve = NULL;
+	c->progress_ns = rp_loop_now_ns(c->loop);
 	if (count <= 0) {
 		channel_lost(c, "cannot resolve the host name");
 		return;
@@ -398,9 +400,9 @@ static void channel_start(void *ctx)
 
 	if (c->state != RP_GRPC_CHANNEL_CONNECTING)
 		return;
-	rp_loop_timer_in(c->loop, &c->timer, c->config.connect_timeout_ns);
 	if (fd >= 0) {
 		c->attach_fd = -1;
+		rp_loop_timer_in(c->loop, &c->timer, c->config.connect_timeout_ns);
 		channel_open(c, fd);
 		return;
 	}
@@ -410,9 +412,27 @@ static void channel_start(void *ctx)
 		channel_try_next(c, EADDRNOTAVAIL);
 		return;
 	}
+	/*
+	 * Only the resolver's own timeouts bound the lookup. A shorter limit would end every
+	 * attempt before the resolver has asked its second name server.
+	 */
 	c->resolve = http_resolve_start(c->loop, &c->target, channel_on_resolved, c);
 	if (!c->resolve)
 		channel_lost(c, strerror(errno));
+}
+
+/* Gives up on the current address. The host's next address gets a timeout of its own. */
+static void channel_connect_timed_out(struct rp_grpc_channel *c)
+{
+	bool is_address_silent = c->connecting.fd >= 0;
+
+	if (!is_address_silent || c->addr_next == c->addr_count) {
+		channel_lost(c, "connection attempt timed out");
+		return;
+	}
+	channel_close_sockets(c);
+	c->progress_ns = rp_loop_now_ns(c->loop);
+	channel_try_next(c, ETIMEDOUT);
 }
 
 /* Handles the connect timeout while connecting, and the keepalive ping afterwards. */
@@ -422,7 +442,7 @@ static void channel_on_timer(void *ctx)
 	uint64_t now = rp_loop_now_ns(c->loop);
 
 	if (c->state == RP_GRPC_CHANNEL_CONNECTING) {
-		channel_lost(c, "connection attempt timed out");
+		channel_connect_timed_out(c);
 		return;
 	}
 	if (c->ping_sent_ns != 0 && c->io.last_input_ns < c->ping_sent_ns) {
@@ -555,7 +575,7 @@ int rp_grpc_channel_socket(const struct rp_grpc_channel *c)
 
 uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *c)
 {
-	return c->progress_ns;
+	return c->resolve ? rp_loop_now_ns(c->loop) : c->progress_ns;
 }
 
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *c)

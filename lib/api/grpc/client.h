@@ -53,7 +53,10 @@ struct rp_grpc_channel_config {
 	/* The name that TLS verifies. NULL selects the address's host. */
 	const char *server_name;
 	const char *user_agent; /* NULL selects "ringpost/<version>". */
-	/* Covers name resolution, TCP, TLS and the server's SETTINGS. */
+	/*
+	 * Covers TCP, TLS and the server's SETTINGS, for each address of the host. The lookup of
+	 * the host's name does not count.
+	 */
 	uint64_t connect_timeout_ns;
 	/** The channel sends a PING after this much silence. 0 disables pings. */
 	uint64_t ping_interval_ns;
@@ -130,7 +133,8 @@ int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 
 /**
  * Returns the loop time at which the server last sent a part of a response, or reported that it had
- * read a part of a request. The answer to a PING does not count. The result is 0 before any call.
+ * read a part of a request. The answer to a PING does not count. While the channel connects, a
+ * running name lookup and the turn to another address count. The result is 0 before any progress.
  */
 uint64_t rp_grpc_channel_progress_ns(const struct rp_grpc_channel *channel);
 

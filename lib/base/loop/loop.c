@@ -104,6 +104,11 @@ uint64_t rp_loop_now_ns(const struct rp_loop *loop)
 	return loop->now_ns;
 }
 
+void rp_loop_update_time(struct rp_loop *loop)
+{
+	loop->now_ns = rp_loop_clock_ns();
+}
+
 const uint64_t *rp_loop_now_address(const struct rp_loop *loop)
 {
 	return &loop->now_ns;

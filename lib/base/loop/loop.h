@@ -79,6 +79,9 @@ void rp_loop_destroy(struct rp_loop *loop);
  */
 uint64_t rp_loop_now_ns(const struct rp_loop *loop);
 
+/** Sets the loop time to the present, after the thread has blocked outside an iteration. */
+void rp_loop_update_time(struct rp_loop *loop);
+
 /** Returns the address of the loop time, for sans-I/O code that runs inside the loop. */
 const uint64_t *rp_loop_now_address(const struct rp_loop *loop);
 

@@ -132,16 +132,40 @@ void rp_repl_destroy(struct rp_repl *r)
 
 /* ---- readiness ---- */
 
+/* Returns the time of a peer's last progress, or 0. */
+static uint64_t repl_progress_ns(struct rp_repl *r, const struct repl_peer *p)
+{
+	const struct rp_repl_ops *ops = r->config.ops;
+
+	return ops->progress_ns ? ops->progress_ns(r->config.ctx, repl_peer_id(r, p)) : 0;
+}
+
+/* Keeps the name lookups of the first dials from using up boot_ms. */
+static void repl_boot_extend(struct rp_repl *r)
+{
+	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+		bool is_first_dial = p->used && p->dialing && !p->has_failed;
+		uint64_t deadline_ns;
+
+		if (!is_first_dial)
+			continue;
+		deadline_ns = repl_progress_ns(r, p) + r->config.boot_ms * RP_NS_PER_MS;
+		r->boot_deadline_ns = RP_MAX(r->boot_deadline_ns, deadline_ns);
+	}
+}
+
 /*
  * Declares the node ready when no peer blocks the startup. After boot_ms, only connected peers
  * block.
  */
 static void repl_ready_check(struct rp_repl *r)
 {
-	bool late = r->now.ns >= r->boot_deadline_ns;
+	bool late;
 
 	if (!r->started || r->ready)
 		return;
+	repl_boot_extend(r);
+	late = r->now.ns >= r->boot_deadline_ns;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		if (p->used && p->blocks_ready && (p->connected || !late))
 			return;
@@ -191,6 +215,7 @@ static void repl_disconnect(struct rp_repl *r, struct repl_peer *p, enum repl_fa
 		break;
 	}
 	p->fault = REPL_FAULT_NONE;
+	p->has_failed = true;
 	p->connected = p->dialing = p->synced = p->ready = p->clock_known = false;
 	repl_round_stop(r, p, true);
 	repl_state_update(r, p);
@@ -527,12 +552,9 @@ static uint64_t repl_first_deadline(const struct repl_peer *p)
 /* Returns true if the oldest call has timed out. Progress of the peer postpones the deadline. */
 static bool repl_call_timed_out(struct rp_repl *r, struct repl_peer *p)
 {
-	const struct rp_repl_ops *ops = r->config.ops;
-
-	if (repl_first_deadline(p) <= r->now.ns && ops->progress_ns)
+	if (repl_first_deadline(p) <= r->now.ns && r->config.ops->progress_ns)
 		rp_list_entry(p->calls.next, struct repl_call, node)->deadline_ns =
-			ops->progress_ns(r->config.ctx, repl_peer_id(r, p)) +
-			r->config.timeout_ms * RP_NS_PER_MS;
+			repl_progress_ns(r, p) + r->config.timeout_ms * RP_NS_PER_MS;
 	return repl_first_deadline(p) <= r->now.ns;
 }
 
@@ -546,6 +568,9 @@ static void repl_peer_tick(struct rp_repl *r, struct repl_peer *p)
 {
 	uint64_t now = r->now.ns;
 
+	/* Progress, such as a name lookup that still runs, postpones the deadline of a dial. */
+	if (p->dialing && p->dial_deadline_ns <= now)
+		p->dial_deadline_ns = repl_progress_ns(r, p) + r->config.timeout_ms * RP_NS_PER_MS;
 	if (p->dialing && p->dial_deadline_ns <= now)
 		repl_disconnect(r, p, REPL_FAULT_TIMEOUT);
 	if (repl_should_dial(r, p) && p->dial_at_ns <= now)

@@ -93,8 +93,8 @@ struct rp_repl_ops {
 		uint64_t token);
 	/**
 	 * Returns the monotonic time at which a connected peer last read a part of a request or
-	 * sent a part of a response, or 0. A call does not time out while the peer makes such
-	 * progress.
+	 * sent a part of a response, or 0. For a peer that is being dialed, the lookup of
+	 * its name is progress too. A call or a dial does not time out while it makes progress.
 	 */
 	uint64_t (*progress_ns)(void *ctx, rp_repl_peer_id peer);
 	/**
@@ -136,7 +136,7 @@ struct rp_repl_config {
 	uint32_t max_skew_s;	  /**< [3600] how far a timestamp may be in the future */
 	uint32_t boot_ms;	  /**< [3000] wait for peers before starting alone */
 	uint32_t redial_ms;	  /**< [1000] longest delay before redialing a peer */
-	uint32_t timeout_ms;	  /**< [3000] timeout of a dial, or of a call without progress */
+	uint32_t timeout_ms;	  /**< [3000] timeout of a dial or a call without progress */
 	uint32_t hello_ms;	  /**< [500] idle time after which a peer gets a hello */
 	uint32_t queue_bytes;	  /**< [16 MiB] most unconfirmed bytes, beside one commit */
 	uint32_t queue_writes;	  /**< [16384] most unconfirmed commits for a peer */

@@ -233,6 +233,7 @@ struct repl_peer {
 	enum rp_repl_state state;
 	bool self, connected, dialing;
 	bool blocks_ready; /**< this node's startup waits for the peer */
+	bool has_failed;   /**< a dial or a connection has ended */
 	bool synced;	   /**< a round has completed on this connection */
 	bool ready;	   /**< the peer's hello says that it accepts client writes */
 	bool refused;	   /**< the last dial reached this node, a duplicate or another cluster */

@@ -19,6 +19,7 @@
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
 #include <connector/postgres/connection_priv.h>
+#include <connector/postgres/lookup_priv.h>
 #include <connector/postgres/value_priv.h>
 
 #define CONNECT_TIMEOUT_NS (10 * RP_NS_PER_S)
@@ -74,6 +75,8 @@ void pg_conn_drop(struct pg_entry *e)
 	group_requeue(e);
 	rp_loop_fd_remove(&e->watch);
 	rp_loop_timer_cancel(&e->watchdog);
+	pg_lookup_cancel(e->lookup);
+	e->lookup = NULL;
 	PQfinish(e->conn);
 	e->conn = NULL;
 	free(e->prepared);
@@ -106,7 +109,7 @@ bool rp_postgres_url_is_valid(const char *url)
 /* Closes a failed connection and starts the entry's backoff. */
 static void connection_failed(struct pg_entry *e)
 {
-	const char *text = e->conn ? PQerrorMessage(e->conn) : "";
+	const char *text = e->conn ? PQerrorMessage(e->conn) : "cannot resolve the host name";
 	char why[PG_ERROR_SIZE];
 
 	snprintf(why, sizeof(why), "%.*s", (int)strcspn(text, "\r\n"), text);
@@ -538,18 +541,33 @@ static void on_notice(void *ctx, const PGresult *r)
 {
 }
 
-static void connect_begin(struct pg_entry *e)
+/* Takes over a connection that libpq has started. The timeout begins after the name lookup. */
+static void on_started(void *ctx, struct pg_conn *conn)
 {
-	e->conn = PQconnectStart(e->p->url);
-	RP_ASSERT(e->conn != NULL);
-	PQsetNoticeReceiver(e->conn, on_notice, NULL);
-	e->state = PG_CONNECTING;
-	if (PQstatus(e->conn) == CONNECTION_BAD) {
+	struct pg_entry *e = ctx;
+
+	e->lookup = NULL;
+	e->conn = conn;
+	if (!conn || PQstatus(conn) == CONNECTION_BAD) {
 		connection_failed(e);
 		return;
 	}
+	PQsetNoticeReceiver(conn, on_notice, NULL);
 	rp_loop_timer_in(e->p->loop, &e->watchdog, CONNECT_TIMEOUT_NS);
 	watch(e, EPOLLOUT);
+}
+
+static void connect_begin(struct pg_entry *e)
+{
+	PGconn *conn;
+
+	e->state = PG_CONNECTING;
+	e->lookup = pg_lookup_start(e->p->loop, e->p->url, on_started, e);
+	if (e->lookup)
+		return;
+	conn = PQconnectStart(e->p->url);
+	RP_ASSERT(conn != NULL);
+	on_started(e, conn);
 }
 
 void pg_conn_init(struct pg_entry *e)

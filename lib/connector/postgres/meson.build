@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_postgres = static_library('rp_postgres',
-	'connection.c', 'dead_letter.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
+	'connection.c', 'dead_letter.c', 'lookup.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
 	include_directories: inc_lib,
-	dependencies: [dep_model, dep_sink, dep_jansson, dep_pq],
+	dependencies: [dep_model, dep_http, dep_sink, dep_jansson, dep_pq],
 )
-dep_postgres = declare_dependency(link_with: lib_postgres, dependencies: [dep_sink, dep_jansson, dep_pq])
+dep_postgres = declare_dependency(link_with: lib_postgres, dependencies: [dep_http, dep_sink, dep_jansson, dep_pq])

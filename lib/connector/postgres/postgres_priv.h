@@ -107,6 +107,7 @@ struct pg_entry {
 	/** rp_postgres_has_space() returned false, and the owner waits for the callback. */
 	bool backpressured;
 	enum pg_state state;
+	struct pg_lookup *lookup; /**< Not NULL while PG_CONNECTING waits for the host names. */
 	struct pg_conn *conn;
 	struct rp_loop_fd watch;
 	struct rp_loop_timer watchdog;

@@ -45,6 +45,8 @@ static void on_signal(void *ctx, int signo)
  */
 int rp_control_run(struct rp_control *ctl)
 {
+	/* Name lookups and the recovery of queues must not count towards the wait for the peers. */
+	rp_loop_update_time(ctl->env.loop);
 	ctl->env.started_ns = rp_loop_now_ns(ctl->env.loop);
 	rp_broker_start(control_broker(ctl->host), control_now(&ctl->env));
 	control_kick(ctl->host);

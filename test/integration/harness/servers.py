@@ -6,6 +6,7 @@ Each server has its own folder and its own port or socket. The test is skipped i
     with ClickHouse() as ch:
         ch.query("CREATE TABLE t (a UInt32) ENGINE = MergeTree ORDER BY a")
 """
+import ipaddress
 import os
 import pwd
 import shutil
@@ -201,6 +202,8 @@ class Postgres(Server):
         subprocess.run([f"{self.bin}/initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "--no-sync",
                         "-E", "UTF8", "--no-locale"], check=True, stdout=subprocess.DEVNULL, user=self.user(),
                        cwd=self.dir)
+        # A loopback address of its own lets the server keep the default port.
+        self.host_number = 0x7f400000 + os.getpid()
         self.url = f"host={self.dir} port=5432 user=postgres dbname=postgres connect_timeout=5"
 
     def user(self):
@@ -215,7 +218,7 @@ class Postgres(Server):
         return None
 
     def command(self):
-        return [f"{self.bin}/postgres", "-D", self.data, "-k", self.dir, "-c", "listen_addresses=",
+        return [f"{self.bin}/postgres", "-D", self.data, "-k", self.dir, "-h", str(ipaddress.ip_address(self.host_number)),
                 "-c", "fsync=off", "-c", "shared_buffers=32MB"]
 
     def answers(self):

@@ -394,7 +394,9 @@ def main():
             at_commit(pg, node, producer)
             cut(pg, node, producer)
             away(node, producer, pg, "load", loaded, 2, 1500)
-        config["postgres"] = json.dumps({"url": pg.url, "upsert": UPSERT})
+        # Both hosts need a lookup, but no name server: the first name is invalid, and the second is an address as one number.
+        by_name = f"postgres://postgres@a..b:1,{pg.host_number}:5432/postgres"
+        config["postgres"] = json.dumps({"url": by_name, "upsert": UPSERT})
         with Cluster(binaries, nodes=1, config=config) as c:
             node = c.nodes[0]
             wait_until("the node is ready", 30, node.ready)

@@ -5,10 +5,75 @@
  * keepalive, connection loss, drain, reentrant callbacks and TLS.
  */
 
+#include <arpa/inet.h>
+#include <dlfcn.h>
+#include <netdb.h>
+#include <semaphore.h>
+
 #include <base/tls/tls.h>
 
 #include "../../base/tls/test_certs.h"
 #include "client_fixture.h"
+
+/* Ends the lookup of slow.test. */
+static sem_t name_server;
+
+/* Replaces the resolver for two names: slow.test is unknown, and two.test has two addresses. */
+int getaddrinfo(
+	const char *host, const char *port, const struct addrinfo *hints, struct addrinfo **list)
+{
+	__typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+
+	if (strcmp(host, "slow.test") == 0) {
+		sem_wait(&name_server);
+		return EAI_NONAME;
+	}
+	if (strcmp(host, "two.test") != 0)
+		return real(host, port, hints, list);
+	return real("127.0.0.2", port, hints, list)
+		       ?: real("127.0.0.1", port, hints, &(*list)->ai_next);
+}
+
+static void test_lookup_is_not_timed(void **state)
+{
+	uint64_t end_ns = rp_loop_clock_ns() + 50 * RP_NS_PER_MS;
+
+	sem_init(&name_server, 0, 0);
+	channel_config.connect_timeout_ns = RP_NS_PER_MS;
+	channel = rp_grpc_channel_new(loop, "slow.test:1", &channel_config);
+	rp_grpc_channel_connect(channel);
+	do
+		run_iterations(2);
+	while (rp_loop_now_ns(loop) < end_ns);
+	assert_int_equal(rp_grpc_channel_state(channel), RP_GRPC_CHANNEL_CONNECTING);
+	assert_int_equal(rp_grpc_channel_progress_ns(channel), rp_loop_now_ns(loop));
+	sem_post(&name_server);
+	run_until(is_lost);
+	assert_string_equal(got.reason, "cannot resolve the host name");
+}
+
+/* A listener whose backlog is full ignores further connections, like a host that is down. */
+static void test_silent_address_is_skipped(void **state)
+{
+	struct sockaddr_in silent = {.sin_family = AF_INET, .sin_addr = {inet_addr("127.0.0.2")}};
+	int listener = socket(AF_INET, SOCK_STREAM, 0), filler = socket(AF_INET, SOCK_STREAM, 0);
+	char address[32];
+	uint16_t port;
+
+	start_server();
+	assert_true(rp_grpc_server_listen(server, "127.0.0.1:0", NULL, &port) >= 0);
+	silent.sin_port = htons(port);
+	assert_int_equal(bind(listener, (struct sockaddr *)&silent, sizeof(silent)), 0);
+	assert_int_equal(listen(listener, 0), 0);
+	assert_int_equal(connect(filler, (struct sockaddr *)&silent, sizeof(silent)), 0);
+	snprintf(address, sizeof(address), "two.test:%u", port);
+	channel_config.connect_timeout_ns = RP_NS_PER_S;
+	channel = rp_grpc_channel_new(loop, address, &channel_config);
+	rp_grpc_channel_connect(channel);
+	run_until(is_ready);
+	close(filler);
+	close(listener);
+}
 
 static void test_connection_lost(void **state)
 {
@@ -379,6 +444,8 @@ int main(void)
 		T(test_connect),
 		T(test_resolve),
 		T(test_connect_timeout),
+		T(test_lookup_is_not_timed),
+		T(test_silent_address_is_skipped),
 		T(test_drain),
 		T(test_nested_destroy),
 		T(test_destroy_in_message),

@@ -52,7 +52,15 @@ static void stub_ready(void *ctx, bool alone)
 {
 }
 
+static uint64_t stub_progress_ns; /* of the peer p0 */
+
+static uint64_t stub_progress(void *ctx, rp_repl_peer_id peer)
+{
+	return peer == 0 ? stub_progress_ns : 0;
+}
+
 static const struct rp_repl_ops stub_ops = {.send = stub_send,
+	.progress_ns = stub_progress,
 	.dial = stub_dial,
 	.hangup = stub_hangup,
 	.node_state = stub_state,
@@ -79,6 +87,7 @@ static int setup(void **state)
 
 	memset(&f, 0, sizeof(f));
 	stub_dials = stub_hangups = 0;
+	stub_progress_ns = 0;
 	memset(stub_states, 0, sizeof(stub_states));
 	f.now = (struct rp_repl_now){.ns = 1, .wall_us = 1790000000000000ull};
 	f.kv = rp_kv_create(&kv);
@@ -121,6 +130,23 @@ static void foreign_and_duplicate_peers_are_refused(void **state)
 	assert_int_equal(rp_repl_peer_connected(f->r, 3, 2, 3, 4, f->now), -EEXIST);
 	assert_true(rp_repl_peer_get(f->r, 1, &info) && info.self);
 	assert_true(rp_repl_peer_get(f->r, 2, &info) && info.node == 2);
+}
+
+static void name_lookup_postpones_the_deadlines(void **state)
+{
+	struct fixture *f = *state;
+
+	f->now.ns += 10 * RP_NS_PER_S;
+	stub_progress_ns = f->now.ns;
+	rp_repl_tick(f->r, f->now);
+	assert_int_equal(stub_hangups, 3);
+	assert_int_equal(stub_states[1], RP_REPL_SYNCING);
+
+	/* The lookup has ended, and the peer is silent. */
+	f->now.ns += 3 * RP_NS_PER_S;
+	rp_repl_tick(f->r, f->now);
+	assert_int_equal(stub_hangups, 4);
+	assert_int_equal(stub_states[1], RP_REPL_ONLINE);
 }
 
 static void another_node_behind_an_address(void **state)
@@ -354,6 +380,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		WITH_PEERS(foreign_and_duplicate_peers_are_refused),
+		WITH_PEERS(name_lookup_postpones_the_deadlines),
 		WITH_PEERS(another_node_behind_an_address),
 		WITH_PEERS(calls_with_a_wrong_identity_are_refused),
 		WITH_PEERS(failed_send_marks_the_peer_down),
