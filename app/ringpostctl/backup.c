@@ -12,6 +12,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <libgen.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -46,7 +47,7 @@ struct source {
 
 struct backup {
 	struct client *client;
-	char *path; /* The name of the file until the file is complete. */
+	char *path; /* The name of the file until the file is complete; NULL for standard output. */
 	FILE *file;
 	mbedtls_md_context_t sha;
 	int error;		 /* The errno of the first write that has failed. */
@@ -159,25 +160,46 @@ static int file_create(struct backup *b, const char *path)
 		return 1;
 	}
 	b->file = fdopen(fd, "w");
-	mbedtls_md_init(&b->sha);
-	if (!b->file || mbedtls_md_setup(&b->sha, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), 0))
-		abort();
-	mbedtls_md_starts(&b->sha);
+	RP_ASSERT(b->file != NULL);
 	return 0;
 }
 
-/* Completes the file, and gives the file its name once the contents are on disk. */
-static void file_finish(struct backup *b, const char *path)
+static int output_open(struct backup *b, const char *path)
+{
+	if (strcmp(path, BACKUP_STANDARD_STREAM) != 0)
+		return file_create(b, path);
+	if (isatty(STDOUT_FILENO))
+		return bad_usage(
+			"standard output is a terminal; redirect it, or give the name of a file");
+	/* A reader that has gone is then reported like any other failed write. */
+	signal(SIGPIPE, SIG_IGN);
+	/* A stream of its own keeps a failed write from being reported again at exit. */
+	b->file = fdopen(dup(STDOUT_FILENO), "w");
+	if (b->file)
+		return 0;
+	fprintf(stderr, "ringpostctl: cannot write standard output: %s\n", strerror(errno));
+	return 1;
+}
+
+/* Appends the checksum, and waits until the contents are on disk. A pipe has nothing to sync. */
+static void output_finish(struct backup *b)
 {
 	uint8_t hash[BACKUP_HASH_BYTES];
-	char *copy = strdup(path);
-	int folder = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 
 	mbedtls_md_finish(&b->sha, hash);
 	b->file_bytes += sizeof(hash);
 	if (fwrite(hash, sizeof(hash), 1, b->file) != 1 || fflush(b->file) != 0 ||
-		fsync(fileno(b->file)) != 0 || rename(b->path, path) != 0 ||
-		(folder >= 0 && fsync(folder) != 0 && errno != EINVAL))
+		(fsync(fileno(b->file)) != 0 && errno != EINVAL))
+		b->error = errno;
+}
+
+/* Gives the complete file its name. */
+static void file_publish(struct backup *b, const char *path)
+{
+	char *copy = strdup(path);
+	int folder = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+	if (rename(b->path, path) != 0 || (folder >= 0 && fsync(folder) != 0 && errno != EINVAL))
 		b->error = errno;
 	if (folder >= 0)
 		close(folder);
@@ -375,24 +397,33 @@ int backup(struct client *c, const struct options *o)
 	struct backup b = {.client = c};
 	const char *path = o->argv[0];
 	char size[TABLE_CELL_SIZE];
-	int rc = file_create(&b, path);
+	int rc = output_open(&b, path);
+	const char *name = b.path ? path : "standard output";
 
 	if (rc != 0) {
 		free(b.path);
 		return rc;
 	}
+	mbedtls_md_init(&b.sha);
+	if (mbedtls_md_setup(&b.sha, mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), 0) != 0)
+		abort();
+	mbedtls_md_starts(&b.sha);
 	rc = save_all(&b);
 	if (rc == 0)
-		file_finish(&b, path);
+		output_finish(&b);
+	if (rc == 0 && !b.error && b.path)
+		file_publish(&b, path);
 	if (b.error)
-		fprintf(stderr, "ringpostctl: cannot write %s: %s\n", path, strerror(b.error));
+		fprintf(stderr, "ringpostctl: cannot write %s: %s\n", name, strerror(b.error));
 	if (rc != 0 || b.error) {
-		unlink(b.path);
+		if (b.path)
+			unlink(b.path);
 		fputs("ringpostctl: no backup was saved\n", stderr);
 	} else {
-		printf("saved the keys, and %" PRIu64 " message%s of %zu queue%s, to %s (%s)\n",
+		fprintf(b.path ? stdout : stderr,
+			"saved the keys, and %" PRIu64 " message%s of %zu queue%s, to %s (%s)\n",
 			b.message_count, text_plural(b.message_count), b.queue_count,
-			text_plural(b.queue_count), path, text_bytes(size, b.file_bytes));
+			text_plural(b.queue_count), name, text_bytes(size, b.file_bytes));
 	}
 	fclose(b.file);
 	mbedtls_md_free(&b.sha);

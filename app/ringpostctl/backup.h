@@ -17,6 +17,8 @@
 #define BACKUP_MAGIC "ringpost backup\n"
 #define BACKUP_VERSION 1
 #define BACKUP_HASH_BYTES 32u
+/** The file name that selects standard output for `backup`, and standard input for `restore`. */
+#define BACKUP_STANDARD_STREAM "-"
 
 struct backup_head {
 	char magic[sizeof(BACKUP_MAGIC) - 1];

@@ -19,6 +19,8 @@
 
 #include <mbedtls/md.h>
 
+#include <base/util/alloc.h>
+#include <base/util/assert.h>
 #include <base/util/units.h>
 #include <kv/snapshot/bolt.h>
 #include <etcdserverpb/lease.pb-c.h>
@@ -411,29 +413,100 @@ static int restore_from(struct client *c, const char *path, struct rp_span file,
 	return rc;
 }
 
-int restore(struct client *c, const struct options *o)
+/* Copies the rest of `from` to `to`. Returns 0 or an errno value. */
+static int stream_copy(int from, FILE *to)
 {
-	const char *path;
+	uint8_t chunk[64 << 10];
+
+	for (;;) {
+		ssize_t length = read(from, chunk, sizeof(chunk));
+
+		if (length < 0)
+			return errno;
+		if (length == 0)
+			return fflush(to) == 0 ? 0 : errno;
+		if (fwrite(chunk, (size_t)length, 1, to) != 1)
+			return errno;
+	}
+}
+
+/*
+ * Copies a stream to a file without a name, because the checksum at the stream's end is verified
+ * before anything is restored. Returns the file's descriptor, or -1 after printing the failure.
+ */
+static int spool(const char *name, int stream)
+{
+	const char *folder = getenv("TMPDIR") ?: "/var/tmp";
+	char *path = rp_format("%s/ringpost-restore.XXXXXX", folder);
+	int fd = mkostemp(path, O_CLOEXEC);
+	int error = errno;
+
+	if (fd >= 0) {
+		FILE *file = fdopen(dup(fd), "w");
+
+		RP_ASSERT(file != NULL);
+		unlink(path);
+		error = stream_copy(stream, file);
+		fclose(file);
+	}
+	free(path);
+	if (fd >= 0 && error == 0)
+		return fd;
+	fprintf(stderr,
+		"ringpostctl: cannot copy %s to %s: %s; set TMPDIR to a writable directory with space for the backup\n",
+		name, folder, strerror(error));
+	if (fd >= 0)
+		close(fd);
+	return -1;
+}
+
+static int restore_file(struct client *c, const char *name, int fd, bool accept_loss)
+{
 	struct stat st;
 	void *data;
+	int rc;
+
+	if (fstat(fd, &st) < 0)
+		return file_error(name, strerror(errno));
+	if (st.st_size == 0)
+		return file_error(name, "the file is empty");
+	data = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
+	if (data == MAP_FAILED)
+		return file_error(name, strerror(errno));
+	rc = restore_from(c, name, (struct rp_span){data, (size_t)st.st_size}, accept_loss);
+	munmap(data, (size_t)st.st_size);
+	return rc;
+}
+
+/* Restores from a file, or from a stream such as a pipe. */
+static int restore_input(struct client *c, const char *name, int fd, bool accept_loss)
+{
+	bool is_whole_file = lseek(fd, 0, SEEK_CUR) == 0;
+	int copy, rc;
+
+	if (isatty(fd))
+		return bad_usage("%s is a terminal; redirect it, or give the name of a file", name);
+	if (is_whole_file)
+		return restore_file(c, name, fd, accept_loss);
+	copy = spool(name, fd);
+	if (copy < 0)
+		return 1;
+	rc = restore_file(c, name, copy, accept_loss);
+	close(copy);
+	return rc;
+}
+
+int restore(struct client *c, const struct options *o)
+{
+	const char *path = o->argv[0];
 	int fd, rc;
 
-	path = o->argv[0];
+	if (strcmp(path, BACKUP_STANDARD_STREAM) == 0)
+		return restore_input(c, "standard input", STDIN_FILENO, o->accept_loss);
 	fd = open(path, O_RDONLY | O_CLOEXEC);
-
-	if (fd < 0 || fstat(fd, &st) < 0) {
-		rc = file_error(path, strerror(errno));
-		if (fd >= 0)
-			close(fd);
-		return rc;
-	}
-	data = st.st_size > 0 ? mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0)
-			      : MAP_FAILED;
+	if (fd < 0)
+		return file_error(path, strerror(errno));
+	rc = restore_input(c, path, fd, o->accept_loss);
 	close(fd);
-	if (data == MAP_FAILED)
-		return file_error(path, st.st_size > 0 ? strerror(errno) : "the file is empty");
-	rc = restore_from(c, path, (struct rp_span){.data = data, .length = (size_t)st.st_size},
-		o->accept_loss);
-	munmap(data, (size_t)st.st_size);
 	return rc;
 }

@@ -243,6 +243,33 @@ static int signal_raise(int signo)
 	return 128 + signo;
 }
 
+/* Returns true if the node refuses to show a queue's consumers to the user. */
+static bool is_denied(struct client *c, const char *queue, const char *uuid)
+{
+	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
+	char key[KEY_BYTES];
+	struct response a;
+
+	snprintf(key, sizeof(key), "/q/%s/c/%s", queue, uuid);
+	q.key = bytes_of(key);
+	q.serializable = true;
+	call_silently(c, "/etcdserverpb.KV/Range", &q.base, &a);
+	free(a.data);
+	return a.failed && a.code == RP_GRPC_PERMISSION_DENIED;
+}
+
+/* Names a reply queue that the user may consume. */
+static void reply_queue_choose(
+	struct client *c, const char *queue, const char *uuid, char name[RP_NAME_BYTES_MAX + 1])
+{
+	snprintf(name, RP_NAME_BYTES_MAX + 1, "reply.%.100s%s%s", c->user ?: "", c->user ? "." : "",
+		uuid);
+	/* A team that owns a prefix of queue names also owns every extension of its queue's name.
+	 */
+	if (is_denied(c, name, uuid))
+		snprintf(name, RP_NAME_BYTES_MAX + 1, "%.200s.reply.%s", queue, uuid);
+}
+
 int run(struct client *c, const struct options *o)
 {
 	struct request r = {.envelope = json_pack("{s:i}", "v", 1), .status = RUNNING};
@@ -254,8 +281,7 @@ int run(struct client *c, const struct options *o)
 	if (rc == 0) {
 		uuid_make(uuid);
 		snprintf(r.key, sizeof(r.key), "/q/%s/p/%s", o->argv[0], uuid);
-		snprintf(reply_queue, sizeof(reply_queue), "reply.%.100s%s%s", c->user ?: "",
-			c->user ? "." : "", uuid);
+		reply_queue_choose(c, o->argv[0], uuid, reply_queue);
 		json_object_set_new(r.envelope, "reply_to", json_text(reply_queue));
 		r.data_member = data_encode((struct rp_span){input.data, input.length});
 		r.deadline_ns = rp_loop_clock_ns() + (o->timeout_ns ?: TIMEOUT_NS);

@@ -9,6 +9,7 @@ import os
 import pathlib
 import pty
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -460,6 +461,54 @@ def secure():
         assert run("app:secret", "consume", "q", "-n", "1") == "payload\n"
 
 
+def forced_cluster():
+    """The guide to forcing a new cluster keeps a queue whose only copy is on another survivor."""
+    with cluster(3) as c:
+        define(c.nodes[0], "q", copies=1, **DISK)
+        fill(c.nodes[0], "q", 20)
+        other = dispatcher(c, "q")
+        chosen = next(n for n in c.nodes if n is not other)
+        chosen.put("k", "v")
+        for n in c.nodes:
+            n.kill()
+        c.nodes = [chosen, other]
+        chosen.extra["force_new_cluster"] = True
+        chosen.start()
+        c.wait_ready()
+        os.rename(other.data, "old")
+        shutil.copytree("old/queues", os.path.join(other.data, "queues"))
+        assert "header" in chosen.post("cluster/member/add", {"peerURLs": [other.peer_url]})
+        other.extra["initial_cluster_state"] = "existing"
+        other.start()
+        c.join()
+        ctl(chosen, "recover", "q", "--accept-loss")
+        assert drain(chosen, "q") == list(range(20))
+
+
+def pipes():
+    """`backup -` writes only the backup to standard output, and `restore -` verifies its input before it uses it."""
+    def run(node, command, status=0, **streams):
+        r = subprocess.run([CTL, "--endpoints", node.client, command, "-"], **{"stdout": subprocess.PIPE, **streams},
+                           stderr=subprocess.PIPE, timeout=DEADLINE_S, check=False)
+        assert r.returncode == status, r.stderr
+        return r
+
+    with cluster(1) as c:
+        node = c.nodes[0]
+        define(node, "q", **DISK)
+        fill(node, "q", 300, size=1000)
+        saved = run(node, "backup")
+        assert b"300 messages" in saved.stderr
+        with open("/dev/full", "wb") as full:
+            assert b"no backup was saved" in run(node, "backup", status=1, stdout=full).stderr
+    with cluster(1) as c:
+        node = c.nodes[0]
+        assert b"standard input" in run(node, "restore", status=1, input=saved.stdout[:-1]).stderr
+        run(node, "restore", input=saved.stdout)
+        assert drain(node, "q", size=1000) == list(range(300))
+    assert not os.listdir()
+
+
 with tempfile.TemporaryDirectory() as folder:
     os.chdir(folder)
-    {f.__name__: f for f in (contents, backlog, failover, refusals, secure)}[sys.argv[2]]()
+    {f.__name__: f for f in (contents, backlog, failover, refusals, secure, pipes, forced_cluster)}[sys.argv[2]]()

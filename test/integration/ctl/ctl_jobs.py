@@ -224,7 +224,8 @@ def scheduling(sh):
 def login(sh):
     """The documented permissions suffice, and the worker logs in again when its token becomes invalid."""
     node = sh.cluster.nodes[0]
-    grants = {"root": [], "alice": [("write", "/q/sh/p/"), ("readwrite", "/q/reply.alice.")], "bob": [("readwrite", "/q/sh/c/")]}
+    grants = {"root": [], "alice": [("write", "/q/sh/p/"), ("readwrite", "/q/reply.alice.")], "bob": [("readwrite", "/q/sh/c/")],
+              "team": [("readwrite", "/q/sh")]}
     for user, permissions in grants.items():
         node.etcdctl("user", "add", f"{user}:secret")
         node.etcdctl("role", "add", user)
@@ -236,6 +237,8 @@ def login(sh):
     assert "give --user" in sh.run("sh", "true", status=1)
     assert "denied" in sh.run("sh", "true", "--user", "bob:secret", status=1)
     assert sh.start("work", "sh", "--user", "alice:secret", "--", "sh").wait(WAIT_S) == 1
+    # A team that has only the prefix of its queues gets a reply queue under that prefix.
+    assert sh.run("sh", "echo team", "--user", "team:secret") == b"team\n"
     sh.options += ["--user", "alice:secret"]
     assert sh.run("sh", "echo hello") == b"hello\n"
     node.etcdctl("--user", "root:secret", "user", "passwd", "bob", "--interactive=false", data=b"secret\n")
