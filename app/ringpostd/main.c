@@ -106,19 +106,37 @@ static int serve(
 	return exit_code;
 }
 
+/* Prints the messages of a report, starting with the one at `first`. */
+static void print_messages(const struct rp_conf_report *report, unsigned first)
+{
+	for (unsigned i = first; i < report->count; i++) {
+		const struct rp_conf_message *m = &report->messages[i];
+
+		fprintf(stderr, "ringpostd: %s%s%s%s\n",
+			m->severity == RP_CONF_WARNING ? "warning: " : "", m->path,
+			m->path[0] ? ": " : "", m->text);
+	}
+}
+
+/* Carries out --check-config for a configuration that has loaded without an error. */
+static int check(struct rp_conf *conf, struct rp_conf_report *report)
+{
+	unsigned printed = report->count;
+
+	rp_node_check(conf, report);
+	print_messages(report, printed);
+	if (report->exit_code == RP_EXIT_OK)
+		printf("ok\n");
+	return report->exit_code;
+}
+
 /* Carries out what the command line requests, and returns the exit status. */
 static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int argc, char **argv)
 {
 	const struct rp_conf_source source = {.argc = argc, .argv = argv};
 	struct rp_conf_plan plan;
 	unsigned printed = report->count;
-	char error[256];
 
-	if ((report->request == RP_CONF_CHECK || report->request == RP_CONF_DRY_RUN) &&
-		report->exit_code == RP_EXIT_OK && rp_node_check(conf, error, sizeof(error)) != 0) {
-		fprintf(stderr, "ringpostd: %s\n", error);
-		return RP_EXIT_CONF;
-	}
 	switch (report->request) {
 	case RP_CONF_VERSION:
 		printf("ringpostd " RP_VERSION "\n");
@@ -127,25 +145,24 @@ static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int 
 		rp_conf_help(stdout);
 		return RP_EXIT_OK;
 	case RP_CONF_CHECK:
-		if (report->exit_code == RP_EXIT_OK)
-			printf("ok\n");
-		return report->exit_code;
+		return report->exit_code == RP_EXIT_OK ? check(conf, report) : report->exit_code;
 	case RP_CONF_DUMP:
 	case RP_CONF_DRY_RUN:
 	case RP_CONF_RUN:
 		break;
 	}
-	if (report->exit_code != RP_EXIT_OK)
+	if (report->exit_code == RP_EXIT_OK)
+		rp_control_check_options(conf, report);
+	if (report->exit_code != RP_EXIT_OK) {
+		print_messages(report, printed);
 		return report->exit_code;
+	}
 	rp_node_plan(conf, &plan, report);
 	if (report->request == RP_CONF_DUMP) {
 		rp_conf_dump(conf, stdout, true);
 		return RP_EXIT_OK;
 	}
-	for (unsigned i = printed; i < report->count; i++)
-		fprintf(stderr, "ringpostd: %s%s: %s\n",
-			report->messages[i].severity == RP_CONF_WARNING ? "warning: " : "",
-			report->messages[i].path, report->messages[i].text);
+	print_messages(report, printed);
 	/* The plan is printed after an error too, because it shows what the host must provide. */
 	if (report->request == RP_CONF_DRY_RUN)
 		rp_node_plan_print(conf, &plan, stdout);

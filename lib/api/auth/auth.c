@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/log.h>
 #include <base/util/fnv.h>
 
 #include "service_priv.h"
@@ -54,6 +55,7 @@ struct rp_rpc_service rp_auth_methods(struct rp_auth *auth)
 struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), void *ctx)
 {
 	struct rp_auth *auth = calloc(1, sizeof(*auth));
+	char error[RP_AUTH_KEY_ERROR_BYTES];
 
 	RP_ASSERT(auth != NULL);
 	auth->rpc = rpc;
@@ -67,9 +69,10 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	auth_store_init(auth, auth_tokens_clear);
 	if (rpc->config.token == RP_API_TOKEN_SIMPLE)
 		return auth;
-	auth->jwt = auth_jwt_new(&rpc->config);
+	auth->jwt = auth_jwt_new(&rpc->config, error);
 	if (auth->jwt)
 		return auth;
+	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR, "%s", error);
 	rp_auth_destroy(auth);
 	errno = EINVAL;
 	return NULL;

@@ -197,3 +197,15 @@ int rp_auth_check_user(
  */
 int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
 	const char **message);
+
+/** The size of a message about a JWT key file. */
+#define RP_AUTH_KEY_ERROR_BYTES 512
+
+/**
+ * Loads and discards the JWT keys, as a test that the services can start with them. Any thread may
+ * call this function.
+ *
+ * @param config Only the type of the tokens and the paths of the keys are read.
+ * @return 0, or -EINVAL with a message in `error`.
+ */
+int rp_auth_check_keys(const struct rp_api_config *config, char error[RP_AUTH_KEY_ERROR_BYTES]);

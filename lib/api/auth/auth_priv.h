@@ -265,9 +265,10 @@ bool auth_log_run(struct rp_auth *auth);
 /**
  * Loads the JWT keys that the configuration names.
  *
- * @return The keys, or NULL if a key is unreadable or unsafe. The reason is logged.
+ * @return The keys, or NULL if a key is unreadable or unsafe, with a message in `error`.
  */
-struct auth_jwt *auth_jwt_new(const struct rp_api_config *config);
+struct auth_jwt *auth_jwt_new(
+	const struct rp_api_config *config, char error[RP_AUTH_KEY_ERROR_BYTES]);
 
 /** Frees the keys and erases the shared secret. `j` may be NULL. */
 void auth_jwt_free(struct auth_jwt *j);

@@ -3,6 +3,7 @@
  * JSON Web Tokens (RFC 7519) signed with HS256 or RS256 (RFC 7518). The tokens have the same claims
  * as etcd's: `username`, `revision` and `exp`.
  */
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,7 +19,6 @@
 
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
-#include <base/util/log.h>
 #include <base/util/secret_file.h>
 #include <base/tls/compat.h>
 
@@ -48,10 +48,10 @@ static int random_bytes(void *ctx, unsigned char *out, size_t length)
 /* ---- keys ---- */
 
 /*
- * Reads a key file into a terminated buffer that the caller frees. Logs and returns NULL on
- * failure.
+ * Reads a key file into a terminated buffer that the caller frees. Returns NULL on failure, with a
+ * message in `error`.
  */
-static uint8_t *file_read(const char *path, size_t *length)
+static uint8_t *file_read(const char *path, size_t *length, char error[RP_AUTH_KEY_ERROR_BYTES])
 {
 	FILE *f = fopen(path, "rb");
 	uint8_t *data = NULL;
@@ -65,7 +65,7 @@ static uint8_t *file_read(const char *path, size_t *length)
 	if (*length > 0)
 		return data;
 	free(data);
-	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+	snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
 		"auth: the JWT key file %s is unreadable or empty; check the path and its permissions",
 		path);
 	return NULL;
@@ -91,11 +91,11 @@ static int certificate_key(mbedtls_pk_context *key, const uint8_t *pem, size_t l
 	return rc;
 }
 
-/* Loads an RSA key from a PEM file. Logs and returns false on failure. */
-static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
+/* Loads an RSA key from a PEM file. Returns false on failure, with a message in `error`. */
+static bool key_load(mbedtls_pk_context *key, const char *path, bool private, char *error)
 {
 	size_t length;
-	uint8_t *pem = file_read(path, &length);
+	uint8_t *pem = file_read(path, &length, error);
 	int rc;
 
 	if (!pem)
@@ -109,7 +109,7 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 	free(pem);
 	if (rc == 0 && mbedtls_pk_can_do(key, MBEDTLS_PK_RSA))
 		return true;
-	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+	snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
 		"auth: the JWT key file %s does not contain an RSA key in PEM format (mbedtls error -0x%x)",
 		path, (unsigned)-rc);
 	return false;
@@ -119,16 +119,16 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
  * Checks the length and the file mode of an HS256 key. Anyone who can read or guess the key can
  * sign a token for root.
  */
-static bool shared_key_is_safe(const char *path, size_t length)
+static bool shared_key_is_safe(const char *path, size_t length, char *error)
 {
 	struct stat st;
 
 	if (length < SHARED_KEY_BYTES_MIN)
-		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+		snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
 			"auth.jwt_private_key: %s holds %zu bytes, expected at least %d for HS256",
 			path, length, SHARED_KEY_BYTES_MIN);
 	else if (stat(path, &st) != 0 || !rp_secret_file_mode_is_safe(st.st_mode))
-		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+		snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
 			"auth.jwt_private_key: other accounts can access %s; " RP_SECRET_FILE_REMEDY,
 			path);
 	else
@@ -136,7 +136,8 @@ static bool shared_key_is_safe(const char *path, size_t length)
 	return false;
 }
 
-struct auth_jwt *auth_jwt_new(const struct rp_api_config *config)
+struct auth_jwt *auth_jwt_new(
+	const struct rp_api_config *config, char error[RP_AUTH_KEY_ERROR_BYTES])
 {
 	struct auth_jwt *j = calloc(1, sizeof(*j));
 	const char *private = config->jwt_private_key ? config->jwt_private_key : "";
@@ -150,18 +151,31 @@ struct auth_jwt *auth_jwt_new(const struct rp_api_config *config)
 	j->alg = j->rsa ? "RS256" : "HS256";
 	j->can_sign = private[0] != '\0';
 	if (j->rsa) {
-		good = !j->can_sign || key_load(&j->sign_key, private, true);
+		good = !j->can_sign || key_load(&j->sign_key, private, true, error);
 		/* Without a public key file, the public key is taken from the private key. */
-		good = good && (public[0] != '\0' ? key_load(&j->verify_key, public, false)
-						  : key_load(&j->verify_key, private, true));
+		good = good && (public[0] != '\0' ? key_load(&j->verify_key, public, false, error)
+						  : key_load(&j->verify_key, private, true, error));
 	} else {
-		j->secret = file_read(private, &j->secret_length);
-		good = j->secret && shared_key_is_safe(private, j->secret_length);
+		j->secret = file_read(private, &j->secret_length, error);
+		good = j->secret && shared_key_is_safe(private, j->secret_length, error);
 	}
 	if (good)
 		return j;
 	auth_jwt_free(j);
 	return NULL;
+}
+
+int rp_auth_check_keys(const struct rp_api_config *config, char error[RP_AUTH_KEY_ERROR_BYTES])
+{
+	struct auth_jwt *j;
+
+	if (config->token == RP_API_TOKEN_SIMPLE)
+		return 0;
+	j = auth_jwt_new(config, error);
+	if (!j)
+		return -EINVAL;
+	auth_jwt_free(j);
+	return 0;
 }
 
 void auth_jwt_free(struct auth_jwt *j)

@@ -129,6 +129,13 @@ int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_A
 	return n > 0 ? n : -ENOENT;
 }
 
+int http_target_lookup(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX])
+{
+	int count = http_target_addresses(t, out);
+
+	return count < 0 ? http_target_resolve(t, out) : count;
+}
+
 void http_addr_format(const struct http_addr *a, char out[HTTP_PEER_BYTES])
 {
 	const struct sockaddr_in *v4 = (const struct sockaddr_in *)&a->sa;

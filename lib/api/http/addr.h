@@ -50,6 +50,10 @@ int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP
  */
 int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
 
+/** Finds the addresses of any target, and blocks for a host name. Returns their number or -ENOENT.
+ */
+int http_target_lookup(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
+
 /**
  * Writes an address to `out` as a NUL-terminated string: "127.0.0.1:4711", "[::1]:4711" or "unix".
  * An IPv4-mapped IPv6 address is written as IPv4.

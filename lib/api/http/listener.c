@@ -240,10 +240,8 @@ static int listener_open(struct http_listener *l, const struct http_target *t)
 
 	for (int i = 0; i < LISTENER_PORT_TRIES_MAX; i++) {
 		struct http_addr addrs[HTTP_ADDR_MAX];
-		int count = http_target_addresses(t, addrs);
+		int count = http_target_lookup(t, addrs);
 
-		if (count < 0)
-			count = http_target_resolve(t, addrs);
 		if (count < 0)
 			return count;
 		if (t->is_unix && t->host[0] != '@')

@@ -22,6 +22,7 @@
 #include "storage_priv.h"
 
 #define LOCK "lock"
+#define QUEUES "queues"
 #define IDENTITY "identity"
 #define IDENTITY_NEW "identity.new"
 #define IDENTITY_FORMAT 1
@@ -91,6 +92,21 @@ static int directory_make(const char *path)
 	return fd;
 }
 
+/* Takes the lock with flock()'s `operation`. Returns 0 or an errno value. */
+static int lock_take(struct rp_storage *s, int operation, char *error)
+{
+	int status = flock(s->lock_fd, operation | LOCK_NB) == 0 ? 0 : errno;
+
+	if (status == EWOULDBLOCK)
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"data_dir %s is in use by another process. Stop that process, or give each "
+			"node its own directory",
+			s->path);
+	else if (status != 0)
+		failed(s, "lock the directory", status, error);
+	return status;
+}
+
 static bool lock(struct rp_storage *s, char *error)
 {
 	s->directory_fd = directory_make(s->path);
@@ -99,15 +115,7 @@ static bool lock(struct rp_storage *s, char *error)
 	s->lock_fd = openat(s->directory_fd, LOCK, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
 	if (s->lock_fd < 0)
 		return failed(s, "open the file " LOCK, errno, error);
-	if (flock(s->lock_fd, LOCK_EX | LOCK_NB) == 0)
-		return true;
-	if (errno != EWOULDBLOCK)
-		return failed(s, "lock the directory", errno, error);
-	snprintf(error, RP_STORAGE_ERROR_BYTES,
-		"data_dir %s is in use by another process. Stop that process, or give each node its "
-		"own directory",
-		s->path);
-	return false;
+	return lock_take(s, LOCK_EX, error) == 0;
 }
 
 static bool identity_read(struct rp_storage *s, char *error)
@@ -149,7 +157,8 @@ static bool contents_open(struct rp_storage *s, char *error)
 	const char *damage;
 	int status;
 
-	unlinkat(s->directory_fd, STORAGE_SNAPSHOT_NEW, 0);
+	if (!s->is_read_only)
+		unlinkat(s->directory_fd, STORAGE_SNAPSHOT_NEW, 0);
 	if (!s->has_identity)
 		return !has_data(s) || damaged(s, "the file " IDENTITY " is missing", error);
 	if (faccessat(s->directory_fd, STORAGE_LOG, R_OK | W_OK, AT_EACCESS) != 0 &&
@@ -161,15 +170,81 @@ static bool contents_open(struct rp_storage *s, char *error)
 	return status == 0 || failed(s, "open " STORAGE_LOG, status, error);
 }
 
-struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES])
+static struct rp_storage *storage_new(const char *path)
 {
 	struct rp_storage *s = rp_zalloc(sizeof(*s));
 
 	s->path = strcpy(rp_zalloc(strlen(path) + 1), path);
 	s->directory_fd = s->lock_fd = s->event_fd = s->snapshot_fd = s->saved_fd = -1;
+	return s;
+}
+
+struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES])
+{
+	struct rp_storage *s = storage_new(path);
+
 	if (lock(s, error) && identity_read(s, error) && contents_open(s, error))
 		return s;
 	rp_storage_close(s);
+	return NULL;
+}
+
+/* Returns 0 if files can be created in a directory once directory_make() has run, or else errno. */
+static int directory_access(const char *path)
+{
+	char parent[PATH_MAX];
+	int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	int status = fd < 0 ? errno : 0;
+	const char *above;
+
+	if (fd >= 0) {
+		close(fd);
+		return faccessat(AT_FDCWD, path, W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
+	}
+	snprintf(parent, sizeof(parent), "%s", path);
+	above = dirname(parent);
+	if (status != ENOENT || strcmp(above, path) == 0)
+		return status;
+	return directory_access(above);
+}
+
+/* Tests an existing directory. Returns 0, EBUSY or EINVAL. */
+static int inspect(struct rp_storage *s, char *error)
+{
+	int status = 0;
+
+	s->lock_fd = openat(s->directory_fd, LOCK, O_RDWR | O_CLOEXEC | O_NOFOLLOW);
+	if (s->lock_fd < 0 && errno != ENOENT) {
+		failed(s, "open the file " LOCK, errno, error);
+		return EINVAL;
+	}
+	if (s->lock_fd >= 0)
+		status = lock_take(s, LOCK_SH, error);
+	if (status != 0)
+		return status == EWOULDBLOCK ? EBUSY : EINVAL;
+	if (faccessat(s->directory_fd, QUEUES, R_OK | W_OK | X_OK, AT_EACCESS) != 0 &&
+		errno != ENOENT) {
+		failed(s, "open the directory " QUEUES, errno, error);
+		return EINVAL;
+	}
+	return identity_read(s, error) && contents_open(s, error) ? 0 : EINVAL;
+}
+
+struct rp_storage *rp_storage_inspect(const char *path, char error[RP_STORAGE_ERROR_BYTES])
+{
+	struct rp_storage *s = storage_new(path);
+	int status = directory_access(path);
+
+	s->is_read_only = true;
+	s->directory_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (status != 0)
+		failed(s, "create or open the directory", status, error);
+	else if (s->directory_fd >= 0)
+		status = inspect(s, error);
+	if (status == 0)
+		return s;
+	rp_storage_close(s);
+	errno = status;
 	return NULL;
 }
 
@@ -258,8 +333,7 @@ static int chown_tree(int parent_fd, const char *name, uid_t user, gid_t group, 
 
 int rp_storage_chown(const char *path, uid_t user, gid_t group)
 {
-	static const char *const names[] = {
-		LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT, "queues"};
+	static const char *const names[] = {LOCK, IDENTITY, STORAGE_LOG, STORAGE_SNAPSHOT, QUEUES};
 	int status = 0, fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	struct stat st;
 

@@ -68,7 +68,7 @@ static int env_open(struct rp_storage *s, unsigned flags)
 
 int storage_log_open(struct rp_storage *s)
 {
-	int status = env_open(s, 0);
+	int status = env_open(s, s->is_read_only ? MDB_RDONLY : 0);
 
 	return status != 0 || s->has_identity ? status : mdb_env_sync(s->env, 1);
 }

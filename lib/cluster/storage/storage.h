@@ -45,6 +45,15 @@ struct rp_storage_identity {
  */
 struct rp_storage *rp_storage_open(const char *path, char error[RP_STORAGE_ERROR_BYTES]);
 
+/**
+ * Makes the tests of rp_storage_open() without creating or changing a file. A directory that does
+ * not exist yet counts as new. The result can be loaded, but neither initialized nor started.
+ *
+ * @param error Receives the message if the result is NULL. errno is then EBUSY if another process
+ *   has the directory open.
+ */
+struct rp_storage *rp_storage_inspect(const char *path, char error[RP_STORAGE_ERROR_BYTES]);
+
 /** Waits for the writes in progress, and releases the directory. Accepts NULL. */
 void rp_storage_close(struct rp_storage *s);
 

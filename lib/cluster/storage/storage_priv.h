@@ -30,6 +30,7 @@ struct rp_storage {
 	char *path;
 	int directory_fd, lock_fd, event_fd;
 	int snapshot_fd, saved_fd; /**< the reported snapshot, and a newer one; -1 for none */
+	bool is_read_only;	   /**< rp_storage_inspect() has opened the directory */
 	bool has_identity;
 	struct rp_storage_identity identity;
 	MDB_env *env;

@@ -48,6 +48,9 @@ struct rp_rmb_config {
 	struct rp_rmb_limits limits;
 };
 
+/** Returns true if rp_rmb_create() accepts the URL. Any thread may call this function. */
+bool rp_rmb_url_is_valid(const char *url);
+
 /**
  * Creates the bus, and starts to connect. An unreachable server is not an error, because the bus
  * keeps reconnecting.

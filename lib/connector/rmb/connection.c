@@ -19,6 +19,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <connector/rmb/bus.h>
 #include <connector/rmb/connection_priv.h>
 
 #define BACKOFF_NS (50 * RP_NS_PER_MS)
@@ -507,6 +508,16 @@ static void on_connect(const redisAsyncContext *ac, int status)
 	}
 	snprintf(database, sizeof(database), "%u", l->address->database);
 	redisAsyncCommandArgv(io->ac, on_greeting, io, 2, (const char *[]){select, database}, NULL);
+}
+
+bool rp_rmb_url_is_valid(const char *url)
+{
+	struct redis_address address;
+
+	if (redis_address_parse(&address, url) != 0)
+		return false;
+	redis_address_free(&address);
+	return true;
 }
 
 void redis_connection_start(struct redis_connection *l)

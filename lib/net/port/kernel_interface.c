@@ -78,6 +78,19 @@ static void check_xdp_vlan(const struct port_nic *nic, const char *interface)
 			nic->device.name, interface, interface);
 }
 
+int port_kernel_interface_check_exists(
+	const struct port_device *device, char *error, size_t error_size)
+{
+	bool needs_interface = strncmp(device->name, "net_af_", strlen("net_af_")) == 0;
+	const char *interface = port_device_arg(device, "iface");
+
+	if (!needs_interface || !interface || if_nametoindex(interface) != 0)
+		return 0;
+	return port_fail(error, error_size, -ENODEV,
+		"device %s: interface %s: %s; the interface of iface= must exist and be up",
+		device->name, interface, strerror(ENODEV));
+}
+
 int port_kernel_interface_check(
 	const struct rp_port *p, const struct port_nic *nic, char *error, size_t error_size)
 {

@@ -167,6 +167,29 @@ static const char *device_string(const struct rp_port_config *c, unsigned index)
 	return index == 0 ? c->device : c->members[index - 1];
 }
 
+/* Returns the path of the socket file that a device creates, or NULL. */
+static const char *bound_socket_of(const struct port_device *device, const struct port_driver *d)
+{
+	if (d->socket_devarg[0] == '\0' || !port_device_is(device, d->socket_bound_when) ||
+		port_device_is(device, d->socket_abstract_when))
+		return NULL;
+	return port_device_arg(device, d->socket_devarg);
+}
+
+bool rp_port_bound_socket(const struct rp_port_config *c, char *path, size_t path_size)
+{
+	struct port_device device;
+	struct port_driver driver;
+	const char *socket;
+
+	if (read_config(c, &device, &driver, NULL, 0) < 0)
+		return false;
+	socket = bound_socket_of(&device, &driver);
+	if (socket)
+		snprintf(path, path_size, "%s", socket);
+	return socket != NULL;
+}
+
 int rp_port_check_host(
 	const struct rp_port_config *c, uint64_t memory_bytes, char *error, size_t error_size)
 {
@@ -180,6 +203,8 @@ int rp_port_check_host(
 			rc = port_pci_check_bound(d.name, error, error_size);
 		if (rc == 0 && d.bus == PORT_BUS_PCI)
 			rc = port_pci_check_access(d.name, memory_bytes, error, error_size);
+		if (rc == 0 && d.bus == PORT_BUS_VDEV)
+			rc = port_kernel_interface_check_exists(&d, error, error_size);
 	}
 	return rc;
 }
@@ -450,13 +475,8 @@ static struct rp_port *allocate(const struct rp_port_config *c)
 
 static int claim_socket(struct rp_port *p, char *error, size_t error_size)
 {
-	const struct port_driver *d = &p->driver;
-	const char *path;
+	const char *path = bound_socket_of(&p->nic.device, &p->driver);
 
-	if (d->socket_devarg[0] == '\0' || !port_device_is(&p->nic.device, d->socket_bound_when) ||
-		port_device_is(&p->nic.device, d->socket_abstract_when))
-		return 0;
-	path = port_device_arg(&p->nic.device, d->socket_devarg);
 	return path ? port_socket_claim(&p->socket, path, error, error_size) : 0;
 }
 

@@ -210,7 +210,8 @@ struct rp_port_counters {
 int rp_port_check(const struct rp_port_config *config, char *error, size_t error_size);
 
 /**
- * Checks that this process can use the port's PCI devices, before EAL starts. Any thread.
+ * Checks that this process can use the port's PCI devices and kernel interfaces, before EAL starts.
+ * Any thread.
  *
  * @param memory_bytes the memory that EAL will map for DMA, which the memlock limit must allow
  * @return 0, or with the cause and the remedy in `error`: -ENODEV (wrong address or not bound),
@@ -218,6 +219,13 @@ int rp_port_check(const struct rp_port_config *config, char *error, size_t error
  */
 int rp_port_check_host(
 	const struct rp_port_config *config, uint64_t memory_bytes, char *error, size_t error_size);
+
+/**
+ * Finds the socket file that the port will create, without starting DPDK. Any thread.
+ *
+ * @return True if the port has such a file, whose path is then in `path`.
+ */
+bool rp_port_bound_socket(const struct rp_port_config *config, char *path, size_t path_size);
 
 /**
  * Adds the port's PCI devices to those that EAL may probe. Any thread, before rp_eal_start(). `eal`

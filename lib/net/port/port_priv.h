@@ -466,6 +466,14 @@ bool port_bond_member_returned(struct rp_port *p);
 /* kernel_interface.c */
 
 /**
+ * Checks that the interface of an AF_PACKET or AF_XDP device exists, before EAL starts.
+ *
+ * @return 0, or -ENODEV with `error` filled.
+ */
+int port_kernel_interface_check_exists(
+	const struct port_device *device, char *error, size_t error_size);
+
+/**
  * Checks that the port's queues receive all frames of the kernel interface behind `nic`, which is
  * the port's own device or a member of its bond. Any other kind of device passes.
  *

@@ -231,6 +231,18 @@ void rp_conf_report_free(struct rp_conf_report *report);
 void rp_conf_report_error(struct rp_conf_report *report, const char *path, const char *text);
 
 /**
+ * Adds an error that stops a start.
+ *
+ * @param exit_code Becomes the report's exit code, unless the report has an earlier error.
+ * @param text The option, the cause and the remedy; copied.
+ */
+void rp_conf_report_failure(
+	struct rp_conf_report *report, enum rp_exit exit_code, const char *text);
+
+/** Adds a warning that the caller found. `text` is copied. */
+void rp_conf_report_warning(struct rp_conf_report *report, const char *text);
+
+/**
  * Formats a message as "file:line:column: severity: path: text", without a newline.
  *
  * @return The length of the whole text, as for snprintf().

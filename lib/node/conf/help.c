@@ -15,7 +15,7 @@ static const struct {
 	const char *flag, *help;
 } request_flags[] = {
 	{"--config FILE", "Read the configuration from FILE (default: ./config.yml, if it exists)"},
-	{"--check-config", "Check the configuration, print any errors and exit"},
+	{"--check-config", "Report what would stop a start on this host and exit"},
 	{"--dump-config", "Print the whole configuration with the origin of each value and exit"},
 	{"--dry-run", "Print the CPUs and the memory that the node would use and exit"},
 	{"--version", "Print the version and exit"},

@@ -37,6 +37,8 @@ struct rp_conf_host {
 	unsigned nics_count;
 	struct rp_hugepages hugepages;
 	uint64_t memory_free_bytes; /**< ordinary memory that is available to processes */
+	/** the node is running and will release its memory, so a shortage proves nothing */
+	bool is_node_running;
 };
 
 /** The DPDK memory that a node needs whatever the size of its message pool. */

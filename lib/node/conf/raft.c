@@ -32,9 +32,12 @@ static const char *entry_add(struct rp_conf_members *m, const char *entry)
 	char name[sizeof(m->at[0].name)];
 	unsigned i = 0;
 
-	if (entry[length] != '=' || length == 0 || length >= sizeof(name))
+	if (entry[length] != '=' || length >= sizeof(name))
 		return "an entry is not name=URL";
 	snprintf(name, sizeof(name), "%.*s", (int)length, entry);
+	/* `etcdctl member add` prints no name for the members that have not started yet. */
+	if (length == 0)
+		i = m->count;
 	while (i < m->count && strcmp(m->at[i].name, name) != 0)
 		i++;
 	if (i == RP_ARRAY_SIZE(m->at))

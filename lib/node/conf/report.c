@@ -67,6 +67,18 @@ void rp_conf_report_error(struct rp_conf_report *r, const char *path, const char
 	conf_report_add(r, RP_CONF_ERROR, (struct conf_place){"", 0, 0}, path, "%s", text);
 }
 
+void rp_conf_report_failure(struct rp_conf_report *r, enum rp_exit exit_code, const char *text)
+{
+	if (r->exit_code == RP_EXIT_OK)
+		r->exit_code = exit_code;
+	rp_conf_report_error(r, "", text);
+}
+
+void rp_conf_report_warning(struct rp_conf_report *r, const char *text)
+{
+	conf_report_add(r, RP_CONF_WARNING, (struct conf_place){"", 0, 0}, "", "%s", text);
+}
+
 int rp_conf_message_format(const struct rp_conf_message *m, char *text, size_t size)
 {
 	const char *severity = m->severity == RP_CONF_ERROR ? "error" : "warning";

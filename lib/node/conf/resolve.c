@@ -381,6 +381,7 @@ static void resolve_hugepages(struct resolver *r)
 	const struct rp_conf_host *host = r->host;
 	struct rp_conf_plan *plan = r->plan;
 	const struct rp_conf_nic *physical = NULL;
+	enum rp_conf_severity shortage = host->is_node_running ? RP_CONF_WARNING : RP_CONF_ERROR;
 	bool enough = true;
 
 	for (unsigned i = host->nics_count; i-- > 0;)
@@ -399,14 +400,14 @@ static void resolve_hugepages(struct resolver *r)
 	}
 	plan->hugepages = d->hugepages == RP_CONF_TRI_ON;
 	if (plan->hugepages)
-		report_shortages(r, RP_CONF_ERROR, ", or lower dpdk.memory_mib");
+		report_shortages(r, shortage, ", or lower dpdk.memory_mib");
 	else if (physical)
 		report(r, RP_CONF_ERROR, "dpdk.hugepages",
 			"device %s is used without an IOMMU, so it needs hugepages; set dpdk.hugepages "
 			"to auto, or enable the IOMMU and bind the device to vfio-pci",
 			physical->name);
 	else if (host->memory_free_bytes / MIB < d->memory_mib)
-		report(r, RP_CONF_ERROR, "dpdk.memory_mib",
+		report(r, shortage, "dpdk.memory_mib",
 			"%u MiB wanted, %llu MiB available; lower dpdk.memory_mib", d->memory_mib,
 			(unsigned long long)(host->memory_free_bytes / MIB));
 }

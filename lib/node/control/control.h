@@ -63,3 +63,19 @@ struct rp_grpc_server *rp_control_server(struct rp_control *ctl);
  * Call this function after rp_control_run() has returned and the shards have stopped.
  */
 uint64_t rp_control_messages_lost(struct rp_control *ctl);
+
+/**
+ * Checks the options that rp_conf_load() cannot judge, because their syntax belongs to a sink or to
+ * the rmb bus. The result does not depend on the host. Any thread may call this function.
+ *
+ * @param report Receives an error for each fault.
+ */
+void rp_control_check_options(const struct rp_conf *conf, struct rp_conf_report *report);
+
+/**
+ * Loads and discards the secrets, root's password, the certificates and the JWT keys. Any thread
+ * may call this function.
+ *
+ * @param report Receives an error for each fault.
+ */
+void rp_control_check_credentials(const struct rp_conf *conf, struct rp_conf_report *report);

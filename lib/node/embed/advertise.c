@@ -9,6 +9,10 @@
  *   4. with a wildcard listener, the source address of the route to a peer, or else the address of
  *      the first network interface;
  *   5. a loopback address.
+ *
+ * In Raft mode, the links use the address of the node's peer URL. Debian's installer maps a host's
+ * own name to 127.0.1.1 in /etc/hosts, so that name can mean another address here than at the
+ * peers.
  */
 
 #include <arpa/inet.h>
@@ -21,6 +25,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include <base/util/alloc.h>
+#include <base/util/arena.h>
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <node/embed/advertise.h>
@@ -34,6 +40,15 @@ struct url {
 struct urls {
 	struct url *items;
 	unsigned count;
+};
+
+/** The names that have been looked up. A lookup can take seconds, so none is repeated. */
+struct names {
+	struct name {
+		char host[sizeof(((struct rp_conf_endpoint *)0)->host)];
+		struct rp_endpoint address; /**< family 0 for an unknown name */
+	} * items;
+	uint32_t count, size;
 };
 
 static bool same_host(const struct rp_endpoint *a, const struct rp_endpoint *b)
@@ -76,25 +91,55 @@ static struct rp_endpoint endpoint_of(const struct sockaddr *address)
 	return e;
 }
 
-/* Resolves the URLs, and skips unix sockets and unknown names. The caller frees `items`. */
-static struct urls urls_resolve(const struct rp_conf_list *list)
+/* Returns the first address of a host, or family 0 for an unknown name. */
+static struct rp_endpoint address_of(struct names *names, const char *host)
 {
 	const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
+	struct addrinfo *found;
+	struct name *name;
+	int rc;
+
+	for (uint32_t i = 0; i < names->count; i++)
+		if (strcmp(names->items[i].host, host) == 0)
+			return names->items[i].address;
+	names->items = rp_array_grow(
+		names->items, &names->size, (uint64_t)names->count + 1, sizeof(*name));
+	name = &names->items[names->count++];
+	*name = (struct name){0};
+	snprintf(name->host, sizeof(name->host), "%s", host);
+	rc = getaddrinfo(strcmp(host, "localhost") == 0 ? "127.0.0.1" : host, NULL, &hints, &found);
+	if (rc == 0) {
+		name->address = endpoint_of(found->ai_addr);
+		freeaddrinfo(found);
+	}
+	return name->address;
+}
+
+/* Returns true for a name other than localhost that resolves to a loopback address. */
+static bool is_loopback_alias(struct names *names, const struct rp_conf_endpoint *e)
+{
+	struct rp_endpoint address;
+
+	if (e->is_unix || rp_conf_endpoint_is_loopback(e) || strcasestr(e->host, "localhost"))
+		return false;
+	address = address_of(names, e->host);
+	return is_loopback(&address);
+}
+
+/* Resolves the URLs, and skips unix sockets and unknown names. The caller frees `items`. */
+static struct urls urls_resolve(struct names *names, const struct rp_conf_list *list)
+{
 	struct urls urls = {.items = calloc(list->count + 1, sizeof(struct url))};
 
 	RP_ASSERT(urls.items != NULL);
 	for (unsigned i = 0; i < list->count; i++) {
 		struct url *u = &urls.items[urls.count];
-		struct addrinfo *found;
 
 		if (rp_conf_endpoint_parse(list->items[i], 2379, &u->text) != 0 || u->text.is_unix)
 			continue;
-		if (getaddrinfo(strcmp(u->text.host, "localhost") == 0 ? "127.0.0.1" : u->text.host,
-			    NULL, &hints, &found) != 0)
-			continue;
-		u->address = endpoint_of(found->ai_addr);
-		freeaddrinfo(found);
-		urls.count++;
+		u->address = address_of(names, u->text.host);
+		if (u->address.family != 0)
+			urls.count++;
 	}
 	return urls;
 }
@@ -232,7 +277,9 @@ static void url_append(char list[RP_CONF_ADVERTISE_BYTES_MAX], const struct rp_c
 		list[used] = '\0';
 }
 
-static void choose_nats(const struct rp_conf *conf, struct node_advertise *out)
+/* Chooses the address for NATS clients. `own` replaces a wildcard. */
+static void choose_nats(
+	const struct rp_conf *conf, const struct rp_endpoint *own, struct node_advertise *out)
 {
 	const char *text = conf->nats.advertise[0] ? conf->nats.advertise : conf->nats.listen;
 	struct rp_conf_endpoint e;
@@ -240,41 +287,126 @@ static void choose_nats(const struct rp_conf *conf, struct node_advertise *out)
 	if (text[0] == '\0' || rp_conf_endpoint_parse(text, 0, &e) != 0)
 		return;
 	if (rp_conf_endpoint_is_wildcard(&e))
-		inet_ntop(out->link.family == 4 ? AF_INET : AF_INET6, out->link.addr, e.host,
-			sizeof(e.host));
+		inet_ntop(own->family == 4 ? AF_INET : AF_INET6, own->addr, e.host, sizeof(e.host));
 	if (rp_conf_endpoint_format(&e, out->nats, sizeof(out->nats)) >= (int)sizeof(out->nats))
 		out->nats[0] = '\0';
 }
 
-/* Resolves one endpoint. Returns false for an unknown name. */
-static bool endpoint_resolve(const struct rp_conf_endpoint *e, struct rp_endpoint *out)
+/* Resolves the peer URLs of the other members. An unknown name gets the family 0. */
+static struct urls members_resolve(struct names *names, const struct rp_conf_members *m)
 {
-	char text[280];
-	const char *item = text;
-	struct urls urls;
+	struct urls others = {.items = rp_zalloc(m->count * sizeof(struct url))};
 
-	rp_conf_endpoint_format(e, text, sizeof(text));
-	urls = urls_resolve(&(struct rp_conf_list){.items = &item, .count = 1});
-	if (urls.count > 0)
-		*out = urls.items[0].address;
-	free(urls.items);
-	return urls.count > 0;
+	for (unsigned i = 0; i < m->count; i++) {
+		struct url *u = &others.items[others.count];
+
+		if (i == m->own || rp_conf_member_endpoint(m->at[i].urls, &u->text) != 0)
+			continue;
+		u->address = address_of(names, u->text.host);
+		others.count++;
+	}
+	return others;
+}
+
+/* A member whose name is unknown counts as remote, because /etc/hosts would know a local one. */
+static bool may_be_remote(const struct rp_endpoint *e)
+{
+	return !is_loopback(e);
+}
+
+/*
+ * Corrects the addresses of a member whose own peer URL, or whose peer listener, has no routable
+ * address on this host.
+ */
+static void choose_for_other_hosts(struct names *names, const struct rp_conf_members *m,
+	struct url *listener, const struct rp_conf_endpoint *own, struct node_advertise *out)
+{
+	struct urls others = members_resolve(names, m);
+	bool has_remote = urls_find(&others, may_be_remote) != NULL;
+	bool are_all_local = others.count > 0 && !has_remote;
+	bool needs_address = !is_routable(&out->link) && !rp_conf_endpoint_is_loopback(own);
+
+	if (has_remote && is_loopback_alias(names, &listener->text)) {
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"listen_peer_urls: %s is a loopback address on this host, so the node listens "
+			"for the other members on all addresses; to choose one, set this option or "
+			"correct /etc/hosts",
+			listener->text.host);
+		snprintf(out->wildcard_host, sizeof(out->wildcard_host), "%s", listener->text.host);
+		listener->address = (struct rp_endpoint){.family = 6};
+	}
+	if (needs_address && !are_all_local) {
+		struct rp_endpoint address = is_wildcard(&listener->address)
+						     ? address_of_wildcard(listener, &others)
+						     : listener->address;
+
+		if (is_routable(&address))
+			out->link = address;
+	}
+	if (has_remote && is_loopback(&listener->address))
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"listen_peer_urls: the node listens on the loopback address %s, which members "
+			"on other hosts cannot reach; give an address of this host",
+			listener->text.host);
+	free(others.items);
 }
 
 /* In Raft mode, the links use the addresses of the peer URLs, and not those of the client URLs. */
-static void choose_for_raft(const struct rp_conf *conf, struct node_advertise *out)
+static void choose_for_raft(
+	const struct rp_conf *conf, struct names *names, struct node_advertise *out)
 {
-	struct rp_conf_endpoint own, listener;
+	struct rp_endpoint client_address = out->link;
+	struct rp_conf_endpoint own;
 	struct rp_conf_members m;
+	struct url listener;
 
-	if (!rp_conf_peer_listener(conf, 0, &listener) || rp_conf_members(conf, &m) ||
+	if (!rp_conf_peer_listener(conf, 0, &listener.text) || rp_conf_members(conf, &m) ||
 		rp_conf_member_endpoint(m.at[m.own].urls, &own) != 0)
 		return;
 	out->peer_url[0] = '\0';
 	url_append(out->peer_url, &own);
-	if (endpoint_resolve(&own, &out->link) && endpoint_resolve(&listener, &out->link_listen) &&
-		is_wildcard(&out->link_listen))
-		out->link_listen.family = out->link.family;
+	listener.address = address_of(names, listener.text.host);
+	/* The start fails at a listener without an address. */
+	if (listener.address.family == 0)
+		return;
+	out->link = address_of(names, own.host);
+	if (!is_routable(&out->link) || is_loopback(&listener.address))
+		choose_for_other_hosts(names, &m, &listener, &own, out);
+	if (out->link.family == 0)
+		out->link = client_address;
+	out->link_listen = listener.address;
+	if (is_wildcard(&listener.address))
+		out->link_listen = (struct rp_endpoint){.family = out->link.family};
+}
+
+static void warn_if_alias(struct names *names, const char *option, const struct rp_conf_endpoint *e)
+{
+	if (is_loopback_alias(names, e))
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING,
+			"%s: %s is a loopback address on this host, so other hosts cannot connect; "
+			"correct /etc/hosts, or give an IP address",
+			option, e->host);
+}
+
+/*
+ * Warns about the listeners that only seem to serve other hosts. Listening on all addresses instead
+ * could expose a node that has no authentication.
+ */
+static void warn_about_aliases(
+	const struct rp_conf *conf, struct names *names, const struct node_advertise *chosen)
+{
+	struct rp_conf_endpoint e;
+
+	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
+		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0)
+			warn_if_alias(names, "listen_client_urls", &e);
+	for (unsigned i = 0; rp_conf_peer_listener(conf, i, &e); i++)
+		if (strcmp(e.host, chosen->wildcard_host) != 0)
+			warn_if_alias(names, "listen_peer_urls", &e);
+	if (rp_conf_endpoint_parse(conf->nats.listen, 0, &e) == 0)
+		warn_if_alias(names, "nats.listen", &e);
+	if (rp_conf_endpoint_parse(conf->metrics.listen, 0, &e) == 0)
+		warn_if_alias(names, "metrics.listen", &e);
 }
 
 static void choose_host(struct node_advertise *out)
@@ -291,16 +423,19 @@ static void choose_host(struct node_advertise *out)
 void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out)
 {
 	const struct rp_conf_list none = {0};
-	struct urls listeners = urls_resolve(&conf->listen_client_urls), advertised, peers;
+	struct names names = {0};
+	struct urls listeners = urls_resolve(&names, &conf->listen_client_urls), advertised, peers;
 	bool clustered = conf->cluster[0] != '\0';
+	struct rp_endpoint client_address;
 	struct rp_conf_endpoint e;
 
 	/* A single specific listener leaves no choice, so the peers' names need not be resolved. */
 	bool obvious = listeners.count == 1 && is_routable(&listeners.items[0].address) &&
 		       conf->advertise_client_urls.count == 0;
 
-	advertised = urls_resolve(&conf->advertise_client_urls);
-	peers = urls_resolve(clustered && !obvious ? &conf->initial_advertise_peer_urls : &none);
+	advertised = urls_resolve(&names, &conf->advertise_client_urls);
+	peers = urls_resolve(
+		&names, clustered && !obvious ? &conf->initial_advertise_peer_urls : &none);
 	*out = (struct node_advertise){.link = {.family = 4, .addr = {127, 0, 0, 1}}};
 	out->link_listen = out->link;
 	for (unsigned i = 0; i < conf->advertise_client_urls.count; i++)
@@ -323,11 +458,16 @@ void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *ou
 		if (conf->advertise_client_urls.count == 0)
 			url_append(out->client_urls, &e);
 	}
-	choose_nats(conf, out);
-	choose_for_raft(conf, out);
+	client_address = out->link;
+	choose_for_raft(conf, &names, out);
+	if (!is_routable(&client_address) && is_routable(&out->link))
+		client_address = out->link;
+	choose_nats(conf, &client_address, out);
 	choose_host(out);
+	warn_about_aliases(conf, &names, out);
 	out->link.port = out->link_listen.port = conf->links.listen;
 	free(listeners.items);
 	free(advertised.items);
 	free(peers.items);
+	free(names.items);
 }

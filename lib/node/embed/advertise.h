@@ -16,6 +16,11 @@ struct node_advertise {
 	char peer_url[RP_CONF_ADVERTISE_BYTES_MAX];
 	/** The DNS name in peer_url, or "" if that URL has an IP address. */
 	char host[256];
+	/**
+	 * The name of a peer listener that stands for all addresses of this host, or "". The name
+	 * resolves to a loopback address, which the other members cannot reach.
+	 */
+	char wildcard_host[256];
 	/** The host:port at which NATS clients reach this node; empty without a NATS listener. */
 	char nats[RP_CONF_NATS_HOST_BYTES_MAX + 10];
 	/** Where links over kernel sockets listen. This address may be a wildcard. */
@@ -29,7 +34,7 @@ struct node_advertise {
  *
  * The function may block while it resolves host names, so call the function during startup only.
  * The function sends no packet to a peer. If no better address exists, the result is the loopback
- * address.
+ * address. The function logs a warning for each listener whose name resolves to such an address.
  *
  * @param conf A configuration that has passed the checks.
  * @param out Receives the addresses.

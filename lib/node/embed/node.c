@@ -3,7 +3,7 @@
 /*
  * Builds a node from its configuration, runs the node and tears it down; see node.h. create_all()
  * lists the steps in order: identity, EAL, pools, ports, rings, shards, the control thread, and
- * finally the drop of privileges.
+ * finally the drop of privileges. check.c tests the same steps without taking them.
  */
 
 #include <errno.h>
@@ -35,6 +35,7 @@
 #include <node/shard/shard.h>
 #include <base/tls/tls.h>
 
+#include "check_priv.h"
 #include "node_priv.h"
 
 /** The number of consumers that one shard serves. */
@@ -101,6 +102,24 @@ static int fail(const struct failure *f, int exit_code, const char *what)
 static void random_bytes(void *out, size_t length)
 {
 	RP_ASSERT(getrandom(out, length, 0) == (ssize_t)length);
+}
+
+/* Fails with the first fault in the options, the credentials and the user. */
+static int check_inputs(const struct rp_node *n, const struct failure *f)
+{
+	struct rp_conf_report report = {0};
+	int exit_code;
+
+	node_check_inputs(n->conf, &report);
+	exit_code = report.exit_code;
+	if (report.count > 0) {
+		const struct rp_conf_message *m = &report.messages[0];
+
+		snprintf(f->error, f->error_size, "%s%s%s", m->path, m->path[0] ? ": " : "",
+			m->text);
+	}
+	rp_conf_report_free(&report);
+	return exit_code == RP_EXIT_OK ? 0 : fail(f, exit_code, NULL);
 }
 
 /* ---- identity ---- */
@@ -217,10 +236,8 @@ static int start_eal(struct rp_node *n, const struct failure *f)
 	for (unsigned i = 0; i < n->conf->ports_count; i++) {
 		struct rp_port_config port =
 			node_port_config(n->conf, &n->conf->ports[i], n->shards);
-		size_t used = (size_t)snprintf(f->error, f->error_size, "ports[%u]: ", i);
 
-		if (rp_port_check_host(&port, (uint64_t)c.memory_mib << 20, f->error + used,
-			    f->error_size - used) != 0)
+		if (node_check_port(n->conf, &n->plan, i, f->error, f->error_size) != 0)
 			return fail(f, RP_EXIT_PORT, NULL);
 		rp_port_allow_devices(&port, &c);
 	}
@@ -636,6 +653,7 @@ static int create_control(struct rp_node *n, const struct failure *f)
 		.port_shards = port_shards(n),
 		.link_shard = n->link_shard,
 		.peer_url = n->advertise.peer_url,
+		.wildcard_host = n->advertise.wildcard_host,
 	};
 
 	fill_placement(n, &c);
@@ -668,6 +686,8 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	if (n->plan.over_tcp && n->conf->ports_count == 0)
 		return fail(
 			f, RP_EXIT_CONF, "links.transport: tcp needs a port; configure ports[]");
+	if (check_inputs(n, f) != 0)
+		return -1;
 	if (make_identity(n, f) != 0 || node_tls_create(n, f) != 0 || start_eal(n, f) != 0)
 		return -1;
 	rp_clock_init(&n->clock, 5 * RP_NS_PER_MS);

@@ -90,11 +90,15 @@ void rp_node_destroy(struct rp_node *node);
 int rp_node_plan(struct rp_conf *conf, struct rp_conf_plan *plan, struct rp_conf_report *report);
 
 /**
- * Checks the options that rp_conf_load() cannot parse, because their syntax belongs to a sink.
+ * Finds the faults that would stop a start of the node on this host, for --check-config. The
+ * function changes no file and starts neither DPDK nor a listener. It blocks for name lookups.
  *
- * @return 0, or -EINVAL with a message in `error`.
+ * The node may be running, as it is before a restart. What that node holds is then not a fault.
+ *
+ * @param conf A configuration without errors. Each `auto` is replaced, as by rp_node_plan().
+ * @param report Receives the warnings and errors, and the exit code of the first error.
  */
-int rp_node_check(const struct rp_conf *conf, char *error, size_t error_size);
+void rp_node_check(struct rp_conf *conf, struct rp_conf_report *report);
 
 /** Prints the plan for --dry-run. tools/check-host parses these lines. */
 void rp_node_plan_print(const struct rp_conf *conf, const struct rp_conf_plan *plan, FILE *out);

@@ -6,7 +6,6 @@
 #include <node/embed/node.h>
 #include <net/port/eal.h>
 #include <net/port/tap.h>
-#include <node/control/clients/sinks.h>
 #include <node/ring/ring.h>
 #include <node/shard/engine.h>
 
@@ -87,11 +86,6 @@ int rp_node_plan(struct rp_conf *conf, struct rp_conf_plan *plan, struct rp_conf
 
 	rp_conf_host_read(&host, conf);
 	return rp_conf_resolve(conf, &host, node_need, plan, report);
-}
-
-int rp_node_check(const struct rp_conf *conf, char *error, size_t error_size)
-{
-	return control_sinks_check_syntax(conf, error, error_size);
 }
 
 struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_plan *plan)

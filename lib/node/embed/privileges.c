@@ -332,24 +332,60 @@ static bool connects_to_socket(const struct files *files)
 
 /* ---- the node ---- */
 
-static int change_user(struct files *files, char *error, size_t error_size)
+/* Finds the ids of the option `user`. Returns 0, or -ENOENT with a message in `error`. */
+static int user_find(struct files *files, char *error, size_t error_size)
 {
-	const char *name = files->conf->user;
 	struct passwd entry, *found = NULL;
 	char strings[4096];
-	int rc;
 
-	getpwnam_r(name, &entry, strings, sizeof(strings), &found);
+	getpwnam_r(files->conf->user, &entry, strings, sizeof(strings), &found);
 	if (!found) {
 		snprintf(error, error_size,
 			"user: there is no user \"%s\"; create the user, or remove the option",
-			name);
+			files->conf->user);
 		return -ENOENT;
 	}
-	if (entry.pw_uid == getuid() && entry.pw_uid == geteuid())
-		return 0;
 	files->uid = entry.pw_uid;
 	files->gid = entry.pw_gid;
+	return 0;
+}
+
+static bool is_current_user(uid_t uid)
+{
+	return uid == getuid() && uid == geteuid();
+}
+
+static int fail_to_change(const char *name, int rc, char *error, size_t error_size)
+{
+	snprintf(error, error_size,
+		"user: cannot change to user \"%s\": %s; start the node as root or as that user",
+		name, strerror(-rc));
+	return rc;
+}
+
+int rp_privileges_check(const struct rp_conf *conf, char *error, size_t error_size)
+{
+	const uint64_t needed = CAP(SETUID) | CAP(SETGID);
+	struct files files = {.conf = conf};
+	int rc;
+
+	if (conf->user[0] == '\0')
+		return 0;
+	rc = user_find(&files, error, error_size);
+	if (rc < 0 || is_current_user(files.uid))
+		return rc;
+	if ((permitted_capabilities() & needed) != needed)
+		return fail_to_change(conf->user, -EPERM, error, error_size);
+	return 0;
+}
+
+static int change_user(struct files *files, char *error, size_t error_size)
+{
+	const char *name = files->conf->user;
+	int rc = user_find(files, error, error_size);
+
+	if (rc < 0 || is_current_user(files->uid))
+		return rc;
 	rc = call_in_all_threads(keep_capabilities_across_setuid, 0, error, error_size);
 	if (rc < 0)
 		return rc;
@@ -366,11 +402,7 @@ static int change_user(struct files *files, char *error, size_t error_size)
 		if (setresuid(files->uid, files->uid, files->uid) == 0)
 			return 0;
 	}
-	rc = -errno;
-	snprintf(error, error_size,
-		"user: cannot change to user \"%s\": %s; start the node as root or as that user",
-		name, strerror(-rc));
-	return rc;
+	return fail_to_change(name, -errno, error, error_size);
 }
 
 static void log_result(void)

@@ -21,3 +21,11 @@ struct rp_port;
  */
 int rp_privileges_drop(const struct rp_conf *conf, struct rp_port *const *ports,
 	uint32_t port_count, char *error, size_t error_size);
+
+/**
+ * Checks that the user of the option `user` exists, and that this process may change to that user.
+ * Any thread may call this function.
+ *
+ * @return 0, or -errno with `error` filled.
+ */
+int rp_privileges_check(const struct rp_conf *conf, char *error, size_t error_size);

@@ -31,3 +31,7 @@ test('integration/route_cost', find_program('route_cost.py'), args: [meson.proje
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 test('integration/prefix_policy', find_program('prefix_policy.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach scenario : dep_libraft.found() ? ['members', 'sink'] : []
+	test('integration/names/' + scenario, find_program('names.py'), args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach

@@ -2,6 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests each exit status of ringpostd with its error message, and that no files are left behind.
 
+For a start that fails, --check-config must report the same fault with the same status.
+
 usage: exit_codes.py BINARIES
 """
 import os
@@ -35,6 +37,10 @@ class Case:
 
     def __init__(self, root):
         self.root = root
+
+    def fault(self, what, status, texts, *flags, config=None):
+        self(what, status, texts, *flags, config=config)
+        self(f"--check-config of {what}", status, texts, "--check-config", *flags, config=config)
 
     def __call__(self, what, status, texts, *flags, config=None):
         folder = pathlib.Path(tempfile.mkdtemp(dir=self.root))
@@ -71,6 +77,7 @@ def configuration(case):
     case("a start with a bad file", 11, wanted, config=bad)
     case("--check-config of a bad sink entry", 11, ["postgres.upsert"], "--check-config",
          config="postgres: {url: 'host=localhost', upsert: 'events=table'}\n")
+    case.fault("a bad Redis URL", 11, ["store.url"], "--store-url=redis://name", "--store-twin=1")
     case("no YAML", 11, ["config.yml:2:1: error: invalid YAML"], config="links: [\n")
     case("a port without an address", 11, ["ports[0].ipv4"],
          config="ports: [{device: net_memif0}]\n")
@@ -84,11 +91,20 @@ def listeners(case):
         taken = f"127.0.0.1:{busy.getsockname()[1]}"
         case("a client port that is in use", 10, [f"cannot listen on {taken}", "in use"],
              "--listen-client-urls", taken)
-        case("a link port that is in use", 10, ["links.listen", "in use"],
-             "--listen-client-urls", f"127.0.0.1:{free_port()}", "--cluster", str(uuid.uuid4()),
-             "--links-listen", taken.split(":")[1])
-    case("an admin socket in a missing folder", 10, ["admin_socket", "No such file"],
-         "--listen-client-urls", f"127.0.0.1:{free_port()}", "--admin-socket", "/nonexistent/s")
+        case("--check-config beside a node that may be running", 0, ["seems to be running"], "--check-config",
+             "--listen-client-urls", taken)
+        case.fault("a link port that is in use", 10, ["links.listen", "in use"],
+                   "--listen-client-urls", f"127.0.0.1:{free_port()}", "--cluster", str(uuid.uuid4()),
+                   "--links-listen", taken.split(":")[1])
+    case.fault("an admin socket in a missing folder", 10, ["admin_socket", "No such file"],
+               "--listen-client-urls", f"127.0.0.1:{free_port()}", "--admin-socket", "/nonexistent/s")
+    free = f"127.0.0.1:{free_port()}"
+    for what, option, *flags in (
+            ("an address of another host", "listen_client_urls", "--listen-client-urls=192.0.2.1:2379"),
+            ("two listeners on one address", "metrics.listen", f"--metrics-listen={free}"),
+            ("a NATS address of another host", "nats.listen", "--nats-listen=192.0.2.1:4222"),
+            ("a socket path that is too long", "shm.socket", "--shm-socket=" + "s" * 120)):
+        case.fault(what, 10, [f"{option}: cannot listen on"], f"--listen-client-urls={free}", *flags)
 
 
 def start(case, root):
@@ -96,26 +112,33 @@ def start(case, root):
     with open(os.open(secret, os.O_CREAT | os.O_WRONLY, 0o644), "w", encoding="ascii") as f:
         f.write("x" * 40)
     os.chmod(secret, 0o644)
-    case("a secret that others may read", 13, [secret, "mode 644"], "--links-secret-file", secret)
+    case.fault("a secret that others may read", 13, [secret, "mode 644"], "--links-secret-file", secret)
     os.chmod(secret, 0o600)
     os.truncate(secret, 5)
-    case("a secret that is too short", 13, [secret, "holds 5 bytes"], "--links-secret-file", secret)
+    case.fault("a secret that is too short", 13, [secret, "holds 5 bytes"], "--links-secret-file", secret)
     os.unlink(secret)
-    case("no secret", 13, [secret, "cannot be read"], "--links-secret-file", secret)
+    case.fault("no secret", 13, [secret, "cannot be read"], "--links-secret-file", secret)
+    case.fault("no root password", 13, ["auth.root_password_file"], "--auth-required=true",
+               f"--auth-root-password-file={secret}")
+    case.fault("no JWT key", 13, ["JWT key", secret], "--auth-token=jwt-hs256", f"--auth-jwt-private-key={secret}")
+    case.fault("no certificate", 13, [secret], f"--listen-client-urls=https://127.0.0.1:{free_port()}",
+               f"--tls-cert-file={secret}", f"--tls-key-file={secret}")
+    case.fault("an unknown user", 13, ["there is no user"], "--user=no-such-user")
+    case.fault("a data directory below a file", 13, ["data_dir"], "--data-dir=/dev/null/data")
 
 
 def host(case):
-    case("hugepages that do not exist", 14, ["dpdk.hugepages: 1000000 MiB wanted", "nr_hugepages"],
-         "--dpdk-hugepages", "on", "--dpdk-memory-mib", "1000000")
-    case("memory that does not exist", 14, ["dpdk.memory_mib: 1000000 MiB wanted"],
-         "--dpdk-hugepages", "off", "--dpdk-memory-mib", "1000000")
-    case("too little memory", 14, ["dpdk.memory_mib", "raise it"], "--dpdk-memory-mib", "40")
-    case("a CPU that does not exist", 14, ["shards.cpus: CPU 1000"], "--shards-cpus", "1000")
+    case.fault("hugepages that do not exist", 14, ["dpdk.hugepages: 1000000 MiB wanted", "nr_hugepages"],
+               "--dpdk-hugepages", "on", "--dpdk-memory-mib", "1000000")
+    case.fault("memory that does not exist", 14, ["dpdk.memory_mib: 1000000 MiB wanted"],
+               "--dpdk-hugepages", "off", "--dpdk-memory-mib", "1000000")
+    case.fault("too little memory", 14, ["dpdk.memory_mib", "raise it"], "--dpdk-memory-mib", "40")
+    case.fault("a CPU that does not exist", 14, ["shards.cpus: CPU 1000"], "--shards-cpus", "1000")
 
 
 def port(case):
-    def wants(what, texts, device):
-        case(what, 15, ["ports[0]: ", *texts], "--listen-client-urls", f"127.0.0.1:{free_port()}",
+    def wants(what, texts, device, test=case.fault):
+        test(what, 15, ["ports[0]: ", *texts], "--listen-client-urls", f"127.0.0.1:{free_port()}",
              config=f"ports: [{{device: '{device}', ipv4: 10.77.0.1/24}}]\n"
              "dpdk: {hugepages: off, memory_mib: 128}\n")
 
@@ -124,7 +147,7 @@ def port(case):
     wants("a vhost socket in a missing folder", ["/nonexistent/s"], "net_vhost0,iface=/nonexistent/s")
     wants("an interface that does not exist", ["net_af_packet0", "No such device"],
           "net_af_packet0,iface=rp-nonexistent")
-    wants("a driver that does not exist", ["net_nosuch0"], "net_nosuch0")
+    wants("a driver that does not exist", ["net_nosuch0"], "net_nosuch0", test=case)
 
 
 def signals(root):

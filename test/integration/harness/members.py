@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import signal
+import subprocess
 import urllib.error
 import urllib.request
 
@@ -36,6 +37,13 @@ class Member(Node):
 
     def kill(self):
         self.stop(signal.SIGKILL)
+
+    def check_config(self):
+        """Runs --check-config, and returns the exit status and the messages."""
+        self.write_config()
+        r = subprocess.run([os.path.join(self.cluster.bin, "ringpostd", "ringpostd"), "--config", "config.yml", "--check-config"],
+                           cwd=self.dir, capture_output=True, text=True, timeout=120, check=False)
+        return r.returncode, r.stderr
 
     def exit_status(self):
         """Waits until the process ends by itself."""

@@ -300,7 +300,8 @@ def lint(programs):
         del config["links"]["secret_file"]
         with tempfile.NamedTemporaryFile("w") as file:
             print(json.dumps(config), file=file, flush=True)
-            subprocess.run([f"{programs}/ringpostd/ringpostd", "--config", file.name, "--check-config"], check=True)
+            subprocess.run([f"{programs}/ringpostd/ringpostd", "--config", file.name, "--dump-config"], check=True,
+                           stdout=subprocess.DEVNULL)
 
 
 def apiserver(programs):

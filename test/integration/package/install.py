@@ -38,11 +38,11 @@ for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic ring
 test -s /usr/share/doc/ringpost/how-to/nics.md
 (cd /usr/share/doc/ringpost/examples/go; test -s "$(sed -n 's/^replace ringpost => //p' go.mod)/worker.go")
 test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
-# The sample is also valid with all its examples enabled.
+# The sample is also valid with all its examples enabled, although this host lacks their addresses and NICs.
 install -m 600 <(head -c 32 /dev/urandom | base64) /etc/ringpost/secret
 sed -E 's/^#([a-z]|  (- |[a-z_]+: |  [a-z0-9]+: ))/\1/' /etc/ringpost/ringpost.yml >/tmp/all.yml
 grep -q '^  - device' /tmp/all.yml
-ringpostd --config /tmp/all.yml --check-config
+ringpostd --config /tmp/all.yml --dump-config >/dev/null
 rm /etc/ringpost/secret
 """
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 foreach scenario : ['basics', 'members', 'recovery', 'damage', 'quota', 'catch_up', 'full_disk', 'auth', 'queues', 'no_quorum',
-		'old_copy', 'late_keepalive', 'nats', 'tls', 'two_stores', 'foreign_snapshot', 'ran_alone']
+		'old_copy', 'late_keepalive', 'nats', 'tls', 'two_stores', 'foreign_snapshot', 'ran_alone', 'check_config', 'two_additions']
 	test('integration/raft/' + scenario, find_program('scenarios.py'),
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: scenario in ['catch_up', 'old_copy'] ? ['integration', 'long'] : 'integration', timeout: 240)

@@ -204,6 +204,8 @@ def ran_alone():
         start(both, **options)
         assert n.exit_status() == EXIT_START and n.log_text().count("etcdctl member add") > before
         assert "initial_cluster: the option names other nodes" in n.log_text()
+        status, messages = n.check_config()
+        assert status == EXIT_START and "the option names other nodes" in messages, messages
 
     def restore():
         n.kill()
@@ -235,6 +237,43 @@ def ran_alone():
         serves(both)
 
 
+def check_config():
+    """--check-config accepts a new, a running and a stopped member, and changes no file."""
+    def files():
+        return {p: p.stat().st_mtime_ns for p in pathlib.Path(n.data).rglob("*")}
+
+    c = RaftCluster(APP, 1)
+    n = c.nodes[0]
+    assert n.check_config() == (0, "") and not os.path.exists(n.data)
+    with c:
+        c.wait_ready()
+        n.put("k", "v")
+        status, messages = n.check_config()
+        assert status == 0 and "seems to be running" in messages, messages
+        n.kill()
+        before = files()
+        assert n.check_config() == (0, "") and files() == before
+        n.extra["postgres"] = {"url": "host=/run", "upsert": "/a/=public.t:id"}
+        n.extra["local_prefix"] = ["/a/b/"]
+        status, messages = n.check_config()
+        assert status != 0 and "only some keys under /a/" in messages, messages
+
+
+def two_additions():
+    """A member joins with the initial_cluster that etcdctl prints while another new member has not started."""
+    with RaftCluster(APP, 1) as c:
+        c.wait_ready()
+        founder, first, second = c.nodes[0], c.create(), c.create()
+        founder.etcdctl("member", "add", first.name, "--peer-urls", first.peer_url)
+        output = founder.etcdctl("member", "add", second.name, "--peer-urls", second.peer_url).stdout
+        printed = re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', output)[1]
+        assert f"={first.peer_url}" in printed.split(",")
+        second.extra = {"initial_cluster": printed, "initial_cluster_state": "existing"}
+        second.start()
+        c.wait_ready()
+        second.put("k", "v")
+
+
 def damage():
     """A member refuses damaged files and a locked directory, and the others continue."""
     with RaftCluster(APP, config={"snapshot_count": 10}) as c:
@@ -257,6 +296,8 @@ def damage():
                 victim.start()
                 assert victim.exit_status() == EXIT_START
                 assert text in victim.log_text().splitlines()[-1], (name, text)
+                status, messages = victim.check_config()
+                assert status == EXIT_START and text in messages, messages
                 os.pwrite(f.fileno(), intact, 0)
         own, victim.data = victim.data, a.data
         victim.start()
@@ -377,6 +418,8 @@ def auth():
         c.wait_ready()
         refused(a.post("kv/put", put), "user name is empty")
         a.etcdctl("--user", "root:new", "put", "k", "v")
+        for check in "status", "hashkv":
+            assert len(a.etcdctl("--user", "root:new", "endpoint", check, "--cluster").stdout.splitlines()) == 3
         # The peer port serves no client.
         a.client, client = a.peer_url.removeprefix("http://"), a.client
         refused(a.etcdctl("get", "k", check=False), "unknown method")
@@ -682,5 +725,5 @@ def tls():
 
 need("etcdctl")
 SCENARIOS = (basics, members, recovery, damage, quota, catch_up, full_disk, auth, queues, no_quorum, old_copy,
-             late_keepalive, nats, tls, two_stores, foreign_snapshot, ran_alone)
+             late_keepalive, nats, tls, two_stores, foreign_snapshot, ran_alone, check_config, two_additions)
 {f.__name__: f for f in SCENARIOS}[sys.argv[2]]()

@@ -24,12 +24,15 @@ struct control_listeners {
 
 int control_listeners_open_for_peers(struct control_listeners *l, char *error, size_t error_size)
 {
+	const char *wildcard_host = l->env->config.wildcard_host;
 	struct rp_conf_endpoint e;
 	char address[300];
 
 	for (unsigned i = 0; rp_conf_peer_listener(l->env->conf, i, &e); i++) {
 		int listener, rc;
 
+		if (wildcard_host && strcmp(e.host, wildcard_host) == 0)
+			e.host[0] = '\0';
 		rp_conf_endpoint_format(&e, address, sizeof(address));
 		listener = rp_grpc_server_listen(control_server(l->services), address,
 			e.tls ? control_tls_current(l->tls)->peer_server : NULL, NULL);

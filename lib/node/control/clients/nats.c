@@ -648,9 +648,7 @@ static int listen_on_kernel(struct control_nats *n)
 	rp_conf_endpoint_format(&e, text, sizeof(text));
 	if (http_target_parse(&target, text) != 0)
 		return -EINVAL;
-	count = http_target_addresses(&target, addresses);
-	if (count < 0)
-		count = http_target_resolve(&target, addresses);
+	count = http_target_lookup(&target, addresses);
 	/* A name may also have addresses of a family that the host lacks. */
 	for (int i = 0; i < count; i++) {
 		rc = acceptor_open(n, &addresses[i]);

@@ -132,13 +132,10 @@ static int rmb_init(void *ctx, struct control_error *error)
 		.twin = rmb->env->conf->store.twin,
 		.limits = limits_of(rmb->env->conf)};
 
-	if (config.twin != 0 && !(rmb->bus = rp_rmb_create(&config))) {
-		snprintf(error->text, error->size,
-			"store.url: expected redis://[[user]:password@]address[:port][/database] or "
-			"unix:///path[?db=N]");
-		return -EINVAL;
-	}
-	return 0;
+	if (config.twin == 0)
+		return 0;
+	rmb->bus = rp_rmb_create(&config);
+	return rmb->bus ? 0 : -errno;
 }
 
 static void rmb_reload(void *ctx, const struct rp_conf *next)

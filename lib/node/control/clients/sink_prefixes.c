@@ -55,14 +55,13 @@ static struct rp_span end_of(struct rp_span prefix)
 	return (struct rp_span){(const uint8_t *)bytes, length};
 }
 
-int sink_prefixes_check(const struct control_raft_view *raft, const struct control_stores *stores,
-	const struct rp_postgres *postgres, const struct rp_conf *conf, bool is_running,
-	char *error, size_t error_size)
+int sink_prefixes_check(const struct rp_postgres *postgres, const struct rp_conf *conf,
+	const struct rp_policy *running, char *error, size_t error_size)
 {
 	struct rp_policy *policy;
 	int rc = 0;
 
-	if (!raft->kv)
+	if (conf->data_dir[0] == '\0')
 		return 0;
 	policy = rp_conf_prefix_policy(conf);
 	for (unsigned i = 0; rc == 0 && i < rp_postgres_entry_count(postgres); i++) {
@@ -78,9 +77,8 @@ int sink_prefixes_check(const struct control_raft_view *raft, const struct contr
 				"postgres.upsert: only some keys under %.48s are also under %.48s (local_prefix or zone_prefix); use a separate entry for each part",
 				(const char *)key.data, divider);
 			rc = -EINVAL;
-		} else if (is_running &&
-			   rp_policy_is_confined(policy, key, end) !=
-				   rp_policy_is_confined(control_prefix_policy(stores), key, end)) {
+		} else if (running && rp_policy_is_confined(policy, key, end) !=
+					      rp_policy_is_confined(running, key, end)) {
 			snprintf(error, error_size,
 				"postgres.upsert: the change of local_prefix or zone_prefix moves the keys under %.48s to another store; restart the node to apply the change",
 				(const char *)key.data);

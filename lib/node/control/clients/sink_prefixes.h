@@ -20,12 +20,12 @@ struct sink_prefixes;
  * Checks that the sink would see every put under its prefixes, with the local_prefix and
  * zone_prefix of `conf`. Raft mode keeps such keys in a second store.
  *
- * @param is_running The prefixes are being written, so none of them may move to the other store.
+ * @param running The prefix policy under which the prefixes are being written, so that none of them
+ *   may move to the other store. NULL before that.
  * @return 0, or -EINVAL with a message in `error`.
  */
-int sink_prefixes_check(const struct control_raft_view *raft, const struct control_stores *stores,
-	const struct rp_postgres *postgres, const struct rp_conf *conf, bool is_running,
-	char *error, size_t error_size);
+int sink_prefixes_check(const struct rp_postgres *postgres, const struct rp_conf *conf,
+	const struct rp_policy *running, char *error, size_t error_size);
 
 /** Starts to feed a sink, which must outlive the result. The node must be ready. Never fails. */
 struct sink_prefixes *sink_prefixes_create(struct control_env *env,

@@ -270,7 +270,23 @@ static bool wants_postgres(const struct rp_conf *c)
 	return c->postgres.url[0] && c->postgres.upsert[0];
 }
 
-int control_sinks_check_syntax(const struct rp_conf *conf, char *error, size_t error_size)
+/* A temporary sink lists the prefixes. A sink opens no connection until a value arrives. */
+static int check_prefixes(const struct rp_conf *conf, char *error, size_t error_size)
+{
+	struct control_env env = {.loop = rp_loop_new()};
+	struct control_sinks none = {.env = &env};
+	struct rp_postgres *postgres;
+	int rc;
+
+	RP_ASSERT(env.loop != NULL);
+	postgres = postgres_create(&none, conf, error, error_size);
+	rc = postgres ? sink_prefixes_check(postgres, conf, NULL, error, error_size) : -EINVAL;
+	rp_postgres_destroy(postgres);
+	rp_loop_destroy(env.loop);
+	return rc;
+}
+
+int control_sinks_check_options(const struct rp_conf *conf, char *error, size_t error_size)
 {
 	char why[200];
 
@@ -290,27 +306,18 @@ int control_sinks_check_syntax(const struct rp_conf *conf, char *error, size_t e
 		snprintf(error, error_size, "postgres.upsert: %s", why);
 		return -EINVAL;
 	}
-	return 0;
+	return wants_postgres(conf) ? check_prefixes(conf, error, error_size) : 0;
 }
 
 int control_sinks_check(
 	struct control_sinks *s, const struct rp_conf *conf, char *error, size_t error_size)
 {
-	struct rp_postgres *postgres = s->postgres;
-	int rc = control_sinks_check_syntax(conf, error, error_size);
+	const struct rp_policy *running = s->prefixes ? control_prefix_policy(s->stores) : NULL;
+	int rc = control_sinks_check_options(conf, error, error_size);
 
-	if (rc != 0)
+	if (rc != 0 || !s->postgres)
 		return rc;
-	/* A temporary sink lists the prefixes. A sink opens no connection until a value arrives. */
-	if (!postgres && wants_postgres(conf) &&
-		!(postgres = postgres_create(s, conf, error, error_size)))
-		return -EINVAL;
-	rc = postgres ? sink_prefixes_check(s->raft, s->stores, postgres, conf, s->prefixes != NULL,
-				error, error_size)
-		      : 0;
-	if (postgres != s->postgres)
-		rp_postgres_destroy(postgres);
-	return rc;
+	return sink_prefixes_check(s->postgres, conf, running, error, error_size);
 }
 
 /* Applies a configuration that has passed control_sinks_check(). */

@@ -37,11 +37,11 @@ void control_sinks_metrics(struct control_sinks *s, struct rp_metrics *m);
 extern const struct control_component control_sinks_component;
 
 /**
- * Checks the form of the sinks' URLs and entries in `conf`. Any thread may call this function.
+ * Checks the sinks' URLs and entries in `conf`, without a node. Any thread may call this function.
  *
  * @return 0, or -EINVAL with a message in `error`.
  */
-int control_sinks_check_syntax(const struct rp_conf *conf, char *error, size_t error_size);
+int control_sinks_check_options(const struct rp_conf *conf, char *error, size_t error_size);
 
 /**
  * Checks the options of the sinks in `conf`, before a start or a reload.

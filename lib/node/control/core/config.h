@@ -84,6 +84,9 @@ struct rp_control_config {
 	uint64_t port_shards; /**< bit mask of the shards that poll a port */
 	uint32_t link_shard;  /**< the shard that knows the state of every link */
 	const char *peer_url; /**< the URL at which peers should dial this node, or "" */
+	/** the host in listen_peer_urls that stands for all addresses of this host, or NULL or ""
+	 */
+	const char *wildcard_host;
 };
 
 /** The TLS configurations of each shard's links. All pointers are NULL if links.tls is off. */
@@ -122,3 +125,12 @@ struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
 
 /** Releases the data directory after rp_control_destroy(). Accepts NULL. */
 void rp_control_data_close(struct rp_control_data *data);
+
+/**
+ * Tests that a member could start from data_dir, without changing the directory and without asking
+ * another member. Any thread may call this function.
+ *
+ * @return 0, or with a message in `error`: -EBUSY if a node is running in the directory, whose
+ *   contents are then not tested, or -EINVAL.
+ */
+int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_size);

@@ -6,7 +6,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <sys/epoll.h>
-#include <sys/random.h>
 
 #include <base/util/alloc.h>
 #include <base/util/log.h>
@@ -235,33 +234,24 @@ static struct rp_raft_settings settings_of(const struct rp_conf *c)
 	return s;
 }
 
-static struct rp_raft *member_create(struct control_raft *h, const char **why)
+static struct rp_raft *member_create(struct control_raft *h, char error[RP_STORAGE_ERROR_BYTES])
 {
 	static const struct rp_raft_ops ops = {
 		on_send, on_write, on_snapshot_save, on_snapshot_read};
 	const struct rp_conf *c = h->env->conf;
-	struct rp_control_data *d = h->data;
 	struct rp_raft_config config = {.node = h->env->config.self.node,
-		.disk = rp_storage_identity(d->storage)->disk,
-		.election_ms = c->election_timeout,
-		.heartbeat_ms = c->heartbeat_interval,
-		.snapshot_entries = c->snapshot_count,
-		.peer_urls = d->members.at[d->members.own].urls,
 		.client_urls = h->env->config.self.client_url,
 		.settings = settings_of(c),
-		.founders = d->founders,
-		.founder_count = d->founder_count,
-		.import = rp_bytebuf_span(&d->import),
-		.force_new_cluster = c->force_new_cluster,
-		.hash_key = rp_hash_key_random(),
 		.ops = &ops,
 		.ctx = h};
 
-	RP_ASSERT(getrandom(&config.seed, sizeof(config.seed), 0) == sizeof(config.seed));
+	if (h->data->import.length > 0)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: importing the snapshot in %s/member",
+			c->data_dir);
 	if (c->force_new_cluster)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"raft: force_new_cluster removes all other members; remove the option before the next start");
-	return rp_raft_create(&config, &d->stored, rp_loop_now_ns(h->env->loop), why);
+	return raft_data_member_create(h->data, c, &config, rp_loop_now_ns(h->env->loop), error);
 }
 
 static void member_reload(void *ctx, const struct rp_conf *next)
@@ -280,7 +270,6 @@ static int member_init(void *ctx, struct control_error *error)
 {
 	struct control_raft *h = ctx;
 	char text[RP_STORAGE_ERROR_BYTES];
-	const char *why;
 	int status;
 
 	if (!h->env->config.data)
@@ -289,21 +278,10 @@ static int member_init(void *ctx, struct control_error *error)
 	rp_loop_task_setup(&h->task, on_run, h);
 	rp_loop_timer_setup(&h->timer, on_run, h);
 	rp_loop_fd_setup(&h->disk_watch, on_disk, h);
-	h->raft = member_create(h, &why);
+	h->raft = member_create(h, text);
 	rp_bytebuf_free(&h->data->import);
 	if (!h->raft) {
-		rp_storage_damage_text(h->data->storage, why, text);
 		snprintf(error->text, error->size, "%s", text);
-		return -EUCLEAN;
-	}
-	if (h->data->members.count > 1 &&
-		rp_storage_identity(h->data->storage)->origin == RP_STORAGE_FOUNDED &&
-		rp_raft_was_always_alone(h->raft)) {
-		snprintf(error->text, error->size,
-			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
-			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
-			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
-			h->env->conf->data_dir);
 		return -EINVAL;
 	}
 	h->view.kv = rp_raft_machine(h->raft)->kv;

@@ -2,6 +2,7 @@
 
 /* Stands in for this folder in a build without libraft. The components have no state. */
 
+#include <errno.h>
 #include <stdio.h>
 
 #include <node/control/raft/raft_backend.h>
@@ -130,12 +131,18 @@ int control_safety_admin_register(struct control_safety *safety, struct rp_admin
 	return 0;
 }
 
-struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
-	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_size)
 {
 	snprintf(error, error_size,
 		"data_dir: this program was built without libraft; install libraft-dev 0.22.1 and "
 		"build again, or remove the option to run in memory only");
+	return -EINVAL;
+}
+
+struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,
+	uint8_t node[RP_UUID_BYTES], uint8_t cluster[RP_UUID_BYTES], char *error, size_t error_size)
+{
+	rp_control_data_check(conf, error, error_size);
 	return NULL;
 }
 

@@ -7,6 +7,7 @@
  */
 
 #include <endian.h>
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <sys/random.h>
@@ -127,9 +128,6 @@ static bool found(struct rp_control_data *d, const struct rp_conf *conf,
 	rp_bytebuf_append(&b, d->import.data, d->import.length);
 	cluster = id_of(&b);
 	uuid_make(identity->cluster, cluster * 0x9e3779b97f4a7c15, cluster);
-	if (d->import.length > 0)
-		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "raft: importing the snapshot in %s/member",
-			conf->data_dir);
 	return true;
 }
 
@@ -201,23 +199,37 @@ static void join_ask(struct join *j, struct rp_loop *loop, struct rp_tls_config 
 	free(request);
 }
 
+/* Tests what a new member can know before it asks the others. */
+static bool can_join(const struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	const char *why = NULL;
+
+	if (d->members.count == 1)
+		why = "initial_cluster names no other member; use the list that `etcdctl member add` has printed";
+	else if (conf->force_new_cluster)
+		why = "force_new_cluster is set, although data_dir is empty; remove that option";
+	if (why)
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"initial_cluster_state: cannot join the existing cluster: %s", why);
+	return why == NULL;
+}
+
 static bool join(struct rp_control_data *d, const struct rp_conf *conf,
 	struct rp_storage_identity *identity, char *error)
 {
-	struct join j = {identity, .code = RP_GRPC_UNAVAILABLE,
-		.message = "initial_cluster names no other member"};
+	struct join j = {identity, .code = RP_GRPC_UNAVAILABLE};
 	const struct rp_conf_members *m = &d->members;
 	struct control_tls_set tls;
 	struct rp_loop *loop;
 	uint64_t end_ns;
 
-	if (control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
+	if (!can_join(d, conf, error) ||
+		control_tls_load(conf, 0, &tls, error, RP_STORAGE_ERROR_BYTES) != 0)
 		return false;
 	loop = rp_loop_new();
 	RP_ASSERT(loop != NULL);
 	end_ns = rp_loop_now_ns(loop) + JOIN_NS;
-	for (unsigned i = 0; m->count > 1 && rp_loop_now_ns(loop) < end_ns;
-		i = (i + 1) % m->count) {
+	for (unsigned i = 0; rp_loop_now_ns(loop) < end_ns; i = (i + 1) % m->count) {
 		if (i == m->own)
 			continue;
 		join_ask(&j, loop, tls.peer, m->at[i].urls, m->at[m->own].urls);
@@ -239,22 +251,18 @@ static bool join(struct rp_control_data *d, const struct rp_conf *conf,
 
 /* ---- the directory ---- */
 
-static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+static bool joins(const struct rp_conf *conf)
 {
-	struct rp_storage_identity fresh = {.disk = random_number() | 1};
-	const struct rp_storage_identity *known;
+	return strcmp(conf->initial_cluster_state, "existing") == 0;
+}
+
+/* Loads a directory that has an identity, and tests that the directory belongs to this node. */
+static bool directory_load(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	const struct rp_storage_identity *known = rp_storage_identity(d->storage);
+	struct rp_storage_identity fresh = {0};
 	uint8_t uuid[RP_UUID_BYTES];
 
-	if (!(d->storage = rp_storage_open(conf->data_dir, error)))
-		return false;
-	known = rp_storage_identity(d->storage);
-	if (!known) {
-		bool joins = strcmp(conf->initial_cluster_state, "existing") == 0;
-
-		return (joins ? join(d, conf, &fresh, error) : found(d, conf, &fresh, error)) &&
-		       rp_storage_init(d->storage, &fresh, error) &&
-		       rp_storage_load(d->storage, &d->stored, error);
-	}
 	if (!rp_storage_load(d->storage, &d->stored, error))
 		return false;
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 &&
@@ -273,6 +281,95 @@ static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf
 		d->storage, "the log is empty, and initial_cluster has changed", error);
 	return memcmp(fresh.cluster, known->cluster, RP_UUID_BYTES) == 0 &&
 	       rp_conf_uuid_id(fresh.node) == rp_conf_uuid_id(known->node);
+}
+
+static bool directory_open(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	struct rp_storage_identity fresh = {.disk = random_number() | 1};
+
+	d->storage = rp_storage_open(conf->data_dir, error);
+	if (!d->storage)
+		return false;
+	if (rp_storage_identity(d->storage))
+		return directory_load(d, conf, error);
+	return (joins(conf) ? join(d, conf, &fresh, error) : found(d, conf, &fresh, error)) &&
+	       rp_storage_init(d->storage, &fresh, error) &&
+	       rp_storage_load(d->storage, &d->stored, error);
+}
+
+struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct rp_conf *conf,
+	struct rp_raft_config *config, uint64_t now_ns, char error[RP_STORAGE_ERROR_BYTES])
+{
+	const struct rp_storage_identity *identity = rp_storage_identity(d->storage);
+	bool was_founded_alone = identity->origin == RP_STORAGE_FOUNDED;
+	struct rp_raft *raft;
+	const char *why;
+
+	config->disk = identity->disk;
+	config->election_ms = conf->election_timeout;
+	config->heartbeat_ms = conf->heartbeat_interval;
+	config->snapshot_entries = conf->snapshot_count;
+	config->peer_urls = d->members.at[d->members.own].urls;
+	config->founders = d->founders;
+	config->founder_count = d->founder_count;
+	config->import = rp_bytebuf_span(&d->import);
+	config->force_new_cluster = conf->force_new_cluster;
+	config->hash_key = rp_hash_key_random();
+	config->seed = random_number();
+	raft = rp_raft_create(config, &d->stored, now_ns, &why);
+	if (!raft) {
+		rp_storage_damage_text(d->storage, why, error);
+		return NULL;
+	}
+	if (d->members.count > 1 && was_founded_alone && rp_raft_was_always_alone(raft)) {
+		snprintf(error, RP_STORAGE_ERROR_BYTES,
+			"initial_cluster: the option names other nodes, but data_dir %s belongs to a cluster of only this node. "
+			"To found or join the listed cluster, move data_dir away, which leaves its keys and queues behind. "
+			"To keep the data, remove initial_cluster, and add the other nodes with `etcdctl member add`",
+			conf->data_dir);
+		rp_raft_destroy(raft);
+		return NULL;
+	}
+	return raft;
+}
+
+/* Takes the steps of a start that write nothing and ask nobody. */
+static bool directory_check(struct rp_control_data *d, const struct rp_conf *conf, char *error)
+{
+	static const struct rp_raft_ops no_ops;
+	const struct rp_storage_identity *known = rp_storage_identity(d->storage);
+	struct rp_raft_config config = {.client_urls = "", .ops = &no_ops};
+	struct rp_storage_identity fresh = {0};
+	struct rp_raft *raft;
+
+	if (!known)
+		return joins(conf) ? can_join(d, conf, error) : found(d, conf, &fresh, error);
+	if (!directory_load(d, conf, error))
+		return false;
+	config.node = rp_conf_uuid_id(known->node);
+	raft = raft_data_member_create(d, conf, &config, rp_loop_clock_ns(), error);
+	if (!raft)
+		return false;
+	rp_raft_destroy(raft);
+	return true;
+}
+
+int rp_control_data_check(const struct rp_conf *conf, char *error, size_t error_size)
+{
+	struct rp_control_data *d = rp_zalloc(sizeof(*d));
+	char text[RP_STORAGE_ERROR_BYTES];
+	int rc;
+
+	RP_ASSERT(rp_conf_members(conf, &d->members) == NULL);
+	d->storage = rp_storage_inspect(conf->data_dir, text);
+	if (d->storage)
+		rc = directory_check(d, conf, text) ? 0 : -EINVAL;
+	else
+		rc = errno == EBUSY ? -EBUSY : -EINVAL;
+	if (rc != 0)
+		snprintf(error, error_size, "%s", text);
+	rp_control_data_close(d);
+	return rc;
 }
 
 struct rp_control_data *rp_control_data_open(const struct rp_conf *conf,

@@ -37,3 +37,14 @@ struct raft_restored {
  */
 const char *raft_restore_read(
 	const struct rp_conf *conf, struct rp_bytebuf *image, struct raft_restored *out);
+
+/**
+ * Creates the member from the loaded contents of a directory. The member calls none of its
+ * callbacks before its first run.
+ *
+ * @param config The caller fills `node`, `client_urls`, `settings`, `ops` and `ctx`.
+ * @return The member, or NULL with a message in `error` if the contents are damaged or do not suit
+ *   the configuration.
+ */
+struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct rp_conf *conf,
+	struct rp_raft_config *config, uint64_t now_ns, char error[RP_STORAGE_ERROR_BYTES]);

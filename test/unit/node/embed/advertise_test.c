@@ -4,6 +4,8 @@
  * Tests the choice of the advertised addresses, in the cases that do not depend on the host.
  */
 
+#include <dlfcn.h>
+#include <netdb.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -17,6 +19,15 @@
 #include <node/embed/advertise.h>
 
 static struct rp_conf conf;
+
+/* Replaces the resolver for one name, which is mapped as Debian's installer maps a host's name. */
+int getaddrinfo(
+	const char *host, const char *port, const struct addrinfo *hints, struct addrinfo **list)
+{
+	__typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+
+	return real(strcmp(host, "own.test") == 0 ? "127.0.1.1" : host, port, hints, list);
+}
 
 static void load(const char *text)
 {
@@ -60,11 +71,44 @@ static void advertised_url_replaces_a_wildcard(void **state)
 	assert_int_equal(a.link_listen.addr[3], 0);
 }
 
+#define MEMBER "name: a\ndata_dir: /data\ninitial_cluster: a=http://own.test:2380,b=http://"
+
+static void loopback_name_listens_everywhere_for_remote_members(void **state)
+{
+	struct node_advertise a = choose(MEMBER "192.0.2.2:2380");
+
+	assert_string_equal(a.wildcard_host, "own.test");
+	assert_string_equal(a.peer_url, "http://own.test:2380");
+	assert_int_equal(a.link_listen.addr[0], 0);
+}
+
+static void loopback_name_stays_among_local_members(void **state)
+{
+	struct node_advertise a = choose(MEMBER "127.0.0.2:2380");
+
+	assert_string_equal(a.wildcard_host, "");
+	assert_int_equal(a.link.addr[0], 127);
+	assert_int_equal(a.link_listen.addr[0], 127);
+}
+
+static void peer_listener_replaces_a_loopback_name(void **state)
+{
+	struct node_advertise a = choose(MEMBER "192.0.2.2:2380\nlisten_peer_urls: 192.0.2.1:2380\n"
+						"nats: {listen: '0.0.0.0:4222'}");
+
+	assert_string_equal(a.wildcard_host, "");
+	assert_memory_equal(a.link.addr, ((uint8_t[]){192, 0, 2, 1}), 4);
+	assert_string_equal(a.nats, "192.0.2.1:4222");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(routable_listener_wins_over_loopback),
 		cmocka_unit_test(advertised_url_replaces_a_wildcard),
+		cmocka_unit_test(loopback_name_listens_everywhere_for_remote_members),
+		cmocka_unit_test(loopback_name_stays_among_local_members),
+		cmocka_unit_test(peer_listener_replaces_a_loopback_name),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
