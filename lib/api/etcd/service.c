@@ -43,9 +43,8 @@ static const struct rp_rpc_method methods[] = {
 		RP_RPC_ACCESS_HANDLER},
 	{"/etcdserverpb.Cluster/MemberAdd", RP_GRPC_UNARY, &etcd_member_add_ops, true,
 		RP_RPC_ACCESS_JOIN},
-	/* The commands `etcdctl endpoint ... --cluster` list the members without logging in. */
 	{"/etcdserverpb.Cluster/MemberList", RP_GRPC_UNARY, &etcd_member_list_ops, true,
-		RP_RPC_ACCESS_ANYONE},
+		RP_RPC_ACCESS_USER},
 	{"/etcdserverpb.Cluster/MemberRemove", RP_GRPC_UNARY, &etcd_member_remove_ops, true,
 		RP_RPC_ACCESS_ROOT},
 	{"/etcdserverpb.Cluster/MemberUpdate", RP_GRPC_UNARY, &etcd_member_update_ops, true,

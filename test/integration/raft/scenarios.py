@@ -418,8 +418,10 @@ def auth():
         c.wait_ready()
         refused(a.post("kv/put", put), "user name is empty")
         a.etcdctl("--user", "root:new", "put", "k", "v")
+        # The guide's checks of all members work with a login. etcdctl adds these endpoints to the node's own.
+        others = ",".join(n.client for n in c.nodes if n is not a)
         for check in "status", "hashkv":
-            assert len(a.etcdctl("--user", "root:new", "endpoint", check, "--cluster").stdout.splitlines()) == 3
+            assert len(a.etcdctl("--endpoints", others, "--user", "root:new", "endpoint", check).stdout.splitlines()) == 3
         # The peer port serves no client.
         a.client, client = a.peer_url.removeprefix("http://"), a.client
         refused(a.etcdctl("get", "k", check=False), "unknown method")

@@ -281,7 +281,8 @@ static void test_methods(void **state)
 		AUTH("RoleDelete"), AUTH("RoleGrantPermission"), AUTH("RoleRevokePermission"),
 		AUTH("UserGet"), AUTH("RoleGet")};
 	static const char *const any_user[] = {"/etcdserverpb.Maintenance/Status",
-		"/etcdserverpb.Maintenance/Alarm", "/etcdserverpb.Lease/LeaseLeases"};
+		"/etcdserverpb.Maintenance/Alarm", "/etcdserverpb.Cluster/MemberList",
+		"/etcdserverpb.Lease/LeaseLeases"};
 	struct rig *r = *state;
 	Etcdserverpb__AlarmRequest alarm = ETCDSERVERPB__ALARM_REQUEST__INIT;
 	struct rp_grpc_call *c;
@@ -291,8 +292,6 @@ static void test_methods(void **state)
 		assert_int_equal(maintenance(r, root_only[i]), INVALID);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(any_user); i++)
 		assert_int_equal(maintenance(r, any_user[i]), INVALID);
-	/* etcdctl sends no token when it lists the members for the flag --cluster. */
-	assert_int_equal(maintenance(r, "/etcdserverpb.Cluster/MemberList"), 0);
 	/* A dialling node has no token. */
 	c = fake_call_new(r->server, "/etcdserverpb.Maintenance/Status", NULL);
 	c->x_peer = true;
