@@ -17,6 +17,21 @@ struct catalog_node {
 	struct catalog_node *children[2];
 	struct rp_definition *definition;
 	uint32_t references, priority;
+	union {
+		/* In RP_CATALOG_ALL: the definitions of this subtree. */
+		struct rp_catalog_census census;
+		/* In the other indexes: the place of the entry's subject in the definition's text.
+		 */
+		struct subject_place {
+			uint32_t offset, length;
+		} subject;
+	};
+};
+
+/* An entry of an index. Only the indexes of subjects and filters have several for a definition. */
+struct entry {
+	struct rp_definition *definition;
+	struct subject_place subject;
 };
 
 /* ---- Indexes ---- */
@@ -37,6 +52,63 @@ static int compare(
 	else if (index == RP_CATALOG_DEAD_LETTERS)
 		order = strcmp(a->policy.dead_letter, b->policy.dead_letter);
 	return order ?: compare_spans(a->key.path, b->key.path);
+}
+
+static bool has_subjects(enum rp_catalog_index index)
+{
+	return index == RP_CATALOG_SUBJECTS || index == RP_CATALOG_FILTERS;
+}
+
+static struct rp_catalog_subject subject_of(
+	const struct rp_definition *d, struct subject_place place)
+{
+	return (struct rp_catalog_subject){
+		.queue = d->filters ? d->key.name : (struct rp_span){0},
+		.subject = {(const uint8_t *)d->text + place.offset, place.length},
+		.path = d->key.path,
+	};
+}
+
+static int compare_subject(struct rp_catalog_subject a, const struct catalog_node *n)
+{
+	struct rp_catalog_subject b = subject_of(n->definition, n->subject);
+	int order = compare_spans(a.queue, b.queue);
+
+	if (order == 0)
+		order = compare_spans(a.subject, b.subject);
+	return order ?: compare_spans(a.path, b.path);
+}
+
+static int compare_entry(enum rp_catalog_index index, struct entry e, const struct catalog_node *n)
+{
+	if (has_subjects(index))
+		return compare_subject(subject_of(e.definition, e.subject), n);
+	return compare(index, e.definition, n->definition);
+}
+
+/* Adds a definition and a subtree of RP_CATALOG_ALL to a sum. Each of the two may be NULL. */
+static void census_add(struct rp_catalog_census *sum, const struct rp_definition *d,
+	const struct catalog_node *tree)
+{
+	if (d && d->key.kind == RP_DEFINITION_GROUP)
+		sum->groups++;
+	else if (d && d->key.kind != RP_DEFINITION_QUOTA)
+		sum->queues++;
+	if (tree) {
+		sum->queues += tree->census.queues;
+		sum->groups += tree->census.groups;
+	}
+}
+
+/* Updates the census of a node whose children have changed, and returns the node. */
+static struct catalog_node *recount(enum rp_catalog_index index, struct catalog_node *n)
+{
+	if (index != RP_CATALOG_ALL)
+		return n;
+	n->census = (struct rp_catalog_census){0};
+	census_add(&n->census, n->definition, n->children[0]);
+	census_add(&n->census, NULL, n->children[1]);
+	return n;
 }
 
 static struct catalog_node *node_ref(struct catalog_node *n)
@@ -74,6 +146,8 @@ static struct catalog_node *unshare(struct catalog_node *n)
 	if (n->references == 1)
 		return n;
 	copy = node_new(n->definition, n->priority);
+	*copy = *n;
+	copy->references = 1;
 	copy->children[0] = node_ref(n->children[0]);
 	copy->children[1] = node_ref(n->children[1]);
 	n->references--;
@@ -81,55 +155,65 @@ static struct catalog_node *unshare(struct catalog_node *n)
 }
 
 /* Joins two trees, of which `low` has the lower keys. Takes over both references. */
-static struct catalog_node *join(struct catalog_node *low, struct catalog_node *high)
+static struct catalog_node *join(
+	enum rp_catalog_index index, struct catalog_node *low, struct catalog_node *high)
 {
 	if (!low || !high)
 		return low ?: high;
 	if (low->priority > high->priority) {
 		low = unshare(low);
-		low->children[1] = join(low->children[1], high);
-		return low;
+		low->children[1] = join(index, low->children[1], high);
+		return recount(index, low);
 	}
 	high = unshare(high);
-	high->children[0] = join(low, high->children[0]);
-	return high;
+	high->children[0] = join(index, low, high->children[0]);
+	return recount(index, high);
 }
 
-/* Stores `d` in the place of `key` in the tree `n`. A NULL `d` deletes. Returns the new root. */
-static struct catalog_node *store(struct rp_catalog *c, enum rp_catalog_index index,
-	struct catalog_node *n, const struct rp_definition *key, struct rp_definition *d)
+static struct catalog_node *leaf_new(
+	struct rp_catalog *c, enum rp_catalog_index index, struct entry e)
 {
-	const struct rp_span path = key->key.path;
+	const struct rp_span path = e.definition->key.path;
+	uint64_t hash = rp_hash_more(&c->hash_key, e.subject.offset, path.data, path.length);
+	struct catalog_node *n = node_new(e.definition, (uint32_t)hash);
+
+	n->subject = e.subject;
+	c->counts[index]++;
+	return recount(index, n);
+}
+
+/* Adds, replaces or deletes an entry in the tree `n`. Returns the new root. */
+static struct catalog_node *store(struct rp_catalog *c, enum rp_catalog_index index,
+	struct catalog_node *n, struct entry e, bool deletes)
+{
 	struct catalog_node *child;
 	int order;
 
-	if (!n) {
-		c->counts[index] += d != NULL;
-		return d ? node_new(d, (uint32_t)rp_hash(&c->hash_key, path.data, path.length))
-			 : NULL;
-	}
+	if (!n)
+		return deletes ? NULL : leaf_new(c, index, e);
 	n = unshare(n);
-	order = compare(index, key, n->definition);
-	if (order == 0 && d) {
-		d->references++;
+	order = compare_entry(index, e, n);
+	if (order == 0 && !deletes) {
+		e.definition->references++;
 		rp_definition_unref(n->definition);
-		n->definition = d;
-		return n;
+		n->definition = e.definition;
+		n->subject = e.subject;
+		return recount(index, n);
 	}
 	if (order == 0) {
-		child = join(n->children[0], n->children[1]);
+		child = join(index, n->children[0], n->children[1]);
 		c->counts[index]--;
 		rp_definition_unref(n->definition);
 		free(n);
 		return child;
 	}
-	child = n->children[order > 0] = store(c, index, n->children[order > 0], key, d);
+	child = n->children[order > 0] = store(c, index, n->children[order > 0], e, deletes);
 	if (!child || child->priority <= n->priority)
-		return n;
+		return recount(index, n);
 	/* Only a new node outranks its parent, and no snapshot has a new node. */
 	n->children[order > 0] = child->children[order < 0];
-	child->children[order < 0] = n;
-	return child;
+	child->children[order < 0] = recount(index, n);
+	return recount(index, child);
 }
 
 const struct rp_definition *rp_catalog_find(const struct rp_catalog *c, struct rp_span path)
@@ -152,6 +236,63 @@ const struct rp_definition *rp_catalog_next(
 
 		if (follows)
 			next = n->definition;
+		n = n->children[!follows];
+	}
+	return next;
+}
+
+bool rp_catalog_next_subject(
+	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_catalog_subject *at)
+{
+	const struct catalog_node *next = NULL;
+
+	for (const struct catalog_node *n = c->roots[index]; n;) {
+		bool follows = compare_subject(*at, n) < 0;
+
+		if (follows)
+			next = n;
+		n = n->children[!follows];
+	}
+	if (next)
+		*at = subject_of(next->definition, next->subject);
+	return next != NULL;
+}
+
+/* Counts the definitions that precede the paths with a prefix, and optionally those paths too. */
+static struct rp_catalog_census count_up_to(
+	const struct rp_catalog *c, struct rp_span prefix, bool includes_prefix)
+{
+	struct rp_catalog_census sum = {0};
+
+	for (const struct catalog_node *n = c->roots[RP_CATALOG_ALL]; n;) {
+		struct rp_span path = n->definition->key.path;
+		bool counts = rp_span_has_prefix(path, prefix) ? includes_prefix
+							       : compare_spans(path, prefix) < 0;
+
+		if (counts)
+			census_add(&sum, n->definition, n->children[0]);
+		n = n->children[counts];
+	}
+	return sum;
+}
+
+struct rp_catalog_census rp_catalog_count(const struct rp_catalog *c, struct rp_span prefix)
+{
+	struct rp_catalog_census first = count_up_to(c, prefix, false);
+	struct rp_catalog_census end = count_up_to(c, prefix, true);
+
+	return (struct rp_catalog_census){end.queues - first.queues, end.groups - first.groups};
+}
+
+const char *rp_catalog_next_dead_letter_queue(const struct rp_catalog *c, const char *after)
+{
+	const char *next = NULL;
+
+	for (const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS]; n;) {
+		bool follows = strcmp(after, n->definition->policy.dead_letter) < 0;
+
+		if (follows)
+			next = n->definition->policy.dead_letter;
 		n = n->children[!follows];
 	}
 	return next;
@@ -186,7 +327,7 @@ bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span 
 
 static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 {
-	if (!d)
+	if (!d || has_subjects(index))
 		return false;
 	if (index == RP_CATALOG_STREAMS)
 		return d->key.kind == RP_DEFINITION_GROUP || d->subjects;
@@ -195,6 +336,21 @@ static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 	if (index == RP_CATALOG_QUOTAS)
 		return d->key.kind == RP_DEFINITION_QUOTA;
 	return index == RP_CATALOG_ALL || (d->policy.dead_letter && d->policy.dead_letter[0]);
+}
+
+/* Adds or deletes the entries for the subjects or the filters of a definition, which may be NULL.
+ */
+static void store_subjects(struct rp_catalog *c, struct rp_definition *d, bool deletes)
+{
+	enum rp_catalog_index index = d && d->filters ? RP_CATALOG_FILTERS : RP_CATALOG_SUBJECTS;
+	const char *list = d ? d->filters ?: d->subjects : NULL;
+
+	while (list) {
+		struct entry e = {d, {.offset = (uint32_t)(list - d->text)}};
+
+		e.subject.length = (uint32_t)rp_definition_take_subject(&list).length;
+		c->roots[index] = store(c, index, c->roots[index], e, deletes);
+	}
 }
 
 /* Replaces `old` with `d`. One of the two may be NULL. */
@@ -211,12 +367,14 @@ static void change(struct rp_catalog *c, struct rp_definition *old, struct rp_de
 	c->version++;
 	if (!d || is_in(d, RP_CATALOG_STREAMS) || is_in(old, RP_CATALOG_STREAMS))
 		c->stream_version = c->version;
+	store_subjects(c, old, true);
+	store_subjects(c, d, false);
 	/* RP_CATALOG_ALL comes last, and keeps `old` alive until then. */
 	for (unsigned i = RP_CATALOG_INDEXES; i-- > 0;) {
 		if (is_in(old, i) && (!is_in(d, i) || compare(i, old, d) != 0))
-			c->roots[i] = store(c, i, c->roots[i], old, NULL);
+			c->roots[i] = store(c, i, c->roots[i], (struct entry){old}, true);
 		if (is_in(d, i))
-			c->roots[i] = store(c, i, c->roots[i], d, d);
+			c->roots[i] = store(c, i, c->roots[i], (struct entry){d}, false);
 	}
 }
 

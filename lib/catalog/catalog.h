@@ -28,6 +28,10 @@ enum rp_catalog_index {
 	RP_CATALOG_QUOTAS,
 	RP_CATALOG_DEAD_LETTERS, /**< The definitions with dead_letter, in the order of that field.
 				  */
+	/** Each subject of each stream, in the order of the subjects. */
+	RP_CATALOG_SUBJECTS,
+	/** Each filter of each consumer group, in the order of the queues and then the filters. */
+	RP_CATALOG_FILTERS,
 	RP_CATALOG_INDEXES,
 };
 
@@ -72,6 +76,35 @@ const struct rp_definition *rp_catalog_find(const struct rp_catalog *c, struct r
  */
 const struct rp_definition *rp_catalog_next(
 	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_span path);
+
+/** An entry of RP_CATALOG_SUBJECTS or of RP_CATALOG_FILTERS, or a position in such an index. */
+struct rp_catalog_subject {
+	struct rp_span queue;	/**< The queue of a filter. Empty for the subject of a stream. */
+	struct rp_span subject; /**< The pattern. */
+	struct rp_span path;	/**< The definition that has the pattern. */
+};
+
+/**
+ * Moves a position to the next entry of RP_CATALOG_SUBJECTS or RP_CATALOG_FILTERS. A position with
+ * an empty path precedes all entries with its subject.
+ *
+ * @param at Receives spans that live as long as the catalog has the definition.
+ * @return False if no entry follows.
+ */
+bool rp_catalog_next_subject(
+	const struct rp_catalog *c, enum rp_catalog_index index, struct rp_catalog_subject *at);
+
+/** The number of definitions in a range of keys. Quotas do not count. */
+struct rp_catalog_census {
+	uint32_t queues; /**< The definitions of queues, and the patterns. */
+	uint32_t groups;
+};
+
+/** Counts the definitions whose paths start with `prefix`, in logarithmic time. */
+struct rp_catalog_census rp_catalog_count(const struct rp_catalog *c, struct rp_span prefix);
+
+/** Returns the first name after `after` that is the dead_letter of a definition, or NULL. */
+const char *rp_catalog_next_dead_letter_queue(const struct rp_catalog *c, const char *after);
 
 /** Returns the quota whose prefix a queue has, or NULL. No quota covers a requester's inbox. */
 const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_span queue);

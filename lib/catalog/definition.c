@@ -20,6 +20,9 @@
 
 _Static_assert(RP_FIELD_COUNT <= 32, "rp_definition.set has a bit for each field");
 
+/* The filter of a consumer group that sets none. */
+#define FILTER_ALL ">"
+
 const char *const rp_quota_resource_names[RP_QUOTA_RESOURCE_COUNT] = {
 #define X(name, help) #name,
 	RP_QUOTA_RESOURCES(X)
@@ -149,27 +152,44 @@ static bool parse_field(struct rp_definition *d, const struct rp_queue_field *f,
 	return true;
 }
 
+/* Appends a pattern to a list, which must end at `*at`. Returns false for any other value. */
+static bool append_subject(const char **list, const json_t *item, char **at)
+{
+	struct rp_span subject = {
+		(const uint8_t *)json_string_value(item), json_string_length(item)};
+
+	if (!subject.data || !rp_subject_is_valid(subject, true))
+		return false;
+	if (*list)
+		(*at)[-1] = ' ';
+	else
+		*list = *at;
+	append(at, subject.data, subject.length);
+	return true;
+}
+
 static bool parse_subjects(struct rp_definition *d, const json_t *subjects, char **at, char *error)
 {
-	const json_t *item;
-	size_t i;
+	bool valid = json_is_array(subjects);
 
-	json_array_foreach(subjects, i, item)
-	{
-		struct rp_span s = {
-			(const uint8_t *)json_string_value(item), json_string_length(item)};
-
-		if (!s.data || !rp_subject_is_valid(s, true))
-			break;
-		if (i == 0)
-			d->subjects = *at;
-		else
-			(*at)[-1] = ' ';
-		append(at, s.data, s.length);
-	}
-	return (json_is_array(subjects) && i == json_array_size(subjects)) ||
+	for (size_t i = 0; valid && i < json_array_size(subjects); i++)
+		valid = append_subject(&d->subjects, json_array_get(subjects, i), at);
+	return valid ||
 	       rp_definition_fail(
 		       error, "subjects: expected a list of NATS subjects, such as [\"orders.>\"]");
+}
+
+/* Copies the options of a consumer group that concern other definitions or permissions. */
+static void parse_group(struct rp_definition *d, const json_t *config, char **at)
+{
+	const json_t *filters = json_object_get(config, "filter_subjects");
+
+	append_subject(&d->deliver_subject, json_object_get(config, "deliver_subject"), at);
+	append_subject(&d->filters, json_object_get(config, "filter_subject"), at);
+	for (size_t i = 0; i < json_array_size(filters); i++)
+		append_subject(&d->filters, json_array_get(filters, i), at);
+	if (!d->filters)
+		d->filters = append(at, FILTER_ALL, strlen(FILTER_ALL));
 }
 
 static bool refuse_unknown(const char *name, char *error)
@@ -266,6 +286,8 @@ static bool parse_value(struct rp_definition *d, struct rp_span text, char *at, 
 	{
 		valid = valid && parse_member(d, name, value, &at, error);
 	}
+	if (d->key.kind == RP_DEFINITION_GROUP)
+		parse_group(d, json_object_get(object, "config"), &at);
 	json_decref(object);
 	return valid && check_combination(&d->policy, error);
 }
@@ -308,7 +330,8 @@ struct rp_definition *rp_definition_parse(
 			RP_DEFINITION_VALUE_BYTES_MAX);
 		return NULL;
 	}
-	d = rp_zalloc(sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value));
+	d = rp_zalloc(sizeof(*d) + k.path.length + value.length + 2 + string_bytes(value) +
+		      sizeof(FILTER_ALL));
 	at = d->text;
 	d->references = 1;
 	d->key = k;
@@ -321,6 +344,27 @@ struct rp_definition *rp_definition_parse(
 		return d;
 	rp_definition_unref(d);
 	return NULL;
+}
+
+struct rp_span rp_definition_take_subject(const char **list)
+{
+	const char *space = strchr(*list, ' ');
+	struct rp_span item = {
+		(const uint8_t *)*list, space ? (size_t)(space - *list) : strlen(*list)};
+
+	*list = space ? space + 1 : NULL;
+	return item;
+}
+
+bool rp_definition_lists_subject(const char *list, struct rp_span subject)
+{
+	while (list) {
+		struct rp_span item = rp_definition_take_subject(&list);
+
+		if (rp_span_equal(item, subject))
+			return true;
+	}
+	return false;
 }
 
 void rp_definition_unref(struct rp_definition *d)

@@ -46,9 +46,12 @@ struct rp_definition {
 	uint32_t references;
 	uint32_t set;	  /**< Has bit i if the definition sets field i of rp_queue_fields. */
 	uint64_t version; /**< The version of the first catalog that had the definition. */
-	struct rp_definition_key key;  /**< A NUL follows `key.path`. */
-	const char *value;	       /**< The JSON text. */
-	const char *subjects;	       /**< The NATS subjects, separated by spaces, or NULL. */
+	struct rp_definition_key key; /**< A NUL follows `key.path`. */
+	const char *value;	      /**< The JSON text. */
+	const char *subjects;	      /**< The NATS subjects, separated by spaces, or NULL. */
+	/** The filters of a consumer group in the same form, or NULL for the other kinds. */
+	const char *filters;
+	const char *deliver_subject;   /**< That of a push consumer, or NULL. */
 	struct rp_queue_policy policy; /**< For a quota, only `quota` is set. */
 	char text[];
 };
@@ -72,6 +75,16 @@ struct rp_span rp_definition_key_format(char text[RP_DEFINITION_KEY_BYTES], stru
  */
 struct rp_definition *rp_definition_parse(
 	struct rp_span key, struct rp_span value, char error[RP_DEFINITION_ERROR_BYTES]);
+
+/**
+ * Removes the first item from a list such as rp_definition.subjects, and returns that item.
+ *
+ * @param list Must not point to NULL. Points to NULL after the last item.
+ */
+struct rp_span rp_definition_take_subject(const char **list);
+
+/** Returns true if a list such as rp_definition.subjects, which may be NULL, has this item. */
+bool rp_definition_lists_subject(const char *list, struct rp_span subject);
 
 /** Releases a reference, and frees the definition with the last one. `d` may be NULL. */
 void rp_definition_unref(struct rp_definition *d);

@@ -51,8 +51,27 @@ bool rp_subject_matches(struct rp_span pattern, struct rp_span subject)
 	return !pattern.data && !subject.data;
 }
 
+/* Returns the length of the first tokens that two patterns have in common, with their dots. */
+static size_t common_bytes(struct rp_span a, struct rp_span b)
+{
+	size_t length = RP_MIN(a.length, b.length);
+	size_t common = 0;
+
+	for (size_t i = 0; i < length && a.data[i] == b.data[i]; i++) {
+		if (a.data[i] == '.')
+			common = i + 1;
+	}
+	return common;
+}
+
 bool rp_subject_overlaps(struct rp_span a, struct rp_span b)
 {
+	size_t common = common_bytes(a, b);
+
+	if (common > 0) {
+		a = (struct rp_span){a.data + common, a.length - common};
+		b = (struct rp_span){b.data + common, b.length - common};
+	}
 	while (a.data && b.data) {
 		struct rp_span x = rp_subject_cut(&a, '.'), y = rp_subject_cut(&b, '.');
 

@@ -13,6 +13,9 @@
 
 #include <base/util/units.h>
 
+/** For permissions and prefix policies, a subject stands for the key with this prefix. */
+#define RP_SUBJECT_KEY_PREFIX "/nats/"
+
 /**
  * Checks the syntax of a subject, which must not contain white space or control characters.
  *

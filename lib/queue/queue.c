@@ -738,6 +738,9 @@ void rp_queues_set_policies(
 		queue_on_policy(qs, queue_of(n));
 }
 
+/* The most changed patterns of one snapshot that are compared with the queues one by one. */
+#define PATTERN_PASSES_MAX 4
+
 static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
 {
 	struct rp_list *n;
@@ -770,12 +773,17 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	const struct rp_catalog *old = qs->catalog;
 	bool quotas_change =
 		old && old->counts[RP_CATALOG_QUOTAS] != catalog->counts[RP_CATALOG_QUOTAS];
+	uint32_t patterns = 0;
 
 	qs->catalog = catalog;
-	for (uint32_t i = 0; i < catalog->changed_count; i++)
+	for (uint32_t i = 0; i < catalog->changed_count; i++) {
 		quotas_change |= catalog->changed[i]->key.kind == RP_DEFINITION_QUOTA;
-	if (quotas_change) {
+		patterns += catalog->changed[i]->key.kind == RP_DEFINITION_PATTERN;
+	}
+	if (quotas_change)
 		quota_on_change(qs, old);
+	/* One pass over the queues costs less than a pass for each pattern. */
+	if (quotas_change || patterns > PATTERN_PASSES_MAX) {
 		rp_queues_set_policies(qs, qs->policies, qs->policy_count);
 		return;
 	}

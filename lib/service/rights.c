@@ -2,7 +2,6 @@
 
 /* The permission check of all protocols. See rights.h. */
 
-#include <jansson.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
@@ -13,10 +12,13 @@
 #include <model/policy.h>
 #include <model/record.h>
 #include <model/reply_to.h>
+#include <model/subject.h>
 #include <service/rights.h>
 
 /* Bounds the work of checking one value. The node itself writes one head, and a sink one more. */
 #define LETTER_HEADS_MAX 8
+#define SUBJECT_PREFIX_BYTES (sizeof(RP_SUBJECT_KEY_PREFIX) - 1)
+#define SUBJECT_KEY_BYTES (SUBJECT_PREFIX_BYTES + RP_MESSAGE_KEY_BYTES_MAX)
 
 static const char text_nested[] = "message: the value has too many nested dead-letter headers";
 static const char text_unclear[] =
@@ -183,54 +185,126 @@ const char *rp_rights_check_publish(
 	return rp_rights_check(r, true, (struct rp_span){first, (size_t)length}, end);
 }
 
-/* Returns the key that stands for a consumer group's deliver_subject, or NULL if none does. */
-static json_t *deliver_key(const struct rp_definition *d)
+/* Checks the access to all subjects that a valid pattern matches. */
+static const char *check_subjects(const struct rp_rights *r, bool write, struct rp_span pattern)
 {
-	json_t *value = d ? json_loads(d->value, 0, NULL) : NULL, *key = NULL;
-	const char *subject = json_string_value(
-		json_object_get(json_object_get(value, "config"), "deliver_subject"));
+	uint8_t first[SUBJECT_KEY_BYTES], last[SUBJECT_KEY_BYTES];
+	struct rp_span literal = {pattern.data, rp_subject_literal_bytes(pattern)};
+	struct rp_span key = {first, SUBJECT_PREFIX_BYTES + literal.length};
+	struct rp_span end = {0};
 
-	/* A subject with an underscore is private, and needs no permission. */
-	if (subject && subject[0] && subject[0] != '_')
-		key = json_sprintf("/nats/%s", subject);
-	json_decref(value);
-	return key;
+	if (pattern.length > RP_MESSAGE_KEY_BYTES_MAX)
+		return r->root ? NULL : RP_RIGHTS_TEXT_DENIED;
+	memcpy(first, RP_SUBJECT_KEY_PREFIX, SUBJECT_PREFIX_BYTES);
+	memcpy(first + SUBJECT_PREFIX_BYTES, literal.data, literal.length);
+	/* A wildcard needs all keys that start with the text before the wildcard. */
+	if (literal.length < pattern.length) {
+		memcpy(last, first, key.length);
+		last[key.length - 1]++;
+		end = (struct rp_span){last, key.length};
+	}
+	return rp_rights_check(r, write, key, end);
 }
 
-static const char *check_deliver_subject(const struct rp_rights *r,
-	const struct rp_definition *before, const struct rp_definition *after)
+const char *rp_rights_check_subject(const struct rp_rights *r, bool write, struct rp_span pattern)
 {
-	json_t *old = deliver_key(before), *key = deliver_key(after);
-	const char *why = key && !json_equal(old, key)
-				  ? rp_rights_check(r, true, rp_span_of(json_string_value(key)),
-					    (struct rp_span){0})
-				  : NULL;
+	if (pattern.data[0] == '_' || rp_rights_is_unrestricted(r))
+		return NULL;
+	return check_subjects(r, write, pattern);
+}
 
-	json_decref(old);
-	json_decref(key);
-	return why;
+/* Returns true if the client may define the queue that the first token of a pattern names. */
+static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
+{
+	struct rp_span name = rp_subject_cut(&pattern, '.');
+	char text[RP_DEFINITION_KEY_BYTES];
+	struct rp_span key;
+
+	if (!rp_queue_name_is_valid(name))
+		return false;
+	key = rp_definition_key_format(text, name);
+	return rp_definition_key_parse(key).kind == RP_DEFINITION_QUEUE &&
+	       !rp_rights_check(r, true, key, (struct rp_span){0});
+}
+
+const char *rp_rights_check_capture(const struct rp_rights *r, struct rp_span pattern)
+{
+	if (rp_rights_is_unrestricted(r) || owns_first_token(r, pattern))
+		return NULL;
+	return check_subjects(r, false, pattern) ?: check_subjects(r, true, pattern);
+}
+
+/* The present value of a definition, which is parsed only if the client lacks a permission. */
+struct old_definition {
+	struct rp_span key, value;
+	struct rp_definition *parsed;
+};
+
+/* Returns the present definition, which is empty if the key is missing or invalid. */
+static const struct rp_definition *old_get(struct old_definition *old)
+{
+	static const struct rp_definition none;
+	char error[RP_DEFINITION_ERROR_BYTES];
+
+	if (!old->parsed)
+		old->parsed = rp_definition_parse(old->key, old->value, error);
+	return old->parsed ?: &none;
+}
+
+static const char *check_named_queues(
+	const struct rp_rights *r, struct old_definition *old, const struct rp_definition *d)
+{
+	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
+		f++) {
+		const char *name =
+			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &d->policy) : "";
+		const char *why;
+
+		if (!name[0])
+			continue;
+		why = rp_rights_check_publish(r, rp_span_of(name), (struct rp_span){0});
+		if (why && strcmp(name, rp_queue_field_queue(f, &old_get(old)->policy)) != 0)
+			return why;
+	}
+	return NULL;
+}
+
+static const char *check_named_subjects(
+	const struct rp_rights *r, struct old_definition *old, const struct rp_definition *d)
+{
+	const char *why;
+
+	for (const char *list = d->subjects; list;) {
+		struct rp_span subject = rp_definition_take_subject(&list);
+
+		why = rp_rights_check_capture(r, subject);
+		if (why && !rp_definition_lists_subject(old_get(old)->subjects, subject))
+			return why;
+	}
+	if (!d->deliver_subject)
+		return NULL;
+	why = rp_rights_check_subject(r, true, rp_span_of(d->deliver_subject));
+	if (why && strcmp(d->deliver_subject, old_get(old)->deliver_subject ?: "") != 0)
+		return why;
+	return NULL;
 }
 
 const char *rp_rights_check_definition(
 	const struct rp_rights *r, struct rp_span key, struct rp_span old, struct rp_span value)
 {
+	struct old_definition before = {key, old};
 	char error[RP_DEFINITION_ERROR_BYTES];
-	struct rp_definition *before = rp_definition_parse(key, old, error);
-	struct rp_definition *after = rp_definition_parse(key, value, error);
-	const char *why = after && after->key.kind == RP_DEFINITION_GROUP
-				  ? check_deliver_subject(r, before, after)
-				  : NULL;
+	struct rp_definition *d;
+	const char *why;
 
-	for (unsigned i = 0; after && !why && i < RP_FIELD_COUNT; i++) {
-		const struct rp_queue_field *f = &rp_queue_fields[i];
-		const char *name =
-			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &after->policy) : "";
-
-		if (name[0] && (!before || strcmp(name, rp_queue_field_queue(f, &before->policy))))
-			why = rp_rights_check_publish(r, rp_span_of(name), (struct rp_span){0});
-	}
-	rp_definition_unref(before);
-	rp_definition_unref(after);
+	if (rp_rights_is_unrestricted(r))
+		return NULL;
+	d = rp_definition_parse(key, value, error);
+	if (!d)
+		return NULL;
+	why = check_named_queues(r, &before, d) ?: check_named_subjects(r, &before, d);
+	rp_definition_unref(before.parsed);
+	rp_definition_unref(d);
 	return why;
 }
 

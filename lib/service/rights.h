@@ -99,8 +99,23 @@ const char *rp_rights_check_put(const struct rp_rights *rights, rp_rights_reply_
 	void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value);
 
 /**
- * Checks that the client may publish to the queues that a new definition names, apart from those
- * that the definition has named before. The check passes if the key or the value is invalid.
+ * Checks that the client may publish or subscribe to the subjects of core NATS that a valid pattern
+ * matches. A pattern that starts with an underscore is private, and needs no permission.
+ */
+const char *rp_rights_check_subject(
+	const struct rp_rights *rights, bool write, struct rp_span pattern);
+
+/**
+ * Checks that the client may make a stream capture a valid pattern. A stream stores the messages
+ * and answers their publishers, so the client needs both read and write access to the subjects.
+ * Alternatively, the pattern's first token is the name of a queue that the client may define.
+ */
+const char *rp_rights_check_capture(const struct rp_rights *rights, struct rp_span pattern);
+
+/**
+ * Checks that the client may use the queues and the subjects that a new definition names, apart
+ * from those that the definition has named before. The check passes if the key or the value is
+ * invalid.
  *
  * @param old The key's present value, or an empty span.
  */

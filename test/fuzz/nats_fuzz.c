@@ -125,6 +125,17 @@ const char *rp_rights_check(
 	return memmem(key.data, key.length, "secret", 6) ? "denied" : NULL;
 }
 
+const char *rp_rights_check_subject(
+	const struct rp_rights *rights, bool write, struct rp_span pattern)
+{
+	return pattern.data[0] == '_' ? NULL : rp_rights_check_capture(rights, pattern);
+}
+
+const char *rp_rights_check_capture(const struct rp_rights *rights, struct rp_span pattern)
+{
+	return rp_rights_check(rights, true, pattern, (struct rp_span){0});
+}
+
 const char *rp_rights_check_publish(
 	const struct rp_rights *rights, struct rp_span queue, struct rp_span key)
 {
@@ -373,7 +384,8 @@ static void define(const char *path, const char *value)
 			rp_definition_key_format(key, span), rp_span_of(value), error);
 		RP_ASSERT(d != NULL);
 		rp_catalog_put(&catalog, d);
-		RP_ASSERT(rp_nats_check_definition(&catalog, d, error));
+		RP_ASSERT(rp_nats_check_definition(
+			&catalog, rp_catalog_find(&old, span), d, &(int64_t){0}, error));
 	} else {
 		rp_catalog_delete(&catalog, span);
 	}

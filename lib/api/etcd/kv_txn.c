@@ -395,6 +395,18 @@ static bool txn_is_held(struct etcd_call *c, const struct rp_kv_txn *t, bool rea
 }
 
 /*
+ * Returns true for a txn of `ringpostctl restore`. Such a txn may exceed max_request_bytes as far
+ * as the server reads it, because the largest put becomes larger inside a txn.
+ */
+static bool is_restore(const struct etcd_call *c, const struct rp_api_caller *caller)
+{
+	const char *message;
+
+	return rp_grpc_call_metadata(c->base.call, "ringpost-restore", NULL) &&
+	       rp_auth_check_user(c->e->auth, caller, true, &message) == RP_GRPC_OK;
+}
+
+/*
  * Validates a decoded txn, checks the caller's access, and chooses the path. `length` is the size
  * of the encoded request.
  */
@@ -410,12 +422,13 @@ static void txn_run(struct etcd_call *c, size_t length)
 	int code;
 
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
+	t->restores = is_restore(c, &caller);
 	c->kv = e->kv;
 	if (error) {
 		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 	} else if (e->rpc->stopped && !read_only) {
 		rp_call_fail(&c->base, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
-	} else if (length > e->rpc->config.request_bytes_max && !read_only) {
+	} else if (length > e->rpc->config.request_bytes_max && !read_only && !t->restores) {
 		rp_call_fail(
 			&c->base, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large");
 	} else if ((code = rp_auth_check_txn(e->auth, t, &caller, &message)) != RP_GRPC_OK) {

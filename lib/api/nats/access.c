@@ -3,6 +3,7 @@
 /* Checks the permissions for subjects, and signs the grants for replies. See access_priv.h. */
 
 #include <api/nats/access_priv.h>
+#include <api/nats/catalog_priv.h>
 #include <api/nats/interest_priv.h>
 #include <api/nats/keyring_priv.h>
 
@@ -18,17 +19,20 @@ const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span s
 
 const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span pattern)
 {
-	struct rp_span literal = {pattern.data, rp_subject_literal_bytes(pattern)}, end = {0};
-	uint8_t first[SUBJECT_KEY_BYTES_MAX], last[SUBJECT_KEY_BYTES_MAX];
+	return rp_rights_check_subject(conn->rights, false, pattern);
+}
 
-	if (nats_is_private(pattern) || rp_rights_is_unrestricted(conn->rights))
-		return NULL;
-	/* A wildcard needs all keys that start with the text before the wildcard. */
-	if (literal.length < pattern.length) {
-		end = nats_subject_key(last, literal);
-		last[end.length - 1]++;
-	}
-	return rp_rights_check(conn->rights, false, nats_subject_key(first, literal), end);
+/* Returns true if the client may publish to a subject, and into the stream that captures it. */
+static bool may_reach(const struct rp_nats_conn *conn, struct rp_span subject)
+{
+	const struct nats_pattern *route;
+
+	if (rp_rights_is_unrestricted(conn->rights))
+		return true;
+	if (nats_check_publish(conn, subject))
+		return false;
+	route = nats_catalog_route(conn->nats, subject);
+	return !route || !rp_rights_check_publish(conn->rights, route->owner->stream, subject);
 }
 
 /* The subjects of JetStream and of jobs have permissions of their own. */
@@ -42,8 +46,7 @@ bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply)
 {
 	if (reply.length == 0 || nats_is_private(reply))
 		return false;
-	return is_command(reply) ? rp_rights_is_unrestricted(conn->rights)
-				 : !nats_check_publish(conn, reply);
+	return is_command(reply) ? rp_rights_is_unrestricted(conn->rights) : may_reach(conn, reply);
 }
 
 static uint64_t sign(
@@ -77,8 +80,7 @@ struct rp_span nats_grant_make(const struct rp_nats_conn *conn, const struct rec
 	const struct nats_origin *shard = nats_origin_find(conn->nats, from->shard);
 	uint8_t *p;
 
-	if ((from->flags & MESSAGE_REDIRECT) &&
-		(is_command(reply) || !nats_check_publish(conn, reply)))
+	if ((from->flags & MESSAGE_REDIRECT) && (is_command(reply) || may_reach(conn, reply)))
 		return reply;
 	/* The requester's shard may have gone while the request was passed on. */
 	if (!shard)

@@ -31,7 +31,10 @@ const char *nats_check_publish(const struct rp_nats_conn *conn, struct rp_span s
 /** Returns NULL if the client may subscribe to a valid pattern, or the reason. */
 const char *nats_check_subscribe(const struct rp_nats_conn *conn, struct rp_span pattern);
 
-/** Returns true if the client may make other users publish to `reply`, which may be empty. */
+/**
+ * Returns true if the client may make other users publish to `reply`, which may be empty. If a
+ * stream captures `reply`, the client also needs the permission to publish into that stream.
+ */
 bool nats_may_redirect(const struct rp_nats_conn *conn, struct rp_span reply);
 
 /**

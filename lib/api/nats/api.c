@@ -296,6 +296,34 @@ static bool has_subject(const struct nats_definition *d, struct rp_span pattern)
 	return false;
 }
 
+/* Checks the permission for the subjects that a stream gains, and then looks for overlaps. */
+static bool check_subjects(
+	struct nats_call *call, const struct rp_definition *old, const json_t *subjects)
+{
+	struct nats_conflicts conflicts = {nats_of(call)->catalog, old, NATS_CONFLICTS_WORK};
+	uint8_t list[SUBJECTS_PER_STREAM_MAX * (SUBJECT_BYTES_MAX + 1)], *end = list;
+
+	for (size_t i = 0; i < json_array_size(subjects); i++) {
+		struct rp_span subject = nats_span(json_string_value(json_array_get(subjects, i)));
+		const char *why = rp_rights_check_capture(call->conn->rights, subject);
+
+		if (why && !rp_definition_lists_subject(old ? old->subjects : NULL, subject)) {
+			nats_of(call)->counters.denials++;
+			return nats_fail(&call->error, ERROR_DENIED,
+				"subject %.128s: %s; a stream needs read and write permission on "
+				"/nats/SUBJECT, unless the subject starts with the stream's name",
+				subject.data, why);
+		}
+		end = rp_span_write(end, subject);
+		*end++ = ' ';
+	}
+	if (end == list)
+		return true;
+	end[-1] = '\0';
+	return nats_check_routes(
+		&conflicts, nats_span(call->stream), (const char *)list, &call->error);
+}
+
 /* `changes` is true if the call would change an option that has an effect. */
 static bool stream_is_acceptable(struct nats_call *call, const struct nats_definition *old,
 	json_t *config, bool update, bool changes)
@@ -327,8 +355,7 @@ static bool stream_is_acceptable(struct nats_call *call, const struct nats_defin
 				"stream configuration update can not cancel %s", denials[i]);
 	}
 	return (exists || has_room(call, 10027)) &&
-	       nats_check_routes(nats_of(call)->catalog, nats_span(call->stream),
-		       json_object_get(config, "subjects"), &call->error);
+	       check_subjects(call, own, json_object_get(config, "subjects"));
 }
 
 static bool stream_describe(struct nats_call *call)
@@ -539,24 +566,24 @@ static bool check_siblings(struct nats_call *call, const struct nats_definition 
 	const struct nats_definition *old, const json_t *config)
 {
 	const struct rp_nats *nats = nats_of(call);
-	uint32_t count, first = nats_catalog_consumers(nats, stream->stream, &count);
+	struct nats_conflicts conflicts = {nats->catalog, .work = NATS_CONFLICTS_WORK};
 	uint64_t max = nats_positive(stream->config, "max_consumers");
-	char *filter = nats_consumer_filter(config);
-	bool filtered = filter[0], overlap = false;
+	char key[KEY_SIZE], *filter, *path;
+	uint32_t count;
+	bool is_unique;
 
-	for (uint32_t i = first; i < first + count && !overlap; i++)
-		overlap = nats->definitions[i] != old &&
-			  nats_filters_overlap(
-				  nats_span(filter), nats_span(nats->definitions[i]->filter));
-	free(filter);
+	nats_catalog_consumers(nats, stream->stream, &count);
 	if (!old && max && count >= max)
 		return nats_fail(&call->error, 400, 10026, "maximum consumers limit reached");
-	if (overlap && filtered)
-		return nats_fail(&call->error, 400, 10100,
-			"filtered consumer not unique on workqueue stream");
-	if (overlap)
-		return nats_fail(&call->error, 400, 10099,
-			"multiple non-filtered consumers not allowed on workqueue stream");
+	snprintf(key, sizeof(key), "%s.%s", call->stream, call->consumer);
+	path = nats_path_of(nats_span(key));
+	filter = nats_consumer_filter(config);
+	conflicts.old = rp_catalog_find(nats->catalog, nats_span(path));
+	is_unique = nats_check_filters(&conflicts, nats_span(path), filter, &call->error);
+	free(filter);
+	free(path);
+	if (!is_unique)
+		return false;
 	return old || has_room(call, 10026);
 }
 

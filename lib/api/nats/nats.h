@@ -184,10 +184,12 @@ void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
  * Applies the checks of the JetStream API to the NATS options of a definition that `catalog` has.
  * Any thread may call this function.
  *
+ * @param old The definition that `d` has replaced, or NULL.
+ * @param work Reduced by the cost of the check, which is bounded; see rp_catalog_find_overlap().
  * @return False after writing the field, the cause and the remedy to `error`.
  */
-bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *d,
-	char error[RP_DEFINITION_ERROR_BYTES]);
+bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *old,
+	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES]);
 
 /**
  * Converts a stream or a consumer of version 0.2. Any thread may call this function.

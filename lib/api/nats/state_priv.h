@@ -55,9 +55,7 @@
 
 /** The longest line of the protocol, which is also the limit of nats-server. */
 #define LINE_BYTES_MAX 4096
-/** For permissions and zones, a subject stands for the key with this prefix. */
-#define SUBJECT_KEY_PREFIX "/nats/"
-#define SUBJECT_KEY_BYTES_MAX (sizeof(SUBJECT_KEY_PREFIX) + SUBJECT_BYTES_MAX)
+#define SUBJECT_KEY_BYTES_MAX (sizeof(RP_SUBJECT_KEY_PREFIX) + SUBJECT_BYTES_MAX)
 #define SID_BYTES_MAX 32
 /** A core request stops counting if it has no answer after this time. */
 #define UNANSWERED_NS (10 * RP_NS_PER_S)
@@ -730,7 +728,7 @@ static inline uint64_t nats_subscription_bytes_max(const struct rp_nats *nats)
 static inline struct rp_span nats_subject_key(
 	uint8_t text[SUBJECT_KEY_BYTES_MAX], struct rp_span subject)
 {
-	uint8_t *end = rp_span_write(rp_span_write(text, SPAN(SUBJECT_KEY_PREFIX)), subject);
+	uint8_t *end = rp_span_write(rp_span_write(text, SPAN(RP_SUBJECT_KEY_PREFIX)), subject);
 
 	return (struct rp_span){text, (size_t)(end - text)};
 }

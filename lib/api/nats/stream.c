@@ -2,13 +2,17 @@
 
 /* Translates between definitions and the configurations of JetStream. See stream_priv.h. */
 
+#include <errno.h>
 #include <stdio.h>
 
 #include <base/util/alloc.h>
 #include <api/nats/stream_priv.h>
+#include <catalog/overlap.h>
 
 /* The subjects of all streams together. */
 #define ROUTES_MAX 8192
+/* The cost of parsing a byte of JSON, in the units of nats_conflicts.work. */
+#define JSON_BYTE_COST 8
 #define TIME_UNKNOWN "0001-01-01T00:00:00Z"
 
 /* ---- Names ---- */
@@ -263,50 +267,77 @@ bool rp_nats_convert(struct rp_span name, struct rp_span text, struct rp_nats_ch
 
 /* ---- Conflicts ---- */
 
-bool nats_filters_overlap(struct rp_span a, struct rp_span b)
+/*
+ * Searches for an overlap with each pattern of a list that the list `kept` lacks. The patterns that
+ * a definition has had before are not checked again. Returns as rp_catalog_find_overlap() does.
+ */
+static int find_overlap(struct nats_conflicts *c, struct rp_catalog_subject wanted,
+	const char *list, const char *kept)
 {
-	if (a.length == 0 || b.length == 0)
-		return true;
-	while (a.data) {
-		struct rp_span pattern = rp_subject_cut(&a, ' ');
+	int rc = 0;
 
-		for (struct rp_span rest = b; rest.data;) {
-			if (rp_subject_overlaps(pattern, rp_subject_cut(&rest, ' ')))
-				return true;
-		}
+	while (list && rc == 0) {
+		wanted.subject = rp_definition_take_subject(&list);
+		if (!rp_definition_lists_subject(kept, wanted.subject))
+			rc = rp_catalog_find_overlap(c->catalog, wanted, &c->work, &c->found);
 	}
-	return false;
+	return rc;
 }
 
-bool nats_check_routes(const struct rp_catalog *catalog, struct rp_span name,
-	const json_t *subjects, struct nats_error *error)
+static uint32_t count_subjects(const char *list)
 {
-	size_t count = json_array_size(subjects), i;
-	const struct rp_definition *d;
-	const json_t *subject;
+	uint32_t count = 0;
 
-	for (struct rp_span path = {0}; (d = rp_catalog_next(catalog, RP_CATALOG_STREAMS, path));) {
-		path = d->key.path;
-		if (!d->subjects || rp_span_equal(path, name))
-			continue;
-		for (const char *at = d->subjects; at; at = strchr(at + 1, ' '))
-			count++;
-		json_array_foreach(subjects, i, subject)
-		{
-			if (nats_filters_overlap(
-				    nats_span(json_string_value(subject)), nats_span(d->subjects)))
-				return nats_fail(error, 400, 10065,
-					"subjects overlap with an existing stream");
-		}
-	}
-	return count <= ROUTES_MAX ||
-	       nats_fail(error, 400, 10027,
-		       "ringpost: all streams together have at most %d subjects; use wildcards",
-		       ROUTES_MAX);
+	for (; list; count++)
+		rp_definition_take_subject(&list);
+	return count;
 }
 
-static bool check_stream(const struct rp_catalog *catalog, const struct rp_definition *d,
-	const json_t *value, char *text)
+bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char *subjects,
+	struct nats_error *error)
+{
+	const struct rp_definition *listed = rp_catalog_find(c->catalog, name);
+	const char *kept = c->old ? c->old->subjects : NULL;
+	uint32_t count = count_subjects(subjects);
+	uint32_t others = c->catalog->counts[RP_CATALOG_SUBJECTS] -
+			  count_subjects(listed ? listed->subjects : NULL);
+	int rc = find_overlap(c, (struct rp_catalog_subject){.path = name}, subjects, kept);
+
+	if (rc == -EEXIST)
+		return nats_fail(error, 400, 10065, "subjects overlap with an existing stream");
+	if (rc == -E2BIG)
+		return nats_fail(error, 400, 10027,
+			"ringpost: the subjects resemble too many subjects of other streams to be "
+			"checked for overlaps; use fewer wildcards, or other first tokens");
+	if (count > count_subjects(kept) && others + count > ROUTES_MAX)
+		return nats_fail(error, 400, 10027,
+			"ringpost: all streams together have at most %d subjects; use wildcards",
+			ROUTES_MAX);
+	return true;
+}
+
+bool nats_check_filters(
+	struct nats_conflicts *c, struct rp_span path, const char *filter, struct nats_error *error)
+{
+	struct rp_span rest = path;
+	struct rp_catalog_subject wanted = {.queue = rp_subject_cut(&rest, '/'), .path = path};
+	int rc = find_overlap(c, wanted, filter[0] ? filter : ">", c->old ? c->old->filters : NULL);
+
+	if (rc == -EEXIST && filter[0])
+		return nats_fail(
+			error, 400, 10100, "filtered consumer not unique on workqueue stream");
+	if (rc == -EEXIST)
+		return nats_fail(error, 400, 10099,
+			"multiple non-filtered consumers not allowed on workqueue stream");
+	if (rc == -E2BIG)
+		return nats_fail(error, 400, 10026,
+			"ringpost: the filter resembles too many filters of other consumers to be "
+			"checked for overlaps; use fewer wildcards");
+	return true;
+}
+
+static bool check_stream(
+	struct nats_conflicts *c, const struct rp_definition *d, const json_t *value, char *text)
 {
 	json_t *options = json_object_get(value, "stream"), *config, *member;
 	struct nats_error error;
@@ -321,56 +352,65 @@ static bool check_stream(const struct rp_catalog *catalog, const struct rp_defin
 				name);
 	}
 	config = stored_config(value, (const char *)d->key.path.data, &error);
-	valid = config && (!d->subjects || nats_check_routes(catalog, d->key.name,
-						   json_object_get(config, "subjects"), &error));
+	valid = config && nats_check_routes(c, d->key.name, d->subjects, &error);
 	json_decref(config);
 	return valid || rp_definition_fail(text, "%s: %s",
 				strstr(error.text, "subject") ? "subjects" : "stream", error.text);
 }
 
-/* Returns the filter of a valid consumer group, which the caller frees, or NULL with an error. */
-static char *group_filter(const struct rp_definition *d, struct nats_error *error)
+static bool check_group_options(const struct rp_definition *d, char *text)
 {
-	json_t *record = nats_consumer_record(d, error),
-	       *config = json_object_get(record, "config");
 	const char *name = strrchr((const char *)d->key.path.data, '/') + 1;
-	char *filter = NULL;
-
-	if (config && strcmp(nats_string(config, "name"), name) != 0)
-		nats_fail(error, ERROR_BAD_REQUEST, "the name must be the last part of the key");
-	else if (config)
-		filter = nats_consumer_filter(config);
-	json_decref(record);
-	return filter;
-}
-
-static bool check_group(const struct rp_catalog *catalog, const struct rp_definition *d, char *text)
-{
-	struct rp_span path = {d->key.path.data, d->key.name.length + 1};
 	struct nats_error error;
-	char *filter = group_filter(d, &error), *other;
-	const struct rp_definition *sibling;
-	bool valid = filter || rp_definition_fail(text, "config: %s", error.text);
+	json_t *record = nats_consumer_record(d, &error);
+	bool has_name = strcmp(nats_string(json_object_get(record, "config"), "name"), name) == 0;
 
-	while (valid && (sibling = rp_catalog_next(catalog, RP_CATALOG_STREAMS, path)) &&
-		rp_span_equal(sibling->key.name, d->key.name)) {
-		path = sibling->key.path;
-		if (sibling == d || !(other = group_filter(sibling, &error)))
-			continue;
-		if (nats_filters_overlap(nats_span(filter), nats_span(other)))
-			valid = rp_definition_fail(text,
-				"config: the filter overlaps that of %.128s, but only one group may receive a "
-				"message; narrow a filter",
-				path.data);
-		free(other);
-	}
-	free(filter);
-	return valid;
+	if (!record)
+		return rp_definition_fail(text, "config: %s", error.text);
+	json_decref(record);
+	return has_name ||
+	       rp_definition_fail(text, "config: the name must be the last part of the key");
 }
 
-bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *d,
-	char error[RP_DEFINITION_ERROR_BYTES])
+/* Checks that the max_consumers of a stream allows a new consumer group. */
+static bool check_group_count(struct nats_conflicts *c, const struct rp_definition *d, char *text)
 {
+	const struct rp_definition *stream = rp_catalog_find(c->catalog, d->key.name);
+	struct rp_span siblings = {d->key.path.data, d->key.name.length + 1};
+	json_t *value;
+	uint64_t max;
+
+	if (c->old || !stream)
+		return true;
+	c->work -= JSON_BYTE_COST * (int64_t)strlen(stream->value);
+	value = json_loads(stream->value, 0, NULL);
+	max = nats_positive(json_object_get(value, "stream"), "max_consumers");
+	json_decref(value);
+	return max == 0 || rp_catalog_count(c->catalog, siblings).groups <= max ||
+	       rp_definition_fail(text,
+		       "the stream allows no more consumers; delete some or raise its max_consumers");
+}
+
+static bool check_group(struct nats_conflicts *c, const struct rp_definition *d, char *text)
+{
+	struct nats_error error;
+
+	if (!check_group_options(d, text) || !check_group_count(c, d, text))
+		return false;
+	if (nats_check_filters(c, d->key.path, d->filters, &error))
+		return true;
+	if (c->work < 0)
+		return rp_definition_fail(text, "config: %s", error.text);
+	return rp_definition_fail(text,
+		"config: the filter overlaps that of %.128s, but only one group may receive a "
+		"message; narrow a filter",
+		c->found.data);
+}
+
+bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_definition *old,
+	const struct rp_definition *d, int64_t *work, char error[RP_DEFINITION_ERROR_BYTES])
+{
+	struct nats_conflicts conflicts = {catalog, old, NATS_CONFLICTS_WORK};
 	bool is_group = d->key.kind == RP_DEFINITION_GROUP, valid;
 	json_t *value = json_loads(d->value, 0, NULL);
 	char key[NATS_KEY_BYTES];
@@ -382,8 +422,9 @@ bool rp_nats_check_definition(const struct rp_catalog *catalog, const struct rp_
 			"the name of a NATS stream or consumer must be ASCII, without white space and "
 			"without . * > / \\ \"; use another name");
 	else
-		valid = is_group ? check_group(catalog, d, error)
-				 : check_stream(catalog, d, value, error);
+		valid = is_group ? check_group(&conflicts, d, error)
+				 : check_stream(&conflicts, d, value, error);
 	json_decref(value);
+	*work -= NATS_CONFLICTS_WORK - conflicts.work;
 	return valid;
 }

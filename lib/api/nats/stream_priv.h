@@ -58,9 +58,30 @@ enum nats_stream_difference {
 json_t *nats_stream_definition(const struct nats_stream_change *change, json_t *now,
 	enum nats_stream_difference *difference);
 
-/** Checks that no stream other than `name` has a subject that overlaps one of `subjects`. */
-bool nats_check_routes(const struct rp_catalog *catalog, struct rp_span name,
-	const json_t *subjects, struct nats_error *error);
+/** The most work that the search for one definition's conflicts may take: a few milliseconds. */
+#define NATS_CONFLICTS_WORK (2 << 20)
 
-/** Returns true if a subject can pass both filters; see nats_consumer_filter(). */
-bool nats_filters_overlap(struct rp_span a, struct rp_span b);
+/** A search for the conflicts of one new or changed definition. */
+struct nats_conflicts {
+	const struct rp_catalog *catalog; /**< May have the old or the new definition. */
+	const struct rp_definition *old;  /**< NULL for a new definition. */
+	int64_t work;			  /**< See rp_catalog_find_overlap(). */
+	struct rp_span found;		  /**< Receives the path of an overlapping definition. */
+};
+
+/**
+ * Checks that no other stream has a subject that overlaps a new subject of the stream `name`, and
+ * that all streams together do not get too many subjects.
+ *
+ * @param subjects Valid subjects in the form of rp_definition.subjects, or NULL.
+ */
+bool nats_check_routes(struct nats_conflicts *c, struct rp_span name, const char *subjects,
+	struct nats_error *error);
+
+/**
+ * Checks that no other consumer of the same stream can get a message of the consumer at `path`.
+ *
+ * @param filter A result of nats_consumer_filter().
+ */
+bool nats_check_filters(struct nats_conflicts *c, struct rp_span path, const char *filter,
+	struct nats_error *error);

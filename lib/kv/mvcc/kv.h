@@ -343,6 +343,11 @@ struct rp_kv_txn {
 	 * of users or roles need not refuse the txn. The store ignores this field.
 	 */
 	bool unchecked;
+	/**
+	 * True if an administrator writes back keys that a cluster has stored before, so that the
+	 * node does not judge the values again. The store ignores this field.
+	 */
+	bool restores;
 };
 
 /* ---- results ---- */
@@ -484,6 +489,18 @@ bool rp_kv_txn_is_read_only(const struct rp_kv_txn *t);
 bool rp_kv_txn_has_put(const struct rp_kv_txn *t);
 
 /* ---- reads and writes ---- */
+
+/**
+ * Evaluates a compare, and describes why the outcome is what it is.
+ *
+ * @param pin Receives a compare that holds now. As long as `pin` holds, `c` keeps its outcome. The
+ *   spans point into `c` or into the store, and are valid until the store changes.
+ * @param work Reduced by the cost, in about the cost of comparing a byte. If the result is
+ *   negative, the evaluation was abandoned and its outcome means nothing.
+ * @return True if `c` holds.
+ */
+bool rp_kv_compare_pin(
+	struct rp_kv *kv, const struct rp_kv_compare *c, struct rp_kv_compare *pin, int64_t *work);
 
 /** The time and origin of a local write. */
 struct rp_kv_writer {

@@ -19,6 +19,8 @@
 
 /* A txn with read limits may visit twice as many keys as the store has versions, plus this many. */
 #define APPLY_VISITS_BASE 262144
+/* The cost of visiting a key, in the units of rp_kv_compare_pin(). */
+#define VISIT_COST 16
 
 /* The state of a txn during rp_kv_apply(). */
 struct apply {
@@ -32,6 +34,7 @@ struct apply {
 	uint32_t path_count, path_size, path_next;
 	uint64_t stamp; /* the timestamp of all the txn's writes; 0 before the first write */
 	struct rp_kv_read_budget budget;
+	const struct rp_kv_key *compared_key; /* the last key that a compare has visited */
 	enum kv_range_mode mode;
 	bool single;
 };
@@ -90,6 +93,7 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 		const struct rp_kv_version *v = k->versions[k->version_count - 1];
 
 		any = true;
+		a->compared_key = k;
 		a->budget.compared -= kv_compare_cost(RP_MIN((size_t)k->length, c->end.length));
 		if (c->target == RP_KV_TARGET_VALUE)
 			a->budget.compared -=
@@ -101,6 +105,30 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 		return true;
 	/* As in etcd, a missing key has 0 in all numeric fields and fails every value compare. */
 	return c->target != RP_KV_TARGET_VALUE && compare_holds(c, NULL);
+}
+
+bool rp_kv_compare_pin(
+	struct rp_kv *kv, const struct rp_kv_compare *c, struct rp_kv_compare *pin, int64_t *work)
+{
+	const struct rp_kv_read_budget budget = {.keys = *work / VISIT_COST, .compared = *work};
+	struct apply a = {.kv = kv, .budget = budget};
+	bool holds = compare_eval(&a, c);
+	const struct rp_kv_key *k = a.compared_key;
+
+	*work -= (budget.keys - a.budget.keys) * VISIT_COST + budget.compared - a.budget.compared;
+	if (holds) {
+		*pin = *c;
+	} else if (k) {
+		/* One key fails the compare for as long as that key stays unchanged. */
+		*pin = (struct rp_kv_compare){.target = RP_KV_TARGET_MOD,
+			.key = {k->bytes, k->length},
+			.number = k->versions[k->version_count - 1]->mod_revision};
+	} else {
+		/* The compare fails for as long as its range stays empty. */
+		*pin = (struct rp_kv_compare){
+			.target = RP_KV_TARGET_CREATE, .key = c->key, .end = c->end};
+	}
+	return holds;
 }
 
 /* Chooses the branch of a txn and of each txn nested in that branch. */

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests the definitions of queues with real daemons: definitions.py APP_FOLDER SCENARIO."""
+import concurrent.futures
 import json
 import os
 import re
@@ -13,7 +14,7 @@ import uuid
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 from members import RaftCluster, b64, free_port, wait_until
 
-from nats_wire import API, MS, Client, connect, make_cluster
+from nats_wire import API, MS, Client, connect, frame, make_cluster
 
 APP, SCENARIO = sys.argv[1:3]
 PREFIX = "/ringpost/queues/"
@@ -203,6 +204,144 @@ def races():
         assert set(definition(c.nodes[0], "S")) == {"subjects", "stream", "durability", "copies", "reply_to"}
 
 
+def at_once(calls):
+    """Runs functions at the same time, and returns their results."""
+    with concurrent.futures.ThreadPoolExecutor(len(calls)) as pool:
+        return list(pool.map(lambda call: call(), calls))
+
+
+def put_request(name, value):
+    return {"requestPut": put_op(PREFIX + name, value)}
+
+
+def txn_refusal(node, *ops):
+    return node.post("kv/txn", {"success": ops}).get("message", "")
+
+
+def conflicts():
+    """Writes that race on different nodes, and through different protocols, store no conflict."""
+    with cluster(3) as c:
+        c.wait_ready()
+
+        def refusals(puts):
+            return at_once([lambda i=i, put=put: refusal(c.nodes[i % 3], *put) for i, put in enumerate(puts)])
+
+        c.nodes[0].put("/ringpost/quotas/t-", '{"queues":10}')
+        texts = refusals([(f"{PREFIX}t-{i}", {}) for i in range(45)])
+        assert texts.count("") == 10 and sum("no more definitions" in text for text in texts) == 35, texts
+        define(c.nodes[0], "few", subjects=["few.>"], stream={"max_consumers": 2})
+        texts = refusals([(f"{PREFIX}few/groups/g{i}", {"config": {"name": f"g{i}", "ack_policy": "explicit", "filter_subject": f"few.{i}"}})
+                          for i in range(9)])
+        assert texts.count("") == 2, texts
+        clients = [Client(node.nats) for node in c.nodes]
+        for i in range(5):
+            texts = refusals([(f"{PREFIX}r{i}-{k}", {"dead_letter": f"r{i}-{(k + 1) % 3}"}) for k in range(3)])
+            assert texts.count("") == 2, texts
+            assert refusals([(f"/ringpost/quotas/u{i}" + "x" * k, {}) for k in range(3)]).count("") == 1
+            replies = at_once([lambda k=k: clients[k].add_stream(f"s{i}-{k}", subjects=[f"s{i}.>"]) for k in range(3)])
+            assert sorted(r.get("error", {}).get("err_code", 0) for r in replies) == [0, 10065, 10065], replies
+            # The delete uncovers the pattern, which closes a cycle together with the put.
+            define(c.nodes[0], f"p{i}-a*", dead_letter=f"p{i}-b")
+            define(c.nodes[0], f"p{i}-a", dead_letter="")
+            texts = at_once([lambda: txn_refusal(c.nodes[1], {"requestDeleteRange": {"key": b64(f"{PREFIX}p{i}-a")}}),
+                             lambda: refusal(c.nodes[2], f"{PREFIX}p{i}-b", {"dead_letter": f"p{i}-a"})])
+            assert texts.count("") == 1, texts
+
+        # A busy leader lets the other nodes write too.
+        leader, followers, finished = c.leader(), c.followers(), []
+
+        def write_busily(name):
+            while len(finished) < len(followers):
+                define(leader, name)
+
+        def write_on(node):
+            try:
+                for k in range(10):
+                    define(node, "slow", dead_letter=f"d{k}")
+            finally:
+                finished.append(node)
+
+        at_once([*(lambda i=i: write_busily(f"busy{i}") for i in range(4)), *(lambda n=n: write_on(n) for n in followers)])
+
+
+def branches():
+    """The check follows the branches that a txn takes, and its work is bounded."""
+    with cluster(1) as c:
+        c.wait_ready()
+        node, = c.nodes
+        node.put("flag", "on")
+
+        def either(compare):
+            return {"requestTxn": {"compare": [compare], "success": [put_request("a", {"dead_letter": "b"})], "failure": [put_request("a", {})]}}
+
+        closing = put_request("b", {"dead_letter": "a"})
+        assert "cycle" in txn_refusal(node, either({"key": b64("flag"), "target": "VALUE", "value": b64("on")}), closing)
+        for compare in ({"key": b64("flag"), "target": "VALUE", "value": b64("off")}, {"key": b64("absent"), "target": "VALUE"},
+                        {"key": b64("f"), "range_end": b64("g"), "target": "VERSION", "version": 7}):
+            reply = node.post("kv/txn", {"success": [either(compare), closing]})
+            assert reply["succeeded"] and "succeeded" not in reply["responses"][0]["response_txn"], reply
+
+        # The result of the whole txn counts, so two streams can exchange their subjects.
+        assert not txn_refusal(node, put_request("x", {"subjects": ["1"]}), put_request("y", {"subjects": ["2"]}))
+        assert not txn_refusal(node, put_request("x", {"subjects": ["2"]}), put_request("y", {"subjects": ["1"]}))
+        # A change that uncovers another dead_letter is checked too.
+        define(node, "c-1*", dead_letter="")
+        define(node, "c*", dead_letter="d")
+        define(node, "d", dead_letter="c-1")
+        assert "cycle" in refusal(node, PREFIX + "c-1*", {})
+        assert "cycle" in txn_refusal(node, {"requestDeleteRange": {"key": b64(PREFIX + "c-"), "range_end": b64(PREFIX + "c.")}})
+        assert not txn_refusal(node, {"requestDeleteRange": {"key": b64(PREFIX + "c"), "range_end": b64(PREFIX + "d")}})
+
+        def streams(first, end):
+            return [put_request(f"long{i}", {"subjects": ["l." * 123 + f"{i}x{k}" for k in range(32)]}) for i in range(first, end)]
+
+        assert "split the txn" in txn_refusal(node, *streams(0, 48))
+        assert not txn_refusal(node, *streams(0, 24))
+        wild = ["l." * 122 + f"{k}.*" for k in range(16)]
+        # Each of these subjects resembles all 768 others up to its last token.
+        wilder = ["l." * 122 + f"*.*.{k}" for k in range(16)]
+        client = Client(node.nats)
+        assert "fewer wildcards" in refusal(node, PREFIX + "wild", {"subjects": wilder})
+        assert "fewer wildcards" in client.add_stream("wild", subjects=wilder)["error"]["description"]
+        assert "config" in client.add_stream("wild", subjects=wild)
+
+
+def subjects():
+    """A stream needs permission for its subjects, and a reply reaches a stream only with the requester's permission."""
+    with cluster(1) as c:
+        c.wait_ready()
+        node, = c.nodes
+        define(node, "mine-old", subjects=["granted.once"])
+        define(node, "theirs", subjects=["both.theirs"])
+        for command in ("user add root:p", "user grant-role root root", "user add team:p", "role add team",
+                        "role grant-permission team readwrite /q/mine- --prefix", "role grant-permission team readwrite /nats/both. --prefix",
+                        "role grant-permission team read /nats/read", "role grant-permission team write /nats/write",
+                        "user grant-role team team", "auth enable"):
+            node.etcdctl(*command.split())
+        token = node.post("auth/authenticate", {"name": "team", "password": "p"})["token"]
+        team, root = (Client(node.nats, **{"user": user, "pass": "p"}) for user in ("team", "root"))
+        for subject in ("other", "other.>", "read", "write", "both", "_INBOX.>", "mine.x", "mine-?.x"):
+            assert team.add_stream("mine-1", subjects=["mine-1.a", subject])["error"]["code"] == 403, subject
+            assert "permission denied" in refusal(node, PREFIX + "mine-1", {"subjects": [subject]}, token), subject
+        assert "config" in team.add_stream("mine-1", subjects=["mine-1.>", "mine-2", "both.mine.*"])
+        assert not refusal(node, PREFIX + "mine-3", {"subjects": ["mine-3.>", "both.3"]}, token)
+        # A stream keeps the subjects that it has, but gains no others.
+        assert "config" in edit(team, "mine-old", subjects=["granted.once", "mine-old"])
+        assert edit(team, "mine-old", subjects=["granted.once", "granted.twice"])["error"]["code"] == 403
+        assert not refusal(node, PREFIX + "mine-old", {"subjects": ["granted.once"]}, token)
+
+        # Only root can skip the checks, as a restore does.
+        txn = {"success": [put_request("mine-4", {"subjects": ["mine-1.x"]})]}
+        assert "overlap" in node.post("kv/txn", txn, **{"Authorization": token, "Grpc-Metadata-ringpost-restore": "1"})["message"]
+
+        root.subscribe("both.service")
+        for reply, stream, stored in (("both.theirs", "theirs", 0), ("both.3", "mine-3", 1)):
+            team.send(frame("both.service", "question", reply))
+            root.send(frame(root.take("sub").reply, "answer"))
+            root.flush()
+            assert root.depth(stream) == stored
+
+
 def reply_to():
     """The record of a queue and its definition show the same reply_to, which survives a restart."""
     with cluster(1) as c:
@@ -267,6 +406,9 @@ def broadcast():
             assert reported(connect(b.nats), "q", "max_msgs") == (i,)
         assert edit(connect(b.nats), "q", max_age=1000 * MS)["config"]["max_age"] == 1000 * MS
         assert json.loads(a.etcdctl("get", "--print-value-only", PREFIX + "q").stdout)["ttl_ms"] == 1000
+        a.etcdctl("put", "/ringpost/quotas/t-", '{"queues":3}')
+        results = at_once([lambda i=i: a.etcdctl("put", f"{PREFIX}t-{i}", "{}", check=False).returncode for i in range(8)])
+        assert results.count(0) == 3
 
 
 def cli():
@@ -440,4 +582,5 @@ def scale():
         assert grown <= 100e6
 
 
-{f.__name__: f for f in (validation, precedence, confirmation, races, reply_to, permissions, broadcast, cli, durability, quotas, scale)}[SCENARIO]()
+{f.__name__: f for f in (validation, precedence, confirmation, races, conflicts, branches, subjects, reply_to, permissions, broadcast, cli,
+                         durability, quotas, scale)}[SCENARIO]()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'reply_to', 'permissions', 'broadcast', 'cli', 'durability', 'quotas', 'scale']
+foreach scenario : ['validation', 'precedence', 'confirmation', 'races', 'conflicts', 'branches', 'subjects', 'reply_to', 'permissions', 'broadcast',
+		'cli', 'durability', 'quotas', 'scale']
 	test('integration/definitions/' + scenario, find_program('definitions.py'),
 		args: [meson.project_build_root() / 'app', scenario], depends: [ringpostd, ringpostctl],
 		suite: scenario in ['confirmation', 'scale'] ? ['integration', 'long'] : 'integration', timeout: 240)

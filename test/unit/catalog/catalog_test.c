@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the parser of definitions, the merging of settings, and the snapshots of a catalog. */
+/* Tests the parser of definitions, the merging of settings, and the indexes of a catalog. */
 
+#include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -11,7 +12,8 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
-#include <catalog/catalog.h>
+#include <catalog/overlap.h>
+#include <model/subject.h>
 
 static char error[RP_DEFINITION_ERROR_BYTES];
 static struct rp_catalog catalog;
@@ -230,6 +232,116 @@ static void test_snapshots_never_change(void **state)
 		rp_catalog_fini(&snapshots[k]);
 }
 
+/* Some of the tokens sort between another token and that token with its dot. */
+static void random_pattern(struct rp_rand *rand, char text[64])
+{
+	static const char *const tokens[] = {"a", "a-", "a0", "b", "*!", "!", "~", "*", "*"};
+	unsigned count = 1 + rp_rand_below(rand, 4);
+
+	for (unsigned i = 0; i < count; i++) {
+		bool is_rest = i + 1 == count && rp_rand_below(rand, 8) == 0;
+
+		text += sprintf(text, "%s%s", i > 0 ? "." : "",
+			is_rest ? ">" : tokens[rp_rand_below(rand, RP_ARRAY_SIZE(tokens))]);
+	}
+}
+
+static int find_overlap(const char *queue, const char *subject, const char *path, int64_t work)
+{
+	struct rp_catalog_subject wanted = {
+		rp_span_of(queue), rp_span_of(subject), rp_span_of(path)};
+	struct rp_span found;
+
+	return rp_catalog_find_overlap(&catalog, wanted, &work, &found);
+}
+
+static void test_the_search_for_overlaps_agrees_with_all_pairs(void **state)
+{
+	char subjects[12][2][64] = {0}, wanted[64], name[8], value[192];
+	struct rp_rand rand = {1};
+
+	for (unsigned round = 0; round < 20000; round++) {
+		unsigned own = rp_rand_below(&rand, RP_ARRAY_SIZE(subjects));
+		bool overlaps = false;
+
+		random_pattern(&rand, subjects[own][0]);
+		random_pattern(&rand, subjects[own][1]);
+		random_pattern(&rand, wanted);
+		sprintf(name, "s%u", own);
+		sprintf(value, "{\"subjects\":[\"%s\",\"%s\"]}", subjects[own][0],
+			subjects[own][1]);
+		put(name, value);
+		for (unsigned i = 0; i < 2 * RP_ARRAY_SIZE(subjects); i++) {
+			const char *other = subjects[i / 2][i % 2];
+
+			if (i / 2 != own && other[0])
+				overlaps |=
+					rp_subject_overlaps(rp_span_of(other), rp_span_of(wanted));
+		}
+		assert_int_equal(find_overlap("", wanted, name, INT64_MAX), overlaps ? -EEXIST : 0);
+	}
+}
+
+static void test_only_a_wildcard_visits_many_subjects(void **state)
+{
+	char name[16], value[64];
+
+	for (unsigned i = 0; i < 2000; i++) {
+		sprintf(name, "s%u", i);
+		sprintf(value, "{\"subjects\":[\"a.%u.b\"]}", i);
+		put(name, value);
+	}
+	assert_int_equal(find_overlap("", "a.1000.c", "new", 500), 0);
+	assert_int_equal(find_overlap("", "a.1000.>", "new", 500), -EEXIST);
+	assert_int_equal(find_overlap("", "a.*.c", "new", 500), -E2BIG);
+	assert_int_equal(find_overlap("", "a.*.c", "new", INT64_MAX), 0);
+	rp_catalog_delete(&catalog, rp_span_of("s1000"));
+	assert_int_equal(find_overlap("", "a.1000.>", "new", 500), 0);
+	assert_int_equal(catalog.counts[RP_CATALOG_SUBJECTS], 1999);
+}
+
+static void test_filters_overlap_only_within_their_queue(void **state)
+{
+	put("p/groups/all", "{\"config\":{}}");
+	put("q/groups/one", "{\"config\":{\"filter_subject\":\"a.*\"}}");
+	put("q/groups/two", "{\"config\":{\"filter_subjects\":[\"b\",\"c.>\"]}}");
+	assert_int_equal(find_overlap("p", "d", "p/groups/new", INT64_MAX), -EEXIST);
+	assert_int_equal(find_overlap("q", "d", "q/groups/new", INT64_MAX), 0);
+	assert_int_equal(find_overlap("q", "c.d", "q/groups/new", INT64_MAX), -EEXIST);
+	assert_int_equal(find_overlap("q", "c.d", "q/groups/two", INT64_MAX), 0);
+	assert_int_equal(find_overlap("", ">", "new", INT64_MAX), 0);
+}
+
+static void test_definitions_are_counted_by_prefix(void **state)
+{
+	bool exists[100][2] = {0};
+	struct rp_rand rand = {1};
+	char path[32];
+
+	put("/4", "{}");
+	for (unsigned round = 0; round < 2000; round++) {
+		unsigned i = rp_rand_below(&rand, 100), is_group = round % 2;
+		struct rp_catalog snapshot = rp_catalog_snapshot(&catalog);
+		struct rp_catalog_census expected = {0}, census;
+
+		sprintf(path, "%02u%s", i, is_group ? "/groups/g" : "");
+		exists[i][is_group] = rp_rand_below(&rand, 3) > 0;
+		if (exists[i][is_group])
+			put(path, "{}");
+		else
+			rp_catalog_delete(&catalog, rp_span_of(path));
+		for (i = 40; i < 50; i++) {
+			expected.queues += exists[i][0];
+			expected.groups += exists[i][1];
+		}
+		census = rp_catalog_count(&catalog, rp_span_of("4"));
+		assert_memory_equal(&census, &expected, sizeof(census));
+		census = rp_catalog_count(&catalog, rp_span_of(""));
+		assert_int_equal(census.queues + census.groups + 1, catalog.counts[RP_CATALOG_ALL]);
+		rp_catalog_fini(&snapshot);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -240,6 +352,11 @@ int main(void)
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
 		cmocka_unit_test_teardown(test_a_quota_keeps_its_usage, teardown),
 		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
+		cmocka_unit_test_teardown(
+			test_the_search_for_overlaps_agrees_with_all_pairs, teardown),
+		cmocka_unit_test_teardown(test_only_a_wildcard_visits_many_subjects, teardown),
+		cmocka_unit_test_teardown(test_filters_overlap_only_within_their_queue, teardown),
+		cmocka_unit_test_teardown(test_definitions_are_counted_by_prefix, teardown),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

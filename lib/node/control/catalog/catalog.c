@@ -13,6 +13,8 @@
 /* How often a wait checks for its deadline and for lost peers, and repeats a failed call. */
 #define REVIEW_NS (50 * RP_NS_PER_MS)
 #define PEER_CALL_NS RP_NS_PER_S
+/* A response to a peer must arrive before that peer's call times out. */
+#define PEER_RESPONSE_NS (PEER_CALL_NS / 2)
 
 /** How far a peer has confirmed the writes of this node, in control_catalog.write_serial. */
 struct control_catalog_peer {
@@ -34,6 +36,7 @@ struct control_catalog {
 	uint64_t sent_version, applied_version; /**< What the shards have been sent, and have. */
 	struct rp_list waits;
 	uint64_t write_serial;
+	bool delays_peers;
 	struct control_catalog_peer confirmations[RP_PEERS_MAX];
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
@@ -321,7 +324,9 @@ static bool wait_review(struct control_catalog *c, struct wait *w)
 		w->version = c->current.version;
 	}
 	applied = !w->revision && w->version <= c->applied_version;
-	if (w->done ? !applied || (missing && !late) : !applied && !late)
+	if (w->done && (!applied || (missing && !late)))
+		return false;
+	if (!w->done && !late && (!applied || c->delays_peers))
 		return false;
 	if (w->done)
 		w->done(w->ctx, c->raft->kv ? missing : 0);
@@ -362,6 +367,13 @@ void control_catalog_confirm(
 			    .ctx = ctx});
 }
 
+void control_catalog_delay_peers(struct control_catalog *c, bool delays)
+{
+	if (c->delays_peers && !delays)
+		review_soon(c);
+	c->delays_peers = delays;
+}
+
 void control_catalog_await(
 	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx)
 {
@@ -372,7 +384,7 @@ void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, 
 {
 	/* A member that is still starting catches up before it serves anybody. */
 	wait_add(c, (struct wait){.revision = c->raft->serving ? RP_MAX(revision, 0) : 0,
-			    .deadline_ns = rp_loop_now_ns(c->env->loop) + PEER_CALL_NS,
+			    .deadline_ns = rp_loop_now_ns(c->env->loop) + PEER_RESPONSE_NS,
 			    .token = token});
 }
 

@@ -5,7 +5,7 @@
  * The definitions of queues on this node; see docs/internals/definitions.md.
  *
  * The component follows the keys below /ringpost/, gives snapshots to the shards, and waits until
- * this node and its peers have applied a change. catalog_write.h checks the writes to those keys.
+ * this node and its peers have applied a change. catalog_write.h takes the writes to those keys.
  * All functions run on the control thread.
  */
 
@@ -55,6 +55,12 @@ void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, 
  */
 void control_catalog_confirm(
 	struct control_catalog *c, void (*done)(void *ctx, uint64_t node), void *ctx);
+
+/**
+ * Starts or stops delaying the responses to Peer.Definitions, each by at most 0.5 s. The writer
+ * of a peer waits for that response, and thus cannot overtake this node's writer again and again.
+ */
+void control_catalog_delay_peers(struct control_catalog *c, bool delays);
 
 /** Works as control_catalog_confirm() for this node alone. */
 void control_catalog_await(

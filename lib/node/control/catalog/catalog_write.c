@@ -4,16 +4,22 @@
  * Validates and confirms the writes of definitions, whichever protocol makes them. The node also
  * writes definitions itself: for a put of reply_to on a queue's record, and to convert the NATS
  * streams of version 0.2. See catalog_write.h.
+ *
+ * The writes of one node take turns, so each write is checked against the results of all earlier
+ * ones. In broadcast mode the store applies a write together with its check. In Raft mode a write
+ * of another node can come in between. The guards of the check (catalog_check.h) then fail on every
+ * member, and the write is checked again.
  */
 
 #include <jansson.h>
 #include <stdio.h>
 
 #include <api/nats/nats.h>
+#include <api/rpc/consensus.h>
 #include <base/util/arena.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <node/conf/prefixes.h>
+#include <node/control/catalog/catalog_check.h>
 #include <node/control/catalog/catalog_write.h>
 
 /* Version 0.2 has kept each NATS stream and consumer in a hidden key with this prefix. */
@@ -21,7 +27,11 @@
 #define OLD_END RP_KV_HIDDEN_PREFIX "nats0"
 #define OLD_PREFIX_BYTES (sizeof(OLD_PREFIX) - 1)
 #define CONVERSION_RETRY_NS (10 * RP_NS_PER_S)
-#define DEAD_LETTER_HOPS_MAX 64
+#define AUTH_PREFIX RP_KV_HIDDEN_PREFIX "auth/"
+/* How often a write is proposed, if its guards keep failing. */
+#define GUARD_ATTEMPTS_MAX 64
+/* How long a committed write keeps the turn, if a peer is slow to confirm the write. */
+#define CONFIRMATION_TURN_NS RP_NS_PER_S
 /* How often a change of reply_to starts again because somebody else has changed the definition. */
 #define ATTEMPTS_MAX 16
 
@@ -36,15 +46,21 @@ struct control_writer {
 	void (*on_ready)(void *ctx);
 	void *ctx;
 
-	struct rp_list writes;
+	struct rp_list
+		waiting;       /**< The writes of clients that wait for their turn, oldest first. */
+	struct rp_list writes; /**< All other writes. */
+	struct write *turn;    /**< The write that the waiting ones wait for, or NULL. */
+	uint64_t proposed_ns;  /**< The time at which the last turn began. */
+	struct rp_loop_task turn_task;
+	struct rp_loop_timer turn_timer;
+	struct rp_kv_hook hook;
+	uint64_t auth_changes;
+
 	struct rp_loop_task start_task; /**< Runs when a store has become ready. */
 	bool starting;			/**< A wait is under way that will set `ready`. */
-	/** The txn that is being checked may come from a restore, which writes patterns later. */
-	bool is_bulk;
 	bool converted;	      /**< The conversion has been started, and no retry is due. */
 	uint32_t conversions; /**< The open writes that convert the keys of version 0.2. */
 	struct rp_loop_timer conversion_timer;
-	char refusal[RP_DEFINITION_ERROR_BYTES + 160];
 };
 
 /* A write that is under way. */
@@ -56,17 +72,30 @@ struct write {
 	struct rp_kv_result result;
 	struct rp_arena arena;
 
-	/* For the node's own writes. */
+	unsigned attempts;
 	struct rp_kv_txn txn;
-	struct rp_kv_compare compare;
 	struct rp_kv_op op;
+
+	/* For a txn of control_writer_propose(). `seen` and `auth_changes` are from its arrival. */
+	const struct rp_kv_txn *request;
+	struct control_check check;
+	struct rp_catalog seen;
+	uint64_t auth_changes, arrived_ns;
+
+	/* For the node's own writes. */
+	struct rp_kv_compare compare;
 	struct rp_kv_system_op system;
 
 	/* For a change of reply_to. `record` is the put on the queue's record that follows. */
 	struct rp_span queue, reply_to;
-	unsigned attempts;
 	struct rp_kv_put record;
 };
+
+static struct control_checker checker_of(const struct control_writer *writer)
+{
+	return (struct control_checker){
+		writer->env, writer->host, writer->raft, writer->stores, writer->catalog};
+}
 
 static struct write *write_new(struct control_writer *writer, rp_api_done_fn done, void *done_ctx)
 {
@@ -82,6 +111,8 @@ static void write_free(struct write *w)
 {
 	rp_list_unlink(&w->link);
 	rp_kv_result_clear(&w->result);
+	control_check_clear(&w->check);
+	rp_catalog_fini(&w->seen);
 	rp_arena_free(&w->arena);
 	free(w);
 }
@@ -94,241 +125,28 @@ static struct rp_span write_copy(struct write *w, struct rp_span bytes)
 	return (struct rp_span){copy, bytes.length};
 }
 
-/* ---- Validation ---- */
-
-static bool check_durability(
-	struct control_writer *writer, const struct rp_definition *d, char *error)
-{
-	char local[RP_NAME_BYTES_MAX + 1];
-
-	if (!d->policy.durability)
-		return true;
-	if (!writer->raft->kv)
-		return rp_definition_fail(error,
-			"durability: a durable queue needs Raft mode; set data_dir on every node, or "
-			"use \"memory\"");
-	if (rp_conf_pattern_has_local_queue(
-		    writer->env->conf, (const char *)d->key.path.data, local))
-		return rp_definition_fail(error,
-			"durability: the queue \"%.64s\" is under local_prefix, but a durable queue "
-			"belongs to the whole cluster; use another name, or \"memory\"",
-			local);
-	return true;
-}
-
-/* Refuses to raise the copies of a queue that stays in memory. */
-static bool check_copies(struct control_writer *writer, const struct rp_catalog *catalog,
-	const struct rp_definition *d, char *error)
-{
-	const struct rp_definition *old =
-		rp_catalog_find(control_catalog_current(writer->catalog), d->key.path);
-	unsigned before = old ? RP_MAX(old->policy.copies, old->policy.min_copies) : 0;
-	struct rp_catalog_settings s;
-
-	if (RP_MAX(d->policy.copies, d->policy.min_copies) <= RP_MAX(before, 1u) ||
-		(writer->raft->kv && (d->key.kind == RP_DEFINITION_PATTERN || writer->is_bulk)))
-		return true;
-	rp_catalog_resolve(catalog,
-		rp_broker_configured_policy(control_broker(writer->host), d->key.name), d->key.name,
-		&s);
-	return s.policy.durability ||
-	       rp_definition_fail(error,
-		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
-		       d->policy.copies > 1 ? "copies" : "min_copies");
-}
-
-/* Follows the dead-letter queues. A queue that names itself through a pattern ends the chain. */
-static bool check_dead_letters(struct control_writer *writer, const struct rp_catalog *catalog,
-	const struct rp_definition *d, char *error)
-{
-	struct rp_span at = rp_span_of(d->policy.dead_letter ?: "");
-	struct rp_catalog_settings s;
-
-	if (rp_span_equal(at, d->key.name))
-		return rp_definition_fail(error, "dead_letter: name a queue other than this queue");
-	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
-		if (at.length == 0)
-			return true;
-		rp_catalog_resolve(catalog,
-			rp_broker_configured_policy(control_broker(writer->host), at), at, &s);
-		if (rp_span_equal(at, rp_span_of(s.policy.dead_letter ?: "")))
-			return true;
-		at = rp_span_of(s.policy.dead_letter ?: "");
-	}
-	return rp_definition_fail(error,
-		"dead_letter: the dead-letter queues form a cycle through \"%.*s\"; remove one "
-		"dead_letter",
-		(int)RP_MIN(at.length, 64u), at.data);
-}
-
-static bool has_prefix(struct rp_span text, struct rp_span prefix)
-{
-	return rp_span_equal(
-		(struct rp_span){text.data, RP_MIN(text.length, prefix.length)}, prefix);
-}
-
-static bool check_quota(
-	const struct rp_catalog *catalog, const struct rp_definition *d, char *error)
-{
-	const struct rp_definition *other;
-
-	if (catalog->counts[RP_CATALOG_QUOTAS] > RP_CATALOG_QUOTAS_MAX)
-		return rp_definition_fail(error, "the maximum of %u quotas is reached; delete some",
-			RP_CATALOG_QUOTAS_MAX);
-	for (struct rp_span path = {0};
-		(other = rp_catalog_next(catalog, RP_CATALOG_QUOTAS, path));) {
-		path = other->key.path;
-		if (other != d && (has_prefix(path, d->key.path) || has_prefix(d->key.path, path)))
-			return rp_definition_fail(error,
-				"the prefix overlaps that of " RP_QUOTA_PREFIX
-				"%.128s, but a queue can have only one quota; use another prefix",
-				other->policy.quota->prefix);
-	}
-	return true;
-}
-
-/* A quota also limits the definitions and the consumer groups, which outlive their use. */
-static bool check_room(const struct rp_catalog *catalog, const struct rp_definition *d, char *error)
-{
-	const struct rp_quota *quota = rp_catalog_quota(catalog, d->key.name);
-	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
-	enum rp_quota_resource resource = is_group ? RP_QUOTA_consumers : RP_QUOTA_queues;
-	const struct rp_definition *other;
-	struct rp_span prefix;
-	int64_t count = 0;
-
-	if (!quota || quota->limits[resource] == RP_QUOTA_UNLIMITED)
-		return true;
-	prefix = rp_span_of(quota->prefix);
-	for (other = rp_catalog_find(catalog, prefix)
-			     ?: rp_catalog_next(catalog, RP_CATALOG_ALL, prefix);
-		other && has_prefix(other->key.path, prefix);
-		other = rp_catalog_next(catalog, RP_CATALOG_ALL, other->key.path))
-		count += !other->policy.quota &&
-			 is_group == (other->key.kind == RP_DEFINITION_GROUP);
-	return count <= quota->limits[resource] ||
-	       rp_definition_fail(error,
-		       RP_QUOTA_PREFIX "%.128s allows no more %s; delete some or raise `%s`",
-		       quota->prefix, is_group ? "consumer groups" : "definitions",
-		       rp_quota_resource_names[resource]);
-}
-
-/* Checks a definition that `catalog` has just received. */
-static bool check_definition(struct control_writer *writer, const struct rp_catalog *catalog,
-	const struct rp_definition *d, char *error)
-{
-	const uint32_t *counts = catalog->counts,
-		       *before = control_catalog_current(writer->catalog)->counts;
-
-	if (d->key.kind == RP_DEFINITION_QUOTA)
-		return check_quota(catalog, d, error);
-	if (!rp_catalog_find(control_catalog_current(writer->catalog), d->key.path) &&
-		!check_room(catalog, d, error))
-		return false;
-	if (counts[RP_CATALOG_PATTERNS] >
-		RP_MAX(before[RP_CATALOG_PATTERNS], RP_CATALOG_PATTERNS_MAX))
-		return rp_definition_fail(error,
-			"the maximum of %u patterns is reached; delete some, or name single queues",
-			RP_CATALOG_PATTERNS_MAX);
-	if (counts[RP_CATALOG_STREAMS] >
-		RP_MAX(before[RP_CATALOG_STREAMS], writer->env->conf->nats.definitions))
-		return rp_definition_fail(error,
-			"the maximum of %u NATS streams and consumers is reached; delete some or raise "
-			"nats.definitions",
-			writer->env->conf->nats.definitions);
-	if (rp_span_equal(rp_span_of(d->policy.reply_to ?: ""), d->key.name))
-		return rp_definition_fail(error, "reply_to: name a queue other than this queue");
-	return check_durability(writer, d, error) && check_copies(writer, catalog, d, error) &&
-	       check_dead_letters(writer, catalog, d, error) &&
-	       rp_nats_check_definition(catalog, d, error);
-}
-
-static bool check_put(struct control_writer *writer, struct rp_catalog *catalog,
-	const struct rp_kv_put *put, char *error)
-{
-	struct rp_definition *d;
-
-	if (put->lease)
-		return rp_definition_fail(
-			error, "a definition cannot have a lease; omit the lease");
-	if (writer->raft->kv &&
-		control_key_is_second(writer->stores, put->key, (struct rp_span){0}))
-		return rp_definition_fail(error,
-			"local_prefix or zone_prefix covers the key, but definitions belong to the whole "
-			"cluster; change that option");
-	if (put->ignore_value)
-		return true;
-	if (!(d = rp_definition_parse(put->key, put->value, error)))
-		return false;
-	rp_catalog_put(catalog, d);
-	return check_definition(writer, catalog, d, error);
-}
-
-/* Returns true if a put or a delete can change a key below RP_CATALOG_PREFIX. */
-static bool op_touches(const struct rp_kv_op *op)
-{
-	const struct rp_span prefix = rp_span_of(RP_CATALOG_PREFIX), key = op->del.key;
-	const struct rp_span end = op->del.end;
-
-	if (op->type != RP_KV_OP_DELETE)
-		return op->type == RP_KV_OP_PUT && rp_catalog_has_key(op->put.key);
-	if (rp_catalog_has_key(key) || end.length == 0)
-		return rp_catalog_has_key(key);
-	return memcmp(key.data, prefix.data, RP_MIN(key.length, prefix.length)) <= 0 &&
-	       ((end.length == 1 && end.data[0] == 0) ||
-		       memcmp(end.data, prefix.data, RP_MIN(end.length, prefix.length)) >= 0);
-}
-
-/*
- * Applies operations to `catalog`, so that each put is checked against the operations before it.
- * Either branch of a nested txn may run, so the puts of both branches count, and their deletes do
- * not. Neither does the delete of a range, which may be empty.
- */
-static bool check_ops(struct control_writer *writer, struct rp_catalog *catalog,
-	const struct rp_kv_op *ops, uint32_t count, bool is_nested, bool *touches)
-{
-	char error[RP_DEFINITION_ERROR_BYTES], name[RP_DEFINITION_ERROR_BYTES];
-
-	for (const struct rp_kv_op *op = ops; op < ops + count; op++) {
-		const struct rp_kv_txn *t = op->type == RP_KV_OP_TXN ? op->txn : NULL;
-
-		if (t &&
-			!(check_ops(writer, catalog, t->success, t->success_count, true, touches) &&
-				check_ops(writer, catalog, t->failure, t->failure_count, true,
-					touches)))
-			return false;
-		if (!op_touches(op))
-			continue;
-		*touches = true;
-		if (op->type == RP_KV_OP_DELETE && !is_nested && op->del.end.length == 0)
-			rp_catalog_delete(catalog, rp_definition_key_parse(op->del.key).path);
-		if (op->type == RP_KV_OP_DELETE || check_put(writer, catalog, &op->put, error))
-			continue;
-		rp_definition_fail(
-			name, "%.*s", (int)RP_MIN(op->put.key.length, 128u), op->put.key.data);
-		snprintf(writer->refusal, sizeof(writer->refusal), "ringpost: %.128s: %s", name,
-			error);
-		return false;
-	}
-	return true;
-}
-
-/* Checks a branch of a client's txn on a copy of the catalog. */
-static bool check_branch(
-	struct control_writer *writer, const struct rp_kv_op *ops, uint32_t count, bool *touches)
-{
-	struct rp_catalog catalog;
-	bool valid;
-
-	if (count == 0)
-		return true;
-	catalog = control_catalog_copy(writer->catalog);
-	valid = check_ops(writer, &catalog, ops, count, false, touches);
-	rp_catalog_fini(&catalog);
-	return valid;
-}
-
 /* ---- The writes of clients ---- */
+
+/* Lets the next write start, if `w` has the turn. */
+static void turn_end(struct write *w)
+{
+	struct control_writer *writer = w->owner;
+
+	if (writer->turn != w)
+		return;
+	writer->turn = NULL;
+	control_catalog_delay_peers(writer->catalog, false);
+	rp_loop_timer_cancel(&writer->turn_timer);
+	rp_loop_task_post(writer->env->loop, &writer->turn_task);
+}
+
+static void write_finish(
+	struct write *w, int status, const char *message, const struct rp_kv_result *r)
+{
+	turn_end(w);
+	w->done(w->done_ctx, status, message, r);
+	write_free(w);
+}
 
 static void on_confirmed(void *ctx, uint64_t node)
 {
@@ -339,37 +157,165 @@ static void on_confirmed(void *ctx, uint64_t node)
 		"ringpost: the definition is stored, but node %s has not applied the change yet; check "
 		"the health of that node",
 		node ? RP_NODE_TEXT(node) : "");
-	w->done(w->done_ctx, node ? RP_GRPC_UNAVAILABLE : RP_GRPC_OK, node ? text : "", &w->result);
-	write_free(w);
+	write_finish(w, node ? RP_GRPC_UNAVAILABLE : RP_GRPC_OK, node ? text : "", &w->result);
+}
+
+/* Fails the writes that have waited for a whole proposal in vain, so that timeouts do not add up.
+ */
+static void fail_waiting(struct control_writer *writer, const char *message)
+{
+	while (!rp_list_empty(&writer->waiting)) {
+		struct write *w = rp_list_entry(writer->waiting.next, struct write, link);
+
+		if (w->arrived_ns > writer->proposed_ns)
+			return;
+		write_finish(w, RP_GRPC_UNAVAILABLE, message, NULL);
+	}
 }
 
 static void on_written(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct write *w = ctx;
+	struct control_writer *writer = w->owner;
 
+	if (status == RP_GRPC_UNAVAILABLE)
+		fail_waiting(writer, message);
 	if (status != RP_GRPC_OK || r->error || !r->wrote) {
-		w->done(w->done_ctx, status, message, r);
-		write_free(w);
+		write_finish(w, status, message, r);
 		return;
 	}
 	w->result = rp_kv_result_take(r);
-	control_catalog_confirm(w->owner->catalog, on_confirmed, w);
+	control_catalog_delay_peers(writer->catalog, false);
+	control_catalog_confirm(writer->catalog, on_confirmed, w);
+	/* In Raft mode the turn lasts until the peers have confirmed, so that they get their turns.
+	 */
+	if (writer->raft->kv)
+		rp_loop_timer_in(writer->env->loop, &writer->turn_timer, CONFIRMATION_TURN_NS);
+	else
+		turn_end(w);
+}
+
+static void on_turn_timer(void *ctx)
+{
+	turn_end(((struct control_writer *)ctx)->turn);
+}
+
+/* Takes the result of the client's txn out of that of the guarded txn, or starts again. */
+static void on_guarded(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct write *w = ctx;
+	struct control_writer *writer = w->owner;
+	struct rp_kv_result own;
+
+	if (status != RP_GRPC_OK || r->error) {
+		on_written(w, status, message, r);
+	} else if (r->txn.succeeded) {
+		own = *r;
+		own.txn = *r->txn.ops[0].txn;
+		on_written(w, status, message, &own);
+	} else if (w->attempts == GUARD_ATTEMPTS_MAX) {
+		write_finish(w, RP_GRPC_UNAVAILABLE,
+			"ringpost: other clients keep changing the keys on which the definitions depend; retry",
+			NULL);
+	} else {
+		/* The write comes first again, and the node that has won has to wait for it. */
+		rp_list_unlink(&w->link);
+		rp_list_push_front(&writer->waiting, &w->link);
+		turn_end(w);
+		control_catalog_delay_peers(writer->catalog, true);
+	}
+}
+
+/* Proposes the client's txn inside a txn whose compares are the guards of the check. */
+static void propose_guarded(struct write *w)
+{
+	const struct rp_api_backend *inner = w->owner->inner;
+
+	/* System operations would run even if a guard failed. */
+	RP_ASSERT(w->request->system_count == 0);
+	w->op = (struct rp_kv_op){.type = RP_KV_OP_TXN, .txn = w->request};
+	w->txn = (struct rp_kv_txn){.compares = w->check.guards,
+		.compare_count = w->check.guard_count,
+		.success = &w->op,
+		.success_count = 1,
+		.single = w->request->single,
+		.result_bytes_max = w->request->result_bytes_max,
+		.unchecked = w->request->unchecked};
+	inner->propose(inner->ctx, &w->txn, on_guarded, w);
+}
+
+static enum control_verdict write_check(struct write *w)
+{
+	struct control_writer *writer = w->owner;
+	const struct control_checker checker = checker_of(writer);
+
+	if (!w->request->unchecked && w->auth_changes != writer->auth_changes)
+		return CONTROL_CHECK_OUTDATED;
+	control_check_clear(&w->check);
+	return control_check_txn(&checker, w->request, &w->seen, &w->check);
+}
+
+/* Gives the turn to the oldest waiting write, and checks and proposes that write. */
+static void turn_start(void *ctx)
+{
+	struct control_writer *writer = ctx;
+	enum control_verdict verdict;
+	struct write *w;
+
+	if (writer->turn || rp_list_empty(&writer->waiting))
+		return;
+	w = rp_list_entry(rp_list_pop_front(&writer->waiting), struct write, link);
+	rp_list_push_back(&writer->writes, &w->link);
+	writer->turn = w;
+	writer->proposed_ns = rp_loop_now_ns(writer->env->loop);
+	w->attempts++;
+	verdict = write_check(w);
+	if (verdict == CONTROL_CHECK_REFUSED)
+		write_finish(w, RP_GRPC_INVALID_ARGUMENT, w->check.refusal, NULL);
+	else if (verdict == CONTROL_CHECK_OUTDATED)
+		write_finish(w, RP_GRPC_ABORTED, RP_API_TEXT_AUTH_CHANGED, NULL);
+	else if (writer->raft->kv)
+		propose_guarded(w);
+	else
+		writer->inner->propose(writer->inner->ctx, w->request, on_written, w);
 }
 
 void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
 	rp_api_done_fn done, void *done_ctx)
 {
-	bool touches = false;
+	const struct control_checker checker = checker_of(writer);
+	struct write *w;
 
-	writer->is_bulk = !txn->single && txn->compare_count == 0;
-	if (!check_branch(writer, txn->success, txn->success_count, &touches) ||
-		!check_branch(writer, txn->failure, txn->failure_count, &touches))
-		done(done_ctx, RP_GRPC_INVALID_ARGUMENT, writer->refusal, NULL);
-	else if (touches)
-		writer->inner->propose(
-			writer->inner->ctx, txn, on_written, write_new(writer, done, done_ctx));
-	else
+	if (!control_check_applies(&checker, txn)) {
 		writer->inner->propose(writer->inner->ctx, txn, done, done_ctx);
+		return;
+	}
+	w = write_new(writer, done, done_ctx);
+	w->request = txn;
+	w->seen = control_catalog_copy(writer->catalog);
+	w->auth_changes = writer->auth_changes;
+	w->arrived_ns = rp_loop_now_ns(writer->env->loop);
+	rp_list_unlink(&w->link);
+	rp_list_push_back(&writer->waiting, &w->link);
+	rp_loop_task_post(writer->env->loop, &writer->turn_task);
+}
+
+/* Counts the changes of users and roles, after which a waiting write needs a new access check. */
+static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
+{
+	const struct rp_span prefix = {(const uint8_t *)AUTH_PREFIX, sizeof(AUTH_PREFIX) - 1};
+	struct control_writer *writer = ctx;
+
+	for (uint32_t i = 0; i < count; i++) {
+		if (rp_span_has_prefix(rp_kv_version_key(events[i].kv), prefix))
+			writer->auth_changes++;
+	}
+}
+
+static void on_load(void *ctx)
+{
+	((struct control_writer *)ctx)->auth_changes++;
 }
 
 /* ---- The node's own writes ---- */
@@ -601,10 +547,25 @@ void control_writer_on_store_ready(struct control_writer *writer)
 	rp_loop_task_post(writer->env->loop, &writer->start_task);
 }
 
+static int write_init(void *ctx, struct control_error *error)
+{
+	struct control_writer *writer = ctx;
+
+	writer->hook =
+		(struct rp_kv_hook){.on_commit = on_commit, .on_load = on_load, .ctx = writer};
+	rp_kv_hook_add(control_keys(writer->stores), &writer->hook);
+	return 0;
+}
+
 static void write_fini(void *ctx)
 {
 	struct control_writer *writer = ctx;
 
+	if (writer->hook.on_commit)
+		rp_kv_hook_remove(control_keys(writer->stores), &writer->hook);
+	rp_loop_task_cancel(&writer->turn_task);
+	rp_loop_timer_cancel(&writer->turn_timer);
+	rp_list_splice_back(&writer->writes, &writer->waiting);
 	rp_loop_task_cancel(&writer->start_task);
 	rp_loop_timer_cancel(&writer->conversion_timer);
 	while (!rp_list_empty(&writer->writes))
@@ -619,7 +580,10 @@ struct control_writer *control_writer_create(struct control_env *env,
 	struct control_writer *writer = CONTROL_NEW(struct control_writer, env, host, raft, stores,
 		phase, catalog, inner, on_ready, ctx);
 
+	rp_list_init(&writer->waiting);
 	rp_list_init(&writer->writes);
+	rp_loop_task_setup(&writer->turn_task, turn_start, writer);
+	rp_loop_timer_setup(&writer->turn_timer, on_turn_timer, writer);
 	rp_loop_task_setup(&writer->start_task, start, writer);
 	rp_loop_timer_setup(&writer->conversion_timer, on_conversion_timer, writer);
 	return writer;
@@ -627,5 +591,6 @@ struct control_writer *control_writer_create(struct control_env *env,
 
 const struct control_component control_writer_component = {
 	.name = "catalog writes",
+	.init = write_init,
 	.fini = write_fini,
 };

@@ -23,7 +23,10 @@ struct control_writer *control_writer_create(struct control_env *env,
 	struct control_stores *stores, struct control_phase *phase, struct control_catalog *catalog,
 	const struct rp_api_backend *inner, void (*on_ready)(void *ctx), void *ctx);
 
-/** Checks a txn and passes the txn to the stores; see rp_api_backend.propose. */
+/**
+ * Passes a txn to the stores; see rp_api_backend.propose. A txn that writes definitions waits for
+ * the earlier ones, is checked, and must have no system operations.
+ */
 void control_writer_propose(struct control_writer *writer, const struct rp_kv_txn *txn,
 	rp_api_done_fn done, void *done_ctx);
 

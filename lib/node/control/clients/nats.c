@@ -98,7 +98,7 @@ struct nats_proposal {
 	struct nats_shard *shard;
 	struct rp_nats_write *write;
 	struct rp_kv_txn txn;
-	struct rp_kv_compare compare;
+	struct rp_kv_compare compares[2];
 	struct rp_arena arena;
 	int rc;
 	char reason[RP_DEFINITION_ERROR_BYTES];
@@ -288,11 +288,16 @@ static void propose(struct nats_proposal *p);
 static void on_proposed(void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct nats_proposal *p = ctx;
+	const struct rp_catalog *catalog = control_catalog_current(p->shard->owner->catalog);
 	struct rp_list parked, *link;
 
 	rp_list_init(&parked);
 	rp_list_splice_back(&parked, &p->shard->owner->parked);
-	if (status != RP_GRPC_OK || r->error) {
+	if (status == RP_GRPC_INVALID_ARGUMENT && p->write->version < catalog->stream_version) {
+		/* The shard finds the conflict with the newer definitions, and knows its error
+		 * code. */
+		p->rc = -ESTALE;
+	} else if (status != RP_GRPC_OK || r->error) {
 		p->rc = -EIO;
 		snprintf(p->reason, sizeof(p->reason), "%s",
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
@@ -349,9 +354,12 @@ static void propose(struct nats_proposal *p)
 	ops = rp_arena_alloc(&p->arena, w->count * sizeof(*ops));
 	for (uint32_t i = 0; i < w->count; i++)
 		ops[i] = op_of(p, &w->changes[i]);
-	p->compare = control_catalog_unchanged(n->catalog, proposal_key(p, queue));
-	p->txn = (struct rp_kv_txn){.compares = &p->compare,
-		.compare_count = 1,
+	/* The last change is that of the stream itself, or of one consumer. */
+	p->compares[0] = control_catalog_unchanged(n->catalog, proposal_key(p, queue));
+	p->compares[1] = control_catalog_unchanged(
+		n->catalog, proposal_key(p, rp_span_of(w->changes[w->count - 1].path)));
+	p->txn = (struct rp_kv_txn){.compares = p->compares,
+		.compare_count = RP_ARRAY_SIZE(p->compares),
 		.success = ops,
 		.success_count = w->count,
 		.unchecked = true};

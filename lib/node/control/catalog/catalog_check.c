@@ -1,0 +1,586 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Applies a txn to a copy of the catalog, and checks each changed definition against that copy. See
+ * catalog_check.h.
+ *
+ * A conflict that exists already refuses no txn that leaves the conflict alone. A restore, or two
+ * nodes in broadcast mode, can store such a conflict.
+ */
+
+#include <stdio.h>
+
+#include <api/nats/nats.h>
+#include <base/util/glob.h>
+#include <node/conf/prefixes.h>
+#include <node/control/catalog/catalog_check.h>
+
+#define DEAD_LETTER_HOPS_MAX 64
+/* The work for one txn, in about the cost of comparing a byte. That is less than 0.1 s. */
+#define WORK_MAX (16 << 20)
+/* The costs of a step along dead-letter queues, of comparing a name with a pattern, and of a guard.
+ */
+#define HOP_COST 256
+#define PATTERN_COST 16
+#define GUARD_COST 1024
+
+#define QUOTA_END RP_CATALOG_PREFIX "quotas0"
+
+/* The check of one txn. */
+struct run {
+	const struct control_checker *node;
+	const struct rp_kv_txn *txn;
+	const struct rp_catalog *seen, *before;
+	struct rp_catalog after; /* The result of the branch that is being checked. */
+	struct control_check *out;
+	int64_t work;
+	size_t put_bytes;
+	bool reads_others; /* The verdict depends on definitions that the txn does not write. */
+	bool is_outdated;
+	char error[RP_DEFINITION_ERROR_BYTES];
+};
+
+/* Writes the refusal for a key from `r->error`, and returns false. */
+static bool refuse(struct run *r, struct rp_span key)
+{
+	char name[RP_DEFINITION_ERROR_BYTES];
+
+	rp_definition_fail(name, "%.*s", (int)RP_MIN(key.length, 128u), key.data);
+	snprintf(r->out->refusal, sizeof(r->out->refusal), "ringpost: %.128s: %s", name, r->error);
+	return false;
+}
+
+static bool refuse_definition(struct run *r, const struct rp_definition *d)
+{
+	char key[RP_DEFINITION_KEY_BYTES];
+
+	return refuse(r, rp_definition_key_format(key, d->key.path));
+}
+
+static bool has_work_left(struct run *r)
+{
+	return r->work >= 0 ||
+	       rp_definition_fail(r->error,
+		       "checking the txn's definitions takes too much work; split the txn");
+}
+
+/* ---- Guards ---- */
+
+static void guard_add(struct run *r, struct rp_kv_compare compare)
+{
+	struct control_check *out = r->out;
+	uint8_t *key = rp_arena_alloc(&out->arena, compare.key.length + 1);
+
+	rp_span_write(key, compare.key);
+	compare.key.data = key;
+	out->guards = rp_array_grow(
+		out->guards, &out->guard_size, (uint64_t)out->guard_count + 1, sizeof(compare));
+	out->guards[out->guard_count++] = compare;
+	r->work -= GUARD_COST;
+}
+
+/* Adds a guard that fails after a put or a delete of one definition. */
+static void guard_definition(struct run *r, const struct rp_definition *d)
+{
+	char text[RP_DEFINITION_KEY_BYTES];
+	struct rp_span key = rp_definition_key_format(text, d->key.path);
+
+	guard_add(r, control_catalog_unchanged(r->node->catalog, key));
+}
+
+/* Adds a guard that fails after a put in a range. A delete in the range goes unnoticed. */
+static void guard_range(struct run *r, const char *first, const char *end)
+{
+	guard_add(r, (struct rp_kv_compare){.result = RP_KV_LESS,
+			     .target = RP_KV_TARGET_MOD,
+			     .key = rp_span_of(first),
+			     .end = rp_span_of(end),
+			     .number = rp_kv_revision(control_keys(r->node->stores)) + 1});
+}
+
+/* ---- The keys of an operation ---- */
+
+static bool precedes(struct rp_span a, struct rp_span b)
+{
+	int order = memcmp(a.data, b.data, RP_MIN(a.length, b.length));
+
+	return order < 0 || (order == 0 && a.length < b.length);
+}
+
+/* Returns true if a key lies before the end of a delete that has a range. */
+static bool is_below_end(const struct rp_kv_delete *del, struct rp_span key)
+{
+	bool is_endless = del->end.length == 1 && del->end.data[0] == 0;
+
+	return is_endless || precedes(key, del->end);
+}
+
+static bool delete_touches(const struct control_checker *node, const struct rp_kv_delete *del)
+{
+	bool touches = rp_catalog_has_key(del->key);
+
+	if (!touches && del->end.length > 0)
+		touches = precedes(del->key, rp_span_of(RP_CATALOG_PREFIX)) &&
+			  is_below_end(del, rp_span_of(RP_CATALOG_PREFIX));
+	/* In Raft mode, the second store has no definitions. */
+	if (touches && node->raft->kv)
+		return !control_key_is_second(node->stores, del->key, del->end);
+	return touches;
+}
+
+static bool op_touches(const struct control_checker *node, const struct rp_kv_op *op)
+{
+	if (op->type == RP_KV_OP_TXN)
+		return control_check_applies(node, op->txn);
+	if (op->type == RP_KV_OP_DELETE)
+		return delete_touches(node, &op->del);
+	return op->type == RP_KV_OP_PUT && rp_catalog_has_key(op->put.key);
+}
+
+bool control_check_applies(const struct control_checker *checker, const struct rp_kv_txn *txn)
+{
+	for (uint32_t i = 0; i < txn->success_count; i++) {
+		if (op_touches(checker, &txn->success[i]))
+			return true;
+	}
+	for (uint32_t i = 0; i < txn->failure_count; i++) {
+		if (op_touches(checker, &txn->failure[i]))
+			return true;
+	}
+	return false;
+}
+
+/* ---- Applying a branch to the copy ---- */
+
+/* Checks that the configuration of this node can serve a definition. */
+static bool check_durability(struct run *r, const struct rp_definition *d)
+{
+	char local[RP_NAME_BYTES_MAX + 1];
+
+	if (!d->policy.durability)
+		return true;
+	if (!r->node->raft->kv)
+		return rp_definition_fail(r->error,
+			"durability: a durable queue needs Raft mode; set data_dir on every node, or "
+			"use \"memory\"");
+	if (rp_conf_pattern_has_local_queue(
+		    r->node->env->conf, (const char *)d->key.path.data, local))
+		return rp_definition_fail(r->error,
+			"durability: the queue \"%.64s\" is under local_prefix, but a durable queue "
+			"belongs to the whole cluster; use another name, or \"memory\"",
+			local);
+	return true;
+}
+
+/* Checks a put by itself. If the put `runs`, the copy receives the definition. */
+static bool apply_put(struct run *r, const struct rp_kv_put *put, bool runs)
+{
+	const bool restores = r->txn->restores;
+	struct rp_definition *d;
+	bool valid;
+
+	r->put_bytes += put->value.length;
+	if (put->lease && !restores)
+		return rp_definition_fail(
+			r->error, "a definition cannot have a lease; omit the lease");
+	if (r->node->raft->kv &&
+		control_key_is_second(r->node->stores, put->key, (struct rp_span){0}))
+		return rp_definition_fail(r->error,
+			"local_prefix or zone_prefix covers the key, but definitions belong to the whole "
+			"cluster; change that option");
+	if (put->ignore_value)
+		return true;
+	d = rp_definition_parse(put->key, put->value, r->error);
+	/* An invalid value had no effect in the cluster that saved the value, and has none here. */
+	if (!d)
+		return restores;
+	valid = check_durability(r, d);
+	if (valid && r->put_bytes > CONTROL_CHECK_BYTES_MAX && !restores)
+		valid = rp_definition_fail(r->error,
+			"the txn puts more than %u bytes of definitions; split the txn",
+			CONTROL_CHECK_BYTES_MAX);
+	if (valid && runs)
+		rp_catalog_put(&r->after, d);
+	else
+		rp_definition_unref(d);
+	return valid;
+}
+
+/* Deletes the definitions of an index that follow `path` and lie in the range of a delete. */
+static void delete_following(struct run *r, const struct rp_kv_delete *del,
+	enum rp_catalog_index index, struct rp_span path)
+{
+	const struct rp_definition *d = rp_catalog_next(&r->after, index, path);
+
+	/* The list of changes keeps a deleted definition alive. */
+	for (; d; d = rp_catalog_next(&r->after, index, d->key.path)) {
+		char text[RP_DEFINITION_KEY_BYTES];
+		struct rp_span key = rp_definition_key_format(text, d->key.path);
+
+		/* The paths of quotas lie among those of queues, although their keys do not. */
+		if (d->key.kind == RP_DEFINITION_QUOTA && index != RP_CATALOG_QUOTAS)
+			continue;
+		if (!is_below_end(del, key))
+			return;
+		if (!precedes(key, del->key))
+			rp_catalog_delete(&r->after, d->key.path);
+	}
+}
+
+static void apply_delete(struct run *r, const struct rp_kv_delete *del)
+{
+	const struct rp_span queues = rp_span_of(RP_DEFINITION_PREFIX), none = {0};
+	const struct rp_span key = del->key;
+
+	r->reads_others = true;
+	if (del->end.length == 0 || is_below_end(del, key))
+		rp_catalog_delete(&r->after, rp_definition_key_parse(key).path);
+	if (del->end.length == 0)
+		return;
+	if (rp_span_has_prefix(key, queues))
+		delete_following(r, del, RP_CATALOG_ALL,
+			(struct rp_span){key.data + queues.length, key.length - queues.length});
+	else if (precedes(key, queues))
+		delete_following(r, del, RP_CATALOG_ALL, none);
+	delete_following(r, del, RP_CATALOG_QUOTAS, none);
+}
+
+/* Returns true if a nested txn takes its branch `success`, and guards that choice. */
+static bool choose_branch(struct run *r, const struct rp_kv_txn *t)
+{
+	bool holds = true;
+
+	for (uint32_t i = 0; holds && i < t->compare_count && r->work >= 0; i++) {
+		struct rp_kv_compare pin;
+
+		holds = rp_kv_compare_pin(
+			control_keys(r->node->stores), &t->compares[i], &pin, &r->work);
+		guard_add(r, pin);
+	}
+	return holds;
+}
+
+static bool apply_ops(struct run *r, const struct rp_kv_op *ops, uint32_t count, bool runs);
+
+static bool apply_nested(struct run *r, const struct rp_kv_txn *t, bool runs)
+{
+	bool succeeds = runs && choose_branch(r, t);
+
+	if (!has_work_left(r))
+		return refuse(r, rp_span_of(RP_CATALOG_PREFIX));
+	return apply_ops(r, t->success, t->success_count, succeeds) &&
+	       apply_ops(r, t->failure, t->failure_count, runs && !succeeds);
+}
+
+/* Checks each put by itself. If the operations `runs`, they also change the copy. */
+static bool apply_ops(struct run *r, const struct rp_kv_op *ops, uint32_t count, bool runs)
+{
+	for (const struct rp_kv_op *op = ops; op < ops + count; op++) {
+		bool valid = true;
+
+		if (!op_touches(r->node, op))
+			continue;
+		if (op->type == RP_KV_OP_TXN)
+			valid = apply_nested(r, op->txn, runs);
+		else if (op->type == RP_KV_OP_PUT)
+			valid = apply_put(r, &op->put, runs) || refuse(r, op->put.key);
+		else if (runs)
+			apply_delete(r, &op->del);
+		if (!valid)
+			return false;
+	}
+	return true;
+}
+
+/* ---- Dead-letter queues ---- */
+
+static void resolve(struct run *r, struct rp_span queue, struct rp_catalog_settings *out)
+{
+	int64_t patterns = r->after.counts[RP_CATALOG_PATTERNS];
+
+	r->reads_others = true;
+	r->work -= HOP_COST + patterns * (PATTERN_COST + (int64_t)queue.length);
+	rp_catalog_resolve(&r->after,
+		rp_broker_configured_policy(control_broker(r->node->host), queue), queue, out);
+}
+
+/*
+ * Follows the dead-letter queues from a queue, and returns false at a cycle. A queue that names
+ * itself through a pattern ends the chain. So does the end of the work.
+ */
+static bool chain_ends(struct run *r, struct rp_span queue)
+{
+	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
+		struct rp_catalog_settings s;
+		struct rp_span next;
+
+		if (queue.length == 0 || r->work < 0)
+			return true;
+		resolve(r, queue, &s);
+		/* A delete of the source would uncover another dead_letter. */
+		if (s.sources[RP_FIELD_dead_letter])
+			guard_definition(r, s.sources[RP_FIELD_dead_letter]);
+		next = rp_span_of(s.policy.dead_letter ?: "");
+		if (rp_span_equal(next, queue))
+			return true;
+		queue = next;
+	}
+	return rp_definition_fail(r->error,
+		"dead_letter: the dead-letter queues form a cycle through \"%.*s\"; remove one "
+		"dead_letter",
+		(int)RP_MIN(queue.length, 64u), queue.data);
+}
+
+static bool check_dead_letter(
+	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	const char *target = d->policy.dead_letter;
+
+	if (!target)
+		return true;
+	if (rp_span_is(d->key.name, target))
+		return rp_definition_fail(
+			r->error, "dead_letter: name a queue other than this queue");
+	if (old && old->policy.dead_letter && strcmp(old->policy.dead_letter, target) == 0)
+		return true;
+	return chain_ends(r, rp_span_of(target));
+}
+
+/* Checks the queues that get their dead_letter from another source, now that `old` is gone. */
+static bool check_uncovered(struct run *r, const struct rp_definition *old)
+{
+	const char *queue;
+
+	if (old->key.kind != RP_DEFINITION_PATTERN)
+		return chain_ends(r, old->key.name);
+	/* Every queue in a cycle is a dead-letter queue. */
+	r->reads_others = true;
+	for (queue = rp_catalog_next_dead_letter_queue(&r->after, ""); queue && r->work >= 0;
+		queue = rp_catalog_next_dead_letter_queue(&r->after, queue)) {
+		r->work -= HOP_COST;
+		if (!rp_glob_match((const char *)old->key.path.data, queue, strlen(queue)))
+			continue;
+		if (!chain_ends(r, rp_span_of(queue)))
+			return false;
+	}
+	return true;
+}
+
+/* ---- Limits ---- */
+
+static bool check_quota(struct run *r, const struct rp_definition *d)
+{
+	const struct rp_definition *other =
+		rp_catalog_next(&r->after, RP_CATALOG_QUOTAS, rp_span_of(""));
+
+	if (r->after.counts[RP_CATALOG_QUOTAS] > RP_CATALOG_QUOTAS_MAX)
+		return rp_definition_fail(r->error,
+			"the maximum of %u quotas is reached; delete some", RP_CATALOG_QUOTAS_MAX);
+	for (; other; other = rp_catalog_next(&r->after, RP_CATALOG_QUOTAS, other->key.path)) {
+		bool overlaps = rp_span_has_prefix(other->key.path, d->key.path) ||
+				rp_span_has_prefix(d->key.path, other->key.path);
+
+		if (overlaps && other != d)
+			return rp_definition_fail(r->error,
+				"the prefix overlaps that of " RP_QUOTA_PREFIX
+				"%.128s, but a queue can have only one quota; use another prefix",
+				other->policy.quota->prefix);
+	}
+	return true;
+}
+
+/* A quota also limits the definitions and the consumer groups, which outlive their use. */
+static bool check_room(struct run *r, const struct rp_definition *d)
+{
+	const struct rp_quota *quota = rp_catalog_quota(&r->after, d->key.name);
+	bool is_group = d->key.kind == RP_DEFINITION_GROUP;
+	enum rp_quota_resource resource = is_group ? RP_QUOTA_consumers : RP_QUOTA_queues;
+	struct rp_catalog_census census;
+
+	if (!quota || quota->limits[resource] == RP_QUOTA_UNLIMITED)
+		return true;
+	r->reads_others = true;
+	census = rp_catalog_count(&r->after, rp_span_of(quota->prefix));
+	return (is_group ? census.groups : census.queues) <= quota->limits[resource] ||
+	       rp_definition_fail(r->error,
+		       RP_QUOTA_PREFIX "%.128s allows no more %s; delete some or raise `%s`",
+		       quota->prefix, is_group ? "consumer groups" : "definitions",
+		       rp_quota_resource_names[resource]);
+}
+
+static bool grows_beyond(const struct run *r, enum rp_catalog_index index, uint32_t max)
+{
+	return r->after.counts[index] > RP_MAX(r->before->counts[index], max);
+}
+
+static bool check_totals(struct run *r)
+{
+	uint32_t streams_max = r->node->env->conf->nats.definitions;
+
+	if (grows_beyond(r, RP_CATALOG_PATTERNS, RP_CATALOG_PATTERNS_MAX))
+		return rp_definition_fail(r->error,
+			"the maximum of %u patterns is reached; delete some, or name single queues",
+			RP_CATALOG_PATTERNS_MAX);
+	if (grows_beyond(r, RP_CATALOG_STREAMS, streams_max))
+		return rp_definition_fail(r->error,
+			"the maximum of %u NATS streams and consumers is reached; delete some or raise "
+			"nats.definitions",
+			streams_max);
+	return true;
+}
+
+/* ---- The changed definitions ---- */
+
+/* Refuses to raise the copies of a queue that stays in memory. */
+static bool check_copies(
+	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	unsigned before = old ? RP_MAX(old->policy.copies, old->policy.min_copies) : 0;
+	struct rp_catalog_settings s;
+
+	if (RP_MAX(d->policy.copies, d->policy.min_copies) <= RP_MAX(before, 1u))
+		return true;
+	/* The queues of a pattern may have a durability of their own. */
+	if (d->policy.durability || (r->node->raft->kv && d->key.kind == RP_DEFINITION_PATTERN))
+		return true;
+	resolve(r, d->key.name, &s);
+	return s.policy.durability ||
+	       rp_definition_fail(r->error,
+		       "%s: a memory queue has no copies; also set durability to \"replicated\" or \"disk\"",
+		       d->policy.copies > 1 ? "copies" : "min_copies");
+}
+
+/* Checks a definition that the txn puts. `old` is NULL for a new key. */
+static bool check_definition(
+	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	guard_definition(r, d);
+	if (d->key.kind == RP_DEFINITION_QUOTA)
+		return old || check_quota(r, d);
+	if (d->key.kind != RP_DEFINITION_QUEUE || d->subjects)
+		r->reads_others = true;
+	if (!old && !check_room(r, d))
+		return false;
+	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
+		return rp_definition_fail(r->error, "reply_to: name a queue other than this queue");
+	return check_totals(r) && check_copies(r, old, d) && check_dead_letter(r, old, d) &&
+	       rp_nats_check_definition(&r->after, old, d, &r->work, r->error) && has_work_left(r);
+}
+
+/* Returns true if `wanted` keeps an item of the list `seen` that the list `present` has lost. */
+static bool keeps_lost_subject(const char *seen, const char *present, const char *wanted)
+{
+	while (wanted) {
+		struct rp_span subject = rp_definition_take_subject(&wanted);
+
+		if (rp_definition_lists_subject(seen, subject) &&
+			!rp_definition_lists_subject(present, subject))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * A client needs no permission for a queue or a subject that the definition has named before.
+ * Returns true if a put relies on that, but the name has been removed while the put was waiting.
+ */
+static bool keeps_lost_name(
+	const struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	static const struct rp_definition none;
+	const struct rp_definition *seen = rp_catalog_find(r->seen, d->key.path);
+	const struct rp_definition *present = old ?: &none;
+
+	if (!seen || seen == old || r->txn->unchecked)
+		return false;
+	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
+		f++) {
+		const char *name =
+			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &d->policy) : "";
+
+		if (name[0] && strcmp(name, rp_queue_field_queue(f, &seen->policy)) == 0 &&
+			strcmp(name, rp_queue_field_queue(f, &present->policy)) != 0)
+			return true;
+	}
+	return keeps_lost_subject(seen->subjects, present->subjects, d->subjects) ||
+	       keeps_lost_subject(
+		       seen->deliver_subject, present->deliver_subject, d->deliver_subject);
+}
+
+/* Checks the puts from the last to the first, so that a conflict names the later put. */
+static bool check_puts(struct run *r)
+{
+	for (uint32_t i = r->after.changed_count; i-- > 0;) {
+		const struct rp_definition *d = r->after.changed[i];
+		const struct rp_definition *old = rp_catalog_find(r->before, d->key.path);
+
+		if (rp_catalog_find(&r->after, d->key.path) != d)
+			continue;
+		if (!check_definition(r, old, d))
+			return refuse_definition(r, d);
+		r->is_outdated |= keeps_lost_name(r, old, d);
+	}
+	return true;
+}
+
+/*
+ * Checks the changes that remove a dead_letter. The end of the work refuses none of these changes,
+ * because an operator must be able to delete the definitions that make the checks expensive.
+ */
+static bool check_removals(struct run *r)
+{
+	for (uint32_t i = 0; i < r->after.changed_count; i++) {
+		struct rp_span path = r->after.changed[i]->key.path;
+		const struct rp_definition *old = rp_catalog_find(r->before, path);
+		const struct rp_definition *d = rp_catalog_find(&r->after, path);
+		bool removes = old && old->policy.dead_letter && !(d && d->policy.dead_letter);
+
+		if (removes && !check_uncovered(r, old))
+			return refuse_definition(r, old);
+	}
+	return true;
+}
+
+static bool check_branch(struct run *r, const struct rp_kv_op *ops, uint32_t count)
+{
+	bool valid;
+
+	r->after = control_catalog_copy(r->node->catalog);
+	valid = apply_ops(r, ops, count, true);
+	/* A restore writes what a cluster has stored, in the order of the keys. */
+	if (valid && !r->txn->restores)
+		valid = check_puts(r) && check_removals(r);
+	rp_catalog_fini(&r->after);
+	return valid;
+}
+
+enum control_verdict control_check_txn(const struct control_checker *checker,
+	const struct rp_kv_txn *txn, const struct rp_catalog *seen, struct control_check *out)
+{
+	struct run r = {.node = checker,
+		.txn = txn,
+		.seen = seen,
+		.before = control_catalog_current(checker->catalog),
+		.out = out,
+		.work = WORK_MAX};
+	bool valid = check_branch(&r, txn->success, txn->success_count) &&
+		     check_branch(&r, txn->failure, txn->failure_count);
+
+	if (!valid)
+		return CONTROL_CHECK_REFUSED;
+	if (r.is_outdated)
+		return CONTROL_CHECK_OUTDATED;
+	/* The guard for all definitions takes linear time, so a txn gets it only if necessary. */
+	if (r.reads_others)
+		guard_range(&r, RP_CATALOG_PREFIX, RP_CATALOG_END);
+	else
+		guard_range(&r, RP_QUOTA_PREFIX, QUOTA_END);
+	return CONTROL_CHECK_PASSED;
+}
+
+void control_check_clear(struct control_check *check)
+{
+	free(check->guards);
+	rp_arena_free(&check->arena);
+	*check = (struct control_check){0};
+}
