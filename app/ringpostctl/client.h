@@ -46,6 +46,9 @@ struct client {
 	bool logged_in;
 	/** The command continues at another endpoint after it has lost its node. */
 	bool fails_over;
+	/** The txns write back saved keys, which the node then stores without judging them again.
+	 */
+	bool restores;
 	/** The time for each call unless --command-timeout is given; 0 selects 5 s. */
 	uint64_t timeout_ns;
 	/** The state of the channel. `reason` says why the connection was lost. */

@@ -41,6 +41,8 @@
 /* The limits of one transaction, well below a node's default limits. */
 #define BATCH_OPS_MAX 64u
 #define BATCH_BYTES_MAX (256u << 10)
+/* How often the leases of one transaction are granted again. */
+#define GRANTS_MAX 8
 
 /*
  * A version of a key. `order` is the version's position in the file, which is in revision order.
@@ -66,6 +68,8 @@ struct keys {
 	size_t record_count, lost_count;
 	char first_lost[64];
 	bool broken;
+	/* A node has saved the keys, so all keys under the internal prefixes are records. */
+	bool is_backup;
 	struct restore_auth auth;
 };
 
@@ -159,7 +163,8 @@ static void leave_out(struct keys *k, const Mvccpb__KeyValue *kv)
 {
 	struct rp_span key = {kv->key.data, kv->key.len};
 
-	if (rp_route_is_record(key, (struct rp_span){kv->value.data, kv->value.len}))
+	if (k->is_backup ||
+		rp_route_is_record(key, (struct rp_span){kv->value.data, kv->value.len}))
 		k->record_count++;
 	else if (k->lost_count++ == 0)
 		rp_escape(k->first_lost, sizeof(k->first_lost), key.data, key.length);
@@ -277,42 +282,77 @@ static bool is_empty(struct client *c)
 	return count == 0;
 }
 
-/*
- * Grants the leases that keys refer to, with their full TTL, as etcd does after a restart. `*lost`
- * counts the keys whose lease could not be granted.
+static struct lease *lease_of(const struct keys *k, const Mvccpb__KeyValue *kv)
+{
+	struct lease wanted = {.id = kv->lease};
+
+	if (kv->lease == 0 || k->lease_count == 0)
+		return NULL;
+	return bsearch(&wanted, k->leases, k->lease_count, sizeof(wanted), by_id);
+}
+
+/* Grants a lease with its full TTL, as etcd does after a restart. The result is in `a`. */
+static void grant(struct client *c, const struct lease *l, struct response *a)
+{
+	Etcdserverpb__LeaseGrantRequest q = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
+
+	q.id = l->id;
+	q.ttl = l->ttl_s;
+	call_silently(c, "/etcdserverpb.Lease/LeaseGrant", &q.base, a);
+	free(a->data);
+}
+
+/* Grants the leases that keys refer to. `*lost` counts the keys whose lease could not be granted.
  */
 static void grant_all(struct client *c, struct keys *k, size_t *lost)
 {
 	for (size_t i = 0; i < k->count; i++) {
-		Etcdserverpb__LeaseGrantRequest q = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
 		Mvccpb__KeyValue *kv = k->items[i].kv;
-		struct lease wanted = {.id = kv->lease}, *l;
+		struct lease *l = lease_of(k, kv);
 		struct response a;
 
-		if (kv->lease == 0)
-			continue;
-		l = k->lease_count > 0
-			    ? bsearch(&wanted, k->leases, k->lease_count, sizeof(wanted), by_id)
-			    : NULL;
 		if (l && !l->granted) {
-			q.id = l->id;
-			q.ttl = l->ttl_s;
-			l->granted = call(c, "/etcdserverpb.Lease/LeaseGrant", &q.base, &a) == 0;
-			free(a.data);
+			grant(c, l, &a);
+			l->granted = !a.failed;
+			if (a.failed)
+				fprintf(stderr, "ringpostctl: lease %" PRIx64 ": %s\n", l->id,
+					a.text);
 		}
-		if (l && l->granted)
+		if (kv->lease == 0 || (l && l->granted))
 			continue;
 		kv->lease = 0;
 		(*lost)++;
 	}
 }
 
+/* Returns true if a txn has been applied. Otherwise grants its leases again if one has expired. */
+static bool try_batch(struct client *c, const struct keys *k, const Etcdserverpb__TxnRequest *q,
+	const struct item *items, bool *has_expired)
+{
+	struct response a;
+
+	call_silently(c, "/etcdserverpb.KV/Txn", &q->base, &a);
+	free(a.data);
+	if (!a.failed)
+		return true;
+	*has_expired = a.code == RP_GRPC_NOT_FOUND;
+	for (size_t i = 0; *has_expired && i < q->n_success; i++) {
+		const struct lease *l = lease_of(k, items[i].kv);
+
+		/* The grant of a lease that is still alive fails, and changes nothing. */
+		if (l)
+			grant(c, l, &a);
+	}
+	return false;
+}
+
 /* Puts the items in one transaction. */
-static int put_batch(struct client *c, const struct item *items, size_t count)
+static int put_batch(struct client *c, const struct keys *k, const struct item *items, size_t count)
 {
 	Etcdserverpb__TxnRequest q = ETCDSERVERPB__TXN_REQUEST__INIT;
 	Etcdserverpb__RequestOp ops[BATCH_OPS_MAX], *list[BATCH_OPS_MAX];
 	Etcdserverpb__PutRequest puts[BATCH_OPS_MAX];
+	bool has_expired = true;
 	ProtobufCMessage *r;
 
 	for (size_t i = 0; i < count; i++) {
@@ -327,6 +367,11 @@ static int put_batch(struct client *c, const struct item *items, size_t count)
 	}
 	q.success = list;
 	q.n_success = count;
+	/* A restore can take longer than the TTL of a lease. */
+	for (unsigned i = 0; has_expired && i < GRANTS_MAX; i++) {
+		if (try_batch(c, k, &q, items, &has_expired))
+			return 0;
+	}
 	r = backup_call(c, "/etcdserverpb.KV/Txn", &q.base, &etcdserverpb__txn_response__descriptor,
 		(struct rp_span){0});
 	if (!r)
@@ -353,7 +398,7 @@ static int put_all(struct client *c, const struct keys *k)
 			done_bytes += kv->key.len + kv->value.len;
 			n++;
 		}
-		if (put_batch(c, &k->items[i], n) != 0) {
+		if (put_batch(c, k, &k->items[i], n) != 0) {
 			fprintf(stderr, "ringpostctl: only %zu of %zu keys were restored\n", i,
 				k->count);
 			return 1;
@@ -373,6 +418,7 @@ static int write_all(struct client *c, struct keys *k, struct rp_span parts)
 {
 	size_t lost = 0;
 
+	c->restores = true;
 	grant_all(c, k, &lost);
 	if (put_all(c, k) != 0)
 		return 1;
@@ -391,7 +437,7 @@ static int restore_from(struct client *c, const char *path, struct rp_span file,
 {
 	struct rp_span parts;
 	const char *why = restore_queues_split(&file, &parts);
-	struct keys k = {0};
+	struct keys k = {.is_backup = parts.data != NULL};
 	int rc = why ? file_error(path, why) : read_keys(path, file, &k);
 
 	if (rc == 0)

@@ -17,7 +17,7 @@ import tempfile
 import threading
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from members import RaftCluster, wait_until
+from members import RaftCluster, b64, wait_until
 from cluster import Cluster, need
 from ports import free_port
 from queue_client import DELETE, Client, Consumer
@@ -427,6 +427,29 @@ def refusals():
         assert "restored 300 messages" in output and '"q0" had the durability disk, but is restored with memory' in output
 
 
+def conflicts():
+    """A restore accepts what a put would not: conflicts, exceeded quotas, invalid definitions and the largest value."""
+    queues = "/ringpost/queues/"
+    keys = {queues + "a": '{"dead_letter":"b","subjects":["s"]}', queues + "b": '{"dead_letter":"a","subjects":["s"]}',
+            queues + "c": '{"copies":3}', queues + "d": "no JSON", "/ringpost/other": "x",
+            "/ringpost/quotas/": '{"queues":1}', "/ringpost/quotas/a": "{}"}
+    limit = 4096
+    # A put of this key has exactly `limit` bytes, and becomes larger inside a txn.
+    largest = "v" * (limit - len("large") - 5)
+    with cluster(1, max_request_bytes=limit) as c:
+        node = c.nodes[0]
+        ops = [{"requestPut": {"key": b64(key), "value": b64(value)}} for key, value in keys.items()]
+        assert "header" in node.post("kv/txn", {"success": ops}, **{"Grpc-Metadata-ringpost-restore": "1"})
+        node.put("large", largest)
+        ctl(node, "backup", "file")
+    with cluster(1, max_request_bytes=limit) as c:
+        node = c.nodes[0]
+        ctl(node, "restore", "file")
+        assert {key: node.get(key) for key in keys} == keys and node.get("large") == largest
+        # The old conflicts do not stand in the way of other changes.
+        ctl(node, "queue", "set", "a", "ttl_ms=5")
+
+
 def secure():
     """Both commands work over TLS, need the role root, and keep the users."""
     need("openssl", "etcdctl")
@@ -511,4 +534,4 @@ def pipes():
 
 with tempfile.TemporaryDirectory() as folder:
     os.chdir(folder)
-    {f.__name__: f for f in (contents, backlog, failover, refusals, secure, pipes, forced_cluster)}[sys.argv[2]]()
+    {f.__name__: f for f in (contents, backlog, failover, refusals, conflicts, secure, pipes, forced_cluster)}[sys.argv[2]]()
