@@ -672,7 +672,12 @@ static bool consumer_store(
 /* Gives a consumer without a name the one in the subject, or a random one. */
 static void name_consumer(struct nats_call *call, json_t *requested)
 {
-	if (nats_string(requested, "name")[0] || nats_string(requested, "durable_name")[0])
+	const char *durable_name = nats_string(requested, "durable_name");
+
+	/* nats.go may send both names, and expects the one in the subject to win. */
+	if (durable_name[0] && strcmp(durable_name, call->consumer) == 0)
+		json_object_del(requested, "name");
+	if (durable_name[0] || nats_string(requested, "name")[0])
 		return;
 	json_object_set_new(requested, "name",
 		call->consumer[0] ? json_string(call->consumer)

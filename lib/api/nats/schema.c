@@ -303,6 +303,9 @@ static bool check_filters(const json_t *config, struct nats_error *error)
 		return nats_fail(error, 400, 10136,
 			"consumer cannot have both FilterSubject and FilterSubjects specified");
 	for (size_t i = 0; i < json_array_size(filters); i++) {
+		if (item_span(filters, i).length == 0)
+			return nats_fail(error, 400, 10139,
+				"consumer filter in FilterSubjects cannot be empty");
 		valid &= is_valid_pattern(item_span(filters, i));
 		bytes += item_span(filters, i).length + 1;
 	}

@@ -64,6 +64,9 @@ def check_consumer_options(node):
     for _ in range(2):
         assert client.add_consumer("options", action="create", num_replicas=1)["config"]["num_replicas"] == 1
     assert client.add_consumer("options", num_replicas=2)["error"]["err_code"] == 10126
+    assert client.add_consumer("options", filter_subjects=["options.k", ""])["error"]["err_code"] == 10139
+    two_names = {"durable_name": "w", "name": "ignored", "ack_policy": "explicit"}
+    assert client.must(f"{API}CONSUMER.CREATE.options.w", {"stream_name": "options", "config": two_names})["name"] == "w"
 
     # An ack that follows the deletion of its consumer is no error.
     client.must("options.k")
@@ -171,6 +174,9 @@ def replicas():
                   for r in report.get("replicas", [])}
         return {report["leader"]: "leader", **states}
 
+    def delays(info):
+        return [r.get(field, 0) for r in info["cluster"]["replicas"] for field in ("lag", "active")]
+
     def is_healthy(states):
         return sorted(states) == names and sorted(states.values()) == ["current", "current", "leader"]
 
@@ -186,7 +192,7 @@ def replicas():
         assert admin.add_consumer("s", num_replicas=3)["config"]["num_replicas"] == 3
         admin.must("s.k", "x")
         wait_until("the consumer has the same copies", WAIT_S, lambda: is_healthy(copies(admin, "CONSUMER.INFO.s.w")))
-        assert len(admin.must(f"{API}STREAM.LIST")["streams"][0]["cluster"]["replicas"]) == 2
+        wait_until("no copy is behind", WAIT_S, lambda: delays(admin.must(f"{API}STREAM.LIST")["streams"][0]) == [0] * 4)
         wait_until("the account has storage", WAIT_S, lambda: admin.must(f"{API}INFO")["storage"] > 0)
 
         states = copies(admin)
