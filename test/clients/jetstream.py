@@ -2,12 +2,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs ordinary JetStream programs, with unmodified client libraries, and the `nats` CLI against ringpostd.
 
-    jetstream.py BINARIES WORK go|python|node|cli    one client against one node
-    jetstream.py BINARIES WORK cluster               all clients against three nodes, through a drain and a crash
+    jetstream.py BINARIES WORK CLIENT     go, python, python-core, node, rust or cli against one node
+    jetstream.py BINARIES WORK cluster    all clients against three nodes, through a drain and a crash
 
 The programs in the folders nats-* take the arguments MODE URL STREAM. `basics` tries the library's features and
 exits. `produce` publishes numbered messages, repeats a publish that fails, and prints each confirmed message.
 `consume` prints and acks each message of the consumer "w". Those two modes run until their input ends.
+The programs in BASICS_ONLY lack those two modes.
 
 The libraries are downloaded into WORK. A client whose library or compiler is unavailable is skipped.
 """
@@ -50,11 +51,11 @@ def go(work, name="nats-go"):
     return [str(folder / "main")]
 
 
-def virtualenv(folder):
+def virtualenv(folder, base=(sys.executable,)):
     """Installs the folder's requirements.txt, and returns the interpreter that has those packages."""
     interpreter = str(folder / "venv/bin/python")
     if not (folder / "venv/bin/pip").exists():
-        run.command("cannot create a virtualenv", [sys.executable, "-m", "venv", "venv"], run.Skip, run.FETCH_S, cwd=folder)
+        run.command("cannot create a virtualenv", [*base, "-m", "venv", "venv"], run.Skip, run.FETCH_S, cwd=folder)
     run.command("cannot install the packages", [interpreter, "-m", "pip", "install", "-r", "requirements.txt"],
                 run.Skip, run.FETCH_S, cwd=folder)
     return interpreter
@@ -65,13 +66,25 @@ def python(work):
     return [virtualenv(folder), str(folder / "main.py")]
 
 
+def python_core(work):
+    folder = run.copied("nats-core", work)
+    # nats-core needs Python 3.13. The variable selects that version on a host with pyenv.
+    base = [sys.executable] if sys.version_info >= (3, 13) else ["env", "PYENV_VERSION=3.13", "python3.13"]
+    return [virtualenv(folder, base), str(folder / "main.py")]
+
+
+def rust(work):
+    return [str(run.cargo_build("nats-rust", work) / "ringpost-nats-rust")]
+
+
 def node(work, program="main.js"):
     folder = run.copied("nats-node", work)
     run.npm_install(folder, work)
     return ["node", str(folder / program)]
 
 
-LIBRARIES = {"go": go, "python": python, "node": node}
+BASICS_ONLY = {"python-core": python_core, "rust": rust}
+LIBRARIES = {"go": go, "python": python, "node": node, **BASICS_ONLY}
 
 
 def call(*argv, **options):
@@ -111,7 +124,7 @@ def use_cli(program, name, admin, producer, consumer):
     assert "salad" in nats(admin, f"stream get {name} {sequence}")
     nats(admin, f"stream rmm {name} {sequence} -f")
     assert depth() == 0
-    for line in ("account info", f"stream purge {name} -f", f"stream rm {name} -f"):
+    for line in ("account info", "server check jetstream", f"stream purge {name} -f", f"stream rm {name} -f"):
         nats(admin, line)
 
 
@@ -190,11 +203,11 @@ def main(binaries, work, client):
         cluster.join()
         nodes = cluster.nodes * 3
         for i, (name, argv) in enumerate(programs.items()):
-            call(*argv, "basics", f"nats://{nodes[i].nats}", f"basics-{name}")
+            call(*argv, "basics", f"nats://{nodes[i % len(nodes)].nats}", f"basics-{name}")
         if cli:
             use_cli(cli[0], "before", *nodes[:3])
         if client == "cluster":
-            through_failures(cluster, programs)
+            through_failures(cluster, {name: argv for name, argv in programs.items() if name not in BASICS_ONLY})
             survivors = [n for n in cluster.nodes if n.process]
             if cli:
                 use_cli(cli[0], "after", *survivors, survivors[0])

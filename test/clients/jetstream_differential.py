@@ -34,7 +34,7 @@ STREAM_FIELDS = ["name", "subjects", "retention", "storage", "max_msg_size", "ma
                  "num_replicas", "description", "max_msgs", "max_age", "max_bytes", "discard"]
 CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filter_subject", "filter_subjects",
                    "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "inactive_threshold", "mem_storage",
-                   "deliver_subject", "deliver_group", "idle_heartbeat", "flow_control", "backoff"]
+                   "deliver_subject", "deliver_group", "idle_heartbeat", "flow_control", "backoff", "num_replicas"]
 CONNECTIONS = 3
 tolerated = set()
 
@@ -55,6 +55,7 @@ class Side:
         self.client = self.clients[0]
         self.offsets = {}  # The sequence number before the first message of each stream.
         self.held = {}  # The last delivery of each unsettled message, by (stream, payload).
+        self.pulls = []  # The subscription ids of open_pulls().
 
     def sequence(self, stream, number):
         differs("sequences")
@@ -185,6 +186,26 @@ class Side:
         self.client.mail[sid].clear()
         m = self.client.take(sid)
         return m.subject, m.reply, m.headers.split(b"Nats-Last-Stream")[0]
+
+    def greeting(self):
+        """Returns the types of the fields of INFO that the protocol's reference lists as always present."""
+        always = ("server_id", "server_name", "version", "go", "host", "port", "headers", "max_payload", "proto")
+        return {field: type(self.client.infos[0].get(field)) for field in always}
+
+    def account(self, request):
+        return self.api("INFO", request, lambda reply: (pick(reply, ["streams", "consumers"]), sorted(reply["limits"])))
+
+    def open_pulls(self, stream, count):
+        self.pulls = [self.client.pull(stream, batch=100) for _ in range(count)]
+
+    def is_waiting(self, stream):
+        """Returns whether the consumer has all requests of open_pulls()."""
+        return self.api(f"CONSUMER.INFO.{stream}.w", summary=lambda info: info["num_waiting"] == len(self.pulls))
+
+    def shares(self, count):
+        """Returns `count` messages of each open pull request, each with the number of tokens in its ack subject."""
+        shares = [[self.client.take(sid) for _ in range(count)] for sid in self.pulls]
+        return [[(m.data, len(m.reply.split("."))) for m in share] for share in shares]
 
     def settle(self, key, kind):
         return self.client.request(self.held[key].reply, kind)
@@ -376,6 +397,19 @@ class Test:
         self.both("define_ephemeral", "P", {"name": "named", "filter_subject": "p.b"})
         self.both("delete_stream", "P")
 
+    def take_turns(self):
+        """Keeps several pull requests open on one connection, as the workers of one process do."""
+        self.both("define_stream", "CREATE", "T", {"subjects": ["t"]})
+        self.both("define_consumer", "T", "w", "", {"num_replicas": 1})
+        self.both("open_pulls", "T", 3)
+        wait_until("the requests are open", WAIT_S, lambda: self.both("is_waiting", "T"))
+        for text in "abcdef":
+            self.both("publish", "t", text, {})
+        self.both("shares", 2)
+        for request in (b"", "[]"):
+            self.both("account", request)
+        self.both("delete_stream", "T")
+
     def look(self, stream):
         self.both("stream_names", self.rng.choice([{}, {"subject": "a.x"}, {"subject": "*.x"}, {"offset": 1}]))
         self.both("consumer_names", stream)
@@ -435,6 +469,8 @@ class Test:
         steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
                  self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3, self.get: 4,
                  self.delete_message: 1}
+        self.both("greeting")
+        self.take_turns()
         self.limits()
         self.single_messages()
         self.push()

@@ -38,11 +38,17 @@ test('integration/clients/jobs', find_program('jobs.py'),
 	args: [meson.project_build_root() / 'app', '--work', meson.current_build_dir() / 'work-jobs', '--across', '--only', 'c', 'python'],
 	depends: ringpostd, suite: ['integration', 'clients'], timeout: 300)
 # JetStream's client libraries and the `nats` CLI against the NATS listener, and a comparison with nats-server.
+# async-nats takes a minute to compile.
 jetstream_args = [meson.project_build_root() / 'app', meson.current_build_dir() / 'work']
-foreach c : ['go', 'python', 'node', 'cli', 'cluster']
+foreach c : ['go', 'python', 'python-core', 'node', 'rust', 'cli', 'cluster']
 	test('clients/jetstream/' + c, find_program('jetstream.py'), args: jetstream_args + c,
-		depends: [ringpostd, ringpostctl], is_parallel: false, suite: c == 'cluster' ? 'long' : 'clients', timeout: 1800)
+		depends: [ringpostd, ringpostctl], is_parallel: false, suite: c in ['rust', 'cluster'] ? 'long' : 'clients', timeout: 1800)
 endforeach
+# The test packages of nats.go take minutes.
+if dep_libraft.found()
+	test('clients/nats/go-suite', find_program('nats_go_suite.py'), args: jetstream_args,
+		depends: ringpostd, is_parallel: false, suite: 'long', timeout: 3600)
+endif
 test('clients/jetstream/differential', find_program('jetstream_differential.py'), args: jetstream_args,
 	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'clients', timeout: 1800)
 # Tools and frameworks that use core NATS or JetStream, on one node and across two. The frameworks take long to install.

@@ -137,24 +137,29 @@ def complete_lock(folder, known, env):
         command("cannot download the crates", ["cargo", "generate-lockfile"], Skip, FETCH_S, cwd=folder, env=env)
         known.write_text(re.search(r"^source = .*\n", lock.read_text(), re.M).group())
     lock.write_text(re.sub(r"^(?=checksum = )", known.read_text(), pinned, flags=re.M))
-    shutil.copystat(HERE / "rust" / "Cargo.lock", lock)  # keep the timestamp, so that cargo does not rebuild
+    shutil.copystat(HERE / folder.name / "Cargo.lock", lock)  # keep the timestamp, so that cargo does not rebuild
 
 
-def rust(work):
-    folder, cache = copied("rust", work), work / "cache" / "cargo"
+def cargo_build(name, work):
+    """Builds the crate in a client's folder, and returns the folder with the programs. All crates share their builds."""
+    folder, cache = copied(name, work), work / "cache" / "cargo"
     cache.mkdir(parents=True, exist_ok=True)
     home = pathlib.Path(os.environ.get("CARGO_HOME") or pathlib.Path.home() / ".cargo")
     for settings in ("config.toml", "config"):
         if (home / settings).exists() and not (cache / settings).exists():
             (cache / settings).symlink_to(home / settings)
     env = dict(os.environ, CARGO_HOME=str(cache), CARGO_TARGET_DIR=str(work / "rust-target"))
-    if not shutil.which("protoc"):
-        raise Skip("protoc is not installed")
     complete_lock(folder, work / "cargo-source", env)
     command("cannot download the crates", ["cargo", "fetch", "--locked"], Skip, FETCH_S, cwd=folder, env=env)
     command("the program does not build", ["cargo", "build", "--locked", "--offline", "--jobs", "2"],
             AssertionError, BUILD_S, cwd=folder, env=env)
-    return [str(work / "rust-target" / "debug" / "ringpost-clients")]
+    return work / "rust-target" / "debug"
+
+
+def rust(work):
+    if not shutil.which("protoc"):
+        raise Skip("protoc is not installed")
+    return [str(cargo_build("rust", work) / "ringpost-clients")]
 
 
 CLIENTS = {

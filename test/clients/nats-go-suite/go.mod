@@ -1,0 +1,21 @@
+module ringpost/natssuite
+
+go 1.25.0
+
+require (
+	github.com/golang/protobuf v1.5.4
+	github.com/nats-io/jwt/v2 v2.8.1
+	github.com/nats-io/nats-server/v2 v2.0.0
+	github.com/nats-io/nats.go v1.51.0
+	google.golang.org/protobuf v1.33.0
+)
+
+require (
+	github.com/klauspost/compress v1.18.5 // indirect
+	github.com/nats-io/nkeys v0.4.15 // indirect
+	github.com/nats-io/nuid v1.0.1 // indirect
+	golang.org/x/crypto v0.49.0 // indirect
+	golang.org/x/sys v0.42.0 // indirect
+)
+
+replace github.com/nats-io/nats-server/v2 => ./standin
