@@ -323,6 +323,23 @@ bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span 
 	return n != NULL;
 }
 
+const struct rp_definition *rp_catalog_next_source(
+	const struct rp_catalog *c, struct rp_span queue, struct rp_span path)
+{
+	const struct rp_definition *next = NULL;
+
+	for (const struct catalog_node *n = c->roots[RP_CATALOG_DEAD_LETTERS]; n;) {
+		const struct rp_definition *d = n->definition;
+		int order = compare_spans(queue, rp_span_of(d->policy.dead_letter));
+		bool follows = order == 0 ? compare_spans(path, d->key.path) < 0 : order < 0;
+
+		if (follows && order == 0)
+			next = d;
+		n = n->children[!follows];
+	}
+	return next;
+}
+
 /* ---- Changes ---- */
 
 static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
@@ -335,6 +352,8 @@ static bool is_in(const struct rp_definition *d, enum rp_catalog_index index)
 		return d->key.kind == RP_DEFINITION_PATTERN;
 	if (index == RP_CATALOG_QUOTAS)
 		return d->key.kind == RP_DEFINITION_QUOTA;
+	if (index == RP_CATALOG_DURABLE)
+		return d->policy.durability != RP_QUEUE_MEMORY;
 	return index == RP_CATALOG_ALL || (d->policy.dead_letter && d->policy.dead_letter[0]);
 }
 

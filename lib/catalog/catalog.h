@@ -26,6 +26,7 @@ enum rp_catalog_index {
 	RP_CATALOG_STREAMS,  /**< The definitions with subjects, and the consumer groups. */
 	RP_CATALOG_PATTERNS, /**< The patterns, from the longest to the shortest. */
 	RP_CATALOG_QUOTAS,
+	RP_CATALOG_DURABLE, /**< The definitions and patterns with a durability other than memory. */
 	RP_CATALOG_DEAD_LETTERS, /**< The definitions with dead_letter, in the order of that field.
 				  */
 	/** Each subject of each stream, in the order of the subjects. */
@@ -112,6 +113,10 @@ const struct rp_quota *rp_catalog_quota(const struct rp_catalog *c, struct rp_sp
 /** Returns true if a definition or a pattern names this queue as its dead_letter. */
 bool rp_catalog_is_dead_letter_queue(const struct rp_catalog *c, struct rp_span queue);
 
+/** Returns the first definition or pattern after `path` whose dead_letter is `queue`, or NULL. */
+const struct rp_definition *rp_catalog_next_source(
+	const struct rp_catalog *c, struct rp_span queue, struct rp_span path);
+
 /** The settings of one queue, and their origins. The pointers borrow from the sources. */
 struct rp_catalog_settings {
 	struct rp_queue_policy policy;
@@ -119,6 +124,7 @@ struct rp_catalog_settings {
 	/** The definition that supplies each field, or NULL for the configuration or the default.
 	 */
 	const struct rp_definition *sources[RP_FIELD_COUNT];
+	uint32_t inherited; /**< Has bit i if field i comes from another queue; see inherit.h. */
 };
 
 /**

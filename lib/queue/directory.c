@@ -58,22 +58,25 @@ void directory_fini(struct rp_queues *qs)
 
 static const struct rp_queue_policy no_policy;
 
+struct rp_setting_sources setting_sources(const struct rp_queues *qs)
+{
+	return (struct rp_setting_sources){qs->catalog, qs->policies, qs->policy_count};
+}
+
 struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
 {
+	const struct rp_setting_sources sources = setting_sources(qs);
 	struct rp_catalog_settings settings;
 
-	rp_catalog_resolve(qs->catalog, rp_queue_policy_match(qs->policies, qs->policy_count, name),
-		name, &settings);
+	rp_settings_resolve(&sources, name, &settings);
 	return settings.policy;
 }
 
 bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name)
 {
-	for (uint32_t i = 0; i < qs->policy_count; i++) {
-		if (rp_span_equal(rp_span_of(qs->policies[i].dead_letter ?: ""), name))
-			return true;
-	}
-	return qs->catalog && rp_catalog_is_dead_letter_queue(qs->catalog, name);
+	const struct rp_setting_sources sources = setting_sources(qs);
+
+	return rp_settings_is_dead_letter_queue(&sources, name);
 }
 
 const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
@@ -85,10 +88,11 @@ static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
 {
 	const struct rp_queue_policy *configured =
 		rp_queue_policy_match(qs->policies, qs->policy_count, queue_name(q));
+	const struct rp_setting_sources sources = setting_sources(qs);
 	struct rp_catalog_settings settings;
 	struct roles *r = q->roles;
 
-	rp_catalog_resolve(qs->catalog, configured, queue_name(q), &settings);
+	rp_settings_resolve(&sources, queue_name(q), &settings);
 	if (settings.is_defined && !r->merged)
 		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
 	if (r->merged)

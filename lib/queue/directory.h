@@ -297,6 +297,9 @@ void directory_fini(struct rp_queues *qs);
 /** Returns the policy of a queue, which is all zero if no pattern matches. */
 const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
 
+/** Returns the catalog and the policies that are in force. */
+struct rp_setting_sources setting_sources(const struct rp_queues *qs);
+
 /** Returns the quota that covers a queue name, or NULL. */
 const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);
 

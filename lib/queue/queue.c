@@ -741,6 +741,18 @@ void rp_queues_set_policies(
 /* The most changed patterns of one snapshot that are compared with the queues one by one. */
 #define PATTERN_PASSES_MAX 4
 
+/* Makes a queue resolve its settings again. */
+static void outdate_policy(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->policy_version = q->roles->memory_version = 0;
+}
+
+static void renew_policy(struct rp_queues *qs, struct queue *q)
+{
+	if (q->roles->policy_version != qs->policy_version && !q->roles->idle)
+		queue_on_policy(qs, q);
+}
+
 static void on_definition(struct rp_queues *qs, const struct rp_definition_key *key)
 {
 	struct rp_list *n;
@@ -757,15 +769,74 @@ static void on_definition(struct rp_queues *qs, const struct rp_definition_key *
 		q = directory_find(qs, key->name, rp_queue_hash(key->name.data, key->name.length));
 		if (!q || !q->roles)
 			return;
-		q->roles->policy_version = q->roles->memory_version = 0;
-		if (!q->roles->idle)
-			queue_on_policy(qs, q);
+		outdate_policy(qs, q);
+		renew_policy(qs, q);
 	}
 }
 
 uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
 {
 	return __atomic_load_n(&qs->config.budget->used_bytes, __ATOMIC_RELAXED);
+}
+
+typedef void queue_visitor(struct rp_queues *qs, struct queue *q);
+
+/* Visits the queues in use that the dead letters of a queue can reach. */
+static void visit_chain(struct rp_queues *qs, const struct rp_setting_sources *sources,
+	struct rp_span name, queue_visitor *visit)
+{
+	for (unsigned i = 0; i < RP_DEAD_LETTER_CHAIN_MAX; i++) {
+		struct rp_span next = rp_settings_dead_letter(sources, name);
+		struct queue *q;
+
+		if (next.length == 0 || rp_span_equal(next, name))
+			return;
+		name = next;
+		q = directory_find(qs, name, hash_of(name));
+		if (q && q->roles)
+			visit(qs, q);
+	}
+}
+
+/*
+ * Visits the dead-letter queues whose inherited durability the latest changes may affect.
+ *
+ * @param sources The sources before or after the changes.
+ */
+static void visit_heirs(
+	struct rp_queues *qs, const struct rp_setting_sources *sources, queue_visitor *visit)
+{
+	bool has_pattern = false;
+	struct rp_list *n;
+
+	if (!rp_settings_may_inherit(sources))
+		return;
+	for (uint32_t i = 0; i < qs->catalog->changed_count; i++) {
+		const struct rp_definition_key *key = &qs->catalog->changed[i]->key;
+
+		has_pattern |= key->kind == RP_DEFINITION_PATTERN;
+		if (key->kind == RP_DEFINITION_QUEUE)
+			visit_chain(qs, sources, key->name, visit);
+	}
+	if (!has_pattern)
+		return;
+	rp_list_foreach (n, &qs->active) {
+		if (rp_settings_is_dead_letter_queue(sources, queue_name(queue_of(n))))
+			visit(qs, queue_of(n));
+	}
+}
+
+/* Two passes resolve a dead-letter queue only once, however many of its sources have changed. */
+static void renew_heirs(struct rp_queues *qs, const struct rp_catalog *old)
+{
+	const struct rp_setting_sources after = setting_sources(qs);
+	struct rp_setting_sources before = after;
+
+	before.catalog = old;
+	visit_heirs(qs, &before, outdate_policy);
+	visit_heirs(qs, &after, outdate_policy);
+	visit_heirs(qs, &before, renew_policy);
+	visit_heirs(qs, &after, renew_policy);
 }
 
 void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalog)
@@ -789,6 +860,7 @@ void rp_queues_set_catalog(struct rp_queues *qs, const struct rp_catalog *catalo
 	}
 	for (uint32_t i = 0; i < catalog->changed_count; i++)
 		on_definition(qs, &catalog->changed[i]->key);
+	renew_heirs(qs, old);
 }
 
 static void queue_reset(struct rp_queues *qs, struct queue *q, uint64_t node)

@@ -25,7 +25,7 @@
 
 #include <base/util/buffer.h>
 #include <base/util/hash.h>
-#include <catalog/catalog.h>
+#include <catalog/inherit.h>
 #include <model/client.h>
 #include <model/name_hash.h>
 #include <model/record.h>

@@ -172,6 +172,10 @@ struct rp_service *rp_broker_service(struct rp_broker *b);
 const struct rp_queue_policy *rp_broker_configured_policy(
 	const struct rp_broker *b, struct rp_span name);
 
+/** Combines a catalog with the policies of the configuration. Valid until a reload. */
+struct rp_setting_sources rp_broker_setting_sources(
+	const struct rp_broker *b, const struct rp_catalog *catalog);
+
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
 /**

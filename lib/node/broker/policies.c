@@ -122,6 +122,16 @@ const struct rp_queue_policy *rp_broker_configured_policy(
 	return set ? rp_queue_policy_match(set->items, set->count, name) : NULL;
 }
 
+struct rp_setting_sources rp_broker_setting_sources(
+	const struct rp_broker *b, const struct rp_catalog *catalog)
+{
+	const struct policy_set *set = current_set(b);
+
+	if (!set)
+		return (struct rp_setting_sources){catalog};
+	return (struct rp_setting_sources){catalog, set->items, set->count};
+}
+
 void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy)
 {
 	bool had_or_has_policy = policy || b->zone_policy;

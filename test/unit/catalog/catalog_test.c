@@ -12,6 +12,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
+#include <catalog/inherit.h>
 #include <catalog/overlap.h>
 #include <model/subject.h>
 
@@ -342,6 +343,79 @@ static void test_definitions_are_counted_by_prefix(void **state)
 	}
 }
 
+static struct rp_queue_policy settings_of(const char *queue, const struct rp_queue_policy *policy)
+{
+	const struct rp_setting_sources sources = {&catalog, policy, policy != NULL};
+	struct rp_catalog_settings s;
+
+	rp_settings_resolve(&sources, rp_span_of(queue), &s);
+	return s.policy;
+}
+
+static void test_a_dead_letter_queue_inherits_the_strongest_storage(void **state)
+{
+	put("a", "{\"dead_letter\":\"dead\"}");
+	put("unrelated", "{\"durability\":\"disk\"}");
+	assert_int_equal(settings_of("dead", NULL).durability, RP_QUEUE_MEMORY);
+	put("b", "{\"dead_letter\":\"dead\",\"durability\":\"replicated\",\"copies\":5}");
+	put("c", "{\"dead_letter\":\"dead\",\"durability\":\"disk\",\"copies\":1}");
+	put("dead", "{\"dead_letter\":\"deader\"}");
+	assert_int_equal(settings_of("dead", NULL).durability, RP_QUEUE_DISK);
+	assert_int_equal(settings_of("dead", NULL).copies, 5);
+	assert_int_equal(settings_of("deader", NULL).durability, RP_QUEUE_DISK);
+	put("dead", "{\"dead_letter\":\"deader\",\"durability\":\"memory\"}");
+	assert_int_equal(settings_of("dead", NULL).durability, RP_QUEUE_MEMORY);
+	assert_int_equal(settings_of("deader", NULL).durability, RP_QUEUE_MEMORY);
+}
+
+static void test_inheritance_combines_definitions_patterns_and_policies(void **state)
+{
+	static const char names[] = "{\"dead_letter\":\"dead\"}", disk[] = "{\"durability\":\"disk\"}";
+	static const struct rp_queue_policy names_policy = {.match = "or*", .dead_letter = "dead"};
+	static const struct rp_queue_policy disk_policy = {
+		.match = "*ers", .durability = RP_QUEUE_DISK};
+	static const struct {
+		const char *definitions[2][2];
+		const struct rp_queue_policy *policy;
+		enum rp_queue_durability expected;
+	} cases[] = {
+		{{{"orders", names}, {"or*", disk}}, NULL, RP_QUEUE_DISK},
+		{{{"*", names}, {"orders", disk}}, NULL, RP_QUEUE_DISK},
+		{{{"or*", names}, {"*ers", disk}}, NULL, RP_QUEUE_DISK},
+		{{{"or*", names}, {"tasks*", disk}}, NULL, RP_QUEUE_MEMORY},
+		{{{"*-eu", names}, {"*-us", disk}}, NULL, RP_QUEUE_MEMORY},
+		{{{"or*", names}, {"tasks", disk}}, NULL, RP_QUEUE_MEMORY},
+		{{{"or*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}}, NULL,
+			RP_QUEUE_MEMORY},
+		{{{"x*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}}, NULL,
+			RP_QUEUE_DISK},
+		{{{"orders", names}}, &disk_policy, RP_QUEUE_DISK},
+		{{{"or*", names}}, &disk_policy, RP_QUEUE_DISK},
+		{{{"orders", disk}}, &names_policy, RP_QUEUE_DISK},
+	};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		for (unsigned k = 0; k < 2 && cases[i].definitions[k][0]; k++)
+			put(cases[i].definitions[k][0], cases[i].definitions[k][1]);
+		if (settings_of("dead", cases[i].policy).durability != cases[i].expected)
+			fail_msg("case %u has the wrong durability", i);
+		rp_catalog_fini(&catalog);
+	}
+}
+
+static void test_too_many_sources_put_a_dead_letter_queue_on_disk(void **state)
+{
+	char name[16];
+
+	for (unsigned i = 0; i < 5000; i++) {
+		snprintf(name, sizeof(name), "q%u", i);
+		put(name, "{\"dead_letter\":\"dead\"}");
+	}
+	assert_int_equal(settings_of("dead", NULL).durability, RP_QUEUE_MEMORY);
+	put("z", "{\"dead_letter\":\"dead\",\"durability\":\"replicated\"}");
+	assert_int_equal(settings_of("dead", NULL).durability, RP_QUEUE_DISK);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -350,6 +424,9 @@ int main(void)
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
+		cmocka_unit_test_teardown(test_a_dead_letter_queue_inherits_the_strongest_storage, teardown),
+		cmocka_unit_test_teardown(test_inheritance_combines_definitions_patterns_and_policies, teardown),
+		cmocka_unit_test_teardown(test_too_many_sources_put_a_dead_letter_queue_on_disk, teardown),
 		cmocka_unit_test_teardown(test_a_quota_keeps_its_usage, teardown),
 		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
 		cmocka_unit_test_teardown(

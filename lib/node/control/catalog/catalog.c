@@ -87,6 +87,16 @@ struct rp_queue_policy control_queue_policy(const struct control_catalog *c, str
 	return settings.policy;
 }
 
+bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue)
+{
+	const struct rp_setting_sources sources =
+		rp_broker_setting_sources(control_broker(c->host), &c->current);
+	struct rp_catalog_settings settings;
+
+	rp_settings_resolve(&sources, queue, &settings);
+	return settings.policy.durability != RP_QUEUE_MEMORY;
+}
+
 struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue)
 {
 	const struct rp_definition *d = rp_catalog_find(&c->current, queue);

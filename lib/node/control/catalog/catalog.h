@@ -29,9 +29,14 @@ extern const struct control_component control_catalog_component;
 /** Sends the changes to the shards now, ahead of any mail that the caller posts afterwards. */
 void control_catalog_publish(struct control_catalog *c);
 
-/** Returns the settings in force for a queue. The strings are valid until the next write or reload.
+/**
+ * Returns the settings in force for a queue, without the storage that a dead-letter queue inherits.
+ * The strings are valid until the next write or reload.
  */
 struct rp_queue_policy control_queue_policy(const struct control_catalog *c, struct rp_span queue);
+
+/** Returns true if a queue has or inherits a durability other than memory. */
+bool control_queue_is_durable(const struct control_catalog *c, struct rp_span queue);
 
 /** Returns the reply_to in a queue's own definition, or an empty span; a callback of the broker. */
 struct rp_span control_catalog_own_reply_to(struct control_catalog *c, struct rp_span queue);

@@ -422,7 +422,7 @@ void control_writer_record_write(struct control_writer *writer, const struct rp_
 
 	if (key->kind == RP_KEY_DISPATCHER && value.data && !lease) {
 		rp_route_dispatcher_parse(&merged, value.data, value.length);
-		if (merged.pinned && control_queue_policy(writer->catalog, key->name).durability) {
+		if (merged.pinned && control_queue_is_durable(writer->catalog, key->name)) {
 			done(done_ctx, RP_GRPC_INVALID_ARGUMENT,
 				"dispatcher record: a durable queue cannot be pinned, because the cluster places it; "
 				"omit pinned, and set queues.rebalance_s to 0 to keep dispatchers where they are",

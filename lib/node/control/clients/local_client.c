@@ -463,7 +463,7 @@ static struct client_call *command_new(struct control_local_client *client,
 	return x;
 }
 
-/* Parks a value after its queue has been defined. A refused definition leaves a memory queue. */
+/* Sends a value after its queue has been defined. A refused definition leaves a memory queue. */
 static void on_defined(void *ctx, int status, const char *message, int64_t result)
 {
 	if (status == RP_GRPC_UNAVAILABLE)
@@ -502,7 +502,7 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struc
 	else if (value.length >
 		 rp_conf_message_bytes(x->owner->env->conf) + RP_LETTER_HEAD_BYTES_MAX)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
-	else if (reason && x->owner->raft->kv &&
+	else if (x->owner->raft->kv &&
 		 !rp_catalog_find(control_catalog_current(x->owner->catalog), queue))
 		rp_local_client_put(ctx, rp_definition_key_format(text, queue),
 			rp_span_of("{\"durability\":\"disk\"}"), on_defined, x);
