@@ -365,6 +365,10 @@ static bool handle_frame(
 		return true;
 	if (type == DURABLE_CONTENTS || type == DURABLE_STORED || type == DURABLE_REFUSE)
 		return leader_on_frame(dq, node, type, frame, rest);
+	if (type == DURABLE_HANDOVER && (frame->flags & FLAG_SOON)) {
+		election_on_request(dq, node, frame);
+		return true;
+	}
 	if (type == DURABLE_OPEN || type == DURABLE_LIST || type == DURABLE_CHANGES ||
 		type == DURABLE_HANDOVER || type == DURABLE_TO_DISK)
 		return follower_on_frame(dq, node, type, frame, rest);

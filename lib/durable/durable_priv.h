@@ -55,7 +55,7 @@ enum durable_frame_type {
 	DURABLE_REFUSE,	 /**< The follower ends the session. */
 	DURABLE_CLOSE,	 /**< The dispatcher ends the session, or with session 0 its epoch. */
 	/** The dispatcher sends its delivery state from the offset `bytes` on. Only the last part
-	   has a `position`. */
+	   has a `position`. With FLAG_SOON, the frame only asks the follower to take over. */
 	DURABLE_HANDOVER,
 	DURABLE_PROBE,	/**< A node asks for DURABLE_STATUS. */
 	DURABLE_STATUS, /**< A node describes its copy. `session` is its record's version. */
@@ -413,6 +413,8 @@ struct leader {
 	bool is_proposing;		/**< `proposal` may still replace the record. */
 	struct rp_queue_storage wanted; /**< The last result of record_wanted(). */
 	struct rp_durable_record proposal;
+	uint64_t proposed_ns;  /**< When `proposal` was first made. */
+	uint64_t ask_after_ns; /**< No follower is asked to take over before this time. */
 	uint64_t blocked_ns; /**< The time since which an in-sync copy prevents commits, or
 				RP_NEVER. */
 	uint64_t used_ns, quiesce_ns;
@@ -1114,6 +1116,10 @@ void election_step(struct durable_queue *dq);
 /** Handles DURABLE_PROBE and DURABLE_STATUS. */
 void election_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
 	const struct frame_durable *frame);
+
+/** Proposes a takeover, because the dispatcher on `node` has asked this follower for one. */
+void election_on_request(
+	struct durable_queue *dq, uint64_t node, const struct frame_durable *frame);
 
 /** Implements rp_durable_accept_loss(). */
 int election_accept_loss(struct durable_queue *dq);

@@ -337,12 +337,28 @@ static void give_up_move(struct durable_queue *dq)
 	record_propose(dq, &next);
 }
 
+/* Returns true if this node has every committed change. A queue without a copy set has none. */
+static bool is_eligible(const struct durable_queue *dq)
+{
+	if (dq->record.count > 0)
+		return record_has_own_copy(dq);
+	return !dq->d->disk.failed && (!dq->copy || dq->copy->by_uid.key == dq->record.uid);
+}
+
+/* The copy is in sync with a live dispatcher, so no positions need to be compared. */
+void election_on_request(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
+{
+	bool is_current = dq->session && frame->session == dq->session &&
+			  node == dq->record.dispatcher;
+
+	if (is_current && is_eligible(dq) && dq->d->settings.has_leader)
+		take_over(dq);
+}
+
 void election_step(struct durable_queue *dq)
 {
 	const struct rp_durable_record *r = &dq->record;
-	bool eligible =
-		record_has_own_copy(dq) || (r->count == 0 && !dq->d->disk.failed &&
-						   (!dq->copy || dq->copy->by_uid.key == r->uid));
+	bool eligible = is_eligible(dq);
 	struct survey s;
 
 	/* A queue in another zone is not offline. */

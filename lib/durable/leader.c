@@ -23,6 +23,7 @@
 #define OPEN_RETRY_NS (500 * RP_NS_PER_MS)
 #define TO_DISK_NS (200 * RP_NS_PER_MS)
 #define QUIESCE_NS RP_NS_PER_S
+#define TAKEOVER_ASK_NS (500 * RP_NS_PER_MS)
 
 /* Filling pauses while this much is unconfirmed. */
 #define FILL_WINDOW_BYTES (2u << 20)
@@ -838,6 +839,7 @@ static void change_set(struct durable_queue *dq, struct rp_queue_storage wanted)
 	place_keep_former(dq, &next);
 	l->proposal = next;
 	l->is_proposing = true;
+	l->proposed_ns = now_of(dq);
 	record_propose(dq, &l->proposal);
 }
 
@@ -1048,6 +1050,39 @@ static bool should_resign(struct durable_queue *dq)
 		       has_come(dq, copy_unreadable_at(dq->copy)));
 }
 
+/* Returns true if the queue cannot go on without a change of the record, which this node cannot make. */
+static bool needs_takeover(const struct durable_queue *dq)
+{
+	const struct leader *l = dq->leader;
+
+	if (!l->is_proposing)
+		return !dq->d->settings.has_leader && is_stalled(dq);
+	if (!has_come(dq, l->proposed_ns + dead_after_of(dq)))
+		return false;
+	return is_stalled(dq) || l->service == SERVICE_FROZEN || l->refusal != RP_Q_OK ||
+	       serve_is_converting(dq);
+}
+
+/*
+ * Asks the followers to take over, since one of them may reach the Raft leader. The dispatcher goes
+ * on meanwhile, so the request changes nothing while Raft has no majority.
+ */
+static void ask_for_takeover(struct durable_queue *dq)
+{
+	struct leader *l = dq->leader;
+
+	if (!has_come(dq, l->ask_after_ns))
+		return;
+	l->ask_after_ns = now_of(dq) + TAKEOVER_ASK_NS;
+	queue_wake_by(dq->d->qs, dq->q, l->ask_after_ns);
+	foreach_remote (remote, l) {
+		const struct frame_durable frame = {.session = remote->session, .flags = FLAG_SOON};
+
+		if (remote->sequence > 0 && !is_slow(dq, remote))
+			durable_send(dq, remote->node, DURABLE_HANDOVER, frame, 0);
+	}
+}
+
 void leader_step(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
@@ -1076,6 +1111,8 @@ void leader_step(struct durable_queue *dq)
 			fill(dq, remote);
 	}
 	serve_load(dq);
+	if (needs_takeover(dq))
+		ask_for_takeover(dq);
 	if (dq->copy->incarnation != l->incarnation || should_resign(dq)) {
 		leader_stop(dq, 0);
 	} else if (is_stalled(dq)) {

@@ -665,6 +665,52 @@ static void cut_off(unsigned node, bool is_cut)
 	}
 }
 
+static void cut_off_from_raft(unsigned node)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		harness.cut[node][i] = harness.cut[i][node] = i != node;
+	cluster_run(c, 10 * SEC);
+}
+
+/* Returns a node other than `node` that has a copy. */
+static unsigned other_copy(unsigned node)
+{
+	for (unsigned i = 0; i < c->node_count; i++) {
+		if (i != node && c->nodes[i].up && persist_is_member("q", i))
+			return i;
+	}
+	fail_msg("the queue has no other copy");
+	return 0;
+}
+
+static void a_dispatcher_without_raft_gives_up_a_stopped_queue(void **state)
+{
+	prepare(5, RP_QUEUE_DISK);
+	start_all();
+	put_many(0, 5);
+	cut_off_from_raft(0);
+	put_many(0, 1);
+	assert_int_equal(persist_dispatcher("q"), 0);
+	cluster_crash(c, other_copy(0));
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(persist_dispatcher("q"), other_copy(0));
+	put_many(other_copy(0), 1);
+	assert_int_equal(consume(other_copy(0)), 7);
+}
+
+static void a_dispatcher_without_raft_gives_up_a_conversion(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 5);
+	cut_off_from_raft(0);
+	change_policy((struct rp_queue_storage){RP_QUEUE_DISK});
+	cluster_run(c, 20 * SEC);
+	put_many(1, 1);
+	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_DISK);
+	assert_int_equal(consume(1), 6);
+}
+
 static void a_removed_queue_starts_empty_without_its_window(void **state)
 {
 	for (unsigned i = 0; i < 6; i++) {
@@ -1533,6 +1579,8 @@ int main(int argc, char **argv)
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),
+		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
+		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
 		TEST(a_removal_reaches_the_only_copy_on_a_node_that_is_down),
 		TEST(a_removal_without_a_quorum_fails),
