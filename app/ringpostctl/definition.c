@@ -171,9 +171,27 @@ static int swap(struct client *c, const char *key, const Mvccpb__KeyValue *old, 
 	return rc;
 }
 
+#define EDIT_NOTHING (-2)
+
+/*
+ * Changes a definition, which is empty if the key does not exist. Returns 0, an exit status, or
+ * EDIT_NOTHING if the key needs no write.
+ */
+typedef int edit_fn(const void *ctx, json_t *definition);
+
+static int edit_set(const void *options, json_t *definition)
+{
+	return arguments_apply(options, true, definition);
+}
+
+static int edit_unset(const void *options, json_t *definition)
+{
+	return arguments_apply(options, false, definition);
+}
+
 /* Returns an exit status, or -1 if somebody else has changed the definition meanwhile. */
 static int change_once(
-	struct client *c, const struct options *o, const char *key, bool sets, bool prints)
+	struct client *c, const char *key, edit_fn *edit, const void *ctx, bool prints)
 {
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	Etcdserverpb__RangeResponse *r;
@@ -194,33 +212,41 @@ static int change_once(
 		json_decref(definition);
 		definition = json_object();
 	}
-	rc = arguments_apply(o, sets, definition);
+	rc = edit(ctx, definition);
 	text = json_dumps(definition, JSON_COMPACT);
 	if (rc == 0)
 		rc = swap(c, key, old, json_object_size(definition) > 0 ? text : NULL);
 	if (rc == 0 && prints)
 		puts(text);
+	if (rc == EDIT_NOTHING)
+		rc = 0;
 	free(text);
 	json_decref(definition);
 	etcdserverpb__range_response__free_unpacked(r, NULL);
 	return rc;
 }
 
-static int change(struct client *c, const struct options *o, bool sets, bool prints)
+static int edit_definition(
+	struct client *c, const char *queue, edit_fn *edit, const void *ctx, bool prints)
 {
 	char key[RP_DEFINITION_KEY_BYTES];
-	int rc = queue_name_check(o->argv[0]);
+	int rc = queue_name_check(queue);
 
 	if (rc != 0)
 		return rc;
 	c->timeout_ns = CHANGE_TIMEOUT_NS;
-	rp_definition_key_format(key, rp_span_of(o->argv[0]));
+	rp_definition_key_format(key, rp_span_of(queue));
 	for (unsigned i = 0; i < ATTEMPTS_MAX; i++) {
-		if ((rc = change_once(c, o, key, sets, prints)) >= 0)
+		if ((rc = change_once(c, key, edit, ctx, prints)) >= 0)
 			return rc;
 	}
 	fprintf(stderr, "ringpostctl: other clients keep changing %s; try again\n", ESCAPED(key));
 	return 1;
+}
+
+static int change(struct client *c, const struct options *o, bool sets, bool prints)
+{
+	return edit_definition(c, o->argv[0], sets ? edit_set : edit_unset, o, prints);
 }
 
 int queue_set(struct client *c, const struct options *o)
@@ -231,6 +257,26 @@ int queue_set(struct client *c, const struct options *o)
 int queue_unset(struct client *c, const struct options *o)
 {
 	return change(c, o, false, true);
+}
+
+static int edit_mark(const void *marks, json_t *definition)
+{
+	bool should_have_mark = *(const bool *)marks;
+	bool has_mark = json_object_get(definition, RP_DEFINITION_REMOVING) != NULL;
+	bool is_stream = json_object_get(definition, "subjects") != NULL;
+
+	if (!is_stream || has_mark == should_have_mark)
+		return EDIT_NOTHING;
+	if (should_have_mark)
+		json_object_set_new(definition, RP_DEFINITION_REMOVING, json_true());
+	else
+		json_object_del(definition, RP_DEFINITION_REMOVING);
+	return 0;
+}
+
+int definition_mark(struct client *c, const char *queue, bool marks)
+{
+	return edit_definition(c, queue, edit_mark, &marks, false);
 }
 
 int definition_delete(struct client *c, const char *queue)

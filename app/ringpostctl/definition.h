@@ -22,5 +22,8 @@ json_t *settings_json(const Ringpost__V1__SettingsReply *settings);
 /** Deletes a queue's own definition and its consumers. Returns 0, or 1 after printing a failure. */
 int definition_delete(struct client *c, const char *queue);
 
+/** Sets or clears RP_DEFINITION_REMOVING if a queue is a NATS stream. Returns the exit status. */
+int definition_mark(struct client *c, const char *queue, bool marks);
+
 /** Prints the fields of a definition with their help. */
 void settings_usage(FILE *out);

@@ -737,29 +737,30 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 	return rc;
 }
 
-/* The messages go before and after the definition, as in the deletion of a NATS stream. */
+/* The steps are those of the deletion of a NATS stream; see RP_DEFINITION_REMOVING. */
 static int queue_delete(struct client *c, const struct options *o)
 {
 	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
-	int rc = queue_name_check(o->argv[0]);
+	Ringpost__V1__ClearReply *r;
+	int rc = definition_mark(c, o->argv[0], true);
 
+	if (rc != 0)
+		return rc;
 	q.queue = o->argv[0];
 	q.act = "delete";
 	c->timeout_ns = CLEAR_TIMEOUT_NS;
-	for (unsigned pass = 0; rc == 0 && pass < 2; pass++) {
-		Ringpost__V1__ClearReply *r = call_unpack(c, "/ringpost.v1.Admin/Clear", &q.base,
-			&ringpost__v1__clear_reply__descriptor);
-
-		if (!r)
-			return 1;
-		if (pass == 0)
-			rc = definition_delete(c, q.queue);
-		else if (o->json)
-			rc = json_print_response("ringpost.clear", &r->base);
-		else
-			printf("queue %s removed\n", ESCAPED(q.queue));
-		ringpost__v1__clear_reply__free_unpacked(r, NULL);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
+	if (!r) {
+		definition_mark(c, q.queue, false);
+		return 1;
 	}
+	rc = definition_delete(c, q.queue);
+	if (rc == 0 && o->json)
+		rc = json_print_response("ringpost.clear", &r->base);
+	else if (rc == 0)
+		printf("queue %s removed\n", ESCAPED(q.queue));
+	ringpost__v1__clear_reply__free_unpacked(r, NULL);
 	return rc;
 }
 

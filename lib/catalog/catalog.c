@@ -491,8 +491,11 @@ void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy
 	const struct rp_definition *own = c ? rp_catalog_find(c, queue) : NULL;
 
 	*out = (struct rp_catalog_settings){0};
-	if (own && own->key.kind == RP_DEFINITION_QUEUE)
+	if (own && own->key.kind == RP_DEFINITION_QUEUE) {
 		merge(out, own, &own->policy);
+		out->policy.is_stream = own->subjects != NULL;
+		out->policy.is_being_removed = own->policy.is_being_removed;
+	}
 	if (c)
 		merge_patterns(out, c->roots[RP_CATALOG_PATTERNS], queue);
 	if (configured && out->is_defined)

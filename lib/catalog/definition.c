@@ -192,6 +192,15 @@ static void parse_group(struct rp_definition *d, const json_t *config, char **at
 		d->filters = append(at, FILTER_ALL, strlen(FILTER_ALL));
 }
 
+static bool parse_removing(struct rp_definition *d, const json_t *value, char *error)
+{
+	if (d->key.kind != RP_DEFINITION_QUEUE || !json_is_true(value))
+		return rp_definition_fail(error, RP_DEFINITION_REMOVING
+			": only the removal of a queue sets this field; omit the field");
+	d->policy.is_being_removed = true;
+	return true;
+}
+
 static bool refuse_unknown(const char *name, char *error)
 {
 	for (unsigned i = 0; i < RP_FIELD_COUNT; i++) {
@@ -243,6 +252,8 @@ static bool parse_member(
 		return parse_limit((struct rp_quota *)d->policy.quota, name, value, error);
 	if (f)
 		return parse_field(d, f, value, at, error);
+	if (strcmp(name, RP_DEFINITION_REMOVING) == 0)
+		return parse_removing(d, value, error);
 	if (strcmp(name, "subjects") != 0 && strcmp(name, "stream") != 0)
 		return refuse_unknown(name, error);
 	if (d->key.kind == RP_DEFINITION_PATTERN)

@@ -23,6 +23,11 @@
 #define RP_DEFINITION_GROUPS "/groups/"
 #define RP_DEFINITION_KEY_BYTES \
 	(sizeof(RP_DEFINITION_PREFIX RP_DEFINITION_GROUPS) + 2 * RP_NAME_BYTES_MAX)
+/**
+ * The member that marks a definition during the removal of its queue. A marked stream takes no
+ * message, and cannot be created anew. The removal therefore gets every old message and no new one.
+ */
+#define RP_DEFINITION_REMOVING "removing"
 #define RP_DEFINITION_VALUE_BYTES_MAX 16384
 #define RP_DEFINITION_ERROR_BYTES 512
 

@@ -42,6 +42,8 @@ struct rp_queue_policy {
 	/** A source of the settings asks for the default number of copies, which `copies` may
 	 * exceed. */
 	bool default_copies;
+	bool is_stream;	       /**< The queue's own definition has NATS subjects. */
+	bool is_being_removed; /**< The queue's own definition has RP_DEFINITION_REMOVING. */
 	/** In a policy of the configuration, a glob pattern. The first policy that matches applies.
 	 */
 	const char *match;

@@ -8,6 +8,7 @@
 #include <base/util/assert.h>
 #include <base/util/node_name.h>
 #include <queue/backlog.h>
+#include <queue/dedup.h>
 #include <queue/publisher.h>
 #include <queue/transfer.h>
 
@@ -148,6 +149,7 @@ static void queue_free(struct durable_queue *dq)
 	rp_list_remove(&dq->link);
 	drop_deferred(dq, 0);
 	follower_drop_parts(dq);
+	dedup_discard(d->qs, &dq->downgrade.window);
 	buffer_free(&d->io_memory, &dq->handover);
 	buffer_free(&d->io_memory, &dq->answers);
 	buffer_free(&d->io_memory, &dq->requests);
@@ -209,12 +211,30 @@ static bool removal_step(struct durable_queue *dq)
 	       has_come(dq, dq->removal.since_ns + dead_after_of(dq));
 }
 
+/* Frees a queue without a record and without a copy, which is a memory queue from now on. */
+static void become_memory_queue(struct durable_queue *dq)
+{
+	struct rp_queues *qs = dq->d->qs;
+	struct queue *q = dq->q;
+	const struct frame_owner ignored = q->roles->ignored;
+	const uint32_t epoch = dq->downgrade.epoch;
+	struct dedup window = {0};
+
+	dedup_move(&window, &dq->downgrade.window);
+	queue_free(dq);
+	q->roles->ignored = (struct frame_owner){0};
+	if (window.oldest)
+		serve_downgraded(qs, q, &window, epoch);
+	/* Other nodes may have seen the end earlier, and chosen a dispatcher since. */
+	if (ignored.epoch > q->epoch)
+		ownership_learn(qs, q, ignored.epoch, ignored.node);
+}
+
 static void resume_deferred(struct durable_queue *dq);
 
 static void step(struct queue *q)
 {
 	struct durable_queue *dq = q->durable;
-	struct rp_queues *qs = dq->d->qs;
 	bool has_removed = false;
 
 	if (!rp_list_empty(&dq->deferred))
@@ -239,12 +259,9 @@ static void step(struct queue *q)
 		election_restart(dq);
 	}
 	/* A proposal to create the record may still succeed, but then any node can take over. */
-	if (!dq->record.version && !dq->copy && (has_removed || !needs_record(dq))) {
-		queue_free(dq);
-		/* Other nodes may have seen the end earlier, and chosen a dispatcher since. */
-		if (q->roles->ignored.epoch > q->epoch)
-			ownership_learn(qs, q, q->roles->ignored.epoch, q->roles->ignored.node);
-		q->roles->ignored = (struct frame_owner){0};
+	if (!dq->record.version && !dq->copy &&
+		(has_removed || is_downgrading(dq) || !needs_record(dq))) {
+		become_memory_queue(dq);
 		return;
 	}
 	if (dq->d->ready && !dq->leader && !dq->session)
@@ -476,7 +493,7 @@ static bool is_movable(const struct queue *q)
 	const struct durable_queue *dq = q->durable;
 
 	if (!dq->leader)
-		return has_memory_state(q);
+		return has_memory_state(q) || is_downgrading(dq);
 	return dq->leader->service != SERVICE_STOPPED &&
 	       (leader_successor(dq) || rp_durable_record_is_memory(&dq->record));
 }
@@ -643,6 +660,16 @@ static void suspend(struct durable_queue *dq)
 	dq->is_suspended = true;
 }
 
+/* Returns true if a new record is the one that this node's downgrade has proposed, or is none. */
+static bool continues_downgrade(const struct durable_queue *dq, const struct rp_durable_record *old)
+{
+	const struct rp_durable_record *r = &dq->record;
+
+	if (old->epoch >= dq->downgrade.epoch)
+		return false;
+	return !r->version || (r->uid != old->uid && r->claim == dq->claim);
+}
+
 void rp_durable_set_record(
 	struct rp_durable *d, struct rp_span name, struct rp_span record, uint64_t now_ns)
 {
@@ -672,6 +699,8 @@ void rp_durable_set_record(
 	if ((next.uid == old.uid && next.epoch == old.epoch) || keep_memory_queue(dq))
 		return;
 	leave_memory_queue(dq);
+	if (!continues_downgrade(dq, &old))
+		dedup_discard(d->qs, &dq->downgrade.window);
 	if (dq->copy && dq->copy->by_uid.key == old.uid && next.uid != old.uid)
 		dq->copy->foreign = false;
 	if (!next.version && old.dispatcher == self_of(dq))

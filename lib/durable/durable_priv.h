@@ -415,8 +415,8 @@ struct leader {
 	struct rp_durable_record proposal;
 	uint64_t proposed_ns;  /**< When `proposal` was first made. */
 	uint64_t ask_after_ns; /**< No follower is asked to take over before this time. */
-	uint64_t blocked_ns; /**< The time since which an in-sync copy prevents commits, or
-				RP_NEVER. */
+	uint64_t blocked_ns;   /**< The time since which an in-sync copy prevents commits, or
+				  RP_NEVER. */
 	uint64_t used_ns, quiesce_ns;
 	/** Enough healthy copies exist, so the copy set does without the slow and full ones. */
 	bool shuns_impaired;
@@ -465,6 +465,12 @@ struct durable_queue {
 		uint64_t uid, since_ns;
 		uint64_t dispatcher; /**< 0 if the queue was not served. */
 	} removal;
+
+	/** What the dispatcher keeps while its queue starts afresh with less durability. */
+	struct {
+		struct dedup window;
+		uint32_t epoch; /**< The epoch of the next queue. */
+	} downgrade;
 
 	/* As a follower. */
 	uint64_t session, session_incarnation;
@@ -603,6 +609,12 @@ static inline uint64_t copy_safe_bytes(const struct copy *copy)
 	uint64_t bytes = copy->logs[SPACE_MESSAGES]->bytes;
 
 	return bytes - RP_MIN(bytes, copy->unmoved_bytes);
+}
+
+/** Returns true if this node keeps the window of a queue that it has ended for a downgrade. */
+static inline bool is_downgrading(const struct durable_queue *dq)
+{
+	return dq->downgrade.window.oldest != NULL;
 }
 
 /** Returns true if this node serves a queue from memory, and the queue has no record yet. */
@@ -1009,6 +1021,9 @@ bool serve_is_converting(const struct durable_queue *dq);
 
 /** Continues to serve the state of a memory queue, with a new leader and an empty copy. */
 void serve_memory_state(struct durable_queue *dq);
+
+/** Starts a memory queue with the window of a downgrade. The queue must no longer be durable. */
+void serve_downgraded(struct rp_queues *qs, struct queue *q, struct dedup *window, uint32_t epoch);
 
 /** Moves the pending changes to `out`. Only the large changes have checksums. */
 void serve_take_changes(struct durable_queue *dq, struct change_list *out);

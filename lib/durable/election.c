@@ -348,8 +348,8 @@ static bool is_eligible(const struct durable_queue *dq)
 /* The copy is in sync with a live dispatcher, so no positions need to be compared. */
 void election_on_request(struct durable_queue *dq, uint64_t node, const struct frame_durable *frame)
 {
-	bool is_current = dq->session && frame->session == dq->session &&
-			  node == dq->record.dispatcher;
+	bool is_current =
+		dq->session && frame->session == dq->session && node == dq->record.dispatcher;
 
 	if (is_current && is_eligible(dq) && dq->d->settings.has_leader)
 		take_over(dq);

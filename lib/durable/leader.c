@@ -13,6 +13,7 @@
 
 #include <base/util/node_name.h>
 #include <queue/backlog.h>
+#include <queue/dedup.h>
 
 #include "durable_priv.h"
 
@@ -1033,9 +1034,42 @@ static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 	if (l->service != SERVICE_SERVING || dq->copy->logs[SPACE_MESSAGES]->live > 0 ||
 		!is_settled(l) || !rp_list_empty(&s->streams.all) || s->clearing)
 		return false;
+	/* Without Raft, the queue would stop instead of ending. */
+	if (!dq->d->settings.has_leader)
+		return false;
+	/* A node that is leaving could not keep the window. */
+	if (s->dedup.oldest && dq->d->qs->mode != RP_QUEUES_SERVING)
+		return false;
 	return wanted.durability < dq->record.storage.durability ||
 	       (!s->dedup.oldest && rp_list_empty(&s->consumers.all) &&
 		       has_come(dq, l->used_ns + dq->d->qs->config.limits.idle_ns));
+}
+
+/*
+ * Ends an empty queue. If the queue has a deduplication window, this node keeps the window and
+ * reserves the next queue for itself, so that no put reaches a dispatcher without the window.
+ */
+static void end_queue(struct durable_queue *dq)
+{
+	struct rp_queues *qs = dq->d->qs;
+	struct rp_durable_record next = {.dispatcher = self_of(dq),
+		.epoch = epoch_after(qs, RP_MAX(dq->record.epoch, dq->q->roles->ignored.epoch)),
+		.storage = dq->leader->wanted};
+
+	if (next.epoch)
+		dedup_move(&dq->downgrade.window, &dq->leader->state->dedup);
+	dq->downgrade.epoch = next.epoch;
+	leader_stop(dq, FLAG_SOON);
+	if (is_downgrading(dq) && next.storage.durability != RP_QUEUE_MEMORY) {
+		next.uid = random_id(dq->d);
+		next.claim = dq->claim = random_id(dq->d);
+		record_propose(dq, &next);
+		return;
+	}
+	/* The other nodes follow this claim as soon as the record is gone. */
+	if (is_downgrading(dq))
+		ownership_announce(qs, dq->q, (struct frame_owner){self_of(dq), next.epoch});
+	record_propose(dq, NULL);
 }
 
 /* A follower takes over if a stuck disk stops all commits, or if the state cannot be loaded. */
@@ -1050,7 +1084,8 @@ static bool should_resign(struct durable_queue *dq)
 		       has_come(dq, copy_unreadable_at(dq->copy)));
 }
 
-/* Returns true if the queue cannot go on without a change of the record, which this node cannot make. */
+/* Returns true if the queue cannot go on without a change of the record, which this node cannot
+ * make. */
 static bool needs_takeover(const struct durable_queue *dq)
 {
 	const struct leader *l = dq->leader;
@@ -1126,8 +1161,7 @@ void leader_step(struct durable_queue *dq)
 		/* Sessions and consumers are gone, which the other nodes learn from a new epoch. */
 		leader_stop(dq, 0);
 	} else if (should_end(dq, wanted)) {
-		leader_stop(dq, FLAG_SOON);
-		record_propose(dq, NULL);
+		end_queue(dq);
 	} else {
 		hand_over(dq);
 	}

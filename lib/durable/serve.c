@@ -502,6 +502,13 @@ static void end_doubtful_jobs(struct state *s)
 	}
 }
 
+/* Stores a window that the state has not built from the copy. */
+static void store_window(struct state *s)
+{
+	for (struct dedup_key *k = s->dedup.oldest; k; k = k->next)
+		serve_key_add(s, k);
+}
+
 static void start_serving(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
@@ -511,6 +518,10 @@ static void start_serving(struct durable_queue *dq)
 	l->journal.uid = dq->record.uid;
 	s->journal = &l->journal;
 	state_set_policy(s);
+	if (is_downgrading(dq)) {
+		dedup_move(&s->dedup, &dq->downgrade.window);
+		store_window(s);
+	}
 	if (dq->handover_frame.uid)
 		COUNT(qs, dq->q, transfers_in, 1);
 	else
@@ -556,9 +567,15 @@ void serve_memory_state(struct durable_queue *dq)
 	s->journal = &l->journal;
 	s->asks_journal = true;
 	s->pin_node = 0;
-	for (struct dedup_key *k = s->dedup.oldest; k; k = k->next)
-		serve_key_add(s, k);
+	store_window(s);
 	ownership_take(s->qs, q, l->epoch, false);
+}
+
+void serve_downgraded(struct rp_queues *qs, struct queue *q, struct dedup *window, uint32_t epoch)
+{
+	q->first_id = q->next_id = rp_route_idx_pack(epoch, rp_route_idx_sequence(q->next_id));
+	ownership_take(qs, q, epoch, false);
+	dedup_move(&dispatcher_state(qs, q)->dedup, window);
 }
 
 /* ---- Stopping ---- */

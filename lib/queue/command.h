@@ -162,6 +162,11 @@ enum rp_queue_command {
 #define RP_QUEUE_PUBLISH_WANT_IDS 0x04
 /** Each plain message is parked on arrival. The value of its first header is the reason. */
 #define RP_QUEUE_PUBLISH_PARKED 0x10
+/**
+ * The batch was published to a NATS stream. The batch is refused with RP_Q_NO_DISPATCHER if the
+ * deletion of that stream has begun meanwhile.
+ */
+#define RP_QUEUE_PUBLISH_STREAM 0x20
 
 struct RP_PACKED rp_queue_published {
 	uint64_t id; /**< For a duplicate, the id of the original. */

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include <base/util/assert.h>
 #include <queue/dedup.h>
 #include <queue/journal.h>
 
@@ -11,19 +12,22 @@
 #define NAMES_REPORT_BYTES 16384
 /* Names of this size may remain in a window however large the node's total is. */
 #define SMALL_WINDOW_BYTES 65536u
+/* The number of keys in one RP_QUEUE_MERGE. */
+#define MERGE_KEYS_MAX 512
+/* A longer time in a frame could overflow the clock. */
+#define WINDOW_NS_MAX (1ull << 61)
 
 /* Counts the memory that a key has taken or released, if the key is a name. */
-static void count_name(struct state *s, uint8_t first_byte, int64_t delta)
+static void count_name(struct rp_queues *qs, struct dedup *d, uint8_t first_byte, int64_t delta)
 {
-	struct rp_queues *qs = s->qs;
-	uint64_t before = s->dedup.name_bytes;
+	uint64_t before = d->name_bytes;
 	int64_t queues;
 
 	if (first_byte != DEDUP_NAME_PREFIX[0])
 		return;
-	s->dedup.name_bytes += (uint64_t)delta;
+	d->name_bytes += (uint64_t)delta;
 	qs->name_bytes_delta += delta;
-	queues = (before == 0) - (s->dedup.name_bytes == 0);
+	queues = (before == 0) - (d->name_bytes == 0);
 	if (queues == 0 && llabs(qs->name_bytes_delta) < NAMES_REPORT_BYTES)
 		return;
 	__atomic_fetch_add(&qs->memory.budget->name_queues, queues, __ATOMIC_RELAXED);
@@ -83,29 +87,51 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
 	*(d->newest ? &d->newest->next : &d->oldest) = k;
 	d->newest = k;
-	count_name(
-		s, key.length ? key.data[0] : 0, (int64_t)(s->qs->memory.used_bytes - used_bytes));
+	count_name(s->qs, d, key.length ? key.data[0] : 0,
+		(int64_t)(s->qs->memory.used_bytes - used_bytes));
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
 	return true;
 }
 
-static void drop_oldest(struct state *s)
+static void free_oldest(struct rp_queues *qs, struct dedup *d)
 {
-	struct dedup *d = &s->dedup;
 	struct dedup_key *k = d->oldest;
 	uint8_t first_byte = k->length ? k->key[0] : 0;
 	uint64_t used_bytes;
 
 	d->oldest = k->next;
-	if (s->journal)
-		s->qs->journal->key_drop(s, k);
+	if (!d->oldest)
+		d->newest = NULL;
 	if (d->copied == k)
 		d->copied = NULL;
 	rp_hmap_remove(&d->by_key, &k->by_key);
-	used_bytes = s->qs->memory.used_bytes;
-	memory_free(&s->qs->memory, k, sizeof(*k) + k->length);
-	count_name(s, first_byte, (int64_t)(s->qs->memory.used_bytes - used_bytes));
+	used_bytes = qs->memory.used_bytes;
+	memory_free(&qs->memory, k, sizeof(*k) + k->length);
+	count_name(qs, d, first_byte, (int64_t)(qs->memory.used_bytes - used_bytes));
+}
+
+static void drop_oldest(struct state *s)
+{
+	if (s->journal)
+		s->qs->journal->key_drop(s, s->dedup.oldest);
+	free_oldest(s->qs, &s->dedup);
+}
+
+void dedup_move(struct dedup *to, struct dedup *from)
+{
+	RP_ASSERT(to->oldest == NULL);
+	rp_hmap_free(&to->by_key);
+	*to = *from;
+	*from = (struct dedup){0};
+}
+
+void dedup_discard(struct rp_queues *qs, struct dedup *d)
+{
+	while (d->oldest)
+		free_oldest(qs, d);
+	rp_hmap_free(&d->by_key);
+	*d = (struct dedup){0};
 }
 
 /* A new name displaces at most this many keys. The sweep drops the rest of an excess. */
@@ -126,13 +152,46 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 		drop_oldest(s);
 }
 
+struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, struct buffer *out)
+{
+	struct dedup_key *k = after ? after->next : s->dedup.oldest;
+	uint64_t now_ns = s->qs->now_ns;
+
+	for (unsigned i = 0; k && i < MERGE_KEYS_MAX; k = k->next, i++) {
+		struct frame_merged_key *head =
+			buffer_append(&s->qs->memory, out, sizeof(*head) + k->length);
+
+		head->left_ns = RP_MAX(k->expires_ns, now_ns) - now_ns;
+		head->id = k->id;
+		head->key_bytes = k->length;
+		memcpy(head + 1, k->key, k->length);
+		after = k;
+	}
+	return after;
+}
+
+bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
+{
+	for (unsigned i = 0; keys.length > 0; i++) {
+		const struct frame_merged_key *head = span_take(&keys, sizeof(*head));
+		const uint8_t *key = head ? span_take(&keys, head->key_bytes) : NULL;
+
+		if (!key || i == MERGE_KEYS_MAX || head->left_ns > WINDOW_NS_MAX)
+			return false;
+		work_spend(s->qs, 2);
+		if (head->left_ns > age_ns)
+			dedup_add_name(s, (struct rp_span){key, head->key_bytes},
+				head->left_ns - age_ns, head->id);
+	}
+	return true;
+}
+
 bool dedup_fini(struct state *s)
 {
 	while (s->dedup.oldest && work_take(s->qs, 2))
 		drop_oldest(s);
 	if (s->dedup.oldest)
 		return false;
-	s->dedup.newest = NULL;
 	rp_hmap_free(&s->dedup.by_key);
 	return true;
 }

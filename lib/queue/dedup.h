@@ -36,6 +36,27 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
  */
 bool dedup_expire(struct state *s, uint64_t now_ns);
 
+/** Moves a whole window into an empty one, without telling the journal. */
+void dedup_move(struct dedup *to, struct dedup *from);
+
+/** Frees a window that belongs to no state, and leaves it empty. */
+void dedup_discard(struct rp_queues *qs, struct dedup *d);
+
+/**
+ * Appends the keys for one RP_QUEUE_MERGE to `out`.
+ *
+ * @param after The last key of the previous command, or NULL.
+ * @return The last key that has been encoded so far.
+ */
+struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, struct buffer *out);
+
+/**
+ * Adds the keys of an RP_QUEUE_MERGE that has the age `age_ns`.
+ *
+ * @return False if the keys are malformed.
+ */
+bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns);
+
 /** Forgets all keys of a state that is being freed. Returns false if the work budget has run out
  * first. */
 bool dedup_fini(struct state *s);

@@ -51,6 +51,9 @@ void state_set_policy(struct state *s)
 {
 	s->policy = queue_policy(s->qs, s->queue);
 	s->asks_journal = s->qs->journal && (s->journal || s->policy->durability);
+	s->special_flags = RP_QUEUE_PUBLISH_PARKED;
+	if (!s->policy->is_stream || s->policy->is_being_removed)
+		s->special_flags |= RP_QUEUE_PUBLISH_STREAM;
 	backlog_on_policy(s);
 	consumers_on_policy(s);
 	if (s->asks_journal)
@@ -249,12 +252,25 @@ static enum rp_qstatus check_job(
 	return RP_Q_OK;
 }
 
+/*
+ * Returns true if the queue's NATS stream is being deleted, or has just been deleted. Without a
+ * removal, a missing definition may only mean that this node has yet to learn of a new stream.
+ */
+static bool stream_has_ended(const struct state *s)
+{
+	if (s->policy->is_being_removed)
+		return true;
+	return !s->policy->is_stream && removal_age_ns(s->qs, queue_name(s->queue)) != RP_NEVER;
+}
+
 /* Checks the jobs and chunks of a batch, and counts the messages that need room in the queue. */
 static RP_NOINLINE enum rp_qstatus check_each(
 	struct state *s, struct rp_span batch, uint8_t flags, uint64_t age_ns, uint32_t *plain)
 {
 	enum rp_qstatus status = RP_Q_OK;
 
+	if ((flags & RP_QUEUE_PUBLISH_STREAM) && stream_has_ended(s))
+		return RP_Q_NO_DISPATCHER;
 	*plain = 0;
 	while (batch.length > 0 && status == RP_Q_OK) {
 		struct rp_message m =
@@ -371,7 +387,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 	letter = p->flags & RP_QUEUE_PUBLISH_DEAD_LETTER;
 	special = (summary.flags & ~SIMPLE_FLAGS) || s->queue->is_inbox ||
 		  s->streams.by_key.count > 0 || s->policy->dedup_ns ||
-		  (p->flags & RP_QUEUE_PUBLISH_PARKED);
+		  (p->flags & s->special_flags);
 	if (special && p->count > FEW_MESSAGES &&
 		scan_pauses(s, &(struct scan_progress){.dropped_bytes = dropped_bytes}))
 		return RP_Q_STALL;
@@ -411,6 +427,23 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 	return RP_Q_OK;
 }
 
+/* The result confirms the original message, and therefore waits for a conversion as a put does. */
+static enum rp_qstatus confirm_duplicate(
+	struct state *s, const struct dedup_key *original, struct frame_result *result)
+{
+	enum rp_qstatus status = s->asks_journal ? s->qs->journal->admit(s, 0) : RP_Q_OK;
+
+	scan_forget(s);
+	if (status == RP_Q_STALL || status == RP_Q_CONVERTING) {
+		on_journal_refusal(s, status);
+		return status;
+	}
+	STATE_COUNT(s, deduplicated, 1);
+	result->count = 1;
+	result->first_id = original->id;
+	return RP_Q_OK;
+}
+
 static RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, struct rp_span body,
 	uint64_t age_ns, struct frame_result *result)
 {
@@ -426,13 +459,9 @@ static RP_NOINLINE enum rp_qstatus publish_once(struct state *s, uint64_t node, 
 		return RP_Q_INVALID;
 	memcpy(text + 1, name, once->name_bytes);
 	key = (struct rp_span){text, 1u + once->name_bytes};
-	if ((original = dedup_find(s, key))) {
-		scan_forget(s);
-		STATE_COUNT(s, deduplicated, 1);
-		result->count = 1;
-		result->first_id = original->id;
-		return RP_Q_OK;
-	}
+	original = dedup_find(s, key);
+	if (original)
+		return confirm_duplicate(s, original, result);
 	p = span_take(&body, sizeof(*p));
 	status = publish(s, node, p, body, age_ns, result);
 	if (status == RP_Q_OK && result->count == 0)
@@ -449,6 +478,11 @@ static RP_COLD enum rp_qstatus merge(struct state *s, struct rp_span body, uint6
 	struct rp_batch_summary summary;
 	enum rp_qstatus status;
 
+	/* The keys may belong to the removed queue, and would then swallow new messages. */
+	if (head && head->count == 0 && removed_ns != RP_NEVER)
+		return RP_Q_OK;
+	if (head && head->count == 0)
+		return dedup_merge(s, body, age_ns) ? RP_Q_OK : RP_Q_INVALID;
 	if (!records || !rp_batch_check(body, head->count, &summary) ||
 		(summary.flags & ~PLAIN_FLAGS))
 		return RP_Q_INVALID;

@@ -236,6 +236,13 @@ struct RP_PACKED frame_dedup {
 	uint64_t id;
 };
 
+/** The key follows. An RP_QUEUE_MERGE without messages has a list of these. */
+struct RP_PACKED frame_merged_key {
+	uint64_t left_ns;
+	uint64_t id;
+	uint8_t key_bytes;
+};
+
 struct RP_PACKED frame_entry {
 	uint64_t id;
 	uint64_t delay_ns;

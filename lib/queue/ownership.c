@@ -159,12 +159,11 @@ static void send_owner(struct rp_queues *qs, uint64_t node, enum frame_type type
 	*out = owner;
 }
 
-void ownership_announce(struct rp_queues *qs, const struct queue *q)
+void ownership_announce(struct rp_queues *qs, const struct queue *q, struct frame_owner owner)
 {
 	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (q->ownership == OWNERSHIP_REMOTE && queue_reaches(qs, q, p->node))
-			send_owner(qs, p->node, FRAME_ANNOUNCE, queue_name(q),
-				(struct frame_owner){q->owner, q->epoch});
+		if (queue_reaches(qs, q, p->node))
+			send_owner(qs, p->node, FRAME_ANNOUNCE, queue_name(q), owner);
 	}
 }
 

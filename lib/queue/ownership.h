@@ -66,8 +66,8 @@ void ownership_yield(struct rp_queues *qs, struct queue *q);
 /** Ends a local queue that has no state, and deletes its record. `q` needs no roles. */
 void ownership_release(struct rp_queues *qs, struct queue *q);
 
-/** Sends the view to every peer, so that this node can exit before the record has spread. */
-void ownership_announce(struct rp_queues *qs, const struct queue *q);
+/** Tells every peer about a dispatcher, which is faster than the spread of the record. */
+void ownership_announce(struct rp_queues *qs, const struct queue *q, struct frame_owner owner);
 
 /** Handles the frames from FRAME_ELECT to FRAME_ANNOUNCE. `q` is NULL if the shard is full. */
 void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f);

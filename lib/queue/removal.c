@@ -77,7 +77,7 @@ void removal_add(struct rp_queues *qs, struct rp_span name)
 	const struct removal *r = removal_new(
 		qs, name, (struct frame_removed){qs->now_ns + (uint64_t)qs->wall_offset_ns});
 
-	for (uint32_t i = 0; qs->split_left_ns > 0 && i < qs->peer_count; i++) {
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
 		if (qs->peers[i].reachable)
 			removal_send(qs, r, qs->peers[i].node);
 	}

@@ -6,14 +6,15 @@
  *
  * A node that is cut off during a removal keeps its memory queue. The other nodes therefore
  * remember the time of the removal while a split brain is possible, and tell that node when it
- * returns. The messages from before that time are then dropped, and are never merged.
+ * returns. The messages from before that time are then dropped, and are never merged. Every node
+ * also needs the removal for a short while, to refuse the messages that were still on their way.
  *
  * Only the shard's thread may call these functions.
  */
 
 #include <queue/directory.h>
 
-/** Remembers a removal that this node has just completed, and tells the peers if necessary. */
+/** Remembers a removal that this node has just completed, and tells the peers. */
 void removal_add(struct rp_queues *qs, struct rp_span name);
 
 /**

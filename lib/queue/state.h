@@ -564,8 +564,9 @@ struct state {
 	/** The queue is durable, or its policy asks for that, so lib/durable admits new messages.
 	 */
 	bool asks_journal;
-	uint32_t traced;  /**< The number of messages that trace.c follows. */
-	uint64_t last_id; /**< At a follower, the id of the last message received. */
+	uint8_t special_flags; /**< A publish with one of these flags takes the slow path. */
+	uint32_t traced;       /**< The number of messages that trace.c follows. */
+	uint64_t last_id;      /**< At a follower, the id of the last message received. */
 	struct rp_list sessions;
 	struct streams streams;
 	struct backlog backlog;

@@ -5,6 +5,7 @@
 #include <base/util/log.h>
 #include <queue/backlog.h>
 #include <queue/consumer.h>
+#include <queue/dedup.h>
 #include <queue/dispatcher.h>
 #include <queue/job.h>
 #include <queue/journal.h>
@@ -43,6 +44,8 @@ struct transfer {
 	struct frame_grant grant;
 	struct buffer merging; /* The messages of the merge command that is open, if any. */
 	uint32_t merge_count;  /* The most messages in the next merge command. */
+	/* The last key of the window that has been merged, and the last key of the open command. */
+	struct dedup_key *merged_key, *merging_key;
 };
 
 /* The target's side of a transfer. */
@@ -386,11 +389,32 @@ static void on_merged(
 		if (log_find(&t->state->backlog.log, records[i].id, &r))
 			backlog_remove(t->state, &r, RP_QUEUE_MERGED);
 	}
+	/* A winner with an earlier version finds the keys invalid. */
+	if (head->count == 0 && (result->status == RP_Q_OK || result->status == RP_Q_INVALID))
+		t->merged_key = t->merging_key;
 	/* A winner that is nearly full may still have room for fewer messages. */
 	t->merge_count = result->status == RP_Q_OK ? 2 * head->count : head->count / 2;
 	t->progress_ns = qs->now_ns + (result->status == RP_Q_OK ? 0 : RETRY_NS);
 	t->merging.length = 0;
 	queue_wake(qs, q);
+}
+
+static void submit_merge(struct rp_queues *qs, struct transfer *t)
+{
+	void *body = publisher_submit(
+		qs, t->queue, RP_QUEUE_MERGE, (uint32_t)t->merging.length, 0, on_merged, t->to.id);
+
+	memcpy(body, t->merging.data, t->merging.length);
+}
+
+/* The keys follow the messages, so that a key never confirms a message that the winner lacks. */
+static void merge_keys(struct rp_queues *qs, struct transfer *t)
+{
+	struct frame_records *head = buffer_append(&qs->memory, &t->merging, sizeof(*head));
+
+	head->count = 0;
+	t->merging_key = dedup_encode(t->state, t->merged_key, &t->merging);
+	submit_merge(qs, t);
 }
 
 /* Only one merge command is open at a time, so that a refusal cannot reorder the messages. */
@@ -401,15 +425,15 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 	calls_start(s);
 	if (t->merging.length > 0)
 		return;
-	if (s->backlog.log.live == 0) {
+	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
 		transfer_free(qs, t);
 	} else if (qs->now_ns < t->progress_ns) {
 		queue_wake_by(qs, t->queue, t->progress_ns);
+	} else if (s->backlog.log.live == 0) {
+		merge_keys(qs, t);
 	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_ENDING]) {
 		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), is_mergeable, &t->merging);
-		memcpy(publisher_submit(qs, t->queue, RP_QUEUE_MERGE, (uint32_t)t->merging.length,
-			       0, on_merged, t->to.id),
-			t->merging.data, t->merging.length);
+		submit_merge(qs, t);
 	}
 }
 
@@ -608,8 +632,11 @@ static void source_on_frame(struct rp_queues *qs, struct transfer *t, const stru
 			p->refuses_until_ns = qs->now_ns + RETRY_NS;
 		transfer_abort(qs, t, RETRY_NS / 2);
 	} else if (f->type == FRAME_GRANTED && is_granted(t)) {
-		if (qs->mode != RP_QUEUES_SERVING)
-			ownership_announce(qs, t->queue);
+		const struct queue *q = t->queue;
+
+		/* This node may exit before the record has spread. */
+		if (qs->mode != RP_QUEUES_SERVING && q->ownership == OWNERSHIP_REMOTE)
+			ownership_announce(qs, q, (struct frame_owner){q->owner, q->epoch});
 		replica_rewind(t->state);
 		t->step = TRANSFER_ENDED;
 	} else if (f->type == FRAME_ACCEPT && t->step == TRANSFER_GRANTING) {

@@ -467,18 +467,46 @@ static bool stream_info(struct nats_call *call)
 	return true;
 }
 
+/* Returns true if the call's stream exists, and has the mark of a removal. */
+static bool is_marked(const struct nats_call *call)
+{
+	const struct rp_definition *d =
+		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
+
+	return d && d->policy.is_being_removed;
+}
+
+/* Adds a change that sets or clears the mark of a removal. The stream must exist. */
+static void change_mark(struct nats_call *call, bool marks)
+{
+	const struct rp_definition *d =
+		rp_catalog_find(nats_of(call)->catalog, nats_span(call->stream));
+	json_t *value = json_loads(d->value, 0, NULL);
+
+	if (marks)
+		json_object_set_new(value, RP_DEFINITION_REMOVING, json_true());
+	else
+		json_object_del(value, RP_DEFINITION_REMOVING);
+	change_add(call, call->stream, value);
+	json_decref(value);
+}
+
 /*
- * The queue is removed before the definition, so that a failure leaves the stream in place. A
- * second removal takes the messages that were published in between.
+ * A deletion marks the definition, which stops the publishes on all nodes, and removes the queue.
+ * The function then runs again, and deletes the definition. If the mark has gone meanwhile, the
+ * stream may have new messages, and the deletion starts over.
  */
 static bool stream_delete(struct nats_call *call)
 {
 	if (!find_stream(call))
 		return false;
 	json_object_clear(call->request);
-	call->removes = true;
-	if (!call->has_removed)
+	call->has_removed &= is_marked(call);
+	call->removes = !call->has_removed;
+	if (call->removes) {
+		change_mark(call, true);
 		return true;
+	}
 	delete_consumers(call);
 	change_add(call, call->stream, NULL);
 	call->response = json_pack("{s:b}", "success", true);
@@ -927,6 +955,21 @@ static void on_counted(struct nats_call *call, const struct rp_queue_result *res
 	advance(call);
 }
 
+static bool report_error(struct nats_call *call)
+{
+	return false;
+}
+
+/* Fails a call with its error. A stream whose queue could not be removed takes messages again. */
+static void give_up(struct nats_call *call)
+{
+	if (call->removes && is_marked(call))
+		change_mark(call, false);
+	call->removes = false;
+	call->then = report_error;
+	advance(call);
+}
+
 static void on_queue_result(const struct nats_request *r, const struct rp_queue_result *result)
 {
 	struct nats_call *call = r->conn->call;
@@ -939,22 +982,21 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 	}
 	/* A queue that nobody has used yet does not exist, and counts as empty. */
 	if (result->status != RP_Q_OK && result->status != RP_Q_NOT_FOUND) {
-		finish(call, nats_fail(&call->error, ERROR_UNAVAILABLE, "ringpost: queue %.*s: %s",
-				     SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status)));
+		nats_fail(&call->error, ERROR_UNAVAILABLE, "ringpost: queue %.*s: %s",
+			SPAN_ARGS(r->command.queue), rp_qstatus_text(result->status));
+		give_up(call);
 		return;
 	}
 	if (r->command.type == RP_QUEUE_STAT) {
 		on_counted(call, result);
 		return;
 	}
-	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
+	if (r->command.type == RP_QUEUE_REMOVE) {
 		call->has_removed = true;
 		attempt(call);
 		return;
 	}
-	if (r->command.type == RP_QUEUE_REMOVE) {
-		call->removes = false;
-	} else {
+	if (r->command.type == RP_QUEUE_PURGE) {
 		call->purged += result->count;
 		call->purges = result->data.length == sizeof(call->range);
 		if (call->purges)
@@ -982,6 +1024,7 @@ static bool plan(struct nats_call *call)
 {
 	json_decref(call->response);
 	call->response = NULL;
+	call->then = NULL;
 	json_array_clear(call->uncounted);
 	call->range = (struct rp_queue_purge){0, UINT64_MAX};
 	return call->method->run(call);
@@ -989,7 +1032,7 @@ static bool plan(struct nats_call *call)
 
 static void carry_out(struct nats_call *call)
 {
-	if (call->purges || (call->removes && !call->has_removed))
+	if (call->purges || (call->removes && call->attempts == 0))
 		audit(call);
 	advance(call);
 }
@@ -1032,13 +1075,15 @@ static bool may_attempt_again(const struct nats_call *call)
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
+	/* A node that is slow to apply the mark must not prevent the deletion. */
+	bool is_marked_unconfirmed = call->removes && rc != -ESTALE && is_marked(call);
 
 	nats_of(call)->lanes[LANE_WRITES].held = false;
 	changes_free(call);
 	call->attempts += rc == -ESTALE;
 	if (!call->conn)
 		nats_api_expiry_free(nats_of(call));
-	else if (rc == 0)
+	else if (rc == 0 || is_marked_unconfirmed)
 		advance(call);
 	else if (rc == -ESTALE && may_attempt_again(call))
 		attempt(call);

@@ -153,6 +153,7 @@ static struct nats_definition *definition_new(
 		return NULL;
 	}
 	d->config = json_object_get(d->record, "config");
+	d->is_being_removed = source->policy.is_being_removed;
 	if (d->consumer.data)
 		load_consumer(d);
 	else

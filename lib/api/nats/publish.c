@@ -224,6 +224,9 @@ static bool route(struct rp_nats_conn *conn, const struct nats_pattern *p, struc
 
 		if ((why = rp_rights_check_queue(conn->rights, d->stream)))
 			return nats_fail(error, ERROR_DENIED, "%s", why);
+		if (d->is_being_removed)
+			return nats_fail(error, ERROR_UNAVAILABLE,
+				"ringpost: the stream is being deleted; if that has failed, delete the stream again");
 		publishes_flush(conn, (struct rp_span){0});
 		b->definition = d;
 		b->permitted =
@@ -351,9 +354,9 @@ bool nats_publish(struct rp_nats_conn *conn, const struct nats_message *m)
 		rp_span_write((uint8_t *)(once + 1), id);
 	}
 	if (b->count++ == 0)
-		*(struct rp_queue_publish *)nats_buffer_append(
-			NULL, &b->body, sizeof(struct rp_queue_publish)) =
-			(struct rp_queue_publish){1, RP_QUEUE_PUBLISH_WANT_IDS};
+		*(struct rp_queue_publish *)nats_buffer_append(NULL, &b->body,
+			sizeof(struct rp_queue_publish)) = (struct rp_queue_publish){
+			1, RP_QUEUE_PUBLISH_WANT_IDS | RP_QUEUE_PUBLISH_STREAM};
 	header = nats_buffer_append(NULL, &b->body, sizeof(*header) + m->subject.length);
 	*header = (struct rp_message_header){
 		.value_bytes = (uint32_t)m->payload.length,

@@ -119,6 +119,7 @@ struct nats_definition {
 	uint32_t subject_count;
 	uint64_t message_bytes_max; /**< 0 means no limit, as in the limits below. */
 	uint32_t window_ms;
+	bool is_being_removed;
 
 	/* For a consumer. */
 	char *settings; /**< The settings of the queue's consumers; see model/record.h. */

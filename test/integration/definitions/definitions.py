@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the definitions of queues with real daemons: definitions.py APP_FOLDER SCENARIO."""
 import concurrent.futures
+import contextlib
 import json
 import os
 import re
@@ -481,6 +482,102 @@ def durability():
             assert depth(a, name) == 1
 
 
+def durability_in_force(node, name):
+    queues = json.loads(node.ctl("copies", "--json"))["queues"]
+    return next((q["durability"] for q in queues if q["name"] == name), "memory")
+
+
+def dead_letters():
+    """Dead letters follow the durability of their source, and survive a crash."""
+    with cluster(1) as c:
+        c.wait_ready()
+        node = c.nodes[0]
+        client = Client(node.nats)
+
+        def letters():
+            return len(json.loads(node.ctl("dead-letters", "list", "dead", "--json"))["messages"])
+
+        def make_letter(number):
+            client.must("orders.a", "v")
+            client.ack(client.fetch("orders")[0], "+TERM")
+            wait_until("the dead letter has arrived", 60, lambda: letters() == number)
+
+        client.add_queue("orders")
+        node.ctl("queue", "set", "orders", "dead_letter=dead")
+        make_letter(1)
+        node.ctl("queue", "set", "ord*", "durability=disk")
+        wait_until("the dead letters are on disk", 60, lambda: durability_in_force(node, "dead") == "disk")
+        assert re.search(r"durability +disk +inherited", node.ctl("queue", "show", "dead"))
+        make_letter(2)
+        node.kill()
+        node.start()
+        c.wait_ready()
+        wait_until("the dead letters are back", 60, lambda: letters() == 2)
+
+
+@contextlib.contextmanager
+def retrying_producers(c, stream, id_count=1000000):
+    """Publishes the same ids again and again at every node. Yields the ids that were stored, once for each time."""
+    stored, stop = [], threading.Event()
+
+    def produce(node):
+        client, count = Client(node.nats), 0
+        while not stop.is_set():
+            count += 1
+            ids = [f"{node.name}-{i % id_count}" for i in (0, count // 2, *range(count, count + 20))]
+            for name, sid in [(name, client.start(f"{stream}.a", "v", {"Nats-Msg-Id": name})) for name in ids]:
+                reply = json.loads(client.take(sid).data or "{}")
+                client.end(sid)
+                if reply.get("seq") and not reply.get("duplicate"):
+                    stored.append(name)
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        producers = [pool.submit(produce, node) for node in c.nodes]
+        try:
+            wait_until("the producers run", 60, lambda: len(stored) > 100)
+            yield stored
+        finally:
+            stop.set()
+        for producer in producers:
+            producer.result()
+
+
+def busy_streams():
+    """A deletion and a change of the durability are exact while producers publish and retry."""
+    with cluster(3) as c:
+        c.wait_ready()
+        a, b, _ = c.nodes
+        client = Client(a.nats)
+
+        def create():
+            assert "config" in client.add_stream("s", storage="file", num_replicas=3)
+            assert client.depth("s") == 0
+
+        for delete in (lambda: client.must(f"{API}STREAM.DELETE.s"), lambda: b.ctl("queue", "remove", "s", "--accept-loss")) * 2:
+            create()
+            with retrying_producers(c, "s") as stored:
+                delete()
+            assert len(stored) == len(set(stored))
+
+        # A deletion that was interrupted stops the publishes until somebody repeats it.
+        create()
+        define(b, "s", **definition(b, "s"), removing=True)
+        assert client.request("s.a", "v") == {"status": 503}
+        client.must(f"{API}STREAM.DELETE.s")
+
+        create()
+
+        def has_durability(name):
+            client.request(f"{API}STREAM.PURGE.s")
+            return durability_in_force(a, "s") == name
+
+        with retrying_producers(c, "s", id_count=50) as stored:
+            for name in ("replicated", "memory", "disk", "memory", "replicated", "disk"):
+                b.ctl("queue", "set", "s", f"durability={name}")
+                wait_until(f"the queue is {name}", 60, lambda name=name: has_durability(name))
+        assert len(stored) == len(set(stored))
+
+
 def ctl_output(node, *arguments):
     """Returns the output of a command that may fail."""
     try:
@@ -583,4 +680,4 @@ def scale():
 
 
 {f.__name__: f for f in (validation, precedence, confirmation, races, conflicts, branches, subjects, reply_to, permissions, broadcast, cli,
-                         durability, quotas, scale)}[SCENARIO]()
+                         durability, dead_letters, busy_streams, quotas, scale)}[SCENARIO]()

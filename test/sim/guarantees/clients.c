@@ -61,9 +61,7 @@ static struct clients {
 		struct task task;
 		const struct queue *queue;
 		unsigned node;
-		bool is_redefined;
-		uint64_t raft_index; /* The node has applied this index when it has the new
-					definition. */
+		uint64_t raft_index; /* The removal starts when the node has applied this index. */
 	} removal;
 } clients;
 
@@ -431,29 +429,23 @@ static void submit_removal(void *unused)
 {
 	struct removal *r = &clients.removal;
 
-	if (r->is_redefined && world_is_up(r->node) &&
+	if (world_is_up(r->node) &&
 		(!definitions_are_known(r->node) || harness.nodes[r->node].applied < r->raft_index))
 		after(5 * MS, submit_removal, NULL);
 	else if (sim_remove(scenario.sim, r->node, r->queue->name, (uintptr_t)&r->task) != 0)
 		end_removal(false);
 }
 
-/* The messages go before and after the change of the definition, as in `ringpostctl queue remove`.
- */
+/* As in `ringpostctl queue remove`, the node catches up, and the definition changes last. */
 static void on_removal_result(enum rp_qstatus status)
 {
 	struct removal *r = &clients.removal;
 	bool succeeded = status == RP_Q_OK || status == RP_Q_NOT_FOUND;
 
 	NOTE("the removal of %s returns %s", r->queue->name, sim_status_name(status));
-	if (!succeeded || r->is_redefined) {
-		end_removal(succeeded);
-		return;
-	}
-	r->is_redefined = true;
-	r->raft_index = persist.applied;
-	definitions_change(r->queue);
-	after(MS, submit_removal, NULL);
+	if (succeeded)
+		definitions_change(r->queue);
+	end_removal(succeeded);
 }
 
 void clients_remove_queue(const struct queue *q)
@@ -463,6 +455,7 @@ void clients_remove_queue(const struct queue *q)
 	if (node < 0 || clients.removal.queue)
 		return;
 	clients.removal = (struct removal){{TASK_REMOVE}, q, (unsigned)node};
+	clients.removal.raft_index = persist.applied;
 	checker_on_removal(q, (unsigned)node);
 	submit_removal(NULL);
 }

@@ -31,7 +31,7 @@ MUTATIONS = [
     ("G1", "a transfer omits the log", "queue/replica.c",
      "!send_log(s, to) && ", ""),
     ("G1", "the loser of a split brain drops its messages", "queue/transfer.c",
-     "if (s->backlog.log.live == 0) {", "if (true) {"),
+     "if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {", "if (true) {"),
     ("G1", "a command with an unknown outcome is reported as refused", "queue/publisher.c",
      "i < unknown ? RP_Q_UNREACHABLE : status", "i < unknown ? RP_Q_NO_DISPATCHER : status"),
     ("G1", "a new dispatcher delivers the parked messages", "queue/backlog.c",

@@ -370,7 +370,8 @@ static void test_a_dead_letter_queue_inherits_the_strongest_storage(void **state
 
 static void test_inheritance_combines_definitions_patterns_and_policies(void **state)
 {
-	static const char names[] = "{\"dead_letter\":\"dead\"}", disk[] = "{\"durability\":\"disk\"}";
+	static const char names[] = "{\"dead_letter\":\"dead\"}",
+			  disk[] = "{\"durability\":\"disk\"}";
 	static const struct rp_queue_policy names_policy = {.match = "or*", .dead_letter = "dead"};
 	static const struct rp_queue_policy disk_policy = {
 		.match = "*ers", .durability = RP_QUEUE_DISK};
@@ -385,10 +386,10 @@ static void test_inheritance_combines_definitions_patterns_and_policies(void **s
 		{{{"or*", names}, {"tasks*", disk}}, NULL, RP_QUEUE_MEMORY},
 		{{{"*-eu", names}, {"*-us", disk}}, NULL, RP_QUEUE_MEMORY},
 		{{{"or*", names}, {"tasks", disk}}, NULL, RP_QUEUE_MEMORY},
-		{{{"or*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}}, NULL,
-			RP_QUEUE_MEMORY},
-		{{{"x*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}}, NULL,
-			RP_QUEUE_DISK},
+		{{{"or*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}},
+			NULL, RP_QUEUE_MEMORY},
+		{{{"x*", names}, {"orders", "{\"durability\":\"disk\",\"dead_letter\":\"x\"}"}},
+			NULL, RP_QUEUE_DISK},
 		{{{"orders", names}}, &disk_policy, RP_QUEUE_DISK},
 		{{{"or*", names}}, &disk_policy, RP_QUEUE_DISK},
 		{{{"orders", disk}}, &names_policy, RP_QUEUE_DISK},
@@ -424,9 +425,12 @@ int main(void)
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
-		cmocka_unit_test_teardown(test_a_dead_letter_queue_inherits_the_strongest_storage, teardown),
-		cmocka_unit_test_teardown(test_inheritance_combines_definitions_patterns_and_policies, teardown),
-		cmocka_unit_test_teardown(test_too_many_sources_put_a_dead_letter_queue_on_disk, teardown),
+		cmocka_unit_test_teardown(
+			test_a_dead_letter_queue_inherits_the_strongest_storage, teardown),
+		cmocka_unit_test_teardown(
+			test_inheritance_combines_definitions_patterns_and_policies, teardown),
+		cmocka_unit_test_teardown(
+			test_too_many_sources_put_a_dead_letter_queue_on_disk, teardown),
 		cmocka_unit_test_teardown(test_a_quota_keeps_its_usage, teardown),
 		cmocka_unit_test_teardown(test_snapshots_never_change, teardown),
 		cmocka_unit_test_teardown(

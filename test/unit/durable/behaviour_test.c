@@ -649,6 +649,63 @@ static void less_durability_waits_for_an_empty_queue(void **state)
 	assert_int_equal(persist_record("q")->storage.durability, RP_QUEUE_REPLICATED);
 }
 
+/* Repeats the puts 1 to `count` at all nodes in turn, all of which must be duplicates. */
+static void repeat_puts(unsigned count)
+{
+	unsigned next = put_count;
+
+	put_count = 0;
+	for (unsigned i = 0; i < count; i++) {
+		put_many(i % c->node_count, 1);
+		assert_int_equal(last.count, 1);
+	}
+	put_count = next;
+}
+
+static void less_durability_keeps_the_window(void **state)
+{
+	static const enum rp_queue_durability changes[][2] = {{RP_QUEUE_DISK, RP_QUEUE_REPLICATED},
+		{RP_QUEUE_DISK, RP_QUEUE_MEMORY}, {RP_QUEUE_REPLICATED, RP_QUEUE_MEMORY}};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(changes); i++) {
+		if (i > 0)
+			finish(state);
+		prepare(3, changes[i][0]);
+		policy.dedup_ns = 1000 * SEC;
+		start_all();
+		put_many(0, 30);
+		assert_int_equal(consume(1), 30);
+		change_policy((struct rp_queue_storage){changes[i][1]});
+		repeat_puts(30);
+		cluster_run(c, 3 * SEC);
+		assert_int_equal(persist_record("q")->storage.durability, changes[i][1]);
+		repeat_puts(30);
+		if (changes[i][1] == RP_QUEUE_REPLICATED) {
+			cluster_crash(c, persist_dispatcher("q"));
+			start_all();
+			repeat_puts(30);
+		}
+		put_many(2, 1);
+		assert_int_equal(consume(1), 1);
+	}
+}
+
+static void a_merged_memory_queue_brings_its_window(void **state)
+{
+	static const struct rp_queue_policy disk = {
+		.match = "q", .durability = RP_QUEUE_DISK, .dedup_ns = 1000 * SEC};
+
+	prepare(3, RP_QUEUE_MEMORY);
+	policy.dedup_ns = disk.dedup_ns;
+	start_all();
+	put_many(0, 600);
+	reload(1, &disk);
+	put_many(1, 1);
+	cluster_run(c, 3 * SEC);
+	assert_int_equal(persist_dispatcher("q"), 1);
+	repeat_puts(601);
+}
+
 static enum rp_qstatus remove_queue(unsigned node)
 {
 	cluster_submit(c, node, "q", RP_QUEUE_REMOVE, (struct rp_span){0}, (struct rp_span){0},
@@ -1579,6 +1636,8 @@ int main(int argc, char **argv)
 		TEST(a_long_conversion_shows_its_progress_and_refuses_puts),
 		TEST(a_backlog_that_the_disk_cannot_take_stays_available),
 		TEST(less_durability_waits_for_an_empty_queue),
+		TEST(less_durability_keeps_the_window),
+		TEST(a_merged_memory_queue_brings_its_window),
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
 		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
