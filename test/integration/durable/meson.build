@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 test('integration/durable/recovery_status', find_program('recovery_status.py'), args: meson.project_build_root() / 'app',
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+test('integration/durable/raft_cut', find_program('raft_cut.py'), args: meson.project_build_root() / 'app',
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 volatile_cache = shared_module('volatile_cache', 'volatile_cache.c')
 foreach name, args : {'backlog': [], 'first_put': [], 'full_disk': [], 'damaged': [], 'offline': [], 'old_files': [], 'handover': [],
 		'deleted_record': [], 'single_copy': [], 'old_image': [], 'nats': [], 'refill': [], 'disasters': [], 'failed_sync': [], 'power': ['5'], 'kills': ['4']}

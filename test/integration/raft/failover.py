@@ -6,7 +6,6 @@ Usage: failover.py APP_DIR WORK_DIR ROUNDS. Each member has its own network name
 all members. Each round has a crash, a graceful restart, a frozen leader, a transfer of the leadership, five kinds of
 partitions, and a crash of all members.
 """
-import contextlib
 import os
 import signal
 import subprocess
@@ -14,38 +13,12 @@ import sys
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
 import go_client
-from members import RaftCluster, wait_until
+from members import wait_until
 from cluster import need, skip
-from namespaces import NamespaceCluster
+from partitions import PEER_PORT, PartitionedCluster, dropping
 
-PEER_PORT = 2380
 # The longest pause of a worker between two requests.
 PAUSE_MS = 40
-
-
-class PartitionedCluster(NamespaceCluster, RaftCluster):
-    def __init__(self, binary_dir):
-        super().__init__(binary_dir, 3, {"snapshot_count": 100})
-        for n in self.nodes:
-            n.host = n.client.split(":")[0]
-            n.peer_url = f"http://{n.host}:{PEER_PORT}"
-
-
-@contextlib.contextmanager
-def dropping(paths, match=""):
-    """Silently drops the packets on each (sender, receiver) path, and checks that some packets were dropped."""
-    def nft(node, command):
-        return subprocess.run([*node.prefix, "nft", command], check=True, capture_output=True, text=True).stdout
-
-    receivers = {receiver for _, receiver in paths}
-    for n in receivers:
-        senders = ", ".join(sender.host for sender, receiver in paths if receiver is n)
-        nft(n, "add table ip cut; add chain ip cut in { type filter hook input priority 0; }; "
-               f"add rule ip cut in ip saddr {{ {senders} }} {match} counter drop")
-    yield
-    wait_until("a packet is dropped", 60, lambda: any("packets 0 " not in nft(n, "list table ip cut") for n in receivers))
-    for n in receivers:
-        nft(n, "delete table ip cut")
 
 
 def progress(node):
@@ -106,7 +79,7 @@ def faults(c):
 
 need("ip", "nft", "etcdctl")
 program = go_client.build(sys.argv[2]) or skip("Go or the modules of the client are not available")
-with PartitionedCluster(sys.argv[1]) as cluster:
+with PartitionedCluster(sys.argv[1], 3, {"snapshot_count": 100}) as cluster:
     cluster.enter_hub()
     cluster.wait_ready()
     client = subprocess.Popen([program, "check", cluster.endpoints(), str(PAUSE_MS)], stdin=subprocess.PIPE,
