@@ -489,9 +489,10 @@ def durability_in_force(node, name):
 
 def dead_letters():
     """Dead letters follow the durability of their source, and survive a crash."""
-    with cluster(1) as c:
+    with cluster(1, local_prefix=["/q/here-"]) as c:
         c.wait_ready()
         node = c.nodes[0]
+        assert "local_prefix" in refusal(node, PREFIX + "q", {"durability": "disk", "dead_letter": "here-dead"})
         client = Client(node.nats)
 
         def letters():

@@ -346,6 +346,29 @@ static bool check_dead_letter(
 	return chain_ends(r, rp_span_of(target));
 }
 
+/* Refuses to give a durable queue a dead-letter queue that cannot inherit the durability. */
+static bool check_heir(
+	struct run *r, const struct rp_definition *old, const struct rp_definition *d)
+{
+	const char *target = d->policy.dead_letter ?: "";
+	char local[RP_NAME_BYTES_MAX + 1];
+	const struct rp_definition *own;
+
+	if (!d->policy.durability || !target[0])
+		return true;
+	if (old && old->policy.durability && strcmp(old->policy.dead_letter ?: "", target) == 0)
+		return true;
+	own = rp_catalog_find(&r->after, rp_span_of(target));
+	if (own && (own->set & 1u << RP_FIELD_durability))
+		return true;
+	if (!rp_conf_pattern_has_local_queue(r->node->env->conf, target, local))
+		return true;
+	return rp_definition_fail(r->error,
+		"dead_letter: the queue \"%.64s\" is under local_prefix, and cannot be as durable as "
+		"this queue; use another name, or first set its durability to \"memory\"",
+		target);
+}
+
 /* Checks the queues that get their dead_letter from another source, now that `old` is gone. */
 static bool check_uncovered(struct run *r, const struct rp_definition *old)
 {
@@ -464,6 +487,7 @@ static bool check_definition(
 	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
 		return rp_definition_fail(r->error, "reply_to: name a queue other than this queue");
 	return check_totals(r) && check_copies(r, old, d) && check_dead_letter(r, old, d) &&
+	       check_heir(r, old, d) &&
 	       rp_nats_check_definition(&r->after, old, d, &r->work, r->error) && has_work_left(r);
 }
 
