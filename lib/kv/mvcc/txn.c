@@ -80,13 +80,71 @@ static bool compare_holds(const struct rp_kv_compare *c, const struct rp_kv_vers
 	return true;
 }
 
+/*
+ * Returns true if a log shows that no selected key has been written at or after a revision. Returns
+ * false if the log has lost such commits, or has more than `steps_max` such versions.
+ */
+static bool log_spares(
+	const struct kv_log *log, const struct kv_selector *s, int64_t revision, uint64_t steps_max)
+{
+	uint64_t steps = 0;
+
+	if (revision <= log->compacted)
+		return false;
+	for (uint64_t n = kv_log_below(log, revision); n < log->count; n++) {
+		const struct kv_commit *commit = kv_log_at(log, n);
+
+		steps += commit->count;
+		if (steps > steps_max)
+			return false;
+		for (uint32_t i = 0; i < commit->count; i++) {
+			const struct rp_kv_key *k = commit->versions[i]->key;
+			int order = kv_bytes_compare(
+				k->bytes, k->length, s->start.data, s->start.length);
+
+			if (order >= 0 && kv_selector_below_end(s, k))
+				return false;
+		}
+	}
+	return true;
+}
+
+/*
+ * Proves from the logs that a range is older than a revision, without visiting the range's keys.
+ *
+ * @return The number of keys in the range, or 0 if the compare is of another kind or needs the
+ * visit.
+ */
+static int64_t keys_proven_older(const struct apply *a, const struct rp_kv_compare *c)
+{
+	const struct kv_selector s = kv_selector_of(c->key, c->end);
+	bool asks_age = c->target == RP_KV_TARGET_MOD && c->result == RP_KV_LESS && c->number > 0;
+	uint64_t count;
+
+	if (!asks_age || s.single || kv_compare_cost(c->end.length) > 0)
+		return 0;
+	count = kv_tree_count_live(&a->kv->index, &s);
+	if ((int64_t)count > a->budget.keys || a->budget.compared < 0)
+		return 0;
+	if (!log_spares(&a->kv->log, &s, c->number, count) ||
+		!log_spares(&a->kv->short_log, &s, c->number, count))
+		return 0;
+	return (int64_t)count;
+}
+
 /* Evaluates a compare for every live key in its range. Fails when the read budget runs out. */
 static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 {
 	struct kv_selector s = kv_selector_of(c->key, c->end);
 	struct rp_kv_key *k = kv_index_lower(a->kv, s.start, false);
+	int64_t proven = keys_proven_older(a, c);
 	bool any = false;
 
+	/* The budget pays for the visits, so that the outcome is that of a member which makes them.
+	 */
+	a->budget.keys -= proven;
+	if (proven > 0)
+		return true;
 	if (k && !k->live)
 		k = kv_index_next_live(k);
 	for (; k && kv_selector_below_end(&s, k); k = kv_index_next_live(k)) {

@@ -24,8 +24,6 @@
 #define PATTERN_COST 16
 #define GUARD_COST 1024
 
-#define QUOTA_END RP_CATALOG_PREFIX "quotas0"
-
 /* The check of one txn. */
 struct run {
 	const struct control_checker *node;
@@ -35,7 +33,6 @@ struct run {
 	struct control_check *out;
 	int64_t work;
 	size_t put_bytes;
-	bool reads_others; /* The verdict depends on definitions that the txn does not write. */
 	bool is_outdated;
 	char error[RP_DEFINITION_ERROR_BYTES];
 };
@@ -88,13 +85,13 @@ static void guard_definition(struct run *r, const struct rp_definition *d)
 	guard_add(r, control_catalog_unchanged(r->node->catalog, key));
 }
 
-/* Adds a guard that fails after a put in a range. A delete in the range goes unnoticed. */
-static void guard_range(struct run *r, const char *first, const char *end)
+/* Adds a guard that fails after a put of any definition. A delete goes unnoticed. */
+static void guard_catalog(struct run *r)
 {
 	guard_add(r, (struct rp_kv_compare){.result = RP_KV_LESS,
 			     .target = RP_KV_TARGET_MOD,
-			     .key = rp_span_of(first),
-			     .end = rp_span_of(end),
+			     .key = rp_span_of(RP_CATALOG_PREFIX),
+			     .end = rp_span_of(RP_CATALOG_END),
 			     .number = rp_kv_revision(control_keys(r->node->stores)) + 1});
 }
 
@@ -232,7 +229,6 @@ static void apply_delete(struct run *r, const struct rp_kv_delete *del)
 	const struct rp_span queues = rp_span_of(RP_DEFINITION_PREFIX), none = {0};
 	const struct rp_span key = del->key;
 
-	r->reads_others = true;
 	if (del->end.length == 0 || is_below_end(del, key))
 		rp_catalog_delete(&r->after, rp_definition_key_parse(key).path);
 	if (del->end.length == 0)
@@ -298,7 +294,6 @@ static void resolve(struct run *r, struct rp_span queue, struct rp_catalog_setti
 {
 	int64_t patterns = r->after.counts[RP_CATALOG_PATTERNS];
 
-	r->reads_others = true;
 	r->work -= HOP_COST + patterns * (PATTERN_COST + (int64_t)queue.length);
 	rp_catalog_resolve(&r->after,
 		rp_broker_configured_policy(control_broker(r->node->host), queue), queue, out);
@@ -377,7 +372,6 @@ static bool check_uncovered(struct run *r, const struct rp_definition *old)
 	if (old->key.kind != RP_DEFINITION_PATTERN)
 		return chain_ends(r, old->key.name);
 	/* Every queue in a cycle is a dead-letter queue. */
-	r->reads_others = true;
 	for (queue = rp_catalog_next_dead_letter_queue(&r->after, ""); queue && r->work >= 0;
 		queue = rp_catalog_next_dead_letter_queue(&r->after, queue)) {
 		r->work -= HOP_COST;
@@ -422,7 +416,6 @@ static bool check_room(struct run *r, const struct rp_definition *d)
 
 	if (!quota || quota->limits[resource] == RP_QUOTA_UNLIMITED)
 		return true;
-	r->reads_others = true;
 	census = rp_catalog_count(&r->after, rp_span_of(quota->prefix));
 	return (is_group ? census.groups : census.queues) <= quota->limits[resource] ||
 	       rp_definition_fail(r->error,
@@ -480,8 +473,6 @@ static bool check_definition(
 	guard_definition(r, d);
 	if (d->key.kind == RP_DEFINITION_QUOTA)
 		return old || check_quota(r, d);
-	if (d->key.kind != RP_DEFINITION_QUEUE || d->subjects)
-		r->reads_others = true;
 	if (!old && !check_room(r, d))
 		return false;
 	if (rp_span_is(d->key.name, d->policy.reply_to ?: ""))
@@ -594,11 +585,7 @@ enum control_verdict control_check_txn(const struct control_checker *checker,
 		return CONTROL_CHECK_REFUSED;
 	if (r.is_outdated)
 		return CONTROL_CHECK_OUTDATED;
-	/* The guard for all definitions takes linear time, so a txn gets it only if necessary. */
-	if (r.reads_others)
-		guard_range(&r, RP_CATALOG_PREFIX, RP_CATALOG_END);
-	else
-		guard_range(&r, RP_QUOTA_PREFIX, QUOTA_END);
+	guard_catalog(&r);
 	return CONTROL_CHECK_PASSED;
 }
 

@@ -169,6 +169,14 @@ static const struct rp_kv_op *random_ops(struct test *t, uint32_t *count, int de
 	return ops;
 }
 
+/* The store evaluates some compares with a recent revision from its log. */
+static int64_t random_operand(struct test *t)
+{
+	if (below(t, 3) == 0)
+		return t->m->revision + 1 - (int64_t)below(t, 3);
+	return (int64_t)below(t, 2 + (uint64_t)t->m->revision / 2);
+}
+
 static struct rp_kv_txn random_txn(struct test *t, int depth)
 {
 	struct rp_kv_txn x = {.compares = &t->compares[t->compare_count]};
@@ -180,7 +188,7 @@ static struct rp_kv_txn random_txn(struct test *t, int depth)
 			.target = (int32_t)below(t, 5),
 			.key = random_key(t),
 			.end = random_end(t),
-			.number = (int64_t)below(t, 2 + (uint64_t)t->m->revision / 2),
+			.number = random_operand(t),
 			.value = random_value(t),
 		};
 	x.success = random_ops(t, &x.success_count, depth);

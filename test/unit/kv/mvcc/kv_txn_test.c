@@ -317,6 +317,63 @@ static void test_hook(void **state)
 	assert_int_equal(s.revision, 4);
 }
 
+static bool holds_now(struct rp_kv *kv, struct rp_kv_compare c)
+{
+	struct rp_kv_result r;
+	bool succeeded;
+
+	assert_int_equal(
+		apply(kv, &(struct rp_kv_txn){.compares = &c, .compare_count = 1}, &r), RP_KV_OK);
+	succeeded = r.txn.succeeded;
+	rp_kv_result_clear(&r);
+	return succeeded;
+}
+
+static void test_compare_finds_a_recent_put(void **state)
+{
+	struct rp_kv_compare older = {RP_KV_LESS, RP_KV_TARGET_MOD, S("b"), S("c")};
+	struct rp_kv *kv = *state;
+
+	for (char key[] = "b0"; key[1] <= '9'; key[1]++)
+		older.number = kv_put(kv, key, "") + 1;
+	assert_true(holds_now(kv, older));
+	kv_put(kv, "a", "");
+	kv_put(kv, "c", "");
+	assert_true(holds_now(kv, older));
+	kv_delete(kv, "b1", "");
+	assert_true(holds_now(kv, older));
+	kv_put(kv, "b", "");
+	assert_false(holds_now(kv, older));
+	assert_int_equal(rp_kv_compact(kv, kv_put(kv, "a", "")), RP_KV_OK);
+	kv_settle(kv);
+	assert_false(holds_now(kv, older));
+}
+
+static void test_a_pin_holds_while_the_outcome_stays(void **state)
+{
+	const struct rp_kv_compare c = {
+		RP_KV_EQUAL, RP_KV_TARGET_VALUE, S("b"), S("c"), .value = S("yes")};
+	struct rp_kv *kv = *state;
+	struct rp_kv_compare pin;
+	int64_t work = 1000;
+
+	/* The compare fails for an empty range, then for one key, and holds at last. */
+	assert_false(rp_kv_compare_pin(kv, &c, &pin, &work));
+	assert_true(holds_now(kv, pin));
+	kv_put(kv, "b1", "no");
+	assert_false(holds_now(kv, pin));
+	assert_false(rp_kv_compare_pin(kv, &c, &pin, &work));
+	kv_put(kv, "b2", "yes");
+	assert_true(holds_now(kv, pin));
+	kv_delete(kv, "b1", "");
+	assert_false(holds_now(kv, pin));
+	assert_true(rp_kv_compare_pin(kv, &c, &pin, &work));
+	assert_true(holds_now(kv, pin));
+	work = 1;
+	rp_kv_compare_pin(kv, &c, &pin, &work);
+	assert_true(work < 0);
+}
+
 int main(void)
 {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
@@ -326,6 +383,8 @@ int main(void)
 		T(test_delete),
 		T(test_compare),
 		T(test_compare_range),
+		T(test_compare_finds_a_recent_put),
+		T(test_a_pin_holds_while_the_outcome_stays),
 		T(test_txn_revisions),
 		T(test_txn_all_or_none),
 		T(test_txn_nested),
