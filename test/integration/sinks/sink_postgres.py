@@ -364,6 +364,20 @@ def parked_values(pg, binaries):
         wait_until("the requeued values are written in order", 60, lambda: seen("a") == "101" and depth(node, queue) == 0)
 
 
+def dead_letters_on_disk(pg, binaries):
+    """In Raft mode, the dead letters of the sink survive a crash."""
+    config = {"postgres": {"url": pg.url, "upsert": "rows=public.conf:name", "dead_letter": "dead"}, "nats": {"listen": ""}}
+    with RaftCluster(binaries, nodes=1, config=config) as c:
+        c.wait_ready()
+        node, = c.nodes
+        node.put("/q/rows/p/a", "no json")
+        wait_until("the dead letter is stored", 60, lambda: node.stats("ringpost_postgres_")["postgres_dead_letters"] == 1)
+        node.kill()
+        node.start()
+        c.wait_ready()
+        wait_until("the dead letter is back", 60, lambda: depth(node, "dead") == 1)
+
+
 def main():
     binaries, program, long = sys.argv[1], sys.argv[2], "long" in sys.argv[3:]
     with Postgres() as pg:
@@ -406,6 +420,7 @@ def main():
         in_order(pg, binaries)
         leader_writes(pg, binaries)
         parked_values(pg, binaries)
+        dead_letters_on_disk(pg, binaries)
     print("ok")
 
 
