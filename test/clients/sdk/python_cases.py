@@ -322,6 +322,20 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
             async with ringpost.connect([f"127.0.0.1:{silent.getsockname()[1]}"] * 2 + [URL]) as rp:
                 await rp.publish(self.queue)
 
+    async def test_a_slow_lookup_and_a_silent_address_leave_time_to_connect(self):
+        host, port = URL.removeprefix("nats://").split(":")
+        timeout_s = 2
+
+        async def look_up(*_, **__):
+            await asyncio.sleep(timeout_s + 0.1)
+            return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, int(port))) for ip in ("127.0.0.77", host)]
+
+        with (socket.create_server(("127.0.0.77", int(port))),
+              unittest.mock.patch("ringpost._dialer._CONNECT_S", timeout_s),
+              unittest.mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", look_up)):
+            async with ringpost.connect(f"node.test:{port}", wait_for_node=WAIT_S) as rp:
+                await rp.publish(self.queue)
+
     async def test_a_client_outlasts_an_outage(self):
         target, port = URL.removeprefix("nats://"), int(os.environ["RP_FREE_PORT"])
         with self.assertLogs("ringpost", logging.WARNING) as logs:
@@ -508,6 +522,26 @@ class BlockingClient(unittest.TestCase):
             stream = rp.stream("children", timeout=WAIT_S)
             rp.work("children", handle)
             self.assertEqual(list(stream), [b"-15"] * 5 + [b"7"])
+
+    def test_a_child_exits_when_it_yields(self):
+        def generator(_):
+            rp.stop()
+            pid = os.fork()
+            if pid == 0:
+                signal.alarm(WAIT_S)
+                yield b"child"
+                os._exit(1)
+            yield b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+        async def async_generator(job):
+            for chunk in generator(job):
+                yield chunk
+
+        with ringpost.connect_blocking(URL) as rp:
+            for handler in (generator, async_generator):
+                stream = rp.stream("yields", timeout=WAIT_S)
+                rp.work("yields", handler)
+                self.assertEqual(list(stream), [b"0"])
 
     def test_no_server(self):
         with socket.socket() as closed:

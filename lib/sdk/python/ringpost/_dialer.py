@@ -13,6 +13,7 @@ import time
 import urllib.parse
 import weakref
 from collections.abc import Awaitable, Callable, Iterable
+from socket import SOCK_STREAM
 from typing import Any
 
 from nats.aio.client import Client as Nats
@@ -74,11 +75,11 @@ class Socket(Nats):
         if not self.lost.done():
             self.lost.set_result(None)
 
-    async def open(self, **options: Any) -> None:
-        """Connects and logs in, with one attempt."""
-        host, port = self.address
+    async def open(self, ip: str, **options: Any) -> None:
+        """Connects to one IP address of the node and logs in, with one attempt."""
+        port = self.address[1]
         await self.connect(
-            f"nats://[{host}]:{port}" if ":" in host else f"nats://{host}:{port}", allow_reconnect=False,
+            f"nats://[{ip}]:{port}" if ":" in ip else f"nats://{ip}:{port}", allow_reconnect=False,
             connect_timeout=_CONNECT_S, ping_interval=1, skip_subject_validation=True,
             error_cb=self._on_error, closed_cb=self._on_closed, lame_duck_mode_cb=self._on_draining, **options)
 
@@ -222,16 +223,40 @@ class Dialer:
         self._token = token
 
     async def _open(self, address: Address) -> Socket:
+        """Connects to a node. Each IP address of the node has its own timeout, which begins after the lookup."""
+        *others, last = await _look_up(address)
+        for ip in others:
+            try:
+                return await self._open_ip(address, ip)
+            except (OSError, asyncio.TimeoutError) as error:
+                if isinstance(error, ssl.SSLError):
+                    raise  # The node has answered.
+        return await self._open_ip(address, last)
+
+    async def _open_ip(self, address: Address, ip: str) -> Socket:
         socket = Socket(address)
         try:
-            await socket.open(tls_hostname=self._announced.get(address), max_outstanding_pings=self._pings,
-                              token=self._token, **self._options)
+            await socket.open(ip, tls_hostname=self._announced.get(address, address[0]),
+                              max_outstanding_pings=self._pings, token=self._token, **self._options)
             if not socket.is_connected:
                 raise ConnectionError("the node closed the connection during the login")
         except BaseException:
             await socket.discard()
             raise
         return socket
+
+
+async def _look_up(address: Address) -> list[str]:
+    """Returns the IP addresses of a host.
+
+    Only the resolver's own timeouts bound the lookup. A shorter limit would end every attempt before the resolver has
+    asked its second name server.
+    """
+    host, port = address
+    if _is_ip(host):
+        return [host]
+    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=SOCK_STREAM)
+    return [str(target[0]) for *_, target in found]
 
 
 async def _call_function(function: Callable[[], object]) -> object:

@@ -402,7 +402,7 @@ class Worker(Session):
             response.fail(cause)
 
     def _exit_if_forked(self, error: BaseException | None) -> None:
-        """Ends a child that a handler has forked, when that child leaves the handler."""
+        """Ends a child that a handler has forked, when that child returns, raises or yields."""
         if os.getpid() != self._pid and not isinstance(error, _CANCELLATIONS):
             _exit_child(error)
 
@@ -410,6 +410,7 @@ class Worker(Session):
         slice_end = 0.0
         try:
             async for chunk in chunks:
+                self._exit_if_forked(None)
                 if response.add(chunk):
                     await response.wait_for_credit()
                 elif time.monotonic() >= slice_end:
@@ -461,6 +462,7 @@ class Worker(Session):
                     chunk = next(result)
                 except StopIteration as end:
                     return end.value
+                self._exit_if_forked(None)
                 if response.job.cancelled:
                     return None
                 asyncio.run_coroutine_threadsafe(send(chunk), self.connection.loop).result()
