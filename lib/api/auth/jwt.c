@@ -65,9 +65,13 @@ static uint8_t *file_read(const char *path, size_t *length, char error[RP_AUTH_K
 	if (*length > 0)
 		return data;
 	free(data);
-	snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
-		"auth: the JWT key file %s is unreadable or empty; check the path and its permissions",
-		path);
+	if (path[0] == '\0')
+		snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
+			"auth.token: a JWT needs a key; set auth.jwt_private_key");
+	else
+		snprintf(error, RP_AUTH_KEY_ERROR_BYTES,
+			"auth: the JWT key file %s is unreadable or empty; check the path and its permissions",
+			path);
 	return NULL;
 }
 

@@ -196,11 +196,15 @@ static int directory_access(const char *path)
 	int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	int status = fd < 0 ? errno : 0;
 	const char *above;
+	struct stat st;
 
 	if (fd >= 0) {
 		close(fd);
 		return faccessat(AT_FDCWD, path, W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
 	}
+	/* mkdir() does not follow a symbolic link whose target is missing. */
+	if (lstat(path, &st) == 0)
+		return status;
 	snprintf(parent, sizeof(parent), "%s", path);
 	above = dirname(parent);
 	if (status != ENOENT || strcmp(above, path) == 0)

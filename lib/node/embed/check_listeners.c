@@ -37,6 +37,7 @@ struct claim {
 };
 
 struct checker {
+	const struct rp_conf *conf;
 	struct rp_conf_report *report;
 	bool is_running;
 	struct claim *claims;
@@ -45,21 +46,37 @@ struct checker {
 
 /* ---- one address; the functions return 0 or the -errno with which a listener would fail ---- */
 
+/* Returns the path of a socket file, or NULL for a TCP address or an abstract socket. */
+static const char *path_of(const struct http_addr *a)
+{
+	const struct sockaddr_un *un = (const struct sockaddr_un *)&a->sa;
+
+	return a->sa.ss_family == AF_UNIX && un->sun_path[0] != '\0' ? un->sun_path : NULL;
+}
+
+/* Returns the folder of a path. The result may point into `copy`. */
+static const char *folder_of(const char *path, char copy[PATH_MAX])
+{
+	snprintf(copy, PATH_MAX, "%s", path);
+	return dirname(copy);
+}
+
+static int probe_folder(const char *path)
+{
+	char copy[PATH_MAX];
+
+	return faccessat(AT_FDCWD, folder_of(path, copy), W_OK | X_OK, AT_EACCESS) == 0 ? 0
+											: -errno;
+}
+
 static int probe_socket_file(const struct http_addr *a)
 {
-	const char *path = ((const struct sockaddr_un *)&a->sa)->sun_path;
-	char copy[sizeof(struct sockaddr_un)];
 	struct stat st;
 	bool is_stale;
 	int fd;
 
-	if (lstat(path, &st) != 0) {
-		if (errno != ENOENT)
-			return -errno;
-		snprintf(copy, sizeof(copy), "%s", path);
-		return faccessat(AT_FDCWD, dirname(copy), W_OK | X_OK, AT_EACCESS) == 0 ? 0
-											: -errno;
-	}
+	if (lstat(path_of(a), &st) != 0)
+		return errno == ENOENT ? probe_folder(path_of(a)) : -errno;
 	if (!S_ISSOCK(st.st_mode))
 		return -EEXIST;
 	/* A datagram socket learns whether the file has an owner, and does not connect to it. */
@@ -69,15 +86,15 @@ static int probe_socket_file(const struct http_addr *a)
 	is_stale = connect(fd, (const struct sockaddr *)&a->sa, a->length) < 0 &&
 		   errno == ECONNREFUSED;
 	close(fd);
-	return is_stale ? 0 : -EADDRINUSE;
+	/* A listener replaces a stale file, and so needs to write to the folder too. */
+	return is_stale ? probe_folder(path_of(a)) : -EADDRINUSE;
 }
 
 static int probe_address(const struct http_addr *a)
 {
-	const struct sockaddr_un *un = (const struct sockaddr_un *)&a->sa;
 	int fd, rc, one = 1;
 
-	if (a->sa.ss_family == AF_UNIX && un->sun_path[0] != '\0')
+	if (path_of(a))
 		return probe_socket_file(a);
 	fd = socket(a->sa.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
 	if (fd < 0)
@@ -146,10 +163,26 @@ static bool covers(const struct http_addr *a, const struct http_addr *b)
 	       ((const struct sockaddr_in *)&a->sa)->sin_addr.s_addr == INADDR_ANY;
 }
 
+/* Returns true if two paths, whose files need not exist, have one name in one existing folder. */
+static bool is_same_file(const char *a, const char *b)
+{
+	const char *slash_a = strrchr(a, '/'), *slash_b = strrchr(b, '/');
+	struct stat folder_a, folder_b;
+	char copy[PATH_MAX];
+
+	if (strcmp(slash_a ? slash_a + 1 : a, slash_b ? slash_b + 1 : b) != 0)
+		return false;
+	if (stat(folder_of(a, copy), &folder_a) != 0 || stat(folder_of(b, copy), &folder_b) != 0)
+		return false;
+	return folder_a.st_dev == folder_b.st_dev && folder_a.st_ino == folder_b.st_ino;
+}
+
 static bool collide(const struct http_addr *a, const struct http_addr *b)
 {
 	bool are_equal = a->length == b->length && memcmp(&a->sa, &b->sa, a->length) == 0;
 
+	if (path_of(a) && path_of(b))
+		return are_equal || is_same_file(path_of(a), path_of(b));
 	if (a->sa.ss_family == AF_UNIX || b->sa.ss_family == AF_UNIX)
 		return are_equal;
 	/* Port 0 selects a free port. */
@@ -182,10 +215,21 @@ static void claim_add(struct checker *c, const char *option, const struct http_a
 
 static bool is_in_service_directory(const struct http_target *target)
 {
-	char copy[sizeof(target->host)];
+	char copy[PATH_MAX];
 
-	return target->is_unix &&
-	       strcmp(dirname(strcpy(copy, target->host)), SERVICE_DIRECTORY) == 0;
+	return target->is_unix && strcmp(folder_of(target->host, copy), SERVICE_DIRECTORY) == 0;
+}
+
+/* A start creates data_dir and the parents of data_dir before it opens any listener. */
+static bool is_folder_created(const struct rp_conf *conf, const struct http_target *target)
+{
+	char copy[PATH_MAX];
+	const char *folder = folder_of(target->host, copy);
+	size_t length = strlen(folder);
+
+	if (!target->is_unix || strncmp(conf->data_dir, folder, length) != 0)
+		return false;
+	return conf->data_dir[length] == '\0' || conf->data_dir[length] == '/';
 }
 
 static void refuse(const struct checker *c, const char *option, const char *address,
@@ -232,6 +276,8 @@ static void check_address(
 	rc = probe_addresses(addresses, count);
 	if (rc == 0 || (rc == -EADDRINUSE && c->is_running))
 		return;
+	if (rc == -ENOENT && is_folder_created(c->conf, &target))
+		return;
 	if (rc == -ENOENT && is_in_service_directory(&target)) {
 		snprintf(text, sizeof(text),
 			"%s: " SERVICE_DIRECTORY
@@ -267,12 +313,11 @@ static void check_path(
 	check_address(c, option, address, exit_code);
 }
 
-static void check_port_sockets(
-	struct checker *c, const struct rp_conf *conf, const struct rp_conf_plan *plan)
+static void check_port_sockets(struct checker *c, const struct rp_conf_plan *plan)
 {
-	for (unsigned i = 0; i < conf->ports_count; i++) {
+	for (unsigned i = 0; i < c->conf->ports_count; i++) {
 		struct rp_port_config port =
-			node_port_config(conf, &conf->ports[i], plan->shards_count);
+			node_port_config(c->conf, &c->conf->ports[i], plan->shards_count);
 		char path[PATH_MAX], option[OPTION_BYTES];
 
 		snprintf(option, sizeof(option), "ports[%u]", i);
@@ -290,19 +335,37 @@ static void check_links(struct checker *c, const struct rp_endpoint *listener)
 	check_endpoint(c, "links.listen", &e);
 }
 
+/*
+ * The default NATS listener takes its address before the listeners of the control thread do. If the
+ * address is in use by then, the node starts without that listener.
+ */
+static void claim_default_nats(struct checker *c)
+{
+	struct http_addr addresses[HTTP_ADDR_MAX];
+	struct http_target target;
+	int count;
+
+	if (http_target_parse(&target, c->conf->nats.listen) != 0)
+		return;
+	count = http_target_lookup(&target, addresses);
+	for (int i = 0; i < count; i++)
+		claim_add(c, "nats.listen", &addresses[i]);
+}
+
 void node_check_listeners(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 	bool is_running, struct rp_conf_report *report)
 {
-	struct checker c = {.report = report, .is_running = is_running};
-	/* The node starts without its default NATS listener if that address is in use. */
+	struct checker c = {.conf = conf, .report = report, .is_running = is_running};
 	bool needs_nats_socket = !rp_conf_nats_is_default(conf) && rp_conf_nats_port(conf) < 0;
 	struct node_advertise advertise;
 	struct rp_conf_endpoint e;
 
 	node_advertise_choose(conf, &advertise);
-	check_port_sockets(&c, conf, plan);
+	check_port_sockets(&c, plan);
 	if (!plan->over_tcp && rp_conf_is_clustered(conf))
 		check_links(&c, &advertise.link_listen);
+	if (rp_conf_nats_is_default(conf))
+		claim_default_nats(&c);
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
 		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0)
 			check_endpoint(&c, "listen_client_urls", &e);

@@ -103,8 +103,11 @@ def listeners(case):
             ("an address of another host", "listen_client_urls", "--listen-client-urls=192.0.2.1:2379"),
             ("two listeners on one address", "metrics.listen", f"--metrics-listen={free}"),
             ("a NATS address of another host", "nats.listen", "--nats-listen=192.0.2.1:4222"),
+            ("two paths of one socket", "shm.socket", "--admin-socket=one.sock", "--shm-socket=./one.sock"),
             ("a socket path that is too long", "shm.socket", "--shm-socket=" + "s" * 120)):
         case.fault(what, 10, [f"{option}: cannot listen on"], f"--listen-client-urls={free}", *flags)
+    case("--check-config of a listener on the default NATS address", 10, ["in use by nats.listen"], "--check-config",
+         f"--listen-client-urls={free}", "--metrics-listen=localhost:4222")
 
 
 def start(case, root):
@@ -121,10 +124,14 @@ def start(case, root):
     case.fault("no root password", 13, ["auth.root_password_file"], "--auth-required=true",
                f"--auth-root-password-file={secret}")
     case.fault("no JWT key", 13, ["JWT key", secret], "--auth-token=jwt-hs256", f"--auth-jwt-private-key={secret}")
+    case.fault("a JWT without a key", 13, ["set auth.jwt_private_key"], "--auth-token=jwt-rs256")
     case.fault("no certificate", 13, [secret], f"--listen-client-urls=https://127.0.0.1:{free_port()}",
                f"--tls-cert-file={secret}", f"--tls-key-file={secret}")
     case.fault("an unknown user", 13, ["there is no user"], "--user=no-such-user")
     case.fault("a data directory below a file", 13, ["data_dir"], "--data-dir=/dev/null/data")
+    link = os.path.join(root, "link")
+    os.symlink("/nonexistent/data", link)
+    case.fault("a data directory that is a broken link", 13, ["data_dir"], f"--data-dir={link}")
 
 
 def host(case):

@@ -244,6 +244,7 @@ def check_config():
 
     c = RaftCluster(APP, 1)
     n = c.nodes[0]
+    n.extra["shm"] = {"socket": os.path.join(n.data, "client.sock")}
     assert n.check_config() == (0, "") and not os.path.exists(n.data)
     with c:
         c.wait_ready()
