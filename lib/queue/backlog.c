@@ -25,6 +25,7 @@ void backlog_init(struct state *s)
 
 	rp_list_init(&b->entry_list);
 	rp_list_init(&b->calls_due);
+	rp_list_init(&b->seeking_group);
 }
 
 static void count_outcome(
@@ -201,11 +202,41 @@ RP_NOINLINE void entry_join_group(struct entry *e, struct consumer_group *g)
 	if (e->group || !entry_fits_group(e, g))
 		return;
 	e->group = g;
+	e->seeks_group = false;
 	group_count(g, 0, 1);
+}
+
+/* The newest group comes first, because the group of a deleted consumer stays for a while. */
+RP_COLD void entry_seek_group(struct entry *e)
+{
+	struct state *s = e->owner;
+
+	if (e->kind != ENTRY_PLAIN || e->group)
+		return;
+	e->seeks_group = true;
+	for (struct rp_list *n = s->groups.prev; n != &s->groups && e->seeks_group; n = n->prev) {
+		entry_join_group(e, rp_list_entry(n, struct consumer_group, link));
+		work_spend(s->qs, 1);
+	}
+}
+
+RP_COLD void backlog_fill_group(struct consumer_group *g)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &g->owner->backlog.seeking_group) {
+		struct entry *e = rp_list_entry(n, struct entry, link);
+
+		entry_join_group(e, g);
+		if (!e->seeks_group)
+			rp_list_unlink(&e->link);
+		work_spend(g->owner->qs, 1);
+	}
 }
 
 static void entry_leave_group(struct entry *e)
 {
+	e->seeks_group = false;
 	if (!entry_group(e))
 		return;
 	group_count(e->group, 0, -1);
@@ -298,6 +329,8 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	if (state == ENTRY_DELAYED) {
 		at_ns = RP_MIN(at_ns, e->until_ns);
 		s->backlog.delayed_id = RP_MIN(s->backlog.delayed_id, e->id);
+		if (e->seeks_group)
+			rp_list_push_back(&s->backlog.seeking_group, &e->link);
 	}
 	if (state == ENTRY_ASKING || state == ENTRY_ENDING)
 		rp_list_push_back(&s->backlog.calls_due, &e->link);
@@ -556,9 +589,11 @@ RP_COLD void entry_fold(struct entry *e)
 		return;
 	/* A group's limit needs the entries of the pending messages, and also bounds their number.
 	 */
+	if (e->seeks_group || (entry_group(e) && e->group->settings.pending_max))
+		return;
 	if (e->state != ENTRY_DELAYED || e->kind != ENTRY_PLAIN || e->isolate ||
-		(e->group && e->group->settings.pending_max) || e->rejectors.length > 0 ||
-		e->deliveries == 0 || e->deliveries > SLOT_DELIVERIES_MAX ||
+		e->rejectors.length > 0 || e->deliveries == 0 ||
+		e->deliveries > SLOT_DELIVERIES_MAX ||
 		e->deliveries - e->failures > SLOT_FORGIVEN_MAX)
 		return;
 	log_mark(&r, e->deliveries);

@@ -141,6 +141,16 @@ static inline struct consumer_group *entry_group(const struct entry *e)
  */
 void entry_join_group(struct entry *e, struct consumer_group *g);
 
+/**
+ * Makes a plain message that is about to be requeued pending for the group that has had the
+ * message, although the dispatcher does not know that group. The filters of a stream's consumers do
+ * not overlap, so the filter identifies the group. The group may also appear during the delay.
+ */
+void entry_seek_group(struct entry *e);
+
+/** Gives a group the delayed entries that seek a group and that the group's filter accepts. */
+void backlog_fill_group(struct consumer_group *g);
+
 /** Takes the entries from a group that the group's new filter does not accept. */
 void backlog_review_group(struct consumer_group *g);
 
@@ -160,7 +170,10 @@ void backlog_unpark(struct state *s, const struct log_ref *r);
 /** Finds the oldest parked message whose id is at least `id`. */
 bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r);
 
-/** Delays a message in state SLOT_READY or SLOT_DELAYED until `until_ns`. */
+/**
+ * Delays a message in state SLOT_READY or SLOT_DELAYED until `until_ns`. Such a message has no
+ * entry, and therefore holds back neither its message group nor a consumer group.
+ */
 void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns);
 
 /** Makes the messages in state SLOT_DELAYED ready whose time has come, within the work budget. */

@@ -1247,13 +1247,18 @@ RP_COLD struct consumer_group *consumers_configure_group(struct state *s, struct
 {
 	struct rp_consumer_record parsed;
 	struct consumer_group *g;
+	bool is_new, has_new_filter;
 
 	rp_route_consumer_parse(&parsed, settings.data, settings.length);
 	if (parsed.group.length == 0)
 		return NULL;
 	g = group_open(s, parsed.group);
-	if (group_configure(g, settings))
+	is_new = !g->pool;
+	has_new_filter = group_configure(g, settings);
+	if (has_new_filter)
 		backlog_review_group(g);
+	if (is_new || has_new_filter)
+		backlog_fill_group(g);
 	return g;
 }
 

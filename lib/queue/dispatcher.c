@@ -44,6 +44,8 @@
 /* The consumers of a queue that has at most this many attach even if the budget is used up. */
 #define FEW_CONSUMERS 64
 #define ATTACH_WORK 8
+/* A queue may have this many waiting entries before a late retry needs free memory. */
+#define FEW_RETRIES 256
 
 /* ---- The state's life ---- */
 
@@ -805,27 +807,56 @@ static void report_without_value(struct state *s, const struct log_ref *r)
 	((struct rp_queue_found *)s->qs->found.data)->bytes = (uint32_t)rp_message_size(&m);
 }
 
+/* Returns true if the node has the memory to give a retried message its entry. */
+static bool retry_fits(const struct state *s)
+{
+	const uint32_t *entries = s->backlog.entries;
+
+	return entries[ENTRY_READY] + entries[ENTRY_DELAYED] < FEW_RETRIES ||
+	       memory_fits(&s->qs->memory, sizeof(struct entry), false);
+}
+
+/*
+ * Retries a message that no consumer has. After a failover, the dispatcher has no trace of the
+ * delivery. The message must still hold back its message group and its consumer group as any other
+ * retry does, and therefore gets an entry with a delivery.
+ */
+static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint64_t delay_ns)
+{
+	struct entry *e;
+
+	if (log_slot(r)->state != SLOT_ENTRY && !retry_fits(s))
+		return RP_Q_QUEUE_BUFFERS;
+	if (!state_fetch_summary(s, r, FETCH_ONE)) {
+		scan_await_read(s, &(struct scan_progress){0});
+		return RP_Q_STALL;
+	}
+	e = backlog_entry(s, r);
+	e->deliveries = RP_MAX(e->deliveries, 1u);
+	entry_seek_group(e);
+	entry_ready_at(e, s->qs->now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
+	if (s->backlog.log.pager)
+		entry_fold(e);
+	return RP_Q_OK;
+}
+
 /* Applies a command with RP_QUEUE_LATE to a plain message that has come back from its consumer. */
-static RP_COLD void settle_late(struct state *s, const struct log_ref *r,
+static RP_COLD enum rp_qstatus settle_late(struct state *s, const struct log_ref *r,
 	enum rp_queue_command type, uint64_t delay_ns, struct rp_span reason)
 {
 	struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
-	uint64_t now_ns = s->qs->now_ns;
 
+	if (type == RP_QUEUE_RETRY && !message_is_parked(r))
+		return retry_late(s, r, delay_ns);
 	if (type == RP_QUEUE_DISCARD) {
 		STATE_COUNT(s, rejects, 1);
 		set_reason(backlog_entry(s, r), reason);
 		backlog_discard(s, r, RP_QUEUE_REJECTED);
-	} else if (message_is_parked(r)) {
-		return;
-	} else if (type == RP_QUEUE_RETRY && e) {
-		entry_ready_at(e, now_ns + group_retry_ns(e->group, e->deliveries, delay_ns));
-	} else if (type == RP_QUEUE_RETRY) {
-		backlog_delay(s, r, now_ns + delay_ns);
 	} else if (type == RP_QUEUE_EXTEND && e && e->state == ENTRY_DELAYED && e->group &&
 		   group_timeout_ns(e->group, e->deliveries) > 0) {
-		entry_ready_at(e, now_ns + group_timeout_ns(e->group, e->deliveries));
+		entry_ready_at(e, s->qs->now_ns + group_timeout_ns(e->group, e->deliveries));
 	}
+	return RP_Q_OK;
 }
 
 static enum rp_qstatus get(struct state *s, const struct log_ref *r, uint8_t flags)
@@ -854,10 +885,8 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE))
 		return find_live(s, id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
 	if ((ref->flags & RP_QUEUE_LATE) && find_live(s, id, &r) && !message_run(&r) &&
-		may_ack(s, &r, NULL)) {
-		settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
-		return RP_Q_OK;
-	}
+		may_ack(s, &r, NULL))
+		return settle_late(s, &r, type, ref->delay_ms * RP_NS_PER_MS, body);
 	if (!find_live(s, id, &r) || !message_run(&r))
 		return may_be_elsewhere(s, id, consumer_find(s, ref->consumer), node)
 			       ? RP_Q_NO_DISPATCHER

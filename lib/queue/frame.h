@@ -244,6 +244,10 @@ struct RP_PACKED frame_merged_key {
 };
 
 struct RP_PACKED frame_entry {
+/** In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
+ * name. */
+#define FRAME_UNKNOWN_GROUP ";"
+
 	uint64_t id;
 	uint64_t delay_ns;
 	uint32_t deliveries, failures, backoffs, rejector_count;

@@ -186,9 +186,22 @@ static void send_group(struct state *s, const struct replica *to, const struct c
 	work_spend(s->qs, 16);
 }
 
+static struct rp_span unknown_group(void)
+{
+	return (struct rp_span){(const uint8_t *)FRAME_UNKNOWN_GROUP, strlen(FRAME_UNKNOWN_GROUP)};
+}
+
+/* Returns the name of the group for which an entry is pending, or an empty name. */
+static struct rp_span group_name_of(const struct entry *e)
+{
+	if (e->seeks_group)
+		return unknown_group();
+	return entry_group(e) ? e->group->settings.group : (struct rp_span){0};
+}
+
 static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
 {
-	struct rp_span group = entry_group(e) ? e->group->settings.group : (struct rp_span){0};
+	struct rp_span group = group_name_of(e);
 	size_t reason_bytes = e->reason.length - (e->reason.length > 0);
 	struct frame_entry *out = replica_frame(s, to, FRAME_ENTRY,
 		sizeof(*out) + e->rejectors.length + group.length + reason_bytes);
@@ -444,14 +457,17 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 		rp_span_write(buffer_append(memory, &e->rejectors, rejectors.length), rejectors);
 	if (rest.length > 0)
 		*rp_span_write(buffer_append(memory, &e->reason, rest.length + 1), rest) = '\0';
-	if (group.length > 0 && (g = group_find(s, group)))
+	g = group.length > 0 ? group_find(s, group) : NULL;
+	if (g)
 		entry_join_group(e, g);
+	else if (rp_span_equal(group, unknown_group()))
+		entry_seek_group(e);
 	/* An assigned entry gets its state from the run that follows. */
 	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
-	if (in->state == ENTRY_ENDING || (in->state == ENTRY_ASKING && e->has_reply))
+	if (in->state == ENTRY_ENDING || in->state == ENTRY_ASKING || in->state == ENTRY_PARKED)
 		entry_set_state(e, in->state);
-	else if (e->kind == ENTRY_PLAIN && (in->state == ENTRY_PARKED || in->folded))
-		entry_set_state(e, in->state == ENTRY_PARKED ? ENTRY_PARKED : ENTRY_DELAYED);
+	else if (in->folded)
+		entry_set_state(e, ENTRY_DELAYED);
 	if (in->folded)
 		entry_fold(e);
 	return true;

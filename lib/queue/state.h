@@ -237,7 +237,8 @@ enum entry_state {
 struct entry {
 	union {
 		struct tree_node by_id; /**< While `list` is set: a place in backlog.by_id. */
-		struct rp_list link;	/**< Otherwise: a place on backlog.calls_due, or on none. */
+		/** Otherwise: a place on backlog.calls_due or .seeking_group, or on none. */
+		struct rp_list link;
 	};
 	struct ready_list *list; /**< Set in the state ENTRY_READY. */
 	struct rp_list all;	 /**< A place on backlog.entry_list. */
@@ -264,6 +265,7 @@ struct entry {
 	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
 	bool has_needs : 1;   /**< The job requires capabilities. */
 	bool is_retrying : 1; /**< message_group.retrying counts the entry. */
+	bool seeks_group : 1; /**< The message is pending for a consumer group that is unknown. */
 	struct message_group *message_group; /**< May be NULL. */
 	struct buffer rejectors; /**< The uuids of the consumers that have rejected the message. */
 	struct buffer reason;	 /**< The text of the last reject or retry, with a terminator. */
@@ -294,6 +296,7 @@ struct backlog {
 	struct rp_list entry_list; /**< All entries, in the order of their creation. */
 	struct tree_node *by_id;   /**< The ready entries. */
 	struct rp_list calls_due;  /**< The entries that need a call to another queue. */
+	struct rp_list seeking_group; /**< The delayed entries with `seeks_group`. */
 	struct rp_hmap jobs_by_key;
 	uint32_t job_count;
 	/** While a follower exists, messages below `copied_id` are listed here when they settle. */

@@ -153,9 +153,10 @@ static void on_result(struct rp_operation *op, const struct rp_queue_result *res
 {
 	struct request *r = RP_CONTAINER_OF(op, struct request, operation);
 	bool whole = result->status == RP_Q_OK && result->count == 0;
+	bool removes = r->command.type == RP_QUEUE_ACK || r->command.type == RP_QUEUE_DISCARD;
 
 	r->result = (struct sim_result){.status = result->status,
-		.deleted = whole && r->command.type == RP_QUEUE_ACK,
+		.deleted = whole && removes,
 		.count = result->count,
 		.message_id = whole ? result->first_id : 0};
 	rp_list_remove(&r->link);
@@ -209,17 +210,44 @@ int sim_put_with(struct sim *s, unsigned node, const char *queue, const char *ke
 	return 0;
 }
 
-int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
-	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
+static int ack(struct sim_node *n, const char *queue, struct rp_queue_ack head, uint64_t id,
+	uint64_t token)
 {
 	const struct rp_queue_range range = {id, 1};
-	struct request *r = request_new(&s->nodes[node], RP_QUEUE_ACK, queue,
-		sizeof(struct rp_queue_ack) + sizeof(range), token);
+	struct request *r =
+		request_new(n, RP_QUEUE_ACK, queue, sizeof(head) + sizeof(range), token);
 
 	if (!r)
 		return -ENOTCONN;
-	memcpy(((struct rp_queue_ack *)r->bytes)->consumer, uuid, RP_UUID_BYTES);
-	memcpy(r->bytes + sizeof(struct rp_queue_ack), &range, sizeof(range));
+	memcpy(r->bytes, &head, sizeof(head));
+	memcpy(r->bytes + sizeof(head), &range, sizeof(range));
+	return 0;
+}
+
+int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
+	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
+{
+	struct rp_queue_ack head = {0};
+
+	memcpy(head.consumer, uuid, RP_UUID_BYTES);
+	return ack(&s->nodes[node], queue, head, id, token);
+}
+
+int sim_settle_late(struct sim *s, unsigned node, const char *queue, enum rp_queue_command type,
+	uint64_t id, uint32_t delay_ms, uint64_t token)
+{
+	const struct rp_queue_message_ref ref = {
+		.id = id, .delay_ms = delay_ms, .flags = RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+	struct sim_node *n = &s->nodes[node];
+	struct request *r;
+
+	if (type == RP_QUEUE_ACK)
+		return ack(
+			n, queue, (struct rp_queue_ack){.flags = RP_QUEUE_ANY_CONSUMER}, id, token);
+	r = request_new(n, type, queue, sizeof(ref), token);
+	if (!r)
+		return -ENOTCONN;
+	memcpy(r->bytes, &ref, sizeof(ref));
 	return 0;
 }
 

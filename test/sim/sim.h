@@ -237,6 +237,14 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t id,
 int sim_requeue(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint32_t delay_ms, uint64_t token);
 
+/**
+ * Settles the message `id` as a NATS client does, whichever consumer has the message now, if any.
+ *
+ * @param type RP_QUEUE_ACK, _RETRY, _EXTEND or _DISCARD.
+ */
+int sim_settle_late(struct sim *s, unsigned node, const char *queue, enum rp_queue_command type,
+	uint64_t id, uint32_t delay_ms, uint64_t token);
+
 /** Parks the message `id`, as a sink does with a row that it cannot write. */
 int sim_park(struct sim *s, unsigned node, const char *queue, uint64_t id,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token);

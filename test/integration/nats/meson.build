@@ -25,6 +25,8 @@ endforeach
 if dep_libraft.found()
 	test('integration/nats/core_no_quorum', find_program('core.py'), args: [meson.project_build_root() / 'app', 'no_quorum'],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+	test('integration/nats/late_retry', find_program('late_retry.py'), args: meson.project_build_root() / 'app',
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 	test('integration/nats/sequences', find_program('sequences.py'), args: meson.project_build_root() / 'app',
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endif

@@ -92,9 +92,14 @@ static bool is_job(const struct message *m)
 	return m->queue->content == CONTENT_JOBS;
 }
 
-static bool is_strict(const struct message *m)
+static bool is_undisturbed(const struct message *m)
 {
 	return checker_is_calm_since(m->put_ns) && !m->meets_removal;
+}
+
+static bool is_strict(const struct message *m)
+{
+	return is_undisturbed(m) && !m->meets_late;
 }
 
 static struct queue_history *history_of(const struct queue *q)
@@ -614,7 +619,7 @@ static bool must_precede(const struct message *earlier, const struct message *m)
 	return earlier->confirmed && earlier->confirmed_ns < m->put_ns &&
 	       !earlier->attributes.delay_ms && !earlier->park_sent &&
 	       !history_of(m->queue)->may_park && !earlier->meets_removal && !m->meets_removal &&
-	       (is_strict(earlier) || (is_durable(earlier) && is_durable(m)));
+	       (is_undisturbed(earlier) || (is_durable(earlier) && is_durable(m)));
 }
 
 /* The order of a durable queue's groups survives every failure, but their limit does not. */
@@ -637,6 +642,21 @@ static void check_group(const struct message *m)
 		m->number);
 	counts.group_limits += limit > 1 && unacked == limit;
 	counts.group_failures += limit == 1 && is_durable(m) && !is_strict(m);
+}
+
+/* A consumer group with a pending_max of 1 gets its messages in order. */
+static void check_pending_order(const struct message *m)
+{
+	if (!m->queue->is_ordered || m->ack_sent)
+		return;
+	FOR_MESSAGES (other) {
+		if (other == m || other->queue != m->queue || other->ack_sent)
+			continue;
+		EXPECT(!must_precede(other, m),
+			"G4: message %u has overtaken message %u despite pending_max", m->number,
+			other->number);
+	}
+	counts.ordered_failures += is_durable(m) && !is_undisturbed(m);
 }
 
 static void check_job_delivery(const struct message *m, unsigned consumer)
@@ -662,6 +682,11 @@ static bool is_too_late(const struct message *m, const struct sim_delivery *d, u
 							: IN_FLIGHT_NS);
 }
 
+static bool was_stalled(unsigned consumer, const struct sim_delivery *d)
+{
+	return d->arrived_ns < checker.stalled_until_ns[consumer] + IN_FLIGHT_NS;
+}
+
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d)
 {
@@ -680,22 +705,28 @@ struct message *checker_on_delivery(
 		"message %u has crossed a zone boundary", m->number);
 	EXPECT(m->unparked || !is_too_late(m, d, m->parked_ns),
 		"G1: message %u was delivered while it was parked", m->number);
-	EXPECT(!is_too_late(m, d, m->settled_ns),
+	/* A late ack can remove a message that is on its way to a consumer that has stalled. */
+	EXPECT(!is_too_late(m, d, m->settled_ns) || (m->meets_late && was_stalled(consumer, d)),
 		"G1, G3: message %u was delivered after its ack had been confirmed", m->number);
 	/* A consumer that has stalled first reads the deliveries that were on their way. */
-	EXPECT(!has_returned(m, node, d) ||
-			d->arrived_ns < checker.stalled_until_ns[consumer] + IN_FLIGHT_NS,
+	EXPECT(!has_returned(m, node, d) || was_stalled(consumer, d),
 		"message %u was delivered after the removal of its queue", m->number);
 	if (is_job(m))
 		check_job_delivery(m, consumer);
 	if (is_strict(m))
 		check_strict_delivery(m, d);
 	check_group(m);
+	check_pending_order(m);
 	set_id(m, d->message_id);
 	m->attempt = d->attempt;
 	m->consumer = consumer;
 	m->released = false;
 	return m;
+}
+
+void checker_on_late(struct message *m)
+{
+	m->meets_late = true;
 }
 
 void checker_on_ack(struct message *m)

@@ -63,6 +63,8 @@ struct message {
 	uint64_t settled_ns; /**< When an ack first returned OK, or 0. */
 	/** A crash has destroyed the only copy, or an ack has had an unknown outcome. */
 	bool may_be_gone;
+	/** A consumer has settled the message late, and may have taken it from another consumer. */
+	bool meets_late;
 	unsigned refusals; /**< The confirmed rejects and retries. */
 	bool park_sent;
 	uint64_t parked_ns; /**< When the parking was confirmed, or 0. */
@@ -148,6 +150,10 @@ void checker_on_put_result(struct message *m, const struct sim_result *result);
 struct message *checker_on_delivery(
 	const struct queue *q, unsigned consumer, unsigned node, const struct sim_delivery *d);
 
+/** Reports that a consumer is about to settle a message that the consumer may have lost. */
+void checker_on_late(struct message *m);
+
+/** Reports an ack, or a discard. */
 void checker_on_ack(struct message *m);
 
 /** `expected` is true if the consumer has every reason to think that it has the message. */

@@ -10,6 +10,11 @@
 #include "world.h"
 
 #define TASKS_MAX (4 * MESSAGES_MAX)
+/* The longest time for which a consumer keeps a message in the hope of a failure. */
+#define LINGER_NS (8 * SEC)
+/* The longest time from a failure to a late request. */
+#define LATE_NS (30 * SEC)
+#define LATE_POLL_NS (100 * MS)
 
 /* A client that consumes from one queue. The client resumes whenever the connection ends. */
 struct consumer {
@@ -18,11 +23,12 @@ struct consumer {
 	const char *settings;
 	bool stopped; /* The worker wants no further jobs. */
 	uint8_t uuid[RP_UUID_BYTES];
-	uint64_t handle;     /* 0 while the client is disconnected. */
-	bool deaf;	     /* The connection is breaking, so no event reaches the client. */
-	uint32_t generation; /* Increases when the client crashes and forgets all tasks. */
-	int64_t revision;    /* The revision to resume from, or 0 to start afresh. */
-	uint64_t closed_ns;  /* When the connection broke, or 0 once the client has resumed. */
+	uint64_t handle;	/* 0 while the client is disconnected. */
+	bool deaf;		/* The connection is breaking, so no event reaches the client. */
+	uint32_t generation;	/* Increases when the client crashes and forgets all tasks. */
+	int64_t revision;	/* The revision to resume from, or 0 to start afresh. */
+	uint64_t closed_ns;	/* When the connection broke, or 0 once the client has resumed. */
+	uint64_t away_until_ns; /* The client does not connect before this time. */
 };
 
 /* The work for one message. A task has at most one open request. The request's token is the address
@@ -35,6 +41,7 @@ struct task {
 		TASK_PARK,
 		TASK_RESPOND,
 		TASK_REMOVE,
+		TASK_SETTLE_LATE,
 		TASK_DONE
 	} step;
 	struct message *message;
@@ -42,6 +49,11 @@ struct task {
 	uint32_t generation;
 	uint64_t id;
 	bool revoked;
+	uint32_t epoch;	 /* The epoch of a durable queue at the delivery. */
+	uint64_t due_ns; /* When a task that lingers goes on at the latest. */
+	/* The task goes on even if its consumer has lost the message. */
+	bool is_late;
+	enum rp_queue_command late_command; /* The open request of TASK_SETTLE_LATE. */
 
 	uint32_t attempt;
 	uint32_t confirmed; /* The number of chunks that the reply stream has. */
@@ -232,7 +244,7 @@ static void connect_consumer(void *ctx)
 
 	if (clients.stopped)
 		return;
-	if (node < 0) {
+	if (node < 0 || now_ns() < k->away_until_ns) {
 		after(50 * MS, connect_consumer, k);
 		return;
 	}
@@ -270,6 +282,11 @@ void clients_connect(void)
 		q++) {
 		bool has_group = q->content == CONTENT_MESSAGES && one_in(4);
 
+		if (q->is_ordered) {
+			for (unsigned i = 0; i < q->consumers; i++)
+				consumer_add(q, ";group=g;pending_max=1");
+			continue;
+		}
 		for (unsigned i = 0; i < q->consumers; i++)
 			consumer_add(q, has_group ? group_settings[0]
 					: q == scenario.replies
@@ -360,7 +377,7 @@ void clients_change_group(const struct queue *q)
 
 	for (struct consumer *k = clients.consumers; k < clients.consumers + clients.consumer_count;
 		k++) {
-		if (k->queue != q || !strstr(k->settings, "group"))
+		if (k->queue != q || q->is_ordered || !strstr(k->settings, "group"))
 			continue;
 		NOTE("consumer %u gets the settings %s", k->number, settings);
 		counts.group_changes++;
@@ -527,16 +544,54 @@ static void on_chunks_result(struct task *t, const struct sim_result *result)
 		work, t);
 }
 
+/* Settles a message as a NATS client does. Such a request applies to whoever has the message. */
+static void settle_late(struct task *t, unsigned node)
+{
+	static const enum rp_queue_command commands[] = {RP_QUEUE_ACK, RP_QUEUE_DISCARD,
+		RP_QUEUE_EXTEND, RP_QUEUE_RETRY, RP_QUEUE_RETRY, RP_QUEUE_RETRY, RP_QUEUE_RETRY};
+	uint32_t delay_ms = one_in(5) ? 0 : 1 + (uint32_t)random_below(8000);
+
+	t->late_command = commands[random_below(RP_ARRAY_SIZE(commands))];
+	NOTE("message %u: consumer %u sends the late command %d with a delay of %u ms at node %u",
+		t->message->number, t->consumer->number, t->late_command, delay_ms, node);
+	if (t->late_command == RP_QUEUE_RETRY)
+		checker_on_requeue(t->message, t->consumer->number);
+	else if (t->late_command != RP_QUEUE_EXTEND)
+		checker_on_ack(t->message);
+	sim_settle_late(scenario.sim, node, t->consumer->queue->name, t->late_command, t->id,
+		delay_ms, (uintptr_t)t);
+}
+
+static void on_late_result(struct task *t, const struct sim_result *result)
+{
+	bool succeeded = result->status == RP_Q_OK;
+	bool is_settled = succeeded && t->late_command != RP_QUEUE_EXTEND;
+
+	NOTE("message %u: the late command returns %s", t->message->number,
+		sim_status_name(result->status));
+	if (t->late_command == RP_QUEUE_ACK || t->late_command == RP_QUEUE_DISCARD)
+		checker_on_ack_result(t->message, result, false);
+	counts.late_acks += result->deleted;
+	counts.late_retries += succeeded && t->late_command == RP_QUEUE_RETRY;
+	counts.late_extensions += succeeded && t->late_command == RP_QUEUE_EXTEND;
+	if (is_settled || result->status == RP_Q_NOT_FOUND)
+		t->step = TASK_DONE;
+	else
+		after(10 * MS + random_below(SEC / 2), work, t);
+}
+
 static void work(void *ctx)
 {
 	struct task *t = ctx;
 	const struct consumer *k = t->consumer;
 	int node = node_for_request(k);
 
-	if (!is_current(t))
+	if (t->is_late ? clients.stopped : !is_current(t))
 		return;
 	if (node < 0) {
 		after(100 * MS, work, t);
+	} else if (t->step == TASK_SETTLE_LATE) {
+		settle_late(t, (unsigned)node);
 	} else if (t->step == TASK_RESPOND) {
 		respond(t, (unsigned)node);
 	} else if (t->step == TASK_ACK) {
@@ -557,6 +612,72 @@ static void work(void *ctx)
 				  : 1 + (uint32_t)random_below(has_backlog(k->queue) ? 12000 : 500),
 			(uintptr_t)t);
 	}
+}
+
+static uint32_t epoch_of(const struct queue *q)
+{
+	return has_raft() ? persist_record(q->name)->epoch : 0;
+}
+
+/* Returns true during a failure, and during all but the end of the recovery. */
+static bool is_failing(void)
+{
+	return !checker_is_calm_since(now_ns() + 2 * SEC);
+}
+
+/* Keeps the consumers of a queue away, so that a late request finds its message waiting. */
+static void keep_consumers_away(void *ctx)
+{
+	struct task *t = ctx;
+
+	if (t->step == TASK_DONE || !is_failing())
+		return;
+	for (struct consumer *k = clients.consumers; k < clients.consumers + clients.consumer_count;
+		k++) {
+		if (k->queue != t->consumer->queue)
+			continue;
+		k->away_until_ns = now_ns() + 2 * LATE_POLL_NS;
+		if (k->handle == 0)
+			continue;
+		k->deaf = true;
+		disconnect(k);
+	}
+	after(LATE_POLL_NS, keep_consumers_away, t);
+}
+
+/* Sends a late request when a durable queue has a new dispatcher, or else at the task's time. */
+static void await_failover(void *ctx)
+{
+	struct task *t = ctx;
+
+	if (clients.loaded && now_ns() < t->due_ns && epoch_of(t->consumer->queue) == t->epoch)
+		after(LATE_POLL_NS, await_failover, t);
+	else
+		work(t);
+}
+
+/*
+ * Keeps a message until any failure begins or the consumer loses the message, and settles the
+ * message some time later. Most tasks then act as a NATS client, and the others as an etcd client.
+ */
+static void linger(void *ctx)
+{
+	struct task *t = ctx;
+
+	if (!is_failing() && is_current(t)) {
+		if (clients.loaded && now_ns() < t->due_ns)
+			after(LATE_POLL_NS, linger, t);
+		else
+			work(t);
+		return;
+	}
+	t->is_late = true;
+	t->step = !one_in(5) ? TASK_SETTLE_LATE : one_in(2) ? TASK_ACK : TASK_REQUEUE;
+	t->due_ns = now_ns() + random_below(LATE_NS);
+	checker_on_late(t->message);
+	if (!one_in(4))
+		keep_consumers_away(t);
+	await_failover(t);
 }
 
 static void unpark(void *ctx)
@@ -604,6 +725,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct s
 	}
 	if (t->step == TASK_REMOVE) {
 		on_removal_result(status);
+		return;
+	}
+	if (t->step == TASK_SETTLE_LATE) {
+		on_late_result(t, result);
 		return;
 	}
 	if (t->step == TASK_REQUEUE && status == RP_Q_OK)
@@ -654,12 +779,20 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 		.id = d->message_id,
 		.attempt = d->attempt,
 		.fails_at = clients.loaded && one_in(10) ? (uint32_t)random_below(4) : CHUNKS_MAX});
+	if (!t)
+		return;
+	if (scenario.settles_late && clients.loaded && k->queue->content == CONTENT_MESSAGES &&
+		one_in(2)) {
+		t->epoch = epoch_of(k->queue);
+		t->due_ns = now_ns() + random_below(LINGER_NS);
+		after(MS, linger, t);
+		return;
+	}
 	/* Some acks are slow, so that faults hit unacked messages. */
-	if (t)
-		after(random_below(clients.loaded && one_in(k->queue == scenario.jobs ? 10 : 3)
-					   ? scenario.work_ns
-					   : 5 * MS),
-			work, t);
+	after(random_below(clients.loaded && one_in(k->queue == scenario.jobs ? 10 : 3)
+				   ? scenario.work_ns
+				   : 5 * MS),
+		work, t);
 }
 
 static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t id, int64_t revision)

@@ -132,6 +132,10 @@ MUTATIONS = [
      "counts && limit && e->failures >= limit", "false"),
     ("G4", "a delayed retry does not hold back its group", "queue/backlog.c",
      "g->retrying += e->is_retrying;", "e->is_retrying = false;"),
+    ("its group", "a late retry after a failover does not hold back its message group", "queue/dispatcher.c",
+     "e->deliveries = RP_MAX(e->deliveries, 1u);", ""),
+    ("pending_max", "a late retry after a failover is pending for no consumer group", "queue/dispatcher.c",
+     "entry_seek_group(e);", ""),
     ("G4", "a new dispatcher ignores the attributes of plain messages", "queue/backlog.c",
      "slot->forgiven = slot->deliveries > 0;\n\t\tbacklog_schedule(s, &r);",
      "slot->forgiven = slot->deliveries > 0; slot->is_scheduled = 0;\n"

@@ -77,6 +77,8 @@ static const struct queue *add_queue(struct scenario *s, enum content content)
 	q->consumers = content == CONTENT_REPLIES ? 1 : 1 + (unsigned)random_below(3);
 	q->has_attributes = content != CONTENT_REPLIES && s->seed % 5 < 2;
 	q->group_limit = q->has_attributes ? group_limits[s->seed / 5 % 4] : 0;
+	q->is_ordered =
+		s->settles_late && content == CONTENT_MESSAGES && !q->has_attributes && !one_in(3);
 	if (q->durability != RP_QUEUE_MEMORY)
 		s->policies[s->options.policy_count++] = (struct rp_queue_policy){.match = q->name,
 			.dedup_ns = content == CONTENT_MESSAGES ? 100 * SEC : 0,
@@ -112,6 +114,7 @@ void scenario_draw(uint64_t seed, bool verbose, bool corrupt)
 	draw_cluster(s);
 	s->has_changes = seed % 3 == 0;
 	s->aims_at_changes = has_raft() && seed % 6 == 0;
+	s->settles_late = seed / 3 % 3 == 1;
 	draw_queues(s);
 	s->level = one_in(has_raft() ? 8 : 3) ? LEVEL_NO_FAILURES
 		   : one_in(6)		      ? LEVEL_CRASHES
