@@ -352,6 +352,28 @@ static struct rp_span take_messages(struct rp_span *batch, uint64_t count)
 }
 
 /*
+ * Returns true if the bytes from another node can be the damaged item at `r`. The engine has built
+ * its state from what a borrowed log still knows about the message, so the bytes must agree.
+ */
+static bool item_matches(
+	const struct copy *copy, enum space space, const struct log_ref *r, const uint8_t *bytes)
+{
+	const struct rp_message m = rp_message_read(bytes);
+	struct rp_schedule schedule;
+	struct rp_message kept;
+
+	if (log_size(r, 1) != rp_message_size(&m))
+		return false;
+	if (copy->logs[space] == &copy->own_logs[space])
+		return true;
+	if (log_schedule(r, &schedule) != (m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)))
+		return false;
+	kept = log_kept_summary(r);
+	return kept.key.length == 0 ||
+	       (rp_span_equal(m.key, kept.key) && rp_span_has_prefix(m.fields, kept.fields));
+}
+
+/*
  * Fills the damaged item at `r`, and the damaged items that follow, from the start of `batch`.
  * Returns the number of messages that the function has taken from the batch, which is at least 1.
  */
@@ -365,8 +387,7 @@ static uint32_t repair_items(
 	uint32_t count = 0;
 
 	for (; batch->length > 0 && r.index < r.segment->count && log_id(&r) == id + count &&
-		log_slot(&r)->state != SLOT_SETTLED &&
-		log_size(&r, 1) == rp_message_bytes(batch->data);
+		log_slot(&r)->state != SLOT_SETTLED && item_matches(copy, space, &r, batch->data);
 		r.index++, count++)
 		take_messages(batch, 1);
 	if (count == 0) {

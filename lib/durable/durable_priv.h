@@ -639,6 +639,14 @@ static inline struct change copy_header(
 		.uid = copy->by_uid.key, .hash = copy->hash, .type = type, .space = space};
 }
 
+/** Returns true if the items of a valid CHANGE_ITEMS can come from a dispatcher of `epoch`. */
+static inline bool items_fit_epoch(const struct change *c, uint32_t epoch)
+{
+	const struct change_items *items = (const void *)c->body;
+
+	return id_fits_epoch(items->first_id + items->count, epoch);
+}
+
 /** Returns the identity of a file of a copy. */
 static inline struct rp_durable_file copy_file(
 	const struct copy *copy, enum rp_durable_file_kind kind, uint64_t number)

@@ -180,6 +180,21 @@ static uint64_t store_parts(struct durable_queue *dq)
 	return bytes;
 }
 
+/* Returns true if the dispatcher of the present session can have made a valid change. */
+static bool change_fits(const struct durable_queue *dq, const struct change *c)
+{
+	const struct position *position = (const void *)c->body;
+
+	if (c->uid != dq->copy->by_uid.key || c->hash != dq->copy->hash)
+		return false;
+	if (c->type == CHANGE_ITEMS)
+		return items_fit_epoch(c, dq->record.epoch);
+	if (c->type == CHANGE_POSITION)
+		return position->epoch == dq->record.epoch &&
+		       position->sequence >= dq->copy->applied.sequence;
+	return c->type == CHANGE_SETTLE || c->type == CHANGE_MARK;
+}
+
 static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool has_more)
 {
 	struct copy *copy = dq->copy;
@@ -188,8 +203,7 @@ static bool on_changes(struct durable_queue *dq, struct rp_span changes, bool ha
 	for (struct rp_span rest = changes; rest.length > 0; change_next(&rest)) {
 		const struct change *c = change_check_shared(dq->d->qs->memory.input, rest);
 
-		if (!c || c->type > CHANGE_POSITION || c->uid != copy->by_uid.key ||
-			c->hash != copy->hash || (has_more && c->type == CHANGE_POSITION))
+		if (!c || !change_fits(dq, c) || (has_more && c->type == CHANGE_POSITION))
 			return false;
 		if (c->type == CHANGE_POSITION)
 			applied.sequence = ((const struct position *)c->body)->sequence;

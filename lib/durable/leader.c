@@ -303,6 +303,30 @@ static bool is_compared(const struct remote_copy *remote)
 	return remote->compared.id[SPACE_COUNT - 1] == UINT64_MAX;
 }
 
+/* Returns true if the ranges of a valid CHANGE_MARK ascend and do not overlap. */
+static bool ranges_ascend(const struct change *contents)
+{
+	struct rp_span body = change_body(contents);
+	uint64_t end_id = 0;
+
+	for (const struct id_range *range; (range = span_take(&body, sizeof(*range)));) {
+		if (range->first_id < end_id)
+			return false;
+		end_id = range->first_id + range->count;
+	}
+	return true;
+}
+
+/* Returns true if a follower's list takes the comparison further. Otherwise it would never end. */
+static bool list_advances(const struct list_cursor *from, const struct list_cursor *end)
+{
+	for (unsigned space = 0; space < SPACE_COUNT; space++) {
+		if (end->id[space] != UINT64_MAX)
+			return end->id[space] > from->id[space];
+	}
+	return true;
+}
+
 static bool on_contents(struct durable_queue *dq, struct remote_copy *remote,
 	const struct frame_durable *frame, struct rp_span rest)
 {
@@ -312,10 +336,12 @@ static bool on_contents(struct durable_queue *dq, struct remote_copy *remote,
 	const uint64_t *removed = remote->removed;
 	uint64_t before = removed[SPACE_MESSAGES] + removed[SPACE_KEYS];
 
+	if (!end || !list_advances(&remote->compared, end) || !frame->incarnation)
+		return false;
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
 		contents[space] = change_check(rest);
-		if (!end || !contents[space] || contents[space]->type != CHANGE_MARK ||
-			contents[space]->space != space || !frame->incarnation)
+		if (!contents[space] || contents[space]->type != CHANGE_MARK ||
+			contents[space]->space != space || !ranges_ascend(contents[space]))
 			return false;
 		change_next(&rest);
 	}
@@ -436,6 +462,17 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 	changes_clear(out);
 }
 
+/* Returns true if a follower reports only what the dispatcher has sent in this session. */
+static bool report_fits(
+	const struct leader *l, const struct remote_copy *remote, const struct frame_durable *frame)
+{
+	/* A position says that the copy is complete, so the first position follows the refill. */
+	uint64_t sent_sequence = remote->state == REMOTE_FILLED ? l->sequence : 0;
+
+	return remote->state != REMOTE_OPENING && frame->bytes <= remote->sent_bytes &&
+	       frame->position.sequence <= sent_sequence;
+}
+
 bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame_type type,
 	const struct frame_durable *frame, struct rp_span rest)
 {
@@ -454,12 +491,11 @@ bool leader_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame
 	}
 	if (type == DURABLE_CONTENTS)
 		return !remote->is_listing || on_contents(dq, remote, frame, rest);
+	if (!report_fits(l, remote, frame))
+		return false;
 	remote->flags = frame->flags;
 	remote->safe_bytes = frame->safe_bytes;
 	remote->refusal = frame->refusal < RP_QSTATUS_COUNT ? frame->refusal : RP_Q_QUEUE_BUFFERS;
-	if (remote->state == REMOTE_OPENING || frame->bytes > remote->sent_bytes ||
-		frame->position.sequence > l->sequence)
-		return false;
 	if (frame->bytes > remote->stored_bytes)
 		remote->progress_ns = now_of(dq);
 	remote->stored_bytes = frame->bytes;

@@ -282,6 +282,15 @@ void repair_give_up(struct durable_queue *dq)
 	copy_wake(copy);
 }
 
+static bool changes_fit_epoch(struct rp_span changes, uint32_t epoch)
+{
+	for (const struct change *c; (c = change_next(&changes));) {
+		if (!items_fit_epoch(c, epoch))
+			return false;
+	}
+	return true;
+}
+
 static bool on_items(struct durable_queue *dq, struct fetch_range range, struct rp_span changes)
 {
 	struct copy *copy = dq->copy;
@@ -298,6 +307,9 @@ static bool on_items(struct durable_queue *dq, struct fetch_range range, struct 
 	}
 	if (range.space != repair->range.space || range.first_id <= repair->range.first_id)
 		return false;
+	/* The copy of another cluster can have later ids, which do not belong to this queue. */
+	if (!changes_fit_epoch(changes, dq->record.epoch))
+		changes.length = 0;
 	/* A crash only repeats a repair, but a salvaged item must be as durable as any other. */
 	if (salvages)
 		copy_store(copy, changes);
@@ -322,7 +334,8 @@ bool repair_on_frame(struct durable_queue *dq, uint64_t node, enum durable_frame
 		return true;
 	if (type == DURABLE_FETCH)
 		on_fetch(dq, (struct request){node, frame->session, *range});
-	else if (dq->copy && dq->copy->repair.token && frame->session == dq->copy->repair.token)
+	else if (dq->copy && dq->copy->repair.token && frame->session == dq->copy->repair.token &&
+		 node == dq->copy->repair.node)
 		return on_items(dq, *range, rest);
 	return true;
 }

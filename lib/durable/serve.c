@@ -408,20 +408,45 @@ static bool load_summaries(struct durable_queue *dq, const struct frame *f)
 	return true;
 }
 
+/*
+ * Returns the first id that a leader assigns, which is not below `least_id`. The ids of an earlier
+ * epoch can have carried into the leader's epoch, and a log takes its ids only in ascending order.
+ */
+static uint64_t first_id_of(const struct leader *l, uint64_t sequence, uint64_t least_id)
+{
+	return RP_MAX(rp_route_idx_pack(l->epoch, sequence), least_id);
+}
+
 static void create_state(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
 	struct queue *q = dq->q;
 	uint64_t sequence = rp_route_idx_sequence(dq->copy->position.next_id);
+	uint64_t end_id = RP_MAX(
+		log_end_id(dq->copy->logs[SPACE_MESSAGES]), log_end_id(dq->copy->logs[SPACE_KEYS]));
 
 	if (sequence == 0 || sequence > KEPT_SEQUENCE_MAX)
 		sequence = 1 + rp_rand_below(&dq->d->qs->rand, FIRST_SEQUENCE_MAX - 1);
 	l->service = SERVICE_LOADING;
 	l->state = state_new(dq->d->qs, q, PHASE_FROZEN);
 	l->next_key_id = l->journal.inherited_id = q->first_id = q->next_id =
-		rp_route_idx_pack(l->epoch, sequence);
+		first_id_of(l, sequence, end_id);
 	backlog_borrow(l->state, dq->copy->logs[SPACE_MESSAGES]);
 	dq->copy->logs[SPACE_MESSAGES] = &l->state->backlog.log;
+}
+
+/* Returns true if the bytes are ascending ranges of struct retried whose counts fit into slots. */
+static bool retried_are_valid(struct rp_span ranges)
+{
+	uint64_t end_id = 0;
+
+	for (const struct retried *in; (in = span_take(&ranges, sizeof(*in)));) {
+		if (in->first_id < end_id || in->first_id > UINT64_MAX - in->count ||
+			in->deliveries == 0 || in->deliveries > SLOT_DELIVERIES_MAX)
+			return false;
+		end_id = in->first_id + in->count;
+	}
+	return ranges.length == 0;
 }
 
 static void apply_retried(struct state *s, struct rp_span ranges)
@@ -450,9 +475,13 @@ static bool apply_frame(struct durable_queue *dq, const struct frame *f)
 {
 	struct state *s = dq->leader->state;
 
-	if (f->type == HANDOVER_RETRIED)
+	if (f->type == HANDOVER_RETRIED) {
+		if (!retried_are_valid(f->rest))
+			return false;
 		apply_retried(s, f->rest);
-	else if (!replica_apply(s, f))
+		return true;
+	}
+	if (!replica_apply(s, f))
 		return false;
 	/* A client that has subscribed again during the takeover has the newer subscription. */
 	if (f->type == FRAME_CONSUMER)
@@ -559,8 +588,7 @@ void serve_memory_state(struct durable_queue *dq)
 	struct state *s = l->state = dispatcher_state(dq->d->qs, q);
 
 	l->service = SERVICE_SERVING;
-	l->next_key_id = q->next_id =
-		rp_route_idx_pack(l->epoch, rp_route_idx_sequence(q->next_id));
+	l->next_key_id = q->next_id = first_id_of(l, rp_route_idx_sequence(q->next_id), q->next_id);
 	backlog_give_log(s, dq->copy->logs[SPACE_MESSAGES]);
 	dq->copy->logs[SPACE_MESSAGES] = &s->backlog.log;
 	l->journal.uid = dq->record.uid;

@@ -1369,43 +1369,122 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	return RP_Q_OK;
 }
 
+/* ---- Runs that another dispatcher has sent ---- */
+
+/* Returns true if a run's events follow the consumer's last run, and precede the next event. */
+static bool events_fit(const struct consumer *c, const struct frame_run *in)
+{
+	bool follows =
+		rp_list_empty(&c->runs) || in->first_event > run_last_event(run_of(c->runs.prev));
+
+	return follows && in->count > 0 && in->first_event < c->next_event &&
+	       2ull * in->count <= c->next_event - in->first_event;
+}
+
+/* The messages in the range of a plain run that are neither settled nor requeued are unacked. */
+static bool is_unacked_in_run(const struct log_slot *slot)
+{
+	return slot->state == SLOT_READY && slot->deliveries == 0;
+}
+
+/* Loops over the slots of the ids in a struct frame_run. */
+#define foreach_in_run(r, log, in)                         \
+	for (bool more = log_seek(log, (in)->first_id, r); \
+		more && log_id(r) - (in)->first_id < (in)->count; more = log_next(log, r))
+
+/* Returns true if deliver_plain() can have made a run of these messages, and one is unacked. */
+static bool plain_run_fits(struct log *log, const struct frame_run *in)
+{
+	bool has_unacked = false;
+	struct log_ref r;
+
+	if (in->count > RUN_COUNT_MAX || in->first_id > UINT64_MAX - in->count)
+		return false;
+	foreach_in_run (&r, log, in) {
+		const struct log_slot *slot = log_slot(&r);
+
+		if (slot->state == SLOT_ASSIGNED)
+			return false;
+		/* A message with attributes is delivered with an entry. */
+		if (is_unacked_in_run(slot) && slot->is_scheduled)
+			return false;
+		has_unacked |= is_unacked_in_run(slot);
+	}
+	return has_unacked;
+}
+
+/* Returns the entry of a run of kind RUN_ENTRY, or NULL unless that entry waits for a delivery. */
+static struct entry *entry_for_run(struct log *log, const struct frame_run *in)
+{
+	struct log_ref r;
+	struct entry *e;
+
+	if (!log_find(log, in->first_id, &r) || log_slot(&r)->state != SLOT_ENTRY)
+		return NULL;
+	e = log_slot(&r)->owner;
+	return e->state == ENTRY_READY || e->state == ENTRY_DELAYED ? e : NULL;
+}
+
+static bool run_fits(const struct consumer *c, const struct frame_run *in, struct rp_span data)
+{
+	struct log *log = &c->owner->backlog.log;
+
+	if (!events_fit(c, in))
+		return false;
+	switch (in->kind) {
+	case RUN_PLAIN:
+		return plain_run_fits(log, in);
+	case RUN_ENTRY:
+		return in->count == 1 && entry_for_run(log, in);
+	case RUN_REVOKE:
+		return in->count == 1 && data.length <= RP_MESSAGE_KEY_BYTES_MAX;
+	case RUN_CHUNKS:
+		return chunks_are_valid(data, in->count);
+	default:
+		return false;
+	}
+}
+
+static void restore_plain_run(struct consumer *c, const struct frame_run *in)
+{
+	struct run *run = run_new(c, RUN_PLAIN, in->first_id, in->count, (struct rp_span){0});
+	struct state *s = c->owner;
+	struct log_ref r;
+
+	run->unacked = 0;
+	foreach_in_run (&r, &s->backlog.log, in) {
+		struct log_slot *slot = log_slot(&r);
+
+		if (!is_unacked_in_run(slot))
+			continue;
+		slot->word = SLOT_ASSIGNED;
+		slot->owner = run;
+		run->unacked++;
+	}
+	add_unacked(c, run->unacked);
+	s->backlog.ready -= run->unacked;
+	s->backlog.assigned += run->unacked;
+}
+
 bool consumer_restore_run(struct consumer *c, const struct frame_run *in, struct rp_span data)
 {
 	struct state *s = c->owner;
 	uint64_t next_event = c->next_event;
-	struct run *run = NULL;
-	struct log_ref r;
+	struct run *run;
 
-	c->next_event = in->first_event;
-	if (in->kind == RUN_REVOKE && data.length <= RP_MESSAGE_KEY_BYTES_MAX) {
-		run = run_new(c, RUN_REVOKE, in->first_id, 1, data);
-	} else if (in->kind == RUN_CHUNKS && chunks_are_valid(data, in->count)) {
-		run = chunks_restore(s, in, data);
-		run_append(c, run);
-	} else if (in->kind == RUN_ENTRY && log_find(&s->backlog.log, in->first_id, &r) &&
-		   log_slot(&r)->state == SLOT_ENTRY && !message_run(&r)) {
-		assign_entry(c, log_slot(&r)->owner);
-		run = message_run(&r);
-	} else if (in->kind == RUN_PLAIN && in->count > 0) {
-		/* The messages of the range that are neither settled nor requeued are unacked. */
-		run = run_new(c, RUN_PLAIN, in->first_id, in->count, (struct rp_span){0});
-		run->unacked = 0;
-		for (bool more = log_seek(&s->backlog.log, in->first_id, &r);
-			more && log_id(&r) - in->first_id < in->count;
-			more = log_next(&s->backlog.log, &r)) {
-			if (log_slot(&r)->state != SLOT_READY || log_slot(&r)->deliveries > 0)
-				continue;
-			log_slot(&r)->word = SLOT_ASSIGNED;
-			log_slot(&r)->owner = run;
-			run->unacked++;
-		}
-		add_unacked(c, run->unacked);
-		s->backlog.ready -= run->unacked;
-		s->backlog.assigned += run->unacked;
-	}
-	c->next_event = next_event;
-	if (!run || run->unacked == 0)
+	if (!run_fits(c, in, data))
 		return false;
+	c->next_event = in->first_event;
+	if (in->kind == RUN_PLAIN)
+		restore_plain_run(c, in);
+	else if (in->kind == RUN_ENTRY)
+		assign_entry(c, entry_for_run(&s->backlog.log, in));
+	else if (in->kind == RUN_REVOKE)
+		run_new(c, RUN_REVOKE, in->first_id, 1, data);
+	else
+		run_append(c, chunks_restore(s, in, data));
+	c->next_event = next_event;
+	run = run_of(c->runs.prev);
 	run->since_ns = s->qs->now_ns - in->age_ns;
 	if (in->written && !rp_list_empty(&run->replay))
 		run_written(run);

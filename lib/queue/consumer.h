@@ -210,7 +210,12 @@ bool consumers_dispatch(struct state *s);
  */
 bool consumers_serve_idle(struct state *s);
 
-/** Restores a run that a transfer describes. Returns false if the description is inconsistent. */
+/**
+ * Restores the next run of a consumer from the description in a transfer or a handover.
+ *
+ * @return False if the description does not fit the consumer's events or the queue's messages. The
+ *   state is then unchanged.
+ */
 bool consumer_restore_run(struct consumer *c, const struct frame_run *run, struct rp_span data);
 
 /** Forgets the shard's written events that are too old, or that exceed limits.replay_bytes. */

@@ -10,6 +10,7 @@
  */
 
 #include <base/util/span.h>
+#include <model/record.h>
 #include <queue/command.h>
 
 struct RP_PACKED frame_header {
@@ -243,11 +244,11 @@ struct RP_PACKED frame_merged_key {
 	uint8_t key_bytes;
 };
 
-struct RP_PACKED frame_entry {
 /** In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
  * name. */
 #define FRAME_UNKNOWN_GROUP ";"
 
+struct RP_PACKED frame_entry {
 	uint64_t id;
 	uint64_t delay_ns;
 	uint32_t deliveries, failures, backoffs, rejector_count;
@@ -296,6 +297,19 @@ struct frame {
 	const void *fixed;
 	struct rp_span rest; /**< The variable part. */
 };
+
+/**
+ * Returns true if a dispatcher of `epoch` can have assigned the id `id`. The sequence number
+ * carries into the epoch after very many messages. A valid id also leaves space for the ids that
+ * follow.
+ */
+static inline bool id_fits_epoch(uint64_t id, uint32_t epoch)
+{
+	const uint64_t carries_max = 256;
+
+	return rp_route_idx_epoch(id) <= epoch + carries_max &&
+	       id < UINT64_MAX - RP_SEQUENCE_MAX / 8;
+}
 
 /**
  * Removes `bytes` bytes from the front of a span.

@@ -22,6 +22,8 @@
 #define ITEM_WORK 4
 /* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
 #define DURATION_NS_MAX (1ull << 61)
+/* A higher delivery count could grow into the flag of a mark. */
+#define DELIVERIES_MAX (MARK_PARKED / 2)
 
 static void *replica_frame(
 	struct state *s, const struct replica *to, enum frame_type type, size_t bytes)
@@ -381,6 +383,12 @@ bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
 
 /* ---- The follower ---- */
 
+/*
+ * A frame comes from a peer, which may be faulty. Each function below checks its frame against the
+ * state before the function changes what the frame describes, so the state is valid after a
+ * refusal.
+ */
+
 static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
 {
 	const struct frame_record *records =
@@ -394,7 +402,8 @@ static bool apply_append(struct state *s, const struct frame_records *head, stru
 		struct rp_message m = rp_message_read(span_take(&rest, bytes.length));
 		struct log_ref r;
 
-		if (records[i].id <= s->last_id || !message_is_valid(&m))
+		if (records[i].id <= s->last_id || !id_fits_epoch(records[i].id, RP_EPOCH_MAX) ||
+			!message_is_valid(&m))
 			return false;
 		s->last_id = records[i].id;
 		backlog_append(s, s->last_id, bytes, 1, s->qs->now_ns - records[i].age_ns);
@@ -433,6 +442,24 @@ static bool apply_group(struct state *s, const struct frame_group *in, struct rp
 	return g != NULL;
 }
 
+/* Returns true if the sender can have the message `r` in the state that a frame describes. */
+static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
+{
+	const struct entry *e = log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	bool is_job = e && e->kind == ENTRY_JOB;
+
+	if (in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
+		in->delay_ns > DURATION_NS_MAX || message_run(r))
+		return false;
+	/* A job has its entry from the start, and any other message gets its entry from one frame.
+	 */
+	if (!is_job)
+		return !e && in->state != ENTRY_ASKING;
+	if (in->state == ENTRY_PARKED || in->folded)
+		return false;
+	return in->state != ENTRY_ASKING || e->has_reply;
+}
+
 static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
 {
 	struct memory *memory = &s->qs->memory;
@@ -443,16 +470,16 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 	struct log_ref r;
 
 	if (!span_take(&rest, rejectors.length) || !(group.data = span_take(&rest, group.length)) ||
-		rest.length > RP_QUEUE_REASON_BYTES_MAX || in->state >= ENTRY_STATE_COUNT ||
-		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->delay_ns > DURATION_NS_MAX ||
-		!log_find(&s->backlog.log, in->id, &r) || message_run(&r))
+		rest.length > RP_QUEUE_REASON_BYTES_MAX || !log_find(&s->backlog.log, in->id, &r) ||
+		!entry_fits(in, &r))
 		return false;
 	e = backlog_entry(s, &r);
-	e->deliveries = in->deliveries;
+	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
 	e->failures = in->failures;
 	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 	e->outcome = in->outcome;
 	e->isolate = in->isolate;
+	e->rejectors.length = e->reason.length = 0;
 	if (rejectors.length > 0)
 		rp_span_write(buffer_append(memory, &e->rejectors, rejectors.length), rejectors);
 	if (rest.length > 0)
@@ -477,8 +504,11 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 {
 	struct consumer *c;
 
-	if (in->left_ns > DURATION_NS_MAX || consumer_find(s, in->uuid) ||
-		!(c = consumer_new(s, in->uuid, in->node)))
+	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX ||
+		rest.length > RP_RECORD_BYTES_MAX || consumer_find(s, in->uuid))
+		return false;
+	c = consumer_new(s, in->uuid, in->node);
+	if (!c)
 		return false;
 	consumer_configure(c, rest);
 	c->attach_id = in->attach_id;
@@ -513,8 +543,8 @@ static bool apply_stream(struct state *s, const struct frame_stream *in, struct 
 	struct stream *t;
 
 	if (!key.data || key.length == 0 || rest.length == 0 || rest.length > RP_NAME_BYTES_MAX ||
-		in->state >= STREAM_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
-		in->left_ns > DURATION_NS_MAX)
+		in->job_id == 0 || in->state >= STREAM_STATE_COUNT ||
+		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->left_ns > DURATION_NS_MAX)
 		return false;
 	t = stream_new(s, in->job_id, key, rest, in->left_ns);
 	t->unwritten_bytes = in->unwritten_bytes;
@@ -547,7 +577,8 @@ bool replica_apply(struct state *s, const struct frame *f)
 	case FRAME_RUN:
 		return apply_run(s, f->fixed, f->rest);
 	case FRAME_DEDUP:
-		if (f->rest.length > RP_MESSAGE_KEY_BYTES_MAX || dedup->left_ns > DURATION_NS_MAX)
+		if (f->rest.length == 0 || f->rest.length > RP_MESSAGE_KEY_BYTES_MAX ||
+			dedup->left_ns > DURATION_NS_MAX)
 			return false;
 		dedup_add_name(s, f->rest, dedup->left_ns, dedup->id);
 		return true;

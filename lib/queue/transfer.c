@@ -144,7 +144,8 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 	const struct frame_owner known = {q->owner, q->epoch};
 	struct state *s = q->roles->follower->state;
 
-	if (!may_inherit(q, grant->epoch) || grant->next_id <= s->last_id)
+	if (!may_inherit(q, grant->epoch) || grant->next_id <= s->last_id ||
+		!id_fits_epoch(grant->next_id, grant->epoch))
 		return false;
 	q->roles->state = follower_take(qs, q);
 	s->phase = PHASE_SERVING;

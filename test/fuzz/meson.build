@@ -28,6 +28,12 @@ fuzz_targets = {
 	'tcp': [dep_tcp_support],
 }
 
+faulty_peer = declare_dependency(sources: 'faulty_peer.c', dependencies: queue_cluster)
+fuzz_targets += {'transfer': [faulty_peer]}
+if dep_libraft.found()
+	fuzz_targets += {'refill': [faulty_peer, durable_world]}
+endif
+
 foreach name, deps : fuzz_targets
 	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', 'driver.c', dependencies: [dep_util] + deps)
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name

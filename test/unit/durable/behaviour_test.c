@@ -1535,6 +1535,186 @@ static void a_handover_sends_every_delay_in_small_parts(void **state)
 	assert_int_equal(received, 2 * 5000);
 }
 
+static uint64_t kept_id;
+
+static void keep_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	kept_id = deliveries > 0 ? id : kept_id;
+}
+
+/* Puts three messages of one group, lets a consumer keep the first, and crashes the dispatcher. */
+static void fail_over_with_a_kept_message(const char *settings, struct rp_attributes attributes)
+{
+	static const uint8_t value[VALUE_BYTES];
+	const struct rp_fields f = {.attributes = attributes};
+	uint8_t fields[64];
+
+	start_all();
+	for (const char *key = "123"; *key; key++) {
+		cluster_publish(c, 0, "q",
+			&(struct rp_message){{(const uint8_t *)key, 1},
+				{fields, rp_fields_size(&f)}, {value, sizeof(value)},
+				rp_fields_write(fields, &f)},
+			on_done, NULL);
+		assert_int_equal(await(), RP_Q_OK);
+	}
+	c->hooks.event = keep_event;
+	cluster_subscribe(c, 0, "q", 1, ++last_handle, 0, settings);
+	cluster_run(c, CHECKPOINT_NS);
+	cluster_crash(c, 0);
+	cluster_run(c, 10 * SEC);
+	start_all();
+	c->hooks.event = on_event;
+	received = consumer_node = 0;
+}
+
+static void retry_late(uint32_t delay_ms)
+{
+	const struct rp_queue_message_ref ref = {
+		{0}, kept_id, delay_ms, RP_QUEUE_ANY_CONSUMER | RP_QUEUE_LATE};
+
+	cluster_submit(c, 0, "q", RP_QUEUE_RETRY,
+		(struct rp_span){(const uint8_t *)&ref, sizeof(ref)}, text(""), on_done, NULL);
+	assert_int_equal(await(), RP_Q_OK);
+}
+
+/* Moves the queue by a drain, and checks that no message arrives before the end of a delay of 30 s.
+ */
+static void check_order_after_a_handover(const char *settings)
+{
+	unsigned dispatcher = persist_dispatcher("q");
+
+	cluster_set_mode(c, dispatcher, RP_QUEUES_DRAINING);
+	cluster_run(c, 5 * SEC);
+	assert_int_not_equal(persist_dispatcher("q"), dispatcher);
+	cluster_set_mode(c, dispatcher, RP_QUEUES_SERVING);
+	cluster_subscribe(c, 0, "q", 1, ++last_handle, 0, settings);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(received, 0);
+	cluster_run(c, 10 * SEC);
+	assert_int_equal(received, 3);
+	assert_int_equal(first_received, 1);
+}
+
+static void a_late_retry_holds_back_its_message_group(void **state)
+{
+	prepare(3, RP_QUEUE_DISK);
+	policy.group_limit = 1;
+	fail_over_with_a_kept_message("", (struct rp_attributes){.group = text("g")});
+	retry_late(30000);
+	check_order_after_a_handover("");
+}
+
+static void a_late_retry_waits_for_its_consumer_group(void **state)
+{
+	static const char settings[] = ";group=g;pending_max=1;filter=1 2 3";
+
+	prepare(3, RP_QUEUE_DISK);
+	fail_over_with_a_kept_message(settings, (struct rp_attributes){0});
+	retry_late(30000);
+	cluster_subscribe(c, 0, "q", 2, ++last_handle, 0, ";group=other;pending_max=1;filter=x");
+	check_order_after_a_handover(settings);
+}
+
+static void a_late_retry_joins_a_consumer_group_that_has_returned(void **state)
+{
+	static const char settings[] = ";group=g;pending_max=1";
+
+	prepare(3, RP_QUEUE_DISK);
+	fail_over_with_a_kept_message(settings, (struct rp_attributes){0});
+	cluster_subscribe(c, 0, "q", 2, ++last_handle, 0, ";group=g;pending_max=1;prefetch=0");
+	cluster_run(c, SEC);
+	retry_late(30000);
+	check_order_after_a_handover(settings);
+}
+
+static bool has_lied;
+
+/* Returns the start of the first durable frame of a type, or NULL. `end` receives the frame's end.
+ */
+static struct frame_durable *find_frame(uint8_t *bytes, size_t length, uint8_t type, uint8_t **end)
+{
+	const struct frame_header *h;
+
+	for (size_t at = 0; at < length; at += h->bytes) {
+		uint8_t *body;
+
+		h = (const void *)(bytes + at);
+		body = bytes + at + sizeof(*h) + h->name_bytes;
+		*end = bytes + at + h->bytes;
+		if (h->type == FRAME_DURABLE && body[0] == type)
+			return (struct frame_durable *)(body + 1);
+	}
+	return NULL;
+}
+
+/* Gives the first message that a dispatcher replicates an id beyond every epoch. */
+static void forge_id(uint8_t *bytes, size_t length)
+{
+	uint8_t *end;
+	struct frame_durable *frame = find_frame(bytes, length, DURABLE_CHANGES, &end);
+	struct change *change = frame ? (void *)(frame + 1) : NULL;
+
+	if (has_lied || !change || change->type != CHANGE_ITEMS)
+		return;
+	((struct change_items *)change->body)->first_id = UINT64_MAX - 2;
+	changes_sign(&(struct buffer){.data = (uint8_t *)change, .length = change->bytes}, 0);
+	has_lied = true;
+}
+
+static void a_follower_refuses_an_id_of_a_later_epoch(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 1);
+	has_lied = false;
+	c->tamper = forge_id;
+	put_many(0, 1);
+	cluster_run(c, 5 * SEC);
+	assert_true(has_lied);
+	assert_int_equal(persist_copies_differ("q", last.first_id, true), 0);
+	assert_int_equal(persist_copies_differ("q", UINT64_MAX - 2, false), 0);
+}
+
+/* Moves the first plain run of a handover to ids that the queue does not have. */
+static void forge_run(uint8_t *bytes, size_t length)
+{
+	uint8_t *end;
+	struct frame_durable *frame = find_frame(bytes, length, DURABLE_HANDOVER, &end);
+	struct held *h;
+
+	for (uint8_t *at = frame ? (uint8_t *)(frame + 1) : end; frame && at < end;
+		at += sizeof(*h) + h->bytes) {
+		struct frame_run *run;
+
+		h = (struct held *)at;
+		run = (struct frame_run *)h->data;
+		if (h->type != FRAME_RUN || run->kind != RUN_PLAIN)
+			continue;
+		run->first_id += 1000;
+		has_lied = true;
+	}
+}
+
+static void a_handover_with_a_run_of_absent_messages_is_dropped(void **state)
+{
+	prepare(3, RP_QUEUE_REPLICATED);
+	start_all();
+	put_many(0, 3);
+	c->hooks.event = keep_event;
+	cluster_subscribe(c, 1, "q", 1, ++last_handle, 0, "");
+	cluster_run(c, SEC);
+	has_lied = false;
+	c->tamper = forge_run;
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	cluster_run(c, 5 * SEC);
+	assert_true(has_lied);
+	cluster_unsubscribe(c, 1, "q", last_handle, RP_QUEUE_CLOSE_LEFT);
+	c->hooks.event = on_event;
+	assert_int_equal(consume(1), 3);
+}
+
 static void a_large_copy_is_freed_in_steps(void **state)
 {
 	struct rp_durable *d;
@@ -1675,6 +1855,11 @@ int main(int argc, char **argv)
 		TEST(the_largest_backlog_can_be_delayed),
 		TEST(a_full_disk_has_space_for_the_next_index),
 		TEST(a_handover_sends_every_delay_in_small_parts),
+		TEST(a_late_retry_holds_back_its_message_group),
+		TEST(a_late_retry_waits_for_its_consumer_group),
+		TEST(a_late_retry_joins_a_consumer_group_that_has_returned),
+		TEST(a_follower_refuses_an_id_of_a_later_epoch),
+		TEST(a_handover_with_a_run_of_absent_messages_is_dropped),
 		TEST(a_large_copy_is_freed_in_steps),
 		TEST(large_messages_are_checksummed_in_slices),
 	};

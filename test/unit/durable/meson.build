@@ -19,11 +19,11 @@ endif
 durable_persist = declare_dependency(
 	link_with: static_library('durable_persist', 'persist.c', dependencies: [raft_harness, dep_durable]),
 	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk])
+durable_world = declare_dependency(sources: files('frames.c', 'world.c'), dependencies: [durable_persist, queue_cluster])
 test('unit/durable/behaviour',
-	executable('durable_behaviour_test', 'behaviour_test.c', 'world.c',
-		dependencies: [durable_persist, queue_cluster, dep_cmocka],
+	executable('durable_behaviour_test', 'behaviour_test.c', dependencies: [durable_world, dep_cmocka],
 		link_args: ['-Wl,--wrap=rp_crc32c', '-Wl,--wrap=rp_durable_flush']),
 	suite: 'unit', timeout: 300)
 test('unit/durable/placement',
-	executable('durable_placement_test', 'placement_test.c', 'world.c', dependencies: [durable_persist, queue_cluster, dep_cmocka]),
+	executable('durable_placement_test', 'placement_test.c', dependencies: [durable_world, dep_cmocka]),
 	suite: 'unit', timeout: 300)

@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Classifies and signs the frames of durable queues. See frames.h. */
+
+#include <durable/durable_priv.h>
+
+#include "frames.h"
+
+/* A body starts with the type and with struct frame_durable. */
+#define HEAD_BYTES (1 + sizeof(struct frame_durable))
+
+static const uint8_t types[] = {DURABLE_CHANGES, DURABLE_HANDOVER, DURABLE_CONTENTS, DURABLE_STORED,
+	DURABLE_LIST, DURABLE_ITEMS, DURABLE_FETCH, DURABLE_OPEN, DURABLE_STATUS};
+
+_Static_assert(RP_ARRAY_SIZE(types) == FRAMES_KIND_COUNT, "each type is one kind");
+
+unsigned frames_kind_of(const struct frame_header *h, const uint8_t *body)
+{
+	unsigned kind = 0;
+
+	while (kind < RP_ARRAY_SIZE(types) && (h->type != FRAME_DURABLE || types[kind] != body[0]))
+		kind++;
+	return kind;
+}
+
+void frames_sign(uint8_t *body, struct rp_span intact)
+{
+	uint8_t type = intact.data[0];
+	size_t at = HEAD_BYTES;
+
+	if (type == DURABLE_CONTENTS)
+		at += sizeof(struct list_cursor);
+	else if (type == DURABLE_ITEMS)
+		at += sizeof(struct fetch_range);
+	else if (type != DURABLE_CHANGES)
+		return;
+	while (at < intact.length) {
+		uint32_t bytes = ((const struct change *)(intact.data + at))->bytes;
+		struct change *c = (struct change *)(body + at);
+
+		c->crc = rp_queue_hash(body + at + sizeof(c->crc), bytes - sizeof(c->crc));
+		at += bytes;
+	}
+}
