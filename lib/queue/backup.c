@@ -14,6 +14,9 @@
 /* The time for which a queue recognises a repeated import. */
 #define IMPORT_WINDOW_NS (300 * RP_NS_PER_S)
 #define IMPORT_WORK 4
+/* A retry that is pending for a consumer group keeps its entry, which a whole backlog must not do.
+ */
+#define PENDING_RETRIES_MAX 4096
 
 static enum rp_queue_durability durability_of(const struct state *s)
 {
@@ -149,9 +152,12 @@ static void import_message(
 	} else if (saved->parked && !is_job) {
 		entry_park(backlog_entry(s, &r));
 	} else if (saved->deliveries > 0 && due_ns > qs->now_ns) {
-		/* A delayed retry needs an entry to hold back its message group. */
+		/* A delayed retry needs an entry to hold back its message group and consumer group.
+		 */
 		struct entry *e = backlog_entry(s, &r);
 
+		if (s->backlog.entries[ENTRY_DELAYED] < PENDING_RETRIES_MAX)
+			entry_seek_group(e);
 		entry_ready_at(e, due_ns);
 		if (s->backlog.log.pager)
 			entry_fold(e);

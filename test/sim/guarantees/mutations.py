@@ -24,6 +24,8 @@ LIKELY_SEEDS = {
     "a checkpoint deletes files before its commit is synced": 892,
     "a replicated queue shrinks to one copy before it is on disk": 897,
     "a node that was cut off ignores a removal": 6720,
+    "a late retry after a failover does not hold back its message group": 211,
+    "a late retry after a failover is pending for no consumer group": 184,
 }
 
 # (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/; the original text; the replacement)

@@ -938,6 +938,24 @@ static void test_a_group_without_members_moves_with_the_queue(void **state)
 	assert_int_equal(stat_of(1, "a b;g").undelivered, 1);
 }
 
+static void test_a_restored_retry_is_pending_for_its_group(void **state)
+{
+	struct RP_PACKED {
+		struct rp_queue_import import;
+		struct rp_queue_saved saved;
+		struct rp_message_header message;
+	} page = {.saved.deliveries = 1, .message.key_bytes = 1};
+
+	start(1, (struct rp_queue_policy){0}, 0);
+	page.saved.due_ns = c->now_ns + 10 * SEC;
+	assert_int_equal(submit(0, RP_QUEUE_IMPORT, &page, sizeof(page), "a"), RP_Q_OK);
+	put("b");
+	subscribe(0, "q", 1, ";group=g;pending_max=1");
+	RECEIVED(1, "");
+	cluster_run(c, 10 * SEC);
+	RECEIVED(1, "a");
+}
+
 static void test_a_new_filter_releases_the_messages_that_it_excludes(void **state)
 {
 	start(1, (struct rp_queue_policy){0}, 0);
@@ -1454,6 +1472,7 @@ int main(void)
 		cmocka_unit_test_teardown(
 			test_a_group_limits_the_pending_messages_of_all_members, stop),
 		cmocka_unit_test_teardown(test_a_group_without_members_moves_with_the_queue, stop),
+		cmocka_unit_test_teardown(test_a_restored_retry_is_pending_for_its_group, stop),
 		cmocka_unit_test_teardown(
 			test_a_new_filter_releases_the_messages_that_it_excludes, stop),
 		cmocka_unit_test_teardown(test_a_group_has_an_ack_timeout_for_each_delivery, stop),
