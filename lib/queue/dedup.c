@@ -176,7 +176,8 @@ bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
 		const struct frame_merged_key *head = span_take(&keys, sizeof(*head));
 		const uint8_t *key = head ? span_take(&keys, head->key_bytes) : NULL;
 
-		if (!key || i == MERGE_KEYS_MAX || head->left_ns > WINDOW_NS_MAX)
+		if (!key || head->key_bytes == 0 || i == MERGE_KEYS_MAX ||
+			head->left_ns > WINDOW_NS_MAX)
 			return false;
 		work_spend(s->qs, 2);
 		if (head->left_ns > age_ns)
