@@ -52,7 +52,7 @@ static void check_ports(const struct rp_conf *conf, const struct rp_conf_plan *p
 
 /*
  * Returns the option that shows that the node is running, or NULL. The most specific option that
- * the configuration has decides, because any program may have taken a TCP port.
+ * the configuration has decides, because another node may have taken a TCP port.
  */
 static const char *sign_of_running(const struct rp_conf *conf, bool is_data_dir_locked)
 {
@@ -62,10 +62,10 @@ static const char *sign_of_running(const struct rp_conf *conf, bool is_data_dir_
 		return is_data_dir_locked ? "data_dir" : NULL;
 	if (conf->admin_socket[0] != '\0') {
 		snprintf(address, sizeof(address), "unix://%s", conf->admin_socket);
-		return node_address_is_taken(address) ? "admin_socket" : NULL;
+		return node_address_is_served(address) ? "admin_socket" : NULL;
 	}
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++)
-		if (node_address_is_taken(conf->listen_client_urls.items[i]))
+		if (node_address_is_served(conf->listen_client_urls.items[i]))
 			return "an address of listen_client_urls";
 	return NULL;
 }

@@ -130,7 +130,7 @@ static void address_format(const struct rp_conf_endpoint *e, char address[ADDRES
 		rp_conf_endpoint_format(e, address, ADDRESS_BYTES);
 }
 
-bool node_address_is_taken(const char *url)
+bool node_address_is_served(const char *url)
 {
 	struct http_addr addresses[HTTP_ADDR_MAX];
 	char address[ADDRESS_BYTES];
@@ -142,7 +142,9 @@ bool node_address_is_taken(const char *url)
 	address_format(&e, address);
 	if (http_target_parse(&target, address) != 0)
 		return false;
-	return probe_addresses(addresses, http_target_lookup(&target, addresses)) == -EADDRINUSE;
+	if (probe_addresses(addresses, http_target_lookup(&target, addresses)) != -EADDRINUSE)
+		return false;
+	return target.is_unix || node_may_listen_on(e.port);
 }
 
 /* ---- the listeners together ---- */

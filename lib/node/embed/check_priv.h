@@ -23,8 +23,11 @@ int node_check_port(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 
 /* ---- check_listeners.c ---- */
 
-/** Returns true if a process listens on `address`, which has the form of an entry of a URL list. */
-bool node_address_is_taken(const char *address);
+/**
+ * Returns true if a process that may be a node listens on `address`, which has the form of an entry
+ * of a URL list.
+ */
+bool node_address_is_served(const char *address);
 
 /**
  * Checks that the node could open all of its listeners.
@@ -33,3 +36,11 @@ bool node_address_is_taken(const char *address);
  */
 void node_check_listeners(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 	bool is_running, struct rp_conf_report *report);
+
+/* ---- check_owner.c ---- */
+
+/**
+ * Returns true if another process of this program listens on a TCP port, or if such a process runs
+ * and this user may not inspect it.
+ */
+bool node_may_listen_on(uint16_t port);

@@ -89,10 +89,8 @@ def listeners(case):
         busy.bind(("127.0.0.1", 0))
         busy.listen()
         taken = f"127.0.0.1:{busy.getsockname()[1]}"
-        case("a client port that is in use", 10, [f"cannot listen on {taken}", "in use"],
-             "--listen-client-urls", taken)
-        case("--check-config beside a node that may be running", 0, ["seems to be running"], "--check-config",
-             "--listen-client-urls", taken)
+        case.fault("a client port that another program uses", 10, [f"cannot listen on {taken}", "in use"],
+                   "--listen-client-urls", taken)
         case.fault("a link port that is in use", 10, ["links.listen", "in use"],
                    "--listen-client-urls", f"127.0.0.1:{free_port()}", "--cluster", str(uuid.uuid4()),
                    "--links-listen", taken.split(":")[1])
@@ -187,6 +185,18 @@ def signals(root):
         print(f"  0 {sig.name}")
 
 
+def check_beside_a_running_node(case, root):
+    address = f"127.0.0.1:{free_port()}"
+    flags = ["--listen-client-urls", address, "--nats-listen", ""]
+    with subprocess.Popen([ringpostd, *flags], cwd=root, stderr=subprocess.DEVNULL) as node:
+        try:
+            wait_until("the node answers", START_S, lambda: subprocess.run(
+                [ringpostctl, "--endpoints", address, "nodes"], capture_output=True, check=True))
+            case("--check-config beside a running node", 0, ["seems to be running"], "--check-config", *flags)
+        finally:
+            node.terminate()
+
+
 def ctl():
     for what, status, text, *args in (
             ("ringpostctl without a command", 2, "usage:"),
@@ -209,6 +219,7 @@ def main():
         host(case)
         port(case)
         signals(root)
+        check_beside_a_running_node(case, root)
         ctl()
     finally:
         shutil.rmtree(root)
