@@ -22,6 +22,7 @@
 #include <base/util/alloc.h>
 #include <base/util/assert.h>
 #include <base/util/units.h>
+#include <catalog/definition.h>
 #include <kv/snapshot/bolt.h>
 #include <etcdserverpb/lease.pb-c.h>
 #include <etcdserverpb/rpc.pb-c.h>
@@ -30,6 +31,7 @@
 #include <mvccpb/kv.pb-c.h>
 
 #include "backup.h"
+#include "cluster.h"
 #include "commands.h"
 #include "progress.h"
 #include "restore.h"
@@ -380,16 +382,17 @@ static int put_batch(struct client *c, const struct keys *k, const struct item *
 	return 0;
 }
 
-static int put_all(struct client *c, const struct keys *k)
+/* Puts the items from `first` up to `end`. */
+static int put_range(struct client *c, const struct keys *k, size_t first, size_t end)
 {
 	uint64_t done_bytes = 0, total_bytes = 0;
 
-	for (size_t i = 0; i < k->count; i++)
+	for (size_t i = first; i < end; i++)
 		total_bytes += k->items[i].kv->key.len + k->items[i].kv->value.len;
-	for (size_t i = 0; i < k->count;) {
+	for (size_t i = first; i < end;) {
 		size_t n = 0, bytes = 0;
 
-		while (n < BATCH_OPS_MAX && i + n < k->count) {
+		while (n < BATCH_OPS_MAX && i + n < end) {
 			const Mvccpb__KeyValue *kv = k->items[i + n].kv;
 
 			bytes += kv->key.len + kv->value.len;
@@ -410,17 +413,126 @@ static int put_all(struct client *c, const struct keys *k)
 	return 0;
 }
 
+/* Returns true for a definition whose queues cannot have all their copies on so many nodes. */
+static bool needs_more_nodes(const Mvccpb__KeyValue *kv, size_t nodes)
+{
+	const struct rp_span key = {kv->key.data, kv->key.len};
+	char error[RP_DEFINITION_ERROR_BYTES];
+	struct rp_definition *d;
+	unsigned copies;
+
+	if (!rp_span_has_prefix(key, rp_span_of(RP_DEFINITION_PREFIX)))
+		return false;
+	d = rp_definition_parse(key, (struct rp_span){kv->value.data, kv->value.len}, error);
+	if (!d)
+		return false;
+	copies = RP_MAX(d->policy.copies, d->policy.min_copies);
+	if (d->policy.durability == RP_QUEUE_REPLICATED)
+		copies = RP_MAX(copies, 2u);
+	rp_definition_unref(d);
+	return copies > nodes;
+}
+
+static bool is_quota(const Mvccpb__KeyValue *kv)
+{
+	const struct rp_span key = {kv->key.data, kv->key.len};
+
+	return rp_span_has_prefix(key, rp_span_of(RP_QUOTA_PREFIX));
+}
+
 /*
- * Restores leases, keys, messages and authentication. The messages need their queues' definitions.
- * Authentication comes last because later calls would need a login.
+ * Moves the keys that could refuse the messages behind the other keys, which keep their order. A
+ * cluster can exceed a quota, and a queue can ask for more copies after it has got its messages.
+ *
+ * @return The number of the other keys.
+ */
+static size_t move_obstacles_last(struct keys *k, size_t nodes)
+{
+	size_t others = 0;
+
+	for (size_t i = 0; i < k->count; i++) {
+		const struct item item = k->items[i];
+
+		if (is_quota(item.kv) || needs_more_nodes(item.kv, nodes))
+			continue;
+		k->items[i] = k->items[others];
+		k->items[others++] = item;
+	}
+	return others;
+}
+
+/* Puts a form of a valid definition with which the present nodes can take the queue's messages. */
+static int put_with_fewer_copies(
+	struct client *c, const struct keys *k, const Mvccpb__KeyValue *saved, size_t nodes)
+{
+	json_t *object = json_loadb((const char *)saved->value.data, saved->value.len, 0, NULL);
+	const char *durability = json_string_value(json_object_get(object, "durability"));
+	char name[RP_ESCAPE_BYTES(RP_DEFINITION_KEY_BYTES)];
+	Mvccpb__KeyValue kv = *saved;
+	char *value;
+	int rc;
+
+	fprintf(stderr,
+		"ringpostctl: warning: %s asks for more copies than the cluster has nodes, which can stop its queues; add nodes, or lower copies and min_copies\n",
+		rp_escape(name, sizeof(name), saved->key.data, saved->key.len));
+	json_object_del(object, "copies");
+	json_object_del(object, "min_copies");
+	if (nodes == 1 && durability && strcmp(durability, "replicated") == 0)
+		json_object_set_new(object, "durability", json_string("disk"));
+	value = json_dumps(object, JSON_COMPACT);
+	kv.value = (ProtobufCBinaryData){strlen(value), (uint8_t *)value};
+	rc = put_batch(c, k, &(struct item){.kv = &kv}, 1);
+	free(value);
+	json_decref(object);
+	return rc;
+}
+
+/* Returns the number of nodes, or 0 after printing a failure. */
+static size_t count_nodes(struct client *c)
+{
+	struct cluster cluster;
+	int rc = cluster_open(&cluster, c, c->options);
+	size_t count = rc == 0 ? cluster.nodes->n_nodes : 0;
+
+	cluster_close(&cluster);
+	return count;
+}
+
+/* Restores the keys, and the messages as soon as their queues have definitions that accept them. */
+static int put_with_messages(struct client *c, struct keys *k, struct rp_span parts)
+{
+	const size_t nodes = count_nodes(c);
+	size_t first_obstacle;
+
+	if (nodes == 0)
+		return 1;
+	first_obstacle = move_obstacles_last(k, nodes);
+	if (put_range(c, k, 0, first_obstacle) != 0)
+		return 1;
+	for (size_t i = first_obstacle; i < k->count; i++) {
+		if (is_quota(k->items[i].kv))
+			continue;
+		if (put_with_fewer_copies(c, k, k->items[i].kv, nodes) != 0)
+			return 1;
+	}
+	if (restore_queues(c, parts) != 0)
+		return 1;
+	return put_range(c, k, first_obstacle, k->count);
+}
+
+/*
+ * Restores leases, keys, messages and authentication. Authentication comes last because later calls
+ * would need a login.
  */
 static int write_all(struct client *c, struct keys *k, struct rp_span parts)
 {
 	size_t lost = 0;
+	int rc;
 
 	c->restores = true;
 	grant_all(c, k, &lost);
-	if (put_all(c, k) != 0)
+	rc = parts.data ? put_with_messages(c, k, parts) : put_range(c, k, 0, k->count);
+	if (rc != 0)
 		return 1;
 	printf("restored %zu keys\n", k->count);
 	if (k->record_count > 0)
@@ -430,7 +542,7 @@ static int write_all(struct client *c, struct keys *k, struct rp_span parts)
 	if (lost > 0)
 		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
 			lost);
-	return (parts.data && restore_queues(c, parts)) || restore_auth(c, &k->auth);
+	return restore_auth(c, &k->auth);
 }
 
 static int restore_from(struct client *c, const char *path, struct rp_span file, bool accept_loss)

@@ -450,6 +450,30 @@ def conflicts():
         ctl(node, "queue", "set", "a", "ttl_ms=5")
 
 
+def obstacles():
+    """Neither a quota nor the copies that a tenant asks for afterwards keep saved messages from being restored."""
+    later = {"many": {**DISK, "copies": 5}, "least": {**DISK, "min_copies": 3}, "pair": {"durability": "replicated"}, "plain": DISK}
+    quota = '{"queues":1,"memory_bytes":1,"disk_bytes":1}'
+    with cluster(1) as c:
+        node = c.nodes[0]
+        for name, fields in later.items():
+            define(node, name, **DISK)
+            fill(node, name, 2)
+            define(node, name, **fields)
+        node.put("/ringpost/quotas/", quota)
+        ctl(node, "backup", "file")
+    with cluster(1) as c:
+        node = c.nodes[0]
+        output = ctl(node, "restore", "file")
+        assert "restored 8 messages" in output and output.count("more copies than the cluster has nodes") == 3, output
+        assert node.get("/ringpost/quotas/") == quota
+        for name, fields in later.items():
+            assert json.loads(node.get("/ringpost/queues/" + name)) == fields
+            define(node, name, **DISK)
+            wait_until(f"queue {name} is served", DEADLINE_S, lambda: view(node, name).get("state") == "ok")
+            assert len(peek(node, name)) == 2
+
+
 def secure():
     """Both commands work over TLS, need the role root, and keep the users."""
     need("openssl", "etcdctl")
@@ -534,4 +558,4 @@ def pipes():
 
 with tempfile.TemporaryDirectory() as folder:
     os.chdir(folder)
-    {f.__name__: f for f in (contents, backlog, failover, refusals, conflicts, secure, pipes, forced_cluster)}[sys.argv[2]]()
+    {f.__name__: f for f in (contents, backlog, failover, refusals, conflicts, obstacles, secure, pipes, forced_cluster)}[sys.argv[2]]()
