@@ -504,4 +504,10 @@ void rp_catalog_resolve(const struct rp_catalog *c, const struct rp_queue_policy
 		out->policy = *configured;
 	out->policy.quota = c ? rp_catalog_quota(c, queue) : NULL;
 	out->is_defined |= out->policy.quota != NULL;
+	/* A pattern can match its own dead-letter queue, whose messages would circulate for ever.
+	 */
+	if (out->policy.dead_letter && rp_span_is(queue, out->policy.dead_letter)) {
+		out->policy.dead_letter = NULL;
+		out->is_defined = true;
+	}
 }

@@ -781,21 +781,41 @@ uint64_t rp_queues_memory_bytes(const struct rp_queues *qs)
 
 typedef void queue_visitor(struct rp_queues *qs, struct queue *q);
 
-/* Visits the queues in use that the dead letters of a queue can reach. */
-static void visit_chain(struct rp_queues *qs, const struct rp_setting_sources *sources,
-	struct rp_span name, queue_visitor *visit)
-{
-	for (unsigned i = 0; i < RP_DEAD_LETTER_CHAIN_MAX; i++) {
-		struct rp_span next = rp_settings_dead_letter(sources, name);
-		struct queue *q;
+/* The most steps along dead-letter queues for one snapshot. Many changes can share one chain. */
+#define CHAIN_STEPS_MAX 256
 
-		if (next.length == 0 || rp_span_equal(next, name))
-			return;
-		name = next;
-		q = directory_find(qs, name, hash_of(name));
-		if (q && q->roles)
-			visit(qs, q);
+/*
+ * Visits the queues in use that the dead letters of the changed queues can reach. Returns false if
+ * that may miss a queue, because a pattern has changed or because the steps have run out.
+ */
+static bool visit_chains(
+	struct rp_queues *qs, const struct rp_setting_sources *sources, queue_visitor *visit)
+{
+	unsigned steps = 0;
+
+	for (uint32_t i = 0; i < qs->catalog->changed_count; i++) {
+		const struct rp_definition_key *key = &qs->catalog->changed[i]->key;
+		struct rp_span name = key->name;
+
+		if (key->kind == RP_DEFINITION_PATTERN)
+			return false;
+		if (key->kind != RP_DEFINITION_QUEUE)
+			continue;
+		for (;; steps++) {
+			struct rp_span next = rp_settings_dead_letter(sources, name);
+			struct queue *q;
+
+			if (next.length == 0)
+				break;
+			if (steps == CHAIN_STEPS_MAX)
+				return false;
+			name = next;
+			q = directory_find(qs, name, hash_of(name));
+			if (q && q->roles)
+				visit(qs, q);
+		}
 	}
+	return true;
 }
 
 /*
@@ -806,23 +826,20 @@ static void visit_chain(struct rp_queues *qs, const struct rp_setting_sources *s
 static void visit_heirs(
 	struct rp_queues *qs, const struct rp_setting_sources *sources, queue_visitor *visit)
 {
-	bool has_pattern = false;
+	struct rp_list *lists[] = {&qs->active, &qs->idle};
+	bool is_complete;
 	struct rp_list *n;
 
 	if (!rp_settings_may_inherit(sources))
 		return;
-	for (uint32_t i = 0; i < qs->catalog->changed_count; i++) {
-		const struct rp_definition_key *key = &qs->catalog->changed[i]->key;
-
-		has_pattern |= key->kind == RP_DEFINITION_PATTERN;
-		if (key->kind == RP_DEFINITION_QUEUE)
-			visit_chain(qs, sources, key->name, visit);
-	}
-	if (!has_pattern)
+	is_complete = visit_chains(qs, sources, visit);
+	if (is_complete)
 		return;
-	rp_list_foreach (n, &qs->active) {
-		if (rp_settings_is_dead_letter_queue(sources, queue_name(queue_of(n))))
-			visit(qs, queue_of(n));
+	for (size_t i = 0; i < RP_ARRAY_SIZE(lists); i++) {
+		rp_list_foreach (n, lists[i]) {
+			if (rp_settings_is_dead_letter_queue(sources, queue_name(queue_of(n))))
+				visit(qs, queue_of(n));
+		}
 	}
 }
 

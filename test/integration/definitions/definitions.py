@@ -515,6 +515,23 @@ def dead_letters():
         c.wait_ready()
         wait_until("the dead letters are back", 60, lambda: letters() == 2)
 
+        # A txn with more steps along dead-letter queues than a shard follows still reaches the last heir.
+        node.put("/q/heir/p/1", "v")
+        assert not txn_refusal(node, *(put_request(f"link{i}", {"dead_letter": f"link{i + 1}"}) for i in range(30)),
+                               put_request("z", {"durability": "disk", "dead_letter": "heir"}))
+        wait_until("the heir is on disk", 60, lambda: durability_in_force(node, "heir") == "disk")
+
+        # A dead-letter queue that its own pattern matches drops its overflow, which would otherwise circulate.
+        define(node, "team-*", dead_letter="team-dead", depth_max=1, overflow="drop-oldest")
+        for i in range(4):
+            node.put(f"/q/team-a/p/{i}", "v")
+
+        def has_settled():
+            rows = {row["name"]: row for row in json.loads(node.ctl("queues", "--json"))["queues"]}
+            return all(rows.get(name, {}).get("messages") == 1 for name in ("team-a", "team-dead"))
+
+        wait_until("one dead letter is left", 60, has_settled)
+
 
 @contextlib.contextmanager
 def retrying_producers(c, stream, id_count=1000000):

@@ -157,6 +157,21 @@ static void test_dead_letter_queues_are_indexed(void **state)
 	assert_int_equal(catalog.counts[RP_CATALOG_DEAD_LETTERS], 0);
 }
 
+static void test_no_queue_is_its_own_dead_letter_queue(void **state)
+{
+	const struct rp_queue_policy configured = {.dead_letter = "dead"};
+	struct rp_catalog_settings s;
+
+	put("team-*", "{\"dead_letter\":\"team-dead\"}");
+	rp_catalog_resolve(&catalog, NULL, rp_span_of("team-a"), &s);
+	assert_string_equal(s.policy.dead_letter, "team-dead");
+	rp_catalog_resolve(&catalog, &configured, rp_span_of("team-dead"), &s);
+	assert_null(s.policy.dead_letter);
+	rp_catalog_resolve(NULL, &configured, rp_span_of("dead"), &s);
+	assert_null(s.policy.dead_letter);
+	assert_true(s.is_defined);
+}
+
 static void test_a_quota_keeps_its_usage(void **state)
 {
 	const struct rp_quota *quota;
@@ -425,6 +440,7 @@ int main(void)
 		cmocka_unit_test_teardown(test_each_field_has_its_own_source, teardown),
 		cmocka_unit_test_teardown(test_the_strongest_storage_applies, teardown),
 		cmocka_unit_test_teardown(test_dead_letter_queues_are_indexed, teardown),
+		cmocka_unit_test_teardown(test_no_queue_is_its_own_dead_letter_queue, teardown),
 		cmocka_unit_test_teardown(
 			test_a_dead_letter_queue_inherits_the_strongest_storage, teardown),
 		cmocka_unit_test_teardown(

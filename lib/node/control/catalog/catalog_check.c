@@ -300,14 +300,13 @@ static void resolve(struct run *r, struct rp_span queue, struct rp_catalog_setti
 }
 
 /*
- * Follows the dead-letter queues from a queue, and returns false at a cycle. A queue that names
- * itself through a pattern ends the chain. So does the end of the work.
+ * Follows the dead-letter queues from a queue, and returns false at a cycle. The end of the work
+ * also ends the chain.
  */
 static bool chain_ends(struct run *r, struct rp_span queue)
 {
 	for (unsigned hops = 0; hops < DEAD_LETTER_HOPS_MAX; hops++) {
 		struct rp_catalog_settings s;
-		struct rp_span next;
 
 		if (queue.length == 0 || r->work < 0)
 			return true;
@@ -315,10 +314,7 @@ static bool chain_ends(struct run *r, struct rp_span queue)
 		/* A delete of the source would uncover another dead_letter. */
 		if (s.sources[RP_FIELD_dead_letter])
 			guard_definition(r, s.sources[RP_FIELD_dead_letter]);
-		next = rp_span_of(s.policy.dead_letter ?: "");
-		if (rp_span_equal(next, queue))
-			return true;
-		queue = next;
+		queue = rp_span_of(s.policy.dead_letter ?: "");
 	}
 	return rp_definition_fail(r->error,
 		"dead_letter: the dead-letter queues form a cycle through \"%.*s\"; remove one "
