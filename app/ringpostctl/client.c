@@ -253,6 +253,7 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (client_connect(c) != 0)
 		return 1;
 	call_silently(c, path, request, a);
+	c->last_code = a->code;
 	if (a->failed)
 		fprintf(stderr, "ringpostctl: %s%s\n", a->text, login_hint(a->text));
 	return a->failed ? 1 : 0;

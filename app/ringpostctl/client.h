@@ -51,6 +51,7 @@ struct client {
 	bool restores;
 	/** The time for each call unless --command-timeout is given; 0 selects 5 s. */
 	uint64_t timeout_ns;
+	enum rp_grpc_code last_code; /**< The status of the last call(). */
 	/** The state of the channel. `reason` says why the connection was lost. */
 	bool ready, lost;
 	char reason[256];

@@ -737,29 +737,58 @@ static int clear_run(struct client *c, const char *act, const char *noun, const 
 	return rc;
 }
 
-/* The steps are those of the deletion of a NATS stream; see RP_DEFINITION_REMOVING. */
-static int queue_delete(struct client *c, const struct options *o)
+/* Removes a queue but not its definition. Returns NULL after printing a failure. */
+static Ringpost__V1__ClearReply *queue_remove_state(struct client *c, char *queue)
 {
 	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
-	Ringpost__V1__ClearReply *r;
-	int rc = definition_mark(c, o->argv[0], true);
 
-	if (rc != 0)
-		return rc;
-	q.queue = o->argv[0];
+	q.queue = queue;
 	q.act = "delete";
 	c->timeout_ns = CLEAR_TIMEOUT_NS;
-	r = call_unpack(
+	return call_unpack(
 		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
+}
+
+/* Returns true if the last call has failed because the value is invalid or the store is full. */
+static bool was_put_refused(const struct client *c)
+{
+	return c->last_code == RP_GRPC_INVALID_ARGUMENT ||
+	       c->last_code == RP_GRPC_RESOURCE_EXHAUSTED;
+}
+
+/*
+ * The steps are those of the deletion of a NATS stream; see RP_DEFINITION_REMOVING. If the node
+ * refuses the mark, a second removal takes the messages that were published after the first.
+ */
+static int queue_delete(struct client *c, const struct options *o)
+{
+	char *queue = o->argv[0];
+	int rc = definition_mark(c, queue, true);
+	bool lacks_mark = rc != 0;
+	Ringpost__V1__ClearReply *r;
+
+	if (lacks_mark && !was_put_refused(c))
+		return rc;
+	if (lacks_mark)
+		fprintf(stderr,
+			"ringpostctl: cannot stop the publishes to %s first; removing the queue anyway\n",
+			ESCAPED(queue));
+	r = queue_remove_state(c, queue);
 	if (!r) {
-		definition_mark(c, q.queue, false);
+		definition_mark(c, queue, false);
 		return 1;
 	}
-	rc = definition_delete(c, q.queue);
+	rc = definition_delete(c, queue);
+	if (rc == 0 && lacks_mark) {
+		ringpost__v1__clear_reply__free_unpacked(r, NULL);
+		r = queue_remove_state(c, queue);
+		if (!r)
+			return 1;
+	}
 	if (rc == 0 && o->json)
 		rc = json_print_response("ringpost.clear", &r->base);
 	else if (rc == 0)
-		printf("queue %s removed\n", ESCAPED(q.queue));
+		printf("queue %s removed\n", ESCAPED(queue));
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);
 	return rc;
 }

@@ -62,7 +62,7 @@ struct nats_call {
 	struct rp_nats_write write;
 	bool (*then)(struct nats_call *call); /* Runs after the write, like method.run(). */
 	bool purges;
-	bool removes, has_removed; /* See stream_delete(). */
+	bool removes, has_removed, lacks_mark; /* See stream_delete(). */
 	struct rp_queue_purge range;
 	uint64_t purged;
 	/* The parts of the response that need a count of messages; see count_later(). */
@@ -410,6 +410,9 @@ static bool stream_define(struct nats_call *call, bool update)
 			&call->error, 400, 10056, "stream name in subject does not match request");
 	if (update && !old)
 		return false;
+	if (old && old->is_being_removed)
+		return nats_fail(&call->error, ERROR_UNAVAILABLE,
+			"ringpost: the stream is being deleted; retry, or delete the stream again if its deletion has failed");
 	if (strchr(call->stream, '?'))
 		return nats_fail(&call->error, ERROR_BAD_REQUEST,
 			"ringpost: a '?' makes the name of a stream a pattern; use another name");
@@ -495,18 +498,22 @@ static void change_mark(struct nats_call *call, bool marks)
  * A deletion marks the definition, which stops the publishes on all nodes, and removes the queue.
  * The function then runs again, and deletes the definition. If the mark has gone meanwhile, the
  * stream may have new messages, and the deletion starts over.
+ *
+ * A store that refuses the mark, for example because the store is full, must not prevent the
+ * deletion. A second removal then takes the messages that were published after the first.
  */
 static bool stream_delete(struct nats_call *call)
 {
 	if (!find_stream(call))
 		return false;
 	json_object_clear(call->request);
-	call->has_removed &= is_marked(call);
-	call->removes = !call->has_removed;
-	if (call->removes) {
+	call->has_removed &= call->lacks_mark || is_marked(call);
+	if (!call->has_removed) {
+		call->removes = true;
 		change_mark(call, true);
 		return true;
 	}
+	call->removes = call->lacks_mark;
 	delete_consumers(call);
 	change_add(call, call->stream, NULL);
 	call->response = json_pack("{s:b}", "success", true);
@@ -991,11 +998,13 @@ static void on_queue_result(const struct nats_request *r, const struct rp_queue_
 		on_counted(call, result);
 		return;
 	}
-	if (r->command.type == RP_QUEUE_REMOVE) {
+	if (r->command.type == RP_QUEUE_REMOVE && !call->has_removed) {
 		call->has_removed = true;
 		attempt(call);
 		return;
 	}
+	if (r->command.type == RP_QUEUE_REMOVE)
+		call->removes = false;
 	if (r->command.type == RP_QUEUE_PURGE) {
 		call->purged += result->count;
 		call->purges = result->data.length == sizeof(call->range);
@@ -1032,7 +1041,7 @@ static bool plan(struct nats_call *call)
 
 static void carry_out(struct nats_call *call)
 {
-	if (call->purges || (call->removes && call->attempts == 0))
+	if (call->purges || (call->removes && !call->has_removed && call->attempts == 0))
 		audit(call);
 	advance(call);
 }
@@ -1075,15 +1084,18 @@ static bool may_attempt_again(const struct nats_call *call)
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason)
 {
 	struct nats_call *call = RP_CONTAINER_OF(write, struct nats_call, write);
+	bool was_mark = call->removes && !call->has_removed;
 	/* A node that is slow to apply the mark must not prevent the deletion. */
-	bool is_marked_unconfirmed = call->removes && rc != -ESTALE && is_marked(call);
+	bool is_marked_unconfirmed = was_mark && rc != -ESTALE && is_marked(call);
+	bool is_mark_refused = was_mark && rc == -EPERM && !is_marked_unconfirmed;
 
+	call->lacks_mark |= is_mark_refused;
 	nats_of(call)->lanes[LANE_WRITES].held = false;
 	changes_free(call);
 	call->attempts += rc == -ESTALE;
 	if (!call->conn)
 		nats_api_expiry_free(nats_of(call));
-	else if (rc == 0 || is_marked_unconfirmed)
+	else if (rc == 0 || is_marked_unconfirmed || is_mark_refused)
 		advance(call);
 	else if (rc == -ESTALE && may_attempt_again(call))
 		attempt(call);

@@ -204,8 +204,9 @@ bool rp_nats_convert(struct rp_span name, struct rp_span value, struct rp_nats_c
  * Completes rp_nats_config.write(). After a success, the changes must already have been passed to
  * rp_nats_set_catalog().
  *
- * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; or -EIO.
- * @param reason For -EIO, the error text for the client.
+ * @param rc 0; -ESTALE if the version was out of date, so that nothing was written; -EPERM if the
+ *   changes are invalid or the store is full; or -EIO.
+ * @param reason For -EPERM and -EIO, the error text for the client.
  */
 void rp_nats_write_done(struct rp_nats_write *write, int rc, const char *reason);
 

@@ -581,6 +581,7 @@ def busy_streams():
         create()
         define(b, "s", **definition(b, "s"), removing=True)
         assert client.request("s.a", "v") == {"status": 503}
+        assert "being deleted" in client.add_stream("s", storage="file", num_replicas=3)["error"]["description"]
         client.must(f"{API}STREAM.DELETE.s")
 
         create()
@@ -594,6 +595,34 @@ def busy_streams():
                 b.ctl("queue", "set", "s", f"durability={name}")
                 wait_until(f"the queue is {name}", 60, lambda name=name: has_durability(name))
         assert len(stored) == len(set(stored))
+
+
+def refused_mark():
+    """A stream can be deleted although its definition has no room for the mark, or the store is full."""
+    with cluster(1, quota_backend_bytes="1MiB") as c:
+        c.wait_ready()
+        node, = c.nodes
+        client = Client(node.nats)
+        for name in ("large1", "large2", "full1", "full2"):
+            assert "config" in client.add_stream(name, storage="file")
+            client.must(f"{name}.a", "v")
+
+        def delete(by_nats, by_ctl):
+            client.must(f"{API}STREAM.DELETE.{by_nats}")
+            node.ctl("queue", "remove", by_ctl, "--accept-loss")
+            for name in (by_nats, by_ctl):
+                assert definition(node, name) is None
+                assert name not in node.ctl("copies")
+
+        for name in ("large1", "large2"):
+            value = definition(node, name)
+            value["stream"]["metadata"] = {"a": ""}
+            value["stream"]["metadata"]["a"] = "x" * (16384 - len(json.dumps(value, separators=(",", ":"))))
+            node.put(PREFIX + name, json.dumps(value, separators=(",", ":")))
+        delete("large1", "large2")
+
+        assert any("space exceeded" in refusal(node, f"/key{i}", "x" * 100000) for i in range(20))
+        delete("full1", "full2")
 
 
 def ctl_output(node, *arguments):
@@ -698,4 +727,4 @@ def scale():
 
 
 {f.__name__: f for f in (validation, precedence, confirmation, races, conflicts, branches, subjects, reply_to, permissions, broadcast, cli,
-                         durability, dead_letters, busy_streams, quotas, scale)}[SCENARIO]()
+                         durability, dead_letters, busy_streams, refused_mark, quotas, scale)}[SCENARIO]()

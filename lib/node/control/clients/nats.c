@@ -298,7 +298,9 @@ static void on_proposed(void *ctx, int status, const char *message, const struct
 		 * code. */
 		p->rc = -ESTALE;
 	} else if (status != RP_GRPC_OK || r->error) {
-		p->rc = -EIO;
+		bool is_full = status == RP_GRPC_OK && r->error == RP_KV_NO_SPACE;
+
+		p->rc = is_full || status == RP_GRPC_INVALID_ARGUMENT ? -EPERM : -EIO;
 		snprintf(p->reason, sizeof(p->reason), "%s",
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
 	} else if (!r->txn.succeeded) {
