@@ -660,14 +660,17 @@ static void suspend(struct durable_queue *dq)
 	dq->is_suspended = true;
 }
 
-/* Returns true if a new record is the one that this node's downgrade has proposed, or is none. */
+/* Returns true if the record is what this node's downgrade has proposed, and not a removal's work.
+ */
 static bool continues_downgrade(const struct durable_queue *dq, const struct rp_durable_record *old)
 {
 	const struct rp_durable_record *r = &dq->record;
 
 	if (old->epoch >= dq->downgrade.epoch)
 		return false;
-	return !r->version || (r->uid != old->uid && r->claim == dq->claim);
+	if (!r->version)
+		return dq->downgrade.is_to_memory;
+	return r->uid != old->uid && r->claim == dq->claim;
 }
 
 void rp_durable_set_record(

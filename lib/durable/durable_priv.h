@@ -470,6 +470,7 @@ struct durable_queue {
 	struct {
 		struct dedup window;
 		uint32_t epoch; /**< The epoch of the next queue. */
+		bool is_to_memory;
 	} downgrade;
 
 	/* As a follower. */

@@ -1095,8 +1095,9 @@ static void end_queue(struct durable_queue *dq)
 	if (next.epoch)
 		dedup_move(&dq->downgrade.window, &dq->leader->state->dedup);
 	dq->downgrade.epoch = next.epoch;
+	dq->downgrade.is_to_memory = next.storage.durability == RP_QUEUE_MEMORY;
 	leader_stop(dq, FLAG_SOON);
-	if (is_downgrading(dq) && next.storage.durability != RP_QUEUE_MEMORY) {
+	if (is_downgrading(dq) && !dq->downgrade.is_to_memory) {
 		next.uid = random_id(dq->d);
 		next.claim = dq->claim = random_id(dq->d);
 		record_propose(dq, &next);

@@ -713,6 +713,33 @@ static enum rp_qstatus remove_queue(unsigned node)
 	return await() == RP_Q_NOT_FOUND ? RP_Q_OK : last.status;
 }
 
+static void a_removal_during_a_downgrade_ends_the_window(void **state)
+{
+	for (unsigned i = 0; i < 24; i++) {
+		const enum rp_queue_durability lower =
+			i % 2 ? RP_QUEUE_MEMORY : RP_QUEUE_REPLICATED;
+		const unsigned remover = i / 2 % 2;
+		const uint64_t lead_ns = i / 4 * (i / 4) * 100 * RP_NS_PER_US;
+
+		if (i > 0)
+			finish(state);
+		prepare(3, RP_QUEUE_DISK);
+		policy.dedup_ns = 1000 * SEC;
+		start_all();
+		put_many(0, 3);
+		assert_int_equal(consume(1), 3);
+		cluster_submit(c, remover, "q", RP_QUEUE_REMOVE, (struct rp_span){0},
+			(struct rp_span){0}, on_done, NULL);
+		cluster_run(c, lead_ns);
+		change_policy((struct rp_queue_storage){lower});
+		await();
+		cluster_run(c, 3 * SEC);
+		put_count = 0;
+		put_many(2, 3);
+		assert_int_equal(consume(1), 3);
+	}
+}
+
 static void cut_off(unsigned node, bool is_cut)
 {
 	for (unsigned i = 0; i < c->node_count; i++) {
@@ -1818,6 +1845,7 @@ int main(int argc, char **argv)
 		TEST(less_durability_waits_for_an_empty_queue),
 		TEST(less_durability_keeps_the_window),
 		TEST(a_merged_memory_queue_brings_its_window),
+		TEST(a_removal_during_a_downgrade_ends_the_window),
 		TEST(a_dispatcher_without_raft_gives_up_a_stopped_queue),
 		TEST(a_dispatcher_without_raft_gives_up_a_conversion),
 		TEST(a_removed_queue_starts_empty_without_its_window),
