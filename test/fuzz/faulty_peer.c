@@ -111,7 +111,7 @@ static void damage_frame(unsigned kind, uint8_t *body, size_t length)
 static void tamper(uint8_t *bytes, size_t length)
 {
 	/* The peer recovers after this many frames of a kind, so that every exchange ends. */
-	const unsigned faulty_frames = 64;
+	const unsigned faulty_frames = 512;
 	const struct frame_header *h;
 
 	for (size_t at = 0; at < length; at += h->bytes) {
@@ -242,9 +242,17 @@ static void ack_kept(void *unused)
 
 void faulty_peer_ack_soon(unsigned node)
 {
+	/* The dispatcher keeps the result of the last command, if that result has data. */
+	cluster_submit(peer.cluster, !node, "qj", RP_QUEUE_STAT, text(""), text(""), NULL, NULL);
+	cluster_run(peer.cluster, 10 * MS);
 	peer.ack_node = node;
 	for (unsigned i = 1; i <= 4; i++)
 		cluster_after(peer.cluster, i * peer.cluster->latency_ns / 2, ack_kept, NULL);
+}
+
+uint64_t faulty_peer_kept_id(void)
+{
+	return peer.kept[0].id;
 }
 
 void faulty_peer_empty_queues(unsigned node)

@@ -43,5 +43,8 @@ void faulty_peer_consume(unsigned node);
 /** Acks the kept messages one by one in the next milliseconds, through a node. */
 void faulty_peer_ack_soon(unsigned node);
 
+/** Returns the id of the first message of the queue "q" that a consumer has kept, or 0. */
+uint64_t faulty_peer_kept_id(void);
+
 /** Lets the timeouts pass, and acks whatever a node's new consumers get. */
 void faulty_peer_empty_queues(unsigned node);

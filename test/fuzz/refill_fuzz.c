@@ -10,14 +10,6 @@
 #include "frames.h"
 #include "world.h"
 
-/* A restart makes a node read its messages from its files, which finds the damage. */
-static void damage_files_and_restart(struct cluster *c, unsigned node)
-{
-	cluster_crash(c, node);
-	persist_flip_queue_bit(node);
-	cluster_start(c, node);
-}
-
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -49,8 +41,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	faulty_peer_ack_soon(0);
 	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
 	cluster_run(c, 2 * SEC);
-	if (options & 2)
-		damage_files_and_restart(c, 2);
+	/* The scrub finds the damage, and the new dispatcher and a follower ask for repairs. */
+	for (unsigned node = 1; node < 3 && (options & 2); node++)
+		persist_damage_message(node, "q", faulty_peer_kept_id());
+	cluster_run(c, 3 * SEC);
 	if (options & 4)
 		cluster_set_mode(c, 0, RP_QUEUES_SERVING);
 	if (options & 8)
