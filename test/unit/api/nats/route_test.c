@@ -673,7 +673,7 @@ static void a_write_without_a_result_delays_only_other_writes(void **state)
 
 static void a_crowd_of_api_requests_does_not_delay_other_input(void **state)
 {
-	struct client *last;
+	struct client *last = NULL;
 
 	while (client_count < CLIENTS)
 		last = connect_to(0);
