@@ -255,7 +255,7 @@ struct RP_PACKED rp_queue_pull {
 struct RP_PACKED rp_queue_stat {
 	uint64_t next_id; /**< The id that the next message will get. */
 	uint64_t bytes;	  /**< The encoded size of all messages. */
-	uint32_t depth;	  /**< The number of all messages. */
+	uint32_t depth;	  /**< All messages, with those that wait for a dead-letter queue. */
 	/* The fields below describe the messages that match the filter. No count has parked ones.
 	 */
 	uint32_t undelivered;

@@ -117,6 +117,7 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
+	uint32_t staying;
 
 	if (filter.length > RP_QUEUE_FILTER_BYTES_MAX || group.length > RP_NAME_BYTES_MAX)
 		return RP_Q_INVALID;
@@ -144,15 +145,17 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 		stat->redelivered += message_deliveries(&r) > 1;
 	}
 	stat->next_id = s->queue->next_id;
-	stat->bytes = b->log.bytes - b->leaving_bytes;
-	stat->depth = backlog_depth(s) - b->entries[ENTRY_ENDING];
+	/* A message counts until its dead-letter queue has it, but not for any consumer. */
+	stat->bytes = b->log.bytes;
+	stat->depth = backlog_depth(s);
+	staying = stat->depth - b->entries[ENTRY_ENDING];
 	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
 		p.count = backlog_parked(s);
 	}
 	/* Messages that were counted may have expired during an interruption. */
-	stat->delivered = RP_MIN(stat->delivered, stat->depth);
-	stat->undelivered = stat->depth - RP_MIN(stat->depth, p.count + stat->delivered);
+	stat->delivered = RP_MIN(stat->delivered, staying);
+	stat->undelivered = staying - RP_MIN(staying, p.count + stat->delivered);
 	stat_group(group.length > 0 ? group_find(s, group) : NULL, filter, stat);
 	memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(*stat)), stat, sizeof(*stat));
 	if (wants_copies && s->journal)

@@ -1002,6 +1002,23 @@ static void test_a_late_retry_or_discard_applies_to_a_returned_message(void **st
 	assert_int_equal(info(0, "q").depth, 1);
 }
 
+static void test_stat_counts_messages_that_wait_for_the_dead_letter_queue(void **state)
+{
+	static const struct rp_queue_policy policies[] = {
+		{.match = "q", .ttl_ns = SEC, .dead_letter = "dead"},
+		{.match = "dead", .depth_max = 1},
+	};
+
+	start(1, (struct rp_queue_policy){0}, 0);
+	for (unsigned i = 0; i < CLUSTER_SHARDS; i++)
+		rp_queues_set_policies(c->nodes[0].shards[i].qs, policies, 2);
+	put("abc");
+	cluster_run(c, 1100 * MS);
+	assert_int_equal(submit(0, RP_QUEUE_STAT, "", 0, ""), RP_Q_OK);
+	assert_int_equal(last_data.stat.depth, 2);
+	assert_int_equal(last_data.stat.undelivered, 0);
+}
+
 static void test_stat_and_purge_reach_a_remote_dispatcher(void **state)
 {
 	struct rp_queue_purge all = {0, UINT64_MAX};
@@ -1506,6 +1523,8 @@ int main(void)
 			test_a_revocation_uses_the_credit_of_a_pulling_consumer, stop),
 		cmocka_unit_test_teardown(
 			test_a_consumer_sets_its_own_timeout_and_delivery_limit, stop),
+		cmocka_unit_test_teardown(
+			test_stat_counts_messages_that_wait_for_the_dead_letter_queue, stop),
 		cmocka_unit_test_teardown(test_stat_and_purge_reach_a_remote_dispatcher, stop),
 		cmocka_unit_test_teardown(
 			test_commands_keep_their_order_behind_an_interrupted_scan, stop),
