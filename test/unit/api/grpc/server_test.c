@@ -501,7 +501,10 @@ static void test_resets(void **state)
 		raw_frame(out, NGHTTP2_RST_STREAM, 0, 1 + 2 * i, "\0\0\0\10", 4);
 	}
 	assert_true(raw_send(client, out));
-	raw_settle(client);
+	/* The server sends nothing meanwhile, and on a slow machine reads little in an iteration.
+	 */
+	for (unsigned round = 0; round < 3000 && cancels < 3000; round++)
+		raw_settle(client);
 	assert_int_equal(client->goaway_error, UINT32_MAX);
 	assert_int_equal(cancels, 3000);
 	assert_int_equal(rp_grpc_server_stats(server).calls_open, 0);
