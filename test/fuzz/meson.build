@@ -5,7 +5,6 @@
 fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
-	'bus': [dep_rmb, dep_postgres],
 	'conf': [dep_conf],
 	'envelope': [dep_etcd],
 	'gateway_json': [dep_gateway],
@@ -30,6 +29,9 @@ fuzz_targets = {
 
 faulty_peer = declare_dependency(sources: 'faulty_peer.c', dependencies: queue_cluster)
 fuzz_targets += {'transfer': [faulty_peer]}
+if dep_hiredis.found() and dep_pq.found()
+	fuzz_targets += {'bus': [dep_rmb, dep_postgres]}
+endif
 if dep_libraft.found()
 	fuzz_targets += {'refill': [faulty_peer, durable_world]}
 endif

@@ -23,8 +23,8 @@ lint_tests = {
 	'text': [],
 	'threat_model': [meson.project_build_root()],
 }
-# Without libraft, the build omits some tests on purpose.
-if dep_libraft.found()
+# Without libraft or a connector, the build omits some tests on purpose.
+if dep_libraft.found() and dep_curl.found() and dep_pq.found() and dep_hiredis.found()
 	lint_tests += {'unit_tests': [meson.project_build_root()]}
 endif
 test('lint/dashboard', find_program('../../tools/grafana/make.py'), args: '--check', suite: 'lint')

@@ -1,4 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
+if not dep_curl.found()
+	lib_clickhouse = []
+	dep_clickhouse = declare_dependency()
+	subdir_done()
+endif
 lib_clickhouse = static_library('rp_clickhouse',
 	'batch.c', 'clickhouse.c', 'http.c', 'protocol.c', 'row.c',
 	include_directories: inc_lib,

@@ -1,4 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
+if not dep_pq.found()
+	lib_postgres = []
+	dep_postgres = declare_dependency()
+	subdir_done()
+endif
 lib_postgres = static_library('rp_postgres',
 	'connection.c', 'dead_letter.c', 'lookup.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
 	include_directories: inc_lib,

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 rmb_dependencies = [dep_util, dep_model, dep_service, dep_loop, dep_jansson, dep_hiredis]
-lib_rmb = static_library('rp_rmb', 'bus.c', 'connection.c', 'message.c', 'storage.c',
+lib_rmb = static_library('rp_rmb',
+	dep_hiredis.found() ? ['bus.c', 'connection.c', 'message.c', 'storage.c'] : 'absent.c',
 	include_directories: inc_lib,
 	dependencies: rmb_dependencies,
 )

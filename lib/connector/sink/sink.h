@@ -6,8 +6,8 @@
  *
  * A sink is a consumer inside the node that writes messages to a database. There are two:
  * connector/clickhouse and connector/postgres. A sink reaches the node's queues only through struct
- * rp_sink_host, which lib/node/control/clients/sinks.c implements. docs/how-to/sinks.md describes
- * the guarantees.
+ * rp_sink_host, which lib/node/control/clients/local_client.c implements. docs/how-to/sinks.md
+ * describes the guarantees.
  *
  * A sink writes the messages of a queue in order. The sink waits at a message that may succeed
  * later, so that a retry never overwrites a newer row.

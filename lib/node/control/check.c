@@ -25,7 +25,13 @@ void rp_control_check_options(const struct rp_conf *conf, struct rp_conf_report 
 
 	if (control_sinks_check_options(conf, error, sizeof(error)) != 0)
 		rp_conf_report_failure(report, RP_EXIT_CONF, error);
-	if (conf->store.twin != 0 && !rp_rmb_url_is_valid(conf->store.url))
+	if (conf->store.twin == 0)
+		return;
+	if (!RP_WITH_RMB)
+		rp_conf_report_failure(report, RP_EXIT_CONF,
+			"store: this program was built without the rmb bus; build it with "
+			"-Drmb=enabled, or remove the options");
+	else if (!rp_rmb_url_is_valid(conf->store.url))
 		rp_conf_report_failure(report, RP_EXIT_CONF,
 			"store.url: expected redis://[[user]:password@]address[:port][/database] or "
 			"unix:///path[?db=N]");
