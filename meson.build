@@ -54,6 +54,10 @@ if fortify and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
 	add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
+# The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
+# less than the data plane, and compiles faster.
+control_plane_options = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
+
 build_tests = get_option('tests') and not meson.is_subproject()
 
 dep_dpdk = dependency('libdpdk', version: '>= 22.11')

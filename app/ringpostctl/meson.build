@@ -4,4 +4,5 @@ ringpostctl = executable('ringpostctl', 'backup.c', 'bus.c', 'capture.c', 'child
 	'stats.c', 'status.c', 'table.c', 'top.c', 'top_screen.c', 'trace.c', 'work.c',
 	dependencies: [dep_model, dep_catalog, dep_snapshot, dep_stats, dep_grpc, dep_gateway, dep_proto, dep_mbedtls, dep_jansson],
 	install: true,
+	override_options: control_plane_options,
 )

@@ -5,5 +5,7 @@ lib_etcd = static_library('rp_etcd',
 	'job_json.c', 'keepalive.c', 'kv_call.c', 'kv_command.c', 'kv_queue.c', 'kv_service.c', 'kv_txn.c', 'lease.c', 'lock.c',
 	'maintenance.c', 'mutex.c', 'outline.c', 'reply.c', 'service.c', 'sliced.c', 'snapshot.c', 'watch.c',
 	'watch_sliced.c', 'watch_stream.c', 'txn_shape.c',
-	include_directories: inc_lib, dependencies: etcd_deps)
+	include_directories: inc_lib, dependencies: etcd_deps,
+	override_options: control_plane_options,
+)
 dep_etcd = declare_dependency(link_with: lib_etcd, include_directories: inc_lib, dependencies: etcd_deps)

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_snapshot = static_library('rp_snapshot', 'read.c', 'write.c',
-	include_directories: inc_lib, dependencies: [dep_util])
+	include_directories: inc_lib, dependencies: [dep_util],
+	override_options: control_plane_options,
+)
 dep_snapshot = declare_dependency(link_with: lib_snapshot, dependencies: [dep_util])

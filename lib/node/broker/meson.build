@@ -4,5 +4,6 @@ lib_broker = static_library('rp_broker',
 	'broker.c', 'channel.c', 'commands.c', 'consumer_settings.c', 'dead_letter.c', 'fallback.c', 'lease.c', 'outbox.c',
 	'peers.c', 'policies.c', 'publish.c', 'records.c', 'store.c',
 	dependencies: broker_deps,
+	override_options: control_plane_options,
 )
 dep_broker = declare_dependency(link_with: lib_broker, dependencies: broker_deps)

@@ -28,5 +28,6 @@ lib_control = static_library('rp_control',
 	implicit_include_directories: false,
 	include_directories: inc_lib,
 	dependencies: control_deps,
+	override_options: control_plane_options,
 )
 dep_control = declare_dependency(link_with: lib_control, dependencies: control_deps)

@@ -1,0 +1,6 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Precompiled, because DPDK's headers take longer to compile than most files that include them. */
+
+#include <rte_ethdev.h>
+#include <rte_mbuf.h>
