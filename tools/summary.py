@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Summarises meson's JSON test logs: summary.py [--failed-builds N] [--page FILE] NAME=LOG...
+"""Summarises meson's JSON test logs: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--built DIR]... NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
 "N passed, N failed, N skipped"; the line before it names the failed tests.
 --page writes a Markdown page with every test.
+The slowest tests come first, with the slowest steps of the file --times and the slowest targets of each folder --built.
 """
 import argparse
+import collections
 import datetime
 import json
 import os
@@ -17,6 +19,7 @@ import sys
 
 PASSED = {"OK", "EXPECTEDFAIL"}
 SKIPPED = {"SKIP"}
+SLOWEST = 8
 
 
 def read(arguments):
@@ -54,13 +57,47 @@ def page(path, tests):
     path.write_text("\n".join(out) + "\n")
 
 
+def step_seconds(path):
+    """Returns the time of each step in a file of tools/check. The parts of an interrupted step add up."""
+    seconds = collections.Counter()
+    for line in path.read_text().splitlines() if path.exists() else []:
+        step, time = line.split("\t")
+        seconds[step] += int(time)
+    return seconds
+
+
+def target_seconds(folder):
+    """Returns the time that the latest build of each target has taken, from ninja's log."""
+    seconds = {}
+    for line in (folder / ".ninja_log").read_text().splitlines():
+        if not line.startswith("#"):
+            start_ms, end_ms, _, target, _ = line.split("\t")
+            seconds[target] = (int(end_ms) - int(start_ms)) / 1000
+    return seconds
+
+
+def print_slowest(title, seconds):
+    if not seconds:
+        return
+    print(f"slowest {title}, of {sum(seconds.values()):.0f} s in all:")
+    for name, time in collections.Counter(seconds).most_common(SLOWEST):
+        print(f"    {time:7.1f} s  {name}")
+
+
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--failed-builds", type=int, default=0)
     parser.add_argument("--page", type=pathlib.Path)
+    parser.add_argument("--times", type=pathlib.Path)
+    parser.add_argument("--built", type=pathlib.Path, action="append", default=[])
     parser.add_argument("logs", nargs="*")
     args = parser.parse_args()
     tests = read(args.logs)
+    if args.times:
+        print_slowest("steps", step_seconds(args.times))
+    for folder in args.built:
+        print_slowest(f"targets in {folder.name}", target_seconds(folder))
+    print_slowest("tests", {f"{name}: {short_name(test['name'])}": test["duration"] for name, test in tests})
     passed = [t for t in tests if t[1]["result"] in PASSED]
     skipped = [t for t in tests if t[1]["result"] in SKIPPED]
     failed = [t for t in tests if t not in passed and t not in skipped]
