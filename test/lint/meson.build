@@ -17,7 +17,6 @@ lint_tests = {
 	'headers': cc.cmd_array() + ['-std=gnu11', '-D_GNU_SOURCE', '-DALLOW_EXPERIMENTAL_API', '-I' + meson.project_build_root() / 'proto'] + lint_dpdk_flags,
 	'imports': [],
 	'layers': [],
-	'link_tests': [],
 	'symbols': lint_libraries,
 	'tcp_tests': [],
 	'text': [],

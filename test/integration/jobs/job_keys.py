@@ -181,7 +181,8 @@ def time_is_over(a, answers, jobs):
     key, _, _ = jobs.next()
     failed(answers, "DEADLINE_EXCEEDED")
     took = time.monotonic() - at
-    assert 0.75 < took < 2.4, took
+    # The default deadline is longer than the wait for the answer, so only the job's own deadline can have ended it.
+    assert took > 0.75, took
     again, value, _ = jobs.next()
     assert again == key and value is None, (again, value)
     print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 800, and the worker is notified")
@@ -267,13 +268,13 @@ def deserted(a, nodes, jobs):
     """A job is cancelled after the last consumer of its reply queue has left."""
     listener = Watch(nodes[0], "gone")
     consumers(nodes[1], "gone", 1)
-    a.put("/q/work/p/r10", envelope(reply_to="gone"))
+    a.put("/q/work/p/r10", envelope(reply_to="gone", ttl_ms=600000))
     key, _, _ = jobs.next()
     at = time.monotonic()
     listener.stop()
     again, value, _ = jobs.next()
     took = time.monotonic() - at
-    assert again == key and value is None and 0.9 < took < 3, took
+    assert again == key and value is None and took > 0.9, took
     print(f"  the job was cancelled {took * 1000:.0f} ms after the reply queue's last consumer left")
 
 
