@@ -54,9 +54,12 @@ if fortify and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
 	add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
+# A precompiled header loses the pragmas with which DPDK hides false warnings. Those warnings are in dead code, so
+# only an optimized build precompiles DPDK's headers.
+is_optimized = get_option('optimization') in ['2', '3']
 # The code of the control thread and of ringpostctl mostly waits for system calls and libraries, so it is optimized
 # less than the data plane, and compiles faster.
-control_plane_options = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
+control_plane_options = is_optimized ? ['optimization=1'] : []
 
 build_tests = get_option('tests') and not meson.is_subproject()
 

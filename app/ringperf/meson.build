@@ -11,5 +11,5 @@ ringperf = executable('ringperf',
 	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_grpc, dep_proto, dep_client, dep_embed,
 		dep_jansson, cc.find_library('m')],
 	install: true,
-	c_pch: 'pch/dpdk.h',
+	c_pch: is_optimized ? 'pch/dpdk.h' : [],
 )
