@@ -9,5 +9,5 @@ if get_option('b_sanitize') == 'none'
 	test('integration/embed/installed', find_program('outside.py'), args: ['installed', meson.project_build_root()],
 		depends: [ringpostd, ringpostctl, ringperf, embed_library, client_library], suite: 'integration', timeout: 600)
 	test('integration/embed/subproject', find_program('outside.py'), args: ['subproject'],
-		suite: 'integration', is_parallel: false, timeout: 1800)
+		suite: ['integration', 'long'], is_parallel: false, timeout: 1800)
 endif
