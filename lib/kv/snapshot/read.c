@@ -172,7 +172,7 @@ static int element_visit(struct walk *w, const struct element *e)
 
 static int page_walk(struct walk *w, const struct page *p, unsigned depth)
 {
-	struct element e;
+	struct element e = {0};
 	int error = 0;
 
 	if (!(p->flags & (BOLT_LEAF | BOLT_BRANCH)))
