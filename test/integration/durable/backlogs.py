@@ -461,7 +461,8 @@ def memory():
         stored, refusals = client.try_publish(itertools.repeat((b"tiny.x", b"v"), MEMORY // 2 // 16))
         assert refusals and all("index" in text and "limits.queue_memory_bytes" in text for text in refusals), set(refusals)
         assert stored + COUNT > MEMORY // 2 // 64, stored
-        assert fill_memory_queue(client) > alone - MEMORY * 5 // 8
+        # The buffers of the disk's writes return their memory some time after the publishes.
+        wait_until("only the index entries take memory", WAIT_S, lambda: fill_memory_queue(client) > alone - MEMORY * 5 // 8)
         queue.consume(n, range(COUNT // 4, COUNT))
         client.must(f"{API}STREAM.PURGE.tiny")
         wait_until("publishes work again", WAIT_S, lambda: client.try_publish([(b"tiny.x", b"v")])[0])
