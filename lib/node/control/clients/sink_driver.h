@@ -36,7 +36,8 @@ struct sink_context {
 struct sink_driver {
 	/** Works as control_sinks_check_options(). Any thread may call this function. */
 	int (*check_options)(const struct rp_conf *conf, char *error, size_t error_size);
-	/** Checks `conf` against the running sink, and returns as `check_options`. May be NULL. */
+	/** Checks `conf` against the running sink, as `check_options` does. The hook is optional.
+	 */
 	int (*check_change)(void *sink, const struct rp_conf *conf, char *error, size_t error_size);
 	/** Creates the driver's state, which does nothing until `configure` gives it a URL. */
 	void *(*create)(struct sink_context *context);
@@ -56,7 +57,7 @@ struct sink_driver {
 extern const struct sink_driver sink_clickhouse_driver;
 extern const struct sink_driver sink_postgres_driver;
 
-/** What this node's sink should do with a queue. */
+/** The action that the sink of this node takes for a queue. */
 enum sink_duty {
 	SINK_DUTY_NONE,
 	SINK_DUTY_CONSUME,

@@ -199,7 +199,7 @@ static void join_ask(struct join *j, struct rp_loop *loop, struct rp_tls_config 
 	free(request);
 }
 
-/* Tests what a new member can know before it asks the others. */
+/* Makes the checks of a new member that need no contact with the cluster. */
 static bool can_join(const struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	const char *why = NULL;
@@ -333,7 +333,7 @@ struct rp_raft *raft_data_member_create(struct rp_control_data *d, const struct 
 	return raft;
 }
 
-/* Takes the steps of a start that write nothing and ask nobody. */
+/* Runs the steps of a start that neither write a file nor contact another member. */
 static bool directory_check(struct rp_control_data *d, const struct rp_conf *conf, char *error)
 {
 	static const struct rp_raft_ops no_ops;
