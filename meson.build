@@ -120,6 +120,7 @@ endif
 
 dep_cmocka = dependency('cmocka')
 subdir('test/tcp')
+subdir('tools/load')
 subdir('test/unit/api/rig')
 foreach f : lib_folders
 	subdir('test/unit' / f)

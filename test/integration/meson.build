@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Each folder tests one subject. The modules that the tests share are in harness/.
-# load/ and shm/ come first, because other folders use their programs.
+# shm/ comes early, because other folders use its programs.
 foreach f : ['load', 'shm', 'port', 'kernel', 'links', 'cluster', 'etcd', 'nats', 'queues', 'jobs', 'limits', 'security',
 	'sinks', 'rmb', 'embed', 'conf', 'daemon', 'ctl', 'monitoring', 'host', 'docs']
 	subdir(f)
@@ -10,6 +10,6 @@ if dep_libraft.found()
 		subdir(f)
 	endforeach
 endif
-foreach f : ['perf', 'ringperf', 'build', 'package']
+foreach f : ['perf', 'ringperf', 'tools', 'build', 'package']
 	subdir(f)
 endforeach

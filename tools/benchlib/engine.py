@@ -79,7 +79,7 @@ def read_report(process):
 def count_instructions(args, found):
     common.require_programs({'valgrind': 'valgrind'})
     for text, (mode, n) in instructions.MODES['messages'].items():
-        found.add(text, {'value': instructions.cost(str(args.build / 'test/integration/ringperf/message_cost'), mode, n)})
+        found.add(text, {'value': instructions.cost(str(args.build / 'tools/load/message_cost'), mode, n)})
 
 
 def rate(args, queues):
@@ -145,7 +145,7 @@ def measure_memory(args, found):
 
 
 def measure_idle_queues(args, found):
-    with reporting([args.build / 'test/integration/perf/many_queues', 10000 if args.smoke else MESSAGES]) as p:
+    with reporting([args.build / 'tools/load/many_queues', 10000 if args.smoke else MESSAGES]) as p:
         for line in p.stdout:
             if match := re.match(r'bytes of an idle queue with its record: ([\d.]+)', line):
                 found.add('idle', {'value': float(match[1])})

@@ -21,8 +21,8 @@ KERNEL_HEAD = ['| round trip | Mbit/s | loss | reordered | ours, MB/s | Linux, M
 def command(o, matrix):
     if matrix == 'kernel':
         short = ['--seconds', '2', '--only', 'rtt=10ms loss=0.1%'] if o.smoke else []
-        return [sys.executable, common.ROOT / 'test/integration/kernel/links.py', '--runs', str(o.runs), *short,
-                '--links', o.build / 'test/integration/kernel/kernel_links']
+        return [sys.executable, common.ROOT / 'tools/load/kernel_goodput.py', '--runs', str(o.runs), *short,
+                '--links', o.build / 'tools/load/link_emulator']
     return [o.build / 'test/unit/net/tcp/tcp_links', '--table', '--runs', str(o.runs), *(['--quick'] if o.smoke else []),
             *(['--config', 'links: {congestion: cubic}'] if matrix == 'cubic' else [])]
 

@@ -159,7 +159,7 @@ def count_batched(args, found):
     common.require_programs({'valgrind': 'valgrind'})
     for mode, n in instructions.MODES['messages'].values():
         if mode in BATCHED:
-            found.add(mode, {'value': instructions.cost(str(args.build / 'test/integration/ringperf/message_cost'), mode, n)})
+            found.add(mode, {'value': instructions.cost(str(args.build / 'tools/load/message_cost'), mode, n)})
 
 
 MEASUREMENTS = {'instructions': count_instructions, 'dispatch': measure_dispatch, 'batched': count_batched}

@@ -35,7 +35,7 @@ class Pair:
     """The source and the sink process, with a configuration file for each."""
 
     def __init__(self, build, folder, port, k):
-        self.program = str(Path(build) / "test/integration/perf/links_load")
+        self.program = str(Path(build) / "tools/load/links_load")
         self.folder, clients = Path(folder), [free_port(), free_port()]
         secret, cluster = self.folder / "secret", uuid.uuid4()
         secret.write_text(os.urandom(32).hex())

@@ -38,7 +38,7 @@ def targets(args):
 
 
 def load_words(args, node, *load):
-    return [str(w) for w in (args.build / 'test/integration/shm/scheduling_load', node.socket, 'bench', *load)]
+    return [str(w) for w in (args.build / 'tools/load/scheduling_load', node.socket, 'bench', *load)]
 
 
 def run_load(args, *load, settings=()):

@@ -58,7 +58,7 @@ def confine(a, node):
 
 def fill(a, node, queue, first, messages, rows=1, size=0, rate=0):
     """Puts messages at `rate` per second, or as fast as possible, and returns the statistics of the puts."""
-    return json.loads(subprocess.check_output([os.path.join(a.build, "test/integration/sinks/sink_load"), node.client,
+    return json.loads(subprocess.check_output([os.path.join(a.build, "tools/load/sink_load"), node.client,
                                                queue, *map(str, (first, messages, rate, rows, size))]))
 
 

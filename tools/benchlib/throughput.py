@@ -231,7 +231,7 @@ def count_copies(args, found):
 def count_batched(args, found):
     common.require_programs({'valgrind': 'valgrind'})
     mode, n = next(iter(instructions.MODES['messages'].values()))
-    cost = instructions.cost(str(args.build / 'test/integration/ringperf/message_cost'), mode, n)
+    cost = instructions.cost(str(args.build / 'tools/load/message_cost'), mode, n)
     found.add('batched', {'value': cost, 'ratio': cost / BATCHED_BEFORE})
 
 

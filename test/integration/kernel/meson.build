@@ -2,9 +2,6 @@
 kernel_echo = executable('kernel_echo', 'dial.c', 'echo.c', 'raw.c',
 	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port])
 
-kernel_links = executable('kernel_links', 'links.c',
-	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port, dep_embed])
-
 # The tests transfer a few megabytes. Suite `long` has the larger transfers.
 args = [files('echo.py'), '--echo', kernel_echo]
 foreach c : [
@@ -50,12 +47,3 @@ foreach c : [
 endforeach
 test('integration/kernel/attacks', find_program('/usr/bin/python3', 'python3'),
 	args: [files('attacks.py'), '--echo', kernel_echo], suite: 'integration', is_parallel: false, timeout: 240)
-# One short run without a verdict on the rates keeps the long comparison in working order.
-test('integration/kernel/links-smoke', find_program('python3'),
-	args: [files('links.py'), '--links', kernel_links, '--runs', '1', '--seconds', '2', '--least', '0',
-		'--only', 'rtt=10ms loss=0.1%'],
-	suite: 'integration', timeout: 300)
-# This test checks that the benchmark works. It does not judge the results.
-test('integration/bench/goodput', find_program('../../../tools/bench'),
-	args: ['goodput', '--smoke', '--only', 'cubic', '--only', 'kernel', '--build', meson.project_build_root()],
-	depends: [kernel_links, tcp_links], suite: ['integration', 'long'], timeout: 600)

@@ -1,7 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-load_client = executable('load_client', 'load_client.c', 'producer.c', 'consumer.c',
-	dependencies: [dep_grpc, dep_proto, dep_mbedtls, cc.find_library('m')])
-
 test('integration/rolling', find_program('rolling.py'), args: [meson.project_build_root() / 'app', load_client],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach port : ['none', 'vhost']

@@ -227,7 +227,7 @@ class Run:
                                 capture_output=True, text=True, check=False).stdout.strip()
         head = ["# Many etcd clients", "",
                 "One `ringpostd` without a DPDK port, compared with etcd on tmpfs. The clients run on the same host.",
-                "", "    test/integration/perf/etcd_scale.py build/app build/test/integration/perf/etcd_load --full --page FILE", "",
+                "", "    test/integration/perf/etcd_scale.py build/app build/tools/load/etcd_load --full --page FILE", "",
                 f"{datetime.date.today()}, commit {commit or 'unknown'}, {os.cpu_count()} CPUs, {platform.system()} "
                 f"{'.'.join(platform.release().split('.')[:2])}, load average {os.getloadavg()[1]:.1f} from other work."]
         with open(path, "w", encoding="utf-8") as f:

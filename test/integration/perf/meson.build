@@ -4,8 +4,6 @@ foreach kind : ['memif', 'vhost', 'vhost-offloads', 'ktcp']
 		args: ['--ringperf', ringperf, '--kind', kind],
 		suite: kind == 'vhost-offloads' ? ['integration', 'long'] : 'integration', timeout: 120)
 endforeach
-tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_util, dep_tcp, dep_port])
-tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_util, dep_tcp])
 foreach t : [['stream', ['stream', '20000']], ['rr', ['rr', '20000']], ['many', ['many', '2000', '40000']],
 	['churn', ['churn', '20000']]]
 	# Run these tests one at a time, because concurrent tests would compete for the same free hugepages.
@@ -18,8 +16,6 @@ if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and 
 endif
 
 # Many etcd clients on one node.
-etcd_load = executable('etcd_load', 'etcd_load.c',
-	dependencies: [dep_util, dep_stats, dep_grpc, dep_proto, dep_nghttp2])
 foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full', '--only', 'scale,stuck,churn']}
 	test('integration/perf/' + name, find_program('etcd_scale.py'),
 		args: [meson.project_build_root() / 'app', etcd_load] + args,
@@ -27,10 +23,9 @@ foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full', '--only', 
 endforeach
 
 # This test checks that `tools/bench links` works. It does not judge the results.
-links_load = executable('links_load', 'links_load.c', dependencies: [dep_util, dep_embed])
 test('integration/perf/links', find_program('../../../tools/bench'),
 	args: ['links', '--build', meson.project_build_root(), '--smoke'],
 	depends: links_load, suite: ['integration', 'long'], timeout: 240)
 
-benchmark('queues/million', executable('many_queues', 'many_queues.c', dependencies: [dep_embed]),
+benchmark('queues/million', many_queues,
 	suite: 'long', timeout: 900, env: ['MALLOC_PERTURB_=0'])

@@ -11,6 +11,3 @@ foreach name : ['rebalance', 'growth', 'racks', 'planned_stop', 'slow_follower',
 		depends: [ringpostd, ringpostctl], timeout: 600,
 		suite: name in ['rebalance', 'slow_follower'] ? 'integration' : ['integration', 'long'])
 endforeach
-# This test checks that the benchmark works. It does not judge the results.
-test('integration/bench/placement', find_program('../../../tools/bench'), args: ['placement', '--smoke', '--build', meson.project_build_root()],
-	depends: [ringpostd, ringpostctl, slow_sync], suite: ['integration', 'long'], timeout: 600)

@@ -11,8 +11,6 @@ foreach name, rounds : {'failover': '1', 'failover/full': '4'}
 		args: [meson.project_build_root() / 'app', meson.current_build_dir(), rounds],
 		depends: ringpostd, is_parallel: rounds != '1', suite: rounds == '1' ? 'clients' : ['integration', 'long'], timeout: 1800)
 endforeach
-test('integration/soak', find_program('../../../tools/soak'), args: ['--build', meson.project_build_root(), '--minutes', '10'],
-	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], priority: 1, timeout: 2400)
 test('integration/raft/kubernetes', find_program('kubernetes.py'), args: meson.project_build_root() / 'app',
 	depends: ringpostd, is_parallel: false, suite: ['integration', 'long'], timeout: 900)
 test('integration/raft/e2e', find_program('../etcd/e2e/run.py'),

@@ -20,7 +20,6 @@ endforeach
 
 # The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.
-message_cost = executable('message_cost', 'message_cost.c', dependencies: [dep_util, dep_port, dep_shard])
 foreach mode : ['deliver', 'rr', 'deliver-alone', 'rr-alone']
 	test('unit/ringperf/message_cost/' + mode, message_cost, args: [mode, '5000'], suite: 'unit', timeout: 60,
 		env: ['MALLOC_PERTURB_=0'])

@@ -5,9 +5,6 @@ foreach name : ['producer', 'worker', 'job_requester', 'job_worker']
 		dependencies: [ringpost_dep])
 endforeach
 
-# The client of `tools/bench scheduling`.
-scheduling_load = executable('scheduling_load', 'scheduling_load.c', dependencies: [ringpost_dep, cc.find_library('m')])
-
 # Python cannot load a library that has a sanitizer, so the tests of an instrumented node use a plain copy.
 shm_test_library = client_library
 if get_option('b_sanitize') != 'none'

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 # The sink tests start their own database servers. Debian's own interpreter has gRPC.
-sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
 foreach sink, library : {'clickhouse': dep_curl, 'postgres': dep_pq}
 	if not library.found()
 		continue

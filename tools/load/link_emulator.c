@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Emulates a network link in real time for links.py. The receiver is the kernel's TCP. The sender
+ * Emulates a network link in real time for kernel_goodput.py. The receiver is the kernel's TCP. The sender
  * is either the kernel's TCP or our stack in this process.
  *
- *   links --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200 --impair drop=0.01 --seconds 4
+ *   link_emulator --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200 --impair drop=0.01 --seconds 4
  *
  * The program creates the tap "lkb", plus "lka" for --sender linux, and prints "ready". The caller
  * assigns 192.0.2.1 to the sender and 192.0.2.2 to the receiver. Each direction has the given rate,
@@ -33,9 +33,9 @@
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
 
-#include "../../node_tcp.h"
+#include "../../test/node_tcp.h"
 
-#include "../../eal.h"
+#include "../../test/eal.h"
 
 #define BURST 32
 #define FRAME_MAX 2048

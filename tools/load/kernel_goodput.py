@@ -2,18 +2,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the throughput of our TCP sender with the kernel's over the same emulated links, in real time.
 
-links.c emulates a link with a rate, a buffer, a round-trip time and impairments. The receiver is always the kernel's
+link_emulator.c emulates a link with a rate, a buffer, a round-trip time and impairments. The receiver is always the kernel's
 TCP behind a tap. The two senders alternate and use the same seeds. A run measures the bytes that the receiver reads
 after --warm seconds, and each table cell is the median of its runs.
 
-usage: links.py --links build/test/integration/kernel/kernel_links [--runs 9] [--only TEXT] [--write docs/results/tcp_links.md]
+usage: links.py --links build/tools/load/link_emulator [--runs 9] [--only TEXT] [--write docs/results/tcp_links.md]
 
 The exit status is 1 if a cell is below --least times the kernel's result, and 77 if the test cannot run on this
 host.
 """
 import argparse
 import os
-import pathlib
 import platform
 import shutil
 import signal
@@ -22,7 +21,6 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "perf"))
 import page
 
 PORT = 9000
@@ -225,7 +223,7 @@ def main():
                 '| round trip | Mbit/s | loss | reordered | ours, MB/s | Linux, MB/s | ratio |\n'
                 '|---|---|---|---|---|---|---|\n' % (
                     platform.release(), os.getloadavg()[2], bad, len(rows), args.least) + '\n'.join(rows))
-        command = 'test/integration/kernel/links.py --runs %d' % args.runs
+        command = 'tools/load/kernel_goodput.py --runs %d' % args.runs
         if not page.put(args.write, 'real', text, command + (' --only "%s"' % args.only if args.only else '')):
             print('%s has no place for the table' % args.write)
             return 2

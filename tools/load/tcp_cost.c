@@ -542,7 +542,7 @@ int main(int argc, char **argv)
 		churn(n ? n : 1000000);
 		connections = 0;
 	} else {
-		die("expected stream, rr, many or churn; see test/integration/perf/tcp_cost.c");
+		die("expected stream, rr, many or churn; see tools/load/tcp_cost.c");
 	}
 	close_all();
 	rest(20 * RP_NS_PER_MS);

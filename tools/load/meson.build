@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: Apache-2.0
+# The load programs of tools/bench and of the tests. They measure what the modes of ringperf cannot.
+
+# Clients of a node.
+load_client = executable('load_client', 'client/load_client.c', 'client/producer.c', 'client/consumer.c',
+	dependencies: [dep_grpc, dep_proto, dep_mbedtls, cc.find_library('m')])
+etcd_load = executable('etcd_load', 'etcd_load.c', dependencies: [dep_util, dep_stats, dep_grpc, dep_proto, dep_nghttp2])
+scheduling_load = executable('scheduling_load', 'scheduling_load.c', dependencies: [ringpost_dep, cc.find_library('m')])
+sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
+
+# Programs that embed a node.
+links_load = executable('links_load', 'links_load.c', dependencies: [dep_util, dep_embed])
+many_queues = executable('many_queues', 'many_queues.c', dependencies: [dep_embed])
+
+# Programs that run one layer in a single thread.
+message_cost = executable('message_cost', 'message_cost.c', dependencies: [dep_util, dep_port, dep_shard])
+tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_util, dep_tcp, dep_port])
+tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_util, dep_tcp])
+link_emulator = executable('link_emulator', 'link_emulator.c',
+	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port, dep_embed])
