@@ -119,6 +119,8 @@ if not build_tests
 endif
 
 dep_cmocka = dependency('cmocka')
+# The programs and libraries that the Python tests need.
+test_programs = [ringpostd, ringpostctl, ringperf, embed_example, client_library]
 subdir('test/tcp')
 subdir('tools/load')
 subdir('test/unit/api/rig')

@@ -3,36 +3,34 @@
 import itertools
 import json
 import os
-import subprocess
 
-from members import RaftCluster, wait_until
-from cluster import skip
-from ports import free_port
+from harness import faults, nats_wire
+from harness.common import KIB, MIB, WAIT_S, wait_until
+from harness.members import RaftCluster
+from harness.nats_wire import API
+from harness.ports import free_port
 
-import nats_wire
-from nats_wire import API, WAIT_S
-
-KIB, MIB = 1 << 10, 1 << 20
 UNLIMITED = {"queue_depth": 100000000, "queue_bytes": "64 GiB"}
 
 
-def make_cluster(binaries, nodes, memory_bytes, **config):
+def make_cluster(nodes, memory_bytes, **config):
     """Returns a cluster that has not started, in which only the memory and the disk limit a queue."""
-    c = RaftCluster(binaries, nodes, {"limits": {**UNLIMITED, "queue_memory_bytes": memory_bytes},
-                                      "dpdk": {"hugepages": "off", "memory_mib": 80}, **config})
+    c = RaftCluster(nodes, {"limits": {**UNLIMITED, "queue_memory_bytes": memory_bytes},
+                            "dpdk": {"hugepages": "off", "memory_mib": 80}, **config})
     for n in c.nodes:
         n.nats, n.socket = f"127.0.0.1:{free_port()}", os.path.join(n.dir, "client.sock")
         n.extra.update(nats={"listen": n.nats}, shm={"socket": n.socket})
     return c
 
 
-def limit_disk(node, size_bytes):
-    """Gives a node that has not started a tmpfs as its data directory."""
-    os.mkdir(node.data)
-    node.prefix = ["unshare", "-rm", "sh", "-c", f'mount -t tmpfs -o size={size_bytes} none {node.data} && exec "$@"', "sh"]
-    if subprocess.run([*node.prefix, "true"], check=False).returncode != 0:
-        node.cluster.__exit__(None, None, None)
-        skip("this account cannot mount a tmpfs in a user namespace")
+def make_cluster_with_faulty_disks(tmpfs, **config):
+    """Returns three members for faults.slow_down_disk() that have not started. faults.fill_disk() needs `tmpfs`."""
+    c = make_cluster(3, 64 * MIB, queues={"disk_reserve_bytes": faults.RESERVE_BYTES}, **config)
+    for n in c.nodes:
+        faults.allow_slow_disk(n)
+        if tmpfs:
+            faults.limit_disk(n, 64 * MIB)
+    return c
 
 
 def durable_queues(node):
@@ -48,7 +46,7 @@ def wait_served(c, names, states=("ok",), seconds=WAIT_S):
         found.clear()
         found.update({name: n for n in c.running() for name, row in durable_queues(n).items() if row["state"] in states})
         return set(names) <= set(found)
-    wait_until(f"the queues {names[:3]} are {' or '.join(states)}", seconds, served)
+    wait_until(f"the queues {names[:3]} are {' or '.join(states)}", served, seconds)
     return found[names[0]]
 
 
@@ -58,7 +56,7 @@ class Client(nats_wire.Client):
 
     def create(self, name, storage="file", replicas=1):
         """Creates a stream with the subjects NAME.>. The listener learns the number of nodes with a delay."""
-        wait_until(f"stream {name} exists", WAIT_S, lambda: self.add_stream(name, storage=storage, num_replicas=replicas)["config"])
+        wait_until(f"stream {name} exists", lambda: self.add_stream(name, storage=storage, num_replicas=replicas)["config"])
 
     def try_publish(self, messages):
         """Publishes (subject, value) pairs of bytes in batches. Returns the number of stored messages and the refusals."""

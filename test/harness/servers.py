@@ -15,12 +15,12 @@ import socket
 import subprocess
 import tempfile
 import threading
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
 
-from cluster import free_port, skip, wait_until
+from harness.common import skip, wait_until
+from harness.ports import free_port
 
 
 class Server:
@@ -32,7 +32,7 @@ class Server:
         self.dir = tempfile.mkdtemp(prefix="rp-server-")
         os.chmod(self.dir, 0o755)
         self.process = None
-        self.log = os.path.join(self.dir, "out")
+        self.log = os.path.join(self.dir, "log")
 
     def __enter__(self):
         self.start()
@@ -64,7 +64,7 @@ class Server:
         def up():
             assert self.process.poll() is None, "the server has exited"
             return self.answers()
-        wait_until(f"{self.program} is up", 60, up)
+        wait_until(f"{self.program} is up", up)
 
     def send(self, signo):
         self.process.send_signal(signo)

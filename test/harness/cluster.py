@@ -4,7 +4,7 @@
 Each node has its own temporary folder, ports and log. Leaving the `with` block stops the nodes, and prints their
 logs if the test failed. Set RP_KEEP=1 to keep the folders.
 
-    with Cluster(binary_dir, nodes=2, port="memif") as c:
+    with Cluster(nodes=2, port="memif") as c:
         c.join()
         c.nodes[0].etcdctl("put", "/q/jobs/producer/job-1", "hello")
 """
@@ -13,55 +13,33 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import uuid
 
-from ports import free_port
+from harness import build
+from harness.common import WAIT_S, need, run, wait_until, write_private
+from harness.ports import free_port
 
-SKIP = 77
 EXIT_MESSAGES_LOST = 16
 WAITS_TO_STOP = "waiting for a safe stop"
 
 
-def skip(reason):
-    print(f"SKIP: {reason}")
-    sys.exit(SKIP)
-
-
-def need(*programs):
-    for p in programs:
-        if not shutil.which(p):
-            skip(f"{p} is not installed")
-
-
-def wait_until(what, seconds, fn):
-    """Polls fn() until it returns true, and fails after `seconds`. An exception from fn() counts as false.
-
-    `what` describes the condition for the failure message.
-    """
-    end = time.monotonic() + seconds
-    last = None
-    while time.monotonic() < end:
-        try:
-            if fn():
-                return
-        except Exception as e:  # noqa: BLE001 - reported if the wait times out
-            last = e
-        time.sleep(0.05)
-    raise AssertionError(f"timed out after {seconds} s waiting until {what} ({last})")
+def consumer_key(queue):
+    """Returns the key of a new consumer. A watch of that key consumes the queue."""
+    return f"/q/{queue}/consumer/{uuid.uuid4()}"
 
 
 class Watch:
     """Runs `etcdctl watch` in the background and finds its events by value."""
 
-    def __init__(self, node, key, *args):
-        self.path = os.path.join(node.dir, f"watch-{uuid.uuid4()}")
+    def __init__(self, node, key, *args, endpoints=None):
+        self.key = key
+        self.path = os.path.join(node.dir, f"watch-{uuid.uuid4()}.log")
         self.out = open(self.path, "wb")
         env = dict(os.environ, ETCDCTL_API="3")
         self.process = subprocess.Popen(
-            [*node.prefix, "etcdctl", "--endpoints", node.client, "watch", key, *args],
+            [*node.prefix, "etcdctl", "--endpoints", endpoints or node.client, "watch", key, *args],
             stdout=self.out, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, env=env)
 
     def lines(self):
@@ -76,10 +54,9 @@ class Watch:
                 return lines[i + 1]
         return None
 
-    def wait(self, value, seconds=10):
-        wait_until(f"an event with value {value!r} ({self.lines()})", seconds,
-                   lambda: self.key_of(value))
-        return self.key_of(value)
+    def wait(self, value, seconds=WAIT_S):
+        """Waits for a PUT event with this value, and returns its key."""
+        return wait_until(f"{self.path} has the value {value!r}", lambda: self.key_of(value), seconds)
 
     def stop(self):
         self.process.terminate()
@@ -104,6 +81,12 @@ class Node:
         self.process = None
         self.watches = []
 
+    @property
+    def node_id(self):
+        """The id that the node derives from its UUID. Records have it in decimal, and ringpostctl in hexadecimal."""
+        bits = uuid.UUID(self.uuid).int
+        return bits >> 64 ^ bits & (1 << 64) - 1
+
     def write_config(self):
         c = self.cluster
         lines = [
@@ -125,7 +108,7 @@ class Node:
                                      "secret_file": c.secret}, self.extra)
         device = c.device(self.index)
         if device:
-            address = (f"ipv6: fd77::{self.index + 1}/64" if os.environ.get("RP_FAMILY") == "6"
+            address = (f"ipv6: fd77::{self.index + 1}/64" if c.ipv6
                        else f"ipv4: 10.77.0.{self.index + 1}/24")
             lines += ["ports:", f"  - device: \"{device}\"", f"    {address}"]
             lines += [f"    {k}: {v}" for k, v in self.port_options.items()]
@@ -143,15 +126,11 @@ class Node:
     def start(self):
         self.write_config()
         self.log = open(os.path.join(self.dir, "log"), "ab")
-        # meson sets MALLOC_PERTURB_, which makes malloc touch every page of the preallocated tables. A shard would then
-        # use more than a gigabyte.
-        env = {k: v for k, v in os.environ.items() if k != "MALLOC_PERTURB_"}
         resume_ms = self.cluster.resume_ms
         flags = [] if resume_ms is None else ["--queues-resume-ms", str(resume_ms)]
         self.process = subprocess.Popen(
-            [*self.prefix, *self.launcher, os.path.join(self.cluster.bin, "ringpostd", "ringpostd"),
-             "--config", "config.yml", *flags],
-            cwd=self.dir, stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL, env=env)
+            [*self.prefix, *self.launcher, build.program("ringpostd"), "--config", "config.yml", *flags],
+            cwd=self.dir, stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL)
 
     def log_text(self):
         with open(os.path.join(self.dir, "log"), encoding="utf-8", errors="replace") as f:
@@ -174,6 +153,9 @@ class Node:
         self.log.close()
         return status
 
+    def kill(self):
+        self.stop(signal.SIGKILL)
+
     def end_wait(self, log_offset, seconds):
         """Sends a second signal if the node logs, before it exits, that it waits for a safe stop."""
         end = time.monotonic() + seconds
@@ -187,34 +169,40 @@ class Node:
 
     def print_stacks(self):
         if shutil.which("gdb"):
-            r = subprocess.run(["gdb", "-p", str(self.process.pid), "-batch",
-                                "-ex", "thread apply all bt 12"],
-                               capture_output=True, text=True, timeout=60, check=False)
+            r = run("gdb", "-p", self.process.pid, "-batch", "-ex", "thread apply all bt 12", status=None)
             print(f"--- stacks of node {self.index}\n{r.stdout[-6000:]}")
 
     def etcdctl(self, *args, check=True, data=None):
-        env = dict(os.environ, ETCDCTL_API="3")
-        r = subprocess.run([*self.prefix, "etcdctl", "--endpoints", self.client, *args], env=env,
-                           input=data, capture_output=True, text=data is None, timeout=30,
-                           check=False)
-        if check and r.returncode != 0:
-            raise AssertionError(f"etcdctl {args}: {r.returncode} {r.stdout} {r.stderr}")
-        return r
+        """Runs etcdctl, and returns the CompletedProcess. With `data` as the input, the output is bytes too."""
+        return run(*self.prefix, "etcdctl", "--endpoints", self.client, *args, env=dict(os.environ, ETCDCTL_API="3"),
+                   input=data, text=data is None, status=0 if check else None)
 
-    def watch(self, key, *args):
-        w = Watch(self, key, *args)
+    def value(self, key):
+        """Returns the value of a key as text, or "" if the key does not exist."""
+        return self.etcdctl("get", "--print-value-only", key).stdout.strip()
+
+    def keys(self, prefix):
+        return self.etcdctl("get", "--prefix", "--keys-only", prefix).stdout.split()
+
+    def watch(self, key, *args, endpoints=None):
+        w = Watch(self, key, *args, endpoints=endpoints)
         self.watches.append(w)
         return w
 
+    def ctl_command(self, *args, endpoints=None):
+        """Returns the command line of ringpostctl, by default for the node's admin socket."""
+        return [build.program("ringpostctl"), "--endpoints", endpoints or f"unix:{self.admin}", *args]
+
+    def run_ctl(self, *args, endpoints=None, **options):
+        """Runs ringpostctl with the options of common.run(), and returns the CompletedProcess."""
+        return run(*self.ctl_command(*args, endpoints=endpoints), **options)
+
     def ctl(self, *args):
         """Runs ringpostctl for the view of this node alone, and returns the output."""
-        r = subprocess.run(
-            [os.path.join(self.cluster.bin, "ringpostctl", "ringpostctl"),
-             "--endpoints", f"unix:{self.admin}", "--local", *args],
-            capture_output=True, text=True, timeout=30, check=False)
-        if r.returncode != 0:
-            raise AssertionError(f"ringpostctl {args}: {r.returncode} {r.stdout} {r.stderr}")
-        return r.stdout
+        return self.run_ctl("--local", *args).stdout
+
+    def ctl_json(self, *args):
+        return json.loads(self.ctl(*args, "-j"))
 
     def stats(self, prefix="ringpost_"):
         """Returns the metrics with this prefix, summed over all labels and named without "ringpost_"."""
@@ -224,16 +212,22 @@ class Node:
             out[name.removeprefix("ringpost_")] = int(value) if value.isdigit() else float(value)
         return out
 
-    def wait_dispatcher(self, queue, seconds=10):
-        """Waits until the node knows the queue's dispatcher. An earlier put would claim the queue for this node."""
-        wait_until(f"node {self.index} knows the dispatcher of {queue}", seconds,
-                   lambda: self.etcdctl("get", "--print-value-only", f"/q/{queue}").stdout.strip())
+    def stat(self, name):
+        """Returns one metric, such as "queue_pins", summed over all labels."""
+        return self.stats(f"ringpost_{name}")[name]
 
-    def wait_consumer(self, queue, who, seconds=10):
+    def wait_dispatcher(self, queue):
+        """Waits until the node knows the queue's dispatcher. An earlier put would claim the queue for this node."""
+        wait_until(f"node {self.index} knows the dispatcher of {queue}", lambda: self.value(f"/q/{queue}"))
+
+    def wait_registered(self, queue, consumers=1):
+        """Waits until the node has the records of so many consumers of a queue."""
+        wait_until(f"node {self.index} knows the consumers of {queue}", lambda: len(self.keys(f"/q/{queue}/c/")) >= consumers)
+
+    def wait_consumer(self, queue, who):
         """Waits until this node, the queue's dispatcher, is ready to deliver to the consumer with the UUID `who`."""
-        wait_until(f"node {self.index} has consumer {who} of {queue}", seconds, lambda: any(
-            x["uuid"] == str(who) and x["state"] == "ready"
-            for x in json.loads(self.ctl("consumers", queue, "-x", "-j"))["consumers"]))
+        wait_until(f"node {self.index} has consumer {who} of {queue}", lambda: any(
+            x["uuid"] == str(who) and x["state"] == "ready" for x in self.ctl_json("consumers", queue, "-x")["consumers"]))
 
     def revision(self):
         """Returns the store's revision. A watch from the next revision misses no event, even if it starts late."""
@@ -252,16 +246,12 @@ class Cluster:
     less; None keeps the default.
     """
 
-    def __init__(self, binary_dir, nodes=2, port=None, impair="", config=None, resume_ms=1000):
-        self.resume_ms = resume_ms
-        self.bin = os.path.abspath(binary_dir)
-        assert os.path.exists(os.path.join(self.bin, "ringpostd")), f"no ringpostd in {self.bin}"
-        self.port, self.impair = port, impair
-        self.dir = tempfile.mkdtemp(prefix="ringpost-test-")
+    def __init__(self, nodes=2, port=None, impair="", config=None, resume_ms=1000, ipv6=False):
+        need("etcdctl")
+        self.port, self.impair, self.resume_ms, self.ipv6 = port, impair, resume_ms, ipv6
+        self.dir = tempfile.mkdtemp(prefix="ringpost-")
         self.uuid = str(uuid.uuid4())
-        self.secret = os.path.join(self.dir, "secret")
-        with open(os.open(self.secret, os.O_CREAT | os.O_WRONLY, 0o600), "wb") as f:
-            f.write(os.urandom(48).hex().encode())
+        self.secret = write_private(os.path.join(self.dir, "secret"), os.urandom(48).hex())
         self.nodes = []
         for i in range(nodes):
             self.nodes.append(Node(self, i, dict(config or {})))
@@ -287,45 +277,44 @@ class Cluster:
             n.start()
         return self
 
-    def join(self, seconds=60):
+    def running(self):
+        return [n for n in self.nodes if n.process]
+
+    def join(self, seconds=WAIT_S):
+        """Waits until all nodes accept writes and are linked with each other."""
         for n in self.nodes:
-            try:
-                wait_until(f"node {n.index} is ready", seconds, n.ready)
-            except AssertionError as e:
-                ends = "".join(f"\nnode {m.index}, status {m.process and m.process.poll()}: "
-                               + " | ".join(m.log_text().splitlines()[-4:]) for m in self.nodes)
-                raise AssertionError(f"{e}{ends}") from None
+            wait_until(f"node {n.index} is ready", lambda: n.process.poll() is not None or n.ready(), seconds)
+            assert n.process.poll() is None, f"node {n.index} has exited: {n.log_text()[-1000:]}"
         others = len(self.nodes) - 1
         for n in self.nodes if others else ():
-            wait_until(f"the links of node {n.index} are up", seconds,
-                       lambda n=n: n.stats("ringpost_link_bundles_up")["link_bundles_up"] == others)
-            wait_until(f"node {n.index} sees all peers online", seconds,
-                       lambda n=n: n.stats("ringpost_repl_peers_online")["repl_peers_online"] == others)
+            wait_until(f"the links of node {n.index} are up", lambda: n.stat("link_bundles_up") == others, seconds)
+            wait_until(f"node {n.index} sees all peers online", lambda: n.stat("repl_peers_online") == others, seconds)
 
-    def __exit__(self, kind, value, trace):
-        failed = kind is not None
+    def stop_all(self):
+        """Stops the watches and the nodes, and returns a description of each node that did not stop cleanly."""
+        faults = []
         for n in self.nodes:
             for w in n.watches:
                 w.stop()
         for n in self.nodes:
             try:
                 status = n.stop()
-                # The last node to stop loses whatever the test has left in the queues.
-                if status not in (None, 0, EXIT_MESSAGES_LOST) and not failed:
-                    failed = True
-                    value = AssertionError(f"node {n.index} ended with status {status}")
             except subprocess.TimeoutExpired:
                 n.print_stacks()
-                n.process.kill()
-                n.process.wait()
-                if not failed:
-                    failed = True
-                    value = AssertionError(f"node {n.index} did not stop")
-        if failed:
+                n.kill()
+                faults.append(f"node {n.index} did not stop")
+                continue
+            # The last node to stop loses whatever the test has left in the queues.
+            if status not in (None, 0, EXIT_MESSAGES_LOST):
+                faults.append(f"node {n.index} ended with status {status}")
+        return faults
+
+    def __exit__(self, kind, value, trace):
+        faults = self.stop_all()
+        if kind or faults:
             for n in self.nodes:
-                print(f"--- log of node {n.index}\n{n.log_text()[-6000:]}")
-        if failed and kind is None:
-            os.environ.get("RP_KEEP") or shutil.rmtree(self.dir, ignore_errors=True)
-            raise value
-        os.environ.get("RP_KEEP") or shutil.rmtree(self.dir, ignore_errors=True)
-        return False
+                if os.path.exists(f"{n.dir}/log"):
+                    print(f"--- log of node {n.index}\n{n.log_text()[-6000:]}")
+        if not os.environ.get("RP_KEEP"):
+            shutil.rmtree(self.dir, ignore_errors=True)
+        assert kind or not faults, "; ".join(faults)

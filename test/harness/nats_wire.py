@@ -6,10 +6,10 @@ import json
 import os
 import socket
 
-from cluster import Cluster, wait_until
-from ports import free_port
+from harness.cluster import Cluster
+from harness.common import WAIT_S, wait_until, write_private
+from harness.ports import free_port
 
-WAIT_S = 60
 MS = 1000000  # JetStream counts durations in nanoseconds.
 PASSWORD = "password"
 API = "$JS.API."
@@ -193,15 +193,13 @@ def with_listeners(cluster, options=""):
     return cluster
 
 
-def make_cluster(binaries, nodes=1, options="", **config):
+def make_cluster(nodes=1, options="", **config):
     """Returns a cluster whose nodes have three shards, so that most queues are not on their client's shard."""
-    return with_listeners(Cluster(binaries, nodes=nodes, config={"shards": THREE_SHARDS, **config}), options)
+    return with_listeners(Cluster(nodes=nodes, config={"shards": THREE_SHARDS, **config}), options)
 
 
 def with_auth(cluster):
-    path = os.path.join(cluster.dir, "password")
-    with open(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600), "w", encoding="ascii") as f:
-        f.write(PASSWORD)
+    path = write_private(os.path.join(cluster.dir, "password"), PASSWORD)
     for n in cluster.nodes:
         n.extra["auth"] = f"{{required: true, root_password_file: {path}, bcrypt_cost: 4}}"
     return cluster
@@ -213,9 +211,7 @@ def as_user(name):
 
 def connect(address, **options):
     """Connects to a node that may still be starting."""
-    clients = []
-    wait_until(f"{address} accepts a client", WAIT_S, lambda: clients.append(Client(address, **options)) or True)
-    return clients[0]
+    return wait_until(f"{address} accepts a client", lambda: Client(address, **options))
 
 
 def exchange(producer, consumer, stream, sizes):

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls libringpost.so from Python, for tests. Set LIBRINGPOST to the library's path."""
+"""Calls libringpost.so from Python, for tests."""
 import collections
 import ctypes as c
 import errno
-import os
 import time
 
-WAIT_S = 60
+from harness import build
+from harness.common import WAIT_S
+
 TYPES = "MESSAGE CONFIRMED SETTLED REVOKED ENDED JOB_OUTPUT JOB_DONE WRITABLE DISCONNECTED CONNECTED".split()
 Event = collections.namedtuple("Event", "type status id count consumer key value left_us reason code headers")
 
@@ -30,7 +31,9 @@ Job = struct(("queue data", c.c_char_p), ("data_bytes", c.c_size_t), ("ttl_ms", 
              ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("delay_ms", c.c_uint32), ("group affinity", c.c_char_p))
 
 P, TEXT, SIZE, U64, I64 = c.c_void_p, c.c_char_p, c.c_size_t, c.c_uint64, c.c_int64
-library = c.CDLL(os.environ["LIBRINGPOST"], use_errno=True)
+# Python cannot load a library that has a sanitizer, so an instrumented build has a plain copy.
+TARGET = "test/integration/shm/libringpost-plain.so" if build.is_sanitized() else "lib/client/libringpost.so"
+library = c.CDLL(build.built(TARGET), use_errno=True)
 api = type("Api", (), {})
 for function, (result, *arguments) in {
     "connect_sized": (P, P, SIZE, TEXT, SIZE), "close": (None, P), "flush": (c.c_int, P), "pending": (c.c_uint32, P),

@@ -1,17 +1,15 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests batches, retries, poison messages, the consumer policies and the memory limit of queues on real nodes.
-
-usage: queue_behaviour.py BINARIES delivery|fairness|capacity|million
-"""
+"""Tests batches, retries, poison messages, the consumer policies and the memory limit of queues on real nodes."""
 import json
-import os
-import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from cluster import Cluster, need, wait_until
-from queue_client import DELETE, PATIENCE_S, Client, Consumer, status_of
+import psutil
+import pytest
+
+from harness import build
+from harness.cluster import Cluster
+from harness.common import wait_until
+from harness.queue_client import DELETE, Client, Consumer, status_of
 
 POLICIES = [
     {"match": "batches", "depth_max": 4},
@@ -39,13 +37,13 @@ def head_of(dead_letter):
 
 def listings(node, consumer):
     """Returns what the nodes of the cluster know about a consumer."""
-    return [x for n in node.cluster.nodes for x in json.loads(n.ctl("consumers", consumer.name, "-x", "-j"))["consumers"]
+    return [x for n in node.cluster.nodes for x in n.ctl_json("consumers", consumer.name, "-x")["consumers"]
             if x["uuid"] in consumer.key.decode()]
 
 
 def wait_record(client, consumer):
     """Waits until the client's node has a consumer's record. An earlier delete of the key would delete nothing."""
-    wait_until("the consumer's record has replicated", PATIENCE_S, lambda: client.get(consumer.key))
+    wait_until("the consumer's record has replicated", lambda: client.get(consumer.key))
 
 
 def batches(node, client):
@@ -63,7 +61,7 @@ def batches(node, client):
     assert client.delete_batch([a.key, b.key]) == [1, 0]
     client.delete(first.key)
     # The dispatcher learns of the deletion from the consumer's node, and until then would give the consumer f and g.
-    wait_until("the first consumer has left", PATIENCE_S, lambda: not listings(node, first))
+    wait_until("the first consumer has left", lambda: not listings(node, first))
     client.put_batch(batch("batches", "fgh"))
     assert values(second, 3) == list("fgh")
 
@@ -105,7 +103,7 @@ def poison(node, client):
         consumer = Consumer("poison").start(node)
         assert values(consumer, len(received)) == received
         consumer.disconnect()
-        wait_until("the consumer is gone", PATIENCE_S, lambda c=consumer: not any(x["unacked"] for x in listings(node, c)))
+        wait_until("the consumer is gone", lambda c=consumer: not any(x["unacked"] for x in listings(node, c)))
     assert dead.take().value.endswith(b"\npoison")
     consumer = Consumer("poison").start(node)
     for value in good:
@@ -171,68 +169,52 @@ def envelopes(node, client):
     assert values(Consumer("never").start(node), 3) == [broken, replying, '{"v":1,"ttl_ms":200}']
 
 
-def delivery(binaries):
-    """Runs the scenarios with the producer and the consumers on different nodes."""
-    with Cluster(binaries, nodes=2, config={"queues": json.dumps({"policies": POLICIES})}, resume_ms=200) as c:
-        c.join()
-        for scenario in (batches, retries, reasons, poison, prefetch, ack_timeout, resume_policy):
-            scenario(c.nodes[0], Client(c.nodes[1]))
-        envelopes(c.nodes[0], Client(c.nodes[0]))
+@pytest.mark.core
+@pytest.mark.cluster(config={"queues": {"policies": POLICIES}}, resume_ms=200)
+def test_delivery(cluster):
+    """Checks each policy, with the producer and the consumers on different nodes."""
+    node, other = cluster.nodes
+    for check in (batches, retries, reasons, poison, prefetch, ack_timeout, resume_policy):
+        check(node, Client(other))
+    envelopes(node, Client(node))
 
 
-def fairness(binaries):
+@pytest.mark.core
+@pytest.mark.cluster(config={
+    "limits": {"queue_memory_bytes": "32 MiB"}, "health": {"grace_ms": 1000},
+    "queues": {"policies": [{"match": "ring", "overflow": "drop-oldest"}, {"match": "work", "dead_letter": "hog1"}]}})
+def test_fairness(node, kv):
     """A node that one producer has filled still serves small queues, waiting consumers, dead letters and drop-oldest."""
-    policies = [{"match": "ring", "overflow": "drop-oldest"}, {"match": "work", "dead_letter": "hog1"}]
-    config = {"limits": "{queue_memory_bytes: 32 MiB}", "health": "{grace_ms: 1000}",
-              "queues": json.dumps({"policies": policies})}
     large = bytes(200000)
-    with Cluster(binaries, nodes=1, config=config) as c:
-        c.join()
-        node, client = c.nodes[0], Client(c.nodes[0])
-        for _ in range(10):
-            client.put("/q/ring/p/a", large)
-        for queue, value in (("hog1", large), ("hog2", bytes(20000)), ("hog3", bytes(1000))):
-            assert any(status_of(client.put, f"/q/{queue}/p/a", value) == "RESOURCE_EXHAUSTED" for _ in range(2000))
-        assert status_of(client.put, "/q/unread/p/a", large) == "RESOURCE_EXHAUSTED"
-        client.put("/q/small/p/a", bytes(5000))
-        for _ in range(50):
-            client.put("/q/ring/p/a", large)
-        consumer = Consumer("work").start(node)
-        wait_until("a queue with a waiting consumer takes a large message", PATIENCE_S,
-                   lambda: status_of(client.put, "/q/work/p/a", large) == "OK")
-        client.put(consumer.take().key, "reject")
-        wait_until("the dead letter is stored", PATIENCE_S,
-                   lambda: node.stats("ringpost_queue_dead_letters")["queue_dead_letters"] == 1)
-        assert node.stats("ringpost_queue_refused_memory")["queue_refused_memory"] >= 4
-        wait_until("the node reports its memory", PATIENCE_S, lambda: "messages use" in node.log_text())
-        node.ctl("queue", "purge", "hog1")
-        client.put("/q/unread/p/a", large)
+    for _ in range(10):
+        kv.put("/q/ring/p/a", large)
+    for queue, value in (("hog1", large), ("hog2", bytes(20000)), ("hog3", bytes(1000))):
+        assert any(status_of(kv.put, f"/q/{queue}/p/a", value) == "RESOURCE_EXHAUSTED" for _ in range(2000))
+    assert status_of(kv.put, "/q/unread/p/a", large) == "RESOURCE_EXHAUSTED"
+    kv.put("/q/small/p/a", bytes(5000))
+    for _ in range(50):
+        kv.put("/q/ring/p/a", large)
+    consumer = Consumer("work").start(node)
+    wait_until("a queue with a waiting consumer takes a large message",
+               lambda: status_of(kv.put, "/q/work/p/a", large) == "OK")
+    kv.put(consumer.take().key, "reject")
+    wait_until("the dead letter is stored", lambda: node.stat("queue_dead_letters") == 1)
+    assert node.stat("queue_refused_memory") >= 4
+    wait_until("the node reports its memory", lambda: "messages use" in node.log_text())
+    node.ctl("queue", "purge", "hog1")
+    kv.put("/q/unread/p/a", large)
 
 
-def capacity(binaries, count=100000):
+@pytest.mark.parametrize("count", [pytest.param(100000, marks=pytest.mark.core), pytest.param(1000000, marks=pytest.mark.long)])
+def test_capacity(start, count):
     """A node with the default memory holds `count` messages of 100 bytes, with at most 48 bytes of overhead each."""
-    def resident_bytes():
-        with open(f"/proc/{node.process.pid}/statm", encoding="ascii") as statm:
-            return int(statm.read().split()[1]) * 4096
-
-    with Cluster(binaries, nodes=1, config={"limits": f"{{queue_depth: {count}}}"}) as c:
-        c.join()
-        node, client = c.nodes[0], Client(c.nodes[0])
-        pairs = [(f"/q/backlog/p/{i:02}", bytes(100)) for i in range(100)]
-        client.put_batch(pairs)
-        before = resident_bytes()
-        client.put_batch(pairs, times=count // len(pairs) - 1)
-        overhead = (resident_bytes() - before) / count - 102
-        print(f"a message costs {overhead:.1f} bytes besides its key and value")
-        assert node.stats("ringpost_queue_messages")["queue_messages"] == count
-        assert status_of(client.put, *pairs[0]) == "RESOURCE_EXHAUSTED"
-        with open(f"/proc/{node.process.pid}/maps", encoding="utf-8") as maps:
-            assert overhead <= 48 or "libasan" in maps.read()
-
-
-def million(binaries):
-    capacity(binaries, 1000000)
-
-
-need("etcdctl")
-globals()[sys.argv[2]](sys.argv[1])
+    (node,) = start(Cluster(nodes=1, config={"limits": {"queue_depth": count}})).nodes
+    client, process = Client(node), psutil.Process(node.process.pid)
+    pairs = [(f"/q/backlog/p/{i:02}", bytes(100)) for i in range(100)]
+    client.put_batch(pairs)
+    before = process.memory_info().rss
+    client.put_batch(pairs, times=count // len(pairs) - 1)
+    overhead = (process.memory_info().rss - before) / count - 102
+    assert node.stat("queue_messages") == count
+    assert status_of(client.put, *pairs[0]) == "RESOURCE_EXHAUSTED"
+    assert overhead <= 48 or build.is_sanitized()

@@ -1,8 +1,5 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the guarantees G1 to G8 of docs/reference/guarantees.md on three real nodes.
-
-usage: queue_history.py BINARIES SCENARIO ROUNDS
+"""Checks the guarantees G1 to G8 of docs/reference/guarantees.md on three real nodes, for a test and the soak.
 
 Producers, consumers, a requester and workers run against the cluster, and record what they see. Each round starts
 the load, disturbs the cluster, restores the cluster, waits until the queues are empty, and checks the history.
@@ -10,25 +7,18 @@ the load, disturbs the cluster, restores the cluster, waits until the queues are
     graceful  drains, SIGTERM, reloads and reconnects, none of which may lose, duplicate or reorder anything
     drains    ten drains of the dispatcher in each round, with the same checks
     faults    SIGSTOP, partitions and kill -9; from the fourth round on, two faults overlap
-
-The environment variable RP_SEED selects the disturbances. The interleaving differs from run to run.
 """
 import collections
 import contextlib
 import itertools
 import json
-import os
 import random
-import signal
-import sys
 import threading
 import time
-import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from cluster import need, wait_until
-from namespaces import NamespaceCluster
-from queue_client import PATIENCE_S, PUT, Client, Consumer, status_of
+from harness import faults
+from harness.common import WAIT_S, wait_until
+from harness.queue_client import PUT, Client, Consumer, status_of
 
 PLAIN_QUEUES = ("single", "shared")
 QUEUES = (*PLAIN_QUEUES, "work", "replies")
@@ -61,7 +51,7 @@ class Load:
     def __init__(self, cluster, strict):
         self.nodes, self.strict = cluster.nodes, strict
         # Only a client that expects faults gives up on a call early.
-        self.clients = [Client(node, PATIENCE_S if strict else 1) for node in self.nodes]
+        self.clients = [Client(node, WAIT_S if strict else 1) for node in self.nodes]
         self.messages = {}
         self.errors = []
         self.numbers, self.positions = itertools.count(), itertools.count()
@@ -82,7 +72,7 @@ class Load:
         def run():
             try:
                 function(*args)
-            except Exception as error:  # noqa: BLE001 - the main thread reports the error
+            except Exception as error:  # The main thread reports the error.
                 self.errors.append(f"{function.__name__}: {error!r}")
         thread = threading.Thread(target=run, daemon=True)
         thread.start()
@@ -176,7 +166,7 @@ class Load:
     def wait_for_puts(self, producer=None, count=20):
         """Waits until further puts are confirmed."""
         since = time.monotonic()
-        wait_until("puts are confirmed", PATIENCE_S, lambda: count <= sum(
+        wait_until("puts are confirmed", lambda: count <= sum(
             m.status == "OK" and m.put_at > since and producer in (None, m.producer)
             for m in list(self.messages.values())))
 
@@ -193,8 +183,7 @@ class Run:
 
     def dispatcher(self, queue, asked=0):
         record = self.load.clients[asked].get(f"/q/{queue}").decode()
-        ids = [bits >> 64 ^ bits & (1 << 64) - 1 for bits in (uuid.UUID(node.uuid).int for node in self.nodes)]
-        return self.nodes[ids.index(int(record.split(";")[0]))]
+        return next(node for node in self.nodes if node.node_id == int(record.split(";")[0]))
 
     def wait_for_placement(self):
         """Waits until all nodes agree that each queue is on the node of one of its consumers. Returns those nodes."""
@@ -203,16 +192,16 @@ class Run:
         def is_placed(queue):
             (placement[queue],) = {self.dispatcher(queue, asked) for asked in range(len(self.nodes))}
             return any(c.name == queue and at == placement[queue].index for c, at in self.load.consumers.items())
-        wait_until("the queues are at their consumers", PATIENCE_S, lambda: all(
+        wait_until("the queues are at their consumers", lambda: all(
             c.created.is_set() for c in self.load.consumers) and all(map(is_placed, QUEUES)))
         return placement
 
     # ---- Disturbances that are not failures ----
 
     def drain(self, node):
-        before = node.stats("ringpost_queue_transfers_out")["queue_transfers_out"]
+        before = node.stat("queue_transfers_out")
         node.ctl("drain")
-        assert node.stats("ringpost_queue_transfers_out")["queue_transfers_out"] > before, "no queue was transferred"
+        assert node.stat("queue_transfers_out") > before, "no queue was transferred"
         node.ctl("undrain")
 
     def terminate(self, node):
@@ -231,7 +220,7 @@ class Run:
         for consumer, at in self.load.consumers.items():
             if at == node.index:
                 consumer.disconnect()
-                wait_until("the consumer has reconnected", PATIENCE_S, lambda c=consumer: c in self.load.reconnected)
+                wait_until("the consumer has reconnected", lambda c=consumer: c in self.load.reconnected)
 
     # ---- Failures. Each lasts for the duration of a `with` block. ----
 
@@ -239,22 +228,19 @@ class Run:
         """Waits until a healthy node has noticed the failure of `node`, and serves producers again."""
         self.disturbed.add(node)
         witness = next(n for n in self.nodes if n not in self.disturbed)
-        wait_until(f"node {witness.index} has lost a peer", PATIENCE_S, lambda: len(self.disturbed) < len(
-            self.nodes) - witness.stats("ringpost_repl_peers_online")["repl_peers_online"])
+        wait_until(f"node {witness.index} has lost a peer", lambda: len(self.disturbed) < len(
+            self.nodes) - witness.stat("repl_peers_online"))
         self.load.wait_for_puts(witness.index, 5)
 
     @contextlib.contextmanager
     def freeze(self, node):
-        node.process.send_signal(signal.SIGSTOP)
-        try:
+        with faults.frozen(node.process):
             # The clients of the frozen node notice the silence, and fail over with their unacked messages.
             for consumer, at in self.load.consumers.items():
                 if at == node.index:
                     consumer.disconnect()
             self.wait_for_failover(node)
             yield
-        finally:
-            node.process.send_signal(signal.SIGCONT)
 
     @contextlib.contextmanager
     def partition(self, node):
@@ -270,15 +256,15 @@ class Run:
     def crash(self, node, queues=QUEUES):
         """Kills a node that dispatches at most `queues`."""
         def reports(survivor):
-            return (survivor.stats("ringpost_queue_dispatchers_lost")["queue_dispatchers_lost"],
+            return (survivor.stat("queue_dispatchers_lost"),
                     survivor.log_text().count("was the dispatcher of"))
 
         before = {n: reports(n) for n in self.nodes if n is not node and not self.disturbed}
-        node.stop(signal.SIGKILL)
+        node.kill()
         self.lost_before.update(dict.fromkeys(queues, time.monotonic()))
         self.wait_for_failover(node)
         for survivor, (counted, logged) in before.items():
-            wait_until(f"G5: node {survivor.index} has counted and logged the lost queues", PATIENCE_S,
+            wait_until(f"G5: node {survivor.index} has counted and logged the lost queues",
                        lambda n=survivor, old=(counted, logged): all(a > b for a, b in zip(reports(n), old)))
         yield
         node.start()
@@ -294,7 +280,7 @@ class Run:
         """Every node serves every queue again, every confirmed message has arrived, and nothing is left."""
         load = self.load
         for node, queue in itertools.product(range(len(self.nodes)), (*load.plain_queues, "work")):
-            wait_until(f"G8: node {node} accepts a put on {queue}", PATIENCE_S, lambda n=node, q=queue: load.put(
+            wait_until(f"G8: node {node} accepts a put on {queue}", lambda n=node, q=queue: load.put(
                 n, q, None, ttl_ms=(600000 if self.strict else 3000) if q == "work" else None).status == "OK")
 
         def missing():
@@ -302,18 +288,18 @@ class Run:
 
         def is_done():
             assert not missing(), f"G1, G7: {len(missing())} messages or final events are missing: {missing()[:10]}"
-            left = [node.stats("ringpost_queue_messages")["queue_messages"] for node in self.nodes]
+            left = [node.stat("queue_messages") for node in self.nodes]
             assert not any(left), f"G8: the nodes are left with {left} messages"
             return all(consumer.events.empty() for consumer in load.consumers)
-        wait_until("the queues are empty", PATIENCE_S, lambda: load.errors or is_done())
+        wait_until("the queues are empty", lambda: load.errors or is_done())
         assert not load.errors, load.errors
 
         def runs_a_job():
             job = load.put(0, "work", None, ttl_ms=3000)
-            wait_until("the job has ended", 5, lambda: job.replies[-1]["final"])
+            wait_until("the job has ended", lambda: job.replies[-1]["final"])
             return "error" not in job.replies[-1]
         if not self.strict:
-            wait_until("G8: a job succeeds", PATIENCE_S, runs_a_job)
+            wait_until("G8: a job succeeds", runs_a_job)
 
     def check_message(self, key, m):
         counts = [delivery.count for delivery in m.deliveries]
@@ -355,17 +341,17 @@ class Run:
         placement = self.wait_for_placement()
         kinds = [self.freeze, self.partition, self.crash]
         first = placement["single" if number < len(kinds) else self.random.choice(QUEUES)]
-        faults = [(kinds[number % len(kinds)], first)]
+        chosen = [(kinds[number % len(kinds)], first)]
         if number >= len(kinds):
-            faults.append((self.random.choice(kinds), self.random.choice([n for n in self.nodes if n is not first])))
+            chosen.append((self.random.choice(kinds), self.random.choice([n for n in self.nodes if n is not first])))
         self.load.wait_for_puts()
         with contextlib.ExitStack() as stack:
-            for kind, node in faults:
+            for kind, node in chosen:
                 is_known = kind == self.crash and node is first
                 stack.enter_context(kind(node, [q for q in QUEUES if placement[q] is node]) if is_known else kind(node))
         self.disturbed.clear()
         self.cluster.join()
-        return [f"{kind.__name__} of node {node.index}" for kind, node in faults]
+        return [f"{kind.__name__} of node {node.index}" for kind, node in chosen]
 
     def round(self, scenario, number):
         self.lost_before = {}
@@ -391,28 +377,3 @@ class Run:
         print(f"round {number}: {len(confirmed)} messages confirmed, {sum(not m.deliveries for m in confirmed)} lost, "
               f"{sum(len(m.deliveries) > 1 + m.retries for m in confirmed)} duplicated; "
               f"{sum(m.queue == 'work' for m in messages.values())} jobs; {', '.join(done)}", flush=True)
-
-
-def main():
-    need("etcdctl", "ip")
-    binaries, scenario, rounds = sys.argv[1:]
-    seed = int(os.environ.get("RP_SEED", 1))
-    print("seed", seed)
-    strict = scenario != "faults"
-    # A slow machine must not turn a graceful disturbance into a failure.
-    timeout_ms = 30000 if strict else 1000
-    cluster = NamespaceCluster(binaries, 3, {"links": {"dead_after_ms": timeout_ms}, "stop": "{grace_ms: 30000}"})
-    cluster.resume_ms = timeout_ms
-    with cluster:
-        cluster.enter_hub()
-        cluster.join()
-        run = Run(cluster, strict, seed)
-        try:
-            for number in range(int(rounds)):
-                run.round(scenario, number)
-        finally:
-            run.load.finished, run.load.producing = True, False
-
-
-if __name__ == "__main__":
-    main()

@@ -1,26 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Produces and consumes through gRPC, with the stubs of python3-etcd3. Debian's own interpreter has that package."""
-import os
 import queue
 import threading
 import uuid
 
-from cluster import skip
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-try:
-    import grpc
-    from etcd3.etcdrpc import rpc_pb2 as pb, rpc_pb2_grpc as stubs
-except ImportError:
-    skip("python3-etcd3 is not installed")
+from harness.common import WAIT_S, as_bytes
 
-PATIENCE_S = 60
 PUT, DELETE = 0, 1
-
-
-def as_bytes(text):
-    return text if isinstance(text, bytes) else text.encode()
 
 
 def connect(node):
@@ -42,7 +32,7 @@ def status_of(function, *args):
 class Client:
     """The key-value calls of one node. A failed call raises grpc.RpcError."""
 
-    def __init__(self, node, timeout_s=PATIENCE_S):
+    def __init__(self, node, timeout_s=WAIT_S):
         self.channel = connect(node)
         self.kv = stubs.KVStub(self.channel)
         self.timeout_s = timeout_s
@@ -92,7 +82,7 @@ class Consumer:
             try:
                 if self.settings and not self.revision:
                     stubs.KVStub(channel).Put(pb.PutRequest(key=self.key, value=self.settings.encode()),
-                                              timeout=PATIENCE_S)
+                                              timeout=WAIT_S)
                 self.call = stubs.WatchStub(channel).Watch(iter(requests.get, None))
                 for response in self.call:
                     if response.canceled:
@@ -116,7 +106,7 @@ class Consumer:
     def start(self, node):
         """Watches in the background, and returns the consumer once the node has created the watch."""
         threading.Thread(target=self.watch, args=(node,), daemon=True).start()
-        assert self.created.wait(PATIENCE_S), f"node {node.index} did not create the watch of {self.key}"
+        assert self.created.wait(WAIT_S), f"node {node.index} did not create the watch of {self.key}"
         return self
 
     def disconnect(self):
@@ -126,6 +116,6 @@ class Consumer:
 
     def take(self, kind=PUT):
         """Waits for the next event, which must be of this kind, and returns the event's key-value pair."""
-        event = self.events.get(timeout=PATIENCE_S)
+        event = self.events.get(timeout=WAIT_S)
         assert event.type == kind, event
         return event.kv

@@ -3,17 +3,13 @@
 import base64
 import json
 import os
-import signal
-import subprocess
 import urllib.error
 import urllib.request
 
-from cluster import Cluster, Node, wait_until
-from ports import free_port
-
-
-def b64(text):
-    return base64.b64encode(text.encode()).decode()
+from harness import build
+from harness.cluster import Cluster, Node
+from harness.common import b64, need_library, run, wait_until
+from harness.ports import free_port
 
 
 class Member(Node):
@@ -35,14 +31,10 @@ class Member(Node):
         with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:
             json.dump(options, f)
 
-    def kill(self):
-        self.stop(signal.SIGKILL)
-
     def check_config(self):
         """Runs --check-config, and returns the exit status and the messages."""
         self.write_config()
-        r = subprocess.run([os.path.join(self.cluster.bin, "ringpostd", "ringpostd"), "--config", "config.yml", "--check-config"],
-                           cwd=self.dir, capture_output=True, text=True, timeout=120, check=False)
+        r = run(build.program("ringpostd"), "--config", "config.yml", "--check-config", cwd=self.dir, status=None)
         return r.returncode, r.stderr
 
     def exit_status(self):
@@ -89,8 +81,9 @@ class Member(Node):
 
 
 class RaftCluster(Cluster):
-    def __init__(self, binary_dir, nodes=3, config=None, peer_scheme="http"):
-        super().__init__(binary_dir, nodes=0)
+    def __init__(self, nodes=3, config=None, peer_scheme="http"):
+        need_library("raft")
+        super().__init__(nodes=0)
         self.config, self.peer_scheme, self.created = config or {}, peer_scheme, 0
         for _ in range(nodes):
             self.create()
@@ -104,26 +97,19 @@ class RaftCluster(Cluster):
     def initial_cluster(self):
         return ",".join(f"{n.name}={n.peer_url}" for n in self.nodes)
 
-    def running(self):
-        return [n for n in self.nodes if n.process]
-
     def endpoints(self):
         return ",".join(n.client for n in self.nodes)
 
     def wait_ready(self):
         for n in self.running():
-            wait_until(f"{n.name} is ready", 60, n.ready)
+            wait_until(f"{n.name} is ready", n.ready)
 
     def leader(self):
         """Waits until all running members name the same running leader, and returns that member."""
-        found = []
-
         def agreed():
             states = [(n, n.status()) for n in self.running()]
-            found[:] = [n for n, s in states if all(t["leader"] == s["header"]["member_id"] for _, t in states)]
-            return found
-        wait_until("the members agree on a leader", 60, agreed)
-        return found[0]
+            return [n for n, s in states if all(t["leader"] == s["header"]["member_id"] for _, t in states)]
+        return wait_until("the members agree on a leader", agreed)[0]
 
     def followers(self):
         leader = self.leader()
@@ -133,4 +119,4 @@ class RaftCluster(Cluster):
         def equal():
             hashes = [n.post("maintenance/hashkv", {}) for n in self.running()]
             return len({(h["hash"], h["header"]["revision"], h.get("compact_revision")) for h in hashes}) == 1
-        wait_until("all members have the same keys", 30, equal)
+        wait_until("all members have the same keys", equal)

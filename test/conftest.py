@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The fixtures of the Python tests. docs/internals/testing.md describes them, and pytest.ini has the markers."""
+import contextlib
+import os
+import pathlib
+import shutil
+import signal
+import tempfile
+
+import psutil
+import pytest
+
+pytest.register_assert_rewrite("harness", "integration", "clients", "nic", "lint")
+pytest_plugins = ["harness.reporting"]
+
+from harness import faults, namespaces, servers  # noqa: E402
+from harness.certificates import Authority  # noqa: E402
+from harness.cluster import Cluster  # noqa: E402
+from harness.common import run  # noqa: E402
+from harness.members import RaftCluster  # noqa: E402
+from harness.reporting import time_limit_s  # noqa: E402
+
+
+@pytest.fixture(autouse=True)
+def tmp_path():
+    """The test's folder, which also holds its other temporary files. RP_KEEP=1 keeps the folder.
+
+    pytest's own folders are too deep for the path of a unix socket, and a server that drops root cannot enter them.
+    """
+    path = pathlib.Path(tempfile.mkdtemp(prefix="rp-"))
+    path.chmod(0o755)
+    tempfile.tempdir = os.environ["TMPDIR"] = str(path)
+    yield path
+    if not os.environ.get("RP_KEEP"):
+        shutil.rmtree(path, ignore_errors=True)
+
+
+@pytest.fixture(autouse=True)
+def sandbox(request, tmp_path):
+    """Limits the test's time, and kills the processes that it leaves behind.
+
+    A test that runs as root also gets its own mounts and its own network, so any number of tests can run at once.
+    """
+    def time_out(*_):
+        pytest.fail(f"the test has exceeded its limit of {time_limit_s(request.node)} s")
+
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(time_limit_s(request.node))
+    if namespaces.unshare(namespaces.CLONE_NEWNS):
+        run("sh", "-ec", "mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs none /run/netns")
+        if not request.node.get_closest_marker("downloads"):
+            namespaces.enter_new_network()
+    yield
+    signal.alarm(0)
+    children = psutil.Process().children(recursive=True)
+    for child in children:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            child.kill()
+    psutil.wait_procs(children, timeout=1)
+
+
+@pytest.fixture
+def netns(sandbox):
+    """Guarantees a network namespace that the test may reconfigure, and skips the test if it cannot have one."""
+    namespaces.enter_new_network()
+
+
+@pytest.fixture
+def enter(sandbox):
+    """enter(x) is `with x:` until the test ends. It starts a cluster or a server without waiting for the cluster."""
+    with contextlib.ExitStack() as stack:
+        yield stack.enter_context
+
+
+@pytest.fixture
+def start(enter):
+    """start(c) starts a cluster, waits until its nodes have joined, and returns it. The nodes must stop cleanly."""
+    def start_cluster(c):
+        enter(c).join()
+        return c
+    return start_cluster
+
+
+def cluster_arguments(request):
+    """Returns the arguments in the nearest marker `cluster`."""
+    marker = request.node.get_closest_marker("cluster")
+    return marker.kwargs if marker else {}
+
+
+@pytest.fixture
+def cluster(request, start):
+    """Two nodes in broadcast mode that have joined."""
+    return start(Cluster(**cluster_arguments(request)))
+
+
+@pytest.fixture
+def node(request, start):
+    """A single node that is ready."""
+    return start(Cluster(**{**cluster_arguments(request), "nodes": 1})).nodes[0]
+
+
+@pytest.fixture
+def raft_cluster(request, start):
+    """Three members in Raft mode that have joined."""
+    return start(RaftCluster(**cluster_arguments(request)))
+
+
+@pytest.fixture
+def namespace(enter):
+    """namespace(name) creates a further network namespace."""
+    return lambda name: enter(namespaces.Namespace(name))
+
+
+@pytest.fixture
+def ca(tmp_path):
+    """A certificate authority that has issued the certificate "node"."""
+    return Authority(tmp_path / "ca")
+
+
+@pytest.fixture
+def kv(node):
+    """A gRPC client of `node`. Only the tests that use it need gRPC's package."""
+    from harness.queue_client import Client
+    return Client(node)
+
+
+@pytest.fixture
+def freeze(sandbox):
+    """`with freeze(node, ...):` stops the processes of nodes, watches or servers until the block ends."""
+    return lambda *owners: faults.frozen(*(owner.process for owner in owners))
+
+
+@pytest.fixture
+def redis(enter):
+    return enter(servers.Redis())
+
+
+@pytest.fixture
+def postgres(enter):
+    return enter(servers.Postgres())
+
+
+@pytest.fixture
+def clickhouse(enter):
+    return enter(servers.ClickHouse())

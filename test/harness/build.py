@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the programs under test. RP_BUILD names the build folder, which is otherwise build-release or build."""
+import json
+import os
+import pathlib
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+
+def folder():
+    """Returns the absolute path of the build folder."""
+    if "RP_BUILD" in os.environ:
+        return pathlib.Path(os.environ["RP_BUILD"]).resolve()
+    return ROOT / ("build-release" if (ROOT / "build-release").exists() else "build")
+
+
+def built(target):
+    """Returns the path of a ninja target, such as "test/integration/port/port_peer", as a string."""
+    path = folder() / target
+    assert path.exists(), f"{path} does not exist; build it with ninja, or name another build folder in RP_BUILD"
+    return str(path)
+
+
+def program(name):
+    """Returns the path of ringpostd, ringpostctl or ringperf."""
+    return built(f"app/{name}/{name}")
+
+
+def cache(name):
+    """Returns a folder that outlives the test, for downloads and compiled clients."""
+    path = folder() / "test/cache" / name
+    path.mkdir(parents=True, exist_ok=True)
+    return path
+
+
+def _introspect(subject):
+    return json.loads((folder() / f"meson-info/intro-{subject}.json").read_text())
+
+
+def option(name):
+    """Returns the value of a meson option, such as "optimization"."""
+    return next(entry["value"] for entry in _introspect("buildoptions") if entry["name"] == name)
+
+
+def has_library(name):
+    """Returns whether the build has found an optional library: "raft", "libcurl", "libpq" or "hiredis"."""
+    return any(entry["name"] == name for entry in _introspect("dependencies"))
+
+
+def is_sanitized():
+    return option("b_sanitize") not in ("none", [])

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Skipping, waiting and running commands."""
+import base64
+import os
+import shutil
+import subprocess
+import time
+import unittest
+
+from harness import build
+
+KIB, MIB = 1 << 10, 1 << 20
+# The deadline for anything that should happen soon. Only a failing test waits this long.
+WAIT_S = 60
+
+
+def skip(reason):
+    """Skips the test, because the host or the build lacks something. The benchmarks run without pytest."""
+    raise unittest.SkipTest(reason)
+
+
+def need(*programs):
+    for name in programs:
+        if not shutil.which(name):
+            skip(f"{name} is not installed")
+
+
+def need_root():
+    if os.geteuid() != 0:
+        skip("the test needs root")
+
+
+def need_library(name):
+    if not build.has_library(name):
+        skip(f"the build has no {name}")
+
+
+def wait_until(what, condition, seconds=WAIT_S):
+    """Polls condition() until its result is true, and returns that result. An exception counts as false.
+
+    `what` describes the condition for the failure message. The pauses grow, because many conditions run a program.
+    """
+    __tracebackhide__ = True
+    end = time.monotonic() + seconds
+    pause_s, error = 0.01, None
+    while True:
+        is_last_try = time.monotonic() >= end
+        try:
+            if result := condition():
+                return result
+        except Exception as e:
+            error = e
+        if is_last_try:
+            raise AssertionError(f"timed out after {seconds} s waiting until {what}") from error
+        time.sleep(pause_s)
+        pause_s = min(pause_s * 1.5, 0.1)
+
+
+def run(*words, status=0, timeout=2 * WAIT_S, text=True, **options):
+    """Runs a command, checks its exit status unless `status` is None, and returns the CompletedProcess.
+
+    The output is captured. Further options, such as `input`, `cwd` and `env`, are those of subprocess.run().
+    """
+    __tracebackhide__ = True
+    command = [word if isinstance(word, bytes) else str(word) for word in words]
+    if options.get("input") is None:
+        options.setdefault("stdin", subprocess.DEVNULL)
+    result = subprocess.run(command, capture_output=True, text=text, timeout=timeout, **options)
+    if status not in (None, result.returncode):
+        raise AssertionError(f"{command} ended with status {result.returncode}, not {status}\n"
+                             f"{result.stdout[-4000:]}\n{result.stderr[-4000:]}")
+    return result
+
+
+def as_bytes(text):
+    return text if isinstance(text, bytes) else text.encode()
+
+
+def b64(text):
+    return base64.b64encode(as_bytes(text)).decode()
+
+
+def write_private(path, text):
+    """Writes a file that only its owner can read, as a node demands of secrets. Returns the path as a string."""
+    with open(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "w", encoding="utf-8") as f:
+        f.write(text)
+    return str(path)

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Faults of running nodes: frozen processes, lost packets, and slow or full disks."""
+import contextlib
+import os
+import signal
+
+from harness import build
+from harness.common import MIB, run, skip, wait_until
+
+RESERVE_BYTES = 8 * MIB
+
+
+@contextlib.contextmanager
+def frozen(*processes):
+    """Stops processes with SIGSTOP until the block ends."""
+    for process in processes:
+        process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for process in processes:
+            process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def dropping(paths, match=""):
+    """Silently drops the packets on each (sender, receiver) path of a NamespaceCluster, and checks that it drops some.
+
+    `match` is a further condition in the syntax of nft.
+    """
+    def nft(node, command):
+        return run(*node.prefix, "nft", command).stdout
+
+    receivers = {receiver for _, receiver in paths}
+    for n in receivers:
+        senders = ", ".join(sender.host for sender, receiver in paths if receiver is n)
+        nft(n, "add table ip cut; add chain ip cut in { type filter hook input priority 0; }; "
+               f"add rule ip cut in ip saddr {{ {senders} }} {match} counter drop")
+    yield
+    wait_until("a packet is dropped", lambda: any("packets 0 " not in nft(n, "list table ip cut") for n in receivers))
+    for n in receivers:
+        nft(n, "delete table ip cut")
+
+
+def limit_disk(node, size_bytes):
+    """Gives a member that has not started a tmpfs as its data directory."""
+    os.mkdir(node.data)
+    node.prefix = ["unshare", "-rm", "sh", "-c", f'mount -t tmpfs -o size={size_bytes} none {node.data} && exec "$@"', "sh"]
+    if run(*node.prefix, "true", status=None).returncode != 0:
+        skip("this account cannot mount a tmpfs in a user namespace")
+
+
+def fill_disk(node):
+    """Takes the free space of a limited disk down to a quarter of RESERVE_BYTES, and returns the file that does so."""
+    data = f"/proc/{node.process.pid}/root{node.data}"
+    space = os.statvfs(data)
+    with open(f"{data}/other", "wb") as f:
+        os.posix_fallocate(f.fileno(), 0, space.f_bavail * space.f_frsize - RESERVE_BYTES // 4)
+    return f.name
+
+
+def allow_slow_disk(node):
+    """Prepares a node that has not started for slow_down_disk()."""
+    node.launcher = ["env", f"LD_PRELOAD={build.built('test/integration/placement/libslow_sync.so')}"]
+
+
+def slow_down_disk(node, delay_ms):
+    """Delays all syncs of a node, including those of Raft."""
+    with open(os.path.join(node.dir, "slow-sync"), "wb") as f:
+        f.truncate(delay_ms)
