@@ -23,12 +23,13 @@ RawEvent = struct(("type status", c.c_int), ("id", c.c_uint64), ("count key_byte
 Header = struct(("name", c.c_char_p), ("name_bytes", c.c_size_t), ("value", c.c_char_p), ("value_bytes", c.c_size_t))
 RawHeader = struct(("name", c.c_void_p), ("name_bytes", c.c_size_t), ("value", c.c_void_p), ("value_bytes", c.c_size_t))
 Message = struct(("key", c.c_char_p), ("key_bytes", c.c_size_t), ("value", c.c_char_p), ("value_bytes", c.c_size_t),
-                 ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("has_priority", c.c_bool), ("priority", c.c_uint8),
-                 ("delay_ms", c.c_uint32), ("group affinity", c.c_char_p))
+                 ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("has_priority", c.c_bool),
+                 ("priority", c.c_uint8), ("delay_ms", c.c_uint32), ("group affinity", c.c_char_p))
 Subscription = struct(("prefetch", c.c_uint32), ("match capabilities uuid", c.c_char_p), ("ctx", c.c_void_p))
 Job = struct(("queue data", c.c_char_p), ("data_bytes", c.c_size_t), ("ttl_ms", c.c_uint64), ("max_bytes", c.c_uint32),
              ("need", c.c_char_p), ("fail_fast has_priority", c.c_bool), ("priority", c.c_uint8), ("wait", c.c_bool),
-             ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("delay_ms", c.c_uint32), ("group affinity", c.c_char_p))
+             ("headers", c.POINTER(Header)), ("header_count", c.c_size_t), ("delay_ms", c.c_uint32),
+             ("group affinity", c.c_char_p))
 
 P, TEXT, SIZE, U64, I64 = c.c_void_p, c.c_char_p, c.c_size_t, c.c_uint64, c.c_int64
 # Python cannot load a library that has a sanitizer, so an instrumented build has a plain copy.

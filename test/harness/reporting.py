@@ -78,7 +78,7 @@ class Results:
         reports = self.reports[node_id]
         duration = sum(report.duration for report in reports)
         result = {"name": plain_name(node_id), "result": "OK", "starttime": time.time() - duration,
-                  "duration": duration, "cpu_s": reports[-1].cpu_s, "stdout": reports[-1].capstdout}
+                  "duration": duration, "cpu_s": getattr(reports[-1], "cpu_s", 0), "stdout": reports[-1].capstdout}
         for report in reversed(reports):
             if report.failed:
                 sections = "".join(f"--- {title}\n{text}\n" for title, text in report.sections)
