@@ -19,6 +19,7 @@ from harness.cluster import Cluster  # noqa: E402
 from harness.common import run  # noqa: E402
 from harness.members import RaftCluster  # noqa: E402
 from harness.reporting import time_limit_s  # noqa: E402
+from harness.standalone import Etcd, Ringpostd  # noqa: E402
 
 
 @pytest.fixture(autouse=True)
@@ -128,6 +129,18 @@ def kv(node):
 def freeze(sandbox):
     """`with freeze(node, ...):` stops the processes of nodes, watches or servers until the block ends."""
     return lambda *owners: faults.frozen(*(owner.process for owner in owners))
+
+
+@pytest.fixture
+def ringpostd(enter):
+    """A ringpostd with the default options and no configuration file."""
+    return enter(Ringpostd())
+
+
+@pytest.fixture
+def etcd(enter):
+    """A real etcd."""
+    return enter(Etcd())
 
 
 @pytest.fixture
