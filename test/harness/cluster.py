@@ -216,6 +216,12 @@ class Node:
         """Returns one metric, such as "queue_pins", summed over all labels."""
         return self.stats(f"ringpost_{name}")[name]
 
+    def wait_stat(self, name, value):
+        wait_until(f"{name} of node {self.index} is {value}", lambda: self.stat(name) == value)
+
+    def wait_log(self, text):
+        wait_until(f"the log of node {self.index} has {text!r}", lambda: text in self.log_text())
+
     def wait_dispatcher(self, queue):
         """Waits until the node knows the queue's dispatcher. An earlier put would claim the queue for this node."""
         wait_until(f"node {self.index} knows the dispatcher of {queue}", lambda: self.value(f"/q/{queue}"))

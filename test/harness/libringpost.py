@@ -3,6 +3,7 @@
 import collections
 import ctypes as c
 import errno
+import os
 import time
 
 from harness import build
@@ -53,6 +54,14 @@ api.poll = lambda client, events, *rest: api.poll_sized(client, events, c.sizeof
 api.subscribe = lambda *arguments: api.subscribe_sized(*arguments, c.sizeof(Subscription))
 api.submit = lambda *arguments: api.submit_sized(*arguments, c.sizeof(Job))
 api.publish_message = lambda *arguments: api.publish_message_sized(*arguments, c.sizeof(Message))
+
+
+def with_sockets(cluster, **options):
+    """Gives each node of a cluster that has not started a shm.socket, whose path is then `node.socket`."""
+    for n in cluster.nodes:
+        n.socket = os.path.join(n.dir, "client.sock")
+        n.extra["shm"] = {"socket": n.socket, **options}
+    return cluster
 
 
 def raw(value):
