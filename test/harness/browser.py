@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 import time
 
-from cluster import need, wait_until
+from harness.common import need, wait_until
 
 DEADLINE_S = 120
 
@@ -107,7 +107,7 @@ class Browser:
             text = self.text()
             assert all(t in text for t in texts), f"the page shows: {text[:3000]} {self.problems}"
             return True
-        wait_until(f"the page shows {texts}", DEADLINE_S, shown)
+        wait_until(f"the page shows {texts}", shown, DEADLINE_S)
 
     def click(self, text):
         """Clicks the first link or button whose text begins with `text`."""
@@ -119,6 +119,8 @@ class Browser:
         self.evaluate(f"(e => {{ e.focus(); e.select(); }})(document.querySelector({json.dumps(selector)}))")
         self.send("Input.insertText", text=text)
 
-    def screenshot(self, path):
-        with open(path, "wb") as f:
-            f.write(base64.b64decode(self.send("Page.captureScreenshot")["data"]))
+    def screenshot(self, name):
+        """Saves a picture of the page if RP_SCREENSHOTS names a folder."""
+        if folder := os.environ.get("RP_SCREENSHOTS"):
+            with open(f"{folder}/{name}.png", "wb") as f:
+                f.write(base64.b64decode(self.send("Page.captureScreenshot")["data"]))

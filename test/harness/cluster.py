@@ -83,9 +83,14 @@ class Node:
 
     @property
     def node_id(self):
-        """The id that the node derives from its UUID. Records have it in decimal, and ringpostctl in hexadecimal."""
+        """The id that the node derives from its UUID. Records have it in decimal."""
         bits = uuid.UUID(self.uuid).int
         return bits >> 64 ^ bits & (1 << 64) - 1
+
+    @property
+    def hex_id(self):
+        """The node's id as ringpostctl prints it."""
+        return f"{self.node_id:x}"
 
     def write_config(self):
         c = self.cluster

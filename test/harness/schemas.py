@@ -6,6 +6,8 @@ import jsonschema
 
 from harness import build
 
+VERSION = 3
+
 
 def validate(schema, value):
     """Checks a value against the schema with this name, and returns the value."""
@@ -15,5 +17,7 @@ def validate(schema, value):
 
 
 def ask(node, schema, *words):
-    """Is node.ctl_json(), with a check of the result."""
-    return validate(schema, node.ctl_json(*words))
+    """Is node.ctl_json(), with a check of the result and of its header."""
+    value = validate(schema, node.ctl_json(*words))
+    assert (value["kind"], value["version"], value["node"]) == (f"ringpost.{schema}", VERSION, node.hex_id)
+    return value

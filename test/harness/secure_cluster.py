@@ -70,7 +70,7 @@ class SecureCluster(Cluster):
     def page(self, method, node=None, **request):
         """Fetches data as the status page does: as root, through the first node. An error has a `message`."""
         self.token = self.token or self.log_in()
-        headers = {"Authorization": self.token, **({"Grpc-Metadata-Ringpost-Node": f"{node.node_id:x}"} if node else {})}
+        headers = {"Authorization": self.token, **({"Grpc-Metadata-Ringpost-Node": node.hex_id} if node else {})}
         return json.loads(self.http("POST", f"/ui/api/{method}", request, headers).body)
 
     def add_tenant(self, name, prefix):

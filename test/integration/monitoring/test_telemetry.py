@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests the monitoring interfaces of two nodes under load.
 
@@ -184,16 +183,16 @@ scrape_configs:
         p = subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder / 'tsdb'}",
                               f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
         try:
-            wait_until("both nodes have been scraped twice", 120, lambda: len(query(
-                port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2)
+            wait_until("both nodes have been scraped twice", lambda: len(query(
+                port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2, 120)
             # A scrape that takes longer than the interval fails, and the next one corrects the result.
-            wait_until("both nodes are up", 120,
-                       lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"])
+            wait_until("both nodes are up",
+                       lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"], 120)
             for e in expressions():
                 query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*").replace("$queue", ".*"))
             alerts = 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostNotAcceptingWrites"}'
             assert not query(port, alerts), query(port, alerts)
-            wait_until("no node is reported down", 60, lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))
+            wait_until("no node is reported down", lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))
         except Exception:
             print((folder / "prometheus.log").read_text()[-3000:])
             raise
@@ -278,7 +277,7 @@ def dpdk(node):
         m = command("/ringpost/drops")
         assert m["lost"] == 0 and m["in"] > 0, m
         # A retransmission between the two views changes a connection, so the comparison may need another try.
-        wait_until("telemetry and `show tcp` agree", 60, lambda: connections(node, command))
+        wait_until("telemetry and `show tcp` agree", lambda: connections(node, command))
     finally:
         s.close()
     print(f"  DPDK's telemetry: {len(seen)} metrics")

@@ -1,25 +1,21 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests jobs through etcd keys, with requesters and workers on different nodes of a three-node cluster.
-
-usage: job_cluster.py BINARIES rules | recovery | slow MIB | beside SECONDS
-
-`slow` tests backpressure: a worker sends MIB of responses to a requester that does not read. `beside` measures how
-such a requester affects the latency of other jobs, in five pairs of runs of SECONDS each.
-"""
+"""Tests jobs through etcd keys, with requesters and workers on different nodes of a three-node cluster."""
 import json
 import os
 import queue
-import signal
 import statistics
-import sys
 import threading
 import time
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from cluster import Cluster, need, wait_until
-from queue_client import DELETE, PATIENCE_S, Client, Consumer, grpc, pb, status_of, stubs
+import psutil
+import pytest
+
+from harness.cluster import consumer_key
+from harness.common import MIB, WAIT_S, wait_until
+from harness.queue_client import DELETE, Client, Consumer, grpc, pb, status_of, stubs
+
+pytestmark = pytest.mark.cluster(nodes=3)
 
 FINAL = b'{"v":1,"final":true}'
 CHUNK = os.urandom(64 << 10)
@@ -36,7 +32,7 @@ def message_key(kv):
 def wait_known(node, name):
     """Waits until every node knows the queue's dispatcher."""
     for n in node.cluster.nodes:
-        n.wait_dispatcher(name, PATIENCE_S)
+        n.wait_dispatcher(name)
 
 
 class Requester(Consumer):
@@ -53,7 +49,7 @@ class Requester(Consumer):
 
     def expect(self, key, chunk):
         kv = self.take()
-        assert (message_key(kv), kv.value) == (key, chunk), kv
+        assert (message_key(kv), kv.value) == (key, chunk)
 
     def failed(self, key, code):
         """Waits for a job's failure, and returns the reason."""
@@ -72,7 +68,7 @@ class Worker(Consumer):
 
     def job(self, key):
         kv = self.take()
-        assert message_key(kv) == key, kv
+        assert message_key(kv) == key
         return kv
 
     def respond(self, job, chunk=FINAL):
@@ -81,13 +77,13 @@ class Worker(Consumer):
     def drop(self):
         """Ends the watch without leaving the queue, and waits until the watch has ended."""
         self.disconnect()
-        wait_until("the watch has ended", PATIENCE_S, lambda: not self.created.is_set())
+        wait_until("the watch has ended", lambda: not self.created.is_set())
 
 
 def wait_forgotten(node, worker):
     """Waits until the dispatcher `node` no longer expects a disconnected worker to resume."""
-    wait_until("the dispatcher has removed the worker", PATIENCE_S, lambda: all(
-        c["uuid"] != worker.uuid for c in json.loads(node.ctl("consumers", worker.name, "-x", "-j"))["consumers"]))
+    wait_until("the dispatcher has removed the worker", lambda: all(
+        c["uuid"] != worker.uuid for c in node.ctl_json("consumers", worker.name, "-x")["consumers"]))
 
 # ---- rules ----
 
@@ -112,7 +108,7 @@ def operator_cancels(a, b):
     w, r = Worker(b, "cancels"), Requester(a)
     r.submit("cancels", "one", ttl_ms=600000)
     job = w.job("one")
-    listed, = json.loads(b.ctl("job", "list", "cancels", "-j"))["jobs"]
+    listed, = b.ctl_json("job", "list", "cancels")["jobs"]
     assert (listed["key"], listed["consumer"]) == ("one", w.uuid) and 0 < listed["left_us"] <= 600_000_000, listed
     assert a.ctl("job", "cancel", "cancels", "one") == "1 job cancelled\n"
     r.failed("one", "CANCELLED")
@@ -129,11 +125,11 @@ def deadline_in_the_queue(a):
 def another_worker(a, b, c):
     """A job passes to another worker after a reject, and after the loss of a worker that has sent no chunk."""
     one, r = Worker(b, "team", ";cap=paint,sing"), Requester(a)
-    b.wait_consumer("team", one.uuid, PATIENCE_S)
+    b.wait_consumer("team", one.uuid)
     r.submit("team", "rejected", need=["sing"])
     job = one.job("rejected")
     two = Worker(c, "team", ";cap=sing")
-    b.wait_consumer("team", two.uuid, PATIENCE_S)
+    b.wait_consumer("team", two.uuid)
     one.client.put(job.key, "reject:hoarse")
     job = two.job("rejected")
     # The second worker is busy, so the first worker gets the next job.
@@ -148,7 +144,8 @@ def another_worker(a, b, c):
     r.failed("lost", "WORKER_LOST")
 
 
-def rules(a, b, c):
+def test_rules(cluster):
+    a, b, c = cluster.nodes
     concurrent_jobs(a, b, "remote")
     concurrent_jobs(a, a, "local")
     operator_cancels(a, b)
@@ -190,21 +187,22 @@ def reply_queue_crashes(a, b, c):
     job = w.job("first")
     w.respond(job, "token")
     r.expect("first", b"token")
-    a.stop(signal.SIGKILL)
-    wait_until("the requester's watch has ended", PATIENCE_S, lambda: not r.created.is_set())
+    a.kill()
+    wait_until("the requester's watch has ended", lambda: not r.created.is_set())
     r.client = Client(c)
     r.start(c)
-    wait_until("the final chunk has a result", PATIENCE_S, lambda: status_of(w.respond, job) != "UNAVAILABLE")
-    wait_until("the second job is accepted", PATIENCE_S, lambda: status_of(r.submit, "llm", "second") != "UNAVAILABLE")
+    wait_until("the final chunk has a result", lambda: status_of(w.respond, job) != "UNAVAILABLE")
+    wait_until("the second job is accepted", lambda: status_of(r.submit, "llm", "second") != "UNAVAILABLE")
     # The node may have cancelled the first job before its final chunk arrived.
-    event = w.events.get(timeout=PATIENCE_S)
+    event = w.events.get(timeout=WAIT_S)
     if event.type == DELETE and event.kv.key == job.key:
         w.job("second")
     else:
         assert event.type != DELETE and message_key(event.kv) == "second", event
 
 
-def recovery(a, b, c):
+def test_recovery(cluster):
+    a, b, c = cluster.nodes
     worker_restarts(a, b)
     reject_reason(a, b)
     reply_queue_crashes(a, b, c)
@@ -219,7 +217,7 @@ class Stuck:
         name, self.requests, self.sent = f"unread-{uuid.uuid4()}", queue.Queue(), 0
         # Without the probe, gRPC does not enlarge its receive window.
         self.channel = grpc.insecure_channel(a.client, [("grpc.http2.bdp_probe", 0), ("grpc.enable_http_proxy", 0)])
-        self.requests.put(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=f"/q/{name}/c/{uuid.uuid4()}".encode())))
+        self.requests.put(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=consumer_key(f"{name}").encode())))
         self.call = stubs.WatchStub(self.channel).Watch(iter(self.requests.get, None))
         assert next(self.call).created
         wait_known(a, name)
@@ -227,7 +225,7 @@ class Stuck:
         self.client.put(self.key, envelope(name))
         self.thread = threading.Thread(target=status_of, args=(self.send, worker, worker.job("much"), count), daemon=True)
         self.thread.start()
-        wait_until("the worker's chunks stop", PATIENCE_S, self.has_stopped)
+        wait_until("the worker's chunks stop", self.has_stopped)
 
     def send(self, worker, job, count):
         for _ in range(count):
@@ -260,31 +258,38 @@ def round_trip(r, w, key):
 
 
 def rss(node):
-    with open(f"/proc/{node.process.pid}/statm", encoding="ascii") as f:
-        return int(f.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    return psutil.Process(node.process.pid).memory_info().rss
 
 
-def slow(a, b, c, mib):
+@pytest.mark.parametrize("mib", [20, pytest.param(1024, marks=pytest.mark.long)])
+def test_slow_requester(cluster, mib):
     """A requester that does not read stops its own job, without growing the nodes or stopping the worker's other jobs."""
-    count, w, r = 16 * int(mib), Worker(b, "much", ";prefetch=2"), Requester(a)
+    a, b, c = cluster.nodes
+    count, w, r = 16 * mib, Worker(b, "much", ";prefetch=2"), Requester(a)
     before = {n: rss(n) for n in (a, b, c)}
     stuck = Stuck(a, w, count)
     for i in range(50):
         round_trip(r, w, str(i))
     assert stuck.thread.is_alive() and stuck.sent < 200, f"{stuck.sent} of {count} chunks were accepted, and nobody read"
     grown = {n.index: rss(n) - before[n] for n in (a, b, c)}
-    assert all(g < 64 << 20 for g in grown.values()), grown
+    assert all(g < 64 * MIB for g in grown.values()), grown
     chunks = stuck.chunks()
     assert all(next(chunks) == CHUNK for _ in range(count))
     assert next(chunks) == FINAL
     stuck.close()
 
 
-def beside(a, b, _, seconds):
-    """A stuck requester raises the p99 latency of other jobs by at most 20 %, as the median of five pairs of runs."""
+@pytest.mark.release
+def test_latency_beside_slow_requester(cluster):
+    """A stuck requester raises the p99 latency of other jobs by at most 20 %, as the median of five pairs of runs.
+
+    This measurement needs an idle machine.
+    """
+    a, b, _ = cluster.nodes
+
     def p99(with_stuck):
         stuck = Stuck(a, flooder, 1 << 20) if with_stuck else None
-        times, end = [], time.monotonic() + int(seconds)
+        times, end = [], time.monotonic() + 10
         while time.monotonic() < end:
             times.append(round_trip(r, w, str(uuid.uuid4())))
         if stuck:
@@ -297,12 +302,4 @@ def beside(a, b, _, seconds):
         # Alternate the order within the pairs.
         times = {with_stuck: p99(with_stuck) for with_stuck in ((True, False) if i % 2 else (False, True))}
         ratios.append(times[True] / times[False])
-        print(f"pair {i + 1}: p99 {times[False] * 1e6:.0f} us without and {times[True] * 1e6:.0f} us with a stuck requester",
-              flush=True)
-    assert statistics.median(ratios) <= 1.2, ratios
-
-
-need("etcdctl")
-with Cluster(sys.argv[1], nodes=3) as cluster:
-    cluster.join()
-    globals()[sys.argv[2]](*cluster.nodes, *sys.argv[3:])
+    assert statistics.median(ratios) <= 1.2

@@ -1,29 +1,18 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the status page: its HTTP interface, and the page itself in a headless Chromium.
-
-usage: status_page.py BINARIES SCENARIO
-
-SCENARIO is the name of a function in this file. If RP_SCREENSHOTS names a folder, the scenario `browser` saves a
-picture of each view there.
-"""
-import contextlib
+"""Tests the status page: its HTTP interface, and the page itself in a headless Chromium."""
 import http.client
 import json
-import os
 import random
 import re
-import signal
-import sys
 import urllib.parse
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from browser import Browser
-from cluster import Cluster, wait_until
-from secure_cluster import DEADLINE_S, PASSWORD, SecureCluster, b64
+import pytest
 
-BINARIES, SCENARIO = sys.argv[1:3]
+from harness.browser import Browser
+from harness.common import WAIT_S, b64, wait_until
+from harness.secure_cluster import PASSWORD, SecureCluster
+
 READING = ("Status", "Nodes", "Links", "Route", "Queues", "Consumers", "Messages", "Trace", "Rank", "Diagnose", "History")
 OTHERS = ("Clear", "Cancel", "Drain", "SafeToStop", "Reload", "Log", "Impair", "ResetPort", "Config", "Capture", "Stats")
 HOSTILE = "<img src=x onerror=hacked=1>\"'&#?\u202e"
@@ -41,32 +30,31 @@ def check_files(c):
         assert set(re.findall(r"https?://[^\s\"']+", text)) <= {"http://www.w3.org/2000/svg"}, path
         assert "innerHTML" not in text, path
         paths += set(re.findall(r'"(/ui/\w+\.\w+)"', text)) - seen
-    assert len(seen) == 7, seen
+    assert len(seen) == 7
     assert [c.http(*request).status for request in (("GET", "/ui/none"), ("GET", "/ui/../ui"), ("POST", "/ui"),
                                                     ("GET", "/ui/api/Status"), ("HEAD", "/ui"))] == [404, 404, 405, 405, 200]
 
 
-def access():
+def test_access(start):
     """The data needs the role root, and the page's interface has no method that changes anything."""
-    with SecureCluster(BINARIES, nodes=2) as c:
-        c.join()
-        check_files(c)
-        c.add_tenant("app", "")
-        root, tenant = {"Authorization": c.log_in()}, {"Authorization": c.log_in("app")}
-        for method in READING:
-            for headers, text in (({}, b"user name is empty"), ({"Authorization": "forged"}, b"invalid auth token"),
-                                  (tenant, b"permission denied"), ({**root, "Origin": "https://evil.example"}, b"Origin")):
-                for node in ({}, {"Grpc-Metadata-Ringpost-Node": "1"}):
-                    r = c.http("POST", f"/ui/api/{method}", {}, {**headers, **node})
-                    assert 400 <= r.status < 500 and text in r.body, (method, r.status, r.body)
-        for method in OTHERS:
-            assert c.http("POST", f"/ui/api/{method}", {}, root).status == 404, method
-        r = c.http("POST", "/ui/api/Status", {}, {**root, "Origin": c.nodes[0].client})
-        assert r.status == 200 and r.getheader("cache-control") == "no-store"
-        assert c.page("Status", c.nodes[1])["name"] == "n1"
-        for node in ("", "0", "-1", "n1", "1" * 17):
-            assert b"hexadecimal" in c.http("POST", "/ui/api/Status", {}, {**root, "Grpc-Metadata-Ringpost-Node": node}).body
-        assert "at most 8 KiB" in c.page("Route", c.nodes[1], queue="q" * 9000)["message"]
+    c = start(SecureCluster(nodes=2))
+    check_files(c)
+    c.add_tenant("app", "")
+    root, tenant = {"Authorization": c.log_in()}, {"Authorization": c.log_in("app")}
+    for method in READING:
+        for headers, text in (({}, b"user name is empty"), ({"Authorization": "forged"}, b"invalid auth token"),
+                              (tenant, b"permission denied"), ({**root, "Origin": "https://evil.example"}, b"Origin")):
+            for node in ({}, {"Grpc-Metadata-Ringpost-Node": "1"}):
+                r = c.http("POST", f"/ui/api/{method}", {}, {**headers, **node})
+                assert 400 <= r.status < 500 and text in r.body, (method, r.status, r.body)
+    for method in OTHERS:
+        assert c.http("POST", f"/ui/api/{method}", {}, root).status == 404
+    r = c.http("POST", "/ui/api/Status", {}, {**root, "Origin": c.nodes[0].client})
+    assert r.status == 200 and r.getheader("cache-control") == "no-store"
+    assert c.page("Status", c.nodes[1])["name"] == "n1"
+    for node in ("", "0", "-1", "n1", "1" * 17):
+        assert b"hexadecimal" in c.http("POST", "/ui/api/Status", {}, {**root, "Grpc-Metadata-Ringpost-Node": node}).body
+    assert "at most 8 KiB" in c.page("Route", c.nodes[1], queue="q" * 9000)["message"]
 
 
 def post(connection, path, body, **headers):
@@ -96,39 +84,32 @@ def check_ranking(connection, depths):
         assert rank(**request)["code"] == 3, request
     # A scan of several steps is kept for a while, so some request soon repeats the previous response.
     times = set()
-    wait_until("a response is repeated", DEADLINE_S,
+    wait_until("a response is repeated",
                lambda: (at_ns := rank(order="oldest", limit=1)["at_ns"]) in times or times.add(at_ns))
 
 
-def many_queues():
+@pytest.mark.cluster(config={"shards": {"idle": "adaptive", "cpus": "0,1"}, "stop": {"grace_ms": 100}})
+def test_many_queues(node):
     """Responses stay small and correct when each shard has more queues than one step of a scan covers."""
     rand = random.Random(1)
     depths = {f"q{i:04}": 1 for i in rand.sample(range(10000), 4400)}
     depths.update({name: rand.randint(2, 6) for name in rand.sample(sorted(depths), 60)})
-    with Cluster(BINARIES, nodes=1, config={"shards": '{idle: adaptive, cpus: "0,1"}', "stop": "{grace_ms: 100}"}) as c:
-        c.join()
-        with contextlib.closing(http.client.HTTPConnection(c.nodes[0].client, timeout=DEADLINE_S)) as connection:
-            assert post(connection, "/ui/api/Status", {}, Host="rebound.example") == 421
-            for name, depth in depths.items():
-                puts = [{"request_put": {"key": b64(f"/q/{name}/p/{i}"), "value": b64("v")}} for i in range(depth)]
-                assert post(connection, "/v3/kv/txn", {"success": puts})["succeeded"]
-            check_ranking(connection, depths)
-            r = post(connection, "/ui/api/Diagnose", {"stuck_ns": 1})
-            assert len(r["findings"]) == 20 and r["omitted"] == len(depths) - 20, r
+    connection = http.client.HTTPConnection(node.client, timeout=WAIT_S)
+    assert post(connection, "/ui/api/Status", {}, Host="rebound.example") == 421
+    for name, depth in depths.items():
+        puts = [{"request_put": {"key": b64(f"/q/{name}/p/{i}"), "value": b64("v")}} for i in range(depth)]
+        assert post(connection, "/v3/kv/txn", {"success": puts})["succeeded"]
+    check_ranking(connection, depths)
+    r = post(connection, "/ui/api/Diagnose", {"stuck_ns": 1})
+    assert len(r["findings"]) == 20 and r["omitted"] == len(depths) - 20, r
 
-            def sampled():
-                last = post(connection, "/ui/api/History", {})["samples"][-1]
-                return last["messages"] == last["published"] == sum(depths.values()) and last
-            wait_until("the history has the messages", DEADLINE_S, sampled)
-            at_us = sampled()["at_us"]
-            assert all(s["at_us"] > at_us for s in post(connection, "/ui/api/History", {"after_us": at_us})["samples"])
+    def sampled():
+        last = post(connection, "/ui/api/History", {})["samples"][-1]
+        return last["messages"] == last["published"] == sum(depths.values()) and last
+    at_us = wait_until("the history has the messages", sampled)["at_us"]
+    assert all(s["at_us"] > at_us for s in post(connection, "/ui/api/History", {"after_us": at_us})["samples"])
 
 # ---- the page in a browser ----
-
-
-def picture(b, name):
-    if folder := os.environ.get("RP_SCREENSHOTS"):
-        b.screenshot(f"{folder}/{name}.png")
 
 
 def log_in(b, name, password):
@@ -142,18 +123,18 @@ def visit_login(c, b):
     b.wait_text("Log in")
     log_in(b, "root", "wrong")
     b.wait_text("password is wrong")
-    picture(b, "login")
+    b.screenshot("login")
     log_in(b, "app", PASSWORD)
     b.wait_text("User app does not have the role root")
     log_in(b, "root", PASSWORD)
     b.wait_text("3 of 3", "all nodes ready", 'queue "small" is full', 'dead-letter queue "mail-dead" has 1 message')
-    picture(b, "overview")
+    b.screenshot("overview")
 
 
 def visit_queues(c, b):
     b.click("Queues")
     b.wait_text("25 of 35", "small full n1 5")
-    picture(b, "queues")
+    b.screenshot("queues")
     b.evaluate("document.querySelector('th a').click()")
     b.wait_text("Next page")
     b.click("Next page")
@@ -171,17 +152,17 @@ def visit_queues(c, b):
 def visit_consumers(c, b, who, watch):
     b.click("Consumers")
     b.wait_text(f"orders {who} n2 full 1 1")
-    picture(b, "consumers")
+    b.screenshot("consumers")
     b.click("orders")
     b.wait_text("root at 127.0.0.1:", "order-1 unacked")
     c.run("publish", "orders", "salad", "-k", "order-2")
     b.wait_text("order-2 ready")
-    picture(b, "queue")
+    b.screenshot("queue")
     b.evaluate("document.querySelector('a[href*=\"&id=\"]').click()")
     b.wait_text("key order-1", "in the queue", "delivered")
     c.nodes[2].etcdctl("del", watch.key_of("pizza"))
     b.wait_text("finished", "acknowledged")
-    picture(b, "trace")
+    b.screenshot("trace")
     b.click("orders")
     b.wait_text("Trace the next message")
     b.click("Trace the next message")
@@ -196,45 +177,44 @@ def visit_consumers(c, b, who, watch):
 def visit_nodes(c, b):
     b.click("Dead letters")
     b.wait_text("late-1 mail expired")
-    picture(b, "dead-letters")
+    b.screenshot("dead-letters")
     b.click("Nodes")
     b.wait_text("n1 n2 up", "n2 n0 up")
-    c.nodes[1].stop(signal.SIGKILL)
+    c.nodes[1].kill()
     b.wait_text("The figures are incomplete: node n1", "n1 no answer ? ?", "1 node unreachable", "peer unreachable")
-    picture(b, "nodes")
+    b.screenshot("nodes")
     b.click("Overview")
     b.wait_text("2 of 3", "\u2265")
     b.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark"}])
-    picture(b, "dark")
+    b.screenshot("dark")
     b.resize(420, 900)
     assert b.evaluate("document.documentElement.scrollWidth") <= 420, "the page is too wide for a phone"
-    picture(b, "phone")
-    c.nodes[0].stop(signal.SIGKILL)
+    b.screenshot("phone")
+    c.nodes[0].kill()
     b.wait_text("does not answer. The figures below are from")
     b.click("Log out")
     b.wait_text("needs a user with the role root")
     assert b.evaluate("sessionStorage.length") == 0
 
 
-def browser():
-    policies = "{policies: [{match: small, depth_max: 5}, {match: mail, ttl_ms: 1, dead_letter: mail-dead}, {match: orders, deliveries_max: 1}]}"
-    with Browser() as b, SecureCluster(BINARIES, config={"queues": policies}) as c:
-        c.join()
-        c.add_tenant("app", "")
-        who = str(uuid.uuid4())
-        for node, queue, *words in ((1, "small", "x", "-n", "5"), (2, "orders", "pizza", "-k", "order-1"),
-                                    (2, "mail", "x", "-k", "late-1"), (1, HOSTILE, "<script>hacked=1</script>", "-k", "<b>key"),
-                                    *((i % 3, f"filler-{i:02}", "x") for i in range(30))):
-            c.run("publish", "--create", queue, *words, ETCDCTL_ENDPOINTS=c.nodes[node].client)
-        c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=1")
-        watch = c.nodes[2].watch(f"/q/orders/c/{who}")
-        watch.wait("pizza", DEADLINE_S)
-        visit_login(c, b)
-        visit_queues(c, b)
-        visit_consumers(c, b, who, watch)
-        visit_nodes(c, b)
-        assert not b.problems, b.problems
-        assert all(url.startswith(c.nodes[0].client + "/") for url in b.urls), b.urls
-
-
-globals()[SCENARIO]()
+@pytest.mark.long
+def test_browser(enter, start):
+    policies = [{"match": "small", "depth_max": 5}, {"match": "mail", "ttl_ms": 1, "dead_letter": "mail-dead"},
+                {"match": "orders", "deliveries_max": 1}]
+    b = enter(Browser())
+    c = start(SecureCluster(config={"queues": {"policies": policies}}))
+    c.add_tenant("app", "")
+    who = str(uuid.uuid4())
+    for node, queue, *words in ((1, "small", "x", "-n", "5"), (2, "orders", "pizza", "-k", "order-1"),
+                                (2, "mail", "x", "-k", "late-1"), (1, HOSTILE, "<script>hacked=1</script>", "-k", "<b>key"),
+                                *((i % 3, f"filler-{i:02}", "x") for i in range(30))):
+        c.run("publish", "--create", queue, *words, ETCDCTL_ENDPOINTS=c.nodes[node].client)
+    c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=1")
+    watch = c.nodes[2].watch(f"/q/orders/c/{who}")
+    watch.wait("pizza")
+    visit_login(c, b)
+    visit_queues(c, b)
+    visit_consumers(c, b, who, watch)
+    visit_nodes(c, b)
+    assert not b.problems, b.problems
+    assert all(url.startswith(c.nodes[0].client + "/") for url in b.urls), b.urls

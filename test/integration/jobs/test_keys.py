@@ -1,24 +1,20 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests jobs through the etcd key API, with an unmodified etcd client and two nodes.
-
-usage: job_keys.py BINARIES PORT
-"""
+"""Tests jobs through the etcd key API, with an unmodified etcd client and two nodes."""
 import json
-import os
 import queue
-import sys
 import time
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from cluster import Cluster, skip, wait_until
+import etcd3
+import grpc
+import pytest
+from etcd3.etcdrpc import auth_pb2
 
-try:
-    import etcd3
-    import grpc
-except ImportError:  # Debian: python3-etcd3
-    skip("python3-etcd3 is not installed")
+from harness.cluster import consumer_key
+from harness.common import WAIT_S, wait_until
+from harness.queue_client import pb, stubs
+
+pytestmark = [pytest.mark.core, pytest.mark.cluster(config={"shards": {"idle": "adaptive", "cpus": "0,1"}})]
 
 
 class Watch:
@@ -38,36 +34,31 @@ class Watch:
             gone = isinstance(e, etcd3.events.DeleteEvent)
             self.events.put((e.key.decode(), None if gone else e.value, e))
 
-    def next(self, seconds=10):
-        return self.events.get(timeout=seconds)
+    def next(self):
+        return self.events.get(timeout=WAIT_S)
 
-    def none(self, seconds=0.3):
-        try:
-            raise AssertionError(self.events.get(timeout=seconds))
-        except queue.Empty:
-            pass
+    def none(self):
+        with pytest.raises(queue.Empty):
+            self.events.get(timeout=0.3)
 
     def stop(self):
         self.client.cancel_watch(self.id)
 
 
 def connect(node):
-    return etcd3.client(host="127.0.0.1", port=node.port, timeout=10)
+    return etcd3.client(host="127.0.0.1", port=node.port, timeout=WAIT_S)
 
 
 def error_of(f, *args):
-    try:
+    with pytest.raises((grpc.RpcError, etcd3.exceptions.Etcd3Exception)) as raised:
         f(*args)
-    except grpc.RpcError as e:
-        return f"{e.code().name}: {e.details()}"
-    except etcd3.exceptions.Etcd3Exception as e:
-        # python3-etcd3 wraps some gRPC errors in its own exceptions.
-        return f"{e.__context__.code().name}: {e.__context__.details()}"
-    raise AssertionError("no error")
+    # python3-etcd3 wraps some gRPC errors in its own exceptions.
+    error = raised.value if isinstance(raised.value, grpc.RpcError) else raised.value.__context__
+    return f"{error.code().name}: {error.details()}"
 
 
 def envelope(**fields):
-    return json.dumps({"v": 1, "ttl_ms": 10000, "reply_to": "replies", **fields})
+    return json.dumps({"v": 1, "ttl_ms": 600000, "reply_to": "replies", **fields})
 
 
 def consumers(node, name, count):
@@ -75,18 +66,10 @@ def consumers(node, name, count):
 
     The record of a consumer whose watch is not open yet has node id 0.
     """
-    wait_until(f"{name} has a dispatcher", 10, lambda: node_client(node).get(f"/q/{name}")[0])
-    wait_until(f"{name} has {count} consumers", 10, lambda: sum(
-        not value.startswith(b"0;") for value, _ in node_client(node).get_prefix(f"/q/{name}/c/")) == count)
-
-
-CLIENTS = {}
-
-
-def node_client(node):
-    if node not in CLIENTS:
-        CLIENTS[node] = connect(node)
-    return CLIENTS[node]
+    client = connect(node)
+    node.wait_dispatcher(name)
+    wait_until(f"{name} has {count} consumers",
+               lambda: sum(not value.startswith(b"0;") for value, _ in client.get_prefix(f"/q/{name}/c/")) == count)
 
 
 def failed(watch, code):
@@ -102,8 +85,8 @@ def stream(a, b, answers, jobs):
     a.put("/q/work/p/r1", text)
     key, value, event = jobs.next()
     job = json.loads(value)
-    assert 0 < job["ttl_ms"] <= 10000 and event.lease != 0, (job, event.lease)
-    assert {**job, "ttl_ms": 10000} == json.loads(text) and key.endswith("/r1"), (key, value)
+    assert 0 < job["ttl_ms"] <= 600000 and event.lease != 0, (job, event.lease)
+    assert {**job, "ttl_ms": 600000} == json.loads(text) and key.endswith("/r1"), (key, value)
     assert "INVALID_ARGUMENT" in (error := error_of(b.put, "/q/replies/p/r1/;delay_ms=5", "x")) and "not scheduled" in error
     for i in range(50):
         (a, b)[i % 2].put("/q/replies/p/r1", json.dumps({"v": 1, "data": i}))
@@ -112,7 +95,6 @@ def stream(a, b, answers, jobs):
     assert [x["data"] for x in got] == [*range(50), "end"] and got[-1]["final"], got
     assert "FAILED_PRECONDITION" in error_of(b.put, "/q/replies/p/r1", "late")
     assert "FAILED_PRECONDITION" in error_of(a.put, "/q/replies/p/r1", "not mine")
-    print("  51 chunks arrived in order, and later chunks were refused")
 
 
 def numbered(a, b, answers, jobs):
@@ -146,7 +128,6 @@ def numbered(a, b, answers, jobs):
     b.put(key, "extend")
     assert b.delete(key)
     assert error_of(b.put, key, "extend").startswith("NOT_FOUND")
-    print("  numbered chunks, a worker's own failure code, and extend")
 
 
 def comes_back(a, b, answers, jobs):
@@ -162,7 +143,6 @@ def comes_back(a, b, answers, jobs):
         again = answers.next()
         assert (key, value, event.mod_revision) == (*again[:2], again[2].mod_revision), again
     answers.none()
-    print("  a reconnected requester received the chunks that it had missed")
 
 
 def empty(a, b, answers, jobs):
@@ -172,7 +152,6 @@ def empty(a, b, answers, jobs):
     assert "ALREADY_EXISTS" in error_of(b.put, "/q/other/p/r2", envelope())
     assert b.delete(key)
     assert json.loads(answers.next()[1]) == {"v": 1, "final": True}
-    print("  deleting the delivered key sends an empty final chunk, and a duplicate of an open job is refused")
 
 
 def time_is_over(a, answers, jobs):
@@ -182,10 +161,9 @@ def time_is_over(a, answers, jobs):
     failed(answers, "DEADLINE_EXCEEDED")
     took = time.monotonic() - at
     # The default deadline is longer than the wait for the answer, so only the job's own deadline can have ended it.
-    assert took > 0.75, took
+    assert took > 0.75
     again, value, _ = jobs.next()
     assert again == key and value is None, (again, value)
-    print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 800, and the worker is notified")
 
 
 def cancelled(a, b, answers, jobs):
@@ -193,20 +171,16 @@ def cancelled(a, b, answers, jobs):
     key, _, _ = jobs.next()
     a.put("/q/work/p/r5", envelope())
     jobs.none()
-    at = time.monotonic()
     assert a.delete("/q/work/p/r4")
     again, value, _ = jobs.next()
-    took = time.monotonic() - at
     assert again == key and value is None
     failed(answers, "CANCELLED")
-    assert "FAILED_PRECONDITION" in error_of(
-        b.put, "/q/replies/p/r4", '{"v":1,"final":true}')
+    assert "FAILED_PRECONDITION" in error_of(b.put, "/q/replies/p/r4", '{"v":1,"final":true}')
     key, value, _ = jobs.next()
-    assert key.endswith("/r5") and json.loads(value)["ttl_ms"] < 10000, value
+    assert key.endswith("/r5") and json.loads(value)["ttl_ms"] < 600000, value
     assert b.delete(key)
     assert json.loads(answers.next()[1])["final"]
     assert not a.delete("/q/work/p/r4") and not a.delete("/q/work/p/none")
-    print(f"  CANCELLED: the worker is notified after {took * 1000:.1f} ms and receives the next job")
 
 
 def refused(a, answers):
@@ -218,11 +192,10 @@ def refused(a, answers):
     r = error_of(a.put, "/q/work/p/bad", '{"v":1,"reply_to":"replies","ttl_ms":5,"ttl_ms":6}')
     assert r.startswith("INVALID_ARGUMENT") and "twice" in r, r
     r = error_of(a.put, "/q/work/p/bad", envelope(need=["gpu"]))
-    assert r.startswith("FAILED_PRECONDITION"), r
+    assert r.startswith("FAILED_PRECONDITION")
     r = error_of(a.put, "/q/nobody/p/bad", envelope(fail_fast=True))
-    assert r.startswith("FAILED_PRECONDITION"), r
+    assert r.startswith("FAILED_PRECONDITION")
     answers.none()
-    print("  refused:", r)
 
 
 def workers(a, b, nodes, answers, jobs):
@@ -249,7 +222,6 @@ def workers(a, b, nodes, answers, jobs):
     assert json.loads(answers.next()[1]) == {"v": 1, "final": True}
     other.client.delete(other.key)
     consumers(nodes[1], "work", 1)
-    print("  REJECTED; WORKER_LOST after the first chunk; a job without a chunk waits for the next worker")
 
 
 def large(a, b, answers, jobs):
@@ -257,45 +229,41 @@ def large(a, b, answers, jobs):
     jobs.next()
     b.put("/q/replies/p/r9", "x" * 100)
     r = error_of(b.put, "/q/replies/p/r9", "x" * 101)
-    assert r.startswith("INVALID_ARGUMENT"), r
+    assert r.startswith("INVALID_ARGUMENT")
     assert answers.next()[1] == b"x" * 100
     failed(answers, "TOO_LARGE")
     assert jobs.next()[1] is None
-    print("  TOO_LARGE:", r)
 
 
 def deserted(a, nodes, jobs):
     """A job is cancelled after the last consumer of its reply queue has left."""
     listener = Watch(nodes[0], "gone")
     consumers(nodes[1], "gone", 1)
-    a.put("/q/work/p/r10", envelope(reply_to="gone", ttl_ms=600000))
+    a.put("/q/work/p/r10", envelope(reply_to="gone"))
     key, _, _ = jobs.next()
     at = time.monotonic()
     listener.stop()
     again, value, _ = jobs.next()
     took = time.monotonic() - at
     assert again == key and value is None and took > 0.9, took
-    print(f"  the job was cancelled {took * 1000:.0f} ms after the reply queue's last consumer left")
 
 
-def users(node):
+def test_users(node):
     """With auth on, a requester needs write access to the reply queue, and only the worker's user may ack or reject."""
-    from etcd3.etcdrpc import auth_pb2, rpc_pb2 as rpc, rpc_pb2_grpc as stubs
-
     channel = connect(node).channel
     auth, kv, tokens = stubs.AuthStub(channel), stubs.KVStub(channel), {}
-    asks, work = "/q/user-work/p/", f"/q/user-work/c/{uuid.uuid4()}"
+    asks, work = "/q/user-work/p/", consumer_key("user-work")
     may = {"root": [], "asker": [asks, "/q/mine/"], "worker": [work, "/q/mine/p/"], "thief": [work]}
 
     def put(user, key, value):
-        kv.Put(rpc.PutRequest(key=key.encode(), value=value.encode()), metadata=[("token", tokens[user])])
+        kv.Put(pb.PutRequest(key=key.encode(), value=value.encode()), metadata=[("token", tokens[user])])
 
     def delete(user, key):
-        return kv.DeleteRange(rpc.DeleteRangeRequest(key=key.encode()), metadata=[("token", tokens[user])]).deleted
+        return kv.DeleteRange(pb.DeleteRangeRequest(key=key.encode()), metadata=[("token", tokens[user])]).deleted
 
     def watch(user, key):
         """Opens a watch, waits for its confirmation, and yields its events as (key, value)."""
-        wants = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=key.encode()))
+        wants = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key.encode()))
         stop = queue.Queue()
         answers = stubs.WatchStub(channel).Watch(asked(wants, stop), metadata=[("token", tokens[user])])
         assert next(answers).created
@@ -306,19 +274,19 @@ def users(node):
         stop.get()
 
     for name, prefixes in may.items():
-        auth.UserAdd(rpc.AuthUserAddRequest(name=name, password="pw"))
+        auth.UserAdd(pb.AuthUserAddRequest(name=name, password="pw"))
         if name != "root":
-            auth.RoleAdd(rpc.AuthRoleAddRequest(name=name))
-        for p in prefixes:
-            auth.RoleGrantPermission(rpc.AuthRoleGrantPermissionRequest(name=name, perm=auth_pb2.Permission(
-                permType=auth_pb2.Permission.READWRITE, key=p.encode(), range_end=p[:-1].encode() + bytes([ord(p[-1]) + 1]))))
-        auth.UserGrantRole(rpc.AuthUserGrantRoleRequest(user=name, role=name))
-    auth.AuthEnable(rpc.AuthEnableRequest())
+            auth.RoleAdd(pb.AuthRoleAddRequest(name=name))
+        for p in map(str.encode, prefixes):
+            permission = auth_pb2.Permission(permType="READWRITE", key=p, range_end=etcd3.utils.increment_last_byte(p))
+            auth.RoleGrantPermission(pb.AuthRoleGrantPermissionRequest(name=name, perm=permission))
+        auth.UserGrantRole(pb.AuthUserGrantRoleRequest(user=name, role=name))
+    auth.AuthEnable(pb.AuthEnableRequest())
     for name in may:
-        tokens[name] = auth.Authenticate(rpc.AuthenticateRequest(name=name, password="pw")).token
-    jobs, answers = watch("worker", work), watch("asker", f"/q/mine/c/{uuid.uuid4()}")
+        tokens[name] = auth.Authenticate(pb.AuthenticateRequest(name=name, password="pw")).token
+    jobs, answers = watch("worker", work), watch("asker", consumer_key("mine"))
     r = error_of(put, "asker", asks + "a1", envelope(reply_to="replies"))
-    assert r == "PERMISSION_DENIED: etcdserver: permission denied", r
+    assert r == "PERMISSION_DENIED: etcdserver: permission denied"
     put("asker", asks + "a1", envelope(reply_to="mine"))
     key, _ = next(jobs)
     for f, args in ((put, ("thief", key, "reject")), (put, ("thief", key, "retry")),
@@ -333,40 +301,25 @@ def users(node):
     assert next(answers)[1] == "two"
     assert delete("worker", key) == 1
     assert json.loads(next(answers)[1])["final"]
-    auth.AuthDisable(rpc.AuthDisableRequest(), metadata=[("token", tokens["root"])])
-    print("  users:", r)
+    auth.AuthDisable(pb.AuthDisableRequest(), metadata=[("token", tokens["root"])])
 
 
-def main():
-    with Cluster(sys.argv[1], nodes=2, port=None if sys.argv[2] == "none" else sys.argv[2],
-                 config={"shards": '{idle: adaptive, cpus: "0,1"}'}) as c:
-        c.join()
-        a, b = (node_client(n) for n in c.nodes)
-        answers = Watch(c.nodes[0], "replies")
-        jobs = Watch(c.nodes[1], "work")
-        for n in c.nodes:
-            consumers(n, "work", 1)
-            consumers(n, "replies", 1)
-        stream(a, b, answers, jobs)
-        numbered(a, b, answers, jobs)
-        comes_back(a, b, answers, jobs)
-        empty(a, b, answers, jobs)
-        time_is_over(a, answers, jobs)
-        cancelled(a, b, answers, jobs)
-        refused(a, answers)
-        workers(a, b, c.nodes, answers, jobs)
-        large(a, b, answers, jobs)
-        deserted(a, c.nodes, jobs)
-        answers.none()
-        jobs.none()
-    # A cluster refuses AuthEnable.
-    with Cluster(sys.argv[1], nodes=1, config={"shards": '{idle: adaptive, cpus: "0,1"}'}) as c:
-        wait_until("the node is ready", 60, c.nodes[0].ready)
-        users(c.nodes[0])
-
-
-if __name__ == "__main__":
-    main()
-    # Exit without cleanup, because gRPC crashes if python3-etcd3's watch threads outlive the interpreter.
-    sys.stdout.flush()
-    os._exit(0)
+def test_jobs(cluster):
+    a, b = (connect(n) for n in cluster.nodes)
+    answers = Watch(cluster.nodes[0], "replies")
+    jobs = Watch(cluster.nodes[1], "work")
+    for n in cluster.nodes:
+        consumers(n, "work", 1)
+        consumers(n, "replies", 1)
+    stream(a, b, answers, jobs)
+    numbered(a, b, answers, jobs)
+    comes_back(a, b, answers, jobs)
+    empty(a, b, answers, jobs)
+    time_is_over(a, answers, jobs)
+    cancelled(a, b, answers, jobs)
+    refused(a, answers)
+    workers(a, b, cluster.nodes, answers, jobs)
+    large(a, b, answers, jobs)
+    deserted(a, cluster.nodes, jobs)
+    answers.none()
+    jobs.none()

@@ -1,51 +1,30 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests ringpostctl's status commands, usage errors and bash completion against three nodes.
 
-usage: ctl_commands.py BINARIES SOURCE COMPLETION
-
 The JSON output must follow the schemas in docs/reference/schema.
 """
-import base64
-import http.client as http_client
-import json
 import os
-import pathlib
 import shutil
 import subprocess
-import sys
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import Cluster, need, skip, wait_until
+import pytest
 
-SCHEMAS = pathlib.Path(sys.argv[2]) / "docs/reference/schema"
+from harness import build, schemas
+from harness.cluster import consumer_key
+from harness.common import WAIT_S, run, wait_until
+from harness.queue_client import Client
+
+COMPLETION = "app/ringpostctl/ringpostctl.bash"
 MANY = 1800  # With three shards, at least one shard has more queues than a page of 512.
 
 
-def node_id(node):
-    bits = uuid.UUID(node.uuid).int
-    return f"{bits >> 64 ^ bits & (1 << 64) - 1:x}"
-
-
 def ask(node, *words):
-    """Runs a command, validates its JSON against the schema, and returns the value."""
-    command = [w for w in words if not w.startswith("-")]
-    name = "route_explain" if command[0] == "route" else command[0]
-    value = json.loads(node.ctl(*words, "-j"))
-    schema = json.loads((SCHEMAS / f"{name}.schema.json").read_text())
-    jsonschema.Draft202012Validator.check_schema(schema)
-    jsonschema.Draft202012Validator(schema).validate(value)
-    assert value["kind"] == f"ringpost.{name}" and value["node"] == node_id(node), value
-    assert value["version"] == 3, value
-    return value
+    return schemas.ask(node, "route_explain" if words[0] == "route" else words[0], *words)
 
 
 def refused(node, status, text, *words):
-    r = subprocess.run([os.path.join(node.cluster.bin, "ringpostctl", "ringpostctl"),
-                        "--endpoint", f"unix:{node.admin}", *words],
-                       capture_output=True, text=True, timeout=30, check=False)
-    assert r.returncode == status and text in r.stderr, (words, r)
+    assert text in node.run_ctl(*words, status=status).stderr
 
 
 def work(a, b, c):
@@ -54,16 +33,14 @@ def work(a, b, c):
     b.etcdctl("put", f"/q/jobs/consumer/{consumers[0]}", ";prefetch=2")
     c.etcdctl("put", f"/q/jobs/consumer/{consumers[1]}", ";prefetch=3;match=job")
     watches = [b.watch(f"/q/jobs/consumer/{consumers[0]}")]
-    wait_until("A knows the dispatcher", 10,
-               lambda: a.etcdctl("get", "--print-value-only", "/q/jobs").stdout.strip())
+    a.wait_dispatcher("jobs")
     watches.append(c.watch(f"/q/jobs/consumer/{consumers[1]}"))
-    wait_until("B knows C's consumer", 10, lambda: any(
-        x["uuid"] == str(consumers[1]) and x["node"] == node_id(c)
+    wait_until("B knows C's consumer", lambda: any(
+        x["uuid"] == str(consumers[1]) and x["node"] == c.hex_id
         for x in ask(b, "consumers", "jobs")["consumers"]))
     for i in range(8):
         a.etcdctl("put", f"/q/jobs/producer/job-{i}", f"hello {i}")
-    wait_until("five messages are in flight", 10, lambda: ask(b, "queues", "jobs", "-x")["queues"][0]
-               ["in_flight"] == 5)
+    wait_until("five messages are in flight", lambda: ask(b, "queues", "jobs", "-x")["queues"][0]["in_flight"] == 5)
     return consumers, watches
 
 
@@ -78,21 +55,19 @@ def show_status(a, b, c):
     assert ask(a, "status")["dispatched"] == ask(c, "status")["dispatched"] == 0
     text = b.ctl("status")
     assert "ready" in text and "1 dispatched here" in text, text
-    print("  " + text.replace("\n", "\n  "))
 
 
 def show_nodes(a, b, c):
     rows = ask(a, "nodes")["nodes"]
-    assert [n["node"] for n in rows if n["self"]] == [node_id(a)], rows
-    assert {n["node"] for n in rows} == {node_id(n) for n in (a, b, c)}, rows
+    assert [n["node"] for n in rows if n["self"]] == [a.hex_id], rows
+    assert {n["node"] for n in rows} == {n.hex_id for n in (a, b, c)}, rows
     assert all(n["state"] == "online" and n["version"] for n in rows), rows
     others = [n for n in rows if not n["self"]]
     assert all(n["connected"] and n["link_up"] and n["synced_ago_ns"] > 0 for n in others), rows
     links = ask(a, "links")["links"]
-    assert {x["node"] for x in links} == {node_id(b), node_id(c)}, links
+    assert {x["node"] for x in links} == {b.hex_id, c.hex_id}, links
     assert all(x["state"] == "up" and x["grpc_up"] and x["rtt_ns"] > 0 for x in links), links
     assert {x["name"] for x in links} == {"n1", "n2"}, links
-    print("  " + a.ctl("nodes").replace("\n", "\n  ") + a.ctl("links").replace("\n", "\n  "))
 
 
 def show_queues(a, b, c, consumers):
@@ -102,14 +77,14 @@ def show_queues(a, b, c, consumers):
     assert (here["consumers_local"], here["consumers_remote"]) == (1, 1), here
     assert here["ready_oldest_ns"] > 0 and here["in_flight_oldest_ns"] > 0, here
     there, = ask(a, "queues", "jo")["queues"]
-    assert not there["here"] and there["dispatcher"] == node_id(b), there
+    assert not there["here"] and there["dispatcher"] == b.hex_id, there
     assert ask(a, "queues", "jo", "--exact")["queues"] == ask(a, "queues", "nobody")["queues"] == []
     rows = {x["uuid"]: x for x in ask(b, "consumers")["consumers"]}
     one, other = rows[str(consumers[0])], rows[str(consumers[1])]
-    assert one["here"] and one["node"] == node_id(b) and one["state"] == "full", one
+    assert one["here"] and one["node"] == b.hex_id and one["state"] == "full", one
     assert one["dispatched"] and one["unacked"] == one["prefetch"] == 2, one
     assert one["client"].startswith("127.0.0.1:") and one["user"] == other["client"] == "", rows
-    assert not other["here"] and other["node"] == node_id(c) and other["unacked"] == 3, other
+    assert not other["here"] and other["node"] == c.hex_id and other["unacked"] == 3, other
     assert other["match"] == "job" and other["state"] == "full", other
     own, = ask(c, "consumers", "jobs")["consumers"]
     assert own["uuid"] == str(consumers[1]) and own["here"] and not own["dispatched"], own
@@ -120,45 +95,39 @@ def show_queues(a, b, c, consumers):
 def show_streams(a, b, c):
     rows = ask(b, "streams")["streams"]
     assert all(x["state"] == "open" and x["path"] == "link" for x in rows), rows
-    assert sum(x["received_bytes"] for x in rows if x["node"] == node_id(a)) > 8 * len("hello 0"), rows
-    assert sum(x["sent_bytes"] for x in rows if x["node"] == node_id(c)) > 3 * len("hello 0"), rows
-    link, = [x for x in ask(b, "links")["links"] if x["node"] == node_id(c)]
-    assert link["streams"] == sum(x["node"] == node_id(c) for x in rows) and link["fallback_streams"] == 0, link
-    print("  " + b.ctl("streams").replace("\n", "\n  "))
+    assert sum(x["received_bytes"] for x in rows if x["node"] == a.hex_id) > 8 * len("hello 0"), rows
+    assert sum(x["sent_bytes"] for x in rows if x["node"] == c.hex_id) > 3 * len("hello 0"), rows
+    link, = [x for x in ask(b, "links")["links"] if x["node"] == c.hex_id]
+    assert link["streams"] == sum(x["node"] == c.hex_id for x in rows) and link["fallback_streams"] == 0, link
 
 
 def explain(a, b, c):
     a.etcdctl("put", "/q/jobs", ";reply_to=answers")
-    w = a.watch(f"/q/answers/consumer/{uuid.uuid4()}")
-    wait_until("B knows the dispatcher of the reply queue", 10, lambda: ask(
-        b, "route", "explain", "jobs")["reply_dispatcher"] == node_id(a))
+    w = a.watch(consumer_key("answers"))
+    wait_until("B knows the dispatcher of the reply queue", lambda: ask(
+        b, "route", "explain", "jobs")["reply_dispatcher"] == a.hex_id)
     r = ask(a, "route", "explain", "jobs")
-    assert r["dispatcher"] == node_id(b) and r["dispatcher_name"] == "n1", r
+    assert r["dispatcher"] == b.hex_id and r["dispatcher_name"] == "n1", r
     assert r["state"] == "online" and not r["dispatching_here"] and r["reply_to"] == "answers", r
     places = {p["node"]: p for p in r["places"]}
-    near, far = places[node_id(b)], places[node_id(c)]
+    near, far = places[b.hex_id], places[c.hex_id]
     assert [(h["step"], h["path"], h["rpcs"]) for h in near["hops"]] == [
         ("put", "local", 0), ("forward", "stream", 1), ("deliver", "local", 0)], near
     assert [(h["step"], h["to"], h["rpcs"]) for h in far["hops"]] == [
-        ("put", node_id(a), 0), ("forward", node_id(b), 1), ("deliver", node_id(c), 1)], far
+        ("put", a.hex_id, 0), ("forward", b.hex_id, 1), ("deliver", c.hex_id, 1)], far
     assert (near["cost_put"], near["cost_ack"], near["cost_round_trip"]) == (1, 0, 2), near
     assert (far["cost_put"], far["cost_ack"], far["cost_round_trip"]) == (2, 1, 3), far
     assert r["cost_put"] == 1 and r["cost_ack"] == 1, r
     nobody = ask(a, "route", "explain", "nobody")
     assert nobody["dispatcher"] == "0" and nobody["state"] == "unknown" and not nobody["places"]
-    print("  " + a.ctl("route", "explain", "jobs").replace("\n", "\n  "))
     w.stop()
 
 
 def many_queues(a, c):
     """A listing of several pages contains each queue exactly once."""
-    http = http_client.HTTPConnection("127.0.0.1", a.port, timeout=20)
+    client = Client(a)
     for i in range(MANY):
-        body = {"key": base64.b64encode(b"/q/many-%d/p/x" % i).decode(), "value": "eA=="}
-        http.request("POST", "/v3/kv/put", json.dumps(body))
-        answer = http.getresponse()
-        assert answer.status == 200, answer.read()
-        answer.read()
+        client.put(f"/q/many-{i}/p/x", "x")
     names = [q["name"] for q in ask(a, "queues", "many-")["queues"] if q["here"]]
     assert len(names) == MANY and set(names) == {f"many-{i}" for i in range(MANY)}, len(names)
     one, = ask(a, "queues", "many-1799", "-x")["queues"]
@@ -167,7 +136,7 @@ def many_queues(a, c):
     assert len(lines) == MANY + 3, lines[:5]  # The extra lines are the heading and the queues jobs and answers.
     c.wait_dispatcher("many-1799")
     r = ask(c, "route", "explain", "many-1799")
-    assert r["dispatcher"] == node_id(a) and r["cost_put"] == 1, r
+    assert r["dispatcher"] == a.hex_id and r["cost_put"] == 1, r
 
 
 def log_levels(a):
@@ -177,7 +146,7 @@ def log_levels(a):
     before = levels()
     assert set(before.values()) == {"info"} and "tcp" in before, before
     got = {x["component"]: x["level"] for x in ask(a, "log", "link=debug", "repl=trace")["levels"]}
-    assert got == dict(before, link="debug", repl="trace") == levels(), got
+    assert got == dict(before, link="debug", repl="trace") == levels()
     ask(a, "log", "error")
     assert set(levels().values()) == {"error"}
     refused(a, 1, "is not a log level", "log", "tcp=info", "tcp=loud")
@@ -188,39 +157,40 @@ def log_levels(a):
     assert "log levels: port=debug" in a.log_text()
 
 
-def complete(completion, *words):
+def complete(*words):
     """Returns bash's completions for the last word."""
-    script = (f"source {completion}; COMP_WORDS=(ringpostctl {' '.join(repr(w) for w in words)}); "
+    script = (f"source {build.built(COMPLETION)}; "
+              f"COMP_WORDS=(ringpostctl {' '.join(repr(w) for w in words)}); "
               f"COMP_CWORD={len(words)}; _ringpostctl; printf '%s\\n' \"${{COMPREPLY[@]}}\"")
-    r = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
+    r = run("bash", "-c", script)
     assert not r.stderr, r.stderr
     return r.stdout.split()
 
 
-def completion(node, path):
+def completion(node):
     usage = node.ctl("--help")
     commands = [line[2:].split("  ")[0] for line in usage.splitlines()
                 if line.startswith("  ") and line[2] != " "]
     assert len(commands) > 12, usage
-    first = complete(path, "")
+    first = complete("")
     for c in commands:
         words = [w for w in c.split() if w[0].islower()]
         assert words[0] in first, (c, first)
-        assert complete(path, words[0][:3])[0].startswith(words[0][:3])
+        assert complete(words[0][:3])[0].startswith(words[0][:3])
         if len(words) > 1:
-            assert words[1] in complete(path, words[0], ""), c
-        offered = complete(path, *words, "-")
+            assert words[1] in complete(words[0], ""), c
+        offered = complete(*words, "-")
         help_text = node.ctl(*words, "--help")
         for line in help_text.splitlines():
             if line.startswith("      -"):
                 for o in line[6:].split("  ")[0].split(","):
                     assert o.split()[0] in offered, (c, line, offered)
-    assert set(complete(path, "show", "")) == {"tcp", "neighbours", "drops"}
-    assert "tcp=" in complete(path, "log", "t") and "debug" in complete(path, "log", "d")
-    assert complete(path, "log", "tcp", "=", "de") == ["debug"]
-    assert complete(path, "--endpoint", "localhost", ":", "1", "rel") == ["reload"]
-    assert complete(path, "route", "explain", "x") == []
-    assert "bash" in complete(path, "work", "q", "--", "bas")
+    assert set(complete("show", "")) == {"tcp", "neighbours", "drops"}
+    assert "tcp=" in complete("log", "t") and "debug" in complete("log", "d")
+    assert complete("log", "tcp", "=", "de") == ["debug"]
+    assert complete("--endpoint", "localhost", ":", "1", "rel") == ["reload"]
+    assert complete("route", "explain", "x") == []
+    assert "bash" in complete("work", "q", "--", "bas")
 
 
 WRONG = {
@@ -253,10 +223,9 @@ WRONG = {
 }
 
 
-def bare(cluster, *words, **more):
+def bare(status, *words):
     """Runs ringpostctl without adding --endpoint."""
-    return subprocess.run([os.path.join(cluster.bin, "ringpostctl", "ringpostctl"), *words],
-                          capture_output=True, text=True, timeout=30, check=False, **more)
+    return run(build.program("ringpostctl"), *words, status=status)
 
 
 def usage(a):
@@ -268,14 +237,13 @@ def usage(a):
     for words, text in {("statsu",): 'unknown command "statsu"; did you mean "status"', ("stat",): 'did you mean "stat',
                         ("show", "tpc"): 'unknown command "show tpc"; did you mean "show tcp"', ("route",): '"route explain"',
                         ("xyzzyx",): 'unknown command "xyzzyx"; see'}.items():
-        r = bare(a.cluster, *words)
-        assert r.returncode == 2 and text in r.stderr and len(r.stderr.splitlines()) == 1, r
-    r = bare(a.cluster, "-j", "status")
-    assert r.returncode == 2 and "after the command" in r.stderr, r
-    assert bare(a.cluster).returncode == 2 and "usage:" in bare(a.cluster).stderr
+        (line,) = bare(2, *words).stderr.splitlines()
+        assert text in line
+    assert "after the command" in bare(2, "-j", "status").stderr
+    assert "usage:" in bare(2).stderr
     for words in (["--help"], ["help"], ["help", "links"], ["links", "-h"], ["show", "tcp", "-l", "--help"]):
-        r = bare(a.cluster, *words)
-        assert r.returncode == 0 and "usage:" in r.stdout and not r.stderr, r
+        r = bare(0, *words)
+        assert "usage:" in r.stdout and not r.stderr
 
 
 def endpoints(a):
@@ -284,20 +252,17 @@ def endpoints(a):
     system_ca = os.environ.get("SSL_CERT_FILE", "/etc/ssl/certs/ca-certificates.crt")
     for words in (["--endpoint", address, "status"], ["status", "--endpoint", address],
                   ["status", f"--endpoint=http://{address}", "-j"]):
-        r = bare(a.cluster, *words)
-        assert r.returncode == 0 and "n0" in r.stdout, r
+        assert "n0" in bare(0, *words).stdout
     for endpoint, status, text in (
             ("127.0.0.1:1", 1, "cannot reach the node at 127.0.0.1:1: Connection refused"),
             ("unix:/nowhere", 1, "cannot reach the node at unix:/nowhere: No such file"),
             (f"https://{address}", 1 if os.path.exists(system_ca) else 2, "--cacert"),
             ("nowhere:port", 2, "is not an address")):
-        r = bare(a.cluster, "--endpoint", endpoint, "status")
-        assert r.returncode == status and text in r.stderr and not r.stdout, r
-    r = bare(a.cluster, "status", "--endpoint")
-    assert r.returncode == 2 and "--endpoints: a value is missing" in r.stderr, r
+        r = bare(status, "--endpoint", endpoint, "status")
+        assert text in r.stderr and not r.stdout
+    assert "--endpoints: a value is missing" in bare(2, "status", "--endpoint").stderr
     with open("/dev/full", "w", encoding="utf-8") as full:
-        r = subprocess.run([os.path.join(a.cluster.bin, "ringpostctl", "ringpostctl"), "--endpoint", address, "config"],
-                           stdout=full, stderr=subprocess.PIPE, text=True, timeout=30, check=False)
+        r = subprocess.run(a.ctl_command("config"), stdout=full, stderr=subprocess.PIPE, text=True, timeout=WAIT_S)
     assert r.returncode == 1 and "No space left" in r.stderr, r
 
 
@@ -311,18 +276,17 @@ def stats(a):
     assert one["value"] == 2 and one["labels"] == {} and one["help"], one
     assert a.ctl("stats", "ringpost_link_bundles_up", "--sum") == "ringpost_link_bundles_up 2\n"
     reasons = {m["labels"]["reason"] for m in ask(a, "stats", "ringpost_link_downs")["metrics"]}
-    assert "heartbeat_timeout" in reasons, reasons
+    assert "heartbeat_timeout" in reasons
     queue = [m for m in ask(a, "stats", "ringpost_queue_depth")["metrics"] if m["labels"]["queue"] == "many-7"]
     assert len(queue) == 1 and queue[0]["value"] == 1, queue
     # Kernel sockets have counters of their own.
-    assert a.stats("ringpost_ktcp_")["ktcp_accepts"] + a.stats("ringpost_ktcp_")["ktcp_dials"] >= 2
+    assert a.stat("ktcp_accepts") + a.stat("ktcp_dials") >= 2
 
 
 def jq(a):
     """The JSON output works in a typical jq script."""
-    r = subprocess.run(["jq", "-e", "-r", ".links[] | [.name, .state, (.bundle_links | length)] | @tsv"],
-                       input=a.ctl("links", "-j"), capture_output=True, text=True, check=False)
-    assert r.returncode == 0 and sorted(r.stdout.splitlines()) == ["n1\tup\t1", "n2\tup\t1"], r
+    r = run("jq", "-e", "-r", ".links[] | [.name, .state, (.bundle_links | length)] | @tsv", input=a.ctl("links", "-j"))
+    assert sorted(r.stdout.splitlines()) == ["n1\tup\t1", "n2\tup\t1"]
 
 
 def tools(a):
@@ -332,33 +296,21 @@ def tools(a):
         jq(a)
 
 
-def main():
-    need("etcdctl", "bash")
-    with Cluster(sys.argv[1], nodes=3, config={
-            "shards": '{idle: adaptive, cpus: "0,1,0"}'}) as cluster:
-        cluster.join()
-        a, b, c = cluster.nodes
-        consumers, watches = work(a, b, c)
-        show_status(a, b, c)
-        show_nodes(a, b, c)
-        show_queues(a, b, c, consumers)
-        show_streams(a, b, c)
-        explain(a, b, c)
-        many_queues(a, c)
-        log_levels(a)
-        usage(a)
-        endpoints(a)
-        stats(a)
-        completion(a, sys.argv[3])
-        for w in watches:
-            w.stop()
-        tools(a)
-    print("ringpostctl tests passed")
-
-
-if __name__ == "__main__":
-    try:
-        import jsonschema
-    except ImportError:
-        skip("python3-jsonschema is not installed")
-    main()
+@pytest.mark.cluster(nodes=3, config={"shards": {"idle": "adaptive", "cpus": "0,1,0"}})
+def test_commands(cluster):
+    a, b, c = cluster.nodes
+    consumers, watches = work(a, b, c)
+    show_status(a, b, c)
+    show_nodes(a, b, c)
+    show_queues(a, b, c, consumers)
+    show_streams(a, b, c)
+    explain(a, b, c)
+    many_queues(a, c)
+    log_levels(a)
+    usage(a)
+    endpoints(a)
+    stats(a)
+    completion(a)
+    for w in watches:
+        w.stop()
+    tools(a)

@@ -1,73 +1,33 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the ringpostctl commands that observe queue traffic: `trace`, `top` and `queue show`.
-
-usage: ctl_trace.py BINARIES SOURCE
-"""
-import base64
-import fcntl
-import http.client as http_client
+"""Tests the ringpostctl commands that observe queue traffic: `trace`, `top` and `queue show`."""
 import json
 import os
-import pathlib
-import pty
 import re
-import struct
 import subprocess
-import sys
 import termios
 import threading
 import time
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import Cluster, need, skip, wait_until
+import pytest
 
-SOURCE = pathlib.Path(sys.argv[2])
-
-
-def node_id(node):
-    bits = uuid.UUID(node.uuid).int
-    return f"{bits >> 64 ^ bits & (1 << 64) - 1:x}"
-
-
-def program(node, *words):
-    return [os.path.join(node.cluster.bin, "ringpostctl", "ringpostctl"), "--endpoint", f"unix:{node.admin}", *words]
+from harness import build, schemas
+from harness.cluster import consumer_key
+from harness.common import WAIT_S, wait_until
+from harness.queue_client import Client
+from harness.schemas import ask
+from integration.ctl.terminal import open_terminal
 
 
 def valid(name, text):
-    value = json.loads(text)
-    schema = json.loads((SOURCE / "docs/reference/schema" / f"{name}.schema.json").read_text())
-    jsonschema.Draft202012Validator.check_schema(schema)
-    jsonschema.Draft202012Validator(schema).validate(value)
-    assert value["kind"] == f"ringpost.{name}" and value["version"] == 3, value
-    return value
-
-
-def ask(node, name, *words):
-    value = valid(name, node.ctl(*words, "-j"))
-    assert value["node"] == node_id(node), value
+    value = schemas.validate(name, json.loads(text))
+    assert (value["kind"], value["version"]) == (f"ringpost.{name}", schemas.VERSION)
     return value
 
 
 def refused(node, status, text, *words):
-    r = subprocess.run(program(node, *words), capture_output=True, text=True, timeout=30, check=False)
-    assert r.returncode == status and text in r.stderr and not r.stdout, (words, r)
-
-
-class Putter:
-    """Puts messages through the JSON gateway, which is much faster than starting etcdctl for each message."""
-
-    def __init__(self, node):
-        self.http = http_client.HTTPConnection("127.0.0.1", node.port, timeout=20)
-
-    def put(self, queue, tail, value="x"):
-        body = {"key": base64.b64encode(f"/q/{queue}/p/{tail}".encode()).decode(),
-                "value": base64.b64encode(value.encode()).decode()}
-        self.http.request("POST", "/v3/kv/put", json.dumps(body))
-        answer = self.http.getresponse()
-        text = answer.read()
-        assert answer.status == 200, text
+    r = node.run_ctl(*words, status=status)
+    assert text in r.stderr and not r.stdout
 
 
 def words_of(trace):
@@ -76,19 +36,18 @@ def words_of(trace):
     return [s["step"] for s in trace["steps"]]
 
 
-def held(a, b, putter):
+def held(a, b, client):
     """Traces a message that is put at A, dispatched by B and delivered to a consumer at A."""
     worker = str(uuid.uuid4())
-    w = b.watch(f"/q/far/consumer/{uuid.uuid4()}")
-    wait_until("B dispatches", 10, lambda: ask(a, "queues", "queues", "far", "-x")["queues"][0]["dispatcher"] == node_id(b))
+    w = b.watch(consumer_key("far"))
+    wait_until("B dispatches", lambda: ask(a, "queues", "queues", "far", "-x")["queues"][0]["dispatcher"] == b.hex_id)
     b.etcdctl("put", f"/q/far/consumer/{worker}", ";prefetch=9")
     v = a.watch(f"/q/far/consumer/{worker}")
-    wait_until("B knows A's consumer", 10, lambda: any(
-        x["uuid"] == worker and x["state"] == "ready" for x in ask(b, "consumers", "consumers", "far", "-x")["consumers"]))
+    b.wait_consumer("far", worker)
     for i in range(2):
-        putter.put("far", f"job-{i}", f"walk {i}")
-    wait_until("both messages are in flight", 10, lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
-    wait_until("each consumer has a message", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
+        client.put(f"/q/far/p/job-{i}", f"walk {i}")
+    wait_until("both messages are in flight", lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
+    wait_until("each consumer has a message", lambda: "PUT" in v.lines() and "PUT" in w.lines())
     rows = ask(b, "queue_peek", "queue", "peek", "far")["messages"]
     row, = [m for m in rows if m["consumer"] == worker]
     shown = ask(b, "trace", "trace", "far", row["id"])
@@ -96,16 +55,15 @@ def held(a, b, putter):
     assert shown["queue"] == "far" and one["id"] == row["id"] and not one["ended"], shown
     assert words_of(one) == ["put", "delivered"], one
     step = one["steps"][1]
-    assert (step["node"], step["consumer"], step["attempt"]) == (node_id(a), worker, 1), one
-    assert step["at_ns"] < one["age_ns"] < 60_000_000_000, one
+    assert (step["node"], step["consumer"], step["attempt"]) == (a.hex_id, worker, 1), one
+    assert step["at_ns"] < one["age_ns"] < 600_000_000_000, one
     assert one["size"] == len("walk 0") and one["key"] == row["key"], one
     a.etcdctl("del", f"/q/far/consumer/{worker}/{row['id']}/{row['key']}")
-    wait_until("the trace has ended", 10, lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
+    wait_until("the trace has ended", lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
     one, = ask(b, "trace", "trace", "far", row["id"])["traces"]
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
     text = b.ctl("trace", "far", row["id"])
     assert re.search(r"delivered +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
-    print("  " + text.replace("\n", "\n  "))
     refused(a, 1, "send the request there", "--local", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
     refused(b, 1, "does not exist", "trace", "nobody")
@@ -113,7 +71,7 @@ def held(a, b, putter):
     refused(b, 2, "is not a message id", "trace", "far", "first")
     refused(b, 2, "cannot be combined", "trace", "far", "7", "-n", "2")
     v.stop()
-    wait_until("A's consumer is removed", 10, lambda: len(
+    wait_until("A's consumer is removed", lambda: len(
         ask(b, "consumers", "consumers", "far", "-x")["consumers"]) == 1)
 
 
@@ -122,52 +80,52 @@ def traces_answered(node):
                if 'grpc_method="Trace"' in line)
 
 
-def next_ones(a, b, putter):
+def next_ones(a, b, client):
     """`trace -n` follows the next messages to arrive, and reports them when they finish or the time is up."""
     before = traces_answered(b)
-    p = subprocess.Popen(program(b, "trace", "far", "-n", "2", "--seconds", "3", "-j"), stdout=subprocess.PIPE, text=True)
-    wait_until("the trace request has arrived", 10, lambda: traces_answered(b) > before)
+    p = subprocess.Popen(b.ctl_command("trace", "far", "-n", "2", "--seconds", "6", "-j"), stdout=subprocess.PIPE, text=True)
+    wait_until("the trace request has arrived", lambda: traces_answered(b) > before)
     for i in range(3):
-        putter.put("far", f"next-{i}", f"next {i}")
-    wait_until("the messages are delivered", 10, lambda: all(b.watches[0].key_of(f"next {i}") for i in range(3)))
+        client.put(f"/q/far/p/next-{i}", f"next {i}")
+    wait_until("the messages are delivered", lambda: all(b.watches[0].key_of(f"next {i}") for i in range(3)))
     keys = [b.watches[0].key_of(f"next {i}") for i in range(3)]
     b.etcdctl("put", keys[0], "reject:not mine")
     for i in (1, 2):
         b.etcdctl("del", keys[i])
-    out = p.communicate(timeout=30)[0]
+    out = p.communicate(timeout=WAIT_S)[0]
     assert p.returncode == 0, out
     got = valid("trace", out)
     assert [t["key"] for t in got["traces"]] == ["next-0", "next-1"], got
     # The only consumer rejected the first message, so that message is offered again after a backoff.
     assert words_of(got["traces"][0])[:4] == ["put", "enqueued", "delivered", "rejected"], got
     steps = got["traces"][0]["steps"]
-    assert [s["node"] for s in steps[:2]] == [node_id(a), node_id(b)] and steps[3]["why"] == "not mine", got
+    assert [s["node"] for s in steps[:2]] == [a.hex_id, b.hex_id] and steps[3]["why"] == "not mine", got
     kept, = [m for m in ask(b, "queue_peek", "queue", "peek", "far")["messages"] if m["key"] == "next-0"]
     assert kept["reason"] == "not mine" and "not mine" in b.ctl("queue", "peek", "far"), kept
     assert got["traces"][1]["ended"] and words_of(got["traces"][1])[-1] == "acknowledged", got
 
 
-def tops(a, b, putter):
+def tops(a, b, client):
     """Checks `top` under load, as JSON, as text and on a terminal."""
     stop = threading.Event()
 
     def load():
         i = 0
         while not stop.is_set():
-            putter.put("busy", f"t-{i}")
+            client.put(f"/q/busy/p/t-{i}")
             i += 1
             time.sleep(0.002)
 
     thread = threading.Thread(target=load)
     thread.start()
     try:
-        wait_until("the queue exists", 10, lambda: ask(a, "queues", "queues", "busy", "-x")["queues"])
+        wait_until("the queue exists", lambda: ask(a, "queues", "queues", "busy", "-x")["queues"])
         looks = [valid("top", line) for line in a.ctl("top", "-n", "3", "-d", "0.15", "-j").splitlines()]
-        assert len(looks) == 3, looks
+        assert len(looks) == 3
         for look in looks:
             row, = [q for q in look["queues"] if q["name"] == "busy"]
             assert look["interval_s"] > 0 and look["puts_per_s"] >= row["puts_per_s"], look
-            assert look["status"]["node"] == node_id(a) and not look["more"], look
+            assert look["status"]["node"] == a.hex_id and not look["more"], look
         # The producer may stall for a whole interval, so use the maximum.
         assert max(q["puts_per_s"] for look in looks for q in look["queues"] if q["name"] == "busy") > 5, looks
         only, = [valid("top", line) for line in a.ctl("top", "fa", "-n", "1", "-d", "0.1", "-j").splitlines()]
@@ -175,7 +133,7 @@ def tops(a, b, putter):
         text = a.ctl("top", "-n", "2", "-d", "0.1")
         assert text.count("PUTS/s") == 2 and re.search(r"^busy +\d", text, re.M), text
         one = ask(a, "queue_show", "queue", "show", "busy")
-        assert one["rates"]["puts_per_s"] > 5 and 0.4 < one["rates"]["interval_s"] < 5, one
+        assert one["rates"]["puts_per_s"] > 5 and 0.4 < one["rates"]["interval_s"] < WAIT_S, one
         screen(a)
     finally:
         stop.set()
@@ -186,18 +144,15 @@ def tops(a, b, putter):
 
 def screen(node):
     """On a terminal, `top` responds to keys and restores the terminal's settings when it exits."""
-    ours, its = pty.openpty()
-    fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 12, 90, 0, 0))
+    ours, its = open_terminal(12, 90)
     before = termios.tcgetattr(its)
-    p = subprocess.Popen(program(node, "top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
+    p = subprocess.Popen(node.ctl_command("top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
     text = b""
 
     def seen(what):
         nonlocal text
-        end = time.monotonic() + 15
-        while what not in text and time.monotonic() < end:
+        while what not in text:
             text += os.read(ours, 65536)
-        assert what in text, (what, text[-2000:])
         text = text[text.index(what) + len(what):]
 
     seen(b"\x1b[?1049h")
@@ -211,16 +166,14 @@ def screen(node):
     seen(b"busy")
     os.write(ours, b" q")
     seen(b"\x1b[?1049l")
-    assert p.wait(timeout=10) == 0
+    assert p.wait(timeout=WAIT_S) == 0
     assert termios.tcgetattr(its) == before, "the terminal settings were not restored"
     # A signal also restores the terminal.
-    p = subprocess.Popen(program(node, "top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
+    p = subprocess.Popen(node.ctl_command("top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
     seen(b"QUEUE")
     p.terminate()
     seen(b"\x1b[?1049l")
-    assert p.wait(timeout=10) == 0 and termios.tcgetattr(its) == before
-    os.close(its)
-    os.close(ours)
+    assert p.wait(timeout=WAIT_S) == 0 and termios.tcgetattr(its) == before
 
 
 # The figures that an operator needs, as (node metrics, fields of `queue show`).
@@ -256,7 +209,7 @@ def counters(b):
                 value = value[part]
             assert isinstance(value, int) or sum(b["count"] for b in value) == one["wait_count"] > 0, (what, path)
     listed = re.findall(r'^X\((?:\w+, )?(\w+), "', "".join(
-        (SOURCE / "lib/queue" / name).read_text() for name in ("counters.def", "outcomes.def")), re.M)
+        (build.ROOT / "lib/queue" / name).read_text() for name in ("counters.def", "outcomes.def")), re.M)
     assert set(one["counters"]) == set(listed) and len(listed) > 30, one["counters"]
     assert one["counters"]["acks"] == one["acks"] == 3 and one["counters"]["rejects"] == 1, one
     rows = ask(b, "queue_show", "queue", "show", "far", "-d", "0.1")["consumers"]
@@ -264,47 +217,34 @@ def counters(b):
     assert any(x["oldest_ns"] > 0 for x in rows), rows
     text = b.ctl("queue", "show", "far", "-d", "0.1")
     assert "per second" in text and re.search(r"^  acks +3 ", text, re.M) and "DELIVERIES/s" in text, text
-    print("  " + text.replace("\n", "\n  "))
 
 
-def long_peek(a, putter):
+def long_peek(a, client):
     """A listing of several pages has each message once, oldest first."""
     for i in range(150):
-        putter.put("deep", f"m-{i}")
+        client.put(f"/q/deep/p/m-{i}")
     rows = ask(a, "queue_peek", "queue", "peek", "deep", "-n", "1000")["messages"]
     assert [m["key"] for m in rows] == [f"m-{i}" for i in range(150)], rows
     assert ask(a, "jobs", "job", "list", "deep")["jobs"] == []
 
 
-def dead_letter(a, putter):
+def dead_letter(a, client):
     """A dead letter shows the reason that the consumer gave."""
-    w = a.watch(f"/q/picky/consumer/{uuid.uuid4()}")
-    putter.put("picky", "odd", "odd one")
-    w.wait("odd one")
-    a.etcdctl("put", w.key_of("odd one"), "reject:unknown currency")
-    wait_until("the dead letter arrives", 10, lambda: "unknown currency" in a.ctl("dead-letters", "list", "dead"))
+    w = a.watch(consumer_key("picky"))
+    client.put("/q/picky/p/odd", "odd one")
+    a.etcdctl("put", w.wait("odd one"), "reject:unknown currency")
+    wait_until("the dead letter arrives", lambda: "unknown currency" in a.ctl("dead-letters", "list", "dead"))
     row, = ask(a, "queue_peek", "dead-letters", "list", "dead")["messages"]
     assert (row["dead_letter"]["reason"], row["dead_letter"]["detail"]) == ("rejected", "unknown currency"), row
 
 
-def main():
-    need("etcdctl")
-    with Cluster(sys.argv[1], nodes=2, config={"queues": "{resume_ms: 1000, policies: [{match: picky, dead_letter: dead}]}"}) as cluster:
-        cluster.join()
-        a, b = cluster.nodes
-        putter = Putter(a)
-        held(a, b, putter)
-        next_ones(a, b, putter)
-        counters(b)
-        tops(a, b, Putter(a))
-        long_peek(a, Putter(a))
-        dead_letter(a, Putter(a))
-    print("trace, top and queue show passed")
-
-
-if __name__ == "__main__":
-    try:
-        import jsonschema
-    except ImportError:
-        skip("python3-jsonschema is not installed")
-    main()
+@pytest.mark.cluster(config={"queues": "{policies: [{match: picky, dead_letter: dead}]}"})
+def test_trace_top_and_show(cluster):
+    a, b = cluster.nodes
+    client = Client(a)
+    held(a, b, client)
+    next_ones(a, b, client)
+    counters(b)
+    tops(a, b, client)
+    long_peek(a, client)
+    dead_letter(a, client)

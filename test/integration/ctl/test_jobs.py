@@ -1,48 +1,38 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `ringpostctl run` and `work`, and the commands and options for scheduling, against real nodes.
-
-usage: ctl_jobs.py BINARIES SCENARIO
-"""
-import contextlib
+"""Tests `ringpostctl run` and `work`, and the commands and options for scheduling, against real nodes."""
 import json
 import os
 import pathlib
 import signal
 import subprocess
-import sys
 import time
-import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import Cluster, need, wait_until
+import pytest
 
-CTL = os.path.abspath(os.path.join(sys.argv[1], "ringpostctl", "ringpostctl"))
-WAIT_S = 60
+from harness import build
+from harness.cluster import Cluster, consumer_key
+from harness.common import WAIT_S, wait_until
 
 
 class Shell:
     """Starts ringpostctl in the cluster's folder. A worker runs the data of each job as a shell script."""
 
-    def __init__(self, cluster, stack):
-        self.cluster, self.stack, self.folder = cluster, stack, pathlib.Path(cluster.dir)
+    def __init__(self, cluster):
+        self.cluster, self.folder = cluster, pathlib.Path(cluster.dir)
         self.options = ["--endpoints", ",".join(n.client for n in cluster.nodes)]
 
     def start(self, *words, **more):
-        p = subprocess.Popen([CTL, *self.options, *words], cwd=self.folder,
-                             **{"stdout": subprocess.PIPE, "stdin": subprocess.DEVNULL, **more})
-        self.stack.callback(p.wait)
-        self.stack.callback(p.kill)
-        return p
+        return subprocess.Popen([build.program("ringpostctl"), *self.options, *words], cwd=self.folder,
+                                **{"stdout": subprocess.PIPE, "stdin": subprocess.DEVNULL, **more})
 
     def work(self, queue, *words):
         p = self.start("work", queue, *words)
-        wait_until(f"{queue} has a worker", WAIT_S, lambda: self.consumers(queue))
+        wait_until(f"{queue} has a worker", lambda: self.consumers(queue))
         return p
 
     def consumers(self, queue):
-        return [x for n in self.cluster.nodes if n.process
-                for x in json.loads(n.ctl("consumers", queue, "-x", "-j"))["consumers"] if x["state"] == "ready"]
+        return [x for n in self.cluster.running()
+                for x in n.ctl_json("consumers", queue, "-x")["consumers"] if x["state"] == "ready"]
 
     def run(self, *words, **more):
         return self.ctl("run", *words, **more)
@@ -66,12 +56,19 @@ class Shell:
             assert (p.stdout.read(), p.wait(WAIT_S)) == (b"end\n", 0)
 
 
+@pytest.fixture
+def sh(request, start):
+    """A shell at one node, or at as many as the test's parameter says."""
+    return Shell(start(Cluster(getattr(request, "param", 1), resume_ms=30000, config={"auth": {"bcrypt_cost": 4}})))
+
+
 def wait_for_exit(pid):
     stat = pathlib.Path(f"/proc/{int(pid)}/stat")
-    wait_until(f"process {int(pid)} has exited", WAIT_S, lambda: not stat.exists() or ") Z " in stat.read_text())
+    wait_until(f"process {int(pid)} has exited", lambda: not stat.exists() or ") Z " in stat.read_text())
 
 
-def data(sh):
+@pytest.mark.core
+def test_data(sh):
     """Any bytes travel in both directions, and the options reach the node and the command."""
     sh.work("cat", "--", "cat")
     for value in (b"", b"two pizzas\n", b'{"v":1,"final":true}', os.urandom(1 << 20), bytes(1 << 20), "é\n".encode() * 350000):
@@ -92,25 +89,24 @@ def data(sh):
 
     first = sh.hold("sh", "go")
     waiting = [sh.start("run", "sh", "--priority", level, f"echo {level} >>order") for level in "29"]
-    wait_until("both jobs wait", WAIT_S, lambda: len(json.loads(sh.cluster.nodes[0].ctl("job", "list", "sh", "-j"))["jobs"]) == 3)
+    wait_until("both jobs wait", lambda: len(sh.cluster.nodes[0].ctl_json("job", "list", "sh")["jobs"]) == 3)
     sh.release("go", first)
     assert [p.wait(WAIT_S) for p in waiting] == [0, 0] and (sh.folder / "order").read_text() == "9\n2\n"
 
     # An etcd requester can send any JSON value, and can limit the size of a chunk.
     node = sh.cluster.nodes[0]
-    replies = node.watch(f"/q/replies/c/{uuid.uuid4()}")
-    node.etcdctl("put", "/q/cat/p/k", '{"v":1,"ttl_ms":60000,"reply_to":"replies","max_bytes":3,"data":[1, 2]}')
+    replies = node.watch(consumer_key("replies"))
+    node.etcdctl("put", "/q/cat/p/k", '{"v":1,"ttl_ms":600000,"reply_to":"replies","max_bytes":3,"data":[1, 2]}')
     for value in ('{"v":1,"data":"[1,"}', '{"v":1,"data":"2]"}', '{"v":1,"final":true}'):
-        replies.wait(value, WAIT_S)
+        replies.wait(value)
 
     for words, text in ((["run", "a/b", "x"], "no slash"), (["run", "q", "x", "-H", "x"], "NAME:VALUE"),
                         (["run", "q", "x", "--priority", "10"], "from 0 to 9"), (["work", "q"], "COMMAND is missing"),
                         (["work", "q", "--", "no-such-program"], "not a program")):
-        p = sh.start(*words, stderr=subprocess.PIPE)
-        assert text in p.stderr.read().decode() and p.wait() == 2, words
+        assert text in sh.ctl(*words, status=2)
 
 
-def failures(sh):
+def test_failures(sh):
     """A failed command fails its job or retries its message, and an ended job stops its command."""
     worker = sh.work("sh", "--slots", "2", "--", "sh")
     errors = sh.run("sh", "seq 1000 >&2; echo out of pizza >&2; exit 3", status=1)
@@ -139,12 +135,12 @@ def failures(sh):
     node = sh.cluster.nodes[0]
     node.ctl("publish", "sh", "echo attempt $RINGPOST_ATTEMPT; [ $RINGPOST_ATTEMPT = 2 ]")
     assert [worker.stdout.readline() for _ in range(2)] == [b"attempt 1\n", b"attempt 2\n"]
-    wait_until("the message is acked", WAIT_S, lambda: node.stats("ringpost_queue_messages")["queue_messages"] == 0)
+    wait_until("the message is acked", lambda: node.stat("queue_messages") == 0)
 
     # After SIGTERM, the worker finishes its job and takes no other.
     held = sh.hold("sh", "go")
     worker.terminate()
-    wait_until("the worker has stopped taking jobs", WAIT_S, lambda: not any(x["prefetch"] == 2 for x in sh.consumers("sh")))
+    wait_until("the worker has stopped taking jobs", lambda: not any(x["prefetch"] == 2 for x in sh.consumers("sh")))
     assert "DEADLINE_EXCEEDED" in sh.run("sh", "true", "-t", "300ms", status=1)
     sh.release("go", held)
     assert worker.wait(WAIT_S) == 0
@@ -156,7 +152,8 @@ def failures(sh):
     assert (worker.wait(WAIT_S), held.wait(WAIT_S)) == (1, 1)
 
 
-def restarts(sh):
+@pytest.mark.parametrize("sh", [2], indirect=True)
+def test_restarts(sh):
     """Jobs keep streaming while each node is drained or stopped, and restarted."""
     worker = sh.work("sh", "--slots", "2", "--", "sh")
     held = sh.hold("sh", "go")
@@ -178,7 +175,7 @@ def restarts(sh):
     for node in sh.cluster.nodes:
         node.process.send_signal(signal.SIGSTOP)
     for node in sh.cluster.nodes:
-        node.stop(signal.SIGKILL)
+        node.kill()
     for node in sh.cluster.nodes:
         node.start()
     sh.cluster.join()
@@ -187,7 +184,7 @@ def restarts(sh):
     assert sh.run("sh", "echo again") == b"again\n" and worker.poll() is None
 
 
-def scheduling(sh):
+def test_scheduling(sh):
     """The attributes reach the queue, and a pause holds until the same name is resumed. The guide to pools has more."""
     assert "does not exist" in sh.ctl("queue", "pause", "a-1", status=1)
     assert sh.ctl("queue", "pause", "a-1", "--create") == b"paused a-1\n"
@@ -213,15 +210,16 @@ def scheduling(sh):
     start = time.monotonic()
     assert sh.run("cat", "x", "--delay", "200ms", "-t", "1m", "--group", "a/b;c", "--affinity", "k") == b"x"
     assert time.monotonic() - start > 0.19
-    wait_until("the key has had a hit", WAIT_S, lambda: sh.cluster.nodes[0].stats("ringpost_queue")["queue_affinity_hits"] == 1)
+    wait_until("the key has had a hit", lambda: sh.cluster.nodes[0].stat("queue_affinity_hits") == 1)
     for words, text in ((["run", "--delay", "30s"], "--timeout"), (["run", "--delay", "5"], "duration"),
                         (["run", "--group", ""], "1 to 255"), (["run", "--affinity", b"\xff"], "UTF-8"),
                         (["publish", "--delay", "1194h"], "49 days"), (["publish", "--affinity", "a" * 256], "1 to 255"),
-                        (["publish", "--group", "a;priority=9"], "cannot contain"), (["publish", "-k", "k/;priority=9"], "no slash")):
+                        (["publish", "--group", "a;priority=9"], "cannot contain"),
+                        (["publish", "-k", "k/;priority=9"], "no slash")):
         assert text in sh.ctl(*words, "cat", "x", status=2)
 
 
-def login(sh):
+def test_login(sh):
     """The documented permissions suffice, and the worker logs in again when its token becomes invalid."""
     node = sh.cluster.nodes[0]
     grants = {"root": [], "alice": [("write", "/q/sh/p/"), ("readwrite", "/q/reply.alice.")], "bob": [("readwrite", "/q/sh/c/")],
@@ -243,15 +241,3 @@ def login(sh):
     assert sh.run("sh", "echo hello") == b"hello\n"
     node.etcdctl("--user", "root:secret", "user", "passwd", "bob", "--interactive=false", data=b"secret\n")
     assert sh.run("sh", "echo again") == b"again\n"
-
-
-def main():
-    need("etcdctl")
-    scenario = {f.__name__: f for f in (data, failures, restarts, scheduling, login)}[sys.argv[2]]
-    with Cluster(sys.argv[1], nodes=2 if scenario is restarts else 1, resume_ms=30000,
-                 config={"auth": "{bcrypt_cost: 4}"}) as cluster, contextlib.ExitStack() as stack:
-        cluster.join()
-        scenario(Shell(cluster, stack))
-
-
-main()

@@ -1,32 +1,23 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Finds and resolves five incidents from a fourth host, with only the status page and ringpostctl.
 
-usage: fourth_host.py APP_DIR
-
 Three nodes run in Raft mode in their own network namespaces, with DPDK links, TLS and authentication. The operator's
-browser and commands run in a fourth namespace. If RP_SCREENSHOTS names a folder, the test saves pictures there.
+browser and commands run in a fourth namespace.
 """
 import json
-import os
-import pathlib
 import re
 import shlex
-import sys
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from hosts import HostCluster
-from browser import Browser
-from cluster import skip, wait_until
-from secure_cluster import DEADLINE_S, PASSWORD, SecureCluster
+import pytest
 
-try:
-    import jsonschema
-except ImportError:
-    skip("python3-jsonschema is not installed")
+from harness import schemas
+from harness.browser import Browser
+from harness.cluster import consumer_key
+from harness.common import wait_until
+from harness.namespaces import HostCluster
+from harness.secure_cluster import PASSWORD, SecureCluster
 
-SCHEMAS = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/schema"
 POLICIES = [{"match": "small", "depth_max": 5}, {"match": "orders", "durability": "disk"},
             {"match": "mail", "durability": "replicated"}]
 
@@ -42,8 +33,7 @@ class Site(SecureCluster, HostCluster):
 def look(b, view, picture, *texts):
     b.click(view)
     b.wait_text(*texts)
-    if folder := os.environ.get("RP_SCREENSHOTS"):
-        b.screenshot(f"{folder}/{picture}.png")
+    b.screenshot(picture)
 
 
 def remedies(c, b, check):
@@ -64,10 +54,10 @@ def full_queue(c, b):
 def dead_link(c, b):
     c.cut_port(2)
     links, = remedies(c, b, "peer_without_link")
-    wait_until("the doctor names the address", DEADLINE_S, lambda: "at 10.77.0.3:7400" in c.run("doctor", status=1).stdout)
+    wait_until("the doctor names the address", lambda: "at 10.77.0.3:7400" in c.run("doctor", status=1).stdout)
     assert re.search(r"^n0 +n2 +\w+ +(down|dialing) +- +- ", c.run(*links).stdout, re.M)
     look(b, "Nodes", "links", "n0 n1 up", "no heartbeat")
-    wait_until("n2 misses its neighbours", DEADLINE_S, lambda: "incomplete" in c.run("--node", "n2", "show", "neighbours").stdout)
+    wait_until("n2 misses its neighbours", lambda: "incomplete" in c.run("--node", "n2", "show", "neighbours").stdout)
     c.cut_port(2, False)
     b.wait_text("n0 n2 up", "n2 n1 up")
 
@@ -75,14 +65,14 @@ def dead_link(c, b):
 def poison_message(c, b):
     worker = c.nodes[1]
     c.run("publish", "mail", "poison", "-k", "bad-1", "--create")
-    watch = worker.watch(f"/q/mail/c/{uuid.uuid4()}")
+    watch = worker.watch(consumer_key("mail"))
     for deliveries in range(1, 6):
-        wait_until("the message is delivered", DEADLINE_S, lambda d=deliveries: watch.lines().count("poison") >= d)
+        wait_until("the message is delivered", lambda d=deliveries: watch.lines().count("poison") >= d)
         worker.etcdctl("put", watch.key_of("poison"), "retry:0:no such address")
     peek, remove = remedies(c, b, "poison_message")
     message_id = re.search(r"(\d+) +bad-1 .* no such address", c.run(*peek).stdout)[1]
     assert c.run(*remove[:-1], message_id).stdout == "1 message removed\n"
-    wait_until("the worker learns of the removal", DEADLINE_S, lambda: "DELETE" in watch.lines())
+    wait_until("the worker learns of the removal", lambda: "DELETE" in watch.lines())
     assert "bad-1" not in c.run(*peek).stdout
 
 
@@ -99,38 +89,34 @@ def dead_node(c, b):
     look(b, "Replicas", "replicas", "orders disk ok", "mail replicated ok")
     c.nodes[2].kill()
     b.wait_text("orders disk degraded")
-    wait_until("a write succeeds", DEADLINE_S, lambda: c.nodes[0].etcdctl("put", "key", "value"))
-    wait_until("the status has the lag", DEADLINE_S, lambda: re.search(
+    wait_until("a write succeeds", lambda: c.nodes[0].etcdctl("put", "key", "value"))
+    wait_until("the status has the lag", lambda: re.search(
         r"(?s)(?=.* leader +0\n).*\nn2 +no answer [ ?]+ follower +[1-9]", c.run("status").stdout))
     look(b, "Nodes", "nodes", "leader 0", "n2 no answer follower")
-    status = json.loads(c.run("status", "-j").stdout)
-    jsonschema.validate(status, json.loads((SCHEMAS / "status.schema.json").read_text(encoding="utf-8")))
+    status = schemas.validate("status", json.loads(c.run("status", "-j").stdout))
     assert status["raft"]["leader"] in (status["node"], status["other_nodes"][0]["node"]), status
     c.nodes[2].start()
     look(b, "Replicas", "replicas", "orders disk ok", "mail replicated ok")
 
 
-def main():
+@pytest.mark.long
+def test_five_incidents(enter):
     config = {"election_timeout": 2000, "queues": {"policies": POLICIES}}
-    with Site(sys.argv[1], config=config) as c:
-        c.enter_hub()
-        wait_until("the cluster is healthy", DEADLINE_S, lambda: "3 of 3" in c.run("doctor").stdout)
-        # A consumer is reported as stuck after 30 s, so that incident begins first.
-        who = uuid.uuid4()
-        c.run("publish", "orders", "pizza", "-n", "3", "--create")
-        c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=2")
-        c.nodes[2].watch(f"/q/orders/c/{who}")
-        with Browser(host=c.nodes[0].host) as b:
-            b.open(f"{c.nodes[0].client}/ui")
-            b.wait_text("Log in")
-            b.type("[name=user]", "root")
-            b.type("[name=password]", PASSWORD)
-            look(b, "Log in", "overview", "3 of 3", "answering, leader n")
-            for incident in full_queue, poison_message, stuck_consumer, dead_link, dead_node:
-                print(incident.__name__, flush=True)
-                incident(c, b)
-            wait_until("the doctor finds nothing", DEADLINE_S, lambda: c.run("doctor"))
-            assert not b.problems, b.problems
-
-
-main()
+    c = enter(Site(config=config))
+    c.enter_hub()
+    wait_until("the cluster is healthy", lambda: "3 of 3" in c.run("doctor").stdout)
+    # A consumer is reported as stuck after 30 s, so that incident begins first.
+    who = uuid.uuid4()
+    c.run("publish", "orders", "pizza", "-n", "3", "--create")
+    c.nodes[2].etcdctl("put", f"/q/orders/c/{who}", ";prefetch=2")
+    c.nodes[2].watch(f"/q/orders/c/{who}")
+    b = enter(Browser(host=c.nodes[0].host))
+    b.open(f"{c.nodes[0].client}/ui")
+    b.wait_text("Log in")
+    b.type("[name=user]", "root")
+    b.type("[name=password]", PASSWORD)
+    look(b, "Log in", "overview", "3 of 3", "answering, leader n")
+    for incident in full_queue, poison_message, stuck_consumer, dead_link, dead_node:
+        incident(c, b)
+    wait_until("the doctor finds nothing", lambda: c.run("doctor"))
+    assert not b.problems, b.problems
