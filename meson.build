@@ -128,5 +128,8 @@ foreach f : lib_folders
 	subdir('test/unit' / f)
 endforeach
 foreach f : ['sim', 'model', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
-	subdir('test' / f)
+	if fs.exists('test' / f / 'meson.build')
+		subdir('test' / f)
+	endif
 endforeach
+subdir('test')

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The fixtures of the Python tests. docs/internals/testing.md describes them, and pytest.ini has the markers."""
 import contextlib
+import fcntl
 import os
 import pathlib
 import shutil
@@ -13,7 +14,7 @@ import pytest
 pytest.register_assert_rewrite("harness", "integration", "clients", "nic", "lint")
 pytest_plugins = ["harness.reporting"]
 
-from harness import faults, namespaces, servers  # noqa: E402
+from harness import build, faults, namespaces, servers  # noqa: E402
 from harness.certificates import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.common import run  # noqa: E402
@@ -36,6 +37,11 @@ def tmp_path():
         shutil.rmtree(path, ignore_errors=True)
 
 
+def wait_for_turn(group):
+    """Locks a group until this process ends. xdist alone would not know of the other pytest runs that meson starts."""
+    fcntl.flock(os.open(build.cache("locks") / group, os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX)
+
+
 @pytest.fixture(autouse=True)
 def sandbox(request, tmp_path):
     """Limits the test's time, and kills the processes that it leaves behind.
@@ -45,6 +51,8 @@ def sandbox(request, tmp_path):
     def time_out(*_):
         pytest.fail(f"the test has exceeded its limit of {time_limit_s(request.node)} s")
 
+    if group := request.node.get_closest_marker("xdist_group"):
+        wait_for_turn(group.args[0])
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(time_limit_s(request.node))
     if namespaces.unshare(namespaces.CLONE_NEWNS):

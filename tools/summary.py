@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Summarises meson's JSON test logs: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--built DIR]... NAME=LOG...
+"""Summarises test logs in meson's JSON format.
+
+usage: summary.py [--failed-builds N] [--page FILE] [--times FILE] [--built DIR]... NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
 "N passed, N failed, N skipped"; the line before it names the failed tests.
@@ -27,8 +29,9 @@ def read(arguments):
     results = []
     for argument in arguments:
         name, path = argument.split("=", 1)
-        # The last line is incomplete if meson was killed.
-        results += [(name, json.loads(line)) for line in pathlib.Path(path).read_text().split("\n")[:-1]]
+        if os.path.exists(path):
+            # The last line is incomplete if the runner was killed.
+            results += [(name, json.loads(line)) for line in pathlib.Path(path).read_text().split("\n")[:-1]]
     results.sort(key=lambda result: result[1]["starttime"])
     return list({(name, test["name"]): (name, test) for name, test in results}.values())
 
@@ -40,7 +43,7 @@ def short_name(name):
 
 def tail(test, lines):
     text = (test.get("stdout") or "") + "\n" + (test.get("stderr") or "")
-    return [l for l in text.splitlines() if l.strip()][-lines:]
+    return [line for line in text.splitlines() if line.strip()][-lines:]
 
 
 def page(path, tests):
@@ -105,7 +108,7 @@ def main():
         print(f"skipped: {name}: {test['name']}: {(tail(test, 1) or ['no reason given'])[0]}")
     for name, test in failed:
         print(f"failed: {name}: {test['name']} ({test['result']}, {test['duration']:.1f} s)")
-        for line in tail(test, 25):
+        for line in tail(test, 60):
             print(f"    {line}")
     if args.failed_builds:
         print(f"failed: {args.failed_builds} builds or runs; the reason is above")

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Helpers for the lint tests: finding files, reading docs/internals/layers.md, scanning C, and reporting results."""
-import pathlib
+"""Helpers for the lint tests: finding files, reading docs/internals/layers.md, and scanning C."""
 import re
-import sys
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+from harness.build import ROOT
+
 LIB = ROOT / "lib"
 
 
@@ -15,6 +14,12 @@ def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
         for pattern in patterns:
             found |= {p for p in (ROOT / folder).rglob(pattern) if p.is_file()}
     return sorted(p for p in found if "__pycache__" not in p.parts)
+
+
+def pages():
+    """Returns the Markdown pages."""
+    found = [*sorted(ROOT.glob("*.md")), *files("*.md", under=["docs", "drivers-config", "test"])]
+    return [path for path in found if "node_modules" not in path.parts]
 
 
 def folder_files(folder, *patterns):
@@ -74,14 +79,3 @@ def functions(text):
             found.append((start[0], start[1], i + 1))
             start = None
     return found
-
-
-def verdict(what, faults, warnings=(), checked=0):
-    for w in warnings:
-        print(f"warning: {w}")
-    for f in faults:
-        print(f"fault: {f}")
-    print(f"{what}: {checked} checked, {len(faults)} faults, {len(warnings)} warnings")
-    if checked == 0:
-        print("nothing was checked")
-    sys.exit(1 if faults or checked == 0 else 0)

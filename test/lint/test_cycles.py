@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks the cycles of calls between the files of each folder of lib/.
 
@@ -7,7 +6,7 @@ and the table is lowered whenever a cycle shrinks.
 """
 import re
 
-import tree
+from lint import tree
 
 # The number of files in the largest cycle of each folder that has one.
 LARGEST = {
@@ -45,11 +44,13 @@ def largest_cycle(graph):
     return max((sorted(m for m in reach[member] if member in reach.get(m, ())) for member in graph), key=len, default=[])
 
 
-faults = []
-for folder in tree.layers():
-    cycle, allowed = largest_cycle(call_graph(folder)), LARGEST.get(folder, 0)
-    if len(cycle) > allowed:
-        faults.append(f"lib/{folder}: {len(cycle)} files call each other in a cycle, but at most {allowed} may: {' '.join(cycle)}")
-    elif len(cycle) < allowed:
-        faults.append(f"lib/{folder}: the largest cycle has shrunk to {len(cycle)} files; lower its entry in test/lint/cycles.py")
-tree.verdict("cycles", faults, checked=len(tree.layers()))
+def test_cycles():
+    faults = []
+    for folder in tree.layers():
+        cycle, allowed = largest_cycle(call_graph(folder)), LARGEST.get(folder, 0)
+        if len(cycle) > allowed:
+            faults.append(f"lib/{folder}: {len(cycle)} files call each other in a cycle, but at most {allowed} may: "
+                          f"{' '.join(cycle)}")
+        elif len(cycle) < allowed:
+            faults.append(f"lib/{folder}: the largest cycle has shrunk to {len(cycle)} files; lower its entry in LARGEST")
+    assert tree.layers() and not faults, "\n".join(faults)

@@ -1,22 +1,12 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks that everything the docs and the comments refer to exists: links, anchors, paths, functions and metrics."""
 import re
 
-import tree
+from lint import tree
 
 FOLDERS = "lib|app|docs|test|tools|drivers-config|proto"
 # The pages whose function names are checked. Other pages also name functions of DPDK, libc and the RFCs.
 FUNCTION_PAGES = ("docs/internals/life-of-a-message.md", "docs/how-to/embedding.md", "CONTRIBUTING.md")
-
-faults, checked = [], 0
-
-
-def check(ok, path, number, fault):
-    global checked
-    checked += 1
-    if not ok:
-        faults.append(f"{tree.name(path)}:{number}: {fault}")
 
 
 def functions():
@@ -36,49 +26,53 @@ def anchors(path):
             for h in re.findall(r"^#+ (.*)$", path.read_text(), re.M)}
 
 
-def check_page(path, defined, metrics):
+def page_faults(path, defined, metrics):
+    """Yields the line number and the description of each fault."""
     for number, line in enumerate(path.read_text().splitlines(), 1):
         for target, anchor in re.findall(r"\]\(([^)#\s]*)#?([^)\s]*)\)", line):
             if "://" in target:
                 continue
             page = path.parent / target if target else path
-            check(page.exists(), path, number, f"the link target {target} does not exist")
-            if anchor and page.is_file():
-                check(anchor in anchors(page), path, number, f"{page.name} has no heading for #{anchor}")
+            if not page.exists():
+                yield number, f"the link target {target} does not exist"
+            elif anchor and page.is_file() and anchor not in anchors(page):
+                yield number, f"{page.name} has no heading for #{anchor}"
         for target in re.findall(rf"`((?:{FOLDERS})/[\w./-]*)`", line):
-            check((tree.ROOT / target).exists(), path, number, f"{target} does not exist")
+            if not (tree.ROOT / target).exists():
+                yield number, f"{target} does not exist"
         if tree.name(path) in FUNCTION_PAGES:
-            for function in re.findall(r"`([a-z]\w+)\(\)`", line):
-                check(function in defined or function == "dlopen", path, number, f"there is no function {function}()")
+            for function in set(re.findall(r"`([a-z]\w+)\(\)`", line)) - defined - {"dlopen"}:
+                yield number, f"there is no function {function}()"
         # The changelog also names metrics that were renamed.
         if path.name != "CHANGELOG.md":
             for name, wildcard in re.findall(r"`(ringpost_\w+)(\*?)", line):
                 is_prefix = wildcard or name.endswith("_")
                 known = any(m.startswith(name) for m in metrics) if is_prefix else name.removesuffix("_total") in metrics
-                check(known, path, number, f"docs/reference/metrics.md has no metric {name}")
+                if not known:
+                    yield number, f"docs/reference/metrics.md has no metric {name}"
 
 
-def check_comments(path):
+def comment_faults(path):
     """Checks the pages and source files that the comments of a C, protobuf or table file cite."""
     text = path.read_text()
     for comment in re.finditer(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/|//[^\n]*)', text, re.S):
         cited = re.findall(rf"(?<![\w/.-])((?:{FOLDERS})/[\w./-]*\.(?:md|[ch]|def|py|json|proto))\b", comment[1] or "")
         for target in cited:
-            check((tree.ROOT / target).exists(), path, text.count("\n", 0, comment.start()) + 1,
-                  f"the comment cites {target}, which does not exist")
+            if not (tree.ROOT / target).exists():
+                yield text.count("\n", 0, comment.start()) + 1, f"the comment cites {target}, which does not exist"
 
 
-def main():
+def test_pages():
     defined = functions()
     listed = re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference/metrics.md").read_text())
     metrics = {name.removesuffix("_total") for name in listed}
-    for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:
-        if "node_modules" not in path.parts:
-            check_page(path, defined, metrics)
+    faults = [f"{tree.name(path)}:{number}: {fault}" for path in tree.pages()
+              for number, fault in page_faults(path, defined, metrics)]
+    assert tree.pages() and not faults, "\n".join(faults)
+
+
+def test_comments():
     # The etcd protocol files in proto/ cite paths of their own repository.
-    for path in tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"]):
-        check_comments(path)
-    tree.verdict("docs", faults, checked=checked)
-
-
-main()
+    paths = tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"])
+    faults = [f"{tree.name(path)}:{number}: {fault}" for path in paths for number, fault in comment_faults(path)]
+    assert paths and not faults, "\n".join(faults)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks that every repository path in a comment or docstring exists, and that no comment cites the specifications.
 
@@ -7,7 +6,7 @@ placeholder must be the prefix of an existing path.
 """
 import re
 
-import tree
+from lint import tree
 
 FOLDERS = ("lib", "app", "docs", "test", "tools", "drivers-config", "proto")
 PATH = re.compile(rf"(?<![\w./$-])((?:{'|'.join(FOLDERS)}|spec)/[\w./-]*)([*<{{]?)")
@@ -36,7 +35,7 @@ def exists(cited, is_prefix):
     return any(tree.ROOT.glob(cited + "*"))
 
 
-def main():
+def test_cited_paths_exist():
     faults, checked = [], 0
     for path in [tree.ROOT / "meson.build", *tree.files("*", under=FOLDERS)]:
         syntax = syntax_of(path)
@@ -49,7 +48,4 @@ def main():
                 if not exists(cited[1], cited[2]):
                     line = text.count("\n", 0, comment.start() + cited.start()) + 1
                     faults.append(f"{tree.name(path)}:{line}: the comment cites {cited[1]}, which does not exist")
-    tree.verdict("comments", faults, checked=checked)
-
-
-main()
+    assert checked and not faults, "\n".join(faults)

@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks that includes follow the layers of docs/internals/layers.md, and that meson.build names each layer used."""
 import re
 
-import tree
+from lint import tree
 
 DPDK_DATA = {"rte_mbuf.h", "rte_ether.h", "rte_arp.h", "rte_ip.h", "rte_icmp.h", "rte_tcp.h", "rte_udp.h",
              "rte_byteorder.h", "rte_branch_prediction.h", "rte_common.h", "rte_prefetch.h", "rte_mempool.h",
@@ -16,7 +15,6 @@ IO_HEADERS = {"sys/socket.h", "netinet/in.h", "netinet/tcp.h", "sys/epoll.h", "s
 
 table = tree.layers()
 by_name = {folder.split("/")[-1]: folder for folder in table}
-faults, checked = [], 0
 
 
 def is_sans_io(path, folder):
@@ -30,7 +28,7 @@ def includes(path):
             yield number, m.group(1), m.group(2)
 
 
-def check_private(path, quote, target, where):
+def private_faults(path, quote, target, where):
     """A private header may be included only by its own folder and that folder's unit tests."""
     if not target.endswith("_priv.h"):
         return
@@ -38,18 +36,18 @@ def check_private(path, quote, target, where):
     mine = path.parent == owner.parent or (
         tree.ROOT / "test" in path.parents and path.parent.name == owner.parent.name)
     if not mine:
-        faults.append(f"{where}: private header of another folder: {target}")
+        yield f"{where}: private header of another folder: {target}"
 
 
-def check_dpdk(path, folder, target, where):
+def dpdk_faults(path, folder, target, where):
     if not re.match(r"rte_\w+\.h$", target) or tree.name(path) in DPDK_EXCEPTIONS:
         return
     if table[folder].no_dpdk:
-        faults.append(f"{where}: {target} in {folder}, which has no DPDK")
+        yield f"{where}: {target} in {folder}, which has no DPDK"
     elif is_sans_io(path, folder) and target not in DPDK_DATA:
-        faults.append(f"{where}: {target} in a sans-I/O folder")
+        yield f"{where}: {target} in a sans-I/O folder"
     elif target.startswith("rte_ethdev") and folder != "net/port":
-        faults.append(f"{where}: {target}, and only port uses ethdev")
+        yield f"{where}: {target}, and only port uses ethdev"
 
 
 def dependencies(folder, seen=None):
@@ -64,33 +62,36 @@ def dependencies(folder, seen=None):
     return seen
 
 
-for folder in sorted(str(p.parent.relative_to(tree.LIB)) for p in tree.LIB.rglob("meson.build")):
-    if folder not in table:
-        faults.append(f"lib/{folder}: not in docs/internals/layers.md")
-        continue
+def folder_faults(folder):
     used = set()
     for path in tree.folder_files(folder, "*.c", "*.h", "*.def"):
-        checked += 1
         for number, quote, target in includes(path):
             where = f"{tree.name(path)}:{number}"
-            check_private(path, quote, target, where)
-            check_dpdk(path, folder, target, where)
+            yield from private_faults(path, quote, target, where)
+            yield from dpdk_faults(path, folder, target, where)
             if is_sans_io(path, folder) and target in IO_HEADERS:
-                faults.append(f"{where}: <{target}> in a sans-I/O folder")
+                yield f"{where}: <{target}> in a sans-I/O folder"
             other = next((name for name in table if target.startswith(name + "/")), None)
             if other:
                 used.add(other)
                 if table[other].position > table[folder].position:
-                    faults.append(f"{where}: {folder} may not include {other}, which is a higher layer")
+                    yield f"{where}: {folder} may not include {other}, which is a higher layer"
                 if quote == '"':
-                    faults.append(f"{where}: another folder is included as <{target}>")
+                    yield f"{where}: another folder is included as <{target}>"
     if (tree.LIB / folder / "meson.build").exists():
         for other in sorted(used - {folder} - dependencies(folder)):
-            faults.append(f"lib/{folder}/meson.build: includes {other} and does not name dep_{other.split('/')[-1]}")
+            yield f"lib/{folder}/meson.build: includes {other} and does not name dep_{other.split('/')[-1]}"
 
-for path in tree.files("*.c", "*.h", under=["test", "app"]):
-    checked += 1
-    for number, quote, target in includes(path):
-        check_private(path, quote, target, f"{tree.name(path)}:{number}")
 
-tree.verdict("layers", faults, checked=checked)
+def test_library():
+    folders = sorted(str(path.parent.relative_to(tree.LIB)) for path in tree.LIB.rglob("meson.build"))
+    assert folders and set(folders) <= set(table), "docs/internals/layers.md lacks a folder"
+    faults = [fault for folder in folders for fault in folder_faults(folder)]
+    assert not faults, "\n".join(faults)
+
+
+def test_users_of_private_headers():
+    faults = [fault for path in tree.files("*.c", "*.h", under=["test", "app", "tools"])
+              for number, quote, target in includes(path)
+              for fault in private_faults(path, quote, target, f"{tree.name(path)}:{number}")]
+    assert not faults, "\n".join(faults)

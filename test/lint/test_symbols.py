@@ -1,8 +1,5 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the sans-I/O libraries perform no I/O and have no global variables.
-
-usage: symbols.py LIBRARY...
 
 For each folder that docs/internals/layers.md marks as sans-I/O, the library must not call clocks, sockets, files or
 rings, and must have no writable data. Unless the folder is marked as allocating, only functions whose name indicates
@@ -10,10 +7,10 @@ creation may allocate memory.
 """
 import pathlib
 import re
-import subprocess
-import sys
 
-import tree
+from harness import build
+from harness.common import run
+from lint import tree
 
 FORBIDDEN = re.compile(
     r"^(clock_\w+|gettimeofday|time|nanosleep|usleep|sleep|timer_\w+|timerfd_\w+"
@@ -28,12 +25,9 @@ CREATES = re.compile(r"(create|new|init|open|setup|alloc|grow|reserve)")
 # Names that instrumented builds add.
 INSTRUMENTED = re.compile(r"^(__asan|__ubsan|__odr_asan|_GLOBAL_|__sanitizer|__gcov|__llvm|\.L|__tsan)")
 
-table = tree.layers()
-faults, checked = [], 0
 
-
-def nm(library, *flags):
-    out = subprocess.run(["nm", *flags, library], check=True, capture_output=True, text=True).stdout
+def nm(library):
+    out = run("nm", library).stdout
     member = "?"
     for line in out.splitlines():
         if line.endswith(":"):
@@ -45,11 +39,11 @@ def nm(library, *flags):
 
 def is_relro(library):
     """Returns the symbols in .data.rel.ro. nm reports them as writable, but they are constant tables of pointers."""
-    out = subprocess.run(["objdump", "-t", library], check=True, capture_output=True, text=True).stdout
+    out = run("objdump", "-t", library).stdout
     return {line.split()[-1] for line in out.splitlines() if ".data.rel.ro" in line}
 
 
-def check_allocations(folder):
+def allocation_faults(folder):
     for path in tree.folder_files(folder, "*.c"):
         text = path.read_text()
         lines = tree.without_comments(text).splitlines()
@@ -59,25 +53,29 @@ def check_allocations(folder):
             for number in range(first, last + 1):
                 m = re.search(r"\b(%s)\s*\(" % "|".join(ALLOCATING), lines[number - 1])
                 if m:
-                    faults.append(f"{tree.name(path)}:{number}: {m.group(1)} in {function}(), whose name does not "
-                                  "indicate that it creates an object")
+                    yield (f"{tree.name(path)}:{number}: {m.group(1)} in {function}(), whose name does not "
+                           "indicate that it creates an object")
 
 
-for library in sys.argv[1:]:
-    folder = pathlib.Path(library).parent.as_posix().rpartition("lib/")[2]
-    if folder not in table or not table[folder].sans_io:
-        continue
-    checked += 1
+def symbol_faults(library, io_files):
     constant = is_relro(library)
     for member, kind, symbol in nm(library):
-        if pathlib.Path(member).stem in table[folder].io_files:
+        if pathlib.Path(member).stem in io_files:
             continue
         # _FORTIFY_SOURCE turns read() into __read_chk() and open() into __open_2().
         if kind == "U" and FORBIDDEN.match(re.sub(r"^__(\w+)_(chk|2)$", r"\1", symbol)):
-            faults.append(f"lib/{folder} {member}: calls {symbol}")
+            yield f"{library} {member}: calls {symbol}"
         if kind in "BbDdC" and symbol not in constant and not INSTRUMENTED.match(symbol):
-            faults.append(f"lib/{folder} {member}: keeps the variable {symbol}")
-    if not table[folder].allocates:
-        check_allocations(folder)
+            yield f"{library} {member}: keeps the variable {symbol}"
 
-tree.verdict("symbols", faults, checked=checked)
+
+def test_sans_io_libraries():
+    faults = []
+    for name, folder in tree.layers().items():
+        if not folder.sans_io:
+            continue
+        for library in (build.folder() / "lib" / name).glob("*.a"):
+            faults += symbol_faults(library, folder.io_files)
+        if not folder.allocates:
+            faults += allocation_faults(name)
+    assert any((build.folder() / "lib/queue").glob("*.a")) and not faults, "\n".join(faults)

@@ -1,0 +1,16 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the Python code with flake8 and isort, whose settings are in setup.cfg. autopep8 repairs the layout."""
+import sys
+
+import pytest
+
+from harness.common import run
+from lint import tree
+
+
+@pytest.mark.parametrize("tool, options", [("flake8", []), ("isort", ["--check-only"])], ids=["flake8", "isort"])
+def test_python(tool, options):
+    pytest.importorskip(tool)
+    scripts = [path for path in (tree.ROOT / "tools").iterdir()
+               if path.is_file() and not path.suffix and "python" in path.read_text().splitlines()[0]]
+    run(sys.executable, "-m", tool, *options, *tree.files("*.py"), *scripts, cwd=tree.ROOT, timeout=None)
