@@ -2,25 +2,18 @@
 """Builds and consumes large backlogs through the NATS listener, for tests and benchmarks."""
 import itertools
 import json
-import os
 
 from harness import faults, nats_wire
 from harness.common import KIB, MIB, WAIT_S, wait_until
-from harness.members import RaftCluster
+from harness.members import SmallCluster
 from harness.nats_wire import API
-from harness.ports import free_port
 
 UNLIMITED = {"queue_depth": 100000000, "queue_bytes": "64 GiB"}
 
 
 def make_cluster(nodes, memory_bytes, **config):
     """Returns a cluster that has not started, in which only the memory and the disk limit a queue."""
-    c = RaftCluster(nodes, {"limits": {**UNLIMITED, "queue_memory_bytes": memory_bytes},
-                            "dpdk": {"hugepages": "off", "memory_mib": 80}, **config})
-    for n in c.nodes:
-        n.nats, n.socket = f"127.0.0.1:{free_port()}", os.path.join(n.dir, "client.sock")
-        n.extra.update(nats={"listen": n.nats}, shm={"socket": n.socket})
-    return c
+    return SmallCluster(nodes, **{"limits": {**UNLIMITED, "queue_memory_bytes": memory_bytes}, **config})
 
 
 def make_cluster_with_faulty_disks(tmpfs, **config):
@@ -35,7 +28,7 @@ def make_cluster_with_faulty_disks(tmpfs, **config):
 
 def durable_queues(node):
     """Returns a node's own rows of `ringpostctl copies` by name."""
-    return {row["name"]: row for row in json.loads(node.ctl("copies", "-j"))["queues"]}
+    return {row["name"]: row for row in node.ctl_json("copies")["queues"]}
 
 
 def wait_served(c, names, states=("ok",), seconds=WAIT_S):

@@ -35,7 +35,7 @@ def need_library(name):
         skip(f"the build has no {name}")
 
 
-def wait_until(what, condition, seconds=WAIT_S):
+def wait_until(what, condition, seconds=WAIT_S, pause_max_s=0.1):
     """Polls condition() until its result is true, and returns that result. An exception counts as false.
 
     `what` describes the condition for the failure message. The pauses grow, because many conditions run a program.
@@ -53,7 +53,7 @@ def wait_until(what, condition, seconds=WAIT_S):
         if is_last_try:
             raise AssertionError(f"timed out after {seconds} s waiting until {what}") from error
         time.sleep(pause_s)
-        pause_s = min(pause_s * 1.5, 0.1)
+        pause_s = min(pause_s * 1.5, pause_max_s)
 
 
 def run(*words, status=0, timeout=2 * WAIT_S, text=True, **options):

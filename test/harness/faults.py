@@ -50,12 +50,13 @@ def limit_disk(node, size_bytes):
         skip("this account cannot mount a tmpfs in a user namespace")
 
 
-def fill_disk(node):
-    """Takes the free space of a limited disk down to a quarter of RESERVE_BYTES, and returns the file that does so."""
+def fill_disk(node, free_bytes=RESERVE_BYTES // 4):
+    """Takes the free space of a limited disk down to `free_bytes`, and returns the file that does so."""
     data = f"/proc/{node.process.pid}/root{node.data}"
     space = os.statvfs(data)
-    with open(f"{data}/other", "wb") as f:
-        os.posix_fallocate(f.fileno(), 0, space.f_bavail * space.f_frsize - RESERVE_BYTES // 4)
+    with open(f"{data}/other", "wb", buffering=0) as f:
+        # The write is short if the node has taken space meanwhile.
+        f.write(bytes(space.f_bavail * space.f_frsize - free_bytes))
     return f.name
 
 

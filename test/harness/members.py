@@ -1,15 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs ringpostd processes in Raft mode. The classes extend those of cluster.py."""
 import base64
+import contextlib
 import json
 import os
+import shutil
 import urllib.error
 import urllib.request
 
 from harness import build
 from harness.cluster import Cluster, Node
-from harness.common import b64, need_library, run, wait_until
+from harness.common import WAIT_S, b64, need_library, run, wait_until
 from harness.ports import free_port
+
+DEFINITIONS = "/ringpost/queues/"
 
 
 class Member(Node):
@@ -42,11 +46,17 @@ class Member(Node):
         self.process.wait(timeout=60)
         return self.stop()
 
+    def restore(self, snapshot):
+        """Replaces the data directory of a stopped member with one that etcdctl makes from a snapshot."""
+        shutil.rmtree(self.data)
+        self.etcdctl("snapshot", "restore", snapshot, "--data-dir", self.data, "--name", self.name,
+                     "--initial-cluster", self.cluster.initial_cluster(), "--initial-advertise-peer-urls", self.peer_url)
+
     def post(self, path, body, **headers):
         """Calls the JSON gateway. Returns the response, or the error as {"code": ..., "message": ...}."""
         request = urllib.request.Request(f"http://{self.client}/v3/{path}", json.dumps(body).encode(), headers)
         try:
-            return json.load(urllib.request.urlopen(request, timeout=30))
+            return json.load(urllib.request.urlopen(request, timeout=WAIT_S))
         except urllib.error.HTTPError as e:
             return json.load(e)
 
@@ -54,6 +64,17 @@ class Member(Node):
         r = self.post("kv/put", {"key": b64(key), "value": b64(value), **fields})
         assert "header" in r, r
         return int(r["header"]["revision"])
+
+    def refusal(self, key, value="v", token=None, **fields):
+        """Puts a key, and returns the text of the error, or "". A dictionary is sent as JSON."""
+        request = {"key": b64(key), "value": b64(json.dumps(value) if isinstance(value, dict) else value), **fields}
+        return self.post("kv/put", request, **({"Authorization": token} if token else {})).get("message", "")
+
+    def define(self, queue, **fields):
+        self.put(DEFINITIONS + queue, json.dumps(fields))
+
+    def definition(self, queue):
+        return json.loads(self.get(DEFINITIONS + queue) or "null")
 
     def get(self, key, **fields):
         r = self.post("kv/range", {"key": b64(key), **fields})
@@ -78,6 +99,9 @@ class Member(Node):
             return json.load(urllib.request.urlopen(f"http://{self.client}/health")).get("degraded", {})
         except urllib.error.HTTPError as e:
             return json.load(e).get("degraded", {})
+
+    def wait_condition(self, name):
+        wait_until(f"{self.name} reports {name}", lambda: name in self.conditions())
 
 
 class RaftCluster(Cluster):
@@ -104,6 +128,38 @@ class RaftCluster(Cluster):
         for n in self.running():
             wait_until(f"{n.name} is ready", n.ready)
 
+    def kill(self, *nodes):
+        """Kills these members, or all members, at the same moment."""
+        nodes = nodes or self.running()
+        for n in nodes:
+            n.process.kill()
+        for n in nodes:
+            n.kill()
+
+    def start(self, *nodes):
+        """Starts these members, or all that are down, and waits until the running members are ready."""
+        for n in nodes or [n for n in self.nodes if not n.process]:
+            n.start()
+        self.wait_ready()
+
+    @contextlib.contextmanager
+    def crashed(self, *nodes):
+        """Kills these members, or all members, and starts them again when the block ends."""
+        self.kill(*nodes)
+        yield
+        self.start(*nodes)
+
+    def restart(self, *nodes):
+        self.kill(*nodes)
+        self.start(*nodes)
+
+    def member(self, hex_id):
+        """Returns the running member with an id that ringpostctl has printed, or None."""
+        return next((n for n in self.running() if int(n.id(), 16) == int(hex_id, 16)), None)
+
+    def others(self, node):
+        return [n for n in self.running() if n is not node]
+
     def leader(self):
         """Waits until all running members name the same running leader, and returns that member."""
         def agreed():
@@ -112,11 +168,26 @@ class RaftCluster(Cluster):
         return wait_until("the members agree on a leader", agreed)[0]
 
     def followers(self):
-        leader = self.leader()
-        return [n for n in self.running() if n is not leader]
+        return self.others(self.leader())
 
     def check_equal(self):
         def equal():
             hashes = [n.post("maintenance/hashkv", {}) for n in self.running()]
             return len({(h["hash"], h["header"]["revision"], h.get("compact_revision")) for h in hashes}) == 1
         wait_until("all members have the same keys", equal)
+
+
+class SmallCluster(RaftCluster):
+    """Members that start quickly, and have a NATS listener at `nats` and a socket for libringpost at `socket`.
+
+    Most of a node's start time goes into touching DPDK's memory. These members have enough of it for one shard.
+    """
+
+    def __init__(self, nodes=3, peer_scheme="http", **config):
+        super().__init__(nodes, {"dpdk": {"hugepages": "off", "memory_mib": 80}, **config}, peer_scheme)
+
+    def create(self, **config):
+        n = super().create(**config)
+        n.nats, n.socket = f"127.0.0.1:{free_port()}", os.path.join(n.dir, "client.sock")
+        n.extra.update(nats={"listen": n.nats}, shm={"socket": n.socket})
+        return n

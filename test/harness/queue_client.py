@@ -29,6 +29,15 @@ def status_of(function, *args):
     return "OK"
 
 
+def refusal_of(function, *args):
+    """Calls a function, and returns the text of the call's gRPC error, or ""."""
+    try:
+        function(*args)
+    except grpc.RpcError as error:
+        return error.details()
+    return ""
+
+
 class Client:
     """The key-value calls of one node. A failed call raises grpc.RpcError."""
 
