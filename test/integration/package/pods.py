@@ -14,30 +14,16 @@ import signal
 import socket
 import struct
 import subprocess
-import sys
-import tempfile
 import threading
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import need, skip, wait_until
-from namespaces import ip
+from harness import build
+from harness.common import need, run, wait_until
+from harness.namespaces import ip
 
-DEADLINE_S = 180
 DNS_ADDRESS = "10.97.0.1"
 PATH = "/opt/ringpost:/usr/sbin:/usr/bin:/sbin:/bin"
-
-
-def isolate():
-    """Runs this script again in namespaces of its own, so that its processes, mounts and networks end with it."""
-    if os.getpid() == 1:
-        return
-    need("unshare", "nsenter", "setpriv", "ip")
-    unshare = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
-    if os.geteuid() != 0 or subprocess.run([*unshare, "true"], check=False).returncode != 0:
-        skip("namespaces need root")
-    os.execvp("unshare", [*unshare, sys.executable, *sys.argv])
 
 
 def find(manifests, kind, name=None):
@@ -94,9 +80,9 @@ class Pod:
             mac = f"02:00:00:00:{kind:02x}:{self.ordinal if kind else number:02x}"
             ip("link", "add", outside, "type", "veth", "peer", "name", device, "address", mac, "netns", self.name)
             ip("link", "set", outside, "master", bridge, "up")
-            ip("link", "set", device, "up", ns=self.name)
-        ip("link", "set", "lo", "up", ns=self.name)
-        ip("addr", "add", f"{self.address}/24", "dev", "eth0", ns=self.name)
+            ip("-n", self.name, "link", "set", device, "up")
+        ip("-n", self.name, "link", "set", "lo", "up")
+        ip("-n", self.name, "addr", "add", f"{self.address}/24", "dev", "eth0")
         # The kubelet writes the pod's own name to /etc/hosts.
         (self.dir / "hosts").write_text(f"127.0.0.1 localhost\n{self.address} {self.host} {self.name}\n")
         (self.dir / "resolv.conf").write_text(f"search {self.kube.domain}\nnameserver {DNS_ADDRESS}\noptions ndots:5\n")
@@ -178,20 +164,16 @@ class Pod:
 
     def delete(self, sig=signal.SIGTERM):
         status = self.stop(sig)
-        subprocess.run(["ip", "-n", self.name, "link", "del", "eth0"], check=True)
-        subprocess.run(["ip", "-n", self.name, "link", "del", "net1"], check=True)
+        ip("-n", self.name, "link", "del", "eth0")
+        ip("-n", self.name, "link", "del", "net1")
         ip("netns", "del", self.name)
         self.address = self.process = None
         return status
 
-    def run(self, *command, check=True, **variables):
-        """Runs a command in the container, like `kubectl exec`. Returns the output, or with check=False the result."""
-        result = subprocess.run(
-            ["nsenter", f"--target={self.pid()}", "--mount", "--net", "--pid", "--root", "--wd", *self.as_user(), *command],
-            env={**self.environment(), **variables}, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-            timeout=DEADLINE_S, check=False)
-        assert not check or result.returncode == 0, f"{self.name}: {command}: {result.stdout}{result.stderr}"
-        return result.stdout if check else result
+    def run(self, *command, status=0):
+        """Runs a command in the container, like `kubectl exec`, and returns the output."""
+        return run("nsenter", f"--target={self.pid()}", "--mount", "--net", "--pid", "--root", "--wd", *self.as_user(),
+                   *command, env=self.environment(), status=status).stdout
 
     def probe(self, kind):
         """Runs a probe of the manifest, such as "readiness". Returns whether it has passed, and the response."""
@@ -208,35 +190,34 @@ class Pod:
 
     def wait(self, kind):
         """Waits until a probe passes. Fails at once if the container has exited."""
-        wait_until(f"the {kind} probe of {self.name} passes", DEADLINE_S,
+        wait_until(f"the {kind} probe of {self.name} passes",
                    lambda: self.process.poll() is not None or self.probe(kind)[0])
         assert self.process.poll() is None, f"{self.name} has exited with status {self.process.returncode}"
 
 
 class Kube:
-    """The pods of one StatefulSet. Call isolate() first.
+    """The pods of one StatefulSet. The caller needs a network namespace and a mount namespace of its own.
 
-    `programs` is the root file system of an image, which gains mount points. It may also be the folder `app` of a
-    build, whose programs then run with this host's /usr. `secrets` maps the name of each Secret to its files.
+    `image` is a root file system, which gains mount points. Without an image, the programs of the build run with this
+    host's /usr. `secrets` maps the name of each Secret to its files.
     """
 
-    def __init__(self, programs, manifests, secrets):
+    def __init__(self, folder, manifests, secrets, image=None):
+        need("unshare", "nsenter", "setpriv")
         os.umask(0o022)
-        self.dir = pathlib.Path(tempfile.mkdtemp(prefix="ringpost-test-"))
+        self.dir = folder
         self.secrets, self.device_variables, self.pods = secrets, {}, []
         self.serial = iter(range(1000))
-        self.root, self.programs = pathlib.Path(programs).resolve(), []
-        if not (self.root / "usr").exists():
-            self.borrow_host(self.root)
-        os.makedirs("/run/netns", exist_ok=True)
-        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run/netns"], check=True)
+        self.root, self.programs = image, []
+        if not image:
+            self.borrow_host()
         for bridge in ("pods", "devices"):
             ip("link", "add", bridge, "address", "02:00:00:00:ff:01", "up", "type", "bridge")
         ip("addr", "add", f"{DNS_ADDRESS}/24", "dev", "pods")
         self.dns = Dns()
         self.apply(manifests)
 
-    def borrow_host(self, app):
+    def borrow_host(self):
         self.root = self.dir / "root"
         for name in ("etc", "proc", "sys", "dev"):
             (self.root / name).mkdir(parents=True)
@@ -245,7 +226,8 @@ class Kube:
         shutil.copy("/etc/ld.so.cache", self.root / "etc")
         (self.root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
         self.programs = [(pathlib.Path("/usr"), "/usr", True)]
-        self.programs += [(app / name / name, f"/opt/ringpost/{name}", True) for name in ("ringpostd", "ringpostctl")]
+        self.programs += [(pathlib.Path(build.program(name)), f"/opt/ringpost/{name}", True)
+                          for name in ("ringpostd", "ringpostctl")]
 
     def apply(self, manifests):
         """Replaces the manifests. Running pods keep theirs, new pods wait for create(), and surplus pods must have ended."""
@@ -262,17 +244,3 @@ class Kube:
         assert service["selector"].items() <= self.set["spec"]["template"]["metadata"]["labels"].items()
         self.dns.records = {p.host: p.address for p in self.pods
                             if p.address and (service.get("publishNotReadyAddresses") or p.probe("readiness")[0])}
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, kind, value, trace):
-        for pod in self.pods:
-            if kind and pod.address:
-                print(f"--- {pod.name}: {pod.probe('readiness')[1]}\n{(pod.dir / 'log').read_text()[-6000:]}")
-        for pod in self.pods:
-            if pod.process and pod.process.poll() is None:
-                pod.process.kill()
-                pod.process.wait()
-        if not os.environ.get("RP_KEEP"):
-            shutil.rmtree(self.dir, ignore_errors=True)

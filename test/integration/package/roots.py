@@ -1,34 +1,34 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clean Debian root file systems, and the packages that tools/package builds in them.
-
-The roots are made in a temporary directory. To keep and reuse them while you work on the packaging, name a
-directory in RP_PACKAGE_ROOTS.
-"""
+"""Clean Debian root file systems, the packages that tools/package builds in them, and the container image."""
 import contextlib
-import fcntl
 import hashlib
+import json
 import os
 import pathlib
 import shutil
-import subprocess
-import sys
 import tempfile
 
-SOURCE = pathlib.Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import need, skip
+from harness import build, common
+from harness.common import need, need_root, skip
 
 ENV = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UTF-8",
        "DEBIAN_FRONTEND": "noninteractive",
        **{k: v for k, v in os.environ.items() if k.lower().endswith("_proxy")}}
 
+# Runs the image's own command, without the chart.
+SERVE = r"""
+"$@" &
+timeout 120 sh -c 'until etcdctl put /q/jobs/p/1 hello; do sleep 0.2; done'
+ringpostctl queue peek jobs | grep hello
+test "$(id -un)" = ringpost
+kill -9 $!
+"""
+
 
 def run(*command, **options):
-    """Returns the output of a command. If the command fails, the error contains the end of the output."""
-    result = subprocess.run([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                            stderr=subprocess.STDOUT, text=True, errors="replace", check=False, **options)
-    assert result.returncode == 0, f"{command}: status {result.returncode}\n{result.stdout[-8000:]}"
-    return result.stdout
+    """Returns both outputs of a command that may take long."""
+    result = common.run(*command, timeout=None, errors="replace", **options)
+    return result.stdout + result.stderr
 
 
 def mirror():
@@ -68,61 +68,90 @@ class Root:
 
 
 class Release:
-    """The roots of one Debian release, such as bookworm."""
+    """The roots of one Debian release, such as bookworm.
+
+    The minimal root and the packages are kept in the build folder until the sources change. The tests of one release
+    must therefore be in one xdist_group.
+    """
 
     def __init__(self, suite, work):
         self.suite, self.work = suite, work
+        self.source = work / "source.tar"
+        run("tar", "-C", build.ROOT, "-cf", self.source, "--sort=name", "--mtime=@1700000000", "--exclude=__pycache__",
+            *(p.name for p in sorted(build.ROOT.iterdir()) if not p.name.startswith((".", "build", "test"))))
+        self.cache = build.cache(suite) / hashlib.sha256(self.source.read_bytes()).hexdigest()
+        if not self.cache.exists():
+            shutil.rmtree(build.cache(suite))
+            self.cache.mkdir(parents=True)
 
-    def root(self, name, prepare=None, reuse=True):
-        """Returns a copy of the minimal root, after prepare(root) has changed it."""
-        root, done = Root(self.work / name), self.work / f"{name}.done"
-        if reuse and done.exists():
+    def bootstrap(self, root):
+        run("debootstrap", "--variant=minbase", self.suite, root.path, mirror(), env=ENV)
+        root.write("/etc/dpkg/dpkg.cfg.d/test", "force-unsafe-io\n")
+        root.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755)
+        if self.suite == "bookworm":
+            # The packages need a newer libraft than Debian 12 has.
+            root.write("/etc/apt/sources.list.d/backports.list", f"deb {mirror()} bookworm-backports main\n")
+            root.write("/etc/apt/preferences.d/libraft",
+                       "Package: libraft*\nPin: release n=bookworm-backports\nPin-Priority: 500\n")
+        root.run("apt-get clean; apt-get update -q")
+
+    def root(self, name):
+        """Returns a new minimal root."""
+        root, archive = Root(self.work / name), self.cache / "minimal.tar"
+        if archive.exists():
+            root.path.mkdir()
+            run("tar", "-C", root.path, "--numeric-owner", "-xf", archive)
             return root
-        done.unlink(missing_ok=True)
-        shutil.rmtree(root.path, ignore_errors=True)
-        if name == "minimal":
-            print(f"debootstrap {self.suite}", flush=True)
-            run("debootstrap", "--variant=minbase", self.suite, root.path, mirror(), env=ENV)
-            root.write("/etc/dpkg/dpkg.cfg.d/test", "force-unsafe-io\n")
-            root.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755)
-            if self.suite == "bookworm":
-                # The packages need a newer libraft than Debian 12 has.
-                root.run(f"""echo 'deb {mirror()} bookworm-backports main' >/etc/apt/sources.list.d/backports.list
-                    printf 'Package: libraft*\\nPin: release n=bookworm-backports\\nPin-Priority: 500\\n' >/etc/apt/preferences.d/libraft""")
-            root.run("apt-get clean; apt-get update -q")
-        else:
-            run("cp", "-a", self.root("minimal").path, root.path)
-        if prepare:
-            prepare(root)
-        done.touch()
+        self.bootstrap(root)
+        run("tar", "-C", root.path, "--numeric-owner", "-cf", f"{archive}.new", ".")
+        os.rename(f"{archive}.new", archive)
         return root
 
-    def packages(self, cache):
-        """Returns the files that tools/package makes. They are kept below `cache` until the sources change."""
-        archive = self.work / "source.tar"
-        run("tar", "-C", SOURCE, "-cf", archive, "--sort=name", "--mtime=@1700000000", "--exclude=__pycache__",
-            *(p.name for p in sorted(SOURCE.iterdir()) if not p.name.startswith((".", "build", "test"))))
-        digest = hashlib.sha256(archive.read_bytes()).hexdigest()
-        output = pathlib.Path(cache) / self.suite
-        if not (output / digest).exists():
+    def packages(self):
+        """Returns the files that tools/package makes. lintian must find no error in them."""
+        output = self.cache / "packages"
+        if not output.exists():
             builder = self.root("builder")
-            print(f"building the packages in {self.suite}", flush=True)
-            builder.copy_in([archive], "/source")
+            builder.copy_in([self.source], "/source")
             builder.run("cd /source; tar -xf source.tar; tools/package")
-            shutil.rmtree(output, ignore_errors=True)
-            shutil.copytree(builder.path / "source" / "build-packages", output)
-            (output / digest).touch()
+            builder.install("lintian")
+            builder.run("lintian --allow-root --fail-on error /source/build-packages/*.changes")
+            shutil.copytree(builder.path / "source/build-packages", f"{output}.new", dirs_exist_ok=True)
+            os.rename(f"{output}.new", output)
         return sorted(output.glob("*ringpost*"))
+
+    def image(self):
+        """Builds the container image on a minimal root, checks its command, and returns a copy of its files."""
+        need("buildah")
+        archive = self.cache / "image.tar"
+        if not archive.exists():
+            run("tar", "-C", self.build_image(), "--numeric-owner", "-cf", f"{archive}.new", ".")
+            os.rename(f"{archive}.new", archive)
+        (self.work / "image").mkdir()
+        run("tar", "-C", self.work / "image", "--numeric-owner", "-xf", archive)
+        return self.work / "image"
+
+    def build_image(self):
+        # This driver and this isolation also work inside a container.
+        buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--root", self.work / "store", "--runroot", self.work / "run",
+                   "--storage-driver=vfs"]
+        context = self.packages()[0].parent
+        run(*buildah, "from", "--name=base", "scratch")
+        run(*buildah, "add", "base", self.root("base").path, "/")
+        run(*buildah, "commit", "--rm", "base", "base")
+        run(*buildah, "build", "--pull-never", "--build-arg=BASE=base", "--tag=ringpost",
+            "--file", build.ROOT / "tools/packaging/Containerfile", context)
+        run(*buildah, "from", "--pull-never", "--name=node", "ringpost")
+        config = json.loads(common.run(*buildah, "inspect", "node").stdout)["OCIv1"]["config"]
+        run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", 'ip link set lo up; exec "$@"',
+            "sh", *buildah, "run", "node", "--", "sh", "-ec", SERVE, "sh", *config["Entrypoint"], *config["Cmd"])
+        return common.run(*buildah, "mount", "node").stdout.strip()
 
 
 @contextlib.contextmanager
 def release(suite):
     need("debootstrap", "unshare", "ip")
-    if os.geteuid() != 0:
-        skip("debootstrap needs root")
-    with tempfile.TemporaryDirectory(prefix="ringpost-package-", dir="/var/tmp") as temporary:
-        work = pathlib.Path(os.environ.get("RP_PACKAGE_ROOTS", temporary)) / suite
-        work.mkdir(parents=True, exist_ok=True)
-        with open(work / "lock", "w", encoding="utf-8") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            yield Release(suite, work)
+    need_root()
+    # /tmp may be too small, and may forbid device files.
+    with tempfile.TemporaryDirectory(prefix="ringpost-package-", dir="/var/tmp") as work:
+        yield Release(suite, pathlib.Path(work))

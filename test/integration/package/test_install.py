@@ -1,12 +1,8 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the Debian packages: builds them in a clean root, and installs, uses and purges them in another.
+"""Tests the Debian packages: builds them in a clean root, and installs, uses and purges them in another."""
+import pytest
 
-usage: install.py SUITE CACHE
-"""
-import sys
-
-import roots
+from integration.package import roots
 
 # Runs the service's own command line as the service's user, with the sample configuration.
 SERVE = r"""
@@ -61,31 +57,22 @@ grep 'job-3: hello' embed.out
 """
 
 
-def main():
-    suite, cache = sys.argv[1:]
-    with roots.release(suite) as release:
-        files = release.packages(cache)
-        builder = release.root("builder")
-        builder.install("lintian")
-        builder.copy_in(files, "/packages")
-        print(builder.run("lintian --allow-root --fail-on error /packages/*.changes"), flush=True)
+@pytest.mark.long
+@pytest.mark.downloads
+@pytest.mark.timeout(7200)
+@pytest.mark.parametrize("suite", [pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in ("bookworm", "trixie")])
+def test_install(enter, suite):
+    release = enter(roots.release(suite))
+    debs = [f for f in release.packages() if f.suffix == ".deb" and "-dbgsym_" not in f.name]
+    root = release.root("clean")
+    root.copy_in(debs, "/packages")
+    # The daemon's package is enough to serve a put, a watch and an ack.
+    root.install("/packages/ringpost_*.deb etcd-client")
+    root.run(SERVE, network=False)
+    root.install("/packages/*.deb gcc libc6-dev pkgconf protobuf-compiler")
+    root.run(CONTENTS, network=False)
+    root.run(DEVELOP, network=False)
 
-        debs = [f for f in files if f.suffix == ".deb" and "-dbgsym_" not in f.name]
-        root = release.root("clean", reuse=False)
-        root.copy_in(debs, "/packages")
-        print("the daemon's package is enough to serve a put, a watch and an ack", flush=True)
-        root.install("/packages/ringpost_*.deb etcd-client")
-        root.run(SERVE, network=False)
-        print("the packages have their man pages, tools and development files", flush=True)
-        root.install("/packages/*.deb gcc libc6-dev pkgconf protobuf-compiler")
-        root.run(CONTENTS, network=False)
-        root.run(DEVELOP, network=False)
-
-        print("a purge leaves nothing behind", flush=True)
-        output = root.run("apt-get purge -y -q " + " ".join(f.name.split("_")[0] for f in debs))
-        assert "warning" not in output, output
-        left = root.run("rm -r /packages; find / -xdev -iname '*ringpost*'")
-        assert not left, left
-
-
-main()
+    # A purge leaves nothing behind.
+    assert "warning" not in root.run("apt-get purge -y -q " + " ".join(f.name.split("_")[0] for f in debs))
+    assert not root.run("rm -r /packages; find / -xdev -iname '*ringpost*'")

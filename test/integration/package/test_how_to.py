@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests docs/how-to/nics.md by following it in two QEMU guests that boot Debian with GRUB and systemd.
 
