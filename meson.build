@@ -120,7 +120,7 @@ endif
 
 dep_cmocka = dependency('cmocka')
 # The programs and libraries that the Python tests need.
-test_programs = [ringpostd, ringpostctl, ringperf, embed_example, client_library]
+test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, client_library]
 subdir('test/tcp')
 subdir('tools/load')
 subdir('test/unit/api/rig')

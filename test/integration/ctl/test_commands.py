@@ -15,7 +15,7 @@ from harness.cluster import consumer_key
 from harness.common import WAIT_S, run, wait_until
 from harness.queue_client import Client
 
-COMPLETION = "app/ringpostctl/ringpostctl.bash"
+COMPLETION = "tools/docgen/ringpostctl"
 MANY = 1800  # With three shards, at least one shard has more queues than a page of 512.
 
 

@@ -30,7 +30,9 @@ CONTENTS = r"""
 for page in man8/ringpostd.8 man1/ringpostctl.1 man1/ringperf.1; do zgrep -q '^.SH' /usr/share/man/$page.gz; done
 . /usr/share/bash-completion/completions/ringpostctl
 complete -p ringpostctl
-for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic ringpost-qualify-nic; do $program --help >/dev/null; done
+for program in ringperf ringperf-plot ringpost-check-host ringpost-bind-nic ringpost-qualify-nic; do
+    $program --help >/dev/null
+done
 test -s /usr/share/doc/ringpost/how-to/nics.md
 (cd /usr/share/doc/ringpost/examples/go; test -s "$(sed -n 's/^replace ringpost => //p' go.mod)/worker.go")
 test -z "$(find /usr/share/doc/*ringpost* -name .gitignore)"
