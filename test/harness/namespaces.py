@@ -18,6 +18,11 @@ def ip(*args):
     return run("ip", *args).stdout
 
 
+def sh(script, **options):
+    """Runs a bash script, in which every command must succeed, in the caller's namespace. Returns the output."""
+    return run("bash", "-ec", script, **options).stdout
+
+
 def unshare(flags):
     """Moves the calling thread, and all that it starts later, to new namespaces. Returns False if it may not."""
     return _libc.unshare(flags) == 0
@@ -57,6 +62,9 @@ class Namespace:
         """Is common.run() inside the namespace."""
         return run(*self.prefix, *words, **options)
 
+    def sh(self, script):
+        return self.run("bash", "-ec", script).stdout
+
     def connect(self, interface, other, other_interface):
         """Joins this namespace to another one with a veth pair, and brings both ends up."""
         self.ip("link", "add", "name", interface, "type", "veth", "peer", "name", other_interface, "netns", other.name)
@@ -67,6 +75,16 @@ class Namespace:
         """Moves the calling thread, and all that it starts later, into the namespace."""
         with open(f"/run/netns/{self.name}", "rb") as space:
             assert _libc.setns(space.fileno(), CLONE_NEWNET) == 0, f"cannot enter the namespace {self.name}"
+
+    @contextlib.contextmanager
+    def inside(self):
+        """Is enter() until the block ends. The sockets and processes that the block has created stay inside."""
+        with open("/proc/thread-self/ns/net", "rb") as home:
+            self.enter()
+            try:
+                yield
+            finally:
+                _libc.setns(home.fileno(), CLONE_NEWNET)
 
 
 def mac(index):
@@ -133,17 +151,16 @@ class PartitionedCluster(NamespaceCluster, RaftCluster):
             n.peer_url = f"http://{n.host}:{PEER_PORT}"
 
 
-class HostCluster(PartitionedCluster):
-    """Each member runs as on a host of its own, with a management network and a DPDK port.
+class PortCluster(NamespaceCluster):
+    """Each node runs as on a host of its own, with a management network and a DPDK port.
 
-    Member i has the address 10.77.0.{i+1} on a net_af_packet port for links. A second bridge in the hub's namespace
+    Node i has the address 10.77.0.{i+1} on a net_af_packet port for links. A second bridge in the hub's namespace
     connects the ports.
     """
 
-    def __init__(self, nodes=3, config=None):
+    def __init__(self, nodes, config=None):
         need("ip", "ethtool")
         super().__init__(nodes, config)
-        self.resume_ms = None
         for n in self.nodes:
             n.port_address = f"10.77.0.{n.index + 1}"
             n.extra["ports"] = [{"device": "net_af_packet0,iface=data", "ipv4": f"{n.port_address}/24"}]
@@ -168,3 +185,11 @@ class HostCluster(PartitionedCluster):
         """Separates a node from its peers on both networks, or stops that."""
         super().isolate(index, on)
         self.cut_port(index, on)
+
+
+class HostCluster(PortCluster, PartitionedCluster):
+    """A PortCluster in Raft mode, whose nodes have the default queues.resume_ms."""
+
+    def __init__(self, nodes=3, config=None):
+        super().__init__(nodes, config)
+        self.resume_ms = None

@@ -7,11 +7,9 @@ this build. The test runs in a network namespace of its own, which has two bridg
     mgmt  10.90.0.1/24               the guests' kernel NICs: gRPC, and a shell on port 2222
     wire  10.91.0.1/24, fd91::1/64   the NICs under test, and the port of a node on the host
 """
-import concurrent.futures
 import contextlib
 import dataclasses
 import fcntl
-import glob
 import json
 import lzma
 import os
@@ -21,15 +19,15 @@ import shlex
 import shutil
 import socket
 import subprocess
-import sys
 import tempfile
-import threading
 import time
 import urllib.request
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "integration/harness"))
-from cluster import need, skip  # noqa: E402
+from harness import build
+from harness.common import need, need_root, run, skip
+from harness.namespaces import enter_new_network, sh
+from harness.queue_client import PUT, Client, Consumer
 
 # Emulation on a loaded machine is very slow. A test only ever waits this long when it fails.
 DEADLINE_S = 600
@@ -46,23 +44,15 @@ mount -t tmpfs -o mode=755 run /host/run
 ip link set lo up; ip link set eth0 up; ip addr add $rig_ip/24 dev eth0
 exec nc -ll -p 2222 -e chroot /host /bin/bash
 """
-began = time.monotonic()
-
-
-def say(text):
-    print(f"[{time.monotonic() - began:6.1f} s] {text}", flush=True)
-
-
-def sh(script, check=True):
-    """Runs a bash script on the host and returns its output."""
-    r = subprocess.run(["bash", "-ec" if check else "-c", script], text=True, stdin=subprocess.DEVNULL,
-                       stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=DEADLINE_S, check=False)
-    assert not check or r.returncode == 0, f"{script}\n{r.stdout}"
-    return r.stdout
+# Without random addresses, QEMU can reuse the code that it has translated for an earlier process.
+KERNEL_ARGS = "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check tsc=reliable norandmaps cryptomgr.notests"
+# The options of a node that need not have the defaults. Such a node starts sooner, and sleeps while it has no work.
+SMALL = {"shards": {"idle": "adaptive"}, "limits": {"queue_bytes": "32 MiB"}}
+VIRTIO = "virtio-net-pci"
 
 
 def wait_for(what, condition):
-    """Waits until condition() is true. A network error counts as false."""
+    """Waits until condition() is true. Only a network error counts as false, and the pauses spare the guest's CPU."""
     end = time.monotonic() + DEADLINE_S
     while time.monotonic() < end:
         with contextlib.suppress(OSError):
@@ -73,35 +63,37 @@ def wait_for(what, condition):
 
 
 def fetch_kernel():
-    """Unpacks this release's kernel package into the user's cache, without installing it."""
-    package = re.search(r"Depends: (linux-image-\S+)", sh("apt-cache depends linux-image-amd64")).group(1)
-    cache = pathlib.Path(os.environ.get("XDG_CACHE_HOME", pathlib.Path.home() / ".cache")) / "ringpost"
-    root = cache / package
-    cache.mkdir(parents=True, exist_ok=True)
-    with open(cache / "lock", "w", encoding="ascii") as lock:
+    """Returns the paths of this release's unpacked kernel package and of an initramfs. The first caller makes both."""
+    need("busybox", "depmod", "apt-get")
+    cache = build.cache("guest")
+    # A change of the initramfs needs a new archive.
+    initramfs = cache / f"{uuid.uuid5(uuid.NAMESPACE_OID, INIT + str(MODULES))}.cpio"
+    with open(cache / "lock", "w", encoding="ascii") as lock, tempfile.TemporaryDirectory(dir=cache) as work:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not root.exists():
-            say(f"downloading {package} into {cache}")
-            with tempfile.TemporaryDirectory(dir=cache) as work:
-                sh(f"""cd {work}; apt-get download {package}; dpkg-deb -x *.deb root
-                       [ -e root/lib ] || ln -s usr/lib root/lib
-                       depmod -b root $(ls root/lib/modules); mv root {root}""")
-    return root
+        if not (cache / "root").exists():
+            package = re.search(r"Depends: (linux-image-\S+)", sh("apt-cache depends linux-image-amd64"))[1]
+            sh(f"""apt-get download {package}; dpkg-deb -x *.deb root
+                   [ -e root/lib ] || ln -s usr/lib root/lib
+                   depmod -b root $(ls root/lib/modules); mv root {cache}""", cwd=work, timeout=DEADLINE_S)
+        if not initramfs.exists():
+            write_initramfs(f"{work}/initramfs", cache / "root")
+            os.rename(f"{work}/initramfs", initramfs)
+    return cache / "root", initramfs
+
+
+def need_qemu():
+    need("qemu-system-x86_64", "ethtool", "ping")
+    need_root()
+    if not os.path.exists("/dev/net/tun") or os.uname().machine != "x86_64":
+        skip("the guest needs /dev/net/tun and an x86-64 host")
 
 
 def enter():
-    """Skips the test if it cannot run here, and otherwise moves it into a new network namespace."""
-    if "RP_GUEST_KERNEL" not in os.environ:
-        need("qemu-system-x86_64", "busybox", "depmod", "ethtool", "ping", "apt-get")
-        if os.geteuid() != 0 or not os.path.exists("/dev/net/tun") or os.uname().machine != "x86_64":
-            skip("the guest needs root, /dev/net/tun and an x86-64 host")
-        os.environ["RP_GUEST_KERNEL"] = str(fetch_kernel())
-        os.environ.pop("MALLOC_PERTURB_", None)
-        os.execvp("unshare", ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
-                              sys.executable, *sys.argv])
+    """Moves the test to a new network namespace with the two bridges. The test can then download nothing."""
+    need_qemu()
+    enter_new_network()
     # The kernel must finish checksums and segmentation before a frame reaches the host node's port.
-    sh("""ip link set lo up
-          for b in mgmt wire; do ip link add $b type bridge mcast_snooping 0; ip link set $b up; done
+    sh("""for b in mgmt wire; do ip link add $b type bridge mcast_snooping 0; ip link set $b up; done
           ip link set mgmt address 02:00:00:00:90:01; ip addr add 10.90.0.1/24 dev mgmt
           ip link set wire address 02:00:00:00:91:01; ip addr add 10.91.0.1/24 dev wire
           ip addr add fd91::1/64 dev wire nodad
@@ -110,11 +102,11 @@ def enter():
           ip link set vb addrgenmode none arp off; ip link set va up; ip link set vb up""")
 
 
-def write_initramfs(path, kernel, init, modules):
+def write_initramfs(path, kernel):
     """Writes a cpio archive with busybox, the modules in the order of their dependencies, and init."""
     version = os.listdir(f"{kernel}/lib/modules")[0]
-    listed = sh(f"modprobe -C /dev/null -d {kernel} -S {version} --show-depends -a {' '.join(modules)}")
-    files = {"init": init.encode(), "busybox": pathlib.Path(shutil.which("busybox")).read_bytes()}
+    listed = sh(f"modprobe -C /dev/null -d {kernel} -S {version} --show-depends -a {' '.join(MODULES)}")
+    files = {"init": INIT.encode(), "busybox": pathlib.Path(shutil.which("busybox")).read_bytes()}
     for i, module in enumerate(dict.fromkeys(re.findall(r"^insmod (\S+)", listed, re.M))):
         data = pathlib.Path(module).read_bytes()
         files[f"{i:02}.ko"] = lzma.decompress(data) if module.endswith(".xz") else data
@@ -156,23 +148,21 @@ class Guest:
     def nic_arguments(self, i, nic):
         name, device = f"w{self.n}{i}", nic.model
         netdev = self.tap(name, "wire", nic.queues) if nic.cable is None else f"hubport,id={name},hubid={nic.cable}"
-        if nic.model == "virtio-net-pci":
+        if nic.model == VIRTIO:
             device += ",disable-legacy=on,iommu_platform=on,speed=10000,duplex=full"
             device += f",mq=on,rss=on,vectors={2 * nic.queues + 2}" if nic.queues > 1 else ""
         return ["-netdev", netdev, "-device", f"{device},id=nic{i},netdev={name},romfile=,addr=0x1{i},mac={self.mac(i)}"]
 
-    def boot(self, nics, cpus=2, memory_mib=2048, kernel_args="hugepages=512", init=INIT, modules=MODULES,
-             qemu_args=()):
+    def boot(self, nics, cpus=2, memory_mib=2048, kernel_args="hugepages=512", qemu_args=()):
         self.nics = nics
-        kernel, files = os.environ["RP_GUEST_KERNEL"], f"{self.work}/guest{self.n}"
-        write_initramfs(f"{files}.cpio", kernel, init, modules)
+        kernel, initramfs = fetch_kernel()
+        files = f"{self.work}/guest{self.n}"
         # Without iommu=pt every device is translated, so a wrong DMA address always causes a fault.
         args = ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max",
                 "-smp", str(cpus), "-m", str(memory_mib), "-nodefaults", "-display", "none", "-no-reboot",
                 "-serial", f"file:{files}.console", "-monitor", f"unix:{files}.monitor,server=on,wait=off",
-                "-kernel", glob.glob(f"{kernel}/boot/vmlinuz-*")[0], "-initrd", f"{files}.cpio",
-                "-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check tsc=reliable "
-                f"intel_iommu=on rig_ip={self.ip} {kernel_args}",
+                "-kernel", next(kernel.glob("boot/vmlinuz-*")), "-initrd", initramfs,
+                "-append", f"{KERNEL_ARGS} intel_iommu=on rig_ip={self.ip} {kernel_args}",
                 "-device", "intel-iommu,intremap=on,aw-bits=48",
                 "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap",
                 "-netdev", self.tap(f"m{self.n}", "mgmt"),
@@ -188,10 +178,10 @@ class Guest:
             return self.run("echo up", seconds=5) == "up\n"
 
         wait_for("the guest has booted", answers)
-        say(f"guest {self.n} has booted")
+        self.hide_unused_drivers()
 
     def console(self):
-        return sh(f"tail -n 30 {self.work}/guest{self.n}.log {self.work}/guest{self.n}.console", check=False)
+        return sh(f"tail -n 30 {self.work}/guest{self.n}.log {self.work}/guest{self.n}.console", status=None)
 
     def run(self, script, seconds=DEADLINE_S):
         """Runs a bash script in the guest's /run and returns its output."""
@@ -238,44 +228,37 @@ class Guest:
             faults = [f for f in faults if not re.search(r"DMA Read.* fault addr (0x)?0 ", f)]
         return faults
 
-    def stop(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
 
 class Node:
     """Node k, in a guest or on the host. Its port has only the address 10.91.0.1k, unless the test gives it others."""
 
-    def __init__(self, apps, work, k, guest=None):
-        self.k, self.daemon = k, os.path.abspath(f"{apps}/ringpostd/ringpostd")
-        self.run = guest.run if guest else lambda script: sh(script, check=False)
-        self.host, self.port = guest.ip if guest else "10.90.0.1", 2400 + k
-        self.url = f"http://{self.host}:{self.port}"
+    def __init__(self, work, k, guest=None, port=None):
+        self.index = k
+        self.run = guest.run if guest else lambda script: run("bash", "-c", script, status=None, timeout=DEADLINE_S).stdout
+        self.client = f"{guest.ip if guest else '10.90.0.1'}:{port or 2400 + k}"
+        self.url = f"http://{self.client}"
         self.dir = f"/run/n{k}" if guest else f"{work}/n{k}"
 
     def launch(self, port, peers=(), prefix="", **options):
-        """Starts the daemon. All options that are not needed to join the cluster keep their defaults."""
+        """Starts the daemon, and waits until it serves or has exited. Options that the cluster does not need have defaults."""
         if not {"ipv4", "ipv6"} & port.keys():
-            port = {**port, "ipv4": f"10.91.0.1{self.k}/24"}
-        config = {"node": f"0000000{self.k}-1111-4222-8333-444455556666", "cluster": CLUSTER,
+            port = {**port, "ipv4": f"10.91.0.1{self.index}/24"}
+        config = {"node": f"0000000{self.index}-1111-4222-8333-{os.getpid():012}", "cluster": CLUSTER,
                   "listen_client_urls": self.url, "initial_advertise_peer_urls": [n.url for n in (self, *peers)],
                   "ports": [port], **options}
-        command = f"{prefix} {self.daemon} --config config.yml >log 2>&1 & echo $! >pid; wait $!; echo $? >status"
+        command = f"{prefix} {build.program('ringpostd')} --config config.yml >log 2>&1 & echo $! >pid; wait $!; echo $? >status"
         self.run(f"""mkdir -p {self.dir}; cd {self.dir}; rm -f status pid log
                      echo {shlex.quote(json.dumps(config))} >config.yml
                      setsid -f sh -c {shlex.quote(command)} >/dev/null 2>&1 </dev/null 3>&- 4>&- 5>&-""")
+        self.wait('[[ -s status || $(<log) == *"clients on port"* ]]')
 
     def start(self, *args, **options):
         self.launch(*args, **options)
-        self.wait('[[ -s status || $(<log) == *"clients on port"* ]]')
         assert self.status() is None, self.log()
-        say(f"node {self.k} has started")
 
     def fails_to_start(self, *args, **options):
         """Returns the log of a start that must fail."""
         self.launch(*args, **options)
-        self.wait('[[ -s status || $(<log) == *"clients on port"* ]]')
         assert self.status(), self.log()
         return self.log()
 
@@ -309,7 +292,7 @@ class Node:
         return values
 
     def wait_metric(self, name, condition):
-        wait_for(f"{name} of node {self.k} has the expected value", lambda: condition(self.metrics().get(name, 0)))
+        wait_for(f"{name} of node {self.index} has the expected value", lambda: condition(self.metrics().get(name, 0)))
 
 
 def wait_linked(*nodes):
@@ -318,38 +301,24 @@ def wait_linked(*nodes):
         node.wait_metric("repl_peers_online", lambda n: n == 1)
 
 
-def etcd_client(node):
-    """Returns a client, which the caller must close.
-
-    The watch thread of an open client reconnects to a stopped node in a loop. Each attempt starts a thread, which can
-    crash Python while the test exits. After a close, the watch thread ends with a ValueError.
-    """
-    import etcd3
-    threading.excepthook = lambda e: (
-        e.exc_type is ValueError and e.thread.name.startswith("etcd3_watch") or threading.__excepthook__(e))
-    return etcd3.client(node.host, node.port, timeout=DEADLINE_S)
-
-
 def deliver(producer, consumer, sizes):
     """Puts random messages at one node, and receives and acknowledges each of them at the other."""
-    import etcd3
-    queue, values = f"/q/{uuid.uuid4().hex}", [os.urandom(size) for size in sizes]
-    missing, complete = set(values), threading.Event()
-
-    def receive(response):
-        for event in getattr(response, "events", ()):
-            if isinstance(event, etcd3.events.PutEvent):
-                pool.submit(get.delete, event.key)
-                missing.discard(event.value)
-        if not missing:
-            complete.set()
-
-    with etcd_client(producer) as put, etcd_client(consumer) as get, concurrent.futures.ThreadPoolExecutor(4) as pool:
-        get.add_watch_callback(f"{queue}/consumer/{uuid.uuid4()}", receive)
-        wait_for("the producer's node knows the queue", lambda: put.get(queue)[0])
-        for i, value in enumerate(values):
-            put.put(f"{queue}/producer/m{i}", value)
-        assert complete.wait(DEADLINE_S), f"messages of {sorted(map(len, missing))} bytes did not arrive intact"
+    queue, values = uuid.uuid4().hex, [os.urandom(size) for size in sizes]
+    sender, receiver = Client(producer, DEADLINE_S), Client(consumer, DEADLINE_S)
+    watch = Consumer(queue).start(consumer)
+    wait_for("the producer's node knows the queue", lambda: sender.get(f"/q/{queue}"))
+    for i, value in enumerate(values):
+        sender.put(f"/q/{queue}/producer/m{i}", value)
+    missing = set(values)
+    while missing:
+        event = watch.events.get(timeout=DEADLINE_S)
+        if event.type == PUT:
+            assert event.kv.value in values, f"a message of {len(event.kv.value)} bytes is damaged"
+            receiver.delete(event.kv.key)
+            missing.discard(event.kv.value)
+    watch.disconnect()
+    sender.channel.close()
+    receiver.channel.close()
 
 
 def exchange(inside, outside, sizes):
@@ -368,29 +337,27 @@ def exchange(inside, outside, sizes):
         if growth["link_downs"] == 0:
             assert min(growth["port_tx_bytes"], growth["port_rx_bytes"]) >= sum(sizes), growth
             return growth
-        say("a link went down during this round: " + str(
-            {name: n for name, n in growth.items() if n and re.fullmatch(r"(port|net|tcp)_\w+", name)}))
-    raise AssertionError("the link went down in every round")
+    counters = {name: n for name, n in growth.items() if n and re.fullmatch(r"(port|net|tcp)_\w+", name)}
+    raise AssertionError(f"the link went down in every round; the last round counted {counters}")
+
+
+def wait_ping(*arguments):
+    wait_for(f"ping {arguments} is answered", lambda: run("ping", "-c1", "-W3", *arguments, status=None).returncode == 0)
 
 
 @contextlib.contextmanager
-def testbed(apps):
-    """Yields a guest that has not booted yet, a node for it, and a running node on the host."""
-    enter()
-    with tempfile.TemporaryDirectory(prefix="ringpost-nic-") as work:
-        guest = Guest(work)
-        inside, outside = Node(apps, work, 1, guest), Node(apps, work, 2)
-        try:
-            # DPDK's af_packet driver is limited to an MTU of 1500, and its pcap driver is not.
-            outside.start({"device": "net_pcap0,iface=vb", "mtu": 9000}, [inside], dpdk={"hugepages": "off"})
-            yield guest, inside, outside
-            faults = guest.dma_faults()
-            assert not faults, faults
-        except BaseException:
-            print(f"--- host node\n{outside.log()[-3000:]}\n--- console\n{guest.console()}")
-            with contextlib.suppress(OSError):
-                print(f"--- guest node\n{guest.run(f'tail -n 60 {inside.dir}/log', seconds=30)}")
-            raise
-        finally:
-            guest.stop()
-            outside.stop("KILL")
+def testbed(guest):
+    """Yields a node for the guest, and a running node on the host. The guest's IOMMU must report no fault."""
+    inside, outside = Node(guest.work, 1, guest), Node(guest.work, 2)
+    try:
+        # DPDK's af_packet driver is limited to an MTU of 1500, and its pcap driver is not.
+        outside.start({"device": "net_pcap0,iface=vb", "mtu": 9000}, [inside], dpdk={"hugepages": "off"}, **SMALL)
+        yield inside, outside
+        assert not guest.dma_faults()
+    except BaseException:
+        print(guest.console())
+        with contextlib.suppress(OSError):
+            print(f"--- guest node\n{guest.run(f'tail -n 60 {inside.dir}/log', seconds=30)}")
+        raise
+    finally:
+        outside.stop("KILL")

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Opens connections from our TCP stack to a kernel server, for interop.py.
+ * Opens connections from our TCP stack to a kernel server, for test_interop.py.
  *
  * Each connection sends its bytes, half-closes, and reads until the peer's FIN. With `peer_first`,
  * the connection waits for the peer's bytes and FIN before sending. The two modes cover both orders

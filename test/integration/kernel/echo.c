@@ -51,8 +51,9 @@
 #define RX_MBUFS_EXTRA 16384
 #define RAW_MBUFS 8191
 #define MEMORY_MIB 192
-#define IDLE_TURNS 200
-#define IDLE_NS (20 * RP_NS_PER_US)
+#define IDLE_TURNS 20
+#define REST_NS_MIN (20 * RP_NS_PER_US)
+#define REST_NS_MAX (2 * RP_NS_PER_MS)
 /* The time that open connections get to close after SIGTERM, before the leak check. */
 #define GRACE_NS (5 * RP_NS_PER_S)
 
@@ -328,9 +329,11 @@ static bool turn(struct rp_port_queue *q, uint64_t now_ns)
 	return transmit(q, now_ns) || busy;
 }
 
-static void rest(struct rp_park_slot *slot)
+/* Sleeps longer after each further iteration without work, so that a waiting server needs no CPU.
+ */
+static void rest(struct rp_park_slot *slot, unsigned rests)
 {
-	struct timespec ts = {.tv_nsec = IDLE_NS};
+	struct timespec ts = {.tv_nsec = (long)RP_MIN(rests * REST_NS_MIN, REST_NS_MAX)};
 
 	rp_park_rest_begin(slot);
 	nanosleep(&ts, NULL);
@@ -378,7 +381,7 @@ static int serve(void *arg)
 			fflush(stdout);
 		}
 		if (idle > IDLE_TURNS) {
-			rest(slot);
+			rest(slot, idle - IDLE_TURNS);
 			now_ns = clock_ns();
 		}
 	}

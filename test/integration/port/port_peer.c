@@ -194,6 +194,23 @@ static void take(struct rp_port_queue *q, struct rte_mbuf *m, uint64_t now)
 	rte_pktmbuf_free(m);
 }
 
+/* Returns true if the process only waits: for its peer, or for SIGTERM after the last frame. */
+static bool is_waiting(uint64_t sent)
+{
+	bool has_sent_all = opt.frames_max > 0 && sent >= opt.frames_max;
+
+	return opt.mode == MODE_IDLE || has_sent_all || !rp_port_link_up(port);
+}
+
+static void rest(struct rp_park_slot *slot)
+{
+	struct timespec ts = {.tv_nsec = RP_NS_PER_MS};
+
+	rp_park_rest_begin(slot);
+	nanosleep(&ts, NULL);
+	rp_park_rest_end(slot);
+}
+
 static int poll_port(void *arg)
 {
 	struct rp_port_queue *q = rp_port_queue(port, 0);
@@ -235,16 +252,10 @@ static int poll_port(void *arg)
 			waiting = true;
 			if (m)
 				rp_port_tx(q, m, now);
-		} else if (opt.mode == MODE_IDLE) {
-			struct timespec ts = {.tv_nsec = 1000000};
-
-			rp_port_tx_flush(q, now);
-			rp_park_rest_begin(slot);
-			nanosleep(&ts, NULL);
-			rp_park_rest_end(slot);
-			continue;
 		}
 		rp_port_tx_flush(q, now);
+		if (is_waiting(seq))
+			rest(slot);
 	}
 	rp_park_leave(slot);
 	return 0;

@@ -1,20 +1,20 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Prepares a guest with tools/check-host and tools/bind-nic, and checks the host plan of a default node there.
-
-usage: host.py APP_DIR
 
 The guest has two NUMA nodes. CPU 0 is on node 0. CPUs 1 and 2, the NIC and the only hugepage, of 1 GiB,
 are on node 1. CPU 2 is isolated.
 """
-import os
-import pathlib
 import re
-import sys
 
-from rig import Nic, exchange, need, say, testbed
+import pytest
 
-TOOLS = pathlib.Path(__file__).resolve().parents[2] / "tools"
+from harness import build
+from harness.common import need
+from nic import rig
+from nic.rig import SMALL, VIRTIO, Nic, exchange
+
+pytestmark = [pytest.mark.downloads, pytest.mark.long, pytest.mark.timeout(1800)]
+
 SIZES = [16, 1400, 100000]
 PAGES = "/sys/devices/system/node/node1/hugepages/hugepages-1048576kB"
 NUMA = ["-object", "memory-backend-ram,id=ram0,size=2G", "-numa", "node,nodeid=0,cpus=0,memdev=ram0",
@@ -22,11 +22,9 @@ NUMA = ["-object", "memory-backend-ram,id=ram0,size=2G", "-numa", "node,nodeid=0
 
 
 def tool(guest, command, status, *parts):
-    output = guest.run(f"MODPROBE_OPTIONS='-d {os.environ['RP_GUEST_KERNEL']}' /usr/bin/python3 {TOOLS}/{command}\n"
-                       "echo status $?")
-    say(f"{command}\n{output}")
+    kernel, _ = rig.fetch_kernel()
+    output = guest.run(f"MODPROBE_OPTIONS='-d {kernel}' /usr/bin/python3 {build.ROOT}/tools/{command}; echo status $?")
     assert output.endswith(f"status {status}\n") and all(part in output for part in parts), output
-    return output
 
 
 def check_binding(guest, nic):
@@ -52,16 +50,15 @@ def check_placement(guest, node):
     assert guest.run(f"cat {PAGES}/free_hugepages") == "0\n"
 
 
-def main():
+def test_host_plan(guest):
     need("driverctl", "dpdk-devbind.py")
-    with testbed(sys.argv[1]) as (guest, inside, outside):
-        guest.boot([Nic("virtio-net-pci")], cpus="3,sockets=3", memory_mib=4096, qemu_args=NUMA,
-                   kernel_args="default_hugepagesz=1G hugepagesz=1G hugepages=1:1 isolcpus=2")
-        guest.hide_unused_drivers()
+    guest.boot([Nic(VIRTIO)], cpus="3,sockets=3", memory_mib=4096, qemu_args=NUMA,
+               kernel_args="default_hugepagesz=1G hugepagesz=1G hugepages=1:1 isolcpus=2")
+    with rig.testbed(guest) as (inside, outside):
         nic = guest.address(0)
         guest.run(f"""echo 1 >/sys/bus/pci/devices/{nic}/numa_node; mount -t tmpfs overrides /etc/driverctl.d
                       echo 'ports: [{{device: "{nic}", ipv4: 10.91.0.11/24}}]' >check.yml""")
-        check_host = f"check-host --config check.yml --ringpostd {inside.daemon}"
+        check_host = f"check-host --config check.yml --ringpostd {build.program('ringpostd')}"
         tool(guest, check_host, 1, "not to vfio-pci", f"bind-nic {nic}")
         check_binding(guest, nic)
         tool(guest, check_host, 0, "1024 MiB free on NUMA node 1", "poll on CPU 2", "errors: 0, warnings: 0")
@@ -69,20 +66,15 @@ def main():
         inside.start({"device": nic}, [outside])
         check_placement(guest, inside)
         exchange(inside, outside, SIZES)
-        say("a default node ran on the isolated CPU and the 1 GiB page next to its NIC")
         tool(guest, f"bind-nic --restore {nic}", 1, "in use by ringpostd")
         assert inside.stop() == 0, inside.log()
 
         guest.run(f"echo 0 >{PAGES}/nr_hugepages")
         tool(guest, check_host, 1, f"echo 1 > {PAGES}/nr_hugepages")
-        inside.start({"device": nic}, [outside])
+        inside.start({"device": nic}, [outside], **SMALL)
         assert "ordinary pages" in inside.log(), inside.log()
         exchange(inside, outside, SIZES)
-        say("the NIC also works without hugepages")
         assert inside.stop() == 0, inside.log()
 
         tool(guest, f"bind-nic --restore {nic}", 0, "is bound to virtio-pci")
         assert guest.run("ls /etc/driverctl.d") == ""
-
-
-main()

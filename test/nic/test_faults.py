@@ -1,13 +1,11 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks how a node chooses its PCI NIC, explains a NIC it cannot use, and recovers from NIC faults.
+"""Checks how a node chooses its PCI NIC, explains a NIC it cannot use, and recovers from NIC faults."""
+import pytest
 
-usage: faults.py APP_DIR MODEL
-"""
-import os
-import sys
+from nic import rig
+from nic.rig import SMALL, VIRTIO, Nic, Node, exchange
 
-from rig import Nic, Node, exchange, say, testbed
+pytestmark = [pytest.mark.downloads, pytest.mark.long, pytest.mark.timeout(1800)]
 
 SIZES = [16, 1400, 100000]
 
@@ -15,7 +13,6 @@ SIZES = [16, 1400, 100000]
 def expect_error(node, port, *parts, **options):
     log = node.fails_to_start(port, **options)
     assert all(part in log for part in parts), log
-    say(log.strip().splitlines()[-1])
 
 
 def check_start_errors(guest, node):
@@ -31,12 +28,11 @@ def check_start_errors(guest, node):
 
 def check_device_choice(guest, inside, second):
     """The first node names its NIC by MAC address, and must leave the other NIC to a second node."""
-    small = {"shards": {"idle": "adaptive"}, "limits": {"queue_bytes": "32 MiB"}}
     pid = guest.run(f"cat {inside.dir}/pid").strip()
-    expect_error(second, {"device": guest.address(0)}, "is in use", f"process {pid} ", **small)
+    expect_error(second, {"device": guest.address(0)}, "is in use", f"process {pid} ", **SMALL)
     # The virtio driver refuses a speed that does not exist, so the argument must have reached it.
-    expect_error(second, {"device": f"{guest.address(1)},speed=7"}, "speed", **small)
-    second.start({"device": f"{guest.address(1)},speed=25000"}, cluster="", **small)
+    expect_error(second, {"device": f"{guest.address(1)},speed=7"}, "speed", **SMALL)
+    second.start({"device": f"{guest.address(1)},speed=25000"}, cluster="", **SMALL)
     second.wait_metric("port_speed_bytes", lambda speed: speed == 25e9 / 8)
     assert second.stop() == 0
 
@@ -46,7 +42,6 @@ def check_watchdog(guest, inside, outside):
     guest.run(f"setpci -s {guest.address(0)} COMMAND=0:4")
     inside.wait_metric("port_tx_timeouts", lambda n: n > 0)
     exchange(inside, outside, SIZES)
-    say("the watchdog reset a NIC that had stopped sending")
 
 
 def check_removal(guest, inside, outside):
@@ -56,22 +51,21 @@ def check_removal(guest, inside, outside):
     guest.bind(0)
     inside.wait_metric("port_link_up", lambda up: up == 1)
     exchange(inside, outside, SIZES)
-    say("the node released a NIC that the kernel asked for, and took it back")
 
 
-def main():
-    apps, model = sys.argv[1:]
-    with testbed(apps) as (guest, inside, outside):
-        guest.boot([Nic(model), Nic("virtio-net-pci")], memory_mib=3072, kernel_args="hugepages=800")
-        guest.hide_unused_drivers()
-        check_start_errors(guest, inside)
+@pytest.mark.parametrize("model", [VIRTIO, "vmxnet3"])
+def test_faults(guest, model):
+    guest.boot([Nic(model), Nic(VIRTIO)], memory_mib=3072, kernel_args="hugepages=800")
+    with rig.testbed(guest) as (inside, outside):
+        # A node gives these errors before it uses a driver, so one model is enough.
+        if model == VIRTIO:
+            check_start_errors(guest, inside)
+        guest.bind(0)
         guest.bind(1)
-        inside.start({"device": guest.mac(0)}, [outside], shards={"idle": "adaptive"})
+        inside.start({"device": guest.mac(0)}, [outside], **SMALL)
         exchange(inside, outside, SIZES)
-        check_device_choice(guest, inside, Node(apps, os.path.dirname(outside.dir), 3, guest))
+        if model == VIRTIO:
+            check_device_choice(guest, inside, Node(guest.work, 3, guest))
         check_watchdog(guest, inside, outside)
         check_removal(guest, inside, outside)
         assert inside.stop() == 0, inside.log()
-
-
-main()

@@ -1,39 +1,34 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests ringpostd with its default configuration on an emulated PCI NIC under vfio-pci.
-
-usage: device.py APP_DIR virtio-net-pci|e1000|e1000e|vmxnet3
 
 The test covers message delivery, NATS clients, a link that goes down and up, a restart after a kill, jumbo frames,
 IPv6 and a VLAN.
 """
-import pathlib
 import socket
-import sys
 
-from rig import DEADLINE_S, Nic, exchange, say, sh, testbed, wait_for, wait_linked
+import pytest
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "integration/harness"))
-import nats_wire  # noqa: E402
+from harness import nats_wire
+from harness.namespaces import sh
+from nic import rig
+from nic.rig import DEADLINE_S, SMALL, VIRTIO, Nic, exchange, wait_for, wait_linked, wait_ping
+
+pytestmark = [pytest.mark.downloads, pytest.mark.timeout(1800)]
 
 NATS = "10.91.0.11:4222"
 SIZES = [16, 17, 600, 1400, 1500, 9000, 65536, 100000, 1000000] + [300] * 30
 
 
-def answers_ping(*arguments):
-    return " 1 received" in sh(f"ping -c 1 -W 3 {' '.join(arguments)}", check=False)
-
-
 def check_ipv6(guest, inside):
     """An empty neighbour cache makes the host ask at the solicited-node multicast address."""
     sh("ip -6 neigh flush dev wire")
-    wait_for("the node answers IPv6 neighbour discovery", lambda: answers_ping("fd91::11"))
+    wait_ping("fd91::11")
+    # Duplicate address detection is repeated when the link comes back.
     guest.monitor("set_link nic0 off")
     inside.wait_metric("port_link_up", lambda up: up == 0)
     before = inside.metrics()
     guest.monitor("set_link nic0 on")
     inside.wait_metric("net_nd_probes", lambda n: n > before["net_nd_probes"])
-    say("IPv6 neighbour discovery works, and duplicate address detection is repeated when the link comes back")
 
 
 def check_vlan():
@@ -50,7 +45,6 @@ def check_vlan():
             return any(arp + b"\0\2" in frame and sender in frame for frame in frames)
 
         wait_for("the node answers ARP on VLAN 100", answers)
-    say("the NIC's VLAN filter passes the port's VLAN")
 
 
 def check_nats(inside):
@@ -63,7 +57,6 @@ def check_nats(inside):
     consumer.close()
     for name in ("port_nic_rx_bytes", "port_nic_tx_bytes"):
         inside.wait_metric(name, lambda n, name=name: n >= before[name] + sum(SIZES))
-    say("NATS clients on the host published and consumed through the NIC")
 
 
 def check_link_cycle(guest, inside, outside):
@@ -74,16 +67,14 @@ def check_link_cycle(guest, inside, outside):
     guest.monitor("set_link nic0 on")
     inside.wait_metric("net_arp_gratuitous", lambda n: n > before["net_arp_gratuitous"])
     exchange(inside, outside, [16, 100000])
-    say("the link went down and came back, with gratuitous ARP")
 
 
-def main():
-    apps, model = sys.argv[1:]
-    queues = 2 if model == "virtio-net-pci" else 1
-    with testbed(apps) as (guest, inside, outside):
-        # By default one CPU is left to the control thread, and of several shards the first has no queue.
-        guest.boot([Nic(model, queues)], cpus=4 if queues == 2 else 2)
-        guest.hide_unused_drivers()
+@pytest.mark.parametrize("model", [VIRTIO, *(pytest.param(m, marks=pytest.mark.long) for m in ("e1000", "e1000e", "vmxnet3"))])
+def test_device(guest, model):
+    queues = 2 if model == VIRTIO else 1
+    # By default one CPU is left to the control thread, and of several shards the first has no queue.
+    guest.boot([Nic(model, queues)], cpus=4 if queues == 2 else 2)
+    with rig.testbed(guest) as (inside, outside):
         guest.bind(0)
         inside.start({"device": guest.address(0)}, [outside], nats={"listen": NATS}, keepalive={"timeout_s": 0})
         metrics = inside.metrics()
@@ -93,24 +84,18 @@ def main():
         assert growth["port_rx_checksum_offload_errors"] == 0, growth
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
-        say("the NIC carried messages of 16 B to 1 MB both ways")
         check_nats(inside)
         check_link_cycle(guest, inside, outside)
         assert inside.metrics()["port_resets"] == 0
 
         inside.stop("KILL")
-        inside.start({"device": "00:10.0", "mtu": 9000, "ipv4": "10.91.0.11/24", "ipv6": "fd91::11/64"}, [outside])
+        inside.start({"device": "00:10.0", "mtu": 9000, "ipv4": "10.91.0.11/24", "ipv6": "fd91::11/64"}, [outside], **SMALL)
         wait_linked(inside, outside)
-        say("the node restarted after kill -9")
-        wait_for("the node answers a ping of 9000 bytes", lambda: answers_ping("-M do -s 8972 10.91.0.11"))
+        wait_ping("-M", "do", "-s", 8972, "10.91.0.11")
         exchange(inside, outside, SIZES)
-        say("the NIC carried the messages with an MTU of 9000")
         check_ipv6(guest, inside)
         assert inside.stop() == 0, inside.log()
 
-        inside.start({"device": guest.address(0), "vlan": 100}, cluster="")
+        inside.start({"device": guest.address(0), "vlan": 100}, cluster="", **SMALL)
         check_vlan()
         assert inside.stop() == 0, inside.log()
-
-
-main()

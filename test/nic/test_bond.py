@@ -1,18 +1,18 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a bond of two PCI NICs keeps messages flowing when a member fails.
-
-usage: bond.py APP_DIR active-backup|lacp
 
 For LACP, the guest's kernel acts as the switch. Each member has a cable to a NIC in a Linux bond, and that bond is
 bridged to the wire.
 """
-import sys
+import pytest
 
-from rig import Nic, exchange, say, sh, testbed, wait_for
+from harness.namespaces import sh
+from nic import rig
+from nic.rig import SMALL, VIRTIO, Nic, exchange, wait_ping
+
+pytestmark = [pytest.mark.downloads, pytest.mark.long, pytest.mark.timeout(1800)]
 
 SIZES = [16, 1400, 100000] * 3
-VIRTIO = "virtio-net-pci"
 
 
 def start_switch(guest):
@@ -25,12 +25,11 @@ def start_switch(guest):
     assert not output, output
 
 
-def main():
-    apps, mode = sys.argv[1:]
+@pytest.mark.parametrize("mode", ["active-backup", "lacp"])
+def test_member_fails(guest, mode):
     lacp = mode == "lacp"
-    with testbed(apps) as (guest, inside, outside):
-        guest.boot([Nic(VIRTIO, cable=i % 2) for i in range(4)] + [Nic(VIRTIO)] if lacp else [Nic(VIRTIO)] * 2)
-        guest.hide_unused_drivers()
+    guest.boot([Nic(VIRTIO, cable=i % 2) for i in range(4)] + [Nic(VIRTIO)] if lacp else [Nic(VIRTIO)] * 2)
+    with rig.testbed(guest) as (inside, outside):
         guest.bind(0)
         guest.bind(1)
         if lacp:
@@ -44,7 +43,7 @@ def main():
         # An IPv6 address would hide that an LACP bond drops ARP. The other mode must move its multicast filter.
         addresses = {"ipv4": "10.91.0.11/24", **({} if lacp else {"ipv6": "fd91::11/64"})}
         inside.start({"device": "net_bonding0", "members": [guest.address(0), guest.address(1)], "bond_mode": mode,
-                      **addresses}, [outside])
+                      **addresses}, [outside], **SMALL)
         inside.wait_metric("port_bond_members_up", lambda n: n == 2)
         exchange(inside, outside, SIZES)
         before = inside.metrics()
@@ -52,10 +51,9 @@ def main():
             set_link(member, "off", 1)
             exchange(inside, outside, SIZES)
             sh("ip neigh flush dev wire; ip -6 neigh flush dev wire")
-            for address in (network.split("/")[0] for network in addresses.values()):
-                wait_for(f"{address} answers", lambda a=address: " 1 received" in sh(f"ping -c1 -W3 {a}", check=False))
+            for network in addresses.values():
+                wait_ping(network.split("/")[0])
             set_link(member, "on", 2)
-            say(f"messages flowed while the link of member {member} was cut")
         after = inside.metrics()
         assert after["port_link_downs"] == before["port_link_downs"] and after["port_resets"] == 0, after
         assert lacp or (after["port_bond_failovers"] == 2 and after["net_arp_gratuitous"] > before["net_arp_gratuitous"])
@@ -66,8 +64,4 @@ def main():
         guest.bind(0)
         inside.wait_metric("port_bond_members_up", lambda n: n == 2)
         exchange(inside, outside, SIZES)
-        say("messages flowed while a member was removed, and the member rejoined")
         assert inside.stop() == 0, inside.log()
-
-
-main()
