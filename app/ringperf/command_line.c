@@ -309,13 +309,6 @@ static void complete(struct perf_options *o)
 		o->warmup_ns = o->cool_ns = 0;
 	if (o->count > 0 && !o->run_set)
 		o->run_ns = 3600 * RP_NS_PER_S;
-	if (o->mode != &perf_mode_transport)
-		return;
-	if (o->bulk_size == 0)
-		o->bulk_size = o->transport == PERF_RAW ? o->mtu + PERF_ETHER_BYTES : 16384;
-	for (unsigned i = o->test_count; i < o->test_count * o->repeat; i++)
-		o->tests[i] = o->tests[i - o->test_count];
-	o->test_count *= o->repeat;
 }
 
 int perf_command_line_read(int argc, char **argv, struct perf_options *o)

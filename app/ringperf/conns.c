@@ -9,11 +9,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_mbuf.h>
+#include <base/util/mbuf.h>
 
 #include "conns.h"
 
 #define SERVER_PLACES 16384u
+/** The most handshakes at a time while a client opens its connections. */
+#define OPENING_MAX 64u
 /** The most bytes that the server buffers for a client that does not read. */
 #define PENDING_MAX (1u << 20)
 
@@ -42,6 +44,17 @@ void conns_put_idle(struct conns_conn *c)
 	c->conns->idle = index_of(c);
 }
 
+void conns_compare_sums(struct conns_conn *c)
+{
+	struct perf_run *r = c->conns->run;
+
+	r->faults += c->sent.total != c->received.total;
+	r->sums.sent += c->sent.total;
+	r->sums.received += c->received.total;
+	c->sent = (struct perf_sum){0};
+	c->received = (struct perf_sum){0};
+}
+
 bool conns_reply(struct conns_conn *c, uint32_t bytes)
 {
 	struct perf_run *r = c->conns->run;
@@ -55,6 +68,7 @@ bool conns_reply(struct conns_conn *c, uint32_t bytes)
 		return false;
 	c->busy = false;
 	perf_pace_done(&r->pace, c->planned_ns, c->begun_ns, 1, rp_clock_now(&r->worker->reader));
+	conns_compare_sums(c);
 	return true;
 }
 
@@ -106,6 +120,16 @@ static void serve_bytes(struct conns_conn *c, struct rte_mbuf *chain, uint64_t n
 	echo_some(c, now_ns);
 }
 
+/* Sends the checksum of a discarded stream. The client reports a checksum that does not arrive. */
+static void send_sum(struct conns_conn *c, uint64_t now_ns)
+{
+	struct rte_mempool *pool = c->conns->run->worker->pool;
+	struct rte_mbuf *m = rp_mbuf_from(pool, &c->received.total, sizeof(c->received.total));
+
+	if (m && c->c->transport->ops->send(c->c, m, now_ns) != 0)
+		rte_pktmbuf_free(m);
+}
+
 /* ---- Transport callbacks ---- */
 
 static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
@@ -123,6 +147,8 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 	struct conns_conn *c = ctx;
 	uint32_t bytes = chain->pkt_len;
 
+	if (c->conns->run->options->sum)
+		perf_sum_add(&c->received, chain, 0);
 	if (!c->conns->ops) {
 		serve_bytes(c, chain, now_ns);
 		return;
@@ -143,6 +169,11 @@ static void on_writable(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 
 static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 {
+	struct conns_conn *c = ctx;
+	bool discards = !c->conns->ops && !c->conns->echo;
+
+	if (discards && c->conns->run->options->sum)
+		send_sum(c, now_ns);
 	conn->transport->ops->close(conn, now_ns);
 }
 
@@ -200,6 +231,8 @@ bool conns_dial(struct conns_conn *c, uint64_t now_ns)
 	memcpy(peer.addr, r->options->peer, sizeof(r->options->peer));
 	c->begun_ns = now_ns;
 	c->open = false;
+	c->sent = (struct perf_sum){0};
+	c->received = (struct perf_sum){0};
 	c->c = t->ops->dial(t, &peer, &conn_options, &conn_events, c, now_ns);
 	if (c->c)
 		return true;
@@ -210,16 +243,16 @@ bool conns_dial(struct conns_conn *c, uint64_t now_ns)
 bool conns_ready(struct conns *cs, uint64_t now_ns)
 {
 	const struct perf_options *o = cs->run->options;
-	unsigned dialled = 0;
+	unsigned opening = 0;
 
 	if (cs->started)
 		return true;
-	for (unsigned i = 0; i < cs->count && dialled < 64 && !cs->run->finished; i++) {
+	for (unsigned i = 0; i < cs->count && opening < OPENING_MAX && !cs->run->finished; i++) {
 		struct conns_conn *c = &cs->all[i];
 
+		opening += !c->open;
 		if (c->c || (c->begun_ns > 0 && now_ns - c->begun_ns < PERF_DIAL_AGAIN_NS))
 			continue;
-		dialled++;
 		if (!conns_dial(c, now_ns))
 			return false;
 	}
@@ -242,6 +275,7 @@ bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns)
 	uint32_t room = (uint32_t)rte_pktmbuf_data_room_size(pool) - RTE_PKTMBUF_HEADROOM;
 	uint32_t piece = ops->segment_bytes(c->c), left = size;
 	struct rte_mbuf *first = NULL, *last = NULL;
+	struct perf_sum sum = c->sent;
 
 	piece = piece > 0 ? RP_MIN(piece, room) : room;
 	while (left > 0) {
@@ -260,10 +294,14 @@ bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns)
 		}
 		last = m;
 	}
-	if (left == 0 && ops->send(c->c, first, now_ns) == 0)
-		return true;
-	rte_pktmbuf_free(first);
-	return false;
+	if (c->conns->run->options->sum)
+		perf_sum_add(&sum, first, 0);
+	if (left > 0 || ops->send(c->c, first, now_ns) != 0) {
+		rte_pktmbuf_free(first);
+		return false;
+	}
+	c->sent = sum;
+	return true;
 }
 
 void conns_finish(struct conns *cs, uint64_t now_ns)

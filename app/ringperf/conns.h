@@ -8,6 +8,7 @@
  */
 
 #include "mode.h"
+#include "sum.h"
 
 struct conns;
 
@@ -20,6 +21,8 @@ struct conns_conn {
 	uint64_t planned_ns, begun_ns;
 	struct rte_mbuf *pending; /**< Server: data that waits for send space to be echoed. */
 	unsigned next_idle;
+	/** With --sum: the bytes since the connection opened, or since the last complete reply. */
+	struct perf_sum sent, received;
 };
 
 /** Callbacks to the client's mode. on_open and on_bytes may be NULL. */
@@ -40,6 +43,7 @@ struct conns {
 	unsigned idle;	    /**< Head of the list of idle slots, or `count` if the list is empty. */
 	unsigned next_conn; /**< Round-robin position, for the mode's use. */
 	bool started;	    /**< The client's schedule has started. */
+	bool closing;	    /**< The client has closed its connections. */
 	struct conns_conn *all;
 };
 
@@ -79,6 +83,9 @@ void conns_put_idle(struct conns_conn *c);
  * true.
  */
 bool conns_reply(struct conns_conn *c, uint32_t bytes);
+
+/** Counts a fault unless the slot's two checksums agree, and restarts both checksums. */
+void conns_compare_sums(struct conns_conn *c);
 
 /** Finishes the run when its time is over and the open requests have completed or timed out. */
 void conns_finish(struct conns *cs, uint64_t now_ns);

@@ -10,6 +10,7 @@
 #include <rte_udp.h>
 
 #include "generator.h"
+#include "sum.h"
 
 /** The most mbufs of a frame: the segments of --txpkts, of which the long ones are split. */
 #define MBUFS_MAX (PERF_SEGMENTS_MAX + PERF_FRAME_BYTES_MAX / PERF_MBUF_BYTES)
@@ -33,6 +34,21 @@ struct pattern {
 
 /* ---- Statistics ---- */
 
+/* Returns the sum of the frames' checksums, without the Ethernet headers that a reflector changes.
+ */
+static uint64_t sum_frames(struct rte_mbuf *const *burst, unsigned n)
+{
+	uint64_t total = 0;
+
+	for (unsigned i = 0; i < n; i++) {
+		struct perf_sum sum = {0};
+
+		perf_sum_add(&sum, burst[i], PERF_ETHER_BYTES);
+		total += sum.total;
+	}
+	return total;
+}
+
 void perf_stream_count(
 	struct perf_run *r, unsigned stream, struct rte_mbuf *const *burst, unsigned n)
 {
@@ -43,6 +59,8 @@ void perf_stream_count(
 	f->bursts_max = RP_MAX(f->bursts_max, (uint64_t)n);
 	for (unsigned i = 0; i < n; i++)
 		f->rx_bytes += burst[i]->pkt_len;
+	if (r->options->sum)
+		r->streams[stream].sums.received += sum_frames(burst, n);
 }
 
 void perf_stream_send(
@@ -57,6 +75,8 @@ void perf_stream_send(
 
 	for (unsigned i = 0; i < taken; i++)
 		f->tx_bytes += burst[i]->pkt_len;
+	if (r->options->sum)
+		r->streams[stream].sums.sent += sum_frames(burst, taken);
 	f->tx_packets += taken;
 	f->tx_dropped += n - taken;
 	rte_pktmbuf_free_bulk(burst + taken, n - taken);

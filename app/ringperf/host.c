@@ -50,11 +50,6 @@ bool perf_host_has_port(const struct perf_host *h)
 	return h->options->device_count > 0;
 }
 
-unsigned perf_host_lcore(void)
-{
-	return rp_eal_shard_lcore(0);
-}
-
 /* ---- Setup ---- */
 
 static struct perf_worker *worker_at(struct perf_host *h, unsigned index)
@@ -207,7 +202,7 @@ static int make_stack(struct perf_host *h)
 		return -errno;
 	}
 	w->transport = rp_tcp_transport(w->stack);
-	w->queue = rp_port_queue(w->port, 0);
+	w->queue = rp_port_queue(h->ports.port[0], 0);
 	return 0;
 }
 
@@ -227,8 +222,6 @@ static void make_workers(struct perf_host *h)
 		w->end_stream = (i + 1) * p->stream_count / o->lcores;
 		w->queue = p->streams[w->first_stream].tx;
 	}
-	h->worker.port = p->port[0];
-	memcpy(h->worker.mac, p->infos[0].mac, sizeof(h->worker.mac));
 }
 
 static int make_transport(struct perf_host *h)
@@ -275,7 +268,6 @@ void perf_host_destroy(struct perf_host *h)
 	rte_mempool_free(h->header_pool);
 	rte_mempool_free(h->control_pool);
 	rte_mempool_free(h->ktcp_pool);
-	free(w->results);
 	rp_eal_stop();
 }
 
@@ -444,7 +436,7 @@ static bool run_leave(struct perf_run *r)
 static int host_loop(void *arg)
 {
 	struct perf_host *h = arg;
-	struct perf_worker *w = worker_at(h, rte_lcore_id() - perf_host_lcore());
+	struct perf_worker *w = worker_at(h, rte_lcore_id() - rp_eal_shard_lcore(0));
 	bool leads = w == &h->worker;
 	struct perf_run *r = NULL;
 

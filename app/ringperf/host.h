@@ -6,8 +6,7 @@
  * EAL starts only once, so all runs of a process share one host.
  *
  * After perf_host_make(), the caller calls perf_host_run() for each run and finally
- * perf_host_end(). The mode transport launches its own loop on perf_host_lcore(). All functions run
- * on the main thread.
+ * perf_host_end(). All functions run on the main thread.
  */
 
 #include "mode.h"
@@ -42,9 +41,6 @@ bool perf_host_has_port(const struct perf_host *h);
 
 /** Returns true if all forwarding ports have a link, or if there is no port. */
 bool perf_host_link_is_up(const struct perf_host *h);
-
-/** Returns the id of the first polling lcore. */
-unsigned perf_host_lcore(void);
 
 /**
  * Waits until done(ctx) is true, and calls perf_host_tick() meanwhile.

@@ -40,6 +40,6 @@ int main(int argc, char **argv)
 	if (options.interactive)
 		return perf_shell(&host, &options);
 	if (options.mode->main)
-		return options.mode->main(&host, &options);
+		return options.mode->main(&options);
 	return perf_runs(&host, &options);
 }

@@ -1,15 +1,28 @@
 # SPDX-License-Identifier: Apache-2.0
 ringperf_git = vcs_tag(command: ['git', 'describe', '--always', '--dirty', '--tags'], input: 'git.h.in',
 	output: 'git.h', fallback: meson.project_version())
-ringperf = executable('ringperf',
-	'cache_line.c', 'calls.c', 'command_line.c', 'conns.c', 'embedded.c', 'generator.c', 'help.c', 'host.c', 'main.c', 'mode.c',
-	'mode_etcd.c', 'mode_frames.c', 'mode_grpc.c', 'mode_job.c', 'mode_nats.c', 'mode_queue.c', 'mode_redeliver.c',
-	'mode_tcp_crr.c', 'mode_tcp_rr.c', 'mode_tcp_stream.c', 'mode_transport.c', 'mode_udp.c', 'nats.c', 'options.c', 'pace.c',
-	'ports.c', 'queues.c', 'raw.c', 'report.c', 'result.c', 'result_json.c', 'runs.c', 'session.c', 'shell.c', 'shell_show.c',
-	'stream.c', 'syntax.c', 'terminal.c', 'worker.c',
-	ringperf_git,
-	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_grpc, dep_proto, dep_client, dep_embed,
-		dep_jansson, cc.find_library('m')],
-	install: true,
+ringperf_dependencies = [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_grpc, dep_proto, dep_client,
+	dep_embed, dep_jansson, cc.find_library('m')]
+
+# The code that runs during a measurement and handles mbufs.
+ringperf_packets = static_library('ringperf_packets',
+	'conns.c', 'generator.c', 'host.c', 'mode_frames.c', 'mode_udp.c', 'nats.c', 'sum.c',
+	dependencies: ringperf_dependencies,
 	c_pch: is_optimized ? 'pch/dpdk.h' : [],
+)
+# The other code that runs during a measurement.
+ringperf_modes = static_library('ringperf_modes',
+	'calls.c', 'embedded.c', 'mode.c', 'mode_cache_line.c', 'mode_etcd.c', 'mode_grpc.c', 'mode_job.c', 'mode_nats.c',
+	'mode_queue.c', 'mode_redeliver.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c', 'mode_tcp_stream.c', 'pace.c', 'queues.c', 'worker.c',
+	dependencies: ringperf_dependencies,
+)
+# The options, the shell and the reports.
+ringperf = executable('ringperf',
+	'command_line.c', 'help.c', 'main.c', 'options.c', 'ports.c', 'result.c', 'result_json.c', 'runs.c', 'shell.c',
+	'shell_show.c', 'syntax.c', 'terminal.c',
+	ringperf_git,
+	link_whole: [ringperf_packets, ringperf_modes],
+	dependencies: ringperf_dependencies,
+	override_options: control_plane_options,
+	install: true,
 )

@@ -46,6 +46,17 @@ void perf_run_pace(struct perf_run *run, uint64_t now_ns)
 	perf_pace_begin(&run->pace, &c, now_ns);
 }
 
+struct perf_sums perf_run_sums(const struct perf_run *run)
+{
+	struct perf_sums sums = run->sums;
+
+	for (unsigned i = 0; i < run->worker->ports->stream_count; i++) {
+		sums.sent += run->streams[i].sums.sent;
+		sums.received += run->streams[i].sums.received;
+	}
+	return sums;
+}
+
 void perf_run_fail(struct perf_run *run, const char *format, ...)
 {
 	va_list args;

@@ -22,8 +22,6 @@
 #include "pace.h"
 #include "worker.h"
 
-struct perf_host;
-
 /** The forwarding statistics of a stream, a queue pair or a port, as in testpmd. */
 struct perf_forward {
 	uint64_t rx_packets, tx_packets, tx_dropped;
@@ -31,9 +29,15 @@ struct perf_forward {
 	uint64_t rx_bytes, tx_bytes;
 };
 
+/** The checksums of --sum, added up over all connections or frames. */
+struct perf_sums {
+	uint64_t sent, received;
+};
+
 /** What one stream has done in a run. Only the stream's lcore writes the fields. */
 struct perf_stream_run {
 	_Alignas(RP_CACHE_LINE) struct perf_forward forward;
+	struct perf_sums sums;
 	uint64_t generated;   /**< Frames that the stream has built. */
 	unsigned flow_offset; /**< The distance of the next frame's flow from the stream's first. */
 };
@@ -76,6 +80,7 @@ struct perf_run {
 	void *state;
 	struct perf_pace pace;
 	struct perf_frames frames;
+	struct perf_sums sums; /**< Of connections. The sums of frames are in `streams`. */
 	uint64_t begun_ns, ended_ns;
 	uint64_t faults;  /**< Wrong or failed responses. */
 	const char *why;  /**< The error that ended the run early, or NULL. */
@@ -128,10 +133,10 @@ struct perf_mode {
 	/** Frees run->state. Also called after begin() has failed. */
 	void (*end)(struct perf_run *run, uint64_t now_ns);
 	/**
-	 * Replaces all callbacks above in a mode that has its own loop and report. The shell cannot
+	 * Replaces all callbacks above in a mode that sends no traffic. The shell cannot
 	 * start such a mode. Runs on the main thread, and returns the exit status.
 	 */
-	int (*main)(struct perf_host *host, const struct perf_options *options);
+	int (*main)(const struct perf_options *options);
 };
 
 /** The modes in the order of the help text. The mode NAME is the object perf_mode_NAME. */
@@ -141,7 +146,7 @@ struct perf_mode {
 	X(jetstream) X(nats)                                              \
 	X(etcd_put) X(etcd_range) X(etcd_watch) X(grpc)                   \
 	X(udp) X(io) X(macswap) X(txonly) X(rxonly)                       \
-	X(tcp_stream) X(tcp_rr) X(tcp_crr) X(transport) X(cache_line)
+	X(tcp_stream) X(tcp_rr) X(tcp_crr) X(cache_line)
 /* clang-format on */
 
 #define X(name) extern const struct perf_mode perf_mode_##name;
@@ -156,6 +161,9 @@ struct perf_pace_config perf_run_schedule(const struct perf_run *run);
 
 /** Starts the run's schedule from its options. A mode calls this function once it is connected. */
 void perf_run_pace(struct perf_run *run, uint64_t now_ns);
+
+/** Returns the checksums of everything that a run has sent and received. */
+struct perf_sums perf_run_sums(const struct perf_run *run);
 
 /** Ends the run with an error. The first error is kept, and later ones are ignored. */
 __attribute__((format(printf, 2, 3))) void perf_run_fail(

@@ -13,7 +13,6 @@
 #include <string.h>
 
 #include "queues.h"
-#include "wire.h"
 
 #define WORKER_WINDOW_DEFAULT 1024u
 /** A power of two above the largest --window, because jobs may overtake each other. */

@@ -3,21 +3,41 @@
 /*
  * The mode tcp-stream: one-way throughput to any discard server. A message counts when the
  * transport accepts it, so the rate is limited by the peer's flow control.
+ *
+ * With --sum, the client closes its connections at the end of the run. The server answers each FIN
+ * with the checksum of that connection, and the client compares the checksum with its own.
  */
 
 #include "conns.h"
 
-/** Maximum messages in one loop iteration. */
-#define BATCH_MAX 64u
+/**
+ * The most bytes in one loop iteration, about one burst of full frames. More data would leave the
+ * CPU cache before it is sent.
+ */
+#define BATCH_BYTES 65536u
+/**
+ * With many connections, the limit on queued and unacknowledged segments. More would only add delay
+ * and cache misses.
+ */
+#define SEGMENTS_MAX 1024u
+/** Prefetch distances, in connections: for the connection, and for its slot. */
+#define CONNS_AHEAD 4u
+#define SLOTS_AHEAD 8u
 
 static void stream_close(struct conns_conn *c, enum rp_close_reason why, uint64_t now_ns)
 {
 	struct conns *cs = c->conns;
+	bool awaits_sum = c->busy;
 
 	if (!cs->started)
 		return;
-	cs->run->why = "a connection was lost";
-	cs->run->finished = true;
+	c->busy = false;
+	if (!awaits_sum || why != RP_CLOSE_FIN)
+		perf_run_fail(cs->run, "a connection was lost");
+	else if (c->received.bytes != sizeof(c->received.total))
+		perf_run_fail(cs->run, "the server sent no checksum; give --sum to the server too");
+	else
+		conns_compare_sums(c);
 }
 
 static const struct conns_ops stream_ops = {.on_close = stream_close};
@@ -27,34 +47,81 @@ static int stream_begin(struct perf_run *r, uint64_t now_ns)
 	return conns_begin(r, &stream_ops, false, false, now_ns);
 }
 
+/* Returns the next connection in rotation, or NULL if Ringpost's TCP has enough segments queued. */
+static struct conns_conn *next_connection(struct conns *cs)
+{
+	const struct rp_tcp_stack *stack = cs->run->worker->stack;
+	unsigned index = cs->next_conn;
+
+	if (stack && cs->count > 1) {
+		struct rp_tcp_usage usage;
+
+		rp_tcp_usage(stack, &usage);
+		if (usage.segments >= SEGMENTS_MAX)
+			return NULL;
+		__builtin_prefetch(&cs->all[(index + SLOTS_AHEAD) % cs->count]);
+		rp_tcp_prefetch(cs->all[(index + CONNS_AHEAD) % cs->count].c);
+	}
+	cs->next_conn = index + 1 < cs->count ? index + 1 : 0;
+	return &cs->all[index];
+}
+
+/* Sends the due messages, and skips connections without send space. Returns true if any was sent.
+ */
+static bool send_batch(struct conns *cs, uint64_t now_ns)
+{
+	struct perf_run *r = cs->run;
+	uint32_t size = r->options->size;
+	unsigned batch = RP_MAX(BATCH_BYTES / size, 1u), skips = RP_MIN(batch, cs->count);
+	unsigned sent = 0;
+
+	while (sent < batch && skips > 0 && perf_pace_due(&r->pace, now_ns)) {
+		struct conns_conn *c = next_connection(cs);
+
+		if (!c)
+			break;
+		if (c->c->transport->ops->send_space(c->c) < size || !conns_send(c, size, now_ns)) {
+			skips--;
+			continue;
+		}
+		perf_pace_done(&r->pace, perf_pace_take(&r->pace, now_ns), now_ns, size, now_ns);
+		sent++;
+	}
+	return sent > 0;
+}
+
+static void request_sums(struct conns *cs, uint64_t now_ns)
+{
+	cs->closing = true;
+	for (unsigned i = 0; i < cs->count; i++) {
+		struct conns_conn *c = &cs->all[i];
+
+		c->busy = true;
+		c->c->transport->ops->close(c->c, now_ns);
+	}
+}
+
 static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
-	unsigned sent = 0, full = 0;
 
 	if (!cs->ops || !conns_ready(cs, now_ns))
 		return false;
-	while (sent < BATCH_MAX && full < cs->count && perf_pace_due(&r->pace, now_ns)) {
-		struct conns_conn *c = &cs->all[cs->next_conn++ % cs->count];
-		uint64_t planned_ns = perf_pace_take(&r->pace, now_ns);
-
-		if (c->c->transport->ops->send_space(c->c) < r->options->size ||
-			!conns_send(c, r->options->size, now_ns)) {
-			perf_pace_untake(&r->pace, planned_ns);
-			full++;
-			continue;
-		}
-		sent++;
-		perf_pace_done(&r->pace, planned_ns, now_ns, r->options->size, now_ns);
-	}
+	if (!perf_pace_over(&r->pace, now_ns))
+		return send_batch(cs, now_ns);
+	if (r->options->sum && !cs->closing)
+		request_sums(cs, now_ns);
 	conns_finish(cs, now_ns);
-	return sent > 0;
+	if (r->finished && cs->closing && cs->open > 0)
+		perf_run_fail(r, "timed out waiting for the server's checksums; raise --connect-s");
+	return false;
 }
 
 const struct perf_mode perf_mode_tcp_stream = {
 	.name = "tcp-stream",
 	.text = "Send a one-way TCP stream",
-	.details = "The other end is a ringperf with --serve, or any discard server.",
+	.details = "The other end is a ringperf with --serve, or any discard server. If both ends "
+		   "have --sum, the run fails unless their checksums agree.",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.unit = "bytes",
 	.begin = stream_begin,

@@ -7,23 +7,19 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_ether.h>
-#include <rte_ip.h>
+#include <rte_byteorder.h>
 
 #include <base/util/assert.h>
 
 #include "mode.h"
-#include "wire.h"
 
 /** The default destination of a port's generated frames, as in testpmd. */
 #define ETH_PEER(port)                 \
 	{                              \
 		0x02, 0, 0, 0, 0, port \
 	}
+#define IPV4(a, b, c, d) RTE_BE32(a##u << 24 | b << 16 | c << 8 | d)
 #define UDP_DISCARD 9
-
-const char *const perf_test_names[PERF_TEST_COUNT] = {"rate", "rr", "bulk"};
-const char *const perf_transport_names[3] = {"tcp", "ktcp", "raw"};
 
 const struct perf_options perf_defaults = {
 	.size = 64,
@@ -52,13 +48,10 @@ const struct perf_options perf_defaults = {
 	.eth_peers = {ETH_PEER(0), ETH_PEER(1), ETH_PEER(2), ETH_PEER(3), ETH_PEER(4), ETH_PEER(5),
 		ETH_PEER(6), ETH_PEER(7)},
 	/* RFC 2544, appendix C.2.2, reserves 198.18.0.0/15 for benchmarks. */
-	.tx_ip = {RTE_BE32(RTE_IPV4(198, 18, 0, 1)), RTE_BE32(RTE_IPV4(198, 19, 0, 1))},
+	.tx_ip = {IPV4(198, 18, 0, 1), IPV4(198, 19, 0, 1)},
 	.tx_udp = {UDP_DISCARD, UDP_DISCARD},
 	.flows = 256,
 	.loss_timeout_ns = 2 * RP_NS_PER_S,
-	.tests = {PERF_RATE, PERF_RR, PERF_BULK},
-	.test_count = PERF_TEST_COUNT,
-	.repeat = 1,
 };
 
 /* ---- Parsers ---- */
@@ -112,7 +105,6 @@ static bool parse_number(const struct perf_option *option, const char *text, str
 		(option->unit == 1 && value != (double)(uint64_t)value))
 		return false;
 	o->run_set |= field_of(option, o) == &o->run_ns;
-	o->near |= field_of(option, o) == &o->near_cpu;
 	return store(option, o, (uint64_t)(value * (double)option->unit));
 }
 
@@ -174,27 +166,6 @@ static bool parse_network(
 	return true;
 }
 
-static bool parse_tests(const struct perf_option *option, const char *text, struct perf_options *o)
-{
-	char copy[256], *rest = copy, *name;
-	enum perf_test tests[sizeof(copy)];
-	unsigned count = 0;
-
-	snprintf(copy, sizeof(copy), "%s", text);
-	while ((name = strsep(&rest, ",")) != NULL) {
-		enum perf_test test = 0;
-
-		while (test < PERF_TEST_COUNT && strcmp(name, perf_test_names[test]) != 0)
-			test++;
-		if (test == PERF_TEST_COUNT)
-			return false;
-		tests[count++] = test;
-	}
-	memcpy(o->tests, tests, count * sizeof(tests[0]));
-	o->test_count = count;
-	return true;
-}
-
 static bool parse_segments(
 	const struct perf_option *option, const char *text, struct perf_options *o)
 {
@@ -231,12 +202,11 @@ static bool parse_eth_peer(
 	const struct perf_option *option, const char *text, struct perf_options *o)
 {
 	unsigned port = (unsigned)(text[0] - '0');
-	struct rte_ether_addr mac;
+	uint8_t mac[6];
 
-	if (port >= PERF_PORTS_MAX || text[1] != ',' ||
-		rte_ether_unformat_addr(text + 2, &mac) != 0)
+	if (port >= PERF_PORTS_MAX || text[1] != ',' || !perf_mac_parse(text + 2, mac))
 		return false;
-	memcpy(o->eth_peers[port], &mac, sizeof(mac));
+	memcpy(o->eth_peers[port], mac, sizeof(mac));
 	o->eth_peer_mask |= 1u << port;
 	return true;
 }
@@ -292,15 +262,14 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 #define TCP " tcp-stream tcp-rr tcp-crr "
 #define NATS " jetstream nats "
 #define CALLS " etcd-put etcd-range etcd-watch grpc "
-#define TRANSPORT " transport "
 #define SHELL " " PERF_SHELL " "
-#define STACK TCP NATS TRANSPORT
+#define STACK TCP NATS
 #define DPDK FRAMES STACK
 #define PORT_ONLY " " PERF_PORT_ONLY " "
 #define TIMED " tcp-rr tcp-crr " SENDS NATS CALLS
 #define LATENCY TIMED LIBRARY " udp "
 #define PACED TIMED " tcp-stream "
-#define ALL LIBRARY FRAMES PACED TRANSPORT
+#define ALL LIBRARY FRAMES PACED
 
 #define FIELD(field) offsetof(struct perf_options, field), sizeof(perf_defaults.field)
 #define FLAG(field) parse_flag, FIELD(field)
@@ -311,7 +280,7 @@ static bool parse_impair(const struct perf_option *option, const char *text, str
 
 /* clang-format off */
 static const struct perf_option table[] = {
-	{"serve", NULL, TCP TRANSPORT " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
+	{"serve", NULL, TCP " rr job grpc ", "Be the mode's other end, until a signal arrives", FLAG(server)},
 	{"peer", "ADDRESS", STACK CALLS, "IPv4 address of the other process or of the server", parse_address, FIELD(peer)},
 	{"port", "NUMBER", STACK CALLS, "TCP port (default 7117)", NUMBER(tcp_port, 1, 65535)},
 	{"socket", "PATH", LIBRARY, "The node's shm.socket (default $RINGPOST_SOCKET)", TEXT(socket)},
@@ -322,20 +291,16 @@ static const struct perf_option table[] = {
 	{"queues", "NUMBER", " deliver publish consume ", "Number of queues, used in rotation (default 1)", NUMBER(queues, 1, PERF_QUEUES_MAX)},
 	{"count", "NUMBER", " deliver publish rr redeliver job udp ", "Stop after this many operations, and measure all of them", NUMBER(count, 1, 1e12)},
 	{"connect-s", "NUMBER", ALL, "Timeout for connecting and for the last responses (default 10)", TIME(connect_ns, 1, 3600, RP_NS_PER_S)},
-	{"size", "BYTES", PACED TRANSPORT, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
+	{"size", "BYTES", PACED, "Message size (default 64)", NUMBER(size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
 	{"rate", "NUMBER", PACED " udp txonly ", "Operations or frames per second (default 0: as fast as possible)", parse_rate, FIELD(rate), 0, 1e9},
 	{"window", "NUMBER", SENDS NATS CALLS, "Operations in flight on each connection", NUMBER(window, 1, 16384)},
-	{"connections", "NUMBER", TCP CALLS TRANSPORT, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
+	{"connections", "NUMBER", TCP CALLS, "Number of connections (default 1)", NUMBER(connections, 1, PERF_CONNECTIONS_MAX)},
+	{"sum", NULL, TCP FRAMES, "Read every byte that is sent or received, and report the checksums", FLAG(sum)},
 	{"keys", "NUMBER", " etcd-put etcd-range ", "Number of keys (default 10000)", NUMBER(keys, 1, 10000000)},
 	{"watchers", "NUMBER", " etcd-watch ", "Number of watchers (default 100)", NUMBER(watchers, 1, 100000)},
 	{"chunks", "NUMBER", " job ", "Response chunks for each job, including the last (default 1)", NUMBER(chunks, 1, UINT16_MAX)},
 	{"interleave", NULL, " job ", "Make the worker turn to its next job after each chunk", FLAG(interleave)},
-	{"transport", "tcp|ktcp|raw", TRANSPORT, "Ringpost's TCP, kernel TCP or raw frames (default tcp)", CHOICE(transport)},
-	{"test", "NAME[,NAME]", TRANSPORT, "Tests to run, from rate, rr and bulk (default all)", parse_tests},
-	{"repeat", "NUMBER", TRANSPORT, "Number of times to run the tests (default 1)", NUMBER(repeat, 1, PERF_RUNS_MAX)},
-	{"bulk-size", "BYTES", TRANSPORT, "Message size in the bulk test (default 16384, or a full raw frame)", NUMBER(bulk_size, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX)},
-	{"sessions", "NUMBER", TRANSPORT, "With --serve, exit after this many clients", NUMBER(sessions, 0, UINT32_MAX)},
-	{"near", "CPU", TRANSPORT " cache-line ", "Measure the distance to this CPU", NUMBER(near_cpu, 0, CPU_SETSIZE - 1)},
+	{"near", "CPU", " cache-line ", "Measure the distance to this CPU", NUMBER(near_cpu, 0, CPU_SETSIZE - 1)},
 	{"txpkts", "BYTES[,BYTES]", GENERATED, "Segment lengths of a generated frame, without the FCS (default 64)", parse_segments, 0, 0, 1, PERF_FRAME_BYTES_MAX},
 	{"eth-peer", "PORT,MAC", GENERATED, "Destination of a port's generated frames (default 02:00:00:00:00:PORT)", parse_eth_peer},
 	{"tx-ip", "SRC,DST", GENERATED, "IPv4 addresses of the first flow (default 198.18.0.1,198.19.0.1)", parse_tx_ip},
@@ -344,7 +309,7 @@ static const struct perf_option table[] = {
 	{"loss-timeout-ms", "NUMBER", " udp ", "Time to wait for the last frames (default 2000)", TIME(loss_timeout_ns, 1, 600000, RP_NS_PER_MS)},
 	{"tx-first", NULL, FORWARDS, "Start by sending one burst on each queue", FLAG(tx_first)},
 	{"seconds", "NUMBER", ALL, "Measured time, such as 0.25 (default 1)", TIME(run_ns, 0.01, 3600, RP_NS_PER_S)},
-	{"warmup-ms", "NUMBER", " udp " LIBRARY PACED TRANSPORT, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
+	{"warmup-ms", "NUMBER", " udp " LIBRARY PACED, "Unmeasured time before the measurement (default 200)", TIME(warmup_ns, 0, 60000, RP_NS_PER_MS)},
 	{"cool-ms", "NUMBER", " udp " LIBRARY PACED, "Unmeasured time after the measurement (default 100)", TIME(cool_ns, 0, 60000, RP_NS_PER_MS)},
 	{"search", "NUMBER", TIMED " udp ", "Find the highest rate without loss, up to NUMBER", parse_rate, FIELD(search), 1, 1e9},
 	{"search-steps", "NUMBER", TIMED " udp ", "Maximum number of runs in a search (default 8)", NUMBER(search_steps, 1, 64)},
@@ -412,29 +377,6 @@ const char *perf_option_set(struct perf_options *o, const char *name, const char
 	return expected;
 }
 
-static const char *check_transport(const struct perf_options *o)
-{
-	bool raw = o->transport == PERF_RAW;
-	uint32_t bulk_size = o->bulk_size > 0 ? o->bulk_size : o->size;
-
-	if (o->device_count != (o->transport == PERF_KTCP ? 0 : 1))
-		return "the transports tcp and raw require exactly one --device, and ktcp takes none";
-	if (!o->has_addr && (o->transport == PERF_TCP || (o->server && !raw)))
-		return "--ipv4 is required";
-	if (!o->server && !raw && !o->has_peer)
-		return "--peer is required";
-	if (raw && (RP_MAX(o->size, bulk_size) > o->mtu + (uint32_t)PERF_ETHER_BYTES ||
-			   RP_MIN(o->size, bulk_size) < PERF_MESSAGE_MIN + PERF_ETHER_BYTES))
-		return "a raw frame must have from 30 bytes to the MTU plus 14 bytes";
-	if (raw && o->vlan)
-		return "--vlan requires --transport tcp";
-	if (o->connections > 1 && o->transport != PERF_TCP)
-		return "--connections requires --transport tcp";
-	if (o->test_count * o->repeat > PERF_RUNS_MAX)
-		return "--test and --repeat allow at most 256 runs";
-	return NULL;
-}
-
 unsigned perf_stream_total(const struct perf_options *o)
 {
 	return (o->port_mask ? (unsigned)__builtin_popcount(o->port_mask) : o->device_count) *
@@ -462,15 +404,14 @@ const char *perf_options_check_ports(const struct perf_options *o)
 		return "--eth-peer names a port that does not exist; the devices are numbered from 0";
 	if (o->lcores > perf_stream_total(o))
 		return "--nb-cores exceeds the number of receive queues; lower it, or raise --rxq and --txq";
-	if ((o->has_addr || o->mode == &perf_mode_transport) &&
-		(o->rx_queues > 1 || o->lcores > 1 || !perf_port_forwards(o, 0)))
+	if (o->has_addr && (o->rx_queues > 1 || o->lcores > 1 || !perf_port_forwards(o, 0)))
 		return "the modes with a transport use port 0 with one queue pair and one lcore, so --rxq, --txq and --nb-cores must be 1, and --portmask must include port 0";
 	return NULL;
 }
 
 static const char *check_frames(const struct perf_options *o)
 {
-	uint32_t tag_bytes = o->vlan ? RTE_VLAN_HLEN : 0;
+	uint32_t tag_bytes = o->vlan ? PERF_VLAN_TAG_BYTES : 0;
 
 	if (o->device_count == 0)
 		return "a port is required; give --device, or --vdev or -a before --";
@@ -485,8 +426,6 @@ static const char *check_frames(const struct perf_options *o)
 
 const char *perf_options_check(const struct perf_options *o)
 {
-	if (o->mode == &perf_mode_transport)
-		return check_transport(o);
 	if (o->mode->main)
 		return NULL;
 	if (o->node_config && (o->socket || o->consumer_socket || o->user || o->adaptive))

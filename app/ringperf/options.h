@@ -21,15 +21,8 @@ enum perf_exit {
 	PERF_EXIT_NO_PORT = 15,
 };
 
-/** The tests of the mode transport. */
-enum perf_test {
-	PERF_RATE,
-	PERF_RR,
-	PERF_BULK,
-	PERF_TEST_COUNT,
-};
-
-#define PERF_RUNS_MAX 256
+#define PERF_MESSAGE_MIN 16
+#define PERF_MESSAGE_MAX (1u << 20)
 #define PERF_CONNECTIONS_MAX 16384
 #define PERF_QUEUES_MAX 16384
 #define PERF_PORTS_MAX 8
@@ -37,6 +30,8 @@ enum perf_test {
 #define PERF_LCORES_MAX RP_SHARDS_MAX
 #define PERF_SEGMENTS_MAX 16
 #define PERF_FLOWS_MAX 65536
+#define PERF_ETHER_BYTES 14
+#define PERF_VLAN_TAG_BYTES 4
 /** The bytes of the IPv4 and UDP headers of a generated frame. */
 #define PERF_UDP_HEADERS_BYTES 28
 /** The shortest and the longest generated frame, without the frame check sequence. */
@@ -45,21 +40,16 @@ enum perf_test {
 /** The data room of an mbuf for messages and generated frames. */
 #define PERF_MBUF_BYTES 2048
 
-enum perf_transport {
-	PERF_TCP,  /**< Ringpost's TCP on a DPDK port. */
-	PERF_KTCP, /**< Kernel TCP. */
-	PERF_RAW,  /**< Ethernet frames on a DPDK port, without TCP. */
-};
-
 struct perf_options {
 	const struct perf_mode *mode;
 	bool interactive, server, json, verbose;
 
 	/* The load. */
-	uint32_t size;	 /**< Message size in bytes, except for the bulk test. */
+	uint32_t size;	 /**< Message size in bytes. */
 	double rate;	 /**< Operations per second; 0 selects a closed loop. */
 	uint32_t window; /**< Operations in flight; 0 selects the mode's default. */
 	uint32_t connections;
+	bool sum; /**< Read every byte into a checksum (sum.h). */
 	uint64_t warmup_ns, run_ns, cool_ns, connect_ns;
 	bool run_set;  /**< --seconds was given. */
 	double search; /**< Upper bound of the rate search; 0 disables the search. */
@@ -118,15 +108,7 @@ struct perf_options {
 	uint32_t flows;			      /**< For each port. */
 	uint64_t loss_timeout_ns;
 
-	/* The mode transport. */
-	enum perf_transport transport;
-	enum perf_test tests[PERF_RUNS_MAX]; /**< In order of execution, with repetitions. */
-	unsigned test_count;
-	unsigned repeat;    /**< --repeat, already applied to `tests` and `test_count`. */
-	uint32_t bulk_size; /**< Message size of the bulk test, in bytes. */
-	uint32_t sessions;  /**< The server exits after this many clients; 0 means never. */
-	bool near;	    /**< Measure the distance to near_cpu before and after each test. */
-	uint32_t near_cpu;
+	uint32_t near_cpu; /**< The other CPU of the mode cache-line. */
 
 	/* The shell. */
 	bool auto_start, keep_going;
@@ -155,8 +137,6 @@ struct perf_option {
 #define PERF_PORT_ONLY "port-only"
 
 extern const struct perf_options perf_defaults;
-extern const char *const perf_test_names[PERF_TEST_COUNT];
-extern const char *const perf_transport_names[3];
 
 /** Returns option number `n`, counted from 0, or NULL after the last option. */
 const struct perf_option *perf_option_at(unsigned n);

@@ -4,10 +4,12 @@
 
 #include <errno.h>
 #include <stdarg.h>
+#include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
-#include <rte_common.h>
+#include <rte_ethdev.h>
 
 #include "ports.h"
 
@@ -171,10 +173,20 @@ void perf_ports_destroy(struct perf_ports *p)
 		rp_port_destroy(p->port[i]);
 }
 
-const char *perf_mac_text(const uint8_t mac[6], char text[RTE_ETHER_ADDR_FMT_SIZE])
+bool perf_mac_parse(const char *text, uint8_t mac[6])
 {
-	snprintf(text, RTE_ETHER_ADDR_FMT_SIZE, RTE_ETHER_ADDR_PRT_FMT, mac[0], mac[1], mac[2],
-		mac[3], mac[4], mac[5]);
+	struct rte_ether_addr address;
+
+	if (rte_ether_unformat_addr(text, &address) != 0)
+		return false;
+	memcpy(mac, &address, sizeof(address));
+	return true;
+}
+
+const char *perf_mac_text(const uint8_t mac[6], char text[PERF_MAC_TEXT_SIZE])
+{
+	snprintf(text, PERF_MAC_TEXT_SIZE, RTE_ETHER_ADDR_PRT_FMT, mac[0], mac[1], mac[2], mac[3],
+		mac[4], mac[5]);
 	return text;
 }
 
@@ -191,4 +203,45 @@ struct perf_queue_counters perf_ports_counters(const struct perf_ports *p, unsig
 #include <net/port/port_counters.def>
 	}
 	return sum;
+}
+
+struct perf_device_stats perf_ports_device_stats(const struct perf_ports *p, unsigned port)
+{
+	struct rte_eth_stats stats = {0};
+
+	(void)rte_eth_stats_get(p->infos[port].ethdev_id, &stats);
+	return (struct perf_device_stats){
+		.rx_missed = stats.imissed,
+		.rx_errors = stats.ierrors,
+		.rx_no_mbuf = stats.rx_nombuf,
+	};
+}
+
+void perf_ports_print_xstats(const struct perf_ports *p, unsigned port)
+{
+	uint16_t id = p->infos[port].ethdev_id;
+	int n = rte_eth_xstats_get_names(id, NULL, 0);
+	struct rte_eth_xstat_name *names = calloc(n > 0 ? (size_t)n : 1, sizeof(*names));
+	struct rte_eth_xstat *values = calloc(n > 0 ? (size_t)n : 1, sizeof(*values));
+
+	if (names && values && n > 0 && rte_eth_xstats_get_names(id, names, (unsigned)n) == n &&
+		rte_eth_xstats_get(id, values, (unsigned)n) == n)
+		for (int i = 0; i < n; i++)
+			printf("%s: %" PRIu64 "\n", names[i].name, values[i].value);
+	free(names);
+	free(values);
+}
+
+void perf_ports_reset_device_stats(const struct perf_ports *p, unsigned port)
+{
+	(void)rte_eth_xstats_reset(p->infos[port].ethdev_id);
+}
+
+const char *perf_ports_driver_name(const struct perf_ports *p, unsigned port)
+{
+	struct rte_eth_dev_info info;
+
+	if (rte_eth_dev_info_get(p->infos[port].ethdev_id, &info) != 0)
+		return p->infos[port].driver;
+	return info.driver_name;
 }

@@ -9,8 +9,6 @@
  * itself. Each stream belongs to one lcore.
  */
 
-#include <rte_ether.h>
-
 #include "options.h"
 
 #define PERF_STREAMS_MAX (PERF_PORTS_MAX * PERF_PORT_QUEUES_MAX)
@@ -51,8 +49,13 @@ int perf_ports_create(struct perf_ports *p, const struct perf_options *o, char *
 /** Closes the ports, also after a failed perf_ports_create(). The lcores must have stopped. */
 void perf_ports_destroy(struct perf_ports *p);
 
+#define PERF_MAC_TEXT_SIZE sizeof("00:00:00:00:00:00")
+
+/** Parses a MAC address. Returns false if the text is invalid. */
+bool perf_mac_parse(const char *text, uint8_t mac[6]);
+
 /** Formats a MAC address into `text`, and returns `text`. */
-const char *perf_mac_text(const uint8_t mac[6], char text[RTE_ETHER_ADDR_FMT_SIZE]);
+const char *perf_mac_text(const uint8_t mac[6], char text[PERF_MAC_TEXT_SIZE]);
 
 /** The counters of a port, summed over its queues. */
 struct perf_queue_counters {
@@ -62,3 +65,21 @@ struct perf_queue_counters {
 
 /** Returns the current counters of an existing port. */
 struct perf_queue_counters perf_ports_counters(const struct perf_ports *p, unsigned port);
+
+/** The counters that the device itself keeps. */
+struct perf_device_stats {
+	uint64_t rx_missed, rx_errors, rx_no_mbuf;
+};
+
+/** Returns the device's counters, which are 0 if the driver has none. */
+struct perf_device_stats perf_ports_device_stats(const struct perf_ports *p, unsigned port);
+
+/** Prints the driver's extended statistics on stdout, one in each line. */
+void perf_ports_print_xstats(const struct perf_ports *p, unsigned port);
+
+/** Resets the device's counters and the driver's extended statistics. */
+void perf_ports_reset_device_stats(const struct perf_ports *p, unsigned port);
+
+/** Returns the name of the DPDK driver. rp_port_info.driver names a driver file, such as generic.
+ */
+const char *perf_ports_driver_name(const struct perf_ports *p, unsigned port);

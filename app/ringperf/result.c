@@ -93,6 +93,14 @@ static void frames_text(const struct perf_run *r)
 		f->unsent, f->reordered, f->duplicated, f->damaged, f->foreign);
 }
 
+static void sums_text(const struct perf_run *r)
+{
+	const struct perf_sums sums = perf_run_sums(r);
+
+	printf("  checksums: %016" PRIx64 " sent, %016" PRIx64 " received\n", sums.sent,
+		sums.received);
+}
+
 static void queues_text(const struct perf_run *r, unsigned port)
 {
 	for (unsigned q = 0; q < r->options->rx_queues; q++) {
@@ -147,6 +155,8 @@ void perf_result_text(const struct perf_run *r)
 		rate_text(r);
 	if (r->mode->drains)
 		frames_text(r);
+	if (r->options->sum)
+		sums_text(r);
 	if (measures(r) && r->pace.corrected.count > 0)
 		percentiles_text(r);
 }

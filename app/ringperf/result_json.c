@@ -13,7 +13,6 @@
 
 #include <jansson.h>
 
-#include <rte_ethdev.h>
 #include <rte_version.h>
 
 #include "generator.h"
@@ -116,12 +115,10 @@ static json_t *ports_json(const struct perf_host *h)
 
 	for (unsigned i = 0; i < h->ports.count; i++) {
 		struct rp_port_info info, *p = &info;
-		char mac[RTE_ETHER_ADDR_FMT_SIZE];
-		struct rte_eth_stats stats = {0};
+		char mac[PERF_MAC_TEXT_SIZE];
 		json_t *on = json_array();
 
 		rp_port_info(h->ports.port[i], &info);
-		(void)rte_eth_stats_get(p->ethdev_id, &stats);
 		for (unsigned k = 0; k < RP_ARRAY_SIZE(offloads); k++)
 			if (rp_port_device_flags(p) & offloads[k].flag)
 				json_array_append_new(on, json_string(offloads[k].name));
@@ -133,8 +130,9 @@ static json_t *ports_json(const struct perf_host *h)
 				"rss", (p->flags & RP_PORT_RSS) != 0, "link_up", p->link_up,
 				"speed_mbps", (json_int_t)p->speed_mbps, "rx_descriptors",
 				p->rx_descriptors, "tx_descriptors", p->tx_descriptors, "offloads",
-				on, "rx_missed", (json_int_t)stats.imissed, "counters",
-				counters_json(&h->ports, i)));
+				on, "rx_missed",
+				(json_int_t)perf_ports_device_stats(&h->ports, i).rx_missed,
+				"counters", counters_json(&h->ports, i)));
 	}
 	return a;
 }
@@ -175,6 +173,14 @@ static json_t *frames_json(const struct perf_run *r)
 		(json_int_t)f->unsent, "duplicated", (json_int_t)f->duplicated, "reordered",
 		(json_int_t)f->reordered, "damaged", (json_int_t)f->damaged, "foreign",
 		(json_int_t)f->foreign);
+}
+
+static json_t *sums_json(const struct perf_run *r)
+{
+	const struct perf_sums sums = perf_run_sums(r);
+
+	return json_pack("{s:o, s:o}", "sent", json_sprintf("%016" PRIx64, sums.sent), "received",
+		json_sprintf("%016" PRIx64, sums.received));
 }
 
 static json_t *trials_json(const struct perf_result_set *s)
@@ -250,6 +256,8 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 				hist_json(&p->corrected), "raw", hist_json(&p->raw)));
 		json_object_set_new(root, "series", series_json(p));
 	}
+	if (r->options->sum)
+		json_object_set_new(root, "sums", sums_json(r));
 	if (s->trial_count > 0)
 		json_object_set_new(root, "search", trials_json(s));
 	good = json_dumpf(root, f, JSON_INDENT(1)) == 0 && fputc('\n', f) != EOF;

@@ -194,7 +194,7 @@ static void on_show_config(const struct syntax_words *w)
 
 static void start_port(const struct perf_host *host, unsigned port)
 {
-	char error[RP_PORT_ERROR_SIZE], mac[RTE_ETHER_ADDR_FMT_SIZE];
+	char error[RP_PORT_ERROR_SIZE], mac[PERF_MAC_TEXT_SIZE];
 
 	if (!shell.stopped[port]) {
 		printf("Port %u is already started\n", port);

@@ -3,10 +3,9 @@
 /* The shell's `show` and `clear` commands. See shell_show.h. */
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-
-#include <rte_ethdev.h>
 
 #include "generator.h"
 #include "result.h"
@@ -28,18 +27,9 @@ static struct perf_queue_counters counters_of(const struct perf_host *host, unsi
 	return c;
 }
 
-/* Returns the name of the DPDK driver. The port's own `driver` names a driver file, such as
- * generic. */
-static const char *driver_name(const struct rp_port_info *p)
-{
-	struct rte_eth_dev_info info;
-
-	return rte_eth_dev_info_get(p->ethdev_id, &info) == 0 ? info.driver_name : p->driver;
-}
-
 void shell_show_info(const struct perf_host *host, unsigned port)
 {
-	char mac[RTE_ETHER_ADDR_FMT_SIZE];
+	char mac[PERF_MAC_TEXT_SIZE];
 	struct rp_port_info p;
 
 	rp_port_info(host->ports.port[port], &p);
@@ -49,9 +39,10 @@ void shell_show_info(const struct perf_host *host, unsigned port)
 	       "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
 	       "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
 	       "Driver configuration: %s\n",
-		port, perf_mac_text(p.mac, mac), p.device, driver_name(&p),
-		p.link_up ? "up" : "down", p.speed_mbps, p.mtu, p.queues, p.queues,
-		p.rx_descriptors, p.tx_descriptors, p.socket, p.driver_config);
+		port, perf_mac_text(p.mac, mac), p.device,
+		perf_ports_driver_name(&host->ports, port), p.link_up ? "up" : "down", p.speed_mbps,
+		p.mtu, p.queues, p.queues, p.rx_descriptors, p.tx_descriptors, p.socket,
+		p.driver_config);
 }
 
 void shell_show_summary_heading(const struct perf_host *host)
@@ -62,12 +53,13 @@ void shell_show_summary_heading(const struct perf_host *host)
 
 void shell_show_summary(const struct perf_host *host, unsigned port)
 {
-	char mac[RTE_ETHER_ADDR_FMT_SIZE];
+	char mac[PERF_MAC_TEXT_SIZE];
 	struct rp_port_info p;
 
 	rp_port_info(host->ports.port[port], &p);
 	printf("%-4u %s %-16s %-16s %-6s %u Mbps\n", port, perf_mac_text(p.mac, mac), p.device,
-		driver_name(&p), p.link_up ? "up" : "down", p.speed_mbps);
+		perf_ports_driver_name(&host->ports, port), p.link_up ? "up" : "down",
+		p.speed_mbps);
 }
 
 void shell_show_stats(const struct perf_host *host, unsigned port)
@@ -76,15 +68,14 @@ void shell_show_stats(const struct perf_host *host, unsigned port)
 	uint64_t now_ns = perf_now_ns();
 	double per_s =
 		history[port].shown_ns > 0 ? 1e9 / (double)(now_ns - history[port].shown_ns) : 0;
-	struct rte_eth_stats device = {0};
+	const struct perf_device_stats device = perf_ports_device_stats(&host->ports, port);
 
-	(void)rte_eth_stats_get(host->ports.infos[port].ethdev_id, &device);
 	printf("\n  ######################## NIC statistics for port %-2u ########################\n",
 		port);
 	printf("  RX-packets: %-10" PRIu64 " RX-missed: %-10" PRIu64 " RX-bytes:  %" PRIu64 "\n",
-		c.rx_packets, device.imissed, c.rx_bytes);
-	printf("  RX-errors: %" PRIu64 "\n  RX-nombuf:  %" PRIu64 "\n", device.ierrors,
-		device.rx_nombuf);
+		c.rx_packets, device.rx_missed, c.rx_bytes);
+	printf("  RX-errors: %" PRIu64 "\n  RX-nombuf:  %" PRIu64 "\n", device.rx_errors,
+		device.rx_no_mbuf);
 	printf("  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64 " TX-bytes:  %" PRIu64 "\n",
 		c.tx_packets,
 		c.tx_full_drops + c.tx_down_drops + c.tx_nomem_drops + c.tx_size_drops +
@@ -102,27 +93,12 @@ void shell_show_stats(const struct perf_host *host, unsigned port)
 	history[port].shown_ns = now_ns;
 }
 
-/* Prints the driver's extended statistics. */
-static void device_xstats(uint16_t id)
-{
-	int n = rte_eth_xstats_get_names(id, NULL, 0);
-	struct rte_eth_xstat_name *names = calloc(n > 0 ? (size_t)n : 1, sizeof(*names));
-	struct rte_eth_xstat *values = calloc(n > 0 ? (size_t)n : 1, sizeof(*values));
-
-	if (names && values && n > 0 && rte_eth_xstats_get_names(id, names, (unsigned)n) == n &&
-		rte_eth_xstats_get(id, values, (unsigned)n) == n)
-		for (int i = 0; i < n; i++)
-			printf("%s: %" PRIu64 "\n", names[i].name, values[i].value);
-	free(names);
-	free(values);
-}
-
 void shell_show_xstats(const struct perf_host *host, unsigned port)
 {
 	struct perf_queue_counters c = counters_of(host, port);
 
 	printf("###### NIC extended statistics for port %-2u\n", port);
-	device_xstats(host->ports.infos[port].ethdev_id);
+	perf_ports_print_xstats(&host->ports, port);
 #define RP_PORT_QUEUE_COUNTER(name, text) printf("ringpost_" #name ": %" PRIu64 "\n", c.name);
 #include <net/port/port_counters.def>
 }
@@ -131,7 +107,7 @@ void shell_clear_stats(const struct perf_host *host, unsigned port)
 {
 	memset(&history[port], 0, sizeof(history[port]));
 	history[port].cleared = counters_of(host, port);
-	(void)rte_eth_xstats_reset(host->ports.infos[port].ethdev_id);
+	perf_ports_reset_device_stats(&host->ports, port);
 	printf("\n  NIC statistics for port %u cleared\n", port);
 }
 
@@ -160,7 +136,7 @@ void shell_show_forward(const struct perf_run *run, const struct perf_forward *c
 static void show_lcore(const struct perf_host *host, const struct perf_worker *w)
 {
 	const struct perf_options *o = host->options;
-	char mac[RTE_ETHER_ADDR_FMT_SIZE];
+	char mac[PERF_MAC_TEXT_SIZE];
 
 	printf("Logical Core %u", w->index);
 	if (o->lcore_cpus[w->index] != RP_EAL_CPU_ANY)

@@ -36,14 +36,6 @@ uint64_t perf_iteration_begin(struct perf_worker *w)
 	return now_ns;
 }
 
-void perf_iteration_paused(struct perf_worker *w, struct perf_session *s)
-{
-	if (!s->paused)
-		return;
-	s->paused = false;
-	w->iteration_ns = 0;
-}
-
 bool perf_iteration_end(struct perf_worker *w, bool worked, uint64_t now_ns)
 {
 	if (worked)
@@ -62,7 +54,6 @@ void perf_iteration_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_
 	if (next_ns <= now_ns && !full)
 		return;
 	ts.tv_nsec = (long)(full ? SLEEP_NS_MAX : RP_MIN(next_ns - now_ns, most_ns));
-	w->sleeps++;
 	rp_park_rest_begin(w->slot);
 	if (w->ktcp) {
 		fd.fd = rp_ktcp_fd(w->ktcp);
@@ -71,10 +62,4 @@ void perf_iteration_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_
 		nanosleep(&ts, NULL);
 	}
 	rp_park_rest_end(w->slot);
-}
-
-bool perf_count_session(struct perf_worker *w)
-{
-	w->served++;
-	return w->options->sessions > 0 && w->served >= w->options->sessions;
 }

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares Ringpost's TCP with the kernel's TCP and with raw Ethernet frames.
 
-Each measurement runs two ringperf processes. Ringpost's TCP and raw frames use a memif or vhost/virtio-user
+Each test runs two ringperf processes. Ringpost's TCP and raw frames use a memif or vhost/virtio-user
 port. The kernel's TCP uses a veth pair between two temporary network namespaces, with and without busy polling.
 iperf3 uses the same pair, with and without offloads. The measurements are interleaved, and each result is the
 median of all runs.
@@ -15,12 +15,13 @@ import typing
 from pathlib import Path
 
 from . import common
+from . import results as results_page
 from .common import CLIENT_ADDRESS, MEMIF, SERVER_ADDRESS, Failed, Quiet, Veth, border_of, near_ns, place, sh, stop
 
 
 class Measurement(typing.NamedTuple):
     title: str
-    transport: str             # ringperf's transport, or 'iperf3'
+    transport: str             # a key of MODES, or 'iperf3'
     devices: tuple = ()        # the server's and the client's device; empty means the veth pair
     more: tuple = ()           # options for both processes
     tests: str = 'rate,rr,bulk'
@@ -28,6 +29,20 @@ class Measurement(typing.NamedTuple):
     busy_poll_us: int = 0      # the kernel's busy-poll time
 
 
+# {transport: {test: (the server's arguments, the client's arguments)}}
+MODES = {
+    'tcp': {
+        'rate': ('tcp-stream --serve', 'tcp-stream --warmup-ms 50 --cool-ms 0'),
+        'rr': ('tcp-rr --serve', 'tcp-rr --warmup-ms 50 --cool-ms 0'),
+        'bulk': ('tcp-stream --serve --sum', 'tcp-stream --warmup-ms 50 --cool-ms 0 --size 16384 --sum'),
+    },
+    'raw': {
+        'rate': ('rxonly', 'txonly --txpkts 64'),
+        # At this rate, a frame returns before the next frame is due.
+        'rr': ('macswap', 'udp --warmup-ms 50 --cool-ms 0 --txpkts 64 --rate 100000'),
+        'bulk': ('rxonly --sum', 'txonly --txpkts 1514 --sum'),
+    },
+}
 VHOST = ('net_vhost0,iface={}', 'net_virtio_user0,path={}')
 MEASUREMENTS = {
     'tcp-memif': Measurement('Ringpost TCP, memif', 'tcp', MEMIF),
@@ -36,8 +51,8 @@ MEASUREMENTS = {
     'raw-memif': Measurement('raw frames, memif', 'raw', MEMIF),
     'tcp-vhost': Measurement('Ringpost TCP, vhost/virtio-user', 'tcp', VHOST),
     'raw-vhost': Measurement('raw frames, vhost/virtio-user', 'raw', VHOST),
-    'ktcp-veth': Measurement('kernel TCP, veth', 'ktcp'),
-    'ktcp-veth-busy': Measurement('kernel TCP, veth, busy polling', 'ktcp', busy_poll_us=50),
+    'ktcp-veth': Measurement('kernel TCP, veth', 'tcp'),
+    'ktcp-veth-busy': Measurement('kernel TCP, veth, busy polling', 'tcp', busy_poll_us=50),
     'iperf3-veth': Measurement('iperf3, veth', 'iperf3', tests='bulk'),
     'iperf3-veth-plain': Measurement('iperf3, veth without TSO, GSO, GRO', 'iperf3', tests='bulk', offloads=False),
     'iperf3-veth-busy': Measurement('iperf3, veth, busy polling', 'iperf3', tests='bulk', busy_poll_us=50),
@@ -53,7 +68,9 @@ TARGETS = [
     ('bulk goodput: Ringpost, memif / iperf3 without offloads', 'tcp-memif', 'iperf3-veth-plain', 'bulk', 2.0),
 ]
 # Each test is split into this many short tests, and the CPU distance is measured between them.
-SLICES = 5
+SLICES = 3
+# Raw frames count without their Ethernet header.
+HEADER_BYTES = {'tcp': 0, 'raw': 14}
 
 
 class BusyPolling:
@@ -73,105 +90,82 @@ class BusyPolling:
             path.write_text(value)
 
 
-def commands(args, name, folder, veth):
+def ringperf_commands(args, m, test, folder, veth):
     """Returns the command lines of the server and the client."""
-    m = MEASUREMENTS[name]
-    options = ['--transport', m.transport, '--idle', args.idle, *m.more]
-    ends = [[args.ringperf, 'transport', '--serve', *options, '--sessions', '1'],
-            [args.ringperf, 'transport', *options, '--test', m.tests, '--peer', SERVER_ADDRESS, '--json', '--seconds',
-             '%g' % (args.seconds / SLICES), '--repeat', str(SLICES), '--warmup-ms', '50']]
-    if args.idle == 'poll' and len(os.sched_getaffinity(0)) > 1:
-        ends[1] += ['--near', '0']
-    ends[0] += ['--ipv4', SERVER_ADDRESS + '/24']
-    ends[1] += ['--ipv4', CLIENT_ADDRESS + '/24']
-    if m.devices:
-        socket = os.path.join(folder, name)
-        for end, device in zip(ends, m.devices):
-            end += ['--device', device.format(socket)]
-    else:
-        ends = [veth.inside(i) + e for i, e in enumerate(ends)]
-    return ends
+    server, client = ([args.ringperf, *words.split(), '--idle', args.idle, *m.more] for words in MODES[m.transport][test])
+    client += ['--json', '--seconds', '%g' % (args.seconds / SLICES)]
+    if args.idle == 'poll':
+        server += ['--cpu', '0']
+    if m.transport == 'tcp':
+        server += ['--ipv4', SERVER_ADDRESS + '/24']
+        client += ['--ipv4', CLIENT_ADDRESS + '/24', '--peer', SERVER_ADDRESS]
+    if not m.devices:
+        return veth.inside(0) + server, veth.inside(1) + client
+    socket = os.path.join(folder, 'port.sock')
+    return server + ['--device', m.devices[0].format(socket)], client + ['--device', m.devices[1].format(socket)]
 
 
-def measure_iperf3(args, name, veth):
-    """Runs a single iperf3 stream in short tests, as ringperf does, with each process on its own CPU."""
-    tests, near = [], near_ns(args)
-    for _ in range(SLICES):
-        pinned = [['taskset', '-c', cpu] if len(os.sched_getaffinity(0)) > 1 else [] for cpu in '01']
-        server = subprocess.Popen([*veth.inside(0), *pinned[0], 'iperf3', '-s', '-1', '--forceflush'],
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+def ringperf_test(args, m, test, veth):
+    """Runs one short test between two new processes, and returns its figures."""
+    with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
+        server_words, client_words = ringperf_commands(args, m, test, folder, veth)
+        server = subprocess.Popen(server_words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         try:
-            while 'listening' not in (line := server.stdout.readline()):
-                if not line:
-                    raise Failed('%s: the server did not start' % name)
-            out = sh(*veth.inside(1), *pinned[1], 'iperf3', '-c', SERVER_ADDRESS, '-J', '-t',
-                     str(max(1, round(args.seconds / SLICES))))
+            # The client waits for the server.
+            client = subprocess.run(client_words, capture_output=True, text=True, timeout=90 + args.seconds, check=False)
         finally:
-            stop(server)
-        after = near_ns(args)
-        tests.append({'test': 'bulk', 'near_ns': [near, after],
-                      'goodput_bit_per_s': json.loads(out)['end']['sum_received']['bits_per_second']})
-        near = after
-    return {'tests': tests}
+            server_error = stop(server)[1]
+    report = json.loads(client.stdout or '{}')
+    # A rate that was missed also sets the exit status, but leaves the latencies valid.
+    if not report or client.stderr or report['rate']['wrong'] > 0:
+        raise Failed('%s, %s: %s%s%s' % (m.title, test, report.get('rate', ''), client.stderr, server_error))
+    args.pages.add(report['machine']['hugepages'])
+    if test == 'rr':
+        return {'rr_' + p: us for p, us in report['latency_us']['raw'].items() if p in ('p50', 'p99', 'p99.9')}
+    if test == 'rate':
+        return {'rate': report['rate']['achieved'] / 1e6}
+    return {'bulk': report['rate']['achieved'] * (report['setting']['size'] - HEADER_BYTES[m.transport]) * 8 / 1e9}
 
 
-def measure(args, name, folder, veth):
-    """Runs one measurement once and returns the client's report."""
-    m = MEASUREMENTS[name]
+def iperf3_test(args, m, test, veth):
+    """Runs a single iperf3 stream with each process on its own CPU, and returns its figures."""
+    pinned = [['taskset', '-c', cpu] if len(os.sched_getaffinity(0)) > 1 else [] for cpu in '01']
+    server = subprocess.Popen([*veth.inside(0), *pinned[0], 'iperf3', '-s', '-1', '--forceflush'],
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    try:
+        while 'listening' not in (line := server.stdout.readline()):
+            if not line:
+                raise Failed('%s: the server did not start' % m.title)
+        out = sh(*veth.inside(1), *pinned[1], 'iperf3', '-c', SERVER_ADDRESS, '-J', '-t',
+                 str(max(1, round(args.seconds / SLICES))))
+    finally:
+        stop(server)
+    return {'bulk': json.loads(out)['end']['sum_received']['bits_per_second'] / 1e9}
+
+
+def measure(args, m, veth):
+    """Runs one measurement once. Yields the figures of each short test, with the CPU distances before and after the test."""
+    short_test = iperf3_test if m.transport == 'iperf3' else ringperf_test
     if not m.devices:
         veth.offloads(m.offloads)
     with BusyPolling(m.busy_poll_us):
-        if m.transport == 'iperf3':
-            return measure_iperf3(args, name, veth)
-        return measure_ringperf(args, name, folder, veth)
-
-
-def measure_ringperf(args, name, folder, veth):
-    server_words, client_words = commands(args, name, folder, veth)
-    server = subprocess.Popen(server_words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    client = None
-    try:
-        if server.stdout.readline() != 'ready\n':
-            raise Failed('%s: the server did not start: %s' % (name, stop(server)[1].strip()))
-        client = subprocess.Popen(client_words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        try:
-            out, err = client.communicate(timeout=90 + 10 * args.seconds)
-        except subprocess.TimeoutExpired:
-            raise Failed('%s: the client did not exit' % name) from None
-        if client.returncode != 0:
-            raise Failed('%s: the client exited with status %d: %s%s' % (name, client.returncode, out, err))
-        server.wait(timeout=20)
-    except subprocess.TimeoutExpired:
-        raise Failed('%s: the server did not exit' % name) from None
-    finally:
-        for process in (client, server):
-            if process:
-                stop(process)
-    return json.loads(out)
-
-
-def samples(reports):
-    """Yields the figures of each short test, with the CPU distances before and after the test."""
-    for report in reports:
-        for t in report['tests']:
-            if t['test'] == 'rate':
-                f = {'rate': t['messages_per_s'] / 1e6}
-            elif t['test'] == 'bulk':
-                f = {'bulk': t['goodput_bit_per_s'] / 1e9}
-            else:
-                f = {'rr_' + p: t['rtt_us'][p] for p in ('p50', 'p99', 'p99.9') if p in t['rtt_us']}
-            yield f, t.get('near_ns', [0, 0])
+        before = near_ns(args)
+        for test in m.tests.split(',') * (1 if args.smoke else SLICES):
+            found = short_test(args, m, test, veth)
+            after = near_ns(args)
+            yield found, [before, after]
+            before = after
 
 
 def border(results):
-    return border_of(ns for reports in results.values() for _, near in samples(reports) for ns in near)
+    return border_of(ns for samples in results.values() for _, near in samples for ns in near)
 
 
 def figures(results):
     """Groups the samples as {(measurement, CPU class): {figure: [values]}}."""
     limit, found = border(results), {}
-    for name, reports in results.items():
-        for f, near in samples(reports):
+    for name, samples in results.items():
+        for f, near in samples:
             where = place(near, limit)
             if where is not None:
                 values = found.setdefault((name, where), {})
@@ -180,9 +174,9 @@ def figures(results):
     return found
 
 
-def show_run(args, number, name, report):
+def show_run(args, number, name, samples):
     values = {}
-    for f, near in samples([report]):
+    for f, near in samples:
         for key, value in f.items():
             values.setdefault(key, []).append(value)
         values.setdefault('near_ns', []).append(near[0])
@@ -192,28 +186,18 @@ def show_run(args, number, name, report):
 
 
 def run_all(args, names):
+    """Returns {measurement: its samples}, and the number of runs that started on a busy machine."""
     results = {name: [] for name in names}
     quiet = Quiet()
-    with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
-        veth = Veth()
-        try:
-            if any(not MEASUREMENTS[name].devices for name in names):
-                veth.__enter__()
-            for number in range(args.runs):
-                for name in names:
+    with Veth() as veth:
+        for number in range(args.runs):
+            for name in names:
+                if not args.smoke:
                     quiet.wait()
-                    report = measure(args, name, folder, veth)
-                    results[name].append(report)
-                    show_run(args, number, name, report)
-        finally:
-            veth.__exit__()
+                samples = list(measure(args, MEASUREMENTS[name], veth))
+                results[name] += samples
+                show_run(args, number, name, samples)
     return results, quiet.busy_runs
-
-
-def machine(args, results, busy_runs):
-    """Describes the conditions of the run."""
-    pages = {r['hugepages'] for rs in results.values() for r in rs if 'hugepages' in r}
-    return common.facts_of(args, 'tcp', pages, busy_runs, sum(len(r) for r in results.values()))
 
 
 def medians(found):
@@ -264,19 +248,20 @@ def page(facts, results, found, middle):
 
 
 def add_arguments(parser):
-    common.add_run_arguments(parser, MEASUREMENTS, runs=5)
+    results_page.add_arguments(parser, MEASUREMENTS, runs=5)
     parser.add_argument('--idle', choices=['poll', 'adaptive'], default='poll', help="ringperf's idle policy (default poll)")
-    parser.add_argument('--ringperf', metavar='PATH', help='use this ringperf from a build folder instead of building one')
 
 
 def run(args):
     common.require_root()
     common.require_programs({'ip': 'iproute2', 'ethtool': 'ethtool', 'iperf3': 'iperf3', 'taskset': 'util-linux'})
-    args.ringperf = common.find_ringperf(args)
+    results_page.prepare(args)
+    # Whether the runs have used hugepages.
+    args.pages = set()
     results, busy_runs = run_all(args, args.only or list(MEASUREMENTS))
     found = figures(results)
     middle = medians(found)
-    facts = machine(args, results, busy_runs)
+    facts = common.facts_of(args, 'tcp', args.pages, busy_runs, args.runs * len(results))
     common.report(args, page(facts, results, found, middle))
     if args.json:
         Path(args.json).write_text(json.dumps({'machine': dict(facts), 'results': results}, indent=1) + '\n')

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Measures the distance between two CPUs with two threads that alternately increment one shared
- * counter. See cache_line.h.
+ * The mode cache-line: two threads alternately increment one shared counter. The round trip of a
+ * cache line dominates benchmarks over shared memory, and changes in a virtual machine when the
+ * hypervisor moves a virtual CPU. See "Near and far CPUs" in docs/how-to/benchmarking.md.
  */
 
 #include <pthread.h>
@@ -10,11 +11,9 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 #include <base/util/units.h>
 
-#include "cache_line.h"
 #include "mode.h"
 
 #define TRIPS 200
@@ -29,14 +28,6 @@ struct line {
 	uint32_t cpu;
 	int rc;
 };
-
-static uint64_t now_ns(void)
-{
-	struct timespec ts;
-
-	clock_gettime(CLOCK_MONOTONIC, &ts);
-	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
-}
 
 static int pin(uint32_t cpu)
 {
@@ -65,7 +56,7 @@ static void *answer(void *arg)
 /* Returns the duration of TRIPS round trips, or 0 if `until_ns` passed. */
 static uint64_t one_round(struct line *l, uint64_t until_ns)
 {
-	uint64_t begin_ns = now_ns();
+	uint64_t begin_ns = perf_now_ns();
 
 	for (unsigned i = 0; i < TRIPS; i++) {
 		unsigned v = atomic_load_explicit(&l->value, memory_order_relaxed) + 1;
@@ -73,21 +64,22 @@ static uint64_t one_round(struct line *l, uint64_t until_ns)
 		atomic_store_explicit(&l->value, v, memory_order_relaxed);
 		for (unsigned spins = 1; atomic_load_explicit(&l->value, memory_order_relaxed) == v;
 			spins++)
-			if (spins % 4096 == 0 && now_ns() > until_ns)
+			if (spins % 4096 == 0 && perf_now_ns() > until_ns)
 				return 0;
 	}
-	return now_ns() - begin_ns;
+	return perf_now_ns() - begin_ns;
 }
 
-double perf_line_ns(uint32_t cpu)
+/* Returns the best round trip between the caller's CPU and `cpu`, or 0 after a failure. */
+static double line_ns(uint32_t cpu)
 {
 	struct line l = {.cpu = cpu};
-	uint64_t until_ns = now_ns() + MOST_NS, best_ns = 0;
+	uint64_t until_ns = perf_now_ns() + MOST_NS, best_ns = 0;
 	pthread_t thread;
 
 	if (pthread_create(&thread, NULL, answer, &l) != 0)
 		return 0;
-	for (unsigned i = 0; i < ROUNDS && now_ns() < until_ns; i++) {
+	for (unsigned i = 0; i < ROUNDS && perf_now_ns() < until_ns; i++) {
 		uint64_t t = one_round(&l, until_ns);
 
 		if (t > 0 && (best_ns == 0 || t < best_ns))
@@ -98,9 +90,9 @@ double perf_line_ns(uint32_t cpu)
 	return l.rc == 0 ? (double)best_ns / TRIPS : 0;
 }
 
-static int cache_line_main(struct perf_host *host, const struct perf_options *o)
+static int cache_line_main(const struct perf_options *o)
 {
-	double ns = pin(o->cpu) == 0 ? perf_line_ns(o->near_cpu) : 0;
+	double ns = pin(o->cpu) == 0 ? line_ns(o->near_cpu) : 0;
 
 	if (ns <= 0) {
 		fprintf(stderr,
