@@ -4,5 +4,5 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-# The benchmarks start nodes and servers with the helpers of the integration tests.
-sys.path += [str(ROOT / 'test/integration/harness'), str(ROOT / 'test/integration/perf')]
+# The benchmarks start nodes and servers with the package `harness` of the tests.
+sys.path.append(str(ROOT / 'test'))

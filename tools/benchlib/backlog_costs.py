@@ -7,10 +7,10 @@ are `rchar` and `wchar` of the whole process, so they include the Raft log and d
 import os
 import time
 
-from . import common
+from harness import bulk, faults
+from harness.common import KIB, MIB
 
-import bulk
-from bulk import KIB, MIB
+from . import common
 
 QUEUES = 100
 WAIT_S = 600
@@ -39,7 +39,7 @@ def restart(c, name):
 def restart_with_backlog(args, count, subject_of):
     """Returns the cost of a backlog after a kill and a start. The cache of bodies is then empty, and hides nothing."""
     # The reserve sets the size of the log files, whose messages a start loads. A small backlog needs small files.
-    with bulk.make_cluster(args.build / 'app', 1, 512 * MIB, queues={'disk_reserve_bytes': min(count * KIB // 16, 256 * MIB)}) as c:
+    with bulk.make_cluster(1, 512 * MIB, queues={'disk_reserve_bytes': min(count * KIB // 16, 256 * MIB)}) as c:
         c.wait_ready()
         node, value = c.nodes[0], os.urandom(KIB)
         client = bulk.Client(node)
@@ -68,7 +68,7 @@ def unique_keys(args):
 
 def dispatcher_memory(args, replicas):
     count = 1 << (15 if args.smoke else 18)
-    with bulk.make_cluster(args.build / 'app', 3, 1024 * MIB, stop={'grace_ms': 0}) as c:
+    with bulk.make_cluster(3, 1024 * MIB, stop={'grace_ms': 0}) as c:
         c.join()
         # The node of the first publish becomes the dispatcher. The first messages also fill the buffers of the links.
         node = c.nodes[0]
@@ -88,7 +88,7 @@ def interleaved(args):
     """Publishes to all queues in turn while one node is down, refills that node, and consumes from all queues in turn."""
     names, rounds, batch = [f'Q{i}' for i in range(QUEUES)], 200 if args.smoke else 1000, 20
     sent = QUEUES * rounds * KIB
-    with bulk.make_cluster(args.build / 'app', 3, max(sent // 6, 8 * MIB), election_timeout=1000, stop={'grace_ms': 0},
+    with bulk.make_cluster(3, max(sent // 6, 8 * MIB), election_timeout=1000, stop={'grace_ms': 0},
                            queues={'rebalance_s': 0}) as c:
         c.join()
         client = bulk.Client(c.nodes[0])
@@ -116,9 +116,9 @@ def idle_backlog(args):
     """Runs traffic beside a backlog. The consumer lags by several log files, so every message moves to its queue's file."""
     disk_bytes, step = (160 if args.smoke else 320) * MIB, 1024
     published = disk_bytes // 3 if args.smoke else disk_bytes
-    c = bulk.make_cluster(args.build / 'app', 1, 32 * MIB, queues={'disk_reserve_bytes': 8 * MIB})
+    c = bulk.make_cluster(1, 32 * MIB, queues={'disk_reserve_bytes': 8 * MIB})
     node = c.nodes[0]
-    bulk.limit_disk(node, disk_bytes)
+    faults.limit_disk(node, disk_bytes)
     with c:
         c.wait_ready()
         client, refused = bulk.Client(node), 0

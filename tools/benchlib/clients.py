@@ -12,7 +12,7 @@ import os
 import typing
 from pathlib import Path
 
-from ports import free_port
+from harness.ports import free_port
 
 from . import chart, common, results, systems
 from .results import Target
@@ -41,7 +41,8 @@ SERVERS = {
 SLEEPING = ('--idle', 'adaptive')
 JETSTREAM = ('ringperf', 'jetstream', *SLEEPING, '--hugepages', 'off')
 MEASUREMENTS = {
-    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, batched, polling', ('ringperf', 'deliver'), 'Ringpost, libringpost (C, batched, polling)'),
+    'shm-poll': Measurement('ringpost-poll', 'shm', 'libringpost, batched, polling', ('ringperf', 'deliver'),
+                            'Ringpost, libringpost (C, batched, polling)'),
     'shm': Measurement('ringpost', 'shm', 'libringpost, batched, sleeping', ('ringperf', 'deliver', *SLEEPING),
                        'Ringpost, libringpost (C, batched, sleeping)'),
     'nats-ringperf': Measurement('ringpost', 'nats', 'JetStream API, ringperf', JETSTREAM),
@@ -60,7 +61,8 @@ MEASUREMENTS = {
     'etcd-2': Measurement('ringpost-2', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
     'nats-go-2-dpdk': Measurement('ringpost-2-dpdk', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1)),
     'etcd-2-dpdk': Measurement('ringpost-2-dpdk', 'etcd', 'etcd API, Go', ('go', 'etcd', 1)),
-    'jetstream-2': Measurement('nats-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1), 'NATS JetStream, two nodes (Go)'),
+    'jetstream-2': Measurement('nats-2', 'nats', 'JetStream API, nats.go', ('go', 'jetstream', 1),
+                               'NATS JetStream, two nodes (Go)'),
 }
 TARGETS = [
     Target('libringpost, polling, rate / Redis Streams', 'shm-poll', 'rate', '≥', 20, 'redis'),
@@ -93,7 +95,7 @@ def start(args, servers):
             yield {'nats': ports}
     else:
         config = {'shards': '{idle: poll}'} if servers.endswith('-poll') else {}
-        with systems.ringpost(args.build, nodes, 'vhost' if servers.endswith('-dpdk') else None, config, open_ways_in) as c:
+        with systems.ringpost(nodes, 'vhost' if servers.endswith('-dpdk') else None, config, open_ways_in) as c:
             yield {'etcd': [n.port for n in c.nodes], 'nats': [n.nats_port for n in c.nodes], 'shm': [n.socket for n in c.nodes]}
 
 
@@ -128,7 +130,8 @@ def add_arguments(parser):
 def run(args):
     names = [name for name in MEASUREMENTS if not args.only or name in args.only]
     used = [s for s in SERVERS if any(MEASUREMENTS[name].servers == s for name in names)]
-    versions = {s: program for s, program in (('nats', args.nats_server), ('redis', 'redis-server')) if s in used or s + '-2' in used}
+    versions = {s: program
+                for s, program in (('nats', args.nats_server), ('redis', 'redis-server')) if s in used or s + '-2' in used}
     common.require_programs({'etcdctl': 'etcd-client', **{program: s + '-server' for s, program in versions.items()}})
     found = results.prepare(args)
     if any(MEASUREMENTS[name].words[:1] == ('go',) for name in names):
@@ -149,7 +152,8 @@ def run(args):
     if args.chart:
         rows = [(m.chart, m.servers.startswith('ringpost'), found.median(name, 'rate'), found.median(name, 'p50'))
                 for name, m in shown.items() if m.chart]
-        caption = f'64-byte messages, each confirmed and acknowledged; rates with 256 in flight, latencies with one. Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.'
+        caption = ('64-byte messages, each confirmed and acknowledged; rates with 256 in flight, latencies with one. '
+                   f'Clients and servers share {os.cpu_count()} CPUs. Logarithmic axes.')
         Path(args.chart).write_text(chart.draw(rows, caption), encoding='utf-8')
     facts = [(Path(program).name, common.output_of(program, '--version').split(' sha=')[0]) for program in versions.values()]
     return found.finish('clients', 'What an application gets', lines, TARGETS, facts)

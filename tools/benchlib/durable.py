@@ -11,13 +11,13 @@ import re
 import time
 from pathlib import Path
 
-from cluster import wait_until
-from ports import free_port
+from harness.common import wait_until
+from harness.members import RaftCluster
+from harness.ports import free_port
+from harness.queue_client import Client, Consumer
 
 from . import backlog_costs, common, results, systems
 from .results import Target
-
-from members import RaftCluster
 
 # The description, the number of nodes, the client's options, and the configuration of nats-server or None for Ringpost.
 RATES = {
@@ -48,7 +48,8 @@ TARGETS = [
     Target("ms from the dispatcher's kill to the first delivery", 'failover', 'ms', '≤', 4000),
     Target('bytes of memory for a waiting message on disk, 8 subjects', 'few-subjects', 'memory', '≤', 64),
     Target('bytes of memory for a waiting message on disk, unique keys of 200 bytes', 'unique-keys', 'memory', '≤', 64),
-    Target('memory of a replicated queue at its dispatcher / a memory queue', 'replicated-queue', 'memory', '≤', 1.15, 'memory-queue'),
+    Target('memory of a replicated queue at its dispatcher / a memory queue', 'replicated-queue', 'memory', '≤', 1.15,
+           'memory-queue'),
     Target('bytes read for a refill / bytes sent, 100 interleaved queues', 'interleaved', 'refill', '≤', 2),
     Target('bytes read for consuming / bytes sent, 100 interleaved queues', 'interleaved', 'consume', '≤', 2),
     Target('bytes written / bytes published, beside an idle backlog of 70 % of the disk', 'idle-backlog', 'written', '≤', 2.5),
@@ -60,8 +61,8 @@ TARGETS = [
 
 
 @contextlib.contextmanager
-def ringpost(build, nodes, **config):
-    c = RaftCluster(build / 'app', nodes, {'election_timeout': 1000, 'heartbeat_interval': 100, **config})
+def ringpost(nodes, **config):
+    c = RaftCluster(nodes, {'election_timeout': 1000, 'heartbeat_interval': 100, **config})
     for node in c.nodes:
         node.nats_port = free_port()
         node.extra['nats'] = {'listen': f'127.0.0.1:{node.nats_port}'}
@@ -77,7 +78,8 @@ def rates(args, name):
     _, nodes, options, nats_config = RATES[name]
     with contextlib.ExitStack() as stack:
         if nats_config is None:
-            c = stack.enter_context(ringpost(Path(args.baseline) if name.startswith('baseline') else args.build, nodes))
+            stack.enter_context(common.programs_of(args.baseline if name.startswith('baseline') else args.build))
+            c = stack.enter_context(ringpost(nodes))
             port = c.nodes[0].nats_port
             # The listener learns the number of voters with a delay.
             time.sleep(1)
@@ -92,13 +94,12 @@ def rates(args, name):
 
 
 def failover(args):
-    from queue_client import Client, Consumer  # pylint: disable=import-outside-toplevel
-    with ringpost(args.build, 3, queues={'policies': [{'match': 'q', 'durability': 'replicated'}]}) as c:
+    with ringpost(3, queues={'policies': [{'match': 'q', 'durability': 'replicated'}]}) as c:
         # The node of the first put becomes the dispatcher.
         Client(c.nodes[0]).put('/q/q/p/key', 'value')
         consumer = Consumer('q').start(c.nodes[1])
         consumer.take()
-        wait_until('the queue has three copies', 30, lambda: c.nodes[0].ctl('copies').count('in sync') == 2)
+        wait_until('the queue has three copies', lambda: c.nodes[0].ctl('copies').count('in sync') == 2)
         began = time.monotonic()
         c.nodes[0].kill()
         consumer.take()
@@ -128,12 +129,16 @@ def run(args):
         found.add(name, failover(args) if name == 'failover' else rates(args, name))
     for name in filter(COSTS.get, names):
         found.add(name, COSTS[name](args))
-    lines = [__doc__.split('\n\n')[1].strip(), '', '| server | 64-byte messages per second | 1 KiB messages per second |', '|---|---|---|']
-    lines += [f'| {RATES[name][0]} | {found.cell(name, "rate")} | {found.cell(name, "rate_1k")} |' for name in names if name in RATES]
+    lines = [__doc__.split('\n\n')[1].strip(), '', '| server | 64-byte messages per second | 1 KiB messages per second |',
+             '|---|---|---|']
+    lines += [f'| {RATES[name][0]} | {found.cell(name, "rate")} | {found.cell(name, "rate_1k")} |'
+              for name in names if name in RATES]
     lines += ['', '## Large backlogs', '', backlog_costs.__doc__.split('\n\n')[1].strip(),
-              'Each backlog is measured once. The memory for a waiting message is measured after a restart, when the cache of bodies is empty.']
+              'Each backlog is measured once. The memory for a waiting message is measured after a restart, when the '
+              'cache of bodies is empty.']
     if args.smoke:
         lines += ['', 'This smoke run used smaller backlogs than the targets name.']
     elif 'few-subjects' in names:
-        lines += ['', f'After a kill, the node served the backlog of 4 GiB again within {found.cell("few-subjects", "start_s")} s.']
+        lines += ['', 'After a kill, the node served the backlog of 4 GiB again within '
+                  f'{found.cell("few-subjects", "start_s")} s.']
     return found.finish('durable', 'Durable queues', lines, [t for t in TARGETS if t.name in names], facts)

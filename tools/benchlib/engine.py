@@ -15,8 +15,9 @@ import subprocess
 import time
 from pathlib import Path
 
-from cluster import wait_until
 import instructions
+
+from harness.common import wait_until
 
 from . import common, results, systems
 from .common import Failed
@@ -33,7 +34,8 @@ QUEUES = {1: 'one queue, batched', 10000: '10,000 busy queues'}
 # {measurement: (description, unit)}
 ROWS = {
     **{text: (text, 'instructions') for text in COSTS},
-    **{f'{which}-{n}': (f'engine only: two nodes over memif, {text}' + (', baseline' if which == 'baseline' else ''), 'messages/s')
+    **{f'{which}-{n}': (f'engine only: two nodes over memif, {text}' + (', baseline' if which == 'baseline' else ''),
+                        'messages/s')
        for n, text in QUEUES.items() for which in ('rate', 'baseline')},
     'message': ("a ready message of 100 bytes, beyond its key and value, in the daemon's resident memory", 'bytes'),
     'capacity': ('100-byte messages in one queue with the default memory, and `limits.queue_depth` raised', 'messages'),
@@ -84,7 +86,7 @@ def count_instructions(args, found):
 
 def rate(args, queues):
     """Returns the messages per second that the consumer's node delivers."""
-    cluster = systems.configure(args.build, 2, 'memif', {'log_level': 'critical'})
+    cluster = systems.configure(2, 'memif', {'log_level': 'critical'})
     cpus = sorted(os.sched_getaffinity(0))
     with contextlib.ExitStack() as stack:
         stack.push(cluster)
@@ -131,7 +133,7 @@ def resident_bytes(node):
 
 
 def measure_memory(args, found):
-    with systems.ringpost(args.build, config=UNLIMITED, prepare=open_socket) as cluster:
+    with systems.ringpost(config=UNLIMITED, prepare=open_socket) as cluster:
         node, = cluster.nodes
         before = resident_bytes(node)
         results.json_of(publish(args, node, '--size', 100, '--count', MESSAGES))
@@ -160,12 +162,12 @@ def pause_ms(args, source, target):
 
     before = stored(source)
     with reporting(publish(args, target, '--rate', 1000, '--warmup-ms', 0, '--seconds', 600)) as producer:
-        wait_until('the producer has started', 60, lambda: stored(source) > before)
+        wait_until('the producer has started', lambda: stored(source) > before)
         source.ctl('drain')
-        wait_until('the queue has moved', 120, lambda: stored(source) == 0)
+        wait_until('the queue has moved', lambda: stored(source) == 0, 120)
         # A publish that was held up during the transfer must have completed before the producer stops.
         moved = stored(target)
-        wait_until('the producer continues', 60, lambda: stored(target) > moved + 100)
+        wait_until('the producer continues', lambda: stored(target) > moved + 100)
         producer.send_signal(signal.SIGINT)
         report = read_report(producer)
     if report['rate']['lost'] > 0 or stored(target) < before + report['rate']['done']:
@@ -176,7 +178,7 @@ def pause_ms(args, source, target):
 
 
 def measure_transfers(args, found):
-    with systems.ringpost(args.build, 2, config=UNLIMITED, prepare=open_socket) as cluster:
+    with systems.ringpost(2, config=UNLIMITED, prepare=open_socket) as cluster:
         results.json_of(publish(args, cluster.nodes[0], '--count', MESSAGES))
         for i in range(2 if args.smoke else TRANSFERS):
             found.wait_until_quiet()

@@ -15,7 +15,7 @@ import time
 import typing
 import urllib.request
 
-from ports import free_port
+from harness.ports import free_port
 
 from . import ROOT, clients, common, engine, results, systems
 from .common import Failed
@@ -57,7 +57,8 @@ LOADS = {
     'python': Load('Python, 64 bytes each way', ('sdk', 'peer'), {}, python=True),
     'python-chunks': Load('Python, 100 chunks each', ('sdk', 'peer'), {'chunks': 100}, python=True),
 }
-FIGURES = {'rate': 'jobs per second', 'cpu': "the server's CPU time for a job, µs", 'p50': 'median latency, µs', 'p99': 'p99 latency, µs'}
+FIGURES = {'rate': 'jobs per second', 'cpu': "the server's CPU time for a job, µs", 'p50': 'median latency, µs',
+           'p99': 'p99 latency, µs'}
 
 
 def against_peer(text, load, way, figure, sign, bound):
@@ -91,12 +92,13 @@ class Server(typing.NamedTuple):
 def start(args, way):
     if way.server == 'nats':
         port, monitor = free_port(), free_port()
-        with systems.process([args.nats_server, '--addr', '127.0.0.1', '--port', str(port), '--http_port', str(monitor)]) as server:
+        with systems.process([args.nats_server, '--addr', '127.0.0.1', '--port', str(port),
+                              '--http_port', str(monitor)]) as server:
             systems.wait_for_port('nats-server', port)
             yield Server(server.pid, port, '',
                          lambda: json.load(urllib.request.urlopen(f'http://127.0.0.1:{monitor}/varz', timeout=5))['in_msgs'] // 2)
         return
-    with systems.ringpost(args.build, prepare=clients.open_ways_in) as cluster:
+    with systems.ringpost(prepare=clients.open_ways_in) as cluster:
         node, = cluster.nodes
         systems.wait_for_port('ringpostd', node.nats_port)
         counter, per_job = ('nats_core_deliveries', 2) if way.library == 'nats' else ('queue_jobs_completed', 1)
@@ -113,9 +115,11 @@ def commands(args, load, way, server, seconds, seed):
     url = f'nats://127.0.0.1:{server.port}'
     if way.library == 'libringpost':
         words = [args.ringperf, 'job', '--socket', server.socket, '--idle', 'adaptive', '--queue', 'bench']
-        return [*words, '--serve'], [*words, '--json', '--window', WINDOW, '--size', load.options.get('size', 64), '--seconds', seconds]
+        size = load.options.get('size', 64)
+        return [*words, '--serve'], [*words, '--json', '--window', WINDOW, '--size', size, '--seconds', seconds]
     if load.python:
-        return [[args.python, ROOT / 'tools/benchlib/jobs_load.py', way.library, role, url, load.options.get('chunks', 1), seconds, WINDOW]
+        return [[args.python, ROOT / 'tools/benchlib/jobs_load.py', way.library, role, url, load.options.get('chunks', 1),
+                 seconds, WINDOW]
                 for role in ('work', 'request')]
     options = {'library': way.library, 'server': url, 'window': WINDOW, 'seconds': seconds, 'seed': seed, **load.options}
     words = [args.jobload, *(f'-{name}={value}' for name, value in options.items())]
@@ -180,9 +184,11 @@ def measure(args, found, names):
 def describe(found):
     """Returns the lines of the report's section."""
     lines = ['## Rates and latency', '', __doc__.split('\n\n')[1].strip(), '',
-             f'The busy pool has {POOL_WORKERS} workers that each run one job at a time. Service times are exponential with a mean of '
+             f'The busy pool has {POOL_WORKERS} workers that each run one job at a time. Service times are exponential '
+             'with a mean of '
              f'{POOL_SERVICE_MS} ms, and random arrivals load the pool to {100 * POOL_LOAD:.0f} %.',
-             f'Its figures come from {POOL_RUNS} runs of at least {POOL_JOBS:,} jobs. The clients use Go, unless a row says otherwise.']
+             f'Its figures come from {POOL_RUNS} runs of at least {POOL_JOBS:,} jobs. The clients use Go, unless a row '
+             'says otherwise.']
     for figure, title in FIGURES.items():
         rows = {load.text: [found.cell(f'{name}-{way}', figure) for way in WAYS] for name, load in LOADS.items()
                 if found.median(f'{name}-peer', figure)}

@@ -41,7 +41,8 @@ LOADS = {
                     (*JOB, '--chunks', CHUNKS, '--interleave')),
     'large-job': ('a job with 64 KiB each way', 256, (*JOB, '--size', LARGE)),
     'large-message': ('a plain message of 64 KiB', 512, ('deliver', '--window', WINDOW, '--size', LARGE)),
-    'queues': (f'a plain message, spread over {QUEUES:,} queues, with 1,024 in flight', 20 * QUEUES, ('deliver', '--queues', QUEUES)),
+    'queues': (f'a plain message, spread over {QUEUES:,} queues, with 1,024 in flight', 20 * QUEUES,
+               ('deliver', '--queues', QUEUES)),
 }
 # {a scenario of scaling.py: description}
 DISPATCH = {
@@ -53,7 +54,8 @@ DISPATCH = {
     'sets': 'a job with 1,000 different needs in the backlog / with none',
 }
 # {a mode of message_cost: (description, the highest count)}
-BATCHED = {'deliver': ('a batched plain message on two nodes', 515), 'deliver-alone': ('a batched plain message on one node', 276)}
+BATCHED = {'deliver': ('a batched plain message on two nodes', 515),
+           'deliver-alone': ('a batched plain message on one node', 276)}
 
 TARGETS = [
     *job_rates.TARGETS,
@@ -61,7 +63,8 @@ TARGETS = [
     Target('the same for each further chunk, consecutive', 'consecutive', 'chunk', '≤', 1500),
     Target('the same for each further chunk, interleaved', 'interleaved', 'chunk', '≤', 1500),
     Target('daemon instructions for 64 KiB each way / two plain messages of that size', 'large-job', 'ratio', '≤', 1.5),
-    Target("control-thread instructions for a job: none, within the noise of the thread's timers", 'job', 'control', '≤', CONTROL_NOISE),
+    Target("control-thread instructions for a job: none, within the noise of the thread's timers", 'job', 'control', '≤',
+           CONTROL_NOISE),
     *(Target('engine only: ' + text, name, 'ratio', '≤', 1.5) for name, text in DISPATCH.items()),
     Target(f'shard instructions for a message, spread over {QUEUES:,} queues', 'queues', 'shard', '≤', 3000),
     *(Target('engine only: instructions for ' + text, mode, 'value', '≤', bound) for mode, (text, bound) in BATCHED.items()),
@@ -69,13 +72,14 @@ TARGETS = [
 
 
 def ringperf(args, node, mode, *more):
-    return [str(w) for w in (args.ringperf, mode, '--socket', node.socket, '--idle', 'adaptive', '--connect-s', PATIENCE_S, *more)]
+    return [str(w) for w in (args.ringperf, mode, '--socket', node.socket, '--idle', 'adaptive', '--connect-s', PATIENCE_S,
+                             *more)]
 
 
 @contextlib.contextmanager
 def served_node(args, config, prepare):
     """Yields a running node that has a worker for the queue `job`."""
-    with systems.ringpost(args.build, config=config, prepare=prepare) as cluster:
+    with systems.ringpost(config=config, prepare=prepare) as cluster:
         node, = cluster.nodes
         with systems.process(ringperf(args, node, 'job', '--serve', '--queue', 'job')):
             yield node
@@ -97,7 +101,10 @@ def tell_callgrind(node, *command):
 
 
 def profile(args, node, name, count, load, duration_s=0):
-    """Runs load(count), and counts for at least `duration_s`. Returns the duration, and the instructions of (shard, control thread)."""
+    """Runs load(count), and counts for at least `duration_s`.
+
+    Returns the duration, and the instructions of (shard, control thread).
+    """
     tell_callgrind(node, 'zero')
     start = time.monotonic()
     load(count)

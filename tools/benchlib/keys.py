@@ -21,7 +21,7 @@ TARGETS = [target for name, (title, _) in MEASUREMENTS.items() for target in (
 
 @contextlib.contextmanager
 def ringpost(args):
-    with systems.ringpost(args.build) as cluster:
+    with systems.ringpost() as cluster:
         yield cluster.nodes[0].port
 
 

@@ -2,105 +2,76 @@
 """Measures the throughput between two nodes with k = 1, 2 and 4 links.
 
 First, the simulator (sim_links) runs all shards in one thread and counts each shard's work for a message. That
-result does not depend on the number of CPUs. Then two real nodes with four shards each (links_load) run on this
-machine. The source puts messages on queues that the sink dispatches and consumes, and the sink checks that each
-queue's messages arrive once and in order. The values of k are interleaved, and each result is the median of all runs.
+result does not depend on the number of CPUs. Then two daemons with four shards each run on this machine. `ringperf
+deliver` publishes at the source, on queues that the sink dispatches, and consumes at the sink. The CPU times are those
+of the daemons. The values of k are interleaved, and each result is the median of all runs.
 """
 import json
 import os
 import statistics
 import subprocess
-import tempfile
 import time
-import uuid
 from pathlib import Path
 
-from ports import free_port
+from harness import build
 
-from . import common
+from . import common, engine, results, systems
 from .common import Failed
 
 KS, QUEUES = (1, 2, 4), 32
 # Maps the message size in bytes to the number of messages in flight.
 SIZES = {64: 2048, 16384: 512}
-PORTS = {
-    "vhost": ("Ringpost TCP, vhost/virtio-user", "net_vhost0,iface={}", "net_virtio_user0,path={}"),
-    "memif": ("Ringpost TCP, memif", "net_memif0,role=server,bsize=2048,rsize=11,socket={}",
-              "net_memif0,role=client,bsize=2048,rsize=11,socket={}"),
-    "none": ("kernel sockets over loopback", None, None),
-}
+PORTS = {"vhost": "Ringpost TCP, vhost/virtio-user", "memif": "Ringpost TCP, memif", "none": "kernel sockets over loopback"}
 
 
-class Pair:
-    """The source and the sink process, with a configuration file for each."""
-
-    def __init__(self, build, folder, port, k):
-        self.program = str(Path(build) / "tools/load/links_load")
-        self.folder, clients = Path(folder), [free_port(), free_port()]
-        secret, cluster = self.folder / "secret", uuid.uuid4()
-        secret.write_text(os.urandom(32).hex())
-        secret.chmod(0o600)
-        for i in range(2):
-            device = PORTS[port][1 + i]
-            lines = [
-                f"node: {uuid.uuid4()}", f"cluster: {cluster}", "log_level: warning",
-                f"listen_client_urls: http://127.0.0.1:{clients[i]}",
-                "initial_advertise_peer_urls: " + ",".join(f"http://127.0.0.1:{c}" for c in clients),
-                # Ten threads share the CPUs, so a spinning shard would take time from a working shard.
-                "shards: {idle: adaptive, idle_spin_us: 0, cpus: \"0,1,0,1\"}",
-                "dpdk: {hugepages: off, memory_mib: 768}",
-                f"links: {{listen: {free_port() if not device else 7400}, secret_file: {secret}, per_peer: {k}}}",
-            ]
-            if device:
-                lines += ["ports:", f"  - device: \"{device.format(self.folder / 'port.sock')}\"",
-                          f"    ipv4: 10.77.0.{i + 1}/24"]
-            (self.folder / f"{i}.yml").write_text("\n".join(lines) + "\n")
-
-    def run(self, size, in_flight, ms):
-        words = [[self.program, "sink", str(QUEUES), str(size)],
-                 [self.program, "source", str(QUEUES), str(size), str(in_flight), str(ms)]]
-        programs = [subprocess.Popen([*w, "--config", str(self.folder / f"{i}.yml")], stdout=subprocess.PIPE, text=True)
-                    for i, w in enumerate(words)]
-        try:
-            source = json.loads(programs[1].communicate(timeout=60 + ms / 500)[0])
-            sink = json.loads(programs[0].communicate(timeout=60)[0])
-        finally:
-            for p in programs:
-                if p.poll() is None:
-                    p.kill()
-                    p.wait()
-        if source["failed"] or sink["faults"] or source["grpc_fallback"]:
-            raise Failed(f"messages failed, were reordered or used the gRPC fallback: {source} {sink}")
-        return figures(size, source, sink)
+def thread_times(node):
+    """Returns {thread id: CPU time in nanoseconds}. The control thread has the id of the process."""
+    return {int(path.parent.name): int(path.read_text().split()[0])
+            for path in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")}
 
 
-def figures(size, source, sink):
-    rate = source["messages"] / source["ns"] * 1e9
-    # Each process's CPU time is divided by the messages that this process counted.
-    sent = max(source["streamed"], 1)
-    return {
-        "rate": rate,
-        "mbit": rate * size * 8 / 1e6,
-        "cpu_ns": source["cpu_ns"] / source["messages"] + sink["cpu_ns"] / sink["messages"],
-        "cpus": source["cpu_ns"] / source["ns"] + sink["cpu_ns"] / max(sink["ns"], 1),
-        "source_shard_ns": source["shard_ns_max"] / sent,
-        "sink_shard_ns": sink["shard_ns_max"] / sink["messages"],
-        "source_control_ns": source["control_ns"] / sent,
-        "sink_control_ns": sink["control_ns"] / sink["messages"],
-        "retransmitted": 100 * (source["retransmitted"] + sink["retransmitted"]) / max(source["segments"] + sink["segments"], 1),
-        "redirected": 100 * (source["redirected"] + sink["redirected"]) / max(source["segments"] + sink["segments"], 1),
-        "sleeps": source["sleeps"] / source["ns"] * 1e9 + sink["sleeps"] / max(sink["ns"], 1) * 1e9,
+def one_run(o, port, size, k):
+    """Returns the figures of one run with k links."""
+    config = {
+        # Ten threads share the CPUs, so a spinning shard would take time from a working shard.
+        "shards": '{idle: adaptive, idle_spin_us: 0, cpus: "0,1,0,1"}',
+        "dpdk": "{hugepages: off, memory_mib: 768}",
+        "links": {"per_peer": k},
     }
+    with systems.ringpost(2, None if port == "none" else port, config, engine.open_socket) as cluster:
+        sink, source = cluster.nodes
+        # The first message makes the sink the dispatcher. ringperf ignores that message.
+        for i in range(QUEUES):
+            sink.etcdctl("put", f"/q/bench-{i}/producer/first", "x")
+        for i in range(QUEUES):
+            source.wait_dispatcher(f"bench-{i}")
+        deliver = [build.program("ringperf"), "deliver", "--socket", source.socket, "--consumer-socket", sink.socket,
+                   "--queue", "bench", "--queues", QUEUES, "--size", size, "--window", SIZES[size], "--idle", "adaptive",
+                   "--connect-s", 60, "--json", "--warmup-ms", 0, "--cool-ms", 0, "--seconds"]
+        # A short run warms the nodes up, so that the CPU times cover only measured messages.
+        results.json_of([*deliver, o.ms / 5000])
+        before = {node: (thread_times(node), node.stat("shard_sleeps")) for node in cluster.nodes}
+        rate = results.json_of([*deliver, o.ms / 1000])["rate"]
+        figures = {"rate": rate["achieved"], "mbit": rate["achieved"] * size * 8 / 1e6, "cpu_ns": 0, "sleeps": 0}
+        for role, node in (("source", source), ("sink", sink)):
+            times, sleeps = before[node]
+            each_ns = {thread: (ns - times.get(thread, 0)) / rate["done"] for thread, ns in thread_times(node).items()}
+            figures["cpu_ns"] += sum(each_ns.values())
+            figures[f"{role}_control_ns"] = each_ns.pop(node.process.pid)
+            figures[f"{role}_shard_ns"] = max(each_ns.values())
+            figures["sleeps"] += (node.stat("shard_sleeps") - sleeps) / (o.ms / 1000)
+        if source.stat("queue_puts_forwarded") < rate["done"]:
+            raise Failed(f"the source has forwarded fewer than its {rate['done']} messages")
+    return {**figures, "cpus": figures["cpu_ns"] * rate["done"] / (o.ms * 1e6)}
 
 
 def measure(o, port, size):
-    results = {k: [] for k in KS}
+    runs = {k: [] for k in KS}
     for _ in range(o.runs):
         for k in KS:
-            with tempfile.TemporaryDirectory(prefix="rpbench-") as folder:
-                results[k].append(Pair(o.build, folder, port, k).run(size, SIZES[size], o.ms))
-            print(f"{port} {size} B k={k}: " + ", ".join(f"{n} {v:.1f}" for n, v in results[k][-1].items()), flush=True)
-    return results
+            runs[k].append(one_run(o, port, size, k))
+            print(f"{port} {size} B k={k}: " + ", ".join(f"{n} {v:.1f}" for n, v in runs[k][-1].items()), flush=True)
+    return runs
 
 
 def cell(rows, name, scale=1.0, digits=None):
@@ -109,13 +80,13 @@ def cell(rows, name, scale=1.0, digits=None):
     return f"{statistics.median(values):,.{digits}f} ({values[0]:,.{digits}f} to {values[-1]:,.{digits}f})"
 
 
-def table(port, size, results):
-    lines = [f"**{PORTS[port][0]}, messages of {size:,} B, {SIZES[size]:,} in flight**", "",
+def table(port, size, runs):
+    lines = [f"**{PORTS[port]}, messages of {size:,} B, {SIZES[size]:,} in flight**", "",
              "| k | messages per second, thousands | Mbit/s | CPUs in use | CPU time per message, µs | "
              "busiest shard: source | sink | control thread: source | sink | shards' sleeps per second, thousands |",
              "|---|---|---|---|---|---|---|---|---|---|"]
     for k in KS:
-        r = results[k]
+        r = runs[k]
         lines.append("| %d | %s |" % (k, " | ".join([
             cell(r, "rate", 1e3), cell(r, "mbit"), cell(r, "cpus"), cell(r, "cpu_ns", 1e3),
             *(f"{statistics.median(x[name] for x in r) / 1e3:.2f}" for name in (
@@ -155,11 +126,9 @@ def add_arguments(parser):
 
 
 def run(o):
-    # Meson sets this variable for tests. malloc would then touch all reserved memory, over 1 GiB for each shard.
-    os.environ.pop("MALLOC_PERTURB_", None)
     if o.smoke:
         o.runs, o.ms, o.ports, o.sizes = 1, 500, "vhost", "64"
-    o.build = o.build or common.build()
+    o.build = common.build(o.build)
     lines = [f"{time.strftime('%Y-%m-%d')}, {common.processor()}, initial load average {os.getloadavg()[0]:.0f}. "
              f"Each result is the median of {o.runs} runs of {o.ms / 1000:g} s, with the minimum and the maximum.", ""]
     for size in map(int, o.sizes.split(",")) if not o.smoke else ():

@@ -12,10 +12,10 @@ import os
 import socket
 import time
 
-from . import common
+from harness.browser import Browser
+from harness.cluster import Cluster
 
-from browser import Browser
-from cluster import Cluster
+from . import common
 
 TARGET_PERCENT = 2
 BATCH = 200
@@ -68,10 +68,10 @@ def cpu_percent(node, seconds):
 
 
 def run(args):
-    build = args.build or common.build()
+    common.build(args.build)
     config = {'limits': '{queue_memory_bytes: 16 GiB}', 'stop': '{grace_ms: 100}'}
     lines, worst = [], 0
-    with Cluster('%s/app' % build, nodes=1, config=config) as cluster, Browser() as browser:
+    with Cluster(nodes=1, config=config) as cluster, Browser() as browser:
         cluster.join()
         node = cluster.nodes[0]
         create_queues(node, args.queues)

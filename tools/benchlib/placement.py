@@ -5,19 +5,18 @@ One NATS client at the dispatcher publishes 100 bytes, waits for the confirmatio
 measurement starts ten seconds after the fault, and the client keeps publishing meanwhile. A slow disk takes 100 ms longer
 for each sync. The files are in the folder that TMPDIR selects, except that each node has a tmpfs when a disk becomes full.
 """
-import json
 import statistics
 import time
+
+from harness import build, bulk, faults
 
 from . import results
 from .results import Target
 
-import bulk
-import disks
-
-FAULTS = {'slow': lambda node: disks.slow_down(node, 100), 'full': disks.fill}
+FAULTS = {'slow': lambda node: faults.slow_down_disk(node, 100), 'full': faults.fill_disk}
 SETTLE_S = 10
-TARGETS = [Target(f'median publish ten seconds after a follower became {name} / before', name, 'ratio', '≤', 1.5) for name in FAULTS]
+TARGETS = [Target(f'median publish ten seconds after a follower became {name} / before', name, 'ratio', '≤', 1.5)
+           for name in FAULTS]
 
 
 def publish(client, seconds):
@@ -31,8 +30,7 @@ def publish(client, seconds):
 
 
 def measure(args, name):
-    library = args.build / 'test/integration/placement/libslow_sync.so'
-    with disks.make_cluster(args.build / 'app', library, name == 'full', election_timeout=1000, heartbeat_interval=100) as c:
+    with bulk.make_cluster_with_faulty_disks(name == 'full', election_timeout=1000, heartbeat_interval=100) as c:
         c.join()
         # The node of the first publish becomes the dispatcher.
         client = bulk.Client(c.nodes[0])
@@ -58,8 +56,9 @@ def run(args):
         found.wait_until_quiet()
         found.add(name, measure(args, name))
     lines = [__doc__.split('\n\n')[1].strip(), '',
-             '| disk | median publish before, µs | in the first two seconds | after ten seconds | publishes refused |', '|---|---|---|---|---|']
-    lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |' for name in names]
-    options = {o['name']: o['value'] for o in json.loads((args.build / 'meson-info/intro-buildoptions.json').read_text())}
+             '| disk | median publish before, µs | in the first two seconds | after ten seconds | publishes refused |',
+             '|---|---|---|---|---|']
+    lines += [f'| {name} | {" | ".join(found.cell(name, figure) for figure in ("before", "first", "after", "refused"))} |'
+              for name in names]
     return found.finish('placement', 'A slow or full follower', lines, [t for t in TARGETS if t.name in names],
-                        [('optimization', f"-O{options['optimization']}")])
+                        [('optimization', f"-O{build.option('optimization')}")])

@@ -9,15 +9,13 @@ import contextlib
 import json
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 
-from . import ROOT, common
+from harness import toolchains
+from harness.ports import free_port
 
-sys.path.append(str(ROOT / 'test/integration/raft'))
-import go_client  # noqa: E402
-from ports import free_port  # noqa: E402
+from . import common
 
 # The name of each measurement, and the least ratio to etcd that --check accepts.
 MEASUREMENTS = {'put': ('writes', 2), 'get': ('linearizable reads', 1)}
@@ -58,17 +56,14 @@ def run(args):
     common.require_programs({'etcd': 'etcd-server', 'etcdctl': 'etcd-client', 'go': 'golang-go'})
     programs = {'Ringpost': args.ringpostd or str(common.build() / 'app/ringpostd/ringpostd'), 'etcd': 'etcd'}
     names, rates, quiet = args.only or list(MEASUREMENTS), {}, common.Quiet()
-    with tempfile.TemporaryDirectory() as folder:
-        client = go_client.build(folder)
-        if not client:
-            raise common.Failed('the Go client needs a newer Go, or its modules cannot be downloaded')
-        for _ in range(args.runs):
-            for server, program in programs.items():
-                with cluster(program) as endpoints:
-                    for name in names:
-                        quiet.wait()
-                        rate = float(common.sh(client, name, endpoints, str(args.seconds)))
-                        rates.setdefault(name, {}).setdefault(server, []).append(rate)
+    client = toolchains.go_build('test/integration/raft/client')
+    for _ in range(args.runs):
+        for server, program in programs.items():
+            with cluster(program) as endpoints:
+                for name in names:
+                    quiet.wait()
+                    rate = float(common.sh(client, name, endpoints, str(args.seconds)))
+                    rates.setdefault(name, {}).setdefault(server, []).append(rate)
     lines = ['# Raft mode, beside etcd', '', '`tools/bench raft` wrote this page.', '', __doc__.split('\n\n')[1].strip(), '',
              '| per second, median | Ringpost | etcd | ratio | target |', '|---|---|---|---|---|']
     missed = False

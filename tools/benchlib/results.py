@@ -61,7 +61,8 @@ class Results:
     def finish(self, command, title, lines, targets, facts=()):
         """Prints and saves the page, and returns the exit status."""
         facts = [*common.facts_of(self.args, command, set(), self.quiet.busy_runs, self.timed_runs), *facts]
-        page = [f'# {title}', '', f'`tools/bench {command}` wrote this page. Each figure is the median of the runs, followed by the '
+        page = [f'# {title}', '',
+                f'`tools/bench {command}` wrote this page. Each figure is the median of the runs, followed by the '
                 'minimum and the maximum.', '', *lines, '', '## Targets', '', '| | measured | target | |', '|---|---|---|---|']
         for t in targets:
             value, reached = self.judge(t)
@@ -91,8 +92,8 @@ def percentiles(report):
     return {p: report['latency_us']['raw'][p] for p in ('p50', 'p99') if p in report['latency_us']['raw']}
 
 
-def add_arguments(parser, measurements, seconds=1):
-    common.add_run_arguments(parser, measurements, runs=3, seconds=seconds)
+def add_arguments(parser, measurements, runs=3, seconds=1):
+    common.add_run_arguments(parser, measurements, runs=runs, seconds=seconds)
     parser.add_argument('--build', metavar='DIR', help='use this build folder instead of building a release')
     parser.add_argument('--smoke', action='store_true', help='only check that the benchmark works, with one short run')
 
@@ -101,6 +102,6 @@ def prepare(args):
     """Completes the options of add_arguments(), and returns empty results."""
     if args.smoke:
         args.runs, args.seconds = 1, 0.2
-    args.build = Path(args.build).resolve() if args.build else common.build()
+    args.build = common.build(args.build)
     args.ringperf = str(args.build / 'app/ringperf/ringperf')
     return Results(args)

@@ -28,7 +28,8 @@ COSTS = {
 def targets(args):
     return [
         Target(f"deliveries before a quiet tenant's message, behind another tenant's {BACKLOG:,}", 'groups', 'ahead', '≤', 2),
-        Target('instructions for a message with 100,000 active groups / with 10', 'many-groups', 'daemon', '≤', 1.5, 'few-groups'),
+        Target('instructions for a message with 100,000 active groups / with 10', 'many-groups', 'daemon', '≤', 1.5,
+               'few-groups'),
         Target('instructions for a delayed message among a million / a thousand', 'many-delays', 'daemon', '≤', 2, 'few-delays'),
         Target('affinity hits, %', 'affinity', 'hits', '≥', 85),
         *(Target(f'error of a `rate_limit` of {limit:,} over {args.seconds:g} s, in messages', f'rate-{limit}', 'error', '≤',
@@ -43,7 +44,7 @@ def load_words(args, node, *load):
 
 def run_load(args, *load, settings=()):
     """Runs a load on a new node, and returns the load's figures."""
-    with systems.ringpost(args.build, config=CONFIG, prepare=engine.open_socket) as cluster:
+    with systems.ringpost(config=CONFIG, prepare=engine.open_socket) as cluster:
         node, = cluster.nodes
         if settings:
             node.ctl('queue', 'set', 'bench', *settings)
@@ -55,9 +56,11 @@ def measure_fairness(args, found):
         for name, grouped in (('no-groups', 0), ('groups', 1)):
             found.add(name, run_load(args, 'tenants', BACKLOG, grouped))
     return ['## Fairness', '',
-            f'One tenant has {BACKLOG:,} ready messages, and the consumer has a full prefetch of 64. A second tenant then publishes one message.', '',
+            f'One tenant has {BACKLOG:,} ready messages, and the consumer has a full prefetch of 64. A second tenant '
+            'then publishes one message.', '',
             '| | deliveries before that message, beyond the 64 in flight |', '|---|---|',
-            f'| without groups | {found.cell("no-groups", "ahead")} |', f'| a group for each tenant | {found.cell("groups", "ahead")} |']
+            f'| without groups | {found.cell("no-groups", "ahead")} |',
+            f'| a group for each tenant | {found.cell("groups", "ahead")} |']
 
 
 def measure_affinity(args, found):
@@ -66,8 +69,10 @@ def measure_affinity(args, found):
         for name, keyed in (('no-affinity', 0), ('affinity', 1)):
             found.add(name, run_load(args, 'affinity', count, keyed))
     return ['## Affinity', '',
-            'Eight workers have four slots each. Each job has one of 500 keys, chosen at random. A hit is a job that goes to the worker which last had its key.',
-            "Arrivals are random and run times are exponential, on the client's simulated clock, so the machine's speed does not matter. "
+            'Eight workers have four slots each. Each job has one of 500 keys, chosen at random. A hit is a job that '
+            'goes to the worker which last had its key.',
+            "Arrivals are random and run times are exponential, on the client's simulated clock, so the machine's speed "
+            "does not matter. "
             f'{count:,} jobs are counted, after as many for a warm-up.', '',
             '| | hits, % | slots in use, % |', '|---|---|---|',
             *(f'| {text} | {found.cell(name, "hits")} | {found.cell(name, "load")} |'
@@ -80,7 +85,8 @@ def measure_rates(args, found):
             found.wait_until_quiet()
             count = run_load(args, 'rate', limit, round(1000 * args.seconds), settings=[f'rate_limit={limit}'])['deliveries']
             found.add(f'rate-{limit}', {'deliveries': count, 'error': abs(count - limit * args.seconds)})
-    return ['## Rate limit', '', f'The consumer of a backlog counts its deliveries for {args.seconds:g} s, from half a second after the first delivery.', '',
+    return ['## Rate limit', '', f'The consumer of a backlog counts its deliveries for {args.seconds:g} s, from half a '
+            'second after the first delivery.', '',
             '| `rate_limit` | deliveries | error, in messages |', '|---|---|---|',
             *(f'| {n:,} | {found.cell(f"rate-{n}", "deliveries")} | {found.cell(f"rate-{n}", "error")} |' for n in LIMITS)]
 
@@ -88,7 +94,7 @@ def measure_rates(args, found):
 def count_steps(args, found, name):
     _, groups, delayed = COSTS[name]
     build, divisor = Path(args.baseline).resolve() if name == 'baseline' else args.build, 100 if args.smoke else 1
-    with systems.ringpost(build, config=CONFIG, prepare=jobs.under_callgrind) as cluster:
+    with common.programs_of(build), systems.ringpost(config=CONFIG, prepare=jobs.under_callgrind) as cluster:
         node, = cluster.nodes
         words = load_words(args, node, 'steps', -(-groups // divisor), delayed // divisor, node.process.pid)
         with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as p:
@@ -110,13 +116,17 @@ def count_instructions(args, found):
         if args.baseline or name != 'baseline':
             count_steps(args, found, name)
     return ['## Instructions', '',
-            "callgrind counts the instructions of all the daemon's threads for the publish, the delivery and the ack of a message, in batches of 64. "
+            "callgrind counts the instructions of all the daemon's threads for the publish, the delivery and the ack of "
+            "a message, in batches of 64. "
             'The client sends a batch only when the daemon sleeps. The figure is the difference between a long and a short run.',
-            'Every group always has a ready message. The other delayed messages wait for one to two hours, and the measured messages for 5 ms.', '',
-            '| a message with | instructions |', '|---|---|', *(f'| {text} | {found.cell(name, "daemon")} |' for name, (text, _, _) in COSTS.items())]
+            'Every group always has a ready message. The other delayed messages wait for one to two hours, and the '
+            'measured messages for 5 ms.', '',
+            '| a message with | instructions |', '|---|---|',
+            *(f'| {text} | {found.cell(name, "daemon")} |' for name, (text, _, _) in COSTS.items())]
 
 
-MEASUREMENTS = {'fairness': measure_fairness, 'affinity': measure_affinity, 'rate': measure_rates, 'instructions': count_instructions}
+MEASUREMENTS = {'fairness': measure_fairness, 'affinity': measure_affinity, 'rate': measure_rates,
+                'instructions': count_instructions}
 
 
 def draw(args, found):
@@ -128,10 +138,12 @@ def draw(args, found):
         ("Place of a quiet tenant's message (lower is better)",
          [('without groups', False, place('no-groups')), ('a group for each tenant', True, place('groups'))]),
         ("Jobs that reach their key's last worker, in % (higher is better)",
-         [('without affinity', False, found.median('no-affinity', 'hits')), ('with affinity', True, found.median('affinity', 'hits'))]),
+         [('without affinity', False, found.median('no-affinity', 'hits')),
+          ('with affinity', True, found.median('affinity', 'hits'))]),
         ("The daemon's instructions for a message (lower is better)",
          [(text, name != 'baseline', found.median(name, 'daemon')) for name, (text, _, _) in COSTS.items()]),
-        (f'Deliveries in {args.seconds:g} s', [(f'rate_limit={n}', True, found.median(f'rate-{n}', 'deliveries')) for n in LIMITS]),
+        (f'Deliveries in {args.seconds:g} s',
+         [(f'rate_limit={n}', True, found.median(f'rate-{n}', 'deliveries')) for n in LIMITS]),
     ], 'Medians from one ringpostd, through libringpost. The axes are logarithmic.')
 
 

@@ -26,8 +26,9 @@ import time
 import urllib.parse
 import urllib.request
 
-from cluster import Cluster, wait_until
-from servers import ClickHouse, Postgres
+from harness.cluster import Cluster
+from harness.common import wait_until
+from harness.servers import ClickHouse, Postgres
 
 from . import common
 
@@ -130,9 +131,9 @@ def bench_clickhouse(a, name):
         config = {"clickhouse_url": ch.url, "clickhouse": f"{{batch_rows: {BATCH // rows}}}",
                   "limits": "{queue_depth: 10000000, queue_bytes: 4 GiB}",
                   "dpdk": "{hugepages: off, memory_mib: 4096}"}
-        with Cluster(os.path.join(a.build, "app"), nodes=1, config=config) as c:
+        with Cluster(nodes=1, config=config) as c:
             node = c.nodes[0]
-            wait_until("the node is ready", 30, node.ready)
+            wait_until("the node is ready", node.ready)
             confine(a, node)
             total = messages * rows
             for _ in range(a.runs):
@@ -167,9 +168,9 @@ def bench_postgres(a):
         pg.query("create table a (id int primary key, text text); create table b (id int primary key, text text)")
         config = {"postgres": json.dumps({"url": pg.url, "upsert": "pa=public.a:id"}),
                   "limits": "{queue_depth: 10000000, queue_bytes: 1 GiB}", "dpdk": "{hugepages: off, memory_mib: 1024}"}
-        with Cluster(os.path.join(a.build, "app"), nodes=1, config=config) as c:
+        with Cluster(nodes=1, config=config) as c:
             node = c.nodes[0]
-            wait_until("the node is ready", 30, node.ready)
+            wait_until("the node is ready", node.ready)
             confine(a, node)
             for i in range(a.runs):
                 pg.kill()
@@ -177,7 +178,7 @@ def bench_postgres(a):
                 sink.append(timed(a, pg, node, "postgres_values", values))
                 plain.append(plain_postgres(pg, values))
                 print(f"postgres: sink {sink[-1]:.0f} values/s, plain client {plain[-1]:.0f}", flush=True)
-            wait_until("all values", 60, lambda: pg.query("select count(*) from a") == str(a.runs * values))
+            wait_until("all values", lambda: pg.query("select count(*) from a") == str(a.runs * values))
     return sink, plain
 
 
@@ -204,19 +205,19 @@ def bench_outage(a, name):
             server.query("CREATE TABLE a (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
             queue, config = "ch:a", {"clickhouse_url": server.url}
         config |= {"limits": "{queue_depth: 1000000, queue_bytes: 1 GiB}", "dpdk": "{hugepages: off, memory_mib: 1024}"}
-        with Cluster(os.path.join(a.build, "app"), nodes=1, config=config) as c:
+        with Cluster(nodes=1, config=config) as c:
             node = c.nodes[0]
-            wait_until("the node is ready", 30, node.ready)
+            wait_until("the node is ready", node.ready)
             confine(a, node)
             server.kill()
             for _ in range(a.runs):
                 p99_us["down"].append(bystander_p99_us(a, node, queue, total, messages))
                 total += messages
                 start_server(a, server)
-                wait_until("the sink has caught up", 120, lambda: server.query("select count(*) from a") == str(total))
+                wait_until("the sink has caught up", lambda: server.query("select count(*) from a") == str(total), 120)
                 p99_us["up"].append(bystander_p99_us(a, node, queue, total, messages))
                 total += messages
-                wait_until("all rows are written", 120, lambda: server.query("select count(*) from a") == str(total))
+                wait_until("all rows are written", lambda: server.query("select count(*) from a") == str(total), 120)
                 server.kill()
                 print(f"{name}: p99 {p99_us['down'][-1]:.0f} us with the database down, {p99_us['up'][-1]:.0f} us with it up",
                       flush=True)
@@ -236,7 +237,7 @@ def add_arguments(parser):
 
 
 def run(a):
-    a.build = a.build or common.build()
+    a.build = common.build(a.build)
     half = len(CPUS) // 2
     a.client_cpus, a.server_cpus = (CPUS, CPUS) if a.shared or half == 0 else (CPUS[:half], CPUS[half:])
     result, missed = {}, False

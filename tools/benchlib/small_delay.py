@@ -7,7 +7,7 @@ first alone, and then while a second client sends 1 MiB messages the same way, o
 import contextlib
 import os
 
-from cluster import wait_until
+from harness.common import wait_until
 
 from . import engine, results, systems
 from .common import Failed
@@ -35,18 +35,19 @@ def delay_ms(args):
                 '--idle', 'adaptive', '--connect-s', PATIENCE_S, '--json', *words]
 
     def latency_ms():
-        report = results.json_of(client('small', '--rate', SMALL_MESSAGES_PER_S, '--seconds', max(1, args.seconds / 2)), PATIENCE_S)
+        report = results.json_of(client('small', '--rate', SMALL_MESSAGES_PER_S, '--seconds', max(1, args.seconds / 2)),
+                                 PATIENCE_S)
         return results.percentiles(report)['p99'] / 1000
 
     def large_count():
         return producer.stats('ringpost_stream')['stream_shared_bytes'] // LARGE_BYTES
 
     config = {'shards': '{idle: adaptive, idle_spin_us: 0}'}
-    with without_time_slices(), systems.ringpost(args.build, 2, 'vhost', config, engine.open_socket) as cluster:
+    with without_time_slices(), systems.ringpost(2, 'vhost', config, engine.open_socket) as cluster:
         consumer, producer = cluster.nodes
         alone = latency_ms()
         with engine.reporting(client('large', '--size', LARGE_BYTES, '--window', 1, '--seconds', 3600)) as large:
-            wait_until('large messages cross the link', PATIENCE_S, lambda: large_count() > 10)
+            wait_until('large messages cross the link', lambda: large_count() > 10)
             beside = latency_ms()
             if large.poll() is not None:
                 raise Failed('the client of the large messages has stopped')

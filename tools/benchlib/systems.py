@@ -6,8 +6,9 @@ import subprocess
 import tempfile
 import urllib.request
 
-from cluster import Cluster, wait_until
-from ports import free_port
+from harness.cluster import Cluster
+from harness.common import wait_until
+from harness.ports import free_port
 
 START_S = 60
 
@@ -24,10 +25,10 @@ def process(words, **more):
 
 
 def wait_for_port(program, port):
-    wait_until(f'{program} accepts connections', START_S, lambda: not socket.create_connection(('127.0.0.1', port), 1).close())
+    wait_until(f'{program} accepts connections', lambda: not socket.create_connection(('127.0.0.1', port), 1).close(), START_S)
 
 
-def configure(build, nodes, port, config):
+def configure(nodes, port, config):
     """Returns a cluster.Cluster that has not started, with the daemon's default memory.
 
     The gRPC fallback is off, so that only the intended links can carry messages.
@@ -36,13 +37,13 @@ def configure(build, nodes, port, config):
     # A single node may be an earlier version, in which the option had another name.
     if nodes > 1:
         defaults['deliver'] = '{grpc_fallback: false}'
-    return Cluster(build / 'app', nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
+    return Cluster(nodes, port, config={**defaults, **(config or {})}, resume_ms=None)
 
 
 @contextlib.contextmanager
-def ringpost(build, nodes=1, port=None, config=None, prepare=None):
+def ringpost(nodes=1, port=None, config=None, prepare=None):
     """Yields a running cluster.Cluster. prepare(node) may adjust each node's options."""
-    cluster = configure(build, nodes, port, config)
+    cluster = configure(nodes, port, config)
     for node in cluster.nodes if prepare else ():
         prepare(node)
     with cluster:
@@ -68,8 +69,8 @@ def nats_server(program, nodes=1, config=None):
                           '--routes', ','.join(f'nats://127.0.0.1:{r}' for r in routes if r != routes[i])]
             stack.enter_context(process(words))
         for port in monitors:
-            wait_until('JetStream is ready', START_S,
-                       lambda port=port: urllib.request.urlopen(f'http://127.0.0.1:{port}/healthz', timeout=5).read())
+            wait_until('JetStream is ready',
+                       lambda port=port: urllib.request.urlopen(f'http://127.0.0.1:{port}/healthz', timeout=5).read(), START_S)
         yield clients
 
 
@@ -90,5 +91,5 @@ def etcd():
     with tempfile.TemporaryDirectory(prefix='rpbench-', dir='/dev/shm') as folder:
         with process(['etcd', '--data-dir', folder, '--listen-client-urls', url, '--advertise-client-urls', url,
                       '--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer, '--initial-cluster', 'default=' + peer]):
-            wait_until('etcd is ready', START_S, lambda: urllib.request.urlopen(url + '/health', timeout=5).read())
+            wait_until('etcd is ready', lambda: urllib.request.urlopen(url + '/health', timeout=5).read(), START_S)
             yield port

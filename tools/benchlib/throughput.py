@@ -30,9 +30,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import wait_until
 import instructions
-import peer_certificates
+
+from harness.certificates import Authority, secure_links
+from harness.common import wait_until
 
 from . import ROOT, common, copies, engine, pauses, results, small_delay, systems, tls_logins
 from .common import Failed
@@ -74,7 +75,8 @@ TARGETS = [
     Target('delay of small messages by 1 MiB messages on the same link, ms', 'delay', 'value', '≤', 1),
     Target('Gbit for each CPU second with 64 KiB messages, DPDK / kernel sockets', 'cpu-dpdk', 'value', '≥', 1.5, 'cpu-kernel'),
     Target('Gbit/s with `links.tls` / without', 'tls', 'value', '≥', 0.4, '64k'),
-    Target('longest pause of a shard during 1,000 TLS logins with a P-256 certificate, ms of CPU time', 'logins', 'value', '≤', 1),
+    Target('longest pause of a shard during 1,000 TLS logins with a P-256 certificate, ms of CPU time',
+           'logins', 'value', '≤', 1),
     *(Target(f'{ROWS[name][0]}, ms of CPU time', name, 'value', '≤', 1) for name in ROWS if name.startswith('pause-')),
     Target(f'instructions for a batched 64-byte message / the earlier {BATCHED_BEFORE}', 'batched', 'ratio', '≤', 1.03),
 ]
@@ -104,7 +106,8 @@ def bare_rate(args):
     """Returns the Gbit/s of one TCP connection from the virtio-user end to the vhost end."""
     with tempfile.TemporaryDirectory(prefix='rpbench-') as folder:
         words = [Path(args.baseline) / 'app/ringperf/ringperf', 'tcp-stream']
-        server = ['--serve', '--device', f'net_vhost0,iface={folder}/s', '--ipv4', common.SERVER_ADDRESS + '/24', '--cpu', cpu_of(0)]
+        server = ['--serve', '--device', f'net_vhost0,iface={folder}/s', '--ipv4', common.SERVER_ADDRESS + '/24',
+                  '--cpu', cpu_of(0)]
         client = ['--device', f'net_virtio_user0,path={folder}/s', '--ipv4', common.CLIENT_ADDRESS + '/24', '--cpu', cpu_of(1),
                   '--peer', common.SERVER_ADDRESS, '--size', 64 * KIB, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS]
         with engine.reporting([*words, *server]) as p:
@@ -129,22 +132,22 @@ def load(size):
 
 def queue_rate(args, size, tls):
     """Returns the Gbit/s of bodies that reach the consumer."""
-    cluster = systems.configure(args.build, 2, 'vhost', {'log_level': 'critical'})
+    cluster = systems.configure(2, 'vhost', {'log_level': 'critical'})
     consumer, producer = cluster.nodes
 
     def embed(node, *words):
         node.extra['shards'] = '{idle: poll, cpus: "%d"}' % cpu_of(node.index)
         node.write_config()
-        return stack.enter_context(engine.reporting([args.ringperf, *words, '--node-config', os.path.join(node.dir, 'config.yml')]))
+        return stack.enter_context(engine.reporting([args.ringperf, *words,
+                                                     '--node-config', os.path.join(node.dir, 'config.yml')]))
 
     with contextlib.ExitStack() as stack:
         stack.push(cluster)
         if tls:
-            peer_certificates.make_certificates(cluster.dir)
-            peer_certificates.secure_links(cluster, cluster.dir)
+            secure_links(cluster, Authority(Path(cluster.dir) / 'ca'))
         process = embed(consumer, 'consume', '--queue', QUEUE, '--seconds', args.seconds, '--warmup-ms', WARMUP_MS,
                         '--connect-s', PATIENCE_S, '--json')
-        consumer.wait_dispatcher(QUEUE, PATIENCE_S)
+        consumer.wait_dispatcher(QUEUE)
         embed(producer, 'publish', *load(size), '--seconds', 3600)
         report = engine.read_report(process)
         if not report['good']:
@@ -166,11 +169,11 @@ def measure_rates(args, found):
 @contextlib.contextmanager
 def daemons(args, port, prepare=engine.open_socket, config=None):
     """Yields the consumer's node, the producer's node, and the command of a ringperf that is a client of both."""
-    with systems.ringpost(args.build, 2, port, config, prepare) as cluster:
+    with systems.ringpost(2, port, config, prepare) as cluster:
         consumer, producer = cluster.nodes
         # The first message makes the consumer's node the dispatcher. ringperf ignores that message.
-        wait_until('the queue exists', PATIENCE_S, lambda: consumer.etcdctl('put', f'/q/{QUEUE}/producer/first', 'x'))
-        producer.wait_dispatcher(QUEUE, PATIENCE_S)
+        wait_until('the queue exists', lambda: consumer.etcdctl('put', f'/q/{QUEUE}/producer/first', 'x'))
+        producer.wait_dispatcher(QUEUE)
         yield consumer, producer, [args.ringperf, 'deliver', '--socket', producer.socket, '--consumer-socket', consumer.socket,
                                    '--idle', 'adaptive', *load(64 * KIB)]
 
@@ -183,7 +186,8 @@ def cpu_seconds(*nodes):
 def gbit_per_cpu_second(args, port):
     with daemons(args, port) as (consumer, producer, client):
         before = cpu_seconds(consumer, producer)
-        report = results.json_of([*client, '--seconds', args.seconds, '--warmup-ms', 0, '--cool-ms', 0], PATIENCE_S + args.seconds)
+        report = results.json_of([*client, '--seconds', args.seconds, '--warmup-ms', 0, '--cool-ms', 0],
+                                 PATIENCE_S + args.seconds)
         used = cpu_seconds(consumer, producer) - before
         check_path(producer, report['rate']['done'], 64 * KIB, port is not None)
         return gbit(report['rate']['done'], 64 * KIB) / used
@@ -245,16 +249,19 @@ def describe_cores(found):
              'Each node used one core, for its shard and its client together. **No physical NIC was measured.** The numbers of '
              'cores are the speed of the NIC divided by the measured rate, for each node. They assume that the traffic is spread '
              'evenly over as many queues and links as there are shards, and that the memory keeps up.', '',
-             '| | Gbit/s for each core | ' + ' | '.join(f'cores for {rate} Gbit/s' for rate in LINE_RATES) + ' |', '|---|---|---|---|']
+             '| | Gbit/s for each core | ' + ' | '.join(f'cores for {rate} Gbit/s' for rate in LINE_RATES) + ' |',
+             '|---|---|---|---|']
     for name in QUEUES:
         rate = found.median(name, 'value')
-        lines.append(f'| {ROWS[name][0]} | {results.number(rate)} | ' + ' | '.join(str(math.ceil(r / rate)) for r in LINE_RATES) + ' |')
+        lines.append(f'| {ROWS[name][0]} | {results.number(rate)} | '
+                     + ' | '.join(str(math.ceil(r / rate)) for r in LINE_RATES) + ' |')
     return lines
 
 
 def add_arguments(parser):
     results.add_arguments(parser, PARTS, seconds=10)
-    parser.add_argument('--baseline', metavar='DIR', help='a release build folder of version 0.2.1, instead of building that version')
+    parser.add_argument('--baseline', metavar='DIR',
+                        help='a release build folder of version 0.2.1, instead of building that version')
     parser.add_argument('--profiles', metavar='DIR', help='keep the profiles of the part copies in DIR, for callgrind_annotate')
 
 

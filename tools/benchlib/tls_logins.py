@@ -15,9 +15,10 @@ import ssl
 import sys
 from pathlib import Path
 
-import nats_wire
-from authority import Authority
-from cluster import Cluster, wait_until
+from harness import build, nats_wire
+from harness.certificates import Authority
+from harness.cluster import Cluster
+from harness.common import wait_until
 
 from .common import Failed
 
@@ -66,27 +67,29 @@ def wave(address, context, count, sockets):
             raise Failed(f'{len(waiting.get_map())} TLS logins got no answer in {WAIT_S} s')
 
 
-def longest_pause_ms(build, logins):
+def longest_pause_ms(logins):
     """Starts a node, and returns the longest pause from its first TLS handshake until all clients have closed."""
-    cluster = Cluster(str(build / 'app'), nodes=1, config={'stop': '{grace_ms: 100}'})
+    cluster = Cluster(nodes=1, config={'stop': '{grace_ms: 100}'})
     nats_wire.with_auth(nats_wire.with_listeners(cluster, f'tls: true, connections_per_address: {LOGINS}'))
-    node, ca = cluster.nodes[0], Authority(cluster)
-    node.extra['tls'] = ca.section(f'client_cert_auth: true, crl_file: {ca.revoke("nobody")}')
-    node.launcher = ['env', f'LD_PRELOAD={build / LIBRARY}', 'RP_ITERATION_THREAD=worker']
+    node, ca = cluster.nodes[0], Authority(Path(cluster.dir) / 'ca')
+    ca.issue('root')
+    ca.issue('nobody')
+    node.extra['tls'] = ca.server_options(ca_file=ca.cert, client_cert_auth=True, crl_file=ca.revoke('nobody'))
+    node.launcher = ['env', f'LD_PRELOAD={build.built(LIBRARY)}', 'RP_ITERATION_THREAD=worker']
     result = Path(node.dir) / 'longest-iteration'
     result.write_bytes(bytes(8))
     host, port = node.nats.rsplit(':', 1)
     with cluster, open(result, 'r+b', buffering=0) as f:
-        wait_until('the node is ready', WAIT_S, lambda: 'ready:' in node.log_text())
+        wait_until('the node is ready', lambda: 'ready:' in node.log_text())
         # This connection makes the shard poll. The first poll reports the whole start of the thread.
         with socket.create_connection((host, int(port)), WAIT_S) as idle:
             idle.recv(4096)
-            wait_until('the shard polls', WAIT_S, lambda: any(os.pread(f.fileno(), 8, 0)))
+            wait_until('the shard polls', lambda: any(os.pread(f.fileno(), 8, 0)))
             os.pwrite(f.fileno(), bytes(8), 0)
             with contextlib.ExitStack() as sockets:
                 for done in range(0, logins, WAVE):
                     wave(node.nats, ca.context('root'), min(WAVE, logins - done), sockets)
-            wait_until('the node has closed the connections', WAIT_S,
+            wait_until('the node has closed the connections',
                        lambda: node.stats('ringpost_nats_connections')['nats_connections'] == 0)
             return int.from_bytes(os.pread(f.fileno(), 8, 0), sys.byteorder) / 1e6
 
@@ -97,4 +100,4 @@ def measure(args, found):
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     for _ in range(args.runs):
         found.wait_until_quiet()
-        found.add('logins', {'value': longest_pause_ms(Path(args.build).resolve(), SMOKE_LOGINS if args.smoke else LOGINS)})
+        found.add('logins', {'value': longest_pause_ms(SMOKE_LOGINS if args.smoke else LOGINS)})

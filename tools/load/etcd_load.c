@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Simulates many clients of one etcd server, for etcd_scale.py.
+ * Simulates many clients of one etcd server, for the tests in test/integration/perf.
  *
  *   etcd_load ADDRESS MODE [NAME VALUE]...
  *

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Emulates a network link in real time for kernel_goodput.py. The receiver is the kernel's TCP. The sender
+ * Emulates a network link in real time for `tools/bench goodput`. The receiver is the kernel's TCP. The sender
  * is either the kernel's TCP or our stack in this process.
  *
  *   link_emulator --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200 --impair drop=0.01 --seconds 4

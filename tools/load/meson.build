@@ -8,8 +8,7 @@ etcd_load = executable('etcd_load', 'etcd_load.c', dependencies: [dep_util, dep_
 scheduling_load = executable('scheduling_load', 'scheduling_load.c', dependencies: [ringpost_dep, cc.find_library('m')])
 sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
 
-# Programs that embed a node.
-links_load = executable('links_load', 'links_load.c', dependencies: [dep_util, dep_embed])
+# A program that embeds a node.
 many_queues = executable('many_queues', 'many_queues.c', dependencies: [dep_embed])
 
 # Programs that run one layer in a single thread.
@@ -18,3 +17,5 @@ tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_util, dep_tcp
 tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_util, dep_tcp])
 link_emulator = executable('link_emulator', 'link_emulator.c',
 	dependencies: [dep_util, dep_ip, dep_tcp_support, dep_port, dep_embed])
+
+test_programs += [load_client, etcd_load, scheduling_load, sink_load, many_queues, message_cost, tcp_cost, link_emulator]
