@@ -19,8 +19,9 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
-from harness.common import skip, wait_until
+from harness.common import run, skip, wait_until
 from harness.ports import free_port
+from harness.toolchains import locked_cache
 
 
 class Server:
@@ -199,12 +200,21 @@ class Postgres(Server):
         self.data = os.path.join(self.dir, "data")
         if self.user():
             shutil.chown(self.dir, self.user())
-        subprocess.run([f"{self.bin}/initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "--no-sync",
-                        "-E", "UTF8", "--no-locale"], check=True, stdout=subprocess.DEVNULL, user=self.user(),
-                       cwd=self.dir)
+        self.create_data()
         # A loopback address of its own lets the server keep the default port.
         self.host_number = 0x7f400000 + os.getpid()
         self.url = f"host={self.dir} port=5432 user=postgres dbname=postgres connect_timeout=5"
+
+    def create_data(self):
+        """Creates an empty database. Only the first test runs initdb, which takes most of a short test's time."""
+        with locked_cache(f"postgres-{os.getuid()}-{int(os.path.getmtime(f'{self.bin}/initdb'))}") as cache:
+            if (cache / "data").exists():
+                run("cp", "-a", cache / "data", self.data)
+                return
+            run(*self.as_user([f"{self.bin}/initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "--no-sync",
+                               "-E", "UTF8", "--no-locale"]), cwd=self.dir)
+            run("cp", "-aT", self.data, cache / "incomplete")
+            (cache / "incomplete").rename(cache / "data")
 
     def user(self):
         """Returns the uid for the server if the test runs as root, because PostgreSQL refuses to run as root."""

@@ -1,30 +1,30 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the rmb bus between two nodes with a DPDK link, each with its own Redis server. The programs use redis-py.
-
-usage: rmb.py BINARIES SOURCES
-"""
+"""The rmb bus between two nodes with a DPDK link, each with its own Redis server. The programs use redis-py."""
 import base64
 import json
-import pathlib
 import re
-import signal
 import subprocess
 import sys
 import time
 import uuid
 
-import jsonschema
+import pytest
 import redis
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from cluster import Cluster, free_port, wait_until
-from servers import Redis
+from harness import schemas
+from harness.build import ROOT
+from harness.cluster import Cluster
+from harness.common import WAIT_S, need_library, run, wait_until
+from harness.ports import free_port
+from harness.servers import Redis
 
-SOURCES = pathlib.Path(sys.argv[2])
-PATIENCE_S = 60
 # The lifetime of a request that must not expire, and of one that the test waits for.
 LONG_S, SHORT_S = 600, 3
+
+
+class VolatileRedis(Redis):
+    def command(self):
+        return [*super().command(), "--appendonly", "no", "--bind", "127.0.0.1"]
 
 
 class Twin:
@@ -44,10 +44,10 @@ class Twin:
         self.node.ctl("reload")
 
     def state(self):
-        return json.loads(self.node.ctl("bus", "-j"))
+        return self.node.ctl_json("bus")
 
     def count(self, name):
-        return self.node.stats("ringpost_rmb_")[f"rmb_{name}"]
+        return self.node.stat(f"rmb_{name}")
 
     def send(self, command, *twins, **members):
         request = {"ver": 1, "cmd": command, "dst": [t.number for t in twins], "ret": str(uuid.uuid4()), "exp": LONG_S, **members}
@@ -55,7 +55,7 @@ class Twin:
         return request["ret"]
 
     def pop(self, key):
-        found = self.redis.brpop(key, timeout=PATIENCE_S)
+        found = self.redis.brpop(key, timeout=WAIT_S)
         assert found, f"nothing came on {key}"
         return json.loads(found[1])
 
@@ -73,56 +73,54 @@ def wait_serving(*twins, sources=None):
             assert time.monotonic() < end
         return not source.pop(ret)["err"]
 
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + WAIT_S
     for source in sources or twins:
         for target in twins:
-            wait_until(f"twin {source.number} reaches twin {target.number}", PATIENCE_S, lambda: reaches(source, target))
+            wait_until(f"twin {source.number} reaches twin {target.number}", lambda: reaches(source, target))
 
 
-def documented(a, b):
-    server, client = re.findall(r"```python\n(.*?)```", (SOURCES / "docs/reference/rmb.md").read_text(), re.S)
+def the_documented_programs(a, b):
+    server, client = re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/rmb.md").read_text(), re.S)
 
     def command(text, twin):
         return [sys.executable, "-c", text.replace("redis.Redis()", f"redis.Redis(unix_socket_path={twin.server.path!r})")]
 
-    servers = [subprocess.Popen(command(server, twin)) for twin in (a, b)]
-    try:
-        out = subprocess.run(command(client, a), capture_output=True, text=True, timeout=PATIENCE_S, check=True).stdout
-        assert sorted(out.splitlines()) == ["7 5", "8 5"], out
-    finally:
-        for s in servers:
-            s.kill()
-            s.wait()
+    for twin in (a, b):
+        subprocess.Popen(command(server, twin))
+    assert sorted(run(*command(client, a)).stdout.splitlines()) == ["7 5", "8 5"]
 
 
-def members(a, b):
+def the_members_of_requests_and_replies(a, b):
     ret = a.send("echo", b, b, uid="mine", src=99, tag="t", shm="s", dat="eA==", other={"x": 1}, **{"try": 2})
     request = b.pop("msgbus.echo")
-    assert uuid.UUID(request["uid"]).version == 4 and a.redis.pttl(f"msgbus.backlog.{request['uid']}") > 0
-    assert 0 < request["exp"] <= LONG_S + 1 and abs(request["now"] - time.time()) < PATIENCE_S
+    assert uuid.UUID(request["uid"]).version == 4
+    assert a.redis.pttl(f"msgbus.backlog.{request['uid']}") > 0
+    assert 0 < request["exp"] <= LONG_S + 1
+    assert abs(request["now"] - time.time()) < WAIT_S
     assert {**request, "uid": 0, "exp": 0, "now": 0} == {
         "ver": 1, "uid": 0, "cmd": "echo", "exp": 0, "try": 2, "dat": "eA==", "tag": "t", "src": 7, "dst": [8],
-        "ret": "msgbus.system.reply", "shm": "s", "now": 0, "err": "", "other": {"x": 1}}, request
+        "ret": "msgbus.system.reply", "shm": "s", "now": 0, "err": "", "other": {"x": 1}}
     # A program cannot choose the list that its reply goes to.
     b.redis.lpush("msgbus.system.reply", json.dumps({"uid": request["uid"], "ret": "msgbus.echo", "src": 3, "err": "no"}))
     reply = a.pop(ret)
-    assert [reply[k] for k in ("uid", "src", "dst", "tag", "err")] == [request["uid"], 8, [7], "t", "no"], reply
+    assert [reply[k] for k in ("uid", "src", "dst", "tag", "err")] == [request["uid"], 8, [7], "t", "no"]
     b.answer(request)
-    wait_until("the second reply is counted", PATIENCE_S, lambda: b.count("replies_unmatched") == 1)
-    assert not a.redis.exists(ret, "msgbus.echo") and not b.redis.exists("msgbus.echo")
+    wait_until("the second reply is counted", lambda: b.count("replies_unmatched") == 1)
+    assert not a.redis.exists(ret, "msgbus.echo")
+    assert not b.redis.exists("msgbus.echo")
 
     a.send("note", b, ret="")
     b.pop("msgbus.note")
-    wait_until("a request without ret ends at once", PATIENCE_S, lambda: a.state()["outgoing"] == 0)
+    wait_until("a request without ret ends at once", lambda: a.state()["outgoing"] == 0)
 
 
-def large(a, b):
+def large_requests_and_replies(a, b):
     data = base64.b64encode(bytes(range(250)) * 4000).decode()
-    sent = a.node.stats("ringpost_port_tx_bytes")["port_tx_bytes"]
+    sent = a.node.stat("port_tx_bytes")
     for ret in [a.send("large", b, dat=data) for _ in range(3)]:
         b.answer(b.pop("msgbus.large"))
         assert a.pop(ret)["dat"] == data
-    assert a.node.stats("ringpost_port_tx_bytes")["port_tx_bytes"] > sent + 3 * len(data)
+    assert a.node.stat("port_tx_bytes") > sent + 3 * len(data)
     assert "limits.message_bytes" in a.pop(a.send("large", b, dat=2 * data))["err"]
     # This request exceeds the bytes that may wait for Redis, and must not block the requests behind it.
     assert "limits.message_bytes" in a.pop(a.send("large", b, dat=14 * data))["err"]
@@ -131,7 +129,7 @@ def large(a, b):
     assert "limits.message_bytes" in a.pop(ret)["err"]
 
 
-def burst(a, b):
+def a_burst_keeps_its_order(a, b):
     b.reload(commands_max=2000)
     for entries, counter in ((0, "cache_misses"), (1000, "cache_hits")):
         a.reload(cache_entries=entries)
@@ -140,13 +138,13 @@ def burst(a, b):
             a.send("burst", b, tag=str(i), ret="burst")
         for i in range(1000):
             request = b.pop("msgbus.burst")
-            assert request["tag"] == str(i), (i, request)
+            assert request["tag"] == str(i)
             b.answer(request)
         assert sorted(int(r["tag"]) for r in (a.pop("burst") for _ in range(1000)) if not r["err"]) == list(range(1000))
         assert a.count(counter) == before + 1000
 
 
-def trimmed(a, b):
+def a_full_command_list_drops_the_oldest_requests(a, b):
     b.reload(commands_max=3)
     rets = [a.send("slow", b, tag=str(i)) for i in range(5)]
     assert all("store.commands_max" in a.pop(ret)["err"] for ret in rets[:2])
@@ -156,7 +154,7 @@ def trimmed(a, b):
         assert not a.pop(ret)["err"]
 
 
-def refused(a, b):
+def invalid_requests_get_an_error(a, b):
     before = a.count("malformed")
     cases = [({"cmd": "system.local"}, "reserved"), ({"cmd": "backlog.x"}, "reserved"), ({"cmd": ""}, "cmd: expected"),
              ({"dst": []}, "dst: expected"), ({"dst": ["8"]}, "dst: a twin id"), ({"dst": 8}, "dst: expected"),
@@ -166,17 +164,20 @@ def refused(a, b):
     a.send("x", b, ret="msgbus.victim")
     a.redis.lpush("msgbus.system.local", b"\xff\0", "[]", "", '{"ret": "cut", "cmd": ')
     assert "malformed JSON" in a.pop("cut")["err"]
-    assert a.count("malformed") == before + len(cases) + 5 and not a.redis.exists("msgbus.victim")
+    assert a.count("malformed") == before + len(cases) + 5
+    assert not a.redis.exists("msgbus.victim")
 
     reply = a.pop(a.send("x", dst=[404]))
-    assert reply["src"] == 404 and "twin 404 is unknown" in reply["err"] and a.count("unknown_twins") >= 1, reply
+    assert reply["src"] == 404
+    assert "twin 404 is unknown" in reply["err"]
+    assert a.count("unknown_twins") >= 1
     b.redis.set("msgbus.text", "not a list")
     assert "WRONGTYPE" in a.pop(a.send("text", b))["err"]
     b.redis.delete("msgbus.text")
     a.redis.set("text", "not a list")
     a.send("x", dst=[404], ret="text")
     b.node.etcdctl("put", "/q/rmb.8/p/1", "not a job")
-    wait_until("the plain message is discarded", PATIENCE_S, lambda: b.count("malformed") == 2)
+    wait_until("the plain message is discarded", lambda: b.count("malformed") == 2)
     for twin in (a, b):
         twin.redis.config_set("maxmemory", 1)
     for _ in range(2):
@@ -189,14 +190,15 @@ def refused(a, b):
     assert not b.redis.exists("msgbus.x")
 
 
-def expiry(a, b):
+def requests_expire(a, b):
     before = a.count("expired")
     assert "had expired" in a.pop(a.send("idle", b, now=int(time.time()) - 10, exp=5))["err"]
     kept, ret = a.send("idle", b), a.send("idle", b, exp=1)
-    assert "expired" in a.pop(ret)["err"] and a.count("expired") == before + 2
+    assert "expired" in a.pop(ret)["err"]
+    assert a.count("expired") == before + 2
     a.send("idle", b, exp=SHORT_S, ret="")
-    wait_until("the request without ret has expired", PATIENCE_S, lambda: b.count("commands_expired") + a.count("expired") >= before + 3)
-    wait_until("the expired request has left the list", PATIENCE_S, lambda: b.redis.llen("msgbus.idle") == 1)
+    wait_until("the request without ret has expired", lambda: b.count("commands_expired") + a.count("expired") >= before + 3)
+    wait_until("the expired request has left the list", lambda: b.redis.llen("msgbus.idle") == 1)
     b.answer(b.pop("msgbus.idle"))
     assert not a.pop(kept)["err"]
 
@@ -206,160 +208,173 @@ def expiry(a, b):
     for i in range(600):
         a.send("idle", b, ret="many", tag=str(i), now=now, exp=SHORT_S)
     assert sorted(int(a.pop("many")["tag"]) for _ in range(600)) == list(range(600))
-    wait_until("the requests have ended", PATIENCE_S, lambda: a.state()["outgoing"] == b.state()["incoming"] == 0)
+    wait_until("the requests have ended", lambda: a.state()["outgoing"] == b.state()["incoming"] == 0)
     assert not a.redis.exists("many")
 
 
-def drain(a, b):
+def a_drain_waits_for_open_requests(a, b):
     for node in (b.node, a.node):
         ret = a.send("drain", b)
         request = b.pop("msgbus.drain")
-        waiting = subprocess.Popen([pathlib.Path(node.cluster.bin, "ringpostctl/ringpostctl"), "--endpoints", f"unix:{node.admin}", "drain"])
-        wait_until("the drain has begun", PATIENCE_S, lambda: "draining" in node.log_text())
+        waiting = subprocess.Popen(node.ctl_command("drain"))
+        wait_until("the drain has begun", lambda: "draining" in node.log_text())
         time.sleep(1)
-        assert waiting.poll() is None and "drained" not in node.log_text()
+        assert waiting.poll() is None
+        assert "drained" not in node.log_text()
         b.answer(request)
-        assert not a.pop(ret)["err"] and waiting.wait(PATIENCE_S) == 0
+        assert not a.pop(ret)["err"]
+        assert waiting.wait(WAIT_S) == 0
         node.ctl("undrain")
         wait_serving(a, b)
         assert "is draining, watch" not in node.log_text()
 
 
-def frozen(a, b):
+def a_frozen_redis_loses_nothing(a, b, freeze):
     """A Redis that is frozen for longer than store.timeout_ms loses nothing that the node has sent."""
     data = "x" * 1000000
     # The request does not fit into the socket, so closing the connection would lose it.
-    b.server.send(signal.SIGSTOP)
-    try:
+    with freeze(b.server):
         ret = a.send("frozen", b, dat=data)
-        wait_until("the request has arrived", PATIENCE_S, lambda: b.state()["incoming"] == 1)
+        wait_until("the request has arrived", lambda: b.state()["incoming"] == 1)
         b.reload(timeout_ms=100)
-        wait_until("the node has noticed", PATIENCE_S, lambda: "no answer" in b.state()["error"])
+        wait_until("the node has noticed", lambda: "no answer" in b.state()["error"])
         assert "Redis has not taken" in a.pop(a.send("frozen", b))["err"]
         b.reload()
-    finally:
-        b.server.send(signal.SIGCONT)
     b.answer(b.pop("msgbus.frozen"))
-    assert a.pop(ret)["dat"] == data and b.count("redis_disconnects") == 0
+    assert a.pop(ret)["dat"] == data
+    assert b.count("redis_disconnects") == 0
 
 
-def replies_wait(a, b):
+def replies_wait_for_a_frozen_redis(a, b, freeze):
     """The bus takes only a part of the replies for a frozen Redis, and the others wait in their queue."""
     data = "x" * 1000000
     rets = [a.send("wait", b) for _ in range(24)]
     requests = [b.pop("msgbus.wait") for _ in rets]
-    a.server.send(signal.SIGSTOP)
-    try:
+    with freeze(a.server):
         for request in requests:
             b.answer(request, dat=data)
-        wait_until("all replies are sent", PATIENCE_S, lambda: b.state()["incoming"] == 0)
-        wait_until("the bus has 16 MiB of replies", PATIENCE_S, lambda: a.state()["outgoing"] <= 7)
+        wait_until("all replies are sent", lambda: b.state()["incoming"] == 0)
+        wait_until("the bus has 16 MiB of replies", lambda: a.state()["outgoing"] <= 7)
         time.sleep(0.5)
         assert a.state()["outgoing"] == 7
-    finally:
-        a.server.send(signal.SIGCONT)
     assert all(a.pop(ret)["dat"] == data for ret in rets)
 
 
-def taken(a, b):
+def popped_requests_survive_a_crash(a, b):
     """The node is killed between popping requests and storing them. Each request runs once, in order."""
     # Redis refuses the store while this key has the wrong type.
     a.redis.set("msgbus.system.pending", "")
     rets = [a.send("taken", b, tag=str(i)) for i in range(3)]
-    wait_until("the node has popped the requests", PATIENCE_S, lambda: a.redis.llen("msgbus.system.local") == 0)
-    a.node.stop(signal.SIGKILL)
+    wait_until("the node has popped the requests", lambda: a.redis.llen("msgbus.system.local") == 0)
+    a.node.kill()
     a.node.start()
     wait_serving(a, b, sources=[b])
     a.redis.delete("msgbus.system.pending")
     for i, ret in enumerate(rets):
         request = b.pop("msgbus.taken")
-        assert request["tag"] == str(i), request
+        assert request["tag"] == str(i)
         b.answer(request)
         assert not a.pop(ret)["err"]
     wait_serving(a, b)
-    assert not b.redis.exists("msgbus.taken") and not a.redis.exists("msgbus.system.taken", *rets)
+    assert not b.redis.exists("msgbus.taken")
+    assert not a.redis.exists("msgbus.system.taken", *rets)
 
 
-def login(a, b):
+def the_node_logs_in(a, b):
     port = free_port()
     b.redis.execute_command("ACL", "SETUSER", "twin", "on", ">a/b@c%", "~*", "+@all")
     b.redis.config_set("port", port)
     b.node.stop()
     b.configure(url=f"redis://twin:a%2Fb%40c%25@127.0.0.1:{port}")
     b.node.start()
-    wait_until("the node has logged in", PATIENCE_S, lambda: any(c["user"] == "twin" for c in b.redis.client_list()))
+    wait_until("the node has logged in", lambda: any(c["user"] == "twin" for c in b.redis.client_list()))
 
 
-def restarts(a, b):
+def a_restart_runs_no_request_twice(a, b):
     """Each part is killed while a program runs a request. The requester gets one reply, and nothing runs again."""
     rets = []
     for twin, part in ((a, "redis"), (b, "redis"), (a, "node"), (b, "node")):
         # A slow machine may let the request expire before it arrives.
-        for lifetime_s in (SHORT_S, 4 * SHORT_S, PATIENCE_S // 2):
+        for lifetime_s in (SHORT_S, 4 * SHORT_S, WAIT_S // 2):
             ret = a.send("once", b, exp=LONG_S if part == "redis" else lifetime_s)
-            if found := b.redis.brpop("msgbus.once", timeout=PATIENCE_S if part == "redis" else lifetime_s + 2):
+            if found := b.redis.brpop("msgbus.once", timeout=WAIT_S if part == "redis" else lifetime_s + 2):
                 break
         if part == "redis":
             twin.server.kill()
             if twin is a:
                 b.answer(json.loads(found[1]))
-                wait_until("the reply waits in the node", PATIENCE_S, lambda: a.state()["outgoing"] == 0)
+                wait_until("the reply waits in the node", lambda: a.state()["outgoing"] == 0)
             else:
-                wait_until("the node has noticed", PATIENCE_S, lambda: not b.state()["connected"])
+                wait_until("the node has noticed", lambda: not b.state()["connected"])
                 assert "Redis has not taken" in a.pop(a.send("once", b))["err"]
             twin.server.start()
             if twin is b:
                 b.answer(json.loads(found[1]))
             assert not a.pop(ret)["err"]
         else:
-            twin.node.stop(signal.SIGKILL)
+            twin.node.kill()
             twin.node.start()
             assert a.pop(ret)["err"]
             b.answer(json.loads(found[1]))
         rets.append(ret)
         wait_serving(a, b)
-    assert not a.redis.exists(*rets) and not b.redis.exists("msgbus.once")
+    assert not a.redis.exists(*rets)
+    assert not b.redis.exists("msgbus.once")
 
 
-def nothing_is_left(a, b):
-    for twin in (a, b):
-        wait_until("only keys with an expiry remain", PATIENCE_S,
-                   lambda: all(twin.redis.pttl(key) != -1 for key in twin.redis.keys("msgbus.*")))
-        wait_until("the node has no requests", PATIENCE_S, lambda: twin.state()["outgoing"] == twin.state()["incoming"] == 0)
+def ringpostctl_shows_the_bus(a, b):
+    state = schemas.validate("bus", b.state())
+    assert state["twin"] == 8
+    assert state["serving"]
+    assert state["connected"]
+    assert not state["error"]
+    assert "twin 8: serving" in b.node.ctl("bus")
+    assert b.node.stat("rmb_up") == 1
 
 
-def shown(a, b):
-    state = b.state()
-    jsonschema.validate(state, json.loads((SOURCES / "docs/reference/schema/bus.schema.json").read_text()))
-    assert state["twin"] == 8 and state["serving"] and state["connected"] and not state["error"], state
-    assert "twin 8: serving" in b.node.ctl("bus") and b.node.stats("ringpost_rmb_up")["rmb_up"] == 1
-
-
-def same_twin(a, b):
+def only_one_node_serves_a_twin(a, b):
     b.node.stop()
     b.configure(twin=7)
     b.node.start()
-    wait_until("one node reports the conflict", PATIENCE_S,
+    wait_until("one node reports the conflict",
                lambda: sorted("same store.twin" in t.state()["error"] for t in (a, b)) == [False, True])
 
 
-class VolatileRedis(Redis):
-    def command(self):
-        return [*super().command(), "--appendonly", "no", "--bind", "127.0.0.1"]
+def nothing_is_left(*twins):
+    for twin in twins:
+        wait_until("all keys have an expiry", lambda: all(twin.redis.pttl(key) != -1 for key in twin.redis.keys("msgbus.*")))
+        wait_until("the node has no requests", lambda: twin.state()["outgoing"] == twin.state()["incoming"] == 0)
 
 
-def main():
-    with VolatileRedis() as first, VolatileRedis() as second:
-        cluster = Cluster(sys.argv[1], nodes=2, port="memif")
-        twins = [Twin(7, cluster.nodes[0], first), Twin(8, cluster.nodes[1], second)]
-        with cluster:
-            cluster.join()
-            wait_serving(*twins)
-            for scenario in (documented, members, large, burst, trimmed, refused, expiry, drain, frozen, replies_wait, restarts, taken,
-                             nothing_is_left, shown, login, same_twin):
-                start = time.monotonic()
-                scenario(*twins)
-                print(f"{scenario.__name__}: {time.monotonic() - start:.1f} s", flush=True)
+@pytest.fixture
+def twins(enter, start):
+    """Two twins that reach each other."""
+    need_library("hiredis")
+    cluster = Cluster(nodes=2, port="memif")
+    pair = [Twin(7 + node.index, node, enter(VolatileRedis())) for node in cluster.nodes]
+    start(cluster)
+    wait_serving(*pair)
+    return pair
 
 
-main()
+def test_requests_and_replies(twins):
+    the_documented_programs(*twins)
+    the_members_of_requests_and_replies(*twins)
+    large_requests_and_replies(*twins)
+    a_burst_keeps_its_order(*twins)
+    a_full_command_list_drops_the_oldest_requests(*twins)
+    invalid_requests_get_an_error(*twins)
+    requests_expire(*twins)
+    nothing_is_left(*twins)
+
+
+def test_drains_freezes_and_restarts(twins, freeze):
+    a_drain_waits_for_open_requests(*twins)
+    a_frozen_redis_loses_nothing(*twins, freeze)
+    replies_wait_for_a_frozen_redis(*twins, freeze)
+    a_restart_runs_no_request_twice(*twins)
+    popped_requests_survive_a_crash(*twins)
+    nothing_is_left(*twins)
+    ringpostctl_shows_the_bus(*twins)
+    the_node_logs_in(*twins)
+    only_one_node_serves_a_twin(*twins)

@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The modes that are clients of a node, or of another server."""
+import socket
+import subprocess
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.common import need, wait_until
+from harness.libringpost import with_sockets
+from harness.ports import free_port
+from integration.ringperf.programs import ADAPTIVE, PATIENT, SHARED, command, report, result, ringperf, server
+
+CLIENT = [*PATIENT, *ADAPTIVE]
+
+
+def at(port):
+    return ["--peer", "127.0.0.1", "--port", port, "--seconds", 0.5, *PATIENT]
+
+
+@pytest.fixture
+def pair(start):
+    """Two nodes whose `socket` serves libringpost."""
+    c = Cluster(nodes=2, config={"queues": "{policies: [{match: full, depth_max: 65536}]}"})
+    return start(with_sockets(c)).nodes
+
+
+def test_the_etcd_modes(node):
+    assert result("etcd-put", *at(node.port), "--connections", 2, "--window", 8)["rate"]["done"] > 20
+    assert result("etcd-range", *at(node.port), "--keys", 100, "--window", 4)["rate"]["done"] > 20
+    value = result("etcd-watch", *at(node.port), "--watchers", 20, "--rate", 50)
+    assert value["rate"]["done"] == 25 * 20
+    assert value["units"]["of"] == "events"
+    assert value["units"]["per_s"] == pytest.approx(20 * value["rate"]["achieved"], abs=1)
+
+
+def test_grpc():
+    port = free_port()
+    with server("grpc", "--serve", "--ipv4", "127.0.0.1", "--port", port):
+        value = result("grpc", *at(port), "--window", 4)
+    assert value["rate"]["done"] > 10
+    assert value["latency_us"]["of"]
+    assert 0 < value["latency_us"]["raw"]["p50"] <= value["latency_us"]["raw"]["max"]
+
+
+def test_the_queue_modes(pair):
+    def total(metric):
+        return sum(node.stat(metric) for node in pair)
+
+    a, b = (node.socket for node in pair)
+    value = result("deliver", "--socket", a, "--consumer-socket", b, "--queues", 300, "--count", 3000, *CLIENT)
+    assert value["rate"]["done"] == value["latency_us"]["samples"] == 3000
+    assert value["setting"]["transport"] == "shm"
+    assert total("queue_messages") == 0
+    assert total("stream_link_sent_bytes") > 0
+
+    assert result("publish", "--socket", a, "--count", 500, "--size", 3000, *CLIENT)["rate"]["done"] == 500
+    assert total("queue_messages") == 500
+    value = report("consume", "--socket", b, "--warmup-ms", 0, "--seconds", 0.3, *CLIENT)
+    assert value["good"]
+    assert value["rate"]["done"] > 0
+    assert total("queue_messages") < 500
+
+    with server("rr", "--serve", "--socket", b, "--queue", "requests", *CLIENT):
+        assert result("rr", "--socket", a, "--queue", "requests", "--warmup-ms", 0, "--seconds", 0.3, *CLIENT)["rate"]["done"] > 0
+    assert result("redeliver", "--socket", a, "--queue", "killed", "--count", 3, *PATIENT)["latency_us"]["samples"] == 3
+    refused = ringperf("publish", "--socket", a, "--queue", "full", "--count", 100000, *CLIENT, status=1)
+    assert "refused a message with FULL" in refused.stderr
+
+
+def test_deliver_on_the_shard_of_an_embedded_node(tmp_path):
+    config = tmp_path / "node.yml"
+    config.write_text(f"listen_client_urls: http://127.0.0.1:{free_port()}\nlog_level: error\ndpdk: {{hugepages: off}}\n")
+    assert result("deliver", "--node-config", config, "--count", 5000, *PATIENT)["rate"]["done"] == 5000
+
+
+def test_jobs_cross_two_nodes(pair):
+    a, b = (node.socket for node in pair)
+    with server("job", "--serve", "--socket", b, *CLIENT):
+        for count, chunks, more in ((500, 1, ["--window", 64]), (20, 100, ["--window", 8, "--size", 16]),
+                                    (20, 100, ["--window", 8, "--interleave"]), (4, 3, ["--window", 4, "--size", 500000])):
+            value = result("job", "--socket", a, "--count", count, "--chunks", chunks, *more, *CLIENT)
+            assert value["rate"]["done"] == value["latency_us"]["samples"] == count
+            assert value["units"]["of"] == "chunks"
+            assert round(value["units"]["per_s"] / value["rate"]["achieved"]) == chunks
+
+
+def test_job_reports_a_failure_and_a_wrong_response(pair):
+    a = pair[0].socket
+    r = ringperf("job", "--socket", a, "--queue", "unserved", "--connect-s", 3, *ADAPTIVE, status=1)
+    assert "a job failed with DEADLINE_EXCEEDED" in r.stderr
+    # The mode consume acks a job, which ends that job without a response.
+    subprocess.Popen(command("consume", "--socket", a, "--queue", "acked", "--seconds", 60, *CLIENT))
+    r = ringperf("job", "--socket", a, "--queue", "acked", "--count", 1, *CLIENT, status=1)
+    assert "chunk 1 of a job is wrong" in r.stderr
+
+
+@pytest.mark.parametrize("mode", ["jetstream", "nats"])
+def test_the_nats_modes(tmp_path, mode):
+    need("nats-server")
+    port = free_port()
+    subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", tmp_path])
+    wait_until("nats-server listens", lambda: socket.create_connection(("127.0.0.1", port))).close()
+    assert result(mode, *at(port), *SHARED, "--warmup-ms", 0, "--window", 16)["rate"]["done"] >= 16

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks that the commands of tools/bench work. The tests do not judge the results."""
+import pytest
+
+from harness import build
+from harness.common import need, need_root, skip
+from integration.tools.commands import run_tool
+
+
+def bench(*words):
+    return run_tool("bench", *words, "--smoke")
+
+
+def need_instruction_counts():
+    need("valgrind")
+    if build.option("optimization") != "3" or build.is_sanitized():
+        skip("only a release build has meaningful instruction counts")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command, parts", [
+    ("keys", "put,range,watch"),
+    ("engine", "rates,memory,transfer"),
+    ("clients", "shm,nats-ringperf,redelivery,jetstream-ringperf"),
+    ("durable", "few-subjects,unique-keys,memory-queue,replicated-queue,interleaved,idle-backlog"),
+    ("tcp", "tcp-memif,raw-vhost,ktcp-veth"),
+], ids=["keys", "engine", "clients", "durable", "tcp"])
+def test_parts(command, parts):
+    bench(command, "--only", parts)
+
+
+@pytest.mark.long
+def test_links():
+    bench("links")
+
+
+@pytest.mark.long
+def test_placement():
+    bench("placement")
+
+
+@pytest.mark.long
+def test_jobs():
+    need_instruction_counts()
+    bench("jobs", "--only", "instructions")
+
+
+@pytest.mark.long
+def test_scheduling(tmp_path):
+    need_instruction_counts()
+    bench("scheduling", "--chart", tmp_path / "scheduling.svg")
+
+
+@pytest.mark.long
+def test_goodput_on_the_virtual_clock():
+    bench("goodput", "--only", "cubic")
+
+
+def test_goodput_beside_the_kernel():
+    need_root()
+    need("ip")
+    assert "| 10 ms | 100 | 0.1 % | 0 % |" in bench("goodput", "--only", "kernel", "--cells", "rtt=10ms loss=0.1%")
