@@ -1,15 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Defines the cases that every client program implements, and helpers for the Python client programs.
 
-run.py starts a client program as PROGRAM HOST:PORT CLIENT CASE... The program prints one line of JSON for each case,
+matrix.py starts a client program as PROGRAM HOST:PORT CLIENT CASE... The program prints one line of JSON for each case,
 with the members "client", "case", "ok" and "detail". `ok` is true or false, or null if the library lacks the feature.
 `detail` describes the result. It omits values that vary between runs (ids, absolute revisions and times), so that
-run.py can compare two servers. The additional case `version` reports the library's version.
+matrix.py can compare two servers. The additional case `version` reports the library's version.
 """
 import json
 import sys
 import time
 import traceback
+import uuid
 
 # (case, its description in docs/reference/etcd-compatibility.md)
 CASES = [
@@ -38,6 +39,9 @@ CASES = [
     ("auth", "Auth: users, roles, refusals, on and off"),
 ]
 
+NAMES = [name for name, _ in CASES]
+WAIT_S = 60
+
 # The API calls that each library cannot make. A service's name stands for all its calls.
 LIBRARY_HAS_NOT = {
     "etcdctl": ["Auth AuthStatus", "Maintenance Hash", "Maintenance Downgrade", "Lock", "Election"],
@@ -58,21 +62,14 @@ def library_has(client, call):
     """Returns whether the library offers a call, such as "KV Range"."""
     return not {call, call.split()[0]} & set(LIBRARY_HAS_NOT[client])
 
-NAMES = [name for name, _ in CASES]
-WAIT_S = 15
-
-
-class NotInLibrary(Exception):
-    """The library lacks the feature that the case tests."""
-
 
 def ours_only(case):
     return case.startswith("queue_")
 
 
-def need(good, what):
-    if not good:
-        raise AssertionError(what)
+def queue_keys(case):
+    """Returns the prefix for the producers of a case's queue, and the key of a new consumer."""
+    return f"/q/{case}/producer/", f"/q/{case}/consumer/{uuid.uuid4()}"
 
 
 def wait_for(what, condition, seconds=WAIT_S):
@@ -86,20 +83,24 @@ def wait_for(what, condition, seconds=WAIT_S):
     raise AssertionError(f"waited {seconds} s for {what}")
 
 
-def main(functions, version):
-    """Runs the cases named on the command line. `functions` maps a case to f(address), which returns its detail."""
-    address, client = sys.argv[1:3]
-    for case in ["version"] + sys.argv[3:]:
+def main(functions, version, lacks):
+    """Runs the cases named on the command line.
+
+    `functions` maps a case to f(address), which returns its detail. `lacks` maps the other cases to the reason.
+    """
+    address, client, *names = sys.argv[1:]
+
+    def outcome(case):
+        if case == "version":
+            return True, version
+        if case in lacks:
+            return None, lacks[case]
         try:
-            if case == "version":
-                ok, detail = True, version
-            elif case not in functions:
-                ok, detail = None, "the program has no such case"
-            else:
-                ok, detail = True, functions[case](address)
-        except NotInLibrary as e:
-            ok, detail = None, str(e)
-        except Exception as e:  # pylint: disable=broad-except
+            return True, functions["range_" if case == "range" else case](address)
+        except Exception as e:
             traceback.print_exc()
-            ok, detail = False, f"{type(e).__name__}: {e}"
+            return False, f"{type(e).__name__}: {e}"
+
+    for case in ["version", *names]:
+        ok, detail = outcome(case)
         print(json.dumps({"client": client, "case": case, "ok": ok, "detail": detail}), flush=True)

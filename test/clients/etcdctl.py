@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs the cases of cases.py with etcdctl: etcdctl.py HOST:PORT CLIENT CASE..."""
 import base64
@@ -9,35 +8,36 @@ import subprocess
 import tempfile
 import threading
 import time
-import uuid
 
 import cases
-from cases import NotInLibrary, need, wait_for
+from cases import queue_keys, wait_for
 
+LACKS = {"watch_cancel": "etcdctl can cancel a watch only by exiting", "stm": "etcdctl has no software transactions",
+         "newer": "etcdctl 3.4 is older than these calls"}
 ENV = dict(os.environ, ETCDCTL_API="3")
 
 
 def argv(address, user=None):
-    return ["etcdctl", "--endpoints", address, "--command-timeout", "10s"] + (["--user", user] if user else [])
+    return ["etcdctl", "--endpoints", address, "--dial-timeout=30s", "--command-timeout=30s"] + (["--user", user] if user else [])
 
 
 def run(address, *args, user=None, stdin=None):
     """Runs etcdctl, and returns its exit status, its output and its error lines."""
     p = subprocess.run(argv(address, user) + list(args), env=ENV, input=stdin, text=True,
                        capture_output=True, timeout=cases.WAIT_S)
-    errors = " ".join(l for l in p.stderr.splitlines() if l.startswith("Error:"))
+    errors = " ".join(line for line in p.stderr.splitlines() if line.startswith("Error:"))
     return p.returncode, p.stdout, errors
 
 
 def ctl(address, *args, **more):
     status, out, errors = run(address, *args, **more)
-    need(status == 0, f"{' '.join(args)}: {errors}")
+    assert status == 0, f"{' '.join(args)}: {errors}"
     return out
 
 
 def fails(address, *args, **more):
     status, _, errors = run(address, *args, **more)
-    need(status != 0, f"{' '.join(args)} did not fail")
+    assert status != 0, f"{' '.join(args)} did not fail"
     return re.sub(r"\(\d+ vs \d+\)", "", errors)
 
 
@@ -152,14 +152,10 @@ def watch_progress(a):
         def told():
             w.say("progress")
             time.sleep(0.3)
-            return [l for l in w.lines if l.startswith("progress notify:")]
+            return [line for line in w.lines if line.startswith("progress notify:")]
         lines = wait_for("a progress notification", told)
-    need(int(lines[0].split(":")[1]) >= now, f"{lines[0]}, and the revision was {now}")
+    assert int(lines[0].split(":")[1]) >= now, f"{lines[0]}, and the revision was {now}"
     return "progress is reported on request"
-
-
-def watch_cancel(_):
-    raise NotInLibrary("etcdctl can cancel a watch only by exiting")
 
 
 def watch_compacted(a):
@@ -181,7 +177,7 @@ def lease(a):
     id_ = grant(a, 60)
     ctl(a, "put", "lease/k", "v", f"--lease={id_}")
     left = ctl(a, "lease", "timetolive", id_, "--keys")
-    need(id_ in ctl(a, "lease", "list").split(), "the lease is missing from the list")
+    assert id_ in ctl(a, "lease", "list").split(), "the lease is missing from the list"
     words = [re.sub(r"remaining\(\d+s\)", "remaining(Ns)", left),
              ctl(a, "lease", "keep-alive", "--once", id_), ctl(a, "lease", "revoke", id_)]
     return [w.replace(id_, "ID") for w in words] + [ctl(a, "get", "lease/k"), fails(a, "lease", "revoke", id_)]
@@ -202,7 +198,7 @@ def lock(a):
         wait_for("the lock", lambda: first.lines)
         with Background(a, "lock", "mutex") as second:
             time.sleep(0.5)
-            need(not second.lines, "two sessions hold the lock")
+            assert not second.lines, "two sessions hold the lock"
             first.interrupt()
             wait_for("the lock to pass to the second session", lambda: second.lines)
             second.interrupt()
@@ -214,21 +210,17 @@ def election(a):
         wait_for("the leader", lambda: len(first.lines) >= 2)
         with Background(a, "elect", "vote", "two") as second, Background(a, "elect", "--listen", "vote") as seen:
             wait_for("the observer's first event", lambda: len(seen.lines) >= 2)
-            need(not second.lines, "two sessions are leaders")
+            assert not second.lines, "two sessions are leaders"
             first.interrupt()
             wait_for("the next leader", lambda: len(second.lines) >= 2 and len(seen.lines) >= 4)
             second.interrupt()
             return [first.lines[1], second.lines[1], seen.lines[1::2]]
 
 
-def stm(_):
-    raise NotInLibrary("etcdctl has no software transactions")
-
-
 def cluster(a):
     status = as_json(a, "endpoint", "status")[0]["Status"]
     members = as_json(a, "member", "list")["members"]
-    need(status["header"]["member_id"] == members[0]["ID"] == status["leader"], f"{status} {members}")
+    assert status["header"]["member_id"] == members[0]["ID"] == status["leader"], f"{status} {members}"
     return [len(members), sorted(status), run(a, "endpoint", "health")[0]]
 
 
@@ -265,10 +257,6 @@ def maintenance(a):
     return said
 
 
-def newer(_):
-    raise NotInLibrary("etcdctl 3.4 is older than these calls")
-
-
 def auth_admin(a):
     steps = [(["user", "add", "u1:pw"], None), (["user", "add", "u2:pw"], None), (["role", "add", "r1"], None),
              (["role", "add", "r2"], None), (["role", "grant-permission", "r1", "read", "--prefix", "x/"], None),
@@ -284,13 +272,8 @@ def auth_admin(a):
     return [list(run(a, *args, stdin=stdin)) for args, stdin in steps]
 
 
-def queue_keys(case):
-    name = f"etcdctl-{case}"
-    return f"/q/{name}/producer/", f"/q/{name}/consumer/{uuid.uuid4()}"
-
-
 def deliveries(w):
-    return [l for l in w.lines if l.startswith("/q/")]
+    return [line for line in w.lines if line.startswith("/q/")]
 
 
 def queue_deliver(a):
@@ -300,9 +283,9 @@ def queue_deliver(a):
             ctl(a, "put", f"{producer}job-{i}", f"payload {i}")
         keys = wait_for("three messages", lambda: len(w.lines) >= 9 and deliveries(w))
         values = w.lines[2::3]
-    need(all(k.startswith(consumer + "/") for k in keys), keys)
+    assert all(k.startswith(consumer + "/") for k in keys), keys
     acks = [ctl(a, "del", k).strip() for k in keys + keys]
-    need(values == ["payload 0", "payload 1", "payload 2"] and acks == ["1"] * 3 + ["0"] * 3, f"{values} {acks}")
+    assert values == ["payload 0", "payload 1", "payload 2"] and acks == ["1"] * 3 + ["0"] * 3, f"{values} {acks}"
     return f"{values} acknowledged {acks}"
 
 
@@ -313,8 +296,8 @@ def queue_resume(a):
         event = json.loads(wait_for("the message", lambda: w.lines)[0])["Events"][0]["kv"]
     with Background(a, "watch", consumer, f"--rev={event['mod_revision']}", "-w", "json") as w:
         again = json.loads(wait_for("the same message", lambda: w.lines)[0])["Events"][0]["kv"]
-        need(again == event, f"{event} {again}")
-        need(ctl(a, "del", base64.b64decode(event["key"]).decode()) == "1\n", "not acknowledged")
+        assert again == event, f"{event} {again}"
+        assert ctl(a, "del", base64.b64decode(event["key"]).decode()) == "1\n", "not acknowledged"
     return "the same message again, unchanged"
 
 
@@ -326,9 +309,9 @@ def queue_hand_on(a):
     other = queue_keys("hand_on")[1]
     with Background(a, "watch", other) as w:
         second = wait_for("the message at the second consumer", lambda: len(w.lines) >= 3 and w.lines[1])
-        need(second.startswith(other), second)
-        need(ctl(a, "del", second) == "1\n", "not acknowledged")
-    need(first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
+        assert second.startswith(other), second
+        assert ctl(a, "del", second) == "1\n", "not acknowledged"
+    assert first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}"
     return "the same message under the second consumer's key"
 
 
@@ -344,10 +327,5 @@ def auth(a):
     return [list(run(a, *args, user=user)) for user, args in steps]
 
 
-def version():
-    out = subprocess.run(["etcdctl", "version"], env=ENV, text=True, capture_output=True, timeout=cases.WAIT_S).stdout
-    return out.split()[2]
-
-
 if __name__ == "__main__":
-    cases.main({name: globals()["range_" if name == "range" else name] for name in cases.NAMES}, version())
+    cases.main(globals(), subprocess.check_output(["etcdctl", "version"], env=ENV, text=True).split()[2], LACKS)

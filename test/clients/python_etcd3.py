@@ -1,17 +1,19 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs the cases of cases.py with Python's etcd3: python_etcd3.py HOST:PORT CLIENT CASE..."""
 import importlib.metadata
 import io
 import queue
-import uuid
-
-import etcd3
-import grpc
-from etcd3.etcdrpc import rpc_pb2 as pb, rpc_pb2_grpc as stubs
 
 import cases
-from cases import NotInLibrary, need
+import etcd3
+import grpc
+from cases import queue_keys
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
+
+LACKS = {"watch_progress": "the library cannot request progress, and a server sends it unasked only every ten minutes",
+         "election": "the library lacks this feature", "stm": "the library lacks this feature",
+         "newer": "the library is older than these calls"}
 
 
 def connect(address):
@@ -118,10 +120,6 @@ def watch_start(a):
                  e.mod_revision - start] for e in got]
 
 
-def watch_progress(a):
-    raise NotInLibrary("the library cannot request progress, and a server sends it unasked only every ten minutes")
-
-
 def watch_cancel(a):
     with connect(a) as c:
         first, second = Watch(c, "watch_cancel"), Watch(c, "watch_cancel")
@@ -130,7 +128,7 @@ def watch_cancel(a):
         c.cancel_watch(first.id)
         c.put("watch_cancel", "2")
         rest = second.events(1)[0].value
-        need(first.answers.empty(), "an event after the cancel")
+        assert first.answers.empty(), "an event after the cancel"
         return str([both, rest])
 
 
@@ -153,9 +151,9 @@ def lease(a):
         c.put("lease/k", "v", lease=held)
         ttl, granted, keys = held.remaining_ttl, held.granted_ttl, [k.decode() for k in held.keys]
         kept = [r.TTL for r in held.refresh()]
-        need(55 < ttl <= 60, ttl)
+        assert 55 < ttl <= 60, ttl
         listed = stubs.LeaseStub(c.channel).LeaseLeases(pb.LeaseLeasesRequest())
-        need(listed.header.revision > 0, str(listed))
+        assert listed.header.revision > 0, str(listed)
         held.revoke()
         return [granted, keys, kept, c.get("lease/k")[0],
                 error_of(held.revoke), error_of(c.put, "lease/k", "v", lease=1234)]
@@ -173,25 +171,18 @@ def lock(a):
     with connect(a) as one, connect(a) as two:
         # The library cannot wait for a lock with Debian's newer tenacity, so this case only takes free locks.
         first, second = one.lock("mutex", ttl=20), two.lock("mutex", ttl=20)
-        need(first.acquire(timeout=5), "cannot acquire the free lock")
+        assert first.acquire(timeout=5), "cannot acquire the free lock"
         held = [first.is_acquired(), second.is_acquired()]
-        need(first.release(), "cannot release the lock")
-        need(second.acquire(timeout=5), "cannot acquire the released lock")
+        assert first.release(), "cannot release the lock"
+        assert second.acquire(timeout=5), "cannot acquire the released lock"
         return held + [first.is_acquired(), second.is_acquired(), second.release()]
-
-
-def election(a):
-    raise NotInLibrary("the library lacks this feature")
-
-
-stm = election
 
 
 def cluster(a):
     with connect(a) as c:
         members = list(c.members)
         status = c.status()
-        need(status.leader.id == members[0].id and status.db_size > 0, str(status))
+        assert status.leader.id == members[0].id and status.db_size > 0, str(status)
         return [len(members), status.version.count("."), c.hash() > 0]
 
 
@@ -205,7 +196,8 @@ def members(a):
         added = c.clusterstub.MemberAdd(pb.MemberAddRequest.FromString(asked)).member
         there = len(list(c.members))
         c.remove_member(added.ID)
-        return [there, len(list(c.members)), error_of(c.add_member, ["nonsense"]), error_of(c.update_member, 1, ["http://127.0.0.1:7"])]
+        return [there, len(list(c.members)), error_of(c.add_member, ["nonsense"]),
+                error_of(c.update_member, 1, ["http://127.0.0.1:7"])]
 
 
 def maintenance(a):
@@ -224,10 +216,6 @@ def maintenance(a):
         return [raised, listed, full, gone, list(c.list_alarms()), len(file.getvalue()) % 512, c.hash() == c.hash(),
                 hashed.hash > 0, error_of(stub.MoveLeader, pb.MoveLeaderRequest(targetID=1)),
                 error_of(stub.HashKV, pb.HashKVRequest(revision=1 << 50))]
-
-
-def newer(a):
-    raise NotInLibrary("the library is older than these calls")
 
 
 def auth_admin(a):
@@ -257,11 +245,6 @@ def auth_admin(a):
                                    list(s.RoleList(pb.AuthRoleListRequest()).roles)]
 
 
-def queue_keys(case):
-    name = f"python-{case}"
-    return f"/q/{name}/producer/", f"/q/{name}/consumer/{uuid.uuid4()}"
-
-
 def queue_deliver(a):
     producer, consumer = queue_keys("deliver")
     with connect(a) as c:
@@ -269,11 +252,10 @@ def queue_deliver(a):
         for i in range(3):
             c.put(f"{producer}job-{i}", f"payload {i}")
         got = w.events(3)
-        need(all(e.key.decode().startswith(consumer + "/") for e in got), str(got))
+        assert all(e.key.decode().startswith(consumer + "/") for e in got), str(got)
         acks = [c.delete(e.key) for e in got + got]
         values = [e.value.decode() for e in got]
-        need(values == ["payload 0", "payload 1", "payload 2"] and acks == [True] * 3 + [False] * 3,
-             f"{values} {acks}")
+        assert values == ["payload 0", "payload 1", "payload 2"] and acks == [True] * 3 + [False] * 3, f"{values} {acks}"
         return f"{values} acknowledged {acks}"
 
 
@@ -285,8 +267,8 @@ def queue_resume(a):
             c.put(f"{producer}job", "kept")
             event = w.events(1)[0]
         again = Watch(c, consumer, start_revision=event.mod_revision).events(1)[0]
-        need((again.key, again.value, again.mod_revision) == (event.key, event.value, event.mod_revision), str(again))
-        need(c.delete(event.key), "not acknowledged")
+        assert (again.key, again.value, again.mod_revision) == (event.key, event.value, event.mod_revision), str(again)
+        assert c.delete(event.key), "not acknowledged"
         return "the same message again, unchanged"
 
 
@@ -299,8 +281,8 @@ def queue_hand_on(a):
             first = w.events(1)[0].key.decode()
         mine = queue_keys("hand_on")[1]
         second = Watch(c, mine).events(1)[0].key.decode()
-        need(second.startswith(mine) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
-        need(c.delete(second), "not acknowledged")
+        assert second.startswith(mine) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}"
+        assert c.delete(second), "not acknowledged"
         return "the same message under the second consumer's key"
 
 
@@ -318,8 +300,11 @@ def auth(a):
         s.AuthEnable(pb.AuthEnableRequest())
         token = {name: [("token", s.Authenticate(pb.AuthenticateRequest(name=name, password=name + "pw")).token)]
                  for name in ("root", "alice")}
+
+        def put(key, **more):
+            return c.kvstub.Put(pb.PutRequest(key=key, value=b"v"), **more)
+
         try:
-            put = lambda key, **more: c.kvstub.Put(pb.PutRequest(key=key, value=b"v"), **more)
             put(b"auth/k", metadata=token["alice"])
             return [error_of(put, b"auth/k"), error_of(put, b"other", metadata=token["alice"]),
                     error_of(put, b"auth/k", metadata=[("token", "none.1")]),
@@ -330,5 +315,4 @@ def auth(a):
 
 
 if __name__ == "__main__":
-    cases.main({name: globals()["range_" if name == "range" else name] for name in cases.NAMES},
-               importlib.metadata.version("etcd3"))
+    cases.main(globals(), importlib.metadata.version("etcd3"), LACKS)

@@ -1,16 +1,18 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Runs the cases of cases.py with etcd3gw, a JSON gateway client: python_etcd3gw.py HOST:PORT CLIENT CASE..."""
 import importlib.metadata
 import queue
-import uuid
 
+import cases
 import etcd3gw
+from cases import queue_keys
 from etcd3gw import exceptions, watch
 from etcd3gw.utils import _encode, _increment_last_byte
 
-import cases
-from cases import NotInLibrary, need
+LACKS = {"compact": "the library has no such call", "auth": "the library does not support authentication",
+         **dict.fromkeys(["watch_progress", "watch_compacted"], "the library exposes only events"),
+         **dict.fromkeys(["election", "stm"], "the library lacks this feature"),
+         **dict.fromkeys(["members", "maintenance", "newer", "auth_admin"], "the library has no such calls")}
 
 
 def connect(address):
@@ -60,7 +62,7 @@ def put_get(a):
     again = [c.create("put_get", "x"), c.replace("put_get", "two", "three"), c.get("none")]
     binary = bytes(range(256))
     c.put(binary, binary)
-    need(c.get(binary) == [binary], "binary keys and values")
+    assert c.get(binary) == [binary], "binary keys and values"
     return f"{value} version {meta['version']} mod +{int(meta['mod_revision']) - int(meta['create_revision'])} {again}"
 
 
@@ -103,10 +105,6 @@ def txn(a):
             bad["responses"][1]["response_delete_range"]["deleted"], twice]
 
 
-def compact(_):
-    raise NotInLibrary("the library has no such call")
-
-
 def watch_start(a):
     c = connect(a)
     c.put("watch_start/a", "0")
@@ -121,10 +119,6 @@ def watch_start(a):
              int(e["kv"]["mod_revision"]) - start] for e in got]
 
 
-def watch_progress(_):
-    raise NotInLibrary("the library exposes only events")
-
-
 def watch_cancel(a):
     c = connect(a)
     with Watch(c, "watch_cancel") as second:
@@ -133,7 +127,7 @@ def watch_cancel(a):
             both = [first.events(1)[0]["kv"]["value"], second.events(1)[0]["kv"]["value"]]
         c.put("watch_cancel", "2")
         rest = second.events(1)[0]["kv"]["value"]
-        need(first.answers.empty(), "an event after the cancel")
+        assert first.answers.empty(), "an event after the cancel"
     try:
         c.watch_once("silence", timeout=0.5)
         raise AssertionError("an event arrived for a key that nobody wrote")
@@ -141,14 +135,11 @@ def watch_cancel(a):
         return str([both, rest])
 
 
-watch_compacted = watch_progress
-
-
 def lease(a):
     c = connect(a)
     held = c.lease(ttl=60)
     c.put("lease/k", "v", lease=held)
-    need(55 < held.ttl() <= 60, held.ttl())
+    assert 55 < held.ttl() <= 60, held.ttl()
     said = [held.refresh(), str(held.keys()), held.revoke(), c.get("lease/k"), error_of(held.revoke)]
     return said + [error_of(c.put, "lease/k", "v", lease=etcd3gw.Lease(1234, client=c))]
 
@@ -168,30 +159,11 @@ def lock(a):
     return said + [second.release()]
 
 
-def election(_):
-    raise NotInLibrary("the library lacks this feature")
-
-
-stm = election
-
-
 def cluster(a):
     c = connect(a)
     status, members = c.status(), c.members()
-    need(status["leader"] == members[0]["ID"], f"{status} {members}")
+    assert status["leader"] == members[0]["ID"], f"{status} {members}"
     return [len(members), status["version"].count(".")]
-
-
-def members(_):
-    raise NotInLibrary("the library has no such calls")
-
-
-maintenance = newer = auth_admin = members
-
-
-def queue_keys(case):
-    name = f"etcd3gw-{case}"
-    return f"/q/{name}/producer/", f"/q/{name}/consumer/{uuid.uuid4()}"
 
 
 def queue_deliver(a):
@@ -202,10 +174,10 @@ def queue_deliver(a):
             c.put(f"{producer}job-{i}", f"payload {i}")
         got = w.events(3)
         keys = [e["kv"]["key"].decode() for e in got]
-        need(all(k.startswith(consumer + "/") for k in keys), keys)
+        assert all(k.startswith(consumer + "/") for k in keys), keys
         acks = [c.delete(k) for k in keys + keys]
     values = [e["kv"]["value"].decode() for e in got]
-    need(values == ["payload 0", "payload 1", "payload 2"] and acks == [True] * 3 + [False] * 3, f"{values} {acks}")
+    assert values == ["payload 0", "payload 1", "payload 2"] and acks == [True] * 3 + [False] * 3, f"{values} {acks}"
     return f"{values} acknowledged {acks}"
 
 
@@ -217,8 +189,8 @@ def queue_resume(a):
         event = w.events(1)[0]
     with Watch(c, consumer, start_revision=int(event["kv"]["mod_revision"])) as w:
         again = w.events(1)[0]
-        need(again == event, f"{event} {again}")
-        need(c.delete(event["kv"]["key"]), "not acknowledged")
+        assert again == event, f"{event} {again}"
+        assert c.delete(event["kv"]["key"]), "not acknowledged"
     return "the same message again, unchanged"
 
 
@@ -231,15 +203,10 @@ def queue_hand_on(a):
     other = queue_keys("hand_on")[1]
     with Watch(c, other) as w:
         second = w.events(1)[0]["kv"]["key"].decode()
-        need(second.startswith(other) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
-        need(c.delete(second), "not acknowledged")
+        assert second.startswith(other) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}"
+        assert c.delete(second), "not acknowledged"
     return "the same message under the second consumer's key"
 
 
-def auth(_):
-    raise NotInLibrary("the library does not support authentication")
-
-
 if __name__ == "__main__":
-    cases.main({name: globals()["range_" if name == "range" else name] for name in cases.NAMES},
-               importlib.metadata.version("etcd3gw"))
+    cases.main(globals(), importlib.metadata.version("etcd3gw"), LACKS)

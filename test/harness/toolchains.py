@@ -6,13 +6,19 @@ a download fails. A test that calls these functions needs the marker `downloads`
 """
 import contextlib
 import fcntl
+import hashlib
 import os
+import pathlib
 import re
+import shutil
+import sys
 
 from harness import build
 from harness.common import need, run, skip
 
 FETCH_S, BUILD_S = 600, 1800
+# What a reader or a tool may have left in a folder of the source tree.
+GENERATED = ("venv", "node_modules", "bin", "target", "__pycache__", ".mypy_cache")
 
 
 @contextlib.contextmanager
@@ -22,6 +28,37 @@ def locked_cache(name):
     with open(folder / "lock", "w", encoding="ascii") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield folder
+
+
+def _fingerprint(inputs):
+    """Returns a hash of strings and of the contents of files and folders."""
+    digest = hashlib.sha256(repr([text for text in inputs if isinstance(text, str)]).encode())
+    for root in (path for path in inputs if isinstance(path, pathlib.Path)):
+        for path in [root, *sorted(root.rglob("*"))]:
+            if path.is_file() and set(GENERATED).isdisjoint(path.relative_to(root).parts):
+                digest.update(path.read_bytes())
+    return digest.hexdigest()
+
+
+def cached(name, inputs, make):
+    """Returns the path of a folder that make(path) has created. make() runs again only if one of `inputs` changes."""
+    with locked_cache(name) as cache:
+        folder, stamp, fingerprint = cache / "files", cache / "stamp", _fingerprint(inputs)
+        if not stamp.exists() or stamp.read_text() != fingerprint:
+            stamp.unlink(missing_ok=True)
+            shutil.rmtree(folder, ignore_errors=True)
+            make(folder)
+            stamp.write_text(fingerprint)
+    return folder
+
+
+def copy_sources(source, folder):
+    """Copies a folder of the source tree to a place where tools may write, and returns that place."""
+    return shutil.copytree(build.ROOT / source, folder, ignore=shutil.ignore_patterns(*GENERATED))
+
+
+def _cache_name(source):
+    return "-".join((build.ROOT / source).relative_to(build.ROOT).parts)
 
 
 def download(what, *command, **options):
@@ -44,20 +81,92 @@ def _go_environment(**variables):
             "GOFLAGS": "-modcacherw -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-s", **variables}
 
 
-def go(source, command, *arguments, **variables):
+def go(source, command, *arguments, modfile="go.mod", **variables):
     """Runs a command such as `go vet` in the module at `source`, with additional environment variables.
 
     The commands run one at a time, because concurrent commands would each compile the packages that they share.
     """
-    options = {"cwd": source, "env": _go_environment(**variables)}
-    download("the Go modules", "go", "list", "-deps", ".", **options)
+    options = {"cwd": build.ROOT / source, "env": _go_environment(**variables)}
+    download("the Go modules", "go", "mod", "download", f"-modfile={modfile}", **options)
     with locked_cache("go"):
-        return run("go", command, *arguments, timeout=BUILD_S, **options)
+        return run("go", command, f"-modfile={modfile}", *arguments, timeout=BUILD_S, **options)
 
 
-def go_build(source):
-    """Builds the Go program in a folder, such as "test/clients/nats-go", and returns the program's path as a string."""
-    source = build.ROOT / source
-    program = build.cache("go") / "-".join(source.relative_to(build.ROOT).parts)
-    go(source, "build", "-o", program, ".")
+def go_build(source, *arguments, name=None, **options):
+    """Builds the Go program in a folder, such as "test/clients/nats-go", and returns the program's path as a string.
+
+    `arguments` are flags or a package for `go build`. A module with several programs needs a `name` for each.
+    """
+    program = build.cache("go") / (name or _cache_name(source))
+    go(source, "build", "-o", program, *arguments, **options)
     return str(program)
+
+
+def unoptimized(pattern):
+    """Returns the flag with which Go compiles the packages of an import path pattern in about half the time."""
+    return f"-gcflags={pattern}=-N -l -dwarf=false"
+
+
+def _complete_lock_file(folder, **options):
+    """Adds the `source` lines that a committed Cargo.lock omits. They name the registry, which depends on the host."""
+    lock = folder / "Cargo.lock"
+    pinned = lock.read_text()
+    lock.unlink()
+    download("the crates", "cargo", "generate-lockfile", **options)
+    source_line = re.search(r"^source = .*\n", lock.read_text(), re.M)[0]
+    lock.write_text(re.sub(r"^(?=checksum = )", source_line, pinned, flags=re.M))
+
+
+def cargo_build(source, name):
+    """Builds the crate in a folder, and returns the path of its program `name`. All crates share their dependencies."""
+    def make(folder):
+        with locked_cache("cargo") as home:
+            own_home = pathlib.Path(os.environ.get("CARGO_HOME") or pathlib.Path.home() / ".cargo")
+            for settings in ("config.toml", "config"):
+                if (own_home / settings).exists() and not (home / settings).exists():
+                    (home / settings).symlink_to(own_home / settings)
+            options = {"cwd": copy_sources(source, folder),
+                       "env": dict(os.environ, CARGO_HOME=str(home), CARGO_TARGET_DIR=str(home / "target"))}
+            _complete_lock_file(folder, **options)
+            download("the crates", "cargo", "fetch", "--locked", **options)
+            run("cargo", "build", "--locked", "--offline", timeout=BUILD_S, **options)
+            shutil.copy(home / "target/debug" / name, folder)
+    return str(cached(_cache_name(source), [build.ROOT / source], make) / name)
+
+
+def npm_install(source):
+    """Returns a copy of a folder, with the packages of its lock file."""
+    def make(folder):
+        download("the npm packages", "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline",
+                 "--cache", build.cache("npm"), cwd=copy_sources(source, folder))
+    need("node")
+    return cached(_cache_name(source), [build.ROOT / source], make)
+
+
+def _pip(python):
+    """Returns the folder of the pip that belongs to an interpreter. The interpreter can run that folder.
+
+    Installing pip in each virtual environment would take longer than installing most packages.
+    """
+    def unpack(folder):
+        script = ("import ensurepip, sysconfig; "
+                  "print(sysconfig.get_config_var('WHEEL_PKG_DIR') or ensurepip.__path__[0] + '/_bundled')")
+        wheels = run(python, "-c", script, status=None).stdout.strip() or skip(f"{python} has no module ensurepip")
+        shutil.unpack_archive(max(pathlib.Path(wheels).glob("pip-*.whl")), folder, "zip")
+    return cached(f"pip-{os.path.basename(python)}", [python], unpack) / "pip"
+
+
+def virtualenv(name, *requirements, project=None, python=sys.executable, system_packages=False):
+    """Returns the interpreter of a virtual environment. Callers that use the same name share the environment.
+
+    `requirements` are arguments of `pip install`, with files as Path objects. `project` is a folder of the source tree
+    to install too, whose dependencies and build backend must be among the requirements.
+    """
+    def make(folder):
+        install = [folder / "bin/python", _pip(python), "install", "--no-compile", "--disable-pip-version-check"]
+        run(python, "-m", "venv", "--without-pip", *(["--system-site-packages"] if system_packages else []), folder)
+        download("the Python packages", *install, *requirements)
+        if project:
+            run(*install, "--no-build-isolation", "--no-index", project, timeout=BUILD_S)
+    need(python)
+    return str(cached(f"venv-{name}", [python, project, *requirements], make) / "bin/python")

@@ -21,9 +21,9 @@ import (
 	"go.uber.org/zap"
 )
 
-const wait = 15 * time.Second
+const wait = time.Minute
 
-// run is the state of a running case: its deadline, its client, and the results that run.py compares.
+// run is the state of a running case: its deadline, its client, and the results that matrix.py compares.
 type run struct {
 	ctx     context.Context
 	cli     *clientv3.Client

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build !clientv3_3.6
+//go:build clientv3_3.5
 
 package main
 

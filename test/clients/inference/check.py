@@ -48,7 +48,6 @@ def check_streaming(text):
     assert whole.choices[0].message.content == "".join(pieces), (whole, pieces)
     assert whole.choices[0].finish_reason == last.choices[0].finish_reason == "length"
     assert whole.usage == usage.usage and whole.usage.completion_tokens == 16
-    print(pieces)
     return "".join(pieces)
 
 

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A job requester and a worker for ../jobs.py, with etcd's JSON gateway.
+ * A job requester and a worker for ../test_jobs.py, with etcd's JSON gateway.
  *
  *   job run|work HOST:PORT QUEUE LINE|COUNT
  *
  * `run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each
- * word in upper case. ../jobs.py has the build commands.
+ * word in upper case. ../test_jobs.py has the build commands.
  */
 #include <ctype.h>
 #include <curl/curl.h>

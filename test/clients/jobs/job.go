@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A job requester and a worker for ../jobs.py, with clientv3.
+// A job requester and a worker for ../test_jobs.py, with clientv3.
 // `run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each
 // word in upper case.
 //

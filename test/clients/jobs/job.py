@@ -1,6 +1,5 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A job requester and a worker for ../jobs.py, with python-etcd3.
+"""A job requester and a worker for ../test_jobs.py, with python-etcd3.
 
     job.py run|work HOST:PORT QUEUE LINE|COUNT
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Sends messages of mixed sizes to fast and slow readers, with client libraries at their default settings.
-// ../load.py runs this program, which exits once every message has arrived intact and has been settled.
+// ../test_load.py runs this program, which exits once every message has arrived intact and has been settled.
 //
 //	load SCENARIO PRODUCER_ADDRESS CONSUMER_ADDRESS
 //

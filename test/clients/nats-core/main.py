@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An ordinary program with nats-core and nats-jetstream. It has only the mode `basics` of jetstream.py."""
+"""An ordinary program with nats-core and nats-jetstream. It has only the mode `basics` of test_jetstream.py."""
 import asyncio
 import sys
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// An ordinary JetStream program with nats.go. jetstream.py describes the modes, except for those of soak.go and service.go.
+// An ordinary JetStream program with nats.go. test_jetstream.py describes the modes, except for those of soak.go and service.go.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A service with the package micro, and its client. nats_applications.py describes the modes.
+// A service with the package micro, and its client. test_nats_applications.py describes the modes.
 package main
 
 import (

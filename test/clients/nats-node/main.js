@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// An ordinary JetStream program with nats.js. jetstream.py describes the modes.
+// An ordinary JetStream program with nats.js. test_jetstream.py describes the modes.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { jetstream, jetstreamManager } from "@nats-io/jetstream";

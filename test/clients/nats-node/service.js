@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A service with the services module of nats.js, and its client. nats_applications.py describes the modes.
+// A service with the services module of nats.js, and its client. test_nats_applications.py describes the modes.
 import assert from "node:assert/strict";
 import { Svcm } from "@nats-io/services";
 import { connect, headers } from "@nats-io/transport-node";

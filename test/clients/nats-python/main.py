@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An ordinary JetStream program with nats-py. jetstream.py describes the modes."""
+"""An ordinary JetStream program with nats-py. test_jetstream.py describes the modes."""
 import asyncio
 import contextlib
 import sys

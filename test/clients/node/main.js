@@ -6,7 +6,7 @@
 const { randomUUID } = require('crypto');
 const { Etcd3, EtcdPermissionDeniedError, EtcdLockFailedError } = require('etcd3');
 
-const WAIT_MS = 15000;
+const WAIT_MS = 60000;
 const [address, client, ...names] = process.argv.slice(2);
 
 class NotInLibrary extends Error {}

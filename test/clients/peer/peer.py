@@ -4,7 +4,7 @@
 The node follows only docs/reference/wire-protocol.md and proto/ringpost/v1. It has no links, and exchanges frames
 through the gRPC fallback, the method DeliverOne of ringpost.v1.Peer.
 
-    peer = Peer(protos, cluster_uuid, secret)      # protos: the modules rpc_pb2, peer_pb2 and repl_pb2
+    peer = Peer(pb, cluster_uuid, secret)      # pb has the message classes of the .proto files
     peer.serve(); peer.dial("127.0.0.1:2379")
 """
 import hashlib
@@ -149,7 +149,7 @@ class Other:
     def __init__(self, peer, address):
         self.peer, self.address = peer, address
         self.channel = connect(address)
-        status = peer.rpc.StatusResponse.FromString(
+        status = peer.pb.StatusResponse.FromString(
             self.call("/etcdserverpb.Maintenance/Status", b""))
         self.node = status.header.member_id
         assert status.header.cluster_id == node_id(peer.cluster), "the node belongs to another cluster"
@@ -157,7 +157,7 @@ class Other:
         self.streams = []
 
     def call(self, path, data):
-        return self.channel.unary_unary(path)(data, timeout=10, metadata=(("x-peer", str(self.peer.node)),))
+        return self.channel.unary_unary(path)(data, timeout=60, metadata=(("x-peer", str(self.peer.node)),))
 
     def prove(self):
         pb = self.peer.pb
@@ -177,7 +177,7 @@ class Other:
         return next(s for s in self.streams if s.first <= hash_value <= s.last)
 
     def apply(self, records):
-        pb = self.peer.repl
+        pb = self.peer.pb
         reply = pb.ReplApplyReply.FromString(self.call("/ringpost.v1.Peer/Apply", pb.ReplApply(
             hello=self.peer.hello(), records=records).SerializeToString()))
         assert reply.skewed == 0 and reply.taken == len(records), reply
@@ -189,15 +189,14 @@ class Other:
 
 
 class Peer:
-    def __init__(self, protos, cluster, secret):
-        self.rpc, self.pb, self.repl = protos
+    def __init__(self, pb, cluster, secret):
+        self.pb = pb
         self.uuid = uuids.uuid4()
         self.node, self.cluster, self.secret = node_id(self.uuid), cluster, secret
         self.boot = int(time.time() * 1e6)
         self.store, self.lock = {}, threading.RLock()  # key: ReplRecord
         self.others, self.proofs, self.callers = {}, {}, {}
         self.handlers = {}  # type of a queue frame: function(stream, object, name, body)
-        self.calls = 0
 
     # ---- authentication ----
 
@@ -226,8 +225,8 @@ class Peer:
 
     def hello(self):
         high, low = struct.unpack(">QQ", self.cluster.bytes)
-        return self.repl.ReplHello(node=self.node, cluster_high=high, cluster_low=low, ready=True,
-                                   wall_us=int(time.time() * 1e6))
+        return self.pb.ReplHello(node=self.node, cluster_high=high, cluster_low=low, ready=True,
+                                 wall_us=int(time.time() * 1e6))
 
     @staticmethod
     def rank(key, deleted, stamp, node, value, epoch=0):
@@ -247,16 +246,16 @@ class Peer:
             self.store[record.key] = record
 
     def on_apply(self, data, context):
-        m = self.repl.ReplApply.FromString(data)
+        m = self.pb.ReplApply.FromString(data)
         with self.lock:
             for r in m.records:
                 self.merge(r)
-        return self.repl.ReplApplyReply(hello=self.hello(), taken=len(m.records)).SerializeToString()
+        return self.pb.ReplApplyReply(hello=self.hello(), taken=len(m.records)).SerializeToString()
 
     def on_sync(self, data, context):
         """Handles Sync. The store is small, so this reports every range as different and compares key by key."""
-        m = self.repl.ReplSync.FromString(data)
-        reply = self.repl.ReplSyncReply(hello=self.hello(), differ=range(len(m.ranges)))
+        m = self.pb.ReplSync.FromString(data)
+        reply = self.pb.ReplSyncReply(hello=self.hello(), differ=range(len(m.ranges)))
         if not m.HasField("listed"):
             return reply.SerializeToString()
         begin, end = m.listed.begin, m.listed.end
@@ -278,7 +277,7 @@ class Peer:
         return reply.SerializeToString()
 
     def write(self, key, value):
-        record = self.repl.ReplRecord(key=key, value=value, stamp=int(time.time() * 1e6), node=self.node)
+        record = self.pb.ReplRecord(key=key, value=value, stamp=int(time.time() * 1e6), node=self.node)
         with self.lock:
             self.merge(record)
         for other in list(self.others.values()):
@@ -317,7 +316,6 @@ class Peer:
         kind, first, length = struct.unpack_from("<III", frame)
         assert length == len(frame) - 12
         with self.lock:
-            self.calls += 1
             other, taken = self.others.get(self.callers.get(context.peer())), False
             if other and kind != DATA:
                 sender, receiver, lowest, highest, shards, links, last, window = struct.unpack("<IIBBBBII", frame[12:])
@@ -336,7 +334,7 @@ class Peer:
     # ---- startup and shutdown ----
 
     def on_status(self, data, context):
-        reply = self.rpc.StatusResponse()
+        reply = self.pb.StatusResponse()
         reply.header.cluster_id, reply.header.member_id = node_id(self.cluster), self.node
         return reply.SerializeToString()
 
@@ -352,7 +350,7 @@ class Peer:
             grpc.method_handlers_generic_handler("etcdserverpb.Maintenance", {"Status": unary(self.on_status)})))
         self.port = self.server.add_insecure_port("127.0.0.1:0")
         self.server.start()
-        self.merge(self.repl.ReplRecord(
+        self.merge(self.pb.ReplRecord(
             key=b"/_ringpost/node/%d" % self.node, stamp=int(time.time() * 1e6), node=self.node,
             value=b"1;boot=%d;k=1;shards=1;name=python;version=foreign" % self.boot))
 

@@ -34,58 +34,19 @@ import os
 import pathlib
 import signal
 import subprocess
-import sys
+import tempfile
 import threading
 import zlib
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-sys.path += [str(HERE.parent), str(ROOT / "test/integration/harness")]
-import run  # noqa: E402
-from nats_wire import WAIT_S  # noqa: E402
-from cluster import skip  # noqa: E402
+from clients.programs import HERE, sdk_python
+from harness import build, toolchains
+from harness.common import WAIT_S
 
+# Each function prepares a driver, and returns its command.
+DRIVERS = {"python": lambda: [sdk_python(), HERE / "sdk/driver.py"], "go": lambda: [toolchains.go_build(HERE / "sdk/go")],
+           "c": lambda: [build.built("test/clients/sdk_driver")]}
 OUTCOMES = ("done", "left", "error")
 _numbers = itertools.count()
-
-
-def install_python(work, *packages):
-    """Installs the Python SDK from the checkout, with further packages, and returns the interpreter."""
-    folder = work / "sdk-python"
-    python = str(folder / "bin/python")
-    if not (folder / "bin/pip").exists():
-        run.command("cannot create a virtualenv", [sys.executable, "-m", "venv", folder], run.Skip, run.FETCH_S)
-    pip = [python, "-m", "pip", "install", "--disable-pip-version-check"]
-    run.command("cannot install the packages", [*pip, "-r", HERE / "requirements.txt", *packages], run.Skip, run.FETCH_S)
-    run.command("the SDK does not install", [*pip, "--no-build-isolation", ROOT / "lib/sdk/python"], AssertionError,
-                run.BUILD_S)
-    return python
-
-
-def build_go(work):
-    options = {"cwd": HERE / "go", "env": run.go_environment(work)}
-    run.command("cannot download the modules", ["go", "mod", "download"], run.Skip, run.FETCH_S, **options)
-    run.command("the driver does not build", ["go", "build", "-p", "2", "-buildvcs=false", "-o", work / "sdk-go", "."],
-                AssertionError, run.BUILD_S, **options)
-    return [str(work / "sdk-go")]
-
-
-def prepare(names, work):
-    """Returns the command of each driver that can run here, and skips the test if there is none."""
-    work = pathlib.Path(work).resolve()
-    work.mkdir(parents=True, exist_ok=True)
-    builders = {"python": lambda: [install_python(work), str(HERE / "driver.py")], "go": lambda: build_go(work),
-                "c": lambda: [os.environ["RP_C_DRIVER"]]}
-    commands, reasons = {}, []
-    for name in names:
-        try:
-            commands[name] = builders[name]()
-        except run.Skip as e:
-            reasons.append(f"{name}: {e}")
-            print(f"skipped: {reasons[-1]}")
-    if not commands:
-        skip("; ".join(reasons))
-    return commands
 
 
 def unique(prefix):
@@ -113,8 +74,8 @@ def digest(data):
 class Gate:
     """A file for which a step or a reader waits."""
 
-    def __init__(self, cluster):
-        self.path = os.path.join(cluster.dir, unique("gate"))
+    def __init__(self):
+        self.path = os.path.join(tempfile.gettempdir(), unique("gate"))
         self.step = f"await:{self.path}"
 
     def open(self):
@@ -205,6 +166,5 @@ class Requester(Driver):
     def expect(self, name, response, *outcome):
         """Checks the chunks, and the first words of the outcome. The default outcome is success."""
         outcome = list(outcome or ["done"])
-        assert self.outcome(name)[:len(outcome)] == outcome, f"{name}: {self.ended(name)} instead of {outcome}"
-        received = self.events["chunk", name]
-        assert received == [digest(data) for data in response], f"{name}: wrong chunks: {len(received)}, {received[:5]}"
+        assert self.outcome(name)[:len(outcome)] == outcome
+        assert self.events["chunk", name] == [digest(data) for data in response]

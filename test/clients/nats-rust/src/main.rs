@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//! An ordinary JetStream program with async-nats. It has only the mode `basics` of jetstream.py.
+//! An ordinary JetStream program with async-nats. It has only the mode `basics` of test_jetstream.py.
 
 use async_nats::jetstream::{self, consumer, message::PublishMessage, stream, AckKind};
 use futures_util::{StreamExt, TryStreamExt};

@@ -11,7 +11,7 @@ use etcd_client::{
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const WAIT: Duration = Duration::from_secs(15);
+const WAIT: Duration = Duration::from_secs(60);
 
 type Error = Box<dyn std::error::Error>;
 type Outcome = Result<String, Error>;

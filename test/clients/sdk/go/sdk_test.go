@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// These tests cover what is particular to the Go SDK. test/clients/sdk/go.py starts the node at the address RP_NATS.
+// These tests cover what is particular to the Go SDK. test/clients/sdk/test_go.py starts the node at the address RP_NATS.
 package main
 
 import (

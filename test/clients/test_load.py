@@ -1,26 +1,23 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Sends messages of 1 byte to 1 MiB through every protocol at once, to fast and to slow readers.
-
-    load.py BINARIES WORK node|links|fallback
 
 The program in load/ uses clientv3, grpc-go, Go's HTTP client and nats.go at their default settings. This file uses
 libringpost. With `links` and `fallback`, the consumers are on a second node, which is reached over a link or over the
 gRPC fallback. The test fails if a message is damaged, or if a stream stalls.
 """
 import os
-import pathlib
-import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import run
+import pytest
 
-sys.path.append(str(run.HERE.parent / "integration/harness"))
-from nats_wire import API, WAIT_S, connect, make_cluster  # noqa: E402
-from cluster import need, skip, wait_until  # noqa: E402
-from libringpost import Client  # noqa: E402
+from clients.programs import DOWNLOADS, HERE
+from harness import toolchains
+from harness.common import run, wait_until
+from harness.libringpost import Client, with_sockets
+from harness.nats_wire import API, connect, make_cluster
+
+pytestmark = DOWNLOADS
 
 SCENARIOS = [name + speed for name in ("etcd", "watch", "gateway", "jobs", "nats", "shm") for speed in ("", "-slow")]
 STALL_S = 600
@@ -28,14 +25,6 @@ STALL_S = 600
 COUNT, PAUSE_S = 96, 6
 SIZES = [1, 65536, 2, 60000, 100, 16384, 1 << 20, 1, 32768, 65536, 1000, 65535, 10, 200000, 4096, 65536]
 NOISE = os.urandom(max(SIZES) + COUNT)
-
-
-def build(work):
-    folder, env = run.copied("load", work), run.go_environment(work)
-    run.command("cannot download the modules", ["go", "mod", "download"], run.Skip, run.FETCH_S, cwd=folder, env=env)
-    run.command("the program does not build", ["go", "build", "-p", "2", "-buildvcs=false", "-o", "main"], AssertionError,
-                run.BUILD_S, cwd=folder, env=env)
-    return folder / "main"
 
 
 def queues_of(scenario):
@@ -81,53 +70,43 @@ def prepare(producer, consumer):
     for queue in queues:
         if queue.startswith("nats"):
             admin.add_queue(queue)
-            wait_until("the consumer has replicated", WAIT_S, lambda q=queue: reader.must(f"{API}CONSUMER.INFO.{q}.w"))
+            wait_until("the consumer has replicated", lambda: reader.must(f"{API}CONSUMER.INFO.{queue}.w"))
         local.subscribe(queue, prefetch=1)
         local.put(queue, "first")
         local.ack(local.take("MESSAGE"))
     local.close()
-    wait_until("the consumers' node knows the dispatchers", WAIT_S, lambda: {
-        f"/q/{queue}" for queue in queues
-    } <= set(consumer.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.split()))
+    records = {f"/q/{queue}" for queue in queues}
+    wait_until("the consumers' node knows the dispatchers", lambda: records <= set(consumer.keys("/q/")))
 
 
-def main(binaries, work, layout):
+def uses_only_the_fallback(node):
+    streams = node.stats("ringpost_stream_")
+    return node.ready() and 0 < streams["stream_open"] == streams["stream_on_fallback"]
+
+
+@pytest.mark.parametrize("layout", ["node", "links", "fallback"])
+def test_mixed_sizes_reach_fast_and_slow_readers(enter, layout):
     def play(scenario):
         if scenario.startswith("shm"):
             shared_memory(scenario, producer, consumer)
         else:
             addresses = [n.nats if scenario.startswith("nats") else n.client for n in (producer, consumer)]
-            subprocess.run([program, scenario, *addresses], timeout=STALL_S, check=True)
-        print(f"{scenario}: done after {time.monotonic() - began:.1f} s", flush=True)
+            run(program, scenario, *addresses, timeout=STALL_S)
 
-    need("etcdctl")
-    try:
-        program = build(pathlib.Path(work).resolve())
-    except run.Skip as e:
-        skip(e)
-    cluster = make_cluster(binaries, nodes=1 if layout == "node" else 2)
+    program = toolchains.go_build(HERE / "load")
+    cluster = with_sockets(make_cluster(nodes=1 if layout == "node" else 2))
     cluster.resume_ms = None
     producer, consumer = cluster.nodes[0], cluster.nodes[-1]
     for n in cluster.nodes:
-        n.socket = os.path.join(n.dir, "client.sock")
-        n.extra["shm"] = f"{{socket: {n.socket}}}"
         # Nodes with different numbers of links refuse to link.
         n.extra["links"] = {"per_peer": 1 + n.index * (layout == "fallback"), "dead_after_ms": 10000}
-    with cluster:
-        if layout == "fallback":
-            wait_until("both nodes use the gRPC fallback", WAIT_S, lambda: all(
-                n.ready() and 0 < (s := n.stats("ringpost_stream_"))["stream_open"] == s["stream_on_fallback"]
-                for n in cluster.nodes))
-        else:
-            cluster.join()
-        prepare(producer, consumer)
-        began = time.monotonic()
-        with ThreadPoolExecutor(len(SCENARIOS)) as pool:
-            list(pool.map(play, SCENARIOS))
-        wait_until("every message is acked", WAIT_S, lambda: all(
-            n.stats("ringpost_queue_messages")["queue_messages"] == 0 for n in cluster.nodes))
-        print("recalled deliveries:", sum(n.stats("ringpost_queue_returns")["queue_returns"] for n in cluster.nodes))
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+    enter(cluster)
+    if layout == "fallback":
+        wait_until("both nodes use the gRPC fallback", lambda: all(map(uses_only_the_fallback, cluster.nodes)))
+    else:
+        cluster.join()
+    prepare(producer, consumer)
+    with ThreadPoolExecutor(len(SCENARIOS)) as pool:
+        list(pool.map(play, SCENARIOS))
+    for n in cluster.nodes:
+        n.wait_stat("queue_messages", 0)

@@ -1,26 +1,22 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Sends the same core NATS operations to ringpostd and to nats-server, and compares what every connection receives.
 
-usage: nats_differential.py BINARIES WORK [OPERATIONS]
-
 The first part sends unusual and malformed lines, each on a new connection. The second part sends random operations
-on several connections, to one node with three shards and then to two nodes. RP_SEED selects the operations.
-
-Every place that tolerates a difference calls differs() with the name under which docs/reference/nats.md describes
-that difference. The test fails unless both lists of names are the same.
+on several connections, to one node with three shards and then to two nodes.
 """
 import collections
 import contextlib
 import itertools
-import os
 import random
-import sys
 
-from jetstream_differential import check_documented, differs, nats_server
-from nats_wire import WAIT_S, Client, Closed, connect, frame, header_block, make_cluster
-from cluster import wait_until
+from clients.differences import SEED, differs, documented, nats_server, tolerated
+from clients.programs import DOWNLOADS
+from harness.common import wait_until
+from harness.nats_wire import Client, Closed, connect, frame, header_block, make_cluster
 
+pytestmark = DOWNLOADS
+
+RANDOM_OPERATIONS = 400
 PAYLOAD_BYTES = 1 << 20
 HEADER = header_block({"A": "b"})
 LITERALS = ["a", "b", "a.a", "a.b", "b.a", "a.b.c", "a.a.a", "ab", "a.*x", "a/b;c", "é.b", "_x.a", "$SRV.PING"]
@@ -133,7 +129,7 @@ class Side:
         for sender, (i, receiver) in itertools.product(self.clients, enumerate(self.clients)):
             if sender is not receiver:
                 self.marks += 1
-                wait_until("the nodes know each other's subscriptions", WAIT_S, lambda s=sender, r=receiver, i=i: (
+                wait_until("the nodes know each other's subscriptions", lambda s=sender, r=receiver, i=i: (
                     s.send(frame(f"{MARK}.{i}", str(self.marks))) or r.flush()
                     or any(m.data == b"%d" % self.marks for m in r.mail["mark"])))
 
@@ -205,21 +201,15 @@ def compare_operations(theirs, ours, rng, count):
         history.append(f"{index}: {data[:120]}")
         assert expected == got, "\n".join([*history, f"nats-server: {str(expected)[:2000]}", f"ringpostd: {str(got)[:2000]}"])
         deliveries += sum(map(len, got[2].values()))
-    print(f"{count} operations, {deliveries} deliveries")
     assert deliveries > count / 4
 
 
-def main(binaries, work, count="400"):
-    seed = int(os.environ.get("RP_SEED", "1"))
-    print(f"seed {seed}")
+def test_traffic_differs_only_as_documented():
     for nodes in (1, 2):
-        with nats_server(work) as theirs, make_cluster(binaries, nodes, limits=f"{{message_bytes: {PAYLOAD_BYTES}}}") as cluster:
+        with nats_server() as theirs, make_cluster(nodes, limits={"message_bytes": PAYLOAD_BYTES}) as cluster:
             cluster.join()
+            sides = Side(theirs), Side(*(n.nats for n in cluster.nodes))
             if nodes == 1:
                 compare_lines(theirs, cluster.nodes[0].nats)
-            compare_operations(Side(theirs), Side(*(n.nats for n in cluster.nodes)), random.Random(seed + nodes), int(count))
-    check_documented("### Core NATS differences")
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+            compare_operations(*sides, random.Random(SEED + nodes), RANDOM_OPERATIONS)
+    assert tolerated == documented("### Core NATS differences")

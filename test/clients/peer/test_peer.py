@@ -1,44 +1,36 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests that the Python node of peer.py can take part in a cluster of two ringpostd nodes.
-
-    run.py BINARIES SOURCE
 
 The Python node joins through MemberAdd, replicates keys in both directions, consumes from a queue of another node,
 and acts as the dispatcher of a queue.
 """
-import os
+import pathlib
 import struct
-import subprocess
-import sys
-import tempfile
 import threading
 import time
+import types
 import uuid
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "integration", "harness")]
-from cluster import Cluster, need, skip, wait_until  # noqa: E402
+import grpc
+import pytest
+from google.protobuf import descriptor_pb2, message_factory
 
-try:
-    import grpc
-    import google.protobuf  # noqa: F401
-except ImportError:
-    skip("python3-grpcio or python3-protobuf is not installed")
-import peer as wire  # noqa: E402
-from peer import OK, Other, Peer, connect  # noqa: E402
+from clients.peer import peer as wire
+from harness import build
+from harness.cluster import consumer_key
+from harness.common import WAIT_S, need, run, wait_until
+from harness.nats_wire import THREE_SHARDS
 
 
-def protos(source, folder):
-    """Generates Python modules from the .proto files in `folder`, and returns the modules."""
-    root = os.path.abspath(os.path.join(source, "proto"))
-    files = ["ringpost/v1/peer.proto", "ringpost/v1/repl.proto", "etcdserverpb/rpc.proto", "mvccpb/kv.proto",
-             "authpb/auth.proto"]
-    subprocess.run(["protoc", f"-I{root}", f"--python_out={folder}", *files], cwd=root, check=True)
-    sys.path.insert(0, folder)
-    from etcdserverpb import rpc_pb2
-    from ringpost.v1 import peer_pb2, repl_pb2
-    return rpc_pb2, peer_pb2, repl_pb2
+@pytest.fixture
+def messages(tmp_path):
+    """The message classes of the .proto files, in a pool of their own. The package etcd3 has messages of the same names."""
+    need("protoc")
+    run("protoc", "--include_imports", f"--descriptor_set_out={tmp_path}/descriptors", "ringpost/v1/peer.proto",
+        "ringpost/v1/repl.proto", "etcdserverpb/rpc.proto", cwd=build.ROOT / "proto")
+    files = descriptor_pb2.FileDescriptorSet.FromString((tmp_path / "descriptors").read_bytes()).file
+    classes = message_factory.GetMessages(files).values()
+    return types.SimpleNamespace(**{message.DESCRIPTOR.name: message for message in classes})
 
 
 def join(peer, nodes):
@@ -47,23 +39,21 @@ def join(peer, nodes):
         peer.dial(n.client)
         n.etcdctl("member", "add", "python", f"--peer-urls=http://127.0.0.1:{peer.port}")
     for n in nodes:
-        wait_until(f"node {n.index} sees the peer online", 30, lambda n=n: any(
+        wait_until(f"node {n.index} sees the peer online", lambda: any(
             "python" in line and "online" in line for line in n.ctl("nodes").splitlines()))
-        wait_until("the member list has the peer's name", 10, lambda n=n: "python" in n.etcdctl("member", "list").stdout)
-    wait_until("the streams are open", 30, lambda: all(
+        wait_until("the member list has the peer's name", lambda: "python" in n.etcdctl("member", "list").stdout)
+    wait_until("the streams are open", lambda: all(
         o.streams and all(s.open for s in o.streams) for o in peer.others.values()))
 
 
 def keys(peer, a, b):
     a.etcdctl("put", "greeting", "from A")
-    wait_until("the peer has A's key", 10, lambda: peer.value(b"greeting") == b"from A")
+    wait_until("the peer has A's key", lambda: peer.value(b"greeting") == b"from A")
     peer.write(b"answer", b"from Python")
     for n in (a, b):
-        wait_until("a node has the peer's key", 10,
-                   lambda n=n: n.etcdctl("get", "--print-value-only", "answer").stdout.strip() == "from Python")
+        wait_until("a node has the peer's key", lambda: n.value("answer") == "from Python")
     b.etcdctl("del", "greeting")
-    wait_until("the peer sees the delete", 10, lambda: peer.value(b"greeting") is None)
-    print("  keys replicate in both directions")
+    wait_until("the peer sees the delete", lambda: peer.value(b"greeting") is None)
 
 
 class Consumer:
@@ -101,13 +91,12 @@ def consume(peer, a):
     count = 40
     for i in range(count):
         a.etcdctl("put", f"/q/to-python/producer/m-{i}", f"work {i}")
-    wait_until("the peer knows the dispatcher", 10, lambda: peer.dispatcher(b"to-python")[0])
+    wait_until("the peer knows the dispatcher", lambda: peer.dispatcher(b"to-python")[0])
     c = Consumer(peer, b"to-python", count)
-    assert c.done.wait(30), (len(c.got), c.results)
-    assert c.got == [b"work %d" % i for i in range(count)], c.got
-    assert set(c.results) == {(OK, 0)}, c.results
-    wait_until("node A has no messages left", 10, lambda: a.stats()["queue_messages"] == 0)
-    print(f"  {count} messages consumed and acknowledged, in order; {peer.calls} calls")
+    assert c.done.wait(WAIT_S), (len(c.got), c.results)
+    assert c.got == [b"work %d" % i for i in range(count)]
+    assert set(c.results) == {(wire.OK, 0)}
+    a.wait_stat("queue_messages", 0)
 
 
 class Dispatcher:
@@ -133,7 +122,7 @@ class Dispatcher:
                 found = [self.held.pop(i) for i in range(first_id, first_id + count) if i in self.held]
                 self.acked += [value for _, value in found]
                 missing += count - len(found)
-        stream.send(wire.RESULT, publisher, b"", wire.RESULT_FIELDS.pack(session, sequence, 1, 0, missing, OK, 0))
+        stream.send(wire.RESULT, publisher, b"", wire.RESULT_FIELDS.pack(session, sequence, 1, 0, missing, wire.OK, 0))
         while self.waiting and self.consumer:
             self.held[self.next_id] = message = self.waiting.pop(0)
             self.consumer[0].send(wire.DELIVER, self.consumer[1], b"", wire.DELIVER_FIELDS.pack(
@@ -144,62 +133,42 @@ class Dispatcher:
 def dispatch(peer, a, b):
     d = Dispatcher(peer, b"by-python")
     for n in (a, b):
-        wait_until("the nodes know the dispatcher", 10, lambda n=n: n.etcdctl(
-            "get", "--print-value-only", "/q/by-python").stdout.startswith(str(peer.node)))
-    w = b.watch(f"/q/by-python/consumer/{uuid.uuid4()}")
+        wait_until("the nodes know the dispatcher", lambda: n.value("/q/by-python").startswith(str(peer.node)))
+    w = b.watch(consumer_key("by-python"))
     for i in range(10):
         a.etcdctl("put", f"/q/by-python/producer/t{i}", f"task {i}")
     for i in range(10):
-        key = w.wait(f"task {i}", 20)
+        key = w.wait(f"task {i}")
         assert b.etcdctl("del", key).stdout.strip() == "1", key
         assert b.etcdctl("del", key).stdout.strip() == "0", "a repeated ack must delete nothing"
     assert [v for v in w.lines() if v.startswith("task")] == [f"task {i}" for i in range(10)]
     assert d.acked == [b"task %d" % i for i in range(10)] and not d.held and not d.waiting
-    w.stop()
-    print("  10 messages from A, dispatched by the peer, consumed at B")
 
 
-def strangers(modules, cluster, node):
+def strangers(messages, cluster):
     """Checks that a client without the shared secret can neither authenticate nor call DeliverOne."""
-    stranger = Peer(modules, cluster, b"not the secret at all, but long enough")
+    address = cluster.nodes[0].client
+    stranger = wire.Peer(messages, uuid.UUID(cluster.uuid), b"not the secret at all, but long enough")
     stranger.serve()
-    try:
-        Other(stranger, node.client)
-        raise RuntimeError("a peer with the wrong secret was authenticated")
-    except grpc.RpcError as e:
-        assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
-    channel = connect(node.client)
-    try:
-        channel.unary_unary("/ringpost.v1.Peer/DeliverOne")(b"", timeout=10)
-        raise RuntimeError("an unauthenticated DeliverOne call was accepted")
-    except grpc.RpcError as e:
-        assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
-    channel.close()
+    with pytest.raises(grpc.RpcError) as refusal:
+        wire.Other(stranger, address)
+    assert refusal.value.code() == grpc.StatusCode.PERMISSION_DENIED
+    with pytest.raises(grpc.RpcError) as refusal:
+        wire.connect(address).unary_unary("/ringpost.v1.Peer/DeliverOne")(b"", timeout=WAIT_S)
+    assert refusal.value.code() == grpc.StatusCode.PERMISSION_DENIED
     stranger.stop()
-    print("  a peer without the secret is refused")
 
 
-def play(modules):
-    with Cluster(sys.argv[1], nodes=2, config={"shards": '{idle: adaptive, cpus: "0,1,0"}'}) as c:
-        c.join()
-        a, b = c.nodes
-        with open(c.secret, "rb") as f:
-            peer = Peer(modules, uuid.UUID(c.uuid), f.read())
-        join(peer, c.nodes)
-        keys(peer, a, b)
-        consume(peer, a)
-        dispatch(peer, a, b)
-        assert all(n.stats()["stream_fallback_received_bytes"] > 0 for n in c.nodes)
-        assert all(n.stats()["stream_violations"] == 0 for n in c.nodes)
-        strangers(modules, uuid.UUID(c.uuid), a)
-        peer.stop()
-
-
-def main():
-    need("etcdctl", "protoc")
-    with tempfile.TemporaryDirectory() as folder:
-        play(protos(sys.argv[2], folder))
-    print("passed")
-
-
-main()
+@pytest.mark.cluster(config={"shards": THREE_SHARDS})
+def test_python_node_takes_part(cluster, messages):
+    a, b = cluster.nodes
+    peer = wire.Peer(messages, uuid.UUID(cluster.uuid), pathlib.Path(cluster.secret).read_bytes())
+    join(peer, cluster.nodes)
+    keys(peer, a, b)
+    consume(peer, a)
+    dispatch(peer, a, b)
+    for n in cluster.nodes:
+        assert n.stat("stream_fallback_received_bytes") > 0
+        assert n.stat("stream_violations") == 0
+    strangers(messages, cluster)
+    peer.stop()

@@ -1,31 +1,19 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Sends the same random JetStream operations to ringpostd and to nats-server, and compares the responses.
-
-usage: jetstream_differential.py BINARIES WORK [OPERATIONS]
-
-RP_SEED selects the operations. Every place that tolerates a difference calls differs() with the name under which
-docs/reference/nats.md describes that difference. The test fails unless both lists of names are the same.
-"""
+"""Sends the same JetStream operations to ringpostd and to nats-server, and compares the responses."""
 import base64
 import collections
-import contextlib
 import json
-import os
-import pathlib
 import random
-import re
-import subprocess
-import sys
-import tempfile
 import time
 
-import run
-from jetstream import go_program
-from nats_wire import API, MS, WAIT_S, connect, make_cluster
-from cluster import free_port, skip, wait_until
+from clients.differences import SEED, differs, documented, nats_server, tolerated
+from clients.programs import DOWNLOADS
+from harness.common import wait_until
+from harness.nats_wire import API, MS, connect, make_cluster
 
-SERVER = ("github.com/nats-io/nats-server/v2", "v2.14.2")
+pytestmark = DOWNLOADS
+
+RANDOM_OPERATIONS = 3000
 STREAMS, CONSUMERS = ["A", "B"], ["v", "w"]
 SUBJECTS = {"A": [["a.>"], ["a.*"], ["a.>", "c"], ["b.x"]], "B": [["b.>"], ["b.x", "b.y"], ["c"], ["a.x"]]}
 PUBLISHED = ["a.x", "a.y", "a.x.z", "b.x", "b.y", "c", "d"]
@@ -36,11 +24,6 @@ CONSUMER_FIELDS = ["name", "durable_name", "ack_policy", "deliver_policy", "filt
                    "ack_wait", "max_deliver", "max_ack_pending", "max_waiting", "max_batch", "inactive_threshold", "mem_storage",
                    "deliver_subject", "deliver_group", "idle_heartbeat", "flow_control", "backoff", "num_replicas"]
 CONNECTIONS = 3
-tolerated = set()
-
-
-def differs(name):
-    tolerated.add(name)
 
 
 def pick(source, fields):
@@ -139,7 +122,8 @@ class Side:
 
     def advisory(self, stream):
         event = json.loads(self.client.take("advisories").data)
-        return sorted(event), pick(event, ["type", "stream", "consumer", "deliveries"]), self.sequence(stream, event["stream_seq"])
+        fields = pick(event, ["type", "stream", "consumer", "deliveries"])
+        return sorted(event), fields, self.sequence(stream, event["stream_seq"])
 
     def absolute(self, stream, request):
         """Converts the sequence number in a request, which counts from the stream's first message."""
@@ -211,11 +195,13 @@ class Side:
         return self.client.request(self.held[key].reply, kind)
 
 
-class Test:
+class Comparison:
+    """Applies operations to both servers."""
+
     def __init__(self, theirs, ours, rng):
         self.sides, self.rng, self.history = (theirs, ours), rng, collections.deque(maxlen=25)
         self.held = {}  # The consumer of each unsettled message, by (stream, payload).
-        self.serial, self.counts = 0, collections.Counter()
+        self.serial = 0
 
     def both(self, operation, *args):
         theirs, ours = (getattr(side, operation)(*args) for side in self.sides)
@@ -223,13 +209,12 @@ class Test:
         # The retries of eventually() must not displace the operations that led to a difference.
         if not self.history or self.history[-1] != line:
             self.history.append(line)
-        self.counts[operation] += 1
         assert theirs == ours, "\n".join([*self.history, f"nats-server responded {theirs}"])
         return ours
 
     def eventually(self, operation, *args):
         """Compares a response that has counts. nats-server updates its counts after it has answered a change."""
-        wait_until("the servers agree", WAIT_S / 6, lambda: self.both(operation, *args) or True)
+        wait_until("the servers agree", lambda: self.both(operation, *args) or True)
 
     def sync(self, stream):
         self.eventually("stream_info", stream)
@@ -342,7 +327,7 @@ class Test:
             # The response has a count that depends on the time.
             for side in self.sides:
                 side.define_stream("UPDATE", "L", {**config, "max_age": 100 * MS})
-            wait_until("the messages have expired", WAIT_S, lambda: self.both("stream_info", "L")[1]["messages"] == 0)
+            wait_until("the messages have expired", lambda: self.both("stream_info", "L")[1]["messages"] == 0)
             self.both("delete_stream", "L")
 
     def single_messages(self):
@@ -392,7 +377,7 @@ class Test:
 
         self.both("define_ephemeral", "P", {"filter_subject": "p.a", "inactive_threshold": 100 * MS})
         self.both("define_ephemeral", "P", {"filter_subject": "p.b", "inactive_threshold": 100 * MS, **to})
-        wait_until("the inactive consumers are deleted", WAIT_S, lambda: self.both("consumer_names", "P") == [])
+        wait_until("the inactive consumers are deleted", lambda: self.both("consumer_names", "P") == [])
         self.both("define_ephemeral", "P", {"filter_subject": "p.a"})
         self.both("define_ephemeral", "P", {"name": "named", "filter_subject": "p.b"})
         self.both("delete_stream", "P")
@@ -402,7 +387,7 @@ class Test:
         self.both("define_stream", "CREATE", "T", {"subjects": ["t"]})
         self.both("define_consumer", "T", "w", "", {"num_replicas": 1})
         self.both("open_pulls", "T", 3)
-        wait_until("the requests are open", WAIT_S, lambda: self.both("is_waiting", "T"))
+        wait_until("the requests are open", lambda: self.both("is_waiting", "T"))
         for text in "abcdef":
             self.both("publish", "t", text, {})
         self.both("shares", 2)
@@ -465,60 +450,29 @@ class Test:
         assert self.both("timestamps", "Y", 3) == [True, True]
         self.both("delete_stream", "Y")
 
-    def run(self, count):
+    def random_operations(self, count):
         steps = {self.define_stream: 4, self.define_consumer: 6, self.delete_consumer: 1, self.delete_stream: 0.3,
                  self.purge: 0.7, self.publish: 40, self.fetch: 20, self.settle: 25, self.look: 3, self.get: 4,
                  self.delete_message: 1}
-        self.both("greeting")
-        self.take_turns()
-        self.limits()
-        self.single_messages()
-        self.push()
-        self.exhaust()
-        self.back_off()
-        self.settle_late()
         for step in self.rng.choices(list(steps), list(steps.values()), k=count):
             stream = self.rng.choice(STREAMS)
             self.both("use", self.rng.randrange(CONNECTIONS))
             if step not in (self.publish, self.fetch, self.settle):
                 self.sync(stream)
             step(stream)
-        print(dict(self.counts))
 
 
-@contextlib.contextmanager
-def nats_server(work):
-    """Runs nats-server, and yields its address. Skips the test if the program cannot be built."""
-    work, port = pathlib.Path(work).resolve(), free_port()
-    work.mkdir(parents=True, exist_ok=True)
-    try:
-        program = go_program(*SERVER, work)
-    except run.Skip as e:
-        skip(e)
-    with tempfile.TemporaryDirectory() as folder:
-        server = subprocess.Popen([program, "-js", "-a", "127.0.0.1", "-p", str(port), "-sd", folder], stderr=subprocess.DEVNULL)
-        try:
-            connect(f"127.0.0.1:{port}").close()
-            yield f"127.0.0.1:{port}"
-        finally:
-            server.kill()
-            server.wait()
-
-
-def check_documented(heading):
-    """Checks that the test has tolerated exactly the differences that a section of the reference names."""
-    page = (run.HERE.parents[1] / "docs/reference/nats.md").read_text()
-    documented = set(re.findall(r"^\| `([a-z-]+)` \|", page.split(heading)[1].split("\n#")[0], re.M))
-    assert tolerated == documented, f"the test and the page disagree about {tolerated ^ documented}"
-
-
-def main(binaries, work, count="3000"):
-    seed = int(os.environ.get("RP_SEED", "1"))
-    print(f"seed {seed}")
-    with nats_server(work) as theirs, make_cluster(binaries) as cluster:
-        Test(Side(theirs), Side(cluster.nodes[0].nats), random.Random(seed)).run(int(count))
-    check_documented("## Differences from nats-server")
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+def test_responses_differ_only_as_documented(enter, start):
+    theirs = enter(nats_server())
+    node, = start(make_cluster()).nodes
+    comparison = Comparison(Side(theirs), Side(node.nats), random.Random(SEED))
+    comparison.both("greeting")
+    comparison.take_turns()
+    comparison.limits()
+    comparison.single_messages()
+    comparison.push()
+    comparison.exhaust()
+    comparison.back_off()
+    comparison.settle_late()
+    comparison.random_operations(RANDOM_OPERATIONS)
+    assert tolerated == documented("## Differences from nats-server")

@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks what is particular to the Go SDK. test_conformance.py covers the rest."""
+import pytest
+
+from clients.programs import DOWNLOADS
+from harness import toolchains
+from harness.common import run
+from harness.nats_wire import make_cluster
+
+pytestmark = DOWNLOADS
+
+TESTS = "test/clients/sdk/go"
+
+
+def test_vet():
+    # Vetting the SDK's own folder also compiles the examples.
+    for folder in ("lib/sdk/go", TESTS, "tools/benchlib/jobload"):
+        toolchains.go(folder, "vet", ".")
+
+
+# The race detector needs a second build of Go's standard library.
+@pytest.mark.parametrize("race", [pytest.param(False, id="plain"), pytest.param(True, id="race", marks=pytest.mark.long)])
+def test_cases(start, tmp_path, race):
+    program = tmp_path / "cases"
+    toolchains.go(TESTS, "test", f"-race={race}", "-vet=off", "-c", "-o", program, CGO_ENABLED="1" if race else "0")
+    node, = start(make_cluster()).nodes
+    run(program, "-test.timeout=5m", env={"RP_NATS": node.nats}, timeout=400)

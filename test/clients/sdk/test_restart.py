@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Streams at least 1,000 jobs through an SDK while three nodes restart in turn and all workers are replaced.
+
+After a drain or SIGTERM, no job fails, runs twice or misses a chunk. After `kill -9` a job may fail, but no job hangs
+or succeeds with a gap. Each node starts with one requester and one worker, which learn of the other nodes from it.
+"""
+import contextlib
+import signal
+import threading
+
+import pytest
+
+from clients.programs import DOWNLOADS
+from clients.sdk.drivers import DRIVERS, Gate, Requester, Worker, chunks, digest
+from harness.cluster import Cluster
+from harness.common import WAIT_S, wait_until
+from harness.nats_wire import connect, with_listeners
+
+pytestmark = DOWNLOADS
+
+JOBS = 1000
+QUEUES = ["a", "b", "c"]
+# The jobs that each requester keeps running.
+WINDOW = 12
+CHUNKS = 20
+CHUNK_BYTES = 16
+
+
+class Load:
+    """Keeps the requesters busy. `jobs` maps each job's name to its requester."""
+
+    def __init__(self, requesters, timeout_s):
+        self.requesters, self.timeout_s = requesters, timeout_s
+        self.jobs = {}
+        self.lock = threading.Lock()
+        self.stopped = threading.Event()
+        self.thread = threading.Thread(target=self._feed, daemon=True)
+        self.thread.start()
+
+    def submit(self, requester, queue, middle=""):
+        half = f"chunks:{CHUNKS // 2}:{CHUNK_BYTES}:15"
+        with self.lock:
+            name = requester.start(queue, f"{half} {middle} {half}", f"timeout={self.timeout_s * 1000}")
+            self.jobs[name] = requester
+        return name
+
+    def succeeded(self):
+        with self.lock:
+            return sum(requester.ended(name) == ["done"] for name, requester in self.jobs.items())
+
+    def close(self):
+        self.stopped.set()
+        self.thread.join()
+
+    def _feed(self):
+        running = {(requester, queue): [] for requester in self.requesters for queue in QUEUES}
+        while not self.stopped.wait(0.02):
+            for (requester, queue), names in running.items():
+                names[:] = [name for name in names if not requester.ended(name)]
+                names += [self.submit(requester, queue) for _ in range(WINDOW // len(QUEUES) - len(names))]
+
+
+def wait_announced(cluster):
+    for node in cluster.nodes:
+        with contextlib.closing(connect(node.nats)) as client:
+            wait_until(f"node {node.index} announces all nodes",
+                       lambda: client.flush() or len(client.infos[-1]["connect_urls"]) == len(cluster.nodes))
+
+
+def restart(cluster, node, how):
+    if how == "drain":
+        node.ctl("drain")
+    status = node.stop(signal.SIGKILL if how == "kill" else signal.SIGTERM)
+    assert how == "kill" or status == 0
+    node.start()
+    cluster.join()
+    wait_announced(cluster)
+
+
+def judge(load, workers, how):
+    expected = [digest(data) for data in chunks(*[CHUNK_BYTES] * CHUNKS)]
+    for name, requester in load.jobs.items():
+        outcome, received = requester.ended(name), requester.events["chunk", name]
+        assert received == (expected if outcome == ["done"] else expected[:len(received)]), name
+        if how != "kill":
+            assert outcome == ["done"], name
+            assert sum(worker.runs(name) for worker in workers) == 1, name
+
+
+@pytest.mark.parametrize("sdk, how", [
+    ("python", "drain"), ("go", "sigterm"),
+    *(pytest.param(*case, marks=pytest.mark.long)
+      for case in (("python", "sigterm"), ("python", "kill"), ("go", "drain"), ("go", "kill")))])
+def test_jobs_outlast_a_rolling_restart(enter, start, sdk, how):
+    def deploy(node):
+        workers.append(enter(Worker(command, f"nats://{node.nats}", QUEUES[node.index], slots=16)))
+        workers[-1].wait("ready")
+
+    def progress(count):
+        wait_until(f"{count} jobs have succeeded", lambda: load.succeeded() >= count, 2 * WAIT_S)
+
+    command, workers = DRIVERS[sdk](), []
+    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
+    wait_announced(cluster)
+    for node in cluster.nodes:
+        deploy(node)
+    requesters = [enter(Requester(command, f"nats://{node.nats}")) for node in cluster.nodes]
+    # A job that was lost in a crash ends only at its deadline.
+    load = enter(contextlib.closing(Load(requesters, 10 if how == "kill" else 2 * WAIT_S)))
+    for node in cluster.nodes:
+        progress(load.succeeded() + JOBS // 5)
+        # These jobs outlast the restart. One queue's jobs do so on a worker that is stopping.
+        gate = Gate()
+        for name, requester in [(load.submit(r, queue, gate.step), r) for r in requesters for queue in QUEUES]:
+            requester.wait_until(f"a chunk of {name}", lambda: requester.events["chunk", name] or requester.ended(name))
+        old = workers[node.index]
+        deploy(node)
+        old.terminate()
+        restart(cluster, node, how)
+        gate.open()
+        assert old.finish() == 0
+    progress(max(JOBS, load.succeeded() + JOBS // 10))
+    load.close()
+    for name, requester in load.jobs.items():
+        requester.outcome(name, load.timeout_s + WAIT_S)
+    for worker in workers[len(cluster.nodes):]:
+        worker.terminate()
+        assert worker.finish() == 0
+    judge(load, workers, how)

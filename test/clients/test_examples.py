@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the programs of docs/examples against a cluster whose nodes are drained and restarted in turn.
+
+Each language is installed with the commands of its README. Each requester submits a job to the worker of each
+language, and each etcd program processes messages. The SDK workers and the etcd programs that can resume must continue
+through the restarts.
+"""
+from clients.programs import DOWNLOADS, Program, available, c_flags, sdk_python
+from harness import build, toolchains
+from harness.cluster import Cluster
+from harness.common import run, wait_until
+from harness.nats_wire import with_listeners
+
+pytestmark = DOWNLOADS
+
+EXAMPLES = build.ROOT / "docs/examples"
+WITH_JOBS, WITH_SDK, ETCD_RESUMES = {"python", "go", "node"}, {"python", "go"}, {"go", "node"}
+
+
+# These functions install a language. Each returns a function that maps a program's name to its command.
+def python(scratch):
+    interpreter = sdk_python("examples", "-r", EXAMPLES / "python/requirements.txt")
+    folder = toolchains.copy_sources(EXAMPLES / "python", scratch / "python")
+    run(interpreter, "-m", "grpc_tools.protoc", f"-I{build.ROOT / 'proto'}", "--python_out=.", "--grpc_python_out=.",
+        "etcdserverpb/rpc.proto", "mvccpb/kv.proto", cwd=folder)
+    return lambda name: [interpreter, folder / f"{name}.py"]
+
+
+def go(_):
+    folder = build.cache("examples-go")
+    toolchains.go(EXAMPLES / "go", "build", "-o", f"{folder}/", "./...")
+    return lambda name: [folder / name]
+
+
+def node(_):
+    folder = toolchains.npm_install(EXAMPLES / "node")
+    return lambda name: ["node", folder / f"{name}.js"]
+
+
+def c(scratch):
+    c_flags()
+    folder = toolchains.copy_sources(EXAMPLES / "c", scratch / "c")
+    run("make", "--always-make", cwd=folder)
+    return lambda name: [folder / name]
+
+
+def test_examples_outlast_a_rolling_restart(enter, start, tmp_path):
+    commands = available({"python": python, "go": go, "node": node, "c": c}, tmp_path)
+    languages = set(commands)
+    cluster = start(with_listeners(Cluster(nodes=3, resume_ms=None)))
+    sent = {language: ["two pizzas"] for language in languages}
+
+    def start_etcd_program(language):
+        endpoints = ",".join(n.client for n in (cluster.nodes if language in ETCD_RESUMES else cluster.nodes[:1]))
+        return enter(Program(*commands[language]("etcd_queue"), endpoints, language, stderr=None))
+
+    def start_worker(language):
+        return enter(Program(*commands[language]("worker"), f"nats://{cluster.nodes[0].nats}"))
+
+    def run_a_job_with_each_requester(at):
+        for language in WITH_JOBS & languages:
+            response = run(*commands[language]("requester"), f"nats://{at.nats}", "good morning").stdout
+            assert response.split() == ["GOOD", "MORNING"], language
+
+    def send_a_message_to_each(receivers, at):
+        for language in receivers & languages:
+            messages = sent[language]
+            messages.append(f"message {len(messages)}")
+            at.etcdctl("put", f"/q/{language}/producer/key", messages[-1])
+            wait_until(f"{language} has printed {messages}", lambda: set(etcd_programs[language].lines()) == set(messages))
+        wait_until("every message is acknowledged", lambda: not any(n.stat("queue_messages") for n in cluster.nodes))
+
+    etcd_programs = {language: start_etcd_program(language) for language in languages}
+    send_a_message_to_each(languages, cluster.nodes[1])
+    for language in WITH_JOBS & languages:
+        worker = start_worker(language)
+        run_a_job_with_each_requester(cluster.nodes[1])
+        assert worker.stop() == 0, language
+
+    workers = [start_worker(language) for language in WITH_SDK & languages]
+    wait_until("the workers are connected",
+               lambda: sum(n.ctl("consumers", "shout").count(" ready ") for n in cluster.nodes) == len(workers))
+    for n in cluster.nodes:
+        n.ctl("drain")
+        assert n.stop() == 0
+        n.start()
+        cluster.join()
+        send_a_message_to_each(ETCD_RESUMES, n)
+        if workers:
+            run_a_job_with_each_requester(n)
+    assert all(worker.poll() is None for worker in workers)
