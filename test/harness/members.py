@@ -14,6 +14,9 @@ from harness.common import WAIT_S, b64, need_library, run, wait_until
 from harness.ports import free_port
 
 DEFINITIONS = "/ringpost/queues/"
+EXIT_SERVE, EXIT_START = 12, 13
+# Most of a node's start time goes into touching DPDK's memory. This much is enough for one shard.
+ONE_SHARD_MEMORY = {"dpdk": {"hugepages": "off", "memory_mib": 80}}
 
 
 class Member(Node):
@@ -45,6 +48,12 @@ class Member(Node):
         """Waits until the process ends by itself."""
         self.process.wait(timeout=60)
         return self.stop()
+
+    def reload(self, **options):
+        """Changes options of the running member."""
+        self.extra.update(options)
+        self.write_config()
+        return self.ctl("reload")
 
     def restore(self, snapshot):
         """Replaces the data directory of a stopped member with one that etcdctl makes from a snapshot."""
@@ -178,13 +187,10 @@ class RaftCluster(Cluster):
 
 
 class SmallCluster(RaftCluster):
-    """Members that start quickly, and have a NATS listener at `nats` and a socket for libringpost at `socket`.
-
-    Most of a node's start time goes into touching DPDK's memory. These members have enough of it for one shard.
-    """
+    """Members that start quickly, and have a NATS listener at `nats` and a socket for libringpost at `socket`."""
 
     def __init__(self, nodes=3, peer_scheme="http", **config):
-        super().__init__(nodes, {"dpdk": {"hugepages": "off", "memory_mib": 80}, **config}, peer_scheme)
+        super().__init__(nodes, {**ONE_SHARD_MEMORY, **config}, peer_scheme)
 
     def create(self, **config):
         n = super().create(**config)

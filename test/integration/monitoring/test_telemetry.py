@@ -154,7 +154,7 @@ def names_exist(samples, names):
         else:
             known.add(name + "_total" if kind == "counter" else name)
     assert used <= known, f"no such metrics: {sorted(used - known)}"
-    # These nodes have no data_dir. raft/scenarios.py looks for the dashboard's metrics of Raft mode.
+    # These nodes have no data_dir. raft/test_members.py looks for the dashboard's metrics of Raft mode.
     # The nodes also run no jobs. pools.py looks for the metrics of jobs.
     elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_")
     missing = sorted(n for n in used - set(samples) if not n.startswith(elsewhere))

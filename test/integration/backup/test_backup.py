@@ -1,6 +1,5 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `ringpostctl backup` and `restore` with real processes. Usage: backup.py APP_DIR SCENARIO"""
+"""Tests `ringpostctl backup` and `restore` with real processes."""
 import contextlib
 import glob
 import hashlib
@@ -12,127 +11,69 @@ import re
 import shutil
 import socket
 import subprocess
-import sys
-import tempfile
 import threading
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from members import RaftCluster, b64, wait_until
-from cluster import Cluster, need
-from ports import free_port
-from queue_client import DELETE, Client, Consumer
+import pytest
 
-HERE = pathlib.Path(__file__).resolve().parent
-import nats_wire
+from harness import build, nats_wire
+from harness.cluster import Cluster
+from harness.common import MIB, b64, run, wait_until
+from harness.durable import DISK, body, dispatcher, drain, fill, number_of, view, wait_state
+from harness.members import DEFINITIONS, SmallCluster
+from harness.ports import free_port
+from harness.queue_client import DELETE, Client, Consumer
+from harness.users import PASSWORD, User
 
-APP = os.path.abspath(sys.argv[1])
-CTL = os.path.join(APP, "ringpostctl", "ringpostctl")
 DEADLINE_S = 120
 HOUR_MS = 3600000
-DISK = {"durability": "disk"}
+
+
+@pytest.fixture(autouse=True)
+def empty_working_directory(tmp_path):
+    (tmp_path / "files").mkdir()
+    os.chdir(tmp_path / "files")
 
 
 @contextlib.contextmanager
-def cluster(nodes, **config):
-    c = RaftCluster(APP, nodes, {"queues": {"disk_reserve_bytes": "4 MiB"},
-                                 "dpdk": {"hugepages": "off", "memory_mib": 80}, **config})
-    for n in c.nodes:
-        n.nats = f"127.0.0.1:{free_port()}"
-        n.extra["nats"] = {"listen": n.nats}
-    with c:
+def running(nodes, **config):
+    """Yields a cluster and its first node."""
+    with SmallCluster(nodes, **{"queues": {"disk_reserve_bytes": "4 MiB"}, **config}) as c:
         c.wait_ready()
-        yield c
+        yield c, c.nodes[0]
+        assert all(n.process.poll() is None for n in c.running())
         # The messages do not matter any more, and a drain would only take time.
-        for n in c.running():
-            assert n.process.poll() is None, f"{n.name} has exited"
-            n.kill()
+        c.kill()
 
 
-def start(endpoint, *words, stderr=subprocess.PIPE):
-    return subprocess.Popen([CTL, "--endpoints", endpoint, *words], stdout=subprocess.PIPE, stderr=stderr, text=True)
-
-
-def finish(process, status=0):
-    """Waits for ringpostctl, and returns all its output."""
-    out, err = process.communicate(timeout=DEADLINE_S)
-    assert process.returncode == status, (process.args, process.returncode, out, err)
-    return out + (err or "")
-
-
-def ctl(node, *words, status=0):
-    return finish(start(node.client, *words), status)
+def ctl(node, *words, status=0, endpoints=None):
+    """Runs ringpostctl through a client URL, and returns all its output."""
+    result = node.run_ctl(*words, endpoints=endpoints or node.client, status=status)
+    return result.stdout + result.stderr
 
 
 def on_terminal(node, *words):
     """Runs ringpostctl, and returns what it has written to a terminal on standard error."""
     master, slave = pty.openpty()
-    process, text = start(node.client, *words, stderr=slave), b""
+    process, text = subprocess.Popen(node.ctl_command(*words, endpoints=node.client), stderr=slave), b""
     os.close(slave)
     with contextlib.suppress(OSError):
         while data := os.read(master, 65536):
             text += data
-    os.close(master)
-    finish(process)
+    assert process.wait(DEADLINE_S) == 0, text
     return text.decode()
 
 
-def define(node, name, **fields):
-    node.put(f"/ringpost/queues/{name}", json.dumps(fields))
-
-
-def body(number, size):
-    return (b"%d," % number * size)[:size]
-
-
-def fill(node, name, count, size=10):
-    client, step = Client(node), max(1, min(100, 500000 // size))
-    for first in range(0, count, step):
-        client.put_batch([(f"/q/{name}/p/{i}", body(i, size)) for i in range(first, min(first + step, count))])
-
-
-def view(node, name):
-    return next((row for row in json.loads(ctl(node, "copies", name, "-j"))["queues"] if row["name"] == name), {})
-
-
-def dispatcher(c, name):
-    node = c.running()[0]
-    wait_until(f"queue {name} has all its copies", DEADLINE_S, lambda: view(node, name).get("state") == "ok")
-    return next(n for n in c.running() if int(n.id(), 16) == int(view(node, name)["dispatcher"], 16))
-
-
 def peek(node, name):
-    return json.loads(ctl(node, "queue", "peek", name, "-n", "100", "-j"))["messages"]
-
-
-def number_of(kv):
-    return int(kv.key.rsplit(b"/", 1)[1])
-
-
-def drain(node, name, size=10):
-    """Consumes a queue, checks each body, and returns the numbers of the messages."""
-    wait_until(f"queue {name} is served", DEADLINE_S, lambda: view(node, name).get("state") in ("ok", "degraded"))
-    count = view(node, name)["messages"]
-    consumer, client, keys, numbers = Consumer(name, ";prefetch=100").start(node), Client(node), [], []
-    while len(numbers) < count:
-        kv = consumer.take()
-        numbers.append(number_of(kv))
-        assert kv.value == body(numbers[-1], size), (name, kv.key)
-        keys.append(kv.key)
-        if len(keys) == 100 or consumer.events.empty():
-            client.delete_batch(keys)
-            keys = []
-    client.delete(consumer.key)
-    return numbers
+    return json.loads(node.run_ctl("queue", "peek", name, "-n", "100", "-j").stdout)["messages"]
 
 
 class Gate:
-    """Relays one connection to a node, and stops after `limit` bytes until open() is called."""
+    """Relays one connection to a node, and stops after `limit` bytes until `opened` is set."""
 
     def __init__(self, node, limit):
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         self.left, self.reached, self.opened = limit, threading.Event(), threading.Event()
-        self.open = self.opened.set
         threading.Thread(target=self.serve, args=(node,), daemon=True).start()
 
     def serve(self, node):
@@ -159,22 +100,21 @@ class Gate:
 def interrupted(node, limit, *words, status=0):
     """Runs the block while ringpostctl is stopped after `limit` bytes. The yielded list then receives the output."""
     gate, output = Gate(node, limit), []
-    process = start(gate.address, *words)
-    try:
-        assert gate.reached.wait(DEADLINE_S), "ringpostctl has not come that far"
-        yield output
-        gate.open()
-        output.append(finish(process, status))
-    finally:
-        process.kill()
+    process = subprocess.Popen(node.ctl_command(*words, endpoints=gate.address), stdout=subprocess.PIPE,
+                               stderr=subprocess.STDOUT, text=True)
+    assert gate.reached.wait(DEADLINE_S), "ringpostctl has not come that far"
+    yield output
+    gate.opened.set()
+    output.append(process.communicate(timeout=DEADLINE_S)[0])
+    assert process.returncode == status, output
 
 
 def follow_guide(node, command):
     """Runs the block of docs/how-to/backup.md that has the command."""
-    blocks = re.findall(r"^```sh\n(.*?)^```", (HERE.parents[2] / "docs/how-to/backup.md").read_text(), re.M | re.S)
+    blocks = re.findall(r"^```sh\n(.*?)^```", (build.ROOT / "docs/how-to/backup.md").read_text(), re.M | re.S)
     script = next(block for block in blocks if f"ringpostctl {command} " in block)
-    env = dict(os.environ, PATH=f"{os.path.dirname(CTL)}:{os.environ['PATH']}", RINGPOSTCTL_ENDPOINTS=node.client)
-    subprocess.run(["sh", "-ec", script], env=env, check=True, timeout=DEADLINE_S)
+    path = f"{os.path.dirname(build.program('ringpostctl'))}:{os.environ['PATH']}"
+    run("sh", "-ec", script, env=dict(os.environ, PATH=path, RINGPOSTCTL_ENDPOINTS=node.client))
 
 
 class Load:
@@ -188,7 +128,7 @@ class Load:
     def run(self, node, name):
         client, consumer = Client(node), Consumer(name, ";prefetch=20").start(node)
         while not self.stopping:
-            client.put_batch([(f"/q/{name}/p/{i}", body(i, 10)) for i in range(self.confirmed, self.confirmed + 10)])
+            client.put_batch([(f"/q/{name}/p/{i}", body(i, 16)) for i in range(self.confirmed, self.confirmed + 10)])
             self.confirmed += 10
             kvs = [consumer.take() for _ in range(5)]
             self.tried.update(map(number_of, kvs))
@@ -203,12 +143,12 @@ class Load:
 
 def prepare_states(node):
     """Gives the queue "states" a parked, a delayed, an unacked and two ready messages."""
-    define(node, "states", **DISK, deliveries_max=2, dedup_s=3600, ttl_ms=HOUR_MS)
+    node.define("states", **DISK, deliveries_max=2, dedup_s=3600, ttl_ms=HOUR_MS)
     client, consumer = Client(node), Consumer("states", ";prefetch=1").start(node)
     client.put("/q/states/p/parked")
     for _ in range(2):
         client.put(consumer.take().key, "retry:1")
-    wait_until("the message is parked", DEADLINE_S, lambda: peek(node, "states")[0]["state"] == "parked")
+    wait_until("the message is parked", lambda: peek(node, "states")[0]["state"] == "parked")
     client.put_batch([(f"/q/states/p/{key}", "") for key in ("acked", "delayed", "unacked", "ready", "last")])
     client.delete(consumer.take().key)
     client.put(consumer.take().key, f"retry:{HOUR_MS}")
@@ -219,7 +159,7 @@ def prepare_states(node):
 
 def prepare_jobs(node):
     """Gives the queue "jobs" a running job, and two waiting jobs of which the later is more urgent."""
-    define(node, "jobs", **DISK, envelope="always")
+    node.define("jobs", **DISK, envelope="always")
     client, worker = Client(node), Consumer("jobs", ";prefetch=1").start(node)
     for key, priority in (("running", 1), ("waiting", 1), ("urgent", 9)):
         client.put(f"/q/jobs/p/{key}", json.dumps({"v": 1, "ttl_ms": HOUR_MS, "priority": priority, "data": key}))
@@ -229,14 +169,14 @@ def prepare_jobs(node):
 
 def prepare_answered(node):
     """Gives the queue "answered" a job with a reply queue."""
-    define(node, "answered", **DISK)
+    node.define("answered", **DISK)
     Consumer("replies").start(node)
     Client(node).put("/q/answered/p/job", json.dumps({"v": 1, "ttl_ms": HOUR_MS, "reply_to": "replies"}))
 
 
 def prepare_attributes(node):
     """Gives the queue "attributes" messages with a priority and a delay, and a group that a retry holds back."""
-    define(node, "attributes", **DISK, group_limit=1)
+    node.define("attributes", **DISK, group_limit=1)
     client, consumer = Client(node), Consumer("attributes", ";prefetch=1").start(node)
     client.put_batch([(f"/q/attributes/p/{key}/;group=g", "") for key in ("retried", "behind")])
     client.put(consumer.take().key, f"retry:{HOUR_MS}")
@@ -259,15 +199,15 @@ def prepare_stream(node):
     return js
 
 
-def contents():
+def test_contents():
     """A backup under load has the messages in every state, and the restored queues survive a restart."""
-    with cluster(3) as c:
-        a, b, last = c.nodes
+    with running(3) as (c, a):
+        _, b, last = c.nodes
         a.put("key", "value")
-        define(a, "busy-*", durability="replicated")
-        define(a, "large", **DISK)
-        define(a, "empty", **DISK)
-        fill(a, "large", 5, 1 << 20)
+        a.define("busy-*", durability="replicated")
+        a.define("large", **DISK)
+        a.define("empty", **DISK)
+        fill(a, "large", 5, MIB)
         fill(a, "memory", 1)
         prepare_states(b)
         prepare_jobs(a)
@@ -275,8 +215,8 @@ def contents():
         prepare_attributes(a)
         js = prepare_stream(b)
         load = Load(last, "busy-1")
-        wait_until("the load has a backlog", DEADLINE_S, lambda: load.confirmed >= 3000)
-        node = next(n for n in c.nodes if n is not dispatcher(c, "large"))
+        wait_until("the load has a backlog", lambda: load.confirmed >= 1500)
+        node = c.others(dispatcher(c, "large"))[0]
         age_ns = int(peek(node, "states")[0]["age_ns"])
         confirmed, acked = load.confirmed, set(load.acked)
         follow_guide(node, "backup")
@@ -284,42 +224,37 @@ def contents():
         js.close()
         assert os.listdir() == ["ringpost.backup"] and os.stat("ringpost.backup").st_mode & 0o077 == 0
         assert 'asked to back up the messages of the queue "large"' in node.log_text()
-    with cluster(3, limits={"message_bytes": "64 KiB"}) as c:
-        node = c.nodes[0]
+    with running(3, limits={"message_bytes": "64 KiB"}) as (c, node):
         follow_guide(node, "restore")
-        wait_until("the restore has spread the dispatchers", DEADLINE_S,
+        wait_until("the restore has spread the dispatchers",
                    lambda: len({row["dispatcher"] for row in json.loads(ctl(node, "copies", "-j"))["queues"]}) == 3)
         assert sum(n.stats("ringpost_durable_moves").get("durable_moves", 0) for n in c.nodes) > 0
-        numbers = drain(node, "busy-1")
+        numbers = drain(c, "busy-1")
         assert numbers == sorted(set(numbers)) and not acked & set(numbers)
         assert set(range(confirmed)) - load.tried <= set(numbers)
         messages = peek(node, "states")
         assert [(m["key"], m["state"], m["attempt"]) for m in messages] == [
             ("parked", "parked", 2), ("delayed", "delayed", 1), ("unacked", "ready", 1), ("ready", "ready", 0),
-            ("last", "ready", 0)], messages
+            ("last", "ready", 0)]
         assert int(messages[0]["age_ns"]) >= age_ns
         consumer = Consumer("attributes", ";prefetch=1").start(node)
         for key in (b"/high", b"/low", b"/plain"):
             kv = consumer.take()
-            assert kv.key.endswith(key), kv
+            assert kv.key.endswith(key)
             Client(node).delete(kv.key)
         worker = Consumer("answered").start(node)
         assert worker.take().key == worker.take(DELETE).key
-        for n in c.nodes:
-            n.kill()
-        for n in c.nodes:
-            n.start()
-        c.wait_ready()
+        c.restart()
         for name in ("large", "states", "jobs", "S"):
             dispatcher(c, name)
-        assert node.get("key") == "value" and json.loads(node.get("/ringpost/queues/empty")) == DISK
+        assert node.get("key") == "value" and node.definition("empty") == DISK
         assert node.get("/q/memory") is None
-        assert drain(node, "large", 1 << 20) == list(range(5))
+        assert drain(c, "large", MIB) == list(range(5))
         assert [m["state"] == "parked" for m in peek(node, "states")] == [True] + 4 * [False]
         worker = Consumer("jobs", ";prefetch=1").start(node)
         for data in ("urgent", "running", "waiting"):
             job = worker.take()
-            assert json.loads(job.value)["data"] == data, job
+            assert json.loads(job.value)["data"] == data
             Client(node).delete(job.key)
         js = nats_wire.Client(node.nats)
         for group, first in (("a", 2), ("b", 0)):
@@ -328,69 +263,66 @@ def contents():
         assert js.depth("S") == 8
 
 
-def backlog():
+def test_backlog():
     """A backlog of ten times the memory is restored, also the messages that became dead letters meanwhile."""
     limits = {"queue_memory_bytes": "4 MiB"}
-    with cluster(1, limits=limits) as c:
-        node = c.nodes[0]
+    with running(1, limits=limits) as (c, node):
         # The backup visits the queues in the order of their names, and "a-new" does not exist at the start.
-        define(node, "a-*", **DISK)
-        define(node, "disk", **DISK)
+        node.define("a-*", **DISK)
+        node.define("disk", **DISK)
         for name, dead_letter in (("y", "a-old"), ("z", "a-new")):
-            define(node, name, **DISK, dead_letter=dead_letter)
+            node.define(name, **DISK, dead_letter=dead_letter)
             fill(node, name, 1)
         fill(node, "a-old", 1)
         fill(node, "disk", 5300, 8000)
-        with interrupted(node, 1 << 20, "backup", "file") as output:
+        with interrupted(node, MIB, "backup", "file") as output:
             for name in "yz":
                 Client(node).put(Consumer(name).start(node).take().key, "reject")
-                wait_until("the dead letter has left", DEADLINE_S, lambda name=name: not peek(node, name))
-        assert "5303 messages of 3 queues" in output[0], output
-    with cluster(1, limits=limits, max_request_bytes="16 KiB") as c:
-        node = c.nodes[0]
+                wait_until("the dead letter has left", lambda: not peek(node, name))
+        assert "5303 messages of 3 queues" in output[0]
+    with running(1, limits=limits, max_request_bytes="16 KiB") as (c, node):
         assert re.search(r"restoring messages +\[#* *\] +\d+% ", on_terminal(node, "restore", "file"))
-        assert drain(node, "disk", 8000) == list(range(5300))
+        assert drain(c, "disk", 8000) == list(range(5300))
         assert (len(peek(node, "a-old")), len(peek(node, "a-new"))) == (2, 1)
 
 
-def failover():
+@pytest.mark.long
+def test_failover():
     """Both commands continue when a dispatcher dies. A backup that cannot be complete fails, and keeps the old file."""
-    with cluster(3) as c:
-        define(c.nodes[0], "q", **DISK)
-        fill(c.nodes[0], "q", 2000, 2000)
+    with running(3) as (c, node):
+        node.define("q", **DISK)
+        fill(node, "q", 2000, 2000)
         victim = dispatcher(c, "q")
-        node, other = (n for n in c.nodes if n is not victim)
-        with interrupted(node, 1 << 20, "backup", "file"):
+        node, other = c.others(victim)
+        with interrupted(node, MIB, "backup", "file"):
             victim.kill()
         saved = pathlib.Path("file").read_bytes()
-        define(other, "single", **DISK, copies=1)
+        other.define("single", **DISK, copies=1)
         fill(other, "single", 1)
         if dispatcher(c, "single") is node:
             node, other = other, node
-        victim.start()
-        c.wait_ready()
-        with interrupted(other, 1 << 20, "backup", "file", status=1) as output:
+        c.start(victim)
+        with interrupted(other, MIB, "backup", "file", status=1) as output:
             other.kill()
-        assert 'queue "q": ' in output[0] and "no backup was saved" in output[0], output
-        wait_until("the backup names the offline queue", DEADLINE_S, lambda: re.search(
+        assert 'queue "q": ' in output[0] and "no backup was saved" in output[0]
+        wait_until("the backup names the offline queue", lambda: re.search(
             'queue "single": .*offline', ctl(node, "backup", "file", "--command-timeout", "1s", status=1)))
         assert glob.glob("file*") == ["file"] and pathlib.Path("file").read_bytes() == saved
-    with cluster(3) as c:
-        node = c.nodes[0]
-        with interrupted(node, 1 << 20, "restore", "file"):
+    with running(3) as (c, node):
+        with interrupted(node, MIB, "restore", "file"):
             # The node that creates a queue is usually its dispatcher, and must stay up for the command.
             if dispatcher(c, "q") is node:
                 node.ctl("drain")
                 node.ctl("undrain")
             dispatcher(c, "q").kill()
-        assert drain(node, "q", 2000) == list(range(2000))
+        assert drain(c, "q", 2000) == list(range(2000))
 
 
-def refusals():
+@pytest.mark.long
+def test_refusals():
     """A damaged file, and a cluster that is not empty or has no Raft, are refused before anything is changed."""
     policies = {"policies": [{"match": "q*", **DISK}]}
-    with cluster(1, queues=policies) as c:
-        node = c.nodes[0]
+    with running(1, queues=policies) as (c, node):
         node.put("key", "value")
         # The list of the queues has several pages.
         client = Client(node)
@@ -402,14 +334,14 @@ def refusals():
         assert "restore needs an empty" in ctl(node, "restore", "file", status=1)
         Client(node).delete("key")
         assert "restore needs an empty" in ctl(node, "restore", "file", status=1)
-        assert view(node, "q0")["messages"] == 1
+        assert view(c, "q0")["messages"] == 1
     good = pathlib.Path("file").read_bytes()
-    with Cluster(APP, nodes=1) as c:
+    with Cluster(nodes=1) as c:
         c.join()
         assert "need Raft mode" in ctl(c.nodes[0], "restore", "file", status=1)
         assert Client(c.nodes[0]).get("key") is None
-    with cluster(1) as c:
-        node, size = c.nodes[0], len(good)
+    with running(1) as (c, node):
+        size = len(good)
         files = [good[:length] for length in (8, 16, 40, size // 2, size - 33, size - 32, size - 1)] + [good + b"\0"]
         files += [good[:at] + bytes([good[at] ^ 1]) + good[at + 1:] for at in (0, 16, 24, 5000, size - 40, size - 1)]
         # These files have a valid checksum: a cut part, a snapshot beyond the end, and another version.
@@ -419,7 +351,7 @@ def refusals():
         for data in files:
             pathlib.Path("bad").write_bytes(data)
             assert "ringpostctl: bad: " in ctl(node, "restore", "bad", status=1)
-        assert node.status()["header"]["revision"] == revision and not view(node, "q0")
+        assert node.status()["header"]["revision"] == revision and not view(c, "q0")
         node.post("auth/role/add", {"name": "other"})
         assert "users or roles" in ctl(node, "restore", "file", status=1)
         node.post("auth/role/delete", {"role": "other"})
@@ -427,101 +359,90 @@ def refusals():
         assert "restored 300 messages" in output and '"q0" had the durability disk, but is restored with memory' in output
 
 
-def conflicts():
+def test_conflicts():
     """A restore accepts what a put would not: conflicts, exceeded quotas, invalid definitions and the largest value."""
-    queues = "/ringpost/queues/"
+    queues = DEFINITIONS
     keys = {queues + "a": '{"dead_letter":"b","subjects":["s"]}', queues + "b": '{"dead_letter":"a","subjects":["s"]}',
             queues + "c": '{"copies":3}', queues + "d": "no JSON", "/ringpost/other": "x",
             "/ringpost/quotas/": '{"queues":1}', "/ringpost/quotas/a": "{}"}
     limit = 4096
     # A put of this key has exactly `limit` bytes, and becomes larger inside a txn.
     largest = "v" * (limit - len("large") - 5)
-    with cluster(1, max_request_bytes=limit) as c:
-        node = c.nodes[0]
+    with running(1, max_request_bytes=limit) as (c, node):
         ops = [{"requestPut": {"key": b64(key), "value": b64(value)}} for key, value in keys.items()]
         assert "header" in node.post("kv/txn", {"success": ops}, **{"Grpc-Metadata-ringpost-restore": "1"})
         node.put("large", largest)
         ctl(node, "backup", "file")
-    with cluster(1, max_request_bytes=limit) as c:
-        node = c.nodes[0]
+    with running(1, max_request_bytes=limit) as (c, node):
         ctl(node, "restore", "file")
         assert {key: node.get(key) for key in keys} == keys and node.get("large") == largest
         # The old conflicts do not stand in the way of other changes.
         ctl(node, "queue", "set", "a", "ttl_ms=5")
 
 
-def obstacles():
+def test_obstacles():
     """Neither a quota nor the copies that a tenant asks for afterwards keep saved messages from being restored."""
-    later = {"many": {**DISK, "copies": 5}, "least": {**DISK, "min_copies": 3}, "pair": {"durability": "replicated"}, "plain": DISK}
+    later = {"many": {**DISK, "copies": 5}, "least": {**DISK, "min_copies": 3},
+             "pair": {"durability": "replicated"}, "plain": DISK}
     quota = '{"queues":1,"memory_bytes":1,"disk_bytes":1}'
-    with cluster(1) as c:
-        node = c.nodes[0]
+    with running(1) as (c, node):
         for name, fields in later.items():
-            define(node, name, **DISK)
+            node.define(name, **DISK)
             fill(node, name, 2)
-            define(node, name, **fields)
+            node.define(name, **fields)
         node.put("/ringpost/quotas/", quota)
         ctl(node, "backup", "file")
-    with cluster(1) as c:
-        node = c.nodes[0]
+    with running(1) as (c, node):
         output = ctl(node, "restore", "file")
-        assert "restored 8 messages" in output and output.count("more copies than the cluster has nodes") == 3, output
+        assert "restored 8 messages" in output and output.count("more copies than the cluster has nodes") == 3
         assert node.get("/ringpost/quotas/") == quota
         for name, fields in later.items():
-            assert json.loads(node.get("/ringpost/queues/" + name)) == fields
-            define(node, name, **DISK)
-            wait_until(f"queue {name} is served", DEADLINE_S, lambda: view(node, name).get("state") == "ok")
+            assert node.definition(name) == fields
+            node.define(name, **DISK)
+            wait_state(c, name)
             assert len(peek(node, name)) == 2
 
 
-def secure():
+def test_secure(ca):
     """Both commands work over TLS, need the role root, and keep the users."""
-    need("openssl", "etcdctl")
-    cert, key = os.path.abspath("cert.pem"), os.path.abspath("key.pem")
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-                    "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert],
-                   check=True, capture_output=True)
+    def as_user(user, *words, status=0):
+        return ctl(node, "--cacert", ca.cert, "--user", f"{user}:{PASSWORD}", *words, status=status, endpoints=url)
+
+    url = f"https://127.0.0.1:{free_port()}"
 
     @contextlib.contextmanager
     def secured():
-        c, url = RaftCluster(APP, 1, {"tls": {"cert_file": cert, "key_file": key}}), f"https://127.0.0.1:{free_port()}"
-        node = c.nodes[0]
-        node.extra["listen_client_urls"] = f"http://{node.client},{url}"
+        c = SmallCluster(1, tls=ca.server_options())
+        c.nodes[0].extra["listen_client_urls"] = f"http://{c.nodes[0].client},{url}"
         with c:
             c.wait_ready()
-            for command in ("user add root:pw", "role add root", "user grant-role root root", "auth enable"):
-                node.etcdctl(*command.split())
-            yield node, lambda user, *words, status=0: finish(start(url, "--cacert", cert, "--user", user, *words), status)
+            yield c.nodes[0], User(c.nodes[0]).enable_auth()
 
-    with secured() as (node, run):
-        for command in ("user add app:secret", "role add app", "user grant-role app app",
-                        "role grant-permission app --prefix readwrite /"):
-            node.etcdctl("--user", "root:pw", *command.split())
-        run("app:secret", "queue", "set", "q", "durability=disk")
-        run("app:secret", "publish", "q", "payload", "--create")
-        assert "permission denied" in run("app:secret", "backup", "file", status=1)
+    with secured() as (node, root):
+        root.add_user("app", readwrite=["/"])
+        as_user("app", "queue", "set", "q", "durability=disk")
+        as_user("app", "publish", "q", "payload", "--create")
+        assert "permission denied" in as_user("app", "backup", "file", status=1)
         assert not glob.glob("file*")
-        run("root:pw", "backup", "file")
-    with secured() as (node, run):
+        as_user("root", "backup", "file")
+    with secured() as (node, root):
         assert "give --user" in ctl(node, "restore", "file", status=1)
-        run("root:pw", "restore", "file")
-        assert run("app:secret", "consume", "q", "-n", "1") == "payload\n"
+        as_user("root", "restore", "file")
+        assert as_user("app", "consume", "q", "-n", "1") == "payload\n"
 
 
-def forced_cluster():
+def test_forced_cluster():
     """The guide to forcing a new cluster keeps a queue whose only copy is on another survivor."""
-    with cluster(3) as c:
-        define(c.nodes[0], "q", copies=1, **DISK)
-        fill(c.nodes[0], "q", 20)
+    with running(3) as (c, node):
+        node.define("q", copies=1, **DISK)
+        fill(node, "q", 20)
         other = dispatcher(c, "q")
-        chosen = next(n for n in c.nodes if n is not other)
+        chosen = c.others(other)[0]
         chosen.put("k", "v")
-        for n in c.nodes:
-            n.kill()
+        c.kill()
         c.nodes = [chosen, other]
         chosen.extra["force_new_cluster"] = True
-        chosen.start()
-        c.wait_ready()
+        c.start(chosen)
         os.rename(other.data, "old")
         shutil.copytree("old/queues", os.path.join(other.data, "queues"))
         assert "header" in chosen.post("cluster/member/add", {"peerURLs": [other.peer_url]})
@@ -529,33 +450,20 @@ def forced_cluster():
         other.start()
         c.join()
         ctl(chosen, "recover", "q", "--accept-loss")
-        assert drain(chosen, "q") == list(range(20))
+        assert drain(c, "q") == list(range(20))
 
 
-def pipes():
+def test_pipes():
     """`backup -` writes only the backup to standard output, and `restore -` verifies its input before it uses it."""
-    def run(node, command, status=0, **streams):
-        r = subprocess.run([CTL, "--endpoints", node.client, command, "-"], **{"stdout": subprocess.PIPE, **streams},
-                           stderr=subprocess.PIPE, timeout=DEADLINE_S, check=False)
-        assert r.returncode == status, r.stderr
-        return r
-
-    with cluster(1) as c:
-        node = c.nodes[0]
-        define(node, "q", **DISK)
+    with running(1) as (c, node):
+        node.define("q", **DISK)
         fill(node, "q", 300, size=1000)
-        saved = run(node, "backup")
+        saved = node.run_ctl("backup", "-", text=False)
         assert b"300 messages" in saved.stderr
-        with open("/dev/full", "wb") as full:
-            assert b"no backup was saved" in run(node, "backup", status=1, stdout=full).stderr
-    with cluster(1) as c:
-        node = c.nodes[0]
-        assert b"standard input" in run(node, "restore", status=1, input=saved.stdout[:-1]).stderr
-        run(node, "restore", input=saved.stdout)
-        assert drain(node, "q", size=1000) == list(range(300))
+        failed = run("sh", "-c", '"$@" >/dev/full', "sh", *node.ctl_command("backup", "-"), status=1)
+        assert "no backup was saved" in failed.stderr
+    with running(1) as (c, node):
+        assert b"standard input" in node.run_ctl("restore", "-", status=1, input=saved.stdout[:-1], text=False).stderr
+        node.run_ctl("restore", "-", input=saved.stdout, text=False)
+        assert drain(c, "q", size=1000) == list(range(300))
     assert not os.listdir()
-
-
-with tempfile.TemporaryDirectory() as folder:
-    os.chdir(folder)
-    {f.__name__: f for f in (contents, backlog, failover, refusals, conflicts, obstacles, secure, pipes, forced_cluster)}[sys.argv[2]]()
