@@ -124,6 +124,7 @@ test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, clie
 subdir('test/tcp')
 subdir('tools/load')
 subdir('test/unit/api/rig')
+subdir('test/unit/api/shm/rig')
 foreach f : lib_folders
 	subdir('test/unit' / f)
 endforeach

@@ -22,7 +22,7 @@ fuzz_targets = {
 	'route_key': [dep_model],
 	'route_record': [dep_model],
 	'shard': [dep_shard, dep_tcp_support],
-	'shm_ring': [dep_shm, dep_grpc],
+	'shm_ring': [dep_shm_rig],
 	'stream': [dep_stream],
 	'tcp': [dep_tcp_support],
 }

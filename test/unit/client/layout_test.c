@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests the mapping of a connection's memory. test/integration/shm tests the library itself. */
+/* Tests the mapping of a connection's memory. */
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,3 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-test('unit/api/shm/socket', executable('socket_test', 'socket_test.c', dependencies: [dep_shm, dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode')
+foreach name : ['request', 'rights', 'socket']
+	test('unit/api/shm/' + name, executable(name + '_test', name + '_test.c', dependencies: [dep_shm_rig, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach
