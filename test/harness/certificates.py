@@ -31,10 +31,10 @@ class Authority:
     def openssl(self, *args):
         return run("openssl", *args, cwd=self.dir).stdout
 
-    def issue(self, name, common_name=None, names=NODE_NAMES, days=400, key=EC):
+    def issue(self, name, common_name=None, names=NODE_NAMES, days=400, key=EC, subject=None):
         """Writes NAME.key and NAME.pem, and returns the paths of the certificate and the key."""
         self.openssl("req", "-newkey", *key, "-nodes", "-keyout", f"{name}.key", "-out", f"{name}.csr",
-                     "-subj", f"/CN={common_name or name}")
+                     "-subj", subject or f"/CN={common_name or name}")
         self.sign(name, self.path(f"{name}.pem"), names, days)
         return self.path(f"{name}.pem"), self.path(f"{name}.key")
 
@@ -45,14 +45,22 @@ class Authority:
                      "-out", f"{path}.new", "-days", days, "-extfile", "extensions")
         os.replace(f"{path}.new", path)
 
-    def revoke(self, name):
-        """Adds a certificate to the revocation list, and returns the path of the list."""
+    def _ca(self, *args):
         (self.dir / "index").touch()
         (self.dir / "ca.cnf").write_text(
             "[ca]\ndefault_ca = own\n[own]\ndatabase = index\ndefault_md = sha256\ndefault_crl_days = 30\n")
-        for action in (["-revoke", f"{name}.pem"], ["-gencrl", "-out", "crl.pem"]):
-            self.openssl("ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *action)
+        self.openssl("ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *args)
+
+    def publish_revocations(self):
+        """Atomically replaces the revocation list, which may be empty, and returns its path."""
+        self._ca("-gencrl", "-out", "crl.new")
+        os.replace(self.path("crl.new"), self.path("crl.pem"))
         return self.path("crl.pem")
+
+    def revoke(self, name):
+        """Adds a certificate to the revocation list, and returns the path of the list."""
+        self._ca("-revoke", f"{name}.pem")
+        return self.publish_revocations()
 
     def context(self, client=None):
         """Returns the SSLContext of a client that trusts this CA, and presents the certificate named `client`."""

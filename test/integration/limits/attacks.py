@@ -3,40 +3,22 @@
 
 An attack is a generator of the bytes for one connection. It takes the headers that carry a token, or none.
 """
-import base64
 import gzip
-import http.client
 import itertools
-import json
-import os
+import resource
 import socket
 import struct
-import sys
-import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "etcd"))
-import floods
-from floods import AUTHENTICATE, DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, WATCH
-from floods import block, frame, streams, text
+from harness import http2
+from harness.common import WAIT_S
+from harness.http2 import (AUTHENTICATE, DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, WATCH, block, frame,
+                           streams, text)
+from harness.protobuf import field
 
-TXN = "/etcdserverpb.KV/Txn"
-MIB = 1 << 20
-WAIT_S = 60
+PUT, DELETE, TXN = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange", "/etcdserverpb.KV/Txn"
 # The node applies its large stream windows only after the client has acknowledged its SETTINGS.
-HTTP2 = floods.PREFACE + frame(SETTINGS, 0, 0) + frame(SETTINGS, 1, 0)
+HTTP2 = http2.PREFACE + frame(SETTINGS, 0, 0) + frame(SETTINGS, 1, 0)
 CLOSED_WINDOWS = frame(SETTINGS, 0, 0, struct.pack(">HI", 4, 0))
-PASSWORD = "password"
-
-
-def varint(n):
-    return bytes([n]) if n < 128 else bytes([n & 127 | 128]) + varint(n >> 7)
-
-
-def field(number, value):
-    """Encodes one protobuf field, whose value is a number or bytes."""
-    if isinstance(value, int):
-        return varint(number << 3) + varint(value)
-    return varint(number << 3 | 2) + varint(len(value)) + value
 
 
 def data(stream, payload, end=False):
@@ -195,35 +177,14 @@ def send(sock, chunks, bytes_max, stall_s=WAIT_S):
     return sock
 
 
-def b64(value):
-    return base64.b64encode(value if isinstance(value, bytes) else value.encode()).decode()
+def allow_many_sockets():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 
 
-def request(node, method, path, body=None, headers=None, source="127.0.0.1"):
-    """Sends one HTTP request on a new connection. Returns the response and its body."""
-    c = http.client.HTTPConnection("127.0.0.1", node.port, timeout=WAIT_S, source_address=(source, 0))
-    try:
-        c.request(method, path, body, headers or {})
-        response = c.getresponse()
-        return response, response.read()
-    finally:
-        c.close()
-
-
-def api(node, path, body, token=None, source="127.0.0.1"):
-    """Calls the JSON gateway and returns the decoded response, which may be an error."""
-    headers = {"Authorization": token} if token else {}
-    return json.loads(request(node, "POST", "/v3/" + path, json.dumps(body), headers, source)[1])
-
-
-def must(node, path, body, token=None, source="127.0.0.1"):
-    response = api(node, path, body, token, source)
-    assert "error" not in response, (path, response)
-    return response
-
-
-def login(node, user, source="127.0.0.1"):
-    return must(node, "auth/authenticate", {"name": user, "password": PASSWORD}, source=source)["token"]
+def put_in_txns(user, puts):
+    """Executes encoded put requests, a hundred in each txn."""
+    operations = [field(2, field(2, put)) for put in puts]
+    user.call_all(TXN, [b"".join(operations[at:at + 100]) for at in range(0, len(operations), 100)], at_once=20)
 
 
 def memory(node, name="VmRSS"):
@@ -237,22 +198,3 @@ def reset_peak(node):
     with open(f"/proc/{node.process.pid}/clear_refs", "w", encoding="ascii") as f:
         f.write("5")
     return memory(node)
-
-
-def has_sanitizer(binaries):
-    """AddressSanitizer keeps freed memory, so RSS says nothing about such a node."""
-    with open(os.path.join(binaries, "ringpostd", "ringpostd"), "rb") as f:
-        return b"__asan_init" in f.read()
-
-
-def wait_quiet(node):
-    """Waits until the node has stopped reading from its clients, apart from the requests for this counter."""
-    end, last = time.monotonic() + WAIT_S, None
-    while time.monotonic() < end:
-        now = node.stats("ringpost_grpc_")
-        now = now["grpc_received_bytes"] + now["grpc_client_memory_bytes"]
-        if last is not None and abs(now - last) < 1000:
-            return
-        last = now
-        time.sleep(0.05)
-    raise AssertionError("the node never stopped reading")

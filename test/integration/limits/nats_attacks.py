@@ -1,13 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Hostile NATS clients, in the form of attacks.py. The user "tenant" may use the stream "hostile-nats"."""
-import os
 import random
-import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "harness"))
-from attacks import MIB, PASSWORD
-
-from nats_wire import API, frame, hello
+from harness.common import MIB
+from harness.nats_wire import API, frame, hello
+from harness.users import PASSWORD
 
 STREAM = "hostile-nats"
 LOGIN = hello(**{"user": "tenant", "pass": PASSWORD}) + b"SUB _r.> 1\r\n"

@@ -57,7 +57,8 @@ static struct rig_connection *attacker(void)
 	struct rig_connection *c = connect_root();
 
 	send_record(c, (struct shm_request){.type = SHM_NAME_QUEUE}, SPAN("forged"));
-	send_record(c, (struct shm_request){.type = SHM_SUBSCRIBE, .arg = 1}, SPAN(UUID "q"));
+	send_record(c, (struct shm_request){.type = SHM_SUBSCRIBE, .arg = 1},
+		SPAN(UUID "q;prefetch=1"));
 	rig_run(10);
 	assert_null(c->failure);
 	return c;
@@ -164,7 +165,7 @@ static void a_subscription_needs_valid_settings_and_a_free_place(void **state)
 	assert_true(is_corrupt(r, SPAN(UUID "r;pull")));
 	assert_true(is_corrupt(r, SPAN(UUID)));
 	r.target = 0;
-	assert_true(is_corrupt(r, SPAN(UUID "r")));
+	assert_true(is_corrupt(r, SPAN(UUID "r;prefetch=1")));
 }
 
 static bool is_corrupt_ack(uint32_t count)

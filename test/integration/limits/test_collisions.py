@@ -1,8 +1,5 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests that names and ids which collide under an unkeyed hash do not slow down lookups.
-
-usage: collisions.py BINARIES
 
 Each check compares the node's CPU time for some lookups before and after a client has added the colliding entries.
 """
@@ -10,14 +7,11 @@ import os
 import pathlib
 import queue
 import struct
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from attacks import TXN, WAIT_S, field
-from cluster import Cluster
-
-import grpc
-from nats_wire import connect, frame, header_block, with_listeners
+from harness import nats_wire
+from harness.protobuf import field
+from harness.users import AuthCluster, User
+from integration.limits.attacks import TXN, put_in_txns
 
 ENTRIES = 6000
 SLOWDOWN_MAX = 4
@@ -63,46 +57,38 @@ def cost(node, work):
     return min(once() for _ in range(3))
 
 
-def compare(node, what, work, fill):
+def slowdown(node, work, fill):
     before = cost(node, work)
     fill()
-    after = cost(node, work)
-    print(f"{what}: {before // 1000} us before, {after // 1000} us after", flush=True)
-    return after < SLOWDOWN_MAX * before
+    return cost(node, work) / before
 
 
-def call_all(channel, path, bodies):
-    for first in range(0, len(bodies), 100):
-        for call in [channel.unary_unary(path).future(body, timeout=WAIT_S) for body in bodies[first:first + 100]]:
-            call.result()
-
-
-def queue_names(node, channel):
-    client = connect(node.nats)
+def queue_names(node, user):
+    client = nats_wire.connect(node.nats)
     client.add_stream("orders")
 
     def publish():
         # A message id keeps the publishes from being batched.
-        client.send(b"".join(frame("orders.x", headers=header_block({"Nats-Msg-Id": os.urandom(8).hex()}))
-                             for _ in range(5000)))
+        headers = (nats_wire.header_block({"Nats-Msg-Id": os.urandom(8).hex()}) for _ in range(5000))
+        client.send(b"".join(nats_wire.frame("orders.x", headers=h) for h in headers))
         client.must("orders.x")
 
     puts = [field(1, b"/q/" + name + b"/producer/k") for name in colliding_names(b"orders")]
-    return compare(node, "queue names", publish, lambda: call_all(channel, "/etcdserverpb.KV/Put", puts))
+    return slowdown(node, publish, lambda: put_in_txns(user, puts))
 
 
-def lease_ids(node, channel):
+def lease_ids(node, user):
     def grant(ids):
-        call_all(channel, "/etcdserverpb.Lease/LeaseGrant", [field(1, 3600) + field(2, n) for n in ids])
+        user.call_all("/etcdserverpb.Lease/LeaseGrant", [field(1, 3600) + field(2, n) for n in ids])
 
     grant(COLLIDING_IDS[:1])
     txn = b"".join(field(2, field(2, field(1, b"k%d" % i) + field(3, COLLIDING_IDS[0]))) for i in range(100))
-    return compare(node, "lease ids", lambda: call_all(channel, TXN, [txn] * 30), lambda: grant(COLLIDING_IDS[1:]))
+    return slowdown(node, lambda: user.call_all(TXN, [txn] * 30), lambda: grant(COLLIDING_IDS[1:]))
 
 
-def watch_ids(node, channel):
+def watch_ids(node, user):
     requests = queue.SimpleQueue()
-    responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter(requests.get, None))
+    responses = user.channel.stream_stream("/etcdserverpb.Watch/Watch")(iter(requests.get, None))
 
     def create(ids):
         for n in ids:
@@ -115,19 +101,10 @@ def watch_ids(node, channel):
             requests.put(field(2, field(1, COLLIDING_IDS[0])))
         create([0])
 
-    flat = compare(node, "watch ids", cancel_unknown, lambda: create(COLLIDING_IDS[1:]))
-    requests.put(None)
-    responses.cancel()
-    return flat
+    return slowdown(node, cancel_unknown, lambda: create(COLLIDING_IDS[1:]))
 
 
-def main():
-    with with_listeners(Cluster(sys.argv[1], nodes=1)) as c:
-        c.join()
-        node = c.nodes[0]
-        with grpc.insecure_channel(node.client) as channel:
-            slow = [check.__name__ for check in (queue_names, lease_ids, watch_ids) if not check(node, channel)]
-        assert not slow, slow
-
-
-main()
+def test_collisions(start):
+    node, = start(nats_wire.with_listeners(AuthCluster(required=False))).nodes
+    for check in queue_names, lease_ids, watch_ids:
+        assert check(node, User(node)) < SLOWDOWN_MAX

@@ -6,9 +6,10 @@ import os
 import socket
 import struct
 
-WAIT_S = 60
+from harness.common import WAIT_S
+
 MAGIC = struct.pack("=II", 0x6D687372, 2)
-SHARED_BYTES, EVENT_RING_BYTES = 65536, 1 << 20
+SHARED_BYTES, EVENT_RING_BYTES = 65536, 2 << 20
 REQUEST_HEAD, REQUEST_TAIL, EVENT_HEAD, EVENT_TAIL, NODE_SLEEPING, CLIENT_SLEEPING, GOODBYE = range(0, 7 * 128, 128)
 NAME_QUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE, ACK, RETRY, REJECT, RESPOND, SUBMIT, CANCEL, STOP = range(1, 12)
 
@@ -71,9 +72,6 @@ class Raw:
         self.head += len(data)
         self.store(REQUEST_HEAD, self.head)
         os.eventfd_write(self.doorbell, 1)
-
-    def is_read(self):
-        return struct.unpack_from("=Q", self.memory, REQUEST_TAIL)[0] == self.head or self.memory[GOODBYE] != 0
 
     def goodbye(self):
         """Waits until the node has ended the connection, and returns the reason."""

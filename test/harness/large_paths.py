@@ -1,10 +1,6 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Passes large messages along each path, and checks how many bytes a shard copies in one loop iteration.
+"""Passes large messages along each path, and measures the loop iterations of a shard, for a test and for tools/bench.
 
-usage: large_pauses.py BINARIES LIBRARY
-
-LIBRARY is longest_iteration.c with COUNT_COPIES. `tools/bench throughput` takes the CPU time of the same paths.
 Two nodes with one shard each are linked by kernel sockets. The clients are at the first node, and the dispatchers are at the
 second node, so each message crosses the link twice.
 """
@@ -12,31 +8,30 @@ import contextlib
 import json
 import os
 import struct
-import sys
 import time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "harness"))
-import libringpost
-import nats_wire
-import queue_client as etcd
-from cluster import wait_until
-from members import RaftCluster
-from ports import free_port
+from harness import libringpost, nats_wire
+from harness import queue_client as etcd
+from harness.common import MIB, wait_until
+from harness.members import RaftCluster
+from harness.ports import free_port
 
-MIB = 1 << 20
 WAIT_S = 120
-TEST_BYTES = 12 * MIB
-# One iteration may fill the window of a link, a client's ring and a socket.
-COPIED_BYTES_MAX = 2 * MIB
 CROWD = 24
 # These headers need frames of their own on the link.
 HEADERS = {"Long": "h" * 20000}
 FIGURES = struct.Struct("QQ")
 
 
+def pattern(size):
+    """Returns random bytes whose period is odd, so a piece that lands at a wrong offset changes the content."""
+    return (os.urandom(MIB + 1) * (size // MIB + 1))[:size]
+
+
 def same(received, sent):
-    assert received == sent, f"sent {len(sent)} bytes, but received {len(received)} bytes: {received[:200]}"
+    """Compares two values. pytest would need minutes to describe the difference."""
+    is_same = received == sent
+    assert is_same, f"sent {len(sent)} bytes, but received {len(received)} bytes: {received[:200]}"
 
 
 class Paths:
@@ -44,8 +39,7 @@ class Paths:
 
     def __init__(self, cluster, size, idle_s):
         self.node, self.far = cluster.nodes
-        # The period is odd, so a piece that lands at a wrong offset changes the content.
-        self.body = (os.urandom(MIB + 1) * (size // MIB))[:size - 65536]
+        self.body = pattern(size - 65536)
         self.idle_s = idle_s
 
     def _claim(self, queue, **definition):
@@ -53,7 +47,7 @@ class Paths:
         if definition:
             self.far.put(f"/ringpost/queues/{queue}", json.dumps(definition))
         etcd.Consumer(queue, ";prefetch=0").start(self.far)
-        self.node.wait_dispatcher(queue, WAIT_S)
+        self.node.wait_dispatcher(queue)
         return queue
 
     def _total(self, counter):
@@ -80,7 +74,7 @@ class Paths:
 
     def disk(self):
         def checkpoint():
-            wait_until("the messages have moved to data files", WAIT_S, lambda: self._total("durable_log_moved_bytes") > moved)
+            wait_until("the messages have moved to data files", lambda: self._total("durable_log_moved_bytes") > moved)
             time.sleep(self.idle_s)
 
         moved = self._total("durable_log_moved_bytes") + len(self.body)
@@ -89,7 +83,7 @@ class Paths:
     def refill(self):
         def add_copy():
             self.far.put("/ringpost/queues/refill", '{"durability":"disk","copies":2}')
-            wait_until("the copy is filled", WAIT_S, lambda: self._total("durable_refilled_bytes") > refilled)
+            wait_until("the copy is filled", lambda: self._total("durable_refilled_bytes") > refilled)
 
         refilled = self._total("durable_refilled_bytes") + 2 * len(self.body)
         self._store(self._claim("refill", durability="disk", copies=1), 2, add_copy)
@@ -102,7 +96,7 @@ class Paths:
             message = client.take("MESSAGE")
             libringpost.api.retry(message.consumer, message.id, 0, b"why")
             client.take("SETTLED")
-            wait_until("the dead letter has arrived", WAIT_S, lambda: self._total("queue_dead_letters"))
+            wait_until("the dead letter has arrived", lambda: self._total("queue_dead_letters"))
             self.far.ctl("dead-letters", "replay", "dead")
             message = client.take("MESSAGE")
             same(message.value, self.body)
@@ -149,7 +143,7 @@ class Paths:
             sid = publisher.start("probe")
             publisher.flush()
             return not publisher.mail[sid]
-        wait_until("the publisher's node knows the subscriptions", WAIT_S, is_known)
+        wait_until("the publisher's node knows the subscriptions", is_known)
         near.subscribe("core")
         headers = nats_wire.header_block(HEADERS)
         publisher.send(nats_wire.frame("core", self.body, headers=headers) + nats_wire.frame("core", b"after"))
@@ -193,38 +187,27 @@ class Paths:
         same(requester.take(sid).data, self.body)
 
 
-def measure(binaries, library, size, idle_s=0):
-    """Yields the name of each path, the longest iteration of a shard in nanoseconds, and the most bytes that one copied."""
-    cluster = RaftCluster(binaries, 2, {"max_request_bytes": size, "election_timeout": 2000, "heartbeat_interval": 100,
-                                        "limits": {"message_bytes": size, "queue_memory_bytes": 12 * size},
-                                        "deliver": {"grpc_fallback": False}, "stop": {"grace_ms": 100}})
+def measure(library, size, idle_s=0):
+    """Yields the name of each path, the longest iteration of a shard in nanoseconds, and the most bytes that one copied.
+
+    `library` is built from test/integration/limits/longest_iteration.c.
+    """
+    cluster = RaftCluster(2, {"max_request_bytes": size, "election_timeout": 2000, "heartbeat_interval": 100,
+                              "limits": {"message_bytes": size, "queue_memory_bytes": 12 * size},
+                              "deliver": {"grpc_fallback": False}, "stop": {"grace_ms": 100}})
     with contextlib.ExitStack() as stack:
         files = []
         for n in cluster.nodes:
-            n.socket, n.nats = os.path.join(n.dir, "client.sock"), f"127.0.0.1:{free_port()}"
-            n.extra |= {"shm": {"socket": n.socket}, "nats": {"listen": n.nats, "tls": False},
+            n.nats = f"127.0.0.1:{free_port()}"
+            n.extra |= {"nats": {"listen": n.nats, "tls": False},
                         "links": {"listen": n.link_port, "secret_file": cluster.secret, "dead_after_ms": 60000}}
             n.launcher = ["env", f"LD_PRELOAD={os.path.abspath(library)}", "RP_ITERATION_THREAD=worker"]
             files.append(stack.enter_context(open(os.path.join(n.dir, "longest-iteration"), "w+b", buffering=0)))
             files[-1].write(bytes(FIGURES.size))
-        stack.enter_context(cluster)
-        cluster.wait_ready()
-        wait_until("the link is up", WAIT_S, lambda: all(n.stats()["link_bundles_up"] for n in cluster.nodes))
+        stack.enter_context(libringpost.with_sockets(cluster)).join()
         paths = Paths(cluster, size, idle_s)
         for name in (name for name in vars(Paths) if not name.startswith("_")):
             for f in files:
                 os.pwrite(f.fileno(), bytes(FIGURES.size), 0)
             getattr(paths, name)()
             yield name, *map(max, *(FIGURES.unpack(os.pread(f.fileno(), FIGURES.size, 0)) for f in files))
-
-
-def main():
-    faults = []
-    for name, longest_ns, copied_bytes in measure(sys.argv[1], sys.argv[2], TEST_BYTES):
-        print(f"{name}: at most {copied_bytes} bytes and {longest_ns / 1e6:.2f} ms in one iteration", flush=True)
-        faults += [] if 0 < copied_bytes <= COPIED_BYTES_MAX else [name]
-    assert not faults, faults
-
-
-if __name__ == "__main__":
-    main()

@@ -1,24 +1,18 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests gRPC streams whose client has let HTTP/2's default window of 65,535 bytes fill up.
-
-usage: flow_control.py BINARIES windows|recalls
-"""
+"""Tests gRPC streams whose client has let HTTP/2's default window of 65,535 bytes fill up."""
 import collections
 import json
-import os
 import socket
 import struct
-import subprocess
-import sys
-import uuid
 
-sys.path[:0] = [os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", f) for f in ("harness", "etcd")]
-from cluster import Cluster, need, wait_until
-from queue_client import PATIENCE_S, Client, pb
+import pytest
 
-from attacks import HTTP2, data, field, message
-from floods import DATA, END_HEADERS, HEADERS, WATCH, WINDOW_UPDATE, block, frame
+from harness.cluster import consumer_key
+from harness.common import WAIT_S, wait_until
+from harness.http2 import DATA, END_HEADERS, HEADERS, WATCH, WINDOW_UPDATE, block, frame
+from harness.protobuf import field
+from harness.queue_client import Client, pb
+from integration.limits.attacks import HTTP2, data, message
 
 LARGE, MEDIUM = bytes(60000), bytes(10000)
 WIDE = 1 << 30
@@ -30,7 +24,7 @@ class Connection:
     """An HTTP/2 client that opens its windows only on request. Stream 0 stands for the connection."""
 
     def __init__(self, node):
-        self.socket = socket.create_connection(("127.0.0.1", node.port), PATIENCE_S)
+        self.socket = socket.create_connection(("127.0.0.1", node.port), WAIT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.sendall(HTTP2)
         self.input = self.socket.makefile("rb")
@@ -70,10 +64,6 @@ class Connection:
         return pb.WatchResponse.FromString(self.take(renewed)).events[0].kv
 
 
-def consumer(queue):
-    return f"/q/{queue}/c/{uuid.uuid4()}"
-
-
 def watching(node, *keys):
     """Returns a connection with one Watch call, whose own window is the only limit."""
     h = Connection(node)
@@ -84,20 +74,16 @@ def watching(node, *keys):
     return h
 
 
-def stat(node, name):
-    return node.stats("ringpost_" + name)[name]
-
-
 def put_refused(node, client, key, value):
     """Puts a message, and waits until the consumer's stream has refused the message."""
-    before = stat(node, DEFERRED)
+    before = node.stat(DEFERRED)
     client.put(key, value)
-    wait_until(f"the delivery of {key} finds no space", PATIENCE_S, lambda: stat(node, DEFERRED) > before)
+    wait_until(f"the delivery of {key} finds no space", lambda: node.stat(DEFERRED) > before)
 
 
 def overtaken_consumer(node, client):
     """A message that waits for the window still arrives after another consumer's small message has overtaken it."""
-    h = watching(node, consumer("large"), consumer("small"))
+    h = watching(node, consumer_key("large"), consumer_key("small"))
     client.put("/q/large/p/1", LARGE)
     assert h.event().value == LARGE
     put_refused(node, client, "/q/large/p/2", LARGE)
@@ -113,9 +99,9 @@ def gets_a_turn(node, h, limit, most=BACKLOG // 4):
     while not h.event(limit).key.endswith(b"wanted"):
         before += 1
         # The node sees each step by itself, so the window never has space for more than the busy sender's message.
-        stat(node, DEFERRED)
+        node.stat(DEFERRED)
     # On a machine that stalls for seconds, a recall decides the order instead.
-    assert before < most or stat(node, "queue_returns") > 0, before
+    assert before < most or node.stat("queue_returns") > 0, before
     h.close()
 
 
@@ -124,21 +110,21 @@ def fill(client, queue):
 
 
 def starved_consumer(node, client):
-    h = watching(node, consumer("busy-1"), consumer("quiet-1"))
+    h = watching(node, consumer_key("busy-1"), consumer_key("quiet-1"))
     fill(client, "busy-1")
     put_refused(node, client, "/q/quiet-1/p/wanted", LARGE[:30000])
     gets_a_turn(node, h, 1)
 
 
 def starved_key_watch(node, client):
-    h = watching(node, consumer("busy-2"), "wanted")
+    h = watching(node, consumer_key("busy-2"), "wanted")
     fill(client, "busy-2")
     client.put("wanted", LARGE[:30000])
     gets_a_turn(node, h, 1)
 
 
 def starved_by_key_watch(node, client):
-    h = watching(node, "busy", consumer("quiet-4"))
+    h = watching(node, "busy", consumer_key("quiet-4"))
     for _ in range(10):
         client.put("busy", bytes(1 << 20))
     put_refused(node, client, "/q/quiet-4/p/wanted", MEDIUM)
@@ -151,42 +137,33 @@ def starved_stream(node, client):
     for stream, queue in ((1, "busy-3"), (3, "quiet-3")):
         h.call(stream, WATCH)
         h.grant(stream, WIDE)
-        h.watch(stream, consumer(queue))
+        h.watch(stream, consumer_key(queue))
     fill(client, "busy-3")
     put_refused(node, client, "/q/quiet-3/p/wanted", LARGE[:30000])
     gets_a_turn(node, h, 0)
 
 
-def windows(binaries):
-    with Cluster(binaries, nodes=1) as c:
-        c.join()
-        for scenario in (overtaken_consumer, starved_consumer, starved_key_watch, starved_by_key_watch, starved_stream):
-            scenario(c.nodes[0], Client(c.nodes[0]))
+@pytest.mark.core
+def test_windows(node, kv):
+    for scenario in (overtaken_consumer, starved_consumer, starved_key_watch, starved_by_key_watch, starved_stream):
+        scenario(node, kv)
 
 
-def recalls(binaries):
+def test_recalls(cluster):
     """doctor reports a consumer whose deliveries keep being recalled, until the consumer has caught up."""
     def findings():
-        r = subprocess.run([os.path.join(c.bin, "ringpostctl", "ringpostctl"), "--endpoints", remote.client, "doctor", "-j"],
-                           capture_output=True, timeout=PATIENCE_S, check=False)
+        r = remote.run_ctl("doctor", "-j", endpoints=remote.client, status=None)
         return [f for f in json.loads(r.stdout)["findings"] if f["check"] == "consumer_recalled"]
 
-    with Cluster(binaries, nodes=2) as c:
-        c.join()
-        remote, client, key = c.nodes[1], Client(c.nodes[0]), consumer("unread")
-        client.put("/q/unread/p/1", LARGE)
-        remote.wait_dispatcher("unread", PATIENCE_S)
-        h = watching(remote, key)
-        client.delete(h.event().key)
-        client.put("/q/unread/p/2", LARGE)
-        wait_until("doctor reports the consumer", 2 * PATIENCE_S, findings)
-        finding, = findings()
-        assert (finding["queue"], finding["consumer"]) == ("unread", key[-36:]) and "on node n1" in finding["message"], finding
-        assert sum(stat(n, "queue_returns") for n in c.nodes) >= 3
-        h.grant(1, WIDE)
-        assert client.delete(h.event().key) == 1
-        assert not findings()
-
-
-need("etcdctl")
-globals()[sys.argv[2]](sys.argv[1])
+    remote, client, key = cluster.nodes[1], Client(cluster.nodes[0]), consumer_key("unread")
+    client.put("/q/unread/p/1", LARGE)
+    remote.wait_dispatcher("unread")
+    h = watching(remote, key)
+    client.delete(h.event().key)
+    client.put("/q/unread/p/2", LARGE)
+    finding, = wait_until("doctor reports the consumer", findings, 2 * WAIT_S)
+    assert (finding["queue"], finding["consumer"]) == ("unread", key[-36:]) and "on node n1" in finding["message"]
+    assert sum(n.stat("queue_returns") for n in cluster.nodes) >= 3
+    h.grant(1, WIDE)
+    assert client.delete(h.event().key) == 1
+    assert not findings()

@@ -1,11 +1,8 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a node produces large responses in slices, and that each response belongs to one revision.
 
-usage: slices.py BINARIES broadcast|raft LIBRARY
-
-LIBRARY is built from longest_iteration.c, and measures the control thread's loop iterations in CPU time. No iteration
-may take more than half of the time that the large request takes, so the speed of the machine does not matter.
+longest_iteration.c measures the control thread's loop iterations in CPU time. No iteration may take more than half of
+the time that the large request takes, so the speed of the machine does not matter.
 """
 import base64
 import contextlib
@@ -15,23 +12,24 @@ import json
 import os
 import pathlib
 import re
-import ssl
-import subprocess
 import sys
 import threading
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-import attacks
-from attacks import MIB, RANGE, TXN, api, b64, field, must
-from cluster import Cluster, wait_until
-from ports import free_port
-
 import grpc
-from etcd3.etcdrpc import rpc_pb2 as pb, rpc_pb2_grpc as stubs
+import pytest
 
-from members import RaftCluster
+from harness import build
+from harness.cluster import Cluster
+from harness.common import MIB, b64, wait_until
+from harness.members import RaftCluster
+from harness.ports import free_port
+from harness.protobuf import field
+from harness.queue_client import pb, stubs
+from harness.users import User
+from integration.limits import attacks
+from integration.limits.attacks import RANGE, TXN
 
-KEYS, BATCH, LEASE, WAIT_S = 60000, 125, 7, 240
+KEYS, LEASE, WAIT_S = 20000, 7, 240
 ALL = {"key": b"k/", "range_end": b"k0"}
 ALL_JSON = {name: b64(key) for name, key in ALL.items()}
 
@@ -52,7 +50,6 @@ def sliced(node, what):
         waiting(node)
         longest = int.from_bytes(os.pread(f.fileno(), 8, 0), sys.byteorder) / 1e9
     total = cpu_s(node.process.pid) - start
-    print(f"{what}: the longest iteration takes {longest * 1000:.0f} ms of {total * 1000:.0f} ms", flush=True)
     assert longest <= total / 2, what
 
 
@@ -65,18 +62,13 @@ def value(i):
     return b"%06d" % (i * 7919 % KEYS) * 130
 
 
-def channel_to(node, **options):
-    return grpc.insecure_channel(node.client, [("grpc.use_local_subchannel_pool", 1),
-                                               ("grpc.max_receive_message_length", -1)], **options)
-
-
-def call(channel, path, request):
+def call(user, path, request):
     """Returns an encoded response, because Python needs long to decode a large one."""
-    return channel.unary_unary(path)(request.SerializeToString(), timeout=WAIT_S)
+    return user.call(path, request.SerializeToString())
 
 
 def keys_in(encoded):
-    return re.findall(rb"k/\d{6}(?:-\d+)?", encoded)
+    return re.findall(rb"[km]/\d{6}(?:-\d+)?", encoded)
 
 
 def post(node, path, body, connection=None):
@@ -91,36 +83,33 @@ def check_json(kvs):
         [(key(i), value(i)) for i in range(KEYS)]
 
 
-def fill(node, channel):
-    must(node, "lease/grant", {"ID": LEASE, "TTL": 3600})
+def fill(user):
+    user.ok("lease/grant", ID=LEASE, TTL=3600)
     order = sorted(range(KEYS), key=value)
-    batches = (b"".join(field(2, field(2, field(1, key(i)) + field(2, value(i)) + field(3, LEASE)))
-                        for i in order[first:first + BATCH]) for first in range(0, KEYS, BATCH))
-    while group := list(itertools.islice(batches, 20)):
-        for future in [channel.unary_unary(TXN).future(puts, timeout=WAIT_S) for puts in group]:
-            future.result()
+    attacks.put_in_txns(user, [field(1, key(i)) + field(2, value(i)) + field(3, LEASE) for i in order])
 
 
-def reads(node, channel):
-    maintenance, ascending = stubs.MaintenanceStub(channel), [key(i) for i in range(KEYS)]
+def reads(node, user):
+    maintenance, ascending = stubs.MaintenanceStub(user.channel), [key(i) for i in range(KEYS)]
     with sliced(node, "a range as JSON"):
         body = post(node, "kv/range", ALL_JSON).read()
     check_json(json.loads(body)["kvs"])
     with sliced(node, "a range"):
-        plain = call(channel, RANGE, pb.RangeRequest(**ALL))
+        plain = call(user, RANGE, pb.RangeRequest(**ALL))
     assert keys_in(plain) == ascending and plain.endswith(field(4, KEYS))
-    with channel_to(node, compression=grpc.Compression.Gzip) as gzip, sliced(node, "a compressed range"):
+    gzip = grpc.insecure_channel(node.client, [("grpc.max_receive_message_length", -1)], grpc.Compression.Gzip)
+    with sliced(node, "a compressed range"):
         # A client compresses only a request that shrinks, so the request has an unknown field.
         assert gzip.unary_unary(RANGE)(pb.RangeRequest(**ALL).SerializeToString() + field(99, bytes(999))) == plain
     with sliced(node, "a sorted range"):
-        r = call(channel, RANGE, pb.RangeRequest(**ALL, sort_target=pb.RangeRequest.VALUE, keys_only=True,
-                                                 sort_order=pb.RangeRequest.DESCEND, limit=KEYS - 1, min_mod_revision=1))
+        r = call(user, RANGE, pb.RangeRequest(**ALL, sort_target=pb.RangeRequest.VALUE, keys_only=True,
+                                              sort_order=pb.RangeRequest.DESCEND, limit=KEYS - 1, min_mod_revision=1))
     assert keys_in(r) == [key(i) for i in sorted(range(KEYS), key=value, reverse=True)][:-1]
     assert r.endswith(field(3, 1) + field(4, KEYS))
 
     ops = [pb.RequestOp(request_range=pb.RangeRequest(**ALL, sort_order=pb.RangeRequest.DESCEND))]
     with sliced(node, "a txn that reads"):
-        r = call(channel, TXN, pb.TxnRequest(success=ops + [pb.RequestOp(request_txn=pb.TxnRequest(success=ops))]))
+        r = call(user, TXN, pb.TxnRequest(success=ops + [pb.RequestOp(request_txn=pb.TxnRequest(success=ops))]))
     assert keys_in(r) == ascending[::-1] * 2
     with sliced(node, "a txn that writes and reads"):
         body = post(node, "kv/txn", {"success": [{"request_put": {"key": b64("other")}},
@@ -132,17 +121,20 @@ def reads(node, channel):
     assert json.loads(body)["keys"] == [b64(key(i)) for i in range(KEYS)]
     with sliced(node, "a hash"):
         checksum = maintenance.Hash(pb.HashRequest()).hash
-    assert checksum == must(node, "maintenance/hashkv", {})["hash"]
+    assert checksum == user.ok("maintenance/hashkv")["hash"]
     with sliced(node, "a snapshot"):
         assert sum(len(part.blob) for part in maintenance.Snapshot(pb.SnapshotRequest())) > KEYS * len(value(0))
 
 
-def one_revision(node, channel):
+def one_revision(user):
     """Each write moves a key near each end of the range, and is followed by a compaction."""
-    kv, stop, written = stubs.KVStub(channel), threading.Event(), {}
+    # So many keys without values need several slices.
+    count = 60000
+    attacks.put_in_txns(user, [field(1, b"m/%06d" % i) for i in range(count)])
+    kv, stop, written = stubs.KVStub(user.channel), threading.Event(), {}
 
     def moving(n):
-        return [b"k/000000-%d" % n, b"k/999999-%d" % n]
+        return [b"m/000000-%d" % n, b"m/999999-%d" % n]
 
     def write(n):
         ops = [pb.RequestOp(request_put=pb.PutRequest(key=k)) for k in moving(n)]
@@ -158,39 +150,36 @@ def one_revision(node, channel):
     write(0)
     thread = threading.Thread(target=writer, daemon=True)
     thread.start()
-    request = pb.RangeRequest(**ALL, keys_only=True).SerializeToString()
-    futures = [channel.unary_unary(RANGE).future(request, timeout=WAIT_S) for _ in range(8)]
+    request = pb.RangeRequest(key=b"m/", range_end=b"m0", keys_only=True).SerializeToString()
+    futures = [user.channel.unary_unary(RANGE).future(request, timeout=WAIT_S) for _ in range(8)]
     responses = [future.result() for future in futures]
     stop.set()
     thread.join()
     for r in responses:
         header, keys = pb.RangeResponse.FromString(r[:2 + r[1]]).header, keys_in(r)
         n = written[max(revision for revision in written if revision <= header.revision)]
-        assert len(keys) == KEYS + 2 and r.endswith(field(4, KEYS + 2)) and [keys[1], keys[-1]] == moving(n), header
-    for k in moving(max(written.values())):
-        kv.DeleteRange(pb.DeleteRangeRequest(key=k))
+        assert len(keys) == count + 2 and r.endswith(field(4, count + 2)) and [keys[1], keys[-1]] == moving(n), header
 
 
-def unread(node, channel):
-    """A client asks for 20 GB and reads nothing. Another connection gets its turn, and the memory stays bounded."""
+def unread(node, user):
+    """A client asks for 6 GB and reads nothing. Another connection gets its turn, and the memory stays bounded."""
     start = attacks.reset_peak(node)
     with attacks.connect(node.port) as sock:
         sock.sendall(attacks.HTTP2 + attacks.CLOSED_WINDOWS + b"".join(
             attacks.call(s, RANGE, pb.RangeRequest(**ALL).SerializeToString(), {}) for s in range(1, 800, 2)))
-        assert call(channel, RANGE, pb.RangeRequest(**ALL)).endswith(field(4, KEYS))
-        wait_until("all calls have ended", WAIT_S, lambda: waiting(node) == 0)
-    assert attacks.memory(node, "VmHWM") - start < 400 * MIB or attacks.has_sanitizer(sys.argv[1])
+        assert call(user, RANGE, pb.RangeRequest(**ALL)).endswith(field(4, KEYS))
+        wait_until("all calls have ended", lambda: waiting(node) == 0)
+    assert attacks.memory(node, "VmHWM") - start < 400 * MIB or build.is_sanitized()
 
-    print("clients leave while their responses are produced or wait")
+    # Clients leave while their responses are produced or wait.
     for path in "kv/range", "maintenance/hashkv", "maintenance/snapshot":
         socks = [attacks.connect(node.port) for _ in range(3)]
         for sock in socks:
             sock.sendall(attacks.post("/v3/" + path, json.dumps(ALL_JSON).encode(), {}))
-        api(node, "kv/range", {"key": b64("small")})
+        user.get("small")
         for sock in socks:
             sock.close()
-    wait_until("the memory is free", WAIT_S, lambda: waiting(node) == 0 and node.stats(
-        "ringpost_grpc_client_memory_bytes")["grpc_client_memory_bytes"] < 4 * MIB)
+    wait_until("the memory is free", lambda: waiting(node) == 0 and node.stat("grpc_client_memory_bytes") < 4 * MIB)
 
 
 def waiting(node):
@@ -199,13 +188,13 @@ def waiting(node):
     return max(s["grpc_calls_started"] - s["grpc_calls_finished"] - s["grpc_calls_cancelled"] - 1, 0)
 
 
-def deletes(node, channel):
+def deletes(node, user):
     """One revision deletes all keys. The next revision must not overtake it on a watch."""
     watch = post(node, "watch", {"create_request": {**ALL_JSON, "prev_kv": True}})
     assert json.loads(watch.readline())["result"]["created"]
     with sliced(node, "a delete with prev_kv, and its events as JSON"):
         body = post(node, "kv/deleterange", {**ALL_JSON, "prev_kv": True}).read()
-        must(node, "kv/put", {"key": b64("k/next")})
+        user.ok("kv/put", key=b64("k/next"))
         line = watch.readline()
     deleted = json.loads(body)
     check_json(deleted["prev_kvs"])
@@ -217,7 +206,7 @@ def deletes(node, channel):
     create = pb.WatchCreateRequest(**ALL, prev_kv=True, start_revision=int(deleted["header"]["revision"]))
     parts, keys = [], []
     with sliced(node, "a watch that catches up in fragments"):
-        stream = channel.stream_stream(attacks.WATCH)(iter([field(1, create.SerializeToString() + field(8, 1))]))
+        stream = user.channel.stream_stream(attacks.WATCH)(iter([field(1, create.SerializeToString() + field(8, 1))]))
         for part in stream:
             parts.append(part)
             if b"k/next" in part:
@@ -229,41 +218,24 @@ def deletes(node, channel):
     assert keys == [key(i) for i in range(KEYS)]
 
 
-def with_tls(cluster):
-    """Gives the only member a second client port, with TLS, and returns that port."""
-    node, port = cluster.nodes[0], free_port()
-    cert, secret = os.path.join(node.dir, "cert.pem"), os.path.join(node.dir, "key.pem")
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-                    "-subj", "/CN=localhost", "-keyout", secret, "-out", cert], check=True, capture_output=True)
-    node.extra.update(listen_client_urls=f"http://{node.client},https://127.0.0.1:{port}",
-                      tls={"cert_file": cert, "key_file": secret})
-    return port
-
-
-def main():
-    raft = sys.argv[2] == "raft"
-    cluster = RaftCluster(sys.argv[1], nodes=1) if raft else Cluster(sys.argv[1], nodes=1)
-    tls_port = with_tls(cluster) if raft else None
-    node = cluster.nodes[0]
+@pytest.mark.parametrize("kind", [Cluster, RaftCluster], ids=["broadcast", "raft"])
+def test_slices(start, ca, kind):
+    cluster, tls_port = kind(nodes=1), free_port()
+    node, = cluster.nodes
+    node.extra.update(listen_client_urls=f"http://{node.client},https://127.0.0.1:{tls_port}", tls=ca.server_options())
     pathlib.Path(node.dir, "longest-iteration").write_bytes(bytes(8))
+    library = build.built("test/integration/limits/liblongest_iteration.so")
     sanitizer = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
-    node.prefix = ["env", f"LD_PRELOAD={os.path.abspath(sys.argv[3])}", f"ASAN_OPTIONS={sanitizer}"]
-    with cluster, channel_to(node) as channel:
-        wait_until("the node is ready", WAIT_S, lambda: "header" in api(node, "kv/put", {"key": b64("small")}))
-        node.prefix = []
-        fill(node, channel)
-        reads(node, channel)
-        if tls_port:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-            with sliced(node, "a range over TLS"):
-                body = post(node, "kv/range", ALL_JSON,
-                            http.client.HTTPSConnection("127.0.0.1", tls_port, timeout=WAIT_S, context=context)).read()
-            check_json(json.loads(body)["kvs"])
-        one_revision(node, channel)
-        unread(node, channel)
-        deletes(node, channel)
-
-
-if __name__ == "__main__":
-    main()
+    node.launcher = ["env", f"LD_PRELOAD={library}", f"ASAN_OPTIONS={sanitizer}"]
+    start(cluster)
+    user = User(node)
+    fill(user)
+    reads(node, user)
+    if kind is RaftCluster:
+        connection = http.client.HTTPSConnection("127.0.0.1", tls_port, timeout=WAIT_S, context=ca.context())
+        with sliced(node, "a range over TLS"):
+            body = post(node, "kv/range", ALL_JSON, connection).read()
+        check_json(json.loads(body)["kvs"])
+    unread(node, user)
+    deletes(node, user)
+    one_revision(user)
