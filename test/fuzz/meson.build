@@ -12,7 +12,7 @@ fuzz_targets = {
 	'http1': [dep_grpc],
 	'http2': [dep_grpc],
 	'link': [dep_link],
-	'nats': [dep_nats],
+	'nats': [dep_nats_rig],
 	'net': [dep_ip],
 	'message_log': [durable_sim_disk],
 	'node_record': [dep_broker],

@@ -1,5 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-# test/fuzz/nats_fuzz.c runs the listener with a real queue engine, and test/integration/nats tests it in the daemon.
+nats_rig = static_library('nats_rig', 'rig.c', dependencies: dep_nats)
+dep_nats_rig = declare_dependency(link_with: nats_rig, dependencies: dep_nats)
+nats_dialogue = static_library('nats_dialogue', 'dialogue.c', dependencies: [dep_nats_rig, dep_cmocka])
+foreach name : ['connection', 'core', 'stream', 'consumer', 'job']
+	test('unit/api/nats/' + name, executable('nats_' + name + '_test', name + '_test.c',
+		link_with: nats_dialogue, dependencies: [dep_nats_rig, dep_cmocka]), suite: 'unit', timeout: 120)
+endforeach
 test('unit/api/nats/route', executable('nats_route_test', 'route_test.c', dependencies: [dep_nats, dep_grpc, dep_cmocka]),
 	suite: 'unit', protocol: 'exitcode')
 test('unit/api/nats/tls',

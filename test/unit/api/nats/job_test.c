@@ -1,0 +1,589 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests both levels of jobs over NATS, requests and sessions; see docs/reference/nats-jobs.md. */
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "dialogue.h"
+
+#define TIMEOUT "Ringpost-Timeout-Ms"
+#define NEEDS_GPU "Ringpost-Need: gpu\r\n"
+#define WAITS "Ringpost-Wait: true\r\n"
+#define FAILS_FAST "Ringpost-Fail-Fast: true\r\n"
+/* The listener collects marks and confirmations for a few milliseconds. */
+#define LINGER_MS 10
+
+static const struct rp_queue_policy two_at_a_time = {.match = "q", .prefetch = 2};
+
+/* Connects a worker that is a subscriber in a queue group, with the sid "w". */
+static struct client *subscribe_worker(const char *queue)
+{
+	struct client *w = connect_client();
+
+	say(w, "SUB $RP.JOB.%s workers w\r\n", queue);
+	return w;
+}
+
+/* Takes a reply that has no headers, and so reports no error. */
+static const struct message *expect_result(struct client *c, const char *inbox, const char *payload)
+{
+	const struct message *m = expect(c, inbox, payload);
+
+	assert_string_equal(m->headers, "");
+	return m;
+}
+
+static void expect_error(struct client *c, const char *inbox, const char *code, const char *reason)
+{
+	const struct message *m = expect(c, inbox, "");
+
+	assert_matches(m->headers, text("*\r\nNats-Service-Error-Code: %s\r\n*", code));
+	assert_matches(m->headers, text("*\r\nNats-Service-Error: %s\r\n*", reason));
+}
+
+static struct rp_queues_totals totals(void)
+{
+	struct rp_queues_totals result;
+
+	rp_queues_totals(rig.queues, &result);
+	return result;
+}
+
+/* ---- Requests ---- */
+
+static void a_request_is_a_job_for_a_subscriber_in_a_queue_group(void **state)
+{
+	static const size_t sizes[] = {0, 1, MIB};
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("eu%20a.b");
+	struct client *spy = connect_client();
+
+	say(spy, "SUB $RP.JOB.eu%%20a.b 1\r\nSUB $RP.JOB.> g 2\r\nSUB > 3\r\n");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(sizes); i++) {
+		struct rp_span question = random_bytes(sizes[i]);
+		struct rp_span answer = random_bytes(sizes[i]);
+		const char *inbox = start_request(c, "$RP.JOB.eu%20a%2Eb", .raw_payload = question,
+			.headers = "traceparent: 00-ab\r\nringpost-priority: 3\r\n");
+		const struct message *job = take(w, "w");
+
+		assert_payload(job, question);
+		publish(w, job->reply, .raw_payload = answer);
+		assert_payload(expect_result(c, inbox, "*"), answer);
+	}
+	expect_nothing(spy);
+}
+
+static void a_worker_gets_the_time_that_is_left_and_no_attributes(void **state)
+{
+	struct client *c = connect_client();
+	const struct message *job;
+
+	start_request(c, "$RP.JOB.q", "", "traceparent: 00-ab\r\nringpost-priority: 3\r\n");
+	pass_ms(10500);
+	job = take(subscribe_worker("q"), "w");
+	assert_matches(job->headers, "*\r\n" TIMEOUT ": 19*");
+	assert_matches(job->headers, "*\r\ntraceparent: 00-ab\r\n*");
+	assert_int_equal(job->header_bytes,
+		strlen("NATS/1.0\r\n" TIMEOUT ": 19500\r\ntraceparent: 00-ab\r\n\r\n"));
+}
+
+static void an_error_reply_fails_the_job(void **state)
+{
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const char *inbox = start_request(c, "$RP.JOB.q");
+
+	publish(w, take(w, "w")->reply,
+		.headers = "Nats-Service-Error: out of memory\r\nNats-Service-Error-Code: 507\r\n");
+	expect_error(c, inbox, "507", "out of memory");
+}
+
+static void a_refusal_has_a_code_and_a_reason(void **state)
+{
+	static const struct {
+		const char *subject, *headers, *code, *reason;
+	} cases[] = {
+		{"$RP.JOB.q", FAILS_FAST, "NO_WORKER", "*queue 'q': there is no worker*"},
+		{"$RP.JOB.q", NEEDS_GPU, "NO_WORKER", "*"},
+		{"$RP.JOB.q", TIMEOUT ": soon\r\n", "INVALID_ARGUMENT",
+			"the header " TIMEOUT " must*"},
+		{"$RP.JOB.q", "Ringpost-Colour: red\r\n", "INVALID_ARGUMENT",
+			"the header Ringpost-Colour*"},
+		{"$RP.PUB.q", TIMEOUT ": 20\r\n", "INVALID_ARGUMENT", "*"},
+		{"$RP.JOB.a%2", NULL, "INVALID_ARGUMENT", "*"},
+		{"$RP.JOB.a%2Fb", NULL, "INVALID_ARGUMENT", "*"},
+		{"$RP.OTHER.x", NULL, "INVALID_ARGUMENT", "*"},
+	};
+	struct client *c = connect_client();
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		const char *inbox = start_request(c, cases[i].subject, "", cases[i].headers);
+
+		expect_error(c, inbox, cases[i].code, cases[i].reason);
+	}
+}
+
+static void a_refusal_without_a_reply_subject_is_an_error_line(void **state)
+{
+	struct client *c = connect_client();
+
+	publish(c, "$RP.JOB.q", "", FAILS_FAST);
+	expect_line(c, "-ERR *NO_WORKER*");
+}
+
+static void check_deadline(const char *queue, const char *headers, unsigned deadline_ms)
+{
+	struct client *c = connect_client();
+	const char *inbox = start_request(c, text("$RP.JOB.%s", queue), "", headers);
+
+	pass_ms(deadline_ms - 1);
+	expect_nothing(c);
+	pass_ms(20);
+	expect_error(
+		c, inbox, "DEADLINE_EXCEEDED", text("*no worker of queue '%s' took it*", queue));
+}
+
+static void the_deadline_comes_from_the_header_the_policy_or_the_default(void **state)
+{
+	static const struct rp_queue_policy policy = {.match = "brief", .job_ttl_ms = 50};
+
+	rp_queues_set_policies(rig.queues, &policy, 1);
+	check_deadline("brief", TIMEOUT ": 500\r\n", 500);
+	check_deadline("brief", NULL, 50);
+	check_deadline("q", NULL, 30000);
+	check_deadline("q", NEEDS_GPU WAITS TIMEOUT ": 20\r\n", 20);
+}
+
+static void the_size_limit_counts_only_the_body(void **state)
+{
+	struct rp_span body = random_bytes(PAYLOAD_BYTES_MAX);
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const char *inbox =
+		start_request(c, "$RP.JOB.q", .raw_payload = body, .headers = "k: v\r\n");
+	const struct message *job = take(w, "w");
+
+	assert_payload(job, body);
+	publish(w, job->reply, .raw_payload = body, .raw_block = rp_span_of(job->headers));
+	assert_payload(expect_result(c, inbox, "*"), body);
+
+	say(c, "HPUB $RP.JOB.q 12 %d\r\n", PAYLOAD_BYTES_MAX + 13);
+	expect_line(c, "-ERR 'Maximum Payload Violation'");
+	pass_ms(LINGER_MS);
+	assert_true(is_closed(c));
+}
+
+static void a_plain_message_is_retried_after_an_error_and_acked_by_a_reply(void **state)
+{
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const struct message *m = request(c, "$RP.PUB.q", "m", "k: v\r\n");
+
+	assert_true(strtoull(string_at(m, "id"), NULL, 10) > 0);
+	publish(w, expect(w, "w", "m")->reply, .headers = "Nats-Service-Error: later\r\n");
+	pass_ms(990);
+	expect_nothing(w);
+	pass_ms(50);
+	m = expect(w, "w", "m");
+	assert_string_equal(m->headers, "NATS/1.0\r\nk: v\r\n\r\n");
+	publish(w, m->reply);
+	assert_int_equal(totals().messages, 0);
+}
+
+/* ---- Workers that are subscribers ---- */
+
+static void unsub_stops_a_worker_without_failing_or_losing_a_job(void **state)
+{
+	struct client *c = connect_client();
+	struct client *first, *second;
+	const char *inboxes[3];
+
+	rp_queues_set_policies(rig.queues, &two_at_a_time, 1);
+	first = subscribe_worker("q");
+	for (unsigned i = 0; i < 3; i++)
+		inboxes[i] = start_request(c, "$RP.JOB.q", text("%u", i));
+	say(first, "UNSUB w\r\n");
+	publish(first, expect(first, "w", "0")->reply, "first");
+	publish(first, expect(first, "w", "1")->reply, "first");
+	expect_nothing(first);
+
+	second = subscribe_worker("q");
+	publish(second, expect(second, "w", "2")->reply, "second");
+	expect_result(c, inboxes[0], "first");
+	expect_result(c, inboxes[1], "first");
+	expect_result(c, inboxes[2], "second");
+}
+
+static void the_sid_of_a_worker_is_free_again_after_unsub(void **state)
+{
+	struct client *c = connect_client();
+	struct client *w = connect_client();
+	const struct message *first, *second;
+
+	rp_queues_set_policies(rig.queues, &two_at_a_time, 1);
+	publish(c, "$RP.JOB.q", "0");
+	publish(c, "$RP.JOB.q", "1");
+	say(w, "SUB $RP.JOB.q workers w\r\nUNSUB w 1\r\n");
+	first = expect(w, "w", "0");
+	expect_nothing(w);
+	say(w, "SUB $RP.JOB.q workers w\r\n");
+	pass_ms(200);
+	second = expect(w, "w", "1");
+
+	/* A job that was on its way must keep neither the worker nor the node waiting. */
+	say(w, "%s%sUNSUB w\r\n", frame(first->reply), frame(second->reply));
+	pass_ms(200);
+	assert_int_equal(totals().consumers, 0);
+	assert_int_equal(totals().messages, 0);
+}
+
+static void a_worker_may_reply_on_a_new_connection(void **state)
+{
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const char *inbox = start_request(c, "$RP.JOB.q");
+	const struct message *job = take(w, "w");
+
+	hang_up(w);
+	pass_ms(4000);
+	publish(connect_client(), job->reply, "elsewhere");
+	expect_result(c, inbox, "elsewhere");
+}
+
+static void the_job_of_a_lost_worker_fails_and_does_not_run_again(void **state)
+{
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const char *inbox = start_request(c, "$RP.JOB.q", "once");
+
+	expect(w, "w", "once");
+	hang_up(w);
+	w = subscribe_worker("q");
+	pass_ms(5100);
+	expect_error(c, inbox, "WORKER_LOST", "*");
+	expect_nothing(w);
+}
+
+/* ---- Sessions ---- */
+
+/* A connection with one session, whose number is 1. */
+struct session {
+	struct client *client;
+	const char *token;
+	const char *inbox; /* Of a requester. */
+	uint64_t revision; /* Of a worker, for a resume. */
+};
+
+#define command(s, name, ...) publish((s)->client, text("$RP.C.1.%s", name), __VA_ARGS__)
+
+/* Takes the next event that is not a mark. Marks stay unanswered. */
+static const struct message *expect_event(struct session *s, const char *name, const char *payload)
+{
+	const struct message *m;
+
+	pass_ms(LINGER_MS);
+	do
+		m = take(s->client, "e");
+	while (rp_span_has_prefix(rp_span_of(m->subject), rp_span_of("$RP.E.1.mark.")));
+	assert_matches(m->subject, text("$RP.E.1.%s", name));
+	assert_matches(m->payload, payload);
+	return m;
+}
+
+static const char *new_token(void)
+{
+	static unsigned count;
+
+	return text("%032x", ++count);
+}
+
+static struct session send_open(const char *token, const char *members)
+{
+	struct session s = {.client = connect_client(), .token = token};
+
+	say(s.client, "SUB $RP.E.> e\r\n");
+	command(&s, "open", text("{'token':'%s',%s}", token, members));
+	return s;
+}
+
+static struct session open_requester(void)
+{
+	struct session r = send_open(new_token(), "'role':'requester'");
+
+	r.inbox = string_at(expect_event(&r, "open", "*"), "inbox");
+	return r;
+}
+
+/* Opens a worker of the queue "q", which has four slots and a GPU. */
+static struct session open_worker_as(const char *token, uint64_t revision)
+{
+	struct session w = send_open(token,
+		text("'role':'worker','queue':'q','slots':4,'capabilities':['gpu'],'revision':%" PRIu64,
+			revision));
+
+	assert_int_equal(
+		number_at(expect_event(&w, "open", "*"), "message_bytes"), PAYLOAD_BYTES_MAX);
+	return w;
+}
+
+static struct session open_worker(void)
+{
+	return open_worker_as(new_token(), 0);
+}
+
+/* Resumes a requester on a new connection. `jobs` is the JSON list of its jobs. */
+static void resume_requester(struct session *r, const char *jobs)
+{
+	const char *members = text("'role':'requester','inbox':'%s','jobs':%s", r->inbox, jobs);
+
+	r->client = send_open(r->token, members).client;
+	expect_event(r, "open", "*");
+}
+
+static void submit(struct session *r, unsigned number)
+{
+	command(r, text("submit.%u.60000.q", number), text("%u", number));
+}
+
+/* Takes the next job, and returns its id. */
+static const char *expect_job(struct session *w, const char *data)
+{
+	const struct message *m = expect_event(w, "job.*", data);
+	uint64_t id, event;
+
+	assert_int_equal(sscanf(m->subject, "$RP.E.1.job.%" SCNu64 ".%" SCNu64, &id, &event), 2);
+	w->revision = event + 1;
+	return text("%" PRIu64, id);
+}
+
+/* Returns the payload for two chunks of one byte each. */
+static struct rp_span two_chunks(char first, char second)
+{
+	return (struct rp_span){(const uint8_t *)text("%c%c%c\1%c%c", 0, 0, 0, first, second), 6};
+}
+
+static void an_invalid_open_is_refused(void **state)
+{
+	static const char *const cases[] = {
+		"'role':'nobody'",
+		"'role':'worker','queue':'q','slots':-1",
+		"'role':'worker','queue':'q','capabilities':['a;b']",
+		"'role':'requester','jobs':[[1,0]]",
+	};
+	struct session s = send_open("x", "'role':'worker','queue':'q'");
+
+	expect_event(&s, "closed.INVALID_ARGUMENT.0", "*token*");
+	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
+		s = send_open(new_token(), cases[i]);
+		expect_event(&s, "closed.INVALID_ARGUMENT.0", "*");
+	}
+}
+
+static void the_sid_of_the_events_is_free_again_after_unsub(void **state)
+{
+	struct client *c = connect_client();
+
+	say(c, "SUB $RP.E.> e\r\nUNSUB e\r\nSUB news e\r\nUNSUB e\r\n");
+	publish(c, "news");
+	publish(c, "$RP.C.1.open");
+	expect_line(c, "-ERR *subscribe to $RP.E.> first*");
+	expect_nothing(c);
+}
+
+static void a_malformed_command_closes_only_its_session(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+
+	submit(&r, 1);
+	command(&w, text("chunks.%s.0.2", expect_job(&w, "1")), "\xff\xff\xff\xffx");
+	expect_event(&w, "closed.INVALID_ARGUMENT.0", "*");
+	say(w.client, "PING\r\n");
+	expect_line(w.client, "PONG");
+}
+
+static void a_worker_session_gets_the_headers_without_the_attributes(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+
+	command(&r, "submit.1.60000.q", "1", "k: v\r\n" NEEDS_GPU WAITS);
+	assert_string_equal(expect_event(&w, "job.*", "1")->headers, "NATS/1.0\r\nk: v\r\n\r\n");
+}
+
+static void chunks_are_confirmed_and_a_gap_is_refused(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *id;
+
+	submit(&r, 1);
+	id = expect_job(&w, "1");
+	command(&w, text("sync.%s.0.2", id), .raw_payload = two_chunks('a', 'b'));
+	expect_event(&w, "confirmed", text("%s 2", id));
+	assert_payload(expect_event(&r, "chunks.1.0.2", "*"), two_chunks('a', 'b'));
+	command(&w, text("chunks.%s.3.1", id), "gap");
+	expect_event(&w, text("resend.%s", id), "*");
+	command(&w, text("final.%s.2.1", id), "c");
+	expect_event(&w, "confirmed", text("%s end", id));
+	expect_event(&r, "final.1.2.1", "c");
+}
+
+static void a_request_gets_the_joined_chunks_up_to_the_size_limit(void **state)
+{
+	struct client *c = connect_client();
+	struct session w = open_worker();
+	const char *inbox = start_request(c, "$RP.JOB.q");
+	const char *id = expect_job(&w, "");
+
+	command(&w, text("chunks.%s.0.1", id), "a");
+	command(&w, text("chunks.%s.1.1", id), "");
+	command(&w, text("chunks.%s.2.1", id), "bc");
+	command(&w, text("final.%s.3.1", id), "");
+	expect_result(c, inbox, "abc");
+	expect_event(&w, "confirmed", text("%s end", id));
+
+	inbox = start_request(c, "$RP.JOB.q");
+	id = expect_job(&w, "");
+	command(&w, text("chunks.%s.0.1", id), .raw_payload = random_bytes(PAYLOAD_BYTES_MAX));
+	expect_nothing(c);
+	command(&w, text("chunks.%s.1.1", id), "x");
+	expect_error(c, inbox, "TOO_LARGE", "*");
+}
+
+static void a_paused_job_gets_no_confirmation_and_another_job_does(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *paused, *running;
+
+	submit(&r, 1);
+	paused = expect_job(&w, "1");
+	command(&r, "pause.1", "");
+	submit(&r, 2);
+	running = expect_job(&w, "2");
+	command(&w, text("sync.%s.0.1", paused), "x");
+	command(&w, text("sync.%s.0.1", running), "x");
+	expect_event(&w, "confirmed", text("%s 1", running));
+	expect_nothing(w.client);
+
+	command(&r, "continue.1", "");
+	expect_event(&w, "confirmed", text("%s 1", paused));
+}
+
+static void a_cancelled_job_keeps_the_slot_of_a_subscriber_until_the_reply(void **state)
+{
+	struct session r = open_requester();
+	struct client *c = connect_client();
+	struct client *w = subscribe_worker("q");
+	const struct message *cancelled;
+	const char *inbox;
+
+	submit(&r, 1);
+	cancelled = expect(w, "w", "1");
+	command(&r, "cancel.1", "");
+	expect_event(&r, "error.1", "CANCELLED\n*");
+	inbox = start_request(c, "$RP.JOB.q", "next");
+	pass_ms(10000);
+	expect_nothing(w);
+
+	publish(w, cancelled->reply);
+	publish(w, expect(w, "w", "next")->reply, "done");
+	expect_result(c, inbox, "done");
+}
+
+static void the_disconnect_of_a_requester_revokes_its_request(void **state)
+{
+	struct client *c = connect_client();
+	struct session w = open_worker();
+	const char *id;
+
+	start_request(c, "$RP.JOB.q");
+	id = expect_job(&w, "");
+	hang_up(c);
+	expect_event(&w, text("revoked.%s.*", id), "*");
+}
+
+static void a_resent_submission_starts_no_second_job_after_a_resume(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+	const char *streaming, *ended, *running, *unsent;
+
+	for (unsigned number = 1; number <= 3; number++)
+		submit(&r, number);
+	streaming = expect_job(&w, "1");
+	ended = expect_job(&w, "2");
+	running = expect_job(&w, "3");
+	command(&w, text("chunks.%s.0.2", streaming), .raw_payload = two_chunks('a', 'b'));
+	hang_up(r.client);
+	command(&w, text("final.%s.0.1", ended), "unseen");
+	expect_event(&w, "confirmed", text("%s end", ended));
+	hang_up(w.client);
+
+	/* The requester has got one chunk of job 1, and job 4 has never reached the node. */
+	resume_requester(&r, "[[1,1],[2,0],[3,0],[4,0]]");
+	expect_event(&r, "chunks.1.1.1", "b");
+	expect_event(&r, "final.2.0.1", "unseen");
+	w = open_worker_as(w.token, w.revision);
+	for (unsigned number = 2; number <= 4; number++)
+		submit(&r, number);
+	submit(&r, 4);
+	unsent = expect_job(&w, "4");
+	expect_nothing(w.client);
+
+	/* The worker learns how many chunks have arrived, and a repeated chunk is dropped. */
+	command(&w, text("sync.%s.0.0", streaming), "");
+	expect_event(&w, "confirmed", text("%s 2", streaming));
+	command(&w, text("final.%s.1.2", streaming), .raw_payload = two_chunks('b', 'c'));
+	expect_event(&r, "final.1.2.1", "c");
+	command(&w, text("error.%s.0", running), "NO_GPU\nthe card is gone");
+	expect_event(&r, "error.3", "NO_GPU\nthe card is gone");
+	command(&w, text("final.%s.0.1", unsent), "");
+	expect_event(&r, "final.4.0.1", "");
+}
+
+static void a_resume_of_an_inbox_that_is_gone_starts_no_job(void **state)
+{
+	struct session r = open_requester();
+	struct session w = open_worker();
+
+	command(&r, "close", "");
+	expect_event(&r, "closed.left.*", "");
+	resume_requester(&r, "[[1,0]]");
+	submit(&r, 1);
+	expect_event(&r, "closed.lost.1", "*");
+	expect_nothing(w.client);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		DIALOGUE(a_request_is_a_job_for_a_subscriber_in_a_queue_group),
+		DIALOGUE(a_worker_gets_the_time_that_is_left_and_no_attributes),
+		DIALOGUE(an_error_reply_fails_the_job),
+		DIALOGUE(a_refusal_has_a_code_and_a_reason),
+		DIALOGUE(a_refusal_without_a_reply_subject_is_an_error_line),
+		DIALOGUE(the_deadline_comes_from_the_header_the_policy_or_the_default),
+		DIALOGUE(the_size_limit_counts_only_the_body),
+		DIALOGUE(a_plain_message_is_retried_after_an_error_and_acked_by_a_reply),
+		DIALOGUE(unsub_stops_a_worker_without_failing_or_losing_a_job),
+		DIALOGUE(the_sid_of_a_worker_is_free_again_after_unsub),
+		DIALOGUE(a_worker_may_reply_on_a_new_connection),
+		DIALOGUE(the_job_of_a_lost_worker_fails_and_does_not_run_again),
+		DIALOGUE(an_invalid_open_is_refused),
+		DIALOGUE(the_sid_of_the_events_is_free_again_after_unsub),
+		DIALOGUE(a_malformed_command_closes_only_its_session),
+		DIALOGUE(a_worker_session_gets_the_headers_without_the_attributes),
+		DIALOGUE(chunks_are_confirmed_and_a_gap_is_refused),
+		DIALOGUE(a_request_gets_the_joined_chunks_up_to_the_size_limit),
+		DIALOGUE(a_paused_job_gets_no_confirmation_and_another_job_does),
+		DIALOGUE(a_cancelled_job_keeps_the_slot_of_a_subscriber_until_the_reply),
+		DIALOGUE(the_disconnect_of_a_requester_revokes_its_request),
+		DIALOGUE(a_resent_submission_starts_no_second_job_after_a_resume),
+		DIALOGUE(a_resume_of_an_inbox_that_is_gone_starts_no_job),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
