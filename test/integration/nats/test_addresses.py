@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The default of nats.listen, and the addresses that a node tells its NATS clients."""
+import json
+import re
+import socket
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.common import WAIT_S, wait_until
+from harness.namespaces import ip
+from harness.nats_wire import THREE_SHARDS, connect
+
+EXIT_LISTEN = 10
+DEFAULT = "{}"
+
+
+@pytest.fixture(autouse=True)
+def network(netns):
+    """A network in which the default port is free, and 192.0.2.0/24 stands for other hosts."""
+    ip("address", "add", "192.0.2.1/24", "dev", "lo")
+
+
+def is_served(host="127.0.0.1"):
+    try:
+        socket.create_connection((host, 4222), WAIT_S).close()
+    except ConnectionRefusedError:
+        return False
+    return True
+
+
+def restart(node, **options):
+    node.stop()
+    node.extra.update(options)
+    starts = node.log_text().count("ready:")
+    node.start()
+    wait_until("the node is ready", lambda: node.log_text().count("ready:") > starts)
+
+
+def listen_in_force(node):
+    return re.search(r"^nats:\n  listen: (\S+)", node.ctl("config"), re.M)[1].strip('"')
+
+
+def wait_for_urls(client, *expected):
+    wait_until(f"the node lists {expected}",
+               lambda: client.flush() or sorted(client.infos[-1]["connect_urls"]) == sorted(expected))
+
+
+def test_the_default_listener_follows_the_client_urls(start, ca):
+    has_ipv6 = "::1" in ip("address")
+    node, = start(Cluster(nodes=1, config={"nats": DEFAULT, "shards": THREE_SHARDS})).nodes
+    client = connect("127.0.0.1:4222")
+    assert listen_in_force(node) == "localhost:4222" and (not has_ipv6 or is_served("::1"))
+
+    # A node that stops tells its clients.
+    node.stop()
+    client.wait_closed()
+    assert client.infos[-1]["ldm"]
+
+    # An empty address turns the listener off.
+    restart(node, nats='{listen: ""}')
+    assert not is_served()
+
+    # The default listener requires TLS beside an https client URL.
+    restart(node, nats=DEFAULT, listen_client_urls=f"https://{node.client}", tls=ca.server_options())
+    with socket.create_connection(("127.0.0.1", 4222), WAIT_S) as sock:
+        assert json.loads(sock.makefile().readline().removeprefix("INFO "))["tls_required"]
+
+    # A node takes both addresses of localhost or neither, and can still reload.
+    node.stop()
+    with socket.create_server(("::1", 4222), family=socket.AF_INET6) if has_ipv6 else socket.create_server(("", 4222)):
+        restart(node)
+        assert listen_in_force(node) == "" and not (has_ipv6 and is_served())
+    reloaded = json.loads(node.ctl("reload", "-j"))
+    assert reloaded["done"] and not reloaded["kept"] and not reloaded["changed"], reloaded
+    assert listen_in_force(node) == ""
+
+    # A node without a TCP client URL has no listener.
+    restart(node, listen_client_urls=f"unix://{node.dir}/client.sock")
+    assert not is_served() and listen_in_force(node) == ""
+
+
+def test_nodes_on_one_host_compete_for_the_default_port(start):
+    cluster = Cluster(nodes=3, config={"nats": DEFAULT})
+    wide = cluster.nodes[2]
+    wide.extra["nats"] = '{listen: "0.0.0.0:4300"}'
+    start(cluster)
+    # One of two nodes gets the default port, and the other warns.
+    without, owner = sorted(cluster.nodes[:2], key=listen_in_force)
+    assert [listen_in_force(n) for n in (without, owner)] == ["", "localhost:4222"]
+    assert re.search(r"warning.*nats\.listen.*4222.*in use", without.log_text())
+    assert "nats: listening" not in without.log_text()
+    assert {connect("127.0.0.1:4222").infos[0]["server_name"] for _ in range(20)} == {f"n{owner.index}"}
+
+    # Only a client on this host is told loopback addresses.
+    wait_for_urls(connect("127.0.0.1:4300"), "localhost:4222", "127.0.0.1:4300")
+    wait_for_urls(connect("192.0.2.1:4300", source="192.0.2.9"))
+
+    # An explicit address must bind, even if it equals the default.
+    without.stop()
+    without.extra["nats"] = "{listen: localhost:4222}"
+    without.start()
+    without.process.wait(WAIT_S)
+    assert without.stop() == EXIT_LISTEN
+
+
+def test_the_loopback_address_of_a_peer_on_another_host_is_told_to_nobody(start):
+    cluster = Cluster(nodes=3)
+    for node, nats in zip(cluster.nodes, ('{listen: "0.0.0.0:4300"}', '{listen: "192.0.2.2:4301"}', DEFAULT)):
+        node.client, node.extra["nats"] = f"192.0.2.{node.index + 1}:2379", nats
+    start(cluster)
+    for host in ("127.0.0.1", "192.0.2.1"):
+        wait_for_urls(connect(f"{host}:4300"), "192.0.2.1:4300", "192.0.2.2:4301")
+    wait_for_urls(connect("127.0.0.1:4222"), "192.0.2.1:4300", "192.0.2.2:4301", "localhost:4222")
