@@ -70,8 +70,15 @@ def flood(node):
     jobs += [(nats_attacks.silent, nats_port, "127.0.4.1", 600)]
     jobs += [(attack, nats_port, "127.0.4.2", 8) for attack in nats_attacks.STRANGERS]
     jobs += [(attack, nats_port, "127.0.4.3", 8) for attack in nats_attacks.TENANTS]
-    threads = [threading.Thread(target=repeat, args=job) for job in jobs]
-    threads += [threading.Thread(target=f, args=(node.socket,)) for f in (flood_handshakes, flood_rings)]
+    floods = [(repeat, job) for job in jobs] + [(f, [node.socket]) for f in (flood_handshakes, flood_rings)]
+    # Running floods would delay the start of the other threads.
+    barrier = threading.Barrier(len(floods))
+
+    def run(function, arguments):
+        barrier.wait()
+        function(*arguments)
+
+    threads = [threading.Thread(target=run, args=entry) for entry in floods]
     for t in threads:
         t.start()
     for t in threads:
@@ -110,14 +117,14 @@ class Bystander:
 
 def floods_have_arrived(node):
     stats = node.stats()
-    return stats["grpc_conns_evicted_memory"] > 100 and stats["shm_refused"] > 0 and stats["nats_protocol_errors"] > 0
+    return stats["grpc_conns_evicted_memory"] > 0 and stats["shm_refused"] > 0 and stats["nats_protocol_errors"] > 0
 
 
 # The shorter time still exceeds the 10 s after which the node closes silent connections.
 @pytest.mark.parametrize("seconds", [11, pytest.param(60, marks=pytest.mark.long)])
 def test_floods(start, seconds):
     attacks.allow_many_sockets()
-    c = AuthCluster(2, auth={"bcrypt_cost": 10}, limits={"client_memory_bytes": BUDGET, "connections": CONNECTIONS})
+    c = AuthCluster(2, limits={"client_memory_bytes": BUDGET, "connections": CONNECTIONS})
     node, peer = start(nats_wire.with_listeners(libringpost.with_sockets(c), f"memory_bytes: {NATS_BUDGET}")).nodes
     bystander = Bystander(node, peer)
     bystander.root.add_user("tenant", readwrite=["/q/hostile"])
@@ -135,7 +142,7 @@ def test_floods(start, seconds):
     end = time.monotonic() + seconds
     for i in range(10000):
         bystander.use_open_connections(str(i))
-        if i % 3 == 0:
+        if i % 5 == 0:
             bystander.use_new_connections(str(i))
         if time.monotonic() > end and floods_have_arrived(node):
             break

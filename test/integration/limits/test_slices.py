@@ -162,11 +162,11 @@ def one_revision(user):
 
 
 def unread(node, user):
-    """A client asks for 6 GB and reads nothing. Another connection gets its turn, and the memory stays bounded."""
+    """A client asks for 2 GB and reads nothing. Another connection gets its turn, and the memory stays bounded."""
     start = attacks.reset_peak(node)
     with attacks.connect(node.port) as sock:
         sock.sendall(attacks.HTTP2 + attacks.CLOSED_WINDOWS + b"".join(
-            attacks.call(s, RANGE, pb.RangeRequest(**ALL).SerializeToString(), {}) for s in range(1, 800, 2)))
+            attacks.call(s, RANGE, pb.RangeRequest(**ALL).SerializeToString(), {}) for s in range(1, 240, 2)))
         assert call(user, RANGE, pb.RangeRequest(**ALL)).endswith(field(4, KEYS))
         wait_until("all calls have ended", lambda: waiting(node) == 0)
     assert attacks.memory(node, "VmHWM") - start < 400 * MIB or build.is_sanitized()

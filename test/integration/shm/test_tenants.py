@@ -10,11 +10,12 @@ import glob
 import json
 import multiprocessing
 import os
+import socket
 import time
 
 from harness import build, nats_wire
 from harness.cluster import consumer_key
-from harness.common import WAIT_S, skip, wait_until
+from harness.common import WAIT_S, b64, skip, wait_until
 from harness.http2 import WATCH
 from harness.libringpost import TYPES, Client, api, with_sockets
 from harness.protobuf import field
@@ -30,9 +31,9 @@ POLICIES = [{"match": "a-overflow", "overflow": "drop-oldest", "bytes_max": VALU
             {"match": "a-jobs", "envelope": "always"}]
 
 
-def victim(socket, schedstat, pipe):
+def victim(path, schedstat, pipe):
     """Answers each request on the pipe with the longest wait since the previous request."""
-    client, stat = Client(socket, user="victim", password=PASSWORD), os.open(schedstat, os.O_RDONLY)
+    client, stat = Client(path, user="victim", password=PASSWORD), os.open(schedstat, os.O_RDONLY)
     client.subscribe("v")
 
     def cpu_ns():
@@ -73,9 +74,20 @@ class Attacker:
     def _shm(self):
         return Client(self.node.socket, user="attacker", password=PASSWORD)
 
-    def _txn(self, pairs, times=1):
+    def _txn(self, pairs):
         puts = b"".join(field(2, field(2, field(1, key) + field(2, value))) for key, value in pairs)
-        self.user.call_all("/etcdserverpb.KV/Txn", [puts] * times, at_once=1)
+        self.user.call("/etcdserverpb.KV/Txn", puts)
+
+    def _put_often(self, key, value, times):
+        """Pipelines puts to the JSON gateway. A txn cannot repeat a key, and Python's gRPC calls are slow."""
+        body = json.dumps({"key": b64(key), "value": b64(value)})
+        request = (f"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.user.token}\r\n"
+                   f"Content-Length: {len(body)}\r\n\r\n{body}").encode()
+        with socket.create_connection(("127.0.0.1", self.node.port), WAIT_S) as s:
+            statuses = (line for line in s.makefile("rb") if b"HTTP/1.1 " in line)
+            for _ in range(times // TXN_OPS):
+                s.sendall(request * TXN_OPS)
+                assert all(b"200 OK" in next(statuses) for _ in range(TXN_OPS))
 
     def _watch(self, queue, settings):
         """Starts a consumer with each of the settings, all on one stream, and returns the encoded responses."""
@@ -214,7 +226,7 @@ class Attacker:
         def job(**members):
             return json.dumps({"v": 1, **members})
 
-        self._txn([("/q/a-jobs/p/same", job(ttl_ms=600000))] * TXN_OPS, times=DEPTH // 4 // TXN_OPS)
+        self._put_often("/q/a-jobs/p/same", job(ttl_ms=600000), DEPTH // 4)
         assert self.user.unary("/etcdserverpb.KV/DeleteRange", field(1, "/q/a-jobs/p/same"))[2] == DEPTH // 4
         deadline = time.monotonic() + 3
         for first in range(0, 8192, TXN_OPS):
