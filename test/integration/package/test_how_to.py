@@ -1,29 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests docs/how-to/nics.md by following it in two QEMU guests that boot Debian with GRUB and systemd.
 
-usage: how_to.py SUITE CACHE
-
 The test runs each `sh` block of the page on the hosts that the block's first line names. It then checks the
 service's user and privileges, the traffic on the NICs, a reload, a reboot, and the removal of the package.
 """
 import concurrent.futures
 import contextlib
-import os
 import re
 import shlex
 import subprocess
-import sys
 import tempfile
 
-import roots
+import pytest
 
-sys.path.insert(0, str(roots.SOURCE / "test" / "nic"))
-import rig  # noqa: E402
+from harness import build
+from harness.common import need
+from integration.package import roots
+from nic import rig
 
 # The guests have no network to download from, so the image has the dependencies of the page's packages.
 SYSTEM = ("systemd-sysv udev dbus iproute2 kmod linux-image-cloud-amd64 initramfs-tools zstd grub2-common grub-pc-bin "
           "openssh-client openssh-server driverctl etcd-client")
-KERNEL_ARGS = "console=ttyS0 mitigations=off no_timer_check tsc=reliable systemd.default_timeout_start_sec=900"
+KERNEL_ARGS = "console=ttyS0 mitigations=off no_timer_check tsc=reliable cryptomgr.notests systemd.default_timeout_start_sec=900"
 FILES = {
     "/etc/fstab": "/dev/vda / ext4 defaults 0 0\n",
     "/etc/default/grub": f'GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX="{KERNEL_ARGS}"\n',
@@ -56,7 +54,8 @@ def prepare(root):
 
 
 def make_image(release, package, work):
-    root = release.root("guest", prepare)
+    root = release.root("guest")
+    prepare(root)
     root.copy_in([package], "/packages")
     root.run("""apt-get update -q
         apt-get satisfy -y -q --no-install-recommends "$(dpkg-deb -f /packages/*.deb Depends)"
@@ -70,8 +69,7 @@ class Host(rig.Guest):
 
     def __init__(self, work, n):
         super().__init__(work, n)
-        self.node = rig.Node("", work, n, self)
-        self.node.port, self.node.url = 2379, f"http://{self.ip}:2379"
+        self.node = rig.Node(work, n, self, port=2379)
         roots.run("cp", "--sparse=always", f"{work}/disk", f"{work}/guest{n}.disk")
         self.network = ["-netdev", self.tap(f"m{n}", "mgmt"),
                         "-device", f"virtio-net-pci,netdev=m{n},romfile=,addr=0x8,mac=02:00:00:00:90:1{n}",
@@ -95,7 +93,6 @@ class Host(rig.Guest):
             return self.run("echo up", seconds=120) == "up\n"
 
         rig.wait_for(f"guest {self.n} has booted", booted)
-        rig.say(f"guest {self.n} has booted")
 
     def shell(self, script):
         """Returns the output of a script in which every command must succeed. The script may end with `reboot`."""
@@ -119,12 +116,10 @@ def on_each(hosts, fn):
 
 
 def follow_page(a, b):
-    blocks = re.findall(r"^```sh\n(.*?)^```", (roots.SOURCE / "docs/how-to/nics.md").read_text(), re.M | re.S)
+    blocks = re.findall(r"^```sh\n(.*?)^```", (build.ROOT / "docs/how-to/nics.md").read_text(), re.M | re.S)
     for block in blocks:
         hosts = {"# On both hosts": [a, b], "# On host A": [a], "# On host B": [b]}[block.splitlines()[0]]
-        rig.say(block)
-        for output in on_each(hosts, lambda host, block=block: host.shell(block)):
-            print(output[-3000:], flush=True)
+        on_each(hosts, lambda host: host.shell(block))
     # An emulated guest can be too slow for the link's heartbeat. rig.exchange() then proves the traffic.
     sent, received = a.node.metrics(), b.node.metrics()
     assert min(sent["port_tx_bytes"], received["port_rx_bytes"]) > 100000 or sent["link_downs"] > 0, sent
@@ -166,15 +161,15 @@ def play(a, b):
     sizes = [16, 1500, 100000, 1000000]
     on_each([a, b], Host.power_on)
     follow_page(a, b)
-    rig.say("the service runs as its own user, without capabilities, on the NIC")
+    # The service runs as its own user, without capabilities, on the NIC.
     on_each([a, b], check_service)
-    rig.say("the NICs carry messages after a reload")
+    # The NICs carry messages after a reload.
     check_reload(a)
     rig.exchange(a.node, b.node, sizes)
-    rig.say("the pair recovers from a hang of host A and a reboot of host B")
+    # The pair recovers from a hang of host A and a reboot of host B.
     on_each([a, b], lambda host: check_watchdog(a) if host is a else b.shell("reboot"))
     rig.exchange(b.node, a.node, sizes)
-    rig.say("the kernel gets the NIC back, and a purge leaves no service behind")
+    # The kernel gets the NIC back, and a purge leaves no service behind.
     a.shell("""systemctl stop ringpost
                test "$(systemctl show --value -p Result ringpost)" = success
                ringpost-bind-nic --restore 0000:00:10.0 | grep virtio-pci""")
@@ -183,7 +178,16 @@ def play(a, b):
                test ! -e /run/ringpost""")
 
 
-def in_namespace(work):
+@pytest.mark.downloads
+@pytest.mark.timeout(7200)
+@pytest.mark.parametrize("suite", [pytest.param("trixie", marks=[pytest.mark.long, pytest.mark.xdist_group("trixie")]),
+                                   pytest.param("bookworm", marks=[pytest.mark.release, pytest.mark.xdist_group("bookworm")])])
+def test_how_to(enter, suite):
+    rig.need_qemu()
+    need("mke2fs")
+    work = enter(tempfile.TemporaryDirectory(prefix="ringpost-how-to-", dir="/var/tmp"))
+    with roots.release(suite) as release:
+        make_image(release, next(f for f in release.packages() if f.match("ringpost_*.deb")), work)
     rig.enter()
     hosts = [Host(work, n) for n in (1, 2)]
     try:
@@ -194,21 +198,3 @@ def in_namespace(work):
             with contextlib.suppress(OSError):
                 print(host.run("journalctl -n 60 -u ringpost", seconds=60))
         raise
-    finally:
-        for host in hosts:
-            host.stop()
-
-
-def main():
-    roots.need("qemu-system-x86_64", "mke2fs", "ethtool")
-    suite, cache = sys.argv[1:]
-    with tempfile.TemporaryDirectory(prefix="ringpost-how-to-", dir="/var/tmp") as work:
-        with roots.release(suite) as release:
-            make_image(release, next(f for f in release.packages(cache) if f.match("ringpost_*.deb")), work)
-        # The guests bring their own kernel, so the rig has none to download.
-        return subprocess.call(["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
-                                sys.executable, __file__, "--guests", work], env=dict(os.environ, RP_GUEST_KERNEL=""))
-
-
-if __name__ == "__main__":
-    sys.exit(in_namespace(sys.argv[2]) if sys.argv[1] == "--guests" else main())
