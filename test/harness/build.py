@@ -15,7 +15,7 @@ def folder():
 
 
 def built(target):
-    """Returns the path of a ninja target, such as "test/integration/port/port_peer", as a string."""
+    """Returns the path of a ninja target, given relative to the build folder, as a string."""
     path = folder() / target
     assert path.exists(), f"{path} does not exist; build it with ninja, or name another build folder in RP_BUILD"
     return str(path)

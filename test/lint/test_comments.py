@@ -48,4 +48,5 @@ def test_cited_paths_exist():
                 if not exists(cited[1], cited[2]):
                     line = text.count("\n", 0, comment.start() + cited.start()) + 1
                     faults.append(f"{tree.name(path)}:{line}: the comment cites {cited[1]}, which does not exist")
-    assert checked and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert checked

@@ -39,4 +39,5 @@ def test_components():
             for name in re.findall(r"^struct (\w+) \*\1_create\(", code, re.M):
                 if f"struct {name} {{" in code:
                     faults.append(f"{where}: struct {name} must be opaque; define the struct in the source file")
-    assert paths and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert paths

@@ -34,4 +34,5 @@ def test_drop_reasons():
     for module, name in sorted(registered):
         if f"`ringpost_{module}_{name}_total`" not in metrics:
             faults.append(f"lib/base/stats/drop_reason.def: there is no metric ringpost_{module}_{name}")
-    assert counters and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert counters

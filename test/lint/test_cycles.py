@@ -53,4 +53,5 @@ def test_cycles():
                           f"{' '.join(cycle)}")
         elif len(cycle) < allowed:
             faults.append(f"lib/{folder}: the largest cycle has shrunk to {len(cycle)} files; lower its entry in LARGEST")
-    assert tree.layers() and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert tree.layers()

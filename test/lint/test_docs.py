@@ -68,11 +68,13 @@ def test_pages():
     metrics = {name.removesuffix("_total") for name in listed}
     faults = [f"{tree.name(path)}:{number}: {fault}" for path in tree.pages()
               for number, fault in page_faults(path, defined, metrics)]
-    assert tree.pages() and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert tree.pages()
 
 
 def test_comments():
     # The etcd protocol files in proto/ cite paths of their own repository.
     paths = tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"])
     faults = [f"{tree.name(path)}:{number}: {fault}" for path in paths for number, fault in comment_faults(path)]
-    assert paths and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert paths

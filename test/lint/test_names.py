@@ -85,8 +85,10 @@ def rule_faults(shown):
 
 def test_rules():
     rows = [row for page in PAGES for row in table_rows(f"test/rules/{page}", "tests")]
-    faults = [f"{where}: {fault}" for where, cells in rows for fault in rule_faults(cells[-1])]
-    assert rows and not faults, "\n".join(faults)
+    # A row without a second cell is a heading.
+    faults = [f"{where}: {fault}" for where, cells in rows if cells[-1] for fault in rule_faults(cells[-1])]
+    assert not faults, "\n".join(faults)
+    assert rows
 
 
 def test_threat_model():
@@ -97,7 +99,8 @@ def test_threat_model():
         faults += [f"{where}: no test {test}" for test in tests if not exists(test)]
         if not tests:
             faults.append(f"{where}: names no test in backquotes")
-    assert rows and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert rows
 
 
 def test_other_pages():

@@ -34,4 +34,5 @@ def test_options():
         checked += 1
         if not read:
             faults.append(f"lib/node/conf/options.def: nothing reads {where}{name}")
-    assert checked and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert checked

@@ -78,4 +78,5 @@ def test_sans_io_libraries():
             faults += symbol_faults(library, folder.io_files)
         if not folder.allocates:
             faults += allocation_faults(name)
-    assert any((build.folder() / "lib/queue").glob("*.a")) and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert any((build.folder() / "lib/queue").glob("*.a"))

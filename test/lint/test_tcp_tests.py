@@ -48,4 +48,5 @@ def test_conformance_page():
         faults.append(f"test/tcp/conformance.md: classes {classes}, expected 1 to 33")
     if sorted(musts) != sorted(set(range(1, 70)) - MUSTS_NOT_DONE):
         faults.append(f"test/tcp/conformance.md: MUSTs {sorted(musts)}, expected 1 to 69 except {MUSTS_NOT_DONE}")
-    assert checked and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert checked

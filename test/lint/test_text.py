@@ -30,4 +30,5 @@ def test_text():
                 faults.append(f"{where}:{number}: white space at the end")
             if UNFINISHED.search(line) and path != tree.ROOT / "test/lint/test_text.py":
                 faults.append(f"{where}:{number}: unfinished: {line.strip()}")
-    assert sources and not faults, "\n".join(faults)
+    assert not faults, "\n".join(faults)
+    assert sources

@@ -34,7 +34,7 @@ class Site:
         return self.last.run_ctl(*words, endpoints=self.last.client, status=None).stdout
 
     def ask(self, schema, *words):
-        return schemas.validate(schema, self.ctl_json(*words))
+        return schemas.validate(schema, json.loads(self.ctl(*words, "-j")))
 
     def show(self, queue):
         return self.ask("queue_show", "queue", "show", queue, "-d", "0")["queue"]
