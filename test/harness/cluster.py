@@ -209,6 +209,12 @@ class Node:
     def ctl_json(self, *args):
         return json.loads(self.ctl(*args, "-j"))
 
+    def reload(self, **options):
+        """Writes options to the node's file, reloads the file, and returns the report. None removes an option."""
+        self.extra = {key: value for key, value in {**self.extra, **options}.items() if value is not None}
+        self.write_config()
+        return self.ctl("reload")
+
     def stats(self, prefix="ringpost_"):
         """Returns the metrics with this prefix, summed over all labels and named without "ringpost_"."""
         out = {}

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A gRPC and HTTP test server for interop.py, which calls the server with third-party clients.
+ * A gRPC and HTTP test server for test_interop.py, which calls the server with third-party clients.
  * Messages are raw bytes rather than protobuf.
  *
  * The program prints "port <n>" for each listener. A line on stdin that starts with 'd' begins a

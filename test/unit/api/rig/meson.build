@@ -6,6 +6,6 @@ api_fakes = static_library('api_fakes', 'fake_grpc.c', 'fake_node.c', '../../../
 dep_api_fakes = declare_dependency(link_with: [api_fakes, lib_services],
 	include_directories: include_directories('.'), dependencies: [dep_services_alone])
 
-# The services and the fake node behind the real gRPC server, for test/integration/etcd/etcd_basic.py.
-etcd_server = executable('etcd_server', 'etcd_server_main.c', 'fake_node.c',
+# The services and the fake node behind the real gRPC server, for test/integration/etcd/test_basic.py.
+test_programs += executable('etcd_server', 'etcd_server_main.c', 'fake_node.c',
 	dependencies: [dep_services])

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that links come up and the member list shows usable URLs with wildcard, loopback and advertised addresses."""
+import json
+
+import pytest
+
+from harness.common import wait_until
+from harness.namespaces import NamespaceCluster
+
+
+def member_urls(node):
+    members = json.loads(node.etcdctl("member", "list", "-w", "json").stdout)["members"]
+    return {m.get("name"): (m.get("clientURLs"), m["peerURLs"]) for m in members}
+
+
+@pytest.mark.core
+def test_member_urls(start):
+    c = NamespaceCluster(nodes=4)
+    wildcard, loopback_first, advertised, unlisted = c.nodes
+    wildcard.extra["listen_client_urls"] = "http://0.0.0.0:2379"
+    loopback_first.extra["listen_client_urls"] = f"http://127.0.0.1:2379,http://{loopback_first.client}"
+    advertised.extra["listen_client_urls"] = "http://0.0.0.0:2379"
+    advertised.extra["advertise_client_urls"] = f"http://localhost:2379,http://{advertised.client}"
+    # No configuration names the last node, so it has to find its own address and announce that.
+    unlisted.extra["listen_client_urls"] = "http://0.0.0.0:2379"
+    for n in c.nodes:
+        n.extra["initial_advertise_peer_urls"] = ",".join(f"http://{m.client}" for m in c.nodes[:3])
+    start(c)
+
+    wanted = {f"n{n.index}": ([f"http://{n.client}"], [f"http://{n.client}"]) for n in c.nodes}
+    wanted["n2"][0].insert(0, "http://localhost:2379")
+    for n in c.nodes:
+        wait_until(f"node {n.index} lists the members {wanted}", lambda: member_urls(n) == wanted)
+        assert "0.0.0.0" not in n.etcdctl("get", "--prefix", "/_ringpost/").stdout

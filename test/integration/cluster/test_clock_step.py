@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that a node whose wall clock was two hours wrong recovers when the clock is corrected."""
+import glob
+import os
+
+import pytest
+
+from harness.cluster import Cluster, consumer_key
+from harness.common import skip, wait_until
+from integration.cluster.keys import delete, put, wait_record, wait_value
+
+
+def set_clock(path, offset):
+    with open(path + ".new", "w", encoding="ascii") as f:
+        f.write(f"{offset:+d}\n")
+    os.rename(path + ".new", path)
+
+
+def conditions(node):
+    return {c["name"] for c in node.ctl_json("status")["conditions"]}
+
+
+def round_trip(producer, host, watch, queue, value):
+    wait_record([producer], f"/q/{queue}", host)
+    put(producer, f"/q/{queue}/p/{value}", value)
+    assert delete(host, watch.wait(value)) == 1
+
+
+@pytest.mark.parametrize("offset_s", [7200, -7200], ids=["ahead", "behind"])
+def test_corrected_clock(start, offset_s):
+    library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or skip("libfaketime is not installed")
+    # The periodic sync is too rare to help, so the recovery has to start its own.
+    c = Cluster(config={"health": "{grace_ms: 0}", "repl": "{sync_s: 3600}"})
+    a, b = c.nodes
+    clock = os.path.join(c.dir, "clock")
+    set_clock(clock, 0)
+    a.launcher = ["env", f"LD_PRELOAD={library[0]}", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1",
+                  "FAKETIME_DONT_FAKE_MONOTONIC=1",
+                  f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"]
+    start(c)
+    put(b, "deleted", "old")
+    wait_value(a, "deleted", "old")
+
+    set_clock(clock, offset_s)
+    for n in c.nodes:
+        wait_until(f"node {n.index} reports the skew", lambda: "clock_skew" in conditions(n))
+    put(a, "from-a", "during")
+    put(b, "from-b", "during")
+    delete(a, "deleted")
+    during = a.watch(consumer_key("during"))
+    wait_record([a], "/q/during", a)
+
+    set_clock(clock, 0)
+    wait_value(b, "from-a", "during")
+    wait_value(a, "from-b", "during")
+    wait_value(b, "deleted", "")
+    put(b, "from-a", "after")
+    wait_value(a, "from-a", "after")
+    round_trip(b, a, during, "during", "one")
+    round_trip(b, a, a.watch(consumer_key("after-a")), "after-a", "two")
+    round_trip(a, b, b.watch(consumer_key("after-b")), "after-b", "three")
+    for n in c.nodes:
+        wait_until(f"node {n.index} is healthy", lambda: not conditions(n))

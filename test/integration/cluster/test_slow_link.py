@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the replication of a key that needs several times links.dead_after_ms to reach the peer.
+
+Node 0 sends at 1 Mbit/s, so the key takes 12 s, and half of an HTTP/2 window takes longer than a PING may.
+"""
+import os
+
+import pytest
+
+from harness.common import need, run, skip, wait_until
+from harness.namespaces import NamespaceCluster
+from integration.cluster.keys import value
+
+
+@pytest.fixture
+def nodes(start):
+    need("tc")
+    c = start(NamespaceCluster(nodes=2))
+    c.enter_hub()
+    return c.nodes
+
+
+def slow_down(node):
+    if run(*node.prefix, *"tc qdisc add dev eth root tbf rate 1mbit burst 8k latency 100ms".split(), status=None).returncode:
+        skip("the kernel has no token bucket filter")
+
+
+def put_large(node):
+    """Puts a new value through the node's loopback interface, and returns the value."""
+    text = os.urandom(700_000).hex()
+    node.etcdctl("--command-timeout", "60s", "put", "large", data=text.encode())
+    return text
+
+
+def wait_large(node, text):
+    wait_until("the key has arrived", lambda: value(node, "large") == text, seconds=120)
+
+
+def test_write(nodes):
+    """The key travels in a request."""
+    sender, receiver = nodes
+    slow_down(sender)
+    wait_large(receiver, put_large(sender))
+
+
+@pytest.mark.long
+def test_sync(nodes):
+    """A restarted node fetches the key, which travels in a response."""
+    sender, receiver = nodes
+    text = put_large(sender)
+    receiver.stop()
+    slow_down(sender)
+    receiver.start()
+    wait_large(receiver, text)
+
+
+@pytest.mark.long
+def test_stopped_peer(nodes, freeze):
+    """A peer that stops in the middle of the key counts as down, and gets the key after it has resumed."""
+    sender, receiver = nodes
+    slow_down(sender)
+    text = put_large(sender)
+    with freeze(receiver):
+        sender.wait_stat("repl_peers_online", 0)
+    wait_large(receiver, text)

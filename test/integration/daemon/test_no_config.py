@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that ringpostd starts quickly without a configuration file, and serves a queue to etcdctl."""
+import pathlib
+import time
+
+from harness import build
+from harness.cluster import EXIT_MESSAGES_LOST, Watch, consumer_key
+from harness.common import run, wait_until
+from harness.standalone import Ringpostd
+
+# A start takes half a second, not counting the time for which other programs keep the node from a CPU.
+READY_S = 5
+
+
+class Unconfigured(Ringpostd):
+    """A node whose only option is its client address, which avoids a conflict over the default port."""
+
+    prefix = ()
+
+    def command(self):
+        return [build.program("ringpostd"), "--listen-client-urls", self.client]
+
+
+def seconds_without_cpu(pid):
+    """Returns how long the threads of a process have been runnable without running."""
+    return sum(int(path.read_text().split()[1]) for path in pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+
+
+def test_start_without_a_file(enter, tmp_path):
+    assert "localhost:2379" in run(build.program("ringpostd"), "--dump-config", cwd=tmp_path).stdout
+    begin = time.monotonic() - seconds_without_cpu("self")
+    node = enter(Unconfigured())
+    wait_until("the node accepts a put", lambda: node.post("/v3/kv/put", {"key": "YQ=="})[0] == 200)
+    assert time.monotonic() - seconds_without_cpu("self") - seconds_without_cpu(node.process.pid) - begin <= READY_S
+
+    w = Watch(node, consumer_key("jobs"))
+    wait_until("the queue is known", lambda: node.etcdctl("get", "/q/jobs").stdout)
+    node.etcdctl("put", "/q/jobs/producer/job-1", "hello")
+    key = w.wait("hello")
+    assert node.etcdctl("del", key).stdout == "1\n"
+    assert node.etcdctl("get", key).stdout == ""
+    w.stop()
+    node.etcdctl("put", "/q/left/producer/job-2", "nobody is there to take it")
+    assert node.stop() == EXIT_MESSAGES_LOST
+    assert "1 messages are lost" in node.log_text()
