@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the monitoring interfaces of two nodes under load.
 
-usage: telemetry.py BINARIES SOURCE LOAD_CLIENT
-
 - `show drops` accounts for every message at every check.
 - /metrics passes prometheus_client's OpenMetrics parser and promtool, and matches docs/reference/metrics.md.
 - Every metric that the dashboard and the alerts of tools/grafana use exists, and the rules pass alerts_test.yml.
@@ -12,20 +10,22 @@ usage: telemetry.py BINARIES SOURCE LOAD_CLIENT
 import http.client
 import json
 import os
-import pathlib
 import re
 import socket
 import subprocess
-import sys
 import urllib.parse
 import urllib.request
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / f) for f in ("harness", "load")]
-from cluster import Cluster, free_port, need, skip, wait_until
-from load import Load
+import pytest
+import yaml
 
-SOURCE = pathlib.Path(sys.argv[2])
-GRAFANA = SOURCE / "tools" / "grafana"
+from harness import build, schemas
+from harness.cluster import Cluster
+from harness.common import need, run, wait_until
+from harness.load import Load
+from harness.ports import free_port
+
+GRAFANA = build.ROOT / "tools/grafana"
 MESSAGES = 1500
 # promtool objects to some of etcd's names, and reads "for_us" as microseconds.
 NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us)")
@@ -34,7 +34,7 @@ NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us)")
 def listed():
     """Reads docs/reference/metrics.md as {family: (type, unit, labels)}."""
     out = {}
-    for line in (SOURCE / "docs/reference/metrics.md").read_text().splitlines():
+    for line in (build.ROOT / "docs/reference/metrics.md").read_text().splitlines():
         m = re.match(r"\| `(\w+)` \| (\w+) \| (\w*) \| ([\w,]*) \|", line)
         if m:
             name = m[1].removesuffix("_total") if m[2] == "counter" else m[1]
@@ -54,14 +54,7 @@ def ask(node, accept=None, port=None):
 
 
 def drops(node):
-    value = json.loads(node.ctl("show", "drops", "-j"))
-    try:
-        import jsonschema
-        schema = json.loads((SOURCE / "docs/reference/schema/show_drops.schema.json").read_text())
-        jsonschema.Draft202012Validator(schema).validate(value)
-    except ImportError:
-        pass
-    m = value["messages"]
+    m = schemas.validate("show_drops", node.ctl_json("show", "drops"))["messages"]
     out = m["delivered"] + m["passed_on"] + m["stored"] + sum(r["count"] for r in m["reasons"])
     assert m["lost"] == 0 and m["in"] == out, m
     return m
@@ -70,40 +63,33 @@ def drops(node):
 def look_during(nodes, load):
     """Check the balance until the load ends. Return the number of checks, and how many saw new figures."""
     looks, moved, last = 0, 0, None
-    try:
-        while not load.ended:
-            now = [drops(n) for n in nodes]
-            looks += 1
-            moved += last is not None and now != last
-            last = now
-        load.end(60)
-    finally:
-        load.kill()
+    while not load.ended:
+        now = [drops(n) for n in nodes]
+        looks += 1
+        moved += last is not None and now != last
+        last = now
+    load.end()
     return looks, moved
 
 
 def balance(nodes):
     """The message counters balance while messages flow. A slow machine needs a longer load for enough checks."""
     for rate in (1000, 250, 60, 15):
-        looks, moved = look_during(nodes, Load(sys.argv[3], nodes, messages=MESSAGES, rate=rate, prefix=f"at{rate}"))
+        looks, moved = look_during(nodes, Load(nodes, messages=MESSAGES, rate=rate, prefix=f"at{rate}"))
         if looks >= 3 and moved >= 2:
             break
     assert looks >= 3 and moved >= 2, f"{looks} looks, {moved} of them saw other figures"
     end = [drops(n) for n in nodes]
     assert sum(m["delivered"] for m in end) >= MESSAGES, end
     text = nodes[0].ctl("show", "drops")
-    assert re.search(r"^  lost +0$", text, re.M), text
-    print(f"  {looks} checks under load found no lost message among {[m['in'] for m in end]}")
+    assert re.search(r"^  lost +0$", text, re.M)
 
 
 def openmetrics(node, names):
-    try:
-        from prometheus_client.openmetrics.parser import text_string_to_metric_families
-    except ImportError:
-        skip("python3-prometheus-client is not installed")
+    parser = pytest.importorskip("prometheus_client.openmetrics.parser")
     kind, text = ask(node, "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5")
-    assert kind.startswith("application/openmetrics-text; version=1.0.0"), kind
-    families = list(text_string_to_metric_families(text))
+    assert kind.startswith("application/openmetrics-text; version=1.0.0")
+    families = list(parser.text_string_to_metric_families(text))
     assert len(families) > 250, len(families)
     for f in families:
         assert f.name in names, f"{f.name} is not in docs/reference/metrics.md"
@@ -113,27 +99,19 @@ def openmetrics(node, names):
         assert f.documentation, f.name
         for s in f.samples:
             assert set(s.labels) - {"le"} <= labels, (f.name, s.labels, labels)
-    print(f"  OpenMetrics: {len(families)} families")
     return {s.name for f in families for s in f.samples}
 
 
-def promtool(node, folder):
-    _, text = ask(node)
-    r = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, text=True, check=False)
+def promtool(node):
+    r = run("promtool", "check", "metrics", input=ask(node)[1], status=None)
     said = [line for line in (r.stdout + r.stderr).splitlines() if line.strip() and not NOT_OURS.match(line)]
-    assert not said and r.returncode in (0, 3), (r.returncode, said)
-    r = subprocess.run(["promtool", "check", "rules", str(GRAFANA / "alerts.yml")],
-                       capture_output=True, text=True, check=False)
-    assert r.returncode == 0, r.stdout + r.stderr
-    r = subprocess.run(["promtool", "test", "rules", str(SOURCE / "test/integration/monitoring/alerts_test.yml")],
-                       capture_output=True, text=True, check=False)
-    assert r.returncode == 0, r.stdout + r.stderr
-    print("  promtool accepts the metrics and the rules")
+    assert not said and r.returncode in (0, 3)
+    run("promtool", "check", "rules", GRAFANA / "alerts.yml")
+    run("promtool", "test", "rules", build.ROOT / "test/integration/monitoring/alerts_test.yml")
 
 
 def expressions():
     """Returns the PromQL expressions of the dashboard and the alerts."""
-    import yaml
     board = json.loads((GRAFANA / "ringpost.json").read_text())
     found = [t["expr"] for p in board["panels"] for t in p.get("targets", [])]
     for group in yaml.safe_load((GRAFANA / "alerts.yml").read_text())["groups"]:
@@ -146,7 +124,7 @@ def names_exist(samples, names):
     """Every metric that an expression uses is documented. A few appear in the output only when they have a value."""
     some = re.compile(r"\b((?:ringpost|etcd|grpc_server|process)_\w+)")
     used = {n for e in expressions() for n in some.findall(re.sub(r'"[^"]*"', '""', e))}
-    assert len(used) > 40, used
+    assert len(used) > 40
     known = set(samples)
     for name, (kind, _, _) in names.items():
         if kind == "histogram":
@@ -155,11 +133,10 @@ def names_exist(samples, names):
             known.add(name + "_total" if kind == "counter" else name)
     assert used <= known, f"no such metrics: {sorted(used - known)}"
     # These nodes have no data_dir. raft/test_members.py looks for the dashboard's metrics of Raft mode.
-    # The nodes also run no jobs. pools.py looks for the metrics of jobs.
+    # The nodes also run no jobs. test_pools.py looks for the metrics of jobs.
     elsewhere = ("ringpost_raft_", "ringpost_durable_", "etcd_disk_", "ringpost_by_queue_")
     missing = sorted(n for n in used - set(samples) if not n.startswith(elsewhere))
     assert len(missing) < 6, f"not in the output: {missing}"
-    print(f"  the dashboard and the alerts use {len(used)} metrics, which all exist")
 
 
 def query(port, expression):
@@ -180,26 +157,16 @@ scrape_configs:
     static_configs: [{{targets: [{', '.join(f'"{n.client}"' for n in cluster.nodes)}]}}]
 """)
     with open(folder / "prometheus.log", "wb") as log:
-        p = subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder / 'tsdb'}",
-                              f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
-        try:
-            wait_until("both nodes have been scraped twice", lambda: len(query(
-                port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2, 120)
-            # A scrape that takes longer than the interval fails, and the next one corrects the result.
-            wait_until("both nodes are up",
-                       lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"], 120)
-            for e in expressions():
-                query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*").replace("$queue", ".*"))
-            alerts = 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostNotAcceptingWrites"}'
-            assert not query(port, alerts), query(port, alerts)
-            wait_until("no node is reported down", lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))
-        except Exception:
-            print((folder / "prometheus.log").read_text()[-3000:])
-            raise
-        finally:
-            p.terminate()
-            p.wait(timeout=60)
-    print("  prometheus scrapes both nodes and answers all expressions")
+        subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder / 'tsdb'}",
+                          f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
+    wait_until("both nodes have been scraped twice",
+               lambda: len(query(port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2, 120)
+    # A scrape that takes longer than the interval fails, and the next one corrects the result.
+    wait_until("both nodes are up", lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"], 120)
+    for e in expressions():
+        query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*").replace("$queue", ".*"))
+    assert not query(port, 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostNotAcceptingWrites"}')
+    wait_until("no node is reported down", lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))
 
 
 def telemetry_of(node):
@@ -212,12 +179,12 @@ def telemetry_of(node):
     def command(text):
         s.send(text.encode())
         return json.loads(s.recv(1 << 16).decode())[text.split(",")[0]]
-    return s, command
+    return command
 
 
 def connections(node, command):
     """Checks that DPDK telemetry reports the same TCP connections as `show tcp`."""
-    shown = json.loads(node.ctl("show", "tcp", "-j"))["connections"]
+    shown = node.ctl_json("show", "tcp")["connections"]
     assert shown, "no connection"
     listed_, lines = command("/ringpost/tcp"), ["%(local)s %(peer)s %(state)s" % c for c in shown]
     assert listed_ == lines, (listed_, lines)
@@ -237,50 +204,45 @@ def connections(node, command):
             elif name not in moving:
                 assert told.pop(name) == value, (name, value, told)
             else:
-                assert isinstance(told.pop(name), int), name
+                assert isinstance(told.pop(name), int)
         assert told.pop("timer", "none") and told.pop("timer_in_ns", 0) >= 0
         assert not [n for n in told if not n.startswith("keepalive_")], told
     assert command("/ringpost/tcp,192.0.2.1") == {"connections": 0}
     assert command("/ringpost/tcp,nonsense") is None
-    print(f"  DPDK's telemetry: {len(shown)} connections")
     return True
 
 
 def dpdk(node):
-    s, command = telemetry_of(node)
-    try:
-        assert "/ringpost/metrics" in command("/")
-        port, = command("/ethdev/list")
-        assert command(f"/ethdev/info,{port}")["name"] == "net_memif0"
-        assert command(f"/ethdev/stats,{port}")["ipackets"] > 0
-        assert command("/ringpost/info")["shards"] == 1, command("/ringpost/info")
-        names = []
-        while page := command(f"/ringpost/names,{len(names)}"):
-            names += page
-            assert len(names) == len(set(names)), names
-        documented = re.findall(r"^\| `(\w+)` \| (\w+) ", (SOURCE / "docs/reference/metrics.md").read_text(), re.M)
-        assert names == [n.removesuffix("_total") if kind == "counter" else n for n, kind in documented], names
-        puts = command("/ringpost/metrics,ringpost_queue_puts")["ringpost_queue_puts"]
-        assert puts == node.stats("ringpost_queue_puts")["queue_puts"] > 0, puts
-        shard = command("/ringpost/shard,0")
-        assert shard["ringpost_shard_busy_ns"] > 0 and shard["ringpost_shard_items"] > 0, shard
-        assert command("/ringpost/shard,7") in ({}, None)
-        seen, skip_ = {}, 0
-        while True:
-            page = command(f"/ringpost/metrics,,{skip_}")
-            skip_ = page.pop("next", 0)
-            assert not seen.keys() & page.keys(), seen.keys() & page.keys()
-            seen.update(page)
-            if not skip_:
-                break
-        assert len(seen) > 250 and "process_cpu_us" in seen, sorted(seen)
-        m = command("/ringpost/drops")
-        assert m["lost"] == 0 and m["in"] > 0, m
-        # A retransmission between the two views changes a connection, so the comparison may need another try.
-        wait_until("telemetry and `show tcp` agree", lambda: connections(node, command))
-    finally:
-        s.close()
-    print(f"  DPDK's telemetry: {len(seen)} metrics")
+    command = telemetry_of(node)
+    assert "/ringpost/metrics" in command("/")
+    port, = command("/ethdev/list")
+    assert command(f"/ethdev/info,{port}")["name"] == "net_memif0"
+    assert command(f"/ethdev/stats,{port}")["ipackets"] > 0
+    assert command("/ringpost/info")["shards"] == 1, command("/ringpost/info")
+    names = []
+    while page := command(f"/ringpost/names,{len(names)}"):
+        names += page
+        assert len(names) == len(set(names))
+    documented = re.findall(r"^\| `(\w+)` \| (\w+) ", (build.ROOT / "docs/reference/metrics.md").read_text(), re.M)
+    assert names == [n.removesuffix("_total") if kind == "counter" else n for n, kind in documented], names
+    puts = command("/ringpost/metrics,ringpost_queue_puts")["ringpost_queue_puts"]
+    assert puts == node.stat("queue_puts") > 0
+    shard = command("/ringpost/shard,0")
+    assert shard["ringpost_shard_busy_ns"] > 0 and shard["ringpost_shard_items"] > 0, shard
+    assert command("/ringpost/shard,7") in ({}, None)
+    seen, skip_ = {}, 0
+    while True:
+        page = command(f"/ringpost/metrics,,{skip_}")
+        skip_ = page.pop("next", 0)
+        assert not seen.keys() & page.keys(), seen.keys() & page.keys()
+        seen.update(page)
+        if not skip_:
+            break
+    assert len(seen) > 250 and "process_cpu_us" in seen, sorted(seen)
+    m = command("/ringpost/drops")
+    assert m["lost"] == 0 and m["in"] > 0, m
+    # A retransmission between the two views changes a connection, so the comparison may need another try.
+    wait_until("telemetry and `show tcp` agree", lambda: connections(node, command))
 
 
 def figures(node):
@@ -289,30 +251,24 @@ def figures(node):
     assert 0 < s["shard_busy_ratio"] <= 1, s
     assert s["shard_item_cycles"] > 0 and s["shard_message_cycles"] > 0 and s["shard_items"] > 0, s
     assert s["shard_rx_burst_frames_count"] > 0 and s["shard_ring_burst_messages_count"] > 0, s
-    assert node.stats("ringpost_ring_")["ring_size"] > 1000
+    assert node.stat("ring_size") > 1000
 
 
-def main():
-    need("etcdctl", "prometheus", "promtool")
+def test_monitoring(tmp_path):
+    need("prometheus", "promtool")
     names, own = listed(), free_port()
-    cluster = Cluster(sys.argv[1], nodes=2, port="memif", config={
+    cluster = Cluster(nodes=2, port="memif", config={
         "dpdk": "{hugepages: off, memory_mib: 224, telemetry: true}"})
     cluster.nodes[0].extra["metrics"] = f'{{listen: "127.0.0.1:{own}"}}'
     with cluster:
         cluster.join()
-        folder = pathlib.Path(cluster.dir)
         balance(cluster.nodes)
         figures(cluster.nodes[0])
         assert "ringpost_queue_puts_total" in ask(cluster.nodes[0], port=own)[1]
         samples = openmetrics(cluster.nodes[0], names)
-        promtool(cluster.nodes[0], folder)
+        promtool(cluster.nodes[0])
         names_exist(samples, names)
         dpdk(cluster.nodes[1])
-        prometheus(cluster, folder)
+        prometheus(cluster, tmp_path)
         runtime = [f"/var/run/dpdk/ringpost-{n.uuid}" for n in cluster.nodes]
     assert not [d for d in runtime if os.path.exists(d)], runtime
-    print("monitoring tests passed")
-
-
-if __name__ == "__main__":
-    main()
