@@ -2,6 +2,7 @@
 """The fixtures of the Python tests. docs/internals/testing.md describes them, and pytest.ini has the markers."""
 import contextlib
 import fcntl
+import glob
 import os
 import pathlib
 import shutil
@@ -72,6 +73,14 @@ def sandbox(request, tmp_path):
 def netns(sandbox):
     """Guarantees a network namespace that the test may reconfigure, and skips the test if it cannot have one."""
     namespaces.enter_new_network()
+
+
+@pytest.fixture
+def virtual_drivers(sandbox):
+    """Leaves DPDK only the drivers of virtual devices, so that its programs start sooner."""
+    if glob.glob("/usr/lib/*/dpdk/pmds-*") and namespaces.enter_new_mounts():
+        drivers = ("net_af_packet", "net_af_xdp", "net_memif", "net_pcap", "net_tap", "net_virtio")
+        namespaces.sh(namespaces.only_drivers(*drivers))
 
 
 @pytest.fixture

@@ -36,6 +36,21 @@ def enter_new_network():
     ip("link", "set", "lo", "up")
 
 
+def enter_new_mounts():
+    """Gives the calling thread its own mounts. Returns False if it may not have them."""
+    if not unshare(CLONE_NEWNS):
+        return False
+    run("mount", "--make-rprivate", "/")
+    return True
+
+
+def only_drivers(*drivers):
+    """Returns a script that hides DPDK's other plugins. Loading them all takes 40 % of the time of a node's start."""
+    names = ",".join(("bus_pci", "bus_vdev", "mempool_ring", "mempool_stack", "net_bond", "net_ring", "net_vhost", *drivers))
+    # The working directory stays the covered folder.
+    return f"""cd /usr/lib/*/dpdk/pmds-*; mount -t tmpfs -o mode=755 plugins $PWD; cp -a librte_{{{names}}}.so* $PWD"""
+
+
 class Namespace:
     """A named network namespace whose loopback interface is up. It exists until the `with` block ends."""
 

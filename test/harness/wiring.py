@@ -6,12 +6,15 @@ The nodes serve their clients and the gRPC fallback on the loopback interface, s
 import itertools
 import json
 import re
+import select
+import socket
 
 from harness import nats_wire
 from harness.cluster import Cluster
-from harness.common import WAIT_S, need, run, wait_until
+from harness.common import MIB, WAIT_S, need, run, wait_until
 from harness.namespaces import sh
 
+ETH_P_ALL, SO_RCVBUFFORCE = 3, 33
 # af_packet derives its fanout group from the pid and the interface index. Distant indexes keep the groups distinct.
 _indexes = itertools.count(2048, 2048)
 
@@ -49,6 +52,23 @@ def switch_drops(match):
                 type filter hook forward priority 0; {f"{match} drop;" if match else ""}
             }}
         }}""")
+
+
+def packet_socket(interface, ether_type=ETH_P_ALL):
+    """Returns a raw socket whose buffer holds the frames of a whole test. ETH_P_ALL includes the outgoing frames."""
+    s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+    s.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 * MIB)
+    s.bind((interface, ether_type))
+    s.settimeout(WAIT_S)
+    return s
+
+
+def captured(s):
+    """Returns the frames that a packet socket has received, without waiting for more."""
+    frames = []
+    while select.select([s], [], [], 0)[0]:
+        frames.append(s.recv(65536))
+    return frames
 
 
 def ping(address, size=56, count=10):

@@ -26,13 +26,15 @@ import uuid
 
 from harness import build
 from harness.common import need, need_root, run, skip
-from harness.namespaces import enter_new_network, sh
+from harness.namespaces import enter_new_network, only_drivers, sh
 from harness.queue_client import PUT, Client, Consumer
 
 # Emulation on a loaded machine is very slow. A test only ever waits this long when it fails.
 DEADLINE_S = 600
 CLUSTER = "7b1d0c52-5f0e-4a53-8a40-3c6d2e9f1a77"
 MODULES = ["virtio_pci", "virtio_net", "9pnet_virtio", "9p", "vfio_iommu_type1", "vfio-pci", "bonding", "bridge"]
+# The largest folders of modules, which would only slow down the unpacking.
+UNUSED = ["sound", *(f"drivers/{d}" for d in ("gpu", "media", "scsi", "usb", "infiniband", "net/ethernet", "net/wireless"))]
 INIT = """#!/busybox sh
 /busybox mkdir -p /bin /host /proc /sys /dev
 /busybox --install -s /bin
@@ -62,6 +64,13 @@ def wait_for(what, condition):
     raise AssertionError(f"timed out after {DEADLINE_S} s waiting until {what}")
 
 
+def decompressed(image):
+    """Returns the ELF file in a kernel image that uses xz, or else the image. A guest would need seconds for this."""
+    setup_sectors, payload_offset = image[0x1f1], int.from_bytes(image[0x248:0x24c], "little")
+    payload = image[(setup_sectors + 1) * 512 + payload_offset:]
+    return lzma.LZMADecompressor().decompress(payload) if payload.startswith(b"\xfd7zXZ") else image
+
+
 def fetch_kernel():
     """Returns the paths of this release's unpacked kernel package and of an initramfs. The first caller makes both."""
     need("busybox", "depmod", "apt-get")
@@ -72,9 +81,13 @@ def fetch_kernel():
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (cache / "root").exists():
             package = re.search(r"Depends: (linux-image-\S+)", sh("apt-cache depends linux-image-amd64"))[1]
-            sh(f"""apt-get download {package}; dpkg-deb -x *.deb root
+            sh(f"""apt-get download {package}; mkdir root
+                   dpkg-deb --fsys-tarfile *.deb | tar -x -C root {" ".join(f"--exclude=kernel/{d}" for d in UNUSED)}
                    [ -e root/lib ] || ln -s usr/lib root/lib
-                   depmod -b root $(ls root/lib/modules); mv root {cache}""", cwd=work, timeout=DEADLINE_S)
+                   depmod -b root $(ls root/lib/modules)""", cwd=work, timeout=DEADLINE_S)
+            boot = pathlib.Path(work, "root/boot")
+            (boot / "kernel").write_bytes(decompressed(next(boot.glob("vmlinuz-*")).read_bytes()))
+            boot.parent.rename(cache / "root")
         if not initramfs.exists():
             write_initramfs(f"{work}/initramfs", cache / "root")
             os.rename(f"{work}/initramfs", initramfs)
@@ -161,7 +174,7 @@ class Guest:
         args = ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max",
                 "-smp", str(cpus), "-m", str(memory_mib), "-nodefaults", "-display", "none", "-no-reboot",
                 "-serial", f"file:{files}.console", "-monitor", f"unix:{files}.monitor,server=on,wait=off",
-                "-kernel", next(kernel.glob("boot/vmlinuz-*")), "-initrd", initramfs,
+                "-kernel", kernel / "boot/kernel", "-initrd", initramfs,
                 "-append", f"{KERNEL_ARGS} intel_iommu=on rig_ip={self.ip} {kernel_args}",
                 "-device", "intel-iommu,intremap=on,aw-bits=48",
                 "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap",
@@ -178,7 +191,7 @@ class Guest:
             return self.run("echo up", seconds=5) == "up\n"
 
         wait_for("the guest has booted", answers)
-        self.hide_unused_drivers()
+        assert not self.run(only_drivers("net_e1000", "net_virtio", "net_vmxnet3"))
 
     def console(self):
         return sh(f"tail -n 30 {self.work}/guest{self.n}.log {self.work}/guest{self.n}.console", status=None)
@@ -210,12 +223,6 @@ class Guest:
         self.unbind(nic)
         self.run(f"""echo vfio-pci >/sys/bus/pci/devices/{self.address(nic)}/driver_override
                      echo {self.address(nic)} >/sys/bus/pci/drivers_probe""")
-
-    def hide_unused_drivers(self):
-        """Saves most of a node's start time under emulation, where EAL loads about 200 plugins."""
-        self.run("""plugins=$(echo /usr/lib/*/dpdk/pmds-*); mkdir all used; mount --bind $plugins all
-            for p in bus_pci bus_vdev mempool_ring mempool_stack net_e1000 net_virtio net_vmxnet3 net_bond net_ring net_vhost
-            do ln -s /run/all/librte_$p.so* used/; done; mount --bind used $plugins""")
 
     def dma_faults(self):
         """Returns the IOMMU's fault reports.

@@ -85,14 +85,16 @@ def test_device(guest, model):
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
         check_nats(inside)
-        check_link_cycle(guest, inside, outside)
         assert inside.metrics()["port_resets"] == 0
 
+        # The other steps mostly wait, so their nodes do not poll.
         inside.stop("KILL")
         inside.start({"device": "00:10.0", "mtu": 9000, "ipv4": "10.91.0.11/24", "ipv6": "fd91::11/64"}, [outside], **SMALL)
         wait_linked(inside, outside)
         wait_ping("-M", "do", "-s", 8972, "10.91.0.11")
         exchange(inside, outside, SIZES)
+        check_link_cycle(guest, inside, outside)
+        assert inside.metrics()["port_resets"] == 0
         check_ipv6(guest, inside)
         assert inside.stop() == 0, inside.log()
 

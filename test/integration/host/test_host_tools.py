@@ -13,7 +13,7 @@ import pytest
 
 from harness import build
 from harness.common import run
-from harness.namespaces import CLONE_NEWNS, sh, unshare
+from harness.namespaces import enter_new_mounts, sh
 
 PCI, NET = Path("/sys/bus/pci/devices"), Path("/sys/class/net")
 NIC, OTHER = "0000:83:00.0", "0000:83:00.1"
@@ -65,9 +65,9 @@ def put_program(name, text):
 @pytest.fixture(autouse=True)
 def host(netns, tmp_path):
     """The host has two NUMA nodes. The NICs and all usable CPUs are on node 1."""
-    assert unshare(CLONE_NEWNS)
+    assert enter_new_mounts()
     # /dev is replaced too, so that /dev/vfio can be created without touching the real host.
-    sh(f"""mount --make-rprivate /; mount -t tmpfs fake /sys
+    sh(f"""mount -t tmpfs fake /sys
            mkdir {tmp_path}/dev; mount -t tmpfs fake {tmp_path}/dev; cd {tmp_path}/dev; mkdir vfio; touch null urandom
            mount --bind /dev/null null; mount --bind /dev/urandom urandom; mount --move {tmp_path}/dev /dev""")
     put("/sys/devices/system/node/node1/cpulist", ",".join(map(str, sorted(os.sched_getaffinity(0)))))

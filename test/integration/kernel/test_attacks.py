@@ -4,18 +4,17 @@
 The attacks are a SYN flood, LAND, blind RSTs, SYNs and data (RFC 5961), ICMP errors (RFC 5927), fragments, malformed
 options and invalid flags.
 """
-import contextlib
 import os
 import random
 import socket
 import struct
 
 from harness import packets
-from harness.wiring import play_host
+from harness.wiring import captured, packet_socket, play_host
 from integration.kernel.echo_server import PORT, SEED, EchoServer, add_veth, connect
 
 OURS, GOOD = "10.7.0.1", "10.7.0.2"
-ETH_P_ALL, IPV4 = 3, b"\x08\x00"
+IPV4 = b"\x08\x00"
 ATTACKER_MAC = bytes.fromhex("020000000066")
 COUNTERS = ["tcp.cookies_sent", "tcp.challenge_acks", "tcp.drop_reset_invalid", "tcp.drop_malformed",
             "tcp.drop_icmp_invalid", "net.drop_ip_source"]
@@ -38,11 +37,10 @@ class Good:
 
     def echo(self):
         """Checks an echo, and takes the sequence numbers and the MAC address from the server's latest segment."""
-        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire, contextlib.suppress(BlockingIOError):
-            wire.bind(("data", ETH_P_ALL))
+        with packet_socket("data") as wire:
             check_echo(self.sock)
-            while True:
-                self.follow(wire.recv(4096, socket.MSG_DONTWAIT))
+            for frame in captured(wire):
+                self.follow(frame)
 
     def follow(self, frame):
         is_servers_segment = frame[12:14] == IPV4 and frame[23] == 6 and frame[26:30] == socket.inet_aton(OURS)
@@ -97,8 +95,7 @@ def test_connections_survive_attacks(netns, namespace):
     with ours.inside():
         server = EchoServer("net_af_packet0,iface=data", "--addr", f"{OURS}/24")
     good = Good()
-    attacker = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
-    attacker.bind(("data", 0))
+    attacker = packet_socket("data", ether_type=0)
     for name, forged in attacks(good, random.Random(SEED)):
         print(name)  # Names the attack in the report of a failure.
         for packet in forged:

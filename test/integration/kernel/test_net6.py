@@ -8,7 +8,6 @@ import contextlib
 import ipaddress
 import re
 import select
-import socket
 import struct
 import threading
 
@@ -16,12 +15,11 @@ import pytest
 
 from harness.common import MIB
 from harness.namespaces import ip, sh
-from harness.wiring import ping, play_host
+from harness.wiring import packet_socket, ping, play_host
 from integration.kernel.echo_server import EchoServer, add_veth, connect, echo, narrow_route_to, route_to
 
 OURS4, OURS6 = "10.8.0.1", "fd08::1"
 NEAR4, NEAR6 = "10.8.0.2", "fd08::2"
-ETH_P_ALL, SO_RCVBUFFORCE = 3, 33
 SOL_PACKET, PACKET_AUXDATA, PACKET_IGNORE_OUTGOING, TP_STATUS_VLAN_VALID = 263, 8, 23, 0x10
 
 
@@ -37,15 +35,6 @@ def start_server(ours, *words):
     with ours.inside():
         return EchoServer("net_af_packet0,iface=data", "--addr", f"{OURS4}/24", "--addr", f"{OURS6}/64",
                           "--gateway", NEAR4, "--gateway", NEAR6, *words)
-
-
-def packet_socket(interface):
-    s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
-    s.bind((interface, ETH_P_ALL))
-    s.setsockopt(SOL_PACKET, PACKET_AUXDATA, 1)
-    s.setsockopt(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1)
-    s.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 * MIB)
-    return s
 
 
 def relay(tagged, plain, vlan):
@@ -65,7 +54,11 @@ def relay(tagged, plain, vlan):
 def add_vlan_interface(vlan):
     """Returns the name of an interface on a VLAN. A thread handles the tags, because some kernels lack VLAN devices."""
     sh("ip link add near up type veth peer name relay; ip link set relay up")
-    threading.Thread(target=relay, args=(packet_socket("data"), packet_socket("relay"), vlan), daemon=True).start()
+    ends = [packet_socket("data"), packet_socket("relay")]
+    for s in ends:
+        s.setsockopt(SOL_PACKET, PACKET_AUXDATA, 1)
+        s.setsockopt(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1)
+    threading.Thread(target=relay, args=(*ends, vlan), daemon=True).start()
     return "near"
 
 

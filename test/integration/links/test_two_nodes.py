@@ -3,14 +3,14 @@
 
 Counters prove that the gRPC fallback was not used.
 """
-import subprocess
+import struct
 
 import pytest
 
 from harness.cluster import Cluster
 from harness.common import need, run, wait_until
 from harness.queue_client import Client, Consumer
-from harness.wiring import cable, ping, play_host, total, wired_cluster
+from harness.wiring import cable, captured, packet_socket, ping, play_host, total, wired_cluster
 
 # The queues spread over the shards while the link stays on one, so frames cross the rings between shards.
 FOUR_SHARDS = {"shards": '{idle: adaptive, cpus: "0,1,0,1"}'}
@@ -96,28 +96,26 @@ def send_many_sizes(a, b):
         assert consumer.take().value == b"x" * (i * 397 + 6)
 
 
-def test_checksums_and_ping_on_af_packet(netns, start, tmp_path):
+def pcap(frames):
+    header = struct.pack("=IHHQII", 0xa1b2c3d4, 2, 4, 0, 65535, 1)
+    return header + b"".join(struct.pack("=QII", 0, len(frame), len(frame)) + frame for frame in frames)
+
+
+def test_checksums_and_ping_on_af_packet(netns, start):
     """tshark verifies the checksums on a veth pair."""
-    need("dumpcap", "tshark")
+    need("tshark")
     cable("nic0", "nic1")
     cluster = start(wired_cluster([{"device": f"net_af_packet0,iface=nic{i}", "ipv4": f"10.77.0.{i + 1}/24"} for i in range(2)]))
-    # The capture goes to stdout, because dumpcap drops the privileges that it needs to write to the test's folder.
-    path = tmp_path / "capture.pcapng"
-    capture = subprocess.Popen(["dumpcap", "-q", "-i", "nic0", "-w", "-"], stdout=path.open("wb"), stderr=subprocess.DEVNULL)
-    wait_until("dumpcap captures", lambda: path.stat().st_size > 0)
+    wire = packet_socket("nic0")
     play(cluster)
     send_many_sizes(*cluster.nodes)
-    wait_until("the capture has the messages", lambda: path.stat().st_size > 300000)
+    # The status of a checksum is 0 if it is bad, and 1 if it is good.
+    statuses = run("tshark", "-r", "-", "-o", "tcp.check_checksum:TRUE", "-o", "ip.check_checksum:TRUE", "-T", "fields",
+                   "-e", "ip.checksum.status", "-e", "tcp.checksum.status", input=pcap(captured(wire)), text=False).stdout
+    assert statuses.count(b"1\t1") > 50 and b"0" not in statuses
 
     # The kernel takes the place of the second node, and pings the first node's shard.
     assert cluster.nodes[1].stop() == 0
     play_host("nic1", "10.77.0.9/24")
     for size in (56, 1400):
         ping("10.77.0.1", size, 20)
-
-    capture.terminate()
-    capture.wait()
-    # The status of a checksum is 0 if it is bad, and 1 if it is good.
-    statuses = run("tshark", "-r", "-", "-o", "tcp.check_checksum:TRUE", "-o", "ip.check_checksum:TRUE", "-T", "fields",
-                   "-e", "ip.checksum.status", "-e", "tcp.checksum.status", stdin=path.open("rb")).stdout
-    assert statuses.count("1\t1") > 50 and "0" not in statuses

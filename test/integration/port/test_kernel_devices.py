@@ -6,16 +6,15 @@ import struct
 
 import pytest
 
-from harness.common import MIB, WAIT_S, skip, wait_until
+from harness.common import skip, wait_until
 from harness.port_program import PortProgram
-from harness.wiring import cable
+from harness.wiring import cable, packet_socket
 
 ETHER_TYPE = 0x88b5
 MAGIC = 0x52505054
 HEADER = struct.Struct("=6s6sHHIIQQ")  # Matches struct test_header of port_peer.c.
 DEVICES = {"af_packet": "net_af_packet0,iface=nic", "af_xdp": "net_af_xdp0,iface=nic", "tap": "net_tap0,iface=wire"}
 MASK = (1 << 64) - 1
-SO_RCVBUFFORCE = 33
 CHAINS = 1000
 
 
@@ -34,15 +33,6 @@ def frame(size, seq):
     return HEADER.pack(b"\2\0\0\0\0\2", b"\2\0\0\0\0\1", socket.htons(ETHER_TYPE), 0, MAGIC, sum_of(rest), seq, 0) + body
 
 
-def open_wire():
-    """Returns a socket that receives the test's incoming frames, and that can hold all of them."""
-    wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
-    wire.bind(("wire", ETHER_TYPE))
-    wire.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 * MIB)
-    wire.settimeout(WAIT_S)
-    return wire
-
-
 def start_peer(kind, *words):
     peer = PortProgram("test/integration/port/port_peer", "--device", DEVICES[kind], "--sum", *words)
     wait_until("the port has started", lambda: peer.has_exited() or peer.stat()["link"])
@@ -59,7 +49,7 @@ def test_frames_of_many_sizes_are_echoed(netns, kind):
     elif not os.path.exists("/dev/net/tun"):
         skip("the host has no /dev/net/tun")
     peer = start_peer(kind, "--mode", "echo")
-    wire = open_wire()
+    wire = packet_socket("wire", ETHER_TYPE)
     for seq, size in enumerate([*range(64, 1515, 37), 1514]):
         wire.send(frame(size, seq))
         assert wire.recv(4096) == frame(size, seq)
@@ -70,7 +60,7 @@ def test_frames_of_many_sizes_are_echoed(netns, kind):
 @pytest.mark.parametrize("kind", ["af_packet", "af_xdp"])
 def test_mbuf_chains_arrive_intact(netns, kind):
     cable("nic", "wire")
-    wire = open_wire()
+    wire = packet_socket("wire", ETHER_TYPE)
     peer = start_peer(kind, "--mode", "load", "--frames", CHAINS, "--segments", 2, "--size", 700)
     seen = set()
     while len(seen) < CHAINS:
