@@ -43,7 +43,7 @@ struct conns {
 	unsigned idle;	    /**< Head of the list of idle slots, or `count` if the list is empty. */
 	unsigned next_conn; /**< Round-robin position, for the mode's use. */
 	bool started;	    /**< The client's schedule has started. */
-	bool closing;	    /**< The client has closed its connections. */
+	unsigned closed;    /**< The slots whose connections the client has closed at the end. */
 	struct conns_conn *all;
 };
 

@@ -20,6 +20,8 @@
  * and cache misses.
  */
 #define SEGMENTS_MAX 1024u
+/** The most checksums that the client awaits at a time. Each takes one of the server's mbufs. */
+#define CLOSING_MAX 1024u
 /** Prefetch distances, in connections: for the connection, and for its slot. */
 #define CONNS_AHEAD 4u
 #define SLOTS_AHEAD 8u
@@ -90,11 +92,13 @@ static bool send_batch(struct conns *cs, uint64_t now_ns)
 	return sent > 0;
 }
 
+/* Closes the next connections, so that the server sends their checksums. */
 static void request_sums(struct conns *cs, uint64_t now_ns)
 {
-	cs->closing = true;
-	for (unsigned i = 0; i < cs->count; i++) {
-		struct conns_conn *c = &cs->all[i];
+	unsigned answered = cs->count - cs->open;
+
+	while (cs->closed < cs->count && cs->closed - answered < CLOSING_MAX) {
+		struct conns_conn *c = &cs->all[cs->closed++];
 
 		c->busy = true;
 		c->c->transport->ops->close(c->c, now_ns);
@@ -109,10 +113,10 @@ static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 		return false;
 	if (!perf_pace_over(&r->pace, now_ns))
 		return send_batch(cs, now_ns);
-	if (r->options->sum && !cs->closing)
+	if (r->options->sum)
 		request_sums(cs, now_ns);
 	conns_finish(cs, now_ns);
-	if (r->finished && cs->closing && cs->open > 0)
+	if (r->finished && r->options->sum && cs->open > 0)
 		perf_run_fail(r, "timed out waiting for the server's checksums; raise --connect-s");
 	return false;
 }

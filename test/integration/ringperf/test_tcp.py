@@ -56,3 +56,11 @@ def test_a_stream_needs_the_servers_checksum_only_with_sum(tmp_path):
     with server("tcp-stream", "--serve", *listener):
         assert result("tcp-stream", *dialer, *BRIEF)["rate"]["done"] > 0
         assert "give --sum to the server too" in ringperf("tcp-stream", "--sum", *dialer, *BRIEF, status=1).stderr
+
+
+@pytest.mark.long
+def test_a_stream_has_more_connections_than_the_server_has_mbufs(tmp_path):
+    listener, dialer = ends("memif", tmp_path)
+    with server("tcp-stream", "--serve", "--sum", "--connections", 10000, *listener):
+        value = result("tcp-stream", "--sum", "--connections", 10000, *dialer, *BRIEF)
+    assert value["sums"]["sent"] == value["sums"]["received"]
