@@ -32,7 +32,7 @@ from harness.queue_client import PUT, Client, Consumer
 # Emulation on a loaded machine is very slow. A test only ever waits this long when it fails.
 DEADLINE_S = 600
 CLUSTER = "7b1d0c52-5f0e-4a53-8a40-3c6d2e9f1a77"
-MODULES = ["virtio_pci", "virtio_net", "9pnet_virtio", "9p", "vfio_iommu_type1", "vfio-pci", "bonding", "bridge"]
+MODULES = ["virtio_pci", "virtio_net", "9pnet_virtio", "9p", "vfio_iommu_type1", "vfio-pci"]
 # The largest folders of modules, which would only slow down the unpacking.
 UNUSED = ["sound", *(f"drivers/{d}" for d in ("gpu", "media", "scsi", "usb", "infiniband", "net/ethernet", "net/wireless"))]
 INIT = """#!/busybox sh
@@ -46,10 +46,15 @@ mount -t tmpfs -o mode=755 run /host/run
 ip link set lo up; ip link set eth0 up; ip addr add $rig_ip/24 dev eth0
 exec nc -ll -p 2222 -e chroot /host /bin/bash
 """
-# Without random addresses, QEMU can reuse the code that it has translated for an earlier process.
-KERNEL_ARGS = "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check tsc=reliable norandmaps cryptomgr.notests"
-# The options of a node that need not have the defaults. Such a node starts sooner, and sleeps while it has no work.
-SMALL = {"shards": {"idle": "adaptive"}, "limits": {"queue_bytes": "32 MiB"}}
+KERNEL_ARGS = " ".join([
+    "console=ttyS0 quiet panic=-1 no_timer_check tsc=reliable",
+    # The guest needs no hardening, self-tests, calibration or tracing, all of which are slow under emulation.
+    "mitigations=off rodata=off init_on_alloc=0 cryptomgr.notests lpj=4000000",
+    "initcall_blacklist=trace_eval_init,tracer_init_tracefs,ftrace_check_for_weak_functions",
+    # Without random addresses, QEMU can reuse the code that it has translated for an earlier process.
+    "norandmaps"])
+# The options of a node that need not have the defaults. Such a node sleeps while it has no work, and stops at once.
+SMALL = {"shards": {"idle": "adaptive"}, "limits": {"queue_bytes": "32 MiB"}, "stop": {"grace_ms": 0}}
 VIRTIO = "virtio-net-pci"
 
 
@@ -171,7 +176,7 @@ class Guest:
         kernel, initramfs = fetch_kernel()
         files = f"{self.work}/guest{self.n}"
         # Without iommu=pt every device is translated, so a wrong DMA address always causes a fault.
-        args = ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max",
+        args = ["qemu-system-x86_64", "-M", "q35,kernel-irqchip=split", "-accel", "tcg", "-cpu", "max,la57=off",
                 "-smp", str(cpus), "-m", str(memory_mib), "-nodefaults", "-display", "none", "-no-reboot",
                 "-serial", f"file:{files}.console", "-monitor", f"unix:{files}.monitor,server=on,wait=off",
                 "-kernel", kernel / "boot/kernel", "-initrd", initramfs,
@@ -202,6 +207,9 @@ class Guest:
             s.sendall(f"export PATH=/usr/sbin:/usr/bin:/sbin:/bin; cd /run; {{\n{script}\n}} 2>&1 </dev/null; exit\n"
                       .encode())
             return b"".join(iter(lambda: s.recv(65536), b"")).decode(errors="replace")
+
+    def modprobe(self, *modules):
+        assert not self.run(f"modprobe -d {fetch_kernel()[0]} -a {' '.join(modules)}")
 
     def monitor(self, command):
         """Runs a command of QEMU's monitor and waits for its completion."""
@@ -270,9 +278,12 @@ class Node:
         return self.log()
 
     def wait(self, condition):
-        """Waits in one shell, because starting a process under emulation is slow."""
-        assert "reached" in self.run(f"""cd {self.dir}
-            while ((SECONDS < {DEADLINE_S - 10})); do {condition} && echo reached && break; sleep 0.5; done"""), condition
+        """Waits in one shell, which pauses with a builtin, because starting a process under emulation is slow."""
+        assert "reached" in self.run(f"""cd {self.dir}; [ -p pause ] || mkfifo pause
+            while ((SECONDS < {DEADLINE_S - 10})); do
+                {condition} && echo reached && break
+                read -t 0.5 <>pause
+            done"""), condition
 
     def status(self):
         """Returns the exit status, or None while the daemon runs."""
@@ -280,7 +291,7 @@ class Node:
         return int(text) if text else None
 
     def log(self):
-        return self.run(f"cat {self.dir}/log")
+        return self.run(f'echo "$(<{self.dir}/log)"')
 
     def stop(self, signal="TERM"):
         self.run(f"cd {self.dir} && [ ! -e status ] && kill -{signal} $(<pid)")

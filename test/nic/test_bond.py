@@ -16,6 +16,7 @@ SIZES = [16, 1400, 100000] * 3
 
 
 def start_switch(guest):
+    guest.modprobe("bonding", "bridge")
     interface = [f"$(ls /sys/bus/pci/devices/{guest.address(i)}/virtio*/net)" for i in range(5)]
     output = guest.run(f"""set -e
         ip link add switch type bridge mcast_snooping 0

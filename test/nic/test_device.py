@@ -98,6 +98,8 @@ def test_device(guest, model):
         check_ipv6(guest, inside)
         assert inside.stop() == 0, inside.log()
 
-        inside.start({"device": guest.address(0), "vlan": 100}, cluster="", **SMALL)
-        check_vlan()
-        assert inside.stop() == 0, inside.log()
+        # test_qualify.py sends tagged frames through virtio.
+        if model != VIRTIO:
+            inside.start({"device": guest.address(0), "vlan": 100}, cluster="", **SMALL)
+            check_vlan()
+            assert inside.stop() == 0, inside.log()

@@ -29,6 +29,7 @@ def tool(guest, command, status, *parts):
 
 def check_binding(guest, nic):
     tool(guest, "bind-nic", 0, nic, "eth1")
+    guest.modprobe("bridge")
     guest.run("ip link set eth1 up; ip link add br0 up type bridge; ip link set eth1 master br0\n"
               "ip -6 route add default dev br0")
     tool(guest, f"bind-nic --force {nic}", 1, "IPv6 default route (through br0)")
