@@ -11,7 +11,7 @@ import struct
 from harness import nats_wire
 from harness.protobuf import field
 from harness.users import AuthCluster, User
-from integration.limits.attacks import TXN, put_in_txns
+from integration.limits.attacks import PUT, TXN
 
 ENTRIES = 6000
 SLOWDOWN_MAX = 4
@@ -74,7 +74,7 @@ def queue_names(node, user):
         client.must("orders.x")
 
     puts = [field(1, b"/q/" + name + b"/producer/k") for name in colliding_names(b"orders")]
-    return slowdown(node, publish, lambda: put_in_txns(user, puts))
+    return slowdown(node, publish, lambda: user.call_all(PUT, puts))
 
 
 def lease_ids(node, user):

@@ -8,10 +8,12 @@ A setup has words that are joined by "-":
   tls                   The links use TLS.
   disk                  The nodes have a data_dir, and the queues are on disk.
   tight                 The budgets of memory have the least values that the configuration check accepts.
+  scaled                The limits are 20 MiB, which still exceeds the tight budgets, in place of their maximum.
 
 All clients are at the first node, and all dispatchers are at the last node, so each message crosses the link twice.
 """
 import base64
+import ctypes
 import json
 import re
 
@@ -27,7 +29,8 @@ from harness.members import RaftCluster
 from harness.ports import free_port
 
 JOB_TIMEOUT = {"Ringpost-Timeout-Ms": 600000}
-LONG_SETUPS = ["local-tight", "kernel", "kernel-tls", "port", "kernel-fallback",
+SETUPS = ["kernel", "port-tls-tight-scaled"]
+LONG_SETUPS = ["port-tls-tight", "local-tight", "kernel-tls", "port", "kernel-fallback",
                "local-disk-tight", "kernel-disk-tight", "kernel-tls-disk", "port-disk", "port-tls-disk"]
 
 
@@ -42,11 +45,20 @@ class Largest:
     def __init__(self, setup):
         # With data_dir, the configuration check lowers the maximum.
         self.request_bytes = 32 * MIB if "disk" in setup else documented_maximum("max_request_bytes")
+        if "scaled" in setup:
+            self.request_bytes = 20 * MIB
         self.storage = "file" if "disk" in setup else "memory"
         # An etcd request also holds the key, and the JSON around a job's data.
         self.etcd_bytes = self.request_bytes - 1024
         self.body = large_paths.pattern(min(documented_maximum("message_bytes"), self.request_bytes))
         self.for_etcd, self.for_base64 = self.body[:self.etcd_bytes], self.body[:self.etcd_bytes // 4 * 3]
+
+
+def reuse_freed_memory():
+    """Makes malloc keep large blocks. Page faults would otherwise take most of this process's time."""
+    trim_threshold, mmap_max, arena_max = -1, -4, -8
+    for parameter, value in (trim_threshold, 2**31 - 1), (mmap_max, 0), (arena_max, 1):
+        ctypes.CDLL(None).mallopt(parameter, value)
 
 
 def make_cluster(setup, largest, ca):
@@ -206,8 +218,9 @@ def ctl_message(node, far, largest):
 
 # Each setup needs up to 3 GiB of memory.
 @pytest.mark.xdist_group("memory")
-@pytest.mark.parametrize("words", ["port-tls-tight", *(pytest.param(words, marks=pytest.mark.long) for words in LONG_SETUPS)])
+@pytest.mark.parametrize("words", [*SETUPS, *(pytest.param(words, marks=pytest.mark.long) for words in LONG_SETUPS)])
 def test_largest_message(enter, ca, words):
+    reuse_freed_memory()
     setup = set(words.split("-"))
     largest = Largest(setup)
     cluster = enter(make_cluster(setup, largest, ca))
@@ -215,7 +228,10 @@ def test_largest_message(enter, ca, words):
     for n in cluster.nodes:
         wait_until(f"node {n.index} is ready", n.ready)
         n.wait_stat("link_bundles_up", 0 if setup & {"local", "fallback"} else 1)
-    queue_steps = [etcd_message, shm_message, nats_stream, etcd_job, shm_job, shm_job_for_etcd_worker, nats_job, ctl_message]
+    queue_steps = [etcd_message, shm_message, nats_stream, shm_job, nats_job]
+    # These steps differ from the others only at the client's node, where the budgets matter but the links do not.
+    if "tight" in setup:
+        queue_steps += [etcd_job, shm_job_for_etcd_worker, ctl_message]
     for step in *queue_steps, nats_core:
         step(node, far, largest)
     # A key must reach the peer within 10 s. With the control plane's TLS, that depends on the speed of the machine.

@@ -10,13 +10,15 @@ import glob
 import json
 import multiprocessing
 import os
+import select
 import socket
+import struct
 import time
 
 from harness import build, nats_wire
 from harness.cluster import consumer_key
-from harness.common import WAIT_S, b64, skip, wait_until
-from harness.http2 import WATCH
+from harness.common import WAIT_S, skip, wait_until
+from harness.http2 import END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, WATCH, block, frame, message, streams
 from harness.libringpost import TYPES, Client, api, with_sockets
 from harness.protobuf import field
 from harness.users import PASSWORD, AuthCluster, User, nats_login
@@ -56,10 +58,10 @@ def victim(path, schedstat, pipe):
     longest = 0
     while True:
         longest = max(longest, wait_ns())
-        message = client.take("MESSAGE")
+        m = client.take("MESSAGE")
         client.events.clear()
-        api.ack(message.consumer, message.id)
-        if pipe.poll(0.001):
+        api.ack(m.consumer, m.id)
+        if select.select([pipe], [], [], 0.001)[0]:
             pipe.recv()
             pipe.send(longest)
             longest = 0
@@ -74,25 +76,26 @@ class Attacker:
     def _shm(self):
         return Client(self.node.socket, user="attacker", password=PASSWORD)
 
-    def _txn(self, pairs):
-        puts = b"".join(field(2, field(2, field(1, key) + field(2, value))) for key, value in pairs)
-        self.user.call("/etcdserverpb.KV/Txn", puts)
-
-    def _put_often(self, key, value, times):
-        """Pipelines puts to the JSON gateway. A txn cannot repeat a key, and Python's gRPC calls are slow."""
-        body = json.dumps({"key": b64(key), "value": b64(value)})
-        request = (f"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.user.token}\r\n"
-                   f"Content-Length: {len(body)}\r\n\r\n{body}").encode()
-        with socket.create_connection(("127.0.0.1", self.node.port), WAIT_S) as s:
-            statuses = (line for line in s.makefile("rb") if b"HTTP/1.1 " in line)
-            for _ in range(times // TXN_OPS):
-                s.sendall(request * TXN_OPS)
-                assert all(b"200 OK" in next(statuses) for _ in range(TXN_OPS))
+    def _put(self, pairs):
+        """Makes up to TXN_OPS puts at once. Python's gRPC would need far longer than the node."""
+        head, unfinished = block(PUT, token=self.user.token), 0
+        data = PREFACE + frame(SETTINGS, 0, 0)
+        for stream, (key, value) in zip(streams(), pairs):
+            data += frame(HEADERS, END_HEADERS, stream, head) + message(stream, field(1, key) + field(2, value))
+            unfinished += 1
+        with socket.create_connection(("127.0.0.1", self.node.port), WAIT_S) as s, s.makefile("rb") as responses:
+            s.sendall(data)
+            while unfinished:
+                length, kind, flags = struct.unpack("3sBB4x", responses.read(9))
+                responses.read(int.from_bytes(length, "big"))
+                if kind == HEADERS and flags & END_STREAM:
+                    unfinished -= 1
 
     def _watch(self, queue, settings):
         """Starts a consumer with each of the settings, all on one stream, and returns the encoded responses."""
         records = [(consumer_key(queue), text) for text in settings]
-        self.user.call_all(PUT, [field(1, key) + field(2, text) for key, text in records])
+        for at in range(0, len(records), TXN_OPS):
+            self._put(records[at:at + TXN_OPS])
         creates = [field(1, field(1, key)) for key, _ in records]
         return self.user.channel.stream_stream(WATCH)(iter(creates), metadata=self.user.metadata)
 
@@ -191,7 +194,8 @@ class Attacker:
     def deduplication(self):
         """The table of recent keys doubles many times, and then the largest txn arrives."""
         self._fill("a-dedup", 270000, key=lambda i: b"%d" % i)
-        self._txn((f"/q/a-dedup/p/t{i}", bytes(VALUE_BYTES // TXN_OPS - 64)) for i in range(TXN_OPS))
+        puts = (field(1, f"/q/a-dedup/p/t{i}") + field(2, bytes(VALUE_BYTES // TXN_OPS - 64)) for i in range(TXN_OPS))
+        self.user.call("/etcdserverpb.KV/Txn", b"".join(field(2, field(2, put)) for put in puts))
         self._purge("a-dedup")
 
     def subjects(self):
@@ -226,12 +230,13 @@ class Attacker:
         def job(**members):
             return json.dumps({"v": 1, **members})
 
-        self._put_often("/q/a-jobs/p/same", job(ttl_ms=600000), DEPTH // 4)
+        for _ in range(DEPTH // 4 // TXN_OPS):
+            self._put([("/q/a-jobs/p/same", job(ttl_ms=600000))] * TXN_OPS)
         assert self.user.unary("/etcdserverpb.KV/DeleteRange", field(1, "/q/a-jobs/p/same"))[2] == DEPTH // 4
         deadline = time.monotonic() + 3
         for first in range(0, 8192, TXN_OPS):
             ttl_ms = max(int((deadline - time.monotonic()) * 1000), 100)
-            self._txn((f"/q/a-jobs/p/{i}", job(ttl_ms=ttl_ms, reply_to="a-replies", need=["all", f"c{i % 1000}"]))
+            self._put((f"/q/a-jobs/p/{i}", job(ttl_ms=ttl_ms, reply_to="a-replies", need=["all", f"c{i % 1000}"]))
                       for i in range(first, first + TXN_OPS))
         self._wait_events(calls[0], "a-replies", 8192)
         for call in calls:
