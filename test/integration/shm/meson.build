@@ -5,13 +5,10 @@ foreach name : ['producer', 'worker', 'job_requester', 'job_worker']
 endforeach
 
 # Python cannot load a library that has a sanitizer, so the tests of an instrumented node use a plain copy.
-shm_test_library = client_library
 if get_option('b_sanitize') != 'none'
-	shm_test_library = shared_library('ringpost-plain', client_sources,
+	test_programs += shared_library('ringpost-plain', client_sources,
 		files('../../../lib/base/util/assert.c', '../../../lib/base/util/hash.c', '../../../lib/base/util/hmap.c',
 			'../../../lib/model/key.c',
 			'../../../lib/model/record.c', '../../../lib/model/uuid.c'),
 		include_directories: inc_lib, dependencies: [dep_mbedtls], override_options: ['b_sanitize=none'])
 endif
-test_programs += shm_test_library
-shm_test_env = {'LIBRINGPOST': shm_test_library.full_path()}
