@@ -334,9 +334,20 @@ def test_memory(start):
                lambda: n.ctl("queue", "peek", "Q", "--count", count // 8) and n.stat("durable_cache_bytes") > memory // 4)
     assert alone > memory * 2 // 3 and free_bytes() >= alone - 64 * count
 
+    # An index entry counts only after a checkpoint has stored its message and the body has left the cache. A burst of
+    # tiny messages would overshoot the limit by as much as the checkpoints lag, so each batch waits for both.
     client.create("tiny")
-    stored, refusals = client.try_publish(itertools.repeat((b"tiny.x", b"v"), memory // 2 // 16))
-    assert refusals and all("index" in text and "limits.queue_memory_bytes" in text for text in set(refusals))
+    stored, refusals = 0, []
+    while not refusals:
+        assert stored < memory // 2 // 16
+        accepted, refusals = client.try_publish(itertools.repeat((b"tiny.x", b"v"), 5000))
+        stored += accepted
+        checkpoints = n.stat("durable_checkpoints")
+        wait_until("a checkpoint has ended", lambda: client.try_publish([(b"new.x", bytes(600 * KIB))])[1]
+                   or n.stat("durable_checkpoints") > checkpoints)
+        client.must(f"{API}STREAM.PURGE.new")
+        free_bytes()
+    assert all("index" in text and "limits.queue_memory_bytes" in text for text in refusals)
     assert stored + count > memory // 2 // 64
     assert free_bytes() > alone - memory * 5 // 8
     queue.consume(range(count // 4, count))

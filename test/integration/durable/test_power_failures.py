@@ -22,6 +22,7 @@ from integration.durable.volatile_cache import cut_power
 
 RANDOM = random.Random(int(os.environ.get("RP_SEED", "1")))
 JOB = '{"v":1,"ttl_ms":600000,"data":""}'
+RETRY_S = 0.2
 LONG = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 
@@ -65,7 +66,7 @@ class Load:
             return [getattr(clients[random.choice(self.c.running() or self.c.nodes).index], method)(*args)]
         except grpc.RpcError as error:
             self.errors[method] = error.details()
-            time.sleep(0.05)
+            time.sleep(RETRY_S)
             return []
 
     def produce(self):
@@ -95,7 +96,7 @@ class Load:
         while self.consuming:
             opened = time.monotonic()
             self.consumer.watch(random.choice(self.c.running() or self.c.nodes))
-            time.sleep(0.05)
+            time.sleep(RETRY_S)
 
     def ack(self):
         clients = [Client(n, 10) for n in self.c.nodes]
