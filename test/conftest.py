@@ -18,9 +18,10 @@ pytest_plugins = ["harness.reporting"]
 from harness import build, faults, namespaces, servers  # noqa: E402
 from harness.certificates import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
-from harness.common import run  # noqa: E402
 from harness.members import RaftCluster  # noqa: E402
 from harness.reporting import time_limit_s  # noqa: E402
+
+VIRTUAL_DRIVERS = ("net_af_packet", "net_af_xdp", "net_memif", "net_pcap", "net_tap", "net_virtio")
 from harness.standalone import Etcd, Ringpostd  # noqa: E402
 
 
@@ -43,6 +44,16 @@ def wait_for_turn(group):
     fcntl.flock(os.open(build.cache("locks") / group, os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX)
 
 
+def isolate(markers):
+    namespaces.sh("mkdir -p /run/netns; mount -t tmpfs none /run/netns")
+    if "downloads" in markers:
+        return
+    namespaces.enter_new_network()
+    # Nodes start sooner without the drivers of physical devices. The fast tier starts them with all of the host's drivers.
+    if not markers & {"core", "all_drivers"} and glob.glob("/usr/lib/*/dpdk/pmds-*"):
+        namespaces.sh(namespaces.only_drivers(*VIRTUAL_DRIVERS))
+
+
 @pytest.fixture(autouse=True)
 def sandbox(request, tmp_path):
     """Limits the test's time, and kills the processes that it leaves behind.
@@ -56,10 +67,8 @@ def sandbox(request, tmp_path):
         wait_for_turn(group.args[0])
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(time_limit_s(request.node))
-    if namespaces.unshare(namespaces.CLONE_NEWNS):
-        run("sh", "-ec", "mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs none /run/netns")
-        if not request.node.get_closest_marker("downloads"):
-            namespaces.enter_new_network()
+    if namespaces.enter_new_mounts():
+        isolate({marker.name for marker in request.node.iter_markers()})
     yield
     signal.alarm(0)
     children = psutil.Process().children(recursive=True)
@@ -73,14 +82,6 @@ def sandbox(request, tmp_path):
 def netns(sandbox):
     """Guarantees a network namespace that the test may reconfigure, and skips the test if it cannot have one."""
     namespaces.enter_new_network()
-
-
-@pytest.fixture
-def virtual_drivers(sandbox):
-    """Leaves DPDK only the drivers of virtual devices, so that its programs start sooner."""
-    if glob.glob("/usr/lib/*/dpdk/pmds-*") and namespaces.enter_new_mounts():
-        drivers = ("net_af_packet", "net_af_xdp", "net_memif", "net_pcap", "net_tap", "net_virtio")
-        namespaces.sh(namespaces.only_drivers(*drivers))
 
 
 @pytest.fixture

@@ -101,7 +101,7 @@ class Node:
             f"admin_socket: {self.admin}",
             "shards: {idle: adaptive}",
             # Tests run in parallel, so they must not compete for hugepages.
-            "dpdk: {hugepages: off, memory_mib: 224}",
+            "dpdk: {hugepages: off}",
             # The same applies to the default NATS port.
             'nats: {listen: ""}',
         ]

@@ -158,7 +158,7 @@ def reload_with(node, extra):
 
 def every_option(a):
     """Every option takes effect or is reported as requiring a restart, and the node keeps serving."""
-    sections = {"shards": {"idle": "adaptive"}, "dpdk": {"hugepages": "off", "memory_mib": 224}}
+    sections = {"shards": {"idle": "adaptive"}, "dpdk": {"hugepages": "off"}}
     before, counts = a.extra, {"LIVE": 0, "FIXED": 0}
     for path, kind, default, least, most, change in options():
         if path in ELSEWHERE:

@@ -18,7 +18,7 @@ VHOST = ("net_vhost0,iface={}/port.sock", "net_virtio_user0,path={}/port.sock")
 
 
 @pytest.fixture
-def qualify(netns, virtual_drivers, tmp_path):
+def qualify(netns, tmp_path):
     """qualify() returns the exit status, and maps each check and host of the report to the result and its details."""
     def run_both_ends(devices, *options):
         ends = [subprocess.Popen(

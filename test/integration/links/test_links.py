@@ -15,8 +15,6 @@ from harness.common import wait_until, write_private
 from harness.nats_wire import THREE_SHARDS
 from harness.queue_client import Client, Consumer
 
-pytestmark = pytest.mark.usefixtures("virtual_drivers")
-
 SHARDS = 4
 QUEUES, MESSAGES = 12, 10
 PORTS = ("vhost", "memif", None)

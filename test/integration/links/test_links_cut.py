@@ -36,7 +36,7 @@ pytestmark = pytest.mark.parametrize("kind", [pytest.param(PortCluster, id="af_p
 
 
 @pytest.fixture
-def c(virtual_drivers, start, kind):
+def c(start, kind):
     """Two nodes, of which the first dials. The test is on their bridges, and reaches them also during a cut."""
     cluster = kind(2, {"links": LINKS, "shards": '{idle: adaptive, cpus: "0,1"}'})
     dialer, acceptor = cluster.nodes

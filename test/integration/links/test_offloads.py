@@ -43,7 +43,7 @@ def send(sender, receiver, queue, large):
     consumer.disconnect()
 
 
-def test_port_follows_its_peer(virtual_drivers):
+def test_port_follows_its_peer():
     """One node keeps running while its peer restarts with other options."""
     c = Cluster(port="vhost", config={"stop": "{grace_ms: 0}", "deliver": "{grpc_fallback: false}"}, resume_ms=100)
     # The dialing end starts without a peer, so its device cannot tell the stack which offloads exist.

@@ -111,7 +111,7 @@ def test_duplicate_id(enter):
     a, b, twin = c.nodes
     twin.uuid = b.uuid
     # The two processes must not share the runtime directory that DPDK derives from the UUID.
-    twin.extra["dpdk"] = f"{{hugepages: off, memory_mib: 224, extra_args: [--file-prefix=twin-{b.uuid}]}}"
+    twin.extra["dpdk"] = f"{{hugepages: off, extra_args: [--file-prefix=twin-{b.uuid}]}}"
     b.extra["listen_client_urls"] = f"http://0.0.0.0:{b.port}"
     for n in c.nodes:
         n.extra["initial_advertise_peer_urls"] = ",".join([m.client for m in c.nodes] + [f"127.0.0.2:{b.port}"])

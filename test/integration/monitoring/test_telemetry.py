@@ -258,7 +258,7 @@ def test_monitoring(tmp_path):
     need("prometheus", "promtool")
     names, own = listed(), free_port()
     cluster = Cluster(nodes=2, port="memif", config={
-        "dpdk": "{hugepages: off, memory_mib: 224, telemetry: true}"})
+        "dpdk": "{hugepages: off, telemetry: true}"})
     cluster.nodes[0].extra["metrics"] = f'{{listen: "127.0.0.1:{own}"}}'
     with cluster:
         cluster.join()

@@ -119,6 +119,7 @@ def test_udp_corrects_for_a_stall_and_stop_loses_no_frame(enter, freeze):
     assert corrected > max(300e3, raw)
 
 
+@pytest.mark.all_drivers
 def test_udp_through_testpmd_with_two_queues(enter, tmp_path):
     need("dpdk-testpmd")
     sock, log = tmp_path / "sock", tmp_path / "testpmd.log"
