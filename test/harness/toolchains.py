@@ -165,6 +165,9 @@ def virtualenv(name, *requirements, project=None, python=sys.executable, system_
     def make(folder):
         install = [folder / "bin/python", _pip(python), "install", "--no-compile", "--disable-pip-version-check"]
         run(python, "-m", "venv", "--without-pip", *(["--system-site-packages"] if system_packages else []), folder)
+        # Python compiles only the modules that a test imports. It must keep the results, even if the host turns that off.
+        site_packages = next(folder.glob("lib/*/site-packages"))
+        (site_packages / "bytecode.pth").write_text("import sys; sys.dont_write_bytecode = False\n")
         download("the Python packages", *install, *requirements)
         if project:
             run(*install, "--no-build-isolation", "--no-index", project, timeout=BUILD_S)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Runs the cases of ../cases.py with Go's clientv3: clients HOST:PORT CLIENT CASE...
-// The same source is built with go-3.5.mod and with go-3.6.mod.
+// The same source is built with go.mod, which has clientv3 3.6, and with go-3.5.mod.
 package main
 
 import (
