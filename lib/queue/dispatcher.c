@@ -733,9 +733,8 @@ static uint64_t ack_count(struct rp_span ranges)
 }
 
 /* Checks all ranges first, and then acks the ranges. */
-static __attribute__((flatten)) RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s,
-	uint64_t node, const struct rp_queue_ack *a, struct rp_span body,
-	struct frame_result *result)
+static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64_t node,
+	const struct rp_queue_ack *a, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_range *ranges = (const void *)body.data;
 	size_t range_count = body.length / sizeof(*ranges);
@@ -1002,8 +1001,7 @@ static RP_COLD enum rp_qstatus detach_or_return(
 	return RP_Q_OK;
 }
 
-__attribute__((flatten)) RP_NOINLINE void dispatcher_on_written(
-	struct rp_queues *qs, const struct frame *f)
+RP_FLATTEN RP_NOINLINE void dispatcher_on_written(struct rp_queues *qs, const struct frame *f)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&qs->consumers, f->to);
 	struct consumer *c = n ? RP_CONTAINER_OF(n, struct consumer, by_attach) : NULL;

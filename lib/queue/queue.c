@@ -249,7 +249,7 @@ static bool on_frame(struct rp_queues *qs, const struct frame *f)
 	return true;
 }
 
-__attribute__((flatten)) RP_NOINLINE int64_t rp_queues_receive(
+RP_FLATTEN RP_NOINLINE int64_t rp_queues_receive(
 	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns)
 {
 	size_t length = bytes.length;
@@ -650,7 +650,7 @@ static unsigned run_steps(struct rp_queues *qs, unsigned budget)
 	return budget;
 }
 
-__attribute__((flatten)) bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
+RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	unsigned budget = POLL_STEPS;
 	struct rp_wheel_node *timer;
@@ -1182,7 +1182,7 @@ static RP_NOINLINE struct queue *create_for(
 }
 
 /* Executes or queues a command. Returns true if `result` has been filled. */
-static __attribute__((flatten)) RP_NOINLINE bool submit_command(struct rp_queues *qs,
+static RP_FLATTEN RP_NOINLINE bool submit_command(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
 {
@@ -1262,7 +1262,7 @@ static RP_NOINLINE bool submit_shared(struct rp_queues *qs, const struct rp_queu
 }
 
 /* Works as submit_shared() for chunks, which usually go straight to their requester. */
-static __attribute__((flatten)) RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
+static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	const struct rp_queue_request *request, struct rp_span head, struct rp_span rest,
 	struct rp_queue_result *result)
 {
@@ -1383,7 +1383,7 @@ void rp_queue_unsubscribe(
 	subscriber_close(qs, handle, how);
 }
 
-__attribute__((flatten)) void rp_queue_written(
+RP_FLATTEN void rp_queue_written(
 	struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;

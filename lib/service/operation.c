@@ -84,7 +84,7 @@ int operation_submit(struct rp_service *service, struct rp_operation *op,
 	return 0;
 }
 
-__attribute__((flatten)) int rp_service_submit(struct rp_service *service, struct rp_operation *op,
+RP_FLATTEN int rp_service_submit(struct rp_service *service, struct rp_operation *op,
 	struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
 	if (op)

@@ -353,8 +353,7 @@ static RP_NOINLINE void keep_rest(
 	keep(sub, &rest);
 }
 
-__attribute__((flatten)) bool subscriber_on_deliver(
-	void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
+RP_FLATTEN bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
 {
 	const struct rp_service *service = ctx;
 	struct rp_subscriber *sub = find_by_handle(service, handle);

@@ -292,7 +292,7 @@ RP_COLD void worker_on_refusal(
 	abandon_job(service, &holder, message_id, status);
 }
 
-__attribute__((flatten)) int rp_subscriber_respond(
+RP_FLATTEN int rp_subscriber_respond(
 	struct rp_subscriber *sub, struct rp_operation *op, const struct rp_response *response)
 {
 	struct held_job *job = held_find(sub, response->message_id);

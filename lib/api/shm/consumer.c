@@ -28,7 +28,7 @@ static struct shm_consumer *consumer_of(struct rp_subscriber *sub)
 /* ---- Events ---- */
 
 /* Sends only the key, the headers and the body of a job or of a message with attributes. */
-static __attribute__((flatten)) RP_NOINLINE bool offer_stripped(
+static RP_FLATTEN RP_NOINLINE bool offer_stripped(
 	struct shm_consumer *c, struct shm_event event, const struct rp_queue_delivery *d)
 {
 	const struct rp_message m = rp_message_read(d->batch.data);
@@ -48,7 +48,7 @@ static __attribute__((flatten)) RP_NOINLINE bool offer_stripped(
 		c->session, &c->waiter, event, parts, RP_ARRAY_SIZE(parts), d->buffer);
 }
 
-static __attribute__((flatten)) uint32_t on_deliver(
+static RP_FLATTEN uint32_t on_deliver(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
 	struct shm_consumer *c = consumer_of(sub);

@@ -171,7 +171,7 @@ static bool is_transient(enum rp_qstatus status)
 	return seen == RP_CLIENT_UNKNOWN || seen == RP_CLIENT_UNAVAILABLE || seen == RP_CLIENT_FULL;
 }
 
-static __attribute__((flatten)) RP_NOINLINE void on_result(
+static RP_FLATTEN RP_NOINLINE void on_result(
 	struct rp_operation *base, const struct rp_queue_result *result)
 {
 	struct operation *op = RP_CONTAINER_OF(base, struct operation, base);

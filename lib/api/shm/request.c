@@ -394,7 +394,7 @@ static RP_NOINLINE uint64_t announce(const struct shm_session *s, uint64_t head)
 	return at;
 }
 
-__attribute__((flatten)) int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
+RP_FLATTEN int64_t shm_requests_run(struct shm_session *s, uint64_t budget)
 {
 	uint64_t head = atomic_load_explicit(&s->map.shared->request_head, memory_order_acquire);
 	/* Only a client with many queues needs to announce its requests. */

@@ -30,7 +30,7 @@ static struct shm_submitted *submitted_of(struct rp_job *job)
 /* ---- Chunks ---- */
 
 /* Sends a final chunk as the job's result. */
-static __attribute__((flatten)) RP_NOINLINE bool offer_final(
+static RP_FLATTEN RP_NOINLINE bool offer_final(
 	struct shm_session *s, uint16_t tag, const uint8_t *chunk, struct rp_buffer *buffer)
 {
 	const struct rp_message m = rp_message_read(chunk);
@@ -93,8 +93,7 @@ static RP_NOINLINE uint32_t offer_rest(
 	return taken;
 }
 
-static __attribute__((flatten)) uint32_t on_chunks(
-	struct rp_job *job, const struct rp_queue_delivery *d)
+static RP_FLATTEN uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 {
 	const struct shm_submitted *j = submitted_of(job);
 	struct shm_session *s = session_of_job(job);
@@ -229,7 +228,7 @@ static int submit(struct shm_session *s, uint16_t tag, struct rp_job_request *r)
 	return -EAGAIN;
 }
 
-__attribute__((flatten)) RP_NOINLINE int shm_requester_submit(
+RP_FLATTEN RP_NOINLINE int shm_requester_submit(
 	struct shm_session *s, uint16_t tag, struct rp_span body)
 {
 	const struct shm_job *head = (const void *)body.data;

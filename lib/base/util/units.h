@@ -39,8 +39,16 @@
 #define RP_COLD __attribute__((noinline, cold))
 /** Keeps a function out of line without marking the function as rarely called. */
 #define RP_NOINLINE __attribute__((noinline))
+#if defined(__OPTIMIZE__) && !defined(__SANITIZE_ADDRESS__)
 /** Forces inlining of a function that runs for every packet or message. */
 #define RP_INLINE inline __attribute__((always_inline))
+/** Inlines every call below a function, except the calls of RP_NOINLINE and RP_COLD functions. */
+#define RP_FLATTEN __attribute__((flatten))
+#else
+/* Forced inlining multiplies the compile time of instrumented code, and confuses a debugger. */
+#define RP_INLINE inline
+#define RP_FLATTEN
+#endif
 
 /**
  * A read-only view of bytes that the span does not own. A span parameter is valid only during the

@@ -218,7 +218,7 @@ static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t no
 }
 
 /* Delivers the complete frames of c->rx. */
-static __attribute__((flatten)) void frames_receive(struct link_conn *c, uint64_t now_ns)
+static RP_FLATTEN void frames_receive(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	enum line_stop stop = LINE_FULL;
@@ -354,7 +354,7 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 	return 0;
 }
 
-__attribute__((flatten)) int rp_links_send(
+RP_FLATTEN int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame)
 {
 	return line_send(l, node, bundle, hash, frame, l->config.peer_queue_frames);

@@ -1225,8 +1225,8 @@ static RP_INLINE void on_data(struct stream *s, enum rp_stream_path path, bool i
 		deliver(s, frame, bytes);
 }
 
-__attribute__((flatten)) bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node,
-	enum rp_stream_path path, struct rte_mbuf *frame, uint64_t now_ns)
+RP_FLATTEN bool rp_streams_on_frame(struct rp_streams *ss, uint64_t node, enum rp_stream_path path,
+	struct rte_mbuf *frame, uint64_t now_ns)
 {
 	struct stream_peer *p = peer_find(ss, node);
 	struct rp_frame_header h = {0};
@@ -1327,7 +1327,7 @@ static RP_NOINLINE void run_timers(struct rp_streams *ss)
 	ss->timer_ns = RP_MIN(ss->timer_ns, ss->trim_ns);
 }
 
-__attribute__((flatten)) bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
+RP_FLATTEN bool rp_streams_poll(struct rp_streams *ss, uint64_t now_ns)
 {
 	uint64_t frames = ss->counters.frames_sent;
 	struct rp_list due, *n;
