@@ -64,6 +64,10 @@ control_plane_options = is_optimized ? ['optimization=1'] : []
 build_tests = get_option('tests') and not meson.is_subproject()
 
 dep_dpdk = dependency('libdpdk', version: '>= 22.11')
+# Later versions of DPDK include all intrinsics in other ways as well.
+if dep_dpdk.version().version_compare('< 23')
+	dep_dpdk = declare_dependency(dependencies: dep_dpdk, include_directories: include_directories('compat'))
+endif
 dep_nghttp2 = dependency('libnghttp2')
 dep_protobuf_c = dependency('libprotobuf-c')
 dep_jansson = dependency('jansson')
@@ -88,6 +92,13 @@ dep_mbedtls = declare_dependency(dependencies: [
 	cc.find_library('mbedcrypto'),
 ])
 dep_openssl = dependency('openssl', version: '>= 3.0')
+
+# gold links a test program ten times as fast as the default linker.
+dep_fast_link = declare_dependency(link_args: cc.get_supported_link_arguments('-fuse-ld=gold'))
+# Most tests take longer to compile than to run, so their own code is hardly optimized. At that level, gcc cannot tell
+# whether a variable is initialized.
+test_args = get_option('optimization') == '0' ? [] : cc.get_supported_arguments('-Og', '-Wno-maybe-uninitialized')
+dep_test = declare_dependency(compile_args: test_args, dependencies: dep_fast_link)
 
 inc_lib = include_directories('lib')
 
@@ -118,9 +129,13 @@ if not build_tests
 	subdir_done()
 endif
 
-dep_cmocka = dependency('cmocka')
+dep_cmocka = declare_dependency(dependencies: [dependency('cmocka'), dep_test])
+# The time limit only ends a test that hangs, so it is far above the time of any test on a busy machine.
+unit_test = {'suite': 'unit', 'timeout': 600}
 # The programs and libraries that the Python tests need.
 test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, client_library]
+dep_steady_clock = declare_dependency(dependencies: dep_threads,
+	link_whole: static_library('steady_clock', 'test/steady_clock.c', include_directories: inc_lib))
 subdir('test/tcp')
 subdir('tools/load')
 subdir('test/unit/api/rig')

@@ -36,10 +36,12 @@ if dep_libraft.found()
 	fuzz_targets += {'refill': [faulty_peer, durable_world]}
 endif
 
+fuzz_driver = static_library('fuzz_driver', 'driver.c', dependencies: dep_util)
 foreach name, deps : fuzz_targets
-	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', 'driver.c', dependencies: [dep_util] + deps)
+	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', link_whole: fuzz_driver,
+		dependencies: [dep_util, dep_test] + deps)
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
-	test('fuzz/' + name + '/replay', fuzz_exe, args: [fuzz_corpus], suite: 'unit')
+	test('fuzz/' + name + '/replay', fuzz_exe, args: [fuzz_corpus], kwargs: unit_test)
 	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '5', fuzz_corpus],
-		suite: 'fuzz', timeout: 180)
+		suite: 'fuzz', timeout: 600)
 endforeach

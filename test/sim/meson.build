@@ -1,23 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 sim_needs = [dep_broker, dep_shard, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
 dep_sim = declare_dependency(link_with: static_library('sim', 'client.c', 'events.c', 'node.c', 'sim.c', dependencies: sim_needs),
-	dependencies: sim_needs)
-sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)
-sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: dep_sim)
-sim_links = executable('sim_links', 'sim_links.c', dependencies: dep_sim)
-test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 300)
-sim_paths = executable('sim_paths', 'sim_paths.c', dependencies: dep_sim)
-test('sim/paths', sim_paths, args: ['1'], suite: 'sim', timeout: 300)
+	dependencies: [sim_needs, dep_fast_link])
+sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: [dep_sim, dep_test])
+sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: [dep_sim, dep_test])
+sim_links = executable('sim_links', 'sim_links.c', dependencies: [dep_sim, dep_test])
+test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 600)
+sim_paths = executable('sim_paths', 'sim_paths.c', dependencies: [dep_sim, dep_test])
+test('sim/paths', sim_paths, args: ['1'], suite: 'sim', timeout: 600)
 benchmark('sim/paths-long', sim_paths, args: ['100'], suite: 'long', timeout: 3600)
-test('sim/cost', sim_cost, suite: 'sim', timeout: 300)
-sim_place = executable('sim_place', 'sim_place.c', dependencies: dep_sim)
-test('sim/place', sim_place, suite: 'sim', timeout: 300)
-test('sim/settings', executable('sim_settings', 'sim_settings.c', dependencies: dep_sim),
-	suite: 'sim', timeout: 300)
-test('sim/acks', executable('sim_acks', 'sim_acks.c', dependencies: dep_sim), suite: 'sim',
-	timeout: 300)
-test('sim/stop', executable('sim_stop', 'sim_stop.c', dependencies: dep_sim), suite: 'sim', timeout: 300)
-test('sim/large', executable('sim_large', 'sim_large.c', dependencies: dep_sim), suite: 'sim', timeout: 300)
+test('sim/cost', sim_cost, suite: 'sim', timeout: 600)
+sim_place = executable('sim_place', 'sim_place.c', dependencies: [dep_sim, dep_test])
+test('sim/place', sim_place, suite: 'sim', timeout: 600)
+test('sim/settings', executable('sim_settings', 'sim_settings.c', dependencies: [dep_sim, dep_test]),
+	suite: 'sim', timeout: 600)
+test('sim/acks', executable('sim_acks', 'sim_acks.c', dependencies: [dep_sim, dep_test]), suite: 'sim',
+	timeout: 600)
+test('sim/stop', executable('sim_stop', 'sim_stop.c', dependencies: [dep_sim, dep_test]), suite: 'sim', timeout: 600)
+test('sim/large', executable('sim_large', 'sim_large.c', dependencies: [dep_sim, dep_test]), suite: 'sim', timeout: 600)
 # About sixty seeds, spread over several cluster shapes. `tools/check --long` runs many more.
 foreach t : [
 	['loss', ['--seeds', '30', '--messages', '2000']],

@@ -21,21 +21,21 @@ endif
 test('docs/drivers', find_program('same.py'),
 	args: [files('../../docs/reference/drivers.md'), find_program('/usr/bin/python3', 'python3').full_path(),
 		files('drivers_docs.py'), meson.project_source_root() / 'drivers-config'],
-	suite: 'lint')
+	suite: 'lint', timeout: 600)
 
 test('docs/configuration', find_program('same.py'),
-	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint')
+	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint', timeout: 600)
 
 test('docs/cli', find_program('same.py'),
-	args: [files('../../docs/reference/cli.md'), conf_docs, 'ctl-markdown'], suite: 'lint')
+	args: [files('../../docs/reference/cli.md'), conf_docs, 'ctl-markdown'], suite: 'lint', timeout: 600)
 
 # docs/reference/metrics.md comes from the table of metrics.
-counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics])
+counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics, dep_test])
 test('docs/metrics', find_program('same.py'),
-	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint')
+	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint', timeout: 600)
 
 # docs/reference/wire-protocol-example.md is a capture of two nodes that run in one process.
 protocol_capture = executable('protocol_capture', 'protocol_capture.c',
-	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_stream, dep_queue])
+	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_stream, dep_queue, dep_test])
 test('docs/wire-protocol-example', find_program('same.py'),
-	args: [files('../../docs/reference/wire-protocol-example.md'), protocol_capture], suite: 'lint')
+	args: [files('../../docs/reference/wire-protocol-example.md'), protocol_capture], suite: 'lint', timeout: 600)

@@ -29,6 +29,9 @@
 #include <node/shard/engine.h>
 #include <queue/service.h>
 
+#include "../../test/eal.h"
+#include "callgrind.h"
+
 #define BURST 32
 #define WINDOW 256u
 #define BATCH_MAX 32u
@@ -417,6 +420,8 @@ static int start_eal(void)
 		(char *)"320", (char *)"--no-pci", (char *)"--no-telemetry", (char *)"--no-shconf",
 		(char *)"-l", (char *)"0", (char *)"--log-level=1", NULL};
 
+	if (steps)
+		return test_eal_init(320);
 	return rte_eal_init(RP_ARRAY_SIZE(eal) - 1, eal);
 }
 
@@ -453,6 +458,7 @@ int main(int argc, char **argv)
 	poll_until(queues_are_placed);
 	wanted = RP_MAX(1000u, 10 * queue_count);
 	poll_until(all_are_settled);
+	CALLGRIND_START_INSTRUMENTATION;
 	iterations = 0;
 	begin_ns = clock_ns();
 	wanted += count;

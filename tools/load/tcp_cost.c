@@ -30,6 +30,9 @@
 #include <net/port/port.h>
 #include <net/tcp/tcp.h>
 
+#include "../../test/eal.h"
+#include "callgrind.h"
+
 #define BURST 32
 #define CONNECTIONS_MAX 16384
 #define OPENING_MAX 256
@@ -49,7 +52,7 @@ struct end {
 };
 
 static struct end ends[2];
-static bool close_at_once;
+static bool close_at_once, has_one_connection;
 static double ns_per_tick;
 static uint64_t start_tick, ns_per_tick_q32;
 
@@ -182,9 +185,9 @@ static void make_end(unsigned i, uint64_t now_ns)
 		.secret = {(uint8_t)i},
 	};
 
-	e->headers = pool("headers", i, 32767, 192);
-	e->controls = pool("controls", i, 16383, 192);
-	e->payloads = pool("payloads", i, 65535, 1664);
+	e->headers = pool("headers", i, has_one_connection ? 8191 : 32767, 192);
+	e->controls = pool("controls", i, has_one_connection ? 1023 : 16383, 192);
+	e->payloads = pool("payloads", i, has_one_connection ? 8191 : 65535, 1664);
 	e->headers_free = rte_mempool_avail_count(e->headers);
 	e->controls_free = rte_mempool_avail_count(e->controls);
 	e->payloads_free = rte_mempool_avail_count(e->payloads);
@@ -483,8 +486,10 @@ static int start_eal(bool steps)
 	static char *eal[] = {(char *)"tcp_cost", (char *)"--no-huge", (char *)"-m", (char *)"768",
 		(char *)"--no-pci", (char *)"--no-telemetry", (char *)"--no-shconf", (char *)"-l",
 		(char *)"0", (char *)"--log-level=1", NULL};
-	bool huge = !steps && huge_pages();
+	bool huge = huge_pages();
 
+	if (steps)
+		return test_eal_init(MEMORY_MIB);
 	if (huge)
 		eal[1] = (char *)"--in-memory";
 	printf("huge pages: %s\n", huge ? "yes" : "no");
@@ -529,7 +534,9 @@ int main(int argc, char **argv)
 	}
 	ns_per_tick_q32 = (uint64_t)(ns_per_tick * 0x1p32);
 	start_tick = tick = rte_rdtsc();
+	has_one_connection = strcmp(what, "stream") == 0 || strcmp(what, "rr") == 0;
 	make_ends();
+	CALLGRIND_START_INSTRUMENTATION;
 	if (strcmp(what, "stream") == 0) {
 		stream(n ? n : 2000000);
 	} else if (strcmp(what, "rr") == 0) {

@@ -306,10 +306,10 @@ static void call_send(struct script *s)
 	struct rte_mbuf *m = NULL;
 	int rc;
 
-	for (uint32_t i = 0, first = f->sent + 1; data && i < bytes; i++)
-		data[i] = packet_byte(false, first + i);
-	if (data)
+	if (data) {
+		packet_fill(data, f->sent + 1, bytes);
 		m = rp_mbuf_from(s->rig->payload_pool, data, bytes);
+	}
 	free(data);
 	if (!m)
 		script_fail(s, "out of buffers");

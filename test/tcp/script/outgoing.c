@@ -124,7 +124,6 @@ void packet_out(void *ctx, const uint8_t *ip, uint32_t length)
 	bool v6 = ip[0] >> 4 == 6;
 	const uint8_t *tcp = ip + (v6 ? 40 : (ip[0] & 15) * 4u);
 	unsigned header;
-	uint8_t wrong = 0;
 	char text[300];
 	struct packet *p;
 	struct flow *f;
@@ -155,10 +154,9 @@ void packet_out(void *ctx, const uint8_t *ip, uint32_t length)
 	script_trace(s, "> %s", text);
 	if (!v6 && !(ip[6] & 0x40))
 		script_defer(s, "sent without Don't Fragment");
-	/* The first loop has no branch, which lets scripts send gigabytes. */
-	for (uint32_t i = 0, seq = p->seq - p->flow->irs; i < p->length; i++)
-		wrong |= tcp[header + (size_t)i] ^ packet_byte(false, seq + i);
-	for (uint32_t i = 0; wrong && i < p->length; i++) {
+	if (packet_matches(tcp + header, p->seq - p->flow->irs, p->length))
+		return;
+	for (uint32_t i = 0; i < p->length; i++) {
 		uint32_t seq = p->seq - p->flow->irs + i;
 
 		if (tcp[header + i] != packet_byte(false, seq))

@@ -503,3 +503,41 @@ void packet_icmp(struct script *s)
 	}
 	icmp_send(s, f, kind, mtu, seq);
 }
+
+/* The pattern repeats after this many bytes. A table of it lets scripts send gigabytes. */
+#define PATTERN_BYTES 65536u
+
+/* Returns at most `length` bytes of the outbound pattern, from a relative sequence number on. */
+static struct rp_span pattern_at(uint32_t seq, uint32_t length)
+{
+	static uint8_t pattern[PATTERN_BYTES];
+	static bool is_filled;
+	uint32_t offset = seq % PATTERN_BYTES;
+
+	for (uint32_t i = 0; !is_filled && i < PATTERN_BYTES; i++)
+		pattern[i] = packet_byte(false, i);
+	is_filled = true;
+	return (struct rp_span){pattern + offset, RP_MIN(length, PATTERN_BYTES - offset)};
+}
+
+void packet_fill(uint8_t *out, uint32_t seq, uint32_t length)
+{
+	for (uint32_t at = 0; at < length;) {
+		struct rp_span part = pattern_at(seq + at, length - at);
+
+		memcpy(out + at, part.data, part.length);
+		at += (uint32_t)part.length;
+	}
+}
+
+bool packet_matches(const uint8_t *data, uint32_t seq, uint32_t length)
+{
+	for (uint32_t at = 0; at < length;) {
+		struct rp_span part = pattern_at(seq + at, length - at);
+
+		if (memcmp(data + at, part.data, part.length) != 0)
+			return false;
+		at += (uint32_t)part.length;
+	}
+	return true;
+}

@@ -192,6 +192,13 @@ static inline uint8_t packet_byte(bool inbound, uint32_t seq)
 	return (uint8_t)(seq * 7 + (seq >> 8) * 13 + (inbound ? 100 : 3));
 }
 
+/** Writes the outbound payload pattern for `length` bytes from a relative sequence number on. */
+void packet_fill(uint8_t *out, uint32_t seq, uint32_t length);
+
+/** Returns true if the bytes are the outbound payload pattern from a relative sequence number on.
+ */
+bool packet_matches(const uint8_t *data, uint32_t seq, uint32_t length);
+
 /** Consumes an optional `#N` and returns that flow, or the first flow. */
 struct flow *script_flow(struct script *s);
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 foreach name : ['files', 'format', 'plan', 'safety']
 	test('unit/durable/' + name,
-		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable, dep_cmocka]), suite: 'unit')
+		executable('durable_' + name + '_test', name + '_test.c', dependencies: [dep_durable, dep_cmocka]), kwargs: unit_test)
 endforeach
 
 durable_sim_disk = declare_dependency(
@@ -11,7 +11,7 @@ durable_sim_disk = declare_dependency(
 skip_without_libraft = ['-c', 'echo "skipped: the test needs libraft 0.22.1, and this build lacks it"; exit 77']
 if not dep_libraft.found()
 	foreach name : ['behaviour', 'placement']
-		test('unit/durable/' + name, find_program('sh'), args: skip_without_libraft, suite: 'unit')
+		test('unit/durable/' + name, find_program('sh'), args: skip_without_libraft, kwargs: unit_test)
 	endforeach
 	subdir_done()
 endif
@@ -19,11 +19,13 @@ endif
 durable_persist = declare_dependency(
 	link_with: static_library('durable_persist', 'persist.c', dependencies: [raft_harness, dep_durable]),
 	include_directories: include_directories('.'), dependencies: [raft_harness, durable_sim_disk])
-durable_world = declare_dependency(sources: files('frames.c', 'world.c'), dependencies: [durable_persist, queue_cluster])
+durable_world = declare_dependency(
+	link_with: static_library('durable_world', 'frames.c', 'world.c', dependencies: [durable_persist, queue_cluster],
+		override_options: control_plane_options),
+	dependencies: [durable_persist, queue_cluster])
 test('unit/durable/behaviour',
 	executable('durable_behaviour_test', 'behaviour_test.c', dependencies: [durable_world, dep_cmocka],
-		link_args: ['-Wl,--wrap=rp_crc32c', '-Wl,--wrap=rp_durable_flush']),
-	suite: 'unit', timeout: 300)
+		link_args: ['-Wl,--wrap=rp_crc32c', '-Wl,--wrap=rp_durable_flush']), kwargs: unit_test)
 test('unit/durable/placement',
 	executable('durable_placement_test', 'placement_test.c', dependencies: [durable_world, dep_cmocka]),
-	suite: 'unit', timeout: 300)
+	kwargs: unit_test)

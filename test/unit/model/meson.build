@@ -2,6 +2,5 @@
 foreach t : ['envelope', 'key', 'meta', 'policy', 'record', 'reply_to', 'subject']
 	test('unit/model/' + t,
 		executable('model_' + t + '_test', t + '_test.c',
-			dependencies: [dep_model, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+			dependencies: [dep_model, dep_cmocka]), kwargs: unit_test)
 endforeach

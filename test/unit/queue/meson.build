@@ -5,10 +5,10 @@ queue_cluster = declare_dependency(
 foreach t : ['behaviour', 'budget', 'dispatch', 'inspect', 'log', 'memory', 'peer', 'saturation', 'schedule', 'state']
 	test('unit/queue/' + t,
 		executable('queue_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
-		suite: 'unit', timeout: 120)
+		kwargs: unit_test)
 endforeach
 
 if get_option('b_sanitize') == 'none' and find_program('valgrind', required: false).found() and cc.has_header('valgrind/callgrind.h')
 	test('unit/queue/scaling', find_program('scaling.py'),
-		args: executable('queue_scaling', 'scaling.c', dependencies: queue_cluster), suite: 'unit', timeout: 300)
+		args: executable('queue_scaling', 'scaling.c', dependencies: queue_cluster), kwargs: unit_test)
 endif

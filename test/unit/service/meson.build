@@ -1,3 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 test('unit/service/service',
-	executable('service_test', 'service_test.c', dependencies: [dep_service, dep_cmocka]), suite: 'unit')
+	executable('service_test', 'service_test.c', dependencies: [dep_service, dep_cmocka]), kwargs: unit_test)

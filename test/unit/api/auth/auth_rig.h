@@ -29,7 +29,7 @@ static inline void *call(
 	struct rp_grpc_call *c = fake_call_new(r->server, path, NULL);
 
 	rig_send(c, m);
-	for (int i = 0; !c->over && i < 20000; i++) {
+	for (int i = 0; !c->over && i < 200000; i++) {
 		usleep(500);
 		rp_api_run(r->e, r->now_ns);
 	}

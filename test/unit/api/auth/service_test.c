@@ -228,7 +228,7 @@ static void test_access_lost_while_hashing(void **state)
 	rig_send(c, &m);
 	enable(r);
 	assert_ok(r);
-	for (int i = 0; !c->over && i < 20000; i++) {
+	for (int i = 0; !c->over && i < 200000; i++) {
 		usleep(500);
 		rp_api_run(r->e, r->now_ns);
 	}

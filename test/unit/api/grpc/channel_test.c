@@ -113,7 +113,6 @@ static void test_keepalive(void **state)
 	int fds[2];
 
 	channel_config.ping_interval_ns = 40 * RP_NS_PER_MS;
-	/* The timeout is generous, because a busy machine can stall. */
 	channel_config.ping_timeout_ns = 500 * RP_NS_PER_MS;
 	server_config.http.client_ping_min_ns = 0;
 	start();

@@ -17,8 +17,8 @@ struct got got;
 
 void run_until(bool (*cond)(void))
 {
-	for (int i = 0; i < 20000 && !cond(); i++)
-		assert_true(rp_loop_run_once(loop, 10 * RP_NS_PER_MS) >= 0);
+	for (int i = 0; i < 100000 && !cond(); i++)
+		assert_true(rp_loop_run_once(loop, RP_NS_PER_MS) >= 0);
 	assert_true(cond());
 }
 

@@ -1,25 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['status']
+grpc_clients = static_library('grpc_clients', 'client_fixture.c', 'raw_client.c', dependencies: [dep_grpc, dep_cmocka])
+foreach t : ['channel', 'client', 'rules', 'server', 'status']
 	test('unit/api/grpc/' + t,
-		executable('grpc_' + t + '_test', t + '_test.c', dependencies: [dep_grpc, dep_cmocka, dep_threads]),
-		suite: 'unit', protocol: 'exitcode')
+		executable('grpc_' + t + '_test', t + '_test.c', link_with: [grpc_clients, test_certs],
+			dependencies: [dep_grpc, dep_steady_clock, dep_cmocka]),
+		kwargs: unit_test)
 endforeach
-test('unit/api/grpc/client',
-	executable('grpc_client_test', 'client_test.c', 'client_fixture.c',
-		dependencies: [dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode', timeout: 120)
 
-test('unit/api/grpc/channel',
-	executable('grpc_channel_test', 'channel_test.c', 'client_fixture.c', '../../base/tls/test_certs.c',
-		dependencies: [dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode', timeout: 120)
-test('unit/api/grpc/rules',
-	executable('grpc_rules_test', 'rules_test.c', 'raw_client.c',
-		dependencies: [dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode', timeout: 120)
-test('unit/api/grpc/server',
-	executable('grpc_server_test', 'server_test.c', 'raw_client.c',
-		dependencies: [dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode', timeout: 120)
-
-test_programs += executable('grpc_echo_server', 'echo_server.c', dependencies: [dep_grpc])
+test_programs += executable('grpc_echo_server', 'echo_server.c', dependencies: [dep_grpc, dep_test])

@@ -479,7 +479,7 @@ static void test_conn_limit(void **state)
 	start();
 	assert_true(rp_grpc_server_listen(server, "127.0.0.1:0", NULL, &port) >= 0);
 	fd = connect_port(port);
-	for (int i = 0; i < 5; i++)
+	for (int i = 0; i < 6000 && rp_grpc_server_stats(server).conns_evicted_limit == 0; i++)
 		rp_loop_run_once(loop, 10 * RP_NS_PER_MS);
 	/* The caller of start() has both connections, and loses the older one to the new caller. */
 	assert_int_equal(rp_grpc_server_stats(server).conns_evicted_limit, 1);

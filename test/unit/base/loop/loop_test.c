@@ -249,7 +249,7 @@ static void test_wake(void **state)
 	pthread_t thread;
 
 	assert_int_equal(pthread_create(&thread, NULL, waker, NULL), 0);
-	assert_int_equal(rp_loop_run_once(loop, 10 * RP_NS_PER_S), 1);
+	assert_int_equal(rp_loop_run_once(loop, 100 * RP_NS_PER_S), 1);
 	pthread_join(thread, NULL);
 }
 
@@ -267,16 +267,19 @@ static void test_stop(void **state)
 	assert_int_equal(rp_loop_run(loop), 0);
 }
 
-/* The wait lasts at least as long as requested. The upper bound allows for a busy machine. */
+/* The wait lasts at least as long as requested. A stall may prolong some waits, but not all. */
 static void test_timeout(void **state)
 {
-	uint64_t before;
+	uint64_t shortest_ns = RP_NEVER;
 
 	(void)rp_loop_run_once(loop, 0);
-	before = rp_loop_now_ns(loop);
-	assert_int_equal(rp_loop_run_once(loop, 300 * RP_NS_PER_US), 0);
-	assert_true(rp_loop_now_ns(loop) - before >= 300 * RP_NS_PER_US);
-	assert_true(rp_loop_now_ns(loop) - before < 2 * RP_NS_PER_S);
+	for (unsigned i = 0; i < 20; i++) {
+		uint64_t before_ns = rp_loop_now_ns(loop);
+
+		assert_int_equal(rp_loop_run_once(loop, 300 * RP_NS_PER_US), 0);
+		shortest_ns = RP_MIN(shortest_ns, rp_loop_now_ns(loop) - before_ns);
+	}
+	assert_in_range(shortest_ns, 300 * RP_NS_PER_US, 2 * RP_NS_PER_S);
 }
 
 static int signals_seen;

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
+test_certs = static_library('test_certs', 'test_certs.c', dependencies: [dep_tls, dep_test])
 foreach t : ['checks', 'limits', 'session']
 	test('unit/base/tls/' + t,
-		executable('tls_' + t + '_test', t + '_test.c', 'test_certs.c',
-			dependencies: [dep_tls, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode', timeout: 180)
+		executable('tls_' + t + '_test', t + '_test.c', link_with: test_certs,
+			dependencies: [dep_tls, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -2,6 +2,5 @@
 foreach t : ['node_record']
 	test('unit/cluster/membership/' + t,
 		executable('membership_' + t + '_test', t + '_test.c',
-			dependencies: [dep_membership, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+			dependencies: [dep_membership, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 if dep_libraft.found()
 	raft_harness = declare_dependency(
-		link_with: static_library('raft_harness', 'sim_clients.c', 'sim_faults.c', 'sim_world.c', dependencies: dep_raft),
+		link_with: static_library('raft_harness', 'sim_clients.c', 'sim_faults.c', 'sim_world.c', dependencies: dep_raft,
+			override_options: control_plane_options),
 		include_directories: include_directories('.'), dependencies: dep_raft)
-	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c', dependencies: raft_harness), suite: 'unit')
-	raft_sim = executable('raft_sim_test', 'sim_test.c', dependencies: raft_harness)
-	test('unit/cluster/raft/sim', raft_sim, args: ['300'], suite: 'unit', timeout: 300)
+	test('unit/cluster/raft/behaviour', executable('raft_behaviour_test', 'behaviour_test.c',
+		dependencies: [raft_harness, dep_test]), kwargs: unit_test)
+	raft_sim = executable('raft_sim_test', 'sim_test.c', dependencies: [raft_harness, dep_test])
+	test('unit/cluster/raft/sim', raft_sim, args: ['300'], kwargs: unit_test)
 	test('unit/cluster/raft/sim/full', raft_sim, args: ['3000'], suite: 'long', timeout: 3600)
 endif

@@ -1,4 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 test('unit/cluster/storage/storage',
-	executable('storage_test', 'storage_test.c', dependencies: [dep_storage, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode', timeout: 120)
+	executable('storage_test', 'storage_test.c', dependencies: [dep_storage, dep_cmocka]), kwargs: unit_test)

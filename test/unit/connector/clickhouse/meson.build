@@ -4,6 +4,6 @@ if not dep_curl.found()
 endif
 foreach t : ['batch', 'insert', 'row']
 	test('unit/connector/clickhouse/' + t,
-		executable('clickhouse_' + t + '_test', t + '_test.c', dependencies: [dep_clickhouse, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+		executable('clickhouse_' + t + '_test', t + '_test.c', dependencies: [dep_clickhouse, dep_steady_clock, dep_cmocka]),
+		kwargs: unit_test)
 endforeach

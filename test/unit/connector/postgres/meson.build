@@ -5,5 +5,5 @@ endif
 foreach t : ['statement']
 	test('unit/connector/postgres/' + t,
 		executable('postgres_' + t + '_test', t + '_test.c', dependencies: [dep_postgres, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+		kwargs: unit_test)
 endforeach

@@ -1,4 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 test('unit/net/ktcp/ktcp',
-	executable('ktcp_test', 'ktcp_test.c', dependencies: [dep_ktcp, dep_link, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode')
+	executable('ktcp_test', 'ktcp_test.c', dependencies: [dep_ktcp, dep_link, dep_cmocka]), kwargs: unit_test)

@@ -3,6 +3,5 @@ foreach t : ['device', 'driver', 'nic', 'offload', 'park', 'port', 'tap']
 	test('unit/net/port/' + t,
 		executable('port_' + t + '_test', t + '_test.c',
 			c_args: '-DDRIVERS_FOLDER="@0@"'.format(meson.project_source_root() / 'drivers-config'),
-			dependencies: [dep_util, dep_port, dep_cmocka, cc.find_library('rte_gso')]),
-		suite: 'unit', protocol: 'exitcode')
+			dependencies: [dep_util, dep_port, dep_cmocka, cc.find_library('rte_gso')]), kwargs: unit_test)
 endforeach

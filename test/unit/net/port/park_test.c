@@ -25,11 +25,13 @@
 #include <net/port/port_priv.h>
 
 #define POLLERS 3
+#define PATIENCE_MS 60000
 
 struct poller {
 	pthread_t thread;
 	atomic_bool stop;
-	atomic_bool sleeps; /* the poller sleeps for 200 ms in each iteration */
+	atomic_bool sleeps; /* the poller sleeps until this flag is cleared */
+	atomic_uint asleep;
 	atomic_uint inside; /* set while the poller would use a port */
 	_Atomic uint64_t loops;
 	struct rp_park_slot *slot;
@@ -44,6 +46,13 @@ static void nap(uint64_t ns)
 		.tv_sec = (time_t)(ns / RP_NS_PER_S), .tv_nsec = (long)(ns % RP_NS_PER_S)};
 
 	nanosleep(&ts, NULL);
+}
+
+static void wait_until(atomic_uint *counter, unsigned value)
+{
+	for (unsigned i = 0; i < PATIENCE_MS && atomic_load(counter) < value; i++)
+		nap(RP_NS_PER_MS);
+	assert_true(atomic_load(counter) >= value);
 }
 
 static void *poll_loop(void *arg)
@@ -61,7 +70,10 @@ static void *poll_loop(void *arg)
 		atomic_fetch_add_explicit(&p->loops, 1, memory_order_relaxed);
 		if (atomic_load_explicit(&p->sleeps, memory_order_relaxed)) {
 			rp_park_rest_begin(p->slot);
-			nap(200 * RP_NS_PER_MS);
+			atomic_store(&p->asleep, 1);
+			for (unsigned i = 0; i < PATIENCE_MS && atomic_load(&p->sleeps); i++)
+				nap(RP_NS_PER_MS);
+			atomic_store(&p->asleep, 0);
 			rp_park_rest_end(p->slot);
 		}
 	}
@@ -135,17 +147,16 @@ static void no_lcore_polls_while_parked(void **state)
 
 static void a_sleeping_lcore_is_parked_at_once(void **state)
 {
-	struct timespec a, b;
-	int64_t ns;
-
 	start(true);
-	nap(20 * RP_NS_PER_MS); /* all pollers now sleep for another 180 ms */
-	clock_gettime(CLOCK_MONOTONIC, &a);
+	for (unsigned i = 0; i < POLLERS; i++)
+		wait_until(&pollers[i].asleep, 1);
 	rp_park_all();
-	clock_gettime(CLOCK_MONOTONIC, &b);
+	for (unsigned i = 0; i < POLLERS; i++) {
+		assert_int_equal(atomic_load(&pollers[i].asleep), 1);
+		assert_int_equal(atomic_load(&pollers[i].loops), 1);
+		atomic_store(&pollers[i].sleeps, false);
+	}
 	rp_park_release();
-	ns = (b.tv_sec - a.tv_sec) * (int64_t)RP_NS_PER_S + b.tv_nsec - a.tv_nsec;
-	assert_true(ns < 100 * (int64_t)RP_NS_PER_MS);
 	stop();
 }
 
@@ -271,13 +282,6 @@ static void fire(void)
 	uint64_t one = 1;
 
 	assert_int_equal(write(source.fd, &one, sizeof(one)), sizeof(one));
-}
-
-static void wait_until(atomic_uint *counter, unsigned value)
-{
-	for (unsigned i = 0; i < 5000 && atomic_load(counter) < value; i++)
-		nap(1 * RP_NS_PER_MS);
-	assert_true(atomic_load(counter) >= value);
 }
 
 static void close_source(void)

@@ -63,12 +63,31 @@ uint16_t sim_mtu(const struct sim_config *config)
 	return (uint16_t)RP_MIN(mtu, (unsigned)RP_NET_MTU_MAX);
 }
 
-static struct rte_mempool *sim_pool(const char *name, unsigned host, unsigned n, unsigned data_room)
+/*
+ * The pools of the previous simulation. Creating a pool takes longer than most simulations do, so
+ * the next simulation uses a pool again if the size fits.
+ */
+static struct {
+	struct rte_mempool *header, *payload, *rx;
+} spare_pools[2];
+
+static void keep_pool(struct rte_mempool **spare, struct rte_mempool *pool)
+{
+	rte_mempool_free(*spare);
+	*spare = pool;
+}
+
+static struct rte_mempool *sim_pool(
+	struct rte_mempool **spare, const char *name, unsigned host, unsigned n, unsigned data_room)
 {
 	static unsigned serial;
 	char full[32];
-	struct rte_mempool *p;
+	struct rte_mempool *p = *spare;
 
+	*spare = NULL;
+	if (p && p->size == n)
+		return p;
+	rte_mempool_free(p);
 	snprintf(full, sizeof(full), "%s%u_%u", name, host, serial++);
 	p = rte_pktmbuf_pool_create(full, n, 0, 0, (uint16_t)data_room, SOCKET_ID_ANY);
 	if (!p) {
@@ -87,10 +106,10 @@ static void sim_host_init(struct sim *s, unsigned i)
 	struct rp_endpoint own = sim_endpoint(i, 0);
 
 	h->header_pool =
-		sim_pool("h", i, s->config.header_mbufs ? s->config.header_mbufs : 8191, 512);
+		sim_pool(&spare_pools[i].header, "h", i, s->config.header_mbufs ?: 8191, 512);
 	h->payload_pool = sim_pool(
-		"p", i, s->config.payload_mbufs ? s->config.payload_mbufs : 4095, 2048 + 128);
-	h->rx_pool = sim_pool("r", i, s->config.rx_mbufs ? s->config.rx_mbufs : 8191, 2048 + 128);
+		&spare_pools[i].payload, "p", i, s->config.payload_mbufs ?: 4095, 2048 + 128);
+	h->rx_pool = sim_pool(&spare_pools[i].rx, "r", i, s->config.rx_mbufs ?: 8191, 2048 + 128);
 	if (!c.connections_max)
 		c.connections_max = 64;
 	if (!c.segments_max)
@@ -531,9 +550,9 @@ void sim_free(struct sim *s)
 		SIM_CHECK(s, rte_mempool_avail_count(h->header_pool) == h->header_free);
 		SIM_CHECK(s, rte_mempool_avail_count(h->payload_pool) == h->payload_free);
 		SIM_CHECK(s, rte_mempool_avail_count(h->rx_pool) == h->rx_free);
-		rte_mempool_free(h->header_pool);
-		rte_mempool_free(h->payload_pool);
-		rte_mempool_free(h->rx_pool);
+		keep_pool(&spare_pools[i].header, h->header_pool);
+		keep_pool(&spare_pools[i].payload, h->payload_pool);
+		keep_pool(&spare_pools[i].rx, h->rx_pool);
 	}
 	free(s->heap[0].events);
 	free(s->heap[1].events);

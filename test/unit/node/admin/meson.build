@@ -2,6 +2,5 @@
 foreach t : ['endpoint_filter', 'snapshots']
 	test('unit/node/admin/' + t,
 		executable('admin_' + t + '_test', t + '_test.c',
-			dependencies: [dep_admin, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode', timeout: 120)
+			dependencies: [dep_admin, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -2,6 +2,5 @@
 foreach t : ['channel']
 	test('unit/node/broker/' + t,
 		executable('broker_' + t + '_test', t + '_test.c',
-			dependencies: [dep_broker, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+			dependencies: [dep_broker, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -3,5 +3,5 @@ foreach t : ['admin_backend', 'component', 'drain', 'health', 'proof', 'prove_se
 	test('unit/node/control/' + t,
 		executable('control_' + t + '_test', t + '_test.c',
 			dependencies: [dep_control, dep_cmocka, cc.find_library('rte_mempool_ring', required: false)]),
-		suite: 'unit', protocol: 'exitcode', timeout: 120)
+		kwargs: unit_test)
 endforeach

@@ -2,6 +2,5 @@
 foreach t : ['advertise', 'plan', 'port_config', 'tcp']
 	test('unit/node/embed/' + t,
 		executable('embed_' + t + '_test', t + '_test.c',
-			dependencies: [dep_embed, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode', timeout: 120)
+			dependencies: [dep_embed, dep_cmocka]), kwargs: unit_test)
 endforeach

@@ -2,5 +2,5 @@
 foreach t : ['metrics', 'pcapng']
 	test('unit/node/metrics/' + t,
 		executable('telem_' + t + '_test', t + '_test.c', dependencies: [dep_metrics, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+		kwargs: unit_test)
 endforeach

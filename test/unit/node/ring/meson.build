@@ -3,5 +3,5 @@ foreach t : ['clock', 'message', 'ring', 'ring_stress']
 	test('unit/node/ring/' + t,
 		executable(t + '_test', t + '_test.c',
 			dependencies: [dep_ring, cc.find_library('rte_mempool_ring', required: false), dep_cmocka, dep_threads]),
-		suite: 'unit', protocol: 'exitcode', timeout: 600)
+		kwargs: unit_test)
 endforeach
