@@ -133,7 +133,7 @@ dep_cmocka = declare_dependency(dependencies: [dependency('cmocka'), dep_test])
 # The time limit only ends a test that hangs, so it is far above the time of any test on a busy machine.
 unit_test = {'suite': 'unit', 'timeout': 600}
 # The programs and libraries that the Python tests need.
-test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, client_library]
+test_programs = [ringpostd, ringpostctl, ctl_bash, ringperf, embed_example, embed_library, client_library]
 dep_steady_clock = declare_dependency(dependencies: dep_threads,
 	link_whole: static_library('steady_clock', 'test/steady_clock.c', include_directories: inc_lib))
 subdir('test/tcp')

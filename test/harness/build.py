@@ -42,6 +42,12 @@ def option(name):
     return next(entry["value"] for entry in _introspect("buildoptions") if entry["name"] == name)
 
 
+def compiler():
+    """Returns the build's C compiler, without a prefix such as ccache."""
+    command = json.loads((folder() / "compile_commands.json").read_text())[0]["command"]
+    return command.partition(" -")[0].split()[-1]
+
+
 def has_library(name):
     """Returns whether the build has found an optional library: "raft", "libcurl", "libpq" or "hiredis"."""
     return any(entry["name"] == name for entry in _introspect("dependencies"))

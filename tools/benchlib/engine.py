@@ -15,8 +15,7 @@ import subprocess
 import time
 from pathlib import Path
 
-import instructions
-
+from harness import instructions
 from harness.common import wait_until
 
 from . import common, results, systems

@@ -10,18 +10,14 @@ engine without the daemon.
 import contextlib
 import re
 import shutil
-import sys
 import time
 from pathlib import Path
 
-import instructions
+from harness import instructions
 
-from . import ROOT, common, engine, job_rates, results, systems
+from . import common, engine, job_rates, results, systems
 from .common import Failed
 from .results import Target
-
-sys.path.append(str(ROOT / 'test/unit/queue'))
-import scaling  # noqa: E402
 
 WINDOW = 64
 CHUNKS = 100
@@ -44,7 +40,7 @@ LOADS = {
     'queues': (f'a plain message, spread over {QUEUES:,} queues, with 1,024 in flight', 20 * QUEUES,
                ('deliver', '--queues', QUEUES)),
 }
-# {a scenario of scaling.py: description}
+# {a scenario of test/unit/queue/scaling.c: description}
 DISPATCH = {
     'busy': 'a put with 10,000 busy workers / with 10',
     'chunks': 'a chunk beside 10,000 waiting jobs / beside none',
@@ -157,9 +153,8 @@ def count_instructions(args, found):
 
 def measure_dispatch(args, found):
     common.require_programs({'valgrind': 'valgrind'})
-    for name in DISPATCH:
-        few, many = scaling.costs(str(args.build / 'test/unit/queue/queue_scaling'), name)
-        found.add(name, {'ratio': many / few})
+    for name, ratio in instructions.growth(args.build / 'test/unit/queue/queue_scaling', DISPATCH).items():
+        found.add(name, {'ratio': ratio})
 
 
 def count_batched(args, found):

@@ -30,8 +30,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-import instructions
-
+from harness import instructions
 from harness.certificates import Authority, secure_links
 from harness.common import wait_until
 

@@ -12,7 +12,7 @@
  * batches of at most 32. With several queues, each message is a batch of its own.
  *
  * With `steps` as the first argument, a virtual clock advances by 1 us in each loop iteration. The
- * instruction count under callgrind is then repeatable; see test/integration/perf/instructions.py.
+ * instruction count under callgrind is then repeatable; see test/harness/instructions.py.
  */
 #include <inttypes.h>
 #include <stdio.h>

@@ -10,7 +10,7 @@
  *   tcp_cost churn [CONNECTIONS]    connections opened and closed per second
  *
  * With `steps` as the first argument, a virtual clock advances by 1 us in each loop iteration. The
- * instruction count under callgrind is then repeatable; see instructions.py.
+ * instruction count under callgrind is then repeatable; see test/harness/instructions.py.
  *
  * Each time is the median over 32 parts of the run, and covers the device, the stack and a minimal
  * application. The exit status is 1 if mbufs or connections leak.

@@ -2,8 +2,8 @@
 
 /*
  * Parses ringpostd's command line and configuration without examining the host or starting a node.
- * Like ringpostd, the tool prints the report to stderr and --dump-config to stdout. golden.py runs
- * the tool.
+ * Like ringpostd, the tool prints the report to stderr and --dump-config to stdout. test_golden.py
+ * runs the tool.
  */
 
 #include <stdio.h>

@@ -461,7 +461,7 @@ int main(int argc, char *argv[])
 	test_node();
 	printf("port %u\n", rp_ringpost_port(node));
 	fflush(stdout);
-	/* Wait until embed.py has called the custom service. */
+	/* Wait until test_embed.py has called the custom service. */
 	if (!fgets(line, sizeof(line), stdin))
 		return 1;
 	rp_ringpost_stop(node);

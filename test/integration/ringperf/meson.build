@@ -1,16 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 test('unit/ringperf/pace', executable('ringperf_pace_test', 'pace_test.c', '../../../app/ringperf/pace.c',
 	include_directories: include_directories('../../../app/ringperf'),
-	dependencies: [dep_util, dep_stats, dep_cmocka]), suite: 'unit')
+	dependencies: [dep_util, dep_stats, dep_cmocka]), kwargs: unit_test)
 
 # The engine-only CPU cost of a message, for profiling and for the instruction-count regression test.
 # With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.
 foreach mode : ['deliver', 'rr', 'deliver-alone', 'rr-alone']
-	test('unit/ringperf/message_cost/' + mode, message_cost, args: [mode, '5000'], suite: 'unit', timeout: 60,
+	test('unit/ringperf/message_cost/' + mode, message_cost, args: [mode, '5000'], kwargs: unit_test,
 		env: ['MALLOC_PERTURB_=0'])
 endforeach
-if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and valgrind.found()
-	test('unit/ringperf/instructions', find_program('../perf/instructions.py'),
-		args: [message_cost, cc.get_id() + ' ' + cc.version(), '--of', 'messages'], suite: 'unit', timeout: 300,
-		is_parallel: false, env: ['MALLOC_PERTURB_=0'])
-endif

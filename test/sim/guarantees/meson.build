@@ -9,5 +9,4 @@ sim_guarantees = executable('sim_guarantees', 'checker.c', 'clients.c', 'definit
 test('sim/guarantees', sim_guarantees, args: ['0', '400'], suite: 'sim', timeout: 900)
 test('sim/guarantees/corrupt_frames', sim_guarantees, args: ['0', '40', '--corrupt'], suite: 'sim', timeout: 600)
 test('sim/guarantees/many', sim_guarantees, args: ['0', '10000'], suite: 'long', timeout: 3600)
-test('sim/guarantees/mutations', find_program('mutations.py'), args: sim_guarantees, suite: 'long', priority: 1,
-	timeout: 3600)
+test_programs += sim_guarantees

@@ -1,62 +1,48 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds a simulator in which one passage of one source file has been changed, with the build's own commands."""
-import contextlib
-import pathlib
+"""Builds a program in which one passage of one source file has been changed, with the build's own commands."""
 import re
 import shlex
-import subprocess
-import tempfile
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+from harness import build
+from harness.common import run
 
 
 def with_output(command, output):
     """Returns a compiler command that writes `output` and leaves the build's dependency file alone."""
     command = list(command)
-    for option in ("-o", "-MF"):
-        if option in command:
-            command[command.index(option) + 1] = str(output) + ("" if option == "-o" else ".d")
+    command[command.index("-o") + 1] = output
+    if "-MF" in command:
+        command[command.index("-MF") + 1] = f"{output}.d"
     return command
 
 
-class Simulator:
-    """A program that ninja has built."""
+def translation_unit(commands, source, copy):
+    """Returns the command that compiles `source`, and the file that compiles `copy` in its place."""
+    for command in commands:
+        unit = build.folder() / command[-1]
+        if unit.resolve() == source:
+            return command, copy
+        # A unity build compiles a library as one generated file, which includes the sources.
+        if "-unity" in unit.name and unit.suffix == ".c":
+            text, count = re.subn(rf"<.*{re.escape(str(source.relative_to(build.ROOT)))}>", f'"{copy}"', unit.read_text())
+            if count == 1:
+                copy.with_name("unity.c").write_text(text)
+                return command, copy.with_name("unity.c")
+    raise AssertionError(f"the program does not contain {source}")
 
-    def __init__(self, path):
-        path = pathlib.Path(path).resolve()
-        self.build = next(folder for folder in path.parents if (folder / "build.ninja").exists())
-        listing = subprocess.check_output(["ninja", "-t", "commands", path.relative_to(self.build)],
-                                          cwd=self.build, text=True)
-        self.commands = [shlex.split(line) for line in listing.splitlines()]
 
-    def translation_unit(self, source, copy):
-        """Returns the command that compiles `source`, and the file that compiles `copy` in its place."""
-        for command in self.commands:
-            unit = self.build / command[-1]
-            if unit.resolve() == source:
-                return command, copy
-            # A unity build compiles a library as one generated file, which includes the sources.
-            if "-unity" in unit.name and unit.suffix == ".c":
-                text, count = re.subn(rf"<.*{re.escape(str(source.relative_to(ROOT)))}>", f'"{copy}"', unit.read_text())
-                if count == 1:
-                    copy.with_name("unity.c").write_text(text)
-                    return command, copy.with_name("unity.c")
-        raise AssertionError(f"the simulator does not contain {source}")
-
-    @contextlib.contextmanager
-    def mutant(self, name, original, replacement):
-        """Yields the path of a temporary simulator with one mutation. `name` is relative to the repository."""
-        source = ROOT / name
-        text = source.read_text()
-        assert text.count(original) == 1, f"{name} must contain {original!r} exactly once; update the mutation"
-        with tempfile.TemporaryDirectory() as folder:
-            copy, mutant, program = (pathlib.Path(folder) / n for n in (source.name, "mutant.o", "simulator"))
-            copy.write_text(text.replace(original, replacement))
-            command, unit = self.translation_unit(source, copy)
-            subprocess.run([*with_output(command[:-1], mutant), "-w", "-O1", "-iquote", source.parent, unit],
-                           cwd=self.build, check=True)
-            # The linker then has no reason to take the original file from the library.
-            link_command = with_output(self.commands[-1], program)
-            link_command.insert(link_command.index("-o"), str(mutant))
-            subprocess.run(link_command, cwd=self.build, check=True)
-            yield program
+def build_mutant(target, folder, source, original, replacement):
+    """Builds the ninja target in `folder` with one mutation, and returns the program's path."""
+    commands = [shlex.split(line) for line in run("ninja", "-t", "commands", target, cwd=build.folder()).stdout.splitlines()]
+    text = source.read_text()
+    assert text.count(original) == 1, f"{source} must contain {original!r} exactly once; update the mutation"
+    copy, mutant, program = folder / source.name, folder / "mutant.o", folder / "mutant"
+    copy.write_text(text.replace(original, replacement))
+    command, unit = translation_unit(commands, source, copy)
+    # Optimizing the file would take longer than most mutants run.
+    run(*with_output(command[:-1], mutant), "-w", "-O0", "-iquote", source.parent, unit, cwd=build.folder(), timeout=None)
+    # The linker then has no reason to take the original file from the library.
+    link_command = with_output(commands[-1], program)
+    link_command.insert(link_command.index("-o"), mutant)
+    run(*link_command, cwd=build.folder())
+    return program

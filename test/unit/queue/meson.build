@@ -9,6 +9,5 @@ foreach t : ['behaviour', 'budget', 'dispatch', 'inspect', 'log', 'memory', 'pee
 endforeach
 
 if get_option('b_sanitize') == 'none' and find_program('valgrind', required: false).found() and cc.has_header('valgrind/callgrind.h')
-	test('unit/queue/scaling', find_program('scaling.py'),
-		args: executable('queue_scaling', 'scaling.c', dependencies: queue_cluster), kwargs: unit_test)
+	test_programs += executable('queue_scaling', 'scaling.c', dependencies: [queue_cluster, dep_fast_link])
 endif

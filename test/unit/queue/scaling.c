@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Runs one scenario of scaling.py, which counts the instructions of the function measure().
+ * Runs the scenarios of test_scaling.py, which counts the instructions of the function measure().
  *
- *	queue_scaling SCENARIO COUNT
+ *	queue_scaling SCENARIO COUNT [SCENARIO COUNT...]
  *
+ * Each scenario runs in a child process, and the program prints the pid of each child.
  * The table `scenarios` says what COUNT means for each scenario.
  */
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
 #include <valgrind/callgrind.h>
 
 #include <base/util/assert.h>
@@ -569,15 +572,17 @@ static __attribute__((noinline, used)) void measure(void (*volatile round)(void)
 		round();
 }
 
-int main(int argc, char **argv)
+static int run_scenario(const char *name, unsigned scenario_count)
 {
 	const struct scenario *s = scenarios, *end = s + RP_ARRAY_SIZE(scenarios);
 
-	while (argc == 3 && s < end && strcmp(s->name, argv[1]) != 0)
+	while (s < end && strcmp(s->name, name) != 0)
 		s++;
-	if (argc != 3 || s == end)
-		return fputs("usage: queue_scaling SCENARIO COUNT\n", stderr), 2;
-	count = (unsigned)atoi(argv[2]);
+	if (s == end) {
+		fprintf(stderr, "queue_scaling: there is no scenario %s\n", name);
+		return 2;
+	}
+	count = scenario_count;
 	rp_log_set_level(RP_LOG_ERROR);
 	cluster_init(c, 1, s->round == move_scan ? 2 : 1);
 	c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
@@ -592,5 +597,28 @@ int main(int argc, char **argv)
 	RP_ASSERT(s->is_scan || events == ROUNDS);
 	CALLGRIND_STOP_INSTRUMENTATION;
 	cluster_fini(c);
+	return 0;
+}
+
+int main(int argc, char **argv)
+{
+	if (argc < 3 || argc % 2 == 0) {
+		fputs("usage: queue_scaling SCENARIO COUNT [SCENARIO COUNT...]\n", stderr);
+		return 2;
+	}
+	for (int i = 1; i < argc; i += 2) {
+		pid_t child = fork();
+		int status = -1;
+
+		RP_ASSERT(child >= 0);
+		if (child == 0)
+			return run_scenario(argv[i], (unsigned)atoi(argv[i + 1]));
+		waitpid(child, &status, 0);
+		if (status != 0) {
+			fprintf(stderr, "queue_scaling: the scenario %s has failed\n", argv[i]);
+			return 1;
+		}
+		dprintf(STDOUT_FILENO, "%d\n", (int)child);
+	}
 	return 0;
 }

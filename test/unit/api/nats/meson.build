@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-nats_rig = static_library('nats_rig', 'rig.c', dependencies: dep_nats)
+nats_rig = static_library('nats_rig', 'rig.c', dependencies: [dep_nats, dep_test])
 dep_nats_rig = declare_dependency(link_with: nats_rig, dependencies: dep_nats)
 nats_dialogue = static_library('nats_dialogue', 'dialogue.c', dependencies: [dep_nats_rig, dep_cmocka])
 foreach name : ['connection', 'core', 'stream', 'consumer', 'job']
 	test('unit/api/nats/' + name, executable('nats_' + name + '_test', name + '_test.c',
-		link_with: nats_dialogue, dependencies: [dep_nats_rig, dep_cmocka]), suite: 'unit', timeout: 120)
+		link_with: nats_dialogue, dependencies: [dep_nats_rig, dep_cmocka]), kwargs: unit_test)
 endforeach
 test('unit/api/nats/route', executable('nats_route_test', 'route_test.c', dependencies: [dep_nats, dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode')
+	kwargs: unit_test)
 test('unit/api/nats/tls',
-	executable('nats_tls_test', 'tls_test.c', '../../base/tls/test_certs.c', dependencies: [dep_nats, dep_tls, dep_grpc, dep_cmocka]),
-	suite: 'unit', protocol: 'exitcode')
+	executable('nats_tls_test', 'tls_test.c', link_with: test_certs, dependencies: [dep_nats, dep_tls, dep_grpc, dep_cmocka]),
+	kwargs: unit_test)
 test('unit/api/nats/old_messages',
-	executable('nats_old_messages_test', 'old_messages_test.c', dependencies: [dep_nats, dep_cmocka]), suite: 'unit')
+	executable('nats_old_messages_test', 'old_messages_test.c', dependencies: [dep_nats, dep_cmocka]), kwargs: unit_test)

@@ -347,7 +347,7 @@ static void test_each_option(void **state)
 		const struct conf_entry *e = &conf_entries[i];
 
 		/*
-		 * initial_cluster needs data_dir, which conf/golden checks. No valid
+		 * initial_cluster needs data_dir, which test_golden.py checks. No valid
 		 * file differs from another in auth.required alone; see test_auth_required.
 		 */
 		if (e->kind != CONF_OPTION || strcmp(e->name, "initial_cluster") == 0 ||
@@ -385,7 +385,7 @@ static void test_each_item_option(void **state)
 			const struct conf_entry *e = &conf_item_entries[i];
 			const char *value = value_for(e);
 
-			/* These options need data_dir; conf/golden checks the refusal. */
+			/* These options need data_dir; test_golden.py checks the refusal. */
 			if (strcmp(e->section, list->item) != 0 ||
 				strcmp(e->name, "durability") == 0 || strstr(e->name, "copies"))
 				continue;

@@ -1,17 +1,20 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that the simulator notices a broken rule: mutations.py SIMULATOR [NUMBER...]
+"""Checks that the simulator notices a broken rule.
 
-Each mutation changes one passage in a temporary copy of one source file. The script links the copy into the simulator
+Each mutation changes one passage in a temporary copy of one source file. The test links the copy into the simulator
 with the build's own commands. The simulator must then report a violation of the named guarantee.
 A crash of the simulator, an event with the count 0, and a seed that also fails without the mutation do not count.
 """
 import re
 import subprocess
-import sys
 
-from mutant import Simulator
+import pytest
 
+from harness import build
+from harness.common import need_library, run
+from sim.guarantees.mutant import build_mutant
+
+SIMULATOR = "test/sim/guarantees/sim_guarantees"
 # Most mutations fail within 100 seeds, but a few need thousands.
 SEEDS = 30000
 # The seeds that last exposed the rare faults are tried first. An outdated seed only costs time.
@@ -28,7 +31,8 @@ LIKELY_SEEDS = {
     "a late retry after a failover is pending for no consumer group": 184,
 }
 
-# (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/; the original text; the replacement)
+# (the guarantee or a word of the report, or None for any violation; the fault; the file below lib/;
+# the original text; the replacement)
 MUTATIONS = [
     ("G1", "a transfer omits the log", "queue/replica.c",
      "!send_log(s, to) && ", ""),
@@ -109,7 +113,8 @@ MUTATIONS = [
     ("G3", "a stopping dispatcher exits before it has passed on the delivery state", "queue/transfer.c",
      "(qs->local_count > 0 || qs->journal)", "qs->local_count > 0"),
     (None, "a checkpoint commits without a sync of the queues' files", "durable/checkpoint.c",
-     "batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});\n\t\tk->state", "batch_add(d, (struct rp_durable_io){RP_DURABLE_READ});\nk->state"),
+     "batch_add(d, (struct rp_durable_io){RP_DURABLE_SYNC});\n\t\tk->state",
+     "batch_add(d, (struct rp_durable_io){RP_DURABLE_READ});\nk->state"),
     (None, "a checkpoint deletes files before its commit is synced", "durable/checkpoint.c",
      " && d->disk.synced_cuts == d->disk.cuts", ""),
     (None, "an index does not get the acks", "durable/block.c",
@@ -155,32 +160,26 @@ MUTATIONS = [
 ]
 
 
-def first_violation(simulator, mutant, guarantee, first, count):
+def first_violation(mutant, guarantee, first, count):
     """Returns the mutant's first report about a guarantee in a seed that the simulator passes, or None."""
-    with subprocess.Popen([mutant, str(first), str(count)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
+    with subprocess.Popen([mutant, str(first), str(count)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True) as process:
         try:
-            for line in run.stdout:
+            for line in process.stdout:
                 found = re.match(rf"seed (\d+), .*{guarantee or ''}.*", line)
-                if found and subprocess.run([simulator, found[1], "1"], capture_output=True).returncode == 0:
+                if found and run(build.built(SIMULATOR), found[1], 1, status=None).returncode == 0:
                     return found[0]
             return None
         finally:
-            run.kill()
+            process.kill()
 
 
-def main():
-    simulator = Simulator(sys.argv[1])
-    missed = 0
-    for number, (guarantee, fault, name, original, replacement) in enumerate(MUTATIONS):
-        if sys.argv[2:] and str(number) not in sys.argv[2:]:
-            continue
-        with simulator.mutant("lib/" + name, original, replacement) as mutant:
-            # A run of a single seed would print that seed's history.
-            found = (first_violation(sys.argv[1], mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or
-                     first_violation(sys.argv[1], mutant, guarantee, 0, SEEDS))
-        print(f"{'ok' if found else 'MISSED'} {number}, {fault}: {found}", flush=True)
-        missed += not found
-    return 1 if missed else 0
-
-
-sys.exit(main())
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("guarantee, fault, name, original, replacement", MUTATIONS,
+                         ids=[re.sub(r"\W+", "_", mutation[1]) for mutation in MUTATIONS])
+def test_mutation(tmp_path, guarantee, fault, name, original, replacement):
+    need_library("raft")
+    mutant = build_mutant(SIMULATOR, tmp_path, build.ROOT / "lib" / name, original, replacement)
+    # A run of a single seed would print that seed's history.
+    assert first_violation(mutant, guarantee, LIKELY_SEEDS.get(fault, 0), 2) or first_violation(mutant, guarantee, 0, SEEDS)

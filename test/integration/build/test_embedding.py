@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that external programs can use the libraries in the ways that docs/how-to/embedding.md describes."""
+import json
+import os
+import re
+import shutil
+import sys
+import urllib.request
+
+import pytest
+
+from harness import build
+from harness.build import ROOT
+from harness.cluster import Cluster
+from harness.common import WAIT_S, need, run, skip
+from harness.ports import free_port
+
+C_EXAMPLE = ROOT / "app/embed/embed.c"
+STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Wno-unused-parameter", "-Werror"]
+
+
+class Installation:
+    """The headers, the libraries and the pkg-config files, installed below a folder."""
+
+    def __init__(self, root):
+        run("meson", "install", "-C", build.folder(), "--no-rebuild", "--tags", "devel,runtime", "--destdir", root)
+        pc_file, = root.rglob("ringpost-node.pc")
+        self.root, self.libdir = root, pc_file.parents[1]
+
+    def compile(self, package, output, *command):
+        """Runs a compiler with the flags of a pkg-config package, and returns the path of the output."""
+        env = dict(os.environ, PKG_CONFIG_LIBDIR=str(self.libdir / "pkgconfig"), PKG_CONFIG_SYSROOT_DIR=str(self.root))
+        flags = run("pkg-config", "--cflags", "--libs", package, env=env).stdout.split()
+        run(*command, *flags, f"-Wl,-rpath,{self.libdir}", "-o", self.root / output)
+        return self.root / output
+
+    def exports(self, library):
+        return run("nm", "-D", "--defined-only", "--format=just-symbols", self.libdir / library).stdout
+
+
+@pytest.fixture
+def installed(tmp_path):
+    need("meson", "cc", "c++")
+    if build.is_sanitized():
+        skip("a program without a sanitizer cannot load an instrumented library")
+    # meson sets this path, which would hide the installed library behind the one in the build tree.
+    os.environ.pop("LD_LIBRARY_PATH", None)
+    return Installation(tmp_path / "root")
+
+
+def use_as_ringpostd(program, folder):
+    """Makes the clusters of this test start `program` in place of ringpostd."""
+    (folder / "app/ringpostd").mkdir(parents=True)
+    (folder / "app/ringpostd/ringpostd").symlink_to(program)
+    (folder / "app/ringpostctl").symlink_to(build.folder() / "app/ringpostctl")
+    os.environ["RP_BUILD"] = str(folder)
+
+
+def check_example(program, folder):
+    """The C example consumes three messages and exits."""
+    use_as_ringpostd(program, folder)
+    with Cluster(nodes=1) as cluster:
+        node = cluster.nodes[0]
+        node.wait_log("ready on port")
+        for i in range(3):
+            node.etcdctl("put", f"/q/jobs/p/job-{i}", "hello")
+        assert node.process.wait(timeout=WAIT_S) == 0
+        assert "job job-2: hello" in node.log_text()
+
+
+def test_client_library_works_from_c_and_cpp_without_dpdk(installed, tmp_path):
+    worker = installed.compile("ringpost", "worker", "cc", "-std=gnu11", *STRICT, ROOT / "docs/examples/libringpost/worker.c")
+    loaded = run("ldd", worker).stdout
+    assert "libringpost.so.1 " in loaded and "librte" not in loaded
+
+    source = tmp_path / "client.cpp"
+    source.write_text("#include <ringpost/client.h>\nint main() { return rp_client_status_name(RP_CLIENT_FULL)[0] != 'F'; }\n")
+    run(installed.compile("ringpost", "client", "c++", "-std=c++11", *STRICT, source))
+
+
+def test_libraries_export_exactly_the_functions_of_their_headers(installed):
+    declared = re.findall(r"^(?!static)\w[^(\n]*\b(rp_client_\w+)\(", (ROOT / "lib/client/client.h").read_text(), re.M)
+    assert sorted(re.findall(r"^(\w+)@", installed.exports("libringpost.so"), re.M)) == sorted(declared)
+
+    exported = installed.exports("libringpost-node.so").split()
+    headers = "".join(h.read_text() for h in installed.root.rglob("ringpost/*.h"))
+    assert not [symbol for symbol in exported if f"{symbol}(" not in headers and not symbol.startswith("rte_intr_")]
+    declared = set(re.findall(r"\b(rp_\w+)\(", re.sub(r"/\*.*?\*/|^#.*?$", "", headers, flags=re.S | re.M)))
+    inline = set(re.findall(r"static inline [^(]*?(rp_\w+)\(", headers))
+    assert declared - inline <= set(exported)
+
+
+def test_c_example(installed, tmp_path):
+    check_example(installed.compile("ringpost-node", "c", "cc", "-std=c11", *STRICT, C_EXAMPLE), tmp_path)
+
+
+def test_cpp_nodes_link_and_their_driver_registers_interrupts_through_the_library(installed, tmp_path, start):
+    source = ROOT / "test/integration/build/embed.cpp"
+    use_as_ringpostd(installed.compile("ringpost-node", "cpp", "c++", "-std=c++11", *STRICT, source), tmp_path)
+    cluster = start(Cluster(nodes=2, port="memif"))
+    first, second = cluster.nodes
+    assert urllib.request.urlopen(f"http://{second.client}/embedded", timeout=WAIT_S).read() == b"from C++"
+
+    first.stop()
+    first.launcher = ["env", "LD_DEBUG=bindings", f"LD_DEBUG_OUTPUT={tmp_path}/bindings"]
+    first.start()
+    cluster.join()
+    bindings = (tmp_path / f"bindings.{first.process.pid}").read_text()
+    targets = re.findall(r"librte_net_memif\S+ \[0\] to (\S+) .*`rte_intr_callback_register'", bindings)
+    assert targets and all("libringpost-node" in target for target in targets)
+
+
+def test_a_node_whose_drivers_would_bypass_the_library_is_refused(installed, tmp_path):
+    eal_first = installed.compile("ringpost-node", "eal-first", "cc", C_EXAMPLE, "-Wl,--no-as-needed", "-lrte_eal")
+    plugin = installed.compile("ringpost-node", "plugin.so", "cc", "-shared", "-fPIC", C_EXAMPLE)
+    load = ("import ctypes, sys; argv = [a.encode() for a in sys.argv[1:]]; "
+            "sys.exit(ctypes.CDLL(sys.argv[1], ctypes.RTLD_LOCAL).main(len(argv), (ctypes.c_char_p * len(argv))(*argv)))")
+    for command in [eal_first], [sys.executable, "-c", load, plugin]:
+        refusal = run(*command, f"--listen-client-urls=http://127.0.0.1:{free_port()}", "--dpdk-hugepages=off",
+                      "--dpdk-memory-mib=128", cwd=tmp_path, status=None)
+        assert refusal.returncode > 0 and "after libringpost-node" in refusal.stderr
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_subproject(tmp_path):
+    need("meson", "cc")
+    project, folder = tmp_path / "outer", tmp_path / "build"
+    (project / "subprojects").mkdir(parents=True)
+    (project / "subprojects/ringpost").symlink_to(ROOT)
+    shutil.copy(C_EXAMPLE, project)
+    snippet = re.search(r"```meson\n(.*?)```", (ROOT / "docs/how-to/embedding.md").read_text(), re.S)[1]
+    (project / "meson.build").write_text("project('outer', 'c')\n" + snippet)
+    # An unoptimized build takes a fraction of the time.
+    run("meson", "setup", folder, project, "-Ddebug=false", "-Doptimization=0", "--force-fallback-for=ringpost", timeout=None)
+    assert json.loads(run("meson", "introspect", "--tests", folder).stdout) == []
+    assert "cmocka" not in run("meson", "introspect", "--dependencies", folder).stdout
+    run("ninja", "-C", folder, "embed", timeout=None)
+    check_example(folder / "embed", tmp_path)

@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks that clang-format would change no C file, and that the Grafana dashboard is up to date."""
+import shutil
+
+import pytest
+
+from harness.common import run, skip
+from lint import tree
+
+
+@pytest.mark.parametrize("folders", [["lib"], ["app", "compat", "test", "tools/load"]], ids=["lib", "others"])
+def test_clang_format(folders):
+    program = shutil.which("clang-format-14") or shutil.which("clang-format")
+    if not program or " version 14." not in run(program, "--version").stdout:
+        skip("clang-format 14 is not installed, and other versions lay out the code differently")
+    sources = tree.files("*.c", "*.h", under=folders)
+    assert sources
+    run(program, "--dry-run", "-Werror", "--ferror-limit=1", *sources, timeout=None)
+
+
+def test_dashboard():
+    run(tree.ROOT / "tools/grafana/make.py", "--check")
