@@ -13,4 +13,6 @@ def test_python(tool, options):
     pytest.importorskip(tool)
     scripts = [path for path in (tree.ROOT / "tools").iterdir()
                if path.is_file() and not path.suffix and "python" in path.read_text().splitlines()[0]]
-    run(sys.executable, "-m", tool, *options, *tree.files("*.py"), *scripts, cwd=tree.ROOT, timeout=None)
+    # The examples in docs/ keep the short layout of the pages that quote them.
+    modules = tree.files("*.py", under=["lib", "app", "test", "tools", "proto"])
+    run(sys.executable, "-m", tool, *options, *modules, *scripts, cwd=tree.ROOT, timeout=None)

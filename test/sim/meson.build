@@ -8,7 +8,7 @@ sim_links = executable('sim_links', 'sim_links.c', dependencies: [dep_sim, dep_t
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 600)
 sim_paths = executable('sim_paths', 'sim_paths.c', dependencies: [dep_sim, dep_test])
 test('sim/paths', sim_paths, args: ['1'], suite: 'sim', timeout: 600)
-benchmark('sim/paths-long', sim_paths, args: ['100'], suite: 'long', timeout: 3600)
+test('sim/paths-long', sim_paths, args: ['100'], suite: 'long', timeout: 3600)
 test('sim/cost', sim_cost, suite: 'sim', timeout: 600)
 sim_place = executable('sim_place', 'sim_place.c', dependencies: [dep_sim, dep_test])
 test('sim/place', sim_place, suite: 'sim', timeout: 600)

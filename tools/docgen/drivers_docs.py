@@ -10,11 +10,13 @@ INTRODUCTION = """# Drivers
 
 <!-- Generated from drivers-config/ by tools/docgen/drivers_docs.py. Do not edit. -->
 
-A port takes its ring sizes, buffer limits and offloads from the file of its DPDK driver in `drivers-config/`. The file is selected
-by the driver name that the device reports. A device without a file of its own gets the file `generic`.
+A port takes its ring sizes, buffer limits and offloads from the file of its DPDK driver in `drivers-config/`.
+The file is selected by the driver name that the device reports.
+A device without a file of its own gets the file `generic`.
 
-**No driver has been run on a physical NIC.** "Run" means that the project's tests move traffic through the driver, on an emulated
-or virtual device. "Only read" means that the values come from documentation and source code, and that the driver was never started.
+**No driver has been run on a physical NIC.** "Run" means that the project's tests move traffic through the driver,
+on an emulated or virtual device. "Only read" means that the values come from documentation and source code, and
+that the driver was never started.
 """
 
 

@@ -15,22 +15,22 @@ HERE = Path(__file__).resolve().parent
 FATES = HERE.parent.parent / 'lib/base/stats/message_outcome.def'
 
 R = '[$__rate_interval]'
-I = 'instance=~"$instance"'
-Q = I + ',queue=~"$queue"'
+INSTANCE = 'instance=~"$instance"'
+Q = INSTANCE + ',queue=~"$queue"'
 NOT_CANCELLED = ',code!="CANCELLED"'
 FAILED = ',code!~"OK|CANCELLED"'
 
 
-def rate(name, by='instance', labels=I):
+def rate(name, by='instance', labels=INSTANCE):
     return f'sum by ({by}) (rate({name}{{{labels}}}{R}))'
 
 
 def total(name, by='instance'):
-    return f'sum by ({by}) ({name}{{{I}}})'
+    return f'sum by ({by}) ({name}{{{INSTANCE}}})'
 
 
 def quantile(q, name):
-    return f'histogram_quantile({q}, sum by (instance, le) (rate({name}_bucket{{{I}}}{R})))'
+    return f'histogram_quantile({q}, sum by (instance, le) (rate({name}_bucket{{{INSTANCE}}}{R})))'
 
 
 def top(expression):
@@ -58,27 +58,27 @@ def fates(which):
 ROWS = [
     ('Overview', [
         ('Nodes up', 'short', [('up{job="ringpost"}', '{{instance}}')]),
-        ('Accepts writes', 'short', [(f'etcd_server_has_leader{{{I}}}', '{{instance}}')]),
+        ('Accepts writes', 'short', [(f'etcd_server_has_leader{{{INSTANCE}}}', '{{instance}}')]),
         ('Links and peers', 'short', [(total('ringpost_link_bundles_up'), '{{instance}} links'),
                                       (total('ringpost_repl_peers_online'), '{{instance}} peers')]),
-        ('Memory', 'bytes', [(f'process_resident_memory_bytes{{{I}}}', '{{instance}}')]),
+        ('Memory', 'bytes', [(f'process_resident_memory_bytes{{{INSTANCE}}}', '{{instance}}')]),
     ]),
     ('Messages', [
         ('Messages received', 'ops', [(rate('ringpost_queue_puts_total'), '{{instance}} puts'),
-                       (rate('ringpost_queue_enqueued_total'), '{{instance}} enqueued')]),
+                                      (rate('ringpost_queue_enqueued_total'), '{{instance}} enqueued')]),
         ('Acknowledged', 'ops', [(rate('ringpost_queue_acks_total'), '{{instance}}')]),
         ('Messages stored', 'short', [(total('ringpost_queue_messages'), '{{instance}}')]),
         ('Message memory in use', 'percentunit',
          [(f'{total("ringpost_queue_memory_bytes")} / {total("ringpost_queue_memory_limit_bytes")}', '{{instance}}')]),
         ('Oldest ready message, by queue', 's',
-         [(f'topk(10, max by (instance, queue) (ringpost_queue_ready_oldest_seconds{{{I}}}))', '{{instance}} {{queue}}')]),
+         [(f'topk(10, max by (instance, queue) (ringpost_queue_ready_oldest_seconds{{{INSTANCE}}}))', '{{instance}} {{queue}}')]),
         ('Time from put to delivery', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
-                                       (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
+                                            (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
         ('Refused or discarded, by reason', 'ops',
          [(rate(f'ringpost_queue_{name}_total'), '{{instance}} ' + name) for name in fates('REASON') + fates('REFUSED')]),
         ('Dead letters', 'ops', [(rate('ringpost_queue_dead_letters_total'), '{{instance}}')]),
         ('Queues that changed dispatcher', 'short',
-         [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{I}}}{R}))', '{{instance}} ' + name)
+         [(f'sum by (instance) (increase(ringpost_queue_{name}_total{{{INSTANCE}}}{R}))', '{{instance}} ' + name)
           for name in ('transfers_out', 'failovers', 'dispatchers_lost', 'ownership_lost')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
     ]),
@@ -107,50 +107,52 @@ ROWS = [
            '{{queue}}')]),
     ]),
     ('Raft and durable queues', [
-        ('Raft leader', 'short', [(f'etcd_server_is_leader{{{I}}} and on (instance) ringpost_raft_term', '{{instance}}')]),
-        ('Leader changes', 'short', [(f'increase(etcd_server_leader_changes_seen_total{{{I}}}{R})', '{{instance}}')]),
-        ('Raft entries that a member lacks', 'short', [(f'max by (member) (ringpost_raft_lag_entries{{{I}}})', '{{member}}')]),
+        ('Raft leader', 'short', [(f'etcd_server_is_leader{{{INSTANCE}}} and on (instance) ringpost_raft_term', '{{instance}}')]),
+        ('Leader changes', 'short', [(f'increase(etcd_server_leader_changes_seen_total{{{INSTANCE}}}{R})', '{{instance}}')]),
+        ('Raft entries that a member lacks', 'short',
+         [(f'max by (member) (ringpost_raft_lag_entries{{{INSTANCE}}})', '{{member}}')]),
         ('Time to sync the Raft log', 's', [(quantile(0.99, 'etcd_disk_wal_fsync_duration_seconds'), '{{instance}} p99')]),
-        ('Lag of the copies, by dispatcher', 'bytes', [(f'ringpost_durable_lag_bytes{{{I}}}', '{{instance}}')]),
+        ('Lag of the copies, by dispatcher', 'bytes', [(f'ringpost_durable_lag_bytes{{{INSTANCE}}}', '{{instance}}')]),
         ('Durable queues that lack copies', 'short',
-         [(f'ringpost_durable_queues_{name}{{{I}}}', '{{instance}} ' + legend)
+         [(f'ringpost_durable_queues_{name}{{{INSTANCE}}}', '{{instance}} ' + legend)
           for name, legend in (('degraded', 'degraded'), ('few_copies', 'stopped'), ('offline', 'offline'))]),
-        ('Size of the logs', 'bytes', [(f'ringpost_durable_log_bytes{{{I}}}', '{{instance}} messages'),
-                                       (f'ringpost_raft_log_bytes{{{I}}}', '{{instance}} Raft')]),
-        ('Free disk space', 'bytes', [(f'ringpost_raft_disk_free_bytes{{{I}}}', '{{instance}}')]),
+        ('Size of the logs', 'bytes', [(f'ringpost_durable_log_bytes{{{INSTANCE}}}', '{{instance}} messages'),
+                                       (f'ringpost_raft_log_bytes{{{INSTANCE}}}', '{{instance}} Raft')]),
+        ('Free disk space', 'bytes', [(f'ringpost_raft_disk_free_bytes{{{INSTANCE}}}', '{{instance}}')]),
     ]),
     ('Shards', [
-        ('Utilization', 'percentunit', [(f'ringpost_shard_busy_ratio{{{I}}}', '{{instance}} {{shard}}')]),
-        ('Cycles per message', 'short', [(f'ringpost_shard_message_cycles{{{I}}}', '{{instance}} {{shard}}')]),
+        ('Utilization', 'percentunit', [(f'ringpost_shard_busy_ratio{{{INSTANCE}}}', '{{instance}} {{shard}}')]),
+        ('Cycles per message', 'short', [(f'ringpost_shard_message_cycles{{{INSTANCE}}}', '{{instance}} {{shard}}')]),
         ('Frames per receive burst', 'short',
          [(f'{rate("ringpost_shard_rx_burst_frames_sum", "instance, shard")} / '
            f'{rate("ringpost_shard_rx_burst_frames_count", "instance, shard")}', '{{instance}} {{shard}}')]),
         ('Fill level of the fullest ring', 'percentunit',
-         [(f'max by (instance) (ringpost_ring_used{{{I}}} / ringpost_ring_size{{{I}}})', '{{instance}}')]),
-        ('Loop iterations over 1 ms', 'ops', [(rate('ringpost_shard_slow_loops_total', 'instance, shard'), '{{instance}} {{shard}}')]),
-        ('Longest loop iteration', 's', [(f'ringpost_shard_loop_gap_max_seconds{{{I}}}', '{{instance}} {{shard}}')]),
+         [(f'max by (instance) (ringpost_ring_used{{{INSTANCE}}} / ringpost_ring_size{{{INSTANCE}}})', '{{instance}}')]),
+        ('Loop iterations over 1 ms', 'ops',
+         [(rate('ringpost_shard_slow_loops_total', 'instance, shard'), '{{instance}} {{shard}}')]),
+        ('Longest loop iteration', 's', [(f'ringpost_shard_loop_gap_max_seconds{{{INSTANCE}}}', '{{instance}} {{shard}}')]),
         ('Free buffers', 'percentunit',
-         [(f'ringpost_pool_free{{{I}}} / ringpost_pool_size{{{I}}}', '{{instance}} {{pool}}')]),
+         [(f'ringpost_pool_free{{{INSTANCE}}} / ringpost_pool_size{{{INSTANCE}}}', '{{instance}} {{pool}}')]),
     ]),
     ('Network', [
         ('Frames on DPDK ports', 'pps', [(rate('ringpost_port_rx_packets_total'), '{{instance}} in'),
-                                    (rate('ringpost_port_tx_packets_total'), '{{instance}} out')]),
+                                         (rate('ringpost_port_tx_packets_total'), '{{instance}} out')]),
         ('TCP retransmission ratio', 'percentunit',
          [(f'{rate("ringpost_tcp_rtx_segments_total")} / {rate("ringpost_tcp_tx_segments_total")}', '{{instance}}')]),
         ('Link failures, by reason', 'short',
-         [(f'sum by (instance, reason) (increase(ringpost_link_downs_total{{{I}}}{R})) > 0', '{{instance}} {{reason}}')]),
+         [(f'sum by (instance, reason) (increase(ringpost_link_downs_total{{{INSTANCE}}}{R})) > 0', '{{instance}} {{reason}}')]),
         ('Switches to the gRPC fallback', 'ops',
          [(rate('ringpost_stream_fallbacks_total', 'instance') + ' > 0', '{{instance}}')]),
     ]),
     ('Clients', [
-        ('gRPC calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{I}}}{R}))',
-                           '{{instance}} {{grpc_method}}')]),
+        ('gRPC calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{INSTANCE}}}{R}))',
+                                '{{instance}} {{grpc_method}}')]),
         ('Failed gRPC calls', 'ops',
-         [(f'sum by (instance, grpc_method, grpc_code) (rate(grpc_server_handled_total{{{I},grpc_code!="OK"}}{R}))',
+         [(f'sum by (instance, grpc_method, grpc_code) (rate(grpc_server_handled_total{{{INSTANCE},grpc_code!="OK"}}{R}))',
            '{{instance}} {{grpc_method}} {{grpc_code}}')]),
-        ('Connections', 'short', [(f'ringpost_grpc_conns_open{{{I}}}', '{{instance}}')]),
-        ('Keys', 'short', [(f'ringpost_kv_keys{{{I}}}', '{{instance}}')]),
-        ('Watchers', 'short', [(f'etcd_debugging_mvcc_watcher_total{{{I}}}', '{{instance}}')]),
+        ('Connections', 'short', [(f'ringpost_grpc_conns_open{{{INSTANCE}}}', '{{instance}}')]),
+        ('Keys', 'short', [(f'ringpost_kv_keys{{{INSTANCE}}}', '{{instance}}')]),
+        ('Watchers', 'short', [(f'etcd_debugging_mvcc_watcher_total{{{INSTANCE}}}', '{{instance}}')]),
         ('Watch events', 'ops', [(rate('etcd_debugging_mvcc_events_total'), '{{instance}}')]),
     ]),
 ]
