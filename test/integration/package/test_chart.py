@@ -187,7 +187,7 @@ def test_starts(install, image):
     wait_message(b, "disk")
 
     # A container restarts within its pod while the queue is offline.
-    c.kill()
+    c.stop(signal.SIGKILL)
     c.start()
     wait_joined(kube)
     wait_until("the queue is still offline", lambda: queue_states(c)["replicated"] == "offline")
