@@ -25,6 +25,11 @@ VIRTUAL_DRIVERS = ("net_af_packet", "net_af_xdp", "net_memif", "net_pcap", "net_
 from harness.standalone import Etcd, Ringpostd  # noqa: E402
 
 
+def pytest_configure():
+    if not (build.folder() / "build.ninja").exists():
+        raise pytest.UsageError(f"{build.folder()} is not a build folder; run tools/check, or name a folder in RP_BUILD")
+
+
 @pytest.fixture(autouse=True)
 def tmp_path():
     """The test's folder, which also holds its other temporary files. RP_KEEP=1 keeps the folder.

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Hides the stalls of a busy machine from a test that runs both ends of a protocol with real timers.
- * In a program that contains this file, and in its libraries, CLOCK_MONOTONIC follows real time but
- * advances by at most STEP_MAX_NS from one reading to the next.
+ * Hides the stalls of a busy machine from a test that runs both ends of a protocol with real
+ * timers. In a program that contains this file, and in its libraries, CLOCK_MONOTONIC follows real
+ * time but advances by at most STEP_MAX_NS from one reading to the next.
  */
 
 #include <pthread.h>

@@ -5,10 +5,11 @@ import pytest
 from clients import matrix
 from clients.programs import DOWNLOADS
 
-FROM_DEBIAN = ("etcdctl", "python-etcd3", "python-etcd3gw")
+# The Rust library takes minutes to compile.
+MARKS = {"etcdctl": [], "python-etcd3": [], "python-etcd3gw": [], "rust": [*DOWNLOADS, pytest.mark.long]}
 
 
-@pytest.mark.parametrize("client", [pytest.param(c, marks=[] if c in FROM_DEBIAN else DOWNLOADS) for c in matrix.CLIENTS])
+@pytest.mark.parametrize("client", [pytest.param(c, marks=MARKS.get(c, DOWNLOADS)) for c in matrix.CLIENTS])
 def test_results_agree_with_etcd_and_with_the_page(client):
     column = matrix.run_client(client)
     assert matrix.faults(column) == []
