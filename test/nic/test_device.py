@@ -31,8 +31,9 @@ def check_ipv6(guest, inside):
     inside.wait_metric("net_nd_probes", lambda n: n > before["net_nd_probes"])
 
 
-def check_vlan():
+def check_vlan(guest, inside):
     """Sends tagged ARP requests from a raw socket, because the host's kernel may lack VLAN interfaces."""
+    inside.start({"device": guest.address(0), "vlan": 100}, cluster="", **SMALL)
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0003)) as wire:
         wire.bind(("wire", 0))
         wire.settimeout(1)
@@ -45,6 +46,7 @@ def check_vlan():
             return any(arp + b"\0\2" in frame and sender in frame for frame in frames)
 
         wait_for("the node answers ARP on VLAN 100", answers)
+    assert inside.stop() == 0, inside.log()
 
 
 def check_nats(inside):
@@ -98,8 +100,14 @@ def test_device(guest, model):
         check_ipv6(guest, inside)
         assert inside.stop() == 0, inside.log()
 
-        # test_qualify.py sends tagged frames through virtio.
+        # For virtio, this step is the next test, which keeps it out of the full tier.
         if model != VIRTIO:
-            inside.start({"device": guest.address(0), "vlan": 100}, cluster="", **SMALL)
-            check_vlan()
-            assert inside.stop() == 0, inside.log()
+            check_vlan(guest, inside)
+
+
+@pytest.mark.long
+def test_vlan_filter_of_virtio(guest):
+    guest.boot([Nic(VIRTIO, 2)], cpus=4)
+    with rig.testbed(guest) as (inside, _):
+        guest.bind(0)
+        check_vlan(guest, inside)
