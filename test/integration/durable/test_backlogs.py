@@ -127,7 +127,8 @@ class Backlog:
         return count
 
 
-@variants(full=VARIANTS[:1], long=VARIANTS[1:])
+# With 2 KiB, the etcd variant has so many keys that they would exceed the limit on index entries if they stayed in memory.
+@variants(full=[(JetStream, SMALL)], long=[(Etcd, 2 * KIB), (Library, SMALL), (JetStream, LARGE)])
 def test_filters(start, protocol, size):
     """Filters, pending counts, a purge with a filter and a peek reach every message."""
     rig = Rig(start, protocol, size)
