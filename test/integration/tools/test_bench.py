@@ -6,6 +6,9 @@ from harness import build
 from harness.common import need, need_root, skip
 from integration.tools.commands import run_tool
 
+# The benchmarks take hugepages if the host has some, and load/test_peer_loss.py counts the free pages.
+pytestmark = pytest.mark.xdist_group("hugepages")
+
 
 def bench(*words):
     return run_tool("bench", *words, "--smoke")
