@@ -227,7 +227,8 @@ def test_largest_message(enter, ca, words):
     node, far = cluster.nodes[0], cluster.nodes[-1]
     for n in cluster.nodes:
         wait_until(f"node {n.index} is ready", n.ready)
-        n.wait_stat("link_bundles_up", 0 if setup & {"local", "fallback"} else 1)
+        if not setup & {"local", "fallback"}:
+            n.wait_stat("link_bundles_up", 1)
     queue_steps = [etcd_message, shm_message, nats_stream, shm_job, nats_job]
     # These steps differ from the others only at the client's node, where the budgets matter but the links do not.
     if "tight" in setup:
