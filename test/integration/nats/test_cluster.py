@@ -236,14 +236,19 @@ def test_push_consumers_span_nodes(start):
 def test_a_consumer_expires_only_when_no_node_uses_it(start):
     near, far = start(make_cluster(2)).nodes
     admin, worker = connect(near.nats), connect(far.nats)
-    used = ("pull", "push")
+    used = ("pull", "push", "work")
     for stream in (*used, "idle"):
         worker.add_stream(stream)
+    wait_until("the streams have replicated", lambda: admin.must(f"{API}STREAM.NAMES")["total"] == 4)
+    admin.must("work.k")
     # The consumers get their threshold when they are already in use.
     worker.add_consumer("pull")
+    worker.add_consumer("work", ack_wait=HOUR)
+    unacked, = worker.fetch("work")
     pull, push = worker.pull("pull"), worker.subscribe("to")
     worker.add_consumer("pull", inactive_threshold=2000 * MS)
     worker.add_consumer("push", inactive_threshold=2000 * MS, deliver_subject="to")
+    worker.add_consumer("work", inactive_threshold=2000 * MS, ack_wait=HOUR)
 
     # The deletion of an unused consumer shows that the threshold of the others has passed too.
     began = time.monotonic()
@@ -253,9 +258,10 @@ def test_a_consumer_expires_only_when_no_node_uses_it(start):
     assert all("config" in info(admin, stream) for stream in used)
 
     began = time.monotonic()
+    worker.ack(unacked)
     worker.end(pull)
     worker.end(push)
     wait_until("a consumer is deleted", lambda: any(error_of(info(admin, stream)) for stream in used))
     assert time.monotonic() - began >= 1
-    wait_until("all nodes have deleted both", lambda: all(
+    wait_until("all nodes have deleted the consumers", lambda: all(
         error_of(info(c, stream)) == NO_CONSUMER for c in (admin, worker) for stream in used))
