@@ -157,11 +157,10 @@ def empty(a, b, answers, jobs):
 def time_is_over(a, answers, jobs):
     at = time.monotonic()
     a.put("/q/work/p/r3", envelope(ttl_ms=800))
-    key, _, _ = jobs.next()
+    key, value, _ = jobs.next()
+    assert json.loads(value)["ttl_ms"] <= 800
     failed(answers, "DEADLINE_EXCEEDED")
-    took = time.monotonic() - at
-    # The default deadline is longer than the wait for the answer, so only the job's own deadline can have ended it.
-    assert took > 0.75
+    assert time.monotonic() - at > 0.75
     again, value, _ = jobs.next()
     assert again == key and value is None, (again, value)
 
