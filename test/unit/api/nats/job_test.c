@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests both levels of jobs over NATS, requests and sessions; see docs/reference/nats-jobs.md. */
+/* Tests jobs over NATS, as plain requests and in sessions; see docs/reference/nats-jobs.md. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -16,7 +16,7 @@
 
 static const struct rp_queue_policy two_at_a_time = {.match = "q", .prefetch = 2};
 
-/* Connects a worker that is a subscriber in a queue group, with the sid "w". */
+/* Connects a worker that subscribes in a queue group, with the subscription id "w". */
 static struct client *subscribe_worker(const char *queue)
 {
 	struct client *w = connect_client();
@@ -25,7 +25,7 @@ static struct client *subscribe_worker(const char *queue)
 	return w;
 }
 
-/* Takes a reply that has no headers, and so reports no error. */
+/* Takes the reply of a successful job. Only an error reply has headers. */
 static const struct message *expect_result(struct client *c, const char *inbox, const char *payload)
 {
 	const struct message *m = expect(c, inbox, payload);
@@ -231,7 +231,7 @@ static void the_sid_of_a_worker_is_free_again_after_unsub(void **state)
 	pass_ms(200);
 	second = expect(w, "w", "1");
 
-	/* A job that was on its way must keep neither the worker nor the node waiting. */
+	/* A job in transit must block neither the worker nor the node. */
 	say(w, "%s%sUNSUB w\r\n", frame(first->reply), frame(second->reply));
 	pass_ms(200);
 	assert_int_equal(totals().consumers, 0);
@@ -267,12 +267,12 @@ static void the_job_of_a_lost_worker_fails_and_does_not_run_again(void **state)
 
 /* ---- Sessions ---- */
 
-/* A connection with one session, whose number is 1. */
+/* A session is the only one on its connection, and has the number 1. */
 struct session {
 	struct client *client;
 	const char *token;
-	const char *inbox; /* Of a requester. */
-	uint64_t revision; /* Of a worker, for a resume. */
+	const char *inbox; /* Only a requester has an inbox. */
+	uint64_t revision; /* A worker resumes from this revision. */
 };
 
 #define command(s, name, ...) publish((s)->client, text("$RP.C.1.%s", name), __VA_ARGS__)
@@ -332,7 +332,7 @@ static struct session open_worker(void)
 	return open_worker_as(new_token(), 0);
 }
 
-/* Resumes a requester on a new connection. `jobs` is the JSON list of its jobs. */
+/* Resumes a requester on a new connection. `jobs` lists the open jobs as JSON. */
 static void resume_requester(struct session *r, const char *jobs)
 {
 	const char *members = text("'role':'requester','inbox':'%s','jobs':%s", r->inbox, jobs);
@@ -346,7 +346,7 @@ static void submit(struct session *r, unsigned number)
 	command(r, text("submit.%u.60000.q", number), text("%u", number));
 }
 
-/* Takes the next job, and returns its id. */
+/* Takes the next job, and returns the job's id. */
 static const char *expect_job(struct session *w, const char *data)
 {
 	const struct message *m = expect_event(w, "job.*", data);
@@ -522,7 +522,7 @@ static void a_resent_submission_starts_no_second_job_after_a_resume(void **state
 	expect_event(&w, "confirmed", text("%s end", ended));
 	hang_up(w.client);
 
-	/* The requester has got one chunk of job 1, and job 4 has never reached the node. */
+	/* The requester has received one chunk of job 1, and job 4 has never reached the node. */
 	resume_requester(&r, "[[1,1],[2,0],[3,0],[4,0]]");
 	expect_event(&r, "chunks.1.1.1", "b");
 	expect_event(&r, "final.2.0.1", "unseen");
