@@ -13,7 +13,7 @@
 
 #include <catalog/policy.h>
 #include <model/key.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 #include "backup.h"
 #include "cluster.h"

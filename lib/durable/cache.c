@@ -111,7 +111,7 @@ static void read_add(struct copy *copy, struct read request)
 	struct rp_durable *d = copy->d;
 
 	request.copy = copy;
-	memcpy(buffer_append(&d->io_memory, &d->cache.reads, sizeof(request)), &request,
+	memcpy(vector_append(&d->io_memory, &d->cache.reads, sizeof(request)), &request,
 		sizeof(request));
 	d->cache.reading_bytes += request.io.bytes;
 	copy->read_count += request.kind == READ_BLOCK;
@@ -124,9 +124,9 @@ static uint32_t read_block(struct segment *s, enum read_kind kind)
 	struct block *b = s->block;
 	uint32_t bytes;
 
-	while (log_slot(&first)->state == SLOT_SETTLED)
+	while (log_desc(&first)->state == DESC_SETTLED)
 		first.index++;
-	while (log_slot(&last)->state == SLOT_SETTLED)
+	while (log_desc(&last)->state == DESC_SETTLED)
 		last.index--;
 	bytes = record_offset(&last) + RECORD_HEADER_BYTES + log_size(&last, 1) -
 		record_offset(&first);
@@ -151,7 +151,7 @@ static void request(struct segment *s, enum fetch purpose)
 static bool has_ready(const struct segment *s, const void *list)
 {
 	for (uint32_t i = 0; i < s->count; i++) {
-		if (segment_slot(s, i)->state == SLOT_READY && segment_slot(s, i)->owner == list)
+		if (segment_desc(s, i)->state == DESC_READY && segment_desc(s, i)->owner == list)
 			return true;
 	}
 	return false;
@@ -160,7 +160,7 @@ static bool has_ready(const struct segment *s, const void *list)
 static void read_ahead(struct copy *copy, const struct log *log, const struct log_ref *r,
 	enum fetch purpose, uint64_t end_id)
 {
-	const void *list = log_slot(r)->state == SLOT_READY ? log_slot(r)->owner : NULL;
+	const void *list = log_desc(r)->state == DESC_READY ? log_desc(r)->owner : NULL;
 	uint32_t end = RP_MIN(log->count, r->position + 1 + READ_AHEAD_SEGMENTS), bytes = 0;
 
 	for (uint32_t i = r->position + 1; i < end && bytes < READ_AHEAD_BYTES; i++) {
@@ -217,7 +217,7 @@ void cache_on_step(struct copy *copy)
 	copy->awaits_step = false;
 }
 
-static struct read *reads_of(const struct buffer *b, size_t *count)
+static struct read *reads_of(const struct vector *b, size_t *count)
 {
 	*count = b->length / sizeof(struct read);
 	return (struct read *)b->data;
@@ -235,7 +235,7 @@ static void submit_reads(struct rp_durable *d)
 		copied_bytes += reads[c->batch_count].is_large ? 0 : reads[c->batch_count].io.bytes;
 	}
 	if (copied_bytes > c->data.capacity)
-		buffer_grow(&d->io_memory, &c->data, copied_bytes);
+		vector_grow(&d->io_memory, &c->data, copied_bytes);
 	for (uint32_t i = 0; i < c->batch_count; i++) {
 		struct rp_durable_io *io = &c->batch[i];
 
@@ -243,7 +243,7 @@ static void submit_reads(struct rp_durable *d)
 		if (reads[i].is_large)
 			reads[i].buffer = rp_buffer_new(d->qs->memory.pool, io->bytes);
 		io->data = reads[i].is_large ? reads[i].buffer->data
-					     : buffer_append(&d->io_memory, &c->data, io->bytes);
+					     : vector_append(&d->io_memory, &c->data, io->bytes);
 	}
 	d->ops->submit(d->ctx, RP_DURABLE_READER, c->batch, c->batch_count);
 }
@@ -315,14 +315,14 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 {
 	struct copy *copy = request->copy;
 	struct log *log = copy->logs[request->space];
-	struct buffer damaged = {0};
+	struct vector damaged = {0};
 	bool is_covered = true;
 	struct log_ref r;
 
 	if (!read_find(request, &r))
 		return;
 	for (r.index = 0; r.index < r.segment->count; r.index++) {
-		if (log_slot(&r)->state == SLOT_SETTLED)
+		if (log_desc(&r)->state == DESC_SETTLED)
 			continue;
 		if (record_offset(&r) - io->offset >= io->bytes)
 			is_covered = false;
@@ -332,8 +332,8 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 	if (request->kind == READ_BLOCK)
 		r.segment->block->state = BLOCK_PAGED_OUT;
 	if (damaged.length > 0) {
-		on_damage(r.segment, buffer_span(&damaged));
-		buffer_free(&copy->d->io_memory, &damaged);
+		on_damage(r.segment, vector_span(&damaged));
+		vector_free(&copy->d->io_memory, &damaged);
 	} else if (request->kind == READ_BLOCK && is_covered && request->buffer &&
 		   segment_is_large(r.segment)) {
 		log_page_in_large(log, &copy->d->qs->memory, r.position,
@@ -343,8 +343,8 @@ static void on_block_read(const struct read *request, const struct rp_durable_io
 		log_page_in(log, &copy->d->qs->memory, r.position);
 		r.segment = log->segments[r.position];
 		for (r.index = 0; r.index < r.segment->count; r.index++) {
-			if (log_slot(&r)->state != SLOT_SETTLED)
-				memcpy(r.segment->data + log_slot(&r)->offset,
+			if (log_desc(&r)->state != DESC_SETTLED)
+				memcpy(r.segment->data + log_desc(&r)->offset,
 					io->data + (record_offset(&r) - io->offset) +
 						RECORD_HEADER_BYTES,
 					log_size(&r, 1));
@@ -386,7 +386,7 @@ static bool postpone(struct rp_durable *d, struct read request, const struct rp_
 		c->retry_ns = d->qs->now_ns + RETRY_NS;
 	request.has_failed = true;
 	request.buffer = NULL;
-	memcpy(buffer_append(&d->io_memory, &c->failed, sizeof(request)), &request,
+	memcpy(vector_append(&d->io_memory, &c->failed, sizeof(request)), &request,
 		sizeof(request));
 	request.copy->unreadable_ns = RP_MIN(request.copy->unreadable_ns, d->qs->now_ns);
 	copy_wake(request.copy);
@@ -399,9 +399,9 @@ static uint64_t retry_reads(struct rp_durable *d)
 	struct cache *c = &d->cache;
 
 	if (c->failed.length > 0 && d->qs->now_ns >= c->retry_ns) {
-		rp_span_write(buffer_append(&d->io_memory, &c->reads, c->failed.length),
-			buffer_span(&c->failed));
-		buffer_free(&d->io_memory, &c->failed);
+		rp_span_write(vector_append(&d->io_memory, &c->reads, c->failed.length),
+			vector_span(&c->failed));
+		vector_free(&d->io_memory, &c->failed);
 	}
 	return c->failed.length > 0 ? c->retry_ns : RP_NEVER;
 }
@@ -453,7 +453,7 @@ void cache_on_read(struct rp_durable *d)
 	memmove(reads, reads + c->batch_count, c->reads.length);
 	c->batch_count = c->data.length = 0;
 	if (c->data.capacity > 4 * BATCH_BYTES)
-		buffer_free(&d->io_memory, &c->data);
+		vector_free(&d->io_memory, &c->data);
 }
 
 /* ---- The scrub ---- */
@@ -584,7 +584,7 @@ uint64_t cache_flush(struct rp_durable *d)
 	return RP_MIN(RP_MIN(evict_ns, scrub_ns), RP_MIN(retry_ns, check_ns));
 }
 
-static void reads_forget(const struct buffer *b, const struct copy *copy)
+static void reads_forget(const struct vector *b, const struct copy *copy)
 {
 	size_t count;
 	struct read *reads = reads_of(b, &count);
@@ -612,8 +612,8 @@ void cache_fini(struct rp_durable *d)
 
 	__atomic_fetch_sub(&d->qs->memory.budget->index_bytes, c->index_bytes, __ATOMIC_RELAXED);
 	drop_buffers(c);
-	buffer_free(&d->io_memory, &c->reads);
-	buffer_free(&d->io_memory, &c->failed);
-	buffer_free(&d->io_memory, &c->data);
+	vector_free(&d->io_memory, &c->reads);
+	vector_free(&d->io_memory, &c->failed);
+	vector_free(&d->io_memory, &c->data);
 	memory_fini(&c->pager.bodies);
 }

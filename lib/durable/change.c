@@ -30,7 +30,7 @@ void *changes_start(struct memory *m, struct change_list *list, struct change he
 static void *changes_grow(struct memory *m, struct change_list *list, size_t bytes)
 {
 	((struct change *)(list->bytes.data + list->last))->bytes += (uint32_t)bytes;
-	return buffer_append(m, &list->bytes, bytes);
+	return vector_append(m, &list->bytes, bytes);
 }
 
 void changes_add_items(struct memory *m, struct change_list *list, struct change header,
@@ -59,7 +59,7 @@ void changes_add_items(struct memory *m, struct change_list *list, struct change
 
 static void add_large(struct memory *m, struct change_list *list, struct large_change c)
 {
-	memcpy(buffer_append(m, &list->large, sizeof(c)), &c, sizeof(c));
+	memcpy(vector_append(m, &list->large, sizeof(c)), &c, sizeof(c));
 	rp_buffer_get(c.buffer);
 	list->large_bytes += c.head.change.bytes;
 }
@@ -95,7 +95,7 @@ void changes_add_signed(struct memory *m, struct change_list *list, struct rp_bu
 		c.message_crc = checksum_add_shared(0, buffer, c.message);
 		add_large(m, list, c);
 	} else if (changes.length > 0) {
-		rp_span_write(buffer_append(m, &list->bytes, changes.length), changes);
+		rp_span_write(vector_append(m, &list->bytes, changes.length), changes);
 	}
 }
 
@@ -107,7 +107,7 @@ void changes_add_list(struct memory *m, struct change_list *list, const struct c
 		moved.offset += list->bytes.length;
 		add_large(m, list, moved);
 	}
-	changes_add_signed(m, list, NULL, buffer_span(&other->bytes));
+	changes_add_signed(m, list, NULL, vector_span(&other->bytes));
 }
 
 void changes_clear(struct change_list *list)
@@ -121,12 +121,12 @@ void changes_clear(struct change_list *list)
 void changes_free(struct memory *m, struct change_list *list)
 {
 	changes_clear(list);
-	buffer_free(m, &list->bytes);
-	buffer_free(m, &list->large);
+	vector_free(m, &list->bytes);
+	vector_free(m, &list->large);
 }
 
 /* Extends the range at the end of a buffer by `range`. Returns false if the two do not join. */
-static bool range_extend(struct buffer *b, struct id_range range)
+static bool range_extend(struct vector *b, struct id_range range)
 {
 	struct id_range *last = (struct id_range *)(b->data + b->length) - 1;
 
@@ -137,10 +137,10 @@ static bool range_extend(struct buffer *b, struct id_range range)
 	return true;
 }
 
-void ranges_add(struct memory *m, struct buffer *ranges, struct id_range range)
+void ranges_add(struct memory *m, struct vector *ranges, struct id_range range)
 {
 	if (ranges->length == 0 || !range_extend(ranges, range))
-		memcpy(buffer_append(m, ranges, sizeof(range)), &range, sizeof(range));
+		memcpy(vector_append(m, ranges, sizeof(range)), &range, sizeof(range));
 }
 
 void changes_add_range(

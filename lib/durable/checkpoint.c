@@ -46,7 +46,7 @@ static struct rp_durable_io *batch_of(const struct checkpoint *k, uint32_t *coun
 
 static void batch_add(struct rp_durable *d, struct rp_durable_io io)
 {
-	memcpy(buffer_append(&d->io_memory, &d->checkpoint.batch, sizeof(io)), &io, sizeof(io));
+	memcpy(vector_append(&d->io_memory, &d->checkpoint.batch, sizeof(io)), &io, sizeof(io));
 }
 
 static bool batch_is_full(const struct checkpoint *k)
@@ -76,7 +76,7 @@ static uint8_t *file_append(struct rp_durable *d, struct file *f, size_t bytes)
 		batch_add(d, (struct rp_durable_io){
 				     RP_DURABLE_WRITE, f->id, f->bytes, .bytes = (uint32_t)bytes});
 	file_grow(d, f, bytes);
-	return buffer_append(&d->io_memory, &k->data, bytes);
+	return vector_append(&d->io_memory, &k->data, bytes);
 }
 
 /* Appends a large message to a file straight from the message's buffer. */
@@ -88,7 +88,7 @@ static void file_append_shared(
 	batch_add(d, (struct rp_durable_io){RP_DURABLE_WRITE, f->id, f->bytes,
 			     (uint8_t *)message.data, (uint32_t)message.length});
 	file_grow(d, f, message.length);
-	*(struct rp_buffer **)buffer_append(&d->io_memory, &k->shared, sizeof(buffer)) =
+	*(struct rp_buffer **)vector_append(&d->io_memory, &k->shared, sizeof(buffer)) =
 		rp_buffer_get(buffer);
 	k->shared_bytes += message.length;
 }
@@ -99,7 +99,7 @@ static void drop_shared(struct rp_durable *d)
 
 	for (size_t at = 0; at < k->shared.length; at += sizeof(struct rp_buffer *))
 		rp_buffer_put(*(struct rp_buffer **)(k->shared.data + at));
-	buffer_free(&d->io_memory, &k->shared);
+	vector_free(&d->io_memory, &k->shared);
 	k->shared_bytes = 0;
 }
 
@@ -127,8 +127,8 @@ static void batch_done(struct rp_durable *d)
 	drop_shared(d);
 	k->batch.length = k->data.length = k->visited = 0;
 	if (k->state != CHECKPOINT_STORING) {
-		buffer_free(&d->io_memory, &k->data);
-		buffer_free(&d->io_memory, &k->batch);
+		vector_free(&d->io_memory, &k->data);
+		vector_free(&d->io_memory, &k->batch);
 	}
 }
 
@@ -209,8 +209,8 @@ static void index_add_block(struct copy *copy, enum space space, struct segment 
 
 static void index_write(struct copy *copy)
 {
-	struct buffer *changes = &copy->index_changes.bytes;
-	struct rp_span rest = buffer_span(changes);
+	struct vector *changes = &copy->index_changes.bytes;
+	struct rp_span rest = vector_span(changes);
 
 	if (changes->length == 0)
 		return;
@@ -219,7 +219,7 @@ static void index_write(struct copy *copy)
 	changes_sign(changes, 0);
 	rp_span_write(file_append(copy->d, copy->index_file, rest.length), rest);
 	copy->index_file->crc = checksum_add(copy->index_file->crc, rest);
-	buffer_free(&copy->d->io_memory, changes);
+	vector_free(&copy->d->io_memory, changes);
 }
 
 /* Returns true if the index is damaged, or consists mostly of items that are gone. */
@@ -253,7 +253,7 @@ static void visit_begin(struct checkpoint *k, struct copy *copy)
 	}
 	copy->index_file = NULL;
 	copy->index_entries = 0;
-	buffer_free(&copy->d->io_memory, &copy->index_changes.bytes);
+	vector_free(&copy->d->io_memory, &copy->index_changes.bytes);
 }
 
 /* Continues with the present copy until the copy is stored or the batch is full. */
@@ -541,8 +541,8 @@ void checkpoint_fini(struct rp_durable *d)
 	rp_list_splice_back(&k->unused, &k->obsolete);
 	while (!rp_list_empty(&k->unused))
 		file_free(d, rp_list_entry(k->unused.next, struct file, link));
-	buffer_free(&d->io_memory, &k->batch);
-	buffer_free(&d->io_memory, &k->data);
+	vector_free(&d->io_memory, &k->batch);
+	vector_free(&d->io_memory, &k->data);
 	drop_shared(d);
 	RP_ASSERT(d->unstored_bytes == 0 && d->cache.block_count == 0);
 }

@@ -11,7 +11,7 @@
 
 #include <errno.h>
 
-#include <queue/backlog.h>
+#include <queue/schedule/backlog.h>
 
 #include "durable_priv.h"
 
@@ -49,7 +49,7 @@ void copy_assign(struct copy *copy, struct durable_queue *dq)
 	copy->queue = dq;
 	copy->hash = queue_hash(dq->q);
 	copy->incarnation = copy->on_disk && dq->d->disk.failed ? 0 : random_id(dq->d);
-	rp_span_write(buffer_append(&dq->d->qs->memory, &copy->name, dq->q->name_bytes),
+	rp_span_write(vector_append(&dq->d->qs->memory, &copy->name, dq->q->name_bytes),
 		queue_name(dq->q));
 	copy_describe(copy);
 	dq->copy = copy;
@@ -104,8 +104,8 @@ static void copy_retire(struct copy *copy)
 	rp_list_remove(&copy->changed);
 	rp_list_remove(&copy->link);
 	rp_hmap_remove(&d->copies_by_uid, &copy->by_uid);
-	buffer_free(&d->io_memory, &copy->index_changes.bytes);
-	buffer_free(&d->qs->memory, &copy->name);
+	vector_free(&d->io_memory, &copy->index_changes.bytes);
+	vector_free(&d->qs->memory, &copy->name);
 	rp_list_push_front(&d->deleted, &copy->link);
 }
 
@@ -196,7 +196,7 @@ void copy_describe(struct copy *copy)
 		copy->foreign};
 
 	copy_log(copy, CHANGE_COPY, (struct rp_span){(const uint8_t *)&fixed, sizeof(fixed)},
-		buffer_span(&copy->name));
+		vector_span(&copy->name));
 }
 
 bool copy_index_exceeds(const struct rp_durable *d, unsigned eighths)
@@ -226,7 +226,7 @@ bool copy_seek(struct copy *copy, enum space space, uint64_t id, struct log_ref 
 	struct log *log = copy->logs[space];
 	bool more = log_find(log, id, r) || log_seek(log, id, r);
 
-	while (more && log_slot(r)->state == SLOT_SETTLED)
+	while (more && log_desc(r)->state == DESC_SETTLED)
 		more = log_next(log, r);
 	return more;
 }
@@ -243,7 +243,7 @@ bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct 
 	return more;
 }
 
-uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buffer *ranges)
+uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vector *ranges)
 {
 	struct memory *m = &copy->d->io_memory;
 	int64_t work_left = copy->d->qs->config.work_max;
@@ -258,9 +258,9 @@ uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buff
 		if (segment_is_dense(s) && !s->is_marked) {
 			ranges_add(m, ranges, (struct id_range){log_id(&r), s->count - r.index});
 			r.index = s->count - 1;
-		} else if (log_slot(&r)->state != SLOT_SETTLED) {
+		} else if (log_desc(&r)->state != DESC_SETTLED) {
 			ranges_add(m, ranges,
-				(struct id_range){log_id(&r), 1, slot_mark(log_slot(&r))});
+				(struct id_range){log_id(&r), 1, desc_mark(log_desc(&r))});
 		}
 	}
 	return UINT64_MAX;
@@ -280,15 +280,15 @@ int copy_read(
 	if (log_buffer(&r) && !is_prepared(copy->queue, log_buffer(&r), log_bytes(&r, 1)))
 		return -EAGAIN;
 	for (; r.index < r.segment->count && log_id(&r) < end_id; r.index++) {
-		const struct log_slot *slot = log_slot(&r);
+		const struct log_desc *slot = log_desc(&r);
 		const struct change header = copy_header(copy, CHANGE_ITEMS, space);
 		const struct change_items items = {
-			log_id(&r), wall_ns(copy->d->qs, slot->born_ns), 0, slot_mark(slot)};
+			log_id(&r), wall_ns(copy->d->qs, slot->born_ns), 0, desc_mark(slot)};
 
 		if (log_buffer(&r))
 			changes_add_large(&copy->d->io_memory, out, header, items, log_buffer(&r),
 				log_bytes(&r, 1));
-		else if (slot->state != SLOT_SETTLED)
+		else if (slot->state != DESC_SETTLED)
 			changes_add_items(
 				&copy->d->io_memory, out, header, items, log_bytes(&r, 1));
 	}
@@ -303,7 +303,7 @@ static uint32_t live_run(struct log_ref r, uint64_t end_id)
 {
 	uint32_t first = r.index;
 
-	while (r.index < r.segment->count && log_slot(&r)->state != SLOT_SETTLED &&
+	while (r.index < r.segment->count && log_desc(&r)->state != DESC_SETTLED &&
 		log_id(&r) < end_id)
 		r.index++;
 	return r.index - first;
@@ -337,7 +337,7 @@ static void mark(struct copy *copy, enum space space, struct id_range range)
 	for (bool more = copy_seek(copy, space, range.first_id, &r);
 		more && log_id(&r) - range.first_id < range.count;
 		more = log_next(copy->logs[space], &r)) {
-		if (log_slot(&r)->state != SLOT_SETTLED)
+		if (log_desc(&r)->state != DESC_SETTLED)
 			log_mark(&r, range.deliveries);
 	}
 }
@@ -387,7 +387,7 @@ static uint32_t repair_items(
 	uint32_t count = 0;
 
 	for (; batch->length > 0 && r.index < r.segment->count && log_id(&r) == id + count &&
-		log_slot(&r)->state != SLOT_SETTLED && item_matches(copy, space, &r, batch->data);
+		log_desc(&r)->state != DESC_SETTLED && item_matches(copy, space, &r, batch->data);
 		r.index++, count++)
 		take_messages(batch, 1);
 	if (count == 0) {
@@ -487,7 +487,7 @@ void copy_store(struct copy *copy, struct rp_span changes)
 
 void copy_store_batch(struct copy *copy, const struct change_list *batch)
 {
-	struct rp_span changes = buffer_span(&batch->bytes);
+	struct rp_span changes = vector_span(&batch->bytes);
 
 	if (begin_store(copy, true))
 		changes_add_list(&copy->d->io_memory, &copy->d->disk.filling, batch);
@@ -513,8 +513,8 @@ void copy_remove_damaged(struct copy *copy)
 		}
 	}
 	changes_sign(&removals.bytes, 0);
-	copy_store(copy, buffer_span(&removals.bytes));
-	buffer_free(&d->io_memory, &removals.bytes);
+	copy_store(copy, vector_span(&removals.bytes));
+	vector_free(&d->io_memory, &removals.bytes);
 }
 
 void copy_step(struct copy *copy)

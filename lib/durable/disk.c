@@ -14,7 +14,7 @@
 #define SLOW_WRITE_NS (100 * RP_NS_PER_MS)
 /* The duration of a write counts without the time that its bytes take at 50 MB/s. */
 #define WRITE_NS_PER_BYTE 20
-#define BUFFER_KEEP_BYTES (4u << 20)
+#define VECTOR_KEEP_BYTES (4u << 20)
 
 struct file *file_new(struct rp_durable *d, struct rp_durable_file id, uint64_t bytes)
 {
@@ -75,7 +75,7 @@ uint64_t disk_stuck_at(const struct rp_durable *d)
 
 static void batch_add(struct rp_durable *d, struct rp_durable_io io)
 {
-	memcpy(buffer_append(&d->io_memory, &d->disk.batch, sizeof(io)), &io, sizeof(io));
+	memcpy(vector_append(&d->io_memory, &d->disk.batch, sizeof(io)), &io, sizeof(io));
 }
 
 /* Writes the next part of a group. */
@@ -200,7 +200,7 @@ void disk_written(struct rp_durable *d)
 	disk->batch.length = 0;
 	disk->busy_ns = RP_NEVER;
 	changes_clear(&disk->writing);
-	if (disk->writing.bytes.capacity > BUFFER_KEEP_BYTES)
+	if (disk->writing.bytes.capacity > VECTOR_KEEP_BYTES)
 		changes_free(&d->io_memory, &disk->writing);
 	while ((n = rp_list_pop_front(&disk->syncing))) {
 		struct copy *copy = rp_list_entry(n, struct copy, syncing);

@@ -7,10 +7,10 @@
 
 #include <base/util/assert.h>
 #include <base/util/node_name.h>
-#include <queue/backlog.h>
-#include <queue/dedup.h>
-#include <queue/publisher.h>
-#include <queue/transfer.h>
+#include <queue/schedule/backlog.h>
+#include <queue/log/dedup.h>
+#include <queue/relay/publisher.h>
+#include <queue/transfer/transfer.h>
 
 #include "durable_priv.h"
 
@@ -150,9 +150,9 @@ static void queue_free(struct durable_queue *dq)
 	drop_deferred(dq, 0);
 	follower_drop_parts(dq);
 	dedup_discard(d->qs, &dq->downgrade.window);
-	buffer_free(&d->io_memory, &dq->handover);
-	buffer_free(&d->io_memory, &dq->answers);
-	buffer_free(&d->io_memory, &dq->requests);
+	vector_free(&d->io_memory, &dq->handover);
+	vector_free(&d->io_memory, &dq->answers);
+	vector_free(&d->io_memory, &dq->requests);
 	memory_free(&d->qs->memory, dq, sizeof(*dq));
 }
 
@@ -575,8 +575,8 @@ void rp_durable_destroy(struct rp_durable *d)
 	cache_fini(d);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		changes_free(&d->io_memory, lists[i]);
-	buffer_free(&d->io_memory, &d->changes);
-	buffer_free(&d->io_memory, &d->disk.batch);
+	vector_free(&d->io_memory, &d->changes);
+	vector_free(&d->io_memory, &d->disk.batch);
 	rp_hmap_free(&d->copies_by_uid);
 	RP_ASSERT(d->io_memory.used_bytes == 0);
 	memory_fini(&d->io_memory);
@@ -600,7 +600,7 @@ int rp_durable_recover(
 
 		if (copy->name.length == 0)
 			continue;
-		dq = open_by_name(d, buffer_span(&copy->name));
+		dq = open_by_name(d, vector_span(&copy->name));
 		leave_memory_queue(dq);
 		/* Damage can hide the deletion of an earlier queue with the same name. */
 		if (dq->copy && position_after(dq->copy->position, copy->position)) {
@@ -712,7 +712,7 @@ void rp_durable_set_record(
 	dq->surplus_ns = RP_NEVER;
 	/* A claim applies only to the version of the record on which the claim is based. */
 	if (next.claim != dq->claim || dq->handover_frame.uid != next.uid) {
-		buffer_free(&d->io_memory, &dq->handover);
+		vector_free(&d->io_memory, &dq->handover);
 		dq->handover_frame.uid = 0;
 	}
 	if (next.claim != dq->claim)
@@ -784,8 +784,8 @@ uint64_t rp_durable_flush(struct rp_durable *d, uint64_t now_ns)
 	if (d->checkpoint.state == CHECKPOINT_SYNCED)
 		commit_checkpoint(d);
 	if (d->changes.capacity + d->items.bytes.capacity > SCRATCH_KEEP_BYTES) {
-		buffer_free(&d->io_memory, &d->changes);
-		buffer_free(&d->io_memory, &d->items.bytes);
+		vector_free(&d->io_memory, &d->changes);
+		vector_free(&d->io_memory, &d->items.bytes);
 	}
 	checkpoint_ns = checkpoint_flush(d);
 	cache_ns = cache_flush(d);

@@ -32,7 +32,7 @@
 #include <durable/format.h>
 #include <durable/safety.h>
 #include <queue/journal.h>
-#include <queue/replica.h>
+#include <queue/transfer/replica.h>
 
 /** The time after which a proposal is repeated. */
 #define PROPOSAL_RETRY_NS (250 * RP_NS_PER_MS)
@@ -201,7 +201,7 @@ struct copy {
 	bool recovered;
 	bool foreign;		/**< The copy comes from another cluster, whose records are gone. */
 	bool has_damaged_index; /**< Set by the recovery. */
-	struct buffer name;
+	struct vector name;
 
 	/* block.c and checkpoint.c */
 	struct rp_list changed; /**< A place on checkpoint.changed or .waiting, or on none. */
@@ -241,7 +241,7 @@ struct disk {
 	/** The next group, and the group that is being written. */
 	struct change_list filling, writing;
 	struct rp_list dirty, syncing; /**< The copies with changes in those two groups. */
-	struct buffer batch; /**< An array of struct rp_durable_io. Empty unless a write is open. */
+	struct vector batch; /**< An array of struct rp_durable_io. Empty unless a write is open. */
 	struct head_file head;
 	uint64_t head_ns; /**< The time at which the head is due. */
 	uint64_t busy_ns; /**< The time since which changes wait for the disk, or RP_NEVER. */
@@ -280,8 +280,8 @@ struct checkpoint {
 	bool rewrites_index;
 
 	/* The batch that is being built or written. */
-	struct buffer batch, data;
-	struct buffer shared;  /**< The references to the buffers of the batch's large messages. */
+	struct vector batch, data;
+	struct vector shared;  /**< The references to the buffers of the batch's large messages. */
 	uint64_t shared_bytes; /**< The size of those messages. */
 	struct rp_list writing;
 	uint32_t visited; /**< The work that has gone into the batch, in segments. */
@@ -328,14 +328,14 @@ struct cache {
 	uint64_t block_count;
 	uint64_t index_bytes;  /**< This shard's share of rp_queue_budget.index_bytes. */
 	struct rp_list blocks; /**< The blocks in state BLOCK_CACHED, least recently used first. */
-	struct buffer reads;   /**< An array of struct read, which starts with the open batch. */
-	struct buffer failed;  /**< An array of struct read, which are repeated at `retry_ns`. */
+	struct vector reads;   /**< An array of struct read, which starts with the open batch. */
+	struct vector failed;  /**< An array of struct read, which are repeated at `retry_ns`. */
 	uint64_t retry_ns;
 	uint64_t reading_bytes;
 	struct rp_durable_io batch[READ_BATCH_MAX];
 	uint32_t batch_count;
 	bool is_checking; /**< The batch has been read, and its checksums are being prepared. */
-	struct buffer data;
+	struct vector data;
 	struct scrub scrub;
 };
 
@@ -363,7 +363,7 @@ struct remote_copy {
 	struct list_cursor compared;	    /**< The ids below this place have been compared. */
 	bool is_listing;		    /**< The dispatcher waits for DURABLE_CONTENTS. */
 	uint64_t removed[SPACE_COUNT];	    /**< The surplus items that the comparison has found. */
-	struct buffer missing[SPACE_COUNT]; /**< Arrays of struct id_range. */
+	struct vector missing[SPACE_COUNT]; /**< Arrays of struct id_range. */
 	/** Changes for an in-sync copy, which are sent when that copy is filled. */
 	struct change_list collected;
 	size_t missing_done;
@@ -406,7 +406,7 @@ struct leader {
 	uint64_t retried_id, handed_bytes;
 	struct change_list pending[PENDING_COUNT];
 	/** The dispatcher's frames, each after a struct held. */
-	struct buffer held;
+	struct vector held;
 	size_t held_first, held_stamped;
 	uint64_t held_shared_bytes;	/**< The large messages to which the held frames refer. */
 	enum rp_qstatus refusal;	/**< The reason why the copies take no new messages. */
@@ -456,7 +456,7 @@ struct durable_queue {
 	/** The time since which publishes wait for more durability or copies, or RP_NEVER. */
 	uint64_t stall_ns;
 
-	struct buffer requests; /**< The requests of other nodes that repair.c has yet to answer. */
+	struct vector requests; /**< The requests of other nodes that repair.c has yet to answer. */
 
 	struct rp_list deferred; /**< The frames that wait for a checksum; see durable.c. */
 
@@ -476,11 +476,11 @@ struct durable_queue {
 	/* As a follower. */
 	uint64_t session, session_incarnation;
 	struct frame_durable reported;
-	struct buffer parts; /**< The changes of the frames with FLAG_MORE; see follower.c. */
+	struct vector parts; /**< The changes of the frames with FLAG_MORE; see follower.c. */
 	uint64_t disk_full_until_ns; /**< Until then, the follower reports no space for a move. */
 	bool was_full;		     /**< This node has given up a refill for lack of space. */
 	/** The delivery state of the previous dispatcher, and the frame with the last part. */
-	struct buffer handover;
+	struct vector handover;
 	struct frame_durable handover_frame;
 	uint64_t handover_ns; /**< When the first part arrived. */
 
@@ -490,7 +490,7 @@ struct durable_queue {
 	uint64_t search_ns; /**< The start of the search, or RP_NEVER. */
 	uint64_t probe_ns, claim_after_ns;
 	uint64_t surplus_ns; /**< The time since which the copy is not needed, or RP_NEVER. */
-	struct buffer answers;
+	struct vector answers;
 	/** The latest epoch whose dispatcher has announced that it no longer leads. */
 	uint64_t ended_uid;
 	uint32_t ended_epoch;
@@ -517,7 +517,7 @@ struct rp_durable {
 	/** Buffers for I/O have their own limits, and must not use up the message memory. */
 	struct memory io_memory;
 	struct rp_queue_budget io_budget;
-	struct buffer changes;	  /**< Scratch space. */
+	struct vector changes;	  /**< Scratch space. */
 	struct change_list items; /**< Scratch space, which is empty between two uses. */
 	uint64_t kept_bytes; /**< The size of the deferred frames and of the followers' parts. */
 	struct rp_durable_stats stats;
@@ -658,7 +658,7 @@ static inline struct rp_durable_file copy_file(
 /** Returns the id after the last slot of a segment that has a slot. */
 static inline uint64_t segment_end_id(const struct segment *s)
 {
-	return s->first_id + segment_slot(s, s->count - 1)->id_delta + 1;
+	return s->first_id + segment_desc(s, s->count - 1)->id_delta + 1;
 }
 
 /** Returns the id after the last slot of a log, or 0 for an empty log. */
@@ -684,7 +684,7 @@ static inline uint64_t segment_file_bytes(const struct segment *s)
 /** Returns the position of an item's record in the data file. The segment must have a block. */
 static inline uint32_t record_offset(const struct log_ref *r)
 {
-	return r->segment->block->offset + log_slot(r)->offset + r->index * RECORD_HEADER_BYTES;
+	return r->segment->block->offset + log_desc(r)->offset + r->index * RECORD_HEADER_BYTES;
 }
 
 /* ---- change.c: `m` is the allocator of the list or buffer ---- */
@@ -721,7 +721,7 @@ void changes_add_range(
 	struct memory *m, struct change_list *list, struct change header, struct id_range range);
 
 /** Adds a range to an array of struct id_range. */
-void ranges_add(struct memory *m, struct buffer *ranges, struct id_range range);
+void ranges_add(struct memory *m, struct vector *ranges, struct id_range range);
 
 /* ---- record.c ---- */
 
@@ -927,7 +927,7 @@ bool copy_seek_damaged(struct copy *copy, enum space space, uint64_t id, struct 
  *
  * @return The id at which to continue, which is above `id`, or UINT64_MAX at the end.
  */
-uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct buffer *ranges);
+uint64_t copy_list(struct copy *copy, enum space space, uint64_t id, struct vector *ranges);
 
 /**
  * Adds the live items from *id on to `out`, up to the end of their segment or to `end_id`.

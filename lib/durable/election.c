@@ -11,7 +11,7 @@
 
 #include <errno.h>
 
-#include <queue/transfer.h>
+#include <queue/transfer/transfer.h>
 
 #include "durable_priv.h"
 
@@ -30,7 +30,7 @@ void election_restart(struct durable_queue *dq)
 	dq->refusal = RP_Q_OK;
 	dq->search_ns = RP_NEVER;
 	dq->probe_ns = 0;
-	buffer_free(&dq->d->io_memory, &dq->answers);
+	vector_free(&dq->d->io_memory, &dq->answers);
 }
 
 static struct answer *answer_find(const struct durable_queue *dq, uint64_t node)
@@ -99,7 +99,7 @@ void election_on_frame(struct durable_queue *dq, uint64_t node, enum durable_fra
 	if (node == r->dispatcher)
 		dq->confirmed = false;
 	if (!a)
-		a = buffer_append(&dq->d->io_memory, &dq->answers, sizeof(*a));
+		a = vector_append(&dq->d->io_memory, &dq->answers, sizeof(*a));
 	*a = (struct answer){node, *frame};
 }
 

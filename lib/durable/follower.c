@@ -23,7 +23,7 @@ void follower_drop_parts(struct durable_queue *dq)
 		dq->d->kept_bytes -= buffer->size;
 		rp_buffer_put(buffer);
 	}
-	buffer_free(&dq->d->io_memory, &dq->parts);
+	vector_free(&dq->d->io_memory, &dq->parts);
 }
 
 static void refuse(struct durable_queue *dq, uint64_t node, uint64_t session, uint8_t flags)
@@ -66,22 +66,22 @@ bool follower_is_candidate(const struct durable_queue *dq)
 /* Lists the next ids of the copy. The keys follow when all messages have been listed. */
 static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 {
-	struct buffer *out = &dq->d->changes;
+	struct vector *out = &dq->d->changes;
 	struct memory *m = &dq->d->io_memory;
 	struct copy *copy = dq->copy;
 
 	out->length = 0;
-	buffer_append(m, out, sizeof(cursor));
+	vector_append(m, out, sizeof(cursor));
 	for (unsigned space = 0; space < SPACE_COUNT; space++) {
-		struct buffer ranges = {0};
+		struct vector ranges = {0};
 
 		if (space == 0 || cursor.id[space - 1] == UINT64_MAX)
 			cursor.id[space] = copy_list(copy, space, cursor.id[space], &ranges);
 		rp_span_write(
 			change_append(m, out, copy_header(copy, CHANGE_MARK, space), ranges.length)
 				->body,
-			buffer_span(&ranges));
-		buffer_free(m, &ranges);
+			vector_span(&ranges));
+		vector_free(m, &ranges);
 	}
 	memcpy(out->data, &cursor, sizeof(cursor));
 	changes_sign(out, sizeof(cursor));
@@ -89,7 +89,7 @@ static void send_contents(struct durable_queue *dq, struct list_cursor cursor)
 			      (struct frame_durable){.session = dq->session,
 				      .incarnation = dq->session_incarnation},
 			      out->length),
-		buffer_span(out));
+		vector_span(out));
 }
 
 static bool on_list(struct durable_queue *dq, struct rp_span rest)
@@ -153,7 +153,7 @@ static void on_open(struct durable_queue *dq, uint64_t node, const struct frame_
 static bool keep_part(struct durable_queue *dq, struct rp_span changes)
 {
 	struct memory *m = &dq->d->qs->memory;
-	struct part *part = buffer_append(&dq->d->io_memory, &dq->parts, sizeof(*part));
+	struct part *part = vector_append(&dq->d->io_memory, &dq->parts, sizeof(*part));
 
 	part->changes = changes;
 	part->buffer = rp_buffer_share(m->pool, m->input, &part->changes);
@@ -234,7 +234,7 @@ static void on_handover(
 	if (frame->bytes != dq->handover.length || frame->bytes > RP_QUEUE_FRAME_BYTES_MAX)
 		return;
 	if (part.length > 0)
-		rp_span_write(buffer_append(&dq->d->io_memory, &dq->handover, part.length), part);
+		rp_span_write(vector_append(&dq->d->io_memory, &dq->handover, part.length), part);
 	if (frame->position.epoch)
 		dq->handover_frame = *frame;
 }

@@ -14,7 +14,7 @@
  */
 
 #include <durable/format.h>
-#include <queue/backlog.h>
+#include <queue/schedule/backlog.h>
 
 #define LOG_FORMAT 0x33515052u	   /* "RPQ3" */
 #define LOG_FORMAT_0_2 0x32515052u /* "RPQ2" */
@@ -167,9 +167,9 @@ const struct change *change_check(struct rp_span bytes)
 }
 
 struct change *change_append(
-	struct memory *m, struct buffer *out, struct change header, size_t body_bytes)
+	struct memory *m, struct vector *out, struct change header, size_t body_bytes)
 {
-	struct change *c = buffer_append(m, out, sizeof(*c) + body_bytes);
+	struct change *c = vector_append(m, out, sizeof(*c) + body_bytes);
 
 	header.bytes = (uint32_t)(sizeof(*c) + body_bytes);
 	*c = header;
@@ -184,7 +184,7 @@ void large_change_sign(struct large_change *c)
 		checksum(&c->head, sizeof(c->head)), c->message_crc, c->message.length);
 }
 
-void changes_sign(struct buffer *b, size_t offset)
+void changes_sign(struct vector *b, size_t offset)
 {
 	while (offset < b->length) {
 		struct change *c = (struct change *)(b->data + offset);
@@ -201,7 +201,7 @@ static uint32_t chain_add(uint32_t chain, const struct change *c)
 	return chain * 0x01000193u + c->crc;
 }
 
-void group_seal(struct memory *m, struct buffer *group, uint64_t file, uint64_t valid_bytes)
+void group_seal(struct memory *m, struct vector *group, uint64_t file, uint64_t valid_bytes)
 {
 	const struct change_seal seal = {file, valid_bytes};
 	size_t offset = group->length;
@@ -263,11 +263,11 @@ static uint32_t manifest_checksum(const uint8_t *body, const struct change_commi
 void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start)
 {
 	struct change_commit commit = {owner, start, start + changes_size(group), 0}, *trailer;
-	struct buffer *bytes = &group->bytes;
+	struct vector *bytes = &group->bytes;
 	size_t length = bytes->length, at = 0;
 	size_t large_count = group->large.length / sizeof(struct large_change);
 	struct change *manifest = change_append(m, bytes, (struct change){.type = CHANGE_MANIFEST},
-		manifest_bytes(buffer_span(bytes)) + sizeof(*trailer) +
+		manifest_bytes(vector_span(bytes)) + sizeof(*trailer) +
 			large_count * (ITEMS_PREFIX_BYTES + sizeof(struct item_summary)));
 	uint8_t *out = manifest->body;
 
@@ -294,7 +294,7 @@ void group_commit_list(struct memory *m, struct change_list *group, uint64_t own
 	changes_sign(bytes, length);
 }
 
-void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start)
+void group_commit(struct memory *m, struct vector *group, uint64_t owner, uint64_t start)
 {
 	struct change_list list = {*group};
 
@@ -358,7 +358,7 @@ struct group {
 	uint64_t file, owner, start, end;
 	struct rp_span changes; /* Points into the file, or into `rebuilt`. */
 	bool is_rebuilt, is_accepted;
-	struct buffer rebuilt;
+	struct vector rebuilt;
 };
 
 static const struct change *change_at(struct rp_span file, uint64_t offset)
@@ -394,7 +394,7 @@ uint64_t log_file_owner(struct rp_span bytes)
 }
 
 /* Appends a change with the header of `c`, and with `items` and `rest` as the body. */
-static void append_items(struct memory *m, struct buffer *out, struct change c,
+static void append_items(struct memory *m, struct vector *out, struct change c,
 	enum change_type type, const struct change_items *items, struct rp_span rest)
 {
 	uint8_t *body;
@@ -410,7 +410,7 @@ static void append_items(struct memory *m, struct buffer *out, struct change c,
  * batch, and the summaries are taken from `manifest`. Returns false if the entry is malformed.
  */
 static bool rebuild_items(struct memory *m, const struct change *c, struct rp_span *manifest,
-	struct rp_span batch, struct buffer *out)
+	struct rp_span batch, struct vector *out)
 {
 	struct change_items run = *(const struct change_items *)c->body;
 	struct rp_span intact = {batch.data, 0};
@@ -443,7 +443,7 @@ static bool rebuild_items(struct memory *m, const struct change *c, struct rp_sp
 
 /* Rebuilds the changes of a group into `out`, if `trailer` ends an intact manifest. */
 static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
-	const struct change_commit *trailer, struct buffer *out)
+	const struct change_commit *trailer, struct vector *out)
 {
 	const uint8_t *body = file.data + trailer->offset + sizeof(struct change);
 	struct rp_span manifest = {body, (size_t)((const uint8_t *)trailer - body)};
@@ -460,7 +460,7 @@ static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
 			!(original = span_take(&damaged, c->bytes)))
 			return false;
 		if (c->type != CHANGE_ITEMS)
-			memcpy(buffer_append(m, out, c->bytes), c, c->bytes);
+			memcpy(vector_append(m, out, c->bytes), c, c->bytes);
 		else if (!rebuild_items(m, c, &manifest,
 				 (struct rp_span){original + ITEMS_PREFIX_BYTES,
 					 c->bytes - ITEMS_PREFIX_BYTES},
@@ -468,7 +468,7 @@ static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
 			return false;
 	}
 	changes_sign(out, 0);
-	for (struct rp_span rest = buffer_span(out); rest.length > 0; change_next(&rest)) {
+	for (struct rp_span rest = vector_span(out); rest.length > 0; change_next(&rest)) {
 		if (!change_check(rest))
 			return false;
 	}
@@ -477,7 +477,7 @@ static bool rebuild_from_manifest(struct memory *m, struct rp_span file,
 
 /* Copies the changes of a group to `out`, if those changes lead to exactly the body `commit`. */
 static bool rebuild_from_changes(struct memory *m, struct rp_span file,
-	const struct change_commit *commit, struct buffer *out)
+	const struct change_commit *commit, struct vector *out)
 {
 	const struct change *c;
 	size_t length;
@@ -486,7 +486,7 @@ static bool rebuild_from_changes(struct memory *m, struct rp_span file,
 	for (uint64_t at = commit->start;
 		at < commit->offset && (c = change_at(file, at)) && c->type != CHANGE_MANIFEST;
 		at += c->bytes)
-		memcpy(buffer_append(m, out, c->bytes), c, c->bytes);
+		memcpy(vector_append(m, out, c->bytes), c, c->bytes);
 	length = out->length;
 	group_commit(m, out, commit->owner, commit->start);
 	matches = memcmp(out->data + out->length - sizeof(*commit), commit, sizeof(*commit)) == 0;
@@ -503,7 +503,7 @@ static bool group_search(struct log_scan *scan, struct rp_span file, uint64_t fr
 	const struct change_commit *found;
 
 	for (uint64_t at = from + sizeof(struct change); at + sizeof(*found) <= file.length; at++) {
-		struct buffer out = {0};
+		struct vector out = {0};
 		uint64_t end;
 
 		found = memmem(file.data + at,
@@ -522,13 +522,13 @@ static bool group_search(struct log_scan *scan, struct rp_span file, uint64_t fr
 			end += COMMIT_BYTES;
 		} else if (out.length > 0 || found->offset + COMMIT_BYTES != end ||
 			   !rebuild_from_changes(scan->memory, file, found, &out)) {
-			buffer_free(scan->memory, &out);
+			vector_free(scan->memory, &out);
 			continue;
 		}
 		*g = (struct group){.owner = scan->owner,
 			.start = found->start,
 			.end = end,
-			.changes = buffer_span(&out),
+			.changes = vector_span(&out),
 			.is_rebuilt = true,
 			.rebuilt = out};
 		return true;
@@ -548,7 +548,7 @@ static struct scanned_file *scanned(struct log_scan *scan, uint64_t number)
 		at--;
 	if (at < count && files[at].number == number)
 		return &files[at];
-	buffer_append(scan->memory, &scan->files, sizeof(*files));
+	vector_append(scan->memory, &scan->files, sizeof(*files));
 	files = (void *)scan->files.data;
 	memmove(files + at + 1, files + at, (count - at) * sizeof(*files));
 	files[at] = (struct scanned_file){.number = number, .sealed_bytes = UINT64_MAX};
@@ -603,12 +603,12 @@ static void group_accept(struct log_scan *scan, struct group *g)
 static void groups_free(struct log_scan *scan, size_t count)
 {
 	for (size_t i = 0; i < count; i++)
-		buffer_free(scan->memory, &group_numbered(scan, i)->rebuilt);
+		vector_free(scan->memory, &group_numbered(scan, i)->rebuilt);
 	scan->groups.length -= count * sizeof(struct group);
 	if (scan->groups.length > 0)
 		memmove(scan->groups.data, group_numbered(scan, count), scan->groups.length);
 	else
-		buffer_free(scan->memory, &scan->groups);
+		vector_free(scan->memory, &scan->groups);
 }
 
 static bool belongs_to_queue(const struct change *c)
@@ -634,7 +634,7 @@ void log_scan_file(struct log_scan *scan, uint64_t number, struct rp_span bytes,
 		(group_at(bytes, g.end, &g) || group_search(scan, bytes, g.end, &g))) {
 		g.file = number;
 		scan->owner = g.owner;
-		*(struct group *)buffer_append(scan->memory, &scan->groups, sizeof(g)) = g;
+		*(struct group *)vector_append(scan->memory, &scan->groups, sizeof(g)) = g;
 	}
 	count = group_count(scan) - (g.is_rebuilt && !is_covered(scan, &g));
 	if (count == waiting)

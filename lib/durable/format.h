@@ -16,8 +16,8 @@
  */
 
 #include <durable/checksum.h>
-#include <queue/frame.h>
-#include <queue/memory.h>
+#include <queue/base/frame.h>
+#include <queue/base/memory.h>
 
 /** A copy stores two kinds of items, each with its own ids. */
 enum space {
@@ -144,9 +144,9 @@ struct large_change {
 
 /** A sequence of changes. A zeroed struct is an empty list. */
 struct change_list {
-	struct buffer bytes;  /**< All changes except the large ones. */
+	struct vector bytes;  /**< All changes except the large ones. */
 	size_t last;	      /**< The offset of the last of those changes, which may still grow. */
-	struct buffer large;  /**< An array of struct large_change, each with a reference. */
+	struct vector large;  /**< An array of struct large_change, each with a reference. */
 	uint64_t large_bytes; /**< The size of the large changes. */
 };
 
@@ -173,7 +173,7 @@ static inline bool position_after(struct position a, struct position b)
 }
 
 /** Returns the contents of a buffer. */
-static inline struct rp_span buffer_span(const struct buffer *b)
+static inline struct rp_span vector_span(const struct vector *b)
 {
 	return (struct rp_span){b->data, b->length};
 }
@@ -198,22 +198,22 @@ const struct change *change_check_shared(const struct rp_buffer *buffer, struct 
 
 /** Appends a change without a checksum. The caller fills the `body_bytes` of the result's body. */
 struct change *change_append(
-	struct memory *m, struct buffer *out, struct change header, size_t body_bytes);
+	struct memory *m, struct vector *out, struct change header, size_t body_bytes);
 
 /** Sets the checksums of the changes in a buffer, from `offset` on. */
-void changes_sign(struct buffer *b, size_t offset);
+void changes_sign(struct vector *b, size_t offset);
 
 /** Sets the size and the checksums of a large change. */
 void large_change_sign(struct large_change *c);
 
 /** Appends CHANGE_SEAL. */
-void group_seal(struct memory *m, struct buffer *group, uint64_t file, uint64_t valid_bytes);
+void group_seal(struct memory *m, struct vector *group, uint64_t file, uint64_t valid_bytes);
 
 /**
  * Appends the manifest and the commit to valid, signed changes. The group will be written at the
  * offset `start`, after the previous group has been synced.
  */
-void group_commit(struct memory *m, struct buffer *group, uint64_t owner, uint64_t start);
+void group_commit(struct memory *m, struct vector *group, uint64_t owner, uint64_t start);
 
 /** Works as group_commit() for a group that may have large changes. */
 void group_commit_list(struct memory *m, struct change_list *group, uint64_t owner, uint64_t start);
@@ -262,8 +262,8 @@ struct log_scan {
 	struct memory *memory;
 	uint64_t owner;		     /**< The expected owner, and later that of the last group. */
 	const struct log_head *head; /**< The result of head_check(), which may be NULL. */
-	struct buffer files;  /**< An array of struct scanned_file, which the caller frees. */
-	struct buffer groups; /**< Private. log_scan_end() frees this buffer. */
+	struct vector files;  /**< An array of struct scanned_file, which the caller frees. */
+	struct vector groups; /**< Private. log_scan_end() frees this buffer. */
 };
 
 /**

@@ -12,8 +12,8 @@
 #include <errno.h>
 
 #include <base/util/node_name.h>
-#include <queue/backlog.h>
-#include <queue/dedup.h>
+#include <queue/schedule/backlog.h>
+#include <queue/log/dedup.h>
 
 #include "durable_priv.h"
 
@@ -112,7 +112,7 @@ static void remote_close(struct durable_queue *dq, struct remote_copy *remote, u
 	if (!is_awaited(remote))
 		remote->progress_ns = now_of(dq);
 	for (unsigned space = 0; space < SPACE_COUNT; space++)
-		buffer_free(&dq->d->io_memory, &remote->missing[space]);
+		vector_free(&dq->d->io_memory, &remote->missing[space]);
 	changes_free(&dq->d->io_memory, &remote->collected);
 	remote->state = REMOTE_CLOSED;
 	remote->session = remote->sequence = remote->sent_bytes = remote->stored_bytes =
@@ -184,7 +184,7 @@ static void send_changes(
 	changes_free(&dq->d->io_memory, &remote->collected);
 }
 
-static void append_position(struct durable_queue *dq, struct buffer *out)
+static void append_position(struct durable_queue *dq, struct vector *out)
 {
 	const struct leader *l = dq->leader;
 	const struct position position = {l->epoch, l->sequence,
@@ -233,7 +233,7 @@ void leader_flush(struct durable_queue *dq)
 }
 
 static void append_ranges(
-	struct durable_queue *dq, enum change_type type, enum space space, struct buffer *ranges)
+	struct durable_queue *dq, enum change_type type, enum space space, struct vector *ranges)
 {
 	struct rp_durable *d = dq->d;
 
@@ -241,8 +241,8 @@ static void append_ranges(
 		rp_span_write(change_append(&d->io_memory, &d->changes,
 				      copy_header(dq->copy, type, space), ranges->length)
 				      ->body,
-			buffer_span(ranges));
-	buffer_free(&d->io_memory, ranges);
+			vector_span(ranges));
+	vector_free(&d->io_memory, ranges);
 }
 
 /*
@@ -255,7 +255,7 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote,
 	struct memory *m = &dq->d->io_memory;
 	const struct id_range *theirs = (const void *)contents->body;
 	size_t count = change_body(contents).length / sizeof(*theirs), i = 0, k = 0;
-	struct buffer ranges = {0}, surplus = {0}, marks = {0};
+	struct vector ranges = {0}, surplus = {0}, marks = {0};
 	uint64_t id = remote->compared.id[contents->space];
 	uint64_t own_end_id = copy_list(dq->copy, contents->space, id, &ranges);
 	size_t own_count = ranges.length / sizeof(*theirs);
@@ -292,7 +292,7 @@ static void compare(struct durable_queue *dq, struct remote_copy *remote,
 		i += own_end <= id;
 		k += other_end <= id;
 	}
-	buffer_free(m, &ranges);
+	vector_free(m, &ranges);
 	append_ranges(dq, CHANGE_SETTLE, contents->space, &surplus);
 	append_ranges(dq, CHANGE_MARK, contents->space, &marks);
 	remote->compared.id[contents->space] = end_id;
@@ -332,7 +332,7 @@ static bool on_contents(struct durable_queue *dq, struct remote_copy *remote,
 {
 	const struct list_cursor *end = span_take(&rest, sizeof(*end));
 	const struct change *contents[SPACE_COUNT];
-	struct buffer *out = &dq->d->changes;
+	struct vector *out = &dq->d->changes;
 	const uint64_t *removed = remote->removed;
 	uint64_t before = removed[SPACE_MESSAGES] + removed[SPACE_KEYS];
 
@@ -431,7 +431,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 		remote->sent_bytes - remote->stored_bytes + changes_size(out) < FILL_WINDOW_BYTES) {
 		enum space space =
 			remote->missing[SPACE_MESSAGES].length > 0 ? SPACE_MESSAGES : SPACE_KEYS;
-		struct buffer *missing = &remote->missing[space];
+		struct vector *missing = &remote->missing[space];
 		const struct id_range *range;
 
 		if (missing->length == 0 && !is_compared(remote)) {
@@ -449,7 +449,7 @@ static void fill(struct durable_queue *dq, struct remote_copy *remote)
 			&dq->d->items);
 		if (rc == 0 && remote->fill_id >= range->first_id + range->count &&
 			(remote->missing_done += sizeof(*range)) == missing->length) {
-			buffer_free(&dq->d->io_memory, missing);
+			vector_free(&dq->d->io_memory, missing);
 			remote->missing_done = remote->fill_id = 0;
 		}
 	}
@@ -959,7 +959,7 @@ void leader_free(struct durable_queue *dq)
 		changes_free(&dq->d->io_memory, &l->pending[i]);
 	memory_free(&dq->d->qs->memory, l, sizeof(*l));
 	dq->leader = NULL;
-	buffer_free(&dq->d->io_memory, &dq->handover);
+	vector_free(&dq->d->io_memory, &dq->handover);
 	dq->handover_frame.uid = 0;
 }
 
@@ -1068,7 +1068,7 @@ static bool should_end(struct durable_queue *dq, struct rp_queue_storage wanted)
 	const struct state *s = l->state;
 
 	if (l->service != SERVICE_SERVING || dq->copy->logs[SPACE_MESSAGES]->live > 0 ||
-		!is_settled(l) || !rp_list_empty(&s->streams.all) || s->clearing)
+		!is_settled(l) || !rp_list_empty(&s->replies.all) || s->clearing)
 		return false;
 	/* Without Raft, the queue would stop instead of ending. */
 	if (!dq->d->settings.has_leader)
@@ -1268,7 +1268,7 @@ void leader_report_copies(const struct state *s)
 			.is_in_sync = is_sound(dq, remote) && remote->sequence > 0,
 		};
 
-		memcpy(buffer_append(&s->qs->memory, &s->qs->found, sizeof(copy)), &copy,
+		memcpy(vector_append(&s->qs->memory, &s->qs->found, sizeof(copy)), &copy,
 			sizeof(copy));
 	}
 }

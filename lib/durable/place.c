@@ -25,7 +25,7 @@ bool place_is_impaired(const struct durable_queue *dq, uint64_t node)
 }
 
 /* Returns the index of a node among the present and the former copies, or `storage.copies`. */
-static unsigned slot_of(const struct rp_durable_record *r, uint64_t node)
+static unsigned desc_of(const struct rp_durable_record *r, uint64_t node)
 {
 	unsigned i = 0;
 
@@ -46,7 +46,7 @@ void place_keep_former(const struct durable_queue *dq, struct rp_durable_record 
 		for (unsigned i = 0; i < old->storage.copies && used < next->storage.copies; i++) {
 			uint64_t node = old->copy_set[i].node;
 
-			if (node && slot_of(next, node) == next->storage.copies &&
+			if (node && desc_of(next, node) == next->storage.copies &&
 				(pass > 0 || place_has(dq->d, node, RP_PLACE_AWAITED)))
 				next->copy_set[used++].node = node;
 		}
@@ -60,7 +60,7 @@ unsigned place_count_awaited(const struct durable_queue *dq, const uint64_t *nod
 
 	for (unsigned i = 0; i < r->storage.copies; i++) {
 		uint64_t node = r->copy_set[i].node;
-		bool is_new = slot_of(r, node) == i;
+		bool is_new = desc_of(r, node) == i;
 
 		for (unsigned k = 0; k < count; k++)
 			is_new &= nodes[k] != node;
@@ -71,7 +71,7 @@ unsigned place_count_awaited(const struct durable_queue *dq, const uint64_t *nod
 
 bool place_is_former(const struct durable_queue *dq, uint64_t node)
 {
-	return slot_of(&dq->record, node) < dq->record.storage.copies;
+	return desc_of(&dq->record, node) < dq->record.storage.copies;
 }
 
 bool place_is_reserved(const struct durable_queue *dq)

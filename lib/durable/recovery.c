@@ -26,7 +26,7 @@ struct recovery {
 	struct rp_durable *d;
 	struct found *found; /* Sorted by kind, uid and number. */
 	size_t count;
-	struct buffer bytes; /* The last file that was read. */
+	struct vector bytes; /* The last file that was read. */
 	struct log_head head_copy;
 	const struct log_head *head;
 	struct log_scan scan;
@@ -64,7 +64,7 @@ static struct rp_span read_start(struct recovery *r, const struct found *f, uint
 
 	bytes = RP_MIN(bytes, f->entry.bytes);
 	r->bytes.length = 0;
-	buffer_append(&d->io_memory, &r->bytes, bytes + 1);
+	vector_append(&d->io_memory, &r->bytes, bytes + 1);
 	while (done < bytes) {
 		struct rp_durable_io io = {RP_DURABLE_READ, f->entry.file, done,
 			r->bytes.data + done, (uint32_t)RP_MIN(bytes - done, READ_BYTES_MAX)};
@@ -285,7 +285,7 @@ static void replay_lost(struct copy *copy, const struct change *c)
 {
 	const struct change_items *item = (const void *)c->body;
 	struct memory *m = &copy->d->io_memory;
-	struct buffer index = {0};
+	struct vector index = {0};
 	struct log_ref ref;
 	uint32_t bytes;
 
@@ -293,8 +293,8 @@ static void replay_lost(struct copy *copy, const struct change *c)
 		return;
 	memcpy(&bytes, item + 1, sizeof(bytes));
 	log_index_write_one(item->first_id, bytes, item->born_ns, item->deliveries, m, &index);
-	insert_index(copy, c->space, buffer_span(&index), NULL, 0);
-	buffer_free(m, &index);
+	insert_index(copy, c->space, vector_span(&index), NULL, 0);
+	vector_free(m, &index);
 }
 
 /* A copy's CHANGE_COPY can follow the copy's items, because a checkpoint repeats that change. */
@@ -315,7 +315,7 @@ static void replay(void *ctx, const struct change *c)
 		copy->position = fixed->position;
 		copy->foreign = fixed->foreign;
 		copy->name.length = 0;
-		rp_span_write(buffer_append(&r->d->qs->memory, &copy->name, body.length), body);
+		rp_span_write(vector_append(&r->d->qs->memory, &copy->name, body.length), body);
 	} else if (c->type == CHANGE_LOST) {
 		replay_lost(copy, c);
 	} else {
@@ -334,7 +334,7 @@ static bool is_in_log(const struct recovery *r, const struct found *f)
 /* Passes the changes of the log to `fn`. Returns false if synced changes are missing. */
 static bool scan_log(struct recovery *r, void (*fn)(void *ctx, const struct change *c))
 {
-	buffer_free(&r->d->io_memory, &r->scan.files);
+	vector_free(&r->d->io_memory, &r->scan.files);
 	r->scan = (struct log_scan){&r->d->io_memory, r->d->config.owner, r->head};
 	foreach_found (f, r) {
 		if (is_in_log(r, f) && !r->error)
@@ -489,8 +489,8 @@ int recovery_run(struct rp_durable *d, const struct rp_durable_entry *entries, s
 	if (r.error)
 		remove_new_files(&r);
 	memory_free(&d->io_memory, r.found, (count + 1) * sizeof(r.found[0]));
-	buffer_free(&d->io_memory, &r.bytes);
-	buffer_free(&d->io_memory, &r.scan.files);
+	vector_free(&d->io_memory, &r.bytes);
+	vector_free(&d->io_memory, &r.scan.files);
 	return r.error	      ? r.error
 	       : r.is_foreign ? RP_DURABLE_FOREIGN
 	       : r.is_intact  ? RP_DURABLE_INTACT

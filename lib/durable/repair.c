@@ -41,7 +41,7 @@ static void send_items(struct durable_queue *dq, const struct request *r)
 
 	memcpy(out, &r->range, sizeof(r->range));
 	changes_sign(&items->bytes, 0);
-	rp_span_write(out + sizeof(r->range), buffer_span(&items->bytes));
+	rp_span_write(out + sizeof(r->range), vector_span(&items->bytes));
 	changes_clear(items);
 }
 
@@ -83,7 +83,7 @@ static void answer_all(struct durable_queue *dq)
 	}
 	dq->requests.length = kept * sizeof(*requests);
 	if (kept == 0)
-		buffer_free(&dq->d->io_memory, &dq->requests);
+		vector_free(&dq->d->io_memory, &dq->requests);
 }
 
 /* A node has one open request, which replaces the earlier one. */
@@ -95,7 +95,7 @@ static void on_fetch(struct durable_queue *dq, struct request request)
 		((struct request *)(dq->requests.data + at))->node != request.node)
 		at += sizeof(request);
 	if (at == dq->requests.length)
-		buffer_append(&dq->d->io_memory, &dq->requests, sizeof(request));
+		vector_append(&dq->d->io_memory, &dq->requests, sizeof(request));
 	memcpy(dq->requests.data + at, &request, sizeof(request));
 }
 

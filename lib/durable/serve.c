@@ -7,12 +7,12 @@
  * committed. In the other direction, the engine's state borrows the copy's log of messages.
  */
 
-#include <queue/rate.h>
-#include <queue/backlog.h>
-#include <queue/consumer.h>
-#include <queue/dedup.h>
-#include <queue/dispatcher.h>
-#include <queue/job.h>
+#include <queue/schedule/rate.h>
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/consumer.h>
+#include <queue/log/dedup.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/dispatch/job.h>
 
 #include "durable_priv.h"
 
@@ -23,7 +23,7 @@
 #define DELAY_UNIT_NS (100 * RP_NS_PER_MS)
 /* A nearly full disk refuses only large puts, or only until the next checkpoint frees the log. */
 #define DISK_FULL_REPORT_NS (10 * RP_NS_PER_S)
-#define BUFFER_KEEP_BYTES (64u << 10)
+#define VECTOR_KEEP_BYTES (64u << 10)
 /* A new queue starts its ids at a random number, so that a late ack cannot match that queue. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 /* A takeover continues the sequence, which NATS clients see, unless too few numbers are left. */
@@ -227,7 +227,7 @@ void *serve_send(const struct queue *q, uint64_t node, uint8_t type, uint64_t to
 		return frame_send(dq->d->qs, q, node, type, to, bytes);
 	if (l->held_stamped == l->held.length)
 		queue_wake(dq->d->qs, dq->q);
-	h = buffer_append(&dq->d->io_memory, &l->held, sizeof(*h) + bytes);
+	h = vector_append(&dq->d->io_memory, &l->held, sizeof(*h) + bytes);
 	*h = (struct held){.node = node, .to = to, .bytes = (uint32_t)bytes, .type = type};
 	return h->data;
 }
@@ -286,7 +286,7 @@ void serve_discard_held(struct durable_queue *dq)
 	for (size_t at = l->held_first; at < l->held.length;
 		at += sizeof(struct held) + held_at(l, at)->bytes)
 		held_unshare(l, held_at(l, at));
-	buffer_free(&dq->d->io_memory, &l->held);
+	vector_free(&dq->d->io_memory, &l->held);
 	l->held_first = l->held_stamped = 0;
 }
 
@@ -334,8 +334,8 @@ void serve_release(struct durable_queue *dq)
 	l->held_stamped = l->held.length -= l->held_first;
 	memmove(l->held.data, l->held.data + l->held_first, l->held.length);
 	l->held_first = 0;
-	if (l->held.length == 0 && l->held.capacity > BUFFER_KEEP_BYTES)
-		buffer_free(&dq->d->io_memory, &l->held);
+	if (l->held.length == 0 && l->held.capacity > VECTOR_KEEP_BYTES)
+		vector_free(&dq->d->io_memory, &l->held);
 }
 
 /* ---- Loading ---- */
@@ -400,7 +400,7 @@ static bool load_summaries(struct durable_queue *dq, const struct frame *f)
 	for (uint64_t id = first_id; count > 0 && copy_seek(dq->copy, SPACE_MESSAGES, id, &r) &&
 				     log_id(&r) - first_id < count;
 		id = log_id(&r) + 1) {
-		log_slot(&r)->keeps_summary = true;
+		log_desc(&r)->keeps_summary = true;
 		work_spend(dq->d->qs, 1);
 		if (!state_fetch_summary(dq->leader->state, &r, FETCH_SCAN))
 			return false;
@@ -442,7 +442,7 @@ static bool retried_are_valid(struct rp_span ranges)
 
 	for (const struct retried *in; (in = span_take(&ranges, sizeof(*in)));) {
 		if (in->first_id < end_id || in->first_id > UINT64_MAX - in->count ||
-			in->deliveries == 0 || in->deliveries > SLOT_DELIVERIES_MAX)
+			in->deliveries == 0 || in->deliveries > DESC_DELIVERIES_MAX)
 			return false;
 		end_id = in->first_id + in->count;
 	}
@@ -459,11 +459,11 @@ static void apply_retried(struct state *s, struct rp_span ranges)
 						 log_id(&r) - in->first_id < in->count;
 			id = log_id(&r) + 1) {
 			work_spend(s->qs, 2);
-			if (log_slot(&r)->state != SLOT_READY)
+			if (log_desc(&r)->state != DESC_READY)
 				continue;
 			log_mark(&r, in->deliveries);
-			log_slot(&r)->forgiven = RP_MIN(in->forgiven, SLOT_FORGIVEN_MAX);
-			log_slot(&r)->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
+			log_desc(&r)->forgiven = RP_MIN(in->forgiven, DESC_FORGIVEN_MAX);
+			log_desc(&r)->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
 			if (in->delay > 0)
 				backlog_delay(s, &r, s->qs->now_ns + in->delay * DELAY_UNIT_NS);
 		}
@@ -497,7 +497,7 @@ static bool apply_frame(struct durable_queue *dq, const struct frame *f)
 static bool load_handover(struct durable_queue *dq)
 {
 	struct leader *l = dq->leader;
-	struct rp_span rest = buffer_span(&dq->handover);
+	struct rp_span rest = vector_span(&dq->handover);
 	struct frame f;
 
 	span_take(&rest, l->handover_offset);
@@ -555,7 +555,7 @@ static void start_serving(struct durable_queue *dq)
 		COUNT(qs, dq->q, transfers_in, 1);
 	else
 		end_doubtful_jobs(s);
-	buffer_free(&dq->d->io_memory, &dq->handover);
+	vector_free(&dq->d->io_memory, &dq->handover);
 	dq->handover_frame.uid = 0;
 	l->service = SERVICE_SERVING;
 	s->phase = PHASE_SERVING;
@@ -640,12 +640,12 @@ void serve_freeze(struct durable_queue *dq)
 }
 
 /* Adds a message to an array of struct retried. */
-static void retried_add(struct state *s, struct buffer *out, const struct log_ref *r)
+static void retried_add(struct state *s, struct vector *out, const struct log_ref *r)
 {
-	const struct log_slot *slot = log_slot(r);
+	const struct log_desc *slot = log_desc(r);
 	uint64_t now_ns = s->qs->now_ns;
 	uint64_t delay_ns =
-		slot->state == SLOT_DELAYED ? RP_MAX(slot->until_ns, now_ns) - now_ns : 0;
+		slot->state == DESC_DELAYED ? RP_MAX(slot->until_ns, now_ns) - now_ns : 0;
 	struct retried *last =
 		out->length > 0 ? (struct retried *)(out->data + out->length) - 1 : NULL;
 	struct retried next = {last ? last->first_id : 0, last ? last->count : 0, slot->deliveries,
@@ -658,7 +658,7 @@ static void retried_add(struct state *s, struct buffer *out, const struct log_re
 	} else {
 		next.first_id = log_id(r);
 		next.count = 1;
-		memcpy(buffer_append(&s->queue->durable->d->io_memory, out, sizeof(next)), &next,
+		memcpy(vector_append(&s->queue->durable->d->io_memory, out, sizeof(next)), &next,
 			sizeof(next));
 	}
 }
@@ -667,25 +667,25 @@ static void retried_add(struct state *s, struct buffer *out, const struct log_re
 static bool send_retried(struct leader *l)
 {
 	struct state *s = l->state;
-	struct buffer ranges = {0};
+	struct vector ranges = {0};
 	struct log_ref r;
 	bool more = log_seek(&s->backlog.log, l->retried_id, &r);
 
 	for (work_allow(s->qs); more && work_take(s->qs, 1); more = log_next(&s->backlog.log, &r)) {
-		const struct log_slot *slot = log_slot(&r);
+		const struct log_desc *slot = log_desc(&r);
 
 		if (!r.segment->is_marked)
 			r.index = r.segment->count - 1;
 		else if (slot->deliveries > 0 &&
-			 (slot->state == SLOT_READY || slot->state == SLOT_DELAYED))
+			 (slot->state == DESC_READY || slot->state == DESC_DELAYED))
 			retried_add(s, &ranges, &r);
 	}
 	l->retried_id = more ? log_id(&r) : UINT64_MAX;
 	if (ranges.length > 0)
 		rp_span_write(
 			serve_send(s->queue, l->successor.node, HANDOVER_RETRIED, 0, ranges.length),
-			buffer_span(&ranges));
-	buffer_free(&s->queue->durable->d->io_memory, &ranges);
+			vector_span(&ranges));
+	vector_free(&s->queue->durable->d->io_memory, &ranges);
 	return !more;
 }
 
@@ -707,7 +707,7 @@ bool serve_hand_over(struct durable_queue *dq, uint64_t node)
 		frame.position = dq->copy->position;
 	if (is_done || l->held.length > 0)
 		rp_span_write(durable_send(dq, node, DURABLE_HANDOVER, frame, l->held.length),
-			buffer_span(&l->held));
+			vector_span(&l->held));
 	l->handed_bytes += l->held.length;
 	l->held.length = 0;
 	COUNT(dq->d->qs, dq->q, transfers_out, is_done);

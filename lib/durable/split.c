@@ -16,7 +16,7 @@ struct splitter {
 	uint32_t shards;
 	bool has_lost_changes;
 	struct split_log {
-		struct buffer group;
+		struct vector group;
 		uint64_t file, bytes; /* The last file that has been emitted. */
 	} logs[RP_SHARDS_MAX];
 };
@@ -47,7 +47,7 @@ static void split_change(void *ctx, const struct change *c)
 	struct splitter *s = ctx;
 	struct split_log *log = &s->logs[rp_hash_pick(c->hash, s->shards)];
 
-	memcpy(buffer_append(&s->memory, &log->group, c->bytes), c, c->bytes);
+	memcpy(vector_append(&s->memory, &log->group, c->bytes), c, c->bytes);
 }
 
 /* Emits the collected changes of a shard as a file with one group. */
@@ -59,8 +59,8 @@ static void emit_group(struct splitter *s, uint32_t shard)
 		group_seal(&s->memory, &log->group, log->file, log->bytes);
 	group_commit(&s->memory, &log->group, s->scan.owner, 0);
 	log->bytes = log->group.length;
-	s->ops->emit(s->ctx, shard, ++log->file, buffer_span(&log->group));
-	buffer_free(&s->memory, &log->group);
+	s->ops->emit(s->ctx, shard, ++log->file, vector_span(&log->group));
+	vector_free(&s->memory, &log->group);
 }
 
 void split_file(struct splitter *s, uint64_t number, struct rp_span bytes)
@@ -78,12 +78,12 @@ void split_log_end(struct splitter *s)
 	struct rp_span files;
 
 	s->has_lost_changes |= !log_scan_end(&s->scan);
-	files = buffer_span(&s->scan.files);
+	files = vector_span(&s->scan.files);
 	while ((f = span_take(&files, sizeof(*f)))) {
 		if (f->is_damaged)
 			s->ops->damaged(s->ctx, f->number);
 	}
-	buffer_free(&s->memory, &s->scan.files);
+	vector_free(&s->memory, &s->scan.files);
 }
 
 void split_end(struct splitter *s)

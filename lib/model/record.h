@@ -81,7 +81,8 @@ struct rp_consumer_record {
 	 * same name does. With 1, a crash also counts against messages that were not alone.
 	 */
 	uint32_t deliveries_max;
-	struct rp_span group; /**< The name of the consumer's group (queue/group.h), or empty. */
+	struct rp_span
+		group; /**< The name of the consumer's group (queue/schedule/group.h), or empty. */
 	uint32_t pending_max; /**< If not 0, limits the pending messages of the whole group. */
 	/** The group's ack timeouts for the first, second and later deliveries, or empty. */
 	struct rp_span backoff;

@@ -4,7 +4,7 @@
 
 #include <base/util/hash.h>
 #include <queue/fields.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 static bool priority_read(struct rp_attributes *a, uint8_t priority)
 {

@@ -2,17 +2,18 @@
 
 /* Reads the state of queues for operators. See inspect.h, and the last part of queue.h. */
 
-#include <queue/backlog.h>
-#include <queue/consumer.h>
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/consumer.h>
+#include <queue/dispatch/dispatcher.h>
 #include <queue/journal.h>
-#include <queue/message_group.h>
-#include <queue/pool.h>
-#include <queue/publisher.h>
-#include <queue/rate.h>
-#include <queue/ready.h>
-#include <queue/stats.h>
-#include <queue/subscriber.h>
-#include <queue/trace.h>
+#include <queue/schedule/message_group.h>
+#include <queue/schedule/pool.h>
+#include <queue/relay/publisher.h>
+#include <queue/schedule/rate.h>
+#include <queue/schedule/ready.h>
+#include <queue/base/stats.h>
+#include <queue/relay/subscriber.h>
+#include <queue/schedule/trace.h>
 
 /* The number of queues or log slots that one page may examine. */
 #define SCAN_MAX 8192
@@ -49,7 +50,7 @@ static const char lacks_consumer[] = "no capable consumer", lacks_slot[] = "free
 
 static const struct entry *entry_at(const struct log_ref *r)
 {
-	return log_slot(r)->state == SLOT_ENTRY ? log_slot(r)->owner : NULL;
+	return log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
 }
 
 static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
@@ -60,14 +61,14 @@ static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
 /* Returns the time until the end of a message's delay, or 0. */
 static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 {
-	const struct log_slot *slot = log_slot(r);
+	const struct log_desc *slot = log_desc(r);
 	const struct entry *e = entry_at(r);
 
 	if (e)
 		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
-	if (slot->state == SLOT_DELAYED)
+	if (slot->state == DESC_DELAYED)
 		return time_until(s->qs, slot->until_ns);
-	return slot->state == SLOT_READY
+	return slot->state == DESC_READY
 		       ? time_until(s->qs, time_at_age(s->qs, slot->born_ns, s->policy->delay_ns))
 		       : 0;
 }
@@ -75,11 +76,11 @@ static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 /* Returns the value of rp_queue_message_info.waits_for. */
 static const char *wait_cause(const struct state *s, const struct log_ref *r)
 {
-	const struct log_slot *slot = log_slot(r);
+	const struct log_desc *slot = log_desc(r);
 	const struct entry *e = entry_at(r);
-	const struct ready_list *l = e ? e->list : slot->state == SLOT_READY ? slot->owner : NULL;
+	const struct ready_list *l = e ? e->list : slot->state == DESC_READY ? slot->owner : NULL;
 
-	if (e ? e->state > ENTRY_DELAYED : slot->state != SLOT_READY && slot->state != SLOT_DELAYED)
+	if (e ? e->state > ENTRY_DELAYED : slot->state != DESC_READY && slot->state != DESC_DELAYED)
 		return NULL;
 	if (s->policy->paused)
 		return "paused";
@@ -108,7 +109,7 @@ static const char *oldest_wait_cause(struct state *s)
 
 /* ---- Queues ---- */
 
-static uint64_t age_of(const struct state *s, const struct log_slot *slot)
+static uint64_t age_of(const struct state *s, const struct log_desc *slot)
 {
 	return s->qs->now_ns - slot->born_ns;
 }
@@ -123,16 +124,16 @@ static uint32_t count_delayed_plain(const struct state *s)
 		const struct segment *segment = log->segments[i];
 
 		if (segment->count == 0 ||
-			age_of(s, segment_slot(segment, 0)) < s->policy->delay_ns) {
+			age_of(s, segment_desc(segment, 0)) < s->policy->delay_ns) {
 			count += segment->live;
 			continue;
 		}
 		for (uint32_t k = segment->count - 1;
-			age_of(s, segment_slot(segment, k)) < s->policy->delay_ns; k--)
-			count += segment_slot(segment, k)->state == SLOT_READY;
+			age_of(s, segment_desc(segment, k)) < s->policy->delay_ns; k--)
+			count += segment_desc(segment, k)->state == DESC_READY;
 		break;
 	}
-	/* The young messages with attributes are counted in the state SLOT_DELAYED. */
+	/* The young messages with attributes are counted in the state DESC_DELAYED. */
 	return RP_MIN(count - RP_MIN(count, s->backlog.delayed), s->backlog.ready);
 }
 
@@ -142,8 +143,8 @@ static uint64_t oldest_ready_ns(struct state *s)
 	uint64_t oldest_ns = 0;
 	struct log_ref r;
 
-	if (backlog_seek_ready(s, 0, &r) && age_of(s, log_slot(&r)) >= s->policy->delay_ns)
-		oldest_ns = age_of(s, log_slot(&r));
+	if (backlog_seek_ready(s, 0, &r) && age_of(s, log_desc(&r)) >= s->policy->delay_ns)
+		oldest_ns = age_of(s, log_desc(&r));
 	e = backlog_next_entry(s, 0);
 	if (e)
 		oldest_ns = RP_MAX(oldest_ns, s->qs->now_ns - e->born_ns);
@@ -186,7 +187,7 @@ static uint32_t oldest_deliveries(struct state *s)
 
 	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
 		i++, more = log_next(&s->backlog.log, &r)) {
-		if (log_slot(&r)->state != SLOT_ASSIGNED && !message_is_parked(&r))
+		if (log_desc(&r)->state != DESC_ASSIGNED && !message_is_parked(&r))
 			most = RP_MAX(most, message_deliveries(&r));
 	}
 	return most;
@@ -428,7 +429,7 @@ static void describe_needs(const struct state *s, struct rp_queue_details *d)
 	}
 }
 
-void rp_queue_details(
+void rp_queue_describe(
 	const struct rp_queues *qs, struct rp_span name, struct rp_queue_details *details)
 {
 	const struct queue *q = find_queue(qs, name);
@@ -557,8 +558,8 @@ static void describe_message(
 		[ENTRY_ENDING] = "dead-lettering"};
 	const struct run *run = message_run(r);
 	const struct entry *e = entry_at(r);
-	uint64_t age_ns = age_of(s, log_slot(r)), ttl_ns = s->policy->ttl_ns;
-	bool is_delayed = log_slot(r)->state == SLOT_DELAYED || age_ns < s->policy->delay_ns;
+	uint64_t age_ns = age_of(s, log_desc(r)), ttl_ns = s->policy->ttl_ns;
+	bool is_delayed = log_desc(r)->state == DESC_DELAYED || age_ns < s->policy->delay_ns;
 	enum entry_state state = e			? e->state
 				 : run			? ENTRY_ASSIGNED
 				 : message_is_parked(r) ? ENTRY_PARKED
@@ -611,7 +612,7 @@ uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queu
 
 		if (rows == page->rows_max || scanned++ == SCAN_MAX)
 			return log_id(&r);
-		if (log_slot(&r)->state == SLOT_SETTLED ||
+		if (log_desc(&r)->state == DESC_SETTLED ||
 			(parked_only && !message_is_parked(&r)) ||
 			(jobs_only && !(log_summary(&r).flags & RP_MESSAGE_JOB)))
 			continue;
@@ -686,7 +687,7 @@ bool rp_queue_trace_message(
 	for (struct trace *t = next_trace(qs, q, 0); t; t = next_trace(qs, q, t->timeline.serial))
 		found = t->timeline.id == id ? t : found;
 	if (s && (!found || found->state != s) && log_find(&s->backlog.log, id, &r) &&
-		log_slot(&r)->state != SLOT_SETTLED)
+		log_desc(&r)->state != DESC_SETTLED)
 		found = trace_stored(s, &r);
 	if (found)
 		copy_trace(qs, found, out);

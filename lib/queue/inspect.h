@@ -76,7 +76,7 @@ struct rp_queue_details {
  * Fills `details` for the named queue, at a bounded cost. The figures of an unknown queue are zero.
  * The callback of a listing may call this function.
  */
-void rp_queue_details(
+void rp_queue_describe(
 	const struct rp_queues *qs, struct rp_span name, struct rp_queue_details *details);
 
 /** A consumer that is connected to this node, or whose queue this node dispatches. */

@@ -13,7 +13,7 @@
  * Only the shard's thread may call these functions.
  */
 
-#include <queue/ownership.h>
+#include <queue/relay/ownership.h>
 #include <queue/state.h>
 
 /** The part of a durable queue's state that the engine reads. lib/durable owns the struct. */

@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 # A unity build lets the compiler inline along the whole path of a command.
 lib_queue = static_library('rp_queue',
-	'affinity.c', 'backlog.c', 'backup.c', 'consumer.c', 'dedup.c', 'directory.c', 'dispatcher.c', 'fields.c', 'group.c', 'inspect.c', 'job.c',
-	'log.c', 'match.c', 'memory.c', 'message_group.c', 'ownership.c', 'pool.c', 'publisher.c', 'queue.c', 'quota.c', 'ready.c', 'removal.c',
-	'replica.c', 'scan.c', 'session.c', 'stats.c', 'subscriber.c', 'trace.c', 'transfer.c', 'tree.c', 'trie.c', 'warm.c',
+	'base/directory.c', 'base/memory.c', 'base/stats.c', 'base/tree.c', 'base/trie.c',
+	'log/dedup.c', 'log/log.c',
+	'relay/ownership.c', 'relay/publisher.c', 'relay/removal.c', 'relay/subscriber.c',
+	'schedule/affinity.c', 'schedule/backlog.c', 'schedule/consumer.c', 'schedule/group.c', 'schedule/match.c', 'schedule/message_group.c', 'schedule/pool.c', 'schedule/ready.c', 'schedule/reply.c', 'schedule/trace.c',
+	'dispatch/backup.c', 'dispatch/dispatcher.c', 'dispatch/job.c', 'dispatch/quota.c', 'dispatch/scan.c', 'dispatch/session.c',
+	'transfer/replica.c', 'transfer/transfer.c',
+	'fields.c', 'inspect.c', 'queue.c', 'warm.c',
 	dependencies: [dep_util, dep_model, dep_catalog],
 	# In the inlined functions, gcc would guess that deeply nested blocks are rare, and optimize those for size.
 	c_args: cc.get_supported_arguments('--param=hot-bb-frequency-fraction=100000'),

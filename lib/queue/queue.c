@@ -11,17 +11,17 @@
 
 #include <base/util/log.h>
 #include <base/util/glob.h>
-#include <queue/backlog.h>
-#include <queue/consumer.h>
-#include <queue/dispatcher.h>
-#include <queue/job.h>
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/consumer.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/dispatch/job.h>
 #include <queue/journal.h>
-#include <queue/ownership.h>
-#include <queue/publisher.h>
-#include <queue/quota.h>
-#include <queue/removal.h>
-#include <queue/subscriber.h>
-#include <queue/transfer.h>
+#include <queue/relay/ownership.h>
+#include <queue/relay/publisher.h>
+#include <queue/dispatch/quota.h>
+#include <queue/relay/removal.h>
+#include <queue/relay/subscriber.h>
+#include <queue/transfer/transfer.h>
 #include <queue/warm.h>
 
 /*
@@ -44,7 +44,7 @@
 #define DRAIN_RETRY_NS (100 * RP_NS_PER_MS)
 #define SPLIT_TICK_NS (100 * RP_NS_PER_MS)
 /* A reusable buffer that has grown beyond this size is freed after use. */
-#define BUFFER_KEEP_BYTES (256u << 10)
+#define VECTOR_KEEP_BYTES (256u << 10)
 
 static struct queue *queue_of(const struct rp_list *n)
 {
@@ -97,7 +97,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 			transfer_free_all(qs, q);
 			if (q->roles->state)
 				state_free(q->roles->state, RP_QUEUE_ABANDONED);
-			directory_park(qs, q);
+			directory_deactivate(qs, q);
 		}
 		if (q)
 			directory_remove(qs, q);
@@ -134,7 +134,7 @@ const uint8_t frame_fixed_bytes[UINT8_MAX + 1] = {
 	[FRAME_GROUP] = sizeof(struct frame_group),
 	[FRAME_CONSUMER] = sizeof(struct frame_consumer),
 	[FRAME_RUN] = sizeof(struct frame_run),
-	[FRAME_STREAM] = sizeof(struct frame_stream),
+	[FRAME_REPLY_STREAM] = sizeof(struct frame_reply_stream),
 	[FRAME_SESSION] = sizeof(struct frame_session),
 	[FRAME_OUTCOME] = sizeof(struct frame_result),
 	[FRAME_REMOVED] = sizeof(struct frame_removed),
@@ -293,21 +293,21 @@ int64_t rp_queues_receive_shared(struct rp_queues *qs, uint64_t node, struct rp_
 	return taken;
 }
 
-static void shrink(struct rp_queues *qs, struct buffer *b)
+static void shrink(struct rp_queues *qs, struct vector *b)
 {
 	b->length = 0;
-	if (b->capacity > BUFFER_KEEP_BYTES)
-		buffer_free(&qs->memory, b);
+	if (b->capacity > VECTOR_KEEP_BYTES)
+		vector_free(&qs->memory, b);
 }
 
 /* Processes the loopback up to its last frame whose variable part is in a buffer. Returns the rest.
  */
 static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_span frames)
 {
-	struct buffer rests = qs->loopback_rests;
+	struct vector rests = qs->loopback_rests;
 	size_t done = 0;
 
-	qs->loopback_rests = (struct buffer){0};
+	qs->loopback_rests = (struct vector){0};
 	for (size_t at = 0; at < rests.length; at += sizeof(struct loopback_rest)) {
 		const struct loopback_rest *rest = (const void *)(rests.data + at);
 		const struct frame_header *h = (const void *)(frames.data + rest->offset);
@@ -327,7 +327,7 @@ static RP_NOINLINE struct rp_span receive_rests(struct rp_queues *qs, struct rp_
 
 static void receive_loopback(struct rp_queues *qs)
 {
-	struct buffer frames = qs->loopback;
+	struct vector frames = qs->loopback;
 	struct rp_span bytes = {frames.data, frames.length};
 
 	qs->loopback = qs->spare;
@@ -384,7 +384,7 @@ static void step_all(struct rp_queues *qs, struct queue *q)
 static void forget(struct rp_queues *qs, struct queue *q)
 {
 	if (q->roles)
-		directory_park(qs, q);
+		directory_deactivate(qs, q);
 	if (q->ownership == OWNERSHIP_LOCAL)
 		ownership_release(qs, q);
 	if (!q->recorded)
@@ -430,7 +430,7 @@ static bool has_no_work(const struct queue *q)
 	const struct state *s = q->roles->state;
 
 	return rp_list_empty(&q->roles->transfers) &&
-	       (!s || (backlog_depth(s) == 0 && !s->clearing && !streams_are_running(s)));
+	       (!s || (backlog_depth(s) == 0 && !s->clearing && !replies_are_running(s)));
 }
 
 /*
@@ -456,7 +456,7 @@ static void drain_finish(struct rp_queues *qs)
 			subscriber_evict(qs, q, true);
 	}
 	if (has_peer && qs->local_count > 0) {
-		expire_list(qs, &qs->parked, 0);
+		expire_list(qs, &qs->dormant, 0);
 		expire_list(qs, &qs->idle, 0);
 	}
 }
@@ -482,8 +482,8 @@ static void drain_step(struct rp_queues *qs)
 		if (queue_of(n)->ownership == OWNERSHIP_LOCAL && woken++ < SWEEP_QUEUES)
 			queue_wake(qs, queue_of(n));
 	}
-	while (woken++ < SWEEP_QUEUES && !rp_list_empty(&qs->parked))
-		queue_wake(qs, queue_of(qs->parked.next));
+	while (woken++ < SWEEP_QUEUES && !rp_list_empty(&qs->dormant))
+		queue_wake(qs, queue_of(qs->dormant.next));
 	if (woken > SWEEP_QUEUES)
 		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
@@ -517,8 +517,8 @@ static void sweep(struct rp_queues *qs)
 	split_count_down(qs);
 	removals_step(qs);
 	consumers_expire_replay(qs);
-	streams_expire(qs);
-	expire_list(qs, &qs->parked, qs->config.limits.idle_ns);
+	replies_expire(qs);
+	expire_list(qs, &qs->dormant, qs->config.limits.idle_ns);
 	expire_list(qs, &qs->idle, qs->config.limits.idle_ns);
 	expire_list(qs, &qs->unrecorded, UNRECORDED_NS);
 	shrink(qs, &qs->scratch);
@@ -543,7 +543,7 @@ static bool state_timer_runs(struct state *s, struct timer *t)
 static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 {
 	struct consumer *c;
-	struct stream *stream;
+	struct reply_stream *stream;
 	struct entry *e;
 
 	switch (t->type) {
@@ -560,10 +560,10 @@ static RP_NOINLINE void on_timer(struct rp_queues *qs, struct timer *t)
 		if (state_timer_runs(c->owner, t))
 			dispatcher_on_consumer_timer(c);
 		break;
-	case TIMER_STREAM:
-		stream = RP_CONTAINER_OF(t, struct stream, timer);
+	case TIMER_REPLY:
+		stream = RP_CONTAINER_OF(t, struct reply_stream, timer);
 		if (state_timer_runs(stream->owner, t))
-			stream_on_timer(stream);
+			reply_on_timer(stream);
 		break;
 	case TIMER_SUBSCRIPTION:
 		subscriber_on_timer(qs, t);
@@ -1096,7 +1096,7 @@ void rp_queue_set_record(
 	queue_wake(qs, q);
 	ownership_on_record(qs, q, exists ? &record : NULL);
 	if (!had_roles && q->ownership != OWNERSHIP_LOCAL)
-		directory_park(qs, q);
+		directory_deactivate(qs, q);
 }
 
 void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
@@ -1270,7 +1270,7 @@ static RP_FLATTEN RP_NOINLINE bool submit_chunks(struct rp_queues *qs,
 	struct frame_result out = {0};
 
 	if (!q || !may_execute_at_once(qs, q) ||
-		!stream_respond_at_once(q->roles->state, head, rest, &out))
+		!reply_respond_at_once(q->roles->state, head, rest, &out))
 		return submit_shared(qs, request, head, rest, result);
 	/* Only the end of a job leaves a call for the next poll to submit. */
 	if (!rp_list_empty(&qs->calls_due) || !transfer_is_settled(qs, q))

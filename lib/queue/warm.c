@@ -2,9 +2,10 @@
 
 /* Group prefetching of the queues' state. See warm.h. */
 
-#include <queue/publisher.h>
+#include <queue/dispatch/session.h>
+#include <queue/relay/publisher.h>
 #include <queue/state.h>
-#include <queue/subscriber.h>
+#include <queue/relay/subscriber.h>
 #include <queue/warm.h>
 
 /* The parts of these structs that every publish uses. */
@@ -42,7 +43,7 @@ static void warm_tails(const struct state **states, unsigned count)
 	}
 	for (unsigned i = 0; i < tail_count; i++) {
 		memory_prefetch(tails[i]->bytes + (uint16_t)tails[i]->data_bytes, APPEND_BYTES);
-		memory_prefetch(segment_slot(tails[i], tails[i]->count), sizeof(struct log_slot));
+		memory_prefetch(segment_desc(tails[i], tails[i]->count), sizeof(struct log_desc));
 	}
 }
 

@@ -12,7 +12,7 @@
  * The functions change nothing. Only the shard's thread may call them.
  */
 
-#include <queue/directory.h>
+#include <queue/base/directory.h>
 
 /** The largest group. The state of this many queues fits in a level 2 cache. */
 #define WARM_GROUP RP_QUEUES_PREFETCH_MAX

@@ -11,7 +11,7 @@
  * memory.
  */
 
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 #include "cluster.h"
 

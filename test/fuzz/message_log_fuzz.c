@@ -84,7 +84,7 @@ static void run_node(struct host *h)
 /* Gives the changes of an index valid checksums again, as far as their sizes are plausible. */
 static void sign_index(struct sim_file *f)
 {
-	struct buffer whole = {f->data, sizeof(struct file_header)};
+	struct vector whole = {f->data, sizeof(struct file_header)};
 
 	while (whole.length + sizeof(struct change) <= f->length) {
 		uint32_t bytes = ((const struct change *)(f->data + whole.length))->bytes;
@@ -112,7 +112,7 @@ static void damage_files(struct sim_disk *disk, struct rp_span input)
 	}
 }
 
-static void make_group(struct memory *m, struct buffer *group, struct rp_span input)
+static void make_group(struct memory *m, struct vector *group, struct rp_span input)
 {
 	const struct change *header;
 
@@ -140,7 +140,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 			     head_bytes = {(const uint8_t *)&head, sizeof(head)};
 	struct rp_queue_budget budget = {0};
 	struct memory memory = {.budget = &budget};
-	struct buffer group = {0};
+	struct vector group = {0};
 	struct host h = {0};
 
 	rp_log_set_level(RP_LOG_CRIT);
@@ -149,7 +149,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		size & 1 ? input : head_bytes);
 	sim_disk_write(&h.disk, (struct rp_durable_file){RP_DURABLE_LOG, .number = 1}, 0, input);
 	sim_disk_write(&h.disk, (struct rp_durable_file){RP_DURABLE_LOG, .number = 2}, 0,
-		buffer_span(&group));
+		vector_span(&group));
 	run_node(&h);
 	damage_files(&h.disk, input);
 	run_node(&h);
@@ -157,10 +157,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
 	split_log_begin(splitter, head_bytes);
 	split_file(splitter, 1, input);
-	split_file(splitter, 2, buffer_span(&group));
+	split_file(splitter, 2, vector_span(&group));
 	split_log_end(splitter);
 	split_end(splitter);
-	buffer_free(&memory, &group);
+	vector_free(&memory, &group);
 	memory_fini(&memory);
 	return 0;
 }

@@ -4,8 +4,6 @@
 A folder's largest cycle must have exactly the size that LARGEST records, so a cycle can neither appear nor grow,
 and the table is lowered whenever a cycle shrinks.
 """
-import re
-
 from lint import tree
 
 # The number of files in the largest cycle of each folder that has one.
@@ -16,18 +14,6 @@ LARGEST = {
     "api/grpc": 2,
     "node/conf": 3,
 }
-
-
-def call_graph(folder):
-    """Returns a dictionary from each source file of a folder to the other files whose functions it refers to."""
-    texts = {path.name: tree.without_comments(path.read_text()) for path in tree.folder_files(folder, "*.c")}
-    defined, home = {}, {}
-    for name, text in texts.items():
-        lines = text.splitlines()
-        defined[name] = {function for function, _, _ in tree.functions(text)}
-        home |= {function: name for function, first, _ in tree.functions(text) if "static" not in lines[first - 1].split()}
-    return {name: {home[word] for word in set(re.findall(r"(?<![.>\w])(?<!struct )\w+", text)) - defined[name] if word in home}
-            for name, text in texts.items()}
 
 
 def largest_cycle(graph):
@@ -47,10 +33,10 @@ def largest_cycle(graph):
 def test_cycles():
     faults = []
     for folder in tree.layers():
-        cycle, allowed = largest_cycle(call_graph(folder)), LARGEST.get(folder, 0)
+        cycle, allowed = largest_cycle(tree.call_graph(folder)), LARGEST.get(folder, 0)
         if len(cycle) > allowed:
             faults.append(f"lib/{folder}: {len(cycle)} files call each other in a cycle, but at most {allowed} may: "
-                          f"{' '.join(cycle)}")
+                          f"{' '.join(path.name for path in cycle)}")
         elif len(cycle) < allowed:
             faults.append(f"lib/{folder}: the largest cycle has shrunk to {len(cycle)} files; lower its entry in LARGEST")
     assert not faults, "\n".join(faults)

@@ -2,6 +2,8 @@
 """Checks that includes follow the layers of docs/internals/layers.md, and that meson.build names each layer used."""
 import re
 
+import pytest
+
 from lint import tree
 
 DPDK_DATA = {"rte_mbuf.h", "rte_ether.h", "rte_arp.h", "rte_ip.h", "rte_icmp.h", "rte_tcp.h", "rte_udp.h",
@@ -14,6 +16,7 @@ IO_HEADERS = {"sys/socket.h", "netinet/in.h", "netinet/tcp.h", "sys/epoll.h", "s
               "stdatomic.h", "threads.h", "time.h"}
 
 table = tree.layers()
+divided = [folder for folder in table if tree.modules(folder)]
 by_name = {folder.split("/")[-1]: folder for folder in table}
 
 
@@ -33,8 +36,11 @@ def private_faults(path, quote, target, where):
     if not target.endswith("_priv.h"):
         return
     owner = (tree.LIB / target if quote == "<" else path.parent / target).resolve()
-    mine = path.parent == owner.parent or (
-        tree.ROOT / "test" in path.parents and path.parent.name == owner.parent.name)
+    home = owner.parent
+    for folder in divided:
+        if tree.LIB / folder in owner.parents:
+            home = tree.LIB / folder
+    mine = home in path.parents or (tree.ROOT / "test" in path.parents and path.parent.name == home.name)
     if not mine:
         yield f"{where}: private header of another folder: {target}"
 
@@ -87,6 +93,21 @@ def test_library():
     folders = sorted(str(path.parent.relative_to(tree.LIB)) for path in tree.LIB.rglob("meson.build"))
     assert folders and set(folders) <= set(table), "docs/internals/layers.md lacks a folder"
     faults = [fault for folder in folders for fault in folder_faults(folder)]
+    assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize("folder", divided)
+def test_modules(folder):
+    position = {tree.LIB / module: i for i, module in enumerate(tree.modules(folder))}
+    assert set(position) == {path for path in (tree.LIB / folder).iterdir() if path.is_dir()}
+    calls = tree.call_graph(folder)
+    faults = []
+    for path in tree.folder_files(folder, "*.c", "*.h"):
+        included = {(tree.LIB if quote == "<" else path.parent).joinpath(target).resolve()
+                    for _, quote, target in includes(path)}
+        allowed = position.get(path.parent, len(position))
+        faults += [f"{tree.name(path)} may not use {tree.name(used)}, which is in a higher module"
+                   for used in sorted(included | calls.get(path, set())) if position.get(used.parent, 0) > allowed]
     assert not faults, "\n".join(faults)
 
 

@@ -46,6 +46,23 @@ def layers():
     return {folder: Folder(position, kind) for position, (folder, kind) in enumerate(rows[1:])}
 
 
+def modules(folder):
+    """Returns the paths below lib/ of a folder's modules, lowest first, as docs/internals/layers.md lists them."""
+    return re.findall(rf"^\| `({folder}/\w+)` \|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+
+
+def call_graph(folder):
+    """Returns a dictionary from each source file of a folder to the other files whose functions it refers to."""
+    texts = {path: without_comments(path.read_text()) for path in folder_files(folder, "*.c")}
+    defined, home = {}, {}
+    for path, text in texts.items():
+        lines = text.splitlines()
+        defined[path] = {function for function, _, _ in functions(text)}
+        home |= {function: path for function, first, _ in functions(text) if "static" not in lines[first - 1].split()}
+    return {path: {home[word] for word in set(re.findall(r"(?<![.>\w])(?<!struct )\w+", text)) - defined[path] if word in home}
+            for path, text in texts.items()}
+
+
 def counter_module(path):
     """Returns the prefix of the metrics that the counters of a file become."""
     prefixes = {"ip": "net", "broadcast": "repl", "broker": "control"}

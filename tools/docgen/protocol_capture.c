@@ -12,7 +12,7 @@
 #include <base/util/log.h>
 #include <cluster/link/link.h>
 #include <cluster/stream/stream.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 #include <queue/queue.h>
 
 #include "fake_transport.h"

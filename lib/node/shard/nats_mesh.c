@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include <node/shard/engine_priv.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 void rp_engine_set_nats(
 	struct rp_engine *e, const struct rp_engine_nats_ops *ops, struct rp_nats *nats)

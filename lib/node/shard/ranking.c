@@ -154,7 +154,7 @@ static void on_queue(void *ctx, const struct rp_queue_info *info)
 	if (!row)
 		return;
 	row->queue = *info;
-	rp_queue_details(s->queues, info->name, &row->details);
+	rp_queue_describe(s->queues, info->name, &row->details);
 }
 
 static void on_consumer(void *ctx, const struct rp_queue_consumer_info *info)

@@ -175,7 +175,7 @@ static void snapshot_details(struct rp_engine *e, struct rp_engine_snapshot *s)
 		places[detail_class(&v->info)]--;
 		s->details_omitted--;
 		v->details = &s->details[count++];
-		rp_queue_details(e->queues,
+		rp_queue_describe(e->queues,
 			(struct rp_span){(const uint8_t *)v->name, strlen(v->name)}, v->details);
 	}
 }

@@ -119,7 +119,7 @@ void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t no
 	case RP_ENGINE_VIEW_QUEUES:
 		v->next = rp_queues_list(e->queues, &page, add_queue, v);
 		for (uint32_t i = 0; i < v->row_count; i++)
-			rp_queue_details(e->queues, v->rows[i].queue.name, &v->rows[i].details);
+			rp_queue_describe(e->queues, v->rows[i].queue.name, &v->rows[i].details);
 		if (v->exact)
 			rp_queue_list_consumers(e->queues, &one, add_place, v);
 		break;

@@ -219,10 +219,12 @@ static void on_abort(int number)
 int main(int argc, char **argv)
 {
 	uint64_t first, count, failed = 0, digest = 0, other;
-	bool corrupt = argc == 4 && strcmp(argv[3], "--corrupt") == 0;
+	const char *option = argc == 4 ? argv[3] : "";
+	bool corrupt = strcmp(option, "--corrupt") == 0;
+	bool prints_digests = strcmp(option, "--digests") == 0;
 
-	if (argc != 3 + corrupt) {
-		fprintf(stderr, "usage: sim_guarantees FIRST_SEED COUNT [--corrupt]\n");
+	if (argc != 3 + (corrupt || prints_digests)) {
+		fprintf(stderr, "usage: sim_guarantees FIRST_SEED COUNT [--corrupt | --digests]\n");
 		return 2;
 	}
 	first = strtoull(argv[1], NULL, 0);
@@ -234,8 +236,13 @@ int main(int argc, char **argv)
 	mallopt(M_MMAP_THRESHOLD, 32 << 20);
 	mallopt(M_TRIM_THRESHOLD, 1 << 30);
 	sim_eal_start();
-	for (uint64_t seed = first; seed < first + count; seed++)
-		failed += !run_seed(seed, count == 1, corrupt, seed == first ? &digest : &other);
+	for (uint64_t seed = first; seed < first + count; seed++) {
+		failed += !run_seed(seed, count == 1, corrupt, &other);
+		if (seed == first)
+			digest = other;
+		if (prints_digests)
+			printf("seed %" PRIu64 " has the digest %016" PRIx64 "\n", seed, other);
+	}
 	if (count > 1 && !corrupt)
 		report_events();
 	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", count - failed, failed);

@@ -1201,7 +1201,7 @@ static void an_operator_gives_up_a_message_that_no_copy_has(void **state)
 struct old_log {
 	struct memory memory;
 	struct sim_disk disk;
-	struct buffer group;
+	struct vector group;
 	uint64_t file, bytes;
 };
 
@@ -1213,7 +1213,7 @@ static void old_log_commit(struct old_log *log)
 
 	if (log->file > 0)
 		group_seal(&log->memory, &log->group, log->file, log->bytes);
-	rest = buffer_span(&log->group);
+	rest = vector_span(&log->group);
 	commit.offset = rest.length;
 	for (const struct change *change; (change = change_next(&rest));)
 		commit.chain = commit.chain * 0x01000193u + change->crc;
@@ -1225,10 +1225,10 @@ static void old_log_commit(struct old_log *log)
 	head.synced_bytes = log->bytes = log->group.length;
 	head.crc = rp_queue_hash(&head.format, sizeof(head) - sizeof(head.crc));
 	sim_disk_write(&log->disk, (struct rp_durable_file){RP_DURABLE_LOG, .number = ++log->file},
-		0, buffer_span(&log->group));
+		0, vector_span(&log->group));
 	sim_disk_write(&log->disk, (struct rp_durable_file){RP_DURABLE_HEAD}, 0,
 		(struct rp_span){(const uint8_t *)&head, sizeof(head)});
-	buffer_free(&log->memory, &log->group);
+	vector_free(&log->memory, &log->group);
 }
 
 static void old_log_add(void *ctx, const struct change *change)
@@ -1238,7 +1238,7 @@ static void old_log_add(void *ctx, const struct change *change)
 	if (log->group.length >= 64u << 10)
 		old_log_commit(log);
 	if (change->type != CHANGE_INDEX)
-		memcpy(buffer_append(&log->memory, &log->group, change->bytes), change,
+		memcpy(vector_append(&log->memory, &log->group, change->bytes), change,
 			change->bytes);
 }
 
@@ -1262,7 +1262,7 @@ static void a_log_of_version_0_2_may_exceed_the_memory(void **state)
 	old_log_commit(&log);
 	sim_disk_copy(persist_files(0, "q"), &log.disk);
 	sim_disk_wipe(&log.disk);
-	buffer_free(&log.memory, &scan.files);
+	vector_free(&log.memory, &scan.files);
 	memory_fini(&log.memory);
 
 	c->memory_bytes = 2u << 20;
@@ -1686,7 +1686,7 @@ static void forge_id(uint8_t *bytes, size_t length)
 	if (has_lied || !change || change->type != CHANGE_ITEMS)
 		return;
 	((struct change_items *)change->body)->first_id = UINT64_MAX - 2;
-	changes_sign(&(struct buffer){.data = (uint8_t *)change, .length = change->bytes}, 0);
+	changes_sign(&(struct vector){.data = (uint8_t *)change, .length = change->bytes}, 0);
 	has_lied = true;
 }
 

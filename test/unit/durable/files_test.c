@@ -112,7 +112,7 @@ static void put_log(uint64_t owner, bool is_damaged)
 {
 	struct rp_queue_budget budget = {0};
 	struct memory memory = {.budget = &budget};
-	struct buffer group = {0};
+	struct vector group = {0};
 	struct head_file head;
 
 	change_append(&memory, &group, (struct change){.uid = 7, .type = CHANGE_DROP}, 0);
@@ -122,7 +122,7 @@ static void put_log(uint64_t owner, bool is_damaged)
 	group.data[0] ^= is_damaged;
 	put_file("queues/1-of-1/0-000000000001.log", group.data, group.length);
 	put_file("queues/1-of-1/0.range", &head, sizeof(head));
-	buffer_free(&memory, &group);
+	vector_free(&memory, &group);
 	memory_fini(&memory);
 }
 

@@ -16,7 +16,7 @@
 
 static struct rp_queue_budget budget;
 static struct memory memory = {.budget = &budget};
-static struct buffer files[FILES], group; /* File 0 is the head. */
+static struct vector files[FILES], group; /* File 0 is the head. */
 static uint64_t next_id;
 
 static struct found {
@@ -25,9 +25,9 @@ static struct found {
 	uint64_t next_id; /* The messages up to this id have arrived in order. */
 } found;
 
-static void append(struct buffer *b, const void *data, size_t bytes)
+static void append(struct vector *b, const void *data, size_t bytes)
 {
-	memcpy(buffer_append(&memory, b, bytes), data, bytes);
+	memcpy(vector_append(&memory, b, bytes), data, bytes);
 }
 
 static void add_change(enum change_type type, const void *body, size_t bytes)
@@ -40,14 +40,14 @@ static void add_change(enum change_type type, const void *body, size_t bytes)
 static void add_messages(uint32_t count, struct rp_span value)
 {
 	const struct rp_message m = {.key = {(const uint8_t *)"k", 1}, .value = value};
-	struct buffer body = {0};
+	struct vector body = {0};
 
 	append(&body, &(struct change_items){.first_id = next_id, .count = count},
 		sizeof(struct change_items));
 	for (; count > 0; count--, next_id++)
-		rp_message_write(buffer_append(&memory, &body, rp_message_size(&m)), &m);
+		rp_message_write(vector_append(&memory, &body, rp_message_size(&m)), &m);
 	add_change(CHANGE_ITEMS, body.data, body.length);
-	buffer_free(&memory, &body);
+	vector_free(&memory, &body);
 }
 
 static void add_batch(uint32_t count)
@@ -89,24 +89,24 @@ static void on_change(void *ctx, const struct change *c)
 
 static void scan(void)
 {
-	struct log_scan s = {&memory, OWNER, head_check(buffer_span(&files[0]))};
+	struct log_scan s = {&memory, OWNER, head_check(vector_span(&files[0]))};
 
 	found = (struct found){.next_id = 1};
 	for (unsigned i = 1; i < FILES; i++) {
 		if (files[i].length > 0)
-			log_scan_file(&s, i, buffer_span(&files[i]), on_change, NULL);
+			log_scan_file(&s, i, vector_span(&files[i]), on_change, NULL);
 	}
 	found.intact = log_scan_end(&s);
 	for (size_t i = 0; i < s.files.length / sizeof(struct scanned_file); i++)
 		found.damaged_files += ((struct scanned_file *)s.files.data)[i].is_damaged;
-	buffer_free(&memory, &s.files);
+	vector_free(&memory, &s.files);
 }
 
 static int clear(void **state)
 {
 	for (unsigned i = 0; i < FILES; i++)
-		buffer_free(&memory, &files[i]);
-	buffer_free(&memory, &group);
+		vector_free(&memory, &files[i]);
+	vector_free(&memory, &group);
 	next_id = 1;
 	assert_int_equal(memory.used_bytes, 0);
 	return 0;
@@ -225,15 +225,15 @@ static void lost_metadata_is_reported(void **state)
 
 static void a_message_cannot_forge_a_group(void **state)
 {
-	struct buffer forged;
+	struct vector forged;
 
 	add_batch(1);
 	group_commit(&memory, &group, OWNER + 1,
 		sizeof(struct change) + sizeof(struct change_items) +
 			sizeof(struct rp_message_header) + 1);
 	forged = group;
-	group = (struct buffer){0};
-	add_messages(1, buffer_span(&forged));
+	group = (struct vector){0};
+	add_messages(1, vector_span(&forged));
 	commit(1);
 	set_head(1, files[1].length);
 	files[1].data[0] ^= 1;
@@ -241,8 +241,8 @@ static void a_message_cannot_forge_a_group(void **state)
 	scan();
 	assert_false(found.intact);
 	assert_int_equal(found.others, 0);
-	assert_int_equal(log_file_owner(buffer_span(&files[1])), 0);
-	buffer_free(&memory, &forged);
+	assert_int_equal(log_file_owner(vector_span(&files[1])), 0);
+	vector_free(&memory, &forged);
 }
 
 static void a_log_of_version_0_2_is_read(void **state)
@@ -252,7 +252,7 @@ static void a_log_of_version_0_2_is_read(void **state)
 	struct rp_span rest;
 
 	add_batch(3);
-	rest = buffer_span(&group);
+	rest = vector_span(&group);
 	for (const struct change *c; (c = change_next(&rest));)
 		end.chain = end.chain * 0x01000193u + c->crc;
 	end.offset = group.length;
@@ -260,7 +260,7 @@ static void a_log_of_version_0_2_is_read(void **state)
 	append(&files[1], group.data, head.synced_bytes = group.length);
 	head.crc = rp_queue_hash(&head.format, sizeof(head) - sizeof(head.crc));
 	append(&files[0], &head, sizeof(head));
-	assert_false(head_has_other_format(buffer_span(&files[0])));
+	assert_false(head_has_other_format(vector_span(&files[0])));
 	scan();
 	assert_true(found.intact);
 	assert_int_equal(found.next_id, 4);
@@ -298,7 +298,7 @@ static void a_checksum_in_slices_equals_the_plain_checksum(void **state)
 static void on_emit(void *ctx, uint32_t shard, uint64_t file, struct rp_span bytes)
 {
 	assert_int_equal(shard, 0);
-	append((struct buffer *)ctx + file, bytes.data, bytes.length);
+	append((struct vector *)ctx + file, bytes.data, bytes.length);
 }
 
 static void on_damaged(void *ctx, uint64_t file)
@@ -309,20 +309,20 @@ static void on_damaged(void *ctx, uint64_t file)
 static void a_split_carries_a_lost_message(void **state)
 {
 	static const struct splitter_ops ops = {on_emit, on_damaged};
-	struct buffer out[FILES] = {0};
+	struct vector out[FILES] = {0};
 	struct splitter *s = split_begin(2, OWNER, &ops, out);
 
 	write_log();
 	files[2].data[60] ^= 1;
 	found.damaged_files = 0;
-	split_log_begin(s, buffer_span(&files[0]));
+	split_log_begin(s, vector_span(&files[0]));
 	for (unsigned i = 1; i < FILES; i++)
-		split_file(s, i, buffer_span(&files[i]));
+		split_file(s, i, vector_span(&files[i]));
 	split_log_end(s);
 	split_end(s);
 	assert_int_equal(found.damaged_files, 1u << 2);
 	for (unsigned i = 0; i < FILES; i++) {
-		buffer_free(&memory, &files[i]);
+		vector_free(&memory, &files[i]);
 		files[i] = out[i];
 	}
 	expect_repair(0, 1);

@@ -3,7 +3,7 @@
 
 /* What a test must know about the frames of durable queues in order to forge such frames. */
 
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 /** The number of kinds of frames that carry a copy's data or state. */
 #define FRAMES_KIND_COUNT 9

@@ -8,8 +8,8 @@
 
 #include <base/util/assert.h>
 #include <durable/durable_priv.h>
-#include <queue/backlog.h>
-#include <queue/frame.h>
+#include <queue/schedule/backlog.h>
+#include <queue/base/frame.h>
 
 #include "persist.h"
 
@@ -320,7 +320,7 @@ static bool items_are_intact(const struct sim_disk *disk, const struct copy *cop
 			const uint8_t *record = record_in_file(disk, &r);
 			uint32_t crc;
 
-			if (log_slot(&r)->state == SLOT_SETTLED)
+			if (log_desc(&r)->state == DESC_SETTLED)
 				continue;
 			if (!record)
 				return false;

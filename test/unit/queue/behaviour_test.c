@@ -12,7 +12,7 @@
 
 #include <base/util/log.h>
 #include <model/job_meta.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 #include "cluster.h"
 

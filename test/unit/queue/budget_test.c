@@ -9,7 +9,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <queue/directory.h>
+#include <queue/base/directory.h>
 
 #include "cluster.h"
 

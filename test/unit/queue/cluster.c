@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 
 #include "cluster.h"
 
@@ -546,7 +546,7 @@ static uint8_t *on_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 {
 	struct shard *s = ctx;
 	unsigned peer = node % CLUSTER_NODES_MAX;
-	struct stream_end *end = &s->ends[peer];
+	struct reply_end *end = &s->ends[peer];
 
 	if (node != s->node->cluster->nodes[peer].id || !s->node->reachable[peer])
 		return NULL;
@@ -561,7 +561,7 @@ static uint8_t *on_send(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes)
 
 static bool on_congested(void *ctx, uint64_t node, uint32_t hash)
 {
-	const struct stream_end *end = &((struct shard *)ctx)->ends[node % CLUSTER_NODES_MAX];
+	const struct reply_end *end = &((struct shard *)ctx)->ends[node % CLUSTER_NODES_MAX];
 
 	return end->out_bytes + end->in_flight_bytes > CONGESTED_BYTES;
 }
@@ -589,10 +589,10 @@ static unsigned count_frames_with_messages(struct rp_span frames)
 	return count;
 }
 
-static void stream_reset(struct shard *s, unsigned peer, uint64_t generation)
+static void reply_reset(struct shard *s, unsigned peer, uint64_t generation)
 {
 	struct cluster *c = s->node->cluster;
-	struct stream_end *end = &s->ends[peer];
+	struct reply_end *end = &s->ends[peer];
 
 	end->generation = generation;
 	end->out_bytes = end->in_flight_bytes = 0;
@@ -601,10 +601,10 @@ static void stream_reset(struct shard *s, unsigned peer, uint64_t generation)
 	rp_queues_unblock(s->qs);
 }
 
-static void stream_flush(struct shard *s, unsigned peer)
+static void reply_flush(struct shard *s, unsigned peer)
 {
 	struct cluster *c = s->node->cluster;
-	struct stream_end *end = &s->ends[peer];
+	struct reply_end *end = &s->ends[peer];
 	struct chunk *chunk;
 
 	if ((end->out_bytes == 0 && !end->announce) || !s->node->reachable[peer])
@@ -646,11 +646,11 @@ static bool frames_receive(struct shard *s, uint64_t node, struct rp_span frames
 }
 
 /* Receives the chunks that are due from a peer. Returns the time of the next chunk. */
-static uint64_t stream_receive(struct shard *s, unsigned peer)
+static uint64_t reply_receive(struct shard *s, unsigned peer)
 {
 	struct cluster *c = s->node->cluster;
 	struct shard *far = &c->nodes[peer].shards[s->index];
-	struct stream_end *end = &s->ends[peer], *far_end = &far->ends[s->node->index];
+	struct reply_end *end = &s->ends[peer], *far_end = &far->ends[s->node->index];
 
 	while (!rp_list_empty(&end->inbound) && !c->cut[peer][s->node->index] &&
 		s->node->reachable[peer]) {
@@ -664,13 +664,13 @@ static uint64_t stream_receive(struct shard *s, unsigned peer)
 			rp_queues_unblock(far->qs);
 		}
 		if (chunk->generation > end->generation)
-			stream_reset(s, peer, chunk->generation);
+			reply_reset(s, peer, chunk->generation);
 		if (chunk->generation < end->generation) {
 			end->announce = true;
 		} else if (!frames_receive(s, c->nodes[peer].id,
 				   (struct rp_span){chunk->bytes, chunk->length})) {
 			RP_ASSERT(c->tamper != NULL);
-			stream_reset(s, peer, ++c->last_stamp);
+			reply_reset(s, peer, ++c->last_stamp);
 		}
 		free(chunk);
 	}
@@ -690,7 +690,7 @@ void cluster_reset(struct cluster *c, unsigned a, unsigned b)
 {
 	for (unsigned i = 0; c->nodes[a].up && i < CLUSTER_SHARDS; i++) {
 		free_list(&c->nodes[b].shards[i].ends[a].inbound);
-		stream_reset(&c->nodes[a].shards[i], b, ++c->last_stamp);
+		reply_reset(&c->nodes[a].shards[i], b, ++c->last_stamp);
 	}
 }
 
@@ -836,7 +836,7 @@ void cluster_set_zone(struct cluster *c, unsigned node, unsigned zone)
 
 			/* The frames from before the change leave under the old policy. */
 			for (unsigned peer = 0; s->qs && pass == 0 && peer < c->node_count; peer++)
-				stream_flush(s, peer);
+				reply_flush(s, peer);
 			if (s->qs && pass == 1)
 				rp_queues_set_zones(s->qs, true, c->now_ns);
 		}
@@ -895,14 +895,14 @@ static void shard_run(struct shard *s)
 	struct cluster *c = s->node->cluster;
 
 	for (unsigned i = 0; i < c->node_count; i++)
-		stream_receive(s, i);
+		reply_receive(s, i);
 	write_events(s);
 	if (rp_queues_next_deadline(s->qs) <= c->now_ns)
 		rp_queues_poll(s->qs, c->now_ns);
 	if (c->extension)
 		s->due_ns = c->extension->polled(s);
 	for (unsigned i = 0; i < c->node_count; i++)
-		stream_flush(s, i);
+		reply_flush(s, i);
 }
 
 /* Returns the time at which a shard has something to do. */
@@ -914,7 +914,7 @@ static uint64_t shard_next(struct shard *s)
 	struct rp_list *n;
 
 	for (unsigned i = 0; i < c->node_count; i++) {
-		const struct stream_end *end = &s->ends[i];
+		const struct reply_end *end = &s->ends[i];
 
 		if (!s->node->reachable[i])
 			continue;
@@ -1014,9 +1014,9 @@ void cluster_fini(struct cluster *c)
 			free(t);
 	}
 	for (unsigned i = 0; i < CLUSTER_NODES_MAX * CLUSTER_SHARDS * CLUSTER_NODES_MAX; i++) {
-		struct stream_end *end = &c->nodes[i % CLUSTER_NODES_MAX]
-						  .shards[i / CLUSTER_NODES_MAX % CLUSTER_SHARDS]
-						  .ends[i / CLUSTER_NODES_MAX / CLUSTER_SHARDS];
+		struct reply_end *end = &c->nodes[i % CLUSTER_NODES_MAX]
+						 .shards[i / CLUSTER_NODES_MAX % CLUSTER_SHARDS]
+						 .ends[i / CLUSTER_NODES_MAX / CLUSTER_SHARDS];
 
 		free_list(&end->inbound);
 		free(end->out);

@@ -38,7 +38,7 @@ struct cluster_hooks {
 };
 
 /** One end of the stream between two shards. */
-struct stream_end {
+struct reply_end {
 	uint64_t generation;
 	struct rp_list inbound; /**< The chunks on their way to this end. */
 	uint8_t *out;
@@ -51,7 +51,7 @@ struct shard {
 	struct node *node;
 	unsigned index;
 	struct rp_queues *qs;
-	struct stream_end ends[CLUSTER_NODES_MAX];
+	struct reply_end ends[CLUSTER_NODES_MAX];
 	struct rp_list unwritten; /**< The events that wait for their clients. */
 	uint64_t due_ns; /**< The time by which cluster.extension wants the shard to run. */
 };

@@ -309,7 +309,7 @@ static struct rp_queue_details details(void)
 {
 	struct rp_queue_details d;
 
-	rp_queue_details(engine(0), text("q"), &d);
+	rp_queue_describe(engine(0), text("q"), &d);
 	return d;
 }
 

@@ -9,7 +9,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
-#include <queue/log.h>
+#include <queue/log/log.h>
 
 #define COUNT 20000
 
@@ -51,7 +51,7 @@ static void test_random_operations_match_an_array(void **state)
 			if (!live[i])
 				continue;
 			assert_memory_equal(log_message(&r).key.data, &ids[i], sizeof(id));
-			assert_int_equal(log_slot(&r)->born_ns, ids[i]);
+			assert_int_equal(log_desc(&r)->born_ns, ids[i]);
 			log_settle(&log, &m, &r, 1);
 			live[i] = false;
 		}
@@ -127,7 +127,7 @@ static void test_ready_messages_are_found_behind_others(void **state)
 	for (uint64_t id = 1; id <= COUNT; id++) {
 		append(&log, &m, id, 1000);
 		assert_true(log_find(&log, id, &r));
-		log_slot(&r)->state = SLOT_DELAYED;
+		log_desc(&r)->state = DESC_DELAYED;
 	}
 	for (uint64_t id = COUNT; id > 1000; id -= 997) {
 		assert_true(log_find(&log, id, &r));
@@ -164,7 +164,7 @@ static void test_few_keys_stay_in_memory_and_many_keys_do_not(void **state)
 
 		fill_paged(&log, &m, keys);
 		assert_true(log_find(&log, 100, &r));
-		log_slot(&r)->state = SLOT_ASSIGNED;
+		log_desc(&r)->state = DESC_ASSIGNED;
 		for (uint32_t i = 0; i < log.count; i++)
 			log_page_out(&log, &m, i);
 		assert_int_equal(pager.bodies.used_bytes, 0);
@@ -207,20 +207,20 @@ static void test_an_index_survives_splits_joins_and_a_file(void **state)
 			log_join(&log, &m, r.position - 1);
 	}
 	for (uint32_t i = log.count; i-- > 0;) {
-		struct buffer index = {0};
+		struct vector index = {0};
 
 		log_index_write(log.segments[i], 1000, &m, &index);
 		assert_true(log_index_check((struct rp_span){index.data, index.length}));
 		assert_false(log_index_check((struct rp_span){index.data, 33}));
 		log_index_insert(
 			&copy, &m, (struct rp_span){index.data, index.length}, COUNT, 1000);
-		buffer_free(&m, &index);
+		vector_free(&m, &index);
 	}
 	assert_int_equal(copy.bytes, log.bytes);
 	for (uint64_t id = 1; id <= COUNT; id++) {
 		assert_true(log_find(&log, id, &r) && log_find(&copy, id, &k));
-		assert_int_equal(log_slot(&k)->born_ns, id);
-		assert_int_equal(log_slot(&k)->deliveries, id % 11 == 5 ? id : 0);
+		assert_int_equal(log_desc(&k)->born_ns, id);
+		assert_int_equal(log_desc(&k)->deliveries, id % 11 == 5 ? id : 0);
 		assert_int_equal(log_size(&k, 1), log_size(&r, 1));
 	}
 	log_free(&log, &m);

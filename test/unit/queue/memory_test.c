@@ -8,7 +8,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <queue/memory.h>
+#include <queue/base/memory.h>
 
 #define MIB (1u << 20)
 
@@ -48,13 +48,13 @@ static void test_a_buffer_keeps_its_contents_as_it_grows(void **state)
 {
 	struct rp_queue_budget budget = {.limit_bytes = MIB};
 	struct memory m = {.budget = &budget};
-	struct buffer b = {0};
+	struct vector b = {0};
 
 	for (unsigned i = 0; i < 10000; i++)
-		*(uint8_t *)buffer_append(&m, &b, 1) = (uint8_t)i;
+		*(uint8_t *)vector_append(&m, &b, 1) = (uint8_t)i;
 	for (unsigned i = 0; i < 10000; i++)
 		assert_int_equal(b.data[i], (uint8_t)i);
-	buffer_free(&m, &b);
+	vector_free(&m, &b);
 	assert_int_equal(m.used_bytes, 0);
 	memory_fini(&m);
 }

@@ -8,7 +8,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 #include <queue/queue.h>
 #include <queue/state.h>
 

@@ -11,7 +11,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
-#include <queue/frame.h>
+#include <queue/base/frame.h>
 #include <queue/queue.h>
 
 #define QUEUES 2100

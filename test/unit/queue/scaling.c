@@ -475,7 +475,7 @@ static void timeout_scan(void)
 	RP_ASSERT(info().counters.ack_timeouts == count);
 }
 
-static void streams_start(void)
+static void replies_start(void)
 {
 	subscribe("reply", 1, ";match=a");
 	for (unsigned i = 0; i < count; i++) {
@@ -485,7 +485,7 @@ static void streams_start(void)
 	}
 }
 
-static void streams_scan(void)
+static void replies_scan(void)
 {
 	cluster_unsubscribe(c, 0, "reply", 1, RP_QUEUE_CLOSE_LEFT);
 	cluster_run(c, 10 * MS);
@@ -560,7 +560,7 @@ static const struct scenario {
 	{"restart", unacked_start, restart_scan, true},
 	{"timeout", unacked_start, timeout_scan, true},
 	/* A requester with COUNT running jobs leaves. */
-	{"streams", streams_start, streams_scan, true},
+	{"streams", replies_start, replies_scan, true},
 	/* A queue with COUNT jobs, or with COUNT busy workers, is transferred to another node. */
 	{"move-jobs", move_jobs_start, move_scan, true},
 	{"move-workers", move_workers_start, move_scan, true},

@@ -12,11 +12,11 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <queue/backlog.h>
-#include <queue/dedup.h>
-#include <queue/dispatcher.h>
-#include <queue/ownership.h>
-#include <queue/session.h>
+#include <queue/schedule/backlog.h>
+#include <queue/log/dedup.h>
+#include <queue/dispatch/dispatcher.h>
+#include <queue/relay/ownership.h>
+#include <queue/dispatch/session.h>
 
 #include "cluster.h"
 
@@ -55,7 +55,7 @@ static void test_a_queue_id_is_stale_after_its_slot_is_reused(void **state)
 	assert_ptr_equal(open_queue("other"), directory_by_id(qs, id));
 	qs->config.queues_max = 2;
 	assert_null(open_queue("third"));
-	directory_park(qs, other);
+	directory_deactivate(qs, other);
 	directory_remove(qs, other);
 	assert_int_equal((uint32_t)open_queue("third")->id, (uint32_t)id);
 	assert_null(directory_by_id(qs, id));

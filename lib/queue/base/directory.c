@@ -1,0 +1,448 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The table of queues and the shard's common services. See directory.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <base/util/glob.h>
+#include <model/inbox.h>
+#include <queue/base/directory.h>
+#include <queue/base/stats.h>
+
+/* This many idle queues keep their roles, which hold the counters. */
+#define IDLE_MAX 4096
+/* A table shrinks when it has this many places for each queue. */
+#define SPARSE_PLACES 64
+/* A queue is stored under its unkeyed hash only in a chain that is shorter than this. */
+#define CHAIN_SHORT 4
+/* The cached blocks are freed when the shard's memory has fallen by this much. */
+#define TRIM_BYTES (1u << 20)
+
+void directory_init(struct rp_queues *qs)
+{
+	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded, &qs->work,
+		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->stalled,
+		&qs->removals};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
+		rp_list_init(lists[i]);
+	rp_slab_init(&qs->slab);
+	rp_wheel_init(&qs->wheel, qs->now_ns);
+	queue_timer_init(&qs->sweep, TIMER_SWEEP);
+	qs->memory.budget = qs->config.budget;
+	qs->memory.pool = qs->config.buffers;
+	qs->policy_version = 1;
+	qs->rand.state = qs->config.seed;
+	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
+	qs->last_serial = (rp_rand_u64(&qs->rand) >> 1) & ~ATTACH_SERIAL_MASK;
+}
+
+void directory_fini(struct rp_queues *qs)
+{
+	struct rp_hmap *maps[] = {&qs->by_name, &qs->consumers, &qs->subscriptions, &qs->handles,
+		&qs->transfers, &qs->followers, &qs->calls, &qs->keyed};
+	struct vector *buffers[] = {&qs->slots, &qs->free_slots, &qs->loopback, &qs->scratch,
+		&qs->spare, &qs->body, &qs->found, &qs->key};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(maps); i++)
+		rp_hmap_free(maps[i]);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
+		vector_free(&qs->memory, buffers[i]);
+	loopback_rests_free(qs, &qs->loopback_rests);
+	free(qs->traces);
+	rp_slab_destroy(&qs->slab);
+	RP_ASSERT(qs->memory.used_bytes == 0);
+	memory_fini(&qs->memory);
+}
+
+static const struct rp_queue_policy no_policy;
+
+struct rp_setting_sources setting_sources(const struct rp_queues *qs)
+{
+	return (struct rp_setting_sources){qs->catalog, qs->policies, qs->policy_count};
+}
+
+struct rp_queue_policy rp_queues_policy(const struct rp_queues *qs, struct rp_span name)
+{
+	const struct rp_setting_sources sources = setting_sources(qs);
+	struct rp_catalog_settings settings;
+
+	rp_settings_resolve(&sources, name, &settings);
+	return settings.policy;
+}
+
+bool rp_queues_is_dead_letter_queue(const struct rp_queues *qs, struct rp_span name)
+{
+	const struct rp_setting_sources sources = setting_sources(qs);
+
+	return rp_settings_is_dead_letter_queue(&sources, name);
+}
+
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name)
+{
+	return qs->catalog ? rp_catalog_quota(qs->catalog, name) : NULL;
+}
+
+static RP_COLD void resolve_policy(struct rp_queues *qs, const struct queue *q)
+{
+	const struct rp_queue_policy *configured =
+		rp_queue_policy_match(qs->policies, qs->policy_count, queue_name(q));
+	const struct rp_setting_sources sources = setting_sources(qs);
+	struct rp_catalog_settings settings;
+	struct roles *r = q->roles;
+
+	rp_settings_resolve(&sources, queue_name(q), &settings);
+	if (settings.is_defined && !r->merged)
+		r->merged = memory_alloc(&qs->memory, sizeof(*r->merged));
+	if (r->merged)
+		*r->merged = settings.policy;
+	r->policy = r->merged ?: configured ?: &no_policy;
+	r->policy_version = qs->policy_version;
+}
+
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q)
+{
+	if (q->is_inbox)
+		return &no_policy;
+	if (q->roles->policy_version != qs->policy_version)
+		resolve_policy(qs, q);
+	return q->roles->policy;
+}
+
+/*
+ * Most queues are stored under the rp_queue_hash() of their names, which every caller knows. A
+ * client can choose that hash, so a queue that would lengthen a long chain gets this key instead.
+ */
+static uint64_t secret_key(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	return rp_hash(&qs->config.hash_key, name.data, name.length) << 32 | hash;
+}
+
+/* Compares two names of the same length. A call of memcmp() would cost more than a short name does.
+ */
+static bool names_equal(const uint8_t *a, const uint8_t *b, size_t length)
+{
+	if (length >= 4 && length <= 8)
+		return !memcmp(a, b, 4) && !memcmp(a + length - 4, b + length - 4, 4);
+	if (length >= 8 && length <= 16)
+		return !memcmp(a, b, 8) && !memcmp(a + length - 8, b + length - 8, 8);
+	return !memcmp(a, b, length);
+}
+
+static struct queue *find_under(const struct rp_queues *qs, struct rp_span name, uint64_t key)
+{
+	for (struct rp_hmap_node *n = rp_hmap_find(&qs->by_name, key); n; n = n->next) {
+		struct queue *q = RP_CONTAINER_OF(n, struct queue, by_name);
+
+		if (n->key == key && q->name_bytes == name.length &&
+			names_equal(q->name, name.data, name.length))
+			return q;
+	}
+	return NULL;
+}
+
+static RP_NOINLINE struct queue *find_under_secret(
+	const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	return find_under(qs, name, secret_key(qs, name, hash));
+}
+
+struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	return find_under(qs, name, hash) ?: find_under_secret(qs, name, hash);
+}
+
+static void add_name(struct rp_queues *qs, struct queue *q, uint32_t hash)
+{
+	const struct rp_hmap_node *n =
+		qs->by_name.chains ? *rp_hmap_chain(&qs->by_name, hash) : NULL;
+
+	for (unsigned i = 1; n && i < CHAIN_SHORT; i++)
+		n = n->next;
+	rp_hmap_add(&qs->by_name, &q->by_name, n ? secret_key(qs, queue_name(q), hash) : hash);
+}
+
+static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
+	uint32_t slot = (uint32_t)(qs->slots.length / sizeof(q));
+
+	*q = (struct queue){0};
+	if (qs->free_slots.length > 0) {
+		qs->free_slots.length -= sizeof(slot);
+		memcpy(&slot, qs->free_slots.data + qs->free_slots.length, sizeof(slot));
+	} else {
+		vector_append(&qs->memory, &qs->slots, sizeof(q));
+	}
+	((struct queue **)qs->slots.data)[slot] = q;
+	q->id = (rp_rand_u64(&qs->rand) | 1) << 32 | slot;
+	q->is_inbox = rp_inbox_home(name) != 0;
+	q->name_bytes = (uint8_t)name.length;
+	memcpy(q->name, name.data, name.length);
+	rp_list_init(&q->link);
+	add_name(qs, q, hash);
+	rp_quota_add(quota_of(qs, name), RP_QUOTA_queues, 1);
+	return q;
+}
+
+struct queue *directory_get(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = directory_find(qs, name, hash);
+
+	if (!q && qs->by_name.count < qs->config.queues_max)
+		q = queue_new(qs, name, hash);
+	return q;
+}
+
+struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = directory_get(qs, name, hash);
+
+	if (q)
+		queue_wake(qs, q);
+	return q;
+}
+
+RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (!r) {
+		r = q->roles = memory_alloc(&qs->memory, sizeof(*r));
+		*r = (struct roles){.queue = q};
+		rp_list_init(&r->work);
+		rp_list_init(&r->subscriptions);
+		rp_list_init(&r->transfers);
+		rp_list_init(&r->deferred);
+		queue_timer_init(&r->timer, TIMER_QUEUE);
+	}
+	qs->idle_count -= r->idle;
+	r->idle = false;
+	rp_list_remove(&q->link);
+	rp_list_push_back(&qs->active, &q->link);
+}
+
+void directory_deactivate(struct rp_queues *qs, struct queue *q)
+{
+	struct roles *r = q->roles;
+
+	if (r->idle)
+		qs->idle_count--;
+	else
+		q->idle_ns = qs->now_ns;
+	rp_list_remove(&r->work);
+	queue_timer_set(qs, &r->timer, RP_NEVER);
+	if (r->charged_memory_bytes) {
+		const struct rp_quota *quota = quota_of(qs, queue_name(q));
+
+		rp_quota_add(quota, RP_QUOTA_memory_bytes, -r->charged_memory_bytes);
+		rp_quota_add(quota, RP_QUOTA_disk_bytes, -r->charged_disk_bytes);
+	}
+	if (r->merged)
+		memory_free(&qs->memory, r->merged, sizeof(*r->merged));
+	job_stats_free(&qs->memory, r->jobs);
+	memory_free(&qs->memory, r, sizeof(*r));
+	q->roles = NULL;
+	rp_list_unlink(&q->link);
+	if (q->ownership == OWNERSHIP_LOCAL)
+		rp_list_push_back(&qs->dormant, &q->link);
+	else if (!q->recorded)
+		rp_list_push_back(&qs->unrecorded, &q->link);
+	sweep_soon(qs);
+}
+
+RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->idle = true;
+	q->idle_ns = qs->now_ns;
+	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
+	rp_list_unlink(&q->roles->work);
+	q->roles->scheduled = false;
+	rp_list_remove(&q->link);
+	rp_list_push_back(&qs->idle, &q->link);
+	if (++qs->idle_count > IDLE_MAX)
+		directory_deactivate(qs, rp_list_entry(qs->idle.next, struct queue, link));
+	sweep_soon(qs);
+}
+
+void directory_remove(struct rp_queues *qs, struct queue *q)
+{
+	uint32_t slot = (uint32_t)q->id;
+
+	((struct queue **)qs->slots.data)[slot] = NULL;
+	memcpy(vector_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
+	rp_list_remove(&q->link);
+	rp_hmap_remove(&qs->by_name, &q->by_name);
+	rp_quota_add(quota_of(qs, queue_name(q)), RP_QUOTA_queues, -1);
+	rp_slab_free(q);
+}
+
+static void move_queue(struct rp_hmap_node *n, void *qs)
+{
+	add_name(qs, RP_CONTAINER_OF(n, struct queue, by_name), (uint32_t)n->key);
+}
+
+static void shrink_names(struct rp_queues *qs)
+{
+	struct rp_hmap old = qs->by_name;
+
+	if (old.count >= (1ull << old.bits) / SPARSE_PLACES)
+		return;
+	qs->by_name = (struct rp_hmap){0};
+	rp_hmap_each(&old, move_queue, qs);
+	old.count = 0;
+	rp_hmap_free(&old);
+}
+
+/* Removes the free slots at the end. A queue keeps its slot, which is part of the queue's id. */
+static void shrink_slots(struct rp_queues *qs)
+{
+	struct vector old = qs->slots;
+	struct queue **slots = (struct queue **)old.data;
+	uint32_t count = (uint32_t)(old.length / sizeof(slots[0])), slot = count;
+
+	if (qs->by_name.count >= count / SPARSE_PLACES)
+		return;
+	while (slot > 0 && !slots[slot - 1])
+		slot--;
+	if (slot > count / 2)
+		return;
+	qs->slots = (struct vector){0};
+	if (slot > 0)
+		memcpy(vector_append(&qs->memory, &qs->slots, slot * sizeof(slots[0])), slots,
+			slot * sizeof(slots[0]));
+	vector_free(&qs->memory, &qs->free_slots);
+	while (slot-- > 0) {
+		if (!slots[slot])
+			memcpy(vector_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot,
+				sizeof(slot));
+	}
+	vector_free(&qs->memory, &old);
+}
+
+void directory_trim(struct rp_queues *qs, bool removed)
+{
+	qs->untrimmed_bytes = RP_MAX(qs->untrimmed_bytes, qs->memory.used_bytes);
+	if (!removed && qs->untrimmed_bytes - qs->memory.used_bytes < TRIM_BYTES)
+		return;
+	shrink_names(qs);
+	shrink_slots(qs);
+	memory_trim(&qs->memory);
+	qs->untrimmed_bytes = qs->memory.used_bytes;
+}
+
+void queue_timer_init(struct timer *t, enum timer_type type)
+{
+	rp_wheel_node_init(&t->node);
+	t->type = type;
+}
+
+RP_NOINLINE void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+{
+	rp_wheel_del(&qs->wheel, &t->node);
+	if (at_ns != RP_NEVER)
+		rp_wheel_add(&qs->wheel, &t->node, at_ns);
+}
+
+struct peer *peer_find(const struct rp_queues *qs, uint64_t node)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (qs->peers[i].node == node)
+			return (struct peer *)&qs->peers[i];
+	}
+	return NULL;
+}
+
+bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	const struct peer *p;
+
+	if (node == qs->config.node)
+		return true;
+	p = peer_find(qs, node);
+	return p && p->reachable && !queue_isolated(qs, q, node);
+}
+
+bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
+{
+	for (uint32_t i = 0; i < qs->peer_count; i++) {
+		if (qs->peers[i].state != RP_NODE_GONE && queue_isolated(qs, q, qs->peers[i].node))
+			return true;
+	}
+	return qs->split_left_ns > 0 || qs->now_ns < qs->inherited_until_ns;
+}
+
+/* Makes a queue wait for rp_queues_unblock(), and returns true. */
+static bool queue_block(struct rp_queues *qs, struct queue *q)
+{
+	q->roles->woken = true;
+	if (rp_list_empty(&q->roles->work))
+		rp_list_push_back(&qs->blocked, &q->roles->work);
+	return true;
+}
+
+bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	return (node == qs->config.node ? qs->loopback.length >= LOOPBACK_BYTES_MAX
+					: qs->ops->congested(qs->ctx, node, queue_hash(q))) &&
+	       queue_block(qs, q);
+}
+
+RP_NOINLINE bool queue_congested_large(struct rp_queues *qs, struct queue *q, uint64_t node)
+{
+	if (node == qs->config.node || !qs->ops->congested_large)
+		return queue_congested(qs, q, node);
+	return qs->ops->congested_large(qs->ctx, node, queue_hash(q)) && queue_block(qs, q);
+}
+
+void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
+	struct rp_span name, size_t bytes)
+{
+	uint32_t total = (uint32_t)(sizeof(struct frame_header) + name.length + bytes);
+	uint8_t *out = node == qs->config.node ? vector_append(&qs->memory, &qs->loopback, total)
+					       : qs->ops->send(qs->ctx, node, hash, total);
+
+	if (!out) {
+		qs->scratch.length = 0;
+		out = vector_append(&qs->memory, &qs->scratch, total);
+	}
+	*(struct frame_header *)out = (struct frame_header){total, type, (uint8_t)name.length, to};
+	return rp_span_write(out + sizeof(struct frame_header), name);
+}
+
+RP_NOINLINE void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash,
+	uint8_t type, uint64_t to, struct rp_span name, size_t fixed_bytes,
+	struct rp_buffer *buffer, struct rp_span rest)
+{
+	uint32_t head_bytes = (uint32_t)(sizeof(struct frame_header) + name.length + fixed_bytes);
+	uint8_t *out;
+
+	if (node == qs->config.node) {
+		struct loopback_rest *kept =
+			vector_append(&qs->memory, &qs->loopback_rests, sizeof(*kept));
+
+		*kept = (struct loopback_rest){qs->loopback.length, rp_buffer_get(buffer), rest};
+		return frame_send_raw(qs, node, hash, type, to, name, fixed_bytes);
+	}
+	if (!qs->ops->send_shared) {
+		out = frame_send_raw(qs, node, hash, type, to, name, fixed_bytes + rest.length);
+		rp_span_write(out + fixed_bytes, rest);
+		return out;
+	}
+	out = qs->ops->send_shared(qs->ctx, node, hash, head_bytes, buffer, rest);
+	if (!out) {
+		qs->scratch.length = 0;
+		out = vector_append(&qs->memory, &qs->scratch, head_bytes);
+	}
+	*(struct frame_header *)out = (struct frame_header){
+		head_bytes + (uint32_t)rest.length, type, (uint8_t)name.length, to};
+	return rp_span_write(out + sizeof(struct frame_header), name);
+}
+
+void loopback_rests_free(struct rp_queues *qs, struct vector *rests)
+{
+	for (size_t at = 0; at < rests->length; at += sizeof(struct loopback_rest))
+		rp_buffer_put(((struct loopback_rest *)(rests->data + at))->buffer);
+	vector_free(&qs->memory, rests);
+}

@@ -1,0 +1,465 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The shard's table of queues, and the services that every other module of the engine uses: the
+ * work list, timers, the list of peers and the sending of frames.
+ *
+ * Every node knows every queue, so struct queue is small. Only a queue that is in use on this node
+ * also has a struct roles. A module never calls a higher module. It calls queue_wake() instead, and
+ * rp_queues_poll() later gives every role of the queue a step.
+ *
+ * Only the shard's thread may use any of this.
+ */
+
+#include <base/util/hmap.h>
+#include <base/util/list.h>
+#include <base/util/rand.h>
+#include <base/util/slab.h>
+#include <base/util/wheel.h>
+#include <queue/base/frame.h>
+#include <queue/base/memory.h>
+#include <queue/base/tree.h>
+
+/** The path from a shard to itself is congested when this many bytes wait. */
+#define LOOPBACK_BYTES_MAX (4u << 20)
+
+/** The default of rp_queues_config.work_max, which takes a few hundred microseconds. */
+#define WORK_MAX 4096
+
+/** Tells rp_queues_poll() which struct contains a timer. */
+enum timer_type {
+	TIMER_QUEUE,
+	TIMER_ENTRY,
+	TIMER_CONSUMER,
+	TIMER_REPLY,
+	TIMER_SUBSCRIPTION,
+	TIMER_SWEEP,
+};
+
+struct timer {
+	struct rp_wheel_node node;
+	enum timer_type type;
+};
+
+enum ownership_state {
+	OWNERSHIP_UNKNOWN,   /**< No dispatcher is known. */
+	OWNERSHIP_REMOTE,    /**< queue.owner is another node. */
+	OWNERSHIP_ACQUIRING, /**< This node waits for the arbiter's answer. */
+	OWNERSHIP_LOCAL,     /**< This node dispatches. In a split brain, queue.owner may differ. */
+};
+
+struct queue {
+	struct rp_hmap_node by_name; /**< The lower half of the key is rp_queue_hash(). */
+	/** A place on rp_queues.active, .idle, .dormant or .unrecorded, or on no list. */
+	struct rp_list link;
+	struct roles *roles;	       /**< NULL while the queue is not in use on this node. */
+	struct durable_queue *durable; /**< NULL for a memory queue. Otherwise `roles` is set. */
+	uint64_t id;	/**< A generation in the upper half and a slot in the lower half. */
+	uint64_t owner; /**< The node with the highest known (epoch, node), or 0. */
+	uint64_t
+		first_id; /**< The first id that this state has used, while this node dispatches. */
+	uint64_t next_id; /**< The id of the next message, while this node dispatches. */
+	uint64_t idle_ns; /**< The time at which the queue was last in use. */
+	uint64_t installed; /**< The id of the last transfer that made this node the dispatcher. */
+	uint32_t epoch;
+	uint8_t ownership; /**< An enum ownership_state. */
+	bool pinned;
+	bool is_inbox; /**< See model/inbox.h. */
+	bool recorded; /**< An ownership record exists. */
+	uint8_t name_bytes;
+	uint8_t name[];
+};
+
+/**
+ * The parts of a queue that exist only while the queue is in use on this node. The fields that
+ * every message needs come first, so that they share cache lines.
+ */
+struct roles {
+	struct queue *queue;
+	struct rp_list work; /**< A place on rp_queues.work or .blocked. */
+	struct state *state; /**< NULL unless this node dispatches a queue that has state. */
+	struct publisher *publisher; /**< NULL unless this node has sent commands recently. */
+	/** The commands that wait behind an interrupted command, which is the first of them. */
+	struct rp_list deferred;
+	uint32_t trace_count;	 /**< This many messages are traced if they arrive in time. */
+	uint32_t memory_version; /**< The rp_queues.policy_version that made this a memory queue. */
+	uint32_t round;		 /**< The rp_queues.round of the last step. */
+	bool idle;		 /**< The queue is on rp_queues.idle. */
+	bool scheduled;		 /**< The queue is on rp_queues.work, and was not just blocked. */
+	bool woken;		 /**< A role other than the publisher may need the next step. */
+	bool recheck; /**< The subscriptions must check whether the dispatcher has changed. */
+	struct timer timer;
+	struct rp_queue_counters counters;
+	struct rp_queue_times wait;
+	struct job_stats *jobs; /**< NULL until the queue has a job on this node. */
+
+	/* An election. */
+	bool claiming;	   /**< This node has offered to dispatch, and has not merely asked. */
+	bool found_vacant; /**< The arbiter has just answered that there is no dispatcher. */
+	uint64_t arbiter, election_ns;
+	/** The time at which a dispatcher outbids a winner that it cannot reach, or 0. */
+	uint64_t outbid_ns;
+
+	/** The result of queue_policy(), if `policy_version` equals rp_queues.policy_version. */
+	const struct rp_queue_policy *policy;
+	struct rp_queue_policy *merged; /**< Holds that result once a definition has applied. */
+	uint32_t policy_version;
+	int64_t charged_memory_bytes, charged_disk_bytes; /**< See quota.h. */
+
+	/** queue.durable is set, but no record exists yet, so the rules of a memory queue apply. */
+	bool awaits_record;
+	/** The highest claim that was ignored because the queue is durable in this node's view. */
+	struct frame_owner ignored;
+	/** The missed removals that this node is now executing. Deliveries wait for them. */
+	uint32_t missed_removals;
+
+	struct follower *follower; /**< An incoming transfer, or NULL. */
+	struct rp_list subscriptions;
+	struct tree_node *by_uuid;  /**< The subscriptions, sorted by the uuid of the consumer. */
+	struct rp_list transfers;   /**< Outgoing transfers and merges. */
+	uint64_t transfer_after_ns; /**< No transfer starts before this time. */
+	uint64_t trace_until_ns;
+};
+
+struct peer {
+	uint64_t node;
+	enum rp_node_state state;
+	bool reachable;
+	bool knows_removals;	   /**< No FRAME_REMOVED to the peer can have been lost. */
+	uint64_t refuses_until_ns; /**< The peer has refused a transfer, and is not asked again. */
+	uint64_t
+		refusing_ns; /**< The time since which the peer has refused every transfer, or 0. */
+};
+
+/** The end of a frame in the loopback, which stays in its buffer. */
+struct loopback_rest {
+	size_t offset; /**< The position of the frame's header in the loopback. */
+	struct rp_buffer *buffer;
+	struct rp_span bytes;
+};
+
+struct rp_queues {
+	struct rp_queues_config config;
+	const struct rp_queue_ops *ops;
+	void *ctx;
+	uint64_t now_ns;
+	int64_t wall_offset_ns;
+	int64_t work_left; /**< The rest of this loop iteration's work budget. May be negative. */
+	int64_t work_allowed; /**< The sum of this iteration's allowances beyond the budget. */
+	struct rp_rand rand;
+	uint64_t incarnation; /**< A random number that identifies this run of the shard. */
+	uint64_t last_serial; /**< The source of session, attach, transfer and call ids. */
+	struct memory memory;
+	enum rp_queues_mode mode;
+	bool online; /**< This node may claim queues. */
+	bool zones;  /**< The zone policy may keep queues from peers. */
+	const struct rp_queue_policy *policies;
+	const struct rp_catalog *catalog;      /**< NULL means no definitions. */
+	uint32_t policy_count, policy_version; /**< The version is never 0. */
+	const struct journal_ops *journal;     /**< NULL on a node without durable queues. */
+	struct rp_durable *durable;
+
+	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
+	struct rp_hmap by_name;
+	struct vector slots;	   /**< An array of struct queue *, indexed by slot. */
+	struct vector free_slots;  /**< A stack of uint32_t. */
+	struct rp_list active;	   /**< The queues that are in use. */
+	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
+	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
+	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
+	struct rp_list work;	   /**< The roles that need a step. */
+	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
+	uint32_t round;		   /**< Counts the passes over `work`. */
+	uint32_t unblocks;	   /**< Counts the calls of rp_queues_unblock(). */
+	uint32_t idle_count, local_count;
+	struct vector loopback;	      /**< The frames that this shard has sent to itself. */
+	struct vector scratch;	      /**< Receives the frames for unreachable nodes. */
+	struct vector spare;	      /**< The loopback frames that are being processed. */
+	struct vector loopback_rests; /**< A struct loopback_rest for some frames of `loopback`. */
+	struct vector body;	      /**< The body of the command that skips the publisher. */
+	struct vector found;	      /**< The data of the result that is being built. */
+	struct vector key;	      /**< The key that is being looked up in `keyed`. */
+
+	/* The tables of the higher modules. */
+	struct rp_hmap consumers;     /**< The attached consumers, by attach id. */
+	struct rp_hmap subscriptions; /**< By attach id without the serial. */
+	struct rp_hmap handles;	      /**< The open subscriptions, by handle. */
+	struct rp_hmap transfers;     /**< By transfer id. */
+	struct rp_hmap followers;     /**< By transfer id. */
+	struct rp_hmap calls;	      /**< By token. */
+	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
+	struct rp_hmap removals_by_name;
+	struct rp_list removals;  /**< The recent removals of queues, oldest first. */
+	struct rp_list calls_due; /**< The calls that have not been submitted yet. */
+	struct rp_list replay;	  /**< The written runs that can be resent, oldest first. */
+	struct rp_list finished;  /**< The settled reply streams, oldest first. */
+	struct rp_list stalled;	  /**< The subscriptions whose events the owner has refused. */
+	uint32_t consumer_count, finished_count, pending_count;
+	uint64_t replay_bytes, pending_bytes;
+	/** These follow the logs and not the counters, so that the two can be checked for balance.
+	 */
+	uint64_t message_count, message_bytes;
+	uint64_t unacked_count;
+	uint64_t affinity_key_count;
+	/** The memory of the message groups of queues on disk, which counts as part of their index.
+	 */
+	uint64_t group_index_bytes;
+	struct rp_queue_counters counters;
+	struct rp_queue_times wait;
+	struct trace *traces; /**< NULL until the first trace starts. */
+	uint64_t last_trace;  /**< The source of the traces' serial numbers. */
+	/** The change of this shard's part of budget->name_bytes that is not reported yet. */
+	int64_t name_bytes_delta;
+	uint64_t untrimmed_bytes; /**< The most memory that a sweep has seen since the last trim. */
+
+	struct timer sweep;
+	/** How much longer a split brain is possible. RP_NEVER while a member is unreachable or not
+	 * online. */
+	uint64_t split_left_ns;
+	/** Until this time, the source of a transfer may know of a partition that this node does
+	 * not. */
+	uint64_t inherited_until_ns;
+	uint64_t swept_ns; /**< The time of the last sweep. */
+	bool unidentified; /**< A member has never been reached, and is missing from `peers`. */
+	uint32_t peer_count;
+	struct peer peers[RP_PEERS_MAX];
+	struct rp_wheel wheel;
+};
+
+/** Adds `n` to a counter of a queue that has roles, and to the shard's sum. */
+#define COUNT(qs, q, name, n) ((qs)->counters.name += (n), (q)->roles->counters.name += (n))
+
+/** Counts work against the budget of this loop iteration. */
+static inline void work_spend(struct rp_queues *qs, uint64_t units)
+{
+	qs->work_left -= (int64_t)units;
+}
+
+/** Returns false if a scan must stop, and continue in a later loop iteration. */
+static inline bool work_is_left(const struct rp_queues *qs)
+{
+	return qs->work_left > 0;
+}
+
+/** Spends `units` of the budget and returns true, unless a scan must stop. */
+static inline bool work_take(struct rp_queues *qs, uint64_t units)
+{
+	if (!work_is_left(qs))
+		return false;
+	work_spend(qs, units);
+	return true;
+}
+
+/** Grants a small allowance, so that a queue makes progress after another has used the budget. */
+static inline void work_allow(struct rp_queues *qs)
+{
+	int64_t lacking = (int64_t)qs->config.work_max / 64 + 4 - qs->work_left;
+
+	if (lacking > 0) {
+		qs->work_left += lacking;
+		qs->work_allowed += lacking;
+	}
+}
+
+/** Returns a queue's name. */
+static inline struct rp_span queue_name(const struct queue *q)
+{
+	return (struct rp_span){q->name, q->name_bytes};
+}
+
+/** Returns the hash of a queue's name, which selects the queue's shard and streams. */
+static inline uint32_t queue_hash(const struct queue *q)
+{
+	return (uint32_t)q->by_name.key;
+}
+
+/** Returns an id that this node has not used before. The bits of ATTACH_SERIAL_MASK are zero. */
+static inline uint64_t next_serial(struct rp_queues *qs)
+{
+	return qs->last_serial += ATTACH_SERIAL_MASK + 1;
+}
+
+/** Returns the time at which something that began at `born_ns` reaches `age_ns`, or now. */
+static inline uint64_t time_at_age(const struct rp_queues *qs, uint64_t born_ns, uint64_t age_ns)
+{
+	uint64_t age = qs->now_ns - born_ns;
+
+	return qs->now_ns + (age_ns > age ? age_ns - age : 0);
+}
+
+/** Prepares the lists and the timer wheel of a zeroed shard. */
+void directory_init(struct rp_queues *qs);
+
+/** Frees the tables of a shard that has no queues left. */
+void directory_fini(struct rp_queues *qs);
+
+/** Returns the policy of a queue, which is all zero if no pattern matches. */
+const struct rp_queue_policy *queue_policy(struct rp_queues *qs, const struct queue *q);
+
+/** Returns the catalog and the policies that are in force. */
+struct rp_setting_sources setting_sources(const struct rp_queues *qs);
+
+/** Returns the quota that covers a queue name, or NULL. */
+const struct rp_quota *quota_of(const struct rp_queues *qs, struct rp_span name);
+
+/** Returns true if lib/durable decides which node dispatches a queue. */
+static inline bool queue_is_durable(const struct queue *q)
+{
+	return q->durable && !q->roles->awaits_record;
+}
+
+/** Returns the node that this node's commands go to, or 0 if that node is unknown. */
+static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)
+{
+	return q->ownership == OWNERSHIP_LOCAL	  ? qs->config.node
+	       : q->ownership == OWNERSHIP_REMOTE ? q->owner
+						  : 0;
+}
+
+/** Returns the queue with this name and hash, or NULL. */
+struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash);
+
+/** Returns the queue with this id, or NULL if the id is stale. */
+static inline struct queue *directory_by_id(const struct rp_queues *qs, uint64_t id)
+{
+	struct queue **slots = (struct queue **)qs->slots.data;
+	uint32_t slot = (uint32_t)id;
+
+	if (slot >= qs->slots.length / sizeof(slots[0]) || !slots[slot])
+		return NULL;
+	return slots[slot]->id == id ? slots[slot] : NULL;
+}
+
+/** Like directory_open(), but the caller must wake or schedule the queue. */
+struct queue *directory_get(struct rp_queues *qs, struct rp_span name, uint32_t hash);
+
+/** Finds or creates a queue, and wakes the queue. Returns NULL if the shard has too many queues. */
+struct queue *directory_open(struct rp_queues *qs, struct rp_span name, uint32_t hash);
+
+/** Marks a queue whose roles are all empty as idle. The oldest idle queues lose their roles. */
+void directory_rest(struct rp_queues *qs, struct queue *q);
+
+/** Frees the roles of a queue, which must all be empty. */
+void directory_deactivate(struct rp_queues *qs, struct queue *q);
+
+/** Frees a queue that has no roles. */
+void directory_remove(struct rp_queues *qs, struct queue *q);
+
+/** Frees spare memory if queues have just been `removed`, or if the shard's memory has fallen. */
+void directory_trim(struct rp_queues *qs, bool removed);
+
+/** Creates a queue's roles if necessary, and moves the queue to the list of active queues. */
+void directory_activate(struct rp_queues *qs, struct queue *q);
+
+/** Makes sure that a queue has roles, and schedules a step for the publisher. */
+static inline void queue_schedule(struct rp_queues *qs, struct queue *q)
+{
+	struct rp_list *work;
+
+	if (!q->roles || q->roles->idle)
+		directory_activate(qs, q);
+	work = &q->roles->work;
+	/* A queue keeps its place, so that a steady flow of commands cannot delay its step. */
+	if (q->roles->scheduled)
+		return;
+	q->roles->scheduled = true;
+	rp_list_remove(work);
+	rp_list_push_back(&qs->work, work);
+}
+
+/** Makes sure that a queue has roles, and schedules a step for all the roles. */
+static inline void queue_wake(struct rp_queues *qs, struct queue *q)
+{
+	queue_schedule(qs, q);
+	q->roles->woken = true;
+}
+
+/** Prepares a timer that is not armed. */
+void queue_timer_init(struct timer *t, enum timer_type type);
+
+/** Arms a timer for `at_ns`, or disarms the timer if `at_ns` is RP_NEVER. */
+void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns);
+
+/** Makes a timer fire no later than `at_ns`. The handler must tolerate an early call. */
+static inline void queue_timer_by(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+{
+	if (!rp_wheel_armed(&t->node) || at_ns < t->node.deadline_ns)
+		queue_timer_set(qs, t, at_ns);
+}
+
+/** Schedules a step for a queue with roles, no later than `at_ns`. */
+static inline void queue_wake_by(struct rp_queues *qs, struct queue *q, uint64_t at_ns)
+{
+	queue_timer_by(qs, &q->roles->timer, at_ns);
+}
+
+/** Makes sure that the shard's sweep of expired objects runs within a second. */
+static inline void sweep_soon(struct rp_queues *qs)
+{
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_S);
+}
+
+/** Returns the peer with this id, or NULL. */
+struct peer *peer_find(const struct rp_queues *qs, uint64_t node);
+
+/** Returns true if the zone policy keeps a queue from a node. */
+static inline bool queue_isolated(const struct rp_queues *qs, const struct queue *q, uint64_t node)
+{
+	return qs->zones && node != qs->config.node &&
+	       qs->ops->isolated(qs->ctx, queue_name(q), node);
+}
+
+/** Returns true if frames of a queue can be sent to a node, which may be this node. */
+bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t node);
+
+/** Returns true if a partition or the zone policy may be hiding another dispatcher of a queue. */
+bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q);
+
+/**
+ * Returns true if a queue should not send more to a node. The queue is woken when sending is
+ * possible again.
+ */
+bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Works as queue_congested() before a frame with a large message. */
+bool queue_congested_large(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/**
+ * Sends a frame. A frame for an unreachable node is discarded.
+ *
+ * @param hash The hash of the queue that the frame belongs to.
+ * @param to The value of frame_header.to.
+ * @param name The queue's name, or an empty span.
+ * @param bytes The size of the fixed and the variable part.
+ * @return The address of those parts, which the caller fills before sending another frame.
+ */
+void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
+	struct rp_span name, size_t bytes);
+
+/**
+ * Works as frame_send_raw() for a frame that ends with `rest`, which lies in `buffer`.
+ *
+ * @param fixed_bytes The size of the part between the name and `rest`. In a frame to this node,
+ *   that part must be exactly the type's fixed part.
+ * @return The address of that part.
+ */
+void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type,
+	uint64_t to, struct rp_span name, size_t fixed_bytes, struct rp_buffer *buffer,
+	struct rp_span rest);
+
+/** Drops the references of an array of struct loopback_rest, and frees the array. */
+void loopback_rests_free(struct rp_queues *qs, struct vector *rests);
+
+/** Returns true if no frame that this shard has sent to itself is waiting or being handled. */
+static inline bool loopback_is_idle(const struct rp_queues *qs)
+{
+	return (qs->loopback.length | qs->spare.length) == 0;
+}
+
+/** Sends a frame that is addressed by id. See frame_send_raw(). */
+static inline void *frame_send(struct rp_queues *qs, const struct queue *q, uint64_t node,
+	uint8_t type, uint64_t to, size_t bytes)
+{
+	return frame_send_raw(qs, node, queue_hash(q), type, to, (struct rp_span){0}, bytes);
+}

@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The frames that the roles of the queue engine exchange: version 3 of the peer protocol.
+ *
+ * A frame consists of struct frame_header, the queue's name if `name_bytes` is not 0, a fixed part
+ * whose struct depends on the type, and for some types a variable part. Integers are little-endian.
+ * Times are durations, because the nodes have no common clock.
+ */
+
+#include <base/util/span.h>
+#include <model/record.h>
+#include <queue/command.h>
+
+struct RP_PACKED frame_header {
+	uint32_t bytes; /**< The size of the whole frame. */
+	uint8_t type;	/**< An enum rp_queue_command or an enum frame_type. */
+	uint8_t name_bytes;
+	/** The receiver's object: a queue id, an attach id or a transfer id, as the type requires.
+	 */
+	uint64_t to;
+};
+
+/** The frame types other than commands. A command's fixed part is struct frame_command. */
+enum frame_type {
+	/* Between a publisher and a dispatcher, addressed by queue id. */
+	FRAME_RESULT = 32, /**< struct frame_result, and the result's data. */
+	FRAME_REDIRECT,	   /**< struct frame_redirect: a command was not executed. */
+	FRAME_CLOSE,	   /**< struct frame_close: the publisher has ended its session. */
+
+	/* Between a node without a dispatcher and the queue's arbiter, addressed by name. */
+	FRAME_ELECT, /**< struct frame_owner: the sender offers to replace this view. */
+	/** struct frame_owner: the sender asks for a view newer than the view in the frame. */
+	FRAME_LOOKUP,
+	FRAME_ELECTED,	/**< struct frame_owner: the answer. Node 0 means that there is no owner. */
+	FRAME_ANNOUNCE, /**< struct frame_owner: a draining node names its successor. */
+
+	/* Between a dispatcher and a subscriber, addressed by attach id. */
+	FRAME_DELIVER, /**< struct frame_deliver, and a batch. */
+	FRAME_REVOKE,  /**< struct frame_revoke, and the message's key. */
+	FRAME_ENDED,   /**< struct frame_ended. */
+	FRAME_MOVED,   /**< struct frame_owner: attach again at this node. */
+	FRAME_WRITTEN, /**< struct frame_written. */
+
+	/* From the target of a transfer to the source, addressed by transfer id. */
+	FRAME_ACCEPT,  /**< struct frame_accept. */
+	FRAME_REFUSE,  /**< struct frame_accept. */
+	FRAME_SYNCED,  /**< struct frame_accept: everything before FRAME_SYNC is applied. */
+	FRAME_GRANTED, /**< struct frame_accept: the target has become the dispatcher. */
+
+	/* From the source to the target, addressed by transfer id. The offer also has the name. */
+	FRAME_OFFER,	/**< struct frame_offer. */
+	FRAME_ABORT,	/**< struct frame_accept, unused. */
+	FRAME_SYNC,	/**< struct frame_accept. */
+	FRAME_GRANT,	/**< struct frame_grant. */
+	FRAME_APPEND,	/**< struct frame_records, struct frame_record[], and a batch. */
+	FRAME_SETTLE,	/**< struct frame_records, and struct rp_queue_range[]. */
+	FRAME_DEDUP,	/**< struct frame_dedup, and a key. */
+	FRAME_ENTRY,	/**< struct frame_entry, the rejectors, the group's name, and a reason. */
+	FRAME_CONSUMER, /**< struct frame_consumer, and the settings. */
+	FRAME_RUN,	/**< struct frame_run of the last consumer, and the run's data. */
+	FRAME_REPLY_STREAM, /**< struct frame_reply_stream, the job's key, and the name of the job's
+			       queue. */
+	FRAME_SESSION,	    /**< struct frame_session. */
+	FRAME_OUTCOME,	    /**< struct frame_result kept for the last session, and the data. */
+
+	/* From a subscriber to a dispatcher, addressed by attach id. */
+	FRAME_LEFT, /**< struct frame_owner: the subscriber now follows this other dispatcher. */
+
+	FRAME_DURABLE, /**< A frame of lib/durable, addressed by name. */
+	/** To a subscriber: struct frame_deliver, struct frame_chunks, the job's key, and a batch.
+	 */
+	FRAME_CHUNKS,
+	FRAME_NATS, /**< A record of the NATS listener (api/nats/record_priv.h), without address. */
+	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
+	FRAME_EXHAUSTED,
+	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */
+	FRAME_REMOVED, /**< struct frame_removed, addressed by name. See removal.h. */
+	FRAME_TYPE_END
+};
+
+/** The command may have been executed before, because a reset may have lost the result. */
+#define FRAME_COMMAND_DOUBTFUL 0x01
+/** Only the dispatcher of a durable queue may execute the command. */
+#define FRAME_COMMAND_DURABLE 0x02
+
+struct RP_PACKED frame_command {
+	uint64_t from;	  /**< The publisher's queue id. */
+	uint64_t session; /**< Unique for the publisher's node and incarnation. */
+	uint64_t sequence;
+	uint64_t answered; /**< The publisher has the results of all lower sequence numbers. */
+	uint64_t age_ns;
+	uint32_t hash;		/**< The queue's hash, which selects the stream for a redirect. */
+	uint32_t epoch;		/**< The publisher's view of the epoch. */
+	uint32_t session_epoch; /**< The epoch at which this node was first sent the session, or 0.
+				 */
+	uint8_t flags;
+};
+
+/** The command was an output, and the job's requester is too far behind. */
+#define FRAME_RESULT_THROTTLED 0x01
+/** The publisher needs the message ids, so the result is not plain success and is kept. */
+#define FRAME_RESULT_IDS 0x02
+
+struct RP_PACKED frame_result {
+	uint64_t session, sequence;
+	uint64_t from; /**< The dispatcher's queue id, which replaces the name in later commands. */
+	uint64_t first_id;
+	uint32_t count;
+	uint8_t status; /**< An enum rp_qstatus. */
+	uint8_t flags;
+};
+
+enum redirect_reason {
+	REDIRECT_MOVED,	     /**< Another node is the dispatcher. */
+	REDIRECT_VACANT,     /**< This node is not the dispatcher and knows no newer dispatcher. */
+	REDIRECT_BUSY,	     /**< This node may be about to become the dispatcher. */
+	REDIRECT_STALE_ID,   /**< The queue id is unknown, so the command must carry the name. */
+	REDIRECT_NO_SESSION, /**< The dispatcher did not inherit the session. */
+	REDIRECT_ISOLATED,   /**< This node's zone policy keeps the queue from the publisher. */
+	REDIRECT_FEW_COPIES, /**< The durable queue has fewer than min_copies copies. */
+};
+
+struct RP_PACKED frame_redirect {
+	uint64_t session, sequence;
+	uint64_t node;
+	uint32_t epoch;
+	uint8_t reason; /**< An enum redirect_reason. */
+};
+
+struct RP_PACKED frame_close {
+	uint64_t session;
+};
+
+struct RP_PACKED frame_owner {
+	uint64_t node;
+	uint32_t epoch;
+};
+
+/** The low bits of an attach id count the attaches, and the others identify the subscription. */
+#define ATTACH_SERIAL_MASK 0xffffull
+/** The size of the events that a dispatcher may send before the subscriber returns credit. */
+#define CONSUMER_WINDOW_BYTES (1u << 20)
+
+struct RP_PACKED frame_attach {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t attach_id;
+	uint64_t start_revision;
+	/** The subscription was attached before, and may not replace another subscription. */
+	uint8_t again;
+	uint8_t drain; /**< An enum drain_state other than DRAIN_ENDED. */
+};
+
+/** What a drain of its node means for a consumer. */
+enum drain_state {
+	DRAIN_EVICTS,  /**< The client can resume at another node. */
+	DRAIN_WAITS,   /**< The client cannot fail over, so a drain would wait for its jobs. */
+	DRAIN_WAITING, /**< A drain is waiting, and the consumer gets no further messages. */
+	DRAIN_ENDED,   /**< The jobs have ended, and the dispatcher has ended the subscription. */
+};
+
+struct RP_PACKED frame_detach {
+	uint8_t consumer[RP_UUID_BYTES];
+	uint64_t attach_id;
+	uint64_t event; /**< For a detach, the last event written; for a return, the first dropped.
+			 */
+	uint8_t how;	/**< For a detach, an enum rp_queue_close. */
+};
+
+struct RP_PACKED frame_deliver {
+	uint64_t first_event, first_id, age_ns;
+	uint32_t count, deliveries;
+	uint32_t remaining;
+};
+
+/** FRAME_CHUNKS counts against the consumer's window with its variable part plus this amount. */
+#define CHUNKS_WINDOW_COST 256
+
+struct RP_PACKED frame_chunks {
+	uint64_t job_id;
+	uint32_t number;
+	uint8_t key_bytes;
+	uint8_t ends_job;
+};
+
+struct RP_PACKED frame_revoke {
+	uint64_t event, id;
+};
+
+struct RP_PACKED frame_exhausted {
+	uint64_t id;
+	uint32_t deliveries;
+	uint8_t name_bytes;
+};
+
+struct RP_PACKED frame_removed {
+	uint64_t wall_ns, age_ns; /**< The time of the removal, and the time since then. */
+};
+
+struct RP_PACKED frame_ended {
+	uint8_t reason; /**< An enum rp_queue_end. */
+};
+
+struct RP_PACKED frame_written {
+	uint64_t event;
+	uint32_t credit_bytes;
+};
+
+struct RP_PACKED frame_offer {
+	uint64_t bytes;	      /**< The memory that the target must reserve. */
+	uint64_t incarnation; /**< In a repeated grant, the target that the grant is for; else 0. */
+	uint32_t epoch;	      /**< The epoch that the target is to get. */
+};
+
+struct RP_PACKED frame_accept {
+	uint64_t incarnation; /**< Identifies this run of the target's shard. */
+};
+
+struct RP_PACKED frame_grant {
+	uint64_t first_id, next_id;
+	uint64_t pin_node; /**< A node that has asked for the queue, or 0. */
+	uint32_t epoch;
+	uint8_t pinned;
+};
+
+struct RP_PACKED frame_records {
+	uint32_t count;
+};
+
+struct RP_PACKED frame_record {
+	uint64_t id, age_ns;
+	uint32_t deliveries; /**< For RP_QUEUE_MERGE. Includes MARK_PARKED for a parked message. */
+};
+
+struct RP_PACKED frame_dedup {
+	uint64_t left_ns;
+	uint64_t id;
+};
+
+/** The key follows. An RP_QUEUE_MERGE without messages has a list of these. */
+struct RP_PACKED frame_merged_key {
+	uint64_t left_ns;
+	uint64_t id;
+	uint8_t key_bytes;
+};
+
+/** In FRAME_ENTRY, stands for a consumer group that the sender does not know. No group has this
+ * name. */
+#define FRAME_UNKNOWN_GROUP ";"
+
+struct RP_PACKED frame_entry {
+	uint64_t id;
+	uint64_t delay_ns;
+	uint32_t deliveries, failures, backoffs, rejector_count;
+	uint8_t state, outcome, isolate, group_bytes;
+	uint8_t folded; /**< The sender has the state in the message's slot, and no entry. */
+};
+
+struct RP_PACKED frame_group {
+	uint64_t idle_ns; /**< The time since a member last left. */
+};
+
+struct RP_PACKED frame_consumer {
+	uint8_t uuid[RP_UUID_BYTES];
+	uint64_t node, attach_id, next_event, lost_event;
+	uint64_t subscription_age_ns;
+	uint64_t left_ns; /**< The time until a consumer that does not attach expires. */
+	uint8_t gone;	  /**< The consumer's client is known to have disconnected. */
+};
+
+struct RP_PACKED frame_run {
+	uint64_t first_event, first_id, age_ns;
+	uint32_t count;
+	uint8_t kind, written;
+	uint8_t unrouted; /**< The run consists of chunks that wait for a consumer. */
+};
+
+struct RP_PACKED frame_reply_stream {
+	uint64_t job_id, left_ns, unwritten_bytes;
+	uint32_t max_bytes, chunk_count, fenced_attempt;
+	uint8_t state, outcome, key_bytes;
+};
+
+struct RP_PACKED frame_session {
+	uint64_t node, session, next_sequence;
+};
+
+/** The size of each frame type's fixed part, or 0 for an unknown type. */
+extern const uint8_t frame_fixed_bytes[UINT8_MAX + 1];
+
+/** A frame that has been received, and whose fixed part is known to be complete. */
+struct frame {
+	uint64_t node; /**< The sender. */
+	uint8_t type;
+	uint64_t to;
+	struct rp_span name;
+	const void *fixed;
+	struct rp_span rest; /**< The variable part. */
+};
+
+/**
+ * Returns true if a dispatcher of `epoch` can have assigned the id `id`. The sequence number
+ * carries into the epoch after very many messages. A valid id also leaves space for the ids that
+ * follow.
+ */
+static inline bool id_fits_epoch(uint64_t id, uint32_t epoch)
+{
+	const uint64_t carries_max = 256;
+
+	return rp_route_idx_epoch(id) <= epoch + carries_max &&
+	       id < UINT64_MAX - RP_SEQUENCE_MAX / 8;
+}
+
+/**
+ * Removes `bytes` bytes from the front of a span.
+ *
+ * @return The address of those bytes, or NULL if the span is shorter.
+ */
+static inline const void *span_take(struct rp_span *span, uint64_t bytes)
+{
+	const uint8_t *start = span->data;
+
+	if (span->length < bytes)
+		return NULL;
+	*span = (struct rp_span){start + bytes, span->length - bytes};
+	return start;
+}
+
+/** Splits the variable part of FRAME_CHUNKS, which must be valid, and returns its header. */
+static inline const struct frame_chunks *chunks_read(
+	struct rp_span data, struct rp_span *key, struct rp_span *batch)
+{
+	const struct frame_chunks *head = (const void *)data.data;
+
+	*key = (struct rp_span){data.data + sizeof(*head), head->key_bytes};
+	*batch = (struct rp_span){
+		key->data + key->length, data.length - sizeof(*head) - key->length};
+	return head;
+}
+
+/** Returns true if the variable part of FRAME_CHUNKS has exactly `count` chunks, at least one. */
+static inline bool chunks_are_valid(struct rp_span data, uint32_t count)
+{
+	const struct frame_chunks *head = span_take(&data, sizeof(*head));
+	struct rp_batch_summary summary;
+
+	return head && head->job_id && head->key_bytes && span_take(&data, head->key_bytes) &&
+	       count > 0 && rp_chunks_check(data, count, &summary) &&
+	       !head->ends_job == !(summary.flags & RP_MESSAGE_FINAL);
+}

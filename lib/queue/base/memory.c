@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The engine's allocator and byte buffers. See memory.h. */
+
+#include <stdlib.h>
+
+#include <base/util/alloc.h>
+#include <base/util/assert.h>
+#include <base/util/pages.h>
+#include <queue/base/memory.h>
+
+#define SMALL_BYTES_MIN 64
+#define SMALL_BYTES_MAX 4096
+#define CACHE_BYTES_MAX (1u << 20)
+/* Freed blocks of at least this size lose their pages once so much free memory may be resident. */
+#define RELEASE_BYTES_MIN 16384
+#define FREE_RESIDENT_BYTES (16u << 20)
+/* A shard updates the shared budget only when its usage has changed by this much. */
+#define REPORT_BYTES 65536
+
+/* Rounds *bytes up to its size class, and returns the class's cache, or NULL for an uncached size.
+ */
+static struct memory_cache *cache_for(struct memory *m, size_t *bytes)
+{
+	unsigned index;
+
+	if (__builtin_expect(*bytes > SMALL_BYTES_MAX, 0))
+		return *bytes == MEMORY_SEGMENT_BYTES ? &m->cache[MEMORY_CLASSES - 1] : NULL;
+	index = 63 ^ (unsigned)__builtin_clzll((*bytes - 1) / (SMALL_BYTES_MIN / 2) | 1);
+	*bytes = (size_t)SMALL_BYTES_MIN << index;
+	return &m->cache[index];
+}
+
+static RP_COLD void report(struct memory *m)
+{
+	__atomic_fetch_add(
+		&m->budget->used_bytes, m->used_bytes - m->reported_bytes, __ATOMIC_RELAXED);
+	m->reported_bytes = m->used_bytes;
+}
+
+void memory_charge(struct memory *m, int64_t delta)
+{
+	m->used_bytes += (uint64_t)delta;
+	if (m->used_bytes - m->reported_bytes + REPORT_BYTES > 2 * REPORT_BYTES)
+		report(m);
+}
+
+void memory_move(struct memory *from, struct memory *to, size_t bytes)
+{
+	cache_for(from, &bytes);
+	memory_charge(from, -(int64_t)bytes);
+	memory_charge(to, (int64_t)bytes);
+}
+
+void *memory_alloc(struct memory *m, size_t bytes)
+{
+	struct memory_cache *cache = cache_for(m, &bytes);
+	void *block = cache ? cache->head : NULL;
+
+	memory_charge(m, (int64_t)bytes);
+	if (__builtin_expect(block != NULL, 1)) {
+		cache->head = *(void **)block;
+		cache->bytes -= (uint32_t)bytes;
+		return block;
+	}
+	block = rp_malloc(bytes);
+	return block;
+}
+
+/*
+ * Frees a block that is not cached. malloc() would return a drained backlog to the kernel in one
+ * call, which takes many milliseconds. A falling usage therefore releases the pages block by block.
+ */
+static RP_NOINLINE void release(struct memory *m, void *block, size_t bytes)
+{
+	m->resident_bytes = RP_MAX(m->resident_bytes, m->used_bytes + bytes);
+	if (bytes >= RELEASE_BYTES_MIN && m->resident_bytes - m->used_bytes > FREE_RESIDENT_BYTES) {
+		rp_pages_release(block, bytes);
+		m->resident_bytes = m->used_bytes + FREE_RESIDENT_BYTES;
+	}
+	free(block);
+}
+
+void memory_free(struct memory *m, void *block, size_t bytes)
+{
+	struct memory_cache *cache;
+
+	if (!block)
+		return;
+	cache = cache_for(m, &bytes);
+	memory_charge(m, -(int64_t)bytes);
+#ifdef __SANITIZE_ADDRESS__
+	/* A cached block would hide a use after free. */
+	cache = NULL;
+#endif
+	if (__builtin_expect(!cache || cache->bytes >= CACHE_BYTES_MAX, 0)) {
+		release(m, block, bytes);
+		return;
+	}
+	*(void **)block = cache->head;
+	cache->head = block;
+	cache->bytes += (uint32_t)bytes;
+}
+
+struct rp_buffer *memory_share(struct memory *m, struct rp_span *bytes)
+{
+	struct rp_buffer *b = rp_buffer_share(m->pool, m->input, bytes);
+
+	memory_charge(m, b->size);
+	return b;
+}
+
+struct rp_buffer *memory_hold(struct memory *m, struct rp_buffer *b)
+{
+	memory_charge(m, b->size);
+	return rp_buffer_get(b);
+}
+
+void memory_unshare(struct memory *m, struct rp_buffer *b)
+{
+	memory_charge(m, -(int64_t)b->size);
+	rp_buffer_put(b);
+}
+
+bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
+{
+	uint64_t limit = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t used = __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) + m->used_bytes -
+			m->reported_bytes;
+
+	limit -= use_reserve ? 0 : limit / 8;
+	return bytes <= limit && used <= limit - bytes;
+}
+
+bool memory_is_overdrawn(const struct memory *m)
+{
+	return __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) / 2 >
+	       __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
+}
+
+void memory_trim(struct memory *m)
+{
+	for (unsigned i = 0; i < MEMORY_CLASSES; i++) {
+		for (void *block = m->cache[i].head, *next; block; block = next) {
+			next = *(void **)block;
+			free(block);
+		}
+		m->cache[i] = (struct memory_cache){0};
+	}
+}
+
+void memory_fini(struct memory *m)
+{
+	memory_trim(m);
+	m->used_bytes = 0;
+	report(m);
+}
+
+RP_COLD void vector_grow(struct memory *m, struct vector *b, size_t capacity)
+{
+	uint8_t *data;
+
+	capacity = RP_MAX(capacity, RP_MAX(2 * b->capacity, (size_t)SMALL_BYTES_MIN));
+	if (b->capacity > MEMORY_SEGMENT_BYTES) {
+		/* realloc() moves the pages of a large block instead of copying the bytes. */
+		data = realloc(b->data, capacity);
+		RP_ASSERT(data != NULL);
+		memory_charge(m, (int64_t)(capacity - b->capacity));
+	} else {
+		data = memory_alloc(m, capacity);
+		rp_span_write(data, (struct rp_span){b->data, b->length});
+		memory_free(m, b->data, b->capacity);
+	}
+	b->data = data;
+	b->capacity = capacity;
+}
+
+RP_COLD void vector_shrink(struct memory *m, struct vector *b)
+{
+	size_t capacity = RP_MAX(b->length + b->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES);
+
+	b->data = realloc(b->data, capacity);
+	RP_ASSERT(b->data != NULL);
+	memory_charge(m, -(int64_t)(b->capacity - capacity));
+	b->capacity = capacity;
+}
+
+void vector_free(struct memory *m, struct vector *b)
+{
+	memory_free(m, b->data, b->capacity);
+	*b = (struct vector){0};
+}

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Counts the ends of a queue's jobs by their codes. See stats.h. */
+
+#include <queue/base/frame.h>
+#include <queue/base/stats.h>
+
+#define MINUTE_NS (60 * RP_NS_PER_S)
+
+_Static_assert(sizeof(struct job_stats) <= 512, "larger statistics would take 1024 bytes");
+
+enum rp_process_code outcome_code(enum rp_queue_outcome outcome)
+{
+	static const uint8_t codes[RP_QUEUE_OUTCOME_COUNT] = {
+		[RP_QUEUE_EXPIRED] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
+		[RP_QUEUE_DEADLINE] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
+		[RP_QUEUE_OVERFLOWED] = 1 + RP_PROCESS_OVERLOADED,
+		[RP_QUEUE_EXHAUSTED] = 1 + RP_PROCESS_WORKER_LOST,
+		[RP_QUEUE_WORKER_LOST] = 1 + RP_PROCESS_WORKER_LOST,
+		[RP_QUEUE_REJECTED] = 1 + RP_PROCESS_REJECTED,
+		[RP_QUEUE_CANCELLED] = 1 + RP_PROCESS_CANCELLED,
+		[RP_QUEUE_PURGED] = 1 + RP_PROCESS_CANCELLED,
+		[RP_QUEUE_TOO_LARGE] = 1 + RP_PROCESS_TOO_LARGE,
+	};
+
+	return codes[outcome] ? codes[outcome] - 1 : RP_PROCESS_INTERNAL;
+}
+
+RP_COLD struct job_stats *job_stats_new(struct memory *m)
+{
+	struct job_stats *stats = memory_alloc(m, sizeof(*stats));
+
+	*stats = (struct job_stats){.last_failure = JOB_CODE_OK};
+	return stats;
+}
+
+void job_stats_free(struct memory *m, struct job_stats *stats)
+{
+	if (!stats)
+		return;
+	vector_free(m, &stats->own_codes);
+	memory_free(m, stats, sizeof(*stats));
+}
+
+static unsigned code_count(const struct job_stats *stats)
+{
+	return JOB_CODE_FIRST_OWN +
+	       (unsigned)(stats->own_codes.length / sizeof(struct rp_queue_tally));
+}
+
+static struct rp_queue_tally *own_code(const struct job_stats *stats, unsigned code)
+{
+	return (struct rp_queue_tally *)stats->own_codes.data + (code - JOB_CODE_FIRST_OWN);
+}
+
+static const char *code_name(const struct job_stats *stats, unsigned code)
+{
+	if (code < JOB_CODE_OK)
+		return rp_process_code_name(code);
+	if (code < JOB_CODE_FIRST_OWN)
+		return code == JOB_CODE_OK ? "OK" : "WORKER_ERROR";
+	return own_code(stats, code)->name;
+}
+
+/* Returns the enum job_code for a worker's code, and adds the code if there is space. */
+static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, struct rp_span name)
+{
+	unsigned count = code_count(stats);
+	struct rp_queue_tally *added;
+
+	if (name.length > RP_QUEUE_TALLY_NAME_BYTES || memchr(name.data, 0, name.length))
+		return JOB_CODE_WORKER_ERROR;
+	for (unsigned code = 0; code < count; code++) {
+		const char *known = code_name(stats, code);
+
+		/* A worker's failure stays a failure, whatever the worker calls it. */
+		if (rp_span_equal(name, (struct rp_span){(const uint8_t *)known, strlen(known)}))
+			return code == JOB_CODE_OK || code == RP_PROCESS_CANCELLED
+				       ? JOB_CODE_WORKER_ERROR
+				       : code;
+	}
+	if (count == RP_QUEUE_CODES_MAX)
+		return JOB_CODE_WORKER_ERROR;
+	added = vector_append(m, &stats->own_codes, sizeof(*added));
+	*added = (struct rp_queue_tally){0};
+	rp_span_write((uint8_t *)added->name, name);
+	return count;
+}
+
+static struct rp_queue_recent *present_minute(struct job_stats *stats, uint64_t now_ns)
+{
+	uint64_t minute = now_ns / MINUTE_NS;
+
+	for (unsigned i = 0; i < RP_QUEUE_RECENT_MINUTES && stats->minute + i < minute; i++)
+		stats->minutes[(minute - i) % RP_QUEUE_RECENT_MINUTES] =
+			(struct rp_queue_recent){0};
+	stats->minute = minute;
+	return &stats->minutes[minute % RP_QUEUE_RECENT_MINUTES];
+}
+
+bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_outcome outcome,
+	struct rp_span name, uint64_t now_ns)
+{
+	unsigned code = outcome == RP_QUEUE_COMPLETED			? JOB_CODE_OK
+			: outcome == RP_QUEUE_FAILED && name.length > 0 ? code_open(stats, m, name)
+									: outcome_code(outcome);
+	struct rp_queue_recent *recent;
+
+	if (code < JOB_CODE_FIRST_OWN)
+		stats->counts[code]++;
+	else
+		own_code(stats, code)->count++;
+	if (code == RP_PROCESS_CANCELLED)
+		return false;
+	recent = present_minute(stats, now_ns);
+	recent->ended++;
+	if (code == JOB_CODE_OK)
+		return false;
+	recent->failed++;
+	stats->last_failure = (uint8_t)code;
+	return true;
+}
+
+struct rp_queue_recent job_stats_recent(const struct job_stats *stats, uint64_t now_ns)
+{
+	uint64_t idle_minutes = now_ns / MINUTE_NS - stats->minute;
+	struct rp_queue_recent sum = {0};
+
+	for (unsigned i = 0; i + idle_minutes < RP_QUEUE_RECENT_MINUTES; i++) {
+		const struct rp_queue_recent *part =
+			&stats->minutes[(stats->minute + RP_QUEUE_RECENT_MINUTES - i) %
+					RP_QUEUE_RECENT_MINUTES];
+
+		sum.ended += part->ended;
+		sum.failed += part->failed;
+	}
+	return sum;
+}
+
+void job_stats_describe(const struct job_stats *stats, struct rp_queue_details *details)
+{
+	details->first_chunk = stats->first_chunk;
+	details->run = stats->run;
+	details->code_count = code_count(stats);
+	for (unsigned code = 0; code < details->code_count; code++) {
+		strcpy(details->codes[code].name, code_name(stats, code));
+		details->codes[code].count = code < JOB_CODE_FIRST_OWN
+						     ? stats->counts[code]
+						     : own_code(stats, code)->count;
+	}
+	if (stats->last_failure != JOB_CODE_OK)
+		strcpy(details->last_failure, code_name(stats, stats->last_failure));
+}

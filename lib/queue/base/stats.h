@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Histograms of durations, and the statistics of a queue's jobs. A queue gets those statistics
+ * with its first job, so a queue of plain messages pays neither memory nor time for them.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <model/job_output.h>
+#include <queue/inspect.h>
+#include <queue/base/memory.h>
+
+/** Returns the bucket of struct rp_queue_times for a duration. */
+static inline unsigned times_bucket(uint64_t ns)
+{
+	uint64_t below_us = (ns - (ns > 0)) / RP_NS_PER_US;
+
+	return RP_MIN((64u - (unsigned)__builtin_clzll(2 * below_us + 1)) / 2,
+		RP_QUEUE_TIMES_BUCKETS - 1u);
+}
+
+/** Adds `count` durations that fall into one bucket to a histogram. */
+static inline void times_add(struct rp_queue_times *t, unsigned bucket, uint32_t count,
+	uint64_t mean_ns, uint64_t max_ns)
+{
+	t->buckets[bucket] += count;
+	t->sum_ns += mean_ns * count;
+	t->max_ns = RP_MAX(t->max_ns, max_ns);
+}
+
+/** Adds one duration to a histogram. */
+static inline void times_record(struct rp_queue_times *t, uint64_t ns)
+{
+	times_add(t, times_bucket(ns), 1, ns, ns);
+}
+
+/** The ends of jobs that are counted. The values below JOB_CODE_OK are an enum rp_process_code. */
+enum job_code {
+	JOB_CODE_OK = RP_PROCESS_CODE_COUNT,
+	JOB_CODE_WORKER_ERROR, /**< Also stands for the workers' codes that did not fit. */
+	JOB_CODE_FIRST_OWN,    /**< The first of the codes that workers have chosen. */
+};
+
+struct job_stats {
+	struct rp_queue_times first_chunk, run;
+	uint64_t counts[JOB_CODE_FIRST_OWN];
+	struct vector own_codes; /**< An array of struct rp_queue_tally. */
+	uint64_t minute; /**< The minute, on the shard's clock, in which a job last ended. */
+	struct rp_queue_recent minutes[RP_QUEUE_RECENT_MINUTES]; /**< Indexed modulo the size. */
+	uint8_t last_failure;					 /**< An enum job_code. */
+};
+
+/** Returns the failure code that a requester gets for a job that the engine ends with `outcome`. */
+enum rp_process_code outcome_code(enum rp_queue_outcome outcome);
+
+/** Allocates empty statistics, which job_stats_free() frees. */
+struct job_stats *job_stats_new(struct memory *m);
+
+/** Frees statistics. `stats` may be NULL. */
+void job_stats_free(struct memory *m, struct job_stats *stats);
+
+/**
+ * Counts the end of a job.
+ *
+ * @param code For RP_QUEUE_FAILED, the code that the worker gave. May be empty.
+ * @return True if the job has failed. A cancelled job has not.
+ */
+bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_outcome outcome,
+	struct rp_span code, uint64_t now_ns);
+
+/** Returns the jobs that have ended in the present minute and in the minutes before. */
+struct rp_queue_recent job_stats_recent(const struct job_stats *stats, uint64_t now_ns);
+
+/** Fills the histograms and the codes of `details`. */
+void job_stats_describe(const struct job_stats *stats, struct rp_queue_details *details);

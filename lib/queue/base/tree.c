@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The rotations of the treap. See tree.h. */
+
+#include <queue/base/tree.h>
+
+/* The weight shapes the tree but never affects the order, so it can derive from the address. */
+static uint64_t tree_weight(const struct tree_node *n)
+{
+	uint64_t x = (uintptr_t)n * 0x9e3779b97f4a7c15ull;
+
+	return (x ^ x >> 32) * 0x9e3779b97f4a7c15ull;
+}
+
+static struct tree_node **tree_place(struct tree_node **root, const struct tree_node *n)
+{
+	return n->parent ? &n->parent->child[n->parent->child[1] == n] : root;
+}
+
+/* Moves a node above its parent. */
+static void tree_raise(struct tree_node **root, struct tree_node *n)
+{
+	struct tree_node *parent = n->parent;
+	bool side = parent->child[1] == n;
+
+	*tree_place(root, parent) = n;
+	n->parent = parent->parent;
+	parent->child[side] = n->child[!side];
+	if (parent->child[side])
+		parent->child[side]->parent = parent;
+	n->child[!side] = parent;
+	parent->parent = n;
+}
+
+RP_NOINLINE void tree_balance(struct tree_node **root, struct tree_node *n)
+{
+	while (n->parent && tree_weight(n) > tree_weight(n->parent))
+		tree_raise(root, n);
+}
+
+/* Moves a node down until the node has at most one child. */
+static RP_NOINLINE void tree_sink(struct tree_node **root, struct tree_node *n)
+{
+	while (n->child[0] && n->child[1])
+		tree_raise(root, n->child[tree_weight(n->child[1]) > tree_weight(n->child[0])]);
+}
+
+void tree_remove(struct tree_node **root, struct tree_node *n)
+{
+	struct tree_node *child;
+
+	if (n->child[0] && n->child[1])
+		tree_sink(root, n);
+	child = n->child[0] ? n->child[0] : n->child[1];
+	*tree_place(root, n) = child;
+	if (child)
+		child->parent = n->parent;
+}

@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Charges queues to their quotas. See quota.h. */
+
+#include <queue/dispatch/quota.h>
+#include <queue/relay/subscriber.h>
+
+#define RECHARGE_NS RP_NS_PER_S
+
+static void charge(const struct rp_quota *quota, struct roles *r, int64_t memory, int64_t disk)
+{
+	rp_quota_add(quota, RP_QUOTA_memory_bytes, memory - r->charged_memory_bytes);
+	rp_quota_add(quota, RP_QUOTA_disk_bytes, disk - r->charged_disk_bytes);
+	r->charged_memory_bytes = memory;
+	r->charged_disk_bytes = disk;
+}
+
+/* A queue on disk keeps an index entry of each message in memory, and the bodies only as a cache.
+ */
+static int64_t memory_of(const struct state *s, uint64_t count, uint64_t bytes)
+{
+	return (int64_t)(count * sizeof(struct log_desc) + (s->backlog.log.pager ? 0 : bytes));
+}
+
+RP_NOINLINE void quota_charge_messages(struct rp_queues *qs, struct queue *q)
+{
+	const struct rp_quota *quota = queue_policy(qs, q)->quota;
+	const struct state *s = q->roles->state;
+	const struct log *log = quota && s ? &s->backlog.log : NULL;
+
+	if (!log || log->live == 0) {
+		charge(quota, q->roles, 0, 0);
+		return;
+	}
+	charge(quota, q->roles, memory_of(s, log->live, log->bytes),
+		log->pager ? (int64_t)log->bytes : 0);
+	queue_wake_by(qs, q, qs->now_ns + RECHARGE_NS);
+}
+
+RP_NOINLINE enum rp_qstatus quota_admit(struct state *s, uint32_t count, uint64_t bytes)
+{
+	const struct rp_quota *quota = s->policy->quota;
+	int64_t memory = memory_of(s, count, bytes),
+		disk = s->backlog.log.pager ? (int64_t)bytes : 0;
+	struct roles *r = s->queue->roles;
+
+	quota_charge_messages(s->qs, s->queue);
+	if (rp_quota_refuses(quota, RP_QUOTA_memory_bytes, memory))
+		return RP_Q_QUOTA_MEMORY;
+	if (rp_quota_refuses(quota, RP_QUOTA_disk_bytes, disk))
+		return RP_Q_QUOTA_DISK;
+	charge(quota, r, r->charged_memory_bytes + memory, r->charged_disk_bytes + disk);
+	queue_wake_by(s->qs, s->queue, s->qs->now_ns + RECHARGE_NS);
+	return RP_Q_OK;
+}
+
+static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, struct queue *q)
+{
+	const struct rp_quota *from = old ? rp_catalog_quota(old, queue_name(q)) : NULL;
+	const struct rp_quota *to = quota_of(qs, queue_name(q));
+	int64_t subscriptions = q->roles ? subscriber_count_open(q) : 0;
+
+	rp_quota_add(from, RP_QUOTA_queues, -1);
+	rp_quota_add(to, RP_QUOTA_queues, 1);
+	rp_quota_add(from, RP_QUOTA_consumers, -subscriptions);
+	rp_quota_add(to, RP_QUOTA_consumers, subscriptions);
+	if (q->roles)
+		charge(from, q->roles, 0, 0);
+}
+
+RP_COLD void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)
+{
+	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
+		struct queue *q = *(struct queue **)(qs->slots.data + at);
+
+		if (q)
+			move_charges(qs, old, q);
+	}
+}

@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The dispatcher's side of publisher sessions. See session.h. */
+
+#include <queue/dispatch/session.h>
+#include <queue/state.h>
+
+/* A publisher gives a command up after twice dead_after_ns. A session lasts much longer. */
+#define SESSION_DEAD_AFTERS 10
+
+struct session *session_find(const struct state *s, uint64_t node)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &s->sessions) {
+		if (rp_list_entry(n, struct session, link)->node == node)
+			return rp_list_entry(n, struct session, link);
+	}
+	return NULL;
+}
+
+RP_COLD struct session *session_new(
+	struct state *s, uint64_t node, uint64_t id, uint64_t next_sequence)
+{
+	struct session *session = session_find(s, node);
+
+	if (session)
+		session_free(s, session);
+	session = memory_alloc(&s->qs->memory, sizeof(*session));
+	*session = (struct session){
+		.node = node, .id = id, .next_sequence = next_sequence, .used_ns = s->qs->now_ns};
+	rp_list_init(&session->results);
+	rp_list_push_back(&s->sessions, &session->link);
+	return session;
+}
+
+RP_COLD void session_free(struct state *s, struct session *session)
+{
+	session_trim(s, session, UINT64_MAX);
+	rp_list_remove(&session->link);
+	memory_free(&s->qs->memory, session, sizeof(*session));
+}
+
+void session_keep(struct state *s, struct session *session, const struct frame_result *result,
+	struct rp_span data)
+{
+	struct kept_result *kept;
+
+	if (result->status == RP_Q_OK && !result->count && !result->flags && data.length == 0)
+		return;
+	kept = memory_alloc(&s->qs->memory, sizeof(*kept) + data.length);
+	session->kept_bytes += sizeof(*kept) + data.length;
+	*kept = (struct kept_result){.data_bytes = (uint32_t)data.length, .result = *result};
+	rp_span_write(kept->data, data);
+	rp_list_push_back(&session->results, &kept->link);
+}
+
+const struct kept_result *session_kept(struct session *session, uint64_t sequence)
+{
+	const struct kept_result *last = session->last_found;
+	/*
+	 * A publisher resends its commands in order, so a search continues from the previous one.
+	 */
+	const struct rp_list *n =
+		last && last->result.sequence <= sequence ? &last->link : session->results.next;
+
+	for (; n != &session->results; n = n->next) {
+		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
+
+		if (kept->result.sequence == sequence)
+			return session->last_found = kept;
+		if (kept->result.sequence > sequence)
+			break;
+	}
+	return NULL;
+}
+
+void session_trim(struct state *s, struct session *session, uint64_t sequence)
+{
+	while (!rp_list_empty(&session->results)) {
+		struct kept_result *kept =
+			rp_list_entry(session->results.next, struct kept_result, link);
+
+		if (sequence != UINT64_MAX && kept->result.sequence >= sequence)
+			return;
+		if (session->last_found == kept)
+			session->last_found = NULL;
+		rp_list_remove(&kept->link);
+		session->kept_bytes -= sizeof(*kept) + kept->data_bytes;
+		memory_free(&s->qs->memory, kept, sizeof(*kept) + kept->data_bytes);
+	}
+}
+
+RP_COLD void sessions_expire(struct state *s)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &s->sessions) {
+		struct session *session = rp_list_entry(n, struct session, link);
+
+		if (s->qs->now_ns - session->used_ns >
+			SESSION_DEAD_AFTERS * s->qs->config.dead_after_ns)
+			session_free(s, session);
+	}
+}

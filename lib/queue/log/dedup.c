@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The deduplication window. See dedup.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <queue/log/dedup.h>
+#include <queue/state.h>
+#include <queue/journal.h>
+
+/* A shard updates the node's total only when its names have changed by this much. */
+#define NAMES_REPORT_BYTES 16384
+/* Names of this size may remain in a window however large the node's total is. */
+#define SMALL_WINDOW_BYTES 65536u
+/* The number of keys in one RP_QUEUE_MERGE. */
+#define MERGE_KEYS_MAX 512
+/* A longer time in a frame could overflow the clock. */
+#define WINDOW_NS_MAX (1ull << 61)
+
+/* Counts the memory that a key has taken or released, if the key is a name. */
+static void count_name(struct rp_queues *qs, struct dedup *d, uint8_t first_byte, int64_t delta)
+{
+	uint64_t before = d->name_bytes;
+	int64_t queues;
+
+	if (first_byte != DEDUP_NAME_PREFIX[0])
+		return;
+	d->name_bytes += (uint64_t)delta;
+	qs->name_bytes_delta += delta;
+	queues = (before == 0) - (d->name_bytes == 0);
+	if (queues == 0 && llabs(qs->name_bytes_delta) < NAMES_REPORT_BYTES)
+		return;
+	__atomic_fetch_add(&qs->memory.budget->name_queues, queues, __ATOMIC_RELAXED);
+	__atomic_fetch_add(&qs->memory.budget->name_bytes, qs->name_bytes_delta, __ATOMIC_RELAXED);
+	qs->name_bytes_delta = 0;
+}
+
+/*
+ * Returns true if a window must forget its oldest key.
+ *
+ * Names outlive their messages, and the limits of their queue do not count them. When all names
+ * take a quarter of the budget, the windows with more than an equal share shrink. An idle window
+ * shrinks only at its next sweep, so the other windows stop growing at a third of the budget.
+ *
+ * @param before_bytes The size of the window's names before the latest addition.
+ */
+static bool has_excess(const struct state *s, uint64_t before_bytes)
+{
+	const struct rp_queue_budget *budget = s->qs->memory.budget;
+	uint64_t limit = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t total = __atomic_load_n(&budget->name_bytes, __ATOMIC_RELAXED) +
+			 (uint64_t)s->qs->name_bytes_delta;
+	uint64_t bytes = s->dedup.name_bytes;
+
+	if (bytes == 0 || total <= limit / 4)
+		return false;
+	return bytes * __atomic_load_n(&budget->name_queues, __ATOMIC_RELAXED) > limit / 4 ||
+	       (total > limit / 3 && bytes > RP_MAX(before_bytes, SMALL_WINDOW_BYTES));
+}
+
+const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&s->dedup.by_key, state_hash(s, key));
+
+	for (; n; n = n->next) {
+		const struct dedup_key *k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
+
+		if (k->expires_ns > s->qs->now_ns &&
+			rp_span_equal((struct rp_span){k->key, k->length}, key))
+			return k;
+	}
+	return NULL;
+}
+
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
+{
+	uint64_t used_bytes = s->qs->memory.used_bytes;
+	struct dedup *d = &s->dedup;
+	struct dedup_key *k;
+
+	if (dedup_find(s, key))
+		return false;
+	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
+	*k = (struct dedup_key){
+		.expires_ns = s->qs->now_ns + for_ns, .id = id, .length = (uint8_t)key.length};
+	memcpy(k->key, key.data, key.length);
+	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
+	*(d->newest ? &d->newest->next : &d->oldest) = k;
+	d->newest = k;
+	count_name(s->qs, d, key.length ? key.data[0] : 0,
+		(int64_t)(s->qs->memory.used_bytes - used_bytes));
+	if (s->journal)
+		s->qs->journal->key_add(s, k);
+	return true;
+}
+
+static void free_oldest(struct rp_queues *qs, struct dedup *d)
+{
+	struct dedup_key *k = d->oldest;
+	uint8_t first_byte = k->length ? k->key[0] : 0;
+	uint64_t used_bytes;
+
+	d->oldest = k->next;
+	if (!d->oldest)
+		d->newest = NULL;
+	if (d->copied == k)
+		d->copied = NULL;
+	rp_hmap_remove(&d->by_key, &k->by_key);
+	used_bytes = qs->memory.used_bytes;
+	memory_free(&qs->memory, k, sizeof(*k) + k->length);
+	count_name(qs, d, first_byte, (int64_t)(qs->memory.used_bytes - used_bytes));
+}
+
+static void drop_oldest(struct state *s)
+{
+	if (s->journal)
+		s->qs->journal->key_drop(s, s->dedup.oldest);
+	free_oldest(s->qs, &s->dedup);
+}
+
+void dedup_move(struct dedup *to, struct dedup *from)
+{
+	RP_ASSERT(to->oldest == NULL);
+	rp_hmap_free(&to->by_key);
+	*to = *from;
+	*from = (struct dedup){0};
+}
+
+void dedup_discard(struct rp_queues *qs, struct dedup *d)
+{
+	while (d->oldest)
+		free_oldest(qs, d);
+	rp_hmap_free(&d->by_key);
+	*d = (struct dedup){0};
+}
+
+/* A new name displaces at most this many keys. The sweep drops the rest of an excess. */
+#define DROPS_MAX 64
+
+void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
+{
+	struct dedup *d = &s->dedup;
+	uint64_t before_bytes = d->name_bytes;
+
+	if (!dedup_add(s, key, for_ns, id) || key.length == 0 ||
+		key.data[0] != DEDUP_NAME_PREFIX[0])
+		return;
+	for (unsigned i = 0;
+		i < DROPS_MAX && d->oldest != d->newest &&
+		(d->by_key.count > RP_QUEUE_ONCE_COUNT_MAX || has_excess(s, before_bytes));
+		i++)
+		drop_oldest(s);
+}
+
+struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, struct vector *out)
+{
+	struct dedup_key *k = after ? after->next : s->dedup.oldest;
+	uint64_t now_ns = s->qs->now_ns;
+
+	for (unsigned i = 0; k && i < MERGE_KEYS_MAX; k = k->next, i++) {
+		struct frame_merged_key *head =
+			vector_append(&s->qs->memory, out, sizeof(*head) + k->length);
+
+		head->left_ns = RP_MAX(k->expires_ns, now_ns) - now_ns;
+		head->id = k->id;
+		head->key_bytes = k->length;
+		memcpy(head + 1, k->key, k->length);
+		after = k;
+	}
+	return after;
+}
+
+bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
+{
+	for (unsigned i = 0; keys.length > 0; i++) {
+		const struct frame_merged_key *head = span_take(&keys, sizeof(*head));
+		const uint8_t *key = head ? span_take(&keys, head->key_bytes) : NULL;
+
+		if (!key || head->key_bytes == 0 || i == MERGE_KEYS_MAX ||
+			head->left_ns > WINDOW_NS_MAX)
+			return false;
+		work_spend(s->qs, 2);
+		if (head->left_ns > age_ns)
+			dedup_add_name(s, (struct rp_span){key, head->key_bytes},
+				head->left_ns - age_ns, head->id);
+	}
+	return true;
+}
+
+bool dedup_fini(struct state *s)
+{
+	while (s->dedup.oldest && work_take(s->qs, 2))
+		drop_oldest(s);
+	if (s->dedup.oldest)
+		return false;
+	rp_hmap_free(&s->dedup.by_key);
+	return true;
+}
+
+RP_NOINLINE bool dedup_expire(struct state *s, uint64_t now_ns)
+{
+	struct dedup *d = &s->dedup;
+
+	work_allow(s->qs);
+	while (d->oldest && (d->oldest->expires_ns <= now_ns || has_excess(s, d->name_bytes))) {
+		if (!work_is_left(s->qs))
+			return false;
+		drop_oldest(s);
+		work_spend(s->qs, 1);
+	}
+	if (!d->oldest)
+		dedup_fini(s);
+	return true;
+}

@@ -1,0 +1,926 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The segments of a queue's log. See log.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <model/name_hash.h>
+#include <queue/log/log.h>
+
+/* The first segment is small, so that a queue with a few messages is cheap. */
+#define SEGMENT_BYTES_MIN 512
+/* Even the last slot of a full-grown segment must be within reach of log_desc.id_delta. */
+#define ID_DELTA_MAX (UINT16_MAX - MEMORY_SEGMENT_BYTES / sizeof(struct log_desc))
+#define MESSAGE_BYTES_MIN (sizeof(struct rp_message_header) + 1)
+/* A segment keeps the optional summaries if they take at most this share of its messages. */
+#define SUMMARY_SHARE 64
+#define SUMMARY_BYTES_MIN 32
+/* The memory of a message with attributes on its ready list or among the delays. */
+#define SCHEDULED_BYTES 20
+#define NO_SUMMARY UINT16_MAX
+
+_Static_assert(sizeof(struct log_desc) == 24, "every waiting message has a slot");
+
+/* ---- Segments ---- */
+
+/* Returns the size of a segment for `count` messages of `bytes` bytes in total. */
+static uint32_t size_for(uint32_t count, uint64_t bytes)
+{
+	return (uint32_t)((sizeof(struct segment) + bytes + count * sizeof(struct log_desc) + 7) &
+			  ~7ull);
+}
+
+/* Returns the size of a growing segment that has space for `bytes` if possible. */
+static uint32_t size_class(uint64_t bytes)
+{
+	uint32_t size = SEGMENT_BYTES_MIN;
+
+	while (size < bytes && size < MEMORY_SEGMENT_BYTES)
+		size *= 2;
+	return size;
+}
+
+static struct memory *body_memory(const struct log *log, struct memory *m)
+{
+	return log->pager ? &log->pager->bodies : m;
+}
+
+static struct segment *segment_new(struct log *log, struct memory *m, uint32_t size, uint64_t id)
+{
+	struct segment *s = memory_alloc(body_memory(log, m), size);
+
+	*s = (struct segment){.first_id = id, .data = s->bytes, .size = size};
+	return s;
+}
+
+/* Creates a segment for one message at `data`, which takes over a reference to `buffer`. */
+static struct segment *segment_new_shared(struct log *log, struct memory *m, uint64_t id,
+	struct rp_buffer *buffer, const uint8_t *data)
+{
+	struct segment *s = segment_new(log, m, size_for(1, sizeof(buffer)), id);
+
+	memory_charge(body_memory(log, m), buffer->size);
+	memcpy(s->bytes, &buffer, sizeof(buffer));
+	s->data = (uint8_t *)data;
+	return s;
+}
+
+/* Creates a segment that is paged out. Many such segments stay for long, so the size is exact. */
+static struct segment *segment_new_paged(
+	struct log *log, struct memory *m, uint64_t id, uint32_t count, struct rp_span summaries)
+{
+	uint32_t size = size_for(count, summaries.length);
+	struct segment *s = malloc(size);
+
+	RP_ASSERT(s != NULL);
+	memory_charge(m, size);
+	log->pager->index_bytes += size;
+	*s = (struct segment){.first_id = id, .size = size};
+	rp_span_write(s->bytes, summaries);
+	return s;
+}
+
+static void segment_free(struct log *log, struct memory *m, struct segment *s)
+{
+	struct rp_buffer *buffer = log_buffer(&(struct log_ref){s});
+
+	if (!s->data) {
+		memory_charge(m, -(int64_t)s->size);
+		log->pager->index_bytes -= s->size;
+		free(s);
+		return;
+	}
+	if (buffer) {
+		memory_charge(body_memory(log, m), -(int64_t)buffer->size);
+		rp_buffer_put(buffer);
+	}
+	memory_free(body_memory(log, m), s, s->size);
+}
+
+/* Returns true if messages may be added to a segment, or moved in the segment. */
+static bool segment_is_open(const struct segment *s)
+{
+	return s->data == s->bytes && !s->block;
+}
+
+/* Adds a slot for a message of `bytes` bytes. The caller places the message. */
+static void segment_add(struct segment *s, struct log_desc slot, uint64_t id, uint32_t bytes)
+{
+	if (s->count == 0)
+		s->first_id = id;
+	slot.offset = (uint16_t)s->data_bytes;
+	slot.id_delta = (uint16_t)(id - s->first_id);
+	*segment_desc(s, s->count++) = slot;
+	s->data_bytes += bytes;
+	s->is_marked |= desc_mark(&slot) > 0;
+	s->live += slot.state != DESC_SETTLED;
+	s->live_bytes += slot.state != DESC_SETTLED ? bytes : 0;
+}
+
+/* The slots of a segment from `first` up to `end`. */
+struct part {
+	struct segment *segment;
+	uint32_t first, end;
+};
+
+#define foreach_slot(r, part) \
+	for (struct log_ref r = {(part).segment, 0, (part).first}; r.index < (part).end; r.index++)
+
+static struct part whole(struct segment *s)
+{
+	return (struct part){s, 0, s->count};
+}
+
+/* Adds the slots of a part to a segment, and the messages too if both are in memory. */
+static void segment_add_part(struct segment *s, struct part part, bool with_settled)
+{
+	foreach_slot (r, part) {
+		if (!with_settled && log_desc(&r)->state == DESC_SETTLED)
+			continue;
+		if (s->data && r.segment->data)
+			rp_span_write(s->data + s->data_bytes, log_bytes(&r, 1));
+		segment_add(s, *log_desc(&r), log_id(&r), log_size(&r, 1));
+	}
+}
+
+/* ---- The array of segments ---- */
+
+#define PLACE_BYTES (sizeof(struct segment *) + 1)
+
+/*
+ * Returns a byte for each segment, which is 1 if the segment is known to have no message in state
+ * DESC_READY. The byte of the last segment is always 0. The bytes follow the pointers.
+ */
+static uint8_t *unready_flags(const struct log *log)
+{
+	return (uint8_t *)(log->segments - log->front + log->capacity) + log->front;
+}
+
+static void places_move(struct log *log, uint32_t to, uint32_t from, uint32_t count)
+{
+	memmove(log->segments + to, log->segments + from, count * sizeof(log->segments[0]));
+	memmove(unready_flags(log) + to, unready_flags(log) + from, count);
+}
+
+static void places_free(struct log *log, struct memory *m)
+{
+	if (log->segments)
+		memory_free(m, log->segments - log->front, log->capacity * PLACE_BYTES);
+}
+
+static void segment_insert(struct log *log, struct memory *m, uint32_t position, struct segment *s)
+{
+	if (log->front + log->count == log->capacity) {
+		struct log old = *log;
+
+		log->front = 0;
+		log->capacity = 2 * log->count + 7;
+		log->segments = memory_alloc(m, log->capacity * PLACE_BYTES);
+		if (old.count > 0) {
+			memcpy(log->segments, old.segments, old.count * sizeof(old.segments[0]));
+			memcpy(unready_flags(log), unready_flags(&old), old.count);
+		}
+		places_free(&old, m);
+	}
+	places_move(log, position + 1, position, log->count++ - position);
+	log->segments[position] = s;
+	unready_flags(log)[position] = 0;
+	log->compacted += position < log->compacted;
+}
+
+/* Moves the shorter side of the array, since a queue mostly loses its oldest segment. */
+static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32_t position)
+{
+	segment_free(log, m, log->segments[position]);
+	log->count--;
+	log->compacted -= position < log->compacted;
+	if (position < log->count / 2) {
+		places_move(log, 1, 0, position);
+		log->segments++;
+		log->front++;
+	} else {
+		places_move(log, position, position + 1, log->count - position);
+	}
+	if (log->count > 0)
+		unready_flags(log)[log->count - 1] = 0;
+	log->hint = position < log->count ? position : 0;
+}
+
+static void segment_replace(struct log *log, struct memory *m, uint32_t position, struct segment *s)
+{
+	s->block = log->segments[position]->block;
+	segment_free(log, m, log->segments[position]);
+	log->segments[position] = s;
+}
+
+/* Moves the live messages of a segment to a new allocation. */
+static void segment_resize(struct log *log, struct memory *m, uint32_t position, uint32_t size)
+{
+	struct segment *s = segment_new(log, m, size, log->segments[position]->first_id);
+
+	segment_add_part(s, whole(log->segments[position]), false);
+	segment_replace(log, m, position, s);
+}
+
+/* Returns the number of segments whose first id is at most `id`. */
+static uint32_t position_after_id(const struct log *log, uint64_t id)
+{
+	uint32_t low = 0, high = log->count;
+
+	while (low < high) {
+		uint32_t middle = (low + high) / 2;
+
+		if (log->segments[middle]->first_id <= id)
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low;
+}
+
+/* ---- Adding messages ---- */
+
+/*
+ * Copies messages of `batch` to an open segment, and returns their size. One call copies less than
+ * RP_BUFFER_BYTES_MIN, so the loop needs no test for a large message.
+ */
+static uint32_t segment_fill(
+	struct segment *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns)
+{
+	uint32_t room = s->size - size_for(s->count, 0) - s->data_bytes, taken = 0, count = 0;
+	struct log_desc *slot = segment_desc(s, s->count);
+	uint64_t delta;
+
+	if (s->count == 0)
+		s->first_id = first_id;
+	delta = first_id - s->first_id;
+	if (delta > ID_DELTA_MAX)
+		return 0;
+	room = RP_MIN(room, RP_BUFFER_BYTES_MIN - 1 + (uint32_t)sizeof(*slot));
+	for (; taken < batch.length; delta++) {
+		uint32_t bytes = (uint32_t)rp_message_bytes(batch.data + taken);
+
+		if (bytes + sizeof(*slot) > room)
+			break;
+		*slot-- = (struct log_desc){.born_ns = born_ns,
+			.offset = (uint16_t)(s->data_bytes + taken),
+			.id_delta = (uint16_t)delta};
+		room -= bytes + (uint32_t)sizeof(*slot);
+		taken += bytes;
+		count++;
+	}
+	memcpy(s->data + s->data_bytes, batch.data, taken);
+	s->data_bytes += taken;
+	s->live_bytes += taken;
+	s->count += count;
+	s->live += count;
+	return taken;
+}
+
+/*
+ * Makes space for the small message `id` before `position`, and returns the position after the
+ * segment with that space.
+ *
+ * The size of a new segment follows the size of the live messages, so a queue that keeps up has
+ * small segments even if the queue is never empty. A segment of a queue on disk starts small and
+ * grows, because a checkpoint may close the segment at any time.
+ */
+static uint32_t log_extend(
+	struct log *log, struct memory *m, uint32_t position, uint64_t id, size_t batch_bytes)
+{
+	const struct segment *s = position > 0 ? log->segments[position - 1] : NULL;
+	uint64_t wanted = size_for(1, 0) + 2 * batch_bytes;
+
+	if (!log->pager)
+		wanted = RP_MAX(wanted, 2 * (log->bytes + log->live * sizeof(struct log_desc)));
+	else if (s && segment_is_open(s))
+		wanted += 2 * size_for(s->live, s->live_bytes);
+	if (log->pager && s && segment_is_open(s) && s->size <= MEMORY_SEGMENT_BYTES / 2 &&
+		id - s->first_id <= ID_DELTA_MAX) {
+		segment_resize(log, m, position - 1, size_class(wanted));
+		return position;
+	}
+	segment_insert(log, m, position, segment_new(log, m, size_class(wanted), id));
+	return position + 1;
+}
+
+/* Adds messages before the segment at `position`. */
+static RP_NOINLINE void log_add(struct log *log, struct memory *m, uint32_t position, uint64_t id,
+	struct rp_span batch, uint64_t born_ns)
+{
+	while (batch.length > 0) {
+		struct segment *s = position > 0 ? log->segments[position - 1] : NULL;
+		struct rp_span first = {batch.data, rp_message_bytes(batch.data)};
+		uint32_t before = s ? s->count : 0;
+		uint32_t taken = s && segment_is_open(s) ? segment_fill(s, id, batch, born_ns) : 0;
+
+		if (taken == 0 && s && s->count == 0) {
+			segment_remove(log, m, --position);
+			continue;
+		}
+		if (taken == 0 && first.length < RP_BUFFER_BYTES_MIN) {
+			position = log_extend(log, m, position, id, batch.length);
+			continue;
+		}
+		if (taken == 0) {
+			struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &first);
+
+			s = segment_new_shared(log, m, id, buffer, first.data);
+			before = 0;
+			taken = (uint32_t)first.length;
+			segment_add(s, (struct log_desc){.born_ns = born_ns}, id, taken);
+			segment_insert(log, m, position++, s);
+		}
+		log->live += s->count - before;
+		id += s->count - before;
+		batch = (struct rp_span){batch.data + taken, batch.length - taken};
+	}
+}
+
+void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
+	uint64_t born_ns)
+{
+	struct segment *s = log->count > 0 ? log->segments[log->count - 1] : NULL;
+
+	log->bytes += batch.length;
+	if (s && segment_is_open(s)) {
+		uint32_t before = s->count, taken = segment_fill(s, first_id, batch, born_ns);
+
+		log->live += s->count - before;
+		if (taken == batch.length)
+			return;
+		first_id += s->count - before;
+		batch = (struct rp_span){batch.data + taken, batch.length - taken};
+	}
+	log_add(log, m, log->count, first_id, batch, born_ns);
+}
+
+void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
+	uint64_t born_ns)
+{
+	log->bytes += batch.length;
+	log_add(log, m, position_after_id(log, first_id), first_id, batch, born_ns);
+}
+
+/* ---- Finding messages ---- */
+
+/* Returns the index of the first slot whose id is at least `id`, or the number of slots. */
+static uint32_t segment_search(const struct segment *s, uint64_t id)
+{
+	uint64_t delta = id > s->first_id ? id - s->first_id : 0;
+	uint32_t low = 0, high = s->count;
+
+	if (delta < s->count && segment_desc(s, (uint32_t)delta)->id_delta == delta)
+		return (uint32_t)delta;
+	while (low < high) {
+		uint32_t middle = (low + high) / 2;
+
+		if (segment_desc(s, middle)->id_delta < delta)
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low;
+}
+
+RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
+{
+	uint32_t after = position_after_id(log, id);
+
+	for (uint32_t low = after - (after > 0); low < log->count; low++) {
+		*r = (struct log_ref){
+			log->segments[low], low, segment_search(log->segments[low], id)};
+		if (r->index < r->segment->count) {
+			log->hint = low;
+			return true;
+		}
+	}
+	return false;
+}
+
+/* Skips whole segments, because a message that comes back makes the next search start again. */
+RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
+{
+	uint8_t *flags = unready_flags(log);
+
+	for (bool is_whole = r->index == 0;; is_whole = true) {
+		for (; r->index < r->segment->count; r->index++) {
+			if (log_desc(r)->state == DESC_READY)
+				return true;
+		}
+		if (r->position + 1 == log->count)
+			return false;
+		flags[r->position++] |= is_whole;
+		r->position = (uint32_t)((uint8_t *)memchr(
+						 flags + r->position, 0, log->count - r->position) -
+					 flags);
+		r->segment = log->segments[r->position];
+		r->index = 0;
+	}
+}
+
+void log_set_ready(struct log *log, const struct log_ref *r)
+{
+	log_desc(r)->state = DESC_READY;
+	log_desc(r)->owner = NULL;
+	unready_flags(log)[r->position] = 0;
+}
+
+/* ---- Removing messages ---- */
+
+void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint32_t count)
+{
+	uint32_t bytes = log_size(r, count);
+	struct segment *s = r->segment;
+
+	log->live -= count;
+	log->bytes -= bytes;
+	s->live -= count;
+	s->live_bytes -= bytes;
+	if (s->live > 0) {
+		for (uint32_t i = 0; i < count; i++)
+			segment_desc(s, r->index + i)->word = DESC_SETTLED;
+	} else if (r->position + 1 < log->count || s->size > MEMORY_SEGMENT_BYTES ||
+		   s->data != s->bytes) {
+		segment_remove(log, m, r->position);
+	} else {
+		/*
+		 * The last segment is reused, since a queue that keeps up empties that segment
+		 * constantly.
+		 */
+		s->count = s->data_bytes = 0;
+		s->swept = INT32_MAX;
+		s->is_marked = false;
+	}
+}
+
+void log_remove(struct log *log, struct memory *m, uint32_t position)
+{
+	log->live -= log->segments[position]->live;
+	log->bytes -= log->segments[position]->live_bytes;
+	segment_remove(log, m, position);
+}
+
+void log_shrink(struct log *log, struct memory *m, uint32_t position)
+{
+	const struct segment *s = log->segments[position];
+
+	segment_resize(log, m, position, size_for(s->live, s->live_bytes));
+}
+
+RP_COLD bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
+{
+	log->shrinkable &= log->compacted > 0;
+	while (log->compacted < log->count) {
+		struct segment *s = log->segments[log->compacted];
+		uint32_t i;
+
+		if (*work_left <= 0)
+			return false;
+		--*work_left;
+		i = log->compacted++;
+		if (s->live > 0 && (s->size <= SEGMENT_BYTES_MIN || !segment_is_open(s) ||
+					   size_for(s->live, s->live_bytes) > s->size / 4))
+			continue;
+		if (s->swept != s->data_bytes) {
+			s->swept = s->data_bytes;
+			log->shrinkable = true;
+		} else if (s->live > 0) {
+			*work_left -= s->size / 512 + s->count / 4 + s->live_bytes / 256;
+			log_shrink(log, m, i);
+		} else {
+			segment_remove(log, m, i);
+		}
+	}
+	log->compacted = 0;
+	if (log->count == 0)
+		log_free(log, m);
+	return true;
+}
+
+bool log_discard(struct log *log, struct memory *m, int64_t *work_left)
+{
+	log->live = log->bytes = log->hint = 0;
+	while (log->count > 0) {
+		if (*work_left <= 0)
+			return false;
+		*work_left -= 1 + log->segments[log->count - 1]->data_bytes / 512;
+		segment_remove(log, m, log->count - 1);
+	}
+	log_free(log, m);
+	return true;
+}
+
+void log_free(struct log *log, struct memory *m)
+{
+	for (uint32_t i = 0; i < log->count; i++)
+		segment_free(log, m, log->segments[i]);
+	places_free(log, m);
+	*log = (struct log){.pager = log->pager};
+}
+
+/* ---- Summaries ---- */
+
+/*
+ * The summaries of a segment consist of a 16-bit position for each slot, and of the distinct
+ * summaries at those positions. A summary is encoded as a message without a value, and its
+ * `value_bytes` is the size of the message apart from the body.
+ */
+
+/* Stands in for the summary of a plain message with attributes, and has the form of no message. */
+struct RP_PACKED kept_schedule {
+	uint32_t delay_ms;
+	uint16_t digest_high;
+	uint8_t key_bytes; /* Always 0. */
+	uint8_t priority;
+	uint32_t digest_low;
+};
+
+_Static_assert(
+	offsetof(struct kept_schedule, key_bytes) == offsetof(struct rp_message_header, key_bytes),
+	"the key's length tells a schedule from a summary");
+
+/* Returns the summary or the schedule of a slot, or NULL. */
+static const struct kept_schedule *summary_find(
+	const uint8_t *summaries, uint32_t count, uint32_t index)
+{
+	uint16_t position;
+
+	memcpy(&position, summaries + index * sizeof(position), sizeof(position));
+	return position == NO_SUMMARY
+		       ? NULL
+		       : (const void *)(summaries + count * sizeof(position) + position);
+}
+
+static struct rp_message summary_read(
+	const uint8_t *summaries, uint32_t count, uint32_t index, uint32_t message_bytes)
+{
+	const struct kept_schedule *kept = summary_find(summaries, count, index);
+	struct rp_message m = {0};
+
+	if (kept && kept->key_bytes > 0) {
+		m = rp_message_read((const uint8_t *)kept);
+		m.value = (struct rp_span){NULL, message_bytes - m.value.length};
+	}
+	return m;
+}
+
+RP_NOINLINE struct rp_message log_kept_summary(const struct log_ref *r)
+{
+	return summary_read(r->segment->bytes, r->segment->count, r->index, log_size(r, 1));
+}
+
+RP_NOINLINE uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out)
+{
+	const struct segment *s = r->segment;
+	const struct kept_schedule *kept =
+		s->data ? NULL : summary_find(s->bytes, s->count, r->index);
+	struct rp_message m;
+
+	if (kept && kept->key_bytes == 0) {
+		*out = (struct rp_schedule){kept->delay_ms, kept->priority,
+			(uint64_t)kept->digest_high << 32 | kept->digest_low};
+		return RP_MESSAGE_ATTRIBUTES;
+	}
+	m = log_summary(r);
+	*out = rp_schedule_of(&m);
+	return m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
+}
+
+/* Appends the schedule of a message. Returns false if the message has no attributes. */
+static bool schedule_append(struct memory *m, struct vector *out, const struct log_ref *r)
+{
+	struct rp_schedule schedule;
+
+	if (log_desc(r)->state == DESC_SETTLED || !log_schedule(r, &schedule))
+		return false;
+	*(struct kept_schedule *)vector_append(m, out, sizeof(struct kept_schedule)) =
+		(struct kept_schedule){schedule.delay_ms, (uint16_t)(schedule.group_digest >> 32),
+			0, schedule.priority, (uint32_t)schedule.group_digest};
+	return true;
+}
+
+static void summary_append(
+	struct memory *m, struct vector *out, struct rp_message summary, uint32_t message_bytes)
+{
+	uint32_t body_bytes = (uint32_t)rp_message_body(&summary).length;
+	struct rp_message_header *header;
+	struct rp_fields f;
+
+	if ((summary.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
+		rp_fields_read(&f, &summary))
+		summary.fields.length -= f.headers.length + f.legacy_headers.length;
+	else
+		summary.fields.length = 0;
+	summary.flags &= ~(RP_MESSAGE_HEADERS | RP_MESSAGE_ENCODED);
+	summary.value.length = 0;
+	header = vector_append(m, out, rp_message_size(&summary));
+	rp_message_write((uint8_t *)header, &summary);
+	header->value_bytes = message_bytes - body_bytes;
+}
+
+static bool summary_is_required(const struct log_desc *slot, const struct rp_message *summary)
+{
+	return slot->state == DESC_ASSIGNED || slot->state == DESC_ENTRY || slot->keeps_summary ||
+	       (summary->flags & RP_MESSAGE_JOB);
+}
+
+/* Encodes the summaries of two parts. Returns false if the optional ones exceed their share. */
+static bool summaries_try(
+	struct memory *m, struct vector *out, const struct part parts[2], bool with_optional)
+{
+	size_t count = parts[0].end - parts[0].first + parts[1].end - parts[1].first;
+	size_t next = out->length, start = next + count * sizeof(uint16_t);
+	int64_t allowed = SUMMARY_BYTES_MIN;
+	uint16_t seen[128] = {0};
+
+	for (unsigned i = 0; i < 2 && parts[i].segment; i++)
+		allowed += log_size(&(struct log_ref){parts[i].segment, 0, parts[i].first},
+				   parts[i].end - parts[i].first) /
+			   SUMMARY_SHARE;
+	memset(vector_append(m, out, start - next), 0xff, start - next);
+	for (unsigned i = 0; i < 2; i++) {
+		foreach_slot (r, parts[i]) {
+			size_t at = out->length, bytes;
+			struct rp_message summary = {0};
+			uint16_t *position;
+			bool is_optional;
+
+			next += sizeof(*position);
+			if (log_desc(&r)->state != DESC_SETTLED)
+				summary = log_summary(&r);
+			is_optional = summary.key.length > 0 &&
+				      !summary_is_required(log_desc(&r), &summary);
+			if (summary.key.length > 0 && (with_optional || !is_optional))
+				summary_append(m, out, summary, log_size(&r, 1));
+			else if (!schedule_append(m, out, &r))
+				continue;
+			bytes = out->length - at;
+			position =
+				&seen[rp_queue_hash(out->data + at, bytes) % RP_ARRAY_SIZE(seen)];
+			if (at > start &&
+				!memcmp(out->data + start + *position, out->data + at, bytes))
+				out->length = at;
+			else
+				*position = (uint16_t)(at - start);
+			memcpy(out->data + next - sizeof(*position), position, sizeof(*position));
+			if (!with_optional || !is_optional)
+				continue;
+			allowed -= (int64_t)(out->length - at);
+			if (summary.flags & RP_MESSAGE_ATTRIBUTES && out->length > at)
+				allowed -= SCHEDULED_BYTES;
+			if (allowed < 0)
+				return false;
+		}
+	}
+	return true;
+}
+
+static void summaries_append(struct memory *m, struct vector *out, const struct part parts[2])
+{
+	size_t length = out->length;
+
+	if (summaries_try(m, out, parts, true))
+		return;
+	out->length = length;
+	summaries_try(m, out, parts, false);
+}
+
+/* ---- Paging ---- */
+
+/* Returns a segment that is paged out, with the slots of two parts. The second may be empty. */
+static struct segment *segment_index(
+	struct log *log, struct memory *m, struct part first, struct part second)
+{
+	struct vector summaries = {0};
+	struct segment *s;
+
+	summaries_append(m, &summaries, (struct part[]){first, second});
+	s = segment_new_paged(log, m, 0, first.end - first.first + second.end - second.first,
+		(struct rp_span){summaries.data, summaries.length});
+	vector_free(m, &summaries);
+	segment_add_part(s, first, true);
+	segment_add_part(s, second, true);
+	return s;
+}
+
+static struct segment *segment_copy(struct log *log, struct memory *m, struct part part)
+{
+	uint32_t count = part.end - part.first;
+	struct segment *s;
+
+	if (!part.segment->data)
+		return segment_index(log, m, part, (struct part){0});
+	s = segment_new(log, m,
+		size_for(count, log_size(&(struct log_ref){part.segment, 0, part.first}, count)),
+		0);
+	segment_add_part(s, part, true);
+	return s;
+}
+
+RP_COLD void log_split(struct log *log, struct memory *m, const struct log_ref *r)
+{
+	struct segment *s = r->segment;
+
+	segment_insert(log, m, r->position + 1,
+		segment_copy(log, m, (struct part){s, r->index, s->count}));
+	segment_replace(log, m, r->position, segment_copy(log, m, (struct part){s, 0, r->index}));
+}
+
+void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager)
+{
+	log->pager = pager;
+	for (uint32_t i = 0; i < log->count; i++) {
+		const struct rp_buffer *buffer = log_buffer(&(struct log_ref){log->segments[i]});
+
+		memory_move(m, &pager->bodies, log->segments[i]->size);
+		if (buffer) {
+			memory_charge(m, -(int64_t)buffer->size);
+			memory_charge(&pager->bodies, buffer->size);
+		}
+	}
+}
+
+void log_page_out(struct log *log, struct memory *m, uint32_t position)
+{
+	segment_replace(log, m, position,
+		segment_index(log, m, whole(log->segments[position]), (struct part){0}));
+}
+
+void log_page_in(struct log *log, struct memory *m, uint32_t position)
+{
+	struct segment *old = log->segments[position], *s;
+	uint32_t size = size_for(old->count, old->data_bytes);
+
+	/* The allocator caches full-grown segments. */
+	if (size > MEMORY_SEGMENT_BYTES * 3 / 4)
+		size = RP_MAX(size, (uint32_t)MEMORY_SEGMENT_BYTES);
+	s = segment_new(log, m, size, 0);
+	segment_add_part(s, whole(old), true);
+	segment_replace(log, m, position, s);
+}
+
+void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
+	struct rp_buffer *buffer, const uint8_t *message)
+{
+	struct segment *s = segment_new_shared(log, m, 0, buffer, message);
+
+	segment_add_part(s, whole(log->segments[position]), true);
+	segment_replace(log, m, position, s);
+}
+
+bool log_join(struct log *log, struct memory *m, uint32_t position)
+{
+	struct segment *a = log->segments[position], *b = log->segments[position + 1];
+
+	if (size_for(a->count + b->count, (uint64_t)a->data_bytes + b->data_bytes) >
+			MEMORY_SEGMENT_BYTES ||
+		b->first_id - a->first_id + segment_desc(b, b->count - 1)->id_delta > UINT16_MAX)
+		return false;
+	segment_replace(log, m, position, segment_index(log, m, whole(a), whole(b)));
+	unready_flags(log)[position] = 0;
+	segment_remove(log, m, position + 1);
+	return true;
+}
+
+/* ---- The index of a segment in a file ---- */
+
+#define INDEX_SETTLED UINT32_MAX
+
+/* The slots are followed by the summaries. */
+struct RP_PACKED index_header {
+	uint64_t first_id;
+	uint32_t count, data_bytes;
+	struct RP_PACKED index_slot {
+		uint64_t wall_ns;
+		uint32_t mark; /* INDEX_SETTLED for a message that has left the queue. */
+		uint16_t offset, id_delta;
+	} slots[];
+};
+
+static struct index_header *index_start(
+	struct memory *m, struct vector *out, uint64_t id, uint32_t count, uint32_t data_bytes)
+{
+	struct index_header *h = vector_append(m, out, sizeof(*h) + count * sizeof(h->slots[0]));
+
+	*h = (struct index_header){id, count, data_bytes};
+	return h;
+}
+
+void log_index_write(
+	struct segment *s, int64_t wall_offset_ns, struct memory *m, struct vector *out)
+{
+	struct index_header *h = index_start(m, out, s->first_id, s->count, s->data_bytes);
+
+	for (uint32_t i = 0; i < s->count; i++) {
+		const struct log_desc *slot = segment_desc(s, i);
+
+		h->slots[i] = (struct index_slot){slot->born_ns + (uint64_t)wall_offset_ns,
+			slot->state == DESC_SETTLED ? INDEX_SETTLED : desc_mark(slot), slot->offset,
+			slot->id_delta};
+	}
+	summaries_append(m, out, (struct part[]){whole(s), {0}});
+}
+
+void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t mark,
+	struct memory *m, struct vector *out)
+{
+	index_start(m, out, id, 1, bytes)->slots[0] =
+		(struct index_slot){wall_ns, RP_MIN(mark, INDEX_SETTLED - 1)};
+	memset(vector_append(m, out, sizeof(uint16_t)), 0xff, sizeof(uint16_t));
+}
+
+static uint32_t index_end(const struct index_header *h, uint32_t i)
+{
+	return i + 1 < h->count ? h->slots[i + 1].offset : h->data_bytes;
+}
+
+static bool summary_is_valid(struct rp_span summaries, uint32_t count, uint32_t i, uint32_t bytes)
+{
+	const struct rp_message_header *h;
+	struct rp_message m;
+	struct rp_fields f;
+	uint16_t position;
+	size_t at;
+
+	memcpy(&position, summaries.data + i * sizeof(position), sizeof(position));
+	at = count * sizeof(position) + position;
+	if (position == NO_SUMMARY || at + sizeof(*h) > summaries.length)
+		return position == NO_SUMMARY;
+	h = (const void *)(summaries.data + at);
+	if (h->key_bytes == 0) {
+		const struct kept_schedule *kept = (const void *)h;
+
+		return at + sizeof(*kept) <= summaries.length &&
+		       (kept->priority <= RP_PROCESS_PRIORITY_MAX ||
+			       kept->priority == RP_PRIORITY_DEFAULT);
+	}
+	at += sizeof(*h) + h->key_bytes + h->fields_bytes;
+	if (at > summaries.length || (h->flags & RP_MESSAGE_ENCODED) || h->value_bytes > bytes ||
+		h->value_bytes < sizeof(*h) + h->key_bytes + h->fields_bytes)
+		return false;
+	m = summary_read(summaries.data, count, i, bytes);
+	return !(m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || rp_fields_read(&f, &m);
+}
+
+bool log_index_check(struct rp_span index)
+{
+	const struct index_header *h = (const void *)index.data;
+	uint64_t slots_end;
+	uint32_t live = 0;
+
+	if (index.length < sizeof(*h) || h->count == 0 || h->first_id == 0 ||
+		h->first_id > UINT64_MAX - 2 * UINT16_MAX ||
+		h->data_bytes > (h->count == 1 ? INT32_MAX / 2 : MEMORY_SEGMENT_BYTES))
+		return false;
+	slots_end = sizeof(*h) + (uint64_t)h->count * sizeof(h->slots[0]);
+	if (slots_end + h->count * sizeof(uint16_t) > index.length || h->slots[0].offset != 0 ||
+		h->slots[0].id_delta != 0)
+		return false;
+	index = (struct rp_span){index.data + slots_end, index.length - slots_end};
+	for (uint32_t i = 0; i < h->count; i++) {
+		if (index_end(h, i) < h->slots[i].offset + MESSAGE_BYTES_MIN ||
+			(i > 0 && h->slots[i].id_delta <= h->slots[i - 1].id_delta) ||
+			!summary_is_valid(index, h->count, i, index_end(h, i) - h->slots[i].offset))
+			return false;
+		live += h->slots[i].mark != INDEX_SETTLED;
+	}
+	return live > 0;
+}
+
+uint64_t log_index_range(struct rp_span index, uint64_t *end_id)
+{
+	const struct index_header *h = (const void *)index.data;
+
+	*end_id = h->first_id + h->slots[h->count - 1].id_delta + 1;
+	return h->first_id;
+}
+
+uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span index, uint64_t now_ns,
+	int64_t wall_offset_ns)
+{
+	const struct index_header *h = (const void *)index.data;
+	const uint8_t *summaries = (const uint8_t *)(h->slots + h->count);
+	struct segment *s = segment_new_paged(log, m, h->first_id, h->count,
+		(struct rp_span){summaries, (size_t)(index.data + index.length - summaries)});
+	uint32_t position;
+
+	for (uint32_t i = 0; i < h->count; i++) {
+		const struct index_slot *in = &h->slots[i];
+		struct log_desc slot = {.born_ns = log_time(in->wall_ns, now_ns, wall_offset_ns)};
+
+		if (in->mark == INDEX_SETTLED)
+			slot.state = DESC_SETTLED;
+		else
+			desc_set_mark(&slot, in->mark);
+		segment_add(s, slot, h->first_id + in->id_delta, index_end(h, i) - in->offset);
+	}
+	if (log->count > 0 && log->segments[log->count - 1]->count == 0)
+		segment_remove(log, m, log->count - 1);
+	position = position_after_id(log, s->first_id);
+	segment_insert(log, m, position, s);
+	log->live += s->live;
+	log->bytes += s->live_bytes;
+	return position;
+}

@@ -1,0 +1,348 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The log that stores the messages of one queue, in the order of their ids.
+ *
+ * A log is an array of segments. In a segment, the encoded messages grow up from the start and
+ * their slots grow down from the end. A slot has the little state that every message needs. The
+ * rest of the engine refers to a message by id, so the log is free to move messages. A segment is
+ * freed when all its messages are settled, and compacted when only a few stragglers remain.
+ *
+ * A large message has a segment of its own, which refers to a shared buffer. In the log of a queue
+ * on disk, a segment can be *paged out*: the segment keeps its slots, and the messages are only in
+ * a file. Such a segment may keep the *summary* of a message, which is the message without its
+ * value and its headers. The summaries of jobs, of unacked messages and of messages with a side
+ * entry are always kept. The other summaries are kept if they are few, or small beside the values.
+ * A message with attributes whose summary is not kept keeps its schedule (fields.h) instead.
+ *
+ * Only the shard's thread may use a log.
+ */
+
+#include <base/util/buffer.h>
+#include <queue/fields.h>
+#include <queue/base/memory.h>
+
+enum desc_state {
+	/** A plain message that waits for a delivery. `owner` is its ready list, or NULL. */
+	DESC_READY,
+	/** A plain message in its first delivery. `owner` is the message's struct run. */
+	DESC_ASSIGNED,
+	DESC_DELAYED, /**< A plain message that becomes ready at `until_ns`. */
+	DESC_PARKED,  /**< A plain message that is not delivered until an operator requeues it. */
+	DESC_ENTRY,   /**< Any other live message. `owner` is the message's struct entry. */
+	DESC_SETTLED, /**< The message has left the queue. */
+};
+
+#define DESC_DELIVERIES_MAX ((1u << 18) - 1)
+#define DESC_FORGIVEN_MAX 15u
+/** A *mark* is what a durable queue records about a message: its delivery count and this flag. */
+#define MARK_PARKED (1u << 30)
+
+struct log_desc {
+	/**
+	 * The time of the put on this node's clock. The value may have wrapped, so use only
+	 * differences.
+	 */
+	uint64_t born_ns;
+	union {
+		void *owner;
+		uint64_t until_ns;
+	};
+	uint16_t offset;   /**< The position of the encoded message in segment.data. */
+	uint16_t id_delta; /**< The message's id minus segment.first_id. */
+	union {
+		/** Equals the state, unless the message has a schedule or a history. */
+		uint32_t word;
+		struct {
+			uint32_t state : 3;	    /**< An enum desc_state. */
+			uint32_t keeps_summary : 1; /**< The message is about to become unacked. */
+			uint32_t backoffs : 4;	    /**< As entry.backoffs. */
+			uint32_t forgiven : 4; /**< The deliveries that do not count as failures. */
+			uint32_t parked : 1;   /**< Set with log_mark(). */
+			/** When ready, the message is on a list even if the queue has no filter. */
+			uint32_t is_scheduled : 1;
+			uint32_t deliveries : 18; /**< Set with log_mark(). */
+		};
+	};
+};
+
+struct segment {
+	uint64_t first_id;   /**< The id of the first slot. */
+	uint8_t *data;	     /**< The encoded messages, or NULL while the segment is paged out. */
+	struct block *block; /**< The place in a file, which lib/durable sets. Fixes all offsets. */
+	uint32_t size;	     /**< The size of the allocation, including this header. */
+	uint32_t count;	     /**< The number of slots. */
+	uint32_t data_bytes; /**< The size of the encoded messages. */
+	uint32_t live_bytes; /**< The size of the messages that are not settled. */
+	uint32_t live;	     /**< The number of those messages. */
+	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
+	uint32_t is_marked : 1; /**< A slot may have a mark. */
+	uint8_t bytes[];	/**< The messages, the pointer to their buffer, or the summaries. */
+};
+
+/** The memory of a shard's logs that can be paged out. */
+struct log_pager {
+	struct memory
+		bodies; /**< Has the segments that are in memory, outside the node's budget. */
+	/** The size of the other segments and of the entries of jobs, which the budget includes. */
+	uint64_t index_bytes;
+};
+
+/** A zeroed struct is an empty log. */
+struct log {
+	struct segment **segments;
+	uint32_t count, capacity;
+	uint32_t hint;		 /**< The segment of the last lookup. */
+	uint32_t live;		 /**< The number of messages that are not settled. */
+	uint64_t bytes;		 /**< The encoded size of those messages. */
+	struct log_pager *pager; /**< NULL unless the queue is on disk. */
+	uint32_t front;		 /**< The unused places before `segments`. */
+	uint32_t compacted : 31; /**< The segments that the pass of log_compact() has visited. */
+	uint32_t shrinkable : 1; /**< That pass has found a segment for the next pass. */
+};
+
+/** The position of a message. Any change of the log invalidates every position. */
+struct log_ref {
+	struct segment *segment;
+	uint32_t position; /**< The index of the segment in the log. */
+	uint32_t index;	   /**< The index of the slot in the segment. */
+};
+
+/** Returns slot `index` of a segment. */
+static inline struct log_desc *segment_desc(const struct segment *s, uint32_t index)
+{
+	return (struct log_desc *)((char *)s + s->size) - 1 - index;
+}
+
+/** Returns the slot of a message. */
+static inline struct log_desc *log_desc(const struct log_ref *r)
+{
+	return segment_desc(r->segment, r->index);
+}
+
+/** Returns the id of a message. */
+static inline uint64_t log_id(const struct log_ref *r)
+{
+	return r->segment->first_id + log_desc(r)->id_delta;
+}
+
+/** Returns the encoded size of `count` messages that follow each other in one segment. */
+static inline uint32_t log_size(const struct log_ref *r, uint32_t count)
+{
+	const struct segment *s = r->segment;
+	uint32_t next = r->index + count;
+
+	return (next < s->count ? segment_desc(s, next)->offset : s->data_bytes) -
+	       log_desc(r)->offset;
+}
+
+/** Returns the encoded bytes of those messages, which must be in memory. */
+static inline struct rp_span log_bytes(const struct log_ref *r, uint32_t count)
+{
+	return (struct rp_span){r->segment->data + log_desc(r)->offset, log_size(r, count)};
+}
+
+/** Returns the shared buffer that contains a message, without a new reference, or NULL. */
+static inline struct rp_buffer *log_buffer(const struct log_ref *r)
+{
+	const struct segment *s = r->segment;
+	struct rp_buffer *buffer = NULL;
+
+	if (s->data != s->bytes && s->data)
+		memcpy(&buffer, s->bytes, sizeof(buffer));
+	return buffer;
+}
+
+/** Decodes a message that is in memory. The result is valid as long as the position. */
+static inline struct rp_message log_message(const struct log_ref *r)
+{
+	return rp_message_read(r->segment->data + log_desc(r)->offset);
+}
+
+/** Decodes the summary in a segment that is paged out. The key is empty if none was kept. */
+struct rp_message log_kept_summary(const struct log_ref *r);
+
+/**
+ * Decodes at least the summary of a message. The value may have a length and no data. The key is
+ * empty if only the file has the summary.
+ */
+static inline struct rp_message log_summary(const struct log_ref *r)
+{
+	return __builtin_expect(r->segment->data != NULL, 1) ? log_message(r) : log_kept_summary(r);
+}
+
+/**
+ * Reads the schedule of a message, which is always in memory.
+ *
+ * @return The message's flags RP_MESSAGE_JOB and RP_MESSAGE_ATTRIBUTES.
+ */
+uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out);
+
+/** Returns the mark in a slot. */
+static inline uint32_t desc_mark(const struct log_desc *slot)
+{
+	return slot->deliveries | (slot->parked ? MARK_PARKED : 0);
+}
+
+/** Stores a mark in a slot. A larger delivery count is stored as the maximum. */
+static inline void desc_set_mark(struct log_desc *slot, uint32_t mark)
+{
+	slot->deliveries = RP_MIN(mark & ~MARK_PARKED, DESC_DELIVERIES_MAX);
+	slot->parked = (mark & MARK_PARKED) != 0;
+}
+
+/** Sets the mark of a message. */
+static inline void log_mark(const struct log_ref *r, uint32_t mark)
+{
+	desc_set_mark(log_desc(r), mark);
+	r->segment->is_marked |= mark > 0;
+}
+
+/**
+ * Appends a checked batch. The new messages are in state DESC_READY.
+ *
+ * @param first_id The first message's id, which must be above every id in the log.
+ * @param born_ns The time at which the messages were put.
+ */
+void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
+	uint64_t born_ns);
+
+/** Works as log_append() for any ids that lie before, between or after the segments. */
+void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
+	uint64_t born_ns);
+
+/** Finds the first slot, settled or not, whose id is at least `id`. Returns false at the end. */
+bool log_seek(struct log *log, uint64_t id, struct log_ref *r);
+
+/** Finds the message `id`. Returns false if the message is absent or settled. */
+static inline bool log_find(struct log *log, uint64_t id, struct log_ref *r)
+{
+	struct segment *s = log->count > 0 ? log->segments[log->hint] : NULL;
+
+	/* Most lookups are near the previous lookup, in a segment without gaps. */
+	if (__builtin_expect(s && id - s->first_id < s->count, 1)) {
+		uint32_t index = (uint32_t)(id - s->first_id);
+		const struct log_desc *slot = segment_desc(s, index);
+
+		if (__builtin_expect(slot->id_delta == index, 1)) {
+			*r = (struct log_ref){s, log->hint, index};
+			return slot->state != DESC_SETTLED;
+		}
+	}
+	return log_seek(log, id, r) && log_id(r) == id && log_desc(r)->state != DESC_SETTLED;
+}
+
+/** Advances a position to the next slot, settled or not. Returns false at the end. */
+static inline bool log_next(const struct log *log, struct log_ref *r)
+{
+	if (++r->index < r->segment->count)
+		return true;
+	if (++r->position == log->count)
+		return false;
+	r->segment = log->segments[r->position];
+	r->index = 0;
+	return r->segment->count > 0;
+}
+
+/** Advances a position to the next message in state DESC_READY. Returns false at the end. */
+bool log_next_ready(struct log *log, struct log_ref *r);
+
+/** Puts a message back into the state DESC_READY, without a ready list. */
+void log_set_ready(struct log *log, const struct log_ref *r);
+
+/** Settles `count` live messages that follow each other in one segment. */
+void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint32_t count);
+
+/** Removes a segment with all its messages. */
+void log_remove(struct log *log, struct memory *m, uint32_t position);
+
+/** Drops the settled messages of a segment that is in memory, has a live message and no block. */
+void log_shrink(struct log *log, struct memory *m, uint32_t position);
+
+/**
+ * Divides a segment before the slot `r`, which must not be the first. The first part keeps the
+ * block. The caller must remove a part without a live message.
+ */
+void log_split(struct log *log, struct memory *m, const struct log_ref *r);
+
+/**
+ * Continues a pass that shrinks the segments that are mostly empty and have not grown since the
+ * last pass. At the end, `log->shrinkable` says whether a later pass may free more memory.
+ *
+ * @param work_left The work budget, which the call reduces.
+ * @return False if the budget has run out before the end of the pass.
+ */
+bool log_compact(struct log *log, struct memory *m, int64_t *work_left);
+
+/**
+ * Works as log_free() within the budget `work_left`. Returns false if the call must be repeated.
+ * The log counts as empty from the first call on, and must not be searched until the last.
+ */
+bool log_discard(struct log *log, struct memory *m, int64_t *work_left);
+
+/** Frees all segments and leaves the log empty. */
+void log_free(struct log *log, struct memory *m);
+
+/* ---- Paging, for a log with a pager ---- */
+
+/** Gives a pager to a log that has none. The memory of the messages moves from `m` to the pager. */
+void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager);
+
+/** Frees the messages of a segment that is in memory, and keeps the slots. */
+void log_page_out(struct log *log, struct memory *m, uint32_t position);
+
+/** Gives a segment that is paged out new memory. The caller then writes each live message. */
+void log_page_in(struct log *log, struct memory *m, uint32_t position);
+
+/** Returns true if a segment consists of one message that needs a buffer of its own. */
+static inline bool segment_is_large(const struct segment *s)
+{
+	return s->count == 1 && s->data_bytes >= RP_BUFFER_BYTES_MIN;
+}
+
+/** Pages a large segment in with `message`, and takes over a reference to the message's buffer. */
+void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
+	struct rp_buffer *buffer, const uint8_t *message);
+
+/**
+ * Joins a segment that is paged out with the next one, which must be paged out too. The result
+ * keeps the first block. Returns false, and changes nothing, if the result would be too large.
+ */
+bool log_join(struct log *log, struct memory *m, uint32_t position);
+
+/**
+ * Appends the index of a segment to `out`: the ids, sizes, times, delivery counts and summaries.
+ *
+ * @param m The allocator of `out`.
+ * @param wall_offset_ns The wall clock minus the shard's clock.
+ */
+void log_index_write(
+	struct segment *s, int64_t wall_offset_ns, struct memory *m, struct vector *out);
+
+/** Returns true if untrusted bytes are a valid index. */
+bool log_index_check(struct rp_span index);
+
+/** Returns the first id of a valid index, and stores the id after the last one in *end_id. */
+uint64_t log_index_range(struct rp_span index, uint64_t *end_id);
+
+/** Encodes the index of one message of which only the size is known, for log_index_insert(). */
+void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t mark,
+	struct memory *m, struct vector *out);
+
+/**
+ * Adds a segment that is paged out from a valid index, whose range must lie outside all segments.
+ *
+ * @param now_ns The shard's clock. A later time in the index is replaced by this time.
+ * @return The position of the segment.
+ */
+uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span index, uint64_t now_ns,
+	int64_t wall_offset_ns);
+
+/** Converts a time of the wall clock to a time of the shard's clock that is not after `now_ns`. */
+static inline uint64_t log_time(uint64_t wall_ns, uint64_t now_ns, int64_t wall_offset_ns)
+{
+	int64_t age_ns = (int64_t)(now_ns + (uint64_t)wall_offset_ns - wall_ns);
+
+	return now_ns - (uint64_t)RP_MAX(age_ns, 0);
+}

@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The publisher role: gets this node's commands for one queue executed at most once, in order.
+ *
+ * The publisher numbers its commands within a session, and keeps each command until the result
+ * arrives. Results and redirects arrive in order, so a redirect proves that no unanswered command
+ * was executed. Those commands then start a new session at the new dispatcher. After a reset, an
+ * unanswered command is doubtful instead. A doubtful command is resent within its old session, and
+ * only a dispatcher that has inherited that session executes the command. Otherwise the outcome is
+ * unknown.
+ *
+ * `q` must have roles, except for publisher_submit(). Only the shard's thread may call these
+ * functions.
+ */
+
+#include <queue/base/directory.h>
+
+/**
+ * Receives the result of a command. The function may submit further commands, and must wake the
+ * queue if the result needs a step.
+ */
+typedef void publisher_done(struct rp_queues *qs, struct queue *q, uint64_t token,
+	const struct rp_queue_result *result);
+
+/**
+ * Queues a command, which the queue's next step sends.
+ *
+ * @param done Called exactly once with `token`, unless the engine is destroyed. May be NULL.
+ * @return The address of the body, which the caller fills.
+ */
+void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_command type,
+	uint32_t body_bytes, uint64_t age_ns, publisher_done *done, uint64_t token);
+
+/** Works as publisher_submit() for a request whose body lies in memory.input, and is not copied. */
+void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
+	const struct rp_queue_request *request, struct rp_span body, publisher_done *done);
+
+/** Returns the number of a queue's commands that have no result yet. */
+uint32_t publisher_pending(const struct queue *q);
+
+/** Returns the size of the bodies of those commands. */
+uint64_t publisher_pending_bytes(const struct queue *q);
+
+/** Returns true if this node dispatches a memory queue, and has no command without a result. */
+bool publisher_may_be_skipped(const struct rp_queues *qs, const struct queue *q);
+
+/** Handles FRAME_RESULT and FRAME_REDIRECT. */
+void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f);
+
+/** Makes the commands that were sent to `node` doubtful, which causes a resend. */
+void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node);
+
+/** Sends the waiting commands, fails the overdue commands, and frees an idle publisher. */
+void publisher_step(struct rp_queues *qs, struct queue *q);
+
+/** Frees a queue's publisher, if any, without completing the commands. */
+void publisher_free(struct rp_queues *qs, struct queue *q);
+
+/** Prefetches a queue's publisher, which may be NULL. */
+void publisher_warm(const struct publisher *p);

@@ -1,0 +1,318 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The messages of a queue, from their arrival to their outcome.
+ *
+ * A plain message needs only a log slot, and a cursor finds the oldest ready message. A message
+ * that is delayed, redelivered or being dead-lettered gets a struct entry, as does every job.
+ * A parked message, and a delayed message on disk, give their entries up again, because a whole
+ * backlog can be parked or delayed.
+ * The backlog does not choose consumers.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/base/directory.h>
+#include <queue/log/log.h>
+
+struct state;
+
+enum entry_kind {
+	ENTRY_PLAIN,
+	ENTRY_JOB,
+};
+
+enum entry_state {
+	ENTRY_READY,
+	ENTRY_DELAYED,	/**< The message becomes ready at `until_ns`. */
+	ENTRY_PARKED,	/**< The message is not delivered until an operator requeues it. */
+	ENTRY_ASSIGNED, /**< A consumer has the message. */
+	ENTRY_ASKING,	/**< A job waits for its reply queue's permission to be redelivered. */
+	ENTRY_ENDING,	/**< The message waits for its dead-letter queue or its reply queue. */
+	ENTRY_STATE_COUNT
+};
+
+/** The side entry of a message that needs more state than a log slot has. */
+struct entry {
+	union {
+		struct tree_node by_id; /**< While `list` is set: a place in backlog.by_id. */
+		/** Otherwise: a place on backlog.calls_due or .seeking_group, or on none. */
+		struct rp_list link;
+	};
+	struct ready_list *list; /**< Set in the state ENTRY_READY. */
+	struct rp_list all;	 /**< A place on backlog.entry_list. */
+	struct timer timer;
+	struct state *owner;
+	uint64_t id, born_ns;
+	uint64_t until_ns;
+	uint64_t call;	 /**< The token of the open call about this message, or 0. */
+	struct run *run; /**< Set in the state ENTRY_ASSIGNED. */
+	uint32_t deliveries;
+	uint32_t failures; /**< The deliveries that count against deliveries_max. */
+	/** For an assigned job: how long its reply queue will have been silent at the next timer.
+	 */
+	uint32_t doubted_ms;
+	uint8_t state : 3;    /**< An enum entry_state. */
+	uint8_t backoffs : 3; /**< How often every consumer has rejected the message, up to a limit.
+			       */
+	uint8_t outcome;      /**< In ENTRY_ENDING, and in ENTRY_ASKING if permission is refused. */
+	uint8_t priority;     /**< May be RP_PRIORITY_DEFAULT for a plain message. */
+	uint8_t kind : 1;     /**< An enum entry_kind. */
+	bool isolate : 1;     /**< The message must be delivered alone. */
+	bool has_reply : 1;   /**< The job has a reply queue. */
+	bool is_indexed : 1;  /**< `by_key` is linked. */
+	bool cancelled : 1;   /**< The job only occupies the slot of a worker with `basic`. */
+	bool has_needs : 1;   /**< The job requires capabilities. */
+	bool is_retrying : 1; /**< message_group.retrying counts the entry. */
+	bool seeks_group : 1; /**< The message is pending for a consumer group that is unknown. */
+	struct message_group *message_group; /**< May be NULL. */
+	struct vector rejectors; /**< The uuids of the consumers that have rejected the message. */
+	struct vector reason;	 /**< The text of the last reject or retry, with a terminator. */
+	/** For the first job of `same_key`: a place in backlog.jobs_by_key. */
+	struct rp_hmap_node by_key;
+	struct rp_list same_key; /**< A ring of the jobs with one key, in their order. */
+	union {
+		uint64_t job_id;	      /**< For a job. */
+		struct consumer_group *group; /**< For a plain message; see entry_group(). */
+	};
+	uint64_t deadline_ns; /**< For a job. */
+};
+
+struct backlog {
+	struct log log;
+	uint64_t head_id;  /**< No message below this id is in state DESC_READY. */
+	uint32_t ready;	   /**< The number of messages in state DESC_READY. */
+	uint32_t assigned; /**< The number of messages in state DESC_ASSIGNED. */
+	uint32_t delayed;  /**< The number of messages in state DESC_DELAYED. */
+	uint32_t parked;   /**< The number of messages in state DESC_PARKED. */
+	uint32_t entries[ENTRY_STATE_COUNT];
+	uint64_t leaving_bytes; /**< The size of the entries that are ending. */
+	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
+	/** Every message in state DESC_READY below this id has expired, or has its own schedule. */
+	uint64_t cursor_id;
+	bool match_paused;	   /**< The matching waits for the memory for a ready list. */
+	bool isolation_ended;	   /**< An entry with `isolate` has left the state ENTRY_READY. */
+	struct rp_list entry_list; /**< All entries, in the order of their creation. */
+	struct tree_node *by_id;   /**< The ready entries. */
+	struct rp_list calls_due;  /**< The entries that need a call to another queue. */
+	struct rp_list seeking_group; /**< The delayed entries with `seeks_group`. */
+	struct rp_hmap jobs_by_key;
+	uint32_t job_count;
+	/** While a follower exists, messages below `copied_id` are listed here when they settle. */
+	struct vector settled;
+	uint64_t copied_id;
+	struct vector delays;	/**< A heap with the times of the messages in state DESC_DELAYED. */
+	uint64_t delays_ttl_ns; /**< The TTL that those times take into account. */
+	uint64_t delayed_id;	/**< No message below this id is delayed. */
+	uint64_t parked_id;	/**< No message below this id is parked. */
+	struct log *lender;	/**< Receives the log when the state ends, or is NULL. */
+};
+
+/**
+ * Expiry and drop-oldest pause while this many messages wait for the dead-letter queue. Each such
+ * message has an entry, and those entries must not use up the memory that the dead letters need.
+ */
+#define ENDING_MAX 4096
+
+/** Prepares the backlog of a zeroed state. */
+void backlog_init(struct state *s);
+
+/** The limit of entry.backoffs. */
+#define BACKOFFS_MAX 7u
+
+/**
+ * Takes over the log of a durable queue's copy. backlog_restore() must follow, and backlog_fini()
+ * gives the log back.
+ */
+void backlog_borrow(struct state *s, struct log *log);
+
+/**
+ * Makes the log of a memory queue a borrowed one, as backlog_borrow() would have, and marks the
+ * messages that a durable queue would have marked.
+ */
+void backlog_give_log(struct state *s, struct log *lender);
+
+/** Counts the entries of the jobs as part of the index, after the log has got its pager. */
+void backlog_on_pager(struct state *s);
+
+/**
+ * Makes the borrowed messages ready, and gives the jobs their entries.
+ *
+ * @param id The next message, which the call advances. Starts at 0.
+ * @return False if the work budget has run out first.
+ */
+bool backlog_restore(struct state *s, uint64_t *id);
+
+/** Applies a new policy to the stored messages. */
+void backlog_on_policy(struct state *s);
+
+/** Frees every message, and counts each message with `outcome`. No consumer may have a message.
+ * Returns false if the work budget has run out first. */
+bool backlog_fini(struct state *s, enum rp_queue_outcome outcome);
+
+/** Returns the number of messages that have no outcome yet. */
+uint32_t backlog_depth(const struct state *s);
+
+/** Returns the number of messages that a consumer could be given now. */
+uint32_t backlog_ready(const struct state *s);
+
+/** Returns the number of parked messages. */
+uint32_t backlog_parked(const struct state *s);
+
+/** Returns true if a message is parked. */
+static inline bool message_is_parked(const struct log_ref *r)
+{
+	const struct log_desc *slot = log_desc(r);
+
+	return slot->state == DESC_ENTRY
+		       ? ((const struct entry *)slot->owner)->state == ENTRY_PARKED
+		       : slot->state == DESC_PARKED;
+}
+
+/** Returns true if the queue's policy names a dead-letter queue. */
+bool has_dead_letter_queue(const struct state *s);
+
+/** Appends `count` messages of a checked batch as ready plain messages, from id `first_id`. */
+void backlog_append(
+	struct state *s, uint64_t first_id, struct rp_span batch, uint32_t count, uint64_t born_ns);
+
+/**
+ * Applies the fields of a message that has just been appended: a job gets its entry, and a message
+ * with attributes is delayed or joins its ready list. Any other message stays as it is.
+ */
+void backlog_schedule(struct state *s, const struct log_ref *r);
+
+/** Returns how often the reply queue of an assigned job is asked whether it still wants the job. */
+uint64_t job_check_interval_ns(const struct state *s);
+
+/** Returns true if a message's fields are valid for the message's flags. */
+bool message_is_valid(const struct rp_message *m);
+
+/**
+ * Returns a live message's entry. A message without an entry gets an entry in the message's present
+ * state.
+ */
+struct entry *backlog_entry(struct state *s, const struct log_ref *r);
+
+/** Returns how often a live message has been delivered. */
+static inline uint32_t message_deliveries(const struct log_ref *r)
+{
+	const struct log_desc *slot = log_desc(r);
+
+	if (slot->state == DESC_ENTRY)
+		return ((const struct entry *)slot->owner)->deliveries;
+	return slot->state == DESC_ASSIGNED ? 1 : slot->deliveries;
+}
+
+/** Returns the position of an entry's message. */
+struct log_ref entry_ref(const struct entry *e);
+
+/** Returns the group for whose redelivery a ready or delayed entry waits, or NULL. */
+static inline struct consumer_group *entry_group(const struct entry *e)
+{
+	return e->kind == ENTRY_PLAIN ? e->group : NULL;
+}
+
+/**
+ * Makes a plain message that is about to be requeued pending for a group, if the group's filter
+ * accepts the message. The message stays pending while the entry is ready or delayed.
+ */
+void entry_join_group(struct entry *e, struct consumer_group *g);
+
+/**
+ * Makes a plain message that is about to be requeued pending for the group that has had the
+ * message, although the dispatcher does not know that group. The filters of a stream's consumers do
+ * not overlap, so the filter identifies the group. The group may also appear during the delay.
+ */
+void entry_seek_group(struct entry *e);
+
+/** Gives a group the delayed entries that seek a group and that the group's filter accepts. */
+void backlog_fill_group(struct consumer_group *g);
+
+/** Takes the entries from a group that the group's new filter does not accept. */
+void backlog_review_group(struct consumer_group *g);
+
+/** Moves an entry to a state, and updates the entry's list and timer. */
+void entry_set_state(struct entry *e, enum entry_state state);
+
+/** Frees the entry of a delayed or parked message, if the message's slot can keep the state. */
+void entry_fold(struct entry *e);
+
+/** Parks a plain message that no consumer has. The entry may be freed. */
+void entry_park(struct entry *e);
+
+/** Makes a parked message ready in the next step, as if it had been delivered once without fault.
+ */
+void backlog_unpark(struct state *s, const struct log_ref *r);
+
+/** Finds the oldest parked message whose id is at least `id`. */
+bool backlog_seek_parked(struct state *s, uint64_t id, struct log_ref *r);
+
+/**
+ * Delays a message in state DESC_READY or DESC_DELAYED until `until_ns`. Such a message has no
+ * entry, and therefore holds back neither its message group nor a consumer group.
+ */
+void backlog_delay(struct state *s, const struct log_ref *r, uint64_t until_ns);
+
+/** Makes the messages in state DESC_DELAYED ready whose time has come, within the work budget. */
+void backlog_end_delays(struct state *s);
+
+/** Makes an entry ready at `at_ns`, which may have passed. */
+void entry_ready_at(struct entry *e, uint64_t at_ns);
+
+/**
+ * Returns the time at which an entry's TTL or deadline passes in the entry's present state, or
+ * RP_NEVER.
+ */
+uint64_t entry_expiry(const struct entry *e);
+
+/** Moves a ready entry to the ready list that fits the present filters. */
+void entry_match(struct entry *e);
+
+/** Returns true if a consumer that is not among `rejectors` may take an entry's message. */
+bool entry_has_consumer(const struct entry *e, struct rp_span rejectors);
+
+/** Returns the oldest ready entry from `id` on, or NULL. */
+struct entry *backlog_next_entry(const struct state *s, uint64_t id);
+
+/** Returns true if a plain message is younger than the policy's delay, and schedules a step. */
+bool desc_is_early(struct state *s, const struct log_desc *slot);
+
+/** Finds the oldest message in state DESC_READY whose id is at least `id`. */
+bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r);
+
+/** Removes `count` messages that have no entries and follow each other in one segment. */
+void backlog_remove_plain(
+	struct state *s, const struct log_ref *r, uint32_t count, enum rp_queue_outcome outcome);
+
+/** Removes an entry as backlog_remove() does. `code` is the worker's code for a failed job. */
+void backlog_remove_entry(struct entry *e, const struct log_ref *r, enum rp_queue_outcome outcome,
+	struct rp_span code);
+
+/** Removes a message that no consumer has, without notifying another queue. */
+void backlog_remove(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/**
+ * Removes a message that no consumer has, after the reply queue or dead-letter queue has been
+ * notified.
+ */
+void backlog_discard(struct state *s, const struct log_ref *r, enum rp_queue_outcome outcome);
+
+/**
+ * Discards the oldest parked message, or else the oldest ready or delayed message or job. Returns
+ * the memory that the message uses, or 0 if there is no such message.
+ */
+uint64_t backlog_drop_oldest(struct state *s);
+
+/** Discards expired ready and parked messages within the work budget, and schedules the next
+ * expiry. */
+void backlog_expire(struct state *s);
+
+/**
+ * Finds a job by its key.
+ *
+ * @param job_id The job's id, or 0 for any job with that key that has not ended yet.
+ * @return The job's entry, or NULL.
+ */
+struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job_id);

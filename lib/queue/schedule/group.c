@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The settings, the counts and the lifetime of consumer groups. See group.h. */
+
+#include <queue/schedule/group.h>
+#include <queue/state.h>
+
+static void key_of_group(struct state *s, struct rp_span name)
+{
+	key_start(s, KEYED_GROUP);
+	key_append(s, name.data, name.length);
+}
+
+RP_COLD struct consumer_group *group_find(struct state *s, struct rp_span name)
+{
+	key_of_group(s, name);
+	return keyed_find(s);
+}
+
+RP_COLD struct consumer_group *group_open(struct state *s, struct rp_span name)
+{
+	struct consumer_group *g;
+	bool created;
+
+	key_of_group(s, name);
+	g = keyed_open(s, sizeof(*g), &created);
+	if (created) {
+		g->owner = s;
+		rp_list_push_back(&s->groups, &g->link);
+	}
+	return g;
+}
+
+static void release_pool(struct consumer_group *g)
+{
+	if (!g->pool)
+		return;
+	g->pool->is_kept = false;
+	pool_wake(g->owner, g->pool);
+}
+
+RP_COLD bool group_configure(struct consumer_group *g, struct rp_span settings)
+{
+	struct vector *text = &g->settings_text;
+	const struct pool *before = g->pool;
+
+	if (before && rp_span_equal((struct rp_span){text->data, text->length}, settings))
+		return false;
+	text->length = 0;
+	rp_span_write(vector_append(&g->owner->qs->memory, text, settings.length), settings);
+	rp_route_consumer_parse(&g->settings, text->data, text->length);
+	g->backoff_count = rp_route_backoff_parse(g->backoff_ms, g->settings.backoff);
+	g->shortest_ms = UINT32_MAX;
+	for (uint32_t i = 0; i < g->backoff_count; i++)
+		g->shortest_ms = RP_MIN(g->shortest_ms, g->backoff_ms[i]);
+	release_pool(g);
+	g->pool = pool_open(g->owner, &g->settings, g);
+	g->pool->is_kept = true;
+	return before && before != g->pool;
+}
+
+RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t waiting)
+{
+	g->unacked += (uint32_t)unacked;
+	g->waiting += (uint32_t)waiting;
+	if (unacked + waiting < 0 && g->pool->parked.root)
+		pool_wake(g->owner, g->pool);
+}
+
+bool group_accepts(const struct consumer_group *g, const struct rp_message *m)
+{
+	struct state *s = g->owner;
+
+	if (!g->pool->filter)
+		return true;
+	s->qs->key.length = 0;
+	for (uint32_t i = filters_match(s, m); i-- > 0;) {
+		if (((struct filter **)s->qs->key.data)[i] == g->pool->filter)
+			return true;
+	}
+	return false;
+}
+
+RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exact)
+{
+	const struct state *s = g->owner;
+	const struct filter *f = g->pool->filter;
+	uint32_t ready = s->backlog.ready + s->backlog.entries[ENTRY_READY];
+
+	*exact = !f || (ready == s->ready.listed_count && rp_list_empty(&f->pending));
+	return f ? f->plain_count + ready - s->ready.listed_count : ready - s->ready.other_count;
+}
+
+RP_NOINLINE uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries)
+{
+	if (g->backoff_count == 0 || deliveries <= 1)
+		return g->settings.ack_timeout_ms * RP_NS_PER_MS;
+	return g->backoff_ms[RP_MIN(deliveries, g->backoff_count) - 1] * RP_NS_PER_MS;
+}
+
+/* nats-server implements a delay by moving the start of the ack timeout, so the backoff adds to it.
+ */
+uint64_t group_retry_ns(const struct consumer_group *g, uint32_t deliveries, uint64_t delay_ns)
+{
+	uint64_t sum_ns;
+
+	if (!g || delay_ns == 0)
+		return delay_ns;
+	sum_ns = delay_ns + group_timeout_ns(g, deliveries);
+	return sum_ns - RP_MIN(sum_ns, group_timeout_ns(g, 1));
+}
+
+static void group_free(struct consumer_group *g)
+{
+	struct state *s = g->owner;
+
+	release_pool(g);
+	rp_list_remove(&g->link);
+	vector_free(&s->qs->memory, &g->settings_text);
+	keyed_hide(s, &g->keyed);
+	keyed_free(s, &g->keyed, sizeof(*g));
+}
+
+RP_COLD bool groups_expire(struct state *s)
+{
+	struct rp_list *n, *next;
+	bool any = false;
+
+	rp_list_foreach_safe (n, next, &s->groups) {
+		struct consumer_group *g = rp_list_entry(n, struct consumer_group, link);
+
+		if (g->members > 0)
+			continue;
+		any = true;
+		if (g->waiting == 0 &&
+			(s->qs->now_ns - g->left_ns >= GROUP_IDLE_NS ||
+				!memory_fits(&s->qs->memory, 0, false)) &&
+			work_take(s->qs, 2)) {
+			group_free(g);
+			queue_wake(s->qs, s->queue);
+		}
+	}
+	return any;
+}
+
+RP_COLD bool groups_fini(struct state *s)
+{
+	while (!rp_list_empty(&s->groups) && work_take(s->qs, 2))
+		group_free(rp_list_entry(s->groups.next, struct consumer_group, link));
+	return rp_list_empty(&s->groups);
+}

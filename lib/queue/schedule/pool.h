@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The indexes that lead from a message to the consumers that may take the message.
+ *
+ * A filter is one distinct combination of the settings `match`, `filter` and `max_bytes`. A pool
+ * consists of the consumers that have the same filter, or none, the same capabilities and the same
+ * group. A trie leads from a message's key to its filters, and another from a capability to a
+ * filter's pools.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/base/directory.h>
+#include <queue/schedule/rank.h>
+#include <queue/base/trie.h>
+
+struct consumer;
+struct state;
+
+/** The first member of an object that rp_queues.keyed finds by its contents. */
+struct keyed {
+	struct rp_hmap_node by_key;
+	struct rp_span key; /**< Stored after the object. Begins with a struct key_head. */
+};
+
+/** The pools that have the same filter. */
+struct pool_set {
+	struct rp_list all;
+	struct trie *caps; /**< Leads from a capability to the pools that have the capability. */
+};
+
+struct filter {
+	struct keyed keyed;
+	struct pool_set pools;
+	struct vector hooks;	/**< An array of struct trie_hook, for pools.filters. */
+	struct rp_list pending; /**< Linked until the filter's first pass has ended. */
+	struct rp_span prefix;	/**< The setting `match`, if the hooks are subject patterns. */
+	uint64_t max_bytes;
+	uint64_t found_serial; /**< Identifies the last search that has found the filter. */
+	uint32_t references;   /**< One for each ready list, and one for all the pools. */
+	uint32_t plain_count;  /**< The messages on the filter's ready lists of plain levels. */
+};
+
+/** What a consumer can take now. Each value includes the messages of the later values. */
+enum credit {
+	CREDIT_ANY,
+	CREDIT_PLAIN, /**< A worker gets one job at a time unless the worker asks for more. */
+	CREDIT_NONE,
+};
+
+/** The consumers whose settings accept the same messages. ready.c keeps the edges. */
+struct pool {
+	struct keyed keyed;
+	struct rp_list turns[CREDIT_NONE]; /**< The members that have credit, in turn. */
+	struct filter *filter;		   /**< NULL if the members accept every key and size. */
+	struct ranks parked;		   /**< The edges that wait for credit, by rank. */
+	struct rp_list work;		   /**< A place on pools.woken or pools.wanting. */
+	struct rp_list refused;	  /**< The edges whose rejectors are all the members with credit. */
+	struct rp_list *unlinked; /**< The next place on ready.all that a new pool must look at. */
+	struct rp_list members;
+	struct rp_list edges;	/**< The edges that are not refused. */
+	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
+	struct vector hooks;	/**< An array of struct trie_hook, for pool_set.caps. */
+	uint64_t serial;
+	bool pulls;   /**< The members pull, and can therefore take neither jobs nor chunks. */
+	bool is_kept; /**< The pool has its group's present settings, and stays without members. */
+	uint16_t cap_bytes;
+	struct consumer_group
+		*group; /**< The group of the members, or NULL. Stale in an abandoned pool. */
+	/** For each priority, the pool's last delivery of a message without a group. */
+	struct turn ungrouped[PRIORITY_LEVELS];
+};
+
+struct pools {
+	struct trie *filters;	    /**< Leads from a key to filters. NULL if there is no filter. */
+	struct rp_list woken;	    /**< The pools that are new, empty or have gained credit. */
+	struct rp_list wanting;	    /**< The pools that may have both credit and parked edges. */
+	struct rp_list new_filters; /**< The filters whose first pass has not begun. */
+	struct pool_set unfiltered;
+	uint64_t serial; /**< Orders the creation of pools and lists, and numbers the searches. */
+	uint32_t count;
+};
+
+/* ---- Objects that are found by their contents ---- */
+
+enum keyed_type {
+	KEYED_FILTER,
+	KEYED_POOL,
+	KEYED_LIST,
+	KEYED_GROUP,
+};
+
+/** The start of every key. Each type gives the counts its own meaning. */
+struct key_head {
+	const struct state *owner;
+	uint8_t type; /**< An enum keyed_type. */
+	uint8_t level;
+	uint16_t text_bytes;
+	uint32_t filter_count;
+};
+
+/** Starts a key in rp_queues.key. The result is valid until the next key_append(). */
+struct key_head *key_start(struct state *s, enum keyed_type type);
+
+/** Appends bytes to the key. */
+void key_append(struct state *s, const void *bytes, size_t length);
+
+/**
+ * Returns the object that has the key. A missing object is created, with `size` bytes of zeros
+ * apart from its first member, which is a struct keyed.
+ */
+void *keyed_open(struct state *s, size_t size, bool *created);
+
+/** Returns the object that has the key, or NULL. */
+void *keyed_find(struct state *s);
+
+/** Makes an object impossible to find. */
+void keyed_hide(struct state *s, struct keyed *k);
+
+/** Frees a hidden object. */
+void keyed_free(struct state *s, struct keyed *k, size_t size);
+
+/* ---- Filters and pools ---- */
+
+/** Prepares the pools of a zeroed state. */
+void pools_init(struct state *s);
+
+/** Appends the address of each filter that accepts a message to the key. Returns their number. */
+uint32_t filters_match(struct state *s, const struct rp_message *m);
+
+/** Drops a reference to a filter. */
+void filter_release(struct state *s, struct filter *f);
+
+/** Returns the pool for settings. A later step frees a pool that is neither joined nor kept. */
+struct pool *pool_open(
+	struct state *s, const struct rp_consumer_record *settings, struct consumer_group *g);
+
+/** Moves a consumer to the pool for its settings. The consumer must not have a turn. */
+void pool_join(struct consumer *c);
+
+/** Removes a consumer from its pool, if any. An empty pool is freed by a later step. */
+void pool_leave(struct consumer *c);
+
+/** Makes the next step look at a pool. */
+void pool_wake(struct state *s, struct pool *p);
+
+/** Removes an empty pool from the indexes, and also its filter if no other pool has that. */
+void pool_retire(struct state *s, struct pool *p);
+
+/** Frees a retired pool that has no edges. */
+void pool_free(struct state *s, struct pool *p);
+
+/** Returns true if a pool has the capabilities that a job needs. `needs` may be NULL. */
+bool pool_is_capable(struct state *s, const struct pool *p, const struct rp_meta *needs);
+
+/**
+ * Calls `fn` for the pools of a filter that have the needed capabilities, until `fn` returns true.
+ *
+ * @param f NULL selects the pools without a filter.
+ * @param needs May be NULL.
+ * @return True if `fn` has returned true.
+ */
+bool pools_find(struct state *s, const struct filter *f, const struct rp_meta *needs,
+	bool (*fn)(struct state *s, struct pool *p, void *ctx), void *ctx);
+
+/** Returns true if a pool without a filter has a capability. */
+bool pools_have_capability(const struct state *s, struct rp_span name);
+
+/** Returns true if a consumer's uuid is among `rejectors`. */
+bool consumer_is_among(const struct consumer *c, struct rp_span rejectors);
+
+/** Returns true if the settings of a consumer that is not among `rejectors` accept a message. */
+bool pools_accept(struct state *s, const struct rp_message *m, const struct rp_meta *needs,
+	struct rp_span rejectors);
+
+/**
+ * Finds the consumer for the chunks of the job with a key.
+ *
+ * @return A consumer that accepts the key and does not pull, or NULL. The consumer is detached only
+ *   if all such consumers are.
+ */
+struct consumer *pools_find_requester(struct state *s, struct rp_span key);

@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The ready lists, and the choice of the next message and of its consumer.
+ *
+ * A ready message is on one list, together with the messages that have the same level, the same
+ * message group, the same filters, the same needs and the same rejectors. An edge connects a list
+ * to each pool that may take the list's messages. A list that finds a pool without credit parks the
+ * edge at the pool, and does not look at the pool again. A pool that gains credit reactivates only
+ * its best parked edge. The lists that have messages and an active edge are due, and the best due
+ * list is served first.
+ *
+ * A delivery from a message group sends the group's lists to the back of their priority. A group at
+ * its group_limit has its lists *held*, which keeps them from being due.
+ *
+ * While a queue has no filter, its plain messages without attributes are on no list. The list
+ * `ready.log` then stands for the log. docs/internals/queue-engine.md explains the costs.
+ *
+ * Only the shard's thread may call these functions.
+ */
+
+#include <queue/log/log.h>
+#include <queue/schedule/pool.h>
+
+struct entry;
+struct state;
+
+/** Ready messages of one level and one message group that the same consumers may take. */
+struct ready_list {
+	struct keyed keyed;
+	/** A place in ready.due or .starved. The rank is never worse than that of the list's first
+	 * message. */
+	struct rank rank;
+	struct rp_list active; /**< The edges to the pools that may have credit. */
+	struct rp_list parked; /**< The other edges. */
+	uint32_t rejector_bytes;
+	uint32_t count; /**< The number of messages. */
+	/** A heap with the messages' ids, and with some stale ids. The heap is empty until the list
+	 * gets a second message, and until then `rank.id` is the only message's id. */
+	struct vector ids;
+	/** A place on ready.unlinked, .reviews, .rejected or .postponed, or on none. */
+	struct rp_list work;
+	struct rp_list link;  /**< A place on ready.all. */
+	struct rp_list place; /**< A place on ready.empty or message_group.lists, or on none. */
+	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
+	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
+	bool starved;		     /**< `rank` is in ready.starved. */
+	bool is_indexed;	     /**< The list counts in rp_queues.group_index_bytes. */
+	uint32_t weeded; /**< The position in `ids` that was last checked for a stale id. */
+};
+
+struct ready {
+	struct ranks due;	  /**< The lists that may have a message and a consumer, by rank. */
+	uint32_t listed_count;	  /**< The number of messages on all lists. */
+	uint32_t other_count;	  /**< The jobs among them, and the messages of LEVEL_RETURNED. */
+	uint32_t scheduled_count; /**< Those among them in state DESC_READY with `is_scheduled`. */
+	uint32_t empty_count;
+	uint64_t edge_count;
+	uint64_t reference_count; /**< The number of filters in the keys of all lists. */
+	struct rp_list unlinked;  /**< The lists that have yet to get their edges. */
+	struct rp_list reviews;	  /**< The lists that may have lost their last consumer. */
+	struct rp_list postponed; /**< The lists that wait for the policy's delay. */
+	struct ranks starved;	  /**< The lists whose first deliveries wait for memory, by rank. */
+	struct ready_list log;	  /**< Stands for the plain messages of a queue without filters. */
+	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
+	struct rp_list all;	  /**< All lists, oldest first. */
+	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
+	struct rp_list *unreleased; /**< The next of `all` that a new group_limit may release. */
+	uint32_t group_limit;	    /**< The limit under which the held lists were held. */
+	uint32_t turn_serial;
+	/** For each priority, the last delivery of a message without a group. */
+	struct turn ungrouped[PRIORITY_LEVELS];
+};
+
+/** A message that lacks the memory for its list is tried again after this time. */
+#define READY_RETRY_NS (100 * RP_NS_PER_MS)
+
+/** Prepares the ready lists of a zeroed state. */
+void ready_init(struct state *s);
+
+/** Frees the lists and the pools of a state that has no consumers and no entries. Returns false if
+ * the work budget has run out first. */
+bool ready_fini(struct state *s);
+
+/**
+ * Puts a ready message on the list that fits the present filters. A message that is on another list
+ * already moves.
+ *
+ * @param needs The job's metadata, or NULL if the message needs no capability.
+ */
+void ready_add(struct state *s, const struct log_ref *r, const struct rp_meta *needs);
+
+/** Returns false if the node lacks the memory for the list that a message may need. */
+bool ready_has_space(struct state *s, const struct log_ref *r);
+
+/** Takes a ready entry off its list. */
+void ready_remove_entry(struct entry *e);
+
+/** Takes a message in state DESC_READY off the list that the message is on. */
+void ready_unlist_desc(struct state *s, struct log_desc *slot);
+
+/** Takes a message in state DESC_READY off its list, if the message is on a list. */
+static inline void ready_remove_desc(struct state *s, struct log_desc *slot)
+{
+	if (slot->owner)
+		ready_unlist_desc(s, slot);
+}
+
+/**
+ * Finds the oldest message of a list other than `ready.log`. Returns false if the list is empty, or
+ * if the work budget has run out.
+ */
+bool ready_head(struct state *s, struct ready_list *l, struct log_ref *r);
+
+/** Notes that a list has a message. `id` may be lower than the id of every such message. */
+void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t born_ns);
+
+/** Makes a list due if the list has an active edge. */
+void ready_activate(struct state *s, struct ready_list *l);
+
+/** Takes a due list out of the running, because the list is empty. */
+void ready_deactivate(struct state *s, struct ready_list *l);
+
+/** Takes a due list of plain messages out of the running until ready_resume(). */
+void ready_postpone(struct state *s, struct ready_list *l);
+
+/** Takes a due list of first deliveries out of the running, because the node lacks memory. */
+void ready_starve(struct state *s, struct ready_list *l);
+
+/** Makes the best of the starved lists due again. There must be such a list. */
+void ready_feed(struct state *s);
+
+/** Makes the postponed lists due again. */
+void ready_resume(struct state *s);
+
+/** Makes the held lists of a group due again, unless the group is at its limit. */
+void ready_release(struct state *s, struct message_group *g);
+
+/** Has ready_prepare() make the held lists due again if group_limit has changed. */
+void ready_on_policy(struct state *s);
+
+/**
+ * Connects new lists and pools, frees unused ones, and reactivates the edges of the pools that have
+ * gained credit. Returns false if the work budget has run out first.
+ */
+bool ready_prepare(struct state *s);
+
+/** Schedules a review of the lists with rejectors, because a consumer has left or changed. */
+void ready_review_rejected(struct state *s);
+
+/** Returns a list whose messages may have lost their last consumer, or NULL. */
+struct ready_list *ready_next_review(const struct state *s);
+
+/** Ends the review of a list. */
+void ready_end_review(struct state *s, struct ready_list *l);
+
+/** Returns the due list with the best rank, or NULL if no pool with credit has an edge to try. */
+struct ready_list *ready_next(struct state *s);
+
+/**
+ * Gives a due list the rank of its oldest message. Returns false if another list may now be better.
+ */
+bool ready_confirm(struct state *s, struct ready_list *l, const struct log_ref *head);
+
+/**
+ * Chooses the consumer for the oldest message of the best due list, whose rank is confirmed.
+ *
+ * @return NULL if no consumer has credit, if the list is held, or if another list must go first.
+ *   The caller then asks ready_next() again.
+ */
+struct consumer *ready_choose(struct state *s, struct ready_list *l);
+
+/** Returns true if `c` may take the place of the consumer that ready_choose() has returned. */
+bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer *c);
+
+/**
+ * Sends a list's group to the back of its priority, before a delivery to a member of the pool `p`.
+ * The call is needed only while the queue has a named group.
+ */
+void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p);
+
+/** Returns true if group_limit keeps the messages of a list from being delivered. */
+bool ready_is_held(const struct state *s, const struct ready_list *l);
+
+/** Returns the capabilities that the jobs of a list need, in `needs`, or NULL if there are none. */
+const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs);
+
+/** Returns true if a list has got its edges, and no pool may take the list's messages. */
+static inline bool ready_lacks_pool(const struct ready_list *l)
+{
+	return l->serial && rp_list_empty(&l->active) && rp_list_empty(&l->parked);
+}

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The table of a reply queue's reply streams. dispatch/job.h creates, advances and ends them. */
+
+#include <queue/base/directory.h>
+
+struct state;
+
+enum reply_state {
+	REPLY_OPEN,	 /**< No chunk has been accepted. */
+	REPLY_STREAMING, /**< The job has a chunk, and cannot go to another worker. */
+	REPLY_SETTLING,	 /**< The job has ended, and its queue is being told. */
+	REPLY_FINISHED,	 /**< The stream only refuses late chunks. */
+	REPLY_STATE_COUNT
+};
+
+/** The reply stream of a job, which belongs to the reply queue. */
+struct reply_stream {
+	struct rp_list link;
+	union {
+		struct tree_node running; /**< A place in replies.running. */
+		struct rp_list finished;  /**< In REPLY_FINISHED: a place on rp_queues.finished. */
+	};
+	struct rp_hmap_node by_key; /**< Linked unless a newer job has reused the key. */
+	struct timer timer;
+	struct state *owner;
+	enum reply_state state;
+	enum rp_queue_outcome outcome;
+	bool superseded;
+	bool paused;		 /**< See RP_QUEUE_JOB_PAUSE. */
+	bool progressed;	 /**< A chunk has arrived since the last RP_QUEUE_JOB_CHECK. */
+	uint64_t opened_ns;	 /**< The time of the submission, or 0 after a transfer. */
+	uint64_t first_chunk_ns; /**< The time at which the first chunk arrived, or 0. */
+	uint64_t job_id;
+	uint64_t until_ns; /**< The job's deadline, or the time at which a finished stream expires.
+			    */
+	uint64_t unwritten_bytes;
+	uint32_t max_bytes;
+	uint32_t chunk_count;	 /**< The number of the worker's chunks that have been accepted. */
+	uint32_t fenced_attempt; /**< The workers of the deliveries up to this one have lost the
+				    job. */
+	uint8_t key_bytes, queue_bytes;
+	uint8_t text[]; /**< The job's key, and then the name of the job's queue. */
+};
+
+struct reply_streams {
+	struct rp_list all;
+	struct rp_hmap by_key;
+	struct tree_node *running;    /**< The streams that are not finished, sorted by key. */
+	struct departure *departures; /**< The searches for streams that have no requester. */
+	struct rp_list unrouted; /**< The runs of chunks that have no consumer, oldest first. */
+	struct rp_list
+		returned; /**< The runs that consumers have lost, which are older than those. */
+	struct rp_list
+		*routing; /**< The next place on `unrouted` to find a consumer for, or NULL. */
+	bool reroute;	  /**< The consumers have changed, so `routing` must start again. */
+	uint64_t unwritten_bytes; /**< The size of all chunks that are not written. */
+};
+
+/** Returns the key of a reply stream's job. */
+static inline struct rp_span reply_key(const struct reply_stream *t)
+{
+	return (struct rp_span){t->text, t->key_bytes};
+}
+
+/**
+ * Returns the key of a reply stream in replies.by_key. The node chooses the keys of an inbox, so
+ * those need no secret hash.
+ *
+ * @param job_id The id of the job, or 0 if unknown.
+ */
+uint64_t reply_hash(const struct state *s, struct rp_span key, uint64_t job_id);
+
+/** Returns the newest reply stream with a key, or NULL. `job_id` is 0 or must be the stream's. */
+struct reply_stream *reply_find(const struct state *s, struct rp_span key, uint64_t job_id);

@@ -1,0 +1,598 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The frames that copy a queue's state, and how a follower applies the frames. See replica.h. */
+
+#include <queue/schedule/backlog.h>
+#include <queue/schedule/consumer.h>
+#include <queue/log/dedup.h>
+#include <queue/schedule/group.h>
+#include <queue/dispatch/job.h>
+#include <queue/journal.h>
+#include <queue/transfer/replica.h>
+#include <queue/dispatch/session.h>
+
+#define ENCODE_BYTES 65536
+/* A message with a side entry or with attributes costs the receiver far more than its bytes do. */
+#define ENCODE_ENTRIES 128
+#define ENTRY_WORK 8
+/* The amount that one step may send. */
+#define STEP_FRAMES 4
+#define STEP_KEYS 2048
+/* The work of one item of the delivery state, most of which falls on the follower. */
+#define ITEM_WORK 4
+/* No duration in a frame may be longer, so that adding a duration to the clock cannot overflow. */
+#define DURATION_NS_MAX (1ull << 61)
+/* A higher delivery count could grow into the flag of a mark. */
+#define DELIVERIES_MAX (MARK_PARKED / 2)
+
+static void *replica_frame(
+	struct state *s, const struct replica *to, enum frame_type type, size_t bytes)
+{
+	return state_send(s, to->node, type, to->id, bytes);
+}
+
+static uint64_t time_left(const struct state *s, uint64_t at_ns)
+{
+	return at_ns > s->qs->now_ns ? at_ns - s->qs->now_ns : 0;
+}
+
+static struct rp_span contents(const struct vector *b)
+{
+	return (struct rp_span){b->data, b->length};
+}
+
+/* ---- The log and the deduplication window ---- */
+
+static struct frame_record record_of(const struct state *s, const struct log_ref *r)
+{
+	const struct log_desc *slot = log_desc(r);
+	uint32_t deliveries = slot->state == DESC_ASSIGNED ? 0 : message_deliveries(r);
+
+	return (struct frame_record){log_id(r), s->qs->now_ns - slot->born_ns,
+		deliveries | (message_is_parked(r) ? MARK_PARKED : 0)};
+}
+
+uint64_t replica_encode(struct state *s, uint64_t from_id, uint32_t count_max,
+	bool (*select)(const struct log_ref *r), struct vector *out)
+{
+	struct memory *memory = &s->qs->memory;
+	struct vector *batch = &s->qs->found;
+	uint32_t count = 0, entry_count = 0;
+	struct log_ref r;
+
+	out->length = batch->length = 0;
+	vector_append(memory, out, sizeof(struct frame_records));
+	for (bool more = log_seek(&s->backlog.log, from_id, &r);
+		more && count < count_max && entry_count < ENCODE_ENTRIES &&
+		out->length + batch->length < ENCODE_BYTES;
+		more = log_next(&s->backlog.log, &r)) {
+		const struct log_desc *slot = log_desc(&r);
+		struct frame_record *record;
+		struct rp_span bytes;
+
+		if (!select && count > 0 && log_buffer(&r))
+			break;
+		from_id = log_id(&r) + 1;
+		if (slot->state == DESC_SETTLED || (select && !select(&r)))
+			continue;
+		record = vector_append(memory, out, sizeof(*record));
+		*record = record_of(s, &r);
+		bytes = log_bytes(&r, 1);
+		rp_span_write(vector_append(memory, batch, bytes.length), bytes);
+		count++;
+		entry_count += slot->state == DESC_ENTRY || slot->is_scheduled;
+	}
+	work_spend(s->qs, entry_count * ENTRY_WORK);
+	((struct frame_records *)out->data)->count = count;
+	rp_span_write(vector_append(memory, out, batch->length), contents(batch));
+	return from_id;
+}
+
+void replica_rewind(struct state *s)
+{
+	s->backlog.copied_id = 0;
+	vector_free(&s->qs->memory, &s->backlog.settled);
+	s->dedup.copied = NULL;
+	s->is_being_sent = false;
+}
+
+static void send_settled(struct state *s, const struct replica *to)
+{
+	struct vector *settled = &s->backlog.settled;
+	struct frame_records *out;
+
+	if (settled->length == 0)
+		return;
+	out = replica_frame(s, to, FRAME_SETTLE, sizeof(*out) + settled->length);
+	out->count = (uint32_t)(settled->length / sizeof(struct rp_queue_range));
+	rp_span_write((uint8_t *)(out + 1), contents(settled));
+	settled->length = 0;
+}
+
+/* Sends the next message of the log by reference. Returns false unless that message is large. */
+static bool send_large_message(struct state *s, const struct replica *to)
+{
+	struct frame_records *out;
+	struct log_ref r;
+	bool more = log_seek(&s->backlog.log, s->backlog.copied_id, &r);
+
+	while (more && log_desc(&r)->state == DESC_SETTLED)
+		more = log_next(&s->backlog.log, &r);
+	if (!more || !log_buffer(&r))
+		return false;
+	out = frame_send_shared(s->qs, to->node, queue_hash(s->queue), FRAME_APPEND, to->id,
+		(struct rp_span){0}, sizeof(*out) + sizeof(struct frame_record), log_buffer(&r),
+		log_bytes(&r, 1));
+	out->count = 1;
+	*(struct frame_record *)(out + 1) = record_of(s, &r);
+	s->backlog.copied_id = log_id(&r) + 1;
+	return true;
+}
+
+/* Sends the next part of the log. Returns false if there was nothing to send. */
+static bool send_log(struct state *s, const struct replica *to)
+{
+	struct vector encoded = {0};
+	bool sent;
+
+	s->backlog.copied_id = replica_encode(s, s->backlog.copied_id, UINT32_MAX, NULL, &encoded);
+	sent = encoded.length > sizeof(struct frame_records);
+	if (sent)
+		rp_span_write(
+			replica_frame(s, to, FRAME_APPEND, encoded.length), contents(&encoded));
+	vector_free(&s->qs->memory, &encoded);
+	return sent;
+}
+
+/* Sends the next keys of the deduplication window. Returns false if there were none. */
+static bool send_keys(struct state *s, const struct replica *to)
+{
+	struct dedup_key *k = s->dedup.copied ? s->dedup.copied->next : s->dedup.oldest;
+	unsigned count = 0;
+
+	for (; k && count < STEP_KEYS; k = k->next, count++) {
+		struct frame_dedup *out =
+			replica_frame(s, to, FRAME_DEDUP, sizeof(*out) + k->length);
+
+		out->left_ns = time_left(s, k->expires_ns);
+		out->id = k->id;
+		memcpy(out + 1, k->key, k->length);
+		s->dedup.copied = k;
+	}
+	return count > 0;
+}
+
+bool replica_send_changes(struct state *s, const struct replica *to, bool all)
+{
+	send_settled(s, to);
+	/* Without budget, a step still sends a frame, and finds out whether that was the last. */
+	for (unsigned i = 0; all || i < 2 || (i < STEP_FRAMES && work_is_left(s->qs)); i++) {
+		if (!all && queue_congested(s->qs, s->queue, to->node))
+			return false;
+		if (!send_large_message(s, to) && !send_log(s, to) && !send_keys(s, to))
+			return true;
+	}
+	queue_wake(s->qs, s->queue);
+	return false;
+}
+
+/* ---- The delivery state ---- */
+
+static void send_group(struct state *s, const struct replica *to, const struct consumer_group *g)
+{
+	struct frame_group *out =
+		replica_frame(s, to, FRAME_GROUP, sizeof(*out) + g->settings_text.length);
+
+	out->idle_ns = s->qs->now_ns - g->left_ns;
+	rp_span_write((uint8_t *)(out + 1), contents(&g->settings_text));
+	work_spend(s->qs, 16);
+}
+
+static struct rp_span unknown_group(void)
+{
+	return (struct rp_span){(const uint8_t *)FRAME_UNKNOWN_GROUP, strlen(FRAME_UNKNOWN_GROUP)};
+}
+
+/* Returns the name of the group for which an entry is pending, or an empty name. */
+static struct rp_span group_name_of(const struct entry *e)
+{
+	if (e->seeks_group)
+		return unknown_group();
+	return entry_group(e) ? e->group->settings.group : (struct rp_span){0};
+}
+
+static void send_entry(struct state *s, const struct replica *to, const struct entry *e)
+{
+	struct rp_span group = group_name_of(e);
+	size_t reason_bytes = e->reason.length - (e->reason.length > 0);
+	struct frame_entry *out = replica_frame(s, to, FRAME_ENTRY,
+		sizeof(*out) + e->rejectors.length + group.length + reason_bytes);
+
+	*out = (struct frame_entry){
+		.id = e->id,
+		.delay_ns = time_left(s, e->until_ns),
+		.deliveries = e->deliveries,
+		.failures = e->failures,
+		.backoffs = e->backoffs,
+		.rejector_count = (uint32_t)(e->rejectors.length / RP_UUID_BYTES),
+		.state = e->state,
+		.outcome = e->outcome,
+		.isolate = e->isolate,
+		.group_bytes = (uint8_t)group.length,
+	};
+	rp_span_write(
+		rp_span_write(rp_span_write((uint8_t *)(out + 1), contents(&e->rejectors)), group),
+		(struct rp_span){e->reason.data, reason_bytes});
+}
+
+/* Sends the state of a message that is parked, or has been requeued from parking. */
+static void send_slot(struct state *s, const struct replica *to, const struct log_ref *r)
+{
+	const struct log_desc *slot = log_desc(r);
+
+	*(struct frame_entry *)replica_frame(s, to, FRAME_ENTRY, sizeof(struct frame_entry)) =
+		(struct frame_entry){.id = log_id(r),
+			.deliveries = slot->deliveries,
+			.state = slot->state == DESC_PARKED ? ENTRY_PARKED : ENTRY_DELAYED,
+			.folded = true};
+	work_spend(s->qs, ENTRY_WORK);
+}
+
+/* Sends the slots of a memory queue that have a history. Returns false if the budget has run out.
+ */
+static bool send_slots(struct state *s, struct replica *to, bool all)
+{
+	struct log_ref r;
+
+	for (bool more = !s->journal && log_seek(&s->backlog.log, to->desc_id, &r); more;
+		more = log_next(&s->backlog.log, &r)) {
+		const struct log_desc *slot = log_desc(&r);
+
+		to->desc_id = log_id(&r);
+		if (!all && !work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, r.index % 16 == 0);
+		if (!r.segment->is_marked)
+			r.index = r.segment->count - 1;
+		else if (slot->state != DESC_ENTRY && desc_mark(slot) > 0)
+			send_slot(s, to, &r);
+	}
+	to->desc_id = UINT64_MAX;
+	return true;
+}
+
+static void send_run(struct state *s, const struct replica *to, const struct run *run)
+{
+	size_t bytes = sizeof(struct frame_run);
+	struct frame_run *out;
+
+	if (run->kind == RUN_CHUNKS) {
+		out = chunks_send(s, to->node, FRAME_RUN, to->id, &bytes, run, 0);
+	} else {
+		out = replica_frame(s, to, FRAME_RUN, bytes + run->data_bytes);
+		memcpy(out + 1, run->data, run->data_bytes);
+	}
+	*out = (struct frame_run){run->first_event, run->first_id, s->qs->now_ns - run->since_ns,
+		run->count, run->kind, run->replay_bytes > 0, run->consumer == NULL};
+	work_spend(s->qs, run->data_bytes / 256);
+}
+
+static void send_consumer(struct state *s, const struct replica *to, const struct consumer *c)
+{
+	struct frame_consumer *out =
+		replica_frame(s, to, FRAME_CONSUMER, sizeof(*out) + c->settings_text.length);
+
+	*out = (struct frame_consumer){
+		.node = c->node,
+		.attach_id = c->attach_id,
+		.next_event = c->next_event,
+		.lost_event = c->lost_event,
+		.subscription_age_ns = s->qs->now_ns - c->subscribed_ns,
+		.left_ns = time_left(s, c->timer.node.deadline_ns),
+		.gone = c->state == CONSUMER_DETACHED,
+	};
+	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
+	rp_span_write((uint8_t *)(out + 1), contents(&c->settings_text));
+	/* The follower parses the settings, and builds the consumer's filter. */
+	work_spend(s->qs, 16);
+}
+
+static void send_stream(struct state *s, const struct replica *to, const struct reply_stream *t)
+{
+	size_t text_bytes = (size_t)t->key_bytes + t->queue_bytes;
+	struct frame_reply_stream *out =
+		replica_frame(s, to, FRAME_REPLY_STREAM, sizeof(*out) + text_bytes);
+
+	*out = (struct frame_reply_stream){t->job_id, time_left(s, t->until_ns), t->unwritten_bytes,
+		t->max_bytes, t->chunk_count, t->fenced_attempt, (uint8_t)t->state,
+		(uint8_t)t->outcome, t->key_bytes};
+	memcpy(out + 1, t->text, text_bytes);
+}
+
+static void send_session(struct state *s, const struct replica *to, const struct session *session)
+{
+	struct frame_session *out = replica_frame(s, to, FRAME_SESSION, sizeof(*out));
+	const struct rp_list *n;
+
+	*out = (struct frame_session){session->node, session->id, session->next_sequence};
+	rp_list_foreach (n, &session->results) {
+		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
+		struct frame_result *result =
+			replica_frame(s, to, FRAME_OUTCOME, sizeof(*result) + kept->data_bytes);
+
+		*result = kept->result;
+		memcpy(result + 1, kept->data, kept->data_bytes);
+	}
+}
+
+/* Sends a consumer or its next run. Returns true if the consumer has no further run. */
+static bool send_consumer_part(struct state *s, struct replica *to, const struct consumer *c)
+{
+	if (to->run)
+		send_run(s, to, rp_list_entry(to->run, struct run, link));
+	else
+		send_consumer(s, to, c);
+	to->run = to->run ? to->run->next : c->runs.next;
+	if (to->run == &c->runs)
+		to->run = NULL;
+	return !to->run;
+}
+
+/* Sends the next frames for the item `to->item` of a list. Returns true if the item is complete. */
+static bool send_item(struct state *s, struct replica *to, const struct rp_list *list)
+{
+	if (list == &s->consumers.all)
+		return send_consumer_part(s, to, rp_list_entry(to->item, struct consumer, link));
+	if (list == &s->groups)
+		send_group(s, to, rp_list_entry(to->item, struct consumer_group, link));
+	else if (list == &s->backlog.entry_list)
+		send_entry(s, to, rp_list_entry(to->item, struct entry, all));
+	else if (list == &s->replies.all)
+		send_stream(s, to, rp_list_entry(to->item, struct reply_stream, link));
+	else if (list == &s->sessions)
+		send_session(s, to, rp_list_entry(to->item, struct session, link));
+	else
+		send_run(s, to, rp_list_entry(to->item, struct run, link));
+	return true;
+}
+
+bool replica_send_delivery_state(struct state *s, struct replica *to, bool all)
+{
+	const struct rp_list *lists[] = {&s->groups, &s->backlog.entry_list, &s->consumers.all,
+		&s->replies.returned, &s->replies.unrouted, &s->replies.all, &s->sessions};
+
+	work_allow(s->qs);
+	s->is_being_sent = true;
+	if (!send_slots(s, to, all)) {
+		queue_wake(s->qs, s->queue);
+		return false;
+	}
+	for (; to->part < RP_ARRAY_SIZE(lists); to->part++, to->item = NULL) {
+		to->item = to->item ? to->item : lists[to->part]->next;
+		for (; to->item != lists[to->part]; work_spend(s->qs, ITEM_WORK)) {
+			if (!all && !work_is_left(s->qs)) {
+				queue_wake(s->qs, s->queue);
+				return false;
+			}
+			if (send_item(s, to, lists[to->part]))
+				to->item = to->item->next;
+		}
+	}
+	s->is_being_sent = false;
+	return true;
+}
+
+/* ---- The follower ---- */
+
+/*
+ * A frame comes from a peer, which may be faulty. Each function below checks its frame against the
+ * state before the function changes what the frame describes, so the state is valid after a
+ * refusal.
+ */
+
+static bool apply_append(struct state *s, const struct frame_records *head, struct rp_span rest)
+{
+	const struct frame_record *records =
+		span_take(&rest, (uint64_t)head->count * sizeof(*records));
+	struct rp_batch_summary summary;
+
+	if (!records || !rp_batch_check(rest, head->count, &summary))
+		return false;
+	for (uint32_t i = 0; i < head->count; i++) {
+		struct rp_span bytes = {rest.data, rp_message_bytes(rest.data)};
+		struct rp_message m = rp_message_read(span_take(&rest, bytes.length));
+		struct log_ref r;
+
+		if (records[i].id <= s->last_id || !id_fits_epoch(records[i].id, RP_EPOCH_MAX) ||
+			!message_is_valid(&m))
+			return false;
+		s->last_id = records[i].id;
+		backlog_append(s, s->last_id, bytes, 1, s->qs->now_ns - records[i].age_ns);
+		if ((m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) &&
+			log_find(&s->backlog.log, s->last_id, &r))
+			backlog_schedule(s, &r);
+	}
+	return true;
+}
+
+static bool apply_settle(struct state *s, const struct frame_records *head, struct rp_span rest)
+{
+	const struct rp_queue_range *ranges =
+		span_take(&rest, (uint64_t)head->count * sizeof(*ranges));
+	struct log_ref r;
+
+	for (uint32_t i = 0; ranges && i < head->count; i++) {
+		for (uint32_t k = 0; k < ranges[i].count; k++) {
+			if (!log_find(&s->backlog.log, ranges[i].first_id + k, &r) ||
+				message_run(&r))
+				return false;
+			backlog_remove(s, &r, RP_QUEUE_TRANSFERRED);
+		}
+	}
+	return ranges != NULL;
+}
+
+static bool apply_group(struct state *s, const struct frame_group *in, struct rp_span settings)
+{
+	struct consumer_group *g = settings.length <= RP_RECORD_BYTES_MAX
+					   ? consumers_configure_group(s, settings)
+					   : NULL;
+
+	if (g)
+		g->left_ns = s->qs->now_ns - in->idle_ns;
+	return g != NULL;
+}
+
+/* Returns true if the sender can have the message `r` in the state that a frame describes. */
+static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
+{
+	const struct entry *e = log_desc(r)->state == DESC_ENTRY ? log_desc(r)->owner : NULL;
+	bool is_job = e && e->kind == ENTRY_JOB;
+
+	if (in->state >= ENTRY_STATE_COUNT || in->outcome >= RP_QUEUE_OUTCOME_COUNT ||
+		in->delay_ns > DURATION_NS_MAX || message_run(r))
+		return false;
+	/* A job has its entry from the start, and any other message gets its entry from one frame.
+	 */
+	if (!is_job)
+		return !e && in->state != ENTRY_ASKING;
+	if (in->state == ENTRY_PARKED || in->folded)
+		return false;
+	return in->state != ENTRY_ASKING || e->has_reply;
+}
+
+static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
+{
+	struct memory *memory = &s->qs->memory;
+	struct rp_span rejectors = {rest.data, (size_t)in->rejector_count * RP_UUID_BYTES};
+	struct rp_span group = {0, in->group_bytes};
+	struct consumer_group *g;
+	struct entry *e;
+	struct log_ref r;
+
+	if (!span_take(&rest, rejectors.length) || !(group.data = span_take(&rest, group.length)) ||
+		rest.length > RP_QUEUE_REASON_BYTES_MAX || !log_find(&s->backlog.log, in->id, &r) ||
+		!entry_fits(in, &r))
+		return false;
+	e = backlog_entry(s, &r);
+	e->deliveries = RP_MIN(in->deliveries, DELIVERIES_MAX);
+	e->failures = in->failures;
+	e->backoffs = RP_MIN(in->backoffs, BACKOFFS_MAX);
+	e->outcome = in->outcome;
+	e->isolate = in->isolate;
+	e->rejectors.length = e->reason.length = 0;
+	if (rejectors.length > 0)
+		rp_span_write(vector_append(memory, &e->rejectors, rejectors.length), rejectors);
+	if (rest.length > 0)
+		*rp_span_write(vector_append(memory, &e->reason, rest.length + 1), rest) = '\0';
+	g = group.length > 0 ? group_find(s, group) : NULL;
+	if (g)
+		entry_join_group(e, g);
+	else if (rp_span_equal(group, unknown_group()))
+		entry_seek_group(e);
+	/* An assigned entry gets its state from the run that follows. */
+	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
+	if (in->state == ENTRY_ENDING || in->state == ENTRY_ASKING || in->state == ENTRY_PARKED)
+		entry_set_state(e, in->state);
+	else if (in->folded)
+		entry_set_state(e, ENTRY_DELAYED);
+	if (in->folded)
+		entry_fold(e);
+	return true;
+}
+
+static bool apply_consumer(struct state *s, const struct frame_consumer *in, struct rp_span rest)
+{
+	struct consumer *c;
+
+	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX ||
+		rest.length > RP_RECORD_BYTES_MAX || consumer_find(s, in->uuid))
+		return false;
+	c = consumer_new(s, in->uuid, in->node);
+	if (!c)
+		return false;
+	consumer_configure(c, rest);
+	c->attach_id = in->attach_id;
+	c->next_event = in->next_event;
+	c->lost_event = in->lost_event;
+	c->subscribed_ns = s->qs->now_ns - in->subscription_age_ns;
+	consumer_detach(c, in->gone ? CONSUMER_DETACHED : CONSUMER_SUSPECT, in->left_ns);
+	return true;
+}
+
+static bool apply_run(struct state *s, const struct frame_run *in, struct rp_span data)
+{
+	struct run *run;
+
+	if (!in->unrouted)
+		return !rp_list_empty(&s->consumers.all) &&
+		       consumer_restore_run(
+			       rp_list_entry(s->consumers.all.prev, struct consumer, link), in,
+			       data);
+	if (!chunks_are_valid(data, in->count))
+		return false;
+	run = chunks_restore(s, in, data);
+	run->since_ns -= in->age_ns;
+	rp_list_push_back(&s->replies.unrouted, &run->link);
+	s->replies.reroute = true;
+	return true;
+}
+
+static bool apply_stream(struct state *s, const struct frame_reply_stream *in, struct rp_span rest)
+{
+	struct rp_span key = {span_take(&rest, in->key_bytes), in->key_bytes};
+	struct reply_stream *t;
+
+	if (!key.data || key.length == 0 || rest.length == 0 || rest.length > RP_NAME_BYTES_MAX ||
+		in->job_id == 0 || in->state >= REPLY_STATE_COUNT ||
+		in->outcome >= RP_QUEUE_OUTCOME_COUNT || in->left_ns > DURATION_NS_MAX)
+		return false;
+	t = reply_new(s, in->job_id, key, rest, in->left_ns);
+	t->unwritten_bytes = in->unwritten_bytes;
+	t->max_bytes = in->max_bytes;
+	t->chunk_count = in->chunk_count;
+	t->fenced_attempt = in->fenced_attempt;
+	t->outcome = in->outcome;
+	reply_set_state(t, in->state);
+	return true;
+}
+
+bool replica_apply(struct state *s, const struct frame *f)
+{
+	const struct frame_session *session = f->fixed;
+	const struct frame_dedup *dedup = f->fixed;
+
+	switch (f->type) {
+	case FRAME_APPEND:
+		return apply_append(s, f->fixed, f->rest);
+	case FRAME_SETTLE:
+		return apply_settle(s, f->fixed, f->rest);
+	case FRAME_GROUP:
+		return apply_group(s, f->fixed, f->rest);
+	case FRAME_ENTRY:
+		return apply_entry(s, f->fixed, f->rest);
+	case FRAME_CONSUMER:
+		return apply_consumer(s, f->fixed, f->rest);
+	case FRAME_REPLY_STREAM:
+		return apply_stream(s, f->fixed, f->rest);
+	case FRAME_RUN:
+		return apply_run(s, f->fixed, f->rest);
+	case FRAME_DEDUP:
+		if (f->rest.length == 0 || f->rest.length > RP_MESSAGE_KEY_BYTES_MAX ||
+			dedup->left_ns > DURATION_NS_MAX)
+			return false;
+		dedup_add_name(s, f->rest, dedup->left_ns, dedup->id);
+		return true;
+	case FRAME_SESSION:
+		session_new(s, session->node, session->session, session->next_sequence);
+		return true;
+	case FRAME_OUTCOME:
+		if (rp_list_empty(&s->sessions))
+			return false;
+		session_keep(s, rp_list_entry(s->sessions.prev, struct session, link), f->fixed,
+			f->rest);
+		return true;
+	default:
+		return false;
+	}
+}
