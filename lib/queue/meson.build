@@ -15,3 +15,13 @@ lib_queue = static_library('rp_queue',
 	override_options: ['unity=on', 'unity_size=100'],
 )
 dep_queue = declare_dependency(link_with: lib_queue, dependencies: [dep_util, dep_model, dep_catalog])
+
+# Only tests and the sanitizer build link the invariant checker.
+lib_queue_check = static_library('rp_queue_check',
+	'check/check.c', 'check/log.c', 'check/report.c',
+	dependencies: dep_queue,
+	gnu_symbol_visibility: 'hidden',
+	build_by_default: false,
+	override_options: ['unity=on', 'unity_size=100'] + control_plane_options,
+)
+dep_queue_check = declare_dependency(link_with: lib_queue_check, dependencies: dep_queue)

@@ -18,17 +18,30 @@
 /* A shard updates the shared budget only when its usage has changed by this much. */
 #define REPORT_BYTES 65536
 
-/* Rounds *bytes up to its size class, and returns the class's cache, or NULL for an uncached size.
- */
-static struct memory_cache *cache_for(struct memory *m, size_t *bytes)
+/* Returns the class of a small block: 0 for up to 64 bytes, 1 for up to 128 bytes, and so on. */
+static unsigned small_class(size_t bytes)
 {
-	unsigned index;
+	size_t half_units = (bytes - 1) / (SMALL_BYTES_MIN / 2);
 
-	if (__builtin_expect(*bytes > SMALL_BYTES_MAX, 0))
-		return *bytes == MEMORY_SEGMENT_BYTES ? &m->cache[MEMORY_CLASSES - 1] : NULL;
-	index = 63 ^ (unsigned)__builtin_clzll((*bytes - 1) / (SMALL_BYTES_MIN / 2) | 1);
-	*bytes = (size_t)SMALL_BYTES_MIN << index;
-	return &m->cache[index];
+	/* This is the index of the highest bit. The 1 keeps the argument from being 0. */
+	return 63 ^ (unsigned)__builtin_clzll(half_units | 1);
+}
+
+size_t memory_block_bytes(size_t bytes)
+{
+	if (bytes > SMALL_BYTES_MAX)
+		return bytes;
+	return (size_t)SMALL_BYTES_MIN << small_class(bytes);
+}
+
+/* Returns the cache for the blocks of a requested size, or NULL if those are not cached. */
+static struct memory_cache *cache_for(struct memory *m, size_t bytes)
+{
+	if (__builtin_expect(bytes <= SMALL_BYTES_MAX, 1))
+		return &m->cache[small_class(bytes)];
+	if (bytes == MEMORY_SEGMENT_BYTES)
+		return &m->cache[MEMORY_CLASSES - 1];
+	return NULL;
 }
 
 static RP_COLD void report(struct memory *m)
@@ -47,24 +60,24 @@ void memory_charge(struct memory *m, int64_t delta)
 
 void memory_move(struct memory *from, struct memory *to, size_t bytes)
 {
-	cache_for(from, &bytes);
+	bytes = memory_block_bytes(bytes);
 	memory_charge(from, -(int64_t)bytes);
 	memory_charge(to, (int64_t)bytes);
 }
 
 void *memory_alloc(struct memory *m, size_t bytes)
 {
-	struct memory_cache *cache = cache_for(m, &bytes);
+	struct memory_cache *cache = cache_for(m, bytes);
 	void *block = cache ? cache->head : NULL;
 
+	bytes = memory_block_bytes(bytes);
 	memory_charge(m, (int64_t)bytes);
 	if (__builtin_expect(block != NULL, 1)) {
 		cache->head = *(void **)block;
 		cache->bytes -= (uint32_t)bytes;
 		return block;
 	}
-	block = rp_malloc(bytes);
-	return block;
+	return rp_malloc(bytes);
 }
 
 /*
@@ -87,7 +100,8 @@ void memory_free(struct memory *m, void *block, size_t bytes)
 
 	if (!block)
 		return;
-	cache = cache_for(m, &bytes);
+	cache = cache_for(m, bytes);
+	bytes = memory_block_bytes(bytes);
 	memory_charge(m, -(int64_t)bytes);
 #ifdef __SANITIZE_ADDRESS__
 	/* A cached block would hide a use after free. */

@@ -34,6 +34,9 @@ struct memory {
 /** Returns an uninitialised block of `bytes` bytes. Aborts if the process is out of memory. */
 void *memory_alloc(struct memory *m, size_t bytes);
 
+/** Returns the memory that a block counts against the budget if `bytes` were requested. */
+size_t memory_block_bytes(size_t bytes);
+
 /** Frees a block. `bytes` must be the size that was requested, and `block` may be NULL. */
 void memory_free(struct memory *m, void *block, size_t bytes);
 

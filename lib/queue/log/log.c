@@ -146,27 +146,16 @@ static void segment_add_part(struct segment *s, struct part part, bool with_sett
 
 /* ---- The array of segments ---- */
 
-#define PLACE_BYTES (sizeof(struct segment *) + 1)
-
-/*
- * Returns a byte for each segment, which is 1 if the segment is known to have no message in state
- * DESC_READY. The byte of the last segment is always 0. The bytes follow the pointers.
- */
-static uint8_t *unready_flags(const struct log *log)
-{
-	return (uint8_t *)(log->segments - log->front + log->capacity) + log->front;
-}
-
 static void places_move(struct log *log, uint32_t to, uint32_t from, uint32_t count)
 {
 	memmove(log->segments + to, log->segments + from, count * sizeof(log->segments[0]));
-	memmove(unready_flags(log) + to, unready_flags(log) + from, count);
+	memmove(log_unready_flags(log) + to, log_unready_flags(log) + from, count);
 }
 
 static void places_free(struct log *log, struct memory *m)
 {
 	if (log->segments)
-		memory_free(m, log->segments - log->front, log->capacity * PLACE_BYTES);
+		memory_free(m, log->segments - log->front, log->capacity * LOG_PLACE_BYTES);
 }
 
 static void segment_insert(struct log *log, struct memory *m, uint32_t position, struct segment *s)
@@ -176,16 +165,16 @@ static void segment_insert(struct log *log, struct memory *m, uint32_t position,
 
 		log->front = 0;
 		log->capacity = 2 * log->count + 7;
-		log->segments = memory_alloc(m, log->capacity * PLACE_BYTES);
+		log->segments = memory_alloc(m, log->capacity * LOG_PLACE_BYTES);
 		if (old.count > 0) {
 			memcpy(log->segments, old.segments, old.count * sizeof(old.segments[0]));
-			memcpy(unready_flags(log), unready_flags(&old), old.count);
+			memcpy(log_unready_flags(log), log_unready_flags(&old), old.count);
 		}
 		places_free(&old, m);
 	}
 	places_move(log, position + 1, position, log->count++ - position);
 	log->segments[position] = s;
-	unready_flags(log)[position] = 0;
+	log_unready_flags(log)[position] = 0;
 	log->compacted += position < log->compacted;
 }
 
@@ -203,7 +192,7 @@ static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32
 		places_move(log, position, position + 1, log->count - position);
 	}
 	if (log->count > 0)
-		unready_flags(log)[log->count - 1] = 0;
+		log_unready_flags(log)[log->count - 1] = 0;
 	log->hint = position < log->count ? position : 0;
 }
 
@@ -402,7 +391,7 @@ RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 /* Skips whole segments, because a message that comes back makes the next search start again. */
 RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 {
-	uint8_t *flags = unready_flags(log);
+	uint8_t *flags = log_unready_flags(log);
 
 	for (bool is_whole = r->index == 0;; is_whole = true) {
 		for (; r->index < r->segment->count; r->index++) {
@@ -424,7 +413,7 @@ void log_set_ready(struct log *log, const struct log_ref *r)
 {
 	log_desc(r)->state = DESC_READY;
 	log_desc(r)->owner = NULL;
-	unready_flags(log)[r->position] = 0;
+	log_unready_flags(log)[r->position] = 0;
 }
 
 /* ---- Removing messages ---- */
@@ -779,7 +768,7 @@ bool log_join(struct log *log, struct memory *m, uint32_t position)
 		b->first_id - a->first_id + segment_desc(b, b->count - 1)->id_delta > UINT16_MAX)
 		return false;
 	segment_replace(log, m, position, segment_index(log, m, whole(a), whole(b)));
-	unready_flags(log)[position] = 0;
+	log_unready_flags(log)[position] = 0;
 	segment_remove(log, m, position + 1);
 	return true;
 }

@@ -102,6 +102,18 @@ struct log {
 	uint32_t shrinkable : 1; /**< That pass has found a segment for the next pass. */
 };
 
+/** The memory for each place in log.segments: the pointer, and a byte of log_unready_flags(). */
+#define LOG_PLACE_BYTES (sizeof(struct segment *) + 1)
+
+/**
+ * Returns a byte for each segment, which is 1 if the segment is known to have no message in state
+ * DESC_READY. The byte of the last segment is always 0. The bytes follow the pointers.
+ */
+static inline uint8_t *log_unready_flags(const struct log *log)
+{
+	return (uint8_t *)(log->segments - log->front + log->capacity) + log->front;
+}
+
 /** The position of a message. Any change of the log invalidates every position. */
 struct log_ref {
 	struct segment *segment;
