@@ -12,7 +12,7 @@
 #include <queue/relay/publisher.h>
 #include <queue/transfer/transfer.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 #define SCRATCH_KEEP_BYTES (4u << 20)
 /* After FLAG_SOON, the other nodes leave the takeover to the successor for this long. */

@@ -29,8 +29,8 @@
 
 #include <base/util/log.h>
 #include <durable/durable.h>
-#include <durable/format.h>
-#include <durable/safety.h>
+#include <durable/format/format.h>
+#include <durable/placement/safety.h>
 #include <queue/journal.h>
 #include <queue/transfer/replica.h>
 

@@ -20,7 +20,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <durable/files.h>
-#include <durable/split.h>
+#include <durable/format/split.h>
 
 #define NAME_BYTES 80
 #define BALLAST "ballast"

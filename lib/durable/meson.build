@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_durable = static_library('rp_durable',
-	'block.c', 'cache.c', 'change.c', 'checkpoint.c', 'checksum.c', 'copy.c', 'crc32c.c', 'disk.c', 'durable.c', 'election.c', 'files.c',
-	'follower.c', 'format.c', 'intent.c', 'leader.c', 'place.c', 'plan.c', 'record.c', 'recovery.c', 'repair.c', 'safety.c', 'serve.c', 'split.c',
-	dep_libraft.found() ? ['placement.c', 'registry.c'] : [],
+	'store/block.c', 'store/cache.c', 'format/change.c', 'store/checkpoint.c', 'format/checksum.c', 'store/copy.c', 'format/crc32c.c', 'store/disk.c', 'durable.c', 'replica/election.c', 'files.c',
+	'replica/follower.c', 'format/format.c', 'placement/intent.c', 'replica/leader.c', 'replica/place.c', 'placement/plan.c', 'replica/record.c', 'store/recovery.c', 'replica/repair.c', 'placement/safety.c', 'replica/serve.c', 'format/split.c',
+	dep_libraft.found() ? ['placement/placement.c', 'placement/registry.c'] : [],
 	# The checksums use the CRC32 instruction, which DPDK requires anyway.
 	c_args: host_machine.cpu_family() == 'x86_64' ? ['-msse4.2'] : [],
 	dependencies: [dep_queue, dep_raft, dep_threads],

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
-#include <durable/split.h>
+#include <durable/format/split.h>
 #include <sim_disk.h>
 
 #define OWNER 7

@@ -12,7 +12,7 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/alloc.h>
-#include <durable/registry.h>
+#include <durable/placement/registry.h>
 #include <node/admin/admin_priv.h>
 
 #define NAMES_MAX 256

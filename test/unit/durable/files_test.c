@@ -16,7 +16,7 @@
 
 #include <base/util/log.h>
 #include <durable/files.h>
-#include <durable/format.h>
+#include <durable/format/format.h>
 
 #define OWNER 0x1122334455667788ull
 #define DATA_NAME "queues/copies/00000000-0000000000000007-000000000001.log"

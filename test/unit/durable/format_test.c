@@ -8,7 +8,7 @@
 
 #include <cmocka.h>
 
-#include <durable/split.h>
+#include <durable/format/split.h>
 
 #define OWNER 0x1122334455667788ull
 #define FILES 4

@@ -10,7 +10,7 @@
  * supplies the engines and the clock. The owners are world.c and test/sim/guarantees/world.c.
  */
 
-#include <durable/placement.h>
+#include <durable/placement/placement.h>
 
 #include "harness.h"
 #include "sim_disk.h"

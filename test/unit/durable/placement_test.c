@@ -10,7 +10,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <durable/intent.h>
+#include <durable/placement/intent.h>
 
 #include "world.h"
 

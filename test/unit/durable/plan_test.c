@@ -10,7 +10,7 @@
 #include <cmocka.h>
 
 #include <base/util/rand.h>
-#include <durable/plan.h>
+#include <durable/placement/plan.h>
 
 #define QUEUES_MAX 4096
 

@@ -8,7 +8,7 @@
 
 #include <cmocka.h>
 
-#include <durable/safety.h>
+#include <durable/placement/safety.h>
 
 #define SELF 1
 #define PROCESS 7

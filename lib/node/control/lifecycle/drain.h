@@ -10,7 +10,7 @@
  * then stops the node if the operator has asked for that. All functions run on the control thread.
  */
 
-#include <durable/safety.h>
+#include <durable/placement/safety.h>
 #include <node/admin/admin.h>
 #include <node/admin/snapshots.h>
 #include <node/control/clients/nats.h>

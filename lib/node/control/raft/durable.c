@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <durable/intent.h>
+#include <durable/placement/intent.h>
 #include <node/control/raft/durable.h>
 #include <node/control/raft/durable_priv.h>
 #include <node/metrics/metrics.h>

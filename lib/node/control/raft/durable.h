@@ -11,7 +11,7 @@
  */
 
 #include <durable/durable.h>
-#include <durable/safety.h>
+#include <durable/placement/safety.h>
 #include <node/control/cluster/peers.h>
 #include <node/control/raft/raft.h>
 

@@ -4,7 +4,7 @@
 /* The state that the files of durable.h share. */
 
 #include <durable/files.h>
-#include <durable/placement.h>
+#include <durable/placement/placement.h>
 #include <node/control/raft/durable.h>
 #include <node/shard/shard.h>
 

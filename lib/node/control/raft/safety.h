@@ -2,12 +2,12 @@
 #pragma once
 
 /*
- * Asks whether it is safe to stop this node (durable/safety.h), keeps the node's stop intent in
+ * Asks whether it is safe to stop this node (durable/placement/safety.h), keeps the node's stop intent in
  * Raft, and implements Admin.SafeToStop. Without data_dir, every stop is safe and nothing is
  * recorded. All functions run on the control thread.
  */
 
-#include <durable/safety.h>
+#include <durable/placement/safety.h>
 #include <node/control/catalog/catalog.h>
 #include <node/control/core/phase.h>
 #include <node/control/raft/durable.h>

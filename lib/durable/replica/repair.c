@@ -14,7 +14,7 @@
 
 #include <errno.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 #define REPLY_BYTES (256u << 10)
 #define RETRY_NS RP_NS_PER_S

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <durable/split.h>
+#include <durable/format/split.h>
 
 struct splitter {
 	struct rp_queue_budget budget;

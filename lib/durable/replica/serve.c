@@ -14,7 +14,7 @@
 #include <queue/dispatch/dispatcher.h>
 #include <queue/dispatch/job.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 #define LOAD_STEP_BYTES (256u << 10)
 /* The work of applying one frame of a handover. */

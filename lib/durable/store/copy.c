@@ -13,7 +13,7 @@
 
 #include <queue/schedule/backlog.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* The size of the changes that may wait for the disk. */
 #define UNWRITTEN_BYTES_MAX (64u << 20)

@@ -15,7 +15,7 @@
  * types CHANGE_BLOCK, CHANGE_SETTLE and CHANGE_MARK, up to the length that CHANGE_INDEX names.
  */
 
-#include <durable/checksum.h>
+#include <durable/format/checksum.h>
 #include <queue/base/frame.h>
 #include <queue/base/memory.h>
 

@@ -7,7 +7,7 @@
  * Only a recovery reads the log.
  */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* The head follows the last write after this time, so that a busy log pays few extra syncs. */
 #define HEAD_DELAY_NS (100 * RP_NS_PER_MS)

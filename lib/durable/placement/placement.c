@@ -8,8 +8,8 @@
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/rand.h>
-#include <durable/intent.h>
-#include <durable/placement.h>
+#include <durable/placement/intent.h>
+#include <durable/placement/placement.h>
 
 #define REPORT_PREFIX RP_KV_HIDDEN_PREFIX "place/"
 #define REPORT_PREFIX_END RP_KV_HIDDEN_PREFIX "place0"

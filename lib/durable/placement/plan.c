@@ -2,7 +2,7 @@
 
 /* The planner of the placement. See plan.h. */
 
-#include <durable/plan.h>
+#include <durable/placement/plan.h>
 
 /* A node may exceed another node by one queue, and by this fraction of that node's count. */
 #define TOLERANCE_DIVISOR 16

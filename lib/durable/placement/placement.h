@@ -13,8 +13,8 @@
  * libraft. The caller runs the member after each call that may propose.
  */
 
-#include <durable/plan.h>
-#include <durable/registry.h>
+#include <durable/placement/plan.h>
+#include <durable/placement/registry.h>
 
 /** The controller starts no move while this many are in progress. */
 #define RP_PLACEMENT_MOVES_MAX 8

@@ -7,7 +7,7 @@
  * item counts once: in rp_durable.unstored_bytes, in its file's live bytes, or in copy.missing.
  */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* A checkpoint follows the first change after the first time, and deletes files after the second.
  */

@@ -2,7 +2,7 @@
 
 /* Builds lists of changes, and merges each addition into the last change where possible. */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* A change stops growing at this size. */
 #define CHANGE_BYTES (64u << 10)

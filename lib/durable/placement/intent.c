@@ -5,7 +5,7 @@
 #include <stddef.h>
 #include <string.h>
 
-#include <durable/intent.h>
+#include <durable/placement/intent.h>
 
 static const struct rp_span key = {
 	(const uint8_t *)RP_STOP_INTENTS_KEY, sizeof(RP_STOP_INTENTS_KEY) - 1};

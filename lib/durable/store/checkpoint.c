@@ -14,7 +14,7 @@
 
 #include <base/util/assert.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* The shard encodes one batch in one loop iteration. */
 #define BATCH_BYTES (512u << 10)

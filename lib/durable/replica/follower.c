@@ -5,7 +5,7 @@
  * record names. That view never goes back, so a follower never returns to an earlier epoch.
  */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 #define FULL_RETRY_NS (100 * RP_NS_PER_MS)
 

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <durable/registry.h>
+#include <durable/placement/registry.h>
 
 #define PREFIX_END RP_KV_HIDDEN_PREFIX "queue0"
 #define PREFIX_BYTES (sizeof(RP_DURABLE_KEY_PREFIX) - 1)

@@ -2,7 +2,7 @@
 
 /* What a shard knows about the nodes' places (placement.h), and the choice of a node for a copy. */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 static struct rp_durable_place place_of(const struct rp_durable *d, uint64_t node)
 {

@@ -13,7 +13,7 @@
 
 #include <queue/transfer/transfer.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* A dispatcher that has become unreachable gets this long to come back. */
 #define GRACE_NS (200 * RP_NS_PER_MS)

@@ -2,7 +2,7 @@
 
 /* The arithmetic of CRC32C. See checksum.h. */
 
-#include <durable/checksum.h>
+#include <durable/format/checksum.h>
 
 /* Multiplies two polynomials modulo RP_CRC32C_POLYNOMIAL. */
 static uint32_t multiply(uint32_t a, uint32_t b)

@@ -15,7 +15,7 @@
 #include <queue/schedule/backlog.h>
 #include <queue/log/dedup.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* A copy that makes no progress for this long is replaced, if enough other copies exist. */
 #define SLOW_NS (300 * RP_NS_PER_MS)

@@ -18,7 +18,7 @@
  */
 
 #include <durable/durable.h>
-#include <durable/intent.h>
+#include <durable/placement/intent.h>
 
 /** The size of an explanation, including the terminator. */
 #define RP_STOP_TEXT_BYTES (RP_NAME_BYTES_MAX + 385)

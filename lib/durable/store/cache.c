@@ -8,7 +8,7 @@
  * against the budget, so the cache never makes the node refuse a message, and shrinks afterwards.
  */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 /* A block stays in memory for this long after its last use, if the node has the memory. */
 #define KEEP_NS (5 * RP_NS_PER_S)

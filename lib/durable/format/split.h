@@ -7,7 +7,7 @@
  * all functions before the shards start.
  */
 
-#include <durable/format.h>
+#include <durable/format/format.h>
 
 struct splitter;
 

@@ -2,7 +2,7 @@
 
 /* The record of a durable queue, and the frames that nodes send about the queue. */
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 bool rp_durable_record_read(struct rp_span bytes, struct rp_durable_record *r)
 {

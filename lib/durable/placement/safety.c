@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include <base/util/node_name.h>
-#include <durable/safety.h>
+#include <durable/placement/safety.h>
 
 /* Returns the intent of another node, unless this process has recorded its own intent earlier. */
 static enum rp_stop_kind earlier_intent(const struct rp_stop_cluster *c, uint64_t node)

@@ -13,7 +13,7 @@
  * and `chain` is the checksum of the body up to that field.
  */
 
-#include <durable/format.h>
+#include <durable/format/format.h>
 #include <queue/schedule/backlog.h>
 
 #define LOG_FORMAT 0x33515052u	   /* "RPQ3" */

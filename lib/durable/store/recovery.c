@@ -11,7 +11,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include "durable_priv.h"
+#include <durable/durable_priv.h>
 
 #define READ_BYTES_MAX (16u << 20)
 

@@ -2,7 +2,7 @@
 
 /* Computes the checksum of a large message in slices. See checksum.h. */
 
-#include <durable/checksum.h>
+#include <durable/format/checksum.h>
 
 #define UNIT_BYTES 4096u
 /* The prepared part begins after any headers, so that the part lies within the message. */
