@@ -2,17 +2,17 @@
 
 /* Creates the listener of a shard, and serves its timers and work lists. See nats.h. */
 
-#include <api/nats/api_priv.h>
-#include <api/nats/catalog_priv.h>
-#include <api/nats/conn_priv.h>
-#include <api/nats/job_priv.h>
-#include <api/nats/output_priv.h>
-#include <api/nats/pull_priv.h>
-#include <api/nats/push_priv.h>
-#include <api/nats/relay_priv.h>
-#include <api/nats/request_priv.h>
-#include <api/nats/route_priv.h>
-#include <api/nats/session_priv.h>
+#include <api/nats/jetstream/api_priv.h>
+#include <api/nats/definitions/catalog_priv.h>
+#include <api/nats/protocol/io_priv.h>
+#include <api/nats/jobs/job_priv.h>
+#include <api/nats/conn/output_priv.h>
+#include <api/nats/jetstream/pull_priv.h>
+#include <api/nats/jetstream/push_priv.h>
+#include <api/nats/mesh/relay_priv.h>
+#include <api/nats/conn/request_priv.h>
+#include <api/nats/core/route_priv.h>
+#include <api/nats/protocol/lifecycle_priv.h>
 #include <base/tls/tls.h>
 
 /* The work of one loop iteration. */

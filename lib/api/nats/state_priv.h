@@ -42,8 +42,8 @@
 
 #include <api/auth/login.h>
 #include <api/nats/nats.h>
-#include <api/nats/record_priv.h>
-#include <api/nats/tree_priv.h>
+#include <api/nats/mesh/record_priv.h>
+#include <api/nats/mesh/tree_priv.h>
 #include <base/util/assert.h>
 #include <base/util/bytebuf.h>
 #include <base/util/hmap.h>
@@ -293,7 +293,7 @@ struct nats_group {
 	uint8_t text[];
 };
 
-/** The requesters and workers of a connection; see job_session_priv.h. */
+/** The requesters and workers of a connection; see jobs/session_priv.h. */
 struct nats_jobs {
 	struct rp_hmap by_key;
 	struct rp_list all, blocked;

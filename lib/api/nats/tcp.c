@@ -2,7 +2,7 @@
 
 /* Implements struct rp_nats_io with the userspace TCP stack. See tcp.h. */
 
-#include <api/nats/output_priv.h>
+#include <api/nats/conn/output_priv.h>
 #include <api/nats/tcp.h>
 #include <base/util/alloc.h>
 #include <base/util/mbuf.h>

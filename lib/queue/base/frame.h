@@ -72,7 +72,8 @@ enum frame_type {
 	/** To a subscriber: struct frame_deliver, struct frame_chunks, the job's key, and a batch.
 	 */
 	FRAME_CHUNKS,
-	FRAME_NATS, /**< A record of the NATS listener (api/nats/record_priv.h), without address. */
+	FRAME_NATS, /**< A record of the NATS listener (api/nats/mesh/record_priv.h), without
+		       address. */
 	/** To a consumer's node: struct frame_exhausted, the queue's name and the group's name. */
 	FRAME_EXHAUSTED,
 	FRAME_GROUP,   /**< Part of a transfer: struct frame_group, and the group's settings. */

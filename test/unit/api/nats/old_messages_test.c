@@ -8,7 +8,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <api/nats/headers_priv.h>
+#include <api/nats/conn/headers_priv.h>
 
 #define BLOCK "NATS/1.0\r\nTrace-Id: 7\r\nTrace-Id: 8\r\n\r\n"
 #define ENVELOPE "{\"v\":1,\"data\":\"hi\"}"

@@ -11,7 +11,7 @@
 #include <stddef.h>
 #include <stdio.h>
 
-#include <api/nats/output_priv.h>
+#include <api/nats/conn/output_priv.h>
 #include <base/util/log.h>
 #include <service/channel.h>
 

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Converts between a NATS header block and the list of headers in which a queue stores them
+ * (queue/fields.h). Both directions drop Nats-Request-Info: nats-server describes the sender in
+ * that header, so a consumer may trust it.
+ */
+
+#include <api/nats/conn/output_priv.h>
+#include <queue/fields.h>
+
+/**
+ * Converts the header block of an HPUB to a list. A folded value becomes one line.
+ *
+ * @param list Receives the list in place of its earlier contents. The list may be empty.
+ * @return False, with an error, if the block is malformed or too large.
+ */
+bool nats_headers_parse(struct rp_bytebuf *list, struct rp_span block, struct nats_error *error);
+
+/** Returns the attribute that a header name stands for, in any case, or RP_ATTRIBUTE_COUNT. */
+enum rp_attribute nats_attribute_of(struct rp_span name);
+
+/**
+ * Returns the header block of a core NATS message as it may be delivered: unchanged, unless the
+ * block has Nats-Request-Info. The result is valid until the listener's next conversion.
+ */
+struct rp_span nats_headers_screen(struct rp_nats *nats, struct rp_span block);
+
+/**
+ * Builds the header block of a stored message.
+ *
+ * @param scratch Holds the block until the next use of the buffer.
+ * @return The block, which is empty if the message has no headers.
+ */
+struct rp_span nats_headers_format(struct rp_bytebuf *scratch, const struct rp_message *m);

@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Keeps the shard's copy of the definitions. See catalog_priv.h. */
+
+#include <stdio.h>
+
+#include <api/nats/definitions/catalog_priv.h>
+#include <api/nats/definitions/presence_priv.h>
+#include <base/util/alloc.h>
+#include <api/nats/definitions/stream_priv.h>
+
+static bool is_below(const struct nats_definition *d, struct rp_span key)
+{
+	struct rp_span own = nats_span(d->key);
+	int order = memcmp(own.data, key.data, RP_MIN(own.length, key.length));
+
+	return order < 0 || (order == 0 && own.length < key.length);
+}
+
+uint32_t nats_catalog_seek(const struct rp_nats *nats, struct rp_span key)
+{
+	uint32_t low = 0, high = nats->definition_count;
+
+	while (low < high) {
+		uint32_t middle = (low + high) / 2;
+
+		if (is_below(nats->definitions[middle], key))
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low;
+}
+
+struct nats_definition *nats_catalog_find(const struct rp_nats *nats, struct rp_span key)
+{
+	uint32_t at = nats_catalog_seek(nats, key);
+
+	return at < nats->definition_count &&
+			       rp_span_equal(nats_span(nats->definitions[at]->key), key)
+		       ? nats->definitions[at]
+		       : NULL;
+}
+
+struct nats_definition *nats_catalog_consumer(const struct rp_nats *nats, struct rp_span key)
+{
+	struct nats_definition *d = nats_catalog_find(nats, key);
+
+	return d && d->consumer.length > 0 &&
+			       (nats_catalog_find(nats, d->stream) ||
+				       rp_catalog_find(nats->catalog, d->stream))
+		       ? d
+		       : NULL;
+}
+
+uint32_t nats_catalog_consumers(const struct rp_nats *nats, struct rp_span stream, uint32_t *count)
+{
+	uint8_t text[RP_NAME_BYTES_MAX + 1];
+	struct rp_span bound = {text, stream.length + 1};
+	uint32_t first;
+
+	*rp_span_write(text, stream) = '.';
+	first = nats_catalog_seek(nats, bound);
+	text[stream.length]++;
+	*count = nats_catalog_seek(nats, bound) - first;
+	return first;
+}
+
+const struct nats_pattern *nats_catalog_route(struct rp_nats *nats, struct rp_span subject)
+{
+	struct nats_walk walk;
+
+	for (nats_walk_start(&walk, &nats->routes, subject, 0); walk.depth > 0;
+		nats->budget -= 32) {
+		const struct nats_branch *branch = nats_walk_step(&walk, &nats->routes);
+
+		if (branch && !rp_list_empty(&branch->entries))
+			return rp_list_entry(branch->entries.next, struct nats_pattern, link);
+	}
+	return NULL;
+}
+
+static uint32_t milliseconds(uint64_t ns)
+{
+	return (uint32_t)((ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+}
+
+static void load_stream(struct nats_definition *d)
+{
+	const json_t *subjects = json_object_get(d->config, "subjects");
+
+	d->message_bytes_max = nats_positive(d->config, "max_msg_size");
+	d->window_ms = milliseconds(nats_positive(d->config, "duplicate_window"));
+	d->subject_count = (uint32_t)json_array_size(subjects);
+	d->subjects = rp_malloc(d->subject_count * sizeof(d->subjects[0]) + 1);
+	for (uint32_t i = 0; i < d->subject_count; i++) {
+		d->subjects[i] = (struct nats_pattern){
+			.text = nats_span(json_string_value(json_array_get(subjects, i))),
+			.owner = d,
+		};
+	}
+}
+
+static void load_consumer(struct nats_definition *d)
+{
+	const json_t *backoff = json_object_get(d->config, "backoff");
+	unsigned pending_max = (unsigned)nats_positive(d->config, "max_ack_pending");
+	size_t size = d->consumer.length + 11 * json_array_size(backoff) + 160;
+	char group[RP_NAME_BYTES_MAX + 1];
+	int length;
+
+	d->waiting_max = nats_positive(d->config, "max_waiting");
+	d->batch_max = nats_positive(d->config, "max_batch");
+	d->expires_ns_max = nats_positive(d->config, "max_expires");
+	d->bytes_max = nats_positive(d->config, "max_bytes");
+	d->filter = nats_consumer_filter(d->config);
+	nats_group_name(group, d->consumer);
+	d->settings = rp_malloc(size += strlen(d->filter));
+	length = snprintf(d->settings, size,
+		";fixed;pull;group=%s;prefetch=%u;pending_max=%u;ack_timeout_ms=%u;deliveries_max=%u;"
+		"filter=%s;backoff=",
+		group, pending_max ? pending_max : ACK_PENDING_MAX, pending_max,
+		milliseconds(nats_positive(d->config, "ack_wait")),
+		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
+	for (size_t i = 0; i < json_array_size(backoff); i++)
+		length += snprintf(d->settings + length, size - (size_t)length, "%u,",
+			milliseconds((uint64_t)json_integer_value(json_array_get(backoff, i))));
+}
+
+/* Returns NULL unless the options are valid. A value from a peer gets the checks of a request. */
+static struct nats_definition *definition_new(
+	struct rp_nats *nats, const struct rp_definition *source, const char *key)
+{
+	struct nats_definition *d = rp_malloc(sizeof(*d) + strlen(key) + 1);
+	struct rp_queue_policy policy;
+	struct nats_error error;
+
+	*d = (struct nats_definition){0};
+	rp_list_init(&d->groups);
+	d->consumer = nats_span(strcpy(d->key, key));
+	d->stream = rp_subject_cut(&d->consumer, '.');
+	d->hash = rp_queue_hash(d->stream.data, d->stream.length);
+	if (d->consumer.data) {
+		d->record = nats_consumer_record(source, &error);
+	} else {
+		policy = nats->config.policy(nats->config.ctx, d->stream);
+		d->record =
+			nats_stream_record(source, &policy, nats->settings.replicas_max, &error);
+	}
+	if (!d->record) {
+		NATS_WARN(nats, "the stored definition of %s is ignored: %s", key, error.text);
+		free(d);
+		return NULL;
+	}
+	d->config = json_object_get(d->record, "config");
+	d->is_being_removed = source->policy.is_being_removed;
+	if (d->consumer.data)
+		load_consumer(d);
+	else
+		load_stream(d);
+	return d;
+}
+
+struct nats_definition *nats_catalog_stream(struct rp_nats *nats, struct rp_span name)
+{
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, name);
+
+	return source && source->key.kind == RP_DEFINITION_QUEUE
+		       ? definition_new(nats, source, (const char *)source->key.path.data)
+		       : NULL;
+}
+
+void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
+{
+	if (!d)
+		return;
+	for (uint32_t i = 0; i < d->subject_count && d->subjects[i].branch; i++) {
+		rp_list_remove(&d->subjects[i].link);
+		nats_tree_prune(&nats->routes, d->subjects[i].branch);
+	}
+	free(d->subjects);
+	free(d->settings);
+	free(d->filter);
+	json_decref(d->record);
+	free(d);
+}
+
+/* Passes the groups of a consumer to its new definition, which is NULL after a deletion. */
+static void move_groups(struct nats_definition *from, struct nats_definition *to)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&from->groups))) {
+		struct nats_group *group = rp_list_entry(n, struct nats_group, by_definition);
+
+		group->definition = to;
+		if (to) {
+			group->reconfigured |= strcmp(from->settings, to->settings) != 0;
+			rp_list_push_back(&to->groups, n);
+		}
+		nats_wake_group(group);
+	}
+}
+
+/* Returns false if the object was deleted and created again between two definitions. */
+static bool is_same_object(const struct nats_definition *a, const struct nats_definition *b)
+{
+	return strcmp(nats_string(a->record, "created"), nats_string(b->record, "created")) == 0;
+}
+
+/* Follows the catalog for one path. */
+static void define(struct rp_nats *nats, const struct rp_definition_key *path)
+{
+	const struct rp_definition *source = rp_catalog_find(nats->catalog, path->path);
+	struct nats_definition *old, *d = NULL;
+	char key[NATS_KEY_BYTES];
+	uint32_t at, after;
+
+	if (!nats_key_of(key, path))
+		return;
+	old = nats_catalog_find(nats, nats_span(key));
+	if (source && (source->subjects || path->kind == RP_DEFINITION_GROUP))
+		d = definition_new(nats, source, key);
+	at = nats_catalog_seek(nats, nats_span(key));
+	after = nats->definition_count - at - (old != NULL);
+	for (uint32_t i = 0; d && i < d->subject_count; i++) {
+		d->subjects[i].branch = nats_tree_open(&nats->routes, d->subjects[i].text, 0);
+		rp_list_push_back(&d->subjects[i].branch->entries, &d->subjects[i].link);
+	}
+	nats_presence_replace(nats, old, d);
+	if (old && d && is_same_object(old, d))
+		d->position = old->position;
+	if (old) {
+		move_groups(old, d);
+		nats_definition_free(nats, old);
+	} else if (d) {
+		nats->definitions =
+			reallocarray(nats->definitions, nats->definition_count + 1, sizeof(d));
+		RP_ASSERT(nats->definitions != NULL);
+	} else {
+		return;
+	}
+	memmove(nats->definitions + at + (d != NULL), nats->definitions + at + (old != NULL),
+		after * sizeof(d));
+	nats->definition_count = at + (d != NULL) + after;
+	if (d)
+		nats->definitions[at] = d;
+}
+
+void rp_nats_set_catalog(struct rp_nats *nats, const struct rp_catalog *catalog)
+{
+	nats->catalog = catalog;
+	nats->lanes[LANE_WRITES].held = false;
+	for (uint32_t i = 0; i < catalog->changed_count; i++)
+		define(nats, &catalog->changed[i]->key);
+}
+
+void nats_catalog_init(struct rp_nats *nats)
+{
+	static const struct rp_catalog empty;
+
+	nats->catalog = &empty;
+}
+
+void nats_catalog_free(struct rp_nats *nats)
+{
+	for (uint32_t i = 0; i < nats->definition_count; i++) {
+		nats_presence_replace(nats, nats->definitions[i], NULL);
+		nats_definition_free(nats, nats->definitions[i]);
+	}
+	rp_hmap_free(&nats->consumers_by_subject);
+	free(nats->definitions);
+	rp_hmap_free(&nats->routes.literals);
+}

@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Keeps the API requests of a connection until they can start. See api_queue_priv.h. */
+
+#include <api/nats/jetstream/api_priv.h>
+#include <api/nats/jetstream/api_queue_priv.h>
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/jetstream/message_priv.h>
+#include <base/util/alloc.h>
+
+/* The cost of queueing a request, in the units of rp_nats.budget. */
+#define ADD_COST 512
+
+struct queued_request {
+	struct rp_list link;
+	struct nats_api_request request;
+	struct rp_buffer *buffer; /* Contains a large body, or is NULL. */
+	size_t charged_bytes;
+	/* LANE_API, or LANE_WRITES once the request has turned out to change a definition. */
+	enum lane_kind lane;
+	uint8_t text[];
+};
+
+static bool is_purge(const struct queued_request *q)
+{
+	return rp_span_has_prefix(q->request.subject, SPAN("STREAM.PURGE."));
+}
+
+static struct queued_request *oldest(const struct rp_list *list)
+{
+	return rp_list_entry(list->next, struct queued_request, link);
+}
+
+static void queued_free(struct rp_nats_conn *conn, struct queued_request *q)
+{
+	rp_list_remove(&q->link);
+	conn->api_queue.count--;
+	conn->api_queue.purges -= is_purge(q);
+	conn->requests--;
+	conn->request_bytes -= q->charged_bytes;
+	nats_charge(conn, -(int64_t)q->charged_bytes);
+	rp_buffer_put(q->buffer);
+	free(q);
+	nats_resume(conn);
+}
+
+static struct queued_request *queued_new(struct rp_span subject, const struct nats_message *m)
+{
+	size_t copied_bytes = subject.length + nats_copied_bytes(m->buffer, m->payload);
+	struct queued_request *q = rp_malloc(sizeof(*q) + copied_bytes);
+	uint8_t *body;
+
+	*q = (struct queued_request){
+		.request = {.subject = {q->text, subject.length}, .body = m->payload},
+		.charged_bytes = sizeof(*q) + subject.length + m->payload.length,
+		.lane = LANE_API,
+	};
+	body = rp_span_write(q->text, subject);
+	if (nats_shares(m->buffer, m->payload)) {
+		q->buffer = rp_buffer_get(m->buffer);
+	} else {
+		rp_span_write(body, m->payload);
+		q->request.body.data = body;
+	}
+	return q;
+}
+
+void nats_api_queue_add(
+	struct rp_nats_conn *conn, struct rp_span subject, const struct nats_message *m)
+{
+	struct nats_api_queue *queue = &conn->api_queue;
+	struct queued_request *q = queued_new(subject, m);
+
+	conn->nats->counters.api_requests++;
+	conn->nats->config.node->api_requests++;
+	conn->nats->budget -= ADD_COST;
+	nats_inbox_reserve(conn, m->reply, &q->request.reply);
+	rp_list_push_back(
+		nats_is_message_request(subject) ? &queue->lookups : &queue->calls, &q->link);
+	queue->count++;
+	queue->purges += is_purge(q);
+	conn->requests++;
+	conn->request_bytes += q->charged_bytes;
+	nats_charge(conn, (int64_t)q->charged_bytes);
+	nats_api_queue_step(conn);
+}
+
+static void start_call(struct rp_nats_conn *conn, struct queued_request *q)
+{
+	bool has_turn = nats_lane_enter(conn, q->lane);
+	bool may_write, started;
+
+	if (!has_turn)
+		return;
+	may_write = q->lane == LANE_WRITES || nats_lane_is_free(conn->nats, LANE_WRITES);
+	started = nats_api(conn, &q->request, may_write);
+	if (started) {
+		queued_free(conn, q);
+		return;
+	}
+	q->lane = LANE_WRITES;
+	nats_lane_join(conn, LANE_WRITES);
+}
+
+static void start_lookup(struct rp_nats_conn *conn, struct queued_request *q)
+{
+	nats_message_request(conn, &q->request);
+	queued_free(conn, q);
+}
+
+void nats_api_queue_step(struct rp_nats_conn *conn)
+{
+	struct nats_api_queue *queue = &conn->api_queue;
+
+	if (!conn->call && !rp_list_empty(&queue->calls))
+		start_call(conn, oldest(&queue->calls));
+	if (!conn->looking_up && !rp_list_empty(&queue->lookups))
+		start_lookup(conn, oldest(&queue->lookups));
+}
+
+void nats_api_queue_clear(struct rp_nats_conn *conn)
+{
+	struct nats_api_queue *queue = &conn->api_queue;
+
+	while (!rp_list_empty(&queue->calls))
+		queued_free(conn, oldest(&queue->calls));
+	while (!rp_list_empty(&queue->lookups))
+		queued_free(conn, oldest(&queue->lookups));
+}

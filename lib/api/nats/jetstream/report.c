@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Describes the account and the copies of a stream. See report_priv.h. */
+
+#include <api/nats/jetstream/report_priv.h>
+#include <api/nats/definitions/schema_priv.h>
+#include <base/util/node_name.h>
+
+#define UNLIMITED (-1)
+
+static void set_number(json_t *object, const char *name, uint64_t value)
+{
+	json_object_set_new(
+		object, name, json_integer((json_int_t)RP_MIN(value, (uint64_t)INT64_MAX)));
+}
+
+/* ---- The account ---- */
+
+static json_t *account_limits(const struct rp_nats_settings *s)
+{
+	bool has_disk = s->replicas_max > 0;
+	json_t *limits = json_object();
+
+	json_object_set_new(limits, "max_memory", json_integer(UNLIMITED));
+	json_object_set_new(limits, "max_storage", json_integer(has_disk ? UNLIMITED : 0));
+	set_number(limits, "max_streams", s->definitions_max);
+	set_number(limits, "max_consumers", s->definitions_max);
+	set_number(limits, "max_ack_pending", ACK_PENDING_MAX);
+	json_object_set_new(limits, "memory_max_stream_bytes", json_integer(UNLIMITED));
+	json_object_set_new(limits, "storage_max_stream_bytes", json_integer(UNLIMITED));
+	json_object_set_new(limits, "max_bytes_required", json_false());
+	return limits;
+}
+
+/* Adds the numbers of streams and consumers, and the sums of the streams' max_bytes. */
+static void count_definitions(json_t *account, const struct rp_nats *nats)
+{
+	uint64_t streams = 0, reserved_memory = 0, reserved_storage = 0;
+
+	for (uint32_t i = 0; i < nats->definition_count; i++) {
+		const struct nats_definition *d = nats->definitions[i];
+
+		if (d->consumer.length > 0)
+			continue;
+		streams++;
+		if (strcmp(nats_string(d->config, "storage"), "file") == 0)
+			reserved_storage += nats_positive(d->config, "max_bytes");
+		else
+			reserved_memory += nats_positive(d->config, "max_bytes");
+	}
+	set_number(account, "streams", streams);
+	set_number(account, "consumers", nats->definition_count - streams);
+	set_number(account, "reserved_memory", reserved_memory);
+	set_number(account, "reserved_storage", reserved_storage);
+}
+
+json_t *nats_report_account(const struct rp_nats *nats)
+{
+	const struct rp_nats_node *node = nats->config.node;
+	json_t *account = json_object();
+	json_t *api = json_object();
+
+	set_number(account, "memory", node->memory_bytes);
+	set_number(account, "storage", node->storage_bytes);
+	count_definitions(account, nats);
+	json_object_set_new(account, "limits", account_limits(&nats->settings));
+	set_number(api, "total", node->api_requests);
+	set_number(api, "errors", node->api_errors);
+	json_object_set_new(account, "api", api);
+	return account;
+}
+
+/* ---- Copies ---- */
+
+static json_t *replica_json(const struct rp_nats *nats, const struct rp_queue_copy *copy)
+{
+	json_t *replica = json_object();
+
+	json_object_set_new(replica, "name", nats_node_name_json(nats, copy->node));
+	json_object_set_new(replica, "peer", json_sprintf("%" RP_PRI_NODE, copy->node));
+	json_object_set_new(replica, "current", json_boolean(copy->is_in_sync));
+	set_number(replica, "active", copy->silent_ns);
+	if (!copy->is_reachable)
+		json_object_set_new(replica, "offline", json_true());
+	if (copy->lag > 0)
+		set_number(replica, "lag", copy->lag);
+	return replica;
+}
+
+json_t *nats_report_cluster(const struct rp_nats *nats, uint64_t dispatcher, struct rp_span copies)
+{
+	const struct rp_queue_copy *list = (const void *)copies.data;
+	size_t count = copies.length / sizeof(*list);
+	json_t *cluster = json_object();
+	json_t *replicas = json_array();
+
+	json_object_set_new(cluster, "name", nats_cluster_name_json(nats));
+	if (dispatcher)
+		json_object_set_new(cluster, "leader", nats_node_name_json(nats, dispatcher));
+	for (size_t i = 0; i < count; i++)
+		json_array_append_new(replicas, replica_json(nats, &list[i]));
+	if (count > 0)
+		json_object_set(cluster, "replicas", replicas);
+	json_decref(replicas);
+	return cluster;
+}

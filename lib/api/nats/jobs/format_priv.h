@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The text formats of jobs over NATS: names, attributes, errors (docs/reference/nats-jobs.md). */
+
+#include <api/nats/conn/output_priv.h>
+
+#define JOB_PREFIX "$RP."
+#define JOB_TIMEOUT_HEADER "Ringpost-Timeout-Ms"
+#define JOB_TOKEN_BYTES 32
+/** The size of the longest queue name or message key with escapes. */
+#define JOB_ESCAPED_BYTES_MAX (3 * 255)
+
+/** A refusal or a failure, as the client gets it. */
+struct job_error {
+	struct rp_span code, reason;
+	char text[384]; /**< Holds a formatted reason. */
+};
+
+/** Fills in an error with a static code, and returns false. */
+bool job_fail_with(struct job_error *error, const char *code, const char *format, ...)
+	__attribute__((format(printf, 3, 4)));
+
+/** Fills in the error for a command that a queue has not confirmed, and returns false. `queue` may
+ * be empty. */
+bool job_fail_by_status(struct job_error *error, struct rp_span queue, enum rp_qstatus status);
+
+/** Returns true if the client may be a worker of a queue. Otherwise counts a denial. */
+bool job_may_work(struct rp_nats_conn *conn, struct rp_span queue, struct job_error *error);
+
+/** Removes the first token from a subject. Returns false unless the token is a 64-bit number. */
+bool job_take_number(struct rp_span *subject, uint64_t *out);
+
+/** Writes a name as subject tokens, and returns the address after them. */
+uint8_t *job_escape(uint8_t *out, struct rp_span name);
+
+/** Returns NULL, or a static text that says why a name cannot be that of a job's queue. */
+const char *job_queue_fault(const struct rp_nats_conn *conn, struct rp_span name);
+
+/**
+ * Decodes the name of a queue from subject tokens, and checks the name.
+ *
+ * @param buffer Receives the name if the tokens have escapes.
+ * @param name Receives the name, which points into `tokens` or `buffer`.
+ */
+bool job_queue_read(struct rp_nats_conn *conn, struct rp_span tokens,
+	uint8_t buffer[RP_NAME_BYTES_MAX], struct rp_span *name, struct job_error *error);
+
+/**
+ * Derives the UUID of a consumer from a client's token and from the user's name, so that neither
+ * another user nor a listing of consumers leads to the same UUID.
+ *
+ * @return False unless the token consists of JOB_TOKEN_BYTES hexadecimal digits.
+ */
+bool job_uuid_of(
+	const struct rp_nats_conn *conn, struct rp_span token, uint8_t uuid[RP_UUID_BYTES]);
+
+/** Writes a random token. */
+void job_token_new(struct rp_nats *nats, uint8_t token[JOB_TOKEN_BYTES]);
+
+/**
+ * Reads a job or a plain message, and checks the client's permissions.
+ *
+ * @param r Has the queue, and receives the rest. The spans point into the message and into
+ *   rp_nats.header_list. `ttl_us` stays as it is without a header, and `key` is empty without one.
+ */
+bool job_request_read(struct rp_nats_conn *conn, const struct nats_message *m, bool is_job,
+	struct rp_job_request *r, struct job_error *error);
+
+/** Returns true if the headers of a reply report an error, to which `error` then points. */
+bool job_reply_has_error(struct rp_nats *nats, struct rp_span block, struct job_error *error);
+
+/**
+ * Starts a message. The caller writes `payload_bytes` bytes at the returned address, and then calls
+ * job_message_end() with the address after them.
+ *
+ * @param address "SUBJECT SID" or "SUBJECT SID REPLY".
+ * @param headers A header block, which is left out for a client without headers. May be empty.
+ * @param copied_bytes The part of `payload_bytes` that needs room; see nats_output_put().
+ */
+uint8_t *job_message_begin(struct rp_nats_conn *conn, struct rp_span address,
+	struct rp_span headers, size_t payload_bytes, size_t copied_bytes);
+
+/** Sends the message that job_message_begin() has started. */
+static inline void job_message_end(struct rp_nats_conn *conn, uint8_t *end)
+{
+	nats_output_commit(conn, rp_span_write(end, SPAN("\r\n")));
+}
+
+/** Answers a request with an error. Without an address or headers, the client gets -ERR. */
+void job_send_error(struct rp_nats_conn *conn, struct rp_span to, const struct job_error *error);

@@ -1,0 +1,556 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The requesters of jobs over NATS. See requester_priv.h. */
+
+#include <errno.h>
+#include <stdio.h>
+
+#include <api/nats/core/inbox_priv.h>
+#include <api/nats/jobs/requester_priv.h>
+#include <base/util/alloc.h>
+#include <api/nats/conn/request_priv.h>
+
+#define TTL_MS_DEFAULT 30000
+/* The limit on a requester's jobs. A resume or a close handles all jobs in the same iteration. */
+#define JOBS_MAX 32768
+/* A requester is asked to confirm after this many bytes, in which an event counts as EVENT_BYTES.
+ */
+#define MARK_BYTES (64u << 10)
+#define EVENT_BYTES 256
+
+struct requester {
+	struct job_session session;
+	struct rp_inbox inbox;
+	struct rp_hash_key id_key; /* Turns the number of a job into the job's id, at any node. */
+	uint32_t job_count;
+	uint64_t taken_event, marked_event, unmarked_bytes;
+};
+
+struct submitted {
+	struct rp_job job;
+	uint64_t number;	    /* 0 in a basic session. */
+	bool answered;		    /* An error has been sent, so later chunks are dropped. */
+	struct nats_parts response; /* The chunks for a basic requester. */
+	uint8_t queue_bytes;	    /* 0 for a job that the requester has resumed. */
+	uint16_t reply_bytes;
+	uint8_t reply[]; /* The address of a basic requester's reply, and the queue's name. */
+};
+
+static struct requester *requester_of(const struct rp_job *job)
+{
+	return RP_CONTAINER_OF(job->inbox, struct requester, inbox);
+}
+
+static struct submitted *submitted_of(struct rp_job *job)
+{
+	return RP_CONTAINER_OF(job, struct submitted, job);
+}
+
+static struct submitted *submitted_new(
+	struct requester *r, uint64_t number, struct rp_span queue, struct rp_span reply)
+{
+	size_t bytes = sizeof(struct submitted) + reply.length + queue.length;
+	struct submitted *j = rp_malloc(bytes);
+
+	*j = (struct submitted){.number = number,
+		.queue_bytes = (uint8_t)queue.length,
+		.reply_bytes = (uint16_t)reply.length};
+	rp_list_init(&j->response.older);
+	rp_span_write(rp_span_write(j->reply, reply), queue);
+	nats_charge(r->session.conn, (int64_t)bytes);
+	r->job_count++;
+	return j;
+}
+
+static void submitted_free(struct requester *r, struct submitted *j)
+{
+	if (j->response.bytes > 0)
+		nats_parts_free(r->session.conn, &j->response);
+	nats_charge(r->session.conn, -(int64_t)(sizeof(*j) + j->reply_bytes + j->queue_bytes));
+	r->job_count--;
+	free(j);
+}
+
+static uint64_t id_of(const struct requester *r, uint64_t number)
+{
+	return rp_hash_u64(&r->id_key, number) >> 1 | 1;
+}
+
+/* ---- Responses ---- */
+
+static void send_error_event(struct requester *r, uint64_t number, const struct job_error *error)
+{
+	const struct job_event e = {.verb = SPAN("error"), .count = 1, .numbers = {number}};
+	struct rp_nats_conn *conn = r->session.conn;
+	size_t bytes = error->code.length + 1 + error->reason.length;
+	uint8_t *p = job_event_begin(conn, r->session.by_key.key, &e, bytes, bytes);
+
+	for (size_t i = 0; i < error->code.length; i++)
+		*p++ = error->code.data[i] == '\n' ? ' ' : error->code.data[i];
+	*p++ = '\n';
+	job_message_end(conn, rp_span_write(p, error->reason));
+}
+
+static void send_error(struct submitted *j, const struct job_error *error)
+{
+	struct requester *r = requester_of(&j->job);
+
+	r->session.conn->nats->counters.jobs_failed += !j->answered;
+	if (j->number)
+		send_error_event(r, j->number, error);
+	else if (!j->answered)
+		job_send_error(r->session.conn, (struct rp_span){j->reply, j->reply_bytes}, error);
+	j->answered = true;
+}
+
+static void send_failure(struct submitted *j, const struct rp_message *chunk)
+{
+	struct job_error error;
+
+	error.code = chunk->key;
+	error.reason = rp_message_body(chunk);
+	send_error(j, &error);
+}
+
+/*
+ * Sends the first `count` chunks of a delivery as an event. `bytes` is the size of their bodies,
+ * and `last` is the last of those bodies.
+ */
+static void send_chunks(struct submitted *j, const struct rp_queue_delivery *d, uint32_t count,
+	size_t bytes, struct rp_span last, bool is_final)
+{
+	const struct job_event e = {.verb = is_final ? SPAN("final") : SPAN("chunks"),
+		.count = 3,
+		.numbers = {j->number, d->number, count}};
+	const struct job_session *s = &requester_of(&j->job)->session;
+	size_t earlier_bytes = bytes - last.length + (count - 1) * sizeof(uint32_t);
+	uint8_t *p = job_event_begin(s->conn, s->by_key.key, &e, earlier_bytes + last.length,
+		earlier_bytes + nats_copied_bytes(d->buffer, last));
+
+	for (struct rp_span batch = d->batch; count > 1; count--) {
+		const struct rp_message m = rp_batch_take(&batch);
+		const struct rp_span body = rp_message_body(&m);
+		const uint32_t length = htobe32((uint32_t)body.length);
+
+		p = rp_span_write(p, (struct rp_span){(const uint8_t *)&length, sizeof(length)});
+		p = rp_span_write(p, body);
+	}
+	job_message_end(s->conn, nats_output_put(s->conn, p, d->buffer, last));
+}
+
+static void send_mark(struct requester *r)
+{
+	if (r->marked_event == r->taken_event)
+		return;
+	r->marked_event = r->taken_event;
+	r->unmarked_bytes = 0;
+	job_event_send(&r->session,
+		&(struct job_event){.verb = SPAN("mark"), .count = 1, .numbers = {r->marked_event}},
+		SPAN(""));
+}
+
+static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
+{
+	struct requester *r = requester_of(job);
+	struct rp_span batch = d->batch, body = {0};
+	struct rp_message last = {0};
+	uint32_t count = 0;
+	size_t bytes = 0;
+
+	if (!job_session_has_space(&r->session))
+		return 0;
+	while (count < d->count && !((last = rp_batch_take(&batch)).flags & RP_MESSAGE_FAILED)) {
+		body = rp_message_body(&last);
+		bytes += body.length;
+		count++;
+	}
+	if (count > 0)
+		send_chunks(
+			submitted_of(job), d, count, bytes, body, count == d->count && d->ends_job);
+	if (count < d->count)
+		send_failure(submitted_of(job), &last);
+	r->taken_event = d->first_event + 2ull * (d->count - 1);
+	r->unmarked_bytes += d->batch.length + EVENT_BYTES;
+	if (r->unmarked_bytes >= MARK_BYTES)
+		send_mark(r);
+	else
+		job_session_tick_in(&r->session, JOB_LINGER_NS);
+	return d->count;
+}
+
+/* Adds a chunk to the joined response of a basic requester, and sends a complete response. */
+static void join(struct submitted *j, const struct rp_message *m, struct rp_buffer *buffer)
+{
+	struct rp_nats_conn *conn = requester_of(&j->job)->session.conn;
+	const struct rp_span body = rp_message_body(m), to = {j->reply, j->reply_bytes};
+	struct nats_parts *parts = &j->response;
+	uint32_t bytes_max = conn->nats->settings.payload_bytes_max;
+	struct job_error error;
+	uint8_t *p;
+
+	if (m->flags & RP_MESSAGE_FAILED) {
+		send_failure(j, m);
+	} else if (parts->bytes + body.length > bytes_max) {
+		job_fail_with(&error, "TOO_LARGE",
+			"the joined response exceeds limits.message_bytes (%u); stream the job with an SDK",
+			bytes_max);
+		send_error(j, &error);
+		rp_job_cancel(&j->job);
+	} else if ((m->flags & RP_MESSAGE_FINAL) && parts->bytes == 0) {
+		p = job_message_begin(
+			conn, to, SPAN(""), body.length, nats_copied_bytes(buffer, body));
+		job_message_end(conn, nats_output_put(conn, p, buffer, body));
+	} else {
+		nats_parts_add(conn, parts, buffer, body);
+		if (!(m->flags & RP_MESSAGE_FINAL))
+			return;
+		p = job_message_begin(conn, to, SPAN(""), parts->bytes, parts->newest.length);
+		job_message_end(conn, nats_parts_put(conn, p, parts));
+	}
+}
+
+static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
+{
+	struct submitted *j = submitted_of(job);
+	struct rp_span batch = d->batch;
+
+	if (!job_session_has_space(&requester_of(job)->session))
+		return 0;
+	for (uint32_t i = 0; i < d->count && !j->answered; i++) {
+		const struct rp_message m = rp_batch_take(&batch);
+
+		join(j, &m, d->buffer);
+	}
+	rp_subscriber_written(&job->inbox->subscriber, d->first_event + 2ull * (d->count - 1));
+	return d->count;
+}
+
+static void on_lost(struct rp_job *job, enum rp_qstatus status)
+{
+	struct submitted *j = submitted_of(job);
+	struct job_error error;
+
+	job_fail_by_status(
+		&error, (struct rp_span){j->reply + j->reply_bytes, j->queue_bytes}, status);
+	send_error(j, &error);
+}
+
+static void on_released(struct rp_job *job)
+{
+	submitted_free(requester_of(job), submitted_of(job));
+}
+
+static void on_ended(struct rp_inbox *inbox, enum rp_queue_end reason)
+{
+	job_session_on_ended(&RP_CONTAINER_OF(inbox, struct requester, inbox)->session, reason);
+}
+
+/* ---- Sessions ---- */
+
+static void on_tick(struct job_session *s)
+{
+	if (!s->why)
+		send_mark((struct requester *)s);
+}
+
+static bool has_jobs(const struct job_session *s)
+{
+	return ((const struct requester *)s)->job_count > 0;
+}
+
+static void on_close(struct job_session *s, enum rp_queue_close how)
+{
+	rp_inbox_close(&((struct requester *)s)->inbox,
+		job_session_is_basic(s) ? RP_QUEUE_CLOSE_CRASHED : how);
+}
+
+static struct requester *requester_new(
+	struct rp_nats_conn *conn, uint64_t key, struct job_error *error)
+{
+	static const struct job_role role = {on_tick, has_jobs, on_close, false};
+	static const struct rp_inbox_ops basic = {on_basic_chunks, on_lost, on_released, NULL};
+	static const struct rp_inbox_ops full = {on_chunks, on_lost, on_released, on_ended};
+	const struct rp_client_info client =
+		rp_client_info_of(conn->address, rp_rights_user(conn->rights));
+	struct requester *r = job_session_new(conn, &role, key, sizeof(*r), error);
+
+	if (!r)
+		return NULL;
+	rp_inbox_init(&r->inbox, conn->nats->config.service, key == JOB_BASIC_KEY ? &basic : &full,
+		&client);
+	r->session.subscriber = &r->inbox.subscriber;
+	return r;
+}
+
+/* Adds the jobs that a resuming requester has listed. Returns false if the list is malformed. */
+static bool adopt(struct requester *r, struct rp_span jobs)
+{
+	if (!rp_json_is(jobs, '['))
+		return jobs.length == 0;
+	for (struct rp_span pair; (pair = rp_json_next(&jobs)).length > 0;) {
+		uint64_t number, chunks, id;
+
+		if (!rp_json_is(pair, '[') || !rp_json_unsigned(rp_json_next(&pair), &number) ||
+			number == 0 || !rp_json_unsigned(rp_json_next(&pair), &chunks) ||
+			chunks > UINT32_MAX || rp_inbox_find(&r->inbox, id = id_of(r, number)))
+			return false;
+		/* The list also has jobs that have ended, or that have never arrived. */
+		if (r->job_count == 2 * JOBS_MAX)
+			return false;
+		rp_inbox_adopt(&r->inbox, &submitted_new(r, number, SPAN(""), SPAN(""))->job, id,
+			(uint32_t)chunks);
+		r->session.last_job = RP_MAX(r->session.last_job, number);
+	}
+	return true;
+}
+
+int job_requester_open(
+	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error)
+{
+	uint8_t text[2 * RP_INBOX_NAME_BYTES];
+	const struct rp_span name = job_string_read(text, sizeof(text), open->inbox);
+	struct requester *r = requester_new(conn, open->session, error);
+	int rc = -EINVAL;
+
+	if (!r)
+		return rc;
+	memcpy(&r->id_key, open->uuid, RP_UUID_BYTES);
+	if (adopt(r, open->jobs) && (name.length > 0 || r->job_count == 0))
+		rc = rp_inbox_open(&r->inbox, name, open->uuid);
+	if (rc == 0) {
+		job_send_open(&r->session, (struct rp_span){r->inbox.name, sizeof(r->inbox.name)});
+		return 0;
+	}
+	job_session_free(&r->session, RP_QUEUE_CLOSE_LOST);
+	job_fail_with(error, "INVALID_ARGUMENT",
+		"open: a resume needs the earlier inbox, and a list of up to 65536 distinct [job, chunks] pairs");
+	return rc;
+}
+
+/* ---- Submitting ---- */
+
+/* Reads and checks a job or a plain message. `name` receives the decoded name of the queue. */
+static bool request_read(struct rp_nats_conn *conn, struct rp_span queue,
+	const struct nats_message *m, bool is_job, uint8_t name[RP_NAME_BYTES_MAX],
+	struct rp_job_request *request, struct job_error *error)
+{
+	const struct rp_nats_config *config = &conn->nats->config;
+	uint64_t ttl_ms;
+
+	conn->nats->budget -= JOB_COMMAND_COST;
+	if (!job_queue_read(conn, queue, name, &request->queue, error) ||
+		!job_request_read(conn, m, is_job, request, error))
+		return false;
+	if (is_job && request->fields.ttl_us == 0) {
+		ttl_ms = config->policy(config->ctx, request->queue).job_ttl_ms;
+		request->fields.ttl_us = 1000 * (ttl_ms ? ttl_ms : TTL_MS_DEFAULT);
+	}
+	/* A stopping node without peers has disconnected the idle workers, so the job could not
+	 * run. */
+	if (is_job && conn->state > CONN_OPEN && conn->nats->settings.alone)
+		return job_fail_with(
+			error, "UNAVAILABLE", "the node is stopping, and no other node serves");
+	return conn->state < CONN_REFUSING ||
+	       job_fail_with(error, "UNAVAILABLE", "the node is draining; connect to another node");
+}
+
+static bool has_room(const struct requester *r, struct job_error *error)
+{
+	return r->job_count < JOBS_MAX ||
+	       job_fail_with(error, "OVERLOADED",
+		       "the requester has %d jobs; wait for some of them to end", JOBS_MAX);
+}
+
+static int submit(struct requester *r, struct submitted *j, struct rp_job_request *request)
+{
+	int rc = rp_inbox_submit(&r->inbox, &j->job, request);
+
+	if (rc != 0)
+		submitted_free(r, j);
+	r->session.conn->nats->counters.jobs += rc == 0;
+	return rc;
+}
+
+static int execute_submit(struct requester *r, uint64_t number, struct rp_span arguments,
+	const struct nats_message *m)
+{
+	struct rp_job_request request = {.fields.job_id = id_of(r, number)};
+	bool is_resent = number <= r->session.last_job;
+	struct rp_job *job = is_resent ? rp_inbox_find(&r->inbox, request.fields.job_id) : NULL;
+	uint8_t name[RP_NAME_BYTES_MAX];
+	struct job_error error;
+	uint64_t ttl_ms;
+	int rc = 0;
+
+	if (!job_take_number(&arguments, &ttl_ms))
+		return -EINVAL;
+	if (is_resent && !job)
+		return 0;
+	request.fields.ttl_us = 1000 * RP_MIN(ttl_ms, (uint64_t)RP_PROCESS_LEFT_US_MAX / 1000);
+	if (request_read(r->session.conn, arguments, m, true, name, &request, &error) &&
+		(job || has_room(r, &error))) {
+		rc = job ? rp_inbox_resubmit(job, &request)
+			 : submit(r, submitted_new(r, number, request.queue, SPAN("")), &request);
+	} else if (job) {
+		send_error(submitted_of(job), &error);
+		rp_job_drop(job);
+	} else {
+		r->session.conn->nats->counters.jobs_failed++;
+		send_error_event(r, number, &error);
+	}
+	if (rc == 0)
+		r->session.last_job = RP_MAX(r->session.last_job, number);
+	return rc;
+}
+
+int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
+	const struct nats_message *m)
+{
+	struct requester *r = (struct requester *)s;
+	bool is_pause = rp_span_equal(verb, SPAN("pause"));
+	struct job_error error;
+	struct rp_job *job;
+	uint64_t number;
+
+	if (!job_take_number(&arguments, &number) || number == 0)
+		return -EINVAL;
+	if (rp_span_equal(verb, SPAN("submit")))
+		return execute_submit(r, number, arguments, m);
+	if (rp_span_equal(verb, SPAN("mark"))) {
+		rp_subscriber_written(s->subscriber, RP_MIN(number, r->marked_event));
+		return 0;
+	}
+	s->conn->nats->budget -= JOB_COMMAND_COST;
+	job = rp_inbox_find(&r->inbox, id_of(r, number));
+	if (is_pause || rp_span_equal(verb, SPAN("continue"))) {
+		if (job)
+			rp_job_pause(job, is_pause);
+	} else if (!rp_span_equal(verb, SPAN("cancel"))) {
+		return -EINVAL;
+	} else if (job) {
+		job_fail_with(&error, "CANCELLED", "the requester has cancelled the job");
+		send_error(submitted_of(job), &error);
+		rp_job_drop(job);
+	}
+	return 0;
+}
+
+static void on_detached(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	struct job_error error;
+
+	if (result->status == RP_Q_OK)
+		return;
+	r->conn->nats->counters.jobs_failed++;
+	job_fail_by_status(&error, r->command.queue, result->status);
+	job_send_error(r->conn, SPAN(""), &error);
+}
+
+/* Submits a job whose response nobody waits for. */
+static bool submit_detached(struct rp_nats_conn *conn, struct rp_job_request *request)
+{
+	struct rp_operation *op = nats_operation_new(
+		conn, request->value.length + request->fields.headers.length, on_detached);
+	uint8_t key[JOB_TOKEN_BYTES];
+
+	job_token_new(conn->nats, key);
+	request->key = (struct rp_span){key, sizeof(key)};
+	if (rp_service_submit_job(conn->nats->config.service, op, request) != 0) {
+		nats_operation_free(op);
+		return false;
+	}
+	conn->nats->counters.jobs++;
+	return true;
+}
+
+bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
+{
+	struct requester *r = (struct requester *)job_session_find(conn, JOB_BASIC_KEY);
+	struct rp_job_request request = {0};
+	uint8_t name[RP_NAME_BYTES_MAX];
+	struct nats_reply reply;
+	struct job_error error;
+	struct nats_inbox *inbox = nats_inbox_find(conn, m->reply, &reply);
+
+	conn->published_ns = conn->nats->now_ns;
+	if (!request_read(conn, queue, m, true, name, &request, &error) ||
+		(inbox && ((!r && !(r = requester_new(conn, JOB_BASIC_KEY, &error))) ||
+				  !has_room(r, &error)))) {
+		conn->nats->counters.jobs_failed++;
+		job_send_error(conn, nats_reply_span(&reply), &error);
+	} else if (!inbox && m->reply.length > 0) {
+		nats_send_violation(conn, "Publish", m->subject,
+			"the reply of a job goes only to its requester's connection; subscribe to the "
+			"reply subject there");
+	} else if (!inbox) {
+		return submit_detached(conn, &request);
+	} else if (submit(r, submitted_new(r, 0, request.queue, nats_reply_span(&reply)),
+			   &request) != 0) {
+		return false;
+	}
+	if (inbox)
+		nats_inbox_count(conn, inbox);
+	return true;
+}
+
+/* ---- Plain messages ---- */
+
+static void on_published(const struct nats_request *r, const struct rp_queue_result *result)
+{
+	struct job_error error;
+	char text[48];
+
+	if (result->status != RP_Q_OK) {
+		r->conn->nats->counters.publishes_refused++;
+		job_fail_by_status(&error, r->command.queue, result->status);
+		job_send_error(r->conn, r->command.data, &error);
+		return;
+	}
+	r->conn->nats->counters.publishes++;
+	snprintf(text, sizeof(text), "{\"id\":\"%" PRIu64 "\"}",
+		result->data.length == sizeof(struct rp_queue_published)
+			? ((const struct rp_queue_published *)result->data.data)->id
+			: result->first_id);
+	nats_send_reply(r->conn, r->command.data, nats_span(text));
+}
+
+void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m)
+{
+	struct rp_bytebuf *head = &conn->nats->header_block;
+	uint8_t name[RP_NAME_BYTES_MAX], key[JOB_TOKEN_BYTES], *p;
+	struct rp_job_request r = {0};
+	struct nats_reply reply;
+	struct job_error error;
+
+	conn->published_ns = conn->nats->now_ns;
+	nats_inbox_reserve(conn, m->reply, &reply);
+	if (!request_read(conn, queue, m, false, name, &r, &error)) {
+		conn->nats->counters.publishes_refused++;
+		job_send_error(conn, nats_reply_span(&reply), &error);
+		return;
+	}
+	if (r.key.length == 0) {
+		job_token_new(conn->nats, key);
+		r.key = (struct rp_span){key, sizeof(key)};
+	}
+	head->length = 0;
+	p = nats_buffer_append(NULL, head,
+		sizeof(struct rp_queue_publish) + sizeof(struct rp_message_header) + r.key.length +
+			rp_fields_size(&r.fields));
+	*(struct rp_queue_publish *)p = (struct rp_queue_publish){1, RP_QUEUE_PUBLISH_WANT_IDS};
+	p += sizeof(struct rp_queue_publish);
+	*(struct rp_message_header *)p = (struct rp_message_header){
+		.value_bytes = (uint32_t)r.value.length,
+		.fields_bytes = (uint16_t)rp_fields_size(&r.fields),
+		.key_bytes = (uint8_t)r.key.length,
+		.flags = rp_fields_write(
+			rp_span_write(p + sizeof(struct rp_message_header), r.key), &r.fields)};
+	nats_submit(conn, &(struct nats_command){.type = RP_QUEUE_PUBLISH,
+				  .queue = r.queue,
+				  .hash = rp_queue_hash(r.queue.data, r.queue.length),
+				  .head = rp_bytebuf_span(head),
+				  .rest = r.value,
+				  .buffer = r.buffer,
+				  .done = on_published,
+				  .data = nats_reply_span(&reply)});
+}

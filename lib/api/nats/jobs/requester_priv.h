@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The requesters of jobs over NATS, at both levels, and the publishes to $RP.PUB. */
+
+#include <api/nats/jobs/session_priv.h>
+
+/** Executes a message to $RP.JOB.`queue`. Returns false if the message has to wait. */
+bool job_request(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m);
+
+/** Executes a message to $RP.PUB.`queue`. */
+void job_publish(struct rp_nats_conn *conn, struct rp_span queue, const struct nats_message *m);
+
+/**
+ * Opens the session of a requester.
+ *
+ * @return 0, -EAGAIN if the command has to wait, or -EINVAL with an error.
+ */
+int job_requester_open(
+	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error);
+
+/**
+ * Executes a command of a requester's session.
+ *
+ * @param arguments The tokens of the subject after the verb.
+ * @return 0, -EAGAIN if the command has to wait, or -EINVAL if the command is malformed.
+ */
+int job_requester_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
+	const struct nats_message *m);

@@ -1,0 +1,194 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The table, the events and the end of job sessions. See session_priv.h. */
+
+#include <stdio.h>
+
+#include <base/util/alloc.h>
+#include <api/nats/jobs/session_priv.h>
+
+#define SESSIONS_PER_CONNECTION_MAX 16384
+#define SESSIONS_PER_NODE_MAX 65536
+
+/* ---- Events ---- */
+
+uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
+	size_t payload_bytes, size_t copied_bytes)
+{
+	uint8_t address[256 + JOB_ESCAPED_BYTES_MAX], *p;
+
+	p = nats_put_number(rp_span_write(address, SPAN(JOB_PREFIX "E.")), session);
+	*p++ = '.';
+	p = rp_span_write(p, e->verb);
+	for (unsigned i = 0; i < e->count; i++) {
+		*p++ = '.';
+		p = nats_put_number(p, e->numbers[i]);
+	}
+	if (e->key.length > 0) {
+		*p++ = '.';
+		p = job_escape(p, e->key);
+	}
+	*p++ = ' ';
+	p = rp_span_write(p, (struct rp_span){conn->jobs.sid, conn->jobs.sid_bytes});
+	return job_message_begin(conn, (struct rp_span){address, (size_t)(p - address)}, e->headers,
+		payload_bytes, copied_bytes);
+}
+
+void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload)
+{
+	uint8_t *p = job_event_begin(
+		s->conn, s->by_key.key, e, payload.length, nats_copied_bytes(e->buffer, payload));
+
+	job_message_end(s->conn, nats_output_put(s->conn, p, e->buffer, payload));
+}
+
+void job_send_open(const struct job_session *s, struct rp_span inbox)
+{
+	char text[64 + RP_INBOX_NAME_BYTES];
+
+	snprintf(text, sizeof(text), "{\"message_bytes\":%u%s%.*s%s}",
+		s->conn->nats->settings.payload_bytes_max, inbox.length ? ",\"inbox\":\"" : "",
+		SPAN_ARGS(inbox), inbox.length ? "\"" : "");
+	job_event_send(s, &(struct job_event){.verb = SPAN("open")}, nats_span(text));
+}
+
+void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
+	const struct job_error *error)
+{
+	char verb[48];
+	struct job_event e = {.count = 1, .numbers = {last_job}};
+
+	snprintf(verb, sizeof(verb), "closed.%.*s", SPAN_ARGS(error->code));
+	e.verb = nats_span(verb);
+	job_message_end(conn, rp_span_write(job_event_begin(conn, session, &e, error->reason.length,
+						    error->reason.length),
+				      error->reason));
+}
+
+/* ---- The life of a session ---- */
+
+static void on_timer(struct nats_timer *timer)
+{
+	struct job_session *s = RP_CONTAINER_OF(timer, struct job_session, timer);
+
+	s->role->tick(s);
+	if (!s->why)
+		return;
+	if (!job_session_is_basic(s))
+		job_send_closed(s->conn, s->by_key.key, s->last_job,
+			&(struct job_error){
+				.code = nats_span(s->why), .reason = nats_span(s->reason)});
+	job_session_free(s, s->how);
+}
+
+void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, uint64_t key,
+	size_t bytes, struct job_error *error)
+{
+	struct rp_nats_node *node = conn->nats->config.node;
+	struct job_session *s;
+
+	conn->nats->budget -= 8 * JOB_COMMAND_COST;
+	if (conn->jobs.by_key.count >= SESSIONS_PER_CONNECTION_MAX ||
+		node->job_sessions >= SESSIONS_PER_NODE_MAX) {
+		job_fail_with(error, "OVERLOADED",
+			"a connection may have %d requesters and workers, and a node %d; close some",
+			SESSIONS_PER_CONNECTION_MAX, SESSIONS_PER_NODE_MAX);
+		return NULL;
+	}
+	s = memset(rp_malloc(bytes), 0, bytes);
+	*s = (struct job_session){.conn = conn, .role = role, .bytes = bytes};
+	rp_hmap_add(&conn->jobs.by_key, &s->by_key, key);
+	rp_list_push_back(&conn->jobs.all, &s->link);
+	rp_list_init(&s->blocked);
+	nats_timer_init(&s->timer, on_timer);
+	nats_charge(conn, (int64_t)bytes);
+	node->job_sessions++;
+	return s;
+}
+
+void job_session_free(struct job_session *s, enum rp_queue_close how)
+{
+	struct rp_nats_conn *conn = s->conn;
+
+	s->role->close(s, how);
+	rp_hmap_remove(&conn->jobs.by_key, &s->by_key);
+	if (conn->jobs.by_key.count == 0)
+		rp_hmap_free(&conn->jobs.by_key);
+	rp_list_remove(&s->link);
+	rp_list_remove(&s->blocked);
+	nats_timer_set(conn->nats, &s->timer, RP_NEVER);
+	nats_charge(conn, -(int64_t)s->bytes);
+	conn->nats->config.node->job_sessions--;
+	free(s);
+	/* A closed connection waits for its sessions. */
+	nats_resume(conn);
+}
+
+void job_session_tick_in(struct job_session *s, uint64_t delay_ns)
+{
+	uint64_t at_ns = s->conn->nats->now_ns + delay_ns;
+
+	if (!rp_wheel_armed(&s->timer.node) || at_ns < s->timer.node.deadline_ns)
+		nats_timer_set(s->conn->nats, &s->timer, at_ns);
+}
+
+void job_session_end(
+	struct job_session *s, const char *why, const char *reason, enum rp_queue_close how)
+{
+	if (s->why)
+		return;
+	s->why = why;
+	s->reason = reason;
+	s->how = how;
+	job_session_tick_in(s, 0);
+}
+
+void job_session_on_ended(struct job_session *s, enum rp_queue_end reason)
+{
+	static const char *const words[] = {
+		[RP_QUEUE_END_REPLACED] = "REPLACED",
+		[RP_QUEUE_END_REMOVED] = "REMOVED",
+		[RP_QUEUE_END_LIMIT] = "OVERLOADED",
+		[RP_QUEUE_END_QUOTA] = "OVERLOADED",
+		[RP_QUEUE_END_OUTPUTS_LOST] = "lost",
+		[RP_QUEUE_END_DRAINING] = "retry",
+		[RP_QUEUE_END_UNAVAILABLE] = "retry",
+	};
+
+	if (reason == RP_QUEUE_END_OUTPUTS_LOST) {
+		job_session_end(s, words[reason],
+			"the requester's inbox was lost with its node, or has expired",
+			RP_QUEUE_CLOSE_LEFT);
+		return;
+	}
+	if (reason >= RP_QUEUE_END_DRAINING && !s->why) {
+		s->conn->jobs.must_move = true;
+		nats_conn_check_in(s->conn, 0);
+	}
+	job_session_end(s, words[reason], rp_queue_end_text(reason), RP_QUEUE_CLOSE_EVICTED);
+}
+
+/* ---- Backpressure ---- */
+
+static bool is_congested(const struct rp_nats_conn *conn)
+{
+	return nats_output_bytes(conn) >= OUTPUT_CONGESTED_BYTES;
+}
+
+bool job_session_has_space(struct job_session *s)
+{
+	if (s->why)
+		return false;
+	if (!is_congested(s->conn))
+		return true;
+	if (rp_list_empty(&s->blocked))
+		rp_list_push_back(&s->conn->jobs.blocked, &s->blocked);
+	return false;
+}
+
+void job_sessions_unblock(struct rp_nats_conn *conn)
+{
+	for (struct rp_list *n;
+		!is_congested(conn) && (n = rp_list_pop_front(&conn->jobs.blocked));)
+		rp_subscriber_writable(rp_list_entry(n, struct job_session, blocked)->subscriber);
+}

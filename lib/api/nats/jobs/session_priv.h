@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * What the requesters and the workers of a connection have in common: their table, their events and
+ * their end (docs/reference/nats-jobs.md).
+ *
+ * A client of the full protocol opens its sessions itself. The listener also keeps a *basic*
+ * session for the plain requests of a connection, and one for each subscription in a queue group. A
+ * basic session has no events, and cannot resume at another node.
+ *
+ * Most work happens inside callbacks of the service, which must not close a subscription. A session
+ * therefore ends in two steps: job_session_end(), and then its timer.
+ */
+
+#include <api/nats/jobs/format_priv.h>
+#include <model/json.h>
+
+/** A session's lazy notifications, such as the confirmation of a job's end, wait this long. */
+#define JOB_LINGER_NS (5 * RP_NS_PER_MS)
+/** The table keys of basic sessions have this bit, which the number of a session must not have. */
+#define JOB_BASIC_KEY (1ull << 63)
+/** The cost of a command, in the units of rp_nats.budget. */
+#define JOB_COMMAND_COST 384
+
+/** The command `open`. The members are JSON values (model/json.h), and empty if absent. */
+struct job_open {
+	uint64_t session;
+	uint8_t uuid[RP_UUID_BYTES];
+	struct rp_span inbox, jobs;
+	struct rp_span queue, slots, capabilities, revision;
+};
+
+/** Decodes a JSON string into a buffer. Returns nothing for another value, or for a longer text. */
+static inline struct rp_span job_string_read(uint8_t *buffer, size_t size, struct rp_span value)
+{
+	size_t length = rp_json_is(value, '"') ? rp_json_string_read(buffer, size, value) : 0;
+
+	return (struct rp_span){buffer, length < size ? length : 0};
+}
+
+struct job_session;
+
+struct job_role {
+	/** Does the work that waits for the session's timer. */
+	void (*tick)(struct job_session *s);
+	/** Returns true if a job is running that the session's end would fail. */
+	bool (*has_jobs)(const struct job_session *s);
+	/** Closes the subscription, and frees what the role has allocated. */
+	void (*close)(struct job_session *s, enum rp_queue_close how);
+	bool is_worker;
+};
+
+/** The start of a requester or a worker. */
+struct job_session {
+	struct rp_hmap_node by_key; /**< The session's number, or a key with JOB_BASIC_KEY. */
+	struct rp_list link;
+	struct rp_list blocked; /**< Linked while the session waits for space in the output. */
+	struct nats_timer timer;
+	struct rp_nats_conn *conn;
+	const struct job_role *role;
+	struct rp_subscriber *subscriber;
+	size_t bytes;	   /**< The size of the role's struct. */
+	uint64_t last_job; /**< For a requester: the highest job number that has been taken. */
+
+	/* The fields below are set once the session is ending. All texts are static. */
+	const char *why, *reason;
+	enum rp_queue_close how;
+};
+
+/** Returns true for a session that serves plain requests or a queue group. */
+static inline bool job_session_is_basic(const struct job_session *s)
+{
+	return s->by_key.key & JOB_BASIC_KEY;
+}
+
+/** Returns the session with a key, which may be ending, or NULL. */
+static inline struct job_session *job_session_find(const struct rp_nats_conn *conn, uint64_t key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&conn->jobs.by_key, key);
+
+	return n ? RP_CONTAINER_OF(n, struct job_session, by_key) : NULL;
+}
+
+/**
+ * Allocates a zeroed struct of `bytes` bytes that starts with a session. The caller sets
+ * `subscriber`.
+ *
+ * @return The struct, or NULL with an error if there are too many sessions.
+ */
+void *job_session_new(struct rp_nats_conn *conn, const struct job_role *role, uint64_t key,
+	size_t bytes, struct job_error *error);
+
+/** Closes and frees a session without an event. No callback of the service may call this. */
+void job_session_free(struct job_session *s, enum rp_queue_close how);
+
+/** Lets the session's timer send the event `closed` and free the session. The first call counts. */
+void job_session_end(
+	struct job_session *s, const char *why, const char *reason, enum rp_queue_close how);
+
+/** Ends a session whose subscription has ended. */
+void job_session_on_ended(struct job_session *s, enum rp_queue_end reason);
+
+/** Makes the session's timer fire within `delay_ns`. */
+void job_session_tick_in(struct job_session *s, uint64_t delay_ns);
+
+/** Returns true if a session may be given a delivery. Otherwise the service must keep it. */
+bool job_session_has_space(struct job_session *s);
+
+/** Offers the kept deliveries again while the connection's output has space. */
+void job_sessions_unblock(struct rp_nats_conn *conn);
+
+/** An event of the full protocol. */
+struct job_event {
+	struct rp_span verb;
+	unsigned count; /**< The number of `numbers`, which follow the verb. */
+	uint64_t numbers[4];
+	struct rp_span key; /**< Follows the numbers with escapes, unless empty. */
+	struct rp_span headers;
+	struct rp_buffer *buffer; /**< Contains the payload of job_event_send(), or is NULL. */
+};
+
+/** Starts an event for the session with this number, as job_message_begin() does. */
+uint8_t *job_event_begin(struct rp_nats_conn *conn, uint64_t session, const struct job_event *e,
+	size_t payload_bytes, size_t copied_bytes);
+
+/** Sends an event with a payload. */
+void job_event_send(const struct job_session *s, const struct job_event *e, struct rp_span payload);
+
+/** Sends the event `open`. `inbox` is empty for a worker. */
+void job_send_open(const struct job_session *s, struct rp_span inbox);
+
+/** Sends the event `closed` for a session that need not exist. `error` has the word and the reason.
+ */
+void job_send_closed(struct rp_nats_conn *conn, uint64_t session, uint64_t last_job,
+	const struct job_error *error);

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The workers of jobs over NATS, at both levels. */
+
+#include <api/nats/jobs/session_priv.h>
+
+/** Opens the session of a worker. The parameters and the result are as for job_requester_open(). */
+int job_worker_open(
+	struct rp_nats_conn *conn, const struct job_open *open, struct job_error *error);
+
+/**
+ * Executes a command of a worker's session. Consecutive chunks of one job are collected until
+ * job_chunks_flush().
+ *
+ * @param arguments The tokens of the subject after the verb.
+ * @return 0, or -EINVAL if the command is malformed.
+ */
+int job_worker_execute(struct job_session *s, struct rp_span verb, struct rp_span arguments,
+	const struct nats_message *m);
+
+/** Submits the collected chunks. Must be called before the parser returns. */
+void job_chunks_flush(struct rp_nats *nats);
+
+/** Makes a basic worker for a subscription to $RP.JOB.`queue` in a queue group. */
+void job_worker_subscribe(struct rp_nats_conn *conn, struct rp_span subject, struct rp_span queue,
+	struct rp_span sid);
+
+/**
+ * Stops the basic worker with this sid, at once or after `count` deliveries in total.
+ *
+ * @return False if there is no such worker.
+ */
+bool job_worker_unsubscribe(struct rp_nats_conn *conn, struct rp_span sid, uint64_t count);
+
+/** Asks for no further deliveries to a worker's session. */
+void job_worker_stop(struct job_session *s);
+
+/**
+ * Executes the reply of a basic worker, which may have got the job at another node.
+ *
+ * @param address The tokens "TOKEN.ID.QUEUE" of the reply subject.
+ * @param is_job False for the reply to a plain message.
+ * @return False if the message has to wait.
+ */
+bool job_worker_reply(struct rp_nats_conn *conn, struct rp_span address, bool is_job,
+	const struct nats_message *m);

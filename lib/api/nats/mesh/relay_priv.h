@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Carries records (record_priv.h) to the listeners of other shards, on this node and on its peers.
+ *
+ * A shard's address is its node and the first queue hash that belongs to the shard. A shard sends
+ * all its records for a peer on the stream of that hash. The shard at the other end passes each
+ * record on within its node. The records from one shard to another therefore stay in order.
+ */
+
+#include <api/nats/mesh/record_priv.h>
+#include <api/nats/state_priv.h>
+
+/** Prepares the relay of a new listener, and greets the node's shards. */
+void nats_relay_init(struct rp_nats *nats);
+
+/** Forgets the peers, and stops posting to the other shards. */
+void nats_relay_stop(struct rp_nats *nats);
+
+/** Frees the unsent and the unread records. */
+void nats_relay_free(struct rp_nats *nats);
+
+/** Sends a record about an interest or a position to all other shards of this node, and to all
+ * peers. */
+void nats_relay_announce(struct rp_nats *nats, struct nats_record *r, const struct nats_message *m);
+
+/** Sends a record to all shards of one peer. `m` supplies the variable parts, and may be NULL. */
+void nats_relay_to_peer(struct rp_nats *nats, struct nats_peer *peer, struct nats_record *r,
+	const struct nats_message *m);
+
+/** Sends a record to one shard. A message that exceeds a backlog limit is dropped and counted. */
+void nats_relay_send(struct rp_nats *nats, struct nats_address to, struct nats_record *r,
+	const struct nats_message *m);
+
+/** Returns the entry of a reachable node, or NULL. */
+struct nats_peer *nats_relay_peer(const struct rp_nats *nats, uint64_t node);
+
+/** Returns true if a sender should wait for the backlog towards a shard to shrink. */
+bool nats_relay_is_congested(struct rp_nats *nats, struct nats_address to);
+
+/** Returns true if the zone policy keeps a subject from a node. */
+bool nats_relay_is_isolated(const struct rp_nats *nats, struct rp_span subject, uint64_t node);
+
+/** Asks the node's other shards to confirm the records so far, unless a request is open. */
+void nats_relay_sync(struct rp_nats *nats);
+
+/** Passes the records for the node's shards on. Returns true if there were any. */
+bool nats_relay_flush(struct rp_nats *nats);
+
+/**
+ * Takes the next record that has arrived.
+ *
+ * @param m Receives the variable parts. The record and the parts are valid until the next call.
+ * @return The record, or NULL.
+ */
+const struct nats_record *nats_relay_next(struct rp_nats *nats, struct nats_message *m);
+
+/**
+ * Returns the bytes of core messages that may wait for a shard, a peer or a subscriber, like
+ * nats-server's max_pending. The largest message must leave room for the messages behind it.
+ */
+static inline uint64_t nats_backlog_bytes_max(const struct rp_nats *nats)
+{
+	return RP_MAX((uint64_t)64 << 20, 2 * (uint64_t)nats->settings.payload_bytes_max);
+}
