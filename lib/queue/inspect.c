@@ -88,7 +88,7 @@ static const char *wait_cause(const struct state *s, const struct log_ref *r)
 		return "delay";
 	if (s->consumers.active == 0 || (l && ready_lacks_pool(l)))
 		return lacks_consumer;
-	if (l && ready_is_held(s, l))
+	if (l && ready_is_limited(s, l))
 		return "group limit";
 	/* At a high rate, the next delivery is usually due already, and waits for its timer. */
 	if (s->policy->rate_limit && s->rate_ns + RATE_SLACK_NS / 2 > s->qs->now_ns)
@@ -170,9 +170,9 @@ static struct unacked_times unacked_times(const struct consumer *c)
 		if (!rp_list_empty(&run->replay))
 			continue;
 		t.oldest_ns = RP_MAX(t.oldest_ns, age_ns);
-		t.silent_ns = RP_MAX(
-			t.silent_ns, run->is_checked ? run->silent_ms * RP_NS_PER_MS : age_ns);
-		if (!run->is_checked && !run->extended)
+		t.silent_ns = RP_MAX(t.silent_ns,
+			run->reports_progress ? run->silent_ms * RP_NS_PER_MS : age_ns);
+		if (!run->reports_progress && !run->extended)
 			break;
 	}
 	return t;
@@ -202,10 +202,11 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 	info->depth = backlog_depth(s);
 	info->ready = backlog_ready(s) - delayed;
 	info->unacked = b->assigned + b->entries[ENTRY_ASSIGNED];
-	info->delayed = delayed + b->delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_ASKING];
+	info->delayed =
+		delayed + b->delayed + b->entries[ENTRY_DELAYED] + b->entries[ENTRY_FENCING];
 	info->parked = backlog_parked(s);
-	info->ending = b->entries[ENTRY_ENDING];
-	info->bytes = b->log.bytes - b->leaving_bytes;
+	info->ending = b->entries[ENTRY_DISCARDING];
+	info->bytes = b->log.bytes - b->discarding_bytes;
 	info->depth_max = s->policy->depth_max ?: s->qs->config.limits.depth_max;
 	info->bytes_max = state_bytes_limit(s);
 	info->consumers_local = s->consumers.local;
@@ -554,8 +555,8 @@ static void describe_message(
 		[ENTRY_DELAYED] = "delayed",
 		[ENTRY_PARKED] = "parked",
 		[ENTRY_ASSIGNED] = "unacked",
-		[ENTRY_ASKING] = "delayed",
-		[ENTRY_ENDING] = "dead-lettering"};
+		[ENTRY_FENCING] = "delayed",
+		[ENTRY_DISCARDING] = "dead-lettering"};
 	const struct run *run = message_run(r);
 	const struct entry *e = entry_at(r);
 	uint64_t age_ns = age_of(s, log_desc(r)), ttl_ns = s->policy->ttl_ns;

@@ -120,8 +120,15 @@ struct rp_queue_result {
 };
 
 /**
- * Messages for one consumer, or response chunks of one job, with consecutive ids. Event numbers
- * increase in steps of 2. A job is always alone in its delivery.
+ * The distance between the numbers of two consecutive events of a consumer. An etcd client sees the
+ * numbers as revisions. Events have even numbers, which leaves the odd numbers for progress
+ * notifications.
+ */
+#define RP_QUEUE_EVENT_STRIDE UINT64_C(2)
+
+/**
+ * Messages for one consumer, or response chunks of one job, with consecutive ids and consecutive
+ * events. A job is always alone in its delivery.
  */
 struct rp_queue_delivery {
 	uint64_t first_event, first_id;
@@ -140,6 +147,12 @@ struct rp_queue_delivery {
 	/** The buffer that contains `batch`, or NULL. A receiver may take a reference. */
 	struct rp_buffer *buffer;
 };
+
+/** Returns the event number of the last message or chunk of a delivery. */
+static inline uint64_t rp_queue_last_event(const struct rp_queue_delivery *d)
+{
+	return d->first_event + RP_QUEUE_EVENT_STRIDE * (d->count - 1);
+}
 
 /** The reasons for which the engine ends a subscription. */
 enum rp_queue_end {

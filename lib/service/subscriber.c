@@ -52,7 +52,7 @@ void rp_delivery_skip(struct rp_queue_delivery *d, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++)
 		rp_batch_take(&d->batch);
-	d->first_event += 2ull * count;
+	d->first_event += RP_QUEUE_EVENT_STRIDE * count;
 	d->first_id += count;
 	d->number += d->job_id ? count : 0;
 	d->count -= count;
@@ -221,7 +221,7 @@ void rp_subscriber_written(struct rp_subscriber *sub, uint64_t event)
 /* Notes that the protocol has taken the first `count` messages of a delivery. */
 static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
-	uint64_t last_event = d->first_event + 2ull * (count - 1);
+	uint64_t last_event = d->first_event + RP_QUEUE_EVENT_STRIDE * (count - 1);
 
 	sub->next_event = last_event + 1;
 	if (sub->skipped)

@@ -512,7 +512,8 @@ static void socket_add_all(struct socket *s, const struct rp_queue_delivery *d, 
 
 	for (uint32_t i = 0; i < d->count; i++) {
 		const struct rp_message m = rp_batch_take(&batch);
-		struct sim_delivery out = {.revision = (int64_t)(d->first_event + 2 * i),
+		struct sim_delivery out = {
+			.revision = (int64_t)(d->first_event + RP_QUEUE_EVENT_STRIDE * i),
 			.message_id = d->first_id + i,
 			.attempt = d->deliveries,
 			.arrived_ns = s->node->sim->now_ns,

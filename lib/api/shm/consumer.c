@@ -66,7 +66,7 @@ static RP_FLATTEN uint32_t on_deliver(
 				   c->session, &c->waiter, event, &d->batch, 1, d->buffer)))
 		return 0;
 	shm_count(&c->session->poller->delivered, d->count);
-	shm_outbox_written(c->session, &c->waiter, d->first_event + 2ull * (d->count - 1));
+	shm_outbox_written(c->session, &c->waiter, rp_queue_last_event(d));
 	return d->count;
 }
 

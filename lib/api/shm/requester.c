@@ -102,7 +102,8 @@ static RP_FLATTEN uint32_t on_chunks(struct rp_job *job, const struct rp_queue_d
 	if (taken < d->count)
 		taken = offer_rest(s, j->tag, d, taken);
 	if (taken > 0)
-		shm_outbox_written(s, &s->inbox_waiter, d->first_event + 2ull * (taken - 1));
+		shm_outbox_written(
+			s, &s->inbox_waiter, d->first_event + RP_QUEUE_EVENT_STRIDE * (taken - 1));
 	return taken;
 }
 

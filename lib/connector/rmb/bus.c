@@ -176,7 +176,7 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 		chunk = rp_batch_take(&batch);
 	if (d->ends_job)
 		reply_return(o, &chunk);
-	rp_subscriber_written(&o->bus->inbox.subscriber, d->first_event + 2ull * (d->count - 1));
+	rp_subscriber_written(&o->bus->inbox.subscriber, rp_queue_last_event(d));
 	return d->count;
 }
 

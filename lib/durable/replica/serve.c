@@ -526,7 +526,7 @@ static void end_doubtful_jobs(struct state *s)
 	rp_list_foreach_safe (n, next, &s->backlog.entry_list) {
 		struct entry *e = rp_list_entry(n, struct entry, all);
 
-		if (e->kind == ENTRY_JOB && e->deliveries > 0 && e->state != ENTRY_ENDING)
+		if (e->kind == ENTRY_JOB && e->deliveries > 0 && e->state != ENTRY_DISCARDING)
 			job_fail(e, RP_QUEUE_WORKER_LOST);
 	}
 }

@@ -42,7 +42,7 @@ static uint32_t export_message(struct state *s, const struct log_ref *r)
 	if (slot->state == DESC_DELAYED || (e && e->state == ENTRY_DELAYED))
 		saved.due_ns = (e ? e->until_ns : slot->until_ns) + offset_ns;
 	/* The dead-letter queue may not have the message yet. A replay is not continued. */
-	if (e && e->state == ENTRY_ENDING && e->outcome != RP_QUEUE_REPLAYED)
+	if (e && e->state == ENTRY_DISCARDING && e->outcome != RP_QUEUE_REPLAYED)
 		saved.outcome = e->outcome;
 	out = vector_append(&s->qs->memory, &s->qs->found, sizeof(saved) + bytes.length);
 	memcpy(out, &saved, sizeof(saved));

@@ -128,7 +128,7 @@ static bool has_waiting_consumer(const struct state *s)
 /* Returns true if unacked messages have not piled up in the queue. */
 static bool keeps_up(const struct state *s)
 {
-	return s->backlog.log.bytes - s->backlog.leaving_bytes <=
+	return s->backlog.log.bytes - s->backlog.discarding_bytes <=
 	       __atomic_load_n(&s->qs->memory.budget->limit_bytes, __ATOMIC_RELAXED) /
 		       RESERVE_SHARE;
 }
@@ -175,12 +175,12 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 	for (uint32_t drops = 0;; drops++) {
 		enum rp_qstatus status = RP_Q_OK;
 		/* A dead-letter queue that stays full must eventually stop the producers. */
-		uint32_t ending = RP_MIN(b->entries[ENTRY_ENDING], (uint32_t)ENDING_MAX);
+		uint32_t ending = RP_MIN(b->entries[ENTRY_DISCARDING], (uint32_t)DISCARDING_MAX);
 		uint64_t freed;
 
 		if ((uint64_t)count + backlog_depth(s) - ending > depth_max)
 			status = RP_Q_QUEUE_DEPTH;
-		else if (b->log.bytes - b->leaving_bytes + bytes > bytes_max)
+		else if (b->log.bytes - b->discarding_bytes + bytes > bytes_max)
 			status = RP_Q_QUEUE_BYTES;
 		else if (!memory_fits(&s->qs->memory, needed, use_reserve || dropped >= needed))
 			status = RP_Q_QUEUE_BUFFERS;
@@ -188,7 +188,7 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 			return quota_admit(s, count, bytes);
 		/* Dropped messages give their memory back only when their whole segment is free. */
 		if (!drops_for(s->policy, status) || count > depth_max || bytes > bytes_max ||
-			b->entries[ENTRY_ENDING] >= ENDING_MAX ||
+			b->entries[ENTRY_DISCARDING] >= DISCARDING_MAX ||
 			(status == RP_Q_QUEUE_BUFFERS &&
 				(b->log.pager || dropped > needed + MEMORY_SEGMENT_BYTES)))
 			return status;
@@ -533,7 +533,7 @@ static bool find_live(struct state *s, uint64_t id, struct log_ref *r)
 	if (!log_find(&s->backlog.log, id, r))
 		return false;
 	e = log_desc(r)->owner;
-	return log_desc(r)->state != DESC_ENTRY || e->state != ENTRY_ENDING;
+	return log_desc(r)->state != DESC_ENTRY || e->state != ENTRY_DISCARDING;
 }
 
 /* Returns the id that a command with these flags refers to; see RP_QUEUE_ANY_EPOCH. */
@@ -590,7 +590,9 @@ static RP_NOINLINE void report_found(struct state *s, const struct log_ref *r, b
 
 	*found = (struct rp_queue_found){
 		.id = log_id(r),
-		.event = run ? run->first_event + 2 * (log_id(r) - run->first_id) : 0,
+		.event =
+			run ? run->first_event + RP_QUEUE_EVENT_STRIDE * (log_id(r) - run->first_id)
+			    : 0,
 		.deliveries = message_deliveries(r),
 		.bytes = (uint32_t)bytes.length,
 	};
@@ -905,7 +907,7 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	e = backlog_entry(s, &r);
 	if (type == RP_QUEUE_RETRY && (ref->flags & RP_QUEUE_UNSEEN)) {
 		STATE_COUNT(s, returns, 1);
-		consumer_fail(e, FAILURE_UNSEEN, 0);
+		consumer_fail(e, FAILURE_UNDELIVERED, 0);
 		return RP_Q_OK;
 	}
 	set_reason(e, body);
@@ -918,7 +920,7 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 	STATE_COUNT(s, rejects, type != RP_QUEUE_RETRY);
 	STATE_COUNT(s, retries, type == RP_QUEUE_RETRY);
 	if (type == RP_QUEUE_DISCARD)
-		consumer_fail(e, FAILURE_FINAL, 0);
+		consumer_fail(e, FAILURE_DISCARD, 0);
 	else if (type == RP_QUEUE_REJECT && (ref->flags & RP_QUEUE_MAY_PARK) &&
 		 e->kind == ENTRY_PLAIN && !has_dead_letter_queue(s))
 		consumer_fail(e, FAILURE_PARK, 0);
@@ -1057,8 +1059,8 @@ void dispatcher_on_entry_timer(struct entry *e)
 {
 	struct state *s = e->owner;
 
-	if (e->state == ENTRY_ENDING) {
-		entry_set_state(e, ENTRY_ENDING);
+	if (e->state == ENTRY_DISCARDING) {
+		entry_set_state(e, ENTRY_DISCARDING);
 	} else if (s->phase == PHASE_MERGING) {
 		return;
 	} else if (entry_expiry(e) <= s->qs->now_ns) {

@@ -905,7 +905,8 @@ static struct call *call_reply_queue(struct entry *e, enum rp_queue_command type
 RP_NOINLINE void job_check(struct entry *e)
 {
 	struct state *s = e->owner;
-	uint64_t interval_ns = job_check_interval_ns(s), doubted_ns = e->doubted_ms * RP_NS_PER_MS;
+	uint64_t interval_ns = job_check_interval_ns(s),
+		 doubted_ns = e->unanswered_ms * RP_NS_PER_MS;
 	uint64_t patience_ns = s->qs->config.dead_after_ns + consumer_resume_ns(s) - interval_ns;
 	struct call *call;
 
@@ -920,7 +921,7 @@ RP_NOINLINE void job_check(struct entry *e)
 		work_spend(s->qs, 8);
 	}
 	interval_ns = RP_MIN(interval_ns, patience_ns - doubted_ns);
-	e->doubted_ms += (uint32_t)((interval_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
+	e->unanswered_ms += (uint32_t)((interval_ns + RP_NS_PER_MS - 1) / RP_NS_PER_MS);
 	queue_timer_set(s->qs, &e->timer, RP_MIN(entry_expiry(e), s->qs->now_ns + interval_ns));
 }
 
@@ -928,8 +929,8 @@ static void on_check_done(struct entry *e, enum rp_qstatus status)
 {
 	e->call = 0;
 	if (status == RP_Q_OK || status == RP_Q_EXISTS) {
-		e->run->silent_ms = status == RP_Q_OK ? e->run->silent_ms + e->doubted_ms : 0;
-		e->doubted_ms = 0;
+		e->run->silent_ms = status == RP_Q_OK ? e->run->silent_ms + e->unanswered_ms : 0;
+		e->unanswered_ms = 0;
 	} else if (status == RP_Q_NOT_LIVE && state_is_served(e->owner)) {
 		job_fail(e, RP_QUEUE_CANCELLED);
 	}
@@ -951,7 +952,7 @@ static void entry_call(struct entry *e)
 
 	if (e->has_reply) {
 		call = call_reply_queue(
-			e, e->state == ENTRY_ASKING ? RP_QUEUE_JOB_REDELIVER : RP_QUEUE_JOB_END);
+			e, e->state == ENTRY_FENCING ? RP_QUEUE_JOB_REDELIVER : RP_QUEUE_JOB_END);
 	} else if (e->outcome != RP_QUEUE_REPLAYED && (!letter.to || !letter.to[0])) {
 		/* A reload or a transfer has taken the dead-letter queue away. */
 		if (e->outcome == RP_QUEUE_EXHAUSTED && e->kind == ENTRY_PLAIN)
@@ -1013,9 +1014,9 @@ static void on_entry_done(struct entry *e, const struct log_ref *r, enum rp_qsta
 
 	if (e->state == ENTRY_ASSIGNED) {
 		on_check_done(e, status);
-	} else if (e->state == ENTRY_ASKING && status == RP_Q_OK) {
+	} else if (e->state == ENTRY_FENCING && status == RP_Q_OK) {
 		consumers_requeue(e);
-	} else if (e->state == ENTRY_ASKING) {
+	} else if (e->state == ENTRY_FENCING) {
 		backlog_discard(s, r, e->outcome);
 	} else if (e->has_reply) {
 		/* After the deadline, the reply queue ends the job by itself. */

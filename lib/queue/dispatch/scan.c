@@ -59,7 +59,7 @@ static bool is_stored(const struct log_ref *r)
 {
 	const struct entry *e = entry_of(r);
 
-	return e ? e->state != ENTRY_ENDING : log_desc(r)->state != DESC_SETTLED;
+	return e ? e->state != ENTRY_DISCARDING : log_desc(r)->state != DESC_SETTLED;
 }
 
 /* Works as scan_pauses(), and also interrupts a command whose filter needs a key on disk. */
@@ -106,7 +106,7 @@ static void stat_group(
 		stat->undelivered = undelivered;
 	/* Without a limit, a group on disk does not keep track of its delayed messages. */
 	if (g->settings.pending_max || !g->owner->backlog.log.pager)
-		stat->delivered = g->unacked + g->waiting;
+		stat->delivered = g->unacked + g->returned;
 }
 
 RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
@@ -149,7 +149,7 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	/* A message counts until its dead-letter queue has it, but not for any consumer. */
 	stat->bytes = b->log.bytes;
 	stat->depth = backlog_depth(s);
-	staying = stat->depth - b->entries[ENTRY_ENDING];
+	staying = stat->depth - b->entries[ENTRY_DISCARDING];
 	if (filter.length == 0) {
 		stat->delivered = RP_MAX(stat->delivered, b->assigned + b->entries[ENTRY_ASSIGNED]);
 		p.count = backlog_parked(s);
@@ -310,7 +310,7 @@ RP_NOINLINE enum rp_qstatus scan_cancel(
 	if (!ref)
 		return RP_Q_INVALID;
 	for (struct entry *e; (e = backlog_find_job(s, key, ref->job_id)) &&
-			      e->state != ENTRY_ENDING && !e->cancelled;) {
+			      e->state != ENTRY_DISCARDING && !e->cancelled;) {
 		job_fail(e, RP_QUEUE_CANCELLED);
 		p.count++;
 		work_spend(s->qs, 4);

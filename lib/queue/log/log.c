@@ -411,7 +411,7 @@ RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 
 void log_set_ready(struct log *log, const struct log_ref *r)
 {
-	log_desc(r)->state = DESC_READY;
+	desc_set_state(log_desc(r), DESC_READY);
 	log_desc(r)->owner = NULL;
 	log_unready_flags(log)[r->position] = 0;
 }

@@ -19,19 +19,15 @@
  * Only the shard's thread may use a log.
  */
 
+#include <base/util/assert.h>
 #include <base/util/buffer.h>
 #include <queue/fields.h>
 #include <queue/base/memory.h>
 
 enum desc_state {
-	/** A plain message that waits for a delivery. `owner` is its ready list, or NULL. */
-	DESC_READY,
-	/** A plain message in its first delivery. `owner` is the message's struct run. */
-	DESC_ASSIGNED,
-	DESC_DELAYED, /**< A plain message that becomes ready at `until_ns`. */
-	DESC_PARKED,  /**< A plain message that is not delivered until an operator requeues it. */
-	DESC_ENTRY,   /**< Any other live message. `owner` is the message's struct entry. */
-	DESC_SETTLED, /**< The message has left the queue. */
+#define X(name, next) DESC_##name,
+#include <queue/log/desc_states.def>
+#undef X
 };
 
 #define DESC_DELIVERIES_MAX ((1u << 18) - 1)
@@ -66,6 +62,21 @@ struct log_desc {
 		};
 	};
 };
+
+/** Changes a descriptor's state, and asserts that desc_states.def allows the transition. */
+static inline void desc_set_state(struct log_desc *desc, enum desc_state state)
+{
+	static const uint8_t successors[] = {
+#define TO(name) (1u << DESC_##name)
+#define X(name, next) [DESC_##name] = (next),
+#include <queue/log/desc_states.def>
+#undef X
+#undef TO
+	};
+
+	RP_ASSERT(successors[desc->state] & (1u << state));
+	desc->state = state;
+}
 
 struct segment {
 	uint64_t first_id;   /**< The id of the first slot. */

@@ -428,7 +428,7 @@ RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 
 static void on_chunks_passed(struct subscription *sub, const struct rp_queue_delivery *d)
 {
-	sub->report_event = sub->passed_event = d->first_event + 2ull * (d->count - 1);
+	sub->report_event = sub->passed_event = rp_queue_last_event(d);
 	sub->later_bytes += chunks_bytes(d) + CHUNKS_WINDOW_COST;
 	sub->deliveries += d->count;
 }
@@ -490,7 +490,7 @@ static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, c
 
 		if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) < 0)
 			return false;
-		sub->passed_event = d->first_event + 2ull * (d->count - 1);
+		sub->passed_event = d->first_event + RP_QUEUE_EVENT_STRIDE * (d->count - 1);
 		sub->later_bytes += rest.length;
 		sub->deliveries += d->count;
 	}
@@ -532,7 +532,7 @@ int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 		on_passed(qs, sub, caught_up);
 		return 0;
 	}
-	sub->written_event = sub->passed_event = d->first_event + 2ull * (d->count - 1);
+	sub->written_event = sub->passed_event = rp_queue_last_event(d);
 	sub->next_event = sub->passed_event + 1;
 	sub->deliveries += d->count;
 	return RP_QUEUE_WRITTEN;

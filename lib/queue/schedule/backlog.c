@@ -115,7 +115,7 @@ uint64_t entry_expiry(const struct entry *e)
 	const struct state *s = e->owner;
 	uint64_t at_ns = RP_NEVER;
 
-	if (e->state == ENTRY_ENDING)
+	if (e->state == ENTRY_DISCARDING)
 		return RP_NEVER;
 	if (s->policy->ttl_ns && e->state != ENTRY_ASSIGNED)
 		at_ns = time_at_age(s->qs, e->born_ns, s->policy->ttl_ns);
@@ -177,7 +177,7 @@ struct entry *backlog_find_job(struct state *s, struct rp_span key, uint64_t job
 {
 	struct entry *first = first_job(s, key, state_hash(s, key)), *e = first;
 
-	while (e && (job_id ? e->job_id != job_id : e->state == ENTRY_ENDING || e->cancelled)) {
+	while (e && (job_id ? e->job_id != job_id : e->state == ENTRY_DISCARDING || e->cancelled)) {
 		e = job_after(e) != first ? job_after(e) : NULL;
 		work_spend(s->qs, 1);
 	}
@@ -277,12 +277,12 @@ static void entry_leave_state(struct entry *e)
 		e->message_group->retrying -= e->is_retrying;
 		e->is_retrying = false;
 	}
-	if (e->state == ENTRY_ENDING) {
+	if (e->state == ENTRY_DISCARDING) {
 		struct log_ref r = entry_ref(e);
 
-		b->leaving_bytes -= log_size(&r, 1);
+		b->discarding_bytes -= log_size(&r, 1);
 	}
-	e->call = e->doubted_ms = 0;
+	e->call = e->unanswered_ms = 0;
 }
 
 /* Counts an entry's new state for its message group. */
@@ -291,10 +291,10 @@ static void entry_count_for_group(struct entry *e)
 	struct message_group *g = e->message_group;
 
 	e->is_retrying =
-		e->state == ENTRY_ASKING || (e->state == ENTRY_DELAYED && e->deliveries > 0);
+		e->state == ENTRY_FENCING || (e->state == ENTRY_DELAYED && e->deliveries > 0);
 	g->retrying += e->is_retrying;
 	g->unacked += e->state == ENTRY_ASSIGNED;
-	ready_release(e->owner, g);
+	ready_recheck_limit(e->owner, g);
 }
 
 RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
@@ -310,10 +310,10 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 	if (e->message_group)
 		entry_count_for_group(e);
 	at_ns = entry_expiry(e);
-	if (state == ENTRY_ENDING) {
+	if (state == ENTRY_DISCARDING) {
 		struct log_ref r = entry_ref(e);
 
-		s->backlog.leaving_bytes += log_size(&r, 1);
+		s->backlog.discarding_bytes += log_size(&r, 1);
 	}
 	if (state == ENTRY_READY) {
 		tree_insert(&e->owner->backlog.by_id, &e->by_id, entry_before, &e->id);
@@ -333,7 +333,7 @@ RP_NOINLINE void entry_set_state(struct entry *e, enum entry_state state)
 		if (e->seeks_group)
 			rp_list_push_back(&s->backlog.seeking_group, &e->link);
 	}
-	if (state == ENTRY_ASKING || state == ENTRY_ENDING)
+	if (state == ENTRY_FENCING || state == ENTRY_DISCARDING)
 		rp_list_push_back(&s->backlog.calls_due, &e->link);
 	queue_timer_set(s->qs, &e->timer, at_ns);
 }
@@ -450,7 +450,7 @@ static void entry_free(struct entry *e)
 	entry_leave_state(e);
 	entry_leave_group(e);
 	if (e->message_group) {
-		ready_release(s, e->message_group);
+		ready_recheck_limit(s, e->message_group);
 		message_group_drop_entry(s, e->message_group);
 	}
 	rp_list_remove(&e->all);
@@ -801,7 +801,7 @@ RP_NOINLINE void backlog_discard(
 		s->qs->journal->mark(s, r, 1);
 	if (!e->has_reply && outcome != RP_QUEUE_REPLAYED)
 		TRACE(s, e->id, 1, .step = "dead-lettering", .why = s->policy->dead_letter);
-	entry_set_state(e, ENTRY_ENDING);
+	entry_set_state(e, ENTRY_DISCARDING);
 }
 
 bool backlog_seek_ready(struct state *s, uint64_t id, struct log_ref *r)
@@ -866,7 +866,7 @@ static void expire_oldest(struct state *s, bool parked)
 		uint64_t at_ns = time_at_age(s->qs, log_desc(&r)->born_ns, s->policy->ttl_ns);
 
 		/* The end of a call wakes the queue. */
-		if (s->backlog.entries[ENTRY_ENDING] >= ENDING_MAX)
+		if (s->backlog.entries[ENTRY_DISCARDING] >= DISCARDING_MAX)
 			return;
 		if (at_ns > s->qs->now_ns) {
 			queue_wake_by(s->qs, s->queue, at_ns);
@@ -923,7 +923,7 @@ RP_COLD void backlog_give_log(struct state *s, struct log *lender)
 	s->backlog.lender = lender;
 	rp_list_foreach (n, &s->backlog.entry_list) {
 		const struct entry *e = rp_list_entry(n, struct entry, all);
-		bool has_ended = e->kind == ENTRY_JOB && e->state == ENTRY_ENDING;
+		bool has_ended = e->kind == ENTRY_JOB && e->state == ENTRY_DISCARDING;
 		struct log_ref r = entry_ref(e);
 
 		if (e->state != ENTRY_PARKED)

@@ -25,11 +25,11 @@ enum entry_kind {
 
 enum entry_state {
 	ENTRY_READY,
-	ENTRY_DELAYED,	/**< The message becomes ready at `until_ns`. */
-	ENTRY_PARKED,	/**< The message is not delivered until an operator requeues it. */
-	ENTRY_ASSIGNED, /**< A consumer has the message. */
-	ENTRY_ASKING,	/**< A job waits for its reply queue's permission to be redelivered. */
-	ENTRY_ENDING,	/**< The message waits for its dead-letter queue or its reply queue. */
+	ENTRY_DELAYED,	  /**< The message becomes ready at `until_ns`. */
+	ENTRY_PARKED,	  /**< The message is not delivered until an operator requeues it. */
+	ENTRY_ASSIGNED,	  /**< A consumer has the message. */
+	ENTRY_FENCING,	  /**< A job waits for its reply queue's permission to be redelivered. */
+	ENTRY_DISCARDING, /**< The message waits for its dead-letter queue or its reply queue. */
 	ENTRY_STATE_COUNT
 };
 
@@ -52,11 +52,11 @@ struct entry {
 	uint32_t failures; /**< The deliveries that count against deliveries_max. */
 	/** For an assigned job: how long its reply queue will have been silent at the next timer.
 	 */
-	uint32_t doubted_ms;
+	uint32_t unanswered_ms;
 	uint8_t state : 3;    /**< An enum entry_state. */
 	uint8_t backoffs : 3; /**< How often every consumer has rejected the message, up to a limit.
 			       */
-	uint8_t outcome;      /**< In ENTRY_ENDING, and in ENTRY_ASKING if permission is refused. */
+	uint8_t outcome; /**< In ENTRY_DISCARDING, and in ENTRY_FENCING if permission is refused. */
 	uint8_t priority;     /**< May be RP_PRIORITY_DEFAULT for a plain message. */
 	uint8_t kind : 1;     /**< An enum entry_kind. */
 	bool isolate : 1;     /**< The message must be delivered alone. */
@@ -87,8 +87,8 @@ struct backlog {
 	uint32_t delayed;  /**< The number of messages in state DESC_DELAYED. */
 	uint32_t parked;   /**< The number of messages in state DESC_PARKED. */
 	uint32_t entries[ENTRY_STATE_COUNT];
-	uint64_t leaving_bytes; /**< The size of the entries that are ending. */
-	uint64_t matched_id;	/**< The plain messages below this id have met the filters. */
+	uint64_t discarding_bytes; /**< The size of the entries that are ending. */
+	uint64_t matched_id;	   /**< The plain messages below this id have met the filters. */
 	/** Every message in state DESC_READY below this id has expired, or has its own schedule. */
 	uint64_t cursor_id;
 	bool match_paused;	   /**< The matching waits for the memory for a ready list. */
@@ -113,7 +113,7 @@ struct backlog {
  * Expiry and drop-oldest pause while this many messages wait for the dead-letter queue. Each such
  * message has an entry, and those entries must not use up the memory that the dead letters need.
  */
-#define ENDING_MAX 4096
+#define DISCARDING_MAX 4096
 
 /** Prepares the backlog of a zeroed state. */
 void backlog_init(struct state *s);

@@ -142,24 +142,24 @@ static void update_turn(struct consumer *c)
 
 	if (c->state != CONSUMER_ACTIVE)
 		return;
-	rp_list_unlink(&c->turn);
+	rp_list_unlink(&c->in_line);
 	c->credit = CREDIT_NONE;
 	if (c->unwritten_bytes >= CONSUMER_WINDOW_BYTES || c->pause == PAUSE_CONGESTED)
 		return;
 	if (c->resend) {
-		rp_list_push_back(&c->owner->consumers.resending, &c->turn);
+		rp_list_push_back(&c->owner->consumers.resending, &c->in_line);
 		return;
 	}
 	c->credit = credit_of(c);
 	if (c->credit != CREDIT_NONE)
-		rp_list_push_back(&p->turns[c->credit], &c->turn);
-	if (c->credit < before && (p->parked.root || !rp_list_empty(&p->refused)))
+		rp_list_push_back(&p->with_credit[c->credit], &c->in_line);
+	if (c->credit < before && (p->waiting.root || !rp_list_empty(&p->rejected)))
 		pool_wake(c->owner, p);
 }
 
 static void drop_turn(struct consumer *c)
 {
-	rp_list_unlink(&c->turn);
+	rp_list_unlink(&c->in_line);
 	c->credit = CREDIT_NONE;
 }
 
@@ -187,7 +187,7 @@ void consumers_on_policy(struct state *s)
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
 		update_turn(c);
-		c->unchecked = NULL;
+		c->timeout_cursor = NULL;
 		if (is_attached(c) && ack_timeout_ns(c))
 			queue_timer_set(s->qs, &c->timer, s->qs->now_ns);
 	}
@@ -226,7 +226,7 @@ static void set_state(struct consumer *c, enum consumer_state state)
 	drop_turn(c);
 	place_in_pool(c);
 	set_resend(c, NULL);
-	c->unchecked = NULL;
+	c->timeout_cursor = NULL;
 	set_pause(c, PAUSE_NONE);
 }
 
@@ -263,7 +263,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	c = memory_alloc(&s->qs->memory, sizeof(*c));
 	*c = (struct consumer){.owner = s, .state = CONSUMER_SUSPECT, .credit = CREDIT_NONE};
 	memcpy(c->uuid, uuid, RP_UUID_BYTES);
-	rp_list_init(&c->turn);
+	rp_list_init(&c->in_line);
 	rp_list_init(&c->paused);
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
@@ -388,10 +388,10 @@ static void run_unlink(struct run *run)
 
 	if (c->resend == run)
 		set_resend(c, run->link.next);
-	if (c->kept == run)
-		c->kept = run->link.next != &c->runs ? run_of(run->link.next) : NULL;
-	if (c->unchecked == run)
-		c->unchecked = run->link.next != &c->runs ? run_of(run->link.next) : NULL;
+	if (c->return_cursor == run)
+		c->return_cursor = run->link.next != &c->runs ? run_of(run->link.next) : NULL;
+	if (c->timeout_cursor == run)
+		c->timeout_cursor = run->link.next != &c->runs ? run_of(run->link.next) : NULL;
 	rp_list_remove(&run->link);
 	rp_list_remove(&run->replay);
 }
@@ -521,7 +521,7 @@ static bool run_seek(const struct run *run, uint64_t id, struct log_ref *r)
 static void assign_entry(struct consumer *c, struct entry *e)
 {
 	e->run = run_new(c, RUN_ENTRY, e->id, 1, (struct rp_span){0});
-	e->run->is_checked = e->has_reply;
+	e->run->reports_progress = e->has_reply;
 	add_unacked(c, 1);
 	c->jobs += e->kind == ENTRY_JOB;
 	c->isolating |= e->isolate;
@@ -920,11 +920,11 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 		discard(e, RP_QUEUE_CANCELLED);
 		return;
 	}
-	e->deliveries -= why == FAILURE_UNSEEN && e->deliveries > 0;
+	e->deliveries -= why == FAILURE_UNDELIVERED && e->deliveries > 0;
 	/* The members of a group leave on purpose when the group is deleted. */
 	if (c->group && e->deliveries > 0 && why != FAILURE_LEFT)
 		entry_join_group(e, c->group);
-	if (why == FAILURE_UNSEEN) {
+	if (why == FAILURE_UNDELIVERED) {
 		consumers_requeue(e);
 		return;
 	}
@@ -933,7 +933,7 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 	e->outcome = refused ? RP_QUEUE_REJECTED : RP_QUEUE_WORKER_LOST;
 	if (e->kind == ENTRY_JOB && (why == FAILURE_LOST || (crash && c->settings.basic)))
 		discard(e, RP_QUEUE_WORKER_LOST);
-	else if (why == FAILURE_FINAL)
+	else if (why == FAILURE_DISCARD)
 		discard(e, RP_QUEUE_REJECTED);
 	else if (why == FAILURE_PARK)
 		entry_park(e);
@@ -942,7 +942,7 @@ static void requeue_failed(const struct consumer *c, struct entry *e, enum failu
 	else if (e->kind == ENTRY_JOB && refused && is_rejected_by_all(e))
 		discard(e, RP_QUEUE_REJECTED);
 	else if (e->has_reply)
-		entry_set_state(e, ENTRY_ASKING);
+		entry_set_state(e, ENTRY_FENCING);
 	else
 		consumers_requeue(e);
 }
@@ -964,7 +964,7 @@ void consumer_fail(struct entry *e, enum failure why, uint64_t delay_ns)
 static void run_fail(struct run *run, uint64_t id, enum failure why, bool alone)
 {
 	static const char *const causes[] = {
-		[FAILURE_UNSEEN] = "the client did not read",
+		[FAILURE_UNDELIVERED] = "the client did not read",
 		[FAILURE_LEFT] = "the consumer left",
 		[FAILURE_CRASHED] = "the consumer disconnected",
 		[FAILURE_LOST] = "the consumer was lost",
@@ -1022,7 +1022,7 @@ static bool fail_all(struct consumer *c)
 		else if (run->kind == RUN_CHUNKS)
 			chunks_return(run, c->failure);
 		else
-			run_fail(run, run->first_id, c->failure, c->alone);
+			run_fail(run, run->first_id, c->failure, c->had_one_message);
 		work_spend(c->owner->qs, 2);
 	}
 	return true;
@@ -1032,7 +1032,7 @@ void consumer_extend(struct run *run)
 {
 	run->silent_ms = 0;
 	/* A job has no ack timeout, and its run time counts from `since_ns`. */
-	if (run->is_checked)
+	if (run->reports_progress)
 		return;
 	run->since_ns = run->consumer->owner->qs->now_ns;
 	run->extended = true;
@@ -1042,11 +1042,11 @@ void consumer_check_ack_timeout(struct consumer *c)
 {
 	uint64_t shortest_ns = ack_timeout_ns(c);
 	struct rp_queues *qs = c->owner->qs;
-	struct rp_list *n = c->unchecked ? &c->unchecked->link : c->runs.next;
+	struct rp_list *n = c->timeout_cursor ? &c->timeout_cursor->link : c->runs.next;
 
-	if (!c->unchecked)
+	if (!c->timeout_cursor)
 		c->timeout_ns = RP_NEVER;
-	c->unchecked = NULL;
+	c->timeout_cursor = NULL;
 	if (c->group)
 		shortest_ns = RP_MIN(shortest_ns, c->group->shortest_ms * RP_NS_PER_MS);
 	while (shortest_ns && n != &c->runs) {
@@ -1054,7 +1054,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 		uint64_t timeout_ns;
 
 		if (!work_is_left(qs)) {
-			c->unchecked = run;
+			c->timeout_cursor = run;
 			queue_timer_by(qs, &c->timer, qs->now_ns);
 			return;
 		}
@@ -1118,7 +1118,7 @@ uint32_t consumer_recalls(const struct consumer *c)
 static bool return_runs(struct consumer *c)
 {
 	for (;;) {
-		struct rp_list *n = c->kept ? c->kept->link.prev : c->runs.prev;
+		struct rp_list *n = c->return_cursor ? c->return_cursor->link.prev : c->runs.prev;
 		uint32_t before = c->unacked;
 		struct run *run;
 		uint64_t skip;
@@ -1127,11 +1127,11 @@ static bool return_runs(struct consumer *c)
 			return true;
 		if (!work_is_left(c->owner->qs))
 			return false;
-		run = c->kept = run_of(n);
+		run = c->return_cursor = run_of(n);
 		skip = c->return_event - RP_MIN(c->return_event, run->first_event);
 		/* Chunks and revocations are meant for this consumer, so a resume resends them. */
 		if (rp_list_empty(&run->replay))
-			run_fail(run, run->first_id + (skip + 1) / 2, FAILURE_UNSEEN, false);
+			run_fail(run, run->first_id + (skip + 1) / 2, FAILURE_UNDELIVERED, false);
 		STATE_COUNT(c->owner, returns, before - c->unacked);
 		work_spend(c->owner->qs, 1);
 	}
@@ -1152,7 +1152,7 @@ static void consumer_forget(struct consumer *c)
 		rp_hmap_free(&s->consumers.by_uuid);
 	s->qs->consumer_count--;
 	pool_leave(c);
-	rp_list_push_back(&s->consumers.leaving, &c->turn);
+	rp_list_push_back(&s->consumers.leaving, &c->in_line);
 }
 
 static void consumer_free(struct consumer *c)
@@ -1161,7 +1161,7 @@ static void consumer_free(struct consumer *c)
 
 	add_unacked(c, -(int64_t)c->unacked);
 	set_group(c, NULL);
-	rp_list_remove(&c->turn);
+	rp_list_remove(&c->in_line);
 	vector_free(memory, &c->settings_text);
 	memory_free(memory, c, sizeof(*c));
 }
@@ -1171,7 +1171,7 @@ static RP_COLD bool requeue_leaving(struct state *s)
 {
 	while (!rp_list_empty(&s->consumers.leaving)) {
 		struct consumer *c =
-			rp_list_entry(s->consumers.leaving.prev, struct consumer, turn);
+			rp_list_entry(s->consumers.leaving.prev, struct consumer, in_line);
 
 		if (c->state == CONSUMER_CLOSED ? !fail_all(c) : !return_runs(c)) {
 			queue_wake(s->qs, s->queue);
@@ -1190,9 +1190,9 @@ void consumer_return(struct consumer *c, uint64_t first_event)
 	c->recalls = was_recalled_lately(c) ? c->recalls + 1 : 1;
 	c->recalled_ns = c->owner->qs->now_ns;
 	set_state(c, CONSUMER_BLOCKED);
-	c->kept = NULL;
+	c->return_cursor = NULL;
 	c->return_event = first_event;
-	rp_list_push_back(&c->owner->consumers.leaving, &c->turn);
+	rp_list_push_back(&c->owner->consumers.leaving, &c->in_line);
 	work_allow(c->owner->qs);
 	requeue_leaving(c->owner);
 }
@@ -1202,7 +1202,7 @@ void consumer_close(struct consumer *c, enum failure why)
 	struct state *s = c->owner;
 
 	c->failure = why;
-	c->alone = c->unacked == 1;
+	c->had_one_message = c->unacked == 1;
 	consumer_forget(c);
 	ready_review_rejected(s);
 	work_allow(s->qs);
@@ -1232,7 +1232,7 @@ bool consumers_fini(struct state *s)
 	while (!rp_list_empty(&s->consumers.all) && work_take(s->qs, 4))
 		consumer_forget(first_consumer(s));
 	while (!rp_list_empty(leaving) && work_take(s->qs, 2)) {
-		struct consumer *c = rp_list_entry(leaving->next, struct consumer, turn);
+		struct consumer *c = rp_list_entry(leaving->next, struct consumer, in_line);
 
 		if (rp_list_empty(&c->runs))
 			consumer_free(c);
@@ -1292,7 +1292,7 @@ static struct consumer *consumer_restart(struct consumer *c, enum failure why)
 	struct consumer *next;
 
 	c->failure = why;
-	c->alone = c->unacked == 1;
+	c->had_one_message = c->unacked == 1;
 	c->lost_event = 0;
 	work_allow(c->owner->qs);
 	if (fail_all(c))
@@ -1826,7 +1826,7 @@ static RP_COLD bool do_consumer_work(struct state *s)
 		set_pause(rp_list_entry(cs->resuming.next, struct consumer, paused), PAUSE_NONE);
 		return true;
 	}
-	c = rp_list_entry(cs->resending.next, struct consumer, turn);
+	c = rp_list_entry(cs->resending.next, struct consumer, in_line);
 	if (queue_congested(s->qs, s->queue, c->node))
 		set_pause(c, PAUSE_CONGESTED);
 	else if (c->resend && !resend_run(c))
@@ -1927,7 +1927,7 @@ bool consumers_dispatch(struct state *s)
 		}
 		if (s->ready.starved.root && s->backlog.ready > 0 &&
 			admit_deliveries(s, run_count_max(s)) > 0) {
-			ready_feed(s);
+			ready_retry_starved(s);
 			if (!s->ready.due.root)
 				continue;
 		}

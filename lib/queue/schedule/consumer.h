@@ -39,23 +39,23 @@ struct run {
 	uint32_t replay_bytes; /**< Not 0 once the run is written. */
 	uint8_t kind;	       /**< An enum run_kind. */
 	bool extended;	       /**< `since_ns` was moved, so later runs may time out earlier. */
-	bool is_shared;	    /**< In `data`, a reference to a buffer replaces the batch of chunks. */
-	bool is_checked;    /**< The run is a job whose reply queue reports the progress. */
-	uint32_t silent_ms; /**< The time for which those reports have shown no progress. */
+	bool is_shared; /**< In `data`, a reference to a buffer replaces the batch of chunks. */
+	bool reports_progress; /**< The run is a job whose reply queue reports the progress. */
+	uint32_t silent_ms;    /**< The time for which those reports have shown no progress. */
 	uint32_t data_bytes;
 	uint8_t data[]; /**< The variable part of the run's FRAME_REVOKE or FRAME_CHUNKS. */
 };
 
 /** The reasons for which a consumer loses a message without an ack. */
 enum failure {
-	FAILURE_UNSEEN,	 /**< The delivery never reached the client. */
-	FAILURE_LEFT,	 /**< The client has left on purpose. */
-	FAILURE_CRASHED, /**< The client has disconnected and has not come back. */
-	FAILURE_LOST,	 /**< The client may still be working on the message. */
+	FAILURE_UNDELIVERED, /**< The delivery never reached the client. */
+	FAILURE_LEFT,	     /**< The client has left on purpose. */
+	FAILURE_CRASHED,     /**< The client has disconnected and has not come back. */
+	FAILURE_LOST,	     /**< The client may still be working on the message. */
 	FAILURE_REJECT,
-	FAILURE_RETRY, /**< The client asked for a retry, or the ack timeout passed. */
-	FAILURE_FINAL, /**< The client asked to discard the message. */
-	FAILURE_PARK,  /**< The client asked to park the message. */
+	FAILURE_RETRY,	 /**< The client asked for a retry, or the ack timeout passed. */
+	FAILURE_DISCARD, /**< The client asked to discard the message. */
+	FAILURE_PARK,	 /**< The client asked to park the message. */
 };
 
 enum consumer_state {
@@ -76,8 +76,9 @@ enum consumer_pause {
 
 struct consumer {
 	struct rp_list link;
-	struct rp_list turn; /**< A place on pool.turns, consumers.resending or .leaving. */
-	struct pool *pool;   /**< NULL once the consumer is closed. */
+	struct rp_list
+		in_line;   /**< A place on pool.with_credit, consumers.resending or .leaving. */
+	struct pool *pool; /**< NULL once the consumer is closed. */
 	struct consumer_group *group; /**< May be NULL. */
 	uint8_t credit; /**< An enum credit, which selects the list of the pool that `turn` is on.
 			 */
@@ -101,12 +102,12 @@ struct consumer {
 	struct run *resend;    /**< The next run to send again after a resume, or NULL. */
 	uint64_t resend_event; /**< Events below this number are not sent again. */
 	/** While the consumer returns its deliveries: the oldest run that stays, or NULL. */
-	struct run *kept;
+	struct run *return_cursor;
 	/** The run at which an interrupted search for ack timeouts continues, or NULL. */
-	struct run *unchecked;
+	struct run *timeout_cursor;
 	uint64_t timeout_ns; /**< The earliest timeout among the runs that the search has passed. */
 	uint64_t return_event; /**< The first event that is being returned. */
-	bool alone;	       /**< A closed consumer had only one message. */
+	bool had_one_message;  /**< A closed consumer had only one message. */
 	uint64_t last_node;    /**< The node that a closed consumer was on. */
 	enum failure failure;  /**< Why a closed consumer loses its messages. */
 	uint64_t next_event;

@@ -62,8 +62,8 @@ RP_COLD bool group_configure(struct consumer_group *g, struct rp_span settings)
 RP_NOINLINE void group_count(struct consumer_group *g, int64_t unacked, int64_t waiting)
 {
 	g->unacked += (uint32_t)unacked;
-	g->waiting += (uint32_t)waiting;
-	if (unacked + waiting < 0 && g->pool->parked.root)
+	g->returned += (uint32_t)waiting;
+	if (unacked + waiting < 0 && g->pool->waiting.root)
 		pool_wake(g->owner, g->pool);
 }
 
@@ -88,7 +88,8 @@ RP_NOINLINE uint32_t group_undelivered(const struct consumer_group *g, bool *exa
 	uint32_t ready = s->backlog.ready + s->backlog.entries[ENTRY_READY];
 
 	*exact = !f || (ready == s->ready.listed_count && rp_list_empty(&f->pending));
-	return f ? f->plain_count + ready - s->ready.listed_count : ready - s->ready.other_count;
+	return f ? f->plain_count + ready - s->ready.listed_count
+		 : ready - s->ready.non_plain_count;
 }
 
 RP_NOINLINE uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t deliveries)
@@ -132,7 +133,7 @@ RP_COLD bool groups_expire(struct state *s)
 		if (g->members > 0)
 			continue;
 		any = true;
-		if (g->waiting == 0 &&
+		if (g->returned == 0 &&
 			(s->qs->now_ns - g->left_ns >= GROUP_IDLE_NS ||
 				!memory_fits(&s->qs->memory, 0, false)) &&
 			work_take(s->qs, 2)) {

@@ -22,10 +22,10 @@ struct consumer_group {
 	struct rp_list link; /**< A place on state.groups. */
 	struct state *owner;
 	struct pool *pool;
-	uint32_t members; /**< Includes the closed consumers that still have messages. */
-	uint32_t unacked; /**< The messages that the members have. */
-	uint32_t waiting; /**< The ready and delayed entries that have come back from members. */
-	uint64_t left_ns; /**< The time at which a member last left. */
+	uint32_t members;  /**< Includes the closed consumers that still have messages. */
+	uint32_t unacked;  /**< The messages that the members have. */
+	uint32_t returned; /**< The ready and delayed entries that have come back from members. */
+	uint64_t left_ns;  /**< The time at which a member last left. */
 	struct vector settings_text;
 	struct rp_consumer_record settings; /**< Points into `settings_text`. */
 	uint32_t backoff_count, backoff_ms[RP_BACKOFF_COUNT_MAX];
@@ -53,7 +53,7 @@ static inline uint32_t group_space(const struct consumer_group *g)
 {
 	uint32_t max = g->settings.pending_max;
 
-	return max ? max - RP_MIN(max, g->unacked + g->waiting) : UINT32_MAX;
+	return max ? max - RP_MIN(max, g->unacked + g->returned) : UINT32_MAX;
 }
 
 /** Returns the lowest level whose messages a group may take now, or LEVEL_COUNT. */

@@ -30,7 +30,7 @@ struct message_group {
 	uint32_t unacked;  /**< Those among them that a consumer has. */
 	uint32_t retrying; /**< Those among them that have come back, and are not ready yet. */
 	uint8_t name_bytes;
-	bool is_held; /**< group_limit has taken one of `lists` out of the running. */
+	bool is_limited; /**< group_limit has taken one of `lists` out of the running. */
 };
 
 struct message_groups {

@@ -124,7 +124,7 @@ void pools_init(struct state *s)
 	rp_list_init(&s->pools.unfiltered.all);
 	rp_list_init(&s->pools.new_filters);
 	rp_list_init(&s->pools.woken);
-	rp_list_init(&s->pools.wanting);
+	rp_list_init(&s->pools.with_spare_credit);
 }
 
 /* Returns the filter for a consumer's settings, or NULL if the settings accept every message. */
@@ -217,19 +217,19 @@ RP_COLD struct pool *pool_open(
 	key_append(s, settings->cap.data, settings->cap.length);
 	p = keyed_open(s, sizeof(*p), &created);
 	if (created) {
-		struct rp_list *lists[] = {&p->members, &p->edges, &p->refused, &p->work};
+		struct rp_list *lists[] = {&p->members, &p->edges, &p->rejected, &p->work};
 
 		for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 			rp_list_init(lists[i]);
 		for (unsigned i = 0; i < CREDIT_NONE; i++)
-			rp_list_init(&p->turns[i]);
+			rp_list_init(&p->with_credit[i]);
 		p->filter = f;
 		p->group = g;
 		p->pulls = settings->pull;
 		p->serial = ++s->pools.serial;
 		p->cap_bytes = (uint16_t)settings->cap.length;
 		/* Only the ready lists that refer to the filter can need an edge to the pool. */
-		p->unlinked = !f || f->references > 1 ? s->ready.all.next : &s->ready.all;
+		p->next_to_link = !f || f->references > 1 ? s->ready.all.next : &s->ready.all;
 		rp_list_push_back(&set->all, &p->sibling);
 		if (p->cap_bytes > 0)
 			hooks_add(s, &p->hooks, &set->caps, settings->cap, TRIE_NAME, p);

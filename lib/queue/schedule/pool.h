@@ -53,12 +53,13 @@ enum credit {
 /** The consumers whose settings accept the same messages. ready.c keeps the edges. */
 struct pool {
 	struct keyed keyed;
-	struct rp_list turns[CREDIT_NONE]; /**< The members that have credit, in turn. */
-	struct filter *filter;		   /**< NULL if the members accept every key and size. */
-	struct ranks parked;		   /**< The edges that wait for credit, by rank. */
-	struct rp_list work;		   /**< A place on pools.woken or pools.wanting. */
-	struct rp_list refused;	  /**< The edges whose rejectors are all the members with credit. */
-	struct rp_list *unlinked; /**< The next place on ready.all that a new pool must look at. */
+	struct rp_list with_credit[CREDIT_NONE]; /**< The members that have credit, in turn. */
+	struct filter *filter;	 /**< NULL if the members accept every key and size. */
+	struct ranks waiting;	 /**< The edges that wait for credit, by rank. */
+	struct rp_list work;	 /**< A place on pools.woken or pools.with_spare_credit. */
+	struct rp_list rejected; /**< The edges whose rejectors are all the members with credit. */
+	struct rp_list
+		*next_to_link; /**< The next place on ready.all that a new pool must look at. */
 	struct rp_list members;
 	struct rp_list edges;	/**< The edges that are not refused. */
 	struct rp_list sibling; /**< A place on pool_set.all, until the pool is retired. */
@@ -74,9 +75,10 @@ struct pool {
 };
 
 struct pools {
-	struct trie *filters;	    /**< Leads from a key to filters. NULL if there is no filter. */
-	struct rp_list woken;	    /**< The pools that are new, empty or have gained credit. */
-	struct rp_list wanting;	    /**< The pools that may have both credit and parked edges. */
+	struct trie *filters; /**< Leads from a key to filters. NULL if there is no filter. */
+	struct rp_list woken; /**< The pools that are new, empty or have gained credit. */
+	struct rp_list
+		with_spare_credit;  /**< The pools that may have both credit and parked edges. */
 	struct rp_list new_filters; /**< The filters whose first pass has not begun. */
 	struct pool_set unfiltered;
 	uint64_t serial; /**< Orders the creation of pools and lists, and numbers the searches. */

@@ -26,10 +26,11 @@
 
 /* Says that a pool may take the messages of a list. */
 struct edge {
-	/* A place in pool.parked. The rank is never worse than that of the list's first message. */
+	/* A place in pool.waiting. The rank is never worse than that of the list's first message.
+	 */
 	struct rank rank;
-	struct rp_list at_list; /* A place on ready_list.active or ready_list.parked. */
-	struct rp_list at_pool; /* A place on pool.edges or pool.refused. */
+	struct rp_list at_list; /* A place on ready_list.active or ready_list.inactive. */
+	struct rp_list at_pool; /* A place on pool.edges or pool.rejected. */
 	struct ready_list *list;
 	struct pool *pool;
 };
@@ -243,7 +244,7 @@ static void list_init(struct state *s, struct ready_list *l, unsigned level)
 {
 	l->rank.level = (uint8_t)level;
 	rp_list_init(&l->active);
-	rp_list_init(&l->parked);
+	rp_list_init(&l->inactive);
 	rp_list_init(&l->work);
 	rp_list_init(&l->place);
 	rp_list_push_back(&s->ready.all, &l->link);
@@ -257,7 +258,7 @@ void ready_init(struct state *s)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
-	d->unreleased = &d->all;
+	d->next_limit_check = &d->all;
 	list_init(s, &d->log, LEVEL_PLAIN + PRIORITY_LEVELS);
 	d->log.serial = ++s->pools.serial;
 }
@@ -348,7 +349,7 @@ static struct ready_list *list_open(struct state *s, const struct rp_message *m,
 
 static void edge_free(struct state *s, struct edge *edge)
 {
-	rank_remove(&edge->pool->parked, &edge->rank);
+	rank_remove(&edge->pool->waiting, &edge->rank);
 	rp_list_remove(&edge->at_list);
 	rp_list_remove(&edge->at_pool);
 	memory_free(&s->qs->memory, edge, sizeof(*edge));
@@ -363,7 +364,7 @@ static struct edge *edge_at_list(const struct rp_list *n)
 
 static void list_free_edges(struct state *s, struct ready_list *l)
 {
-	rp_list_splice_back(&l->active, &l->parked);
+	rp_list_splice_back(&l->active, &l->inactive);
 	while (!rp_list_empty(&l->active))
 		edge_free(s, edge_at_list(l->active.next));
 	ready_deactivate(s, l);
@@ -373,10 +374,11 @@ static void list_free_edges(struct state *s, struct ready_list *l)
  * A queue on disk may use the node's reserve, because lib/durable limits its index. The groups need
  * far more memory than the index entries do, and so must count towards that limit.
  */
-static void list_set_indexed(struct state *s, struct ready_list *l, bool is_indexed)
+static void list_set_indexed(struct state *s, struct ready_list *l, bool counts_as_index)
 {
-	s->qs->group_index_bytes += (uint64_t)(is_indexed - l->is_indexed) * GROUPED_LIST_BYTES;
-	l->is_indexed = is_indexed;
+	s->qs->group_index_bytes +=
+		(uint64_t)(counts_as_index - l->counts_as_index) * GROUPED_LIST_BYTES;
+	l->counts_as_index = counts_as_index;
 }
 
 static void list_free(struct state *s, struct ready_list *l)
@@ -419,7 +421,7 @@ RP_COLD void ready_starve(struct state *s, struct ready_list *l)
 	l->starved = true;
 }
 
-RP_COLD void ready_feed(struct state *s)
+RP_COLD void ready_retry_starved(struct state *s)
 {
 	struct ready_list *l = RP_CONTAINER_OF(
 		rank_best(s, s->ready.ungrouped, &s->ready.starved, 0), struct ready_list, rank);
@@ -447,7 +449,7 @@ void ready_announce(struct state *s, struct ready_list *l, uint64_t id, uint64_t
 
 	/* The ranks of the parked edges would hide a message that comes back to the front. */
 	if (overtakes)
-		rp_list_splice_back(&l->active, &l->parked);
+		rp_list_splice_back(&l->active, &l->inactive);
 	if (overtakes || l->count == 0) {
 		ready_deactivate(s, l);
 		l->rank.id = id;
@@ -461,13 +463,13 @@ static struct ready_list *list_of_place(const struct rp_list *n)
 	return rp_list_entry(n, struct ready_list, place);
 }
 
-void ready_release(struct state *s, struct message_group *g)
+void ready_recheck_limit(struct state *s, struct message_group *g)
 {
 	const struct rp_list *n;
 
-	if (!g->is_held || message_group_is_full(s, g))
+	if (!g->is_limited || message_group_is_full(s, g))
 		return;
-	g->is_held = false;
+	g->is_limited = false;
 	rp_list_foreach (n, &g->lists) {
 		ready_activate(s, list_of_place(n));
 		work_spend(s->qs, 1);
@@ -477,18 +479,18 @@ void ready_release(struct state *s, struct message_group *g)
 RP_COLD void ready_on_policy(struct state *s)
 {
 	if (s->ready.group_limit != s->policy->group_limit)
-		s->ready.unreleased = s->ready.all.next;
+		s->ready.next_limit_check = s->ready.all.next;
 	s->ready.group_limit = s->policy->group_limit;
 }
 
 static RP_COLD void list_release_next(struct state *s)
 {
-	struct ready_list *l = rp_list_entry(s->ready.unreleased, struct ready_list, link);
+	struct ready_list *l = rp_list_entry(s->ready.next_limit_check, struct ready_list, link);
 
-	s->ready.unreleased = l->link.next;
+	s->ready.next_limit_check = l->link.next;
 	work_spend(s->qs, 1);
 	if (l->group)
-		ready_release(s, l->group);
+		ready_recheck_limit(s, l->group);
 }
 
 /* ---- The ids of a list ---- */
@@ -558,10 +560,10 @@ static void ids_weed(struct state *s, struct ready_list *l)
 	struct log_ref r;
 
 	for (unsigned i = 0; i < 4 && ids_length(l) > 2ull * l->count + STALE_IDS_MIN; i++) {
-		l->weeded = l->weeded > 0 && l->weeded <= ids_length(l)
-				    ? l->weeded - 1
-				    : (uint32_t)ids_length(l) - 1;
-		ids_check(s, l, l->weeded, &r);
+		l->prune_position = l->prune_position > 0 && l->prune_position <= ids_length(l)
+					    ? l->prune_position - 1
+					    : (uint32_t)ids_length(l) - 1;
+		ids_check(s, l, l->prune_position, &r);
 	}
 }
 
@@ -583,7 +585,7 @@ static void count_listed(struct state *s, const struct ready_list *l, int delta)
 {
 	s->ready.listed_count += (uint32_t)delta;
 	if (l->rank.level < LEVEL_PLAIN || l->rank.level >= LEVEL_RETURNED) {
-		s->ready.other_count += (uint32_t)delta;
+		s->ready.non_plain_count += (uint32_t)delta;
 		return;
 	}
 	for (uint32_t i = list_filter_count(l); i-- > 0;)
@@ -610,7 +612,7 @@ static RP_NOINLINE void list_shrink(struct state *s, struct ready_list *l)
 	if (!g)
 		return;
 	/* Another list may have been held for this message. */
-	ready_release(s, g);
+	ready_recheck_limit(s, g);
 	message_group_count_ready(s, g, -1);
 }
 
@@ -712,8 +714,8 @@ static bool edge_new(struct state *s, struct pool *p, void *list)
 static void edge_hide(struct edge *edge)
 {
 	rp_list_remove(&edge->at_list);
-	rp_list_push_back(&edge->list->parked, &edge->at_list);
-	rank_remove(&edge->pool->parked, &edge->rank);
+	rp_list_push_back(&edge->list->inactive, &edge->at_list);
+	rank_remove(&edge->pool->waiting, &edge->rank);
 }
 
 /* Parks an edge until its pool has credit for the list. */
@@ -721,12 +723,12 @@ static void edge_park(struct edge *edge)
 {
 	edge_hide(edge);
 	edge->rank = edge->list->rank;
-	rank_insert(&edge->pool->parked, &edge->rank);
+	rank_insert(&edge->pool->waiting, &edge->rank);
 }
 
 static void edge_activate(struct state *s, struct edge *edge)
 {
-	rank_remove(&edge->pool->parked, &edge->rank);
+	rank_remove(&edge->pool->waiting, &edge->rank);
 	rp_list_remove(&edge->at_list);
 	rp_list_push_back(&edge->list->active, &edge->at_list);
 	ready_activate(s, edge->list);
@@ -743,7 +745,7 @@ static void edge_move(struct edge *edge, struct rp_list *to)
 static RP_COLD void edge_refuse(struct edge *edge)
 {
 	edge_hide(edge);
-	edge_move(edge, &edge->pool->refused);
+	edge_move(edge, &edge->pool->rejected);
 }
 
 static struct edge *edge_at_pool(const struct rp_list *n)
@@ -781,9 +783,9 @@ static bool pool_takes(struct state *s, const struct pool *p, const struct ready
 /* Connects a new pool to the next list, if that list was linked before the pool existed. */
 static RP_NOINLINE void pool_link_next(struct state *s, struct pool *p)
 {
-	struct ready_list *l = rp_list_entry(p->unlinked, struct ready_list, link);
+	struct ready_list *l = rp_list_entry(p->next_to_link, struct ready_list, link);
 
-	p->unlinked = l->link.next;
+	p->next_to_link = l->link.next;
 	work_spend(s->qs, 1 + list_filter_count(l) / 16);
 	if (l->serial == 0 || l->serial > p->serial || !pool_takes(s, p, l))
 		return;
@@ -804,7 +806,7 @@ static RP_COLD void pool_dissolve_next(struct state *s, struct pool *p)
 	/* Without filters, nothing is matched, and the log serves the plain messages again. */
 	if (!s->pools.filters)
 		ready_activate(s, &s->ready.log);
-	rp_list_splice_back(&p->edges, &p->refused);
+	rp_list_splice_back(&p->edges, &p->rejected);
 	if (rp_list_empty(&p->edges))
 		pool_free(s, p);
 	else
@@ -817,9 +819,9 @@ static unsigned pool_level(const struct pool *p)
 	/* The ready lists do not know a filter before its first pass has ended. */
 	if (p->filter && !rp_list_empty(&p->filter->pending))
 		return LEVEL_COUNT;
-	if (!rp_list_empty(&p->turns[CREDIT_ANY]))
+	if (!rp_list_empty(&p->with_credit[CREDIT_ANY]))
 		return p->group ? group_level(p->group) : 0;
-	if (rp_list_empty(&p->turns[CREDIT_PLAIN]))
+	if (rp_list_empty(&p->with_credit[CREDIT_PLAIN]))
 		return LEVEL_COUNT;
 	return p->group ? RP_MAX(group_level(p->group), (unsigned)LEVEL_PLAIN) : LEVEL_PLAIN;
 }
@@ -828,7 +830,7 @@ static unsigned pool_level(const struct pool *p)
 static struct edge *pool_best_edge(const struct state *s, const struct pool *p)
 {
 	struct rank *best =
-		p->parked.root ? rank_best(s, p->ungrouped, &p->parked, pool_level(p)) : NULL;
+		p->waiting.root ? rank_best(s, p->ungrouped, &p->waiting, pool_level(p)) : NULL;
 
 	return best ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }
@@ -842,8 +844,8 @@ static void pool_advance(struct state *s, struct pool *p)
 	if (!edge)
 		return;
 	edge_activate(s, edge);
-	if (p->parked.root)
-		rp_list_push_back(&s->pools.wanting, &p->work);
+	if (p->waiting.root)
+		rp_list_push_back(&s->pools.with_spare_credit, &p->work);
 }
 
 static struct pool *pool_of_work(const struct rp_list *n)
@@ -853,13 +855,13 @@ static struct pool *pool_of_work(const struct rp_list *n)
 
 static void pool_step(struct state *s, struct pool *p)
 {
-	if (p->unlinked != &s->ready.all) {
+	if (p->next_to_link != &s->ready.all) {
 		pool_link_next(s, p);
 	} else if (rp_list_empty(&p->members) && !p->is_kept) {
 		pool_dissolve_next(s, p);
-	} else if (!rp_list_empty(&p->refused)) {
-		edge_activate(s, edge_at_pool(p->refused.next));
-		edge_move(edge_at_pool(p->refused.next), &p->edges);
+	} else if (!rp_list_empty(&p->rejected)) {
+		edge_activate(s, edge_at_pool(p->rejected.next));
+		edge_move(edge_at_pool(p->rejected.next), &p->edges);
 	} else {
 		pool_advance(s, p);
 	}
@@ -885,7 +887,7 @@ bool ready_prepare(struct state *s)
 			list_link(s, list_of_work(d->unlinked.next));
 		} else if (!rp_list_empty(&s->pools.woken)) {
 			pool_step(s, pool_of_work(s->pools.woken.next));
-		} else if (d->unreleased != &d->all) {
+		} else if (d->next_limit_check != &d->all) {
 			list_release_next(s);
 		} else if (d->empty_count > EMPTY_LISTS_MIN + 2 * s->pools.count ||
 			   (d->empty_count > 0 && (waiting || references_are_scarce(s)))) {
@@ -935,8 +937,8 @@ struct ready_list *ready_next(struct state *s)
 {
 	struct rank *best;
 
-	while (!s->ready.due.root && !rp_list_empty(&s->pools.wanting))
-		pool_advance(s, pool_of_work(s->pools.wanting.next));
+	while (!s->ready.due.root && !rp_list_empty(&s->pools.with_spare_credit))
+		pool_advance(s, pool_of_work(s->pools.with_spare_credit.next));
 	best = rank_best(s, s->ready.ungrouped, &s->ready.due, 0);
 	return best ? RP_CONTAINER_OF(best, struct ready_list, rank) : NULL;
 }
@@ -956,8 +958,8 @@ static void choice_compare(struct state *s, struct choice *choice, struct edge *
 	const struct rp_list *n;
 
 	for (unsigned credit = 0; credit <= last; credit++) {
-		rp_list_foreach (n, &edge->pool->turns[credit]) {
-			struct consumer *c = rp_list_entry(n, struct consumer, turn);
+		rp_list_foreach (n, &edge->pool->with_credit[credit]) {
+			struct consumer *c = rp_list_entry(n, struct consumer, in_line);
 			const struct consumer *best = choice->consumer;
 
 			if (l->rejector_bytes > 0 && consumer_is_among(c, list_rejectors(l))) {
@@ -999,11 +1001,11 @@ static bool lists_are_siblings(
 	return a != b && rank_priority(s, &a->rank) == rank_priority(s, &b->rank);
 }
 
-bool ready_is_held(const struct state *s, const struct ready_list *l)
+bool ready_is_limited(const struct state *s, const struct ready_list *l)
 {
 	return l->group &&
 	       (message_group_is_full(s, l->group) ||
-		       (l->group->is_held && !l->rank.inserted && !rp_list_empty(&l->active)));
+		       (l->group->is_limited && !l->rank.inserted && !rp_list_empty(&l->active)));
 }
 
 /*
@@ -1032,7 +1034,7 @@ static RP_NOINLINE bool list_hold(struct state *s, struct ready_list *l)
 			list_link(s, other);
 	}
 	if (holds) {
-		g->is_held = true;
+		g->is_limited = true;
 		ready_deactivate(s, l);
 	}
 	return holds;
@@ -1067,7 +1069,7 @@ static void list_set_turn(struct state *s, struct ready_list *l, struct turn tur
 	l->rank.turn = turn;
 	/* The ranks of the parked edges would hide a better turn. */
 	if (improves)
-		rp_list_splice_back(&l->active, &l->parked);
+		rp_list_splice_back(&l->active, &l->inactive);
 	if (was_due || improves)
 		ready_activate(s, l);
 }
@@ -1113,8 +1115,8 @@ static struct edge *pool_better_edge(
 	const struct state *s, const struct pool *p, struct ready_list *l)
 {
 	struct rank *best =
-		p->parked.root ? rank_search(s, p->ungrouped, &p->parked, pool_level(p), &l->rank)
-			       : &l->rank;
+		p->waiting.root ? rank_search(s, p->ungrouped, &p->waiting, pool_level(p), &l->rank)
+				: &l->rank;
 
 	return best != &l->rank ? RP_CONTAINER_OF(best, struct edge, rank) : NULL;
 }

@@ -32,8 +32,8 @@ struct ready_list {
 	/** A place in ready.due or .starved. The rank is never worse than that of the list's first
 	 * message. */
 	struct rank rank;
-	struct rp_list active; /**< The edges to the pools that may have credit. */
-	struct rp_list parked; /**< The other edges. */
+	struct rp_list active;	 /**< The edges to the pools that may have credit. */
+	struct rp_list inactive; /**< The other edges. */
 	uint32_t rejector_bytes;
 	uint32_t count; /**< The number of messages. */
 	/** A heap with the messages' ids, and with some stale ids. The heap is empty until the list
@@ -46,14 +46,14 @@ struct ready_list {
 	struct message_group *group; /**< NULL for a list without a group, and for an empty list. */
 	uint64_t serial;	     /**< 0 while the list is on ready.unlinked. */
 	bool starved;		     /**< `rank` is in ready.starved. */
-	bool is_indexed;	     /**< The list counts in rp_queues.group_index_bytes. */
-	uint32_t weeded; /**< The position in `ids` that was last checked for a stale id. */
+	bool counts_as_index;	     /**< The list counts in rp_queues.group_index_bytes. */
+	uint32_t prune_position; /**< The position in `ids` that was last checked for a stale id. */
 };
 
 struct ready {
 	struct ranks due;	  /**< The lists that may have a message and a consumer, by rank. */
 	uint32_t listed_count;	  /**< The number of messages on all lists. */
-	uint32_t other_count;	  /**< The jobs among them, and the messages of LEVEL_RETURNED. */
+	uint32_t non_plain_count; /**< The jobs among them, and the messages of LEVEL_RETURNED. */
 	uint32_t scheduled_count; /**< Those among them in state DESC_READY with `is_scheduled`. */
 	uint32_t empty_count;
 	uint64_t edge_count;
@@ -66,8 +66,9 @@ struct ready {
 	struct rp_list rejected;  /**< The lists with rejectors that need no review. */
 	struct rp_list all;	  /**< All lists, oldest first. */
 	struct rp_list empty;	  /**< The lists that are kept for reuse, oldest first. */
-	struct rp_list *unreleased; /**< The next of `all` that a new group_limit may release. */
-	uint32_t group_limit;	    /**< The limit under which the held lists were held. */
+	struct rp_list
+		*next_limit_check; /**< The next of `all` that a new group_limit may release. */
+	uint32_t group_limit;	   /**< The limit under which the held lists were held. */
 	uint32_t turn_serial;
 	/** For each priority, the last delivery of a message without a group. */
 	struct turn ungrouped[PRIORITY_LEVELS];
@@ -129,13 +130,13 @@ void ready_postpone(struct state *s, struct ready_list *l);
 void ready_starve(struct state *s, struct ready_list *l);
 
 /** Makes the best of the starved lists due again. There must be such a list. */
-void ready_feed(struct state *s);
+void ready_retry_starved(struct state *s);
 
 /** Makes the postponed lists due again. */
 void ready_resume(struct state *s);
 
 /** Makes the held lists of a group due again, unless the group is at its limit. */
-void ready_release(struct state *s, struct message_group *g);
+void ready_recheck_limit(struct state *s, struct message_group *g);
 
 /** Has ready_prepare() make the held lists due again if group_limit has changed. */
 void ready_on_policy(struct state *s);
@@ -181,7 +182,7 @@ bool ready_accepts(struct state *s, struct ready_list *l, const struct consumer 
 void ready_end_turn(struct state *s, struct ready_list *l, struct pool *p);
 
 /** Returns true if group_limit keeps the messages of a list from being delivered. */
-bool ready_is_held(const struct state *s, const struct ready_list *l);
+bool ready_is_limited(const struct state *s, const struct ready_list *l);
 
 /** Returns the capabilities that the jobs of a list need, in `needs`, or NULL if there are none. */
 const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *needs);
@@ -189,5 +190,5 @@ const struct rp_meta *ready_needs(const struct ready_list *l, struct rp_meta *ne
 /** Returns true if a list has got its edges, and no pool may take the list's messages. */
 static inline bool ready_lacks_pool(const struct ready_list *l)
 {
-	return l->serial && rp_list_empty(&l->active) && rp_list_empty(&l->parked);
+	return l->serial && rp_list_empty(&l->active) && rp_list_empty(&l->inactive);
 }

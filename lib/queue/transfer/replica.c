@@ -455,10 +455,10 @@ static bool entry_fits(const struct frame_entry *in, const struct log_ref *r)
 	/* A job has its entry from the start, and any other message gets its entry from one frame.
 	 */
 	if (!is_job)
-		return !e && in->state != ENTRY_ASKING;
+		return !e && in->state != ENTRY_FENCING;
 	if (in->state == ENTRY_PARKED || in->folded)
 		return false;
-	return in->state != ENTRY_ASKING || e->has_reply;
+	return in->state != ENTRY_FENCING || e->has_reply;
 }
 
 static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp_span rest)
@@ -492,7 +492,8 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 		entry_seek_group(e);
 	/* An assigned entry gets its state from the run that follows. */
 	entry_ready_at(e, s->qs->now_ns + in->delay_ns);
-	if (in->state == ENTRY_ENDING || in->state == ENTRY_ASKING || in->state == ENTRY_PARKED)
+	if (in->state == ENTRY_DISCARDING || in->state == ENTRY_FENCING ||
+		in->state == ENTRY_PARKED)
 		entry_set_state(e, in->state);
 	else if (in->folded)
 		entry_set_state(e, ENTRY_DELAYED);

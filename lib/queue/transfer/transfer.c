@@ -362,9 +362,9 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 		 */
 		if (e->kind == ENTRY_JOB)
 			e->deadline_ns = RP_MIN(e->deadline_ns, qs->now_ns);
-		if (e->state == ENTRY_ENDING && !e->call)
-			entry_set_state(e, ENTRY_ENDING);
-		else if (e->state != ENTRY_ENDING && e->kind == ENTRY_JOB)
+		if (e->state == ENTRY_DISCARDING && !e->call)
+			entry_set_state(e, ENTRY_DISCARDING);
+		else if (e->state != ENTRY_DISCARDING && e->kind == ENTRY_JOB)
 			job_fail(e, RP_QUEUE_WORKER_LOST);
 	}
 	queue_wake(qs, t->queue);
@@ -374,7 +374,7 @@ static bool is_mergeable(const struct log_ref *r)
 {
 	const struct entry *e = log_desc(r)->owner;
 
-	return log_desc(r)->state != DESC_ENTRY || e->state != ENTRY_ENDING;
+	return log_desc(r)->state != DESC_ENTRY || e->state != ENTRY_DISCARDING;
 }
 
 static void on_merged(
@@ -432,7 +432,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 		queue_wake_by(qs, t->queue, t->progress_ns);
 	} else if (s->backlog.log.live == 0) {
 		merge_keys(qs, t);
-	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_ENDING]) {
+	} else if (s->backlog.log.live > s->backlog.entries[ENTRY_DISCARDING]) {
 		replica_encode(s, 0, RP_MAX(t->merge_count, 1u), is_mergeable, &t->merging);
 		submit_merge(qs, t);
 	}

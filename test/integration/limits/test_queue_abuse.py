@@ -10,7 +10,7 @@ from harness.queue_client import Client, Consumer, pb, status_of
 
 SMALL_NODE = {"limits": "{queue_memory_bytes: 4194304}", "stop": {"grace_ms": 100}}
 # The number of messages that may wait for a dead-letter queue without counting towards the depth.
-ENDING_MAX = 4096
+DISCARDING_MAX = 4096
 
 
 def policies(*items):
@@ -67,7 +67,7 @@ def test_full_dead_letter_queue(node, kv):
     """A queue whose dead letters are refused fills up, and then refuses puts."""
     kv.put("/q/dead/p/a")
     Consumer("source").start(node)
-    for count in range(1024, ENDING_MAX + 1024 + 1, 1024):
+    for count in range(1024, DISCARDING_MAX + 1024 + 1, 1024):
         kv.put_batch([(f"/q/source/p/{i}", "") for i in range(128)], times=8)
         node.wait_stat("queue_ack_timeouts", count)
     assert status_of(kv.put, "/q/source/p/a") == "RESOURCE_EXHAUSTED"

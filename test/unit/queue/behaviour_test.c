@@ -677,7 +677,7 @@ static enum rp_qstatus submit(unsigned node, enum rp_queue_command type, const v
 
 static enum rp_qstatus pull(unsigned node, uint8_t k, uint64_t count)
 {
-	struct rp_queue_pull p = {{k}, clients[k].last_event + 2 + 2 * count};
+	struct rp_queue_pull p = {{k}, clients[k].last_event + RP_QUEUE_EVENT_STRIDE * (count + 1)};
 
 	return submit(node, RP_QUEUE_PULL, &p, sizeof(p), "");
 }

@@ -370,7 +370,7 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery
 		}
 		m.key = d->job_id ? d->job_key : m.key;
 		e = event_new(ctx, handle, rp_message_size(&m));
-		e->number = d->first_event + 2 * i;
+		e->number = d->first_event + RP_QUEUE_EVENT_STRIDE * i;
 		e->id = d->first_id + i;
 		e->deliveries = d->deliveries;
 		rp_message_write(e->message, &m);

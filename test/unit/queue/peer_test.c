@@ -173,7 +173,7 @@ static void a_run_that_does_not_fit_the_state_is_refused(void **state)
 
 static void an_entry_that_does_not_fit_its_message_is_refused(void **state)
 {
-	const struct frame_entry ready = {.id = 1}, asking = {.id = 1, .state = ENTRY_ASKING};
+	const struct frame_entry ready = {.id = 1}, asking = {.id = 1, .state = ENTRY_FENCING};
 
 	begin_transfer();
 	assert_int_equal(receive(FRAME_ENTRY, &asking, sizeof(asking)), FRAME_REFUSE);

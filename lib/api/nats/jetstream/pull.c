@@ -342,7 +342,8 @@ static void group_send_credit(struct nats_group *g)
 {
 	struct rp_nats_conn *conn = g->conn;
 	bool hurried = false;
-	struct rp_queue_pull body = {.end_event = next_event(g) + 2 * group_demand(g, &hurried)};
+	struct rp_queue_pull body = {
+		.end_event = next_event(g) + RP_QUEUE_EVENT_STRIDE * group_demand(g, &hurried)};
 
 	if (conn->state != CONN_OPEN) {
 		body.end_event = next_event(g);
@@ -823,7 +824,7 @@ static uint32_t on_deliver(
 		remember_ids(g, d);
 	if (g->definition)
 		g->definition->presence.unacked += g->position.sequence - sequence;
-	g->last_event = d->first_event + 2ull * (d->count - 1);
+	g->last_event = rp_queue_last_event(d);
 	if (rp_list_empty(&g->unwritten))
 		mark_unwritten(g);
 	nats_wake_output(g->conn);

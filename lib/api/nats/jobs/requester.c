@@ -169,7 +169,7 @@ static uint32_t on_chunks(struct rp_job *job, const struct rp_queue_delivery *d)
 			submitted_of(job), d, count, bytes, body, count == d->count && d->ends_job);
 	if (count < d->count)
 		send_failure(submitted_of(job), &last);
-	r->taken_event = d->first_event + 2ull * (d->count - 1);
+	r->taken_event = rp_queue_last_event(d);
 	r->unmarked_bytes += d->batch.length + EVENT_BYTES;
 	if (r->unmarked_bytes >= MARK_BYTES)
 		send_mark(r);
@@ -221,7 +221,7 @@ static uint32_t on_basic_chunks(struct rp_job *job, const struct rp_queue_delive
 
 		join(j, &m, d->buffer);
 	}
-	rp_subscriber_written(&job->inbox->subscriber, d->first_event + 2ull * (d->count - 1));
+	rp_subscriber_written(&job->inbox->subscriber, rp_queue_last_event(d));
 	return d->count;
 }
 

@@ -295,7 +295,8 @@ static void deliver(struct worker *w, const struct rp_queue_delivery *d, uint32_
 	struct rp_nats *nats = w->session.conn->nats;
 	struct job_event e = {.verb = SPAN("message"),
 		.count = 3,
-		.numbers = {d->first_id + index, d->first_event + 2ull * index, d->deliveries},
+		.numbers = {d->first_id + index, d->first_event + RP_QUEUE_EVENT_STRIDE * index,
+			d->deliveries},
 		.key = m->key,
 		.buffer = d->buffer};
 	struct rp_fields f;
@@ -340,7 +341,7 @@ static uint32_t on_deliver(
 		else
 			deliver(w, d, i, &m);
 	}
-	rp_subscriber_written(sub, d->first_event + 2ull * (d->count - 1));
+	rp_subscriber_written(sub, rp_queue_last_event(d));
 	return d->count;
 }
 

@@ -608,7 +608,7 @@ static uint32_t on_deliver(
 	struct control_local_client *client = k->owner;
 	struct rp_queue_delivery d = deliveries[0];
 
-	rp_subscriber_written(sub, d.first_event + 2ull * (d.count - 1));
+	rp_subscriber_written(sub, rp_queue_last_event(&d));
 	for (client->delivering = k; client->delivering && d.count > 0; rp_delivery_skip(&d, 1)) {
 		struct rp_message m;
 		uint64_t job_id;
