@@ -103,7 +103,7 @@ void rp_queues_destroy(struct rp_queues *qs)
 			directory_remove(qs, q);
 	}
 	while ((n = rp_hmap_any(&qs->calls)))
-		call_done(qs, n->key, RP_Q_STOPPING);
+		dispatcher_on_call_done(qs, n->key, RP_Q_STOPPING);
 	removals_fini(qs);
 	directory_fini(qs);
 	free(qs);
@@ -598,7 +598,7 @@ static bool execute_at_once(struct rp_queues *qs, struct queue *q,
 static void on_call_result(
 	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
 {
-	call_done(qs, token, result->status);
+	dispatcher_on_call_done(qs, token, result->status);
 }
 
 /* Submits the commands that dispatchers have for other queues. */
@@ -616,13 +616,13 @@ static RP_NOINLINE void submit_calls(struct rp_queues *qs)
 		rp_list_unlink(&call->due);
 		if (q && execute_at_once(qs, q, r, (struct rp_span){0},
 				 (struct rp_span){call->body, r->body_bytes}, &result))
-			call_done(qs, r->token, result.status);
+			dispatcher_on_call_done(qs, r->token, result.status);
 		else if (q)
 			memcpy(publisher_submit(
 				       qs, q, r->type, r->body_bytes, 0, on_call_result, r->token),
 				call->body, r->body_bytes);
 		else if (here)
-			call_done(qs, r->token, RP_Q_LIMIT);
+			dispatcher_on_call_done(qs, r->token, RP_Q_LIMIT);
 	}
 }
 
@@ -663,7 +663,7 @@ RP_FLATTEN bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns)
 		on_timer(qs, RP_CONTAINER_OF(timer, struct timer, node));
 		work_spend(qs, TIMER_WORK);
 	}
-	if (!rp_list_empty(&qs->stalled))
+	if (!rp_list_empty(&qs->backpressured))
 		subscribers_retry(qs);
 	for (unsigned round = 0; round < POLL_ROUNDS && budget > 0; round++) {
 		if (!rp_list_empty(&qs->work))
@@ -689,7 +689,7 @@ uint64_t rp_queues_next_deadline(const struct rp_queues *qs)
 
 	if (!rp_list_empty(&qs->work) || qs->loopback.length > 0)
 		return 0;
-	if (!rp_list_empty(&qs->stalled) || !rp_list_empty(&qs->calls_due))
+	if (!rp_list_empty(&qs->backpressured) || !rp_list_empty(&qs->calls_due))
 		return RP_MIN(at_ns, qs->now_ns + OWNER_RETRY_NS);
 	return at_ns;
 }
@@ -1331,7 +1331,7 @@ void rp_queues_call_done(
 	struct rp_queues *qs, uint64_t token, enum rp_qstatus status, uint64_t now_ns)
 {
 	qs->now_ns = now_ns;
-	call_done(qs, token, status);
+	dispatcher_on_call_done(qs, token, status);
 }
 
 void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
@@ -1349,7 +1349,7 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	} else if (s->clearing || transfer_is_copying(q)) {
 		refuse(qs, token, RP_Q_STALL);
 	} else {
-		dispatcher_clear(s, token, outcome, count_max);
+		clearing_start(s, token, outcome, count_max);
 		queue_wake(qs, q);
 	}
 }

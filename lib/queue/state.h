@@ -25,17 +25,6 @@
  * budget. */
 #define RESERVE_SHARE 64
 
-/** A purge or a replay that is in progress. */
-struct clearing {
-	uint64_t token;
-	enum rp_queue_outcome outcome;
-	uint64_t next_id, end_id;
-	uint32_t left;	 /**< The number of messages that may still be taken. */
-	uint32_t open;	 /**< The replayed messages that wait for their destination. */
-	bool committing; /**< The result waits for the commit of a durable queue. */
-	struct rp_queue_result result;
-};
-
 enum phase {
 	PHASE_SERVING,
 	PHASE_QUIESCING, /**< The state is served, but no call starts, because a grant is near. */
@@ -71,9 +60,9 @@ struct state {
 	struct dedup dedup;
 	struct rp_list calls; /**< The open calls to other queues. */
 	uint32_t call_count;
-	uint32_t letter_bytes; /**< The size of the dead letters among the calls. */
+	uint32_t dead_letter_bytes; /**< The size of the dead letters among the calls. */
 	struct clearing *clearing;
-	struct scan_progress *progress; /**< NULL unless a command has been interrupted. */
+	struct command_progress *progress; /**< NULL unless a command has been interrupted. */
 	uint64_t pin_node; /**< A node that has asked for the queue to be pinned there, or 0. */
 	uint64_t sweep_ns; /**< The next time to compact the log and expire sessions and keys. */
 };

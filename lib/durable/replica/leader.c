@@ -1045,7 +1045,7 @@ static void hand_over(struct durable_queue *dq)
 	if (l->service == SERVICE_SERVING) {
 		if (successor && l->state->phase == PHASE_SERVING)
 			l->quiesce_ns = now_of(dq) + QUIESCE_NS;
-		l->state->phase = successor ? PHASE_QUIESCING : PHASE_SERVING;
+		state_set_phase(l->state, successor ? PHASE_QUIESCING : PHASE_SERVING);
 		/* The delivery state has no place for the messages of a closed consumer. */
 		if (successor && !state_has_leavers(l->state) &&
 			((l->state->call_count == 0 && !l->state->clearing) ||

@@ -326,7 +326,7 @@ void serve_release(struct durable_queue *dq)
 			held_send(dq, h);
 			held_unshare(l, h);
 		} else if (l->state->clearing) {
-			dispatcher_end_clearing(l->state, RP_Q_OK);
+			clearing_end(l->state, RP_Q_OK);
 		}
 	}
 	if (l->held_first <= l->held.length / 2)
@@ -558,7 +558,7 @@ static void start_serving(struct durable_queue *dq)
 	vector_free(&dq->d->io_memory, &dq->handover);
 	dq->handover_frame.uid = 0;
 	l->service = SERVICE_SERVING;
-	s->phase = PHASE_SERVING;
+	state_set_phase(s, PHASE_SERVING);
 	rate_inherit(s);
 	dq->q->roles->state = s;
 	ownership_take(qs, dq->q, l->epoch, false);
@@ -632,9 +632,9 @@ void serve_freeze(struct durable_queue *dq)
 			sizeof(struct frame_owner)) = (struct frame_owner){0};
 	}
 	if (s->clearing)
-		dispatcher_end_clearing(s, RP_Q_UNREACHABLE);
+		clearing_end(s, RP_Q_UNREACHABLE);
 	dq->leader->service = SERVICE_FROZEN;
-	s->phase = PHASE_FROZEN;
+	state_set_phase(s, PHASE_FROZEN);
 	dq->q->roles->state = NULL;
 	serve_follow_record(dq);
 }

@@ -22,7 +22,7 @@
 void directory_init(struct rp_queues *qs)
 {
 	struct rp_list *lists[] = {&qs->active, &qs->idle, &qs->dormant, &qs->unrecorded, &qs->work,
-		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->stalled,
+		&qs->blocked, &qs->calls_due, &qs->replay, &qs->finished, &qs->backpressured,
 		&qs->removals};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)

@@ -190,11 +190,11 @@ struct rp_queues {
 	struct rp_hmap calls;	      /**< By token. */
 	struct rp_hmap keyed;	      /**< The filters, pools and ready lists of all queues. */
 	struct rp_hmap removals_by_name;
-	struct rp_list removals;  /**< The recent removals of queues, oldest first. */
-	struct rp_list calls_due; /**< The calls that have not been submitted yet. */
-	struct rp_list replay;	  /**< The written runs that can be resent, oldest first. */
-	struct rp_list finished;  /**< The settled reply streams, oldest first. */
-	struct rp_list stalled;	  /**< The subscriptions whose events the owner has refused. */
+	struct rp_list removals;      /**< The recent removals of queues, oldest first. */
+	struct rp_list calls_due;     /**< The calls that have not been submitted yet. */
+	struct rp_list replay;	      /**< The written runs that can be resent, oldest first. */
+	struct rp_list finished;      /**< The settled reply streams, oldest first. */
+	struct rp_list backpressured; /**< The subscriptions whose events the owner has refused. */
 	uint32_t consumer_count, finished_count, pending_count;
 	uint64_t replay_bytes, pending_bytes;
 	/** These follow the logs and not the counters, so that the two can be checked for balance.

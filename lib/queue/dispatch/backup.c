@@ -85,12 +85,12 @@ RP_COLD enum rp_qstatus backup_export(
 	struct rp_queue_exported page = {
 		.bytes = s->backlog.log.bytes, .durability = durability_of(s)};
 
-	scan_forget(s);
+	progress_forget(s);
 	if (!in)
 		return RP_Q_INVALID;
 	if (!s->journal)
 		return RP_Q_NOT_FOUND;
-	if (scan_pauses(s, &(struct scan_progress){0}))
+	if (scan_pauses(s, &(struct command_progress){0}))
 		return RP_Q_STALL;
 	/* A queue that has been created again has unrelated ids, and none of the old messages. */
 	page.range = in->uid == s->journal->uid ? *in : (struct rp_queue_export){s->journal->uid};
@@ -98,7 +98,7 @@ RP_COLD enum rp_qstatus backup_export(
 	strncpy(page.dead_letter, s->policy->dead_letter ?: "", sizeof(page.dead_letter) - 1);
 	vector_append(&s->qs->memory, &s->qs->found, sizeof(page));
 	if (in->uid == s->journal->uid && !export_page(s, &page)) {
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 		return RP_Q_STALL;
 	}
 	memcpy(s->qs->found.data, &page, sizeof(page));
@@ -176,7 +176,7 @@ RP_COLD enum rp_qstatus backup_import(
 	struct rp_span bytes;
 	uint64_t count = 0;
 
-	scan_forget(s);
+	progress_forget(s);
 	if (!in || s->queue->is_inbox)
 		return RP_Q_INVALID;
 	/* A message's name comes from a header, and therefore cannot start with a line feed. */
@@ -184,14 +184,14 @@ RP_COLD enum rp_qstatus backup_import(
 	result->count = durability_of(s);
 	if (dedup_find(s, name))
 		return RP_Q_OK;
-	if (scan_pauses(s, &(struct scan_progress){0}))
+	if (scan_pauses(s, &(struct command_progress){0}))
 		return RP_Q_STALL;
 	for (struct rp_span rest = body; rest.length > 0; count++) {
 		if (count == PAGE_SLOTS_MAX || !saved_take(&rest, &bytes))
 			return RP_Q_INVALID;
 	}
 	if (s->asks_journal && (status = s->qs->journal->admit(s, body.length)) == RP_Q_STALL)
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 	if (status != RP_Q_OK)
 		return status;
 	/* The queue has held these messages before, so only the node's memory is a limit. */

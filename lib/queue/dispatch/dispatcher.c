@@ -2,6 +2,7 @@
 
 /* The execution of commands at a queue's dispatcher. See dispatcher.h. */
 
+#include <base/util/assert.h>
 #include <model/dead_letter.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/backlog.h>
@@ -37,8 +38,6 @@
 		RP_MESSAGE_ATTRIBUTES)
 /* The flags of a message that is enqueued without a look at its fields. */
 #define SIMPLE_FLAGS (RP_MESSAGE_FINAL | RP_MESSAGE_HEADERS)
-/* A command that handles this many messages one by one runs even if the work budget is used up. */
-#define FEW_MESSAGES 16
 /* The work of enqueueing a job, or a message whose key is deduplicated. */
 #define ENQUEUE_WORK 16
 /* The consumers of a queue that has at most this many attach even if the budget is used up. */
@@ -48,6 +47,20 @@
 #define FEW_RETRIES 256
 
 /* ---- The state's life ---- */
+
+/* The phases that may follow each phase. */
+static const bool phase_transitions[PHASE_MERGING + 1][PHASE_MERGING + 1] = {
+	[PHASE_SERVING] = {[PHASE_SERVING] = true, [PHASE_QUIESCING] = true, [PHASE_FROZEN] = true},
+	[PHASE_QUIESCING] =
+		{[PHASE_SERVING] = true, [PHASE_QUIESCING] = true, [PHASE_FROZEN] = true},
+	[PHASE_FROZEN] = {[PHASE_SERVING] = true, [PHASE_MERGING] = true},
+};
+
+void state_set_phase(struct state *s, enum phase phase)
+{
+	RP_ASSERT(phase_transitions[s->phase][phase]);
+	s->phase = phase;
+}
 
 void state_set_policy(struct state *s)
 {
@@ -98,7 +111,7 @@ RP_COLD void state_free(struct state *s, enum rp_queue_outcome outcome)
 	while (!rp_list_empty(&s->sessions))
 		session_free(s, rp_list_entry(s->sessions.next, struct session, link));
 	match_fini(s);
-	scan_forget(s);
+	progress_forget(s);
 	memory_free(&s->qs->memory, s->clearing, sizeof(*s->clearing));
 	memory_free(&s->qs->memory, s, sizeof(*s));
 }
@@ -193,7 +206,7 @@ static RP_NOINLINE enum rp_qstatus make_room(struct state *s, uint32_t count, ui
 				(b->log.pager || dropped > needed + MEMORY_SEGMENT_BYTES)))
 			return status;
 		if (dropped_bytes && drops >= FEW_MESSAGES &&
-			scan_pauses(s, &(struct scan_progress){.dropped_bytes = dropped}))
+			scan_pauses(s, &(struct command_progress){.dropped_bytes = dropped}))
 			return RP_Q_STALL;
 		if (!(freed = backlog_drop_oldest(s)))
 			return status;
@@ -370,7 +383,7 @@ static RP_COLD void count_refusal(struct state *s, enum rp_qstatus status)
 static RP_COLD void on_journal_refusal(struct state *s, enum rp_qstatus status)
 {
 	if (status == RP_Q_STALL)
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 	else
 		STATE_COUNT(s, refused_durable, status != RP_Q_QUEUE_BUFFERS);
 }
@@ -379,7 +392,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 	struct rp_span body, uint64_t age_ns, struct frame_result *result)
 {
 	enum rp_qstatus status = RP_Q_OK;
-	uint64_t dropped_bytes = s->progress ? scan_resume(s).dropped_bytes : 0;
+	uint64_t dropped_bytes = s->progress ? progress_resume(s).dropped_bytes : 0;
 	struct rp_batch_summary summary;
 	bool letter, special;
 	uint32_t plain;
@@ -392,7 +405,7 @@ static enum rp_qstatus publish(struct state *s, uint64_t node, const struct rp_q
 		  s->replies.by_key.count > 0 || s->policy->dedup_ns ||
 		  (p->flags & s->special_flags);
 	if (special && p->count > FEW_MESSAGES &&
-		scan_pauses(s, &(struct scan_progress){.dropped_bytes = dropped_bytes}))
+		scan_pauses(s, &(struct command_progress){.dropped_bytes = dropped_bytes}))
 		return RP_Q_STALL;
 	if (special && (status = check_each(s, body, p->flags, age_ns, &plain)) != RP_Q_OK) {
 		count_refusal(s, status);
@@ -436,7 +449,7 @@ static enum rp_qstatus confirm_duplicate(
 {
 	enum rp_qstatus status = s->asks_journal ? s->qs->journal->admit(s, 0) : RP_Q_OK;
 
-	scan_forget(s);
+	progress_forget(s);
 	if (status == RP_Q_STALL || status == RP_Q_CONVERTING) {
 		on_journal_refusal(s, status);
 		return status;
@@ -636,7 +649,7 @@ static RP_NOINLINE void ack_one(struct state *s, const struct log_ref *r)
  * were not found in p->count. Returns false if the work budget has interrupted the command.
  */
 static bool ack_each(struct state *s, const struct consumer *c, struct rp_span body, bool report,
-	uint8_t flags, bool may_split, struct scan_progress *p)
+	uint8_t flags, bool may_split, struct command_progress *p)
 {
 	/* An interruption is rare, because a transfer during the pause makes the count wrong. */
 	int64_t pause_at = (flags & RP_QUEUE_ACK_EACH) && !report && may_split
@@ -695,7 +708,7 @@ static enum rp_qstatus check_return(
 		}
 	}
 	if (status == RP_Q_STALL)
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 	return status;
 }
 
@@ -742,7 +755,7 @@ static RP_FLATTEN RP_NOINLINE enum rp_qstatus ack_ranges(struct state *s, uint64
 	const struct rp_queue_range *ranges = (const void *)body.data;
 	size_t range_count = body.length / sizeof(*ranges);
 	const struct consumer *c = consumer_find(s, a->consumer);
-	struct scan_progress p = s->progress ? scan_resume(s) : (struct scan_progress){0};
+	struct command_progress p = s->progress ? progress_resume(s) : (struct command_progress){0};
 	uint64_t total = ack_count(body), missing = 0;
 	enum rp_qstatus status;
 	bool report;
@@ -830,7 +843,7 @@ static enum rp_qstatus retry_late(struct state *s, const struct log_ref *r, uint
 	if (log_desc(r)->state != DESC_ENTRY && !retry_fits(s))
 		return RP_Q_QUEUE_BUFFERS;
 	if (!state_fetch_summary(s, r, FETCH_ONE)) {
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 		return RP_Q_STALL;
 	}
 	e = backlog_entry(s, r);
@@ -864,7 +877,7 @@ static RP_COLD enum rp_qstatus settle_late(struct state *s, const struct log_ref
 static enum rp_qstatus get(struct state *s, const struct log_ref *r, uint8_t flags)
 {
 	if (!state_fetch(s, r, FETCH_ONE))
-		scan_await_read(s, &(struct scan_progress){0});
+		progress_await_read(s, &(struct command_progress){0});
 	else if (flags & RP_QUEUE_WITHOUT_VALUE)
 		report_without_value(s, r);
 	else
@@ -882,7 +895,7 @@ static RP_NOINLINE enum rp_qstatus get_or_requeue(
 
 	if (!ref)
 		return RP_Q_INVALID;
-	scan_forget(s);
+	progress_forget(s);
 	id = type == RP_QUEUE_GET ? ref->id : resolve_id(s, ref->id, ref->flags);
 	if (type == RP_QUEUE_GET && (ref->flags & RP_QUEUE_ANY_STATE))
 		return find_live(s, id, &r) ? get(s, &r, ref->flags) : RP_Q_NOT_FOUND;
@@ -955,9 +968,9 @@ static RP_COLD enum rp_qstatus attach_consumer(
 	if (!a || body.length > RP_RECORD_BYTES_MAX || a->start_revision > INT64_MAX / 2)
 		return RP_Q_INVALID;
 	/* All consumers of a queue attach together after a transfer. */
-	scan_forget(s);
+	progress_forget(s);
 	if (s->consumers.by_uuid.count > FEW_CONSUMERS &&
-		scan_pauses(s, &(struct scan_progress){0}))
+		scan_pauses(s, &(struct command_progress){0}))
 		return RP_Q_STALL;
 	work_spend(s->qs, ATTACH_WORK);
 	return consumer_attach(s, node, a, body, age_ns);
@@ -1418,7 +1431,7 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 		return false;
 	}
 	if (s->progress) {
-		scan_forget(s);
+		progress_forget(s);
 		return false;
 	}
 	*result = (struct rp_queue_result){.status = status,
@@ -1433,7 +1446,7 @@ bool dispatcher_execute(struct state *s, enum rp_queue_command type, struct rp_s
 static void deferred_free(struct rp_queues *qs, struct queue *q, struct deferred *d)
 {
 	if (q->roles->state && q->roles->deferred.next == &d->link)
-		scan_forget(q->roles->state);
+		progress_forget(q->roles->state);
 	rp_list_remove(&d->link);
 	memory_charge(&qs->memory, -deferred_shared_bytes(qs, d));
 	rp_buffer_put(d->buffer);
@@ -1504,7 +1517,7 @@ void dispatcher_on_close(struct queue *q, const struct frame *f)
 
 /* ---- Purge and replay ---- */
 
-void dispatcher_clear(
+void clearing_start(
 	struct state *s, uint64_t token, enum rp_queue_outcome outcome, uint32_t count_max)
 {
 	s->clearing = memory_alloc(&s->qs->memory, sizeof(*s->clearing));
@@ -1514,7 +1527,7 @@ void dispatcher_clear(
 		.left = count_max ? count_max : UINT32_MAX};
 }
 
-void dispatcher_end_clearing(struct state *s, enum rp_qstatus status)
+void clearing_end(struct state *s, enum rp_qstatus status)
 {
 	s->clearing->result.status = status;
 	s->qs->ops->result(s->qs->ctx, s->clearing->token, &s->clearing->result);
@@ -1534,12 +1547,12 @@ static bool may_clear(const struct clearing *c, const struct log_ref *r)
 	       (c->outcome == RP_QUEUE_PURGED || e->kind == ENTRY_PLAIN);
 }
 
-static RP_COLD void clear_step(struct state *s)
+RP_COLD void clearing_step(struct state *s)
 {
 	struct clearing *c = s->clearing;
 	struct log_ref r;
 
-	for (; c->left > 0 && c->open < REPLAY_OPEN_MAX; work_spend(s->qs, 1)) {
+	for (; c->left > 0 && c->open_replays < REPLAY_OPEN_MAX; work_spend(s->qs, 1)) {
 		/* The messages that a consumer is returning must be back before the scan passes. */
 		if (!work_is_left(s->qs) || !rp_list_empty(&s->consumers.leaving)) {
 			queue_wake(s->qs, s->queue);
@@ -1553,16 +1566,16 @@ static RP_COLD void clear_step(struct state *s)
 		if (!may_clear(c, &r))
 			continue;
 		c->left--;
-		*(c->outcome == RP_QUEUE_PURGED ? &c->result.count : &c->open) += 1;
+		*(c->outcome == RP_QUEUE_PURGED ? &c->result.count : &c->open_replays) += 1;
 		backlog_discard(s, &r, c->outcome);
 	}
-	if (c->left > 0 || c->open > 0 || c->committing)
+	if (c->left > 0 || c->open_replays > 0 || c->committing)
 		return;
 	c->committing = true;
 	if (s->journal)
 		state_send(s, 0, FRAME_RESULT, 0, 0);
 	else
-		dispatcher_end_clearing(s, RP_Q_OK);
+		clearing_end(s, RP_Q_OK);
 }
 
 /* Expires keys, sessions and groups, and compacts the log. Returns true if a later sweep has work.
@@ -1590,7 +1603,7 @@ void dispatcher_step(struct state *s)
 
 	if (s->clearing) {
 		work_allow(qs);
-		clear_step(s);
+		clearing_step(s);
 	}
 	if (s->backlog.delayed > 0)
 		backlog_end_delays(s);
@@ -1604,7 +1617,7 @@ void dispatcher_step(struct state *s)
 	if (s->queue->is_inbox && !rp_list_empty(&s->consumers.all))
 		consumer_check_drain(rp_list_entry(s->consumers.all.next, struct consumer, link));
 	if (s->phase == PHASE_SERVING && !rp_list_empty(&s->backlog.calls_due))
-		calls_start(s);
+		dispatcher_start_calls(s);
 	if (qs->now_ns >= s->sweep_ns)
 		more = sweep_state(s);
 	if (more)

@@ -6,10 +6,14 @@
  * Only the shard's thread may call these functions.
  */
 
+#include <queue/dispatch/clearing.h>
 #include <queue/state.h>
 
 /** Creates an empty state for a queue with roles. The caller decides where the state belongs. */
 struct state *state_new(struct rp_queues *qs, struct queue *q, enum phase phase);
+
+/** Moves a state to a phase. Asserts that the table in the source file allows the transition. */
+void state_set_phase(struct state *s, enum phase phase);
 
 /**
  * Frees the parts of a frozen state that can be large, within the work budget. Returns true when
@@ -66,13 +70,6 @@ void dispatcher_on_entry_timer(struct entry *e);
 
 /** Handles the timer of a consumer. */
 void dispatcher_on_consumer_timer(struct consumer *c);
-
-/** Starts a purge or a replay. See rp_queue_clear(). */
-void dispatcher_clear(
-	struct state *s, uint64_t token, enum rp_queue_outcome outcome, uint32_t count_max);
-
-/** Completes a purge or a replay that is in progress, with `status`. */
-void dispatcher_end_clearing(struct state *s, enum rp_qstatus status);
 
 /** Expires and delivers the messages of a served state, and does its periodic maintenance. */
 void dispatcher_step(struct state *s);

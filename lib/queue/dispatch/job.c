@@ -8,6 +8,7 @@
 #include <model/json.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
+#include <queue/dispatch/clearing.h>
 #include <queue/dispatch/job.h>
 #include <queue/state.h>
 #include <queue/journal.h>
@@ -19,7 +20,6 @@
 /* Dead letters in transit are copies, which must not use up the shard's limit on pending commands.
  */
 #define LETTER_BYTES_MAX (8u << 20)
-#define CALL_RETRY_NS (100 * RP_NS_PER_MS)
 /* The reply queue fails a job by itself this long after the deadline, if the job's queue has not.
  */
 #define DEADLINE_GRACE_NS (3 * RP_NS_PER_S)
@@ -70,9 +70,8 @@ static struct call *call_new(struct state *s, struct rp_queue_request request)
 	return call;
 }
 
-static struct call *call_about_job(struct state *s, enum rp_queue_command type,
-	struct rp_span queue, struct rp_queue_job_ref ref, struct rp_span key,
-	struct rp_span reason)
+struct call *call_about_job(struct state *s, enum rp_queue_command type, struct rp_span queue,
+	struct rp_queue_job_ref ref, struct rp_span key, struct rp_span reason)
 {
 	struct call *call = call_new(
 		s, (struct rp_queue_request){.type = type,
@@ -88,15 +87,15 @@ static struct call *call_about_job(struct state *s, enum rp_queue_command type,
 	return call;
 }
 
-static void call_orphan(struct call *call)
+void call_orphan(struct call *call)
 {
 	call->owner->call_count -= call_is_counted(call);
-	call->owner->letter_bytes -= call->letter_bytes;
+	call->owner->dead_letter_bytes -= call->dead_letter_bytes;
 	call->owner = NULL;
 	rp_list_unlink(&call->link);
 }
 
-static void call_free(struct rp_queues *qs, struct call *call)
+void call_free(struct rp_queues *qs, struct call *call)
 {
 	if (call->owner)
 		call_orphan(call);
@@ -226,7 +225,7 @@ static RP_NOINLINE void reply_settle_with(struct reply_stream *t, struct rp_span
 		s->phase == PHASE_SERVING ? RP_NEVER : s->qs->now_ns + CALL_RETRY_NS);
 	if (s->phase == PHASE_SERVING)
 		call_about_job(s, RP_QUEUE_JOB_SETTLE, reply_queue(t), ref, reply_key(t), code)
-			->stream = t;
+			->reply = t;
 }
 
 static void reply_settle(struct reply_stream *t)
@@ -623,7 +622,7 @@ bool replies_free(struct state *s)
 	while (streams->departures)
 		departure_free(s);
 	rp_list_foreach_safe (n, next, &s->calls) {
-		if (rp_list_entry(n, struct call, link)->stream)
+		if (rp_list_entry(n, struct call, link)->reply)
 			call_orphan(rp_list_entry(n, struct call, link));
 	}
 	streams->routing = NULL;
@@ -964,8 +963,8 @@ static void entry_call(struct entry *e)
 		letter.message = log_bytes(&r, 1);
 		letter.buffer = log_buffer(&r);
 		call = call_new(s, (struct rp_queue_request){0});
-		call->letter_bytes = (uint32_t)letter.message.length;
-		s->letter_bytes += call->letter_bytes;
+		call->dead_letter_bytes = (uint32_t)letter.message.length;
+		s->dead_letter_bytes += call->dead_letter_bytes;
 		if (s->qs->ops->dead_letter(s->qs->ctx, call->request.token, &letter) != 0) {
 			call_free(s->qs, call);
 			entry_retry_call(e);
@@ -976,9 +975,9 @@ static void entry_call(struct entry *e)
 	e->call = call->request.token;
 }
 
-RP_NOINLINE void calls_start(struct state *s)
+RP_NOINLINE void dispatcher_start_calls(struct state *s)
 {
-	while (s->call_count < CALLS_MAX && s->letter_bytes < LETTER_BYTES_MAX &&
+	while (s->call_count < CALLS_MAX && s->dead_letter_bytes < LETTER_BYTES_MAX &&
 		!rp_list_empty(&s->backlog.calls_due)) {
 		struct entry *e = rp_list_entry(s->backlog.calls_due.next, struct entry, link);
 		struct log_ref r = entry_ref(e);
@@ -996,7 +995,7 @@ static void on_replay_done(struct entry *e, const struct log_ref *r, enum rp_qst
 	struct clearing *clearing = e->owner->clearing;
 
 	if (clearing) {
-		clearing->open--;
+		clearing->open_replays--;
 		clearing->result.count += status == RP_Q_OK;
 		clearing->result.kept += status != RP_Q_OK;
 		if (status != RP_Q_OK)
@@ -1036,15 +1035,15 @@ static void on_entry_done(struct entry *e, const struct log_ref *r, enum rp_qsta
 	}
 }
 
-void call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
+void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&qs->calls, token);
 	struct call *call = n ? RP_CONTAINER_OF(n, struct call, by_token) : NULL;
 	struct state *s = call ? call->owner : NULL;
 	struct log_ref r;
 
-	if (s && call->stream)
-		on_settle_done(call->stream, status);
+	if (s && call->reply)
+		on_settle_done(call->reply, status);
 	else if (s && log_find(&s->backlog.log, call->message_id, &r) &&
 		 log_desc(&r)->state == DESC_ENTRY && backlog_entry(s, &r)->call == token)
 		on_entry_done(backlog_entry(s, &r), &r, status);

@@ -14,24 +14,12 @@
  */
 
 #include <queue/base/directory.h>
+#include <queue/dispatch/call.h>
 #include <queue/log/log.h>
 #include <queue/schedule/reply.h>
 
 struct entry;
 struct state;
-
-/** A command that a dispatcher sends to another queue, or a dead letter. */
-struct call {
-	struct rp_hmap_node by_token;
-	struct rp_list link;	     /**< A place on state.calls. */
-	struct rp_list due;	     /**< A place on rp_queues.calls_due. */
-	struct state *owner;	     /**< NULL once the state is gone. */
-	struct reply_stream *stream; /**< The stream that is settling, or NULL. */
-	uint64_t message_id;	     /**< Otherwise, the message that the call is about. */
-	uint32_t letter_bytes; /**< The size of that message if it travels as a dead letter. */
-	struct rp_queue_request request;
-	uint8_t body[]; /**< The body of the command, and then the name of the queue. */
-};
 
 /** Prepares the reply streams and calls of a zeroed state. */
 void jobs_init(struct state *s);
@@ -129,7 +117,7 @@ void replies_on_departure(struct state *s, struct rp_span match, bool abandon);
 void replies_step(struct state *s);
 
 /** Starts the calls that entries are waiting for, up to a limit on open calls. */
-void calls_start(struct state *s);
+void dispatcher_start_calls(struct state *s);
 
 /** Completes a call. An unknown token is ignored. */
-void call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);
+void dispatcher_on_call_done(struct rp_queues *qs, uint64_t token, enum rp_qstatus status);

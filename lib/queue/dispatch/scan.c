@@ -15,33 +15,33 @@
 /* The number of messages that one purge or search visits. Other commands run in between. */
 #define PURGE_MESSAGES_MAX 4096
 
-void scan_forget(struct state *s)
+void progress_forget(struct state *s)
 {
 	memory_free(&s->qs->memory, s->progress, sizeof(*s->progress));
 	s->progress = NULL;
 }
 
-RP_NOINLINE struct scan_progress scan_resume(struct state *s)
+RP_NOINLINE struct command_progress progress_resume(struct state *s)
 {
-	struct scan_progress p = s->progress ? *s->progress : (struct scan_progress){0};
+	struct command_progress p = s->progress ? *s->progress : (struct command_progress){0};
 
-	scan_forget(s);
+	progress_forget(s);
 	p.awaits_read = false;
 	return p;
 }
 
-static void scan_store(struct state *s, const struct scan_progress *p)
+static void scan_store(struct state *s, const struct command_progress *p)
 {
 	s->progress = memcpy(memory_alloc(&s->qs->memory, sizeof(*p)), p, sizeof(*p));
 }
 
-RP_COLD void scan_await_read(struct state *s, const struct scan_progress *p)
+RP_COLD void progress_await_read(struct state *s, const struct command_progress *p)
 {
 	scan_store(s, p);
 	s->progress->awaits_read = true;
 }
 
-RP_NOINLINE bool scan_pauses(struct state *s, const struct scan_progress *p)
+RP_NOINLINE bool scan_pauses(struct state *s, const struct command_progress *p)
 {
 	if (work_is_left(s->qs))
 		return false;
@@ -63,14 +63,14 @@ static bool is_stored(const struct log_ref *r)
 }
 
 /* Works as scan_pauses(), and also interrupts a command whose filter needs a key on disk. */
-static bool scan_pauses_at(struct state *s, const struct scan_progress *p, const struct log_ref *r,
-	struct rp_span filter)
+static bool scan_pauses_at(struct state *s, const struct command_progress *p,
+	const struct log_ref *r, struct rp_span filter)
 {
 	if (scan_pauses(s, p))
 		return true;
 	if (filter.length == 0 || !is_stored(r) || state_fetch_summary(s, r, FETCH_SCAN))
 		return false;
-	scan_await_read(s, p);
+	progress_await_read(s, p);
 	return true;
 }
 
@@ -114,7 +114,7 @@ RP_NOINLINE enum rp_qstatus scan_stat(struct state *s, struct rp_span body)
 	struct rp_span filter = rp_subject_cut(&body, ';');
 	struct rp_span group = rp_subject_cut(&body, ';');
 	bool wants_copies = body.length > 0;
-	struct scan_progress p = scan_resume(s);
+	struct command_progress p = progress_resume(s);
 	struct rp_queue_stat *stat = &p.stat;
 	struct backlog *b = &s->backlog;
 	struct log_ref r;
@@ -195,7 +195,7 @@ RP_COLD uint64_t scan_id_of_sequence(struct state *s, uint64_t sequence)
 RP_COLD enum rp_qstatus scan_search(struct state *s, struct rp_span body)
 {
 	const struct rp_queue_search *in = span_take(&body, sizeof(*in));
-	struct scan_progress p = scan_resume(s);
+	struct command_progress p = progress_resume(s);
 	struct rp_queue_search out;
 	struct log_ref r;
 
@@ -241,7 +241,7 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
 	const struct rp_queue_purge *in = span_take(&body, sizeof(*in));
-	struct scan_progress p = scan_resume(s);
+	struct command_progress p = progress_resume(s);
 	struct rp_queue_purge left;
 	struct log_ref r;
 
@@ -279,7 +279,7 @@ RP_NOINLINE enum rp_qstatus scan_purge(
 
 RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 {
-	struct scan_progress p = scan_resume(s);
+	struct command_progress p = progress_resume(s);
 	struct log_ref r;
 
 	for (; log_seek(&s->backlog.log, p.next_id, &r) &&
@@ -303,7 +303,7 @@ RP_COLD void scan_remove(struct state *s, uint64_t age_ns)
 RP_NOINLINE enum rp_qstatus scan_cancel(
 	struct state *s, struct rp_span body, struct frame_result *result)
 {
-	struct scan_progress p = scan_resume(s);
+	struct command_progress p = progress_resume(s);
 	struct rp_span key;
 	const struct rp_queue_job_ref *ref = job_ref_read(&body, &key);
 

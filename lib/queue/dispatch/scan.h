@@ -11,19 +11,9 @@
  * Only the shard's thread may call these functions.
  */
 
-#include <queue/base/directory.h>
+#include <queue/dispatch/progress.h>
 
 struct state;
-
-/** The progress of the command that is first in roles.deferred. */
-struct scan_progress {
-	uint64_t next_id;
-	uint32_t visited;
-	uint32_t count; /**< The messages that were removed, or that a count has left out. */
-	uint64_t dropped_bytes; /**< The memory that a publish has freed under drop_oldest. */
-	bool awaits_read;	/**< The command waits for lib/durable, and not for budget. */
-	struct rp_queue_stat stat;
-};
 
 /** Executes RP_QUEUE_STAT, and appends the result's data to rp_queues.found. */
 enum rp_qstatus scan_stat(struct state *s, struct rp_span body);
@@ -47,14 +37,5 @@ void scan_remove(struct state *s, uint64_t age_ns);
 /** Executes RP_QUEUE_CANCEL. `result->count` receives the number of jobs that were cancelled. */
 enum rp_qstatus scan_cancel(struct state *s, struct rp_span body, struct frame_result *result);
 
-/** Forgets the progress of an interrupted command, if there is one. */
-void scan_forget(struct state *s);
-
-/** Returns the progress of the command that was interrupted, or else zeros. */
-struct scan_progress scan_resume(struct state *s);
-
 /** Saves a command's progress and returns true if the work budget is used up. */
-bool scan_pauses(struct state *s, const struct scan_progress *p);
-
-/** Stores the progress of a command that must wait for a read, which will wake the queue. */
-void scan_await_read(struct state *s, const struct scan_progress *p);
+bool scan_pauses(struct state *s, const struct command_progress *p);

@@ -57,7 +57,7 @@ void session_keep(struct state *s, struct session *session, const struct frame_r
 
 const struct kept_result *session_kept(struct session *session, uint64_t sequence)
 {
-	const struct kept_result *last = session->last_found;
+	const struct kept_result *last = session->last_repeated;
 	/*
 	 * A publisher resends its commands in order, so a search continues from the previous one.
 	 */
@@ -68,7 +68,7 @@ const struct kept_result *session_kept(struct session *session, uint64_t sequenc
 		const struct kept_result *kept = rp_list_entry(n, struct kept_result, link);
 
 		if (kept->result.sequence == sequence)
-			return session->last_found = kept;
+			return session->last_repeated = kept;
 		if (kept->result.sequence > sequence)
 			break;
 	}
@@ -83,8 +83,8 @@ void session_trim(struct state *s, struct session *session, uint64_t sequence)
 
 		if (sequence != UINT64_MAX && kept->result.sequence >= sequence)
 			return;
-		if (session->last_found == kept)
-			session->last_found = NULL;
+		if (session->last_repeated == kept)
+			session->last_repeated = NULL;
 		rp_list_remove(&kept->link);
 		session->kept_bytes -= sizeof(*kept) + kept->data_bytes;
 		memory_free(&s->qs->memory, kept, sizeof(*kept) + kept->data_bytes);

@@ -29,8 +29,8 @@ struct session {
 	uint64_t node, id, next_sequence;
 	uint64_t used_ns;
 	struct rp_list results;
-	uint64_t kept_bytes;		      /**< The memory of `results`. */
-	const struct kept_result *last_found; /**< The result that was last repeated, or NULL. */
+	uint64_t kept_bytes;			 /**< The memory of `results`. */
+	const struct kept_result *last_repeated; /**< The result that was last repeated, or NULL. */
 };
 
 /** Returns the session of the publisher on `node`, or NULL. */

@@ -504,7 +504,7 @@ static struct subscription *find_direct(const struct rp_queues *qs, uint64_t att
 	struct subscription *sub = find_by_attach(qs, attach_id);
 
 	return sub && sub->attach_id == attach_id && sub->state == SUBSCRIPTION_ATTACHED &&
-			       loopback_is_idle(qs) && rp_list_empty(&qs->stalled)
+			       loopback_is_idle(qs) && rp_list_empty(&qs->backpressured)
 		       ? sub
 		       : NULL;
 }
@@ -563,14 +563,14 @@ static RP_COLD void hold(
 		e->rest.data = memcpy(e->bytes + head_bytes, rest.data, rest.length);
 	rp_list_push_back(&sub->held, &e->link);
 	if (rp_list_empty(&sub->stalled) && sub->state == SUBSCRIPTION_ATTACHED)
-		rp_list_push_back(&qs->stalled, &sub->stalled);
+		rp_list_push_back(&qs->backpressured, &sub->stalled);
 }
 
 RP_COLD void subscribers_retry(struct rp_queues *qs)
 {
-	while (!rp_list_empty(&qs->stalled)) {
+	while (!rp_list_empty(&qs->backpressured)) {
 		struct subscription *sub =
-			rp_list_entry(qs->stalled.next, struct subscription, stalled);
+			rp_list_entry(qs->backpressured.next, struct subscription, stalled);
 		struct held_event *e = rp_list_entry(sub->held.next, struct held_event, link);
 
 		if (!pass(qs, sub, e->type, e->bytes, e->rest, e->buffer))
@@ -579,7 +579,7 @@ RP_COLD void subscribers_retry(struct rp_queues *qs)
 		held_free(qs, e);
 		rp_list_unlink(&sub->stalled);
 		if (!rp_list_empty(&sub->held))
-			rp_list_push_back(&qs->stalled, &sub->stalled);
+			rp_list_push_back(&qs->backpressured, &sub->stalled);
 	}
 }
 
@@ -620,7 +620,7 @@ bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 	} else if (!event_read(f, &rest)) {
 		return false;
 	} else if (sub->attach_id == f->to && sub->state == SUBSCRIPTION_ATTACHED) {
-		if (!rp_list_empty(&qs->stalled) ||
+		if (!rp_list_empty(&qs->backpressured) ||
 			!pass(qs, sub, f->type, f->fixed, rest, qs->memory.input))
 			hold(qs, sub, f, rest);
 	}

@@ -148,7 +148,7 @@ static bool install(struct rp_queues *qs, struct queue *q, const struct frame *f
 		!id_fits_epoch(grant->next_id, grant->epoch))
 		return false;
 	q->roles->state = follower_take(qs, q);
-	s->phase = PHASE_SERVING;
+	state_set_phase(s, PHASE_SERVING);
 	rate_inherit(s);
 	s->pin_node = grant->pin_node;
 	q->first_id = grant->first_id;
@@ -237,7 +237,7 @@ static void transfer_abort(struct rp_queues *qs, struct transfer *t, uint64_t wa
 
 	send_signal(qs, queue_hash(q), t->to.node, FRAME_ABORT, t->to.id);
 	replica_rewind(t->state);
-	t->state->phase = PHASE_SERVING;
+	state_set_phase(t->state, PHASE_SERVING);
 	q->roles->transfer_after_ns = qs->now_ns + wait_ns;
 	transfer_free(qs, t);
 }
@@ -312,8 +312,8 @@ static void retire(struct rp_queues *qs, struct queue *q)
 	struct state *s = q->roles->state;
 
 	if (s->clearing)
-		dispatcher_end_clearing(s, RP_Q_NOT_HOLDER);
-	s->phase = PHASE_FROZEN;
+		clearing_end(s, RP_Q_NOT_HOLDER);
+	state_set_phase(s, PHASE_FROZEN);
 	q->roles->state = NULL;
 	ownership_yield(qs, q);
 }
@@ -347,7 +347,7 @@ static void merge_start(struct rp_queues *qs, struct transfer *t)
 	t->step = TRANSFER_MERGING;
 	t->merge_count = UINT32_MAX;
 	t->progress_ns = qs->now_ns;
-	s->phase = PHASE_MERGING;
+	state_set_phase(s, PHASE_MERGING);
 	replica_rewind(s);
 	redirect_consumers(s, true);
 	consumers_close_all(s, FAILURE_LEFT);
@@ -423,7 +423,7 @@ static void merge_step(struct rp_queues *qs, struct transfer *t)
 {
 	struct state *s = t->state;
 
-	calls_start(s);
+	dispatcher_start_calls(s);
 	if (t->merging.length > 0)
 		return;
 	if (s->backlog.log.live == 0 && t->merged_key == s->dedup.newest) {
@@ -648,7 +648,7 @@ static void source_on_frame(struct rp_queues *qs, struct transfer *t, const stru
 		t->step = TRANSFER_COPYING;
 	} else if (f->type == FRAME_SYNCED && t->step == TRANSFER_SYNCING) {
 		t->step = TRANSFER_SYNCED;
-		t->state->phase = PHASE_QUIESCING;
+		state_set_phase(t->state, PHASE_QUIESCING);
 	}
 }
 
