@@ -16,6 +16,7 @@
 #include <queue/log/dedup.h>
 
 #include <durable/durable_priv.h>
+#include <queue/dispatch/dispatcher.h>
 
 /* A copy that makes no progress for this long is replaced, if enough other copies exist. */
 #define SLOW_NS (300 * RP_NS_PER_MS)
