@@ -160,6 +160,12 @@ uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now)
 
 /* ---- Messages from the shards ---- */
 
+void rp_broker_set_handler(
+	struct rp_broker *b, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx)
+{
+	rp_ring_handlers_set(&b->handlers, type, fn, ctx);
+}
+
 void rp_broker_on_message(
 	struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now)
 {
@@ -201,6 +207,11 @@ void rp_broker_on_message(
 	case RP_RING_MSG_POLICIES_APPLIED:
 		broker_on_policies_applied(b, m);
 		return;
+		/* clang-format off */
+	RP_RING_COMPONENT_CASES
+		rp_ring_handlers_call(&b->handlers, shard, m, now.ns);
+		return;
+	/* clang-format on */
 	case RP_RING_MSG_PUBLISH:
 	case RP_RING_MSG_COMMAND:
 	case RP_RING_MSG_CLEAR:

@@ -150,6 +150,24 @@ uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now);
 void rp_broker_on_message(
 	struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now);
 
+/** Sets the control thread's handler for a type of RP_RING_COMPONENT_MSG_TYPES. */
+void rp_broker_set_handler(
+	struct rp_broker *b, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx);
+
+/**
+ * Sends a component's message to a shard. While the ring is full, the message waits in the outbox,
+ * and rp_broker_run() retries. The function always takes the message's data.
+ */
+void rp_broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+
+/**
+ * Empties the outbox after the shards have stopped: sends the components' messages as far as the
+ * rings have space, and frees the other messages.
+ *
+ * @return True if the outbox had messages. The caller then reads the rings and repeats the call.
+ */
+bool rp_broker_settle_outbox(struct rp_broker *b);
+
 /** Returns the key-value store for reading and watching. Client writes use rp_broker_propose(). */
 struct rp_kv *rp_broker_kv(struct rp_broker *b);
 

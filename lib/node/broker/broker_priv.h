@@ -261,6 +261,7 @@ struct rp_broker {
 	struct rp_broker_counters counters;
 
 	struct broker_outbox outbox;
+	struct rp_ring_handlers handlers; /**< The components that receive messages from shards. */
 	uint64_t token_last;	 /**< The source of the tokens of commands and fallback calls. */
 	struct rp_hmap commands; /**< commands.c: the pending commands by token. */
 	struct broker_store store;

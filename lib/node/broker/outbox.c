@@ -4,9 +4,9 @@
  * Sends messages to the shards in order.
  *
  * A ring can be full. Client requests are then refused, so that backpressure reaches the client.
- * The broker's own messages must not be lost, so such messages wait in a backlog for each shard
- * until rp_broker_run() finds space. No message overtakes that backlog, except the snapshot and
- * impairment commands.
+ * The messages of the broker and of the components must not be lost, so such messages wait in a
+ * backlog for each shard until rp_broker_run() finds space. No message overtakes that backlog,
+ * except the snapshot and impairment commands.
  */
 
 #include <rte_mbuf.h>
@@ -29,6 +29,12 @@ void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *
 	p = rp_zalloc(sizeof(*p));
 	p->m = *m;
 	rp_list_push_back(&b->outbox.backlog[shard], &p->node);
+}
+
+void rp_broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	RP_ASSERT(shard < b->shards && rp_ring_msg_is_for_component(m->type));
+	broker_send(b, shard, m);
 }
 
 bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type)
@@ -88,6 +94,29 @@ bool broker_outbox_flush(struct rp_broker *b)
 		}
 	}
 	return left;
+}
+
+bool rp_broker_settle_outbox(struct rp_broker *b)
+{
+	bool had_messages = false;
+
+	for (uint32_t s = 0; s < b->shards; s++) {
+		struct rp_list *backlog = &b->outbox.backlog[s];
+
+		while (!rp_list_empty(backlog)) {
+			struct broker_post *p =
+				rp_list_entry(backlog->next, struct broker_post, node);
+
+			had_messages = true;
+			if (!rp_ring_msg_is_for_component(p->m.type))
+				rp_ring_msg_free(&p->m);
+			else if (b->ops->post(b->ctx, s, &p->m) != 0)
+				break;
+			rp_list_unlink(&p->node);
+			free(p);
+		}
+	}
+	return had_messages;
 }
 
 void broker_outbox_free(struct rp_broker *b)

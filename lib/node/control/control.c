@@ -130,11 +130,16 @@ struct rp_control *rp_control_create(
 	return NULL;
 }
 
+static void settle_rings(void *host)
+{
+	control_broker_host_settle(host);
+}
+
 void rp_control_destroy(struct rp_control *ctl)
 {
 	if (!ctl)
 		return;
-	control_components_fini(&ctl->components, &ctl->env);
+	control_components_fini(&ctl->components, settle_rings, ctl->host);
 	if (ctl->env.loop) {
 		rp_loop_fd_remove(&ctl->ring_watch);
 		rp_loop_signals_remove(&ctl->signals);

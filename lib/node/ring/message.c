@@ -16,10 +16,40 @@ unsigned rp_ring_msg_send_flags(enum rp_ring_msg_type type)
 #define X(name, flags) [RP_RING_MSG_##name] = (flags),
 		RP_RING_MSG_TYPES(X)
 #undef X
+#define X(name) [RP_RING_MSG_##name] = RP_RING_RESERVE,
+			RP_RING_COMPONENT_MSG_TYPES(X)
+#undef X
 	};
 
 	RP_ASSERT((unsigned)type < RP_RING_MSG_TYPE_COUNT);
 	return send_flags[type];
+}
+
+bool rp_ring_msg_is_for_component(enum rp_ring_msg_type type)
+{
+	static const bool is_for_component[RP_RING_MSG_TYPE_COUNT] = {
+#define X(name) [RP_RING_MSG_##name] = true,
+		RP_RING_COMPONENT_MSG_TYPES(X)
+#undef X
+	};
+
+	RP_ASSERT((unsigned)type < RP_RING_MSG_TYPE_COUNT);
+	return is_for_component[type];
+}
+
+void rp_ring_handlers_set(struct rp_ring_handlers *handlers, enum rp_ring_msg_type type,
+	rp_ring_handler_fn fn, void *ctx)
+{
+	RP_ASSERT(rp_ring_msg_is_for_component(type));
+	handlers->of[type].fn = fn;
+	handlers->of[type].ctx = ctx;
+}
+
+void rp_ring_handlers_call(const struct rp_ring_handlers *handlers, unsigned from,
+	const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	RP_ASSERT(m->type < RP_RING_MSG_TYPE_COUNT && handlers->of[m->type].fn != NULL);
+	handlers->of[m->type].fn(handlers->of[m->type].ctx, from, m, now_ns);
 }
 
 struct rp_ring_bytes *rp_ring_bytes_new(size_t length)

@@ -19,6 +19,9 @@
  * - token: a number that the sender of a request chooses and that the response repeats.
  * - handle: the number by which the client knows one of its subscriptions.
  *
+ * The shard's engine and the broker handle most types themselves. The types in
+ * RP_RING_COMPONENT_MSG_TYPES belong to other components, which register a handler for each type.
+ *
  * Any thread may call the functions of this file. docs/internals/life-of-a-message.md follows a
  * put through these messages.
  */
@@ -343,6 +346,15 @@ struct rp_ring_neigh {
 	bool confirmed; /**< The address comes from a reply, which proves reachability. */
 };
 
+/* ---- Messages of the components: durable queues and definitions ---- */
+
+/* ---- Messages of the components: client protocols ---- */
+
+/** NATS_SOCKET passes an accepted connection to a shard, which becomes the descriptor's owner. */
+struct rp_ring_nats_socket {
+	int fd;
+};
+
 /* ---- The message ---- */
 
 /**
@@ -417,14 +429,36 @@ enum rp_ring_send_flags {
 	X(ICMP_IN,           RP_RING_NORMAL)                    /* icmp_in */                      \
 	X(NEIGH,             RP_RING_NORMAL)                    /* neigh */                        \
 	X(NATS,              RP_RING_NORMAL)                    /* nats */
+
+/*
+ * X(type) for the messages of the components. The comment gives the union member, and the bound on
+ * the messages of this type that can be in flight.
+ *
+ * A component sends these messages with rp_engine_send() on a shard and with rp_broker_send() on the
+ * control thread. Neither function blocks or fails, and the messages from one thread to another stay
+ * in order. A message that finds the ring full waits in the sender's outbox, so every type needs a
+ * bound. All types are sent as RP_RING_RESERVE.
+ *
+ * Each message reaches its handler exactly once. When the shards have stopped, the control thread
+ * calls the handlers for the remaining messages, including the handlers of the shards.
+ */
+#define RP_RING_COMPONENT_MSG_TYPES(X)                                                             \
+	/* Durable queues and definitions. */                                                      \
+	                                                                                           \
+	/* Client protocols. */                                                                    \
+	X(NATS_SOCKET)       /* nats_socket; CONTROL_NATS_DEALT_MAX for the node */
 /* clang-format on */
 
 enum rp_ring_msg_type {
-#define X(name, flags) RP_RING_MSG_##name,
-	RP_RING_MSG_TYPES(X)
+#define X(name, ...) RP_RING_MSG_##name,
+	RP_RING_MSG_TYPES(X) RP_RING_COMPONENT_MSG_TYPES(X)
 #undef X
 		RP_RING_MSG_TYPE_COUNT,
 };
+
+/** Expands to the `case` labels of all component types. */
+#define RP_RING_COMPONENT_CASES RP_RING_COMPONENT_MSG_TYPES(RP_RING_CASE)
+#define RP_RING_CASE(name) case RP_RING_MSG_##name:
 
 /** One slot of a ring. `type` selects the member of the union. */
 struct rp_ring_msg {
@@ -476,9 +510,43 @@ struct rp_ring_msg {
 		struct rp_ring_icmp icmp_in;
 		struct rp_ring_neigh neigh;
 		struct rp_nats_block *nats; /**< Core NATS records. The receiver frees the block. */
+
+		/* Durable queues and definitions. */
+
+		/* Client protocols. */
+		struct rp_ring_nats_socket nats_socket;
 	};
 };
 _Static_assert(sizeof(struct rp_ring_msg) == 128, "a ring slot is two cache lines");
+
+/**
+ * Handles a message of a component, and becomes the owner of the message's data.
+ *
+ * @param from The index of the sending shard. Any other thread has a value of at least
+ *   RP_SHARDS_MAX.
+ * @param now_ns The monotonic time of the receiving thread.
+ */
+typedef void (*rp_ring_handler_fn)(
+	void *ctx, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
+
+/** The handlers of one thread, by message type. A zeroed struct has no handlers. */
+struct rp_ring_handlers {
+	struct {
+		rp_ring_handler_fn fn;
+		void *ctx;
+	} of[RP_RING_MSG_TYPE_COUNT];
+};
+
+/** Returns true if the type is listed in RP_RING_COMPONENT_MSG_TYPES. */
+bool rp_ring_msg_is_for_component(enum rp_ring_msg_type type);
+
+/** Sets the handler of a component's type, before the table's thread receives messages. */
+void rp_ring_handlers_set(struct rp_ring_handlers *handlers, enum rp_ring_msg_type type,
+	rp_ring_handler_fn fn, void *ctx);
+
+/** Passes a message to the handler of its type. A missing handler fails an assertion. */
+void rp_ring_handlers_call(const struct rp_ring_handlers *handlers, unsigned from,
+	const struct rp_ring_msg *m, uint64_t now_ns);
 
 /**
  * Allocates a block of `length` bytes for the caller to fill. The process aborts if no memory is

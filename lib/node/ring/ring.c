@@ -32,6 +32,7 @@
 #define RING_SHARD_SLOTS 1023u
 #define RING_SHARD_BACKLOG 1024u
 #define RING_SLOTS_MAX (1u << 20)
+#define HELPER_RETRY_US 1000
 
 /* A circular buffer, private to the sender, of messages that did not fit into the ring. */
 struct ring_backlog {
@@ -85,6 +86,7 @@ struct rp_ring_endpoint {
 	/** Indexed by endpoint id. NULL for absent endpoints. */
 	struct ring_pair *out[RP_RING_ENDPOINTS_MAX];
 	struct ring_pair *in[RP_RING_ENDPOINTS_MAX];
+	struct rte_ring *from_helpers; /**< NULL for the control thread. */
 
 	/*
 	 * Used only by the owner. The bit masks name the endpoints that the next flush must visit.
@@ -238,9 +240,27 @@ static int ring_connect(struct rp_ring_set *x, const struct rp_ring_config *c)
 	return 0;
 }
 
+/* Creates the ring from the helper threads to each shard. */
+static int ring_connect_helpers(struct rp_ring_set *x, const struct rp_ring_config *c)
+{
+	for (unsigned shard = 0; shard < c->shard_count; shard++) {
+		struct rp_ring_endpoint *e = x->endpoints[shard];
+		char name[RTE_RING_NAMESIZE];
+
+		snprintf(name, sizeof(name), "xc%u_helpers_%u", x->instance, shard);
+		e->from_helpers =
+			rte_ring_create_elem(name, sizeof(struct rp_ring_msg), RP_RING_HELPER_SLOTS,
+				c->shard_socket[shard], RING_F_SC_DEQ | RING_F_EXACT_SZ);
+		if (!e->from_helpers)
+			return -ENOMEM;
+	}
+	return 0;
+}
+
 uint64_t rp_ring_memory_bytes(unsigned shards)
 {
-	uint64_t slots = 2 * (RING_CONTROL_SLOTS + 1) + (shards - 1) * (RING_SHARD_SLOTS + 1);
+	uint64_t slots = 2 * (RING_CONTROL_SLOTS + 1) + (shards - 1) * (RING_SHARD_SLOTS + 1) +
+			 (RP_RING_HELPER_SLOTS + 1);
 
 	return shards * slots * sizeof(struct rp_ring_msg);
 }
@@ -270,6 +290,8 @@ struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config)
 	}
 	if (!error)
 		error = ring_connect(x, &c);
+	if (!error)
+		error = ring_connect_helpers(x, &c);
 	if (error) {
 		rp_ring_set_destroy(x);
 		errno = -error;
@@ -289,6 +311,7 @@ void rp_ring_set_destroy(struct rp_ring_set *x)
 			continue;
 		for (unsigned to = 0; to < RP_RING_ENDPOINTS_MAX; to++)
 			ring_pair_free(e->out[to]);
+		rte_ring_free(e->from_helpers);
 		close(e->fd);
 		free(e);
 	}
@@ -586,6 +609,28 @@ unsigned rp_ring_recv_any(
 		done += n;
 	}
 	return done;
+}
+
+/* ---- helper threads ---- */
+
+void rp_ring_helper_send(struct rp_ring_set *x, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct rte_ring *ring = rp_ring_endpoint(x, shard)->from_helpers;
+
+	RP_ASSERT(ring != NULL && rp_ring_msg_is_for_component(m->type));
+	while (rte_ring_mp_enqueue_bulk_elem(ring, m, sizeof(*m), 1, NULL) == 0)
+		usleep(HELPER_RETRY_US);
+	/* The eventfd stays readable until the shard's next sleep, so no handshake is needed. */
+	rp_ring_wake(x, shard);
+}
+
+bool rp_ring_helper_recv(struct rp_ring_endpoint *e, struct rp_ring_msg *out)
+{
+	struct rte_ring *ring = e->from_helpers;
+
+	if (__atomic_load_n(&ring->prod.tail, __ATOMIC_RELAXED) == ring->cons.head)
+		return false;
+	return rte_ring_sc_dequeue_bulk_elem(ring, out, sizeof(*out), 1, NULL) == 1;
 }
 
 /* ---- wakeups ---- */

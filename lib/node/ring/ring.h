@@ -47,6 +47,11 @@
  * Outgoing frames have a lower limit, RP_RING_PACKETS_OUT_MAX, because their buffers come from
  * pools that all shards share. A receiver that does not run therefore cannot empty those pools.
  *
+ * Helper threads
+ *
+ * The threads that write to disk or compute TLS handshakes own no endpoint. Such a thread reports a
+ * completion with rp_ring_helper_send(), on a small multi-producer ring that each shard has.
+ *
  * Wakeups
  *
  * Each endpoint has an eventfd and a `sleeping` flag. A thread that wants to sleep sets the flag,
@@ -71,6 +76,9 @@ struct rp_ring_endpoint;
 /** The id of the control thread's endpoint. The id of a shard's endpoint is the shard's index. */
 #define RP_RING_CONTROL RP_SHARDS_MAX
 #define RP_RING_ENDPOINTS_MAX (RP_SHARDS_MAX + 1)
+
+/** The capacity of the ring from the helper threads to one shard. */
+#define RP_RING_HELPER_SLOTS 63
 
 /** The counters of an endpoint. Any thread may read the counters with rp_ring_get_stats(). */
 #define RP_RING_COUNTERS(X)                                                                       \
@@ -204,6 +212,24 @@ unsigned rp_ring_recv(
  */
 unsigned rp_ring_recv_any(
 	struct rp_ring_endpoint *e, struct rp_ring_msg *out, uint8_t *from, unsigned max);
+
+/**
+ * Sends a message from a helper thread to a shard, and wakes the shard. The messages of one thread
+ * stay in order.
+ *
+ * The caller waits while the ring is full, and a shard that has stopped makes no space. The helper
+ * threads together must therefore keep at most RP_RING_HELPER_SLOTS messages in flight to a shard.
+ *
+ * @param m Copied. The type must be a component's type.
+ */
+void rp_ring_helper_send(struct rp_ring_set *x, unsigned shard, const struct rp_ring_msg *m);
+
+/**
+ * Receives the oldest message that a helper thread has sent to a shard's endpoint.
+ *
+ * @return False if there is no message.
+ */
+bool rp_ring_helper_recv(struct rp_ring_endpoint *e, struct rp_ring_msg *out);
 
 /** Returns the number of messages for endpoint `to` that wait in this endpoint's backlog. */
 uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to);

@@ -139,6 +139,29 @@ void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns);
 void rp_engine_on_message(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/**
+ * Sets the handler for a type of RP_RING_COMPONENT_MSG_TYPES. Call this function while the shard is
+ * not running.
+ */
+void rp_engine_set_handler(
+	struct rp_engine *e, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx);
+
+/**
+ * Sends a component's message, which waits in the outbox while the ring is full. The function
+ * always takes the message's data.
+ *
+ * @param to Another shard, or RP_ENGINE_CONTROL.
+ */
+void rp_engine_send(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
+
+/**
+ * Empties the outbox of a shard that has stopped: sends the components' messages as far as the
+ * rings have space, and frees the other messages.
+ *
+ * @return True if the outbox had messages. The caller then reads the rings and repeats the call.
+ */
+bool rp_engine_settle_outbox(struct rp_engine *e);
+
 /** Returns the shard's client interface, which the engine owns and flushes. */
 struct rp_service *rp_engine_service(struct rp_engine *e);
 

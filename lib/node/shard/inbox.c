@@ -116,6 +116,12 @@ static void on_stop(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t n
 		rp_links_stop(e->links, now_ns);
 }
 
+void rp_engine_set_handler(
+	struct rp_engine *e, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx)
+{
+	rp_ring_handlers_set(&e->handlers, type, fn, ctx);
+}
+
 void rp_engine_on_message(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
@@ -195,6 +201,11 @@ void rp_engine_on_message(
 	case RP_RING_MSG_LINK:
 		engine_on_link(e, from, m, now_ns);
 		return;
+		/* clang-format off */
+	RP_RING_COMPONENT_CASES
+		rp_ring_handlers_call(&e->handlers, from, m, now_ns);
+		return;
+	/* clang-format on */
 	case RP_RING_MSG_IMPAIR: /* The loop in shard.c handles IMPAIR and TAP. */
 	case RP_RING_MSG_TAP:
 	case RP_RING_MSG_CAPTURE:

@@ -276,6 +276,17 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 	return n > 0;
 }
 
+/* Processes the completions of the helper threads. Returns true if there were any. */
+static bool poll_helpers(struct rp_shard *s, uint64_t now_ns)
+{
+	struct rp_ring_msg m;
+	unsigned n = 0;
+
+	for (; n < RP_RING_HELPER_SLOTS && rp_ring_helper_recv(s->endpoint, &m); n++)
+		rp_engine_on_message(s->engine, RP_ENGINE_CONTROL, &m, now_ns);
+	return n > 0;
+}
+
 /* Notifies the IP layer when a port's carrier comes up or a bond fails over. */
 static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 {
@@ -349,6 +360,7 @@ static bool iterate(struct rp_shard *s, uint64_t now_ns)
 
 	rp_engine_set_now(s->engine, now_ns);
 	busy = poll_rings(s, now_ns);
+	busy |= poll_helpers(s, now_ns);
 	busy |= rp_mailbox_run(&s->mailbox);
 	busy |= poll_ports(s, now_ns);
 	busy |= s->ktcp && rp_ktcp_poll(s->ktcp, now_ns) > 0;
@@ -559,6 +571,27 @@ int rp_shard_main(void *arg)
 	rp_park_leave(s->park);
 	s->park = NULL;
 	return 0;
+}
+
+bool rp_shard_settle(struct rp_shard *s)
+{
+	uint64_t now_ns = rp_engine_now(s->engine);
+	bool busy = poll_helpers(s, now_ns);
+	struct rp_ring_msg m;
+	uint8_t from;
+
+	while (rp_ring_recv_any(s->endpoint, &m, &from, 1) == 1) {
+		unsigned sender = from == RP_RING_CONTROL ? RP_ENGINE_CONTROL : from;
+
+		if (rp_ring_msg_is_for_component(m.type))
+			rp_engine_on_message(s->engine, sender, &m, now_ns);
+		else
+			rp_ring_msg_free(&m);
+		busy = true;
+	}
+	busy |= rp_engine_settle_outbox(s->engine);
+	busy |= rp_ring_flush(s->endpoint) > 0;
+	return busy;
 }
 
 uint64_t rp_shard_message_count(struct rp_shard *s)

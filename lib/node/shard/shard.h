@@ -94,6 +94,15 @@ uint32_t rp_shard_iterations(const struct rp_shard *s);
 void rp_shard_request_stop(struct rp_shard *s);
 
 /**
+ * Stands in for a loop that is not running: passes the components' messages to their handlers,
+ * frees the other messages in the shard's rings, and empties the outbox. Call this function on the
+ * control thread.
+ *
+ * @return True if there were messages, in which case the caller repeats the call.
+ */
+bool rp_shard_settle(struct rp_shard *s);
+
+/**
  * Returns the number of messages in the shard's memory queues. Call this function only after the
  * loop has ended.
  */

@@ -11,6 +11,7 @@
 #include <base/util/node_name.h>
 #include <base/util/revision.h>
 #include <node/control/core/broker_host.h>
+#include <node/shard/shard.h>
 #include <service/channel.h>
 
 #define RING_BUDGET 256
@@ -109,6 +110,42 @@ bool control_broker_host_receive(struct control_broker_host *host)
 	return true;
 }
 
+/* ---- after the shards have stopped ---- */
+
+/* Does for the control thread what rp_shard_settle() does for a shard. */
+static bool settle_own_rings(struct control_broker_host *host)
+{
+	struct rp_ring_msg m;
+	bool busy = false;
+	uint8_t from;
+
+	while (rp_ring_recv_any(host->env->end, &m, &from, 1) == 1) {
+		if (rp_ring_msg_is_for_component(m.type))
+			rp_broker_on_message(host->broker, from, &m, control_now(host->env));
+		else
+			rp_ring_msg_free(&m);
+		busy = true;
+	}
+	busy |= rp_broker_settle_outbox(host->broker);
+	busy |= rp_ring_flush(host->env->end) > 0;
+	return busy;
+}
+
+void control_broker_host_settle(struct control_broker_host *host)
+{
+	const struct rp_control_config *config = &host->env->config;
+	bool busy;
+
+	control_env_run_mail(host->env);
+	if (!host->broker || !config->shards)
+		return;
+	do {
+		busy = settle_own_rings(host);
+		for (uint32_t i = 0; i < config->self.shards; i++)
+			busy |= rp_shard_settle(config->shards[i]);
+	} while (busy);
+}
+
 /* ---- the component ---- */
 
 static int broker_init(void *ctx, struct control_error *error)
@@ -177,6 +214,7 @@ static void broker_fini(void *ctx)
 	while (rp_ring_recv_any(host->env->end, &m, NULL, 1) == 1)
 		rp_ring_msg_free(&m);
 	rp_broker_destroy(host->broker);
+	host->broker = NULL;
 	rp_loop_task_cancel(&host->task);
 	rp_loop_timer_cancel(&host->timer);
 }

@@ -48,6 +48,13 @@ int control_broker_host_ring_post(
 bool control_broker_host_receive(struct control_broker_host *host);
 
 /**
+ * Delivers the components' messages that are in flight between any two threads, and those that the
+ * handlers send in turn. The function frees all other ring messages. The shards must not be
+ * running.
+ */
+void control_broker_host_settle(struct control_broker_host *host);
+
+/**
  * Runs the work that event handlers have left for the etcd services and the key-value store. Call
  * this function after every loop iteration that handled an event, because that work has no event of
  * its own.

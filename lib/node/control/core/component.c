@@ -41,10 +41,11 @@ void control_components_drain(const struct control_components *all, bool on)
 			all->at[i].hooks->drain(all->at[i].state, on);
 }
 
-void control_components_fini(const struct control_components *all, struct control_env *env)
+void control_components_fini(
+	const struct control_components *all, void (*before_each)(void *ctx), void *ctx)
 {
 	for (size_t i = all->count; i-- > 0;) {
-		control_env_run_mail(env);
+		before_each(ctx);
 		if (all->at[i].hooks->fini)
 			all->at[i].hooks->fini(all->at[i].state);
 	}

@@ -17,7 +17,6 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-struct control_env;
 struct rp_conf;
 
 /** The caller's buffer for an error message. */
@@ -71,7 +70,9 @@ void control_components_reload(const struct control_components *all, const struc
 void control_components_drain(const struct control_components *all, bool on);
 
 /**
- * Calls the fini() callback of each component that has one, in reverse table order. The mailboxes
- * are empty at the start of each call.
+ * Calls the fini() callback of each component that has one, in reverse table order.
+ *
+ * @param before_each Runs before each component stops, to deliver the messages in flight.
  */
-void control_components_fini(const struct control_components *all, struct control_env *env);
+void control_components_fini(
+	const struct control_components *all, void (*before_each)(void *ctx), void *ctx);

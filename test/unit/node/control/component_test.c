@@ -42,6 +42,11 @@ static void second_fini(void *ctx)
 	strcat(trace, "b");
 }
 
+static void settle(void *ctx)
+{
+	strcat(trace, "-");
+}
+
 /* Starts and frees a table of components, and returns the result of the start. */
 static int start_and_free(char *text, size_t size)
 {
@@ -53,14 +58,13 @@ static int start_and_free(char *text, size_t size)
 	static const struct control_component_entry table[] = {
 		{&first}, {&no_hooks}, {&second}, {&first}};
 	const struct control_components all = {table, RP_ARRAY_SIZE(table)};
-	static struct control_env env;
 	int rc;
 
 	trace[0] = '\0';
 	rc = control_components_init(&all, &(struct control_error){text, size});
 	control_components_reload(&all, NULL);
 	control_components_drain(&all, true);
-	control_components_fini(&all, &env);
+	control_components_fini(&all, settle, NULL);
 	return rc;
 }
 
@@ -70,7 +74,7 @@ static void fini_runs_in_reverse_order(void **state)
 
 	second_result = 0;
 	assert_int_equal(start_and_free(text, sizeof(text)), 0);
-	assert_string_equal(trace, "ABAaba");
+	assert_string_equal(trace, "ABA-a-b--a");
 }
 
 static void failure_stops_the_start_and_names_the_component(void **state)
@@ -79,7 +83,7 @@ static void failure_stops_the_start_and_names_the_component(void **state)
 
 	second_result = -ENOMEM;
 	assert_int_equal(start_and_free(text, sizeof(text)), -ENOMEM);
-	assert_string_equal(trace, "ABaba");
+	assert_string_equal(trace, "AB-a-b--a");
 	assert_non_null(strstr(text, "second"));
 }
 
