@@ -15,11 +15,11 @@
 #include <queue/relay/subscriber.h>
 #include <queue/schedule/trace.h>
 
-/* The number of queues or log slots that one page may examine. */
+/* The number of queues or log descriptors that one page may examine. */
 #define SCAN_MAX 8192
 /* The number of a consumer's runs that are examined to find the oldest unacked delivery. */
 #define RUNS_SCAN_MAX 64
-/* The number of log slots that are examined to find a message that keeps returning. */
+/* The number of log descriptors that are examined to find a message that keeps returning. */
 #define OLDEST_SCAN_MAX 16
 /* A queue is saturated once a message has waited this long for a slot. */
 #define SATURATED_NS RP_NS_PER_S
@@ -61,26 +61,44 @@ static uint64_t time_until(const struct rp_queues *qs, uint64_t at_ns)
 /* Returns the time until the end of a message's delay, or 0. */
 static uint64_t delay_left_ns(const struct state *s, const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
+	const struct log_desc *desc = log_desc(r);
 	const struct entry *e = entry_at(r);
 
 	if (e)
 		return e->state == ENTRY_DELAYED ? time_until(s->qs, e->until_ns) : 0;
-	if (slot->state == DESC_DELAYED)
-		return time_until(s->qs, slot->until_ns);
-	return slot->state == DESC_READY
-		       ? time_until(s->qs, time_at_age(s->qs, slot->born_ns, s->policy->delay_ns))
-		       : 0;
+	if (desc->state == DESC_DELAYED)
+		return time_until(s->qs, desc->until_ns);
+	if (desc->state == DESC_READY)
+		return time_until(s->qs, time_at_age(s->qs, desc->born_ns, s->policy->delay_ns));
+	return 0;
+}
+
+/* Returns true if a message is ready or delayed. */
+static bool awaits_delivery(const struct log_ref *r)
+{
+	const struct entry *e = entry_at(r);
+
+	if (e)
+		return e->state == ENTRY_READY || e->state == ENTRY_DELAYED;
+	return log_desc(r)->state == DESC_READY || log_desc(r)->state == DESC_DELAYED;
+}
+
+/* Returns the ready list that a message is on, or NULL. */
+static const struct ready_list *list_at(const struct log_ref *r)
+{
+	const struct entry *e = entry_at(r);
+
+	if (e)
+		return e->list;
+	return log_desc(r)->state == DESC_READY ? log_desc(r)->owner : NULL;
 }
 
 /* Returns the value of rp_queue_message_info.waits_for. */
 static const char *wait_cause(const struct state *s, const struct log_ref *r)
 {
-	const struct log_desc *slot = log_desc(r);
-	const struct entry *e = entry_at(r);
-	const struct ready_list *l = e ? e->list : slot->state == DESC_READY ? slot->owner : NULL;
+	const struct ready_list *l = list_at(r);
 
-	if (e ? e->state > ENTRY_DELAYED : slot->state != DESC_READY && slot->state != DESC_DELAYED)
+	if (!awaits_delivery(r))
 		return NULL;
 	if (s->policy->paused)
 		return "paused";
@@ -96,47 +114,59 @@ static const char *wait_cause(const struct state *s, const struct log_ref *r)
 	return lacks_slot;
 }
 
+/* Returns the wait_cause() of the oldest ready message, with or without an entry, or NULL. */
 static const char *oldest_wait_cause(struct state *s)
 {
 	const struct entry *e = backlog_next_entry(s, 0);
 	struct log_ref r;
-	bool has_slot = backlog_seek_ready(s, 0, &r);
+	bool has_plain = backlog_seek_ready(s, 0, &r);
 
-	if (e && (!has_slot || e->id < log_id(&r)))
-		r = entry_ref(e);
-	return e || has_slot ? wait_cause(s, &r) : NULL;
+	if (has_plain && (!e || log_id(&r) < e->id))
+		return wait_cause(s, &r);
+	if (!e)
+		return NULL;
+	r = entry_ref(e);
+	return wait_cause(s, &r);
 }
 
 /* ---- Queues ---- */
 
-static uint64_t age_of(const struct state *s, const struct log_desc *slot)
+static uint64_t age_of(const struct state *s, const struct log_desc *desc)
 {
-	return s->qs->now_ns - slot->born_ns;
+	return s->qs->now_ns - desc->born_ns;
 }
 
 /* Counts the plain messages that wait for the policy's delay, which are at the end of the log. */
 static uint32_t count_delayed_plain(const struct state *s)
 {
 	const struct log *log = &s->backlog.log;
+	uint64_t delay_ns = s->policy->delay_ns;
 	uint32_t count = 0;
 
-	for (uint32_t i = log->count; s->policy->delay_ns && i-- > 0;) {
-		const struct segment *segment = log->segments[i];
+	if (delay_ns == 0)
+		return 0;
+	for (uint32_t end = log->count; end > 0; end--) {
+		const struct segment *segment = log->segments[end - 1];
 
-		if (segment->count == 0 ||
-			age_of(s, segment_desc(segment, 0)) < s->policy->delay_ns) {
+		if (segment->count == 0 || age_of(s, segment_desc(segment, 0)) < delay_ns) {
 			count += segment->live;
 			continue;
 		}
-		for (uint32_t k = segment->count - 1;
-			age_of(s, segment_desc(segment, k)) < s->policy->delay_ns; k--)
-			count += segment_desc(segment, k)->state == DESC_READY;
+		/* The delay ends in this segment, whose first message stops the loop at the latest.
+		 */
+		for (uint32_t i = segment->count - 1;
+			age_of(s, segment_desc(segment, i)) < delay_ns; i--) {
+			if (segment_desc(segment, i)->state == DESC_READY)
+				count++;
+		}
 		break;
 	}
 	/* The young messages with attributes are counted in the state DESC_DELAYED. */
-	return RP_MIN(count - RP_MIN(count, s->backlog.delayed), s->backlog.ready);
+	count -= RP_MIN(count, s->backlog.delayed);
+	return RP_MIN(count, s->backlog.ready);
 }
 
+/* Returns the age of the oldest message that a consumer could be given now, or 0. */
 static uint64_t oldest_ready_ns(struct state *s)
 {
 	const struct entry *e;
@@ -161,8 +191,9 @@ static struct unacked_times unacked_times(const struct consumer *c)
 	const struct rp_list *n = c->runs.next;
 	struct unacked_times t = {0};
 
-	for (unsigned i = 0; c->unacked > 0 && n != &c->runs && i < RUNS_SCAN_MAX;
-		i++, n = n->next) {
+	if (c->unacked == 0)
+		return t;
+	for (unsigned i = 0; n != &c->runs && i < RUNS_SCAN_MAX; i++, n = n->next) {
 		const struct run *run = rp_list_entry(n, struct run, link);
 		uint64_t age_ns = c->owner->qs->now_ns - run->since_ns;
 
@@ -178,19 +209,36 @@ static struct unacked_times unacked_times(const struct consumer *c)
 	return t;
 }
 
-/* A message that is never acked soon becomes the oldest. A first delivery has no side entry. */
+/*
+ * Returns the highest delivery count among the oldest messages, apart from parked ones and first
+ * deliveries. A message that is never acked soon becomes the oldest.
+ */
 static uint32_t oldest_deliveries(struct state *s)
 {
 	uint32_t most = 0;
 	struct log_ref r;
-	bool more = s->queue->roles->counters.redeliveries > 0 && log_seek(&s->backlog.log, 0, &r);
+	bool more;
 
+	if (s->queue->roles->counters.redeliveries == 0)
+		return 0;
+	more = log_seek(&s->backlog.log, 0, &r);
 	for (unsigned i = 0; more && i < OLDEST_SCAN_MAX;
 		i++, more = log_next(&s->backlog.log, &r)) {
 		if (log_desc(&r)->state != DESC_ASSIGNED && !message_is_parked(&r))
 			most = RP_MAX(most, message_deliveries(&r));
 	}
 	return most;
+}
+
+/* Returns true if a ready message has waited for long because the consumers are busy. */
+static bool is_saturated(const struct state *s, const struct rp_queue_info *info)
+{
+	if (info->ready_oldest_ns < SATURATED_NS)
+		return false;
+	if (info->paused || s->consumers.active == 0)
+		return false;
+	/* The oldest message may wait for its group while the other groups wait for a slot. */
+	return info->slots_free == 0 || info->waits_for == lacks_slot;
 }
 
 static void describe_state(struct state *s, struct rp_queue_info *info)
@@ -225,18 +273,12 @@ static void describe_state(struct state *s, struct rp_queue_info *info)
 		info->slots_free += consumer_free_slots(c);
 	}
 	info->unmatched = info->waits_for == lacks_consumer;
-	/* The oldest message may wait for its group while the other groups wait for a slot. */
-	info->saturated = info->ready_oldest_ns >= SATURATED_NS && !info->paused &&
-			  s->consumers.active > 0 &&
-			  (info->slots_free == 0 || info->waits_for == lacks_slot);
+	info->saturated = is_saturated(s, info);
 }
 
 static void describe_queue(
 	const struct rp_queues *qs, const struct queue *q, struct rp_queue_info *info)
 {
-	struct rp_queue_consumer_info consumer;
-	const struct rp_list *n;
-
 	*info = (struct rp_queue_info){
 		.name = queue_name(q),
 		.dispatcher = queue_dispatcher(qs, q),
@@ -258,8 +300,7 @@ static void describe_queue(
 		describe_state(q->roles->state, info);
 		return;
 	}
-	rp_list_foreach (n, &q->roles->subscriptions)
-		info->consumers_local += subscriber_describe(n, &consumer);
+	info->consumers_local = subscriber_count_open(q);
 }
 
 bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info)
@@ -293,48 +334,55 @@ void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *total
 	};
 }
 
-/* A walk over the slots of the directory that a page covers. */
+/* A walk over the part of the table of queues that a page covers. */
 struct scan {
 	const struct rp_queues *qs;
 	const struct rp_queue_page *page;
-	uint32_t slot; /* The next slot to examine. */
-	uint32_t stop; /* The page ends before this slot. */
-	uint32_t end;  /* The listing ends before this slot. */
+	uint32_t index; /* The next index to examine. */
+	uint32_t stop;	/* The page ends before this index. */
+	uint32_t end;	/* The listing ends before this index. */
 };
 
 static struct scan scan_start(
-	const struct rp_queues *qs, const struct rp_queue_page *page, uint32_t slot)
+	const struct rp_queues *qs, const struct rp_queue_page *page, uint32_t index)
 {
-	uint32_t end = (uint32_t)(qs->slots.length / sizeof(struct queue *));
+	uint32_t end = directory_index_count(qs);
 
 	if (page->exact) {
 		const struct queue *q = find_queue(qs, page->name);
 
-		slot = q ? (uint32_t)q->id : 0;
-		end = q ? slot + 1 : 0;
+		index = q ? queue_index(q) : 0;
+		end = q ? index + 1 : 0;
 	}
-	slot = RP_MIN(slot, end);
-	return (struct scan){qs, page, slot, RP_MIN(slot + SCAN_MAX, end), end};
+	index = RP_MIN(index, end);
+	return (struct scan){qs, page, index, RP_MIN(index + SCAN_MAX, end), end};
 }
 
-/* Returns the next queue whose name matches, or NULL at the end of the page. No inbox is listed. */
+/* Returns true if a page lists a queue. An inbox is listed only under its exact name. */
+static bool page_selects(const struct rp_queue_page *page, const struct queue *q)
+{
+	if (q->is_inbox && !page->exact)
+		return false;
+	return rp_span_has_prefix(queue_name(q), page->name);
+}
+
+/* Returns the next queue that the page lists, or NULL at the end of the page. */
 static const struct queue *scan_next(struct scan *scan)
 {
-	struct rp_span prefix = scan->page->name;
+	while (scan->index < scan->stop) {
+		const struct queue *q = directory_at(scan->qs, scan->index);
 
-	while (scan->slot < scan->stop) {
-		const struct queue *q = ((struct queue **)scan->qs->slots.data)[scan->slot++];
-
-		if (q && (!q->is_inbox || scan->page->exact) && q->name_bytes >= prefix.length &&
-			rp_span_equal((struct rp_span){q->name, prefix.length}, prefix))
+		scan->index++;
+		if (q && page_selects(scan->page, q))
 			return q;
 	}
 	return NULL;
 }
 
+/* Returns the cursor of the next page, or 0 at the end of the listing. */
 static uint64_t scan_cursor(const struct scan *scan)
 {
-	return scan->slot < scan->end ? scan->slot : 0;
+	return scan->index < scan->end ? scan->index : 0;
 }
 
 uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *page,
@@ -342,9 +390,12 @@ uint64_t rp_queues_list(const struct rp_queues *qs, const struct rp_queue_page *
 {
 	struct scan scan = scan_start(qs, page, (uint32_t)page->cursor);
 	struct rp_queue_info info;
-	const struct queue *q;
 
-	for (uint32_t rows = 0; rows < page->rows_max && (q = scan_next(&scan)); rows++) {
+	for (uint32_t rows = 0; rows < page->rows_max; rows++) {
+		const struct queue *q = scan_next(&scan);
+
+		if (!q)
+			break;
 		describe_queue(qs, q, &info);
 		fn(ctx, &info);
 	}
@@ -387,15 +438,20 @@ static void describe_groups(const struct state *s, struct rp_queue_details *d)
 			(struct rp_span){groups[i]->name, groups[i]->name_bytes}, groups[i]->ready);
 }
 
-/* Returns a bit for each of a job's needs that the job counts for. */
+/*
+ * Returns a bit for each of a job's needs that no worker meets. If each need has a worker but no
+ * worker meets them all, every need is to blame.
+ */
 static uint32_t missing_bits(const struct state *s, const struct rp_meta *needs)
 {
 	uint32_t missing = 0;
 
 	/* A worker with a filter takes only some keys, so that worker does not count. */
-	for (uint32_t i = 0; i < needs->need_count; i++)
-		missing |= (uint32_t)!pools_have_capability(s, needs->need[i]) << i;
-	return missing ?: UINT32_MAX;
+	for (uint32_t i = 0; i < needs->need_count; i++) {
+		if (!pools_have_capability(s, needs->need[i]))
+			missing |= 1u << i;
+	}
+	return missing ? missing : UINT32_MAX;
 }
 
 static void add_need(struct rp_queue_details *d, struct rp_queue_tally need)
@@ -410,6 +466,7 @@ static void add_need(struct rp_queue_details *d, struct rp_queue_tally need)
 		d->needs[d->need_count++] = need;
 }
 
+/* Counts the waiting jobs by the capabilities that they lack. */
 static void describe_needs(const struct state *s, struct rp_queue_details *d)
 {
 	uint32_t scanned = 0;
@@ -424,7 +481,7 @@ static void describe_needs(const struct state *s, struct rp_queue_details *d)
 			continue;
 		missing = missing_bits(s, &needs);
 		for (uint32_t i = 0; i < needs.need_count; i++) {
-			if (missing >> i & 1)
+			if (missing & (1u << i))
 				add_need(d, tally_of(needs.need[i], l->count));
 		}
 	}
@@ -466,9 +523,12 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 static void describe_settings(const struct rp_queue_policy *policy,
 	const struct rp_consumer_record *settings, struct rp_queue_consumer_info *info)
 {
-	info->prefetch = settings->prefetch ? settings->prefetch
-			 : policy->prefetch ? policy->prefetch
-					    : PREFETCH_DEFAULT;
+	if (settings->prefetch)
+		info->prefetch = settings->prefetch;
+	else if (policy->prefetch)
+		info->prefetch = policy->prefetch;
+	else
+		info->prefetch = PREFETCH_DEFAULT;
 	info->max_bytes = settings->max_bytes;
 	info->match = settings->match;
 }
@@ -480,6 +540,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 		c->node == s->qs->config.node ? subscriber_by_attach(s->qs, c->attach_id) : NULL;
 	struct unacked_times times = unacked_times(c);
 
+	/* Only the consumer's own node knows the client. */
 	if (!subscription || !subscriber_describe(subscription, info))
 		*info = (struct rp_queue_consumer_info){0};
 	memcpy(info->uuid, c->uuid, RP_UUID_BYTES);
@@ -495,6 +556,7 @@ static void describe_consumer(const struct consumer *c, struct rp_queue_consumer
 	info->silent_ns = times.silent_ns;
 }
 
+/* Describes a consumer at a node that does not dispatch. Returns false if the client has gone. */
 static bool describe_subscription(const struct rp_queues *qs, const struct queue *q,
 	const struct rp_list *n, struct rp_queue_consumer_info *info)
 {
@@ -511,15 +573,15 @@ static bool describe_subscription(const struct rp_queues *qs, const struct queue
 	return true;
 }
 
-/* The upper half of the cursor is the number of rows to skip in the first queue. */
+/* The cursor has a queue's index, and in its upper half the rows to skip in that queue. */
 uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_queue_page *page,
 	rp_queue_consumer_fn *fn, void *ctx)
 {
 	struct scan scan = scan_start(qs, page, (uint32_t)page->cursor);
 	uint32_t rows = 0;
 
-	for (const struct queue *q; (q = scan_next(&scan));) {
-		uint64_t skip = (uint32_t)q->id == (uint32_t)page->cursor ? page->cursor >> 32 : 0;
+	for (const struct queue *q = scan_next(&scan); q; q = scan_next(&scan)) {
+		uint64_t skip = queue_index(q) == (uint32_t)page->cursor ? page->cursor >> 32 : 0;
 		const struct state *s = state_of(q);
 		const struct rp_list *list, *n;
 		uint64_t position = 0;
@@ -533,7 +595,7 @@ uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_que
 			if (position < skip)
 				continue;
 			if (rows == page->rows_max)
-				return position << 32 | (uint32_t)q->id;
+				return position << 32 | queue_index(q);
 			if (s)
 				describe_consumer(rp_list_entry(n, struct consumer, link), &info);
 			else if (!describe_subscription(qs, q, n, &info))
@@ -548,6 +610,22 @@ uint64_t rp_queue_list_consumers(const struct rp_queues *qs, const struct rp_que
 
 /* ---- Messages ---- */
 
+/* Returns the state of a live message's entry, or the state that such an entry would have. */
+static enum entry_state state_as_entry(const struct state *s, const struct log_ref *r)
+{
+	const struct log_desc *desc = log_desc(r);
+
+	if (desc->state == DESC_ENTRY)
+		return entry_at(r)->state;
+	if (desc->state == DESC_ASSIGNED)
+		return ENTRY_ASSIGNED;
+	if (desc->state == DESC_PARKED)
+		return ENTRY_PARKED;
+	if (desc->state == DESC_DELAYED || age_of(s, desc) < s->policy->delay_ns)
+		return ENTRY_DELAYED;
+	return ENTRY_READY;
+}
+
 static void describe_message(
 	const struct state *s, const struct log_ref *r, struct rp_queue_message_info *info)
 {
@@ -560,19 +638,13 @@ static void describe_message(
 	const struct run *run = message_run(r);
 	const struct entry *e = entry_at(r);
 	uint64_t age_ns = age_of(s, log_desc(r)), ttl_ns = s->policy->ttl_ns;
-	bool is_delayed = log_desc(r)->state == DESC_DELAYED || age_ns < s->policy->delay_ns;
-	enum entry_state state = e			? e->state
-				 : run			? ENTRY_ASSIGNED
-				 : message_is_parked(r) ? ENTRY_PARKED
-				 : is_delayed		? ENTRY_DELAYED
-							: ENTRY_READY;
 	struct rp_schedule schedule;
 
 	log_schedule(r, &schedule);
 	*info = (struct rp_queue_message_info){
 		.id = log_id(r),
 		.message = log_message(r),
-		.state = words[state],
+		.state = words[state_as_entry(s, r)],
 		.age_ns = age_ns,
 		.expires_in_ns = ttl_ns ? ttl_ns - RP_MIN(ttl_ns, age_ns) : RP_NEVER,
 		.deliveries = message_deliveries(r),
@@ -594,29 +666,47 @@ static void describe_message(
 	}
 }
 
+/* Returns false if the counters show that a listing is empty, which saves a scan of the log. */
+static bool listing_may_have_rows(const struct state *s, enum rp_queue_listing listing)
+{
+	if (listing == RP_QUEUE_LIST_JOBS)
+		return s->backlog.job_count > 0;
+	if (listing == RP_QUEUE_LIST_PARKED)
+		return backlog_parked(s) > 0;
+	return true;
+}
+
+static bool listing_selects(enum rp_queue_listing listing, const struct log_ref *r)
+{
+	if (log_desc(r)->state == DESC_SETTLED)
+		return false;
+	if (listing == RP_QUEUE_LIST_JOBS)
+		return log_summary(r).flags & RP_MESSAGE_JOB;
+	if (listing == RP_QUEUE_LIST_PARKED)
+		return message_is_parked(r);
+	return true;
+}
+
 /* The cursor is a message id, so that no message is skipped when earlier messages leave. */
 uint64_t rp_queue_list_messages(const struct rp_queues *qs, const struct rp_queue_page *page,
 	enum rp_queue_listing listing, rp_queue_message_fn *fn, void *ctx)
 {
 	struct state *s = state_of(find_queue(qs, page->name));
-	bool jobs_only = listing == RP_QUEUE_LIST_JOBS,
-	     parked_only = listing == RP_QUEUE_LIST_PARKED;
 	uint32_t rows = 0, scanned = 0;
 	struct log_ref r;
 
-	if (!s || (jobs_only && s->backlog.job_count == 0) ||
-		(parked_only && backlog_parked(s) == 0))
+	if (!s || !listing_may_have_rows(s, listing))
 		return 0;
 	for (bool more = log_seek(&s->backlog.log, page->cursor, &r); more;
 		more = log_next(&s->backlog.log, &r)) {
 		struct rp_queue_message_info info;
 
-		if (rows == page->rows_max || scanned++ == SCAN_MAX)
+		if (rows == page->rows_max || scanned == SCAN_MAX)
 			return log_id(&r);
-		if (log_desc(&r)->state == DESC_SETTLED ||
-			(parked_only && !message_is_parked(&r)) ||
-			(jobs_only && !(log_summary(&r).flags & RP_MESSAGE_JOB)))
+		scanned++;
+		if (!listing_selects(listing, &r))
 			continue;
+		/* A message on disk ends the page, and is read for the next page. */
 		if (!state_fetch(s, &r, FETCH_SCAN))
 			return log_id(&r);
 		describe_message(s, &r, &info);
@@ -646,11 +736,14 @@ static struct trace *next_trace(const struct rp_queues *qs, const struct queue *
 {
 	struct trace *next = NULL;
 
-	for (unsigned i = 0; q && qs->traces && i < RP_QUEUE_TRACES; i++) {
+	if (!q || !qs->traces)
+		return NULL;
+	for (unsigned i = 0; i < RP_QUEUE_TRACES; i++) {
 		struct trace *t = &qs->traces[i];
 
-		if (t->queue_id == q->id && t->timeline.serial > above &&
-			(!next || t->timeline.serial < next->timeline.serial))
+		if (t->queue_id != q->id || t->timeline.serial <= above)
+			continue;
+		if (!next || t->timeline.serial < next->timeline.serial)
 			next = t;
 	}
 	return next;
@@ -660,21 +753,32 @@ static struct trace *next_trace(const struct rp_queues *qs, const struct queue *
 static struct trace *trace_stored(struct state *s, const struct log_ref *r)
 {
 	struct trace *t = trace_start(s, r, 0);
+	struct trace_event event = {.deliveries = message_deliveries(r)};
 	const struct run *run = message_run(r);
 	const struct entry *e = entry_at(r);
 
-	if (run)
-		trace_add(t,
-			&(struct trace_event){
-				"delivered", NULL, run->consumer, e ? e->deliveries : 1, 0},
-			run->since_ns);
-	else if (message_deliveries(r) > 0)
-		trace_add(t,
-			&(struct trace_event){message_is_parked(r) ? "parked" : "waiting",
-				e ? (const char *)e->reason.data : NULL, NULL,
-				message_deliveries(r), 0},
-			s->qs->now_ns);
+	if (run) {
+		event.step = "delivered";
+		event.consumer = run->consumer;
+		trace_add(t, &event, run->since_ns);
+	} else if (event.deliveries > 0) {
+		event.step = message_is_parked(r) ? "parked" : "waiting";
+		event.why = e ? (const char *)e->reason.data : NULL;
+		trace_add(t, &event, s->qs->now_ns);
+	}
 	return t;
+}
+
+/* Returns the newest trace of a queue's message, or NULL. */
+static struct trace *find_trace(const struct rp_queues *qs, const struct queue *q, uint64_t id)
+{
+	struct trace *newest = NULL;
+
+	for (struct trace *t = next_trace(qs, q, 0); t; t = next_trace(qs, q, t->timeline.serial)) {
+		if (t->timeline.id == id)
+			newest = t;
+	}
+	return newest;
 }
 
 bool rp_queue_trace_message(
@@ -682,13 +786,12 @@ bool rp_queue_trace_message(
 {
 	const struct queue *q = find_queue(qs, name);
 	struct state *s = state_of(q);
-	struct trace *found = NULL;
+	struct trace *found = find_trace(qs, q, id);
+	/* A trace ends when the queue moves away, and the queue may have come back since. */
+	bool is_followed = found && found->state == s;
 	struct log_ref r;
 
-	for (struct trace *t = next_trace(qs, q, 0); t; t = next_trace(qs, q, t->timeline.serial))
-		found = t->timeline.id == id ? t : found;
-	if (s && (!found || found->state != s) && log_find(&s->backlog.log, id, &r) &&
-		log_desc(&r)->state != DESC_SETTLED)
+	if (s && !is_followed && log_find(&s->backlog.log, id, &r))
 		found = trace_stored(s, &r);
 	if (found)
 		copy_trace(qs, found, out);
@@ -705,7 +808,8 @@ uint64_t rp_queue_trace_next(
 	queue_wake(qs, q);
 	q->roles->trace_count = RP_MIN(count, (uint32_t)RP_QUEUE_TRACES);
 	q->roles->trace_until_ns = qs->now_ns + RP_MIN(for_ns, TRACE_NS_MAX);
-	return ++qs->last_trace;
+	qs->last_trace++;
+	return qs->last_trace;
 }
 
 uint32_t rp_queue_traces(const struct rp_queues *qs, struct rp_span name, uint64_t above,
@@ -714,7 +818,10 @@ uint32_t rp_queue_traces(const struct rp_queues *qs, struct rp_span name, uint64
 	const struct queue *q = find_queue(qs, name);
 	uint32_t count = 0;
 
-	for (const struct trace *t; (t = next_trace(qs, q, above)); above = t->timeline.serial)
-		copy_trace(qs, t, &out[count++]);
+	for (const struct trace *t = next_trace(qs, q, above); t;
+		t = next_trace(qs, q, t->timeline.serial)) {
+		copy_trace(qs, t, &out[count]);
+		count++;
+	}
 	return count;
 }

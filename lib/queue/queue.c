@@ -87,8 +87,8 @@ void rp_queues_destroy(struct rp_queues *qs)
 	/* The owner of the policies may have freed them, so no queue may use its cached policy. */
 	qs->policy_count = 0;
 	qs->policy_version = qs->policy_version + 1 ?: 1;
-	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
-		struct queue *q = *(struct queue **)(qs->slots.data + at);
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		struct queue *q = directory_at(qs, i);
 
 		if (q && q->roles) {
 			dispatcher_drop_deferred(qs, q, 0);
@@ -974,8 +974,8 @@ static void report_lost_node(struct rp_queues *qs, uint64_t node)
 {
 	uint32_t count = 0;
 
-	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
-		const struct queue *q = *(struct queue **)(qs->slots.data + at);
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		const struct queue *q = directory_at(qs, i);
 
 		count += q && q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->recorded &&
 			 !q->durable;

@@ -39,7 +39,8 @@ static void warm_tails(const struct state **states, unsigned count)
 		if (log->count == 0)
 			continue;
 		tails[tail_count] = log->segments[log->count - 1];
-		memory_prefetch(tails[tail_count++], sizeof(struct segment));
+		memory_prefetch(tails[tail_count], sizeof(struct segment));
+		tail_count++;
 	}
 	for (unsigned i = 0; i < tail_count; i++) {
 		memory_prefetch(tails[i]->bytes + (uint16_t)tails[i]->data_bytes, APPEND_BYTES);
@@ -67,23 +68,34 @@ static void warm_queues(const struct queue **queues, unsigned count)
 	warm_tails(states, state_count);
 }
 
+/* Returns the queue that a command or a result probably addresses by its id, or NULL. */
+static const struct queue *addressed_queue(const struct rp_queues *qs, const struct frame_header *h)
+{
+	uint32_t index = (uint32_t)h->to;
+
+	if (h->type > FRAME_RESULT || h->name_bytes > 0)
+		return NULL;
+	/* A comparison of the whole id would be the cache miss that the caller wants to avoid. */
+	return index < directory_index_count(qs) ? directory_at(qs, index) : NULL;
+}
+
 RP_NOINLINE size_t warm_frames(const struct rp_queues *qs, struct rp_span bytes)
 {
-	struct queue **slots = (struct queue **)qs->slots.data;
-	size_t slot_count = qs->slots.length / sizeof(slots[0]), at = 0;
-	const struct queue *queues[WARM_GROUP];
+	const struct queue *queues[WARM_GROUP], *previous = NULL;
 	unsigned count = 0;
+	size_t at = 0;
 
 	while (count < WARM_GROUP && at + sizeof(struct frame_header) <= bytes.length) {
 		const struct frame_header *h = (const void *)(bytes.data + at);
-		uint32_t slot = (uint32_t)h->to;
+		const struct queue *q = addressed_queue(qs, h);
 
+		/* The frames are not checked yet, and a size of 0 must not stop the walk. */
 		at += RP_MAX(h->bytes, sizeof(*h));
-		if (h->type > FRAME_RESULT || h->name_bytes > 0 || slot >= slot_count ||
-			!slots[slot] || (count > 0 && queues[count - 1] == slots[slot]))
+		if (!q || q == previous)
 			continue;
-		queues[count++] = slots[slot];
-		memory_prefetch(slots[slot], sizeof(struct queue));
+		memory_prefetch(q, sizeof(*q));
+		queues[count++] = q;
+		previous = q;
 	}
 	warm_queues(queues, count);
 	return RP_MIN(at, bytes.length);
@@ -95,6 +107,7 @@ void warm_publishers(const struct rp_queues *qs, const struct rp_span *names, un
 	uint64_t keys[WARM_GROUP];
 	unsigned found = 0;
 
+	/* Each loop follows one more pointer: the chain, its first two queues, and the match. */
 	for (unsigned i = 0; i < count; i++)
 		keys[i] = rp_queue_hash(names[i].data, names[i].length);
 	for (unsigned i = 0; i < count; i++)

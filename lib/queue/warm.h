@@ -16,11 +16,13 @@
 
 /** The largest group. The state of this many queues fits in a level 2 cache. */
 #define WARM_GROUP RP_QUEUES_PREFETCH_MAX
+/** The state of fewer queues than this stays in the cache anyway. */
+#define WARM_QUEUES_MIN 2048
 
 /** Returns true if a shard has so many queues that their state may have left the cache. */
 static inline bool warm_pays(const struct rp_queues *qs)
 {
-	return qs->by_name.count >= 2048;
+	return qs->by_name.count >= WARM_QUEUES_MIN;
 }
 
 /**

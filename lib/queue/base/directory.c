@@ -42,13 +42,13 @@ void directory_fini(struct rp_queues *qs)
 {
 	struct rp_hmap *maps[] = {&qs->by_name, &qs->consumers, &qs->subscriptions, &qs->handles,
 		&qs->transfers, &qs->followers, &qs->calls, &qs->keyed};
-	struct vector *buffers[] = {&qs->slots, &qs->free_slots, &qs->loopback, &qs->scratch,
+	struct vector *vectors[] = {&qs->by_index, &qs->free_indexes, &qs->loopback, &qs->scratch,
 		&qs->spare, &qs->body, &qs->found, &qs->key};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(maps); i++)
 		rp_hmap_free(maps[i]);
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(buffers); i++)
-		vector_free(&qs->memory, buffers[i]);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(vectors); i++)
+		vector_free(&qs->memory, vectors[i]);
 	loopback_rests_free(qs, &qs->loopback_rests);
 	free(qs->traces);
 	rp_slab_destroy(&qs->slab);
@@ -119,7 +119,9 @@ static uint64_t secret_key(const struct rp_queues *qs, struct rp_span name, uint
 	return rp_hash(&qs->config.hash_key, name.data, name.length) << 32 | hash;
 }
 
-/* Compares two names of the same length. A call of memcmp() would cost more than a short name does.
+/*
+ * Compares two names of the same length. A call of memcmp() would cost more than a short name does,
+ * so such a name is compared as two words, which may overlap.
  */
 static bool names_equal(const uint8_t *a, const uint8_t *b, size_t length)
 {
@@ -150,33 +152,70 @@ static RP_NOINLINE struct queue *find_under_secret(
 
 struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
-	return find_under(qs, name, hash) ?: find_under_secret(qs, name, hash);
+	struct queue *q = find_under(qs, name, hash);
+
+	if (q)
+		return q;
+	return find_under_secret(qs, name, hash);
+}
+
+/* Returns true if the chain for `hash` has CHAIN_SHORT queues or more. */
+static bool chain_is_long(const struct rp_hmap *names, uint32_t hash)
+{
+	const struct rp_hmap_node *n = names->chains ? *rp_hmap_chain(names, hash) : NULL;
+
+	for (unsigned i = 1; n && i < CHAIN_SHORT; i++)
+		n = n->next;
+	return n != NULL;
 }
 
 static void add_name(struct rp_queues *qs, struct queue *q, uint32_t hash)
 {
-	const struct rp_hmap_node *n =
-		qs->by_name.chains ? *rp_hmap_chain(&qs->by_name, hash) : NULL;
+	uint64_t key = hash;
 
-	for (unsigned i = 1; n && i < CHAIN_SHORT; i++)
-		n = n->next;
-	rp_hmap_add(&qs->by_name, &q->by_name, n ? secret_key(qs, queue_name(q), hash) : hash);
+	if (chain_is_long(&qs->by_name, hash))
+		key = secret_key(qs, queue_name(q), hash);
+	rp_hmap_add(&qs->by_name, &q->by_name, key);
+}
+
+static void index_set(struct rp_queues *qs, uint32_t index, struct queue *q)
+{
+	((struct queue **)qs->by_index.data)[index] = q;
+}
+
+/* Returns an unused index. The table grows only if no index has been released. */
+static uint32_t index_take(struct rp_queues *qs)
+{
+	struct vector *unused = &qs->free_indexes;
+	uint32_t index;
+
+	if (unused->length == 0) {
+		vector_append(&qs->memory, &qs->by_index, sizeof(struct queue *));
+		return directory_index_count(qs) - 1;
+	}
+	unused->length -= sizeof(index);
+	memcpy(&index, unused->data + unused->length, sizeof(index));
+	RP_ASSERT(directory_at(qs, index) == NULL);
+	return index;
+}
+
+static void index_release(struct rp_queues *qs, uint32_t index)
+{
+	uint32_t *top = vector_append(&qs->memory, &qs->free_indexes, sizeof(index));
+
+	*top = index;
+	index_set(qs, index, NULL);
 }
 
 static RP_COLD struct queue *queue_new(struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = rp_slab_alloc(&qs->slab, sizeof(*q) + name.length);
-	uint32_t slot = (uint32_t)(qs->slots.length / sizeof(q));
+	uint32_t index = index_take(qs);
+	/* The generation tells the queue from earlier users of the index. No id is 0. */
+	uint64_t generation = rp_rand_u64(&qs->rand) | 1;
 
-	*q = (struct queue){0};
-	if (qs->free_slots.length > 0) {
-		qs->free_slots.length -= sizeof(slot);
-		memcpy(&slot, qs->free_slots.data + qs->free_slots.length, sizeof(slot));
-	} else {
-		vector_append(&qs->memory, &qs->slots, sizeof(q));
-	}
-	((struct queue **)qs->slots.data)[slot] = q;
-	q->id = (rp_rand_u64(&qs->rand) | 1) << 32 | slot;
+	*q = (struct queue){.id = generation << 32 | index};
+	index_set(qs, index, q);
 	q->is_inbox = rp_inbox_home(name) != 0;
 	q->name_bytes = (uint8_t)name.length;
 	memcpy(q->name, name.data, name.length);
@@ -209,7 +248,8 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 	struct roles *r = q->roles;
 
 	if (!r) {
-		r = q->roles = memory_alloc(&qs->memory, sizeof(*r));
+		r = memory_alloc(&qs->memory, sizeof(*r));
+		q->roles = r;
 		*r = (struct roles){.queue = q};
 		rp_list_init(&r->work);
 		rp_list_init(&r->subscriptions);
@@ -217,7 +257,8 @@ RP_COLD void directory_activate(struct rp_queues *qs, struct queue *q)
 		rp_list_init(&r->deferred);
 		queue_timer_init(&r->timer, TIMER_QUEUE);
 	}
-	qs->idle_count -= r->idle;
+	if (r->idle)
+		qs->idle_count--;
 	r->idle = false;
 	rp_list_remove(&q->link);
 	rp_list_push_back(&qs->active, &q->link);
@@ -244,6 +285,8 @@ void directory_deactivate(struct rp_queues *qs, struct queue *q)
 	job_stats_free(&qs->memory, r->jobs);
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
+	/* The sweep forgets the queues of these two lists. Any other queue lasts as its record
+	 * does. */
 	rp_list_unlink(&q->link);
 	if (q->ownership == OWNERSHIP_LOCAL)
 		rp_list_push_back(&qs->dormant, &q->link);
@@ -261,17 +304,16 @@ RP_COLD void directory_rest(struct rp_queues *qs, struct queue *q)
 	q->roles->scheduled = false;
 	rp_list_remove(&q->link);
 	rp_list_push_back(&qs->idle, &q->link);
-	if (++qs->idle_count > IDLE_MAX)
+	qs->idle_count++;
+	if (qs->idle_count > IDLE_MAX)
 		directory_deactivate(qs, rp_list_entry(qs->idle.next, struct queue, link));
 	sweep_soon(qs);
 }
 
 void directory_remove(struct rp_queues *qs, struct queue *q)
 {
-	uint32_t slot = (uint32_t)q->id;
-
-	((struct queue **)qs->slots.data)[slot] = NULL;
-	memcpy(vector_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot, sizeof(slot));
+	RP_ASSERT(q->roles == NULL);
+	index_release(qs, queue_index(q));
 	rp_list_remove(&q->link);
 	rp_hmap_remove(&qs->by_name, &q->by_name);
 	rp_quota_add(quota_of(qs, queue_name(q)), RP_QUOTA_queues, -1);
@@ -283,6 +325,7 @@ static void move_queue(struct rp_hmap_node *n, void *qs)
 	add_name(qs, RP_CONTAINER_OF(n, struct queue, by_name), (uint32_t)n->key);
 }
 
+/* Rebuilds the table of names if most of its queues have gone. */
 static void shrink_names(struct rp_queues *qs)
 {
 	struct rp_hmap old = qs->by_name;
@@ -295,28 +338,28 @@ static void shrink_names(struct rp_queues *qs)
 	rp_hmap_free(&old);
 }
 
-/* Removes the free slots at the end. A queue keeps its slot, which is part of the queue's id. */
-static void shrink_slots(struct rp_queues *qs)
+/* Removes the unused indexes at the end. A queue cannot move, because its id has the index. */
+static void shrink_indexes(struct rp_queues *qs)
 {
-	struct vector old = qs->slots;
-	struct queue **slots = (struct queue **)old.data;
-	uint32_t count = (uint32_t)(old.length / sizeof(slots[0])), slot = count;
+	struct vector old = qs->by_index;
+	uint32_t count = directory_index_count(qs), kept = count;
+	size_t kept_bytes;
 
 	if (qs->by_name.count >= count / SPARSE_PLACES)
 		return;
-	while (slot > 0 && !slots[slot - 1])
-		slot--;
-	if (slot > count / 2)
+	while (kept > 0 && !directory_at(qs, kept - 1))
+		kept--;
+	if (kept > count / 2)
 		return;
-	qs->slots = (struct vector){0};
-	if (slot > 0)
-		memcpy(vector_append(&qs->memory, &qs->slots, slot * sizeof(slots[0])), slots,
-			slot * sizeof(slots[0]));
-	vector_free(&qs->memory, &qs->free_slots);
-	while (slot-- > 0) {
-		if (!slots[slot])
-			memcpy(vector_append(&qs->memory, &qs->free_slots, sizeof(slot)), &slot,
-				sizeof(slot));
+	kept_bytes = kept * sizeof(struct queue *);
+	qs->by_index = (struct vector){0};
+	if (kept > 0)
+		memcpy(vector_append(&qs->memory, &qs->by_index, kept_bytes), old.data, kept_bytes);
+	/* The lowest index ends on top of the stack, so that the table can shrink again. */
+	vector_free(&qs->memory, &qs->free_indexes);
+	for (uint32_t end = kept; end > 0; end--) {
+		if (!directory_at(qs, end - 1))
+			index_release(qs, end - 1);
 	}
 	vector_free(&qs->memory, &old);
 }
@@ -327,7 +370,7 @@ void directory_trim(struct rp_queues *qs, bool removed)
 	if (!removed && qs->untrimmed_bytes - qs->memory.used_bytes < TRIM_BYTES)
 		return;
 	shrink_names(qs);
-	shrink_slots(qs);
+	shrink_indexes(qs);
 	memory_trim(&qs->memory);
 	qs->untrimmed_bytes = qs->memory.used_bytes;
 }
@@ -373,40 +416,56 @@ bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q)
 	return qs->split_left_ns > 0 || qs->now_ns < qs->inherited_until_ns;
 }
 
-/* Makes a queue wait for rp_queues_unblock(), and returns true. */
-static bool queue_block(struct rp_queues *qs, struct queue *q)
+/* Makes a queue wait for rp_queues_unblock(). A queue that is due for a step keeps its place. */
+static void queue_block(struct rp_queues *qs, struct queue *q)
 {
 	q->roles->woken = true;
 	if (rp_list_empty(&q->roles->work))
 		rp_list_push_back(&qs->blocked, &q->roles->work);
-	return true;
 }
 
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
-	return (node == qs->config.node ? qs->loopback.length >= LOOPBACK_BYTES_MAX
-					: qs->ops->congested(qs->ctx, node, queue_hash(q))) &&
-	       queue_block(qs, q);
+	bool is_congested;
+
+	if (node == qs->config.node)
+		is_congested = qs->loopback.length >= LOOPBACK_BYTES_MAX;
+	else
+		is_congested = qs->ops->congested(qs->ctx, node, queue_hash(q));
+	if (is_congested)
+		queue_block(qs, q);
+	return is_congested;
 }
 
 RP_NOINLINE bool queue_congested_large(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	if (node == qs->config.node || !qs->ops->congested_large)
 		return queue_congested(qs, q, node);
-	return qs->ops->congested_large(qs->ctx, node, queue_hash(q)) && queue_block(qs, q);
+	if (!qs->ops->congested_large(qs->ctx, node, queue_hash(q)))
+		return false;
+	queue_block(qs, q);
+	return true;
+}
+
+/* Returns space for a frame to an unreachable node, so that the sender needs no special case. */
+static uint8_t *discarded_frame(struct rp_queues *qs, uint32_t bytes)
+{
+	qs->scratch.length = 0;
+	return vector_append(&qs->memory, &qs->scratch, bytes);
 }
 
 void *frame_send_raw(struct rp_queues *qs, uint64_t node, uint32_t hash, uint8_t type, uint64_t to,
 	struct rp_span name, size_t bytes)
 {
 	uint32_t total = (uint32_t)(sizeof(struct frame_header) + name.length + bytes);
-	uint8_t *out = node == qs->config.node ? vector_append(&qs->memory, &qs->loopback, total)
-					       : qs->ops->send(qs->ctx, node, hash, total);
+	uint8_t *out;
 
-	if (!out) {
-		qs->scratch.length = 0;
-		out = vector_append(&qs->memory, &qs->scratch, total);
-	}
+	if (node == qs->config.node)
+		out = vector_append(&qs->memory, &qs->loopback, total);
+	else
+		out = qs->ops->send(qs->ctx, node, hash, total);
+	if (!out)
+		out = discarded_frame(qs, total);
 	*(struct frame_header *)out = (struct frame_header){total, type, (uint8_t)name.length, to};
 	return rp_span_write(out + sizeof(struct frame_header), name);
 }
@@ -418,6 +477,7 @@ RP_NOINLINE void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_
 	uint32_t head_bytes = (uint32_t)(sizeof(struct frame_header) + name.length + fixed_bytes);
 	uint8_t *out;
 
+	/* The loopback gets only the fixed part, and keeps a reference for the rest. */
 	if (node == qs->config.node) {
 		struct loopback_rest *kept =
 			vector_append(&qs->memory, &qs->loopback_rests, sizeof(*kept));
@@ -425,16 +485,15 @@ RP_NOINLINE void *frame_send_shared(struct rp_queues *qs, uint64_t node, uint32_
 		*kept = (struct loopback_rest){qs->loopback.length, rp_buffer_get(buffer), rest};
 		return frame_send_raw(qs, node, hash, type, to, name, fixed_bytes);
 	}
+	/* An owner that cannot refer to a buffer gets a copy. */
 	if (!qs->ops->send_shared) {
 		out = frame_send_raw(qs, node, hash, type, to, name, fixed_bytes + rest.length);
 		rp_span_write(out + fixed_bytes, rest);
 		return out;
 	}
 	out = qs->ops->send_shared(qs->ctx, node, hash, head_bytes, buffer, rest);
-	if (!out) {
-		qs->scratch.length = 0;
-		out = vector_append(&qs->memory, &qs->scratch, head_bytes);
-	}
+	if (!out)
+		out = discarded_frame(qs, head_bytes);
 	*(struct frame_header *)out = (struct frame_header){
 		head_bytes + (uint32_t)rest.length, type, (uint8_t)name.length, to};
 	return rp_span_write(out + sizeof(struct frame_header), name);

@@ -9,6 +9,12 @@
  * also has a struct roles. A module never calls a higher module. It calls queue_wake() instead, and
  * rp_queues_poll() later gives every role of the queue a step.
  *
+ * Invariants, which check/check.c verifies:
+ * - Every queue is in rp_queues.by_name, and at its own index of rp_queues.by_index.
+ * - A queue with roles is on rp_queues.idle if roles.idle is set, and otherwise on
+ * rp_queues.active. An idle queue has no state, publisher, subscription or transfer.
+ * - A queue with roles.scheduled is on rp_queues.work.
+ *
  * Only the shard's thread may use any of this.
  */
 
@@ -26,6 +32,9 @@
 
 /** The default of rp_queues_config.work_max, which takes a few hundred microseconds. */
 #define WORK_MAX 4096
+/** work_allow() grants this share of the budget, plus the minimum. */
+#define WORK_ALLOWANCE_SHARE 64
+#define WORK_ALLOWANCE_MIN 4
 
 /** Tells rp_queues_poll() which struct contains a timer. */
 enum timer_type {
@@ -55,8 +64,8 @@ struct queue {
 	struct rp_list link;
 	struct roles *roles;	       /**< NULL while the queue is not in use on this node. */
 	struct durable_queue *durable; /**< NULL for a memory queue. Otherwise `roles` is set. */
-	uint64_t id;	/**< A generation in the upper half and a slot in the lower half. */
-	uint64_t owner; /**< The node with the highest known (epoch, node), or 0. */
+	uint64_t id;		       /**< A generation in the upper half, and queue_index(). */
+	uint64_t owner;		       /**< The node with the highest known (epoch, node), or 0. */
 	uint64_t
 		first_id; /**< The first id that this state has used, while this node dispatches. */
 	uint64_t next_id; /**< The id of the next message, while this node dispatches. */
@@ -162,16 +171,16 @@ struct rp_queues {
 
 	struct rp_slab slab; /**< Holds each struct queue, apart from the short-lived roles. */
 	struct rp_hmap by_name;
-	struct vector slots;	   /**< An array of struct queue *, indexed by slot. */
-	struct vector free_slots;  /**< A stack of uint32_t. */
-	struct rp_list active;	   /**< The queues that are in use. */
-	struct rp_list idle;	   /**< Unused queues that keep their counters, oldest first. */
-	struct rp_list dormant;	   /**< Local queues without roles, oldest first. */
-	struct rp_list unrecorded; /**< Other queues without roles or a record, oldest first. */
-	struct rp_list work;	   /**< The roles that need a step. */
-	struct rp_list blocked;	   /**< The roles that wait for a congested stream. */
-	uint32_t round;		   /**< Counts the passes over `work`. */
-	uint32_t unblocks;	   /**< Counts the calls of rp_queues_unblock(). */
+	struct vector by_index;	    /**< An array of struct queue *. An unused index has NULL. */
+	struct vector free_indexes; /**< A stack with the unused indexes, as uint32_t. */
+	struct rp_list active;	    /**< The queues that are in use. */
+	struct rp_list idle;	    /**< Unused queues that keep their counters, oldest first. */
+	struct rp_list dormant;	    /**< Local queues without roles, oldest first. */
+	struct rp_list unrecorded;  /**< Other queues without roles or a record, oldest first. */
+	struct rp_list work;	    /**< The roles that need a step. */
+	struct rp_list blocked;	    /**< The roles that wait for a congested stream. */
+	uint32_t round;		    /**< Counts the passes over `work`. */
+	uint32_t unblocks;	    /**< Counts the calls of rp_queues_unblock(). */
 	uint32_t idle_count, local_count;
 	struct vector loopback;	      /**< The frames that this shard has sent to itself. */
 	struct vector scratch;	      /**< Receives the frames for unreachable nodes. */
@@ -254,7 +263,9 @@ static inline bool work_take(struct rp_queues *qs, uint64_t units)
 /** Grants a small allowance, so that a queue makes progress after another has used the budget. */
 static inline void work_allow(struct rp_queues *qs)
 {
-	int64_t lacking = (int64_t)qs->config.work_max / 64 + 4 - qs->work_left;
+	int64_t allowance =
+		(int64_t)qs->config.work_max / WORK_ALLOWANCE_SHARE + WORK_ALLOWANCE_MIN;
+	int64_t lacking = allowance - qs->work_left;
 
 	if (lacking > 0) {
 		qs->work_left += lacking;
@@ -277,7 +288,8 @@ static inline uint32_t queue_hash(const struct queue *q)
 /** Returns an id that this node has not used before. The bits of ATTACH_SERIAL_MASK are zero. */
 static inline uint64_t next_serial(struct rp_queues *qs)
 {
-	return qs->last_serial += ATTACH_SERIAL_MASK + 1;
+	qs->last_serial += ATTACH_SERIAL_MASK + 1;
+	return qs->last_serial;
 }
 
 /** Returns the time at which something that began at `born_ns` reaches `age_ns`, or now. */
@@ -312,23 +324,44 @@ static inline bool queue_is_durable(const struct queue *q)
 /** Returns the node that this node's commands go to, or 0 if that node is unknown. */
 static inline uint64_t queue_dispatcher(const struct rp_queues *qs, const struct queue *q)
 {
-	return q->ownership == OWNERSHIP_LOCAL	  ? qs->config.node
-	       : q->ownership == OWNERSHIP_REMOTE ? q->owner
-						  : 0;
+	if (q->ownership == OWNERSHIP_LOCAL)
+		return qs->config.node;
+	if (q->ownership == OWNERSHIP_REMOTE)
+		return q->owner;
+	return 0;
 }
 
 /** Returns the queue with this name and hash, or NULL. */
 struct queue *directory_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash);
 
-/** Returns the queue with this id, or NULL if the id is stale. */
+/** Returns a queue's position in rp_queues.by_index, which never changes. */
+static inline uint32_t queue_index(const struct queue *q)
+{
+	return (uint32_t)q->id;
+}
+
+/** Returns the number of indexes in the table of queues, including the unused ones. */
+static inline uint32_t directory_index_count(const struct rp_queues *qs)
+{
+	return (uint32_t)(qs->by_index.length / sizeof(struct queue *));
+}
+
+/** Returns the queue at an index below directory_index_count(), or NULL for an unused index. */
+static inline struct queue *directory_at(const struct rp_queues *qs, uint32_t index)
+{
+	return ((struct queue **)qs->by_index.data)[index];
+}
+
+/** Returns the queue with this id, or NULL if the id is stale or invalid. */
 static inline struct queue *directory_by_id(const struct rp_queues *qs, uint64_t id)
 {
-	struct queue **slots = (struct queue **)qs->slots.data;
-	uint32_t slot = (uint32_t)id;
+	uint32_t index = (uint32_t)id;
+	struct queue *q;
 
-	if (slot >= qs->slots.length / sizeof(slots[0]) || !slots[slot])
+	if (index >= directory_index_count(qs))
 		return NULL;
-	return slots[slot]->id == id ? slots[slot] : NULL;
+	q = directory_at(qs, index);
+	return q && q->id == id ? q : NULL;
 }
 
 /** Like directory_open(), but the caller must wake or schedule the queue. */
@@ -417,8 +450,10 @@ bool queue_reaches(const struct rp_queues *qs, const struct queue *q, uint64_t n
 bool queue_may_be_split(const struct rp_queues *qs, const struct queue *q);
 
 /**
- * Returns true if a queue should not send more to a node. The queue is woken when sending is
- * possible again.
+ * Asks for permission to send to a node. If the stream is congested, the function puts the queue on
+ * rp_queues.blocked, so that the queue gets a step when sending is possible again.
+ *
+ * @return True if the queue must not send more now.
  */
 bool queue_congested(struct rp_queues *qs, struct queue *q, uint64_t node);
 
@@ -454,7 +489,7 @@ void loopback_rests_free(struct rp_queues *qs, struct vector *rests);
 /** Returns true if no frame that this shard has sent to itself is waiting or being handled. */
 static inline bool loopback_is_idle(const struct rp_queues *qs)
 {
-	return (qs->loopback.length | qs->spare.length) == 0;
+	return qs->loopback.length == 0 && qs->spare.length == 0;
 }
 
 /** Sends a frame that is addressed by id. See frame_send_raw(). */

@@ -70,8 +70,8 @@ static void move_charges(struct rp_queues *qs, const struct rp_catalog *old, str
 
 RP_COLD void quota_on_change(struct rp_queues *qs, const struct rp_catalog *old)
 {
-	for (size_t at = 0; at < qs->slots.length; at += sizeof(struct queue *)) {
-		struct queue *q = *(struct queue **)(qs->slots.data + at);
+	for (uint32_t i = 0; i < directory_index_count(qs); i++) {
+		struct queue *q = directory_at(qs, i);
 
 		if (q)
 			move_charges(qs, old, q);
