@@ -177,10 +177,12 @@ static inline bool rp_chunk_take(struct rp_span *batch, struct rp_message *m)
 		batch->length < rp_message_bytes(batch->data))
 		return false;
 	*m = rp_batch_take(batch);
-	return m->fields.length == 0 &&
-	       !(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)) &&
-	       (m->flags & RP_MESSAGE_FAILED ? m->key.length > 0 && (m->flags & RP_MESSAGE_FINAL)
-					     : m->key.length == 0);
+	if (m->fields.length > 0 ||
+		(m->flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES | RP_MESSAGE_HEADERS)))
+		return false;
+	if (m->flags & RP_MESSAGE_FAILED)
+		return m->key.length > 0 && (m->flags & RP_MESSAGE_FINAL);
+	return m->key.length == 0;
 }
 
 /**
@@ -197,7 +199,10 @@ static inline bool rp_chunks_check(
 	for (; count > 0; count--) {
 		struct rp_message m;
 
-		if ((summary->flags & RP_MESSAGE_FINAL) || !rp_chunk_take(&batch, &m))
+		/* The flags are still those of the previous chunk. */
+		if (summary->flags & RP_MESSAGE_FINAL)
+			return false;
+		if (!rp_chunk_take(&batch, &m))
 			return false;
 		summary->flags = m.flags;
 		if (!(m.flags & RP_MESSAGE_FAILED))

@@ -66,9 +66,9 @@ enum rp_queue_command {
 	/** Enqueues the messages of a split brain's loser. Body: struct frame_records. */
 	RP_QUEUE_MERGE = 17,
 	/**
-	 * Asks a reply queue whether it still has a job's stream. The result is RP_Q_EXISTS instead
-	 * of RP_Q_OK if the job has had a chunk since the last check, or waits for its requester.
-	 * Body: as for RP_QUEUE_CANCEL.
+	 * Asks a reply queue whether it still has a job's reply stream. The result is RP_Q_EXISTS
+	 * instead of RP_Q_OK if the job has had a chunk since the last check, or waits for its
+	 * requester. Body: as for RP_QUEUE_CANCEL.
 	 */
 	RP_QUEUE_JOB_CHECK = 18,
 
@@ -95,9 +95,9 @@ enum rp_queue_command {
 
 	/**
 	 * Adds chunks to a job's reply stream. Body: struct rp_queue_respond, the job's key, and a
-	 * batch that passes rp_chunks_check(). Chunks that the stream has already are dropped. The
+	 * batch that passes rp_chunks_check(). Chunks that it has already are dropped. The
 	 * result waits while the requester is behind. For RP_Q_GAP, and for a command without
-	 * chunks, the result's `count` is the number of chunks that the stream has.
+	 * chunks, the result's `count` is the number of chunks that the reply stream has.
 	 */
 	RP_QUEUE_RESPOND = 23,
 
@@ -351,7 +351,7 @@ struct RP_PACKED rp_queue_job_ref {
 	uint8_t key_bytes;
 };
 
-/** The value of rp_queue_respond.number for chunks that follow whatever the stream has. */
+/** The value of rp_queue_respond.number for chunks that follow whatever the job has sent. */
 #define RP_CHUNK_NEXT UINT32_MAX
 /** The most chunks in one command, and the longest reason of a failure. */
 #define RP_CHUNKS_MAX 256

@@ -6,6 +6,7 @@
 #include <queue/fields.h>
 #include <queue/base/frame.h>
 
+/* Decodes a priority byte. Returns false if the byte is invalid. */
 static bool priority_read(struct rp_attributes *a, uint8_t priority)
 {
 	a->has_priority = priority != RP_PRIORITY_DEFAULT;
@@ -13,18 +14,24 @@ static bool priority_read(struct rp_attributes *a, uint8_t priority)
 	return a->priority <= RP_PROCESS_PRIORITY_MAX;
 }
 
+/* Removes the header and the metadata of a job from `rest`. Returns false if they are malformed. */
 static bool job_part_read(struct rp_fields *out, struct rp_span *rest)
 {
 	const struct rp_job_header *job = span_take(rest, sizeof(*job));
-	const uint8_t *meta = job ? span_take(rest, job->meta_bytes) : NULL;
+	const uint8_t *meta;
 
+	if (!job)
+		return false;
+	meta = span_take(rest, job->meta_bytes);
 	if (!meta)
 		return false;
 	out->job_id = job->job_id;
 	out->ttl_us = job->ttl_us;
-	return job->job_id != 0 && job->ttl_us <= RP_PROCESS_LEFT_US_MAX &&
-	       priority_read(&out->attributes, job->priority) &&
-	       rp_meta_read(&out->meta, (struct rp_span){meta, job->meta_bytes});
+	if (job->job_id == 0 || job->ttl_us > RP_PROCESS_LEFT_US_MAX)
+		return false;
+	if (!priority_read(&out->attributes, job->priority))
+		return false;
+	return rp_meta_read(&out->meta, (struct rp_span){meta, job->meta_bytes});
 }
 
 bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
@@ -36,7 +43,9 @@ bool rp_attributes_take(struct rp_attributes *a, struct rp_span *rest)
 	a->delay_ms = h->delay_ms;
 	a->group = (struct rp_span){span_take(rest, h->group_bytes), h->group_bytes};
 	a->affinity = (struct rp_span){span_take(rest, h->affinity_bytes), h->affinity_bytes};
-	return a->group.data && a->affinity.data && priority_read(a, h->priority);
+	if (!a->group.data || !a->affinity.data)
+		return false;
+	return priority_read(a, h->priority);
 }
 
 bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
@@ -45,18 +54,29 @@ bool rp_fields_read(struct rp_fields *out, const struct rp_message *m)
 
 	/* The array of needs is large, and only its first `need_count` items matter. */
 	memset(out, 0, offsetof(struct rp_fields, meta.need));
-	if (((m->flags & RP_MESSAGE_JOB) && !job_part_read(out, &rest)) ||
-		((m->flags & RP_MESSAGE_ATTRIBUTES) &&
-			!rp_attributes_take(&out->attributes, &rest)))
+	if ((m->flags & RP_MESSAGE_JOB) && !job_part_read(out, &rest))
 		return false;
-	*(m->flags & RP_MESSAGE_HEADERS ? &out->headers : &out->legacy_headers) = rest;
+	if ((m->flags & RP_MESSAGE_ATTRIBUTES) && !rp_attributes_take(&out->attributes, &rest))
+		return false;
+	if (m->flags & RP_MESSAGE_HEADERS)
+		out->headers = rest;
+	else
+		out->legacy_headers = rest;
 	return true;
+}
+
+/* Returns the 48 bits that identify a message group. The digest is never 0. */
+static uint64_t group_digest(struct rp_span name)
+{
+	/* A producer that finds a collision gains nothing, since it could name the other group. */
+	static const struct rp_hash_key key;
+	uint64_t digest = rp_hash(&key, name.data, name.length) >> 16;
+
+	return digest ? digest : 1;
 }
 
 struct rp_schedule rp_schedule_of(const struct rp_message *m)
 {
-	/* A producer that finds a collision gains nothing, since it could name the other group. */
-	static const struct rp_hash_key key;
 	struct rp_schedule out = {.priority = RP_PRIORITY_DEFAULT};
 	struct rp_fields f;
 
@@ -67,7 +87,7 @@ struct rp_schedule rp_schedule_of(const struct rp_message *m)
 		out.priority = f.attributes.priority;
 	out.group = f.attributes.group;
 	if (out.group.length > 0)
-		out.group_digest = rp_hash(&key, out.group.data, out.group.length) >> 16 ?: 1;
+		out.group_digest = group_digest(out.group);
 	return out;
 }
 
@@ -75,8 +95,10 @@ static bool needs_attributes(const struct rp_fields *f)
 {
 	const struct rp_attributes *a = &f->attributes;
 
-	return (a->has_priority && !f->job_id) || a->delay_ms || a->group.length ||
-	       a->affinity.length;
+	/* A job has its priority in its own header. */
+	if (a->has_priority && !f->job_id)
+		return true;
+	return a->delay_ms > 0 || a->group.length > 0 || a->affinity.length > 0;
 }
 
 size_t rp_fields_size(const struct rp_fields *f)
@@ -117,15 +139,25 @@ uint8_t rp_fields_write(uint8_t *out, const struct rp_fields *f)
 	return flags;
 }
 
+static bool is_name_byte(uint8_t byte)
+{
+	return byte > ' ' && byte <= '~' && byte != ':';
+}
+
+static bool has_line_break(struct rp_span text)
+{
+	if (text.length == 0)
+		return false;
+	return memchr(text.data, '\r', text.length) || memchr(text.data, '\n', text.length);
+}
+
 bool rp_header_is_valid(const struct rp_header *h)
 {
 	for (size_t i = 0; i < h->name.length; i++) {
-		if (h->name.data[i] <= ' ' || h->name.data[i] > '~' || h->name.data[i] == ':')
+		if (!is_name_byte(h->name.data[i]))
 			return false;
 	}
-	return h->name.length > 0 &&
-	       (h->value.length == 0 || (!memchr(h->value.data, '\r', h->value.length) &&
-						!memchr(h->value.data, '\n', h->value.length)));
+	return h->name.length > 0 && !has_line_break(h->value);
 }
 
 bool rp_headers_check(struct rp_span list)

@@ -86,19 +86,24 @@ struct journal_ops {
  */
 static inline bool state_fetch(struct state *s, const struct log_ref *r, enum fetch purpose)
 {
-	return __builtin_expect(!s->backlog.log.pager, 1) || s->qs->journal->fetch(s, r, purpose);
+	if (__builtin_expect(!s->backlog.log.pager, 1))
+		return true;
+	return s->qs->journal->fetch(s, r, purpose);
 }
 
 /** Works as state_fetch(), but needs only the message's summary. */
 static inline bool state_fetch_summary(struct state *s, const struct log_ref *r, enum fetch purpose)
 {
-	return r->segment->data || log_kept_summary(r).key.length > 0 || state_fetch(s, r, purpose);
+	if (r->segment->data || log_kept_summary(r).key.length > 0)
+		return true;
+	return state_fetch(s, r, purpose);
 }
 
 /** Sends a frame of the dispatcher as frame_send() does. A durable queue commits first. */
 static inline void *state_send(
 	const struct state *s, uint64_t node, uint8_t type, uint64_t to, size_t bytes)
 {
-	return s->journal ? s->qs->journal->send(s->queue, node, type, to, bytes)
-			  : frame_send(s->qs, s->queue, node, type, to, bytes);
+	if (s->journal)
+		return s->qs->journal->send(s->queue, node, type, to, bytes);
+	return frame_send(s->qs, s->queue, node, type, to, bytes);
 }

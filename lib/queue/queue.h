@@ -170,7 +170,7 @@ enum rp_queue_end {
 enum rp_queue_close {
 	RP_QUEUE_CLOSE_LOST,	/**< The client disconnected, and may resume. */
 	RP_QUEUE_CLOSE_LEFT,	/**< The client has left for good. */
-	RP_QUEUE_CLOSE_EVICTED, /**< The server ended the stream, so the client is probably alive.
+	RP_QUEUE_CLOSE_EVICTED, /**< The server ended the subscription; the client may be alive.
 				 */
 	/** The client has died and cannot resume. Its messages are redelivered at once. */
 	RP_QUEUE_CLOSE_CRASHED,
@@ -384,7 +384,7 @@ void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable
 void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
 	uint32_t last_hash, uint64_t now_ns);
 
-/** Reports that a stream for which rp_queue_ops.congested() returned true has room again. */
+/** Reports that a stream for which rp_queue_ops.congested() returned true has space again. */
 void rp_queues_unblock(struct rp_queues *qs);
 
 /** The size of the largest frame. A frame starts with its size, as a 32-bit integer. */

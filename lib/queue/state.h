@@ -38,7 +38,7 @@ struct state {
 	const struct rp_queue_policy *policy; /**< Never NULL. */
 	struct journal *journal;	      /**< NULL for a memory queue. */
 	enum phase phase;
-	bool is_being_sent; /**< The delivery state is on its way, so no run or stream may expire.
+	bool is_being_sent; /**< The delivery state is on its way, so nothing may expire.
 			     */
 	/** The queue is durable, or its policy asks for that, so lib/durable admits new messages.
 	 */
@@ -76,7 +76,7 @@ static inline bool state_is_served(const struct state *s)
 	return s->phase <= PHASE_QUIESCING;
 }
 
-/** Returns true if messages or streams of a consumer that has left still wait to be handled. */
+/** Returns true if the messages or reply streams of a departed consumer await handling. */
 static inline bool state_has_leavers(const struct state *s)
 {
 	return !rp_list_empty(&s->consumers.leaving) || s->replies.departures ||

@@ -255,7 +255,7 @@ struct RP_PACKED frame_entry {
 	uint64_t delay_ns;
 	uint32_t deliveries, failures, backoffs, rejector_count;
 	uint8_t state, outcome, isolate, group_bytes;
-	uint8_t folded; /**< The sender has the state in the message's slot, and no entry. */
+	uint8_t folded; /**< The sender has the state in the descriptor, and no entry. */
 };
 
 struct RP_PACKED frame_group {
@@ -345,8 +345,14 @@ static inline bool chunks_are_valid(struct rp_span data, uint32_t count)
 {
 	const struct frame_chunks *head = span_take(&data, sizeof(*head));
 	struct rp_batch_summary summary;
+	const uint8_t *key;
+	bool has_final;
 
-	return head && head->job_id && head->key_bytes && span_take(&data, head->key_bytes) &&
-	       count > 0 && rp_chunks_check(data, count, &summary) &&
-	       !head->ends_job == !(summary.flags & RP_MESSAGE_FINAL);
+	if (!head || head->job_id == 0 || head->key_bytes == 0)
+		return false;
+	key = span_take(&data, head->key_bytes);
+	if (!key || count == 0 || !rp_chunks_check(data, count, &summary))
+		return false;
+	has_final = summary.flags & RP_MESSAGE_FINAL;
+	return has_final == (head->ends_job != 0);
 }

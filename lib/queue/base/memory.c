@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The engine's allocator and byte buffers. See memory.h. */
+/* The engine's allocator and vectors. See memory.h. */
 
 #include <stdlib.h>
 
@@ -17,6 +17,8 @@
 #define FREE_RESIDENT_BYTES (16u << 20)
 /* A shard updates the shared budget only when its usage has changed by this much. */
 #define REPORT_BYTES 65536
+/* The reserve is this fraction of the budget. */
+#define RESERVE_FRACTION 8
 
 /* Returns the class of a small block: 0 for up to 64 bytes, 1 for up to 128 bytes, and so on. */
 static unsigned small_class(size_t bytes)
@@ -44,6 +46,7 @@ static struct memory_cache *cache_for(struct memory *m, size_t bytes)
 	return NULL;
 }
 
+/* Brings this shard's share of the node's budget up to date. */
 static RP_COLD void report(struct memory *m)
 {
 	__atomic_fetch_add(
@@ -53,8 +56,11 @@ static RP_COLD void report(struct memory *m)
 
 void memory_charge(struct memory *m, int64_t delta)
 {
+	int64_t unreported;
+
 	m->used_bytes += (uint64_t)delta;
-	if (m->used_bytes - m->reported_bytes + REPORT_BYTES > 2 * REPORT_BYTES)
+	unreported = (int64_t)(m->used_bytes - m->reported_bytes);
+	if (unreported > REPORT_BYTES || unreported < -REPORT_BYTES)
 		report(m);
 }
 
@@ -142,7 +148,8 @@ bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
 	uint64_t used = __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) + m->used_bytes -
 			m->reported_bytes;
 
-	limit -= use_reserve ? 0 : limit / 8;
+	if (!use_reserve)
+		limit -= limit / RESERVE_FRACTION;
 	return bytes <= limit && used <= limit - bytes;
 }
 
@@ -170,37 +177,37 @@ void memory_fini(struct memory *m)
 	report(m);
 }
 
-RP_COLD void vector_grow(struct memory *m, struct vector *b, size_t capacity)
+RP_COLD void vector_grow(struct memory *m, struct vector *v, size_t capacity)
 {
 	uint8_t *data;
 
-	capacity = RP_MAX(capacity, RP_MAX(2 * b->capacity, (size_t)SMALL_BYTES_MIN));
-	if (b->capacity > MEMORY_SEGMENT_BYTES) {
+	capacity = RP_MAX(capacity, RP_MAX(2 * v->capacity, (size_t)SMALL_BYTES_MIN));
+	if (v->capacity > MEMORY_SEGMENT_BYTES) {
 		/* realloc() moves the pages of a large block instead of copying the bytes. */
-		data = realloc(b->data, capacity);
+		data = realloc(v->data, capacity);
 		RP_ASSERT(data != NULL);
-		memory_charge(m, (int64_t)(capacity - b->capacity));
+		memory_charge(m, (int64_t)(capacity - v->capacity));
 	} else {
 		data = memory_alloc(m, capacity);
-		rp_span_write(data, (struct rp_span){b->data, b->length});
-		memory_free(m, b->data, b->capacity);
+		rp_span_write(data, (struct rp_span){v->data, v->length});
+		memory_free(m, v->data, v->capacity);
 	}
-	b->data = data;
-	b->capacity = capacity;
+	v->data = data;
+	v->capacity = capacity;
 }
 
-RP_COLD void vector_shrink(struct memory *m, struct vector *b)
+RP_COLD void vector_shrink(struct memory *m, struct vector *v)
 {
-	size_t capacity = RP_MAX(b->length + b->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES);
+	size_t capacity = RP_MAX(v->length + v->length / 8, (size_t)2 * MEMORY_SEGMENT_BYTES);
 
-	b->data = realloc(b->data, capacity);
-	RP_ASSERT(b->data != NULL);
-	memory_charge(m, -(int64_t)(b->capacity - capacity));
-	b->capacity = capacity;
+	v->data = realloc(v->data, capacity);
+	RP_ASSERT(v->data != NULL);
+	memory_charge(m, -(int64_t)(v->capacity - capacity));
+	v->capacity = capacity;
 }
 
-void vector_free(struct memory *m, struct vector *b)
+void vector_free(struct memory *m, struct vector *v)
 {
-	memory_free(m, b->data, b->capacity);
-	*b = (struct vector){0};
+	memory_free(m, v->data, v->capacity);
+	*v = (struct vector){0};
 }

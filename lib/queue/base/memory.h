@@ -16,6 +16,7 @@
 /** Blocks of 64 bytes to 4 KiB are rounded up to a power of two. Segments are the last class. */
 #define MEMORY_CLASSES 8
 
+/** `used_bytes` equals the memory of the objects that the shard can reach; see check/check.h. */
 struct memory {
 	struct rp_queue_budget *budget;
 	struct rp_buffer_pool *pool; /**< Supplies the buffers of large messages. May be NULL. */
@@ -93,34 +94,34 @@ static RP_INLINE void memory_prefetch(const void *start, size_t bytes)
 
 /**
  * An array that grows on demand. Unlike struct rp_bytebuf, it takes its blocks from a struct
- * memory, which caches them and counts them against the budget. A zeroed struct is an empty buffer.
+ * memory, which caches them and counts them against the budget. A zeroed struct is an empty vector.
  */
 struct vector {
 	uint8_t *data;
 	size_t length, capacity;
 };
 
-/** Grows the capacity of a buffer to at least `capacity` bytes. */
-void vector_grow(struct memory *m, struct vector *b, size_t capacity);
+/** Grows the capacity of a vector to at least `capacity` bytes. */
+void vector_grow(struct memory *m, struct vector *v, size_t capacity);
 
 /** Appends `bytes` uninitialised bytes, and returns their address, valid until the next append. */
-static inline void *vector_append(struct memory *m, struct vector *b, size_t bytes)
+static inline void *vector_append(struct memory *m, struct vector *v, size_t bytes)
 {
-	if (b->length + bytes > b->capacity)
-		vector_grow(m, b, b->length + bytes);
-	b->length += bytes;
-	return b->data + b->length - bytes;
+	if (v->length + bytes > v->capacity)
+		vector_grow(m, v, v->length + bytes);
+	v->length += bytes;
+	return v->data + v->length - bytes;
 }
 
-/** Reduces the capacity of a large buffer to an eighth more than the length. */
-void vector_shrink(struct memory *m, struct vector *b);
+/** Reduces the capacity of a large vector to an eighth more than the length. */
+void vector_shrink(struct memory *m, struct vector *v);
 
-/** Keeps the unused part of a buffer small, for a buffer that may take much of the budget. */
-static inline void vector_trim(struct memory *m, struct vector *b)
+/** Keeps the unused part of a vector small, for a vector that may take much of the budget. */
+static inline void vector_trim(struct memory *m, struct vector *v)
 {
-	if (b->capacity > 2 * MEMORY_SEGMENT_BYTES && b->capacity - b->length > b->length / 4)
-		vector_shrink(m, b);
+	if (v->capacity > 2 * MEMORY_SEGMENT_BYTES && v->capacity - v->length > v->length / 4)
+		vector_shrink(m, v);
 }
 
-/** Frees the contents of a buffer and leaves the buffer empty. */
-void vector_free(struct memory *m, struct vector *b);
+/** Frees the contents of a vector and leaves the vector empty. */
+void vector_free(struct memory *m, struct vector *v);

@@ -11,6 +11,7 @@ _Static_assert(sizeof(struct job_stats) <= 512, "larger statistics would take 10
 
 enum rp_process_code outcome_code(enum rp_queue_outcome outcome)
 {
+	/* The table has each code plus one, so that 0 stands for an outcome without a code. */
 	static const uint8_t codes[RP_QUEUE_OUTCOME_COUNT] = {
 		[RP_QUEUE_EXPIRED] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
 		[RP_QUEUE_DEADLINE] = 1 + RP_PROCESS_DEADLINE_EXCEEDED,
@@ -73,11 +74,12 @@ static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, str
 	for (unsigned code = 0; code < count; code++) {
 		const char *known = code_name(stats, code);
 
+		if (!rp_span_equal(name, (struct rp_span){(const uint8_t *)known, strlen(known)}))
+			continue;
 		/* A worker's failure stays a failure, whatever the worker calls it. */
-		if (rp_span_equal(name, (struct rp_span){(const uint8_t *)known, strlen(known)}))
-			return code == JOB_CODE_OK || code == RP_PROCESS_CANCELLED
-				       ? JOB_CODE_WORKER_ERROR
-				       : code;
+		if (code == JOB_CODE_OK || code == RP_PROCESS_CANCELLED)
+			return JOB_CODE_WORKER_ERROR;
+		return code;
 	}
 	if (count == RP_QUEUE_CODES_MAX)
 		return JOB_CODE_WORKER_ERROR;
@@ -87,6 +89,7 @@ static RP_COLD unsigned code_open(struct job_stats *stats, struct memory *m, str
 	return count;
 }
 
+/* Returns the counts of the present minute, after clearing the minutes that have begun since. */
 static struct rp_queue_recent *present_minute(struct job_stats *stats, uint64_t now_ns)
 {
 	uint64_t minute = now_ns / MINUTE_NS;
@@ -101,11 +104,15 @@ static struct rp_queue_recent *present_minute(struct job_stats *stats, uint64_t 
 bool job_stats_count(struct job_stats *stats, struct memory *m, enum rp_queue_outcome outcome,
 	struct rp_span name, uint64_t now_ns)
 {
-	unsigned code = outcome == RP_QUEUE_COMPLETED			? JOB_CODE_OK
-			: outcome == RP_QUEUE_FAILED && name.length > 0 ? code_open(stats, m, name)
-									: outcome_code(outcome);
 	struct rp_queue_recent *recent;
+	unsigned code;
 
+	if (outcome == RP_QUEUE_COMPLETED)
+		code = JOB_CODE_OK;
+	else if (outcome == RP_QUEUE_FAILED && name.length > 0)
+		code = code_open(stats, m, name);
+	else
+		code = outcome_code(outcome);
 	if (code < JOB_CODE_FIRST_OWN)
 		stats->counts[code]++;
 	else

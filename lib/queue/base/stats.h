@@ -12,13 +12,16 @@
 #include <queue/inspect.h>
 #include <queue/base/memory.h>
 
-/** Returns the bucket of struct rp_queue_times for a duration. */
+/** Returns the bucket of struct rp_queue_times for a duration. Bucket i ends at 4^i microseconds.
+ */
 static inline unsigned times_bucket(uint64_t ns)
 {
-	uint64_t below_us = (ns - (ns > 0)) / RP_NS_PER_US;
+	/* A bucket includes its upper bound. */
+	uint64_t below_us = (ns > 0 ? ns - 1 : 0) / RP_NS_PER_US;
+	/* This is the bit length of `below_us` plus one, which is also defined for 0. */
+	unsigned bits = 64u - (unsigned)__builtin_clzll(2 * below_us + 1);
 
-	return RP_MIN((64u - (unsigned)__builtin_clzll(2 * below_us + 1)) / 2,
-		RP_QUEUE_TIMES_BUCKETS - 1u);
+	return RP_MIN(bits / 2, RP_QUEUE_TIMES_BUCKETS - 1u);
 }
 
 /** Adds `count` durations that fall into one bucket to a histogram. */

@@ -9,7 +9,8 @@
 #include <base/util/units.h>
 
 struct tree_node {
-	struct tree_node *child[2], *parent;
+	struct tree_node *child[2]; /**< The nodes before this one, and the nodes after it. */
+	struct tree_node *parent;
 };
 
 /** Returns true if a node comes before `key`. The function defines the order of a tree. */
@@ -62,7 +63,8 @@ static RP_INLINE struct tree_node *tree_seek(
 	while (n) {
 		bool right = before(n, key);
 
-		found = right ? found : n;
+		if (!right)
+			found = n;
 		n = n->child[right];
 	}
 	return found;

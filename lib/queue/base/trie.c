@@ -27,26 +27,43 @@ static struct trie **trie_child(const struct trie *t, uint8_t byte)
 	return (struct trie **)place;
 }
 
+/* Returns the number of bytes at the start of `text` that agree with a node's label. */
+static size_t trie_common_bytes(const struct trie *t, struct rp_span text)
+{
+	size_t limit = RP_MIN(text.length, (size_t)(t->end - t->start)), same = 0;
+
+	while (same < limit && t->bytes[t->start + same] == text.data[same])
+		same++;
+	return same;
+}
+
+/* Moves `head`, the start of the label of the node at `place`, to a new node above that node. */
+static void trie_split(struct memory *m, struct trie **place, struct rp_span head)
+{
+	struct trie *lower = *place, *upper = trie_new(m, lower->parent, head);
+
+	upper->sibling = lower->sibling;
+	upper->child = lower;
+	lower->parent = upper;
+	lower->sibling = NULL;
+	lower->start += (uint16_t)head.length;
+	*place = upper;
+}
+
 /* Returns the node that `text` leads to from `t`, and creates that node if necessary. */
 static struct trie *trie_extend(struct memory *m, struct trie *t, struct rp_span text)
 {
 	while (text.length > 0) {
 		struct trie **place = trie_child(t, text.data[0]), *next = *place;
-		size_t same = 0;
+		size_t same;
 
-		if (!next)
-			return *place = trie_new(m, t, text);
-		while (same < text.length && next->start + same < next->end &&
-			next->bytes[next->start + same] == text.data[same])
-			same++;
-		if (next->start + same < next->end) {
-			*place = trie_new(m, t, (struct rp_span){text.data, same});
-			(*place)->sibling = next->sibling;
-			(*place)->child = next;
-			next->parent = *place;
-			next->sibling = NULL;
-			next->start += (uint16_t)same;
+		if (!next) {
+			*place = trie_new(m, t, text);
+			return *place;
 		}
+		same = trie_common_bytes(next, text);
+		if (next->start + same < next->end)
+			trie_split(m, place, (struct rp_span){text.data, same});
 		t = *place;
 		span_take(&text, same);
 	}
@@ -56,24 +73,40 @@ static struct trie *trie_extend(struct memory *m, struct trie *t, struct rp_span
 RP_COLD void trie_add(struct memory *m, struct trie **root, struct trie_hook *hook,
 	struct rp_span text, enum trie_mode mode)
 {
-	struct trie *t = *root ? *root : (*root = trie_new(m, NULL, (struct rp_span){0}));
+	struct trie *t;
 
+	if (!*root)
+		*root = trie_new(m, NULL, (struct rp_span){0});
+	t = *root;
+	/* A pattern alternates between literal text and wildcards. */
 	while (text.length > 0 && mode == TRIE_PATTERN) {
-		size_t literal = rp_subject_literal_bytes(text);
+		struct rp_span literal = {text.data, rp_subject_literal_bytes(text)};
 		const uint8_t *wildcard;
 
-		t = trie_extend(m, t, (struct rp_span){span_take(&text, literal), literal});
+		t = trie_extend(m, t, literal);
+		span_take(&text, literal.length);
 		wildcard = span_take(&text, 1);
-		if (wildcard && *wildcard == '>') {
+		if (!wildcard)
+			break;
+		if (*wildcard == '>') {
+			/* Whatever follows matches, as after a prefix. */
 			mode = TRIE_PREFIX;
 			text.length = 0;
-		} else if (wildcard) {
-			t = t->star ? t->star : (t->star = trie_new(m, t, (struct rp_span){0}));
+			break;
 		}
+		if (!t->star)
+			t->star = trie_new(m, t, (struct rp_span){0});
+		t = t->star;
 	}
-	hook->node = t = trie_extend(m, t, text);
+	t = trie_extend(m, t, text);
+	hook->node = t;
 	t->hook_count++;
 	rp_list_push_back(mode == TRIE_PREFIX ? &t->open : &t->exact, &hook->link);
+}
+
+static bool trie_is_unused(const struct trie *t)
+{
+	return t->hook_count == 0 && !t->child && !t->star;
 }
 
 RP_COLD void trie_remove(struct memory *m, struct trie **root, struct trie_hook *hook)
@@ -82,7 +115,7 @@ RP_COLD void trie_remove(struct memory *m, struct trie **root, struct trie_hook 
 
 	rp_list_remove(&hook->link);
 	t->hook_count--;
-	while (t && t->hook_count == 0 && !t->child && !t->star) {
+	while (t && trie_is_unused(t)) {
 		struct trie *parent = t->parent;
 
 		if (!parent)
@@ -100,12 +133,19 @@ RP_COLD void trie_remove(struct memory *m, struct trie **root, struct trie_hook 
 static const struct trie *trie_follow(const struct trie *t, struct rp_span *key)
 {
 	const struct trie *next = *trie_child(t, key->data[0]);
-	size_t length = next ? next->end - next->start : 0;
-	const uint8_t *bytes = next ? span_take(key, length) : NULL;
+	const uint8_t *bytes;
+	size_t length;
 
-	return bytes && (length == 1 || memcmp(bytes, next->bytes + next->start, length) == 0)
-		       ? next
-		       : NULL;
+	if (!next)
+		return NULL;
+	length = next->end - next->start;
+	bytes = span_take(key, length);
+	if (!bytes)
+		return NULL;
+	/* trie_child() has compared the first byte. */
+	if (length > 1 && memcmp(bytes, next->bytes + next->start, length) != 0)
+		return NULL;
+	return next;
 }
 
 const struct trie *trie_find(const struct trie *t, struct rp_span name)
@@ -115,6 +155,7 @@ const struct trie *trie_find(const struct trie *t, struct rp_span name)
 	return t;
 }
 
+/* Calls `fn` for the owner of each hook, and returns the number of hooks. */
 static uint32_t trie_report(const struct rp_list *hooks, void (*fn)(void *, void *), void *ctx)
 {
 	const struct rp_list *n;
@@ -138,6 +179,7 @@ RP_NOINLINE uint32_t trie_match(
 		if (t->star) {
 			struct rp_span rest = key;
 
+			/* The wildcard stands for one token. */
 			while (rest.length > 0 && rest.data[0] != '.')
 				span_take(&rest, 1);
 			visited += trie_match(t->star, rest, fn, ctx);

@@ -17,18 +17,38 @@
 #define MERGE_KEYS_MAX 512
 /* A longer time in a frame could overflow the clock. */
 #define WINDOW_NS_MAX (1ull << 61)
+/* The work of adding or freeing a key. */
+#define KEY_WORK 2
+/* The windows shrink when all names take the first share of the budget; see has_excess(). */
+#define NAMES_SHRINK_SHARE 4
+#define NAMES_LIMIT_SHARE 3
 
-/* Counts the memory that a key has taken or released, if the key is a name. */
-static void count_name(struct rp_queues *qs, struct dedup *d, uint8_t first_byte, int64_t delta)
+static bool is_name(struct rp_span key)
 {
-	uint64_t before = d->name_bytes;
-	int64_t queues;
+	return key.length > 0 && key.data[0] == DEDUP_NAME_PREFIX[0];
+}
 
-	if (first_byte != DEDUP_NAME_PREFIX[0])
-		return;
+static struct rp_span key_text(const struct dedup_key *k)
+{
+	return (struct rp_span){k->key, k->length};
+}
+
+static int64_t key_memory_bytes(const struct dedup_key *k)
+{
+	return (int64_t)memory_block_bytes(sizeof(*k) + k->length);
+}
+
+/* Counts the memory that a name has taken or released, for its window and for the node. */
+static void count_name(struct rp_queues *qs, struct dedup *d, int64_t delta)
+{
+	int64_t queues = 0; /* The change in the number of windows that have a name. */
+
+	if (d->name_bytes == 0)
+		queues++;
 	d->name_bytes += (uint64_t)delta;
 	qs->name_bytes_delta += delta;
-	queues = (before == 0) - (d->name_bytes == 0);
+	if (d->name_bytes == 0)
+		queues--;
 	if (queues == 0 && llabs(qs->name_bytes_delta) < NAMES_REPORT_BYTES)
 		return;
 	__atomic_fetch_add(&qs->memory.budget->name_queues, queues, __ATOMIC_RELAXED);
@@ -51,12 +71,16 @@ static bool has_excess(const struct state *s, uint64_t before_bytes)
 	uint64_t limit = __atomic_load_n(&budget->limit_bytes, __ATOMIC_RELAXED);
 	uint64_t total = __atomic_load_n(&budget->name_bytes, __ATOMIC_RELAXED) +
 			 (uint64_t)s->qs->name_bytes_delta;
-	uint64_t bytes = s->dedup.name_bytes;
+	uint64_t bytes = s->dedup.name_bytes, windows;
 
-	if (bytes == 0 || total <= limit / 4)
+	if (bytes == 0 || total <= limit / NAMES_SHRINK_SHARE)
 		return false;
-	return bytes * __atomic_load_n(&budget->name_queues, __ATOMIC_RELAXED) > limit / 4 ||
-	       (total > limit / 3 && bytes > RP_MAX(before_bytes, SMALL_WINDOW_BYTES));
+	windows = __atomic_load_n(&budget->name_queues, __ATOMIC_RELAXED);
+	if (bytes * windows > limit / NAMES_SHRINK_SHARE)
+		return true;
+	/* The window is within its share, and only must not grow. */
+	return total > limit / NAMES_LIMIT_SHARE &&
+	       bytes > RP_MAX(before_bytes, SMALL_WINDOW_BYTES);
 }
 
 const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
@@ -66,8 +90,7 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 	for (; n; n = n->next) {
 		const struct dedup_key *k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
 
-		if (k->expires_ns > s->qs->now_ns &&
-			rp_span_equal((struct rp_span){k->key, k->length}, key))
+		if (k->expires_ns > s->qs->now_ns && rp_span_equal(key_text(k), key))
 			return k;
 	}
 	return NULL;
@@ -75,7 +98,6 @@ const struct dedup_key *dedup_find(const struct state *s, struct rp_span key)
 
 bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id)
 {
-	uint64_t used_bytes = s->qs->memory.used_bytes;
 	struct dedup *d = &s->dedup;
 	struct dedup_key *k;
 
@@ -86,10 +108,13 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 		.expires_ns = s->qs->now_ns + for_ns, .id = id, .length = (uint8_t)key.length};
 	memcpy(k->key, key.data, key.length);
 	rp_hmap_add(&d->by_key, &k->by_key, state_hash(s, key));
-	*(d->newest ? &d->newest->next : &d->oldest) = k;
+	if (d->newest)
+		d->newest->next = k;
+	else
+		d->oldest = k;
 	d->newest = k;
-	count_name(s->qs, d, key.length ? key.data[0] : 0,
-		(int64_t)(s->qs->memory.used_bytes - used_bytes));
+	if (is_name(key))
+		count_name(s->qs, d, key_memory_bytes(k));
 	if (s->journal)
 		s->qs->journal->key_add(s, k);
 	return true;
@@ -98,8 +123,6 @@ bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns, uint64_t id
 static void free_oldest(struct rp_queues *qs, struct dedup *d)
 {
 	struct dedup_key *k = d->oldest;
-	uint8_t first_byte = k->length ? k->key[0] : 0;
-	uint64_t used_bytes;
 
 	d->oldest = k->next;
 	if (!d->oldest)
@@ -107,11 +130,12 @@ static void free_oldest(struct rp_queues *qs, struct dedup *d)
 	if (d->copied == k)
 		d->copied = NULL;
 	rp_hmap_remove(&d->by_key, &k->by_key);
-	used_bytes = qs->memory.used_bytes;
+	if (is_name(key_text(k)))
+		count_name(qs, d, -key_memory_bytes(k));
 	memory_free(&qs->memory, k, sizeof(*k) + k->length);
-	count_name(qs, d, first_byte, (int64_t)(qs->memory.used_bytes - used_bytes));
 }
 
+/* Frees the oldest key, and has a durable queue record that. */
 static void drop_oldest(struct state *s)
 {
 	if (s->journal)
@@ -142,15 +166,16 @@ void dedup_add_name(struct state *s, struct rp_span key, uint64_t for_ns, uint64
 {
 	struct dedup *d = &s->dedup;
 	uint64_t before_bytes = d->name_bytes;
+	bool is_new = dedup_add(s, key, for_ns, id);
 
-	if (!dedup_add(s, key, for_ns, id) || key.length == 0 ||
-		key.data[0] != DEDUP_NAME_PREFIX[0])
+	if (!is_new || !is_name(key))
 		return;
-	for (unsigned i = 0;
-		i < DROPS_MAX && d->oldest != d->newest &&
-		(d->by_key.count > RP_QUEUE_ONCE_COUNT_MAX || has_excess(s, before_bytes));
-		i++)
+	/* The new name itself always stays. */
+	for (unsigned i = 0; i < DROPS_MAX && d->oldest != d->newest; i++) {
+		if (d->by_key.count <= RP_QUEUE_ONCE_COUNT_MAX && !has_excess(s, before_bytes))
+			return;
 		drop_oldest(s);
+	}
 }
 
 struct dedup_key *dedup_encode(const struct state *s, struct dedup_key *after, struct vector *out)
@@ -175,12 +200,14 @@ bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
 {
 	for (unsigned i = 0; keys.length > 0; i++) {
 		const struct frame_merged_key *head = span_take(&keys, sizeof(*head));
-		const uint8_t *key = head ? span_take(&keys, head->key_bytes) : NULL;
+		const uint8_t *key;
 
-		if (!key || head->key_bytes == 0 || i == MERGE_KEYS_MAX ||
-			head->left_ns > WINDOW_NS_MAX)
+		if (!head || i == MERGE_KEYS_MAX)
 			return false;
-		work_spend(s->qs, 2);
+		key = span_take(&keys, head->key_bytes);
+		if (!key || head->key_bytes == 0 || head->left_ns > WINDOW_NS_MAX)
+			return false;
+		work_spend(s->qs, KEY_WORK);
 		if (head->left_ns > age_ns)
 			dedup_add_name(s, (struct rp_span){key, head->key_bytes},
 				head->left_ns - age_ns, head->id);
@@ -190,10 +217,12 @@ bool dedup_merge(struct state *s, struct rp_span keys, uint64_t age_ns)
 
 bool dedup_fini(struct state *s)
 {
-	while (s->dedup.oldest && work_take(s->qs, 2))
+	while (s->dedup.oldest) {
+		if (!work_is_left(s->qs))
+			return false;
+		work_spend(s->qs, KEY_WORK);
 		drop_oldest(s);
-	if (s->dedup.oldest)
-		return false;
+	}
 	rp_hmap_free(&s->dedup.by_key);
 	return true;
 }

@@ -20,6 +20,7 @@ struct dedup_key {
 	uint8_t key[];
 };
 
+/** Every key is both in `by_key` and in the chain from `oldest` to `newest`. */
 struct dedup {
 	struct rp_hmap by_key;
 	struct dedup_key *oldest, *newest;

@@ -10,7 +10,7 @@
 
 /* The first segment is small, so that a queue with a few messages is cheap. */
 #define SEGMENT_BYTES_MIN 512
-/* Even the last slot of a full-grown segment must be within reach of log_desc.id_delta. */
+/* Even the last descriptor of a full-grown segment must be within reach of log_desc.id_delta. */
 #define ID_DELTA_MAX (UINT16_MAX - MEMORY_SEGMENT_BYTES / sizeof(struct log_desc))
 #define MESSAGE_BYTES_MIN (sizeof(struct rp_message_header) + 1)
 /* A segment keeps the optional summaries if they take at most this share of its messages. */
@@ -19,16 +19,29 @@
 /* The memory of a message with attributes on its ready list or among the delays. */
 #define SCHEDULED_BYTES 20
 #define NO_SUMMARY UINT16_MAX
+/* The array of segments doubles, and gains this many further places. */
+#define PLACES_EXTRA 7
+/* A segment is compacted if its live messages need at most this share of it. */
+#define COMPACT_SHARE 4
+/* The bytes that count as one unit of work when they are freed or copied, and the descriptors. */
+#define FREE_BYTES_PER_WORK 512
+#define COPY_BYTES_PER_WORK 256
+#define DESCS_PER_WORK 4
+/* The value of segment.swept that equals no `data_bytes`. */
+#define NEVER_SWEPT INT32_MAX
 
-_Static_assert(sizeof(struct log_desc) == 24, "every waiting message has a slot");
+_Static_assert(sizeof(struct log_desc) == 24, "every waiting message has a descriptor");
 
 /* ---- Segments ---- */
 
 /* Returns the size of a segment for `count` messages of `bytes` bytes in total. */
 static uint32_t size_for(uint32_t count, uint64_t bytes)
 {
-	return (uint32_t)((sizeof(struct segment) + bytes + count * sizeof(struct log_desc) + 7) &
-			  ~7ull);
+	const uint64_t align_mask = _Alignof(struct log_desc) - 1;
+	uint64_t size = sizeof(struct segment) + bytes + count * sizeof(struct log_desc);
+
+	/* The descriptors are at the end, which must therefore be aligned. */
+	return (uint32_t)((size + align_mask) & ~align_mask);
 }
 
 /* Returns the size of a growing segment that has space for `bytes` if possible. */
@@ -41,6 +54,7 @@ static uint32_t size_class(uint64_t bytes)
 	return size;
 }
 
+/* Returns the allocator for the segments that have their messages in memory. */
 static struct memory *body_memory(const struct log *log, struct memory *m)
 {
 	return log->pager ? &log->pager->bodies : m;
@@ -104,27 +118,31 @@ static bool segment_is_open(const struct segment *s)
 	return s->data == s->bytes && !s->block;
 }
 
-/* Adds a slot for a message of `bytes` bytes. The caller places the message. */
-static void segment_add(struct segment *s, struct log_desc slot, uint64_t id, uint32_t bytes)
+/* Adds a descriptor for a message of `bytes` bytes. The caller places the message. */
+static void segment_add(struct segment *s, struct log_desc desc, uint64_t id, uint32_t bytes)
 {
 	if (s->count == 0)
 		s->first_id = id;
-	slot.offset = (uint16_t)s->data_bytes;
-	slot.id_delta = (uint16_t)(id - s->first_id);
-	*segment_desc(s, s->count++) = slot;
+	desc.offset = (uint16_t)s->data_bytes;
+	desc.id_delta = (uint16_t)(id - s->first_id);
+	*segment_desc(s, s->count) = desc;
+	s->count++;
 	s->data_bytes += bytes;
-	s->is_marked |= desc_mark(&slot) > 0;
-	s->live += slot.state != DESC_SETTLED;
-	s->live_bytes += slot.state != DESC_SETTLED ? bytes : 0;
+	if (desc_mark(&desc) > 0)
+		s->is_marked = true;
+	if (desc.state != DESC_SETTLED) {
+		s->live++;
+		s->live_bytes += bytes;
+	}
 }
 
-/* The slots of a segment from `first` up to `end`. */
+/* The descriptors of a segment from `first` up to `end`. */
 struct part {
 	struct segment *segment;
 	uint32_t first, end;
 };
 
-#define foreach_slot(r, part) \
+#define foreach_desc(r, part) \
 	for (struct log_ref r = {(part).segment, 0, (part).first}; r.index < (part).end; r.index++)
 
 static struct part whole(struct segment *s)
@@ -132,10 +150,23 @@ static struct part whole(struct segment *s)
 	return (struct part){s, 0, s->count};
 }
 
-/* Adds the slots of a part to a segment, and the messages too if both are in memory. */
+static uint32_t part_count(struct part part)
+{
+	return part.end - part.first;
+}
+
+/* Returns the encoded size of a part's messages. A zeroed part has none. */
+static uint32_t part_bytes(struct part part)
+{
+	if (!part.segment)
+		return 0;
+	return log_size(&(struct log_ref){part.segment, 0, part.first}, part_count(part));
+}
+
+/* Adds the descriptors of a part to a segment, and the messages too if both are in memory. */
 static void segment_add_part(struct segment *s, struct part part, bool with_settled)
 {
-	foreach_slot (r, part) {
+	foreach_desc (r, part) {
 		if (!with_settled && log_desc(&r)->state == DESC_SETTLED)
 			continue;
 		if (s->data && r.segment->data)
@@ -158,32 +189,42 @@ static void places_free(struct log *log, struct memory *m)
 		memory_free(m, log->segments - log->front, log->capacity * LOG_PLACE_BYTES);
 }
 
+/* Moves the array to a larger block, which has no unused places at its front. */
+static void places_grow(struct log *log, struct memory *m)
+{
+	struct log old = *log;
+
+	log->front = 0;
+	log->capacity = 2 * log->count + PLACES_EXTRA;
+	log->segments = memory_alloc(m, log->capacity * LOG_PLACE_BYTES);
+	if (old.count > 0) {
+		memcpy(log->segments, old.segments, old.count * sizeof(old.segments[0]));
+		memcpy(log_unready_flags(log), log_unready_flags(&old), old.count);
+	}
+	places_free(&old, m);
+}
+
 static void segment_insert(struct log *log, struct memory *m, uint32_t position, struct segment *s)
 {
-	if (log->front + log->count == log->capacity) {
-		struct log old = *log;
-
-		log->front = 0;
-		log->capacity = 2 * log->count + 7;
-		log->segments = memory_alloc(m, log->capacity * LOG_PLACE_BYTES);
-		if (old.count > 0) {
-			memcpy(log->segments, old.segments, old.count * sizeof(old.segments[0]));
-			memcpy(log_unready_flags(log), log_unready_flags(&old), old.count);
-		}
-		places_free(&old, m);
-	}
-	places_move(log, position + 1, position, log->count++ - position);
+	RP_ASSERT(position <= log->count);
+	if (log->front + log->count == log->capacity)
+		places_grow(log, m);
+	places_move(log, position + 1, position, log->count - position);
+	log->count++;
 	log->segments[position] = s;
 	log_unready_flags(log)[position] = 0;
-	log->compacted += position < log->compacted;
+	if (position < log->compacted)
+		log->compacted++;
 }
 
 /* Moves the shorter side of the array, since a queue mostly loses its oldest segment. */
 static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32_t position)
 {
+	RP_ASSERT(position < log->count);
 	segment_free(log, m, log->segments[position]);
 	log->count--;
-	log->compacted -= position < log->compacted;
+	if (position < log->compacted)
+		log->compacted--;
 	if (position < log->count / 2) {
 		places_move(log, 1, 0, position);
 		log->segments++;
@@ -196,6 +237,7 @@ static RP_NOINLINE void segment_remove(struct log *log, struct memory *m, uint32
 	log->hint = position < log->count ? position : 0;
 }
 
+/* Frees a segment, and gives its place and its block to `s`. */
 static void segment_replace(struct log *log, struct memory *m, uint32_t position, struct segment *s)
 {
 	s->block = log->segments[position]->block;
@@ -237,8 +279,8 @@ static uint32_t position_after_id(const struct log *log, uint64_t id)
 static uint32_t segment_fill(
 	struct segment *s, uint64_t first_id, struct rp_span batch, uint64_t born_ns)
 {
-	uint32_t room = s->size - size_for(s->count, 0) - s->data_bytes, taken = 0, count = 0;
-	struct log_desc *slot = segment_desc(s, s->count);
+	uint32_t space = s->size - size_for(s->count, 0) - s->data_bytes, taken = 0, count = 0;
+	struct log_desc *desc = segment_desc(s, s->count);
 	uint64_t delta;
 
 	if (s->count == 0)
@@ -246,16 +288,17 @@ static uint32_t segment_fill(
 	delta = first_id - s->first_id;
 	if (delta > ID_DELTA_MAX)
 		return 0;
-	room = RP_MIN(room, RP_BUFFER_BYTES_MIN - 1 + (uint32_t)sizeof(*slot));
+	space = RP_MIN(space, RP_BUFFER_BYTES_MIN - 1 + (uint32_t)sizeof(*desc));
 	for (; taken < batch.length; delta++) {
 		uint32_t bytes = (uint32_t)rp_message_bytes(batch.data + taken);
 
-		if (bytes + sizeof(*slot) > room)
+		if (bytes + sizeof(*desc) > space)
 			break;
-		*slot-- = (struct log_desc){.born_ns = born_ns,
+		*desc = (struct log_desc){.born_ns = born_ns,
 			.offset = (uint16_t)(s->data_bytes + taken),
 			.id_delta = (uint16_t)delta};
-		room -= bytes + (uint32_t)sizeof(*slot);
+		desc--;
+		space -= bytes + (uint32_t)sizeof(*desc);
 		taken += bytes;
 		count++;
 	}
@@ -278,20 +321,48 @@ static uint32_t segment_fill(
 static uint32_t log_extend(
 	struct log *log, struct memory *m, uint32_t position, uint64_t id, size_t batch_bytes)
 {
-	const struct segment *s = position > 0 ? log->segments[position - 1] : NULL;
+	const struct segment *previous = position > 0 ? log->segments[position - 1] : NULL;
 	uint64_t wanted = size_for(1, 0) + 2 * batch_bytes;
 
-	if (!log->pager)
+	if (!log->pager) {
 		wanted = RP_MAX(wanted, 2 * (log->bytes + log->live * sizeof(struct log_desc)));
-	else if (s && segment_is_open(s))
-		wanted += 2 * size_for(s->live, s->live_bytes);
-	if (log->pager && s && segment_is_open(s) && s->size <= MEMORY_SEGMENT_BYTES / 2 &&
-		id - s->first_id <= ID_DELTA_MAX) {
-		segment_resize(log, m, position - 1, size_class(wanted));
-		return position;
+	} else if (previous && segment_is_open(previous)) {
+		bool can_grow = previous->size <= MEMORY_SEGMENT_BYTES / 2 &&
+				id - previous->first_id <= ID_DELTA_MAX;
+
+		wanted += 2 * size_for(previous->live, previous->live_bytes);
+		if (can_grow) {
+			segment_resize(log, m, position - 1, size_class(wanted));
+			return position;
+		}
 	}
 	segment_insert(log, m, position, segment_new(log, m, size_class(wanted), id));
 	return position + 1;
+}
+
+/* Copies as many messages as fit to an open segment, and advances `*id` and `*batch` past them. */
+static void log_fill(
+	struct log *log, struct segment *s, uint64_t *id, struct rp_span *batch, uint64_t born_ns)
+{
+	uint32_t count_before = s->count;
+	uint32_t bytes = segment_fill(s, *id, *batch, born_ns);
+	uint32_t count = s->count - count_before;
+
+	log->live += count;
+	*id += count;
+	*batch = (struct rp_span){batch->data + bytes, batch->length - bytes};
+}
+
+/* Gives a large message a segment of its own at `position`. */
+static void log_add_large(struct log *log, struct memory *m, uint32_t position, uint64_t id,
+	struct rp_span message, uint64_t born_ns)
+{
+	struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &message);
+	struct segment *s = segment_new_shared(log, m, id, buffer, message.data);
+
+	segment_add(s, (struct log_desc){.born_ns = born_ns}, id, (uint32_t)message.length);
+	segment_insert(log, m, position, s);
+	log->live++;
 }
 
 /* Adds messages before the segment at `position`. */
@@ -299,50 +370,42 @@ static RP_NOINLINE void log_add(struct log *log, struct memory *m, uint32_t posi
 	struct rp_span batch, uint64_t born_ns)
 {
 	while (batch.length > 0) {
-		struct segment *s = position > 0 ? log->segments[position - 1] : NULL;
+		struct segment *previous = position > 0 ? log->segments[position - 1] : NULL;
 		struct rp_span first = {batch.data, rp_message_bytes(batch.data)};
-		uint32_t before = s ? s->count : 0;
-		uint32_t taken = s && segment_is_open(s) ? segment_fill(s, id, batch, born_ns) : 0;
+		uint64_t first_id = id;
 
-		if (taken == 0 && s && s->count == 0) {
-			segment_remove(log, m, --position);
+		if (previous && segment_is_open(previous))
+			log_fill(log, previous, &id, &batch, born_ns);
+		if (id != first_id)
 			continue;
-		}
-		if (taken == 0 && first.length < RP_BUFFER_BYTES_MIN) {
+		/* The first message has found no space. */
+		if (previous && previous->count == 0) {
+			/* An empty segment must not remain in front of a new one. */
+			position--;
+			segment_remove(log, m, position);
+		} else if (first.length < RP_BUFFER_BYTES_MIN) {
 			position = log_extend(log, m, position, id, batch.length);
-			continue;
+		} else {
+			log_add_large(log, m, position, id, first, born_ns);
+			position++;
+			id++;
+			batch = (struct rp_span){
+				batch.data + first.length, batch.length - first.length};
 		}
-		if (taken == 0) {
-			struct rp_buffer *buffer = rp_buffer_share(m->pool, m->input, &first);
-
-			s = segment_new_shared(log, m, id, buffer, first.data);
-			before = 0;
-			taken = (uint32_t)first.length;
-			segment_add(s, (struct log_desc){.born_ns = born_ns}, id, taken);
-			segment_insert(log, m, position++, s);
-		}
-		log->live += s->count - before;
-		id += s->count - before;
-		batch = (struct rp_span){batch.data + taken, batch.length - taken};
 	}
 }
 
 void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
 	uint64_t born_ns)
 {
-	struct segment *s = log->count > 0 ? log->segments[log->count - 1] : NULL;
+	struct segment *last = log->count > 0 ? log->segments[log->count - 1] : NULL;
 
 	log->bytes += batch.length;
-	if (s && segment_is_open(s)) {
-		uint32_t before = s->count, taken = segment_fill(s, first_id, batch, born_ns);
-
-		log->live += s->count - before;
-		if (taken == batch.length)
-			return;
-		first_id += s->count - before;
-		batch = (struct rp_span){batch.data + taken, batch.length - taken};
-	}
-	log_add(log, m, log->count, first_id, batch, born_ns);
+	/* Most batches fit the last segment. */
+	if (last && segment_is_open(last))
+		log_fill(log, last, &first_id, &batch, born_ns);
+	if (batch.length > 0)
+		log_add(log, m, log->count, first_id, batch, born_ns);
 }
 
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
@@ -354,12 +417,14 @@ void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 
 /* ---- Finding messages ---- */
 
-/* Returns the index of the first slot whose id is at least `id`, or the number of slots. */
+/* Returns the index of the first descriptor whose id is at least `id`, or the number of
+ * descriptors. */
 static uint32_t segment_search(const struct segment *s, uint64_t id)
 {
 	uint64_t delta = id > s->first_id ? id - s->first_id : 0;
 	uint32_t low = 0, high = s->count;
 
+	/* Without a gap in the ids, the difference is the index. */
 	if (delta < s->count && segment_desc(s, (uint32_t)delta)->id_delta == delta)
 		return (uint32_t)delta;
 	while (low < high) {
@@ -377,11 +442,13 @@ RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 {
 	uint32_t after = position_after_id(log, id);
 
-	for (uint32_t low = after - (after > 0); low < log->count; low++) {
-		*r = (struct log_ref){
-			log->segments[low], low, segment_search(log->segments[low], id)};
-		if (r->index < r->segment->count) {
-			log->hint = low;
+	/* The id may lie in the gap after its segment, and the next segment then has the result. */
+	for (uint32_t position = after > 0 ? after - 1 : 0; position < log->count; position++) {
+		struct segment *s = log->segments[position];
+
+		*r = (struct log_ref){s, position, segment_search(s, id)};
+		if (r->index < s->count) {
+			log->hint = position;
 			return true;
 		}
 	}
@@ -391,19 +458,24 @@ RP_NOINLINE bool log_seek(struct log *log, uint64_t id, struct log_ref *r)
 /* Skips whole segments, because a message that comes back makes the next search start again. */
 RP_NOINLINE bool log_next_ready(struct log *log, struct log_ref *r)
 {
-	uint8_t *flags = log_unready_flags(log);
+	uint8_t *unready = log_unready_flags(log);
 
-	for (bool is_whole = r->index == 0;; is_whole = true) {
+	for (;;) {
+		bool covers_segment = r->index == 0;
+		uint32_t next = r->position + 1;
+		const uint8_t *candidate;
+
 		for (; r->index < r->segment->count; r->index++) {
 			if (log_desc(r)->state == DESC_READY)
 				return true;
 		}
-		if (r->position + 1 == log->count)
+		if (next == log->count)
 			return false;
-		flags[r->position++] |= is_whole;
-		r->position = (uint32_t)((uint8_t *)memchr(
-						 flags + r->position, 0, log->count - r->position) -
-					 flags);
+		if (covers_segment)
+			unready[r->position] = 1;
+		/* The search succeeds, because the last segment is never flagged. */
+		candidate = memchr(unready + next, 0, log->count - next);
+		r->position = (uint32_t)(candidate - unready);
 		r->segment = log->segments[r->position];
 		r->index = 0;
 	}
@@ -418,11 +490,23 @@ void log_set_ready(struct log *log, const struct log_ref *r)
 
 /* ---- Removing messages ---- */
 
+/*
+ * Returns true if a segment stays after its last message has settled. The last segment is reused,
+ * since a queue that keeps up empties that segment constantly.
+ */
+static bool segment_is_reused(const struct log *log, uint32_t position)
+{
+	const struct segment *s = log->segments[position];
+
+	return position + 1 == log->count && s->size <= MEMORY_SEGMENT_BYTES && s->data == s->bytes;
+}
+
 void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint32_t count)
 {
 	uint32_t bytes = log_size(r, count);
 	struct segment *s = r->segment;
 
+	RP_ASSERT(count <= s->live);
 	log->live -= count;
 	log->bytes -= bytes;
 	s->live -= count;
@@ -430,16 +514,11 @@ void log_settle(struct log *log, struct memory *m, const struct log_ref *r, uint
 	if (s->live > 0) {
 		for (uint32_t i = 0; i < count; i++)
 			segment_desc(s, r->index + i)->word = DESC_SETTLED;
-	} else if (r->position + 1 < log->count || s->size > MEMORY_SEGMENT_BYTES ||
-		   s->data != s->bytes) {
+	} else if (!segment_is_reused(log, r->position)) {
 		segment_remove(log, m, r->position);
 	} else {
-		/*
-		 * The last segment is reused, since a queue that keeps up empties that segment
-		 * constantly.
-		 */
 		s->count = s->data_bytes = 0;
-		s->swept = INT32_MAX;
+		s->swept = NEVER_SWEPT;
 		s->is_marked = false;
 	}
 }
@@ -458,28 +537,42 @@ void log_shrink(struct log *log, struct memory *m, uint32_t position)
 	segment_resize(log, m, position, size_for(s->live, s->live_bytes));
 }
 
+/* Returns true if a segment is empty, or would be much smaller without its settled messages. */
+static bool segment_is_sparse(const struct segment *s)
+{
+	if (s->live == 0)
+		return true;
+	if (s->size <= SEGMENT_BYTES_MIN || !segment_is_open(s))
+		return false;
+	return size_for(s->live, s->live_bytes) <= s->size / COMPACT_SHARE;
+}
+
 RP_COLD bool log_compact(struct log *log, struct memory *m, int64_t *work_left)
 {
-	log->shrinkable &= log->compacted > 0;
+	bool starts_pass = log->compacted == 0;
+
+	if (starts_pass)
+		log->shrinkable = false;
 	while (log->compacted < log->count) {
-		struct segment *s = log->segments[log->compacted];
-		uint32_t i;
+		uint32_t position = log->compacted;
+		struct segment *s = log->segments[position];
 
 		if (*work_left <= 0)
 			return false;
-		--*work_left;
-		i = log->compacted++;
-		if (s->live > 0 && (s->size <= SEGMENT_BYTES_MIN || !segment_is_open(s) ||
-					   size_for(s->live, s->live_bytes) > s->size / 4))
+		*work_left -= 1;
+		log->compacted++;
+		if (!segment_is_sparse(s))
 			continue;
 		if (s->swept != s->data_bytes) {
+			/* The segment has grown since the last pass, and may still be in use. */
 			s->swept = s->data_bytes;
 			log->shrinkable = true;
 		} else if (s->live > 0) {
-			*work_left -= s->size / 512 + s->count / 4 + s->live_bytes / 256;
-			log_shrink(log, m, i);
+			*work_left -= s->size / FREE_BYTES_PER_WORK + s->count / DESCS_PER_WORK +
+				      s->live_bytes / COPY_BYTES_PER_WORK;
+			log_shrink(log, m, position);
 		} else {
-			segment_remove(log, m, i);
+			segment_remove(log, m, position);
 		}
 	}
 	log->compacted = 0;
@@ -494,7 +587,7 @@ bool log_discard(struct log *log, struct memory *m, int64_t *work_left)
 	while (log->count > 0) {
 		if (*work_left <= 0)
 			return false;
-		*work_left -= 1 + log->segments[log->count - 1]->data_bytes / 512;
+		*work_left -= 1 + log->segments[log->count - 1]->data_bytes / FREE_BYTES_PER_WORK;
 		segment_remove(log, m, log->count - 1);
 	}
 	log_free(log, m);
@@ -512,7 +605,7 @@ void log_free(struct log *log, struct memory *m)
 /* ---- Summaries ---- */
 
 /*
- * The summaries of a segment consist of a 16-bit position for each slot, and of the distinct
+ * The summaries of a segment consist of a 16-bit position for each descriptor, and of the distinct
  * summaries at those positions. A summary is encoded as a message without a value, and its
  * `value_bytes` is the size of the message apart from the body.
  */
@@ -530,18 +623,19 @@ _Static_assert(
 	offsetof(struct kept_schedule, key_bytes) == offsetof(struct rp_message_header, key_bytes),
 	"the key's length tells a schedule from a summary");
 
-/* Returns the summary or the schedule of a slot, or NULL. */
+/* Returns the summary or the schedule of a descriptor, or NULL. */
 static const struct kept_schedule *summary_find(
 	const uint8_t *summaries, uint32_t count, uint32_t index)
 {
 	uint16_t position;
 
 	memcpy(&position, summaries + index * sizeof(position), sizeof(position));
-	return position == NO_SUMMARY
-		       ? NULL
-		       : (const void *)(summaries + count * sizeof(position) + position);
+	if (position == NO_SUMMARY)
+		return NULL;
+	return (const void *)(summaries + count * sizeof(position) + position);
 }
 
+/* Decodes the summary of a message of `message_bytes`. The key is empty if there is no summary. */
 static struct rp_message summary_read(
 	const uint8_t *summaries, uint32_t count, uint32_t index, uint32_t message_bytes)
 {
@@ -550,6 +644,7 @@ static struct rp_message summary_read(
 
 	if (kept && kept->key_bytes > 0) {
 		m = rp_message_read((const uint8_t *)kept);
+		/* The stored `value_bytes` is the size of everything but the body. */
 		m.value = (struct rp_span){NULL, message_bytes - m.value.length};
 	}
 	return m;
@@ -577,19 +672,24 @@ RP_NOINLINE uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *ou
 	return m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES);
 }
 
-/* Appends the schedule of a message. Returns false if the message has no attributes. */
-static bool schedule_append(struct memory *m, struct vector *out, const struct log_ref *r)
+/* Appends the schedule of a live message, unless the message has no attributes. */
+static void schedule_append(struct memory *m, struct vector *out, const struct log_ref *r)
 {
 	struct rp_schedule schedule;
+	struct kept_schedule *kept;
 
-	if (log_desc(r)->state == DESC_SETTLED || !log_schedule(r, &schedule))
-		return false;
-	*(struct kept_schedule *)vector_append(m, out, sizeof(struct kept_schedule)) =
-		(struct kept_schedule){schedule.delay_ms, (uint16_t)(schedule.group_digest >> 32),
-			0, schedule.priority, (uint32_t)schedule.group_digest};
-	return true;
+	if (!log_schedule(r, &schedule))
+		return;
+	kept = vector_append(m, out, sizeof(*kept));
+	*kept = (struct kept_schedule){
+		.delay_ms = schedule.delay_ms,
+		.digest_high = (uint16_t)(schedule.group_digest >> 32),
+		.priority = schedule.priority,
+		.digest_low = (uint32_t)schedule.group_digest,
+	};
 }
 
+/* Appends a message of `message_bytes` without its value and its headers. */
 static void summary_append(
 	struct memory *m, struct vector *out, struct rp_message summary, uint32_t message_bytes)
 {
@@ -609,68 +709,106 @@ static void summary_append(
 	header->value_bytes = message_bytes - body_bytes;
 }
 
-static bool summary_is_required(const struct log_desc *slot, const struct rp_message *summary)
+/* Returns true if the engine reads the message's summary without being able to wait for a file. */
+static bool summary_is_required(const struct log_desc *desc, const struct rp_message *summary)
 {
-	return slot->state == DESC_ASSIGNED || slot->state == DESC_ENTRY || slot->keeps_summary ||
+	return desc->state == DESC_ASSIGNED || desc->state == DESC_ENTRY || desc->keeps_summary ||
 	       (summary->flags & RP_MESSAGE_JOB);
+}
+
+/* One attempt to encode the summaries of a segment. The offsets refer to `out`. */
+struct summary_writer {
+	struct memory *memory;
+	struct vector *out;
+	bool with_optional;
+	size_t position_at;  /* The offset of the next message's position. */
+	size_t summaries_at; /* The offset of the first summary, from which the positions count. */
+	int64_t allowed_bytes; /* The memory that further optional summaries may take. */
+	uint16_t recent[128];  /* The positions of earlier summaries, by their hash. */
+};
+
+/*
+ * Returns the position for the summary that has just been appended at `at`. Many messages have the
+ * same key, so a copy of a recent summary is removed again.
+ */
+static uint16_t summary_share(struct summary_writer *w, size_t at)
+{
+	const uint8_t *summaries = w->out->data + w->summaries_at, *added = w->out->data + at;
+	size_t bytes = w->out->length - at;
+	uint16_t *recent = &w->recent[rp_queue_hash(added, bytes) % RP_ARRAY_SIZE(w->recent)];
+
+	if (added > summaries && memcmp(summaries + *recent, added, bytes) == 0)
+		w->out->length = at;
+	else
+		*recent = (uint16_t)(added - summaries);
+	return *recent;
+}
+
+/* Writes the summary of a message, or else its schedule if the message has attributes. */
+static void summary_write(struct summary_writer *w, const struct log_ref *r)
+{
+	size_t at = w->out->length;
+	struct rp_message summary;
+	bool is_required, is_kept;
+	uint16_t position;
+
+	if (log_desc(r)->state == DESC_SETTLED)
+		return;
+	summary = log_summary(r);
+	is_required = summary_is_required(log_desc(r), &summary);
+	/* A segment that is paged out may have dropped the summary already. */
+	is_kept = summary.key.length > 0 && (is_required || w->with_optional);
+	if (is_kept)
+		summary_append(w->memory, w->out, summary, log_size(r, 1));
+	else
+		schedule_append(w->memory, w->out, r);
+	if (w->out->length == at)
+		return;
+	position = summary_share(w, at);
+	memcpy(w->out->data + w->position_at, &position, sizeof(position));
+	if (!is_kept || is_required || w->out->length == at)
+		return;
+	/* An optional summary has taken memory of its own. */
+	w->allowed_bytes -= (int64_t)(w->out->length - at);
+	if (summary.flags & RP_MESSAGE_ATTRIBUTES)
+		w->allowed_bytes -= SCHEDULED_BYTES;
 }
 
 /* Encodes the summaries of two parts. Returns false if the optional ones exceed their share. */
 static bool summaries_try(
 	struct memory *m, struct vector *out, const struct part parts[2], bool with_optional)
 {
-	size_t count = parts[0].end - parts[0].first + parts[1].end - parts[1].first;
-	size_t next = out->length, start = next + count * sizeof(uint16_t);
-	int64_t allowed = SUMMARY_BYTES_MIN;
-	uint16_t seen[128] = {0};
+	size_t table_bytes = (part_count(parts[0]) + part_count(parts[1])) * sizeof(uint16_t);
+	struct summary_writer w = {
+		.memory = m,
+		.out = out,
+		.with_optional = with_optional,
+		.position_at = out->length,
+		.summaries_at = out->length + table_bytes,
+		.allowed_bytes = SUMMARY_BYTES_MIN + part_bytes(parts[0]) / SUMMARY_SHARE +
+				 part_bytes(parts[1]) / SUMMARY_SHARE,
+	};
 
-	for (unsigned i = 0; i < 2 && parts[i].segment; i++)
-		allowed += log_size(&(struct log_ref){parts[i].segment, 0, parts[i].first},
-				   parts[i].end - parts[i].first) /
-			   SUMMARY_SHARE;
-	memset(vector_append(m, out, start - next), 0xff, start - next);
+	/* Every position starts as NO_SUMMARY. */
+	memset(vector_append(m, out, table_bytes), 0xff, table_bytes);
 	for (unsigned i = 0; i < 2; i++) {
-		foreach_slot (r, parts[i]) {
-			size_t at = out->length, bytes;
-			struct rp_message summary = {0};
-			uint16_t *position;
-			bool is_optional;
-
-			next += sizeof(*position);
-			if (log_desc(&r)->state != DESC_SETTLED)
-				summary = log_summary(&r);
-			is_optional = summary.key.length > 0 &&
-				      !summary_is_required(log_desc(&r), &summary);
-			if (summary.key.length > 0 && (with_optional || !is_optional))
-				summary_append(m, out, summary, log_size(&r, 1));
-			else if (!schedule_append(m, out, &r))
-				continue;
-			bytes = out->length - at;
-			position =
-				&seen[rp_queue_hash(out->data + at, bytes) % RP_ARRAY_SIZE(seen)];
-			if (at > start &&
-				!memcmp(out->data + start + *position, out->data + at, bytes))
-				out->length = at;
-			else
-				*position = (uint16_t)(at - start);
-			memcpy(out->data + next - sizeof(*position), position, sizeof(*position));
-			if (!with_optional || !is_optional)
-				continue;
-			allowed -= (int64_t)(out->length - at);
-			if (summary.flags & RP_MESSAGE_ATTRIBUTES && out->length > at)
-				allowed -= SCHEDULED_BYTES;
-			if (allowed < 0)
+		foreach_desc (r, parts[i]) {
+			summary_write(&w, &r);
+			w.position_at += sizeof(uint16_t);
+			if (w.allowed_bytes < 0)
 				return false;
 		}
 	}
 	return true;
 }
 
+/* Encodes the summaries of two parts: all of them if they are small, and else the required ones. */
 static void summaries_append(struct memory *m, struct vector *out, const struct part parts[2])
 {
 	size_t length = out->length;
+	bool fits = summaries_try(m, out, parts, true);
 
-	if (summaries_try(m, out, parts, true))
+	if (fits)
 		return;
 	out->length = length;
 	summaries_try(m, out, parts, false);
@@ -678,7 +816,8 @@ static void summaries_append(struct memory *m, struct vector *out, const struct 
 
 /* ---- Paging ---- */
 
-/* Returns a segment that is paged out, with the slots of two parts. The second may be empty. */
+/* Returns a segment that is paged out, with the descriptors of two parts. The second may be empty.
+ */
 static struct segment *segment_index(
 	struct log *log, struct memory *m, struct part first, struct part second)
 {
@@ -686,7 +825,7 @@ static struct segment *segment_index(
 	struct segment *s;
 
 	summaries_append(m, &summaries, (struct part[]){first, second});
-	s = segment_new_paged(log, m, 0, first.end - first.first + second.end - second.first,
+	s = segment_new_paged(log, m, 0, part_count(first) + part_count(second),
 		(struct rp_span){summaries.data, summaries.length});
 	vector_free(m, &summaries);
 	segment_add_part(s, first, true);
@@ -694,16 +833,14 @@ static struct segment *segment_index(
 	return s;
 }
 
+/* Returns a new segment with the messages of a part, paged out if the part is. */
 static struct segment *segment_copy(struct log *log, struct memory *m, struct part part)
 {
-	uint32_t count = part.end - part.first;
 	struct segment *s;
 
 	if (!part.segment->data)
 		return segment_index(log, m, part, (struct part){0});
-	s = segment_new(log, m,
-		size_for(count, log_size(&(struct log_ref){part.segment, 0, part.first}, count)),
-		0);
+	s = segment_new(log, m, size_for(part_count(part), part_bytes(part)), 0);
 	segment_add_part(s, part, true);
 	return s;
 }
@@ -762,10 +899,11 @@ void log_page_in_large(struct log *log, struct memory *m, uint32_t position,
 bool log_join(struct log *log, struct memory *m, uint32_t position)
 {
 	struct segment *a = log->segments[position], *b = log->segments[position + 1];
+	uint32_t size = size_for(a->count + b->count, (uint64_t)a->data_bytes + b->data_bytes);
+	uint64_t last_id = b->first_id + segment_desc(b, b->count - 1)->id_delta;
 
-	if (size_for(a->count + b->count, (uint64_t)a->data_bytes + b->data_bytes) >
-			MEMORY_SEGMENT_BYTES ||
-		b->first_id - a->first_id + segment_desc(b, b->count - 1)->id_delta > UINT16_MAX)
+	/* The offsets and the differences of the ids have 16 bits. */
+	if (size > MEMORY_SEGMENT_BYTES || last_id - a->first_id > UINT16_MAX)
 		return false;
 	segment_replace(log, m, position, segment_index(log, m, whole(a), whole(b)));
 	log_unready_flags(log)[position] = 0;
@@ -777,21 +915,21 @@ bool log_join(struct log *log, struct memory *m, uint32_t position)
 
 #define INDEX_SETTLED UINT32_MAX
 
-/* The slots are followed by the summaries. */
+/* The descriptors are followed by the summaries. */
 struct RP_PACKED index_header {
 	uint64_t first_id;
 	uint32_t count, data_bytes;
-	struct RP_PACKED index_slot {
+	struct RP_PACKED index_desc {
 		uint64_t wall_ns;
 		uint32_t mark; /* INDEX_SETTLED for a message that has left the queue. */
 		uint16_t offset, id_delta;
-	} slots[];
+	} descs[];
 };
 
 static struct index_header *index_start(
 	struct memory *m, struct vector *out, uint64_t id, uint32_t count, uint32_t data_bytes)
 {
-	struct index_header *h = vector_append(m, out, sizeof(*h) + count * sizeof(h->slots[0]));
+	struct index_header *h = vector_append(m, out, sizeof(*h) + count * sizeof(h->descs[0]));
 
 	*h = (struct index_header){id, count, data_bytes};
 	return h;
@@ -803,11 +941,11 @@ void log_index_write(
 	struct index_header *h = index_start(m, out, s->first_id, s->count, s->data_bytes);
 
 	for (uint32_t i = 0; i < s->count; i++) {
-		const struct log_desc *slot = segment_desc(s, i);
+		const struct log_desc *desc = segment_desc(s, i);
 
-		h->slots[i] = (struct index_slot){slot->born_ns + (uint64_t)wall_offset_ns,
-			slot->state == DESC_SETTLED ? INDEX_SETTLED : desc_mark(slot), slot->offset,
-			slot->id_delta};
+		h->descs[i] = (struct index_desc){desc->born_ns + (uint64_t)wall_offset_ns,
+			desc->state == DESC_SETTLED ? INDEX_SETTLED : desc_mark(desc), desc->offset,
+			desc->id_delta};
 	}
 	summaries_append(m, out, (struct part[]){whole(s), {0}});
 }
@@ -815,74 +953,104 @@ void log_index_write(
 void log_index_write_one(uint64_t id, uint32_t bytes, uint64_t wall_ns, uint32_t mark,
 	struct memory *m, struct vector *out)
 {
-	index_start(m, out, id, 1, bytes)->slots[0] =
-		(struct index_slot){wall_ns, RP_MIN(mark, INDEX_SETTLED - 1)};
+	index_start(m, out, id, 1, bytes)->descs[0] =
+		(struct index_desc){wall_ns, RP_MIN(mark, INDEX_SETTLED - 1)};
 	memset(vector_append(m, out, sizeof(uint16_t)), 0xff, sizeof(uint16_t));
 }
 
+/* Returns the offset after message `i`. */
 static uint32_t index_end(const struct index_header *h, uint32_t i)
 {
-	return i + 1 < h->count ? h->slots[i + 1].offset : h->data_bytes;
+	return i + 1 < h->count ? h->descs[i + 1].offset : h->data_bytes;
 }
 
-static bool summary_is_valid(struct rp_span summaries, uint32_t count, uint32_t i, uint32_t bytes)
+/* Checks a kept schedule of which `available_bytes` are readable. */
+static bool schedule_is_valid(const struct kept_schedule *kept, size_t available_bytes)
+{
+	if (available_bytes < sizeof(*kept))
+		return false;
+	return kept->priority <= RP_PROCESS_PRIORITY_MAX || kept->priority == RP_PRIORITY_DEFAULT;
+}
+
+/* Checks the summary or schedule of message `i` of `count`, whose size is `message_bytes`. */
+static bool summary_is_valid(
+	struct rp_span summaries, uint32_t count, uint32_t i, uint32_t message_bytes)
 {
 	const struct rp_message_header *h;
+	size_t at, summary_bytes;
 	struct rp_message m;
 	struct rp_fields f;
 	uint16_t position;
-	size_t at;
 
 	memcpy(&position, summaries.data + i * sizeof(position), sizeof(position));
+	if (position == NO_SUMMARY)
+		return true;
 	at = count * sizeof(position) + position;
-	if (position == NO_SUMMARY || at + sizeof(*h) > summaries.length)
-		return position == NO_SUMMARY;
-	h = (const void *)(summaries.data + at);
-	if (h->key_bytes == 0) {
-		const struct kept_schedule *kept = (const void *)h;
-
-		return at + sizeof(*kept) <= summaries.length &&
-		       (kept->priority <= RP_PROCESS_PRIORITY_MAX ||
-			       kept->priority == RP_PRIORITY_DEFAULT);
-	}
-	at += sizeof(*h) + h->key_bytes + h->fields_bytes;
-	if (at > summaries.length || (h->flags & RP_MESSAGE_ENCODED) || h->value_bytes > bytes ||
-		h->value_bytes < sizeof(*h) + h->key_bytes + h->fields_bytes)
+	if (at + sizeof(*h) > summaries.length)
 		return false;
-	m = summary_read(summaries.data, count, i, bytes);
+	h = (const void *)(summaries.data + at);
+	if (h->key_bytes == 0)
+		return schedule_is_valid((const void *)h, summaries.length - at);
+	summary_bytes = sizeof(*h) + h->key_bytes + h->fields_bytes;
+	if (at + summary_bytes > summaries.length || (h->flags & RP_MESSAGE_ENCODED))
+		return false;
+	/* The message apart from its body includes the summary. */
+	if (h->value_bytes < summary_bytes || h->value_bytes > message_bytes)
+		return false;
+	m = summary_read(summaries.data, count, i, message_bytes);
 	return !(m.flags & (RP_MESSAGE_JOB | RP_MESSAGE_ATTRIBUTES)) || rp_fields_read(&f, &m);
+}
+
+static bool index_header_is_valid(const struct index_header *h)
+{
+	/* Only a segment with one large message exceeds the usual size. */
+	uint32_t data_bytes_max = h->count == 1 ? INT32_MAX / 2 : MEMORY_SEGMENT_BYTES;
+	bool ids_fit = h->first_id > 0 && h->first_id <= UINT64_MAX - 2 * UINT16_MAX;
+
+	return h->count > 0 && ids_fit && h->data_bytes <= data_bytes_max;
+}
+
+/* Returns true if message `i` follows its predecessor, and has space for a message. */
+static bool index_desc_is_valid(const struct index_header *h, uint32_t i)
+{
+	const struct index_desc *desc = &h->descs[i];
+
+	if (index_end(h, i) < desc->offset + MESSAGE_BYTES_MIN)
+		return false;
+	if (i == 0)
+		return desc->offset == 0 && desc->id_delta == 0;
+	return desc->id_delta > h->descs[i - 1].id_delta;
 }
 
 bool log_index_check(struct rp_span index)
 {
 	const struct index_header *h = (const void *)index.data;
-	uint64_t slots_end;
-	uint32_t live = 0;
+	struct rp_span summaries;
+	bool has_live = false;
+	uint64_t descs_end;
 
-	if (index.length < sizeof(*h) || h->count == 0 || h->first_id == 0 ||
-		h->first_id > UINT64_MAX - 2 * UINT16_MAX ||
-		h->data_bytes > (h->count == 1 ? INT32_MAX / 2 : MEMORY_SEGMENT_BYTES))
+	if (index.length < sizeof(*h) || !index_header_is_valid(h))
 		return false;
-	slots_end = sizeof(*h) + (uint64_t)h->count * sizeof(h->slots[0]);
-	if (slots_end + h->count * sizeof(uint16_t) > index.length || h->slots[0].offset != 0 ||
-		h->slots[0].id_delta != 0)
+	descs_end = sizeof(*h) + (uint64_t)h->count * sizeof(h->descs[0]);
+	if (descs_end + h->count * sizeof(uint16_t) > index.length)
 		return false;
-	index = (struct rp_span){index.data + slots_end, index.length - slots_end};
+	summaries = (struct rp_span){index.data + descs_end, index.length - descs_end};
 	for (uint32_t i = 0; i < h->count; i++) {
-		if (index_end(h, i) < h->slots[i].offset + MESSAGE_BYTES_MIN ||
-			(i > 0 && h->slots[i].id_delta <= h->slots[i - 1].id_delta) ||
-			!summary_is_valid(index, h->count, i, index_end(h, i) - h->slots[i].offset))
+		if (!index_desc_is_valid(h, i))
 			return false;
-		live += h->slots[i].mark != INDEX_SETTLED;
+		if (!summary_is_valid(summaries, h->count, i, index_end(h, i) - h->descs[i].offset))
+			return false;
+		if (h->descs[i].mark != INDEX_SETTLED)
+			has_live = true;
 	}
-	return live > 0;
+	return has_live;
 }
 
 uint64_t log_index_range(struct rp_span index, uint64_t *end_id)
 {
 	const struct index_header *h = (const void *)index.data;
 
-	*end_id = h->first_id + h->slots[h->count - 1].id_delta + 1;
+	*end_id = h->first_id + h->descs[h->count - 1].id_delta + 1;
 	return h->first_id;
 }
 
@@ -890,21 +1058,22 @@ uint32_t log_index_insert(struct log *log, struct memory *m, struct rp_span inde
 	int64_t wall_offset_ns)
 {
 	const struct index_header *h = (const void *)index.data;
-	const uint8_t *summaries = (const uint8_t *)(h->slots + h->count);
+	const uint8_t *summaries = (const uint8_t *)(h->descs + h->count);
 	struct segment *s = segment_new_paged(log, m, h->first_id, h->count,
 		(struct rp_span){summaries, (size_t)(index.data + index.length - summaries)});
 	uint32_t position;
 
 	for (uint32_t i = 0; i < h->count; i++) {
-		const struct index_slot *in = &h->slots[i];
-		struct log_desc slot = {.born_ns = log_time(in->wall_ns, now_ns, wall_offset_ns)};
+		const struct index_desc *in = &h->descs[i];
+		struct log_desc desc = {.born_ns = log_time(in->wall_ns, now_ns, wall_offset_ns)};
 
 		if (in->mark == INDEX_SETTLED)
-			slot.state = DESC_SETTLED;
+			desc.state = DESC_SETTLED;
 		else
-			desc_set_mark(&slot, in->mark);
-		segment_add(s, slot, h->first_id + in->id_delta, index_end(h, i) - in->offset);
+			desc_set_mark(&desc, in->mark);
+		segment_add(s, desc, h->first_id + in->id_delta, index_end(h, i) - in->offset);
 	}
+	/* An empty segment may only be the last one. */
 	if (log->count > 0 && log->segments[log->count - 1]->count == 0)
 		segment_remove(log, m, log->count - 1);
 	position = position_after_id(log, s->first_id);

@@ -5,16 +5,21 @@
  * The log that stores the messages of one queue, in the order of their ids.
  *
  * A log is an array of segments. In a segment, the encoded messages grow up from the start and
- * their slots grow down from the end. A slot has the little state that every message needs. The
+ * their descriptors grow down from the end. A descriptor has the little state that every message needs. The
  * rest of the engine refers to a message by id, so the log is free to move messages. A segment is
  * freed when all its messages are settled, and compacted when only a few stragglers remain.
  *
  * A large message has a segment of its own, which refers to a shared buffer. In the log of a queue
- * on disk, a segment can be *paged out*: the segment keeps its slots, and the messages are only in
+ * on disk, a segment can be *paged out*: the segment keeps its descriptors, and the messages are only in
  * a file. Such a segment may keep the *summary* of a message, which is the message without its
  * value and its headers. The summaries of jobs, of unacked messages and of messages with a side
  * entry are always kept. The other summaries are kept if they are few, or small beside the values.
  * A message with attributes whose summary is not kept keeps its schedule (fields.h) instead.
+ *
+ * Invariants, which check/log.c verifies:
+ * - The ids ascend through the whole log, with or without gaps.
+ * - Every segment but the last has a live message.
+ * - The counts and sizes of a segment and of the log equal those of the live messages.
  *
  * Only the shard's thread may use a log.
  */
@@ -79,16 +84,16 @@ static inline void desc_set_state(struct log_desc *desc, enum desc_state state)
 }
 
 struct segment {
-	uint64_t first_id;   /**< The id of the first slot. */
+	uint64_t first_id;   /**< The id of the first descriptor. */
 	uint8_t *data;	     /**< The encoded messages, or NULL while the segment is paged out. */
 	struct block *block; /**< The place in a file, which lib/durable sets. Fixes all offsets. */
 	uint32_t size;	     /**< The size of the allocation, including this header. */
-	uint32_t count;	     /**< The number of slots. */
+	uint32_t count;	     /**< The number of descriptors. */
 	uint32_t data_bytes; /**< The size of the encoded messages. */
 	uint32_t live_bytes; /**< The size of the messages that are not settled. */
 	uint32_t live;	     /**< The number of those messages. */
 	uint32_t swept : 31; /**< `data_bytes` at the last log_compact(). */
-	uint32_t is_marked : 1; /**< A slot may have a mark. */
+	uint32_t is_marked : 1; /**< A descriptor may have a mark. */
 	uint8_t bytes[];	/**< The messages, the pointer to their buffer, or the summaries. */
 };
 
@@ -129,16 +134,16 @@ static inline uint8_t *log_unready_flags(const struct log *log)
 struct log_ref {
 	struct segment *segment;
 	uint32_t position; /**< The index of the segment in the log. */
-	uint32_t index;	   /**< The index of the slot in the segment. */
+	uint32_t index;	   /**< The index of the descriptor in the segment. */
 };
 
-/** Returns slot `index` of a segment. */
+/** Returns descriptor `index` of a segment. */
 static inline struct log_desc *segment_desc(const struct segment *s, uint32_t index)
 {
 	return (struct log_desc *)((char *)s + s->size) - 1 - index;
 }
 
-/** Returns the slot of a message. */
+/** Returns the descriptor of a message. */
 static inline struct log_desc *log_desc(const struct log_ref *r)
 {
 	return segment_desc(r->segment, r->index);
@@ -172,6 +177,7 @@ static inline struct rp_buffer *log_buffer(const struct log_ref *r)
 	const struct segment *s = r->segment;
 	struct rp_buffer *buffer = NULL;
 
+	/* Only a shared buffer puts the data outside the segment. */
 	if (s->data != s->bytes && s->data)
 		memcpy(&buffer, s->bytes, sizeof(buffer));
 	return buffer;
@@ -202,24 +208,25 @@ static inline struct rp_message log_summary(const struct log_ref *r)
  */
 uint8_t log_schedule(const struct log_ref *r, struct rp_schedule *out);
 
-/** Returns the mark in a slot. */
-static inline uint32_t desc_mark(const struct log_desc *slot)
+/** Returns the mark in a descriptor. */
+static inline uint32_t desc_mark(const struct log_desc *desc)
 {
-	return slot->deliveries | (slot->parked ? MARK_PARKED : 0);
+	return desc->deliveries | (desc->parked ? MARK_PARKED : 0);
 }
 
-/** Stores a mark in a slot. A larger delivery count is stored as the maximum. */
-static inline void desc_set_mark(struct log_desc *slot, uint32_t mark)
+/** Stores a mark in a descriptor. A larger delivery count is stored as the maximum. */
+static inline void desc_set_mark(struct log_desc *desc, uint32_t mark)
 {
-	slot->deliveries = RP_MIN(mark & ~MARK_PARKED, DESC_DELIVERIES_MAX);
-	slot->parked = (mark & MARK_PARKED) != 0;
+	desc->deliveries = RP_MIN(mark & ~MARK_PARKED, DESC_DELIVERIES_MAX);
+	desc->parked = (mark & MARK_PARKED) != 0;
 }
 
 /** Sets the mark of a message. */
 static inline void log_mark(const struct log_ref *r, uint32_t mark)
 {
 	desc_set_mark(log_desc(r), mark);
-	r->segment->is_marked |= mark > 0;
+	if (mark > 0)
+		r->segment->is_marked = true;
 }
 
 /**
@@ -235,7 +242,7 @@ void log_append(struct log *log, struct memory *m, uint64_t first_id, struct rp_
 void log_insert(struct log *log, struct memory *m, uint64_t first_id, struct rp_span batch,
 	uint64_t born_ns);
 
-/** Finds the first slot, settled or not, whose id is at least `id`. Returns false at the end. */
+/** Finds the first descriptor, settled or not, whose id is at least `id`. Returns false at the end. */
 bool log_seek(struct log *log, uint64_t id, struct log_ref *r);
 
 /** Finds the message `id`. Returns false if the message is absent or settled. */
@@ -246,25 +253,30 @@ static inline bool log_find(struct log *log, uint64_t id, struct log_ref *r)
 	/* Most lookups are near the previous lookup, in a segment without gaps. */
 	if (__builtin_expect(s && id - s->first_id < s->count, 1)) {
 		uint32_t index = (uint32_t)(id - s->first_id);
-		const struct log_desc *slot = segment_desc(s, index);
+		const struct log_desc *desc = segment_desc(s, index);
 
-		if (__builtin_expect(slot->id_delta == index, 1)) {
+		if (__builtin_expect(desc->id_delta == index, 1)) {
 			*r = (struct log_ref){s, log->hint, index};
-			return slot->state != DESC_SETTLED;
+			return desc->state != DESC_SETTLED;
 		}
 	}
-	return log_seek(log, id, r) && log_id(r) == id && log_desc(r)->state != DESC_SETTLED;
+	if (!log_seek(log, id, r))
+		return false;
+	return log_id(r) == id && log_desc(r)->state != DESC_SETTLED;
 }
 
-/** Advances a position to the next slot, settled or not. Returns false at the end. */
+/** Advances a position to the next descriptor, settled or not. Returns false at the end. */
 static inline bool log_next(const struct log *log, struct log_ref *r)
 {
-	if (++r->index < r->segment->count)
+	r->index++;
+	if (r->index < r->segment->count)
 		return true;
-	if (++r->position == log->count)
+	r->position++;
+	if (r->position == log->count)
 		return false;
 	r->segment = log->segments[r->position];
 	r->index = 0;
+	/* Only the last segment can be empty. */
 	return r->segment->count > 0;
 }
 
@@ -284,7 +296,7 @@ void log_remove(struct log *log, struct memory *m, uint32_t position);
 void log_shrink(struct log *log, struct memory *m, uint32_t position);
 
 /**
- * Divides a segment before the slot `r`, which must not be the first. The first part keeps the
+ * Divides a segment before the descriptor `r`, which must not be the first. The first part keeps the
  * block. The caller must remove a part without a live message.
  */
 void log_split(struct log *log, struct memory *m, const struct log_ref *r);
@@ -312,7 +324,7 @@ void log_free(struct log *log, struct memory *m);
 /** Gives a pager to a log that has none. The memory of the messages moves from `m` to the pager. */
 void log_set_pager(struct log *log, struct memory *m, struct log_pager *pager);
 
-/** Frees the messages of a segment that is in memory, and keeps the slots. */
+/** Frees the messages of a segment that is in memory, and keeps the descriptors. */
 void log_page_out(struct log *log, struct memory *m, uint32_t position);
 
 /** Gives a segment that is paged out new memory. The caller then writes each live message. */
