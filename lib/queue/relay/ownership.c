@@ -2,18 +2,44 @@
 
 /* Views, claims and elections. See ownership.h. */
 
+#include <base/util/assert.h>
 #include <model/inbox.h>
 #include <queue/relay/ownership.h>
 
-/* A claimant asks again after this time. The arbiter answers a repeated question in the same way.
- */
+/* A claimant asks again after this time. The arbiter repeats its earlier answer. */
 #define ELECTION_RETRY_NS (200 * RP_NS_PER_MS)
 /* A dispatcher that inherits nothing starts its message ids at a random number below this limit. */
 #define FIRST_SEQUENCE_MAX (1ull << 39)
 
+/*
+ * The states that may follow each state. A state may follow itself with a new view. A node can
+ * become the dispatcher without an election, through a transfer or through lib/durable.
+ */
+static const bool ownership_transitions[OWNERSHIP_LOCAL + 1][OWNERSHIP_LOCAL + 1] = {
+	[OWNERSHIP_UNKNOWN][OWNERSHIP_UNKNOWN] = true,
+	[OWNERSHIP_UNKNOWN][OWNERSHIP_REMOTE] = true,
+	[OWNERSHIP_UNKNOWN][OWNERSHIP_ACQUIRING] = true,
+	[OWNERSHIP_UNKNOWN][OWNERSHIP_LOCAL] = true,
+	[OWNERSHIP_REMOTE][OWNERSHIP_UNKNOWN] = true,
+	[OWNERSHIP_REMOTE][OWNERSHIP_REMOTE] = true,
+	[OWNERSHIP_REMOTE][OWNERSHIP_ACQUIRING] = true,
+	[OWNERSHIP_REMOTE][OWNERSHIP_LOCAL] = true,
+	[OWNERSHIP_ACQUIRING][OWNERSHIP_UNKNOWN] = true,
+	[OWNERSHIP_ACQUIRING][OWNERSHIP_REMOTE] = true,
+	[OWNERSHIP_ACQUIRING][OWNERSHIP_LOCAL] = true,
+	[OWNERSHIP_LOCAL][OWNERSHIP_UNKNOWN] = true,
+	[OWNERSHIP_LOCAL][OWNERSHIP_REMOTE] = true,
+	[OWNERSHIP_LOCAL][OWNERSHIP_LOCAL] = true,
+};
+
+/* Sets a queue's state, and keeps rp_queues.local_count equal to the number of local queues. */
 static void set_ownership(struct rp_queues *qs, struct queue *q, enum ownership_state state)
 {
-	qs->local_count += (state == OWNERSHIP_LOCAL) - (q->ownership == OWNERSHIP_LOCAL);
+	RP_ASSERT(ownership_transitions[q->ownership][state]);
+	if (q->ownership == OWNERSHIP_LOCAL)
+		qs->local_count--;
+	if (state == OWNERSHIP_LOCAL)
+		qs->local_count++;
 	q->ownership = (uint8_t)state;
 	if (q->roles) {
 		q->roles->outbid_ns = 0;
@@ -25,8 +51,9 @@ static void set_ownership(struct rp_queues *qs, struct queue *q, enum ownership_
 /* Sets the state that the view implies for a node that is not the dispatcher. */
 static void follow_view(struct rp_queues *qs, struct queue *q)
 {
-	set_ownership(qs, q,
-		q->owner && q->owner != qs->config.node ? OWNERSHIP_REMOTE : OWNERSHIP_UNKNOWN);
+	bool names_peer = q->owner && q->owner != qs->config.node;
+
+	set_ownership(qs, q, names_peer ? OWNERSHIP_REMOTE : OWNERSHIP_UNKNOWN);
 }
 
 uint32_t epoch_after(const struct rp_queues *qs, uint32_t epoch)
@@ -35,11 +62,13 @@ uint32_t epoch_after(const struct rp_queues *qs, uint32_t epoch)
 		epoch, (qs->now_ns + (uint64_t)qs->wall_offset_ns) / RP_NS_PER_US);
 }
 
-/* The name of an inbox leads to the node that has created the inbox, until the inbox moves. */
+/* Returns true if other nodes need an ownership record to find this node's queue. */
 static bool needs_record(const struct rp_queues *qs, const struct queue *q)
 {
-	return !q->is_inbox || q->recorded || q->installed ||
-	       rp_inbox_home(queue_name(q)) != qs->config.node;
+	if (!q->is_inbox || q->recorded)
+		return true;
+	/* An inbox's name leads to the node that has created the inbox, until the inbox moves. */
+	return q->installed || rp_inbox_home(queue_name(q)) != qs->config.node;
 }
 
 void ownership_take(struct rp_queues *qs, struct queue *q, uint32_t epoch, bool pinned)
@@ -71,26 +100,40 @@ void ownership_release(struct rp_queues *qs, struct queue *q)
 
 RP_COLD void ownership_learn(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (queue_is_durable(q) && rp_route_dispatcher_compare(epoch, node, q->roles->ignored.epoch,
-					   q->roles->ignored.node) > 0)
-		q->roles->ignored = (struct frame_owner){node, epoch};
-	if (queue_is_durable(q) ||
-		rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
+	bool names_this_node = node == qs->config.node;
+
+	if (queue_is_durable(q)) {
+		/* Only lib/durable changes this view. The claim counts if the queue stops being
+		 * durable. */
+		struct frame_owner *ignored = &q->roles->ignored;
+
+		if (rp_route_dispatcher_compare(epoch, node, ignored->epoch, ignored->node) > 0)
+			*ignored = (struct frame_owner){node, epoch};
+		return;
+	}
+	if (rp_route_dispatcher_compare(epoch, node, q->epoch, q->owner) <= 0)
 		return;
 	q->epoch = epoch;
 	q->owner = node;
-	if (q->ownership == OWNERSHIP_LOCAL && node == qs->config.node)
-		ownership_take(qs, q, epoch, q->pinned);
-	else if (q->ownership == OWNERSHIP_LOCAL)
-		queue_wake(qs, q);
-	else if (q->ownership != OWNERSHIP_ACQUIRING || node != qs->config.node)
-		follow_view(qs, q);
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		if (names_this_node)
+			ownership_take(qs, q, epoch, q->pinned);
+		else
+			queue_wake(qs, q); /* transfer_step() resolves the split brain. */
+		return;
+	}
+	/* This node's own claim is succeeding, and on_elected() will take the queue. */
+	if (q->ownership == OWNERSHIP_ACQUIRING && names_this_node)
+		return;
+	follow_view(qs, q);
 }
 
 void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node)
 {
-	if (queue_is_durable(q) || q->ownership != OWNERSHIP_REMOTE || q->owner != node ||
-		q->epoch > epoch)
+	bool contradicts_view =
+		q->ownership == OWNERSHIP_REMOTE && q->owner == node && q->epoch <= epoch;
+
+	if (queue_is_durable(q) || !contradicts_view)
 		return;
 	/*
 	 * An inbox has no record at its first node, so the inbox's next dispatcher may not know
@@ -102,32 +145,50 @@ void ownership_vacate(struct rp_queues *qs, struct queue *q, uint32_t epoch, uin
 	follow_view(qs, q);
 }
 
+/* Writes the deleted record of a queue that this node still dispatches again. */
+static void restore_record(struct rp_queues *qs, struct queue *q)
+{
+	uint32_t epoch;
+
+	/* Only lib/durable chooses the epochs of a durable queue. */
+	if (queue_is_durable(q)) {
+		ownership_take(qs, q, q->epoch, false);
+		return;
+	}
+	epoch = epoch_after(qs, q->epoch);
+	if (epoch)
+		ownership_take(qs, q, epoch, q->pinned);
+}
+
 void ownership_on_record(
 	struct rp_queues *qs, struct queue *q, const struct rp_dispatcher_record *record)
 {
-	bool own = q->ownership == OWNERSHIP_LOCAL && q->owner == qs->config.node;
+	bool is_own = q->ownership == OWNERSHIP_LOCAL && q->owner == qs->config.node;
 
-	/*
-	 * Other nodes keep their view of a deleted record, since the dispatcher may restore the
-	 * record.
-	 */
 	q->recorded = record != NULL;
-	if (!record && own && queue_is_durable(q))
-		ownership_take(qs, q, q->epoch, false);
-	else if (!record && own && epoch_after(qs, q->epoch))
-		ownership_take(qs, q, epoch_after(qs, q->epoch), q->pinned);
-	if (!record)
+	if (!record) {
+		/* The other nodes keep their view, because the dispatcher may restore the record.
+		 */
+		if (is_own)
+			restore_record(qs, q);
 		return;
-	if (own && record->node == q->owner && record->epoch == q->epoch)
-		q->pinned = record->pinned;
-	/* An inbox that has had no record so far needs one, or its rival never learns who has won.
-	 */
-	if (own && q->is_inbox &&
-		rp_route_dispatcher_compare(record->epoch, record->node, q->epoch, q->owner) < 0)
-		ownership_take(qs, q, q->epoch, q->pinned);
+	}
+	if (is_own) {
+		int order = rp_route_dispatcher_compare(
+			record->epoch, record->node, q->epoch, q->owner);
+
+		/* An operator may have changed the pin in this node's own record. */
+		if (record->node == q->owner && record->epoch == q->epoch)
+			q->pinned = record->pinned;
+		/* An inbox without a record needs one now, or its rival never learns who has won.
+		 */
+		if (q->is_inbox && order < 0)
+			ownership_take(qs, q, q->epoch, q->pinned);
+	}
 	ownership_learn(qs, q, record->epoch, record->node);
 }
 
+/* Returns a node's weight in rendezvous hashing. All nodes must compute the same weight. */
 static uint64_t arbiter_weight(const struct queue *q, uint64_t node)
 {
 	struct rp_rand mix = {node ^ (uint64_t)queue_hash(q) << 20};
@@ -135,15 +196,18 @@ static uint64_t arbiter_weight(const struct queue *q, uint64_t node)
 	return rp_rand_u64(&mix);
 }
 
+/* Returns the node that decides a queue's elections, which may be this node. */
 static uint64_t arbiter_of(const struct rp_queues *qs, const struct queue *q)
 {
-	uint64_t best = qs->config.node, home = rp_inbox_home(queue_name(q));
+	uint64_t home = rp_inbox_home(queue_name(q));
+	uint64_t best = qs->config.node;
 
 	if (home && queue_reaches(qs, q, home))
 		return home;
 	for (const struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
-		if (p->state == RP_NODE_ONLINE && p->reachable &&
-			arbiter_weight(q, p->node) > arbiter_weight(q, best) &&
+		if (p->state != RP_NODE_ONLINE || !p->reachable)
+			continue;
+		if (arbiter_weight(q, p->node) > arbiter_weight(q, best) &&
 			!queue_isolated(qs, q, p->node))
 			best = p->node;
 	}
@@ -167,6 +231,7 @@ void ownership_announce(struct rp_queues *qs, const struct queue *q, struct fram
 	}
 }
 
+/* Asks the arbiter for the queue's dispatcher. With `claim`, this node offers to dispatch. */
 static RP_COLD void election_start(struct rp_queues *qs, struct queue *q, bool claim)
 {
 	struct roles *r = q->roles;
@@ -179,105 +244,168 @@ static RP_COLD void election_start(struct rp_queues *qs, struct queue *q, bool c
 		(struct frame_owner){q->owner, q->epoch});
 }
 
-/* A node that is online is waited for even if no path to that node exists yet. */
+/* Returns true if commands should wait for the dispatcher on `node`, instead of replacing it. */
 static bool is_usable(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {
 	const struct peer *p = peer_find(qs, node);
 
-	return p && (p->reachable || p->state == RP_NODE_ONLINE) && !queue_isolated(qs, q, node);
+	if (!p || queue_isolated(qs, q, node))
+		return false;
+	/* A node that is online is waited for even if no path to that node exists yet. */
+	return p->reachable || p->state == RP_NODE_ONLINE;
+}
+
+/* Returns true if a command with this need may make this node the dispatcher. */
+static bool may_claim(const struct rp_queues *qs, const struct queue *q, enum claim need)
+{
+	if (!qs->online)
+		return false;
+	if (qs->mode != RP_QUEUES_SERVING)
+		return need == CLAIM_ALWAYS;
+	/* The queue has a dispatcher in this node's view, but that dispatcher has failed. */
+	if (q->ownership == OWNERSHIP_REMOTE)
+		return need >= CLAIM_IF_LOST;
+	return need >= CLAIM_IF_SERVING;
 }
 
 enum route ownership_route(struct rp_queues *qs, struct queue *q, enum claim need, uint64_t *node)
 {
-	enum claim least = q->ownership == OWNERSHIP_REMOTE ? CLAIM_IF_LOST : CLAIM_IF_SERVING;
-	bool claim = qs->online && need >= (qs->mode == RP_QUEUES_SERVING ? least : CLAIM_ALWAYS);
+	bool claims;
 
-	*node = q->ownership == OWNERSHIP_LOCAL ? qs->config.node : q->owner;
-	if (q->ownership == OWNERSHIP_LOCAL ||
-		(q->ownership == OWNERSHIP_REMOTE && is_usable(qs, q, q->owner)))
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		*node = qs->config.node;
 		return ROUTE_FOUND;
-	if (q->ownership == OWNERSHIP_ACQUIRING ||
-		(q->owner == qs->config.node && q->roles->follower))
+	}
+	*node = q->owner;
+	if (q->ownership == OWNERSHIP_REMOTE && is_usable(qs, q, q->owner))
+		return ROUTE_FOUND;
+	if (q->ownership == OWNERSHIP_ACQUIRING)
 		return ROUTE_WAIT;
-	if (!claim && q->ownership == OWNERSHIP_REMOTE)
+	/* The queue has been granted to this node, and its state is still arriving. */
+	if (q->owner == qs->config.node && q->roles->follower)
+		return ROUTE_WAIT;
+
+	claims = may_claim(qs, q, need);
+	if (!claims && q->ownership == OWNERSHIP_REMOTE)
 		return ROUTE_UNAVAILABLE;
-	if (!claim && q->roles->found_vacant)
+	if (!claims && q->roles->found_vacant)
 		return ROUTE_VACANT;
-	election_start(qs, q, claim);
+	election_start(qs, q, claims);
 	return ROUTE_WAIT;
 }
 
+/* Returns true if the view names this node for an inbox that this node has lost in a restart. */
+static bool is_lost_inbox(const struct rp_queues *qs, const struct queue *q)
+{
+	if (!q->is_inbox || q->owner != qs->config.node)
+		return false;
+	return q->ownership == OWNERSHIP_UNKNOWN && !q->roles->follower;
+}
+
 /*
- * The arbiter grants a claim unless the arbiter knows of a dispatcher that the claimant does not.
+ * Answers FRAME_ELECT or FRAME_LOOKUP with a dispatcher, or with zeros if there is none. The
+ * arbiter grants a claim unless the arbiter knows of a dispatcher that the claimant does not.
  */
 static struct frame_owner arbitrate(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
-	const struct frame_owner *seen = f->fixed;
-	/* The first node of an inbox has restarted. Claimants forget the epochs of that node. */
-	bool is_lost = q->is_inbox && q->owner == qs->config.node &&
-		       q->ownership == OWNERSHIP_UNKNOWN && !q->roles->follower;
+	const struct frame_owner *claimant_view = f->fixed;
+	const struct frame_owner view = {q->owner, q->epoch}, none = {0};
 	uint32_t epoch;
 
-	/* The claimant has seen the end of its durable queue, and must not resume that epoch. */
-	if (queue_is_durable(q) && q->owner == f->node)
-		return (struct frame_owner){0};
-	if (queue_is_durable(q) || (q->owner && q->epoch > seen->epoch && !is_lost))
-		return (struct frame_owner){q->owner, q->epoch};
-	epoch = epoch_after(qs, RP_MAX(q->epoch, seen->epoch));
+	if (queue_is_durable(q)) {
+		/* A dispatcher that has seen the end of its queue must not resume that epoch. */
+		return q->owner == f->node ? none : view;
+	}
+	/* Claimants forget the epochs of an inbox's first node, so such a view only seems newer. */
+	if (q->owner && q->epoch > claimant_view->epoch && !is_lost_inbox(qs, q))
+		return view;
+
+	epoch = epoch_after(qs, RP_MAX(q->epoch, claimant_view->epoch));
 	/* An inbox's first epoch has no record, so a claim of another node skips that epoch. */
 	if (epoch && q->is_inbox && f->node != rp_inbox_home(queue_name(q)))
 		epoch = epoch_after(qs, epoch);
-	if (epoch && q->ownership == OWNERSHIP_LOCAL)
+	if (!epoch)
+		return none;
+	if (q->ownership == OWNERSHIP_LOCAL) {
+		/* The arbiter itself dispatches, and outbids the claimant's view. */
 		ownership_take(qs, q, epoch, q->pinned);
-	else if (epoch && f->type == FRAME_ELECT)
+	} else if (f->type == FRAME_ELECT) {
 		ownership_learn(qs, q, epoch, f->node);
-	else
-		return (struct frame_owner){0};
+	} else {
+		return none;
+	}
 	return (struct frame_owner){q->owner, q->epoch};
 }
 
+/* Starts to dispatch a queue without inherited messages, at the epoch in the view. */
+static void win_election(struct rp_queues *qs, struct queue *q, bool is_failover)
+{
+	uint64_t sequence = 1 + rp_rand_below(&qs->rand, FIRST_SEQUENCE_MAX - 1);
+
+	q->first_id = rp_route_idx_pack(q->epoch, sequence);
+	q->next_id = q->first_id;
+	COUNT(qs, q, claims, 1);
+	if (is_failover)
+		COUNT(qs, q, failovers, 1);
+	ownership_take(qs, q, q->epoch, false);
+}
+
+/* Handles the arbiter's answer. */
 static void on_elected(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *answer = f->fixed;
-	bool replaces = q->recorded && q->owner;
+	bool had_dispatcher = q->recorded && q->owner;
 	struct roles *r = q->roles;
+	bool is_accepted, is_newest;
 
 	if (q->ownership != OWNERSHIP_ACQUIRING || r->arbiter != f->node)
 		return;
-	if (answer->node)
-		ownership_learn(qs, q, answer->epoch, answer->node);
-	if (r->claiming && answer->node == qs->config.node && q->owner == answer->node &&
-		q->epoch == answer->epoch) {
-		q->first_id = q->next_id = rp_route_idx_pack(
-			q->epoch, 1 + rp_rand_below(&qs->rand, FIRST_SEQUENCE_MAX - 1));
-		COUNT(qs, q, claims, 1);
-		COUNT(qs, q, failovers, replaces);
-		ownership_take(qs, q, q->epoch, false);
-	} else if (!r->claiming || answer->node) {
-		r->found_vacant = !answer->node;
+	if (!answer->node) {
+		/* A claim that has been refused is repeated when the election times out. */
+		if (r->claiming)
+			return;
+		r->found_vacant = true;
 		follow_view(qs, q);
+		return;
 	}
+	ownership_learn(qs, q, answer->epoch, answer->node);
+	is_accepted = r->claiming && answer->node == qs->config.node;
+	is_newest = q->owner == answer->node && q->epoch == answer->epoch;
+	if (is_accepted && is_newest) {
+		win_election(qs, q, had_dispatcher);
+		return;
+	}
+	r->found_vacant = false;
+	follow_view(qs, q);
+}
+
+/* Answers FRAME_ELECT or FRAME_LOOKUP. `q` may be NULL. */
+static void answer_claimant(struct rp_queues *qs, struct queue *q, const struct frame *f)
+{
+	const struct frame_owner *claimant_view = f->fixed;
+	struct frame_owner answer = {0};
+
+	if (q && !queue_isolated(qs, q, f->node)) {
+		answer = arbitrate(qs, q, f);
+	} else if (f->type == FRAME_ELECT) {
+		/* An arbiter that cannot track the queue must not block the claim. */
+		answer = (struct frame_owner){f->node, claimant_view->epoch + 1};
+	}
+	send_owner(qs, f->node, FRAME_ELECTED, f->name, answer);
 }
 
 RP_COLD void ownership_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_owner *in = f->fixed;
-	struct frame_owner answer = {0};
 
 	if (in->epoch >= RP_EPOCH_MAX)
 		return;
-	if (q && f->type == FRAME_ANNOUNCE)
-		ownership_learn(qs, q, in->epoch, in->node);
-	if (q && f->type == FRAME_ELECTED)
+	if (f->type == FRAME_ELECT || f->type == FRAME_LOOKUP)
+		answer_claimant(qs, q, f);
+	else if (q && f->type == FRAME_ELECTED)
 		on_elected(qs, q, f);
-	if (f->type >= FRAME_ELECTED)
-		return;
-	/* An arbiter that cannot track the queue must not block the claim. */
-	if (q && !queue_isolated(qs, q, f->node))
-		answer = arbitrate(qs, q, f);
-	else if (f->type == FRAME_ELECT)
-		answer = (struct frame_owner){f->node, in->epoch + 1};
-	send_owner(qs, f->node, FRAME_ELECTED, f->name, answer);
+	else if (q && f->type == FRAME_ANNOUNCE)
+		ownership_learn(qs, q, in->epoch, in->node);
 }
 
 RP_COLD void ownership_step(struct rp_queues *qs, struct queue *q)

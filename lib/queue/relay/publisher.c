@@ -2,10 +2,12 @@
 
 /* The publisher's sessions, resends and timeouts. See publisher.h. */
 
+#include <base/util/assert.h>
 #include <queue/journal.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
 
+/* A publisher without commands ends its session after this time. */
 #define IDLE_NS RP_NS_PER_S
 #define BACKOFF_NS_MIN (100 * RP_NS_PER_US)
 #define BACKOFF_NS_MAX (50 * RP_NS_PER_MS)
@@ -13,6 +15,7 @@
 #define READ_WINDOW 4
 /* A probe's result releases this many waiting results even if the work budget is used up. */
 #define RELEASES_MIN 16
+#define RELEASE_WORK 2
 
 /* The result of accepted chunks, which waits until their requester catches up. */
 struct waiter {
@@ -30,6 +33,7 @@ struct throttled_job {
 	struct rp_list waiters;
 };
 
+/* A command without a result. The command is on publisher.commands, or on .throttled. */
 struct command {
 	struct rp_list link;
 	publisher_done *done;
@@ -53,22 +57,24 @@ struct shared_body {
 
 _Static_assert(offsetof(struct command, body) % _Alignof(struct shared_body) == 0, "aligned");
 
+/*
+ * `commands` is in the order of submission, and results arrive in the same order. The first `sent`
+ * commands are on their way to `node`. The first `doubtful` commands were sent before a reset, and
+ * may have been executed. Neither number exceeds `count`, but either may be the larger.
+ */
 struct publisher {
-	/* The commands in order. The first command has the sequence number `answered`. */
 	struct rp_list commands;
 	struct rp_list *unsent; /* The first command that has to be sent, or the list's head. */
-	uint32_t count;
-	uint32_t sent; /* The number of commands before `unsent`. */
-	uint32_t
-		doubtful; /* The number of commands, from the first, that may have been executed. */
+	uint32_t count, sent, doubtful;
 	uint32_t claims[CLAIM_ALWAYS + 1]; /* The number of commands with each need. */
 	uint64_t bytes;			   /* The size of the bodies of `commands`. */
-	uint64_t session, answered;
-	uint64_t node;	    /* The node that the session is sent to, or 0 without a session. */
-	uint64_t remote_id; /* That node's id for the queue, or 0. */
-	uint32_t session_epoch;
-	uint64_t backoff_ns, send_after_ns;
-	uint64_t used_ns;
+	uint64_t session;
+	uint64_t answered;	/* The sequence number of the first command. */
+	uint64_t node;		/* The node that the session is sent to, or 0 without a session. */
+	uint64_t remote_id;	/* That node's id for the queue, or 0. */
+	uint32_t session_epoch; /* See frame_command.session_epoch. */
+	uint64_t backoff_ns, send_after_ns; /* These delay the resend after repeated redirects. */
+	uint64_t used_ns;		    /* The time of the last result. */
 	uint64_t check_ns; /* No probe, timeout or idle close is due before this time. */
 	/* The probes that wait for `probe_ns`. */
 	struct rp_list throttled;
@@ -91,18 +97,41 @@ static struct rp_span body_of(const struct command *c)
 	return (struct rp_span){c->is_shared ? shared_of(c)->data : c->body, c->body_bytes};
 }
 
+/* Returns how far a command justifies making this node the dispatcher. */
 static enum claim claim_of(uint8_t type)
 {
-	if (type == RP_QUEUE_MERGE)
+	switch (type) {
+	case RP_QUEUE_MERGE:
 		return CLAIM_ALWAYS;
-	if (type == RP_QUEUE_STAT || type == RP_QUEUE_PURGE || type == RP_QUEUE_RESPOND ||
-		type == RP_QUEUE_SEARCH || type == RP_QUEUE_REMOVE || type == RP_QUEUE_EXPORT)
+	case RP_QUEUE_PUBLISH:
+	case RP_QUEUE_PUBLISH_ONCE:
+	case RP_QUEUE_IMPORT:
+	case RP_QUEUE_ATTACH:
+	case RP_QUEUE_JOB_OPEN:
+	case RP_QUEUE_PIN:
+		return CLAIM_IF_SERVING;
+	case RP_QUEUE_STAT:
+	case RP_QUEUE_SEARCH:
+	case RP_QUEUE_PURGE:
+	case RP_QUEUE_REMOVE:
+	case RP_QUEUE_EXPORT:
+	case RP_QUEUE_RESPOND:
 		return CLAIM_IF_LOST;
-	return type == RP_QUEUE_PUBLISH || type == RP_QUEUE_ATTACH || type == RP_QUEUE_JOB_OPEN ||
-			       type == RP_QUEUE_PIN || type == RP_QUEUE_PUBLISH_ONCE ||
-			       type == RP_QUEUE_IMPORT
-		       ? CLAIM_IF_SERVING
-		       : CLAIM_NEVER;
+	default:
+		return CLAIM_NEVER;
+	}
+}
+
+/* Returns the next delay of an exponential backoff. */
+static uint64_t backoff_after(uint64_t backoff_ns)
+{
+	return RP_MIN(RP_MAX(2 * backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+}
+
+/* Returns the number of commands, from the first, that a dispatcher may have received. */
+static uint32_t outstanding_count(const struct publisher *p)
+{
+	return RP_MAX(p->sent, p->doubtful);
 }
 
 static struct command *command_new(struct rp_queues *qs, enum rp_queue_command type,
@@ -126,16 +155,18 @@ static struct command *command_new(struct rp_queues *qs, enum rp_queue_command t
 
 static void command_free(struct rp_queues *qs, struct command *c)
 {
+	size_t stored_bytes = c->body_bytes;
+
 	qs->pending_count--;
 	qs->pending_bytes -= sizeof(*c) + c->body_bytes;
 	if (__builtin_expect(c->is_shared, 0)) {
 		memory_unshare(&qs->memory, shared_of(c)->buffer);
-		c->body_bytes = sizeof(struct shared_body);
+		stored_bytes = sizeof(struct shared_body);
 	}
-	memory_free(&qs->memory, c, sizeof(*c) + c->body_bytes);
+	memory_free(&qs->memory, c, sizeof(*c) + stored_bytes);
 }
 
-static void push(struct rp_queues *qs, struct publisher *p, struct command *c)
+static void command_push(struct rp_queues *qs, struct publisher *p, struct command *c)
 {
 	c->submitted_ns = qs->now_ns;
 	rp_list_push_back(&p->commands, &c->link);
@@ -146,17 +177,21 @@ static void push(struct rp_queues *qs, struct publisher *p, struct command *c)
 	p->claims[c->claim]++;
 }
 
-static struct command *pop(struct rp_queues *qs, struct publisher *p)
+/* Removes the first command, which has got its result or has failed. */
+static struct command *command_pop(struct rp_queues *qs, struct publisher *p)
 {
 	struct command *c = command_of(p->commands.next);
 
+	RP_ASSERT(p->count > 0);
 	if (p->unsent == &c->link)
 		p->unsent = c->link.next;
 	rp_list_remove(&c->link);
 	p->count--;
 	p->bytes -= c->body_bytes;
-	p->sent -= p->sent > 0;
-	p->doubtful -= p->doubtful > 0;
+	if (p->sent > 0)
+		p->sent--;
+	if (p->doubtful > 0)
+		p->doubtful--;
 	p->claims[c->claim]--;
 	p->answered++;
 	p->used_ns = qs->now_ns;
@@ -172,13 +207,14 @@ void *publisher_submit(struct rp_queues *qs, struct queue *q, enum rp_queue_comm
 	queue_schedule(qs, q);
 	p = q->roles->publisher;
 	if (!p) {
-		p = q->roles->publisher = memory_alloc(&qs->memory, sizeof(*p));
+		p = memory_alloc(&qs->memory, sizeof(*p));
+		q->roles->publisher = p;
 		*p = (struct publisher){.unsent = &p->commands};
 		rp_list_init(&p->commands);
 		rp_list_init(&p->throttled);
 	}
 	c->age_ns = age_ns;
-	push(qs, p, c);
+	command_push(qs, p, c);
 	return c->body;
 }
 
@@ -189,8 +225,10 @@ RP_NOINLINE void publisher_submit_shared(struct rp_queues *qs, struct queue *q,
 		qs, q, request->type, sizeof(*shared), request->age_ns, done, request->token);
 	struct command *c = RP_CONTAINER_OF(shared, struct command, body);
 
-	*shared = (struct shared_body){memory_hold(&qs->memory, qs->memory.input), body.data};
+	shared->buffer = memory_hold(&qs->memory, qs->memory.input);
+	shared->data = body.data;
 	c->is_shared = true;
+	/* The submission has counted only the reference, and the limits apply to the real body. */
 	c->body_bytes = (uint32_t)body.length;
 	q->roles->publisher->bytes += body.length - sizeof(*shared);
 	qs->pending_bytes += body.length - sizeof(*shared);
@@ -216,13 +254,14 @@ uint64_t publisher_pending_bytes(const struct queue *q)
 static void release_waiter(
 	struct rp_queues *qs, struct queue *q, struct throttled_job *job, bool report)
 {
-	struct waiter *w = rp_list_entry(rp_list_pop_front(&job->waiters), struct waiter, link);
+	struct rp_list *oldest = rp_list_pop_front(&job->waiters);
+	struct waiter *w = rp_list_entry(oldest, struct waiter, link);
 
 	/* The chunks have been accepted, regardless of the probe's result. */
 	if (report && w->done)
 		w->done(qs, q, w->token, &(struct rp_queue_result){.status = RP_Q_OK});
 	memory_free(&qs->memory, w, sizeof(*w));
-	work_spend(qs, 2);
+	work_spend(qs, RELEASE_WORK);
 }
 
 static RP_COLD void throttled_job_free(
@@ -234,7 +273,8 @@ static RP_COLD void throttled_job_free(
 	memory_free(&qs->memory, job, sizeof(*job));
 }
 
-static void complete(struct rp_queues *qs, struct queue *q, struct command *c,
+/* Reports a command's result and frees the command. A probe releases its waiters instead. */
+static void command_complete(struct rp_queues *qs, struct queue *q, struct command *c,
 	const struct rp_queue_result *result)
 {
 	if (c->job)
@@ -247,41 +287,71 @@ static void complete(struct rp_queues *qs, struct queue *q, struct command *c,
 /* The result of such a command can be far larger than the command, so credit does not bound it. */
 static bool returns_messages(const struct command *c)
 {
-	return c->type == RP_QUEUE_EXPORT ||
-	       (c->type == RP_QUEUE_GET && c->body_bytes >= sizeof(struct rp_queue_message_ref) &&
-		       !(((const struct rp_queue_message_ref *)body_of(c).data)->flags &
-			       RP_QUEUE_WITHOUT_VALUE)) ||
-	       (c->type == RP_QUEUE_ACK && c->body_bytes >= sizeof(struct rp_queue_ack) &&
-		       (((const struct rp_queue_ack *)body_of(c).data)->flags &
-			       RP_QUEUE_WANT_MESSAGE));
+	if (c->type == RP_QUEUE_GET) {
+		const struct rp_queue_message_ref *ref = (const void *)body_of(c).data;
+
+		return c->body_bytes >= sizeof(*ref) && !(ref->flags & RP_QUEUE_WITHOUT_VALUE);
+	}
+	if (c->type == RP_QUEUE_ACK) {
+		const struct rp_queue_ack *head = (const void *)body_of(c).data;
+
+		return c->body_bytes >= sizeof(*head) && (head->flags & RP_QUEUE_WANT_MESSAGE);
+	}
+	return c->type == RP_QUEUE_EXPORT;
 }
 
-/* Fails the first `count` commands, and ends the session. */
-static RP_COLD void fail(
-	struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
+/* Returns true for a command with which a consumer follows up a message that it was delivered. */
+static bool follows_delivery(const struct command *c)
 {
-	struct publisher *p = q->roles->publisher;
-	uint32_t unknown = RP_MAX(p->sent, p->doubtful);
-
-	p->node = 0;
-	for (uint32_t i = 0; i < RP_MAX(count, unknown); i++) {
-		struct command *c = pop(qs, p);
-		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
-
-		if (result.status == RP_Q_NOT_FOUND && c->claim >= CLAIM_IF_SERVING)
-			result.status =
-				qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
-		/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
-		if (result.status == RP_Q_NOT_FOUND && qs->peer_count > 0 &&
-			(c->type == RP_QUEUE_ACK || c->type == RP_QUEUE_REJECT ||
-				c->type == RP_QUEUE_RETRY || c->type == RP_QUEUE_RESPOND ||
-				(c->type == RP_QUEUE_GET && !returns_messages(c))))
-			result.status = RP_Q_NO_DISPATCHER;
-		COUNT(qs, q, commands_unavailable, result.status != RP_Q_NOT_FOUND);
-		complete(qs, q, c, &result);
+	switch (c->type) {
+	case RP_QUEUE_ACK:
+	case RP_QUEUE_REJECT:
+	case RP_QUEUE_RETRY:
+	case RP_QUEUE_RESPOND:
+		return true;
+	case RP_QUEUE_GET:
+		return !returns_messages(c);
+	default:
+		return false;
 	}
 }
 
+/* Returns the status of a command whose queue has no dispatcher, and will not get one here. */
+static enum rp_qstatus vacant_status(const struct rp_queues *qs, const struct command *c)
+{
+	/* The command would have created the queue, if this node could claim queues. */
+	if (c->claim >= CLAIM_IF_SERVING)
+		return qs->mode == RP_QUEUES_SERVING ? RP_Q_NO_DISPATCHER : RP_Q_STOPPING;
+	/* The arbiter may not know the dispatcher yet, so a consumer must try again. */
+	if (qs->peer_count > 0 && follows_delivery(c))
+		return RP_Q_NO_DISPATCHER;
+	return RP_Q_NOT_FOUND;
+}
+
+/*
+ * Ends the session, and fails the first `count` commands with `status`. Every outstanding command
+ * fails too, with an unknown outcome, because no other session may repeat such a command.
+ */
+static RP_COLD void fail_commands(
+	struct rp_queues *qs, struct queue *q, uint32_t count, enum rp_qstatus status)
+{
+	struct publisher *p = q->roles->publisher;
+	uint32_t unknown = outstanding_count(p);
+
+	p->node = 0;
+	for (uint32_t i = 0; i < RP_MAX(count, unknown); i++) {
+		struct command *c = command_pop(qs, p);
+		struct rp_queue_result result = {.status = i < unknown ? RP_Q_UNREACHABLE : status};
+
+		if (result.status == RP_Q_NOT_FOUND)
+			result.status = vacant_status(qs, c);
+		if (result.status != RP_Q_NOT_FOUND)
+			COUNT(qs, q, commands_unavailable, 1);
+		command_complete(qs, q, c, &result);
+	}
+}
+
+/* Makes the next step send all commands again, addressed by the queue's name. */
 static void rewind_unsent(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
@@ -298,7 +368,7 @@ void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 
 	if (!p || p->node != node)
 		return;
-	p->doubtful = RP_MAX(p->doubtful, p->sent);
+	p->doubtful = outstanding_count(p);
 	rewind_unsent(qs, q);
 }
 
@@ -308,57 +378,72 @@ void publisher_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 static RP_COLD struct rp_span chunk_key(const struct command *c)
 {
 	struct rp_span body = body_of(c);
-	const struct rp_queue_publish *publish;
-	const struct rp_queue_respond *respond;
-	struct rp_batch_summary summary;
 
-	if (c->type == RP_QUEUE_RESPOND && (respond = span_take(&body, sizeof(*respond))))
-		return (struct rp_span){body.data, RP_MIN(body.length, (size_t)respond->key_bytes)};
-	if (c->type == RP_QUEUE_PUBLISH && (publish = span_take(&body, sizeof(*publish))) &&
-		publish->count > 0 && rp_batch_check(body, publish->count, &summary))
-		return rp_message_read(body.data).key;
+	if (c->type == RP_QUEUE_RESPOND) {
+		const struct rp_queue_respond *head = span_take(&body, sizeof(*head));
+
+		if (head)
+			return (struct rp_span){
+				body.data, RP_MIN(body.length, (size_t)head->key_bytes)};
+	} else if (c->type == RP_QUEUE_PUBLISH) {
+		/* A worker may also publish its chunks to the reply queue, under the job's key. */
+		const struct rp_queue_publish *head = span_take(&body, sizeof(*head));
+		struct rp_batch_summary summary;
+
+		if (head && head->count > 0 && rp_batch_check(body, head->count, &summary))
+			return rp_message_read(body.data).key;
+	}
 	return (struct rp_span){0};
 }
 
+/* Adds a probe to the next round of probes. The rounds back off until a new job is throttled. */
 static void probe_later(struct rp_queues *qs, struct publisher *p, struct command *c)
 {
 	if (rp_list_empty(&p->throttled) || p->probe_backoff_ns == 0) {
-		p->probe_backoff_ns =
-			RP_MIN(RP_MAX(2 * p->probe_backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+		p->probe_backoff_ns = backoff_after(p->probe_backoff_ns);
 		p->probe_ns = qs->now_ns + p->probe_backoff_ns;
 	}
 	rp_list_push_back(&p->throttled, &c->link);
 	p->check_ns = RP_MIN(p->check_ns, p->probe_ns);
 }
 
-/* Replaces accepted chunks by a waiter, and makes sure that their job has a probe. */
-static RP_COLD void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
+/* Returns the throttled job with a key. A new job gets its probe. */
+static struct throttled_job *throttled_job_get(
+	struct rp_queues *qs, struct publisher *p, struct rp_span key)
 {
-	const struct rp_span key = chunk_key(c);
 	const struct rp_queue_job_ref ref = {.key_bytes = (uint8_t)key.length};
 	uint64_t hash = rp_hash(&qs->config.hash_key, key.data, key.length);
 	struct rp_hmap_node *n = rp_hmap_find(&p->throttled_jobs, hash);
-	struct throttled_job *job = n ? RP_CONTAINER_OF(n, struct throttled_job, by_key) : NULL;
+	struct throttled_job *job;
+	struct command *probe;
+
+	if (n)
+		return RP_CONTAINER_OF(n, struct throttled_job, by_key);
+	job = memory_alloc(&qs->memory, sizeof(*job));
+	rp_list_init(&job->waiters);
+	rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
+
+	probe = command_new(qs, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length), NULL, 0);
+	probe->job = job;
+	memcpy(probe->body, &ref, sizeof(ref));
+	rp_span_write(probe->body + sizeof(ref), key);
+	p->probe_backoff_ns = 0;
+	probe_later(qs, p, probe);
+	return job;
+}
+
+/* Frees a command whose chunks were accepted, and postpones its result as a waiter. */
+static RP_COLD void throttle(struct rp_queues *qs, struct publisher *p, struct command *c)
+{
 	struct waiter *w = memory_alloc(&qs->memory, sizeof(*w));
+	struct throttled_job *job = throttled_job_get(qs, p, chunk_key(c));
 
-	if (!job) {
-		struct command *probe = command_new(
-			qs, RP_QUEUE_JOB_PROBE, (uint32_t)(sizeof(ref) + key.length), NULL, 0);
-
-		job = probe->job = memory_alloc(&qs->memory, sizeof(*job));
-		rp_list_init(&job->waiters);
-		rp_hmap_add(&p->throttled_jobs, &job->by_key, hash);
-		memcpy(probe->body, &ref, sizeof(ref));
-		rp_span_write(probe->body + sizeof(ref), key);
-		p->probe_backoff_ns = 0;
-		probe_later(qs, p, probe);
-	}
 	*w = (struct waiter){.done = c->done, .token = c->token};
 	rp_list_push_back(&job->waiters, &w->link);
 	command_free(qs, c);
 }
 
-/* Repeats a probe if the requester is still behind, or if the budget leaves waiters unreleased. */
+/* Handles the result of a probe, which says whether the job's requester is still behind. */
 static RP_COLD void on_probed(struct rp_queues *qs, struct queue *q, struct command *c, bool behind)
 {
 	const struct rp_list *waiters = &c->job->waiters;
@@ -367,17 +452,30 @@ static RP_COLD void on_probed(struct rp_queues *qs, struct queue *q, struct comm
 		probe_later(qs, q->roles->publisher, c);
 		return;
 	}
-	for (unsigned i = 0; !rp_list_empty(waiters) && (i < RELEASES_MIN || work_is_left(qs)); i++)
+	for (unsigned released = 0; !rp_list_empty(waiters); released++) {
+		if (released >= RELEASES_MIN && !work_is_left(qs)) {
+			/* The result of a further probe releases the remaining waiters. */
+			command_push(qs, q->roles->publisher, c);
+			return;
+		}
 		release_waiter(qs, q, c->job, true);
-	if (rp_list_empty(waiters))
-		complete(qs, q, c, NULL);
-	else
-		push(qs, q->roles->publisher, c);
+	}
+	command_complete(qs, q, c, NULL);
 }
 
+/* Returns the number of messages that a command has published, if the command has succeeded. */
+static uint32_t published_count(const struct command *c)
+{
+	if (c->type == RP_QUEUE_PUBLISH && c->body_bytes >= sizeof(struct rp_queue_publish))
+		return ((const struct rp_queue_publish *)body_of(c).data)->count;
+	return c->type == RP_QUEUE_PUBLISH_ONCE ? 1 : 0;
+}
+
+/* Handles the result of the first command. */
 static void on_result(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_result *in = f->fixed;
+	bool requester_is_behind = in->flags & FRAME_RESULT_THROTTLED;
 	struct publisher *p = q->roles->publisher;
 	struct rp_queue_result result = {
 		.status = in->status < RP_QSTATUS_COUNT ? in->status : RP_Q_INVALID,
@@ -386,27 +484,26 @@ static void on_result(struct rp_queues *qs, struct queue *q, const struct frame 
 		.first_id = in->first_id,
 		.data = f->rest,
 	};
-	struct command *c = pop(qs, p);
+	struct command *c = command_pop(qs, p);
 
 	p->backoff_ns = 0;
+	/* An earlier dispatcher may still answer a doubtful command, with an id of its own. */
 	if (f->node == p->node)
 		p->remote_id = in->from;
-	if (c->type == RP_QUEUE_PUBLISH && result.status == RP_Q_OK &&
-		c->body_bytes >= sizeof(struct rp_queue_publish))
-		result.published = ((const struct rp_queue_publish *)body_of(c).data)->count;
-	if (c->type == RP_QUEUE_PUBLISH_ONCE && result.status == RP_Q_OK)
-		result.published = 1;
+	if (result.status == RP_Q_OK)
+		result.published = published_count(c);
 	if (c->job)
-		on_probed(qs, q, c, in->flags & FRAME_RESULT_THROTTLED);
-	else if ((in->flags & FRAME_RESULT_THROTTLED) && chunk_key(c).length > 0)
+		on_probed(qs, q, c, requester_is_behind);
+	else if (requester_is_behind && chunk_key(c).length > 0)
 		throttle(qs, p, c);
 	else
-		complete(qs, q, c, &result);
+		command_complete(qs, q, c, &result);
 	/* The step of a durable queue depends on the number of pending commands. */
 	if (p->count > p->sent || !rp_list_empty(&p->throttled) || q->durable)
 		queue_wake(qs, q);
 }
 
+/* Handles a node's refusal to execute the first command, and therefore all later ones. */
 static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const struct frame *f)
 {
 	const struct frame_redirect *in = f->fixed;
@@ -414,25 +511,40 @@ static RP_COLD void on_redirect(struct rp_queues *qs, struct queue *q, const str
 
 	if (f->node != p->node || p->sent == 0)
 		return;
-	/* A node may execute a later copy of a resent command after refusing an earlier copy. */
-	if (p->doubtful > 0)
-		p->doubtful = RP_MAX(p->doubtful, p->sent);
-	else
+	if (p->doubtful > 0) {
+		/* A node may execute a later copy of a resent command after refusing an earlier. */
+		p->doubtful = outstanding_count(p);
+	} else {
+		/* No command has been executed, so the commands can start a new session. */
 		p->node = 0;
+	}
 	rewind_unsent(qs, q);
-	if (in->reason == REDIRECT_MOVED && in->epoch <= RP_EPOCH_MAX)
-		ownership_learn(qs, q, in->epoch, in->node);
-	else if (in->reason == REDIRECT_VACANT && in->epoch <= RP_EPOCH_MAX)
-		ownership_vacate(qs, q, in->epoch, f->node);
-	else if (in->reason == REDIRECT_NO_SESSION)
-		fail(qs, q, 0, RP_Q_UNREACHABLE);
-	else if (in->reason == REDIRECT_ISOLATED)
-		fail(qs, q, p->count, RP_Q_APART);
-	else if (in->reason == REDIRECT_FEW_COPIES)
-		fail(qs, q, p->count, RP_Q_FEW_COPIES);
+	switch (in->reason) {
+	case REDIRECT_MOVED:
+		if (in->epoch <= RP_EPOCH_MAX)
+			ownership_learn(qs, q, in->epoch, in->node);
+		break;
+	case REDIRECT_VACANT:
+		if (in->epoch <= RP_EPOCH_MAX)
+			ownership_vacate(qs, q, in->epoch, f->node);
+		break;
+	case REDIRECT_NO_SESSION:
+		/* Only the doubtful commands fail. */
+		fail_commands(qs, q, 0, RP_Q_UNREACHABLE);
+		break;
+	case REDIRECT_ISOLATED:
+		fail_commands(qs, q, p->count, RP_Q_APART);
+		break;
+	case REDIRECT_FEW_COPIES:
+		fail_commands(qs, q, p->count, RP_Q_FEW_COPIES);
+		break;
+	default:
+		/* The other reasons only need the resend. */
+		break;
+	}
 	/* The first redirect is followed at once. */
 	p->send_after_ns = qs->now_ns + p->backoff_ns;
-	p->backoff_ns = RP_MIN(RP_MAX(2 * p->backoff_ns, BACKOFF_NS_MIN), BACKOFF_NS_MAX);
+	p->backoff_ns = backoff_after(p->backoff_ns);
 }
 
 void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct frame *f)
@@ -441,8 +553,10 @@ void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 	const struct frame_redirect *in = f->fixed;
 	struct publisher *p = q->roles->publisher;
 
-	if (!p || !p->node || in->session != p->session || in->sequence != p->answered ||
-		RP_MAX(p->sent, p->doubtful) == 0)
+	if (!p || !p->node || outstanding_count(p) == 0)
+		return;
+	/* Only the first command can be answered. Any other frame is a duplicate or is stale. */
+	if (in->session != p->session || in->sequence != p->answered)
 		return;
 	if (f->type == FRAME_RESULT)
 		on_result(qs, q, f);
@@ -452,63 +566,84 @@ void publisher_on_frame(struct rp_queues *qs, struct queue *q, const struct fram
 
 /* ---- Sending ---- */
 
+/* Directs the commands to another node. */
 static void retarget(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	struct publisher *p = q->roles->publisher;
 
+	RP_ASSERT(p->sent == 0);
 	p->node = node;
 	p->remote_id = 0;
-	p->session_epoch = p->doubtful > 0 ? 0 : q->epoch;
-	if (p->doubtful == 0) {
-		p->session = next_serial(qs);
-		p->answered = 1;
+	if (p->doubtful > 0) {
+		/* Doubtful commands keep their session, which the node must have inherited. */
+		p->session_epoch = 0;
+		return;
 	}
+	p->session = next_serial(qs);
+	p->session_epoch = q->epoch;
+	p->answered = 1;
 }
 
-static bool may_send(struct rp_queues *qs, struct queue *q)
+/* Sends the command `unsent`. `name` is the queue's name, or is empty if `remote_id` is known. */
+static void send_command(struct rp_queues *qs, struct queue *q, struct rp_span name)
 {
-	const struct publisher *p = q->roles->publisher;
+	struct publisher *p = q->roles->publisher;
+	struct command *c = command_of(p->unsent);
+	struct frame_command *out;
+	uint8_t flags = 0;
 
-	return p->unsent != &p->commands &&
-	       (p->sent < READ_WINDOW || !returns_messages(command_of(p->unsent))) &&
-	       !(command_of(p->unsent)->is_shared ? queue_congested_large(qs, q, p->node)
-						  : queue_congested(qs, q, p->node));
+	if (c->is_shared) {
+		out = frame_send_shared(qs, p->node, queue_hash(q), c->type, p->remote_id, name,
+			sizeof(*out), shared_of(c)->buffer, body_of(c));
+	} else {
+		out = frame_send_raw(qs, p->node, queue_hash(q), c->type, p->remote_id, name,
+			sizeof(*out) + c->body_bytes);
+		memcpy(out + 1, c->body, c->body_bytes);
+	}
+	/* The timeout restarts, so that a long congestion does not leave the outcome unknown. */
+	if (!c->was_sent) {
+		c->was_sent = true;
+		c->age_ns += qs->now_ns - c->submitted_ns;
+		c->submitted_ns = qs->now_ns;
+	}
+	if (p->sent < p->doubtful)
+		flags |= FRAME_COMMAND_DOUBTFUL;
+	if (q->durable)
+		flags |= FRAME_COMMAND_DURABLE;
+	*out = (struct frame_command){
+		.from = q->id,
+		.session = p->session,
+		.sequence = p->answered + p->sent,
+		.answered = p->answered,
+		.age_ns = c->age_ns + qs->now_ns - c->submitted_ns,
+		.hash = queue_hash(q),
+		.epoch = q->epoch,
+		.session_epoch = p->session_epoch,
+		.flags = flags,
+	};
+	p->unsent = p->unsent->next;
+	p->sent++;
 }
 
+/* Sends the unsent commands in order, until one has to wait for results or for the stream. */
 static void send_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	struct rp_span name = p->remote_id ? (struct rp_span){0} : queue_name(q);
 
-	for (; may_send(qs, q); p->unsent = p->unsent->next, p->sent++) {
-		struct command *c = command_of(p->unsent);
-		struct frame_command *out =
-			c->is_shared ? frame_send_shared(qs, p->node, queue_hash(q), c->type,
-					       p->remote_id, name, sizeof(*out),
-					       shared_of(c)->buffer, body_of(c))
-				     : frame_send_raw(qs, p->node, queue_hash(q), c->type,
-					       p->remote_id, name, sizeof(*out) + c->body_bytes);
+	while (p->unsent != &p->commands) {
+		const struct command *c = command_of(p->unsent);
+		bool is_congested;
 
-		/* A long wait for a congested stream must not leave the outcome unknown. */
-		if (!c->was_sent) {
-			c->was_sent = true;
-			c->age_ns += qs->now_ns - c->submitted_ns;
-			c->submitted_ns = qs->now_ns;
-		}
-		*out = (struct frame_command){
-			.from = q->id,
-			.session = p->session,
-			.sequence = p->answered + p->sent,
-			.answered = p->answered,
-			.age_ns = c->age_ns + qs->now_ns - c->submitted_ns,
-			.hash = queue_hash(q),
-			.epoch = q->epoch,
-			.session_epoch = p->session_epoch,
-			.flags = (p->sent < p->doubtful ? FRAME_COMMAND_DOUBTFUL : 0) |
-				 (q->durable ? FRAME_COMMAND_DURABLE : 0),
-		};
-		if (!c->is_shared)
-			memcpy(out + 1, c->body, c->body_bytes);
+		if (p->sent >= READ_WINDOW && returns_messages(c))
+			return;
+		if (c->is_shared)
+			is_congested = queue_congested_large(qs, q, p->node);
+		else
+			is_congested = queue_congested(qs, q, p->node);
+		if (is_congested)
+			return;
+		send_command(qs, q, name);
 	}
 }
 
@@ -525,39 +660,47 @@ static bool route_is_local(const struct rp_queues *qs, const struct queue *q)
 	       !journal_routes(qs, q);
 }
 
+/* Returns the strongest reason that a waiting command has for claiming the queue. */
+static enum claim strongest_claim(const struct queue *q)
+{
+	const struct publisher *p = q->roles->publisher;
+	enum claim need = CLAIM_ALWAYS;
+
+	/* An inbox may be created only by the node of the inbox's requester. */
+	if (q->is_inbox && rp_list_empty(&q->roles->subscriptions))
+		return CLAIM_NEVER;
+	while (need > CLAIM_NEVER && p->claims[need] == 0)
+		need--;
+	return need;
+}
+
 /* Points the session at the dispatcher. Returns false if the commands must wait or have failed. */
 static bool route_commands(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
-	enum claim need = p->claims[CLAIM_ALWAYS]	? CLAIM_ALWAYS
-			  : p->claims[CLAIM_IF_SERVING] ? CLAIM_IF_SERVING
-			  : p->claims[CLAIM_IF_LOST]	? CLAIM_IF_LOST
-							: CLAIM_NEVER;
-	uint64_t node;
+	enum claim need = strongest_claim(q);
 	enum rp_qstatus refusal = RP_Q_NO_DISPATCHER;
 	enum route route = ROUTE_MEMORY;
+	uint64_t node;
+	bool keeps_node;
 
-	/* An inbox may be created only by the node of the inbox's requester. */
-	if (q->is_inbox && rp_list_empty(&q->roles->subscriptions))
-		need = CLAIM_NEVER;
 	if (journal_routes(qs, q))
 		route = qs->journal->route(qs, q, need, &node, &refusal);
 	if (route == ROUTE_MEMORY)
 		route = ownership_route(qs, q, need, &node);
-
-	/*
-	 * No command goes to another node until the present node has answered or redirected its
-	 * commands.
-	 */
-	if (route == ROUTE_WAIT || (p->sent > 0 && (route != ROUTE_FOUND || node != p->node)))
+	if (route == ROUTE_WAIT)
+		return false;
+	/* No command goes elsewhere until the present node has answered or redirected its share. */
+	keeps_node = route == ROUTE_FOUND && node == p->node;
+	if (p->sent > 0 && !keeps_node)
 		return false;
 	if (route != ROUTE_FOUND) {
-		fail(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : refusal);
+		fail_commands(qs, q, p->count, route == ROUTE_VACANT ? RP_Q_NOT_FOUND : refusal);
 		return false;
 	}
 	if (!queue_reaches(qs, q, node))
 		return false;
-	if (node != p->node)
+	if (!keeps_node)
 		retarget(qs, q, node);
 	return true;
 }
@@ -568,6 +711,7 @@ bool publisher_may_be_skipped(const struct rp_queues *qs, const struct queue *q)
 	       publisher_pending(q) == 0;
 }
 
+/* Frees an idle publisher, and lets the dispatcher forget the session early. */
 static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
@@ -581,18 +725,21 @@ static RP_COLD void close_idle(struct rp_queues *qs, struct queue *q)
 	publisher_free(qs, q);
 }
 
-/* Does the work that depends on time. Returns false if the publisher was idle and is freed. */
-static RP_COLD bool run_deadlines(struct rp_queues *qs, struct queue *q)
+/* Does the work that depends on time. An idle publisher is freed. */
+static RP_COLD void run_deadlines(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
 	uint64_t timeout_ns = 2 * qs->config.dead_after_ns;
-	struct rp_list *n;
 
-	while (qs->now_ns >= p->probe_ns && (n = rp_list_pop_front(&p->throttled)))
-		push(qs, p, command_of(n));
+	while (qs->now_ns >= p->probe_ns && !rp_list_empty(&p->throttled)) {
+		struct rp_list *probe = rp_list_pop_front(&p->throttled);
+
+		command_push(qs, p, command_of(probe));
+	}
 	while (p->count > 0 &&
 		qs->now_ns - command_of(p->commands.next)->submitted_ns >= timeout_ns)
-		fail(qs, q, 1, RP_Q_NO_DISPATCHER);
+		fail_commands(qs, q, 1, RP_Q_NO_DISPATCHER);
+
 	/* This bound covers the commands that are submitted or answered before the next check. */
 	p->check_ns = qs->now_ns + RP_MIN(timeout_ns, IDLE_NS);
 	if (!rp_list_empty(&p->throttled))
@@ -604,36 +751,54 @@ static RP_COLD bool run_deadlines(struct rp_queues *qs, struct queue *q)
 		p->check_ns = RP_MIN(p->check_ns, p->used_ns + IDLE_NS);
 	} else if (rp_list_empty(&p->throttled)) {
 		close_idle(qs, q);
-		return false;
 	}
-	return true;
 }
 
 void publisher_step(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
+	bool is_routed;
 
-	if (qs->now_ns >= p->check_ns && !run_deadlines(qs, q))
-		return;
+	if (qs->now_ns >= p->check_ns) {
+		run_deadlines(qs, q);
+		if (!q->roles->publisher)
+			return;
+	}
 	queue_wake_by(qs, q, p->check_ns);
-	if (p->count > p->sent && qs->now_ns < p->send_after_ns)
+	if (p->sent == p->count)
+		return;
+	if (qs->now_ns < p->send_after_ns) {
 		queue_wake_by(qs, q, p->send_after_ns);
-	else if (p->count > p->sent && (route_is_local(qs, q) || route_commands(qs, q)))
+		return;
+	}
+	is_routed = route_is_local(qs, q);
+	if (!is_routed)
+		is_routed = route_commands(qs, q);
+	if (is_routed)
 		send_commands(qs, q);
+}
+
+/* Frees a list of commands without reporting their results. */
+static void commands_free(struct rp_queues *qs, struct queue *q, struct rp_list *list)
+{
+	while (!rp_list_empty(list)) {
+		struct rp_list *n = rp_list_pop_front(list);
+		struct command *c = command_of(n);
+
+		if (c->job)
+			throttled_job_free(qs, q, c->job, false);
+		command_free(qs, c);
+	}
 }
 
 void publisher_free(struct rp_queues *qs, struct queue *q)
 {
 	struct publisher *p = q->roles->publisher;
-	struct rp_list *n;
 
 	if (!p)
 		return;
-	while ((n = rp_list_pop_front(&p->commands)) || (n = rp_list_pop_front(&p->throttled))) {
-		if (command_of(n)->job)
-			throttled_job_free(qs, q, command_of(n)->job, false);
-		command_free(qs, command_of(n));
-	}
+	commands_free(qs, q, &p->commands);
+	commands_free(qs, q, &p->throttled);
 	rp_hmap_free(&p->throttled_jobs);
 	memory_free(&qs->memory, p, sizeof(*p));
 	q->roles->publisher = NULL;

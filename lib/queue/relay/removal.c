@@ -8,6 +8,7 @@
 /* A larger age in a frame is not plausible, and must not be taken for RP_NEVER. */
 #define REMOVAL_AGE_NS_MAX (1ull << 61)
 
+/* A removal is both on rp_queues.removals and in .removals_by_name. A name has one at most. */
 struct removal {
 	struct rp_list link;
 	struct rp_hmap_node by_name;
@@ -22,9 +23,12 @@ static struct removal *removal_find(const struct rp_queues *qs, struct rp_span n
 {
 	uint64_t key = rp_hash(&qs->config.hash_key, name.data, name.length);
 	struct rp_hmap_node *n = rp_hmap_find(&qs->removals_by_name, key);
-	struct removal *r = n ? RP_CONTAINER_OF(n, struct removal, by_name) : NULL;
+	struct removal *r;
 
-	return r && rp_span_equal((struct rp_span){r->name, r->name_bytes}, name) ? r : NULL;
+	if (!n)
+		return NULL;
+	r = RP_CONTAINER_OF(n, struct removal, by_name);
+	return rp_span_equal((struct rp_span){r->name, r->name_bytes}, name) ? r : NULL;
 }
 
 static struct removal *removal_oldest(const struct rp_queues *qs)
@@ -41,13 +45,17 @@ static void removal_free(struct rp_queues *qs, struct removal *r)
 	memory_free(&qs->memory, r, sizeof(*r) + r->name_bytes);
 }
 
+/* Remembers a removal, which replaces an earlier one of the queue, or the oldest in a full table.
+ */
 static struct removal *removal_new(
 	struct rp_queues *qs, struct rp_span name, struct frame_removed when)
 {
 	struct removal *r = removal_find(qs, name);
 
-	if (r || qs->removals_by_name.count == REMOVALS_MAX)
-		removal_free(qs, r ?: removal_oldest(qs));
+	if (r)
+		removal_free(qs, r);
+	else if (qs->removals_by_name.count == REMOVALS_MAX)
+		removal_free(qs, removal_oldest(qs));
 	r = memory_alloc(&qs->memory, sizeof(*r) + name.length);
 	*r = (struct removal){.wall_ns = when.wall_ns,
 		.at_ns = qs->now_ns - when.age_ns,
@@ -61,15 +69,17 @@ static struct removal *removal_new(
 	return r;
 }
 
+/* Sends a removal to a peer, unless the zone policy keeps the queue from that peer. */
 static void removal_send(struct rp_queues *qs, const struct removal *r, uint64_t node)
 {
 	const struct rp_span name = {r->name, r->name_bytes};
+	struct frame_removed *out;
 
-	if (!qs->zones || !qs->ops->isolated(qs->ctx, name, node))
-		*(struct frame_removed *)frame_send_raw(qs, node,
-			rp_queue_hash(name.data, name.length), FRAME_REMOVED, 0, name,
-			sizeof(struct frame_removed)) =
-			(struct frame_removed){r->wall_ns, qs->now_ns - r->at_ns};
+	if (qs->zones && qs->ops->isolated(qs->ctx, name, node))
+		return;
+	out = frame_send_raw(qs, node, rp_queue_hash(name.data, name.length), FRAME_REMOVED, 0,
+		name, sizeof(*out));
+	*out = (struct frame_removed){.wall_ns = r->wall_ns, .age_ns = qs->now_ns - r->at_ns};
 }
 
 void removal_add(struct rp_queues *qs, struct rp_span name)
@@ -89,9 +99,15 @@ uint64_t removal_on_frame(struct rp_queues *qs, const struct frame *f)
 	int64_t wall_age_ns = (int64_t)(qs->now_ns + (uint64_t)qs->wall_offset_ns - when.wall_ns);
 	const struct removal *known = removal_find(qs, f->name);
 
-	/* A later message seems older only if the frame was delayed and this clock is behind. */
+	if (known && known->wall_ns >= when.wall_ns)
+		return RP_NEVER;
+	/*
+	 * The frame's age omits the time in transit, and the wall clocks may differ. With the
+	 * larger age, a later message is dropped only if the frame was delayed and this clock is
+	 * behind.
+	 */
 	when.age_ns = RP_MAX(when.age_ns, (uint64_t)RP_MAX(wall_age_ns, 0));
-	if ((known && known->wall_ns >= when.wall_ns) || when.age_ns > REMOVAL_AGE_NS_MAX)
+	if (when.age_ns > REMOVAL_AGE_NS_MAX)
 		return RP_NEVER;
 	removal_new(qs, f->name, when);
 	return when.age_ns;
@@ -104,10 +120,16 @@ uint64_t removal_age_ns(const struct rp_queues *qs, struct rp_span name)
 	return r ? qs->now_ns - r->at_ns : RP_NEVER;
 }
 
+/* Returns true if no node can have missed a removal any longer. */
+static bool removal_is_obsolete(const struct rp_queues *qs, const struct removal *r)
+{
+	/* A partition takes dead_after_ns to be noticed. */
+	return qs->split_left_ns == 0 && qs->now_ns - r->learned_ns > 2 * qs->config.dead_after_ns;
+}
+
 void removals_step(struct rp_queues *qs)
 {
 	const struct rp_list *n;
-	struct removal *r;
 
 	for (struct peer *p = qs->peers; p < qs->peers + qs->peer_count; p++) {
 		if (!p->reachable || p->knows_removals)
@@ -116,12 +138,13 @@ void removals_step(struct rp_queues *qs)
 		rp_list_foreach (n, &qs->removals)
 			removal_send(qs, rp_list_entry(n, struct removal, link), p->node);
 	}
-	/* A partition takes dead_after_ns to be noticed. */
-	while ((r = removal_oldest(qs)) && qs->split_left_ns == 0 &&
-		qs->now_ns - r->learned_ns > 2 * qs->config.dead_after_ns)
+	for (struct removal *r = removal_oldest(qs); r; r = removal_oldest(qs)) {
+		if (!removal_is_obsolete(qs, r)) {
+			sweep_soon(qs);
+			return;
+		}
 		removal_free(qs, r);
-	if (r)
-		sweep_soon(qs);
+	}
 }
 
 void removals_fini(struct rp_queues *qs)

@@ -4,35 +4,65 @@
 
 #include <errno.h>
 
+#include <base/util/assert.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
 
 #define ATTACH_RETRY_NS (100 * RP_NS_PER_MS)
+/* Credit is sent to the dispatcher once this much has accumulated. */
+#define CREDIT_BATCH_BYTES (CONSUMER_WINDOW_BYTES / 4)
+/* A blocked subscription is checked this many times within dead_after_ns. */
+#define BLOCKED_CHECKS 4
 
 enum subscription_state {
 	SUBSCRIPTION_ATTACHING, /* The attach command has no result yet. */
 	SUBSCRIPTION_WAITING,	/* The attach command has failed, and will be repeated. */
 	SUBSCRIPTION_ATTACHED,
-	SUBSCRIPTION_RECALLING, /* The client does not read, and the owner is dropping its events.
-				 */
+	SUBSCRIPTION_RECALLING, /* The client does not read, so the owner is dropping events. */
 	SUBSCRIPTION_BLOCKED, /* The dropped events are returned, and the client is still behind. */
 	SUBSCRIPTION_CLOSED,  /* The client has gone. Only its record is still to be updated. */
+	SUBSCRIPTION_STATE_COUNT
+};
+
+/* The states that may follow each state. A new subscription is attaching. */
+static const bool subscription_transitions[SUBSCRIPTION_STATE_COUNT][SUBSCRIPTION_STATE_COUNT] = {
+	[SUBSCRIPTION_ATTACHING][SUBSCRIPTION_ATTACHING] = true, /* A newer attach has begun. */
+	[SUBSCRIPTION_ATTACHING][SUBSCRIPTION_WAITING] = true,
+	[SUBSCRIPTION_ATTACHING][SUBSCRIPTION_ATTACHED] = true,
+	[SUBSCRIPTION_ATTACHING][SUBSCRIPTION_CLOSED] = true,
+	[SUBSCRIPTION_WAITING][SUBSCRIPTION_ATTACHING] = true,
+	[SUBSCRIPTION_WAITING][SUBSCRIPTION_CLOSED] = true,
+	[SUBSCRIPTION_ATTACHED][SUBSCRIPTION_ATTACHING] = true,
+	[SUBSCRIPTION_ATTACHED][SUBSCRIPTION_RECALLING] = true,
+	[SUBSCRIPTION_ATTACHED][SUBSCRIPTION_CLOSED] = true,
+	[SUBSCRIPTION_RECALLING][SUBSCRIPTION_BLOCKED] = true,
+	[SUBSCRIPTION_RECALLING][SUBSCRIPTION_CLOSED] = true,
+	[SUBSCRIPTION_BLOCKED][SUBSCRIPTION_ATTACHING] = true,
+	[SUBSCRIPTION_BLOCKED][SUBSCRIPTION_CLOSED] = true,
 };
 
 /* An event that the owner could not take yet. */
-struct held_event {
+struct queued_event {
 	struct rp_list link;
 	struct rp_buffer *buffer; /* Contains `rest`, or is NULL if `rest` is a copy in `bytes`. */
 	struct rp_span rest;
-	uint32_t size;
+	uint32_t size; /* The size of the allocation. */
 	uint8_t type;
-	uint8_t bytes[]; /* Begins with the frame's bytes before `rest`; see pass(). */
+	uint8_t bytes[]; /* Begins with the frame's bytes before `rest`; see pass_event(). */
 };
 
+/*
+ * An event is first *passed* to the engine's owner, and later *written* to the client's socket.
+ *
+ * - A subscription has a handle, and counts against its quota, unless it is closed.
+ * - `queued` is empty unless the subscription is attached. The subscription is on
+ *   rp_queues.backpressured exactly while `queued` is not empty.
+ * - `written_event` is at most `passed_event`, unless a dispatcher has restarted the numbering.
+ */
 struct subscription {
-	struct rp_list link;
-	struct rp_list stalled;
+	struct rp_list link;	      /* A place on roles.subscriptions. */
+	struct rp_list backpressured; /* A place on rp_queues.backpressured, or on no list. */
 	struct rp_hmap_node by_id, by_handle;
 	struct timer timer;
 	struct queue *queue;
@@ -46,20 +76,49 @@ struct subscription {
 	bool disconnected; /* The client, and not this node, has closed the subscription. */
 	uint8_t drain;	   /* An enum drain_state. */
 	uint64_t opened_ns;
-	uint64_t attach_id;
-	uint64_t node;	   /* The dispatcher of the present attach, or 0 while that is unknown. */
-	uint64_t since_ns; /* The start of the wait for a dispatcher, or for the client to read. */
-	struct rp_list held;
+	uint64_t attach_id; /* by_id.key, and a serial number that each attach increments. */
+	uint64_t node;	    /* The dispatcher of the present attach, or 0 while that is unknown. */
+	uint64_t since_ns;  /* The start of the wait for a dispatcher, or for the client to read. */
+	struct rp_list queued; /* The struct queued_event, in order. */
 
 	uint64_t next_event; /* The revision to resume from: the last event passed on, plus one. */
 	uint64_t passed_event, written_event;
-	uint64_t report_event; /* The dispatcher must hear when this event is written. */
-	/* Credit returns in two steps: `mark_bytes` at `mark_event`, then `later_bytes`. */
+	uint64_t report_event; /* The dispatcher must be notified when this event is written. */
+	/*
+	 * The size of the passed events becomes credit when the events are written. Two sums
+	 * replace a size for each event: `mark_bytes` for the events up to `mark_event`, and
+	 * `later_bytes` for the rest. `credit_bytes` is the credit that has not been sent to the
+	 * dispatcher yet.
+	 */
 	uint64_t mark_event, mark_bytes, later_bytes, credit_bytes;
 	uint64_t deliveries;
 	struct rp_client_info client;
 	struct tree_node by_uuid;
 };
+
+static void subscription_set_state(struct subscription *sub, enum subscription_state state)
+{
+	RP_ASSERT(subscription_transitions[sub->state][state]);
+	sub->state = state;
+}
+
+/* Returns true if a subscription has yet to find a dispatcher that accepts the attach. */
+static bool awaits_dispatcher(const struct subscription *sub)
+{
+	return sub->state == SUBSCRIPTION_ATTACHING || sub->state == SUBSCRIPTION_WAITING;
+}
+
+/* Returns true if every passed event is written. */
+static bool is_caught_up(const struct subscription *sub)
+{
+	return sub->written_event >= sub->passed_event;
+}
+
+/* Returns true if an event has arrived from the dispatcher, but has not reached the client. */
+static bool is_behind(const struct subscription *sub)
+{
+	return !is_caught_up(sub) || !rp_list_empty(&sub->queued);
+}
 
 static struct subscription *subscription_of(const struct rp_list *n)
 {
@@ -73,6 +132,7 @@ static struct subscription *find_by_handle(const struct rp_queues *qs, uint64_t 
 	return n ? RP_CONTAINER_OF(n, struct subscription, by_handle) : NULL;
 }
 
+/* Returns the subscription that has made an attach. The attach need not be the latest. */
 static struct subscription *find_by_attach(const struct rp_queues *qs, uint64_t attach_id)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&qs->subscriptions, attach_id & ~ATTACH_SERIAL_MASK);
@@ -82,32 +142,38 @@ static struct subscription *find_by_attach(const struct rp_queues *qs, uint64_t 
 
 static bool uuid_before(const struct tree_node *n, const void *uuid)
 {
-	return memcmp(RP_CONTAINER_OF(n, struct subscription, by_uuid)->uuid, uuid, RP_UUID_BYTES) <
-	       0;
+	const struct subscription *sub = RP_CONTAINER_OF(n, struct subscription, by_uuid);
+
+	return memcmp(sub->uuid, uuid, RP_UUID_BYTES) < 0;
 }
 
 static struct subscription *find_by_uuid(const struct queue *q, const uint8_t uuid[RP_UUID_BYTES])
 {
 	struct tree_node *n = tree_seek(q->roles->by_uuid, uuid_before, uuid);
-	struct subscription *sub = n ? RP_CONTAINER_OF(n, struct subscription, by_uuid) : NULL;
+	struct subscription *sub;
 
-	return sub && memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 ? sub : NULL;
+	if (!n)
+		return NULL;
+	sub = RP_CONTAINER_OF(n, struct subscription, by_uuid);
+	return memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 ? sub : NULL;
 }
 
-static void held_free(struct rp_queues *qs, struct held_event *e)
+static void queued_event_free(struct rp_queues *qs, struct queued_event *e)
 {
 	if (e->buffer)
 		memory_unshare(&qs->memory, e->buffer);
 	memory_free(&qs->memory, e, e->size);
 }
 
-static void drop_held(struct rp_queues *qs, struct subscription *sub)
+/* Drops the events that the owner has not taken. The next attach gets those events again. */
+static void drop_queued_events(struct rp_queues *qs, struct subscription *sub)
 {
-	struct rp_list *n;
+	while (!rp_list_empty(&sub->queued)) {
+		struct rp_list *n = rp_list_pop_front(&sub->queued);
 
-	while ((n = rp_list_pop_front(&sub->held)))
-		held_free(qs, rp_list_entry(n, struct held_event, link));
-	rp_list_unlink(&sub->stalled);
+		queued_event_free(qs, rp_list_entry(n, struct queued_event, link));
+	}
+	rp_list_unlink(&sub->backpressured);
 }
 
 /* A subscription counts against its quota while the subscription has a handle. */
@@ -122,8 +188,10 @@ uint32_t subscriber_count_open(const struct queue *q)
 	const struct rp_list *n;
 	uint32_t count = 0;
 
-	rp_list_foreach (n, &q->roles->subscriptions)
-		count += subscription_of(n)->state != SUBSCRIPTION_CLOSED;
+	rp_list_foreach (n, &q->roles->subscriptions) {
+		if (subscription_of(n)->state != SUBSCRIPTION_CLOSED)
+			count++;
+	}
 	return count;
 }
 
@@ -132,7 +200,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	if (sub->state != SUBSCRIPTION_CLOSED)
 		handle_remove(qs, sub);
 	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
-	drop_held(qs, sub);
+	drop_queued_events(qs, sub);
 	rp_list_remove(&sub->link);
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
@@ -141,6 +209,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	memory_free(&qs->memory, sub, sizeof(*sub));
 }
 
+/* Submits RP_QUEUE_DETACH or RP_QUEUE_RETURN. struct frame_detach explains `event` and `how`. */
 static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_queue_command type,
 	uint64_t event, enum rp_queue_close how)
 {
@@ -151,6 +220,7 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
 }
 
+/* Asks the owner to update the consumer's record, if the consumer has one. */
 static void set_presence(
 	struct rp_queues *qs, const struct subscription *sub, enum rp_queue_presence presence)
 {
@@ -163,10 +233,12 @@ static void set_presence(
 		qs->ops->presence(qs->ctx, queue_name(sub->queue), sub->uuid, presence, settings);
 }
 
+/* Notifies the dispatcher that the client has gone. The subscription may be freed. */
 static void subscription_close(
 	struct rp_queues *qs, struct subscription *sub, enum rp_queue_close how)
 {
 	const struct rp_queue_policy *policy = queue_policy(qs, sub->queue);
+	uint64_t resume_ns = policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns;
 
 	send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, how);
 	if (how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED) {
@@ -174,14 +246,15 @@ static void subscription_close(
 		subscription_free(qs, sub);
 		return;
 	}
+	/* The client may resume, so its record stays as it is until the timer fires. */
 	handle_remove(qs, sub);
-	drop_held(qs, sub);
-	sub->state = SUBSCRIPTION_CLOSED;
+	drop_queued_events(qs, sub);
+	subscription_set_state(sub, SUBSCRIPTION_CLOSED);
 	sub->disconnected = how == RP_QUEUE_CLOSE_LOST;
-	queue_timer_set(qs, &sub->timer,
-		qs->now_ns + (policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns));
+	queue_timer_set(qs, &sub->timer, qs->now_ns + resume_ns);
 }
 
+/* Closes a subscription on this node's initiative, and notifies the owner. */
 static RP_COLD void subscription_end(
 	struct rp_queues *qs, struct subscription *sub, enum rp_queue_end why)
 {
@@ -190,18 +263,48 @@ static RP_COLD void subscription_end(
 		why == RP_QUEUE_END_REMOVED ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_EVICTED);
 }
 
-/* ---- Attaching ---- */
+/* ---- Credit ---- */
 
-static bool is_behind(const struct subscription *sub)
+/* Turns the size of the events that are written by now into credit. */
+static void collect_credit(struct subscription *sub)
 {
-	return sub->written_event < sub->passed_event || !rp_list_empty(&sub->held);
+	if (sub->written_event >= sub->mark_event) {
+		/* The client has reached the mark, which moves on to the newest event. */
+		sub->credit_bytes += sub->mark_bytes;
+		sub->mark_event = sub->passed_event;
+		sub->mark_bytes = sub->later_bytes;
+		sub->later_bytes = 0;
+	}
+	if (is_caught_up(sub)) {
+		sub->credit_bytes += sub->mark_bytes + sub->later_bytes;
+		sub->mark_bytes = 0;
+		sub->later_bytes = 0;
+	}
 }
+
+/* Sends the credit and the client's progress, if there is enough credit or with `must_report`. */
+static void return_credit(struct rp_queues *qs, struct subscription *sub, bool must_report)
+{
+	struct frame_written *out;
+
+	collect_credit(sub);
+	if (!sub->node)
+		return;
+	if (!must_report && sub->credit_bytes < CREDIT_BATCH_BYTES)
+		return;
+	out = frame_send(qs, sub->queue, sub->node, FRAME_WRITTEN, sub->attach_id, sizeof(*out));
+	*out = (struct frame_written){sub->written_event, (uint32_t)sub->credit_bytes};
+	sub->credit_bytes = 0;
+}
+
+/* ---- Attaching ---- */
 
 /*
  * Ends an attach at a node that is not the dispatcher in this node's view. In a split brain, that
  * node would otherwise keep a consumer that receives nothing.
  */
-static void leave(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t attach_id)
+static void leave_dispatcher(
+	struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t attach_id)
 {
 	struct frame_owner *out;
 
@@ -211,50 +314,68 @@ static void leave(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t
 	*out = (struct frame_owner){q->owner, q->epoch};
 }
 
-static void return_credit(struct rp_queues *qs, struct subscription *sub, bool must_report);
-
-static void on_attached(
-	struct rp_queues *qs, struct queue *q, uint64_t token, const struct rp_queue_result *result)
+/* Starts to relay the events of the dispatcher on `node`, which has accepted the attach. */
+static void complete_attach(struct rp_queues *qs, struct subscription *sub, uint64_t node)
 {
-	struct subscription *sub = find_by_attach(qs, token);
+	struct queue *q = sub->queue;
 
-	if (!sub || sub->attach_id != token || sub->state != SUBSCRIPTION_ATTACHING) {
-		leave(qs, q, result->node, token);
-		return;
-	}
-	if (result->status == RP_Q_OK) {
-		sub->state = SUBSCRIPTION_ATTACHED;
-		sub->was_attached = true;
-		sub->node = result->node;
-		sub->since_ns = qs->now_ns;
-		queue_timer_set(qs, &sub->timer,
-			is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
-		/* The dispatcher of an inbox keeps every chunk until it gets a report. */
-		if (q->is_inbox && sub->written_event > 0)
-			return_credit(qs, sub, true);
-		/* The view may have changed while the command was on its way. */
-		q->roles->recheck |= sub->node != queue_dispatcher(qs, q);
-		queue_wake(qs, q);
+	subscription_set_state(sub, SUBSCRIPTION_ATTACHED);
+	sub->was_attached = true;
+	sub->node = node;
+	sub->since_ns = qs->now_ns;
+	queue_timer_set(
+		qs, &sub->timer, is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
+	/* The dispatcher of an inbox keeps every chunk until it gets a report. */
+	if (q->is_inbox && sub->written_event > 0)
+		return_credit(qs, sub, true);
+	/* The view may have changed while the command was on its way. */
+	if (node != queue_dispatcher(qs, q))
+		q->roles->recheck = true;
+	queue_wake(qs, q);
+}
+
+/* Receives the result of RP_QUEUE_ATTACH. */
+static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_id,
+	const struct rp_queue_result *result)
+{
+	struct subscription *sub = find_by_attach(qs, attach_id);
+	bool is_awaited =
+		sub && sub->attach_id == attach_id && sub->state == SUBSCRIPTION_ATTACHING;
+
+	if (!is_awaited) {
+		leave_dispatcher(qs, q, result->node, attach_id);
+	} else if (result->status == RP_Q_OK) {
+		complete_attach(qs, sub, result->node);
 	} else if (result->status == RP_Q_LIMIT || result->status == RP_Q_INVALID) {
+		/* The dispatcher would refuse a further attempt too. */
 		subscription_end(qs, sub, RP_QUEUE_END_LIMIT);
 	} else {
-		sub->state = SUBSCRIPTION_WAITING;
+		subscription_set_state(sub, SUBSCRIPTION_WAITING);
 		queue_timer_by(qs, &sub->timer, qs->now_ns + ATTACH_RETRY_NS);
 	}
 }
 
+/*
+ * Asks the dispatcher for the events from `next_event` on. The attach gets a new id, so the events
+ * of earlier attaches that are still on their way are ignored.
+ */
 static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 {
 	struct frame_attach *out;
 
-	if (sub->state != SUBSCRIPTION_ATTACHING && sub->state != SUBSCRIPTION_WAITING)
+	/* Repeated attempts share one timeout. */
+	if (!awaits_dispatcher(sub))
 		sub->since_ns = qs->now_ns;
-	sub->state = SUBSCRIPTION_ATTACHING;
+	subscription_set_state(sub, SUBSCRIPTION_ATTACHING);
 	sub->attach_id = sub->by_id.key | ((sub->attach_id + 1) & ATTACH_SERIAL_MASK);
 	sub->node = 0;
-	sub->mark_bytes = sub->later_bytes = sub->credit_bytes = 0;
-	drop_held(qs, sub);
+	/* Each attach starts with a full window. */
+	sub->mark_bytes = 0;
+	sub->later_bytes = 0;
+	sub->credit_bytes = 0;
+	drop_queued_events(qs, sub);
 	queue_timer_set(qs, &sub->timer, sub->since_ns + qs->config.dead_after_ns);
+
 	out = publisher_submit(qs, sub->queue, RP_QUEUE_ATTACH,
 		(uint32_t)(sizeof(*out) + sub->settings.length), qs->now_ns - sub->opened_ns,
 		on_attached, sub->attach_id);
@@ -267,10 +388,13 @@ static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 		(uint8_t *)(out + 1), (struct rp_span){sub->settings.data, sub->settings.length});
 }
 
-/* A subscription whose client does not read attaches later, when the client has caught up. */
+/*
+ * Replaces the present attach. A subscription that waits for a retry, or whose client does not
+ * read, only forgets its dispatcher, and attaches when its timer fires.
+ */
 static void attach_again(struct rp_queues *qs, struct subscription *sub)
 {
-	leave(qs, sub->queue, sub->node, sub->attach_id);
+	leave_dispatcher(qs, sub->queue, sub->node, sub->attach_id);
 	if (sub->state == SUBSCRIPTION_ATTACHING || sub->state == SUBSCRIPTION_ATTACHED)
 		attach(qs, sub);
 	else
@@ -290,12 +414,40 @@ static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct 
 	return true;
 }
 
+/* Creates a subscription that has a handle, but no settings and no attach yet. */
+static struct subscription *subscription_new(
+	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
+{
+	struct subscription *sub = memory_alloc(&qs->memory, sizeof(*sub));
+	uint64_t id = next_serial(qs);
+
+	*sub = (struct subscription){.queue = q,
+		.state = SUBSCRIPTION_ATTACHING,
+		.unrecorded = request->unrecorded,
+		.drain = request->cannot_fail_over ? DRAIN_WAITS : DRAIN_EVICTS,
+		.client = request->client,
+		.opened_ns = qs->now_ns,
+		.since_ns = qs->now_ns,
+		.next_event = request->start_revision};
+	memcpy(sub->uuid, request->uuid, RP_UUID_BYTES);
+	rp_list_init(&sub->backpressured);
+	rp_list_init(&sub->queued);
+	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
+	rp_list_push_back(&q->roles->subscriptions, &sub->link);
+	tree_insert(&q->roles->by_uuid, &sub->by_uuid, uuid_before, sub->uuid);
+	rp_hmap_add(&qs->subscriptions, &sub->by_id, id);
+	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
+	return sub;
+}
+
 void subscriber_open(
 	struct rp_queues *qs, struct queue *q, const struct rp_queue_subscription *request)
 {
 	const struct rp_quota *quota = quota_of(qs, queue_name(q));
-	struct subscription *sub = find_by_uuid(q, request->uuid);
+	struct subscription *old = find_by_uuid(q, request->uuid);
+	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
 	struct rp_consumer_record record;
+	struct subscription *sub;
 
 	if (request->cannot_fail_over && qs->mode != RP_QUEUES_SERVING) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_DRAINING);
@@ -305,32 +457,18 @@ void subscriber_open(
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_LIMIT);
 		return;
 	}
-	if (rp_quota_refuses(
-		    quota, RP_QUOTA_consumers, !sub || sub->state == SUBSCRIPTION_CLOSED)) {
+	if (rp_quota_refuses(quota, RP_QUOTA_consumers, replaces_client ? 0 : 1)) {
 		qs->ops->ended(qs->ctx, request->handle, RP_QUEUE_END_QUOTA);
 		return;
 	}
 	rp_quota_add(quota, RP_QUOTA_consumers, 1);
-	if (sub && sub->state != SUBSCRIPTION_CLOSED)
-		subscription_end(qs, sub, RP_QUEUE_END_REPLACED);
-	if (sub)
-		subscription_free(qs, sub);
-	sub = memory_alloc(&qs->memory, sizeof(*sub));
-	*sub = (struct subscription){.queue = q,
-		.unrecorded = request->unrecorded,
-		.drain = request->cannot_fail_over ? DRAIN_WAITS : DRAIN_EVICTS,
-		.client = request->client,
-		.opened_ns = qs->now_ns,
-		.since_ns = qs->now_ns,
-		.next_event = request->start_revision};
-	memcpy(sub->uuid, request->uuid, RP_UUID_BYTES);
-	rp_list_init(&sub->stalled);
-	rp_list_init(&sub->held);
-	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
-	rp_list_push_back(&q->roles->subscriptions, &sub->link);
-	tree_insert(&q->roles->by_uuid, &sub->by_uuid, uuid_before, sub->uuid);
-	rp_hmap_add(&qs->subscriptions, &sub->by_id, next_serial(qs));
-	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
+	/* A uuid has one subscription on a node, and the newest client wins. */
+	if (replaces_client)
+		subscription_end(qs, old, RP_QUEUE_END_REPLACED);
+	if (old)
+		subscription_free(qs, old);
+
+	sub = subscription_new(qs, q, request);
 	set_settings(qs, sub, request->settings);
 	rp_route_consumer_parse(&record, request->settings.data, request->settings.length);
 	sub->fixed = record.fixed;
@@ -341,8 +479,12 @@ void subscriber_open(
 void subscriber_configure(struct rp_queues *qs, uint64_t handle, struct rp_span settings)
 {
 	struct subscription *sub = find_by_handle(qs, handle);
+	bool has_changed;
 
-	if (!sub || !set_settings(qs, sub, settings))
+	if (!sub)
+		return;
+	has_changed = set_settings(qs, sub, settings);
+	if (!has_changed)
 		return;
 	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
 	attach_again(qs, sub);
@@ -356,35 +498,49 @@ void subscriber_close(struct rp_queues *qs, uint64_t handle, enum rp_queue_close
 		subscription_close(qs, sub, how);
 }
 
+static void on_consumer_record_deleted(struct rp_queues *qs, struct subscription *sub)
+{
+	/* A deletion before the subscription's own record belongs to an earlier client. */
+	if (!sub->recorded)
+		return;
+	if (sub->state != SUBSCRIPTION_CLOSED) {
+		subscription_end(qs, sub, RP_QUEUE_END_REMOVED);
+		return;
+	}
+	/*
+	 * The client has disconnected and then deleted its key. If the deletion reached the
+	 * dispatcher before the detach did, the dispatcher has ignored the deletion. This second
+	 * detach releases the consumer's messages.
+	 */
+	if (sub->disconnected) {
+		send_detach(qs, sub, RP_QUEUE_DETACH, sub->written_event, RP_QUEUE_CLOSE_LEFT);
+		subscription_free(qs, sub);
+	}
+}
+
 void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
 	struct rp_span text)
 {
 	struct subscription *sub = find_by_uuid(q, uuid);
 	struct rp_consumer_record record;
+	bool has_changed;
 
 	if (!sub)
 		return;
-	if (sub->state == SUBSCRIPTION_CLOSED) {
-		/*
-		 * The client has disconnected and then deleted its key. If the deletion reached the
-		 * dispatcher before the detach did, the dispatcher has ignored the deletion. This
-		 * second detach releases the consumer's messages.
-		 */
-		if (text.length == 0 && sub->recorded && sub->disconnected) {
-			send_detach(
-				qs, sub, RP_QUEUE_DETACH, sub->written_event, RP_QUEUE_CLOSE_LEFT);
-			subscription_free(qs, sub);
-		}
+	if (text.length == 0) {
+		on_consumer_record_deleted(qs, sub);
 		return;
 	}
-	/* A deletion before the subscription's own record is the echo of an earlier client. */
-	if (text.length == 0 && sub->recorded)
-		subscription_end(qs, sub, RP_QUEUE_END_REMOVED);
-	if (text.length == 0)
+	if (sub->state == SUBSCRIPTION_CLOSED)
 		return;
 	rp_route_consumer_parse(&record, text.data, text.length);
-	sub->recorded |= record.node == qs->config.node;
-	if (sub->recorded && !sub->fixed && set_settings(qs, sub, text))
+	if (record.node == qs->config.node)
+		sub->recorded = true;
+	/* A record that precedes the subscription's own record may have outdated settings. */
+	if (!sub->recorded || sub->fixed)
+		return;
+	has_changed = set_settings(qs, sub, text);
+	if (has_changed)
 		attach_again(qs, sub);
 }
 
@@ -392,10 +548,12 @@ void subscriber_on_reset(struct rp_queues *qs, struct queue *q, uint64_t node)
 {
 	struct rp_list *n;
 
-	/* An attach without a result may have been executed before the dispatcher saw the reset. */
 	rp_list_foreach (n, &q->roles->subscriptions) {
-		if (subscription_of(n)->node == node || subscription_of(n)->node == 0)
-			attach_again(qs, subscription_of(n));
+		struct subscription *sub = subscription_of(n);
+
+		/* An attach without a result may have run before the dispatcher saw the reset. */
+		if (sub->node == node || sub->node == 0)
+			attach_again(qs, sub);
 	}
 }
 
@@ -407,16 +565,18 @@ RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 	rp_list_foreach (n, &q->roles->subscriptions) {
 		struct subscription *sub = subscription_of(n);
 		bool has_moved = sub->node && sub->node != queue_dispatcher(qs, q);
+		/* An inbox must not take jobs while its requester still waits to attach. */
+		bool retries_now =
+			sub->state == SUBSCRIPTION_WAITING && q->ownership == OWNERSHIP_LOCAL;
 
-		/* An inbox must not take jobs while its requester is still unknown. */
-		if (!has_moved &&
-			(sub->state != SUBSCRIPTION_WAITING || q->ownership != OWNERSHIP_LOCAL))
+		if (!has_moved && !retries_now)
 			continue;
-		if (!work_take(qs, REATTACH_WORK)) {
+		if (!work_is_left(qs)) {
 			q->roles->recheck = true;
 			queue_wake(qs, q);
 			return;
 		}
+		work_spend(qs, REATTACH_WORK);
 		if (has_moved)
 			attach_again(qs, sub);
 		else
@@ -426,13 +586,16 @@ RP_COLD void subscriber_recheck(struct rp_queues *qs, struct queue *q)
 
 /* ---- Events ---- */
 
+/* Counts chunks that the owner has taken. The dispatcher keeps them until they are written. */
 static void on_chunks_passed(struct subscription *sub, const struct rp_queue_delivery *d)
 {
-	sub->report_event = sub->passed_event = rp_queue_last_event(d);
+	sub->passed_event = rp_queue_last_event(d);
+	sub->report_event = sub->passed_event;
 	sub->later_bytes += chunks_bytes(d) + CHUNKS_WINDOW_COST;
 	sub->deliveries += d->count;
 }
 
+/* Does the work of pass_event() for FRAME_CHUNKS. */
 static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *sub,
 	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
 {
@@ -447,10 +610,46 @@ static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *s
 		.job_id = head->job_id,
 		.job_key = {(const uint8_t *)(head + 1), head->key_bytes},
 		.ends_job = head->ends_job};
+	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
 
-	if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) < 0)
+	if (rc < 0)
 		return false;
 	on_chunks_passed(sub, &delivery);
+	return true;
+}
+
+/* Does the work of pass_event() for FRAME_DELIVER. */
+static bool pass_messages(struct rp_queues *qs, struct subscription *sub,
+	const struct frame_deliver *d, struct rp_span batch, struct rp_buffer *buffer)
+{
+	const struct rp_queue_delivery delivery = {.buffer = buffer,
+		.first_event = d->first_event,
+		.first_id = d->first_id,
+		.count = d->count,
+		.deliveries = d->deliveries,
+		.age_ns = d->age_ns,
+		.batch = batch,
+		.remaining = d->remaining};
+	int rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery);
+
+	if (rc < 0)
+		return false;
+	sub->passed_event = rp_queue_last_event(&delivery);
+	sub->later_bytes += batch.length;
+	sub->deliveries += d->count;
+	return true;
+}
+
+/* Does the work of pass_event() for FRAME_REVOKE. */
+static bool pass_revocation(struct rp_queues *qs, struct subscription *sub,
+	const struct frame_revoke *revoke, struct rp_span key)
+{
+	int rc = qs->ops->revoke(qs->ctx, sub->by_handle.key, revoke->event, revoke->id, key);
+
+	if (rc != 0)
+		return false;
+	sub->passed_event = revoke->event;
+	sub->report_event = revoke->event;
 	return true;
 }
 
@@ -458,6 +657,7 @@ static RP_NOINLINE bool pass_chunks(struct rp_queues *qs, struct subscription *s
 static void on_passed(struct rp_queues *qs, struct subscription *sub, bool was_caught_up)
 {
 	sub->next_event = sub->passed_event + 1;
+	/* The accept timeout starts with the first event that the client has to read. */
 	if (was_caught_up) {
 		sub->since_ns = qs->now_ns;
 		queue_timer_by(qs, &sub->timer, qs->now_ns + qs->config.accept_ns);
@@ -469,44 +669,34 @@ static void on_passed(struct rp_queues *qs, struct subscription *sub, bool was_c
  * only the batch, and the head and the key follow `fixed`. Returns false if the owner cannot take
  * the event now.
  */
-static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, const void *fixed,
-	struct rp_span rest, struct rp_buffer *buffer)
+static bool pass_event(struct rp_queues *qs, struct subscription *sub, uint8_t type,
+	const void *fixed, struct rp_span rest, struct rp_buffer *buffer)
 {
-	const struct frame_deliver *d = fixed;
-	const struct frame_revoke *revoke = fixed;
-	bool caught_up = sub->written_event >= sub->passed_event;
+	bool was_caught_up = is_caught_up(sub);
+	bool is_passed;
 
-	if (type == FRAME_REVOKE) {
-		if (qs->ops->revoke(qs->ctx, sub->by_handle.key, revoke->event, revoke->id, rest) !=
-			0)
-			return false;
-		sub->report_event = sub->passed_event = revoke->event;
-	} else if (type == FRAME_CHUNKS) {
-		if (!pass_chunks(qs, sub, d, rest, buffer))
-			return false;
-	} else {
-		const struct rp_queue_delivery delivery = {d->first_event, d->first_id, d->count,
-			d->deliveries, d->age_ns, rest, d->remaining, .buffer = buffer};
-
-		if (qs->ops->deliver(qs->ctx, sub->by_handle.key, &delivery) < 0)
-			return false;
-		sub->passed_event = d->first_event + RP_QUEUE_EVENT_STRIDE * (d->count - 1);
-		sub->later_bytes += rest.length;
-		sub->deliveries += d->count;
-	}
-	on_passed(qs, sub, caught_up);
-	return true;
+	if (type == FRAME_REVOKE)
+		is_passed = pass_revocation(qs, sub, fixed, rest);
+	else if (type == FRAME_CHUNKS)
+		is_passed = pass_chunks(qs, sub, fixed, rest, buffer);
+	else
+		is_passed = pass_messages(qs, sub, fixed, rest, buffer);
+	if (is_passed)
+		on_passed(qs, sub, was_caught_up);
+	return is_passed;
 }
 
-/* Returns the subscription with an attach id if an event would overtake no frame, or NULL. */
+/* Returns the subscription of an attach if an event may reach it without a frame, or else NULL. */
 static struct subscription *find_direct(const struct rp_queues *qs, uint64_t attach_id)
 {
 	struct subscription *sub = find_by_attach(qs, attach_id);
 
-	return sub && sub->attach_id == attach_id && sub->state == SUBSCRIPTION_ATTACHED &&
-			       loopback_is_idle(qs) && rp_list_empty(&qs->backpressured)
-		       ? sub
-		       : NULL;
+	if (!sub || sub->attach_id != attach_id || sub->state != SUBSCRIPTION_ATTACHED)
+		return NULL;
+	/* The event must not overtake a frame or a queued event. */
+	if (!loopback_is_idle(qs) || !rp_list_empty(&qs->backpressured))
+		return NULL;
+	return sub;
 }
 
 bool subscriber_deliver(struct rp_queues *qs, uint64_t attach_id, const struct frame_deliver *d,
@@ -514,28 +704,35 @@ bool subscriber_deliver(struct rp_queues *qs, uint64_t attach_id, const struct f
 {
 	struct subscription *sub = find_direct(qs, attach_id);
 
-	return sub && pass(qs, sub, FRAME_DELIVER, d, batch, buffer);
+	if (!sub)
+		return false;
+	return pass_event(qs, sub, FRAME_DELIVER, d, batch, buffer);
 }
 
 int subscriber_deliver_chunks(struct rp_queues *qs, uint64_t attach_id,
 	const struct rp_queue_delivery *d, bool may_forget)
 {
 	struct subscription *sub = find_direct(qs, attach_id);
-	int rc = sub ? qs->ops->deliver(qs->ctx, sub->by_handle.key, d) : -EAGAIN;
-	bool caught_up;
+	bool was_caught_up;
+	int rc;
 
+	if (!sub)
+		return -EAGAIN;
+	rc = qs->ops->deliver(qs->ctx, sub->by_handle.key, d);
 	if (rc < 0)
 		return rc;
-	caught_up = sub->written_event >= sub->passed_event;
-	if (rc != RP_QUEUE_WRITTEN || !may_forget || !caught_up) {
-		on_chunks_passed(sub, d);
-		on_passed(qs, sub, caught_up);
-		return 0;
+	was_caught_up = is_caught_up(sub);
+	if (rc == RP_QUEUE_WRITTEN && may_forget && was_caught_up) {
+		/* The chunks are passed and written at once, so they need no credit or timer. */
+		sub->passed_event = rp_queue_last_event(d);
+		sub->written_event = sub->passed_event;
+		sub->next_event = sub->passed_event + 1;
+		sub->deliveries += d->count;
+		return RP_QUEUE_WRITTEN;
 	}
-	sub->written_event = sub->passed_event = rp_queue_last_event(d);
-	sub->next_event = sub->passed_event + 1;
-	sub->deliveries += d->count;
-	return RP_QUEUE_WRITTEN;
+	on_chunks_passed(sub, d);
+	on_passed(qs, sub, was_caught_up);
+	return 0;
 }
 
 /* Returns the size of the head and the key that follow the fixed part of a FRAME_CHUNKS. */
@@ -547,108 +744,118 @@ static size_t chunks_head_bytes(const struct frame *f)
 	return f->type == FRAME_CHUNKS ? sizeof(*head) + head->key_bytes : 0;
 }
 
-static RP_COLD void hold(
+/* Keeps an event for subscribers_retry(). `rest` is as for pass_event(). */
+static RP_COLD void queue_event(
 	struct rp_queues *qs, struct subscription *sub, const struct frame *f, struct rp_span rest)
 {
 	bool is_shared = qs->memory.input && rest.length >= RP_BUFFER_BYTES_MIN;
 	size_t head_bytes = frame_fixed_bytes[f->type] + chunks_head_bytes(f);
-	size_t size = sizeof(struct held_event) + head_bytes + (is_shared ? 0 : rest.length);
-	struct held_event *e = memory_alloc(&qs->memory, size);
+	size_t size = sizeof(struct queued_event) + head_bytes + (is_shared ? 0 : rest.length);
+	struct queued_event *e = memory_alloc(&qs->memory, size);
 
-	*e = (struct held_event){.rest = rest, .size = (uint32_t)size, .type = f->type};
+	RP_ASSERT(sub->state == SUBSCRIPTION_ATTACHED);
+	*e = (struct queued_event){.rest = rest, .size = (uint32_t)size, .type = f->type};
 	memcpy(e->bytes, f->fixed, head_bytes);
-	if (is_shared)
+	if (is_shared) {
 		e->buffer = memory_share(&qs->memory, &e->rest);
-	else
-		e->rest.data = memcpy(e->bytes + head_bytes, rest.data, rest.length);
-	rp_list_push_back(&sub->held, &e->link);
-	if (rp_list_empty(&sub->stalled) && sub->state == SUBSCRIPTION_ATTACHED)
-		rp_list_push_back(&qs->backpressured, &sub->stalled);
+	} else {
+		rp_span_write(e->bytes + head_bytes, rest);
+		e->rest.data = e->bytes + head_bytes;
+	}
+	rp_list_push_back(&sub->queued, &e->link);
+	if (rp_list_empty(&sub->backpressured))
+		rp_list_push_back(&qs->backpressured, &sub->backpressured);
 }
 
 RP_COLD void subscribers_retry(struct rp_queues *qs)
 {
 	while (!rp_list_empty(&qs->backpressured)) {
 		struct subscription *sub =
-			rp_list_entry(qs->backpressured.next, struct subscription, stalled);
-		struct held_event *e = rp_list_entry(sub->held.next, struct held_event, link);
+			rp_list_entry(qs->backpressured.next, struct subscription, backpressured);
+		struct queued_event *e = rp_list_entry(sub->queued.next, struct queued_event, link);
+		bool is_passed = pass_event(qs, sub, e->type, e->bytes, e->rest, e->buffer);
 
-		if (!pass(qs, sub, e->type, e->bytes, e->rest, e->buffer))
+		if (!is_passed)
 			return;
 		rp_list_remove(&e->link);
-		held_free(qs, e);
-		rp_list_unlink(&sub->stalled);
-		if (!rp_list_empty(&sub->held))
-			rp_list_push_back(&qs->backpressured, &sub->stalled);
+		queued_event_free(qs, e);
+		/* The subscriptions take turns, with one event each. */
+		rp_list_unlink(&sub->backpressured);
+		if (!rp_list_empty(&sub->queued))
+			rp_list_push_back(&qs->backpressured, &sub->backpressured);
 	}
 }
 
-/* Checks an event, and reduces `rest`, the variable part of its frame, to what pass() takes. */
-static bool event_read(const struct frame *f, struct rp_span *rest)
+/*
+ * Returns true for a FRAME_CHUNKS whose `rest` is only the batch. This shard sends such a frame to
+ * itself if the batch lies in a buffer.
+ */
+static bool has_separate_batch(const struct frame *f)
+{
+	return f->rest.data != (const uint8_t *)f->fixed + sizeof(struct frame_deliver);
+}
+
+/* Checks the variable part of FRAME_DELIVER, FRAME_REVOKE or FRAME_CHUNKS. */
+static bool event_is_valid(const struct frame *f)
 {
 	const struct frame_deliver *d = f->fixed;
 	struct rp_batch_summary summary;
 
 	if (f->type == FRAME_REVOKE)
 		return f->rest.length <= RP_MESSAGE_KEY_BYTES_MAX;
-	/* This shard's own frame with a batch in a buffer has that form already. */
 	if (f->type == FRAME_CHUNKS)
-		return rest->data != (const uint8_t *)(d + 1) ||
-		       (chunks_are_valid(*rest, d->count) && span_take(rest, chunks_head_bytes(f)));
+		return has_separate_batch(f) || chunks_are_valid(f->rest, d->count);
 	return d->count > 0 && rp_batch_check(f->rest, d->count, &summary);
+}
+
+/* Passes a valid event to the owner, or queues the event if the owner has backpressure. */
+static void relay_event(struct rp_queues *qs, struct subscription *sub, const struct frame *f)
+{
+	struct rp_span rest = f->rest;
+	bool is_passed = false;
+
+	if (f->type == FRAME_CHUNKS && !has_separate_batch(f))
+		span_take(&rest, chunks_head_bytes(f));
+	if (rp_list_empty(&qs->backpressured))
+		is_passed = pass_event(qs, sub, f->type, f->fixed, rest, qs->memory.input);
+	if (!is_passed)
+		queue_event(qs, sub, f, rest);
 }
 
 bool subscriber_on_frame(struct rp_queues *qs, const struct frame *f)
 {
 	struct subscription *sub = find_by_attach(qs, f->to);
-	const struct frame_ended *ended = f->fixed;
-	const struct frame_owner *owner = f->fixed;
-	struct rp_span rest = f->rest;
+	bool is_for_latest_attach;
 
 	if (!sub || sub->state == SUBSCRIPTION_CLOSED)
 		return true;
+	is_for_latest_attach = sub->attach_id == f->to;
 	if (f->type == FRAME_ENDED) {
+		const struct frame_ended *ended = f->fixed;
+
 		if (ended->reason > RP_QUEUE_END_UNAVAILABLE)
 			return false;
-		if (sub->attach_id == f->to)
+		if (is_for_latest_attach)
 			subscription_end(qs, sub, ended->reason);
-	} else if (f->type == FRAME_MOVED) {
+		return true;
+	}
+	if (f->type == FRAME_MOVED) {
+		const struct frame_owner *owner = f->fixed;
+
 		if (owner->epoch <= RP_EPOCH_MAX)
 			ownership_learn(qs, sub->queue, owner->epoch, owner->node);
-		if (sub->attach_id == f->to)
+		if (is_for_latest_attach)
 			attach_again(qs, sub);
-	} else if (!event_read(f, &rest)) {
-		return false;
-	} else if (sub->attach_id == f->to && sub->state == SUBSCRIPTION_ATTACHED) {
-		if (!rp_list_empty(&qs->backpressured) ||
-			!pass(qs, sub, f->type, f->fixed, rest, qs->memory.input))
-			hold(qs, sub, f, rest);
+		return true;
 	}
+	if (!event_is_valid(f))
+		return false;
+	if (is_for_latest_attach && sub->state == SUBSCRIPTION_ATTACHED)
+		relay_event(qs, sub, f);
 	return true;
 }
 
 /* ---- The client's progress ---- */
-
-static void return_credit(struct rp_queues *qs, struct subscription *sub, bool must_report)
-{
-	struct frame_written *out;
-
-	if (sub->written_event >= sub->mark_event) {
-		sub->credit_bytes += sub->mark_bytes;
-		sub->mark_event = sub->passed_event;
-		sub->mark_bytes = sub->later_bytes;
-		sub->later_bytes = 0;
-	}
-	if (sub->written_event >= sub->passed_event) {
-		sub->credit_bytes += sub->mark_bytes + sub->later_bytes;
-		sub->mark_bytes = sub->later_bytes = 0;
-	}
-	if (!sub->node || (!must_report && sub->credit_bytes < CONSUMER_WINDOW_BYTES / 4))
-		return;
-	out = frame_send(qs, sub->queue, sub->node, FRAME_WRITTEN, sub->attach_id, sizeof(*out));
-	*out = (struct frame_written){sub->written_event, (uint32_t)sub->credit_bytes};
-	sub->credit_bytes = 0;
-}
 
 void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event)
 {
@@ -659,6 +866,7 @@ void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event)
 		return;
 	must_report = sub->written_event < sub->report_event;
 	sub->written_event = RP_MIN(event, sub->passed_event);
+	/* Any progress restarts the accept timeout. */
 	if (sub->state == SUBSCRIPTION_ATTACHED)
 		sub->since_ns = qs->now_ns;
 	if (sub->state == SUBSCRIPTION_BLOCKED && !is_behind(sub))
@@ -667,58 +875,71 @@ void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event)
 		return_credit(qs, sub, must_report);
 }
 
+static void check_blocked_later(struct rp_queues *qs, struct subscription *sub)
+{
+	queue_timer_set(qs, &sub->timer, qs->now_ns + qs->config.dead_after_ns / BLOCKED_CHECKS);
+}
+
 void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped)
 {
 	struct subscription *sub = find_by_handle(qs, handle);
 
 	if (!sub || sub->state != SUBSCRIPTION_RECALLING)
 		return;
-	if (first_dropped > 1 && first_dropped <= sub->passed_event) {
-		sub->next_event = first_dropped - 1;
+	if (first_dropped >= RP_QUEUE_EVENT_STRIDE && first_dropped <= sub->passed_event) {
+		/* The client resumes just after the event that precedes the dropped events. */
+		sub->next_event = first_dropped - RP_QUEUE_EVENT_STRIDE + 1;
 		sub->passed_event = sub->written_event;
 	}
 	send_detach(qs, sub, RP_QUEUE_RETURN, sub->next_event, 0);
-	sub->state = SUBSCRIPTION_BLOCKED;
-	queue_timer_set(qs, &sub->timer, qs->now_ns + qs->config.dead_after_ns / 4);
+	subscription_set_state(sub, SUBSCRIPTION_BLOCKED);
+	check_blocked_later(qs, sub);
+}
+
+/* Recalls the events of a client that has read nothing for accept_ns, so that others get them. */
+static void check_accept_timeout(struct rp_queues *qs, struct subscription *sub)
+{
+	if (is_caught_up(sub))
+		return;
+	if (qs->now_ns - sub->since_ns < qs->config.accept_ns) {
+		queue_timer_set(qs, &sub->timer, sub->since_ns + qs->config.accept_ns);
+		return;
+	}
+	subscription_set_state(sub, SUBSCRIPTION_RECALLING);
+	drop_queued_events(qs, sub);
+	qs->ops->recall(qs->ctx, sub->by_handle.key);
 }
 
 void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 {
 	struct subscription *sub = RP_CONTAINER_OF(timer, struct subscription, timer);
-	uint64_t waited_ns = qs->now_ns - sub->since_ns;
 
 	switch (sub->state) {
 	case SUBSCRIPTION_ATTACHING:
 	case SUBSCRIPTION_WAITING:
-		if (waited_ns >= qs->config.dead_after_ns)
+		if (qs->now_ns - sub->since_ns >= qs->config.dead_after_ns)
 			subscription_end(qs, sub, RP_QUEUE_END_UNAVAILABLE);
 		else
 			attach(qs, sub);
 		break;
 	case SUBSCRIPTION_ATTACHED:
-		if (sub->written_event >= sub->passed_event)
-			break;
-		if (waited_ns < qs->config.accept_ns) {
-			queue_timer_set(qs, timer, sub->since_ns + qs->config.accept_ns);
-			break;
-		}
-		sub->state = SUBSCRIPTION_RECALLING;
-		drop_held(qs, sub);
-		qs->ops->recall(qs->ctx, sub->by_handle.key);
+		check_accept_timeout(qs, sub);
 		break;
 	case SUBSCRIPTION_RECALLING:
+	case SUBSCRIPTION_STATE_COUNT:
 		break;
 	case SUBSCRIPTION_BLOCKED:
 		/*
-		 * Without an attach, a dispatcher that suspects the consumer would end the
-		 * subscription.
+		 * A subscription that has lost its dispatcher attaches although its client is still
+		 * behind. Otherwise the dispatcher would end the suspect consumer.
 		 */
 		if (!is_behind(sub) || !sub->node)
 			attach(qs, sub);
 		else
-			queue_timer_set(qs, timer, qs->now_ns + qs->config.dead_after_ns / 4);
+			check_blocked_later(qs, sub);
 		break;
 	case SUBSCRIPTION_CLOSED:
+		/* The client has not resumed on this node in time. */
 		set_presence(qs, sub, RP_QUEUE_CONSUMER_AWAY);
 		subscription_free(qs, sub);
 		break;
@@ -738,6 +959,7 @@ void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all)
 		if (sub->drain == DRAIN_EVICTS && all) {
 			subscription_end(qs, sub, RP_QUEUE_END_DRAINING);
 		} else if (sub->drain == DRAIN_WAITS) {
+			/* The new attach carries the request to the dispatcher. */
 			sub->drain = DRAIN_WAITING;
 			attach_again(qs, sub);
 		}
@@ -749,8 +971,9 @@ bool subscriber_delays_drain(const struct queue *q)
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &q->roles->subscriptions) {
-		if (subscription_of(n)->state != SUBSCRIPTION_CLOSED &&
-			subscription_of(n)->drain != DRAIN_EVICTS)
+		const struct subscription *sub = subscription_of(n);
+
+		if (sub->state != SUBSCRIPTION_CLOSED && sub->drain != DRAIN_EVICTS)
 			return true;
 	}
 	return false;
@@ -774,14 +997,20 @@ void subscriber_warm_tables(const struct rp_queues *qs, const struct rp_list *li
 	memory_prefetch(rp_hmap_chain(&qs->handles, subscription_of(link)->by_handle.key), 1);
 }
 
+/* Returns the word for a subscription's state in a listing of consumers. */
+static const char *subscription_state_name(const struct subscription *sub)
+{
+	if (awaits_dispatcher(sub))
+		return "attaching";
+	return sub->state == SUBSCRIPTION_ATTACHED ? "open" : "backpressure";
+}
+
 bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_info *info)
 {
 	const struct subscription *sub = subscription_of(link);
 
 	*info = (struct rp_queue_consumer_info){
-		.state = sub->state < SUBSCRIPTION_ATTACHED    ? "attaching"
-			 : sub->state == SUBSCRIPTION_ATTACHED ? "open"
-							       : "backpressure",
+		.state = subscription_state_name(sub),
 		.deliveries = sub->deliveries,
 		.subscribed = true,
 		.client = sub->client,
