@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include <base/util/bytes.h>
+#include <base/util/assert.h>
 #include <base/util/span.h>
 #include <model/key.h>
 #include <model/record.h>
@@ -152,46 +152,33 @@ static bool consumer_known(struct rp_span name)
 	       rp_span_is(name, "prefetch") || rp_span_is(name, "match");
 }
 
-/* Applies one field to the record. A value that does not parse leaves the record unchanged. */
-static void consumer_field(struct rp_consumer_record *r, const struct record_field *f)
+/* Parses a number of 32 bits into *out. Leaves *out unchanged if the text is not such a number. */
+static void field_u32(struct rp_span text, uint32_t *out)
+{
+	uint64_t value;
+
+	if (record_u64(text, UINT32_MAX, &value) == 0)
+		*out = (uint32_t)value;
+}
+
+/* Applies a field that a record can have. A value that does not parse changes nothing. */
+static void consumer_field(struct rp_consumer_settings *s, const struct record_field *f)
 {
 	uint64_t value = 0;
 
 	if (rp_span_is(f->name, "cap")) {
-		r->cap = f->value;
+		s->cap = f->value;
 	} else if (rp_span_is(f->name, "match")) {
 		if (f->value.length <= RP_MESSAGE_KEY_BYTES_MAX)
-			r->match = f->value;
+			s->match = f->value;
 	} else if (rp_span_is(f->name, "max_bytes")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
-			r->max_bytes = value;
+			s->max_bytes = value;
 	} else if (rp_span_is(f->name, "prefetch")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0) {
-			r->prefetch = (uint32_t)value;
-			r->stopped = f->value.length > 0 && value == 0;
+			s->prefetch = (uint32_t)value;
+			s->stopped = f->value.length > 0 && value == 0;
 		}
-	} else if (rp_span_is(f->name, "fixed")) {
-		r->fixed = true;
-	} else if (rp_span_is(f->name, "pull")) {
-		r->pull = true;
-	} else if (rp_span_is(f->name, "basic")) {
-		r->basic = true;
-	} else if (rp_span_is(f->name, "filter")) {
-		r->filter = f->value;
-	} else if (rp_span_is(f->name, "group")) {
-		if (f->value.length <= RP_NAME_BYTES_MAX)
-			r->group = f->value;
-	} else if (rp_span_is(f->name, "pending_max")) {
-		if (record_u64(f->value, UINT32_MAX, &value) == 0)
-			r->pending_max = (uint32_t)value;
-	} else if (rp_span_is(f->name, "backoff")) {
-		r->backoff = f->value;
-	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
-		if (record_u64(f->value, UINT32_MAX, &value) == 0)
-			r->ack_timeout_ms = (uint32_t)value;
-	} else if (rp_span_is(f->name, "deliveries_max")) {
-		if (record_u64(f->value, UINT32_MAX, &value) == 0)
-			r->deliveries_max = (uint32_t)value;
 	}
 }
 
@@ -203,20 +190,65 @@ int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, si
 	*out = (struct rp_consumer_record){.texts = {rest}};
 	out->node = record_node(&rest);
 	while (record_next(&rest, &field))
-		consumer_field(out, &field);
+		consumer_field(&out->settings, &field);
 	return out->node ? 0 : -ENOENT;
 }
 
-uint32_t rp_route_backoff_parse(uint32_t out_ms[RP_BACKOFF_COUNT_MAX], struct rp_span text)
+/* Parses a list of positive milliseconds into `out_ms`. The list ends at a malformed value. */
+static struct rp_span backoff_parse(uint32_t out_ms[RP_BACKOFF_COUNT_MAX], struct rp_span text)
 {
-	struct rp_span part;
-	uint32_t count = 0;
-	uint64_t value;
+	struct rp_span item;
+	size_t count = 0;
 
-	while (count < RP_BACKOFF_COUNT_MAX && record_cut(&text, ',', &part) &&
-		record_u64(part, UINT32_MAX, &value) == 0 && value > 0)
-		out_ms[count++] = (uint32_t)value;
-	return count;
+	while (count < RP_BACKOFF_COUNT_MAX && record_cut(&text, ',', &item)) {
+		uint32_t timeout_ms = 0;
+
+		field_u32(item, &timeout_ms);
+		if (timeout_ms == 0)
+			break;
+		out_ms[count++] = timeout_ms;
+	}
+	return (struct rp_span){(const uint8_t *)out_ms, count * sizeof(out_ms[0])};
+}
+
+/* Applies a field of a frame, which may also be a setting that only a subscription can have. */
+static void subscription_field(struct rp_decoded_settings *out, const struct record_field *f)
+{
+	struct rp_consumer_settings *s = &out->settings;
+
+	if (rp_span_is(f->name, "fixed")) {
+		s->fixed = true;
+	} else if (rp_span_is(f->name, "pull")) {
+		s->pull = true;
+	} else if (rp_span_is(f->name, "basic")) {
+		s->basic = true;
+	} else if (rp_span_is(f->name, "ack_timeout_ms")) {
+		field_u32(f->value, &s->ack_timeout_ms);
+	} else if (rp_span_is(f->name, "deliveries_max")) {
+		field_u32(f->value, &s->deliveries_max);
+	} else if (rp_span_is(f->name, "pending_max")) {
+		field_u32(f->value, &s->pending_max);
+	} else if (rp_span_is(f->name, "filter")) {
+		s->filter = f->value;
+	} else if (rp_span_is(f->name, "group")) {
+		if (f->value.length <= RP_NAME_BYTES_MAX)
+			s->group = f->value;
+	} else if (rp_span_is(f->name, "backoff")) {
+		s->backoff = backoff_parse(out->backoff_ms, f->value);
+	} else {
+		consumer_field(s, f);
+	}
+}
+
+void rp_consumer_settings_decode(struct rp_decoded_settings *out, struct rp_span text)
+{
+	struct rp_span rest = record_text(text.data, text.length), before_fields;
+	struct record_field field;
+
+	out->settings = (struct rp_consumer_settings){0};
+	record_cut(&rest, ';', &before_fields);
+	while (record_next(&rest, &field))
+		subscription_field(out, &field);
 }
 
 /* ---- merging ---- */
@@ -242,31 +274,11 @@ static bool record_names(struct rp_span text, struct rp_span name)
 	return false;
 }
 
-static bool span_has(struct rp_span s, char c)
-{
-	return s.length > 0 && memchr(s.data, c, s.length);
-}
-
 static bool number_is_valid(struct rp_span text, uint64_t max)
 {
 	uint64_t value;
 
 	return text.length == 0 || (record_u64(text, max, &value) == 0 && value > 0);
-}
-
-static bool cap_is_valid(struct rp_span cap)
-{
-	struct rp_span word;
-
-	if (cap.length == 0)
-		return true;
-	if (cap.length > RP_CAP_BYTES_MAX)
-		return false;
-	while (record_cut(&cap, ',', &word)) {
-		if (word.length == 0 || span_has(word, ' ') || span_has(word, '\t'))
-			return false;
-	}
-	return true;
 }
 
 /* Returns why a client may not put this field of a consumer record, or NULL. */
@@ -276,11 +288,11 @@ static const char *consumer_field_fault(const struct record_field *f)
 		return "is unknown; the settings are cap, match, max_bytes and prefetch";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
-	if (rp_span_is(f->name, "cap") && !cap_is_valid(f->value))
-		return "must be a comma-separated list of words, at most 255 bytes in all";
-	if (rp_span_is(f->name, "match") &&
-		(f->value.length > RP_MESSAGE_KEY_BYTES_MAX || span_has(f->value, '/')))
-		return "must be a prefix of a message key: at most 255 bytes, without '/'";
+	if (rp_span_is(f->name, "cap"))
+		return rp_consumer_settings_fault(&(struct rp_consumer_settings){.cap = f->value});
+	if (rp_span_is(f->name, "match"))
+		return rp_consumer_settings_fault(
+			&(struct rp_consumer_settings){.match = f->value});
 	if (rp_span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
 		return "must be a positive number of bytes, or empty for no limit";
 	if (rp_span_is(f->name, "prefetch") && !rp_span_is(f->value, "0") &&
@@ -389,24 +401,31 @@ int rp_route_consumer_merge(struct rp_consumer_record *out,
 		return -EINVAL;
 	record_cut(&rest, ';', &first);
 	while (record_next(&rest, &field))
-		consumer_field(out, &field);
+		consumer_field(&out->settings, &field);
 	return 0;
-}
-
-bool rp_route_consumer_has_settings(const struct rp_consumer_record *r)
-{
-	return r->cap.length > 0 || r->match.length > 0 || r->max_bytes > 0 || r->prefetch > 0 ||
-	       r->stopped;
 }
 
 /* ---- writing ---- */
 
-static void write_text(struct rp_writer *w, const char *text)
+/* Writes the bytes that fit, and counts all bytes. With a size of 0, the writer only measures. */
+struct text_writer {
+	uint8_t *out;
+	size_t size, length;
+};
+
+static void write_bytes(struct text_writer *w, const void *data, size_t length)
 {
-	rp_write_bytes(w, text, strlen(text));
+	if (length > 0 && w->length + length <= w->size)
+		memcpy(w->out + w->length, data, length);
+	w->length += length;
 }
 
-static void write_u64(struct rp_writer *w, uint64_t value)
+static void write_text(struct text_writer *w, const char *text)
+{
+	write_bytes(w, text, strlen(text));
+}
+
+static void write_u64(struct text_writer *w, uint64_t value)
 {
 	char digits[20];
 	size_t count = 0;
@@ -414,22 +433,74 @@ static void write_u64(struct rp_writer *w, uint64_t value)
 	do
 		digits[sizeof(digits) - ++count] = (char)('0' + value % 10);
 	while (value /= 10);
-	rp_write_bytes(w, digits + sizeof(digits) - count, count);
+	write_bytes(w, digits + sizeof(digits) - count, count);
 }
 
-static void write_field(struct rp_writer *w, const char *name, struct rp_span value)
+static void write_field(struct text_writer *w, const char *name, struct rp_span value)
 {
 	if (value.length == 0)
 		return;
 	write_text(w, name);
-	rp_write_bytes(w, value.data, value.length);
+	write_bytes(w, value.data, value.length);
+}
+
+/* Writes a field unless its value is 0. */
+static void write_number_field(struct text_writer *w, const char *name, uint64_t value)
+{
+	if (value == 0)
+		return;
+	write_text(w, name);
+	write_u64(w, value);
+}
+
+static void write_settings(struct text_writer *w, const struct rp_consumer_settings *s)
+{
+	write_field(w, ";cap=", s->cap);
+	write_number_field(w, ";max_bytes=", s->max_bytes);
+	if (s->stopped)
+		write_text(w, ";prefetch=0");
+	else
+		write_number_field(w, ";prefetch=", s->prefetch);
+	write_field(w, ";match=", s->match);
+	if (s->fixed)
+		write_text(w, ";fixed");
+	if (s->pull)
+		write_text(w, ";pull");
+	if (s->basic)
+		write_text(w, ";basic");
+	write_number_field(w, ";ack_timeout_ms=", s->ack_timeout_ms);
+	write_number_field(w, ";deliveries_max=", s->deliveries_max);
+	write_number_field(w, ";pending_max=", s->pending_max);
+	write_field(w, ";filter=", s->filter);
+	write_field(w, ";group=", s->group);
+	for (uint32_t i = 0; i < rp_consumer_backoff_count(s); i++) {
+		write_text(w, i == 0 ? ";backoff=" : ",");
+		write_u64(w, rp_consumer_backoff_ms(s, i));
+	}
+}
+
+size_t rp_consumer_settings_encoded_bytes(const struct rp_consumer_settings *settings)
+{
+	struct text_writer w = {0};
+
+	write_settings(&w, settings);
+	return w.length;
+}
+
+void rp_consumer_settings_encode(
+	const struct rp_consumer_settings *settings, void *out, size_t bytes)
+{
+	struct text_writer w = {.out = out, .size = bytes};
+
+	write_settings(&w, settings);
+	RP_ASSERT(w.length == bytes);
 }
 
 /*
  * Writes the unknown fields of both texts. If both texts have a field, texts[1] takes precedence.
  */
 static void write_unknown(
-	struct rp_writer *w, const struct rp_span texts[2], bool (*known)(struct rp_span name))
+	struct text_writer *w, const struct rp_span texts[2], bool (*known)(struct rp_span name))
 {
 	for (unsigned i = 0; i < 2; i++) {
 		struct rp_span rest = texts[i], first;
@@ -443,18 +514,18 @@ static void write_unknown(
 			if (i == 0 && record_names(texts[1], field.name))
 				continue;
 			write_text(w, ";");
-			rp_write_bytes(w, field.name.data, field.name.length);
+			write_bytes(w, field.name.data, field.name.length);
 			if (field.has_value) {
 				write_text(w, "=");
-				rp_write_bytes(w, field.value.data, field.value.length);
+				write_bytes(w, field.value.data, field.value.length);
 			}
 		}
 	}
 }
 
-static int record_written(const struct rp_writer *w, const void *out)
+static int record_written(const struct text_writer *w)
 {
-	return w->bad ? -ENOSPC : (int)(w->pos - (const uint8_t *)out);
+	return w->length > w->size ? -ENOSPC : (int)w->length;
 }
 
 bool rp_route_is_record(struct rp_span key, struct rp_span value)
@@ -472,37 +543,25 @@ bool rp_route_is_record(struct rp_span key, struct rp_span value)
 
 int rp_route_dispatcher_format(const struct rp_dispatcher_record *r, void *out, size_t size)
 {
-	struct rp_writer w = rp_writer_of(out, size);
+	struct text_writer w = {.out = out, .size = size};
 
 	write_u64(&w, r->node);
 	write_field(&w, ";reply_to=", r->reply_to);
 	if (r->pinned)
 		write_text(&w, ";pinned");
-	if (r->epoch) {
-		write_text(&w, ";epoch=");
-		write_u64(&w, r->epoch);
-	}
+	write_number_field(&w, ";epoch=", r->epoch);
 	write_unknown(&w, r->texts, dispatcher_known);
-	return record_written(&w, out);
+	return record_written(&w);
 }
 
 int rp_route_consumer_format(const struct rp_consumer_record *r, void *out, size_t size)
 {
-	struct rp_writer w = rp_writer_of(out, size);
+	struct text_writer w = {.out = out, .size = size};
 
 	write_u64(&w, r->node);
-	write_field(&w, ";cap=", r->cap);
-	if (r->max_bytes) {
-		write_text(&w, ";max_bytes=");
-		write_u64(&w, r->max_bytes);
-	}
-	if (r->prefetch || r->stopped) {
-		write_text(&w, ";prefetch=");
-		write_u64(&w, r->prefetch);
-	}
-	write_field(&w, ";match=", r->match);
+	write_settings(&w, &r->settings);
 	write_unknown(&w, r->texts, consumer_known);
-	return record_written(&w, out);
+	return record_written(&w);
 }
 
 bool rp_route_cap_has(struct rp_span cap, struct rp_span need)

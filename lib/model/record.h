@@ -13,6 +13,8 @@
  * To apply a client's put, parse the stored value, merge the put into the result, and format the
  * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
  *
+ * The frames between nodes carry a consumer's settings in the same format, without the node.
+ *
  * The second half of this file covers epochs and the cost of a route
  * (docs/internals/queue-engine.md, "Ownership").
  *
@@ -24,12 +26,10 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
+#include <model/consumer_settings.h>
 
 /** The longest value that a client may put on a registry key. */
 #define RP_RECORD_BYTES_MAX 4096
-
-/** The longest `cap` list of a consumer. */
-#define RP_CAP_BYTES_MAX 255
 
 /** A message id consists of the dispatcher's epoch (high bits) and a sequence number (low bits). */
 #define RP_EPOCH_BITS 24
@@ -58,36 +58,8 @@ struct rp_consumer_record {
 	 * settings.
 	 */
 	uint64_t node;
-	uint64_t max_bytes; /**< The largest message to deliver, or 0 for any. */
-	uint32_t prefetch;  /**< The limit on unacked messages, or 0 for the node's default. */
-	bool stopped; /**< The record has "prefetch=0", so the consumer gets no further messages. */
-	struct rp_span cap;   /**< Comma-separated capabilities. May be empty. */
-	struct rp_span match; /**< The consumer receives only message keys with this prefix. */
-
-	/* Only a subscription can set the fields below. A put on the record cannot. */
-
-	bool fixed; /**< The consumer's record does not replace these settings. */
-	bool pull;  /**< The consumer receives only the messages that RP_QUEUE_PULL asks for. */
-	/**
-	 * The worker sends no chunks and is not told of cancellations. Its jobs therefore count as
-	 * started on delivery, and keep their slots until its reply or their deadlines.
-	 */
-	bool basic;
-	/** Subject patterns that are separated by spaces. A message key must match one of them. */
-	struct rp_span filter;
-	uint32_t ack_timeout_ms; /**< If not 0, overrides the ack timeout of the queue's policy. */
-	/**
-	 * If not 0, limits the failed deliveries of this consumer's messages as the policy of the
-	 * same name does. With 1, a crash also counts against messages that were not alone.
-	 */
-	uint32_t deliveries_max;
-	struct rp_span
-		group; /**< The name of the consumer's group (queue/schedule/group.h), or empty. */
-	uint32_t pending_max; /**< If not 0, limits the pending messages of the whole group. */
-	/** The group's ack timeouts for the first, second and later deliveries, or empty. */
-	struct rp_span backoff;
-
-	struct rp_span texts[2];
+	struct rp_consumer_settings settings; /**< Only cap, match, max_bytes and the prefetch. */
+	struct rp_span texts[2];	      /**< As in struct rp_dispatcher_record. */
 };
 
 /**
@@ -108,14 +80,26 @@ int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text
  */
 int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, size_t length);
 
-#define RP_BACKOFF_COUNT_MAX 64
+/** The settings in a frame. `settings` borrows from the frame and from `backoff_ms`. */
+struct rp_decoded_settings {
+	struct rp_consumer_settings settings;
+	uint32_t backoff_ms[RP_BACKOFF_COUNT_MAX];
+};
+
+/** Parses the ";name=value" fields in a frame. An unknown or malformed field counts as absent. */
+void rp_consumer_settings_decode(struct rp_decoded_settings *out, struct rp_span text);
+
+/** Returns the size of the settings in a frame. Valid ones have at most RP_RECORD_BYTES_MAX. */
+size_t rp_consumer_settings_encoded_bytes(const struct rp_consumer_settings *settings);
 
 /**
- * Parses the setting `backoff`, a list of positive milliseconds that are separated by commas.
+ * Formats the settings that differ from their defaults as ";name=value" fields, without a
+ * terminator.
  *
- * @return The number of values in `out_ms`. The list ends before its first malformed value.
+ * @param bytes The result of rp_consumer_settings_encoded_bytes(), which is the size of `out`.
  */
-uint32_t rp_route_backoff_parse(uint32_t out_ms[RP_BACKOFF_COUNT_MAX], struct rp_span text);
+void rp_consumer_settings_encode(
+	const struct rp_consumer_settings *settings, void *out, size_t bytes);
 
 /**
  * Returns true if a key and its value are a record of the registry, as opposed to another key under
@@ -175,9 +159,6 @@ int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
 int rp_route_consumer_merge(struct rp_consumer_record *out,
 	const struct rp_consumer_record *current, const void *text, size_t length,
 	struct rp_record_fault *fault);
-
-/** Returns true if the record sets cap, match, max_bytes or prefetch. */
-bool rp_route_consumer_has_settings(const struct rp_consumer_record *r);
 
 /**
  * Orders two claims to a queue. The higher epoch wins, and the higher node id breaks a tie.

@@ -6,9 +6,11 @@
  *
  * Everything that changes a queue is a command. A node submits a command to its own shard, which
  * forwards the command to the dispatcher. The dispatcher executes each command at most once, in the
- * order of submission, and returns a result. Integers are little-endian.
+ * order of submission, and returns a result. Integers are little-endian. A filter has the form and
+ * the limit of rp_consumer_settings.filter.
  */
 
+#include <model/consumer_settings.h>
 #include <queue/batch.h>
 
 /** The numbers are frame types on the wire. */
@@ -244,8 +246,6 @@ struct RP_PACKED rp_queue_pull {
 	uint64_t end_event; /**< Only deliveries with a lower event number are allowed. */
 };
 
-/** The longest filter. A filter has the form of rp_consumer_record.filter. */
-#define RP_QUEUE_FILTER_BYTES_MAX 1024
 /**
  * RP_QUEUE_STAT examines the oldest messages, and counts the rest as matching and undelivered. A
  * group that the dispatcher knows has its own counts.

@@ -521,7 +521,7 @@ static const char *consumer_state_word(const struct consumer *c, uint32_t prefet
 
 /* Fills the settings of a consumer, with the prefetch that applies to plain messages. */
 static void describe_settings(const struct rp_queue_policy *policy,
-	const struct rp_consumer_record *settings, struct rp_queue_consumer_info *info)
+	const struct rp_consumer_settings *settings, struct rp_queue_consumer_info *info)
 {
 	if (settings->prefetch)
 		info->prefetch = settings->prefetch;
@@ -561,14 +561,11 @@ static bool describe_subscription(const struct rp_queues *qs, const struct queue
 	const struct rp_list *n, struct rp_queue_consumer_info *info)
 {
 	struct rp_queue_policy policy;
-	struct rp_span text = subscriber_settings(n);
-	struct rp_consumer_record settings;
 
 	if (!subscriber_describe(n, info))
 		return false;
-	rp_route_consumer_parse(&settings, text.data, text.length);
 	policy = rp_queues_policy(qs, queue_name(q));
-	describe_settings(&policy, &settings, info);
+	describe_settings(&policy, subscriber_settings(n), info);
 	info->node = qs->config.node;
 	return true;
 }

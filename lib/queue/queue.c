@@ -1100,7 +1100,7 @@ void rp_queue_set_record(
 }
 
 void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], struct rp_span text, uint64_t now_ns)
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_record *record, uint64_t now_ns)
 {
 	struct queue *q = directory_find(qs, name, hash_of(name));
 
@@ -1108,8 +1108,8 @@ void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
 	if (!q || !q->roles || q->roles->idle)
 		return;
 	queue_wake(qs, q);
-	subscriber_on_record(qs, q, uuid, text);
-	if (text.length == 0 && q->roles->state)
+	subscriber_on_record(qs, q, uuid, record);
+	if (!record && q->roles->state)
 		dispatcher_on_consumer_removed(q->roles->state, uuid);
 }
 
@@ -1361,7 +1361,7 @@ void rp_queue_subscribe(
 
 	qs->now_ns = now_ns;
 	if (request->reconfigure) {
-		subscriber_configure(qs, request->handle, request->settings);
+		subscriber_configure(qs, request->handle, &request->settings);
 		return;
 	}
 	if (!directory_find(qs, request->name, hash_of(request->name)) &&

@@ -265,11 +265,11 @@ struct rp_queue_ops {
 	/** Deletes the ownership record if the record still names this node and this epoch. */
 	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
 	/**
-	 * Updates a consumer's record. If a subscription has fixed settings, `settings` is their
-	 * text, which the record must show. Otherwise `settings` is empty.
+	 * Updates a consumer's record. `settings` are those of the subscription, which the record
+	 * must show if they are fixed.
 	 */
 	void (*presence)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-		enum rp_queue_presence presence, struct rp_span settings);
+		enum rp_queue_presence presence, const struct rp_consumer_settings *settings);
 	/** Returns true while record writes have a backlog, which postpones background work. */
 	bool (*records_congested)(void *ctx);
 };
@@ -367,9 +367,10 @@ void rp_queues_set_node(
 void rp_queue_set_record(
 	struct rp_queues *qs, struct rp_span name, struct rp_span text, uint64_t now_ns);
 
-/** Applies the text of the consumer record /q/NAME/c/UUID. An empty text means a deleted record. */
+/** Applies the consumer record /q/NAME/c/UUID. NULL means a deleted record. */
 void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], struct rp_span text, uint64_t now_ns);
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_record *record,
+	uint64_t now_ns);
 
 /* ---- Other nodes ---- */
 
@@ -450,8 +451,9 @@ struct rp_queue_subscription {
 	/** 0 starts afresh and requeues the consumer's messages. Otherwise, the next event wanted.
 	 */
 	uint64_t start_revision;
-	struct rp_span settings; /**< The text of the consumer's record; may be empty. */
-	bool unrecorded;	 /**< The consumer has no record, so presence() is not called. */
+	/** On the control thread, the defaults stand for the settings in the consumer's record. */
+	struct rp_consumer_settings settings;
+	bool unrecorded; /**< The consumer has no record, so presence() is not called. */
 	/**
 	 * The client cannot resume at another node. A drain therefore stops the deliveries, and
 	 * ends the subscription only when the client's jobs have ended.

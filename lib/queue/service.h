@@ -171,18 +171,18 @@ struct rp_subscriber {
  *
  * @param request The settings, the flags and the client. The function sets the handle, the name,
  * the uuid and the revision from the subscriber.
- * @return 0, -EAGAIN for backpressure, or -EINVAL if the queue is an inbox.
+ * @return 0, or -EAGAIN for backpressure. -EINVAL if the queue is an inbox, or if
+ *   rp_consumer_settings_fault() objects.
  */
 int rp_subscriber_open(struct rp_service *service, struct rp_subscriber *sub,
 	struct rp_queue_subscription *request);
 
 /**
- * Replaces the fixed settings of an open subscription. The consumer keeps its messages. With
- * ";prefetch=0", the consumer gets no further messages.
+ * Replaces the fixed settings of an open subscription. The consumer keeps its messages.
  *
- * @return 0, or -EAGAIN for backpressure.
+ * @return 0, -EAGAIN for backpressure, or -EINVAL if rp_consumer_settings_fault() objects.
  */
-int rp_subscriber_configure(struct rp_subscriber *sub, struct rp_span settings);
+int rp_subscriber_configure(struct rp_subscriber *sub, const struct rp_consumer_settings *settings);
 
 /**
  * Closes a subscription if it is open, and frees what the service keeps for the subscriber. No

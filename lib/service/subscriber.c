@@ -160,16 +160,20 @@ int subscription_open(struct rp_service *service, struct rp_subscriber *sub,
 int rp_subscriber_open(struct rp_service *service, struct rp_subscriber *sub,
 	struct rp_queue_subscription *request)
 {
-	return rp_inbox_home(sub->name) ? -EINVAL : subscription_open(service, sub, request);
+	if (rp_inbox_home(sub->name) || rp_consumer_settings_fault(&request->settings))
+		return -EINVAL;
+	return subscription_open(service, sub, request);
 }
 
-int rp_subscriber_configure(struct rp_subscriber *sub, struct rp_span settings)
+int rp_subscriber_configure(struct rp_subscriber *sub, const struct rp_consumer_settings *settings)
 {
 	const struct rp_queue_subscription request = {.handle = sub->by_handle.key,
 		.name = sub->name,
-		.settings = settings,
+		.settings = *settings,
 		.reconfigure = true};
 
+	if (rp_consumer_settings_fault(settings))
+		return -EINVAL;
 	if (!request.handle || !sub->service->channel)
 		return 0;
 	return sub->service->channel->subscribe(sub->service->channel, &request);

@@ -40,13 +40,27 @@ static void check_consumer(const struct rp_consumer_record *r)
 	struct rp_consumer_record again;
 	int n = rp_route_consumer_format(r, one, sizeof(one)), m;
 
-	RP_ASSERT(n > 0 && r->match.length <= RP_MESSAGE_KEY_BYTES_MAX);
+	RP_ASSERT(n > 0 && r->settings.match.length <= RP_MESSAGE_KEY_BYTES_MAX);
 	RP_ASSERT(rp_route_consumer_parse(&again, one, (size_t)n) == (r->node ? 0 : -ENOENT));
-	RP_ASSERT(again.node == r->node && again.prefetch == r->prefetch);
-	RP_ASSERT(again.max_bytes == r->max_bytes);
-	RP_ASSERT(same(again.cap, r->cap) && same(again.match, r->match));
+	RP_ASSERT(again.node == r->node);
+	RP_ASSERT(rp_consumer_settings_equal(&again.settings, &r->settings));
 	m = rp_route_consumer_format(&again, two, sizeof(two));
 	RP_ASSERT(n == m && memcmp(one, two, (size_t)n) == 0);
+}
+
+/* A dispatcher passes the settings of a peer's frame on in a transfer, unchanged and no longer. */
+static void check_frame_settings(struct rp_span text)
+{
+	static uint8_t encoded[RP_RECORD_BYTES_MAX];
+	struct rp_decoded_settings first, again;
+	size_t bytes;
+
+	rp_consumer_settings_decode(&first, text);
+	bytes = rp_consumer_settings_encoded_bytes(&first.settings);
+	RP_ASSERT(bytes <= text.length);
+	rp_consumer_settings_encode(&first.settings, encoded, bytes);
+	rp_consumer_settings_decode(&again, (struct rp_span){encoded, bytes});
+	RP_ASSERT(rp_consumer_settings_equal(&first.settings, &again.settings));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -62,7 +76,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	check_dispatcher(&d);
 	rp_route_consumer_parse(&c, data, size);
 	check_consumer(&c);
-	rp_route_cap_has(c.cap, c.match);
+	rp_route_cap_has(c.settings.cap, c.settings.match);
+	check_frame_settings((struct rp_span){data, size});
 
 	rp_route_dispatcher_parse(&d, data, half);
 	if (rp_route_dispatcher_merge(&d_put, &d, data + half, size - half, &fault) == 0) {

@@ -701,11 +701,13 @@ static void consumer_free(struct consumer *k, enum sim_end reason, bool notify)
 static void consumer_run(struct sim_node *n, struct consumer *k)
 {
 	struct socket *s = &k->socket;
+	struct rp_decoded_settings decoded;
 
 	if (s->state == SOCKET_OPENING) {
-		struct rp_queue_subscription request = {
-			.settings = text(k->settings), .unrecorded = k->settings[0] != '\0'};
+		struct rp_queue_subscription request = {.unrecorded = k->settings[0] != '\0'};
 
+		rp_consumer_settings_decode(&decoded, text(k->settings));
+		request.settings = decoded.settings;
 		s->state = SOCKET_OPEN;
 		if (rp_subscriber_open(enter(n, s->shard), &k->subscriber, &request) != 0) {
 			s->state = SOCKET_OPENING;
@@ -714,7 +716,8 @@ static void consumer_run(struct sim_node *n, struct consumer *k)
 	}
 	if (s->state == SOCKET_OPEN && k->reconfigured) {
 		enter(n, s->shard);
-		k->reconfigured = rp_subscriber_configure(&k->subscriber, text(k->settings)) != 0;
+		rp_consumer_settings_decode(&decoded, text(k->settings));
+		k->reconfigured = rp_subscriber_configure(&k->subscriber, &decoded.settings) != 0;
 		wake(n, n->sim->now_ns + RING_NS);
 	}
 	if (s->state == SOCKET_OPEN && socket_drained(s)) {

@@ -62,7 +62,7 @@ static bool has_settings(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
 	if (!rp_kv_record_get(rp_broker_kv(sim_broker(sim, node)), key_of(uuid), &stored))
 		return false;
 	rp_route_consumer_parse(&r, stored.value.data, stored.value.length);
-	return r.prefetch == 7;
+	return r.settings.prefetch == 7;
 }
 
 static void set_cut_off(unsigned node, bool cut)

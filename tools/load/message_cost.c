@@ -390,10 +390,8 @@ static void make_pair(void)
 static void subscribe(struct node *n, unsigned index)
 {
 	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
-	static const char settings[] = "0;prefetch=1024";
 	struct queue *q = &queues[index];
-	struct rp_queue_subscription request = {
-		.settings = {(const uint8_t *)settings, sizeof(settings) - 1}};
+	struct rp_queue_subscription request = {.settings = {.prefetch = 1024}};
 
 	q->consumer_node = n;
 	q->consumer = (struct rp_subscriber){.ops = &ops,

@@ -122,8 +122,8 @@ struct nats_definition {
 	bool is_being_removed;
 
 	/* For a consumer. */
-	char *settings; /**< The settings of the queue's consumers; see model/record.h. */
-	char *filter;	/**< The filter within the settings, or "". */
+	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
+	uint8_t *settings_data;
 	uint64_t waiting_max, batch_max, expires_ns_max, bytes_max;
 	struct rp_list groups;
 	struct nats_presence presence;

@@ -16,9 +16,6 @@
 #include <api/shm/session.h>
 
 #define PAUSE_NS (100 * RP_NS_PER_MS)
-/* Both texts follow the client's settings. The second counts once the consumer is stopped. */
-#define SETTING_FIXED ";fixed"
-#define SETTING_STOPPED ";prefetch=0"
 
 static struct shm_consumer *consumer_of(struct rp_subscriber *sub)
 {
@@ -127,18 +124,12 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 		consumer_pause(consumer_of(sub));
 }
 
-static struct rp_span settings_of(const struct shm_consumer *c)
-{
-	return shm_span(
-		c->settings.data, c->settings.length + (c->stopped ? strlen(SETTING_STOPPED) : 0));
-}
-
 /* Opens a consumer's subscription. The service may end and free the consumer at once. */
 static void subscribe(struct shm_consumer *c)
 {
 	struct shm_poller *p = c->session->poller;
 	struct rp_queue_subscription request = {
-		.settings = settings_of(c), .cannot_fail_over = true, .client = c->session->client};
+		.settings = c->settings, .cannot_fail_over = true, .client = c->session->client};
 	int rc;
 
 	rp_list_unlink(&c->link);
@@ -161,10 +152,9 @@ static const char *fault_of(const struct shm_session *s, struct rp_span name,
 }
 
 void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP_UUID_BYTES],
-	struct rp_span name, struct rp_span settings, bool stopped)
+	struct rp_span name, const struct rp_consumer_settings *settings)
 {
 	static const struct rp_subscriber_ops ops = {on_deliver, on_revoke, on_ended};
-	static const char suffix[] = SETTING_FIXED SETTING_STOPPED;
 	enum rp_client_status status;
 	const char *fault = fault_of(s, name, uuid, &status);
 	struct shm_consumer *c;
@@ -179,7 +169,7 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 			"consumer: this user already has 16384 consumers on shared memory");
 		return;
 	}
-	c = rp_malloc(sizeof(*c) + name.length + settings.length + sizeof(suffix));
+	c = rp_malloc(sizeof(*c) + name.length + rp_consumer_settings_data_bytes(settings));
 	*c = (struct shm_consumer){.subscriber = {.ops = &ops,
 					   .name = {c->text, name.length},
 					   .holds_jobs = true,
@@ -187,11 +177,10 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 		.waiter.subscriber = &c->subscriber,
 		.session = s,
 		.id = id,
-		.hash = rp_queue_hash(name.data, name.length),
-		.stopped = stopped,
-		.settings = {c->text + name.length, settings.length + strlen(SETTING_FIXED)}};
+		.hash = rp_queue_hash(name.data, name.length)};
+	c->settings = rp_consumer_settings_copy(settings, c->text + name.length);
 	memcpy(c->subscriber.uuid, uuid, RP_UUID_BYTES);
-	memcpy(rp_span_write(rp_span_write(c->text, name), settings), suffix, sizeof(suffix));
+	rp_span_write(c->text, name);
 	rp_list_init(&c->link);
 	rp_list_init(&c->waiter.link);
 	s->consumers[id % SHM_CONSUMERS_MAX] = c;
@@ -200,15 +189,17 @@ void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP
 
 RP_NOINLINE int shm_consumer_stop(struct shm_consumer *c)
 {
+	const struct rp_consumer_settings before = c->settings;
 	int rc;
 
 	/* Each change makes the cluster write a record, so a repetition does nothing. */
-	if (c->stopped)
+	if (before.stopped)
 		return 0;
-	c->stopped = true;
-	rc = rp_subscriber_configure(&c->subscriber, settings_of(c));
+	c->settings.prefetch = 0;
+	c->settings.stopped = true;
+	rc = rp_subscriber_configure(&c->subscriber, &c->settings);
 	if (rc != 0)
-		c->stopped = false;
+		c->settings = before;
 	return rc;
 }
 

@@ -189,7 +189,13 @@ static RP_NOINLINE int on_subscribe(
 		return -EAGAIN;
 	}
 	s->subscribe_ns = RP_MAX(s->subscribe_ns, now_ns) + SUBSCRIBE_INTERVAL_NS;
-	shm_consumer_open(s, r->target, body.data, name, settings, r->id != 0);
+	record.settings.fixed = true;
+	/* The library restores a consumer that its program had stopped. */
+	if (r->id != 0) {
+		record.settings.prefetch = 0;
+		record.settings.stopped = true;
+	}
+	shm_consumer_open(s, r->target, body.data, name, &record.settings);
 	return 0;
 }
 

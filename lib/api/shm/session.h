@@ -116,9 +116,9 @@ struct shm_consumer {
 	struct rp_list link; /**< In shm_poller.paused while the consumer is paused. */
 	struct shm_session *session;
 	uint32_t id, hash;
-	bool stopped;
-	uint64_t resume_ns;	 /**< When a paused consumer subscribes again. */
-	struct rp_span settings; /**< Points into `text`, as the subscriber's name does. */
+	uint64_t resume_ns; /**< When a paused consumer subscribes again. */
+	struct rp_consumer_settings
+		settings; /**< Points into `text`, as the subscriber's name does. */
 	uint8_t text[];
 };
 
@@ -234,7 +234,7 @@ static inline struct shm_consumer *shm_consumer_find(const struct shm_session *s
 
 /** Creates a consumer at a free place and subscribes, or tells the client why not. */
 void shm_consumer_open(struct shm_session *s, uint32_t id, const uint8_t uuid[RP_UUID_BYTES],
-	struct rp_span name, struct rp_span settings, bool stopped);
+	struct rp_span name, const struct rp_consumer_settings *settings);
 
 /** Sets a consumer's prefetch to 0, also for later subscriptions. Returns 0 or -EAGAIN. */
 int shm_consumer_stop(struct shm_consumer *c);

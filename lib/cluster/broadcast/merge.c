@@ -86,7 +86,7 @@ static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum r
 	rp_route_consumer_parse(&c, kv->value.data, kv->value.length);
 	c.node = 0;
 	length = rp_route_consumer_format(&c, text, sizeof(text));
-	if (kind == RP_KEY_CONSUMER && rp_route_consumer_has_settings(&c) && length > 0)
+	if (kind == RP_KEY_CONSUMER && !rp_consumer_settings_are_default(&c.settings) && length > 0)
 		record = (struct rp_kv_record){
 			.key = kv->key, .value = {text, (size_t)length}, .lease = kv->lease};
 	repl_overrule(r, record, kv->stamp, RP_REPL_WRITER_CLEANUP);

@@ -26,7 +26,6 @@
 /** The most requests that expire in one loop iteration, so that Raft's heartbeats go out in time.
  */
 #define EXPIRIES_MAX 256
-#define WORKER_SETTINGS ";prefetch=65536;fixed"
 
 /** A request of a program on this host that awaits the reply of one destination. */
 struct outgoing {
@@ -472,7 +471,7 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 /* Opens the worker's subscription. A reopened subscription keeps the unfinished jobs. */
 static void worker_open(struct rp_rmb *bus)
 {
-	struct rp_queue_subscription request = {.settings = rp_span_of(WORKER_SETTINGS),
+	struct rp_queue_subscription request = {.settings = {.prefetch = JOBS_MAX, .fixed = true},
 		.cannot_fail_over = true,
 		.client = client_info};
 

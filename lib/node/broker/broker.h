@@ -221,6 +221,16 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now);
 
+/**
+ * Sets those settings in a consumer's record that differ from their defaults, as a client's put
+ * would. Nothing waits for the peers to confirm the write.
+ *
+ * @return As for rp_broker_record_write().
+ */
+int rp_broker_record_settings(struct rp_broker *b, struct rp_span queue,
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_settings *settings,
+	struct rp_repl_now now);
+
 /** Charges the consumer records that a new quota covers. ops->quota() must already know the quota.
  */
 void rp_broker_charge_records(struct rp_broker *b, const struct rp_quota *quota);

@@ -112,8 +112,8 @@ void broker_write_self(struct rp_broker *b);
 
 /** Returns the id in a key that begins with RP_BROKER_NODE_PREFIX, or 0 if the key has none. */
 uint64_t broker_node_of_key(struct rp_span key);
-/** Returns the ";field=..." part of a consumer's record, valid until the store changes. */
-struct rp_span broker_consumer_fields(
+/** Returns the settings in a consumer's record, which are valid until the store changes. */
+struct rp_consumer_settings broker_recorded_settings(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 
 /**

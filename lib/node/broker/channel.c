@@ -133,8 +133,8 @@ static int channel_subscribe(
 	struct rp_queue_subscription own = *request;
 	struct rp_ring_msg m;
 
-	if (own.settings.length == 0)
-		own.settings = broker_consumer_fields(b, own.name, own.uuid);
+	if (rp_consumer_settings_are_default(&own.settings))
+		own.settings = broker_recorded_settings(b, own.name, own.uuid);
 	rp_ring_msg_subscribe(&m, &own);
 	send_by_hash(channel, rp_queue_hash(own.name.data, own.name.length), &m);
 	b->counters.consumers_opened++;

@@ -73,6 +73,19 @@ void broker_publish_dispatcher(struct rp_broker *b, struct rp_span name)
 		publish_later(b, (struct rp_span){key, (size_t)length});
 }
 
+/* Puts a consumer's record into a SET_CONSUMER. An empty `text` stands for a deletion. */
+static void fill_set_consumer(
+	struct rp_ring_msg *m, const struct rp_route_key *k, struct rp_span text)
+{
+	struct rp_consumer_record record;
+
+	rp_route_consumer_parse(&record, text.data, text.length);
+	memcpy(m->set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
+	m->set_consumer.node = record.node;
+	m->set_consumer.deleted = text.length == 0;
+	m->bytes = rp_ring_bytes_with_settings(k->name, &record.settings, (struct rp_span){0});
+}
+
 /* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
 static int publish_record(struct rp_broker *b, const struct rp_route_key *k, struct rp_span key)
 {
@@ -99,8 +112,9 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 		return -EAGAIN;
 	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
 	if (k->kind == RP_KEY_CONSUMER)
-		memcpy(m.set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
-	m.bytes = rp_ring_bytes_join(parts, 2);
+		fill_set_consumer(&m, k, parts[1]);
+	else
+		m.bytes = rp_ring_bytes_join(parts, 2);
 	broker_send(b, shard, &m);
 	b->counters.records_published++;
 	return 0;

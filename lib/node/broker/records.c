@@ -50,21 +50,19 @@ bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_recor
 	return value.length > 0 && rp_node_record_parse(out, value.data, value.length) == 0;
 }
 
-struct rp_span broker_consumer_fields(
+struct rp_consumer_settings broker_recorded_settings(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key));
+	struct rp_consumer_record record;
 	struct rp_span value;
-	const uint8_t *semicolon;
 
 	if (key_length < 0)
-		return (struct rp_span){0};
+		return (struct rp_consumer_settings){0};
 	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
-	semicolon = value.length ? memchr(value.data, ';', value.length) : NULL;
-	if (!semicolon)
-		return (struct rp_span){0};
-	return (struct rp_span){semicolon, value.length - (size_t)(semicolon - value.data)};
+	rp_route_consumer_parse(&record, value.data, value.length);
+	return record.settings;
 }
 
 /* ---- Writes by the node itself ---- */
@@ -243,7 +241,8 @@ static void write_cleanup(struct rp_broker *b, struct rp_span key, struct rp_spa
  * kept if it has settings.
  */
 static void record_presence(struct rp_broker *b, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_span settings)
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence,
+	const struct rp_consumer_settings *settings)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key)), n;
@@ -260,17 +259,16 @@ static void record_presence(struct rp_broker *b, struct rp_span name,
 	rp_route_consumer_parse(&r, old, value.length);
 	rp_route_key_parse(&parsed, key, (size_t)key_length);
 	if (presence == RP_QUEUE_CONSUMER_HERE) {
-		struct rp_consumer_record fixed;
-
 		/* The broker looks for a worker's capabilities in the record. */
-		rp_route_consumer_parse(&fixed, settings.data, settings.length);
-		if (fixed.fixed)
-			r = (struct rp_consumer_record){
-				.cap = fixed.cap, .match = fixed.match, .prefetch = fixed.prefetch};
+		if (settings->fixed)
+			r = (struct rp_consumer_record){.settings = {.cap = settings->cap,
+								.match = settings->match,
+								.prefetch = settings->prefetch}};
 		r.node = b->self.node;
 	} else if (r.node != b->self.node) {
 		return;
-	} else if (presence == RP_QUEUE_CONSUMER_AWAY && rp_route_consumer_has_settings(&r) &&
+	} else if (presence == RP_QUEUE_CONSUMER_AWAY &&
+		   !rp_consumer_settings_are_default(&r.settings) &&
 		   parsed.kind == RP_KEY_CONSUMER) {
 		r.node = 0;
 	} else {
@@ -292,11 +290,14 @@ bool broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 
 	if (m->type == RP_RING_MSG_CLAIMED)
 		return record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
-	if (m->type == RP_RING_MSG_RELEASED)
+	if (m->type == RP_RING_MSG_RELEASED) {
 		record_release(b, name, m->released.epoch);
-	else
+	} else {
+		struct rp_consumer_settings settings = rp_ring_msg_settings(m);
+
 		record_presence(b, name, m->consumer_presence.consumer_uuid,
-			m->consumer_presence.presence, rp_ring_msg_body(m));
+			m->consumer_presence.presence, &settings);
+	}
 	return true;
 }
 
@@ -455,4 +456,24 @@ int rp_broker_queue_link(
 	r.reply_to = reply;
 	record_put(b, key, &r);
 	return 0;
+}
+
+int rp_broker_record_settings(struct rp_broker *b, struct rp_span queue,
+	const uint8_t uuid[RP_UUID_BYTES], const struct rp_consumer_settings *settings,
+	struct rp_repl_now now)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
+	int key_length = rp_route_key_consumer(queue, uuid, key, sizeof(key));
+	size_t text_bytes = rp_consumer_settings_encoded_bytes(settings);
+	struct rp_route_key parsed;
+	const char *message;
+
+	if (key_length < 0 || rp_consumer_settings_fault(settings))
+		return -EINVAL;
+	rp_route_key_parse(&parsed, key, (size_t)key_length);
+	if (!rp_route_key_is_registry(&parsed))
+		return -EINVAL;
+	rp_consumer_settings_encode(settings, text, text_bytes);
+	return rp_broker_record_write(
+		b, &parsed, (struct rp_span){text, text_bytes}, 0, false, 0, &message, now);
 }

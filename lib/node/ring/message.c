@@ -123,15 +123,38 @@ void rp_ring_msg_command(struct rp_ring_msg *m, const struct rp_queue_request *r
 	};
 }
 
+/* The block holds the name, the struct, the bytes of the struct's spans, and the tail. */
+struct rp_ring_bytes *rp_ring_bytes_with_settings(
+	struct rp_span name, const struct rp_consumer_settings *settings, struct rp_span tail)
+{
+	size_t data_offset = name.length + sizeof(*settings);
+	size_t tail_offset = data_offset + rp_consumer_settings_data_bytes(settings);
+	struct rp_ring_bytes *bytes = rp_ring_bytes_new(tail_offset + tail.length);
+	struct rp_consumer_settings copy =
+		rp_consumer_settings_copy(settings, bytes->data + data_offset);
+
+	rp_span_write(bytes->data, name);
+	memcpy(bytes->data + name.length, &copy, sizeof(copy));
+	rp_span_write(bytes->data + tail_offset, tail);
+	return bytes;
+}
+
+struct rp_consumer_settings rp_ring_msg_settings(const struct rp_ring_msg *m)
+{
+	struct rp_consumer_settings settings;
+
+	memcpy(&settings, rp_ring_msg_body(m).data, sizeof(settings));
+	return settings;
+}
+
 void rp_ring_msg_subscribe(struct rp_ring_msg *m, const struct rp_queue_subscription *request)
 {
-	const struct rp_span parts[] = {request->name, request->settings,
-		{(const uint8_t *)&request->client, sizeof(request->client)}};
+	const struct rp_span client = {(const uint8_t *)&request->client, sizeof(request->client)};
 
 	*m = (struct rp_ring_msg){
 		.type = RP_RING_MSG_SUBSCRIBE,
 		.name_length = (uint16_t)request->name.length,
-		.bytes = rp_ring_bytes_join(parts, RP_ARRAY_SIZE(parts)),
+		.bytes = rp_ring_bytes_with_settings(request->name, &request->settings, client),
 		.subscribe = {.handle = request->handle,
 			.start_revision = request->start_revision,
 			.unrecorded = request->unrecorded,

@@ -138,9 +138,11 @@ struct rp_ring_ended {
 
 /* ---- Control thread to shard: cluster state and configuration ---- */
 
-/** SET_CONSUMER publishes a consumer's record. bytes: name, record text (empty if deleted). */
+/** SET_CONSUMER publishes a consumer's record. bytes: name, settings. */
 struct rp_ring_set_consumer {
 	uint8_t consumer_uuid[RP_UUID_BYTES];
+	uint64_t node; /**< The node that the record names, or 0. */
+	bool deleted;
 };
 
 /** SET_NODE publishes the membership state of a node, which may be this node. */
@@ -561,6 +563,10 @@ struct rp_ring_bytes *rp_ring_bytes_join(const struct rp_span *parts, unsigned c
 struct rp_ring_bytes *rp_ring_bytes_share(
 	struct rp_span name, struct rp_buffer *buffer, struct rp_span body);
 
+/** Allocates a block with copies of `name`, of a consumer's settings and of `tail`. */
+struct rp_ring_bytes *rp_ring_bytes_with_settings(
+	struct rp_span name, const struct rp_consumer_settings *settings, struct rp_span tail);
+
 /** Frees a block, which may be NULL. */
 void rp_ring_bytes_free(struct rp_ring_bytes *bytes);
 
@@ -579,6 +585,9 @@ static inline struct rp_span rp_ring_msg_body(const struct rp_ring_msg *m)
 		return m->bytes->shared;
 	return (struct rp_span){m->bytes->data + m->name_length, m->bytes->length - m->name_length};
 }
+
+/** Returns the settings in the bytes of rp_ring_bytes_with_settings(). They borrow from `m`. */
+struct rp_consumer_settings rp_ring_msg_settings(const struct rp_ring_msg *m);
 
 /**
  * Builds the PUBLISH or COMMAND for a request.

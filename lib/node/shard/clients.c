@@ -311,14 +311,13 @@ static void on_subscribe(struct rp_engine *e, uint64_t sender, const struct rp_r
 		.handle = sender | m->subscribe.handle,
 		.name = rp_ring_msg_name(m),
 		.start_revision = m->subscribe.start_revision,
-		.settings = rp_ring_msg_body(m),
+		.settings = rp_ring_msg_settings(m),
 		.unrecorded = m->subscribe.unrecorded,
 		.cannot_fail_over = m->subscribe.cannot_fail_over,
 		.reconfigure = m->subscribe.reconfigure,
 	};
 
-	request.settings.length -= sizeof(request.client);
-	memcpy(&request.client, request.settings.data + request.settings.length,
+	memcpy(&request.client, m->bytes->data + m->bytes->length - sizeof(request.client),
 		sizeof(request.client));
 	memcpy(request.uuid, m->subscribe.uuid, sizeof(request.uuid));
 	rp_queue_subscribe(e->queues, &request, e->now_ns);

@@ -19,14 +19,22 @@
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
+static void on_set_consumer(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	const struct rp_consumer_record record = {
+		.node = m->set_consumer.node, .settings = rp_ring_msg_settings(m)};
+
+	rp_queue_set_consumer(e->queues, rp_ring_msg_name(m), m->set_consumer.consumer_uuid,
+		m->set_consumer.deleted ? NULL : &record, now_ns);
+}
+
 /* Handles a SET_DISPATCHER or SET_CONSUMER. */
 static void on_record(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	if (m->type == RP_RING_MSG_SET_DISPATCHER)
 		rp_queue_set_record(e->queues, rp_ring_msg_name(m), rp_ring_msg_body(m), now_ns);
 	else
-		rp_queue_set_consumer(e->queues, rp_ring_msg_name(m), m->set_consumer.consumer_uuid,
-			rp_ring_msg_body(m), now_ns);
+		on_set_consumer(e, m, now_ns);
 	rp_ring_msg_free(m);
 }
 

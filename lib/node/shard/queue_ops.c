@@ -71,11 +71,11 @@ static void queue_released(void *ctx, struct rp_span name, uint32_t epoch)
 }
 
 static void queue_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence, struct rp_span settings)
+	enum rp_queue_presence presence, const struct rp_consumer_settings *settings)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_CONSUMER_PRESENCE,
 		.name_length = (uint16_t)name.length,
-		.bytes = rp_ring_bytes_join((struct rp_span[]){name, settings}, 2),
+		.bytes = rp_ring_bytes_with_settings(name, settings, (struct rp_span){0}),
 		.consumer_presence.presence = presence};
 
 	memcpy(m.consumer_presence.consumer_uuid, uuid, RP_UUID_BYTES);

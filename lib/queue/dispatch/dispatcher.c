@@ -964,6 +964,7 @@ static RP_COLD enum rp_qstatus attach_consumer(
 	struct state *s, uint64_t node, struct rp_span body, uint64_t age_ns)
 {
 	const struct frame_attach *a = span_take(&body, sizeof(*a));
+	struct rp_decoded_settings decoded;
 
 	if (!a || body.length > RP_RECORD_BYTES_MAX || a->start_revision > INT64_MAX / 2)
 		return RP_Q_INVALID;
@@ -973,7 +974,8 @@ static RP_COLD enum rp_qstatus attach_consumer(
 		scan_pauses(s, &(struct command_progress){0}))
 		return RP_Q_STALL;
 	work_spend(s->qs, ATTACH_WORK);
-	return consumer_attach(s, node, a, body, age_ns);
+	rp_consumer_settings_decode(&decoded, body);
+	return consumer_attach(s, node, a, &decoded.settings, age_ns);
 }
 
 static RP_NOINLINE enum rp_qstatus pull(

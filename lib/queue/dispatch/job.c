@@ -675,7 +675,7 @@ static enum rp_qstatus open_stream(struct state *s, const struct rp_queue_job_re
 
 /*
  * Returns true if a job that ends with `outcome` has to stay assigned. A basic worker
- * (rp_consumer_record.basic) is not told of a cancellation, so only the worker's reply or the
+ * (rp_consumer_settings.basic) is not told of a cancellation, so only the worker's reply or the
  * deadline frees the slot.
  */
 static bool keep_cancelled(struct entry *e, enum rp_queue_outcome outcome)

@@ -5,6 +5,7 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
+#include <queue/base/settings.h>
 #include <queue/relay/ownership.h>
 #include <queue/relay/publisher.h>
 #include <queue/relay/subscriber.h>
@@ -68,9 +69,9 @@ struct subscription {
 	struct queue *queue;
 	enum subscription_state state;
 	uint8_t uuid[RP_UUID_BYTES];
-	struct vector settings;
+	struct rp_consumer_settings settings; /* Points into `settings_data`. */
+	struct vector settings_data;
 	bool recorded;	   /* The consumer's record has been seen to name this node. */
-	bool fixed;	   /* The consumer's record does not replace `settings`. */
 	bool unrecorded;   /* The consumer has no record at all. */
 	bool was_attached; /* Some attach has succeeded. */
 	bool disconnected; /* The client, and not this node, has closed the subscription. */
@@ -204,7 +205,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	rp_list_remove(&sub->link);
 	tree_remove(&sub->queue->roles->by_uuid, &sub->by_uuid);
 	queue_timer_set(qs, &sub->timer, RP_NEVER);
-	vector_free(&qs->memory, &sub->settings);
+	vector_free(&qs->memory, &sub->settings_data);
 	queue_wake(qs, sub->queue);
 	memory_free(&qs->memory, sub, sizeof(*sub));
 }
@@ -224,13 +225,12 @@ static void send_detach(struct rp_queues *qs, struct subscription *sub, enum rp_
 static void set_presence(
 	struct rp_queues *qs, const struct subscription *sub, enum rp_queue_presence presence)
 {
-	struct rp_span settings = {sub->settings.data, sub->fixed ? sub->settings.length : 0};
-
 	/* A client with fixed settings brings them again, so no record has to keep them. */
-	if (sub->fixed && presence == RP_QUEUE_CONSUMER_AWAY)
+	if (sub->settings.fixed && presence == RP_QUEUE_CONSUMER_AWAY)
 		presence = RP_QUEUE_CONSUMER_LEFT;
 	if (!sub->unrecorded)
-		qs->ops->presence(qs->ctx, queue_name(sub->queue), sub->uuid, presence, settings);
+		qs->ops->presence(
+			qs->ctx, queue_name(sub->queue), sub->uuid, presence, &sub->settings);
 }
 
 /* Notifies the dispatcher that the client has gone. The subscription may be freed. */
@@ -361,6 +361,7 @@ static void on_attached(struct rp_queues *qs, struct queue *q, uint64_t attach_i
  */
 static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 {
+	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&sub->settings);
 	struct frame_attach *out;
 
 	/* Repeated attempts share one timeout. */
@@ -377,15 +378,14 @@ static RP_COLD void attach(struct rp_queues *qs, struct subscription *sub)
 	queue_timer_set(qs, &sub->timer, sub->since_ns + qs->config.dead_after_ns);
 
 	out = publisher_submit(qs, sub->queue, RP_QUEUE_ATTACH,
-		(uint32_t)(sizeof(*out) + sub->settings.length), qs->now_ns - sub->opened_ns,
-		on_attached, sub->attach_id);
+		(uint32_t)(sizeof(*out) + settings_bytes), qs->now_ns - sub->opened_ns, on_attached,
+		sub->attach_id);
 	*out = (struct frame_attach){.attach_id = sub->attach_id,
 		.start_revision = sub->next_event,
 		.again = sub->was_attached,
 		.drain = sub->drain};
 	memcpy(out->consumer, sub->uuid, RP_UUID_BYTES);
-	rp_span_write(
-		(uint8_t *)(out + 1), (struct rp_span){sub->settings.data, sub->settings.length});
+	rp_consumer_settings_encode(&sub->settings, out + 1, settings_bytes);
 }
 
 /*
@@ -401,16 +401,13 @@ static void attach_again(struct rp_queues *qs, struct subscription *sub)
 		sub->node = 0;
 }
 
-/* Stores the part of a consumer's record after the node. Returns true if that part has changed. */
-static bool set_settings(struct rp_queues *qs, struct subscription *sub, struct rp_span text)
+/* Replaces the settings of a subscription. Returns true if they have changed. */
+static bool set_settings(
+	struct rp_queues *qs, struct subscription *sub, const struct rp_consumer_settings *settings)
 {
-	while (text.length > 0 && text.data[0] != ';')
-		span_take(&text, 1);
-	if (rp_span_equal(text, (struct rp_span){sub->settings.data, sub->settings.length}))
+	if (rp_consumer_settings_equal(settings, &sub->settings))
 		return false;
-	vector_free(&qs->memory, &sub->settings);
-	if (text.length > 0)
-		rp_span_write(vector_append(&qs->memory, &sub->settings, text.length), text);
+	sub->settings = settings_keep(&qs->memory, &sub->settings_data, settings);
 	return true;
 }
 
@@ -446,7 +443,6 @@ void subscriber_open(
 	const struct rp_quota *quota = quota_of(qs, queue_name(q));
 	struct subscription *old = find_by_uuid(q, request->uuid);
 	bool replaces_client = old && old->state != SUBSCRIPTION_CLOSED;
-	struct rp_consumer_record record;
 	struct subscription *sub;
 
 	if (request->cannot_fail_over && qs->mode != RP_QUEUES_SERVING) {
@@ -469,14 +465,13 @@ void subscriber_open(
 		subscription_free(qs, old);
 
 	sub = subscription_new(qs, q, request);
-	set_settings(qs, sub, request->settings);
-	rp_route_consumer_parse(&record, request->settings.data, request->settings.length);
-	sub->fixed = record.fixed;
+	set_settings(qs, sub, &request->settings);
 	set_presence(qs, sub, RP_QUEUE_CONSUMER_HERE);
 	attach(qs, sub);
 }
 
-void subscriber_configure(struct rp_queues *qs, uint64_t handle, struct rp_span settings)
+void subscriber_configure(
+	struct rp_queues *qs, uint64_t handle, const struct rp_consumer_settings *settings)
 {
 	struct subscription *sub = find_by_handle(qs, handle);
 	bool has_changed;
@@ -519,27 +514,25 @@ static void on_consumer_record_deleted(struct rp_queues *qs, struct subscription
 }
 
 void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
-	struct rp_span text)
+	const struct rp_consumer_record *record)
 {
 	struct subscription *sub = find_by_uuid(q, uuid);
-	struct rp_consumer_record record;
 	bool has_changed;
 
 	if (!sub)
 		return;
-	if (text.length == 0) {
+	if (!record) {
 		on_consumer_record_deleted(qs, sub);
 		return;
 	}
 	if (sub->state == SUBSCRIPTION_CLOSED)
 		return;
-	rp_route_consumer_parse(&record, text.data, text.length);
-	if (record.node == qs->config.node)
+	if (record->node == qs->config.node)
 		sub->recorded = true;
 	/* A record that precedes the subscription's own record may have outdated settings. */
-	if (!sub->recorded || sub->fixed)
+	if (!sub->recorded || sub->settings.fixed)
 		return;
-	has_changed = set_settings(qs, sub, text);
+	has_changed = set_settings(qs, sub, &record->settings);
 	if (has_changed)
 		attach_again(qs, sub);
 }
@@ -1020,11 +1013,9 @@ bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_in
 	return sub->state != SUBSCRIPTION_CLOSED;
 }
 
-struct rp_span subscriber_settings(const struct rp_list *link)
+const struct rp_consumer_settings *subscriber_settings(const struct rp_list *link)
 {
-	const struct vector *text = &subscription_of(link)->settings;
-
-	return (struct rp_span){text->data, text->length};
+	return &subscription_of(link)->settings;
 }
 
 void subscriber_free_all(struct rp_queues *qs, struct queue *q)

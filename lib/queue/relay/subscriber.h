@@ -30,9 +30,10 @@ void subscriber_written(struct rp_queues *qs, uint64_t handle, uint64_t event);
 /** Returns dropped events to the dispatcher. See rp_queue_recalled(). */
 void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_dropped);
 
-/** Applies a consumer's record, or its deletion, to the consumer's subscription on this node. */
+/** Applies a consumer's record, or NULL for its deletion, to the consumer's subscription on this
+ * node. */
 void subscriber_on_record(struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES],
-	struct rp_span text);
+	const struct rp_consumer_record *record);
 
 /** Handles the frames from FRAME_DELIVER to FRAME_MOVED, and FRAME_CHUNKS. Returns false for a
  * malformed frame. */
@@ -60,7 +61,8 @@ void subscriber_evict(struct rp_queues *qs, struct queue *q, bool all);
 bool subscriber_delays_drain(const struct queue *q);
 
 /** Replaces the settings of a subscription. See rp_queue_subscription.reconfigure. */
-void subscriber_configure(struct rp_queues *qs, uint64_t handle, struct rp_span settings);
+void subscriber_configure(
+	struct rp_queues *qs, uint64_t handle, const struct rp_consumer_settings *settings);
 
 /** Returns the place on roles.subscriptions of the subscription with an attach id, or NULL. */
 const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t attach_id);
@@ -73,8 +75,8 @@ const struct rp_list *subscriber_by_attach(const struct rp_queues *qs, uint64_t 
  */
 bool subscriber_describe(const struct rp_list *link, struct rp_queue_consumer_info *info);
 
-/** Returns the settings of the subscription at `link`, in the syntax of a consumer's record. */
-struct rp_span subscriber_settings(const struct rp_list *link);
+/** Returns the settings of the subscription at `link`. */
+const struct rp_consumer_settings *subscriber_settings(const struct rp_list *link);
 
 /** Frees the subscriptions of a queue without making callbacks. */
 void subscriber_free_all(struct rp_queues *qs, struct queue *q);

@@ -5,6 +5,7 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
+#include <queue/base/settings.h>
 #include <queue/schedule/affinity.h>
 #include <queue/schedule/backlog.h>
 #include <queue/schedule/consumer.h>
@@ -1162,7 +1163,7 @@ static void consumer_free(struct consumer *c)
 	add_unacked(c, -(int64_t)c->unacked);
 	set_group(c, NULL);
 	rp_list_remove(&c->in_line);
-	vector_free(memory, &c->settings_text);
+	vector_free(memory, &c->settings_data);
 	memory_free(memory, c, sizeof(*c));
 }
 
@@ -1244,16 +1245,15 @@ bool consumers_fini(struct state *s)
 
 /* ---- Attaching ---- */
 
-RP_COLD struct consumer_group *consumers_configure_group(struct state *s, struct rp_span settings)
+RP_COLD struct consumer_group *consumers_configure_group(
+	struct state *s, const struct rp_consumer_settings *settings)
 {
-	struct rp_consumer_record parsed;
 	struct consumer_group *g;
 	bool is_new, has_new_filter;
 
-	rp_route_consumer_parse(&parsed, settings.data, settings.length);
-	if (parsed.group.length == 0)
+	if (settings->group.length == 0)
 		return NULL;
-	g = group_open(s, parsed.group);
+	g = group_open(s, settings->group);
 	is_new = !g->pool;
 	has_new_filter = group_configure(g, settings);
 	if (has_new_filter)
@@ -1263,20 +1263,13 @@ RP_COLD struct consumer_group *consumers_configure_group(struct state *s, struct
 	return g;
 }
 
-void consumer_configure(struct consumer *c, struct rp_span settings)
+void consumer_configure(struct consumer *c, const struct rp_consumer_settings *settings)
 {
-	struct vector *text = &c->settings_text;
-
-	if (c->pool && rp_span_equal((struct rp_span){text->data, text->length}, settings))
+	if (c->pool && rp_consumer_settings_equal(&c->settings, settings))
 		return;
-	text->length = 0;
-	if (settings.length > 0)
-		rp_span_write(
-			vector_append(&c->owner->qs->memory, text, settings.length), settings);
-	rp_route_consumer_parse(&c->settings, text->data, text->length);
+	c->settings = settings_keep(&c->owner->qs->memory, &c->settings_data, settings);
 	drop_turn(c);
-	set_group(c, c->settings.group.length > 0 ? consumers_configure_group(c->owner, settings)
-						  : NULL);
+	set_group(c, consumers_configure_group(c->owner, settings));
 	pool_join(c);
 	place_in_pool(c);
 	update_turn(c);
@@ -1299,7 +1292,7 @@ static struct consumer *consumer_restart(struct consumer *c, enum failure why)
 		return c;
 	consumer_forget(c);
 	next = consumer_new(c->owner, c->uuid, 0);
-	consumer_configure(next, (struct rp_span){c->settings_text.data, c->settings_text.length});
+	consumer_configure(next, &c->settings);
 	next->next_event = c->next_event;
 	next->subscribed_ns = c->subscribed_ns;
 	next->deliveries = c->deliveries;
@@ -1314,7 +1307,7 @@ static uint64_t event_after_gap(struct rp_queues *qs, uint64_t event)
 }
 
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
-	struct rp_span settings, uint64_t age_ns)
+	const struct rp_consumer_settings *settings, uint64_t age_ns)
 {
 	struct consumer *c = consumer_find(s, attach->consumer);
 	bool same =

@@ -93,8 +93,8 @@ struct consumer {
 	uint64_t node, attach_id;
 	uint64_t attached_ns;	/**< The time since which the consumer has been on this node. */
 	uint64_t subscribed_ns; /**< The time at which the present subscription was opened. */
-	struct vector settings_text;
-	struct rp_consumer_record settings; /**< Points into `settings_text`. */
+	struct vector settings_data;
+	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
 
 	struct rp_list runs; /**< In the order of events. */
 	/** The chunks and revocations among the runs that are not written. */
@@ -154,11 +154,12 @@ struct consumer *consumer_find(const struct state *s, const uint8_t uuid[RP_UUID
 /** Creates a suspect consumer without messages. Returns NULL if the shard has too many. */
 struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES], uint64_t node);
 
-/** Replaces a consumer's settings with the text of the consumer's record. */
-void consumer_configure(struct consumer *c, struct rp_span settings);
+/** Replaces a consumer's settings with a copy of `settings`. */
+void consumer_configure(struct consumer *c, const struct rp_consumer_settings *settings);
 
 /** Creates or updates the group that `settings` name, and returns the group, or NULL if none. */
-struct consumer_group *consumers_configure_group(struct state *s, struct rp_span settings);
+struct consumer_group *consumers_configure_group(
+	struct state *s, const struct rp_consumer_settings *settings);
 
 /** Returns true if a consumer is attached, and the client's revision comes from this dispatcher. */
 bool consumer_has_arrived(const struct consumer *c);
@@ -181,7 +182,7 @@ void consumer_suspect(struct consumer *c);
 
 /** Executes RP_QUEUE_ATTACH from `node`, sent `age_ns` ago. Returns RP_Q_OK, or RP_Q_LIMIT. */
 enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct frame_attach *attach,
-	struct rp_span settings, uint64_t age_ns);
+	const struct rp_consumer_settings *settings, uint64_t age_ns);
 
 /**
  * Executes RP_QUEUE_PULL for an active consumer. Returns false if the consumer has credit left and

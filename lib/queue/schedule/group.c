@@ -2,6 +2,7 @@
 
 /* The settings, the counts and the lifetime of consumer groups. See group.h. */
 
+#include <queue/base/settings.h>
 #include <queue/schedule/group.h>
 #include <queue/state.h>
 
@@ -39,20 +40,17 @@ static void release_pool(struct consumer_group *g)
 	pool_wake(g->owner, g->pool);
 }
 
-RP_COLD bool group_configure(struct consumer_group *g, struct rp_span settings)
+RP_COLD bool group_configure(struct consumer_group *g, const struct rp_consumer_settings *settings)
 {
-	struct vector *text = &g->settings_text;
 	const struct pool *before = g->pool;
 
-	if (before && rp_span_equal((struct rp_span){text->data, text->length}, settings))
+	if (before && rp_consumer_settings_equal(&g->settings, settings))
 		return false;
-	text->length = 0;
-	rp_span_write(vector_append(&g->owner->qs->memory, text, settings.length), settings);
-	rp_route_consumer_parse(&g->settings, text->data, text->length);
-	g->backoff_count = rp_route_backoff_parse(g->backoff_ms, g->settings.backoff);
+	g->settings = settings_keep(&g->owner->qs->memory, &g->settings_data, settings);
+	g->backoff_count = rp_consumer_backoff_count(settings);
 	g->shortest_ms = UINT32_MAX;
 	for (uint32_t i = 0; i < g->backoff_count; i++)
-		g->shortest_ms = RP_MIN(g->shortest_ms, g->backoff_ms[i]);
+		g->shortest_ms = RP_MIN(g->shortest_ms, rp_consumer_backoff_ms(settings, i));
 	release_pool(g);
 	g->pool = pool_open(g->owner, &g->settings, g);
 	g->pool->is_kept = true;
@@ -96,7 +94,8 @@ RP_NOINLINE uint64_t group_timeout_ns(const struct consumer_group *g, uint32_t d
 {
 	if (g->backoff_count == 0 || deliveries <= 1)
 		return g->settings.ack_timeout_ms * RP_NS_PER_MS;
-	return g->backoff_ms[RP_MIN(deliveries, g->backoff_count) - 1] * RP_NS_PER_MS;
+	return rp_consumer_backoff_ms(&g->settings, RP_MIN(deliveries, g->backoff_count) - 1) *
+	       RP_NS_PER_MS;
 }
 
 /* nats-server implements a delay by moving the start of the ack timeout, so the backoff adds to it.
@@ -117,7 +116,7 @@ static void group_free(struct consumer_group *g)
 
 	release_pool(g);
 	rp_list_remove(&g->link);
-	vector_free(&s->qs->memory, &g->settings_text);
+	vector_free(&s->qs->memory, &g->settings_data);
 	keyed_hide(s, &g->keyed);
 	keyed_free(s, &g->keyed, sizeof(*g));
 }

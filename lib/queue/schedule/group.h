@@ -26,10 +26,10 @@ struct consumer_group {
 	uint32_t unacked;  /**< The messages that the members have. */
 	uint32_t returned; /**< The ready and delayed entries that have come back from members. */
 	uint64_t left_ns;  /**< The time at which a member last left. */
-	struct vector settings_text;
-	struct rp_consumer_record settings; /**< Points into `settings_text`. */
-	uint32_t backoff_count, backoff_ms[RP_BACKOFF_COUNT_MAX];
-	uint32_t shortest_ms; /**< The least of `backoff_ms`, or UINT32_MAX. */
+	struct vector settings_data;
+	struct rp_consumer_settings settings; /**< Points into `settings_data`. */
+	uint32_t backoff_count;
+	uint32_t shortest_ms; /**< The least timeout of the backoff, or UINT32_MAX. */
 };
 
 /** How long a group without members and without pending messages is kept. */
@@ -42,7 +42,7 @@ struct consumer_group *group_find(struct state *s, struct rp_span name);
 struct consumer_group *group_open(struct state *s, struct rp_span name);
 
 /** Replaces a group's settings with a member's. Returns true if the filter has changed. */
-bool group_configure(struct consumer_group *g, struct rp_span settings);
+bool group_configure(struct consumer_group *g, const struct rp_consumer_settings *settings);
 
 /** Adds to the numbers of a group's unacked messages and of its messages that wait for a
  * redelivery. */

@@ -128,7 +128,7 @@ void pools_init(struct state *s)
 }
 
 /* Returns the filter for a consumer's settings, or NULL if the settings accept every message. */
-static struct filter *filter_open(struct state *s, const struct rp_consumer_record *settings)
+static struct filter *filter_open(struct state *s, const struct rp_consumer_settings *settings)
 {
 	struct filter *f;
 	bool created;
@@ -203,7 +203,7 @@ static struct pool_set *pool_set_of(struct state *s, const struct filter *f)
 }
 
 RP_COLD struct pool *pool_open(
-	struct state *s, const struct rp_consumer_record *settings, struct consumer_group *g)
+	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g)
 {
 	struct filter *f = filter_open(s, settings);
 	struct pool_set *set = pool_set_of(s, f);

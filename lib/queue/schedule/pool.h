@@ -137,7 +137,7 @@ void filter_release(struct state *s, struct filter *f);
 
 /** Returns the pool for settings. A later step frees a pool that is neither joined nor kept. */
 struct pool *pool_open(
-	struct state *s, const struct rp_consumer_record *settings, struct consumer_group *g);
+	struct state *s, const struct rp_consumer_settings *settings, struct consumer_group *g);
 
 /** Moves a consumer to the pool for its settings. The consumer must not have a turn. */
 void pool_join(struct consumer *c);

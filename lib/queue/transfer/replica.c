@@ -180,11 +180,11 @@ bool replica_send_changes(struct state *s, const struct replica *to, bool all)
 
 static void send_group(struct state *s, const struct replica *to, const struct consumer_group *g)
 {
-	struct frame_group *out =
-		replica_frame(s, to, FRAME_GROUP, sizeof(*out) + g->settings_text.length);
+	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&g->settings);
+	struct frame_group *out = replica_frame(s, to, FRAME_GROUP, sizeof(*out) + settings_bytes);
 
 	out->idle_ns = s->qs->now_ns - g->left_ns;
-	rp_span_write((uint8_t *)(out + 1), contents(&g->settings_text));
+	rp_consumer_settings_encode(&g->settings, out + 1, settings_bytes);
 	work_spend(s->qs, 16);
 }
 
@@ -279,8 +279,9 @@ static void send_run(struct state *s, const struct replica *to, const struct run
 
 static void send_consumer(struct state *s, const struct replica *to, const struct consumer *c)
 {
+	size_t settings_bytes = rp_consumer_settings_encoded_bytes(&c->settings);
 	struct frame_consumer *out =
-		replica_frame(s, to, FRAME_CONSUMER, sizeof(*out) + c->settings_text.length);
+		replica_frame(s, to, FRAME_CONSUMER, sizeof(*out) + settings_bytes);
 
 	*out = (struct frame_consumer){
 		.node = c->node,
@@ -292,7 +293,7 @@ static void send_consumer(struct state *s, const struct replica *to, const struc
 		.gone = c->state == CONSUMER_DETACHED,
 	};
 	memcpy(out->uuid, c->uuid, RP_UUID_BYTES);
-	rp_span_write((uint8_t *)(out + 1), contents(&c->settings_text));
+	rp_consumer_settings_encode(&c->settings, out + 1, settings_bytes);
 	/* The follower parses the settings, and builds the consumer's filter. */
 	work_spend(s->qs, 16);
 }
@@ -434,10 +435,13 @@ static bool apply_settle(struct state *s, const struct frame_records *head, stru
 
 static bool apply_group(struct state *s, const struct frame_group *in, struct rp_span settings)
 {
-	struct consumer_group *g = settings.length <= RP_RECORD_BYTES_MAX
-					   ? consumers_configure_group(s, settings)
-					   : NULL;
+	struct rp_decoded_settings decoded;
+	struct consumer_group *g;
 
+	if (settings.length > RP_RECORD_BYTES_MAX)
+		return false;
+	rp_consumer_settings_decode(&decoded, settings);
+	g = consumers_configure_group(s, &decoded.settings);
 	if (g)
 		g->left_ns = s->qs->now_ns - in->idle_ns;
 	return g != NULL;
@@ -504,6 +508,7 @@ static bool apply_entry(struct state *s, const struct frame_entry *in, struct rp
 
 static bool apply_consumer(struct state *s, const struct frame_consumer *in, struct rp_span rest)
 {
+	struct rp_decoded_settings decoded;
 	struct consumer *c;
 
 	if (in->node == 0 || in->next_event > INT64_MAX || in->left_ns > DURATION_NS_MAX ||
@@ -512,7 +517,8 @@ static bool apply_consumer(struct state *s, const struct frame_consumer *in, str
 	c = consumer_new(s, in->uuid, in->node);
 	if (!c)
 		return false;
-	consumer_configure(c, rest);
+	rp_consumer_settings_decode(&decoded, rest);
+	consumer_configure(c, &decoded.settings);
 	c->attach_id = in->attach_id;
 	c->next_event = in->next_event;
 	c->lost_event = in->lost_event;

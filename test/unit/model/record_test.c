@@ -183,8 +183,8 @@ static void test_consumer(void **state)
 	}
 	assert_int_equal(rp_route_consumer_parse(&r, "0;cap=a", 7), -ENOENT);
 	assert_int_equal(rp_route_consumer_parse(&r, "9;prefetch=x;match=m", 20), 0);
-	assert_int_equal(r.prefetch, 0);
-	span_is(r.match, "m");
+	assert_int_equal(r.settings.prefetch, 0);
+	span_is(r.settings.match, "m");
 }
 
 static void test_cap(void **state)

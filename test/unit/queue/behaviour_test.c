@@ -1399,8 +1399,9 @@ static void test_deleting_records_drops_no_message(void **state)
 	subscribe(0, "q", 2, "");
 	epoch = info(0, "q").epoch;
 	rp_queue_set_record(qs, text("q"), text(""), c->now_ns);
-	rp_queue_set_consumer(qs, text("q"), uuid, text("100"), c->now_ns);
-	rp_queue_set_consumer(qs, text("q"), uuid, text(""), c->now_ns);
+	rp_queue_set_consumer(
+		qs, text("q"), uuid, &(struct rp_consumer_record){.node = 100}, c->now_ns);
+	rp_queue_set_consumer(qs, text("q"), uuid, NULL, c->now_ns);
 	status();
 	assert_true(info(0, "q").local && info(0, "q").epoch > epoch);
 	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_REMOVED);
@@ -1410,18 +1411,16 @@ static void test_deleting_records_drops_no_message(void **state)
 static void test_a_deletion_that_overtakes_the_detach_releases_the_messages(void **state)
 {
 	const uint8_t uuid[RP_UUID_BYTES] = {1};
-	char record[24];
 
 	start(2, (struct rp_queue_policy){0}, 0);
 	put("a");
 	subscribe(1, "q", 1, "");
-	snprintf(record, sizeof(record), "%ju", (uintmax_t)c->nodes[1].id);
-	rp_queue_set_consumer(cluster_engine(c, 1, "q"), text("q"), uuid, text(record), c->now_ns);
+	rp_queue_set_consumer(cluster_engine(c, 1, "q"), text("q"), uuid,
+		&(struct rp_consumer_record){.node = c->nodes[1].id}, c->now_ns);
 	subscribe(0, "q", 2, "");
 	cluster_unsubscribe(c, 1, "q", 1, RP_QUEUE_CLOSE_LOST);
 	for (unsigned i = 0; i < 2; i++)
-		rp_queue_set_consumer(
-			cluster_engine(c, i, "q"), text("q"), uuid, text(""), c->now_ns);
+		rp_queue_set_consumer(cluster_engine(c, i, "q"), text("q"), uuid, NULL, c->now_ns);
 	cluster_run(c, 50 * MS);
 	RECEIVED(2, "a");
 }

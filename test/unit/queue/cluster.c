@@ -464,10 +464,13 @@ static uint64_t write_events(struct shard *s)
 void cluster_subscribe(struct cluster *c, unsigned node, const char *queue, uint16_t consumer,
 	uint64_t handle, uint64_t start_revision, const char *settings)
 {
+	struct rp_decoded_settings decoded;
+
+	rp_consumer_settings_decode(&decoded, text(settings));
 	rp_queue_subscribe(cluster_engine(c, node, queue),
 		&(struct rp_queue_subscription){handle, text(queue),
 			{(uint8_t)consumer, (uint8_t)(consumer >> 8)}, start_revision,
-			text(settings)},
+			decoded.settings},
 		c->now_ns);
 }
 
@@ -531,7 +534,7 @@ static void on_released(void *ctx, struct rp_span name, uint32_t epoch)
 }
 
 static void on_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence, struct rp_span settings)
+	enum rp_queue_presence presence, const struct rp_consumer_settings *settings)
 {
 }
 

@@ -38,7 +38,7 @@ static struct message {
 static struct consumer {
 	uint16_t uuid; /* 0 if the place is vacant. */
 	char text[128];
-	struct rp_consumer_record settings;
+	struct rp_decoded_settings decoded;
 	uint32_t unacked;
 	uint64_t last_first_id;
 } consumers[CONSUMERS + 1];
@@ -62,7 +62,7 @@ static bool matches_any(struct rp_span patterns, struct rp_span subject)
 
 static bool accepts(unsigned k, const struct message *m)
 {
-	const struct rp_consumer_record *s = &consumers[k].settings;
+	const struct rp_consumer_settings *s = &consumers[k].decoded.settings;
 
 	return consumers[k].uuid && strlen(m->key) >= s->match.length &&
 	       (s->match.length == 0 || memcmp(m->key, s->match.data, s->match.length) == 0) &&
@@ -95,7 +95,7 @@ static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deli
 	memcpy(&index, received->value.data, sizeof(index));
 	m = &messages[index];
 	assert_true(may_take(k, m) && !m->gone && !m->holder);
-	assert_true(++consumers[k].unacked <= consumers[k].settings.prefetch);
+	assert_true(++consumers[k].unacked <= consumers[k].decoded.settings.prefetch);
 	m->holder = k;
 	m->id = id;
 	if (deliveries == 1) {
@@ -160,7 +160,7 @@ static void join(unsigned k)
 			";filter=a.*.b ab.* >", ";filter=abc a.ab a.*"),
 		PICK("", "", "", "", "", ";max_bytes=10", ";max_bytes=20"),
 		PICK("", "", ";cap=x", ";cap=x,y", ";cap=xy, y,y"));
-	rp_route_consumer_parse(&who->settings, (const uint8_t *)who->text, strlen(who->text));
+	rp_consumer_settings_decode(&who->decoded, rp_span_of(who->text));
 	cluster_subscribe(c, 0, "q", who->uuid, handle_of(k), 0, who->text);
 }
 
@@ -205,7 +205,7 @@ static void check(void)
 		depth += !m->gone;
 		for (unsigned k = 1; k <= CONSUMERS && !m->gone && !m->holder; k++)
 			assert_false(may_take(k, m) &&
-				     consumers[k].unacked < consumers[k].settings.prefetch);
+				     consumers[k].unacked < consumers[k].decoded.settings.prefetch);
 	}
 	rp_queue_info(cluster_engine(c, 0, "q"), text("q"), &info);
 	assert_int_equal(info.depth, depth);

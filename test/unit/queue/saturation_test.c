@@ -100,7 +100,7 @@ static int start(void **state)
 		rp_queue_subscribe(qs,
 			&(struct rp_queue_subscription){.handle = i,
 				.name = name_of(i),
-				.settings = {(const uint8_t *)";prefetch=1000", 14},
+				.settings = {.prefetch = 1000},
 				.unrecorded = true},
 			now_ns);
 		received[i] = 0;

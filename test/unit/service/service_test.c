@@ -269,7 +269,7 @@ static int start(void **state)
 	worker.sub =
 		(struct rp_subscriber){.ops = &worker_ops, .name = text("q"), .holds_jobs = true};
 	rp_subscriber_open(service, &worker.sub,
-		&(struct rp_queue_subscription){.settings = text(";prefetch=2;fixed"),
+		&(struct rp_queue_subscription){.settings = {.prefetch = 2, .fixed = true},
 			.unrecorded = true,
 			.cannot_fail_over = true});
 	rp_inbox_init(&inbox, service, &inbox_ops, &(struct rp_client_info){0});
@@ -325,7 +325,12 @@ static void test_a_job_that_no_worker_can_run_is_refused_unless_it_waits(void **
 	assert_int_equal(jobs[0].lost, RP_Q_INCAPABLE);
 	submit_job(1, "gpu", RP_QUEUE_PUBLISH_WAIT);
 	assert_false(jobs[1].released);
-	assert_int_equal(rp_subscriber_configure(&worker.sub, text(";cap=gpu;fixed")), 0);
+	assert_int_equal(rp_subscriber_configure(&worker.sub,
+				 &(struct rp_consumer_settings){.cap = text("gpu;pull")}),
+		-EINVAL);
+	assert_int_equal(rp_subscriber_configure(&worker.sub,
+				 &(struct rp_consumer_settings){.cap = text("gpu"), .fixed = true}),
+		0);
 	run(1);
 	assert_int_equal(worker.count, 1);
 }

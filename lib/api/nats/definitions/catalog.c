@@ -101,30 +101,43 @@ static void load_stream(struct nats_definition *d)
 	}
 }
 
-static void load_consumer(struct nats_definition *d)
+/* Translates the options of a JetStream consumer into the settings of its subscriptions. */
+static void load_settings(struct nats_definition *d)
 {
 	const json_t *backoff = json_object_get(d->config, "backoff");
-	unsigned pending_max = (unsigned)nats_positive(d->config, "max_ack_pending");
-	size_t size = d->consumer.length + 11 * json_array_size(backoff) + 160;
-	char group[RP_NAME_BYTES_MAX + 1];
-	int length;
+	size_t backoff_count = RP_MIN(json_array_size(backoff), (size_t)RP_BACKOFF_COUNT_MAX);
+	uint32_t pending_max = (uint32_t)nats_positive(d->config, "max_ack_pending");
+	char *filter = nats_consumer_filter(d->config), group[RP_NAME_BYTES_MAX + 1];
+	uint32_t backoff_ms[RP_BACKOFF_COUNT_MAX];
+	struct rp_consumer_settings settings;
 
+	nats_group_name(group, d->consumer);
+	for (size_t i = 0; i < backoff_count; i++)
+		backoff_ms[i] =
+			milliseconds((uint64_t)json_integer_value(json_array_get(backoff, i)));
+	settings = (struct rp_consumer_settings){
+		.prefetch = pending_max ? pending_max : ACK_PENDING_MAX,
+		.fixed = true,
+		.pull = true,
+		.ack_timeout_ms = milliseconds(nats_positive(d->config, "ack_wait")),
+		.deliveries_max = (uint32_t)nats_positive(d->config, "max_deliver"),
+		.pending_max = pending_max,
+		.filter = nats_span(filter),
+		.group = nats_span(group),
+		.backoff = {(const uint8_t *)backoff_ms, backoff_count * sizeof(backoff_ms[0])},
+	};
+	d->settings_data = rp_malloc(rp_consumer_settings_data_bytes(&settings));
+	d->settings = rp_consumer_settings_copy(&settings, d->settings_data);
+	free(filter);
+}
+
+static void load_consumer(struct nats_definition *d)
+{
 	d->waiting_max = nats_positive(d->config, "max_waiting");
 	d->batch_max = nats_positive(d->config, "max_batch");
 	d->expires_ns_max = nats_positive(d->config, "max_expires");
 	d->bytes_max = nats_positive(d->config, "max_bytes");
-	d->filter = nats_consumer_filter(d->config);
-	nats_group_name(group, d->consumer);
-	d->settings = rp_malloc(size += strlen(d->filter));
-	length = snprintf(d->settings, size,
-		";fixed;pull;group=%s;prefetch=%u;pending_max=%u;ack_timeout_ms=%u;deliveries_max=%u;"
-		"filter=%s;backoff=",
-		group, pending_max ? pending_max : ACK_PENDING_MAX, pending_max,
-		milliseconds(nats_positive(d->config, "ack_wait")),
-		(unsigned)nats_positive(d->config, "max_deliver"), d->filter);
-	for (size_t i = 0; i < json_array_size(backoff); i++)
-		length += snprintf(d->settings + length, size - (size_t)length, "%u,",
-			milliseconds((uint64_t)json_integer_value(json_array_get(backoff, i))));
+	load_settings(d);
 }
 
 /* Returns NULL unless the options are valid. A value from a peer gets the checks of a request. */
@@ -179,8 +192,7 @@ void nats_definition_free(struct rp_nats *nats, struct nats_definition *d)
 		nats_tree_prune(&nats->routes, d->subjects[i].branch);
 	}
 	free(d->subjects);
-	free(d->settings);
-	free(d->filter);
+	free(d->settings_data);
 	json_decref(d->record);
 	free(d);
 }
@@ -195,7 +207,8 @@ static void move_groups(struct nats_definition *from, struct nats_definition *to
 
 		group->definition = to;
 		if (to) {
-			group->reconfigured |= strcmp(from->settings, to->settings) != 0;
+			group->reconfigured |=
+				!rp_consumer_settings_equal(&from->settings, &to->settings);
 			rp_list_push_back(&to->groups, n);
 		}
 		nats_wake_group(group);

@@ -231,7 +231,7 @@ static void group_close(struct nats_group *g, const char *status, enum rp_queue_
 static void group_subscribe(struct nats_group *g)
 {
 	struct rp_queue_subscription request = {
-		.settings = nats_span(g->definition->settings),
+		.settings = g->definition->settings,
 		.unrecorded = true,
 		.client = rp_client_info_of(g->conn->address, rp_rights_user(g->conn->rights)),
 	};
@@ -255,8 +255,7 @@ static void group_subscribe(struct nats_group *g)
 
 static void group_reconfigure(struct nats_group *g)
 {
-	g->reconfigured =
-		rp_subscriber_configure(&g->subscriber, nats_span(g->definition->settings)) != 0;
+	g->reconfigured = rp_subscriber_configure(&g->subscriber, &g->definition->settings) != 0;
 	nats_wake_group(g);
 }
 

@@ -373,22 +373,20 @@ static const struct rp_subscriber_ops subscriber_ops = {on_deliver, on_revoke, o
 
 /* ---- Sessions ---- */
 
-/* Opens or reconfigures the subscription. Returns 0 or -EAGAIN. */
+/* Opens or reconfigures the subscription. Returns as rp_subscriber_open() does. */
 static int subscribe(struct worker *w)
 {
 	struct rp_nats_conn *conn = w->session.conn;
-	char settings[RP_CAP_BYTES_MAX + 64], prefetch[32] = "";
 	struct rp_queue_subscription request = {.unrecorded = true,
 		.client = rp_client_info_of(conn->address, rp_rights_user(conn->rights))};
 
-	if (w->slots >= 0)
-		snprintf(prefetch, sizeof(prefetch), ";prefetch=%" PRId64, w->slots);
-	snprintf(settings, sizeof(settings), ";fixed%s%s%s%s", prefetch,
-		job_session_is_basic(&w->session) ? ";basic" : "",
-		w->capabilities[0] ? ";cap=" : "", w->capabilities);
-	request.settings = nats_span(settings);
+	request.settings = (struct rp_consumer_settings){.cap = nats_span(w->capabilities),
+		.prefetch = w->slots > 0 ? (uint32_t)w->slots : 0,
+		.stopped = w->slots == 0,
+		.fixed = true,
+		.basic = job_session_is_basic(&w->session)};
 	return w->subscriber.by_handle.key
-		       ? rp_subscriber_configure(&w->subscriber, request.settings)
+		       ? rp_subscriber_configure(&w->subscriber, &request.settings)
 		       : rp_subscriber_open(conn->nats->config.service, &w->subscriber, &request);
 }
 

@@ -646,21 +646,10 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 static int prefetch_put(
 	struct control_local_client *client, struct rp_span queue, uint32_t prefetch)
 {
-	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
-	int length = rp_route_key_consumer(queue, control_sink_uuid, bytes, sizeof(bytes));
-	struct rp_route_key key;
-	const char *message;
-	char fields[32];
-	int rc;
+	const struct rp_consumer_settings settings = {.prefetch = prefetch};
+	int rc = rp_broker_record_settings(control_broker(client->host), queue, control_sink_uuid,
+		&settings, control_now(client->env));
 
-	rp_route_key_parse(&key, bytes, (size_t)length);
-	if (!rp_route_key_is_registry(&key))
-		return -EINVAL;
-	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
-	/* Nothing waits for the peers to confirm this write. */
-	rc = rp_broker_record_write(control_broker(client->host), &key,
-		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
-		control_now(client->env));
 	control_kick(client->host);
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }

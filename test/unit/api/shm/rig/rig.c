@@ -107,7 +107,7 @@ static void on_released(void *ctx, struct rp_span name, uint32_t epoch)
 }
 
 static void on_presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence presence, struct rp_span settings)
+	enum rp_queue_presence presence, const struct rp_consumer_settings *settings)
 {
 }
 
