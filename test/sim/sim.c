@@ -690,6 +690,12 @@ struct rp_broker *sim_broker(struct sim *s, unsigned node)
 	return s->nodes[node].control;
 }
 
+struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node)
+{
+	sim_wake_control(&s->nodes[node], s->now_ns);
+	return sim_now_of(&s->nodes[node]);
+}
+
 unsigned sim_shards(const struct sim *s, unsigned node)
 {
 	return s->nodes[node].options.shards;

@@ -420,6 +420,9 @@ uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
 /** Returns the broker of a running node. A crash invalidates the pointer. */
 struct rp_broker *sim_broker(struct sim *s, unsigned node);
 
+/** Schedules a run of a node's broker, and returns the node's time for a call of the broker. */
+struct rp_repl_now sim_broker_wake(struct sim *s, unsigned node);
+
 /** Returns the number of shards of a node. */
 unsigned sim_shards(const struct sim *s, unsigned node);
 

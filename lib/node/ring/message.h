@@ -38,6 +38,7 @@
 #include <service/channel.h>
 
 struct engine_rules;
+struct rp_catalog;
 struct rp_engine_snapshot;
 struct rp_impair_spec;
 struct rp_nats_block;
@@ -350,6 +351,14 @@ struct rp_ring_neigh {
 
 /* ---- Messages of the components: durable queues and definitions ---- */
 
+/**
+ * SET_CATALOG passes a shard the next snapshot of the definitions, and CATALOG_APPLIED responds.
+ * The shard borrows the snapshot until the response to the next SET_CATALOG.
+ */
+struct rp_ring_catalog {
+	const struct rp_catalog *snapshot;
+};
+
 /* ---- Messages of the components: client protocols ---- */
 
 /** NATS_SOCKET passes an accepted connection to a shard, which becomes the descriptor's owner. */
@@ -446,6 +455,8 @@ enum rp_ring_send_flags {
  */
 #define RP_RING_COMPONENT_MSG_TYPES(X)                                                             \
 	/* Durable queues and definitions. */                                                      \
+	X(SET_CATALOG)       /* catalog; one for each change, whose writer awaits the response */  \
+	X(CATALOG_APPLIED)   /* catalog; one for each SET_CATALOG */                               \
 	                                                                                           \
 	/* Client protocols. */                                                                    \
 	X(NATS_SOCKET)       /* nats_socket; CONTROL_NATS_DEALT_MAX for the node */
@@ -514,6 +525,7 @@ struct rp_ring_msg {
 		struct rp_nats_block *nats; /**< Core NATS records. The receiver frees the block. */
 
 		/* Durable queues and definitions. */
+		struct rp_ring_catalog catalog;
 
 		/* Client protocols. */
 		struct rp_ring_nats_socket nats_socket;

@@ -94,6 +94,7 @@ struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 	e->peers = (struct rp_hmap){.chains = e->peer_chains, .bits = ENGINE_PEER_BITS};
 	queue.shard = e->shard;
 	queue.shards = e->shards;
+	rp_engine_set_handler(e, RP_RING_MSG_SET_CATALOG, engine_on_set_catalog, e);
 	engine_service_create(e, &queue);
 	e->queues = rp_queues_create(&queue, &engine_queue_ops, e, now_ns);
 	if (!e->queues)

@@ -275,3 +275,9 @@ extern const struct rp_queue_ops engine_queue_ops;
 
 /** Fills the output fields of a view with the page that its input fields select. */
 void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns);
+
+/* ---- inbox.c ---- */
+
+/** Handles SET_CATALOG, as an rp_ring_handler_fn whose context is the engine. */
+void engine_on_set_catalog(
+	void *engine, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);

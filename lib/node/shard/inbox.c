@@ -124,6 +124,16 @@ static void on_stop(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t n
 		rp_links_stop(e->links, now_ns);
 }
 
+void engine_on_set_catalog(
+	void *engine, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
+{
+	const struct rp_ring_msg applied = {
+		.type = RP_RING_MSG_CATALOG_APPLIED, .catalog = m->catalog};
+
+	rp_engine_set_catalog(engine, m->catalog.snapshot);
+	engine_send(engine, ENGINE_THREAD_CONTROL, &applied);
+}
+
 void rp_engine_set_handler(
 	struct rp_engine *e, enum rp_ring_msg_type type, rp_ring_handler_fn fn, void *ctx)
 {

@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include <catalog/catalog.h>
+#include <node/broker/catalog_feed.h>
 
 #include "checker.h"
 #include "definitions.h"
@@ -20,10 +20,12 @@ struct key {
 	char fields[256]; /* Each field of the JSON object, after a comma. */
 };
 
-/* The catalog of one node. The shards read snapshots[taken % 2]. */
+/* The catalog of one node. The versions are values of definitions.version. */
 struct view {
-	unsigned version, taken;
-	struct rp_catalog current, snapshots[2];
+	unsigned learned_version; /* What the control thread has. */
+	unsigned applied_version; /* What the shards have confirmed. */
+	struct rp_catalog catalog;
+	struct rp_catalog_feed feed; /* Zeroed until the node's first start. */
 };
 
 static struct definitions {
@@ -34,53 +36,50 @@ static struct definitions {
 
 /* ---- The nodes ---- */
 
-static void follow_key(struct rp_catalog *catalog, const struct key *key)
+/* Passes the present state of a key to a node, as a commit of the node's store does. */
+static void commit_key(struct view *v, const struct key *key)
 {
-	const struct rp_span path = rp_definition_key_parse(span_of(key->name)).path;
-	const struct rp_definition *old = rp_catalog_find(catalog, path);
-	char value[sizeof(key->fields) + 2], error[RP_DEFINITION_ERROR_BYTES];
-	struct rp_definition *d;
+	struct rp_kv_record record = {.key = span_of(key->name), .deleted = !key->fields[0]};
+	const struct rp_span path = rp_definition_key_parse(record.key).path;
+	char value[sizeof(key->fields) + 2];
 
-	if (!key->fields[0]) {
-		counts.definitions_deleted += old != NULL;
-		rp_catalog_delete(catalog, path);
-		return;
-	}
 	snprintf(value, sizeof(value), "{%s}", key->fields + 1);
-	if (old && strcmp(old->value, value) == 0)
-		return;
-	d = rp_definition_parse(span_of(key->name), span_of(value), error);
-	if (d)
-		rp_catalog_put(catalog, d);
-	else
-		checker_fail("the definition %s is refused: %s", value, error);
-}
-
-/* Does what lib/node/control/catalog/catalog.c does after a commit. */
-static void apply(unsigned node)
-{
-	struct view *v = &definitions.views[node];
-	struct rp_catalog *snapshot = &v->snapshots[++v->taken % 2];
-
-	NOTE("node %u has version %u of the definitions", node, definitions.version);
-	v->version = definitions.version;
-	for (unsigned i = 0; i < scenario.queue_count * SOURCE_COUNT; i++)
-		follow_key(&v->current, &definitions.keys[i / SOURCE_COUNT][i % SOURCE_COUNT]);
-	rp_catalog_fini(snapshot);
-	*snapshot = rp_catalog_snapshot(&v->current);
-	for (unsigned shard = 0; shard < sim_shards(scenario.sim, node); shard++) {
-		struct rp_engine *engine = sim_engine(scenario.sim, node, shard);
-
-		rp_engine_set_now(engine, now_ns());
-		rp_engine_set_catalog(engine, snapshot);
-		sim_wake(scenario.sim, node, shard, 0);
-	}
-	checker_on_policies_applied(node);
+	record.value = span_of(value);
+	if (record.deleted && rp_catalog_find(&v->catalog, path))
+		counts.definitions_deleted++;
+	rp_catalog_feed_follow(&v->feed, &record);
+	if (!record.deleted && !rp_catalog_find(&v->catalog, path))
+		checker_fail("the definition %s is refused", value);
 }
 
 bool definitions_are_known(unsigned node)
 {
-	return definitions.views[node].version == definitions.version;
+	return definitions.views[node].applied_version == definitions.version;
+}
+
+static void on_applied(void *view)
+{
+	struct view *v = view;
+	unsigned node = (unsigned)(v - definitions.views);
+
+	if (v->feed.applied_version != v->catalog.version)
+		return;
+	NOTE("node %u has version %u of the definitions", node, v->learned_version);
+	v->applied_version = v->learned_version;
+	if (definitions_are_known(node))
+		checker_on_policies_applied(node);
+}
+
+static void commit_keys(unsigned node)
+{
+	struct view *v = &definitions.views[node];
+
+	v->learned_version = definitions.version;
+	for (unsigned i = 0; i < scenario.queue_count * SOURCE_COUNT; i++)
+		commit_key(v, &definitions.keys[i / SOURCE_COUNT][i % SOURCE_COUNT]);
+	/* A new version may have the same contents as the previous one. */
+	if (!rp_catalog_feed_publish(&v->feed, sim_broker_wake(scenario.sim, node)))
+		on_applied(v);
 }
 
 static void learn(void *view)
@@ -88,20 +87,38 @@ static void learn(void *view)
 	unsigned node = (unsigned)((struct view *)view - definitions.views);
 	const struct member *n = &harness.nodes[node];
 
-	if (!world_is_up(node) || definitions_are_known(node))
+	if (!world_is_up(node) || definitions.views[node].learned_version == definitions.version)
 		return;
 	if (sim_is_frozen(scenario.sim, node) ||
 		(has_raft() && (!n->raft || n->paused_ns > now_ns() ||
 				       rp_raft_status(n->raft)->leader == 0)))
 		after(RETRY_NS, learn, view);
 	else
-		apply(node);
+		commit_keys(node);
+}
+
+static void view_fini(struct view *v)
+{
+	if (v->feed.config.catalog)
+		rp_catalog_feed_fini(&v->feed);
+	rp_catalog_fini(&v->catalog);
+	*v = (struct view){0};
 }
 
 void definitions_on_started(unsigned node)
 {
-	if (scenario.has_changes)
-		apply(node);
+	struct view *v = &definitions.views[node];
+	const struct rp_catalog_feed_config config = {.broker = sim_broker(scenario.sim, node),
+		.catalog = &v->catalog,
+		.shard_count = sim_shards(scenario.sim, node),
+		.on_applied = on_applied,
+		.ctx = v};
+
+	if (!scenario.has_changes)
+		return;
+	view_fini(v);
+	rp_catalog_feed_init(&v->feed, &config);
+	commit_keys(node);
 }
 
 /* ---- The operator ---- */
@@ -215,9 +232,6 @@ void definitions_init(void)
 
 void definitions_fini(void)
 {
-	for (struct view *v = definitions.views; v < definitions.views + NODES_MAX; v++) {
-		rp_catalog_fini(&v->current);
-		rp_catalog_fini(&v->snapshots[0]);
-		rp_catalog_fini(&v->snapshots[1]);
-	}
+	for (unsigned node = 0; node < NODES_MAX; node++)
+		view_fini(&definitions.views[node]);
 }

@@ -6,7 +6,8 @@
  *
  * The operator spreads the settings of each queue over an exact definition and a pattern. Each node
  * has a catalog of its own, and learns of a change after a delay of its own. A node that is frozen
- * or has no Raft leader learns later, and a node that starts has the latest definitions.
+ * or has no Raft leader learns later, and a node that starts has the latest definitions. The
+ * daemon's feed (node/broker/catalog_feed.h) carries the definitions over the rings to the shards.
  */
 
 #include "scenario.h"
@@ -26,5 +27,5 @@ void definitions_change(const struct queue *q);
 /** Removes the limits that could refuse a put. */
 void definitions_lift_limits(void);
 
-/** Returns true if a running node has the latest definitions. */
+/** Returns true if all shards of a running node have the latest definitions. */
 bool definitions_are_known(unsigned node);

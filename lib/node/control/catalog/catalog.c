@@ -6,6 +6,7 @@
 
 #include <api/peer/service.h>
 #include <base/util/log.h>
+#include <node/broker/catalog_feed.h>
 #include <node/control/catalog/catalog.h>
 #include <node/metrics/metrics.h>
 #include <node/shard/shard.h>
@@ -32,21 +33,13 @@ struct control_catalog {
 
 	struct rp_catalog current; /**< Has every valid definition in the store. */
 	struct rp_kv_hook hook;
-	struct rp_list snapshots; /**< Those that a shard may still read, oldest first. */
-	uint64_t sent_version, applied_version; /**< What the shards have been sent, and have. */
+	struct rp_catalog_feed feed;
 	struct rp_list waits;
 	uint64_t write_serial;
 	bool delays_peers;
 	struct control_catalog_peer confirmations[RP_PEERS_MAX];
 	struct rp_loop_task task;
 	struct rp_loop_timer timer;
-};
-
-struct snapshot {
-	struct rp_list link;
-	struct control_catalog *owner;
-	uint32_t unapplied; /* The shards that still use an older snapshot. */
-	struct rp_catalog catalog;
 };
 
 /* Somebody who waits until the shards, and perhaps the peers, have the definitions. */
@@ -146,30 +139,6 @@ void control_catalog_metrics(struct control_catalog *c, struct rp_metrics *m)
 
 /* ---- Following the store ---- */
 
-/* A restored snapshot, or a peer with a newer version, can supply a value that is not valid here.
- */
-static void follow_key(struct control_catalog *c, const struct rp_kv_record *r)
-{
-	struct rp_span path = rp_definition_key_parse(r->key).path;
-	const struct rp_definition *old = rp_catalog_find(&c->current, path);
-	char error[RP_DEFINITION_ERROR_BYTES], text[RP_DEFINITION_ERROR_BYTES];
-	struct rp_definition *d = NULL;
-
-	if (!r->deleted && old && rp_span_equal(rp_span_of(old->value), r->value))
-		return;
-	if (!r->deleted && !(d = rp_definition_parse(r->key, r->value, error))) {
-		rp_definition_fail(text, "the key %.*s has no effect: %s",
-			(int)RP_MIN(r->key.length, 128u), r->key.data, error);
-		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "%s", text);
-	}
-	if (d)
-		rp_catalog_put(&c->current, d);
-	else
-		rp_catalog_delete(&c->current, path);
-	if (d && d->policy.quota && !old)
-		rp_broker_charge_records(control_broker(c->host), d->policy.quota);
-}
-
 static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin)
 {
@@ -179,11 +148,12 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 		const struct rp_kv_version *v = events[i].kv;
 
 		if (rp_catalog_has_key(rp_kv_version_key(v)))
-			follow_key(c, &(struct rp_kv_record){.key = rp_kv_version_key(v),
-					      .value = rp_kv_version_value(v),
-					      .deleted = v->deleted});
+			rp_catalog_feed_follow(
+				&c->feed, &(struct rp_kv_record){.key = rp_kv_version_key(v),
+						  .value = rp_kv_version_value(v),
+						  .deleted = v->deleted});
 	}
-	if (c->current.version != c->sent_version || !rp_list_empty(&c->waits))
+	if (c->current.version != c->feed.sent_version || !rp_list_empty(&c->waits))
 		review_soon(c);
 }
 
@@ -197,7 +167,7 @@ static void on_load(void *ctx)
 
 	while (rp_kv_record_page(
 		control_keys(c->stores), r.key, true, rp_span_of(RP_CATALOG_END), &r, 1))
-		follow_key(c, &r);
+		rp_catalog_feed_follow(&c->feed, &r);
 	for (struct rp_span path = {0}; (d = rp_catalog_next(&before, RP_CATALOG_ALL, path));) {
 		char key[RP_DEFINITION_KEY_BYTES];
 
@@ -213,62 +183,15 @@ static void on_load(void *ctx)
 
 /* ---- The shards ---- */
 
-static void snapshot_free(struct rp_list *link)
+static void on_applied(void *ctx)
 {
-	struct snapshot *s = rp_list_entry(link, struct snapshot, link);
-
-	rp_list_unlink(link);
-	rp_catalog_fini(&s->catalog);
-	free(s);
-}
-
-static void on_applied(void *snapshot, void *unused)
-{
-	struct snapshot *s = snapshot;
-	struct control_catalog *c = s->owner;
-
-	if (--s->unapplied > 0)
-		return;
-	while (c->snapshots.next != &s->link)
-		snapshot_free(c->snapshots.next);
-	c->applied_version = s->catalog.version;
-	review_soon(s->owner);
-}
-
-/* Runs on a shard. */
-static void shard_on_snapshot(void *shard, void *snapshot)
-{
-	struct snapshot *s = snapshot;
-
-	rp_engine_set_catalog(rp_shard_engine(shard), &s->catalog);
-	rp_mailbox_post(&s->owner->env->mailbox, on_applied, s, NULL);
+	review_soon(ctx);
 }
 
 void control_catalog_publish(struct control_catalog *c)
 {
-	uint32_t shards = c->env->config.shards ? c->env->config.self.shards : 0;
-	struct snapshot *s;
-
-	if (c->current.version == c->sent_version)
-		return;
-	s = malloc(sizeof(*s));
-	RP_ASSERT(s != NULL);
-	*s = (struct snapshot){
-		.owner = c, .unapplied = shards + 1, .catalog = rp_catalog_snapshot(&c->current)};
-	rp_list_push_back(&c->snapshots, &s->link);
-	c->sent_version = s->catalog.version;
-	for (uint32_t i = 0; i < shards; i++)
-		rp_mailbox_post(rp_shard_mailbox(c->env->config.shards[i]), shard_on_snapshot,
-			c->env->config.shards[i], s);
-	for (uint32_t i = 0; i < s->catalog.changed_count; i++) {
-		const struct rp_definition_key *key = &s->catalog.changed[i]->key;
-
-		if (key->kind == RP_DEFINITION_QUEUE)
-			rp_broker_show_reply_to(control_broker(c->host), key->name,
-				control_catalog_own_reply_to(c, key->name), control_now(c->env));
-	}
-	control_kick(c->host);
-	on_applied(s, NULL);
+	if (rp_catalog_feed_publish(&c->feed, control_now(c->env)))
+		control_kick(c->host);
 }
 
 /* ---- Waiting ---- */
@@ -333,7 +256,7 @@ static bool wait_review(struct control_catalog *c, struct wait *w)
 		w->revision = 0;
 		w->version = c->current.version;
 	}
-	applied = !w->revision && w->version <= c->applied_version;
+	applied = !w->revision && w->version <= c->feed.applied_version;
 	if (w->done && (!applied || (missing && !late)))
 		return false;
 	if (!w->done && !late && (!applied || c->delays_peers))
@@ -403,9 +326,14 @@ void control_catalog_on_peer_request(struct control_catalog *c, uint64_t token, 
 static int catalog_init(void *ctx, struct control_error *error)
 {
 	struct control_catalog *c = ctx;
+	const struct rp_catalog_feed_config feed = {.broker = control_broker(c->host),
+		.catalog = &c->current,
+		.shard_count = c->env->config.shards ? c->env->config.self.shards : 0,
+		.on_applied = on_applied,
+		.ctx = c};
 
 	c->current.hash_key = rp_hash_key_random();
-	rp_list_init(&c->snapshots);
+	rp_catalog_feed_init(&c->feed, &feed);
 	rp_list_init(&c->waits);
 	rp_loop_task_setup(&c->task, review, c);
 	rp_loop_timer_setup(&c->timer, review, c);
@@ -430,8 +358,7 @@ static void catalog_fini(void *ctx)
 		rp_engine_set_catalog(rp_shard_engine(c->env->config.shards[i]), &empty);
 	while ((n = rp_list_pop_front(&c->waits)))
 		free(rp_list_entry(n, struct wait, link));
-	while (!rp_list_empty(&c->snapshots))
-		snapshot_free(c->snapshots.next);
+	rp_catalog_feed_fini(&c->feed);
 	rp_catalog_fini(&c->current);
 }
 

@@ -26,7 +26,7 @@ struct control_catalog *control_catalog_create(struct control_env *env,
 /** Follows the store, and passes the definitions to the shards. */
 extern const struct control_component control_catalog_component;
 
-/** Sends the changes to the shards now, ahead of any mail that the caller posts afterwards. */
+/** Sends the changes to the shards now, ahead of any message that the caller sends afterwards. */
 void control_catalog_publish(struct control_catalog *c);
 
 /**
