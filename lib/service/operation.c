@@ -12,6 +12,10 @@
 #include <base/util/assert.h>
 #include <service/service_priv.h>
 
+/* The status in rp_queue_request.result until the engine stores a result there. */
+#define STATUS_NO_RESULT RP_QSTATUS_COUNT
+
+/* Makes an operation pending. The operation that was the newest moves into the table. */
 static void operation_insert(struct rp_service *service, struct rp_operation *op, uint64_t token)
 {
 	if (service->newest)
@@ -21,16 +25,18 @@ static void operation_insert(struct rp_service *service, struct rp_operation *op
 	op->by_token.key = token;
 }
 
-/* Returns the token for a command. A command without an operation gets a token that matches none.
- */
-static uint64_t token_for(struct rp_service *service, const struct rp_operation *op)
+/* Takes the token for a command. Without an operation, the token matches no operation. */
+static uint64_t token_take(struct rp_service *service, const struct rp_operation *op)
 {
-	return service->config.token_tag | (op ? ++service->last_serial : 0);
+	if (!op)
+		return service->config.token_tag;
+	service->last_serial++;
+	return service->config.token_tag | service->last_serial;
 }
 
 uint64_t operation_add(struct rp_service *service, struct rp_operation *op)
 {
-	uint64_t token = token_for(service, op);
+	uint64_t token = token_take(service, op);
 
 	if (op) {
 		op->identity = 0;
@@ -50,12 +56,19 @@ void rp_service_abandon(struct rp_service *service, struct rp_operation *op)
 	op->by_token.key = 0;
 }
 
+static struct rp_operation *operation_find(const struct rp_service *service, uint64_t token)
+{
+	struct rp_hmap_node *node;
+
+	if (service->newest && service->newest->by_token.key == token)
+		return service->newest;
+	node = rp_hmap_find(&service->operations, token);
+	return node ? RP_CONTAINER_OF(node, struct rp_operation, by_token) : NULL;
+}
+
 struct rp_operation *operation_take(struct rp_service *service, uint64_t token)
 {
-	struct rp_hmap_node *n = service->newest && service->newest->by_token.key == token
-					 ? &service->newest->by_token
-					 : rp_hmap_find(&service->operations, token);
-	struct rp_operation *op = n ? RP_CONTAINER_OF(n, struct rp_operation, by_token) : NULL;
+	struct rp_operation *op = operation_find(service, token);
 
 	rp_service_abandon(service, op);
 	return op;
@@ -64,20 +77,27 @@ struct rp_operation *operation_take(struct rp_service *service, uint64_t token)
 int operation_submit(struct rp_service *service, struct rp_operation *op,
 	struct rp_queue_request *request, struct rp_span head, struct rp_span rest)
 {
+	struct rp_channel *channel = service->channel;
+	/* With request->result, `op` is needed only if the command turns out to wait. */
+	const bool takes_result_directly = request->result != NULL;
+	int rc = -EAGAIN;
+
 	request->body_bytes = (uint32_t)(head.length + rest.length);
-	request->token = token_for(service, op);
-	if (request->result)
-		request->result->status = RP_QSTATUS_COUNT;
+	request->token = token_take(service, op);
+	if (takes_result_directly)
+		request->result->status = STATUS_NO_RESULT;
 	else if (op)
 		operation_insert(service, op, request->token);
-	if (!service->channel ||
-		service->channel->submit(service->channel, request, head, rest) != 0) {
-		rp_service_abandon(service, request->result ? NULL : op);
+	if (channel)
+		rc = channel->submit(channel, request, head, rest);
+	if (rc != 0) {
+		if (!takes_result_directly)
+			rp_service_abandon(service, op);
 		return -EAGAIN;
 	}
-	if (!request->result)
+	if (!takes_result_directly)
 		return 0;
-	if (request->result->status != RP_QSTATUS_COUNT)
+	if (request->result->status != STATUS_NO_RESULT)
 		return RP_SERVICE_DONE;
 	if (op)
 		operation_insert(service, op, request->token);
@@ -102,8 +122,9 @@ bool rp_service_has_space(const struct rp_service *service, const struct rp_queu
 void rp_service_clear(struct rp_service *service, struct rp_operation *op, struct rp_span name,
 	enum rp_queue_outcome outcome, uint32_t count_max)
 {
-	service->channel->clear(
-		service->channel, operation_add(service, op), name, outcome, count_max);
+	uint64_t token = operation_add(service, op);
+
+	service->channel->clear(service->channel, token, name, outcome, count_max);
 }
 
 void rp_service_prefetch(struct rp_service *service, const struct rp_span *names, unsigned count)
@@ -117,11 +138,14 @@ const struct rp_queue_found *rp_result_next(struct rp_span *data, struct rp_mess
 	const struct rp_queue_found *found = (const void *)data->data;
 	struct rp_batch_summary summary;
 	struct rp_span encoded;
+	uint32_t message_count;
 
 	if (data->length < sizeof(*found) || found->bytes > data->length - sizeof(*found))
 		return NULL;
 	encoded = (struct rp_span){data->data + sizeof(*found), found->bytes};
-	if (!rp_batch_check(encoded, encoded.length > 0, &summary))
+	/* An item that lists only an id has no message. */
+	message_count = encoded.length > 0 ? 1 : 0;
+	if (!rp_batch_check(encoded, message_count, &summary))
 		return NULL;
 	*m = encoded.length > 0 ? rp_message_read(encoded.data) : (struct rp_message){0};
 	*data = (struct rp_span){
@@ -157,9 +181,12 @@ int step_start(struct step *step, struct rp_operation *client, struct rp_queue_r
 	struct rp_span head, struct rp_span rest)
 {
 	struct rp_service *service = step->service;
+	int rc;
 
-	step->client_token = client ? operation_add(service, client) : 0;
-	if (rp_service_submit(service, &step->op, request, head, rest) == 0)
+	if (client)
+		step->client_token = operation_add(service, client);
+	rc = rp_service_submit(service, &step->op, request, head, rest);
+	if (rc == 0)
 		return 0;
 	rp_service_abandon(service, client);
 	step_free(step);
@@ -174,9 +201,11 @@ void step_defer(struct step *step)
 
 void step_finish(struct step *step, const struct rp_queue_result *result)
 {
-	struct rp_operation *client =
-		step->client_token ? operation_take(step->service, step->client_token) : NULL;
+	struct rp_operation *client = NULL;
 
+	/* The token finds nothing if the protocol has abandoned its operation meanwhile. */
+	if (step->client_token)
+		client = operation_take(step->service, step->client_token);
 	step_free(step);
 	if (client)
 		client->done(client, result);
@@ -188,25 +217,29 @@ void command_defer(struct rp_service *service, enum rp_queue_command type, struc
 	struct step *step =
 		step_new(service, sizeof(*step) + name.length + head.length + rest.length);
 	uint8_t *bytes = (uint8_t *)(step + 1);
+	uint8_t *body = bytes + name.length;
 
-	rp_span_write(rp_span_write(rp_span_write(bytes, name), head), rest);
+	rp_span_write(bytes, name);
+	rp_span_write(body, head);
+	rp_span_write(body + head.length, rest);
 	step->request = (struct rp_queue_request){.type = type,
 		.name = {bytes, name.length},
 		.hash = rp_queue_hash(name.data, name.length)};
-	step->head = (struct rp_span){bytes + name.length, head.length + rest.length};
+	step->head = (struct rp_span){body, head.length + rest.length};
 	step->rest = (struct rp_span){0};
 	step_defer(step);
 }
 
 void steps_flush(struct rp_service *service)
 {
-	for (struct rp_list *n; (n = rp_list_pop_front(&service->due_steps));) {
-		struct step *step = rp_list_entry(n, struct step, link);
+	while (!rp_list_empty(&service->due_steps)) {
+		struct rp_list *link = rp_list_pop_front(&service->due_steps);
+		struct step *step = rp_list_entry(link, struct step, link);
 		struct rp_queue_request request = step->request;
 		/* A refusal can free a step that waits for its result before the call returns. */
 		bool waits = step->op.done != NULL;
 
-		rp_list_push_back(&service->pending_steps, n);
+		rp_list_push_back(&service->pending_steps, link);
 		request.token = operation_add(service, waits ? &step->op : NULL);
 		request.body_bytes = (uint32_t)(step->head.length + step->rest.length);
 		request.buffer = step->buffer;

@@ -5,11 +5,16 @@
  *
  * A submission first opens a reply stream at the reply queue, and then publishes the job to the
  * workers' queue. If that queue refuses the job, the reply stream is removed again. A job without a
- * reply queue takes only the second step.
+ * reply queue takes only the second step. The callback of the step's operation says which result
+ * the submission waits for: on_opened() or on_published().
+ *
+ * The status RP_Q_UNREACHABLE means that the outcome of a command is unknown: the command may have
+ * been executed.
  */
 
 #include <errno.h>
 
+#include <base/util/assert.h>
 #include <service/service_priv.h>
 
 /* An inbox takes no further job while its submissions without a result have this size. */
@@ -29,7 +34,8 @@ struct submission {
 
 static uint64_t random_number(struct rp_service *service)
 {
-	return rp_hash_u64(&service->config.hash_key, ++service->last_serial);
+	service->last_serial++;
+	return rp_hash_u64(&service->config.hash_key, service->last_serial);
 }
 
 /*
@@ -40,23 +46,40 @@ uint64_t job_id_take(struct rp_service *service)
 {
 	uint64_t id = service->next_job_id;
 
-	service->next_job_id = random_number(service) >> 1 | 1;
+	/* An id is a positive 63-bit number, because 0 stands for no job. */
+	service->next_job_id = (random_number(service) >> 1) | 1;
 	rp_inbox_key_write(service->next_job_key, service->next_job_id);
 	return id;
 }
 
-/* Asks a reply queue to remove a job's stream, or with `cancel` to end the job. */
-static void abort_stream(struct rp_service *service, struct rp_span reply_to, uint64_t job_id,
-	struct rp_span key, bool cancel)
+/* The ways to end a job at its reply queue. */
+enum abort_mode {
+	ABORT_SILENTLY, /* The job was never enqueued, so only its reply stream is removed. */
+	ABORT_CANCEL,	/* The job may be running. The requester and the job's queue are told. */
+};
+
+static void abort_reply_stream(struct rp_service *service, struct rp_span reply_to, uint64_t job_id,
+	struct rp_span key, enum abort_mode mode)
 {
 	const struct rp_queue_job_ref ref = {.job_id = job_id,
-		.outcome = cancel ? RP_QUEUE_CANCELLED : RP_QUEUE_ACKED,
+		.outcome = mode == ABORT_CANCEL ? RP_QUEUE_CANCELLED : RP_QUEUE_ACKED,
 		.key_bytes = (uint8_t)key.length};
 
 	command_defer(service, RP_QUEUE_JOB_ABORT, reply_to, SPAN_OF(ref), key);
 }
 
 /* ---- The jobs of an inbox ---- */
+
+static struct rp_inbox *inbox_of(struct rp_subscriber *sub)
+{
+	return RP_CONTAINER_OF(sub, struct rp_inbox, subscriber);
+}
+
+/* Returns true if the requester can resume its inbox at another node. */
+static bool can_fail_over(const struct rp_inbox *inbox)
+{
+	return inbox->ops->ended != NULL;
+}
 
 static void job_add(struct rp_inbox *inbox, struct rp_job *job, uint64_t id, uint32_t chunk_count)
 {
@@ -67,6 +90,7 @@ static void job_add(struct rp_inbox *inbox, struct rp_job *job, uint64_t id, uin
 	rp_list_push_back(&inbox->jobs, &job->link);
 }
 
+/* Takes a job out of its inbox. A submission without a result continues without the job. */
 static void job_remove(struct rp_job *job)
 {
 	if (job->submission)
@@ -82,6 +106,7 @@ static void job_release(struct rp_job *job)
 	job->inbox->ops->released(job);
 }
 
+/* Tells the requester that no further chunk of a job will come, and releases the job. */
 static void job_lose(struct rp_job *job, enum rp_qstatus status)
 {
 	job->inbox->ops->lost(job, status);
@@ -90,8 +115,13 @@ static void job_lose(struct rp_job *job, enum rp_qstatus status)
 
 static struct rp_job *first_job(const struct rp_inbox *inbox)
 {
-	return rp_list_empty(&inbox->jobs) ? NULL
-					   : rp_list_entry(inbox->jobs.next, struct rp_job, link);
+	return rp_list_entry(inbox->jobs.next, struct rp_job, link);
+}
+
+/* A chunk proves that a job was enqueued, and can overtake the result of the submission. */
+static bool has_chunks(const struct rp_job *job)
+{
+	return job->next_number > 0;
 }
 
 void rp_job_cancel(struct rp_job *job)
@@ -101,8 +131,21 @@ void rp_job_cancel(struct rp_job *job)
 	if (job->submission)
 		job->submission->cancelled = true;
 	rp_inbox_key_write(key, job->id.key);
-	abort_stream(
-		job->inbox->service, SPAN_OF(job->inbox->name), job->id.key, SPAN_OF(key), true);
+	abort_reply_stream(job->inbox->service, SPAN_OF(job->inbox->name), job->id.key,
+		SPAN_OF(key), ABORT_CANCEL);
+}
+
+/* Gives up a job whose chunks can no longer reach the requester completely. */
+static void job_give_up(struct rp_job *job)
+{
+	rp_job_cancel(job);
+	job_lose(job, RP_Q_UNREACHABLE);
+}
+
+static void inbox_give_up_jobs(struct rp_inbox *inbox)
+{
+	while (!rp_list_empty(&inbox->jobs))
+		job_give_up(first_job(inbox));
 }
 
 void rp_job_drop(struct rp_job *job)
@@ -136,65 +179,120 @@ static uint64_t submission_bytes(const struct submission *s)
 	return sizeof(*s) + s->step.head.length + s->step.rest.length;
 }
 
+static bool has_reply_queue(const struct submission *s)
+{
+	return s->reply_to.length > 0;
+}
+
+static void submission_abort(const struct submission *s, enum abort_mode mode)
+{
+	abort_reply_stream(s->step.service, s->reply_to, s->job_id, s->key, mode);
+}
+
+/* Frees a submission, and passes its result to the protocol's operation or to the inbox's job. */
 static void submission_end(struct submission *s, const struct rp_queue_result *result)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&s->step.service->subscribers, s->inbox_handle);
+	/* An inbox that has subscribed again since has reset its charge, and is not found. */
+	struct rp_subscriber *charged = subscriber_by_handle(s->step.service, s->inbox_handle);
 	struct rp_job *job = s->job;
 
-	if (n)
-		RP_CONTAINER_OF(n, struct rp_inbox, subscriber.by_handle)->submission_bytes -=
-			submission_bytes(s);
-	if (job)
+	if (charged)
+		inbox_of(charged)->submission_bytes -= submission_bytes(s);
+	if (job) {
+		RP_ASSERT(job->submission == s);
 		job->submission = NULL;
+	}
 	step_finish(&s->step, result);
-	/* A chunk can overtake the result, and proves that the job was enqueued. */
-	if (job && result->status != RP_Q_OK &&
-		(result->status != RP_Q_UNREACHABLE || job->next_number == 0))
-		job_lose(job, result->status);
+	if (!job || result->status == RP_Q_OK)
+		return;
+	if (result->status == RP_Q_UNREACHABLE && has_chunks(job))
+		return;
+	job_lose(job, result->status);
+}
+
+/* Deals with the reply stream of a job whose publish has not succeeded. */
+static void on_publish_failed(const struct submission *s, enum rp_qstatus status)
+{
+	bool has_left_inbox = s->inbox_handle && !s->job;
+
+	if (status == RP_Q_UNREACHABLE) {
+		/*
+		 * The job may be running, so its reply stream stays, unless the inbox is about to
+		 * report the job as lost.
+		 */
+		if (s->job && !has_chunks(s->job))
+			submission_abort(s, ABORT_CANCEL);
+	} else if (has_left_inbox && status != RP_Q_STOPPING) {
+		/* A requester that has resumed elsewhere learns of a refusal only in this way. */
+		submission_abort(s, ABORT_CANCEL);
+	} else {
+		submission_abort(s, ABORT_SILENTLY);
+	}
 }
 
 static void on_published(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct submission *s = RP_CONTAINER_OF(op, struct submission, step.op);
-	bool unknown = result->status == RP_Q_UNREACHABLE;
-	/* A requester that has resumed elsewhere learns of a refusal only through the stream. */
-	bool is_orphan = s->inbox_handle && !s->job && result->status != RP_Q_STOPPING;
 
-	/*
-	 * The reply stream stays if the outcome of the publish is unknown, unless the inbox is
-	 * about to report the job as lost.
-	 */
-	if (result->status != RP_Q_OK && s->reply_to.length > 0 &&
-		(!unknown || (s->job && s->job->next_number == 0)))
-		abort_stream(s->step.service, s->reply_to, s->job_id, s->key, unknown || is_orphan);
+	if (result->status != RP_Q_OK && has_reply_queue(s))
+		on_publish_failed(s, result->status);
 	submission_end(s, result);
 }
 
-static void on_opened(struct rp_operation *op, const struct rp_queue_result *result)
+/* Ends a resent submission for which the reply queue has not opened a new reply stream. */
+static void on_reopen_failed(struct submission *s, const struct rp_queue_result *result)
 {
-	struct submission *s = RP_CONTAINER_OF(op, struct submission, step.op);
-	/* A resent job that has left its inbox may have ended, and the reply queue has forgotten
-	 * it. */
-	bool is_stale = s->resent && !s->job;
 	struct rp_queue_result own = *result;
 
-	if (own.status == RP_Q_OK && !s->cancelled && !is_stale) {
-		op->done = on_published;
-		step_defer(&s->step);
-		return;
+	if (result->status == RP_Q_EXISTS || result->status == RP_Q_NOT_LIVE) {
+		/*
+		 * Either the earlier submission has arrived, or the inbox has lost its state. The
+		 * inbox's subscription brings the chunks or reports the loss.
+		 */
+		own.status = RP_Q_OK;
+	} else {
+		/* Whatever has refused this submission, the earlier one may be running. */
+		own.status = RP_Q_UNREACHABLE;
+		if (s->job && !has_chunks(s->job))
+			rp_job_cancel(s->job);
 	}
-	if (own.status == RP_Q_OK ? is_stale : own.status == RP_Q_UNREACHABLE && !s->resent)
-		abort_stream(s->step.service, s->reply_to, s->job_id, s->key, false);
-	/* Whatever refuses a resent submission, the earlier submission may be running. */
-	if (s->resent && own.status != RP_Q_OK)
-		own.status = own.status == RP_Q_EXISTS || own.status == RP_Q_NOT_LIVE
-				     ? RP_Q_OK
-				     : RP_Q_UNREACHABLE;
-	if (s->resent && own.status != RP_Q_OK && s->job && s->job->next_number == 0)
-		rp_job_cancel(s->job);
 	submission_end(s, &own);
 }
 
+/* Handles the result of RP_QUEUE_JOB_OPEN, and goes on to the publish if the job is still wanted.
+ */
+static void on_opened(struct rp_operation *op, const struct rp_queue_result *result)
+{
+	struct submission *s = RP_CONTAINER_OF(op, struct submission, step.op);
+
+	if (result->status != RP_Q_OK && s->resent) {
+		on_reopen_failed(s, result);
+	} else if (result->status != RP_Q_OK) {
+		/* The reply stream may exist, but its job will never be published. */
+		if (result->status == RP_Q_UNREACHABLE)
+			submission_abort(s, ABORT_SILENTLY);
+		submission_end(s, result);
+	} else if (s->resent && !s->job) {
+		/*
+		 * The job has left its inbox, perhaps because the earlier submission has run to its
+		 * end and the reply queue has forgotten the job. The job must not run twice.
+		 */
+		submission_abort(s, ABORT_SILENTLY);
+		submission_end(s, result);
+	} else if (s->cancelled) {
+		/* The cancellation follows the open to the reply queue, and ends the job there. */
+		submission_end(s, result);
+	} else {
+		op->done = on_published;
+		step_defer(&s->step);
+	}
+}
+
+/*
+ * Allocates a submission, and encodes its publish. After the struct come the name of the job's
+ * queue, the name of the reply queue, and the command's body. A value in a shared buffer is not
+ * copied, and forms the second part of that body.
+ */
 static struct submission *submission_new(struct rp_service *service, const struct rp_job_request *r)
 {
 	const struct rp_span reply_to = r->fields.meta.reply_to;
@@ -207,19 +305,29 @@ static struct submission *submission_new(struct rp_service *service, const struc
 		sizeof(head) + rp_message_bytes((const uint8_t *)&message) - shared.length;
 	struct submission *s =
 		step_new(service, sizeof(*s) + r->queue.length + reply_to.length + body_bytes);
-	uint8_t *body = rp_span_write(rp_span_write(s->bytes, r->queue), reply_to);
-	uint8_t *key = body + sizeof(head) + sizeof(message), *fields = rp_span_write(key, r->key);
+	uint8_t *reply_name = s->bytes + r->queue.length;
+	uint8_t *body = reply_name + reply_to.length;
+	uint8_t *key = body + sizeof(head) + sizeof(message);
+	uint8_t *fields = key + r->key.length;
 
-	message.flags = r->message_flags | rp_fields_write(fields, &r->fields);
-	rp_span_write(rp_span_write(body, SPAN_OF(head)), SPAN_OF(message));
+	rp_span_write(s->bytes, r->queue);
+	rp_span_write(reply_name, reply_to);
+	rp_span_write(key, r->key);
+	/* The flags of the message's header say which fields follow. */
+	message.flags = rp_fields_write(fields, &r->fields);
+	message.flags |= r->message_flags;
+	rp_span_write(body, SPAN_OF(head));
+	rp_span_write(body + sizeof(head), SPAN_OF(message));
 	if (!r->buffer)
 		rp_span_write(fields + message.fields_bytes, r->value);
+
 	s->job = NULL;
 	s->inbox_handle = 0;
-	s->cancelled = s->resent = false;
+	s->cancelled = false;
+	s->resent = false;
 	s->job_id = r->fields.job_id;
 	s->key = (struct rp_span){key, r->key.length};
-	s->reply_to = (struct rp_span){s->bytes + r->queue.length, reply_to.length};
+	s->reply_to = (struct rp_span){reply_name, reply_to.length};
 	s->step.request = (struct rp_queue_request){.type = RP_QUEUE_PUBLISH,
 		.name = {s->bytes, r->queue.length},
 		.hash = rp_queue_hash(r->queue.data, r->queue.length)};
@@ -238,17 +346,19 @@ static int submission_start(
 		uint8_t key[RP_MESSAGE_KEY_BYTES_MAX];
 	} head;
 
-	s->step.op.done = s->reply_to.length > 0 ? on_opened : on_published;
-	if (s->reply_to.length == 0) {
+	if (!has_reply_queue(s)) {
+		s->step.op.done = on_published;
 		request.buffer = r->buffer;
 		return step_start(&s->step, client, &request, s->step.head, s->step.rest);
 	}
+	s->step.op.done = on_opened;
+	/* The publish comes later, so the step keeps the value alive. */
 	if (r->buffer)
 		s->step.buffer = rp_buffer_get(r->buffer);
 	head.ref = (struct rp_queue_job_ref){.job_id = s->job_id,
 		.ttl_us = r->fields.ttl_us,
 		.max_bytes = r->fields.meta.max_bytes,
-		.attempt = s->resent,
+		.attempt = s->resent ? 1 : 0,
 		.key_bytes = (uint8_t)r->key.length};
 	rp_span_write(head.key, r->key);
 	request = (struct rp_queue_request){.type = RP_QUEUE_JOB_OPEN,
@@ -263,25 +373,21 @@ int rp_service_submit_job(
 	struct rp_service *service, struct rp_operation *op, struct rp_job_request *r)
 {
 	const struct rp_span reply_to = r->fields.meta.reply_to;
+	struct submission *s;
 
-	if (rp_inbox_home(reply_to) ||
-		(reply_to.length == r->queue.length &&
-			memcmp(reply_to.data, r->queue.data, reply_to.length) == 0)) {
+	if (rp_inbox_home(reply_to) || rp_span_equal(reply_to, r->queue)) {
 		if (op)
 			op->done(op, &(struct rp_queue_result){.status = RP_Q_INVALID});
 		return 0;
 	}
 	r->fields.job_id = job_id_take(service);
-	return submission_start(submission_new(service, r), op, r);
+	s = submission_new(service, r);
+	return submission_start(s, op, r);
 }
 
 /* ---- The subscription of an inbox ---- */
 
-static struct rp_inbox *inbox_of(struct rp_subscriber *sub)
-{
-	return RP_CONTAINER_OF(sub, struct rp_inbox, subscriber);
-}
-
+/* Passes the chunks of a job to the requester, each exactly once and in order. */
 static uint32_t on_chunks(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
@@ -289,14 +395,21 @@ static uint32_t on_chunks(
 	struct rp_job *job = rp_inbox_find(inbox, d->job_id);
 	uint32_t taken;
 
-	if (job && d->number > job->next_number) {
-		rp_job_cancel(job);
-		job_lose(job, RP_Q_UNREACHABLE);
-		job = NULL;
-	}
-	if (!job || d->number < job->next_number) {
+	if (!job) {
+		/* The job has been released, and nobody wants its chunks. */
 		sub->skipped = true;
-		return job ? RP_MIN(d->count, job->next_number - d->number) : d->count;
+		return d->count;
+	}
+	if (d->number > job->next_number) {
+		/* Chunks are missing. */
+		job_give_up(job);
+		sub->skipped = true;
+		return d->count;
+	}
+	if (d->number < job->next_number) {
+		/* A resume repeats chunks. The service offers the new ones among them again. */
+		sub->skipped = true;
+		return RP_MIN(d->count, job->next_number - d->number);
 	}
 	taken = inbox->ops->chunks(job, d);
 	job->next_number += taken;
@@ -305,21 +418,24 @@ static uint32_t on_chunks(
 	return taken;
 }
 
-/* A dispatcher that does not know the inbox's consumer begins with this event. */
+/*
+ * Handles the revocation with which a dispatcher begins if it does not know the inbox's consumer.
+ * Any greeting after the first therefore means that the reply queue has lost its state.
+ */
 static bool on_greeting(struct rp_subscriber *sub, uint64_t event, uint64_t id, struct rp_span key)
 {
 	struct rp_inbox *inbox = inbox_of(sub);
 
-	/* The event stays unconfirmed, so that the loss is also reported to the next resume. */
-	if (inbox->greeted && inbox->ops->ended) {
+	if (!inbox->greeted) {
+		inbox->greeted = true;
+		return true;
+	}
+	if (can_fail_over(inbox)) {
 		inbox->ops->ended(inbox, RP_QUEUE_END_OUTPUTS_LOST);
+		/* The event stays unconfirmed, so that the next resume also learns of the loss. */
 		return false;
 	}
-	for (struct rp_job *job; inbox->greeted && (job = first_job(inbox));) {
-		rp_job_cancel(job);
-		job_lose(job, RP_Q_UNREACHABLE);
-	}
-	inbox->greeted = true;
+	inbox_give_up_jobs(inbox);
 	return true;
 }
 
@@ -327,16 +443,14 @@ static void on_ended(struct rp_subscriber *sub, enum rp_queue_end reason)
 {
 	struct rp_inbox *inbox = inbox_of(sub);
 
-	if (inbox->ops->ended) {
+	if (can_fail_over(inbox)) {
 		inbox->ops->ended(inbox, reason);
 		return;
 	}
+	/* The requester loses its jobs, and its next job creates a new reply queue. */
 	inbox->refusal = reason == RP_QUEUE_END_DRAINING ? RP_Q_STOPPING : RP_Q_LIMIT;
 	rp_subscriber_close(sub, RP_QUEUE_CLOSE_EVICTED);
-	for (struct rp_job *job; (job = first_job(inbox));) {
-		rp_job_cancel(job);
-		job_lose(job, RP_Q_UNREACHABLE);
-	}
+	inbox_give_up_jobs(inbox);
 }
 
 void rp_inbox_init(struct rp_inbox *inbox, struct rp_service *service,
@@ -354,32 +468,50 @@ void rp_inbox_init(struct rp_inbox *inbox, struct rp_service *service,
 	rp_list_init(&inbox->jobs);
 }
 
+/* Subscribes to the inbox's reply queue, afresh if `next_event` is 0. Returns 0 or -EAGAIN. */
 static int inbox_subscribe(struct rp_inbox *inbox, uint64_t next_event)
 {
 	struct rp_queue_subscription request = {.unrecorded = true,
-		.cannot_fail_over = !inbox->ops->ended,
+		.cannot_fail_over = !can_fail_over(inbox),
 		.client = inbox->client};
+	int rc;
 
 	inbox->subscriber.next_event = next_event;
 	inbox->greeted = next_event > 0;
 	inbox->submission_bytes = 0;
-	if (subscription_open(inbox->service, &inbox->subscriber, &request) == 0)
+	rc = subscription_open(inbox->service, &inbox->subscriber, &request);
+	if (rc == 0)
 		return 0;
 	rp_subscriber_close(&inbox->subscriber, RP_QUEUE_CLOSE_LOST);
 	return -EAGAIN;
 }
 
-/* Creates a reply queue whose name selects the service's own shard. */
+/* Creates a reply queue whose name selects the service's own shard. Returns 0 or -EAGAIN. */
 static int inbox_create(struct rp_inbox *inbox, const void *uuid)
 {
 	const struct rp_service_config *config = &inbox->service->config;
+	uint32_t shard;
 
-	do
-		rp_inbox_name_write(inbox->name, config->node, random_number(inbox->service));
-	while (rp_hash_pick(rp_queue_hash(inbox->name, sizeof(inbox->name)), config->shards) !=
-		config->shard);
+	/* The expected number of attempts is the number of shards. */
+	do {
+		uint64_t number = random_number(inbox->service);
+
+		rp_inbox_name_write(inbox->name, config->node, number);
+		shard = rp_hash_pick(
+			rp_queue_hash(inbox->name, sizeof(inbox->name)), config->shards);
+	} while (shard != config->shard);
 	memcpy(inbox->subscriber.uuid, uuid, RP_UUID_BYTES);
 	return inbox_subscribe(inbox, 0);
+}
+
+/* Works as inbox_create() for a requester that never resumes, and so needs no uuid of its own. */
+static int inbox_create_anonymous(struct rp_inbox *inbox)
+{
+	uint64_t uuid[RP_UUID_BYTES / sizeof(uint64_t)];
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(uuid); i++)
+		uuid[i] = random_number(inbox->service);
+	return inbox_create(inbox, uuid);
 }
 
 struct rp_span rp_inbox_next_key(const struct rp_service *service, uint8_t out[RP_INBOX_KEY_BYTES])
@@ -395,19 +527,23 @@ static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_sp
 	struct rp_inbox *inbox = job->inbox;
 	struct submission *s;
 	uint64_t bytes;
+	int rc;
 
 	if (inbox->submission_bytes >= SUBMISSION_BYTES_MAX)
 		return -EAGAIN;
 	request.key = key;
 	request.fields.job_id = job->id.key;
 	request.fields.meta.reply_to = SPAN_OF(inbox->name);
-	s = job->submission = submission_new(inbox->service, &request);
+	s = submission_new(inbox->service, &request);
+	job->submission = s;
 	s->job = job;
 	s->resent = resent;
 	s->inbox_handle = inbox->subscriber.by_handle.key;
 	bytes = submission_bytes(s);
 	inbox->submission_bytes += bytes;
-	if (submission_start(s, NULL, &request) == 0)
+	/* The result may come, and free the submission, before this call returns. */
+	rc = submission_start(s, NULL, &request);
+	if (rc == 0)
 		return 0;
 	inbox->submission_bytes -= bytes;
 	job->submission = NULL;
@@ -416,34 +552,42 @@ static int job_submit(struct rp_job *job, struct rp_job_request *r, struct rp_sp
 
 int rp_inbox_submit(struct rp_inbox *inbox, struct rp_job *job, struct rp_job_request *r)
 {
-	struct rp_service *service = inbox->service;
+	uint64_t job_id = r->fields.job_id;
 	uint8_t key[RP_INBOX_KEY_BYTES];
+	int rc;
 
-	if (!inbox->subscriber.by_handle.key && !inbox->ops->ended &&
-		inbox_create(inbox, (uint64_t[]){random_number(service), random_number(service)}) !=
-			0)
-		return -EAGAIN;
-	if (r->fields.job_id)
-		rp_inbox_key_write(key, r->fields.job_id);
-	else
-		rp_inbox_next_key(service, key);
-	job_add(inbox, job, r->fields.job_id ? r->fields.job_id : job_id_take(service), 0);
-	if (!inbox->subscriber.by_handle.key) {
-		job_lose(job, inbox->ops->ended ? RP_Q_STOPPING : inbox->refusal);
+	if (!subscriber_is_open(&inbox->subscriber) && !can_fail_over(inbox)) {
+		rc = inbox_create_anonymous(inbox);
+		if (rc != 0)
+			return rc;
+	}
+	if (job_id) {
+		rp_inbox_key_write(key, job_id);
+	} else {
+		rp_inbox_next_key(inbox->service, key);
+		job_id = job_id_take(inbox->service);
+	}
+	job_add(inbox, job, job_id, 0);
+	/* The subscription has ended, or the shard has just refused the new one. */
+	if (!subscriber_is_open(&inbox->subscriber)) {
+		job_lose(job, can_fail_over(inbox) ? RP_Q_STOPPING : inbox->refusal);
 		return 0;
 	}
-	if (job_submit(job, r, SPAN_OF(key), false) == 0)
-		return 0;
-	job_remove(job);
-	return -EAGAIN;
+	rc = job_submit(job, r, SPAN_OF(key), false);
+	if (rc != 0)
+		job_remove(job);
+	return rc;
 }
 
 int rp_inbox_resubmit(struct rp_job *job, struct rp_job_request *r)
 {
 	uint8_t key[RP_INBOX_KEY_BYTES];
 
+	/* The job is on its way, or has arrived. */
+	if (job->submission || has_chunks(job))
+		return 0;
 	rp_inbox_key_write(key, job->id.key);
-	return job->submission || job->next_number > 0 ? 0 : job_submit(job, r, SPAN_OF(key), true);
+	return job_submit(job, r, SPAN_OF(key), true);
 }
 
 void rp_inbox_adopt(
@@ -468,9 +612,11 @@ void rp_inbox_close(struct rp_inbox *inbox, enum rp_queue_close how)
 {
 	bool is_final = how == RP_QUEUE_CLOSE_LEFT || how == RP_QUEUE_CLOSE_CRASHED;
 
-	for (struct rp_job *job; (job = first_job(inbox));) {
-		if (job->submission)
-			job->submission->cancelled |= is_final;
+	while (!rp_list_empty(&inbox->jobs)) {
+		struct rp_job *job = first_job(inbox);
+
+		if (is_final && job->submission)
+			job->submission->cancelled = true;
 		job_release(job);
 	}
 	rp_hmap_free(&inbox->jobs_by_id);

@@ -25,6 +25,7 @@ static const char text_unclear[] =
 	"message: workers could take the value for a job envelope, but its reply_to is ambiguous or "
 	"invalid; use standard JSON in UTF-8, with at most 4096 members and one valid reply_to";
 
+/* Copies bytes into an arena, with space for a NUL after them. */
 static struct rp_span span_copy(struct rp_arena *a, struct rp_span s)
 {
 	uint8_t *copy = rp_arena_alloc(a, s.length + 1);
@@ -46,9 +47,10 @@ static struct rp_key_set intervals_copy(struct rp_arena *a, const struct rp_key_
 	struct rp_key_set to = {.count = from->count};
 
 	to.at = rp_arena_alloc(a, from->count * sizeof(to.at[0]));
-	for (uint32_t i = 0; i < from->count; i++)
-		to.at[i] = (struct rp_key_interval){
-			span_copy(a, from->at[i].start), span_copy(a, from->at[i].end)};
+	for (uint32_t i = 0; i < from->count; i++) {
+		to.at[i].start = span_copy(a, from->at[i].start);
+		to.at[i].end = span_copy(a, from->at[i].end);
+	}
 	return to;
 }
 
@@ -70,8 +72,10 @@ struct rp_rights *rp_rights_copy(struct rp_rights from, const char *user)
 		r->readable = intervals_copy(&r->arena, &from.readable);
 		r->writable = intervals_copy(&r->arena, &from.writable);
 	}
-	r->policy = from.policy ? rp_policy_ref(from.policy) : NULL;
-	r->placement = from.placement ? rp_policy_ref(from.placement) : NULL;
+	if (from.policy)
+		r->policy = rp_policy_ref(from.policy);
+	if (from.placement)
+		r->placement = rp_policy_ref(from.placement);
 	r->user = text_copy(&r->arena, user);
 	r->references = 1;
 	return r;
@@ -85,7 +89,12 @@ struct rp_rights *rp_rights_ref(struct rp_rights *r)
 
 void rp_rights_unref(struct rp_rights *r)
 {
-	if (!r || __atomic_fetch_sub(&r->references, 1, __ATOMIC_ACQ_REL) > 1)
+	unsigned remaining;
+
+	if (!r)
+		return;
+	remaining = __atomic_sub_fetch(&r->references, 1, __ATOMIC_ACQ_REL);
+	if (remaining > 0)
 		return;
 	rp_policy_destroy(r->policy);
 	rp_policy_destroy(r->placement);
@@ -103,6 +112,14 @@ bool rp_rights_is_unrestricted(const struct rp_rights *r)
 	return r->root && !r->policy;
 }
 
+/* Returns true if the client's roles permit access to a key or a range. */
+static bool roles_cover(
+	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
+{
+	return r->root || rp_key_set_covers(write ? &r->writable : &r->readable, key, end);
+}
+
+/* Checks a key or a range against the prefix policy, which also binds the role root. */
 static const char *check_prefixes(
 	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
 {
@@ -113,42 +130,58 @@ static const char *check_prefixes(
 	return verdict == RP_POLICY_ALLOWED ? NULL : rp_policy_text(verdict);
 }
 
-/* A definition must not get around a prefix policy for the queues that the definition affects. */
+/*
+ * Checks access to the key of a definition, a pattern or a consumer group. The record /q/NAME of
+ * the affected queue matters in two ways. A role that covers the record also covers the definition,
+ * and a prefix policy that refuses the record also refuses the definition.
+ *
+ * @param is_covered The client's roles cover `key` itself.
+ */
 static const char *check_definition_key(const struct rp_rights *r, bool write, struct rp_span key,
-	const struct rp_definition_key *k, bool is_covered)
+	const struct rp_definition_key *parsed, bool is_covered)
 {
 	uint8_t first[RP_REGISTRY_KEY_BYTES_MAX], last[RP_REGISTRY_KEY_BYTES_MAX];
-	struct rp_span record = {
-		first, (size_t)rp_route_key_dispatcher(k->name, first, sizeof(first))};
-	struct rp_span none = {0}, end = none;
+	int length = rp_route_key_dispatcher(parsed->name, first, sizeof(first));
+	struct rp_span record = {first, (size_t)length};
+	const struct rp_span none = {0};
+	struct rp_span end = none;
+	const char *why;
 
-	if (k->kind != RP_DEFINITION_PATTERN) {
-		is_covered = is_covered ||
-			     rp_key_set_covers(write ? &r->writable : &r->readable, record, none);
-	} else {
-		for (record.length = 0; !strchr("*?", first[record.length]);)
+	if (parsed->kind == RP_DEFINITION_PATTERN) {
+		/* A pattern stands for all records that start with the text before its wildcard. */
+		record.length = 0;
+		while (first[record.length] != '*' && first[record.length] != '?')
 			record.length++;
-		end = (struct rp_span){memcpy(last, first, record.length), record.length + 1};
-		last[record.length] = 0xff;
+		memcpy(last, first, record.length);
+		last[record.length] = UINT8_MAX;
+		end = (struct rp_span){last, record.length + 1};
+	} else if (!is_covered) {
+		is_covered = roles_cover(r, write, record, none);
 	}
-	return !is_covered ? RP_RIGHTS_TEXT_DENIED
-			   : check_prefixes(r, write, key, none)
-				     ?: check_prefixes(r, write, record, end);
+	if (!is_covered)
+		return RP_RIGHTS_TEXT_DENIED;
+	why = check_prefixes(r, write, key, none);
+	if (why)
+		return why;
+	return check_prefixes(r, write, record, end);
 }
 
 const char *rp_rights_check(
 	const struct rp_rights *r, bool write, struct rp_span key, struct rp_span end)
 {
-	bool is_covered =
-		r->root || rp_key_set_covers(write ? &r->writable : &r->readable, key, end);
-	struct rp_definition_key k;
+	bool is_covered = roles_cover(r, write, key, end);
 
 	if (is_covered && !r->policy)
 		return NULL;
-	if (end.length == 0 && (k = rp_definition_key_parse(key)).kind != RP_DEFINITION_NONE &&
-		k.kind != RP_DEFINITION_QUOTA)
-		return check_definition_key(r, write, key, &k, is_covered);
-	return is_covered ? check_prefixes(r, write, key, end) : RP_RIGHTS_TEXT_DENIED;
+	if (end.length == 0) {
+		struct rp_definition_key parsed = rp_definition_key_parse(key);
+
+		if (parsed.kind != RP_DEFINITION_NONE && parsed.kind != RP_DEFINITION_QUOTA)
+			return check_definition_key(r, write, key, &parsed, is_covered);
+	}
+	if (!is_covered)
+		return RP_RIGHTS_TEXT_DENIED;
+	return check_prefixes(r, write, key, end);
 }
 
 const char *rp_rights_check_queue(const struct rp_rights *r, struct rp_span queue)
@@ -177,6 +210,7 @@ const char *rp_rights_check_publish(
 	length = rp_route_key_produce(queue, key, first, sizeof(first));
 	if (length < 0)
 		return rp_key_reason_text(RP_KEY_REASON_MESSAGE_KEY_LONG);
+	/* All message keys form the range from /q/QUEUE/p/ up to /q/QUEUE/p0. */
 	if (key.length == 0) {
 		end.length = (size_t)length;
 		memcpy(last, first, end.length);
@@ -229,9 +263,14 @@ static bool owns_first_token(const struct rp_rights *r, struct rp_span pattern)
 
 const char *rp_rights_check_capture(const struct rp_rights *r, struct rp_span pattern)
 {
+	const char *why;
+
 	if (rp_rights_is_unrestricted(r) || owns_first_token(r, pattern))
 		return NULL;
-	return check_subjects(r, false, pattern) ?: check_subjects(r, true, pattern);
+	why = check_subjects(r, false, pattern);
+	if (why)
+		return why;
+	return check_subjects(r, true, pattern);
 }
 
 /* The present value of a definition, which is parsed only if the client lacks a permission. */
@@ -248,31 +287,36 @@ static const struct rp_definition *old_get(struct old_definition *old)
 
 	if (!old->parsed)
 		old->parsed = rp_definition_parse(old->key, old->value, error);
-	return old->parsed ?: &none;
+	return old->parsed ? old->parsed : &none;
 }
 
+/* Checks that the client may publish to each queue that `d` newly names, such as its dead_letter.
+ */
 static const char *check_named_queues(
 	const struct rp_rights *r, struct old_definition *old, const struct rp_definition *d)
 {
 	for (const struct rp_queue_field *f = rp_queue_fields; f < rp_queue_fields + RP_FIELD_COUNT;
 		f++) {
-		const char *name =
-			f->kind == RP_FIELD_QUEUE ? rp_queue_field_queue(f, &d->policy) : "";
-		const char *why;
+		const char *name, *old_name, *why;
 
-		if (!name[0])
+		if (f->kind != RP_FIELD_QUEUE || !rp_queue_field_is_set(f, &d->policy))
 			continue;
+		name = rp_queue_field_queue(f, &d->policy);
 		why = rp_rights_check_publish(r, rp_span_of(name), (struct rp_span){0});
-		if (why && strcmp(name, rp_queue_field_queue(f, &old_get(old)->policy)) != 0)
+		if (!why)
+			continue;
+		old_name = rp_queue_field_queue(f, &old_get(old)->policy);
+		if (strcmp(name, old_name) != 0)
 			return why;
 	}
 	return NULL;
 }
 
+/* Checks the subjects that a stream newly captures, and a new deliver_subject of a consumer. */
 static const char *check_named_subjects(
 	const struct rp_rights *r, struct old_definition *old, const struct rp_definition *d)
 {
-	const char *why;
+	const char *why, *old_subject;
 
 	for (const char *list = d->subjects; list;) {
 		struct rp_span subject = rp_definition_take_subject(&list);
@@ -284,9 +328,12 @@ static const char *check_named_subjects(
 	if (!d->deliver_subject)
 		return NULL;
 	why = rp_rights_check_subject(r, true, rp_span_of(d->deliver_subject));
-	if (why && strcmp(d->deliver_subject, old_get(old)->deliver_subject ?: "") != 0)
-		return why;
-	return NULL;
+	if (!why)
+		return NULL;
+	old_subject = old_get(old)->deliver_subject;
+	if (old_subject && strcmp(d->deliver_subject, old_subject) == 0)
+		return NULL;
+	return why;
 }
 
 const char *rp_rights_check_definition(
@@ -302,47 +349,68 @@ const char *rp_rights_check_definition(
 	d = rp_definition_parse(key, value, error);
 	if (!d)
 		return NULL;
-	why = check_named_queues(r, &before, d) ?: check_named_subjects(r, &before, d);
+	why = check_named_queues(r, &before, d);
+	if (!why)
+		why = check_named_subjects(r, &before, d);
 	rp_definition_unref(before.parsed);
 	rp_definition_unref(d);
 	return why;
 }
 
-/* A shard passes NULL for `reply_to`, because no envelope becomes a job there. */
+/*
+ * Checks that the client may publish to the queue to which a worker would respond, if the worker
+ * takes the value for a job envelope. A shard passes NULL for `reply_to`, because no envelope
+ * becomes a job there.
+ */
+static const char *check_reply_queue(const struct rp_rights *r, rp_rights_reply_fn *reply_to,
+	void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value)
+{
+	char name[RP_NAME_BYTES_MAX + 1];
+	struct rp_span reply_queue;
+
+	switch (rp_reply_to_read(value, name)) {
+	case RP_REPLY_TO_NONE:
+		break;
+	case RP_REPLY_TO_DEFAULT:
+		if (!reply_to)
+			return "message: the value is a job envelope without reply_to; submit it as a job";
+		reply_queue = reply_to(ctx, queue);
+		if (reply_queue.length > 0)
+			return rp_rights_check_publish(r, reply_queue, key);
+		break;
+	case RP_REPLY_TO_NAMED:
+		return rp_rights_check_publish(r, rp_span_of(name), key);
+	case RP_REPLY_TO_UNCLEAR:
+		return text_unclear;
+	}
+	return NULL;
+}
+
 const char *rp_rights_check_put(const struct rp_rights *r, rp_rights_reply_fn *reply_to, void *ctx,
 	struct rp_span queue, struct rp_span key, struct rp_span value)
 {
-	char origin[RP_NAME_BYTES_MAX + 1], name[RP_NAME_BYTES_MAX + 1];
+	char origin[RP_NAME_BYTES_MAX + 1];
 
 	if (rp_rights_is_unrestricted(r))
 		return NULL;
-	/* A replay removes one head, which uncovers the next one for a later replay. */
+	/*
+	 * A replay removes the head of a dead letter, and publishes the rest to the queue that the
+	 * head names. That uncovers the next head for a later replay, so each layer is checked.
+	 */
 	for (unsigned count = 0; count <= LETTER_HEADS_MAX; count++) {
-		const char *why = NULL;
-		struct rp_span reply;
-		size_t head;
+		const char *why = check_reply_queue(r, reply_to, ctx, queue, key, value);
+		size_t head_bytes;
 
-		switch (rp_reply_to_read(value, name)) {
-		case RP_REPLY_TO_NONE:
-			break;
-		case RP_REPLY_TO_DEFAULT:
-			if (!reply_to)
-				return "message: the value is a job envelope without reply_to; submit it as a job";
-			if ((reply = reply_to(ctx, queue)).length > 0)
-				why = rp_rights_check_publish(r, reply, key);
-			break;
-		case RP_REPLY_TO_NAMED:
-			why = rp_rights_check_publish(r, rp_span_of(name), key);
-			break;
-		case RP_REPLY_TO_UNCLEAR:
-			return text_unclear;
-		}
-		if (why || (head = rp_letter_head_read(value, origin)) == 0)
+		if (why)
 			return why;
+		head_bytes = rp_letter_head_read(value, origin);
+		if (head_bytes == 0)
+			return NULL;
 		queue = rp_span_of(origin);
-		if ((why = rp_rights_check_publish(r, queue, key)))
+		why = rp_rights_check_publish(r, queue, key);
+		if (why)
 			return why;
-		value = (struct rp_span){value.data + head, value.length - head};
+		value = (struct rp_span){value.data + head_bytes, value.length - head_bytes};
 	}
 	return text_nested;
 }
@@ -363,7 +431,7 @@ const char *rp_rights_check_consume(
 {
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(queue, uuid, text, sizeof(text));
-	struct rp_span key = {text, (size_t)length}, none = {0};
+	const struct rp_span key = {text, (size_t)length}, none = {0};
 	struct rp_route_key parsed;
 	const char *why;
 
@@ -372,9 +440,12 @@ const char *rp_rights_check_consume(
 	if (rp_inbox_home(queue) != 0)
 		return "queue: the name is that of a requester's private inbox; consume from another queue";
 	rp_route_key_parse(&parsed, key.data, key.length);
+	/* A key that is valid, but not that of a consumer, belongs to a queue of the sink. */
 	if (parsed.kind != RP_KEY_CONSUMER)
 		return rp_key_reason_text(
 			parsed.reason ? parsed.reason : RP_KEY_REASON_CLICKHOUSE_CONSUMER);
 	why = rp_rights_check(r, false, key, none);
-	return why ? why : rp_rights_check(r, true, key, none);
+	if (why)
+		return why;
+	return rp_rights_check(r, true, key, none);
 }

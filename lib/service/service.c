@@ -13,6 +13,7 @@ static RP_FLATTEN void on_result(void *ctx, uint64_t token, const struct rp_queu
 
 	if (!op)
 		return;
+	/* Only the operation for the chunks of a held job has an identity. */
 	if (op->identity && result->status != RP_Q_OK)
 		worker_on_refusal(ctx, op->identity, op->message_id, result->status);
 	op->done(op, result);
@@ -31,6 +32,7 @@ struct rp_service *rp_service_create(const struct rp_service_config *config)
 	struct rp_service *service = rp_malloc(sizeof(*service));
 
 	*service = (struct rp_service){.config = *config, .channel = config->channel};
+	/* The first call only chooses the id of the first job. */
 	job_id_take(service);
 	rp_slab_init(&service->slab);
 	rp_list_init(&service->held_jobs);
@@ -62,9 +64,13 @@ void rp_service_destroy(struct rp_service *service)
 	if (!service)
 		return;
 	rp_list_splice_back(&service->pending_steps, &service->due_steps);
-	for (struct rp_list *n; (n = rp_list_pop_front(&service->pending_steps));) {
-		rp_buffer_put(rp_list_entry(n, struct step, link)->buffer);
-		rp_slab_free(rp_list_entry(n, struct step, link));
+	while (!rp_list_empty(&service->pending_steps)) {
+		struct rp_list *link = rp_list_pop_front(&service->pending_steps);
+		struct step *step = rp_list_entry(link, struct step, link);
+
+		/* step_free() would touch the table of operations; see table_drop(). */
+		rp_buffer_put(step->buffer);
+		rp_slab_free(step);
 	}
 	rp_slab_destroy(&service->slab);
 	table_drop(&service->operations);

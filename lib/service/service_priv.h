@@ -11,6 +11,15 @@
  *   requester.c   the submission of jobs, and inboxes
  *   service.c     creation, the channel's callbacks and the flush
  *
+ * The service keeps these invariants:
+ *
+ * - A pending operation has a token other than 0, and is either `newest` or in `operations`.
+ * - A step is on exactly one of `due_steps` and `pending_steps`.
+ * - A subscriber is in `identities` from its first open until its close. The subscriber is also in
+ *   `subscribers` while its subscription is open, and only then is it due or has a backlog.
+ * - A held job is both in its subscriber's table and on `held_jobs`.
+ * - A job of an inbox and its submission point to each other, or neither points to the other.
+ *
  * Only the service's thread calls these functions.
  */
 
@@ -25,8 +34,10 @@ struct rp_service {
 	uint64_t next_job_id;
 	uint8_t next_job_key[RP_INBOX_KEY_BYTES]; /**< That id as the key of an inbox's job. */
 	struct rp_hmap operations;		  /**< By token. */
-	/** The last operation, or NULL. Most results come at once, so only the next operation moves
-	 * this one into the table. */
+	/**
+	 * The last operation, or NULL. Most results come at once, so only the next operation moves
+	 * this one into the table.
+	 */
 	struct rp_operation *newest;
 	struct rp_hmap subscribers; /**< The open subscriptions, by handle. */
 	struct rp_hmap identities;  /**< All subscribers, by a keyed hash of queue and uuid. */
@@ -44,6 +55,21 @@ static inline uint64_t service_now(const struct rp_service *service)
 	return *service->config.now_ns;
 }
 
+/** Returns true while a subscriber's subscription is open. */
+static inline bool subscriber_is_open(const struct rp_subscriber *sub)
+{
+	return sub->by_handle.key != 0;
+}
+
+/** Returns the subscriber whose open subscription has this handle, or NULL. */
+static inline struct rp_subscriber *subscriber_by_handle(
+	const struct rp_service *service, uint64_t handle)
+{
+	struct rp_hmap_node *node = rp_hmap_find(&service->subscribers, handle);
+
+	return node ? RP_CONTAINER_OF(node, struct rp_subscriber, by_handle) : NULL;
+}
+
 /** Returns the span of an object. */
 #define SPAN_OF(object) ((struct rp_span){(const uint8_t *)&(object), sizeof(object)})
 
@@ -53,8 +79,8 @@ static inline uint64_t service_now(const struct rp_service *service)
 struct step {
 	struct rp_list link;
 	struct rp_service *service;
-	struct rp_operation
-		op;	       /**< Without `done`, the step is freed when it has been submitted. */
+	/** Without `done`, the step is freed when it has been submitted. */
+	struct rp_operation op;
 	uint64_t client_token; /**< The protocol's operation that waits for the step, or 0. */
 	uint64_t started_ns;
 	struct rp_queue_request request;

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include <base/util/alloc.h>
+#include <base/util/assert.h>
 #include <service/service_priv.h>
 
 /* The largest number of deliveries that a protocol is offered in one call. */
@@ -54,18 +55,13 @@ void rp_delivery_skip(struct rp_queue_delivery *d, uint32_t count)
 		rp_batch_take(&d->batch);
 	d->first_event += RP_QUEUE_EVENT_STRIDE * count;
 	d->first_id += count;
-	d->number += d->job_id ? count : 0;
+	/* Only the chunks of a job have numbers. */
+	if (d->job_id)
+		d->number += count;
 	d->count -= count;
 }
 
 /* ---- The tables ---- */
-
-static struct rp_subscriber *find_by_handle(const struct rp_service *service, uint64_t handle)
-{
-	struct rp_hmap_node *n = rp_hmap_find(&service->subscribers, handle);
-
-	return n ? RP_CONTAINER_OF(n, struct rp_subscriber, by_handle) : NULL;
-}
 
 static uint64_t identity_hash(
 	const struct rp_service *service, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
@@ -83,9 +79,9 @@ struct rp_subscriber *rp_subscriber_find(
 	for (struct rp_hmap_node *n = rp_hmap_find(&service->identities, hash); n; n = n->next) {
 		struct rp_subscriber *sub = RP_CONTAINER_OF(n, struct rp_subscriber, by_identity);
 
-		if (sub->by_handle.key && sub->name.length == name.length &&
-			memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 &&
-			memcmp(sub->name.data, name.data, name.length) == 0)
+		if (!subscriber_is_open(sub))
+			continue;
+		if (memcmp(sub->uuid, uuid, RP_UUID_BYTES) == 0 && rp_span_equal(sub->name, name))
 			return sub;
 	}
 	return NULL;
@@ -96,9 +92,15 @@ static struct event *event_of(const struct rp_list *n)
 	return rp_list_entry(n, struct event, link);
 }
 
-static void event_free(struct rp_list *n)
+static bool is_revocation(const struct event *e)
 {
-	struct event *e = event_of(n);
+	return e->rest.count == 0;
+}
+
+static void event_free_first(struct rp_list *events)
+{
+	struct rp_list *link = rp_list_pop_front(events);
+	struct event *e = event_of(link);
 
 	if (e->account)
 		*e->account -= e->size;
@@ -108,34 +110,44 @@ static void event_free(struct rp_list *n)
 
 static void events_free(struct rp_list *events)
 {
-	for (struct rp_list *n; (n = rp_list_pop_front(events));)
-		event_free(n);
+	while (!rp_list_empty(events))
+		event_free_first(events);
 }
 
+/* Makes the next flush offer the backlog of a subscriber, and report its progress. */
 static void make_due(struct rp_subscriber *sub)
 {
-	if (sub->by_handle.key && rp_list_empty(&sub->due))
+	if (subscriber_is_open(sub) && rp_list_empty(&sub->due))
 		rp_list_push_back(&sub->service->due_subscribers, &sub->due);
 }
 
+/* Ends the open subscription, if any, without telling the queue or the protocol. */
 static void forget_handle(struct rp_subscriber *sub)
 {
-	if (sub->by_handle.key)
+	if (subscriber_is_open(sub))
 		rp_hmap_remove(&sub->service->subscribers, &sub->by_handle);
 	sub->by_handle.key = 0;
 	sub->service->closed_count++;
-	sub->blocked = sub->recalled = false;
+	sub->blocked = false;
+	sub->recalled = false;
 	rp_list_unlink(&sub->due);
 	events_free(&sub->backlog);
 }
 
 /* ---- Opening and closing ---- */
 
+/* Returns the last event that the protocol has taken, or 0. */
+static uint64_t last_taken_event(const struct rp_subscriber *sub)
+{
+	return sub->next_event > 0 ? sub->next_event - 1 : 0;
+}
+
 int subscription_open(struct rp_service *service, struct rp_subscriber *sub,
 	struct rp_queue_subscription *request)
 {
-	int rc;
+	int rc = -EAGAIN;
 
+	/* The first open prepares what lasts until the close. */
 	if (!sub->service) {
 		sub->service = service;
 		sub->hash = rp_queue_hash(sub->name.data, sub->name.length);
@@ -144,14 +156,17 @@ int subscription_open(struct rp_service *service, struct rp_subscriber *sub,
 		rp_hmap_add(&service->identities, &sub->by_identity,
 			identity_hash(service, sub->name, sub->uuid));
 	}
-	request->handle = ++service->last_serial;
+	service->last_serial++;
+	request->handle = service->last_serial;
 	request->name = sub->name;
 	request->start_revision = sub->next_event;
 	memcpy(request->uuid, sub->uuid, RP_UUID_BYTES);
-	sub->awaited_event = sub->written_event = 0;
-	sub->reported_event = sub->next_event - (sub->next_event > 0);
+	sub->awaited_event = 0;
+	sub->written_event = 0;
+	sub->reported_event = last_taken_event(sub);
 	rp_hmap_add(&service->subscribers, &sub->by_handle, request->handle);
-	rc = service->channel ? service->channel->subscribe(service->channel, request) : -EAGAIN;
+	if (service->channel)
+		rc = service->channel->subscribe(service->channel, request);
 	if (rc != 0)
 		forget_handle(sub);
 	return rc;
@@ -174,7 +189,8 @@ int rp_subscriber_configure(struct rp_subscriber *sub, const struct rp_consumer_
 
 	if (rp_consumer_settings_fault(settings))
 		return -EINVAL;
-	if (!request.handle || !sub->service->channel)
+	/* The next open brings the settings along. */
+	if (!subscriber_is_open(sub) || !sub->service->channel)
 		return 0;
 	return sub->service->channel->subscribe(sub->service->channel, &request);
 }
@@ -182,10 +198,13 @@ int rp_subscriber_configure(struct rp_subscriber *sub, const struct rp_consumer_
 /* Returns the last event of which the client has everything that needs a report. */
 static uint64_t confirmed_event(const struct rp_subscriber *sub)
 {
-	return sub->written_event >= sub->awaited_event ? sub->next_event - (sub->next_event > 0)
-							: sub->written_event;
+	if (sub->written_event < sub->awaited_event)
+		return sub->written_event;
+	/* Only revocations and skipped deliveries follow, and the protocol reports neither. */
+	return last_taken_event(sub);
 }
 
+/* Tells the queue how far the client has come, which returns credit to the dispatcher. */
 static void report_written(struct rp_subscriber *sub)
 {
 	struct rp_channel *channel = sub->service->channel;
@@ -201,16 +220,18 @@ void rp_subscriber_close(struct rp_subscriber *sub, enum rp_queue_close how)
 {
 	struct rp_service *service = sub->service;
 	uint64_t handle = sub->by_handle.key;
+	bool tells_queue;
 
 	if (!service)
 		return;
-	if (handle && service->channel)
+	tells_queue = subscriber_is_open(sub) && service->channel;
+	if (tells_queue)
 		report_written(sub);
 	forget_handle(sub);
 	worker_release_all(sub);
 	rp_hmap_remove(&service->identities, &sub->by_identity);
 	sub->service = NULL;
-	if (handle && service->channel)
+	if (tells_queue)
 		service->channel->unsubscribe(service->channel, sub->hash, handle, how);
 }
 
@@ -222,19 +243,27 @@ void rp_subscriber_written(struct rp_subscriber *sub, uint64_t event)
 	make_due(sub);
 }
 
+/* A job is always the only message of its delivery. */
+static bool is_job_delivery(const struct rp_queue_delivery *d)
+{
+	const struct rp_message_header *first = (const struct rp_message_header *)d->batch.data;
+
+	return first->flags & RP_MESSAGE_JOB;
+}
+
 /* Notes that the protocol has taken the first `count` messages of a delivery. */
 static void on_taken(struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t count)
 {
 	uint64_t last_event = d->first_event + RP_QUEUE_EVENT_STRIDE * (count - 1);
 
 	sub->next_event = last_event + 1;
+	/* No rp_subscriber_written() follows a skipped delivery, so the flush reports the event. */
 	if (sub->skipped)
 		make_due(sub);
 	else
 		sub->awaited_event = last_event;
 	sub->skipped = false;
-	if (sub->holds_jobs &&
-		(((const struct rp_message_header *)d->batch.data)->flags & RP_MESSAGE_JOB))
+	if (sub->holds_jobs && is_job_delivery(d))
 		worker_hold(sub, d);
 }
 
@@ -246,49 +275,69 @@ static struct rp_subscriber *offer_revocation(struct rp_subscriber *sub, struct 
 	uint64_t handle = sub->by_handle.key;
 	bool taken = sub->ops->revoke(sub, d->first_event, d->first_id, d->batch);
 
-	if (!(sub = find_by_handle(service, handle)))
+	if (!subscriber_by_handle(service, handle))
 		return NULL;
 	sub->blocked = !taken;
 	if (taken) {
 		sub->next_event = d->first_event + 1;
 		rp_subscriber_release(sub, d->first_id, 1);
 		make_due(sub);
-		event_free(rp_list_pop_front(events));
+		event_free_first(events);
 	}
 	return sub;
 }
 
-/* Offers the deliveries at the front of `events`. Returns the subscriber if it is still open. */
-static struct rp_subscriber *offer_deliveries(struct rp_subscriber *sub, struct rp_list *events)
+/* Copies up to `limit` deliveries that precede the first revocation, with their present ages. */
+static uint32_t collect_deliveries(
+	struct rp_list *events, uint64_t now_ns, struct rp_queue_delivery *out, uint32_t limit)
 {
-	const struct rp_service *service = sub->service;
-	uint32_t count = 0, limit = sub->collects ? OFFER_MAX : 1, taken;
-	uint64_t handle = sub->by_handle.key, now_ns = service_now(service);
-	struct rp_queue_delivery deliveries[OFFER_MAX];
+	uint32_t count = 0;
 
-	for (struct rp_list *n = events->next;
-		n != events && count < limit && event_of(n)->rest.count > 0; n = n->next) {
+	for (struct rp_list *n = events->next; n != events && count < limit; n = n->next) {
 		struct event *e = event_of(n);
 
+		if (is_revocation(e))
+			break;
 		e->rest.age_ns += now_ns - e->updated_ns;
 		e->updated_ns = now_ns;
-		deliveries[count++] = e->rest;
+		out[count++] = e->rest;
 	}
-	taken = sub->ops->deliver(sub, deliveries, count);
-	if (!(sub = find_by_handle(service, handle)))
-		return NULL;
-	sub->blocked = taken == 0;
-	while (taken > 0) {
-		struct event *e = event_of(events->next);
+	return count;
+}
 
+/* Removes the `taken` messages that the protocol has taken from the front of `events`. */
+static void remove_taken(struct rp_subscriber *sub, struct rp_list *events, uint32_t taken)
+{
+	while (taken > 0) {
+		struct event *e;
+		uint32_t count;
+
+		RP_ASSERT(!rp_list_empty(events));
+		e = event_of(events->next);
 		count = RP_MIN(taken, e->rest.count);
 		taken -= count;
 		on_taken(sub, &e->rest, count);
 		if (count < e->rest.count)
 			rp_delivery_skip(&e->rest, count);
 		else
-			event_free(rp_list_pop_front(events));
+			event_free_first(events);
 	}
+}
+
+/* Offers the deliveries at the front of `events`. Returns the subscriber if it is still open. */
+static struct rp_subscriber *offer_deliveries(struct rp_subscriber *sub, struct rp_list *events)
+{
+	const struct rp_service *service = sub->service;
+	const uint64_t handle = sub->by_handle.key;
+	const uint32_t limit = sub->collects ? OFFER_MAX : 1;
+	struct rp_queue_delivery deliveries[OFFER_MAX];
+	uint32_t count = collect_deliveries(events, service_now(service), deliveries, limit);
+	uint32_t taken = sub->ops->deliver(sub, deliveries, count);
+
+	if (!subscriber_by_handle(service, handle))
+		return NULL;
+	sub->blocked = taken == 0;
+	remove_taken(sub, events, taken);
 	return sub;
 }
 
@@ -300,13 +349,17 @@ static struct rp_subscriber *offer_backlog(struct rp_subscriber *sub)
 	/* A callback may close the subscriber, and must still be able to read the messages. */
 	rp_list_init(&events);
 	rp_list_splice_back(&events, &sub->backlog);
-	while (sub && !sub->blocked && !rp_list_empty(&events))
-		sub = event_of(events.next)->rest.count > 0 ? offer_deliveries(sub, &events)
-							    : offer_revocation(sub, &events);
-	if (!sub) {
-		events_free(&events);
-		return NULL;
+	while (!sub->blocked && !rp_list_empty(&events)) {
+		if (is_revocation(event_of(events.next)))
+			sub = offer_revocation(sub, &events);
+		else
+			sub = offer_deliveries(sub, &events);
+		if (!sub) {
+			events_free(&events);
+			return NULL;
+		}
 	}
+	/* The refused events go before those that have arrived during the callbacks. */
 	rp_list_splice_back(&events, &sub->backlog);
 	rp_list_splice_back(&sub->backlog, &events);
 	return sub;
@@ -315,7 +368,7 @@ static struct rp_subscriber *offer_backlog(struct rp_subscriber *sub)
 void rp_subscriber_writable(struct rp_subscriber *sub)
 {
 	sub->blocked = false;
-	if (sub->by_handle.key && !rp_list_empty(&sub->backlog))
+	if (subscriber_is_open(sub) && !rp_list_empty(&sub->backlog))
 		offer_backlog(sub);
 }
 
@@ -323,7 +376,9 @@ void rp_subscriber_writable(struct rp_subscriber *sub)
 static RP_NOINLINE void keep(struct rp_subscriber *sub, const struct rp_queue_delivery *d)
 {
 	size_t size = sizeof(struct event) + d->job_key.length + d->batch.length;
-	struct event *e = rp_malloc(d->buffer ? size - d->batch.length : size);
+	/* A batch in a shared buffer is not copied, but counts for the size of the backlog. */
+	size_t shared_bytes = d->buffer ? d->batch.length : 0;
+	struct event *e = rp_malloc(size - shared_bytes);
 
 	e->size = size;
 	e->account = sub->backlog_bytes;
@@ -348,6 +403,7 @@ static RP_NOINLINE void keep(struct rp_subscriber *sub, const struct rp_queue_de
 		offer_backlog(sub);
 }
 
+/* Keeps the messages of a delivery that follow the first `taken`. */
 static RP_NOINLINE void keep_rest(
 	struct rp_subscriber *sub, const struct rp_queue_delivery *d, uint32_t taken)
 {
@@ -360,7 +416,7 @@ static RP_NOINLINE void keep_rest(
 RP_FLATTEN bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct rp_queue_delivery *d)
 {
 	const struct rp_service *service = ctx;
-	struct rp_subscriber *sub = find_by_handle(service, handle);
+	struct rp_subscriber *sub = subscriber_by_handle(service, handle);
 	uint64_t closed_count = service->closed_count;
 	uint32_t taken = 0;
 
@@ -369,12 +425,14 @@ RP_FLATTEN bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct r
 		return false;
 	if (!sub->blocked && !sub->collects) {
 		taken = sub->ops->deliver(sub, d, 1);
-		if (service->closed_count != closed_count && !find_by_handle(service, handle))
+		/* The lookup is needed only if the callback has closed some subscription. */
+		if (service->closed_count != closed_count && !subscriber_by_handle(service, handle))
 			return false;
 		sub->blocked = taken == 0;
 	}
 	if (taken > 0)
 		on_taken(sub, d, taken);
+	/* A protocol that has reported the messages in its callback saves a separate report. */
 	if (taken == d->count)
 		return sub->written_event >= sub->awaited_event;
 	keep_rest(sub, d, taken);
@@ -384,7 +442,7 @@ RP_FLATTEN bool subscriber_on_deliver(void *ctx, uint64_t handle, const struct r
 void subscriber_on_revoke(
 	void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key)
 {
-	struct rp_subscriber *sub = find_by_handle(ctx, handle);
+	struct rp_subscriber *sub = subscriber_by_handle(ctx, handle);
 
 	if (sub)
 		keep(sub, &(struct rp_queue_delivery){
@@ -393,7 +451,7 @@ void subscriber_on_revoke(
 
 void subscriber_on_recall(void *ctx, uint64_t handle)
 {
-	struct rp_subscriber *sub = find_by_handle(ctx, handle);
+	struct rp_subscriber *sub = subscriber_by_handle(ctx, handle);
 
 	if (!sub)
 		return;
@@ -403,13 +461,13 @@ void subscriber_on_recall(void *ctx, uint64_t handle)
 
 void subscriber_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 {
-	struct rp_subscriber *sub = find_by_handle(ctx, handle);
+	struct rp_subscriber *sub = subscriber_by_handle(ctx, handle);
 
+	if (!sub)
+		return;
 	/* The events that preceded the end still reach a client that is reading. */
-	if (sub) {
-		sub->blocked = false;
-		sub = offer_backlog(sub);
-	}
+	sub->blocked = false;
+	sub = offer_backlog(sub);
 	if (!sub)
 		return;
 	forget_handle(sub);
@@ -418,6 +476,7 @@ void subscriber_on_ended(void *ctx, uint64_t handle, enum rp_queue_end reason)
 
 /* ---- Reports ---- */
 
+/* Drops the backlog of a client that does not read, so that the queue takes the messages back. */
 static void answer_recall(struct rp_subscriber *sub)
 {
 	struct rp_channel *channel = sub->service->channel;
@@ -431,10 +490,13 @@ static void answer_recall(struct rp_subscriber *sub)
 
 void subscribers_flush(struct rp_service *service)
 {
-	for (struct rp_list *n; (n = rp_list_pop_front(&service->due_subscribers));) {
-		struct rp_subscriber *sub = rp_list_entry(n, struct rp_subscriber, due);
+	while (!rp_list_empty(&service->due_subscribers)) {
+		struct rp_list *link = rp_list_pop_front(&service->due_subscribers);
+		struct rp_subscriber *sub = rp_list_entry(link, struct rp_subscriber, due);
 
-		if (!sub->blocked && !rp_list_empty(&sub->backlog) && !(sub = offer_backlog(sub)))
+		if (!sub->blocked && !rp_list_empty(&sub->backlog))
+			sub = offer_backlog(sub);
+		if (!sub)
 			continue;
 		report_written(sub);
 		if (sub->recalled)

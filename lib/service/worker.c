@@ -77,11 +77,12 @@ struct response_step {
 	uint8_t text[]; /* The name of the job's queue, and the chunks. */
 };
 
-static struct rp_queue_message_ref message_ref(const struct holder *h, uint64_t id, uint8_t flags)
+static struct rp_queue_message_ref message_ref(
+	const struct holder *holder, uint64_t id, uint8_t flags)
 {
 	struct rp_queue_message_ref ref = {.id = id, .flags = flags};
 
-	memcpy(ref.consumer, h->uuid, RP_UUID_BYTES);
+	memcpy(ref.consumer, holder->uuid, RP_UUID_BYTES);
 	return ref;
 }
 
@@ -96,61 +97,74 @@ static struct rp_message last_chunk(const struct rp_response *response)
 	return m;
 }
 
-/* Builds the command for a job without a reply queue, which only a final chunk can have. */
-static RP_NOINLINE bool settle_command(const struct holder *h, const struct rp_response *response,
-	union command_head *buffer, struct step *out)
+static bool ends_job(const struct rp_response *response)
+{
+	return last_chunk(response).flags & RP_MESSAGE_FINAL;
+}
+
+/* A job without a reply queue accepts only a response that ends the job. */
+static bool accepts_response(const struct address *to, const struct rp_response *response)
+{
+	return to->reply_to.length > 0 || ends_job(response);
+}
+
+/* Builds the ack or the discard that the final chunk of a job without a reply queue stands for. */
+static RP_NOINLINE void settle_command(const struct holder *holder,
+	const struct rp_response *response, union command_head *head, struct step *out)
 {
 	const struct rp_message last = last_chunk(response);
 
-	out->request = (struct rp_queue_request){.name = h->name, .hash = h->hash};
+	out->request = (struct rp_queue_request){.name = holder->name, .hash = holder->hash};
 	if (last.flags & RP_MESSAGE_FAILED) {
-		buffer->ref = message_ref(h, response->message_id, 0);
+		head->ref = message_ref(holder, response->message_id, 0);
 		out->request.type = RP_QUEUE_DISCARD;
-		out->head = SPAN_OF(buffer->ref);
+		out->head = SPAN_OF(head->ref);
 		out->rest = rp_message_body(&last);
 		out->rest.length = RP_MIN(out->rest.length, RP_QUEUE_REASON_BYTES_MAX);
 	} else {
-		memcpy(buffer->ack.fixed.consumer, h->uuid, RP_UUID_BYTES);
-		buffer->ack.fixed.flags = 0;
-		buffer->ack.range = (struct rp_queue_range){response->message_id, 1};
+		memcpy(head->ack.fixed.consumer, holder->uuid, RP_UUID_BYTES);
+		head->ack.fixed.flags = 0;
+		head->ack.range = (struct rp_queue_range){response->message_id, 1};
 		out->request.type = RP_QUEUE_ACK;
-		out->head = SPAN_OF(buffer->ack);
+		out->head = SPAN_OF(head->ack);
 		out->rest = (struct rp_span){0};
 	}
-	return last.flags & RP_MESSAGE_FINAL;
 }
 
 /*
- * Fills the `request`, `head` and `rest` of `out` with the command for a response. Returns false if
- * the job cannot have these chunks.
+ * Fills the `request`, `head` and `rest` of `out` with the command for a response that the job
+ * accepts. `head` provides the space for the start of the command's body.
  */
-static bool response_command(const struct holder *h, const struct address *to,
-	const struct rp_response *response, union command_head *buffer, struct step *out)
+static void response_command(const struct holder *holder, const struct address *to,
+	const struct rp_response *response, union command_head *head, struct step *out)
 {
-	if (to->reply_to.length == 0)
-		return settle_command(h, response, buffer, out);
-	buffer->respond.fixed = (struct rp_queue_respond){to->job_id, to->attempt, response->number,
-		response->count, (uint8_t)to->key.length};
-	rp_span_write(buffer->respond.key, to->key);
+	if (to->reply_to.length == 0) {
+		settle_command(holder, response, head, out);
+		return;
+	}
+	head->respond.fixed = (struct rp_queue_respond){.job_id = to->job_id,
+		.attempt = to->attempt,
+		.number = response->number,
+		.count = response->count,
+		.key_bytes = (uint8_t)to->key.length};
+	rp_span_write(head->respond.key, to->key);
 	out->request = (struct rp_queue_request){.type = RP_QUEUE_RESPOND,
 		.name = to->reply_to,
 		.hash = to->reply_hash,
 		.buffer = response->buffer};
 	out->head = (struct rp_span){
-		(const uint8_t *)buffer, sizeof(buffer->respond.fixed) + to->key.length};
+		(const uint8_t *)head, sizeof(head->respond.fixed) + to->key.length};
 	out->rest = response->batch;
-	return true;
 }
 
 /* Fails a job at its own queue, which frees the worker's slot whatever the reply queue does. */
-static void abandon_job(
-	struct rp_service *service, const struct holder *h, uint64_t id, enum rp_qstatus status)
+static void abandon_job(struct rp_service *service, const struct holder *holder, uint64_t id,
+	enum rp_qstatus status)
 {
-	const struct rp_queue_message_ref ref = message_ref(h, id, RP_QUEUE_RESPONSE_LOST);
+	const struct rp_queue_message_ref ref = message_ref(holder, id, RP_QUEUE_RESPONSE_LOST);
 	const char *reason = rp_qstatus_text(status);
 
-	command_defer(service, RP_QUEUE_DISCARD, h->name, SPAN_OF(ref),
-		(struct rp_span){(const uint8_t *)reason, strlen(reason)});
+	command_defer(service, RP_QUEUE_DISCARD, holder->name, SPAN_OF(ref), rp_span_of(reason));
 }
 
 /* ---- Held jobs ---- */
@@ -202,14 +216,16 @@ void worker_release_all(struct rp_subscriber *sub)
 	rp_hmap_free(&sub->jobs);
 }
 
+/* Forgets a held job if its queue has answered that the consumer no longer has the job. */
 static void on_checked(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct check_step *check = RP_CONTAINER_OF(op, struct check_step, step.op);
 	struct rp_subscriber *sub = find_by_identity(check->step.service, check->identity);
 	struct held_job *job = sub ? held_find(sub, check->ref.id) : NULL;
+	bool is_gone = result->status == RP_Q_NOT_FOUND || result->status == RP_Q_NOT_HOLDER;
 
-	if (job && job->address.attempt == check->attempt &&
-		(result->status == RP_Q_NOT_FOUND || result->status == RP_Q_NOT_HOLDER))
+	/* The answer says nothing about a later delivery of the same job. */
+	if (is_gone && job && job->address.attempt == check->attempt)
 		held_free(sub, job);
 	step_free(&check->step);
 }
@@ -217,7 +233,7 @@ static void on_checked(struct rp_operation *op, const struct rp_queue_result *re
 /* Forgets a job whose deadline has passed, and otherwise asks the job's queue about the job. */
 static RP_COLD void held_check(struct rp_service *service, struct held_job *job)
 {
-	const struct holder h = holder_of(job->sub);
+	const struct holder holder = holder_of(job->sub);
 	struct check_step *check;
 
 	if (job->deadline_ns < service_now(service)) {
@@ -227,19 +243,21 @@ static RP_COLD void held_check(struct rp_service *service, struct held_job *job)
 	job->check_ns = service_now(service) + CHECK_INTERVAL_NS;
 	rp_list_remove(&job->link);
 	rp_list_push_back(&service->held_jobs, &job->link);
-	check = step_new(service, sizeof(*check) + h.name.length);
+	check = step_new(service, sizeof(*check) + holder.name.length);
 	check->identity = job->sub->by_identity.key;
 	check->attempt = job->address.attempt;
-	check->ref = message_ref(&h, job->by_id.key, RP_QUEUE_WITHOUT_VALUE);
-	rp_span_write(check->name, h.name);
+	check->ref = message_ref(&holder, job->by_id.key, RP_QUEUE_WITHOUT_VALUE);
+	rp_span_write(check->name, holder.name);
 	check->step.op.done = on_checked;
-	check->step.request = (struct rp_queue_request){
-		.type = RP_QUEUE_GET, .name = {check->name, h.name.length}, .hash = h.hash};
+	check->step.request = (struct rp_queue_request){.type = RP_QUEUE_GET,
+		.name = {check->name, holder.name.length},
+		.hash = holder.hash};
 	check->step.head = SPAN_OF(check->ref);
 	check->step.rest = (struct rp_span){0};
 	step_defer(&check->step);
 }
 
+/* Checks the held jobs whose check has been due for longest. */
 static void check_oldest(struct rp_service *service)
 {
 	for (unsigned i = 0; i < CHECKS_PER_JOB && !rp_list_empty(&service->held_jobs); i++) {
@@ -262,6 +280,7 @@ RP_NOINLINE void worker_hold(struct rp_subscriber *sub, const struct rp_queue_de
 	if (!rp_fields_read(&f, &m))
 		return;
 	reply_to = f.meta.reply_to;
+	/* A redelivery replaces the earlier attempt. */
 	rp_subscriber_release(sub, d->first_id, 1);
 	check_oldest(sub->service);
 	job = rp_slab_alloc(&sub->service->slab, sizeof(*job) + m.key.length + reply_to.length);
@@ -274,7 +293,8 @@ RP_NOINLINE void worker_hold(struct rp_subscriber *sub, const struct rp_queue_de
 	job->check_ns = service_now(sub->service) + CHECK_INTERVAL_NS;
 	job->sub = sub;
 	job->next_number = 0;
-	rp_span_write(rp_span_write(job->text, m.key), reply_to);
+	rp_span_write(job->text, m.key);
+	rp_span_write(job->text + m.key.length, reply_to);
 	rp_hmap_add(&sub->jobs, &job->by_id, d->first_id);
 	rp_list_push_back(&sub->service->held_jobs, &job->link);
 }
@@ -283,13 +303,31 @@ RP_COLD void worker_on_refusal(
 	struct rp_service *service, uint64_t identity, uint64_t message_id, enum rp_qstatus status)
 {
 	struct rp_subscriber *sub = find_by_identity(service, identity);
+	bool job_has_ended = status == RP_Q_NOT_LIVE || status == RP_Q_NOT_FOUND;
 	struct holder holder;
 
-	if (!sub || (sub->resends && status != RP_Q_NOT_LIVE && status != RP_Q_NOT_FOUND))
+	if (!sub)
+		return;
+	/* The worker sends the chunks again, so the job can still succeed. */
+	if (sub->resends && !job_has_ended)
 		return;
 	holder = holder_of(sub);
 	rp_subscriber_release(sub, message_id, 1);
 	abandon_job(service, &holder, message_id, status);
+}
+
+/* Refuses a response without a command. Returns as rp_subscriber_respond() does. */
+static int refuse_response(
+	struct rp_operation *op, const struct rp_response *response, enum rp_qstatus status)
+{
+	const struct rp_queue_result refusal = {.status = status};
+
+	if (response->result) {
+		*response->result = refusal;
+		return RP_SERVICE_DONE;
+	}
+	op->done(op, &refusal);
+	return 0;
 }
 
 RP_FLATTEN int rp_subscriber_respond(
@@ -298,23 +336,17 @@ RP_FLATTEN int rp_subscriber_respond(
 	struct held_job *job = held_find(sub, response->message_id);
 	const struct holder holder = holder_of(sub);
 	struct rp_service *service = sub->service;
-	union command_head buffer;
+	union command_head head;
 	struct step command;
 	int rc;
 
 	if (!job)
 		return -ENOENT;
-	if (!response_command(&holder, &job->address, response, &buffer, &command)) {
-		const struct rp_queue_result refusal = {.status = RP_Q_NOT_A_JOB};
-
-		if (response->result)
-			*response->result = refusal;
-		else
-			op->done(op, &refusal);
-		return response->result ? RP_SERVICE_DONE : 0;
-	}
+	if (!accepts_response(&job->address, response))
+		return refuse_response(op, response, RP_Q_NOT_A_JOB);
+	response_command(&holder, &job->address, response, &head, &command);
 	if (!sub->resends && command.request.type == RP_QUEUE_RESPOND)
-		buffer.respond.fixed.number = job->next_number;
+		head.respond.fixed.number = job->next_number;
 	command.request.result = response->result;
 	op->identity = sub->by_identity.key;
 	op->message_id = response->message_id;
@@ -323,17 +355,24 @@ RP_FLATTEN int rp_subscriber_respond(
 		worker_on_refusal(service, op->identity, op->message_id, response->result->status);
 		return rc;
 	}
-	/* A refusal that has gone to the callback has already released the job. */
-	if (rc < 0 || (!response->result && !(job = held_find(sub, response->message_id))))
+	if (rc < 0)
 		return rc;
+	if (!response->result) {
+		/* A refusal may already have gone to the callback, and has then released the job.
+		 */
+		job = held_find(sub, response->message_id);
+		if (!job)
+			return rc;
+	}
 	job->next_number += response->count;
-	if (last_chunk(response).flags & RP_MESSAGE_FINAL)
+	if (ends_job(response))
 		held_free(sub, job);
 	return rc;
 }
 
 /* ---- Jobs that the service has to look up ---- */
 
+/* Handles the result of the chunks. If the job has ended, the worker's slot is freed too. */
 static void on_responded(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct response_step *r = RP_CONTAINER_OF(op, struct response_step, step.op);
@@ -362,10 +401,13 @@ static enum rp_qstatus address_response(struct response_step *r, struct rp_span 
 		.reply_hash = rp_queue_hash(r->reply_to, f.meta.reply_to.length),
 		.key = m.key,
 		.reply_to = {r->reply_to, f.meta.reply_to.length}};
-	return response_command(&r->holder, &to, &r->response, &r->head, &r->step) ? RP_Q_OK
-										   : RP_Q_NOT_A_JOB;
+	if (!accepts_response(&to, &r->response))
+		return RP_Q_NOT_A_JOB;
+	response_command(&r->holder, &to, &r->response, &r->head, &r->step);
+	return RP_Q_OK;
 }
 
+/* Handles the answer of the job's queue, which has the job's fields, and sends the chunks on. */
 static void on_located(struct rp_operation *op, const struct rp_queue_result *result)
 {
 	struct response_step *r = RP_CONTAINER_OF(op, struct response_step, step.op);
@@ -378,8 +420,9 @@ static void on_located(struct rp_operation *op, const struct rp_queue_result *re
 		step_defer(&r->step);
 		return;
 	}
-	step_finish(&r->step, &(struct rp_queue_result){
-				      .status = status == RP_Q_NOT_FOUND ? RP_Q_NOT_LIVE : status});
+	if (status == RP_Q_NOT_FOUND)
+		status = RP_Q_NOT_LIVE;
+	step_finish(&r->step, &(struct rp_queue_result){.status = status});
 }
 
 int rp_service_respond(struct rp_service *service, struct rp_operation *op, struct rp_span name,
@@ -392,7 +435,8 @@ int rp_service_respond(struct rp_service *service, struct rp_operation *op, stru
 	struct rp_queue_message_ref ref;
 
 	memcpy(r->uuid, uuid, RP_UUID_BYTES);
-	rp_span_write(rp_span_write(r->text, name), copied);
+	rp_span_write(r->text, name);
+	rp_span_write(r->text + name.length, copied);
 	r->holder = (struct holder){{r->text, name.length}, request.hash, r->uuid};
 	r->response = *response;
 	if (response->buffer)
